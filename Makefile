@@ -75,7 +75,7 @@ NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/j
   ./test/sim/lockspace ./test/sim/service
 # These packages start many daemons or guest kernels that have leases to renew. Too many of them at
 # once starve each other, so they have a queue of their own, with the longest first.
-CLUSTERS := ./test/lab ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/year \
+CLUSTERS := ./test/lab ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
   ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # JOBS is the number of packages that each of the two queues tests at the same time.
 JOBS ?= 2
@@ -141,7 +141,7 @@ recovery: ## run every pair and 100 triples of restore, force-quorum and other c
 
 .PHONY: year
 year: ## run random administration events and follow the advice of status: make year [EVENTS=200] [YEAR_SEED=n]
-	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestYear$$' -v ./test/year
+	BLOCKHOUSE_TIER=soak BLOCKHOUSE_PROVE=$(EVENTS) $(GO) test -race -tags $(TAGS) -count=1 -timeout 24h -run 'TestYear$$' -v ./test/lifecycle
 
 SEEDS ?= 200
 

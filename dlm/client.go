@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Client is a connection to the local node's lock manager. It is safe for concurrent use. Close
@@ -145,7 +145,7 @@ func (c *Client) watch() {
 
 // leased reports whether the node lease is still valid, and fails the client if it is not.
 func (c *Client) leased() bool {
-	if c.clock.Now() < env.Boot(c.end.Load()) || fault.Off(fault.LockObeysLease) {
+	if c.clock.Now() < env.Boot(c.end.Load()) || mutation.Off(mutation.LockObeysLease) {
 		return true
 	}
 	c.fail(fmt.Errorf("%w: this node is no member of the cluster now", ErrLost))

@@ -8,12 +8,12 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/dlm/dlmtest"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // mutations lists the rules that package manager adds to those of dlm/core.
-var mutations = []fault.Rule{fault.LockObeysLease, fault.LockLeavesTime}
+var mutations = []mutation.Rule{mutation.LockObeysLease, mutation.LockLeavesTime}
 
 // TestMutations disables one rule at a time. The test must detect each missing rule.
 func TestMutations(t *testing.T) {

@@ -3,7 +3,7 @@ package isns
 import (
 	"net/netip"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
@@ -64,7 +64,7 @@ func (db *DB) usage() usage {
 		if e.Own() {
 			continue
 		}
-		source, size := crowd.Source(e.From), e.size()
+		source, size := connlimit.Source(e.From), e.size()
 		u.entities[source]++
 		u.bytes[source] += size
 		u.entityBytes += size

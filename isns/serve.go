@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
@@ -30,7 +30,7 @@ type Server struct {
 	Undecodable func(from netip.Addr, err *wire.FormatError)
 
 	mu    sync.Mutex
-	crowd crowd.Crowd[net.Conn]
+	crowd connlimit.Crowd[net.Conn]
 	wg    sync.WaitGroup
 }
 
@@ -59,7 +59,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			continue
 		}
 		from := address(c.RemoteAddr())
-		s.add(c, crowd.Source(from))
+		s.add(c, connlimit.Source(from))
 		s.wg.Go(func() {
 			defer s.remove(c)
 			end := context.AfterFunc(ctx, func() { _ = c.Close() })
@@ -82,7 +82,7 @@ func address(a net.Addr) netip.Addr {
 func (s *Server) add(c net.Conn, from netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if evicted, ok := s.crowd.Admit(c, from, crowd.Limits{Total: maxConns, PerSource: maxOfOne}); ok {
+	if evicted, ok := s.crowd.Admit(c, from, connlimit.Limits{Total: maxConns, PerSource: maxOfOne}); ok {
 		_ = evicted.Close()
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // port is a gate with a fixed access state. It treats the command classes as a cluster node does
-// (node/storage, VolumeGate).
+// (node/worker/storage, VolumeGate).
 type port struct{ state atomic.Pointer[error] }
 
 func (p *port) Incarnation() Incarnation { return 1 }

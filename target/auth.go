@@ -7,7 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -44,13 +44,13 @@ func newGuard() *guard {
 func (g *guard) locked(a netip.Addr, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	f := g.addrs[crowd.Source(a)]
+	f := g.addrs[connlimit.Source(a)]
 	return f != nil && f.n >= authLimit && now.Sub(f.last) < authLockedFor
 }
 
 // failed counts a failure and returns how long to wait before answering it.
 func (g *guard) failed(a netip.Addr, now time.Time) time.Duration {
-	a = crowd.Source(a)
+	a = connlimit.Source(a)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.addrs) >= authMaxAddrs {
@@ -75,7 +75,7 @@ func (g *guard) failed(a netip.Addr, now time.Time) time.Duration {
 
 func (g *guard) succeeded(a netip.Addr) {
 	g.mu.Lock()
-	delete(g.addrs, crowd.Source(a))
+	delete(g.addrs, connlimit.Source(a))
 	g.mu.Unlock()
 }
 

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/kernelwait"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -35,8 +35,8 @@ type conn struct {
 
 	closed chan struct{} // closed by shut
 	once   sync.Once
-	cause  error            // set before closed is closed
-	tcp    *kernelwait.Conn // nc, if it is a TCP connection
+	cause  error              // set before closed is closed
+	tcp    *blockingconn.Conn // nc, if it is a TCP connection
 	wake   chan struct{}
 
 	cid                      uint16    // set at login, like the following fields
@@ -119,9 +119,9 @@ type conn struct {
 const maxPending = 16 << 20
 
 func newConn(srv *Server, nc net.Conn) *conn {
-	var tcp *kernelwait.Conn
+	var tcp *blockingconn.Conn
 	if tc, ok := nc.(*net.TCPConn); ok {
-		tcp = kernelwait.New(tc)
+		tcp = blockingconn.New(tc)
 		nc = tcp
 	}
 	c := &conn{

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 )
 
 // Any unauthenticated client that reaches a portal can start a login or a discovery session. Both
@@ -33,7 +33,7 @@ func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 		return nil, true
 	}
 	from, n := s.logins.Largest()
-	switch source := crowd.Source(remote); {
+	switch source := connlimit.Source(remote); {
 	case s.logins.Of(source)+1 < n:
 		out, ok = s.logins.Oldest(from), true
 	case s.loggedIn.Has(source):
@@ -49,7 +49,7 @@ func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 // displaces, or nil. Server.mu is held.
 func (s *Server) discovered(c *conn) (out *conn) {
 	w := &s.discoveries
-	from := crowd.Source(c.remote.Addr())
+	from := connlimit.Source(c.remote.Addr())
 	w.Add(c, from)
 	switch {
 	case w.Of(from) > maxDiscoveriesOfSource:

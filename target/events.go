@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
@@ -74,7 +74,7 @@ type eventLimit struct {
 func (e *Event) source() eventSource {
 	s := eventSource{kind: e.Kind, volume: e.Volume}
 	if e.Volume == "" {
-		s.addr = crowd.Source(e.Remote.Addr())
+		s.addr = connlimit.Source(e.Remote.Addr())
 	}
 	return s
 }

@@ -28,7 +28,7 @@ const (
 
 // Gate decides whether a command may run now. It checks role, lease and epoch in one place when a
 // command starts, and again before the status is sent. It also counts the commands inside, so that
-// fencing can drain them. The cluster implements it in node/storage, and a standalone target uses
+// fencing can drain them. The cluster implements it in node/worker/storage, and a standalone target uses
 // Open.
 //
 // Enter returns nil or one of the errors below. After nil, the caller must call Leave exactly once

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 )
 
 type listener struct {
@@ -140,7 +140,7 @@ func (s *Server) accept(l *listener) {
 			_ = nc.Close()
 			continue
 		}
-		s.logins.Add(c, crowd.Source(c.remote.Addr()))
+		s.logins.Add(c, connlimit.Source(c.remote.Addr()))
 		s.conns[c] = struct{}{}
 		s.wg.Add(1)
 		s.mu.Unlock()
@@ -158,7 +158,7 @@ func (s *Server) loginDone(c *conn) {
 	s.mu.Lock()
 	s.logins.Remove(c)
 	if c.s != nil && c.s.tgt != nil {
-		s.loggedIn.Add(crowd.Source(c.remote.Addr()))
+		s.loggedIn.Add(connlimit.Source(c.remote.Addr()))
 	}
 	s.mu.Unlock()
 }

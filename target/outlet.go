@@ -7,14 +7,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/kernelwait"
+	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 )
 
 // outlet writes to a TCP connection, and supports callers that must not block on the initiator. The
 // kernel may accept less than conn.takes estimates: under tcp_notsent_lowat, under memory pressure,
 // or when a tiny window forces small segments. outlet is guarded by conn.flushing.
 type outlet struct {
-	tcp     *kernelwait.Conn
+	tcp     *blockingconn.Conn
 	hurried bool   // writes must not block
 	rest    []byte // unsent data of hurried writes; sent before anything else
 
@@ -28,7 +28,7 @@ type outlet struct {
 // mostPieces is the maximum number of buffers per system call (IOV_MAX).
 const mostPieces = 1024
 
-func (o *outlet) init(tcp *kernelwait.Conn) { o.tcp, o.call = tcp, o.sendmsg }
+func (o *outlet) init(tcp *blockingconn.Conn) { o.tcp, o.call = tcp, o.sendmsg }
 
 // Write implements io.Writer.
 func (o *outlet) Write(p []byte) (int, error) {

@@ -29,7 +29,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
@@ -69,8 +69,8 @@ type Server struct {
 	nextTSIH  uint16
 	seq       uint64
 
-	logins, discoveries crowd.Crowd[*conn] // connections that are not logged in yet; discovery sessions
-	loggedIn            crowd.Known        // loggedIn has the sources that have logged in to a target.
+	logins, discoveries connlimit.Crowd[*conn] // connections that are not logged in yet; discovery sessions
+	loggedIn            connlimit.Known        // loggedIn has the sources that have logged in to a target.
 }
 
 // servedTarget is a target's current configuration and LUN map, as its sessions see them.

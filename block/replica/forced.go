@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // GiveUp returns the configuration in which a volume continues after an operator has abandoned the
@@ -14,7 +14,7 @@ import (
 func GiveUp(c *Config, primary string, dead func(node string) bool) Config {
 	var keep []string
 	for _, n := range c.ISR {
-		if n == primary || !dead(n) && !fault.Off(fault.ReplicaKeepsLiving) {
+		if n == primary || !dead(n) && !mutation.Off(mutation.ReplicaKeepsLiving) {
 			keep = append(keep, n)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block/replica/wire"
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
@@ -57,8 +57,8 @@ type Mesh struct {
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	events *crowd.Log
-	gate   *crowd.Gate
+	events *connlimit.Log
+	gate   *connlimit.Gate
 
 	mu struct {
 		sync.Mutex
@@ -94,8 +94,8 @@ func NewMesh(o MeshOptions) *Mesh {
 	if o.Log == nil {
 		o.Log = zap.NewNop()
 	}
-	m := &Mesh{o: o, events: crowd.NewLog(o.Log)}
-	m.gate = crowd.NewGate(crowd.Handshakes, m.events)
+	m := &Mesh{o: o, events: connlimit.NewLog(o.Log)}
+	m.gate = connlimit.NewGate(connlimit.Handshakes, m.events)
 	m.run, m.stop = context.WithCancel(context.Background())
 	m.mu.volumes, m.mu.routes = map[string]*Volume{}, map[string]*route{}
 	m.o.Server = wholeRecords(o.Server)

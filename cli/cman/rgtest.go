@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/service/rm"
+	"github.com/blockhouse-san/blockhouse/service/rgmanager"
 )
 
 const rgTestUsage = `usage: rg_test [agent_path] <args..>
@@ -266,7 +266,7 @@ func (a *App) rgRules() int {
 	kinds := clusterconf.ResourceTypes()
 	fmt.Fprintf(a.Err, "Loaded %d resource rules\n", len(kinds))
 	for _, k := range kinds {
-		fmt.Fprintf(a.Out, "Resource Rules for \"%s\"\nBecomes: %s\nExplicitly defined child resource types:\n", k, rm.Becomes(k))
+		fmt.Fprintf(a.Out, "Resource Rules for \"%s\"\nBecomes: %s\nExplicitly defined child resource types:\n", k, rgmanager.Becomes(k))
 		types, start, stop := clusterconf.Levels(k)
 		for i, t := range types {
 			fmt.Fprintf(a.Out, "  %s [ startlevel = %d stoplevel = %d ] \n", t, start[i], stop[i])

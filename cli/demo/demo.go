@@ -20,7 +20,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
-	"github.com/blockhouse-san/blockhouse/service/memory"
+	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 
 // Demo is a demo cluster stored in one directory.
@@ -646,7 +646,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 	if err == nil {
 		// All processes of the node are gone, so delete its service state files. After a real power
 		// failure, the reboot would show the node that nothing is running.
-		err = os.RemoveAll(memory.Dir(filepath.Join(d.node(n), "run")))
+		err = os.RemoveAll(statefile.Dir(filepath.Join(d.node(n), "run")))
 	}
 	if err != nil {
 		return fmt.Errorf("demo kill %s: %w", n, err)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // keeper is the process that holds the lock.
@@ -174,7 +174,7 @@ func (k *keeper) hold(g *grant) *End {
 
 // end kills the whole process tree. It retries indefinitely, because no other process would finish
 // the work.
-func end(f *hold.Family) {
+func end(f *supervisor.Family) {
 	for {
 		if left, err := f.End(killTime); err == nil && len(left) == 0 {
 			return
@@ -183,7 +183,7 @@ func end(f *hold.Family) {
 }
 
 // start starts the command as if the runner had started it.
-func (k *keeper) start(g *grant) (*hold.Family, error) {
+func (k *keeper) start(g *grant) (*supervisor.Family, error) {
 	if g.inherit != nil {
 		defer g.inherit.Close() // the keeper must not count as a process of the job
 	}
@@ -199,9 +199,9 @@ func (k *keeper) start(g *grant) (*hold.Family, error) {
 		Files: []uintptr{0, 1, 2},
 		Sys:   &syscall.SysProcAttr{Setpgid: true, Pgid: k.lock.Group, Pdeathsig: syscall.SIGKILL},
 	}
-	f, err := hold.StartFamily(k.lock.Path, k.command, attr)
+	f, err := supervisor.StartFamily(k.lock.Path, k.command, attr)
 	if errors.Is(err, syscall.ENOEXEC) { // a script without a #! line, which shells also accept
-		f, err = hold.StartFamily("/bin/sh", append([]string{"sh", k.lock.Path}, k.command[1:]...), attr)
+		f, err = supervisor.StartFamily("/bin/sh", append([]string{"sh", k.lock.Path}, k.command[1:]...), attr)
 	}
 	return f, err
 }

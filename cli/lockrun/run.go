@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // KeeperWords are the arguments of the keeper process, which calls Keep.
@@ -103,7 +103,7 @@ func find(command string) (string, *End) {
 
 // startKeeper starts this binary again as the keeper. Its arguments name neither the lock nor the
 // command, so that "pkill -f" with such a name leaves the keeper alive to clean up.
-func startKeeper() (*hold.Family, *os.File, error) {
+func startKeeper() (*supervisor.Family, *os.File, error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, err
@@ -115,7 +115,7 @@ func startKeeper() (*hold.Family, *os.File, error) {
 		return nil, nil, errors.Join(err, unix.Close(pair[0]))
 	}
 	argv := append([]string{"clusteradm"}, KeeperWords...)
-	f, err := hold.StartFamily("/proc/self/exe", argv, &syscall.ProcAttr{
+	f, err := supervisor.StartFamily("/proc/self/exe", argv, &syscall.ProcAttr{
 		Env:   append(os.Environ(), envChannel+"="+strconv.Itoa(pair[1])),
 		Files: []uintptr{0, 1, 2},
 		Sys:   &syscall.SysProcAttr{Setpgid: true}, // terminal signals are meant for the command
@@ -127,7 +127,7 @@ func startKeeper() (*hold.Family, *os.File, error) {
 }
 
 // lostKeeper kills the job of a keeper that has died.
-func lostKeeper(keeper *hold.Family, name string) End {
+func lostKeeper(keeper *supervisor.Family, name string) End {
 	end(keeper)
 	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the process that kept lock %s was killed, and the command with it", name)}
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
-	"github.com/blockhouse-san/blockhouse/service/rm"
+	"github.com/blockhouse-san/blockhouse/service/rgmanager"
 )
 
 // readConf reads a cluster.conf file. The name "-" means standard input.
@@ -166,7 +166,7 @@ func (a *app) checkConf(file string, lenient bool, refused func(string) error) e
 	for _, w := range warnings {
 		d.Notes = append(d.Notes, api.ClusterConfNote{Line: w.Line, Weight: string(clusterconf.Ignored), What: "not known", Text: w.Text})
 	}
-	services, more := rm.Read(c, lenient)
+	services, more := rgmanager.Read(c, lenient)
 	more = append(c.Notes(clusterconf.Cluster{}), more...)
 	if !slices.ContainsFunc(more, func(n clusterconf.Note) bool { return n.Weight == clusterconf.Refused }) {
 		for i := range services {

@@ -36,10 +36,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/node/control"
-	"github.com/blockhouse-san/blockhouse/node/locks"
-	"github.com/blockhouse-san/blockhouse/node/runner"
-	"github.com/blockhouse-san/blockhouse/node/storage"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/node/worker/locks"
+	"github.com/blockhouse-san/blockhouse/node/worker/services"
+	"github.com/blockhouse-san/blockhouse/node/worker/storage"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 func main() {
@@ -107,7 +107,7 @@ func root() *cobra.Command {
 			return work(file, locks.Run)
 		}},
 		&cobra.Command{Use: "services", Short: "services that are placed on the node", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-			return work(file, runner.Run)
+			return work(file, services.Run)
 		}},
 		&cobra.Command{Use: control.FinishStopWorker, Short: "completes a stop that jobs of lock run have delayed, unless clusterd starts again", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, control.FinishStop)
@@ -117,7 +117,7 @@ func root() *cobra.Command {
 			if err != nil {
 				return usageError{err}
 			}
-			return hold.Run(context.Background(), args[0], inc)
+			return supervisor.Run(context.Background(), args[0], inc)
 		}},
 		&cobra.Command{Use: "dlm-keeper RUN_DIR", Short: "holds the kernel's lock manager while the locks worker is replaced", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
 			// Only the locks worker may stop the keeper, because without the keeper the kernel

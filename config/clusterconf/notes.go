@@ -91,7 +91,7 @@ type Cluster struct {
 }
 
 // Notes returns a note for each setting in the file that works differently in Blockhouse, sorted by
-// line. Package service/rm covers the <rm> element.
+// line. Package service/rgmanager covers the <rm> element.
 func (c *Config) Notes(in Cluster) []Note {
 	var out []Note
 	add := func(line int, w Weight, what, text string, v ...any) {

@@ -7,7 +7,7 @@
 // The package is level-triggered. Each Step compares the cluster state with what has been done
 // locally, so a skipped state, a lost reply or a process restart does no harm (SAFETY §2).
 //
-// Package node/locks runs it.
+// Package node/worker/locks runs it.
 package control
 
 import (
@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
@@ -279,7 +279,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 	if me != nil && me.Incarnation != v.Incarnation {
 		me = nil
 	}
-	leased := v.Leased && v.Incarnation != 0 || fault.Off(fault.LockspaceObeysLease)
+	leased := v.Leased && v.Incarnation != 0 || mutation.Off(mutation.LockspaceObeysLease)
 	if !leased || l.Leaving || me == nil || sp.Seq != l.Seq {
 		if err := e.halt(name, l); err != nil {
 			return w, false, err
@@ -290,7 +290,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 	case l.Leaving && me != nil:
 		w = Wish{Kind: Leave}
 	case l.Leaving:
-		if sp == nil || sp.LetGo(v.Node) || fault.Off(fault.LockspaceClosesLate) {
+		if sp == nil || sp.LetGo(v.Node) || mutation.Off(mutation.LockspaceClosesLate) {
 			err = e.close(name)
 		}
 	case me == nil && l.Joining:
@@ -343,7 +343,7 @@ func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local
 	switch {
 	case l.Taken && me.Running < sp.Seq:
 		w = Wish{Kind: Running, Seq: sp.Seq}
-	case !l.Over && l.late(v.Now) && !fault.Off(fault.LockspaceHurries):
+	case !l.Over && l.late(v.Now) && !mutation.Off(mutation.LockspaceHurries):
 		w = Wish{Kind: Again, Seq: sp.Seq, Why: fmt.Sprintf("did not end its recovery within %v", l.limit)}
 	}
 	return w, !l.Taken, nil
@@ -434,7 +434,7 @@ func (e *Engine) comms(v View, nodes []string) error {
 	}
 	self := v.Members[v.Node]
 	for _, id := range have {
-		if e.m.Comms[id] != "" && (e.m.Comms[id] == want[id] || fault.Off(fault.LockspaceRenewsComms)) {
+		if e.m.Comms[id] != "" && (e.m.Comms[id] == want[id] || mutation.Off(mutation.LockspaceRenewsComms)) {
 			continue
 		}
 		if id == self.ID && self.at(e.m.Comms[id]) {

@@ -3,7 +3,7 @@ package core
 import (
 	"errors"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // ErrDisagree means that a message contradicts the local state, so the nodes disagree about a lock.
@@ -129,7 +129,7 @@ func (s *Space) mastered(ri uint32, r *resource, master uint32, given uint64) {
 	if !r.known() { // a reply from a master takes precedence over the lookup result
 		r.master = master
 	}
-	if r.master == s.node && !fault.Off(fault.LockTokensRise) {
+	if r.master == s.node && !mutation.Off(mutation.LockTokensRise) {
 		s.count = max(s.count, given)
 	}
 	s.driveAll(ri, r)
@@ -223,7 +223,7 @@ func (s *Space) operate(m Message) error {
 			l.marks = 0
 		}
 		s.unlock(r, i, l)
-	case l.op == m.Op && !fault.Off(fault.LockAnswersOnce):
+	case l.op == m.Op && !mutation.Off(mutation.LockAnswersOnce):
 		s.repeat(i, l)
 	default:
 		s.take(l, m)
@@ -272,7 +272,7 @@ func (s *Space) requested(m Message) {
 		return
 	}
 	r := s.resources.at(ri)
-	if m.Again && !fault.Off(fault.LockAnswersOnce) {
+	if m.Again && !mutation.Off(mutation.LockAnswersOnce) {
 		if i, l := s.copyOf(r, m); l != nil {
 			s.repeat(i, l)
 			return

@@ -1,6 +1,6 @@
 package core
 
-import "github.com/blockhouse-san/blockhouse/internal/fault"
+import "github.com/blockhouse-san/blockhouse/internal/mutation"
 
 // A resource migrates to the node that uses it. Its first master is the node that requested it
 // first. When the resource has no locks and a single other node keeps requesting it, that node
@@ -44,7 +44,7 @@ func (s *Space) move(ri uint32, r *resource, to uint32) {
 	if r.state&valueDoubtful != 0 {
 		m.Marks = ValNotValid
 	}
-	if !fault.Off(fault.LockHandsOver) {
+	if !mutation.Off(mutation.LockHandsOver) {
 		s.blocks.drop(r.value, s.valueLen)
 		r.master, r.born, r.value, r.seq, r.uses = 0, 0, 0, 0, 0
 		r.state &^= valueDoubtful

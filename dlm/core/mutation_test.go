@@ -4,15 +4,15 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // mutations lists the rules of SAFETY §5 for Blockhouse's own locks. Each is disabled in one run.
-var mutations = []fault.Rule{
-	fault.LockWaitsForAll, fault.LockEndsDead, fault.LockDropsOld, fault.LockAsksAgain, fault.LockAnswersOnce,
-	fault.LockForgetsHalves, fault.LockDoubtsValues, fault.LockReleases, fault.LockUncrosses, fault.LockTokensRise,
-	fault.LockEndsFormer, fault.LockHandsOver, fault.LockKeepsParts,
+var mutations = []mutation.Rule{
+	mutation.LockWaitsForAll, mutation.LockEndsDead, mutation.LockDropsOld, mutation.LockAsksAgain, mutation.LockAnswersOnce,
+	mutation.LockForgetsHalves, mutation.LockDoubtsValues, mutation.LockReleases, mutation.LockUncrosses, mutation.LockTokensRise,
+	mutation.LockEndsFormer, mutation.LockHandsOver, mutation.LockKeepsParts,
 }
 
 // TestMutations disables one rule at a time. The simulation must detect each missing rule.

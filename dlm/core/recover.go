@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // stage is the stage of the lock recovery that follows a membership change. The caller calls Stop
@@ -118,7 +118,7 @@ func (s *Space) Receive(m Message) error {
 		return ErrInvalid
 	}
 	old := m.Gen < s.gen || m.Gen == s.gen && s.stage == stopped
-	if old && !fault.Off(fault.LockDropsOld) {
+	if old && !mutation.Off(mutation.LockDropsOld) {
 		return nil
 	}
 	needs := running
@@ -193,7 +193,7 @@ func (s *Space) dropCopies(gone func(uint32) bool) {
 			if l.state&sent != 0 || l.queue == waiting {
 				l.state = l.state&^sent | doubted
 			}
-		case gone(l.peer) && !fault.Off(fault.LockEndsDead):
+		case gone(l.peer) && !mutation.Off(mutation.LockEndsDead):
 			s.dropCopy(i, l)
 		}
 	}
@@ -201,7 +201,7 @@ func (s *Space) dropCopies(gone func(uint32) bool) {
 
 func (s *Space) dropCopy(i uint32, l *lock) {
 	r := s.resources.at(l.res)
-	if l.granted >= PW && !fault.Off(fault.LockDoubtsValues) {
+	if l.granted >= PW && !mutation.Off(mutation.LockDoubtsValues) {
 		s.doubt(r)
 	}
 	s.free(r, i, l)
@@ -221,7 +221,7 @@ func (s *Space) renew(gone func(uint32) bool) {
 		switch {
 		case r.master != 0 && s.finished == 0:
 			s.lose(r)
-		case r.master == s.node && uint64(r.born) <= s.finished || r.master == s.node && fault.Off(fault.LockForgetsHalves):
+		case r.master == s.node && uint64(r.born) <= s.finished || r.master == s.node && mutation.Off(mutation.LockForgetsHalves):
 			if d := s.directory(r.hash); d != s.node {
 				s.send(Message{Type: MsgName, To: d, Name: s.hold(s.name(r))})
 			} else {
@@ -282,7 +282,7 @@ func (s *Space) reduce(r *resource, i uint32, l *lock) {
 	l.remote = 0
 	writing := l.flags&(ValBlk|IvValBlk) == ValBlk && l.value != 0
 	switch {
-	case fault.Off(fault.LockReleases):
+	case mutation.Off(mutation.LockReleases):
 	case l.doing == unlocks:
 		if l.granted >= PW && writing {
 			l.seq++
@@ -334,7 +334,7 @@ func (s *Space) hasNamed(node uint32, finished uint64) error {
 	s.missing = 1 // keeps the count positive until all lookups are started
 	s.eachResource(func(_ uint32, r *resource) {
 		if r.master != 0 && r.master != s.node && (uint64(r.born) > finishedBy(r.master) || finishedBy(r.master) == 0) &&
-			!fault.Off(fault.LockForgetsHalves) {
+			!mutation.Off(mutation.LockForgetsHalves) {
 			s.lose(r)
 		}
 	})
@@ -360,7 +360,7 @@ func (s *Space) dropNew() {
 			fresh[m.ID] = true
 		}
 	}
-	for i := uint32(1); i <= s.locks.used && len(fresh) > 0 && !fault.Off(fault.LockEndsFormer); i++ {
+	for i := uint32(1); i <= s.locks.used && len(fresh) > 0 && !mutation.Off(mutation.LockEndsFormer); i++ {
 		if l := s.locks.at(i); l.res != 0 && fresh[l.peer] {
 			s.dropCopy(i, l)
 		}
@@ -457,7 +457,7 @@ func (s *Space) takeIn(m Message) {
 		place: m.Place, seq: m.Seq, granted: m.Held, requested: m.Mode, marks: m.Marks, state: lockState(m.State),
 		result: m.Status, part: part{m.Begin, m.End},
 	}
-	if fault.Off(fault.LockKeepsParts) {
+	if mutation.Off(mutation.LockKeepsParts) {
 		l.part = part{}
 	}
 	if m.Held == m.Mode && queue(m.Queue) == granted {
@@ -517,7 +517,7 @@ func (s *Space) hasDone(node uint32) error {
 	for i := range s.members {
 		m := &s.members[i]
 		m.done = m.done || m.ID == node
-		all = all && (m.done || m.ID != s.node && fault.Off(fault.LockWaitsForAll))
+		all = all && (m.done || m.ID != s.node && mutation.Off(mutation.LockWaitsForAll))
 	}
 	if !all || s.stage != bringing {
 		return nil
@@ -552,7 +552,7 @@ func (s *Space) askAgain() {
 		r := s.resources.at(l.res)
 		switch {
 		case r.master != s.node || l.underway() || l.doing == unlocks || l.state&ending != 0:
-			if !fault.Off(fault.LockAsksAgain) || r.master == s.node || l.state&doubted == 0 {
+			if !mutation.Off(mutation.LockAsksAgain) || r.master == s.node || l.state&doubted == 0 {
 				s.drive(i, l)
 			}
 		case l.state&cancelling != 0:

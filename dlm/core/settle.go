@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // settle reconciles the locks that their owners sent to the new master of a resource.
@@ -16,7 +16,7 @@ func (s *Space) settle(r *resource) {
 
 	// The last writer may have left. The value block is known to be the latest only if a holder has
 	// excluded writers ever since it read the value.
-	if r.state&proven == 0 && !fault.Off(fault.LockDoubtsValues) {
+	if r.state&proven == 0 && !mutation.Off(mutation.LockDoubtsValues) {
 		s.doubt(r)
 	}
 	r.state &^= proven
@@ -78,7 +78,7 @@ func (s *Space) uncross(r *resource) {
 		}
 	})
 	held(func(i uint32, l *lock, other Mode) {
-		if other == real && !fault.Off(fault.LockUncrosses) {
+		if other == real && !mutation.Off(mutation.LockUncrosses) {
 			s.crossed(r, i, l, other)
 		}
 	})

@@ -13,7 +13,7 @@
 //
 // Queries arrive on the abstract socket dlmc_query_sock, and commands on dlmc_sock.
 //
-// Package node/locks runs the server.
+// Package node/worker/locks runs the server.
 package dlmc
 
 import (

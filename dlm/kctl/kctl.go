@@ -9,7 +9,7 @@
 // A small keeper process holds the file descriptors that must stay open when the locks worker
 // exits; see Keep.
 //
-// Package node/locks uses kctl.
+// Package node/worker/locks uses kctl.
 package kctl
 
 import (

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
@@ -62,7 +62,7 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	all, more, err := f.engine.Step(v)
 	for _, w := range all {
 		switch s := f.space(w.Space); {
-		case w.Kind == control.Leave && !m.calmed() && !fault.Off(fault.LockLeavesTime):
+		case w.Kind == control.Leave && !m.calmed() && !mutation.Off(mutation.LockLeavesTime):
 			continue // clients that lost a lock here are still in their grace period
 		case w.Kind == control.Again && s != nil && s.look().broken != "":
 			w.Why = s.look().broken

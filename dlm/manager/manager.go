@@ -11,7 +11,7 @@
 // A client that was notified of a lost lock therefore has time to stop before the lock is granted
 // again.
 //
-// Package node/locks runs the manager in clusterd, and dlm/dlmtest runs it in tests.
+// Package node/worker/locks runs the manager in clusterd, and dlm/dlmtest runs it in tests.
 package manager
 
 import (
@@ -29,7 +29,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Options configures New.
@@ -175,7 +175,7 @@ func (m *Manager) SetLease(end env.Boot) {
 }
 
 func (m *Manager) leased() bool {
-	return m.o.Clock.Now() < env.Boot(m.end.Load()) || fault.Off(fault.LockObeysLease)
+	return m.o.Clock.Now() < env.Boot(m.end.Load()) || mutation.Off(mutation.LockObeysLease)
 }
 
 // awaitLease waits until the node has a valid lease.

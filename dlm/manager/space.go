@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/local"
 	"github.com/blockhouse-san/blockhouse/dlm/wire"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // sweep is the interval at which resources without locks are collected. Such a resource and its
@@ -283,7 +283,7 @@ func (s *space) begin() {
 	if s.next == nil || !s.m.leased() {
 		return
 	}
-	if !(s.m.calmed() && (s.known || s.m.quieted())) && !fault.Off(fault.LockLeavesTime) {
+	if !(s.m.calmed() && (s.known || s.m.quieted())) && !mutation.Off(mutation.LockLeavesTime) {
 		return // Manager.disturb wakes the lockspace later
 	}
 	next := s.next

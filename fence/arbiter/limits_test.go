@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 )
 
 func TestUnauthenticatedClientsAreLimited(t *testing.T) {
@@ -37,7 +37,7 @@ func TestUnauthenticatedClientsAreLimited(t *testing.T) {
 		}
 	}()
 
-	for range crowd.Handshakes.PerSource + 50 {
+	for range connlimit.Handshakes.PerSource + 50 {
 		c, err := net.Dial("tcp", ln.Addr().String())
 		if err != nil {
 			t.Fatal(err)

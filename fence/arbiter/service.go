@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 )
@@ -194,9 +194,9 @@ func (s *Service) Close() error { return s.lock.Close() }
 
 // Serve handles requests on ln until ctx is done.
 func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
-	events := crowd.NewLog(s.log.Named("arbiter"))
+	events := connlimit.NewLog(s.log.Named("arbiter"))
 	defer events.Close()
-	gate := crowd.NewGate(crowd.Handshakes, events)
+	gate := connlimit.NewGate(connlimit.Handshakes, events)
 	mux := http.NewServeMux()
 	for method, swap := range map[string]bool{"GET": false, "POST": true} {
 		mux.HandleFunc(method+" "+recordsPath+"{cluster}", func(w http.ResponseWriter, r *http.Request) {

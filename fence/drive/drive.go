@@ -26,7 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/agent"
 	"github.com/blockhouse-san/blockhouse/fence/plan"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
@@ -103,7 +103,7 @@ func (r runs) over(a *fencing.Attempt, now env.Boot) bool {
 	if !ok {
 		since, r[a.ID] = now, now
 	}
-	return now.Sub(since) >= a.Deadline.Sub(a.Started) || fault.Off(fault.AttemptHasDeadline)
+	return now.Sub(since) >= a.Deadline.Sub(a.Started) || mutation.Off(mutation.AttemptHasDeadline)
 }
 
 // giveUp returns the command that abandons an attempt whose executor reported no result.
@@ -129,7 +129,7 @@ func (d *Driver) Next(in *Input) Act {
 	}
 	ended := in.ended()
 	for _, r := range ended {
-		if (r.Outcome == fencing.OK || fault.Off(fault.SuccessFences)) && r.Method == fencing.Agent && (r.Power || in.NeedsPower == "") {
+		if (r.Outcome == fencing.OK || mutation.Off(mutation.SuccessFences)) && r.Method == fencing.Agent && (r.Power || in.NeedsPower == "") {
 			return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
 				Method: fencing.Agent, Attempt: r.Attempt, Pending: slices.Concat(cut.pending, cut.silent, cut.names()), Output: tail(r.Text)}},
 				Why: "attempt " + fmt.Sprint(r.Attempt) + " succeeded"}
@@ -221,13 +221,13 @@ type cutState struct {
 func (in *Input) cut() (c cutState) {
 	for _, v := range in.Volumes {
 		by, acked := in.Open.Cuts[v.UUID]
-		over := v.Silent && (in.Now.Sub(v.Since) >= in.Silence || fault.Off(fault.SilenceHasItsTime))
+		over := v.Silent && (in.Now.Sub(v.Since) >= in.Silence || mutation.Off(mutation.SilenceHasItsTime))
 		switch {
 		case acked:
 			if !slices.Contains(c.acks, by) {
 				c.acks = append(c.acks, by)
 			}
-		case over && (!v.Pauses || fault.Off(fault.PauseProvesNothing)):
+		case over && (!v.Pauses || mutation.Off(mutation.PauseProvesNothing)):
 			c.silent = append(c.silent, v.UUID)
 		case over:
 			c.pending = append(c.pending, v.UUID)

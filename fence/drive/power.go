@@ -1,7 +1,7 @@
 package drive
 
 import (
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 )
 
@@ -13,7 +13,7 @@ func TargetsCanFence(v machines.View) bool { return len(reachable(v.Storage.Shar
 // enough (SAFETY §3.21). Such a fence stops no process. A paused node would resume its services,
 // and its storage worker would resume writing to disks that no target of the cluster serves.
 func needsPower(v machines.View, node string) string {
-	if fault.Off(fault.PowerBeforeTargets) {
+	if mutation.Off(mutation.PowerBeforeTargets) {
 		return ""
 	}
 	for _, s := range v.Services.State().List() {

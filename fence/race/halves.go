@@ -1,6 +1,6 @@
 package race
 
-import "github.com/blockhouse-san/blockhouse/internal/fault"
+import "github.com/blockhouse-san/blockhouse/internal/mutation"
 
 // Half describes a node's partition at the time when it contacts another node. A forced quorum
 // starts a new cluster incarnation on an operator's confirmation that the lost nodes are powered
@@ -31,7 +31,7 @@ const (
 // follow only an incarnation that is later than both, because only that can have been chosen by an
 // operator who knew of both.
 func (own Half) Meet(other Half) Meeting {
-	if fault.Off(fault.HalvesStop) {
+	if mutation.Off(mutation.HalvesStop) {
 		if other.Life > own.Life && !own.Lives {
 			return Follow
 		}

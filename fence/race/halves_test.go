@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -133,8 +133,8 @@ func TestHalves(t *testing.T) {
 			t.Fatalf("seed %d: %s", seed, v)
 		}
 	}
-	out, err := testproc.Mutated(t)(string(fault.HalvesStop), "^TestHalves$")
+	out, err := testproc.Mutated(t)(string(mutation.HalvesStop), "^TestHalves$")
 	if err != nil || !strings.Contains(string(out), "both halves of") {
-		t.Fatalf("%s is off and nobody notices: %v\n%s", fault.HalvesStop, err, out)
+		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.HalvesStop, err, out)
 	}
 }

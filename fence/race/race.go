@@ -3,7 +3,7 @@
 // compare-and-set at an external arbiter selects the winner (SAFETY §6).
 //
 // The package is pure: a Racer takes its node's observations and returns the next action, which
-// node/halves executes. Safety depends on the order of these steps:
+// node/feature/quorum executes. Safety depends on the order of these steps:
 //
 //  1. The node saves the start of the tiebreak and permanently leaves Raft in this cluster
 //     incarnation. It casts no vote and accepts no entry, even after a restart. An entry needs
@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Record is the arbiter's entire state for a cluster. It changes only by compare-and-set. The zero
@@ -234,7 +234,7 @@ func (r *Racer) race(in Seen) Act {
 	if in.Shut == 0 {
 		return Act{Shut: true, Why: "racing for the arbiter"}
 	}
-	if in.Now.Sub(in.Shut) < in.Leases && !fault.Off(fault.RaceWaitsForLeases) {
+	if in.Now.Sub(in.Shut) < in.Leases && !mutation.Off(mutation.RaceWaitsForLeases) {
 		return Act{Why: "racing for the arbiter: the leases of before have to be over"}
 	}
 	if in.Answer == nil {

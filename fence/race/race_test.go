@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -433,9 +433,9 @@ func TestMutation(t *testing.T) {
 		fmt.Println("MISSED", v)
 		return
 	}
-	out, err := testproc.Mutated(t)(string(fault.RaceWaitsForLeases), "^TestMutation$")
+	out, err := testproc.Mutated(t)(string(mutation.RaceWaitsForLeases), "^TestMutation$")
 	if err != nil || !strings.Contains(string(out), "still acts under a lease of before") {
-		t.Fatalf("%s is off and nobody notices: %v\n%s", fault.RaceWaitsForLeases, err, out)
+		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.RaceWaitsForLeases, err, out)
 	}
-	t.Logf("PROOF without %s: %s", fault.RaceWaitsForLeases, out)
+	t.Logf("PROOF without %s: %s", mutation.RaceWaitsForLeases, out)
 }

@@ -6,7 +6,7 @@
 // running, and a successor that opens the device in time takes it over. Only Stop disarms the
 // watchdog.
 //
-// Package node/selffence decides when to pet.
+// Package node/core/selffence decides when to pet.
 package watchdog
 
 import (

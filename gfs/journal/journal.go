@@ -5,7 +5,7 @@
 //	log   | LD list | block | block ... | LD | ... | LH |   LH: header, ends a transaction
 //	        ^ lh_tail: first block not yet in place  ^ head
 //
-// The package takes no cluster locks. node/locks coordinates recovery among live nodes.
+// The package takes no cluster locks. node/worker/locks coordinates recovery among live nodes.
 package journal
 
 import (

@@ -13,7 +13,7 @@ import (
 )
 
 // MutationEnv lists the safety rules that are off in a build with the tag mutations
-// (internal/fault).
+// (internal/mutation).
 const MutationEnv = "BLOCKHOUSE_MUTATION"
 
 // AllRulesOn skips the test in a child process of Mutated, where safety rules are off.

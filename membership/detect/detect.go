@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Config holds the timing parameters of a profile.
@@ -51,7 +51,7 @@ type Member struct {
 
 // Patience returns how long m must be silent before its lease has certainly expired.
 func (c *Config) Patience(m Member) time.Duration {
-	if fault.Off(fault.LeaseHasMargin) {
+	if mutation.Off(mutation.LeaseHasMargin) {
 		return max(c.TTL, m.Lease)
 	}
 	if m.Lease <= c.TTL {
@@ -120,7 +120,7 @@ func New(cfg Config) *Table {
 // renewals between its election and this call.
 func (t *Table) Lead(now env.Boot) {
 	t.lead, t.since, t.tick, t.found = now, seenAt(0, now), now, now.Add(t.cfg.Settle)
-	if fault.Off(fault.LeaderWaitsForOldLeases) {
+	if mutation.Off(mutation.LeaderWaitsForOldLeases) {
 		t.since, t.found = seenAt(0, now.Add(-t.cfg.TTL-t.cfg.Margin)), now
 	}
 	t.first = nil
@@ -171,7 +171,7 @@ func (t *Table) Tick(now env.Boot) (late time.Duration) {
 // Stalled reports whether the next Tick is overdue. If so, the leader itself may be the cause of
 // any silence, and no conclusion may be drawn before that Tick.
 func (t *Table) Stalled(now env.Boot) bool {
-	return now.Sub(t.tick)-t.cfg.Tick > t.cfg.MaxDrift && !fault.Off(fault.LeaderDoubtsItself)
+	return now.Sub(t.tick)-t.cfg.Tick > t.cfg.MaxDrift && !mutation.Off(mutation.LeaderDoubtsItself)
 }
 
 // Heard records a renewal that was granted.
@@ -228,7 +228,7 @@ func (t *Table) Lost(members []Member, now env.Boot) []Lost {
 		}
 	}
 	for _, m := range members {
-		if s, ok := t.first[m.Node]; (!ok || s.inc != m.Incarnation) && !fault.Off(fault.LeaderWaitsForOldLeases) {
+		if s, ok := t.first[m.Node]; (!ok || s.inc != m.Incarnation) && !mutation.Off(mutation.LeaderWaitsForOldLeases) {
 			t.first[m.Node] = seenAt(m.Incarnation, fresh)
 		}
 	}

@@ -2,7 +2,7 @@ package detect
 
 import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Gone reports whether the kernel that was admitted as m has stopped, given that another kernel has
@@ -12,7 +12,7 @@ import (
 // have expired, and spoke must be at least as long ago. spoke is when the admitted kernel last
 // requested a lease, or 0 if it never did.
 func (t *Table) Gone(m Member, spoke, now env.Boot) bool {
-	if fault.Off(fault.RebootProvesLate) {
+	if mutation.Off(mutation.RebootProvesLate) {
 		return true
 	}
 	last, patience := t.last(m), t.cfg.Patience(m)

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 )
 
 // Meta is the metadata that a node sends with every alive message. Its JSON encoding is limited to
@@ -86,7 +86,7 @@ type Gossip struct {
 	log    *zap.Logger
 	events chan Event
 
-	rejected *crowd.Log // rejected summarizes invalid packets and connections.
+	rejected *connlimit.Log // rejected summarizes invalid packets and connections.
 
 	self   string
 	hangUp context.CancelFunc // closes all current and future outgoing streams
@@ -116,7 +116,7 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: keyring: %w", err)
 	}
-	g := &Gossip{ring: ring, log: cfg.Log, events: make(chan Event, 256), rejected: crowd.NewLog(cfg.Log)}
+	g := &Gossip{ring: ring, log: cfg.Log, events: make(chan Event, 256), rejected: connlimit.NewLog(cfg.Log)}
 	g.mu.meta = cfg.Meta
 	g.mu.alive = make(map[string]Peer)
 	mc := memberlist.DefaultLANConfig()
@@ -326,7 +326,7 @@ func (e *events) NotifyLeave(n *memberlist.Node)  { e.send(Failed, n) }
 // logLines converts memberlist's "[LEVEL] memberlist: text" lines to zap log entries.
 type logLines struct {
 	z        *zap.Logger
-	rejected *crowd.Log
+	rejected *connlimit.Log
 }
 
 // aboutInput reports whether a line of memberlist concerns a received packet or connection. Any
@@ -351,7 +351,7 @@ func (w logLines) Write(p []byte) (int, error) {
 	case level == "DEBUG", level == "TRACE":
 		w.z.Debug(s)
 	case aboutInput(string(p)):
-		w.rejected.Warn("gossip message rejected", crowd.Text("error", s))
+		w.rejected.Warn("gossip message rejected", connlimit.Text("error", s))
 	case level == "WARN":
 		w.z.Warn(s)
 	case level == "ERR", level == "ERROR":

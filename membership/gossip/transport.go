@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 )
 
 // transport wraps memberlist's transport and closes outgoing connections when ctx ends. Otherwise
@@ -19,7 +19,7 @@ type transport struct {
 	*memberlist.NetTransport
 	ctx context.Context
 
-	gate    *crowd.Gate
+	gate    *connlimit.Gate
 	streams chan net.Conn // streams has the accepted connections that the gate counts.
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
@@ -27,14 +27,14 @@ type transport struct {
 
 // streamLimits limits the incoming TCP connections. memberlist does not report which of them
 // authenticated, so all of them count. A member's connection lasts for one exchange.
-var streamLimits = crowd.Limits{Total: 256, PerSource: 32}
+var streamLimits = connlimit.Limits{Total: 256, PerSource: 32}
 
 // maxStream is the number of bytes read from one incoming connection. memberlist would buffer
 // 20 MiB before it authenticates a message. The state of one node takes less than 1 KiB.
 const maxStream = 256 << 10
 
 // newTransport binds the ports in the same way as memberlist's default transport.
-func newTransport(ctx context.Context, mc *memberlist.Config, events *crowd.Log) (*transport, error) {
+func newTransport(ctx context.Context, mc *memberlist.Config, events *connlimit.Log) (*transport, error) {
 	tries := 1
 	if mc.BindPort == 0 {
 		tries = 10 // the port must be free for UDP and TCP
@@ -55,7 +55,7 @@ func newTransport(ctx context.Context, mc *memberlist.Config, events *crowd.Log)
 		mc.AdvertisePort = mc.BindPort
 	}
 	running, stop := context.WithCancel(context.Background())
-	out := &transport{NetTransport: t, ctx: ctx, gate: crowd.NewGate(streamLimits, events),
+	out := &transport{NetTransport: t, ctx: ctx, gate: connlimit.NewGate(streamLimits, events),
 		streams: make(chan net.Conn), stop: stop}
 	out.wg.Go(func() { out.forward(running) })
 	return out, nil
@@ -94,7 +94,7 @@ func (t *transport) Shutdown() error {
 type incoming struct {
 	net.Conn
 	limited io.Reader
-	gate    *crowd.Gate
+	gate    *connlimit.Gate
 }
 
 // Read implements net.Conn.

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A voter's disk, and with it its Raft log, can be rolled back to an older state. An entry that the
@@ -143,7 +143,7 @@ func (m *memory) meet(h Hello) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	was := m.known[h.Node]
-	short := h.Logged && h.Log.Compare(was) < 0 && !fault.Off(fault.VoterKeepsLog)
+	short := h.Logged && h.Log.Compare(was) < 0 && !mutation.Off(mutation.VoterKeepsLog)
 	if short && !m.short[h.Node] {
 		m.log.Warn("the log of a node ends before what it had acknowledged: its disk was put back to an older state. Its vote does not count until a leader has brought it up to date",
 			zap.String("peer", h.Node), zap.Uint64("index", h.Log.Index), zap.Uint64("was", was.Index))

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -77,8 +77,8 @@ type Handler func(ctx context.Context, peer Peer, conn net.Conn)
 type Mux struct {
 	cfg     MuxConfig
 	log     *zap.Logger
-	events  *crowd.Log // events summarizes the refusals of clients without a valid certificate.
-	gate    *crowd.Gate
+	events  *connlimit.Log // events summarizes the refusals of clients without a valid certificate.
+	gate    *connlimit.Gate
 	refused *prometheus.CounterVec
 	accepts *prometheus.CounterVec
 	ctx     context.Context
@@ -124,8 +124,8 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 			Name: "blockhouse_stream_accepted_total", Help: "Cluster streams accepted, by protocol.",
 		}, []string{"protocol"}),
 	}
-	m.events = crowd.NewLog(cfg.Log)
-	m.gate = crowd.NewGate(crowd.Handshakes, m.events)
+	m.events = connlimit.NewLog(cfg.Log)
+	m.gate = connlimit.NewGate(connlimit.Handshakes, m.events)
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.mu.handlers = make(map[string]Handler)
 	m.mu.conns = make(map[net.Conn][]*x509.Certificate)
@@ -333,7 +333,7 @@ func (m *Mux) serve(raw net.Conn) {
 		if m.ctx.Err() == nil {
 			m.refused.WithLabelValues("", string(BadFrame), "here").Inc()
 			m.events.WarnReason("cluster stream refused", "tls", zap.Stringer("remote", raw.RemoteAddr()),
-				crowd.Text("error", err.Error()))
+				connlimit.Text("error", err.Error()))
 		}
 		return
 	}
@@ -372,8 +372,8 @@ func (m *Mux) serve(raw net.Conn) {
 // logRefusal logs a refused stream. Refusals of unauthenticated clients are summarized.
 func (m *Mux) logRefusal(p Peer, r *RefusedError, authenticated bool) {
 	fields := []zap.Field{zap.String("why", printable.Line(fmt.Sprintf("%.1000s", r.Text))),
-		zap.String("protocol", p.ALPN), zap.Stringer("remote", p.Addr), crowd.Text("node", p.Node),
-		crowd.Text("cluster", p.Cluster), zap.Uint64("incarnation", p.Incarnation), crowd.Text("boot_id", p.BootID)}
+		zap.String("protocol", p.ALPN), zap.Stringer("remote", p.Addr), connlimit.Text("node", p.Node),
+		connlimit.Text("cluster", p.Cluster), zap.Uint64("incarnation", p.Incarnation), connlimit.Text("boot_id", p.BootID)}
 	if !authenticated {
 		m.events.WarnReason("cluster stream refused", string(r.Reason), fields...)
 		return

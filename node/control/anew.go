@@ -10,22 +10,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/workers"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // workersAnew kills the workers that followed a Raft log which has been set aside. They have seen
 // indexes, epochs and views of that log, and would reject those of the cluster as stale until the
 // cluster reached the same values. The new workers start from the current cluster state.
 func (d *Daemon) workersAnew() error {
-	if err := durable.WriteFile(link.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
+	if err := durable.WriteFile(ipc.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
 		return fmt.Errorf("have the workers begin anew: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	for _, kind := range workers.Of(d.cfg.Roles) {
+	for _, kind := range supervisor.Of(d.cfg.Roles) {
 		k := kind.Name
-		p, err := link.ReadPID(link.PIDFile(d.cfg.RunDir, string(k)))
+		p, err := ipc.ReadPID(ipc.PIDFile(d.cfg.RunDir, string(k)))
 		if errors.Is(err, os.ErrNotExist) || err == nil && !p.Alive() {
 			continue
 		}

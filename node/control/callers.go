@@ -11,15 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/strangers"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
 // Only members may act, and only under their own identity. letIn checks this for every request on
@@ -79,23 +78,23 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 		no = m.allows(c, who)
 	}
 	c.Who = who
-	r = web.WithCaller(r, c)
+	r = httpapi.WithCaller(r, c)
 	if no != nil {
 		if c.ID.Role != pki.Node && c.Principal.Kind == "" && c.Certificate.Authority == "" {
-			c = web.Caller{} // the client chose this name, and each new name would produce a log line
+			c = httpapi.Caller{} // the client chose this name, and each new name would produce a log line
 		}
 		m.refused.WithLabelValues("api", no.reason).Inc()
 		m.guard.Log.Warn(fmt.Sprintf("refused an API request (%v, %s)", c, no.reason),
-			strangers.Text("detail", no.err.Message),
-			zap.String("peer", r.RemoteAddr), strangers.Text("path", r.URL.Path))
+			httpapi.Text("detail", no.err.Message),
+			zap.String("peer", r.RemoteAddr), httpapi.Text("path", r.URL.Path))
 		return r, no.err
 	}
 
 	switch {
 	case c.ID.Role == pki.Node:
-		r.Header.Set(web.Forwarded, c.ID.Name)
+		r.Header.Set(httpapi.Forwarded, c.ID.Name)
 	case r.Method != http.MethodGet: // any caller may request a node's local view
-		r.Header.Del(web.Forwarded)
+		r.Header.Del(httpapi.Forwarded)
 	}
 	return r, nil
 }
@@ -103,13 +102,13 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 // asksForHistory reports whether a node asks for the history of this one. Every node that ever
 // belonged to the cluster may ask, or it could never learn that it must stop (SAFETY §6.13).
 func asksForHistory(r *http.Request, id pki.Identity) bool {
-	return r.URL.Path == halves.PathLog && id.Role == pki.Node && !fault.Off(fault.HistoriesAnswerAll)
+	return r.URL.Path == quorum.PathLog && id.Role == pki.Node && !mutation.Off(mutation.HistoriesAnswerAll)
 }
 
 // identify determines the caller from the connection and from the headers that only the calling
 // node can supply.
-func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
-	if c := web.CallerOf(r); c.Local {
+func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusal) {
+	if c := httpapi.CallerOf(r); c.Local {
 		return c, nil
 	}
 	var chain []*x509.Certificate
@@ -118,33 +117,33 @@ func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 	}
 	// A node that was down for a long time has an expired certificate and an old Raft log.
 	again := r.URL.Path == keyring.PathCertificate
-	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == halves.PathLog})
+	id, err := m.files.Verify(chain, m.d.clock.Wall(), pki.Want{Ended: again || r.URL.Path == quorum.PathLog})
 	if cert, ok := m.clientCertificate(chain, id, err); ok {
-		return web.Caller{ID: id, Certificate: cert}, nil
+		return httpapi.Caller{ID: id, Certificate: cert}, nil
 	}
 	if err != nil && len(chain) > 0 {
 		if id, retired := m.files.Retired(chain[0]); retired && asksForHistory(r, id) {
-			return web.Caller{ID: id, Retired: true}, nil
+			return httpapi.Caller{ID: id, Retired: true}, nil
 		}
 		if id, newer := m.files.Successor(chain); newer && asksForHistory(r, id) {
-			return web.Caller{ID: id}, nil
+			return httpapi.Caller{ID: id}, nil
 		}
 	}
 	if err != nil {
 		var re *pki.RefusedError
 		if errors.As(err, &re) {
-			return web.Caller{}, refuse(string(re.Reason), "", "%s", re.Text)
+			return httpapi.Caller{}, refuse(string(re.Reason), "", "%s", re.Text)
 		}
-		return web.Caller{}, refuse(string(pki.Untrusted), "", "%v", err)
+		return httpapi.Caller{}, refuse(string(pki.Untrusted), "", "%v", err)
 	}
 
-	c := web.Caller{ID: id}
-	life, _ := strconv.ParseUint(r.Header.Get(web.Life), 10, 64)
-	if life != m.mux.Life() && r.URL.Path != halves.PathLog && !again {
+	c := httpapi.Caller{ID: id}
+	life, _ := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
+	if life != m.mux.Life() && r.URL.Path != quorum.PathLog && !again {
 		return c, refuse("other-life", "",
 			"the log of node %s is of incarnation %d of the cluster, this one's of %d", id.Name, life, m.mux.Life())
 	}
-	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(web.Incarnation), 10, 64)
+	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(httpapi.Incarnation), 10, 64)
 	var no *refusal
 	if rights[who].role != "" { // on a route between nodes, a node acts for itself
 		c.Certificate, no = forwardedCertificate(r)
@@ -153,7 +152,7 @@ func (m *member) identify(r *http.Request, who api.Who) (web.Caller, *refusal) {
 }
 
 // mayCall is like allows, but returns an error that can be sent to the caller.
-func (m *member) mayCall(c web.Caller, who api.Who) error {
+func (m *member) mayCall(c httpapi.Caller, who api.Who) error {
 	if no := m.allows(c, who); no != nil {
 		return no.err
 	}
@@ -162,7 +161,7 @@ func (m *member) mayCall(c web.Caller, who api.Who) error {
 
 // allows returns nil if c may call the routes for who. A forwarded request needs the rights of both
 // the forwarding node and the principal.
-func (m *member) allows(c web.Caller, who api.Who) *refusal {
+func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 	may, me := rights[who], m.identity().Node
 	if who == api.ForAnyone {
 		return nil
@@ -187,7 +186,7 @@ func (m *member) allows(c web.Caller, who api.Who) *refusal {
 	return m.allowsNode(c, who, may.node)
 }
 
-func (m *member) allowsNode(c web.Caller, who api.Who, least rank) *refusal {
+func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal {
 	node := c.ID.Name
 	rec, _, known := m.holder(node)
 	if !known && m.base.KnowsNobody() {
@@ -245,12 +244,12 @@ func (m *member) elsewhere(node string) string {
 // asLocal wraps h so that it accepts only root and the user that runs clusterd.
 func (d *Daemon) asLocal(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		cred, ok := r.Context().Value(web.KeyCred).(*unix.Ucred)
+		cred, ok := r.Context().Value(httpapi.KeyCred).(*unix.Ucred)
 		if !ok || cred.Uid != 0 && int(cred.Uid) != unix.Geteuid() {
 			d.log.Warn("refused a local request", zap.Any("cred", cred))
-			web.WriteError(w, api.Errorf(api.CodeDenied, "run it as root", "the local socket is for root and the user that runs clusterd"))
+			httpapi.WriteError(w, api.Errorf(api.CodeDenied, "run it as root", "the local socket is for root and the user that runs clusterd"))
 			return
 		}
-		h.ServeHTTP(w, web.WithCaller(r, web.Caller{Local: true}))
+		h.ServeHTTP(w, httpapi.WithCaller(r, httpapi.Caller{Local: true}))
 	})
 }

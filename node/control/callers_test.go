@@ -27,16 +27,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/admin"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/restarts"
-	"github.com/blockhouse-san/blockhouse/node/strangers"
-	"github.com/blockhouse-san/blockhouse/node/web"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 var rewriteCallers = flag.Bool("rewrite-callers", false,
@@ -80,14 +79,14 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 		t.Fatal(err)
 	}
 
-	st, err := quorum.Load(t.TempDir())
+	st, err := voters.Load(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := &member{d: &Daemon{clock: clock, standing: st, reg: prometheus.NewRegistry()}, log: zap.NewNop(),
 		id:      identity.Keep(identity.Identity{Node: me}, t.TempDir()),
 		cluster: cluster,
-		guard:   strangers.New(zap.NewNop(), nil, nil),
+		guard:   httpapi.New(zap.NewNop(), nil, nil),
 		files:   callersKeys(t, ca, pki.Node, me),
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "refused"}, []string{"port", "reason"})}
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: cluster, BootID: "b", Log: zap.NewNop()})
@@ -104,7 +103,7 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 }
 
 // alwaysCurrent stands in for Raft, which a member of these tests does not have.
-type alwaysCurrent struct{ host.Host }
+type alwaysCurrent struct{ localnode.Host }
 
 func (alwaysCurrent) Current(context.Context) error { return nil }
 func (alwaysCurrent) CaughtUp() bool                { return true }
@@ -152,14 +151,14 @@ type callersCall struct {
 func (c *callersCall) request(r api.Route, body io.Reader) *http.Request {
 	q := httptest.NewRequest(r.Method, strings.NewReplacer("{", "", "}", "").Replace(r.Path), body)
 	if c.local {
-		return q.WithContext(context.WithValue(q.Context(), web.KeyCaller, web.Caller{Local: true}))
+		return q.WithContext(context.WithValue(q.Context(), httpapi.KeyCaller, httpapi.Caller{Local: true}))
 	}
 	q.TLS = &tls.ConnectionState{}
 	if c.files != nil {
 		q.TLS.PeerCertificates = append(q.TLS.PeerCertificates, c.files.Cert.Leaf, c.files.CA)
 	}
-	q.Header.Set(web.Incarnation, fmt.Sprint(c.inc))
-	q.Header.Set(web.Forwarded, "n1") // any client can set this header
+	q.Header.Set(httpapi.Incarnation, fmt.Sprint(c.inc))
+	q.Header.Set(httpapi.Forwarded, "n1") // any client can set this header
 	return q
 }
 
@@ -215,11 +214,11 @@ func TestCallers(t *testing.T) {
 		var cells []string
 		for _, c := range callers {
 			heard := false
-			rt := web.NewRouter(c.at.letIn)
+			rt := httpapi.NewRouter(c.at.letIn)
 			rt.Handle(r.Pattern(), http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
 				heard = true
-				by := q.Header.Get(web.Forwarded)
-				if r.Method != "GET" && r.Who != api.ForAnyone && by != web.CallerOf(q).ID.Name && by != "" {
+				by := q.Header.Get(httpapi.Forwarded)
+				if r.Method != "GET" && r.Who != api.ForAnyone && by != httpapi.CallerOf(q).ID.Name && by != "" {
 					t.Errorf("%s of %s: passed on by %q", r.Pattern(), c.name, by)
 				}
 			}))
@@ -236,7 +235,7 @@ func TestCallers(t *testing.T) {
 		line(r.Pattern(), cells)
 	}
 
-	for _, q := range link.WorkerRequests {
+	for _, q := range ipc.WorkerRequests {
 		var cells []string
 		for _, c := range callers {
 			ok := c.files != nil && c.files.ID.Role == pki.Node
@@ -248,7 +247,7 @@ func TestCallers(t *testing.T) {
 			}
 			if ok && c.at.mayAsk(c.files.ID.Name, q.Kind) != nil {
 				ok = false
-				_, err := c.at.applyWorkerRequest(t.Context(), c.files.ID.Name, link.Request{Kind: q.Kind})
+				_, err := c.at.applyWorkerRequest(t.Context(), c.files.ID.Name, ipc.Request{Kind: q.Kind})
 				if err == nil {
 					t.Errorf("%s of %s was done", q.Kind, c.name)
 				}
@@ -312,9 +311,9 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
-	rt := web.NewRouter(m.letIn)
-	for path, h := range map[string]web.Handler{joins.PathAdmit: m.joins.Admit, restarts.PathExtend: m.restarts.Extend, admin.PathDrain: m.admin.DrainHandler,
-		joins.PathLeaving: m.joins.Leaving, pathWorker: m.workerSet} {
+	rt := httpapi.NewRouter(m.letIn)
+	for path, h := range map[string]httpapi.Handler{join.PathAdmit: m.joins.Admit, upgrade.PathExtend: m.restarts.Extend, volumes.PathDrain: m.admin.DrainHandler,
+		join.PathLeaving: m.joins.Leaving, pathWorker: m.workerSet} {
 		rt.Handle("POST "+path, h)
 	}
 	rt.Serve(m.nodeRoutes())
@@ -350,7 +349,7 @@ func TestCallersOfWhoKnowsNobody(t *testing.T) {
 	}
 	m.cluster = empty
 	c := callersCall{files: callersKeys(t, ca, pki.Node, "n2"), inc: 1}
-	if _, err := m.letIn(c.request(api.Route{Method: "POST", Path: whereabouts.PathWhere}, nil), api.ForItself); err != nil {
+	if _, err := m.letIn(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil), api.ForItself); err != nil {
 		t.Errorf("to say where it is: %v", err)
 	}
 	_, err = m.letIn(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)
@@ -364,7 +363,7 @@ func TestPasswordsAreForAdministrators(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "w1")
 	r := httptest.NewRequest("GET", api.PathClusterConf+"?secrets=1", nil)
-	r = r.WithContext(context.WithValue(r.Context(), web.KeyCaller, web.Caller{Local: true}))
+	r = r.WithContext(context.WithValue(r.Context(), httpapi.KeyCaller, httpapi.Caller{Local: true}))
 	v, err := m.conf.Export(r)
 	if api.AsError(err).Code != api.CodeDenied || !strings.Contains(err.Error(), "witness") {
 		t.Errorf("%v, %v", v, err)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 )
 
 // A member whose certificate has expired gets a new one for the same key. The expired certificate
@@ -28,11 +28,11 @@ func TestCertifyWhoWasOff(t *testing.T) {
 	if err := ca.Save(pkiDir(m.d.cfg)); err != nil {
 		t.Fatal(err)
 	}
-	rt := web.NewRouter(m.letIn)
+	rt := httpapi.NewRouter(m.letIn)
 	rt.OnLeader = m.onLeader
 	m.keys = newKeys(m)
 	m.keys.Routes(rt)
-	rt.Handle("GET "+pathReadIndex, web.Handler(func(*http.Request) (any, error) { return readIndexReply{}, nil }))
+	rt.Handle("GET "+pathReadIndex, httpapi.Handler(func(*http.Request) (any, error) { return readIndexReply{}, nil }))
 	rt.Serve(m.nodeRoutes())
 
 	old := func(by *pki.CA, name string) *pki.Files {

@@ -4,14 +4,14 @@ import (
 	"context"
 	"sync"
 
-	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // current waits until the local state includes every change that any leader acknowledged before the
 // call. Call it before returning a refusal or an empty result, because a newly elected leader may
 // not have applied the last entries yet.
 func (m *member) current(ctx context.Context) error {
-	return host.NoLeader(m.proofs.wait(ctx, &m.wg, func() error {
+	return localnode.NoLeader(m.proofs.wait(ctx, &m.wg, func() error {
 		pctx, cancel := context.WithTimeout(m.ctx, m.d.cfg.Times().TTL)
 		defer cancel()
 		i, err := m.raft.ReadIndex(pctx)

@@ -26,15 +26,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/access"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/keys"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/strangers"
-	"github.com/blockhouse-san/blockhouse/node/web"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Daemon is the control process. It serves its local socket from the start, even before the node
@@ -50,7 +48,7 @@ type Daemon struct {
 	incarnation uint64
 	reg         *prometheus.Registry
 	events      *events
-	standing    *quorum.File
+	standing    *voters.File
 	suspended   *suspendedStop
 	wasStopped  bool // the previous control process was stopped cleanly
 	// cleared is set once the arbiter has confirmed that this node may continue alone. It is
@@ -97,7 +95,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if err != nil {
 		return err
 	}
-	lock, err := link.Hold(cfg.RunDir, "clusterd", fmt.Sprint(inc))
+	lock, err := ipc.Hold(cfg.RunDir, "clusterd", fmt.Sprint(inc))
 	if err != nil {
 		return fmt.Errorf("clusterd already runs on this node: %w\nnext: systemctl status clusterd", err)
 	}
@@ -113,7 +111,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if d.incarnation, err = nextIncarnation(cfg.DataDir, began); err != nil {
 		return err
 	}
-	if d.standing, err = quorum.Load(cfg.DataDir); err != nil {
+	if d.standing, err = voters.Load(cfg.DataDir); err != nil {
 		return err
 	}
 	//  2. Raise the priority before any timing starts, so that control runs even under load.
@@ -135,7 +133,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return err
 	}
 	defer stopLocal()
-	if err := keys.DestroyLeft(cfg.DataDir); err != nil {
+	if err := identity.DestroyLeft(cfg.DataDir); err != nil {
 		log.Warn("keys of a former cluster are left", zap.Error(err))
 	}
 	//  4. An existing member opens its state. Creating or joining a cluster goes through the API.
@@ -152,7 +150,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 			return err
 		}
 	} else {
-		if err := keys.Destroy(cfg.DataDir); err != nil { // left by an interrupted leave or join
+		if err := identity.Destroy(cfg.DataDir); err != nil { // left by an interrupted leave or join
 			log.Warn("keys of a former cluster are left", zap.Error(err))
 		}
 		log.Info("this node belongs to no cluster", zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
@@ -363,7 +361,7 @@ func (d *Daemon) forget() error {
 		}
 	}
 	// The node no longer belongs to the cluster, so it must not keep keys that grant access to it.
-	err = errors.Join(err, keys.Destroy(aside))
+	err = errors.Join(err, identity.Destroy(aside))
 	d.standing.Forget()
 	return err
 }
@@ -441,14 +439,14 @@ func (d *Daemon) event(kind, text string, data map[string]any) {
 func (d *Daemon) advertised(known string) members.Addresses {
 	own := d.cfg.Listen.Advertise
 	if own == "" {
-		own = host.WithoutPort(d.cfg.Listen.API)
+		own = localnode.WithoutPort(d.cfg.Listen.API)
 	}
 	if own == "" || net.ParseIP(own).IsUnspecified() {
 		has, err := net.InterfaceAddrs()
 		if err != nil {
 			has = nil
 		}
-		own = whereabouts.OwnHost(has, known)
+		own = addrbook.OwnHost(has, known)
 	}
 	at := func(addr string) string {
 		h, p, err := net.SplitHostPort(addr)
@@ -498,7 +496,7 @@ func (d *Daemon) serveLocal() (func(), error) {
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(fmt.Errorf("local socket: %w", err), ln.Close())
 	}
-	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: web.Local, ReadHeaderTimeout: 10 * time.Second,
+	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: httpapi.Local, ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog: zap.NewStdLog(d.log.Named("api"))}
 	done := make(chan struct{})
 	go func() {
@@ -523,7 +521,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		promhttp.HandlerFor(d.reg, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 		return
 	case "/healthz":
-		web.WriteJSON(w, http.StatusOK, map[string]string{"status": "ok"})
+		httpapi.WriteJSON(w, http.StatusOK, map[string]string{"status": "ok"})
 		return
 	case "/readyz":
 		d.readyz(w)
@@ -531,7 +529,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	}
 	m, err := d.asked(r.Context())
 	if err != nil {
-		web.WriteError(w, err)
+		httpapi.WriteError(w, err)
 		return
 	}
 	if m != nil {
@@ -543,19 +541,19 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		route := api.Route{Method: http.MethodPost, Path: path, In: in}
 		mux.Handle(route.Pattern(), d.audit.Around(route, h, access.Origin{Node: d.cfg.Name, Clock: d.clock, Log: d.log}))
 	}
-	audited(api.PathInit, api.Init{}, web.Handler(d.init))
-	audited(api.PathJoin, api.Join{}, web.Handler(d.join))
+	audited(api.PathInit, api.Init{}, httpapi.Handler(d.init))
+	audited(api.PathJoin, api.Join{}, httpapi.Handler(d.join))
 	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(d.restorePlan))
 	audited(api.PathRestore, api.Restore{}, restoreHandler(d.restore))
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
-	mux.Handle("GET "+api.PathStatus, web.Handler(func(*http.Request) (any, error) {
+	mux.Handle("GET "+api.PathStatus, httpapi.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
 			Problems: []api.Problem{{Severity: api.HealthUninit, What: "this node belongs to no cluster", Cause: "it was neither initialised nor joined",
 				Action:  "join a cluster with clusteradm join HOST:PORT (clusteradm token create on a member prints the token), restore one with clusteradm init --restore FILE, or make one",
 				Command: "clusteradm init NAME"}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))
-	mux.Handle("/v1/", web.Handler(func(*http.Request) (any, error) {
+	mux.Handle("/v1/", httpapi.Handler(func(*http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm init NAME, or clusteradm join HOST:PORT", "this node belongs to no cluster")
 	}))
 	mux.ServeHTTP(w, r)
@@ -567,12 +565,12 @@ func (d *Daemon) readyz(w http.ResponseWriter) {
 	select {
 	case <-d.known:
 	default:
-		web.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "starting"})
+		httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "starting"})
 		return
 	}
 	m := d.member()
 	if m == nil {
-		web.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "uninitialised"})
+		httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "uninitialised"})
 		return
 	}
 	m.mu.Lock()
@@ -580,13 +578,13 @@ func (d *Daemon) readyz(w http.ResponseWriter) {
 	m.mu.Unlock()
 	switch {
 	case !ok:
-		web.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "catching up"})
+		httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "catching up"})
 	case lease < d.clock.Now():
-		web.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "no node lease"})
+		httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "no node lease"})
 	case len(m.fencer.Pending().Pending) > 0:
-		web.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "not unfenced"})
+		httpapi.WriteJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "not unfenced"})
 	default:
-		web.WriteJSON(w, http.StatusOK, map[string]string{"status": "ready"})
+		httpapi.WriteJSON(w, http.StatusOK, map[string]string{"status": "ready"})
 	}
 }
 
@@ -596,9 +594,11 @@ func (m *member) listenAPI() error {
 	if err != nil {
 		return fmt.Errorf("listen for the API: %w", err)
 	}
-	m.guard = strangers.New(m.log.Named("api"), m.knowsPeer,
-		func(w http.ResponseWriter, err error) { web.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err)) })
-	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: strangers.Patience,
+	m.guard = httpapi.New(m.log.Named("api"), m.knowsPeer,
+		func(w http.ResponseWriter, err error) {
+			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err))
+		})
+	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: httpapi.Patience,
 		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		// TLS requests a certificate from every client, but the router validates it, so that a
 		// refusal can state the reason.

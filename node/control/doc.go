@@ -3,7 +3,7 @@
 // disks and networks cannot starve Raft (see the measurements in docs/design/decisions.md).
 //
 //	Daemon  owns everything; serves the local API even before the node is a member
-//	member  a node that belongs to a cluster; provides host.Host to the parts
+//	member  a node that belongs to a cluster; provides localnode.Host to the parts
 //	parts   one entry per feature: its handlers, leader tasks and worker request handlers
 //
 // The features ("parts") are in the sibling packages. ARCHITECTURE.md shows their layering.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // events keeps the most recent events and delivers new ones to subscribers. Events are for
@@ -54,7 +54,7 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 	f, ok := w.(http.Flusher)
 	if !ok {
-		web.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection cannot stream"))
+		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection cannot stream"))
 		return
 	}
 	past, c, cancel := e.subscribe()

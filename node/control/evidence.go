@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // pathWorker is the route on which a control process reports which storage worker runs on its node.
@@ -73,15 +73,15 @@ func (m *member) testimony() (q storage.WorkerSet, due, soon bool) {
 
 // workerSet handles a report about a storage worker on the leader.
 func (m *member) workerSet(r *http.Request) (any, error) {
-	q, err := web.Decode[storage.WorkerSet](r)
+	q, err := httpapi.Decode[storage.WorkerSet](r)
 	if err != nil {
 		return nil, err
 	}
-	if err := web.AsItself(r, q.Node); err != nil {
+	if err := httpapi.AsItself(r, q.Node); err != nil {
 		return nil, err
 	}
 	res, err := m.setWorker(r.Context(), q)
-	return web.Done(res, err, "")
+	return httpapi.Done(res, err, "")
 }
 
 func (m *member) setWorker(ctx context.Context, q storage.WorkerSet) (fsm.Result, error) {

@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/jobfile"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // An flock on the file of the pending stop keeps FinishStop and a new control process apart.
@@ -52,7 +52,7 @@ func FinishStop(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		return fmt.Errorf("read %s: %w", f.Name(), err)
 	}
 	// The PID file lets the removal of the package find this process. The stop does not need it.
-	if lock, err := link.Hold(cfg.RunDir, FinishStopWorker, ""); err == nil {
+	if lock, err := ipc.Hold(cfg.RunDir, FinishStopWorker, ""); err == nil {
 		defer lock.Close()
 	}
 	s.report = func(ctx context.Context) error { return s.pending.Stop.Run(ctx, cfg) }
@@ -101,7 +101,7 @@ func (s *finisher) run(ctx context.Context) error {
 				s.log.Info("the stop is complete")
 				return os.Remove(s.file.Name())
 			}
-			if errors.Is(err, joins.ErrStopObsolete) {
+			if errors.Is(err, join.ErrStopObsolete) {
 				return errors.Join(err, os.Remove(s.file.Name()))
 			}
 			if err.Error() != lastErr {
@@ -133,7 +133,7 @@ func (s *finisher) canceled() bool {
 
 // controlRuns reports which control process is alive: the one that deferred the stop, or another one.
 func (s *finisher) controlRuns() (stopping, other bool) {
-	p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, "clusterd"))
+	p, _ := ipc.ReadPID(ipc.PIDFile(s.cfg.RunDir, "clusterd"))
 	alive, same := p.Alive(), p.Incarnation == fmt.Sprint(s.pending.Stop.Stopping.Control)
 	return alive && same, alive && !same
 }
@@ -153,8 +153,8 @@ func (s *finisher) attempt(ctx context.Context) error {
 	s.begun = true
 	// The report states that the workers have ended, but a failed start may have left new ones.
 	var left error
-	for _, kind := range []link.Kind{link.Storage, link.Locks, link.Services} {
-		if p, _ := link.ReadPID(link.PIDFile(s.cfg.RunDir, string(kind))); p.Alive() {
+	for _, kind := range []ipc.Kind{ipc.Storage, ipc.Locks, ipc.Services} {
+		if p, _ := ipc.ReadPID(ipc.PIDFile(s.cfg.RunDir, string(kind))); p.Alive() {
 			left = errors.Join(left, fmt.Errorf("the %s worker still runs", kind), syscall.Kill(p.PID, syscall.SIGTERM))
 		}
 	}

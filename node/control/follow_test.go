@@ -12,8 +12,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/workers"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 )
 
 // A node that was removed while it was down detects that as soon as it has caught up, without a
@@ -71,7 +71,7 @@ func TestWhoWasJustAdmittedLooksAgain(t *testing.T) {
 		t.Fatal(r.Err)
 	}
 	for incarnation, want := range map[uint64]bool{0: true, 1: false} {
-		m := &member{d: &Daemon{}, cluster: c, workers: workers.New(workers.Config{}),
+		m := &member{d: &Daemon{}, cluster: c, workers: supervisor.New(supervisor.Config{}),
 			id: identity.Keep(identity.Identity{Node: "n1", Incarnation: incarnation}, t.TempDir())}
 		if _, _, soon := m.testimony(); soon != want {
 			t.Errorf("incarnation %d on disk, 1 in the log: looks again %v", incarnation, soon)

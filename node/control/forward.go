@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // forwarder sends the requests of this node's workers to the leader. When a node is lost, hundreds
@@ -22,20 +22,20 @@ type forwarder struct {
 }
 
 type forwarded struct {
-	link.Request
+	ipc.Request
 	done  chan struct{}
-	reply link.Reply
+	reply ipc.Reply
 	err   error
 }
 
 // forward submits a request and returns the Raft log index of its change. After any error other
 // than a refusal by the leader, the change may or may not have been applied.
-func (f *forwarder) forward(ctx context.Context, r link.Request) (uint64, error) {
+func (f *forwarder) forward(ctx context.Context, r ipc.Request) (uint64, error) {
 	if _, us := f.m.leaderPeer(); us {
 		return f.m.applyWorkerRequest(ctx, f.m.identity().Node, r)
 	}
 	q := &forwarded{Request: r, done: make(chan struct{})}
-	if r.Kind != link.VolumeCAS { // not batched, because other kinds may block on the leader for long
+	if r.Kind != ipc.VolumeCAS { // not batched, because other kinds may block on the leader for long
 		f.send(ctx, []*forwarded{q})
 	} else {
 		f.mu.Lock()
@@ -74,7 +74,7 @@ func (f *forwarder) run() {
 }
 
 func (f *forwarder) send(ctx context.Context, list []*forwarded) {
-	body := make([]link.Request, len(list))
+	body := make([]ipc.Request, len(list))
 	for i, q := range list {
 		body[i] = q.Request
 	}
@@ -92,7 +92,7 @@ func (f *forwarder) send(ctx context.Context, list []*forwarded) {
 
 // post sends a batch to the leader. It gives up when the leadership changes, because a leader that
 // has lost power never responds and its successor can.
-func (f *forwarder) post(ctx context.Context, body []link.Request) ([]link.Reply, error) {
+func (f *forwarder) post(ctx context.Context, body []ipc.Request) ([]ipc.Reply, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	_, changed := f.m.raft.Leadership()
@@ -107,24 +107,24 @@ func (f *forwarder) post(ctx context.Context, body []link.Request) ([]link.Reply
 		case <-ctx.Done():
 		}
 	}()
-	return api.Post[[]link.Reply](ctx, f.m.client(p), pathWorkerRequest, body)
+	return api.Post[[]ipc.Reply](ctx, f.m.client(p), pathWorkerRequest, body)
 }
 
 // workerRequested applies the requests of another node's workers concurrently.
 func (m *member) workerRequested(r *http.Request) (any, error) {
-	list, err := web.Decode[[]link.Request](r)
+	list, err := httpapi.Decode[[]ipc.Request](r)
 	if err != nil {
 		return nil, err
 	}
-	c := web.CallerOf(r)
-	replies := make([]link.Reply, len(list))
+	c := httpapi.CallerOf(r)
+	replies := make([]ipc.Reply, len(list))
 	var wg sync.WaitGroup
 	for i, q := range list {
 		wg.Go(func() {
 			idx, err := m.applyWorkerRequest(r.Context(), c.ID.Name, q)
-			replies[i] = link.Reply{Seq: q.Seq, Index: idx}
+			replies[i] = ipc.Reply{Seq: q.Seq, Index: idx}
 			if err != nil {
-				e := web.Error(err)
+				e := httpapi.Error(err)
 				replies[i].Error, replies[i].Code = e.Message, string(e.Code)
 			}
 		})
@@ -135,12 +135,12 @@ func (m *member) workerRequested(r *http.Request) (any, error) {
 
 // mayAsk returns an error unless the workers of node may make a request of the given kind.
 func (m *member) mayAsk(node, kind string) error {
-	q, ok := link.FindRequest(kind)
+	q, ok := ipc.FindRequest(kind)
 	if !ok {
 		return api.Errorf(api.CodeUsage, "", "unknown request %s: upgrade clusterd on the leader", kind)
 	}
 	rec, _, known := m.holder(node)
-	role := map[link.Kind]bool{link.Storage: rec.Roles.Storage, link.Locks: rec.Roles.Host, link.Services: rec.Roles.Host}
+	role := map[ipc.Kind]bool{ipc.Storage: rec.Roles.Storage, ipc.Locks: rec.Roles.Host, ipc.Services: rec.Roles.Host}
 
 	switch {
 	case !known:
@@ -155,7 +155,7 @@ func (m *member) mayAsk(node, kind string) error {
 
 // applyWorkerRequest handles a worker's request on the leader by passing it to the part that is
 // registered for its kind.
-func (m *member) applyWorkerRequest(ctx context.Context, from string, q link.Request) (uint64, error) {
+func (m *member) applyWorkerRequest(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	if err := m.mayAsk(from, q.Kind); err != nil {
 		return 0, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
 
 // The first node of a cluster gets its first lease before the cluster format is activated. Anything

@@ -6,13 +6,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/status"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // routes returns the /v1 router of a member, with the handlers of all parts and of the node itself.
-func (m *member) routes() *web.Router {
-	mux := web.NewRouter(m.letIn)
+func (m *member) routes() *httpapi.Router {
+	mux := httpapi.NewRouter(m.letIn)
 	mux.OnLeader, mux.Guard = m.onLeader, m.access
 	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.picture(r.Context()), err) }
 	for _, p := range m.parts() {
@@ -22,8 +22,8 @@ func (m *member) routes() *web.Router {
 	}
 	mux.Read(api.PathStatus, func(r *http.Request) (any, error) { return m.status(r.Context()), nil })
 	mux.HandleFunc("GET "+api.PathEvents, m.d.events.serve)
-	mux.Handle("POST "+api.PathInit, web.Handler(m.alreadyMember))
-	mux.Handle("POST "+api.PathJoin, web.Handler(m.alreadyMember))
+	mux.Handle("POST "+api.PathInit, httpapi.Handler(m.alreadyMember))
+	mux.Handle("POST "+api.PathJoin, httpapi.Handler(m.alreadyMember))
 
 	// Routes between nodes.
 	mux.Change("GET "+pathReadIndex, m.readIndexHandler)
@@ -31,7 +31,7 @@ func (m *member) routes() *web.Router {
 	mux.Change("POST "+pathWorker, m.workerSet)
 
 	// The local socket also serves these routes before the node is a member.
-	mux.Handle("GET /healthz", web.Handler(healthz))
+	mux.Handle("GET /healthz", httpapi.Handler(healthz))
 	mux.Handle("GET /metrics", promhttp.HandlerFor(m.d.reg, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) { m.d.readyz(w) })
 

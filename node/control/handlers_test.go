@@ -6,7 +6,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/status"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // A node that has just started and has no quorum must not report that a volume does not exist.

@@ -7,20 +7,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// hosted adapts a member to the host.Host interface that its parts use.
+// hosted adapts a member to the localnode.Host interface that its parts use.
 type hosted struct{ m *member }
 
-// newBase returns the host.Base from which the parts of m are built.
-func newBase(m *member) host.Base {
-	return host.Base{Host: hosted{m}, Config: m.d.cfg, Clock: m.d.clock, Log: m.log}
+// newBase returns the localnode.Base from which the parts of m are built.
+func newBase(m *member) localnode.Base {
+	return localnode.Base{Host: hosted{m}, Config: m.d.cfg, Clock: m.d.clock, Log: m.log}
 }
 
-func (h hosted) Self() host.Self {
+func (h hosted) Self() localnode.Self {
 	id := h.m.identity()
-	return host.Self{Node: id.Node, Incarnation: id.Incarnation, Cluster: id.UUID}
+	return localnode.Self{Node: id.Node, Incarnation: id.Incarnation, Cluster: id.UUID}
 }
 
 func (h hosted) Cluster() *machines.Cluster { return h.m.cluster }
@@ -36,9 +36,9 @@ func (h hosted) Current(ctx context.Context) error {
 	return h.m.catchUpOnce(ctx)
 }
 
-func (h hosted) Leader() (host.Peer, bool)                    { return h.m.leaderPeer() }
-func (h hosted) Peers() []host.Peer                           { return h.m.where.Peers() }
-func (h hosted) Client(p host.Peer) *api.Client               { return h.m.client(p) }
+func (h hosted) Leader() (localnode.Peer, bool)               { return h.m.leaderPeer() }
+func (h hosted) Peers() []localnode.Peer                      { return h.m.where.Peers() }
+func (h hosted) Client(p localnode.Peer) *api.Client          { return h.m.client(p) }
 func (h hosted) CaughtUp() bool                               { return h.m.isCaughtUp() }
 func (h hosted) LeaseLeft() time.Duration                     { return h.m.leaseLeft() }
 func (h hosted) Go(f func())                                  { h.m.wg.Go(f) }

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/node/host"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-type peer = host.Peer
+type peer = localnode.Peer
 
 // nextIncarnation allocates and saves the incarnation number of this control process. The caller
 // holds the node's lock file, so a later process always gets a higher number. The number is

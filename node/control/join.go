@@ -19,11 +19,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/kernel"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
 // clusterRE matches a valid cluster name. The name must be valid before the colon of a lock table
@@ -33,7 +33,7 @@ var clusterRE = regexp.MustCompile(`^[a-z0-9][a-z0-9_-]{0,31}$`)
 
 // init creates a new cluster with this node as its first member.
 func (d *Daemon) init(r *http.Request) (any, error) {
-	q, err := web.Decode[api.Init](r)
+	q, err := httpapi.Decode[api.Init](r)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 
 // firstLease waits until this node holds a lease, which shows that its membership is established.
 func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, error) {
-	ctx, cancel := context.WithTimeout(ctx, web.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	for {
 		m.mu.Lock()
@@ -118,12 +118,12 @@ func (d *Daemon) clearLeftovers() error {
 			return fmt.Errorf("clear an unfinished set-up: %w", err)
 		}
 	}
-	return d.standing.Update(func(s *quorum.Standing) { *s = quorum.Standing{} })
+	return d.standing.Update(func(s *voters.Standing) { *s = voters.Standing{} })
 }
 
 // join makes this node a member of an existing cluster.
 func (d *Daemon) join(r *http.Request) (any, error) {
-	q, err := web.Decode[api.Join](r)
+	q, err := httpapi.Decode[api.Join](r)
 	if err != nil {
 		return nil, err
 	}
@@ -138,20 +138,20 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), web.Timeout)
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 	defer cancel()
 	var ca *x509.Certificate
-	req := joins.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr), Node: d.newNode()}
+	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr), Node: d.newNode()}
 	// The cluster's targets are not known yet, so they are recognized by their disks.
-	if req.Clean, err = kernel.ProveGone(d.cfg, d.bootID, nil); err != nil {
+	if req.Clean, err = kernelstate.ProveGone(d.cfg, d.bootID, nil); err != nil {
 		d.log.Info("cannot prove that nothing of an earlier membership is left", zap.Error(err))
-		req.Clean = kernel.Proof{}
+		req.Clean = kernelstate.Proof{}
 	}
 	c := api.DialTLS(q.Address, tok.JoinTLS(d.clock.Wall, func(c *x509.Certificate) { ca = c }))
 	defer c.Close()
-	rep, err := api.Post[joins.Reply](ctx, c, joins.PathJoin, req)
+	rep, err := api.Post[join.Reply](ctx, c, join.PathJoin, req)
 	for broken := 0; err != nil; {
-		again := joins.Retryable(err)
+		again := join.Retryable(err)
 		if ca != nil && api.AsError(err).Code == api.CodeUnreachable { // a member was reached, but is overloaded
 			broken++
 			again = broken < 5
@@ -159,7 +159,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 		if !again || d.clock.Sleep(ctx, 300*time.Millisecond) != nil {
 			break
 		}
-		rep, err = api.Post[joins.Reply](ctx, c, joins.PathJoin, req) // the same request ID makes it the same join
+		rep, err = api.Post[join.Reply](ctx, c, join.PathJoin, req) // the same request ID makes it the same join
 	}
 	if err != nil {
 		return nil, err
@@ -177,7 +177,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	if err := pki.SaveFiles(pkiDir(d.cfg), []byte(rep.Cert), key, caPEM); err != nil {
 		return nil, err
 	}
-	if err := d.standing.Update(func(s *quorum.Standing) { s.Incarnation = rep.Life }); err != nil {
+	if err := d.standing.Update(func(s *voters.Standing) { s.Incarnation = rep.Life }); err != nil {
 		return nil, err
 	}
 	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation, GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers}

@@ -10,7 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
-	"github.com/blockhouse-san/blockhouse/node/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
 
 // found records the first member of a new cluster exactly once, even if that node crashed between

@@ -15,13 +15,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/host/hosttest"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/leader"
-	"github.com/blockhouse-san/blockhouse/node/lease"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // soleVoter returns a member that is the leader and only voter of a new Raft log. The nodes in
@@ -39,7 +39,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	clock, dir := env.NewManual(env.Boot(time.Hour)), t.TempDir()
 	m := lead(t, dir, clock)
 	m.populate(t, "n2")
-	volume := hosttest.Volume(t, m.raft, "n1")
+	volume := localnodetest.Volume(t, m.raft, "n1")
 	var wg sync.WaitGroup
 	for range 16 {
 		wg.Go(func() {
@@ -52,8 +52,8 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	}
 	wg.Wait()
 	rec, _, _ := m.record("n2")
-	res, err := m.leader.Evict(t.Context(), host.MemberOf(&rec), "silent")
-	eviction, err := web.Value[members.Eviction](res, err)
+	res, err := m.leader.Evict(t.Context(), localnode.MemberOf(&rec), "silent")
+	eviction, err := httpapi.Value[members.Eviction](res, err)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,11 +73,11 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 			return nil
 		},
 		"the ack of a cut": func(m *member) error {
-			ack, err := json.Marshal(link.CutAcked{Victim: "n2", Epoch: eviction.Epoch, Volumes: []string{volume}})
+			ack, err := json.Marshal(ipc.CutAcked{Victim: "n2", Epoch: eviction.Epoch, Volumes: []string{volume}})
 			if err != nil {
 				return err
 			}
-			if _, err := m.fences.Acked(t.Context(), "n1", link.Request{Kind: link.CutAck, Body: ack}); err != nil {
+			if _, err := m.fences.Acked(t.Context(), "n1", ipc.Request{Kind: ipc.CutAck, Body: ack}); err != nil {
 				return err
 			}
 			var open []fencing.Open
@@ -101,7 +101,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 // lead opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the leader.
 func lead(t *testing.T, dir string, clock env.Clock) *member {
 	t.Helper()
-	h := hosttest.Lead(t, dir, clock)
+	h := localnodetest.Lead(t, dir, clock)
 	m := &member{d: &Daemon{clock: clock, events: newEvents()}, id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(), cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
 	m.ctx = t.Context()
 	m.table.Lead()
@@ -113,6 +113,8 @@ func lead(t *testing.T, dir string, clock env.Clock) *member {
 	return m
 }
 
-func (m *member) populate(t *testing.T, others ...string) { hosttest.Populate(t, m.raft, others...) }
+func (m *member) populate(t *testing.T, others ...string) {
+	localnodetest.Populate(t, m.raft, others...)
+}
 
-func (m *member) must(t *testing.T, c fsm.Command) { hosttest.Must(t, m.raft, c) }
+func (m *member) must(t *testing.T, c fsm.Command) { localnodetest.Must(t, m.raft, c) }

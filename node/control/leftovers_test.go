@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/config"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
 // The fence promises that a node's target made in its former cluster must not carry over to the
 // next cluster. Epochs start over there, so the target would never serve.
 func TestPromisesOfAnotherClusterAreCleared(t *testing.T) {
 	dir := t.TempDir()
-	st, err := quorum.Load(dir)
+	st, err := voters.Load(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -33,33 +33,29 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/access"
-	"github.com/blockhouse-san/blockhouse/node/accounts"
-	"github.com/blockhouse-san/blockhouse/node/admin"
-	"github.com/blockhouse-san/blockhouse/node/cmanconf"
-	"github.com/blockhouse-san/blockhouse/node/fencer"
-	"github.com/blockhouse-san/blockhouse/node/fences"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/kernel"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/leader"
-	"github.com/blockhouse-san/blockhouse/node/lease"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/part"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/reach"
-	"github.com/blockhouse-san/blockhouse/node/restarts"
-	"github.com/blockhouse-san/blockhouse/node/selffence"
-	"github.com/blockhouse-san/blockhouse/node/sessions"
-	"github.com/blockhouse-san/blockhouse/node/strangers"
-	"github.com/blockhouse-san/blockhouse/node/votes"
-	"github.com/blockhouse-san/blockhouse/node/web"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
-	"github.com/blockhouse-san/blockhouse/node/workers"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/netcheck"
+	"github.com/blockhouse-san/blockhouse/node/core/selffence"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
+	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/targets"
+	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+	svcsupervisor "github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // member holds everything that depends on the node's identity in a cluster. It is opened once, and
@@ -73,28 +69,28 @@ type member struct {
 	cluster   *machines.Cluster
 	mux       *raftlog.Mux
 	raft      *raftlog.Node
-	workers   *workers.Workers
+	workers   *supervisor.Workers
 	room      atomic.Pointer[lease.Room]
 	granter   *lease.Granter
-	fencer    *fencer.Fencer
+	fencer    *fencing.Fencer
 	end       *selffence.Fence // self-fencing of this node
-	disk      *quorum.Disk
+	disk      *voters.Disk
 	table     *lease.Table
-	base      host.Base // for parts
+	base      localnode.Base // for parts
 	leader    *leader.Leader
-	admin     *admin.Admin
-	accounts  *accounts.Accounts
-	sessions  *sessions.Sessions
-	fences    *fences.Fences
-	joins     *joins.Joins
-	where     *whereabouts.Whereabouts
-	reach     *reach.Reach
-	halves    *halves.Halves
-	voting    *votes.Votes
+	admin     *volumes.Admin
+	accounts  *targets.Accounts
+	sessions  *targets.Sessions
+	fences    *fencing.Fences
+	joins     *join.Joins
+	where     *addrbook.Whereabouts
+	reach     *netcheck.Reach
+	halves    *quorum.Halves
+	voting    *quorum.Votes
 	conf      *cmanconf.Conf
-	restarts  *restarts.Restarts
-	nouns     []part.Part            // the parts that depend only on part.Needs
-	answers   map[string]part.Answer // handlers of worker requests, by kind
+	restarts  *upgrade.Restarts
+	nouns     []feature.Part            // the parts that depend only on feature.Needs
+	answers   map[string]feature.Answer // handlers of worker requests, by kind
 	proofs    proofs
 	evicted   evictedLeases
 	restored  verdicts
@@ -102,8 +98,8 @@ type member struct {
 	rules     detect.Config
 	access    *access.Access
 	apiSrv    *http.Server
-	guard     *strangers.Guard // protects the API port
-	handler   http.Handler     // serves /v1 on the socket and the port
+	guard     *httpapi.Guard // protects the API port
+	handler   http.Handler   // serves /v1 on the socket and the port
 	refused   *prometheus.CounterVec
 	eventKick chan struct{} // a worker has reported something new
 	kick      func()        // renews the lease immediately
@@ -114,9 +110,9 @@ type member struct {
 	gone     chan struct{} // closed when this node is no longer a member
 	caughtUp chan struct{} // closed when mu.caughtUp is set
 	again    chan struct{} // closed to reopen the member on another Raft log
-	newer    halves.News
+	newer    quorum.News
 	shut     bool // Raft is opened read-only
-	votes    *quorum.Votes
+	votes    *voters.Votes
 	admitMu  sync.Mutex
 	keyGot   chan struct{} // the sealing key arrived; the workers need it
 	ring     chan struct{} // the gossip keys changed (Identity.Ring)
@@ -153,19 +149,19 @@ func (m *member) advertised() members.Addresses { return m.d.advertised(m.identi
 
 // record returns the record of a member for the lease granter. The stamp's index is that of the
 // last change to members or fences. A gate opens only on a state that has reached this index.
-func (m *member) record(node string) (rec members.Record, stamp link.Stamp, known bool) {
+func (m *member) record(node string) (rec members.Record, stamp ipc.Stamp, known bool) {
 	idx := max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence))
 	m.cluster.Read(func(v machines.View) {
 		rec, known = v.Members.Get(node)
 		_, _, epoch, view := v.Members.Cluster()
-		stamp = link.Stamp{Index: idx, View: view, Epoch: epoch}
+		stamp = ipc.Stamp{Index: idx, View: view, Epoch: epoch}
 	})
 	return rec, stamp, known
 }
 
 // holder is like record, for a node that requests a lease. If the Raft log was recovered without
 // that node, holder reports it as evicted even before the eviction is committed.
-func (m *member) holder(node string) (members.Record, link.Stamp, bool) {
+func (m *member) holder(node string) (members.Record, ipc.Stamp, bool) {
 	rec, stamp, known := m.record(node)
 	if m.d.standing.Rival(node) {
 		rec.Status = members.Evicted
@@ -248,9 +244,9 @@ func (m *member) client(p peer) *api.Client {
 	}
 	c := api.DialTLS(p.API, m.files.ClientTLS(m.d.clock.Wall, pki.Want{Role: pki.Node, Name: p.Name,
 		Former: pki.NamesFunc(func(id pki.Identity) bool { return raftlog.Former(m.cluster, id) })}))
-	c.SetHeader(web.Incarnation, fmt.Sprint(inc))
-	c.SetHeader(web.Forwarded, m.identity().Node)
-	c.SetHeader(web.Life, fmt.Sprint(m.mux.Life()))
+	c.SetHeader(httpapi.Incarnation, fmt.Sprint(inc))
+	c.SetHeader(httpapi.Forwarded, m.identity().Node)
+	c.SetHeader(httpapi.Life, fmt.Sprint(m.mux.Life()))
 	m.mu.clients[key] = c
 	return c
 }
@@ -263,7 +259,7 @@ func (m *member) client(p peer) *api.Client {
 // A read is abandoned after two lease periods without a response. By then the peer is no longer the
 // leader, and this node can serve the read itself.
 func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bool) (bool, error) {
-	body, ok := r.Context().Value(web.KeyBody).([]byte)
+	body, ok := r.Context().Value(httpapi.KeyBody).([]byte)
 	if !ok {
 		return false, nil
 	}
@@ -287,7 +283,7 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		err = client.Do(ctx, r.Method, path, in, &out)
 	}
 	if err == nil {
-		web.WriteJSON(w, http.StatusOK, out)
+		httpapi.WriteJSON(w, http.StatusOK, out)
 		return true, nil
 	}
 	if read && ctx.Err() != nil {
@@ -299,20 +295,20 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 	case e.Code == api.CodeDenied && e.Reason == "" && m.leaseLeft() <= 0:
 		return false, err
 	}
-	web.WriteError(w, err)
+	httpapi.WriteError(w, err)
 	return true, nil
 }
 
 // apply replicates a command through Raft. It fails on a follower, so handlers run on the leader.
 func (m *member) apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
 	res, err := m.raft.Apply(ctx, c)
-	return res, host.NoLeader(err)
+	return res, localnode.NoLeader(err)
 }
 
 // catchUp requests a read index until the local state has reached one. Only then does it publish
 // state to the workers, because the state that Raft restored at startup may be stale (SAFETY §2).
 func (m *member) catchUp(ctx context.Context) {
-	if fault.Off(fault.ControlCatchesUp) {
+	if mutation.Off(mutation.ControlCatchesUp) {
 		m.wg.Go(func() { m.publish(ctx) })
 	}
 	for ctx.Err() == nil {
@@ -331,7 +327,7 @@ func (m *member) catchUp(ctx context.Context) {
 	close(m.caughtUp)
 	m.mu.Unlock()
 	m.log.Info("caught up with the leader", zap.Uint64("index", m.cluster.Index()))
-	if !fault.Off(fault.ControlCatchesUp) {
+	if !mutation.Off(mutation.ControlCatchesUp) {
 		m.publish(ctx)
 	}
 }
@@ -372,7 +368,7 @@ func (m *member) readIndexHandler(r *http.Request) (any, error) {
 // changed. It runs until ctx is canceled.
 func (m *member) publish(ctx context.Context) {
 	var last pictureAt
-	var sent link.State
+	var sent ipc.State
 	var enc fsmstorage.Encoder
 	var began env.Boot
 	for {
@@ -382,7 +378,7 @@ func (m *member) publish(ctx context.Context) {
 			began = m.d.clock.Now()
 			// Reuse the sections that have not changed since the last state, because a PERSISTENT
 			// RESERVE OUT waits for this step.
-			var keepStorage, keepReserved *link.State
+			var keepStorage, keepReserved *ipc.State
 			if len(sent.Storage) > 0 && mod.restores == last.restores && last.storage == mod.storage {
 				keepStorage = &sent
 			}
@@ -432,12 +428,12 @@ func (m *member) pictureAt(restores uint64) pictureAt {
 // workerState builds the state for the workers from the cluster state at one index. If storage or
 // reserved is not nil, it is an earlier state in which that section is known to be unchanged, and
 // the section is reused.
-func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *link.State) (s link.State, err error) {
+func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.State) (s ipc.State, err error) {
 	id := m.identity()
 	var st *fsmstorage.State
 	m.cluster.Read(func(v machines.View) {
 		ms := v.Members.State()
-		s = link.State{Stamp: link.Stamp{Index: v.Index, View: ms.View, Epoch: ms.Epoch}, Node: id.Node,
+		s = ipc.State{Stamp: ipc.Stamp{Index: v.Index, View: ms.View, Epoch: ms.Epoch}, Node: id.Node,
 			Cluster: ms.Name, UUID: ms.UUID, Format: v.Settings.Format(), SealingKey: id.ClusterKey}
 		if id.Next != nil || id.Old != nil { // a key rotation is in progress
 			if k := id.Sealing(keyring.Wanted(v)); len(k) > 0 {
@@ -492,7 +488,7 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	m.d.suspended.cancel(m.log)
 	m.witness.Look(g.Ask)
 	m.raft.Learn(g.Logs)
-	if m.joins.HasStopped() || m.cluster.Index() < g.Stamp.Index && !fault.Off(fault.GateWaitsForState) {
+	if m.joins.HasStopped() || m.cluster.Index() < g.Stamp.Index && !mutation.Off(mutation.GateWaitsForState) {
 		return // by the next renewal, if any, the index will have been applied
 	}
 	m.mu.Lock()
@@ -509,7 +505,7 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	}
 	m.mu.Unlock()
 	if ok {
-		m.workers.SetLease(link.Lease{Stamp: g.Stamp, End: end})
+		m.workers.SetLease(ipc.Lease{Stamp: g.Stamp, End: end})
 	}
 }
 
@@ -536,7 +532,7 @@ func (m *member) follow(ctx context.Context) {
 			}
 			for _, r := range ms.List() {
 				if r.Name != id.Node && r.Status != members.Left {
-					peers = append(peers, host.PeerOf(r.Name, r.Addresses))
+					peers = append(peers, localnode.PeerOf(r.Name, r.Addresses))
 				}
 			}
 		})
@@ -647,7 +643,7 @@ func (m *member) renewal() lease.Renewal {
 	r.SelfFence, _ = m.end.State()
 	r.Clock = m.d.clock.Wall().Unix()
 	r.Unreached, r.Keys = m.reach.Unreached(), m.keys.Said()
-	r.Mounts, r.Addresses = kernel.Mounts("/"), m.advertised()
+	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {
 			continue
@@ -678,7 +674,7 @@ func (m *member) heard(r lease.Renewal) bool {
 	return ok
 }
 
-func (m *member) workerStatus(k link.Kind) api.Worker {
+func (m *member) workerStatus(k ipc.Kind) api.Worker {
 	w := api.Worker{Kind: string(k), State: "down"}
 	rep, ok := m.workers.Report(k)
 	if !ok || !rep.Connected {
@@ -688,12 +684,12 @@ func (m *member) workerStatus(k link.Kind) api.Worker {
 	if w.State == "" {
 		w.State = "starting"
 	}
-	if k == link.Storage {
+	if k == ipc.Storage {
 		if d, ok := m.workers.Storage(); ok {
 			w.Index, w.Error, w.Portals = d.Applied, d.Error, d.Portals
 		}
 	}
-	w.Cgroups = k == link.Services && hold.Cgroups()
+	w.Cgroups = k == ipc.Services && svcsupervisor.Cgroups()
 	w.Started = m.d.startedAt(rep.Start)
 	return w
 }
@@ -702,14 +698,14 @@ func (m *member) workerStatus(k link.Kind) api.Worker {
 // leader can serve a read, this node serves it and marks the result as stale.
 func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), web.TimeoutOf(r))
+		ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
 		defer cancel()
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, web.MaxBody))
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxBody))
 		if err != nil {
-			web.WriteError(w, api.Errorf(api.CodeUsage, "", "read the request: %v", err))
+			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "read the request: %v", err))
 			return
 		}
-		ctx = context.WithValue(ctx, web.KeyBody, body)
+		ctx = context.WithValue(ctx, httpapi.KeyBody, body)
 		r = r.WithContext(ctx)
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		var refused error // why the leader rejects this node's requests
@@ -718,17 +714,17 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 			p, us := m.leaderPeer()
 			if us && !read {
 				if r, err := m.authorizeChange(r); err != nil {
-					web.WriteError(w, err)
+					httpapi.WriteError(w, err)
 				} else {
 					h.ServeHTTP(w, r)
 				}
 				return
 			}
-			if us || read && r.Header.Get(web.Forwarded) != "" {
+			if us || read && r.Header.Get(httpapi.Forwarded) != "" {
 				h.ServeHTTP(w, r)
 				return
 			}
-			if p.API != "" && p.Name != m.identity().Node && r.Header.Get(web.Forwarded) == "" {
+			if p.API != "" && p.Name != m.identity().Node && r.Header.Get(httpapi.Forwarded) == "" {
 				began := m.d.clock.Now()
 				var done bool
 				if done, refused = m.forward(w, r, p, read); done {
@@ -747,15 +743,15 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 			// retry.
 			if !read && waited > 6*m.d.cfg.Times().Heartbeat {
 				if refused != nil {
-					web.WriteError(w, refused)
+					httpapi.WriteError(w, refused)
 					return
 				}
-				web.WriteError(w, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
+				httpapi.WriteError(w, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
 					"there is no quorum: nothing may be changed; %d voters are needed", len(m.raft.Configuration().Voters())/2+1))
 				return
 			}
 			if m.d.clock.Sleep(ctx, pause) != nil {
-				web.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show", "no leader answered in time"))
+				httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show", "no leader answered in time"))
 				return
 			}
 		}
@@ -763,9 +759,9 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 }
 
 // workerRequest handles a worker's request to change the cluster state.
-func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request) link.Reply {
-	rep := link.Reply{Seq: r.Seq}
-	if q, ok := link.FindRequest(r.Kind); !ok || q.Worker != k {
+func (m *member) workerRequest(ctx context.Context, k ipc.Kind, r ipc.Request) ipc.Reply {
+	rep := ipc.Reply{Seq: r.Seq}
+	if q, ok := ipc.FindRequest(r.Kind); !ok || q.Worker != k {
 		rep.Error = "unknown request " + r.Kind
 		return rep
 	}
@@ -775,7 +771,7 @@ func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request)
 			rep.Index = idx
 			return rep
 		}
-		e := web.Error(err)
+		e := httpapi.Error(err)
 		switch {
 		case slices.Contains([]api.Code{api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable, api.CodeInternal}, e.Code),
 			e.Code == api.CodeDenied && m.leaseLeft() <= 0: // not readmitted yet
@@ -791,7 +787,7 @@ func (m *member) workerRequest(ctx context.Context, k link.Kind, r link.Request)
 
 // workerCommand returns the command that starts a worker. The worker writes its output to this
 // process's standard error.
-func (d *Daemon) workerCommand(k link.Kind) *exec.Cmd {
+func (d *Daemon) workerCommand(k ipc.Kind) *exec.Cmd {
 	cmd := exec.Command(d.exe, "worker", string(k), "--config", d.cfgPath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	// The systemd notification socket belongs to the control process. A worker may outlive that

@@ -18,18 +18,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/fencer"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/keys"
-	"github.com/blockhouse-san/blockhouse/node/leader"
-	"github.com/blockhouse-san/blockhouse/node/lease"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/selffence"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
-	"github.com/blockhouse-san/blockhouse/node/workers"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/selffence"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // openMember starts the components of a member in dependency order. member.close stops them in
@@ -90,7 +89,7 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 // newMember returns a member with only the components that have no dependencies.
 func newMember(d *Daemon, id identity.Identity) *member {
 	m := &member{d: d, id: identity.Keep(id, d.cfg.DataDir), log: d.log.With(zap.String("node", id.Node)),
-		gone: make(chan struct{}), caughtUp: make(chan struct{}), again: make(chan struct{}), newer: make(halves.News, 1),
+		gone: make(chan struct{}), caughtUp: make(chan struct{}), again: make(chan struct{}), newer: make(quorum.News, 1),
 		keyGot: make(chan struct{}, 1), ring: make(chan struct{}, 1), eventKick: make(chan struct{}, 1)}
 	m.mu.clients = map[string]*api.Client{}
 	m.mu.apart = d.standing.Get().Other != nil
@@ -104,8 +103,8 @@ func newMember(d *Daemon, id identity.Identity) *member {
 	return m
 }
 
-func newWhereabouts(m *member) *whereabouts.Whereabouts {
-	return &whereabouts.Whereabouts{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
+func newWhereabouts(m *member) *addrbook.Whereabouts {
+	return &addrbook.Whereabouts{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
 		Doubled: func(n string) bool { return m.joins.Doubled(n) }, Renew: func() { m.kick() }}
 }
 
@@ -116,7 +115,7 @@ func (m *member) openKeys() (err error) {
 		return fmt.Errorf("load keys: %w", err)
 	}
 	m.keys = newKeys(m)
-	if !keys.HasAuthority(m.d.cfg.DataDir) {
+	if !identity.HasAuthority(m.d.cfg.DataDir) {
 		return nil
 	}
 	if err := m.keys.RenewCertificate(context.Background()); err != nil {
@@ -164,12 +163,12 @@ func (m *member) makeLeases() *lease.Renewer {
 func (m *member) makeOwn(agents *agent.Runner) {
 	d, id := m.d, m.identity()
 	m.changes = &forwarder{m: m}
-	m.workers = workers.New(workers.Config{Hello: link.ControlHello{Incarnation: d.incarnation, Node: id.Node, Cluster: id.UUID, PID: os.Getpid()},
-		Kinds: workers.Of(d.cfg.Roles), RunDir: d.cfg.RunDir, Command: d.workerCommand, Request: m.workerRequest,
+	m.workers = supervisor.New(supervisor.Config{Hello: ipc.ControlHello{Incarnation: d.incarnation, Node: id.Node, Cluster: id.UUID, PID: os.Getpid()},
+		Kinds: supervisor.Of(d.cfg.Roles), RunDir: d.cfg.RunDir, Command: d.workerCommand, Request: m.workerRequest,
 		Changed: m.workersChanged, Clock: d.clock, Log: m.log})
-	m.fencer = &fencer.Fencer{Base: m.base, Agents: agents, SealingKey: m.keys.SealingKey}
-	m.disk = quorum.NewDisk(m.base, d.bootID)
-	m.votes = &quorum.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,
+	m.fencer = &fencing.Fencer{Base: m.base, Agents: agents, SealingKey: m.keys.SealingKey}
+	m.disk = voters.NewDisk(m.base, d.bootID)
+	m.votes = &voters.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,
 		SealingKey: m.keys.SealingKey, Renew: m.workersChanged}
 	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
 		Sight: m.disk.Sight, CanFence: m.fencer.Ready,

@@ -7,56 +7,53 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/access"
-	"github.com/blockhouse-san/blockhouse/node/accounts"
-	"github.com/blockhouse-san/blockhouse/node/admin"
-	"github.com/blockhouse-san/blockhouse/node/cmanconf"
-	"github.com/blockhouse-san/blockhouse/node/disks"
-	"github.com/blockhouse-san/blockhouse/node/fences"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/leader"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/lockspaces"
-	"github.com/blockhouse-san/blockhouse/node/nameserver"
-	"github.com/blockhouse-san/blockhouse/node/part"
-	"github.com/blockhouse-san/blockhouse/node/reach"
-	"github.com/blockhouse-san/blockhouse/node/restarts"
-	"github.com/blockhouse-san/blockhouse/node/services"
-	"github.com/blockhouse-san/blockhouse/node/sessions"
-	"github.com/blockhouse-san/blockhouse/node/strangers"
-	"github.com/blockhouse-san/blockhouse/node/upgrades"
-	"github.com/blockhouse-san/blockhouse/node/votes"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/netcheck"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
+	"github.com/blockhouse-san/blockhouse/node/feature/disks"
+	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/isns"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/targets"
+	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// nouns lists the constructors of the features that depend only on part.Needs. Add a new feature
+// nouns lists the constructors of the features that depend only on feature.Needs. Add a new feature
 // here.
-var nouns = []func(part.Needs) part.Part{upgrades.New, disks.New, lockspaces.New, services.New, nameserver.New}
+var nouns = []func(feature.Needs) feature.Part{upgrade.New, disks.New, lockspaces.New, services.New, isns.New}
 
 // parts returns all parts of the member.
-func (m *member) parts() []part.Part {
-	return append([]part.Part{
-		{Routes: m.joins.Routes, Nodes: joins.NodeRoutes,
+func (m *member) parts() []feature.Part {
+	return append([]feature.Part{
+		{Routes: m.joins.Routes, Nodes: join.NodeRoutes,
 			Duties: slices.Concat(m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
 				m.seldom("record clones of nodes", m.joins.RecordClones)),
-			Name: joins.Process, Says: m.joins.SaysProcess},
-		{Routes: m.where.Routes, Nodes: whereabouts.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
+			Name: join.Process, Says: m.joins.SaysProcess},
+		{Routes: m.where.Routes, Nodes: addrbook.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
 			Duties: m.seldom("record where nodes are", m.where.Keep)},
-		{Routes: m.voting.Routes, Nodes: votes.NodeRoutes, Loops: loops(m.votes.Follow), Duties: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
-		{Routes: m.halves.Routes, Nodes: halves.NodeRoutes, Loops: loops(m.halves.Race, m.halves.LookAround)},
+		{Routes: m.voting.Routes, Nodes: quorum.VoteRoutes, Loops: loops(m.votes.Follow), Duties: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
+		{Routes: m.halves.Routes, Nodes: quorum.NodeRoutes, Loops: loops(m.halves.Race, m.halves.LookAround)},
 		m.restarts.Part(),
 		{Routes: m.keys.Routes, Nodes: keyring.NodeRoutes, Loops: loops(m.keys.KeepSealingKey, m.keys.KeepCertificate, m.keys.Follow), Duties: []leader.Duty{
 			{Name: "change the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: m.keys.Tend}}},
 		{Routes: m.backupRoutes, Duties: m.seldom("find the newest copies of restored volumes", m.proveRestored)},
-		{Routes: m.fences.Routes, Nodes: fences.NodeRoutes, Answers: part.All(m.fences.Acked, link.CutAck),
+		{Routes: m.fences.Routes, Nodes: fencing.NodeRoutes, Answers: feature.All(m.fences.Acked, ipc.CutAck),
 			Loops: loops(m.fencer.Execute, m.fencer.KeepUnfenced, m.fences.Tell)},
 		m.access.Part(),
 		{Routes: m.conf.Routes},
 		{Routes: m.accounts.Routes},
-		{Routes: m.sessions.Routes, Nodes: sessions.NodeRoutes},
+		{Routes: m.sessions.Routes, Nodes: targets.NodeRoutes},
 	}, slices.Concat(m.admin.Parts(), m.nouns)...)
 }
 
@@ -64,7 +61,7 @@ func loops(l ...func(context.Context)) []func(context.Context) { return l }
 
 // makeParts creates the parts that have their own package. They depend on all other components.
 func (m *member) makeParts() {
-	needs := part.Needs{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
+	needs := feature.Needs{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
 		Keys: m.keys, Workers: m.workers, Picture: m.picture, Arbiter: func() *api.Arbiter { return m.votes.Status(true) }}
 	m.nouns = nil
 	for _, plug := range nouns {
@@ -72,21 +69,21 @@ func (m *member) makeParts() {
 	}
 	m.access = access.New(needs, &m.d.audit)
 	m.keys.Ended = m.access.EndedByRotation
-	m.restarts = &restarts.Restarts{Needs: needs, Renew: func() { m.kick() }}
-	m.admin = &admin.Admin{Needs: needs}
-	m.accounts = &accounts.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}
-	m.sessions = &sessions.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.picture}
-	m.fences = &fences.Fences{Base: m.base, Fencer: m.fencer, Lead: m.leader, Keys: m.keys, Picture: m.picture, Successor: func() string { return m.joins.Successor() }}
-	m.joins = &joins.Joins{Base: m.base, Context: m.ctx, ID: m.id, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes,
+	m.restarts = &upgrade.Restarts{Needs: needs, Renew: func() { m.kick() }}
+	m.admin = &volumes.Admin{Needs: needs}
+	m.accounts = &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}
+	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.picture}
+	m.fences = &fencing.Fences{Base: m.base, Fencer: m.fencer, Lead: m.leader, Keys: m.keys, Picture: m.picture, Successor: func() string { return m.joins.Successor() }}
+	m.joins = &join.Joins{Base: m.base, Context: m.ctx, ID: m.id, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes,
 		Standing: m.d.standing, Keys: m.keys, Accounts: m.accounts, Fences: m.fences, Admin: m.admin, Picture: m.picture, Admitting: &m.admitMu,
-		BootID: m.d.bootID, Control: m.d.incarnation, Life: func() uint64 { return m.mux.Life() }, Advertised: m.advertised, Guard: func() *strangers.Guard { return m.guard },
+		BootID: m.d.bootID, Control: m.d.incarnation, Life: func() uint64 { return m.mux.Life() }, Advertised: m.advertised, Guard: func() *httpapi.Guard { return m.guard },
 		Stopped: m.stoppedInOrder, Gone: m.goneBecause, Anew: m.turn}
-	m.voting = &votes.Votes{Base: m.base, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes, Disk: m.disk, Keys: m.keys, Picture: m.picture}
-	m.halves = &halves.Halves{Base: m.base, Raft: m.raft, Lead: m.leader, Votes: m.votes, Standing: m.d.standing, Rules: m.rules,
+	m.voting = &quorum.Votes{Base: m.base, Raft: m.raft, Table: m.table, Lead: m.leader, Votes: m.votes, Disk: m.disk, Keys: m.keys, Picture: m.picture}
+	m.halves = &quorum.Halves{Base: m.base, Raft: m.raft, Lead: m.leader, Votes: m.votes, Standing: m.d.standing, Rules: m.rules,
 		Signers: func() []identity.Signer { return m.identity().Signers },
 		Newer:   m.newer, ReadOnly: m.shut, Life: func() uint64 { return m.mux.Life() }, Asked: m.asked, Leased: m.leased,
 		MayBeCopy: m.joins.MayBeCopy, Apart: m.isApart, Shut: m.shutGates, Anew: m.turn, Forced: m.d.forced}
-	m.reach = &reach.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
+	m.reach = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
 	m.conf = &cmanconf.Conf{Base: m.base, Raft: m.raft, Fences: m.fences, Picture: m.picture, Allows: m.mayCall}
 }
 
@@ -128,8 +125,8 @@ func (m *member) dutiesOfParts() (out []leader.Duty) {
 }
 
 // answersOfParts returns the handlers of all worker requests, by kind.
-func (m *member) answersOfParts() map[string]part.Answer {
-	out := map[string]part.Answer{}
+func (m *member) answersOfParts() map[string]feature.Answer {
+	out := map[string]feature.Answer{}
 	for _, p := range m.parts() {
 		maps.Copy(out, p.Answers)
 	}

@@ -9,16 +9,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/part"
-	"github.com/blockhouse-san/blockhouse/node/workers"
+	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Every kind of worker request is handled by exactly one part.
 func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
-	for _, r := range link.WorkerRequests {
+	for _, r := range ipc.WorkerRequests {
 		n := 0
 		for _, p := range m.parts() {
 			if p.Answers[r.Kind] != nil {
@@ -35,7 +35,7 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 // changed.
 func TestWorkersAreToldOfNouns(t *testing.T) {
 	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
-	m.nouns = append(m.nouns, part.Part{Name: "secrets", Machine: fsm.Members,
+	m.nouns = append(m.nouns, feature.Part{Name: "secrets", Machine: fsm.Members,
 		Tell: func(v machines.View) any { return v.Members.State().SecretsForAll }})
 	before := m.pictureAt(0)
 	m.must(t, members.SecretsForAll{On: true})
@@ -47,8 +47,8 @@ func TestWorkersAreToldOfNouns(t *testing.T) {
 	if err != nil || string(s.Nouns["secrets"]) != "true" {
 		t.Errorf("told: %s, %v", s.Nouns["secrets"], err)
 	}
-	for _, k := range workers.Kinds {
-		if told := s.Only(k.Sections).Nouns != nil; told != (k.Name == link.Storage) {
+	for _, k := range supervisor.Kinds {
+		if told := s.Only(k.Sections).Nouns != nil; told != (k.Name == ipc.Storage) {
 			t.Errorf("worker %s is told: %v", k.Name, told)
 		}
 	}

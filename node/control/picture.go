@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/status"
-	"github.com/blockhouse-san/blockhouse/node/whereabouts"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
 // status returns the document that /v1/status serves.
@@ -36,7 +36,7 @@ func (m *member) picture(ctx context.Context) status.Picture {
 		cancel()
 	}
 	_, p.Resets = m.end.State()
-	p.Admission, p.Tried = m.joins.Status(), whereabouts.Tried(m.where.Peers())
+	p.Admission, p.Tried = m.joins.Status(), addrbook.Tried(m.where.Peers())
 	p.Keys = status.Keys{Own: m.keys.Said(), Stranger: m.keys.LeftOut()}
 	p.Keys.Change, _ = m.keys.Change()
 	if begins, now := m.keys.Begins(), m.d.clock.Wall(); now.Before(begins) {
@@ -47,7 +47,7 @@ func (m *member) picture(ctx context.Context) status.Picture {
 	if o := m.d.standing.Get().Other; o != nil {
 		own, _ := m.halves.OwnLog()
 		h := own.Half(p.Node, m.d.clock.Wall())
-		x := quorum.Apart(o, &h)
+		x := voters.Apart(o, &h)
 		p.Apart = &x
 	}
 	p.Life, p.Wanted, p.Arbiter = m.mux.Life(), m.votes.Wanted(), m.votes.Status(!p.Stale)
@@ -80,7 +80,7 @@ func (m *member) picture(ctx context.Context) status.Picture {
 		p.Disks = map[string]*api.QuorumDisk{}
 		for _, r := range p.Members.List() {
 			l := p.Leases[r.Name]
-			dm := host.MemberOf(&r)
+			dm := localnode.MemberOf(&r)
 			// A node that stopped and was then evicted must not appear to be running for the rest
 			// of its lease.
 			if r.Active() {

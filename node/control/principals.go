@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
 // A user, host or tenant is authorized twice. The node that receives the request checks it against
@@ -21,13 +21,13 @@ import (
 // clientCertificate returns the certificate of a user, host or tenant of this cluster. The argument
 // verifyErr is the result of Files.Verify. The cluster state decides about the expiry, and about the
 // key of a token, so those two errors do not count here.
-func (m *member) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (web.Certificate, bool) {
+func (m *member) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (httpapi.Certificate, bool) {
 	refused, _ := errors.AsType[*pki.RefusedError](verifyErr)
 	if id.Role == "" || id.Role == pki.Node ||
 		verifyErr != nil && (refused == nil || refused.Reason != pki.Expired && refused.Reason != pki.Untrusted) {
-		return web.Certificate{}, false
+		return httpapi.Certificate{}, false
 	}
-	c := web.Certificate{Role: id.Role, Name: id.Name, Key: id.Key, NotAfter: chain[0].NotAfter}
+	c := httpapi.Certificate{Role: id.Role, Name: id.Name, Key: id.Key, NotAfter: chain[0].NotAfter}
 	c.Authority, c.Trusted = m.files.Issuer(chain[0])
 	return c, c.Authority != "" || id.Role == pki.Host || id.Role == pki.Tenant
 }
@@ -44,17 +44,17 @@ func (m *member) knowsPeer(cs *tls.ConnectionState) bool {
 
 // forwardedCertificate returns the client's certificate that a node has sent along with a request.
 // The result is zero if the node makes the request for root or for itself.
-func forwardedCertificate(r *http.Request) (c web.Certificate, no *refusal) {
-	text := r.Header.Get(web.OnBehalfOf)
+func forwardedCertificate(r *http.Request) (c httpapi.Certificate, no *refusal) {
+	text := r.Header.Get(httpapi.OnBehalfOf)
 	if text != "" && (json.Unmarshal([]byte(text), &c) != nil || c.Key == "") {
-		return c, refuse("bad-principal", "", "invalid header %s", web.OnBehalfOf)
+		return c, refuse("bad-principal", "", "invalid header %s", httpapi.OnBehalfOf)
 	}
 	return c, nil
 }
 
 // onBehalfOf returns the client with which this node forwards the request r to another node.
 func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
-	c := web.CallerOf(r).Certificate
+	c := httpapi.CallerOf(r).Certificate
 	// Before this format only administrators and hosts exist, and an old leader would not check
 	// the header. A node that has just started may not know the format, so other roles always get it.
 	if c.Key == "" || m.base.Format() < records.Format && m.isCaughtUp() && (c.Role == pki.Admin || c.Role == pki.Host) {
@@ -64,11 +64,11 @@ func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m.client(p).WithHeader(web.OnBehalfOf, string(text)), nil
+	return m.client(p).WithHeader(httpapi.OnBehalfOf, string(text)), nil
 }
 
 // authenticate sets the principal of the caller c.
-func (m *member) authenticate(ctx context.Context, c *web.Caller) *refusal {
+func (m *member) authenticate(ctx context.Context, c *httpapi.Caller) *refusal {
 	if c.Certificate.Key == "" {
 		c.Principal = api.Principal{Kind: api.KindRoot, Name: c.ID.Name, Role: api.RoleAdmin}
 		if c.Local {
@@ -93,7 +93,7 @@ func (m *member) authenticate(ctx context.Context, c *web.Caller) *refusal {
 // authorizeChange checks a change again on the leader, right before its handler runs. A new leader
 // may not have applied a revocation yet, so it first waits until its state is current.
 func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
-	c := web.CallerOf(r)
+	c := httpapi.CallerOf(r)
 	if c.Certificate.Key == "" {
 		return r, nil
 	}
@@ -107,5 +107,5 @@ func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
 	if no != nil {
 		return nil, no.err
 	}
-	return web.WithCaller(r, c), nil
+	return httpapi.WithCaller(r, c), nil
 }

@@ -15,17 +15,17 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // A tiebreak between two voters ("race"), a forced quorum and a restore all end by reopening the
@@ -41,7 +41,7 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	case race.Won:
 		var err error
 		if st.ByForce() {
-			err = raftlog.RollBack(d.logConfig(id), quorum.RollbackOf(st.Rollback, false, d.clock.Wall()))
+			err = raftlog.RollBack(d.logConfig(id), voters.RollbackOf(st.Rollback, false, d.clock.Wall()))
 		} else { // every acknowledged entry was on both voters
 			err = raftlog.Recover(d.logConfig(id))
 		}
@@ -65,7 +65,7 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	case race.Voting, race.Racing:
 		return nil
 	}
-	return d.standing.Update((*quorum.Standing).Settle)
+	return d.standing.Update((*voters.Standing).Settle)
 }
 
 // held reports whether the Raft log must stay read-only for now. That is the case while a tiebreak
@@ -141,20 +141,20 @@ func (d *Daemon) hearOut(id identity.Identity) {
 			peers = append(peers, s.Peer)
 		}
 	}
-	if st.Phase != race.Voting || st.Other != nil || len(peers) == 0 || fault.Off(fault.HalvesStop) {
+	if st.Phase != race.Voting || st.Other != nil || len(peers) == 0 || mutation.Off(mutation.HalvesStop) {
 		return
 	}
 	files, err := pki.LoadFiles(pkiDir(d.cfg))
 	if err != nil {
 		return // openMember reports the error
 	}
-	probe := &halves.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation}
+	probe := &quorum.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation}
 	defer probe.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.Times().TTL/2)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	answers := make(chan halves.Answer, len(peers))
+	answers := make(chan quorum.Answer, len(peers))
 	for _, p := range peers {
 		wg.Go(func() {
 			a, _ := probe.AskOne(ctx, p) // a failure yields an empty log, like a refusal
@@ -162,7 +162,7 @@ func (d *Daemon) hearOut(id identity.Identity) {
 		})
 	}
 
-	var later halves.Answer
+	var later quorum.Answer
 	for range peers {
 		switch a := <-answers; {
 		case a.Life == st.Incarnation && !a.NewKeys && (a.Quorate || a.Other != nil):
@@ -177,17 +177,17 @@ func (d *Daemon) hearOut(id identity.Identity) {
 		other.NewKeys = true
 		d.log.Error("the cluster continues in another history with newer keys: this node stays stopped",
 			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
-		if err := d.standing.Update(func(s *quorum.Standing) { s.Other = &other }); err != nil {
+		if err := d.standing.Update(func(s *voters.Standing) { s.Other = &other }); err != nil {
 			d.log.Error("cannot record the other history", zap.Error(err))
 		}
 	case later.Life != 0:
-		d.standing.Hear(&quorum.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
+		d.standing.Hear(&voters.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
 	}
 }
 
 // newProber returns the prober with which this member asks other nodes for their history.
-func (m *member) newProber() *halves.Prober {
-	return &halves.Prober{Files: m.files, Now: m.d.clock.Wall, Life: m.mux.Life(), Address: func() (address string) {
+func (m *member) newProber() *quorum.Prober {
+	return &quorum.Prober{Files: m.files, Now: m.d.clock.Wall, Life: m.mux.Life(), Address: func() (address string) {
 		m.cluster.Read(func(v machines.View) {
 			if rec, known := v.Members.Get(m.files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
 				address = rec.Addresses.API
@@ -209,7 +209,7 @@ func (d *Daemon) forced(ctx context.Context, life uint64, p api.ForcePlan) (any,
 // awaitForced waits until this node leads the new incarnation of the cluster and the lost nodes
 // have been evicted.
 func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
-	ctx, cancel := context.WithTimeout(ctx, web.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.Timeout)
 	defer cancel()
 	for {
 		if m := d.member(); m != nil && m.mux.Life() == life && m.leaseLeft() > 0 && len(d.standing.Get().Evict) == 0 {
@@ -255,7 +255,7 @@ func (m *member) shutGates() (was bool) {
 
 // tell sends a state to the workers. If this partition must stop because of a split brain, the
 // state makes the workers close their gates.
-func (m *member) tell(s link.State) {
+func (m *member) tell(s ipc.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.apart {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/status"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // The reserve is a preallocated file that holds disk space in data_dir, so that other applications

@@ -21,10 +21,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
-	"github.com/blockhouse-san/blockhouse/node/halves"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
 // A cluster that has lost every Raft log is restored from a saved file on one of its nodes. The
@@ -44,10 +44,10 @@ type restorePlan struct {
 }
 
 // survey queries the other nodes for their history, using one generation of the keys.
-func (d *Daemon) survey(ctx context.Context, s *saved, k *keySet) map[string]halves.Answer {
+func (d *Daemon) survey(ctx context.Context, s *saved, k *keySet) map[string]quorum.Answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	probe := &halves.Prober{Files: k.files, Now: d.clock.Wall}
+	probe := &quorum.Prober{Files: k.files, Now: d.clock.Wall}
 	defer probe.Close()
 	ask := slices.Clone(s.others)
 	if old := s.me.Addresses.API; s.own == nil && old != d.advertised("").API {
@@ -97,8 +97,8 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 	}
 	slices.Sort(p.Lost)
 	s.state.Read(func(v machines.View) {
-		p.Reserved, p.HostDisks = quorum.HostAccess(v)
-		if quorum.Setting(v, quorum.ArbiterSetting).Value != "" {
+		p.Reserved, p.HostDisks = voters.HostAccess(v)
+		if voters.Setting(v, voters.ArbiterSetting).Value != "" {
 			p.Warning = "the arbiter is not restored: run clusteradm quorum two-node again when both nodes are back"
 		}
 	})
@@ -106,18 +106,18 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 }
 
 // living returns the response of a node that has a quorum under the keys with which it was queried.
-func living(answers map[string]halves.Answer) (halves.Answer, bool) {
+func living(answers map[string]quorum.Answer) (quorum.Answer, bool) {
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		if a := answers[node]; a.Quorate && !a.NewKeys {
 			return a, true
 		}
 	}
-	return halves.Answer{}, false
+	return quorum.Answer{}, false
 }
 
 // refuseRestore returns an error if the answer of another node shows that the cluster is not lost.
 // A refusal counts as such an answer (SAFETY §6.15).
-func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a halves.Answer) error {
+func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) error {
 	node := a.ID.Name
 	switch {
 	case a.Refusal != nil:
@@ -141,16 +141,16 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a halves.Answer) e
 
 // refuseReplaced returns an error if a node that has the Raft log would not accept this machine as
 // a member.
-func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a halves.Answer) error {
+func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a quorum.Answer) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	c := api.DialTLS(a.At.API, k.files.ClientTLS(d.clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
 	defer c.Close()
-	c.SetHeader(web.Forwarded, s.me.Name)
-	c.SetHeader(web.Life, fmt.Sprint(a.Life))
+	c.SetHeader(httpapi.Forwarded, s.me.Name)
+	c.SetHeader(httpapi.Life, fmt.Sprint(a.Life))
 	// Use a very high incarnation, because the peer's record of this node may be newer than the
 	// file.
-	c.SetHeader(web.Incarnation, fmt.Sprint(uint64(1)<<62))
+	c.SetHeader(httpapi.Incarnation, fmt.Sprint(uint64(1)<<62))
 	if _, err := api.Get[api.Quorum](ctx, c, api.PathQuorum); err == nil || api.AsError(err).Code != api.CodeDenied {
 		return nil
 	}
@@ -164,23 +164,23 @@ func joinAgain(member, me string) string {
 }
 
 // maxRestoreBody limits the size of a restore request. It fits the largest backup file in base64.
-const maxRestoreBody = api.MaxSaved/3*4 + web.MaxBody
+const maxRestoreBody = api.MaxSaved/3*4 + httpapi.MaxBody
 
-// restoreHandler is a web.Handler that accepts a request of up to maxRestoreBody bytes.
-type restoreHandler web.Handler
+// restoreHandler is a httpapi.Handler that accepts a request of up to maxRestoreBody bytes.
+type restoreHandler httpapi.Handler
 
 // ServeHTTP implements http.Handler.
 func (h restoreHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body := http.MaxBytesReader(w, r.Body, maxRestoreBody)
-	web.Handler(func(r *http.Request) (any, error) {
-		r.Body = body // web.Handler has set its lower limit
+	httpapi.Handler(func(r *http.Request) (any, error) {
+		r.Body = body // httpapi.Handler has set its lower limit
 		return h(r)
 	}).ServeHTTP(w, r)
 }
 
 // decodeRestore opens the file of a request and plans its restore.
 func (d *Daemon) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
-	if q, err = web.Decode[api.Restore](r); err != nil {
+	if q, err = httpapi.Decode[api.Restore](r); err != nil {
 		return q, nil, p, err
 	}
 	if s, err = d.openSaved(q); err != nil {
@@ -203,7 +203,7 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if p.Lives != "" {
-		if err := d.settle(s, p.keys, quorum.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
+		if err := d.settle(s, p.keys, voters.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
 			return nil, err
 		}
 		return d.firstLease(r.Context(), d.member(),
@@ -214,9 +214,9 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 	}
 
 	now := d.clock.Wall().UTC()
-	st := quorum.Standing{State: race.State{Incarnation: quorum.RollbackLife(p.life, now)}, Since: now}
+	st := voters.Standing{State: race.State{Incarnation: voters.RollbackLife(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
-		st.Evict = append(st.Evict, quorum.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was lost and restored"), Operator: q.Operator})
+		st.Evict = append(st.Evict, voters.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was lost and restored"), Operator: q.Operator})
 	}
 	state, err := s.rollBack(q.RollbackOptions, now)
 	if err != nil {
@@ -272,7 +272,7 @@ func checkMethods(s *saved) (reminder string) {
 // settle makes this node a member of the saved cluster and opens the member. If state is not nil,
 // the node becomes the only voter of a Raft log that starts with that state. Otherwise it receives
 // the log from the other nodes.
-func (d *Daemon) settle(s *saved, k *keySet, st quorum.Standing, state []byte) error {
+func (d *Daemon) settle(s *saved, k *keySet, st voters.Standing, state []byte) error {
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
 		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
 	if s.own != nil {
@@ -283,7 +283,7 @@ func (d *Daemon) settle(s *saved, k *keySet, st quorum.Standing, state []byte) e
 	}
 	// Save the quorum state before the Raft log, because a log with one voter must never be opened
 	// in the old cluster incarnation.
-	if err := d.standing.Update(func(x *quorum.Standing) { *x = st }); err != nil {
+	if err := d.standing.Update(func(x *voters.Standing) { *x = st }); err != nil {
 		return err
 	}
 	if err := d.workersAnew(); err != nil {

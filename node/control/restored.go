@@ -16,10 +16,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/backup"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/status"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
 // This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
@@ -27,7 +27,7 @@ import (
 // copies returns the metadata of this node's replicas of the requested volumes. The request states
 // for each volume UUID whether the replica's data is stored next to its metadata.
 func (m *member) copies(r *http.Request) (any, error) {
-	q, err := web.Decode[map[string]bool](r)
+	q, err := httpapi.Decode[map[string]bool](r)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ type verdicts struct {
 
 	// none identifies a version of the records in which no volume needs a verdict. Only the leader
 	// task uses it.
-	none host.Records
+	none localnode.Records
 }
 
 func (v *verdicts) set(by map[string]backup.Verdict) {

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/admin"
-	"github.com/blockhouse-san/blockhouse/node/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // measureSpace periodically measures the free space for replicas and for the Raft log, and records
@@ -89,7 +89,7 @@ func spaceOf(dir string) api.Space {
 	return api.Space{Path: dir, Free: free, Size: size}
 }
 
-// largestFile returns the maximum file size in dir, up to admin.MaxSize, or 0 if it cannot be
+// largestFile returns the maximum file size in dir, up to volumes.MaxSize, or 0 if it cannot be
 // determined. Filesystems do not report their limit (16 TiB on ext4), so largestFile probes it with
 // an unnamed sparse file.
 func largestFile(dir string) int64 {
@@ -107,14 +107,14 @@ func largestFile(dir string) int64 {
 		}
 		return err == nil, err
 	}
-	if ok, err := takes(admin.MaxSize); ok || err != nil {
+	if ok, err := takes(volumes.MaxSize); ok || err != nil {
 		if err != nil {
 			return 0
 		}
-		return admin.MaxSize
+		return volumes.MaxSize
 	}
 	const step = 4096
-	low, high := int64(0), int64(admin.MaxSize/step) // low is accepted, high is not
+	low, high := int64(0), int64(volumes.MaxSize/step) // low is accepted, high is not
 	for high-low > 1 {
 		mid := low + (high-low)/2
 		ok, err := takes(mid * step)

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/admin"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // TestLargestFile checks that the detected size is the real limit, and that the probe leaves no
@@ -29,7 +29,7 @@ func TestLargestFile(t *testing.T) {
 	if err := errors.Join(os.WriteFile(p, nil, 0o600), os.Truncate(p, n)); err != nil {
 		t.Errorf("a file of the largest size: %v", err)
 	}
-	if err := os.Truncate(p, n+4096); n < admin.MaxSize && !errors.Is(err, unix.EFBIG) {
+	if err := os.Truncate(p, n+4096); n < volumes.MaxSize && !errors.Is(err, unix.EFBIG) {
 		t.Errorf("the largest file has %d bytes, and one of 4096 more is made: %v", n, err)
 	}
 	if largestFile(filepath.Join(dir, "none")) != 0 {

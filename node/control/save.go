@@ -9,23 +9,23 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/admin"
-	"github.com/blockhouse-san/blockhouse/node/backup"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/web"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
-func (m *member) backupRoutes(mux *web.Router) {
-	mux.Handle("POST "+api.PathSave, m.onLeader(false, web.Handler(m.save)))
+func (m *member) backupRoutes(mux *httpapi.Router) {
+	mux.Handle("POST "+api.PathSave, m.onLeader(false, httpapi.Handler(m.save)))
 	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(m.restorePlan))
 	mux.Handle("POST "+api.PathRestore, restoreHandler(m.restore))
-	mux.Handle("POST "+admin.PathCopies, web.Handler(m.copies))
+	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(m.copies))
 }
 
 // save returns the cluster's state and keys as one backup file (see package backup).
 func (m *member) save(r *http.Request) (any, error) {
-	q, err := web.Decode[api.Save](r)
+	q, err := httpapi.Decode[api.Save](r)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (m *member) save(r *http.Request) (any, error) {
 	}
 
 	if err := m.raft.Settle(r.Context()); err != nil {
-		return nil, host.NoLeader(err)
+		return nil, localnode.NoLeader(err)
 	}
 	id := m.identity()
 	h := backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: m.d.clock.Wall().UTC(),

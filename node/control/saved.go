@@ -13,18 +13,17 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/node/backup"
-	"github.com/blockhouse-san/blockhouse/node/host"
-	"github.com/blockhouse-san/blockhouse/node/identity"
-	"github.com/blockhouse-san/blockhouse/node/keyring"
-	"github.com/blockhouse-san/blockhouse/node/keys"
-	"github.com/blockhouse-san/blockhouse/node/quorum"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
 // saved is an opened backup file from "clusteradm cluster save", together with what this node still
@@ -95,7 +94,7 @@ func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
 			if r.Name == d.cfg.Name {
 				s.me = r
 			} else {
-				s.others = append(s.others, host.PeerOf(r.Name, r.Addresses))
+				s.others = append(s.others, localnode.PeerOf(r.Name, r.Addresses))
 			}
 		}
 	})
@@ -131,10 +130,10 @@ func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) 
 	return set, set.files.WithSuccession([]byte(change.Succession))
 }
 
-func (s *saved) keyChange() (keys.Change, error) {
+func (s *saved) keyChange() (identity.Change, error) {
 	var text string
-	s.state.Read(func(v machines.View) { text = quorum.Setting(v, keys.Setting).Value })
-	return keys.ParseChange(text)
+	s.state.Read(func(v machines.View) { text = voters.Setting(v, identity.Setting).Value })
+	return identity.ParseChange(text)
 }
 
 // remember adds to s what this node still has on disk of the same cluster.
@@ -162,10 +161,10 @@ func (d *Daemon) remember(s *saved) error {
 		return nil
 	}
 	switch {
-	case keys.SignedBy(own.files.Leaf(), s.fileKeys.ca.Cert):
+	case identity.SignedBy(own.files.Leaf(), s.fileKeys.ca.Cert):
 		own.sealing = s.fileKeys.sealing // the same generation; a node may lack this key
 		s.keys, s.fileKeys = own, own
-	case own.newerThan(s.fileKeys) && !fault.Off(fault.RollbackRevokes):
+	case own.newerThan(s.fileKeys) && !mutation.Off(mutation.RollbackRevokes):
 		s.keys = own
 	}
 	return nil
@@ -199,10 +198,10 @@ var noMachine = strings.Repeat("0", 64)
 func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
 	var before []members.Record
 	s.state.Read(func(v machines.View) { before = v.Members.State().List() })
-	if err := errors.Join(s.adoptKeys(now), s.state.RollBack(quorum.RollbackOf(o, true, now), 0)); err != nil {
+	if err := errors.Join(s.adoptKeys(now), s.state.RollBack(voters.RollbackOf(o, true, now), 0)); err != nil {
 		return nil, err
 	}
-	if s.own == nil || fault.Off(fault.RollbackRevokes) {
+	if s.own == nil || mutation.Off(mutation.RollbackRevokes) {
 		return s.state.Encode()
 	}
 	s.state.Read(func(v machines.View) {
@@ -239,22 +238,22 @@ func (s *saved) adoptKeys(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	change, err := keys.Change{Number: last.Number + 1, Phase: keys.Done, Began: now, CA: string(pki.EncodeCAs(s.keys.ca.Cert)),
-		Gossip: keys.ID(s.keys.gossip), Sealing: s.keys.sealing.ID(), Succession: string(s.keys.files.Succession())}.Text()
+	change, err := identity.Change{Number: last.Number + 1, Phase: identity.Done, Began: now, CA: string(pki.EncodeCAs(s.keys.ca.Cert)),
+		Gossip: identity.ID(s.keys.gossip), Sealing: s.keys.sealing.ID(), Succession: string(s.keys.files.Succession())}.Text()
 	if err != nil {
 		return err
 	}
 	s.state.Read(func(v machines.View) {
 		var cmd members.Reseal
-		if cmd, err = keys.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing }, s.keys.sealing); err == nil {
+		if cmd, err = identity.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing }, s.keys.sealing); err == nil {
 			_, err = v.Members.Apply(v.Index, &cmd)
 		}
-		v.Settings.Overwrite(keys.Setting, change)
+		v.Settings.Overwrite(identity.Setting, change)
 	})
 	return err
 }
 
 // save stores a new certificate and the key of the authority in dir, which is empty.
 func (k *keySet) save(dir string) error {
-	return errors.Join(k.ca.Save(dir), keys.SaveSuccession(dir, k.files.Succession()), pki.SaveFiles(dir, k.cert, k.key, k.trusted))
+	return errors.Join(k.ca.Save(dir), identity.SaveSuccession(dir, k.files.Succession()), pki.SaveFiles(dir, k.cert, k.key, k.trusted))
 }

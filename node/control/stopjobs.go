@@ -17,8 +17,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/restarts"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 )
 
 // If jobs of "lock run" are running and a start may follow, a stop takes the longer lease of a
@@ -38,7 +38,7 @@ const (
 // restartWindow returns how long a stop waits for the next start. The rest of the restart lease is
 // the time to report the stop before the leader evicts the node.
 func restartWindow(ttl time.Duration) time.Duration {
-	lease := restarts.Lease(ttl)
+	lease := upgrade.Lease(ttl)
 	return lease - max(4*time.Second, lease/5)
 }
 
@@ -47,8 +47,8 @@ const FinishStopWorker = "finish-stop"
 
 // pendingStop is the content of the file at pendingStopPath. Removing the file cancels the stop.
 type pendingStop struct {
-	Deadline env.Boot           `json:"deadline"`
-	Stop     joins.DeferredStop `json:"stop"`
+	Deadline env.Boot          `json:"deadline"`
+	Stop     join.DeferredStop `json:"stop"`
 }
 
 func pendingStopPath(runDir string) string { return filepath.Join(runDir, "pending-stop.json") }

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/node/joins"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func TestOnlyARestartJobDefersTheStop(t *testing.T) {
@@ -115,7 +115,7 @@ func TestReportFollowsTheExitOfControl(t *testing.T) {
 	if err := errors.Join(err, os.Mkdir(pkiDir(cfg), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	control, err := link.Hold(cfg.RunDir, "clusterd", "7")
+	control, err := ipc.Hold(cfg.RunDir, "clusterd", "7")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,11 +125,11 @@ func TestReportFollowsTheExitOfControl(t *testing.T) {
 		if !exited.Load() {
 			t.Error("the stop was reported while control still ran")
 		}
-		return joins.ErrStopObsolete
+		return join.ErrStopObsolete
 	}}
 	s.pending.Stop.Stopping.Control = 7
-	time.AfterFunc(10*jobPoll, func() { exited.Store(true); _ = os.Remove(link.PIDFile(cfg.RunDir, "clusterd")) })
-	if err := errors.Join(s.run(t.Context()), f.Close()); !errors.Is(err, joins.ErrStopObsolete) {
+	time.AfterFunc(10*jobPoll, func() { exited.Store(true); _ = os.Remove(ipc.PIDFile(cfg.RunDir, "clusterd")) })
+	if err := errors.Join(s.run(t.Context()), f.Close()); !errors.Is(err, join.ErrStopObsolete) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -6,14 +6,14 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // fetchEvents copies the storage worker's events into the daemon's event list whenever the worker
 // reports new ones.
 func (m *member) fetchEvents(ctx context.Context) {
-	var have link.Events // position in the events of the worker last queried
-	var of string        // that worker's incarnation, as given in its reports
+	var have ipc.Events // position in the events of the worker last queried
+	var of string       // that worker's incarnation, as given in its reports
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -23,14 +23,14 @@ func (m *member) fetchEvents(ctx context.Context) {
 		case <-m.eventKick:
 		case <-tick.C:
 		}
-		rep, _ := m.workers.Report(link.Storage)
+		rep, _ := m.workers.Report(ipc.Storage)
 		d, ok := m.workers.Storage()
 		if !ok || d.Events == 0 || d.Events == have.Last && rep.Incarnation == of {
 			continue
 		}
-		var got link.Events
+		var got ipc.Events
 		actx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := link.Ask(actx, link.Socket(m.d.cfg.RunDir, link.Storage), link.TEvents, link.EventsAfter{Worker: have.Worker, After: have.Last}, &got)
+		err := ipc.Ask(actx, ipc.Socket(m.d.cfg.RunDir, ipc.Storage), ipc.TEvents, ipc.EventsAfter{Worker: have.Worker, After: have.Last}, &got)
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {

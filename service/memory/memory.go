@@ -1,77 +1,29 @@
-// Package memory reads and writes the file in which a node stores the local state of its services
-// (service/keep). The file is read by the node's next worker, and by code that must verify that no
-// service is still active.
+// Package memory is the former name of package statefile.
+//
+// Deprecated: Use github.com/blockhouse-san/blockhouse/service/statefile.
 package memory
 
 import (
-	"encoding/json"
-	"errors"
-	"fmt"
-	"maps"
-	"os"
-	"path/filepath"
-	"slices"
-
-	"github.com/blockhouse-san/blockhouse/internal/durable"
-	"github.com/blockhouse-san/blockhouse/service/keep"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
+	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 
-// Dir returns the directory for services in a node's run_dir. Each service has a subdirectory in
-// it.
-func Dir(runDir string) string { return filepath.Join(runDir, "services.d") }
-
-// path returns the path of the state file. It cannot collide with the directory of a service,
-// because service names do not begin with a dot.
-func path(dir string) string { return filepath.Join(dir, ".memory.json") }
-
-// file is the format of the state file. It has the boot ID because services do not survive a
-// reboot, even if the directory does.
-type file struct {
-	Boot     string                 `json:"boot_id"`
-	Services map[string]*keep.Local `json:"services"`
+// Dir calls [statefile.Dir].
+func Dir(runDir string) string {
+	return statefile.Dir(runDir)
 }
 
-// Read returns the stored state, or an empty map if none was written during the given boot.
-func Read(dir, boot string) (map[string]*keep.Local, error) {
-	var f file
-	b, err := os.ReadFile(path(dir))
-	if err == nil {
-		err = json.Unmarshal(b, &f)
-	}
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read what runs here: %w", err)
-	}
-	if f.Boot != boot || f.Services == nil {
-		return map[string]*keep.Local{}, nil
-	}
-	return f.Services, nil
+// Left calls [statefile.Left].
+func Left(runDir, boot string) ([]string, error) {
+	return statefile.Left(runDir, boot)
 }
 
-// Write stores the state and returns once it is durable.
-func Write(dir, boot string, services map[string]*keep.Local) error {
-	b, err := json.Marshal(file{boot, services})
-	if err == nil {
-		err = durable.WriteFile(path(dir), b, 0o600)
-	}
-	if err != nil {
-		return fmt.Errorf("write what runs here: %w", err)
-	}
-	return nil
+// Read calls [statefile.Read].
+func Read(dir, boot string) (map[string]*reconcile.Local, error) {
+	return statefile.Read(dir, boot)
 }
 
-// Left returns one line of text for each service that may still be active on this node.
-func Left(runDir, boot string) (out []string, err error) {
-	all, err := Read(Dir(runDir), boot)
-	for _, n := range slices.Sorted(maps.Keys(all)) {
-		l := all[n]
-		if !l.Lives() {
-			continue
-		}
-		text := "service " + n + " may still run"
-		if l.Failure != nil {
-			text += ": " + l.Failure.Why
-		}
-		out = append(out, text)
-	}
-	return out, err
+// Write calls [statefile.Write].
+func Write(dir, boot string, services map[string]*reconcile.Local) error {
+	return statefile.Write(dir, boot, services)
 }

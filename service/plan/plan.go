@@ -4,7 +4,7 @@
 // constraint, failures expire, and services are spread across nodes of equal rank.
 //
 // The package is pure, and it never ends a node's ownership of a service. Only the state machine
-// (membership/fsm/service) does that. The leader proposes the steps (node/leader).
+// (membership/fsm/service) does that. The leader proposes the steps (node/core/leader).
 package plan
 
 import (

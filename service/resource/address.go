@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/floating"
+	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -23,18 +23,18 @@ type linked interface {
 }
 
 // network implements Addresses and linked with the network interfaces of this node.
-type network struct{ floating.Link }
+type network struct{ floatingip.Link }
 
-func (network) Has(a netip.Addr) (bool, error) { return floating.Has(a) }
-func (network) Drop(a netip.Addr) error        { return floating.Drop(a) }
-func (network) Remove(a netip.Addr) error      { return floating.Remove(a) }
+func (network) Has(a netip.Addr) (bool, error) { return floatingip.Has(a) }
+func (network) Drop(a netip.Addr) error        { return floatingip.Drop(a) }
+func (network) Remove(a netip.Addr) error      { return floatingip.Remove(a) }
 
 // addressesFor returns the machine's Addresses, limited to the interface that the resource names.
 func (m *Machine) addressesFor(r placed) Addresses {
 	if _, ok := m.Addresses.(network); !ok {
 		return m.Addresses
 	}
-	on := floating.Link{Name: r.Params["interface"]}
+	on := floatingip.Link{Name: r.Params["interface"]}
 	if prefix, err := netip.ParsePrefix(r.Params["address"]); err == nil {
 		on.Bits = prefix.Bits()
 	}
@@ -95,7 +95,7 @@ func awaitCarrier(ctx context.Context, on Addresses, a netip.Addr, limit time.Du
 	defer cancel()
 	for {
 		err := network.Carrier(a)
-		if err == nil || !up && errors.Is(err, floating.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
+		if err == nil || !up && errors.Is(err, floatingip.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
 			return err
 		}
 	}

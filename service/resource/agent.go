@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/secret"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 )
 
 // outcome converts the result of a program into an error. It returns nil if the program succeeded.
-func outcome(what string, r hold.Result, err error) error {
+func outcome(what string, r supervisor.Result, err error) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
@@ -65,7 +65,7 @@ type script struct{}
 
 func (script) check(r placed) error { return absolute(r, "path") }
 
-func (script) run(ctx context.Context, j job, action string) (hold.Result, error) {
+func (script) run(ctx context.Context, j job, action string) (supervisor.Result, error) {
 	return j.holder.Run(ctx, j.timeout(action, actionTime), []string{"PATH=" + path, "LC_ALL=C"}, j.Params["path"], action)
 }
 
@@ -269,7 +269,7 @@ func (s script) gone(ctx context.Context, _ *Machine, j job) bool {
 
 // dead reports whether the LSB status code of a script means "not running", with or without stale
 // files.
-func dead(r hold.Result) bool { return !r.TimedOut && r.Exit >= 1 && r.Exit <= 3 }
+func dead(r supervisor.Result) bool { return !r.TimedOut && r.Exit >= 1 && r.Exit <= 3 }
 
 func (a agent) remains(ctx context.Context, m *Machine, j job, ran bool) error {
 	if _, err := os.Stat(a.file(m)); err != nil && !ran {

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // database is the resource type for a MariaDB or MySQL server. Neither can read the other's data.
@@ -226,7 +226,7 @@ func (l *launch) serve(ctx context.Context, args []string) error {
 	before := sizeOf(log)
 	bounded, cancel := context.WithTimeout(ctx, holderSlack)
 	defer cancel()
-	err = l.holder.Serve(bounded, hold.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
+	err = l.holder.Serve(bounded, supervisor.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
 	if err != nil {
 		return err
 	}

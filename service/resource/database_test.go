@@ -16,7 +16,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // fake installs a fake server that runs script, and returns a service that uses it.
@@ -245,14 +245,14 @@ func TestFullFilesystemIsHarmless(t *testing.T) {
 // stubborn is a Holder whose server never exits.
 type stubborn struct{ Holder }
 
-func (stubborn) Quit(context.Context, string, time.Duration) (hold.Result, error) {
-	return hold.Result{TimedOut: true}, nil
+func (stubborn) Quit(context.Context, string, time.Duration) (supervisor.Result, error) {
+	return supervisor.Result{TimedOut: true}, nil
 }
 
 // Run waits like the supervisor of a process that is blocked in the kernel.
-func (stubborn) Run(ctx context.Context, _ time.Duration, _ []string, _ ...string) (hold.Result, error) {
+func (stubborn) Run(ctx context.Context, _ time.Duration, _ []string, _ ...string) (supervisor.Result, error) {
 	<-ctx.Done()
-	return hold.Result{}, ctx.Err()
+	return supervisor.Result{}, ctx.Err()
 }
 
 func TestStepThatCannotBeKilled(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 func mounting(device string, more ...string) *service.Spec {
@@ -82,12 +82,12 @@ func TestPathsMapsAndPartitionsAreOneDisk(t *testing.T) {
 // answering is a Holder whose blkid has the given result, and whose mount fails with its arguments.
 type answering struct {
 	Direct
-	result hold.Result
+	result supervisor.Result
 }
 
-func (h answering) Run(_ context.Context, _ time.Duration, _ []string, args ...string) (hold.Result, error) {
+func (h answering) Run(_ context.Context, _ time.Duration, _ []string, args ...string) (supervisor.Result, error) {
 	if args[0] == "mount" {
-		return hold.Result{Exit: 32, Output: strings.Join(args[1:3], " ")}, nil
+		return supervisor.Result{Exit: 32, Output: strings.Join(args[1:3], " ")}, nil
 	}
 	return h.result, nil
 }
@@ -100,14 +100,14 @@ func TestGFS2OnADiskGoesThroughTheAdmission(t *testing.T) {
 	}}
 	for _, c := range []struct {
 		device, fstype string
-		blkid          hold.Result
+		blkid          supervisor.Result
 		want           string
 	}{
-		{"/dev/sdx", "gfs2", hold.Result{}, "refused: /dev/sdx g noatime"},
-		{"/dev/sdx", "", hold.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
-		{"/dev/sdx", "auto", hold.Result{TimedOut: true}, "blkid took too long, and was ended"},
-		{"/dev/sdx", "", hold.Result{Exit: 2}, "mount failed (exit 32): -t nogfs2"},
-		{os.Args[0], "gfs2", hold.Result{}, "mount failed (exit 32): -t gfs2"}, // an image file
+		{"/dev/sdx", "gfs2", supervisor.Result{}, "refused: /dev/sdx g noatime"},
+		{"/dev/sdx", "", supervisor.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
+		{"/dev/sdx", "auto", supervisor.Result{TimedOut: true}, "blkid took too long, and was ended"},
+		{"/dev/sdx", "", supervisor.Result{Exit: 2}, "mount failed (exit 32): -t nogfs2"},
+		{os.Args[0], "gfs2", supervisor.Result{}, "mount failed (exit 32): -t gfs2"}, // an image file
 	} {
 		s := spec(of("fs", "fs", "device", c.device, "directory", dir, "fstype", c.fstype, "options", "noatime"))
 		if f := m.Start(t.Context(), answering{result: c.blkid}, s); f == nil || f.Why != c.want {

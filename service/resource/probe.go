@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // Direct is a Holder for queries about a service that does not run on this node. It runs each
@@ -31,16 +31,16 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 }
 
 // Run implements Holder. It returns at the timeout even if the program cannot be killed.
-func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error) {
+func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	env, masker := hold.SplitSecrets(env)
+	env, masker := supervisor.SplitSecrets(env)
 	cmd, out := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", `exec "$@"`, "sh"}, args...)...), &firstBytes{}
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = env, "/", out, out, 5*time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	if err := cmd.Start(); err != nil {
-		return hold.Result{}, fmt.Errorf("run %s: %w", args[0], err)
+		return supervisor.Result{}, fmt.Errorf("run %s: %w", args[0], err)
 	}
 	exited := make(chan struct{})
 	go func() {
@@ -49,22 +49,22 @@ func (Direct) Run(ctx context.Context, timeout time.Duration, env []string, args
 	}()
 	select {
 	case <-exited:
-		return hold.Result{Exit: cmd.ProcessState.ExitCode(), Output: masker.Mask(string(out.text))}, nil
+		return supervisor.Result{Exit: cmd.ProcessState.ExitCode(), Output: masker.Mask(string(out.text))}, nil
 	case <-ctx.Done():
-		return hold.Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
+		return supervisor.Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
 	}
 }
 
 // Serve implements Holder.
-func (Direct) Serve(context.Context, hold.Server) error { return errors.ErrUnsupported }
+func (Direct) Serve(context.Context, supervisor.Server) error { return errors.ErrUnsupported }
 
 // Await implements Holder.
-func (Direct) Await(context.Context, string, time.Duration) (hold.Result, error) {
-	return hold.Result{}, errors.ErrUnsupported
+func (Direct) Await(context.Context, string, time.Duration) (supervisor.Result, error) {
+	return supervisor.Result{}, errors.ErrUnsupported
 }
 
 // Quit implements Holder.
-func (d Direct) Quit(ctx context.Context, server string, limit time.Duration) (hold.Result, error) {
+func (d Direct) Quit(ctx context.Context, server string, limit time.Duration) (supervisor.Result, error) {
 	return d.Await(ctx, server, limit)
 }
 

@@ -3,7 +3,7 @@
 // third-party OCF agents and init scripts, which run unmodified. Their results are not trusted. A
 // service has stopped only when nothing of it is left, whatever they report.
 //
-// Programs run under the service's supervisor (service/hold).
+// Programs run under the service's supervisor (service/supervisor).
 package resource
 
 import (
@@ -20,15 +20,15 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
-// Holder runs the programs of a service. hold.Holder implements it and documents the methods.
+// Holder runs the programs of a service. supervisor.Holder implements it and documents the methods.
 type Holder interface {
-	Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (hold.Result, error)
-	Serve(ctx context.Context, s hold.Server) error
-	Await(ctx context.Context, server string, limit time.Duration) (hold.Result, error)
-	Quit(ctx context.Context, server string, limit time.Duration) (hold.Result, error)
+	Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error)
+	Serve(ctx context.Context, s supervisor.Server) error
+	Await(ctx context.Context, server string, limit time.Duration) (supervisor.Result, error)
+	Quit(ctx context.Context, server string, limit time.Duration) (supervisor.Result, error)
 }
 
 // Disk describes how a service needs a volume to be attached on its node.

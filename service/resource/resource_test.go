@@ -21,14 +21,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/leasefile"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 const holdEnv = "BLOCKHOUSE_TEST_HOLD" // makes the test binary run as a supervisor
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(holdEnv); dir != "" {
-		if err := hold.Run(context.Background(), dir, 1); err != nil {
+		if err := supervisor.Run(context.Background(), dir, 1); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -57,7 +57,7 @@ func (c *card) Remove(a netip.Addr) error                  { return c.Drop(a) }
 // rig is a node with test agents and a supervisor for one service.
 type rig struct {
 	*Machine
-	hold.Holder
+	supervisor.Holder
 	t    *testing.T
 	card *card
 	dir  string
@@ -86,7 +86,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 		t.Fatal(err)
 	}
 	c := &card{map[netip.Addr]bool{}}
-	r := &rig{Machine: &Machine{OCF: filepath.Join(dir, "ocf"), Addresses: c}, Holder: hold.Holder{Dir: filepath.Join(dir, "s")}, t: t, card: c, dir: dir}
+	r := &rig{Machine: &Machine{OCF: filepath.Join(dir, "ocf"), Addresses: c}, Holder: supervisor.Holder{Dir: filepath.Join(dir, "s")}, t: t, card: c, dir: dir}
 	for n, body := range agents {
 		f := agent{"test", n}.file(r.Machine)
 		head := "#!/bin/sh\nS=" + dir + "/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" + dir + "/asked\n"
@@ -94,7 +94,7 @@ func newRig(t *testing.T, wrap ...string) *rig {
 			t.Fatal(err)
 		}
 	}
-	l, err := leasefile.Open(hold.LeasePath(dir))
+	l, err := leasefile.Open(supervisor.LeasePath(dir))
 	if err != nil {
 		t.Fatal(err)
 	}

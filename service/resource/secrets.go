@@ -9,24 +9,28 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/service/hold"
 	"github.com/blockhouse-san/blockhouse/service/secret"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
 // mask returns text without the secrets of the resource.
-func (r placed) mask(text string) string { return hold.NewMasker(secret.Values(r.Resource)).Mask(text) }
+func (r placed) mask(text string) string {
+	return supervisor.NewMasker(secret.Values(r.Resource)).Mask(text)
+}
 
 // MaskerOf returns a Masker for all secrets of an open configuration.
-func MaskerOf(s *service.Spec) hold.Masker {
+func MaskerOf(s *service.Spec) supervisor.Masker {
 	var secrets []string
 	for _, r := range ordered(s.Resources, "") {
 		secrets = append(secrets, secret.Values(r.Resource)...)
 	}
-	return hold.NewMasker(secrets)
+	return supervisor.NewMasker(secrets)
 }
 
 // hiding returns the environment for an action whose output must not show the resource's secrets.
-func (r placed) hiding(env []string) []string { return hold.Hiding(env, secret.Values(r.Resource)) }
+func (r placed) hiding(env []string) []string {
+	return supervisor.Hiding(env, secret.Values(r.Resource))
+}
 
 // CheckSecrets returns an error if an open configuration declares a parameter secret that the
 // cluster has to interpret, or to pass as an argument of a process.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/floating"
+	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -30,7 +30,7 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 		}
 	}
 	for a, network := range m.links(part) {
-		if err := network.Carrier(a); errors.Is(err, floating.ErrNoNetwork) {
+		if err := network.Carrier(a); errors.Is(err, floatingip.ErrNoNetwork) {
 			return err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/floating"
+	"github.com/blockhouse-san/blockhouse/internal/floatingip"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
@@ -135,7 +135,7 @@ func (*bouncing) Announce(netip.Addr) error { return nil }
 func (b *bouncing) Route(netip.Addr) error  { b.routed = true; return nil }
 func (b *bouncing) Carrier(netip.Addr) error {
 	if b.looks++; b.looks == 1 {
-		return floating.ErrNoNetwork
+		return floatingip.ErrNoNetwork
 	}
 	return nil
 }

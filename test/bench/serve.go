@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/node/storage"
+	"github.com/blockhouse-san/blockhouse/node/worker/storage"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 

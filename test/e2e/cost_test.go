@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -92,7 +92,7 @@ func TestManyVolumes(t *testing.T) {
 	more(9)
 	oneFew := cost(one)
 
-	gate, err := n.Report(link.Storage)
+	gate, err := n.Report(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestManyVolumes(t *testing.T) {
 	}
 	made += many
 	settled()
-	after, err := n.Report(link.Storage)
+	after, err := n.Report(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/crowd"
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -60,7 +60,7 @@ func TestFloodsOfTheNodePorts(t *testing.T) {
 			return conn
 		}
 		var idle []net.Conn
-		for range 2 * crowd.Handshakes.PerSource {
+		for range 2 * connlimit.Handshakes.PerSource {
 			idle = append(idle, dial())
 		}
 		// The handshake timeout closes connections too, but only the limit logs this line.
@@ -68,7 +68,7 @@ func TestFloodsOfTheNodePorts(t *testing.T) {
 			for l := range strings.Lines(n1.Logs()) {
 				if strings.Contains(l, "too many unauthenticated connections") && strings.Contains(l, address) {
 					open := countOpen(idle)
-					return open <= crowd.Handshakes.PerSource, fmt.Sprintf("%d connections are open", open)
+					return open <= connlimit.Handshakes.PerSource, fmt.Sprintf("%d connections are open", open)
 				}
 			}
 			return false, "the log does not mention the limit"

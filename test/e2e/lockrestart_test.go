@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/node/control"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -59,7 +59,7 @@ func TestLockRunAcrossRestarts(t *testing.T) {
 	n.Replace()
 	n.Start()
 	resumed("a restart of the control process")
-	worker, err := n.Worker(link.Locks)
+	worker, err := n.Worker(ipc.Locks)
 	if err == nil {
 		err = syscall.Kill(worker.PID, syscall.SIGKILL)
 	}

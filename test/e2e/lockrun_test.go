@@ -18,7 +18,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -198,7 +198,7 @@ func (r *lockRuns) contend(total int) {
 		default:
 			r.killOne()
 		case 3:
-			if p, err := c.Nodes[rand.IntN(3)].Worker(link.Locks); err == nil {
+			if p, err := c.Nodes[rand.IntN(3)].Worker(ipc.Locks); err == nil {
 				_ = syscall.Kill(p.PID, syscall.SIGKILL)
 			}
 		case 5:

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -136,7 +136,7 @@ func TestClusterLocks(t *testing.T) {
 	for range testproc.Count(t, 1) {
 		leader := c.Leader()
 		other := c.Nodes[leader.Index%3]
-		p, err := other.Worker(link.Locks)
+		p, err := other.Worker(ipc.Locks)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -60,7 +60,7 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 	c.Nodes[0].Start()
 	two.Wants(false, "LV locked by other host: vg0/data", testlvm.Change("vg0/data", "-aey")...)
 
-	p, err := c.Nodes[0].Worker(link.Locks)
+	p, err := c.Nodes[0].Worker(ipc.Locks)
 	if err != nil {
 		t.Fatal(err)
 	}

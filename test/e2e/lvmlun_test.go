@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 	"github.com/blockhouse-san/blockhouse/multipath"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -238,7 +238,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	}
 
 	// If the worker is killed, the node's next worker continues to serve.
-	w, err := n1.Worker(link.Storage)
+	w, err := n1.Worker(ipc.Storage)
 	if err == nil {
 		err = syscall.Kill(w.PID, syscall.SIGKILL)
 	}

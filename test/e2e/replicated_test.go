@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -373,7 +373,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	// Kill the serving worker. Its replacement starts quickly and may become the next primary. Then
 	// kill the whole node, so that another node must take over.
 	epoch := whole().Epoch
-	w, err := p.node.Worker(link.Storage)
+	w, err := p.node.Worker(ipc.Storage)
 	if err == nil {
 		err = syscall.Kill(w.PID, syscall.SIGKILL)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -144,7 +144,7 @@ func (r *reserver) keys() (gen uint32, keys []uint64, holder uint64, typ scsi.PR
 
 func killWorker(t *testing.T, n *cluster.Node) {
 	t.Helper()
-	p, err := n.Worker(link.Storage)
+	p, err := n.Worker(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -325,7 +325,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	n1.Start()
 	for i := range 3 {
 		c.Wait("n3 serves", 30*time.Second, func() (bool, string) {
-			r, err := n3.Report(link.Storage)
+			r, err := n3.Report(ipc.Storage)
 			return err == nil && r.Gate == "serving", r.Gate
 		})
 		l := c.Leader()
@@ -346,7 +346,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	}
 	// The control process of the target's node restarts while a request waits for it.
 	c.Wait("n3 serves", 30*time.Second, func() (bool, string) {
-		r, err := n3.Report(link.Storage)
+		r, err := n3.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 	n3.KillControl()
@@ -354,7 +354,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	n3.Start()
 	check("control is restarted", <-out)
 	c.Wait("n3 serves", 30*time.Second, func() (bool, string) {
-		r, err := n3.Report(link.Storage)
+		r, err := n3.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 	if res := check("all is well", <-send()); res.Status != scsi.StatusGood {
@@ -375,7 +375,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	a.want("write without control", scsi.StatusGood, "")(a.write())
 	n3.Start()
 	c.Wait("n3 serves", 30*time.Second, func() (bool, string) {
-		r, err := n3.Report(link.Storage)
+		r, err := n3.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 	if now, keys, _, _ := a.keys(); now != gen || len(keys) != 1 {

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -173,7 +173,7 @@ func TestControlRestartUnderIO(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("wan")).Up()
 	n3 := c.Node("n3")
 	lun(t, c, "n3", 64<<20)
-	before, err := n3.Worker(link.Storage)
+	before, err := n3.Worker(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestControlRestartUnderIO(t *testing.T) {
 			return false, "no n3"
 		})
 	}
-	after, err := n3.Worker(link.Storage)
+	after, err := n3.Worker(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestControlStaysDown(t *testing.T) {
 	stopped := env.Boot(s.last.Load())
 	now := env.Real{}.Now()
 	// The last renewal sets the end of the lease. The worker may read it after control has died.
-	rep, err := n3.Report(link.Storage)
+	rep, err := n3.Report(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -252,7 +252,7 @@ func TestControlStaysDown(t *testing.T) {
 		_ = sess.Close()
 		t.Error("a login was taken without a lease")
 	}
-	rep, err = n3.Report(link.Storage)
+	rep, err = n3.Report(ipc.Storage)
 	if err != nil || rep.Gate != "shut" {
 		t.Errorf("gate %q, %v", rep.Gate, err)
 	}
@@ -260,7 +260,7 @@ func TestControlStaysDown(t *testing.T) {
 	back := time.Now()
 	n3.Start()
 	c.Wait("n3 serves again", 60*time.Second, func() (bool, string) {
-		r, err := n3.Report(link.Storage)
+		r, err := n3.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 	t.Logf("n3 serves again %v after the start of its control", time.Since(back).Round(time.Millisecond))
@@ -311,14 +311,14 @@ func TestOldControlIsNotObeyed(t *testing.T) {
 			snapshotAndCopy(t, c, n3, old)
 			create(t, c, 5)
 			c.Wait("the worker has seen the new volumes", 30*time.Second, func() (bool, string) {
-				r, err := n3.Report(link.Storage)
+				r, err := n3.Report(ipc.Storage)
 				if err != nil {
 					return false, err.Error()
 				}
 				s, err := c.Nodes[0].Status()
 				return err == nil && r.Highest.Index >= s.Index, fmt.Sprintf("%d of %d", r.Highest.Index, s.Index)
 			})
-			was, err := n3.Report(link.Storage)
+			was, err := n3.Report(ipc.Storage)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -331,9 +331,9 @@ func TestOldControlIsNotObeyed(t *testing.T) {
 				}
 			}
 			n3.Start()
-			var is link.Report
+			var is ipc.Report
 			look := func() bool {
-				if is, err = n3.Report(link.Storage); err != nil {
+				if is, err = n3.Report(ipc.Storage); err != nil {
 					t.Fatal(err)
 				}
 				return is.Highest.Before(was.Highest)
@@ -383,13 +383,13 @@ func snapshotAndCopy(t *testing.T, c *cluster.Cluster, n *cluster.Node, to strin
 	}
 	n.Start()
 	c.Wait("n3 is back", 60*time.Second, func() (bool, string) {
-		r, err := n.Report(link.Storage)
+		r, err := n.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
 }
 
 func workerRuns(n *cluster.Node, pidFile string) bool {
-	p, err := link.ReadPID(filepath.Join(n.Run, pidFile))
+	p, err := ipc.ReadPID(filepath.Join(n.Run, pidFile))
 	return err == nil && p.Alive()
 }
 
@@ -431,7 +431,7 @@ func TestWorkerKilled(t *testing.T) {
 	}
 	for range 2 {
 		was := served(0)
-		p, err := n3.Worker(link.Storage)
+		p, err := n3.Worker(ipc.Storage)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -482,7 +482,7 @@ func TestPlannedRestart(t *testing.T) {
 		was := state(by, n.Name).Incarnation
 		ops := s.ops.Load()
 		n.Replace()
-		if p, err := n.Worker(link.Storage); err != nil || !p.Alive() {
+		if p, err := n.Worker(ipc.Storage); err != nil || !p.Alive() {
 			t.Fatalf("the worker of %s ended with control: %v", n.Name, err)
 		}
 		for end := time.Now().Add(3 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {

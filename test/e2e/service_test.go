@@ -71,7 +71,7 @@ func TestServiceMoves(t *testing.T) {
 	counts()
 
 	// The node keeps the service if its control process restarts within the lease, which
-	// node/runner tests. A busy machine may take longer, so the service may move here.
+	// node/worker/services tests. A busy machine may take longer, so the service may move here.
 	n := c.Node(first)
 	n.KillControl()
 	n.Start()

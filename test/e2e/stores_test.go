@@ -17,7 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -169,7 +169,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := s.c.Nodes[0].Worker(link.Storage)
+	w, err := s.c.Nodes[0].Worker(ipc.Storage)
 	if err == nil {
 		err = unix.Kill(w.PID, unix.SIGKILL)
 	}
@@ -275,7 +275,7 @@ func TestStores(t *testing.T) {
 		// After the worker is killed, the acknowledged data must be present and no block may be
 		// damaged.
 		_ = d.WriteAt(ctx, p, 1<<20, 0)
-		w, err := s.c.Nodes[0].Worker(link.Storage)
+		w, err := s.c.Nodes[0].Worker(ipc.Storage)
 		if err == nil {
 			err = unix.Kill(w.PID, unix.SIGKILL)
 		}

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -54,7 +54,7 @@ func costOf(t *testing.T, n *cluster.Node) cost {
 		}
 		return fi.Size()
 	}
-	w, err := n.Worker(link.Storage)
+	w, err := n.Worker(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}

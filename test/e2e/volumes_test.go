@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -36,10 +36,10 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 		}
 		return e, false
 	}
-	var old link.Proc
+	var old ipc.Proc
 	c.Wait("the worker is known", time.Minute, func() (bool, string) {
 		var err error
-		if old, err = victim.Worker(link.Storage); err != nil {
+		if old, err = victim.Worker(ipc.Storage); err != nil {
 			return false, err.Error()
 		}
 		_, ok := told("worker.alive", old.Incarnation)
@@ -56,7 +56,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 	})
 	t.Logf("its death was committed %v after the signal", died.Time.Sub(began))
 	c.Wait("the next one is known", time.Minute, func() (bool, string) {
-		p, err := victim.Worker(link.Storage)
+		p, err := victim.Worker(ipc.Storage)
 		if err != nil || p.Incarnation == old.Incarnation {
 			return false, "no new worker yet"
 		}
@@ -201,7 +201,7 @@ func TestReplicatedVolume(t *testing.T) {
 	// primary's lease.
 	time.Sleep(3 * time.Second)
 	v = wait("it is served", func(v *api.Volume) bool { return v.Next != "" && v.Handover == "" })
-	p, err := c.Node(v.Primary).Worker(link.Storage)
+	p, err := c.Node(v.Primary).Worker(ipc.Storage)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/multipath"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/ledger"
@@ -233,12 +233,12 @@ func (r *rig) healthy(limit time.Duration) {
 }
 
 // worker returns the node's storage worker process.
-func (r *rig) worker(n *cluster.Node) link.Proc {
+func (r *rig) worker(n *cluster.Node) ipc.Proc {
 	r.t.Helper()
-	var p link.Proc
+	var p ipc.Proc
 	r.Wait("a storage worker on "+n.Name, 30*time.Second, func() (bool, string) {
 		var err error
-		p, err = n.Worker(link.Storage)
+		p, err = n.Worker(ipc.Storage)
 		return err == nil && p.Alive(), fmt.Sprint(err)
 	})
 	return p

@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/initiator"
 	"github.com/blockhouse-san/blockhouse/internal/sched"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -62,7 +62,7 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	spent := func() (control, workers time.Duration) {
 		for _, n := range f.Nodes {
 			control += cpu(n.Proc().PID())
-			for _, k := range []link.Kind{link.Storage, link.Locks} {
+			for _, k := range []ipc.Kind{ipc.Storage, ipc.Locks} {
 				if p, err := n.Worker(k); err == nil {
 					workers += cpu(p.PID)
 				}
@@ -92,7 +92,7 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	for ctx.Err() == nil {
 		n := f.Nodes[r.IntN(nodes)]
 		pids := []int{n.Proc().PID()}
-		if p, err := n.Worker(link.Storage); err == nil && r.IntN(2) == 0 {
+		if p, err := n.Worker(ipc.Storage); err == nil && r.IntN(2) == 0 {
 			pids = append(pids, p.PID)
 		}
 		signal(pids, stop)

@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -116,11 +116,11 @@ func (f *field) cut(n *cluster.Node) {
 
 // freeze stops the given workers of a node and returns a function that resumes them. If no kinds
 // are given, it stops the control process and the storage and locks workers, like a paused machine.
-func (f *field) freeze(n *cluster.Node, kinds ...link.Kind) (thaw func()) {
+func (f *field) freeze(n *cluster.Node, kinds ...ipc.Kind) (thaw func()) {
 	var pids []int
 	if len(kinds) == 0 {
 		pids = append(pids, n.Proc().PID())
-		kinds = []link.Kind{link.Storage, link.Locks}
+		kinds = []ipc.Kind{ipc.Storage, ipc.Locks}
 	}
 	for _, k := range kinds {
 		if p, err := n.Worker(k); err == nil && p.Alive() {
@@ -283,7 +283,7 @@ func (f *field) renewed(nodes ...*cluster.Node) {
 	for _, n := range nodes {
 		var seen env.Boot
 		f.Wait("renewals for "+n.Name, 30*time.Second, func() (bool, string) {
-			r, err := n.Report(link.Storage)
+			r, err := n.Report(ipc.Storage)
 			if seen == 0 {
 				seen = r.LeaseEnd
 			}
@@ -303,14 +303,14 @@ func (f *field) watch(nodes ...*cluster.Node) (lost func() []string) {
 	pause := time.Duration(len(nodes)) * 25 * time.Millisecond // keeps the polling from adding load
 	var wg sync.WaitGroup
 	for i, n := range nodes {
-		sock := link.Socket(n.Run, link.Storage)
+		sock := ipc.Socket(n.Run, ipc.Storage)
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				// Read the clock before the query, because the lease in the response ends no
 				// earlier than the current lease.
 				now := env.Real{}.Now()
 				rctx, rcancel := context.WithTimeout(ctx, 5*time.Second)
-				r, err := link.Status(rctx, sock)
+				r, err := ipc.Status(rctx, sock)
 				rcancel()
 				if err == nil {
 					worst[i] = max(worst[i], now.Sub(r.LeaseEnd))

@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -81,7 +81,7 @@ func TestLinks(t *testing.T) {
 			by := f.others(victim)[0]
 			f.cut(victim)
 			e := f.awaitEvicted(by, victim)
-			r, err := victim.Report(link.Storage)
+			r, err := victim.Report(ipc.Storage)
 			if err != nil {
 				t.Fatal(err)
 			}

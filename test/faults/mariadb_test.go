@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/rows"
@@ -71,7 +71,7 @@ const address = "10.77.0.50"
 // newDatabase starts a database of the given kind (mariadb or mysql) and clients that write to it.
 // off lists safety rules to disable on every node. If there are any, the database uses a LUN that
 // every initiator may access.
-func newDatabase(t *testing.T, kind string, off ...fault.Rule) *database {
+func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 	t.Helper()
 	testproc.Need(t, "mariadbd", "mariadb", "mkfs.ext4", "losetup", "flock")
 	testproc.NeedFUSE(t)
@@ -243,7 +243,7 @@ func survives(t *testing.T, kind string, losses int) {
 // damage.
 func TestMariaDBUnfenced(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
-	d := newDatabase(t, "mariadb", fault.TargetsCut, fault.ServiceEndsWithLease)
+	d := newDatabase(t, "mariadb", mutation.TargetsCut, mutation.ServiceEndsWithLease)
 	t.Cleanup(func() { // with these rules off, nothing stops automatically
 		d.heal()
 		for _, n := range d.Nodes {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -22,15 +22,15 @@ func TestPauses(t *testing.T) {
 		roles := []struct {
 			what string
 			node func() *cluster.Node
-			part []link.Kind
+			part []ipc.Kind
 			// evict is set if the node may be evicted, which requires that its control process is
 			// paused. A node with a paused worker still renews its lease.
 			evict bool
 		}{
 			{"the leader's machine", f.Leader, nil, true},
 			{"a member's machine", f.member, nil, true},
-			{"a storage worker", f.member, []link.Kind{link.Storage}, false},
-			{"the leader's locks worker", f.Leader, []link.Kind{link.Locks}, false},
+			{"a storage worker", f.member, []ipc.Kind{ipc.Storage}, false},
+			{"the leader's locks worker", f.Leader, []ipc.Kind{ipc.Locks}, false},
 		}
 		for i := range testproc.Count(t, 2) {
 			r := roles[i%len(roles)]
@@ -85,7 +85,7 @@ func TestPauses(t *testing.T) {
 	// Every command must time out, even if the daemon does not respond.
 	f.row(t, "CommandsHaveDeadlines", func(t *testing.T) {
 		n := f.member()
-		thaw := f.freeze(n, link.Kind("none"))
+		thaw := f.freeze(n, ipc.Kind("none"))
 		signal([]int{n.Proc().PID()}, stop)
 		defer thaw()
 		f.broke("control", func() { signal([]int{n.Proc().PID()}, cont) })

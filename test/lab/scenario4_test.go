@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/lab/internal/journal"
 )
 
@@ -132,7 +132,7 @@ sync=1
 			s.Start()
 		} else {
 			what = "the storage worker"
-			w, err := s.Worker(link.Storage)
+			w, err := s.Worker(ipc.Storage)
 			if err != nil || !w.Alive() {
 				t.Fatalf("the storage worker is not running: %v", err)
 			}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -76,7 +76,7 @@ func TestScenario5Multipath(t *testing.T) {
 	for range kills {
 		v := whole()
 		p := c.Node(v.Primary)
-		w, err := p.Worker(link.Storage)
+		w, err := p.Worker(ipc.Storage)
 		if err != nil || !w.Alive() {
 			t.Fatalf("the storage worker is not running: %v", err)
 		}

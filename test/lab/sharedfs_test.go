@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
@@ -152,7 +152,7 @@ func (f *sharedFS) replace(h *host) {
 	if out, err := h.daemon.Wait(DefaultTimeout); err != nil {
 		f.t.Fatalf("replace clusterd: %v\n%s", err, out)
 	}
-	h.MustRun("kill -9 $(sed 's/.*\"pid\":\\([0-9]*\\).*/\\1/' /run/blockhouse/" + string(link.Locks) + ".pid)")
+	h.MustRun("kill -9 $(sed 's/.*\"pid\":\\([0-9]*\\).*/\\1/' /run/blockhouse/" + string(ipc.Locks) + ".pid)")
 	h.daemon = h.Start("exec clusterd --config /lab/" + h.cfg.Name + ".toml")
 	h.online(f.c)
 }

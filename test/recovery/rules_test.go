@@ -11,27 +11,27 @@ import (
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
 // rules has a scenario for each safety rule. A scenario returns an error if it sees the disaster that
 // the rule prevents, and fails the test if it cannot get that far.
-var rules = map[fault.Rule]struct {
+var rules = map[mutation.Rule]struct {
 	setup    setup
 	scenario func(*world) error
 }{
-	fault.HistoriesAnswerAll:     {setup{nodes: 3}, removedMajorityReturns},
-	fault.HistoriesCrossKeys:     {setup{nodes: 3}, majorityWithOldKeysReturns},
-	fault.RefusalIsAnswer:        {setup{nodes: 3, oldFormat: true}, forceNextToARefusal},
-	fault.RollbackRaisesCounters: {setup{nodes: 1}, restoreTwice},
-	fault.RollbackRevokes:        {setup{nodes: 1}, restoreAfterAPreempt},
-	fault.PowerBeforeTargets:     {setup{nodes: 3}, pausedOwner},
-	fault.MethodsBelongToMachine: {setup{nodes: 3}, replacedMachine},
-	fault.CloneGetsNoLease:       {setup{nodes: 3}, cloneWithMemory},
-	fault.ReplicaBeginsLineage:   {setup{nodes: 3}, divergedReplicas},
-	fault.RotationKeepsReplicas:  {setup{nodes: 3}, rotateWithoutTheOnlyReplica},
+	mutation.HistoriesAnswerAll:     {setup{nodes: 3}, removedMajorityReturns},
+	mutation.HistoriesCrossKeys:     {setup{nodes: 3}, majorityWithOldKeysReturns},
+	mutation.RefusalIsAnswer:        {setup{nodes: 3, oldFormat: true}, forceNextToARefusal},
+	mutation.RollbackRaisesCounters: {setup{nodes: 1}, restoreTwice},
+	mutation.RollbackRevokes:        {setup{nodes: 1}, restoreAfterAPreempt},
+	mutation.PowerBeforeTargets:     {setup{nodes: 3}, pausedOwner},
+	mutation.MethodsBelongToMachine: {setup{nodes: 3}, replacedMachine},
+	mutation.CloneGetsNoLease:       {setup{nodes: 3}, cloneWithMemory},
+	mutation.ReplicaBeginsLineage:   {setup{nodes: 3}, divergedReplicas},
+	mutation.RotationKeepsReplicas:  {setup{nodes: 3}, rotateWithoutTheOnlyReplica},
 }
 
 // TestRules runs each scenario with all rules, and again with its rule switched off.

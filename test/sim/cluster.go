@@ -15,15 +15,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	worker "github.com/blockhouse-san/blockhouse/node/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	worker "github.com/blockhouse-san/blockhouse/node/worker/storage"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -77,8 +77,8 @@ type cluster struct {
 // view caches frequently read parts of the state after a given number of entries.
 type view struct {
 	members *members.State
-	stamp   link.Stamp // of the state
-	lease   link.Stamp // for leases: the index is the last change of members or fences
+	stamp   ipc.Stamp // of the state
+	lease   ipc.Stamp // for leases: the index is the last change of members or fences
 	active  []detect.Member
 	running []fencing.Attempt
 	wanted  map[string]map[string]bool // by victim: volumes whose ack is missing
@@ -135,9 +135,9 @@ type node struct {
 	// The state of the storage worker.
 	work    bool
 	workGen int
-	guard   link.Guard
+	guard   ipc.Guard
 	view    *view // the last view received from control
-	stamp   link.Stamp
+	stamp   ipc.Stamp
 	gate    *worker.NodeGate
 	vols    map[string]*volume
 	sess    map[int]*session // by initiator node
@@ -465,8 +465,8 @@ func (n *node) seen() *view {
 	n.state.Read(func(v machines.View) {
 		s := v.Members.State()
 		out.members = s
-		out.stamp = link.Stamp{Index: v.Index, View: s.View, Epoch: s.Epoch}
-		out.lease = link.Stamp{Index: idx, View: s.View, Epoch: s.Epoch}
+		out.stamp = ipc.Stamp{Index: v.Index, View: s.View, Epoch: s.Epoch}
+		out.lease = ipc.Stamp{Index: idx, View: s.View, Epoch: s.Epoch}
 		for _, r := range s.List() {
 			if r.Active() {
 				out.active = append(out.active, memberOf(&r))
@@ -514,7 +514,7 @@ func (n *node) lookAtLog() {
 		n.caughtUp = true
 		n.ownIncarnation()
 	}
-	if n.caughtUp || fault.Off(fault.ControlCatchesUp) {
+	if n.caughtUp || mutation.Off(mutation.ControlCatchesUp) {
 		n.tellWorker()
 		n.runAttempts()
 	}
@@ -571,7 +571,7 @@ type renewal struct {
 // grant handles a renewal on the leader, after verifying its leadership.
 func (p *node) grant(n *node, r renewal) {
 	c := p.c
-	if !p.leads() && !fault.Off(fault.GrantVerifiesLeader) {
+	if !p.leads() && !mutation.Off(mutation.GrantVerifiesLeader) {
 		return
 	}
 	v := p.seen()
@@ -602,15 +602,15 @@ func (p *node) grant(n *node, r renewal) {
 			return
 		}
 		delete(n.sent, r.seq)
-		if n.state.Index() < v.lease.Index && !fault.Off(fault.GateWaitsForState) {
+		if n.state.Index() < v.lease.Index && !mutation.Off(mutation.GateWaitsForState) {
 			return
 		}
-		if fault.Off(fault.LeaseCountsFromSend) {
+		if mutation.Off(mutation.LeaseCountsFromSend) {
 			at = n.clk.Now()
 		}
 		end := at.Add(ttl)
 		n.lease = max(n.lease, end)
-		if (n.caughtUp || fault.Off(fault.ControlCatchesUp)) && n.work {
+		if (n.caughtUp || mutation.Off(mutation.ControlCatchesUp)) && n.work {
 			n.onLease(v.lease, end)
 		}
 	})
@@ -640,7 +640,7 @@ func (n *node) reign() {
 	}
 	n.table.Tick(n.clk.Now())
 	for _, l := range n.table.Lost(n.seen().active, n.clk.Now()) {
-		if l.Node == n.name || !fault.Off(fault.EvictVerifiesLeader) && (!n.leads() || n.reigns != c.term) {
+		if l.Node == n.name || !mutation.Off(mutation.EvictVerifiesLeader) && (!n.leads() || n.reigns != c.term) {
 			continue
 		}
 		if c.lead == n.i && c.quorate(n.i) {
@@ -729,7 +729,7 @@ func (p *node) admit(n *node, gen int, boot string, clean bool, asks uint64) {
 	case rec.Active():
 		p.propose(members.Evict{Now: now, Node: rec.Name, Incarnation: rec.Incarnation, BootID: rec.BootID, Reason: "its kernel was booted anew", By: p.name})
 		return // the next request finds it evicted
-	case rec.Status == members.Evicted && !fault.Off(fault.AdmitNeedsFenced):
+	case rec.Status == members.Evicted && !mutation.Off(mutation.AdmitNeedsFenced):
 		ev := fencing.Evidence{Method: fencing.Rejoin, BootID: boot, Pending: pending, Output: proof}
 		if boot == rec.BootID {
 			if !clean {
@@ -844,10 +844,10 @@ func (n *node) attempt(a fencing.Attempt) {
 
 // mayAct reports whether the executor lets its agent continue to run.
 func (n *node) mayAct(a fencing.Attempt, begun env.Boot) bool {
-	if n.clk.Now() >= n.lease && !fault.Off(fault.ExecutorEndsWithLease) {
+	if n.clk.Now() >= n.lease && !mutation.Off(mutation.ExecutorEndsWithLease) {
 		return false
 	}
-	return n.clk.Now() < begun.Add(drive.Executor(&a, ttl)) || fault.Off(fault.ExecutorKeepsTime)
+	return n.clk.Now() < begun.Add(drive.Executor(&a, ttl)) || mutation.Off(mutation.ExecutorKeepsTime)
 }
 
 // report sends the outcome of an attempt to the leader, repeating it until the local state shows

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -36,7 +36,7 @@ func (n *node) copied(d time.Duration) {
 func (p *node) double(rec *members.Record, boot string) bool {
 	var history []fencing.Record
 	p.state.Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
-	if fencing.CountedGone(history, rec.Name, boot) && !fault.Off(fault.GoneStaysGone) {
+	if fencing.CountedGone(history, rec.Name, boot) && !mutation.Off(mutation.GoneStaysGone) {
 		return true
 	}
 	return boot != rec.BootID && (p.reigns != p.c.term || !p.table.Gone(memberOf(rec), 0, p.clk.Now()))

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	worker "github.com/blockhouse-san/blockhouse/node/storage"
+	worker "github.com/blockhouse-san/blockhouse/node/worker/storage"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/target"
 )

@@ -5,12 +5,12 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/fence/race"
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The third suite simulates a split brain. An operator forces quorum on one node in the mistaken
 // belief that the others are gone. As in clusterd, fence/race decides how a node reacts to another
-// node's report. The model follows node/control and node/halves in when nodes query each other and
+// node's report. The model follows node/control and node/feature/quorum in when nodes query each other and
 // in which partitions count as alive.
 
 // These are the invariants of the split-brain suite.
@@ -27,7 +27,7 @@ const (
 	// nodes' lease records.
 	forgets = 7 * time.Minute
 	notes   = time.Minute     // how often a node records that it holds a lease
-	differ  = 5 * time.Minute // tolerated wall clock difference (node/halves clocksAgree)
+	differ  = 5 * time.Minute // tolerated wall clock difference (node/feature/quorum clocksAgree)
 )
 
 // halfNode is one node of the split-brain suite.
@@ -161,7 +161,7 @@ func (c *halves) renew(n *halfNode) {
 
 // hearOut queries the other nodes before a node participates in Raft (node/control hearOut).
 func (c *halves) hearOut(n *halfNode) {
-	if n.other != 0 || fault.Off(fault.HalvesStop) {
+	if n.other != 0 || mutation.Off(mutation.HalvesStop) {
 		return
 	}
 	from, later := -1, n.life
@@ -180,7 +180,7 @@ func (c *halves) hearOut(n *halfNode) {
 	}
 }
 
-// lookAround checks the other nodes' reports for a split brain (node/halves LookAround, meet).
+// lookAround checks the other nodes' reports for a split brain (node/feature/quorum LookAround, meet).
 func (c *halves) lookAround(n *halfNode) {
 	in := c.ask(n)
 	for i := range c.nodes {
@@ -240,7 +240,7 @@ func (c *halves) hear(n *halfNode, from int, later uint64) {
 	look()
 }
 
-// decide models Halves.follows in node/halves.
+// decide models Halves.follows in node/feature/quorum.
 func (c *halves) decide(n *halfNode, from int, later uint64, renews bool) {
 	if later <= n.life {
 		return

@@ -6,16 +6,16 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// mutation is a disabled safety rule whose absence the simulation must detect.
-type mutation struct {
-	off fault.Rule
+// mutationCase is a disabled safety rule whose absence the simulation must detect.
+type mutationCase struct {
+	off mutation.Rule
 	// with lists redundant rules that must be disabled too, because each of them hides the absence
 	// of the others.
-	with []fault.Rule
+	with []mutation.Rule
 	want string // invariant that must be violated; "" accepts any
 	from int    // first seed to try, for rules that are rarely needed
 	// shape returns the options for a seed. If it is nil, those of TestSim are used.
@@ -24,38 +24,38 @@ type mutation struct {
 	run func(t *testing.T, seed uint64) string
 }
 
-var mutations = []mutation{
-	{off: fault.GrantVerifiesLeader},
-	{off: fault.LeaseCountsFromSend, from: 12},
-	{off: fault.LeaseHasMargin},
-	{off: fault.LeaderWaitsForOldLeases},
-	{off: fault.LeaderDoubtsItself},
-	{off: fault.EvictVerifiesLeader, from: 45},
-	{off: fault.ControlCatchesUp, with: []fault.Rule{fault.LinkNeverBackwards}},
-	{off: fault.GateWaitsForState},
-	{off: fault.GateShutsAtLeaseEnd, from: 236},
-	{off: fault.TargetsCut},
-	{off: fault.CutDrainsFirst},
-	{off: fault.CutPromiseDurable, with: []fault.Rule{fault.GateWaitsForState, fault.ControlCatchesUp}, want: epochsRise},
-	{off: fault.CutPendingSuspends},
-	{off: fault.CutOutlivesNode, shape: scrapped},
-	{off: fault.SilenceHasItsTime},
-	{off: fault.PauseProvesNothing},
-	{off: fault.SuccessFences, from: 9},
-	{off: fault.AttemptHasDeadline, from: 7},
-	{off: fault.ExecutorEndsWithLease, with: []fault.Rule{fault.ExecutorKeepsTime}, from: 19},
-	{off: fault.FencedNamesEpoch, from: 14},
-	{off: fault.AdmitNeedsFenced},
-	{off: fault.AdmitByKernel},
-	{off: fault.RebootProvesLate, shape: cloned, want: leasesProtect},
-	{off: fault.GoneStaysGone, shape: replaced, want: deadWritesEnd},
-	{off: fault.AdmitWaitsForAttempts, from: 17},
-	{off: fault.DiskHandedOverDry, run: func(_ *testing.T, seed uint64) string { return disk(seed) }},
-	{off: fault.VoterKeepsLog, run: runOldLog, from: 14},
-	{off: fault.HalvesStop, run: func(_ *testing.T, seed uint64) string { return Halves(seed).Violation }},
+var mutations = []mutationCase{
+	{off: mutation.GrantVerifiesLeader},
+	{off: mutation.LeaseCountsFromSend, from: 12},
+	{off: mutation.LeaseHasMargin},
+	{off: mutation.LeaderWaitsForOldLeases},
+	{off: mutation.LeaderDoubtsItself},
+	{off: mutation.EvictVerifiesLeader, from: 45},
+	{off: mutation.ControlCatchesUp, with: []mutation.Rule{mutation.LinkNeverBackwards}},
+	{off: mutation.GateWaitsForState},
+	{off: mutation.GateShutsAtLeaseEnd, from: 236},
+	{off: mutation.TargetsCut},
+	{off: mutation.CutDrainsFirst},
+	{off: mutation.CutPromiseDurable, with: []mutation.Rule{mutation.GateWaitsForState, mutation.ControlCatchesUp}, want: epochsRise},
+	{off: mutation.CutPendingSuspends},
+	{off: mutation.CutOutlivesNode, shape: scrapped},
+	{off: mutation.SilenceHasItsTime},
+	{off: mutation.PauseProvesNothing},
+	{off: mutation.SuccessFences, from: 9},
+	{off: mutation.AttemptHasDeadline, from: 7},
+	{off: mutation.ExecutorEndsWithLease, with: []mutation.Rule{mutation.ExecutorKeepsTime}, from: 19},
+	{off: mutation.FencedNamesEpoch, from: 14},
+	{off: mutation.AdmitNeedsFenced},
+	{off: mutation.AdmitByKernel},
+	{off: mutation.RebootProvesLate, shape: cloned, want: leasesProtect},
+	{off: mutation.GoneStaysGone, shape: replaced, want: deadWritesEnd},
+	{off: mutation.AdmitWaitsForAttempts, from: 17},
+	{off: mutation.DiskHandedOverDry, run: func(_ *testing.T, seed uint64) string { return disk(seed) }},
+	{off: mutation.VoterKeepsLog, run: runOldLog, from: 14},
+	{off: mutation.HalvesStop, run: func(_ *testing.T, seed uint64) string { return Halves(seed).Violation }},
 }
 
-func (m *mutation) rules() string {
+func (m *mutationCase) rules() string {
 	s := string(m.off)
 	for _, w := range m.with {
 		s += "," + string(w)

@@ -210,7 +210,7 @@ func (c *rcluster) voters() []string {
 	return nil
 }
 
-// steward executes one step of the voter policy, as node/leader does. After each step a majority of
+// steward executes one step of the voter policy, as node/core/leader does. After each step a majority of
 // the voters must be alive.
 func (c *rcluster) steward() {
 	for _, n := range c.nodes {

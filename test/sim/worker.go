@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/node/link"
-	worker "github.com/blockhouse-san/blockhouse/node/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	worker "github.com/blockhouse-san/blockhouse/node/worker/storage"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -20,7 +20,7 @@ func (n *node) startWorker() {
 	n.work = true
 	n.workGen++
 	gen := n.workGen
-	n.guard, n.view, n.stamp = link.Guard{}, nil, link.Stamp{}
+	n.guard, n.view, n.stamp = ipc.Guard{}, nil, ipc.Stamp{}
 	n.gate = worker.NewNodeGate(n.clk, orphan)
 	old := n.vols
 	n.vols, n.sess, n.acking, n.inbox = map[string]*volume{}, map[int]*session{}, map[string]uint64{}, nil
@@ -105,7 +105,7 @@ func (n *node) tellWorker() {
 
 // onLease extends the gate's lease, provided that the worker's state is as new as both the lease
 // and the promises of this node's targets require.
-func (n *node) onLease(s link.Stamp, end env.Boot) {
+func (n *node) onLease(s ipc.Stamp, end env.Boot) {
 	if n.guard.Lease(s) != nil || !n.guard.Ready() || n.view == nil {
 		return
 	}
@@ -127,7 +127,7 @@ func (n *node) onLease(s link.Stamp, end env.Boot) {
 	}
 }
 
-// cutOff performs target-level fencing as node/storage does. It closes the sessions of evicted
+// cutOff performs target-level fencing as node/worker/storage does. It closes the sessions of evicted
 // nodes, waits for their writes in flight, stores the promise and then sends the ack.
 func (n *node) cutOff() {
 	c := n.c
@@ -142,20 +142,20 @@ func (n *node) cutOff() {
 		if n.acking[r.Node] < r.Epoch {
 			h := c.find(r.Node).i
 			busy := false
-			if !fault.Off(fault.TargetsCut) {
+			if !mutation.Off(mutation.TargetsCut) {
 				delete(n.sess, h)
 				for _, v := range n.vols {
 					v.inflight = slices.DeleteFunc(v.inflight, func(j *job) bool { return j.done })
 					busy = busy || slices.ContainsFunc(v.inflight, func(j *job) bool { return j.w.host == h && j.epoch < r.Epoch })
 				}
 			}
-			if busy && !fault.Off(fault.CutDrainsFirst) {
+			if busy && !mutation.Off(mutation.CutDrainsFirst) {
 				suspend = suspend || r.Closed
 				n.undone = append(n.undone, r)
 				continue
 			}
 			n.acking[r.Node] = r.Epoch
-			if !fault.Off(fault.CutPromiseDurable) {
+			if !mutation.Off(mutation.CutPromiseDurable) {
 				n.disk[r.Node] = r.Epoch
 			}
 		}
@@ -256,7 +256,7 @@ func (t *node) login(n *node, boot string) *session {
 		return nil
 	}
 	r := t.view.members.Members[n.name]
-	if r != nil && (r.Status == members.Evicted || r.Status == members.Fenced) && !fault.Off(fault.TargetsCut) {
+	if r != nil && (r.Status == members.Evicted || r.Status == members.Fenced) && !mutation.Off(mutation.TargetsCut) {
 		return nil
 	}
 	v := t.vols[volID(t.i)]

@@ -15,7 +15,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/dlm"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	"github.com/blockhouse-san/blockhouse/test/internal/docrun"
 )
@@ -59,7 +59,7 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 	// The job has --wait 0, so it fails on a node whose lock manager has no lease yet.
 	for _, n := range c.Nodes {
 		c.Wait("the lock manager of "+n.Name+" serves", time.Minute, func() (bool, string) {
-			r, err := n.Report(link.Locks)
+			r, err := n.Report(ipc.Locks)
 			return err == nil && r.Gate == "serving", fmt.Sprint(err, r.Gate)
 		})
 	}

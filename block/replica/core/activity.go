@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The activity log lists the extents in which this replica may differ from the others after a
@@ -143,7 +143,7 @@ func (a *activity) release(off, end int64) {
 // it did so.
 func (m *Member) park(t *task) bool {
 	a := &m.act
-	if a.loose() < m.o.MaxExtents || m.broken != "" || fault.Off(fault.ReplicaBoundsLog) {
+	if a.loose() < m.o.MaxExtents || m.broken != "" || mutation.Off(mutation.ReplicaBoundsLog) {
 		return false // a failed store evicts nothing, so waiting is pointless
 	}
 	first, last := extents(t.off, t.end)

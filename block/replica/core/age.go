@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A disk can be rolled back to an older state by a VM snapshot, a backup, or a stale mirror leg.
@@ -112,7 +112,7 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 		if in && !a.in {
 			a.least = max(a.least, lifeAge(p.Config.Epoch))
 		}
-		if o := p.Config.Other(m.o.Node); o != nil && o.State == NewCopy && !fault.Off(fault.ReplicaWholeFirst) {
+		if o := p.Config.Other(m.o.Node); o != nil && o.State == NewCopy && !mutation.Off(mutation.ReplicaWholeFirst) {
 			a.least = max(a.least, lifeAge(o.Since)) // a peer may remember this node's previous replica
 		}
 		a.in = in
@@ -196,7 +196,7 @@ func (m *Member) register() {
 // never requests promotion before it knows whether its disk was rolled back.
 func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
 	m.at(now)
-	if fault.Off(fault.ReplicaRecordsAges) {
+	if mutation.Off(mutation.ReplicaRecordsAges) {
 		ages = nil
 	}
 	m.ages.logged = ages
@@ -255,7 +255,7 @@ func (m *Member) hear(c *Config, told []Range) {
 		case i >= len(told):
 		case n != m.o.Node:
 			m.aged(n, uint64(told[i].Len))
-		case uint64(told[i].Len) > m.ages.next && !fault.Off(fault.ReplicaAges):
+		case uint64(told[i].Len) > m.ages.next && !mutation.Off(mutation.ReplicaAges):
 			m.revert(uint64(told[i].Len))
 		}
 	}
@@ -278,7 +278,7 @@ func (m *Member) chosen(old *Config) {
 
 // reverted reports whether the age reported by p shows that its replica was rolled back.
 func (m *Member) reverted(p *peer, age uint64) bool {
-	return age < m.ages.known[p.node] && !fault.Off(fault.ReplicaAges)
+	return age < m.ages.known[p.node] && !mutation.Off(mutation.ReplicaAges)
 }
 
 // returned checks the age of a returning replica. A rolled-back replica is treated as blank.
@@ -306,7 +306,7 @@ func (m *Member) settled(p *peer) {
 func (m *Member) reckon() {
 	for _, p := range m.peers {
 		knows := uint64(p.status.Len)
-		if !p.hello || knows <= m.ages.next || m.blank || fault.Off(fault.ReplicaAges) {
+		if !p.hello || knows <= m.ages.next || m.blank || mutation.Off(mutation.ReplicaAges) {
 			continue
 		}
 		switch {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // dirty is the bitmap of the chunks that a replica outside the in-sync set is missing. Every
@@ -157,7 +157,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 			continue
 		}
 		// A new replica is empty, regardless of what is known about the node's previous replica.
-		known := (o.State != NewCopy || fault.Off(fault.ReplicaFillsNew)) && (d != nil || m.inst.InSync(o.Node) || m.inst.UUID == "" && !m.blank)
+		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) && (d != nil || m.inst.InSync(o.Node) || m.inst.UUID == "" && !m.blank)
 		if d == nil {
 			d = &dirty{}
 			m.maps[o.Node] = d
@@ -170,7 +170,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 			if open == nil {
 				open = m.open()
 			}
-			if !fault.Off(fault.ReplicaSeedsMaps) {
+			if !mutation.Off(mutation.ReplicaSeedsMaps) {
 				mk.Ranges = open
 			}
 		default: // the replica is empty or its contents are unknown

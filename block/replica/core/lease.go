@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary requests its lease by sending a beacon to every other replica. A response is a grant
@@ -93,7 +93,7 @@ func (m *Member) measure() {
 			least, most = min(least, p.granted), max(most, p.granted)
 		}
 	}
-	if fault.Off(fault.ReplicaAllGrant) && !alone {
+	if mutation.Off(mutation.ReplicaAllGrant) && !alone {
 		least = most
 	}
 	tm.least = least
@@ -169,12 +169,12 @@ func (m *Member) clock() {
 func (m *Member) attest(alive map[string]string) {
 	dead := func(h Holder) bool {
 		inc, known := alive[h.Node]
-		if fault.Off(fault.ReplicaAttestsProcess) {
+		if mutation.Off(mutation.ReplicaAttestsProcess) {
 			return m.lived[h.Node] != "" && m.lived[h.Node] != inc // some process on that node has died
 		}
 		return known && inc != h.Incarnation
 	}
-	if fault.Off(fault.ReplicaAttestsProcess) && m.lived == nil {
+	if mutation.Off(mutation.ReplicaAttestsProcess) && m.lived == nil {
 		m.lived = alive
 	}
 	for i := range m.grants {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A forced quorum gives a volume a new lineage without choosing a replica. The record may then call
@@ -40,7 +40,7 @@ func (m *Member) lineageAfter(s *promise) string {
 
 // beginsLineage reports whether this replica has not yet taken part in the lineage of c.
 func (m *Member) beginsLineage(c *Config) bool {
-	return m.lineage != "" && m.lineage != c.Lineage && !fault.Off(fault.ReplicaBeginsLineage)
+	return m.lineage != "" && m.lineage != c.Lineage && !mutation.Off(mutation.ReplicaBeginsLineage)
 }
 
 // withoutOthers returns the next configuration, in which only this replica is in sync.

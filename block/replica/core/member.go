@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Member is one replica of a replicated volume. It is not safe for concurrent use. The runner calls
@@ -170,12 +170,12 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	for _, h := range d.Granted {
 		m.grants = append(m.grants, grant{Holder: h, last: now})
 	}
-	if fault.Off(fault.ReplicaRemembersGrants) {
+	if mutation.Off(mutation.ReplicaRemembersGrants) {
 		m.grants, m.heard = nil, 0
 	}
 	// If the node may have lost power, or a flush failed, unflushed writes may be missing from this
 	// replica alone. An empty activity log shows that there were no such writes (SAFETY §1.20).
-	m.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !fault.Off(fault.ReplicaSuspects)
+	m.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !mutation.Off(mutation.ReplicaSuspects)
 	if !m.suspect && !m.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
@@ -343,7 +343,7 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	if i < 0 || i >= len(m.jobs) || m.jobs[i].gen != uint32(id>>32) || !m.jobs[i].used {
 		return
 	}
-	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !fault.Off(fault.ReplicaCountsSyncs) {
+	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !mutation.Off(mutation.ReplicaCountsSyncs) {
 		m.Unflushed(r.Err, now) // the callback would assume that only this Action failed
 	}
 	j := m.jobs[i]

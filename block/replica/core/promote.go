@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file implements promotion. A compare-and-set on the volume record selects the primary. The
@@ -82,7 +82,7 @@ func (m *Member) consider() {
 		return
 	}
 	mine := m.rec.Primary == m.o.Node
-	if mine && m.rec.Epoch > m.spent && (m.rec.Incarnation == m.o.Incarnation || fault.Off(fault.ReplicaNewEpoch) && m.rec.Incarnation != "") {
+	if mine && m.rec.Epoch > m.spent && (m.rec.Incarnation == m.o.Incarnation || mutation.Off(mutation.ReplicaNewEpoch) && m.rec.Incarnation != "") {
 		m.take()
 		return
 	}
@@ -111,7 +111,7 @@ func (m *Member) consider() {
 		c = m.withoutOthers()
 	}
 	c.Primary, c.Incarnation = m.o.Node, m.o.Incarnation
-	if fault.Off(fault.ReplicaPromisesLate) {
+	if mutation.Off(mutation.ReplicaPromisesLate) {
 		m.promised = c.Epoch
 		m.persist(&Persist{Promised: c.Epoch, Sync: true}, nil)
 	}
@@ -279,7 +279,7 @@ func (m *Member) reconcile() {
 	tm := m.term
 	tm.doubts = union(append(tm.doubts, m.open()...))
 	for _, p := range m.peers {
-		if p.mode == inSync && !fault.Off(fault.ReplicaReconciles) {
+		if p.mode == inSync && !mutation.Off(mutation.ReplicaReconciles) {
 			p.sync = &resync{work: &dirty{}}
 			p.sync.work.markAll(tm.doubts)
 		}

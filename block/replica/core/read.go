@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary reads from its local store once no write overlaps the range. The data is known to be
@@ -30,7 +30,7 @@ func (m *Member) didRead(t *task, r Result) {
 		m.answer(t, ErrNotServing)
 		return
 	}
-	if tm.eff == self || !m.o.ConfirmReads || fault.Off(fault.ReplicaConfirmsReads) {
+	if tm.eff == self || !m.o.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
 		m.answer(t, nil)
 		m.free(t)
 		return
@@ -52,7 +52,7 @@ const readRepairs = 2
 // there.
 func (m *Member) readFailed(t *task, err error) {
 	switch {
-	case t.nowhere, fault.Off(fault.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
+	case t.nowhere, mutation.Off(mutation.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
 	case t.tries < readRepairs:
 		t.tries++
 		m.repair(t)
@@ -132,7 +132,7 @@ func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 // any write, the extent enters the activity log first. A power loss during the write can bring the
 // damage back, possibly in an undetectable form, so the range must then be compared.
 func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
-	if fault.Off(fault.ReplicaMendsDurably) {
+	if mutation.Off(mutation.ReplicaMendsDurably) {
 		m.overwrite(t, x, data, 0, then, func() {})
 		return
 	}

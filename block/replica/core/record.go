@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file handles the volume record and changes to it. A replica accepts a configuration only
@@ -48,7 +48,7 @@ func (m *Member) learn(c Config) {
 	}
 	if c.Primary != old.Primary || c.Incarnation != old.Incarnation {
 		m.gone = false
-		if old.UUID != "" || !fault.Off(fault.ReplicaRemembersGrants) {
+		if old.UUID != "" || !mutation.Off(mutation.ReplicaRemembersGrants) {
 			m.heard = m.now
 		}
 	}
@@ -100,7 +100,7 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 		// §1.8).
 		a.unknown, a.at = true, m.now
 		m.ready().Refresh = true
-		if fault.Off(fault.ReplicaCountsDoubt) {
+		if mutation.Off(mutation.ReplicaCountsDoubt) {
 			m.ask = nil
 			for _, p := range m.peers {
 				if p.mode == counted {
@@ -170,7 +170,7 @@ func (m *Member) relate() {
 		if p.mode == counted {
 			eff |= p.bit
 		}
-		if p.mode == away && fault.Off(fault.ReplicaDropsFirst) {
+		if p.mode == away && mutation.Off(mutation.ReplicaDropsFirst) {
 			eff &^= p.bit
 		}
 	}

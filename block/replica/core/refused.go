@@ -3,7 +3,7 @@ package core
 import (
 	"errors"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // A backing store may refuse a write without having failed. Either it is out of space, or it cannot
@@ -13,7 +13,7 @@ import (
 func noSpace(err error) bool { return errors.Is(err, ErrNoSpace) }
 
 func partial(err error) bool {
-	return errors.Is(err, ErrPartialWrite) && !fault.Off(fault.ReplicaRepairsPartial)
+	return errors.Is(err, ErrPartialWrite) && !mutation.Off(mutation.ReplicaRepairsPartial)
 }
 
 func refused(err error) bool { return noSpace(err) || partial(err) }

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file implements resync. A returning replica first promises the epoch, so that no older write
@@ -61,7 +61,7 @@ func (m *Member) follow(p *peer, msg *Message) {
 		d.mark(0, m.rec.Size)
 	}
 	d.markAll(msg.Ranges)
-	if fault.Off(fault.ReplicaCopiesBits) && len(msg.Ranges) == 0 {
+	if mutation.Off(mutation.ReplicaCopiesBits) && len(msg.Ranges) == 0 {
 		*d = dirty{since: d.since}
 	}
 	p.mode, p.since, p.granted, p.why = following, m.now, 0, "it is brought up to date"
@@ -113,7 +113,7 @@ func (m *Member) admit(p *peer) {
 			return
 		}
 		whole := flagWhole
-		if fault.Off(fault.ReplicaWholeFirst) {
+		if mutation.Off(mutation.ReplicaWholeFirst) {
 			whole = 0
 		}
 		m.question(p, Message{Type: MsgAsk, Kind: Flush, Flags: whole}, func(a *Message) {
@@ -222,7 +222,7 @@ func (m *Member) copied(p *peer, r Range) {
 		return // reconciliation: p is in sync and has no dirty map
 	}
 	all := &s.copied
-	if fault.Off(fault.ReplicaClearsOwn) {
+	if mutation.Off(mutation.ReplicaClearsOwn) {
 		all = &m.stray
 	}
 	*all = append(*all, r)
@@ -230,7 +230,7 @@ func (m *Member) copied(p *peer, r Range) {
 		return
 	}
 	rs := union(*all)
-	if !fault.Off(fault.ReplicaClearsOwn) {
+	if !mutation.Off(mutation.ReplicaClearsOwn) {
 		rs = d.without(rs)
 	}
 	*all = nil

@@ -1,7 +1,7 @@
 package core
 
 import (
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file implements the secondary role. A secondary accepts requests from one stream at a time,
@@ -67,9 +67,9 @@ func (m *Member) takeInstall(p *peer, msg *Message) {
 // drains reports whether older I/O must complete before c is promised.
 func (m *Member) drains(c *Config) bool {
 	if c.InSync(m.o.Node) {
-		return !fault.Off(fault.ReplicaDrains)
+		return !mutation.Off(mutation.ReplicaDrains)
 	}
-	return !fault.Off(fault.ReplicaRejoinPromises)
+	return !mutation.Off(mutation.ReplicaRejoinPromises)
 }
 
 // keepPromise persists the epoch once no older write is in progress in the store. Otherwise a slow

@@ -1,7 +1,7 @@
 package core
 
 import (
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Allocation is replicated along with the data. A hole is sent as an Unmap (SAFETY §1.38). A resync
@@ -11,7 +11,7 @@ import (
 // if the store cannot list them, and does not call then if the term has ended.
 func (m *Member) holes(t *task, x Range, then func([]Range)) {
 	m.do(Action{Kind: Holes, Off: x.Off, Len: x.Len}, func(r Result) {
-		if r.Err != nil || fault.Off(fault.ReplicaSendsHoles) {
+		if r.Err != nil || mutation.Off(mutation.ReplicaSendsHoles) {
 			r.Holes = nil
 		}
 		if !t.dead {

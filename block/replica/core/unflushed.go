@@ -2,7 +2,7 @@ package core
 
 import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // After a failed flush, any write that was not flushed before may be missing from the store.
@@ -22,7 +22,7 @@ func (m *Member) Unflushed(err error, now env.Boot) {
 // SyncInterrupted returns the update that the runner applies to the metadata d before New if the
 // previous process died during a sync of the store. That sync may have failed (SAFETY §1.40).
 func SyncInterrupted(d *Durable) *Persist {
-	if d.Boot == "" || fault.Off(fault.ReplicaMarksSyncs) {
+	if d.Boot == "" || mutation.Off(mutation.ReplicaMarksSyncs) {
 		return &Persist{} // a replica without metadata stays blank
 	}
 	return &Persist{Boot: unflushed, Sync: true}
@@ -48,7 +48,7 @@ func (m *Member) failFlush(err error) {
 // anywhere in its activity log. If the record may already list one of them as in sync, the term
 // ends, because that replica may have writes that this one has lost (SAFETY §1.39).
 func (m *Member) compareLogAgain() {
-	if fault.Off(fault.ReplicaStopsWhenLossy) {
+	if mutation.Off(mutation.ReplicaStopsWhenLossy) {
 		return
 	}
 	m.doubtLog(m.rec.Size) // for a replica whose removal from the in-sync set is not known here yet

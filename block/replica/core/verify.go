@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // This file compares replicas range by range and makes them equal.
@@ -95,7 +95,7 @@ func right(copies []opinion, i, word int) int {
 	if word >= 0 && copies[word].sums != nil {
 		return word
 	}
-	if fault.Off(fault.ReplicaHearsCopies) && copies[0].sums != nil {
+	if mutation.Off(mutation.ReplicaHearsCopies) && copies[0].sums != nil {
 		return 0
 	}
 	best, votes, readable := -1, 0, 0

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Every in-sync replica may be impaired, because its node lost power or its disk is failing. As
@@ -85,7 +85,7 @@ func (m *Member) last() bool {
 // replica is better.
 func (m *Member) best() bool {
 	mine := worthOf(m.flags())
-	if mine == sound || mine == empty || mine != cut && fault.Off(fault.ReplicaGoesOn) {
+	if mine == sound || mine == empty || mine != cut && mutation.Off(mutation.ReplicaGoesOn) {
 		return false
 	}
 	return !slices.ContainsFunc(m.rec.ISR, m.precedes)

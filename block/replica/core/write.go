@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/internal/env"
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // The primary sends each write to its local store and to all replicas in parallel, and acknowledges
@@ -233,13 +233,13 @@ func (m *Member) flush(t *task) {
 	m.doTask(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
 		switch {
 		case t.dead:
-			if r.Err != nil && !fault.Off(fault.ReplicaCountsLateFlush) {
+			if r.Err != nil && !mutation.Off(mutation.ReplicaCountsLateFlush) {
 				m.failFlush(r.Err)
 			}
 			m.answer(t, ErrNotServing)
 		case r.Err != nil:
 			m.failFlush(r.Err)
-			if fault.Off(fault.ReplicaAnswersFailures) {
+			if mutation.Off(mutation.ReplicaAnswersFailures) {
 				t.acks |= self
 				m.flushed()
 				return

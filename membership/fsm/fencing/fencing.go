@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 )
@@ -492,7 +492,7 @@ func (m *Machine) end(index uint64, c *FenceEnd) (any, error) {
 		}
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "end fence attempt", Object: fmt.Sprint(c.Attempt), Why: "no such attempt"}
 	}
-	if c.Outcome == Abandoned && c.Now.Before(a.Deadline) && !fault.Off(fault.AttemptHasDeadline) {
+	if c.Outcome == Abandoned && c.Now.Before(a.Deadline) && !mutation.Off(mutation.AttemptHasDeadline) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: "abandon fence attempt", Object: fmt.Sprint(a.ID),
 			Why: fmt.Sprintf("it may still act on %s until %s", a.Node, a.Deadline.Format(time.RFC3339Nano)),
@@ -518,7 +518,7 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 	if o == nil {
 		return nil, noOpenFence("record fence", c.Node)
 	}
-	if o.Epoch != c.Epoch && !fault.Off(fault.FencedNamesEpoch) {
+	if o.Epoch != c.Epoch && !mutation.Off(mutation.FencedNamesEpoch) {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "record fence", Object: c.Node, Why: fmt.Sprintf("the open fence is of epoch %d, not %d", o.Epoch, c.Epoch)}
 	}
 	switch e := &c.Evidence; e.Method {
@@ -588,7 +588,7 @@ func (m *Machine) switchesOff(node, way string) bool {
 func (m *Machine) succeeded(node string, epoch, attempt uint64) bool {
 	for _, r := range slices.Backward(m.s.History) {
 		if r.Event == EventEnd && r.Attempt == attempt {
-			return r.Node == node && r.Epoch == epoch && (r.Outcome == OK || fault.Off(fault.SuccessFences))
+			return r.Node == node && r.Epoch == epoch && (r.Outcome == OK || mutation.Off(mutation.SuccessFences))
 		}
 	}
 	return false

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -362,7 +362,7 @@ func (m *Machine) join(index uint64, c *Join) (any, error) {
 		m.s.Spaces[c.Space] = sp
 	}
 	for _, g := range sp.Gone {
-		if g.Node == c.Node && !fault.Off(fault.LockspaceRejoinsLate) {
+		if g.Node == c.Node && !mutation.Off(mutation.LockspaceRejoinsLate) {
 			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Space, Why: "not every member has taken in yet that " + c.Node + " was gone"}
 		}
 	}
@@ -406,11 +406,11 @@ func (m *Machine) change(index uint64, sp *Space, why string) {
 
 // settle starts a change once all members have stopped and no fence is open.
 func (m *Machine) settle(index uint64, sp *Space) {
-	if sp.Started != 0 || m.fences.AnyOpen() && !fault.Off(fault.LockspaceWaitsForFence) {
+	if sp.Started != 0 || m.fences.AnyOpen() && !mutation.Off(mutation.LockspaceWaitsForFence) {
 		return
 	}
 	for _, n := range sp.Nodes {
-		if n.Stopped < sp.Seq && !fault.Off(fault.LockspaceStopsFirst) {
+		if n.Stopped < sp.Seq && !mutation.Off(mutation.LockspaceStopsFirst) {
 			return
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 )
 
-// arbiterSetting is the key under which node/quorum stores the arbiter.
+// arbiterSetting is the key under which node/core/voters stores the arbiter.
 const arbiterSetting = "quorum.arbiter"
 
 // Rollback describes how a state that may lack committed entries becomes the start of a new Raft
@@ -31,7 +31,7 @@ type Rollback struct {
 // may use c.
 func (c *Cluster) RollBack(r Rollback, lastIndex uint64) error {
 	raise := func(counter uint64) uint64 {
-		if fault.Off(fault.RollbackRaisesCounters) {
+		if mutation.Off(mutation.RollbackRaisesCounters) {
 			return counter + 1
 		}
 		return fsm.Raise(counter, r.Now)
@@ -49,10 +49,10 @@ func (c *Cluster) RollBack(r Rollback, lastIndex uint64) error {
 		c.v.Settings.RollBack(raise)
 		c.v.Services.RollBack(raise)
 		c.v.Locks.RollBack(index, raise)
-		if r.RevokeReservations && !fault.Off(fault.RollbackRevokes) {
+		if r.RevokeReservations && !mutation.Off(mutation.RollbackRevokes) {
 			c.v.PR.Revoke(index)
 		}
-		if r.DetachDisks && !fault.Off(fault.RollbackRevokes) {
+		if r.DetachDisks && !mutation.Off(mutation.RollbackRevokes) {
 			c.v.Storage.DetachHosts(index)
 		}
 	})

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -62,7 +62,7 @@ func (m *Machine) judgeMachine(c *AddNode) error {
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) error {
 		return &fsm.Error{Kind: kind, Op: opJoin, Object: c.Node.Name, Why: fmt.Sprintf(why, args...), Next: next}
 	}
-	evicted := c.Clean == "" && !fault.Off(fault.AdmitByKernel) // without proof, the kernel may be an evicted one
+	evicted := c.Clean == "" && !mutation.Off(mutation.AdmitByKernel) // without proof, the kernel may be an evicted one
 	escaped := func(node string) error {
 		return refuse(fsm.KindRefused, "reboot it, or unmount its filesystems and log out of all targets, and join again",
 			"it still runs the kernel that was evicted as node %s", strings.SplitN(node, replaced, 2)[0])
@@ -96,7 +96,7 @@ func sameInitiator(a, b string) bool {
 // may not join. The exception is an initiator name that n itself uses. That name is released,
 // because judgeMachine has accepted it.
 func (m *Machine) replace(old *Tombstone, n *NewNode) {
-	if old != nil && old.BootID != "" && old.BootID != n.BootID && !fault.Off(fault.CutOutlivesNode) {
+	if old != nil && old.BootID != "" && old.BootID != n.BootID && !mutation.Off(mutation.CutOutlivesNode) {
 		m.s.Removed[fmt.Sprintf("%s%s%d", n.Name, replaced, old.Index)] = old
 	}
 	for _, t := range m.s.Removed {

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
@@ -432,7 +432,7 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 	switch r.Status {
 	case Joining, Left, Fenced:
 	case Evicted:
-		if !fault.Off(fault.AdmitNeedsFenced) {
+		if !mutation.Off(mutation.AdmitNeedsFenced) {
 			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "its eviction is not fenced yet", Next: "run clusteradm fence list"}
 		}
 	default:
@@ -449,14 +449,14 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: by + " keeps it out", Next: "run clusteradm fence unfence " + c.Node}
 	}
 	open, attempts := m.fences.Pending(c.Node)
-	if open && !fault.Off(fault.AdmitNeedsFenced) || attempts > 0 && !fault.Off(fault.AdmitWaitsForAttempts) {
+	if open && !mutation.Off(mutation.AdmitNeedsFenced) || attempts > 0 && !mutation.Off(mutation.AdmitWaitsForAttempts) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Node,
 			Why:  fmt.Sprintf("fence open: %v, attempts still running: %d; a late one would hit the new incarnation", open, attempts),
 			Next: "run clusteradm fence list",
 		}
 	}
-	if r.Status == Fenced && r.BootID == c.BootID && c.Clean == "" && !fault.Off(fault.AdmitByKernel) {
+	if r.Status == Fenced && r.BootID == c.BootID && c.Clean == "" && !mutation.Off(mutation.AdmitByKernel) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Node,
 			Why:  "it still runs the kernel that was evicted (boot id " + c.BootID + ")",

@@ -7,7 +7,7 @@
 // in the volume's epoch. The notifications for other nexuses are part of the state, so a worker
 // that skipped log entries can still derive them (SAFETY §2 and §4).
 //
-// The package is pure. The storage workers enforce the reservations from a copy (node/storage).
+// The package is pure. The storage workers enforce the reservations from a copy (node/worker/storage).
 package pr
 
 import (

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
@@ -200,7 +200,7 @@ func (m *Machine) place(c *Place) (any, error) {
 	_, inc, active := m.members.Host(c.Node)
 	why := ""
 	switch {
-	case fault.Off(fault.ServiceOneOwner):
+	case mutation.Off(mutation.ServiceOneOwner):
 	case s.Owner != nil:
 		why = "it is " + s.Owner.Node + "'s"
 	case s.Seq != c.Seq: // the plan predates the last ownership
@@ -247,7 +247,7 @@ func (m *Machine) report(c *Report) {
 		return
 	}
 	o := s.Owner
-	if (o.Seq != c.Seq || o.Incarnation != c.Incarnation) && !fault.Off(fault.ServiceReportsNameOwner) {
+	if (o.Seq != c.Seq || o.Incarnation != c.Incarnation) && !mutation.Off(mutation.ServiceReportsNameOwner) {
 		return
 	}
 	if c.Failure != nil && (c.Phase == Stopped || c.Phase != o.Phase) {
@@ -337,7 +337,7 @@ func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 	for _, s := range m.s.Services {
 		switch o := s.Owner; {
 		case o == nil || o.Node != e.Node || o.Incarnation != e.Incarnation:
-		case e.Dead || fault.Off(fault.ServiceOutlivesFence):
+		case e.Dead || mutation.Off(mutation.ServiceOutlivesFence):
 			s.free()
 		default:
 			o.Fenced = true

@@ -16,7 +16,7 @@
 //	                                    └─────▶ Fenced, not dead ──▶ Lapse ───┘
 //
 // The package is pure and makes no placement decisions. service/plan decides the next step for the
-// cluster, and service/keep decides what each node does.
+// cluster, and service/reconcile decides what each node does.
 package service
 
 import (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/initiator"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/bench/load"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -198,7 +198,7 @@ func many(t *testing.T, r *report) {
 		var all []time.Duration
 		for range r.reps {
 			all = append(all, g.lose(n, func() {
-				w, err := g.Node("n1").Worker(link.Storage)
+				w, err := g.Node("n1").Worker(ipc.Storage)
 				if err == nil {
 					err = syscall.Kill(w.PID, syscall.SIGKILL)
 				}

@@ -27,7 +27,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/testnet"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
-	"github.com/blockhouse-san/blockhouse/node/link"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Cluster is a set of nodes that can form a cluster.
@@ -332,7 +332,7 @@ func (n *Node) own() {
 			n.endLate()
 		})
 	}
-	for _, k := range []link.Kind{link.Storage, link.Locks, link.Services} {
+	for _, k := range []ipc.Kind{ipc.Storage, ipc.Locks, ipc.Services} {
 		if p, err := n.Worker(k); err == nil && p.Alive() && n.owned[p.PID] == nil {
 			n.owned[p.PID] = testproc.Own(n.c.t, p.PID, p.Alive)
 		}
@@ -457,15 +457,15 @@ func (n *Node) OpenTarget(ctx context.Context, name string) string {
 }
 
 // Worker returns the process that is recorded in the worker's PID file.
-func (n *Node) Worker(k link.Kind) (link.Proc, error) {
-	return link.ReadPID(link.PIDFile(n.Run, string(k)))
+func (n *Node) Worker(k ipc.Kind) (ipc.Proc, error) {
+	return ipc.ReadPID(ipc.PIDFile(n.Run, string(k)))
 }
 
 // Report queries a worker directly, without going through the control process.
-func (n *Node) Report(k link.Kind) (link.Report, error) {
+func (n *Node) Report(k ipc.Kind) (ipc.Report, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	return link.Status(ctx, link.Socket(n.Run, k))
+	return ipc.Status(ctx, ipc.Socket(n.Run, k))
 }
 
 // CPU returns the processor time that the node's processes have used so far.
@@ -490,8 +490,8 @@ func (n *Node) KillControl() {
 }
 
 // workers returns the node's running workers.
-func (n *Node) workers() (ps []link.Proc) {
-	for _, k := range []link.Kind{link.Storage, link.Locks, link.Services} {
+func (n *Node) workers() (ps []ipc.Proc) {
+	for _, k := range []ipc.Kind{ipc.Storage, ipc.Locks, ipc.Services} {
 		if p, err := n.Worker(k); err == nil && p.Alive() {
 			ps = append(ps, p)
 		}

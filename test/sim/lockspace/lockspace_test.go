@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -32,9 +32,9 @@ func TestLockspaces(t *testing.T) {
 }
 
 // mutations lists the rules of SAFETY §5 whose absence the simulation must detect.
-var mutations = []fault.Rule{
-	fault.LockspaceStopsFirst, fault.LockspaceWaitsForFence, fault.LockspaceRejoinsLate,
-	fault.LockspaceRenewsComms, fault.LockspaceObeysLease, fault.LockspaceHurries, fault.LockspaceClosesLate,
+var mutations = []mutation.Rule{
+	mutation.LockspaceStopsFirst, mutation.LockspaceWaitsForFence, mutation.LockspaceRejoinsLate,
+	mutation.LockspaceRenewsComms, mutation.LockspaceObeysLease, mutation.LockspaceHurries, mutation.LockspaceClosesLate,
 }
 
 // TestMutations disables one rule at a time. The simulation must detect each missing rule.

@@ -32,7 +32,7 @@ func (c *cluster) forces() {
 	})
 }
 
-// giveUp simulates the leader's handling of the operator's command (node/admin). It does nothing
+// giveUp simulates the leader's handling of the operator's command (node/feature/volumes). It does nothing
 // unless every running in-sync replica is suspended.
 func (c *cluster) giveUp(away *node) {
 	l := &c.log

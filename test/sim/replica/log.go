@@ -58,7 +58,7 @@ func (l *register) tell(n *node) {
 	})
 }
 
-// hand passes a state to a process. It never delivers an older state, as node/link guarantees.
+// hand passes a state to a process. It never delivers an older state, as node/ipc guarantees.
 func (l *register) hand(p *proc, s state) {
 	p.handle("log", func() {
 		if s.index < p.n.seen {

@@ -5,49 +5,49 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
 // mutations lists the rules of SAFETY §1, each of which is disabled in turn. from is the first seed
 // that detects the rule's absence. Without it the search would take minutes.
 var mutations = []struct {
-	off  fault.Rule
+	off  mutation.Rule
 	from int
 	with string // SIM_WITH
 }{
-	{off: fault.ReplicaDropsFirst},
-	{off: fault.ReplicaSeedsMaps, from: 7},
-	{off: fault.ReplicaFillsNew + "," + fault.ReplicaAges}, // the age check alone would also detect a new replica
-	{off: fault.ReplicaCopiesBits, from: 10},
-	{off: fault.ReplicaCountsDoubt, from: 5},
-	{off: fault.ReplicaDrains, from: 54},
-	{off: fault.ReplicaRejoinPromises, from: 41},
-	{off: fault.ReplicaPromisesLate},
-	{off: fault.ReplicaNewEpoch},
-	{off: fault.ReplicaAllGrant, from: 5},
-	{off: fault.ReplicaRemembersGrants, from: 15},
-	{off: fault.ReplicaAttestsProcess, from: 32},
-	{off: fault.ReplicaConfirmsReads, from: 22},
-	{off: fault.ReplicaReconciles, from: 6},
-	{off: fault.ReplicaSuspects, from: 67},
-	{off: fault.ReplicaClearsOwn, from: 2066},
-	{off: fault.ReplicaMendsDurably, from: 488},
-	{off: fault.ReplicaHearsCopies, from: 433},
-	{off: fault.ReplicaAnswersFailures, from: 43},
-	{off: fault.ReplicaBoundsLog, from: 72},
-	{off: fault.ReplicaAges},
-	{off: fault.ReplicaRecordsAges},
-	{off: fault.ReplicaKeepsLiving, with: "forced"},
-	{off: fault.ReplicaWholeFirst, from: 24, with: "rejoin"},
-	{off: fault.ReplicaGoesOn, from: 5, with: "together"},
-	{off: fault.ReplicaCountsLateFlush, from: 8, with: "late"},
-	{off: fault.ReplicaCountsSyncs, from: 57, with: "late"},
-	{off: fault.ReplicaRepairsReads, from: 10},
-	{off: fault.ReplicaRepairsPartial, from: 17},
-	{off: fault.ReplicaSendsHoles},
-	{off: fault.ReplicaStopsWhenLossy, from: 52, with: "late"},
-	{off: fault.ReplicaMarksSyncs, from: 40, with: "late"},
+	{off: mutation.ReplicaDropsFirst},
+	{off: mutation.ReplicaSeedsMaps, from: 7},
+	{off: mutation.ReplicaFillsNew + "," + mutation.ReplicaAges}, // the age check alone would also detect a new replica
+	{off: mutation.ReplicaCopiesBits, from: 10},
+	{off: mutation.ReplicaCountsDoubt, from: 5},
+	{off: mutation.ReplicaDrains, from: 54},
+	{off: mutation.ReplicaRejoinPromises, from: 41},
+	{off: mutation.ReplicaPromisesLate},
+	{off: mutation.ReplicaNewEpoch},
+	{off: mutation.ReplicaAllGrant, from: 5},
+	{off: mutation.ReplicaRemembersGrants, from: 15},
+	{off: mutation.ReplicaAttestsProcess, from: 32},
+	{off: mutation.ReplicaConfirmsReads, from: 22},
+	{off: mutation.ReplicaReconciles, from: 6},
+	{off: mutation.ReplicaSuspects, from: 67},
+	{off: mutation.ReplicaClearsOwn, from: 2066},
+	{off: mutation.ReplicaMendsDurably, from: 488},
+	{off: mutation.ReplicaHearsCopies, from: 433},
+	{off: mutation.ReplicaAnswersFailures, from: 43},
+	{off: mutation.ReplicaBoundsLog, from: 72},
+	{off: mutation.ReplicaAges},
+	{off: mutation.ReplicaRecordsAges},
+	{off: mutation.ReplicaKeepsLiving, with: "forced"},
+	{off: mutation.ReplicaWholeFirst, from: 24, with: "rejoin"},
+	{off: mutation.ReplicaGoesOn, from: 5, with: "together"},
+	{off: mutation.ReplicaCountsLateFlush, from: 8, with: "late"},
+	{off: mutation.ReplicaCountsSyncs, from: 57, with: "late"},
+	{off: mutation.ReplicaRepairsReads, from: 10},
+	{off: mutation.ReplicaRepairsPartial, from: 17},
+	{off: mutation.ReplicaSendsHoles},
+	{off: mutation.ReplicaStopsWhenLossy, from: 52, with: "late"},
+	{off: mutation.ReplicaMarksSyncs, from: 40, with: "late"},
 }
 
 // TestMutations disables each rule in turn and checks that the simulation then fails. Rules can be

@@ -1,5 +1,5 @@
 // Package service simulates the services of a cluster. It runs the real state machine, the leader's
-// planner (service/plan), and the logic of each node's worker (service/keep). The simulated
+// planner (service/plan), and the logic of each node's worker (service/reconcile). The simulated
 // processes survive the death of a worker, a network partition, and target-level fencing. Nodes
 // lose their network or their power, are evicted while their lease is valid, and rejoin with or
 // without a reboot. Starts fail, and some processes cannot be stopped.
@@ -24,8 +24,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
-	"github.com/blockhouse-san/blockhouse/service/keep"
 	"github.com/blockhouse-san/blockhouse/service/plan"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
 )
 
 // Outcome is the result of a run.
@@ -57,17 +57,17 @@ type host struct {
 
 	procs map[string]uint64 // running services, with the ownership number of their start
 	stuck map[string]bool   // services that no signal can kill
-	mem   map[string]*keep.Local
+	mem   map[string]*reconcile.Local
 
 	// These fields belong to the worker and are lost with it.
-	view keep.View
+	view reconcile.View
 	busy map[string]*work
 }
 
 // work is a worker's action in progress on a service.
 type work struct {
-	do    keep.Do
-	as    *keep.Local
+	do    reconcile.Do
+	as    *reconcile.Local
 	to    *service.Spec
 	until time.Duration
 }
@@ -203,12 +203,12 @@ func (w *world) found() {
 // power boots a host.
 func (h *host) power() {
 	h.up, h.end = true, 0
-	h.procs, h.stuck, h.mem = map[string]uint64{}, map[string]bool{}, map[string]*keep.Local{}
+	h.procs, h.stuck, h.mem = map[string]uint64{}, map[string]bool{}, map[string]*reconcile.Local{}
 	h.worker()
 }
 
 // worker starts a new worker on the host. The worker has no cluster state yet.
-func (h *host) worker() { h.view, h.busy = keep.View{}, map[string]*work{} }
+func (h *host) worker() { h.view, h.busy = reconcile.View{}, map[string]*work{} }
 
 func (h *host) off() { h.up, h.procs = false, nil }
 
@@ -306,7 +306,7 @@ func (w *world) learn(h *host) {
 		return
 	}
 	r := w.member(h)
-	v := keep.View{Node: h.name, Services: w.services().Services}
+	v := reconcile.View{Node: h.name, Services: w.services().Services}
 	if r.Active() && r.Incarnation == h.inc {
 		v.Incarnation = r.Incarnation
 	}
@@ -423,8 +423,8 @@ func (w *world) keep(h *host) {
 	h.view.Leased = w.now < h.end
 	r := w.member(h)
 	heard := !h.cut && r.Active() && r.Incarnation == h.inc
-	for _, s := range keep.Next(h.view, h.mem) {
-		if x := h.busy[s.Name]; s.Do != keep.Nothing && (x == nil || s.Do == keep.Kill && x.do != keep.Kill) {
+	for _, s := range reconcile.Next(h.view, h.mem) {
+		if x := h.busy[s.Name]; s.Do != reconcile.Nothing && (x == nil || s.Do == reconcile.Kill && x.do != reconcile.Kill) {
 			w.begin(h, s)
 		}
 		if s.Say != nil && heard && (w.calm || w.rnd.IntN(4) > 0) {
@@ -440,9 +440,9 @@ func (w *world) keep(h *host) {
 	}
 }
 
-func (w *world) begin(h *host, s keep.Step) {
+func (w *world) begin(h *host, s reconcile.Step) {
 	x := &work{do: s.Do, as: s.As, to: s.To, until: w.now + time.Duration(w.rnd.IntN(8))*step}
-	if s.Do == keep.Start {
+	if s.Do == reconcile.Start {
 		if s.As != nil {
 			h.mem[s.Name] = s.As
 		}
@@ -459,13 +459,13 @@ func (w *world) done(h *host, name string, x *work) {
 	if w.calm {
 		luck = 99
 	}
-	if x.do == keep.Reload && luck >= 20 { // otherwise a resource does not stop cleanly, and all of them stop
+	if x.do == reconcile.Reload && luck >= 20 { // otherwise a resource does not stop cleanly, and all of them stop
 		w.out.Reloads++
 		h.mem[name] = l.Reloading(x.to)
 		return
 	}
 	var f *service.Failure
-	if x.do == keep.Start {
+	if x.do == reconcile.Start {
 		if luck >= 10 {
 			h.mem[name] = l.Started()
 			return

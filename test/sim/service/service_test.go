@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockhouse-san/blockhouse/internal/fault"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
@@ -30,9 +30,9 @@ func TestServices(t *testing.T) {
 }
 
 // mutations are the rules of SAFETY §8 whose absence the simulation must detect.
-var mutations = []fault.Rule{
-	fault.ServiceOneOwner, fault.ServiceReportsNameOwner, fault.ServiceOutlivesFence,
-	fault.ServiceEndsWithLease, fault.ServiceStartsOnce,
+var mutations = []mutation.Rule{
+	mutation.ServiceOneOwner, mutation.ServiceReportsNameOwner, mutation.ServiceOutlivesFence,
+	mutation.ServiceEndsWithLease, mutation.ServiceStartsOnce,
 }
 
 // TestMutations disables each rule in turn and verifies that the simulation detects its absence.

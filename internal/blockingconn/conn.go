@@ -1,0 +1,310 @@
+// Package blockingconn reads TCP connections with blocking system calls instead of the Go network
+// poller.
+//
+// When data arrives, the poller wakes one thread, which wakes further threads in case there is more
+// work, and those find none. If a peer waits for each response before it sends the next request,
+// these wakeups cost more than the request itself. With a blocking system call, only the reader is
+// woken.
+//
+// A blocked reader occupies one of the runtime's processors (Ps) until the runtime reclaims it, so
+// only a limited number of connections in a process use blocking reads (see Conn.Settle).
+package blockingconn
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Conn is a TCP connection that can switch to blocking reads. Until Settle succeeds, it behaves
+// like the connection that it wraps.
+type Conn struct {
+	net.Conn // same as tcp; after Settle only its addresses are usable
+	tcp      *net.TCPConn
+	own      atomic.Pointer[socket] // set once, by Settle
+
+	mu     sync.Mutex // serializes Settle and Close
+	closed bool
+}
+
+// New returns a Conn that wraps c and takes ownership of it.
+func New(c *net.TCPConn) *Conn { return &Conn{Conn: c, tcp: c} }
+
+// settled counts the connections of this process that use blocking reads.
+var settled atomic.Int32
+
+// Settle switches the connection to blocking reads and reports whether it did. At most GOMAXPROCS/2
+// connections can be settled at a time. No read or write may be in progress during the call, and no
+// deadline may be set. A settled connection does not support read deadlines.
+func (c *Conn) Settle() bool {
+	if int(settled.Add(1)) > runtime.GOMAXPROCS(0)/2 || !c.settle() {
+		settled.Add(-1)
+		return false
+	}
+	return true
+}
+
+func (c *Conn) settle() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	raw, err := c.tcp.SyscallConn()
+	if c.closed || err != nil {
+		return false
+	}
+	s := &socket{began: time.Now()}
+	gone := raw.Control(func(fd uintptr) { s.fd, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
+	if gone != nil || err != nil {
+		return false
+	}
+	if unix.SetNonblock(s.fd, false) != nil {
+		_ = unix.Close(s.fd)
+		return false
+	}
+
+	c.own.Store(s)
+	_ = c.tcp.Close() // unregisters from the poller; the duplicate descriptor keeps the connection open
+	return true
+}
+
+// Read implements net.Conn.
+func (c *Conn) Read(p []byte) (int, error) {
+	if s := c.own.Load(); s != nil {
+		return s.read(p)
+	}
+	return c.tcp.Read(p)
+}
+
+// Poll is a non-blocking Read. It returns 0 if no data has arrived. It does not report EOF, which
+// is left to Read.
+func (c *Conn) Poll(p []byte) (n int, err error) {
+	if len(p) == 0 {
+		return 0, nil
+	}
+	gone := c.Control(func(fd uintptr) {
+		r, _, e := unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), unix.MSG_DONTWAIT, 0, 0)
+		switch e {
+		case 0:
+			n = int(r)
+		case unix.EAGAIN, unix.EINTR:
+		default:
+			err = os.NewSyscallError("recvfrom", e)
+		}
+	})
+	return n, errors.Join(err, gone)
+}
+
+// Write implements net.Conn.
+func (c *Conn) Write(p []byte) (int, error) {
+	if c.own.Load() == nil {
+		return c.tcp.Write(p)
+	}
+	n, err := c.WriteBuffers(&net.Buffers{p})
+	return int(n), err
+}
+
+// WriteBuffers writes b with as few system calls as possible, and removes the written bytes from b.
+func (c *Conn) WriteBuffers(b *net.Buffers) (int64, error) {
+	if s := c.own.Load(); s != nil {
+		return s.write(b)
+	}
+	return b.WriteTo(c.tcp)
+}
+
+// SetWriteDeadline implements net.Conn.
+func (c *Conn) SetWriteDeadline(t time.Time) error {
+	if s := c.own.Load(); s != nil {
+		s.setDeadline(t)
+		return nil
+	}
+	return c.tcp.SetWriteDeadline(t)
+}
+
+// Control calls f with the connection's descriptor, which stays open until f returns.
+func (c *Conn) Control(f func(fd uintptr)) error {
+	if s := c.own.Load(); s != nil {
+		if !s.enter() {
+			return net.ErrClosed
+		}
+		defer s.leave()
+		f(uintptr(s.fd))
+		return nil
+	}
+	raw, err := c.tcp.SyscallConn()
+	if err != nil {
+		return err
+	}
+	return raw.Control(f)
+}
+
+// Close implements net.Conn. Blocked reads and writes return immediately.
+func (c *Conn) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	if s := c.own.Load(); s != nil {
+		return s.close()
+	}
+	return c.tcp.Close()
+}
+
+// socket is a descriptor in blocking mode that is not registered with the Go poller.
+type socket struct {
+	fd    int
+	began time.Time
+	rest  time.Duration // time of the last yield, since began; used only by the reader
+
+	deadline atomic.Int64 // of writes, in ns since began; 0 = none
+
+	mu     sync.Mutex
+	users  int // calls in progress; after close, the last one closes the descriptor
+	closed bool
+}
+
+func (s *socket) enter() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	s.users++
+	return true
+}
+
+func (s *socket) leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.users--
+	s.end()
+}
+
+// end closes the descriptor if the socket is closed and no call is using it. The caller holds mu.
+func (s *socket) end() {
+	if s.closed && s.users == 0 {
+		_ = unix.Close(s.fd)
+		settled.Add(-1)
+	}
+}
+
+func (s *socket) close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return net.ErrClosed
+	}
+	s.closed = true
+	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // wakes blocked calls; may fail if the peer has closed
+	s.end()
+	return nil
+}
+
+// gone returns net.ErrClosed if the socket was closed, because that is then the cause of err.
+// Otherwise it returns err.
+func (s *socket) gone(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return net.ErrClosed
+	}
+	return err
+}
+
+// turn is how long a reader runs before it yields to other goroutines. The runtime would preempt it
+// after 10 ms, which costs more.
+const turn = 5 * time.Millisecond
+
+func (s *socket) read(p []byte) (int, error) {
+	if !s.enter() {
+		return 0, net.ErrClosed
+	}
+	defer s.leave()
+	if now := time.Since(s.began); now-s.rest > turn {
+		s.rest = now
+		runtime.Gosched()
+	}
+	for {
+		n, err := unix.Read(s.fd, p)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return 0, s.gone(os.NewSyscallError("read", err))
+		case n == 0 && len(p) > 0:
+			return 0, s.gone(io.EOF)
+		default:
+			return n, nil
+		}
+	}
+}
+
+// most is the maximum number of buffers in one system call (IOV_MAX).
+const most = 1024
+
+func (s *socket) write(b *net.Buffers) (done int64, err error) {
+	if !s.enter() {
+		return 0, net.ErrClosed
+	}
+	defer s.leave()
+	for len(*b) > 0 {
+		if s.left() <= 0 {
+			return done, os.ErrDeadlineExceeded
+		}
+		n, err := unix.SendmsgBuffers(s.fd, (*b)[:min(len(*b), most)], nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.EAGAIN):
+			s.room()
+		case err != nil:
+			return done, s.gone(os.NewSyscallError("sendmsg", err))
+		default:
+			done += int64(n)
+			consume(b, n)
+		}
+	}
+	return done, nil
+}
+
+// consume removes the first n bytes from b, and any empty buffers that follow them.
+func consume(b *net.Buffers, n int) {
+	for len(*b) > 0 && n >= len((*b)[0]) {
+		n -= len((*b)[0])
+		(*b)[0] = nil
+		*b = (*b)[1:]
+	}
+	if n > 0 {
+		(*b)[0] = (*b)[0][n:]
+	}
+}
+
+// look is how often a blocked writer checks whether its deadline has changed.
+const look = 500 * time.Millisecond
+
+// room waits until the socket is writable, but no longer than look or the deadline.
+func (s *socket) room() {
+	wait := min(s.left(), look)
+	fds := []unix.PollFd{{Fd: int32(s.fd), Events: unix.POLLOUT}}
+	_, _ = unix.Poll(fds, int(wait/time.Millisecond)+1) // the next write reports any error
+}
+
+// left returns the time until the write deadline, or look if there is no deadline.
+func (s *socket) left() time.Duration {
+	d := s.deadline.Load()
+	if d == 0 {
+		return look
+	}
+	return time.Duration(d) - time.Since(s.began)
+}
+
+func (s *socket) setDeadline(t time.Time) {
+	if t.IsZero() {
+		s.deadline.Store(0)
+		return
+	}
+	s.deadline.Store(max(int64(t.Sub(s.began)), 1))
+}

@@ -1,0 +1,92 @@
+package mutation
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Every rule must be listed in docs/design/safety.md, with the failure that it prevents.
+func TestRulesAreDocumented(t *testing.T) {
+	src, err := os.ReadFile("fault.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	doc, err := os.ReadFile("../../docs/design/safety.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules := regexp.MustCompile(`Rule = "([^"]+)"`).FindAllStringSubmatch(string(src), -1)
+	if len(rules) < 20 {
+		t.Fatalf("only %d rules found", len(rules))
+	}
+	for _, r := range rules {
+		if !strings.Contains(string(doc), "`"+r[1]+"`") {
+			t.Errorf("docs/design/safety.md does not name %s", r[1])
+		}
+	}
+}
+
+// elsewhere maps each rule that no simulation disables to the test that does. The comments give the
+// reasons.
+var elsewhere = map[string]string{
+	// This is a pure core, whose own test simulates two voters and an arbiter.
+	"RaceWaitsForLeases": "../../fence/race/race_test.go",
+	// This is a pure function of the replicas' metadata.
+	"RestoredHearsCopies": "../../node/core/backup/copies_test.go",
+	// The simulated targets have no reservations. These tests use a real worker.
+	"ReserveAppliedFirst": "../../node/worker/storage/reservations_test.go",
+	"ReserveLeased":       "../../node/worker/storage/reservations_test.go",
+	// The simulation has no certificates, saved clusters or keys. Real processes have them.
+	"HistoriesAnswerAll":     "../../test/recovery/rules_test.go",
+	"HistoriesCrossKeys":     "../../test/recovery/rules_test.go",
+	"RefusalIsAnswer":        "../../test/recovery/rules_test.go",
+	"RollbackRaisesCounters": "../../test/recovery/rules_test.go",
+	"RollbackRevokes":        "../../test/recovery/rules_test.go",
+	"PowerBeforeTargets":     "../../test/recovery/rules_test.go",
+	"MethodsBelongToMachine": "../../test/recovery/rules_test.go",
+	"CloneGetsNoLease":       "../../test/recovery/rules_test.go",
+	"RotationKeepsReplicas":  "../../test/recovery/rules_test.go",
+	"ReplicaBeginsLineage":   "../../test/recovery/rules_test.go",
+	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
+	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
+	// This test checks the leader's response with a manual clock.
+	"LockWaitsForLease": "../../node/core/leader/lingers_test.go",
+}
+
+// Every rule must be disabled in some simulation, which must then fail.
+func TestRulesAreSwitchedOff(t *testing.T) {
+	read := func(path string) string {
+		b, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	off := map[string]bool{}
+	for _, sim := range []string{
+		"test/sim/mutation_test.go", "test/sim/replica/mutation_test.go", "test/sim/lockspace/lockspace_test.go",
+		"test/sim/service/service_test.go", "dlm/core/mutation_test.go", "dlm/mutation_test.go",
+	} {
+		list := regexp.MustCompile(`(?s)\nvar mutations = .*?\n}\n`).FindString(read("../../" + sim))
+		for _, r := range regexp.MustCompile(`fault\.(\w+)`).FindAllStringSubmatch(list, -1) {
+			off[r[1]] = true
+		}
+	}
+	rules := regexp.MustCompile(`(\w+) +Rule = "`).FindAllStringSubmatch(read("fault.go"), -1)
+	if len(rules) < 20 {
+		t.Fatalf("only %d rules found", len(rules))
+	}
+	for _, r := range rules {
+		switch file := elsewhere[r[1]]; {
+		case off[r[1]] && file != "":
+			t.Errorf("a simulation switches %s off: it need not be in elsewhere", r[1])
+		case off[r[1]]:
+		case file == "":
+			t.Errorf("no simulation switches %s off: it needs a row in mutations (test/sim)", r[1])
+		case !strings.Contains(read(file), "fault."+r[1]):
+			t.Errorf("%s does not switch %s off", file, r[1])
+		}
+	}
+}

@@ -1,0 +1,359 @@
+// Package addrbook tracks the addresses of the nodes, even while the cluster state has outdated
+// ones.
+package addrbook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// The cluster state records the address of each node. A node reports its own address with every
+// lease request, and the leader corrects the record. If too many nodes have moved for a leader to
+// be elected, hints supply the new addresses. A hint comes from an incoming request or from an
+// operator. It only determines which address is dialed, and the peer must still present the node's
+// certificate.
+
+// PathWhere is the route on which nodes exchange the addresses that they know.
+const PathWhere = "/v1/cluster/where"
+
+// NodeRoutes lists this package's routes between nodes.
+var NodeRoutes = []api.Route{
+	{Method: "POST", Path: PathWhere, Who: api.ForItself, In: []localnode.Peer{}, Out: []localnode.Peer{}},
+}
+
+// Whereabouts finds the other members.
+type Whereabouts struct {
+	localnode.Base
+	ID    *identity.Keeper
+	Table *lease.Table
+	Mux   *raftlog.Mux
+	Raft  *raftlog.Node
+
+	ConfigPath string
+	Advertised func() members.Addresses // this node's advertised addresses
+	Doubled    func(node string) bool   // whether several machines run under that name
+	Renew      func()                   // renews the lease immediately
+}
+
+// Routes registers the handlers for node addresses.
+func (wh *Whereabouts) Routes(mux *httpapi.Router) {
+	mux.Handle("POST "+api.PathNodes+"/{name}/address", httpapi.Handler(wh.nodeAddress))
+	mux.Handle("POST "+PathWhere, httpapi.Handler(wh.where))
+}
+
+// located returns p with the addresses from its hint, if it has a valid one.
+func (wh *Whereabouts) located(p localnode.Peer) localnode.Peer {
+	if h, ok := wh.ID.Get().Moved[p.Name]; ok && h.Was == p.Raft {
+		p.API, p.Raft = h.API, h.Raft
+	}
+	return p
+}
+
+// Locate returns the Raft address at which to dial node. It implements raftlog.Config.Locate and is
+// called for every message.
+func (wh *Whereabouts) Locate(node string) string {
+	p := localnode.Peer{Name: node}
+	if wh.CaughtUp() {
+		rec, _ := wh.Record(node)
+		p.Raft = rec.Addresses.Raft
+	} else if known := wh.ID.Get().Peers; len(known) > 0 {
+		if i := slices.IndexFunc(known, func(k localnode.Peer) bool { return k.Name == node }); i >= 0 {
+			p.Raft = known[i].Raft
+		}
+	}
+	return wh.located(p).Raft
+}
+
+// recorded returns the other nodes with their addresses from the cluster state. Until this node has
+// caught up, it uses the addresses saved in the identity, because the state that Raft restores at
+// startup may be older.
+func (wh *Whereabouts) recorded() []localnode.Peer {
+	id := wh.ID.Get()
+	if !wh.CaughtUp() && len(id.Peers) > 0 {
+		return slices.Clone(id.Peers)
+	}
+	var out []localnode.Peer
+	wh.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Name != id.Node {
+				out = append(out, localnode.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	if len(out) == 0 {
+		out = slices.Clone(id.Peers)
+	}
+	return out
+}
+
+// hear saves a reported address of another node as a hint.
+func (wh *Whereabouts) hear(at localnode.Peer) {
+	if at.Name == wh.Self().Node || at.Raft == "" || at.API == "" {
+		return
+	}
+	known := wh.recorded()
+	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == at.Name })
+	if i < 0 || wh.located(known[i]) == at {
+		return
+	}
+	err := wh.ID.Amend(func(id *identity.Identity) bool {
+		id.Moved = identity.Valid(id.Moved, known)
+		delete(id.Moved, at.Name)
+		if at != known[i] {
+			if id.Moved == nil {
+				id.Moved = map[string]identity.Hint{}
+			}
+			id.Moved[at.Name] = identity.Hint{Was: known[i].Raft, API: at.API, Raft: at.Raft}
+		}
+		return true
+	})
+	if err != nil {
+		wh.Log.Error("cannot note where a node is", zap.String("peer", at.Name), zap.Error(err))
+		return
+	}
+	wh.Log.Info("a node is at another address", zap.String("peer", at.Name), zap.String("address", at.Raft), zap.String("was", known[i].Raft))
+}
+
+// Heard takes a hint from a lease request while this node has no lease, and so no known leader. If
+// there is a leader, it corrects the cluster state instead, and only for a lease holder, because a
+// clone of a node also sends requests under that node's name.
+func (wh *Whereabouts) Heard(r lease.Renewal) {
+	if wh.LeaseLeft() <= 0 && !wh.Doubled(r.Node) {
+		wh.hear(localnode.Peer{Name: r.Node, API: r.Addresses.API, Raft: r.Addresses.Raft})
+	}
+}
+
+// Keep is the leader task that keeps the members' addresses in the cluster state up to date. The
+// separate task that maintains the voters compares them with the Raft configuration and updates it.
+func (wh *Whereabouts) Keep(ctx context.Context) {
+	said := wh.Table.Addresses()
+	var moved []members.Record
+	var back []localnode.Peer // nodes that have a hint but are back at their recorded address
+	wh.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			a, ok := said[lease.Life{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
+			at := localnode.PeerOf(r.Name, r.Addresses)
+			if ok && a.Raft == at.Raft && a.API == at.API && wh.located(at) != at {
+				back = append(back, at)
+			}
+			if ok && r.Active() && !reflect.DeepEqual(a, r.Addresses) && a.Validate() == nil {
+				r.Addresses = a
+				moved = append(moved, r)
+			}
+		}
+	})
+	for _, p := range back {
+		wh.hear(p)
+	}
+	for _, r := range moved {
+		if _, err := wh.Apply(ctx, members.SetAddresses{Node: r.Name, Addresses: r.Addresses, InitiatorName: r.InitiatorName}); err != nil {
+			if ctx.Err() == nil {
+				wh.Log.Warn("cannot record where a node is", zap.String("peer", r.Name), zap.Error(err))
+			}
+			return
+		}
+		wh.Log.Info("a node has other addresses", zap.String("peer", r.Name), zap.String("address", r.Addresses.Raft))
+		wh.Event("node.moved", "node "+r.Name+" is at "+localnode.WithoutPort(r.Addresses.Raft)+" now", map[string]any{"node": r.Name, "address": r.Addresses.API})
+	}
+	wh.clearAddresses(ctx)
+}
+
+// clearAddresses frees addresses in the Raft configuration, which does not allow duplicates.
+// Otherwise nodes that swapped addresses would wait for each other. The temporary entries are never
+// dialed (see Locate).
+func (wh *Whereabouts) clearAddresses(ctx context.Context) {
+	want := map[string]string{}
+	wh.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			want[r.Name] = r.Addresses.Raft
+		}
+	})
+	s, to, ok := clearing(wh.Raft.Configuration().Servers, want, wh.Self().Node)
+	if !ok {
+		return
+	}
+	add := wh.Raft.AddNonvoter
+	if s.Voter {
+		add = wh.Raft.AddVoter
+	}
+	if err := add(ctx, s.ID, to); err != nil && ctx.Err() == nil {
+		wh.Log.Warn("cannot free the address of a node that moved", zap.String("peer", s.ID), zap.Error(err))
+	}
+}
+
+// clearing returns the next server whose address another server needs, and the address to assign
+// instead: its new address, or a placeholder if that is taken too. It also corrects the leader's
+// own address, because the task that maintains the voters skips it. The map want has the desired
+// addresses by node. clearing is a pure function.
+func clearing(servers []raftlog.Server, want map[string]string, leader string) (s raftlog.Server, to string, ok bool) {
+	for _, s := range servers {
+		to := want[s.ID]
+		if to == "" || to == s.Address {
+			continue
+		}
+		blocks := slices.ContainsFunc(servers, func(o raftlog.Server) bool { return o.ID != s.ID && want[o.ID] == s.Address })
+		taken := slices.ContainsFunc(servers, func(o raftlog.Server) bool { return o.Address == to })
+		switch {
+		case !taken && (blocks || s.ID == leader):
+			return s, to, true
+		case taken && blocks:
+			return s, s.ID + ".moved:1", true
+		}
+	}
+	return raftlog.Server{}, "", false
+}
+
+// where handles the request of a node that is searching for the members. Both sides exchange the
+// addresses that they know.
+func (wh *Whereabouts) where(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[[]localnode.Peer](r)
+	if err != nil {
+		return nil, err
+	}
+	if wh.LeaseLeft() <= 0 {
+		for _, p := range q {
+			wh.hear(p)
+		}
+	}
+	return wh.everybody(), nil
+}
+
+// everybody returns the best known addresses of this node and of all others.
+func (wh *Whereabouts) everybody() []localnode.Peer {
+	a := wh.Advertised()
+	return append([]localnode.Peer{{Name: wh.Self().Node, API: a.API, Raft: a.Raft}}, wh.Peers()...)
+}
+
+// nodeAddress handles an operator's request that supplies the address of a node. It runs on the
+// node that is searching for the other one, and needs no leader.
+func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.NodeAddress](r)
+	if err != nil {
+		return nil, err
+	}
+	name := r.PathValue("name")
+	if name == wh.Self().Node {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
+			"this is %s itself: its address stands in %s, and the others must be told", name, wh.ConfigPath)
+	}
+	known := wh.recorded()
+	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == name })
+	if i < 0 {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", name)
+	}
+	at, err := movedTo(known[i], q.Address)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Second)
+	defer cancel()
+	others, err := api.Post[[]localnode.Peer](ctx, wh.Client(at), PathWhere, wh.everybody())
+	if err != nil {
+		e := api.AsError(err)
+		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
+			return nil, api.Errorf(e.Code, "start clusterd there first, and see that its port "+portOf(at.API)+" is open", "%s does not answer at %s: %s", name, at.API, e.Message)
+		}
+		// The peer runs an earlier release. Assume that its ports are unchanged.
+		wh.Log.Info("a node does not say where others are", zap.String("peer", name), zap.Error(err))
+	}
+	wh.hear(at)
+	for _, p := range others {
+		if p.Name == name || wh.LeaseLeft() <= 0 {
+			wh.hear(p)
+		}
+	}
+	wh.Renew()
+	return api.Done{APIVersion: api.Version, Index: wh.Cluster().Index(), Message: "node " + name + " answers at " + at.API + " and is looked for there"}, nil
+}
+
+// movedTo returns p with the host from at. If at includes a port, that becomes the API port.
+func movedTo(p localnode.Peer, at string) (localnode.Peer, error) {
+	h, port, err := net.SplitHostPort(at)
+	if err != nil {
+		h, port = strings.Trim(at, "[]"), portOf(p.API)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); h == "" || err != nil || n == 0 || strings.ContainsAny(h, " /@") {
+		return p, api.Errorf(api.CodeUsage, "clusteradm node address "+p.Name+" 10.0.0.2", "address %q: a host is needed, with the port of its API if that has changed", at)
+	}
+	return localnode.Peer{Name: p.Name, API: net.JoinHostPort(h, port), Raft: net.JoinHostPort(h, portOf(p.Raft))}, nil
+}
+
+func portOf(addr string) string {
+	_, p, err := net.SplitHostPort(addr)
+	if err != nil {
+		return ""
+	}
+	return p
+}
+
+// Tried returns a description of the addresses at which the peers are being tried, for status while
+// there is no quorum.
+func Tried(ps []localnode.Peer) string {
+	var out []string
+	for _, p := range ps {
+		out = append(out, p.Name+" is tried at "+localnode.WithoutPort(p.Raft))
+	}
+	return strings.Join(out, ", ")
+}
+
+// OwnHost chooses the address to advertise if the configuration does not set one. It prefers known,
+// the address that the other nodes already have, as long as the machine still has it. The first
+// address is not stable, because it changes with every bridge and floating IP address.
+func OwnHost(has []net.Addr, known string) string {
+	first := ""
+	for _, a := range has {
+		n, ok := a.(*net.IPNet)
+		if !ok || !n.IP.IsGlobalUnicast() {
+			continue
+		}
+		if n.IP.Equal(net.ParseIP(known)) {
+			return known
+		}
+		first = cmp.Or(first, n.IP.String())
+	}
+	return cmp.Or(first, known, "127.0.0.1") // no network at the moment; assume that it returns
+}
+
+// Dial checks that another node's control process is reachable by opening a connection and closing
+// it.
+func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
+	rec, known := wh.Record(node)
+	if !known {
+		return errors.New("no such member")
+	}
+	_, c, err := wh.Mux.Dial(ctx, rec.Addresses.Raft, raftlog.ALPNProbe, node)
+	if err != nil {
+		return err
+	}
+	return c.Close()
+}
+
+// Peers returns the other members, from the cluster state or the saved identity, with hints
+// applied.
+func (wh *Whereabouts) Peers() []localnode.Peer {
+	out := wh.recorded()
+	for i, p := range out {
+		out[i] = wh.located(p)
+	}
+	return out
+}

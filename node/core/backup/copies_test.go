@@ -1,0 +1,120 @@
+package backup
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+func copyOf(epoch uint64, primary string, isr ...string) Copy {
+	return Copy{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
+}
+
+func TestChoose(t *testing.T) {
+	t.Parallel()
+	all := []string{"n1", "n2", "n3"}
+	with := func(c Copy, change func(*Copy)) Copy {
+		change(&c)
+		return c
+	}
+	for name, c := range map[string]struct {
+		seen  map[string]Copy
+		node  string
+		waits string
+		best  string
+	}{
+		"all were in sync": {map[string]Copy{"n1": copyOf(5, "n2", all...), "n2": copyOf(5, "n2", all...),
+			"n3": copyOf(5, "n2", all...)}, "n2", "", "n2"},
+		// The other replicas may have continued without it.
+		"one is there": {map[string]Copy{"n1": copyOf(5, "n1", all...)}, "", "n2,n3", "n1"},
+		// The metadata on disk is newer than the saved record.
+		"n1 fell behind since": {map[string]Copy{"n1": copyOf(5, "n1", all...), "n2": copyOf(6, "n2", "n2")}, "n2", "", "n2"},
+		"who fell behind knows who did not": {map[string]Copy{"n1": copyOf(6, "n2", "n2", "n3")}, "",
+			"n2,n3", ""},
+		"nobody":      {nil, "", "n1,n2,n3", ""},
+		"a lost disk": {map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
+		"put back to an older state": {map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2"),
+			"n2": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
+		"one lost its power": {map[string]Copy{
+			"n1": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 }),
+			"n2": copyOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
+		"all lost their power": {map[string]Copy{
+			"n1": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 8 }),
+			"n2": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
+		"a copy that the record does not know": {map[string]Copy{"n1": copyOf(5, "n1", "n1"), "n4": copyOf(7, "n4", "n4")},
+			"n4", "", "n4"},
+		"a copy of a discarded history": {map[string]Copy{"n1": copyOf(5, "n1", "n1"),
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "n1", "", "n1"},
+		"the only member is of a discarded history": {map[string]Copy{"n2": {Error: "gone"}, "n3": {Error: "gone"},
+			"n1": with(copyOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
+		"a copy of a discarded history is seen first": {map[string]Copy{
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
+		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"}, "n3": {Error: "gone"},
+			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
+	} {
+		v := Choose(all, c.seen)
+		var waits []string
+		for n := range v.Waits {
+			waits = append(waits, n)
+		}
+		slices.Sort(waits)
+		if v.Node != c.node || v.Best != c.best || strings.Join(waits, ",") != c.waits {
+			t.Errorf("%s: %+v", name, v)
+		}
+	}
+}
+
+// TestMutation checks that, without the rule, the first replica seen is served however old it is.
+func TestMutation(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(testproc.MutationEnv) != "" {
+		if v := Choose([]string{"n1", "n2"}, map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2")}); v.Node != "" {
+			fmt.Println("MISSED", v.Node, "is served, and n2 may be newer")
+		}
+		return
+	}
+	out, err := testproc.Mutated(t)(string(mutation.RestoredHearsCopies), "^TestMutation$")
+	if err != nil || !strings.Contains(string(out), "n2 may be newer") {
+		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.RestoredHearsCopies, err, out)
+	}
+}
+
+func TestLook(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cfg := core.Config{UUID: "a", Size: 1 << 20, BlockSize: 512, Epoch: 4, Primary: "n1", ISR: []string{"n1"}}
+	for _, id := range []string{"a", "b"} {
+		f, err := meta.Create(filepath.Join(dir, id+".rep"), id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.UUID = id
+		if err := f.Apply(&core.Persist{Config: &cfg, Boot: "boot", Add: []uint32{1}, Age: 3, Sync: true}); err != nil {
+			t.Fatal(err)
+		}
+		if err := f.Close(false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "a.img"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	got := Look(dir, "boot", map[string]bool{"a": true, "b": true, "c": false})
+	if c := got["a"]; c.Error != "" || c.Config.Epoch != 4 || c.Age != 3 || c.Suspect {
+		t.Errorf("a: %+v", c)
+	}
+	if c := Look(dir, "later", map[string]bool{"b": false})["b"]; c.Error != "" || !c.Suspect {
+		t.Errorf("b, whose bytes lie elsewhere, after a loss of power: %+v", c)
+	}
+	if !strings.Contains(got["b"].Error, "b.img is missing") || !strings.Contains(got["c"].Error, "c.rep is missing") {
+		t.Errorf("b: %+v, c: %+v", got["b"], got["c"])
+	}
+}

@@ -1,0 +1,171 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/connlimit"
+)
+
+// These limits apply to unauthenticated clients.
+const (
+	Patience         = 10 * time.Second // for the whole request to arrive
+	MaxAnonymousBody = 64 << 10
+	waiting          = 70 * time.Second // for the response; API requests time out sooner
+)
+
+// Guard counts and limits the connections of a port that have not presented a valid certificate. It
+// supports HTTP/1.1 over TLS, with one request at a time per connection.
+type Guard struct {
+	Log *connlimit.Log // Log summarizes the events that unauthenticated clients cause.
+
+	patience time.Duration
+	knows    func(*tls.ConnectionState) bool
+	refuse   func(http.ResponseWriter, error)
+
+	arriving *connlimit.Gate // arriving counts the connections that have not sent a request.
+	asking   *connlimit.Gate // asking counts the requests without a certificate.
+	mu       sync.Mutex      // mu guards guest.done.
+}
+
+// requests limits the concurrent requests without a certificate.
+var requests = connlimit.Limits{Total: 128, PerSource: 32}
+
+// Text returns a log field with text that an unauthenticated client chose.
+func Text(key, text string) zap.Field { return connlimit.Text(key, text) }
+
+// New returns a Guard. The function knows reports whether a peer has presented a valid certificate,
+// and refuse responds to a request that is too large.
+func New(log *zap.Logger, knows func(*tls.ConnectionState) bool, refuse func(http.ResponseWriter, error)) *Guard {
+	l := connlimit.NewLog(log)
+	return &Guard{Log: l, patience: Patience, knows: knows, refuse: refuse,
+		arriving: connlimit.NewGate(connlimit.Handshakes, l), asking: connlimit.NewGate(requests, l)}
+}
+
+// guest is a connection that the Guard tracks.
+type guest struct {
+	net.Conn
+	guard *Guard
+	done  bool        // done is set once the connection has authenticated or was closed.
+	end   *time.Timer // end closes the connection.
+}
+
+// Close implements net.Conn.
+func (g *guest) Close() error {
+	g.guard.release(g)
+	return g.Conn.Close()
+}
+
+// release stops counting a connection and cancels its timeout.
+func (d *Guard) release(g *guest) {
+	d.mu.Lock()
+	g.done = true
+	g.end.Stop()
+	d.mu.Unlock()
+	d.arriving.Remove(g)
+	d.asking.Remove(g)
+}
+
+// authenticated lifts the limits of a connection and remembers its source.
+func (d *Guard) authenticated(g *guest) {
+	d.release(g)
+	d.arriving.Authenticated(g)
+}
+
+// Listen wraps ln so that its connections are counted.
+func (d *Guard) Listen(ln net.Listener) net.Listener { return listener{ln, d} }
+
+type listener struct {
+	net.Listener
+	d *Guard
+}
+
+// Accept implements net.Listener.
+func (l listener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	g := &guest{Conn: c, guard: l.d}
+	l.d.mu.Lock() // The timer must not fire before g.end is set.
+	g.end = time.AfterFunc(l.d.patience, func() { _ = g.Close() })
+	l.d.mu.Unlock()
+	l.d.arriving.Add(g)
+	return g, nil
+}
+
+type key struct{}
+
+// Context implements http.Server.ConnContext. It lets Handler find the connection of a request.
+func (*Guard) Context(ctx context.Context, c net.Conn) context.Context {
+	if t, ok := c.(*tls.Conn); ok {
+		if g, ok := t.NetConn().(*guest); ok {
+			return context.WithValue(ctx, key{}, g)
+		}
+	}
+	return ctx
+}
+
+// Handler passes requests on to h. An unauthenticated request is read completely first, must meet
+// the size and time limits, and is the only request on its connection.
+func (d *Guard) Handler(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		g, ok := r.Context().Value(key{}).(*guest)
+		if !ok || d.known(g) {
+			h.ServeHTTP(w, r)
+			return
+		}
+		if d.knows(r.TLS) {
+			d.authenticated(g)
+			h.ServeHTTP(w, r)
+			return
+		}
+
+		d.asking.Add(g)
+		d.arriving.Remove(g)
+		w.Header().Set("Connection", "close")
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxAnonymousBody))
+		if err != nil {
+			d.Log.Warn("refused a request without certificate", zap.String("peer", r.RemoteAddr),
+				Text("path", r.URL.Path), zap.Error(err))
+			d.refuse(w, fmt.Errorf("read the request: %w (without a certificate %d KiB are the most)", err, MaxAnonymousBody>>10))
+			return
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		d.heard(g)
+		h.ServeHTTP(w, r)
+	})
+}
+
+func (d *Guard) known(g *guest) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return g.done
+}
+
+// heard extends the timeout of an unauthenticated connection whose request has arrived, to allow
+// for the response.
+func (d *Guard) heard(g *guest) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !g.done {
+		g.end.Reset(waiting)
+	}
+}
+
+// Welcome lifts the limits of the connection on which r arrived, because its client has
+// authenticated.
+func (d *Guard) Welcome(r *http.Request) {
+	if g, ok := r.Context().Value(key{}).(*guest); ok {
+		d.authenticated(g)
+	}
+}

@@ -1,0 +1,213 @@
+package keyring
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+)
+
+// PathCertificate is the route on which a node has its certificate renewed. It is not for users.
+const PathCertificate = "/v1/cluster/certificate"
+
+// certified is the response to a certificate renewal. Both fields are PEM.
+type certified struct {
+	Cert string `json:"cert"`
+	CAs  string `json:"cas"`
+}
+
+// KeepCertificate renews this node's certificate before it expires. It checks every second instead
+// of once a day, because the clock may be changed and the machine may be suspended.
+func (kr *Ring) KeepCertificate(ctx context.Context) {
+	for ctx.Err() == nil {
+		kr.dropAuthority()
+		err := kr.RenewCertificate(ctx)
+		pause := time.Second
+		if err != nil && ctx.Err() == nil {
+			if kr.note(err) {
+				kr.Log.Warn("the certificate of this node is not renewed yet", zap.Time("ends", kr.Files.Leaf().NotAfter),
+					zap.Error(err))
+			}
+			if kr.Clock.Wall().Before(kr.Files.Leaf().NotAfter) {
+				pause = time.Minute
+			}
+		} else {
+			kr.note(nil)
+		}
+		_ = kr.Clock.Sleep(ctx, pause)
+	}
+}
+
+// note records why a renewal failed and reports whether the reason has changed.
+func (kr *Ring) note(err error) bool {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	was := kr.trouble
+	if kr.trouble = ""; err != nil {
+		kr.trouble = err.Error()
+	}
+	return kr.trouble != was
+}
+
+// Heard records the result of opening a stream to a member, for LeftOut.
+func (kr *Ring) Heard(node string, err error) {
+	var r *raftlog.RefusedError
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	switch {
+	case err == nil:
+		kr.stranger = ""
+	case errors.As(err, &r) && !r.Remote && r.Reason == raftlog.Reason(pki.Untrusted):
+		kr.stranger = node
+	}
+}
+
+// LeftOut returns the name of a member whose certificate is signed by a CA that this node does not
+// know, or "" if there is none.
+func (kr *Ring) LeftOut() string {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	return kr.stranger
+}
+
+// Begins returns the start of the validity period of this node's certificate.
+func (kr *Ring) Begins() time.Time { return kr.Files.Leaf().NotBefore }
+
+// Said returns the key status that this node reports with its lease renewals.
+func (kr *Ring) Said() lease.Keys {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Ends: kr.Files.Leaf().NotAfter.UTC(), Trouble: kr.trouble,
+		Change: kr.change, Phase: string(kr.phase)}
+}
+
+// RenewCertificate renews this node's certificate, and the CA certificate, if they are due. A node
+// that has the CA key needs no other node for this, so a cluster that was off for years can still
+// start.
+func (kr *Ring) RenewCertificate(ctx context.Context) error {
+	kr.renewing.Lock()
+	defer kr.renewing.Unlock()
+	now := kr.Clock.Wall()
+	if !kr.Files.Due(now) && !pki.CADue(kr.Files.CAs()[0], now) {
+		return nil
+	}
+	ca, err := pki.LoadCA(kr.dir())
+	if errors.Is(err, os.ErrNotExist) {
+		return kr.askCertificate(ctx, nil)
+	}
+	if err != nil {
+		return err
+	}
+
+	cas := kr.Files.CAs()
+	if pki.CADue(ca.Cert, now) {
+		if ca, err = ca.Renew(now); err != nil {
+			return err
+		}
+		cas = identity.Newest(ca.Cert, cas)
+	}
+	cert, err := ca.SignAgain(kr.Files.Leaf(), now)
+	if err != nil {
+		return err
+	}
+	return kr.install(cert, cas)
+}
+
+// askCertificate has another node renew this node's certificate through the authenticated API,
+// which renews only the caller's own certificate. The argument by is the CA that must sign it, or
+// nil for any trusted CA.
+func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error {
+	var errs []error
+	for _, p := range kr.Peers() {
+		if p.API == "" {
+			continue
+		}
+		cctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		got, err := api.Post[certified](cctx, kr.Client(p), PathCertificate, struct{}{})
+		cancel()
+		if err == nil {
+			err = kr.take(got, by)
+		}
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
+	}
+	if len(errs) == 0 {
+		return errors.New("no other node is known that could sign it")
+	}
+	return errors.Join(errs...)
+}
+
+// take validates a certificate that another node has signed, and installs it.
+func (kr *Ring) take(got certified, by *x509.Certificate) error {
+	cas, err := pki.ParseCAs([]byte(got.CAs))
+	if err != nil {
+		return err
+	}
+	if cas, err = identity.Known(cas, kr.Files.CAs()); err != nil {
+		return err
+	}
+	if by != nil && !identity.Signed([]byte(got.Cert), by) {
+		return errors.New("it signs with the old authority still")
+	}
+	return kr.install([]byte(got.Cert), cas)
+}
+
+// install replaces this node's certificate with a new one for the same key.
+func (kr *Ring) install(cert []byte, cas []*x509.Certificate) error {
+	f, err := identity.Install(kr.dir(), cert, cas, kr.Clock.Wall())
+	if err != nil {
+		return err
+	}
+	kr.useFiles(f)
+	kr.Log.Info("the certificate of this node is renewed", zap.Time("ends", f.Cert.Leaf.NotAfter))
+	return nil
+}
+
+// useFiles makes all new connections use f. The API clients are recreated, because their cached
+// connections use the old certificate.
+func (kr *Ring) useFiles(f *pki.Files) {
+	kr.Files.Replace(f)
+	kr.Renewed()
+}
+
+// certify renews the certificate of the calling node, even if it expired while the node was down.
+// It signs the key that the caller has just proved to hold, under the same name, so the caller
+// gains only a longer validity. Membership is decided separately, by the caller's incarnation, on
+// every node that it contacts.
+func (kr *Ring) certify(r *http.Request) (any, error) {
+	leaf := r.TLS.PeerCertificates[0]
+	if rec, known := kr.Record(httpapi.CallerOf(r).ID.Name); known && rec.Status == members.Left {
+		return nil, api.Errorf(api.CodeDenied, "", "%s has left the cluster", rec.Name)
+	}
+	if !identity.HasAuthority(kr.Config.DataDir) {
+		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the authority's key", kr.Self().Node)
+	}
+	if err := kr.RenewCertificate(r.Context()); err != nil { // renews the CA certificate if it is due
+		return nil, err
+	}
+	ca, err := pki.LoadCA(kr.dir())
+	if err != nil {
+		return nil, err
+	}
+	cert, err := ca.SignAgain(leaf, kr.Clock.Wall())
+	if err != nil {
+		return nil, err
+	}
+	kr.Log.Info("renewed a certificate", zap.String("peer", httpapi.CallerOf(r).ID.Name))
+	return certified{Cert: string(cert), CAs: string(pki.EncodeCAs(kr.Files.CAs()...))}, nil
+}

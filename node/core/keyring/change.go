@@ -1,0 +1,321 @@
+package keyring
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// This file implements key rotation in a running cluster. The cluster state records the progress
+// (identity.Change). The leader sends the new keys to each node at its recorded address and waits for
+// all of them, and each node performs its own steps. A new leader can therefore continue the
+// rotation.
+
+// pathNewKeys is the route on which a node receives the new keys from the leader. It is not for
+// users.
+const pathNewKeys = "/v1/cluster/new-keys"
+
+// keysFormat is the first cluster format that supports resealing all secrets.
+const keysFormat = 2
+
+// Change returns the latest key rotation according to the local state, and the setting that stores
+// it.
+func (kr *Ring) Change() (identity.Change, settings.Value) {
+	x := kr.setting(identity.Setting)
+	c, err := identity.ParseChange(x.Value)
+	if err != nil {
+		kr.Log.Error("the log holds a change of the keys that this program cannot read", zap.Error(err))
+	}
+	return c, x
+}
+
+// Follow performs this node's steps in key rotations until ctx is canceled.
+func (kr *Ring) Follow(ctx context.Context) {
+	said, open := "", true
+	var last uint64 // version of the settings last acted on
+	for {
+		_, _, next := kr.Cluster().Changed()
+		// A stale state may describe an old rotation.
+		caught, mod := kr.CaughtUp(), kr.Cluster().Modified(fsm.Config)
+		var err error
+		if caught && (open || mod != last) {
+			c, _ := kr.Change()
+			err = kr.step(ctx, c)
+			last, open = mod, c.Open() || err != nil
+		}
+		if err != nil && ctx.Err() == nil && err.Error() != said {
+			said = err.Error()
+			kr.Log.Warn("the change of the cluster's keys waits for this node", zap.Error(err))
+		}
+
+		again := (<-chan time.Time)(nil)
+		if open || !caught {
+			again = time.After(200 * time.Millisecond)
+		}
+		select {
+		case <-next:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// step brings this node's keys to the current phase of the rotation and records that it has done
+// so.
+func (kr *Ring) step(ctx context.Context, c identity.Change) error {
+	if c.Number == 0 || kr.reached(c) {
+		return nil
+	}
+	kr.renewing.Lock()
+	defer kr.renewing.Unlock()
+	ca, err := c.Authority()
+	if err != nil {
+		return err
+	}
+	trusted, err := c.Trusted(kr.Files.CAs())
+	if err != nil {
+		return err
+	}
+
+	id := kr.ID.Get()
+	certified, got := identity.SignedBy(kr.Files.Leaf(), ca), id.Next != nil && id.Next.Number == c.Number
+	switch {
+	case c.Phase == identity.Done && !certified:
+		return errors.New("it was left out of the last change of the cluster's keys: it has to join anew")
+	case c.Phase != identity.Done && !got:
+		return nil // wait for the leader to send the keys
+	}
+	if c.Phase != identity.Spread { // until then the new CA may still be abandoned
+		if err := identity.SaveSuccession(kr.dir(), []byte(c.Succession)); err != nil {
+			return err
+		}
+	}
+	f, err := identity.Trust(kr.dir(), trusted)
+	if err != nil {
+		return err
+	}
+	kr.useFiles(f)
+
+	switch c.Phase {
+	case identity.Use:
+		if !certified {
+			if err := kr.certifyAnew(ctx, c, ca, id.Next); err != nil {
+				return err
+			}
+		}
+		err = kr.ID.Amend(func(id *identity.Identity) bool { return id.Use(c) })
+	case identity.Done:
+		err = kr.ID.Amend(func(id *identity.Identity) bool {
+			was := id.Next != nil || id.Old != nil
+			if was {
+				id.Signers = nil // removed nodes have only old keys, so they are not trusted
+			}
+			id.Next, id.Old = nil, nil
+			return was
+		})
+		kr.Recheck() // close the streams of peers that have only old keys
+	}
+	if err != nil {
+		return err
+	}
+	kr.NewGossip()
+	kr.reach(c)
+	kr.Log.Info("the change of the cluster's keys goes on", zap.Uint64("change", c.Number),
+		zap.String("phase", string(c.Phase)))
+	kr.Renew() // the leader is waiting for this node's report
+	return nil
+}
+
+// certifyAnew obtains a certificate from the new CA. If this node does not have the CA key, it
+// requests the certificate from a node that does.
+func (kr *Ring) certifyAnew(ctx context.Context, c identity.Change, by *x509.Certificate, s *identity.Set) error {
+	if len(s.Authority) == 0 {
+		return kr.askCertificate(ctx, by)
+	}
+	ca, err := identity.TakeAuthority(kr.dir(), c, s)
+	if err != nil {
+		return err
+	}
+	cert, err := ca.SignAgain(kr.Files.Leaf(), kr.Clock.Wall())
+	if err != nil {
+		return err
+	}
+	return kr.install(cert, kr.Files.CAs())
+}
+
+// reached reports whether this process has completed its steps for the phase of x.
+func (kr *Ring) reached(x identity.Change) bool {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	return kr.change == x.Number && kr.phase == x.Phase
+}
+
+func (kr *Ring) reach(x identity.Change) {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	kr.change, kr.phase = x.Number, x.Phase
+}
+
+// accept receives the new keys from the leader. They are not used until the cluster state reaches
+// that phase.
+func (kr *Ring) accept(r *http.Request) (any, error) {
+	s, err := httpapi.Decode[identity.Set](r)
+	if err != nil {
+		return nil, err
+	}
+	c, _ := kr.Change()
+	rec, _ := kr.Record(kr.Self().Node)
+	if err := c.Check(&s, Signs(rec.Roles)); err != nil || !c.Open() {
+		return nil, api.Errorf(api.CodeConflict, "", "%s does not expect these keys (yet): %v", kr.Self().Node, err)
+	}
+	err = kr.ID.Amend(func(id *identity.Identity) bool {
+		if id.Next != nil && id.Next.Number == s.Number {
+			return false
+		}
+		id.Next = &s
+		return true
+	})
+	return api.Done{APIVersion: api.Version}, err
+}
+
+// rotate starts a key rotation, or excludes nodes from the one in progress.
+func (kr *Ring) rotate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.RotateKeys](r)
+	if err != nil {
+		return nil, err
+	}
+	format := kr.Format()
+	if format < keysFormat {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"new keys need cluster format %d, %d is in force", keysFormat, format)
+	}
+	kr.Admitting.Lock() // no node may join with the old keys meanwhile
+	defer kr.Admitting.Unlock()
+
+	c, x := kr.Change()
+	without := map[string]int{}
+	for n, index := range c.Without { // nodes excluded earlier cannot get new keys
+		if rec, known := kr.Record(n); known && rec.Index == index {
+			without[n] = index
+		}
+	}
+	for _, n := range q.Without {
+		rec, known := kr.Record(n)
+		if !known {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", n)
+		}
+		if left, _ := kr.Table.Left(localnode.MemberOf(&rec)); left > 0 {
+			return nil, api.Errorf(api.CodeRefused, "clusteradm cluster rotate-keys",
+				"%s is there and gets the new keys: only a node that is away can be left out", n)
+		}
+		without[n] = rec.Index
+	}
+	if err := kr.refuseStranding(without, &q); err != nil {
+		return nil, err
+	}
+	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"this cluster has continued without some of its nodes. In cluster format %d they cannot recognize it after a key rotation, "+
+				"and would form a second cluster", format)
+	}
+	ended := kr.Ended()
+	switch {
+	case !c.Open():
+		err = kr.begin(r.Context(), c, x, without)
+	case !maps.Equal(without, c.Without):
+		c.Without = without
+		err = kr.setChange(r.Context(), c, x)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := kr.changePicture()
+	out.Ends = ended
+	return out, nil
+}
+
+// hasRemovedSigner reports whether a machine that was removed may still hold the present keys.
+func (kr *Ring) hasRemovedSigner() bool {
+	id := kr.ID.Get()
+	return slices.ContainsFunc(id.Signers, func(s identity.Signer) bool {
+		_, gone := id.Superseded(s.Name, s.Key)
+		return gone
+	})
+}
+
+// refuseStranding refuses to exclude nodes that together have every in-sync replica of a volume
+// (SAFETY §1.34). An excluded node can return only as a new node, without its replicas. The map
+// without also contains the nodes that earlier requests excluded.
+func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error {
+	if mutation.Off(mutation.RotationKeepsReplicas) {
+		return nil
+	}
+	stays := func(node string) bool { _, out := without[node]; return !out }
+	var volumes, nodes []string
+	kr.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Storage.Shared().ListVolumes() {
+			isr := x.Config.ISR
+			if x.State == storage.Ready && !x.Reaches() && !slices.ContainsFunc(isr, stays) && slices.ContainsFunc(q.Without, x.Config.InSync) {
+				volumes, nodes = append(volumes, x.Name), append(nodes, isr...)
+			}
+		}
+	})
+	givenUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
+	for _, name := range givenUp {
+		if !slices.Contains(volumes, name) {
+			return api.Errorf(api.CodeUsage, "the same command without it in --give-up", "cannot give up %q: the rotation strands no such volume", name)
+		}
+	}
+	if !slices.ContainsFunc(volumes, func(name string) bool { return !slices.Contains(givenUp, name) }) {
+		return nil
+	}
+	slices.Sort(nodes)
+	names := strings.Join(slices.Compact(nodes), ", ")
+	return api.Errorf(api.CodeRefused,
+		"start "+names+", then clusteradm cluster rotate-keys; if the data is lost for good, add --give-up "+strings.Join(volumes, ","),
+		"cannot leave out %s: no other node has an in-sync replica of %s, and a node that is left out cannot return with its replicas",
+		names, strings.Join(volumes, ", "))
+}
+
+func (kr *Ring) getChange(*http.Request) (any, error) { return kr.changePicture(), nil }
+
+func (kr *Ring) changePicture() api.KeyChange {
+	c, _ := kr.Change()
+	out := api.KeyChange{APIVersion: api.Version, Number: c.Number, Phase: string(c.Phase), Began: c.Began,
+		Waiting: []api.KeyWait{}, Without: slices.Sorted(maps.Keys(c.Without))}
+	if c.Open() {
+		for _, w := range kr.awaited(c) {
+			out.Waiting = append(out.Waiting, w.KeyWait)
+		}
+	}
+	return out
+}
+
+// Busy returns an error during a key rotation, for operations that would hand out keys that are
+// about to be revoked.
+func (kr *Ring) Busy() error {
+	c, _ := kr.Change()
+	if !c.Open() {
+		return nil
+	}
+	return api.Errorf(api.CodeConflict, "clusteradm cluster rotate-keys, which says whom it waits for",
+		"the cluster's keys are being changed: nobody can join until that is done")
+}

@@ -1,0 +1,74 @@
+// Package keyring manages the cluster's keys on a member: the node's certificate, the key that
+// seals (encrypts) secrets in the Raft log, and the rotation of all keys in a running cluster.
+// Package node/core/identity handles the keys on disk.
+package keyring
+
+import (
+	"path/filepath"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+)
+
+// Ring holds the keys of this node.
+type Ring struct {
+	localnode.Base
+	Files *pki.Files
+	ID    *identity.Keeper
+	Table *lease.Table
+	// Admitting is held while a node is admitted and receives keys.
+	Admitting *sync.Mutex
+
+	Life      func() uint64 // returns the incarnation of the cluster
+	Renewed   func()        // closes connections that use the old certificate
+	Recheck   func()        // closes streams of peers that have only old keys
+	NewGossip func()        // signals new gossip keys (identity.Identity.Ring)
+	NewSeal   func()        // signals that the workers need the sealing key
+	Renew     func()        // renews the lease now, which reports to the leader
+	// Ended returns the credentials that a rotation invalidates.
+	Ended func() []api.Credential
+
+	renewing sync.Mutex // serializes certificate changes
+	mu       sync.Mutex
+	trouble  string // why the certificate could not be renewed
+	// change and phase are this node's progress in a key rotation.
+	change uint64
+	phase  identity.Phase
+	// stranger is a member that presented a certificate for this cluster signed by an unknown CA.
+	// That means that this node was excluded from a rotation.
+	stranger string
+}
+
+// NodeRoutes lists this package's routes between nodes.
+var NodeRoutes = []api.Route{
+	{Method: "POST", Path: PathCertificate, Who: api.ForItself, Out: certified{},
+		Text: "also with a certificate that has ended"},
+	{Method: "POST", Path: pathSealingKey, Who: api.ForMembers, In: sealingKeyRequest{}, Out: sealingKeyReply{}},
+	{Method: "POST", Path: pathNewKeys, Who: api.ForMembers, In: identity.Set{}, Out: api.Done{},
+		Text: "those that the log names"},
+}
+
+// Routes registers the handlers for the cluster's keys.
+func (kr *Ring) Routes(mux *httpapi.Router) {
+	mux.Handle("POST "+PathCertificate, httpapi.Handler(kr.certify))
+	mux.Handle("POST "+pathNewKeys, httpapi.Handler(kr.accept))
+	mux.Handle("POST "+pathSealingKey, httpapi.Handler(kr.sealingKeyHandler))
+	mux.Change("GET "+api.PathKeys, kr.getChange)
+	mux.Change("POST "+api.PathKeys, kr.rotate)
+}
+
+// dir returns the directory that holds the certificate and its key.
+func (kr *Ring) dir() string { return filepath.Join(kr.Config.DataDir, "pki") }
+
+func (kr *Ring) setting(key string) (x settings.Value) {
+	kr.Cluster().Read(func(v machines.View) { x = voters.Setting(v, key) })
+	return x
+}

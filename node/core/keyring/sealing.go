@@ -1,0 +1,156 @@
+package keyring
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+)
+
+// pathSealingKey is the route on which other nodes fetch the sealing key. It is not for users.
+const pathSealingKey = "/v1/cluster/sealing-key"
+
+// Wanted returns the ID of the key with which records are sealed, or "" if nothing is sealed yet.
+func Wanted(v machines.View) string {
+	if k := v.Storage.SealingKey(); k != "" {
+		return k
+	}
+	for _, d := range v.Fencing.Devices() {
+		if d.Key != "" {
+			return d.Key
+		}
+	}
+	for _, r := range v.Members.State().Members {
+		if r.Secret != nil {
+			return r.Secret.Key
+		}
+	}
+	if sealed := v.Services.Sealed(); len(sealed) > 0 {
+		return sealed[0].Key
+	}
+	return voters.ArbiterKey(v)
+}
+
+// ClusterKey returns the key with which new secrets are sealed.
+func (kr *Ring) ClusterKey(ctx context.Context) (seal.Key, error) {
+	var want string
+	kr.Cluster().Read(func(v machines.View) { want = Wanted(v) })
+	return kr.SealingKey(ctx, want)
+}
+
+type sealingKeyRequest struct {
+	ID string `json:"id"`
+}
+
+type sealingKeyReply struct {
+	Key seal.Key `json:"key"`
+}
+
+func (kr *Ring) sealingKeyHandler(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[sealingKeyRequest](r)
+	if err != nil {
+		return nil, err
+	}
+	if c, _ := kr.Change(); c.Open() && q.ID == c.Sealing {
+		// A holder of the old CA key could send this request under the name of any node.
+		return nil, api.Errorf(api.CodeNotFound, "", "the new sealing key comes from the leader alone")
+	}
+	id := kr.ID.Get()
+	k := id.Sealing(q.ID)
+	if q.ID == "" || len(k) == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "", "%s has no sealing key %s", kr.Self().Node, q.ID)
+	}
+	return sealingKeyReply{k}, nil
+}
+
+// SealingKey returns the key with the ID want, and fetches it from another node if this node does
+// not have it. An empty want means that the cluster has no sealed secrets yet. SealingKey then
+// returns this node's own key or generates one, which the other nodes fetch when they see the first
+// sealed secret.
+func (kr *Ring) SealingKey(ctx context.Context, want string) (seal.Key, error) {
+	id := kr.ID.Get()
+	if have := id.ClusterKey; len(have) > 0 && want == "" {
+		return have, nil
+	}
+	if have := id.Sealing(want); len(have) > 0 {
+		return have, nil
+	}
+	if want == "" {
+		k, err := seal.New(rand.Reader)
+		if err != nil {
+			return nil, err
+		}
+		return k, kr.setSealingKey(k)
+	}
+	var errs []error
+	for _, p := range kr.Peers() {
+		if p.API == "" {
+			continue
+		}
+		rep, err := api.Post[sealingKeyReply](ctx, kr.Client(p), pathSealingKey, sealingKeyRequest{want})
+		if err == nil && rep.Key.ID() != want {
+			err = errors.New("it sent another key")
+		}
+		if err == nil {
+			return rep.Key, kr.setSealingKey(rep.Key)
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
+	}
+	return nil, api.Errorf(api.CodeUnreachable, "start clusterd on the other nodes", "no node can give the key %s that opens the accounts: %v", want, errors.Join(errs...))
+}
+
+// setSealingKey saves the key to disk before it is used.
+func (kr *Ring) setSealingKey(k seal.Key) error {
+	err := kr.ID.Amend(func(id *identity.Identity) bool {
+		id.ClusterKey = k
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	kr.NewSeal()
+	return nil
+}
+
+// KeepSealingKey fetches the sealing key whenever the cluster's secrets need a key that this node
+// does not have, and passes it on to the workers.
+func (kr *Ring) KeepSealingKey(ctx context.Context) {
+	for {
+		_, _, next := kr.Cluster().Changed()
+		var want string
+		kr.Cluster().Read(func(v machines.View) { want = Wanted(v) })
+		id := kr.ID.Get()
+		if want != "" && len(id.Sealing(want)) == 0 {
+			fctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+			_, err := kr.SealingKey(fctx, want)
+			cancel()
+			if err == nil {
+				kr.Log.Info("got the sealing key", zap.String("id", want))
+				continue
+			}
+			if ctx.Err() == nil {
+				kr.Log.Warn("the accounts cannot be opened yet", zap.Error(err))
+			}
+			if kr.Clock.Sleep(ctx, time.Second) != nil {
+				return
+			}
+			continue
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,188 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+)
+
+// Keep returns the period during which a volume that is deleted now can be undeleted. It returns
+// nil if deleted volumes are not retained.
+func (ld *Leader) Keep() *storage.Keep {
+	d := ld.Config.Storage.KeepDeleted.D()
+	known := false
+	ld.Cluster().Read(func(v machines.View) { known = v.Settings.Format() >= storage.FormatWithDeleted })
+	if !known || d <= 0 {
+		return nil
+	}
+
+	// Use the median of the members' clocks, so that one slow clock cannot eliminate the retention
+	// period.
+	at := ld.Clock.Wall()
+	if c := ld.clocks(); len(c) > 0 {
+		at = c[len(c)/2]
+	}
+	return &storage.Keep{At: at.UTC(), Until: at.Add(d).UTC()}
+}
+
+// clocks returns the wall-clock times reported by the members that hold a lease, in ascending
+// order.
+func (ld *Leader) clocks() (out []time.Time) {
+	for _, l := range ld.Table.Leases() {
+		if l.Left > 0 && l.Clock != 0 {
+			out = append(out, time.Unix(l.Clock, 0))
+		}
+	}
+	slices.SortFunc(out, time.Time.Compare)
+	return out
+}
+
+// eraseDeleted purges the deleted volumes whose retention period has expired or whose space is
+// needed.
+func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
+	var deleted []storage.Volume
+	ld.Cluster().Read(func(v machines.View) { deleted = v.Storage.Shared().ListDeleted() })
+	if len(deleted) == 0 {
+		*k = keeper{}
+		return
+	}
+
+	// Use a time that a majority of the members has reached, so that a single wrong clock cannot
+	// cause a purge.
+	var wall time.Time
+	if c, n := ld.clocks(), len(ld.Active()); len(c) > n/2 {
+		wall = c[len(c)-n/2-1]
+	}
+	rooms := map[string]lease.Room{}
+	for n, l := range ld.Table.Leases() {
+		if l.Left > 0 {
+			rooms[n] = l.Room
+		}
+	}
+	for _, e := range k.next(ld.Clock.Now(), wall, deleted, rooms) {
+		if _, err := ld.Apply(ctx, e.VolumePurge); err != nil {
+			if ctx.Err() == nil {
+				ld.Log.Warn("cannot erase a deleted volume", zap.String("volume", e.name), zap.Error(err))
+			}
+			continue
+		}
+		text := fmt.Sprintf("deleted volume %s is erased: %s", e.name, e.why)
+		ld.Log.Info(text)
+		ld.Event("volume.erased", text, map[string]any{"volume": e.name, "uuid": e.UUID})
+	}
+}
+
+// erasure is a deleted volume that is to be purged, with the reason.
+type erasure struct {
+	storage.VolumePurge
+	name, why string
+}
+
+// keeper decides when deleted volumes are purged. It has no side effects. Each leadership term
+// starts with a new keeper.
+type keeper struct {
+	due  map[storage.VolumePurge]env.Boot // when each retention period expires
+	made map[string]env.Boot              // when space was last freed, by node
+	// doubted holds the volumes that had expired, or nearly expired, when they were first seen.
+	doubted map[storage.VolumePurge]bool
+}
+
+// spare returns how much space is kept free for writes on a filesystem of size bytes while it holds
+// deleted volumes. The amount exceeds what hosts can write before the next volumes are purged.
+func spare(size int64) int64 { return file.Kept(size) + min(size/20, 16<<30) }
+
+// roomTime is how long it takes until the space of purged files shows up in the node's reports.
+const roomTime = 3 * time.Second
+
+// doubt is the minimum time for which a volume is retained after a leader first sees it. The leader
+// then checks the wall clock once more. A node may boot alone with its clock far ahead, and this
+// delay leaves time to correct the clock.
+const doubt = time.Hour
+
+// next returns the deleted volumes to purge now, oldest deletion first. wall is the wall-clock
+// time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
+// doubted volume. The remaining time is measured on the boot clock, which cannot be set.
+func (k *keeper) next(
+	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.Room,
+) (out []erasure) {
+	if k.due == nil {
+		k.due, k.made = map[storage.VolumePurge]env.Boot{}, map[string]env.Boot{}
+		k.doubted = map[storage.VolumePurge]bool{}
+	}
+	there := map[storage.VolumePurge]bool{}
+	for _, v := range deleted {
+		id := storage.VolumePurge{UUID: v.Config.UUID, Index: v.Kept.Index}
+		there[id] = true
+		if v.Kept.Until.IsZero() {
+			continue
+		}
+		due, ok := k.due[id]
+		if !wall.IsZero() && (!ok || k.doubted[id] && now >= due) {
+			left, least := v.Kept.Until.Sub(wall), min(doubt, v.Kept.Until.Sub(v.Kept.At))
+			if k.doubted[id] = !ok && left < least; k.doubted[id] {
+				left = least
+			}
+			due, ok = now.Add(left), true
+			k.due[id] = due
+		}
+		if ok && now >= due {
+			out = append(out, erasure{id, v.Name, "its time is over"})
+		}
+	}
+	maps.DeleteFunc(k.due, func(id storage.VolumePurge, _ env.Boot) bool { return !there[id] })
+	maps.DeleteFunc(k.doubted, func(id storage.VolumePurge, _ bool) bool { return !there[id] })
+
+	for _, node := range slices.Sorted(maps.Keys(rooms)) {
+		out = append(out, k.makeRoom(now, node, rooms[node], deleted, out)...)
+	}
+	return out
+}
+
+// makeRoom returns the volumes to purge, in addition to those in going, because node is low on
+// space.
+func (k *keeper) makeRoom(
+	now env.Boot, node string, r lease.Room, deleted []storage.Volume, going []erasure,
+) (out []erasure) {
+	free, least := r.Volumes.Free+erasing(r, deleted), spare(r.Volumes.Size)
+	if r.Volumes.Size == 0 || free >= least || k.made[node] != 0 && now.Sub(k.made[node]) < roomTime {
+		return nil
+	}
+	for _, v := range deleted {
+		id := storage.VolumePurge{UUID: v.Config.UUID, Index: v.Kept.Index}
+		takes := r.Deleted[id.UUID]
+		if takes == 0 || free >= 2*least {
+			continue
+		}
+		if goes := slices.ContainsFunc(going, func(e erasure) bool { return e.VolumePurge == id }); !goes {
+			if v.Kept.Until.IsZero() {
+				continue // only an operator purges this volume
+			}
+			out = append(out, erasure{id, v.Name, node + " needs the room"})
+		}
+		free += takes
+		k.made[node] = now
+	}
+	return out
+}
+
+// erasing returns how many bytes a node has yet to free from volumes that were purged earlier. The
+// node or its disk may be too busy to free them. Purging more volumes would then destroy them
+// without freeing any space.
+func erasing(r lease.Room, deleted []storage.Volume) (n int64) {
+	for id, takes := range r.Deleted {
+		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {
+			n += takes
+		}
+	}
+	return n
+}

@@ -1,0 +1,113 @@
+package leader
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+)
+
+// A duty that never returns blocks neither the other duties nor the end of the term. It is reported
+// after it has hung for long enough.
+func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
+	clock := env.NewManual(env.Boot(time.Hour))
+	m := New(t.Context(), Needs{Base: localnode.Base{Clock: clock, Log: zap.NewNop()}})
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+
+	hung, rounds := make(chan struct{}), make(chan struct{})
+	wg.Go(func() {
+		m.perform(ctx, Duty{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
+			close(hung) // a concurrent second round would panic here
+			<-ctx.Done()
+		}})
+	})
+	wg.Go(func() {
+		m.perform(ctx, Duty{"fence", time.Millisecond, time.Hour, func(context.Context) {
+			select {
+			case rounds <- struct{}{}:
+			case <-ctx.Done():
+			}
+		}})
+	})
+	<-hung
+	for range 10 {
+		<-rounds
+	}
+	if l := m.hangs.List(clock.Now(), hangTime); len(l) != 0 {
+		t.Errorf("said at once: %v", l)
+	}
+	clock.Step(hangTime)
+	<-rounds // a round that was in progress also took the 10 s
+	<-rounds
+	<-rounds
+	if l := m.hangs.List(clock.Now(), hangTime); len(l) != 1 || l[0].Name != "ask the arbiter" || l[0].For != hangTime {
+		t.Errorf("what hangs: %v", l)
+	}
+	cancel()
+	wg.Wait()
+	if l := m.hangs.List(clock.Now().Add(time.Hour), 0); len(l) != 0 {
+		t.Errorf("who leads no more still hangs: %v", l)
+	}
+}
+
+// The leader is paused, as in a virtual machine migration, for longer than a node may take to stop
+// a lockspace. n3 has reported its stop in time, but the leader sees the report only after it
+// resumes.
+func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3")
+	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
+	m.Table.Lead()
+	in := func(n string) lockspace.Member { return lockspace.Member{Node: n, Incarnation: 1, Space: "fs"} }
+	seq := func() (s uint64) {
+		h.Cluster().Read(func(v machines.View) { s = v.Locks.State().Spaces["fs"].Seq })
+		return s
+	}
+	round := func(d time.Duration) {
+		clock.Step(d)
+		m.Table.Tick()
+		m.tendLockspaces(t.Context(), h.Raft.Term())
+	}
+	status := func(n string) members.Status { rec, _ := m.Record(n); return rec.Status }
+	for _, n := range []string{"n1", "n3"} {
+		localnodetest.Must(t, h.Raft, lockspace.Join{Member: in(n)})
+	}
+	localnodetest.Must(t, h.Raft, lockspace.Stopped{Member: in("n1"), Seq: seq()})
+	localnodetest.Must(t, h.Raft, lockspace.Join{Member: in("n2")}) // n1 and n3 must stop
+	localnodetest.Must(t, h.Raft, lockspace.Stopped{Member: in("n1"), Seq: seq()})
+
+	round(50 * time.Millisecond)
+	clock.Step(stopTime + time.Second)
+	m.tendLockspaces(t.Context(), h.Raft.Term()) // before the leader has noticed its stall
+	round(0)
+	round(50 * time.Millisecond)
+	if s := status("n3"); s != members.Member {
+		t.Fatalf("n3 stopped in time and is %s", s)
+	}
+
+	// Now n3 really fails to stop the lockspace.
+	for range stopTime/(50*time.Millisecond) + 2 {
+		round(50 * time.Millisecond)
+	}
+	if s := status("n3"); s != members.Evicted {
+		t.Errorf("n3 stops nothing, and is %s", s)
+	}
+	if s := status("n1"); s != members.Member {
+		t.Errorf("n1 has stopped, and is %s", s)
+	}
+}

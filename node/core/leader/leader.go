@@ -1,0 +1,131 @@
+// Package leader runs the tasks that only the Raft leader performs. The leader detects lost nodes,
+// has them fenced, and reconciles voters, volumes and lockspaces with their desired state.
+//
+// Each task is a Duty. A feature that needs work done on the leader adds a Duty to Needs.Duties.
+// Status reports the duties that make no progress.
+package leader
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Leader runs the leader's tasks whenever this node leads.
+type Leader struct {
+	Needs
+	ctx    context.Context // canceled when the control process stops
+	hangs  status.Spells   // duties that are slow or blocked
+	health health
+
+	mu struct {
+		sync.Mutex
+		why      map[string]string   // what each open fence is waiting for, by node
+		draining map[string]env.Boot // when each stopping node began to drain
+		// proving holds the nodes that were stopped cleanly, each with its deadline for proving
+		// that.
+		proving map[string]proofWait
+	}
+}
+
+// Needs holds the dependencies of a Leader.
+type Needs struct {
+	localnode.Base
+	Raft  *raftlog.Node
+	Table *lease.Table // what the members report with each renewal
+	Rules detect.Config
+	Votes Votes
+	// Sight returns a node's state according to the quorum disk, or nil if there is no quorum disk.
+	Sight func(node string, incarnation uint64) *api.QuorumDisk
+	// CanFence reports whether this node is ready to execute a fence attempt.
+	CanFence func() bool
+
+	// Begin lists the functions that run at the start of each term, before any task except the
+	// lease check.
+	Begin []func(ctx context.Context)
+	// Duties lists the leader tasks of other features.
+	Duties []Duty
+	// Beside lists loops that run for as long as this node leads and do their own scheduling.
+	Beside []func(ctx context.Context)
+}
+
+// Votes determines how many nodes may vote, and applies changes to the voters once their
+// preconditions are met.
+type Votes interface {
+	Wanted() int // desired number of voters; 0 selects it automatically
+	Pair() bool  // whether two voters are allowed because an arbiter breaks ties
+	Change(ctx context.Context, c raftlog.Change) error
+}
+
+// New returns the Leader of a node. It does nothing until Run is called, and then acts whenever the
+// node leads.
+func New(ctx context.Context, n Needs) *Leader { return &Leader{Needs: n, ctx: ctx} }
+
+// Run performs the leader's tasks whenever this node leads.
+func (ld *Leader) Run(ctx context.Context) {
+	for {
+		l, next := ld.Raft.Leadership()
+		if l.Self {
+			lctx, cancel := context.WithCancel(ctx)
+			done := make(chan struct{})
+			go func() { defer close(done); ld.reign(lctx) }()
+			select {
+			case <-next:
+			case <-ctx.Done():
+			}
+			cancel()
+			<-done
+		} else {
+			select {
+			case <-next:
+			case <-ctx.Done():
+			}
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// reign runs the leader's tasks for one period of leadership.
+func (ld *Leader) reign(ctx context.Context) {
+	// Until the barrier completes, the local state may lag behind acknowledged entries.
+	var term uint64
+	for {
+		term = ld.Raft.Term()
+		if ld.Raft.Barrier(ctx) == nil && ld.Raft.Term() == term {
+			break
+		}
+		if ld.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+	ld.Table.Lead()
+	var kept sync.WaitGroup
+	defer kept.Wait()
+	kept.Go(func() { ld.judge(ctx) })
+
+	ld.forgetIlls()
+	for _, begin := range ld.Begin {
+		begin(ctx)
+	}
+	ld.Log.Info("this node leads", zap.Uint64("term", term))
+	ld.Event("leader", "node "+ld.Self().Node+" leads", nil)
+	for _, loop := range ld.Beside {
+		kept.Go(func() { loop(ctx) })
+	}
+	for _, d := range ld.duties(ctx, term) {
+		kept.Go(func() { ld.perform(ctx, d) })
+	}
+	<-ctx.Done()
+}

@@ -1,0 +1,75 @@
+package leader
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// stopTime is how long a node may take to stop a lockspace for a membership change. All other
+// members of the lockspace are blocked in the meantime (SAFETY §5).
+const stopTime = 10 * time.Second
+
+// unstopped returns the nodes that must stop a lockspace and have not reported doing so. It maps
+// each node name to one key per pending stop. A lockspace is skipped while Lingers returns a node
+// for it, because no node can report its stop during that time.
+func (ld *Leader) unstopped() map[string][]string {
+	out, leases := map[string][]string{}, ld.Table.Leases()
+	ld.Cluster().Read(func(v machines.View) {
+		for _, sp := range v.Locks.State().Spaces {
+			if sp.Started != 0 || ld.Lingers(v, sp) != "" {
+				continue
+			}
+			_, own := lockspace.OwnName(sp.Name)
+			for n, x := range sp.Nodes {
+				// A node that is away under a restart lease is evicted when that lease expires. An
+				// earlier eviction would gain nothing, because the lockspace waits for the lease.
+				rec, _ := v.Members.Get(n)
+				last, renewed := leases[n]
+				restarting := own && rec.Lease > 0 && (!renewed || last.Stay)
+				if x.Stopped < sp.Seq && !restarting {
+					out[n] = append(out[n], fmt.Sprintf("%s %s %d", n, sp.Name, sp.Seq))
+				}
+			}
+		}
+	})
+	return out
+}
+
+// tendLockspaces evicts the nodes that do not stop a lockspace in time. It evicts only in the term
+// in which it waited for them.
+func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
+	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.unstopped()))...), stopTime)
+	if len(late) == 0 {
+		return
+	}
+
+	// The nodes' reports may be in a stalled Raft log and not yet applied here, so catch up first.
+	err := ld.Raft.VerifyTerm(ctx, term)
+	if err == nil {
+		err = ld.Raft.Barrier(ctx)
+	}
+	if err != nil {
+		ld.Log.Debug("cannot know yet who has not stopped a lockspace", zap.Error(err))
+		return
+	}
+
+	for n, waits := range ld.unstopped() {
+		rec, known := ld.Record(n)
+		if !known || !rec.Active() || !slices.ContainsFunc(waits, func(w string) bool { return slices.Contains(late, w) }) {
+			continue
+		}
+		why := fmt.Sprintf("it has not stopped a lockspace for %v: nobody can go on there", stopTime)
+		if _, err := ld.Evict(ctx, localnode.MemberOf(&rec), why); err != nil && ctx.Err() == nil {
+			ld.Log.Warn("cannot evict", zap.String("victim", n), zap.Error(err))
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package leader
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// Spots returns the leader's view of the storage nodes and the volumes.
+func (ld *Leader) Spots() ([]placement.Spot, map[string]*storage.Volume) {
+	nodes := ld.storageNodes()
+	var vols map[string]*storage.Volume
+	ld.Cluster().Read(func(v machines.View) { vols = v.Storage.Shared().Volumes })
+	return placement.Spots(nodes, vols), vols
+}
+
+// storageNodes returns the storage nodes without accounting for the volumes on them.
+func (ld *Leader) storageNodes() map[string]placement.Spot {
+	leases := ld.Table.Leases()
+	nodes := map[string]placement.Spot{}
+	now := ld.Clock.Now()
+	ld.mu.Lock()
+	draining := ld.mu.draining
+	ld.mu.Unlock()
+	ld.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Roles.Storage {
+				w := leases[r.Name].Workers[string(ipc.Storage)]
+				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
+				s := placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest, Online: here && w.State != "down", Starting: here && w.State == "down"}
+				if leases[r.Name].Left > 0 {
+					s.Sessions = leases[r.Name].Sessions
+				}
+				nodes[r.Name] = s
+			}
+		}
+	})
+	return nodes
+}
+
+// tending is the state that tendVolumes keeps between rounds.
+type tending struct {
+	placement.Tender
+	records localnode.Records // as of the last check
+	online  map[string]bool
+	again   env.Boot
+}
+
+// tendAgain is the interval at which the volumes are checked if nothing has changed.
+const tendAgain = 5 * time.Second
+
+// tendVolumes runs one round of automatic volume maintenance on the leader.
+func (ld *Leader) tendVolumes(ctx context.Context, t *tending) {
+	now, records, online := ld.Clock.Now(), ld.Records(), map[string]bool{}
+	for name, s := range ld.storageNodes() {
+		online[name] = s.Online
+	}
+	if records == t.records && maps.Equal(online, t.online) && !t.Waits && now < t.again {
+		return
+	}
+	t.records, t.online, t.again = records, online, now.Add(tendAgain)
+
+	spots, vols := ld.Spots()
+	for _, c := range t.Next(now, vols, spots) {
+		cctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
+		_, err := ld.Apply(cctx, c)
+		cancel()
+		if err != nil && ctx.Err() == nil {
+			ld.Log.Warn("cannot tend a volume", zap.Any("command", c), zap.Error(err))
+		}
+	}
+}
+
+// DrainTime limits how long a stopping node waits for its volumes to be moved away. It is also how
+// long no volumes are placed on that node.
+const DrainTime = 10 * time.Second
+
+// Drain records that a node is about to stop. No volumes are placed on it for DrainTime.
+func (ld *Leader) Drain(node string) {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	next := map[string]env.Boot{node: ld.Clock.Now()}
+	for n, at := range ld.mu.draining {
+		next[n] = max(next[n], at)
+	}
+	ld.mu.draining = next // copy on write, because readers may hold the old map
+}

@@ -1,0 +1,90 @@
+package netcheck
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/gossip"
+)
+
+// Gossip runs memberlist as a source of hints. Its findings are only logged and shown as events.
+// Leases decide whether a node is alive, because memberlist reported 188 false deaths for a busy
+// process. A failed start is retried indefinitely, since nothing depends on gossip.
+func (re *Reach) Gossip(ctx context.Context) {
+	id, a := re.ID.Get(), re.Advertised()
+	var g *gossip.Gossip
+	for {
+		var err error
+		g, err = gossip.Start(gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bindAddr(re.Config.Listen.Gossip), Advertise: a.Gossip,
+			Keys: id.Ring(), Log: re.Log.Named("gossip"),
+			Meta: gossip.Meta{Incarnation: id.Incarnation, Raft: a.Raft, API: a.API, ISCSI: a.ISCSI}})
+		if err == nil {
+			break
+		}
+		re.Log.Warn("gossip does not start; only hints are missing", zap.Error(err))
+		if re.Clock.Sleep(ctx, 5*time.Second) != nil {
+			return
+		}
+	}
+	defer func() {
+		if err := g.Close(100 * time.Millisecond); err != nil {
+			re.Log.Debug("close gossip", zap.Error(err))
+		}
+	}()
+	join := time.NewTicker(10 * time.Second)
+	defer join.Stop()
+	meet := func() {
+		addrs := re.gossipPeers()
+		if len(addrs) > 0 && len(g.Alive()) < len(addrs)+1 {
+			if _, err := g.Join(ctx, addrs...); err != nil {
+				re.Log.Debug("gossip join", zap.Error(err))
+			}
+		}
+		re.heardGossip(g.Alive())
+	}
+	meet()
+	for {
+		select {
+		case ev := <-g.Events():
+			if ev.Node != id.Node {
+				re.Log.Info("gossip hint", zap.String("kind", string(ev.Kind)), zap.String("peer", ev.Node))
+				re.Event("hint", fmt.Sprintf("gossip: %s %s", ev.Node, ev.Kind), map[string]any{"node": ev.Node, "hint": string(ev.Kind)})
+			}
+		case <-re.NewKeys:
+			id := re.ID.Get()
+			if err := g.SetKeys(id.Ring()); err != nil {
+				re.Log.Warn("gossip keeps its old keys; only hints are missing", zap.Error(err))
+			}
+		case <-join.C:
+			meet()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// gossipPeers returns the gossip addresses of the other members.
+func (re *Reach) gossipPeers() []string {
+	var out []string
+	re.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Name != re.Files.ID.Name && r.Active() && r.Addresses.Gossip != "" {
+				out = append(out, r.Addresses.Gossip)
+			}
+		}
+	})
+	return out
+}
+
+// bindAddr adds the explicit host that memberlist needs if the configured address has none.
+func bindAddr(a string) string {
+	if strings.HasPrefix(a, ":") {
+		return "0.0.0.0" + a
+	}
+	return a
+}

@@ -1,0 +1,182 @@
+package netcheck
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/gossip"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Nodes connect to each other on several ports. An established stream survives a new firewall rule
+// or an address change, and fails only at the next restart. To find such problems early, the leader
+// probes the ports of the other nodes, and they probe the leader's.
+
+const (
+	portsEvery = 5 * time.Second
+	// portsLast is how long a port must be unreachable before it is reported. It spans more than
+	// one probe.
+	portsLast = portsEvery + time.Second
+	portsWait = 2 * time.Second // timeout of a probe
+	// gossipLast is like portsLast for gossip, which finds a new node within twenty seconds.
+	gossipLast = 25 * time.Second
+)
+
+// portsOf returns the ports on which other nodes currently need to reach the node r. It is a pure
+// function.
+func portsOf(st *storage.State, r *members.Record) []lease.Port {
+	a := r.Addresses
+	out := []lease.Port{{Node: r.Name, What: "raft", Address: a.Raft}, {Node: r.Name, What: "api", Address: a.API}}
+	// Portals are closed until the first target exists. A failed probe from that time would
+	// look like a firewall as soon as they open.
+	if r.Roles.Storage && len(st.Targets) > 0 {
+		for _, at := range r.LoginAddresses() {
+			if a, err := netip.ParseAddrPort(at); err == nil && r.Takeover[a.Addr().String()] == members.TakeoverServe {
+				continue // this address moves to any node that can serve
+			}
+			out = append(out, lease.Port{Node: r.Name, What: "iscsi", Address: at})
+		}
+	}
+	for _, x := range st.Volumes {
+		// The storage worker listens on the replica port only in these cases.
+		if (x.Reaches() && r.Roles.Storage) || len(x.Config.Members()) > 1 && x.Shown(r.Name) {
+			out = append(out, lease.Port{Node: r.Name, What: "replica", Address: cmp.Or(a.Replica, config.ReplicaOf(a.Raft))})
+			break
+		}
+	}
+	return slices.DeleteFunc(out, func(p lease.Port) bool { return p.Address == "" })
+}
+
+// TryPorts probes ports periodically. The leader probes those of every other member, and a follower
+// probes the leader's.
+func (re *Reach) TryPorts(ctx context.Context) {
+	for re.Clock.Sleep(ctx, portsEvery) == nil {
+		lead, us := re.Leader()
+		var ports []lease.Port
+		re.Cluster().Read(func(v machines.View) {
+			for _, r := range v.Members.State().List() {
+				if r.Active() && r.Name != re.Self().Node && (us || r.Name == lead.Name) {
+					ports = append(ports, portsOf(v.Storage.Shared(), &r)...)
+				}
+			}
+			ports = append(ports, lockPorts(v, re.Self().Node)...)
+		})
+
+		var wg sync.WaitGroup
+		names := make([]string, len(ports))
+		for i, p := range ports {
+			names[i] = portKey(p)
+			wg.Go(func() {
+				tctx, cancel := context.WithTimeout(ctx, portsWait)
+				defer cancel()
+				began := re.Clock.Now()
+				if err := re.try(tctx, p); err != nil && ctx.Err() == nil {
+					re.ports.Bad(portKey(p), reason(err), began)
+				} else {
+					re.ports.Good(portKey(p))
+				}
+			})
+		}
+		wg.Wait()
+		re.ports.Only(append(names, re.gossipKeys()...))
+	}
+}
+
+// try connects to a port as a real client would, and closes the connection before it causes work
+// for the peer.
+func (re *Reach) try(ctx context.Context, p lease.Port) error {
+	switch p.What {
+	case "raft":
+		_, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, p.Node)
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	case "api":
+		d := tls.Dialer{Config: re.Files.ClientTLS(re.Clock.Wall, pki.Want{Role: pki.Node, Name: p.Node}, "http/1.1")}
+		c, err := d.DialContext(ctx, "tcp", p.Address)
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	case status.KernelLocks:
+		return dlmLinked(ctx, p.Address)
+	}
+	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", p.Address)
+	if err != nil {
+		return err
+	}
+	return c.Close()
+}
+
+// reason returns a short description of err. For a network error it omits the operation and
+// address, which the reader already knows.
+func reason(err error) string {
+	var op *net.OpError
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return fmt.Sprintf("no answer within %v", portsWait)
+	case errors.As(err, &op):
+		return op.Err.Error()
+	}
+	return err.Error()
+}
+
+// heardGossip records which nodes respond to gossip. Memberlist already probes every node.
+func (re *Reach) heardGossip(alive []gossip.Peer) {
+	now := re.Clock.Now()
+	for _, k := range re.gossipKeys() {
+		p := portFrom(k)
+		if slices.ContainsFunc(alive, func(a gossip.Peer) bool { return a.Node == p.Node }) {
+			re.ports.Good(k)
+		} else {
+			re.ports.Bad(k, "no answer", now)
+		}
+	}
+}
+
+// gossipKeys returns the port keys of the other members' gossip ports.
+func (re *Reach) gossipKeys() (out []string) {
+	re.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Name != re.Files.ID.Name && r.Addresses.Gossip != "" {
+				out = append(out, portKey(lease.Port{Node: r.Name, What: "gossip", Address: r.Addresses.Gossip}))
+			}
+		}
+	})
+	return out
+}
+
+// portKey returns the key of a port in Reach.ports. portFrom is its inverse.
+func portKey(p lease.Port) string { return p.Node + " " + p.What + " " + p.Address }
+
+func portFrom(key string) (p lease.Port) {
+	f := strings.SplitN(key, " ", 3)
+	return lease.Port{Node: f[0], What: f[1], Address: f[2]}
+}
+
+// Unreached returns the ports that this node has been unable to reach for some time.
+func (re *Reach) Unreached() (out []lease.Unreached) {
+	for _, l := range re.ports.List(re.Clock.Now(), portsLast) {
+		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipLast {
+			out = append(out, lease.Unreached{Port: p, Why: l.Why})
+		}
+	}
+	return out
+}

@@ -1,0 +1,25 @@
+// Package netcheck checks whether this node can reach the others. It probes their ports before they
+// are needed, and runs gossip. No decision depends on its results.
+package netcheck
+
+import (
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Reach probes the ports of the other members.
+type Reach struct {
+	localnode.Base
+	ID    *identity.Keeper
+	Mux   *raftlog.Mux
+	Files *pki.Files
+	// NewKeys signals that the gossip keys have changed (identity.Identity.Ring).
+	NewKeys    <-chan struct{}
+	Advertised func() members.Addresses // this node's advertised addresses
+
+	ports status.Spells // unreachable ports of other nodes
+}

@@ -1,0 +1,292 @@
+// Package placement decides which nodes hold the replicas and the primary of each volume. It is
+// pure. The leader passes in the cluster state and carries out the resulting decisions.
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/bits"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Spot holds the properties of a storage node that placement needs.
+type Spot struct {
+	Node      string
+	Online    bool  // holds its lease, serves storage and is not leaving
+	Starting  bool  // has a lease, but its storage worker is not running yet
+	Space     int64 // free bytes for replicas; 0 if unknown
+	Largest   int64 // maximum file size; 0 if unknown
+	Bytes     int64 // total size of its replicas
+	Primaries int
+	Sessions  []api.Session // iSCSI sessions that the node has reported under its current lease
+}
+
+// Spots returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
+func Spots(nodes map[string]Spot, vols map[string]*storage.Volume) []Spot {
+	out := maps.Clone(nodes)
+	for _, v := range vols {
+		for _, n := range v.Config.Members() {
+			if s, ok := out[n]; ok {
+				s.Bytes += v.Config.Size
+				if v.Config.Primary == n {
+					s.Primaries++
+				}
+				out[n] = s
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(out), func(a, b Spot) int { return strings.Compare(a.Node, b.Node) })
+}
+
+// Choose selects the nodes for n replicas of size bytes and returns them, primary first. The nodes
+// in given come first, in their order. The others are chosen from the online nodes, preferring
+// those with enough free space and then those that store the fewest bytes. If no node is given, the
+// primary is the chosen node that serves the fewest volumes.
+func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
+	for i, g := range given {
+		k := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == g })
+		switch {
+		case k < 0:
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "%s is no member with the storage role", g)
+		case slices.Contains(given[:i], g):
+			return nil, api.Errorf(api.CodeUsage, "", "%s is named twice: copies are on different nodes", g)
+		}
+	}
+	if len(given) > n {
+		return nil, api.Errorf(api.CodeUsage, "", "%d nodes for %d copies", len(given), n)
+	}
+	if err := TooLarge(spots, given, size); err != nil {
+		return nil, err
+	}
+	rest := slices.DeleteFunc(slices.Clone(spots), func(s Spot) bool { return !s.Online || slices.Contains(given, s.Node) })
+	able := slices.DeleteFunc(slices.Clone(rest), func(s Spot) bool { return s.cannotHold(size) })
+	if len(given)+len(able) < n && len(given)+len(rest) >= n {
+		return nil, TooLarge(rest, namesOf(rest), size)
+	}
+	rest = able
+	if len(given)+len(rest) < n {
+		if n == 1 {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no storage node is online").
+				WithReason(api.ReasonNoNodes)
+		}
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%d copies need %d storage nodes that are online, there are %d", n, n, len(given)+len(rest)).
+			WithReason(api.ReasonNoNodes)
+	}
+	full := func(s Spot) int {
+		if s.Space != 0 && s.Space < size {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(rest, func(a, b Spot) int {
+		return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Bytes, b.Bytes), cmp.Compare(roughly(b.Space), roughly(a.Space)))
+	})
+	rest = rest[:n-len(given)]
+	slices.SortStableFunc(rest, func(a, b Spot) int { return cmp.Compare(a.Primaries, b.Primaries) })
+	out := slices.Clone(given)
+	for _, s := range rest {
+		out = append(out, s.Node)
+	}
+	return out, nil
+}
+
+// roughly rounds n down to its three most significant bits, so that nodes with similar free space
+// keep their order regardless of which one reported last.
+func roughly(n int64) int64 {
+	low := max(bits.Len64(uint64(max(n, 0)))-3, 0)
+	return n >> low << low
+}
+
+// Heir returns the node that a volume's primary should move to, or "" if there is none. It chooses
+// the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
+// which every attached host has a path.
+func Heir(v *storage.Volume, spots []Spot) string {
+	if to := reachableHeir(v, spots); to != "" {
+		return to
+	}
+	return heirAmong(v, spots, func(string) bool { return true })
+}
+
+// reachableHeir is like Heir, but returns "" rather than a node to which an attached host has no path.
+func reachableHeir(v *storage.Volume, spots []Spot) string {
+	return heirAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
+}
+
+func heirAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool) string {
+	var best *Spot
+	for i, s := range spots {
+		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) &&
+			eligible(s.Node) {
+			best = &spots[i]
+		}
+	}
+	if best == nil {
+		return ""
+	}
+	return best.Node
+}
+
+// These durations control the automatic maintenance of volumes.
+const (
+	// wishTime is how long a preferred primary serves before the preference is cleared. If a
+	// failover happens within that time, the volume moves back afterwards.
+	wishTime = time.Second
+	// Settle is how long a volume must stay unchanged before it is moved. It is also how long a
+	// preferred primary may be absent before the preference is cleared.
+	Settle = 5 * time.Second
+	// balanceAfter is how long the cluster must stay unchanged before primaries are rebalanced,
+	// because each move pauses the I/O of the volume's initiators.
+	balanceAfter = 2 * time.Minute
+)
+
+// Tender plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
+// been unchanged. A new leader starts with an empty Tender.
+type Tender struct {
+	epochs map[string]uint64
+	since  map[string]env.Boot // when that epoch was first seen, by volume
+	quiet  env.Boot            // time of the last change to any volume or node
+	online string
+
+	// Waits is set if an action will become due for some volume after a delay, even if the state
+	// does not change.
+	Waits bool
+}
+
+// Next returns the maintenance commands that are due, at most one per volume. They remove replicas
+// that have been replaced, clear primary preferences that are fulfilled or cannot be fulfilled, and
+// balance the primaries across the nodes.
+func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spot) (out []fsm.Command) {
+	if t.epochs == nil {
+		*t = Tender{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
+	}
+	online := ""
+	for _, s := range spots {
+		online += fmt.Sprint(s.Node, s.Online, " ")
+	}
+	if online != t.online {
+		t.online, t.quiet = online, now
+	}
+	t.Waits = false
+	for _, id := range slices.Sorted(maps.Keys(vols)) {
+		v := vols[id]
+		t.Waits = t.Waits || v.Config.Preferred != "" && !v.Stay || len(v.Replacing) > 0
+		if e, ok := t.epochs[id]; !ok || e != v.Config.Epoch {
+			t.epochs[id], t.since[id], t.quiet = v.Config.Epoch, now, now
+		}
+		if v.State != storage.Ready {
+			continue
+		}
+		if c := t.tend(now, v, spots); c != nil {
+			out = append(out, c)
+		}
+	}
+	for id := range t.epochs {
+		if vols[id] == nil {
+			delete(t.epochs, id)
+			delete(t.since, id)
+		}
+	}
+	if len(out) == 0 && now.Sub(t.quiet) >= balanceAfter {
+		if c := balance(vols, spots); c != nil {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command {
+	c := &v.Config
+	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
+		if by := v.Replacing[old]; !c.InSync(by) || len(LastPathOf(v, spots, old)) > 0 {
+			continue
+		}
+		if old != c.Primary {
+			return storage.ReplicaRemove{Request: fmt.Sprintf("replaced/%s/%d", old, c.Epoch), UUID: c.UUID, Node: old}
+		}
+		if to := reachableHeir(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
+			return storage.VolumePrefer{UUID: c.UUID, Node: to}
+		}
+	}
+	gone := !slices.ContainsFunc(spots, func(s Spot) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
+	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay && (c.Preferred == c.Primary && still >= wishTime || gone && still >= Settle) {
+		return storage.VolumePrefer{UUID: c.UUID}
+	}
+	return nil
+}
+
+// balance moves one primary from a busy node to a node that serves at least two fewer volumes,
+// choosing the largest difference. With a difference of one, the primary would move back and forth.
+func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
+	at := map[string]Spot{}
+	for _, s := range spots {
+		at[s.Node] = s
+	}
+	var best storage.VolumePrefer
+	most := 1
+	for _, id := range slices.Sorted(maps.Keys(vols)) {
+		v := vols[id]
+		to := reachableHeir(v, spots)
+		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
+			continue // do not disturb a resync
+		}
+		if d := at[v.Config.Primary].Primaries - at[to].Primaries; d > most {
+			most, best = d, storage.VolumePrefer{UUID: id, Node: to}
+		}
+	}
+	if best.UUID == "" {
+		return nil
+	}
+	return best
+}
+
+// TooLarge returns an error if a replica of size bytes exceeds the maximum file size on any of the
+// nodes.
+func TooLarge(spots []Spot, nodes []string, size int64) error {
+	var least *Spot
+	for i, s := range spots {
+		if slices.Contains(nodes, s.Node) && s.cannotHold(size) && (least == nil || s.Largest < least.Largest) {
+			least = &spots[i]
+		}
+	}
+	if least == nil {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "ask for less, put the volume on a disk with --store block:/dev/NAME, or set storage.dir on "+least.Node+" to an xfs file system",
+		"%s is too large for %s: the file system of its volumes holds files of up to %s", status.Bytes(size), least.Node, status.Bytes(least.Largest)).
+		WithReason(api.ReasonTooLarge)
+}
+
+// ThinWarning returns a warning if growing a volume between the given sizes may need more space
+// than one of its nodes has left, and "" otherwise. Such growth is allowed, because volumes are
+// thinly provisioned.
+func ThinWarning(spots []Spot, nodes []string, from, to int64) string {
+	var least *Spot
+	for i, s := range spots {
+		if slices.Contains(nodes, s.Node) && s.Space != 0 && s.Space < to-from && (least == nil || s.Space < least.Space) {
+			least = &spots[i]
+		}
+	}
+	if least == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s has %s left, and its copy may come to need %s: room is taken as it is written, and a full disk takes no more",
+		least.Node, status.Bytes(least.Space), status.Bytes(to))
+}
+
+func namesOf(spots []Spot) (out []string) {
+	for _, s := range spots {
+		out = append(out, s.Node)
+	}
+	return out
+}
+
+func (s *Spot) cannotHold(size int64) bool { return s.Largest != 0 && s.Largest < size }

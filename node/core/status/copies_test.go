@@ -1,0 +1,198 @@
+package status
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// TestVolumeStatus checks the status of a volume on n1 (primary), n2 and n3 as nodes and replicas
+// fail and return.
+func TestVolumeStatus(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name   string
+		change func(p *Picture, v *storage.Volume)
+		health api.Health
+		cause  string // expected substring
+		next   string
+		copies string
+	}{
+		{"all is well", func(*Picture, *storage.Volume) {}, api.HealthOK, "", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"one is brought up to date", func(p *Picture, v *storage.Volume) {
+			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
+			p.Leases["n1"].Volumes[0].Replica.Peers = []replica.Peer{{Node: "n2", Syncing: true, Dirty: 5, ETA: time.Minute}}
+		}, api.HealthDegraded, "n2 is being brought up to date, 1m0s left", "n3", "n1 primary, n3 in-sync, n2 resyncing"},
+		{"one copy is left", func(p *Picture, v *storage.Volume) {
+			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: core.NewCopy}}
+		}, api.HealthDegraded, "not redundant now: n2 is out of sync, n3 is out of sync", "", "n1 primary, n2 stale, n3 new"},
+		{"the disk of one is broken", func(p *Picture, v *storage.Volume) {
+			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
+			p.Leases["n2"].Volumes[0] = ipc.VolumeReport{UUID: "u", State: "error", Error: "the store x is missing"}
+		}, api.HealthDegraded, "n2 is out of sync: the store x is missing", "n3", "n1 primary, n3 in-sync, n2 stale"},
+		{"the disk of one is full", func(p *Picture, v *storage.Volume) {
+			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
+			p.Leases["n1"].Volumes[0].Replica.Why = "n2 is not in sync: there is no space left on its store"
+		}, api.HealthDegraded, "n2 is out of sync: there is no space left on its store", "n3", "n1 primary, n3 in-sync, n2 stale"},
+		{"a copy cannot be made", func(p *Picture, v *storage.Volume) {
+			v.State = storage.Creating
+			p.Leases["n3"].Volumes[0] = ipc.VolumeReport{UUID: "u", State: "error", Error: "read-only file system"}
+		}, api.HealthDegraded, "n3 cannot make the store: read-only file system", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"a secondary is silent", func(p *Picture, _ *storage.Volume) { delete(p.Leases, "n2") }, api.HealthDegraded, "n2 does not answer", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"the primary is silent", func(p *Picture, _ *storage.Volume) { delete(p.Leases, "n1") }, api.HealthFaulted, "n1 does not answer; n2 or n3 takes over", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"the primary is evicted", func(p *Picture, _ *storage.Volume) {
+			delete(p.Leases, "n1")
+			p.Members.Members["n1"].Status = members.Evicted
+		}, api.HealthFaulted, "n1 is lost; n2 or n3 takes over", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"who had the only good copy is lost", func(p *Picture, v *storage.Volume) {
+			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: "stale"}}
+			delete(p.Leases, "n1")
+			p.Members.Members["n1"].Status = members.Fenced
+		}, api.HealthFaulted, "its only copy in sync is on n1, which is fenced", "", "n1 primary, n2 stale, n3 stale"},
+		{"it is being handed over", func(_ *Picture, v *storage.Volume) { v.Config.Preferred = "n3" }, api.HealthOK, "", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
+	} {
+		v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
+		p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
+		for _, n := range []string{"n1", "n2", "n3"} {
+			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
+			state, role := "standby", core.Standby
+			if n == "n1" {
+				state, role = "serving", core.Serving
+			}
+			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", State: state, Replica: &replica.State{Role: role}}}}}
+		}
+		tc.change(&p, v)
+		a := Volumes(p)[0]
+		var copies []string
+		for _, r := range a.Members {
+			copies = append(copies, r.Node+" "+r.State)
+		}
+		if a.Health != tc.health || !strings.Contains(a.Cause, tc.cause) || a.Cause != "" && tc.cause == "" || a.Next != tc.next || strings.Join(copies, ", ") != tc.copies {
+			t.Errorf("%s: %s (%s), next %q, copies %v", tc.name, a.Health, a.Cause, a.Next, copies)
+		}
+		if i := slices.IndexFunc(a.Members, func(r api.Replica) bool { return r.Node == "n2" }); tc.name == "one is brought up to date" && (a.Members[i].Dirty != 5 || a.Members[i].ETA != time.Minute) {
+			t.Errorf("%+v", a.Members[i])
+		}
+	}
+}
+
+// Repaired blocks are counted on the damaged replica, regardless of which node found them.
+func TestRepairsOfCopies(t *testing.T) {
+	t.Parallel()
+	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
+	p := Picture{Members: &members.State{}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
+	for n, st := range map[string]replica.State{
+		"n1": {Role: core.Serving, Repaired: 9, Mended: 2, Peers: []replica.Peer{{Node: "n2", Mended: 7}}},
+		// from its time as the primary
+		"n2": {Role: core.Standby, Repaired: 5, Mended: 1, Peers: []replica.Peer{{Node: "n1", Mended: 4}}},
+	} {
+		p.Leases[n] = lease.Seen{Left: time.Second, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", Replica: &st}}}}
+	}
+	for _, r := range Volumes(p)[0].Members {
+		if want := map[string]int64{"n1": 6, "n2": 8}[r.Node]; r.Repaired != want {
+			t.Errorf("%s: %d blocks are mended, want %d", r.Node, r.Repaired, want)
+		}
+	}
+}
+
+// After a power cut, the returning replicas may wait for one that never returns. An operator who
+// follows the advice in status gets the volume back.
+func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
+	t.Parallel()
+	p := waiting(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}, map[string]replica.State{"n2": {Role: core.Standby}})
+	p.Storage.Workers["n1"] = &storage.Worker{Incarnation: "w"}
+	said := func() api.Problem {
+		t.Helper()
+		out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
+		if len(out) != 1 {
+			t.Fatalf("%+v", out)
+		}
+		return out[0]
+	}
+	if x := said(); !strings.HasPrefix(x.Action, "wait") {
+		t.Errorf("n2 takes over, and a person is asked to %s", x.Action)
+	}
+	p.Leases["n2"].Volumes[0].Replica.Role = core.Suspended
+	if x := said(); x.Command != "clusteradm fence_manual n1" || !strings.Contains(x.Action, "clusteradm volume force-promote v1 --node n2") {
+		t.Errorf("n1 may be alive: %+v", x)
+	}
+	p.Storage.Workers["n1"].Incarnation = ""
+	if x := said(); x.Command != "clusteradm volume force-promote v1 --node n2" {
+		t.Errorf("n1 is known to be dead: %+v", x)
+	}
+}
+
+// A replica that was rolled back has started alone. Status names the replica that it waits for, and
+// what to do if that replica never returns.
+func TestStatusOfAnOldCopy(t *testing.T) {
+	t.Parallel()
+	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
+	p := Picture{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}, "n2": {Name: "n2", Status: members.Evicted}}},
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n2": {Incarnation: "w"}}},
+		Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
+			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "its disk was put back"}}}}}}}
+	said := func() api.Problem {
+		t.Helper()
+		out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
+		if len(out) != 1 || !strings.Contains(out[0].Cause, "its disk was put back") || !strings.Contains(out[0].Action, "bring n2 back") {
+			t.Fatalf("%+v", out)
+		}
+		return out[0]
+	}
+	const force = "clusteradm volume force-promote v1 --node n1"
+	if x := said(); x.Command != "clusteradm fence_manual n2" || !strings.Contains(x.Action, force) {
+		t.Errorf("n2 may be alive: %+v", x)
+	}
+	p.Storage.Workers["n2"].Incarnation = ""
+	if x := said(); x.Command != force {
+		t.Errorf("n2 is known to be dead: %+v", x)
+	}
+}
+
+// After a power cut, the primary and another replica are back and wait for a third that never
+// returns. The operator must not be asked to confirm that the primary is off.
+func TestStatusOfAPrimaryThatWaits(t *testing.T) {
+	t.Parallel()
+	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
+	p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n3": {Incarnation: "w"}}}}
+	for _, n := range []string{"n1", "n2"} {
+		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
+		p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
+			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "power was lost"}}}}}
+	}
+	for _, want := range []string{"clusteradm fence_manual n3", "clusteradm volume force-promote v1 --node n1"} {
+		if out := volumeProblems(p, &api.Status{Volumes: Volumes(p)}); len(out) != 1 || out[0].Command != want {
+			t.Errorf("%+v, want %s", out, want)
+		}
+		p.Storage.Workers["n3"].Incarnation = "" // the operator has confirmed that n3 is off
+	}
+}
+
+// Replicas may wait for each other even if all are present. After a power loss that resolves
+// automatically. If all disks were rolled back, an operator must choose the right replica.
+func TestStatusOfCopiesThatAllWait(t *testing.T) {
+	t.Parallel()
+	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
+	for suspect, want := range map[bool]string{true: "clusteradm volume status v1", false: "clusteradm volume force-promote v1 --node n1"} {
+		p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
+		for _, n := range v.Config.ISR {
+			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
+			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
+				{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: suspect, Blank: !suspect, Why: "it waits"}}}}}
+		}
+		if out := volumeProblems(p, &api.Status{Volumes: Volumes(p)}); len(out) != 1 || out[0].Command != want {
+			t.Errorf("after a loss of power %v: %+v, want %s", suspect, out, want)
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package status
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+)
+
+// The advice for removing node x gives a volume up only if no other node may have its data.
+func TestWithoutNode(t *testing.T) {
+	t.Parallel()
+	const show, remove, force, giveUp = "status v1", "replica remove v1 x", "force-promote v1 --node a", "delete v1"
+	runs := map[string]replica.State{"a": {}}
+	alone := replica.Config{Primary: "x", ISR: []string{"x"}}
+	with := func(state string) replica.Config {
+		return replica.Config{Primary: "x", ISR: []string{"x"}, Others: []replica.Other{{Node: "a", State: state, Since: 3}}}
+	}
+	for name, c := range map[string]struct {
+		config   replica.Config
+		said     map[string]replica.State
+		state    storage.VolumeState
+		restored string // the node with the best replica after a restore
+		want     string
+	}{
+		"the only replica":              {config: alone, want: giveUp},
+		"the volume is being removed":   {config: alone, state: storage.Removing, want: show},
+		"a secondary":                   {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, said: runs, want: remove},
+		"an outdated replica runs":      {config: with("stale"), said: runs, want: force},
+		"an outdated replica is away":   {config: with("stale"), want: show},
+		"a replica was never complete":  {config: with(core.NewCopy), said: runs, want: giveUp},
+		"an in-sync replica is away":    {config: replica.Config{Primary: "x", ISR: []string{"x", "a"}}, want: show},
+		"a restore has found a replica": {config: alone, restored: "a", want: force},
+	} {
+		p := waiting(c.config, c.said)
+		p.Members.Members["x"].Status = members.Fenced
+		v := p.Storage.Volumes["u"]
+		if c.state != "" {
+			v.State = c.state
+		}
+		if c.restored != "" {
+			p.Restored = map[string]backup.Verdict{"u": {Best: c.restored}}
+		}
+		if action, command := WithoutNode(&p, v, "x"); command != "clusteradm volume "+c.want {
+			t.Errorf("%s: %s: %s; want %s", name, action, command, c.want)
+		}
+	}
+}
+
+// Another node can serve a shared logical volume, so the advice must not be to delete it.
+func TestSharedVolumeIsNotGivenUp(t *testing.T) {
+	p := waiting(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
+	p.Members.Members["x"].Status = members.Fenced
+	v := p.Storage.Volumes["u"]
+	v.LV, v.Store = "lv-uuid", "lv://vg/lv"
+	p.Storage.Workers["x"] = &storage.Worker{} // it is known to be dead
+	if action, command := WithoutNode(&p, v, "x"); strings.Contains(command, "delete") {
+		t.Errorf("%s: %s", action, command)
+	}
+}
+
+// An in-sync replica on a node that reboots has all the data.
+func TestInSyncReplicaIsNamedFirst(t *testing.T) {
+	p := waiting(replica.Config{Primary: "x", ISR: []string{"x", "a"}, Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
+		map[string]replica.State{"b": {}})
+	p.Members.Members["x"].Status = members.Fenced
+	if action, command := WithoutNode(&p, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {
+		t.Errorf("a is in sync and not mentioned: %s: %s", action, command)
+	}
+}
+
+// A fenced node may still run, and its writes could reach the next volume on the same NBD export.
+func TestSharedStoreNeedsADeadNode(t *testing.T) {
+	p := waiting(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
+	v := p.Storage.Volumes["u"]
+	v.Store = "nbd://server/export"
+	if action, command := WithoutNode(&p, v, "x"); command != "clusteradm fence_manual x" {
+		t.Errorf("%s: %s", action, command)
+	}
+}

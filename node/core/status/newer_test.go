@@ -1,0 +1,197 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// waiting returns a cluster with one volume, v1. The replicas in said are running, and are
+// suspended unless they have another role.
+func waiting(c replica.Config, said map[string]replica.State) Picture {
+	c.UUID, c.Size = "u", 1
+	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
+	p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{}}}
+	for _, n := range c.Members() {
+		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
+		if st, ok := said[n]; ok {
+			if st.Role == "" {
+				st.Role = core.Suspended
+			}
+			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{
+				Volumes: []ipc.VolumeReport{{UUID: "u", State: "opening", Replica: &st}}}}
+		}
+	}
+	return p
+}
+
+// An operator who promotes an older replica is shown which replica is newer and must name it. No
+// replica is reported as newer if the order is unknown.
+func TestNewerCopies(t *testing.T) {
+	t.Parallel()
+	fails, lost := replica.State{Failed: true}, replica.State{Suspect: true}
+	at := func(epoch, n uint64) replica.State {
+		return replica.State{Suspect: true, Commit: core.LSN{Epoch: epoch, N: n}}
+	}
+	two := replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b"}}
+	gone := replica.Config{Epoch: 9, Primary: "x", ISR: []string{"x"}, Others: []replica.Other{{Node: "a", Since: 4}, {Node: "b", Since: 7}}}
+	for name, c := range map[string]struct {
+		cfg        replica.Config
+		said       map[string]replica.State
+		node       string
+		all, heard string
+	}{
+		"a disk fails, power is lost":   {two, map[string]replica.State{"a": fails, "b": lost}, "b", "[a]", "[a]"},
+		"the one with the failing disk": {two, map[string]replica.State{"a": fails, "b": lost}, "a", "[]", "[]"},
+		"the other one is away":         {two, map[string]replica.State{"b": lost}, "b", "[a]", "[]"},
+		"both lost power":               {two, map[string]replica.State{"a": at(5, 9), "b": at(5, 7)}, "b", "[a]", "[a]"},
+		"both have the same":            {two, map[string]replica.State{"a": at(5, 9), "b": at(5, 9)}, "b", "[]", "[]"},
+		"who knows":                     {two, map[string]replica.State{"a": {Blank: true}, "b": lost}, "b", "[]", "[]"},
+		"left earlier":                  {gone, map[string]replica.State{"a": {}, "b": {}}, "a", "[x b]", "[b]"},
+		"left last":                     {gone, map[string]replica.State{"a": {}, "b": {}}, "b", "[x]", "[]"},
+	} {
+		p := waiting(c.cfg, c.said)
+		rec := &p.Storage.Volumes["u"].Config
+		all, heard := Newer(&p, rec, c.node)
+		if fmt.Sprint(all) != c.all || fmt.Sprint(heard) != c.heard {
+			t.Errorf("%s: newer than that on %s are %v, of which run %v; want %s, %s", name, c.node, all, heard, c.all, c.heard)
+		}
+		err := RefuseOlder(&p, "v1", rec, c.node, nil)
+		if c.said[c.node].Failed {
+			if err == nil || !strings.Contains(err.Error(), "mend the disk of "+c.node+" and restart clusterd there") {
+				t.Errorf("%s: a disk that fails becomes the truth: %v", name, err)
+			}
+			continue
+		}
+		if (err != nil) != (len(heard) > 0) {
+			t.Errorf("%s: %v", name, err)
+		}
+		if err != nil {
+			next := "clusteradm volume force-promote v1 --node " + heard[0]
+			if c.said[heard[0]].Failed {
+				next = "clusteradm volume status v1"
+			}
+			if !strings.Contains(err.Error(), "--give-up "+heard[0]) || api.AsError(err).Next != next {
+				t.Errorf("%s: what next? %v, %s", name, err, api.AsError(err).Next)
+			}
+		}
+		if err := RefuseOlder(&p, "v1", rec, c.node, heard); err != nil {
+			t.Errorf("%s: the newer ones are given up by name: %v", name, err)
+		}
+	}
+
+	p := waiting(two, map[string]replica.State{"a": fails, "b": lost})
+	p.Storage.Workers["a"] = &storage.Worker{} // its node has been stopped since
+	if all, heard := Newer(&p, &p.Storage.Volumes["u"].Config, "b"); fmt.Sprint(all, heard) != "[a] []" {
+		t.Errorf("a was stopped: newer are %v, of which run %v", all, heard)
+	}
+}
+
+// The node with the third replica is back and is still opening it. That replica may be newer than
+// the two that are waiting.
+func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
+	t.Parallel()
+	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
+		map[string]replica.State{"a": {Suspect: true}, "b": {Suspect: true}, "c": {}})
+	c := &p.Storage.Volumes["u"].Config
+	refused := func(givenUp ...string) bool { return RefuseUnheard(&p, "v1", c, "a", givenUp) != nil }
+	if refused() {
+		t.Error("c was heard, and d is away")
+	}
+	for what, said := range map[string][]ipc.VolumeReport{"it says nothing": nil, "it opens its copy": {{UUID: "u", State: "standby"}}} {
+		l := p.Leases["c"]
+		l.Volumes = said
+		p.Leases["c"] = l
+		if !refused() || !refused("b") || refused("c") {
+			t.Errorf("%s: %v", what, RefuseUnheard(&p, "v1", c, "a", nil))
+		}
+	}
+	if p.shut("c"); refused() {
+		t.Error("that it cannot be opened is known")
+	}
+	if p.Storage.Workers["c"] = (&storage.Worker{}); !refused() {
+		t.Error("that was said by a process that has ended: the next one may open it")
+	}
+}
+
+// The complete replica cannot serve, and the other one is missing writes. The suggested command
+// loses no writes, but the advice also explains how to discard them.
+func TestStatusOfTheBetterCopy(t *testing.T) {
+	t.Parallel()
+	for _, primary := range []string{"a", "b"} {
+		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
+			map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}, "b": {Suspect: true, Why: "power was lost"}})
+		vs := Volumes(p)
+		out := volumeProblems(p, &api.Status{Volumes: vs})
+		if len(out) != 1 || out[0].Command != "clusteradm volume status v1" ||
+			!strings.Contains(out[0].Action, "force-promote v1 --node b --give-up a") {
+			t.Errorf("the primary is %s: %+v", primary, out)
+		}
+		for _, m := range vs[0].Members {
+			if (m.Lacks != "") != (m.Node == "b") || m.Newer != map[string]string{"b": "a"}[m.Node] {
+				t.Errorf("%+v", m)
+			}
+		}
+		if vs[0].Command == "" || !strings.Contains(vs[0].Cause, "does not serve: ") {
+			t.Errorf("the volume says %q, next %q", vs[0].Cause, vs[0].Command)
+		}
+	}
+}
+
+// Of three replicas, the complete one has a failing disk. The advice for giving it up must name the
+// better of the other two, because any other command would be refused.
+func TestStatusOfTheSecondBestCopy(t *testing.T) {
+	t.Parallel()
+	at := func(n uint64) replica.State {
+		return replica.State{Suspect: true, Commit: core.LSN{Epoch: 5, N: n}, Why: "power was lost"}
+	}
+	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
+		map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}, "b": at(7), "c": at(9)})
+	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
+	if len(out) != 1 || !strings.Contains(out[0].Action, "force-promote v1 --node c --give-up a") {
+		t.Errorf("%+v", out)
+	}
+	if err := RefuseOlder(&p, "v1", &p.Storage.Volumes["u"].Config, "c", []string{"a"}); err != nil {
+		t.Errorf("what status says is refused: %v", err)
+	}
+}
+
+// The only running replica is complete but its disk is failing, and the other replica is away.
+// Status must not suggest force-promoting the failing disk, which would be refused. The replica
+// serves again after a repair and a restart.
+func TestStatusOfAFailingDiskAlone(t *testing.T) {
+	t.Parallel()
+	for _, primary := range []string{"a", "b"} {
+		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
+			map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}})
+		out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
+		if len(out) != 1 || out[0].Command != "clusteradm volume status v1" ||
+			!strings.Contains(out[0].Action, "bring b back; if that is impossible, mend the disk of a and restart clusterd there") {
+			t.Errorf("the primary is %s: %+v", primary, out)
+		}
+	}
+}
+
+// The only in-sync replica has a damaged range that another replica needs. Status reports its
+// location.
+func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
+	t.Parallel()
+	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
+		map[string]replica.State{"b": {Role: core.Standby},
+			"a": {Role: core.Serving, Peers: []replica.Peer{{Node: "b", Connected: true, Syncing: true, Dirty: 65536, Unread: 65536, UnreadAt: 1 << 20}}}})
+	p.Leases["a"].Volumes[0].State = "serving"
+	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
+	if len(out) != 1 || !strings.Contains(out[0].Cause, "a does not read all of the 64 KiB at 1048576") || !strings.HasPrefix(out[0].Action, "write there anew") {
+		t.Errorf("%+v", out)
+	}
+}

@@ -1,0 +1,58 @@
+package status
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+)
+
+// Bytes formats a size in human-readable units.
+func Bytes(n int64) string {
+	units := []string{"bytes", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
+	k, f := 0, float64(n)
+	for ; f >= 1024 && k < len(units)-1; k++ {
+		f /= 1024
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", f), ".0") + " " + units[k]
+}
+
+// fullDisk returns a message if the data directory has little more than the space reserved for the
+// Raft log, and "" otherwise. The threshold has a margin, because backing stores stop shortly
+// before the reserve, at the first write that does not fit.
+func fullDisk(r lease.Room) string {
+	d := r.Data
+	if d.Size == 0 || d.Free >= file.Kept(d.Size)*5/4 {
+		return ""
+	}
+	return fmt.Sprintf("%s has %s left of %s: the cluster's log needs them, and volumes there take no new blocks", d.Path, Bytes(d.Free), Bytes(d.Size))
+}
+
+// spaces returns a node's disk space as status shows it. An unknown value is nil.
+func spaces(r lease.Room) (volumes, data *api.Space) {
+	if r.Volumes.Size > 0 {
+		v := r.Volumes
+		volumes = &v
+	}
+	if r.Data.Size > 0 {
+		d := r.Data
+		data = &d
+	}
+	return volumes, data
+}
+
+// roomProblems reports a node whose disks are full.
+func roomProblems(r lease.Room, node string) []api.Problem {
+	if why := fullDisk(r); why != "" {
+		return []api.Problem{{Severity: api.HealthDegraded, What: node + ": data_dir is full", Cause: why,
+			Action: "make room there: delete a volume or files that nobody needs, or make the file system larger", Command: "clusteradm volume list"}}
+	}
+	if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
+		return []api.Problem{{Severity: api.HealthDegraded, What: node + ": the disk of its volumes is full",
+			Cause:  fmt.Sprintf("%s has %s left of %s; writes that need more fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
+			Action: "delete a volume there, or make the file system larger", Command: "clusteradm volume list"}}
+	}
+	return nil
+}

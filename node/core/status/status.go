@@ -1,0 +1,151 @@
+// Package status computes the cluster's status from a Picture, a point-in-time view that the
+// control process collects. All computations are pure, and the package queries nothing itself.
+//
+// Each kind of object has one file, which computes its API document and its problems. A feature
+// that is a feature.Part keeps both next to its handlers instead.
+package status
+
+import (
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+)
+
+// Picture is a point-in-time view of everything that the status is computed from.
+type Picture struct {
+	Node    string // the responding node
+	Version string
+	Index   uint64
+	Stale   bool // the view is not confirmed by a leader
+	Profile string
+	Members *members.State
+	Fences  []fencing.Open
+	// FenceWhy holds what each open fence is waiting for, by node. It is set only on the leader.
+	FenceWhy map[string]string
+	History  []fencing.Record
+	Held     map[string]fencing.Held
+	Storage  *storage.State
+	Reserved *fsmpr.State
+	Locks    *lockspace.State
+	Raft     Raft
+	Life     uint64 // cluster incarnation
+	Format   uint32 // active cluster format
+	Wanted   int    // desired number of voters
+	Arbiter  *api.Arbiter
+	Race     string
+	// Tried describes the addresses at which this node tries to reach the other nodes.
+	Tried string
+	// Admission describes which nodes are refused admission, and why.
+	Admission Admission
+	Keys      Keys
+	// Apart reports a split brain, in which another partition of the same nodes kept running. It is
+	// nil if there is none.
+	Apart *api.Problem
+	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
+	Restored map[string]backup.Verdict
+	// Disks holds the state of each node on the quorum disk, by node name.
+	Disks map[string]*api.QuorumDisk
+	// Leases holds the lease of each node. It is nil except on the leader.
+	Leases map[string]lease.Seen
+	Hangs  []Lasting // leader tasks that are stuck
+	Ills   map[string]Ill
+	// Hears lists the voters that the leader's heartbeats reach.
+	Hears []string
+	// Resets is the time left until this node resets itself, or 0 if no reset is pending.
+	Resets time.Duration
+}
+
+// Raft holds the Raft configuration and state.
+type Raft struct {
+	Leader    string
+	Voters    []string
+	NonVoters []string
+	Term      uint64
+	Commit    uint64
+}
+
+// Of computes the status document. The functions in more supply the problems of features that have
+// their own feature.Part.
+func Of(p Picture, more ...func(Picture) []api.Problem) api.Status {
+	s := api.Status{APIVersion: api.Version, Stale: p.Stale, Cluster: p.Members.Name, UUID: p.Members.UUID,
+		Node: p.Node, Version: p.Version, Epoch: p.Members.Epoch, View: p.Members.View, Index: p.Index,
+		Problems: []api.Problem{}}
+	s.Format = Format(p)
+	s.Nodes = Nodes(p)
+	s.Quorum = Quorum(p, s.Nodes)
+	s.Volumes = Volumes(p)
+	s.Targets = targetsOf(p, s.Volumes)
+	s.LUNs, s.Fences = lunsOf(s.Targets), Fences(p)
+	s.Problems = problemsOf(p, &s)
+	for _, problems := range more {
+		for _, x := range problems(p) {
+			if x.Severity == api.HealthOK {
+				s.Advice = append(s.Advice, x)
+			} else {
+				s.Problems = append(s.Problems, x)
+			}
+		}
+	}
+	s.Health = api.HealthOK
+	rank := map[api.Health]int{api.HealthOK: 0, api.HealthDegraded: 1, api.HealthFaulted: 2, api.HealthNoQuorum: 3}
+	for _, pr := range s.Problems {
+		if rank[pr.Severity] > rank[s.Health] {
+			s.Health = pr.Severity
+		}
+	}
+	return s
+}
+
+// Admission describes the nodes that are refused admission. The feature that admits nodes supplies
+// the advice.
+type Admission struct {
+	Refused  bool // the leader refuses this node
+	Problems []api.Problem
+	// HeldOut explains, for each flapping node, why it has not been readmitted yet.
+	HeldOut map[string]api.Problem
+	// Doubles lists, by node name, the addresses of the machines that run under the same name.
+	Doubles map[string][]string
+}
+
+// problems is a list of problems to show to the operator.
+type problems []api.Problem
+
+func (out *problems) add(sev api.Health, what, cause, action, cmd string) {
+	*out = append(*out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action, Command: cmd})
+}
+
+// problemsOf collects the problems of all kinds of object. Root causes come before the problems
+// that they explain.
+func problemsOf(p Picture, s *api.Status) []api.Problem {
+	if p.Apart != nil { // all other problems follow from it, and their advice would be wrong
+		return []api.Problem{*p.Apart}
+	}
+	out := []api.Problem{}
+	for _, l := range [][]api.Problem{
+		ownClockProblem(p),
+		p.Admission.Problems,
+		unnamedSessions(s.Nodes, p.Leases),
+		noQuorumProblems(p, s),
+		resetProblems(p),
+		hangProblems(p),
+		portProblems(p, s.Nodes),
+		illProblems(p, s.Nodes),
+		clockProblems(p, s.Nodes),
+		certificateProblems(p, s.Nodes),
+		keyProblems(p),
+		leftOutProblem(p),
+		nodeProblems(p, s),
+		voteProblems(s),
+		volumeProblems(p, s),
+	} {
+		out = append(out, l...)
+	}
+	return out
+}

@@ -1,0 +1,34 @@
+package status
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+)
+
+func TestUnnamedSessions(t *testing.T) {
+	t.Parallel()
+	const own = "iqn.2026-11.io.blockhouse:node.n2"
+	nodes := []api.Node{
+		{Name: "n1", State: api.NodeOnline, Raft: "192.0.2.1:7421", Initiator: "iqn.2026-11.io.blockhouse:node.n1"},
+		{Name: "n2", State: api.NodeOnline, Raft: "192.0.2.2:7421", Portals: []string{"198.51.100.2:3260"}, Initiator: own},
+		{Name: "n3", State: api.NodeOnline, Raft: "127.0.0.3:7421"},
+	}
+	for _, c := range []struct {
+		what, address, initiator string
+		want                     bool
+	}{
+		{"its own name", "192.0.2.2:50000", strings.ToUpper(own), false},
+		{"open-iscsi's first name", "192.0.2.2:50000", "iqn.1993-08.org.debian:01:abc", true},
+		{"over the storage network", "198.51.100.2:50000", "iqn.1993-08.org.debian:01:abc", true},
+		{"a host that is no node", "192.0.2.9:50000", "iqn.1993-08.org.debian:01:abc", false},
+		{"several nodes on one machine", "127.0.0.3:50000", "iqn.1993-08.org.debian:01:abc", false},
+	} {
+		got := unnamedSessions(nodes, map[string]lease.Seen{"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}})
+		if (len(got) == 1) != c.want || len(got) > 0 && (!strings.Contains(got[0].Cause, c.initiator) || !strings.Contains(got[0].Action, own)) {
+			t.Errorf("%s: %+v", c.what, got)
+		}
+	}
+}

@@ -1,0 +1,24 @@
+package voters
+
+import (
+	"context"
+	"sync"
+)
+
+// turn is a mutex whose wait can be canceled through a context. It is meant to be held across
+// network requests. The zero value is unlocked.
+type turn struct {
+	once sync.Once
+	free chan struct{}
+}
+
+// take waits for the lock, or returns the error of ctx. Calling end releases the lock.
+func (t *turn) take(ctx context.Context) (end func(), err error) {
+	t.once.Do(func() { t.free = make(chan struct{}, 1) })
+	select {
+	case t.free <- struct{}{}:
+		return func() { <-t.free }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}

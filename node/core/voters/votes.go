@@ -1,0 +1,500 @@
+// Package voters manages the Raft voters, the arbiter that breaks ties between two voters, and a
+// node's persistent state for tiebreaks and split brain.
+//
+// The package does not open or close the Raft log. The control process does that, based on the
+// state kept here.
+package voters
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/arbiter"
+	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// Votes manages the voters and the arbiter that breaks ties between two voters. It implements
+// leader.Votes.
+type Votes struct {
+	localnode.Base
+	Raft     *raftlog.Node
+	Table    *lease.Table
+	Rules    detect.Config
+	Standing *File
+	// SealingKey returns the sealing key with the given ID. It may fetch the key from other nodes.
+	SealingKey func(ctx context.Context, id string) (seal.Key, error)
+	Renew      func() // sends a lease renewal, with this node's report, immediately
+
+	keeper keeper
+}
+
+// Keys of the cluster settings (state machine 8) that control voting.
+const (
+	ArbiterSetting = "quorum.arbiter" // an Arbiter as JSON; empty if there is none
+	VotersSetting  = "quorum.voters"  // desired number of voters
+)
+
+// PathResign is the internal route on which a voter gives up its vote.
+const PathResign = "/v1/cluster/resign"
+
+// Close closes the record at the arbiter, so that no node can win a tiebreak there. Otherwise one
+// node could win at this arbiter while the other node still uses a different one.
+func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
+	id, st := vo.Self(), vo.Standing.Get()
+	end, err := vo.keeper.change.take(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return vo.Sync(ctx, spec, race.Standing(id.Cluster, id.Node, st.Incarnation, 3, false))
+}
+
+// Pair reports whether two voters are allowed, which is the case while the arbiter responds.
+func (vo *Votes) Pair() bool { return vo.keeper.ready() }
+
+// Arbiter is the arbiter setting as stored in the Raft log. Its secret is sealed.
+type Arbiter struct {
+	Address string `json:"address"`
+	Sealed  []byte `json:"sealed,omitempty"`
+	Key     string `json:"key,omitempty"` // ID of the sealing key
+}
+
+// Setting returns a cluster setting (state machine 8), or the zero value if it was never set.
+func Setting(v machines.View, key string) settings.Value {
+	x, _ := v.Settings.Get(key)
+	return x
+}
+
+// ArbiterKey returns the ID of the key that seals the arbiter's secret.
+func ArbiterKey(v machines.View) string {
+	var s Arbiter
+	if x := Setting(v, ArbiterSetting); x.Value == "" || json.Unmarshal([]byte(x.Value), &s) != nil {
+		return ""
+	}
+	return s.Key
+}
+
+// Setting returns a cluster setting from this node's copy of the cluster state.
+func (vo *Votes) Setting(key string) (x settings.Value) {
+	vo.Cluster().Read(func(v machines.View) { x = Setting(v, key) })
+	return x
+}
+
+// Wanted returns the value set with `quorum expected-votes`, or 0 if none is set.
+func (vo *Votes) Wanted() int {
+	n, err := strconv.Atoi(vo.Setting(VotersSetting).Value)
+	if err != nil {
+		return 0
+	}
+	return n
+}
+
+// Follow keeps the arbiter setting on disk in sync with the Raft log. The next lease renewal
+// reports the stored version to the leader.
+func (vo *Votes) Follow(ctx context.Context) {
+	for {
+		_, _, next := vo.Cluster().Changed()
+		if err := vo.noteArbiter(ctx); err != nil {
+			vo.Log.Error("cannot note the arbiter", zap.Error(err))
+			if vo.Clock.Sleep(ctx, time.Second) != nil {
+				return
+			}
+			continue
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// noteArbiter copies the arbiter from the cluster state to the disk if the disk has an older one,
+// or has lost its secret.
+func (vo *Votes) noteArbiter(ctx context.Context) error {
+	if vo.Format() >= formatWithSealedStanding {
+		if err := vo.Standing.sealSecret(); err != nil {
+			return err
+		}
+	}
+	x, st := vo.Setting(ArbiterSetting), vo.Standing.Get()
+	if x.Version < st.Version || x.Version == st.Version && (st.Arbiter.Address == "" || st.Arbiter.Secret != "") {
+		return nil
+	}
+	spec, err := vo.openArbiterSetting(ctx, x.Value)
+	if err != nil || x.Version == st.Version && spec == st.Arbiter {
+		return err
+	}
+	if err := vo.Standing.Update(func(s *Standing) { s.Arbiter, s.Version = spec, x.Version }); err != nil {
+		return err
+	}
+	vo.Renew()
+	return nil
+}
+
+func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.Spec, error) {
+	var s Arbiter
+	if text == "" {
+		return arbiter.Spec{}, nil
+	}
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
+		return arbiter.Spec{}, fmt.Errorf("read the arbiter's setting: %w", err)
+	}
+	spec := arbiter.Spec{Address: s.Address}
+	if len(s.Sealed) == 0 {
+		return spec, nil
+	}
+	key, err := vo.SealingKey(ctx, s.Key)
+	if err != nil {
+		return spec, err
+	}
+	b, err := key.Open(ArbiterSetting, s.Sealed)
+	if err != nil {
+		return spec, fmt.Errorf("open the arbiter's secret: %w", err)
+	}
+	spec.Secret = string(b)
+	return spec, nil
+}
+
+// keeper is the leader's cached view of the record at the arbiter.
+type keeper struct {
+	// change is held while the voters or the record are changed, because the record at the arbiter
+	// must be consistent with the voters at all times.
+	change turn
+	mu     sync.Mutex
+	known  bool // the last request to the arbiter succeeded
+	rec    race.Record
+	err    string
+	solid  uint64 // index of the Raft configuration that a barrier has confirmed
+}
+
+func (k *keeper) note(rec race.Record, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.known, k.err = err == nil, ""
+	if err != nil {
+		k.err = err.Error()
+		return
+	}
+	k.rec = rec
+}
+
+// ready reports whether the arbiter is available, so that a second voter can be added.
+func (k *keeper) ready() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.known
+}
+
+func (k *keeper) forget() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.known, k.rec, k.err = false, race.Record{}, ""
+}
+
+// Keep keeps the record at the arbiter consistent with the voters for as long as this node leads.
+func (vo *Votes) Keep(ctx context.Context) {
+	vo.keeper.forget()
+	var last race.Record
+	var asked time.Duration
+	pause := vo.Config.Times().TTL / 8
+	for ; ctx.Err() == nil; _ = vo.Clock.Sleep(ctx, pause) {
+		st := vo.Standing.Get()
+		if st.Arbiter.Address == "" || vo.Setting(ArbiterSetting).Version != st.Version {
+			vo.keeper.forget()
+			last = race.Record{}
+			continue
+		}
+		// Contact the arbiter after a change, and periodically to check that it is reachable.
+		want := vo.standingRecord(ctx, st)
+		if asked += pause; want == last && vo.keeper.ready() && asked < 4*time.Second {
+			continue
+		}
+		asked = 0
+		end, err := vo.keeper.change.take(ctx)
+		if err != nil {
+			return
+		}
+		want = vo.standingRecord(ctx, st)
+		err = vo.Sync(ctx, st.Arbiter, want)
+		end()
+		if err == nil {
+			last = want
+		} else if ctx.Err() == nil {
+			vo.Log.Warn("the arbiter is not up to date", zap.String("arbiter", st.Arbiter.Address), zap.Error(err))
+		}
+	}
+}
+
+// standingRecord returns the record that the arbiter should currently have.
+func (vo *Votes) standingRecord(ctx context.Context, st Standing) race.Record {
+	cfg := vo.Raft.Configuration()
+	voters := cfg.Voters()
+	settled := len(voters) == 2 && vo.haveArbiter(voters, st.Version) && vo.solid(ctx, cfg.Index)
+	id := vo.Self()
+	return race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)
+}
+
+// solid reports whether every voter of the configuration at index has the Raft log up to that
+// index. Raft commits a change of voters with the previous voters, so a second voter may not yet
+// have the entry that added it. A later entry, such as the barrier, needs both voters.
+func (vo *Votes) solid(ctx context.Context, index uint64) bool {
+	vo.keeper.mu.Lock()
+	done := vo.keeper.solid == index
+	vo.keeper.mu.Unlock()
+	if done {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, vo.Config.Times().TTL)
+	defer cancel()
+	if vo.Raft.Barrier(ctx) != nil || vo.Raft.Configuration().Index != index {
+		return false
+	}
+	vo.keeper.mu.Lock()
+	defer vo.keeper.mu.Unlock()
+	vo.keeper.solid = index
+	return true
+}
+
+// haveArbiter reports whether every voter has at least this version of the arbiter setting on disk.
+// A voter that still uses another arbiter could win a tiebreak there.
+func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
+	return !slices.ContainsFunc(voters, func(v string) bool {
+		if v == vo.Self().Node {
+			return vo.Standing.Get().Version < version
+		}
+		return vo.Table.Arbiter(v) < version
+	})
+}
+
+// Sync updates the record at the arbiter to match want.
+func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) (err error) {
+	var rec race.Record
+	defer func() { vo.keeper.note(rec, err) }()
+	for range 3 {
+		got, aerr := vo.Ask(ctx, spec, nil)
+		if aerr != nil {
+			return aerr
+		}
+		rec = *got
+		if rec.Incarnation > want.Incarnation {
+			return fmt.Errorf("it has %s, and this cluster is in incarnation %d", rec, want.Incarnation)
+		}
+		next, change := rec.Change(want)
+		if !change {
+			return nil
+		}
+		if got, aerr = vo.Ask(ctx, spec, &race.Swap{Old: rec, New: next}); aerr == nil && *got == next {
+			rec = next
+			vo.Log.Info("the arbiter has a new record", zap.Stringer("record", rec))
+			return nil
+		}
+		err = aerr // the swap was lost or conflicted, so read the record again
+	}
+	return errors.Join(errors.New("its record does not hold still"), err)
+}
+
+// Change applies one step of PlanVoters. When a cluster of two voters changes size, the voter that
+// has not seen the change could win a tiebreak and continue alone. So Change first updates the
+// arbiter to rule that out.
+func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
+	end, err := vo.keeper.change.take(ctx)
+	if err != nil {
+		return fmt.Errorf("another change of voters waits for the arbiter: %w", err)
+	}
+	defer end()
+	now := vo.Raft.Configuration().Voters()
+	next := slices.DeleteFunc(slices.Clone(now), func(v string) bool {
+		return v == c.ID && (c.Op == raftlog.OpDemote || c.Op == raftlog.OpRemove)
+	})
+	if c.Op == raftlog.OpAddVoter && !slices.Contains(next, c.ID) {
+		next = append(next, c.ID)
+	}
+	if len(now) == 2 && len(next) != 2 {
+		x, st, id := vo.Setting(ArbiterSetting), vo.Standing.Get(), vo.Self()
+		if !vo.haveArbiter(now, x.Version) {
+			return errors.New("not every voter has noted yet who the arbiter is")
+		}
+		if st.Arbiter.Address != "" {
+			want := race.Standing(id.Cluster, id.Node, st.Incarnation, len(next), false)
+			if len(next) == 1 && next[0] != id.Node {
+				want = race.Standing(id.Cluster, id.Node, st.Incarnation, 3, false)
+			}
+			if err := vo.Sync(ctx, st.Arbiter, want); err != nil {
+				return fmt.Errorf("the arbiter must know before the voters change; clusteradm quorum two-node --off does without it: %w", err)
+			}
+		}
+	}
+	return vo.step(ctx, c)
+}
+
+// Resign gives up this node's vote before a planned stop of its control process, if the node is one
+// of two voters. The other voter then continues alone immediately, without a tiebreak.
+func (vo *Votes) Resign(ctx context.Context) error {
+	me := vo.Self().Node
+	if v := vo.Raft.Configuration().Voters(); vo.Standing.Get().Arbiter.Address == "" || len(v) != 2 || !slices.Contains(v, me) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	for {
+		// Retry, because leadership has only just been transferred to the other voter.
+		err := vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node still leads") })
+		if err == nil || vo.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+// Status returns the state of the arbiter for status output, or nil if there is no arbiter.
+func (vo *Votes) Status(leads bool) *api.Arbiter {
+	var s Arbiter
+	if x := vo.Setting(ArbiterSetting); x.Value == "" || json.Unmarshal([]byte(x.Value), &s) != nil {
+		return nil
+	}
+	a := &api.Arbiter{Address: s.Address, State: api.ArbiterUnknown}
+	if !leads {
+		return a
+	}
+	vo.keeper.mu.Lock()
+	defer vo.keeper.mu.Unlock()
+	a.Text = vo.keeper.rec.String()
+	switch {
+	case vo.keeper.err != "":
+		a.State, a.Text = api.ArbiterSilent, vo.keeper.err
+	case !vo.keeper.known:
+		a.Text = ""
+	case vo.keeper.rec.Closed:
+		a.State = api.ArbiterClosed
+	case vo.keeper.rec.Alone != "":
+		a.State = api.ArbiterAlone
+	default:
+		a.State = api.ArbiterReady
+	}
+	return a
+}
+
+// Check returns an error if this node cannot use the arbiter for this cluster.
+func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
+	a, err := vo.arbiterOf(spec)
+	if err != nil {
+		return api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
+	}
+	defer a.Close()
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	me := vo.Self().Node
+	h, err := a.Home(ctx)
+	if err != nil {
+		return api.Errorf(api.CodeRefused, "start it there, and look at the network between", "%s cannot use the arbiter: %v", me, err)
+	}
+	// The winner of a tiebreak has no lease until it has won, and its watchdog must not reset it
+	// during that time.
+	t := vo.Config.Times()
+	if need := t.TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second; vo.Config.Watchdog.Device != "" && t.TOrphan < need {
+		return api.Errorf(api.CodeRefused, fmt.Sprintf("lease.t_orphan = %q in the file of both nodes", need.Round(time.Second)),
+			"the watchdog of %s resets it %v after the end of its lease, and a race may take %v", me, t.TOrphan, need)
+	}
+	const third = "use a third machine, or a LUN of another storage system"
+	here, err := arbiter.Machine()
+	if err != nil {
+		return err
+	}
+	if h.Machine == here {
+		return api.Errorf(api.CodeRefused, third, "the arbiter %s runs on %s, one of the nodes that it is to decide about: it would fail with it", spec.Address, me)
+	}
+	ips, err := net.DefaultResolver.LookupHost(ctx, h.Host)
+	if err != nil {
+		return api.Errorf(api.CodeRefused, "", "%s cannot find the arbiter: %v", me, err)
+	}
+	var on, disk string
+	vo.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			for _, ad := range append([]string{r.Addresses.API, r.Addresses.Raft, r.Addresses.Gossip}, r.LoginAddresses()...) {
+				if slices.Contains(ips, localnode.WithoutPort(ad)) || localnode.WithoutPort(ad) == h.Host {
+					on = r.Name
+				}
+			}
+		}
+		for _, x := range v.Storage.State().ListVolumes() {
+			if slices.ContainsFunc(h.Disks, func(d string) bool { return strings.EqualFold(d, x.Identity.NAA) }) {
+				disk = x.Name
+			}
+		}
+	})
+	switch {
+	case disk != "":
+		return api.Errorf(api.CodeRefused, third, "the LUN is volume %s of this cluster, which it is to decide about", disk)
+	case on != "":
+		return api.Errorf(api.CodeRefused, third, "the arbiter %s is on %s, one of the nodes that it is to decide about: it would fail with it", spec.Address, on)
+	}
+	if _, err := a.Read(ctx); err != nil {
+		return api.Errorf(api.CodeRefused, third, "%s cannot use the arbiter: %v", me, err)
+	}
+	return nil
+}
+
+func (vo *Votes) step(ctx context.Context, c raftlog.Change) error {
+	switch c.Op {
+	case raftlog.OpAddNonvoter:
+		return vo.Raft.AddNonvoter(ctx, c.ID, c.Address)
+	case raftlog.OpAddVoter:
+		return vo.Raft.AddVoter(ctx, c.ID, c.Address)
+	case raftlog.OpDemote:
+		return vo.Raft.Demote(ctx, c.ID)
+	case raftlog.OpRemove:
+		return vo.Raft.Remove(ctx, c.ID)
+	case raftlog.OpTransfer:
+		return vo.Raft.LeadershipTransfer(ctx, c.ID)
+	}
+	return fmt.Errorf("unknown step %q", c.Op)
+}
+
+// arbiterOf opens the arbiter that s specifies.
+func (vo *Votes) arbiterOf(s arbiter.Spec) (arbiter.Arbiter, error) {
+	id := vo.Self()
+	iqn := vo.Config.ISCSI.InitiatorName
+	if iqn == "" {
+		iqn = vo.Config.ISCSI.IQNPrefix + ":node." + id.Node
+	}
+	return arbiter.Open(s, arbiter.Options{Cluster: id.Cluster, Initiator: iqn, Clock: vo.Clock})
+}
+
+// Ask returns the record at the arbiter. If s is not nil, it first applies that compare-and-swap.
+func (vo *Votes) Ask(ctx context.Context, spec arbiter.Spec, s *race.Swap) (*race.Record, error) {
+	a, err := vo.arbiterOf(spec)
+	if err != nil {
+		return nil, err
+	}
+	defer a.Close()
+	ctx, cancel := context.WithTimeout(ctx, vo.Config.Times().TTL)
+	defer cancel()
+	var rec race.Record
+	if s == nil {
+		rec, err = a.Read(ctx)
+	} else {
+		rec, err = a.Swap(ctx, s.Old, s.New)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &rec, nil
+}

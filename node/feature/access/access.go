@@ -1,0 +1,80 @@
+// Package access authenticates users, hosts and tenants, manages their credentials, and keeps the
+// audit log. Its records are in membership/fsm/access and, for hosts, in membership/fsm/storage.
+// node/control applies its decisions to every request.
+package access
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/time/rate"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+// Paths between nodes.
+const (
+	pathFirstUse    = "/v1/cluster/credential-use"
+	pathAuditAppend = "/v1/cluster/audit"
+)
+
+// Access is the feature in one member.
+type Access struct {
+	feature.Needs
+	audit *AuditQueue
+
+	// refreshes limits how often rejected credentials make this node ask the leader for news.
+	refreshes *rate.Limiter
+
+	mu       sync.Mutex
+	reported map[string]env.Boot // when a first use was last reported, by key
+	budgets  map[string]*budget  // by key
+}
+
+// New returns the feature. The queue outlives the member, which is reopened after a forced quorum.
+func New(n feature.Needs, audit *AuditQueue) *Access {
+	return &Access{Needs: n, audit: audit, refreshes: rate.NewLimiter(20, 100),
+		reported: map[string]env.Boot{}, budgets: map[string]*budget{}}
+}
+
+// Part returns what the feature adds to the control process.
+func (a *Access) Part() feature.Part {
+	return feature.Part{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit},
+		Nodes: []api.Route{
+			{Method: "POST", Path: pathFirstUse, Who: api.ForMembers, In: httpapi.Certificate{}, Out: api.Done{}},
+			{Method: "POST", Path: pathAuditAppend, Who: api.ForItself, In: records.AuditAppend{}, Out: api.Done{}},
+		}}
+}
+
+func (a *Access) routes(mux *httpapi.Router) {
+	mux.Read(api.PathSelf, a.self)
+	a.userRoutes(mux)
+	a.tenantRoutes(mux)
+	a.hostRoutes(mux)
+	a.credentialRoutes(mux)
+	mux.Read(api.PathAudit, a.auditList)
+	mux.Change("POST "+pathAuditAppend, a.auditAppend)
+	mux.Change("POST "+pathFirstUse, a.firstUse)
+}
+
+// enabled reports whether the cluster format has the records of this feature.
+func (a *Access) enabled() bool { return a.Format() >= records.Format }
+
+// require returns an error if the cluster format is too old for what, such as "tenants".
+func (a *Access) require(what string) error {
+	if a.enabled() {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+		"cluster format %d is in force, but format %d is required for %s", a.Format(), records.Format, what)
+}
+
+// apply replicates a command and returns its value.
+func apply[T any](ctx context.Context, a *Access, c fsm.Command) (T, error) {
+	return httpapi.Value[T](a.Apply(ctx, c))
+}

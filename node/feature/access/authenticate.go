@@ -1,0 +1,196 @@
+package access
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	records "github.com/blockhouse-san/blockhouse/membership/fsm/access"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// verdict is what the cluster state says about a certificate.
+type verdict struct {
+	principal api.Principal
+	// unrecorded reports a valid credential of cluster format 2 whose expiry is not recorded yet.
+	unrecorded bool
+	denial     *api.Error
+}
+
+func deny(reason api.Reason, next, format string, args ...any) verdict {
+	return verdict{denial: api.Errorf(api.CodeDenied, next, "refused: "+format, args...).WithReason(reason)}
+}
+
+func expired(p api.Principal, at time.Time, recorded bool) verdict {
+	next := "clusteradm credential renew " + credentialID(p) + ", on a node"
+	if !recorded {
+		next = "clusteradm cluster certificate " + p.Name + " DIR, on a node"
+	}
+	return deny(api.ReasonExpired, next, "the credential of %v expired on %s", p, at.UTC().Format(time.RFC3339))
+}
+
+func credentialID(p api.Principal) string {
+	if p.Key == "" {
+		return ""
+	}
+	return records.CredentialID(string(p.Kind), p.Name, p.Key)
+}
+
+// resolve returns the principal that holds the certificate c.
+func resolve(v machines.View, c httpapi.Certificate, now time.Time) verdict {
+	switch c.Role {
+	case pki.Admin, pki.User:
+		return resolveUser(v, c, now)
+	case pki.Tenant:
+		return resolveTenant(v, c, now)
+	case pki.Host:
+		return resolveHost(v, c, now)
+	}
+	return deny(api.ReasonRole, "", "a certificate with the role %q identifies no principal", c.Role)
+}
+
+// resolveUser requires the signature of the present authority, so a key rotation ends all
+// certificates of users. That is what makes a rotation effective after a theft.
+func resolveUser(v machines.View, c httpapi.Certificate, now time.Time) verdict {
+	p := api.Principal{Kind: api.KindUser, Name: c.Name, Role: api.RoleAdmin, Key: c.Key}
+	user, known := v.Access.User(c.Name)
+	if known {
+		p.Role = api.Role(user.Role)
+	}
+	another := "clusteradm user certificate " + c.Name + " DIR, on a node"
+	if !known {
+		another = "clusteradm user list, on a node"
+	}
+	record, recorded := v.Access.Credential(records.KindUser, c.Name, c.Key)
+	if !recorded {
+		record.Expires = c.NotAfter
+	}
+	switch {
+	case !c.Trusted:
+		return deny(api.ReasonRevoked, another, "a key rotation has invalidated the certificate of %v", p)
+	case record.Revoked, !recorded && (c.Role == pki.User || v.Access.WasRemoved(c.Name)):
+		return deny(api.ReasonRevoked, another, "the certificate of %v was revoked", p)
+	case now.After(record.Expires):
+		return expired(p, record.Expires, recorded)
+	}
+	return verdict{principal: p, unrecorded: !recorded}
+}
+
+func resolveTenant(v machines.View, c httpapi.Certificate, now time.Time) verdict {
+	p := api.Principal{Kind: api.KindTenant, Name: c.Name, Tenant: c.Name, Key: c.Key}
+	record, recorded := v.Access.Credential(records.KindTenant, c.Name, c.Key)
+	switch {
+	case !recorded || record.Revoked:
+		return deny(api.ReasonRevoked, "clusteradm tenant token create "+c.Name+" FILE, on a node",
+			"the token of %v was revoked", p)
+	case now.After(record.Expires):
+		return expired(p, record.Expires, true)
+	}
+	return verdict{principal: p}
+}
+
+func resolveHost(v machines.View, c httpapi.Certificate, now time.Time) verdict {
+	p := api.Principal{Kind: api.KindHost, Name: c.Name, Key: c.Key}
+	another := "clusteradm host token create " + c.Name + " FILE, on a node"
+	h := v.Storage.Host(c.Name)
+	if h == nil || h.Key != c.Key {
+		return deny(api.ReasonRevoked, another, "the token of %v was replaced or revoked", p)
+	}
+	if p.Tenant = h.Tenant; h.Tenant != "" {
+		return verdict{principal: p}
+	}
+	expires, unrecorded := h.Expires, h.Expires.IsZero()
+	if unrecorded {
+		// A rotation in cluster format 2 leaves no succession, and it did end the tokens of hosts.
+		// An administrator may have relied on that, so such a token must stay invalid.
+		if expires = c.NotAfter; c.Authority == "" {
+			return deny(api.ReasonRevoked, another, "a key rotation has invalidated the token of %v", p)
+		}
+	}
+	if now.After(expires) {
+		return expired(p, expires, true)
+	}
+	return verdict{principal: p, unrecorded: unrecorded}
+}
+
+func (a *Access) resolve(c httpapi.Certificate) (out verdict) {
+	now := a.Clock.Wall()
+	a.Cluster().Read(func(v machines.View) { out = resolve(v, c, now) })
+	return out
+}
+
+// Accepts reports whether the local cluster state accepts the certificate. It does not wait.
+func (a *Access) Accepts(c httpapi.Certificate) bool { return a.resolve(c).denial == nil }
+
+// Authenticate returns the principal that holds the certificate c. The error is an *api.Error.
+// The credential may be newer than the local cluster state, so a denial is confirmed with the
+// leader. If that is impossible, the error is CodeNoQuorum and the client can try another node.
+func (a *Access) Authenticate(ctx context.Context, c httpapi.Certificate) (api.Principal, error) {
+	v := a.resolve(c)
+	if v.denial != nil {
+		ctx, cancel := context.WithTimeout(ctx, a.Config.Times().TTL)
+		defer cancel()
+		refresh := a.refreshes.Allow()
+		if refresh && a.Current(ctx) != nil || !refresh && !a.CaughtUp() {
+			return api.Principal{}, api.Errorf(api.CodeNoQuorum, "clusteradm status, on a node",
+				"%s has no quorum, and its last known state does not accept this credential", a.Self().Node)
+		}
+		if v = a.resolve(c); v.denial != nil {
+			return api.Principal{}, v.denial
+		}
+	}
+	if v.unrecorded && a.CaughtUp() && a.enabled() {
+		a.reportFirstUse(ctx, c)
+	}
+	return v.principal, nil
+}
+
+// reportFirstUse records a credential of cluster format 2, so that it can be listed, renewed and
+// revoked. A failure does not affect the request, and a later request tries again.
+func (a *Access) reportFirstUse(ctx context.Context, c httpapi.Certificate) {
+	now := a.Clock.Now()
+	a.mu.Lock()
+	last, tried := a.reported[c.Key]
+	due := !tried || now.Sub(last) > 10*time.Second
+	if due {
+		a.reported[c.Key] = now
+	}
+	a.mu.Unlock()
+	if !due {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if err := a.ToLeader(ctx, pathFirstUse, c, func() error { return a.recordFirstUse(ctx, c) }); err != nil {
+		a.Log.Info("cannot record a credential yet", zap.String("name", c.Name), zap.Error(err))
+	}
+}
+
+func (a *Access) firstUse(r *http.Request) (any, error) {
+	c, err := httpapi.Decode[httpapi.Certificate](r)
+	if err == nil {
+		err = a.recordFirstUse(r.Context(), c)
+	}
+	return httpapi.Done(fsm.Result{}, err, "")
+}
+
+func (a *Access) recordFirstUse(ctx context.Context, c httpapi.Certificate) error {
+	if !a.resolve(c).unrecorded {
+		return nil
+	}
+	issued := c.NotAfter.Add(-pki.LeafLifetime)
+	var cmd fsm.Command = storage.HostChange{Name: c.Name, Key: c.Key, Issued: issued, Expires: c.NotAfter, FirstUse: true}
+	if c.Role == pki.Admin {
+		cmd = records.CredentialAdd{Mode: records.FirstUse, Credential: records.Credential{
+			Kind: records.KindUser, Name: c.Name, Key: c.Key, Authority: c.Authority, Issued: issued, Expires: c.NotAfter}}
+	}
+	_, err := a.Apply(ctx, cmd)
+	return err
+}

@@ -1,0 +1,196 @@
+package access
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+func (a *Access) hostRoutes(mux *httpapi.Router) {
+	mux.Read(api.PathHosts, a.hostList)
+	mux.Change("POST "+api.PathHosts, a.hostCreate)
+	mux.Change("POST "+api.PathHosts+"/{name}", a.hostSet)
+	mux.Change("DELETE "+api.PathHosts+"/{name}", a.hostRemove)
+	mux.Change("POST "+api.PathTenants+"/{name}/hosts", a.managedHost)
+}
+
+func (in *inventory) host(h *storage.Host) api.Host {
+	var names []string
+	for _, id := range h.VolumeIDs() {
+		if v := in.storage.Volumes[id]; v != nil {
+			names = append(names, v.Name)
+		}
+	}
+	slices.Sort(names)
+	return api.Host{Name: h.Name, Created: h.Created, Restricted: h.Volumes != "", Volumes: api.WordsOf(names...),
+		Tenant: h.Tenant, Credential: in.hostCredential(h)}
+}
+
+func (a *Access) hostList(r *http.Request) (any, error) {
+	p, caller := a.Picture(r.Context()), httpapi.CallerOf(r).Principal
+	in := a.inventory()
+	var out []api.Host
+	for _, name := range slices.Sorted(maps.Keys(in.storage.Hosts)) {
+		if h := in.storage.Hosts[name]; caller.Sees(h.Tenant) {
+			out = append(out, in.host(h))
+		}
+	}
+	return httpapi.List("HostList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
+}
+
+// findHost returns the host in the request's path, if the caller may see it.
+func findHost(in *inventory, r *http.Request) (*storage.Host, error) {
+	name := r.PathValue("name")
+	h := in.storage.Hosts[name]
+	if h == nil || !httpapi.CallerOf(r).Principal.Sees(h.Tenant) {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm host list", "host %q not found", name)
+	}
+	return h, nil
+}
+
+// volumeIDs returns the UUIDs of volumes that are given by name or UUID.
+func volumeIDs(s *storage.State, volumes api.Words) (ids []string, err error) {
+	for _, name := range volumes.List() {
+		v := s.Volumes[name]
+		if v == nil {
+			v = s.VolumeByName(name)
+		}
+		if v == nil {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %q not found", name)
+		}
+		if v.Owner != "" {
+			return nil, api.Errorf(api.CodeRefused, "clusteradm tenant list",
+				"volume %s belongs to tenant %s, which attaches it to its own hosts", v.Name, v.Owner)
+		}
+		ids = append(ids, v.Config.UUID)
+	}
+	return ids, nil
+}
+
+// refuseNode returns an error if a new host would have the name of a node.
+func (a *Access) refuseNode(name string) error {
+	if _, known := a.Record(strings.ToLower(name)); known {
+		return api.Errorf(api.CodeExists, "clusteradm disk attach VOLUME, on "+name,
+			"%s is a node of the cluster, and needs no token", name)
+	}
+	return nil
+}
+
+func (a *Access) hostCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.HostCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if a.Format() < storage.FormatWithDisks {
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"disks are attached since cluster format %d, which is not in force yet", storage.FormatWithDisks)
+	}
+	var volumes api.Words
+	if q.Volumes != nil {
+		if volumes = *q.Volumes; volumes == "" {
+			return nil, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; leave it out to allow any free volume")
+		}
+	}
+	if volumes != "" || q.ValidFor != 0 {
+		if err := a.require("tokens with a restriction or a lifetime"); err != nil {
+			return nil, err
+		}
+	}
+	set := storage.HostSet{Name: q.Name, Key: strings.Repeat("0", 64)}
+	if err := set.Validate(); err != nil {
+		return nil, err
+	}
+	if err := a.refuseNode(q.Name); err != nil {
+		return nil, err
+	}
+	ids, err := volumeIDs(a.inventory().storage, volumes)
+	if err != nil {
+		return nil, err
+	}
+	x, err := a.sign(pki.Host, q.Name, api.CredentialCreate{CSR: q.CSR, ValidFor: q.ValidFor})
+	if err != nil {
+		return nil, err
+	}
+	if set.Key = x.Key; a.enabled() {
+		set.Issued, set.Expires, set.Volumes = x.Issued, x.Expires, strings.Join(ids, ",")
+	}
+	if _, err := apply[storage.Host](r.Context(), a, set); err != nil {
+		return nil, err
+	}
+	return a.token(x), nil
+}
+
+func (a *Access) hostSet(r *http.Request) (any, error) {
+	q, err := decode[api.HostSet](a, r, "restricted tokens")
+	if err != nil {
+		return nil, err
+	}
+	given := slices.DeleteFunc([]bool{q.Volumes != "", q.AddVolumes != "", q.AnyVolume}, func(set bool) bool { return !set })
+	if len(given) != 1 {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm host set --help",
+			"change host: give exactly one of volumes, add_volumes and any_volume")
+	}
+	in := a.inventory()
+	h, err := findHost(in, r)
+	switch {
+	case err != nil:
+		return nil, err
+	case h.Tenant != "":
+		return nil, api.Errorf(api.CodeRefused, "clusteradm host list", "tenant %s decides which volumes host %s gets", h.Tenant, h.Name)
+	case q.AddVolumes != "" && h.Volumes == "":
+		return nil, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
+			"host %s is not restricted, so it may already attach any free volume", h.Name)
+	}
+	ids, err := volumeIDs(in.storage, q.Volumes+q.AddVolumes)
+	if err != nil {
+		return nil, err
+	}
+	changed, err := apply[storage.Host](r.Context(), a,
+		storage.HostChange{Name: h.Name, Key: h.Key, Restrict: q.AddVolumes == "", Extend: q.AddVolumes != "", Volumes: ids})
+	if err != nil {
+		return nil, err
+	}
+	return in.host(&changed), nil
+}
+
+func (a *Access) hostRemove(r *http.Request) (any, error) {
+	h, err := findHost(a.inventory(), r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := a.Apply(r.Context(), storage.HostRemove{Name: h.Name})
+	return httpapi.Done(res, err, "host "+h.Name+" may no longer attach disks")
+}
+
+func (a *Access) managedHost(r *http.Request) (any, error) {
+	q, err := decode[api.ManagedHost](a, r, "tenants")
+	if err != nil {
+		return nil, err
+	}
+	tenant := r.PathValue("name")
+	in := a.inventory()
+	if _, exists := in.Tenants[tenant]; !exists || !httpapi.CallerOf(r).Principal.Sees(tenant) {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %q not found", tenant)
+	}
+	if rest, ok := strings.CutPrefix(q.Name, tenant+"."); !ok || rest == "" {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid host name %q: must be %s.NAME", q.Name, tenant)
+	}
+	if err := a.refuseNode(q.Name); err != nil {
+		return nil, err
+	}
+	set := storage.HostSet{Name: q.Name, Key: strings.ToLower(q.Key), Tenant: tenant}
+	if h := in.storage.Hosts[q.Name]; h != nil && h.Tenant == tenant && h.Key != "" && h.Key == set.Key {
+		return in.host(h), nil // a driver repeats this before every attachment
+	}
+	h, err := apply[storage.Host](r.Context(), a, set)
+	if err != nil {
+		return nil, err
+	}
+	return in.host(&h), nil
+}

@@ -1,0 +1,90 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// drainPoll is how often a detach checks the primary's reports.
+const drainPoll = 10 * time.Millisecond
+
+// detach detaches a volume, given by name or UUID, from the host of c.
+func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach) (any, error) {
+	var v *storage.Volume
+	var err error
+	d.Cluster().Read(func(view machines.View) {
+		if v, err = view.Storage.FindVolume(c.By, c.Host, volume); err == nil {
+			c.Volume = v.Config.UUID
+			err = view.Storage.CheckDetach(&c)
+		}
+	})
+	if v != nil && v.Disk != nil && len(v.Disk.Hosts) > 0 && errors.Is(err, fsm.ErrNotFound) {
+		// This request may be the retry of a detach that timed out, and callers treat not_found as
+		// success.
+		if err := d.awaitDrain(ctx, v, c.Host, v.Changed); err != nil {
+			return nil, err
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if d.Format() < storage.FormatWithTenants {
+		c.By = storage.DiskCaller{}
+	}
+	res, err := d.Apply(ctx, c)
+	after, err := httpapi.Value[storage.Volume](res, err)
+	if err != nil {
+		return nil, needsFormat(err)
+	}
+	if len(after.Disk.Hosts) > 0 {
+		if err := d.awaitDrain(ctx, v, c.Host, res.Index); err != nil {
+			return nil, err
+		}
+	}
+	d.Settle(ctx, res.Index)
+	return httpapi.Done(res, nil, c.Host+" no longer has the disk "+volume)
+}
+
+// awaitDrain waits until no command of a host that lost its access at index can reach the volume
+// (SAFETY §4.7). The remaining hosts of a shared disk keep writing, so the target cannot delay them
+// as it delays the next host of an exclusive disk.
+func (d *disks) awaitDrain(ctx context.Context, v *storage.Volume, host string, index uint64) error {
+	for {
+		primary, drained := d.drained(v.Config.UUID, index)
+		if drained {
+			return nil
+		}
+		if d.Clock.Sleep(ctx, drainPoll) != nil {
+			return api.Errorf(api.CodeTimeout, "clusteradm volume status "+v.Name+", then repeat the command",
+				"%s is detached from %s, but node %s has not confirmed that the host's last writes have finished",
+				v.Name, host, primary)
+		}
+	}
+}
+
+// drained returns the primary of a volume, and reports whether that node is fenced, or has applied
+// index and has no command of a closed session left in the volume's backend.
+func (d *disks) drained(volume string, index uint64) (primary string, drained bool) {
+	d.Cluster().Read(func(view machines.View) {
+		var exists bool
+		primary, _, exists = view.Storage.Serving(volume)
+		rec, known := view.Members.Get(primary)
+		drained = !exists || !known || rec.Status == members.Fenced || rec.Status == members.Left
+	})
+	if drained {
+		return primary, true
+	}
+	l := d.Table.Leases()[primary]
+	report := l.Report(volume)
+	return primary, l.Left > 0 && l.Workers[string(ipc.Storage)].Index >= index && (report == nil || !report.Draining)
+}

@@ -1,0 +1,102 @@
+package disks
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+const listKind = "DiskList"
+
+// listRoute registers the route that lists disks. Before FormatWithTenants, a request with a token
+// is served by the node that receives it, because a leader that runs an older release would return
+// the disks of all hosts.
+func (d *disks) listRoute(mux *httpapi.Router) {
+	feature.ReadList(d.Picture, mux, api.PathDisks, listKind, List)
+	all := mux.Handlers["GET "+api.PathDisks]
+	mux.HandleFunc("GET "+api.PathDisks, func(w http.ResponseWriter, r *http.Request) {
+		by, _ := callerOf(httpapi.CallerOf(r).Principal, "")
+		own := httpapi.Handler(func(r *http.Request) (any, error) { return d.listFor(r, by) })
+		switch {
+		case !by.HasToken():
+			all.ServeHTTP(w, r)
+		case d.Format() < storage.FormatWithTenants:
+			own.ServeHTTP(w, r)
+		default:
+			mux.OnLeader(false, own).ServeHTTP(w, r)
+		}
+	})
+}
+
+// List returns all disks, ordered by volume and host.
+func List(p status.Picture) []api.Disk {
+	out := []api.Disk{}
+	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) { out = append(out, diskOf(p.Members, v, h)) })
+	return out
+}
+
+// listFor returns the disks that a host or a tenant may see. It fails without quorum, because a host
+// discards its unwritten data when its disk is missing from the list.
+func (d *disks) listFor(r *http.Request, by storage.DiskCaller) (any, error) {
+	err := d.Current(r.Context())
+	if err != nil {
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show, on a node", "list disks: %v", err)
+	}
+	var items []api.Disk
+	var index uint64
+	d.Cluster().Read(func(view machines.View) {
+		if err = view.Storage.CheckCaller(by); err != nil {
+			return
+		}
+		index = view.Index
+		nodes := view.Members.State()
+		eachDisk(view.Storage.Shared(), func(v *storage.Volume, h *storage.DiskHost) {
+			own := view.Storage.VisibleHost(by, h)
+			if !view.Storage.Visible(by, v) || by.Kind == storage.ByHost && !own {
+				return
+			}
+			x := diskOf(nodes, v, h)
+			if by.Kind == storage.ByHost {
+				x.Access = accessOf(view, v, h)
+			} else if !own { // an operator has attached the tenant's volume elsewhere
+				x.Host, x.Initiator = "", ""
+			}
+			items = append(items, x)
+		})
+	})
+	return httpapi.List(listKind, api.Status{Index: index}, items), err
+}
+
+// eachDisk calls f for every host of every disk, ordered by volume and host.
+func eachDisk(s *storage.State, f func(*storage.Volume, *storage.DiskHost)) {
+	var attached []*storage.Volume
+	for _, v := range s.Volumes {
+		if v.Disk != nil {
+			attached = append(attached, v)
+		}
+	}
+	slices.SortFunc(attached, func(a, b *storage.Volume) int { return cmp.Compare(a.Name, b.Name) })
+	for _, v := range attached {
+		for i := range v.Disk.Hosts {
+			f(v, &v.Disk.Hosts[i])
+		}
+	}
+}
+
+func diskOf(nodes *members.State, v *storage.Volume, h *storage.DiskHost) api.Disk {
+	x := api.Disk{Volume: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, Host: h.Name, Initiator: h.Initiator,
+		Target: v.Disk.Target, Shared: v.Disk.MultiHost(), MaxHosts: v.Disk.MaxHosts, ReadOnly: h.ReadOnly,
+		Served: h.Process != ""}
+	if r := nodes.Members[h.Name]; h.Member {
+		x.Lost = r == nil || r.Status == members.Fenced || r.Status == members.Left
+	}
+	return x
+}

@@ -1,0 +1,107 @@
+package disks
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (d *disks) problems(p status.Picture) []api.Problem {
+	var services *service.State
+	d.Cluster().Read(func(v machines.View) { services = v.Services.State() })
+	return slices.Concat(blockedReplacements(p), outdatedSecretAdvice(p), protectedVolumeAdvice(p, services))
+}
+
+// OutdatedSecrets returns the disks whose CHAP secret is older than the token of their host, ordered
+// by volume and host. The holder of the replaced token can still log in to these disks.
+func OutdatedSecrets(p status.Picture) (out []api.Disk) {
+	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
+		if p.Storage.SecretOutdated(h) {
+			out = append(out, diskOf(p.Members, v, h))
+		}
+	})
+	return out
+}
+
+func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
+	for _, x := range OutdatedSecrets(p) {
+		advice := api.Problem{Severity: api.HealthOK,
+			What:    fmt.Sprintf("the CHAP secret of disk %s on host %s is older than the host's token", x.Volume, x.Host),
+			Cause:   "the holder of an earlier token can log in until the host uses its new token for this disk",
+			Action:  "attach the disk again on " + x.Host + " with the new token",
+			Command: "clusteradm disk attach " + x.Volume + " --token FILE"}
+		switch tenant := p.Storage.Hosts[x.Host].Tenant; {
+		case p.Format < storage.FormatWithTenants:
+			advice.Cause = "the holder of an earlier token can log in, and this cluster format cannot replace the secret"
+			advice.Action = "finish the upgrade, then " + advice.Action
+		case tenant != "":
+			advice.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
+			advice.Command = "clusteradm disk detach " + x.Volume + " --host " + x.Host
+		case x.Served:
+			advice.Action = "restart disk serve on " + x.Host + " with the new token and its previous options"
+			advice.Command = "clusteradm disk serve " + x.Volume + " --token FILE --nbd SOCKET"
+		}
+		out = append(out, advice)
+	}
+	return out
+}
+
+// protectedVolumeAdvice reports the hosts that have attached a volume with their token although a
+// service or another target uses it. Earlier releases allowed that, and the hosts keep these disks.
+func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api.Problem) {
+	luns := sync.OnceValue(p.Storage.AllLUNs)
+	protected := func(v *storage.Volume) bool { // one of the LUNs belongs to the disk itself
+		return len(luns()[v.Config.UUID]) > 1 || services.UserOf(v.Name, v.Config.UUID) != ""
+	}
+	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
+		if h.Member || h.Approved || p.Storage.Hosts[h.Name] == nil || !protected(v) {
+			return
+		}
+		advice := api.Problem{Severity: api.HealthOK,
+			What:    fmt.Sprintf("host %s has the disk %s, which a service or another target also uses", h.Name, v.Name),
+			Cause:   "the host attached the volume earlier, and its token could not attach it today",
+			Action:  "detach the disk if the host should not have it",
+			Command: "clusteradm disk detach " + v.Name + " --host " + h.Name}
+		if v.Disk.Shared && h.Process == "" && p.Format >= storage.FormatWithTenants {
+			advice.Action += ", or approve it with clusteradm disk attach " + v.Name + " --shared --print " + h.Name
+			if h.ReadOnly {
+				advice.Action += " --read-only"
+			}
+		}
+		out = append(out, advice)
+	})
+	return out
+}
+
+// blockedReplacements reports the replica replacements that are waiting for an attached host to log
+// in to the new node.
+func blockedReplacements(p status.Picture) (out []api.Problem) {
+	var spots []placement.Spot
+	for node, l := range p.Leases {
+		if l.Left > 0 {
+			spots = append(spots, placement.Spot{Node: node, Online: true, Sessions: l.Sessions})
+		}
+	}
+	for _, v := range p.Storage.Volumes {
+		for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
+			for _, host := range placement.BlockingHosts(v, spots, old) {
+				out = append(out, api.Problem{Severity: api.HealthDegraded,
+					What:    fmt.Sprintf("the replacement of the replica of volume %s on %s is waiting for host %s", v.Name, old, host),
+					Cause:   fmt.Sprintf("%s is not logged in at %s, so its I/O would hang", host, v.Replacing[old]),
+					Action:  "if this lasts, attach the disk again on " + host + ", or run a new script from disk attach --print there",
+					Command: "clusteradm disk attach " + v.Name})
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b api.Problem) int { return cmp.Compare(a.What, b.What) })
+	return out
+}

@@ -1,0 +1,117 @@
+package fencing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/drive"
+	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+func (fe *Fences) ack(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.FenceAck](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.Confirm != "absolutely" && q.Confirm != q.Node {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+			"the word absolutely, or the node's name, must be given: a node that still runs destroys what the others recover")
+	}
+	if q.Operator == "" {
+		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+	}
+	if q.Reason == "" {
+		q.Reason = "reset by hand"
+	}
+	var opens []fencing.Open
+	fe.Cluster().Read(func(v machines.View) { opens = v.Fencing.OpenFences() })
+	open, err := manual.Find(opens, q.Node)
+	if err != nil {
+		if d, taken, werr := fe.wordForFenced(r.Context(), q); taken {
+			return d, werr
+		}
+		return nil, err
+	}
+	if q.Epoch != 0 && q.Epoch != open.Epoch {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+			"%s was back meanwhile and is lost again: what you did was before that", q.Node)
+	}
+	rec, err := manual.Record(open, q.Operator, q.Reason, fe.Clock.Wall())
+	if err != nil {
+		return nil, err
+	}
+	fe.Cluster().Read(func(v machines.View) { rec.Evidence.Pending = drive.Pending(v, open.Node) })
+	res, err := fe.Apply(r.Context(), rec)
+	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) counts as fenced: %s says so", q.Node, open.Incarnation, open.Epoch, q.Operator))
+}
+
+// wordForFenced accepts a manual confirmation for a node whose fence is already complete, if the
+// confirmation adds information. Target-level fencing proves that the node can no longer reach
+// storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed to
+// continue a volume on a replica that may be missing writes, and to free a service that the node
+// could not stop. taken is false if nothing is waiting for the confirmation.
+func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
+	var rec members.Record
+	var said storage.Worker
+	var known bool
+	fe.Cluster().Read(func(v machines.View) {
+		rec, _ = v.Members.Get(q.Node)
+		said, known = v.Storage.Worker(q.Node)
+	})
+	owned := fe.owned(&rec)
+	waited := rec.Roles.Storage && (!known || said.Incarnation != "")
+	if rec.Status != members.Fenced || !waited && len(owned) == 0 {
+		return nil, false, nil
+	}
+	if q.Epoch != 0 && q.Epoch != rec.EvictEpoch {
+		return nil, true, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
+			"%s was back meanwhile and is lost again: what you did was before that", q.Node)
+	}
+	var res fsm.Result
+	for _, s := range owned {
+		if res, err = fe.Apply(ctx, service.Release{Name: s.Name, Seq: s.Seq, By: q.Operator, Reason: q.Reason}); err != nil || res.Err != nil {
+			return nil, true, errors.Join(err, res.Err)
+		}
+	}
+	if waited {
+		res, err = fe.WorkerDead(ctx, &rec)
+	}
+	if err == nil {
+		text := fmt.Sprintf("node %s was reset: %s says so: %s", q.Node, q.Operator, q.Reason)
+		fe.Log.Warn(text, zap.String("victim", q.Node), zap.Uint64("incarnation", rec.Incarnation))
+		fe.Event("node.fenced", text, map[string]any{"node": q.Node, "epoch": rec.EvictEpoch, "operator": q.Operator})
+	}
+	d, err = httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) was fenced, and counts as reset now: %s says so", q.Node, rec.Incarnation, q.Operator))
+	return d, true, err
+}
+
+// WorkerDead records that the evicted incarnation of a node has no live storage worker.
+func (fe *Fences) WorkerDead(ctx context.Context, rec *members.Record) (fsm.Result, error) {
+	// The maximum Control value supersedes any late report from a process of that incarnation.
+	return fe.Apply(ctx, storage.WorkerSet{Node: rec.Name, Incarnation: rec.Incarnation, Control: math.MaxUint64, Seq: 1})
+}
+
+// owned returns the services that the fenced incarnation of a node may still be running.
+func (fe *Fences) owned(rec *members.Record) (out []*service.Service) {
+	fe.Cluster().Read(func(v machines.View) {
+		for _, s := range v.Services.State().List() {
+			if o := s.Owner; o != nil && o.Node == rec.Name && o.Incarnation == rec.Incarnation {
+				out = append(out, s)
+			}
+		}
+	})
+	return out
+}

@@ -1,0 +1,85 @@
+package fencing
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// RefuseUncut returns an error if a node cannot be removed because its writes may still be in
+// flight to the disk of a target. The volume is suspended for all initiators until those writes
+// have completed.
+func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
+	if err := fe.Current(ctx); err != nil {
+		return err
+	}
+	var names []string
+	next := ""
+	fe.Cluster().Read(func(v machines.View) {
+		for _, p := range v.Fencing.PendingCuts() {
+			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
+				names = append(names, x.Name)
+				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
+					next = "start " + r.Name + ", or if it is gone for good too: clusteradm node remove " + r.Name
+				}
+			}
+		}
+	})
+	if len(names) == 0 {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, cmp.Or(next, "clusteradm volume status "+names[0]),
+		"writes from %s may still reach the disk of volume %s: the volume stays suspended, and %s cannot be removed, until its primary reports that none are left",
+		node, strings.Join(names, ", "), node)
+}
+
+// Acked validates a target's acknowledgment of target-level fencing and commits it.
+func (fe *Fences) Acked(ctx context.Context, from string, r ipc.Request) (uint64, error) {
+	var q ipc.CutAcked
+	if err := json.Unmarshal(r.Body, &q); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "read cut.ack: %v", err)
+	}
+	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}
+	if !fe.wantsCut(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {
+		// The target sends its acknowledgment only once. Catch up before skipping any of it, so
+		// that the decision is not based on stale state.
+		if err := fe.Current(ctx); err != nil {
+			return 0, err
+		}
+		if !fe.wantsCut(&c, q.Volumes) {
+			return fe.Cluster().Index(), nil
+		}
+	}
+	res, err := fe.Apply(ctx, c)
+	return res.Index, err
+}
+
+// wantsCut reports whether a fence is waiting for the acknowledgment c. It fills in the sender's
+// incarnation and the volumes that the sender may acknowledge.
+func (fe *Fences) wantsCut(c *fencing.CutAck, volumes []string) (wanted bool) {
+	fe.Cluster().Read(func(v machines.View) {
+		for _, o := range v.Fencing.OpenFences() {
+			wanted = wanted || o.Node == c.Victim
+		}
+		for _, p := range v.Fencing.PendingCuts() {
+			wanted = wanted || p.Node == c.Victim
+		}
+		if r, ok := v.Members.Get(c.By); ok {
+			c.Incarnation = r.Incarnation
+		}
+		// Only the current primary may acknowledge for a volume. A former primary may not.
+		c.Volumes = slices.DeleteFunc(slices.Clone(volumes), func(id string) bool {
+			x, ok := v.Storage.Volume(id)
+			return !ok || x.Config.Primary != c.By
+		})
+	})
+	return wanted && len(c.Volumes) > 0
+}

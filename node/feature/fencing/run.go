@@ -1,0 +1,166 @@
+package fencing
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/agent"
+	"github.com/blockhouse-san/blockhouse/fence/plan"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// run evicts a live node at an operator's request. The node is then fenced like a failed one.
+func (fe *Fences) run(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.FenceRun](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.Confirm != q.Node || q.Node == "" {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm fence run "+q.Node+" --confirm "+q.Node,
+			"fencing %s ends what runs on it: the node's name must be repeated", q.Node)
+	}
+	rec, known := fe.Record(q.Node)
+	switch {
+	case !known:
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+	case q.Node == fe.Self().Node && r.Header.Get(httpapi.Forwarded) != "":
+		return nil, fe.abdicate()
+	case q.KeepOut && q.Node != fe.Self().Node:
+		res, err := fe.keepOut(r.Context(), q)
+		if err != nil || !rec.Active() {
+			return httpapi.Done(res, err, fmt.Sprintf("node %s is %s and kept out", rec.Name, rec.Status))
+		}
+	case !rec.Active():
+		return nil, api.Errorf(api.CodeConflict, "clusteradm fence_manual "+q.Node+", once you have seen it off", "%s is %s already", q.Node, rec.Status)
+	case q.Node == fe.Self().Node:
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node, "%s leads the cluster and does not fence itself", q.Node)
+	}
+	reason := "an operator wants it fenced"
+	if q.Reason != "" {
+		reason += ": " + q.Reason
+	}
+	res, err := fe.Lead.Evict(r.Context(), localnode.MemberOf(&rec), reason)
+	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
+}
+
+// keepOut bars a node from being readmitted. It must precede the eviction, because a node whose
+// clusterd is running would otherwise rejoin immediately.
+func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, error) {
+	return fe.Apply(ctx, fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, By: operatorOf(q.Operator), Reason: q.Reason})
+}
+
+// abdicate transfers leadership, because the request is to fence this node. The returned error
+// makes the forwarding node find the new leader and retry there.
+func (fe *Fences) abdicate() error {
+	fe.Lead.HandOn(fe.Successor(), "it is to be fenced")
+	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s led and is to be fenced: another must lead first", fe.Self().Node)
+}
+
+// attemptEnded records the result that an executor reports for the attempt that was assigned to it.
+func (fe *Fences) attemptEnded(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[fencing.FenceEnd](r)
+	if err != nil {
+		return nil, err
+	}
+	c := httpapi.CallerOf(r)
+	for _, a := range fe.Fencer.Attempts() {
+		if a.ID == q.Attempt && (c.Local || a.Executor != c.ID.Name) {
+			return nil, api.Errorf(api.CodeDenied, "", "attempt %d is %s's, not %v's", a.ID, a.Executor, c)
+		}
+	}
+	if q.Outcome == fencing.Abandoned {
+		return nil, api.Errorf(api.CodeDenied, "", "only the leader gives an attempt up")
+	}
+	res, err := fe.Apply(r.Context(), q)
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
+}
+
+// test queries every fence device of a node without changing anything. It runs the status action,
+// or monitor for a device that has no status. It runs on the leader.
+func (fe *Fences) test(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.FenceTest](r)
+	if err != nil {
+		return nil, err
+	}
+	if _, known := fe.Record(q.Node); !known {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+	}
+	var ways fencing.Ways
+	fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(q.Node) })
+	out := api.FenceTested{APIVersion: api.Version, Node: q.Node, OK: true, By: fe.Self().Node, Results: []api.FenceTestResult{
+		{Method: string(fencing.Target), OK: true, Text: fe.targetTest(q.Node)}}}
+	for _, w := range ways.Ways {
+		steps, err := fe.Fencer.Steps(r.Context(), fencing.Attempt{Node: q.Node, Device: w.Name})
+		if err != nil {
+			return nil, err
+		}
+		seen := map[string]bool{}
+		for _, s := range steps {
+			if id := s.Device + "\x00" + s.Plug; seen[id] {
+				continue
+			} else {
+				seen[id] = true
+			}
+			res := fe.testStep(r.Context(), q.Node, s)
+			res.Method = w.Name
+			out.OK = out.OK && res.OK
+			out.Results = append(out.Results, res)
+		}
+	}
+	return out, nil
+}
+
+func (fe *Fences) testStep(ctx context.Context, node string, s plan.Step) api.FenceTestResult {
+	out := api.FenceTestResult{Device: s.Device}
+	d, _ := fe.Fencer.Device(s.Device)
+	q := s.Request(node)
+	q.Delay = 0
+	q.Action = agent.Status
+	if !slices.Contains(d.Actions, string(agent.Status)) {
+		q.Action = agent.Monitor
+	}
+	if len(s.Executors) > 0 && !slices.Contains(s.Executors, fe.Self().Node) {
+		out.Text = "not asked: only " + fmt.Sprint(s.Executors) + " reach it, and " + fe.Self().Node + " leads"
+		return out
+	}
+	res, err := fe.Fencer.Agents.Run(ctx, q)
+	switch {
+	case err != nil:
+		out.Text = err.Error()
+	case res.OK() || res.Power == agent.PowerOff:
+		out.OK, out.Text = true, string(q.Action)+": "+string(res.Power)
+	default:
+		out.Text = string(q.Action) + ": " + string(res.Outcome) + ": " + res.Why
+	}
+	if err == nil && res.Took > 0 {
+		out.TookNS = res.Took.Round(time.Millisecond)
+	}
+	return out
+}
+
+// targetTest describes what target-level fencing would do for the node.
+func (fe *Fences) targetTest(node string) string {
+	rec, _ := fe.Record(node)
+	if rec.InitiatorName == "" {
+		return "built in: the node has no initiator, so the targets have nothing to cut off"
+	}
+	text := "built in: every target cuts " + rec.InitiatorName + " off"
+	fe.Cluster().Read(func(v machines.View) {
+		x, _ := v.Settings.Get(fencing.BeyondKey(node))
+		if beyond := fencing.Beyond(x.Value, rec.Incarnation); beyond != "" {
+			text += ", and not from " + beyond + " on other disks"
+		}
+	})
+	return text
+}

@@ -1,0 +1,208 @@
+package isns
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/isns"
+	"github.com/blockhouse-san/blockhouse/isns/wire"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// If an external iSNS server is configured, the leader registers the cluster's targets with it. No
+// cluster operation waits for that server.
+
+// keyElsewhere is the key of the setting that names the external server. Its value is a
+// registration.
+const keyElsewhere = "isns.elsewhere"
+
+// registration configures the external server with which the cluster registers.
+type registration struct {
+	On      bool   `json:"on,omitempty"`
+	Address string `json:"address,omitempty"`
+	Port    int    `json:"port,omitempty"`
+}
+
+func (r registration) server() string {
+	if !r.On || r.Address == "" {
+		return ""
+	}
+	return net.JoinHostPort(r.Address, strconv.Itoa(r.Port))
+}
+
+// elsewhere is the leader's state of the registration with the external server.
+type elsewhere struct {
+	server, source, id string // server, source name and entity ID last registered
+	said               []byte
+	next               env.Boot
+
+	mu  sync.Mutex
+	err error
+}
+
+func (s *server) registration() (r registration, version uint64) {
+	s.Cluster().Read(func(v machines.View) {
+		x, _ := v.Settings.Get(keyElsewhere)
+		_ = json.Unmarshal([]byte(x.Value), &r) // a missing value means disabled
+		version = x.Version
+	})
+	if r.Port == 0 {
+		r.Port = wire.Port
+	}
+	return r, version
+}
+
+// announce keeps the registration with the external server up to date. That server sets the
+// registration period, so the registration expires automatically if the cluster is gone.
+func (s *server) announce(ctx context.Context) {
+	x := &s.elsewhere
+	r, _ := s.registration()
+	if r.server() == "" && x.server == "" {
+		return
+	}
+	own := s.own()
+	to, id := r.server(), s.entityID()
+	m := own.Announcement(id)
+	if x.server != "" && (to != x.server || m == nil) {
+		if _, err := isns.Ask(ctx, x.server, isns.Withdrawal(x.source, x.id)); err != nil {
+			s.Log.Info("a name server still lists the cluster, until it forgets it", zap.String("server", x.server), zap.Error(err))
+		}
+		x.server, x.said = "", nil
+		x.fail(nil)
+	}
+	if to == "" || m == nil {
+		x.fail(nil)
+		return
+	}
+
+	now := s.Clock.Now()
+	said := m.Append(nil)
+	if now < x.next && (bytes.Equal(said, x.said) || x.failed() != nil) {
+		return
+	}
+	lasts := time.Duration(period) * time.Second
+	a, err := isns.Ask(ctx, to, m)
+	x.fail(explain(err))
+	if err != nil {
+		x.next = now + env.Boot(10*time.Second)
+		return
+	}
+	for _, attr := range a.Attrs {
+		if attr.Tag == wire.Period && attr.Num() > 0 {
+			lasts = time.Duration(attr.Num()) * time.Second
+		}
+	}
+	if x.server == "" {
+		s.Log.Info("the cluster's targets are registered at a name server", zap.String("server", to))
+	}
+	x.server, x.source, x.id, x.said, x.next = to, m.Source(), id, said, now+env.Boot(lasts/3)
+}
+
+// entityID returns the cluster's entity identifier for external servers. It includes part of the
+// UUID, because a server may know two clusters with the same name.
+func (s *server) entityID() (id string) {
+	s.Cluster().Read(func(v machines.View) {
+		name, uuid, _, _ := v.Members.Cluster()
+		id = name + "-" + uuid[:min(8, len(uuid))]
+	})
+	return id
+}
+
+// explain adds an explanation to an error status from the external server.
+func explain(err error) error {
+	switch {
+	case errors.Is(err, wire.InvalidRegistration):
+		return fmt.Errorf("%w: somebody else has registered a target or portal of the same name there", err)
+	case errors.Is(err, wire.Unauthorized):
+		return fmt.Errorf("%w: it does not let this node change what it has of the cluster, until it has forgotten that", err)
+	}
+	return err
+}
+
+func (x *elsewhere) fail(err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.err = err
+}
+
+func (x *elsewhere) failed() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.err
+}
+
+// ours reports whether addr is the address of one of the cluster's portals.
+func (s *server) ours(addr string) bool {
+	return slices.ContainsFunc(s.own().Portals,
+		func(p isns.Part) bool { return p.Object.Get(wire.PortalIP).Addr().String() == addr })
+}
+
+func (s *server) elsewhereShow(*http.Request) (any, error) {
+	r, _ := s.registration()
+	out := api.ISNSRegistration{Enabled: r.On, Address: r.Address, Port: r.Port}
+	if err := s.elsewhere.failed(); err != nil {
+		out.Error = err.Error()
+	}
+	return out, nil
+}
+
+func (s *server) elsewhereSet(req *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ISNSRegister](req)
+	if err != nil {
+		return nil, err
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	r, version := s.registration()
+	if q.Address != nil {
+		a, err := netip.ParseAddr(*q.Address)
+		if err != nil || a.IsUnspecified() || a.IsMulticast() {
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "name server %q: an IP address is needed", *q.Address)
+		}
+		r.Address = a.Unmap().String()
+	}
+	if q.Port != nil {
+		if r.Port = *q.Port; r.Port < 1 || r.Port > 65535 {
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "name server: port %d: 1 to 65535 are possible", *q.Port)
+		}
+	}
+	if q.Enabled != nil {
+		r.On = *q.Enabled
+	}
+	if r.On && r.Port == wire.Port && s.settings().On && s.ours(r.Address) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm isns show",
+			"name server %s: it is a node of this cluster, which names its targets by itself", r.Address)
+	}
+	if r.On && r.Address == "" {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER", "it is not known at which name server to register")
+	}
+	b, err := json.Marshal(r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := s.Apply(req.Context(), settings.Set{Key: keyElsewhere, Value: string(b), Version: version})
+	if err == nil {
+		err = res.Err
+	}
+	text := "the cluster registers nowhere"
+	if to := r.server(); to != "" {
+		text = "the cluster registers its targets at " + to
+	}
+	return httpapi.Done(res, err, text)
+}

@@ -1,0 +1,355 @@
+package isns
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/iscsi"
+	"github.com/blockhouse-san/blockhouse/isns"
+	"github.com/blockhouse-san/blockhouse/isns/wire"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (s *server) routes(mux *httpapi.Router) {
+	mux.Handle("POST "+pathCall, httpapi.Handler(s.called)) // other nodes call the leader directly
+	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
+		return list("ISNSServerList", servers(s.Picture(r.Context()), s.settings().On)), nil
+	})
+	mux.Read(api.PathISNSControl, func(*http.Request) (any, error) { return list("ISNSControlList", s.settings().Control), nil })
+	mux.Change("POST "+api.PathISNS, s.set)
+	mux.Read(api.PathISNSClients, func(*http.Request) (any, error) { return list("ISNSClientList", s.registered()), nil })
+	mux.Change("DELETE "+api.PathISNSClients+"/{id}", s.clientRemove)
+	mux.Read(api.PathISNSDomains, func(*http.Request) (any, error) { return list("ISNSDomainList", s.domains()), nil })
+	mux.Change("POST "+api.PathISNSDomains, s.domainSet)
+	mux.Change("DELETE "+api.PathISNSDomains+"/{name}", s.domainRemove)
+	mux.Read(api.PathISNSRegistration, s.elsewhereShow)
+	mux.Change("POST "+api.PathISNSRegistration, s.elsewhereSet)
+}
+
+func list[T any](kind string, items []T) api.List[T] { return httpapi.List(kind, api.Status{}, items) }
+
+// servers returns the nodes that serve iSNS, or should, with their state.
+func servers(p status.Picture, on bool) []api.ISNSServer {
+	out := []api.ISNSServer{}
+	for _, r := range p.Members.List() {
+		if !r.Roles.Storage || !r.Active() {
+			continue
+		}
+		for _, a := range addresses(r.LoginAddresses()) {
+			x := api.ISNSServer{Node: r.Name, Address: a, State: "off"}
+			w, _ := lease.Said[word](p.Leases[r.Name], noun)
+			switch {
+			case !on:
+			case p.Stale || p.Leases[r.Name].Left <= 0:
+				x.State = "unknown"
+			case w.Error != "":
+				x.State, x.Error = "failed", w.Error
+			case w.Open:
+				x.State = "open"
+			default:
+				x.State = "unknown"
+			}
+			out = append(out, x)
+		}
+	}
+	return out
+}
+
+func (s *server) problems(p status.Picture) (out []api.Problem) {
+	if !p.Stale && s.settings().On {
+		out = conflictProblems(s.picture())
+	}
+	for _, r := range p.Members.List() {
+		w, _ := lease.Said[word](p.Leases[r.Name], noun)
+		if p.Stale || p.Leases[r.Name].Left <= 0 {
+			continue
+		}
+		if w.Elsewhere != "" {
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				What:    "the cluster's targets are not registered at the other name server",
+				Cause:   w.Elsewhere,
+				Action:  "it is tried again every ten seconds; see where, or end it with --off",
+				Command: "clusteradm isns register"})
+		}
+		if w.Error != "" {
+			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "the name service of " + r.Name + " is not open", Cause: w.Error,
+				Action: "end what has the port on " + r.Name + ", it is tried again every second; or switch the name service off", Command: "clusteradm isns disable"})
+		}
+	}
+	return out
+}
+
+// set changes the cluster's iSNS configuration.
+func (s *server) set(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ISNSSet](r)
+	if err != nil {
+		return nil, err
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	var c config
+	var version uint64
+	s.Cluster().Read(func(v machines.View) {
+		c = configOf(v)
+		x, _ := v.Settings.Get(keyConfig)
+		version = x.Version
+	})
+	did := "nothing has changed"
+	if q.Enabled != nil {
+		if c.On = *q.Enabled; c.On {
+			did = "every storage node answers iSNS"
+		} else {
+			did = "no node answers iSNS"
+		}
+	}
+	for _, x := range []*api.ISNSControl{q.Allow, q.Deny} {
+		if x == nil {
+			continue
+		}
+		if err := tidy(x); err != nil {
+			return nil, err
+		}
+		c.Control = slices.DeleteFunc(c.Control, func(y api.ISNSControl) bool { return y == *x })
+	}
+	if q.Deny != nil {
+		did = q.Deny.Name + " is no control node"
+	}
+	if q.Allow != nil {
+		c.Control = append(c.Control, *q.Allow)
+		did = q.Allow.Name + " from " + q.Allow.From + " is a control node"
+	}
+	b, err := json.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	res, err := s.Apply(r.Context(), settings.Set{Key: keyConfig, Value: string(b), Version: version})
+	if err == nil {
+		err = res.Err
+	}
+	if err == nil && q.Enabled != nil {
+		s.settle(r.Context(), c.On)
+	}
+	return httpapi.Done(res, err, did)
+}
+
+// settle waits up to two seconds for the ports to reach the desired state, so that the change is in
+// effect when the caller gets the response.
+func (s *server) settle(ctx context.Context, on bool) {
+	for end := s.Clock.Now() + env.Boot(2*time.Second); s.Clock.Now() < end; {
+		if !slices.ContainsFunc(servers(s.Picture(ctx), true), func(x api.ISNSServer) bool {
+			return x.State != "failed" && (x.State == "open") != on
+		}) || s.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// tidy validates and normalizes a control node. It converts a single address to a network prefix.
+func tidy(x *api.ISNSControl) error {
+	const next = "clusteradm isns control --help"
+	if err := iscsi.CheckName(x.Name); err != nil {
+		return api.Errorf(api.CodeUsage, next, "control node: %v", err)
+	}
+	x.Name = iscsi.NormalizeName(x.Name)
+	if a, err := netip.ParseAddr(x.From); err == nil {
+		x.From = netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen()).String()
+		return nil
+	}
+	p, err := netip.ParsePrefix(x.From)
+	if err != nil {
+		return api.Errorf(api.CodeUsage, next, "control node %s: %q is neither an address nor a network: anybody can claim a name, so it counts only from there", x.Name, x.From)
+	}
+	x.From = p.Masked().String()
+	return nil
+}
+
+// registered returns the registered clients, sorted by identifier.
+func (s *server) registered() []api.ISNSClient {
+	db := s.picture()
+	out := []api.ISNSClient{}
+	for _, id := range slices.Sorted(maps.Keys(db.Entities)) {
+		e := db.Entities[id]
+		if e.Own() {
+			continue
+		}
+		c := api.ISNSClient{ID: e.ID(), From: e.From.String(), Nodes: []string{}, Types: []string{}, Portals: []string{}}
+		for _, n := range e.Nodes {
+			if n.Gone {
+				continue
+			}
+			var kinds []string
+			for bit, name := range map[uint32]string{wire.TypeTarget: "target", wire.TypeInitiator: "initiator", wire.TypeControl: "control"} {
+				if n.Object.Get(wire.NodeType).Num()&bit != 0 {
+					kinds = append(kinds, name)
+				}
+			}
+			slices.Sort(kinds)
+			c.Nodes, c.Types = append(c.Nodes, n.Object.Get(wire.NodeName).Str()), append(c.Types, strings.Join(kinds, "+"))
+		}
+		for _, p := range e.Portals {
+			if !p.Gone {
+				c.Portals = append(c.Portals, net.JoinHostPort(p.Object.Get(wire.PortalIP).Addr().String(), strconv.Itoa(int(p.Object.Get(wire.PortalPort).Num()&0xffff))))
+			}
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+// admin executes an operator's request as a message from a control node.
+func (s *server) admin(ctx context.Context, f wire.Function, attrs ...wire.Attr) error {
+	m := &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, "operator")}, attrs...)}
+	a, _, err := s.change(ctx, isns.Call{Message: m, Admin: true, Now: s.Clock.Wall()})
+	if err == nil && a.Status != wire.OK {
+		err = a.Status
+	}
+	return err
+}
+
+func (s *server) done(text string) (any, error) {
+	return api.Done{APIVersion: api.Version, Index: s.Cluster().Index(), Message: text}, nil
+}
+
+func (s *server) clientRemove(r *http.Request) (any, error) {
+	id := r.PathValue("id")
+	e := findClient(s.picture(), id)
+	if e == nil {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "no client %s has registered at the name service", id)
+	}
+	if err := s.admin(r.Context(), wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, e.ID())); err != nil {
+		return nil, err
+	}
+	return s.done("client " + id + " is out of the name service until it registers again")
+}
+
+func (s *server) domains() []api.ISNSDomain {
+	db := s.picture()
+	out := []api.ISNSDomain{}
+	for _, d := range db.Domains {
+		x := api.ISNSDomain{Name: d.Name, Members: []string{}}
+		for _, m := range d.Members {
+			if m.Node != "" {
+				x.Members = append(x.Members, m.Node)
+			} else {
+				x.Members = append(x.Members, netip.AddrPortFrom(m.IP, uint16(m.Port)).String())
+			}
+		}
+		slices.Sort(x.Members)
+		out = append(out, x)
+	}
+	slices.SortFunc(out, func(a, b api.ISNSDomain) int { return strings.Compare(a.Name, b.Name) })
+	return out
+}
+
+// domain returns the message key for the named domain, and whether the domain exists.
+func (s *server) domain(name string) (key []wire.Attr, there bool) {
+	for _, d := range s.picture().Domains {
+		if strings.EqualFold(d.Name, name) {
+			return []wire.Attr{wire.Num(wire.DomainID, d.ID), wire.Ask(wire.Delimiter)}, true
+		}
+	}
+	return []wire.Attr{wire.Ask(wire.Delimiter)}, false
+}
+
+// memberAttrs converts the names of domain members to attributes. It also accepts the short name of
+// one of the cluster's targets.
+func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
+	for _, n := range names {
+		if iscsi.CheckName(n) != nil {
+			var hits []string
+			for _, t := range s.own().Nodes {
+				iqn := t.Object.Get(wire.NodeName).Str()
+				if strings.HasSuffix(iqn, ":"+n) || strings.HasSuffix(iqn, "."+n) {
+					hits = append(hits, iqn)
+				}
+			}
+			if len(hits) != 1 {
+				return nil, api.Errorf(api.CodeUsage, "clusteradm target list", "member %q: neither an iSCSI name nor the end of that of one target", n)
+			}
+			n = hits[0]
+		}
+		out = append(out, wire.Str(wire.MemberName, n))
+	}
+	return out, nil
+}
+
+// own returns the cluster's own iSNS entity.
+func (s *server) own() *isns.Entity {
+	for _, e := range s.picture().Entities {
+		if e.Own() {
+			return e
+		}
+	}
+	return &isns.Entity{} // not reached, because picture always adds the entity
+}
+
+func (s *server) domainSet(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ISNSDomainSet](r)
+	if err != nil {
+		return nil, err
+	}
+	name := wire.Str(wire.DomainName, q.Name)
+	if q.Name == "" || name.Check() != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "domain %q: a name of 1 to 255 bytes without control characters is needed", q.Name)
+	}
+	add, err := s.memberAttrs(q.Add)
+	if err != nil {
+		return nil, err
+	}
+	remove, err := s.memberAttrs(q.Remove)
+	if err != nil {
+		return nil, err
+	}
+
+	key, there := s.domain(q.Name)
+	if !there && len(q.Remove) > 0 {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "there is no domain %s", q.Name)
+	}
+	if !there || len(add) > 0 {
+		err = s.admin(r.Context(), wire.DDReg, append(append(key, name), add...)...)
+	}
+	if err == nil && len(remove) > 0 {
+		err = s.admin(r.Context(), wire.DDDereg, append(key, remove...)...)
+	}
+	if errors.Is(err, wire.Busy) || errors.Is(err, wire.InvalidRegistration) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
+			"domain %s: the limit of domains, of members in a domain or of their total size (%d MiB) is reached",
+			q.Name, quota.DomainBytes>>20)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range s.domains() {
+		if strings.EqualFold(d.Name, q.Name) {
+			return d, nil
+		}
+	}
+	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list", "domain %s was taken away again", q.Name)
+}
+
+func (s *server) domainRemove(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	key, there := s.domain(name)
+	if !there {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "there is no domain %s", name)
+	}
+	if err := s.admin(r.Context(), wire.DDDereg, key...); err != nil {
+		return nil, err
+	}
+	return s.done("domain " + name + " is deleted; its members are as any others")
+}

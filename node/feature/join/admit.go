@@ -1,0 +1,269 @@
+package join
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// admission is a node's request to be admitted as a member, for the first time or after an
+// eviction.
+type admission struct {
+	Node   string `json:"node"`
+	BootID string `json:"boot_id"`
+	Format uint32 `json:"format"`
+	// Incarnation is the node incarnation that makes the request and to which Proof applies.
+	Incarnation uint64            `json:"incarnation"`
+	Proof       kernelstate.Proof `json:"proof"`
+	// ProofError explains why there is no proof.
+	ProofError string `json:"proof_error,omitempty"`
+
+	epoch  uint64       // cluster epoch of the proof; see proofEpoch
+	caller pki.Identity // from the certificate; zero for the leader's own request
+}
+
+// clean returns a description of what the request proves about the kernel of rec, or "" if it
+// proves nothing. A delayed request proves nothing about a later incarnation, in which the host may
+// have written again. A proof for a higher incarnation than that of rec comes from a history that a
+// rollback discarded.
+func (q *admission) clean(rec *members.Record) string {
+	if q.ProofError == "" && q.Incarnation < rec.Incarnation {
+		q.ProofError = fmt.Sprintf("the proof is of incarnation %d, evicted is %d", q.Incarnation, rec.Incarnation)
+	}
+	if q.ProofError == "" {
+		q.ProofError = predates(q.epoch, rec)
+	}
+	if q.ProofError != "" {
+		return ""
+	}
+	return q.Proof.Clean()
+}
+
+type admitted struct {
+	Incarnation uint64 `json:"incarnation"`
+	Index       uint64 `json:"index"`
+}
+
+// plannedCheck is the entry of Proof.Checked that stands for "no unplanned stop". It lets the fence
+// history distinguish a node that was stopped cleanly from one that flaps.
+const plannedCheck = "unplanned stop"
+
+// asked decodes an admission request and checks that the caller makes it for itself.
+func asked(r *http.Request) (q admission, err error) {
+	if q, err = httpapi.Decode[admission](r); err == nil {
+		err = httpapi.AsItself(r, q.Node)
+	}
+	q.epoch, q.caller = proofEpoch(r), httpapi.CallerOf(r).ID
+	return q, err
+}
+
+// Admit handles an admission request on the leader. If the node has rebooted or has proved that its
+// kernel is clean, that confirms its own fence, because the evicted incarnation is gone.
+func (jo *Joins) Admit(r *http.Request) (any, error) {
+	q, err := asked(r)
+	if err != nil {
+		return nil, err
+	}
+	return jo.admitNode(r.Context(), q)
+}
+
+// admitNode admits a node. The leader is admitted in the same way, because after a power failure of
+// all nodes a leader is elected before any node has been readmitted.
+func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
+	jo.Admitting.Lock() // the steps of two requests from one node must not interleave
+	defer jo.Admitting.Unlock()
+	rec, known := jo.Record(q.Node)
+	if !known {
+		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT", "%s is no member: it was removed, or never joined", q.Node)
+	}
+	if jo.Standing.Rival(q.Node) {
+		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is being recorded", q.Node)
+	}
+	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {
+		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // the node only needs its incarnation
+	}
+	why := q.clean(&rec)
+	if rec.BootID != q.BootID {
+		why = fencing.GoneText(rec.BootID, q.BootID)
+	}
+
+	//  1. Check that the request does not come from a clone of the admitted machine.
+	if err := jo.refuseDouble(ctx, &rec, &q); err != nil {
+		return admitted{}, err
+	}
+
+	//  2. Record the fence evidence before any delay, because other nodes are waiting for the
+	//     fence.
+	if rec.Active() {
+		reason := "its kernel was booted anew: boot id " + q.BootID
+		if rec.BootID == q.BootID {
+			reason = "it was evicted and admitted again in a history that a rollback discarded"
+		}
+		if _, err := jo.Lead.Evict(ctx, localnode.MemberOf(&rec), reason); err != nil {
+			return admitted{}, err
+		}
+		if rec, known = jo.Record(q.Node); !known {
+			return admitted{}, api.Errorf(api.CodeNotFound, "", "%s was removed meanwhile", q.Node)
+		}
+	}
+	if err := jo.closeByReturn(ctx, &rec, &q, why); err != nil {
+		return admitted{}, err
+	}
+	if rec.Status == members.Fenced && why == "" && !mutation.Off(mutation.AdmitByKernel) {
+		return admitted{}, jo.refuseUnclean(&q)
+	}
+
+	//  3. A node that may return still has to wait if it flaps or is being held out.
+	if err := jo.refuseFlapping(&rec, why); err != nil {
+		return admitted{}, err
+	}
+	if err := jo.Fences.RefuseHeld(q.Node); err != nil {
+		return admitted{}, err
+	}
+
+	admit := members.Admit{Now: jo.Clock.Wall(), Node: q.Node, From: rec.Incarnation, BootID: q.BootID, Format: q.Format, Clean: why}
+	err := jo.reconcile(ctx, &rec, &q, &admit)
+	if err != nil {
+		return admitted{}, err
+	}
+	if admit.Secret, err = jo.Accounts.NextSecret(ctx, q.Node, admit.Next()); err != nil {
+		return admitted{}, err
+	}
+	res, err := jo.Apply(ctx, admit)
+	nr, err := httpapi.Value[members.Record](res, err)
+	if err != nil {
+		return admitted{}, err
+	}
+	jo.adm.forgetClones(q.Node)
+	jo.Log.Info("admitted", zap.String("peer", q.Node), zap.Uint64("incarnation", nr.Incarnation))
+	jo.Event("node.admitted", fmt.Sprintf("node %s is a member in incarnation %d", q.Node, nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
+	return admitted{nr.Incarnation, res.Index}, nil
+}
+
+// refuseDouble refuses a kernel other than the admitted one while the admitted one may still be
+// running. It also refuses a kernel that was already counted as gone. In both cases there are two
+// machines, and one is a clone of the other (SAFETY §3).
+func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admission) error {
+	var history []fencing.Record
+	jo.Cluster().Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
+	if fencing.CountedGone(history, q.Node, q.BootID) && !mutation.Off(mutation.GoneStaysGone) {
+		return api.Errorf(api.CodeRefused, "reboot it, and see that no copy of its disk runs elsewhere",
+			"the kernel of %s (boot id %s) counted as gone when another one came in its name: what it holds is old", q.Node, q.BootID)
+	}
+	if rec.BootID == q.BootID {
+		return nil
+	}
+	t := jo.Config.Times()
+	newcomer := jo.adm.spoke(q.Node, q.BootID, "", jo.Clock.Now())
+	admitted, isCopy := jo.adm.besides(q.Node, rec.BootID, q.BootID, t.TTL/2) // the leader may read requests late
+	at := cmp.Or(admitted.api, rec.Addresses.API)
+	if mutation.Off(mutation.RebootProvesLate) {
+		return nil
+	}
+	if jo.Table.Ended(localnode.MemberOf(rec), admitted.last) {
+		return jo.refuseCopy(rec, q.BootID, newcomer, isCopy, at)
+	}
+	if isCopy {
+		jo.noteCopy(ctx, rec, q.BootID)
+	}
+	if admitted.last <= newcomer.first.Add(t.Renew) {
+		return api.Errorf(api.CodeTimeout, "", "%s was a member until a moment ago: its lease has to end first", q.Node)
+	}
+	return api.Errorf(api.CodeExists, switchCopyOff,
+		"another machine runs as %s at %s and renews its lease: this one has a copy of its data", q.Node, at)
+}
+
+// closeByReturn completes the fence of an evicted node that has returned, if the node has rebooted
+// or proved that it is clean.
+func (jo *Joins) closeByReturn(ctx context.Context, rec *members.Record, q *admission, why string) error {
+	if rec.Status != members.Evicted || mutation.Off(mutation.AdmitNeedsFenced) {
+		return nil
+	}
+	ev := fencing.Evidence{Method: fencing.Rejoin, BootID: q.BootID, Output: why}
+	if rec.BootID == q.BootID {
+		if why == "" {
+			return jo.refuseUnclean(q)
+		}
+		ev.Method = fencing.Clean
+	}
+	return jo.Lead.Fenced(ctx, q.Node, ev)
+}
+
+// refuseFlapping returns an error while a node is held out for flapping (SAFETY §3).
+func (jo *Joins) refuseFlapping(rec *members.Record, why string) error {
+	var left time.Duration
+	if !planned(why) {
+		left = jo.heldOut(rec.Name)
+	}
+	if left == 0 {
+		jo.adm.holdUntil(rec.Name, 0)
+		return nil
+	}
+	jo.adm.holdUntil(rec.Name, jo.Clock.Now().Add(left))
+	return api.Errorf(api.CodeRefused, "clusteradm fence history",
+		"%s was evicted too often and is held out for %v more: a node that flaps costs everybody a recovery each time", rec.Name, left.Round(time.Second))
+}
+
+// heldOut returns how long a flapping node still has to wait.
+func (jo *Joins) heldOut(node string) time.Duration {
+	var h []fencing.Record
+	jo.Cluster().Read(func(v machines.View) { h, _ = v.Fencing.History(0, 0) })
+	return holdOut(h, node, jo.Clock.Wall(), jo.Config.Fence.HoldOut.D())
+}
+
+// A node that is evicted up to flapFree times within flapWindow is readmitted immediately. After
+// the next eviction it waits for fence.hold_out, and the wait doubles with each further eviction.
+const (
+	flapFree   = 2
+	flapWindow = 10 * time.Minute
+	flapMax    = 10 * time.Minute
+)
+
+// planned reports whether the reason for an admission shows a planned absence: the node was
+// rebooted, or clusterd was stopped.
+func planned(why string) bool {
+	return fencing.BootedAnew(why) || strings.Contains(why, plannedCheck)
+}
+
+// holdOut computes the remaining wait of a node from the fence history. The argument first is the
+// shortest wait, and 0 disables waiting. holdOut is a pure function. Wall-clock time decides only
+// when a node is admitted, never whether a node is dead.
+func holdOut(history []fencing.Record, node string, now time.Time, first time.Duration) time.Duration {
+	var flaps, away []time.Time // away has the evictions since the last admission
+	for _, r := range history {
+		switch {
+		case r.Node != node || now.Sub(r.At) >= flapWindow:
+		case r.Event == fencing.EventEvicted:
+			away = append(away, r.At)
+		case r.Event == fencing.EventAdmit:
+			if !planned(r.Text) {
+				flaps = append(flaps, away...)
+			}
+			away = nil
+		}
+	}
+	flaps = append(flaps, away...)
+	if len(flaps) <= flapFree || first == 0 {
+		return 0
+	}
+	wait := first
+	for range len(flaps) - flapFree - 1 {
+		wait = min(2*wait, flapMax)
+	}
+	return max(0, flaps[len(flaps)-1].Add(wait).Sub(now))
+}

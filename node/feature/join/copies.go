@@ -1,0 +1,134 @@
+package join
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// In this file a "copy" is a second machine that was started from a copy of a member's disk. It can
+// be detected only while both machines send requests. Once the member is silent, no leader may
+// mistake the copy, or a later boot of the copy's machine, for a reboot of the member. The cluster
+// state therefore has a setting for each member that has a copy, for as long as the copy exists.
+
+// keyCopy is the prefix of the setting's key. The node name follows it.
+const keyCopy = "node.copy."
+
+// copyOf is the value of the setting: the member's incarnation in which the copy was seen, and the
+// copy's boot ID.
+type copyOf struct {
+	incarnation uint64
+	boot        string
+}
+
+func (c copyOf) String() string { return fmt.Sprintf("%d %s", c.incarnation, c.boot) }
+
+func (jo *Joins) copySetting(node string) (x settings.Value) {
+	jo.Cluster().Read(func(v machines.View) { x, _ = v.Settings.Get(keyCopy + node) })
+	return x
+}
+
+// knownCopy returns the boot ID of the copy that ran concurrently with a member, or "" if there was
+// none.
+func (jo *Joins) knownCopy(rec *members.Record) string {
+	var c copyOf
+	_, err := fmt.Sscan(jo.copySetting(rec.Name).Value, &c.incarnation, &c.boot)
+	if err != nil || c.incarnation != rec.Incarnation {
+		return ""
+	}
+	return c.boot
+}
+
+// noteCopy records in the cluster state that the kernel boot runs concurrently with a member. A
+// failure is retried with the copy's next request. The copy is refused in any case while the member
+// keeps renewing its lease.
+func (jo *Joins) noteCopy(ctx context.Context, rec *members.Record, boot string) {
+	if !rec.Active() || jo.knownCopy(rec) == boot {
+		return
+	}
+	c := copyOf{rec.Incarnation, boot}
+	_, err := jo.Apply(ctx, settings.Set{Key: keyCopy + rec.Name, Value: c.String(), Version: jo.copySetting(rec.Name).Version})
+	if err != nil {
+		jo.Log.Warn("cannot record that a node has a copy", zap.String("peer", rec.Name), zap.Error(err))
+	}
+}
+
+// refuseCopy is called when the admitted kernel of rec is silent and another kernel requests
+// admission under its name. It returns an error if that kernel may be running on the machine of a
+// copy (SAFETY §3.16). The argument newcomer describes the requests received from that kernel.
+func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, isCopy bool, at string) error {
+	known := jo.knownCopy(rec)
+	if !rec.Active() && rec.Status != members.Evicted || known == "" && !isCopy {
+		return nil
+	}
+	next := "switch off the machine that is silent, then clusteradm fence_manual " + rec.Name
+	if isCopy || known == boot {
+		return api.Errorf(api.CodeExists, next,
+			"two machines ran as %s, and the one that was a member, at %s, is silent now: this one is a copy of it, "+
+				"and proves nothing of what that one still writes",
+			rec.Name, at)
+	}
+
+	ttl := jo.Config.Times().TTL
+	switch now := jo.Clock.Now(); {
+	case jo.adm.last(rec.Name, known) > newcomer.first.Add(ttl/2): // the leader may read requests late
+		return nil // the copy is still running, so the original machine has rebooted
+	case now.Sub(newcomer.first) < 2*ttl:
+		return api.Errorf(api.CodeTimeout, "", "%s has a copy, which may have been booted: it is waited for", rec.Name)
+	}
+	return api.Errorf(api.CodeExists, next,
+		"two machines ran as %s, the member at %s and a copy of it, and both fell silent: nobody knows which of them "+
+			"was booted, and the other one may still write",
+		rec.Name, at)
+}
+
+// last returns when the kernel boot last sent a request under the name of node, or 0 if it has not
+// done so recently.
+func (a *admissions) last(node, boot string) env.Boot {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.voices[node][boot].last
+}
+
+// ForgetCopies is the leader task that deletes the records of copies that were switched off while
+// their member kept running, and the records of nodes that have a new incarnation.
+func (jo *Joins) ForgetCopies(ctx context.Context) {
+	over := map[string]uint64{} // versions by key
+	jo.Cluster().Read(func(v machines.View) {
+		s := v.Settings.State()
+		for _, key := range s.Keys() {
+			node, ok := strings.CutPrefix(key, keyCopy)
+			if !ok {
+				continue
+			}
+			var c copyOf
+			_, err := fmt.Sscan(s.Values[key].Value, &c.incarnation, &c.boot)
+			rec, known := v.Members.Get(node)
+			if err != nil || !known || rec.Incarnation != c.incarnation || jo.outlived(localnode.MemberOf(&rec), c.boot) {
+				over[key] = s.Values[key].Version
+			}
+		}
+	})
+	for key, version := range over {
+		if _, err := jo.Apply(ctx, settings.Delete{Key: key, Version: version}); err != nil && ctx.Err() == nil {
+			jo.Log.Warn("cannot forget the copy of a node", zap.String("setting", key), zap.Error(err))
+		}
+	}
+}
+
+// outlived reports whether a member is renewing its lease while its copy has been silent for longer
+// than voiceKept.
+func (jo *Joins) outlived(rec detect.Member, boot string) bool {
+	left, renewed := jo.Table.Left(rec)
+	return renewed && left > 0 && jo.Table.Led() > voiceKept && jo.Clock.Now().Sub(jo.adm.last(rec.Node, boot)) > voiceKept
+}

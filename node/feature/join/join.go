@@ -1,0 +1,174 @@
+package join
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// Request is the join request that a new node sends to the API of any member. The node has no
+// certificate yet, so the token authenticates it.
+type Request struct {
+	Request string `json:"request"`
+	Token   string `json:"token"` // the token's ID
+	// Proof is the SHA-256 hash of the token's secret. Any holder of the hash can join, so it is
+	// sent only to a server that has the key of the CA named in the token.
+	Proof string          `json:"proof"`
+	CSR   string          `json:"csr"`
+	Node  members.NewNode `json:"node"`
+	// Clean is required only from a machine that was evicted and then removed.
+	Clean kernelstate.Proof `json:"clean"`
+}
+
+// Reply contains what the new node needs to become a member. It is sent over TLS to the client that
+// proved possession of the token.
+type Reply struct {
+	Cluster     string           `json:"cluster"`
+	UUID        string           `json:"uuid"`
+	Incarnation uint64           `json:"incarnation"`
+	Cert        string           `json:"cert"`
+	CA          string           `json:"ca"`
+	CAKey       string           `json:"ca_key,omitempty"` // only for nodes that may become leader
+	GossipKey   []byte           `json:"gossip_key"`
+	Peers       []localnode.Peer `json:"peers"`
+	Life        uint64           `json:"life,omitempty"` // incarnation of the cluster
+	// ClusterKey is empty if the cluster was created before accounts existed and still has none.
+	ClusterKey seal.Key `json:"cluster_key,omitempty"`
+}
+
+// Retryable reports whether a request that failed with err may succeed if it is retried shortly.
+func Retryable(err error) bool {
+	c := api.AsError(err).Code
+	return c == api.CodeNoQuorum || c == api.CodeTimeout
+}
+
+// greet passes a join request on to h. A client with a valid token is exempted from the limits for
+// unauthenticated clients, so that a flood of connections cannot displace it.
+func (jo *Joins) greet(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxAnonymousBody))
+		if err != nil {
+			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "read the request: %v", err))
+			return
+		}
+		var q Request
+		if json.Unmarshal(body, &q) == nil {
+			if _, err := jo.judgeJoin(&q); err == nil {
+				jo.Guard().Welcome(r)
+			}
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		h.ServeHTTP(w, r)
+	})
+}
+
+// judgeJoin builds the command that adds a new node and validates it against the local state. The
+// caller has no certificate, so nothing is written and nothing waits for the caller before this
+// check.
+func (jo *Joins) judgeJoin(q *Request) (members.AddNode, error) {
+	add := members.AddNode{Request: members.RequestOf(q.Request, q.Proof), Now: jo.Clock.Wall(), Token: q.Token,
+		Node: q.Node, Clean: q.Clean.Clean()}
+	var err error
+	jo.Cluster().Read(func(v machines.View) {
+		add.Proof = members.StoredProof(v.Settings.Format(), q.Proof)
+		err = v.Members.Judge(&add)
+	})
+	return add, err
+}
+
+// clusterJoin handles the join request of a new node on the leader.
+func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[Request](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	if err := jo.Raft.Settle(ctx); err != nil {
+		return nil, localnode.NoLeader(err)
+	}
+	add, err := jo.judgeJoin(&q)
+	if err != nil {
+		jo.Guard().Log.Warn("refused a join", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
+		return nil, err
+	}
+	ca, err := jo.Keys.Authority()
+	if err != nil {
+		return nil, err
+	}
+	key, err := pki.KeyOfCSR([]byte(q.CSR))
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	if jo.Keys.KeysInLog() {
+		add.Key = key
+	}
+
+	jo.Admitting.Lock()
+	defer jo.Admitting.Unlock()
+	if _, err := jo.forgetRemoved(ctx, add.Node.Name); err != nil {
+		return nil, err
+	}
+	res, err := jo.Apply(ctx, add)
+	rec, err := httpapi.Value[members.Record](res, err)
+	if err != nil {
+		return nil, err
+	}
+	who := pki.Identity{Cluster: jo.ID.Get().UUID, Role: pki.Node, Name: rec.Name}
+	// The node is now in the Raft log, so a certificate without a number is from an earlier join.
+	if jo.Keys.KeysInLog() {
+		who.Number = rec.Index
+	}
+	cert, err := ca.SignCSR([]byte(q.CSR), who, jo.Clock.Wall())
+	if err != nil {
+		return nil, err
+	}
+	// The node joins Raft as a non-voter. It becomes a voter once it has caught up.
+	if _, ok := jo.Raft.Configuration().Find(rec.Name); !ok {
+		if err := jo.Raft.AddNonvoter(ctx, rec.Name, rec.Addresses.Raft); err != nil {
+			return nil, err
+		}
+	}
+	if rec.Status == members.Joining {
+		secret, err := jo.Accounts.NextSecret(ctx, rec.Name, rec.Incarnation+1)
+		if err != nil {
+			return nil, err
+		}
+		res, err := jo.Apply(ctx, members.Admit{Now: jo.Clock.Wall(), Node: rec.Name, From: rec.Incarnation, BootID: q.Node.BootID, Format: q.Node.Format, Secret: secret})
+		if rec, err = httpapi.Value[members.Record](res, err); err != nil {
+			return nil, err
+		}
+		jo.Event("node.joined", "node "+rec.Name+" joined", map[string]any{"node": rec.Name})
+		jo.Log.Info("node joined", zap.String("peer", rec.Name), zap.Int("index", rec.Index))
+	}
+	caPEM, caKey, err := ca.Encode()
+	if err != nil {
+		return nil, err
+	}
+	id := jo.ID.Get()
+	rep := Reply{Cluster: id.Cluster, UUID: id.UUID, Incarnation: rec.Incarnation, Cert: string(cert), CA: string(caPEM), GossipKey: id.GossipKey, ClusterKey: id.ClusterKey,
+		Life: jo.Life()}
+	if keyring.Signs(rec.Roles) {
+		rep.CAKey = string(caKey)
+	}
+	jo.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Name != rec.Name {
+				rep.Peers = append(rep.Peers, localnode.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	return rep, nil
+}

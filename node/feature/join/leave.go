@@ -1,0 +1,249 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+)
+
+// leaveRequest is the request that a leaving node sends to the leader.
+type leaveRequest struct {
+	Node  string `json:"node"`
+	Force bool   `json:"force"`
+}
+
+// leave removes this node from its cluster.
+func (jo *Joins) leave(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.Leave](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
+	defer cancel()
+	node := jo.Self().Node
+	if err := jo.known(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
+		jo.Gone("this node was left out of the last change of the cluster's keys")
+		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster, which has other keys by now"}, nil
+	} else if err != nil && q.Force && jo.Excluded() != "" {
+		jo.Gone("this node is not a member in the history with which the cluster continues")
+		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster; the files of its volumes stay"}, nil
+	} else if err != nil {
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+			"%s reaches no leader of its cluster, and only a leader can let it go: %v", node, err)
+	}
+
+	var others int
+	jo.Cluster().Read(func(v machines.View) {
+		err = leaveBar(v.Members.State(), v.Storage.State(), node, q.Force)
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Name != node {
+				others++
+			}
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	if others == 0 && !q.Force {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force", "%s is the last member: leaving ends the cluster", node)
+	}
+	if others == 0 {
+		jo.Gone("the last member has left: the cluster is ended")
+		return api.Done{APIVersion: api.Version, Message: "the cluster is ended; its state lies aside in the data folder"}, nil
+	}
+	jo.Admin.Drain(ctx)
+	jo.tidyLocks(ctx)
+	// Another node must process the leave as leader, so transfer leadership first.
+	if _, us := jo.Leader(); us {
+		if err := jo.Raft.LeadershipTransfer(ctx, jo.Successor()); err != nil {
+			return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "hand over leadership before leaving: %v", err)
+		}
+	}
+	for {
+		p, us := jo.Leader()
+		if p.API != "" && !us {
+			d, err := api.Post[api.Done](ctx, jo.Client(p), PathLeaving, leaveRequest{node, q.Force})
+			if err == nil {
+				jo.Gone("this node has left the cluster")
+				return d, nil
+			}
+			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
+				return nil, err
+			}
+		}
+		if jo.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "no leader took the leave in time")
+		}
+	}
+}
+
+// tidyLocks makes the lock manager release the lockspaces that no application uses. A lockspace
+// that is still in use prevents the leave.
+func (jo *Joins) tidyLocks(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	c, err := dlm.TryOpen(ctx, filepath.Join(jo.Config.RunDir, dlm.SocketName))
+	if err == nil {
+		err = errors.Join(c.Tidy(ctx), c.Close())
+	}
+	if err != nil {
+		jo.Log.Info("unused lockspaces were not given back", zap.Error(err))
+	}
+}
+
+// known waits until the local state is current, long enough to outlast an election. A node that has
+// just started may have no state yet, and would conclude that it is the last member.
+func (jo *Joins) known(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*jo.Config.Times().TTL)
+	defer cancel()
+	for {
+		err := jo.Current(ctx)
+		if err == nil || jo.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+// leaveBar returns an error if a node cannot leave yet. The error's hint is the command that
+// resolves the problem.
+func leaveBar(ms *members.State, st *storage.State, node string, force bool) error {
+	// only has the volumes whose sole in-sync replica is on node, and shared has the other volumes
+	// with a replica there.
+	var only, shared []*storage.Volume
+	for _, v := range st.ListVolumes() {
+		switch c := &v.Config; {
+		case !slices.Contains(c.Members(), node):
+		case len(c.ISR) == 1 && c.InSync(node):
+			only = append(only, &v)
+		default:
+			shared = append(shared, &v)
+		}
+	}
+	names := func(vs []*storage.Volume) string {
+		var out []string
+		for _, v := range vs {
+			out = append(out, v.Name)
+		}
+		return strings.Join(out, ", ")
+	}
+	spare := func(v *storage.Volume) bool { // whether another node can take the replica
+		return slices.ContainsFunc(ms.List(), func(r members.Record) bool {
+			return r.Active() && r.Roles.Storage && !slices.Contains(v.Config.Members(), r.Name)
+		})
+	}
+
+	if len(only) > 0 && only[0].Reaches() {
+		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name, "%s serves %s", node, only[0].Name)
+	}
+	if len(only) > 0 {
+		next := "clusteradm volume replica replace " + only[0].Name + " " + node
+		switch {
+		case spare(only[0]):
+		case len(only[0].Config.Members()) > 1:
+			next = "clusteradm volume status " + only[0].Name + ", and wait until another copy is in sync"
+		default:
+			next = "clusteradm token create, and join a node that can take them"
+		}
+		return api.Errorf(api.CodeRefused, next, "%s has the only good copy of %s: leaving would lose the data", node, names(only))
+	}
+	if !force {
+		if err := keyring.Bar(ms, node); err != nil {
+			return err
+		}
+	}
+	if len(shared) > 0 && !force {
+		next := "clusteradm volume replica replace " + shared[0].Name + " " + node
+		if !spare(shared[0]) {
+			next = "clusteradm volume replica remove " + shared[0].Name + " " + node
+		}
+		return api.Errorf(api.CodeRefused, next,
+			"%s has copies of %s, which are less redundant without them: move or remove them, or leave with --force", node, names(shared))
+	}
+	return nil
+}
+
+// Successor returns another voter that holds a lease and can take over leadership, or "" to let
+// Raft choose.
+func (jo *Joins) Successor() string {
+	l := jo.Table.Leases()
+	for _, v := range jo.Raft.Configuration().Voters() {
+		if v != jo.Self().Node && l[v].Left > 0 && jo.Raft.Answers(v) {
+			return v
+		}
+	}
+	return ""
+}
+
+// Leaving handles a leave on the leader. It marks the node as left, removes it from the Raft
+// configuration and deletes its record.
+func (jo *Joins) Leaving(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[leaveRequest](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := httpapi.AsItself(r, q.Node); err != nil {
+		return nil, err
+	}
+	// As soon as the node has left, its lease is refused and it requests admission. That request
+	// must wait until the leave is complete, or the node would be readmitted.
+	jo.Admitting.Lock()
+	defer jo.Admitting.Unlock()
+	ctx := r.Context()
+	rec, known := jo.Record(q.Node)
+	if !known {
+		return nil, api.Errorf(api.CodeNotFound, "", "%s is no member", q.Node)
+	}
+	if q.Force {
+		if err := jo.Admin.RemoveCopies(ctx, q.Node); err != nil {
+			return nil, err
+		}
+	}
+	for _, fin := range []bool{false, true} {
+		if _, err := jo.Apply(ctx, members.Leave{Node: q.Node, Incarnation: rec.Incarnation, Done: fin}); err != nil {
+			return nil, err
+		}
+	}
+	if _, ok := jo.Raft.Configuration().Find(q.Node); ok {
+		if err := jo.Votes.Change(ctx, raftlog.Change{Op: raftlog.OpRemove, ID: q.Node}); err != nil {
+			return nil, err
+		}
+	}
+	res, err := jo.Apply(ctx, members.Remove{Node: q.Node})
+	if err == nil {
+		_, err = jo.forgetRemoved(ctx, q.Node)
+	}
+	jo.Event("node.left", "node "+q.Node+" has left", map[string]any{"node": q.Node})
+	return httpapi.Done(res, err, "node "+q.Node+" has left"+jo.leftWith(q.Node))
+}
+
+// leftWith returns a message suffix that names the deleted volumes that can no longer be undeleted
+// because node has left.
+func (jo *Joins) leftWith(node string) string {
+	var names []string
+	jo.Cluster().Read(func(v machines.View) {
+		for _, d := range v.Storage.Shared().ListDeleted() {
+			if d.Kept.Left == node {
+				names = append(names, d.Name)
+			}
+		}
+	})
+	if len(names) == 0 {
+		return ""
+	}
+	return ", and with it the only good copy of what was deleted: " + strings.Join(names, ", ")
+}

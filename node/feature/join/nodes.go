@@ -1,0 +1,87 @@
+package join
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (jo *Joins) getNode(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	for _, n := range status.Nodes(jo.Picture(r.Context())) {
+		if n.Name == name {
+			return n, nil
+		}
+	}
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", name)
+}
+
+func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	if err := jo.Current(r.Context()); err != nil {
+		return nil, err
+	}
+	p := jo.Picture(r.Context())
+	if err := removalBar(&p, name); err != nil {
+		return nil, err
+	}
+	if err := jo.Fences.RefuseUncut(r.Context(), name); err != nil {
+		return nil, err
+	}
+	rec, member := jo.Record(name)
+	res, err := jo.Apply(r.Context(), members.Remove{Node: name})
+	if err != nil {
+		return nil, err
+	}
+	methods, err := jo.forgetRemoved(r.Context(), name)
+	if !member { // it left, or was removed before
+		return httpapi.Done(res, err, "node "+name+" is no member any more")
+	}
+	removed := "node " + name + " is removed. "
+	if methods {
+		removed = "node " + name + " is removed, and its fence methods are deleted. "
+	}
+	return httpapi.Done(res, err, removed+keyring.Kept(rec))
+}
+
+// forgetRemoved deletes the fence methods of a removed node, and reports whether it had any.
+// It runs again before the next machine joins under that name, because the removal may have been
+// interrupted or made by an older release.
+func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
+	var tomb members.Tombstone
+	jo.Cluster().Read(func(v machines.View) { tomb, _ = v.Members.Tombstone(node) })
+	return jo.Fences.ForgetMethods(ctx, node, tomb.Removed)
+}
+
+// removalBar returns an error if a node cannot be removed yet. The error's hint is the command that
+// resolves the problem.
+func removalBar(p *status.Picture, node string) error {
+	r := p.Members.Members[node]
+	if r == nil || r.Status == members.Evicted {
+		return nil // the state machine decides these cases
+	}
+	if r.Status == members.Member {
+		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is a member of the cluster: it leaves by a command of its own", node)
+	}
+
+	volumes := slices.DeleteFunc(p.Storage.ListVolumes(), func(v storage.Volume) bool { return !slices.Contains(v.Config.Members(), node) })
+	if len(volumes) == 0 {
+		return nil
+	}
+	var names []string
+	for i := range volumes {
+		names = append(names, volumes[i].Name)
+	}
+	action, command := status.NextWithoutNode(p, volumes, node)
+	return api.Errorf(api.CodeRefused, command, "%s still counts as having a copy of %s. If %s is gone for good, %s, and then repeat this command",
+		node, strings.Join(names, ", "), node, action)
+}

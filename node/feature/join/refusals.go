@@ -1,0 +1,88 @@
+package join
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// refusals describes the nodes that are being refused admission, for status.
+type refusals struct {
+	Refused *api.Error // why the leader refuses this node
+	HeldOut map[string]time.Duration
+	// Doubles lists, by node name, the addresses of the machines that run under the same name.
+	Doubles map[string][]string
+	Unclean map[string]unclean
+}
+
+// problems returns the status entries for a refusal of this node and for duplicate machines.
+func (p *refusals) problems(node string) (out []api.Problem) {
+	if e := p.Refused; e != nil {
+		out = append(out, api.Problem{Severity: api.HealthFaulted, What: node + " is not let into the cluster", Cause: e.Message,
+			Action: cmp.Or(e.Next, "wait: it asks again by itself")})
+	}
+	for _, n := range slices.Sorted(maps.Keys(p.Doubles)) {
+		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "more than one machine runs as node " + n,
+			Cause:  "they are at " + strings.Join(p.Doubles[n], " and ") + "; one has a copy of the other's data, and only the one that was first is let in",
+			Action: "switch the copy off, or give it an empty data_dir and a name of its own"})
+	}
+	return out
+}
+
+func (jo *Joins) refusals() refusals {
+	now, a := jo.Clock.Now(), &jo.adm
+	p := refusals{HeldOut: map[string]time.Duration{}, Doubles: map[string][]string{}, Unclean: map[string]unclean{}}
+	// LeaseLeft takes the member's lock, under which Granted takes a.mu, so it must be called first.
+	leased := jo.LeaseLeft() > 0
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.refused != nil && !leased {
+		p.Refused = api.AsError(a.refused)
+	}
+	for n, end := range a.held {
+		if left := end.Sub(now); left > 0 {
+			p.HeldOut[n] = left
+		}
+	}
+	for n, u := range a.unclean {
+		if now.Sub(u.at) < 2*jo.Config.Times().TTL { // a waiting node retries several times a second
+			p.Unclean[n] = u
+		}
+	}
+	for n, vs := range a.voices {
+		if at := doubles(vs, now, jo.Config.Times()); len(at) > 1 {
+			p.Doubles[n] = at
+		}
+	}
+	return p
+}
+
+// heldOut returns the status entry for a flapping node and reports whether the node is held out.
+func (p *refusals) heldOut(node string) (api.Problem, bool) {
+	left, ok := p.HeldOut[node]
+	return api.Problem{Severity: api.HealthDegraded, What: fmt.Sprintf("node %s is held out for %v", node, left.Round(time.Second)),
+		Cause:  "it was evicted more than twice within ten minutes, and each time costs everybody a recovery",
+		Action: "find out why it comes and goes: its network, its load, its disk; a reboot ends the wait", Command: "clusteradm fence history"}, ok
+}
+
+// Status returns the nodes that are being refused admission, with their status entries.
+func (jo *Joins) Status() status.Admission {
+	p := jo.refusals()
+	out := status.Admission{Refused: p.Refused != nil, Problems: p.problems(jo.Self().Node), HeldOut: map[string]api.Problem{}, Doubles: p.Doubles}
+	if peer := jo.Excluded(); peer != "" && jo.Standing.Get().Other == nil {
+		out.Refused, out.Problems = true, append(out.Problems, notAMember(jo.Self().Node, peer))
+	}
+	for n, u := range p.Unclean {
+		out.HeldOut[n] = u.problem(n)
+	}
+	for n := range p.HeldOut {
+		out.HeldOut[n], _ = p.heldOut(n)
+	}
+	return out
+}

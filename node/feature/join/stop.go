@@ -1,0 +1,222 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// A node that is shut down cleanly releases what it held, so it does not have to be reset. After
+// its workers have exited, two steps follow:
+//
+//	1. The leader evicts the node. From then on this incarnation gets no lease, and the
+//	   targets refuse its initiator.
+//	2. The node inspects its kernel. If nothing is left there, that completes the fence, as
+//	   it would when the node returns.
+//
+// Lost or delayed messages are safe. The first step alone leaves an open fence, and the second step
+// applies only to that one eviction.
+
+// These are the paths of the two steps. They are not for users.
+const (
+	pathStopping = "/v1/cluster/stopping"
+	pathStopped  = "/v1/cluster/stopped"
+)
+
+const (
+	// stopTime is how long a stop waits for a leader that is slow to respond, unless a lease is
+	// longer. The node is fenced if it gives up.
+	stopTime = 5 * time.Second
+	// electionTime is how long a stop waits while there is no leader.
+	electionTime = time.Second
+)
+
+// startedAgain is the leader's reason for refusing the stop of a node that has a newer control process.
+const startedAgain = "was started again"
+
+// Process is the key under which a node reports which control process renews its lease.
+const Process = "process"
+
+// SaysProcess returns the value that this node reports under Process.
+func (jo *Joins) SaysProcess() any { return jo.Control }
+
+// stopping is the request of a control process that has stopped its workers and is about to exit.
+type stopping struct {
+	Node        string `json:"node"`
+	Incarnation uint64 `json:"incarnation"`
+	BootID      string `json:"boot_id"`
+	Control     uint64 `json:"control"` // incarnation of the control process
+}
+
+type stoppedIn struct {
+	Epoch uint64 `json:"epoch"` // of the eviction
+}
+
+// Stop lets the other nodes take over this node's resources immediately. The workers must have
+// exited and must not be restarted. If Stop fails, the other nodes wait for a fence, as they do for
+// any lost node.
+func (jo *Joins) Stop(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, max(stopTime, jo.Config.Times().TTL))
+	defer cancel()
+	jo.mu.Lock()
+	waits := jo.mu.asking
+	jo.mu.asking = true // never reset: this process must not request readmission
+	jo.mu.Unlock()
+	if waits {
+		return errors.New("it is no member at the moment")
+	}
+
+	evict := func() (stoppedIn, error) {
+		in, err := tellLeader[stoppedIn](ctx, jo, pathStopping, jo.stopping())
+		if err == nil {
+			jo.stopped.Store(true)
+		}
+		return in, err
+	}
+	return stopInOrder(jo.looked, evict, func(path string, q admission) (api.Done, error) { return tellLeader[api.Done](ctx, jo, path, q) })
+}
+
+// stopping returns the request of the first step.
+func (jo *Joins) stopping() stopping {
+	id := jo.ID.Get()
+	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control}
+}
+
+// stopInOrder performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
+func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove func(path string, q admission) (api.Done, error)) error {
+	// A node that still has a mount or a session stays a member until its lease expires.
+	if q := look(); q.Proof.Clean() == "" {
+		return q.left()
+	}
+	in, err := evict()
+	if err != nil {
+		return err
+	}
+	q := look()
+	if q.Proof.Clean() == "" {
+		return q.left()
+	}
+	_, err = prove(datedPath(pathStopped, in.Epoch), q)
+	return err
+}
+
+// HasStopped reports whether Stop has ended this incarnation of the node. No lease is valid after
+// that, even one that was granted earlier.
+func (jo *Joins) HasStopped() bool { return jo.stopped.Load() }
+
+// left returns an error that lists what prevents a clean proof.
+func (q *admission) left() error {
+	return fmt.Errorf("this machine still holds: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
+}
+
+// tellLeader posts body to the current leader. It retries until the request succeeds or is refused,
+// no other node leads, or ctx is done.
+func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
+	for lastLeader := jo.Clock.Now(); ; {
+		p, us := jo.Leader()
+		switch {
+		case us:
+			return out, errors.New("there is no other node that could lead")
+		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(lastLeader) > electionTime):
+			return out, errors.New("there is no quorum")
+		case p.API != "":
+			if out, err = api.Post[T](ctx, jo.Client(p), path, body); err == nil {
+				return out, nil
+			}
+			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
+				return out, err
+			}
+			lastLeader = jo.Clock.Now()
+		}
+		if jo.Clock.Sleep(ctx, 10*time.Millisecond) != nil {
+			return out, errors.Join(err, ctx.Err())
+		}
+	}
+}
+
+// stoppingHere handles the first step on the leader.
+func (jo *Joins) stoppingHere(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[stopping](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := httpapi.AsItself(r, q.Node); err != nil {
+		return nil, err
+	}
+	return jo.evictStopped(r.Context(), q)
+}
+
+func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error) {
+	jo.Admitting.Lock()
+	defer jo.Admitting.Unlock()
+	rec, known := jo.Record(q.Node)
+	switch {
+	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
+	case rec.Status == members.Evicted || rec.Status == members.Fenced:
+		return stoppedIn{rec.EvictEpoch}, nil // a retry, or it was already evicted
+	case !rec.Active():
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
+	}
+	// A delayed request must not evict a node that has been restarted since.
+	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], Process)
+	switch {
+	case !said && rec.Lease > 0 && jo.Table.Led() >= jo.Config.Times().TTL/2:
+		// The stop was deferred under an earlier leader. A new control process would have renewed
+		// the lease here by now.
+	case !said:
+		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease here yet", q.Node)
+	case now != q.Control:
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain)
+	}
+	ev, err := httpapi.Value[members.Eviction](jo.Lead.EvictStopped(ctx, localnode.MemberOf(&rec)))
+	return stoppedIn{ev.Epoch}, err
+}
+
+// stoppedHere handles the second step on the leader.
+func (jo *Joins) stoppedHere(r *http.Request) (any, error) {
+	q, err := asked(r)
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version}, jo.fenceStopped(r.Context(), q)
+}
+
+func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
+	jo.Admitting.Lock()
+	defer jo.Admitting.Unlock()
+	rec, known := jo.Record(q.Node)
+	switch {
+	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
+		return api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
+	case rec.Status != members.Evicted && rec.Status != members.Fenced:
+		return api.Errorf(api.CodeTimeout, "", "the eviction of %s is not known here yet", q.Node)
+	}
+	why := q.clean(&rec)
+	if why == "" || q.epoch == 0 {
+		return api.Errorf(api.CodeRefused, "", "%s did not prove that nothing is left on it: %v", q.Node, q.left())
+	}
+	if rec.Status == members.Evicted { // otherwise this is a retry, or the targets fenced it first
+		ev := fencing.Evidence{Method: fencing.Clean, BootID: q.BootID, Output: fencing.StoppedText(why)}
+		if err := jo.Lead.FencedIn(ctx, q.Node, rec.EvictEpoch, ev); err != nil {
+			return err
+		}
+	}
+	if !rec.Roles.Storage {
+		return nil
+	}
+	// Record the worker as dead, so that other nodes need not wait for its volume leases to expire
+	// or for a reset.
+	_, err := jo.Fences.WorkerDead(ctx, &rec)
+	return err
+}

@@ -1,0 +1,64 @@
+package join
+
+import (
+	"crypto/rand"
+	"net/http"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+func (jo *Joins) getTokens(r *http.Request) (any, error) {
+	p := jo.Picture(r.Context())
+	out := []api.Token{}
+	for _, t := range p.Members.ListTokens() {
+		out = append(out, api.Token{ID: t.ID, Expires: t.Expires, Uses: t.Uses, Roles: api.WordsOf(t.Roles.Names()...)})
+	}
+	return api.List[api.Token]{APIVersion: api.Version, Kind: "TokenList", Stale: p.Stale, Index: p.Index, Items: out}, nil
+}
+
+func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.TokenCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.TTL == 0 {
+		q.TTL = time.Hour
+	}
+	if q.Uses == 0 {
+		q.Uses = 1
+	}
+	if q.TTL < time.Second || q.TTL > 30*24*time.Hour {
+		return nil, api.Errorf(api.CodeUsage, "", "a token may live from 1s to 720h, not %v", q.TTL)
+	}
+	if err := jo.Keys.Busy(); err != nil {
+		return nil, err
+	}
+	t, err := pki.NewToken(pki.Hash(jo.Keys.Files.CAs()[0]), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	roles := members.Roles{Storage: true, Host: true, Voter: true, Witness: true}
+	if q.Roles != "" {
+		if roles, err = members.RolesOf(q.Roles.List()); err != nil {
+			return nil, api.Errorf(api.CodeUsage, "", "%v", err)
+		}
+	}
+	now := jo.Clock.Wall()
+	c := members.TokenCreate{Now: now, ID: t.ID, SHA256: members.StoredProof(jo.Format(), t.SecretSHA256()),
+		Expires: now.Add(q.TTL), Uses: q.Uses, Roles: roles}
+	if _, err := jo.Apply(r.Context(), c); err != nil {
+		return nil, err
+	}
+	addr := jo.Advertised().API
+	return api.Token{ID: t.ID, Secret: t.Text(), Expires: c.Expires, Uses: q.Uses, Roles: api.WordsOf(roles.Names()...),
+		Join: "clusteradm join " + t.Text() + "@" + addr}, nil
+}
+
+func (jo *Joins) tokenRevoke(r *http.Request) (any, error) {
+	res, err := jo.Apply(r.Context(), members.TokenRevoke{ID: r.PathValue("id")})
+	return httpapi.Done(res, err, "")
+}

@@ -1,0 +1,155 @@
+// Package lockspaces implements the lockspace feature of the control process. It commits the
+// requests of locks workers to the Raft log, and lists lockspaces and their filesystems.
+package lockspaces
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	dlm "github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// lockspaces holds the dependencies of the handlers.
+type lockspaces struct{ feature.Needs }
+
+// New returns the lockspace feature for the control process.
+func New(n feature.Needs) feature.Part {
+	lo := &lockspaces{n}
+	return feature.Part{Routes: lo.routes, Answers: feature.All(lo.asked, kinds()...)}
+}
+
+// asked handles a request from a locks worker by committing it to the Raft log.
+func (lo *lockspaces) asked(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+	var b ipc.LockspaceRequest
+	if err := json.Unmarshal(q.Body, &b); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+	}
+	kind := dlm.Kind(strings.TrimPrefix(q.Kind, ipc.Lockspace))
+	cmd := (&dlm.Wish{Kind: kind, Space: b.Space, Seq: b.Seq, Why: b.Why}).Command(from, b.Incarnation)
+	switch {
+	case kind == dlm.Stopped:
+		// The lockspace starts again once all members have stopped, so reject the report while a
+		// former member may still use its locks.
+		if node := lo.lingers(b.Space); node != "" {
+			return 0, api.Errorf(api.CodeTimeout, "", "%s may still go on under its locks: its lease is not over, or it is to be reset", node)
+		}
+	case kind == dlm.Join:
+		var node string
+		lo.Cluster().Read(func(v machines.View) { node = lo.Lead.Writes(v, b.Space) })
+		if node != "" {
+			return 0, api.Errorf(api.CodeTimeout, "", "%s is lost and may still write to the disks of %s: reset it, and say so with clusteradm fence_manual %s",
+				node, b.Space, node)
+		}
+	case cmd != nil:
+	case q.Kind == ipc.LocksReplayed:
+		cmd = lockspace.Replayed{Member: lockspace.Member{Node: from, Incarnation: b.Incarnation, Space: b.Space}, Journal: b.Journal, Now: lo.Clock.Wall(), Done: b.Done}
+		lo.Event("gfs.replayed", fmt.Sprintf("%s has replayed journal %d of %s", from, b.Journal, b.Space), map[string]any{"node": from, "journal": b.Journal, "lockspace": b.Space, "done": b.Done})
+	case q.Kind == ipc.LocksLost:
+		return lo.evictLockless(ctx, from, b)
+	case q.Kind == ipc.LocksBeyond:
+		return lo.beyond(ctx, from, b)
+	case q.Kind == ipc.LocksFenceAck:
+		return lo.Cluster().Index(), lo.ackFence(ctx, from, b.Why)
+	default:
+		return 0, api.Errorf(api.CodeUsage, "", "unknown request %s: upgrade clusterd on the leader", q.Kind)
+	}
+	res, err := lo.Apply(ctx, cmd)
+	if err == nil {
+		err = res.Err
+	}
+	if err != nil {
+		return 0, err
+	}
+	lo.Log.Info("lockspace", zap.String("lockspace", b.Space), zap.String("peer", from), zap.String("what", q.Kind), zap.Uint64("change", b.Seq), zap.Uint64("index", res.Index))
+	return res.Index, nil
+}
+
+// lingers returns a failed node that blocks the lockspace's change, because its lease has not
+// expired or because it may still write to the disks. It returns "" if there is none.
+func (lo *lockspaces) lingers(space string) (node string) {
+	lo.Cluster().Read(func(v machines.View) {
+		if sp := v.Locks.State().Spaces[space]; sp != nil {
+			node = lo.Lead.Lingers(v, sp)
+		}
+	})
+	return node
+}
+
+// evictLockless evicts a node whose kernel has permanently stopped its lockspaces. Otherwise the
+// locks that its filesystems hold would never be granted to another node (SAFETY §5).
+func (lo *lockspaces) evictLockless(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
+	rec, known := lo.Record(node)
+	if !known || !rec.Active() || rec.Incarnation != b.Incarnation {
+		return lo.Cluster().Index(), nil
+	}
+	res, err := lo.Lead.Evict(ctx, localnode.MemberOf(&rec), b.Why)
+	return res.Index, err
+}
+
+// ackFence records the manual fence confirmation of an operator who ran dlm_tool fence_ack on the
+// node from. The fenced node is given by its name or its DLM nodeid.
+func (lo *lockspaces) ackFence(ctx context.Context, from, node string) error {
+	lo.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if strconv.Itoa(r.Index) == node {
+				node = r.Name
+			}
+		}
+	})
+	return lo.Lead.Fenced(ctx, node, fencing.Evidence{Method: fencing.Manual, Operator: "root@" + from, Reason: "dlm_tool fence_ack"})
+}
+
+// list returns the lockspaces for the API. Only the leader knows on which nodes applications may
+// still be using their locks.
+func (lo *lockspaces) list(p status.Picture) []api.Lockspace {
+	out := status.Lockspaces(p)
+	for i := range out {
+		x := &out[i]
+		if x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
+			continue
+		}
+		node := lo.lingers(x.Name)
+		if node == "" {
+			continue
+		}
+		x.Waits = []string{"the lease of " + node}
+		own, _ := lockspace.OwnName(x.Name)
+		for _, g := range p.Locks.Spaces[x.Name].Gone {
+			if g.Node == node && leader.MayWrite(p.Storage, own, &g) {
+				x.Waits, x.Next = []string{"a reset of " + node}, "clusteradm fence_manual "+node
+			}
+		}
+	}
+	return out
+}
+
+// routes registers the API handlers for lockspaces and filesystems.
+func (lo *lockspaces) routes(mux *httpapi.Router) {
+	feature.ReadList(lo.Picture, mux, api.PathLockspaces, "LockspaceList", lo.list)
+	feature.ReadList(lo.Picture, mux, api.PathFilesystems, "FilesystemList", status.Filesystems)
+}
+
+// kinds returns the request kinds of the locks worker.
+func kinds() (out []string) {
+	for _, r := range ipc.WorkerRequests {
+		if r.Worker == ipc.Locks {
+			out = append(out, r.Kind)
+		}
+	}
+	return out
+}

@@ -1,0 +1,111 @@
+package quorum
+
+import (
+	"context"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// Two histories of a cluster may disagree about which nodes are members. This file decides which
+// nodes are probed in addition to the members, and whose answers are trusted
+// (docs/design/rollback.md).
+
+// HeaderAddress carries the API address of a node that requests PathLog (cluster format 3).
+const HeaderAddress = "X-Blockhouse-Address"
+
+const (
+	// callerKept is how long this node keeps probing a node of another history after that node's
+	// last request.
+	callerKept = time.Minute
+	// maxCallers limits how many such nodes are remembered.
+	maxCallers = 64
+)
+
+// caller is a node of another history that has probed this node.
+type caller struct {
+	at   localnode.Peer
+	last env.Boot
+}
+
+// noteCaller remembers a node of another history, so that LookAround probes it in return. The
+// request changes nothing else, because only an answer from the caller's address is trusted.
+func (ha *Halves) noteCaller(r *http.Request) {
+	c, address := httpapi.CallerOf(r), r.Header.Get(HeaderAddress)
+	life, err := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
+	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == ha.Life() || c.Retired || !ha.credible(c.ID) {
+		return
+	}
+	ha.mu.Lock()
+	defer ha.mu.Unlock()
+	if ha.mu.callers == nil {
+		ha.mu.callers = map[string]caller{}
+	}
+	if _, known := ha.mu.callers[c.ID.Name]; known || len(ha.mu.callers) < maxCallers {
+		ha.mu.callers[c.ID.Name] = caller{localnode.Peer{Name: c.ID.Name, API: address}, ha.Clock.Now()}
+	}
+}
+
+// callers returns the nodes of other histories that have probed this node recently.
+func (ha *Halves) callers() (out []localnode.Peer) {
+	ha.mu.Lock()
+	defer ha.mu.Unlock()
+	maps.DeleteFunc(ha.mu.callers, func(_ string, c caller) bool { return ha.Clock.Now().Sub(c.last) > callerKept })
+	for _, c := range ha.mu.callers {
+		out = append(out, c.at)
+	}
+	return out
+}
+
+// formerSigners returns the removed nodes that still hold the key of the certificate authority.
+func (ha *Halves) formerSigners() (out []localnode.Peer) {
+	for _, s := range ha.Signers() {
+		if rec, known := ha.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
+			out = append(out, s.Peer)
+		}
+	}
+	return out
+}
+
+// everyone returns all nodes that may be in another history, including the members.
+func (ha *Halves) everyone() []localnode.Peer {
+	return slices.Concat(ha.formerSigners(), ha.callers(), ha.Peers())
+}
+
+// credible reports whether a node's report about its history is trusted enough to stop this history
+// (SAFETY §6.19). The caller must have verified the certificate. A removed node is not trusted
+// unless it holds the key of the certificate authority.
+func (ha *Halves) credible(id pki.Identity) (yes bool) {
+	if mutation.Off(mutation.HistoriesNeedTrust) ||
+		slices.ContainsFunc(ha.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
+		return true
+	}
+	ha.Cluster().Read(func(v machines.View) {
+		rec, member := v.Members.Get(id.Name)
+		tomb, removed := v.Members.Tombstone(id.Name)
+		removed = removed && id.Number <= tomb.Index // a node with a higher number joined later, in another history
+		// Only init and init --restore issue a certificate without a node number.
+		restored := member && id.Number == 0 && keyring.Signs(rec.Roles)
+		yes = restored || !removed && !v.Members.Former(id.Name, id.Number, id.Key)
+	})
+	return yes
+}
+
+// histories probes the given nodes for their history and returns the answers that can be trusted.
+func (ha *Halves) histories(ctx context.Context, ask []localnode.Peer) map[string]Answer {
+	answers := ha.Probe.Ask(ctx, ask)
+	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !ha.credible(a.ID) })
+	return answers
+}

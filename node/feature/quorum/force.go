@@ -1,0 +1,234 @@
+package quorum
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/manual"
+	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+)
+
+// This file implements forced quorum, which an operator requests when the majority of the voters is
+// permanently lost. The Raft log of one survivor becomes the log of the cluster, in a new cluster
+// incarnation. The other survivors set their logs aside and rejoin automatically. The lost nodes
+// are evicted, and fenced by manual confirmation, before any node gets a lease.
+
+// OwnLog returns the position of this node's Raft log and the node's quorum state.
+func (ha *Halves) OwnLog() (voters.Log, error) {
+	st := ha.Standing.Get()
+	term, index, err := ha.Raft.LastLog()
+	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: ha.ReadOnly || st.Phase != race.Voting || st.Other != nil, Quorate: ha.LeaseLeft() > 0,
+		Changed: ha.Raft.Written(), Other: st.Other, Since: st.Since}
+	for _, x := range ha.Active() {
+		s.Members = append(s.Members, x.Node)
+	}
+	if len(s.Members) == 0 { // no log entry has been applied yet
+		s.Members = []string{ha.Self().Node}
+	}
+	return s, err
+}
+
+func (ha *Halves) logState(r *http.Request) (any, error) {
+	ha.noteCaller(r)
+	return ha.OwnLog()
+}
+
+// survey probes every known node for its history. The local Raft log may be outdated, so fenced and
+// removed nodes are probed too (SAFETY §6.9). lost lists the members that do not answer and must be
+// confirmed as powered off. silent lists the other nodes that do not answer.
+func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	probe := &Prober{Files: ha.Probe.Files, Now: ha.Probe.Now, Life: ha.Probe.Life} // uses new connections
+	defer probe.Close()
+	alive = probe.Ask(ctx, ha.everyone())
+	delete(alive, ha.Self().Node)
+	for _, p := range ha.Peers() {
+		if _, ok := alive[p.Name]; ok {
+			continue
+		}
+		// After a restart the local state may be empty or outdated until there is a leader.
+		if rec, _ := ha.Record(p.Name); rec.Active() || !ha.CaughtUp() {
+			lost = append(lost, p.Name)
+		} else {
+			silent = append(silent, p.Name)
+		}
+	}
+	slices.Sort(lost)
+	slices.Sort(silent)
+	return alive, lost, silent
+}
+
+// reported returns the histories in answers. It returns an error if a node is running that cannot
+// follow a forced quorum (SAFETY §6.15).
+func (ha *Halves) reported(answers map[string]Answer) (map[string]voters.Log, error) {
+	logs := map[string]voters.Log{}
+	for _, node := range slices.Sorted(maps.Keys(answers)) {
+		next := "clusteradm status, on " + node + "; to continue without it, switch it off first"
+		switch a := answers[node]; {
+		case a.Refusal != nil:
+			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and does not report its state, so the cluster may live there: %v",
+				node, a.At.API, a.Refusal)
+		case a.NewKeys:
+			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and has newer keys: this node was left out of a key rotation",
+				node, a.At.API)
+		case ha.credible(a.ID):
+			logs[node] = a.Log
+		}
+	}
+	return logs, nil
+}
+
+// planForce checks whether quorum may be forced on this node, and returns the plan. The new cluster
+// incarnation must be greater than life.
+func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, err error) {
+	me := ha.Self().Node
+	p = api.ForcePlan{APIVersion: api.Version, Node: me, Lost: []string{}, Survivors: []string{}}
+	own, err := ha.OwnLog()
+	if err != nil {
+		return p, 0, err
+	}
+	if own.Quorate {
+		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "there is a quorum: nothing needs force")
+	}
+	answers, lost, silent := ha.survey(ctx)
+	alive, err := ha.reported(answers)
+	if err != nil {
+		return p, 0, err
+	}
+	p.Silent = silent
+	ha.Cluster().Read(func(v machines.View) {
+		p.Reserved, p.HostDisks = voters.HostAccess(v)
+		p.Outdated = voters.Outdated(v, slices.Concat(lost, silent))
+	})
+	if o := ha.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
+		maps.DeleteFunc(alive, func(_ string, s voters.Log) bool { return s.Life == o.Life })
+	}
+	p.Lost = append(p.Lost, lost...)
+	life = own.Life
+	refuse := func(next, format string, a ...any) (api.ForcePlan, uint64, error) {
+		return p, life, api.Errorf(api.CodeRefused, next, format, a...)
+	}
+	voters := ha.Raft.Configuration().Voters()
+	if len(voters) == 0 {
+		return refuse("clusteradm status", "%s has no log that could become the cluster's", me)
+	}
+	up, racing := 0, own.Racing
+	for _, v := range voters {
+		s, ok := alive[v]
+		if ok && s.Index > 0 || v == me { // a voter that has lost its log does not vote
+			up++
+		}
+		racing = racing || s.Racing
+	}
+	for n, s := range alive {
+		p.Survivors = append(p.Survivors, n)
+		life = max(life, s.Life)
+		if s.Quorate {
+			return refuse("clusteradm status, on "+n, "%s has a quorum: the cluster lives there", n)
+		}
+		if s.Newer(own) { // a non-voter has the complete log too
+			return refuse("clusteradm cluster force-quorum, on "+n, "%s knows more than %s (entry %d/%d against %d/%d): its state must be the one that stays", n, me, s.Term, s.Index, own.Term, own.Index)
+		}
+	}
+	slices.Sort(p.Survivors)
+	if up > len(voters)/2 && !racing {
+		return refuse("clusteradm quorum show", "%d of %d voters answer, which is a majority: they will choose a leader by themselves", up, len(voters))
+	}
+	if o := ha.Standing.Get().Other; o != nil {
+		life = max(life, o.Life)
+		p.Warning = fmt.Sprintf("what was written and changed in the other half (%s) since the two parted is lost, "+
+			"except in volumes whose only in-sync replicas are there", o)
+		return p, life, nil
+	}
+	if st := ha.Standing.Get(); st.Arbiter.Address != "" {
+		rec, err := ha.Votes.Ask(ctx, st.Arbiter, nil)
+		switch {
+		case err != nil:
+			p.Warning = "the arbiter does not answer: if another node has won there and went on alone, what it did is lost"
+		case rec.Judge(ha.Self().Cluster, me, own.Life) == race.Theirs:
+			life = max(life, rec.Incarnation)
+			p.Warning = rec.Alone + " has won at the arbiter and may have gone on alone: what it did since is lost"
+		default:
+			life = max(life, rec.Incarnation)
+		}
+	}
+	return p, life, nil
+}
+
+func (ha *Halves) forcePlan(r *http.Request) (any, error) {
+	p, _, err := ha.planForce(r.Context())
+	return p, err
+}
+
+// force makes this node's Raft log the log of the cluster.
+func (ha *Halves) force(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.Force](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.Operator == "" {
+		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+	}
+	if q.Reason == "" {
+		q.Reason = "quorum by force"
+	}
+	if err := q.Validate(); err != nil {
+		return nil, err
+	}
+	was := ha.Standing.Get().State
+	p, life, err := ha.planForce(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(q.Lost)
+	names := p.Names()
+	if !slices.Equal(q.Lost, p.Lost) {
+		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum", "the members that do not answer are now: %s", names)
+	}
+	if q.Confirm != manual.Word && q.Confirm != names {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "the word %s, or the names of the lost nodes, must be given: one that still runs destroys what the others recover", manual.Word)
+	}
+	st, id := ha.Standing.Get(), ha.Self()
+	next := voters.RollbackLife(life, ha.Clock.Wall())
+	if err := ha.takeByForce(was, next, p.Lost, &q); err != nil {
+		return nil, err
+	}
+	// Update the arbiter, so that a node that starts a tiebreak later finds that it has lost.
+	if st.Arbiter.Address != "" {
+		if err := ha.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
+			ha.Log.Warn("the arbiter does not know of the quorum by force", zap.Error(err))
+		}
+	}
+	text := fmt.Sprintf("quorum by force: %s; lost, by the word of %s: %s", q.Reason, q.Operator, names)
+	ha.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
+	ha.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
+	return ha.Forced(r.Context(), next, p)
+}
+
+// takeByForce saves the operator's decision, provided that this node's quorum state has not changed
+// since the plan was made.
+func (ha *Halves) takeByForce(was race.State, next uint64, lost []string, q *api.Force) error {
+	err := ha.Standing.Decide(was, func(s *voters.Standing) {
+		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, ha.Clock.Wall().UTC()
+		s.Rollback = q.RollbackOptions
+		for _, n := range lost {
+			s.Evict = append(s.Evict, voters.Rival{Node: n, Reason: q.Reason, Operator: q.Operator})
+		}
+	})
+	if errors.Is(err, voters.ErrDecided) {
+		return api.Errorf(api.CodeConflict, "clusteradm status", "nothing was forced: %v", err)
+	}
+	return err
+}

@@ -1,0 +1,223 @@
+package quorum
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+)
+
+// A forced quorum relies on an operator's confirmation that the lost nodes are powered off. If a
+// majority of them keeps running anyway, the result is split brain: two clusters with the same
+// volumes, each with its own quorum and history. Nothing can prevent this while the partitions
+// cannot reach each other. As soon as they can, both stop until an operator has chosen one.
+// Otherwise a host with paths to both would write to one partition and read from the other.
+
+// formerEvery is the interval, in rounds of LookAround, at which removed nodes are probed.
+const formerEvery = 4
+
+// LookAround detects split brain by periodically probing other nodes for their history. Every node
+// probes the nodes that are not active members of this history. In addition, the leader probes all
+// members and the members probe the leader, so that all of them stop when one has detected another
+// history.
+func (ha *Halves) LookAround(ctx context.Context) {
+	defer ha.Probe.Close()
+	every := ha.Config.Times().TTL / 2
+	for round := 0; ha.Clock.Sleep(ctx, every) == nil; round++ {
+		lead, us := ha.Leader()
+		all := us || lead.Name == "" || ha.Apart()
+		ask := ha.callers()
+		for _, p := range ha.Peers() {
+			if rec, _ := ha.Record(p.Name); all || !rec.Active() || p.Name == lead.Name {
+				ask = append(ask, p)
+			}
+		}
+		for _, p := range ha.formerSigners() {
+			if round%formerEvery == 0 || ha.suspects(p.Name) {
+				ask = append(ask, p)
+			}
+		}
+
+		actx, cancel := context.WithTimeout(ctx, 2*every)
+		answers := ha.histories(actx, ask)
+		cancel()
+		ha.lives.Only(slices.Collect(maps.Keys(answers)))
+		for node, a := range answers {
+			if a.NewKeys {
+				ha.meetNewKeys(node, a.Log)
+			} else {
+				ha.meet(node, a.Log)
+			}
+		}
+	}
+}
+
+// suspects reports whether the last answer of a node showed a quorum in another history.
+func (ha *Halves) suspects(node string) bool {
+	return slices.ContainsFunc(ha.lives.List(ha.Clock.Now(), 0), func(l status.Lasting) bool { return l.Name == node })
+}
+
+// meetNewKeys handles the answer of a node whose keys have replaced those of this node. This node
+// cannot rejoin such a history, and that history does not trust this node, so only this side stops
+// (SAFETY §6.14). A node that merely missed a key rotation has no lease and does not need to stop.
+func (ha *Halves) meetNewKeys(node string, s voters.Log) {
+	life := ha.Standing.Get().Incarnation
+	rival := s.Quorate && (s.Life != life || ha.LeaseLeft() > 0)
+	if ha.goesOn(node, rival) || s.Index > 0 && s.Life > life {
+		other := s.Half(node, ha.Clock.Wall())
+		other.NewKeys = true
+		ha.stop(other)
+	}
+}
+
+// splitInOneLife reports whether node and this node each have a quorum without the other in the
+// same cluster incarnation. This happens if both have won a tiebreak at an arbiter.
+func (ha *Halves) splitInOneLife(node string, s voters.Log) bool {
+	rec, _ := ha.Record(node)
+	return ha.goesOn(node, s.Quorate && ha.LeaseLeft() > 0 && !rec.Active() &&
+		len(s.Members) > 0 && !slices.Contains(s.Members, ha.Self().Node))
+}
+
+// meet compares another node's report of its history with this node's state, and acts on the
+// result.
+func (ha *Halves) meet(node string, s voters.Log) {
+	st := ha.Standing.Get()
+	if s.Life < st.Incarnation && !ha.goesOn(node, s.Quorate) {
+		s.Quorate = false
+	}
+	switch own := st.Half(ha.LeaseLeft() > 0); {
+	case st.Other != nil && s.Life == st.Other.Life:
+		// The first answer may have come from a node that was still starting and had incomplete
+		// state.
+		if now := s.Half(node, st.Other.Met); s.Index > st.Other.Index {
+			ha.noteOther(&now)
+		}
+	case s.Life > st.Incarnation:
+		ha.Newer.send(voters.Later{Node: node, Life: s.Life, Believed: true}) // the method follows makes the decision
+	case s.Life == st.Incarnation && (s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, ha.Self().Node) ||
+		ha.splitInOneLife(node, s)):
+		ha.stop(s.Half(node, ha.Clock.Wall()))
+	case own.Meet(s.Race()) != race.Part:
+	case s.Life == st.Incarnation:
+		ha.stop(*s.Other)
+	default:
+		ha.stop(s.Half(node, ha.Clock.Wall()))
+	}
+}
+
+// An unexpired lease does not prove that a cluster has a quorum. The clock of a paused virtual
+// machine may be paused too. The machine then resumes with a lease that really expired long ago,
+// after the other nodes have continued without it. So a partition counts as running only if its
+// leases are being renewed.
+
+// goesOn records whether a node of another history reports a quorum. It returns true once the node
+// has done so for longer than a lease can last.
+func (ha *Halves) goesOn(node string, quorate bool) bool {
+	if !quorate {
+		ha.lives.Good(node)
+		return false
+	}
+	now := ha.Clock.Now()
+	ha.lives.Bad(node, "", now)
+	return slices.ContainsFunc(ha.lives.List(now, ha.Rules.Patience(detect.Member{})),
+		func(l status.Lasting) bool { return l.Name == node })
+}
+
+// renews reports whether this node is granted a lease that was requested after the call began. It
+// waits at most until the current lease expires.
+func (ha *Halves) renews(ctx context.Context) bool {
+	begun := ha.Clock.Now()
+	for ha.LeaseLeft() > 0 {
+		if ha.Asked() >= begun {
+			return true
+		}
+		if ha.Clock.Sleep(ctx, ha.Config.Times().Renew/4) != nil {
+			return false
+		}
+	}
+	return false
+}
+
+// others examines both partitions before this node leaves its own for the one that n reports. other
+// and theirs describe that partition, and lives reports whether this node's own partition is
+// running. heard is false if the other partition does not report since when it exists. In that case
+// this node may have kept running concurrently with it.
+func (ha *Halves) others(ctx context.Context, n voters.Later) (other voters.Half, theirs race.Half, lives, heard bool) {
+	other, theirs = voters.Half{Node: n.Node, Life: n.Life, Met: ha.Clock.Wall().UTC()}, race.Half{Life: n.Life}
+	st := ha.Standing.Get()
+	if st.Phase != race.Voting || st.Other != nil {
+		return other, theirs, false, true // this node no longer participates in its Raft log
+	}
+	renews := ha.renews(ctx)
+	ctx, cancel := context.WithTimeout(ctx, ha.Config.Times().TTL)
+	defer cancel()
+	logs := map[string]voters.Log{}
+	for node, a := range ha.histories(ctx, ha.everyone()) {
+		if !a.NewKeys {
+			logs[node] = a.Log
+		}
+	}
+	var since time.Time
+	for node, s := range logs {
+		// A node without a log may have been interrupted during a restore. It offers no history to
+		// follow.
+		if s.Life != n.Life || s.Index == 0 && !s.Quorate {
+			continue
+		}
+		if node == n.Node || !heard {
+			other, theirs = s.Half(node, ha.Clock.Wall()), s.Race()
+		}
+		if heard = true; s.Since.After(since) { // a node that joined later does not know the time
+			since = s.Since
+		}
+	}
+	other.Since = since
+	if ha.wentOn(st.Incarnation, other.Since) {
+		return other, theirs, true, heard
+	}
+	if ha.ReadOnly {
+		return other, theirs, false, heard
+	}
+	led := ha.Leased() // this process has seen a quorum
+	voters := ha.Raft.Configuration().Voters()
+	up := 0
+	for _, v := range voters {
+		s, ok := logs[v]
+		ours := ok && s.Life == st.Incarnation
+		lives = lives || ours && s.Other != nil // that node has stopped because our partition was running
+		if v == ha.Self().Node || ours && !s.Racing {
+			up++
+		}
+	}
+	// A missing lease is not conclusive, because no leases are granted during an election.
+	return other, theirs, lives || renews || led && up > len(voters)/2, heard
+}
+
+// stop suspends this node's partition after a split brain was detected. The node serves no I/O and
+// its Raft log accepts no entries until an operator has chosen which partition survives.
+func (ha *Halves) stop(other voters.Half) {
+	if was := ha.Shut(); was { // close the gates first
+		return
+	}
+	ha.Log.Error("this cluster is in two halves, which both went on: nothing is served until a person has chosen one",
+		zap.Stringer("other", other), zap.Uint64("life", ha.Life()), zap.String("next", "clusteradm status"))
+	ha.Event("cluster.apart", "another half of this cluster went on by itself ("+other.String()+"): both stop",
+		map[string]any{"node": other.Node, "life": other.Life})
+	ha.noteOther(&other)
+	if err := ha.Raft.Shut(); err != nil {
+		ha.Log.Error("cannot shut the log", zap.Error(err))
+	}
+}
+
+func (ha *Halves) noteOther(other *voters.Half) {
+	if err := ha.Standing.Update(func(s *voters.Standing) { s.Other = other }); err != nil {
+		ha.Log.Error("cannot write down that there are two clusters", zap.Error(err))
+	}
+}

@@ -1,0 +1,172 @@
+package quorum
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/mutation"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+)
+
+// Answer is the response of a node of this cluster to a probe for its history.
+type Answer struct {
+	voters.Log
+	// ID is the identity in the certificate of the node.
+	ID pki.Identity
+	// At is the address at which the node answered.
+	At localnode.Peer
+	// NewKeys reports that the node has keys that replaced those of the probing node.
+	NewKeys bool
+	// Refusal is set if the node is running but did not report its history. Log is then empty.
+	Refusal error
+}
+
+// Prober queries nodes for their history. Unlike the other node-to-node clients, it accepts every
+// node of the cluster regardless of its status in the Raft log. That includes a removed node,
+// another machine that uses a member's name, and a node with newer keys. The caller decides which
+// answers to trust.
+type Prober struct {
+	// Files holds the certificate and the certificate authorities of the probing node.
+	Files *pki.Files
+	// Now returns the time at which certificates are verified.
+	Now func() time.Time
+	// Life is the cluster incarnation of the probing node.
+	Life uint64
+	// Address returns the API address at which the probing node wants to be probed in return, or
+	// "". Address may be nil.
+	Address func() string
+
+	mu      sync.Mutex
+	clients map[string]*probeClient // by remote address and own address
+}
+
+// probeClient keeps its connection open between requests, and remembers the certificate chain of
+// its last handshake.
+type probeClient struct {
+	*api.Client
+	chain atomic.Pointer[[]*x509.Certificate]
+}
+
+// Ask probes all peers concurrently and returns the answers, keyed by the node name in each
+// certificate. A peer is omitted if no node of this cluster answers at its address.
+func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Answer {
+	byAddress := map[string]localnode.Peer{}
+	for _, peer := range peers {
+		byAddress[peer.API] = peer
+	}
+	var distinct []localnode.Peer
+	for address := range byAddress {
+		distinct = append(distinct, localnode.Peer{Name: address, API: address})
+	}
+	out := map[string]Answer{}
+	for _, a := range localnode.AskAll(distinct, func(x localnode.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
+		// If two machines have the same name, keep the one with the later history.
+		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.Log) {
+			out[a.ID.Name] = a
+		}
+	}
+	return out
+}
+
+// AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
+func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
+	c := p.client(peer.API)
+	log, err := api.Get[voters.Log](ctx, c.Client, PathLog)
+	chain := c.chain.Load()
+	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
+		return Answer{}, errors.Join(fmt.Errorf("no answer from %s", peer.API), err)
+	}
+
+	// The chain is verified again, because the keys may have changed since the handshake.
+	id, newKeys, untrusted := p.verify(*chain)
+	if id.Cluster != p.Files.ID.Cluster || id.Role != pki.Node {
+		return Answer{}, fmt.Errorf("%s is not a node of this cluster", peer.API)
+	}
+	a := Answer{ID: id, At: localnode.Peer{Name: id.Name, API: peer.API}, NewKeys: newKeys}
+	switch {
+	case untrusted != nil:
+		c.Close()
+		a.Refusal = untrusted
+	case err != nil:
+		a.Refusal = err
+	default:
+		a.Log = log
+	}
+	if a.Refusal != nil && mutation.Off(mutation.RefusalIsAnswer) {
+		return Answer{}, a.Refusal
+	}
+	return a, nil
+}
+
+// verify verifies a certificate chain. It returns the identity in the chain even if the chain is
+// rejected.
+func (p *Prober) verify(chain []*x509.Certificate) (id pki.Identity, newKeys bool, err error) {
+	id, err = p.Files.Verify(chain, p.Now(), pki.Want{Role: pki.Node, Ended: true})
+	if err == nil || mutation.Off(mutation.HistoriesCrossKeys) {
+		return id, false, err
+	}
+	if _, ok := p.Files.Successor(chain); ok {
+		return id, true, nil
+	}
+	return id, false, err
+}
+
+func (p *Prober) client(address string) *probeClient {
+	own := ""
+	if p.Address != nil {
+		own = p.Address()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key := address + " " + own
+	if c := p.clients[key]; c != nil {
+		return c
+	}
+
+	c := &probeClient{}
+	cfg := p.Files.ClientTLS(p.Now, pki.Want{})
+	cfg.VerifyConnection = func(cs tls.ConnectionState) error {
+		c.chain.Store(&cs.PeerCertificates)
+		// A node with retired keys is not trusted, but the request shows it which node to probe.
+		if _, retired := p.Files.Retired(cs.PeerCertificates[0]); retired {
+			return nil
+		}
+		_, _, err := p.verify(cs.PeerCertificates)
+		return err
+	}
+	c.Client = api.DialTLS(address, cfg)
+	c.SetHeader(httpapi.Forwarded, p.Files.ID.Name)
+	c.SetHeader(httpapi.Life, fmt.Sprint(p.Life))
+	// Releases before cluster format 3 reject an incarnation that is lower than the one in their
+	// Raft log.
+	c.SetHeader(httpapi.Incarnation, fmt.Sprint(uint64(1)<<62))
+	if own != "" {
+		c.SetHeader(HeaderAddress, own)
+	}
+	if p.clients == nil {
+		p.clients = map[string]*probeClient{}
+	}
+	p.clients[key] = c
+	return c
+}
+
+// Close closes the idle connections of p. It can be used again afterwards.
+func (p *Prober) Close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.clients {
+		c.Close()
+	}
+	p.clients = nil
+}

@@ -1,0 +1,197 @@
+package quorum
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/arbiter"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// pathArbiterCheck is the internal route on which a node checks whether it can use an arbiter.
+const pathArbiterCheck = "/v1/cluster/arbiter-check"
+
+// Votes handles the API requests that configure voting.
+type Votes struct {
+	localnode.Base
+	Raft    *raftlog.Node
+	Table   *lease.Table
+	Lead    *leader.Leader
+	Votes   *voters.Votes
+	Disk    *voters.Disk
+	Keys    *keyring.Ring
+	Picture func(ctx context.Context) status.Picture
+}
+
+// VoteRoutes lists the node-to-node routes of this package.
+var VoteRoutes = []api.Route{
+	{Method: "POST", Path: voters.PathResign, Who: api.ForItself, Out: api.Done{}},
+	{Method: "POST", Path: pathArbiterCheck, Who: api.ForMembers, In: arbiter.Spec{}, Out: api.Done{}},
+}
+
+// resigned handles voters.PathResign on the leader. It demotes the calling voter.
+func (vo *Votes) resigned(r *http.Request) (any, error) {
+	node := httpapi.CallerOf(r).ID.Name
+	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
+		return nil, api.Errorf(api.CodeRefused, "", "%s is not one of two voters", node)
+	}
+	vo.Table.Resign(node)
+	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process ends"}
+	if err := vo.Votes.Change(r.Context(), c); err != nil {
+		return nil, err
+	}
+	vo.Log.Info("changed who votes", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
+	return api.Done{APIVersion: api.Version}, nil
+}
+
+func (vo *Votes) arbiterCheck(r *http.Request) (any, error) {
+	spec, err := httpapi.Decode[arbiter.Spec](r)
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version}, vo.Votes.Check(r.Context(), spec)
+}
+
+// arbiterSet configures or removes the arbiter for two voters.
+func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ArbiterSet](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	old := vo.Votes.Setting(voters.ArbiterSetting)
+	if q.Off {
+		if old.Value == "" {
+			return api.Done{APIVersion: api.Version, Index: vo.Cluster().Index(), Message: "there is no arbiter"}, nil
+		}
+		res, err := vo.Apply(ctx, settings.Set{Key: voters.ArbiterSetting, Version: old.Version})
+		return httpapi.Done(res, err, "no arbiter decides any more: of two voters neither goes on alone")
+	}
+	spec, err := arbiter.ParseSpec(q.Address, q.Secret)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
+	}
+	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show", "%d nodes vote (%s): a majority decides, and an arbiter would be no help", len(n), strings.Join(n, ", "))
+	}
+	if err := vo.Votes.Check(ctx, spec); err != nil {
+		return nil, err
+	}
+	var others []localnode.Peer
+	vo.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Members.State().List() {
+			if x.Name != vo.Self().Node && x.Active() && (x.Roles.Voter || x.Roles.Witness) {
+				others = append(others, localnode.Peer{Name: x.Name, API: x.Addresses.API, Raft: x.Addresses.Raft})
+			}
+		}
+	})
+	for _, p := range others {
+		if _, err := api.Post[api.Done](ctx, vo.Client(p), pathArbiterCheck, spec); err != nil {
+			return nil, err
+		}
+	}
+	err = vo.Votes.Close(ctx, spec) // closed until both voters have stored the setting
+	if err != nil {
+		return nil, api.Errorf(api.CodeConflict, "", "arbiter %s: %v", spec.Address, err)
+	}
+	s := voters.Arbiter{Address: spec.Address}
+	if spec.Secret != "" {
+		key, err := vo.Keys.ClusterKey(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if s.Sealed, err = key.Seal(voters.ArbiterSetting, []byte(spec.Secret), rand.Reader); err != nil {
+			return nil, err
+		}
+		s.Key = key.ID()
+	}
+	b, err := json.Marshal(s)
+	if err != nil {
+		return nil, err
+	}
+	res, err := vo.Apply(ctx, settings.Set{Key: voters.ArbiterSetting, Value: string(b), Version: old.Version})
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " decides which of two voters goes on; clusteradm quorum show tells when both vote"}, nil
+}
+
+// expectedSet sets the desired number of voters.
+func (vo *Votes) expectedSet(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ExpectedVotes](r)
+	if err != nil {
+		return nil, err
+	}
+	var may []string
+	vo.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Members.State().List() {
+			if x.Status == members.Member && (x.Roles.Voter || x.Roles.Witness) {
+				may = append(may, x.Name)
+			}
+		}
+	})
+	old := vo.Votes.Setting(voters.VotersSetting)
+	refuse := func(next, format string, a ...any) (any, error) {
+		return nil, api.Errorf(api.CodeRefused, next, "%d votes would cause an incorrect quorum: %s", q.Votes, fmt.Sprintf(format, a...))
+	}
+	switch n := q.Votes; {
+	case n == 2:
+		return refuse("clusteradm quorum two-node --arbiter HOST --token-file FILE", "of two voters neither is a majority; two nodes need an arbiter instead")
+	case n < 1 || n > 5 || n%2 == 0:
+		return refuse("clusteradm quorum expected-votes 3", "1, 3 or 5 are possible, because an even number survives no more than one less, and each voter makes every change slower")
+	case n/2+1 > len(may):
+		return refuse("clusteradm token create", "a majority of them is %d, and %d nodes may vote (%s)", n/2+1, len(may), strings.Join(may, ", "))
+	case n == 1 && vo.Votes.Setting(voters.ArbiterSetting).Value != "":
+		return refuse("clusteradm quorum two-node --off", "an arbiter is set up for two voters")
+	}
+	res, err := vo.Apply(r.Context(), settings.Set{Key: voters.VotersSetting, Value: strconv.Itoa(q.Votes), Version: old.Version})
+	return httpapi.Done(res, err, fmt.Sprintf("%d voters are wanted; the vote changes as nodes are up and in step", q.Votes))
+}
+
+// Routes registers the handlers that show and change the voting configuration.
+func (vo *Votes) Routes(mux *httpapi.Router) {
+	mux.Read(api.PathQuorum, func(r *http.Request) (any, error) { return volumes.VotersIn(vo.Picture(r.Context())).Quorum, nil })
+	mux.Change("POST "+api.PathArbiter, vo.arbiterSet)
+	mux.Change("POST "+api.PathExpected, vo.expectedSet)
+	mux.Change("POST "+voters.PathResign, vo.resigned)
+	mux.Handle("POST "+pathArbiterCheck, httpapi.Handler(vo.arbiterCheck))
+}
+
+// StepDown transfers leadership to a voter that passes its quorum disk heuristics, if this node
+// fails its own.
+func (vo *Votes) StepDown(context.Context) {
+	score, need, fit := vo.Disk.Fit()
+	if fit {
+		return
+	}
+	me := vo.Self().Node
+	for _, v := range vo.Raft.Configuration().Voters() {
+		rec, known := vo.Record(v)
+		s := vo.Disk.Sight(v, rec.Incarnation)
+		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil || s.State != api.QDiskAlive || s.Score < s.MinScore {
+			continue
+		}
+		vo.Lead.HandOn(v, fmt.Sprintf("the heuristics of %s score %d, %d are needed", me, score, need))
+		return
+	}
+}

@@ -1,0 +1,175 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
+)
+
+// named returns an error for an invalid service name. The error suggests a valid name.
+func named(name string) error {
+	if name != "" && fsm.PlainName(name) == name {
+		return nil
+	}
+	return httpapi.Error(fsm.BadName(fmt.Sprintf("service %.80q: a name has 1 to 64 letters, digits, '-', '_' and '.', and begins with a letter or a digit", name),
+		"clusteradm service add", name))
+}
+
+func (s *services) add(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceAdd](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := named(q.Name); err != nil {
+		return nil, err
+	}
+	if len(q.Nodes) > 0 {
+		q.Settings.Nodes = &q.Nodes
+	}
+	if err := checkRequestSize(q.RequestID, q.Resources, &q.Settings); err != nil {
+		return nil, err
+	}
+	spec := service.Spec{Name: q.Name, Domain: service.Domain{Failback: q.Failback}}
+	for _, x := range q.Resources {
+		spec.Resources = append(spec.Resources, resourceOf(x))
+	}
+	s.defining.Lock()
+	defer s.defining.Unlock()
+	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: spec, Disabled: q.Disabled}
+	if old := s.state().Services[q.Name]; old != nil {
+		if old.Request == c.Request {
+			return s.show(q.Name)
+		}
+		// The command is not proposed, because the Raft log would keep its unsealed secrets.
+		return nil, service.NameTaken(q.Name)
+	}
+	return s.define(r.Context(), c, &q.Settings, nil)
+}
+
+func (s *services) edit(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceEdit](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkRequestSize(q.RequestID, nil, &q); err != nil {
+		return nil, err
+	}
+	s.defining.Lock()
+	defer s.defining.Unlock()
+	name := r.PathValue("name")
+	old := s.state().Services[name]
+	if old == nil || q.RequestID != "" && old.Request == q.RequestID {
+		return s.show(name)
+	}
+	if old.Spec, err = s.Keys.OpenService(r.Context(), &old.Spec); err != nil {
+		return nil, err
+	}
+	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version, Live: old.Owner != nil}
+	return s.define(r.Context(), c, &q, old)
+}
+
+// define applies an edit to the command's configuration, validates the result and commits it. old
+// is nil for a new service. Both configurations have their secrets open. The caller holds s.defining.
+func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceEdit, old *service.Service) (any, error) {
+	help := "clusteradm service add --help"
+	var before *service.Spec
+	if old != nil {
+		help, before = "clusteradm service edit --help", &old.Spec
+	}
+	var err error
+	if c.Spec, err = edited(c.Spec, q); err == nil {
+		c.Spec, err = secret.Inherit(&c.Spec, before)
+	}
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, help, "service %s: %v", c.Spec.Name, err)
+	}
+	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) {
+		return s.show(old.Name)
+	}
+	if err := s.knowsNames(q); err != nil {
+		return nil, err
+	}
+	// An edit that leaves the resources alone must work on whatever an earlier release has stored.
+	changed := old == nil
+	if !changed {
+		stop, start := resource.Changed(&old.Spec, &c.Spec)
+		changed = len(stop.Resources)+len(start.Resources) > 0
+	}
+	if err = cmp.Or(c.ValidateOpen(), resource.CheckSecrets(&c.Spec)); err == nil && changed {
+		err = resource.CheckNew(&c.Spec)
+	}
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, help, "%v", err)
+	}
+	if err := s.hasFormatFor(&c); err != nil {
+		return nil, err
+	}
+	if changed {
+		if err := cmp.Or(s.volumes(&c.Spec), s.unique(&c.Spec)); err != nil {
+			return nil, err
+		}
+	}
+	if changed || !maps.Equal(old.Domain.Nodes, c.Spec.Domain.Nodes) || old.Domain.Restricted != c.Spec.Domain.Restricted {
+		if err := s.inspect(ctx, &c.Spec, (changed || old.Owner != nil) && !c.Spec.NoProbe); err != nil {
+			return nil, err
+		}
+	}
+	if c.Spec, err = s.Keys.SealService(ctx, &c.Spec, before); err != nil {
+		return nil, err
+	}
+	return s.commit(ctx, c)
+}
+
+func (s *services) commit(ctx context.Context, c service.Define) (any, error) {
+	res, err := s.Apply(ctx, c)
+	if _, err := httpapi.Value[service.Service](res, err); err != nil {
+		return nil, err
+	}
+	return s.show(c.Spec.Name)
+}
+
+// knowsNames returns an error if an edit names a node or a service that does not exist.
+func (s *services) knowsNames(q *api.ServiceEdit) error {
+	var nodes, apart []string
+	set(&nodes, cmp.Or(q.Nodes, q.Policy.Prefer))
+	for _, n := range nodes {
+		if rec, known := s.Record(n); !known || !rec.Roles.Host {
+			return api.Errorf(api.CodeNotFound, "clusteradm node list", "no node with the role host is called %s: only those run services", n)
+		}
+	}
+	set(&apart, q.Policy.ApartFrom)
+	all := s.state().Services
+	if i := slices.IndexFunc(apart, func(name string) bool { return all[name] == nil }); i >= 0 {
+		return api.Errorf(api.CodeNotFound, "clusteradm service list", "service %.80q not found", apart[i])
+	}
+	return nil
+}
+
+// hasFormatFor returns an error if the command needs a newer cluster format.
+func (s *services) hasFormatFor(c *service.Define) error {
+	const upgrade = "upgrade every node, then run clusteradm upgrade run"
+	switch {
+	case s.Format() >= service.FormatWithEdits:
+	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
+		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options, "+
+			"--secret-file and --no-probe need cluster format %d",
+			c.Spec.Name, service.FormatWithEdits)
+	case c.Live:
+		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,
+			"service %s is running, and editing it then needs cluster format %d", c.Spec.Name, service.FormatWithEdits)
+	}
+	return nil
+}

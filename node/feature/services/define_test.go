@@ -1,0 +1,72 @@
+package services
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// loneLeader is the control process of n2. It reaches no other node, and commits nothing.
+type loneLeader struct {
+	localnode.Host
+	cluster *machines.Cluster
+}
+
+func (loneLeader) Self() localnode.Self         { return localnode.Self{Node: "n2", Incarnation: 1} }
+func (loneLeader) Peers() []localnode.Peer      { return nil }
+func (l loneLeader) Cluster() *machines.Cluster { return l.cluster }
+
+func (loneLeader) Apply(context.Context, fsm.Command) (fsm.Result, error) {
+	return fsm.Result{}, errors.New("the edit was accepted")
+}
+
+// The service would stop on n1, fail to start on n2, and be allowed nowhere else.
+func TestAnEditOfTheNodesIsRefusedIfTheyLackAScript(t *testing.T) {
+	t.Parallel()
+	cluster, err := machines.New(zap.NewNop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	script := service.Resource{Type: "script", Name: "init", Params: map[string]string{"path": t.TempDir() + "/only-on-n1"}}
+	old := &service.Service{Version: 1, Owner: &service.Owner{Node: "n1", Incarnation: 1, Phase: service.Started},
+		Spec: service.Spec{Name: "web", Domain: domainOf([]string{"n1"}, true, false), Resources: []service.Resource{script}}}
+	n2 := &members.Record{Name: "n2", Index: 2, Status: members.Member, Incarnation: 1, Roles: members.Roles{Host: true}}
+	cluster.Read(func(v machines.View) {
+		for m, state := range map[fsm.Machine]any{
+			v.Members:  members.State{Name: "demo", Members: map[string]*members.Record{"n2": n2}},
+			v.Settings: settings.State{Format: machines.Format},
+			v.Services: service.State{Services: map[string]*service.Service{"web": old}},
+		} {
+			b, err := json.Marshal(state)
+			if err != nil {
+				t.Fatal(err)
+			}
+			install, err := m.Restore(m.Version(), bytes.NewReader(b))
+			if err != nil {
+				t.Fatal(err)
+			}
+			install()
+		}
+	})
+	s := &services{}
+	s.Host, s.Config.Listen.API = loneLeader{cluster: cluster}, "n2"
+
+	c := service.Define{Request: "edit", Spec: old.Spec, Version: old.Version, Live: true}
+	_, err = s.define(t.Context(), c, &api.ServiceEdit{Nodes: &[]string{"n2"}}, old)
+	if err == nil || !strings.Contains(err.Error(), "script:init is missing") {
+		t.Errorf("service edit web --nodes n2: %v", err)
+	}
+}

@@ -1,0 +1,87 @@
+package services
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+)
+
+// evacuateRoute starts or ends the evacuation of this node. The client polls it.
+func (s *services) evacuateRoute(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceEvacuation](r)
+	if err != nil {
+		return nil, err
+	}
+	s.evacuating.Store(q.On)
+	out := api.ServiceEvacuation{APIVersion: api.Version, On: q.On}
+	if q.On {
+		out.Waiting, out.LimitNS = s.toEvacuate()
+	}
+	return out, nil
+}
+
+// evacuate makes the leader stop the services of this node, and waits until they have stopped. The
+// node renews its lease and serves its volumes meanwhile.
+func (s *services) evacuate(ctx context.Context) {
+	s.evacuating.Store(true)
+	waiting, limit := s.toEvacuate()
+	if len(waiting) == 0 {
+		return
+	}
+	s.Log.Info("stopping services before the shutdown", zap.String("services", strings.Join(waiting, ", ")))
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for len(waiting) > 0 {
+		if s.Clock.Sleep(ctx, often/2) != nil {
+			s.Log.Warn("services did not stop within their timeouts", zap.String("services", strings.Join(waiting, ", ")))
+			return
+		}
+		waiting, _ = s.toEvacuate()
+	}
+}
+
+// toEvacuate returns the services of this node that are worth waiting for, and how long their stop
+// may take. Without a lease they are killed anyway. A leader of release 0.2.0 does not stop them,
+// so the worker does that when it is shut down.
+func (s *services) toEvacuate() (names []string, limit time.Duration) {
+	if s.LeaseLeft() <= 0 {
+		return nil, 0
+	}
+	if leader, _ := s.Leader(); leader.Name != "" {
+		if rec, known := s.Record(leader.Name); known && rec.Format < service.FormatWithEdits {
+			return nil, 0
+		}
+	}
+	self, limit := s.Self(), time.Minute
+	for _, x := range s.state().Services {
+		o := x.Owner
+		if o == nil || o.Phase == service.Stuck {
+			continue
+		}
+		mine := o.Node == self.Node && o.Incarnation == self.Incarnation
+		if mine {
+			names = append(names, x.Name)
+		}
+		if mine || len(x.Requires()) > 0 { // dependents stop first, wherever they run
+			limit += resource.StopTime(x.InUse())
+		}
+	}
+	slices.Sort(names)
+	return names, limit
+}
+
+// state returns a copy of this node's view of the services.
+func (s *services) state() (st *service.State) {
+	s.Cluster().Read(func(v machines.View) { st = v.Services.State() })
+	return st
+}

@@ -1,0 +1,129 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// lockSetting is the key of the setting that exists while all services are locked. Its value is a
+// locked in JSON.
+const lockSetting = "services.lock"
+
+type locked struct {
+	By    string    `json:"by,omitempty"`
+	Since time.Time `json:"since"`
+}
+
+// orders registers the routes with which operators lock all services, put a node in standby, and
+// release a service.
+func (s *services) orders(mux *httpapi.Router) {
+	mux.Read(api.PathServiceLock, func(*http.Request) (any, error) { return s.locked(), nil })
+	mux.Change("POST "+api.PathServiceLock, s.lock)
+	mux.Change("POST "+api.PathNodes+"/{name}/standby", s.standby)
+	mux.Change("POST "+api.PathServices+"/{name}/release", s.release)
+}
+
+func (s *services) lockSetting() (x settings.Value) {
+	s.Cluster().Read(func(v machines.View) { x, _ = v.Settings.Get(lockSetting) })
+	return x
+}
+
+func (s *services) locked() api.ServiceLock {
+	x := s.lockSetting()
+	if x.Value == "" {
+		return api.ServiceLock{APIVersion: api.Version}
+	}
+	var l locked
+	_ = json.Unmarshal([]byte(x.Value), &l) // the lock applies even if its value is malformed
+	return api.ServiceLock{APIVersion: api.Version, Locked: true, By: l.By, Since: l.Since}
+}
+
+// lock prevents services from starting on any node, or allows them to start again. Once a request
+// to lock has returned, only services that were already placed can still start.
+func (s *services) lock(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceLock](r)
+	if err != nil {
+		return nil, err
+	}
+	s.placing.Lock()
+	defer s.placing.Unlock()
+	have := s.lockSetting()
+	if q.Locked == (have.Value != "") {
+		return s.locked(), nil
+	}
+	c := settings.Set{Key: lockSetting, Version: have.Version}
+	if q.Locked {
+		b, err := json.Marshal(locked{By: q.By, Since: s.Clock.Wall().UTC()})
+		if err != nil {
+			return nil, err
+		}
+		c.Value = string(b)
+	}
+	if _, err := s.Apply(r.Context(), c); err != nil {
+		return nil, err
+	}
+	return s.locked(), nil
+}
+
+// place assigns a service to a node, unless services have been locked since the plan was computed.
+func (s *services) place(ctx context.Context, what string, c service.Place) {
+	s.placing.RLock()
+	defer s.placing.RUnlock()
+	if !s.locked().Locked {
+		s.apply(ctx, what, c)
+	}
+}
+
+// standby excludes a node from service placement, or includes it again.
+func (s *services) standby(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.NodeStandby](r)
+	if err != nil {
+		return nil, err
+	}
+	node := r.PathValue("name")
+	if rec, known := s.Record(node); q.On && known && !rec.Roles.Host {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s has not the role host: it runs no services", node)
+	}
+	text := "node " + node + " takes services again"
+	if q.On {
+		text = "node " + node + " takes no services"
+	}
+	res, err := s.Apply(r.Context(), service.Standby{Node: node, On: q.On})
+	return httpapi.Done(res, err, text)
+}
+
+// release records an operator's manual confirmation that no part of a service runs on its last
+// node.
+func (s *services) release(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.ServiceRelease](r)
+	if err != nil {
+		return nil, err
+	}
+	name := r.PathValue("name")
+	x := s.cluster().Services.Services[name]
+	switch {
+	case x == nil || x.Owner == nil:
+		return s.show(name)
+	case q.Operator == "":
+		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+	case q.Confirm != x.Owner.Node:
+		return nil, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
+			"%s had service %s last: name that node, and only when you have made sure that nothing of it runs there", x.Owner.Node, name)
+	}
+	why := cmp.Or(q.Reason, "nothing of it runs there")
+	if _, err := s.Apply(r.Context(), service.Release{Name: name, Seq: x.Owner.Seq, By: q.Operator, Reason: why}); err != nil {
+		return nil, err
+	}
+	s.Event("service.released", "service "+name+" does not run on "+q.Confirm+": "+q.Operator+" says so",
+		map[string]any{"service": name, "node": q.Confirm, "operator": q.Operator})
+	return s.show(name)
+}

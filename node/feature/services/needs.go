@@ -1,0 +1,194 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+)
+
+// The routes at which a node reports on a service that is being added or edited.
+const (
+	pathNeeds = "/v1/cluster/service-needs"
+	pathProbe = "/v1/cluster/service-probe" // since service.FormatWithEdits
+)
+
+// needs is what one node reports about a service. Only a probe fills in more than Packages.
+type needs struct {
+	// Packages are the Debian packages that are missing.
+	Packages []string `json:"packages"`
+	// Invalid explains why a resource would not start on the node with its parameters.
+	Invalid string `json:"invalid,omitempty"`
+	// Running names the resources that already run on the node.
+	Running []string `json:"running,omitempty"`
+	// Disks has, by service, the disks of all services that may run on the node.
+	Disks map[string][]resource.DiskUse `json:"disks,omitempty"`
+}
+
+// nodeRoutes are the routes that nodes call on each other for services.
+var nodeRoutes = []api.Route{
+	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+		Text: "the packages that a service needs and the node does not have"},
+	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+		Text: "the same, and what the agents and disks of the service look like on the node"},
+}
+
+func (s *services) needsRoute(probe bool) httpapi.Handler {
+	return func(r *http.Request) (any, error) {
+		// A probe runs the programs that the request names. The leader could do that anyway, by
+		// defining a service.
+		if leader, _ := s.Leader(); probe {
+			if err := httpapi.AsItself(r, leader.Name); err != nil {
+				return nil, err
+			}
+		}
+		spec, err := httpapi.Decode[service.Spec](r)
+		if err != nil {
+			return nil, err
+		}
+		return s.needsHere(r.Context(), &spec, probe), nil
+	}
+}
+
+func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool) (n needs) {
+	m, node := resource.Here(), s.Self().Node
+	m.DiskLacks = hostdisk.Lacks
+	eligible := spec.Domain.Allows(node)
+	if eligible {
+		n.Packages = m.Lacks(spec)
+	}
+	if !probe {
+		return n
+	}
+	st := s.state()
+	n.Disks = map[string][]resource.DiskUse{}
+	for name, x := range st.Services {
+		if name != spec.Name && x.Domain.Allows(node) {
+			n.Disks[name] = resource.DisksOf(ctx, x.InUse())
+		}
+	}
+	if !eligible {
+		return n
+	}
+	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool { return d.Shareable(ctx) })
+	var err error
+	old := st.Services[spec.Name]
+	if old != nil { // without the key, the secrets count as changed and more is checked
+		old.Spec, _ = s.Keys.OpenService(ctx, &old.Spec)
+	}
+	if old == nil || !service.SameResources(old.Resources, spec.Resources) {
+		err = m.CheckAgents(ctx, spec)
+	}
+	if err == nil && old != nil && old.Owner != nil { // a mistake would stop a running service
+		_, part := resource.Changed(&old.Spec, spec)
+		if !old.Domain.Allows(node) || !spec.Domain.Allows(old.Owner.Node) {
+			part = spec
+		}
+		err = m.Startable(ctx, spec, part)
+	}
+	if err != nil {
+		n.Invalid = err.Error()
+		return n
+	}
+	n.Running = m.Running(ctx, spec, ownedBy(st, node))
+	return n
+}
+
+// ownedBy returns the configurations of the services that a node may be running.
+func ownedBy(st *service.State, node string) (out []*service.Spec) {
+	for _, x := range st.Services {
+		if x.Owner != nil && x.Owner.Node == node {
+			out = append(out, x.InUse())
+		}
+	}
+	return out
+}
+
+// askTime is how long a node may take to report. A node that does not respond counts as ready,
+// because the start of the service repeats every check that protects data.
+const askTime = 20 * time.Second
+
+// inspect queries the nodes about a service, and returns an error for a problem that would
+// otherwise appear only in a failover. With probe, the nodes also run the service's agents.
+func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) error {
+	ctx, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	path := pathNeeds
+	if probe = probe && s.Format() >= service.FormatWithEdits; probe {
+		path = pathProbe
+	}
+	self := s.Self().Node
+	nodes := slices.DeleteFunc(append(s.Peers(), localnode.Peer{Name: self, API: s.Config.Listen.API}), func(p localnode.Peer) bool {
+		rec, known := s.Record(p.Name)
+		return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
+	})
+	return judge(spec.Name, localnode.AskAll(nodes, func(p localnode.Peer) (needs, error) {
+		if p.Name == self {
+			return s.needsHere(ctx, spec, probe), nil
+		}
+		return api.Post[needs](ctx, s.Client(p), path, spec)
+	}))
+}
+
+// judge returns the first problem in the reports of the nodes, or nil.
+func judge(name string, reports map[string]needs) error {
+	missing, disks := map[string][]string{}, map[string][]resource.DiskUse{}
+	var running []string
+	for _, node := range slices.Sorted(maps.Keys(reports)) {
+		n := reports[node]
+		if n.Invalid != "" {
+			return api.Errorf(api.CodeUsage, "correct the parameters, or skip this check with --no-probe", "service %s: on %s: %s", name, node, n.Invalid)
+		}
+		if len(n.Packages) > 0 {
+			missing[node] = n.Packages
+		}
+		if len(n.Running) > 0 {
+			running = append(running, strings.Join(n.Running, " and ")+" on "+node)
+		}
+		for other, uses := range n.Disks {
+			disks[other] = append(disks[other], uses...)
+		}
+	}
+	for _, other := range slices.Sorted(maps.Keys(disks)) {
+		for _, own := range disks[name] {
+			if other != name && slices.ContainsFunc(disks[other], own.Conflicts) {
+				return api.Errorf(api.CodeRefused, "clusteradm service edit "+other+" --help",
+					"service %s: service %s already has the disk %s, and a second mount would corrupt it", name, other, own.Device)
+			}
+		}
+	}
+	if len(running) > 0 {
+		return api.Errorf(api.CodeRefused, "stop it there and keep it from starting at boot; if its status action is wrong, add --no-probe",
+			"service %s already runs outside the cluster: %s", name, strings.Join(running, ", "))
+	}
+	return incomplete(name, missing)
+}
+
+// incomplete returns an error that lists the missing packages of each node, or nil if none are
+// missing.
+func incomplete(name string, missing map[string][]string) error {
+	if len(missing) == 0 {
+		return nil
+	}
+	var where []string
+	all := map[string]bool{}
+	for _, n := range slices.Sorted(maps.Keys(missing)) {
+		where = append(where, fmt.Sprintf("%s lacks %s", n, strings.Join(missing[n], " and ")))
+		for _, p := range missing[n] {
+			all[p] = true
+		}
+	}
+	return api.Errorf(api.CodeRefused, fmt.Sprintf("apt install %s, on %s; or say which nodes run it with --nodes",
+		strings.Join(slices.Sorted(maps.Keys(all)), " "), strings.Join(slices.Sorted(maps.Keys(missing)), " and ")),
+		"service %s: %s", name, strings.Join(where, ", "))
+}

@@ -1,0 +1,201 @@
+package services
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/service/plan"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
+)
+
+func (s *services) routes(mux *httpapi.Router) {
+	mux.Read(api.PathServices, s.list)
+	mux.Read(api.PathServices+"/{name}", func(r *http.Request) (any, error) { return s.show(r.PathValue("name")) })
+	mux.Read(api.PathServicePlan, s.plan)
+	mux.Change("POST "+api.PathServices, s.add)
+	mux.Handle("POST "+pathNeeds, s.needsRoute(false))
+	mux.Handle("POST "+pathProbe, s.needsRoute(true))
+	mux.Change("POST "+api.PathServices+"/{name}/edit", s.edit)
+	mux.Change("POST "+api.PathServices+"/{name}", s.change)
+	mux.Change("DELETE "+api.PathServices+"/{name}", s.remove)
+	mux.Handle("POST "+api.PathServiceEvacuation, httpapi.Handler(s.evacuateRoute))
+	s.orders(mux)
+}
+
+func (s *services) list(r *http.Request) (any, error) {
+	p := s.Picture(r.Context())
+	c := s.cluster()
+	left, warnings := plan.Next(c), s.warnings(c)
+	out := []api.Service{}
+	for _, n := range slices.Sorted(maps.Keys(c.Services.Services)) {
+		out = append(out, shown(c.Services.Services[n], left, c.Nodes, warnings[n]))
+	}
+	return httpapi.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
+}
+
+func (s *services) show(name string) (any, error) {
+	c := s.cluster()
+	x := c.Services.Services[name]
+	if x == nil {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "no service is called %s", name)
+	}
+	return shown(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
+}
+
+// remove deletes a service. The state machine ignores an unknown name, but remove reports an error
+// because the name is probably mistyped.
+func (s *services) remove(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	if _, err := s.show(name); err != nil {
+		return nil, err
+	}
+	res, err := s.Apply(r.Context(), service.Remove{Name: name})
+	return httpapi.Done(res, err, "service "+name+" is removed")
+}
+
+// plan returns where services run now and where they would run, optionally after hypothetical
+// events.
+func (s *services) plan(r *http.Request) (any, error) {
+	p := s.Picture(r.Context())
+	c := s.cluster()
+	c.Site.TargetFencing = s.targetFencing()
+	then := c
+	if what := r.URL.Query().Get("if"); what != "" {
+		var err error
+		if then, err = plan.If(c, what); err != nil {
+			return nil, api.Errorf(api.CodeUsage, "clusteradm node list", "%v", err)
+		}
+	}
+	st, left := plan.Settled(then)
+	out := []api.ServicePlan{}
+	for _, n := range slices.Sorted(maps.Keys(st.Services)) {
+		x := api.ServicePlan{Service: n, Why: left.Waits[n].Why}
+		if o := c.Services.Services[n].Owner; o != nil {
+			x.Now = o.Node
+		}
+		if o := st.Services[n].Owner; o != nil {
+			x.Then = o.Node
+		}
+		out = append(out, x)
+	}
+	return httpapi.List("ServicePlanList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
+}
+
+// shown converts a service for the API.
+func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
+	w := p.Waits[x.Name]
+	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
+		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec)}
+	if x.Disabled {
+		out.State = api.ServiceDisabled
+	}
+	if o := x.Owner; o != nil {
+		out.Node, out.State, out.Editing = o.Node, string(o.Phase), o.Previous != nil
+		i := slices.IndexFunc(nodes, func(n plan.Node) bool { return n.Name == o.Node })
+		switch {
+		case o.Phase == service.Stuck:
+		case i < 0 || !nodes[i].Member || nodes[i].Incarnation != o.Incarnation:
+			out.State = api.ServiceLost
+		case o.Stop != "":
+			out.State = api.ServiceStopping
+		}
+	}
+	for _, r := range resource.Ordered(new(secret.Masked(&x.Spec))) {
+		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Secret: r.Secret,
+			Timeouts: api.ServiceTimeouts(r.Timeouts)})
+	}
+	for i := range x.Failures {
+		out.Failures = append(out.Failures, x.Failures[i].Text())
+	}
+	for _, w := range warnings {
+		out.Warnings = append(out.Warnings, w.text)
+	}
+	out.Nodes = nodesOf(&x.Domain)
+	return out
+}
+
+// sinceOf returns the time of a service's last change, as far as the cluster state records it.
+func sinceOf(x *service.Service) (t time.Time) {
+	if n := len(x.Failures); n > 0 {
+		t = x.Failures[n-1].At
+	}
+	if x.Owner != nil {
+		t = x.Owner.Since
+	}
+	return t
+}
+
+// idle returns an error for a request that would have no effect now, or that would stop a service
+// without starting it again.
+func idle(c plan.Cluster, name string, q api.ServiceChange) error {
+	starts := q.To != "" || q.Restart || q.Disabled != nil && !*q.Disabled
+	switch x := c.Services.Services[name]; {
+	case x == nil || q.Frozen != nil:
+	case x.Frozen:
+		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name, "service %s is frozen: nothing is done about it", x.Name)
+	case c.Locked && starts:
+		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "services are locked: %s would not start", x.Name)
+	case x.Disabled && q.To != "" && q.Disabled == nil:
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", and move it then",
+			"service %s is disabled: only one that may run can move", x.Name)
+	case x.Owner == nil && q.To != "" && q.Disabled == nil:
+		// If the node refuses the service, the move would stay pending. The state machine rejects
+		// unknown node names.
+		known := slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To })
+		if why := plan.Refuses(c, x, q.To); known && why != "" {
+			next := cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name)
+			if c.Services.Standby[q.To] {
+				next = "clusteradm node standby --off " + q.To
+			}
+			return api.Errorf(api.CodeRefused, next, "service %s cannot move to %s: %s", name, q.To, why)
+		}
+	case x.Disabled && q.Restart && q.Disabled == nil:
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run: it is disabled", name)
+	case x.Owner != nil && starts: // otherwise it would start unexpectedly when its node is reset
+		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
+			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
+				"service %s cannot start, restart or move now: %s", x.Name, w.Why)
+		}
+	}
+	return nil
+}
+
+func (s *services) change(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	q, err := httpapi.Decode[api.ServiceChange](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := idle(s.cluster(), name, q); err != nil {
+		return nil, err
+	}
+	w := service.Wish{Name: name, Disabled: q.Disabled, Frozen: q.Frozen}
+	if q.To != "" {
+		w.To = &q.To
+	}
+	res, err := s.Apply(r.Context(), w)
+	x, err := httpapi.Value[service.Service](res, err)
+	if err != nil {
+		return nil, err
+	}
+	if q.Restart {
+		if x.Owner == nil {
+			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run", name)
+		}
+		res, err := s.Apply(r.Context(), service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator restarts it", To: x.Owner.Node})
+		if err == nil {
+			err = res.Err
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return s.show(name)
+}

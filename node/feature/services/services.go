@@ -1,0 +1,212 @@
+// Package services implements cluster services in the control process. It handles their API,
+// commits the nodes' reports about them, and makes the leader place them according to service/plan.
+package services
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/service/plan"
+)
+
+type services struct {
+	feature.Needs
+	// waits has the time at which this leader began to wait for the lease of each fenced owner to
+	// expire. Only the leader task uses it, one round at a time.
+	waits map[owner]env.Boot
+	term  uint64 // the Raft term to which waits belongs
+
+	placing sync.RWMutex // read-locked to place a service, write-locked to lock all services
+
+	evacuating atomic.Bool                       // this node is shutting down and takes no services
+	defining   sync.Mutex                        // held from the validation of a configuration until it is committed
+	strays     atomic.Pointer[map[string]string] // the last result of findStrays
+}
+
+// owner identifies a node that owns services, and the incarnation in which it became their owner.
+type owner struct {
+	node        string
+	incarnation uint64
+}
+
+// noun is the key of this feature's report (word) in a lease renewal.
+const noun = "services"
+
+// word is the report on its services that a node sends with each lease renewal.
+type word struct {
+	Leaves bool `json:"leaves,omitempty"` // the node is shutting down and accepts no services
+	// Strays has, by service, the resources that run on the node outside the cluster.
+	Strays map[string]string `json:"strays,omitempty"`
+	ipc.ServiceWarnings
+}
+
+// often is the interval at which the leader plans. It adds to the recovery time of a failed
+// service.
+const often = 100 * time.Millisecond
+
+// New returns the services feature of the control process.
+func New(n feature.Needs) feature.Part {
+	s := &services{Needs: n, waits: map[owner]env.Boot{}}
+	return feature.Part{
+		Routes:   s.routes,
+		Nodes:    nodeRoutes,
+		Answers:  feature.All(s.said, ipc.ServiceReport),
+		Name:     noun,
+		Stopping: s.evacuate,
+		Says:     s.says,
+		Loops:    []func(context.Context){s.findStrays},
+		Problems: func(p status.Picture) []api.Problem {
+			if p.Stale {
+				return nil // there is no quorum, which is reported separately
+			}
+			c := s.cluster()
+			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
+		},
+		Duties: []leader.Duty{
+			{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend},
+			{Name: "seal the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
+		},
+	}
+}
+
+// said commits a node's report on the phase of a service.
+func (s *services) said(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+	var b ipc.ServiceSaid
+	if err := json.Unmarshal(q.Body, &b); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+	}
+	c := b.Report
+	c.Node, c.Now = from, s.Clock.Wall()
+	res, err := s.Apply(ctx, c)
+	if err == nil {
+		err = res.Err
+	}
+	if err != nil {
+		return 0, err
+	}
+	text, data := fmt.Sprintf("service %s is %s on %s", c.Name, c.Phase, from), map[string]any{"service": c.Name, "node": from}
+	if f := c.Failure; f != nil {
+		f.Node = from
+		text += ": " + strings.TrimPrefix(f.Text(), from+": ")
+		data["resource"], data["reason"] = f.Resource, f.Why
+	}
+	s.Event("service."+string(c.Phase), text, data)
+	return res.Index, nil
+}
+
+// tend advances all services by one step. Its decisions take effect only when they are committed.
+func (s *services) tend(ctx context.Context) {
+	c := s.cluster()
+	if len(c.Services.Services) == 0 {
+		return
+	}
+	for _, o := range s.lapsed(c.Services) {
+		for _, command := range releases(c.Services, o) {
+			s.apply(ctx, "the lease of an owner is over", command)
+		}
+	}
+	var starts sync.WaitGroup // commit the placements of a lost node's services together
+	defer starts.Wait()
+	for _, x := range plan.Next(c).Steps {
+		switch x.Do {
+		case plan.Start:
+			i := slices.IndexFunc(c.Nodes, func(n plan.Node) bool { return n.Name == x.Node })
+			p := service.Place{Name: x.Service, Seq: x.Seq, Node: x.Node, Incarnation: c.Nodes[i].Incarnation, Now: c.Now}
+			starts.Go(func() { s.place(ctx, x.String(), p) })
+		case plan.Stop:
+			s.apply(ctx, x.String(), service.Stop{Name: x.Service, Seq: x.Seq, Why: service.Short(x.Why), To: x.To, Disable: x.Disable})
+		case plan.Fence:
+			if rec, known := s.Record(x.Node); known && rec.Active() {
+				if _, err := s.Lead.Evict(ctx, localnode.MemberOf(&rec), x.Why); err != nil && ctx.Err() == nil {
+					s.Log.Warn("cannot evict", zap.String("victim", x.Node), zap.Error(err))
+				}
+			}
+		}
+	}
+}
+
+func (s *services) apply(ctx context.Context, what string, c fsm.Command) {
+	res, err := s.Apply(ctx, c)
+	if err == nil {
+		err = res.Err
+	}
+	switch {
+	case err == nil:
+		s.Log.Info("services", zap.String("step", what))
+	case ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict): // a conflict means that the plan was outdated
+		s.Log.Warn("services", zap.String("step", what), zap.Error(err))
+	}
+}
+
+// releases returns the commands that free the services of an owner whose lease has expired. A Lapse
+// does not recognize every foreign disk. If it would free a service that mounts one, the other
+// services are released one by one instead.
+func releases(st *service.State, o owner) (out []fsm.Command) {
+	foreign := false
+	for _, x := range st.List() {
+		switch {
+		case !x.Lapses() || x.Owner.Node != o.node || x.Owner.Incarnation != o.incarnation:
+		case x.InUse().ForeignDisk() != "":
+			foreign = true
+		default:
+			out = append(out, service.Release{Name: x.Name, Seq: x.Owner.Seq, By: "the leader", Reason: "the lease of the fenced node has expired"})
+		}
+	}
+	if foreign {
+		return out
+	}
+	return []fsm.Command{service.Lapse{Node: o.node, Incarnation: o.incarnation}}
+}
+
+// lapsed returns the fenced owners whose lease and the following kill time have certainly expired.
+// The wait begins when this leader first sees the owner as fenced. That is safe because no lease is
+// granted after the eviction is committed.
+func (s *services) lapsed(st *service.State) (out []owner) {
+	if t := s.Raft.Term(); t != s.term {
+		s.term = t
+		clear(s.waits)
+	}
+	lease := s.LongestLease()
+	limit := lease + lease/20 + often + service.KillTime
+	seen := map[owner]bool{}
+	for _, x := range st.List() {
+		if !x.Lapses() || x.InUse().ForeignDisk() != "" {
+			continue
+		}
+		o := owner{x.Owner.Node, x.Owner.Incarnation}
+		if seen[o] {
+			continue
+		}
+		seen[o] = true
+		if _, ok := s.waits[o]; !ok {
+			s.waits[o] = s.Clock.Now()
+		}
+		if s.Clock.Now().Sub(s.waits[o]) > limit {
+			out = append(out, o)
+		}
+	}
+	for o := range s.waits {
+		if !seen[o] {
+			delete(s.waits, o)
+		}
+	}
+	return out
+}

@@ -1,0 +1,80 @@
+package services
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/fence/drive"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/service/plan"
+)
+
+// cluster returns the input of the planner.
+func (s *services) cluster() plan.Cluster {
+	out := plan.Cluster{Now: s.Clock.Wall(), Locked: s.locked().Locked, Site: plan.Site{Up: map[string]bool{}}}
+	_, leads := s.Leader()
+	leases := s.Table.Leases()
+	s.Cluster().Read(func(v machines.View) {
+		out.Services = v.Services.State()
+		for _, x := range out.Services.Services {
+			maskFailures(x)
+		}
+		if len(out.Services.Services) == 0 {
+			return
+		}
+		out.Site.Volumes = volumesFor(v, out.Services)
+		for _, r := range v.Members.State().List() {
+			seen := leases[r.Name]
+			expired := leads && seen.Left <= 0
+			out.Site.Up[r.Name] = r.Active() && !expired
+			if !r.Roles.Host {
+				continue
+			}
+			n := plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(),
+				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0}
+			if w, _ := lease.Said[word](seen, noun); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
+				n.Down, n.Leaving = r.Name+" is being stopped", true
+			} else if expired {
+				n.Down = r.Name + " has no lease"
+			}
+			out.Nodes = append(out.Nodes, n)
+		}
+	})
+	if len(out.Services.Services) > 0 {
+		out.Site.Voters = s.Raft.Configuration().Voters()
+		arbiter := s.Arbiter()
+		out.Site.Arbiter = arbiter != nil && arbiter.State == api.ArbiterReady
+	}
+	return out
+}
+
+// targetFencing reports whether the targets can fence a node. Only a prediction needs to know.
+func (s *services) targetFencing() (possible bool) {
+	s.Cluster().Read(func(v machines.View) { possible = drive.TargetsCanFence(v) })
+	return possible
+}
+
+// volumesFor returns the volumes that a plan depends on: those of services, and all others if a
+// service is stuck, because then the planner considers a fence.
+func volumesFor(v machines.View, st *service.State) (out []plan.Volume) {
+	used, stuck := map[string]bool{}, false
+	for _, x := range st.Services {
+		stuck = stuck || x.Owner != nil && x.Owner.Phase == service.Stuck
+		for _, name := range x.Volumes() {
+			used[name] = true
+		}
+	}
+	if !stuck && len(used) == 0 {
+		return nil
+	}
+	for id, x := range v.Storage.Shared().Volumes {
+		if !x.Reaches() && (stuck || used[id] || used[x.Name]) {
+			out = append(out, plan.Volume{Name: x.Name, UUID: id, InSync: x.Config.ISR})
+		}
+	}
+	slices.SortFunc(out, func(a, b plan.Volume) int { return cmp.Compare(a.Name, b.Name) })
+	return out
+}

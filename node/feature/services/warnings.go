@@ -1,0 +1,137 @@
+package services
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/service/plan"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+)
+
+// warning is a condition of a service that needs attention although the service may run.
+type warning struct {
+	text, action, command string
+}
+
+// warningsOf returns the warnings that follow from the cluster state, by service.
+func warningsOf(c plan.Cluster) map[string][]warning {
+	out, lostStandby := map[string][]warning{}, plan.LostStandby(c)
+	var owners resource.Owners
+	for _, x := range c.Services.List() {
+		add := func(text, action, command string) { out[x.Name] = append(out[x.Name], warning{text, action, command}) }
+		if x.Disabled {
+			continue
+		}
+		forget, edit := "clusteradm service start "+x.Name, "clusteradm service edit "+x.Name+" --help"
+		if recent := plan.RecentFailures(x, c.Now); len(recent) > 1 {
+			add(fmt.Sprintf("it has failed %d times in the last %.0f minutes, last on %s", len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
+				"find the cause, then clear the failures", forget)
+		}
+		if why := lostStandby[x.Name]; why != "" {
+			add("no other node could take it over: "+why, "fix the other nodes, then clear the failures", forget)
+		}
+		for _, text := range resource.Warnings(&x.Spec) {
+			add(text, "change the option, unless you accept that", edit)
+		}
+		if err := owners.Add(&x.Spec); err != nil {
+			add(err.Error()+", so only one of them can run", "give each service its own", edit)
+		}
+	}
+	return out
+}
+
+// warnings returns the result of warningsOf plus the warnings that the nodes have reported to the
+// leader.
+func (s *services) warnings(c plan.Cluster) map[string][]warning {
+	out, leases := warningsOf(c), s.Table.Leases()
+	for _, n := range c.Nodes {
+		w, _ := lease.Said[word](leases[n.Name], noun)
+		if !c.Site.Up[n.Name] {
+			continue
+		}
+		for name, text := range w.Warnings {
+			out[name] = append(out[name], warning{"on " + n.Name + ", " + text, "look at that node", "journalctl -u clusterd, on " + n.Name})
+		}
+		for name, resources := range w.Strays {
+			out[name] = append(out[name], warning{resources + " runs on " + n.Name + " outside the cluster",
+				"stop it on " + n.Name + ", and keep it from starting at boot; if its status action is wrong, turn the probes off",
+				"clusteradm service edit " + name + " --no-probe"})
+		}
+	}
+	return out
+}
+
+// warningProblems returns the warnings as problems of status.
+func warningProblems(st *service.State, warnings map[string][]warning) (out []api.Problem) {
+	for _, name := range slices.Sorted(maps.Keys(st.Services)) {
+		for _, w := range warnings[name] {
+			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "service " + name + " needs attention",
+				Cause: w.text, Action: w.action, Command: w.command})
+		}
+	}
+	return out
+}
+
+// says returns what this node reports with each renewal of its lease, or nil.
+func (s *services) says() any {
+	w := word{Leaves: s.Workers.Leaving() || s.evacuating.Load()}
+	if r, _ := s.Workers.Report(ipc.Services); r.Connected {
+		_ = json.Unmarshal(r.Detail, &w.ServiceWarnings) // a worker that has reported nothing has no warnings
+	}
+	if strays := s.strays.Load(); strays != nil {
+		w.Strays = *strays
+	}
+	if len(w.Warnings)+len(w.Strays) > 0 && s.Format() >= service.FormatWithEdits {
+		return w
+	}
+	if w.Leaves {
+		return word{Leaves: true}
+	}
+	return nil
+}
+
+// findStrays looks for services that run on this node outside the cluster, for example because
+// they start at boot. It probes the services that exist when the node has caught up, and later those
+// that are added without a start, such as imported ones. It repeats a probe that finds something.
+func (s *services) findStrays(ctx context.Context) {
+	if !s.Config.Roles.Host {
+		return
+	}
+	var settled map[string]uint64 // the last seen version of each service, or 0 to probe it again
+	m := resource.Here()
+	for pause := often; s.Clock.Sleep(ctx, pause) == nil; {
+		if !s.CaughtUp() {
+			continue
+		}
+		st, node := s.state(), s.Self().Node
+		next, strays, here := map[string]uint64{}, map[string]string{}, ownedBy(st, node)
+		for name, x := range st.Services {
+			next[name] = x.Version
+			version, known := settled[name]
+			if due := settled == nil || known && version == 0 || version != x.Version && x.Disabled; !due || x.NoProbe || !x.Domain.Allows(node) {
+				continue
+			}
+			spec, err := s.Keys.OpenService(ctx, &x.Spec)
+			if err != nil { // the keyring logs that the key is missing
+				next[name] = 0
+				continue
+			}
+			if running := m.Running(ctx, &spec, here); len(running) > 0 {
+				next[name] = 0
+				if s.state().Last == st.Last { // otherwise the service may have been placed here meanwhile
+					strays[name] = service.Short(strings.Join(running, " and "))
+				}
+			}
+		}
+		settled, pause = next, resource.Interval
+		s.strays.Store(&strays)
+	}
+}

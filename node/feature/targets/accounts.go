@@ -1,0 +1,238 @@
+// Package targets manages how initiators log in and what they have open: the CHAP accounts of
+// targets, the secret of each node, the sessions, and the statistics of storage workers.
+package targets
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// Accounts serves the API for accounts and node secrets.
+type Accounts struct {
+	localnode.Base
+	ID      *identity.Keeper
+	Keys    *keyring.Ring
+	Admin   *volumes.Admin
+	Picture func(ctx context.Context) status.Picture
+	BootID  string // of the running kernel
+}
+
+// Routes registers the handlers for accounts and node secrets.
+func (ac *Accounts) Routes(mux *httpapi.Router) {
+	mux.Read(api.PathAccounts, ac.getAccounts)
+	mux.Change("POST "+api.PathAccounts, ac.accountCreate)
+	mux.Change("DELETE "+api.PathAccounts+"/{name}", ac.accountDelete)
+	mux.Change("POST "+api.PathBindings, ac.accountBind)
+	mux.Change("POST "+api.PathNodeSecrets, ac.nodeSecretSet)
+	mux.Handle("GET "+api.PathNodeSecret, httpapi.Handler(ac.nodeSecret)) // served locally, not by the leader
+}
+
+func accountsOf(s *storage.State) []api.Account {
+	out := []api.Account{}
+	targets := s.ListTargets()
+	for _, a := range s.ListAccounts() {
+		x := api.Account{Name: a.Name, Created: a.Created, Bindings: []api.Binding{}}
+		add := func(where string, auth storage.Auth) {
+			if slices.Contains(auth.Incoming, a.Name) {
+				x.Bindings = append(x.Bindings, api.Binding{Target: where, Direction: "incoming"})
+			}
+			if auth.Outgoing == a.Name {
+				x.Bindings = append(x.Bindings, api.Binding{Target: where, Direction: "outgoing"})
+			}
+		}
+		for _, t := range targets {
+			add(t.IQN, t.Auth)
+		}
+		add("discovery", s.Discovery)
+		out = append(out, x)
+	}
+	return out
+}
+
+func (ac *Accounts) getAccounts(r *http.Request) (any, error) {
+	p := ac.Picture(r.Context())
+	return api.List[api.Account]{APIVersion: api.Version, Kind: "AccountList", Stale: p.Stale, Index: p.Index, Items: accountsOf(p.Storage)}, nil
+}
+
+func (ac *Accounts) findAccount(name, warning string) (any, error) {
+	var out *api.Account
+	ac.Cluster().Read(func(v machines.View) {
+		for _, a := range accountsOf(v.Storage.State()) {
+			if a.Name == name {
+				out = &a
+			}
+		}
+	})
+	if out == nil {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm account list", "no account is called %s", name)
+	}
+	out.Warning = warning
+	return *out, nil
+}
+
+// recommendedSecret is the recommended minimum length of a secret in bytes. Shorter secrets are
+// accepted because tutorials use them.
+const recommendedSecret = 12
+
+func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.AccountCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	if n := len(q.Secret); n < 1 || n > 255 {
+		return nil, api.Errorf(api.CodeUsage, "", "create account %s: a secret has 1 to 255 bytes, 12 to 16 are recommended; this one has %d", q.Name, n)
+	}
+	if q.RequestID == "" {
+		q.RequestID = uuid.NewString()
+	}
+	replace := false
+	if q.Replace != nil {
+		old, same, err := ac.toReplace(&q)
+		if err != nil || same {
+			return old, err
+		}
+		replace = old != nil
+	}
+	key, err := ac.Keys.ClusterKey(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	sealed, err := key.Seal(q.Name, []byte(q.Secret), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	res, err := ac.Apply(r.Context(), storage.AccountCreate{Request: q.RequestID, Name: q.Name, Sealed: sealed, Key: key.ID(), Replace: replace})
+	if err != nil {
+		return nil, err
+	}
+	ac.Admin.Settle(r.Context(), res.Index)
+	warning := ""
+	if len(q.Secret) < recommendedSecret {
+		warning = fmt.Sprintf("the secret of %s has %d bytes: 12 to 16 are recommended, because a short one can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
+	}
+	return ac.findAccount(q.Name, warning)
+}
+
+// toReplace returns the account that a request would change, or nil if there is none, and reports
+// whether it already has the requested secret. It returns an error if the account is bound to a
+// target, or to discovery, that the request does not name, because the hosts that log in there must
+// not lose their secret.
+func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err error) {
+	var a storage.Account
+	var shown api.Account
+	ac.Cluster().Read(func(v machines.View) {
+		s := v.Storage.State()
+		if x := s.Accounts[q.Name]; x != nil {
+			a = x.Clone()
+		}
+		for _, x := range accountsOf(s) {
+			if x.Name == q.Name {
+				shown = x
+			}
+		}
+	})
+	if a.Name == "" {
+		return nil, false, nil
+	}
+	id := ac.ID.Get()
+	if b, err := id.Sealing(a.Key).Open(a.Name, a.Sealed); err == nil && string(b) == q.Secret {
+		return shown, true, nil
+	}
+	for _, b := range shown.Bindings {
+		if !slices.ContainsFunc(*q.Replace, func(p string) bool { return strings.EqualFold(p, b.Target) }) {
+			return nil, false, api.Errorf(api.CodeConflict, "clusteradm account list",
+				"account %s has another secret, with which hosts log in to %s: give one of the two accounts another name", q.Name, b.Target)
+		}
+	}
+	return shown, false, nil
+}
+
+func (ac *Accounts) accountDelete(r *http.Request) (any, error) {
+	name := r.PathValue("name")
+	res, err := ac.Apply(r.Context(), storage.AccountDelete{Name: name, Force: r.URL.Query().Get("force") == "1"})
+	if err != nil {
+		return nil, err
+	}
+	ac.Admin.Settle(r.Context(), res.Index)
+	return httpapi.Done(res, err, "account "+name+" is deleted")
+}
+
+func (ac *Accounts) accountBind(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.AccountBind](r)
+	if err != nil {
+		return nil, err
+	}
+	iqn := ""
+	if q.Target == "" {
+		return nil, api.Errorf(api.CodeUsage, "", "bind account %s: name a target, or discovery", q.Account)
+	}
+	if q.Target != "discovery" {
+		if iqn, err = ac.Admin.TargetIQN(q.Target); err != nil {
+			return nil, err
+		}
+	}
+	var c fsm.Command = storage.AccountBind{Target: iqn, Name: q.Account, Outgoing: q.Outgoing}
+	if q.Remove {
+		c = storage.AccountUnbind{Target: iqn, Name: q.Account, Outgoing: q.Outgoing}
+	}
+	res, err := ac.Apply(r.Context(), c)
+	if err != nil {
+		return nil, err
+	}
+	ac.Admin.Settle(r.Context(), res.Index)
+	return ac.findAccount(q.Account, ac.authWarning(iqn))
+}
+
+// authWarning returns a warning about a problem with a target's accounts that no single command
+// could have refused, or "".
+func (ac *Accounts) authWarning(iqn string) string {
+	var auth storage.Auth
+	accounts := map[string]storage.Account{}
+	ac.Cluster().Read(func(v machines.View) {
+		s := v.Storage.State()
+		if auth = s.Discovery; iqn != "" {
+			if t := s.Targets[iqn]; t != nil {
+				auth = t.Auth
+			}
+		}
+		for _, a := range s.ListAccounts() {
+			accounts[a.Name] = a
+		}
+	})
+	if auth.Outgoing == "" {
+		return ""
+	}
+	id := ac.ID.Get()
+	open := func(name string) string {
+		a := accounts[name]
+		b, err := id.Sealing(a.Key).Open(name, a.Sealed)
+		if err != nil {
+			return "" // this shows up elsewhere, because the target refuses logins
+		}
+		return string(b)
+	}
+	out := open(auth.Outgoing)
+	for _, in := range auth.Incoming {
+		if out != "" && open(in) == out {
+			return fmt.Sprintf("%s and %s have one secret: with it a challenge can be reflected (RFC 7143 9.2.1), so mutual CHAP is refused until one of them changes", in, auth.Outgoing)
+		}
+	}
+	return ""
+}

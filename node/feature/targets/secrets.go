@@ -1,0 +1,148 @@
+package targets
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// newSecret generates the secret for an incarnation of a node. It has 96 random bits, encoded as 16
+// characters, which every initiator accepts (RFC 7143 9.2.1).
+func (ac *Accounts) newSecret(ctx context.Context, node string, inc uint64) (*members.Secret, error) {
+	key, err := ac.Keys.ClusterKey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	b := make([]byte, 12)
+	if _, err := rand.Read(b); err != nil {
+		return nil, fmt.Errorf("make the secret of %s: %w", node, err)
+	}
+	s := &members.Secret{Incarnation: inc, Key: key.ID()}
+	if s.Sealed, err = key.Seal(members.SecretOwner(node, inc), []byte(base64.RawURLEncoding.EncodeToString(b)), rand.Reader); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// NextSecret returns the secret that a members.Admit command must carry for a node, or nil if the
+// node logs in by its initiator name alone.
+func (ac *Accounts) NextSecret(ctx context.Context, node string, inc uint64) (*members.Secret, error) {
+	need := false
+	ac.Cluster().Read(func(v machines.View) {
+		s := v.Members.State()
+		if r := s.Members[node]; r != nil {
+			need = s.NeedsSecret(r)
+		}
+	})
+	if !need {
+		return nil, nil
+	}
+	return ac.newSecret(ctx, node, inc)
+}
+
+func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.NodeSecretSet](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.All == (len(q.Nodes) > 0) {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm node chap --help", "name nodes, or all of them")
+	}
+	ctx := r.Context()
+	var todo []members.Record
+	ac.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Members.State().List() {
+			if q.All && x.InitiatorName != "" && x.Status != members.Left || slices.Contains(q.Nodes, x.Name) {
+				todo = append(todo, x)
+			}
+		}
+	})
+	for _, n := range q.Nodes {
+		if !slices.ContainsFunc(todo, func(x members.Record) bool { return x.Name == n }) {
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", n)
+		}
+	}
+	var last fsm.Result
+	if q.All {
+		// Set this first, so that no node is admitted without a secret in the meantime.
+		if last, err = ac.Apply(ctx, members.SecretsForAll{On: q.On}); err != nil {
+			return nil, err
+		}
+	}
+	var changed []string
+	for _, x := range todo {
+		if (x.Secret != nil) == q.On {
+			continue
+		}
+		c := members.SecretSet{Node: x.Name}
+		if q.On {
+			if c.Secret, err = ac.newSecret(ctx, x.Name, x.Incarnation); err != nil {
+				return nil, err
+			}
+		}
+		if last, err = ac.Apply(ctx, c); err != nil {
+			return nil, err
+		}
+		changed = append(changed, x.Name)
+	}
+	ac.Admin.Settle(ctx, last.Index)
+	msg := "nothing changes: it is so already"
+	if names := strings.Join(changed, ", "); names != "" {
+		msg = "the initiator of " + names + " logs in by its name alone, and with the accounts of the targets"
+		if q.On {
+			msg = "the initiator of " + names + " needs its own secret at the next login; sessions that are open stay. On each node, before a session breaks: clusteradm node secret --write, then log out and in"
+		}
+	}
+	return httpapi.Done(fsm.Result{Index: max(last.Index, ac.Cluster().Index())}, nil, msg)
+}
+
+// nodeSecret returns this node's own secret, and only to local callers. It waits until the node has
+// been admitted with the running kernel, because until then the recorded secret is the one that is
+// about to be replaced.
+func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
+	ctx, cancel := context.WithTimeout(r.Context(), httpapi.TimeoutOf(r))
+	defer cancel()
+	me := ac.Self().Node
+	for {
+		err := ac.Current(ctx)
+		var rec members.Record
+		targets := []string{}
+		ac.Cluster().Read(func(v machines.View) {
+			rec, _ = v.Members.Get(me)
+			for _, t := range v.Storage.State().ListTargets() {
+				targets = append(targets, t.IQN)
+			}
+		})
+		if err == nil && rec.Active() && rec.BootID == ac.BootID {
+			if rec.Secret == nil {
+				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me, "the initiator of %s needs no secret of its own", me)
+			}
+			key, err := ac.Keys.SealingKey(ctx, rec.Secret.Key)
+			if err != nil {
+				return nil, err
+			}
+			s, err := key.Open(members.SecretOwner(me, rec.Secret.Incarnation), rec.Secret.Sealed)
+			if err != nil {
+				return nil, fmt.Errorf("open the secret of %s: %w", me, err)
+			}
+			return api.NodeSecret{APIVersion: api.Version, Node: me, Incarnation: rec.Incarnation, Initiator: rec.InitiatorName, User: rec.InitiatorName, Secret: string(s), Targets: targets}, nil
+		}
+		if ac.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
+			if err != nil {
+				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "no leader says which secret of %s counts: %v", me, err)
+			}
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me, "%s is not admitted yet (%s); its secret is made with its admission", me, rec.Status)
+		}
+	}
+}

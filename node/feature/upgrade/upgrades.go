@@ -1,0 +1,202 @@
+// Package upgrade supports rolling upgrades. It lets a node keep its lease while its control
+// process is replaced, and it moves the cluster to a newer format. The nodes keep using the old
+// format until an operator confirms that no node will be downgraded.
+package upgrade
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/version"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+type upgrades struct{ feature.Needs }
+
+// New returns the part of the control process that handles upgrades.
+func New(n feature.Needs) feature.Part {
+	up := &upgrades{n}
+	ttl := n.Config.Times().TTL
+	return feature.Part{Routes: up.routes, Name: status.ProgramsNoun, Says: up.programs, Duties: []leader.Duty{
+		{Name: "record what the nodes' programs know", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
+}
+
+// programs reports this node's old workers to the leader.
+func (up *upgrades) programs() any {
+	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithPrograms {
+		return nil
+	}
+	p := status.Programs{OldWorkers: up.Workers.Old()}
+	if len(p.OldWorkers) == 0 {
+		return nil
+	}
+	if slices.Contains(p.OldWorkers, string(ipc.Storage)) {
+		p.StorageFormat = settings.BaseFormat // until the worker has reported its format
+		if c := up.Workers.Conn(ipc.Storage); c != nil {
+			p.StorageFormat = ipc.FormatOf(c.Hello.Protocol)
+		}
+	}
+	return p
+}
+
+// keepFormats records which cluster format each member supports, because a restart may have changed
+// its version.
+func (up *upgrades) keepFormats(ctx context.Context) {
+	if err := up.reportFormats(ctx); err != nil && ctx.Err() == nil {
+		up.Log.Warn("cannot record which cluster format a node knows", zap.Error(err))
+	}
+	if err := up.Keys.NoteKeys(ctx); err != nil && ctx.Err() == nil {
+		up.Log.Warn("cannot record the key of a node", zap.Error(err))
+	}
+}
+
+func (up *upgrades) reportFormats(ctx context.Context) error {
+	var list []members.Record
+	var once bool // the first report closes the window for retrying a join
+	up.Cluster().Read(func(v machines.View) {
+		list, once = v.Members.State().List(), v.Settings.Format() > settings.BaseFormat
+	})
+	for _, r := range list {
+		f := up.Table.Format(&r)
+		if f == 0 || f == r.Format && (!once || r.Request == "") {
+			continue
+		}
+		if _, err := up.Apply(ctx, members.ReportFormat{Node: r.Name, Format: f}); err != nil {
+			return err
+		}
+		if f == r.Format {
+			continue
+		}
+		up.Log.Info("a node's program knows another cluster format", zap.String("peer", r.Name),
+			zap.Uint32("was", r.Format), zap.Uint32("is", f))
+	}
+	return nil
+}
+
+// picture returns the progress of the upgrade. It queries every member for its version.
+func (up *upgrades) picture(ctx context.Context) api.Upgrade {
+	p := up.Picture(ctx)
+	u := api.Upgrade{APIVersion: api.Version, Stale: up.LeaseLeft() <= 0, Format: status.Format(p),
+		Nodes: []api.UpgradeNode{}, Missing: []string{}}
+	newest := u.Format.Known
+	for _, r := range p.Members.List() {
+		u.Nodes = append(u.Nodes, api.UpgradeNode{Name: r.Name, Format: r.Format})
+		newest = max(newest, r.Format)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i := range u.Nodes {
+		n := &u.Nodes[i]
+		if n.Format < newest {
+			u.Missing = append(u.Missing, n.Name)
+		}
+		r := p.Members.Members[n.Name]
+		if n.Name == p.Node {
+			n.Version, n.OldWorkers = version.String(), up.Workers.Old()
+		} else if r.Active() {
+			wg.Go(func() {
+				// A node serves a status request from another node locally.
+				c := up.Client(localnode.PeerOf(r.Name, r.Addresses))
+				if s, err := api.Get[api.Status](ctx, c, api.PathStatus); err == nil {
+					n.Version, n.OldWorkers = s.Version, s.OldWorkers
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return u
+}
+
+func (up *upgrades) show(r *http.Request) (any, error) {
+	return up.picture(r.Context()), nil
+}
+
+// run activates the newest format that every member supports.
+func (up *upgrades) run(r *http.Request) (any, error) {
+	if err := up.reportFormats(r.Context()); err != nil {
+		return nil, err
+	}
+	u := up.picture(r.Context())
+	if u.Format.Possible <= u.Format.InForce {
+		if len(u.Missing) > 0 {
+			return nil, tooOld(u)
+		}
+		text := fmt.Sprintf("cluster format %d is in force, the newest that the nodes know", u.Format.InForce)
+		return api.Done{APIVersion: api.Version, Message: text}, nil
+	}
+	if err := oldServicesWorker(u); err != nil {
+		return nil, err
+	}
+	res, err := up.Apply(r.Context(), settings.Activate{Format: u.Format.Possible})
+	text := fmt.Sprintf("cluster format %d is in force", u.Format.Possible)
+	if err == nil && res.Err == nil {
+		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
+		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
+		up.Settle(r.Context(), res.Index) // so that the next command sees the old workers
+	}
+	if len(u.Missing) > 0 {
+		text += "; for a newer one, upgrade clusterd on " + strings.Join(u.Missing, ", ")
+	}
+	return httpapi.Done(res, err, text)
+}
+
+// tooOld returns the error that refuses an upgrade and names the nodes that prevent it.
+func tooOld(u api.Upgrade) error {
+	var who []string
+	for _, n := range u.Nodes {
+		if slices.Contains(u.Missing, n.Name) {
+			who = append(who, fmt.Sprintf("%s (%s) knows %d", n.Name, cmp.Or(n.Version, "it does not answer"),
+				n.Format))
+		}
+	}
+	next := "upgrade clusterd there and restart it, or take the node out: clusteradm node remove " + u.Missing[0]
+	return api.Errorf(api.CodeRefused, next, "cluster format %d stays in force, because not every member knows a newer one: %s",
+		u.Format.InForce, strings.Join(who, ", "))
+}
+
+// routes registers the handlers for the cluster format. A leader with an older version does not
+// have these routes, so the node that receives the request reports that itself.
+func (up *upgrades) routes(mux *httpapi.Router) {
+	mux.Handle("GET "+api.PathUpgrade, httpapi.Handler(up.show))
+	run := mux.OnLeader(false, httpapi.Handler(up.run))
+	mux.HandleFunc("POST "+api.PathUpgrade, func(w http.ResponseWriter, r *http.Request) {
+		if p, us := up.Leader(); !us && p.Name != "" {
+			if rec, known := up.Record(p.Name); known && rec.Format < 2 {
+				httpapi.WriteError(w, tooOld(up.picture(r.Context())))
+				return
+			}
+		}
+		run.ServeHTTP(w, r)
+	})
+}
+
+// oldServicesWorker refuses a new format while a node runs its services with an older worker, which
+// would ignore the settings that the format adds.
+func oldServicesWorker(u api.Upgrade) error {
+	for _, n := range u.Nodes {
+		if slices.Contains(n.OldWorkers, string(ipc.Services)) {
+			return api.Errorf(api.CodeRefused, "systemctl restart clusterd, on "+n.Name+", when no service is starting there",
+				"cluster format %d stays in force, because %s still runs its services with the old version", u.Format.InForce, n.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+package volumes
+
+import (
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// The route table decides which principals may call a handler. This file has the rules that depend
+// on the volume or on an option of the request.
+
+func principalOf(r *http.Request) api.Principal { return httpapi.CallerOf(r).Principal }
+
+// requireAdmin returns an error unless the principal is an administrator. In the error message,
+// action follows the words "may not".
+func requireAdmin(who api.Principal, action string) error {
+	if who.Role.Includes(api.RoleAdmin) {
+		return nil
+	}
+	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not %s: that needs the role admin", who, action).
+		WithReason(api.ReasonRole)
+}
+
+// storageState returns the current storage state, which the caller must not change.
+func (m *Admin) storageState() (s *storage.State) {
+	m.Cluster().Read(func(v machines.View) { s = v.Storage.Shared() })
+	return s
+}
+
+func (m *Admin) tenantExists(name string) (exists bool) {
+	m.Cluster().Read(func(v machines.View) { _, exists = v.Storage.Quota(name) })
+	return exists
+}
+
+// visibleVolume returns a volume by its name or UUID. The error is the same for a volume that does
+// not exist and for a volume that the principal may not see.
+func visibleVolume(s *storage.State, who api.Principal, name string) (*storage.Volume, error) {
+	v := s.FindVolume(name)
+	if v == nil || !who.Sees(v.Owner) {
+		return nil, status.VolumeNotFound(name)
+	}
+	return v, nil
+}
+
+// findVolume returns a copy of the record that visibleVolume finds in the current state.
+func (m *Admin) findVolume(who api.Principal, name string) (storage.Volume, error) {
+	v, err := visibleVolume(m.storageState(), who, name)
+	if err != nil {
+		return storage.Volume{}, err
+	}
+	return v.Clone(), nil
+}
+
+// showVolume returns the API document of a volume, limited to what the principal may see.
+func showVolume(p status.Picture, who api.Principal, name string) (api.Volume, error) {
+	v, err := visibleVolume(p.Storage, who, name)
+	if err != nil {
+		return api.Volume{}, err
+	}
+	return status.VolumesOf(p, who, v)[0], nil
+}
+
+// tenantFor returns the tenant that a request refers to. A tenant may name only itself.
+func tenantFor(who api.Principal, named string) (string, error) {
+	if named == "" {
+		return who.Tenant, nil
+	}
+	if !who.Sees(named) {
+		return "", api.Errorf(api.CodeDenied, "leave out the tenant", "%v may not act for another tenant", who).
+			WithReason(api.ReasonRole)
+	}
+	return named, nil
+}
+
+func tenantNotFound(name string) error {
+	return api.Errorf(api.CodeNotFound, "clusteradm tenant list", "tenant %q not found", name)
+}
+
+// tenantRetention is how long a volume that a tenant deleted is kept if storage.keep_deleted is 0.
+const tenantRetention = 24 * time.Hour
+
+// keepFor returns how long a volume that the principal deletes can be undeleted. A tenant's
+// deletion is always reversible, so that a stolen token cannot erase data.
+func (m *Admin) keepFor(who api.Principal) *storage.Keep {
+	keep := m.Lead.Keep()
+	if keep == nil && who.Tenant != "" {
+		now := m.Clock.Wall().UTC()
+		keep = &storage.Keep{At: now, Until: now.Add(tenantRetention)}
+	}
+	return keep
+}
+
+// explainInUse completes the error of a deletion. A deletion is refused only while a host, a LUN or
+// a service uses the volume, and a tenant learns the names of its own hosts only.
+func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) error {
+	refusal := *httpapi.Error(err)
+	if refusal.Code != api.CodeRefused {
+		return err
+	}
+	refusal.Reason = api.ReasonAttached
+	if who.Sees("") {
+		return &refusal
+	}
+	refusal.Message = "remove volume " + v.Name + ": it is in use"
+	refusal.Next = "clusteradm volume show " + v.Name + ", as an administrator"
+	if v.Disk != nil {
+		hosts := m.storageState().Hosts
+		for _, attached := range v.Disk.Hosts {
+			if h := hosts[attached.Name]; h != nil && !attached.Member && who.Sees(h.Tenant) {
+				refusal.Message = "remove volume " + v.Name + ": it is attached to host " + h.Name
+				refusal.Next = "clusteradm disk detach " + v.Name + " --host " + h.Name
+				break
+			}
+		}
+	}
+	return &refusal
+}
+
+// guardLastData requires an administrator to erase the replica on node while no other in-sync
+// replica is available. Even an outdated replica may then be the last one that has the data.
+func (m *Admin) guardLastData(r *http.Request, v *storage.Volume, node string) error {
+	if !v.Made(node) || slices.ContainsFunc(m.plightOf(v).Able, func(n string) bool { return n != node }) {
+		return nil
+	}
+	return requireAdmin(principalOf(r), "erase a replica of volume "+v.Name+" while no other in-sync replica is available")
+}

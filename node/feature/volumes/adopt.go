@@ -1,0 +1,214 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// PathStrays is the internal route on which a node lists the replicas on its disk that belong to no
+// known volume.
+const PathStrays = "/v1/cluster/strays"
+
+func (m *Admin) lostRoutes(mux *httpapi.Router) {
+	mux.Handle("GET "+PathStrays, httpapi.Handler(func(*http.Request) (any, error) { return m.strays() }))
+	mux.Read(api.PathLost, func(r *http.Request) (any, error) {
+		strays, _ := m.allStrays(r.Context()) // the list shows what is known, and the adoption checks again
+		lost := lost(strays)
+		out := make([]api.LostVolume, len(lost))
+		for i, l := range lost {
+			out[i] = l.LostVolume
+		}
+		p := m.Picture(r.Context())
+		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
+	})
+	m.change(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)
+}
+
+// strays returns the replicas on this node's disk that the cluster state has no record of.
+func (m *Admin) strays() (map[string]backup.Stray, error) {
+	boot, err := env.BootID()
+	if err != nil {
+		return nil, err
+	}
+	var st *storage.State
+	m.Cluster().Read(func(v machines.View) { st = v.Storage.Shared() })
+	return backup.Strays(m.Config.VolumeDir(), boot, func(id string) bool {
+		return st.Volumes[id] != nil || st.Deleted[id] != nil || st.Gone[id] != nil
+	})
+}
+
+// allStrays returns the stray replicas of every active storage node, by node, and the nodes that
+// did not respond.
+func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup.Stray, silent []string) {
+	var ask []localnode.Peer
+	m.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Roles.Storage {
+				ask = append(ask, localnode.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	ctx, cancel := context.WithTimeout(ctx, 2*m.Config.Times().TTL)
+	defer cancel()
+	out = map[string]map[string]backup.Stray{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, p := range ask {
+		wg.Go(func() {
+			var s map[string]backup.Stray
+			var err error
+			if p.Name == m.Self().Node {
+				s, err = m.strays()
+			} else {
+				s, err = api.Get[map[string]backup.Stray](ctx, m.Client(p), PathStrays)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				m.Log.Warn("a node does not say which lost volumes it has", zap.String("peer", p.Name), zap.Error(err))
+				silent = append(silent, p.Name)
+				return
+			}
+			out[p.Name] = s
+		})
+	}
+	wg.Wait()
+	slices.Sort(silent)
+	return out, silent
+}
+
+// lostVolume is a volume whose record was lost, together with its newest replica.
+type lostVolume struct {
+	api.LostVolume
+	newest backup.Stray
+}
+
+// lost returns the volumes that have files on some node but no record in the cluster state, sorted
+// by name.
+func lost(found map[string]map[string]backup.Stray) (out []lostVolume) {
+	by := map[string]*lostVolume{}
+	for _, node := range slices.Sorted(maps.Keys(found)) {
+		for id, s := range found[node] {
+			l := by[id]
+			if l == nil {
+				l = &lostVolume{newest: s}
+				l.UUID, l.Replicas = id, []string{}
+				by[id] = l
+			}
+			if s.Error != "" {
+				l.Cause = cmp.Or(l.Cause, node+": "+s.Error)
+				continue
+			}
+			l.Replicas = append(l.Replicas, node)
+			if s.Config.Epoch > l.newest.Config.Epoch {
+				l.newest = s
+			}
+		}
+	}
+	for _, l := range by {
+		l.Name, l.Size = l.newest.Label.Name, l.newest.Config.Size
+		out = append(out, *l)
+	}
+	slices.SortFunc(out, func(a, b lostVolume) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.UUID, b.UUID))
+	})
+	return out
+}
+
+// volumeAdopt recreates the lost record of a volume from the volume's files.
+func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.VolumeAdopt](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.RequestID == "" {
+		q.RequestID = uuid.NewString()
+	}
+	if id := m.madeBy(q.RequestID); id != "" {
+		return m.back(r.Context(), id)
+	}
+	l, err := m.lostOne(r.Context(), r.PathValue("name"), q.As)
+	if err != nil {
+		return nil, err
+	}
+
+	c, label := l.newest.Config, l.newest.Label
+	nodes := slices.Clone(l.Replicas)
+	nodes = slices.DeleteFunc(nodes, func(n string) bool { return !slices.Contains(c.Members(), n) })
+	if len(nodes) == 0 { // the nodes have been renamed
+		nodes = l.Replicas
+	}
+	if label.Name == "" {
+		id, err := uuid.Parse(l.UUID)
+		if err == nil {
+			label.Identity, err = storage.NewIdentity(id, rand.Reader)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	nv := storage.NewVolume{
+		Name: cmp.Or(q.As, l.Name), Identity: label.Identity, Store: label.Store, Integrity: label.Integrity,
+		Config: replica.Config{UUID: l.UUID, Size: c.Size, BlockSize: c.BlockSize, Epoch: 1,
+			Primary: nodes[0], ISR: nodes, Lineage: c.Lineage},
+	}
+	if m.tenantExists(label.Owner) {
+		nv.Owner = label.Owner
+	}
+	adopt := storage.VolumeAdopt{Request: q.RequestID, Epoch: c.Epoch, Volume: nv}
+	if err := m.applyNamed(r.Context(), adopt, func(s *storage.Machine) error {
+		return checkName(s, principalOf(r), nv.Name, nv.Owner, "clusteradm volume adopt "+l.UUID+" --as NAME")
+	}); err != nil {
+		return nil, err
+	}
+	m.Event("volume.adopted", fmt.Sprintf("volume %s is made again of the files on %v", nv.Name, nodes),
+		map[string]any{"volume": nv.Name, "uuid": l.UUID})
+	a, err := m.back(r.Context(), l.UUID)
+	if nv.Owner != label.Owner {
+		a.Warning = warnings(a.Warning, "the volume belongs to the cluster now, because its tenant "+label.Owner+" does not exist")
+	}
+	return a, err
+}
+
+// lostOne returns the lost volume with the given name or UUID. The argument as is the new name of
+// the volume, or empty to keep the old name.
+func (m *Admin) lostOne(ctx context.Context, name, as string) (*lostVolume, error) {
+	strays, silent := m.allStrays(ctx)
+	if len(silent) > 0 {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list; repeat the command when that node responds or has been fenced",
+			"adopt %s: %s did not respond, and may have the newest replica", name, strings.Join(silent, " and "))
+	}
+	found := slices.DeleteFunc(lost(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
+	const list = "clusteradm volume adopt"
+	switch {
+	case len(found) == 0:
+		return nil, api.Errorf(api.CodeNotFound, list, "no node that answers has files of a lost volume %s", name)
+	case len(found) > 1:
+		return nil, api.Errorf(api.CodeConflict, list+" "+found[0].UUID,
+			"%d lost volumes were called %s: give the uuid of one", len(found), name)
+	case len(found[0].Replicas) == 0:
+		return nil, api.Errorf(api.CodeRefused, list, "no copy of it can be read: %s", found[0].Cause)
+	case as == "" && found[0].Name == "":
+		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME", "its files do not say what it was called")
+	}
+	return &found[0], nil
+}

@@ -1,0 +1,64 @@
+package volumes
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCache) (any, error) {
+	if err := m.refuseOldWorkers(r.Context(), v, "set the cache mode of", storage.FormatWithCacheMode); err != nil {
+		return nil, err
+	}
+	if v.WriteThrough && !q.WriteThrough {
+		if err := m.refuseLoggedIn(r, v); err != nil {
+			return nil, err
+		}
+	}
+	res, err := m.Apply(r.Context(), storage.VolumeCache{UUID: v.Config.UUID, WriteThrough: q.WriteThrough})
+	if err != nil {
+		return nil, err
+	}
+	m.Settle(r.Context(), res.Index)
+	a, err := status.Volume(m.Picture(r.Context()), v.Config.UUID)
+	if err == nil && a.WriteThrough != q.WriteThrough {
+		return nil, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
+			"volume %s stays write-through, because %s serves it with storage.cache = \"sync\"", v.Name, a.Primary)
+	}
+	return a, err
+}
+
+// refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
+// enabled for a host that has already read that there is no write cache.
+func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
+	p := m.Picture(r.Context())
+	luns := p.Storage.LUNsOf(v.Config.UUID)
+	host := ""
+	if v.Disk != nil && len(v.Disk.Hosts) > 0 {
+		host = v.Disk.Hosts[0].Name
+	}
+	for _, l := range p.Leases {
+		for _, s := range l.Sessions {
+			if slices.ContainsFunc(luns, func(lun storage.LUN) bool { return lun.Target == s.Target }) {
+				host = s.Initiator
+			}
+		}
+	}
+	if host == "" {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm session list",
+		"volume %s stays write-through while %s is logged in to its target: that host sends no flushes until it logs in again", v.Name, host)
+}
+
+// cacheWarning returns a warning if a new volume uses the page cache although direct I/O is
+// configured.
+func cacheWarning(v *api.Volume) string {
+	if v.PageCache == "" {
+		return ""
+	}
+	return "the volume uses the page cache on " + v.Primary + ": " + v.PageCache
+}

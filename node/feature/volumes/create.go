@@ -1,0 +1,301 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// creation is a request for a new volume, which prepare checks and completes.
+type creation struct {
+	api.VolumeCreate
+	who    api.Principal
+	nodes  []string   // Node as a list
+	labels api.Labels // Labels, or nil
+	lv     string     // storage.NewVolume.LV
+}
+
+func (m *Admin) volumeCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.VolumeCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	c := creation{VolumeCreate: q}
+	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+		return storage.VolumeCreate{Request: c.RequestID, Volume: nv}
+	})
+	if err != nil {
+		return nil, err
+	}
+	p := m.Picture(r.Context())
+	a, err := showVolume(p, c.who, v.Config.UUID)
+	a.Warning = m.creationWarning(p, &a)
+	return a, err
+}
+
+// create creates a volume with the given command, or finds the volume that the request repeats. It
+// returns when the volume is ready.
+func (m *Admin) create(r *http.Request, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
+	ctx := r.Context()
+	if err := m.prepare(r, c); err != nil {
+		return nil, err
+	}
+	v, err := c.repeats(m.storageState())
+	if v == nil && err == nil {
+		v, err = m.record(ctx, c, command)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if v.State == storage.Ready {
+		m.awaitServed(ctx, v.Config.UUID)
+		return v, nil
+	}
+	return v, m.waitVolume(ctx, v.Config.UUID, c.MinReplicas)
+}
+
+// prepare checks that the caller may make the request, validates it and fills in its defaults.
+// Replicas stays 0 if the request leaves it out, because it then matches any existing volume.
+func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
+	c.who = principalOf(r)
+	switch {
+	case c.who.Tenant != "" && c.Node != "":
+		return api.Errorf(api.CodeDenied, "leave out --node",
+			"%v may not choose the nodes of a volume: that needs the role operator", c.who).WithReason(api.ReasonRole)
+	case c.who.Tenant == "" && c.Tenant != "":
+		if err := requireAdmin(c.who, "create a volume for a tenant"); err != nil {
+			return err
+		}
+	}
+	if c.Tenant, err = tenantFor(c.who, c.Tenant); err != nil {
+		return err
+	}
+	if c.lv, err = m.probeStore(r, &c.VolumeCreate); err != nil {
+		return err
+	}
+	if c.RequestID, err = requestID(c.who.Tenant, c.RequestID); err != nil {
+		return err
+	}
+	if c.Labels != nil {
+		c.labels = *c.Labels
+	}
+	if err := cmp.Or(storage.CheckOwnedName(c.Name, c.Tenant), storage.CheckLabels(c.labels)); err != nil {
+		return api.Errorf(api.CodeUsage, "clusteradm volume create --help", "%v", err)
+	}
+	c.BlockSize = cmp.Or(c.BlockSize, 512)
+	switch replicas := max(c.Replicas, 1); {
+	case c.BlockSize != 512 && c.BlockSize != 4096:
+		return api.Errorf(api.CodeUsage, "", "block size %d: must be 512 or 4096", c.BlockSize)
+	case replicas > maxReplicas:
+		return api.Errorf(api.CodeUsage, "", "%d copies: 1 to %d are possible", replicas, maxReplicas)
+	case c.MinReplicas < 0 || c.MinReplicas > replicas:
+		return api.Errorf(api.CodeUsage, "", "invalid min_replicas %d: must be between 1 and the number of replicas, %d",
+			c.MinReplicas, replicas)
+	case c.MinReplicas == replicas:
+		c.MinReplicas = 0
+	case c.MinReplicas > 0 && m.Format() < storage.FormatWithTenants:
+		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"min_replicas needs cluster format %d", storage.FormatWithTenants)
+	}
+	if err := checkSize(c.Size); err != nil {
+		return err
+	}
+	c.Size = roundUp(c.Size, c.BlockSize)
+	c.nodes = strings.FieldsFunc(c.Node, func(r rune) bool { return r == ',' })
+	return nil
+}
+
+// maxRequestID is the longest request ID of a creation, in bytes.
+const maxRequestID = 256
+
+// requestID returns the ID under which a request is recorded. Each tenant has IDs of its own, so
+// that it can neither probe nor occupy those of other callers.
+func requestID(tenant, given string) (string, error) {
+	switch {
+	case len(given) > maxRequestID:
+		return "", api.Errorf(api.CodeUsage, "", "invalid request_id: must be at most %d bytes", maxRequestID)
+	case given == "":
+		return uuid.NewString(), nil
+	case tenant != "":
+		return "tenant:" + tenant + ":" + given, nil
+	}
+	return given, nil
+}
+
+// repeats returns the volume that the request repeats, by its request ID or by if_not_exists. It
+// returns nil if the name is free, and an error if the volume is not what the request describes.
+func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
+	v, byRequest := s.Volumes[s.MadeBy(c.RequestID)], true
+	if v == nil {
+		v, byRequest = s.VolumeByName(c.Name), false
+	}
+	if v == nil {
+		return nil, nil
+	}
+	show := "clusteradm volume show " + v.Name
+	switch {
+	case !c.who.Sees(v.Owner):
+		return nil, api.Errorf(api.CodeExists, "choose another name", "volume name %s is not available", c.Name)
+	case v.Name != c.Name:
+		return nil, api.Errorf(api.CodeConflict, show, "create volume %s: the same request ID created volume %s", c.Name, v.Name).
+			WithReason(api.ReasonMismatch)
+	case !byRequest && !c.IfNotExists:
+		return nil, api.Errorf(api.CodeExists, show, "create volume %s: a volume of this name is %s", c.Name, v.State)
+	case v.State == storage.Removing:
+		return nil, api.Errorf(api.CodeConflict, show, "volume %s is being deleted; repeat the request when it is gone", c.Name)
+	}
+	if d := c.differences(v); len(d) > 0 {
+		return nil, api.Errorf(api.CodeConflict, show, "volume %s exists with other parameters: %s", c.Name, strings.Join(d, "; ")).
+			WithReason(api.ReasonMismatch)
+	}
+	return v, nil
+}
+
+// differences describes how v differs from the request. Additional labels are not a difference,
+// and neither are the nodes, because replicas move.
+func (c *creation) differences(v *storage.Volume) (out []string) {
+	compare := func(what string, has, wanted any) {
+		if has != wanted {
+			out = append(out, fmt.Sprintf("%s is %#v, not %#v", what, has, wanted))
+		}
+	}
+	compare("the size in bytes", v.Config.Size, c.Size)
+	compare("the block size", v.Config.BlockSize, c.BlockSize)
+	compare("integrity", v.Integrity, c.Integrity)
+	compare("the backing store", v.Store, c.Store)
+	compare("the tenant", v.Owner, c.Tenant)
+	if has := len(v.Config.Members()) - len(v.Replacing); c.Replicas > 0 && c.Replicas != has+v.Short {
+		compare("the number of replicas", has, c.Replicas)
+	}
+	for _, key := range slices.Sorted(maps.Keys(c.labels)) {
+		if value, set := v.Labels[key]; set {
+			compare("label "+key, value, c.labels[key])
+		} else {
+			out = append(out, "label "+key+" is not set")
+		}
+	}
+	return out
+}
+
+// errRepeated reports that a concurrent request has just created the same volume.
+var errRepeated = errors.New("the volume exists")
+
+// record places a new volume and records it in the cluster state.
+func (m *Admin) record(ctx context.Context, c *creation, command func(storage.NewVolume) fsm.Command) (*storage.Volume, error) {
+	if c.Tenant != "" && !m.tenantExists(c.Tenant) {
+		return nil, tenantNotFound(c.Tenant)
+	}
+	nodes, absent, err := m.place(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	id := uuid.New()
+	identity, err := storage.NewIdentity(id, rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	nv := storage.NewVolume{Name: c.Name, Identity: identity, Store: c.Store, Integrity: c.Integrity, LV: c.lv,
+		Owner: c.Tenant, Labels: c.labels, Absent: absent,
+		Config: replica.Config{UUID: id.String(), Size: c.Size, BlockSize: c.BlockSize, Epoch: 1, Primary: nodes[0],
+			ISR: nodes, Lineage: uuid.NewString()}}
+	err = m.applyNamed(ctx, command(nv), func(s *storage.Machine) error {
+		if v, err := c.repeats(s.Shared()); v != nil || err != nil {
+			return cmp.Or(err, errRepeated)
+		}
+		return checkName(s, c.who, c.Name, c.Tenant, "choose another name")
+	})
+	// After a change of leader, the state machine may be the first to see the existing volume.
+	if err == nil || errors.Is(err, errRepeated) || errors.Is(err, fsm.ErrExists) {
+		if v, differs := c.repeats(m.storageState()); v != nil || differs != nil {
+			return v, differs
+		}
+	}
+	if err == nil || errors.Is(err, errRepeated) {
+		err = api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was removed meanwhile")
+	}
+	return nil, err
+}
+
+// place returns the nodes that create a replica now, the primary first, and the nodes that get their
+// replica when they return. It waits for nodes that are starting, so that a volume can be created
+// immediately after the cluster.
+func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string, err error) {
+	n, size := max(c.Replicas, 1), c.Size
+	if c.Store != "" {
+		size = 0 // the volume needs no space in the directory for volumes
+	}
+	for end := m.Clock.Now().Add(placement.Settle); ; {
+		spots, vols := m.Lead.Spots()
+		if c.MinReplicas > 0 {
+			all := slices.Concat(spots, placement.Spots(m.lostStorageNodes(), vols))
+			nodes, absent, err = placement.ChooseAtLeast(all, c.nodes, n, c.MinReplicas, size)
+		} else {
+			nodes, err = placement.Choose(spots, c.nodes, n, size)
+		}
+		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Starting }) ||
+			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return nodes, absent, c.explainNoNodes(err)
+		}
+	}
+}
+
+// explainNoNodes gives an error about too few nodes the advice that the caller can follow. It returns
+// any other error unchanged.
+func (c *creation) explainNoNodes(err error) error {
+	if err == nil || api.AsError(err).Reason != api.ReasonNoNodes {
+		return err
+	}
+	refusal := *api.AsError(err)
+	if c.who.Tenant != "" {
+		refusal.Next = "clusteradm capacity, which counts the nodes that are online"
+	}
+	if c.Replicas > 1 && c.MinReplicas == 0 && c.Store == "" {
+		refusal.Next += "; while a node is down, add --min-replicas"
+	}
+	return &refusal
+}
+
+// lostStorageNodes returns the storage nodes that were evicted or fenced, and may return.
+func (m *Admin) lostStorageNodes() map[string]placement.Spot {
+	lost := map[string]placement.Spot{}
+	m.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Roles.Storage && (r.Status == members.Evicted || r.Status == members.Fenced) {
+				lost[r.Name] = placement.Spot{Node: r.Name}
+			}
+		}
+	})
+	return lost
+}
+
+// creationWarning returns the warnings to show to the creator of a volume.
+func (m *Admin) creationWarning(p status.Picture, v *api.Volume) string {
+	var state string
+	switch {
+	case v.Health == api.HealthFaulted:
+		state = "the volume is not served: " + v.Cause
+	case len(v.ISR) < len(v.Replicas):
+		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, and the others are filled when "+
+			"their nodes are online", len(v.ISR), len(v.Replicas))
+	}
+	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
+}

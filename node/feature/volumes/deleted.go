@@ -1,0 +1,132 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+func (m *Admin) deletedRoutes(mux *httpapi.Router) {
+	feature.ReadList(m.Picture, mux, api.PathDeleted, "DeletedVolumeList", status.Deleted)
+	m.change(mux, "DELETE "+api.PathDeleted+"/{name}", m.volumePurge)
+	m.change(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
+}
+
+// backUntil returns the end of the response to a deletion, which explains how to undelete the
+// volume. It returns "" if the volume cannot be undeleted.
+func (m *Admin) backUntil(who api.Principal, id string) (text string) {
+	m.Cluster().Read(func(v machines.View) {
+		if d := v.Storage.Shared().Deleted[id]; d != nil {
+			how := "it can be taken back"
+			if who.Tenant != "" {
+				how = "an operator can undelete it"
+			}
+			text = "; until " + d.Kept.Until.Format(time.RFC3339) + " " + how + ": clusteradm volume undelete " + d.Name
+		}
+	})
+	return text
+}
+
+// deleted returns the deleted volume with the given name or UUID. It returns an error if several
+// deleted volumes had that name.
+func (m *Admin) deleted(name, verb string) (found storage.Volume, err error) {
+	var all []storage.Volume
+	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
+	if i := slices.IndexFunc(all, func(v storage.Volume) bool { return v.Config.UUID == name }); i >= 0 {
+		return all[i], nil
+	}
+	all = slices.DeleteFunc(all, func(v storage.Volume) bool { return v.Name != name })
+	switch len(all) {
+	case 0:
+		return found, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted", "no deleted volume is called %s", name)
+	case 1:
+		return all[0], nil
+	}
+	last := all[len(all)-1]
+	return found, api.Errorf(api.CodeConflict, "clusteradm volume "+verb+" "+last.Config.UUID,
+		"%d deleted volumes were called %s; give the uuid of one (clusteradm volume list --deleted): the last went at %s",
+		len(all), name, last.Kept.At.Format(time.RFC3339))
+}
+
+func (m *Admin) volumePurge(r *http.Request) (any, error) {
+	d, err := m.deleted(r.PathValue("name"), "delete --now")
+	if err != nil {
+		return nil, err
+	}
+	res, err := m.Apply(r.Context(), storage.VolumePurge{UUID: d.Config.UUID, Index: d.Kept.Index})
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "deleted volume " + d.Name + " is erased"}, nil
+}
+
+func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.VolumeUndelete](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.RequestID == "" {
+		q.RequestID = uuid.NewString()
+	}
+	if id := m.madeBy(q.RequestID); id != "" {
+		return m.back(r.Context(), id)
+	}
+	d, err := m.deleted(r.PathValue("name"), "undelete")
+	if err != nil {
+		return nil, err
+	}
+	c := storage.VolumeUndelete{Request: q.RequestID, UUID: d.Config.UUID, Name: cmp.Or(q.As, d.Name)}
+	if was, known := m.Record(d.Config.Primary); d.Reaches() && !(was.Active() && was.Roles.Storage) {
+		// if the node is known, the volume waits for it
+		if c.Node, err = m.successor(r.Context(), &d, ""); err != nil && !known {
+			return nil, err
+		}
+	}
+	if err := m.applyNamed(r.Context(), c, func(s *storage.Machine) error {
+		return checkName(s, principalOf(r), c.Name, d.Owner, "clusteradm volume undelete "+c.UUID+" --as NAME")
+	}); err != nil {
+		return nil, err
+	}
+	return m.back(r.Context(), d.Config.UUID)
+}
+
+// madeBy returns the UUID of the volume that a request created or undeleted, or "" if there is
+// none.
+func (m *Admin) madeBy(request string) (id string) {
+	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
+	return id
+}
+
+// awaitServed waits until the primary serves a volume, but at most for four lease periods.
+func (m *Admin) awaitServed(ctx context.Context, id string) {
+	for end := m.Clock.Now().Add(4 * m.Config.Times().TTL); m.Clock.Now() < end; {
+		var now storage.Volume
+		m.Cluster().Read(func(w machines.View) { now, _ = w.Storage.Volume(id) })
+		if m.served(id, now.Config.Primary) || m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// back returns the response for an undeleted or adopted volume, once the volume is served or the
+// wait has timed out. If the replicas are unavailable, the request still succeeds, with a warning
+// that explains what the volume is waiting for.
+func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
+	m.awaitServed(ctx, id)
+	a, err := status.Volume(m.Picture(ctx), id)
+	if err == nil && a.Health == api.HealthFaulted {
+		a.Warning = "it is not served yet: " + a.Cause
+	}
+	return a, err
+}

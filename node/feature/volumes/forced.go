@@ -1,0 +1,159 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// resumes is how long goOn waits for the remaining replicas to serve the volume. Earlier leases
+// have to expire first.
+const resumes = 8 * time.Second
+
+func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
+	p := status.Picture{Leases: m.Table.Leases()}
+	m.Cluster().Read(func(view machines.View) {
+		p.Storage = view.Storage.Shared()
+		x = status.PlightOf(&p, &v.Config)
+	})
+	return x
+}
+
+// goOn makes the running replicas serve a volume again, on an operator's request. The operator
+// gives up the dead replicas, and must name in givenUp any replica that cannot be opened. The
+// typical case is a power failure of all nodes, after which the nodes that returned wait for one
+// that did not. No running replica is overruled, because the replicas determine among themselves
+// which has the newest data.
+//
+// goOn returns the current record and a description of the outcome, which is "" if the replicas are
+// still waiting.
+func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenUp []string) (*storage.Volume, string, error) {
+	p := m.plightOf(v)
+	unnamed := slices.ContainsFunc(p.Shut, func(n string) bool { return !slices.Contains(givenUp, n) })
+	switch {
+	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
+		return v, "", nil
+	case len(p.Silent) > 0:
+		return v, "", api.Errorf(api.CodeRefused, storage.NextReset(p.Silent[0]),
+			"%s is in sync and not known to be dead: it may still serve volume %s", p.Silent[0], v.Name)
+	case len(p.Waiting) == 1:
+		return v, "", nil
+	}
+
+	nv, done := *v, "volume "+v.Name+" is served again, and nothing had to be given up"
+	if lost := slices.Concat(p.Dead, p.Shut); len(lost) > 0 {
+		primary := node
+		if slices.Contains(p.Waiting, v.Config.Primary) {
+			primary = v.Config.Primary
+		}
+		var err error
+		nv, err = m.narrow(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool { return slices.Contains(lost, n) }))
+		if err != nil {
+			return v, "", err
+		}
+		done = fmt.Sprintf("volume %s goes on with the copies on %s; what only %s had is lost",
+			v.Name, strings.Join(p.Waiting, " and "), strings.Join(lost, " and "))
+	}
+	ctx, cancel := context.WithTimeout(ctx, resumes)
+	defer cancel()
+	if m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
+		nv = x.Clone()
+		return m.served(x.Config.UUID, x.Config.Primary)
+	}) {
+		return &nv, done, nil
+	}
+	return &nv, "", nil
+}
+
+// StandAlone removes all other members from a volume's in-sync set, so that the replica on node can
+// be force-promoted. It returns the current record.
+//
+// This is safe only if no node serves the volume or could start to serve it. Every other in-sync
+// replica must therefore be dead, waiting or impossible to open. If that does not hold, or if node
+// itself is out of sync, StandAlone changes nothing, because a replica that could take over has
+// every acknowledged write. A restored volume that is still unproven is not served by any node, so
+// it qualifies.
+func (m *Admin) StandAlone(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
+	p := m.plightOf(v)
+	stuck := len(p.Able) == 0 && len(p.Silent) == 0
+	if !stuck && !v.Unproven() || len(v.Config.ISR) == 1 || !v.Config.InSync(node) {
+		return v
+	}
+	if nv, err := m.narrow(ctx, v, replica.Narrow(&v.Config, node, []string{node})); err == nil {
+		return &nv
+	}
+	return v // VolumeForce will report the obstacle
+}
+
+// narrow commits a configuration with fewer in-sync members.
+func (m *Admin) narrow(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
+	res, err := m.Apply(ctx, storage.VolumeCAS{Request: uuid.NewString(), Epoch: v.Config.Epoch, Config: n, By: n.Primary})
+	return httpapi.Value[storage.Volume](res, err)
+}
+
+// heardTime is how long refuseAwaited waits for the replicas of an unserved volume to report their
+// state.
+const heardTime = 5 * time.Second
+
+// refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
+// for. That replica may hold writes that the others are missing, so only an operator who knows this
+// may give it up. It is not enough that no replica is known to be waiting, because a node that was
+// just admitted has not yet reported the state of its replica.
+func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
+	heard, cancel := context.WithTimeout(ctx, heardTime)
+	defer cancel()
+	var spare bool
+	var stuck error
+	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
+		if spare = m.spare(now, node); !spare {
+			stuck = m.refuseStuck(ctx, now)
+		}
+		return spare || stuck != nil
+	})
+	if err := cmp.Or(ctx.Err(), stuck); err != nil || spare {
+		return err
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+		"volume %s is not served, and its copy on %s may have writes that the others lack: it stays", v.Name, node)
+}
+
+// spare reports whether it is certain that no replica is waiting for the replica on node to return.
+func (m *Admin) spare(v *storage.Volume, node string) bool {
+	c := &v.Config
+	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
+		return true // the state machine protects the last in-sync replica
+	}
+	x := m.plightOf(v)
+	if x.Stuck() {
+		return slices.Contains(x.Waiting, node)
+	}
+	return slices.Contains(x.Able, c.Primary) && m.served(c.UUID, c.Primary)
+}
+
+// refuseStuck refuses a handover or a replica removal if the volume is not served because its
+// in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
+// to recover.
+func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
+	if x := m.plightOf(v); !x.Stuck() {
+		return nil
+	}
+	p := m.Picture(ctx)
+	act, cmd := status.WayOut(&p, &v.Config, v.Name)
+	if act == "" {
+		return nil // a node has become able to take over
+	}
+	return api.Errorf(api.CodeRefused, cmd,
+		"volume %s is not served: its copies wait for each other, or for one that may have more. What helps: %s", v.Name, act)
+}

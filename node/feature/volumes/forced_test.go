@@ -1,0 +1,112 @@
+package volumes
+
+import (
+	"crypto/rand"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// threeCopies returns a leader that has a volume with replicas on n1 (the primary), n2 and n3. No
+// worker runs on the nodes in dead. The function says delivers a node's report with a renewal of
+// its lease.
+func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says func(node string, r ipc.VolumeReport)) {
+	t.Helper()
+	clock := env.NewManual(env.Boot(time.Hour))
+	h := localnodetest.Lead(t, t.TempDir(), clock)
+	localnodetest.Populate(t, h.Raft, "n2", "n3")
+	id := uuid.New()
+	names, err := storage.NewIdentity(id, rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := []string{"n1", "n2", "n3"}
+	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
+		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1", ISR: all}}})
+	for _, n := range all {
+		localnodetest.Must(t, h.Raft, storage.VolumeReady{UUID: id.String(), Epoch: 1, Node: n})
+	}
+	for _, n := range dead {
+		localnodetest.Must(t, h.Raft, storage.WorkerSet{Node: n, Incarnation: 1, Control: 1, Seq: 1})
+	}
+
+	m = &Admin{Needs: feature.Needs{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
+	m.Table.Lead()
+	m.Cluster().Read(func(x machines.View) { v, _ = x.Storage.Volume(id.String()) })
+	if v.State != storage.Ready {
+		t.Fatalf("the volume is %s", v.State)
+	}
+	return m, v, func(node string, r ipc.VolumeReport) {
+		r.UUID = id.String()
+		m.Table.Heard(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []ipc.VolumeReport{r}}, 1, nil)
+	}
+}
+
+// The replica on the unresponsive node n3 may be removed only while the volume is known not to need
+// it.
+func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
+	t.Parallel()
+	waits := ipc.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
+	serves := ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
+	for _, c := range []struct {
+		name  string
+		dead  []string
+		said  map[string]ipc.VolumeReport
+		stays bool
+	}{
+		{"n1 serves", nil, map[string]ipc.VolumeReport{"n1": serves}, false},
+		{"n1 served until it died", []string{"n1"}, map[string]ipc.VolumeReport{"n1": serves}, true},
+		{"n1 was admitted just now", nil, map[string]ipc.VolumeReport{"n1": {}, "n2": waits}, true},
+		{"all are silent", nil, nil, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			m, v, says := threeCopies(t, c.dead...)
+			for node, r := range c.said {
+				says(node, r)
+			}
+			if err := m.refuseAwaited(t.Context(), &v, "n3"); (err != nil) != c.stays || err != nil && api.AsError(err).Code != api.CodeRefused {
+				t.Errorf("%v; want that it stays: %v", err, c.stays)
+			}
+		})
+	}
+}
+
+// The primary is dead, and the replica on n2 may be missing writes. While n3 could take over or its
+// state is unknown, its replica stays in the in-sync set. Otherwise a forced promotion of n2 would
+// lose the writes that n3 has.
+func TestNobodyStandsAloneBesideAGoodCopy(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name  string
+		third *replica.State // nil if n3 sends no report
+		alone bool
+	}{
+		{"n3 may serve", &replica.State{Role: core.Standby}, false},
+		{"n3 is silent", nil, false},
+		{"n3 waits as well", &replica.State{Role: core.Suspended, Suspect: true}, true},
+	} {
+		m, v, says := threeCopies(t, "n1")
+		says("n2", ipc.VolumeReport{Replica: &replica.State{Role: core.Suspended, Suspect: true}})
+		if c.third != nil {
+			says("n3", ipc.VolumeReport{Replica: c.third})
+		}
+		if got := m.StandAlone(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
+			t.Errorf("%s: in sync are %v", c.name, got.Config.ISR)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+// PathCopies is the internal route on which a node reports the metadata of its replicas.
+const PathCopies = "/v1/cluster/copies"
+
+// Copies queries every active storage node for the metadata of its replicas of volumes. The result
+// is keyed by volume UUID and then by node. It omits nodes that neither have a replica nor should
+// have one. The silent result lists the nodes that did not respond.
+func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Copy, silent []string) {
+	own := map[string]bool{}
+	for _, v := range volumes {
+		own[v.Config.UUID] = v.Store == ""
+	}
+	var ask []localnode.Peer
+	m.Cluster().Read(func(v machines.View) {
+		for _, r := range v.Members.State().List() {
+			if r.Active() && r.Roles.Storage {
+				ask = append(ask, localnode.PeerOf(r.Name, r.Addresses))
+			}
+		}
+	})
+	answers := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Copy, error) {
+		if p.Name != m.Self().Node {
+			return api.Post[map[string]backup.Copy](ctx, m.Client(p), PathCopies, own)
+		}
+		boot, err := env.BootID()
+		return backup.Look(m.Config.VolumeDir(), boot, own), err
+	})
+	for _, p := range ask {
+		if _, ok := answers[p.Name]; !ok {
+			silent = append(silent, p.Name)
+		}
+	}
+
+	out = map[string]map[string]backup.Copy{}
+	for _, v := range volumes {
+		id := v.Config.UUID
+		out[id] = map[string]backup.Copy{}
+		for node, copies := range answers {
+			if c, ok := copies[id]; ok && (c.Readable() || slices.Contains(v.Config.Members(), node)) {
+				out[id][node] = c
+			}
+		}
+	}
+	return out, silent
+}
+
+// RecordReplicas makes nodes the members of a volume that no node serves, and returns the new
+// record. The epoch is the highest that any of their replicas has stored.
+func (m *Admin) RecordReplicas(ctx context.Context, v *storage.Volume, nodes []string, epoch uint64) (*storage.Volume, error) {
+	res, err := m.Apply(ctx, storage.ReplicasFound{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
+		Members: nodes, Above: epoch})
+	nv, err := httpapi.Value[storage.Volume](res, err)
+	return &nv, err
+}
+
+// RecordSize raises the size in the record of a volume to the size stored in a replica's metadata,
+// if the volume grew in a discarded history. It returns the current record.
+func (m *Admin) RecordSize(ctx context.Context, v *storage.Volume, size int64) (*storage.Volume, error) {
+	if size <= v.Config.Size {
+		return v, nil
+	}
+	res, err := m.Apply(ctx, storage.VolumeResize{UUID: v.Config.UUID, Size: size})
+	nv, err := httpapi.Value[storage.Volume](res, err)
+	return &nv, err
+}
+
+// recordUnrecorded prepares force-promote for a replica on node that the record does not know,
+// because a forced quorum discarded the history in which it was created or completed. It returns nil
+// if node has no such replica, or if a recorded replica may still serve.
+func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
+	p := m.plightOf(v)
+	other := v.Config.Other(node)
+	if v.Config.InSync(node) || other != nil && !v.Config.RolledBack() || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
+		return nil, nil
+	}
+	seen, _ := m.Copies(ctx, []storage.Volume{*v})
+	found, ok := seen[v.Config.UUID][node]
+	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
+		return nil, nil
+	}
+	if m.Format() < fsm.FormatWithRollbacks {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name, node, fsm.FormatWithRollbacks)
+	}
+	v, err := m.RecordSize(ctx, v, found.Config.Size)
+	if err != nil {
+		return nil, err
+	}
+	// A recorded replica that is not in the metadata of the found replica was removed in the
+	// discarded history.
+	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !slices.Contains(found.Config.Members(), n) })
+	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
+}

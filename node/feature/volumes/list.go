@@ -1,0 +1,92 @@
+package volumes
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) getVolume(r *http.Request) (any, error) {
+	return showVolume(m.Picture(r.Context()), principalOf(r), r.PathValue("name"))
+}
+
+// listVolumes lists the caller's volumes by name. It computes the health of the requested page only.
+func (m *Admin) listVolumes(r *http.Request) (any, error) {
+	q, err := parseQuery(r, "selector", "tenant", "limit")
+	if err != nil {
+		return nil, err
+	}
+	who := principalOf(r)
+	tenant, err := tenantFor(who, q.Get("tenant"))
+	if err != nil {
+		return nil, err
+	}
+	if q.Has("tenant") && !m.tenantExists(tenant) {
+		return nil, tenantNotFound(tenant)
+	}
+	var selector api.Selector
+	if q.Has("selector") {
+		if selector, err = api.ParseSelector(q.Get("selector")); err != nil {
+			return nil, err
+		}
+	}
+	limit, err := positive(q, "limit", 0)
+	if err != nil {
+		return nil, err
+	}
+
+	p := m.Picture(r.Context())
+	var page []*storage.Volume
+	total, after := 0, q.Get("after")
+	for _, v := range p.Storage.Volumes {
+		if (tenant == "" || v.Owner == tenant) && selector.Matches(v.Labels) {
+			if total++; v.Name > after {
+				page = append(page, v)
+			}
+		}
+	}
+	slices.SortFunc(page, func(a, b *storage.Volume) int { return strings.Compare(a.Name, b.Name) })
+	next := ""
+	if limit > 0 && len(page) > limit {
+		page, next = page[:limit], page[limit-1].Name
+	}
+	list := httpapi.List("VolumeList", api.Status{Stale: p.Stale, Index: p.Index}, status.VolumesOf(p, who, page...))
+	if limit > 0 || after != "" {
+		list.Total, list.Next = total, next
+	}
+	return list, nil
+}
+
+// parseQuery returns the query of a request. It refuses a malformed query, and an empty or repeated
+// value of the given parameters, because ignoring a filter would select too much.
+func parseQuery(r *http.Request, single ...string) (url.Values, error) {
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "invalid query: %v", err)
+	}
+	for _, name := range single {
+		if q.Has(name) && (len(q[name]) > 1 || q.Get(name) == "") {
+			return nil, api.Errorf(api.CodeUsage, "", "invalid query: %s must have exactly one value", name)
+		}
+	}
+	return q, nil
+}
+
+// positive returns the value of a numeric query parameter, or fallback if the parameter is missing.
+func positive(q url.Values, name string, fallback int) (int, error) {
+	if !q.Has(name) {
+		return fallback, nil
+	}
+	n, err := strconv.Atoi(q.Get(name))
+	if err != nil || n < 1 {
+		return 0, api.Errorf(api.CodeUsage, "", "invalid %s %q: must be a positive integer", name, q.Get(name))
+	}
+	return n, nil
+}

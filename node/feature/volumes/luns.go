@@ -1,0 +1,165 @@
+package volumes
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) lunCreate(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.LUNCreate](r)
+	if err != nil {
+		return nil, err
+	}
+	iqn, err := m.TargetIQN(q.Target)
+	if err != nil {
+		return nil, err
+	}
+	if q.Size > 0 || q.Store != "" {
+		return m.lunOfNewVolume(r, iqn, q)
+	}
+	if q.MinReplicas != 0 {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm lun create --help", "min_replicas applies only to a new volume")
+	}
+	v, err := m.findVolume(principalOf(r), q.Volume)
+	if err != nil {
+		return nil, err
+	}
+	if q.RequestID, err = requestID("", q.RequestID); err != nil {
+		return nil, err
+	}
+	if err := m.refuseLUNOfService(v.Config.UUID); err != nil {
+		return nil, err
+	}
+	// The lock keeps two concurrent requests with if_not_exists from creating two LUNs.
+	unlock, err := m.naming.lock(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	l, err := existingLUN(m.storageState(), iqn, &v, q)
+	if l == nil && err == nil {
+		c := storage.LunCreate{Request: q.RequestID, Target: iqn, Number: q.LUN, Volume: v.Config.UUID, ReadOnly: q.ReadOnly}
+		l = new(storage.LUN)
+		*l, err = httpapi.Value[storage.LUN](m.Apply(r.Context(), c))
+	}
+	unlock()
+	if err != nil {
+		return nil, err
+	}
+	m.Settle(r.Context(), m.Cluster().Index())
+	return status.LUN(m.Picture(r.Context()), iqn, l.Number)
+}
+
+// lunOfNewVolume creates a volume and its LUN in one step.
+func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (any, error) {
+	c := creation{VolumeCreate: api.VolumeCreate{Name: q.Volume, Size: q.Size, BlockSize: q.BlockSize,
+		Replicas: q.Replicas, MinReplicas: q.MinReplicas, Node: q.Node, RequestID: q.RequestID,
+		IfNotExists: q.IfNotExists, Store: q.Store, Integrity: q.Integrity}}
+	v, err := m.create(r, &c, func(nv storage.NewVolume) fsm.Command {
+		return storage.LunCreateVolume{Request: c.RequestID, Volume: nv, Target: iqn, Number: q.LUN, ReadOnly: q.ReadOnly}
+	})
+	if err != nil {
+		return nil, err
+	}
+	p := m.Picture(r.Context())
+	q.RequestID = c.RequestID
+	found, err := existingLUN(p.Storage, iqn, v, q)
+	if err != nil {
+		return nil, err
+	}
+	if found == nil {
+		return nil, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
+			"volume %s exists, without a LUN under %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
+	}
+	l, err := status.LUN(p, iqn, found.Number)
+	if err != nil {
+		return nil, err
+	}
+	made, _ := status.Volume(p, v.Config.UUID)
+	l.Warning = m.creationWarning(p, &made)
+	return l, nil
+}
+
+// existingLUN returns the LUN that q repeats, by its request ID or by if_not_exists. It returns nil
+// if there is none, and an error if that LUN differs from the request.
+func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreate) (*storage.LUN, error) {
+	t := s.Targets[iqn]
+	if t == nil {
+		return nil, nil
+	}
+	var differs error
+	for _, n := range t.Numbers() {
+		l := t.LUNs[n]
+		repeated, sameVolume := l.Request == q.RequestID, l.Volume == v.Config.UUID
+		if !repeated && !(q.IfNotExists && sameVolume) {
+			continue
+		}
+		if sameVolume && l.ReadOnly == q.ReadOnly && (q.LUN == storage.NextFree || q.LUN == n) {
+			return l, nil
+		}
+		// A request for a free number adds a second LUN to an existing volume.
+		if repeated || q.LUN == storage.NextFree || q.LUN == n || q.Size > 0 || q.Store != "" {
+			differs = api.Errorf(api.CodeConflict, fmt.Sprintf("clusteradm lun show %s/%d", iqn, n),
+				"LUN %d of %s exists, but its number, volume or read-only setting differs from the request", n, iqn).
+				WithReason(api.ReasonMismatch)
+		}
+	}
+	return nil, differs
+}
+
+// refuseLUNOfService returns an error if a service needs a volume for itself. The service could
+// not attach the volume while a LUN exports it to other hosts.
+func (m *Admin) refuseLUNOfService(id string) (err error) {
+	m.Cluster().Read(func(v machines.View) {
+		x, _ := v.Storage.Volume(id)
+		st := v.Services.State()
+		user := st.UserOf(id, x.Name)
+		if user != "" && !st.Services[user].Shares(id, x.Name) && (x.Disk == nil || !x.Disk.GFS2) {
+			err = api.Errorf(api.CodeRefused, "clusteradm service show "+user,
+				"create a LUN for volume %s: service %s needs that volume for itself", x.Name, user)
+		}
+	})
+	return err
+}
+
+func (m *Admin) lunDelete(r *http.Request) (any, error) {
+	iqn, err := m.TargetIQN(r.PathValue("iqn"))
+	if err != nil {
+		return nil, err
+	}
+	n, err := strconv.Atoi(r.PathValue("n"))
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
+	}
+	res, err := m.Apply(r.Context(), storage.LunDelete{Target: iqn, Number: n})
+	m.Settle(r.Context(), res.Index)
+	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of %s is deleted; its volume stays", n, iqn))
+}
+
+func (m *Admin) lunSet(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.LUNSet](r)
+	if err != nil {
+		return nil, err
+	}
+	iqn, err := m.TargetIQN(r.PathValue("iqn"))
+	if err != nil {
+		return nil, err
+	}
+	n, err := strconv.Atoi(r.PathValue("n"))
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
+	}
+	res, err := m.Apply(r.Context(), storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
+	if err != nil {
+		return nil, err
+	}
+	m.Settle(r.Context(), res.Index)
+	return status.LUN(m.Picture(r.Context()), iqn, n)
+}

@@ -1,0 +1,18 @@
+package volumes
+
+import (
+	"testing"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// An old storage worker that got a replica would accept the writes of a read-only host.
+func TestReplicaOfAReadOnlyDiskNeedsANewWorker(t *testing.T) {
+	t.Parallel()
+	for readOnly, want := range map[bool]uint32{false: 0, true: storage.FormatWithTenants} {
+		v := &storage.Volume{Disk: &storage.Disk{Hosts: []storage.DiskHost{{Name: "a"}, {Name: "b", ReadOnly: readOnly}}}}
+		if got := formatToServe(v); got != want {
+			t.Errorf("read-only %v: got format %d, want %d", readOnly, got, want)
+		}
+	}
+}

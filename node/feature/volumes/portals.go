@@ -1,0 +1,207 @@
+package volumes
+
+import (
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+func init() {
+	noun(func(m *Admin) feature.Part { return feature.Part{Routes: m.portalRoutes, Problems: portalProblems} })
+}
+
+// portalRoutes registers the handlers for portals.
+func (m *Admin) portalRoutes(mux *httpapi.Router) {
+	feature.ReadList(m.Picture, mux, api.PathPortals, "PortalList", portals)
+	mux.Change("POST "+api.PathPortals, m.portalAdd)
+	mux.Change("POST "+api.PathPortals+"/{node}/{address}/takeover", m.portalTakeover)
+	mux.Change("DELETE "+api.PathPortals+"/{node}/{address}", m.portalRemove)
+}
+
+func (m *Admin) portalTakeover(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.PortalTakeover](r)
+	if err != nil {
+		return nil, err
+	}
+	node := r.PathValue("node")
+	a, err := netip.ParseAddr(r.PathValue("address"))
+	if err != nil {
+		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help", "%q is no address; it is given without a port", r.PathValue("address"))
+	}
+	mode := q.Mode
+	if mode == "none" {
+		mode = ""
+	}
+	res, err := m.Apply(r.Context(), members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
+	if err == nil {
+		m.Settle(r.Context(), res.Index)
+	}
+	return httpapi.Done(res, err, "address "+a.Unmap().String()+" of "+node+": takeover "+q.Mode)
+}
+
+// asked returns the node that first received a request.
+func (m *Admin) asked(r *http.Request) string {
+	if n := r.Header.Get(httpapi.Forwarded); n != "" {
+		return n
+	}
+	return m.Self().Node
+}
+
+func portalAddress(s string) (string, error) {
+	a, err := members.CanonicalPortal(api.PortalAddress(s))
+	if err != nil {
+		return "", api.Errorf(api.CodeUsage, "clusteradm portal add --help", "%v", err)
+	}
+	return a, nil
+}
+
+func (m *Admin) portalAdd(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.PortalAdd](r)
+	if err != nil {
+		return nil, err
+	}
+	if q.Node == "" {
+		q.Node = m.asked(r)
+	}
+	if q.Address, err = portalAddress(q.Address); err != nil {
+		return nil, err
+	}
+	res, err := m.Apply(r.Context(), members.PortalAdd{Node: q.Node, Address: q.Address})
+	if err != nil {
+		return nil, err
+	}
+	m.Settle(r.Context(), res.Index)
+	for _, x := range portals(m.Picture(r.Context())) {
+		if x.Node == q.Node && x.Address == q.Address {
+			return x, nil
+		}
+	}
+	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list", "portal %s of %s was taken away again", q.Address, q.Node)
+}
+
+func (m *Admin) portalRemove(r *http.Request) (any, error) {
+	node := r.PathValue("node")
+	if node == "-" {
+		node = m.asked(r)
+	}
+	a, err := portalAddress(r.PathValue("address"))
+	if err != nil {
+		return nil, err
+	}
+	res, err := m.Apply(r.Context(), members.PortalRemove{Node: node, Address: a})
+	if err == nil {
+		m.Settle(r.Context(), res.Index)
+	}
+	return httpapi.Done(res, err, "portal "+a+" of "+node+" is removed; sessions that came through it stay")
+}
+
+// portalProblems returns a problem for each portal that is not open, and for each floating address
+// that the responsible node cannot take over.
+func portalProblems(p status.Picture) (out []api.Problem) {
+	if p.Stale {
+		return nil
+	}
+	add := func(what, cause, action, command string) {
+		out = append(out, api.Problem{Severity: api.HealthDegraded, What: what, Cause: cause, Action: action, Command: command})
+	}
+	for _, x := range portals(p) {
+		host := x.Address
+		if h, _, err := net.SplitHostPort(x.Address); err == nil {
+			host = h
+		}
+		switch {
+		case x.State != "failed":
+		case x.Takeover == members.TakeoverServe && x.Holder != "":
+			add("no node has the address "+host, x.Holder+" cannot take it: "+x.Error,
+				"mend that on "+x.Holder+", it is tried again every second; or give the address up",
+				"clusteradm portal takeover "+x.Node+" "+host+" none")
+		// a portal from the config file is reported as a worker error
+		case x.From == "cluster" && p.Leases[x.Node].Left > 0:
+			add("portal "+x.Address+" of "+x.Node+" is not open", x.Error,
+				"mend that on "+x.Node+", it is tried again every second; or take the portal away",
+				"clusteradm portal rm "+x.Node+" "+x.Address)
+		}
+	}
+	return out
+}
+
+// portals combines the portal records with the states that the nodes report. It is a pure function.
+func portals(p status.Picture) []api.Portal {
+	out := []api.Portal{}
+	type at struct{ node, state, err string }
+	moved := map[string]at{} // addresses that a node took over or failed to take over
+	for _, r := range p.Members.List() {
+		for _, x := range p.Leases[r.Name].Workers["storage"].Portals {
+			if x.From == "takeover" && (x.State == "open" || moved[x.Address].state != "open") {
+				moved[x.Address] = at{r.Name, x.State, x.Error}
+			}
+		}
+	}
+	for _, r := range p.Members.List() {
+		if !r.Roles.Storage {
+			continue
+		}
+		first := len(out)
+		w, ok := p.Leases[r.Name].Workers["storage"]
+		says := ok && w.State != "down" && !p.Stale
+		var file []api.Portal
+		cluster := map[string]api.Portal{}
+		for _, x := range w.Portals {
+			if x.From == "file" {
+				file = append(file, x)
+			} else {
+				cluster[x.Address] = x
+			}
+		}
+		for i, a := range r.Addresses.ISCSI {
+			x := api.Portal{Node: r.Name, Address: a, From: "file", State: "unknown"}
+			// The record has the address that other nodes reach, while the node reports the address
+			// from its configuration file. The two are therefore matched by position.
+			if says && len(file) == len(r.Addresses.ISCSI) {
+				x.State, x.Error = file[i].State, file[i].Error
+			}
+			out = append(out, x)
+		}
+		for _, a := range r.Portals {
+			x := api.Portal{Node: r.Name, Address: a, From: "cluster", State: "unknown"}
+			if said, ok := cluster[a]; says && ok {
+				x.State, x.Error = said.State, said.Error
+			} else if says {
+				x.State = "opening"
+			}
+			out = append(out, x)
+		}
+		for _, a := range slices.Sorted(maps.Keys(r.Takeover)) {
+			h := moved[a]
+			known := false
+			for i := first; i < len(out); i++ {
+				if host, _, err := net.SplitHostPort(out[i].Address); err == nil && host == a {
+					out[i].Takeover, known = r.Takeover[a], true
+					switch {
+					case h.state == "open":
+						out[i].Holder = h.node
+					// no node has the address
+					case h.state == "failed" && !p.Stale && r.Takeover[a] == members.TakeoverServe:
+						out[i].State, out[i].Error, out[i].Holder = h.state, h.err, h.node
+					}
+				}
+			}
+			if !known {
+				x := api.Portal{Node: r.Name, Address: a, From: "cluster", State: "unknown", Takeover: r.Takeover[a]}
+				if h.state != "" {
+					x.State, x.Error, x.Holder = h.state, h.err, h.node
+				}
+				out = append(out, x)
+			}
+		}
+	}
+	return out
+}

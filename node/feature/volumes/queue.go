@@ -1,0 +1,60 @@
+package volumes
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+)
+
+// queue limits the number of concurrent changes, and starts them in arrival order. A CSI driver or
+// a script may request a hundred volumes at once. Running them all concurrently starved the control
+// process of CPU time, and leases expired. Queued changes finish just as quickly.
+type queue struct {
+	once   sync.Once
+	places chan struct{} // blocked senders proceed in FIFO order
+}
+
+const (
+	// queuePlaces is how many changes run at a time.
+	queuePlaces = 4
+	// queuePatience is how long a change may hold its slot. It is longer than the actual work of
+	// any change. A change that is still running by then is waiting for a slow or lost node, and
+	// should not delay other changes.
+	queuePatience = 2 * time.Second
+)
+
+// enter waits for a free slot or until ctx is done. The slot is released when leave is called, or
+// after queuePatience.
+func (q *queue) enter(ctx context.Context) (leave func(), err error) {
+	q.once.Do(func() { q.places = make(chan struct{}, queuePlaces) })
+	select {
+	case q.places <- struct{}{}:
+	case <-ctx.Done():
+		return nil, api.Errorf(api.CodeTimeout, "", "too many changes were asked for at once: this one did not begin in time; repeat it")
+	}
+
+	t := time.AfterFunc(queuePatience, func() { <-q.places })
+	return func() {
+		if t.Stop() {
+			<-q.places
+		}
+	}, nil
+}
+
+// change is like httpapi.Router.Change, but queues the requests. It is for objects that clients request
+// in bulk: volumes, targets and LUNs. Requests about nodes, fencing and workers never wait in this
+// queue.
+func (m *Admin) change(mux *httpapi.Router, pattern string, h httpapi.Handler) {
+	mux.Change(pattern, func(r *http.Request) (any, error) {
+		leave, err := m.queue.enter(r.Context())
+		if err != nil {
+			return nil, err
+		}
+		defer leave()
+		return h(r)
+	})
+}

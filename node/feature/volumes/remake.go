@@ -1,0 +1,102 @@
+package volumes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+)
+
+// eraseTime is how long remake waits for a node to erase the remains of a replica.
+const eraseTime = 20 * time.Second
+
+// useless reports whether the replica on node is out of sync and, according to the node, cannot be
+// opened or has a failing disk.
+func (m *Admin) useless(v *storage.Volume, node string) bool {
+	r := m.Table.Leases()[node].Report(v.Config.UUID)
+	return v.Config.Other(node) != nil && r != nil && (r.State == "error" || r.State == "failed")
+}
+
+// remake replaces an unusable replica with a new one on the same node, for example after a disk
+// replacement. It removes the old replica first, because a missing backing store is never recreated
+// while the record shows that it holds data.
+func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
+	if err := m.guardLastData(r, v, node); err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Node == node && s.Online }) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%s is not online, and no other storage node can take its copy of volume %s", node, v.Name)
+	}
+	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
+		return nil, err
+	}
+	if err := m.diskTakes(r.Context(), node); err != nil {
+		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat this",
+			"no other storage node can take the copy of volume %s, and the disk of %s takes no writes: %s", v.Name, node, api.AsError(err).Message)
+	}
+
+	if _, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node}); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), eraseTime)
+	defer cancel()
+	again := "clusteradm volume replica add " + v.Name + " " + node
+	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
+		return nil, api.Errorf(api.CodeTimeout, again, "%s has not erased its old copy of volume %s yet", node, v.Name)
+	}
+	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node})
+	if err != nil {
+		return nil, err
+	}
+	m.Event("replica.remade", fmt.Sprintf("the copy of volume %s on %s is made anew", v.Name, node), map[string]any{"volume": v.Name, "node": node})
+	return httpapi.Done(res, nil, fmt.Sprintf("the copy of volume %s on %s is made anew; its progress: clusteradm volume status %s", v.Name, node, v.Name))
+}
+
+// diskTakes makes a node perform a test write in its volume directory. A node whose version does
+// not support the test is assumed to be healthy.
+func (m *Admin) diskTakes(ctx context.Context, node string) error {
+	if node == m.Self().Node {
+		return tryDisk(m.Config.VolumeDir())
+	}
+	p, err := m.Peer(node)
+	if err != nil {
+		return err
+	}
+	_, err = api.Post[api.Done](ctx, m.Client(p), PathDiskProbe, struct{}{})
+	if err != nil && api.AsError(err).Code == api.CodeNotFound {
+		return nil
+	}
+	return err
+}
+
+func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
+	if err := tryDisk(m.Config.VolumeDir()); err != nil {
+		return nil, api.Errorf(api.CodeRefused, "", "%v", err)
+	}
+	return api.Done{APIVersion: api.Version, Message: "the disk takes writes"}, nil
+}
+
+// tryDisk writes a block to an unnamed temporary file in dir and syncs it.
+func tryDisk(dir string) error {
+	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EISDIR) {
+		return nil // skip the test on a filesystem without O_TMPFILE
+	}
+	if err != nil {
+		return &os.PathError{Op: "write to", Path: dir, Err: err}
+	}
+	f := os.NewFile(uintptr(fd), dir)
+	_, err = f.Write(make([]byte, 4096))
+	return errors.Join(err, f.Sync(), f.Close())
+}

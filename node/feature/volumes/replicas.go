@@ -1,0 +1,428 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// PathDrain is the route on which a node that is about to stop requests the handover of its
+// volumes.
+const PathDrain = "/v1/cluster/drain"
+
+// Internal routes between nodes.
+const (
+	PathStoreProbe = "/v1/cluster/store-probe"
+	PathDiskProbe  = "/v1/cluster/disk-probe"
+	PathScrub      = "/v1/cluster/scrub"
+)
+
+// replicaRoutes registers the handlers for replicated volumes.
+func (m *Admin) replicaRoutes(mux *httpapi.Router) {
+	for p, h := range map[string]func(*http.Request) (any, error){
+		"POST " + api.PathVolumes + "/{name}/handover":          ofVolume(m, m.volumeHandover),
+		"POST " + api.PathVolumes + "/{name}/replicas":          ofVolume(m, m.replicaAdd),
+		"DELETE " + api.PathVolumes + "/{name}/replicas/{node}": m.replicaRemove,
+		"POST " + api.PathVolumes + "/{name}/resize":            ofVolume(m, m.volumeResize),
+		"POST " + api.PathVolumes + "/{name}/limit":             ofVolume(m, m.volumeLimit),
+		"POST " + api.PathVolumes + "/{name}/cache":             ofVolume(m, m.volumeCache),
+		"POST " + api.PathVolumes + "/{name}/force":             ofVolume(m, m.volumeForce),
+		"POST " + api.PathVolumes + "/{name}/verify":            ofVolume(m, m.volumeVerify),
+		"POST " + api.PathVolumes + "/{name}/scrub":             ofVolume(m, m.volumeScrub),
+		"POST " + PathDrain:                                     m.DrainHandler,
+	} {
+		mux.Handle(p, mux.OnLeader(false, httpapi.Handler(h)))
+	}
+	// These routes are handled locally and are not forwarded to the leader.
+	mux.Handle("POST "+PathStoreProbe, httpapi.Handler(m.storeProbeHandler))
+	mux.Handle("POST "+PathDiskProbe, httpapi.Handler(m.diskProbeHandler))
+	mux.Handle("POST "+PathScrub, httpapi.Handler(m.scrubHandler))
+}
+
+// volumeOf returns the record of the volume that the path of a request names.
+func (m *Admin) volumeOf(r *http.Request) (storage.Volume, error) {
+	return m.findVolume(principalOf(r), r.PathValue("name"))
+}
+
+// ofVolume returns a handler that calls h with the decoded request body and the record of the
+// volume named in the path.
+func ofVolume[Q any](m *Admin, h func(r *http.Request, v *storage.Volume, q Q) (any, error)) func(*http.Request) (any, error) {
+	return func(r *http.Request) (any, error) {
+		q, err := httpapi.Decode[Q](r)
+		if err != nil {
+			return nil, err
+		}
+		v, err := m.volumeOf(r)
+		if err != nil {
+			return nil, err
+		}
+		return h(r, &v, q)
+	}
+}
+
+// awaitVolume waits until ok returns true for the volume's record. It returns false if the volume
+// does not exist or ctx is done.
+func (m *Admin) awaitVolume(ctx context.Context, id string, ok func(v *storage.Volume) bool) bool {
+	for {
+		_, _, next := m.Cluster().Changed()
+		var v storage.Volume
+		var there bool
+		m.Cluster().Read(func(w machines.View) { v, there = w.Storage.Volume(id) })
+		if !there {
+			return false
+		}
+		if ok(&v) {
+			return true
+		}
+		select {
+		case <-next:
+		case <-time.After(10 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeHandover) (any, error) {
+	show := "clusteradm volume status " + v.Name
+	if err := m.refuseStuck(r.Context(), v); err != nil {
+		return nil, err
+	}
+	if v.Reaches() {
+		err := m.refuseUnsure(v)
+		if err != nil {
+			return nil, err
+		}
+		if q.To != v.Config.Primary {
+			if err = m.locksGoOn(r.Context(), v, 5*time.Second); err == nil {
+				q.To, err = m.successor(r.Context(), v, q.To)
+			}
+			if err != nil {
+				return nil, err
+			}
+		}
+		q.Stay = false // only another handover moves a shared volume back
+	}
+	if q.To == "" {
+		spots, _ := m.Lead.Spots()
+		if q.To = placement.Heir(v, spots); q.To == "" {
+			return nil, api.Errorf(api.CodeRefused, show, "no other copy of volume %s is in sync on a node that is online", v.Name)
+		}
+	}
+	from, began := v.Config.Primary, m.Clock.Now()
+	res, err := m.Apply(r.Context(), storage.VolumePrefer{UUID: v.Config.UUID, Node: q.To, Stay: q.Stay})
+	if err != nil {
+		return nil, err
+	}
+	if from == q.To {
+		return httpapi.Done(res, nil, fmt.Sprintf("%s serves volume %s already", q.To, v.Name))
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
+	defer cancel()
+	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }) {
+		back := storage.VolumePrefer{UUID: v.Config.UUID}
+		why := ""
+		if v.Reaches() {
+			if why = m.unopened(v.Config.UUID, q.To); why != "" {
+				back.Node = from
+			}
+		}
+		if !q.Stay { // with Stay, the volume moves as soon as it can
+			if _, err := m.Apply(r.Context(), back); err != nil {
+				m.Log.Warn("cannot take a handover back", zap.String("volume", v.Name), zap.Error(err))
+			}
+		}
+		if why != "" {
+			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, which goes back to %s: %s", q.To, v.Name, from, why)
+		}
+		return nil, api.Errorf(api.CodeTimeout, show, "%s has not taken volume %s over from %s in time; it stays where it is served", q.To, v.Name, from)
+	}
+	took := m.Clock.Now().Sub(began).Round(time.Millisecond)
+	if !q.Stay {
+		m.forgetHandover(r.Context(), v.Config.UUID, q.To)
+	}
+	return httpapi.Done(res, nil, fmt.Sprintf("%s serves volume %s now, in place of %s, after %v", q.To, v.Name, from, took))
+}
+
+// forgetHandover removes the request for a completed handover from the cluster state, so that
+// a failover right after it does not move the volume back. If this fails, the leader removes
+// the request a second later.
+func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
+	var v storage.Volume
+	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(uuid) })
+	if v.Config.Preferred != to || v.Stay { // a later request has replaced it
+		return
+	}
+	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: uuid}); err != nil {
+		m.Log.Warn("cannot remove the request for a completed handover", zap.String("volume", v.Name), zap.Error(err))
+	}
+}
+
+func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
+	spots, _ := m.Lead.Spots()
+	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces, "%s has no copy of volume %s", q.Replaces, v.Name)
+	}
+	if q.Node != "" && q.Node == q.Replaces && m.useless(v, q.Node) {
+		return m.remake(r, v, spots, q.Node)
+	}
+	if q.Node == "" {
+		free := slices.DeleteFunc(slices.Clone(spots), func(s placement.Spot) bool {
+			return slices.Contains(v.Config.Members(), s.Node) || v.Dropped[s.Node] != 0
+		})
+		ns, err := placement.Choose(free, nil, 1, v.Config.Size)
+		switch {
+		case err != nil && q.Replaces != "" && m.useless(v, q.Replaces):
+			return m.remake(r, v, spots, q.Replaces)
+		case err != nil && api.AsError(err).Code == api.CodeRefused:
+			return nil, err // the online nodes have no space for the replica
+		case err != nil:
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no storage node without a copy of volume %s is online", v.Name).
+				WithReason(api.ReasonNoNodes)
+		}
+		q.Node = ns[0]
+	}
+	if err := placement.TooLarge(spots, []string{q.Node}, v.Config.Size); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(copyBar(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
+		return nil, err
+	}
+	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
+	if err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("%s gets a copy of volume %s; its progress: clusteradm volume status %s", q.Node, v.Name, v.Name)
+	if q.Replaces != "" {
+		text += "; that on " + q.Replaces + " goes when it is in sync"
+		if v.Disk != nil && len(v.Disk.Hosts) > 0 {
+			text += " and every attached host has another path"
+		}
+	}
+	m.Event("replica.added", fmt.Sprintf("volume %s gets a copy on %s", v.Name, q.Node), map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
+	return httpapi.Done(res, nil, text)
+}
+
+// copyBar returns an error if the volume cannot get another replica on the requested node.
+func copyBar(v *storage.Volume, q api.ReplicaAdd) error {
+	has := v.Config.Members()
+	switch n := len(has); {
+	case slices.Contains(has, q.Node):
+		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name, "%s has a copy of volume %s already", q.Node, v.Name)
+	case n > maxReplicas, n == maxReplicas && q.Replaces == "":
+		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "volume %s has %d copies: no more than %d", v.Name, n, maxReplicas)
+	}
+	return nil
+}
+
+func (m *Admin) replicaRemove(r *http.Request) (any, error) {
+	v, err := m.volumeOf(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.guardLastData(r, &v, r.PathValue("node")); err != nil {
+		return nil, err
+	}
+	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
+		return nil, err
+	}
+	spots, _ := m.Lead.Spots()
+	if err := placement.RefuseLastPath(&v, spots, r.PathValue("node")); err != nil {
+		return nil, err
+	}
+	res, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: r.PathValue("node")})
+	if err == nil {
+		m.Event("replica.removed", fmt.Sprintf("the copy of volume %s on %s is removed", v.Name, r.PathValue("node")), map[string]any{"volume": v.Name, "node": r.PathValue("node")})
+	}
+	return httpapi.Done(res, err, fmt.Sprintf("the copy of volume %s on %s is removed and will be erased", v.Name, r.PathValue("node")))
+}
+
+func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForce) (any, error) {
+	switch {
+	case q.Node == "":
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name, "whose copy shall be the truth? node is missing")
+	case q.Confirm != v.Name:
+		return nil, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
+			"the name of the volume must be typed again: what the copy on %s lacks is lost for good", q.Node)
+	case q.Operator == "":
+		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+	case q.Reason == "":
+		q.Reason = "no other copy comes back"
+	}
+	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
+	if asSeen {
+		found, err := m.recordUnrecorded(r.Context(), v, q.Node)
+		if err != nil {
+			return nil, err
+		}
+		if found != nil { // no recorded replica runs, so there is none to wait for or to compare with
+			q.Epoch, asSeen = m.StandAlone(r.Context(), found, q.Node).Config.Epoch, false
+		}
+	}
+	if asSeen {
+		p := m.Picture(r.Context())
+		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
+		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
+			return nil, err
+		}
+		nv, done, err := m.goOn(r.Context(), v, q.Node, giveUp)
+		if err != nil {
+			return nil, err
+		}
+		if done != "" {
+			m.Log.Warn("copies were given up by force", zap.String("volume", v.Name), zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+			m.Event("volume.forced", done+": "+q.Operator+" says so: "+q.Reason, map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
+			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
+		}
+		p = m.Picture(r.Context())
+		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
+			return nil, err
+		}
+		q.Epoch = m.StandAlone(r.Context(), nv, q.Node).Config.Epoch
+	}
+	res, err := m.Apply(r.Context(), storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node, Lineage: uuid.NewString(),
+		Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()})
+	if err != nil {
+		return nil, err
+	}
+	m.Log.Warn("a copy was made the truth by force", zap.String("volume", v.Name), zap.String("copy", q.Node), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+	m.Event("volume.forced", fmt.Sprintf("the copy of volume %s on %s is the truth from now on: %s says so: %s", v.Name, q.Node, q.Operator, q.Reason),
+		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
+	return httpapi.Done(res, nil, fmt.Sprintf("the copy on %s is volume %s from now on; what it lacked is lost", q.Node, v.Name))
+}
+
+// DrainRequest names the node that is about to stop.
+type DrainRequest struct {
+	Node string `json:"node"`
+}
+
+// Drain hands the volumes that this node serves over to other in-sync members before the node
+// stops, so that their initiators see a short pause instead of a failover.
+func (m *Admin) Drain(ctx context.Context) {
+	me := m.Self().Node
+	serves := false
+	m.Cluster().Read(func(v machines.View) {
+		for _, x := range v.Storage.State().Volumes {
+			serves = serves || x.Config.Primary == me && (len(x.Config.ISR) > 1 || x.Reaches())
+		}
+	})
+	if !serves {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, leader.DrainTime)
+	defer cancel()
+	q := DrainRequest{me}
+	p, us := m.Leader()
+	var err error
+	if us {
+		_, err = m.drainNode(ctx, me)
+	} else if p.API != "" {
+		_, err = api.Post[api.Done](ctx, m.Client(p), PathDrain, q)
+	}
+	if err != nil {
+		m.Log.Warn("not every volume could be handed over: the others fail over", zap.Error(err))
+	}
+}
+
+// DrainHandler handles a Drain request on the leader.
+func (m *Admin) DrainHandler(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[DrainRequest](r)
+	if err != nil {
+		return nil, err
+	}
+	if err := httpapi.AsItself(r, q.Node); err != nil {
+		return nil, err
+	}
+	return m.drainNode(r.Context(), q.Node)
+}
+
+func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
+	m.Lead.Drain(node)
+	spots, vols := m.Lead.Spots()
+	moved := map[string]string{}
+	for id, v := range vols {
+		if v.Config.Primary != node || v.State != storage.Ready {
+			continue
+		}
+		to := placement.Heir(v, spots)
+		if v.Reaches() {
+			err := m.locksGoOn(ctx, v, time.Second)
+			if err == nil {
+				to, err = m.successor(ctx, v, "")
+			}
+			if err != nil {
+				m.Log.Warn("a shared volume stays with a node that stops", zap.String("volume", v.Name), zap.Error(err))
+			}
+		}
+		if to == "" {
+			continue
+		}
+		if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: id, Node: to}); err != nil {
+			return nil, err
+		}
+		moved[id] = to
+		for i := range spots {
+			if spots[i].Node == to {
+				spots[i].Primaries++
+			}
+		}
+	}
+	for id, to := range moved {
+		if !m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
+			return nil, api.Errorf(api.CodeTimeout, "", "%s has not taken volume %s over", to, vols[id].Name)
+		}
+	}
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: fmt.Sprintf("%d volumes are handed over", len(moved))}, nil
+}
+
+// RemoveCopies removes the replicas of a node that is leaving the cluster. Each affected volume
+// must have a replica on another node.
+func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
+	_, vols := m.Lead.Spots()
+	for id, v := range vols {
+		if !slices.Contains(v.Config.Members(), node) {
+			continue
+		}
+		if _, err := m.Apply(ctx, storage.ReplicaRemove{Request: uuid.NewString(), UUID: id, Node: node}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tellConfig emits the events for a change that a member made to a volume's replica configuration.
+func (m *Admin) tellConfig(name string, was, is *replica.Config) {
+	data := func(node string) map[string]any {
+		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}
+	}
+	if was.Primary != is.Primary {
+		text := fmt.Sprintf("%s takes volume %s over from %s, in epoch %d", is.Primary, name, was.Primary, is.Epoch)
+		m.Event("volume.promoted", text, data(is.Primary))
+	}
+	for _, n := range was.ISR {
+		if !is.InSync(n) {
+			m.Event("replica.dropped", fmt.Sprintf("the copy of volume %s on %s is out of sync; in sync are %s", name, n, strings.Join(is.ISR, ", ")), data(n))
+		}
+	}
+	for _, n := range is.ISR {
+		if !was.InSync(n) {
+			m.Event("replica.joined", fmt.Sprintf("the copy of volume %s on %s is in sync", name, n), data(n))
+		}
+	}
+}

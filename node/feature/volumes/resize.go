@@ -1,0 +1,145 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/block/nbd"
+	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeResize) (any, error) {
+	if err := m.checkResize(r, v, &q.Size); err != nil {
+		return nil, err
+	}
+	if _, err := m.Apply(r.Context(), storage.VolumeResize{UUID: v.Config.UUID, Size: q.Size}); err != nil {
+		return nil, err
+	}
+
+	var now storage.Volume
+	there := m.awaitVolume(r.Context(), v.Config.UUID, func(x *storage.Volume) bool {
+		now = *x
+		return x.Config.Size >= q.Size || x.Config.Want != q.Size
+	})
+	switch {
+	case !there:
+		return nil, api.Errorf(api.CodeTimeout, fmt.Sprintf("clusteradm volume status %s; to take it back: clusteradm volume resize %s --size %d", v.Name, v.Name, v.Config.Size),
+			"volume %s is to have %s, and not every in-sync copy has them yet", v.Name, status.Bytes(q.Size))
+	case now.Config.Size < q.Size:
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "another size was asked for volume %s meanwhile", v.Name)
+	}
+	m.Settle(r.Context(), now.Changed) // the new size must be visible when the client gets the response
+	if now.Config.Size != v.Config.Size {
+		m.Event("volume.resized", fmt.Sprintf("volume %s has %d bytes now, it had %d", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
+	}
+	a, err := showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
+	a.Warning = m.thinWarning(&a, v.Config.Size)
+	return a, err
+}
+
+// checkResize returns an error if the volume's backing stores cannot have the requested size. If
+// *size is 0 and the volume is on a user-specified backing store, it sets *size to the size of that
+// store.
+func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) error {
+	if *size == 0 && v.Store == "" {
+		return api.Errorf(api.CodeUsage, "clusteradm volume resize "+v.Name+" --size 2GiB", "volume resize: --size is missing")
+	}
+	if err := checkSize(*size); err != nil && *size != 0 {
+		return err
+	}
+	*size = roundUp(*size, v.Config.BlockSize)
+	if v.Store == "" {
+		switch {
+		case *size < v.Config.Size:
+			return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm volume create %s-new --size %d, and copy what is needed", v.Name, *size),
+				"volume %s has %s, which hosts may already use: a volume only grows. Room on disk is taken only by what was written", v.Name, status.Bytes(v.Config.Size)).
+				WithReason(api.ReasonMismatch)
+		case *size == v.Config.Size:
+			return nil
+		}
+		if err := m.refuseSegments(r.Context(), v, *size); err != nil {
+			return err
+		}
+		spots, _ := m.Lead.Spots()
+		return placement.TooLarge(spots, v.Config.Members(), *size)
+	}
+
+	if active, _ := m.Cluster().Formats(nil); active < 2 {
+		return nil // the state machine refuses the resize
+	}
+	got, err := m.probeOn(r.Context(), v.Config.Primary,
+		StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
+	if err != nil {
+		return err
+	}
+	has := got.Size - got.Size%int64(v.Config.BlockSize)
+	switch {
+	case *size == 0:
+		*size = has
+	case *size > has:
+		return api.Errorf(api.CodeRefused, "make the store larger first, then repeat this",
+			"%s has %s (%d bytes), less than the %s that volume %s is to have", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name).
+			WithReason(api.ReasonTooLarge)
+	}
+	return m.refuseSegments(r.Context(), v, *size)
+}
+
+// refuseSegments refuses to extend a checksum file by segments while an older version may have to open it.
+func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int64) error {
+	if !v.Integrity || !integrity.AddsSegment(v.Config.Size, size) {
+		return nil
+	}
+	if active, _ := m.Cluster().Formats(nil); active < formatWithSegments {
+		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"volume %s has checksums, and needs cluster format %d to grow to %s", v.Name, formatWithSegments, status.Bytes(size))
+	}
+	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
+}
+
+// lookAt returns the size of a backing store that may be in use. It takes no lock and writes
+// nothing.
+func lookAt(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) {
+	switch u.Scheme {
+	case storeurl.File, storeurl.Block:
+		f, err := os.Open(u.Path)
+		if err != nil {
+			return 0, api.Errorf(api.CodeRefused, "bring the store back", "look at %s: %v", u, err)
+		}
+		defer f.Close()
+		size, err := f.Seek(0, io.SeekEnd)
+		if err != nil {
+			return 0, api.Errorf(api.CodeRefused, "", "look at %s: %v", u, err)
+		}
+		return size, nil
+	case storeurl.LVM:
+		s, err := lvmap.Here{}.Look(ctx, u.Group, u.Volume)
+		if err = cmp.Or(err, s.Lacks); err != nil {
+			return 0, api.Errorf(api.CodeRefused, "clusteradm lv list", "look at %s: %v", u, err)
+		}
+		if blockSize < 4096 && s.SmallSectors > 0 {
+			return s.SmallSectors, nil
+		}
+		return s.Size, nil
+	case storeurl.NBD, storeurl.NBDUnix:
+		o := nbd.Options{Network: "tcp", Addr: u.Addr, Export: u.Export, BlockSize: blockSize, ReadOnly: true}
+		if u.Scheme == storeurl.NBDUnix {
+			o.Network, o.Addr = "unix", u.Path
+		}
+		d, err := nbd.Open(ctx, o)
+		if err != nil {
+			return 0, api.Errorf(api.CodeUnreachable, "let the server take two connections (qemu-nbd --shared=2)", "look at %s: %v", u, err)
+		}
+		return d.Info().Size, d.Close()
+	}
+	return 0, api.Errorf(api.CodeRefused, "", "%s cannot grow", u)
+}

@@ -1,0 +1,147 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// volumeScrub makes the primary verify the whole volume against its checksums. If several replicas
+// are in sync, it compares them instead. The comparison verifies the checksums of each replica as
+// it reads, and repairs damaged blocks from another replica.
+func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+	switch {
+	case q.From != "":
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From, "checksums tell which copy is damaged: a scrub takes nobody's word (from)")
+	case !v.Integrity && len(v.Config.ISR) > 1:
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name, "volume %s keeps no checksums (--integrity): its copies can only be compared with each other", v.Name)
+	case !v.Integrity:
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "volume %s keeps no checksums: there is nothing to verify; they are chosen when a volume is made (--integrity)", v.Name)
+	case len(v.Config.ISR) > 1:
+		return m.volumeVerify(r, v, q)
+	}
+	return m.pass(r.Context(), v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
+}
+
+// volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
+// replica on that node is authoritative.
+func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
+	if q.From != "" {
+		if err := requireAdmin(principalOf(r), "overwrite replicas with the one on "+q.From); err != nil {
+			return nil, err
+		}
+	}
+	show := "clusteradm volume status " + v.Name
+	switch {
+	case len(v.Config.ISR) < 2:
+		return nil, api.Errorf(api.CodeConflict, show, "volume %s has one copy that is in sync: there is nothing to compare it with", v.Name)
+	case q.From != "" && q.Stop:
+		return nil, api.Errorf(api.CodeUsage, "", "stop and from: what ends needs no copy to go by")
+	case q.From != "" && !v.Config.InSync(q.From):
+		return nil, api.Errorf(api.CodeConflict, show, "%s has no copy of volume %s that is in sync; those of %s are", q.From, v.Name, strings.Join(v.Config.ISR, ", "))
+	}
+	s := ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: q.From == "", From: q.From}
+	return m.pass(r.Context(), v, s, "comparison of the copies", show)
+}
+
+// comparedText returns the message of the event that is emitted when a comparison ends.
+func comparedText(name string, v *replica.Verify) string {
+	out := fmt.Sprintf("the comparison of the copies of volume %s is %s after %d of %d bytes: %d bytes were damaged or differed, and were replaced",
+		name, v.State, v.Done, v.Size, v.Differ-v.Open)
+	if v.Open > 0 {
+		out += fmt.Sprintf("; %d bytes still differ, and nothing tells which copy is right: clusteradm volume verify %s --from NODE", v.Open, name)
+	}
+	return out
+}
+
+// pass requests that the primary's worker start or stop a scrub or comparison, and returns once the
+// worker has done so. In messages, what is the name of the operation, and show is the command that
+// displays its progress.
+func (m *Admin) pass(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (any, error) {
+	s.UUID = v.Config.UUID
+	node := v.Config.Primary
+	last := func() *api.Scrub {
+		var is *api.Scrub
+		switch r := m.Table.Leases()[node].Report(s.UUID); {
+		case r == nil:
+		case s.Compares() && r.Replica != nil:
+			is = status.Compared(r.Replica.Verify)
+		case !s.Compares() && r.Checks != nil:
+			is = status.Checksums(r.Checks).Scrub
+		}
+		return cmp.Or(is, &api.Scrub{})
+	}
+	was := last()
+	switch {
+	case s.Rate < 0:
+		return nil, api.Errorf(api.CodeUsage, "", "rate %d: bytes a second, 0 for no limit", s.Rate)
+	case s.Stop && was.State != "running":
+		return nil, api.Errorf(api.CodeConflict, show, "no %s of volume %s is running", what, v.Name)
+	case !s.Stop && was.State == "running":
+		return nil, api.Errorf(api.CodeConflict, show, "a %s of volume %s is running", what, v.Name)
+	}
+	if s.Compares() && !s.Stop {
+		if err := m.refuseOldWorkers(ctx, v, "compare the replicas of", formatWithSafeVerify); err != nil {
+			return nil, err
+		}
+	}
+	if err := m.tellWorker(ctx, node, s); err != nil {
+		return nil, err
+	}
+	for {
+		now := last()
+		if s.Stop && now.State != "running" || !s.Stop && !now.Began.Equal(was.Began) {
+			break
+		}
+		if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
+			return nil, api.Errorf(api.CodeTimeout, show, "%s was told, and has not answered", node)
+		}
+	}
+	text := fmt.Sprintf("the %s of volume %s has begun; its progress: %s", what, v.Name, show)
+	if s.Stop {
+		text = fmt.Sprintf("the %s of volume %s is stopped", what, v.Name)
+	}
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
+}
+
+// tellWorker sends a scrub request to the storage worker of a node.
+func (m *Admin) tellWorker(ctx context.Context, node string, s ipc.Scrub) error {
+	if node == m.Self().Node {
+		return m.scrub(s)
+	}
+	p, err := m.Peer(node)
+	if err == nil {
+		_, err = api.Post[api.Done](ctx, m.Client(p), PathScrub, s)
+	}
+	return err
+}
+
+func (m *Admin) scrubHandler(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[ipc.Scrub](r)
+	if err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version}, m.scrub(q)
+}
+
+func (m *Admin) scrub(q ipc.Scrub) error {
+	c := m.Workers.Conn(ipc.Storage)
+	if c == nil {
+		return api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s is down", m.Self().Node)
+	}
+	// Before cluster format 3, only this node knows the version of its worker.
+	if q.Compares() && !q.Stop && ipc.FormatOf(c.Hello.Protocol) < formatWithSafeVerify {
+		return status.OldWorkerError("compare replicas", m.Self().Node)
+	}
+	return c.Scrub(q)
+}

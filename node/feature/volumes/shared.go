@@ -1,0 +1,130 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+)
+
+// This file decides which nodes can serve a volume on a shared logical volume, and when such a
+// volume may move (see storage.VolumeMove).
+
+// logical returns the means by which this node briefly opens shared logical volumes.
+func (m *Admin) logical() lvmap.Here {
+	x := lvmap.Here{DLM: filepath.Join(m.Config.RunDir, dlm.SocketName), Note: "clusterd"}
+	m.Cluster().Read(func(v machines.View) { x.Cluster = v.Members.State().Name })
+	return x
+}
+
+// lookLV returns the UUID of the backing store if it is a shared logical volume, and "" otherwise.
+// It ignores a failed lookup, because opening the store reports that error later.
+func lookLV(ctx context.Context, u *storeurl.URL) string {
+	if u = u.Base(); u.Scheme != storeurl.LVM {
+		return ""
+	}
+	s, err := lvmap.Here{}.Look(ctx, u.Group, u.Volume)
+	if err != nil {
+		return ""
+	}
+	return s.Shared
+}
+
+// refuseUnsure returns an error without waiting if a shared volume cannot move because its primary
+// is lost and may still write to it.
+func (m *Admin) refuseUnsure(v *storage.Volume) error {
+	var w storage.Worker
+	var known, active bool
+	m.Cluster().Read(func(x machines.View) {
+		w, known = x.Storage.Worker(v.Config.Primary)
+		r, _ := x.Members.Get(v.Config.Primary)
+		active = r.Active()
+	})
+	if active || known && w.Incarnation == "" {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm fence_manual "+v.Config.Primary,
+		"volume %s stays with %s, which is lost and may still write to it: reset it, and say so", v.Name, v.Config.Primary)
+}
+
+// locksGoOn waits up to patience until the lockspace needed to open a shared volume grants locks.
+// If it does not, the error gives the reason. The current primary keeps serving while the lockspace
+// is stopped, but once it has closed the volume, no node could open the volume again.
+func (m *Admin) locksGoOn(ctx context.Context, v *storage.Volume, patience time.Duration) error {
+	for end := m.Clock.Now().Add(patience); ; {
+		var err error
+		m.Cluster().Read(func(w machines.View) { err = standStill(v, w.Locks.State()) })
+		if err == nil || m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func standStill(v *storage.Volume, locks *lockspace.State) error {
+	u, err := storeurl.Parse(v.Store)
+	if err != nil {
+		return nil // opening the store reports the error
+	}
+	group := u.Base().Group
+	sp := locks.Spaces[lockspace.Own(lockd.Space(group))]
+	if sp == nil || sp.Started != 0 {
+		return nil
+	}
+	return api.Errorf(api.CodeRefused, "clusteradm lock spaces",
+		"the locks of group %s stand still (%s): volume %s stays where it is served", group, sp.Why, v.Name)
+}
+
+// unopened returns the reason why node does not serve a shared volume that was handed over to it.
+// It returns "" if node has not become the primary.
+func (m *Admin) unopened(id, node string) string {
+	var now storage.Volume
+	m.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(id) })
+	if now.Config.Primary != node {
+		return ""
+	}
+	_, why := m.storeFailed(&now)
+	return cmp.Or(why, "it has not opened it in time")
+}
+
+// successor returns the next primary of a shared volume. This is the node to or, if to is empty,
+// the node that serves the fewest volumes. The chosen node must be able to access the disks.
+func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
+	spots, _ := m.Lead.Spots()
+	spots = slices.DeleteFunc(spots, func(s placement.Spot) bool {
+		r, _ := m.Record(s.Node) // a node needs the host role to take cluster locks
+		return !s.Online || !r.Roles.Host || s.Node == v.Config.Primary || to != "" && s.Node != to
+	})
+	slices.SortStableFunc(spots, func(a, b placement.Spot) int { return cmp.Compare(a.Primaries, b.Primaries) })
+	why := "no other node with the roles storage and host is online"
+	if to != "" {
+		why = to + " is not online, or lacks one of the roles storage and host"
+	}
+	for _, s := range spots {
+		pctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		got, err := m.probeOn(pctx, s.Node, StoreProbe{Store: v.Store, BlockSize: v.Config.BlockSize, Look: true})
+		cancel()
+		switch {
+		case err != nil:
+			why = s.Node + ": " + err.Error()
+		case got.LV != v.LV:
+			why = s.Node + " has another volume of this name"
+		case got.Size < v.Config.Size:
+			why = fmt.Sprintf("%s sees %d bytes of it", s.Node, got.Size)
+		default:
+			return s.Node, nil
+		}
+	}
+	return "", api.Errorf(api.CodeRefused, "clusteradm node list", "nobody else can serve volume %s: %s", v.Name, why)
+}

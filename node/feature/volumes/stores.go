@@ -1,0 +1,301 @@
+package volumes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/block/integrity"
+	"github.com/blockhouse-san/blockhouse/block/store"
+	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// StoreProbe is a request that a node open a backing store in the same way as its worker will.
+type StoreProbe struct {
+	Store     string `json:"store"`
+	BlockSize int    `json:"block_size"`
+	// Look requests only the size, and works even if the store is in use. Since cluster format 2.
+	Look bool `json:"look,omitempty"`
+}
+
+// StoreProbed is the response to a StoreProbe.
+type StoreProbed struct {
+	Size int64 `json:"size"`
+	// LV is the UUID of the backing store if it is a shared logical volume.
+	LV string `json:"lv,omitempty"`
+}
+
+// probe checks that the backing store can be opened, and returns its size. It opens only the base
+// store and leaves the wrappers to the worker.
+func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
+	u, err := storeurl.Parse(q.Store)
+	if err != nil {
+		return StoreProbed{}, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	lv := lookLV(ctx, u)
+	if q.Look {
+		size, err := lookAt(ctx, u.Base(), q.BlockSize)
+		return StoreProbed{size, lv}, err
+	}
+	o := store.Options{BlockSize: q.BlockSize, Cache: file.Buffered, LVM: lvmap.Here{}}
+	if lv != "" {
+		o.LVM = m.logical()
+	}
+	d, err := store.Open(ctx, u.Base(), o)
+	if err != nil {
+		code, next := api.CodeUsage, ""
+		switch {
+		case errors.Is(err, file.ErrInUse):
+			code = api.CodeConflict
+			if v := m.sameFile(u.Base().Path); v != "" {
+				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v, "%s is the store of volume %s, under another name", q.Store, v)
+			}
+		case errors.Is(err, block.ErrUnreachable):
+			code, next = api.CodeUnreachable, "start the server, then repeat this"
+		}
+		return StoreProbed{}, api.Errorf(code, next, "%v", err)
+	}
+	size := d.Info().Size
+	if err := d.Close(); err != nil {
+		return StoreProbed{}, api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	return StoreProbed{size, lv}, nil
+}
+
+// sameFile returns the name of the volume on this node whose backing store is the same file or
+// device as path, even under a different name.
+func (m *Admin) sameFile(path string) (name string) {
+	st, err := os.Stat(path)
+	if err != nil {
+		return ""
+	}
+	node := m.Self().Node
+	m.Cluster().Read(func(v machines.View) {
+		s := v.Storage.State()
+		for _, x := range s.ListVolumes() {
+			u, err := storeurl.Parse(x.Store)
+			if err != nil || x.Config.Primary != node || u.Base().Path == "" {
+				continue
+			}
+			if o, err := os.Stat(u.Base().Path); err == nil && os.SameFile(st, o) {
+				name = x.Name
+			}
+		}
+	})
+	return name
+}
+
+// probeOn probes a backing store on the given node.
+func (m *Admin) probeOn(ctx context.Context, node string, q StoreProbe) (StoreProbed, error) {
+	if node == m.Self().Node {
+		return m.probe(ctx, q)
+	}
+	n, err := m.Peer(node)
+	if err != nil {
+		return StoreProbed{}, err
+	}
+	return api.Post[StoreProbed](ctx, m.Client(n), PathStoreProbe, q)
+}
+
+func (m *Admin) storeProbeHandler(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[StoreProbe](r)
+	if err != nil {
+		return nil, err
+	}
+	return m.probe(r.Context(), q)
+}
+
+// probeStore completes a request for a volume on a backing store. It fills in the canonical URL,
+// the size of the store and, as the default node, the node that received the request. It returns
+// the UUID of the logical volume if the store is a shared one.
+func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err error) {
+	if q.Store == "" {
+		return lv, nil
+	}
+	if err := requireAdmin(principalOf(r), "create a volume on a backing store"); err != nil {
+		return "", err
+	}
+	u, err := storeurl.Parse(q.Store)
+	if err != nil {
+		return "", api.Errorf(api.CodeUsage, "", "%v", err)
+	}
+	switch u.WantsIntegrity() {
+	case "on":
+		q.Integrity = true
+	case "off":
+		if q.Integrity {
+			return "", api.Errorf(api.CodeUsage, "", "the store says integrity=off, the request asks for it")
+		}
+	}
+	q.Store = u.String()
+	if !u.OwnSize() {
+		switch {
+		case q.Size == 0:
+			return "", api.Errorf(api.CodeUsage, "", "%s has no size of its own: give one", q.Store)
+		case q.Integrity:
+			return "", api.Errorf(api.CodeUsage, "", "checksums of a store in memory protect nothing")
+		}
+		return lv, nil
+	}
+	if q.Node == "" {
+		if q.Node = r.Header.Get(httpapi.Forwarded); q.Node == "" {
+			q.Node = m.Self().Node
+		}
+	}
+	if u.Base().Scheme == storeurl.LVM { // a node other than the requested one may serve a shared LV
+		seen, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize, Look: true})
+		if err == nil {
+			lv = seen.LV
+		}
+	}
+	// A backing store that is in use must not be opened a second time.
+	var other *storage.Volume
+	m.Cluster().Read(func(v machines.View) {
+		s := v.Storage.State()
+		if other = s.VolumeOfLV(lv); other == nil {
+			other = s.VolumeOn(q.Store, q.Node)
+		}
+	})
+	if other != nil {
+		if other.Name != q.Name {
+			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is the store of volume %s", q.Store, other.Config.Primary, other.Name)
+		}
+		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request
+		return lv, nil
+	}
+	got, err := m.probeOn(r.Context(), q.Node, StoreProbe{Store: q.Store, BlockSize: q.BlockSize})
+	if err != nil {
+		return "", err
+	}
+	if lv = got.LV; lv != "" && q.Integrity {
+		return "", api.Errorf(api.CodeUsage, "leave out --integrity",
+			"%s can be served by every node, and its checksums would lie on one", q.Store)
+	}
+	if q.Size != 0 && q.Size != got.Size {
+		return "", api.Errorf(api.CodeUsage, "leave the size out: it is the store's", "%s has %d bytes, not %d", q.Store, got.Size, q.Size)
+	}
+	q.Size = got.Size
+	return lv, nil
+}
+
+// storeFailed returns a node that cannot create or serve its backing store for a new volume, and
+// the reason. Both results are empty if no node has reported a failure.
+func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
+	leases := m.Table.Leases()
+	for _, n := range v.Config.ISR {
+		if r := leases[n].Report(v.Config.UUID); r != nil && (r.State == "error" || r.State == "failed") {
+			return n, strings.TrimPrefix(strings.TrimPrefix(r.Error, "open this node's copy: "), "open store ")
+		}
+	}
+	return "", ""
+}
+
+// takeBack removes a volume whose creation failed, along with its LUNs. This is safe because no
+// host has written to it. takeBack reports whether the volume was removed completely.
+func (m *Admin) takeBack(v *storage.Volume) bool {
+	ctx, cancel := context.WithTimeout(m.Context, m.Config.Times().TTL)
+	defer cancel()
+	var luns []storage.LUN
+	creating := false
+	m.Cluster().Read(func(w machines.View) {
+		now, ok := w.Storage.Volume(v.Config.UUID)
+		creating = ok && now.State == storage.Creating
+		if creating {
+			luns = w.Storage.State().LUNsOf(v.Config.UUID)
+		}
+	})
+	if !creating {
+		return false
+	}
+
+	for _, l := range luns {
+		if _, err := m.Apply(ctx, storage.LunDelete{Target: l.Target, Number: l.Number, Generation: l.Generation}); err != nil {
+			return false
+		}
+	}
+	if _, err := m.Apply(ctx, storage.VolumeRemove{UUID: v.Config.UUID}); err != nil {
+		return false
+	}
+	for {
+		_, _, next := m.Cluster().Changed()
+		there := false
+		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(v.Config.UUID) })
+		if !there {
+			return true
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// TellChecks emits events for the checksum errors and the finished scrubs and comparisons that are
+// new in a node's volume reports.
+func (m *Admin) TellChecks(node string, before, now []ipc.VolumeReport) {
+	if ipc.Same(before, now) {
+		return
+	}
+	old := make(map[string]ipc.VolumeReport, len(before))
+	for _, r := range before {
+		old[r.UUID] = r
+	}
+	// A short pass can finish without ever being reported as running.
+	ended := func(was, is string, began, begins time.Time) bool {
+		return is != "" && is != "running" && (was == "running" || !began.Equal(begins))
+	}
+	for _, r := range now {
+		if r == old[r.UUID] {
+			continue
+		}
+		was, c := old[r.UUID].Checks, r.Checks
+		known := was != nil
+		if !known {
+			was = &integrity.Stats{}
+		}
+		if c == nil {
+			c = was
+		}
+		scrubbed := known && ended(was.Scrub.State, c.Scrub.State, was.Scrub.Began, c.Scrub.Began)
+		compared := false
+		if o := old[r.UUID].Replica; o != nil && r.Replica != nil {
+			compared = ended(o.Verify.State, r.Replica.Verify.State, o.Verify.Began, r.Replica.Verify.Began)
+		}
+		if c.BadUnits <= was.BadUnits && c.Adopted <= was.Adopted && !scrubbed && !compared {
+			continue
+		}
+		name := r.UUID
+		m.Cluster().Read(func(v machines.View) {
+			if x, ok := v.Storage.Volume(r.UUID); ok {
+				name = x.Name
+			}
+		})
+		data := map[string]any{"volume": name, "node": node}
+		if c.BadUnits > was.BadUnits {
+			m.Event("volume.damaged", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB do not match their checksums, at %v", name, node, c.BadUnits, c.Bad), data)
+		}
+		if c.Adopted > was.Adopted {
+			m.Event("volume.doubt", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB that were being written at a crash were taken as they are", name, node, c.Adopted), data)
+		}
+		if s := c.Scrub; scrubbed {
+			m.Event("volume.scrubbed", fmt.Sprintf("the scrub of volume %s on %s is %s after %d of %d bytes: %d damaged blocks", name, node, s.State, s.Done, s.Size, s.Bad), data)
+		}
+		if compared {
+			m.Event("volume.compared", comparedText(name, &r.Replica.Verify), data)
+		}
+	}
+}

@@ -1,0 +1,275 @@
+package volumes
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// ApplyVolume commits a storage worker's request (ipc.VolumeRequest) to the Raft log. The request
+// concerns a volume of which the worker's node has or had a replica.
+func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+	if q.Kind == ipc.VolumeAges {
+		return m.recordAges(ctx, from, q)
+	}
+	var b ipc.VolumeRequest
+	if err := json.Unmarshal(q.Body, &b); err != nil {
+		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+	}
+	if q.Kind == ipc.VolumeErased { // accepted even if the volume no longer exists
+		res, err := m.Apply(ctx, storage.ReplicaErased{UUID: b.UUID, Node: from, Epoch: b.Epoch})
+		return res.Index, err
+	}
+	if q.Kind == ipc.VolumeRead {
+		// A worker receives a new state only when the state has changed, so return the index of the
+		// last change for the worker to wait for.
+		i, err := m.Raft.ReadIndex(ctx)
+		if err == nil {
+			err = m.Cluster().Wait(ctx, i)
+		}
+		var last uint64
+		m.Cluster().Read(func(w machines.View) { last = w.Storage.LastChange() })
+		return last, err
+	}
+	var v storage.Volume
+	var ok, gone bool
+	m.Cluster().Read(func(w machines.View) {
+		v, ok = w.Storage.Volume(b.UUID)
+		gone = w.Storage.Gone(b.UUID)
+	})
+	switch {
+	case gone && q.Kind == ipc.VolumeRemoved:
+		return m.Cluster().Index(), nil
+	case !ok:
+		return 0, api.Errorf(api.CodeNotFound, "", "no volume %s", b.UUID)
+	case !slices.Contains(v.Config.Members(), from):
+		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, of which it has no copy", from, v.Name)
+	case v.Config.Primary != from && (q.Kind == ipc.VolumeRemoved || q.Kind == ipc.VolumeGrown || q.Kind == ipc.VolumeWriteThrough):
+		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, whose primary is %s", from, v.Name, v.Config.Primary)
+	}
+	var c fsm.Command
+	switch q.Kind {
+	case ipc.VolumeReady:
+		c = storage.VolumeReady{UUID: b.UUID, Epoch: b.Epoch, Node: from}
+	case ipc.VolumeCAS:
+		if b.Config == nil || b.Config.UUID != b.UUID {
+			return 0, api.Errorf(api.CodeUsage, "", "read %s: no configuration of %s", q.Kind, b.UUID)
+		}
+		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
+	case ipc.VolumeRemoved:
+		c = storage.VolumeRemoved{UUID: b.UUID, Epoch: b.Epoch}
+	case ipc.VolumeGiven:
+		c = storage.VolumeMove{Request: fmt.Sprintf("given@%d", b.Epoch), UUID: b.UUID, Epoch: b.Epoch,
+			Node: v.Config.Preferred, By: from}
+	case ipc.VolumeWriteThrough:
+		c = storage.VolumeCache{UUID: b.UUID, WriteThrough: true}
+	case ipc.VolumeGrown:
+		if b.Size <= v.Config.Size {
+			return m.Cluster().Index(), nil // the volume has already grown
+		}
+		if err := m.refuseSegments(ctx, &v, b.Size); err != nil {
+			return 0, err
+		}
+		c = storage.VolumeResize{UUID: b.UUID, Size: b.Size}
+		m.Event("volume.resized", fmt.Sprintf("volume %s gets the %d bytes that %s has now, it had %d", v.Name, b.Size,
+			v.Store, v.Config.Size), map[string]any{"volume": v.Name, "size": b.Size})
+	default:
+		return 0, api.Errorf(api.CodeUsage, "", "unknown request %q of a worker", q.Kind)
+	}
+	res, err := m.Apply(ctx, c)
+	if now, ok := res.Value.(storage.Volume); ok && err == nil && now.Config.Epoch == v.Config.Epoch+1 {
+		m.tellConfig(v.Name, &v.Config, &now.Config)
+	}
+	return res.Index, err
+}
+
+// MaxSize is the largest size of a volume: 8 PiB, or 2^44 blocks of 512 bytes.
+const MaxSize = 1 << 53
+
+// maxReplicas is the highest number of replicas. More replicas would make every write more
+// expensive without protecting against any new kind of failure.
+const maxReplicas = 3
+
+// checkSize returns an error if size is not a valid volume size.
+func checkSize(size int64) error {
+	if size > 0 && size <= MaxSize {
+		return nil
+	}
+	err := api.Errorf(api.CodeUsage, "", "size %d: must be 1 byte to 8 PiB", size)
+	if size > MaxSize {
+		err.Reason = api.ReasonTooLarge
+	}
+	return err
+}
+
+func roundUp(size int64, block int) int64 {
+	return (size + int64(block) - 1) / int64(block) * int64(block)
+}
+
+// VotersIn returns the part of the cluster status that describes the nodes and their votes.
+func VotersIn(p status.Picture) *api.Status {
+	nodes := status.Nodes(p)
+	return &api.Status{Nodes: nodes, Quorum: status.Quorum(p, nodes)}
+}
+
+// voteWarning returns a warning if multiple replicas do not improve availability because the
+// cluster loses quorum with the first failed node. It counts nodes that have just joined, because
+// they get their vote within seconds.
+func voteWarning(s *api.Status, replicas int) string {
+	q := &s.Quorum
+	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.SoonVoters(s)) > 2 {
+		return ""
+	}
+	return fmt.Sprintf("%d copies do not survive the loss of a node yet: the cluster has %d votes and needs a third one to decide who takes over; join a third node, a witness is enough (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
+}
+
+// served reports whether the primary has reported that it is serving the volume.
+func (m *Admin) served(id, primary string) bool {
+	r := m.Table.Leases()[primary].Report(id)
+	return r != nil && r.State == "serving"
+}
+
+// waitVolume returns when the replicas of a new volume exist and the volume is served. If atLeast is
+// not 0, it stops waiting for a node that has failed, as long as that many replicas remain.
+func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
+	for {
+		_, _, next := m.Cluster().Changed()
+		var v storage.Volume
+		var ok bool
+		m.Cluster().Read(func(w machines.View) { v, ok = w.Storage.Volume(id) })
+		switch {
+		case !ok:
+			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was removed meanwhile")
+		case v.State == storage.Ready && m.served(v.Config.UUID, v.Config.Primary):
+			return nil
+		case atLeast > 0 && v.ReadyWith(atLeast):
+			if _, err := m.Apply(ctx, storage.VolumeReady{UUID: id, Epoch: v.Config.Epoch, AtLeast: atLeast}); err != nil {
+				return err
+			}
+			continue
+		}
+		if node, why := m.storeFailed(&v); why != "" {
+			next := "clusteradm node show " + node
+			if !m.takeBack(&v) {
+				next = "clusteradm volume delete " + v.Name
+			}
+			return api.Errorf(api.CodeConflict, next, "%s cannot serve volume %s: %s", node, v.Name, why)
+		}
+		select {
+		case <-next:
+		case <-time.After(20 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
+		case <-ctx.Done():
+			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
+				"volume %s is recorded, but %s has not made its store yet", v.Name, v.Config.Primary)
+		}
+	}
+}
+
+// refuseServed refuses the deletion of a volume that a service uses, even if the service is
+// stopped.
+func (m *Admin) refuseServed(id string) (err error) {
+	m.Cluster().Read(func(v machines.View) {
+		x, _ := v.Storage.Volume(id)
+		if user := v.Services.State().UserOf(id, x.Name); user != "" {
+			err = api.Errorf(api.CodeRefused, "clusteradm service stop "+user+"; clusteradm service remove "+user,
+				"remove volume %s: it has the data of service %s", x.Name, user)
+		}
+	})
+	return err
+}
+
+func (m *Admin) volumeDelete(r *http.Request) (any, error) {
+	who := principalOf(r)
+	now := !slices.Contains([]string{"", "0", "false"}, r.URL.Query().Get("now"))
+	if now {
+		if err := requireAdmin(who, "erase a volume immediately"); err != nil {
+			return nil, err
+		}
+	}
+	v, err := m.volumeOf(r)
+	if err != nil {
+		return nil, err
+	}
+	id := v.Config.UUID
+	cmd := storage.VolumeRemove{UUID: id}
+	if !now {
+		cmd.Keep = m.keepFor(who)
+	}
+	if err = m.refuseServed(id); err == nil {
+		_, err = m.Apply(r.Context(), cmd)
+	}
+	if err != nil {
+		return nil, m.explainInUse(who, &v, err)
+	}
+	// Wait until the primary confirms that it has drained the I/O. The record is then removed, and
+	// the replicas are erased or retained.
+	for {
+		_, _, next := m.Cluster().Changed()
+		var there bool
+		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(id) })
+		if !there {
+			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
+				Message: "volume " + v.Name + " is removed" + m.backUntil(who, id)}, nil
+		}
+		select {
+		case <-next:
+		case <-r.Context().Done():
+			next := "clusteradm volume show " + v.Name
+			if rec, _ := m.Record(v.Config.Primary); !rec.Active() {
+				next = storage.NextReset(v.Config.Primary)
+			}
+			return nil, api.Errorf(api.CodeTimeout, next,
+				"volume %s is marked for removal; %s has not drained it yet", v.Name, v.Config.Primary)
+		}
+	}
+}
+
+func init() {
+	noun(func(m *Admin) feature.Part {
+		return feature.Part{Routes: m.volumeRoutes, Answers: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS,
+			ipc.VolumeRead, ipc.VolumeRemoved, ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven,
+			ipc.VolumeGrown, ipc.VolumeWriteThrough)}
+	})
+}
+
+// volumeRoutes registers the handlers for volumes and their replicas.
+func (m *Admin) volumeRoutes(mux *httpapi.Router) {
+	mux.Read(api.PathVolumes, m.listVolumes)
+	mux.Read(api.PathCapacity, m.capacity)
+	m.change(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
+	mux.Read(api.PathVolumes+"/{name}", m.getVolume)
+	m.change(mux, "POST "+api.PathVolumes, m.volumeCreate)
+	m.change(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)
+	m.replicaRoutes(mux)
+	m.deletedRoutes(mux)
+	m.lostRoutes(mux)
+}
+
+// thinWarning returns the result of placement.ThinWarning for a volume that is stored in its nodes'
+// own volume directories. The argument had is the previous size in bytes.
+func (m *Admin) thinWarning(v *api.Volume, had int64) string {
+	if v.Store != "" {
+		return ""
+	}
+	spots, _ := m.Lead.Spots()
+	return placement.ThinWarning(spots, v.Replicas, had, v.Size)
+}
+
+// warnings joins the non-empty warnings into one line.
+func warnings(ws ...string) string {
+	return strings.Join(slices.DeleteFunc(ws, func(w string) bool { return w == "" }), "; ")
+}

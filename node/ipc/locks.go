@@ -1,0 +1,40 @@
+package ipc
+
+// Lockspace is the prefix of all request kinds of the locks worker. A kind consists of this prefix
+// and a kind from dlm/control (join, stopped, ...), or is one of the constants below.
+const Lockspace = "lockspace."
+
+// Requests of the locks worker that do not correspond to a Wish of dlm/control.
+const (
+	LocksLost     = Lockspace + "lost"      // the kernel's DLM has stopped permanently; Why has the reason
+	LocksReplayed = Lockspace + "replayed"  // this node has replayed a filesystem journal
+	LocksBeyond   = Lockspace + "beyond"    // this node writes to the object in Why, possibly on foreign disks
+	LocksFenceAck = Lockspace + "fence-ack" // a local operator confirms that the node in Why is fenced
+)
+
+func init() {
+	asks(
+		WorkerRequest{Kind: Lockspace + "join", Worker: Locks},
+		WorkerRequest{Kind: Lockspace + "leave", Worker: Locks},
+		WorkerRequest{Kind: Lockspace + "stopped", Worker: Locks},
+		WorkerRequest{Kind: Lockspace + "running", Worker: Locks},
+		WorkerRequest{Kind: Lockspace + "again", Worker: Locks},
+		WorkerRequest{Kind: LocksReplayed, Worker: Locks},
+		WorkerRequest{Kind: LocksBeyond, Worker: Locks},
+		WorkerRequest{Kind: LocksFenceAck, Worker: Locks},
+		WorkerRequest{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
+	)
+}
+
+// LockspaceRequest is the body of a locks worker's requests.
+type LockspaceRequest struct {
+	Incarnation uint64 `json:"incarnation"` // of the node, as known to the worker
+	Space       string `json:"space,omitempty"`
+	Seq         uint64 `json:"seq,omitempty"`
+	Why         string `json:"why,omitempty"`
+	Journal     int    `json:"journal,omitempty"` // the journal that was replayed
+	Done        bool   `json:"done,omitempty"`    // the replay succeeded
+	// LUNs lists the NAA identifiers of all disks that store the object in Why, if all of them are
+	// Blockhouse LUNs. Disks that this cluster's targets do not serve are called foreign.
+	LUNs []string `json:"luns,omitempty"`
+}

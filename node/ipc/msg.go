@@ -1,0 +1,348 @@
+package ipc
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+)
+
+// Kind is the kind of a worker.
+type Kind string
+
+// The workers of a node.
+const (
+	Storage Kind = "storage"
+	Locks   Kind = "locks"
+	// Services runs only if the cluster has services.
+	Services Kind = "services"
+)
+
+// Protocol is the protocol version of this binary. Each end announces its version in its hello, and
+// the other end falls back to the older encoding where necessary:
+//
+//	0  the first release
+//	1  states are numbered, and targets are sent individually; a node's volume and session
+//	   reports are sent as deltas
+//	2  a storage worker supports cluster format 3
+const Protocol = 2
+
+// FormatOf returns the highest cluster format that a storage worker with the given protocol version
+// is certain to support.
+func FormatOf(protocol int) uint32 { return uint32(min(protocol, Protocol)) + 1 }
+
+// ControlHello is the control process's first frame.
+type ControlHello struct {
+	Protocol    int    `json:"protocol,omitempty"` // set by Connect
+	Incarnation uint64 `json:"incarnation"`        // of the control process, assigned under flock
+	Node        string `json:"node"`
+	Cluster     string `json:"cluster"` // uuid
+	PID         int    `json:"pid"`
+}
+
+// WorkerHello is the worker's first frame.
+type WorkerHello struct {
+	Protocol    int    `json:"protocol,omitempty"` // set by Listen
+	Kind        Kind   `json:"kind"`
+	Incarnation string `json:"incarnation"` // random ID of this worker process
+	PID         int    `json:"pid"`
+	Start       uint64 `json:"start"` // field 22 of /proc/PID/stat; identifies the process together with PID
+	Highest     Stamp  `json:"highest"`
+	Control     uint64 `json:"control"` // incarnation of the control process that it follows
+}
+
+// Refused explains why a frame was rejected. The connection is closed after it.
+type Refused struct {
+	Reason string `json:"reason"`
+}
+
+// State is a complete snapshot of the parts of the FSM that a worker needs.
+type State struct {
+	Stamp
+	// Number counts the states on a connection, starting at 1. A worker that detects a gap closes
+	// the connection, and receives the full state on the next one. Zero means that the control
+	// process does not number its states.
+	Number      uint64          `json:"number,omitempty"`
+	Node        string          `json:"node"`
+	Index       int             `json:"node_index"` // from 1; also the target port group tag
+	Incarnation uint64          `json:"node_incarnation"`
+	Cluster     string          `json:"cluster"` // name
+	UUID        string          `json:"uuid"`
+	Format      uint32          `json:"format,omitempty"`       // the cluster format in effect
+	Members     json.RawMessage `json:"members,omitempty"`      // state of sub-machine 1
+	Storage     json.RawMessage `json:"storage_rest,omitempty"` // state of sub-machine 3, without volumes and targets
+	// Reservations is the state of sub-machine 4. Like Members and Storage, it is sent only if it
+	// differs from the previous State on the same connection, so that a PERSISTENT RESERVE OUT does
+	// not resend the whole LUN map. Handlers always receive all three.
+	Reservations json.RawMessage `json:"reservations,omitempty"`
+	// Volumes holds the volumes of sub-machine 3, by UUID. Only changed volumes are sent, and
+	// Deleted lists the removed ones, because typically only one of hundreds changes at a time.
+	// Handlers receive all volumes, and an unchanged volume is the same slice as in the previous
+	// State.
+	Volumes map[string]json.RawMessage `json:"volumes,omitempty"`
+	Deleted []string                   `json:"deleted,omitempty"`
+	// Targets holds the targets of sub-machine 3, by IQN, and is sent like Volumes. A control
+	// process with protocol 0 leaves it empty and includes the targets in Storage.
+	Targets        map[string]json.RawMessage `json:"targets,omitempty"`
+	DeletedTargets []string                   `json:"deleted_targets,omitempty"`
+	// Lockspaces is the state of sub-machine 5. It is sent only when it changes.
+	Lockspaces json.RawMessage `json:"lockspaces,omitempty"`
+	// Nouns holds the state that other features publish to workers, by feature name
+	// (feature.Part.Tell). It is sent like Volumes.
+	Nouns        map[string]json.RawMessage `json:"nouns,omitempty"`
+	DeletedNouns []string                   `json:"deleted_nouns,omitempty"`
+	// Services is the state of sub-machine 6. It is sent only when it changes, and is empty if no
+	// service has ever been placed.
+	Services json.RawMessage `json:"services,omitempty"`
+	// SealingKey decrypts the secrets in Storage. It is empty if this node has no key yet.
+	SealingKey seal.Key `json:"sealing_key,omitempty"`
+}
+
+// Section is a set of parts of a State. Not every worker needs all of them.
+type Section uint8
+
+// The sections, in the order of State.sections.
+const (
+	SectionMembers Section = 1 << iota
+	SectionStorage         // includes the volumes and targets
+	SectionReservations
+	SectionLockspaces
+	SectionServices
+	SectionNouns
+)
+
+// Only returns s with only the sections in have.
+func (s State) Only(have Section) State {
+	for i, p := range s.sections() {
+		if have&(1<<i) == 0 {
+			*p = nil
+		}
+	}
+	if have&SectionStorage == 0 {
+		s.Volumes, s.Targets = nil, nil
+	}
+	if have&SectionNouns == 0 {
+		s.Nouns = nil
+	}
+	return s
+}
+
+// sections returns the fields that are omitted when they have not changed.
+func (s *State) sections() []*json.RawMessage {
+	return []*json.RawMessage{&s.Members, &s.Storage, &s.Reservations, &s.Lockspaces, &s.Services}
+}
+
+// without returns s with everything omitted that is unchanged from old.
+func (s State) without(old *State) State {
+	have := old.sections()
+	for i, p := range s.sections() {
+		if bytes.Equal(*p, *have[i]) {
+			*p = nil
+		}
+	}
+	s.Volumes, s.Deleted = changes(old.Volumes, s.Volumes)
+	s.Targets, s.DeletedTargets = changes(old.Targets, s.Targets)
+	s.Nouns, s.DeletedNouns = changes(old.Nouns, s.Nouns)
+	return s
+}
+
+// with fills in the omitted parts from old.
+func (s *State) with(old *State) {
+	have := old.sections()
+	for i, p := range s.sections() {
+		if len(*p) == 0 {
+			*p = *have[i]
+		}
+	}
+	s.Volumes, s.Deleted = changed(old.Volumes, s.Volumes, s.Deleted), nil
+	s.Targets, s.DeletedTargets = changed(old.Targets, s.Targets, s.DeletedTargets), nil
+	s.Nouns, s.DeletedNouns = changed(old.Nouns, s.Nouns, s.DeletedNouns), nil
+}
+
+// changes returns the records of now that are new or differ from old, and the keys of the removed
+// records.
+func changes(old, now map[string]json.RawMessage) (other map[string]json.RawMessage, gone []string) {
+	other = map[string]json.RawMessage{}
+	both := 0
+	for id, v := range now {
+		was, ok := old[id]
+		if ok {
+			both++
+		}
+		if !bytes.Equal(v, was) {
+			other[id] = v
+		}
+	}
+	if both == len(old) {
+		return other, nil
+	}
+	for id := range old {
+		if now[id] == nil {
+			gone = append(gone, id)
+		}
+	}
+	return other, gone
+}
+
+// changed applies the results of changes to old. If there are no changes, it returns old itself.
+func changed(old, other map[string]json.RawMessage, gone []string) map[string]json.RawMessage {
+	if old != nil && len(other) == 0 && len(gone) == 0 {
+		return old
+	}
+	all := maps.Clone(old)
+	if all == nil {
+		all = make(map[string]json.RawMessage, len(other))
+	}
+	maps.Copy(all, other)
+	for _, id := range gone {
+		delete(all, id)
+	}
+	return all
+}
+
+// first converts s to protocol 0, in which the targets are part of Storage.
+func (s State) first() (State, error) {
+	s.Number = 0
+	if len(s.Storage) == 0 {
+		return s, nil
+	}
+	var err error
+	s.Storage, err = with(s.Storage, map[string]any{"targets": s.Targets})
+	s.Targets = nil
+	return s, err
+}
+
+// Kill requests that the storage worker close sessions. The initiators may log in again.
+type Kill struct {
+	TSIH uint16 `json:"tsih"`
+}
+
+// Scrub requests that the storage worker start or stop verifying its replica of a volume.
+type Scrub struct {
+	UUID string `json:"uuid"`
+	Rate int64  `json:"rate"` // bytes per second; 0 means unlimited
+	Stop bool   `json:"stop,omitempty"`
+	// Copies compares the in-sync replicas with each other (replica.Volume.Verify), instead of
+	// comparing one replica with its checksums.
+	Copies bool `json:"copies,omitempty"`
+	// From also compares the replicas, and names the node whose replica is authoritative wherever
+	// they differ. Copies is not set together with From, because a worker that does not know From
+	// could overwrite exactly that replica.
+	From string `json:"from,omitempty"`
+}
+
+// Compares reports whether the replicas are compared with each other.
+func (s *Scrub) Compares() bool { return s.Copies || s.From != "" }
+
+// Lease is a node lease: the time until which this node is a member, on this kernel's
+// CLOCK_BOOTTIME. The stamp comes from the leader, and the state must reach at least its Index
+// before a gate opens.
+type Lease struct {
+	Stamp
+	End env.Boot `json:"end"`
+}
+
+// Report is the status of a worker. It is sent whenever it changes, and once per second.
+type Report struct {
+	WorkerHello
+	Gate      string          `json:"gate"`       // serving, waiting, orphaned, shut
+	LeaseEnd  env.Boot        `json:"lease_end"`  // 0 if the worker has never had a lease
+	Refusals  uint64          `json:"refusals"`   // number of frames rejected as outdated
+	GateOpens uint64          `json:"gate_opens"` // incarnation of the gate
+	Detail    json.RawMessage `json:"detail,omitempty"`
+
+	// Volumes and Sessions are set by the storage worker, and are sorted by UUID and by TSIH. They
+	// are sent as deltas, or inside Detail to a control process with protocol 0.
+	Volumes        []VolumeReport  `json:"-"`
+	Sessions       []api.Session   `json:"-"`
+	VolumeChanges  *VolumeChanges  `json:"volume_changes,omitempty"`
+	SessionChanges *SessionChanges `json:"session_changes,omitempty"`
+}
+
+// Lists is the delta-encoding state that each end of a connection keeps for Volumes and Sessions.
+type Lists struct {
+	volumes  Listed[string, VolumeReport]
+	sessions Listed[uint16, api.Session]
+}
+
+// NewLists returns the initial state for a new connection.
+func NewLists() *Lists { return &Lists{ListVolumes(), ListSessions()} }
+
+// Tell returns the changes to send for both lists.
+func (l *Lists) Tell(vols []VolumeReport, sessions []api.Session) (*VolumeChanges, *SessionChanges) {
+	return l.volumes.Tell(vols), l.sessions.Tell(sessions)
+}
+
+// Hear applies received changes and returns both full lists.
+func (l *Lists) Hear(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, sessions []api.Session, err error) {
+	if vols, err = l.volumes.Hear(v); err != nil {
+		return nil, nil, fmt.Errorf("volumes: %w", err)
+	}
+	if sessions, err = l.sessions.Hear(s); err != nil {
+		return nil, nil, fmt.Errorf("sessions: %w", err)
+	}
+	return vols, sessions, nil
+}
+
+// first converts r to protocol 0, in which the volumes and sessions are part of Detail.
+func (r Report) first() (Report, error) {
+	if r.Volumes == nil {
+		return r, nil
+	}
+	var err error
+	r.Detail, err = with(r.Detail, map[string]any{"volumes": r.Volumes, "sessions": r.Sessions})
+	return r, err
+}
+
+// with returns the JSON object with the given keys set.
+func with(object json.RawMessage, keys map[string]any) (json.RawMessage, error) {
+	all := map[string]json.RawMessage{}
+	if err := json.Unmarshal(object, &all); err != nil {
+		return nil, fmt.Errorf("for an older release: %w", err)
+	}
+	for k, v := range keys {
+		b, err := json.Marshal(v)
+		if err != nil {
+			return nil, fmt.Errorf("for an older release: %w", err)
+		}
+		all[k] = b
+	}
+	return json.Marshal(all)
+}
+
+// Request is a worker's request for a change to the FSM. It is resent until it is answered, so it
+// is idempotent by (worker incarnation, Seq).
+type Request struct {
+	Worker string          `json:"worker"`
+	Seq    uint64          `json:"seq"`
+	Kind   string          `json:"kind"` // volume.ready, volume.removed, pr.change …
+	Body   json.RawMessage `json:"body"`
+}
+
+// Reply is the response to a Request.
+type Reply struct {
+	Seq   uint64 `json:"seq"`
+	Error string `json:"error,omitempty"`
+	// Code is the error code as defined in package api ("conflict"), for callers that branch on it.
+	Code  string `json:"code,omitempty"`
+	Index uint64 `json:"index"`
+}
+
+// EventsAfter is the body of a TEvents query. It requests the events after number After from the
+// worker process Worker. If Worker names a different process, all retained events are returned.
+type EventsAfter struct {
+	Worker string `json:"worker"`
+	After  uint64 `json:"after"`
+}
+
+// Events is the reply to EventsAfter. The events are in order, and the last one has the number
+// Last.
+type Events struct {
+	Worker string      `json:"worker"`
+	Last   uint64      `json:"last"`
+	Events []api.Event `json:"events"`
+}

@@ -1,0 +1,116 @@
+package ipc
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// Proc identifies a process. A PID can be reused, but the combination of PID and start time cannot.
+type Proc struct {
+	PID         int    `json:"pid"`
+	Start       uint64 `json:"start"`       // field 22 of /proc/PID/stat, clock ticks after boot
+	Incarnation string `json:"incarnation"` // of a worker, or the number of a control process
+}
+
+// Socket returns the path in runDir on which the worker of kind k listens.
+func Socket(runDir string, k Kind) string {
+	return filepath.Join(runDir, "clusterd-"+string(k)+".sock")
+}
+
+// PIDFile returns the path of the file to which a node's process writes its Proc. The name is
+// "clusterd", "storage" or "locks".
+func PIDFile(runDir, name string) string { return filepath.Join(runDir, name+".pid") }
+
+// Self returns the Proc of the current process.
+func Self(incarnation string) (Proc, error) {
+	st, err := StartTime(os.Getpid())
+	return Proc{os.Getpid(), st, incarnation}, err
+}
+
+// Alive reports whether p is still running.
+func (p Proc) Alive() bool {
+	st, err := StartTime(p.PID)
+	return err == nil && st == p.Start
+}
+
+// StartTime returns field 22 of /proc/PID/stat. It returns an error for a zombie process.
+func StartTime(pid int) (uint64, error) {
+	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	if err != nil {
+		return 0, fmt.Errorf("start time of %d: %w", pid, err)
+	}
+	// The comm field may contain spaces and parentheses, so count from the last ')'.
+	i := strings.LastIndexByte(string(b), ')')
+	f := strings.Fields(string(b[i+1:]))
+	if i < 0 || len(f) < 20 {
+		return 0, fmt.Errorf("start time of %d: /proc/%d/stat is too short", pid, pid)
+	}
+	if f[0] == "Z" || f[0] == "X" {
+		return 0, fmt.Errorf("start time of %d: %w", pid, os.ErrProcessDone)
+	}
+	return strconv.ParseUint(f[19], 10, 64)
+}
+
+// ReadPID reads a pid file.
+func ReadPID(path string) (Proc, error) {
+	var p Proc
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return p, err
+	}
+	if err := json.Unmarshal(b, &p); err != nil {
+		return p, fmt.Errorf("read %s: %w", path, err)
+	}
+	return p, nil
+}
+
+// Hold acquires the lock file that allows only one process with this name per node, and writes the
+// pid file next to it. The lock is held until the returned file is closed. If another process holds
+// the lock, the error names that process.
+func Hold(runDir, name, incarnation string) (*os.File, error) {
+	if err := os.MkdirAll(runDir, 0o700); err != nil {
+		return nil, fmt.Errorf("hold %s: %w", name, err)
+	}
+	path := filepath.Join(runDir, name+".lock")
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("hold %s: %w", name, err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		_ = f.Close()
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			p, _ := ReadPID(PIDFile(runDir, name))
+			return nil, fmt.Errorf("hold %s: %w: %s is locked by pid %d", name, os.ErrExist, path, p.PID)
+		}
+		return nil, fmt.Errorf("hold %s: lock %s: %w", name, path, err)
+	}
+	p, err := Self(incarnation)
+	if err == nil {
+		var b []byte
+		if b, err = json.Marshal(p); err == nil {
+			err = replaceFile(PIDFile(runDir, name), b)
+		}
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, fmt.Errorf("hold %s: %w", name, err)
+	}
+	return f, nil
+}
+
+// replaceFile atomically replaces a runtime file. It does not fsync, because such files are
+// meaningless after a power loss.
+func replaceFile(path string, b []byte) error {
+	tmp := path + ".new"
+	if err := os.WriteFile(tmp, b, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(tmp, path)
+}

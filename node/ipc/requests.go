@@ -1,0 +1,40 @@
+package ipc
+
+// WorkerRequest describes a kind of change that workers may request (Request.Kind).
+type WorkerRequest struct {
+	Kind   string
+	Worker Kind // the worker that sends it; the node must have the matching role
+	// Evicted allows the request on a node that was evicted. Other requests are repeated when the
+	// node is a member again.
+	Evicted bool
+}
+
+// WorkerRequests lists all allowed requests, and any other request is rejected. A feature that has
+// its own file adds its entries from that file by calling asks.
+var WorkerRequests = []WorkerRequest{
+	{Kind: VolumeReady, Worker: Storage},
+	{Kind: VolumeCAS, Worker: Storage},
+	{Kind: VolumeRead, Worker: Storage, Evicted: true},
+	{Kind: VolumeRemoved, Worker: Storage},
+	{Kind: VolumeErased, Worker: Storage},
+	{Kind: VolumeAges, Worker: Storage},
+	{Kind: VolumeGiven, Worker: Storage},
+	{Kind: VolumeGrown, Worker: Storage},
+	{Kind: VolumeWriteThrough, Worker: Storage},
+	{Kind: CutAck, Worker: Storage},
+	{Kind: ReserveChange, Worker: Storage},
+	{Kind: ReserveBarrier, Worker: Storage},
+}
+
+// asks registers the worker requests of a feature. The feature's file calls it from init.
+func asks(r ...WorkerRequest) { WorkerRequests = append(WorkerRequests, r...) }
+
+// FindRequest returns the entry for a request kind.
+func FindRequest(kind string) (WorkerRequest, bool) {
+	for _, r := range WorkerRequests {
+		if r.Kind == kind {
+			return r, true
+		}
+	}
+	return WorkerRequest{}, false
+}

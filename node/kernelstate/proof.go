@@ -1,0 +1,160 @@
+// Package kernelstate inspects the cluster-related state in this node's kernel: mounted filesystems, and
+// anything that an earlier incarnation of the node has left behind.
+package kernelstate
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"sort"
+	"strings"
+)
+
+// Proof is the result of checking that nothing from this node's previous incarnation is left in the
+// kernel (SAFETY §3): no lockspace, no gfs2 mount, no iSCSI session to one of the cluster's
+// targets, and no multipath map or open disk for a Blockhouse LUN.
+//
+// Found lists the leftovers, one line each. If it is empty, the node is clean.
+type Proof struct {
+	Checked []string `json:"checked"`
+	Found   []string `json:"found"`
+}
+
+// Clean returns a description of what was verified, or "" if the node was not proved clean.
+func (p *Proof) Clean() string {
+	if len(p.Found) > 0 || len(p.Checked) == 0 {
+		return ""
+	}
+	return "proved clean: no " + strings.Join(p.Checked, ", no ")
+}
+
+// vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
+const vendor = "BLKHOUSE"
+
+// ProveClean checks the kernel state under root, which is "/" except in tests. The set iqns
+// contains the cluster's targets. An unreadable file is an error, because state that cannot be
+// inspected is not proved clean.
+func ProveClean(root string, iqns map[string]bool) (Proof, error) {
+	var p Proof
+	for _, c := range []struct {
+		name string
+		fn   func(string, map[string]bool) ([]string, error)
+	}{
+		{"dlm lockspaces", lockspaces},
+		{"gfs2 mounts", gfsMounts},
+		{"iscsi sessions", kernelSessions},
+		{"disks of ours", disks},
+	} {
+		found, err := c.fn(root, iqns)
+		if err != nil {
+			return p, fmt.Errorf("prove that no %s are left: %w", c.name, err)
+		}
+		p.Checked = append(p.Checked, c.name)
+		p.Found = append(p.Found, found...)
+	}
+	sort.Strings(p.Found)
+	return p, nil
+}
+
+func lockspaces(root string, _ map[string]bool) ([]string, error) {
+	es, err := os.ReadDir(filepath.Join(root, "sys/kernel/dlm"))
+	if os.IsNotExist(err) {
+		return nil, nil // the module is not loaded
+	}
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for _, e := range es {
+		if e.IsDir() {
+			out = append(out, "dlm lockspace "+e.Name()+": unmount its filesystem")
+		}
+	}
+	return out, nil
+}
+
+func gfsMounts(root string, _ map[string]bool) ([]string, error) {
+	b, err := os.ReadFile(filepath.Join(root, "proc/self/mounts"))
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for l := range strings.Lines(string(b)) {
+		f := strings.Fields(l)
+		if len(f) >= 4 && f[2] == "gfs2" && !strings.Contains(f[3], "lockproto=lock_nolock") {
+			out = append(out, "gfs2 mount on "+f[1]+": umount it")
+		}
+	}
+	return out, nil
+}
+
+func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
+	names, err := filepath.Glob(filepath.Join(root, "sys/class/iscsi_session/session*/targetname"))
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for _, n := range names {
+		b, err := os.ReadFile(n)
+		if os.IsNotExist(err) {
+			continue // logged out meanwhile
+		}
+		if err != nil {
+			return nil, err
+		}
+		if iqn := strings.TrimSpace(string(b)); iqns[iqn] {
+			out = append(out, "iscsi session to "+iqn+": iscsiadm -m node -T "+iqn+" -u")
+		}
+	}
+	return out, nil
+}
+
+// disks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top of them.
+// Maps matter because a multipath map keeps the queued writes of a session that no longer exists.
+func disks(root string, _ map[string]bool) ([]string, error) {
+	blocks := filepath.Join(root, "sys/block")
+	es, err := os.ReadDir(blocks)
+	if os.IsNotExist(err) {
+		return nil, nil // no block layer in this container
+	}
+	if err != nil {
+		return nil, err
+	}
+	ours := map[string]bool{}
+	for _, e := range es {
+		b, err := os.ReadFile(filepath.Join(blocks, e.Name(), "device/vendor"))
+		if err == nil && strings.TrimSpace(string(b)) == vendor {
+			ours[e.Name()] = true
+		}
+	}
+	var out []string
+	for _, e := range es {
+		switch {
+		case ours[e.Name()]:
+			out = append(out, "disk /dev/"+e.Name()+" is ours: log out of its target")
+		case strings.HasPrefix(e.Name(), "dm-"):
+			slaves, err := os.ReadDir(filepath.Join(blocks, e.Name(), "slaves"))
+			if err != nil && !os.IsNotExist(err) {
+				return nil, err
+			}
+			uuid, _ := os.ReadFile(filepath.Join(blocks, e.Name(), "dm/uuid"))
+			mpath := strings.HasPrefix(string(uuid), "mpath-")
+			for _, s := range slaves {
+				if ours[s.Name()] {
+					out = append(out, "map /dev/"+e.Name()+" stands on our disk /dev/"+s.Name()+": multipath -f")
+					mpath = false
+				}
+			}
+			// A multipath map without paths queues writes until a path returns. No disk is left to
+			// query, so the map is recognized by the Blockhouse NAA prefix in its UUID.
+			if mpath && len(slaves) == 0 && strings.Contains(string(uuid), naaPrefix) {
+				out = append(out, "multipath map /dev/"+e.Name()+" without paths may hold writes: multipath -f")
+			}
+		}
+	}
+	return out, nil
+}
+
+// naaPrefix is the start of the multipath UUID of every Blockhouse LUN: designator type 3, NAA 6,
+// with Blockhouse's locally administered company ID (scsi.NAA6).
+const naaPrefix = "mpath-3602424b"

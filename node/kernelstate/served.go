@@ -1,0 +1,130 @@
+package kernelstate
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/scsi"
+)
+
+// Disks describes the disks at the bottom of a device stack, which store the device's data.
+type Disks struct {
+	// LUNs lists the hexadecimal NAA identifiers of the disks that a Blockhouse cluster serves, not
+	// necessarily this cluster.
+	LUNs []string
+	// Others is true if there are other disks too. Only their own storage array can revoke this
+	// node's access to them.
+	Others bool
+}
+
+// Add merges the disks of another device into d.
+func (d *Disks) Add(more Disks) {
+	d.LUNs = append(d.LUNs, more.LUNs...)
+	slices.Sort(d.LUNs)
+	d.LUNs = slices.Compact(d.LUNs)
+	d.Others = d.Others || more.Others
+}
+
+// DisksOf returns the disks underneath a device. A regular file counts as Others.
+func DisksOf(path string) (Disks, error) {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil {
+		return Disks{}, fmt.Errorf("look at %s: %w", path, err)
+	}
+	if st.Mode&unix.S_IFMT != unix.S_IFBLK {
+		return Disks{Others: true}, nil
+	}
+	return disksOf("/", fmt.Sprintf("%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev)))
+}
+
+// MountedOn returns the disks of the gfs2 filesystem that uses the given lockspace, if the kernel
+// has mounted it or is mounting it. Otherwise it returns no disks.
+func MountedOn(space string) (Disks, error) { return mountedOn("/", space) }
+
+func mountedOn(root, space string) (d Disks, err error) {
+	ids, err := filepath.Glob(filepath.Join(root, "sys/fs/gfs2", "*:"+space, "id"))
+	if err != nil {
+		return d, err
+	}
+	for _, id := range ids {
+		b, err := os.ReadFile(id)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // the mount was aborted
+		}
+		if err != nil {
+			return d, err
+		}
+		on, err := disksOf(root, strings.TrimSpace(string(b)))
+		if err != nil {
+			return d, err
+		}
+		d.Add(on)
+	}
+	return d, nil
+}
+
+// disksOf returns the disks underneath the device "major:minor".
+func disksOf(root, dev string) (Disks, error) {
+	dir, err := filepath.EvalSymlinks(filepath.Join(root, "sys/dev/block", dev))
+	if err != nil {
+		return Disks{}, fmt.Errorf("find the block device %s: %w", dev, err)
+	}
+	return below(dir)
+}
+
+// below returns the disks underneath the device with the given sysfs directory.
+func below(dir string) (d Disks, err error) {
+	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
+		dir = filepath.Dir(dir)
+	}
+	parts, err := os.ReadDir(filepath.Join(dir, "slaves"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return d, err
+	}
+	for _, p := range parts { // a multipath map, an encrypted disk, …
+		at, err := filepath.EvalSymlinks(filepath.Join(dir, "slaves", p.Name()))
+		if err != nil {
+			return d, err
+		}
+		on, err := below(at)
+		if err != nil {
+			return d, err
+		}
+		d.Add(on)
+	}
+	if len(parts) > 0 {
+		return d, nil
+	}
+	if naa := lun(dir); naa != "" {
+		return Disks{LUNs: []string{naa}}, nil
+	}
+	return Disks{Others: true}, nil
+}
+
+// lun returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
+// disk.
+func lun(dir string) string {
+	v, err := os.ReadFile(filepath.Join(dir, "device/vendor"))
+	if err != nil || strings.TrimSpace(string(v)) != vendor {
+		return ""
+	}
+	page, err := os.ReadFile(filepath.Join(dir, "device/vpd_pg83"))
+	if err != nil {
+		return ""
+	}
+	ids, _ := scsi.ParseDeviceID(page) // use whatever could be parsed
+	for _, x := range ids {
+		if x.Assoc == scsi.AssocLU && x.Type == scsi.DesignatorNAA {
+			return hex.EncodeToString(x.Value)
+		}
+	}
+	return ""
+}

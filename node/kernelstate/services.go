@@ -1,0 +1,44 @@
+package kernelstate
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/jobfile"
+	"github.com/blockhouse-san/blockhouse/service/statefile"
+)
+
+// ProveGone runs ProveClean for this node. It also looks for services that the node has run since
+// the kernel booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because
+// other nodes may be about to take them over.
+func ProveGone(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
+	return proveGone("/", cfg, boot, iqns)
+}
+
+func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
+	p, err := ProveClean(root, iqns)
+	if err != nil {
+		return p, err
+	}
+	found, err := statefile.Left(cfg.RunDir, boot)
+	if err != nil {
+		return Proof{}, fmt.Errorf("prove that no services are left: %w", err)
+	}
+	active, err := volumes(root, cfg.DataDir)
+	if err != nil {
+		return Proof{}, fmt.Errorf("prove that no volumes of shared groups are active: %w", err)
+	}
+	jobs := jobfile.Path(cfg.RunDir)
+	running, err := jobfile.AnyRunning(jobs)
+	if err != nil {
+		return Proof{}, fmt.Errorf("prove that no jobs of lock run are left: %w", err)
+	}
+	if running {
+		found = append(found, "a job of clusteradm lock run is still running: fuser -v "+jobs+" lists its processes")
+	}
+	p.Checked = append(p.Checked, "services", "volumes of shared groups", "jobs of lock run")
+	p.Found = append(append(p.Found, found...), active...)
+	slices.Sort(p.Found)
+	return p, nil
+}

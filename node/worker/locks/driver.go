@@ -1,0 +1,249 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
+	"github.com/blockhouse-san/blockhouse/dlm/kctl"
+	"github.com/blockhouse-san/blockhouse/dlm/plock"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// driver keeps the kernel's lock manager (kernel.go) in sync with the cluster's lockspaces. The
+// engine (dlm/control) decides the next step, and the driver proposes the engine's requests to the
+// Raft log.
+type driver struct {
+	w      *worker
+	srv    *ipc.Server
+	beyond *beyond
+	cfg    config.Config
+	log    *zap.Logger
+	k      *kernel
+
+	kick   <-chan struct{} // signaled when the state or the lease has changed
+	e      *control.Engine
+	wishes wishes
+	plocks *plock.Service
+	where  *places
+	ids    map[string]uint32 // IDs of the local lockspaces, by name
+	epochs map[string]uint64 // change in which each lockspace's POSIX locks run; 0 if stopped
+	notes  notes
+
+	unmounts int
+	heard    uint64 // the incarnation for which tellBeyond has run
+}
+
+// run drives the kernel's lock manager until ctx is done. It returns nil early if there is none to
+// drive.
+func (d *driver) run(ctx context.Context) error {
+	d.kick = d.w.news()
+	first, err := d.w.admitted(ctx, d.kick)
+	if err != nil {
+		return err
+	}
+	d.k = &kernel{w: d.w, srv: d.srv, cfg: d.cfg, log: d.log}
+	d.e, err = d.k.take(ctx, first)
+	if errors.Is(err, kctl.ErrNone) {
+		d.log.Info("the kernel's lock manager is not driven", zap.Error(err))
+		d.w.report(d.srv, Detail{Kernel: err.Error()})
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer d.k.close()
+
+	if d.plocks, err = d.openPlocks(first); err != nil {
+		return err
+	}
+	defer d.plocks.Close()
+	pctx, forget := context.WithCancel(ctx)
+	d.where = newPlaces(pctx, d.w.wake)
+	defer d.where.wait()
+	defer forget()
+	d.ids, d.epochs = map[string]uint32{}, map[string]uint64{}
+
+	var tools sync.WaitGroup
+	defer tools.Wait()
+	tctx, stop := context.WithCancel(ctx)
+	defer stop()
+	tools.Go(func() {
+		if err := dlmc.Serve(tctx, tool{d}); err != nil {
+			d.log.Error("dlm_tool gets no answers", zap.Error(err))
+		}
+	})
+	// The end of ctx closes the source of the events, so drive may report it as an error.
+	if err := d.drive(ctx); ctx.Err() == nil {
+		return err
+	}
+	return d.end()
+}
+
+// drive runs steps until ctx is done.
+func (d *driver) drive(ctx context.Context) error {
+	defer context.AfterFunc(ctx, d.k.close)()
+	events, seen, failed := d.k.events(ctx)
+	d.wishes = newWishes(d.srv, d.note)
+	d.wishes.joins = d.beyond.space
+	d.log.Info("driving the kernel's lock manager")
+	for {
+		wait := d.step(ctx)
+		d.tellBeyond(ctx)
+		select {
+		case x := <-events:
+			if err := d.want(ctx, x); err != nil {
+				return err
+			}
+			if err := seen(); err != nil {
+				return err
+			}
+		case a := <-d.wishes.got:
+			a.done = true
+		case <-d.kick:
+		case <-time.After(wait):
+		case err := <-failed:
+			return err
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// tellBeyond reports the disks of the existing lockspaces, once per incarnation. This node may have
+// joined those lockspaces under an older clusterd or an older cluster format.
+func (d *driver) tellBeyond(ctx context.Context) {
+	s, _ := d.w.told()
+	if s.Incarnation == d.heard || s.Format < fencing.FormatWithBeyond {
+		return
+	}
+	d.heard = s.Incarnation
+	for name := range d.e.Spaces() {
+		go func() {
+			for ctx.Err() == nil && d.beyond.space(ctx, name) != nil {
+				_ = d.w.clock.Sleep(ctx, time.Second)
+			}
+		}()
+	}
+}
+
+// end stops all lockspaces. If none exist, it releases the kernel's lock manager.
+func (d *driver) end() error {
+	if _, _, err := d.e.Step(control.View{}); err != nil {
+		return err
+	}
+	// The kernel may have a lockspace whose event is still queued.
+	if inKernel, err := kctl.Lockspaces(); err != nil || len(inKernel)+len(d.e.Spaces()) > 0 {
+		return err
+	}
+	return kctl.Release()
+}
+
+// want handles a kernel event.
+func (d *driver) want(ctx context.Context, x kctl.Event) error {
+	switch x.Kind {
+	case kctl.Opens:
+		d.note("%s: the kernel opens it", x.Space)
+		return d.e.Opened(x.Space)
+	case kctl.Closes:
+		d.note("%s: the kernel closes it", x.Space)
+		return d.e.Closed(x.Space)
+	case kctl.Replayed:
+		d.note("%s: journal %d is replayed here: %v", x.Space, x.Journal, x.Done)
+		_, name, _ := strings.Cut(x.Space, ":")
+		d.tellLog(ctx, ipc.LocksReplayed, ipc.LockspaceRequest{Space: name, Journal: x.Journal, Done: x.Done})
+	case kctl.Withdrawn:
+		// The kernel hands the journal to the other nodes immediately, and they replay it while
+		// writes from this host may still be in flight. Only fencing this host stops those writes
+		// (SAFETY §5).
+		why := "its gfs2 has withdrawn from " + x.Space
+		d.log.Error("this node gives itself up; reboot it", zap.String("why", why))
+		d.tellLog(ctx, ipc.LocksLost, ipc.LockspaceRequest{Why: why})
+	case kctl.Unmounted:
+		d.unmounts++
+		d.w.report(d.srv, Detail{Spaces: d.e.Spaces(), Unmounts: d.unmounts})
+	}
+	return nil
+}
+
+// tellLog sends a request to the cluster without waiting for the result.
+func (d *driver) tellLog(ctx context.Context, kind string, b ipc.LockspaceRequest) {
+	s, _ := d.w.told()
+	b.Incarnation = s.Incarnation
+	go func() {
+		if _, err := d.srv.Request(ctx, kind, b); err != nil && ctx.Err() == nil {
+			d.log.Error("the cluster was not told", zap.String("what", kind), zap.Error(err))
+		}
+	}()
+}
+
+// step performs the actions that are possible now, and returns the delay until the next step.
+func (d *driver) step(ctx context.Context) (wait time.Duration) {
+	s, left := d.w.told()
+	v, verr := view(d.where, s, left > 0)
+	if verr != nil { // lockspaces cannot start without a view, but can always stop
+		v = control.View{}
+	}
+	v.Now = time.Duration(d.w.clock.Now())
+
+	var wanted []control.Wish
+	more, err := true, verr
+	if verr == nil || left <= 0 {
+		before := d.e.Spaces()
+		var serr error
+		wanted, more, serr = d.e.Step(v)
+		err = errors.Join(verr, serr)
+		after := d.e.Spaces()
+		d.tellPlocks(v.Spaces, after)
+		if !maps.EqualFunc(before, after, same) {
+			for n, l := range after {
+				d.tell(n, before[n], l)
+			}
+			d.w.report(d.srv, Detail{Spaces: after, Unmounts: d.unmounts})
+		}
+	}
+	if err != nil {
+		d.log.Error("cannot drive the kernel's lock manager", zap.Error(err))
+		more = true
+	}
+	d.wishes.request(ctx, s, wanted)
+	switch {
+	case err != nil:
+		return 200 * time.Millisecond
+	case more:
+		return 5 * time.Millisecond
+	case left > 0: // lockspaces must be stopped when the lease expires
+		return left
+	}
+	return time.Second
+}
+
+// tell logs what a step has done to a lockspace.
+func (d *driver) tell(name string, old, l control.Local) {
+	switch {
+	case l.Halted && !old.Halted && old.Seq != 0:
+		d.note("%s: stopped, change %d is over", name, l.Seq)
+	case !l.Halted && l.Seq != old.Seq:
+		d.note("%s: started change %d with the nodes %v", name, l.Seq, slices.Sorted(maps.Keys(l.Members)))
+	}
+	if l.Taken && !old.Taken {
+		d.note("%s: the kernel has taken in change %d", name, l.Seq)
+	}
+	if l.Over && !old.Over {
+		d.note("%s: the recovery of change %d is over", name, l.Seq)
+	}
+}
+
+func same(a, b control.Local) bool {
+	return a.Seq == b.Seq && a.Halted == b.Halted && a.Taken == b.Taken && a.Over == b.Over && a.Joining == b.Joining && a.Leaving == b.Leaving
+}

@@ -1,0 +1,169 @@
+package locks
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/dlm/dlmc"
+	"github.com/blockhouse-san/blockhouse/dlm/kctl"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/sockname"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// kernel is the Linux side of the driver. It holds the kernel's lock manager for this cluster.
+type kernel struct {
+	w   *worker
+	srv *ipc.Server
+	cfg config.Config
+	log *zap.Logger
+	ev  *kctl.Events
+}
+
+// These files must outlive this process, because the kernel's locks do.
+func (k *kernel) memory() string  { return filepath.Join(k.cfg.RunDir, "dlm.json") }
+func (k *kernel) journal() string { return filepath.Join(k.cfg.RunDir, "plocks") }
+
+// take takes control of the kernel's lock manager, or resumes from the previous worker. It returns
+// kctl.ErrNone if there is no lock manager to drive.
+func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error) {
+	if err := kctl.Usable(); err != nil {
+		return nil, err
+	}
+	if c, err := sockname.DialRoot(dlmc.OrderSocket); err == nil {
+		_ = c.Close()
+		return nil, fmt.Errorf("%w: dlm_controld drives it; stop it to let this cluster do so", kctl.ErrNone)
+	}
+	// Applications can open lockspaces as soon as the keeper runs, so list the lockspaces before
+	// starting it. A lockspace that already exists then was uncontrolled, and a later one is
+	// reported by an event.
+	var have []string
+	ev, fresh, err := kctl.Hold(ctx, k.cfg.RunDir, func() (err error) {
+		if have, err = kctl.Lockspaces(); err != nil {
+			return err
+		}
+		if len(have) == 0 {
+			if _, err = kctl.Open(s.Cluster); err != nil {
+				return err
+			}
+		}
+		return k.startKeeper()
+	})
+	if err != nil {
+		return nil, err
+	}
+	if fresh && len(have) > 0 {
+		return nil, errors.Join(k.lost(ctx, s, have), ev.Close())
+	}
+	if !fresh {
+		if have, err = kctl.Lockspaces(); err != nil {
+			return nil, errors.Join(err, ev.Close())
+		}
+	}
+	dlm, err := kctl.Open(s.Cluster)
+	if err != nil {
+		return nil, errors.Join(err, ev.Close())
+	}
+	var m control.Memory
+	if len(have) == 0 {
+		if err := os.Remove(k.journal()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, errors.Join(err, ev.Close())
+		}
+	} else {
+		b, err := os.ReadFile(k.memory())
+		if err == nil {
+			err = json.Unmarshal(b, &m)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, errors.Join(fmt.Errorf("read what the worker before did: %w", err), ev.Close())
+		}
+	}
+	if id, addr, ok := dlm.Self(); ok && m.Comms[id] == "" {
+		m.Self(id, addr)
+	}
+	if err := k.w.keep(filepath.Join(k.cfg.RunDir, "dlm.lease"), len(have) > 0); err != nil {
+		return nil, errors.Join(err, ev.Close())
+	}
+	e := control.New(dlm, m, k.save)
+	if err := e.Resume(); err != nil {
+		return nil, errors.Join(err, ev.Close())
+	}
+	k.ev = ev
+	return e, nil
+}
+
+func (k *kernel) save(m control.Memory) error {
+	b, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(k.memory(), b, 0o600)
+}
+
+// lost requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
+// stopped permanently.
+func (k *kernel) lost(ctx context.Context, s ipc.State, have []string) error {
+	why := fmt.Sprintf("its kernel has the lockspaces %v, and nobody controlled them", have)
+	k.log.Error("this node gives itself up; reboot it", zap.String("why", why))
+	if _, err := k.srv.Request(ctx, ipc.LocksLost, ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: why}); err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s; reboot it", kctl.ErrNone, why)
+}
+
+func (k *kernel) startKeeper() error {
+	exe, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(exe, "worker", "dlm-keeper", k.cfg.RunDir)
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	go func() { _ = cmd.Wait() }() // the keeper outlives this process; its exit status is unused
+	return nil
+}
+
+// events returns a channel of kernel events. The next event is delivered only after seen has been
+// called. The channel failed receives the error that ends the stream.
+func (k *kernel) events(ctx context.Context) (events <-chan kctl.Event, seen func() error, failed <-chan error) {
+	out, next, end := make(chan kctl.Event), make(chan struct{}), make(chan error, 1)
+	go func() {
+		for {
+			x, err := k.ev.Next()
+			if err != nil {
+				end <- err
+				return
+			}
+			select {
+			case out <- x:
+				<-next
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return out, func() error {
+		if err := k.ev.Done(); err != nil {
+			return err
+		}
+		next <- struct{}{}
+		return nil
+	}, end
+}
+
+// close stops the event stream. It may be called more than once.
+func (k *kernel) close() { _ = k.ev.Close() }

@@ -1,0 +1,146 @@
+package locks
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/groups"
+	"github.com/blockhouse-san/blockhouse/clvm/lockd"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmconf"
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
+	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
+)
+
+// lvm serves locks from Blockhouse's own lock manager to the commands that modify volume groups.
+// While lvm.conf enables it, lvm serves the distribution's LVM2. Otherwise it serves only
+// Blockhouse's own commands, on a private socket.
+type lvm struct {
+	w      *worker
+	beyond *beyond
+	cfg    config.Config
+	log    *zap.Logger
+}
+
+// confEvery is the interval at which lvm.conf is checked.
+const confEvery = time.Second
+
+// run serves locks until ctx is done.
+func (l *lvm) run(ctx context.Context) {
+	s, err := l.w.admitted(ctx, l.w.news())
+	if err != nil {
+		return
+	}
+	o := lockd.Options{
+		DLM: filepath.Join(l.cfg.RunDir, dlm.SocketName), Node: s.Node, Cluster: s.Cluster,
+		State: filepath.Join(l.cfg.DataDir, machine.GroupsFile), Uses: l.uses, Active: machine.ActiveIn, Log: l.log,
+		Inactive: inactive, MayShare: l.mayShare,
+	}
+
+	failed := ""
+	for ctx.Err() == nil {
+		lvm2 := wanted()
+		o.Socket, o.PidFile = filepath.Join(l.cfg.RunDir, lockd.OwnSocket), ""
+		if lvm2 {
+			o.Socket = lockd.SocketPath(os.Getenv)
+		}
+		if o.Socket != lockd.Socket {
+			o.PidFile = o.Socket + ".pid" // this is not the host's own LVM2 installation
+		}
+		err := l.serve(ctx, o, lvm2)
+		switch {
+		case err == nil:
+			failed = ""
+			continue
+		case failed == "": // the previous worker may still be exiting
+			failed = " "
+		case failed != err.Error():
+			failed = err.Error()
+			l.log.Error("volume groups get no cluster locks", zap.Error(err))
+		}
+		select {
+		case <-time.After(confEvery):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// serve serves locks until the setting for LVM2 in lvm.conf changes.
+func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if lvm2 {
+		defer l.nameProcess("lvmlockd")()
+	}
+	ended := make(chan error, 1)
+	go func() { ended <- lockd.Run(ctx, o) }()
+	t := time.NewTicker(confEvery)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C:
+			if wanted() != lvm2 {
+				cancel()
+			}
+		case err := <-ended:
+			return err
+		}
+	}
+}
+
+// nameProcess changes the name of this process until restore is called. The resource agent
+// LVM-activate refuses to start a shared group unless pgrep finds a process called lvmlockd.
+func (l *lvm) nameProcess(name string) (restore func()) {
+	const comm = "/proc/self/comm"
+	old, err := os.ReadFile(comm)
+	if err == nil {
+		err = os.WriteFile(comm, []byte(name), 0)
+	}
+	if err != nil {
+		l.log.Warn("cannot rename the lock worker; the resource agent LVM-activate will not find it", zap.Error(err))
+		return func() {}
+	}
+	return func() { _ = os.WriteFile(comm, bytes.TrimSpace(old), 0) } // the same write has succeeded before
+}
+
+// inactive implements lockd.Options.Inactive.
+func inactive(uuid string) bool {
+	active, known := groups.Active()
+	return known && active[strings.ReplaceAll(uuid, "-", "")] == ""
+}
+
+// mayShare implements lockd.Options.MayShare. A LUN on a volume of a local group holds no cluster
+// lock, so another host could activate that volume as soon as the group is shared.
+func (l *lvm) mayShare(ctx context.Context, group string) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	c := api.Dial(l.cfg.Socket())
+	defer c.Close()
+	volumes, err := api.Get[api.List[api.Volume]](ctx, c, api.PathVolumes)
+	if err != nil {
+		return fmt.Errorf("list the volumes of the cluster: %w", err)
+	}
+	for _, v := range volumes.Items {
+		if u, err := storeurl.Parse(v.Store); err == nil && u.Base().Group == group {
+			return fmt.Errorf("volume %s of the cluster is stored on %s; delete it first, which keeps the data", v.Name, v.Store)
+		}
+	}
+	return nil
+}
+
+// wanted reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be
+// read.
+func wanted() bool {
+	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
+	return err == nil && lockd.On(string(b))
+}

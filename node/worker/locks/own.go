@@ -1,0 +1,223 @@
+package locks
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/dlm/control"
+	"github.com/blockhouse-san/blockhouse/dlm/local"
+	"github.com/blockhouse-san/blockhouse/dlm/manager"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
+)
+
+// ownALPN is the ALPN name of the protocol between the lock managers of package dlm/manager.
+const ownALPN = "blockhouse-dlm/1"
+
+// unheard is the TCP_USER_TIMEOUT, after which a connection is closed if the peer's kernel does not
+// acknowledge data.
+const unheard = 5 * time.Second
+
+// own runs Blockhouse's own lock manager, which does not use the kernel's DLM.
+type own struct {
+	w   *worker
+	srv *ipc.Server
+	cfg config.Config
+	log *zap.Logger
+
+	m      *manager.Manager
+	wishes wishes
+	wg     sync.WaitGroup
+	hears  net.Listener // listener for other nodes; nil until it is first needed
+	listen func()       // opens hears
+
+	at   ipc.Stamp // stamp of view
+	view control.View
+	over <-chan time.Time // deadline of a shutdown in progress; otherwise nil
+}
+
+// leaveTime is how long leaving the lockspaces may take during a planned shutdown.
+const leaveTime = 5 * time.Second
+
+// run serves clients until ctx is done.
+func (o *own) run(ctx context.Context) error {
+	news := o.w.news()
+	first, err := o.w.admitted(ctx, news)
+	if err != nil {
+		return err
+	}
+	programs, err := listen(filepath.Join(o.cfg.RunDir, dlm.SocketName))
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(o.cfg.RunDir, "dlm")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return errors.Join(err, programs.Close())
+	}
+	conf := peernet.NewTLS(filepath.Join(o.cfg.DataDir, "pki"), ownALPN, o.w.clock.Wall, o.w.members)
+	o.m = manager.New(manager.Options{
+		Node: first.Node, ID: uint32(first.Index), Incarnation: first.Incarnation, Dir: dir, Clock: o.w.clock, News: o.w.wake, Lease: o.cfg.Times().TTL, Log: o.log,
+		Dial: func(ctx context.Context, id uint32) (net.Conn, error) { return o.dial(ctx, conf, int(id)) },
+	})
+	o.listen = sync.OnceFunc(func() {
+		o.hears = o.w.port.hear(ownALPN)
+		o.wg.Go(func() { o.accept(o.hears) })
+	})
+	o.wishes = newWishes(o.srv, func(format string, a ...any) { o.log.Info(fmt.Sprintf(format, a...)) })
+	leaves := make(chan struct{})
+	o.w.hear(o.m.SetLease, sync.OnceFunc(func() { close(leaves) }))
+	defer o.wg.Wait()
+	defer o.end(programs)
+	o.wg.Go(func() { _ = o.m.Serve(programs) })
+
+	for {
+		wait, err := o.step(ctx, &first)
+		if err != nil {
+			return err
+		}
+		if o.over != nil && o.m.Left() {
+			o.w.stop()
+			o.over = nil
+		}
+		select {
+		case <-leaves:
+			leaves, o.over = nil, time.After(leaveTime)
+			o.m.Leave()
+		case <-o.over:
+			o.log.Warn("the lockspaces were not given back in time: the others wait until this node is fenced")
+			o.w.stop()
+		case <-news:
+		case a := <-o.wishes.got:
+			a.done = true
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// end stops the lock manager. Its clients lose their locks, and the other nodes recover them.
+func (o *own) end(programs net.Listener) {
+	o.w.hear(nil, nil)
+	_ = programs.Close()
+	if err := o.m.Close(); err != nil { // o.listen is not called after this
+		o.log.Warn("cannot end the lock manager", zap.Error(err))
+	}
+	if o.hears != nil {
+		_ = o.hears.Close()
+	}
+}
+
+// listen opens the client socket. It replaces the previous worker's socket, which is safe because
+// only one worker runs at a time.
+func listen(path string) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("listen for programs that want locks: %w", err)
+	}
+	ln, err := net.Listen("unix", path)
+	if err == nil {
+		err = os.Chmod(path, 0o600)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("listen for programs that want locks: %w", err)
+	}
+	return ln, nil
+}
+
+// step applies the cluster state, and returns the delay until the next step.
+func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, err error) {
+	s, left := o.w.told()
+	if s.Index != first.Index && s.Incarnation != 0 {
+		o.log.Warn("this node is another member now: the worker begins anew")
+		o.w.stop()
+		return time.Second, nil
+	}
+	if s.Stamp != o.at || o.at == (ipc.Stamp{}) {
+		v, err := view(nil, s, false)
+		if err != nil {
+			return 0, err
+		}
+		o.at, o.view = s.Stamp, v
+	}
+
+	o.view.Leased = left > 0
+	list, more, err := o.m.Step(o.view)
+	if err != nil && ctx.Err() == nil {
+		o.log.Error("cannot follow the lockspaces of the cluster", zap.Error(err))
+	}
+	if len(list) > 0 { // listen before joining or resuming a lockspace
+		o.listen()
+	}
+	o.wishes.request(ctx, s, list)
+	switch {
+	case err != nil:
+		return 200 * time.Millisecond, nil
+	case more:
+		return 5 * time.Millisecond, nil
+	}
+	return time.Second, nil
+}
+
+// dial connects to the lock manager of another node.
+func (o *own) dial(ctx context.Context, conf peernet.TLS, id int) (net.Conn, error) {
+	o.listen() // the peer sends its answers over a connection that it opens
+	name, addr, ok := whereIs(o.w.members(), id)
+	if !ok {
+		return nil, fmt.Errorf("node %d is no member", id)
+	}
+	d := &net.Dialer{
+		Timeout:         2 * time.Second,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 5},
+		Control: func(_, _ string, c syscall.RawConn) error {
+			return c.Control(func(fd uintptr) {
+				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unheard.Milliseconds()))
+			})
+		},
+	}
+	raw, err := d.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	c := tls.Client(local.Quick(raw), conf.Client(name))
+	if err := c.HandshakeContext(ctx); err != nil {
+		_ = raw.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// accept accepts connections from the lock managers of other nodes.
+func (o *own) accept(ln net.Listener) {
+	for {
+		c, err := ln.Accept()
+		if err != nil {
+			return
+		}
+		name, err := peernet.Name(c.(*tls.Conn).ConnectionState())
+		id, known := caller(o.w.members(), name)
+		if err != nil || !known {
+			o.log.Info("refused the lock manager of another node", zap.String("peer", name), zap.Error(err))
+			_ = c.Close()
+			continue
+		}
+		o.wg.Go(func() {
+			if err := o.m.Accept(uint32(id), c); err != nil {
+				o.log.Debug("the lock manager of another node has gone", zap.String("peer", name), zap.Error(err))
+			}
+		})
+	}
+}

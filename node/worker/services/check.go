@@ -1,0 +1,82 @@
+package services
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/reconcile"
+	"github.com/blockhouse-san/blockhouse/service/resource"
+	"github.com/blockhouse-san/blockhouse/service/secret"
+	"github.com/blockhouse-san/blockhouse/service/supervisor"
+)
+
+// check is the action that monitors a running service. The node schedules it without the leader.
+const check reconcile.Do = "check"
+
+// slowCheck is the time after which status reports an unfinished check. The check itself may take
+// longer, because a restart does not help against a disk that stalls for a while.
+const slowCheck = 20 * time.Second
+
+// check starts the checks that are due, and reports those that take long or find a degraded
+// resource. A failed service is checked too, so that an operator can repair it while it is frozen.
+func (r *runner) check(ctx context.Context, v reconcile.View) {
+	now, warnings := r.w.clock.Now(), maps.Clone(r.degraded)
+	for name, s := range v.Services {
+		if s.Owner != nil && s.Owner.Node == v.Node && secret.Locked(&s.Spec) {
+			warnings[name] = lockedWarning
+		}
+	}
+	for name, l := range r.mem {
+		s, x := v.Services[name], r.busy[name]
+		frozen, spec := s != nil && s.Frozen, &l.Spec
+		if s != nil {
+			spec = &s.Spec
+		}
+		switch {
+		case x != nil && x.do == check:
+			x.frozen = x.frozen || frozen
+			if now.Sub(x.began) > slowCheck {
+				warnings[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
+			}
+		case x != nil, secret.Locked(&l.Spec), now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
+		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
+			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
+		}
+	}
+	r.w.mu.Lock()
+	changed := !maps.Equal(r.w.detail.Warnings, warnings)
+	r.w.detail.Warnings = warnings
+	r.w.mu.Unlock()
+	if changed {
+		r.srv.Changed()
+	}
+}
+
+// monitor checks a service, and returns its new state, or nil if that has not changed.
+func (r *runner) monitor(ctx context.Context, h supervisor.Holder, x *work) *reconcile.Local {
+	l := x.l
+	degraded, f := r.m.Health(ctx, h, &l.Spec)
+	x.degraded = service.Short(strings.Join(degraded, "; "))
+	if err := h.Holds(ctx); err != nil {
+		f = &service.Failure{During: service.Started, Why: err.Error()}
+	}
+	switch {
+	case ctx.Err() != nil:
+	case f != nil && l.Phase == service.Started:
+		return l.Unwell(f)
+	case f == nil && l.Phase == service.Failed:
+		return l.Started()
+	}
+	return nil
+}
+
+// ignores reports whether the result of a check is discarded. A resource that fails while its
+// service is frozen is under maintenance. The loss of the supervisor still counts, because nothing
+// would then stop the service when the lease expires.
+func (x *work) ignores() bool {
+	return x.do == check && x.frozen && x.next.Failure != nil && x.next.Failure.Resource != ""
+}

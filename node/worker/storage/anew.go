@@ -1,0 +1,178 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/block/replica/meta"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// A node whose Raft log was discarded may have served volumes in the discarded history. The epochs,
+// dirty maps and fencing promises of that history are meaningless in the cluster's history, because
+// a block written only there is in no dirty map of the current primary.
+
+// beginAnew deletes the fencing promises of a discarded history. It must run before the promises
+// are loaded.
+func (w *worker) beginAnew() error {
+	if _, err := os.Stat(ipc.AnewFile(w.cfg.DataDir)); err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return fmt.Errorf("begin anew after the log was set aside: %w", err)
+	}
+	if err := os.Remove(promisesPath(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("begin anew after the log was set aside: %w", err)
+	}
+	w.anew = true
+	return nil
+}
+
+// forgetCopies forces a full comparison of every replica that is not in sync according to the
+// cluster state. It runs before the first replica is opened. After an error, all replicas stay
+// closed.
+func (w *worker) forgetCopies(d *desired) error {
+	if !w.anew || d.inc == 0 {
+		return nil
+	}
+	for _, v := range d.storage.Volumes {
+		if err := w.forgetCopy(v, d.node); err != nil {
+			return err
+		}
+	}
+	if err := w.suspectOthers(d); err != nil {
+		return fmt.Errorf("begin anew with the copies of deleted volumes: %w", err)
+	}
+	if err := os.Remove(ipc.AnewFile(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("forget what the copies knew: %w", err)
+	}
+	w.anew = false
+	return nil
+}
+
+// forgetCopy is forgetCopies for one volume.
+func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
+	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
+	known, err := meta.Peek(w.replicaPath(v.Config.UUID), v.Config.UUID)
+	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
+	switch {
+	case v.Unproven():
+		return nil // the replicas' metadata decides which one is authoritative
+	case compared && (v.Config.InSync(node) && known.InSync(node) || v.Config.CompletedIn(&known, node)):
+		return nil // the metadata shows that this replica is complete, and it may be the only one
+	case v.Config.InSync(node) && compared:
+		// The discarded history was resynchronizing this replica. Without its metadata it does not serve.
+	case v.Config.InSync(node):
+		return w.disown(v, node)
+	case !slices.Contains(v.Config.Members(), node):
+		// The discarded history may have moved the only replica here. Its metadata stays for
+		// force-promote, and is forgotten if the node gets a replica in the ordinary way.
+		if _, err := os.Stat(w.replicaPath(v.Config.UUID)); err != nil {
+			return nil //nolint:nilerr // there is no replica here
+		}
+		return durable.WriteFile(w.suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
+	}
+	err = os.Remove(w.replicaPath(v.Config.UUID))
+	switch {
+	case err == nil:
+		w.log.Info("this copy lived in a history that is over: it is compared as a whole",
+			zap.String("volume", v.Name))
+	case !errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("forget what the copy of %s knew: %w", v.Name, err)
+	}
+	return nil
+}
+
+// suspectPath returns the path of the file that marks a replica from a discarded history. The mark
+// is needed if the volume was already deleted when this was detected, because the volume may be
+// undeleted.
+func (w *worker) suspectPath(uuid string) string {
+	return filepath.Join(w.cfg.VolumeDir(), uuid+ipc.DiscardedSuffix)
+}
+
+// suspectOthers marks the replicas of volumes that are not in the cluster state.
+func (w *worker) suspectOthers(d *desired) error {
+	files, err := os.ReadDir(w.cfg.VolumeDir())
+	if err != nil {
+		return err
+	}
+	for _, f := range files {
+		id, ok := strings.CutSuffix(f.Name(), filepath.Ext(w.replicaPath("")))
+		if !ok || d.storage.Volumes[id] != nil {
+			continue
+		}
+		if err := durable.WriteFile(w.suspectPath(id), nil, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// clearCopy applies forgetCopy to a marked replica and removes the mark.
+func (w *worker) clearCopy(v *fsmstorage.Volume, node string) error {
+	mark := w.suspectPath(v.Config.UUID)
+	// The choice of the newest replica of an unproven volume needs the mark.
+	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) || v.Unproven() {
+		return nil
+	}
+	if err := w.forgetCopy(v, node); err != nil {
+		return err
+	}
+	return os.Remove(mark)
+}
+
+// unmarkWhenProven removes the mark of a replica once the newest replica of its volume is chosen.
+// This one is then either the chosen one, or is compared with it in full.
+func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
+	was := v.unproven
+	if v.unproven = rec.Unproven(); !was || v.unproven {
+		return
+	}
+	if err := os.Remove(w.suspectPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		w.log.Warn("cannot remove the mark of a discarded replica", zap.String("volume", rec.Name), zap.Error(err))
+	}
+}
+
+// givenUp is the lineage of replicas from a discarded history. The next primary compares them in
+// full, as it does every replica of another lineage (SAFETY §1.25).
+const givenUp = "given-up"
+
+// disown handles a replica that is in sync according to the cluster state but kept running in the
+// discarded history. The other replicas may also have diverged, each differently, so the primary's
+// data wins. disown keeps the metadata that this replica needs to serve if it is the last one. It
+// is needed after an arbitration and after a forced quorum of release 0.2.0 or older, which begin
+// no new lineage.
+func (w *worker) disown(v *fsmstorage.Volume, node string) error {
+	c := &v.Config
+	path := w.replicaPath(c.UUID)
+	known, err := meta.Peek(path, c.UUID)
+	if err != nil || known.UUID == "" || c.Primary == node {
+		return nil //nolint:nilerr // opening it says what is wrong
+	}
+	// Both histories number their epochs from the point where they diverged, so only an identical
+	// configuration shows that this replica did not advance.
+	if known.Epoch == c.Epoch && known.Primary == c.Primary && known.Incarnation == c.Incarnation && slices.Equal(known.ISR, c.ISR) {
+		return nil
+	}
+	f, err := meta.Open(path, c.UUID)
+	if err != nil {
+		return fmt.Errorf("begin anew with the copy of %s: %w", v.Name, err)
+	}
+	err = f.Apply(&core.Persist{Promised: c.Epoch, Lineage: givenUp, Config: c, Sync: true})
+	if err = errors.Join(err, f.Close(false)); err != nil {
+		return fmt.Errorf("begin anew with the copy of %s: %w", v.Name, err)
+	}
+	w.log.Info("this copy may have gone on in a history that is over: it is compared as a whole", zap.String("volume", v.Name),
+		zap.Uint64("epoch", known.Epoch), zap.Uint64("record", c.Epoch))
+	return nil
+}

@@ -1,0 +1,103 @@
+package storage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/target"
+	"github.com/blockhouse-san/blockhouse/target/pr"
+)
+
+// Hosts register on every path, so reservation requests also arrive at ports that do not serve the
+// volume. Only the primary can determine when a change is in force (SAFETY §4). Such a port
+// therefore forwards the request, and responds once the primary has applied the change and the
+// local copy of the record shows it.
+
+// forwarded is the primary's response to a forwarded request.
+type forwarded struct {
+	Outcome fsmpr.Outcome `json:"outcome"`
+	Seq     uint64        `json:"seq"`            // of the record that contains the change
+	Void    string        `json:"void,omitempty"` // why the request had no effect
+}
+
+// forward sends a request to the primary, which decides and applies it.
+func (r *reservations) forward(ctx context.Context, body ipc.ReserveRequest) (pr.Result, error) {
+	ask, err := json.Marshal(body)
+	if err != nil {
+		return pr.Result{}, fmt.Errorf("encode the request: %w", err)
+	}
+	b, err := r.primary(ctx, ask)
+	if errors.Is(err, replica.ErrNotAsked) {
+		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
+	}
+	if err != nil {
+		return pr.Result{}, err
+	}
+	var a forwarded
+	if err := json.Unmarshal(b, &a); err != nil {
+		return pr.Result{}, fmt.Errorf("read the primary's answer: %w", err)
+	}
+	if a.Void != "" {
+		return pr.Result{}, fmt.Errorf("%w: the primary says: %s", target.ErrNotReady, a.Void)
+	}
+	for {
+		r.mu.Lock()
+		acted, next := r.mu.acted, r.mu.changed
+		r.mu.Unlock()
+		if acted >= a.Seq {
+			break
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return pr.Result{}, ctx.Err()
+		case <-r.over:
+			return pr.Result{}, errors.New("the worker is ending")
+		}
+	}
+	if r.gate.node.State() != "serving" {
+		return pr.Result{}, errNotLeased
+	}
+	return a.Outcome.Result(), nil
+}
+
+// askPrimary sends a request to the node that the volume's record names as primary.
+func (w *worker) askPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
+	w.reps.mu.Lock()
+	mesh, want := w.reps.mesh, w.reps.want
+	w.reps.mu.Unlock()
+	if mesh == nil || want == nil || want.storage.Volumes[volume] == nil {
+		return nil, fmt.Errorf("%w: who serves the volume is not known", replica.ErrNotAsked)
+	}
+	return mesh.Ask(ctx, want.storage.Volumes[volume].Config.Primary, volume, ask)
+}
+
+// answerMember handles a reservation request that another node forwarded.
+func (w *worker) answerMember(ctx context.Context, _, volume string, ask []byte) ([]byte, error) {
+	w.res.Lock()
+	r := w.res.list[volume]
+	w.res.Unlock()
+	var body ipc.ReserveRequest
+	if err := json.Unmarshal(ask, &body); err != nil {
+		return nil, fmt.Errorf("read the request: %w", err)
+	}
+	switch {
+	case body.Request == nil:
+		return nil, errors.New("no request")
+	case r == nil || !r.gate.role.Load().Primary:
+		return json.Marshal(forwarded{Void: "it is not the primary any more"})
+	}
+	res, err := r.change(ctx, ipc.ReserveChange, body)
+	if errors.Is(err, target.ErrNotReady) || errors.Is(err, target.ErrStandby) {
+		return json.Marshal(forwarded{Void: err.Error()})
+	}
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(forwarded{Outcome: fsmpr.OutcomeOf(&res), Seq: r.cur.Load().Seq})
+}

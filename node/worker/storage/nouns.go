@@ -1,0 +1,46 @@
+package storage
+
+import (
+	"context"
+	"net/netip"
+
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/target"
+)
+
+// noun is a worker feature other than volumes and targets. All methods except report are called
+// from the work goroutine.
+type noun interface {
+	// configure adds to the desired target configuration. file lists the portals from the node's
+	// configuration file.
+	configure(want *desired, file []netip.AddrPort, c *target.Config)
+	// act does the remaining work after the target has been configured. failure is the error of
+	// that step, if any. act does not block, and reports whether it should run again at each lease
+	// renewal.
+	act(ctx context.Context, want *desired, gate string, failure error) (restless bool)
+	// report adds information for the control process, either in an existing field or as the
+	// feature's own entry (d.Said.Say, which the leader reads with lease.Said).
+	report(d *ipc.StorageDetail)
+	// end releases the feature's resources.
+	end()
+}
+
+// nouns holds the constructors of the registered features.
+var nouns []func(w *worker) noun
+
+// plug registers a feature. The feature's file calls it from init.
+func plug(make func(w *worker) noun) { nouns = append(nouns, make) }
+
+func (w *worker) makeNouns() {
+	for _, make := range nouns {
+		w.nouns = append(w.nouns, make(w))
+	}
+}
+
+// actForNouns calls act on every feature and reports whether any of them needs to run again.
+func (w *worker) actForNouns(ctx context.Context, want *desired, gate string, failure error) (restless bool) {
+	for _, n := range w.nouns {
+		restless = n.act(ctx, want, gate, failure) || restless
+	}
+	return restless
+}

@@ -1,0 +1,68 @@
+package storage
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
+
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// The first of many replicas is slow to open, and the others open meanwhile. No replica gets the
+// liveness information that lets it request promotion until all of them can be exported.
+func TestCopiesBeginTogether(t *testing.T) {
+	w := testWorker(t)
+	w.link, w.cfg.Listen.Replica = new(ipc.Server), "127.0.0.1:0"
+	want := &desired{node: "n1"}
+	var shut []*volume
+	for range 2 * openAtOnce {
+		rec := record(uuid.NewString(), fsmstorage.Creating, 1<<20)
+		shut = append(shut, &volume{uuid: rec.Config.UUID, looked: looked{rec: rec}})
+	}
+	slow := w.labelPath(shut[0].uuid) // reading it blocks until there is a writer
+	if err := unix.Mkfifo(slow, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		w.openVolumes(t.Context(), want, shut)
+	}()
+
+	end := time.Now().Add(time.Minute)
+	for _, v := range shut[1:] {
+		for _, err := os.Stat(w.replicaPath(v.uuid)); err != nil; _, err = os.Stat(w.replicaPath(v.uuid)) {
+			if time.Now().After(end) {
+				t.Errorf("a copy waits for another one: %v", err)
+				break
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+	w.reps.mu.Lock()
+	if n := len(w.reps.list); n > 0 {
+		t.Errorf("%d copies have begun while one is being opened", n)
+	}
+	w.reps.mu.Unlock()
+
+	f, err := os.OpenFile(slow, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(slow); err != nil {
+		t.Error(err)
+	}
+	_ = f.Close()
+	<-done
+	for _, v := range shut {
+		if v.member == nil {
+			t.Errorf("a copy is not open: %v", v.err)
+		}
+		w.close(v)
+	}
+	w.closeMesh()
+}

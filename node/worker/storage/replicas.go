@@ -1,0 +1,443 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/node/worker/peernet"
+	"github.com/blockhouse-san/blockhouse/scsi"
+)
+
+// replicas holds this node's open replicas for the connection to the control process. A record is
+// passed to them as soon as it arrives, without waiting for the worker's loop.
+type replicas struct {
+	format  atomic.Uint32 // the cluster's active format
+	mu      sync.Mutex
+	list    map[string]*member // by volume
+	mesh    *replica.Mesh
+	cluster string             // uuid, of mesh
+	addrs   map[string]string  // of the meshes, by node
+	want    *desired           // last state passed to the replicas
+	alive   *map[string]string // derived from want
+	index   uint64             // of want
+	news    chan struct{}      // closed when index rises
+	read    *recordRead        // next read, not yet started; nil: no caller is waiting
+	reading chan struct{}      // holds a token while read is set
+}
+
+// recordRead is a query for the Raft log index that covers every change committed so far.
+type recordRead struct {
+	done  chan struct{}
+	index uint64 // Raft log index; valid once done is closed
+	err   error
+}
+
+// member is the local replica of a volume.
+type member struct {
+	uuid string
+	rep  *replica.Volume
+	gate *VolumeGate
+	// The following fields are guarded by replicas.mu. handing is the epoch of the record that
+	// requests a handover. handed is set once the gate has drained and the replica has received
+	// that record.
+	handing uint64
+	handed  bool
+	told    told // last state passed to the replica
+
+	telling sync.Mutex // serializes configure
+}
+
+// told is the part of a state that is passed to a replica. The alive pointer stays the same while
+// the set of live nodes is unchanged.
+type told struct {
+	rec   *fsmstorage.Volume
+	alive *map[string]string
+}
+
+// replicaALPN names the replication protocol.
+const replicaALPN = "blockhouse-replica/1"
+
+// openMesh returns the mesh of streams to other nodes, creating it once the cluster's UUID is
+// known.
+func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
+	w.reps.mu.Lock()
+	defer w.reps.mu.Unlock()
+	if w.reps.mesh != nil {
+		if w.reps.cluster != want.cluster {
+			w.log.Warn("this node is in another cluster now: the worker begins anew")
+			w.stop()
+		}
+		return w.reps.mesh
+	}
+	conf := peernet.NewTLS(filepath.Join(w.cfg.DataDir, "pki"), replicaALPN, w.clock.Wall, w.reps.members)
+	w.reps.cluster = want.cluster
+	w.reps.mesh = replica.NewMesh(replica.MeshOptions{Cluster: want.cluster, Node: want.node, Incarnation: w.link.Incarnation(),
+		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log), Server: conf.Server, Client: conf.Client, Peer: peernet.Name,
+		Addr: func(node string) (string, bool) {
+			w.reps.mu.Lock()
+			defer w.reps.mu.Unlock()
+			a, ok := w.reps.addrs[node]
+			return a, ok
+		},
+		Answer: w.answerMember, Log: w.log.Named("mesh"),
+	})
+	return w.reps.mesh
+}
+
+// members returns the membership state last received from the control process.
+func (s *replicas) members() *members.State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.want == nil {
+		return &members.State{}
+	}
+	return &s.want.members
+}
+
+// replicaAddrs returns the replication addresses of the active storage nodes.
+func replicaAddrs(s *members.State) map[string]string {
+	out := map[string]string{}
+	for name, r := range s.Members {
+		if !r.Roles.Storage || !r.Active() {
+			continue
+		}
+		if out[name] = r.Addresses.Replica; out[name] == "" {
+			out[name] = config.ReplicaOf(r.Addresses.Raft)
+		}
+	}
+	return out
+}
+
+// install makes rep the local replica of a volume. A nil rep means that no replica is open.
+func (w *worker) install(v *volume, rep *replica.Volume) {
+	s := &w.reps
+	s.mu.Lock()
+	if rep == nil {
+		v.member = nil
+		delete(s.list, v.uuid)
+		s.mu.Unlock()
+		return
+	}
+	v.member = &member{uuid: v.uuid, rep: rep, gate: v.gate}
+	if s.list == nil {
+		s.list = map[string]*member{}
+	}
+	s.list[v.uuid] = v.member
+	if v.front != nil {
+		d := rep.Device()
+		v.front.dev.Store(&d)
+	}
+	s.mu.Unlock()
+	s.configure(v.member) // apply any state received since the open
+}
+
+// closeMesh closes the streams. All volumes must be closed first.
+func (w *worker) closeMesh() {
+	w.reps.mu.Lock()
+	mesh := w.reps.mesh
+	w.reps.mu.Unlock()
+	if mesh != nil {
+		if err := mesh.Close(); err != nil {
+			w.log.Warn("close the streams between copies", zap.Error(err))
+		}
+	}
+}
+
+// tell passes a state to every replica whose record or liveness information has changed. The
+// reservations have already been installed. tell does not block.
+func (s *replicas) tell(want *desired) {
+	alive := want.storage.Alive()
+	s.mu.Lock()
+	s.addrs, s.want, s.index = replicaAddrs(&want.members), want, want.stamp.Index
+	if s.alive == nil || !maps.Equal(alive, *s.alive) {
+		s.alive = &alive
+	}
+	var list []*member
+	for _, m := range s.list {
+		if m.told != (told{want.storage.Volumes[m.uuid], s.alive}) {
+			list = append(list, m)
+		}
+	}
+	s.mu.Unlock()
+	for _, m := range list {
+		s.configure(m)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.news != nil {
+		close(s.news)
+	}
+	s.news = make(chan struct{})
+}
+
+// configure passes the newest state to a replica. It reads the state itself, because the worker's
+// loop may still hold the state from when the replica was opened. A slow caller must not reinstate
+// stale liveness information, which would then persist until the next change.
+func (s *replicas) configure(m *member) {
+	m.telling.Lock()
+	defer m.telling.Unlock()
+	s.mu.Lock()
+	want, alive := s.want, s.alive
+	s.mu.Unlock()
+	if want == nil || want.storage.Volumes[m.uuid] == nil {
+		return
+	}
+	rec := want.storage.Volumes[m.uuid]
+	m.rep.Recall(agesFor(want.node, rec))
+	m.rep.Attest(*alive)
+	s.mu.Lock()
+	busy := m.handing != 0 && !m.handed
+	s.mu.Unlock()
+	if !busy && !s.handover(m, want.node, rec) {
+		m.rep.Configure(rec.Config)
+		s.mu.Lock()
+		m.told = told{rec, alive}
+		s.mu.Unlock()
+	}
+}
+
+// agesFor returns the recorded data generations for the replica on node. Until the replicas of a
+// restored volume have been compared, a replica gets only its own generation. It would otherwise
+// store the generations of the others, and the comparison relies on those stored values.
+func agesFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
+	if !rec.Unproven() {
+		return rec.Ages
+	}
+	return map[string]uint64{node: rec.Ages[node]}
+}
+
+// handover reports whether a record requests that a serving replica hand over to a peer that could
+// take the volume now, and that handover has not started yet.
+func (s *replicas) handover(m *member, node string, rec *fsmstorage.Volume) bool {
+	to := rec.Config.Preferred
+	if to == "" || to == node || !rec.Config.InSync(to) {
+		return false
+	}
+	s.mu.Lock()
+	told := m.handing == rec.Config.Epoch
+	s.mu.Unlock()
+	if told {
+		return false
+	}
+	st := m.rep.State()
+	return st.Role == core.Serving && slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.Node == to && p.InSync && p.Connected })
+}
+
+// Handover timeouts. handDrain is how long running commands may take before the handover proceeds
+// without them. handBegin is how long the replica may take to start the handover.
+const (
+	handDrain = 300 * time.Millisecond
+	handBegin = 100 * time.Millisecond
+)
+
+// handOver moves a volume's primary transparently to sessions. It holds new commands at the gate,
+// lets running commands complete, and only then passes the request to the replica, so that no
+// running command is left without a status. The work runs in the background.
+func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
+	m := v.member
+	if m == nil || !w.reps.handover(m, want.node, rec) {
+		return
+	}
+	w.reps.mu.Lock()
+	busy := m.handing != 0 && !m.handed
+	if !busy {
+		m.handing, m.handed = rec.Config.Epoch, false
+	}
+	w.reps.mu.Unlock()
+	if busy {
+		return
+	}
+	w.wg.Go(func() {
+		m.gate.Hold(true)
+		m.gate.drain(ctx, handDrain)
+		m.rep.Configure(rec.Config)
+		for end := w.clock.Now().Add(handBegin); m.rep.State().Role == core.Serving && w.clock.Now() < end; {
+			if w.clock.Sleep(ctx, time.Millisecond) != nil {
+				break
+			}
+		}
+		w.reps.mu.Lock()
+		m.handed = true
+		latest := w.reps.want
+		w.reps.mu.Unlock()
+		if r := latest.storage.Volumes[v.uuid]; r != nil {
+			m.rep.Configure(r.Config) // apply any newer record
+		}
+		w.poke()
+		// A replica whose handover fails resumes serving, possibly before the gate has seen any
+		// other role.
+		for ctx.Err() == nil {
+			switch m.rep.State().Role {
+			case core.Handing:
+				_ = w.clock.Sleep(ctx, time.Millisecond)
+				continue
+			case core.Serving:
+				m.gate.Hold(false)
+			}
+			return
+		}
+	})
+}
+
+// join opens the local replica of a volume on its backing store. The replica takes ownership of the
+// store and of the marker, which may be nil. Both are closed on failure.
+func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
+	boot, err := env.BootID()
+	if err != nil {
+		return nil, errors.Join(err, store.Close(), marker.Close())
+	}
+	if f := fileOf(store); f != nil && f.Mount() != "" {
+		boot += "/" + f.Mount() // a new mount may have lost as much as a new boot
+	}
+	id := rec.Config.UUID
+	v, err := replica.Open(ctx, replica.Options{
+		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
+		New: !rec.Made(want.node), Store: store, Path: w.replicaPath(id), Mesh: w.openMesh(ctx, want),
+		CAS: w.cas, Read: w.readRecord, OnState: func() { w.stir(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
+		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
+		Ages: func(a core.Ages) { w.ages.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("open this node's copy: %w", err)
+	}
+	return v, nil
+}
+
+// cas forwards a compare-and-set of a volume's record to the control process.
+func (w *worker) cas(ctx context.Context, c core.CAS) error {
+	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch, Request: c.Request, Config: &c.Config})
+	var refused *ipc.RefusedError
+	if errors.As(err, &refused) && final(api.Code(refused.Code)) {
+		return fmt.Errorf("%w: %w", replica.ErrConflict, err)
+	}
+	return err
+}
+
+// final reports whether a rejection means that the request had no effect and never will.
+func final(code api.Code) bool {
+	return code == api.CodeConflict || code == api.CodeRefused || code == api.CodeNotFound
+}
+
+// readRecord returns once every replica has received a state at least as new as the time of the
+// call.
+func (w *worker) readRecord(ctx context.Context) error {
+	s := &w.reps
+	s.mu.Lock()
+	r := s.read
+	if r == nil {
+		r = &recordRead{done: make(chan struct{})}
+		s.read = r
+		s.reading <- struct{}{}
+	}
+	s.mu.Unlock()
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if r.err != nil {
+		return r.err
+	}
+	for {
+		s.mu.Lock()
+		index, news := s.index, s.news
+		s.mu.Unlock()
+		if index >= r.index && news != nil {
+			return nil
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// readRecords performs the reads one at a time, because a node failure makes hundreds of replicas
+// request one at once. A caller that arrives during a read waits for the next read.
+func (w *worker) readRecords(ctx context.Context) {
+	s := &w.reps
+	for {
+		select {
+		case <-s.reading:
+		case <-ctx.Done():
+			return
+		}
+		s.mu.Lock()
+		r := s.read
+		s.read = nil
+		s.mu.Unlock()
+		reply, err := w.link.Request(ctx, ipc.VolumeRead, ipc.VolumeRequest{})
+		r.index, r.err = reply.Index, err
+		close(r.done)
+	}
+}
+
+// replicaPath returns the path of the local replica's metadata file.
+func (w *worker) replicaPath(uuid string) string {
+	return filepath.Join(w.cfg.VolumeDir(), uuid+".rep")
+}
+
+// replicaReport returns the replica state to report to the control process, or nil for an
+// unreplicated volume.
+func replicaReport(rec *fsmstorage.Volume, rep *replica.Volume) *replica.State {
+	if len(rec.Config.Members()) == 1 {
+		return nil
+	}
+	st := rep.State()
+	return &st
+}
+
+// sameReplica reports whether two reports are equal in everything that the control process needs
+// immediately. Constantly changing counters wait for the next periodic report.
+func sameReplica(a, b *replica.State) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Role == b.Role && a.Epoch == b.Epoch && a.Incarnation == b.Incarnation && a.Why == b.Why && a.Verify.State == b.Verify.State && a.Verify.Began.Equal(b.Verify.Began) &&
+		slices.EqualFunc(a.Peers, b.Peers, func(x, y replica.Peer) bool {
+			return x.Node == y.Node && x.InSync == y.InSync && x.Connected == y.Connected && x.Syncing == y.Syncing && (x.Dirty == 0) == (y.Dirty == 0)
+		})
+}
+
+// groupsOf returns the target port groups through which a volume is reachable, one per node. Every
+// node returns the same groups, because they are derived from the records alone. No group is marked
+// preferred, because initiators would rank it above the active group.
+func groupsOf(want *desired, rec *fsmstorage.Volume) []scsi.PortGroup {
+	var out []scsi.PortGroup
+	for _, n := range rec.Paths(want.members.Storage()) {
+		r := want.members.Members[n]
+		if r == nil {
+			continue
+		}
+		g := scsi.PortGroup{State: scsi.AccessUnavailable, Group: uint16(r.Index), Ports: []uint16{uint16(r.Index)}}
+		switch {
+		case n == rec.Config.Primary:
+			g.State = scsi.AccessOptimized
+		case (rec.Config.InSync(n) || rec.Reaches()) && r.Active():
+			g.State = scsi.AccessStandby
+		}
+		out = append(out, g)
+	}
+	slices.SortFunc(out, func(a, b scsi.PortGroup) int { return int(a.Group) - int(b.Group) })
+	return out
+}

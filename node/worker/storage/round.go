@@ -1,0 +1,122 @@
+package storage
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// The worker's loop repeatedly reconciles the desired state with the actual state. Even with a
+// thousand volumes, usually only one changes at a time. A round therefore scans the volumes by
+// comparing only pointers and numbers, and processes those with a change in their record, their
+// replica, their backing store or the state shared by all volumes. A missed notification is
+// harmless, because every volume is rechecked after lookAgain.
+
+// lookAgain is the interval at which a volume is rechecked without a notification.
+const lookAgain = 10 * time.Second
+
+// news holds what a round must check in addition to changed records.
+type news struct {
+	all atomic.Bool // something that may concern every volume
+
+	mu  sync.Mutex
+	ids map[string]bool // volumes
+}
+
+// poke makes the loop check every volume.
+func (w *worker) poke() {
+	w.news.all.Store(true)
+	w.wake()
+}
+
+// stir makes the loop check one volume.
+func (w *worker) stir(id string) {
+	w.news.mu.Lock()
+	if w.news.ids == nil {
+		w.news.ids = map[string]bool{}
+	}
+	w.news.ids[id] = true
+	w.news.mu.Unlock()
+	w.wake()
+}
+
+// wake makes the loop check whatever has changed or is unsettled.
+func (w *worker) wake() {
+	select {
+	case w.kick <- struct{}{}:
+	default:
+	}
+}
+
+// round is one iteration of the loop, with the state that all volumes depend on.
+type round struct {
+	number uint64
+	now    env.Boot
+	all    bool            // check every volume
+	ids    map[string]bool // volumes to check
+	want   *desired
+	gate   string
+}
+
+// begin starts a new round.
+func (w *worker) begin(want *desired, gate string) *round {
+	last := &w.round
+	r := round{number: last.number + 1, now: w.clock.Now(), want: want, gate: gate}
+	w.news.mu.Lock()
+	r.ids, w.news.ids = w.news.ids, nil
+	w.news.mu.Unlock()
+	r.all = w.news.all.Swap(false) || last.want == nil || gate != last.gate || !alikeForAll(want, last.want)
+	w.round = r
+	return &w.round
+}
+
+// alikeForAll reports whether two states are equal in everything that affects all volumes or
+// targets.
+func alikeForAll(a, b *desired) bool {
+	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster && a.format == b.format &&
+		bytes.Equal(a.key, b.key) && a.rawMembers != nil && bytes.Equal(a.rawMembers, b.rawMembers)
+}
+
+// looked records when a volume was last checked, and the result.
+type looked struct {
+	rec    *fsmstorage.Volume // nil: this node no longer has a replica
+	round  uint64
+	again  env.Boot
+	report ipc.VolumeReport
+}
+
+// skips reports whether a volume with a local replica is unchanged and can be skipped.
+func (r *round) skips(v *volume, rec *fsmstorage.Volume) bool {
+	return !r.all && v.looked.rec == rec && !r.ids[v.uuid] && r.now < v.looked.again &&
+		(v.member == nil || block.Failed(v.dev()) == nil)
+}
+
+// in reports whether a volume is checked in this round.
+func (r *round) in(v *volume) bool { return v.looked.round == r.number }
+
+// settled reports whether a replica is in its desired state with no operation in progress.
+func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *ipc.VolumeReport) bool {
+	c := &rec.Config
+	if rec.Reaches() && c.Primary != want.node {
+		return v.member == nil && v.opening == nil && v.closed == nil
+	}
+	if unsettled(*said) || rec.State != fsmstorage.Ready || v.member == nil || v.opening != nil || v.closed != nil ||
+		!rec.Made(want.node) || c.Want != 0 || c.Preferred != "" && c.Preferred != c.Primary {
+		return false
+	}
+	if x := said.Checks; x != nil && x.Scrub.State == "running" {
+		return false
+	}
+	if x := said.Replica; x != nil {
+		return x.Verify.State != "running" && !slices.ContainsFunc(x.Peers, func(p replica.Peer) bool { return !p.InSync || !p.Connected || p.Dirty != 0 })
+	}
+	return true
+}

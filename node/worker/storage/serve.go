@@ -1,0 +1,221 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/iscsi"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/scsi"
+	"github.com/blockhouse-san/blockhouse/target"
+)
+
+// reconcile brings the replicas, their roles and the target to the state in want.
+func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
+	w.forgetAsked()
+	r := w.begin(want, gate)
+	reset := w.syncVolumes(ctx, want, r)
+	w.cut(ctx, want)
+	w.mu.Lock()
+	reset = append(reset, w.mu.forget...)
+	w.mu.forget = nil
+	w.mu.Unlock()
+	if len(reset) > 0 {
+		hit := map[string]bool{}
+		for _, t := range want.storage.Targets {
+			for _, l := range t.LUNs {
+				if slices.Contains(reset, l.Volume) {
+					hit[t.IQN] = true
+				}
+			}
+		}
+		// Do not wait for I/O in a stalled disk, so that the other volumes continue.
+		w.srv.EndSessions(func(s target.SessionInfo) bool { return hit[s.Target] })
+	}
+	w.mu.Lock()
+	if w.mu.reapply {
+		w.mu.reapply, w.applied = false, ""
+	}
+	w.mu.Unlock()
+	if len(w.draining) > 0 {
+		w.given(&target.Config{Targets: w.taken}, nil, w.srv.Draining())
+	}
+	cfg, shown, whole, err := w.config(want, r)
+	if err == nil {
+		if name := w.names.of(&cfg, shown); name != w.applied || w.retryAt <= w.clock.Now() && w.failed {
+			err = w.apply(cfg)
+			w.given(&cfg, err, w.srv.Draining())
+			busy := unopened(w.srv)
+			w.applied, w.failed = name, err != nil || busy != nil
+			w.retryAt = w.clock.Now().Add(retryPortal)
+			w.tellTarget(want, errors.Join(err, busy))
+		} else if w.failed {
+			err = w.lastErr
+		}
+	}
+	w.lastErr = err
+	if !whole && err == nil && len(w.draining) == 0 {
+		w.wake() // apply the rest of the configuration immediately
+	}
+	if err == nil {
+		w.dropVolumes(ctx, want)
+	}
+	// A disk that waits for its previous host's commands does not hold up the other volumes.
+	whole = whole || len(w.draining) > 0 && !slices.ContainsFunc(w.passing, func(iqn string) bool {
+		t := want.storage.Targets[iqn]
+		return t != nil && !slices.Contains(w.draining, t.Disk)
+	})
+	restless := w.actForNouns(ctx, want, gate, err)
+	untidy := w.tidyReservations(ctx, want)
+	reps := w.reports(want, r)
+	w.mu.Lock()
+	text := ""
+	if err != nil {
+		text = err.Error()
+	}
+	changed := !sameReports(reps, w.mu.vols) || w.mu.err != text ||
+		w.mu.applied != want.stamp.Index && err == nil && whole
+	if err == nil && whole {
+		w.mu.applied = want.stamp.Index
+	}
+	w.mu.vols, w.mu.err = reps, text
+	w.mu.Unlock()
+	w.restless.Store(err != nil || w.failed || len(w.draining) > 0 || untidy || restless || slices.ContainsFunc(reps, unsettled))
+	if changed {
+		w.link.Changed()
+	}
+}
+
+// unsettled reports whether a replica is neither serving nor on standby.
+func unsettled(r ipc.VolumeReport) bool { return r.State != "serving" && r.State != "standby" }
+
+// config returns the desired target configuration and the shown entries that it was built from.
+// whole is false while a disk is moving from one host to another.
+func (w *worker) config(want *desired, r *round) (c target.Config, all []*shown, whole bool, err error) {
+	defer func() {
+		if err != nil {
+			w.shown = nil // the cache is missing changes to the other targets
+		}
+	}()
+	ports, err := portals(w.cfg.Listen.ISCSI)
+	if err != nil {
+		return c, nil, false, err
+	}
+	for _, n := range w.nouns {
+		n.configure(want, ports, &c)
+	}
+	ports = slices.Concat(ports, c.Optional)
+	if c.Discovery, err = w.auth(want, "discovery", want.storage.Discovery); err != nil {
+		c.Discovery = nobody
+	}
+	c.Cut, c.Own = cutNames(&want.members), w.own(want)
+	if !slices.Equal(ports, w.ports) {
+		w.ports, w.shown = ports, nil
+	}
+	other := map[string]*shown{}
+	before := 0 // number of targets already in the cache
+	for iqn, t := range want.storage.Targets {
+		x := w.shown[iqn]
+		if x != nil {
+			before++
+		}
+		if x == nil || !x.holds(w, want, t, r) {
+			if x, err = w.show(want, t, r.gate, x); err != nil {
+				return c, nil, false, err
+			}
+			other[iqn] = x
+		}
+	}
+	if len(other) > 0 || before < len(w.shown) || w.shown == nil {
+		w.arrange(want, other)
+	}
+	c.Targets, all, whole = w.passOn(want, other)
+	return c, all, whole, nil
+}
+
+// arrange adds the changed targets to w.shown and removes the targets that are not in want.
+func (w *worker) arrange(want *desired, other map[string]*shown) {
+	now := maps.Clone(w.shown)
+	if now == nil {
+		now = map[string]*shown{}
+	}
+	maps.Copy(now, other)
+	if len(now) > len(want.storage.Targets) {
+		maps.DeleteFunc(now, func(iqn string, _ *shown) bool { return want.storage.Targets[iqn] == nil })
+	}
+
+	w.shown, w.order = now, slices.SortedFunc(maps.Values(now), func(a, b *shown) int { return cmp.Compare(a.rec.TID, b.rec.TID) })
+	w.targets = make([]target.Target, len(w.order))
+	for i, x := range w.order {
+		w.targets[i] = x.conf
+	}
+}
+
+// aliasOf returns the alias to send to initiators. It returns "" for an alias that they would
+// reject or parse as several values. Older clusters can contain such aliases.
+func aliasOf(t *fsmstorage.Target) string {
+	if iscsi.CheckAlias(t.Alias) != nil {
+		return ""
+	}
+	return t.Alias
+}
+
+// identity returns the volume's SCSI identity, which is fixed at creation and the same on every
+// node.
+func identity(v *fsmstorage.Volume) (target.Identity, error) {
+	id, err := uuid.Parse(v.Config.UUID)
+	if err != nil {
+		return target.Identity{}, fmt.Errorf("identity of volume %s: %w", v.Name, err)
+	}
+	if naa := scsi.NAA6(id); v.Identity.NAA != hex.EncodeToString(naa[:]) {
+		return target.Identity{}, fmt.Errorf("identity of volume %s: the record has NAA %s, its uuid gives %x", v.Name, v.Identity.NAA, naa)
+	}
+	product := v.Identity.Product + v.Name
+	if len(product) > 16 {
+		product = product[:16]
+	}
+	return target.Identity{Product: product, Revision: "0001", Serial: v.Identity.Serial, UUID: id}, nil
+}
+
+func portals(listen []string) ([]netip.AddrPort, error) {
+	var out []netip.AddrPort
+	for _, l := range listen {
+		if strings.HasPrefix(l, ":") {
+			l = "0.0.0.0" + l
+		}
+		p, err := netip.ParseAddrPort(l)
+		if err != nil {
+			// The portal has a host name. Resolve it now.
+			host, port, serr := net.SplitHostPort(l)
+			if serr != nil {
+				return nil, fmt.Errorf("portal %q: %w", l, serr)
+			}
+			ips, lerr := net.LookupHost(host)
+			if lerr != nil || len(ips) == 0 {
+				return nil, errors.Join(fmt.Errorf("portal %q: no address", l), lerr)
+			}
+			if p, err = netip.ParseAddrPort(net.JoinHostPort(ips[0], port)); err != nil {
+				return nil, fmt.Errorf("portal %q: %w", l, err)
+			}
+		}
+		out = append(out, p)
+	}
+	return out, nil
+}
+
+func sessionOf(node string, s target.SessionInfo) api.Session {
+	return api.Session{Node: node, Target: s.Target, Initiator: s.Initiator, Address: s.Remote.String(), ISID: s.ISID.String(),
+		TSIH: s.TSIH, Since: s.Since, Commands: s.Commands, ReadBytes: s.ReadBytes, WriteBytes: s.WriteBytes}
+}

@@ -1,0 +1,370 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/target"
+)
+
+func (w *worker) close(v *volume) {
+	if v.member == nil {
+		return
+	}
+	rep := v.member.rep
+	w.install(v, nil)
+	if err := rep.Close(); err != nil {
+		w.log.Error("close store", zap.String("volume", v.uuid), zap.Error(err))
+	}
+}
+
+// closing closes a replica in the background and reports whether it is still open. A stalled disk
+// can block the close, and the other volumes must not wait for it.
+func (w *worker) closing(v *volume) bool {
+	if v.member != nil {
+		rep, closed := v.member.rep, make(chan error, 1)
+		w.install(v, nil)
+		v.closed = closed
+		w.wg.Go(func() {
+			closed <- rep.Close()
+			w.stir(v.uuid)
+		})
+	}
+	if v.closed == nil {
+		return false
+	}
+	select {
+	case err := <-v.closed:
+		if v.closed = nil; err != nil {
+			w.log.Error("close store", zap.String("volume", v.uuid), zap.Error(err))
+		}
+		return false
+	default:
+		return true
+	}
+}
+
+// syncVolumes brings the local replicas to the state in want and sets their roles. It returns the
+// volumes whose sessions must be reset.
+func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (reset []string) {
+	var seen, shut []*volume
+	for id, rec := range want.storage.Volumes {
+		v := w.vols[id]
+		if v != nil && r.skips(v, rec) {
+			continue
+		}
+		if !rec.Shown(want.node) {
+			if v != nil {
+				v.looked.rec = nil
+			}
+			continue
+		}
+		if v == nil {
+			v = &volume{uuid: id, gate: NewVolumeGate(w.gate)}
+			w.vols[id] = v
+		}
+		v.looked.rec, v.looked.round = rec, r.number
+		w.unmarkWhenProven(v, rec)
+		open := !rec.Reaches() || w.shares(ctx, want, v, rec)
+		if open && v.member != nil {
+			if lv := lvOf(v.dev()); lv != nil && lv.Reopenable() {
+				w.closing(v) // a later round opens it again, or reports why that fails
+			}
+		}
+		if open && v.member == nil && rec.State != fsmstorage.Removing && !w.closing(v) {
+			shut = append(shut, v)
+		}
+		seen = append(seen, v)
+	}
+	w.openVolumes(ctx, want, shut)
+
+	for _, v := range seen {
+		rec := v.looked.rec
+		w.handOver(ctx, want, v, rec)
+		w.act(ctx, want, v, rec)
+		role := v.roleOf(want, rec)
+		v.serving = role.Access == Serving
+		if v.gate.SetRole(role) {
+			reset = append(reset, v.uuid)
+		}
+	}
+	for id, v := range w.vols {
+		if v.stays(want) {
+			continue
+		}
+		v.looked = looked{round: r.number}
+		v.serving = false
+		if v.gate.SetRole(Role{Access: Unavailable}) {
+			reset = append(reset, id)
+		}
+	}
+	return reset
+}
+
+// stays reports whether the records give this node a replica of the volume, as determined by
+// syncVolumes.
+func (v *volume) stays(want *desired) bool {
+	return v.looked.rec != nil && want.storage.Volumes[v.uuid] == v.looked.rec
+}
+
+// roleOf returns the current role of the local replica. It uses the record from the same state as
+// the target's reservations, and the gate opens for a lease only when that record shows the
+// promotion (SAFETY §4). Later changes to the record under the same lease do not close the gate.
+func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
+	r := Role{Access: Unavailable, Primary: rec.Config.Primary == want.node, Epoch: rec.Config.Epoch}
+	switch {
+	case rec.State == fsmstorage.Creating:
+		return r
+	case v.member == nil && rec.Reaches():
+		if r.Access = Standby; r.Primary {
+			r.Access = Transition
+		}
+		return r
+	case v.member == nil:
+		return r
+	}
+	st := v.member.rep.State()
+	if r.Valid = v.member.rep.Valid; rec.Reaches() {
+		r.Valid = v.gate.leased(v.under, r.Valid)
+	}
+	switch st.Role {
+	case core.Serving:
+		r.Lease, r.Access = st.Incarnation, Transition
+		if v.lease == st.Incarnation || r.Primary && rec.Config.Epoch >= st.Epoch {
+			v.lease, r.Access = st.Incarnation, Serving
+		}
+	case core.Handing:
+		r.Lease, r.Access, r.Handing = st.Incarnation, Transition, true
+	case core.Promoting, core.Recovering:
+		r.Access = Transition
+	default:
+		switch {
+		case r.Primary:
+			r.Access = Transition
+		case rec.Config.InSync(want.node):
+			r.Access = Standby
+		}
+	}
+	return r
+}
+
+// begun returns what the target must notify initiators of: that this node started serving a volume
+// that another node could have served, or a volume that lost unflushed writes.
+func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
+	if v.lease == 0 || v.member == nil {
+		return target.Serving{Intact: true}
+	}
+	lost := v.member.rep.State().PowerLost
+	if len(rec.Config.Members()) == 1 && !rec.Reaches() && !lost {
+		return target.Serving{Intact: true}
+	}
+	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost}
+}
+
+// act requests the cluster state changes that this replica needs.
+func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
+	at := ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch}
+	if rec.WriteThrough && strings.HasPrefix(v.asking, ipc.VolumeWriteThrough) {
+		v.asking = "" // it may be needed again in this epoch
+	}
+	switch {
+	case rec.State == fsmstorage.Removing:
+		// The state machine guarantees that no LUN refers to the volume. Once the gate is empty, no
+		// I/O is in flight.
+		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.free(ctx, want, v, rec) {
+			w.ask(ctx, v, ipc.VolumeRemoved, at)
+		}
+	case v.member != nil && w.syncsWrites(want, rec) && !rec.WriteThrough && rec.Config.Primary == want.node:
+		w.ask(ctx, v, ipc.VolumeWriteThrough, at)
+	case v.member != nil && !rec.Made(want.node):
+		w.ask(ctx, v, ipc.VolumeReady, at)
+	case v.member != nil && v.serving && rec.Config.Want == 0:
+		if at.Size = grownTo(v.dev(), rec); at.Size > rec.Config.Size {
+			w.ask(ctx, v, ipc.VolumeGrown, at)
+		}
+	}
+}
+
+// syncsWrites reports whether this node would make a volume write-through, because its storage.cache
+// tells hosts that they need not flush. The cache mode of a store that a user named is in its URL.
+func (w *worker) syncsWrites(want *desired, rec *fsmstorage.Volume) bool {
+	return w.cfg.Storage.Cache == "sync" && rec.Store == "" && want.format >= fsmstorage.FormatWithCacheMode
+}
+
+// ask sends a request for a volume in the background, unless the same request was already sent in
+// this epoch. The result arrives as a new state.
+func (w *worker) ask(ctx context.Context, v *volume, kind string, body ipc.VolumeRequest) {
+	key := fmt.Sprintf("%s@%d", kind, body.Epoch)
+	if v.asking == key {
+		return
+	}
+	v.asking = key
+	w.wg.Go(func() {
+		if _, err := w.link.Request(ctx, kind, body); err != nil && ctx.Err() == nil {
+			w.log.Warn("control refused", zap.String("request", kind), zap.String("volume", v.uuid), zap.Error(err))
+			w.mu.Lock()
+			w.mu.again = append(w.mu.again, v.uuid)
+			w.mu.Unlock()
+		}
+	})
+}
+
+// forgetAsked allows rejected requests to be sent again, based on the current state.
+func (w *worker) forgetAsked() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, id := range w.mu.again {
+		if v := w.vols[id]; v != nil {
+			v.asking, v.looked.again = "", 0
+		}
+	}
+	w.mu.again = nil
+}
+
+// opened installs a replica that was opened in the background, and reports whether no open is still
+// in progress.
+func (w *worker) opened(v *volume) bool {
+	if v.opening == nil {
+		return true
+	}
+	select {
+	case o := <-v.opening:
+		v.opening = nil
+		w.install(v, o.rep)
+		return true
+	default:
+		return false // the caller retries once the open has finished
+	}
+}
+
+// dropVolumes closes the replicas that this node should no longer have, once the server has
+// released them. It erases, by UUID, the volumes that the cluster state lists as removed. Files
+// unknown to the cluster state are left alone, because that state may be out of date.
+func (w *worker) dropVolumes(ctx context.Context, want *desired) {
+	for id, v := range w.vols {
+		if rec := want.storage.Volumes[id]; v.stays(want) || rec != nil && rec.Shown(want.node) {
+			continue
+		}
+		if slices.Contains(w.draining, id) || !w.opened(v) || w.closing(v) {
+			continue
+		}
+		delete(w.vols, id)
+		v.dropped = true
+		w.forgetReservations(id)
+	}
+	w.eraseDropped(ctx, want)
+	for id, g := range want.storage.Gone {
+		if !slices.Contains(g.Members, want.node) || w.erased[id] || w.vols[id] != nil {
+			continue
+		}
+		if err := w.eraseStore(id); err != nil {
+			w.log.Error("cannot erase the store of a removed volume", zap.String("volume", g.Name), zap.Error(err))
+			continue
+		}
+		w.erased[id] = true
+	}
+}
+
+// eraseDropped erases the replicas that were removed from this node and reports the erasure. Until
+// then, the node is not given a new replica of that volume.
+func (w *worker) eraseDropped(ctx context.Context, want *desired) {
+	for id, rec := range want.storage.Volumes {
+		at := rec.Dropped[want.node]
+		if at == 0 || w.vols[id] != nil && !rec.Reaches() {
+			continue
+		}
+		key := fmt.Sprintf("%s@%d", id, at)
+		if w.erased[key] {
+			continue
+		}
+		if err := w.eraseStore(id); err != nil {
+			w.log.Error("cannot erase this node's copy", zap.String("volume", rec.Name), zap.Error(err))
+			continue
+		}
+		w.erased[key] = true
+		w.wg.Go(func() {
+			for ctx.Err() == nil {
+				if _, err := w.link.Request(ctx, ipc.VolumeErased, ipc.VolumeRequest{UUID: id, Epoch: at}); err == nil {
+					return
+				}
+				_ = w.clock.Sleep(ctx, retryStore)
+			}
+		})
+	}
+}
+
+// reports returns the replica reports for the control process, sorted by UUID. An unchanged replica
+// gets the identical value as before.
+func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
+	same, n := true, 0
+	for _, v := range w.vols {
+		if v.looked.rec == nil { // it is being closed
+			continue
+		}
+		if n++; !r.in(v) && v.looked.report.Draining == w.reportsDraining(want, v) {
+			continue
+		}
+		was, now := v.looked.report, w.reportOf(want, v, v.looked.rec)
+		if !reflect.DeepEqual(was, now) {
+			v.looked.report, same = now, false
+			w.tellStore(want, &was, &now)
+		}
+		v.looked.again = r.now
+		if v.settled(want, v.looked.rec, &now) {
+			v.looked.again = r.now.Add(lookAgain)
+		}
+	}
+	if same && n == len(w.said) && w.said != nil {
+		return w.said
+	}
+
+	out := make([]ipc.VolumeReport, 0, n)
+	for _, v := range w.vols {
+		if v.looked.rec != nil {
+			out = append(out, v.looked.report)
+		}
+	}
+	slices.SortFunc(out, func(a, b ipc.VolumeReport) int { return strings.Compare(a.UUID, b.UUID) })
+	w.said = out
+	return out
+}
+
+func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.VolumeReport {
+	r := ipc.VolumeReport{UUID: v.uuid, State: "standby", Draining: w.reportsDraining(want, v)}
+	switch {
+	case v.err != nil:
+		r.State, r.Error = "error", v.err.Error()
+	case v.serving:
+		r.State, r.Error = "serving", w.hung.report(v.uuid)
+	case rec.Config.Primary == want.node:
+		r.State = "opening"
+	}
+	if v.member != nil {
+		if err := block.Failed(v.dev()); err != nil {
+			r.State, r.Error = "failed", err.Error()
+		}
+		r.Checks, r.Replica = checksOf(v.dev()), replicaReport(rec, v.member.rep)
+		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
+			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts
+		}
+		if r.Engine = engineOf(v.dev()); want.format >= fsmstorage.FormatWithCacheMode {
+			r.PageCache = whyCached(v.dev())
+		}
+	}
+	if err := v.outOfReach(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
+		r.Lost = true
+		if r.Error == "" {
+			r.State, r.Error = "failed", err.Error()
+		}
+	}
+	return r
+}

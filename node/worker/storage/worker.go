@@ -1,0 +1,438 @@
+// Package storage is a node's storage worker, which runs the iSCSI target and the local replicas of
+// volumes. It receives the desired state from the control process (package link) and reconciles the
+// actual state with it, so lost, repeated or late messages are harmless. It may serve I/O only as
+// permitted by the node lease (NodeGate) and by its role for each volume (VolumeGate).
+package storage
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/internal/sched"
+	"github.com/blockhouse-san/blockhouse/internal/seal"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	fsmpr "github.com/blockhouse-san/blockhouse/membership/fsm/pr"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+	"github.com/blockhouse-san/blockhouse/target"
+)
+
+// Run runs the worker process until ctx is canceled or the control process stops it. It returns
+// after all commands in flight have completed and all backing stores are closed.
+func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
+	if err := sched.Normal(); err != nil {
+		log.Warn("cannot return to normal priority", zap.Error(err))
+	}
+	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
+		return fmt.Errorf("storage worker: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	TuneRuntime()
+	clock := env.Real{}
+	w := &worker{cfg: cfg, log: log.Named("storage"), clock: clock, stop: cancel, gate: NewNodeGate(clock, cfg.Times().TOrphan),
+		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1), incarnation: uuid.NewString(), cuts: map[string]*cutOf{}}
+	w.over, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
+	w.ages.news, w.ages.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
+	w.makeNouns()
+	err := w.beginAnew()
+	if err != nil {
+		return err
+	}
+	if w.promised, err = loadPromises(cfg.DataDir); err != nil {
+		return err
+	}
+	if w.room, err = file.NewRoom(cfg.DataDir); err != nil {
+		return fmt.Errorf("storage worker: %w", err)
+	}
+	interval, timeout, note := cfg.ISCSI.Pings()
+	if note != "" {
+		w.log.Warn(note, zap.String("next", "take it out of clusterd.toml"))
+	}
+	w.srv, err = target.New(target.Options{Logger: log.Named("target"), NopInterval: interval, NopTimeout: timeout,
+		StallLimit: stallLimit, OnEvent: w.onEvent, Elsewhere: w.otherPortals})
+	if err != nil {
+		return err
+	}
+	return ipc.Run(ctx, cfg.RunDir, ipc.Storage, w, w.work, log)
+}
+
+// stallLimit is the longest tolerated pause. A worker that was paused for longer resets every
+// connection before it reads more data (SAFETY §2).
+const stallLimit = time.Second
+
+// retryPortal is how often a portal that could not be opened is tried again.
+const retryPortal = time.Second
+
+// desired is a decoded state from the control process.
+type desired struct {
+	stamp   ipc.Stamp
+	node    string
+	index   int
+	inc     uint64
+	cluster string // uuid
+	format  uint32 // the cluster's active format
+	members members.State
+	storage fsmstorage.State
+	key     seal.Key                   // decrypts the accounts' secrets
+	nouns   map[string]json.RawMessage // state of other features, by name
+
+	// The raw fields hold the JSON that members and storage were decoded from.
+	rawMembers, rawStorage json.RawMessage
+	rawVolumes, rawTargets map[string]json.RawMessage
+	inRest                 bool // the targets are in rawStorage
+}
+
+// volume is the state of a local replica.
+type volume struct {
+	uuid    string
+	gate    *VolumeGate
+	member  *member     // nil: not open
+	err     error       // why it cannot be served
+	dropped bool        // removed from worker.vols
+	opening chan opened // result of a background open
+	closed  chan error  // result of a background close
+	retryAt env.Boot    // earliest time of the next open
+	asking  string      // kind and epoch of the request under way
+	serving bool
+	lease   uint64 // incarnation of the volume lease for which the gate was opened
+
+	// The following fields are for a volume that several nodes can serve (shared.go).
+	front   *front
+	under   uint64        // incarnation of this node for which it was opened
+	drained chan struct{} // closed when running commands complete or time out
+	freed   atomic.Uint64 // epoch in which this node released its lock
+
+	looked looked
+	// unproven reports that the record was unproven when the worker last read it.
+	unproven bool
+}
+
+// dev returns the device for the target, or nil if the volume cannot be exported yet.
+func (v *volume) dev() block.Device {
+	switch {
+	case v.front != nil:
+		return v.front
+	case v.member == nil:
+		return nil
+	}
+	return v.member.rep.Device()
+}
+
+type worker struct {
+	cfg   config.Config
+	log   *zap.Logger
+	clock env.Clock
+	gate  *NodeGate
+	stop  context.CancelFunc
+	kick  chan struct{}
+	news  news
+	// incarnation identifies this process. Statistics and event numbers restart with it.
+	incarnation string
+	events      eventLog
+	link        *ipc.Server // set before the target serves anything
+	srv         *target.Server
+	room        *file.Room     // free space that stores must leave for the Raft log
+	wg          sync.WaitGroup // requests to control
+
+	mu struct {
+		sync.Mutex
+		want     *desired
+		waiting  bool   // a lease requires a newer state than we have
+		reset    bool   // the node's incarnation changed; reset all sessions
+		applied  uint64 // index of the state that was acted on
+		vols     []ipc.VolumeReport
+		err      string   // of the target's configuration
+		stateErr string   // of control's state
+		again    []string // requests that were refused: volume uuids
+		scrub    []ipc.Scrub
+		kill     []uint16 // sessions to close, by TSIH
+		reapply  bool     // the target enforces fences that are not in the configuration
+		forget   []string // volumes whose sessions are to be reset
+	}
+
+	// The following fields are used only by the work goroutine.
+	vols     map[string]*volume // by uuid
+	round    round              // the last one
+	shown    map[string]*shown  // by IQN, built for ports
+	order    []*shown           // the same, by tid
+	targets  []target.Target    // configurations of order
+	ports    []netip.AddrPort
+	said     []ipc.VolumeReport
+	erased   map[string]bool // removed volumes whose store is gone
+	names    names           // of configurations
+	taken    []target.Target // last targets that the server accepted
+	reach    Reach           // see reached
+	passing  []string        // targets of disks on their way to another host
+	applied  string          // the configuration last given to the server
+	failed   bool            // it could not be applied
+	lastErr  error
+	draining []string // volumes with aborted commands still in a disk, as of given
+	hung     hungDisks
+	told     string // last error reported by tellTarget
+	retryAt  env.Boot
+
+	// restless is set while something is not in its desired state. The loop then runs at every
+	// lease renewal.
+	restless atomic.Bool
+
+	reps            replicas
+	ages            ages
+	nouns           []noun
+	res             reserved
+	rawReservations []byte          // of the last state; used only by OnState
+	over            <-chan struct{} // closed when this process must stop
+
+	complained map[string]string // account problems already logged, by target
+	cuts       map[string]*cutOf // of evicted nodes, by name
+
+	anew      bool // see forgetCopies; owned by OnState
+	promiseMu sync.Mutex
+	promised  map[string]uint64 // fences recorded on disk, and their cluster
+}
+
+// OnKill closes a session at an administrator's request.
+func (w *worker) OnKill(k ipc.Kill) {
+	w.mu.Lock()
+	w.mu.kill = append(w.mu.kill, k.TSIH)
+	w.mu.Unlock()
+	w.poke()
+}
+
+func (w *worker) OnState(s ipc.State) {
+	w.mu.Lock()
+	prev := w.mu.want
+	w.mu.Unlock()
+	d, err := decode(&s, prev)
+	var res *fsmpr.State
+	if prev == nil || !bytes.Equal(w.rawReservations, s.Reservations) {
+		res = new(fsmpr.State)
+		err = errors.Join(err, json.Unmarshal(s.Reservations, res))
+	}
+	if err == nil {
+		err = w.forgetCopies(d)
+	}
+	if err != nil {
+		// The control process may be of another version. Keep serving the current state.
+		w.log.Error("cannot read the state from control", zap.Error(err))
+		w.mu.Lock()
+		w.mu.stateErr = err.Error()
+		w.mu.Unlock()
+		return
+	}
+	w.rawReservations = s.Reservations
+	// Install the reservations before the roles, so that a node that becomes primary in this state
+	// enforces this state's reservations.
+	w.res.install(res, s.Stamp.Index)
+	if s.Format >= fsmpr.FormatWithModes {
+		w.res.modes.Store(true)
+	}
+	w.reps.format.Store(s.Format)
+	w.reps.tell(d)
+	w.mu.Lock()
+	w.mu.want, w.mu.stateErr = d, ""
+	w.mu.Unlock()
+	if s.Incarnation == 0 {
+		w.gate.Shut() // evicted or not a member, so nothing may be served
+	}
+	w.wake()
+}
+
+// decode decodes a state. Records unchanged since prev are reused. They are immutable, so callers
+// can detect changes by comparing pointers.
+func decode(s *ipc.State, prev *desired) (*desired, error) {
+	if prev == nil {
+		prev = &desired{}
+	}
+	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format, key: s.SealingKey, nouns: s.Nouns,
+		rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes, rawTargets: s.Targets}
+	var e1, e2, e3, e4 error
+	if d.members = prev.members; !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
+		d.members = members.State{}
+		e1 = json.Unmarshal(s.Members, &d.members)
+	}
+	// Volumes and targets are prev's here, until they are set below.
+	if d.storage = prev.storage; !bytes.Equal(prev.rawStorage, s.Storage) || prev.rawStorage == nil {
+		d.storage = fsmstorage.State{}
+		e2 = json.Unmarshal(s.Storage, &d.storage)
+		d.inRest = d.storage.Targets != nil // the control process is from the first release
+	} else {
+		d.inRest = prev.inRest
+	}
+	d.storage.Volumes, e3 = decodeRecords(s.Volumes, prev.rawVolumes, prev.storage.Volumes)
+	if !d.inRest {
+		d.storage.Targets, e4 = decodeRecords(s.Targets, prev.rawTargets, prev.storage.Targets)
+	}
+	return d, errors.Join(e1, e2, e3, e4)
+}
+
+// decodeRecords decodes the records in now. For a record that is unchanged from old, it reuses the
+// decoded value in was.
+func decodeRecords[T any](now, old map[string]json.RawMessage, was map[string]*T) (map[string]*T, error) {
+	if was != nil && reflect.ValueOf(now).UnsafePointer() == reflect.ValueOf(old).UnsafePointer() {
+		return was, nil // same map, so nothing has changed
+	}
+	out := make(map[string]*T, len(now))
+	var errs []error
+	for id, raw := range now {
+		if r := was[id]; r != nil && bytes.Equal(old[id], raw) {
+			out[id] = r
+			continue
+		}
+		r := new(T)
+		if err := json.Unmarshal(raw, r); err != nil {
+			errs = append(errs, fmt.Errorf("record %s: %w", id, err))
+		}
+		out[id] = r
+	}
+	return out, errors.Join(errs...)
+}
+
+func (w *worker) OnLease(l ipc.Lease, ready bool) {
+	w.mu.Lock()
+	want := w.mu.want
+	w.mu.waiting = !ready
+	w.mu.Unlock()
+	if !ready || want == nil || want.inc == 0 || w.behindPromise(want) {
+		return
+	}
+	before := w.gate.State()
+	reset := w.gate.Extend(l.End, want.inc)
+	if reset {
+		w.mu.Lock()
+		w.mu.reset = true
+		w.mu.Unlock()
+	}
+	// Normally the five renewals per second change nothing, and a round scans every volume, so wake
+	// the loop only when needed. It also wakes every second and when the lease expires.
+	if reset || before != w.gate.State() || w.restless.Load() {
+		w.wake()
+	}
+}
+
+func (w *worker) OnShutdown() { w.stop() }
+
+func (w *worker) Report(r *ipc.Report) {
+	w.mu.Lock()
+	r.Volumes, r.Sessions = w.mu.vols, []api.Session{}
+	d := ipc.StorageDetail{Applied: w.mu.applied, Events: w.events.seq(), Error: strings.Trim(w.mu.stateErr+"; "+w.mu.err, "; ")}
+	waiting, node := w.mu.waiting, ""
+	if w.mu.want != nil {
+		node = w.mu.want.node
+	}
+	w.mu.Unlock()
+	for _, n := range w.nouns {
+		n.report(&d)
+	}
+	r.Gate, r.LeaseEnd, r.GateOpens = w.gate.State(), w.gate.LeaseEnd(), uint64(w.gate.Incarnation())
+	if r.Gate == "shut" && waiting {
+		r.Gate = "waiting"
+	}
+	for _, s := range w.srv.Sessions() {
+		r.Sessions = append(r.Sessions, sessionOf(node, s))
+	}
+	slices.SortFunc(r.Sessions, func(a, b api.Session) int { return cmp.Compare(a.TSIH, b.TSIH) })
+	if r.Volumes == nil {
+		r.Volumes = []ipc.VolumeReport{}
+	}
+	if b, err := json.Marshal(d); err == nil {
+		r.Detail = b
+	}
+}
+
+// work is the worker's loop.
+func (w *worker) work(ctx context.Context, l *ipc.Server) error {
+	w.link = l
+	defer func() {
+		var ends sync.WaitGroup
+		for _, v := range w.vols {
+			if v.opening != nil { // finished, because the deferred Wait ran first
+				w.install(v, (<-v.opening).rep)
+			}
+			if v.front != nil { // releasing a lock is slow without quorum
+				ends.Go(func() { w.close(v) })
+				continue
+			}
+			w.close(v)
+		}
+		ends.Wait()
+		w.closeMesh()
+		for _, n := range w.nouns {
+			n.end()
+		}
+	}()
+	defer w.wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w.wg.Go(func() { w.enforceLoop(ctx) })
+	w.wg.Go(func() { w.readRecords(ctx) })
+	w.wg.Go(func() { w.recordAges(ctx) })
+	w.wg.Go(func() { w.watchLVs(ctx) })
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var last string
+	for {
+		select {
+		case <-ctx.Done():
+			w.gate.Shut()
+			return w.srv.Close()
+		case <-timer.C:
+		case <-w.kick:
+		}
+		timer.Reset(w.gate.Next())
+		w.mu.Lock()
+		reset := w.mu.reset
+		w.mu.reset = false
+		kill := w.mu.kill
+		w.mu.kill = nil
+		scrub := w.mu.scrub
+		w.mu.scrub = nil
+		want := w.mu.want
+		w.mu.Unlock()
+		if w.gate.Tick() {
+			w.log.Warn("the node lease and the orphan time are over: no session goes on")
+			reset = true
+		}
+		if reset {
+			w.srv.EndSessions(func(target.SessionInfo) bool { return true })
+		}
+		state := w.gate.State()
+		if len(kill) > 0 {
+			n := w.srv.EndSessions(func(s target.SessionInfo) bool { return slices.Contains(kill, s.TSIH) })
+			w.log.Info("ended sessions as control asked", zap.Uint16s("tsih", kill), zap.Int("sessions", n))
+			l.Changed()
+		}
+		w.scrubs(scrub)
+		w.findHung()
+		began := w.clock.Now()
+		if want != nil {
+			w.reconcile(ctx, want, state)
+		}
+		if state != last {
+			w.log.Info("gate", zap.String("state", state))
+			last = state
+			l.Changed()
+		}
+		env.Rest(ctx, w.clock, began)
+	}
+}

@@ -1,0 +1,300 @@
+package rgmanager
+
+import (
+	"cmp"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/config/clusterconf"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/service/secret"
+)
+
+// kind describes how an rgmanager resource type is converted.
+type kind struct {
+	// to is the Blockhouse type. It is "-" if no resource is needed, and "" if there is no
+	// equivalent, in which case text has advice.
+	to     string
+	params map[string]string // Blockhouse parameter by rgmanager attribute
+	fixed  map[string]string
+	silent string // attributes to ignore without a note (meaningless or always in effect)
+	// more performs the conversions that the table cannot express. It returns false to omit the
+	// resource.
+	more func(m *maker, r *clusterconf.Resource, p map[string]string) bool
+	text string
+}
+
+// common lists the attributes that all resource types have.
+const common = "name service_name "
+
+const mounts = "self_fence use_findmnt fsid "
+
+var kinds = map[string]kind{
+	"ip":        {to: "ip", params: map[string]string{"address": "address"}, silent: "family sleeptime disable_rdisc", more: address},
+	"fs":        {to: "fs", params: mount, silent: mounts, more: filesystem},
+	"clusterfs": {to: "fs", params: mount, silent: mounts, more: filesystem},
+	"netfs":     {to: "fs", params: mount, silent: mounts + "host export", more: share},
+	"bind-mount": {to: "fs", params: map[string]string{"mountpoint": "directory", "source": "device"}, silent: mounts,
+		fixed: map[string]string{"options": "bind"}},
+	"script": {to: "script", params: map[string]string{"file": "path"}},
+	"lvm": {to: "ocf:heartbeat:LVM-activate", params: map[string]string{"vg_name": "vgname", "lv_name": "lvname"}, silent: "self_fence",
+		fixed: map[string]string{"vg_access_mode": "tagging"}, text: "volume_list in lvm.conf must leave the group out on every node"},
+	"nfsserver": {to: "ocf:heartbeat:nfsserver", silent: "path nfspath statdport krbhost", more: nfsState},
+	"nfsexport": {to: "-", silent: "device path fsid"}, // its children define the exports
+	"nfsclient": {to: "ocf:heartbeat:exportfs", params: map[string]string{"target": "clientspec", "path": "directory", "fsid": "fsid", "options": "options"},
+		silent: "svcname allow_recover use_cache", more: exported},
+	"mysql":    {to: "ocf:heartbeat:mysql", params: map[string]string{"config_file": "config"}, silent: "listen_address mysqld_options", more: mysql},
+	"apache":   {to: "ocf:heartbeat:apache", params: map[string]string{"httpd": "httpd", "httpd_options": "options"}, silent: "server_root config_file", more: apache},
+	"samba":    {to: unit, silent: "config_file smbd_options nmbd_options", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
+	"smb":      {to: unit, silent: "workgroup", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
+	"tomcat-5": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
+	"tomcat-6": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
+	"named":    {to: "ocf:heartbeat:named", params: map[string]string{"config_file": "named_config", "named_options": "named_options"}, silent: "named_sdb named_working_dir"},
+	"vm":       {to: "ocf:heartbeat:VirtualDomain", silent: "use_virsh path xmlfile hypervisor hypervisor_uri " + placement, more: guest},
+
+	"checkquorum": {to: "-"},
+	"drbd":        {text: "volumes of this cluster have copies themselves: make one (clusteradm volume create), copy the data to it, and let the filesystem name its disk"},
+	"service":     {text: "a service inside of another one is not possible: write its resources here, or use depend"},
+}
+
+var mount = map[string]string{"mountpoint": "directory", "device": "device", "fstype": "fstype", "options": "options"}
+
+const (
+	// unit is Blockhouse's agent for systemd units (packaging/ocf/systemd).
+	unit    = "ocf:blockhouse:systemd"
+	samba   = "Debian's smbd is started, with /etc/samba/smb.conf"
+	tomcats = "Debian's Tomcat 10 is started, with /var/lib/tomcat10"
+	// placement lists the attributes of a virtual machine that apply to it as a service.
+	placement = "domain autostart exclusive recovery depend depend_mode max_restarts restart_expire_time priority"
+)
+
+// agents maps rgmanager types to Debian's equivalent agents, whose parameters differ from
+// rgmanager's.
+var agents = map[string]string{"openldap": "slapd", "postgres-8": "pgsql", "oracledb": "oracle", "orainstance": "oracle", "oralistener": "oralsnr",
+	"SAPInstance": "SAPInstance", "SAPDatabase": "SAPDatabase", "ASEHAagent": "sybaseASE", "lvm_by_lv": "LVM-activate", "lvm_by_vg": "LVM-activate"}
+
+// Becomes describes what an rgmanager resource type is converted to.
+func Becomes(kind string) string {
+	k, known := kinds[kind]
+	switch {
+	case kind == "service":
+		return "service"
+	case known && k.to == "-":
+		return "nothing: it is not needed"
+	case known && k.to != "":
+		return k.to
+	}
+	return "not possible: " + cannotText(kind)
+}
+
+func cannotText(kind string) string {
+	if a := agents[kind]; a != "" {
+		return "its settings are others in Debian's agent: add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
+	}
+	if text := kinds[kind].text; text != "" {
+		return text
+	}
+	return "nothing here runs it: write an init script, and a <script> in its place"
+}
+
+// resource converts an rgmanager resource. It returns at most one resource.
+func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
+	if r == m.tree && r.Type == "service" {
+		return nil
+	}
+	if r.Type == foreign && r.Get("type") != "" {
+		return []service.Resource{own(r)}
+	}
+	k, known := kinds[r.Type]
+	if !known || k.to == "" {
+		m.cannot(r.Line, r.ID(), cannotText(r.Type))
+		return nil
+	}
+	if r != m.tree {
+		for _, a := range r.Policy {
+			m.subtree(r, a)
+		}
+	}
+
+	out := service.Resource{Type: k.to, Name: r.Name, Params: map[string]string{}}
+	if n := r.Get("name"); n != "" { // an address has a name only in a file that Write produced
+		out.Name = n
+	}
+	for a, v := range k.fixed {
+		out.Params[a] = v
+	}
+	silent := strings.Fields(common + k.silent)
+	for _, a := range r.Attrs {
+		switch ours := k.params[a.Name]; {
+		case ours != "" && a.Value != "":
+			out.Params[ours] = a.Value
+		case ours == "" && !slices.Contains(silent, a.Name):
+			m.leftOut(r, a)
+		}
+	}
+	if k.text != "" {
+		m.say(r.Line, clusterconf.Changed, r.ID(), k.text)
+	}
+	if k.more != nil && !k.more(m, r, out.Params) || k.to == "-" {
+		return nil
+	}
+	if dir, name := path.Split(out.Params["path"]); out.Type == "script" && dir == "/etc/init.d/" {
+		// Debian's scripts in that directory delegate to systemd, and only the unit agent can
+		// supervise what systemd starts.
+		out.Type, out.Params = unit, map[string]string{"unit": name + ".service"}
+		m.say(r.Line, clusterconf.Changed, r.ID(), "is the systemd unit "+name+".service here, which must not start at boot: systemctl disable "+name)
+	}
+	return []service.Resource{out}
+}
+
+// leftOut adds a note about an attribute that has no effect in Blockhouse.
+func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
+	text := "has no meaning here"
+	off := slices.Contains([]string{"", "0", "no", "off", "false"}, strings.ToLower(a.Value))
+	switch a.Name {
+	case "monitor_link", "force_unmount":
+		if !off || a.Value == "" || r.Type == "clusterfs" {
+			return
+		}
+		text = "it is always on here"
+	case "no_unmount", "quick_status", "nfsrestart", "nfslock", "hardrecovery", "nfs_client_cache":
+		if off {
+			return
+		}
+		text = "it is always off here"
+	case "shutdown_wait", "startup_wait":
+		if off {
+			return
+		}
+		text = "the agent's timeout applies; clusteradm service edit --start-timeout and --stop-timeout change it"
+	case "prefer_interface":
+		text = "the address goes to the interface that is on its network"
+	case "force_fsck":
+		if !on(a.Value) {
+			return
+		}
+		text = "no filesystem is checked before it is mounted: its journal is replayed"
+	case "migrate", "migration_mapping", "migration_uri", "migrate_options", "tunnelled":
+		text = "a virtual machine that moves is shut down and started again"
+	}
+	if secret.Evident(r.Type, a.Name, a.Value) {
+		a.Value = secret.Mask
+	}
+	m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, text)
+}
+
+func address(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	text, _, _ := strings.Cut(p["address"], "/")
+	if _, err := netip.ParseAddr(text); err != nil {
+		m.cannot(r.Line, r.ID(), "needs an IPv4 or IPv6 address")
+	}
+	return true
+}
+
+// filesystem converts a filesystem resource. It rewrites LABEL= and UUID= as device paths, which is
+// how the cluster identifies disks.
+func filesystem(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	p["directory"] = path.Clean(p["directory"])
+	for label, dir := range map[string]string{"LABEL=": "by-label", "UUID=": "by-uuid"} {
+		if name, ok := strings.CutPrefix(p["device"], label); ok {
+			p["device"] = "/dev/disk/" + dir + "/" + strings.Trim(name, `"`)
+		}
+	}
+	if p["fstype"] == "gfs" {
+		p["fstype"] = "gfs2"
+		m.say(r.Line, clusterconf.Changed, r.ID()+": fstype=gfs", "no kernel mounts GFS1 any more: it has to be a gfs2 filesystem")
+	}
+	if r.Type == "clusterfs" && !on(r.Get("force_unmount")) {
+		m.say(r.Line, clusterconf.Changed, r.ID(), "is unmounted when the service stops, and must not be mounted by /etc/fstab")
+	}
+	return true
+}
+
+func share(_ *maker, r *clusterconf.Resource, p map[string]string) bool {
+	p["directory"], p["device"] = path.Clean(p["directory"]), r.Get("host")+":"+r.Get("export")
+	if p["fstype"] = cmp.Or(strings.ToLower(p["fstype"]), "nfs"); p["fstype"] == "cifs" {
+		p["device"] = "//" + r.Get("host") + "/" + strings.TrimLeft(r.Get("export"), "/")
+	}
+	return true
+}
+
+func exported(_ *maker, _ *clusterconf.Resource, p map[string]string) bool {
+	p["directory"] = path.Clean(p["directory"])
+	return true
+}
+
+// nfsState puts the lock state of an NFS server on the filesystem that moves with the service.
+func nfsState(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	dir, below := r.Get("path"), r.Get("nfspath")
+	if dir == "" {
+		m.cannot(r.Line, r.ID(), "it has to stand inside of the filesystem that it exports, which keeps its state")
+		return false
+	}
+	if below == "" {
+		below = ".clumanager/nfs"
+	}
+	p["nfs_shared_infodir"] = path.Join(dir, below)
+	for _, x := range m.tree.Starts() {
+		if x.Type == "ip" && p["nfs_ip"] == "" {
+			p["nfs_ip"], _, _ = strings.Cut(x.Name, "/")
+		}
+	}
+	return true
+}
+
+func mysql(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	if c := p["config"]; c == "" || c == "/etc/my.cnf" {
+		p["config"] = "/etc/mysql/my.cnf"
+		m.say(r.Line, clusterconf.Changed, r.ID(), "reads Debian's /etc/mysql/my.cnf")
+	}
+	var more []string
+	if a := r.Get("listen_address"); a != "" {
+		more = append(more, "--bind-address="+a)
+	}
+	if o := r.Get("mysqld_options"); o != "" {
+		more = append(more, o)
+	}
+	if len(more) > 0 {
+		p["additional_parameters"] = strings.Join(more, " ")
+	}
+	return true
+}
+
+func apache(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	root, file := r.Get("server_root"), r.Get("config_file")
+	if root == "" {
+		root = "/etc/httpd"
+	}
+	if file == "" {
+		file = "conf/httpd.conf"
+	}
+	if !path.IsAbs(file) {
+		file = path.Join(root, file)
+	}
+	if file == "/etc/httpd/conf/httpd.conf" {
+		file = "/etc/apache2/apache2.conf"
+		m.say(r.Line, clusterconf.Changed, r.ID(), "reads Debian's "+file)
+	}
+	p["configfile"] = file
+	return true
+}
+
+// guest converts a virtual machine by locating its definition file.
+func guest(m *maker, r *clusterconf.Resource, p map[string]string) bool {
+	file := r.Get("xmlfile")
+	if file == "" {
+		dir, _, _ := strings.Cut(r.Get("path"), ":") // a colon-separated list, like PATH
+		if dir == "" {
+			dir = "/etc/libvirt/qemu"
+		}
+		file = path.Join(dir, r.Name+".xml")
+		m.say(r.Line, clusterconf.Changed, r.ID(), "is defined by "+file+", on every node")
+	}
+	p["config"] = file
+	if h := r.Get("hypervisor_uri"); h != "" && h != "auto" {
+		p["hypervisor"] = h
+	}
+	return true
+}

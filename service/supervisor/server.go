@@ -1,0 +1,82 @@
+package supervisor
+
+import (
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+)
+
+// server is a process that keeps running for as long as the service runs.
+type server struct {
+	pid   int
+	ended chan struct{}
+	how   Result // valid once ended is closed
+}
+
+// begin starts a server. The server is a child of the supervisor, so its PID cannot be reused until
+// the supervisor has reaped it.
+func (h *holder) begin(q request) error {
+	if len(q.Args) == 0 || q.Name == "" {
+		return fmt.Errorf("serve %q: no name, or nothing to run", q.Name)
+	}
+	// The directory may belong to the server's user, who must not be able to redirect the output to
+	// another file through a symbolic link.
+	out, err := os.OpenFile(q.Log, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o640)
+	if err != nil {
+		return fmt.Errorf("serve %s: %w", q.Name, err)
+	}
+	defer out.Close()
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s := h.servers[q.Name]; s != nil && !s.over() {
+		return fmt.Errorf("serve %s: it runs already", q.Name)
+	}
+	pid, ended, err := h.start(q, out)
+	if err != nil {
+		return err
+	}
+	s := &server{pid: pid, ended: make(chan struct{})}
+	h.servers[q.Name] = s
+	go func() { // does not leak, because the supervisor kills all servers before it exits
+		s.how = resultOf(<-ended)
+		close(s.ended)
+	}()
+	return nil
+}
+
+func (s *server) over() bool {
+	select {
+	case <-s.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// await waits until a server exits, the timeout expires, or the client disconnects. For a quit
+// request it first sends SIGTERM. Result.TimedOut means that the server is still running.
+func (h *holder) await(q request, left <-chan struct{}) (Result, error) {
+	h.mu.Lock()
+	s := h.servers[q.Name]
+	h.mu.Unlock()
+	if s == nil {
+		return Result{}, fmt.Errorf("nothing was started that is called %s", q.Name)
+	}
+	if q.Do == "quit" && !s.over() {
+		_ = syscall.Kill(s.pid, syscall.SIGTERM) // fails if the server has just exited
+	}
+	t := time.NewTimer(q.Timeout)
+	defer t.Stop()
+	select {
+	case <-s.ended:
+		return s.how, nil
+	case <-t.C:
+	case <-left:
+	}
+	if s.over() {
+		return s.how, nil
+	}
+	return Result{TimedOut: true}, nil
+}
