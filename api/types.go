@@ -14,15 +14,6 @@ const (
 	HealthUninit   Health = "uninitialised"
 )
 
-// Problem describes one fault: its state, its cause and the remedy.
-type Problem struct {
-	Severity Health `json:"severity" yaml:"severity"`
-	What     string `json:"what" yaml:"what"`                           // "volume v1 is down"
-	Cause    string `json:"cause" yaml:"cause"`                         // "its only copy is on n3, which is lost"
-	Action   string `json:"action" yaml:"action"`                       // what to do, in words
-	Command  string `json:"command,omitempty" yaml:"command,omitempty"` // the command to type
-}
-
 // Status is an overview of the whole cluster. A node without quorum responds from its local cluster
 // state and sets Stale.
 type Status struct {
