@@ -51,7 +51,7 @@ const (
 // notFoundIn returns the error for an object that is missing from the cluster view p. Without
 // quorum the object may still exist, because a node that has just started knows only its last
 // snapshot.
-func notFoundIn(p status.Picture, err error) error {
+func notFoundIn(p status.View, err error) error {
 	if !p.Stale {
 		return err
 	}

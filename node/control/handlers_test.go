@@ -12,12 +12,12 @@ import (
 // A node that has just started and has no quorum must not report that a volume does not exist.
 func TestNotFoundWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	_, err := status.Volume(status.Picture{Storage: &storage.State{}}, "v")
-	if got := api.AsError(notFoundIn(status.Picture{Node: "n3"}, err)); got.Code != api.CodeNotFound {
+	_, err := status.Volume(status.View{Storage: &storage.State{}}, "v")
+	if got := api.AsError(notFoundIn(status.View{Node: "n3"}, err)); got.Code != api.CodeNotFound {
 		t.Errorf("with a quorum: %+v", got)
 	}
 
-	got := api.AsError(notFoundIn(status.Picture{Node: "n3", Stale: true, Index: 7}, err))
+	got := api.AsError(notFoundIn(status.View{Node: "n3", Stale: true, Index: 7}, err))
 	if got.Code != api.CodeNoQuorum || got.Next != "clusteradm status" || !strings.Contains(got.Message, "the cluster may have it") {
 		t.Errorf("without a quorum: %+v", got)
 	}

@@ -89,8 +89,8 @@ type member struct {
 	voting    *quorum.Votes
 	conf      *cmanconf.Conf
 	restarts  *upgrade.Restarts
-	nouns     []feature.Part            // the parts that depend only on feature.Needs
-	answers   map[string]feature.Answer // handlers of worker requests, by kind
+	nouns     []feature.Feature                // the parts that depend only on feature.Needs
+	answers   map[string]feature.WorkerHandler // handlers of worker requests, by kind
 	proofs    proofs
 	evicted   evictedLeases
 	restored  verdicts
@@ -417,7 +417,7 @@ type pictureAt struct{ members, storage, reserved, locks, services, settings, no
 func (m *member) pictureAt(restores uint64) pictureAt {
 	nouns := uint64(0)
 	for _, p := range m.nouns {
-		if p.Tell != nil {
+		if p.WorkerState != nil {
 			nouns = max(nouns, m.cluster.Modified(p.Machine))
 		}
 	}
@@ -468,8 +468,8 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.Sta
 		err = errors.Join(e1, e3, e4, e5)
 		s.Nouns = map[string]json.RawMessage{}
 		for _, p := range m.nouns {
-			if p.Tell != nil {
-				b, e := json.Marshal(p.Tell(v))
+			if p.WorkerState != nil {
+				b, e := json.Marshal(p.WorkerState(v))
 				s.Nouns[p.Name], err = b, errors.Join(err, e)
 			}
 		}
@@ -654,8 +654,8 @@ func (m *member) renewal() lease.Renewal {
 		r.Volumes, r.Sessions, r.Said = d.Volumes, d.Sessions, maps.Clone(d.Said)
 	}
 	for _, p := range m.parts() {
-		if p.Says != nil {
-			r.Said.Say(p.Name, p.Says())
+		if p.NodeReport != nil {
+			r.Said.Say(p.Name, p.NodeReport())
 		}
 	}
 	return r

@@ -31,29 +31,29 @@ import (
 
 // nouns lists the constructors of the features that depend only on feature.Needs. Add a new feature
 // here.
-var nouns = []func(feature.Needs) feature.Part{upgrade.New, disks.New, lockspaces.New, services.New, isns.New}
+var nouns = []func(feature.Deps) feature.Feature{upgrade.New, disks.New, lockspaces.New, services.New, isns.New}
 
 // parts returns all parts of the member.
-func (m *member) parts() []feature.Part {
-	return append([]feature.Part{
-		{Routes: m.joins.Routes, Nodes: join.NodeRoutes,
-			Duties: slices.Concat(m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
+func (m *member) parts() []feature.Feature {
+	return append([]feature.Feature{
+		{Routes: m.joins.Routes, NodeRoutes: join.NodeRoutes,
+			LeaderTasks: slices.Concat(m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
 				m.seldom("record clones of nodes", m.joins.RecordClones)),
-			Name: join.Process, Says: m.joins.SaysProcess},
-		{Routes: m.where.Routes, Nodes: addrbook.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
-			Duties: m.seldom("record where nodes are", m.where.Keep)},
-		{Routes: m.voting.Routes, Nodes: quorum.VoteRoutes, Loops: loops(m.votes.Follow), Duties: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
-		{Routes: m.halves.Routes, Nodes: quorum.NodeRoutes, Loops: loops(m.halves.Race, m.halves.LookAround)},
+			Name: join.Process, NodeReport: m.joins.SaysProcess},
+		{Routes: m.where.Routes, NodeRoutes: addrbook.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
+			LeaderTasks: m.seldom("record where nodes are", m.where.Keep)},
+		{Routes: m.voting.Routes, NodeRoutes: quorum.VoteRoutes, Loops: loops(m.votes.Follow), LeaderTasks: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
+		{Routes: m.halves.Routes, NodeRoutes: quorum.NodeRoutes, Loops: loops(m.halves.Race, m.halves.LookAround)},
 		m.restarts.Part(),
-		{Routes: m.keys.Routes, Nodes: keyring.NodeRoutes, Loops: loops(m.keys.KeepSealingKey, m.keys.KeepCertificate, m.keys.Follow), Duties: []leader.Duty{
+		{Routes: m.keys.Routes, NodeRoutes: keyring.NodeRoutes, Loops: loops(m.keys.KeepSealingKey, m.keys.KeepCertificate, m.keys.Follow), LeaderTasks: []leader.Task{
 			{Name: "change the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: m.keys.Tend}}},
-		{Routes: m.backupRoutes, Duties: m.seldom("find the newest copies of restored volumes", m.proveRestored)},
-		{Routes: m.fences.Routes, Nodes: fencing.NodeRoutes, Answers: feature.All(m.fences.Acked, ipc.CutAck),
+		{Routes: m.backupRoutes, LeaderTasks: m.seldom("find the newest copies of restored volumes", m.proveRestored)},
+		{Routes: m.fences.Routes, NodeRoutes: fencing.NodeRoutes, WorkerRequests: feature.All(m.fences.Acked, ipc.CutAck),
 			Loops: loops(m.fencer.Execute, m.fencer.KeepUnfenced, m.fences.Tell)},
 		m.access.Part(),
 		{Routes: m.conf.Routes},
 		{Routes: m.accounts.Routes},
-		{Routes: m.sessions.Routes, Nodes: targets.NodeRoutes},
+		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
 	}, slices.Concat(m.admin.Parts(), m.nouns)...)
 }
 
@@ -61,16 +61,16 @@ func loops(l ...func(context.Context)) []func(context.Context) { return l }
 
 // makeParts creates the parts that have their own package. They depend on all other components.
 func (m *member) makeParts() {
-	needs := feature.Needs{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
-		Keys: m.keys, Workers: m.workers, Picture: m.picture, Arbiter: func() *api.Arbiter { return m.votes.Status(true) }}
+	needs := feature.Deps{Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader,
+		Keys: m.keys, Workers: m.workers, View: m.picture, Arbiter: func() *api.Arbiter { return m.votes.Status(true) }}
 	m.nouns = nil
 	for _, plug := range nouns {
 		m.nouns = append(m.nouns, plug(needs))
 	}
 	m.access = access.New(needs, &m.d.audit)
 	m.keys.Ended = m.access.EndedByRotation
-	m.restarts = &upgrade.Restarts{Needs: needs, Renew: func() { m.kick() }}
-	m.admin = &volumes.Admin{Needs: needs}
+	m.restarts = &upgrade.Restarts{Deps: needs, Renew: func() { m.kick() }}
+	m.admin = &volumes.Admin{Deps: needs}
 	m.accounts = &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.picture}
 	m.fences = &fencing.Fences{Base: m.base, Fencer: m.fencer, Lead: m.leader, Keys: m.keys, Picture: m.picture, Successor: func() string { return m.joins.Successor() }}
@@ -113,22 +113,22 @@ func (m *member) prepareStop(progress func()) {
 }
 
 // seldom returns a leader task that runs infrequently, for work that nothing waits for.
-func (m *member) seldom(name string, run func(context.Context)) []leader.Duty {
-	return []leader.Duty{{Name: name, Every: leader.Seldom, Limit: 5 * m.d.cfg.Times().TTL, Run: run}}
+func (m *member) seldom(name string, run func(context.Context)) []leader.Task {
+	return []leader.Task{{Name: name, Every: leader.Seldom, Limit: 5 * m.d.cfg.Times().TTL, Run: run}}
 }
 
-func (m *member) dutiesOfParts() (out []leader.Duty) {
+func (m *member) dutiesOfParts() (out []leader.Task) {
 	for _, p := range m.parts() {
-		out = append(out, p.Duties...)
+		out = append(out, p.LeaderTasks...)
 	}
 	return out
 }
 
 // answersOfParts returns the handlers of all worker requests, by kind.
-func (m *member) answersOfParts() map[string]feature.Answer {
-	out := map[string]feature.Answer{}
+func (m *member) answersOfParts() map[string]feature.WorkerHandler {
+	out := map[string]feature.WorkerHandler{}
 	for _, p := range m.parts() {
-		maps.Copy(out, p.Answers)
+		maps.Copy(out, p.WorkerRequests)
 	}
 	return out
 }
@@ -137,7 +137,7 @@ func (m *member) answersOfParts() map[string]feature.Answer {
 func (m *member) nodeRoutes() []api.Route {
 	out := slices.Clone(ownRoutes)
 	for _, p := range m.parts() {
-		out = append(out, p.Nodes...)
+		out = append(out, p.NodeRoutes...)
 	}
 	return out
 }

@@ -21,7 +21,7 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 	for _, r := range ipc.WorkerRequests {
 		n := 0
 		for _, p := range m.parts() {
-			if p.Answers[r.Kind] != nil {
+			if p.WorkerRequests[r.Kind] != nil {
 				n++
 			}
 		}
@@ -35,8 +35,8 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 // changed.
 func TestWorkersAreToldOfNouns(t *testing.T) {
 	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
-	m.nouns = append(m.nouns, feature.Part{Name: "secrets", Machine: fsm.Members,
-		Tell: func(v machines.View) any { return v.Members.State().SecretsForAll }})
+	m.nouns = append(m.nouns, feature.Feature{Name: "secrets", Machine: fsm.Members,
+		WorkerState: func(v machines.View) any { return v.Members.State().SecretsForAll }})
 	before := m.pictureAt(0)
 	m.must(t, members.SecretsForAll{On: true})
 	if m.pictureAt(0).nouns == before.nouns {

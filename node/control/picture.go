@@ -15,7 +15,7 @@ import (
 
 // status returns the document that /v1/status serves.
 func (m *member) status(ctx context.Context) api.Status {
-	var more []func(status.Picture) []api.Problem
+	var more []func(status.View) []api.Problem
 	for _, p := range m.parts() {
 		if p.Problems != nil {
 			more = append(more, p.Problems)
@@ -28,8 +28,8 @@ func (m *member) status(ctx context.Context) api.Status {
 
 // picture collects the cluster view from which status is computed. The view is marked stale unless
 // this node is the leader and can verify that now.
-func (m *member) picture(ctx context.Context) status.Picture {
-	p := status.Picture{Node: m.identity().Node, Version: version.String(), Profile: m.d.cfg.Profile, Stale: true}
+func (m *member) picture(ctx context.Context) status.View {
+	p := status.View{Node: m.identity().Node, Version: version.String(), Profile: m.d.cfg.Profile, Stale: true}
 	if _, us := m.leaderPeer(); us && !m.isApart() { // a sole voter remains leader after a split-brain stop
 		vctx, cancel := context.WithTimeout(ctx, m.d.cfg.Times().TTL)
 		p.Stale = m.raft.VerifyLeader(vctx) != nil

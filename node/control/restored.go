@@ -127,7 +127,7 @@ func (m *member) withoutReplica() (out []string) {
 	if m.mux.Life() == 0 {
 		return nil
 	}
-	p := status.Picture{Leases: m.table.Leases()}
+	p := status.View{Leases: m.table.Leases()}
 	m.cluster.Read(func(v machines.View) {
 		p.Storage = v.Storage.Shared()
 		for _, l := range p.Leases {

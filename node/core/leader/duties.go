@@ -10,10 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// Duty is a task that the leader runs periodically for as long as it leads. Duties run concurrently
+// Task is a task that the leader runs periodically for as long as it leads. Duties run concurrently
 // with each other, and each runs one round at a time. So a duty that blocks, for example on a slow
 // log disk or an unresponsive arbiter, delays no other duty.
-type Duty struct {
+type Task struct {
 	Name  string // purpose of the duty, for status and log messages
 	Every time.Duration
 	Limit time.Duration // timeout of one round; 0 if Run sets its own timeouts
@@ -22,7 +22,7 @@ type Duty struct {
 
 // duties returns the leader's tasks for one term. The context reign is canceled when the term ends.
 // Checking the leases is not a duty, because that loop must never block (see judge).
-func (ld *Leader) duties(reign context.Context, term uint64) []Duty {
+func (ld *Leader) duties(reign context.Context, term uint64) []Task {
 	const often = 50 * time.Millisecond
 	ttl := ld.Config.Times().TTL
 	var open drive.Leader
@@ -30,7 +30,7 @@ func (ld *Leader) duties(reign context.Context, term uint64) []Duty {
 	var vols tending
 	var kept keeper
 
-	return append([]Duty{
+	return append([]Task{
 		{"evict lost nodes", often, 0, func(context.Context) { ld.evictLost(reign, term) }},
 		{"fence evicted nodes", often, 5 * ttl, func(ctx context.Context) { ld.pursue(ctx, &open) }},
 		{"change who votes", Seldom, 15 * time.Second, func(ctx context.Context) { ld.voters(ctx, &plan) }},
@@ -41,7 +41,7 @@ func (ld *Leader) duties(reign context.Context, term uint64) []Duty {
 }
 
 // perform runs a duty periodically until ctx is canceled.
-func (ld *Leader) perform(ctx context.Context, d Duty) {
+func (ld *Leader) perform(ctx context.Context, d Task) {
 	defer ld.hangs.Good(d.Name)
 	again(ctx, d.Every, func() {
 		began := ld.Clock.Now()

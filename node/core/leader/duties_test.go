@@ -30,13 +30,13 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 
 	hung, rounds := make(chan struct{}), make(chan struct{})
 	wg.Go(func() {
-		m.perform(ctx, Duty{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
+		m.perform(ctx, Task{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
 			close(hung) // a concurrent second round would panic here
 			<-ctx.Done()
 		}})
 	})
 	wg.Go(func() {
-		m.perform(ctx, Duty{"fence", time.Millisecond, time.Hour, func(context.Context) {
+		m.perform(ctx, Task{"fence", time.Millisecond, time.Hour, func(context.Context) {
 			select {
 			case rounds <- struct{}{}:
 			case <-ctx.Done():

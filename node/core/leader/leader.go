@@ -54,7 +54,7 @@ type Needs struct {
 	// lease check.
 	Begin []func(ctx context.Context)
 	// Duties lists the leader tasks of other features.
-	Duties []Duty
+	Duties []Task
 	// Beside lists loops that run for as long as this node leads and do their own scheduling.
 	Beside []func(ctx context.Context)
 }

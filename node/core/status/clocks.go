@@ -17,7 +17,7 @@ const setClock = "set it, and have it kept by a time service; timedatectl shows 
 
 // ownClockProblem reports that the local clock is set to the past, as after a boot without a clock
 // battery. Such a node accepts no peer and cannot reach a leader.
-func ownClockProblem(p Picture) (out problems) {
+func ownClockProblem(p View) (out problems) {
 	if k := p.Keys; !k.Early.IsZero() {
 		out.add(api.HealthFaulted, "the clock of node "+p.Node+" says "+k.Clock.UTC().Format(time.DateOnly),
 			"its own certificate begins on "+k.Early.UTC().Format(time.DateOnly)+": until then it trusts no other node", setClock, "")
@@ -26,7 +26,7 @@ func ownClockProblem(p Picture) (out problems) {
 }
 
 // clockProblems reports the nodes whose clocks differ from those of the majority.
-func clockProblems(p Picture, nodes []api.Node) (out problems) {
+func clockProblems(p View, nodes []api.Node) (out problems) {
 	says := map[string]time.Time{}
 	var names []string
 	for _, n := range nodes {

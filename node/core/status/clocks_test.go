@@ -31,7 +31,7 @@ func TestStatusOfClocks(t *testing.T) {
 		{[]int64{no, no, no}, ""},
 		{[]int64{hour}, ""},
 	} {
-		p := Picture{Leases: map[string]lease.Seen{}}
+		p := View{Leases: map[string]lease.Seen{}}
 		var nodes []api.Node
 		for i, s := range c.ahead {
 			n := fmt.Sprint("n", i+1)
@@ -56,7 +56,7 @@ func TestStatusOfClocks(t *testing.T) {
 // its first problem, because it explains why the node cannot reach the others.
 func TestStatusOfAClockWithoutBattery(t *testing.T) {
 	t.Parallel()
-	p := Picture{Node: "n1", Members: &members.State{}, Storage: &storage.State{}, Stale: true}
+	p := View{Node: "n1", Members: &members.State{}, Storage: &storage.State{}, Stale: true}
 	if s := Of(p); strings.Contains(s.Problems[0].What, "clock") {
 		t.Errorf("the clock is right: %+v", s.Problems)
 	}

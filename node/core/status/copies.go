@@ -14,7 +14,7 @@ import (
 )
 
 // reportOf returns a node's report on its replica of a volume, or nil if there is no recent report.
-func (p *Picture) reportOf(node, id string) *ipc.VolumeReport {
+func (p *View) reportOf(node, id string) *ipc.VolumeReport {
 	if w := p.Storage.Workers[node]; w != nil && w.Incarnation == "" {
 		return nil // any report predates the exit of its storage worker
 	}
@@ -25,7 +25,7 @@ func (p *Picture) reportOf(node, id string) *ipc.VolumeReport {
 }
 
 // copiesOf fills in a with what is known about the replicas of a volume.
-func copiesOf(p Picture, v *storage.Volume, a *api.Volume) {
+func copiesOf(p View, v *storage.Volume, a *api.Volume) {
 	c := &v.Config
 	a.Want, a.Lineage = c.Want, c.Lineage
 	if c.Preferred != c.Primary {
@@ -86,13 +86,13 @@ func copiesOf(p Picture, v *storage.Volume, a *api.Volume) {
 }
 
 // heirs returns the nodes that could take a volume over from its primary.
-func (p *Picture) heirs(c *replica.Config) []string {
+func (p *View) heirs(c *replica.Config) []string {
 	return slices.DeleteFunc(PlightOf(p, c).Able, func(n string) bool { return n == c.Primary })
 }
 
 // repaired returns how many blocks of a node's replica were repaired from other replicas. It counts
 // the blocks that the node fetched itself and those that any primary sent to it.
-func (p *Picture) repaired(c *replica.Config, node string) (blocks int64) {
+func (p *View) repaired(c *replica.Config, node string) (blocks int64) {
 	for _, n := range c.Members() {
 		r := p.reportOf(n, c.UUID)
 		switch {
@@ -120,7 +120,7 @@ func Compared(v replica.Verify) *api.Scrub {
 
 // takingOver returns the health and its cause for a volume whose primary cannot serve it. It
 // returns empty strings if no other in-sync replica is on a running node.
-func takingOver(p Picture, v *storage.Volume, why string) (api.Health, string) {
+func takingOver(p View, v *storage.Volume, why string) (api.Health, string) {
 	x, next := PlightOf(&p, &v.Config), p.heirs(&v.Config)
 	if len(next)+len(x.Waiting)+len(x.Shut) == 0 {
 		return "", ""
@@ -133,7 +133,7 @@ func takingOver(p Picture, v *storage.Volume, why string) (api.Health, string) {
 }
 
 // barred explains why the replicas on the given running nodes do not serve.
-func (p *Picture) barred(v *storage.Volume, nodes []string) (why string) {
+func (p *View) barred(v *storage.Volume, nodes []string) (why string) {
 	for _, n := range nodes {
 		r := p.reportOf(n, v.Config.UUID)
 		if r.Replica != nil {
@@ -146,7 +146,7 @@ func (p *Picture) barred(v *storage.Volume, nodes []string) (why string) {
 }
 
 // redundancy returns the health of a volume that is being served, and its cause.
-func redundancy(p Picture, v *storage.Volume) (api.Health, string) {
+func redundancy(p View, v *storage.Volume) (api.Health, string) {
 	c := &v.Config
 	var out []string
 	for _, o := range c.Others {
@@ -196,7 +196,7 @@ func unreadable(primary string, x *replica.Peer) string {
 
 // troubleWith returns the error that a node reports for its unusable replica of a volume, or "" if
 // there is none.
-func (p *Picture) troubleWith(node, id string) string {
+func (p *View) troubleWith(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && (r.State == "error" || r.State == "failed") {
 		return r.Error
 	}
@@ -205,7 +205,7 @@ func (p *Picture) troubleWith(node, id string) string {
 
 // outOfSync returns why a replica is out of sync, or "" if nothing is known except that its node
 // was away.
-func (p *Picture) outOfSync(c *replica.Config, node string) string {
+func (p *View) outOfSync(c *replica.Config, node string) string {
 	if why := p.troubleWith(node, c.UUID); why != "" {
 		return why
 	}
@@ -218,7 +218,7 @@ func (p *Picture) outOfSync(c *replica.Config, node string) string {
 }
 
 // making describes the progress of a volume that is being created.
-func (p *Picture) making(v *storage.Volume) string {
+func (p *View) making(v *storage.Volume) string {
 	for _, n := range v.Config.ISR {
 		if why := p.troubleWith(n, v.Config.UUID); why != "" {
 			return n + " cannot make the store: " + why
@@ -228,7 +228,7 @@ func (p *Picture) making(v *storage.Volume) string {
 }
 
 // redundancyAdvice returns the advice for a replicated volume that has lost some of its redundancy.
-func redundancyAdvice(p Picture, v *api.Volume) (act, cmd string) {
+func redundancyAdvice(p View, v *api.Volume) (act, cmd string) {
 	cmd = "clusteradm volume status " + v.Name
 	if r := p.reportOf(v.Primary, v.UUID); r != nil && r.Replica != nil &&
 		slices.ContainsFunc(r.Replica.Peers, func(x replica.Peer) bool { return x.Unread > 0 }) {

@@ -21,47 +21,47 @@ func TestVolumeStatus(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
-		change func(p *Picture, v *storage.Volume)
+		change func(p *View, v *storage.Volume)
 		health api.Health
 		cause  string // expected substring
 		next   string
 		copies string
 	}{
-		{"all is well", func(*Picture, *storage.Volume) {}, api.HealthOK, "", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
-		{"one is brought up to date", func(p *Picture, v *storage.Volume) {
+		{"all is well", func(*View, *storage.Volume) {}, api.HealthOK, "", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"one is brought up to date", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
 			p.Leases["n1"].Volumes[0].Replica.Peers = []replica.Peer{{Node: "n2", Syncing: true, Dirty: 5, ETA: time.Minute}}
 		}, api.HealthDegraded, "n2 is being brought up to date, 1m0s left", "n3", "n1 primary, n3 in-sync, n2 resyncing"},
-		{"one copy is left", func(p *Picture, v *storage.Volume) {
+		{"one copy is left", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: core.NewCopy}}
 		}, api.HealthDegraded, "not redundant now: n2 is out of sync, n3 is out of sync", "", "n1 primary, n2 stale, n3 new"},
-		{"the disk of one is broken", func(p *Picture, v *storage.Volume) {
+		{"the disk of one is broken", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
 			p.Leases["n2"].Volumes[0] = ipc.VolumeReport{UUID: "u", State: "error", Error: "the store x is missing"}
 		}, api.HealthDegraded, "n2 is out of sync: the store x is missing", "n3", "n1 primary, n3 in-sync, n2 stale"},
-		{"the disk of one is full", func(p *Picture, v *storage.Volume) {
+		{"the disk of one is full", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
 			p.Leases["n1"].Volumes[0].Replica.Why = "n2 is not in sync: there is no space left on its store"
 		}, api.HealthDegraded, "n2 is out of sync: there is no space left on its store", "n3", "n1 primary, n3 in-sync, n2 stale"},
-		{"a copy cannot be made", func(p *Picture, v *storage.Volume) {
+		{"a copy cannot be made", func(p *View, v *storage.Volume) {
 			v.State = storage.Creating
 			p.Leases["n3"].Volumes[0] = ipc.VolumeReport{UUID: "u", State: "error", Error: "read-only file system"}
 		}, api.HealthDegraded, "n3 cannot make the store: read-only file system", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
-		{"a secondary is silent", func(p *Picture, _ *storage.Volume) { delete(p.Leases, "n2") }, api.HealthDegraded, "n2 does not answer", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
-		{"the primary is silent", func(p *Picture, _ *storage.Volume) { delete(p.Leases, "n1") }, api.HealthFaulted, "n1 does not answer; n2 or n3 takes over", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
-		{"the primary is evicted", func(p *Picture, _ *storage.Volume) {
+		{"a secondary is silent", func(p *View, _ *storage.Volume) { delete(p.Leases, "n2") }, api.HealthDegraded, "n2 does not answer", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"the primary is silent", func(p *View, _ *storage.Volume) { delete(p.Leases, "n1") }, api.HealthFaulted, "n1 does not answer; n2 or n3 takes over", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"the primary is evicted", func(p *View, _ *storage.Volume) {
 			delete(p.Leases, "n1")
 			p.Members.Members["n1"].Status = members.Evicted
 		}, api.HealthFaulted, "n1 is lost; n2 or n3 takes over", "n2", "n1 primary, n2 in-sync, n3 in-sync"},
-		{"who had the only good copy is lost", func(p *Picture, v *storage.Volume) {
+		{"who had the only good copy is lost", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: "stale"}}
 			delete(p.Leases, "n1")
 			p.Members.Members["n1"].Status = members.Fenced
 		}, api.HealthFaulted, "its only copy in sync is on n1, which is fenced", "", "n1 primary, n2 stale, n3 stale"},
-		{"it is being handed over", func(_ *Picture, v *storage.Volume) { v.Config.Preferred = "n3" }, api.HealthOK, "", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
+		{"it is being handed over", func(_ *View, v *storage.Volume) { v.Config.Preferred = "n3" }, api.HealthOK, "", "n3", "n1 primary, n2 in-sync, n3 in-sync"},
 	} {
 		v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
-		p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 		for _, n := range []string{"n1", "n2", "n3"} {
 			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
@@ -90,7 +90,7 @@ func TestVolumeStatus(t *testing.T) {
 func TestRepairsOfCopies(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
-	p := Picture{Members: &members.State{}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
+	p := View{Members: &members.State{}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 	for n, st := range map[string]replica.State{
 		"n1": {Role: core.Serving, Repaired: 9, Mended: 2, Peers: []replica.Peer{{Node: "n2", Mended: 7}}},
 		// from its time as the primary
@@ -137,7 +137,7 @@ func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
 func TestStatusOfAnOldCopy(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
-	p := Picture{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}, "n2": {Name: "n2", Status: members.Evicted}}},
+	p := View{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}, "n2": {Name: "n2", Status: members.Evicted}}},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n2": {Incarnation: "w"}}},
 		Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
 			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "its disk was put back"}}}}}}}
@@ -164,7 +164,7 @@ func TestStatusOfAnOldCopy(t *testing.T) {
 func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
-	p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n3": {Incarnation: "w"}}}}
 	for _, n := range []string{"n1", "n2"} {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
@@ -185,7 +185,7 @@ func TestStatusOfCopiesThatAllWait(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
 	for suspect, want := range map[bool]string{true: "clusteradm volume status v1", false: "clusteradm volume force-promote v1 --node n1"} {
-		p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
+		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 		for _, n := range v.Config.ISR {
 			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
 			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{

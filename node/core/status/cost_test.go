@@ -17,8 +17,8 @@ import (
 )
 
 // beside returns the view of a node that serves n volumes, each under its own target.
-func beside(n int) Picture {
-	p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}},
+func beside(n int) View {
+	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{}}}
 	said := lease.Renewal{Node: "n1"}
 	for i := range n {
@@ -44,15 +44,15 @@ func TestOneRecordIsReadFromOneRecord(t *testing.T) {
 	few, many := beside(10), beside(1000)
 	for _, c := range []struct {
 		name string
-		read func(p Picture) (string, error)
+		read func(p View) (string, error)
 		want string
 	}{
-		{"volume", func(p Picture) (string, error) { v, err := Volume(p, "v7"); return v.LUNs[0], err }, "iqn.2026-11.example:t7/1"},
-		{"target", func(p Picture) (string, error) { a, err := Target(p, "t7"); return a.LUNs[0].Volume, err }, "v7"},
-		{"LUN", func(p Picture) (string, error) { l, err := LUN(p, "iqn.2026-11.example:t7", 1); return l.Volume, err }, "v7"},
-		{"nodes", func(p Picture) (string, error) { return Nodes(p)[0].Name, nil }, "n1"},
+		{"volume", func(p View) (string, error) { v, err := Volume(p, "v7"); return v.LUNs[0], err }, "iqn.2026-11.example:t7/1"},
+		{"target", func(p View) (string, error) { a, err := Target(p, "t7"); return a.LUNs[0].Volume, err }, "v7"},
+		{"LUN", func(p View) (string, error) { l, err := LUN(p, "iqn.2026-11.example:t7", 1); return l.Volume, err }, "v7"},
+		{"nodes", func(p View) (string, error) { return Nodes(p)[0].Name, nil }, "n1"},
 	} {
-		cost := func(p Picture) float64 {
+		cost := func(p View) float64 {
 			return testing.AllocsPerRun(5, func() {
 				if got, err := c.read(p); err != nil || got != c.want {
 					t.Errorf("%s: %q, %v", c.name, got, err)

@@ -6,7 +6,7 @@ import (
 )
 
 // Deleted returns the volumes that can be undeleted, oldest deletion first.
-func Deleted(p Picture) []api.DeletedVolume {
+func Deleted(p View) []api.DeletedVolume {
 	out := []api.DeletedVolume{}
 	for _, v := range p.Storage.ListDeleted() {
 		d := api.DeletedVolume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, Replicas: v.Config.Members(),

@@ -8,7 +8,7 @@ import (
 )
 
 // Fences returns the open fences and what each of them is waiting for.
-func Fences(p Picture) []api.Fence {
+func Fences(p View) []api.Fence {
 	out := []api.Fence{}
 	for _, f := range p.Fences {
 		out = append(out, fenceOf(f, p.FenceWhy[f.Node]))

@@ -8,7 +8,7 @@ import (
 )
 
 // Format returns the cluster format as status shows it.
-func Format(p Picture) api.Format {
+func Format(p View) api.Format {
 	f := api.Format{InForce: p.Format, Possible: machines.Format, Known: machines.Format}
 	for _, r := range p.Members.Members {
 		f.Possible = min(f.Possible, r.Format)

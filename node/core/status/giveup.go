@@ -13,14 +13,14 @@ import (
 // NextWithoutNode calls WithoutNode for the first volume that can be saved, or for the first volume
 // if none can. That way no volume is given up before the operator knows what else the removal
 // requires.
-func NextWithoutNode(p *Picture, volumes []storage.Volume, node string) (action, command string) {
+func NextWithoutNode(p *View, volumes []storage.Volume, node string) (action, command string) {
 	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
 	return WithoutNode(p, &volumes[max(i, 0)], node)
 }
 
 // WithoutNode returns the next step that makes a volume independent of a permanently lost node, as
 // a description and a command. Every step that loses data asks for confirmation.
-func WithoutNode(p *Picture, v *storage.Volume, node string) (action, command string) {
+func WithoutNode(p *View, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
@@ -63,7 +63,7 @@ func anotherHasData(c *replica.Config, node string) bool {
 }
 
 // giveUp returns the next step in deleting a volume whose data is lost.
-func giveUp(p *Picture, v *storage.Volume) (action, command string) {
+func giveUp(p *View, v *storage.Volume) (action, command string) {
 	action = "give up the data of volume " + v.Name
 	if v.Store != "" {
 		action = "delete volume " + v.Name + ", which leaves its store " + v.Store + " as it is"
@@ -71,7 +71,7 @@ func giveUp(p *Picture, v *storage.Volume) (action, command string) {
 	return action, giveUpCommand(p, v)
 }
 
-func giveUpCommand(p *Picture, v *storage.Volume) string {
+func giveUpCommand(p *View, v *storage.Volume) string {
 	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
 		return fmt.Sprintf("clusteradm lun delete %s/%d", luns[0].Target, luns[0].Number)
 	}

@@ -23,7 +23,7 @@ type Keys struct {
 
 // certificateProblems reports the nodes whose certificates are expiring and have not been renewed.
 // The leader has this information for all nodes, and any other node only for itself.
-func certificateProblems(p Picture, nodes []api.Node) (out []api.Problem) {
+func certificateProblems(p View, nodes []api.Node) (out []api.Problem) {
 	for _, n := range nodes {
 		k := p.Leases[n.Name].Keys
 		if n.Name == p.Node {
@@ -44,7 +44,7 @@ func certificateProblems(p Picture, nodes []api.Node) (out []api.Problem) {
 
 // keyProblems reports a key rotation that is waiting for absent nodes, and the nodes that were
 // excluded from a rotation.
-func keyProblems(p Picture) (out []api.Problem) {
+func keyProblems(p View) (out []api.Problem) {
 	c := p.Keys.Change
 	if p.Stale || p.Leases == nil || c.Number == 0 {
 		return nil
@@ -75,7 +75,7 @@ func keyProblems(p Picture) (out []api.Problem) {
 }
 
 // leftOutProblem reports that this node was excluded from a key rotation.
-func leftOutProblem(p Picture) []api.Problem {
+func leftOutProblem(p View) []api.Problem {
 	// A node without a Raft log cannot determine whose keys are newer. withoutLog covers that case.
 	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil

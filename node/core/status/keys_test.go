@@ -16,7 +16,7 @@ func TestCertificateProblems(t *testing.T) {
 	t.Parallel()
 	ends := time.Date(2031, 12, 22, 10, 0, 0, 0, time.UTC)
 	nodes := []api.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}
-	p := Picture{Node: "n1", Keys: Keys{Own: lease.Keys{Ends: ends}}, Leases: map[string]lease.Seen{
+	p := View{Node: "n1", Keys: Keys{Own: lease.Keys{Ends: ends}}, Leases: map[string]lease.Seen{
 		"n2": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends}}},
 		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, Trouble: "n1: it says no"}}}}}
 	got := certificateProblems(p, nodes)
@@ -33,7 +33,7 @@ func TestCertificateProblems(t *testing.T) {
 func TestKeyProblems(t *testing.T) {
 	t.Parallel()
 	there := lease.Seen{Renewed: true, Left: 1}
-	p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{
+	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{
 		"n1": {Name: "n1", Index: 1, Status: members.Member},
 		"n2": {Name: "n2", Index: 2, Status: members.Fenced},
 		"n3": {Name: "n3", Index: 3, Status: members.Fenced}}},

@@ -8,7 +8,7 @@ import (
 )
 
 // hangProblems reports the leader tasks that make no progress.
-func hangProblems(p Picture) (out []api.Problem) {
+func hangProblems(p View) (out []api.Problem) {
 	for _, h := range p.Hangs {
 		out = append(out, api.Problem{Severity: api.HealthDegraded,
 			What:   fmt.Sprintf("leader %s has tried for %v to %s", p.Raft.Leader, h.For.Round(time.Second), h.Name),

@@ -9,7 +9,7 @@ import (
 )
 
 // Lockspaces returns the status of the cluster's lockspaces, sorted by name.
-func Lockspaces(p Picture) []api.Lockspace {
+func Lockspaces(p View) []api.Lockspace {
 	s, out := p.Locks, []api.Lockspace{}
 	for _, name := range s.Names() {
 		sp := s.Spaces[name]
@@ -49,7 +49,7 @@ func Lockspaces(p Picture) []api.Lockspace {
 
 // Filesystems returns the shared filesystems, sorted by lock table. They correspond to the
 // lockspaces for which some host's kernel has a gfs2 filesystem.
-func Filesystems(p Picture) []api.Filesystem {
+func Filesystems(p View) []api.Filesystem {
 	mounted := map[string]bool{}
 	for _, l := range p.Leases {
 		for _, t := range l.Mounts {

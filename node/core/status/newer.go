@@ -34,7 +34,7 @@ type had struct {
 	shut  bool     // its disk is missing or failed before it was opened
 }
 
-func (p *Picture) had(c *replica.Config, node string) (h had) {
+func (p *View) had(c *replica.Config, node string) (h had) {
 	r := p.reportOf(node, c.UUID)
 	h.shut = r.Shut()
 	st := &replica.State{}
@@ -95,7 +95,7 @@ func (h had) String() string {
 
 // Newer returns the nodes whose replicas are known to be newer than the replica on node, best
 // first. running is the subset of those nodes that are running.
-func Newer(p *Picture, c *replica.Config, node string) (all, running []string) {
+func Newer(p *View, c *replica.Config, node string) (all, running []string) {
 	mine := p.had(c, node)
 	known := map[string]had{}
 	for _, n := range c.Members() {
@@ -126,7 +126,7 @@ func Newer(p *Picture, c *replica.Config, node string) (all, running []string) {
 
 // lacks fills in the data that each replica of an unserved volume is missing, so that the operator
 // can choose between them.
-func lacks(p *Picture, c *replica.Config, a *api.Volume) {
+func lacks(p *View, c *replica.Config, a *api.Volume) {
 	if len(a.Members) < 2 {
 		return
 	}
@@ -139,7 +139,7 @@ func lacks(p *Picture, c *replica.Config, a *api.Volume) {
 
 // Newest returns the node whose replica should be promoted if the others do not return. That is
 // node itself, unless a running replica is known to be newer.
-func Newest(p *Picture, c *replica.Config, node string) string {
+func Newest(p *View, c *replica.Config, node string) string {
 	if _, running := Newer(p, c, node); len(running) > 0 {
 		return running[0]
 	}
@@ -150,7 +150,7 @@ func Newest(p *Picture, c *replica.Config, node string) string {
 // running node but has not reported its state yet. That happens while the storage worker is
 // starting or opening the replica. The operator can discard that replica's data only by naming its
 // node in givenUp.
-func RefuseUnheard(p *Picture, name string, c *replica.Config, node string, givenUp []string) error {
+func RefuseUnheard(p *View, name string, c *replica.Config, node string, givenUp []string) error {
 	for _, n := range c.ISR {
 		r := p.reportOf(n, c.UUID)
 		if n == node || p.Leases[n].Left <= 0 || r.Shut() || r != nil && r.Replica != nil || slices.Contains(givenUp, n) {
@@ -165,7 +165,7 @@ func RefuseUnheard(p *Picture, name string, c *replica.Config, node string, give
 
 // RefuseOlder refuses to promote the replica on node while a running replica is newer, unless the
 // operator has named the newer replica's node in givenUp.
-func RefuseOlder(p *Picture, name string, c *replica.Config, node string, givenUp []string) error {
+func RefuseOlder(p *View, name string, c *replica.Config, node string, givenUp []string) error {
 	for _, n := range c.ISR {
 		if r := p.reportOf(n, c.UUID); n != node && r != nil && r.Replica != nil && r.Replica.Role != core.Suspended {
 			// That replica may serve, so the state machine refuses and gives advice.

@@ -17,10 +17,10 @@ import (
 
 // waiting returns a cluster with one volume, v1. The replicas in said are running, and are
 // suspended unless they have another role.
-func waiting(c replica.Config, said map[string]replica.State) Picture {
+func waiting(c replica.Config, said map[string]replica.State) View {
 	c.UUID, c.Size = "u", 1
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
-	p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
+	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{}}}
 	for _, n := range c.Members() {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}

@@ -28,7 +28,7 @@ func roleNames(r members.Roles) []string {
 }
 
 // Nodes returns the members, sorted by name.
-func Nodes(p Picture) []api.Node {
+func Nodes(p View) []api.Node {
 	out := []api.Node{}
 	for _, r := range p.Members.List() {
 		n := api.Node{Name: r.Name, Index: r.Index, Incarnation: r.Incarnation, BootID: r.BootID,
@@ -100,7 +100,7 @@ type Ill struct {
 
 // votes returns the voters that can contribute to the leader's majority, because they receive its
 // heartbeats and can persist its entries. It returns nil if that is not known.
-func (p *Picture) votes() []string {
+func (p *View) votes() []string {
 	if p.Hears == nil {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (p *Picture) votes() []string {
 const noRoom = 1 << 20
 
 // illProblems reports the problems of the nodes that are online.
-func illProblems(p Picture, nodes []api.Node) (out []api.Problem) {
+func illProblems(p View, nodes []api.Node) (out []api.Problem) {
 	add := func(sev api.Health, what, cause, action string) {
 		out = append(out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action})
 	}
@@ -156,7 +156,7 @@ func unfenceCause(u lease.Unfence) string {
 }
 
 // resetProblems reports that the watchdog is about to reset this node.
-func resetProblems(p Picture) (out problems) {
+func resetProblems(p View) (out problems) {
 	if p.Resets > 0 {
 		out.add(api.HealthFaulted, fmt.Sprintf("%s resets itself within %v", p.Node, p.Resets.Round(time.Second)), "its node lease is over and the watchdog is not petted any more",
 			"nothing: it comes back by itself", "")
@@ -175,7 +175,7 @@ func moved(n api.Node) string {
 }
 
 // nodeProblems reports the problems of each node.
-func nodeProblems(p Picture, s *api.Status) (out problems) {
+func nodeProblems(p View, s *api.Status) (out problems) {
 	for _, n := range s.Nodes {
 		if n.Format < p.Format {
 			out.add(tooOldFor(n, p.Format))

@@ -17,7 +17,7 @@ type Plight struct {
 }
 
 // PlightOf classifies the in-sync replicas of a volume. It uses only p.Storage and p.Leases.
-func PlightOf(p *Picture, c *replica.Config) (x Plight) {
+func PlightOf(p *View, c *replica.Config) (x Plight) {
 	for _, n := range c.ISR {
 		w, r := p.Storage.Workers[n], p.reportOf(n, c.UUID)
 		in := &x.Able

@@ -20,7 +20,7 @@ func TestPlight(t *testing.T) {
 	seen := func(left time.Duration, role core.Role) lease.Seen {
 		return lease.Seen{Left: left, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", Replica: &replica.State{Role: role}}}}}
 	}
-	p := Picture{Leases: map[string]lease.Seen{
+	p := View{Leases: map[string]lease.Seen{
 		"waits":  seen(time.Second, core.Suspended),
 		"dead":   seen(0, core.Suspended),
 		"silent": seen(0, core.Suspended), // according to its last report

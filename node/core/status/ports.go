@@ -16,7 +16,7 @@ import (
 const KernelLocks = "dlm"
 
 // portProblems reports each port of an online node that other nodes cannot reach.
-func portProblems(p Picture, nodes []api.Node) (out []api.Problem) {
+func portProblems(p View, nodes []api.Node) (out []api.Problem) {
 	type said struct{ who, why string }
 	seen := map[lease.Port]said{}
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {

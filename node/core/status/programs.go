@@ -25,7 +25,7 @@ func programsOf(l lease.Seen) Programs {
 
 // TooOldWorker returns the first of the nodes whose storage worker does not support the given
 // cluster format, or "".
-func TooOldWorker(p *Picture, nodes []string, format uint32) string {
+func TooOldWorker(p *View, nodes []string, format uint32) string {
 	for _, n := range nodes {
 		known := programsOf(p.Leases[n]).StorageFormat
 		if r := p.Members.Members[n]; known != 0 && known < format || r != nil && r.Active() && r.Format != 0 && r.Format < format {
@@ -37,7 +37,7 @@ func TooOldWorker(p *Picture, nodes []string, format uint32) string {
 
 // RequireWorkers refuses an operation unless the storage workers of the nodes are known to support a
 // cluster format. It also refuses while an active node has not reported to this leader.
-func RequireWorkers(p *Picture, nodes []string, format uint32, operation string) error {
+func RequireWorkers(p *View, nodes []string, format uint32, operation string) error {
 	if node := TooOldWorker(p, nodes, format); node != "" {
 		return OldWorkerError(operation, node)
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // Quorum returns the voters and whether they provide a quorum.
-func Quorum(p Picture, nodes []api.Node) api.Quorum {
+func Quorum(p View, nodes []api.Node) api.Quorum {
 	q := api.Quorum{Quorate: !p.Stale && p.Raft.Leader != "", Leader: p.Raft.Leader, Voters: append([]string{}, p.Raft.Voters...),
 		Online: []string{}, Needed: len(p.Raft.Voters)/2 + 1, Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
 		Incarnation: p.Life, Wanted: p.Wanted, Arbiter: p.Arbiter, Race: p.Race}
@@ -43,7 +43,7 @@ func SoonVoters(s *api.Status) []string {
 }
 
 // noQuorumProblems reports why there is no leader and how to restore quorum.
-func noQuorumProblems(p Picture, s *api.Status) (out problems) {
+func noQuorumProblems(p View, s *api.Status) (out problems) {
 	q := s.Quorum
 	if !q.Quorate {
 		cause := fmt.Sprintf("%s cannot reach a leader; %d of %d voters must be up", p.Node, q.Needed, len(q.Voters))
@@ -71,7 +71,7 @@ func noQuorumProblems(p Picture, s *api.Status) (out problems) {
 // withoutLog returns the advice for a member that has no Raft log and therefore does not know the
 // voters. If another member has the log, it is replicated automatically. If no node has it, the
 // cluster never holds another election.
-func withoutLog(p Picture) (cause, action, command string) {
+func withoutLog(p View) (cause, action, command string) {
 	cause = p.Node + " has no log of the cluster: it is new, data_dir/raft was lost, " +
 		"or it has moved its log to data_dir/raft-aside to follow a forced quorum or a restore"
 	if p.Keys.Stranger != "" {

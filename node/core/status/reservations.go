@@ -9,7 +9,7 @@ import (
 )
 
 // Reservations returns the SCSI reservations of the volumes that have any, sorted by volume name.
-func Reservations(p Picture) []api.Reservation {
+func Reservations(p View) []api.Reservation {
 	out := []api.Reservation{}
 	for id, r := range p.Reserved.Volumes {
 		v := p.Storage.Volumes[id]

@@ -4,7 +4,7 @@ import "github.com/blockhouse-san/blockhouse/api"
 
 // sharedAdvice returns the advice for a volume on shared disks, which another node can serve once
 // the old primary can no longer write to it. It returns "" for other volumes.
-func sharedAdvice(p Picture, v *api.Volume) (action, command string) {
+func sharedAdvice(p View, v *api.Volume) (action, command string) {
 	rec := p.Storage.Volumes[v.UUID]
 	if rec == nil || !rec.Reaches() {
 		return "", ""

@@ -45,7 +45,7 @@ func TestStatusOfASharedVolume(t *testing.T) {
 		{"dead", members.Fenced, "", lease.Seen{}, "it is served by n1, which is fenced", "clusteradm volume status db",
 			true},
 	} {
-		p := Picture{Leases: map[string]lease.Seen{"n1": tc.n1},
+		p := View{Leases: map[string]lease.Seen{"n1": tc.n1},
 			Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: tc.status}}},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v},
 				Workers: map[string]*storage.Worker{"n1": {Incarnation: tc.worker}}}}

@@ -9,7 +9,7 @@ import (
 
 // short reports whether a volume has fewer replicas than before nodes were lost, and a node is
 // available for another replica.
-func short(p *Picture, v *storage.Volume) bool {
+func short(p *View, v *storage.Volume) bool {
 	if v == nil || v.Short == 0 {
 		return false
 	}
@@ -23,7 +23,7 @@ func short(p *Picture, v *storage.Volume) bool {
 
 // shortAdvice returns the advice that restores a volume's former number of replicas, or "" if a
 // missing replica is not its problem.
-func shortAdvice(p *Picture, v *api.Volume) (action, command string) {
+func shortAdvice(p *View, v *api.Volume) (action, command string) {
 	if !short(p, p.Storage.Volumes[v.UUID]) {
 		return "", ""
 	}

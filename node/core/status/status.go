@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// Picture is a point-in-time view of everything that the status is computed from.
-type Picture struct {
+// View is a point-in-time view of everything that the status is computed from.
+type View struct {
 	Node    string // the responding node
 	Version string
 	Index   uint64
@@ -73,7 +73,7 @@ type Raft struct {
 
 // Of computes the status document. The functions in more supply the problems of features that have
 // their own feature.Part.
-func Of(p Picture, more ...func(Picture) []api.Problem) api.Status {
+func Of(p View, more ...func(View) []api.Problem) api.Status {
 	s := api.Status{APIVersion: api.Version, Stale: p.Stale, Cluster: p.Members.Name, UUID: p.Members.UUID,
 		Node: p.Node, Version: p.Version, Epoch: p.Members.Epoch, View: p.Members.View, Index: p.Index,
 		Problems: []api.Problem{}}
@@ -123,7 +123,7 @@ func (out *problems) add(sev api.Health, what, cause, action, cmd string) {
 
 // problemsOf collects the problems of all kinds of object. Root causes come before the problems
 // that they explain.
-func problemsOf(p Picture, s *api.Status) []api.Problem {
+func problemsOf(p View, s *api.Status) []api.Problem {
 	if p.Apart != nil { // all other problems follow from it, and their advice would be wrong
 		return []api.Problem{*p.Apart}
 	}

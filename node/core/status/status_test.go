@@ -21,36 +21,36 @@ func TestStatusOfSickNodes(t *testing.T) {
 	at := lease.Unreached{Port: lease.Port{Node: "n2", What: "raft", Address: "10.0.0.2:7421"}, Why: "connection refused"}
 	for _, tc := range []struct {
 		name   string
-		change func(p *Picture)
+		change func(p *View)
 		what   string // text of the only problem, or "" for none
 		votes  int
 	}{
-		{"all is well", func(*Picture) {}, "", 3},
-		{"a port is shut", func(p *Picture) {
+		{"all is well", func(*View) {}, "", 3},
+		{"a port is shut", func(p *View) {
 			for _, n := range []string{"n1", "n3"} {
 				l := p.Leases[n]
 				l.Unreached = []lease.Unreached{at}
 				p.Leases[n] = l
 			}
 		}, "n1 cannot reach port 7421 of n2", 3},
-		{"a portal that is closed is not missed", func(p *Picture) {
+		{"a portal that is closed is not missed", func(p *View) {
 			l := p.Leases["n1"]
 			l.Unreached = []lease.Unreached{{Port: lease.Port{Node: "n2", What: "iscsi", Address: "10.0.0.2:3260"}, Why: "connection refused"}}
 			p.Leases["n1"] = l
 		}, "", 3},
-		{"a voter does not hear the leader", func(p *Picture) { p.Hears = []string{"n1", "n3"} }, "voter n2 receives no heartbeats from leader n1", 2},
-		{"nobody can say yet who hears the leader", func(p *Picture) { p.Hears = nil }, "", 3},
-		{"a voter writes nothing down", func(p *Picture) { p.Ills["n2"] = Ill{Behind: 12 * time.Second} }, "node n2 has been behind the cluster's log for 12s", 2},
-		{"the disk of a voter is full, which is said elsewhere", func(p *Picture) {
+		{"a voter does not hear the leader", func(p *View) { p.Hears = []string{"n1", "n3"} }, "voter n2 receives no heartbeats from leader n1", 2},
+		{"nobody can say yet who hears the leader", func(p *View) { p.Hears = nil }, "", 3},
+		{"a voter writes nothing down", func(p *View) { p.Ills["n2"] = Ill{Behind: 12 * time.Second} }, "node n2 has been behind the cluster's log for 12s", 2},
+		{"the disk of a voter is full, which is said elsewhere", func(p *View) {
 			l := p.Leases["n2"]
 			l.Room.Data = api.Space{Path: "/var/lib/blockhouse", Free: 4096, Size: 1 << 30}
 			p.Leases["n2"] = l
 		}, "", 2},
-		{"a worker is shut", func(p *Picture) { p.Ills["n3"] = Ill{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
+		{"a worker is shut", func(p *View) { p.Ills["n3"] = Ill{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
 			"the storage worker of n3 has been shut for 7s", 3},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p := Picture{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
+			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
 				Raft: Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]Ill{}}
 			for i, n := range p.Raft.Voters {
 				p.Members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member}
@@ -76,7 +76,7 @@ func TestStatusOfSickNodes(t *testing.T) {
 // machine gets no such advice, only the report that it is refused.
 func TestStatusWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	p := Picture{Node: "n3", Stale: true, Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
+	p := View{Node: "n3", Stale: true, Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
 		Raft: Raft{Voters: []string{"n1", "n2", "n3"}}, Tried: "n1 is tried at h"}
 	if ps := Of(p).Problems; len(ps) != 1 || !strings.Contains(ps[0].Action, "(n1, n2)") || !strings.Contains(ps[0].Action, "force-quorum") || ps[0].Command == "" {
 		t.Errorf("%+v", ps)
@@ -98,7 +98,7 @@ func TestStatusWithoutQuorum(t *testing.T) {
 // just because its clone is.
 func TestStatusOfATwin(t *testing.T) {
 	t.Parallel()
-	p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}}, Storage: &storage.State{},
+	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}}, Storage: &storage.State{},
 		Leases: map[string]lease.Seen{"n3": {Left: time.Second, Renewed: true, Suspect: true}}}
 	if n := Nodes(p); n[0].State != api.NodeSuspect {
 		t.Errorf("suspected: %+v", n[0])
@@ -126,7 +126,7 @@ func TestFullDisk(t *testing.T) {
 		"a full small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 60 << 20, Size: gib}}, "n2: data_dir is full"},
 		"volumes elsewhere": {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}, Volumes: api.Space{Path: "/v", Size: 50 * gib}}, "n2: the disk of its volumes is full"},
 	} {
-		p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
+		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
 			Raft: Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}}
 		for _, n := range p.Raft.Voters {
 			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
@@ -158,7 +158,7 @@ func TestRedundancyAdvice(t *testing.T) {
 		"make room on n2":     {Left: time.Second, Renewal: lease.Renewal{Room: lease.Room{Data: api.Space{Path: "/d", Free: 6 << 20, Size: 96 << 20}}}},
 		"mend the disk of n2": {Left: time.Second, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", State: "error", Error: "input/output error"}}}},
 	} {
-		act, cmd := redundancyAdvice(Picture{Storage: &storage.State{},
+		act, cmd := redundancyAdvice(View{Storage: &storage.State{},
 			Leases: map[string]lease.Seen{"n1": {Left: time.Second}, "n2": l}}, v)
 		if !strings.HasPrefix(act, want) {
 			t.Errorf("%q, want %q", act, want)
@@ -176,7 +176,7 @@ func TestStatusOfCopiesThatDiffer(t *testing.T) {
 	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
 	for open, want := range map[int64]int{0: 0, 12288: 1} {
 		r := ipc.VolumeReport{UUID: "u", State: "serving", Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}
-		p := Picture{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
+		p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
 			Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{r}}}}}
 		n := 0
 		for _, x := range Of(p).Problems {
@@ -194,7 +194,7 @@ func TestStatusOfCopiesThatDiffer(t *testing.T) {
 // long.
 func TestStatusOfADutyThatHangs(t *testing.T) {
 	t.Parallel()
-	p := Picture{Hangs: []Lasting{{Name: "ask the arbiter", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
+	p := View{Hangs: []Lasting{{Name: "ask the arbiter", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
 	if l := hangProblems(p); len(l) != 1 || l[0].What != "leader n1 has tried for 10s to ask the arbiter" {
 		t.Errorf("%+v", l)
 	}
@@ -205,7 +205,7 @@ func TestStatusOfADutyThatHangs(t *testing.T) {
 func TestStatusOfMounts(t *testing.T) {
 	t.Parallel()
 	mounts := []string{"shop:data", "shop:logs"}
-	p := Picture{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}}},
+	p := View{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}}},
 		Leases: map[string]lease.Seen{"n1": {Renewed: true, Left: time.Second, Renewal: lease.Renewal{Mounts: mounts}}}}
 	nodes := Nodes(p)
 	if len(nodes) != 1 || nodes[0].State != api.NodeOnline || !slices.Equal(nodes[0].Mounts, mounts) {
@@ -218,7 +218,7 @@ func TestStatusOfMounts(t *testing.T) {
 func TestLostNodeMayHaveMoved(t *testing.T) {
 	t.Parallel()
 	for _, state := range []api.NodeState{api.NodeLost, api.NodeFenced} {
-		l := nodeProblems(Picture{}, &api.Status{Nodes: []api.Node{{Name: "n3", State: state, Raft: "10.0.0.3:7421"}}})
+		l := nodeProblems(View{}, &api.Status{Nodes: []api.Node{{Name: "n3", State: state, Raft: "10.0.0.3:7421"}}})
 		if len(l) != 1 || !strings.HasSuffix(l[0].Action, "; if it has moved from 10.0.0.3: clusteradm node address n3 HOST") {
 			t.Errorf("%s: %+v", state, l)
 		}
@@ -230,7 +230,7 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 func TestStatusOfALostCopy(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
-	p := Picture{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
+	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
 		Leases: map[string]lease.Seen{}}
 	for _, n := range []string{"n1", "n2"} {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member, Roles: members.Roles{Storage: true}}

@@ -11,11 +11,11 @@ import (
 )
 
 // Targets returns the cluster's targets with their LUNs, sorted by TID.
-func Targets(p Picture) []api.Target { return targetsOf(p, Volumes(p)) }
+func Targets(p View) []api.Target { return targetsOf(p, Volumes(p)) }
 
 // Target returns one target without computing the others. name is the IQN, or a suffix of it that
 // follows a colon or dot.
-func Target(p Picture, name string) (api.Target, error) {
+func Target(p View, name string) (api.Target, error) {
 	t, err := findTarget(p, name)
 	if err != nil {
 		return api.Target{}, err
@@ -29,7 +29,7 @@ func Target(p Picture, name string) (api.Target, error) {
 }
 
 // LUN returns one LUN of a target.
-func LUN(p Picture, target string, number int) (api.LUN, error) {
+func LUN(p View, target string, number int) (api.LUN, error) {
 	t, err := findTarget(p, target)
 	if err != nil {
 		return api.LUN{}, err
@@ -46,7 +46,7 @@ func LUN(p Picture, target string, number int) (api.LUN, error) {
 }
 
 // LUNs returns the LUNs of all targets, in the order of the targets.
-func LUNs(p Picture) []api.LUN { return lunsOf(Targets(p)) }
+func LUNs(p View) []api.LUN { return lunsOf(Targets(p)) }
 
 func lunsOf(targets []api.Target) []api.LUN {
 	out := []api.LUN{}
@@ -56,7 +56,7 @@ func lunsOf(targets []api.Target) []api.LUN {
 	return out
 }
 
-func findTarget(p Picture, name string) (*storage.Target, error) {
+func findTarget(p View, name string) (*storage.Target, error) {
 	if t := p.Storage.Targets[name]; t != nil {
 		return t, nil
 	}
@@ -72,7 +72,7 @@ func findTarget(p Picture, name string) (*storage.Target, error) {
 	return hit, nil
 }
 
-func targetsOf(p Picture, vols []api.Volume) []api.Target {
+func targetsOf(p View, vols []api.Volume) []api.Target {
 	byID := make(map[string]*api.Volume, len(vols))
 	for i := range vols {
 		byID[vols[i].UUID] = &vols[i]
@@ -92,12 +92,12 @@ func targetsOf(p Picture, vols []api.Volume) []api.Target {
 
 // targets holds the data that all target documents share.
 type targets struct {
-	p        Picture
+	p        View
 	portals  []string
 	sessions map[string]int // by target
 }
 
-func newTargets(p Picture) *targets {
+func newTargets(p View) *targets {
 	x := &targets{p: p, portals: []string{}, sessions: map[string]int{}}
 	for _, l := range p.Leases {
 		for _, s := range l.Sessions {
@@ -127,7 +127,7 @@ func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume)
 	return a
 }
 
-func lunOf(p Picture, l *storage.LUN, v api.Volume) api.LUN {
+func lunOf(p View, l *storage.LUN, v api.Volume) api.LUN {
 	x := api.LUN{Target: l.Target, LUN: l.Number, Volume: v.Name, Generation: l.Generation, ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache, State: v.Health, URLs: []string{}}
 	sv := p.Storage.Volumes[l.Volume]
 	if sv == nil {

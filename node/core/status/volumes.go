@@ -16,7 +16,7 @@ import (
 )
 
 // Volumes returns the cluster's volumes with their replicas, sorted by name.
-func Volumes(p Picture) []api.Volume {
+func Volumes(p View) []api.Volume {
 	out := []api.Volume{}
 	luns := p.Storage.AllLUNs()
 	for _, v := range p.Storage.ListVolumes() {
@@ -26,7 +26,7 @@ func Volumes(p Picture) []api.Volume {
 }
 
 // Volume returns one volume, by name or UUID, without computing the others.
-func Volume(p Picture, name string) (api.Volume, error) {
+func Volume(p View, name string) (api.Volume, error) {
 	v := p.Storage.FindVolume(name)
 	if v == nil {
 		return api.Volume{}, VolumeNotFound(name)
@@ -42,7 +42,7 @@ func VolumeNotFound(name string) error {
 // VolumesOf returns the API documents of the given volumes, in order, limited to what the principal
 // may see. A tenant sees only the LUN that attaches a volume to its hosts, because all other
 // targets belong to the cluster.
-func VolumesOf(p Picture, who api.Principal, volumes ...*storage.Volume) []api.Volume {
+func VolumesOf(p View, who api.Principal, volumes ...*storage.Volume) []api.Volume {
 	out := make([]api.Volume, 0, len(volumes))
 	lunsOf := p.Storage.LUNsOf
 	if len(volumes) > 1 {
@@ -58,7 +58,7 @@ func VolumesOf(p Picture, who api.Principal, volumes ...*storage.Volume) []api.V
 	return out
 }
 
-func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
+func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
 		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{}, Store: v.Store, LV: v.LV, Integrity: v.Integrity,
@@ -83,7 +83,7 @@ func volumeOf(p Picture, v *storage.Volume, luns []storage.LUN) api.Volume {
 	return a
 }
 
-func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
+func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	prim := p.Members.Members[v.Config.Primary]
 	only := "its primary is "
 	switch {
@@ -151,7 +151,7 @@ func volumeHealth(p Picture, v *storage.Volume) (api.Health, string) {
 }
 
 // hung returns the error that a node reports for a volume whose commands do not complete, or "".
-func (p *Picture) hung(node, id string) string {
+func (p *View) hung(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
 		return r.Error
 	}
@@ -171,7 +171,7 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 }
 
 // volumeProblems reports the volumes that are not served or whose redundancy is reduced.
-func volumeProblems(p Picture, s *api.Status) (out problems) {
+func volumeProblems(p View, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
 		name := "volume " + v.Name
 		if len(v.LUNs) > 0 {
@@ -213,7 +213,7 @@ func volumeProblems(p Picture, s *api.Status) (out problems) {
 }
 
 // downAdvice returns the advice for a volume that no node serves.
-func downAdvice(p Picture, v *api.Volume) (down, action, command string) {
+func downAdvice(p View, v *api.Volume) (down, action, command string) {
 	const unserved = "not served"
 	if p.hung(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
 		return "hung", "check the disk below the volume and the kernel log on " + v.Primary + "; the commands continue when the disk answers", ""

@@ -12,7 +12,7 @@ import (
 // absent replicas. It returns "" if one of them may serve. After a power loss, the replicas
 // determine which of them has the newest data. If all disks were rolled back, no replica may serve
 // without an operator's decision.
-func WayOut(p *Picture, c *replica.Config, name string) (action, command string) {
+func WayOut(p *View, c *replica.Config, name string) (action, command string) {
 	x := PlightOf(p, c)
 	if !x.Stuck() || len(c.Members()) < 2 {
 		return "", ""
@@ -62,7 +62,7 @@ func forced(name, node string) string {
 }
 
 // instead returns the advice for continuing without the newer replicas whose disks are failing.
-func instead(p *Picture, c *replica.Config, name string) string {
+func instead(p *View, c *replica.Config, name string) string {
 	best := left(p, c)
 	if best == "" {
 		return ""
@@ -79,7 +79,7 @@ func instead(p *Picture, c *replica.Config, name string) string {
 
 // left returns the running node that has the newest replica on a healthy disk, or "" if there is
 // none.
-func left(p *Picture, c *replica.Config) (best string) {
+func left(p *View, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
 		h, o := p.had(c, n), c.Other(n)
 		if !h.heard || h.fails || o != nil && o.State == core.NewCopy {
@@ -94,7 +94,7 @@ func left(p *Picture, c *replica.Config) (best string) {
 
 // lastResort returns the advice on which replica to promote if the only in-sync replica never
 // returns, or "" if there is no candidate.
-func lastResort(p *Picture, c *replica.Config, name string) string {
+func lastResort(p *View, c *replica.Config, name string) string {
 	best := left(p, c)
 	if best == "" {
 		return ""

@@ -12,7 +12,7 @@ import (
 )
 
 // shut makes a node report that it cannot open its replica.
-func (p *Picture) shut(node string) {
+func (p *View) shut(node string) {
 	l := p.Leases[node]
 	l.Volumes = []ipc.VolumeReport{{UUID: "u", State: "error", Error: "the store u.img is missing"}}
 	p.Leases[node] = l

@@ -25,7 +25,7 @@ const (
 
 // Access is the feature in one member.
 type Access struct {
-	feature.Needs
+	feature.Deps
 	audit *AuditQueue
 
 	// refreshes limits how often rejected credentials make this node ask the leader for news.
@@ -37,15 +37,15 @@ type Access struct {
 }
 
 // New returns the feature. The queue outlives the member, which is reopened after a forced quorum.
-func New(n feature.Needs, audit *AuditQueue) *Access {
-	return &Access{Needs: n, audit: audit, refreshes: rate.NewLimiter(20, 100),
+func New(n feature.Deps, audit *AuditQueue) *Access {
+	return &Access{Deps: n, audit: audit, refreshes: rate.NewLimiter(20, 100),
 		reported: map[string]env.Boot{}, budgets: map[string]*budget{}}
 }
 
 // Part returns what the feature adds to the control process.
-func (a *Access) Part() feature.Part {
-	return feature.Part{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit},
-		Nodes: []api.Route{
+func (a *Access) Part() feature.Feature {
+	return feature.Feature{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit},
+		NodeRoutes: []api.Route{
 			{Method: "POST", Path: pathFirstUse, Who: api.ForMembers, In: httpapi.Certificate{}, Out: api.Done{}},
 			{Method: "POST", Path: pathAuditAppend, Who: api.ForItself, In: records.AuditAppend{}, Out: api.Done{}},
 		}}

@@ -223,7 +223,7 @@ func (a *Access) auditList(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := a.Picture(r.Context())
+	p := a.View(r.Context())
 	if err := a.require("the cluster's audit log; until then, the entries are in the journal of each node"); err != nil && !p.Stale {
 		return nil, err
 	}

@@ -17,8 +17,8 @@ import (
 )
 
 func (a *Access) credentialRoutes(mux *httpapi.Router) {
-	feature.ReadList(a.Picture, mux, api.PathCredentials, "CredentialList",
-		func(status.Picture) []api.Credential { return a.inventory().credentials() })
+	feature.ReadList(a.View, mux, api.PathCredentials, "CredentialList",
+		func(status.View) []api.Credential { return a.inventory().credentials() })
 	mux.Change("POST "+api.PathCredentials+"/{id}/renew", a.renew)
 	mux.Change("DELETE "+api.PathCredentials+"/{id}", a.revoke)
 }

@@ -33,7 +33,7 @@ func (in *inventory) host(h *storage.Host) api.Host {
 }
 
 func (a *Access) hostList(r *http.Request) (any, error) {
-	p, caller := a.Picture(r.Context()), httpapi.CallerOf(r).Principal
+	p, caller := a.View(r.Context()), httpapi.CallerOf(r).Principal
 	in := a.inventory()
 	var out []api.Host
 	for _, name := range slices.Sorted(maps.Keys(in.storage.Hosts)) {

@@ -10,7 +10,7 @@ import (
 // A credential that exhausts its budget affects no other credential.
 func TestBudgets(t *testing.T) {
 	t.Parallel()
-	a := New(feature.Needs{}, nil)
+	a := New(feature.Deps{}, nil)
 	greedy, other := api.Principal{Kind: api.KindHost, Name: "web1"}, api.Principal{Kind: api.KindHost, Name: "web2"}
 	admin := api.Principal{Kind: api.KindUser, Name: "ann", Role: api.RoleAdmin}
 

@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (a *Access) problems(status.Picture) []api.Problem {
+func (a *Access) problems(status.View) []api.Problem {
 	in := a.inventory()
 	return append(in.credentialProblems(), in.unrestrictedHosts()...)
 }

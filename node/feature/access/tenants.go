@@ -26,7 +26,7 @@ func tenantOf(t records.Tenant, s *storage.State) api.Tenant {
 }
 
 func (a *Access) tenantList(r *http.Request) (any, error) {
-	p, caller := a.Picture(r.Context()), httpapi.CallerOf(r).Principal
+	p, caller := a.View(r.Context()), httpapi.CallerOf(r).Principal
 	in := a.inventory()
 	var out []api.Tenant
 	for _, name := range slices.Sorted(maps.Keys(in.Tenants)) {

@@ -16,7 +16,7 @@ import (
 )
 
 func (a *Access) userRoutes(mux *httpapi.Router) {
-	feature.ReadList(a.Picture, mux, api.PathUsers, "UserList", func(status.Picture) []api.User { return a.users() })
+	feature.ReadList(a.View, mux, api.PathUsers, "UserList", func(status.View) []api.User { return a.users() })
 	mux.Change("POST "+api.PathUsers, a.userCreate)
 	mux.Change("POST "+api.PathUsers+"/{name}", a.userSet)
 	mux.Change("DELETE "+api.PathUsers+"/{name}", a.userRemove)

@@ -31,7 +31,7 @@ type Conf struct {
 	localnode.Base
 	Raft    *raftlog.Node
 	Fences  *fences.Fences
-	Picture func(ctx context.Context) status.Picture
+	Picture func(ctx context.Context) status.View
 	// Allows returns nil if the caller has the access level who.
 	Allows func(c httpapi.Caller, who api.Who) error
 }
@@ -210,7 +210,7 @@ func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]str
 }
 
 // confOf returns the cluster's configuration as the elements of a cluster.conf.
-func confOf(p status.Picture, devices []fencing.Device, secrets map[string]map[string]string, ways map[string]fencing.Ways) *clusterconf.Element {
+func confOf(p status.View, devices []fencing.Device, secrets map[string]map[string]string, ways map[string]fencing.Ways) *clusterconf.Element {
 	el := func(name string, attrs ...string) *clusterconf.Element {
 		e := &clusterconf.Element{Name: name}
 		for i := 0; i < len(attrs); i += 2 {

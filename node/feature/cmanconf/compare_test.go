@@ -95,7 +95,7 @@ func TestImportTwice(t *testing.T) {
 	for _, w := range c.setWays {
 		ways[w.Node] = w
 	}
-	p := status.Picture{Members: &members.State{Name: "alpha", Members: map[string]*members.Record{}}, Index: 7, Raft: status.Raft{Voters: []string{"n1", "n2", "n3"}}}
+	p := status.View{Members: &members.State{Name: "alpha", Members: map[string]*members.Record{}}, Index: 7, Raft: status.Raft{Voters: []string{"n1", "n2", "n3"}}}
 	for i := range c.nodes {
 		p.Members.Members[c.nodes[i].Name] = &c.nodes[i]
 	}

@@ -31,7 +31,7 @@ func TestUnsealedPasswordsAreNotShown(t *testing.T) {
 	localnodetest.Must(t, h.Raft, fencing.DeviceSet{Device: device})
 	localnodetest.Must(t, h.Raft, fencing.WaysSet{Ways: ways})
 	cc := &Conf{Base: h.Base(), Fences: &fences.Fences{}, Allows: func(httpapi.Caller, api.Who) error { return nil },
-		Picture: func(context.Context) (p status.Picture) {
+		Picture: func(context.Context) (p status.View) {
 			h.Cluster().Read(func(v machines.View) { p.Members = v.Members.State() })
 			p.Members.Name = "alpha"
 			return p

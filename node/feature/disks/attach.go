@@ -58,7 +58,7 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 // refuseOldWorkers refuses a read-only attachment while a node that may serve the volume runs a
 // storage worker from before the upgrade. That worker would accept the host's writes.
 func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
-	p := d.Picture(ctx)
+	p := d.View(ctx)
 	v := p.Storage.Volumes[volume]
 	if v == nil {
 		return nil // the command reports the missing volume

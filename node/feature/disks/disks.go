@@ -15,12 +15,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-type disks struct{ feature.Needs }
+type disks struct{ feature.Deps }
 
 // New returns the feature of the control process that manages disks and their hosts.
-func New(n feature.Needs) feature.Part {
+func New(n feature.Deps) feature.Feature {
 	d := &disks{n}
-	return feature.Part{Routes: d.routes, Problems: d.problems, Nodes: []api.Route{{Method: "POST", Path: pathForHost,
+	return feature.Feature{Routes: d.routes, Problems: d.problems, NodeRoutes: []api.Route{{Method: "POST", Path: pathForHost,
 		Who: api.ForMembers, In: request{}, Out: api.DiskGrant{},
 		Text: "forwards the request of a host with a token, before cluster format 3"}}}
 }

@@ -77,8 +77,8 @@ func (l *leader) Apply(_ context.Context, c fsm.Command) (fsm.Result, error) {
 type lab struct {
 	*leader
 	here, there *httpapi.Router
-	part        feature.Part
-	picture     func(context.Context) status.Picture
+	part        feature.Feature
+	picture     func(context.Context) status.View
 	leases      *lease.Table
 	keys        *keyring.Ring
 }
@@ -149,20 +149,20 @@ func newLabIn(t *testing.T, format uint32) *lab {
 		t.Fatal(err)
 	}
 	keys := &keyring.Ring{Base: base, ID: identity.Keep(identity.Identity{Node: "n1", ClusterKey: key}, t.TempDir())}
-	l.picture = func(context.Context) (p status.Picture) {
+	l.picture = func(context.Context) (p status.View) {
 		cluster.Read(func(v machines.View) { p.Members, p.Storage, p.Format = v.Members.State(), v.Storage.State(), format })
 		p.Leases = l.leases.Leases()
 		return p
 	}
 	l.leases = lease.NewTable(detect.Config{TTL: time.Hour}, env.Real{})
-	p := New(feature.Needs{Base: base, Keys: keys, Table: l.leases, Picture: l.picture})
+	p := New(feature.Deps{Base: base, Keys: keys, Table: l.leases, View: l.picture})
 	l.part, l.keys = p, keys
 	router := func(on func(bool, http.Handler) http.Handler) *httpapi.Router {
 		rt := httpapi.NewRouter(func(r *http.Request, _ api.Who) (*http.Request, error) { return r, nil })
 		rt.OnLeader = on
 		p.Routes(rt)
 		rt.Serve(api.Routes)
-		rt.Serve(p.Nodes)
+		rt.Serve(p.NodeRoutes)
 		return rt
 	}
 	l.here = router(func(_ bool, h http.Handler) http.Handler { return h })

@@ -20,7 +20,7 @@ const listKind = "DiskList"
 // is served by the node that receives it, because a leader that runs an older release would return
 // the disks of all hosts.
 func (d *disks) listRoute(mux *httpapi.Router) {
-	feature.ReadList(d.Picture, mux, api.PathDisks, listKind, List)
+	feature.ReadList(d.View, mux, api.PathDisks, listKind, List)
 	all := mux.Handlers["GET "+api.PathDisks]
 	mux.HandleFunc("GET "+api.PathDisks, func(w http.ResponseWriter, r *http.Request) {
 		by, _ := callerOf(httpapi.CallerOf(r).Principal, "")
@@ -37,7 +37,7 @@ func (d *disks) listRoute(mux *httpapi.Router) {
 }
 
 // List returns all disks, ordered by volume and host.
-func List(p status.Picture) []api.Disk {
+func List(p status.View) []api.Disk {
 	out := []api.Disk{}
 	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) { out = append(out, diskOf(p.Members, v, h)) })
 	return out

@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (d *disks) problems(p status.Picture) []api.Problem {
+func (d *disks) problems(p status.View) []api.Problem {
 	var services *service.State
 	d.Cluster().Read(func(v machines.View) { services = v.Services.State() })
 	return slices.Concat(blockedReplacements(p), outdatedSecretAdvice(p), protectedVolumeAdvice(p, services))
@@ -23,7 +23,7 @@ func (d *disks) problems(p status.Picture) []api.Problem {
 
 // OutdatedSecrets returns the disks whose CHAP secret is older than the token of their host, ordered
 // by volume and host. The holder of the replaced token can still log in to these disks.
-func OutdatedSecrets(p status.Picture) (out []api.Disk) {
+func OutdatedSecrets(p status.View) (out []api.Disk) {
 	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
 		if p.Storage.SecretOutdated(h) {
 			out = append(out, diskOf(p.Members, v, h))
@@ -32,7 +32,7 @@ func OutdatedSecrets(p status.Picture) (out []api.Disk) {
 	return out
 }
 
-func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
+func outdatedSecretAdvice(p status.View) (out []api.Problem) {
 	for _, x := range OutdatedSecrets(p) {
 		advice := api.Problem{Severity: api.HealthOK,
 			What:    fmt.Sprintf("the CHAP secret of disk %s on host %s is older than the host's token", x.Volume, x.Host),
@@ -57,7 +57,7 @@ func outdatedSecretAdvice(p status.Picture) (out []api.Problem) {
 
 // protectedVolumeAdvice reports the hosts that have attached a volume with their token although a
 // service or another target uses it. Earlier releases allowed that, and the hosts keep these disks.
-func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api.Problem) {
+func protectedVolumeAdvice(p status.View, services *service.State) (out []api.Problem) {
 	luns := sync.OnceValue(p.Storage.AllLUNs)
 	protected := func(v *storage.Volume) bool { // one of the LUNs belongs to the disk itself
 		return len(luns()[v.Config.UUID]) > 1 || services.UserOf(v.Name, v.Config.UUID) != ""
@@ -84,7 +84,7 @@ func protectedVolumeAdvice(p status.Picture, services *service.State) (out []api
 
 // blockedReplacements reports the replica replacements that are waiting for an attached host to log
 // in to the new node.
-func blockedReplacements(p status.Picture) (out []api.Problem) {
+func blockedReplacements(p status.View) (out []api.Problem) {
 	var spots []placement.Spot
 	for node, l := range p.Leases {
 		if l.Left > 0 {

@@ -91,7 +91,7 @@ func TestHostTurnsStaleDuringItsRequest(t *testing.T) {
 	l.detach(root, "db/web1")
 	l.attach(root, api.DiskAttach{Volume: "db", Shared: true, Host: "web1"})
 
-	d := &disks{feature.Needs{Base: localnode.Base{Host: l.leader}, Keys: l.keys}}
+	d := &disks{feature.Deps{Base: localnode.Base{Host: l.leader}, Keys: l.keys}}
 	_, err := d.grant(t.Context(), &checked)
 	if e, ok := errors.AsType[*fsm.Error](err); !ok || e.Reason != fsm.ReasonStaleGrant {
 		t.Errorf("got %v, want the refusal of a stale grant", err)

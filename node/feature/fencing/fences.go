@@ -23,7 +23,7 @@ type Fences struct {
 	Fencer    *Fencer
 	Lead      *leader.Leader
 	Keys      *keyring.Ring
-	Picture   func(ctx context.Context) status.Picture
+	Picture   func(ctx context.Context) status.View
 	Successor func() string // returns the next leader, or "" to let Raft choose
 }
 

@@ -40,7 +40,7 @@ import (
 )
 
 type server struct {
-	feature.Needs
+	feature.Deps
 
 	mu struct {
 		sync.Mutex
@@ -76,18 +76,18 @@ const lately = 3 * time.Second
 func short(id string) string { return entityKey(id)[len(keyEntity):][:12] }
 
 // New returns the iSNS feature of the control process.
-func New(n feature.Needs) feature.Part {
-	s := &server{Needs: n}
+func New(n feature.Deps) feature.Feature {
+	s := &server{Deps: n}
 	s.mu.heard, s.mu.pace = map[string]env.Boot{}, map[netip.Addr]*pace{}
-	return feature.Part{
-		Routes: s.routes,
-		Nodes:  []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: called{}}},
-		Loops:  []func(context.Context){s.serve, s.remember},
-		Duties: []leader.Duty{{Name: "look after clients of the name service", Every: time.Second, Run: s.aside(20*time.Second, s.tend)},
+	return feature.Feature{
+		Routes:     s.routes,
+		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: called{}}},
+		Loops:      []func(context.Context){s.serve, s.remember},
+		LeaderTasks: []leader.Task{{Name: "look after clients of the name service", Every: time.Second, Run: s.aside(20*time.Second, s.tend)},
 			{Name: "register at another name server", Every: time.Second, Run: s.aside(5*time.Second, s.announce)}},
-		Name:     noun,
-		Says:     s.says,
-		Problems: s.problems,
+		Name:       noun,
+		NodeReport: s.says,
+		Problems:   s.problems,
 	}
 }
 

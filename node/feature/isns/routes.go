@@ -28,7 +28,7 @@ import (
 func (s *server) routes(mux *httpapi.Router) {
 	mux.Handle("POST "+pathCall, httpapi.Handler(s.called)) // other nodes call the leader directly
 	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
-		return list("ISNSServerList", servers(s.Picture(r.Context()), s.settings().On)), nil
+		return list("ISNSServerList", servers(s.View(r.Context()), s.settings().On)), nil
 	})
 	mux.Read(api.PathISNSControl, func(*http.Request) (any, error) { return list("ISNSControlList", s.settings().Control), nil })
 	mux.Change("POST "+api.PathISNS, s.set)
@@ -44,7 +44,7 @@ func (s *server) routes(mux *httpapi.Router) {
 func list[T any](kind string, items []T) api.List[T] { return httpapi.List(kind, api.Status{}, items) }
 
 // servers returns the nodes that serve iSNS, or should, with their state.
-func servers(p status.Picture, on bool) []api.ISNSServer {
+func servers(p status.View, on bool) []api.ISNSServer {
 	out := []api.ISNSServer{}
 	for _, r := range p.Members.List() {
 		if !r.Roles.Storage || !r.Active() {
@@ -70,7 +70,7 @@ func servers(p status.Picture, on bool) []api.ISNSServer {
 	return out
 }
 
-func (s *server) problems(p status.Picture) (out []api.Problem) {
+func (s *server) problems(p status.View) (out []api.Problem) {
 	if !p.Stale && s.settings().On {
 		out = conflictProblems(s.picture())
 	}
@@ -151,7 +151,7 @@ func (s *server) set(r *http.Request) (any, error) {
 // effect when the caller gets the response.
 func (s *server) settle(ctx context.Context, on bool) {
 	for end := s.Clock.Now() + env.Boot(2*time.Second); s.Clock.Now() < end; {
-		if !slices.ContainsFunc(servers(s.Picture(ctx), true), func(x api.ISNSServer) bool {
+		if !slices.ContainsFunc(servers(s.View(ctx), true), func(x api.ISNSServer) bool {
 			return x.State != "failed" && (x.State == "open") != on
 		}) || s.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return

@@ -39,7 +39,7 @@ type Joins struct {
 	Accounts *targets.Accounts
 	Fences   *fencing.Fences
 	Admin    *volumes.Admin
-	Picture  func(ctx context.Context) status.Picture
+	Picture  func(ctx context.Context) status.View
 	// Admitting is held while a node is being admitted or removed.
 	Admitting *sync.Mutex
 

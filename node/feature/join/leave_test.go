@@ -26,7 +26,7 @@ func TestRemovalBar(t *testing.T) {
 		{"n4", members.Fenced, ""},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{c.node: {Name: c.node, Status: c.status}}}
-		err := removalBar(&status.Picture{Members: ms, Storage: st}, c.node)
+		err := removalBar(&status.View{Members: ms, Storage: st}, c.node)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s, %s: %v", c.node, c.status, err)
 		}

@@ -64,7 +64,7 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 
 // removalBar returns an error if a node cannot be removed yet. The error's hint is the command that
 // resolves the problem.
-func removalBar(p *status.Picture, node string) error {
+func removalBar(p *status.View, node string) error {
 	r := p.Members.Members[node]
 	if r == nil || r.Status == members.Evicted {
 		return nil // the state machine decides these cases

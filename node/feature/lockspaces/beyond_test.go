@@ -34,7 +34,7 @@ func TestWhoWritesBeyondTheTargets(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft, "n2")
-	lo := &lockspaces{feature.Needs{Base: h.Base(), Raft: h.Raft}}
+	lo := &lockspaces{feature.Deps{Base: h.Base(), Raft: h.Raft}}
 	says := func(incarnation uint64, group string, luns ...string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: incarnation, Why: group, LUNs: luns})
 		if err != nil {
@@ -120,7 +120,7 @@ func TestNobodyBeginsBesideAWriter(t *testing.T) {
 	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
 		Store: "lvm:vg0/data", LV: "lv-1", Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512,
 			Epoch: 1, Lineage: "l1", Primary: "n2", ISR: []string{"n2"}}}})
-	needs := feature.Needs{Base: h.Base(), Raft: h.Raft}
+	needs := feature.Deps{Base: h.Base(), Raft: h.Raft}
 	needs.Lead = leader.New(t.Context(), leader.Needs{Base: needs.Base, Raft: h.Raft})
 	lo := &lockspaces{needs}
 	join := func(group string) error {

@@ -25,12 +25,12 @@ import (
 )
 
 // lockspaces holds the dependencies of the handlers.
-type lockspaces struct{ feature.Needs }
+type lockspaces struct{ feature.Deps }
 
 // New returns the lockspace feature for the control process.
-func New(n feature.Needs) feature.Part {
+func New(n feature.Deps) feature.Feature {
 	lo := &lockspaces{n}
-	return feature.Part{Routes: lo.routes, Answers: feature.All(lo.asked, kinds()...)}
+	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.asked, kinds()...)}
 }
 
 // asked handles a request from a locks worker by committing it to the Raft log.
@@ -116,7 +116,7 @@ func (lo *lockspaces) ackFence(ctx context.Context, from, node string) error {
 
 // list returns the lockspaces for the API. Only the leader knows on which nodes applications may
 // still be using their locks.
-func (lo *lockspaces) list(p status.Picture) []api.Lockspace {
+func (lo *lockspaces) list(p status.View) []api.Lockspace {
 	out := status.Lockspaces(p)
 	for i := range out {
 		x := &out[i]
@@ -140,8 +140,8 @@ func (lo *lockspaces) list(p status.Picture) []api.Lockspace {
 
 // routes registers the API handlers for lockspaces and filesystems.
 func (lo *lockspaces) routes(mux *httpapi.Router) {
-	feature.ReadList(lo.Picture, mux, api.PathLockspaces, "LockspaceList", lo.list)
-	feature.ReadList(lo.Picture, mux, api.PathFilesystems, "FilesystemList", status.Filesystems)
+	feature.ReadList(lo.View, mux, api.PathLockspaces, "LockspaceList", lo.list)
+	feature.ReadList(lo.View, mux, api.PathFilesystems, "FilesystemList", status.Filesystems)
 }
 
 // kinds returns the request kinds of the locks worker.

@@ -43,7 +43,7 @@ func TestStatusOfTwoHalves(t *testing.T) {
 		}
 		other := s.Half("n1", at)
 		apart := voters.Apart(&other, &own)
-		st := status.Of(status.Picture{Node: "n3", Stale: true, Members: &members.State{}, Storage: &storage.State{}, Apart: &apart})
+		st := status.Of(status.View{Node: "n3", Stale: true, Members: &members.State{}, Storage: &storage.State{}, Apart: &apart})
 		if st.Health != api.HealthNoQuorum || len(st.Problems) == 0 {
 			t.Fatalf("older %v: %+v", older, st.Problems)
 		}

@@ -40,7 +40,7 @@ type Votes struct {
 	Votes   *voters.Votes
 	Disk    *voters.Disk
 	Keys    *keyring.Ring
-	Picture func(ctx context.Context) status.Picture
+	Picture func(ctx context.Context) status.View
 }
 
 // VoteRoutes lists the node-to-node routes of this package.

@@ -30,7 +30,7 @@ func (s *services) routes(mux *httpapi.Router) {
 }
 
 func (s *services) list(r *http.Request) (any, error) {
-	p := s.Picture(r.Context())
+	p := s.View(r.Context())
 	c := s.cluster()
 	left, warnings := plan.Next(c), s.warnings(c)
 	out := []api.Service{}
@@ -63,7 +63,7 @@ func (s *services) remove(r *http.Request) (any, error) {
 // plan returns where services run now and where they would run, optionally after hypothetical
 // events.
 func (s *services) plan(r *http.Request) (any, error) {
-	p := s.Picture(r.Context())
+	p := s.View(r.Context())
 	c := s.cluster()
 	c.Site.TargetFencing = s.targetFencing()
 	then := c

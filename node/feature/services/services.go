@@ -28,7 +28,7 @@ import (
 )
 
 type services struct {
-	feature.Needs
+	feature.Deps
 	// waits has the time at which this leader began to wait for the lease of each fenced owner to
 	// expire. Only the leader task uses it, one round at a time.
 	waits map[owner]env.Boot
@@ -63,24 +63,24 @@ type word struct {
 const often = 100 * time.Millisecond
 
 // New returns the services feature of the control process.
-func New(n feature.Needs) feature.Part {
-	s := &services{Needs: n, waits: map[owner]env.Boot{}}
-	return feature.Part{
-		Routes:   s.routes,
-		Nodes:    nodeRoutes,
-		Answers:  feature.All(s.said, ipc.ServiceReport),
-		Name:     noun,
-		Stopping: s.evacuate,
-		Says:     s.says,
-		Loops:    []func(context.Context){s.findStrays},
-		Problems: func(p status.Picture) []api.Problem {
+func New(n feature.Deps) feature.Feature {
+	s := &services{Deps: n, waits: map[owner]env.Boot{}}
+	return feature.Feature{
+		Routes:         s.routes,
+		NodeRoutes:     nodeRoutes,
+		WorkerRequests: feature.All(s.said, ipc.ServiceReport),
+		Name:           noun,
+		Stopping:       s.evacuate,
+		NodeReport:     s.says,
+		Loops:          []func(context.Context){s.findStrays},
+		Problems: func(p status.View) []api.Problem {
 			if p.Stale {
 				return nil // there is no quorum, which is reported separately
 			}
 			c := s.cluster()
 			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
 		},
-		Duties: []leader.Duty{
+		LeaderTasks: []leader.Task{
 			{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend},
 			{Name: "seal the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
 		},

@@ -30,7 +30,7 @@ type Accounts struct {
 	ID      *identity.Keeper
 	Keys    *keyring.Ring
 	Admin   *volumes.Admin
-	Picture func(ctx context.Context) status.Picture
+	Picture func(ctx context.Context) status.View
 	BootID  string // of the running kernel
 }
 

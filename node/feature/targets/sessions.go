@@ -17,7 +17,7 @@ type Sessions struct {
 	localnode.Base
 	Workers *supervisor.Workers
 	Table   *lease.Table
-	Picture func(ctx context.Context) status.Picture
+	Picture func(ctx context.Context) status.View
 }
 
 // NodeRoutes lists this package's routes between nodes.

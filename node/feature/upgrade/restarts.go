@@ -24,7 +24,7 @@ const PathExtend = "/v1/cluster/extend"
 
 // Restarts implements both the node's and the leader's side of lease extensions for restarts.
 type Restarts struct {
-	feature.Needs
+	feature.Deps
 	Renew func() // renews the lease immediately
 
 	staying atomic.Bool
@@ -34,8 +34,8 @@ type Restarts struct {
 var NodeRoutes = []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItself, In: members.Extend{}, Out: api.Done{}}}
 
 // Part returns the routes and the leader task that this package adds to the control process.
-func (re *Restarts) Part() feature.Part {
-	return feature.Part{Nodes: NodeRoutes, Routes: func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) }, Duties: []leader.Duty{
+func (re *Restarts) Part() feature.Feature {
+	return feature.Feature{NodeRoutes: NodeRoutes, Routes: func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) }, LeaderTasks: []leader.Task{
 		{Name: "end the longer leases of restarts", Every: leader.Seldom, Limit: 5 * re.Config.Times().TTL, Run: re.endExtensions}}}
 }
 

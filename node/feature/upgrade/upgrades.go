@@ -28,13 +28,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-type upgrades struct{ feature.Needs }
+type upgrades struct{ feature.Deps }
 
 // New returns the part of the control process that handles upgrades.
-func New(n feature.Needs) feature.Part {
+func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
-	return feature.Part{Routes: up.routes, Name: status.ProgramsNoun, Says: up.programs, Duties: []leader.Duty{
+	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.programs, LeaderTasks: []leader.Task{
 		{Name: "record what the nodes' programs know", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
 }
 
@@ -92,7 +92,7 @@ func (up *upgrades) reportFormats(ctx context.Context) error {
 
 // picture returns the progress of the upgrade. It queries every member for its version.
 func (up *upgrades) picture(ctx context.Context) api.Upgrade {
-	p := up.Picture(ctx)
+	p := up.View(ctx)
 	u := api.Upgrade{APIVersion: api.Version, Stale: up.LeaseLeft() <= 0, Format: status.Format(p),
 		Nodes: []api.UpgradeNode{}, Missing: []string{}}
 	newest := u.Format.Known

@@ -14,8 +14,8 @@ import (
 )
 
 func init() {
-	noun(func(m *Admin) feature.Part {
-		return feature.Part{Duties: []leader.Duty{
+	noun(func(m *Admin) feature.Feature {
+		return feature.Feature{LeaderTasks: []leader.Task{
 			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned}}}
 	})
 }

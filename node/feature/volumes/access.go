@@ -58,7 +58,7 @@ func (m *Admin) findVolume(who api.Principal, name string) (storage.Volume, erro
 }
 
 // showVolume returns the API document of a volume, limited to what the principal may see.
-func showVolume(p status.Picture, who api.Principal, name string) (api.Volume, error) {
+func showVolume(p status.View, who api.Principal, name string) (api.Volume, error) {
 	v, err := visibleVolume(p.Storage, who, name)
 	if err != nil {
 		return api.Volume{}, err

@@ -10,7 +10,7 @@ import (
 
 // Admin holds the state that the storage handlers share.
 type Admin struct {
-	feature.Needs
+	feature.Deps
 
 	queue queue // limits concurrent changes
 	// naming is held from the check of a volume's name until the Raft log has recorded the name.
@@ -18,13 +18,13 @@ type Admin struct {
 }
 
 // nouns lists the storage features that the files of this package have registered.
-var nouns []func(m *Admin) feature.Part
+var nouns []func(m *Admin) feature.Feature
 
 // noun registers a feature. The feature's file calls it from init.
-func noun(plug func(m *Admin) feature.Part) { nouns = append(nouns, plug) }
+func noun(plug func(m *Admin) feature.Feature) { nouns = append(nouns, plug) }
 
 // Parts returns the storage features.
-func (m *Admin) Parts() (out []feature.Part) {
+func (m *Admin) Parts() (out []feature.Feature) {
 	for _, plug := range nouns {
 		out = append(out, plug(m))
 	}

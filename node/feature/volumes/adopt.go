@@ -37,7 +37,7 @@ func (m *Admin) lostRoutes(mux *httpapi.Router) {
 		for i, l := range lost {
 			out[i] = l.LostVolume
 		}
-		p := m.Picture(r.Context())
+		p := m.View(r.Context())
 		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 	})
 	m.change(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)

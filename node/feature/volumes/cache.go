@@ -23,7 +23,7 @@ func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCach
 		return nil, err
 	}
 	m.Settle(r.Context(), res.Index)
-	a, err := status.Volume(m.Picture(r.Context()), v.Config.UUID)
+	a, err := status.Volume(m.View(r.Context()), v.Config.UUID)
 	if err == nil && a.WriteThrough != q.WriteThrough {
 		return nil, api.Errorf(api.CodeConflict, "change storage.cache on "+a.Primary+", and restart clusterd there",
 			"volume %s stays write-through, because %s serves it with storage.cache = \"sync\"", v.Name, a.Primary)
@@ -34,7 +34,7 @@ func (m *Admin) volumeCache(r *http.Request, v *storage.Volume, q api.VolumeCach
 // refuseLoggedIn returns an error if a host is using the volume. The write cache must not be
 // enabled for a host that has already read that there is no write cache.
 func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
-	p := m.Picture(r.Context())
+	p := m.View(r.Context())
 	luns := p.Storage.LUNsOf(v.Config.UUID)
 	host := ""
 	if v.Disk != nil && len(v.Disk.Hosts) > 0 {

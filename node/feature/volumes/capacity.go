@@ -23,7 +23,7 @@ func (m *Admin) capacity(r *http.Request) (any, error) {
 	if out.Tenant, err = tenantFor(principalOf(r), q.Get("tenant")); err != nil {
 		return nil, err
 	}
-	p := m.Picture(r.Context())
+	p := m.View(r.Context())
 	if p.Stale {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "the capacity is unknown, because there is no quorum")
 	}

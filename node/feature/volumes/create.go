@@ -46,7 +46,7 @@ func (m *Admin) volumeCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := m.Picture(r.Context())
+	p := m.View(r.Context())
 	a, err := showVolume(p, c.who, v.Config.UUID)
 	a.Warning = m.creationWarning(p, &a)
 	return a, err
@@ -288,7 +288,7 @@ func (m *Admin) lostStorageNodes() map[string]placement.Spot {
 }
 
 // creationWarning returns the warnings to show to the creator of a volume.
-func (m *Admin) creationWarning(p status.Picture, v *api.Volume) string {
+func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	var state string
 	switch {
 	case v.Health == api.HealthFaulted:

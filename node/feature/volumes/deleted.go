@@ -18,7 +18,7 @@ import (
 )
 
 func (m *Admin) deletedRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.Picture, mux, api.PathDeleted, "DeletedVolumeList", status.Deleted)
+	feature.ReadList(m.View, mux, api.PathDeleted, "DeletedVolumeList", status.Deleted)
 	m.change(mux, "DELETE "+api.PathDeleted+"/{name}", m.volumePurge)
 	m.change(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
 }
@@ -124,7 +124,7 @@ func (m *Admin) awaitServed(ctx context.Context, id string) {
 // that explains what the volume is waiting for.
 func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
 	m.awaitServed(ctx, id)
-	a, err := status.Volume(m.Picture(ctx), id)
+	a, err := status.Volume(m.View(ctx), id)
 	if err == nil && a.Health == api.HealthFaulted {
 		a.Warning = "it is not served yet: " + a.Cause
 	}

@@ -23,7 +23,7 @@ import (
 const resumes = 8 * time.Second
 
 func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
-	p := status.Picture{Leases: m.Table.Leases()}
+	p := status.View{Leases: m.Table.Leases()}
 	m.Cluster().Read(func(view machines.View) {
 		p.Storage = view.Storage.Shared()
 		x = status.PlightOf(&p, &v.Config)
@@ -149,7 +149,7 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 	if x := m.plightOf(v); !x.Stuck() {
 		return nil
 	}
-	p := m.Picture(ctx)
+	p := m.View(ctx)
 	act, cmd := status.WayOut(&p, &v.Config, v.Name)
 	if act == "" {
 		return nil // a node has become able to take over

@@ -44,7 +44,7 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 		localnodetest.Must(t, h.Raft, storage.WorkerSet{Node: n, Incarnation: 1, Control: 1, Seq: 1})
 	}
 
-	m = &Admin{Needs: feature.Needs{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
+	m = &Admin{Deps: feature.Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)}}
 	m.Table.Lead()
 	m.Cluster().Read(func(x machines.View) { v, _ = x.Storage.Volume(id.String()) })
 	if v.State != storage.Ready {

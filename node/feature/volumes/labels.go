@@ -15,5 +15,5 @@ func (m *Admin) volumeLabels(r *http.Request, v *storage.Volume, q api.VolumeLab
 	if _, err := m.Apply(r.Context(), c); err != nil {
 		return nil, err
 	}
-	return showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
+	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
 }

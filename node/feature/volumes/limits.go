@@ -20,5 +20,5 @@ func (m *Admin) volumeLimit(r *http.Request, v *storage.Volume, q api.VolumeLimi
 	if _, err := m.Apply(r.Context(), c); err != nil {
 		return nil, err
 	}
-	return showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
+	return showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 func (m *Admin) getVolume(r *http.Request) (any, error) {
-	return showVolume(m.Picture(r.Context()), principalOf(r), r.PathValue("name"))
+	return showVolume(m.View(r.Context()), principalOf(r), r.PathValue("name"))
 }
 
 // listVolumes lists the caller's volumes by name. It computes the health of the requested page only.
@@ -42,7 +42,7 @@ func (m *Admin) listVolumes(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	p := m.Picture(r.Context())
+	p := m.View(r.Context())
 	var page []*storage.Volume
 	total, after := 0, q.Get("after")
 	for _, v := range p.Storage.Volumes {

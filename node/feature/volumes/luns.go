@@ -54,7 +54,7 @@ func (m *Admin) lunCreate(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m.Settle(r.Context(), m.Cluster().Index())
-	return status.LUN(m.Picture(r.Context()), iqn, l.Number)
+	return status.LUN(m.View(r.Context()), iqn, l.Number)
 }
 
 // lunOfNewVolume creates a volume and its LUN in one step.
@@ -68,7 +68,7 @@ func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (an
 	if err != nil {
 		return nil, err
 	}
-	p := m.Picture(r.Context())
+	p := m.View(r.Context())
 	q.RequestID = c.RequestID
 	found, err := existingLUN(p.Storage, iqn, v, q)
 	if err != nil {
@@ -161,5 +161,5 @@ func (m *Admin) lunSet(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m.Settle(r.Context(), res.Index)
-	return status.LUN(m.Picture(r.Context()), iqn, n)
+	return status.LUN(m.View(r.Context()), iqn, n)
 }

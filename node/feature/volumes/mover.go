@@ -21,10 +21,10 @@ import (
 // disks.
 
 func init() {
-	noun(func(m *Admin) feature.Part {
+	noun(func(m *Admin) feature.Feature {
 		dead := &mover{m: m, stuck: deadOwner, move: m.takeOver, turns: turns{}}
 		lost := &mover{m: m, stuck: lostDisks, move: m.giveAway, turns: turns{after: lostFor, pause: lostAgain}}
-		return feature.Part{Duties: []leader.Duty{
+		return feature.Feature{LeaderTasks: []leader.Task{
 			{Name: "move shared volumes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
 			{Name: "move shared volumes from lost disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
 		}}

@@ -18,7 +18,7 @@ const (
 // refuseOldWorkers refuses an operation while a node with a replica of the volume runs a storage
 // worker that does not support the given cluster format.
 func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operation string, format uint32) error {
-	p := m.Picture(ctx)
+	p := m.View(ctx)
 	nodes := v.Config.Members()
 	if v.Reaches() { // any node may take over the volume
 		nodes = slices.Sorted(maps.Keys(p.Members.Members))
@@ -36,7 +36,7 @@ func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node st
 	if format == 0 {
 		return nil
 	}
-	p := m.Picture(ctx)
+	p := m.View(ctx)
 	return status.RequireWorkers(&p, []string{node}, format, "add a replica of volume "+v.Name)
 }
 

@@ -15,12 +15,14 @@ import (
 )
 
 func init() {
-	noun(func(m *Admin) feature.Part { return feature.Part{Routes: m.portalRoutes, Problems: portalProblems} })
+	noun(func(m *Admin) feature.Feature {
+		return feature.Feature{Routes: m.portalRoutes, Problems: portalProblems}
+	})
 }
 
 // portalRoutes registers the handlers for portals.
 func (m *Admin) portalRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.Picture, mux, api.PathPortals, "PortalList", portals)
+	feature.ReadList(m.View, mux, api.PathPortals, "PortalList", portals)
 	mux.Change("POST "+api.PathPortals, m.portalAdd)
 	mux.Change("POST "+api.PathPortals+"/{node}/{address}/takeover", m.portalTakeover)
 	mux.Change("DELETE "+api.PathPortals+"/{node}/{address}", m.portalRemove)
@@ -79,7 +81,7 @@ func (m *Admin) portalAdd(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m.Settle(r.Context(), res.Index)
-	for _, x := range portals(m.Picture(r.Context())) {
+	for _, x := range portals(m.View(r.Context())) {
 		if x.Node == q.Node && x.Address == q.Address {
 			return x, nil
 		}
@@ -105,7 +107,7 @@ func (m *Admin) portalRemove(r *http.Request) (any, error) {
 
 // portalProblems returns a problem for each portal that is not open, and for each floating address
 // that the responsible node cannot take over.
-func portalProblems(p status.Picture) (out []api.Problem) {
+func portalProblems(p status.View) (out []api.Problem) {
 	if p.Stale {
 		return nil
 	}
@@ -134,7 +136,7 @@ func portalProblems(p status.Picture) (out []api.Problem) {
 }
 
 // portals combines the portal records with the states that the nodes report. It is a pure function.
-func portals(p status.Picture) []api.Portal {
+func portals(p status.View) []api.Portal {
 	out := []api.Portal{}
 	type at struct{ node, state, err string }
 	moved := map[string]at{} // addresses that a node took over or failed to take over

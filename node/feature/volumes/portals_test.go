@@ -19,7 +19,7 @@ func TestPortalsOf(t *testing.T) {
 		return &members.Record{Name: name, Index: index, Roles: members.Roles{Storage: true}, Addresses: members.Addresses{ISCSI: []string{"10.0.0.1:3260"}}, Portals: added}
 	}
 	w := &members.Record{Name: "w", Index: 3, Roles: members.Roles{Witness: true}, Addresses: members.Addresses{ISCSI: []string{"10.0.0.3:3260"}}}
-	p := status.Picture{Members: &members.State{Members: map[string]*members.Record{"n1": rec("n1", 1, "10.0.0.2:3260", "10.0.0.4:3260"), "n2": rec("n2", 2, "10.0.0.5:3260"), "w": w}},
+	p := status.View{Members: &members.State{Members: map[string]*members.Record{"n1": rec("n1", 1, "10.0.0.2:3260", "10.0.0.4:3260"), "n2": rec("n2", 2, "10.0.0.5:3260"), "w": w}},
 		Leases: map[string]lease.Seen{"n1": {Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": {State: "serving", Portals: []api.Portal{
 			{Node: "n1", Address: "0.0.0.0:3260", From: "file", State: "open"},
 			{Node: "n1", Address: "10.0.0.2:3260", From: "cluster", State: "failed", Error: "held"},
@@ -53,7 +53,7 @@ func TestAddressOnNoMachine(t *testing.T) {
 	said := func(ps ...api.Portal) lease.Seen {
 		return lease.Seen{Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": {State: "serving", Portals: ps}}}}
 	}
-	p := status.Picture{Members: &members.State{Members: map[string]*members.Record{"n1": n1, "n2": n2}},
+	p := status.View{Members: &members.State{Members: map[string]*members.Record{"n1": n1, "n2": n2}},
 		Leases: map[string]lease.Seen{
 			"n1": said(api.Portal{Node: "n1", Address: "10.0.0.9:3260", From: "cluster", State: "open"}),
 			"n2": said(api.Portal{Node: "n2", Address: "10.0.0.9", From: "takeover", State: "failed", Error: "not permitted"}),

@@ -276,7 +276,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 		}
 	}
 	if asSeen {
-		p := m.Picture(r.Context())
+		p := m.View(r.Context())
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
 			return nil, err
@@ -290,7 +290,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 			m.Event("volume.forced", done+": "+q.Operator+" says so: "+q.Reason, map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
-		p = m.Picture(r.Context())
+		p = m.View(r.Context())
 		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}

@@ -110,12 +110,12 @@ func (m *Admin) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 }
 
 func init() {
-	noun(func(m *Admin) feature.Part {
-		return feature.Part{Routes: m.reservationRoutes, Answers: feature.All(m.ApplyReserve, ipc.ReserveChange, ipc.ReserveBarrier)}
+	noun(func(m *Admin) feature.Feature {
+		return feature.Feature{Routes: m.reservationRoutes, WorkerRequests: feature.All(m.ApplyReserve, ipc.ReserveChange, ipc.ReserveBarrier)}
 	})
 }
 
 // reservationRoutes registers the handlers for SCSI reservations.
 func (m *Admin) reservationRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.Picture, mux, api.PathReservations, "ReservationList", status.Reservations)
+	feature.ReadList(m.View, mux, api.PathReservations, "ReservationList", status.Reservations)
 }

@@ -42,7 +42,7 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	if now.Config.Size != v.Config.Size {
 		m.Event("volume.resized", fmt.Sprintf("volume %s has %d bytes now, it had %d", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
-	a, err := showVolume(m.Picture(r.Context()), principalOf(r), v.Config.UUID)
+	a, err := showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
 	a.Warning = m.thinWarning(&a, v.Config.Size)
 	return a, err
 }

@@ -78,7 +78,7 @@ func (m *Admin) targetCreate(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m.Settle(r.Context(), res.Index)
-	return status.Target(m.Picture(r.Context()), iqn)
+	return status.Target(m.View(r.Context()), iqn)
 }
 
 func (m *Admin) targetDelete(r *http.Request) (any, error) {
@@ -130,23 +130,23 @@ func (m *Admin) aclChange(r *http.Request) (any, error) {
 		}
 	}
 	m.Settle(r.Context(), last.Index)
-	return status.Target(m.Picture(r.Context()), iqn)
+	return status.Target(m.View(r.Context()), iqn)
 }
 
-func init() { noun(func(m *Admin) feature.Part { return feature.Part{Routes: m.targetRoutes} }) }
+func init() { noun(func(m *Admin) feature.Feature { return feature.Feature{Routes: m.targetRoutes} }) }
 
 // targetRoutes registers the handlers for targets, their LUNs and their access lists.
 func (m *Admin) targetRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.Picture, mux, api.PathTargets, "TargetList", status.Targets)
+	feature.ReadList(m.View, mux, api.PathTargets, "TargetList", status.Targets)
 	mux.Read(api.PathTargets+"/{iqn}", func(r *http.Request) (any, error) {
-		return status.Target(m.Picture(r.Context()), r.PathValue("iqn"))
+		return status.Target(m.View(r.Context()), r.PathValue("iqn"))
 	})
 	m.change(mux, "POST "+api.PathTargets, m.targetCreate)
 	m.change(mux, "DELETE "+api.PathTargets+"/{iqn}", m.targetDelete)
 	mux.Change("POST "+api.PathTargets+"/{iqn}", m.targetSet)
 	m.change(mux, "POST "+api.PathACLs, m.aclChange)
 
-	feature.ReadList(m.Picture, mux, api.PathLUNs, "LUNList", status.LUNs)
+	feature.ReadList(m.View, mux, api.PathLUNs, "LUNList", status.LUNs)
 	m.change(mux, "POST "+api.PathLUNs, m.lunCreate)
 	m.change(mux, "DELETE "+api.PathLUNs+"/{iqn}/{n}", m.lunDelete)
 	mux.Change("POST "+api.PathLUNs+"/{iqn}/{n}", m.lunSet)
@@ -177,5 +177,5 @@ func (m *Admin) targetSet(r *http.Request) (any, error) {
 		return nil, err
 	}
 	m.Settle(r.Context(), res.Index)
-	return status.Target(m.Picture(r.Context()), iqn)
+	return status.Target(m.View(r.Context()), iqn)
 }

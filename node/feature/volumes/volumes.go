@@ -121,7 +121,7 @@ func roundUp(size int64, block int) int64 {
 }
 
 // VotersIn returns the part of the cluster status that describes the nodes and their votes.
-func VotersIn(p status.Picture) *api.Status {
+func VotersIn(p status.View) *api.Status {
 	nodes := status.Nodes(p)
 	return &api.Status{Nodes: nodes, Quorum: status.Quorum(p, nodes)}
 }
@@ -239,8 +239,8 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 }
 
 func init() {
-	noun(func(m *Admin) feature.Part {
-		return feature.Part{Routes: m.volumeRoutes, Answers: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS,
+	noun(func(m *Admin) feature.Feature {
+		return feature.Feature{Routes: m.volumeRoutes, WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS,
 			ipc.VolumeRead, ipc.VolumeRemoved, ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven,
 			ipc.VolumeGrown, ipc.VolumeWriteThrough)}
 	})

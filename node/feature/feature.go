@@ -22,46 +22,46 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// Part describes one feature. Fields that the feature does not need are left unset.
-type Part struct {
+// Feature describes one feature. Fields that the feature does not need are left unset.
+type Feature struct {
 	// Routes registers the handlers for the feature's entries in api.Routes and in Nodes.
 	Routes func(mux *httpapi.Router)
-	// Nodes lists the feature's routes between nodes.
-	Nodes []api.Route
+	// NodeRoutes lists the feature's routes between nodes.
+	NodeRoutes []api.Route
 	// Loops run from when the member is opened until it is closed.
 	Loops []func(ctx context.Context)
 	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
 	// still work. It does not run before a restart of the control process.
 	Stopping func(ctx context.Context)
-	// Duties are the feature's background tasks on the leader. Tasks that depend on no other part
+	// LeaderTasks are the feature's background tasks on the leader. Tasks that depend on no other part
 	// are in node/core/leader.
-	Duties []leader.Duty
-	// Answers holds the leader's handlers for worker requests, by kind. ipc.WorkerRequests lists
+	LeaderTasks []leader.Task
+	// WorkerRequests holds the leader's handlers for worker requests, by kind. ipc.WorkerRequests lists
 	// all kinds.
-	Answers map[string]Answer
+	WorkerRequests map[string]WorkerHandler
 
 	// Name is the key under which the feature's reports travel from nodes to the leader
 	// (lease.Renewal.Said).
 	Name string
-	// Says returns this node's report about the feature for each lease renewal, or nil if there is
+	// NodeReport returns this node's report about the feature for each lease renewal, or nil if there is
 	// nothing to report. A worker's report about the feature is forwarded in the same way
 	// automatically.
-	Says func() any
+	NodeReport func() any
 	// Machine names the state machine whose changes trigger Tell. Tell returns the feature's state
 	// for the storage workers, which receive it under Name.
-	Machine fsm.ID
-	Tell    func(v machines.View) any
+	Machine     fsm.ID
+	WorkerState func(v machines.View) any
 	// Problems returns the feature's problems for status. An entry with the severity api.HealthOK
 	// is advice, which does not affect the cluster's health.
-	Problems func(p status.Picture) []api.Problem
+	Problems func(p status.View) []api.Problem
 }
 
-// Answer applies the change that a worker on the node from has requested, and returns its Raft log
+// WorkerHandler applies the change that a worker on the node from has requested, and returns its Raft log
 // index.
-type Answer func(ctx context.Context, from string, q ipc.Request) (uint64, error)
+type WorkerHandler func(ctx context.Context, from string, q ipc.Request) (uint64, error)
 
-// Needs holds the dependencies from which a feature is built.
-type Needs struct {
+// Deps holds the dependencies from which a feature is built.
+type Deps struct {
 	localnode.Base
 	Context context.Context // canceled when the member is closed
 	Raft    *raftlog.Node
@@ -69,14 +69,14 @@ type Needs struct {
 	Lead    *leader.Leader
 	Keys    *keyring.Ring // seals and opens the secrets in the Raft log
 	Workers *supervisor.Workers
-	Picture func(ctx context.Context) status.Picture
+	View    func(ctx context.Context) status.View
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
 }
 
 // All returns a map that assigns one handler to several kinds.
-func All(a Answer, kinds ...string) map[string]Answer {
-	out := make(map[string]Answer, len(kinds))
+func All(a WorkerHandler, kinds ...string) map[string]WorkerHandler {
+	out := make(map[string]WorkerHandler, len(kinds))
 	for _, k := range kinds {
 		out[k] = a
 	}
@@ -86,7 +86,7 @@ func All(a Answer, kinds ...string) map[string]Answer {
 // Settle waits until every storage worker that holds a lease has applied index or reported an
 // error, so that a change is in effect when the client is told that it is done. It waits at most
 // two seconds, because a lagging worker applies the change eventually.
-func (n *Needs) Settle(ctx context.Context, index uint64) {
+func (n *Deps) Settle(ctx context.Context, index uint64) {
 	for end := n.Clock.Now().Add(2 * time.Second); n.Clock.Now() < end; {
 		behind := false
 		for _, l := range n.Table.Leases() {
@@ -102,7 +102,7 @@ func (n *Needs) Settle(ctx context.Context, index uint64) {
 
 // ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
 // on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
-func ReadList[T any](picture func(context.Context) status.Picture, mux *httpapi.Router, path, kind string, items func(p status.Picture) []T) {
+func ReadList[T any](picture func(context.Context) status.View, mux *httpapi.Router, path, kind string, items func(p status.View) []T) {
 	mux.Read(path, func(r *http.Request) (any, error) {
 		p := picture(r.Context())
 		return httpapi.List(kind, api.Status{Stale: p.Stale, Index: p.Index}, items(p)), nil
