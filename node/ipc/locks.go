@@ -12,20 +12,6 @@ const (
 	LocksFenceAck = Lockspace + "fence-ack" // a local operator confirms that the node in Why is fenced
 )
 
-func init() {
-	asks(
-		WorkerRequest{Kind: Lockspace + "join", Worker: Locks},
-		WorkerRequest{Kind: Lockspace + "leave", Worker: Locks},
-		WorkerRequest{Kind: Lockspace + "stopped", Worker: Locks},
-		WorkerRequest{Kind: Lockspace + "running", Worker: Locks},
-		WorkerRequest{Kind: Lockspace + "again", Worker: Locks},
-		WorkerRequest{Kind: LocksReplayed, Worker: Locks},
-		WorkerRequest{Kind: LocksBeyond, Worker: Locks},
-		WorkerRequest{Kind: LocksFenceAck, Worker: Locks},
-		WorkerRequest{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
-	)
-}
-
 // LockspaceRequest is the body of a locks worker's requests.
 type LockspaceRequest struct {
 	Incarnation uint64 `json:"incarnation"` // of the node, as known to the worker

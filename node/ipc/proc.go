@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -40,22 +39,21 @@ func (p Proc) Alive() bool {
 	return err == nil && st == p.Start
 }
 
-// StartTime returns field 22 of /proc/PID/stat. It returns an error for a zombie process.
+// StartTime returns the start time of a process, in clock ticks since boot. It returns an error for
+// a zombie process.
 func StartTime(pid int) (uint64, error) {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	p, err := procfs.NewProc(pid)
+	var stat procfs.ProcStat
+	if err == nil {
+		stat, err = p.Stat()
+	}
+	if err == nil && (stat.State == "Z" || stat.State == "X") {
+		err = os.ErrProcessDone
+	}
 	if err != nil {
-		return 0, fmt.Errorf("start time of %d: %w", pid, err)
+		return 0, fmt.Errorf("read start time of process %d: %w", pid, err)
 	}
-	// The comm field may contain spaces and parentheses, so count from the last ')'.
-	i := strings.LastIndexByte(string(b), ')')
-	f := strings.Fields(string(b[i+1:]))
-	if i < 0 || len(f) < 20 {
-		return 0, fmt.Errorf("start time of %d: /proc/%d/stat is too short", pid, pid)
-	}
-	if f[0] == "Z" || f[0] == "X" {
-		return 0, fmt.Errorf("start time of %d: %w", pid, os.ErrProcessDone)
-	}
-	return strconv.ParseUint(f[19], 10, 64)
+	return stat.Starttime, nil
 }
 
 // ReadPID reads a pid file.

@@ -9,8 +9,7 @@ type WorkerRequest struct {
 	Evicted bool
 }
 
-// WorkerRequests lists all allowed requests, and any other request is rejected. A feature that has
-// its own file adds its entries from that file by calling asks.
+// WorkerRequests lists all allowed requests, and any other request is rejected.
 var WorkerRequests = []WorkerRequest{
 	{Kind: VolumeReady, Worker: Storage},
 	{Kind: VolumeCAS, Worker: Storage},
@@ -24,10 +23,17 @@ var WorkerRequests = []WorkerRequest{
 	{Kind: CutAck, Worker: Storage},
 	{Kind: ReserveChange, Worker: Storage},
 	{Kind: ReserveBarrier, Worker: Storage},
+	{Kind: Lockspace + "join", Worker: Locks},
+	{Kind: Lockspace + "leave", Worker: Locks},
+	{Kind: Lockspace + "stopped", Worker: Locks},
+	{Kind: Lockspace + "running", Worker: Locks},
+	{Kind: Lockspace + "again", Worker: Locks},
+	{Kind: LocksReplayed, Worker: Locks},
+	{Kind: LocksBeyond, Worker: Locks},
+	{Kind: LocksFenceAck, Worker: Locks},
+	{Kind: LocksLost, Worker: Locks, Evicted: true}, // the node requests its own eviction
+	{Kind: ServiceReport, Worker: Services},
 }
-
-// asks registers the worker requests of a feature. The feature's file calls it from init.
-func asks(r ...WorkerRequest) { WorkerRequests = append(WorkerRequests, r...) }
 
 // FindRequest returns the entry for a request kind.
 func FindRequest(kind string) (WorkerRequest, bool) {

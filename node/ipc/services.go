@@ -6,8 +6,6 @@ import "github.com/blockhouse-san/blockhouse/membership/fsm/service"
 // The body is a ServiceSaid.
 const ServiceReport = "service.report"
 
-func init() { asks(WorkerRequest{Kind: ServiceReport, Worker: Services}) }
-
 // ServiceSaid is the body of ServiceReport. The leader fills in the node and the time.
 type ServiceSaid struct {
 	Report service.Report `json:"report"`

@@ -63,7 +63,7 @@ func (w *worker) forgetCopies(d *desired) error {
 // forgetCopy is forgetCopies for one volume.
 func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
-	known, err := meta.Peek(w.replicaPath(v.Config.UUID), v.Config.UUID)
+	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
 	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
 	switch {
 	case v.Unproven():
@@ -77,12 +77,12 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	case !slices.Contains(v.Config.Members(), node):
 		// The discarded history may have moved the only replica here. Its metadata stays for
 		// force-promote, and is forgotten if the node gets a replica in the ordinary way.
-		if _, err := os.Stat(w.replicaPath(v.Config.UUID)); err != nil {
+		if _, err := os.Stat(w.files().replicaPath(v.Config.UUID)); err != nil {
 			return nil //nolint:nilerr // there is no replica here
 		}
-		return durable.WriteFile(w.suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
+		return durable.WriteFile(w.files().suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
 	}
-	err = os.Remove(w.replicaPath(v.Config.UUID))
+	err = os.Remove(w.files().replicaPath(v.Config.UUID))
 	switch {
 	case err == nil:
 		w.log.Info("this copy lived in a history that is over: it is compared as a whole",
@@ -93,13 +93,6 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	return nil
 }
 
-// suspectPath returns the path of the file that marks a replica from a discarded history. The mark
-// is needed if the volume was already deleted when this was detected, because the volume may be
-// undeleted.
-func (w *worker) suspectPath(uuid string) string {
-	return filepath.Join(w.cfg.VolumeDir(), uuid+ipc.DiscardedSuffix)
-}
-
 // suspectOthers marks the replicas of volumes that are not in the cluster state.
 func (w *worker) suspectOthers(d *desired) error {
 	files, err := os.ReadDir(w.cfg.VolumeDir())
@@ -107,11 +100,11 @@ func (w *worker) suspectOthers(d *desired) error {
 		return err
 	}
 	for _, f := range files {
-		id, ok := strings.CutSuffix(f.Name(), filepath.Ext(w.replicaPath("")))
+		id, ok := strings.CutSuffix(f.Name(), filepath.Ext(w.files().replicaPath("")))
 		if !ok || d.storage.Volumes[id] != nil {
 			continue
 		}
-		if err := durable.WriteFile(w.suspectPath(id), nil, 0o600); err != nil {
+		if err := durable.WriteFile(w.files().suspectPath(id), nil, 0o600); err != nil {
 			return err
 		}
 	}
@@ -120,7 +113,7 @@ func (w *worker) suspectOthers(d *desired) error {
 
 // clearCopy applies forgetCopy to a marked replica and removes the mark.
 func (w *worker) clearCopy(v *fsmstorage.Volume, node string) error {
-	mark := w.suspectPath(v.Config.UUID)
+	mark := w.files().suspectPath(v.Config.UUID)
 	// The choice of the newest replica of an unproven volume needs the mark.
 	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) || v.Unproven() {
 		return nil
@@ -138,7 +131,7 @@ func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
 	if v.unproven = rec.Unproven(); !was || v.unproven {
 		return
 	}
-	if err := os.Remove(w.suspectPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(w.files().suspectPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		w.log.Warn("cannot remove the mark of a discarded replica", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }
@@ -154,7 +147,7 @@ const givenUp = "given-up"
 // no new lineage.
 func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	c := &v.Config
-	path := w.replicaPath(c.UUID)
+	path := w.files().replicaPath(c.UUID)
 	known, err := meta.Peek(path, c.UUID)
 	if err != nil || known.UUID == "" || c.Primary == node {
 		return nil //nolint:nilerr // opening it says what is wrong

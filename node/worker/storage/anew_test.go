@@ -33,7 +33,7 @@ func TestBeginAnew(t *testing.T) {
 	d := &desired{node: "n1", inc: 1, storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{"stale": volume("stale", "n2"), "good": volume("good", "n2", "n1")}}}
 	d.storage.Volumes["stale"].Config.Others = []replica.Other{{Node: "n1", State: "stale"}}
 	d.storage.Volumes["moved"] = volume("moved", "n2") // only the discarded history had a replica on n1
-	files := map[string]string{"moved": w.replicaPath("moved"), "stale": w.replicaPath("stale"), "good": w.replicaPath("good"),
+	files := map[string]string{"moved": w.files().replicaPath("moved"), "stale": w.files().replicaPath("stale"), "good": w.files().replicaPath("good"),
 		"promises": promisesPath(cfg.DataDir), "mark": ipc.AnewFile(cfg.DataDir)}
 	there := func(want ...string) {
 		t.Helper()
@@ -105,7 +105,7 @@ func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 		rec := record(theID, fsmstorage.Ready, 1<<20)
 		rec.Config.Epoch, rec.Config.Lineage = 5, "l1"
 		rec.Config.Primary, rec.Config.ISR = c.primary, []string{"n1", "n2"}
-		f, err := meta.Create(w.replicaPath(theID), theID)
+		f, err := meta.Create(w.files().replicaPath(theID), theID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 		if err := w.disown(rec, "n1"); err != nil {
 			t.Fatal(err)
 		}
-		if f, err = meta.Open(w.replicaPath(theID), theID); err != nil {
+		if f, err = meta.Open(w.files().replicaPath(theID), theID); err != nil {
 			t.Fatal(err)
 		}
 		if d := f.Durable(); d.Lineage != c.lineage || d.Promised != c.promise {
@@ -157,7 +157,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 			return x
 		}
 		w := testWorker(t)
-		f, err := meta.Create(w.replicaPath(theID), theID)
+		f, err := meta.Create(w.files().replicaPath(theID), theID)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -167,7 +167,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 			f.Close(true), w.forgetCopy(rec, "n1")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := os.Stat(w.replicaPath(theID)); (err == nil) != c.kept {
+		if _, err := os.Stat(w.files().replicaPath(theID)); (err == nil) != c.kept {
 			t.Errorf("%s: the metadata should be kept: %v; stat: %v", c.name, c.kept, err)
 		}
 	}
@@ -179,13 +179,13 @@ func TestDeletedCopiesBeginAnew(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
 	w.anew = true
-	if err := os.WriteFile(w.replicaPath(theID), []byte("{}"), 0o600); err != nil {
+	if err := os.WriteFile(w.files().replicaPath(theID), []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.forgetCopies(&desired{node: "n1", inc: 1}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(w.replicaPath(theID)); err != nil {
+	if _, err := os.Stat(w.files().replicaPath(theID)); err != nil {
 		t.Errorf("a lost volume has to be found by it: %v", err)
 	}
 

@@ -48,7 +48,7 @@ func TestCopyThatMissedTheGrowth(t *testing.T) {
 			if c.knows != 0 {
 				old := rec.Config.Clone()
 				old.Size, old.Lineage = c.knows, c.lineage
-				f, err := meta.Create(w.replicaPath(theID), theID)
+				f, err := meta.Create(w.files().replicaPath(theID), theID)
 				if err == nil {
 					err = errors.Join(f.Apply(&core.Persist{Config: &old, Sync: true}), f.Close(true))
 				}
@@ -56,7 +56,7 @@ func TestCopyThatMissedTheGrowth(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := errors.Join(os.WriteFile(w.storePath(theID), nil, 0o600), os.Truncate(w.storePath(theID), c.has)); err != nil {
+			if err := errors.Join(os.WriteFile(w.files().storePath(theID), nil, 0o600), os.Truncate(w.files().storePath(theID), c.has)); err != nil {
 				t.Fatal(err)
 			}
 
@@ -84,7 +84,7 @@ func TestMakingACopyAgain(t *testing.T) {
 	for _, c := range []struct{ has, want int64 }{{0, 2 << 20}, {1 << 20, 2 << 20}, {2 << 20, 2 << 20}, {4 << 20, 4 << 20}} {
 		w := testWorker(t)
 		data := []byte(strings.Repeat("x", int(min(c.has, 512))))
-		if err := errors.Join(os.WriteFile(w.storePath(theID), data, 0o600), os.Truncate(w.storePath(theID), c.has)); err != nil {
+		if err := errors.Join(os.WriteFile(w.files().storePath(theID), data, 0o600), os.Truncate(w.files().storePath(theID), c.has)); err != nil {
 			t.Fatal(err)
 		}
 		d, err := openStore(t.Context(), w, record(theID, fsmstorage.Creating, 2<<20))

@@ -4,21 +4,16 @@ import (
 	"bytes"
 	"encoding/json"
 	"os"
-	"path/filepath"
 
 	"go.uber.org/zap"
 
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-func (w *worker) labelPath(uuid string) string {
-	return filepath.Join(w.cfg.VolumeDir(), uuid+fsmstorage.LabelSuffix)
-}
-
 // label writes a file next to a replica that identifies its volume. The file is not needed as long
 // as the Raft log exists, so it is not synced, and a failed write is retried at the next open.
 func (w *worker) label(rec *fsmstorage.Volume) {
-	path := w.labelPath(rec.Config.UUID)
+	path := w.files().labelPath(rec.Config.UUID)
 	b, err := json.Marshal(rec.Label())
 	if old, e := os.ReadFile(path); err == nil && e == nil && bytes.Equal(old, b) {
 		return

@@ -68,7 +68,7 @@ func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 	}
 	refused := func() {
 		t.Helper()
-		if err := open(); err == nil || !strings.HasSuffix(err.Error(), "rm "+w.lvPath(theID)) {
+		if err := open(); err == nil || !strings.HasSuffix(err.Error(), "rm "+w.files().lvPath(theID)) {
 			t.Fatalf("another volume of that name: %v", err)
 		}
 	}
@@ -81,15 +81,15 @@ func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 		t.Fatalf("with its name back: %v", err)
 	}
 	refused()
-	if err := errors.Join(os.Remove(w.lvPath(theID)), open(), swap()); err != nil {
+	if err := errors.Join(os.Remove(w.files().lvPath(theID)), open(), swap()); err != nil {
 		t.Fatalf("after the operator's word: %v", err)
 	}
 	refused()
 
-	if err := w.eraseStore(theID); err != nil {
+	if err := w.stack().eraseStore(theID); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(w.lvPath(theID)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(w.files().lvPath(theID)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("of a removed volume: %v", err)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// noun is a worker feature other than volumes and targets. All methods except report are called
-// from the work goroutine.
+// noun is a worker feature other than volumes and targets. Run lists the features. All methods
+// except report are called from the work goroutine.
 type noun interface {
 	// configure adds to the desired target configuration. file lists the portals from the node's
 	// configuration file.
@@ -23,18 +23,6 @@ type noun interface {
 	report(d *ipc.StorageDetail)
 	// end releases the feature's resources.
 	end()
-}
-
-// nouns holds the constructors of the registered features.
-var nouns []func(w *worker) noun
-
-// plug registers a feature. The feature's file calls it from init.
-func plug(make func(w *worker) noun) { nouns = append(nouns, make) }
-
-func (w *worker) makeNouns() {
-	for _, make := range nouns {
-		w.nouns = append(w.nouns, make(w))
-	}
 }
 
 // actForNouns calls act on every feature and reports whether any of them needs to run again.

@@ -3,16 +3,13 @@ package storage
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/blockhouse-san/blockhouse/block/file"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/storeurl"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -41,39 +38,27 @@ func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Vo
 	}
 	if rec.Reaches() {
 		// The local metadata is stale, because other nodes may have served the volume since.
-		if err := os.Remove(w.replicaPath(rec.Config.UUID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(w.files().replicaPath(rec.Config.UUID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 		octx, cancel := context.WithTimeout(ctx, openShared)
 		defer cancel()
-		store, err := w.openStore(octx, want.node, rec, nil)
+		store, err := w.stack().openStore(octx, want.node, rec, nil)
 		if err != nil {
 			return nil, err
 		}
 		return w.join(ctx, want, rec, store, nil)
 	}
-	marker, err := w.openMarker(rec)
+	marker, err := w.stack().openMarker(rec)
 	if err != nil {
 		return nil, err
 	}
-	store, err := w.openStore(ctx, want.node, rec, marker)
+	store, err := w.stack().openStore(ctx, want.node, rec, marker)
 	if err != nil {
 		return nil, errors.Join(err, marker.Close())
 	}
 	w.label(rec)
 	return w.join(ctx, want, rec, store, marker)
-}
-
-// openMarker opens the sync marker of a volume in the node's own directory. Other stores have none.
-func (w *worker) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error) {
-	if rec.Store != "" {
-		return nil, nil
-	}
-	path := w.markerPath(rec.Config.UUID)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("open sync marker: %w", err)
-	}
-	return file.OpenSyncMarker(path)
 }
 
 // openAtOnce is how many local replicas are opened concurrently. Each waits for the disk several

@@ -23,7 +23,7 @@ func TestCopiesBeginTogether(t *testing.T) {
 		rec := record(uuid.NewString(), fsmstorage.Creating, 1<<20)
 		shut = append(shut, &volume{uuid: rec.Config.UUID, looked: looked{rec: rec}})
 	}
-	slow := w.labelPath(shut[0].uuid) // reading it blocks until there is a writer
+	slow := w.files().labelPath(shut[0].uuid) // reading it blocks until there is a writer
 	if err := unix.Mkfifo(slow, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestCopiesBeginTogether(t *testing.T) {
 
 	end := time.Now().Add(time.Minute)
 	for _, v := range shut[1:] {
-		for _, err := os.Stat(w.replicaPath(v.uuid)); err != nil; _, err = os.Stat(w.replicaPath(v.uuid)) {
+		for _, err := os.Stat(w.files().replicaPath(v.uuid)); err != nil; _, err = os.Stat(w.files().replicaPath(v.uuid)) {
 			if time.Now().After(end) {
 				t.Errorf("a copy waits for another one: %v", err)
 				break

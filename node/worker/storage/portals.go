@@ -21,8 +21,6 @@ type portalNoun struct {
 	last      atomic.Pointer[[]api.Portal] // portal states after the last round
 }
 
-func init() { plug(func(w *worker) noun { return &portalNoun{worker: w} }) }
-
 func (w *portalNoun) configure(want *desired, file []netip.AddrPort, c *target.Config) {
 	for _, p := range addedTo(want) {
 		if !p.covered(file) {

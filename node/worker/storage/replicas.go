@@ -311,7 +311,7 @@ func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume
 	id := rec.Config.UUID
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
-		New: !rec.Made(want.node), Store: store, Path: w.replicaPath(id), Mesh: w.openMesh(ctx, want),
+		New: !rec.Made(want.node), Store: store, Path: w.files().replicaPath(id), Mesh: w.openMesh(ctx, want),
 		CAS: w.cas, Read: w.readRecord, OnState: func() { w.stir(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.ages.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
@@ -392,11 +392,6 @@ func (w *worker) readRecords(ctx context.Context) {
 	}
 }
 
-// replicaPath returns the path of the local replica's metadata file.
-func (w *worker) replicaPath(uuid string) string {
-	return filepath.Join(w.cfg.VolumeDir(), uuid+".rep")
-}
-
 // replicaReport returns the replica state to report to the control process, or nil for an
 // unreplicated volume.
 func replicaReport(rec *fsmstorage.Volume, rep *replica.Volume) *replica.State {
@@ -440,4 +435,19 @@ func groupsOf(want *desired, rec *fsmstorage.Volume) []scsi.PortGroup {
 	}
 	slices.SortFunc(out, func(a, b scsi.PortGroup) int { return int(a.Group) - int(b.Group) })
 	return out
+}
+
+// elsewhere reports whether another node has an in-sync replica of the volume, as far as this node
+// knows. v is the record from when the backing store was opened.
+func (w *worker) elsewhere(v *fsmstorage.Volume) bool {
+	w.reps.mu.Lock()
+	want := w.reps.want
+	w.reps.mu.Unlock()
+	if want == nil {
+		return len(v.Config.ISR) > 1
+	}
+	if r := want.storage.Volumes[v.Config.UUID]; r != nil {
+		v = r
+	}
+	return slices.ContainsFunc(v.Config.ISR, func(n string) bool { return n != want.node })
 }

@@ -1,9 +1,48 @@
 package storage
 
 import (
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block/integrity"
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
+
+// OnScrub queues a request to start or stop verifying a replica or comparing the replicas.
+func (w *worker) OnScrub(s ipc.Scrub) {
+	w.mu.Lock()
+	w.mu.scrub = append(w.mu.scrub, s)
+	w.mu.Unlock()
+	w.poke()
+}
+
+// scrubs carries out the scrub requests from the control process.
+func (w *worker) scrubs(asked []ipc.Scrub) {
+	for _, s := range asked {
+		log := w.log.With(zap.String("volume", s.UUID), zap.Bool("copies", s.Copies))
+		v := w.vols[s.UUID]
+		if v == nil || v.member == nil {
+			log.Warn("a volume that is not open cannot be verified")
+			continue
+		}
+		start, stop := comparison(v.member.rep, s)
+		if !s.Compares() {
+			d := sumsOf(v.dev())
+			if d == nil {
+				log.Warn("a volume without checksums cannot be verified")
+				continue
+			}
+			start, stop = func(rate int64) error { return d.StartScrub(rate, func(integrity.Scrub) { w.poke() }) }, d.StopScrub
+		}
+		if s.Stop {
+			stop()
+		} else if err := start(s.Rate); err != nil {
+			log.Warn("the volume is not verified", zap.Error(err))
+		} else {
+			log.Info("the volume is verified", zap.Int64("bytes_per_second", s.Rate))
+		}
+	}
+}
 
 // comparison returns functions that start and stop the replica comparison that control requested.
 func comparison(rep *replica.Volume, s ipc.Scrub) (start func(rate int64) error, stop func() bool) {

@@ -42,7 +42,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec.State = fsmstorage.Ready
-	img, sums := w.storePath(rec.Config.UUID), w.sumsPath(rec.Config.UUID)
+	img, sums := w.files().storePath(rec.Config.UUID), w.files().sumsPath(rec.Config.UUID)
 	f, err := os.OpenFile(img, os.O_RDWR, 0)
 	if err == nil {
 		_, err = f.WriteAt([]byte{9}, 5000)
@@ -59,7 +59,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if r := checksOf(d); r == nil || r.BadUnits != 1 || r.Bad[0] != 4096 {
 		t.Errorf("%+v", r)
 	}
-	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true, Store: d, Path: w.replicaPath(rec.Config.UUID)})
+	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true, Store: d, Path: w.files().replicaPath(rec.Config.UUID)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if _, err := os.Stat(sums + ".adopt"); err == nil {
 		t.Error("the word is still there: the next start would take it again")
 	}
-	if err := w.eraseStore(rec.Config.UUID); err != nil {
+	if err := w.stack().eraseStore(rec.Config.UUID); err != nil {
 		t.Fatal(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(w.cfg.VolumeDir(), rec.Config.UUID+".crc")); len(left) != 0 {
@@ -187,7 +187,7 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 		if err := errors.Join(d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
 			t.Errorf("checksums %v: an ended write was undone: %v", sums, err)
 		}
-		if err := w.eraseStore(theID); err != nil {
+		if err := w.stack().eraseStore(theID); err != nil {
 			t.Fatal(err)
 		}
 		if left, _ := filepath.Glob(filepath.Join(w.cfg.VolumeDir(), "*")); len(left) != 0 {
@@ -218,7 +218,7 @@ func TestJournalsThatCannotBeUsed(t *testing.T) {
 	ctx := t.Context()
 	w := testWorker(t)
 	rec := record(theID, fsmstorage.Creating, 1<<20)
-	journal := w.journalPath(theID)
+	journal := w.files().journalPath(theID)
 	open := func(atomicToo bool) {
 		t.Helper()
 		d, err := openStore(ctx, w, rec)

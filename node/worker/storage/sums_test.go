@@ -44,7 +44,7 @@ func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
 	}
 
 	// This time the checksums are incomplete too.
-	if err := os.Truncate(w.sumsPath(rec.Config.UUID), 100); err != nil {
+	if err := os.Truncate(w.files().sumsPath(rec.Config.UUID), 100); err != nil {
 		t.Fatal(err)
 	}
 	d = start()

@@ -20,7 +20,7 @@ func TestOpenedCopyHearsTheNewestState(t *testing.T) {
 	}
 	rec := record(theID, fsmstorage.Ready, 1<<20)
 	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true,
-		Store: disk, Path: w.replicaPath(theID)})
+		Store: disk, Path: w.files().replicaPath(theID)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,7 +39,7 @@ func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Devi
 	if v.State != fsmstorage.Creating {
 		c.Copies = []string{"n1"}
 	}
-	return w.openStore(ctx, "n1", &c, nil)
+	return w.stack().openStore(ctx, "n1", &c, nil)
 }
 
 func TestAMissingStoreIsNeverMadeAnew(t *testing.T) {
@@ -47,14 +47,14 @@ func TestAMissingStoreIsNeverMadeAnew(t *testing.T) {
 	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil || !strings.Contains(err.Error(), "missing") {
 		t.Fatalf("opened a store that is not there: %v", err)
 	}
-	if _, err := os.Stat(w.storePath(theID)); !os.IsNotExist(err) {
+	if _, err := os.Stat(w.files().storePath(theID)); !os.IsNotExist(err) {
 		t.Fatal("an empty store was put in its place")
 	}
 }
 
 func TestAnUnfinishedStoreIsMadeAnewOnlyWhileCreating(t *testing.T) {
 	w := testWorker(t)
-	if err := os.WriteFile(w.storePath(theID), []byte(strings.Repeat("x", 512)), 0o600); err != nil {
+	if err := os.WriteFile(w.files().storePath(theID), []byte(strings.Repeat("x", 512)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil || !strings.Contains(err.Error(), "512 bytes") {
@@ -79,7 +79,7 @@ func TestAnUnfinishedStoreIsMadeAnewOnlyWhileCreating(t *testing.T) {
 func TestOnlyWhatTheFSMSaysIsErased(t *testing.T) {
 	w := testWorker(t)
 	for _, id := range []string{"gone", "elsewhere", "unknown"} {
-		if err := os.WriteFile(w.storePath(id), []byte("data"), 0o600); err != nil {
+		if err := os.WriteFile(w.files().storePath(id), []byte("data"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -91,7 +91,7 @@ func TestOnlyWhatTheFSMSaysIsErased(t *testing.T) {
 	w.dropVolumes(t.Context(), want)
 	w.dropVolumes(t.Context(), want) // repeating it changes nothing
 	for id, there := range map[string]bool{"gone": false, "elsewhere": true, "unknown": true} {
-		if _, err := os.Stat(w.storePath(id)); (err == nil) != there {
+		if _, err := os.Stat(w.files().storePath(id)); (err == nil) != there {
 			t.Errorf("store %s: %v, expected there: %v", id, err, there)
 		}
 	}

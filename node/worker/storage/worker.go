@@ -1,5 +1,5 @@
 // Package storage is a node's storage worker, which runs the iSCSI target and the local replicas of
-// volumes. It receives the desired state from the control process (package link) and reconciles the
+// volumes. It receives the desired state from the control process (package ipc) and reconciles the
 // actual state with it, so lost, repeated or late messages are harmless. It may serve I/O only as
 // permitted by the node lease (NodeGate) and by its role for each volume (VolumeGate).
 package storage
@@ -54,7 +54,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1), incarnation: uuid.NewString(), cuts: map[string]*cutOf{}}
 	w.over, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.ages.news, w.ages.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
-	w.makeNouns()
+	w.nouns = []noun{&portalNoun{worker: w}}
 	err := w.beginAnew()
 	if err != nil {
 		return err
@@ -209,6 +209,19 @@ type worker struct {
 	anew      bool // see forgetCopies; owned by OnState
 	promiseMu sync.Mutex
 	promised  map[string]uint64 // fences recorded on disk, and their cluster
+}
+
+// files returns the names of this node's volume files.
+func (w *worker) files() volumeFiles {
+	return volumeFiles{dir: w.cfg.VolumeDir(), runDir: w.cfg.RunDir}
+}
+
+// stack returns the builder of this node's device stacks.
+func (w *worker) stack() deviceStack {
+	return deviceStack{
+		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log,
+		onBadBlock: w.stir, hasOtherReplica: w.elsewhere, lvSettings: w.logical,
+	}
 }
 
 // OnKill closes a session at an administrator's request.

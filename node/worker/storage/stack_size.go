@@ -16,7 +16,7 @@ import (
 
 // makeOwn creates the file of a new replica, or reuses an existing file and keeps its contents. The
 // file can exist if this node started creating the replica and the size has changed since.
-func (w *worker) makeOwn(path string, size int64, o file.Options) (block.Device, error) {
+func (s deviceStack) makeOwn(path string, size int64, o file.Options) (block.Device, error) {
 	// An empty file means that creation was interrupted before any data was written.
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 {
 		if err := os.Remove(path); err != nil {
@@ -42,9 +42,9 @@ func (w *worker) makeOwn(path string, size int64, o file.Options) (block.Device,
 // was in sync when the volume grew has already grown. A replica that was offline has the size that
 // it last recorded, and grows when a primary installs the current record. The same applies to a
 // force-promoted replica.
-func (w *worker) leastSize(node string, v *fsmstorage.Volume) (int64, error) {
+func (s deviceStack) leastSize(node string, v *fsmstorage.Volume) (int64, error) {
 	c := &v.Config
-	known, err := meta.Peek(w.replicaPath(c.UUID), c.UUID)
+	known, err := meta.Peek(s.replicaPath(c.UUID), c.UUID)
 	empty := errors.Is(err, fs.ErrNotExist) || errors.Is(err, meta.ErrDamaged)
 	if err != nil && !empty {
 		return 0, err

@@ -1,0 +1,44 @@
+package storage
+
+import (
+	"path/filepath"
+
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// volumeFiles names the files that a node keeps for each volume. They are in the node's own
+// directories even when the volume's data is stored elsewhere. Every method takes a volume's UUID.
+type volumeFiles struct {
+	dir    string // dir is the node's volume directory.
+	runDir string // runDir is the directory for files that must not survive a reboot.
+}
+
+func (f volumeFiles) path(uuid, suffix string) string { return filepath.Join(f.dir, uuid+suffix) }
+
+// storePath returns the path of the data file, which exists unless the user specified a store.
+func (f volumeFiles) storePath(uuid string) string { return f.path(uuid, ".img") }
+
+// sumsPath returns the path of the checksum file.
+func (f volumeFiles) sumsPath(uuid string) string { return f.path(uuid, ".crc") }
+
+// journalPath returns the path of the journal of atomic writes.
+func (f volumeFiles) journalPath(uuid string) string { return f.path(uuid, ".img.atomic") }
+
+// replicaPath returns the path of the replica's metadata file.
+func (f volumeFiles) replicaPath(uuid string) string { return f.path(uuid, ".rep") }
+
+// labelPath returns the path of the file that names the volume, for use without the Raft log.
+func (f volumeFiles) labelPath(uuid string) string { return f.path(uuid, fsmstorage.LabelSuffix) }
+
+// lvPath returns the path of the file that holds the UUID of the volume's logical volume in a local
+// volume group.
+func (f volumeFiles) lvPath(uuid string) string { return f.path(uuid, ".lv") }
+
+// suspectPath returns the path of the file that marks a replica from a discarded history. The mark
+// is needed if the volume was already deleted when this was detected, because the volume may be
+// undeleted.
+func (f volumeFiles) suspectPath(uuid string) string { return f.path(uuid, ipc.DiscardedSuffix) }
+
+// markerPath returns the path of the volume's file.SyncMarker.
+func (f volumeFiles) markerPath(uuid string) string { return filepath.Join(f.runDir, "syncs", uuid) }

@@ -1,0 +1,180 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/block/file"
+	"github.com/blockhouse-san/blockhouse/block/store"
+	"github.com/blockhouse-san/blockhouse/block/storeurl"
+	"github.com/blockhouse-san/blockhouse/clvm/lvmap"
+	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// deviceStack opens, creates and erases the block devices below a replica. From the bottom up, the
+// layers are:
+//
+//  1. the backing store: a file in the volume directory, or a store that the user specified
+//  2. the checksums, if the volume has them
+//  3. the journal of atomic writes
+//
+// A deviceStack has no mutable state, so any goroutine may use it.
+type deviceStack struct {
+	volumeFiles
+	cache string     // cache is the value of storage.cache in the configuration file.
+	room  *file.Room // room is the free space that backing stores must leave for the Raft log.
+	log   *zap.Logger
+
+	// onBadBlock is called with a volume's UUID when a block does not match its checksum.
+	onBadBlock func(uuid string)
+	// hasOtherReplica reports whether another node has an in-sync replica of a volume.
+	hasOtherReplica func(v *fsmstorage.Volume) bool
+	// lvSettings returns the settings for finding and opening a volume's logical volume.
+	lvSettings func(v *fsmstorage.Volume) lvmap.Here
+}
+
+func (s deviceStack) fileOptions(blockSize int) file.Options {
+	o := file.Options{BlockSize: blockSize, Logger: s.log, Room: s.room}
+	switch s.cache {
+	case "sync":
+		o.Cache = file.Sync
+	case "buffered":
+		o.Cache = file.Buffered
+	}
+	return o
+}
+
+// openStore creates the backing store of a new replica or opens an existing one. Once the replica
+// has existed, a missing backing store is never recreated, because that would replace the user's
+// data with an empty disk.
+func (s deviceStack) openStore(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
+	making := !v.Made(node)
+	var d block.Device
+	var err error
+	if v.Store != "" {
+		d, err = s.openGiven(ctx, v, making)
+	} else {
+		d, err = s.openOwn(node, v, making, marker)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := s.sameLV(v, d); err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	s.keepInactive(ctx, lvOf(d))
+	if v.Integrity {
+		sums, err := s.withSums(ctx, v, d, making)
+		if err != nil {
+			return nil, errors.Join(err, d.Close())
+		}
+		d = sums
+	}
+	// The journal is stacked above the checksums, so that restored data gets matching checksums and
+	// saved data has been verified. If it were below them, an undo would leave old data under new
+	// checksums, which is corruption.
+	a, err := s.withJournal(ctx, v, d)
+	if err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	return a, nil
+}
+
+func (s deviceStack) openOwn(node string, v *fsmstorage.Volume, making bool, marker *file.SyncMarker) (block.Device, error) {
+	path, o := s.storePath(v.Config.UUID), s.fileOptions(v.Config.BlockSize)
+	if o.Marker = marker; making {
+		return s.makeOwn(path, v.Config.Size, o)
+	}
+	f, err := s.openPath(path, false, v.Config.Size, o)
+	if err != nil {
+		return nil, err // not a nil *File in an interface
+	}
+
+	// A replica grows before the record shows the new size. A replica that was offline grows when
+	// it returns.
+	least, err := s.leastSize(node, v)
+	if got := f.Info().Size; err == nil && got < least {
+		err = shortened(path, got, least, v)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// openPath opens a file that the worker owns. If making is set, it may create the file.
+func (s deviceStack) openPath(path string, making bool, size int64, o file.Options) (*file.File, error) {
+	f, err := file.Open(path, o)
+	if errors.Is(err, fs.ErrNotExist) {
+		if !making {
+			return nil, fmt.Errorf("the store %s is missing; bring it back from where it went", path)
+		}
+		return file.Create(path, size, o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if got := f.Info().Size; got != size && making {
+		// Creation was interrupted, and no data has been written yet.
+		if err := errors.Join(f.Close(), os.Remove(path)); err != nil {
+			return nil, fmt.Errorf("make the store %s anew: %w", path, err)
+		}
+		return file.Create(path, size, o)
+	}
+	return f, nil
+}
+
+// openGiven opens a user-specified backing store. The store must exist, because a missing path
+// means an unplugged disk or an unmounted filesystem.
+func (s deviceStack) openGiven(ctx context.Context, v *fsmstorage.Volume, making bool) (block.Device, error) {
+	u, err := storeurl.Parse(v.Store)
+	if err != nil {
+		return nil, err
+	}
+	if p := u.Base().Path; p != "" && u.Base().Scheme != storeurl.NBDUnix {
+		if rel, err := filepath.Rel(s.dir, p); err == nil && filepath.IsLocal(rel) {
+			return nil, fmt.Errorf("open store %s: it lies in the folder of our own volumes", p)
+		}
+	}
+	return store.Open(ctx, u, store.Options{BlockSize: v.Config.BlockSize, Size: v.Config.Size, Cache: s.fileOptions(0).Cache,
+		New: making, Logger: s.log, Room: s.room, LVM: s.lvSettings(v)})
+}
+
+// openMarker opens the sync marker of a volume in the node's own directory. Other stores have none.
+func (s deviceStack) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error) {
+	if rec.Store != "" {
+		return nil, nil
+	}
+	path := s.markerPath(rec.Config.UUID)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, fmt.Errorf("open sync marker: %w", err)
+	}
+	return file.OpenSyncMarker(path)
+}
+
+// eraseStore removes a deleted volume's files from the node's directories. It leaves a
+// user-specified backing store alone.
+func (s deviceStack) eraseStore(id string) (err error) {
+	found := false
+	for _, p := range []string{s.storePath(id), s.sumsPath(id), s.sumsPath(id) + adoptMark, s.journalPath(id),
+		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.suspectPath(id), s.lvPath(id)} {
+		switch e := os.Remove(p); {
+		case e == nil:
+			found = true
+		case !errors.Is(e, fs.ErrNotExist):
+			err = errors.Join(err, e)
+		}
+	}
+	if found {
+		err = errors.Join(err, file.SyncDir(s.dir))
+		s.log.Info("erased what lay here of a removed volume", zap.String("uuid", id))
+	}
+	return err
+}
