@@ -84,7 +84,7 @@ func (l *Listed[K, T]) differ(now []T, c *Changes[K, T]) {
 // the list does not change.
 func (l *Listed[K, T]) Hear(c *Changes[K, T]) ([]T, error) {
 	if c.Number != l.number+1 {
-		return nil, fmt.Errorf("list %d came behind list %d: what is between them is missing", c.Number, l.number)
+		return nil, fmt.Errorf("received list update %d after update %d: the updates in between are missing", c.Number, l.number)
 	}
 	if l.number++; len(c.Other)+len(c.Gone) == 0 {
 		return l.list, nil

@@ -71,7 +71,7 @@ func (c *Control) hello(h ControlHello) error {
 				return err
 			}
 		default:
-			return fmt.Errorf("worker answered hello with %q", t)
+			return fmt.Errorf("the worker responded to hello with the unexpected frame %q", t)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (c *Control) State(s State) error {
 	s.Number = c.sent.Number + 1
 	if c.Hello.Protocol < 1 {
 		var err error
-		if s, err = s.first(); err != nil {
+		if s, err = s.toProtocol0(); err != nil {
 			return err
 		}
 	}
@@ -158,7 +158,7 @@ func Status(ctx context.Context, path string) (Report, error) {
 	var r Report
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {
-		return r, fmt.Errorf("ask worker: %w", err)
+		return r, fmt.Errorf("query worker: %w", err)
 	}
 	conn := NewConn(c)
 	defer conn.Close()
@@ -172,10 +172,10 @@ func Status(ctx context.Context, path string) (Report, error) {
 	}
 	t, body, err := conn.Recv()
 	if err != nil {
-		return r, fmt.Errorf("ask worker %s: %w", path, err)
+		return r, fmt.Errorf("query worker %s: %w", path, err)
 	}
 	if t != TReport {
-		return r, fmt.Errorf("ask worker %s: answered %q", path, t)
+		return r, fmt.Errorf("query worker %s: unexpected response %q", path, t)
 	}
 	return r, body(&r)
 }
@@ -186,24 +186,24 @@ func Status(ctx context.Context, path string) (Report, error) {
 func Ask(ctx context.Context, path string, t Type, in, out any) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {
-		return fmt.Errorf("ask worker: %w", err)
+		return fmt.Errorf("query worker: %w", err)
 	}
 	conn := NewConn(c)
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	if err := conn.Send(t, in); err != nil {
-		return fmt.Errorf("ask worker %s: %w", path, err)
+		return fmt.Errorf("query worker %s: %w", path, err)
 	}
 	got, body, err := conn.Recv()
 	if err == nil && got != t {
-		err = fmt.Errorf("answered %q", got)
+		err = fmt.Errorf("unexpected response %q", got)
 	}
 	if err == nil {
 		err = body(out)
 	}
 	if err != nil {
-		return fmt.Errorf("ask worker %s for %s: %w", path, t, errors.Join(ctx.Err(), err))
+		return fmt.Errorf("query worker %s for %s: %w", path, t, errors.Join(ctx.Err(), err))
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (c *Conn) Send(t Type, body any) error {
 	buf := fmt.Appendf(make([]byte, 4, len(b)+64), `{"t":%q,"b":%s}`, t, b)
 	n := len(buf) - 4
 	if n > MaxFrame {
-		return fmt.Errorf("send %s: %d bytes, more than %d", t, n, MaxFrame)
+		return fmt.Errorf("send %s: the frame has %d bytes, but the limit is %d", t, n, MaxFrame)
 	}
 	binary.BigEndian.PutUint32(buf, uint32(n))
 	c.w.Lock()
@@ -86,7 +86,7 @@ func (c *Conn) Recv() (Type, func(any) error, error) {
 	}
 	n := binary.BigEndian.Uint32(h[:])
 	if n == 0 || n > MaxFrame {
-		return "", nil, fmt.Errorf("frame of %d bytes, at most %d are allowed", n, MaxFrame)
+		return "", nil, fmt.Errorf("the frame has %d bytes, but the limit is %d", n, MaxFrame)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(c.c, b); err != nil {

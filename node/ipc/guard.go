@@ -24,7 +24,7 @@ func (s Stamp) String() string {
 
 // ErrBackwards means that a control process sent something older than what the worker has already
 // accepted.
-var ErrBackwards = errors.New("older than what this worker has obeyed")
+var ErrBackwards = errors.New("older than what this worker has already accepted")
 
 // Guard records the newest control process, state and lease that a worker has accepted. It is pure,
 // and its owner must provide locking.
@@ -44,9 +44,9 @@ func (g *Guard) Hello(incarnation uint64) error {
 	return nil
 }
 
-// Obeys reports whether frames from a control process are still accepted. A newer control process
+// Accepts reports whether frames from a control process are still accepted. A newer control process
 // supersedes an older one.
-func (g *Guard) Obeys(incarnation uint64) bool { return incarnation == g.control }
+func (g *Guard) Accepts(incarnation uint64) bool { return incarnation == g.control }
 
 // State accepts the stamp of an FSM snapshot, unless it is older than the last one.
 func (g *Guard) State(s Stamp) error {

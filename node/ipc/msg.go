@@ -144,9 +144,9 @@ func (s State) without(old *State) State {
 			*p = nil
 		}
 	}
-	s.Volumes, s.Deleted = changes(old.Volumes, s.Volumes)
-	s.Targets, s.DeletedTargets = changes(old.Targets, s.Targets)
-	s.Nouns, s.DeletedNouns = changes(old.Nouns, s.Nouns)
+	s.Volumes, s.Deleted = diffRecords(old.Volumes, s.Volumes)
+	s.Targets, s.DeletedTargets = diffRecords(old.Targets, s.Targets)
+	s.Nouns, s.DeletedNouns = diffRecords(old.Nouns, s.Nouns)
 	return s
 }
 
@@ -158,14 +158,14 @@ func (s *State) with(old *State) {
 			*p = *have[i]
 		}
 	}
-	s.Volumes, s.Deleted = changed(old.Volumes, s.Volumes, s.Deleted), nil
-	s.Targets, s.DeletedTargets = changed(old.Targets, s.Targets, s.DeletedTargets), nil
-	s.Nouns, s.DeletedNouns = changed(old.Nouns, s.Nouns, s.DeletedNouns), nil
+	s.Volumes, s.Deleted = applyRecords(old.Volumes, s.Volumes, s.Deleted), nil
+	s.Targets, s.DeletedTargets = applyRecords(old.Targets, s.Targets, s.DeletedTargets), nil
+	s.Nouns, s.DeletedNouns = applyRecords(old.Nouns, s.Nouns, s.DeletedNouns), nil
 }
 
-// changes returns the records of now that are new or differ from old, and the keys of the removed
+// diffRecords returns the records of now that are new or differ from old, and the keys of the removed
 // records.
-func changes(old, now map[string]json.RawMessage) (other map[string]json.RawMessage, gone []string) {
+func diffRecords(old, now map[string]json.RawMessage) (other map[string]json.RawMessage, gone []string) {
 	other = map[string]json.RawMessage{}
 	both := 0
 	for id, v := range now {
@@ -188,8 +188,8 @@ func changes(old, now map[string]json.RawMessage) (other map[string]json.RawMess
 	return other, gone
 }
 
-// changed applies the results of changes to old. If there are no changes, it returns old itself.
-func changed(old, other map[string]json.RawMessage, gone []string) map[string]json.RawMessage {
+// applyRecords applies the results of changes to old. If there are no changes, it returns old itself.
+func applyRecords(old, other map[string]json.RawMessage, gone []string) map[string]json.RawMessage {
 	if old != nil && len(other) == 0 && len(gone) == 0 {
 		return old
 	}
@@ -204,14 +204,14 @@ func changed(old, other map[string]json.RawMessage, gone []string) map[string]js
 	return all
 }
 
-// first converts s to protocol 0, in which the targets are part of Storage.
-func (s State) first() (State, error) {
+// toProtocol0 converts s to protocol 0, in which the targets are part of Storage.
+func (s State) toProtocol0() (State, error) {
 	s.Number = 0
 	if len(s.Storage) == 0 {
 		return s, nil
 	}
 	var err error
-	s.Storage, err = with(s.Storage, map[string]any{"targets": s.Targets})
+	s.Storage, err = withKeys(s.Storage, map[string]any{"targets": s.Targets})
 	s.Targets = nil
 	return s, err
 }
@@ -288,26 +288,26 @@ func (l *Lists) Hear(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, 
 	return vols, sessions, nil
 }
 
-// first converts r to protocol 0, in which the volumes and sessions are part of Detail.
-func (r Report) first() (Report, error) {
+// toProtocol0 converts r to protocol 0, in which the volumes and sessions are part of Detail.
+func (r Report) toProtocol0() (Report, error) {
 	if r.Volumes == nil {
 		return r, nil
 	}
 	var err error
-	r.Detail, err = with(r.Detail, map[string]any{"volumes": r.Volumes, "sessions": r.Sessions})
+	r.Detail, err = withKeys(r.Detail, map[string]any{"volumes": r.Volumes, "sessions": r.Sessions})
 	return r, err
 }
 
-// with returns the JSON object with the given keys set.
-func with(object json.RawMessage, keys map[string]any) (json.RawMessage, error) {
+// withKeys returns the JSON object with the given keys set.
+func withKeys(object json.RawMessage, keys map[string]any) (json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
 	if err := json.Unmarshal(object, &all); err != nil {
-		return nil, fmt.Errorf("for an older release: %w", err)
+		return nil, fmt.Errorf("encode message for an older release: %w", err)
 	}
 	for k, v := range keys {
 		b, err := json.Marshal(v)
 		if err != nil {
-			return nil, fmt.Errorf("for an older release: %w", err)
+			return nil, fmt.Errorf("encode message for an older release: %w", err)
 		}
 		all[k] = b
 	}

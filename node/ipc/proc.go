@@ -74,20 +74,20 @@ func ReadPID(path string) (Proc, error) {
 // the lock, the error names that process.
 func Hold(runDir, name, incarnation string) (*os.File, error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
-		return nil, fmt.Errorf("hold %s: %w", name, err)
+		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
 	path := filepath.Join(runDir, name+".lock")
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("hold %s: %w", name, err)
+		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		_ = f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			p, _ := ReadPID(PIDFile(runDir, name))
-			return nil, fmt.Errorf("hold %s: %w: %s is locked by pid %d", name, os.ErrExist, path, p.PID)
+			return nil, fmt.Errorf("lock process %s: %w: %s is locked by pid %d", name, os.ErrExist, path, p.PID)
 		}
-		return nil, fmt.Errorf("hold %s: lock %s: %w", name, path, err)
+		return nil, fmt.Errorf("lock process %s: flock %s: %w", name, path, err)
 	}
 	p, err := Self(incarnation)
 	if err == nil {
@@ -98,7 +98,7 @@ func Hold(runDir, name, incarnation string) (*os.File, error) {
 	}
 	if err != nil {
 		_ = f.Close()
-		return nil, fmt.Errorf("hold %s: %w", name, err)
+		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}
 	return f, nil
 }

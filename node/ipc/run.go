@@ -30,7 +30,7 @@ func Run(ctx context.Context, runDir string, k Kind, h Handler, work func(contex
 	defer cancel()
 	done := make(chan struct{})
 	go func() { defer close(done); s.Serve(ctx) }()
-	log.Info("worker is up", zap.String("worker", string(k)), zap.String("incarnation", inc), zap.Int("pid", p.PID))
+	log.Info("worker started", zap.String("worker", string(k)), zap.String("incarnation", inc), zap.Int("pid", p.PID))
 	err = work(ctx, s)
 	cancel()
 	<-done

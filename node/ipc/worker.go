@@ -52,16 +52,16 @@ type Server struct {
 		sync.Mutex
 		guard    Guard
 		refusals uint64
-		conns    map[*Conn]obeyed
+		conns    map[*Conn]controlPeer
 		pending  map[uint64]*pending
 		seq      uint64
 		closed   bool
 	}
 }
 
-// obeyed describes the control process at the other end of a connection. It is zero before the
+// controlPeer describes the control process at the other end of a connection. It is zero before the
 // hello.
-type obeyed struct {
+type controlPeer struct {
 	incarnation uint64
 	protocol    int
 }
@@ -74,7 +74,7 @@ type pending struct {
 
 // ErrNotSent means that a request was abandoned before it was sent to any control process, so it
 // has no effect.
-var ErrNotSent = errors.New("no control took the request")
+var ErrNotSent = errors.New("no control process accepted the request")
 
 // RefusedError means that the control process or the cluster rejected a request, so it has no
 // effect.
@@ -105,7 +105,7 @@ func Listen(path string, hello WorkerHello, h Handler, log *zap.Logger) (*Server
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
 	s := &Server{hello: hello, h: h, log: log, ln: ln, kick: make(chan struct{}, 1)}
-	s.mu.conns = map[*Conn]obeyed{}
+	s.mu.conns = map[*Conn]controlPeer{}
 	s.mu.pending = map[uint64]*pending{}
 	return s, nil
 }
@@ -123,7 +123,7 @@ func (s *Server) Serve(ctx context.Context) {
 		}
 		conn := NewConn(c)
 		s.mu.Lock()
-		s.mu.conns[conn] = obeyed{}
+		s.mu.conns[conn] = controlPeer{}
 		s.mu.Unlock()
 		s.wg.Go(func() {
 			err := s.serve(conn)
@@ -135,9 +135,9 @@ func (s *Server) Serve(ctx context.Context) {
 			switch {
 			case ctx.Err() != nil:
 			case control != 0:
-				s.log.Info("control connection ended", zap.String("worker", string(s.hello.Kind)), zap.Uint64("control", control), zap.Error(err))
+				s.log.Info("connection to the control process closed", zap.String("worker", string(s.hello.Kind)), zap.Uint64("control", control), zap.Error(err))
 			case !errors.Is(err, io.EOF): // EOF is normal after a one-time query
-				s.log.Info("connection ended", zap.Error(err))
+				s.log.Info("worker socket connection closed", zap.Error(err))
 			}
 		})
 	}
@@ -161,7 +161,7 @@ func (s *Server) serve(c *Conn) error {
 		}
 		switch t {
 		case TStatus:
-			r, err := s.report().first()
+			r, err := s.report().toProtocol0()
 			if err != nil {
 				return err
 			}
@@ -172,7 +172,7 @@ func (s *Server) serve(c *Conn) error {
 		case TStats, TEvents:
 			a, ok := s.h.(Answerer)
 			if !ok {
-				return fmt.Errorf("%s: this worker has none", t)
+				return fmt.Errorf("this worker does not support the query %s", t)
 			}
 			v, err := a.Answer(t, body)
 			if err != nil {
@@ -191,7 +191,7 @@ func (s *Server) serve(c *Conn) error {
 			err := s.mu.guard.Hello(h.Incarnation)
 			if err == nil {
 				me = h.Incarnation
-				s.mu.conns[c] = obeyed{me, h.Protocol}
+				s.mu.conns[c] = controlPeer{me, h.Protocol}
 				for o, x := range s.mu.conns {
 					if o != c && x.incarnation != 0 && x.incarnation <= me {
 						_ = o.Close() // an older control process, or this one's earlier connection
@@ -211,11 +211,11 @@ func (s *Server) serve(c *Conn) error {
 			}
 			s.mu.Unlock()
 			if err != nil {
-				s.log.Warn("refused a control", zap.Error(err), zap.Int("pid", h.PID))
+				s.log.Warn("rejected a connection from an outdated control process", zap.Error(err), zap.Int("pid", h.PID))
 				_ = c.Send(TRefused, Refused{err.Error()})
 				return err
 			}
-			s.log.Info("obeying control", zap.Uint64("control", me), zap.Int("pid", h.PID))
+			s.log.Info("accepted a connection from the control process", zap.Uint64("control", me), zap.Int("pid", h.PID))
 			if err := c.Send(THello, hello); err != nil {
 				return err
 			}
@@ -227,20 +227,20 @@ func (s *Server) serve(c *Conn) error {
 			continue
 		}
 		if me == 0 {
-			return fmt.Errorf("%s before hello", t)
+			return fmt.Errorf("received frame %s before hello", t)
 		}
-		if err := s.obey(me, t, body, &last); err != nil {
-			s.log.Warn("refused a frame", zap.String("type", string(t)), zap.Error(err))
+		if err := s.handleFrame(me, t, body, &last); err != nil {
+			s.log.Warn("rejected a frame from the control process", zap.String("type", string(t)), zap.Error(err))
 			_ = c.Send(TRefused, Refused{err.Error()})
 			return err
 		}
 	}
 }
 
-func (s *Server) obey(me uint64, t Type, body func(any) error, last *State) error {
+func (s *Server) handleFrame(me uint64, t Type, body func(any) error, last *State) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.mu.guard.Obeys(me) {
+	if !s.mu.guard.Accepts(me) {
 		s.mu.refusals++
 		return fmt.Errorf("control %d: %w (control %d)", me, ErrBackwards, s.mu.guard.Control())
 	}
@@ -251,7 +251,7 @@ func (s *Server) obey(me uint64, t Type, body func(any) error, last *State) erro
 			return err
 		}
 		if st.Number != 0 && st.Number != last.Number+1 {
-			return fmt.Errorf("state %d of this connection came behind state %d: what is between them is missing", st.Number, last.Number)
+			return fmt.Errorf("received state update %d after update %d: the updates in between are missing", st.Number, last.Number)
 		}
 		if err := s.mu.guard.State(st.Stamp); err != nil {
 			s.mu.refusals++
@@ -298,7 +298,7 @@ func (s *Server) obey(me uint64, t Type, body func(any) error, last *State) erro
 			h.OnScrub(k)
 		}
 	default:
-		return fmt.Errorf("unknown frame %q: control is newer than this worker", t)
+		return fmt.Errorf("unknown frame %q: the control process is newer than this worker", t)
 	}
 	return nil
 }
@@ -318,7 +318,7 @@ func (s *Server) Request(ctx context.Context, kind string, body any) (Reply, err
 	s.mu.pending[p.req.Seq] = p
 	var to []*Conn
 	for c, x := range s.mu.conns {
-		if x.incarnation != 0 && s.mu.guard.Obeys(x.incarnation) {
+		if x.incarnation != 0 && s.mu.guard.Accepts(x.incarnation) {
 			to = append(to, c)
 			p.sent = true
 		}
@@ -385,18 +385,18 @@ func (s *Server) reports(ctx context.Context) {
 			if told[c] == nil {
 				told[c] = NewLists()
 			}
-			if err := c.tell(r, x.protocol, told[c]); err != nil {
-				s.log.Debug("a report did not reach control", zap.Error(err))
+			if err := c.sendReport(r, x.protocol, told[c]); err != nil {
+				s.log.Debug("cannot send a report to the control process", zap.Error(err))
 				_ = c.Close()
 			}
 		}
 	}
 }
 
-// tell sends a report in the protocol version of the control process at the other end.
-func (c *Conn) tell(r Report, protocol int, told *Lists) error {
+// sendReport sends a report in the protocol version of the control process at the other end.
+func (c *Conn) sendReport(r Report, protocol int, told *Lists) error {
 	if protocol < 1 {
-		old, err := r.first()
+		old, err := r.toProtocol0()
 		if err != nil {
 			return err
 		}

@@ -59,7 +59,7 @@ func formerly(told func() *members.State) pki.Names {
 // Name returns the name of the node at the other end of a connection.
 func Name(cs tls.ConnectionState) (string, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return "", errors.New("no certificate")
+		return "", errors.New("the peer presented no certificate")
 	}
 	id, err := pki.IdentityOf(cs.PeerCertificates[0])
 	return id.Name, err
@@ -106,7 +106,7 @@ func (p *port) Accept() (net.Conn, error) {
 			return nil, net.ErrClosed
 		case err.Error() != said:
 			said = err.Error()
-			p.log.Error("other nodes cannot reach this worker; it is tried again", zap.String("key", p.key), zap.Error(err))
+			p.log.Error("cannot open the port for connections from other nodes; retrying", zap.String("key", p.key), zap.Error(err))
 		}
 		select {
 		case <-time.After(retry):

@@ -68,7 +68,7 @@ func (p *Port) accept() {
 			if p.ctx.Err() != nil {
 				return
 			}
-			p.log.Warn("the worker of another node was not accepted", zap.Error(err))
+			p.log.Warn("rejected a connection from another node's worker", zap.Error(err))
 			select {
 			case <-time.After(100 * time.Millisecond):
 				continue
@@ -77,12 +77,12 @@ func (p *Port) accept() {
 			}
 		}
 		p.gate.Add(raw)
-		p.wg.Go(func() { p.greet(raw) })
+		p.wg.Go(func() { p.handshake(raw) })
 	}
 }
 
-// greet performs the handshake and passes the connection to the listener of its protocol.
-func (p *Port) greet(raw net.Conn) {
+// handshake performs the handshake and passes the connection to the listener of its protocol.
+func (p *Port) handshake(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(p.ctx, greeting)
 	defer cancel()
 	c := tls.Server(raw, p.conf)

@@ -30,7 +30,7 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 			warnings[name] = lockedWarning
 		}
 	}
-	for name, l := range r.mem {
+	for name, l := range r.local {
 		s, x := v.Services[name], r.busy[name]
 		frozen, spec := s != nil && s.Frozen, &l.Spec
 		if s != nil {
@@ -40,9 +40,9 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 		case x != nil && x.do == check:
 			x.frozen = x.frozen || frozen
 			if now.Sub(x.began) > slowCheck {
-				warnings[name] = fmt.Sprintf("its check has been running for more than %v, so the service or its disk may hang", slowCheck)
+				warnings[name] = fmt.Sprintf("the health check has been running for more than %v, so the service or its disk may hang", slowCheck)
 			}
-		case x != nil, secret.Locked(&l.Spec), now.Sub(r.looked[name]) <= resource.IntervalOf(spec):
+		case x != nil, secret.Locked(&l.Spec), now.Sub(r.lastCheck[name]) <= resource.IntervalOf(spec):
 		case l.Phase == service.Started, l.Phase == service.Failed && frozen:
 			r.do(ctx, &work{name: name, do: check, l: l, frozen: frozen})
 		}

@@ -66,7 +66,7 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 	host := &hostdisk.Host{Socket: cfg.Socket(),
 		Log:  func(format string, a ...any) { log.Info("disk: " + fmt.Sprintf(format, a...)) },
 		Warn: func(format string, a ...any) { log.Warn("disk: " + fmt.Sprintf(format, a...)) }}
-	d := &disks{host: host, cluster: kernels{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
+	d := &disks{host: host, cluster: kernelDisksOnly{hostdisk.Through(c), c, node}, owed: filepath.Join(cfg.DataDir, "owed")}
 	d.has = func(ctx context.Context, volume string) (string, error) {
 		l, err := api.Get[api.List[api.Disk]](ctx, c, api.PathDisks)
 		for _, x := range l.Items {
@@ -77,7 +77,7 @@ func newDisks(cfg config.Config, log *zap.Logger) (*disks, error) {
 		return "", err
 	}
 	if err := os.MkdirAll(d.owed, 0o700); err != nil {
-		return nil, fmt.Errorf("disks of services: %w", err)
+		return nil, fmt.Errorf("prepare the disks of services: %w", err)
 	}
 	return d, nil
 }
@@ -140,7 +140,7 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 		ctx, cancel = context.WithTimeout(ctx, attachTime) // waiting for a command that repairs this disk is not part of detachTime
 		defer cancel()
 	}
-	err := d.host.DetachWithin(ctx, limit, later{}, volume, force)
+	err := d.host.DetachWithin(ctx, limit, noCluster{}, volume, force)
 	if denied(err) { // attaching needs the same privileges, but the worker may have been root then
 		if on, unknown := d.host.Has(volume); unknown == nil && !on {
 			err = nil
@@ -149,7 +149,7 @@ func (d *disks) Detach(ctx context.Context, volume string, force bool) error {
 	if err != nil {
 		return err
 	}
-	_ = d.back(ctx, volume) // on failure, giveBack retries
+	_ = d.release(ctx, volume) // on failure, retryReleases retries
 	return nil
 }
 
@@ -158,9 +158,9 @@ func (d *disks) Attached(volume string) (bool, error) { return d.host.Has(volume
 
 func (d *disks) mark(volume string) string { return filepath.Join(d.owed, filepath.Base(volume)) }
 
-// back releases a volume to the cluster if it is no longer attached on this node. The caller holds
+// release releases a volume to the cluster if it is no longer attached on this node. The caller holds
 // the volume's lock.
-func (d *disks) back(ctx context.Context, volume string) error {
+func (d *disks) release(ctx context.Context, volume string) error {
 	if on, err := d.host.Has(volume); err != nil || on {
 		return err // its service is running, or an operator has attached it again
 	}
@@ -180,7 +180,7 @@ func (d *disks) back(ctx context.Context, volume string) error {
 func (d *disks) maintain(ctx context.Context, log *zap.Logger) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { d.giveBack(ctx, log) })
+	wg.Go(func() { d.retryReleases(ctx, log) })
 	hostdisk.Watch(ctx, backTime, d.volumes, func(ctx context.Context, volume string) error {
 		return d.host.Follow(ctx, d.cluster, volume)
 	}, func(volume string, err error) {
@@ -201,25 +201,25 @@ func (d *disks) volumes() ([]string, error) {
 	return names, err
 }
 
-// giveBack periodically retries the pending releases of volumes until ctx is done.
-func (d *disks) giveBack(ctx context.Context, log *zap.Logger) {
+// retryReleases periodically retries the pending releases of volumes until ctx is done.
+func (d *disks) retryReleases(ctx context.Context, log *zap.Logger) {
 	for (env.Real{}).Sleep(ctx, backTime) == nil {
 		owed, err := os.ReadDir(d.owed)
 		for _, f := range owed {
 			if mu := d.lockOf(f.Name()); mu.TryLock() { // otherwise it is being attached or detached
-				err = errors.Join(err, d.back(ctx, f.Name()))
+				err = errors.Join(err, d.release(ctx, f.Name()))
 				mu.Unlock()
 			}
 		}
 		if err != nil && ctx.Err() == nil {
-			log.Warn("a volume that no service has here any more cannot be given back yet", zap.Error(err))
+			log.Warn("cannot detach a volume yet that no service on this node uses", zap.Error(err))
 		}
 	}
 }
 
-// kernels wraps a hostdisk.Cluster so that it releases only volumes that were attached as kernel
+// kernelDisksOnly wraps a hostdisk.Cluster so that it releases only volumes that were attached as kernel
 // disks of this node.
-type kernels struct {
+type kernelDisksOnly struct {
 	hostdisk.Cluster
 	c    *api.Client
 	node string
@@ -227,7 +227,7 @@ type kernels struct {
 
 // Detach releases a volume, unless a "disk serve" process on this node uses it. In that case the
 // attachment does not belong to a service.
-func (k kernels) Detach(ctx context.Context, volume string) error {
+func (k kernelDisksOnly) Detach(ctx context.Context, volume string) error {
 	l, err := api.Get[api.List[api.Disk]](ctx, k.c, api.PathDisks)
 	served := func(x api.Disk) bool { return x.Volume == volume && x.Host == k.node && x.Served }
 	if err != nil || slices.ContainsFunc(l.Items, served) {
@@ -236,10 +236,10 @@ func (k kernels) Detach(ctx context.Context, volume string) error {
 	return k.Cluster.Detach(ctx, volume)
 }
 
-// later is a hostdisk.Cluster that does nothing. The caller notifies the real cluster afterward.
-type later struct{}
+// noCluster is a hostdisk.Cluster that does nothing. The caller notifies the real cluster afterward.
+type noCluster struct{}
 
-func (later) Attach(context.Context, api.DiskAttach) (api.DiskGrant, error) {
+func (noCluster) Attach(context.Context, api.DiskAttach) (api.DiskGrant, error) {
 	return api.DiskGrant{}, errors.ErrUnsupported
 }
-func (later) Detach(context.Context, string) error { return nil }
+func (noCluster) Detach(context.Context, string) error { return nil }

@@ -110,7 +110,7 @@ func TestAVolumeIsGivenBack(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { d.giveBack(ctx, zaptest.NewLogger(t)) })
+	wg.Go(func() { d.retryReleases(ctx, zaptest.NewLogger(t)) })
 	defer wg.Wait()
 	defer cancel()
 	s.mu.Lock()
@@ -298,7 +298,7 @@ func TestAVolumeIsGivenBackAfterAReboot(t *testing.T) {
 	d := x.disks(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { d.giveBack(ctx, zaptest.NewLogger(t)) })
+	wg.Go(func() { d.retryReleases(ctx, zaptest.NewLogger(t)) })
 	defer wg.Wait()
 	defer cancel()
 	for end := time.Now().Add(patience); x.who() != ""; time.Sleep(10 * time.Millisecond) {

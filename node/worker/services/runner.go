@@ -39,12 +39,12 @@ import (
 // process requests a shutdown.
 func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
-		log.Warn("cannot return to normal priority", zap.Error(err))
+		log.Warn("cannot reset the scheduling priority to normal", zap.Error(err))
 	}
 	unix.Umask(0o022) // mount points must be accessible to all users
 	exe, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find the own program: %w", err)
+		return fmt.Errorf("find the path of the clusterd binary: %w", err)
 	}
 	d, err := newDisks(cfg, log)
 	if err != nil {
@@ -73,7 +73,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 func run(ctx context.Context, runDir string, m *resource.Machine, holder func(string, uint64) *exec.Cmd, log *zap.Logger) error {
 	dir := statefile.Dir(runDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("worker for services: %w", err)
+		return fmt.Errorf("services worker: %w", err)
 	}
 	boot, err := env.BootID()
 	if err != nil {
@@ -91,10 +91,10 @@ func run(ctx context.Context, runDir string, m *resource.Machine, holder func(st
 
 	w := &worker{clock: env.Real{}, kick: make(chan struct{}, 1), lease: lease}
 	return ipc.Run(ctx, runDir, ipc.Services, w, func(ctx context.Context, srv *ipc.Server) error {
-		r := &runner{w: w, srv: srv, dir: dir, boot: boot, mem: mem, m: m, holder: holder, log: log,
-			busy: map[string]*work{}, saying: map[string]bool{}, looked: map[string]env.Boot{},
+		r := &runner{w: w, srv: srv, dir: dir, boot: boot, local: mem, m: m, supervisorCommand: holder, log: log,
+			busy: map[string]*work{}, reporting: map[string]bool{}, lastCheck: map[string]env.Boot{},
 			stopAsked: map[string]env.Boot{}, toResume: map[string]*service.Spec{}, unrun: map[string][]string{},
-			degraded: map[string]string{}, ended: make(chan *work), said: make(chan string)}
+			degraded: map[string]string{}, ended: make(chan *work), reported: make(chan string)}
 		for _, l := range mem { // release 0.2.0 kept the secrets of stopped services
 			r.unsaved = r.unsaved || !l.Lives() && secret.InClear(&l.Spec)
 		}
@@ -107,13 +107,13 @@ type worker struct {
 	clock env.Clock
 	kick  chan struct{} // signals new input from the control process
 
-	mu     sync.Mutex
-	state  ipc.State
-	end    env.Boot
-	opens  uint64
-	leaves bool             // the node is shutting down, so its services must stop
-	lease  *leasefile.Lease // shared with the supervisors and the next worker
-	detail Detail
+	mu           sync.Mutex
+	state        ipc.State
+	end          env.Boot
+	opens        uint64
+	shuttingDown bool             // the node is shutting down, so its services must stop
+	lease        *leasefile.Lease // shared with the supervisors and the next worker
+	detail       Detail
 }
 
 // Detail is what this worker reports in addition to the state of its gate.
@@ -160,7 +160,7 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 func (w *worker) OnShutdown() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.leaves = true
+	w.shuttingDown = true
 	w.wake()
 }
 
@@ -179,7 +179,7 @@ func (w *worker) Report(r *ipc.Report) {
 func (w *worker) view() (reconcile.View, seal.Key, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	v := reconcile.View{Node: w.state.Node, Incarnation: w.state.Incarnation, Leased: w.clock.Now() < w.end, Leaves: w.leaves}
+	v := reconcile.View{Node: w.state.Node, Incarnation: w.state.Incarnation, Leased: w.clock.Now() < w.end, Leaves: w.shuttingDown}
 	if len(w.state.Services) == 0 {
 		return v, w.state.SealingKey, nil
 	}
@@ -193,19 +193,19 @@ func (w *worker) view() (reconcile.View, seal.Key, error) {
 
 // runner executes the steps that service/reconcile returns.
 type runner struct {
-	w      *worker
-	srv    *ipc.Server
-	dir    string
-	boot   string // the kernel's boot ID
-	m      *resource.Machine
-	holder func(dir string, incarnation uint64) *exec.Cmd
-	log    *zap.Logger
+	w                 *worker
+	srv               *ipc.Server
+	dir               string
+	boot              string // the kernel's boot ID
+	m                 *resource.Machine
+	supervisorCommand func(dir string, incarnation uint64) *exec.Cmd
+	log               *zap.Logger
 
-	mem     map[string]*reconcile.Local
-	unsaved bool                // mem has changes that are not on disk
-	busy    map[string]*work    // by service
-	saying  map[string]bool     // services with a report in flight
-	looked  map[string]env.Boot // when each service was last checked
+	local     map[string]*reconcile.Local
+	unsaved   bool                // mem has changes that are not on disk
+	busy      map[string]*work    // by service
+	reporting map[string]bool     // services with a report in flight
+	lastCheck map[string]env.Boot // when each service was last checked
 	// stopAsked is the time at which each service began to wait for its dependents to stop.
 	stopAsked map[string]env.Boot
 	// toResume has, by service, the resources that an edit has yet to start. A new worker does not
@@ -214,10 +214,10 @@ type runner struct {
 	// degraded has work.degraded of each service whose last check found something.
 	degraded map[string]string
 	// unrun has work.unrun of each stuck service, for use when its stop is retried.
-	unrun map[string][]string
-	ended chan *work
-	said  chan string
-	wg    sync.WaitGroup
+	unrun    map[string][]string
+	ended    chan *work
+	reported chan string
+	wg       sync.WaitGroup
 }
 
 // pause is the longest interval between two steps. The runner must poll, because no message
@@ -248,8 +248,8 @@ func (r *runner) run(ctx context.Context) error {
 			if err := r.save(); err != nil {
 				return err
 			}
-		case n := <-r.said:
-			delete(r.saying, n)
+		case n := <-r.reported:
+			delete(r.reporting, n)
 		case <-r.w.kick:
 		case <-tick.C:
 		case <-ctx.Done():
@@ -258,20 +258,20 @@ func (r *runner) run(ctx context.Context) error {
 	}
 }
 
-// note updates the local state of a service. No action may rely on the change until it is saved.
-func (r *runner) note(name string, l *reconcile.Local) { r.mem[name], r.unsaved = l, true }
+// setLocal updates the local state of a service. No action may rely on the change until it is saved.
+func (r *runner) setLocal(name string, l *reconcile.Local) { r.local[name], r.unsaved = l, true }
 
 // save writes the changed local state to disk and notifies the control process.
 func (r *runner) save() error {
 	if !r.unsaved {
 		return nil
 	}
-	if err := statefile.Write(r.dir, r.boot, forStateFile(r.mem)); err != nil {
+	if err := statefile.Write(r.dir, r.boot, forStateFile(r.local)); err != nil {
 		return err
 	}
 	r.unsaved = false
 	phases := map[string]service.Phase{}
-	for n, l := range r.mem {
+	for n, l := range r.local {
 		if l.Lives() {
 			phases[n] = l.Phase
 		}
@@ -294,11 +294,11 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 		return false, nil // no state yet; the supervisors watch the lease themselves
 	}
 	r.openSecrets(v, key)
-	steps := reconcile.Next(v, r.mem)
+	steps := reconcile.Next(v, r.local)
 	var begun []*work
 	for _, s := range steps {
-		if s.Say != nil && !r.saying[s.Name] {
-			r.say(ctx, s)
+		if s.Say != nil && !r.reporting[s.Name] {
+			r.report(ctx, s)
 		}
 		x := r.busy[s.Name]
 		switch {
@@ -321,7 +321,7 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 		r.do(ctx, x)
 	}
 	r.check(ctx, v)
-	return v.Leaves && len(r.busy) == 0 && (len(steps) == 0 || !v.Leased && !r.lives()), nil
+	return v.Leaves && len(r.busy) == 0 && (len(steps) == 0 || !v.Leased && !r.anyActive()), nil
 }
 
 // planTime is how long the leader may take to order the stop of a service's dependents.
@@ -329,7 +329,7 @@ const planTime = 10 * time.Second
 
 // waitsForDependents reports whether the stop of a service must wait for services that require it.
 func (r *runner) waitsForDependents(v reconcile.View, name string) bool {
-	if v.Leaves || r.mem[name].Phase == service.Stuck {
+	if v.Leaves || r.local[name].Phase == service.Stuck {
 		return false
 	}
 	var limit time.Duration
@@ -345,9 +345,9 @@ func (r *runner) waitsForDependents(v reconcile.View, name string) bool {
 	return r.w.clock.Now().Sub(r.stopAsked[name]) < limit
 }
 
-// lives reports whether any service may still be active on this node.
-func (r *runner) lives() bool {
-	for _, l := range r.mem {
+// anyActive reports whether any service may still be active on this node.
+func (r *runner) anyActive() bool {
+	for _, l := range r.local {
 		if l.Lives() {
 			return true
 		}
@@ -355,9 +355,9 @@ func (r *runner) lives() bool {
 	return false
 }
 
-// say reports the phase of a service to the Raft log in the background.
-func (r *runner) say(ctx context.Context, s reconcile.Step) {
-	r.saying[s.Name] = true
+// report reports the phase of a service to the Raft log in the background.
+func (r *runner) report(ctx context.Context, s reconcile.Step) {
+	r.reporting[s.Name] = true
 	if f := s.Say.Failure; f != nil { // the reason may be too long, such as a list of surviving processes
 		short := *f
 		short.Why = service.Short(f.Why)
@@ -368,11 +368,11 @@ func (r *runner) say(ctx context.Context, s reconcile.Step) {
 		// view of the cluster state reflects it, which is harmless.
 		_, err := r.srv.Request(ctx, ipc.ServiceReport, ipc.ServiceSaid{Report: *s.Say})
 		if err != nil && ctx.Err() == nil {
-			r.log.Warn("cannot tell how far a service is", zap.String("service", s.Name), zap.Error(err))
+			r.log.Warn("cannot report a service's state to the leader", zap.String("service", s.Name), zap.Error(err))
 		}
 		_ = r.w.clock.Sleep(ctx, pause/2)
 		select {
-		case r.said <- s.Name:
+		case r.reported <- s.Name:
 		case <-ctx.Done():
 		}
 	})

@@ -346,7 +346,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 
 // A node that shuts down reports its services as stopped before its worker exits, so that they can
 // start elsewhere immediately. It starts no service that is placed on it meanwhile.
-func TestALeavingNodeSaysWhatHasStopped(t *testing.T) {
+func TestLeavingNodeReportsStoppedServices(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.tell(1)

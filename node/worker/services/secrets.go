@@ -11,24 +11,24 @@ import (
 // file has the sealed form, which the next worker opens again.
 
 // lockedWarning is reported for a service whose secrets the node cannot open.
-const lockedWarning = "it is neither started nor checked, because the node does not have the key of its secret parameters yet"
+const lockedWarning = "the service is neither started nor checked, because the node does not have the key of its secret parameters yet"
 
 // openSecrets opens the configurations that this node runs or is to run. A configuration stays
 // locked (secret.Locked) if the key does not fit, and the next step tries again.
 func (r *runner) openSecrets(v reconcile.View, key seal.Key) {
 	for name, s := range v.Services {
-		if s.Owner != nil && s.Owner.Node == v.Node || r.mem[name].Lives() {
+		if s.Owner != nil && s.Owner.Node == v.Node || r.local[name].Lives() {
 			s.Spec, _ = secret.Open(&s.Spec, key)
 		}
 	}
-	for name, l := range r.mem {
+	for name, l := range r.local {
 		if !l.Lives() {
 			continue
 		}
 		if spec, changed := localSpec(&l.Spec, v.Services[name], key); changed {
 			next := *l // work in progress reads l
 			next.Spec = spec
-			r.note(name, &next)
+			r.setLocal(name, &next)
 		}
 	}
 }
@@ -70,9 +70,9 @@ func (r *runner) needsLockedSecrets(s reconcile.Step) bool {
 	case s.As != nil:
 		return secret.Locked(&s.As.Spec)
 	case s.Do == reconcile.Reload:
-		return secret.Locked(s.To) || secret.Locked(&r.mem[s.Name].Spec)
+		return secret.Locked(s.To) || secret.Locked(&r.local[s.Name].Spec)
 	}
-	return s.Do == reconcile.Start && secret.Locked(&r.mem[s.Name].Spec)
+	return s.Do == reconcile.Start && secret.Locked(&r.local[s.Name].Spec)
 }
 
 // forStateFile returns the services without clear secrets. The exception is a running service whose

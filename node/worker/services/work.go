@@ -47,12 +47,12 @@ type work struct {
 
 // begin prepares the work for a step and updates the local state.
 func (r *runner) begin(v reconcile.View, s reconcile.Step) *work {
-	x := &work{name: s.Name, do: s.Do, l: r.mem[s.Name], to: cmp.Or(s.To, r.toResume[s.Name])}
+	x := &work{name: s.Name, do: s.Do, l: r.local[s.Name], to: cmp.Or(s.To, r.toResume[s.Name])}
 	delete(r.toResume, s.Name)
 	delete(r.stopAsked, s.Name)
 	if s.As != nil {
 		x.l, x.fresh = s.As, true
-		r.note(s.Name, s.As)
+		r.setLocal(s.Name, s.As)
 	} else {
 		x.unrun = r.unrun[s.Name]
 	}
@@ -62,7 +62,7 @@ func (r *runner) begin(v reconcile.View, s reconcile.Step) *work {
 		}
 	}
 	if s.Do == reconcile.Start || s.Do == reconcile.Reload {
-		for n, l := range r.mem { // every service is recorded in r.mem before any of its resources starts
+		for n, l := range r.local { // every service is recorded in r.mem before any of its resources starts
 			if n != s.Name && l.Lives() {
 				x.here = append(x.here, &l.Spec)
 			}
@@ -116,7 +116,7 @@ func (r *runner) do(ctx context.Context, x *work) {
 // done records the result of finished work.
 func (r *runner) done(x *work) {
 	delete(r.busy, x.name)
-	r.looked[x.name] = r.w.clock.Now()
+	r.lastCheck[x.name] = r.w.clock.Now()
 	if delete(r.degraded, x.name); x.degraded != "" {
 		r.degraded[x.name] = x.degraded
 	}
@@ -135,7 +135,7 @@ func (r *runner) done(x *work) {
 		fields = append(fields, zap.String("resource", f.Resource), zap.String("why", f.Why))
 	}
 	r.log.Info("service", fields...)
-	r.note(x.name, x.next)
+	r.setLocal(x.name, x.next)
 }
 
 // holderTime is how long a supervisor may take to start on an overloaded node.
@@ -154,11 +154,11 @@ func (r *runner) start(ctx context.Context, h supervisor.Holder, x *work) *recon
 				return l
 			}
 		}
-		if f := r.obstacle(ctx, spec, x); f != nil {
+		if f := r.checkStartable(ctx, spec, x); f != nil {
 			return x.l.Ended(f)
 		}
 		hctx, cancel := context.WithTimeout(ctx, holderTime)
-		err = h.Begin(hctx, r.holder(h.Dir, x.l.Incarnation), resource.AddressesOf(spec))
+		err = h.Begin(hctx, r.supervisorCommand(h.Dir, x.l.Incarnation), resource.AddressesOf(spec))
 		cancel()
 	}
 	f := &service.Failure{During: service.Starting}
@@ -176,8 +176,8 @@ func (r *runner) start(ctx context.Context, h supervisor.Holder, x *work) *recon
 	return r.stop(ctx, h, x.l, f, x.unrun)
 }
 
-// obstacle returns why the resources of spec must not start here, or nil.
-func (r *runner) obstacle(ctx context.Context, spec *service.Spec, x *work) *service.Failure {
+// checkStartable returns why the resources of spec must not start here, or nil.
+func (r *runner) checkStartable(ctx context.Context, spec *service.Spec, x *work) *service.Failure {
 	if f := r.m.Taken(spec, x.here); f != nil {
 		return f
 	}
@@ -200,32 +200,32 @@ func (r *runner) reload(ctx context.Context, h supervisor.Holder, x *work) *reco
 		return nil
 	}
 	if err != nil {
-		r.log.Warn("an edit restarts the whole service", zap.String("service", x.name), zap.Error(err))
+		r.log.Warn("restarting the whole service to apply an edit", zap.String("service", x.name), zap.Error(err))
 		return r.stop(ctx, h, x.l, nil, nil)
 	}
-	if f := r.obstacle(ctx, changed, x); f != nil {
+	if f := r.checkStartable(ctx, changed, x); f != nil {
 		return r.stop(ctx, h, x.l, f, nil)
 	}
 	return x.l.Reloading(x.to)
 }
 
-// loggingHolder logs the output of the actions that it runs.
-type loggingHolder struct {
+// loggingSupervisor logs the output of the actions that it runs.
+type loggingSupervisor struct {
 	supervisor.Holder
 	log    *zap.Logger
 	masker supervisor.Masker
 }
 
-// logged returns a loggingHolder for the actions of a service with the open configuration spec.
-func (r *runner) logged(h supervisor.Holder, spec *service.Spec) loggingHolder {
-	return loggingHolder{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), resource.MaskerOf(spec)}
+// logged returns a loggingSupervisor for the actions of a service with the open configuration spec.
+func (r *runner) logged(h supervisor.Holder, spec *service.Spec) loggingSupervisor {
+	return loggingSupervisor{h, r.log.With(zap.String("service", filepath.Base(h.Dir))), resource.MaskerOf(spec)}
 }
 
 // Run implements resource.Holder. It does not log the arguments, which may contain secrets.
-func (h loggingHolder) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error) {
+func (h loggingSupervisor) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error) {
 	res, err := h.Holder.Run(ctx, timeout, env, args...)
 	if text := strings.TrimSpace(h.masker.Mask(res.Output)); text != "" && args[len(args)-1] != "meta-data" {
-		h.log.Info("output of an action", zap.String("program", args[0]), zap.Int("exit", res.Exit), zap.String("output", text))
+		h.log.Info("output of a resource action", zap.String("program", args[0]), zap.Int("exit", res.Exit), zap.String("output", text))
 	}
 	return res, err
 }
@@ -239,16 +239,16 @@ func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 	if err == nil {
 		return next
 	}
-	r.log.Warn("a service does not stop in order", zap.String("service", l.Spec.Name), zap.Error(err))
+	r.log.Warn("graceful stop of a service failed", zap.String("service", l.Spec.Name), zap.Error(err))
 	if next == nil || next.Phase != service.Stopped {
 		return next
 	}
 
 	hctx, cancel := context.WithTimeout(ctx, holderTime)
 	defer cancel()
-	if err := h.Begin(hctx, r.holder(h.Dir, l.Incarnation), nil); err != nil {
+	if err := h.Begin(hctx, r.supervisorCommand(h.Dir, l.Incarnation), nil); err != nil {
 		if f == nil && !resource.Contained(&l.Spec) {
-			return l.Left(&service.Failure{During: service.Stuck, Why: "a part of it did not stop, and cannot be asked again: " + err.Error()})
+			return l.Left(&service.Failure{During: service.Stuck, Why: "a resource did not stop, and the stop cannot be retried: " + err.Error()})
 		}
 		return next
 	}
@@ -266,12 +266,12 @@ func (r *runner) kill(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 	if next == nil || resource.Contained(&l.Spec) {
 		return next
 	}
-	remains, err := r.ask(ctx, h, l)
+	remains, err := r.cleanUpWithAgents(ctx, h, l)
 	switch {
 	case ctx.Err() != nil:
 		return nil
 	case err != nil:
-		return l.Left(&service.Failure{During: service.Stuck, Why: "its agents cannot be asked: " + err.Error()})
+		return l.Left(&service.Failure{During: service.Stuck, Why: "the service's resource agents cannot be run: " + err.Error()})
 	case remains != nil:
 		return l.Left(remains)
 	case next.Phase != service.Stopped: // an agent's resource may have blocked an unmount
@@ -283,10 +283,10 @@ func (r *runner) kill(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 // askTime limits the total run time of the agents of a killed service.
 const askTime = time.Hour
 
-// ask runs the agents of a killed service to clean up what is left. The node's lease has most
+// cleanUpWithAgents runs the agents of a killed service to clean up what is left. The node's lease has most
 // likely expired, so the agents run under a separate supervisor with its own lease. The files of
 // that supervisor and its lease are in the service's directory.
-func (r *runner) ask(ctx context.Context, h supervisor.Holder, l *reconcile.Local) (remains *service.Failure, err error) {
+func (r *runner) cleanUpWithAgents(ctx context.Context, h supervisor.Holder, l *reconcile.Local) (remains *service.Failure, err error) {
 	if err := os.MkdirAll(h.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -300,12 +300,12 @@ func (r *runner) ask(ctx context.Context, h supervisor.Holder, l *reconcile.Loca
 	}()
 	a := supervisor.Holder{Dir: filepath.Join(h.Dir, "ask")}
 	if left, _ := a.End(ctx); len(left) > 0 { // from an earlier attempt; a supervisor that was killed is no obstacle
-		return nil, fmt.Errorf("processes %v do not end", left)
+		return nil, fmt.Errorf("processes %v did not exit after SIGKILL", left)
 	}
 	lease.Set(l.Incarnation, r.w.clock.Now().Add(askTime))
 	hctx, cancel := context.WithTimeout(ctx, holderTime)
 	defer cancel()
-	if err := a.Begin(hctx, r.holder(a.Dir, l.Incarnation), nil); err != nil {
+	if err := a.Begin(hctx, r.supervisorCommand(a.Dir, l.Incarnation), nil); err != nil {
 		return nil, err
 	}
 
@@ -316,7 +316,7 @@ func (r *runner) ask(ctx context.Context, h supervisor.Holder, l *reconcile.Loca
 	}
 	left, err := a.End(ctx)
 	if err == nil && len(left) > 0 {
-		err = fmt.Errorf("processes %v do not end", left)
+		err = fmt.Errorf("processes %v did not exit after SIGKILL", left)
 	}
 	return remains, err
 }
@@ -339,9 +339,9 @@ func (r *runner) end(ctx context.Context, h supervisor.Holder, l *reconcile.Loca
 	case errors.Is(err, supervisor.ErrLost):
 		return stuck(err.Error())
 	case err != nil:
-		return stuck("its processes cannot be ended: " + err.Error())
+		return stuck("the service's processes cannot be killed: " + err.Error())
 	case len(left) > 0:
-		return stuck(fmt.Sprintf("processes %v do not end", left))
+		return stuck(fmt.Sprintf("processes %v did not exit after SIGKILL", left))
 	}
 	for end := r.w.clock.Now().Add(clearTime); ; {
 		left := r.m.Clear(ctx, &l.Spec, late)

@@ -19,7 +19,7 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 	open := func(name string) (target.Account, error) {
 		acc := want.storage.Accounts[name]
 		if acc == nil {
-			return target.Account{}, fmt.Errorf("account %s of %s: no such account", name, where)
+			return target.Account{}, fmt.Errorf("account %s of %s not found", name, where)
 		}
 		s, err := want.key.Open(name, acc.Sealed)
 		if err != nil {
@@ -30,7 +30,7 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 	for _, name := range a.Incoming {
 		acc, err := open(name)
 		if err != nil {
-			w.complain(want, where, err)
+			w.logAuthProblem(want, where, err)
 			return target.Auth{}, err
 		}
 		out.Accounts = append(out.Accounts, acc)
@@ -40,25 +40,25 @@ func (w *worker) auth(want *desired, where string, a fsmstorage.Auth) (target.Au
 	}
 	acc, err := open(a.Outgoing)
 	if err == nil && len(out.Accounts) == 0 {
-		err = fmt.Errorf("account %s of %s is outgoing and there is no incoming one: the target proves itself only to who did", acc.Name, where)
+		err = fmt.Errorf("outgoing account %s of %s is not used: mutual CHAP also requires an incoming account", acc.Name, where)
 	}
 	for _, in := range out.Accounts {
 		if err == nil && string(in.Secret) == string(acc.Secret) {
-			err = fmt.Errorf("accounts %s and %s of %s have one secret: mutual CHAP is refused", in.Name, acc.Name, where)
+			err = fmt.Errorf("accounts %s and %s of %s have the same secret, so mutual CHAP is refused", in.Name, acc.Name, where)
 		}
 	}
 	if err != nil {
-		w.complain(want, where, err)
+		w.logAuthProblem(want, where, err)
 		return out, nil
 	}
 	out.Out = acc
 	return out, nil
 }
 
-// own returns the secrets with which the cluster's nodes log in, by initiator name. If a node's
+// nodeSecrets returns the secrets with which the cluster's nodes log in, by initiator name. If a node's
 // secret cannot be decrypted, own substitutes a random one, so that a name that requires a secret
 // is never accepted without one.
-func (w *worker) own(want *desired) map[string]target.Account {
+func (w *worker) nodeSecrets(want *desired) map[string]target.Account {
 	out := map[string]target.Account{}
 	for name, r := range want.members.Members {
 		if r.Secret == nil || r.InitiatorName == "" {
@@ -68,7 +68,7 @@ func (w *worker) own(want *desired) map[string]target.Account {
 		s, err := want.key.Open(members.SecretOwner(name, r.Secret.Incarnation), r.Secret.Sealed)
 		if acc.Secret = s; err != nil {
 			acc.Secret = nobody.Accounts[0].Secret
-			w.complain(want, "node "+name, fmt.Errorf("the secret of node %s: %w", name, err))
+			w.logAuthProblem(want, "node "+name, fmt.Errorf("decrypt the CHAP secret of node %s: %w", name, err))
 		}
 		out[r.InitiatorName] = acc
 	}
@@ -81,19 +81,19 @@ var nobody = target.Auth{Accounts: []target.Account{{Name: "nobody", Secret: ran
 func random() target.Secret {
 	b := make([]byte, 16)
 	if _, err := rand.Read(b); err != nil {
-		panic("no randomness: " + err.Error()) // crypto/rand never fails on Linux; without it nothing here is safe
+		panic("read random bytes: " + err.Error()) // crypto/rand never fails on Linux; without it nothing here is safe
 	}
 	return b
 }
 
-// complain logs an authentication problem once per cluster state and location.
-func (w *worker) complain(want *desired, where string, err error) {
+// logAuthProblem logs an authentication problem once per cluster state and location.
+func (w *worker) logAuthProblem(want *desired, where string, err error) {
 	key := fmt.Sprintf("%d %s", want.stamp.Index, where)
-	if w.complained == nil {
-		w.complained = map[string]string{}
+	if w.loggedAuthProblems == nil {
+		w.loggedAuthProblems = map[string]string{}
 	}
-	if w.complained[where] != key {
-		w.complained[where] = key
-		w.log.Warn("authentication is not as configured", zap.Error(err))
+	if w.loggedAuthProblems[where] != key {
+		w.loggedAuthProblems[where] = key
+		w.log.Warn("cannot apply the CHAP configuration", zap.Error(err))
 	}
 }

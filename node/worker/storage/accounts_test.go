@@ -56,9 +56,9 @@ func TestAuth(t *testing.T) {
 		{"none", k, fsmstorage.Auth{}, "", "", false, ""},
 		{"one way", k, fsmstorage.Auth{Incoming: []string{"in"}}, "in", "", false, ""},
 		{"mutual", k, fsmstorage.Auth{Incoming: []string{"in"}, Outgoing: "out"}, "in", "out", false, ""},
-		{"one secret", k, fsmstorage.Auth{Incoming: []string{"in"}, Outgoing: "same"}, "in", "", false, "have one secret"},
-		{"outgoing alone", k, fsmstorage.Auth{Outgoing: "out"}, "", "", false, "there is no incoming one"},
-		{"unknown", k, fsmstorage.Auth{Incoming: []string{"gone"}}, "", "", true, "no such account"},
+		{"one secret", k, fsmstorage.Auth{Incoming: []string{"in"}, Outgoing: "same"}, "in", "", false, "have the same secret"},
+		{"outgoing alone", k, fsmstorage.Auth{Outgoing: "out"}, "", "", false, "requires an incoming account"},
+		{"unknown", k, fsmstorage.Auth{Incoming: []string{"gone"}}, "", "", true, "account gone of"},
 		{"no key", nil, fsmstorage.Auth{Incoming: []string{"in"}}, "", "", true, "sealing key"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestOpenGiven(t *testing.T) {
 		"file:" + img:               "in use",
 		"file:" + dir + "/none.img": "no such file",
 		"block:" + img:              "it is no block device",
-		"file:" + ours:              "folder of our own volumes",
+		"file:" + ours:              "inside the node's volume directory",
 		"file:" + dir:               "no regular file",
 	} {
 		if _, err := openStore(t.Context(), w, vol(store, 1<<20)); err == nil || !strings.Contains(err.Error(), want) {

@@ -23,10 +23,10 @@ func (w *worker) apply(c target.Config) error {
 	select {
 	case <-drained:
 	case <-t.C:
-		w.log.Warn("commands on removed LUNs still wait for their disks", zap.Strings("volumes", w.srv.Draining()))
+		w.log.Warn("commands on removed LUNs are still waiting for their disks", zap.Strings("volumes", w.srv.Draining()))
 		w.wg.Go(func() {
 			<-drained
-			w.poke()
+			w.checkAll()
 		})
 	}
 	return nil

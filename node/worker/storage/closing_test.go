@@ -13,7 +13,7 @@ import (
 
 // When a replica on a stalled disk is removed, the worker's loop continues with the other volumes.
 // It erases the replica once the disk responds.
-func TestRemovedCopyOnADeadDisk(t *testing.T) {
+func TestRemovedReplicaOnAFailedDisk(t *testing.T) {
 	w := testWorker(t)
 	hold := make(chan struct{})
 	disk, err := mem.New(1<<20, 512)

@@ -52,21 +52,21 @@ func (r Reach) HandOver(volume, iqn string, names []string) (now []string, all b
 	return now, len(now) == len(names)
 }
 
-// passOn returns the targets to configure now, and whether they are complete, with no initiator
+// withholdNewHosts returns the targets to configure now, and whether they are complete, with no initiator
 // held back. It examines the changed targets in other and the disks that were moving between hosts
 // in the previous round.
-func (w *worker) passOn(want *desired, other map[string]*shown) (conf []target.Target, all []*shown, whole bool) {
+func (w *worker) withholdNewHosts(want *desired, other map[string]*builtTarget) (conf []target.Target, all []*builtTarget, whole bool) {
 	var passing []string
-	part := map[string]*shown{}
+	part := map[string]*builtTarget{}
 	for _, x := range w.order {
-		if x.rec.Disk == "" || other[x.rec.IQN] == nil && !slices.Contains(w.passing, x.rec.IQN) {
+		if x.rec.Disk == "" || other[x.rec.IQN] == nil && !slices.Contains(w.movingDisks, x.rec.IQN) {
 			continue
 		}
-		if p := w.handed(want, x); p != x {
+		if p := w.withoutWaitingHosts(want, x); p != x {
 			part[x.rec.IQN], passing = p, append(passing, x.rec.IQN)
 		}
 	}
-	if w.passing = passing; len(part) == 0 {
+	if w.movingDisks = passing; len(part) == 0 {
 		return w.targets, w.order, true
 	}
 
@@ -79,14 +79,14 @@ func (w *worker) passOn(want *desired, other map[string]*shown) (conf []target.T
 	return conf, all, false
 }
 
-// handed returns the target of a disk as it can be configured now: x itself, or a copy without the
+// withoutWaitingHosts returns the target of a disk as it can be configured now: x itself, or a copy without the
 // hosts that must wait.
-func (w *worker) handed(want *desired, x *shown) *shown {
+func (w *worker) withoutWaitingHosts(want *desired, x *builtTarget) *builtTarget {
 	v := want.storage.Volumes[x.rec.Disk]
 	if v == nil || !v.Disk.Exclusive() {
 		return x
 	}
-	now, all := w.reached().HandOver(x.rec.Disk, x.conf.IQN, x.conf.ACL.Names)
+	now, all := w.effectiveAccess().HandOver(x.rec.Disk, x.conf.IQN, x.conf.ACL.Names)
 	if all {
 		return x
 	}
@@ -96,21 +96,21 @@ func (w *worker) handed(want *desired, x *shown) *shown {
 	return &part
 }
 
-// given records a configuration that was passed to the target. Earlier access to a volume still
+// recordApplied records a configuration that was passed to the target. Earlier access to a volume still
 // counts if the target rejected the configuration or if the volume is draining.
-func (w *worker) given(c *target.Config, err error, draining []string) {
+func (w *worker) recordApplied(c *target.Config, err error, draining []string) {
 	if w.draining = draining; err == nil && len(draining) == 0 {
-		w.taken, w.reach = c.Targets, nil
+		w.accepted, w.reach = c.Targets, nil
 		return
 	}
 	now := ReachOf(c)
-	for volume, who := range w.reached() {
+	for volume, who := range w.effectiveAccess() {
 		if err != nil || slices.Contains(draining, volume) {
 			now[volume] = slices.Compact(slices.Sorted(slices.Values(append(now[volume], who...))))
 		}
 	}
 	if w.reach = now; err == nil {
-		w.taken = c.Targets
+		w.accepted = c.Targets
 	}
 }
 
@@ -119,11 +119,11 @@ func (w *worker) reportsDraining(want *desired, v *volume) bool {
 	return want.format >= fsmstorage.FormatWithTenants && slices.Contains(w.draining, v.uuid)
 }
 
-// reached returns the access that may currently be in effect at the target. It is computed lazily,
+// effectiveAccess returns the access that may currently be in effect at the target. It is computed lazily,
 // only when a disk moves between hosts.
-func (w *worker) reached() Reach {
+func (w *worker) effectiveAccess() Reach {
 	if w.reach == nil {
-		w.reach = ReachOf(&target.Config{Targets: w.taken})
+		w.reach = ReachOf(&target.Config{Targets: w.accepted})
 	}
 	return w.reach
 }

@@ -34,15 +34,15 @@ func TestADiskIsHandedOverDry(t *testing.T) {
 		{"a", false, errors.New("no port"), "", false},
 		{"b", false, nil, "b", true}, // b was never removed, and a was never admitted
 	} {
-		x := &shown{rec: &fsmstorage.Target{IQN: iqn, Disk: theID}, conf: target.Target{IQN: iqn,
+		x := &builtTarget{rec: &fsmstorage.Target{IQN: iqn, Disk: theID}, conf: target.Target{IQN: iqn,
 			ACL: target.ACL{Names: []string{tc.host}}, LUNs: []target.LUN{{Volume: theID}}}}
-		w.order, w.targets = []*shown{x}, []target.Target{x.conf}
-		conf, _, whole := w.passOn(want, map[string]*shown{iqn: x})
+		w.order, w.targets = []*builtTarget{x}, []target.Target{x.conf}
+		conf, _, whole := w.withholdNewHosts(want, map[string]*builtTarget{iqn: x})
 		var draining []string
 		if tc.hangs {
 			draining = []string{theID}
 		}
-		w.given(&target.Config{Targets: conf}, tc.err, draining)
+		w.recordApplied(&target.Config{Targets: conf}, tc.err, draining)
 		if in := strings.Join(conf[0].ACL.Names, " "); in != tc.in || whole != tc.whole {
 			t.Errorf("%d: %s shall have it: %q is let in, %v; want %q, %v", i, tc.host, in, whole, tc.in, tc.whole)
 		}

@@ -105,7 +105,7 @@ func eventText(e target.Event, vol, addr string) string {
 		who = "an initiator without a name"
 	}
 	if what == "" {
-		what = "the list of targets"
+		what = "a discovery session"
 	}
 	var s string
 	switch {
@@ -116,7 +116,7 @@ func eventText(e target.Event, vol, addr string) string {
 		} else if addr == "" {
 			src = "other addresses"
 		}
-		return fmt.Sprintf("%d more events %s of %s were counted and not told", e.Suppressed, e.Kind, src)
+		return fmt.Sprintf("%d more %s events from %s were suppressed", e.Suppressed, e.Kind, src)
 	case e.Kind == target.EventLogin:
 		s = fmt.Sprintf("%s logged in to %s from %s", who, what, addr)
 	case e.Kind == target.EventLogout:
@@ -126,20 +126,20 @@ func eventText(e target.Event, vol, addr string) string {
 	case e.Kind == target.EventAuthFailure:
 		s = fmt.Sprintf("%s at %s failed to authenticate for %s: %s", who, addr, what, e.Cause)
 	case e.Kind == target.EventRefused:
-		s = fmt.Sprintf("a login of %s at %s to %s failed: %s", who, addr, what, e.Cause)
+		s = fmt.Sprintf("the login of %s from %s to %s failed: %s", who, addr, what, e.Cause)
 	case e.Kind == target.EventStoreError:
-		s = fmt.Sprintf("the store of volume %s (%s/%d) failed a command of %s: %s", vol, e.Target, e.LUN, who, e.Cause)
+		s = fmt.Sprintf("the backing store of volume %s (%s/%d) failed a command from %s: %s", vol, e.Target, e.LUN, who, e.Cause)
 	default:
 		s = fmt.Sprintf("%s: %s", e.Kind, e.Cause)
 	}
 	if e.Suppressed > 0 {
-		s += fmt.Sprintf(" (and %d more before that were not told)", e.Suppressed)
+		s += fmt.Sprintf(" (%d earlier events were suppressed)", e.Suppressed)
 	}
 	return s
 }
 
-// answerEvents handles ipc.TEvents.
-func (w *worker) answerEvents(q ipc.EventsAfter) ipc.Events {
+// handleEventQuery handles ipc.TEvents.
+func (w *worker) handleEventQuery(q ipc.EventsAfter) ipc.Events {
 	n := q.After
 	if q.Worker != w.incarnation {
 		n = 0 // the caller's numbers belong to another process
@@ -148,36 +148,36 @@ func (w *worker) answerEvents(q ipc.EventsAfter) ipc.Events {
 	return ipc.Events{Worker: w.incarnation, Last: last, Events: es}
 }
 
-// tellTarget emits one event when the target cannot apply the desired configuration, and one when
+// emitTargetEvent emits one event when the target cannot apply the desired configuration, and one when
 // it recovers. A retry that fails with the same error is not reported.
-func (w *worker) tellTarget(want *desired, err error) {
+func (w *worker) emitTargetEvent(want *desired, err error) {
 	now := ""
 	if err != nil {
 		now = err.Error()
 	}
-	if now == w.told {
+	if now == w.lastTargetError {
 		return
 	}
-	was := w.told
-	w.told = now
+	was := w.lastTargetError
+	w.lastTargetError = now
 	data := map[string]any{"node": want.node}
 	switch {
 	case err == nil:
-		w.log.Info("the target serves what the cluster wants again", zap.String("was", was))
-		w.event("target.ok", "the target of "+want.node+" serves what the cluster wants again", data)
+		w.log.Info("iSCSI target configuration applied after an earlier failure", zap.String("was", was))
+		w.event("target.ok", "the iSCSI target on "+want.node+" has applied the cluster's configuration again", data)
 	case errors.Is(err, target.ErrPortBusy):
-		w.log.Error("a portal is held by another program; nothing is served elsewhere instead", zap.Error(err))
+		w.log.Error("cannot open a portal because another process is using its address and port", zap.Error(err))
 		data["cause"] = now
 		w.event("portal.busy", want.node+": "+now, data)
 	default:
-		w.log.Error("the target cannot serve what the cluster wants", zap.Error(err))
+		w.log.Error("cannot apply the iSCSI target configuration", zap.Error(err))
 		data["cause"] = now
-		w.event("target.error", "the target of "+want.node+" cannot serve what the cluster wants: "+now, data)
+		w.event("target.error", "the iSCSI target on "+want.node+" cannot apply the cluster's configuration: "+now, data)
 	}
 }
 
-// tellStore emits an event when a volume's backing store becomes unusable or usable again.
-func (w *worker) tellStore(want *desired, was, now *ipc.VolumeReport) {
+// emitStoreEvent emits an event when a volume's backing store becomes unusable or usable again.
+func (w *worker) emitStoreEvent(want *desired, was, now *ipc.VolumeReport) {
 	failed := was.State == "error"
 	if failed == (now.State == "error") {
 		return
@@ -188,9 +188,9 @@ func (w *worker) tellStore(want *desired, was, now *ipc.VolumeReport) {
 	}
 	data := map[string]any{"node": want.node, "volume": name}
 	if failed {
-		w.event("volume.store-ok", "the store of volume "+name+" on "+want.node+" can be used again", data)
+		w.event("volume.store-ok", "the backing store of volume "+name+" on "+want.node+" can be used again", data)
 		return
 	}
 	data["cause"] = now.Error
-	w.event("volume.store-failed", "the store of volume "+name+" on "+want.node+" cannot be used: "+now.Error, data)
+	w.event("volume.store-failed", "the backing store of volume "+name+" on "+want.node+" cannot be used: "+now.Error, data)
 }

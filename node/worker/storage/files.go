@@ -19,8 +19,8 @@ func (f volumeFiles) path(uuid, suffix string) string { return filepath.Join(f.d
 // storePath returns the path of the data file, which exists unless the user specified a store.
 func (f volumeFiles) storePath(uuid string) string { return f.path(uuid, ".img") }
 
-// sumsPath returns the path of the checksum file.
-func (f volumeFiles) sumsPath(uuid string) string { return f.path(uuid, ".crc") }
+// checksumPath returns the path of the checksum file.
+func (f volumeFiles) checksumPath(uuid string) string { return f.path(uuid, ".crc") }
 
 // journalPath returns the path of the journal of atomic writes.
 func (f volumeFiles) journalPath(uuid string) string { return f.path(uuid, ".img.atomic") }
@@ -35,10 +35,10 @@ func (f volumeFiles) labelPath(uuid string) string { return f.path(uuid, fsmstor
 // volume group.
 func (f volumeFiles) lvPath(uuid string) string { return f.path(uuid, ".lv") }
 
-// suspectPath returns the path of the file that marks a replica from a discarded history. The mark
+// discardedMarkPath returns the path of the file that marks a replica from a discarded history. The mark
 // is needed if the volume was already deleted when this was detected, because the volume may be
 // undeleted.
-func (f volumeFiles) suspectPath(uuid string) string { return f.path(uuid, ipc.DiscardedSuffix) }
+func (f volumeFiles) discardedMarkPath(uuid string) string { return f.path(uuid, ipc.DiscardedSuffix) }
 
 // markerPath returns the path of the volume's file.SyncMarker.
 func (f volumeFiles) markerPath(uuid string) string { return filepath.Join(f.runDir, "syncs", uuid) }

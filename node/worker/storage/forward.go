@@ -40,10 +40,10 @@ func (r *reservations) forward(ctx context.Context, body ipc.ReserveRequest) (pr
 	}
 	var a forwarded
 	if err := json.Unmarshal(b, &a); err != nil {
-		return pr.Result{}, fmt.Errorf("read the primary's answer: %w", err)
+		return pr.Result{}, fmt.Errorf("decode the primary's response: %w", err)
 	}
 	if a.Void != "" {
-		return pr.Result{}, fmt.Errorf("%w: the primary says: %s", target.ErrNotReady, a.Void)
+		return pr.Result{}, fmt.Errorf("%w: the primary reported: %s", target.ErrNotReady, a.Void)
 	}
 	for {
 		r.mu.Lock()
@@ -57,7 +57,7 @@ func (r *reservations) forward(ctx context.Context, body ipc.ReserveRequest) (pr
 		case <-ctx.Done():
 			return pr.Result{}, ctx.Err()
 		case <-r.over:
-			return pr.Result{}, errors.New("the worker is ending")
+			return pr.Result{}, errors.New("the storage worker is shutting down")
 		}
 	}
 	if r.gate.node.State() != "serving" {
@@ -66,19 +66,19 @@ func (r *reservations) forward(ctx context.Context, body ipc.ReserveRequest) (pr
 	return a.Outcome.Result(), nil
 }
 
-// askPrimary sends a request to the node that the volume's record names as primary.
-func (w *worker) askPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
+// forwardToPrimary sends a request to the node that the volume's record names as primary.
+func (w *worker) forwardToPrimary(ctx context.Context, volume string, ask []byte) ([]byte, error) {
 	w.reps.mu.Lock()
 	mesh, want := w.reps.mesh, w.reps.want
 	w.reps.mu.Unlock()
 	if mesh == nil || want == nil || want.storage.Volumes[volume] == nil {
-		return nil, fmt.Errorf("%w: who serves the volume is not known", replica.ErrNotAsked)
+		return nil, fmt.Errorf("%w: the volume's primary is unknown", replica.ErrNotAsked)
 	}
 	return mesh.Ask(ctx, want.storage.Volumes[volume].Config.Primary, volume, ask)
 }
 
-// answerMember handles a reservation request that another node forwarded.
-func (w *worker) answerMember(ctx context.Context, _, volume string, ask []byte) ([]byte, error) {
+// handleForwarded handles a reservation request that another node forwarded.
+func (w *worker) handleForwarded(ctx context.Context, _, volume string, ask []byte) ([]byte, error) {
 	w.res.Lock()
 	r := w.res.list[volume]
 	w.res.Unlock()
@@ -88,9 +88,9 @@ func (w *worker) answerMember(ctx context.Context, _, volume string, ask []byte)
 	}
 	switch {
 	case body.Request == nil:
-		return nil, errors.New("no request")
+		return nil, errors.New("the reservation request is empty")
 	case r == nil || !r.gate.role.Load().Primary:
-		return json.Marshal(forwarded{Void: "it is not the primary any more"})
+		return json.Marshal(forwarded{Void: "this node is no longer the volume's primary"})
 	}
 	res, err := r.change(ctx, ipc.ReserveChange, body)
 	if errors.Is(err, target.ErrNotReady) || errors.Is(err, target.ErrStandby) {

@@ -71,7 +71,7 @@ func (g *NodeGate) Node() uint64 {
 func (g *NodeGate) Tick() (shut bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inc.Load()&1 == 1 && g.spent(g.clock.Now()) {
+	if g.inc.Load()&1 == 1 && g.expired(g.clock.Now()) {
 		g.inc.Add(1)
 		return true
 	}
@@ -87,7 +87,7 @@ func (g *NodeGate) Shut() {
 	}
 }
 
-func (g *NodeGate) spent(now env.Boot) bool {
+func (g *NodeGate) expired(now env.Boot) bool {
 	return now >= env.Boot(g.over.Load()) && !mutation.Off(mutation.GateShutsAtLeaseEnd)
 }
 
@@ -95,7 +95,7 @@ func (g *NodeGate) spent(now env.Boot) bool {
 func (g *NodeGate) State() string {
 	now := g.clock.Now()
 	switch {
-	case g.inc.Load()&1 == 0 || g.spent(now):
+	case g.inc.Load()&1 == 0 || g.expired(now):
 		return "shut"
 	case now >= env.Boot(g.end.Load()):
 		return "orphaned"
@@ -127,7 +127,7 @@ func (g *NodeGate) Now() env.Boot { return g.clock.Now() }
 // Enter checks whether a session admitted under in may run a command or send its status.
 func (g *NodeGate) Enter(in target.Incarnation, op target.Op, now env.Boot) error {
 	inc := g.inc.Load()
-	if inc&1 == 0 || target.Incarnation(inc) != in || g.spent(now) {
+	if inc&1 == 0 || target.Incarnation(inc) != in || g.expired(now) {
 		return target.ErrReset
 	}
 	if now < env.Boot(g.end.Load()) {
@@ -239,7 +239,7 @@ func (g *VolumeGate) enter(in target.Incarnation, op target.Op, now env.Boot) er
 	if g.suspended.Load() && !mutation.Off(mutation.CutPendingSuspends) {
 		return target.ErrUnsure
 	}
-	if anywhere(op) {
+	if acceptedOnStandby(op) {
 		return nil
 	}
 	switch r := g.role.Load(); {
@@ -253,9 +253,9 @@ func (g *VolumeGate) enter(in target.Incarnation, op target.Op, now env.Boot) er
 	return nil
 }
 
-// anywhere reports whether every node with a replica accepts op. That is true of logins and of
+// acceptedOnStandby reports whether every node with a replica accepts op. That is true of logins and of
 // reservation requests, which the Raft log decides and the primary applies.
-func anywhere(op target.Op) bool { return op == target.OpLogin || op == target.OpReserve }
+func acceptedOnStandby(op target.Op) bool { return op == target.OpLogin || op == target.OpReserve }
 
 // Suspend blocks or unblocks new commands. Commands that have already entered complete normally.
 func (g *VolumeGate) Suspend(on bool) { g.suspended.Store(on) }
@@ -281,7 +281,7 @@ func (g *VolumeGate) drain(ctx context.Context, limit time.Duration) {
 // Leave completes a command and checks whether its status may be sent.
 func (g *VolumeGate) Leave(in target.Incarnation, op target.Op, now env.Boot) error {
 	err := g.check(in, op, now)
-	if err == nil && op != target.OpInquire && !anywhere(op) {
+	if err == nil && op != target.OpInquire && !acceptedOnStandby(op) {
 		if r := g.role.Load(); r.Access != Serving && !r.Handing || !r.valid(now) {
 			err = target.ErrReset
 		}

@@ -107,7 +107,7 @@ func TestVolumeGateRoles(t *testing.T) {
 		t.Helper()
 		for _, op := range all {
 			w := want
-			if op == target.OpInquire || anywhere(op) {
+			if op == target.OpInquire || acceptedOnStandby(op) {
 				w = nil
 			}
 			in := g.Incarnation()

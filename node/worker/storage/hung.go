@@ -31,12 +31,12 @@ func (w *worker) findHung() {
 	maps.DeleteFunc(ages, func(_ string, age time.Duration) bool { return age < hungAfter })
 	for id := range ages {
 		if w.hung.ages[id] == 0 {
-			w.log.Error("a disk does not answer", zap.String("volume", id), zap.Duration("oldest_command", ages[id]))
+			w.log.Error("a volume's disk is not responding", zap.String("volume", id), zap.Duration("oldest_command", ages[id]))
 		}
-		w.stir(id)
+		w.checkVolume(id)
 	}
 	for id := range w.hung.ages {
-		w.stir(id)
+		w.checkVolume(id)
 	}
 	w.hung = hungDisks{ages, now.Add(time.Second)}
 }
@@ -46,5 +46,5 @@ func (h *hungDisks) report(id string) string {
 	if h.ages[id] == 0 {
 		return ""
 	}
-	return fmt.Sprintf("its oldest command has waited for the disk for %v", h.ages[id].Round(time.Second))
+	return fmt.Sprintf("the oldest command has been waiting for the disk for %v", h.ages[id].Round(time.Second))
 }

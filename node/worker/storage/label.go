@@ -10,9 +10,9 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// label writes a file next to a replica that identifies its volume. The file is not needed as long
+// writeLabel writes a file next to a replica that identifies its volume. The file is not needed as long
 // as the Raft log exists, so it is not synced, and a failed write is retried at the next open.
-func (w *worker) label(rec *fsmstorage.Volume) {
+func (w *worker) writeLabel(rec *fsmstorage.Volume) {
 	path := w.files().labelPath(rec.Config.UUID)
 	b, err := json.Marshal(rec.Label())
 	if old, e := os.ReadFile(path); err == nil && e == nil && bytes.Equal(old, b) {
@@ -22,6 +22,6 @@ func (w *worker) label(rec *fsmstorage.Volume) {
 		err = os.WriteFile(path, b, 0o600)
 	}
 	if err != nil {
-		w.log.Warn("cannot write beside a copy of which volume it is", zap.String("volume", rec.Name), zap.Error(err))
+		w.log.Warn("cannot write the label file that names a replica's volume", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }

@@ -13,16 +13,16 @@ import (
 
 // This file handles backing stores that are logical volumes, which lvm2 can change without notice.
 
-// lookLVs is the polling interval for open logical volumes. lvm2 may have extended them, and disks
+// lvPollInterval is the polling interval for open logical volumes. lvm2 may have extended them, and disks
 // may have disappeared.
-const lookLVs = 3 * time.Second
+const lvPollInterval = 3 * time.Second
 
 // watchLVs makes the loop check a volume when its logical volume has grown or was taken away, or
 // when its disks disappear or return.
 func (w *worker) watchLVs(ctx context.Context) {
 	var watches lvmap.Watches
 	defer watches.Wait()
-	for w.clock.Sleep(ctx, lookLVs) == nil {
+	for w.clock.Sleep(ctx, lvPollInterval) == nil {
 		var open []*lvmap.Device
 		of := map[*lvmap.Device]string{}
 		w.reps.mu.Lock()
@@ -36,7 +36,7 @@ func (w *worker) watchLVs(ctx context.Context) {
 			if err := d.Taken(); err != nil && !d.Reopenable() {
 				w.log.Error("stopped serving a logical volume", zap.String("volume", of[d]), zap.Error(err))
 			}
-			w.stir(of[d])
+			w.checkVolume(of[d])
 			w.stack().keepInactive(ctx, d)
 		})
 	}

@@ -86,7 +86,7 @@ func TestAnotherLogicalVolumeHasTheName(t *testing.T) {
 	}
 	refused()
 
-	if err := w.stack().eraseStore(theID); err != nil {
+	if err := w.stack().erase(theID); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(w.files().lvPath(theID)); !errors.Is(err, fs.ErrNotExist) {

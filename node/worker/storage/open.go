@@ -31,9 +31,9 @@ func remote(v *fsmstorage.Volume) bool {
 	return v.Store != "" && err == nil && slices.Contains([]storeurl.Scheme{storeurl.NBD, storeurl.NBDUnix, storeurl.LVM}, u.Base().Scheme)
 }
 
-// openCopy opens a volume's backing store and the local replica on it.
-func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Volume) (*replica.Volume, error) {
-	if err := w.clearCopy(rec, want.node); err != nil {
+// openReplica opens a volume's backing store and the local replica on it.
+func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage.Volume) (*replica.Volume, error) {
+	if err := w.invalidateMarkedReplica(rec, want.node); err != nil {
 		return nil, err
 	}
 	if rec.Reaches() {
@@ -43,30 +43,30 @@ func (w *worker) openCopy(ctx context.Context, want *desired, rec *fsmstorage.Vo
 		}
 		octx, cancel := context.WithTimeout(ctx, openShared)
 		defer cancel()
-		store, err := w.stack().openStore(octx, want.node, rec, nil)
+		store, err := w.stack().open(octx, want.node, rec, nil)
 		if err != nil {
 			return nil, err
 		}
-		return w.join(ctx, want, rec, store, nil)
+		return w.openOnStore(ctx, want, rec, store, nil)
 	}
 	marker, err := w.stack().openMarker(rec)
 	if err != nil {
 		return nil, err
 	}
-	store, err := w.stack().openStore(ctx, want.node, rec, marker)
+	store, err := w.stack().open(ctx, want.node, rec, marker)
 	if err != nil {
 		return nil, errors.Join(err, marker.Close())
 	}
-	w.label(rec)
-	return w.join(ctx, want, rec, store, marker)
+	w.writeLabel(rec)
+	return w.openOnStore(ctx, want, rec, store, marker)
 }
 
-// openAtOnce is how many local replicas are opened concurrently. Each waits for the disk several
+// maxConcurrentOpens is how many local replicas are opened concurrently. Each waits for the disk several
 // times.
-const openAtOnce = 16
+const maxConcurrentOpens = 16
 
-// openPatience is how long the loop waits for the next local replica to open.
-const openPatience = 5 * time.Second
+// openWait is how long the loop waits for the next local replica to open.
+const openWait = 5 * time.Second
 
 // openVolumes opens, or starts to open, the replicas that a round found closed.
 //
@@ -76,12 +76,12 @@ const openPatience = 5 * time.Second
 // the last one was open. A replica that waits for the network or for a hung disk is opened in the
 // background and installed by a later round.
 func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume) {
-	slots, progress := make(chan struct{}, openAtOnce), make(chan struct{}, len(shut))
+	slots, progress := make(chan struct{}, maxConcurrentOpens), make(chan struct{}, len(shut))
 	patient, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	opening := 0
 	for _, v := range shut {
-		rec := v.looked.rec
+		rec := v.lastCheck.rec
 		if v.opening != nil || remote(rec) && w.clock.Now() < v.retryAt {
 			continue
 		}
@@ -99,16 +99,16 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 				}
 				defer func() { progress <- struct{}{} }()
 			}
-			rep, err := w.openCopy(ctx, want, rec)
+			rep, err := w.openReplica(ctx, want, rec)
 			if c <- (opened{rep, err}); patient.Err() != nil || remote(rec) {
-				w.stir(v.uuid)
+				w.checkVolume(v.uuid)
 			}
 		})
 	}
 	for ; opening > 0 && patient.Err() == nil; opening-- {
 		select {
 		case <-progress:
-		case <-time.After(openPatience):
+		case <-time.After(openWait):
 			giveUp()
 		}
 	}
@@ -118,7 +118,7 @@ func (w *worker) openVolumes(ctx context.Context, want *desired, shut []*volume)
 		select {
 		case o := <-v.opening:
 			v.opening, v.retryAt = nil, w.clock.Now().Add(retryStore)
-			w.installStore(v, v.looked.rec, o.rep, o.err)
+			w.installStore(v, v.lastCheck.rec, o.rep, o.err)
 		default:
 		}
 	}

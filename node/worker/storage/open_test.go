@@ -14,14 +14,14 @@ import (
 
 // The first of many replicas is slow to open, and the others open meanwhile. No replica gets the
 // liveness information that lets it request promotion until all of them can be exported.
-func TestCopiesBeginTogether(t *testing.T) {
+func TestReplicasOpenConcurrently(t *testing.T) {
 	w := testWorker(t)
 	w.link, w.cfg.Listen.Replica = new(ipc.Server), "127.0.0.1:0"
 	want := &desired{node: "n1"}
 	var shut []*volume
-	for range 2 * openAtOnce {
+	for range 2 * maxConcurrentOpens {
 		rec := record(uuid.NewString(), fsmstorage.Creating, 1<<20)
-		shut = append(shut, &volume{uuid: rec.Config.UUID, looked: looked{rec: rec}})
+		shut = append(shut, &volume{uuid: rec.Config.UUID, lastCheck: lastCheck{rec: rec}})
 	}
 	slow := w.files().labelPath(shut[0].uuid) // reading it blocks until there is a writer
 	if err := unix.Mkfifo(slow, 0o600); err != nil {

@@ -29,7 +29,7 @@ func applyParams(t *target.Target, params map[string]string) error {
 		if p, ok := nums[name]; ok {
 			n, err := strconv.Atoi(v)
 			if err != nil {
-				return fmt.Errorf("parameter %s=%s: want a number", name, v)
+				return fmt.Errorf("invalid parameter %s=%s: must be a number", name, v)
 			}
 			*p = n
 			continue

@@ -13,15 +13,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// portalNoun opens the portals in this node's member record in addition to those in its
+// portalFeature opens the portals in this node's member record in addition to those in its
 // configuration file. It also moves portal addresses to the right node.
-type portalNoun struct {
+type portalFeature struct {
 	*worker
 	takeovers takeovers
 	last      atomic.Pointer[[]api.Portal] // portal states after the last round
 }
 
-func (w *portalNoun) configure(want *desired, file []netip.AddrPort, c *target.Config) {
+func (w *portalFeature) configure(want *desired, file []netip.AddrPort, c *target.Config) {
 	for _, p := range addedTo(want) {
 		if !p.covered(file) {
 			c.Optional = append(c.Optional, p.AddrPort)
@@ -31,7 +31,7 @@ func (w *portalNoun) configure(want *desired, file []netip.AddrPort, c *target.C
 	c.Optional = slices.Concat(c.Optional, c.Floating)
 }
 
-func (w *portalNoun) act(ctx context.Context, want *desired, gate string, failure error) bool {
+func (w *portalFeature) act(ctx context.Context, want *desired, gate string, failure error) bool {
 	w.takeOver(ctx, want, gate)
 	now := append(w.reports(want, failure), w.takeovers.reports(want.node)...)
 	if was := w.last.Swap(&now); was == nil || !slices.Equal(*was, now) {
@@ -40,23 +40,23 @@ func (w *portalNoun) act(ctx context.Context, want *desired, gate string, failur
 	return w.takeovers.any()
 }
 
-func (w *portalNoun) report(d *ipc.StorageDetail) {
+func (w *portalFeature) report(d *ipc.StorageDetail) {
 	if now := w.last.Load(); now != nil {
 		d.Portals = slices.Clone(*now)
 	}
 }
 
-func (w *portalNoun) end() { w.takeovers.letGo(w.log) }
+func (w *portalFeature) end() { w.takeovers.dropAll(w.log) }
 
-// added is a portal of this node's record in the cluster.
-type added struct{ netip.AddrPort }
+// addedPortal is a portal of this node's record in the cluster.
+type addedPortal struct{ netip.AddrPort }
 
-func addedTo(want *desired) []added {
-	var out []added
+func addedTo(want *desired) []addedPortal {
+	var out []addedPortal
 	if r := want.members.Members[want.node]; r != nil {
 		for _, s := range r.Portals {
 			if p, err := netip.ParseAddrPort(s); err == nil { // validated when it was recorded
-				out = append(out, added{p})
+				out = append(out, addedPortal{p})
 			}
 		}
 	}
@@ -66,12 +66,12 @@ func addedTo(want *desired) []added {
 // covered reports whether a portal in the configuration file already serves this address. That
 // happens if the record was created when the cluster did not know the file's portals, or before the
 // file was changed.
-func (p added) covered(file []netip.AddrPort) bool {
+func (p addedPortal) covered(file []netip.AddrPort) bool {
 	_, ok := p.by(file)
 	return ok
 }
 
-func (p added) by(file []netip.AddrPort) (netip.AddrPort, bool) {
+func (p addedPortal) by(file []netip.AddrPort) (netip.AddrPort, bool) {
 	i := slices.IndexFunc(file, func(f netip.AddrPort) bool {
 		a, b := f.Addr().Unmap(), p.Addr()
 		return f.Port() == p.Port() && (a == b || a.IsUnspecified() && (a.Is6() || b.Is4()))
@@ -94,7 +94,7 @@ func unopened(s *target.Server) error {
 
 // reports returns the state of the portals: first those of the configuration file, in order, then
 // those of the record. failure is the error from configuring the target as a whole.
-func (w *portalNoun) reports(want *desired, failure error) []api.Portal {
+func (w *portalFeature) reports(want *desired, failure error) []api.Portal {
 	bad := w.srv.Unopened()
 	state := func(p netip.AddrPort) (string, string) {
 		if _, ok := w.srv.Addr(p); ok {

@@ -22,7 +22,7 @@ func TestCoveredPortal(t *testing.T) {
 		{"10.0.0.1:3260", "10.0.0.2:3260", false},
 		{"10.0.0.1:3260", "0.0.0.0:3260", false}, // it is tried, and fails with a reason
 	} {
-		got := added{netip.MustParseAddrPort(tc.added)}.covered([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1"), netip.MustParseAddrPort(tc.file)})
+		got := addedPortal{netip.MustParseAddrPort(tc.added)}.covered([]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1"), netip.MustParseAddrPort(tc.file)})
 		if got != tc.want {
 			t.Errorf("%s of the file and %s: %v", tc.file, tc.added, got)
 		}

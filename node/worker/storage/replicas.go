@@ -30,18 +30,18 @@ import (
 // replicas holds this node's open replicas for the connection to the control process. A record is
 // passed to them as soon as it arrives, without waiting for the worker's loop.
 type replicas struct {
-	format  atomic.Uint32 // the cluster's active format
-	mu      sync.Mutex
-	list    map[string]*member // by volume
-	mesh    *replica.Mesh
-	cluster string             // uuid, of mesh
-	addrs   map[string]string  // of the meshes, by node
-	want    *desired           // last state passed to the replicas
-	alive   *map[string]string // derived from want
-	index   uint64             // of want
-	news    chan struct{}      // closed when index rises
-	read    *recordRead        // next read, not yet started; nil: no caller is waiting
-	reading chan struct{}      // holds a token while read is set
+	format   atomic.Uint32 // the cluster's active format
+	mu       sync.Mutex
+	list     map[string]*localReplica // by volume
+	mesh     *replica.Mesh
+	cluster  string             // uuid, of mesh
+	addrs    map[string]string  // of the meshes, by node
+	want     *desired           // last state passed to the replicas
+	alive    *map[string]string // derived from want
+	index    uint64             // of want
+	advanced chan struct{}      // closed when index rises
+	read     *recordRead        // next read, not yet started; nil: no caller is waiting
+	reading  chan struct{}      // holds a token while read is set
 }
 
 // recordRead is a query for the Raft log index that covers every change committed so far.
@@ -51,8 +51,8 @@ type recordRead struct {
 	err   error
 }
 
-// member is the local replica of a volume.
-type member struct {
+// localReplica is the local replica of a volume.
+type localReplica struct {
 	uuid string
 	rep  *replica.Volume
 	gate *VolumeGate
@@ -61,14 +61,14 @@ type member struct {
 	// that record.
 	handing uint64
 	handed  bool
-	told    told // last state passed to the replica
+	input   replicaInput // last state passed to the replica
 
-	telling sync.Mutex // serializes configure
+	configureMu sync.Mutex // serializes configure
 }
 
-// told is the part of a state that is passed to a replica. The alive pointer stays the same while
+// replicaInput is the part of a state that is passed to a replica. The alive pointer stays the same while
 // the set of live nodes is unchanged.
-type told struct {
+type replicaInput struct {
 	rec   *fsmstorage.Volume
 	alive *map[string]string
 }
@@ -83,7 +83,7 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	defer w.reps.mu.Unlock()
 	if w.reps.mesh != nil {
 		if w.reps.cluster != want.cluster {
-			w.log.Warn("this node is in another cluster now: the worker begins anew")
+			w.log.Warn("restarting the storage worker because this node joined another cluster")
 			w.stop()
 		}
 		return w.reps.mesh
@@ -98,7 +98,7 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 			a, ok := w.reps.addrs[node]
 			return a, ok
 		},
-		Answer: w.answerMember, Log: w.log.Named("mesh"),
+		Answer: w.handleForwarded, Log: w.log.Named("mesh"),
 	})
 	return w.reps.mesh
 }
@@ -137,14 +137,14 @@ func (w *worker) install(v *volume, rep *replica.Volume) {
 		s.mu.Unlock()
 		return
 	}
-	v.member = &member{uuid: v.uuid, rep: rep, gate: v.gate}
+	v.member = &localReplica{uuid: v.uuid, rep: rep, gate: v.gate}
 	if s.list == nil {
-		s.list = map[string]*member{}
+		s.list = map[string]*localReplica{}
 	}
 	s.list[v.uuid] = v.member
-	if v.front != nil {
+	if v.shared != nil {
 		d := rep.Device()
-		v.front.dev.Store(&d)
+		v.shared.dev.Store(&d)
 	}
 	s.mu.Unlock()
 	s.configure(v.member) // apply any state received since the open
@@ -157,23 +157,23 @@ func (w *worker) closeMesh() {
 	w.reps.mu.Unlock()
 	if mesh != nil {
 		if err := mesh.Close(); err != nil {
-			w.log.Warn("close the streams between copies", zap.Error(err))
+			w.log.Warn("cannot close the replication connections", zap.Error(err))
 		}
 	}
 }
 
-// tell passes a state to every replica whose record or liveness information has changed. The
+// update passes a state to every replica whose record or liveness information has changed. The
 // reservations have already been installed. tell does not block.
-func (s *replicas) tell(want *desired) {
+func (s *replicas) update(want *desired) {
 	alive := want.storage.Alive()
 	s.mu.Lock()
 	s.addrs, s.want, s.index = replicaAddrs(&want.members), want, want.stamp.Index
 	if s.alive == nil || !maps.Equal(alive, *s.alive) {
 		s.alive = &alive
 	}
-	var list []*member
+	var list []*localReplica
 	for _, m := range s.list {
-		if m.told != (told{want.storage.Volumes[m.uuid], s.alive}) {
+		if m.input != (replicaInput{want.storage.Volumes[m.uuid], s.alive}) {
 			list = append(list, m)
 		}
 	}
@@ -183,18 +183,18 @@ func (s *replicas) tell(want *desired) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.news != nil {
-		close(s.news)
+	if s.advanced != nil {
+		close(s.advanced)
 	}
-	s.news = make(chan struct{})
+	s.advanced = make(chan struct{})
 }
 
 // configure passes the newest state to a replica. It reads the state itself, because the worker's
 // loop may still hold the state from when the replica was opened. A slow caller must not reinstate
 // stale liveness information, which would then persist until the next change.
-func (s *replicas) configure(m *member) {
-	m.telling.Lock()
-	defer m.telling.Unlock()
+func (s *replicas) configure(m *localReplica) {
+	m.configureMu.Lock()
+	defer m.configureMu.Unlock()
 	s.mu.Lock()
 	want, alive := s.want, s.alive
 	s.mu.Unlock()
@@ -202,7 +202,7 @@ func (s *replicas) configure(m *member) {
 		return
 	}
 	rec := want.storage.Volumes[m.uuid]
-	m.rep.Recall(agesFor(want.node, rec))
+	m.rep.Recall(generationsFor(want.node, rec))
 	m.rep.Attest(*alive)
 	s.mu.Lock()
 	busy := m.handing != 0 && !m.handed
@@ -210,15 +210,15 @@ func (s *replicas) configure(m *member) {
 	if !busy && !s.handover(m, want.node, rec) {
 		m.rep.Configure(rec.Config)
 		s.mu.Lock()
-		m.told = told{rec, alive}
+		m.input = replicaInput{rec, alive}
 		s.mu.Unlock()
 	}
 }
 
-// agesFor returns the recorded data generations for the replica on node. Until the replicas of a
+// generationsFor returns the recorded data generations for the replica on node. Until the replicas of a
 // restored volume have been compared, a replica gets only its own generation. It would otherwise
 // store the generations of the others, and the comparison relies on those stored values.
-func agesFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
+func generationsFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 	if !rec.Unproven() {
 		return rec.Ages
 	}
@@ -227,7 +227,7 @@ func agesFor(node string, rec *fsmstorage.Volume) map[string]uint64 {
 
 // handover reports whether a record requests that a serving replica hand over to a peer that could
 // take the volume now, and that handover has not started yet.
-func (s *replicas) handover(m *member, node string, rec *fsmstorage.Volume) bool {
+func (s *replicas) handover(m *localReplica, node string, rec *fsmstorage.Volume) bool {
 	to := rec.Config.Preferred
 	if to == "" || to == node || !rec.Config.InSync(to) {
 		return false
@@ -282,7 +282,7 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 		if r := latest.storage.Volumes[v.uuid]; r != nil {
 			m.rep.Configure(r.Config) // apply any newer record
 		}
-		w.poke()
+		w.checkAll()
 		// A replica whose handover fails resumes serving, possibly before the gate has seen any
 		// other role.
 		for ctx.Err() == nil {
@@ -298,9 +298,9 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 	})
 }
 
-// join opens the local replica of a volume on its backing store. The replica takes ownership of the
+// openOnStore opens the local replica of a volume on its backing store. The replica takes ownership of the
 // store and of the marker, which may be nil. Both are closed on failure.
-func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
+func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
 	boot, err := env.BootID()
 	if err != nil {
 		return nil, errors.Join(err, store.Close(), marker.Close())
@@ -312,12 +312,12 @@ func (w *worker) join(ctx context.Context, want *desired, rec *fsmstorage.Volume
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
 		New: !rec.Made(want.node), Store: store, Path: w.files().replicaPath(id), Mesh: w.openMesh(ctx, want),
-		CAS: w.cas, Read: w.readRecord, OnState: func() { w.stir(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
+		CAS: w.cas, Read: w.readRecord, OnState: func() { w.checkVolume(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
-		Ages: func(a core.Ages) { w.ages.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
+		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open this node's copy: %w", err)
+		return nil, fmt.Errorf("open this node's replica: %w", err)
 	}
 	return v, nil
 }
@@ -359,7 +359,7 @@ func (w *worker) readRecord(ctx context.Context) error {
 	}
 	for {
 		s.mu.Lock()
-		index, news := s.index, s.news
+		index, news := s.index, s.advanced
 		s.mu.Unlock()
 		if index >= r.index && news != nil {
 			return nil
@@ -437,9 +437,9 @@ func groupsOf(want *desired, rec *fsmstorage.Volume) []scsi.PortGroup {
 	return out
 }
 
-// elsewhere reports whether another node has an in-sync replica of the volume, as far as this node
+// hasOtherReplica reports whether another node has an in-sync replica of the volume, as far as this node
 // knows. v is the record from when the backing store was opened.
-func (w *worker) elsewhere(v *fsmstorage.Volume) bool {
+func (w *worker) hasOtherReplica(v *fsmstorage.Volume) bool {
 	w.reps.mu.Lock()
 	want := w.reps.want
 	w.reps.mu.Unlock()

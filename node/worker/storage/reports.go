@@ -17,34 +17,34 @@ import (
 func (w *worker) reports(want *desired, r *round) []ipc.VolumeReport {
 	same, n := true, 0
 	for _, v := range w.vols {
-		if v.looked.rec == nil { // it is being closed
+		if v.lastCheck.rec == nil { // it is being closed
 			continue
 		}
-		if n++; !r.in(v) && v.looked.report.Draining == w.reportsDraining(want, v) {
+		if n++; !r.in(v) && v.lastCheck.report.Draining == w.reportsDraining(want, v) {
 			continue
 		}
-		was, now := v.looked.report, w.reportOf(want, v, v.looked.rec)
+		was, now := v.lastCheck.report, w.reportOf(want, v, v.lastCheck.rec)
 		if !reflect.DeepEqual(was, now) {
-			v.looked.report, same = now, false
-			w.tellStore(want, &was, &now)
+			v.lastCheck.report, same = now, false
+			w.emitStoreEvent(want, &was, &now)
 		}
-		v.looked.again = r.now
-		if v.settled(want, v.looked.rec, &now) {
-			v.looked.again = r.now.Add(lookAgain)
+		v.lastCheck.again = r.now
+		if v.settled(want, v.lastCheck.rec, &now) {
+			v.lastCheck.again = r.now.Add(recheckInterval)
 		}
 	}
-	if same && n == len(w.said) && w.said != nil {
-		return w.said
+	if same && n == len(w.lastReports) && w.lastReports != nil {
+		return w.lastReports
 	}
 
 	out := make([]ipc.VolumeReport, 0, n)
 	for _, v := range w.vols {
-		if v.looked.rec != nil {
-			out = append(out, v.looked.report)
+		if v.lastCheck.rec != nil {
+			out = append(out, v.lastCheck.report)
 		}
 	}
 	slices.SortFunc(out, func(a, b ipc.VolumeReport) int { return strings.Compare(a.UUID, b.UUID) })
-	w.said = out
+	w.lastReports = out
 	return out
 }
 
@@ -62,7 +62,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 		if err := block.Failed(v.dev()); err != nil {
 			r.State, r.Error = "failed", err.Error()
 		}
-		r.Checks, r.Replica = checksOf(v.dev()), replicaReport(rec, v.member.rep)
+		r.Checks, r.Replica = checksumStats(v.dev()), replicaReport(rec, v.member.rep)
 		if st := r.Replica; st != nil && st.Failed && !rec.Config.InSync(want.node) {
 			r.State, r.Error = "failed", st.Why // it stays out of sync until an operator acts
 		}
@@ -70,7 +70,7 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 			r.PageCache = whyCached(v.dev())
 		}
 	}
-	if err := v.outOfReach(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
+	if err := v.unreachableDisks(); err != nil && rec.Reaches() && rec.Config.Primary == want.node {
 		r.Lost = true
 		if r.Error == "" {
 			r.State, r.Error = "failed", err.Error()
@@ -79,8 +79,8 @@ func (w *worker) reportOf(want *desired, v *volume, rec *fsmstorage.Volume) ipc.
 	return r
 }
 
-func checksOf(d block.Device) *integrity.Stats {
-	i := sumsOf(d)
+func checksumStats(d block.Device) *integrity.Stats {
+	i := checksumsOf(d)
 	if i == nil {
 		return nil
 	}

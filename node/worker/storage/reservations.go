@@ -128,11 +128,11 @@ func (r *reservations) enforce(ctx context.Context) {
 		if lost {
 			// It is no longer known which initiators to notify. An initiator that logs in again is
 			// notified that anything may have changed.
-			r.log.Warn("more reservation changes were skipped than the record keeps: sessions are reset", zap.String("volume", r.volume))
+			r.log.Warn("resetting sessions because this node missed more reservation changes than the cluster state keeps", zap.String("volume", r.volume))
 			r.forget()
 		}
 		for {
-			dctx, cancel := context.WithTimeout(ctx, cutRetry)
+			dctx, cancel := context.WithTimeout(ctx, drainTimeout)
 			err := r.act(dctx, r.volume, res)
 			cancel()
 			if err == nil {
@@ -144,7 +144,7 @@ func (r *reservations) enforce(ctx context.Context) {
 				r.mu.Unlock()
 				return
 			}
-			r.log.Error("a reservation is not in force yet", zap.String("volume", r.volume), zap.Error(err))
+			r.log.Error("cannot enforce a reservation change yet", zap.String("volume", r.volume), zap.Error(err))
 			res.Notify = nil // the notifications are already queued
 		}
 		r.mu.Lock()
@@ -200,8 +200,8 @@ func (r *reservations) Apply(ctx context.Context, q pr.Request) (pr.Result, erro
 }
 
 var (
-	errNotLeased  = errors.New("the node lease ended")
-	errSuperseded = errors.New("this copy is not the primary any more")
+	errNotLeased  = errors.New("the node lease expired")
+	errSuperseded = errors.New("this replica is no longer the primary")
 )
 
 // change submits one request and waits until it is decided and its effects are applied.
@@ -211,7 +211,7 @@ func (r *reservations) change(ctx context.Context, kind string, body ipc.Reserve
 	case <-ctx.Done():
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, ctx.Err())
 	case <-r.over:
-		return pr.Result{}, fmt.Errorf("%w: the worker is ending", target.ErrNotReady)
+		return pr.Result{}, fmt.Errorf("%w: the storage worker is shutting down", target.ErrNotReady)
 	}
 	defer func() { r.turn <- struct{}{} }()
 	role := r.gate.role.Load()
@@ -233,7 +233,7 @@ func (r *reservations) change(ctx context.Context, kind string, body ipc.Reserve
 	case errors.As(err, &refused):
 		// The request was not decided. Either the volume's epoch or primary has changed, or this
 		// control process does not support the request.
-		r.log.Warn("control refused", zap.String("request", kind), zap.String("volume", r.volume), zap.Error(err))
+		r.log.Warn("the control process rejected a request", zap.String("request", kind), zap.String("volume", r.volume), zap.Error(err))
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
 	case errors.Is(err, ipc.ErrNotSent):
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
@@ -264,7 +264,7 @@ func (r *reservations) change(ctx context.Context, kind string, body ipc.Reserve
 			}
 			return v.Last.Outcome.Result(), nil
 		case !decided && index >= reply.Index && r.cur.Load() == v:
-			return pr.Result{}, fmt.Errorf("volume %s: the log at %d does not show request %d that it decided at %d", r.volume, index, reply.Seq, reply.Index)
+			return pr.Result{}, fmt.Errorf("volume %s: the cluster state at Raft index %d is missing reservation request %d, which was committed at index %d", r.volume, index, reply.Seq, reply.Index)
 		}
 		select {
 		case <-next:
@@ -296,16 +296,16 @@ func (r *reservations) watch(ctx context.Context, giveUp context.CancelCauseFunc
 			return
 		case <-r.over:
 			t.Stop()
-			giveUp(errors.New("the worker is ending"))
+			giveUp(errors.New("the storage worker is shutting down"))
 			return
 		}
 	}
 }
 
-// tidy does background cleanup. It voids an abandoned request and releases the RESERVE of a nexus
+// cleanUp does background cleanup. It voids an abandoned request and releases the RESERVE of a nexus
 // that has no session. alive reports whether a nexus may still have a session. tidy runs in the
 // worker's loop, does not block, and reports whether it should be called again soon.
-func (r *reservations) tidy(ctx context.Context, wg *sync.WaitGroup, alive func(pr.Nexus) bool) (again bool) {
+func (r *reservations) cleanUp(ctx context.Context, wg *sync.WaitGroup, alive func(pr.Nexus) bool) (again bool) {
 	v := r.cur.Load()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -334,14 +334,14 @@ func (r *reservations) tidy(ctx context.Context, wg *sync.WaitGroup, alive func(
 		r.mu.settles = false
 		r.mu.Unlock()
 		if err != nil && ctx.Err() == nil {
-			r.log.Warn("reservations are not tidy yet", zap.String("volume", r.volume), zap.String("request", kind), zap.Error(err))
+			r.log.Warn("cannot clean up stale reservations yet", zap.String("volume", r.volume), zap.String("request", kind), zap.Error(err))
 		}
 	})
 	return again
 }
 
-// reserved holds the reservations of all volumes that have a replica on this node.
-type reserved struct {
+// reservationTable holds the reservations of all volumes that have a replica on this node.
+type reservationTable struct {
 	sync.Mutex
 	list  map[string]*reservations // by volume
 	state fsmpr.State              // the last one from control
@@ -352,7 +352,7 @@ type reserved struct {
 
 // install applies a newer state without blocking. Commands are checked against the new state from
 // now on, and the enforcer applies the remaining effects.
-func (s *reserved) install(state *fsmpr.State, index uint64) {
+func (s *reservationTable) install(state *fsmpr.State, index uint64) {
 	s.Lock()
 	defer s.Unlock()
 	if state != nil {
@@ -372,9 +372,9 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 	if r := w.res.list[id]; r != nil {
 		return r
 	}
-	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request, worker: w.link.Incarnation, over: w.over, modes: &w.res.modes}
+	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request, worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes}
 	r.forget = func() { w.resetVolume(id) }
-	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.askPrimary(ctx, id, ask) }
+	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.forwardToPrimary(ctx, id, ask) }
 	r.wake = func() {
 		select {
 		case w.res.kick <- struct{}{}:
@@ -402,7 +402,7 @@ func (w *worker) resetVolume(id string) {
 	w.mu.Lock()
 	w.mu.forget = append(w.mu.forget, id)
 	w.mu.Unlock()
-	w.poke()
+	w.checkAll()
 }
 
 // enforceLoop applies the effects of reservation changes until ctx is canceled. Each volume gets
@@ -426,8 +426,8 @@ func (w *worker) enforceLoop(ctx context.Context) {
 	}
 }
 
-// tidyReservations runs in the worker's loop.
-func (w *worker) tidyReservations(ctx context.Context, want *desired) (untidy bool) {
+// cleanUpReservations runs in the worker's loop.
+func (w *worker) cleanUpReservations(ctx context.Context, want *desired) (untidy bool) {
 	w.res.Lock()
 	rs := make([]*reservations, 0, len(w.res.list))
 	for _, r := range w.res.list {
@@ -435,14 +435,14 @@ func (w *worker) tidyReservations(ctx context.Context, want *desired) (untidy bo
 	}
 	w.res.Unlock()
 	for _, r := range rs {
-		untidy = r.tidy(ctx, &w.wg, func(n pr.Nexus) bool { return w.nexusLives(want, n) }) || untidy
+		untidy = r.cleanUp(ctx, &w.wg, func(n pr.Nexus) bool { return w.nexusMayExist(want, n) }) || untidy
 	}
 	return untidy
 }
 
-// nexusLives reports whether a nexus may have a session. The result is exact for this node's ports.
+// nexusMayExist reports whether a nexus may have a session. The result is exact for this node's ports.
 // A nexus on another node's port counts as alive while that node is an active member.
-func (w *worker) nexusLives(want *desired, n pr.Nexus) bool {
+func (w *worker) nexusMayExist(want *desired, n pr.Nexus) bool {
 	if int(n.Port) == want.index {
 		return w.srv.Nexus(n)
 	}

@@ -293,18 +293,18 @@ func TestGivenUp(t *testing.T) {
 			t.Fatalf("%+v", a)
 		}
 		c.ask = c.request
-		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		c.cleanUp(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
 		if c.seq != 1 {
 			t.Fatal("asked without a lease")
 		}
 		c.gate.Extend(c.clock.Now().Add(2*time.Second), 1)
-		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		c.cleanUp(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
 		c.wg.Wait()
 		if _, err := c.decide(ipc.ReserveChange, 1, lost); !errors.Is(err, fsm.ErrConflict) {
 			t.Fatalf("the request that was given up: %v", err)
 		}
 		before := c.seq
-		c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+		c.cleanUp(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
 		c.wg.Wait()
 		if c.seq != before {
 			t.Error("a doubt that has ended is settled again")
@@ -375,12 +375,12 @@ func TestReserveEndsWithItsNexus(t *testing.T) {
 	if !c.Conflicts(nexusOf(2), scsi.ConflictRead) {
 		t.Fatal("not reserved")
 	}
-	c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
+	c.cleanUp(t.Context(), &c.wg, func(pr.Nexus) bool { return true })
 	c.wg.Wait()
 	if c.Snapshot().Legacy == nil {
 		t.Fatal("taken from a live nexus")
 	}
-	c.tidy(t.Context(), &c.wg, func(pr.Nexus) bool { return false })
+	c.cleanUp(t.Context(), &c.wg, func(pr.Nexus) bool { return false })
 	c.wg.Wait()
 	if c.Snapshot().Legacy != nil {
 		t.Fatal("held by nobody")

@@ -18,33 +18,33 @@ import (
 // thousand volumes, usually only one changes at a time. A round therefore scans the volumes by
 // comparing only pointers and numbers, and processes those with a change in their record, their
 // replica, their backing store or the state shared by all volumes. A missed notification is
-// harmless, because every volume is rechecked after lookAgain.
+// harmless, because every volume is rechecked after recheckInterval.
 
-// lookAgain is the interval at which a volume is rechecked without a notification.
-const lookAgain = 10 * time.Second
+// recheckInterval is the interval at which a volume is rechecked without a notification.
+const recheckInterval = 10 * time.Second
 
-// news holds what a round must check in addition to changed records.
-type news struct {
+// pendingChecks holds what a round must check in addition to changed records.
+type pendingChecks struct {
 	all atomic.Bool // something that may concern every volume
 
 	mu  sync.Mutex
 	ids map[string]bool // volumes
 }
 
-// poke makes the loop check every volume.
-func (w *worker) poke() {
-	w.news.all.Store(true)
+// checkAll makes the loop check every volume.
+func (w *worker) checkAll() {
+	w.pending.all.Store(true)
 	w.wake()
 }
 
-// stir makes the loop check one volume.
-func (w *worker) stir(id string) {
-	w.news.mu.Lock()
-	if w.news.ids == nil {
-		w.news.ids = map[string]bool{}
+// checkVolume makes the loop check one volume.
+func (w *worker) checkVolume(id string) {
+	w.pending.mu.Lock()
+	if w.pending.ids == nil {
+		w.pending.ids = map[string]bool{}
 	}
-	w.news.ids[id] = true
-	w.news.mu.Unlock()
+	w.pending.ids[id] = true
+	w.pending.mu.Unlock()
 	w.wake()
 }
 
@@ -70,23 +70,23 @@ type round struct {
 func (w *worker) begin(want *desired, gate string) *round {
 	last := &w.round
 	r := round{number: last.number + 1, now: w.clock.Now(), want: want, gate: gate}
-	w.news.mu.Lock()
-	r.ids, w.news.ids = w.news.ids, nil
-	w.news.mu.Unlock()
-	r.all = w.news.all.Swap(false) || last.want == nil || gate != last.gate || !alikeForAll(want, last.want)
+	w.pending.mu.Lock()
+	r.ids, w.pending.ids = w.pending.ids, nil
+	w.pending.mu.Unlock()
+	r.all = w.pending.all.Swap(false) || last.want == nil || gate != last.gate || !sameSharedState(want, last.want)
 	w.round = r
 	return &w.round
 }
 
-// alikeForAll reports whether two states are equal in everything that affects all volumes or
+// sameSharedState reports whether two states are equal in everything that affects all volumes or
 // targets.
-func alikeForAll(a, b *desired) bool {
+func sameSharedState(a, b *desired) bool {
 	return a == b || a.node == b.node && a.index == b.index && a.inc == b.inc && a.cluster == b.cluster && a.format == b.format &&
 		bytes.Equal(a.key, b.key) && a.rawMembers != nil && bytes.Equal(a.rawMembers, b.rawMembers)
 }
 
-// looked records when a volume was last checked, and the result.
-type looked struct {
+// lastCheck records when a volume was last checked, and the result.
+type lastCheck struct {
 	rec    *fsmstorage.Volume // nil: this node no longer has a replica
 	round  uint64
 	again  env.Boot
@@ -95,12 +95,12 @@ type looked struct {
 
 // skips reports whether a volume with a local replica is unchanged and can be skipped.
 func (r *round) skips(v *volume, rec *fsmstorage.Volume) bool {
-	return !r.all && v.looked.rec == rec && !r.ids[v.uuid] && r.now < v.looked.again &&
+	return !r.all && v.lastCheck.rec == rec && !r.ids[v.uuid] && r.now < v.lastCheck.again &&
 		(v.member == nil || block.Failed(v.dev()) == nil)
 }
 
 // in reports whether a volume is checked in this round.
-func (r *round) in(v *volume) bool { return v.looked.round == r.number }
+func (r *round) in(v *volume) bool { return v.lastCheck.round == r.number }
 
 // settled reports whether a replica is in its desired state with no operation in progress.
 func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *ipc.VolumeReport) bool {

@@ -9,9 +9,9 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestRoundsLookAtWhatIsNew checks that a round processes only changed volumes, and that a change
+// TestRoundsCheckOnlyChangedVolumes checks that a round processes only changed volumes, and that a change
 // without a notification is found eventually.
-func TestRoundsLookAtWhatIsNew(t *testing.T) {
+func TestRoundsCheckOnlyChangedVolumes(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
 	clock := env.NewManual(env.Boot(time.Hour))
@@ -36,7 +36,7 @@ func TestRoundsLookAtWhatIsNew(t *testing.T) {
 			} else if r.skips(v, rec) {
 				continue
 			}
-			v.looked.rec, v.looked.round, v.looked.again = rec, r.number, r.now.Add(lookAgain)
+			v.lastCheck.rec, v.lastCheck.round, v.lastCheck.again = rec, r.number, r.now.Add(recheckInterval)
 			ids += id
 		}
 		return ids
@@ -55,13 +55,13 @@ func TestRoundsLookAtWhatIsNew(t *testing.T) {
 		{"the first round", nil, now, "serving", "ab"},
 		{"nothing", nil, now, "serving", ""},
 		{"a state in which nothing changed", nil, state("1", a, b), "serving", ""},
-		{"a member or a store said something", func() { w.stir("b") }, now, "serving", "b"},
+		{"a member or a store said something", func() { w.checkVolume("b") }, now, "serving", "b"},
 		{"that once", nil, now, "serving", ""},
 		{"a record", nil, next, "serving", "a"},
-		{"something that may concern all", w.poke, next, "serving", "ab"},
+		{"something that may concern all", w.checkAll, next, "serving", "ab"},
 		{"the gate", nil, next, "orphaned", "ab"},
 		{"the members", nil, state("2", &changed, b), "orphaned", "ab"},
-		{"a while", func() { clock.Step(lookAgain) }, state("2", &changed, b), "orphaned", "ab"},
+		{"a while", func() { clock.Step(recheckInterval) }, state("2", &changed, b), "orphaned", "ab"},
 		{"nothing again", nil, state("2", &changed, b), "orphaned", ""},
 	} {
 		if step.do != nil {
@@ -83,7 +83,7 @@ func TestReportsOfARound(t *testing.T) {
 	for _, id := range []string{"b", "a", "c"} {
 		rec := record(id, fsmstorage.Ready, 4096)
 		want.storage.Volumes[id] = rec
-		w.vols[id] = &volume{uuid: id, serving: true, looked: looked{rec: rec, round: 1}}
+		w.vols[id] = &volume{uuid: id, serving: true, lastCheck: lastCheck{rec: rec, round: 1}}
 	}
 	first := w.reports(want, w.begin(want, "serving"))
 	if len(first) != 3 || first[0].UUID != "a" || first[2].UUID != "c" || first[1].State != "serving" {
@@ -94,7 +94,7 @@ func TestReportsOfARound(t *testing.T) {
 	}
 
 	r := w.begin(want, "serving")
-	w.vols["b"].serving, w.vols["b"].looked.round = false, r.number
+	w.vols["b"].serving, w.vols["b"].lastCheck.round = false, r.number
 	next := w.reports(want, r)
 	if next[1].State != "opening" || next[0] != first[0] || first[1].State != "serving" {
 		t.Errorf("%+v\nwas %+v", next, first)

@@ -13,11 +13,11 @@ func (w *worker) OnScrub(s ipc.Scrub) {
 	w.mu.Lock()
 	w.mu.scrub = append(w.mu.scrub, s)
 	w.mu.Unlock()
-	w.poke()
+	w.checkAll()
 }
 
-// scrubs carries out the scrub requests from the control process.
-func (w *worker) scrubs(asked []ipc.Scrub) {
+// runScrubs carries out the scrub requests from the control process.
+func (w *worker) runScrubs(asked []ipc.Scrub) {
 	for _, s := range asked {
 		log := w.log.With(zap.String("volume", s.UUID), zap.Bool("copies", s.Copies))
 		v := w.vols[s.UUID]
@@ -27,19 +27,19 @@ func (w *worker) scrubs(asked []ipc.Scrub) {
 		}
 		start, stop := comparison(v.member.rep, s)
 		if !s.Compares() {
-			d := sumsOf(v.dev())
+			d := checksumsOf(v.dev())
 			if d == nil {
 				log.Warn("a volume without checksums cannot be verified")
 				continue
 			}
-			start, stop = func(rate int64) error { return d.StartScrub(rate, func(integrity.Scrub) { w.poke() }) }, d.StopScrub
+			start, stop = func(rate int64) error { return d.StartScrub(rate, func(integrity.Scrub) { w.checkAll() }) }, d.StopScrub
 		}
 		if s.Stop {
 			stop()
 		} else if err := start(s.Rate); err != nil {
-			log.Warn("the volume is not verified", zap.Error(err))
+			log.Warn("cannot start volume verification", zap.Error(err))
 		} else {
-			log.Info("the volume is verified", zap.Int64("bytes_per_second", s.Rate))
+			log.Info("volume verification started", zap.Int64("bytes_per_second", s.Rate))
 		}
 	}
 }

@@ -24,10 +24,10 @@ import (
 
 // reconcile brings the replicas, their roles and the target to the state in want.
 func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
-	w.forgetAsked()
+	w.resetRejectedRequests()
 	r := w.begin(want, gate)
 	reset := w.syncVolumes(ctx, want, r)
-	w.cut(ctx, want)
+	w.fenceVictims(ctx, want)
 	w.mu.Lock()
 	reset = append(reset, w.mu.forget...)
 	w.mu.forget = nil
@@ -50,17 +50,17 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	}
 	w.mu.Unlock()
 	if len(w.draining) > 0 {
-		w.given(&target.Config{Targets: w.taken}, nil, w.srv.Draining())
+		w.recordApplied(&target.Config{Targets: w.accepted}, nil, w.srv.Draining())
 	}
 	cfg, shown, whole, err := w.config(want, r)
 	if err == nil {
 		if name := w.names.of(&cfg, shown); name != w.applied || w.retryAt <= w.clock.Now() && w.failed {
 			err = w.apply(cfg)
-			w.given(&cfg, err, w.srv.Draining())
+			w.recordApplied(&cfg, err, w.srv.Draining())
 			busy := unopened(w.srv)
 			w.applied, w.failed = name, err != nil || busy != nil
 			w.retryAt = w.clock.Now().Add(retryPortal)
-			w.tellTarget(want, errors.Join(err, busy))
+			w.emitTargetEvent(want, errors.Join(err, busy))
 		} else if w.failed {
 			err = w.lastErr
 		}
@@ -73,12 +73,12 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 		w.dropVolumes(ctx, want)
 	}
 	// A disk that waits for its previous host's commands does not hold up the other volumes.
-	whole = whole || len(w.draining) > 0 && !slices.ContainsFunc(w.passing, func(iqn string) bool {
+	whole = whole || len(w.draining) > 0 && !slices.ContainsFunc(w.movingDisks, func(iqn string) bool {
 		t := want.storage.Targets[iqn]
 		return t != nil && !slices.Contains(w.draining, t.Disk)
 	})
-	restless := w.actForNouns(ctx, want, gate, err)
-	untidy := w.tidyReservations(ctx, want)
+	restless := w.runFeatures(ctx, want, gate, err)
+	untidy := w.cleanUpReservations(ctx, want)
 	reps := w.reports(want, r)
 	w.mu.Lock()
 	text := ""
@@ -92,7 +92,7 @@ func (w *worker) reconcile(ctx context.Context, want *desired, gate string) {
 	}
 	w.mu.vols, w.mu.err = reps, text
 	w.mu.Unlock()
-	w.restless.Store(err != nil || w.failed || len(w.draining) > 0 || untidy || restless || slices.ContainsFunc(reps, unsettled))
+	w.retry.Store(err != nil || w.failed || len(w.draining) > 0 || untidy || restless || slices.ContainsFunc(reps, unsettled))
 	if changed {
 		w.link.Changed()
 	}
@@ -103,60 +103,60 @@ func unsettled(r ipc.VolumeReport) bool { return r.State != "serving" && r.State
 
 // config returns the desired target configuration and the shown entries that it was built from.
 // whole is false while a disk is moving from one host to another.
-func (w *worker) config(want *desired, r *round) (c target.Config, all []*shown, whole bool, err error) {
+func (w *worker) config(want *desired, r *round) (c target.Config, all []*builtTarget, whole bool, err error) {
 	defer func() {
 		if err != nil {
-			w.shown = nil // the cache is missing changes to the other targets
+			w.built = nil // the cache is missing changes to the other targets
 		}
 	}()
 	ports, err := portals(w.cfg.Listen.ISCSI)
 	if err != nil {
 		return c, nil, false, err
 	}
-	for _, n := range w.nouns {
+	for _, n := range w.features {
 		n.configure(want, ports, &c)
 	}
 	ports = slices.Concat(ports, c.Optional)
 	if c.Discovery, err = w.auth(want, "discovery", want.storage.Discovery); err != nil {
 		c.Discovery = nobody
 	}
-	c.Cut, c.Own = cutNames(&want.members), w.own(want)
+	c.Cut, c.Own = deniedInitiators(&want.members), w.nodeSecrets(want)
 	if !slices.Equal(ports, w.ports) {
-		w.ports, w.shown = ports, nil
+		w.ports, w.built = ports, nil
 	}
-	other := map[string]*shown{}
+	other := map[string]*builtTarget{}
 	before := 0 // number of targets already in the cache
 	for iqn, t := range want.storage.Targets {
-		x := w.shown[iqn]
+		x := w.built[iqn]
 		if x != nil {
 			before++
 		}
-		if x == nil || !x.holds(w, want, t, r) {
-			if x, err = w.show(want, t, r.gate, x); err != nil {
+		if x == nil || !x.current(w, want, t, r) {
+			if x, err = w.buildTarget(want, t, r.gate, x); err != nil {
 				return c, nil, false, err
 			}
 			other[iqn] = x
 		}
 	}
-	if len(other) > 0 || before < len(w.shown) || w.shown == nil {
+	if len(other) > 0 || before < len(w.built) || w.built == nil {
 		w.arrange(want, other)
 	}
-	c.Targets, all, whole = w.passOn(want, other)
+	c.Targets, all, whole = w.withholdNewHosts(want, other)
 	return c, all, whole, nil
 }
 
 // arrange adds the changed targets to w.shown and removes the targets that are not in want.
-func (w *worker) arrange(want *desired, other map[string]*shown) {
-	now := maps.Clone(w.shown)
+func (w *worker) arrange(want *desired, other map[string]*builtTarget) {
+	now := maps.Clone(w.built)
 	if now == nil {
-		now = map[string]*shown{}
+		now = map[string]*builtTarget{}
 	}
 	maps.Copy(now, other)
 	if len(now) > len(want.storage.Targets) {
-		maps.DeleteFunc(now, func(iqn string, _ *shown) bool { return want.storage.Targets[iqn] == nil })
+		maps.DeleteFunc(now, func(iqn string, _ *builtTarget) bool { return want.storage.Targets[iqn] == nil })
 	}
 
-	w.shown, w.order = now, slices.SortedFunc(maps.Values(now), func(a, b *shown) int { return cmp.Compare(a.rec.TID, b.rec.TID) })
+	w.built, w.order = now, slices.SortedFunc(maps.Values(now), func(a, b *builtTarget) int { return cmp.Compare(a.rec.TID, b.rec.TID) })
 	w.targets = make([]target.Target, len(w.order))
 	for i, x := range w.order {
 		w.targets[i] = x.conf
@@ -180,7 +180,7 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 		return target.Identity{}, fmt.Errorf("identity of volume %s: %w", v.Name, err)
 	}
 	if naa := scsi.NAA6(id); v.Identity.NAA != hex.EncodeToString(naa[:]) {
-		return target.Identity{}, fmt.Errorf("identity of volume %s: the record has NAA %s, its uuid gives %x", v.Name, v.Identity.NAA, naa)
+		return target.Identity{}, fmt.Errorf("SCSI identity of volume %s: the recorded NAA identifier is %s, but its UUID yields %x", v.Name, v.Identity.NAA, naa)
 	}
 	product := v.Identity.Product + v.Name
 	if len(product) > 16 {
@@ -204,7 +204,7 @@ func portals(listen []string) ([]netip.AddrPort, error) {
 			}
 			ips, lerr := net.LookupHost(host)
 			if lerr != nil || len(ips) == 0 {
-				return nil, errors.Join(fmt.Errorf("portal %q: no address", l), lerr)
+				return nil, errors.Join(fmt.Errorf("invalid portal %q: the address is missing", l), lerr)
 			}
 			if p, err = netip.ParseAddrPort(net.JoinHostPort(ips[0], port)); err != nil {
 				return nil, fmt.Errorf("portal %q: %w", l, err)

@@ -27,26 +27,26 @@ import (
 // These disks do not reject a stale writer, so this node must stop writing before the others stop
 // waiting for it. There is no orphan time, and an evicted node reopens the volume with a new lock.
 
-// front is the device that each node's target exports for a shared volume. It stays the same
+// sharedDevice is the device that each node's target exports for a shared volume. It stays the same
 // regardless of which node has the volume open.
-type front struct {
+type sharedDevice struct {
 	info atomic.Pointer[block.Info]
 	dev  atomic.Pointer[block.Device] // last device opened here; nil: never opened
 }
 
 var (
-	_ block.Device  = (*front)(nil)
-	_ block.Wrapper = (*front)(nil)
+	_ block.Device  = (*sharedDevice)(nil)
+	_ block.Wrapper = (*sharedDevice)(nil)
 )
 
-// be sets the device information from the record.
-func (f *front) be(c *replica.Config) {
+// setInfo sets the device information from the record.
+func (f *sharedDevice) setInfo(c *replica.Config) {
 	f.info.Store(&block.Info{Size: c.Size, BlockSize: c.BlockSize, PhysBlock: max(c.BlockSize, 4096),
 		Caps: block.Caps{WriteCache: true}})
 }
 
 // Inner implements block.Wrapper.
-func (f *front) Inner() block.Device {
+func (f *sharedDevice) Inner() block.Device {
 	if d := f.dev.Load(); d != nil {
 		return *d
 	}
@@ -54,7 +54,7 @@ func (f *front) Inner() block.Device {
 }
 
 // Info implements block.Device.
-func (f *front) Info() block.Info {
+func (f *sharedDevice) Info() block.Info {
 	i := *f.info.Load()
 	if d := f.Inner(); d != nil {
 		i.Caps.ReadOnly = d.Info().Caps.ReadOnly
@@ -62,7 +62,7 @@ func (f *front) Info() block.Info {
 	return i
 }
 
-func (f *front) do(call func(d block.Device) error) error {
+func (f *sharedDevice) do(call func(d block.Device) error) error {
 	d := f.Inner()
 	if d == nil {
 		return fmt.Errorf("%w: this node does not serve the volume", block.ErrClosed)
@@ -71,49 +71,49 @@ func (f *front) do(call func(d block.Device) error) error {
 }
 
 // ReadAt implements block.Device.
-func (f *front) ReadAt(ctx context.Context, p []byte, off int64) error {
+func (f *sharedDevice) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return f.do(func(d block.Device) error { return d.ReadAt(ctx, p, off) })
 }
 
 // WriteAt implements block.Device.
-func (f *front) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
+func (f *sharedDevice) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	return f.do(func(d block.Device) error { return d.WriteAt(ctx, p, off, fl) })
 }
 
 // Flush implements block.Device.
-func (f *front) Flush(ctx context.Context) error {
+func (f *sharedDevice) Flush(ctx context.Context) error {
 	return f.do(func(d block.Device) error { return d.Flush(ctx) })
 }
 
 // Unmap implements block.Device.
-func (f *front) Unmap(ctx context.Context, off, n int64) error {
+func (f *sharedDevice) Unmap(ctx context.Context, off, n int64) error {
 	return f.do(func(d block.Device) error { return d.Unmap(ctx, off, n) })
 }
 
 // WriteZeroes implements block.Device.
-func (f *front) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
+func (f *sharedDevice) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	return f.do(func(d block.Device) error { return d.WriteZeroes(ctx, off, n, fl) })
 }
 
 // Extents implements block.Device.
-func (f *front) Extents(ctx context.Context, off, n int64) (out []block.Extent, err error) {
+func (f *sharedDevice) Extents(ctx context.Context, off, n int64) (out []block.Extent, err error) {
 	err = f.do(func(d block.Device) (err error) { out, err = d.Extents(ctx, off, n); return err })
 	return out, err
 }
 
 // Close implements block.Device. It does nothing, because the code that opened the volume closes
 // it.
-func (f *front) Close() error { return nil }
+func (f *sharedDevice) Close() error { return nil }
 
-// shares reports whether this node may serve a shared volume, and keeps the volume open only while
+// mayServeShared reports whether this node may serve a shared volume, and keeps the volume open only while
 // it may. Before a handover, running commands complete. New commands wait and then go to the new
 // node.
-func (w *worker) shares(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
-	if v.front == nil {
-		v.front = &front{}
+func (w *worker) mayServeShared(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
+	if v.shared == nil {
+		v.shared = &sharedDevice{}
 	}
 	c := &rec.Config
-	v.front.be(c)
+	v.shared.setInfo(c)
 	w.openMesh(ctx, want) // reservation requests are forwarded to the serving node
 
 	here := c.Primary == want.node && want.inc != 0
@@ -125,24 +125,24 @@ func (w *worker) shares(ctx context.Context, want *desired, v *volume, rec *fsms
 	switch {
 	case here && !gives && v.under == want.inc:
 		return true
-	case gives && v.member != nil && !w.drains(ctx, v):
+	case gives && v.member != nil && !w.drainShared(ctx, v):
 		return true
 	}
 
-	if !w.opened(v) || w.closing(v) || gives && !w.free(ctx, want, v, rec) {
+	if !w.opened(v) || w.closing(v) || gives && !w.releaseShared(ctx, want, v, rec) {
 		return false
 	}
 	v.err, v.under, v.drained = nil, want.inc, nil
 	if gives {
-		w.ask(ctx, v, ipc.VolumeGiven, ipc.VolumeRequest{UUID: v.uuid, Epoch: c.Epoch})
+		w.request(ctx, v, ipc.VolumeGiven, ipc.VolumeRequest{UUID: v.uuid, Epoch: c.Epoch})
 	}
 	return here && !gives
 }
 
-// free reports whether this node holds no lock on a volume that it does not have open. If it may
+// releaseShared reports whether this node holds no lock on a volume that it does not have open. If it may
 // hold one, free releases the lock in the background. A worker that was killed or could not reach
 // the lock manager leaves the lock behind, and no other node could then open the volume.
-func (w *worker) free(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
+func (w *worker) releaseShared(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) bool {
 	r := want.members.Members[want.node]
 	u, err := storeurl.Parse(rec.Store)
 	if !rec.Reaches() || err != nil || v.freed.Load() == rec.Config.Epoch || r == nil || !r.Roles.Host {
@@ -153,18 +153,18 @@ func (w *worker) free(ctx context.Context, want *desired, v *volume, rec *fsmsto
 	w.wg.Go(func() {
 		fctx, cancel := context.WithTimeout(ctx, openShared)
 		defer cancel()
-		err := w.logical(rec).Free(fctx, u.Base().Group)
+		err := w.lvSettings(rec).Free(fctx, u.Base().Group)
 		if err == nil {
 			v.freed.Store(rec.Config.Epoch)
 		}
 		closed <- err
-		w.stir(v.uuid)
+		w.checkVolume(v.uuid)
 	})
 	return false
 }
 
-// drains holds new commands and reports whether the running commands have completed or timed out.
-func (w *worker) drains(ctx context.Context, v *volume) bool {
+// drainShared holds new commands and reports whether the running commands have completed or timed out.
+func (w *worker) drainShared(ctx context.Context, v *volume) bool {
 	if v.drained == nil {
 		done := make(chan struct{})
 		v.drained = done
@@ -172,7 +172,7 @@ func (w *worker) drains(ctx context.Context, v *volume) bool {
 		w.wg.Go(func() {
 			v.gate.drain(ctx, handDrain)
 			close(done)
-			w.stir(v.uuid)
+			w.checkVolume(v.uuid)
 		})
 	}
 	select {
@@ -184,7 +184,7 @@ func (w *worker) drains(ctx context.Context, v *volume) bool {
 }
 
 // errUnleased means that another node may hold the volume's lock, now or soon.
-var errUnleased = errors.New("the node lease is over")
+var errUnleased = errors.New("the node lease has expired")
 
 // leased wraps the replica's lease check to also require the node lease under which the volume was
 // locked. A node that was evicted since then has lost the lock, even if it rejoined before its
@@ -202,8 +202,8 @@ func (g *VolumeGate) leased(under uint64, valid func(uint64, env.Boot) error) fu
 // node is fenced.
 const openShared = 15 * time.Second
 
-// logical returns the settings for finding and opening a volume's logical volume.
-func (w *worker) logical(v *fsmstorage.Volume) lvmap.Here {
+// lvSettings returns the settings for finding and opening a volume's logical volume.
+func (w *worker) lvSettings(v *fsmstorage.Volume) lvmap.Here {
 	if !v.Reaches() {
 		return lvmap.Here{Size: v.Config.Size}
 	}
@@ -215,9 +215,9 @@ func (w *worker) logical(v *fsmstorage.Volume) lvmap.Here {
 		Size: v.Config.Size, Owner: lockd.ServedOwner, Note: u.Base().Volume + ": clusterd, for volume " + v.Name}
 }
 
-// outOfReach returns why this node cannot read the disks of a shared volume, whether or not the
+// unreachableDisks returns why this node cannot read the disks of a shared volume, whether or not the
 // volume is open. It returns nil if unreachable disks are not the problem.
-func (v *volume) outOfReach() error {
+func (v *volume) unreachableDisks() error {
 	if v.member != nil {
 		if lv := lvOf(v.dev()); lv != nil {
 			return lv.Lost()

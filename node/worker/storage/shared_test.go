@@ -70,8 +70,8 @@ func TestASharedVolumeHasNoOrphanTime(t *testing.T) {
 // Each node exports a shared volume with the recorded size, whether or not it has the volume open.
 func TestFrontOfASharedVolume(t *testing.T) {
 	t.Parallel()
-	f := &front{}
-	f.be(&replica.Config{Size: 1 << 20, BlockSize: 512})
+	f := &sharedDevice{}
+	f.setInfo(&replica.Config{Size: 1 << 20, BlockSize: 512})
 	p := make([]byte, 512)
 	if err := f.ReadAt(t.Context(), p, 0); !errors.Is(err, block.ErrClosed) || f.Info().Size != 1<<20 || f.Inner() != nil {
 		t.Errorf("not open here: %v %+v", err, f.Info())
@@ -85,7 +85,7 @@ func TestFrontOfASharedVolume(t *testing.T) {
 	if err := errors.Join(f.WriteAt(t.Context(), p, 512, 0), f.Flush(t.Context())); err != nil || f.Info().Size != 1<<20 {
 		t.Errorf("open: %v, %+v", err, f.Info())
 	}
-	f.be(&replica.Config{Size: 2 << 20, BlockSize: 512})
+	f.setInfo(&replica.Config{Size: 2 << 20, BlockSize: 512})
 	if f.Info().Size != 2<<20 {
 		t.Error("it has not grown with the record")
 	}
@@ -151,8 +151,8 @@ func TestTheLockOfAKilledWorker(t *testing.T) {
 		v := &volume{uuid: theID, gate: NewVolumeGate(NewNodeGate(env.Real{}, time.Second))}
 		ctx, cancel := context.WithCancel(t.Context())
 		for end := time.Now().Add(30 * time.Second); v.asking == "" && time.Now().Before(end); time.Sleep(time.Millisecond) {
-			w.shares(ctx, want, v, rec)
-			w.act(ctx, want, v, rec)
+			w.mayServeShared(ctx, want, v, rec)
+			w.requestChanges(ctx, want, v, rec)
 		}
 		if v.asking == "" {
 			t.Error("nothing is asked for")

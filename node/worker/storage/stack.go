@@ -51,27 +51,27 @@ func (s deviceStack) fileOptions(blockSize int) file.Options {
 	return o
 }
 
-// openStore creates the backing store of a new replica or opens an existing one. Once the replica
+// open creates the backing store of a new replica or opens an existing one. Once the replica
 // has existed, a missing backing store is never recreated, because that would replace the user's
 // data with an empty disk.
-func (s deviceStack) openStore(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
+func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume, marker *file.SyncMarker) (block.Device, error) {
 	making := !v.Made(node)
 	var d block.Device
 	var err error
 	if v.Store != "" {
-		d, err = s.openGiven(ctx, v, making)
+		d, err = s.openUserStore(ctx, v, making)
 	} else {
-		d, err = s.openOwn(node, v, making, marker)
+		d, err = s.openManagedFile(node, v, making, marker)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := s.sameLV(v, d); err != nil {
+	if err := s.checkLVIdentity(v, d); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	s.keepInactive(ctx, lvOf(d))
 	if v.Integrity {
-		sums, err := s.withSums(ctx, v, d, making)
+		sums, err := s.withChecksums(ctx, v, d, making)
 		if err != nil {
 			return nil, errors.Join(err, d.Close())
 		}
@@ -87,10 +87,10 @@ func (s deviceStack) openStore(ctx context.Context, node string, v *fsmstorage.V
 	return a, nil
 }
 
-func (s deviceStack) openOwn(node string, v *fsmstorage.Volume, making bool, marker *file.SyncMarker) (block.Device, error) {
+func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making bool, marker *file.SyncMarker) (block.Device, error) {
 	path, o := s.storePath(v.Config.UUID), s.fileOptions(v.Config.BlockSize)
 	if o.Marker = marker; making {
-		return s.makeOwn(path, v.Config.Size, o)
+		return s.createManagedFile(path, v.Config.Size, o)
 	}
 	f, err := s.openPath(path, false, v.Config.Size, o)
 	if err != nil {
@@ -99,9 +99,9 @@ func (s deviceStack) openOwn(node string, v *fsmstorage.Volume, making bool, mar
 
 	// A replica grows before the record shows the new size. A replica that was offline grows when
 	// it returns.
-	least, err := s.leastSize(node, v)
+	least, err := s.minimumSize(node, v)
 	if got := f.Info().Size; err == nil && got < least {
-		err = shortened(path, got, least, v)
+		err = truncatedError(path, got, least, v)
 	}
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
@@ -114,7 +114,7 @@ func (s deviceStack) openPath(path string, making bool, size int64, o file.Optio
 	f, err := file.Open(path, o)
 	if errors.Is(err, fs.ErrNotExist) {
 		if !making {
-			return nil, fmt.Errorf("the store %s is missing; bring it back from where it went", path)
+			return nil, fmt.Errorf("backing store %s is missing; restore the file or mount its filesystem", path)
 		}
 		return file.Create(path, size, o)
 	}
@@ -124,23 +124,23 @@ func (s deviceStack) openPath(path string, making bool, size int64, o file.Optio
 	if got := f.Info().Size; got != size && making {
 		// Creation was interrupted, and no data has been written yet.
 		if err := errors.Join(f.Close(), os.Remove(path)); err != nil {
-			return nil, fmt.Errorf("make the store %s anew: %w", path, err)
+			return nil, fmt.Errorf("recreate backing store %s: %w", path, err)
 		}
 		return file.Create(path, size, o)
 	}
 	return f, nil
 }
 
-// openGiven opens a user-specified backing store. The store must exist, because a missing path
+// openUserStore opens a user-specified backing store. The store must exist, because a missing path
 // means an unplugged disk or an unmounted filesystem.
-func (s deviceStack) openGiven(ctx context.Context, v *fsmstorage.Volume, making bool) (block.Device, error) {
+func (s deviceStack) openUserStore(ctx context.Context, v *fsmstorage.Volume, making bool) (block.Device, error) {
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
 		return nil, err
 	}
 	if p := u.Base().Path; p != "" && u.Base().Scheme != storeurl.NBDUnix {
 		if rel, err := filepath.Rel(s.dir, p); err == nil && filepath.IsLocal(rel) {
-			return nil, fmt.Errorf("open store %s: it lies in the folder of our own volumes", p)
+			return nil, fmt.Errorf("open backing store %s: the path must not be inside the node's volume directory", p)
 		}
 	}
 	return store.Open(ctx, u, store.Options{BlockSize: v.Config.BlockSize, Size: v.Config.Size, Cache: s.fileOptions(0).Cache,
@@ -159,12 +159,12 @@ func (s deviceStack) openMarker(rec *fsmstorage.Volume) (*file.SyncMarker, error
 	return file.OpenSyncMarker(path)
 }
 
-// eraseStore removes a deleted volume's files from the node's directories. It leaves a
+// erase removes a deleted volume's files from the node's directories. It leaves a
 // user-specified backing store alone.
-func (s deviceStack) eraseStore(id string) (err error) {
+func (s deviceStack) erase(id string) (err error) {
 	found := false
-	for _, p := range []string{s.storePath(id), s.sumsPath(id), s.sumsPath(id) + adoptMark, s.journalPath(id),
-		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.suspectPath(id), s.lvPath(id)} {
+	for _, p := range []string{s.storePath(id), s.checksumPath(id), s.checksumPath(id) + adoptMark, s.journalPath(id),
+		s.markerPath(id), s.replicaPath(id), s.replicaPath(id) + ".new", s.labelPath(id), s.discardedMarkPath(id), s.lvPath(id)} {
 		switch e := os.Remove(p); {
 		case e == nil:
 			found = true
@@ -174,7 +174,7 @@ func (s deviceStack) eraseStore(id string) (err error) {
 	}
 	if found {
 		err = errors.Join(err, file.SyncDir(s.dir))
-		s.log.Info("erased what lay here of a removed volume", zap.String("uuid", id))
+		s.log.Info("erased the local files of a removed volume", zap.String("uuid", id))
 	}
 	return err
 }

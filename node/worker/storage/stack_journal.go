@@ -26,13 +26,13 @@ func (s deviceStack) withJournal(ctx context.Context, v *fsmstorage.Volume, d bl
 	}
 	id, err := uuid.Parse(v.Config.UUID)
 	if err != nil {
-		return nil, fmt.Errorf("journal of atomic writes: %w", err)
+		return nil, fmt.Errorf("open the atomic write journal: %w", err)
 	}
 	path := s.journalPath(v.Config.UUID)
 	log := s.log.With(zap.String("volume", v.Name), zap.String("journal", path))
 	j, err := s.openJournal(ctx, path)
 	if errors.Is(err, errNoJournal) {
-		log.Warn("the volume has no atomic writes", zap.Error(err))
+		log.Warn("atomic writes are disabled for this volume", zap.Error(err))
 		return d, nil
 	}
 	var a *atomic.Device
@@ -46,16 +46,16 @@ func (s deviceStack) withJournal(ctx context.Context, v *fsmstorage.Volume, d bl
 	case errors.Is(err, file.ErrInUse) || errors.Is(err, block.ErrUnreachable): // possibly transient
 		return nil, fmt.Errorf("journal %s: %w", path, err)
 	default:
-		return nil, fmt.Errorf("journal %s: %w; to serve the volume with what a write that was cut off left behind: mv %s %s.old", path, err, path, path)
+		return nil, fmt.Errorf("journal %s: %w; to serve the volume although it may contain a partial write: mv %s %s.old", path, err, path, path)
 	}
 	if off, n := a.Undone(); n > 0 {
-		log.Warn("an atomic write that was cut off was undone", zap.Int64("offset", off), zap.Int64("bytes", n))
+		log.Warn("rolled back an interrupted atomic write", zap.Int64("offset", off), zap.Int64("bytes", n))
 	}
 	return a, nil
 }
 
 // errNoJournal means that no journal exists and none can be created.
-var errNoJournal = errors.New("its journal cannot be made")
+var errNoJournal = errors.New("cannot create the atomic write journal")
 
 // openJournal opens a journal, or creates it if it is missing. The volume may predate journals, and
 // a lost journal can only be replaced. Journal writes are durable on their own, and the page cache

@@ -23,7 +23,7 @@ func layerOf[T block.Device](d block.Device) T {
 }
 
 // checksumsOf returns the checksum layer in a device stack, or nil.
-func sumsOf(d block.Device) *integrity.Device { return layerOf[*integrity.Device](d) }
+func checksumsOf(d block.Device) *integrity.Device { return layerOf[*integrity.Device](d) }
 
 // fileOf returns the file or disk below a device, or nil.
 func fileOf(d block.Device) *file.File { return layerOf[*file.File](d) }

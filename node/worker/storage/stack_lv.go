@@ -16,10 +16,10 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// sameLV rejects a logical volume that has the name but not the UUID of the one served before.
+// checkLVIdentity rejects a logical volume that has the name but not the UUID of the one served before.
 // Hosts would otherwise mistake its blocks for their disk and overwrite them. For a shared logical
 // volume, the UUID is in the volume's record instead.
-func (s deviceStack) sameLV(v *fsmstorage.Volume, d block.Device) error {
+func (s deviceStack) checkLVIdentity(v *fsmstorage.Volume, d block.Device) error {
 	lv := lvOf(d)
 	if lv == nil || v.Reaches() {
 		return nil
@@ -31,13 +31,13 @@ func (s deviceStack) sameLV(v *fsmstorage.Volume, d block.Device) error {
 		// No UUID is recorded, so accept this logical volume. A failed write is retried at the next
 		// open.
 		if err := durable.WriteFile(path, []byte(lv.ID()+"\n"), 0o600); err != nil {
-			s.log.Warn("cannot note on which logical volume a volume lies", zap.String("volume", v.Name), zap.Error(err))
+			s.log.Warn("cannot record the UUID of a volume's logical volume", zap.String("volume", v.Name), zap.Error(err))
 		}
 	case err != nil:
-		return fmt.Errorf("find out which logical volume %s was: %w", v.Store, err)
+		return fmt.Errorf("read the recorded UUID of logical volume %s: %w", v.Store, err)
 	case was != lv.ID():
-		return fmt.Errorf("%s is another logical volume (%s) than the one that was served (%.38q): "+
-			"give that one its name back with lvm2's lvrename; or to serve this one in its place: rm %s", v.Store, lv.ID(), was, path)
+		return fmt.Errorf("logical volume %s has the UUID %s, but the one that was served before has %.38q; "+
+			"restore the old logical volume's name with lvm2's lvrename, or serve the new one instead: rm %s", v.Store, lv.ID(), was, path)
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func (s deviceStack) keepInactive(ctx context.Context, lv *lvmap.Device) {
 	if err := lv.Excluded(); err != nil {
 		s.log.Warn("serving a logical volume from a disk that lvm2 would not use", zap.String("uuid", lv.ID()), zap.Error(err))
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookLVs) // a command of lvm2 may hold the group's lock
+	ctx, cancel := context.WithTimeout(ctx, lvPollInterval) // a command of lvm2 may hold the group's lock
 	defer cancel()
 	if err := lv.DisableAutoactivation(ctx); err != nil {
 		s.log.Warn("cannot disable the autoactivation of a logical volume; it will not be served after a reboot",

@@ -14,13 +14,13 @@ import (
 
 // This file handles backing stores whose size differs from the volume's record.
 
-// makeOwn creates the file of a new replica, or reuses an existing file and keeps its contents. The
+// createManagedFile creates the file of a new replica, or reuses an existing file and keeps its contents. The
 // file can exist if this node started creating the replica and the size has changed since.
-func (s deviceStack) makeOwn(path string, size int64, o file.Options) (block.Device, error) {
+func (s deviceStack) createManagedFile(path string, size int64, o file.Options) (block.Device, error) {
 	// An empty file means that creation was interrupted before any data was written.
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 {
 		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("make the store anew: %w", err)
+			return nil, fmt.Errorf("recreate the backing store: %w", err)
 		}
 	}
 	f, err := file.Open(path, o)
@@ -38,11 +38,11 @@ func (s deviceStack) makeOwn(path string, size int64, o file.Options) (block.Dev
 	return f, nil
 }
 
-// leastSize returns the minimum size in bytes of the local replica's backing store. A replica that
+// minimumSize returns the minimum size in bytes of the local replica's backing store. A replica that
 // was in sync when the volume grew has already grown. A replica that was offline has the size that
 // it last recorded, and grows when a primary installs the current record. The same applies to a
 // force-promoted replica.
-func (s deviceStack) leastSize(node string, v *fsmstorage.Volume) (int64, error) {
+func (s deviceStack) minimumSize(node string, v *fsmstorage.Volume) (int64, error) {
 	c := &v.Config
 	known, err := meta.Peek(s.replicaPath(c.UUID), c.UUID)
 	empty := errors.Is(err, fs.ErrNotExist) || errors.Is(err, meta.ErrDamaged)
@@ -55,12 +55,12 @@ func (s deviceStack) leastSize(node string, v *fsmstorage.Volume) (int64, error)
 	return min(known.Size, c.Size), nil // 0: treated as empty and compared in full
 }
 
-// shortened returns the error for a truncated backing store.
-func shortened(store string, got, want int64, v *fsmstorage.Volume) error {
-	err := fmt.Errorf("the store %s has %d bytes, the volume has %d: its end is gone, and nothing of it is served", store, got, want)
+// truncatedError returns the error for a truncated backing store.
+func truncatedError(store string, got, want int64, v *fsmstorage.Volume) error {
+	err := fmt.Errorf("backing store %s is truncated to %d bytes and is not served, because the volume has %d bytes", store, got, want)
 	if len(v.Config.Members()) > 1 {
-		return fmt.Errorf("%w; bring the file back, or have the copy made anew: clusteradm volume replica remove %s NODE, then clusteradm volume replica add %s NODE",
+		return fmt.Errorf("%w; restore the file, or rebuild the replica: clusteradm volume replica remove %s NODE, then clusteradm volume replica add %s NODE",
 			err, v.Name, v.Name)
 	}
-	return fmt.Errorf("%w; bring it back, or to go on with zeroes in place of what is lost: truncate -s %d %s", err, want, store)
+	return fmt.Errorf("%w; restore the file, or replace the lost data with zeros: truncate -s %d %s", err, want, store)
 }

@@ -20,9 +20,9 @@ func (w *worker) Answer(t ipc.Type, body func(any) error) (any, error) {
 		if err := body(&q); err != nil {
 			return nil, err
 		}
-		return w.answerEvents(q), nil
+		return w.handleEventQuery(q), nil
 	}
-	return nil, fmt.Errorf("%s: unknown question", t)
+	return nil, fmt.Errorf("unknown query %s", t)
 }
 
 // stats returns this worker's statistics, labeled with user-assigned names.

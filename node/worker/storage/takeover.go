@@ -50,8 +50,8 @@ const (
 	movesCount = 10 * time.Minute
 )
 
-// rest returns how long to wait before taking an address again, given its moves within movesCount.
-func rest(moves []env.Boot, now env.Boot) time.Duration {
+// takeoverDelay returns how long to wait before taking an address again, given its moves within movesCount.
+func takeoverDelay(moves []env.Boot, now env.Boot) time.Duration {
 	moves = slices.DeleteFunc(slices.Clone(moves), func(at env.Boot) bool { return now.Sub(at) > movesCount })
 	n := len(moves) - movesFree
 	if n < 0 {
@@ -83,8 +83,8 @@ func holder(want *desired, home string) (node string) {
 	return node
 }
 
-// heir returns the next active node, which refuses connections on behalf of a node that is out.
-func heir(want *desired, of *members.Record) (node string) {
+// nextActiveNode returns the next active node, which refuses connections on behalf of a node that is out.
+func nextActiveNode(want *desired, of *members.Record) (node string) {
 	best := 0
 	for _, r := range want.members.List() {
 		if !r.Active() || !r.Roles.Storage {
@@ -102,7 +102,7 @@ func heir(want *desired, of *members.Record) (node string) {
 }
 
 // takeOver starts moving addresses to the right nodes. It does not block.
-func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
+func (w *portalFeature) takeOver(ctx context.Context, want *desired, gate string) {
 	s := &w.takeovers
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,7 +136,7 @@ func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
 					x.epoch, x.began, x.over = r.EvictEpoch, now, false
 				}
 				x.over = x.over || now.Sub(x.began) > resetFor
-				shall[a] = !x.over && heir(want, r) == want.node
+				shall[a] = !x.over && nextActiveNode(want, r) == want.node
 			}
 		}
 	}
@@ -164,28 +164,28 @@ func (w *portalNoun) takeOver(ctx context.Context, want *desired, gate string) {
 		s.busy = false
 		s.mu.Unlock()
 		if again {
-			w.poke()
+			w.checkAll()
 		}
 	})
 }
 
 // place takes or drops one address. It reports whether to retry soon.
-func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall bool) (again bool) {
+func (w *portalFeature) place(ctx context.Context, a netip.Addr, x *takeover, shall bool) (again bool) {
 	s := &w.takeovers
 	s.mu.Lock()
-	held, mode, wait := x.held, x.mode, rest(x.moves, w.clock.Now())
+	held, mode, wait := x.held, x.mode, takeoverDelay(x.moves, w.clock.Now())
 	s.mu.Unlock()
 	log := w.log.With(zap.Stringer("address", a), zap.String("mode", mode))
 	var err error
 	switch {
 	case !shall: // also drops an address taken by an earlier process
 		if err = floatingip.Drop(a); err == nil && held {
-			log.Info("let go of the address of a portal")
+			log.Info("released a floating portal address")
 		}
 		held = held && err != nil
 	case held && mode == members.TakeoverReset:
 		if err = (floatingip.Link{}).Taken(ctx, a); errors.Is(err, floatingip.ErrTaken) {
-			log.Info("the machine of the address is back")
+			log.Info("releasing a floating portal address because its home node is back")
 			s.mu.Lock()
 			x.over = true
 			s.mu.Unlock()
@@ -194,11 +194,11 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 		}
 	case held:
 	case wait > 0:
-		err = fmt.Errorf("it has moved too often and stays away for %v", wait.Round(time.Second))
+		err = fmt.Errorf("the address has moved too often, so the takeover is delayed by %v", wait.Round(time.Second))
 	default:
 		if err = (floatingip.Link{}).Take(ctx, a); err == nil {
 			held = true
-			log.Info("took the address of a portal")
+			log.Info("took over a floating portal address")
 			s.mu.Lock()
 			x.moves = append(x.moves, w.clock.Now())
 			s.mu.Unlock()
@@ -207,7 +207,7 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 					return
 				}
 				if err := (floatingip.Link{}).Announce(a); err != nil {
-					log.Warn("the neighbours were told only once of the address of a portal", zap.Error(err))
+					log.Warn("cannot repeat the ARP or NDP announcement of a floating portal address", zap.Error(err))
 				}
 			})
 		}
@@ -216,20 +216,20 @@ func (w *portalNoun) place(ctx context.Context, a netip.Addr, x *takeover, shall
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil && (x.err == nil || x.err.Error() != err.Error()) && ctx.Err() == nil {
-		log.Warn("the address of a portal is not where it belongs yet", zap.Error(err))
+		log.Warn("cannot move a floating portal address yet", zap.Error(err))
 	}
 	x.held, x.err = held, err
 	return again
 }
 
-// letGo drops every held address when this process stops.
-func (s *takeovers) letGo(log *zap.Logger) {
+// dropAll drops every held address when this process stops.
+func (s *takeovers) dropAll(log *zap.Logger) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for a, x := range s.list {
 		if x.held {
 			if err := floatingip.Drop(a); err != nil {
-				log.Error("cannot let go of the address of a portal", zap.Error(err))
+				log.Error("cannot release a floating portal address", zap.Error(err))
 			}
 		}
 	}
@@ -278,14 +278,14 @@ func (s *takeovers) reports(node string) (out []api.Portal) {
 
 // floats returns the portals on floating addresses. Every node listens on them before it may take
 // the address.
-func (w *portalNoun) floats(want *desired, ports []netip.AddrPort) (out []netip.AddrPort) {
+func (w *portalFeature) floats(want *desired, ports []netip.AddrPort) (out []netip.AddrPort) {
 	if len(ports) == 0 {
 		return nil
 	}
 	for _, r := range want.members.Members {
 		for text, mode := range r.Takeover {
 			a, err := netip.ParseAddr(text)
-			if p := netip.AddrPortFrom(a, ports[0].Port()); err == nil && mode == members.TakeoverServe && !(added{p}).covered(ports) {
+			if p := netip.AddrPortFrom(a, ports[0].Port()); err == nil && mode == members.TakeoverServe && !(addedPortal{p}).covered(ports) {
 				out = append(out, p)
 			}
 		}

@@ -29,7 +29,7 @@ func TestWhoTakesAnAddress(t *testing.T) {
 		if got := holder(want, "n2"); got != has {
 			t.Errorf("%s: %q has n2's address, want %q", what, got, has)
 		}
-		if got := heir(want, want.members.Members["n2"]); got != resets {
+		if got := nextActiveNode(want, want.members.Members["n2"]); got != resets {
 			t.Errorf("%s: %q resets in the name of n2, want %q", what, got, resets)
 		}
 	}
@@ -52,13 +52,13 @@ func TestMovesAreDamped(t *testing.T) {
 	var moves []env.Boot
 	now := env.Boot(time.Hour)
 	for i, want := range []time.Duration{0, 0, 0, 10 * time.Second, 20 * time.Second, 40 * time.Second} {
-		if got := rest(moves, now); got != want {
+		if got := takeoverDelay(moves, now); got != want {
 			t.Errorf("after %d moves: %v, want %v", i, got, want)
 		}
-		now = now.Add(rest(moves, now))
+		now = now.Add(takeoverDelay(moves, now))
 		moves = append(moves, now)
 	}
-	if got := rest(moves, now.Add(movesCount+time.Second)); got != 0 {
+	if got := takeoverDelay(moves, now.Add(movesCount+time.Second)); got != 0 {
 		t.Errorf("long ago: %v", got)
 	}
 }

@@ -21,7 +21,7 @@ func (w *worker) close(v *volume) {
 	rep := v.member.rep
 	w.install(v, nil)
 	if err := rep.Close(); err != nil {
-		w.log.Error("close store", zap.String("volume", v.uuid), zap.Error(err))
+		w.log.Error("cannot close a backing store", zap.String("volume", v.uuid), zap.Error(err))
 	}
 }
 
@@ -34,7 +34,7 @@ func (w *worker) closing(v *volume) bool {
 		v.closed = closed
 		w.wg.Go(func() {
 			closed <- rep.Close()
-			w.stir(v.uuid)
+			w.checkVolume(v.uuid)
 		})
 	}
 	if v.closed == nil {
@@ -43,7 +43,7 @@ func (w *worker) closing(v *volume) bool {
 	select {
 	case err := <-v.closed:
 		if v.closed = nil; err != nil {
-			w.log.Error("close store", zap.String("volume", v.uuid), zap.Error(err))
+			w.log.Error("cannot close a backing store", zap.String("volume", v.uuid), zap.Error(err))
 		}
 		return false
 	default:
@@ -62,7 +62,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		}
 		if !rec.Shown(want.node) {
 			if v != nil {
-				v.looked.rec = nil
+				v.lastCheck.rec = nil
 			}
 			continue
 		}
@@ -70,9 +70,9 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			v = &volume{uuid: id, gate: NewVolumeGate(w.gate)}
 			w.vols[id] = v
 		}
-		v.looked.rec, v.looked.round = rec, r.number
+		v.lastCheck.rec, v.lastCheck.round = rec, r.number
 		w.unmarkWhenProven(v, rec)
-		open := !rec.Reaches() || w.shares(ctx, want, v, rec)
+		open := !rec.Reaches() || w.mayServeShared(ctx, want, v, rec)
 		if open && v.member != nil {
 			if lv := lvOf(v.dev()); lv != nil && lv.Reopenable() {
 				w.closing(v) // a later round opens it again, or reports why that fails
@@ -86,9 +86,9 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 	w.openVolumes(ctx, want, shut)
 
 	for _, v := range seen {
-		rec := v.looked.rec
+		rec := v.lastCheck.rec
 		w.handOver(ctx, want, v, rec)
-		w.act(ctx, want, v, rec)
+		w.requestChanges(ctx, want, v, rec)
 		role := v.roleOf(want, rec)
 		v.serving = role.Access == Serving
 		if v.gate.SetRole(role) {
@@ -99,7 +99,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 		if v.stays(want) {
 			continue
 		}
-		v.looked = looked{round: r.number}
+		v.lastCheck = lastCheck{round: r.number}
 		v.serving = false
 		if v.gate.SetRole(Role{Access: Unavailable}) {
 			reset = append(reset, id)
@@ -111,7 +111,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 // stays reports whether the records give this node a replica of the volume, as determined by
 // syncVolumes.
 func (v *volume) stays(want *desired) bool {
-	return v.looked.rec != nil && want.storage.Volumes[v.uuid] == v.looked.rec
+	return v.lastCheck.rec != nil && want.storage.Volumes[v.uuid] == v.lastCheck.rec
 }
 
 // roleOf returns the current role of the local replica. It uses the record from the same state as
@@ -155,9 +155,9 @@ func (v *volume) roleOf(want *desired, rec *fsmstorage.Volume) Role {
 	return r
 }
 
-// begun returns what the target must notify initiators of: that this node started serving a volume
+// servingNotice returns what the target must notify initiators of: that this node started serving a volume
 // that another node could have served, or a volume that lost unflushed writes.
-func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
+func (v *volume) servingNotice(rec *fsmstorage.Volume) target.Serving {
 	if v.lease == 0 || v.member == nil {
 		return target.Serving{Intact: true}
 	}
@@ -168,8 +168,8 @@ func (v *volume) begun(rec *fsmstorage.Volume) target.Serving {
 	return target.Serving{Lease: v.lease, PowerLost: lost, Intact: !lost}
 }
 
-// act requests the cluster state changes that this replica needs.
-func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
+// requestChanges requests the cluster state changes that this replica needs.
+func (w *worker) requestChanges(ctx context.Context, want *desired, v *volume, rec *fsmstorage.Volume) {
 	at := ipc.VolumeRequest{UUID: v.uuid, Epoch: rec.Config.Epoch}
 	if rec.WriteThrough && strings.HasPrefix(v.asking, ipc.VolumeWriteThrough) {
 		v.asking = "" // it may be needed again in this epoch
@@ -178,16 +178,16 @@ func (w *worker) act(ctx context.Context, want *desired, v *volume, rec *fsmstor
 	case rec.State == fsmstorage.Removing:
 		// The state machine guarantees that no LUN refers to the volume. Once the gate is empty, no
 		// I/O is in flight.
-		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.free(ctx, want, v, rec) {
-			w.ask(ctx, v, ipc.VolumeRemoved, at)
+		if rec.Config.Primary == want.node && v.gate.in.Load() == 0 && !w.closing(v) && w.releaseShared(ctx, want, v, rec) {
+			w.request(ctx, v, ipc.VolumeRemoved, at)
 		}
 	case v.member != nil && w.syncsWrites(want, rec) && !rec.WriteThrough && rec.Config.Primary == want.node:
-		w.ask(ctx, v, ipc.VolumeWriteThrough, at)
+		w.request(ctx, v, ipc.VolumeWriteThrough, at)
 	case v.member != nil && !rec.Made(want.node):
-		w.ask(ctx, v, ipc.VolumeReady, at)
+		w.request(ctx, v, ipc.VolumeReady, at)
 	case v.member != nil && v.serving && rec.Config.Want == 0:
 		if at.Size = grownTo(v.dev(), rec); at.Size > rec.Config.Size {
-			w.ask(ctx, v, ipc.VolumeGrown, at)
+			w.request(ctx, v, ipc.VolumeGrown, at)
 		}
 	}
 }
@@ -198,9 +198,9 @@ func (w *worker) syncsWrites(want *desired, rec *fsmstorage.Volume) bool {
 	return w.cfg.Storage.Cache == "sync" && rec.Store == "" && want.format >= fsmstorage.FormatWithCacheMode
 }
 
-// ask sends a request for a volume in the background, unless the same request was already sent in
+// request sends a request for a volume in the background, unless the same request was already sent in
 // this epoch. The result arrives as a new state.
-func (w *worker) ask(ctx context.Context, v *volume, kind string, body ipc.VolumeRequest) {
+func (w *worker) request(ctx context.Context, v *volume, kind string, body ipc.VolumeRequest) {
 	key := fmt.Sprintf("%s@%d", kind, body.Epoch)
 	if v.asking == key {
 		return
@@ -208,7 +208,7 @@ func (w *worker) ask(ctx context.Context, v *volume, kind string, body ipc.Volum
 	v.asking = key
 	w.wg.Go(func() {
 		if _, err := w.link.Request(ctx, kind, body); err != nil && ctx.Err() == nil {
-			w.log.Warn("control refused", zap.String("request", kind), zap.String("volume", v.uuid), zap.Error(err))
+			w.log.Warn("the control process rejected a request", zap.String("request", kind), zap.String("volume", v.uuid), zap.Error(err))
 			w.mu.Lock()
 			w.mu.again = append(w.mu.again, v.uuid)
 			w.mu.Unlock()
@@ -216,13 +216,13 @@ func (w *worker) ask(ctx context.Context, v *volume, kind string, body ipc.Volum
 	})
 }
 
-// forgetAsked allows rejected requests to be sent again, based on the current state.
-func (w *worker) forgetAsked() {
+// resetRejectedRequests allows rejected requests to be sent again, based on the current state.
+func (w *worker) resetRejectedRequests() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, id := range w.mu.again {
 		if v := w.vols[id]; v != nil {
-			v.asking, v.looked.again = "", 0
+			v.asking, v.lastCheck.again = "", 0
 		}
 	}
 	w.mu.again = nil
@@ -264,8 +264,8 @@ func (w *worker) dropVolumes(ctx context.Context, want *desired) {
 		if !slices.Contains(g.Members, want.node) || w.erased[id] || w.vols[id] != nil {
 			continue
 		}
-		if err := w.stack().eraseStore(id); err != nil {
-			w.log.Error("cannot erase the store of a removed volume", zap.String("volume", g.Name), zap.Error(err))
+		if err := w.stack().erase(id); err != nil {
+			w.log.Error("cannot erase the backing store of a removed volume", zap.String("volume", g.Name), zap.Error(err))
 			continue
 		}
 		w.erased[id] = true
@@ -284,8 +284,8 @@ func (w *worker) eraseDropped(ctx context.Context, want *desired) {
 		if w.erased[key] {
 			continue
 		}
-		if err := w.stack().eraseStore(id); err != nil {
-			w.log.Error("cannot erase this node's copy", zap.String("volume", rec.Name), zap.Error(err))
+		if err := w.stack().erase(id); err != nil {
+			w.log.Error("cannot erase this node's replica", zap.String("volume", rec.Name), zap.Error(err))
 			continue
 		}
 		w.erased[key] = true

@@ -39,10 +39,10 @@ func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Devi
 	if v.State != fsmstorage.Creating {
 		c.Copies = []string{"n1"}
 	}
-	return w.stack().openStore(ctx, "n1", &c, nil)
+	return w.stack().open(ctx, "n1", &c, nil)
 }
 
-func TestAMissingStoreIsNeverMadeAnew(t *testing.T) {
+func TestMissingStoreIsNeverRecreated(t *testing.T) {
 	w := testWorker(t)
 	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil || !strings.Contains(err.Error(), "missing") {
 		t.Fatalf("opened a store that is not there: %v", err)
@@ -52,7 +52,7 @@ func TestAMissingStoreIsNeverMadeAnew(t *testing.T) {
 	}
 }
 
-func TestAnUnfinishedStoreIsMadeAnewOnlyWhileCreating(t *testing.T) {
+func TestUnfinishedStoreIsRecreatedOnlyWhileCreating(t *testing.T) {
 	w := testWorker(t)
 	if err := os.WriteFile(w.files().storePath(theID), []byte(strings.Repeat("x", 512)), 0o600); err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ import (
 // after all commands in flight have completed and all backing stores are closed.
 func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	if err := sched.Normal(); err != nil {
-		log.Warn("cannot return to normal priority", zap.Error(err))
+		log.Warn("cannot reset the scheduling priority to normal", zap.Error(err))
 	}
 	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
 		return fmt.Errorf("storage worker: %w", err)
@@ -51,11 +51,11 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	TuneRuntime()
 	clock := env.Real{}
 	w := &worker{cfg: cfg, log: log.Named("storage"), clock: clock, stop: cancel, gate: NewNodeGate(clock, cfg.Times().TOrphan),
-		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1), incarnation: uuid.NewString(), cuts: map[string]*cutOf{}}
-	w.over, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
-	w.ages.news, w.ages.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
-	w.nouns = []noun{&portalNoun{worker: w}}
-	err := w.beginAnew()
+		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1), incarnation: uuid.NewString(), fences: map[string]*fenceProgress{}}
+	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
+	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
+	w.features = []feature{&portalFeature{worker: w}}
+	err := w.dropDiscardedPromises()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	}
 	interval, timeout, note := cfg.ISCSI.Pings()
 	if note != "" {
-		w.log.Warn(note, zap.String("next", "take it out of clusterd.toml"))
+		w.log.Warn(note, zap.String("next", "remove the setting from clusterd.toml"))
 	}
 	w.srv, err = target.New(target.Options{Logger: log.Named("target"), NopInterval: interval, NopTimeout: timeout,
 		StallLimit: stallLimit, OnEvent: w.onEvent, Elsewhere: w.otherPortals})
@@ -86,16 +86,16 @@ const retryPortal = time.Second
 
 // desired is a decoded state from the control process.
 type desired struct {
-	stamp   ipc.Stamp
-	node    string
-	index   int
-	inc     uint64
-	cluster string // uuid
-	format  uint32 // the cluster's active format
-	members members.State
-	storage fsmstorage.State
-	key     seal.Key                   // decrypts the accounts' secrets
-	nouns   map[string]json.RawMessage // state of other features, by name
+	stamp    ipc.Stamp
+	node     string
+	index    int
+	inc      uint64
+	cluster  string // uuid
+	format   uint32 // the cluster's active format
+	members  members.State
+	storage  fsmstorage.State
+	key      seal.Key                   // decrypts the accounts' secrets
+	features map[string]json.RawMessage // state of other features, by name
 
 	// The raw fields hold the JSON that members and storage were decoded from.
 	rawMembers, rawStorage json.RawMessage
@@ -107,23 +107,23 @@ type desired struct {
 type volume struct {
 	uuid    string
 	gate    *VolumeGate
-	member  *member     // nil: not open
-	err     error       // why it cannot be served
-	dropped bool        // removed from worker.vols
-	opening chan opened // result of a background open
-	closed  chan error  // result of a background close
-	retryAt env.Boot    // earliest time of the next open
-	asking  string      // kind and epoch of the request under way
+	member  *localReplica // nil: not open
+	err     error         // why it cannot be served
+	dropped bool          // removed from worker.vols
+	opening chan opened   // result of a background open
+	closed  chan error    // result of a background close
+	retryAt env.Boot      // earliest time of the next open
+	asking  string        // kind and epoch of the request under way
 	serving bool
 	lease   uint64 // incarnation of the volume lease for which the gate was opened
 
 	// The following fields are for a volume that several nodes can serve (shared.go).
-	front   *front
+	shared  *sharedDevice
 	under   uint64        // incarnation of this node for which it was opened
 	drained chan struct{} // closed when running commands complete or time out
 	freed   atomic.Uint64 // epoch in which this node released its lock
 
-	looked looked
+	lastCheck lastCheck
 	// unproven reports that the record was unproven when the worker last read it.
 	unproven bool
 }
@@ -131,8 +131,8 @@ type volume struct {
 // dev returns the device for the target, or nil if the volume cannot be exported yet.
 func (v *volume) dev() block.Device {
 	switch {
-	case v.front != nil:
-		return v.front
+	case v.shared != nil:
+		return v.shared
 	case v.member == nil:
 		return nil
 	}
@@ -140,13 +140,13 @@ func (v *volume) dev() block.Device {
 }
 
 type worker struct {
-	cfg   config.Config
-	log   *zap.Logger
-	clock env.Clock
-	gate  *NodeGate
-	stop  context.CancelFunc
-	kick  chan struct{}
-	news  news
+	cfg     config.Config
+	log     *zap.Logger
+	clock   env.Clock
+	gate    *NodeGate
+	stop    context.CancelFunc
+	kick    chan struct{}
+	pending pendingChecks
 	// incarnation identifies this process. Statistics and event numbers restart with it.
 	incarnation string
 	events      eventLog
@@ -172,43 +172,43 @@ type worker struct {
 	}
 
 	// The following fields are used only by the work goroutine.
-	vols     map[string]*volume // by uuid
-	round    round              // the last one
-	shown    map[string]*shown  // by IQN, built for ports
-	order    []*shown           // the same, by tid
-	targets  []target.Target    // configurations of order
-	ports    []netip.AddrPort
-	said     []ipc.VolumeReport
-	erased   map[string]bool // removed volumes whose store is gone
-	names    names           // of configurations
-	taken    []target.Target // last targets that the server accepted
-	reach    Reach           // see reached
-	passing  []string        // targets of disks on their way to another host
-	applied  string          // the configuration last given to the server
-	failed   bool            // it could not be applied
-	lastErr  error
-	draining []string // volumes with aborted commands still in a disk, as of given
-	hung     hungDisks
-	told     string // last error reported by tellTarget
-	retryAt  env.Boot
+	vols            map[string]*volume      // by uuid
+	round           round                   // the last one
+	built           map[string]*builtTarget // by IQN, built for ports
+	order           []*builtTarget          // the same, by tid
+	targets         []target.Target         // configurations of order
+	ports           []netip.AddrPort
+	lastReports     []ipc.VolumeReport
+	erased          map[string]bool // removed volumes whose store is gone
+	names           configNames     // of configurations
+	accepted        []target.Target // last targets that the server accepted
+	reach           Reach           // see reached
+	movingDisks     []string        // targets of disks on their way to another host
+	applied         string          // the configuration last given to the server
+	failed          bool            // it could not be applied
+	lastErr         error
+	draining        []string // volumes with aborted commands still in a disk, as of given
+	hung            hungDisks
+	lastTargetError string // last error reported by emitTargetEvent
+	retryAt         env.Boot
 
-	// restless is set while something is not in its desired state. The loop then runs at every
+	// retry is set while something is not in its desired state. The loop then runs at every
 	// lease renewal.
-	restless atomic.Bool
+	retry atomic.Bool
 
 	reps            replicas
-	ages            ages
-	nouns           []noun
-	res             reserved
+	generations     generationBuffer
+	features        []feature
+	res             reservationTable
 	rawReservations []byte          // of the last state; used only by OnState
-	over            <-chan struct{} // closed when this process must stop
+	stopping        <-chan struct{} // closed when this process must stop
 
-	complained map[string]string // account problems already logged, by target
-	cuts       map[string]*cutOf // of evicted nodes, by name
+	loggedAuthProblems map[string]string         // account problems already logged, by target
+	fences             map[string]*fenceProgress // of evicted nodes, by name
 
-	anew      bool // see forgetCopies; owned by OnState
-	promiseMu sync.Mutex
-	promised  map[string]uint64 // fences recorded on disk, and their cluster
+	discardedHistory bool // see invalidateReplicas; owned by OnState
+	promiseMu        sync.Mutex
+	promised         map[string]uint64 // fences recorded on disk, and their cluster
 }
 
 // files returns the names of this node's volume files.
@@ -220,7 +220,7 @@ func (w *worker) files() volumeFiles {
 func (w *worker) stack() deviceStack {
 	return deviceStack{
 		volumeFiles: w.files(), cache: w.cfg.Storage.Cache, room: w.room, log: w.log,
-		onBadBlock: w.stir, hasOtherReplica: w.elsewhere, lvSettings: w.logical,
+		onBadBlock: w.checkVolume, hasOtherReplica: w.hasOtherReplica, lvSettings: w.lvSettings,
 	}
 }
 
@@ -229,7 +229,7 @@ func (w *worker) OnKill(k ipc.Kill) {
 	w.mu.Lock()
 	w.mu.kill = append(w.mu.kill, k.TSIH)
 	w.mu.Unlock()
-	w.poke()
+	w.checkAll()
 }
 
 func (w *worker) OnState(s ipc.State) {
@@ -243,11 +243,11 @@ func (w *worker) OnState(s ipc.State) {
 		err = errors.Join(err, json.Unmarshal(s.Reservations, res))
 	}
 	if err == nil {
-		err = w.forgetCopies(d)
+		err = w.invalidateReplicas(d)
 	}
 	if err != nil {
 		// The control process may be of another version. Keep serving the current state.
-		w.log.Error("cannot read the state from control", zap.Error(err))
+		w.log.Error("cannot decode the cluster state from the control process", zap.Error(err))
 		w.mu.Lock()
 		w.mu.stateErr = err.Error()
 		w.mu.Unlock()
@@ -261,7 +261,7 @@ func (w *worker) OnState(s ipc.State) {
 		w.res.modes.Store(true)
 	}
 	w.reps.format.Store(s.Format)
-	w.reps.tell(d)
+	w.reps.update(d)
 	w.mu.Lock()
 	w.mu.want, w.mu.stateErr = d, ""
 	w.mu.Unlock()
@@ -277,7 +277,7 @@ func decode(s *ipc.State, prev *desired) (*desired, error) {
 	if prev == nil {
 		prev = &desired{}
 	}
-	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format, key: s.SealingKey, nouns: s.Nouns,
+	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format, key: s.SealingKey, features: s.Nouns,
 		rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes, rawTargets: s.Targets}
 	var e1, e2, e3, e4 error
 	if d.members = prev.members; !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
@@ -338,7 +338,7 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 	}
 	// Normally the five renewals per second change nothing, and a round scans every volume, so wake
 	// the loop only when needed. It also wakes every second and when the lease expires.
-	if reset || before != w.gate.State() || w.restless.Load() {
+	if reset || before != w.gate.State() || w.retry.Load() {
 		w.wake()
 	}
 }
@@ -354,7 +354,7 @@ func (w *worker) Report(r *ipc.Report) {
 		node = w.mu.want.node
 	}
 	w.mu.Unlock()
-	for _, n := range w.nouns {
+	for _, n := range w.features {
 		n.report(&d)
 	}
 	r.Gate, r.LeaseEnd, r.GateOpens = w.gate.State(), w.gate.LeaseEnd(), uint64(w.gate.Incarnation())
@@ -382,7 +382,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 			if v.opening != nil { // finished, because the deferred Wait ran first
 				w.install(v, (<-v.opening).rep)
 			}
-			if v.front != nil { // releasing a lock is slow without quorum
+			if v.shared != nil { // releasing a lock is slow without quorum
 				ends.Go(func() { w.close(v) })
 				continue
 			}
@@ -390,7 +390,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		}
 		ends.Wait()
 		w.closeMesh()
-		for _, n := range w.nouns {
+		for _, n := range w.features {
 			n.end()
 		}
 	}()
@@ -399,7 +399,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 	defer cancel()
 	w.wg.Go(func() { w.enforceLoop(ctx) })
 	w.wg.Go(func() { w.readRecords(ctx) })
-	w.wg.Go(func() { w.recordAges(ctx) })
+	w.wg.Go(func() { w.recordGenerations(ctx) })
 	w.wg.Go(func() { w.watchLVs(ctx) })
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -423,7 +423,7 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		want := w.mu.want
 		w.mu.Unlock()
 		if w.gate.Tick() {
-			w.log.Warn("the node lease and the orphan time are over: no session goes on")
+			w.log.Warn("closing all sessions because the node lease and its grace period have expired")
 			reset = true
 		}
 		if reset {
@@ -432,17 +432,17 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 		state := w.gate.State()
 		if len(kill) > 0 {
 			n := w.srv.EndSessions(func(s target.SessionInfo) bool { return slices.Contains(kill, s.TSIH) })
-			w.log.Info("ended sessions as control asked", zap.Uint16s("tsih", kill), zap.Int("sessions", n))
+			w.log.Info("closed sessions at an administrator's request", zap.Uint16s("tsih", kill), zap.Int("sessions", n))
 			l.Changed()
 		}
-		w.scrubs(scrub)
+		w.runScrubs(scrub)
 		w.findHung()
 		began := w.clock.Now()
 		if want != nil {
 			w.reconcile(ctx, want, state)
 		}
 		if state != last {
-			w.log.Info("gate", zap.String("state", state))
+			w.log.Info("I/O gate state changed", zap.String("state", state))
 			last = state
 			l.Changed()
 		}

@@ -8,20 +8,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// names assigns names to target configurations. Consecutive configurations that are equal get the
+// configNames assigns names to target configurations. Consecutive configurations that are equal get the
 // same name. The zero value is ready to use.
-type names struct {
-	cfg   *target.Config
-	shown []uint64
-	n     uint64
-	made  uint64 // last number assigned to a shown
+type configNames struct {
+	cfg     *target.Config
+	numbers []uint64
+	n       uint64
+	made    uint64 // last number assigned to a shown
 }
 
 // number gives x the number of old if both have the same configuration and device sizes. Sizes
 // count because the target notifies initiators of a new size only when it is reconfigured, and a
 // resize may change nothing else.
-func (n *names) number(x, old *shown) {
-	if old != nil && slices.Equal(x.sizes, old.sizes) && alike(reflect.ValueOf(&x.conf).Elem(), reflect.ValueOf(&old.conf).Elem()) {
+func (n *configNames) number(x, old *builtTarget) {
+	if old != nil && slices.Equal(x.sizes, old.sizes) && shallowEqual(reflect.ValueOf(&x.conf).Elem(), reflect.ValueOf(&old.conf).Elem()) {
 		x.conf, x.number = old.conf, old.number
 		return
 	}
@@ -31,27 +31,27 @@ func (n *names) number(x, old *shown) {
 
 // of returns the name of a configuration. It is called often with mostly unchanged input, so it
 // avoids formatting the configuration and compares targets by their numbers.
-func (n *names) of(cfg *target.Config, targets []*shown) string {
+func (n *configNames) of(cfg *target.Config, targets []*builtTarget) string {
 	numbers := make([]uint64, len(targets))
 	for i, x := range targets {
 		numbers[i] = x.number
 	}
 	rest := *cfg
 	rest.Targets = nil
-	if n.cfg == nil || !slices.Equal(numbers, n.shown) || !alike(reflect.ValueOf(&rest).Elem(), reflect.ValueOf(n.cfg).Elem()) {
-		n.cfg, n.shown = &rest, numbers
+	if n.cfg == nil || !slices.Equal(numbers, n.numbers) || !shallowEqual(reflect.ValueOf(&rest).Elem(), reflect.ValueOf(n.cfg).Elem()) {
+		n.cfg, n.numbers = &rest, numbers
 		n.n++
 	}
 	return strconv.FormatUint(n.n, 10)
 }
 
-// alike compares two values of one type by content, but compares pointers by address. A recreated
+// shallowEqual compares two values of one type by content, but compares pointers by address. A recreated
 // device or gate therefore counts as different.
-func alike(a, b reflect.Value) bool {
+func shallowEqual(a, b reflect.Value) bool {
 	switch a.Kind() {
 	case reflect.Struct:
 		for i := range a.NumField() {
-			if !alike(a.Field(i), b.Field(i)) {
+			if !shallowEqual(a.Field(i), b.Field(i)) {
 				return false
 			}
 		}
@@ -66,7 +66,7 @@ func alike(a, b reflect.Value) bool {
 		fallthrough
 	case reflect.Array:
 		for i := range a.Len() {
-			if !alike(a.Index(i), b.Index(i)) {
+			if !shallowEqual(a.Index(i), b.Index(i)) {
 				return false
 			}
 		}
@@ -76,7 +76,7 @@ func alike(a, b reflect.Value) bool {
 			return false
 		}
 		for it := a.MapRange(); it.Next(); {
-			if v := b.MapIndex(it.Key()); !v.IsValid() || !alike(it.Value(), v) {
+			if v := b.MapIndex(it.Key()); !v.IsValid() || !shallowEqual(it.Value(), v) {
 				return false
 			}
 		}
@@ -85,7 +85,7 @@ func alike(a, b reflect.Value) bool {
 		if a.IsNil() || b.IsNil() {
 			return a.IsNil() && b.IsNil()
 		}
-		return a.Elem().Type() == b.Elem().Type() && alike(a.Elem(), b.Elem())
+		return a.Elem().Type() == b.Elem().Type() && shallowEqual(a.Elem(), b.Elem())
 	case reflect.Pointer, reflect.Func, reflect.Chan, reflect.UnsafePointer:
 		return a.UnsafePointer() == b.UnsafePointer()
 	}

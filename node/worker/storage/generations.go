@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// ages buffers the data generations of the in-sync replicas of the volumes that this node serves,
+// generationBuffer buffers the data generations of the in-sync replicas of the volumes that this node serves,
 // until they are written to the Raft log. A replica that starts alone uses the recorded generation
 // to detect that its disk was rolled back.
-type ages struct {
+type generationBuffer struct {
 	mu   sync.Mutex
 	news map[string]fsmstorage.CopiesAges // by volume
 	kick chan struct{}                    // holds a token while news is not empty
@@ -27,7 +27,7 @@ type ages struct {
 const agesEvery = time.Second
 
 // take buffers the data generations of a volume's replicas. It does not block.
-func (a *ages) take(volume string, said core.Ages) {
+func (a *generationBuffer) take(volume string, said core.Ages) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	of := said.Of
@@ -43,7 +43,7 @@ func (a *ages) take(volume string, said core.Ages) {
 }
 
 // next returns the updates since the last call, sorted by volume UUID.
-func (a *ages) next() []fsmstorage.CopiesAges {
+func (a *generationBuffer) next() []fsmstorage.CopiesAges {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []fsmstorage.CopiesAges
@@ -54,17 +54,17 @@ func (a *ages) next() []fsmstorage.CopiesAges {
 	return out
 }
 
-// recordAges sends the data generations to the control process in batches, for the Raft log. It
+// recordGenerations sends the data generations to the control process in batches, for the Raft log. It
 // does not retry a rejected batch, because the replicas report their generations again.
-func (w *worker) recordAges(ctx context.Context) {
+func (w *worker) recordGenerations(ctx context.Context) {
 	for {
 		select {
-		case <-w.ages.kick:
+		case <-w.generations.kick:
 		case <-ctx.Done():
 			return
 		}
-		if _, err := w.link.Request(ctx, ipc.VolumeAges, ipc.AgesRequest{Volumes: w.ages.next()}); err != nil && ctx.Err() == nil {
-			w.log.Debug("the log does not remember how old the copies are", zap.Error(err))
+		if _, err := w.link.Request(ctx, ipc.VolumeAges, ipc.AgesRequest{Volumes: w.generations.next()}); err != nil && ctx.Err() == nil {
+			w.log.Debug("cannot record the data generations of replicas in the Raft log", zap.Error(err))
 		}
 		if w.clock.Sleep(ctx, agesEvery) != nil {
 			return

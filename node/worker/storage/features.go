@@ -8,9 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// noun is a worker feature other than volumes and targets. Run lists the features. All methods
+// feature is a worker feature other than volumes and targets. Run lists the features. All methods
 // except report are called from the work goroutine.
-type noun interface {
+type feature interface {
 	// configure adds to the desired target configuration. file lists the portals from the node's
 	// configuration file.
 	configure(want *desired, file []netip.AddrPort, c *target.Config)
@@ -25,9 +25,9 @@ type noun interface {
 	end()
 }
 
-// actForNouns calls act on every feature and reports whether any of them needs to run again.
-func (w *worker) actForNouns(ctx context.Context, want *desired, gate string, failure error) (restless bool) {
-	for _, n := range w.nouns {
+// runFeatures calls act on every feature and reports whether any of them needs to run again.
+func (w *worker) runFeatures(ctx context.Context, want *desired, gate string, failure error) (restless bool) {
+	for _, n := range w.features {
 		restless = n.act(ctx, want, gate, failure) || restless
 	}
 	return restless

@@ -19,7 +19,7 @@ import (
 // After its node's Raft log was discarded, a worker deletes its fencing promises and the metadata
 // of replicas that are out of sync in the cluster. An in-sync replica keeps its metadata, because
 // it may be the only one.
-func TestBeginAnew(t *testing.T) {
+func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	t.Parallel()
 	cfg := config.Default()
 	cfg.DataDir = t.TempDir()
@@ -49,10 +49,10 @@ func TestBeginAnew(t *testing.T) {
 	}
 	begin := func(d *desired) {
 		t.Helper()
-		if err := w.beginAnew(); err != nil {
+		if err := w.dropDiscardedPromises(); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.forgetCopies(d); err != nil {
+		if err := w.invalidateReplicas(d); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -77,7 +77,7 @@ func TestBeginAnew(t *testing.T) {
 	// An ordinary new replica on n1 does not use what the discarded history left.
 	moved := d.storage.Volumes["moved"]
 	moved.Config.Others = []replica.Other{{Node: "n1", State: core.NewCopy}}
-	if err := w.clearCopy(moved, "n1"); err != nil {
+	if err := w.invalidateMarkedReplica(moved, "n1"); err != nil {
 		t.Fatal(err)
 	}
 	there("good")
@@ -85,7 +85,7 @@ func TestBeginAnew(t *testing.T) {
 
 // Replicas that are in sync in the cluster state may have diverged in the discarded history. Only
 // the primary's data counts, and the others return to the cluster's epochs.
-func TestCopiesThatWentOnAreDisowned(t *testing.T) {
+func TestDivergedReplicasLoseTheirLineage(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name    string
@@ -95,9 +95,9 @@ func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 		lineage string
 		promise uint64
 	}{
-		{"it went on", "n2", 9, true, givenUp, 5},
-		{"both went on for as long", "n2", 5, true, givenUp, 5},
-		{"the record went on for longer", "n2", 4, true, givenUp, 5},
+		{"it went on", "n2", 9, true, discardedLineage, 5},
+		{"both went on for as long", "n2", 5, true, discardedLineage, 5},
+		{"the record went on for longer", "n2", 4, true, discardedLineage, 5},
 		{"it did not", "n2", 5, false, "l1", 5},
 		{"it is the primary's", "n1", 9, true, "l1", 9},
 	} {
@@ -118,7 +118,7 @@ func TestCopiesThatWentOnAreDisowned(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := w.disown(rec, "n1"); err != nil {
+		if err := w.invalidateLineage(rec, "n1"); err != nil {
 			t.Fatal(err)
 		}
 		if f, err = meta.Open(w.files().replicaPath(theID), theID); err != nil {
@@ -164,7 +164,7 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 		known := config(c.inSync, c.epoch, "l1")
 		rec := &fsmstorage.Volume{Config: config(c.recorded, 100, core.RollbackLineage(100))}
 		if err := errors.Join(f.Apply(&core.Persist{Promised: c.epoch, Lineage: "l1", Config: &known, Sync: true}),
-			f.Close(true), w.forgetCopy(rec, "n1")); err != nil {
+			f.Close(true), w.invalidateReplica(rec, "n1")); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(w.files().replicaPath(theID)); (err == nil) != c.kept {
@@ -175,14 +175,14 @@ func TestMetadataAfterAForcedQuorum(t *testing.T) {
 
 // The metadata of a discarded history is also dropped for a volume that was deleted when the node
 // was reset and is undeleted later.
-func TestDeletedCopiesBeginAnew(t *testing.T) {
+func TestReplicasOfDeletedVolumesAreMarked(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
-	w.anew = true
+	w.discardedHistory = true
 	if err := os.WriteFile(w.files().replicaPath(theID), []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.forgetCopies(&desired{node: "n1", inc: 1}); err != nil {
+	if err := w.invalidateReplicas(&desired{node: "n1", inc: 1}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(w.files().replicaPath(theID)); err != nil {
@@ -194,7 +194,7 @@ func TestDeletedCopiesBeginAnew(t *testing.T) {
 	rec.Config.Others = []replica.Other{{Node: "n1", State: "stale", Since: 3}}
 	rec.Copies = []string{"n1", "n2"}
 	// There is no backing store, so the open fails after that step.
-	if _, err := w.openCopy(t.Context(), &desired{node: "n1"}, rec); err == nil {
+	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {
 		t.Error("a copy without a store is opened")
 	}
 	left, err := os.ReadDir(w.cfg.VolumeDir())

@@ -23,19 +23,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// This file implements target-level fencing (SAFETY §3), which the code calls a cut. The member
+// This file implements target-level fencing (SAFETY §3), which the API calls a cut. The member
 // records show which nodes are evicted, and the target revokes their initiators' access. For each
 // open fence, the target acknowledges the volumes on which the victim has no more I/O in flight. It
 // first writes a promise to disk, and it acknowledges only once because the Raft log keeps the
 // acknowledgment.
 
-// cutRetry is the timeout of one attempt to drain a victim's I/O. After it, the worker logs what is
+// drainTimeout is the timeout of one attempt to drain a victim's I/O. After it, the worker logs what is
 // stuck and retries.
-const cutRetry = 5 * time.Second
+const drainTimeout = 5 * time.Second
 
-// cutNames returns the initiators that are denied all access, each with the epoch of its node's
+// deniedInitiators returns the initiators that are denied all access, each with the epoch of its node's
 // eviction.
-func cutNames(s *members.State) map[string]uint64 {
+func deniedInitiators(s *members.State) map[string]uint64 {
 	out := map[string]uint64{}
 	if mutation.Off(mutation.TargetsCut) {
 		return out
@@ -119,47 +119,47 @@ func initiators(name string) []string {
 	return []string{name}
 }
 
-// cutOf tracks this process's progress in fencing one victim at one epoch. All fields except victim
+// fenceProgress tracks this process's progress in fencing one victim at one epoch. All fields except victim
 // are guarded by worker.mu.
-type cutOf struct {
+type fenceProgress struct {
 	victim  Victim
 	drained bool     // no I/O is in flight, and the promise is on disk
 	hangs   []string // until drained: volumes with I/O in flight; nil: possibly all
 	acked   []string // volumes acknowledged to control, sorted
 	busy    bool
 
-	waits *target.UndrainedError // the I/O that cutOne waits for; used only by cutOne
+	waits *target.UndrainedError // the I/O that fenceVictim waits for; used only by fenceVictim
 }
 
 // acks reports whether the volume has been acknowledged to the control process.
-func (c *cutOf) acks(volume string) bool {
+func (c *fenceProgress) acks(volume string) bool {
 	_, ok := slices.BinarySearch(c.acked, volume)
 	return ok
 }
 
-// undone returns the victims that this process has started to fence but not yet drained.
-func (w *worker) undone() (out []Victim) {
+// undrainedVictims returns the victims that this process has started to fence but not yet drained.
+func (w *worker) undrainedVictims() (out []Victim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(w.cuts)) {
-		if c := w.cuts[name]; !c.drained {
+	for _, name := range slices.Sorted(maps.Keys(w.fences)) {
+		if c := w.fences[name]; !c.drained {
 			out = append(out, c.victim)
 		}
 	}
 	return out
 }
 
-// cut advances target-level fencing. It runs in the worker's loop, after the volumes have taken the
+// fenceVictims advances target-level fencing. It runs in the worker's loop, after the volumes have taken the
 // roles in want. It does not block, so a stuck disk delays only this node's acknowledgments.
 //
 // cut is level-triggered: an eviction is pending until it has been processed, even if the node has
 // rejoined by the time this target learns of it. While the fence is closed and an evicted node may
 // still have I/O in flight on a volume, the volume is suspended, because other nodes may be running
 // recovery on it.
-func (w *worker) cut(ctx context.Context, want *desired) {
-	w.promisesOf(want.cluster)
+func (w *worker) fenceVictims(ctx context.Context, want *desired) {
+	w.dropForeignPromises(want.cluster)
 	var serving []string
-	victims := Victims(&want.members, want.node, w.undone())
+	victims := Victims(&want.members, want.node, w.undrainedVictims())
 	for id, v := range w.vols {
 		if v.serving && len(victims) > 0 {
 			serving = append(serving, id)
@@ -169,10 +169,10 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 	suspended := func(string) bool { return false }
 	for _, v := range victims {
 		w.mu.Lock()
-		c := w.cuts[v.Node]
+		c := w.fences[v.Node]
 		if c == nil || c.victim.Epoch != v.Epoch || len(c.victim.Initiators) != len(v.Initiators) && !c.drained {
-			c = &cutOf{victim: v, drained: w.promisedTo(v.Node) >= v.Epoch}
-			w.cuts[v.Node] = c
+			c = &fenceProgress{victim: v, drained: w.promisedTo(v.Node) >= v.Epoch}
+			w.fences[v.Node] = c
 		}
 		if !c.drained && v.Closed {
 			others, hangs := suspended, c.hangs
@@ -187,7 +187,7 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 			continue
 		}
 		w.wg.Go(func() {
-			err := w.cutOne(ctx, c, serving)
+			err := w.fenceVictim(ctx, c, serving)
 			w.mu.Lock()
 			c.busy = false
 			if !drained {
@@ -195,14 +195,14 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 			}
 			w.mu.Unlock()
 			if err != nil && ctx.Err() == nil {
-				w.log.Error("the cut of an evicted node is not complete; it is tried again",
+				w.log.Error("target-level fencing of an evicted node is incomplete; retrying",
 					zap.String("victim", v.Node), zap.Uint64("epoch", v.Epoch), zap.Error(err))
 				_ = w.clock.Sleep(ctx, 100*time.Millisecond)
 			}
 			if drained {
 				w.wake()
 			} else {
-				w.poke()
+				w.checkAll()
 			}
 		})
 	}
@@ -211,8 +211,8 @@ func (w *worker) cut(ctx context.Context, want *desired) {
 	}
 }
 
-// cutOne fences one victim and sends the acknowledgment to the control process.
-func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
+// fenceVictim fences one victim and sends the acknowledgment to the control process.
+func (w *worker) fenceVictim(ctx context.Context, c *fenceProgress, volumes []string) error {
 	v := c.victim
 	w.mu.Lock()
 	drained := c.drained
@@ -222,11 +222,11 @@ func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
 			if len(v.Initiators) == 0 || mutation.Off(mutation.TargetsCut) {
 				return nil
 			}
-			dctx, cancel := context.WithTimeout(ctx, cutRetry)
+			dctx, cancel := context.WithTimeout(ctx, drainTimeout)
 			defer cancel()
 			if c.waits != nil { // the victim may be a member again, with new sessions
 				if err := c.waits.Wait(dctx); err != nil {
-					return fmt.Errorf("cut node %s at epoch %d: %w", v.Node, v.Epoch, err)
+					return fmt.Errorf("revoke the access of node %s at epoch %d: %w", v.Node, v.Epoch, err)
 				}
 				c.waits = nil
 			}
@@ -235,7 +235,7 @@ func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
 		if mutation.Off(mutation.CutDrainsFirst) {
 			w.wg.Go(func() { _ = drain() })
 		} else if err := drain(); err != nil {
-			return errors.Join(err, w.hangs(c, err))
+			return errors.Join(err, w.recordHungVolumes(c, err))
 		}
 		if err := w.promise(v.Node, v.Epoch); err != nil {
 			return err
@@ -243,31 +243,31 @@ func (w *worker) cutOne(ctx context.Context, c *cutOf, volumes []string) error {
 		w.mu.Lock()
 		c.drained = true
 		w.mu.Unlock()
-		w.poke()
+		w.checkAll()
 	}
 	if len(volumes) == 0 {
 		return nil
 	}
 	if _, err := w.link.Request(ctx, ipc.CutAck, ipc.CutAcked{Victim: v.Node, Epoch: v.Epoch, Volumes: volumes}); err != nil {
-		return fmt.Errorf("tell control of the cut of %s: %w", v.Node, err)
+		return fmt.Errorf("report the target-level fencing of node %s to the control process: %w", v.Node, err)
 	}
 	w.mu.Lock()
 	c.acked = volumes
 	w.mu.Unlock()
-	w.log.Info("an evicted node is cut off",
+	w.log.Info("target-level fencing of an evicted node completed",
 		zap.String("victim", v.Node), zap.Uint64("epoch", v.Epoch), zap.Strings("volumes", volumes))
 	return nil
 }
 
-// hangs records which volumes could not be drained, so that an unresponsive disk suspends only its
+// recordHungVolumes records which volumes could not be drained, so that an unresponsive disk suspends only its
 // own volumes. It makes the victim's login ban durable before the other volumes resume.
-func (w *worker) hangs(c *cutOf, err error) error {
+func (w *worker) recordHungVolumes(c *fenceProgress, err error) error {
 	var u *target.UndrainedError
 	if !errors.As(err, &u) || len(u.Volumes) == 0 {
 		return nil
 	}
 	c.waits = u
-	if err := w.promise(shutOut+c.victim.Node, c.victim.Epoch); err != nil {
+	if err := w.promise(loginBanKey+c.victim.Node, c.victim.Epoch); err != nil {
 		return err
 	}
 	w.mu.Lock()
@@ -292,7 +292,7 @@ func loadPromises(dir string) (map[string]uint64, error) {
 		err = json.Unmarshal(b, &out)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read what was promised in fences: %w", err)
+		return nil, fmt.Errorf("read the record of fenced nodes: %w", err)
 	}
 	return out, nil
 }
@@ -314,24 +314,24 @@ func (w *worker) promise(victim string, epoch uint64) error {
 	}
 	if !mutation.Off(mutation.CutPromiseDurable) {
 		if err := durable.WriteFile(promisesPath(w.cfg.DataDir), b, 0o600); err != nil {
-			return fmt.Errorf("promise the cut of %s: %w", victim, err)
+			return fmt.Errorf("record the target-level fencing of node %s on disk: %w", victim, err)
 		}
 	}
 	w.promised = next
 	return nil
 }
 
-// shutOut is the key prefix, followed by the victim's name, of an entry that promises only that the
+// loginBanKey is the key prefix, followed by the victim's name, of an entry that promises only that the
 // victim cannot log in. The entry makes this target wait for a state of that epoch.
-const shutOut = "shut:"
+const loginBanKey = "shut:"
 
 // clusterKey is the key prefix of the entry that holds the cluster's UUID instead of a promise. It
 // cannot collide with a node name, because names contain no colon.
 const clusterKey = "cluster:"
 
-// promisesOf drops promises made in another cluster to which this node once belonged. Those epochs
+// dropForeignPromises drops promises made in another cluster to which this node once belonged. Those epochs
 // are meaningless here and may stay higher than this cluster's for years.
-func (w *worker) promisesOf(cluster string) {
+func (w *worker) dropForeignPromises(cluster string) {
 	w.promiseMu.Lock()
 	defer w.promiseMu.Unlock()
 	key := clusterKey + cluster
@@ -358,7 +358,7 @@ func (w *worker) promisedTo(victim string) uint64 {
 
 // behindPromise reports whether a state is older than one of this node's promises.
 func (w *worker) behindPromise(want *desired) bool {
-	w.promisesOf(want.cluster)
+	w.dropForeignPromises(want.cluster)
 	w.promiseMu.Lock()
 	defer w.promiseMu.Unlock()
 	for _, e := range w.promised {

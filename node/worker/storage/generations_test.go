@@ -8,11 +8,11 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestAgesOnTheirWay checks that buffered data generations of one volume are merged within an
+// TestGenerationsAreBatched checks that buffered data generations of one volume are merged within an
 // epoch, but not across epochs.
-func TestAgesOnTheirWay(t *testing.T) {
+func TestGenerationsAreBatched(t *testing.T) {
 	t.Parallel()
-	a := ages{news: map[string]fsmstorage.CopiesAges{}, kick: make(chan struct{}, 1)}
+	a := generationBuffer{news: map[string]fsmstorage.CopiesAges{}, kick: make(chan struct{}, 1)}
 	first := map[string]uint64{"n1": 5}
 	a.take("v", core.Ages{Epoch: 2, Of: first})
 	a.take("v", core.Ages{Epoch: 2, Of: map[string]uint64{"n2": 7}})

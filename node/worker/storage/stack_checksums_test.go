@@ -14,7 +14,7 @@ import (
 
 // If a worker restarts before the cluster has recorded its new replica, the replica keeps the data
 // copied so far and its checksums.
-func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
+func TestChecksumsOfAPartlyCreatedReplica(t *testing.T) {
 	w, ctx := testWorker(t), t.Context()
 	rec := record(uuid.NewString(), fsmstorage.Creating, 8<<20)
 	rec.Integrity = true
@@ -36,7 +36,7 @@ func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
 	if err := d.ReadAt(ctx, got, 1<<20); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("after the second start: %v, right: %v", err, bytes.Equal(got, want))
 	}
-	if n := sumsOf(d).Stats().Adopted; n != 0 {
+	if n := checksumsOf(d).Stats().Adopted; n != 0 {
 		t.Errorf("%d blocks were taken as they are, and had checksums", n)
 	}
 	if err := d.Close(); err != nil {
@@ -44,7 +44,7 @@ func TestChecksumsOfACopyThatIsBeingMade(t *testing.T) {
 	}
 
 	// This time the checksums are incomplete too.
-	if err := os.Truncate(w.files().sumsPath(rec.Config.UUID), 100); err != nil {
+	if err := os.Truncate(w.files().checksumPath(rec.Config.UUID), 100); err != nil {
 		t.Fatal(err)
 	}
 	d = start()

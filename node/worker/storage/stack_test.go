@@ -42,7 +42,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec.State = fsmstorage.Ready
-	img, sums := w.files().storePath(rec.Config.UUID), w.files().sumsPath(rec.Config.UUID)
+	img, sums := w.files().storePath(rec.Config.UUID), w.files().checksumPath(rec.Config.UUID)
 	f, err := os.OpenFile(img, os.O_RDWR, 0)
 	if err == nil {
 		_, err = f.WriteAt([]byte{9}, 5000)
@@ -56,18 +56,18 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if err := d.ReadAt(ctx, p, 4608); !errors.Is(err, block.ErrChecksum) {
 		t.Errorf("a damaged block: %v", err)
 	}
-	if r := checksOf(d); r == nil || r.BadUnits != 1 || r.Bad[0] != 4096 {
+	if r := checksumStats(d); r == nil || r.BadUnits != 1 || r.Bad[0] != 4096 {
 		t.Errorf("%+v", r)
 	}
 	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true, Store: d, Path: w.files().replicaPath(rec.Config.UUID)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.vols[rec.Config.UUID] = &volume{uuid: rec.Config.UUID, member: &member{rep: rep}}
+	w.vols[rec.Config.UUID] = &volume{uuid: rec.Config.UUID, member: &localReplica{rep: rep}}
 	w.kick = make(chan struct{}, 1)
-	w.scrubs([]ipc.Scrub{{UUID: "none"}, {UUID: rec.Config.UUID}})
+	w.runScrubs([]ipc.Scrub{{UUID: "none"}, {UUID: rec.Config.UUID}})
 	<-w.kick
-	if s := sumsOf(d).Stats().Scrub; s.State != "done" || s.Bad != 1 {
+	if s := checksumsOf(d).Stats().Scrub; s.State != "done" || s.Bad != 1 {
 		t.Errorf("%+v", s)
 	}
 	if err := rep.Close(); err != nil {
@@ -89,7 +89,7 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if _, err := os.Stat(sums + ".adopt"); err == nil {
 		t.Error("the word is still there: the next start would take it again")
 	}
-	if err := w.stack().eraseStore(rec.Config.UUID); err != nil {
+	if err := w.stack().erase(rec.Config.UUID); err != nil {
 		t.Fatal(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(w.cfg.VolumeDir(), rec.Config.UUID+".crc")); len(left) != 0 {
@@ -113,14 +113,14 @@ func TestMemoryIsGone(t *testing.T) {
 	}
 }
 
-// TestRemoteStoresOpenBesideTheLoop checks that the loop never waits for another machine.
-func TestRemoteStoresOpenBesideTheLoop(t *testing.T) {
+// TestRemoteStoresOpenInTheBackground checks that the loop never waits for another machine.
+func TestRemoteStoresOpenInTheBackground(t *testing.T) {
 	w := testWorker(t)
 	w.kick = make(chan struct{}, 1)
 	rec := record(theID, fsmstorage.Creating, 1<<20)
 	rec.Store = "nbd+unix:///?socket=" + filepath.Join(t.TempDir(), "none")
 	v := &volume{uuid: "u"}
-	v.looked.rec = rec
+	v.lastCheck.rec = rec
 	w.openVolumes(t.Context(), &desired{node: "n1"}, []*volume{v})
 	if v.member != nil || v.err == nil && v.opening == nil {
 		t.Fatalf("%+v", v)
@@ -177,7 +177,7 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 		if err := d.ReadAt(ctx, got, 4096); err != nil || !bytes.Equal(got, old) {
 			t.Errorf("checksums %v: half a write was not undone: %v", sums, err)
 		}
-		if r := checksOf(d); sums && (r == nil || r.BadUnits != 0) {
+		if r := checksumStats(d); sums && (r == nil || r.BadUnits != 0) {
 			t.Errorf("%+v", r)
 		}
 		if err := errors.Join(d.(block.AtomicWriter).WriteAtomic(ctx, neu, 4096), d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
@@ -187,7 +187,7 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 		if err := errors.Join(d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
 			t.Errorf("checksums %v: an ended write was undone: %v", sums, err)
 		}
-		if err := w.stack().eraseStore(theID); err != nil {
+		if err := w.stack().erase(theID); err != nil {
 			t.Fatal(err)
 		}
 		if left, _ := filepath.Glob(filepath.Join(w.cfg.VolumeDir(), "*")); len(left) != 0 {

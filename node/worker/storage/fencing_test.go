@@ -38,7 +38,7 @@ func TestCutNames(t *testing.T) {
 		},
 	}
 	want := map[string]uint64{"iqn.2": 5, "iqn.3": 6, "iqn.6": 3, "iqn.b": 8}
-	if diff := cmp.Diff(want, cutNames(s)); diff != "" {
+	if diff := cmp.Diff(want, deniedInitiators(s)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -78,8 +78,8 @@ func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 		return out
 	}
 	gate := NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
-	c := &cutOf{victim: Victim{"n2", []string{"iqn.n2"}, 5, false}, busy: true} // CutInitiator waits for the disk
-	w := &worker{clock: env.Real{}, vols: map[string]*volume{"v": {uuid: "v", gate: gate, serving: true}}, cuts: map[string]*cutOf{"n2": c}}
+	c := &fenceProgress{victim: Victim{"n2", []string{"iqn.n2"}, 5, false}, busy: true} // CutInitiator waits for the disk
+	w := &worker{clock: env.Real{}, vols: map[string]*volume{"v": {uuid: "v", gate: gate, serving: true}}, fences: map[string]*fenceProgress{"n2": c}}
 	for _, x := range []struct {
 		name string
 		s    members.State
@@ -90,13 +90,13 @@ func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 		{"removed", members.State{Members: withN2(nil), Removed: map[string]*members.Tombstone{"n2": {EvictEpoch: 5, InitiatorName: "iqn.n2"}}}, true},
 		{"another one has its name", members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Member, InitiatorName: "iqn.n2"})}, true},
 	} {
-		w.cut(t.Context(), &desired{node: "n1", members: x.s})
+		w.fenceVictims(t.Context(), &desired{node: "n1", members: x.s})
 		if got := gate.suspended.Load(); got != x.want {
 			t.Errorf("%s: suspended %v", x.name, got)
 		}
 	}
 	c.drained, c.acked = true, []string{"v"}
-	w.cut(t.Context(), &desired{node: "n1", members: members.State{Members: withN2(nil)}})
+	w.fenceVictims(t.Context(), &desired{node: "n1", members: members.State{Members: withN2(nil)}})
 	if gate.suspended.Load() {
 		t.Error("still suspended when nothing is in the disk any more")
 	}
@@ -106,21 +106,21 @@ func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 // is durable, so that this target can never serve an older state that would admit n2.
 func TestADiskThatHangsSuspendsItsOwnVolumes(t *testing.T) {
 	a, b := NewVolumeGate(NewNodeGate(env.Real{}, time.Second)), NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
-	c := &cutOf{victim: Victim{"n2", []string{"iqn.n2"}, 5, true}, busy: true}
-	w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, cuts: map[string]*cutOf{"n2": c},
+	c := &fenceProgress{victim: Victim{"n2", []string{"iqn.n2"}, 5, true}, busy: true}
+	w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, fences: map[string]*fenceProgress{"n2": c},
 		vols: map[string]*volume{"a": {uuid: "a", gate: a, serving: true}, "b": {uuid: "b", gate: b, serving: true}}}
 	want := &desired{node: "n1", members: members.State{Epoch: 4, Members: map[string]*members.Record{
 		"n1": {Name: "n1", Index: 1, Status: members.Member},
 		"n2": {Name: "n2", Index: 2, Status: members.Fenced, EvictEpoch: 5, InitiatorName: "iqn.n2"},
 	}}}
-	if w.cut(t.Context(), want); !a.suspended.Load() || !b.suspended.Load() {
+	if w.fenceVictims(t.Context(), want); !a.suspended.Load() || !b.suspended.Load() {
 		t.Error("a volume is used before it is known where n2 has writes")
 	}
 	err := fmt.Errorf("cut: %w", &target.UndrainedError{Volumes: []string{"a"}, Err: context.DeadlineExceeded})
-	if err := w.hangs(c, err); err != nil {
+	if err := w.recordHungVolumes(c, err); err != nil {
 		t.Fatal(err)
 	}
-	if w.cut(t.Context(), want); !a.suspended.Load() || b.suspended.Load() {
+	if w.fenceVictims(t.Context(), want); !a.suspended.Load() || b.suspended.Load() {
 		t.Errorf("suspended: %v where a write hangs, %v elsewhere", a.suspended.Load(), b.suspended.Load())
 	}
 	p, err := loadPromises(w.cfg.DataDir)
@@ -139,7 +139,7 @@ func TestPromisesAreOfOneCluster(t *testing.T) {
 		return &desired{cluster: cluster, members: members.State{Epoch: epoch}}
 	}
 	w := &worker{cfg: config.Config{DataDir: t.TempDir()}, promised: map[string]uint64{}}
-	w.promisesOf("a")
+	w.dropForeignPromises("a")
 	if err := w.promise("n2", 7); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestPromisesOfAnOlderDisk(t *testing.T) {
 	}
 	gate := NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
 	w := &worker{cfg: config.Config{DataDir: dir}, log: zap.NewNop(), clock: env.Real{}, srv: srv, kick: make(chan struct{}, 1),
-		vols: map[string]*volume{"v": {uuid: "v", gate: gate}}, cuts: map[string]*cutOf{}}
+		vols: map[string]*volume{"v": {uuid: "v", gate: gate}}, fences: map[string]*fenceProgress{}}
 	if w.promised, err = loadPromises(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -192,19 +192,19 @@ func TestPromisesOfAnOlderDisk(t *testing.T) {
 		"n1": {Name: "n1", Index: 1, Status: members.Member},
 		"n2": {Name: "n2", Index: 2, Status: members.Fenced, EvictEpoch: 5, InitiatorName: "iqn.n2"},
 	}}}
-	w.cut(t.Context(), want)
+	w.fenceVictims(t.Context(), want)
 	if !gate.suspended.Load() {
 		t.Error("the volume is used before n2 is cut off again")
 	}
 	w.wg.Wait()
-	if w.cut(t.Context(), want); gate.suspended.Load() {
+	if w.fenceVictims(t.Context(), want); gate.suspended.Load() {
 		t.Error("the volume stays suspended when n2 is cut off")
 	}
 	w.wg.Wait()
 	if got, err := loadPromises(dir); err != nil || got["n2"] != 5 {
 		t.Errorf("promised on disk: %v, %v", got, err)
 	}
-	if cut := cutNames(&want.members); cut["iqn.n2"] != 5 {
+	if cut := deniedInitiators(&want.members); cut["iqn.n2"] != 5 {
 		t.Errorf("who may not log in: %v", cut)
 	}
 }
@@ -225,14 +225,14 @@ func TestAnotherVolumeIsAckedByItself(t *testing.T) {
 	defer srv.Serve(over) // closes it
 	for _, drained := range []bool{true, false} {
 		gate := NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
-		c := &cutOf{victim: Victim{Node: "n2", Epoch: 5, Initiators: []string{"iqn.n2"}, Closed: true}, drained: drained, acked: []string{"a"}}
-		w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, log: zap.NewNop(), link: srv, cuts: map[string]*cutOf{"n2": c}, kick: make(chan struct{}, 1),
+		c := &fenceProgress{victim: Victim{Node: "n2", Epoch: 5, Initiators: []string{"iqn.n2"}, Closed: true}, drained: drained, acked: []string{"a"}}
+		w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, log: zap.NewNop(), link: srv, fences: map[string]*fenceProgress{"n2": c}, kick: make(chan struct{}, 1),
 			vols: map[string]*volume{"a": {uuid: "a", gate: gate, serving: true}, "b": {uuid: "b", gate: gate, serving: true}}}
 		if w.srv, err = target.New(target.Options{Logger: zap.NewNop()}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		w.cut(ctx, want)
+		w.fenceVictims(ctx, want)
 		w.mu.Lock()
 		if !c.busy {
 			t.Error("the new volume is not acked")
@@ -240,7 +240,7 @@ func TestAnotherVolumeIsAckedByItself(t *testing.T) {
 		w.mu.Unlock()
 		cancel() // the ack gets no response
 		w.wg.Wait()
-		if again := w.mu.reapply && w.news.all.Load(); again == drained {
+		if again := w.mu.reapply && w.pending.all.Load(); again == drained {
 			t.Errorf("drained before: %v; everything is looked at: %v", drained, again)
 		}
 		if err := w.srv.Close(); err != nil {

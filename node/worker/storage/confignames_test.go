@@ -35,12 +35,12 @@ func TestNamesOfConfigurations(t *testing.T) {
 		return c
 	}
 
-	var n names
-	var last []*shown
+	var n configNames
+	var last []*builtTarget
 	of := func(c *target.Config) string {
-		var now []*shown
+		var now []*builtTarget
 		for i, t := range c.Targets {
-			x := &shown{conf: t}
+			x := &builtTarget{conf: t}
 			n.number(x, append(last, nil, nil)[i])
 			now = append(now, x)
 		}
@@ -100,11 +100,11 @@ func TestRenewalsThatChangeNothing(t *testing.T) {
 			t.Fatal("a renewal makes the worker look at every volume")
 		}
 	}
-	w.restless.Store(true)
+	w.retry.Store(true)
 	if renew(); !woken() {
 		t.Error("something is to be mended, and nobody looks")
 	}
-	w.restless.Store(false)
+	w.retry.Store(false)
 	w.gate.Shut()
 	if renew(); !woken() {
 		t.Error("the gate opens again and nobody looks")

@@ -143,7 +143,7 @@ func TestWorkerRefusesWhatIsOlder(t *testing.T) {
 	}
 }
 
-func TestTheHigherControlIsObeyed(t *testing.T) {
+func TestNewerControlProcessWins(t *testing.T) {
 	_, r, path := start(t)
 	old, err := Connect(t.Context(), path, ControlHello{Incarnation: 5})
 	if err != nil {

@@ -22,46 +22,46 @@ import (
 // dirty maps and fencing promises of that history are meaningless in the cluster's history, because
 // a block written only there is in no dirty map of the current primary.
 
-// beginAnew deletes the fencing promises of a discarded history. It must run before the promises
+// dropDiscardedPromises deletes the fencing promises of a discarded history. It must run before the promises
 // are loaded.
-func (w *worker) beginAnew() error {
+func (w *worker) dropDiscardedPromises() error {
 	if _, err := os.Stat(ipc.AnewFile(w.cfg.DataDir)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		return fmt.Errorf("begin anew after the log was set aside: %w", err)
+		return fmt.Errorf("delete the fence records of the discarded Raft log: %w", err)
 	}
 	if err := os.Remove(promisesPath(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("begin anew after the log was set aside: %w", err)
+		return fmt.Errorf("delete the fence records of the discarded Raft log: %w", err)
 	}
-	w.anew = true
+	w.discardedHistory = true
 	return nil
 }
 
-// forgetCopies forces a full comparison of every replica that is not in sync according to the
+// invalidateReplicas forces a full comparison of every replica that is not in sync according to the
 // cluster state. It runs before the first replica is opened. After an error, all replicas stay
 // closed.
-func (w *worker) forgetCopies(d *desired) error {
-	if !w.anew || d.inc == 0 {
+func (w *worker) invalidateReplicas(d *desired) error {
+	if !w.discardedHistory || d.inc == 0 {
 		return nil
 	}
 	for _, v := range d.storage.Volumes {
-		if err := w.forgetCopy(v, d.node); err != nil {
+		if err := w.invalidateReplica(v, d.node); err != nil {
 			return err
 		}
 	}
-	if err := w.suspectOthers(d); err != nil {
-		return fmt.Errorf("begin anew with the copies of deleted volumes: %w", err)
+	if err := w.markUnknownReplicas(d); err != nil {
+		return fmt.Errorf("mark the replicas of deleted volumes for a full resync: %w", err)
 	}
 	if err := os.Remove(ipc.AnewFile(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget what the copies knew: %w", err)
+		return fmt.Errorf("remove the marker of the discarded Raft log: %w", err)
 	}
-	w.anew = false
+	w.discardedHistory = false
 	return nil
 }
 
-// forgetCopy is forgetCopies for one volume.
-func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
+// invalidateReplica is invalidateReplicas for one volume.
+func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
 	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
 	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
@@ -73,28 +73,28 @@ func (w *worker) forgetCopy(v *fsmstorage.Volume, node string) error {
 	case v.Config.InSync(node) && compared:
 		// The discarded history was resynchronizing this replica. Without its metadata it does not serve.
 	case v.Config.InSync(node):
-		return w.disown(v, node)
+		return w.invalidateLineage(v, node)
 	case !slices.Contains(v.Config.Members(), node):
 		// The discarded history may have moved the only replica here. Its metadata stays for
 		// force-promote, and is forgotten if the node gets a replica in the ordinary way.
 		if _, err := os.Stat(w.files().replicaPath(v.Config.UUID)); err != nil {
 			return nil //nolint:nilerr // there is no replica here
 		}
-		return durable.WriteFile(w.files().suspectPath(v.Config.UUID), []byte("discarded\n"), 0o600)
+		return durable.WriteFile(w.files().discardedMarkPath(v.Config.UUID), []byte("discarded\n"), 0o600)
 	}
 	err = os.Remove(w.files().replicaPath(v.Config.UUID))
 	switch {
 	case err == nil:
-		w.log.Info("this copy lived in a history that is over: it is compared as a whole",
+		w.log.Info("replica belongs to a discarded cluster history and needs a full resync",
 			zap.String("volume", v.Name))
 	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("forget what the copy of %s knew: %w", v.Name, err)
+		return fmt.Errorf("delete the replica metadata of volume %s: %w", v.Name, err)
 	}
 	return nil
 }
 
-// suspectOthers marks the replicas of volumes that are not in the cluster state.
-func (w *worker) suspectOthers(d *desired) error {
+// markUnknownReplicas marks the replicas of volumes that are not in the cluster state.
+func (w *worker) markUnknownReplicas(d *desired) error {
 	files, err := os.ReadDir(w.cfg.VolumeDir())
 	if err != nil {
 		return err
@@ -104,21 +104,21 @@ func (w *worker) suspectOthers(d *desired) error {
 		if !ok || d.storage.Volumes[id] != nil {
 			continue
 		}
-		if err := durable.WriteFile(w.files().suspectPath(id), nil, 0o600); err != nil {
+		if err := durable.WriteFile(w.files().discardedMarkPath(id), nil, 0o600); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// clearCopy applies forgetCopy to a marked replica and removes the mark.
-func (w *worker) clearCopy(v *fsmstorage.Volume, node string) error {
-	mark := w.files().suspectPath(v.Config.UUID)
+// invalidateMarkedReplica applies invalidateReplica to a marked replica and removes the mark.
+func (w *worker) invalidateMarkedReplica(v *fsmstorage.Volume, node string) error {
+	mark := w.files().discardedMarkPath(v.Config.UUID)
 	// The choice of the newest replica of an unproven volume needs the mark.
 	if _, err := os.Stat(mark); errors.Is(err, fs.ErrNotExist) || v.Unproven() {
 		return nil
 	}
-	if err := w.forgetCopy(v, node); err != nil {
+	if err := w.invalidateReplica(v, node); err != nil {
 		return err
 	}
 	return os.Remove(mark)
@@ -131,21 +131,21 @@ func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
 	if v.unproven = rec.Unproven(); !was || v.unproven {
 		return
 	}
-	if err := os.Remove(w.files().suspectPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(w.files().discardedMarkPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		w.log.Warn("cannot remove the mark of a discarded replica", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }
 
-// givenUp is the lineage of replicas from a discarded history. The next primary compares them in
+// discardedLineage is the lineage of replicas from a discarded history. The next primary compares them in
 // full, as it does every replica of another lineage (SAFETY §1.25).
-const givenUp = "given-up"
+const discardedLineage = "given-up"
 
-// disown handles a replica that is in sync according to the cluster state but kept running in the
+// invalidateLineage handles a replica that is in sync according to the cluster state but kept running in the
 // discarded history. The other replicas may also have diverged, each differently, so the primary's
 // data wins. disown keeps the metadata that this replica needs to serve if it is the last one. It
 // is needed after an arbitration and after a forced quorum of release 0.2.0 or older, which begin
 // no new lineage.
-func (w *worker) disown(v *fsmstorage.Volume, node string) error {
+func (w *worker) invalidateLineage(v *fsmstorage.Volume, node string) error {
 	c := &v.Config
 	path := w.files().replicaPath(c.UUID)
 	known, err := meta.Peek(path, c.UUID)
@@ -159,13 +159,13 @@ func (w *worker) disown(v *fsmstorage.Volume, node string) error {
 	}
 	f, err := meta.Open(path, c.UUID)
 	if err != nil {
-		return fmt.Errorf("begin anew with the copy of %s: %w", v.Name, err)
+		return fmt.Errorf("mark the replica of volume %s for a full resync: %w", v.Name, err)
 	}
-	err = f.Apply(&core.Persist{Promised: c.Epoch, Lineage: givenUp, Config: c, Sync: true})
+	err = f.Apply(&core.Persist{Promised: c.Epoch, Lineage: discardedLineage, Config: c, Sync: true})
 	if err = errors.Join(err, f.Close(false)); err != nil {
-		return fmt.Errorf("begin anew with the copy of %s: %w", v.Name, err)
+		return fmt.Errorf("mark the replica of volume %s for a full resync: %w", v.Name, err)
 	}
-	w.log.Info("this copy may have gone on in a history that is over: it is compared as a whole", zap.String("volume", v.Name),
+	w.log.Info("replica may have been written in a discarded cluster history and needs a full resync", zap.String("volume", v.Name),
 		zap.Uint64("epoch", known.Epoch), zap.Uint64("record", c.Epoch))
 	return nil
 }

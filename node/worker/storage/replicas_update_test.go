@@ -11,7 +11,7 @@ import (
 
 // A replica is opened while a state with another live worker process arrives. In either order, the
 // replica must end up with the newer state, because nothing else may change for days.
-func TestOpenedCopyHearsTheNewestState(t *testing.T) {
+func TestOpenedReplicaGetsTheNewestState(t *testing.T) {
 	t.Parallel()
 	w := testWorker(t)
 	disk, err := mem.New(1<<20, 512)
@@ -35,12 +35,12 @@ func TestOpenedCopyHearsTheNewestState(t *testing.T) {
 	}
 	for range 10000 {
 		w.install(v, nil)
-		w.reps.tell(state("dead"))
+		w.reps.update(state("dead"))
 		var both sync.WaitGroup
 		both.Go(func() { w.install(v, rep) })
-		both.Go(func() { w.reps.tell(state("alive")) })
+		both.Go(func() { w.reps.update(state("alive")) })
 		both.Wait()
-		if told := v.member.told.alive; told == nil || (*told)["n2"] != "alive" {
+		if told := v.member.input.alive; told == nil || (*told)["n2"] != "alive" {
 			t.Fatalf("the copy was told last that these live: %v", told)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// shown is a target's configuration together with the inputs that it was built from.
-type shown struct {
+// builtTarget is a target's configuration together with the inputs that it was built from.
+type builtTarget struct {
 	conf     target.Target
 	number   uint64 // changes whenever conf changes
 	rec      *fsmstorage.Target
@@ -19,8 +19,8 @@ type shown struct {
 	accounts map[string]*fsmstorage.Account
 }
 
-// holds reports whether x is still what show would build in this round.
-func (x *shown) holds(w *worker, want *desired, t *fsmstorage.Target, r *round) bool {
+// current reports whether x is still what show would build in this round.
+func (x *builtTarget) current(w *worker, want *desired, t *fsmstorage.Target, r *round) bool {
 	if r.all || x.rec != t {
 		return false
 	}
@@ -37,11 +37,11 @@ func (x *shown) holds(w *worker, want *desired, t *fsmstorage.Target, r *round) 
 	return true
 }
 
-// show builds the configuration of a target. old is the previous one. Every node that has a replica
+// buildTarget builds the configuration of a target. old is the previous one. Every node that has a replica
 // of a volume or could serve it exports the volume, and the volume's gate determines how that
 // node's ports respond. Other nodes export the target without that volume.
-func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *shown) (*shown, error) {
-	x := &shown{rec: t, volumes: make(map[string]*volume, len(t.LUNs)), accounts: map[string]*fsmstorage.Account{}}
+func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, old *builtTarget) (*builtTarget, error) {
+	x := &builtTarget{rec: t, volumes: make(map[string]*volume, len(t.LUNs)), accounts: map[string]*fsmstorage.Account{}}
 	x.conf = target.Target{IQN: t.IQN, Alias: aliasOf(t), TPGT: uint16(want.index), RelPort: uint16(want.index), Portals: w.ports,
 		// Logins require a valid node lease. Only existing sessions continue during the orphan
 		// time.
@@ -80,7 +80,7 @@ func (w *worker) show(want *desired, t *fsmstorage.Target, gate string, old *sho
 			return nil, err
 		}
 		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation, Device: v.dev(),
-			Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.begun(rec), Reservations: w.reservationsOf(l.Volume, v.gate),
+			Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec), Reservations: w.reservationsOf(l.Volume, v.gate),
 			Identity: id, Limits: target.Limits(rec.Limits), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
 		x.sizes = append(x.sizes, v.dev().Info().Size)
 	}

@@ -12,9 +12,9 @@ import (
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// TestCopyThatMissedTheGrowth checks that a replica must have at least the volume size that it last
+// TestReplicaThatMissedAResize checks that a replica must have at least the volume size that it last
 // recorded, and that an in-sync replica must have the current size.
-func TestCopyThatMissedTheGrowth(t *testing.T) {
+func TestReplicaThatMissedAResize(t *testing.T) {
 	const was, is = 1 << 20, 4 << 20
 	inSync := []string{"n1", "n2"}
 	for name, c := range map[string]struct {
@@ -71,16 +71,16 @@ func TestCopyThatMissedTheGrowth(t *testing.T) {
 				if err := d.Close(); err != nil {
 					t.Error(err)
 				}
-			case err == nil || !strings.Contains(err.Error(), "its end is gone") || !strings.Contains(err.Error(), "replica add "+theID):
+			case err == nil || !strings.Contains(err.Error(), "is truncated") || !strings.Contains(err.Error(), "replica add "+theID):
 				t.Errorf("a store without its end: %v", err)
 			}
 		})
 	}
 }
 
-// TestMakingACopyAgain checks that a replica started under an older record keeps its data, and that
+// TestResumedReplicaCreation checks that a replica started under an older record keeps its data, and that
 // an interrupted creation is completed.
-func TestMakingACopyAgain(t *testing.T) {
+func TestResumedReplicaCreation(t *testing.T) {
 	for _, c := range []struct{ has, want int64 }{{0, 2 << 20}, {1 << 20, 2 << 20}, {2 << 20, 2 << 20}, {4 << 20, 4 << 20}} {
 		w := testWorker(t)
 		data := []byte(strings.Repeat("x", int(min(c.has, 512))))
