@@ -1,4 +1,4 @@
-# Everything that is done with this tree. `make help` lists it.
+# `make help` lists the targets.
 .DEFAULT_GOAL := build
 .DELETE_ON_ERROR:
 
@@ -28,7 +28,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: build
-build: ## build the programs into bin/
+build: ## build the binaries into bin/
 	CGO_ENABLED=0 $(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
 	ln -sf clusteradm bin/fsck-gfs
 
@@ -73,9 +73,13 @@ test: testsum ## the unit tier; needs only Go
 # five to ten times slower.
 NORACE := ./block/replica/core ./dlm/core ./gfs/edit ./gfs/fs ./gfs/grow ./gfs/journal ./gfs/savemeta \
   ./test/sim/lockspace ./test/sim/service
-# These packages start many daemons or guest kernels that have leases to renew. Too many of them at
-# once starve each other, so they have a queue of their own, with the longest first.
-CLUSTERS := ./test/lab ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
+# A guest kernel needs several context switches for each system call, so it runs ten times slower
+# next to clusters whose control processes have real-time priority, and then loses its lease. The
+# guests therefore share the machine only with these packages, which compute and have no deadlines.
+COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./node/core/backup ./membership/fsm/machines ./test/sim/replica
+# These packages start many daemons that have leases to renew. Too many of them at once starve each
+# other, so they have a queue of their own, with the longest first.
+CLUSTERS := ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
   ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # JOBS is the number of packages that each of the two queues tests at the same time.
 JOBS ?= 2
@@ -89,7 +93,10 @@ test-integration test-system: test-%: testsum
 	@echo "BLOCKHOUSE_TIER=$* go test -race -p $(JOBS) ./..."
 	@BLOCKHOUSE_TIER=$* $(TESTSUM) -events bin/test-events.json \
 	  -- $(GOTEST) -race -timeout 60m -p $(JOBS) -skip '$(ALONE)' $(CLUSTERS) \
-	  --and $(GOTEST) -race -timeout 60m -p $(JOBS) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(CLUSTERS) $(NORACE))") \
+	  --and $(GOTEST) -race -timeout 60m -p $(JOBS) \
+	    $$($(GO) list ./... | grep -vxF "$$($(GO) list ./test/lab $(CLUSTERS) $(COMPUTE) $(NORACE))") \
+	  -- $(GOTEST) -race -timeout 60m -skip '$(ALONE)' ./test/lab \
+	  --and $(GOTEST) -race -timeout 60m -p 1 $(COMPUTE) \
 	  -- $(GOTEST) -timeout 20m $(NORACE) \
 	  -- $(GOTEST) -race -timeout 30m -p 1 -run '$(ALONE)' ./test/lab ./test/faults
 
@@ -107,7 +114,7 @@ stress: testsum ## repeat tests on a busy machine until one fails: make stress P
 	BLOCKHOUSE_TIER=$(TIER) tools/under-load $(TESTSUM) -- \
 	  $(GOTEST) -race -count=$(N) -failfast -timeout 24h -run '$(RUN)' $(PKG)
 
-# Built first, because `go run` would write its own word after the closing line.
+# The tools are built first, because `go run` would print its own message after the summary line.
 .PHONY: testsum
 testsum:
 	@$(GO) build -o bin/tools/ ./internal/cmd/testsum ./internal/cmd/newsession
@@ -162,15 +169,15 @@ sim-dlm: testsum ## simulate the lock manager on nodes that crash: make sim-dlm 
 	BLOCKHOUSE_TIER=soak SIM_SEEDS=$(SEEDS) $(TESTSUM) -- $(GOTEST) -timeout 4h ./dlm/core
 
 .PHONY: lint
-lint: ## check import layers, doc comments, error handling and formatting
+lint: ## check doc comments, error handling, the purity rules and formatting
 	$(TOOL) golangci-lint run ./...
 
 .PHONY: api
 api: ## check that the Go API of the last release still exists
 	tools/api/check
 
-# The database of vulnerabilities comes as a Go module: closed networks reach the
-# module proxy, and a run today says what the same run says tomorrow.
+# The vulnerability database is a pinned Go module, so the check works in a network that reaches
+# only the module proxy, and its result is reproducible.
 VULNMOD = $(shell $(GO) list -modfile=tools/go.mod -m -f '{{.Version}}' golang.org/x/vulndb)
 VULNDB  = $(CURDIR)/.cache/vulndb-$(VULNMOD)
 
@@ -201,20 +208,20 @@ lab: testsum build ## the tests with a real Linux kernel
 bench: bench-target ## Go benchmarks, and the target compared with tgtd: make bench [PKG=./iscsi] [RUN=BenchmarkX]
 	$(GO) test -run '^$$' -bench '$(RUN)' -benchmem $(PKG)
 
-# What users get comes first. With BENCHARGS the target is measured alone, in the page cache:
-# -rows REGEXP, -time 2s, -reps 3, -out bin/bench-target.md, -json FILE; -help tells the rest.
+# With BENCHARGS, only the bare target is measured, in the page cache:
+# -rows REGEXP, -time 2s, -reps 3, -out bin/bench-target.md, -json FILE; -help lists the other options.
 .PHONY: bench-target
 bench-target: $(if $(BENCHARGS),,bench-volumes) ## bench-volumes, then the bare target compared with tgtd: make bench-target [BENCHARGS='-out bin/bench-target.md']
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench $(BENCHARGS)
 
-# BENCHARGS: -rows REGEXP, -time 1s, -reps 5, -size 512, -beside DIR with programs of an earlier release; -help tells the rest.
+# BENCHARGS: -rows REGEXP, -time 1s, -reps 5, -size 512, -beside DIR with the binaries of an earlier release; -help lists the other options.
 .PHONY: bench-volumes
 bench-volumes: build ## volumes of a running cluster compared with tgtd and fio: make bench-volumes [BENCHARGS='-rows qd32']
 	$(GO) build -o bin/tools/bench ./test/bench
 	bin/tools/bench volumes $(BENCHARGS)
 
-# BENCHARGS: -rows REGEXP, -reps 3, -files 1000000, -dir /dev/shm, -out bin/bench-gfs.md, -json FILE; -help tells the rest.
+# BENCHARGS: -rows REGEXP, -reps 3, -files 1000000, -dir /dev/shm, -out bin/bench-gfs.md, -json FILE; -help lists the other options.
 .PHONY: bench-gfs
 bench-gfs: build ## mkfs-gfs and fsck-gfs compared with gfs2-utils, about 5 minutes: make bench-gfs [BENCHARGS='-out bin/bench-gfs.md']
 	$(GO) build -o bin/tools/bench-gfs ./test/bench/gfs
@@ -228,11 +235,11 @@ bench-lvm: build ## commands of volume groups compared with lvm2, as root: make 
 
 # BENCHARGS: -reps 3, -out bin/bench-replica.md, -json FILE.
 .PHONY: bench-replica
-bench-replica: build ## what a second copy costs, compared with DRBD and qemu's quorum: make bench-replica [BENCHARGS='-out bin/bench-replica.md']
+bench-replica: build ## the cost of a second replica, compared with DRBD and qemu's quorum: make bench-replica [BENCHARGS='-out bin/bench-replica.md']
 	$(GO) test -c -tags bench -o bin/tools/bench-replica ./test/bench/replica
 	BLOCKHOUSE_TIER=system BENCH_ROOT=$(CURDIR) bin/tools/bench-replica -test.run '$(or $(filter-out .,$(RUN)),TestBench)' -test.timeout 1h $(BENCHARGS)
 
-# BENCHARGS: -reps 5, -time 3s, -locks 10000000, -out bin/bench-dlm.md, -json FILE; -etcd-dir /dev/shm spares etcd the disk.
+# BENCHARGS: -reps 5, -time 3s, -locks 10000000, -out bin/bench-dlm.md, -json FILE; -etcd-dir /dev/shm keeps etcd off the disk.
 .PHONY: bench-dlm
 bench-dlm: build ## cluster locks compared with those of etcd, three members each: make bench-dlm [BENCHARGS='-out bin/bench-dlm.md']
 	$(GO) build -modfile=test/bench/dlm/etcd.mod -o bin/tools/bench-etcd test/bench/dlm/etcd.go
@@ -241,7 +248,7 @@ bench-dlm: build ## cluster locks compared with those of etcd, three members eac
 
 # BENCHARGS: -reps 3, -many 50, -out bin/bench-services.md.
 .PHONY: bench-services
-bench-services: ## how long a service is away when its machine is lost, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
+bench-services: ## a service's downtime after the loss of its node, compared with corosync and Pacemaker: make bench-services [BENCHARGS='-reps 5']
 	$(GO) test -c -tags bench -o bin/tools/bench-services ./test/bench/services
 	BLOCKHOUSE_TIER=system bin/tools/bench-services -test.run TestBench -test.v -test.timeout 1h $(BENCHARGS)
 
