@@ -74,7 +74,9 @@ func TestRestarts(t *testing.T) {
 
 	// In the known failure, a healthy node rebooted itself after its peer had died.
 	f.row(t, "SurvivorsStay", func(t *testing.T) {
+		var victims []string
 		for _, victim := range []*cluster.Node{f.member(), f.Leader()} {
+			victims = append(victims, victim.Name)
 			f.healthy(60 * time.Second)
 			rest := f.others(victim)
 			lost := f.watch(rest...)
@@ -90,7 +92,7 @@ func TestRestarts(t *testing.T) {
 			if l := lost(); len(l) > 0 {
 				t.Errorf("%s lost power, and others were without a lease: %v", victim.Name, l)
 			}
-			f.onlyEvicted(t, rest[0], f.Nodes[0].Name, f.Nodes[1].Name, f.Nodes[2].Name)
+			f.onlyEvicted(t, rest[0], victims...)
 			f.heal()
 			victim.Start()
 		}
