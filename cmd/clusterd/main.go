@@ -61,7 +61,7 @@ func root() *cobra.Command {
 	var file string
 	var printDefault, witness, arbitrate bool
 	cmd := &cobra.Command{
-		Use: "clusterd", Short: "the daemon of a Blockhouse node", Version: version.String(),
+		Use: "clusterd", Short: "Run the daemon of a Blockhouse node", Version: version.String(),
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 		RunE: func(*cobra.Command, []string) error {
 			if printDefault {
@@ -72,7 +72,7 @@ func root() *cobra.Command {
 				return err
 			}
 			if b, err := textfile.ReadFile(file, textfile.MaxConfig); err == nil && config.IsClusterConf(b) {
-				log.Info("the configuration is a cluster.conf: only this node's name and lease are taken from it; for the rest run clusteradm config import "+file+" on a member",
+				log.Info("the configuration file is a cluster.conf, from which only the node name and lease duration are read; to apply the rest, run clusteradm config import "+file+" on a cluster member",
 					zap.String("node", cfg.Name), zap.Duration("lease", cfg.Times().TTL))
 			}
 			ctx, stop := untilSignal()
@@ -93,33 +93,33 @@ func root() *cobra.Command {
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	cmd.PersistentFlags().StringVar(&file, "config", defaultConfig, "configuration file (TOML), or a cluster.conf of cman")
-	cmd.Flags().BoolVar(&printDefault, "print-default-config", false, "print a commented configuration with every default, and end")
-	cmd.Flags().BoolVar(&witness, "witness", false, "this node has a vote and nothing else (as roles.witness in the file)")
-	cmd.Flags().BoolVar(&arbitrate, "arbiter", false, "be no node but the arbiter of a cluster of two (listen.arbiter; its token is in data_dir/arbiter/token)")
+	cmd.PersistentFlags().StringVar(&file, "config", defaultConfig, "path of the configuration file (TOML, or a cman cluster.conf)")
+	cmd.Flags().BoolVar(&printDefault, "print-default-config", false, "print a commented configuration file with all default values and exit")
+	cmd.Flags().BoolVar(&witness, "witness", false, "run as a witness, which only votes (same as roles.witness in the configuration file)")
+	cmd.Flags().BoolVar(&arbitrate, "arbiter", false, "run as the arbiter of a two-node cluster instead of as a node (listens on listen.arbiter; the token is in data_dir/arbiter/token)")
 	cmd.MarkFlagsMutuallyExclusive("arbiter", "witness")
-	worker := &cobra.Command{Use: "worker", Short: "the worker processes; control starts them"}
+	worker := &cobra.Command{Use: "worker", Short: "Run a worker process (clusterd starts its workers automatically)"}
 	worker.AddCommand(
-		&cobra.Command{Use: "storage", Short: "target and local copies", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+		&cobra.Command{Use: "storage", Short: "Run the iSCSI target and the local replicas", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, storage.Run)
 		}},
-		&cobra.Command{Use: "locks", Short: "locks", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+		&cobra.Command{Use: "locks", Short: "Run the distributed lock manager", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, locks.Run)
 		}},
-		&cobra.Command{Use: "services", Short: "services that are placed on the node", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+		&cobra.Command{Use: "services", Short: "Run the HA services that are placed on this node", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, services.Run)
 		}},
-		&cobra.Command{Use: control.FinishStopWorker, Short: "completes a stop that jobs of lock run have delayed, unless clusterd starts again", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
+		&cobra.Command{Use: control.FinishStopWorker, Short: "Complete a node stop that was deferred for lock run jobs, unless clusterd starts again", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
 			return work(file, control.FinishStop)
 		}},
-		&cobra.Command{Use: "hold DIR INCARNATION", Short: "holds what one service runs, and ends it with the node's lease", Args: cobra.ExactArgs(2), RunE: func(_ *cobra.Command, args []string) error {
+		&cobra.Command{Use: "hold DIR INCARNATION", Short: "Supervise the processes of one service, and kill them when the node's lease expires", Args: cobra.ExactArgs(2), RunE: func(_ *cobra.Command, args []string) error {
 			inc, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil {
 				return usageError{err}
 			}
 			return supervisor.Run(context.Background(), args[0], inc)
 		}},
-		&cobra.Command{Use: "dlm-keeper RUN_DIR", Short: "holds the kernel's lock manager while the locks worker is replaced", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
+		&cobra.Command{Use: "dlm-keeper RUN_DIR", Short: "Keep the kernel DLM devices open while the locks worker restarts", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
 			// Only the locks worker may stop the keeper, because without the keeper the kernel
 			// stops every lockspace permanently.
 			signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
@@ -133,7 +133,7 @@ func root() *cobra.Command {
 func load(file string, witness bool) (config.Config, *zap.Logger, error) {
 	cfg, err := config.Load(file)
 	if err != nil {
-		return cfg, nil, fmt.Errorf("%w\nnext: clusterd --print-default-config shows every key", err)
+		return cfg, nil, fmt.Errorf("%w\nnext: run clusterd --print-default-config to list all configuration keys", err)
 	}
 	if witness {
 		cfg.Roles = config.Roles{Voter: true, Witness: true}
@@ -180,6 +180,6 @@ func work(file string, run func(context.Context, config.Config, *zap.Logger) err
 
 func notify(log *zap.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
-		log.Warn("cannot tell systemd", zap.String("state", state), zap.Error(err))
+		log.Warn("cannot notify systemd", zap.String("state", state), zap.Error(err))
 	}
 }

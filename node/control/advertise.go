@@ -28,8 +28,8 @@ func (d *Daemon) advertiseIP(ctx context.Context, look func(ctx context.Context,
 		}
 	}
 	if err == nil {
-		err = fmt.Errorf("it is %v here, which no other host can reach", as)
+		err = fmt.Errorf("the name resolves to %v on this node, which other nodes cannot reach", as)
 	}
-	d.log.Warn("listen.advertise is no address that others can use: this machine's own is told to them", zap.String("name", name), zap.Error(err))
+	d.log.Warn("listen.advertise does not resolve to a usable address; advertising a local interface address instead", zap.String("name", name), zap.Error(err))
 	return ""
 }

@@ -19,7 +19,7 @@ import (
 // cluster reached the same values. The new workers start from the current cluster state.
 func (d *Daemon) workersAnew() error {
 	if err := durable.WriteFile(ipc.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
-		return fmt.Errorf("have the workers begin anew: %w", err)
+		return fmt.Errorf("create the marker file that resets the workers: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -30,14 +30,14 @@ func (d *Daemon) workersAnew() error {
 			continue
 		}
 		if err != nil {
-			return fmt.Errorf("end the %s worker of the old log: %w", k, err)
+			return fmt.Errorf("stop the %s worker that uses the discarded Raft log: %w", k, err)
 		}
 		if err := unix.Kill(p.PID, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("end the %s worker of the old log (pid %d): %w", k, p.PID, err)
+			return fmt.Errorf("kill the %s worker (pid %d) that uses the discarded Raft log: %w", k, p.PID, err)
 		}
 		for p.Alive() {
 			if err := d.clock.Sleep(ctx, 10*time.Millisecond); err != nil {
-				return fmt.Errorf("the %s worker of the old log (pid %d) does not end: %w", k, p.PID, err)
+				return fmt.Errorf("the %s worker (pid %d) that uses the discarded Raft log did not exit: %w", k, p.PID, err)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // TestAskedEarlyAndLate checks that a request during startup waits until the node's membership is
 // known, and that a request after shutdown is told about the shutdown. Neither may get "this node
-// belongs to no cluster", with the hint to create one.
+// does not belong to a cluster", with the hint to create one.
 func TestAskedEarlyAndLate(t *testing.T) {
 	d := &Daemon{cfg: config.Config{Name: "n1"}, known: make(chan struct{})}
 	status := func() *httptest.ResponseRecorder {
@@ -37,13 +37,14 @@ func TestAskedEarlyAndLate(t *testing.T) {
 	}
 
 	d.m = nil
-	if w := status(); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "belongs to no cluster") {
+	if w := status(); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), string(api.HealthUninit)) {
 		t.Errorf("asked without a cluster: %d %s", w.Code, w.Body)
 	}
 	if err := d.shutdown(false); err != nil {
 		t.Fatal(err)
 	}
-	if w := status(); w.Code == http.StatusOK || strings.Contains(w.Body.String(), "no cluster") || !strings.Contains(w.Body.String(), "has ended") {
+	if w := status(); w.Code == http.StatusOK || strings.Contains(w.Body.String(), "clusteradm init") ||
+		!strings.Contains(w.Body.String(), string(api.CodeUnreachable)) {
 		t.Errorf("asked at the end: %d %s", w.Code, w.Body)
 	}
 }

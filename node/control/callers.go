@@ -84,7 +84,7 @@ func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
 			c = httpapi.Caller{} // the client chose this name, and each new name would produce a log line
 		}
 		m.refused.WithLabelValues("api", no.reason).Inc()
-		m.guard.Log.Warn(fmt.Sprintf("refused an API request (%v, %s)", c, no.reason),
+		m.guard.Log.Warn(fmt.Sprintf("API request refused (%v, %s)", c, no.reason),
 			httpapi.Text("detail", no.err.Message),
 			zap.String("peer", r.RemoteAddr), httpapi.Text("path", r.URL.Path))
 		return r, no.err
@@ -141,7 +141,7 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 	life, _ := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
 	if life != m.mux.Life() && r.URL.Path != quorum.PathLog && !again {
 		return c, refuse("other-life", "",
-			"the log of node %s is of incarnation %d of the cluster, this one's of %d", id.Name, life, m.mux.Life())
+			"node %s has the Raft log of cluster incarnation %d, but this node is in cluster incarnation %d", id.Name, life, m.mux.Life())
 	}
 	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(httpapi.Incarnation), 10, 64)
 	var no *refusal
@@ -178,10 +178,10 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 		}
 		return nil
 	case c.Local:
-		return refuse("no-node", "", "this is for nodes of the cluster, not for %v", c)
+		return refuse("no-node", "", "only cluster nodes may make this request, not %v", c)
 	case c.ID.Role != pki.Node || may.node == rankNone || may.node == rankGone:
-		return refuse("not-here", "the same command, on "+me,
-			"%v asks for what is for root on %s and for administrators", c, me)
+		return refuse("not-here", "run the same command on "+me,
+			"%v may not make this request, which is limited to root on %s and to administrators", c, me)
 	}
 	return m.allowsNode(c, who, may.node)
 }
@@ -194,7 +194,7 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 			return nil
 		}
 		return &refusal{"not-known-yet", api.Errorf(api.CodeNoQuorum, "",
-			"%s has just started and does not know the members yet", m.identity().Node)}
+			"%s has just started and has not loaded the member list yet", m.identity().Node)}
 	}
 	if raftlog.Former(m.cluster, c.ID) {
 		no := pki.FormerHolder(node)
@@ -204,13 +204,13 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 	case is >= least:
 	case is == rankGone:
 		return refuse("no-member", "clusteradm join HOST:PORT, on "+node,
-			"%s is no member: it was removed, or never joined", node)
+			"%s is not a cluster member: it was removed or has never joined", node)
 	case is == rankFormer:
 		return refuse("old-incarnation", "",
-			"node %s says incarnation %d, the member is incarnation %d", node, c.Incarnation, rec.Incarnation)
+			"node %s sent the request as incarnation %d, but its current incarnation is %d", node, c.Incarnation, rec.Incarnation)
 	default:
 		return refuse("not-admitted", m.elsewhere(node),
-			"%s is %s in incarnation %d: only members change anything", node, rec.Status, rec.Incarnation)
+			"%s is %s in incarnation %d, and only active members may make changes", node, rec.Status, rec.Incarnation)
 	}
 	if rights[who].notOnWitness && votesOnly(rec.Roles) {
 		return m.onlyVotes(node)
@@ -221,7 +221,7 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 // onlyVotes returns the refusal for a request that a witness may not make.
 func (m *member) onlyVotes(node string) *refusal {
 	return refuse("votes-only", m.elsewhere(node),
-		"%s is a witness: it votes, and the cluster is not administered from there", node)
+		"%s is a witness, which only votes and cannot be used to administer the cluster", node)
 }
 
 // elsewhere returns a hint that names another node on which the command can be run, or "" if there
@@ -238,7 +238,7 @@ func (m *member) elsewhere(node string) string {
 	if on == "" {
 		return ""
 	}
-	return "the same command, on " + on
+	return "run the same command on " + on
 }
 
 // asLocal wraps h so that it accepts only root and the user that runs clusterd.
@@ -246,8 +246,8 @@ func (d *Daemon) asLocal(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cred, ok := r.Context().Value(httpapi.KeyCred).(*unix.Ucred)
 		if !ok || cred.Uid != 0 && int(cred.Uid) != unix.Geteuid() {
-			d.log.Warn("refused a local request", zap.Any("cred", cred))
-			httpapi.WriteError(w, api.Errorf(api.CodeDenied, "run it as root", "the local socket is for root and the user that runs clusterd"))
+			d.log.Warn("request on the local socket refused", zap.Any("cred", cred))
+			httpapi.WriteError(w, api.Errorf(api.CodeDenied, "run the command as root", "only root and the user that runs clusterd may use the local socket"))
 			return
 		}
 		h.ServeHTTP(w, httpapi.WithCaller(r, httpapi.Caller{Local: true}))

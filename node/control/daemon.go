@@ -78,7 +78,7 @@ type Tell struct {
 
 // ErrRestart is the cause with which Run's context is canceled when this process is about to be
 // replaced. The workers keep running, and the node keeps its lease in the meantime.
-var ErrRestart = errors.New("control restarts")
+var ErrRestart = errors.New("the control process is restarting")
 
 // Run runs the control process until ctx is canceled or a fatal error occurs. A planned stop also
 // stops the workers. If the cause of the cancellation is ErrRestart, they keep running for the next
@@ -87,7 +87,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	//  1. Take the node's lock first, so that a second control process fails early.
 	for _, dir := range []string{cfg.DataDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return fmt.Errorf("make %s: %w", dir, err)
+			return fmt.Errorf("create directory %s: %w", dir, err)
 		}
 	}
 	began := time.Now()
@@ -97,7 +97,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	lock, err := ipc.Hold(cfg.RunDir, "clusterd", fmt.Sprint(inc))
 	if err != nil {
-		return fmt.Errorf("clusterd already runs on this node: %w\nnext: systemctl status clusterd", err)
+		return fmt.Errorf("clusterd is already running on this node: %w\nnext: systemctl status clusterd", err)
 	}
 	defer lock.Close()
 	suspended, err := suspendPendingStop(cfg.RunDir)
@@ -122,7 +122,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	d.cfg.Listen.Advertise = d.advertiseIP(ctx, net.DefaultResolver.LookupNetIP)
 	d.bootTime = d.clock.Wall().Add(-time.Duration(d.clock.Now()))
 	if d.exe, err = os.Executable(); err != nil {
-		return fmt.Errorf("find our own program: %w", err)
+		return fmt.Errorf("locate the clusterd binary: %w", err)
 	}
 	if err := d.metrics(); err != nil {
 		return err
@@ -134,7 +134,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	defer stopLocal()
 	if err := identity.DestroyLeft(cfg.DataDir); err != nil {
-		log.Warn("keys of a former cluster are left", zap.Error(err))
+		log.Warn("cannot delete the keys of a former cluster", zap.Error(err))
 	}
 	//  4. An existing member opens its state. Creating or joining a cluster goes through the API.
 	id, known, err := identity.Load(cfg.DataDir)
@@ -151,9 +151,9 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		}
 	} else {
 		if err := identity.Destroy(cfg.DataDir); err != nil { // left by an interrupted leave or join
-			log.Warn("keys of a former cluster are left", zap.Error(err))
+			log.Warn("cannot delete the keys of a former cluster", zap.Error(err))
 		}
-		log.Info("this node belongs to no cluster", zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
+		log.Info("this node does not belong to a cluster", zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
 	}
 	close(d.known)
 	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation), zap.String("socket", cfg.Socket()))
@@ -174,19 +174,19 @@ func raise(c config.Priority, log *zap.Logger) {
 	if c.RR {
 		err := sched.RR()
 		if err == nil {
-			log.Info("control runs with real-time priority")
+			log.Info("control process runs with real-time priority")
 			return
 		}
-		log.Warn("SCHED_RR is not allowed; trying nice", zap.Error(err))
+		log.Warn("cannot set real-time priority (SCHED_RR); trying a nice value instead", zap.Error(err))
 	}
 	if c.Nice == 0 {
 		return
 	}
 	if err := sched.Nice(c.Nice); err != nil {
-		log.Warn("cannot raise the priority of control: under load leases may be renewed late", zap.Int("nice", c.Nice), zap.Error(err))
+		log.Warn("cannot raise the priority of the control process; lease renewals may be late under load", zap.Int("nice", c.Nice), zap.Error(err))
 		return
 	}
-	log.Info("control runs with raised priority", zap.Int("nice", c.Nice))
+	log.Info("control process runs with raised priority", zap.Int("nice", c.Nice))
 }
 
 func (d *Daemon) metrics() error {
@@ -215,18 +215,18 @@ func (d *Daemon) metrics() error {
 		fn         func(*member) float64
 	}{
 		{"blockhouse_fsm_applied_index", "Applied index of the replicated state machine.", func(m *member) float64 { return float64(m.cluster.Index()) }},
-		{"blockhouse_node_lease_seconds", "Time left of this node's lease; negative: over.", func(m *member) float64 {
+		{"blockhouse_node_lease_seconds", "Seconds until this node's lease expires. Negative if it has expired.", func(m *member) float64 {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			return m.mu.lease.Sub(d.clock.Now()).Seconds()
 		}},
-		{"blockhouse_leader", "1 on the node that leads.", func(m *member) float64 {
+		{"blockhouse_leader", "1 if this node is the Raft leader, otherwise 0.", func(m *member) float64 {
 			if _, us := m.leaderPeer(); us {
 				return 1
 			}
 			return 0
 		}},
-		{"blockhouse_open_fences", "Nodes that are evicted and not proven dead.", func(m *member) (n float64) {
+		{"blockhouse_open_fences", "Number of evicted nodes whose fencing is not yet confirmed.", func(m *member) (n float64) {
 			m.cluster.Read(func(v machines.View) { n = float64(len(v.Fencing.OpenFences())) })
 			return n
 		}},
@@ -259,7 +259,7 @@ func (d *Daemon) asked(ctx context.Context) (*member, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.ended {
-		return nil, api.Errorf(api.CodeUnreachable, "systemctl status clusterd", "clusterd on this node has ended")
+		return nil, api.Errorf(api.CodeUnreachable, "systemctl status clusterd", "clusterd on this node is shutting down")
 	}
 	return d.m, nil
 }
@@ -307,7 +307,7 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 			}
 		case <-stopped:
 			reported = true
-			d.log.Error("the state machine has stopped; this node answers status only", zap.Error(m.cluster.Err()))
+			d.log.Error("the replicated state machine has stopped; this node now serves only status requests", zap.Error(m.cluster.Err()))
 		case <-again:
 			if err := d.reopen(); err != nil {
 				return err
@@ -383,7 +383,7 @@ func (d *Daemon) shutdown(restart bool) error {
 	if _, us := d.m.leaderPeer(); us && len(d.m.raft.Configuration().Voters()) > 1 {
 		tctx, tcancel := context.WithTimeout(ctx, 5*time.Second)
 		if err := d.m.raft.LeadershipTransfer(tctx, ""); err != nil {
-			d.log.Warn("leadership could not be handed over", zap.Error(err))
+			d.log.Warn("cannot transfer leadership before stopping", zap.Error(err))
 		}
 		tcancel()
 	}
@@ -391,25 +391,25 @@ func (d *Daemon) shutdown(restart bool) error {
 	var deferred bool
 	if restart {
 		if serr := d.m.restarts.Stay(ctx); serr != nil {
-			d.log.Warn("no longer lease for the restart: the next control process must renew within the ordinary one", zap.Error(serr))
+			d.log.Warn("cannot extend the lease for the restart; the next control process must start before the normal lease expires", zap.Error(serr))
 		}
 	} else {
 		deferred, err = d.stopWorkers(ctx)
 		d.m.end.Planned(err)
 	}
 	if rerr := d.m.votes.Resign(ctx); rerr != nil {
-		d.log.Warn("the other voter is left without a quorum until the arbiter decides", zap.Error(rerr))
+		d.log.Warn("cannot give up this node's vote; the other voter has no quorum until the arbiter decides", zap.Error(rerr))
 	}
 	if !restart && !deferred && err == nil {
 		if serr := d.m.joins.Stop(ctx); serr != nil {
-			d.log.Info("what this node held is not free before it is fenced, or back", zap.Error(serr))
+			d.log.Info("cannot report a clean stop; this node's locks and volumes stay held until it is fenced or rejoins", zap.Error(serr))
 		}
 	}
 	// At startup Raft restores the last snapshot, and applies later entries only when a leader
 	// confirms them. With a fresh snapshot, a node without quorum can still show its last known
 	// state (RH bz 143487).
 	if serr := d.m.raft.Snapshot(ctx); serr != nil {
-		d.log.Warn("no snapshot at the end", zap.Error(serr))
+		d.log.Warn("cannot take a Raft snapshot at shutdown", zap.Error(serr))
 	}
 	m := d.m
 	d.m = nil
@@ -487,14 +487,14 @@ func (d *Daemon) newNode() members.NewNode {
 func (d *Daemon) serveLocal() (func(), error) {
 	path := d.cfg.Socket()
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("local socket %s: %w", path, err)
+		return nil, fmt.Errorf("remove the old local socket %s: %w", path, err)
 	}
 	ln, err := net.Listen("unix", path)
 	if err != nil {
-		return nil, fmt.Errorf("local socket: %w", err)
+		return nil, fmt.Errorf("set up the local socket: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("local socket: %w", err), ln.Close())
+		return nil, errors.Join(fmt.Errorf("set up the local socket: %w", err), ln.Close())
 	}
 	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: httpapi.Local, ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog: zap.NewStdLog(d.log.Named("api"))}
@@ -502,7 +502,7 @@ func (d *Daemon) serveLocal() (func(), error) {
 	go func() {
 		defer close(done)
 		if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			d.log.Error("local API ended", zap.Error(err))
+			d.log.Error("local API server failed", zap.Error(err))
 		}
 	}()
 	return func() {
@@ -548,13 +548,13 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
 	mux.Handle("GET "+api.PathStatus, httpapi.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
-			Problems: []api.Problem{{Severity: api.HealthUninit, What: "this node belongs to no cluster", Cause: "it was neither initialised nor joined",
-				Action:  "join a cluster with clusteradm join HOST:PORT (clusteradm token create on a member prints the token), restore one with clusteradm init --restore FILE, or make one",
+			Problems: []api.Problem{{Severity: api.HealthUninit, What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
+				Action:  "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
 				Command: "clusteradm init NAME"}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))
 	mux.Handle("/v1/", httpapi.Handler(func(*http.Request) (any, error) {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm init NAME, or clusteradm join HOST:PORT", "this node belongs to no cluster")
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm init NAME, or clusteradm join HOST:PORT", "this node does not belong to a cluster")
 	}))
 	mux.ServeHTTP(w, r)
 }
@@ -608,7 +608,7 @@ func (m *member) listenAPI() error {
 	m.apiSrv.Protocols.SetHTTP1(true)
 	m.wg.Go(func() {
 		if err := m.apiSrv.ServeTLS(m.guard.Listen(ln), "", ""); !errors.Is(err, http.ErrServerClosed) {
-			m.log.Error("API ended", zap.Error(err))
+			m.log.Error("API server failed", zap.Error(err))
 		}
 	})
 	return nil

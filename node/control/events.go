@@ -54,7 +54,7 @@ func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func())
 func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 	f, ok := w.(http.Flusher)
 	if !ok {
-		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection cannot stream"))
+		httpapi.WriteError(w, api.Errorf(api.CodeInternal, "", "this connection does not support streaming responses"))
 		return
 	}
 	past, c, cancel := e.subscribe()

@@ -32,9 +32,9 @@ func (m *member) testify(ctx context.Context) {
 			began := m.d.clock.Now()
 			err := m.base.ToLeader(ctx, pathWorker, q, func() error { _, err := m.setWorker(ctx, q); return err })
 			if err == nil {
-				m.log.Info("told the cluster which storage worker lives here", zap.String("incarnation", q.Worker), zap.Duration("took", m.d.clock.Now().Sub(began)))
+				m.log.Info("reported the state of the storage worker to the leader", zap.String("incarnation", q.Worker), zap.Duration("took", m.d.clock.Now().Sub(began)))
 			} else if ctx.Err() == nil {
-				m.log.Debug("cannot tell yet which storage worker lives here", zap.Error(err))
+				m.log.Debug("cannot report the state of the storage worker yet", zap.Error(err))
 			}
 			// A successful report shows up in the cluster state. If it does not, it is sent again.
 			again = time.After(50 * time.Millisecond)
@@ -91,9 +91,9 @@ func (m *member) setWorker(ctx context.Context, q storage.WorkerSet) (fsm.Result
 	if err == nil && was.Incarnation != q.Worker {
 		data := map[string]any{"node": q.Node, "worker": q.Worker, "was": was.Incarnation, "index": res.Index}
 		if q.Worker == "" {
-			m.d.event("worker.dead", "the storage worker of "+q.Node+" is dead: its volumes may be taken over at once", data)
+			m.d.event("worker.dead", "the storage worker on "+q.Node+" has exited, so other nodes can take over its volumes immediately", data)
 		} else {
-			m.d.event("worker.alive", "a new storage worker lives on "+q.Node, data)
+			m.d.event("worker.alive", "a new storage worker is running on "+q.Node, data)
 		}
 	}
 	return res, err

@@ -98,7 +98,7 @@ func (s *finisher) run(ctx context.Context) error {
 				break
 			}
 			if err = s.attempt(context.WithoutCancel(ctx)); err == nil {
-				s.log.Info("the stop is complete")
+				s.log.Info("deferred node stop completed")
 				return os.Remove(s.file.Name())
 			}
 			if errors.Is(err, join.ErrStopObsolete) {
@@ -106,7 +106,7 @@ func (s *finisher) run(ctx context.Context) error {
 			}
 			if err.Error() != lastErr {
 				lastErr = err.Error()
-				s.log.Warn("cannot report the stop yet; retrying", zap.Error(err))
+				s.log.Warn("cannot report the node stop to the leader yet; retrying", zap.Error(err))
 			}
 			next, pause = time.Now().Add(pause), min(2*pause, maxReportPause)
 		case unlockedSince.IsZero():
@@ -147,7 +147,7 @@ func (s *finisher) due() bool {
 // attempt kills the jobs and reports the stop. It is interrupted if a control process starts.
 func (s *finisher) attempt(ctx context.Context) error {
 	if !s.begun {
-		s.log.Info("clusterd was not started again: ending the jobs of lock run and completing the stop")
+		s.log.Info("clusterd was not restarted; killing the lock run jobs and completing the node stop")
 	}
 	defer endJobs(jobfile.Path(s.cfg.RunDir), !s.begun, s.log)()
 	s.begun = true
@@ -155,7 +155,7 @@ func (s *finisher) attempt(ctx context.Context) error {
 	var left error
 	for _, kind := range []ipc.Kind{ipc.Storage, ipc.Locks, ipc.Services} {
 		if p, _ := ipc.ReadPID(ipc.PIDFile(s.cfg.RunDir, string(kind))); p.Alive() {
-			left = errors.Join(left, fmt.Errorf("the %s worker still runs", kind), syscall.Kill(p.PID, syscall.SIGTERM))
+			left = errors.Join(left, fmt.Errorf("the %s worker is still running", kind), syscall.Kill(p.PID, syscall.SIGTERM))
 		}
 	}
 	if left != nil {

@@ -80,7 +80,7 @@ func (f *forwarder) send(ctx context.Context, list []*forwarded) {
 	}
 	replies, err := f.post(ctx, body)
 	if err == nil && len(replies) != len(list) {
-		err = api.Errorf(api.CodeInternal, "", "%d answers to %d requests", len(replies), len(list))
+		err = api.Errorf(api.CodeInternal, "", "the leader sent %d replies to %d worker requests", len(replies), len(list))
 	}
 	for i, q := range list {
 		if q.err = err; err == nil {
@@ -98,7 +98,7 @@ func (f *forwarder) post(ctx context.Context, body []ipc.Request) ([]ipc.Reply, 
 	_, changed := f.m.raft.Leadership()
 	p, us := f.m.leaderPeer()
 	if us || p.API == "" {
-		return nil, api.Errorf(api.CodeNoQuorum, "", "no other leader is known")
+		return nil, api.Errorf(api.CodeNoQuorum, "", "cannot forward the worker request: no other node is known to be the leader")
 	}
 	go func() {
 		select {
@@ -137,18 +137,18 @@ func (m *member) workerRequested(r *http.Request) (any, error) {
 func (m *member) mayAsk(node, kind string) error {
 	q, ok := ipc.FindRequest(kind)
 	if !ok {
-		return api.Errorf(api.CodeUsage, "", "unknown request %s: upgrade clusterd on the leader", kind)
+		return api.Errorf(api.CodeUsage, "", "unknown worker request %s: upgrade clusterd on the leader", kind)
 	}
 	rec, _, known := m.holder(node)
 	role := map[ipc.Kind]bool{ipc.Storage: rec.Roles.Storage, ipc.Locks: rec.Roles.Host, ipc.Services: rec.Roles.Host}
 
 	switch {
 	case !known:
-		return api.Errorf(api.CodeDenied, "", "%s asks for %s and is no member", node, kind)
+		return api.Errorf(api.CodeDenied, "", "%s sent the worker request %s, but is not a cluster member", node, kind)
 	case !role[q.Worker]:
-		return api.Errorf(api.CodeDenied, "", "%s asks for %s, and its roles need no %s worker", node, kind, q.Worker)
+		return api.Errorf(api.CodeDenied, "", "%s sent the worker request %s, but its roles do not include a %s worker", node, kind, q.Worker)
 	case !rec.Active() && !q.Evicted: // its control process retries on this code until readmission
-		return api.Errorf(api.CodeTimeout, "", "%s is %s: its workers ask again when it is a member", node, rec.Status)
+		return api.Errorf(api.CodeTimeout, "", "%s is %s; its workers will retry after the node has rejoined", node, rec.Status)
 	}
 	return nil
 }
@@ -162,5 +162,5 @@ func (m *member) applyWorkerRequest(ctx context.Context, from string, q ipc.Requ
 	if answer := m.answers[q.Kind]; answer != nil {
 		return answer(ctx, from, q)
 	}
-	return 0, api.Errorf(api.CodeInternal, "", "nobody answers request %s", q.Kind)
+	return 0, api.Errorf(api.CodeInternal, "", "no handler is registered for the worker request %s", q.Kind)
 }

@@ -56,7 +56,7 @@ func notFoundIn(p status.View, err error) error {
 		return err
 	}
 	return api.Errorf(api.CodeNoQuorum, "clusteradm status",
-		"there is no quorum, and in what %s knows by itself, as of index %d, %v: the cluster may have it", p.Node, p.Index, err)
+		"the cluster has no quorum, and the last state known to %s (index %d) may be out of date: %v", p.Node, p.Index, err)
 }
 
 func (m *member) alreadyMember(*http.Request) (any, error) {

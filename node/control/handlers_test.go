@@ -18,7 +18,7 @@ func TestNotFoundWithoutQuorum(t *testing.T) {
 	}
 
 	got := api.AsError(notFoundIn(status.View{Node: "n3", Stale: true, Index: 7}, err))
-	if got.Code != api.CodeNoQuorum || got.Next != "clusteradm status" || !strings.Contains(got.Message, "the cluster may have it") {
+	if got.Code != api.CodeNoQuorum || got.Next != "clusteradm status" || !strings.Contains(got.Message, "may be out of date") {
 		t.Errorf("without a quorum: %+v", got)
 	}
 }

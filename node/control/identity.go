@@ -29,7 +29,7 @@ func nextIncarnation(dataDir string, now time.Time) (uint64, error) {
 	}
 	path := filepath.Join(dataDir, "control.incarnation")
 	if err := durable.WriteFile(path, []byte(strconv.FormatUint(n, 10)+"\n"), 0o600); err != nil {
-		return 0, fmt.Errorf("number this control: %w", err)
+		return 0, fmt.Errorf("allocate the incarnation number of the control process: %w", err)
 	}
 	return n, nil
 }
@@ -41,10 +41,10 @@ func peekIncarnation(dataDir string, now time.Time) (uint64, error) {
 	b, err := os.ReadFile(path)
 	if err == nil {
 		if last, err = strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64); err != nil {
-			return 0, fmt.Errorf("number this control: %s holds %q", path, b)
+			return 0, fmt.Errorf("allocate the incarnation number of the control process: %s contains %q, which is not a number", path, b)
 		}
 	} else if !errors.Is(err, os.ErrNotExist) {
-		return 0, fmt.Errorf("number this control: %w", err)
+		return 0, fmt.Errorf("allocate the incarnation number of the control process: %w", err)
 	}
 	return max(last+1, uint64(max(now.Unix(), 0))), nil
 }

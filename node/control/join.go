@@ -38,17 +38,17 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if !clusterRE.MatchString(q.Cluster) {
-		return nil, api.Errorf(api.CodeUsage, "", "cluster name %q: 1 to 32 of a-z, 0-9, '-', '_', as it stands in lock tables", q.Cluster)
+		return nil, api.Errorf(api.CodeUsage, "", "invalid cluster name %q: must be 1 to 32 characters from a-z, 0-9, '-' and '_', because it is used in GFS2 lock table names", q.Cluster)
 	}
 	if d.cfg.Roles.Witness {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT", "a witness founds no cluster: it joins one")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT", "a witness cannot create a cluster; it can only join an existing one")
 	}
 	if err := d.clearLeftovers(); err != nil {
 		return nil, err
 	}
 	id := identity.Identity{Cluster: q.Cluster, UUID: uuid.NewString(), Node: d.cfg.Name, Incarnation: 1, Founding: true, GossipKey: make([]byte, 32)}
 	if _, err := rand.Read(id.GossipKey); err != nil {
-		return nil, fmt.Errorf("make the gossip key: %w", err)
+		return nil, fmt.Errorf("generate the gossip key: %w", err)
 	}
 	key, err := seal.New(rand.Reader)
 	if err != nil {
@@ -82,7 +82,7 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 	if err := m.raft.Bootstrap(); err != nil {
 		return nil, err
 	}
-	return d.firstLease(r.Context(), m, "cluster "+q.Cluster+" is created; this node is its first member")
+	return d.firstLease(r.Context(), m, "cluster "+q.Cluster+" created; this node is its first member")
 }
 
 // firstLease waits until this node holds a lease, which shows that its membership is established.
@@ -97,7 +97,7 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "this node is set up, but holds no lease yet")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "this node is set up, but has not received a lease from the leader yet")
 		}
 	}
 }
@@ -115,7 +115,7 @@ func (d *Daemon) clearLeftovers() error {
 	}
 	for _, n := range clusterFiles {
 		if err := os.RemoveAll(filepath.Join(d.cfg.DataDir, n)); err != nil {
-			return fmt.Errorf("clear an unfinished set-up: %w", err)
+			return fmt.Errorf("remove the files of an unfinished init or join: %w", err)
 		}
 	}
 	return d.standing.Update(func(s *voters.Standing) { *s = voters.Standing{} })
@@ -144,7 +144,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr), Node: d.newNode()}
 	// The cluster's targets are not known yet, so they are recognized by their disks.
 	if req.Clean, err = kernelstate.ProveGone(d.cfg, d.bootID, nil); err != nil {
-		d.log.Info("cannot prove that nothing of an earlier membership is left", zap.Error(err))
+		d.log.Info("cannot verify that no mounts, lockspaces or sessions of an earlier membership remain", zap.Error(err))
 		req.Clean = kernelstate.Proof{}
 	}
 	c := api.DialTLS(q.Address, tok.JoinTLS(d.clock.Wall, func(c *x509.Certificate) { ca = c }))
@@ -168,7 +168,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	if rep.CAKey != "" {
 		full, err := pki.ParseCA(caPEM, []byte(rep.CAKey))
 		if err != nil {
-			return nil, fmt.Errorf("join: the CA that was handed over: %w", err)
+			return nil, fmt.Errorf("join: parse the certificate authority received from the cluster: %w", err)
 		}
 		if err := full.Save(pkiDir(d.cfg)); err != nil {
 			return nil, err

@@ -38,6 +38,6 @@ func (m *member) found(ctx context.Context) error {
 func (m *member) beginToLead(ctx context.Context) {
 	m.halves.EvictRivals(ctx)
 	if err := m.found(ctx); err != nil && ctx.Err() == nil {
-		m.log.Error("cannot record the founding of the cluster", zap.Error(err))
+		m.log.Error("cannot record the new cluster in the Raft log", zap.Error(err))
 	}
 }

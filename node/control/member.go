@@ -194,7 +194,7 @@ func (m *member) leaderPeer() (peer, bool) {
 
 func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	if m.isApart() {
-		return nil, errors.New("nobody gives leases before a person has chosen one of two clusters")
+		return nil, errors.New("split brain: no leases are granted until an operator chooses one partition")
 	}
 	_, c, err := m.mux.Dial(ctx, p.Raft, raftlog.ALPNLease, p.Name)
 	var re *raftlog.RefusedError
@@ -208,7 +208,7 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.RemovedNode {
 		// The removal is in the peer's Raft log, and this refusal is the only notice of it. A node
 		// that was removed while unreachable receives no further entries.
-		m.goneBecause("this node was removed from the cluster while it was out of reach")
+		m.goneBecause("this node was removed from the cluster while it was unreachable")
 	}
 	return c, err
 }
@@ -316,7 +316,7 @@ func (m *member) catchUp(ctx context.Context) {
 		if err == nil {
 			break
 		}
-		m.log.Debug("not caught up yet", zap.Error(err))
+		m.log.Debug("not caught up with the leader yet", zap.Error(err))
 		_ = m.d.clock.Sleep(ctx, 50*time.Millisecond)
 	}
 	if ctx.Err() != nil {
@@ -390,7 +390,7 @@ func (m *member) publish(ctx context.Context) {
 				s, err = m.workerState(&enc, nil, nil) // the cluster state changed meanwhile
 			}
 			if err != nil {
-				m.log.Error("cannot make the workers' state", zap.Error(err))
+				m.log.Error("cannot build the state for the workers", zap.Error(err))
 				return
 			}
 			if s.Incarnation != 0 {
@@ -542,7 +542,7 @@ func (m *member) follow(ctx context.Context) {
 		}
 		if known {
 			if err := m.id.Admitted(rec.Incarnation); err != nil {
-				m.log.Error("cannot write the identity", zap.Error(err))
+				m.log.Error("cannot save the node identity file", zap.Error(err))
 			}
 			err := m.id.Amend(func(id *identity.Identity) bool {
 				if !caught {
@@ -552,7 +552,7 @@ func (m *member) follow(ctx context.Context) {
 				return id.LearnSigners(ms, keyring.Signs) || moved
 			})
 			if err != nil {
-				m.log.Error("cannot write the identity", zap.Error(err))
+				m.log.Error("cannot save the node identity file", zap.Error(err))
 			}
 		}
 		if caught && !empty && (!known || rec.Status == members.Left) {
@@ -747,11 +747,11 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 					return
 				}
 				httpapi.WriteError(w, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
-					"there is no quorum: nothing may be changed; %d voters are needed", len(m.raft.Configuration().Voters())/2+1))
+					"the cluster has no quorum, so changes are not possible; at least %d voters must be online", len(m.raft.Configuration().Voters())/2+1))
 				return
 			}
 			if m.d.clock.Sleep(ctx, pause) != nil {
-				httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show", "no leader answered in time"))
+				httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show", "timed out waiting for the leader to respond"))
 				return
 			}
 		}
@@ -762,7 +762,7 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 func (m *member) workerRequest(ctx context.Context, k ipc.Kind, r ipc.Request) ipc.Reply {
 	rep := ipc.Reply{Seq: r.Seq}
 	if q, ok := ipc.FindRequest(r.Kind); !ok || q.Worker != k {
-		rep.Error = "unknown request " + r.Kind
+		rep.Error = "unknown worker request " + r.Kind
 		return rep
 	}
 	for ctx.Err() == nil {
@@ -781,7 +781,7 @@ func (m *member) workerRequest(ctx context.Context, k ipc.Kind, r ipc.Request) i
 			return rep
 		}
 	}
-	rep.Error = "control is ending"
+	rep.Error = "the control process is shutting down"
 	return rep
 }
 

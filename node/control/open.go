@@ -119,7 +119,7 @@ func (m *member) openKeys() (err error) {
 		return nil
 	}
 	if err := m.keys.RenewCertificate(context.Background()); err != nil {
-		m.log.Warn("the certificate of this node is not renewed yet", zap.Error(err))
+		m.log.Warn("cannot renew this node's certificate yet", zap.Error(err))
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (m *member) listen() error {
 	m.mux.Handle(raftlog.ALPNProbe, func(context.Context, raftlog.Peer, net.Conn) {})
 	m.mux.Handle(raftlog.ALPNLease, func(hctx context.Context, p raftlog.Peer, c net.Conn) {
 		if err := m.granter.Serve(hctx, p.Node, c); err != nil && hctx.Err() == nil {
-			m.log.Debug("lease stream of a member ended", zap.String("peer", p.Node), zap.Error(err))
+			m.log.Debug("lease connection of a member closed", zap.String("peer", p.Node), zap.Error(err))
 		}
 	})
 	if err := m.mux.Listen(m.d.cfg.Listen.Raft); err != nil {

@@ -37,17 +37,17 @@ var nouns = []func(feature.Deps) feature.Feature{upgrade.New, disks.New, lockspa
 func (m *member) parts() []feature.Feature {
 	return append([]feature.Feature{
 		{Routes: m.joins.Routes, NodeRoutes: join.NodeRoutes,
-			LeaderTasks: slices.Concat(m.seldom("forget copies of nodes that are off", m.joins.ForgetCopies),
-				m.seldom("record clones of nodes", m.joins.RecordClones)),
+			LeaderTasks: slices.Concat(m.seldom("delete the records of node clones that are powered off", m.joins.ForgetCopies),
+				m.seldom("record node clones", m.joins.RecordClones)),
 			Name: join.Process, NodeReport: m.joins.SaysProcess},
 		{Routes: m.where.Routes, NodeRoutes: addrbook.NodeRoutes, Loops: loops(m.reach.TryPorts, m.reach.Gossip),
-			LeaderTasks: m.seldom("record where nodes are", m.where.Keep)},
-		{Routes: m.voting.Routes, NodeRoutes: quorum.VoteRoutes, Loops: loops(m.votes.Follow), LeaderTasks: m.seldom("hand leadership on when unfit", m.voting.StepDown)},
+			LeaderTasks: m.seldom("record node addresses", m.where.Keep)},
+		{Routes: m.voting.Routes, NodeRoutes: quorum.VoteRoutes, Loops: loops(m.votes.Follow), LeaderTasks: m.seldom("transfer leadership if the quorum disk heuristics fail", m.voting.StepDown)},
 		{Routes: m.halves.Routes, NodeRoutes: quorum.NodeRoutes, Loops: loops(m.halves.Race, m.halves.LookAround)},
 		m.restarts.Part(),
 		{Routes: m.keys.Routes, NodeRoutes: keyring.NodeRoutes, Loops: loops(m.keys.KeepSealingKey, m.keys.KeepCertificate, m.keys.Follow), LeaderTasks: []leader.Task{
-			{Name: "change the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: m.keys.Tend}}},
-		{Routes: m.backupRoutes, LeaderTasks: m.seldom("find the newest copies of restored volumes", m.proveRestored)},
+			{Name: "rotate the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: m.keys.Tend}}},
+		{Routes: m.backupRoutes, LeaderTasks: m.seldom("find the newest replicas of restored volumes", m.proveRestored)},
 		{Routes: m.fences.Routes, NodeRoutes: fencing.NodeRoutes, WorkerRequests: feature.All(m.fences.Acked, ipc.CutAck),
 			Loops: loops(m.fencer.Execute, m.fencer.KeepUnfenced, m.fences.Tell)},
 		m.access.Part(),

@@ -54,7 +54,7 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 		aside := filepath.Join(d.cfg.DataDir, "raft-aside")
 		if _, err := os.Stat(dir); err == nil {
 			if err := errors.Join(os.RemoveAll(aside), os.Rename(dir, aside)); err != nil {
-				return fmt.Errorf("set the old log aside: %w", err)
+				return fmt.Errorf("move the old Raft log to raft-aside: %w", err)
 			}
 		}
 		if st.ByForce() {
@@ -101,7 +101,7 @@ func (d *Daemon) reopen() error {
 	}
 	id := old.identity()
 	if err := old.close(); err != nil {
-		d.log.Warn("closing the member over its old log", zap.Error(err))
+		d.log.Warn("error while closing the old Raft log and its users", zap.Error(err))
 	}
 	old.end.Leave()
 	d.m = nil
@@ -175,10 +175,10 @@ func (d *Daemon) hearOut(id identity.Identity) {
 	case later.NewKeys:
 		other := later.Half(later.ID.Name, d.clock.Wall())
 		other.NewKeys = true
-		d.log.Error("the cluster continues in another history with newer keys: this node stays stopped",
+		d.log.Error("the cluster was restored or its quorum was forced without this node, and now uses newer keys; this node stays suspended",
 			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
 		if err := d.standing.Update(func(s *voters.Standing) { s.Other = &other }); err != nil {
-			d.log.Error("cannot record the other history", zap.Error(err))
+			d.log.Error("cannot record the other partition on disk", zap.Error(err))
 		}
 	case later.Life != 0:
 		d.standing.Hear(&voters.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
@@ -213,20 +213,20 @@ func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) 
 	defer cancel()
 	for {
 		if m := d.member(); m != nil && m.mux.Life() == life && m.leaseLeft() > 0 && len(d.standing.Get().Evict) == 0 {
-			msg := "this node's state is the cluster's now"
+			msg := "quorum forced: the cluster now continues from this node's state"
 			if len(p.Lost) > 0 {
-				msg += "; counted as fenced: " + strings.Join(p.Lost, ", ")
+				msg += "; considered fenced: " + strings.Join(p.Lost, ", ")
 			}
 			if len(p.Survivors) > 0 {
-				msg += "; coming back by themselves: " + strings.Join(p.Survivors, ", ")
+				msg += "; rejoining automatically: " + strings.Join(p.Survivors, ", ")
 			}
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if other := d.standing.Get().Other; other != nil {
-			return nil, api.Errorf(api.CodeConflict, "clusteradm status", "this node has met another history that still runs (%s), and has stopped", other)
+			return nil, api.Errorf(api.CodeConflict, "clusteradm status", "split brain: this node detected another partition that is still running (%s) and has suspended I/O", other)
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "the quorum is taken by force, but this node does not lead yet")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "quorum was forced, but this node has not become the leader yet")
 		}
 	}
 }

@@ -40,7 +40,7 @@ func keepReserve(dir string, at api.Space) (given int64, err error) {
 	case want == 0:
 	case have > 0 && at.Free < want/2:
 		if err := os.Remove(path); err != nil {
-			return 0, fmt.Errorf("give the reserve in data_dir back: %w", err)
+			return 0, fmt.Errorf("release the reserved space in data_dir: %w", err)
 		}
 		return have, nil
 	case have == 0 && at.Free >= 3*want:
@@ -54,11 +54,11 @@ func keepReserve(dir string, at api.Space) (given int64, err error) {
 func (d *Daemon) keepReserve(at api.Space) {
 	given, err := keepReserve(d.cfg.DataDir, at)
 	if given > 0 {
-		d.log.Warn("data_dir is full: its reserve is given back", zap.String("data_dir", d.cfg.DataDir), zap.String("reserve", status.Bytes(given)),
-			zap.String("next", "make room there: clusteradm status"))
+		d.log.Warn("data_dir is full; released the reserved space", zap.String("data_dir", d.cfg.DataDir), zap.String("reserve", status.Bytes(given)),
+			zap.String("next", "free up disk space in data_dir; see clusteradm status"))
 	}
 	if err != nil {
-		d.log.Warn("no reserve in data_dir", zap.Error(err))
+		d.log.Warn("cannot maintain the reserved space in data_dir", zap.Error(err))
 	}
 }
 
@@ -67,7 +67,7 @@ func (d *Daemon) keepReserve(at api.Space) {
 func makeReserve(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
-		return fmt.Errorf("reserve room in data_dir: %w", err)
+		return fmt.Errorf("reserve space in data_dir: %w", err)
 	}
 	err = unix.Fallocate(int(f.Fd()), 0, 0, size)
 	if err = errors.Join(err, f.Close()); err == nil {
@@ -79,5 +79,5 @@ func makeReserve(path string, size int64) error {
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSPC) {
 		return nil
 	}
-	return fmt.Errorf("reserve room in data_dir: %w", err)
+	return fmt.Errorf("reserve space in data_dir: %w", err)
 }

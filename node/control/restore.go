@@ -63,8 +63,8 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 		ForcePlan: api.ForcePlan{APIVersion: api.Version, Node: s.me.Name, Lost: []string{}, Survivors: []string{}}}}
 	answers := d.survey(ctx, s, s.keys)
 	if _, runs := answers[s.me.Name]; runs {
-		return p, api.Errorf(api.CodeExists, "switch that machine off, or give this one another name and run clusteradm join",
-			"another machine still runs as %s at %s", s.me.Name, answers[s.me.Name].At.API)
+		return p, api.Errorf(api.CodeExists, "power off that machine, or give this node another name and run clusteradm join",
+			"another machine is still running as node %s at %s", s.me.Name, answers[s.me.Name].At.API)
 	}
 	a, lives := living(answers)
 	if !lives && p.OwnKeys { // another node may have restored the cluster with the keys of the file
@@ -99,7 +99,7 @@ func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error)
 	s.state.Read(func(v machines.View) {
 		p.Reserved, p.HostDisks = voters.HostAccess(v)
 		if voters.Setting(v, voters.ArbiterSetting).Value != "" {
-			p.Warning = "the arbiter is not restored: run clusteradm quorum two-node again when both nodes are back"
+			p.Warning = "the arbiter setting is not restored: run clusteradm quorum two-node again when both nodes are back"
 		}
 	})
 	return p, nil
@@ -121,22 +121,22 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) e
 	node := a.ID.Name
 	switch {
 	case a.Refusal != nil:
-		return api.Errorf(api.CodeRefused, "clusteradm status, on "+node+"; to restore without it, switch it off first",
-			"%s runs at %s and does not report its state, so the cluster may live there: %v", node, a.At.API, a.Refusal)
+		return api.Errorf(api.CodeRefused, "clusteradm status, on "+node+"; to restore without that node, power it off first",
+			"%s is running at %s but does not report its state, so the cluster may still be running there: %v", node, a.At.API, a.Refusal)
 	case a.Index == 0:
 		return nil
 	case s.wasRemoved(a.ID):
-		return api.Errorf(api.CodeRefused, "switch "+node+" off, then run the same command",
-			"%s was removed from the cluster, and runs with the log that it had then", node)
+		return api.Errorf(api.CodeRefused, "power off "+node+", then run the same command",
+			"%s was removed from the cluster, but is still running with its old Raft log", node)
 	case a.NewKeys:
 		return api.Errorf(api.CodeExists, joinAgain(node, s.me.Name),
-			"%s still has the cluster's log, and its keys are newer than those of the file: there is nothing to restore", node)
+			"restore is not needed: %s still has the cluster's Raft log, and its keys are newer than those in the backup file", node)
 	}
 	if err := d.refuseReplaced(ctx, s, s.keys, a); err != nil {
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node+"; if its log is older than the file, switch it off instead",
-		"%s still has the cluster's log, which may know more than what was saved", node)
+	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node+"; if its Raft log is older than the backup file, power it off instead",
+		"%s still has the cluster's Raft log, which may be newer than the backup file", node)
 }
 
 // refuseReplaced returns an error if a node that has the Raft log would not accept this machine as
@@ -155,11 +155,11 @@ func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a quor
 		return nil
 	}
 	return api.Errorf(api.CodeExists, joinAgain(a.ID.Name, s.me.Name),
-		"%s still has the cluster's log, in which this machine is not %s: there is nothing to restore", a.ID.Name, s.me.Name)
+		"restore is not needed: %s still has the cluster's Raft log, and does not accept this machine as node %s", a.ID.Name, s.me.Name)
 }
 
 func joinAgain(member, me string) string {
-	return "clusteradm status, on " + member + "; when that has a quorum: clusteradm node remove " + me +
+	return "clusteradm status, on " + member + "; once that node has a quorum, run clusteradm node remove " + me +
 		" there, and clusteradm join " + member + " here"
 }
 
@@ -207,7 +207,7 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 			return nil, err
 		}
 		return d.firstLease(r.Context(), d.member(),
-			"cluster "+s.Cluster+" lives on "+p.Lives+": this node is back in it, and nothing was restored"+checkMethods(s))
+			"cluster "+s.Cluster+" is already running on "+p.Lives+"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
 	}
 	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
 		return nil, err
@@ -216,7 +216,7 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 	now := d.clock.Wall().UTC()
 	st := voters.Standing{State: race.State{Incarnation: voters.RollbackLife(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
-		st.Evict = append(st.Evict, voters.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was lost and restored"), Operator: q.Operator})
+		st.Evict = append(st.Evict, voters.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was restored from a backup"), Operator: q.Operator})
 	}
 	state, err := s.rollBack(q.RollbackOptions, now)
 	if err != nil {
@@ -225,13 +225,13 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 	if err := d.settle(s, p.keys, st, state); err != nil {
 		return nil, err
 	}
-	d.log.Warn("the cluster begins anew as it was saved", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
+	d.log.Warn("cluster restored from a backup file", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
 		zap.Uint64("life", st.Incarnation), zap.Strings("lost", p.Lost), zap.String("operator", q.Operator))
 	res, err := d.awaitForced(r.Context(), st.Incarnation, p.ForcePlan)
 	if done, ok := res.(api.Done); ok {
-		done.Message = fmt.Sprintf("cluster %s is back as it was saved on %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
+		done.Message = fmt.Sprintf("cluster %s restored from the backup of %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
 		if len(s.others) > 0 {
-			done.Message += "; each other node comes back when its clusterd runs; if its data_dir is lost too, run the same command there"
+			done.Message += "; the other nodes rejoin when clusterd starts on them; on a node that has also lost its data_dir, run the same command"
 		}
 		done.Message += checkMethods(s)
 		return done, nil
@@ -244,16 +244,16 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 	slices.Sort(q.Lost)
 	switch word := p.Confirmation(); {
 	case !slices.Equal(q.Lost, p.Lost):
-		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE", "the nodes that do not answer are now: %s", p.Names())
+		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE", "the list of unreachable nodes has changed and is now: %s", p.Names())
 	case word != "" && q.Confirm != manual.Word && q.Confirm != word:
 		return api.Errorf(api.CodeRefused, "clusteradm init --restore FILE --yes-i-reset-them "+word,
-			"the word %s, or the names of the lost nodes, must be given: one that still serves the old volumes destroys them", manual.Word)
+			"confirm with the word %s or the names of the lost nodes: if one of them is still serving the old volumes, their data will be corrupted", manual.Word)
 	case len(p.Reserved) > 0 && q.Confirm == "" && q.Reservations == "":
-		return api.Errorf(api.CodeRefused, "the same command with --reservations revoke, or --reservations keep if no host was fenced since the save",
-			"the persistent reservations of %s are as old as the file, and would let a host write that was fenced since",
+		return api.Errorf(api.CodeRefused, "repeat the command with --reservations revoke, or with --reservations keep if no host was fenced since the backup",
+			"the persistent reservations of %s date from the backup, so a host that was fenced since then could write again",
 			strings.Join(p.Reserved, ", "))
 	case q.Operator == "":
-		return api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+		return api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
 	}
 	return nil
 }
@@ -263,7 +263,7 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 func checkMethods(s *saved) (reminder string) {
 	s.state.Read(func(v machines.View) {
 		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
-			reminder = "; if this is not the machine that was " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
+			reminder = "; if this is not the same hardware as the original " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
 		}
 	})
 	return reminder
@@ -321,7 +321,7 @@ func (d *Daemon) makeRoom(k *keySet) error {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(d.cfg.DataDir, name)); err != nil {
-			return fmt.Errorf("remove what is left of the lost log: %w", err)
+			return fmt.Errorf("remove the remaining files of the lost Raft log: %w", err)
 		}
 	}
 	return nil
@@ -337,7 +337,7 @@ func (m *member) lostLog() error {
 	}
 	if index > 0 || !m.base.KnowsNobody() {
 		return api.Errorf(api.CodeExists, "clusteradm status",
-			"this node is a member of cluster %s and has its log: there is nothing to restore", id.Cluster)
+			"restore is not needed: this node is a member of cluster %s and still has its Raft log", id.Cluster)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func (m *member) copies(r *http.Request) (any, error) {
 	}
 	for id := range q {
 		if uuid.Validate(id) != nil {
-			return nil, api.Errorf(api.CodeUsage, "", "volume %q: a UUID is needed", id)
+			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
 		}
 	}
 	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
@@ -100,7 +100,7 @@ func (m *member) proveRestored(ctx context.Context) {
 		}
 		err := m.settleRestored(ctx, &v, &verdict)
 		if err != nil {
-			m.log.Warn("a restored volume is not served yet", zap.String("volume", v.Name), zap.Error(err))
+			m.log.Warn("cannot bring a restored volume online yet", zap.String("volume", v.Name), zap.Error(err))
 		}
 		if err != nil || verdict.Node == "" {
 			left[id] = verdict
@@ -183,11 +183,11 @@ func (m *member) trust(ctx context.Context, v *storage.Volume, found backup.Verd
 	v = m.admin.StandAlone(ctx, v, found.Node)
 	_, err = m.apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
 		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + m.identity().Node,
-		Reason: "the cluster was restored, and this copy is the newest", Now: m.d.clock.Wall()})
+		Reason: "the cluster was restored, and this replica is the newest", Now: m.d.clock.Wall()})
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("restored volume %s is served from its newest copy, on %s", v.Name, found.Node)
+	text := fmt.Sprintf("restored volume %s is served from its newest replica, on %s", v.Name, found.Node)
 	m.log.Info(text)
 	m.d.event("volume.restored", text, map[string]any{"volume": v.Name, "node": found.Node})
 	return nil

@@ -45,13 +45,13 @@ func allowsPrincipal(p api.Principal, who api.Who, me string) *refusal {
 		p.Kind == api.KindHost && may.host:
 		return nil
 	case p.Kind == api.KindHost:
-		no = refuse("only-disks", "the same command, on a node", "host %s may attach disks, and nothing else", p.Name)
+		no = refuse("only-disks", "run the same command on a cluster node", "host %s is only allowed to attach disks", p.Name)
 	case p.Kind == api.KindTenant:
-		no = refuse("only-own", "the same command, as an operator or an administrator", "tenant %s may not make this request", p.Name)
+		no = refuse("only-own", "run the same command as an operator or administrator", "tenant %s may not make this request", p.Name)
 	case who == api.ForRoot:
-		no = refuse("not-here", "the same command, on "+me, "only root on %s may make this request, not %v", me, p)
+		no = refuse("not-here", "run the same command on "+me, "only root on %s may make this request, not %v", me, p)
 	case may.role == "":
-		no = refuse("no-node", "", "this is for nodes of the cluster, not for %v", p)
+		no = refuse("no-node", "", "only cluster nodes may make this request, not %v", p)
 	default:
 		no = refuse("role", "clusteradm user set "+p.Name+" --role "+string(may.role)+", as an administrator",
 			"%v has the role %s, but this request needs the role %s", p, p.Role, may.role)

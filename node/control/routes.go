@@ -14,7 +14,7 @@ var ownRoutes = []api.Route{
 	{Method: "POST", Path: volumes.PathDrain, Who: api.ForItself, In: volumes.DrainRequest{}, Out: api.Done{}},
 	{Method: "POST", Path: pathWorker, Who: api.ForItself, In: storage.WorkerSet{}, Out: api.Done{}},
 	{Method: "POST", Path: pathWorkerRequest, Who: api.ForItself, In: []ipc.Request{}, Out: []ipc.Reply{},
-		Text: "link.WorkerRequests has for whom each is"},
+		Text: "ipc.WorkerRequests lists which worker may send each request"},
 	{Method: "POST", Path: volumes.PathStoreProbe, Who: api.ForMembers, In: volumes.StoreProbe{}, Out: volumes.StoreProbed{}},
 	{Method: "POST", Path: volumes.PathDiskProbe, Who: api.ForMembers, Out: api.Done{}},
 	{Method: "POST", Path: volumes.PathScrub, Who: api.ForMembers, In: ipc.Scrub{}, Out: api.Done{}},

@@ -31,12 +31,12 @@ func (m *member) save(r *http.Request) (any, error) {
 	}
 	if len(q.Passphrase) < backup.MinPassphrase {
 		return nil, api.Errorf(api.CodeUsage, "",
-			"the passphrase has %d bytes: %d are needed, because it protects the keys of the cluster",
+			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
 			len(q.Passphrase), backup.MinPassphrase)
 	}
 	if c, _ := m.keys.Change(); c.Open() {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster rotate-keys, which says whom it waits for",
-			"the cluster's keys are being changed: save it when that is done")
+		return nil, api.Errorf(api.CodeConflict, "run clusteradm cluster rotate-keys to see which nodes the rotation is waiting for",
+			"a key rotation is in progress; save the cluster after it has finished")
 	}
 	ca, err := m.keys.Authority()
 	if err != nil {
@@ -60,12 +60,12 @@ func (m *member) save(r *http.Request) (any, error) {
 	})
 	if format < storage.FormatWithAges {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"this needs cluster format %d, and %d is in force",
+			"saving the cluster needs cluster format %d, but the active format is %d",
 			storage.FormatWithAges, format)
 	}
 	if sealing != "" && len(id.ClusterKey) == 0 {
-		return nil, api.Errorf(api.CodeConflict, "the same command again",
-			"%s does not have the key of the sealed secrets yet", id.Node)
+		return nil, api.Errorf(api.CodeConflict, "repeat the command",
+			"%s has not received the key that encrypts the cluster's secrets yet", id.Node)
 	}
 	state, err := m.cluster.Encode()
 	if err != nil {
@@ -81,6 +81,6 @@ func (m *member) save(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.d.event("cluster.saved", "the configuration of the cluster was saved", map[string]any{"index": h.Index})
+	m.d.event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
 	return api.Saved{APIVersion: api.Version, Cluster: h.Cluster, Index: h.Index, Time: h.Saved, File: b}, nil
 }

@@ -59,7 +59,7 @@ type keySet struct {
 	cert, key, trusted []byte
 }
 
-const saveAgain = "clusteradm init --restore FILE, with another copy of the file"
+const saveAgain = "clusteradm init --restore FILE, with an undamaged backup file"
 
 // openSaved checks everything about a file that can be checked without a cluster.
 func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
@@ -69,20 +69,20 @@ func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
 	h, k, state, err := backup.Decode(q.File, q.Passphrase)
 	switch {
 	case errors.Is(err, backup.ErrPassphrase):
-		return nil, api.Errorf(api.CodeDenied, "", "open the saved cluster: %v", err)
+		return nil, api.Errorf(api.CodeDenied, "", "open the backup file: %v", err)
 	case errors.Is(err, backup.ErrNewer):
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "open the saved cluster: %v", err)
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first", "open the backup file: %v", err)
 	case errors.Is(err, backup.ErrNotSaved):
-		return nil, api.Errorf(api.CodeUsage, "", "open the saved cluster: %v", err)
+		return nil, api.Errorf(api.CodeUsage, "", "open the backup file: %v", err)
 	case err != nil:
-		return nil, api.Errorf(api.CodeRefused, saveAgain, "open the saved cluster: %v", err)
+		return nil, api.Errorf(api.CodeRefused, saveAgain, "open the backup file: %v", err)
 	}
 	s := &saved{Head: h}
 	if s.state, err = machines.New(zap.NewNop()); err != nil {
 		return nil, err
 	}
 	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd here first", "read the saved cluster: %v", err)
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first", "read the cluster state in the backup file: %v", err)
 	}
 
 	var voters []string
@@ -100,8 +100,8 @@ func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
 	})
 	if !slices.Contains(voters, d.cfg.Name) || d.cfg.Roles.Witness || !d.cfg.Roles.Voter {
 		return nil, api.Errorf(api.CodeRefused,
-			"set name in clusterd.toml to that of the machine that this one replaces, restart clusterd",
-			"this node is %s; cluster %s is restored on one of its voters: %s", d.cfg.Name, h.Cluster,
+			"set name in clusterd.toml to the name of the node that this machine replaces, and restart clusterd",
+			"this node is named %s, but cluster %s can only be restored on one of its voters: %s", d.cfg.Name, h.Cluster,
 			strings.Join(voters, ", "))
 	}
 	if s.fileKeys, err = s.keysOfFile(k, d.clock.Wall()); err != nil {
@@ -115,7 +115,7 @@ func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
 func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) {
 	set := &keySet{gossip: k.Gossip, sealing: k.Sealing, trusted: []byte(k.Trusted)}
 	if set.ca, err = pki.ParseCA([]byte(k.Authority), []byte(k.AuthorityKey)); err != nil {
-		return nil, fmt.Errorf("the authority of the saved cluster: %w", err)
+		return nil, fmt.Errorf("read the certificate authority in the backup file: %w", err)
 	}
 	if set.cert, set.key, err = set.ca.Issue(pki.Node, s.me.Name, now); err != nil {
 		return nil, err
@@ -157,7 +157,7 @@ func (d *Daemon) remember(s *saved) error {
 	}
 	s.number = own.files.ID.Number
 	if own.ca, err = pki.LoadCA(pkiDir(d.cfg)); err != nil {
-		d.log.Warn("this node cannot use its own authority, so the restore uses that of the file", zap.Error(err))
+		d.log.Warn("cannot load this node's certificate authority; restoring with the one in the backup file", zap.Error(err))
 		return nil
 	}
 	switch {

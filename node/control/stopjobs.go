@@ -66,10 +66,10 @@ func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 	if err = d.m.workers.Shutdown(ctx); err == nil && d.clock.Now() < deadline {
 		derr := d.deferStop(deadline)
 		if derr == nil {
-			d.log.Info("jobs of lock run continue if clusterd starts again in time", zap.Duration("within", deadline.Sub(d.clock.Now())))
+			d.log.Info("lock run jobs keep running if clusterd restarts in time", zap.Duration("within", deadline.Sub(d.clock.Now())))
 			return true, nil
 		}
-		d.log.Warn("cannot wait for a restart, so the jobs of lock run are killed", zap.Error(derr))
+		d.log.Warn("cannot defer the stop until a restart; killing the lock run jobs", zap.Error(derr))
 	}
 	endJobs(path, true, d.log)()
 	return false, err
@@ -79,7 +79,7 @@ func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 func (d *Daemon) extendLease(ctx context.Context) bool {
 	err := d.m.restarts.Stay(ctx)
 	if err != nil {
-		d.log.Warn("cannot extend the lease, so the jobs of lock run are killed", zap.Error(err))
+		d.log.Warn("cannot extend the lease; killing the lock run jobs", zap.Error(err))
 	}
 	return err == nil
 }
@@ -90,7 +90,7 @@ func (d *Daemon) extendLease(ctx context.Context) bool {
 func endJobs(path string, search bool, log *zap.Logger) (release func()) {
 	release, err := jobfile.Revoke(path)
 	if err != nil {
-		log.Warn("cannot tell the jobs of lock run that clusterd is stopping", zap.Error(err))
+		log.Warn("cannot notify the lock run jobs that clusterd is stopping", zap.Error(err))
 		release = func() {}
 	}
 	if running, _ := jobfile.AnyRunning(path); !running && !search {
@@ -102,7 +102,7 @@ func endJobs(path string, search bool, log *zap.Logger) (release func()) {
 			return release
 		}
 		if time.Now().After(end) {
-			log.Warn("jobs of lock run were killed but have not ended", zap.Error(err))
+			log.Warn("lock run jobs were killed but have not exited", zap.Error(err))
 			return release
 		}
 	}

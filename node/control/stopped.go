@@ -19,7 +19,7 @@ func stoppedPath(dataDir string) string { return filepath.Join(dataDir, "stopped
 // markStopped records a clean stop. It is the last step of a planned stop.
 func markStopped(dataDir, cluster string) error {
 	if err := durable.WriteFile(stoppedPath(dataDir), []byte(cluster+"\n"), 0o600); err != nil {
-		return fmt.Errorf("note the planned stop: %w", err)
+		return fmt.Errorf("record the clean stop: %w", err)
 	}
 	return nil
 }
@@ -32,10 +32,10 @@ func takeStopped(dataDir, cluster string) (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("read whether this node was stopped in order: %w", err)
+		return false, fmt.Errorf("read the clean-stop marker file: %w", err)
 	}
 	if err := os.Remove(stoppedPath(dataDir)); err != nil {
-		return false, fmt.Errorf("forget the planned stop: %w", err)
+		return false, fmt.Errorf("remove the clean-stop marker file: %w", err)
 	}
 	return strings.TrimSpace(string(b)) == cluster, nil
 }

@@ -17,12 +17,12 @@ var (
 	volumeLabels = []string{"volume"}
 	peerLabels   = []string{"volume", "peer"}
 
-	descVolServing  = metricDesc("blockhouse_volume_serving", "1 on the node that serves the volume.", volumeLabels...)
-	descVolEpoch    = metricDesc("blockhouse_volume_epoch", "Epoch of the volume's record that the copy obeys.", volumeLabels...)
-	descVolFailover = metricDesc("blockhouse_volume_failover_seconds", "How long the last takeover by this node took; 0: none since its worker started.", volumeLabels...)
-	descVolRepaired = metricDesc("blockhouse_volume_repaired_blocks_total", "Damaged blocks of 4 KiB that were fetched from another copy.", volumeLabels...)
-	descVolInSync   = metricDesc("blockhouse_volume_copy_in_sync", "On the primary: 1 when the copy of a peer is in sync.", peerLabels...)
-	descVolBehind   = metricDesc("blockhouse_volume_copy_behind_bytes", "On the primary: what the copy of a peer may lack.", peerLabels...)
+	descVolServing  = metricDesc("blockhouse_volume_serving", "1 if this node serves the volume as its primary, otherwise 0.", volumeLabels...)
+	descVolEpoch    = metricDesc("blockhouse_volume_epoch", "Epoch of the volume configuration that the local replica has applied.", volumeLabels...)
+	descVolFailover = metricDesc("blockhouse_volume_failover_seconds", "Duration of the last failover to this node. 0 if there was none since the storage worker started.", volumeLabels...)
+	descVolRepaired = metricDesc("blockhouse_volume_repaired_blocks_total", "Damaged 4 KiB blocks that were repaired from another replica.", volumeLabels...)
+	descVolInSync   = metricDesc("blockhouse_volume_copy_in_sync", "1 if the peer's replica is in sync. Reported by the primary.", peerLabels...)
+	descVolBehind   = metricDesc("blockhouse_volume_copy_behind_bytes", "Bytes that the peer's replica may be missing. Reported by the primary.", peerLabels...)
 )
 
 // Describe implements prometheus.Collector.

@@ -84,7 +84,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	c.out.APIVersion, c.out.File = api.Version, q.File
 	c.compare()
 	for _, w := range warn {
-		c.note(w.Line, clusterconf.Ignored, "not known", "%s", w.Text)
+		c.note(w.Line, clusterconf.Ignored, "unknown setting", "%s", w.Text)
 	}
 	slices.SortStableFunc(c.out.Notes, func(a, b api.ClusterConfNote) int { return a.Line - b.Line })
 	c.out.Index = cc.Cluster().Index()
@@ -95,7 +95,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	// because methods refer to them. Repeating an interrupted import leads to the same result.
 	again := func(err error) error {
 		e := httpapi.Error(err)
-		return api.Errorf(e.Code, "the same command again: what is done already stays", "import %s: %s", q.File, e.Message)
+		return api.Errorf(e.Code, "repeat the command; the changes that were already applied are kept", "import %s: %s", q.File, e.Message)
 	}
 	for _, d := range c.setDevices {
 		if err := cc.Fences.Seal(ctx, &d.Device, d.secret); err != nil {

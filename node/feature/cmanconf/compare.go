@@ -85,9 +85,9 @@ func (c *confImport) compare() {
 		c.note(n.Line, n.Weight, n.What, "%s", n.Text)
 	}
 	if c.conf.Name != c.cluster {
-		w, text := clusterconf.Refused, "this cluster is called %s. If the file is meant for it, change the name in the file; filesystems with lock table %s:NAME need the new name too"
+		w, text := clusterconf.Refused, "this cluster is named %s. If the file is meant for this cluster, change the name in the file; filesystems with the lock table %s:NAME also need the new name"
 		if strings.EqualFold(c.conf.Name, c.cluster) {
-			w, text = clusterconf.Changed, "this cluster is called %s; filesystems with lock table %s:NAME need the new name"
+			w, text = clusterconf.Changed, "this cluster is named %s; filesystems with the lock table %s:NAME need the new name"
 		}
 		c.note(c.conf.Line(), w, "name="+c.conf.Name, text, c.cluster, c.conf.Name)
 	}
@@ -120,7 +120,7 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	program := path.Base(d.Agent)
 	md, err := c.metadata(program)
 	if err != nil {
-		return refuse("what %s can do is not known here: %v. Install it on every node (Debian: fence-agents)", program, err)
+		return refuse("cannot read the metadata of fence agent %s: %v. Install the agent on every node (Debian package: fence-agents)", program, err)
 	}
 	old, secrets := fencing.Device{}, map[string]string(nil)
 	if i := slices.IndexFunc(c.devices, func(x fencing.Device) bool { return x.Name == d.Name }); i >= 0 {
@@ -132,9 +132,9 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 			options[a.Name] = a.Value
 			continue
 		}
-		w, text := clusterconf.Refused, "%s has no such option (%s -o metadata lists them); --lenient passes it over"
+		w, text := clusterconf.Refused, "%s has no such option (%s -o metadata lists its options); use --lenient to ignore it"
 		if c.lenient {
-			w, text = clusterconf.Ignored, "%s has no such option (%s -o metadata lists them)"
+			w, text = clusterconf.Ignored, "%s has no such option (%s -o metadata lists its options)"
 		}
 		c.note(d.Line, w, what+": "+a.Name, text, program, program)
 	}
@@ -142,7 +142,7 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	for k, v := range secrets {
 		if !slices.ContainsFunc(d.Args, func(a clusterconf.Attr) bool { return md.Spelling(a.Name) == k }) && old.Agent == program {
 			options[k] = v
-			c.note(d.Line, clusterconf.Kept, what+": "+k, "the file has none, the cluster's stays")
+			c.note(d.Line, clusterconf.Kept, what+": "+k, "the file does not set this secret, so the current value is kept")
 		}
 	}
 	nd, secret, err := fences.NewDevice(md, d.Name, program, options, slices.Collect(maps.Keys(secrets)))
@@ -178,7 +178,7 @@ func deviceText(d fencing.Device, secret, old map[string]string) string {
 	for _, k := range slices.Sorted(maps.Keys(secret)) {
 		word := "(secret)"
 		if was, ok := old[k]; ok && was != secret[k] {
-			word = "(another secret)"
+			word = "(changed secret)"
 		}
 		s = append(s, k+"="+word)
 	}
@@ -204,15 +204,15 @@ func (c *confImport) methods(devices []fencing.Device) {
 			continue
 		}
 		if other, twice := seen[r.Name]; twice {
-			c.note(n.Line, clusterconf.Refused, "node "+n.Name, "is member %s, and so is %s", r.Name, other)
+			c.note(n.Line, clusterconf.Refused, "node "+n.Name, "matches cluster member %s, but node %s in the file matches it too", r.Name, other)
 			continue
 		}
 		seen[r.Name] = n.Name
 		if r.Name != n.Name {
-			c.note(n.Line, clusterconf.Changed, "node "+n.Name, "is member %s", r.Name)
+			c.note(n.Line, clusterconf.Changed, "node "+n.Name, "matches cluster member %s", r.Name)
 		}
 		if r.Index != n.ID {
-			c.note(n.Line, clusterconf.Changed, fmt.Sprintf("nodeid=%d of %s", n.ID, n.Name), "is %d here: the number is given when a node joins", r.Index)
+			c.note(n.Line, clusterconf.Changed, fmt.Sprintf("nodeid=%d of %s", n.ID, n.Name), "the node ID in this cluster is %d, because IDs are assigned when nodes join", r.Index)
 		}
 		what := "fence methods of " + n.Name
 		ms, _, err := plan.FromClusterConf(c.conf, n.Name)
@@ -239,7 +239,7 @@ func (c *confImport) methods(devices []fencing.Device) {
 					fencing.Use{Device: u.Device, Plug: plug, Params: u.Params, Action: string(u.Action), Delay: u.Delay}, old)
 				for _, k := range secret {
 					c.note(n.Methods[i].Uses[j].Line, clusterconf.Refused, what+": "+k,
-						"is a secret: put it into the fencedevice, where it is sealed")
+						"is a secret: move it to the <fencedevice> element, whose secrets are stored encrypted")
 				}
 				y.Uses = append(y.Uses, use)
 			}
@@ -266,7 +266,7 @@ func (c *confImport) methods(devices []fencing.Device) {
 	}
 	for _, r := range c.nodes {
 		if !slices.ContainsFunc(c.conf.Nodes, func(n clusterconf.Node) bool { x, ok := c.memberOf(n.Name); return ok && x.Name == r.Name }) {
-			c.note(c.conf.Line(), clusterconf.Kept, "member "+r.Name, "is not in the file and stays as it is")
+			c.note(c.conf.Line(), clusterconf.Kept, "member "+r.Name, "is not in the file and is left unchanged")
 		}
 	}
 	// Nodes that are not in the file may also use the devices that it changes.

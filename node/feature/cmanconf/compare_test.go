@@ -128,11 +128,11 @@ func TestImportRefusals(t *testing.T) {
 	for _, x := range []struct{ text, want string }{
 		{conf(node("<device name='pdu' passwd='x'/>"), pdu), "2: fence methods of n1: passwd: is a secret"},
 		{conf(node("<device name='pdu' action='on'/>"), pdu), "2: fence methods of n1: bad fence method 1 of n1: no step switches the node off"},
-		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc'/>"), "4: fence device pdu: fence_apc needs [ip]"},
+		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc'/>"), "4: fence device pdu: fence_apc requires the options [ip]"},
 		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc' ip='1' ipaddr='2'/>"), "4: fence device pdu: options ip and ipaddr of fence_apc are one option and differ"},
 		{conf(node("<device name='pdu'/><device name='man'/>"), pdu+"<fencedevice name='man' agent='fence_manual'/>"), "2: fence methods of n1: bad fence method 1 of n1: an operator and devices in one method"},
-		{conf(node("<device name='pdu'/>")+"<clusternode name='n1.example' nodeid='2'/>", pdu), "2: node n1.example: is member n1, and so is n1"},
-		{strings.Replace(conf(node("<device name='pdu'/>"), pdu), "alpha", "beta", 1), "1: name=beta: this cluster is called alpha"},
+		{conf(node("<device name='pdu'/>")+"<clusternode name='n1.example' nodeid='2'/>", pdu), "2: node n1.example: matches cluster member n1, but node n1 in the file matches it too"},
+		{strings.Replace(conf(node("<device name='pdu'/>"), pdu), "alpha", "beta", 1), "1: name=beta: this cluster is named alpha"},
 	} {
 		c := compared(t, x.text, nil, nil, nil)
 		if r := c.refusals(); !c.out.Refused || len(r) != 1 || !strings.HasPrefix(r[0], x.want) {

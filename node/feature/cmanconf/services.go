@@ -26,7 +26,7 @@ const servicesFormat = 2
 func (c *confImport) services() {
 	list, notes := rgmanager.Read(c.conf, c.lenient)
 	if len(list)+len(notes) > 0 && c.format < servicesFormat {
-		c.note(c.conf.RM.Line, clusterconf.Ignored, "<rm>", "services are taken over once clusteradm upgrade run is done: import again then")
+		c.note(c.conf.RM.Line, clusterconf.Ignored, "<rm>", "services cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
 		return
 	}
 	for _, n := range notes {
@@ -60,7 +60,7 @@ func (c *confImport) services() {
 func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	spec, what := x.Spec, "service "+x.Spec.Name
 	if c.format < service.FormatWithEdits && dropTimes(&spec) {
-		c.note(x.Line, clusterconf.Ignored, what, "timeouts and intervals are taken over once clusteradm upgrade run is done: import again then")
+		c.note(x.Line, clusterconf.Ignored, what, "timeouts and intervals cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
 	}
 	spec.Resources = resource.Nested(spec.Resources)
 	if spec.Domain.Nodes != nil {
@@ -106,7 +106,7 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 		}
 	}
 	if ch.Action == api.ActionChange && have.Owner != nil {
-		c.note(x.Line, clusterconf.Refused, what, "runs on %s, and is another one in the file: run clusteradm service stop %s first", have.Owner.Node, spec.Name)
+		c.note(x.Line, clusterconf.Refused, what, "is running on %s and has a different definition in the file: run clusteradm service stop %s first", have.Owner.Node, spec.Name)
 		return false
 	}
 	c.out.Changes = append(c.out.Changes, ch)
@@ -174,7 +174,7 @@ func domainText(d *service.Domain) string {
 	}
 	text := strings.Join(slices.SortedFunc(maps.Keys(d.Nodes), better), ", ")
 	if !d.Restricted {
-		text += ", and others when these are down"
+		text += ", or on other nodes when these are down"
 	}
 	return text
 }

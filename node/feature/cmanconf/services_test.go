@@ -37,15 +37,15 @@ func TestServicesAreImported(t *testing.T) {
 		c.out, c.format, c.have = api.ClusterConfImported{}, 2, have
 		c.services()
 		for _, n := range c.out.Notes {
-			if c.out.Refused && strings.Contains(n.Text, "is taken over") {
-				t.Errorf("nothing is: %v, and %+v", c.refusals(), n)
+			if c.out.Refused && strings.Contains(n.Text, "clusteradm service start") {
+				t.Errorf("a refused import reports a service as imported: %v, and %+v", c.refusals(), n)
 			}
 		}
 		return c
 	}
 	c = take(nil)
 	ch := servicesOf(c)
-	if len(ch) != 1 || ch[0].Action != api.ActionAdd || ch[0].Becomes != "ip:192.0.2.1, script:x, fs:data; on n1, n2, and others when these are down" {
+	if len(ch) != 1 || ch[0].Action != api.ActionAdd || ch[0].Becomes != "ip:192.0.2.1, script:x, fs:data; on n1, n2, or on other nodes when these are down" {
 		t.Fatalf("%+v, refused %v", ch, c.refusals())
 	}
 	set := c.setServices[0]
@@ -92,7 +92,7 @@ func TestServicesAreExported(t *testing.T) {
 	c.out, c.format, c.have = api.ClusterConfImported{}, 2, have
 	c.services()
 	for _, n := range c.out.Notes {
-		if strings.Contains(n.Text, "does not start yet") {
+		if strings.Contains(n.Text, "clusteradm service start") {
 			t.Errorf("it runs: %+v", n)
 		}
 	}

@@ -28,13 +28,13 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	}
 	if q.Confirm != "absolutely" && q.Confirm != q.Node {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
-			"the word absolutely, or the node's name, must be given: a node that still runs destroys what the others recover")
+			"confirm with the word absolutely or the node's name: if the node is still running, it will corrupt the data that the other nodes recover")
 	}
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+		return nil, api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
-		q.Reason = "reset by hand"
+		q.Reason = "reset manually"
 	}
 	var opens []fencing.Open
 	fe.Cluster().Read(func(v machines.View) { opens = v.Fencing.OpenFences() })
@@ -47,7 +47,7 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	}
 	if q.Epoch != 0 && q.Epoch != open.Epoch {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
-			"%s was back meanwhile and is lost again: what you did was before that", q.Node)
+			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	rec, err := manual.Record(open, q.Operator, q.Reason, fe.Clock.Wall())
 	if err != nil {
@@ -55,7 +55,7 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	}
 	fe.Cluster().Read(func(v machines.View) { rec.Evidence.Pending = drive.Pending(v, open.Node) })
 	res, err := fe.Apply(r.Context(), rec)
-	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) counts as fenced: %s says so", q.Node, open.Incarnation, open.Epoch, q.Operator))
+	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) is now considered fenced, as confirmed by %s", q.Node, open.Incarnation, open.Epoch, q.Operator))
 }
 
 // wordForFenced accepts a manual confirmation for a node whose fence is already complete, if the
@@ -78,7 +78,7 @@ func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, tak
 	}
 	if q.Epoch != 0 && q.Epoch != rec.EvictEpoch {
 		return nil, true, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
-			"%s was back meanwhile and is lost again: what you did was before that", q.Node)
+			"%s rejoined and was lost again in the meantime, so this confirmation is out of date", q.Node)
 	}
 	var res fsm.Result
 	for _, s := range owned {
@@ -90,11 +90,11 @@ func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, tak
 		res, err = fe.WorkerDead(ctx, &rec)
 	}
 	if err == nil {
-		text := fmt.Sprintf("node %s was reset: %s says so: %s", q.Node, q.Operator, q.Reason)
+		text := fmt.Sprintf("node %s was reset, as confirmed by %s: %s", q.Node, q.Operator, q.Reason)
 		fe.Log.Warn(text, zap.String("victim", q.Node), zap.Uint64("incarnation", rec.Incarnation))
 		fe.Event("node.fenced", text, map[string]any{"node": q.Node, "epoch": rec.EvictEpoch, "operator": q.Operator})
 	}
-	d, err = httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) was fenced, and counts as reset now: %s says so", q.Node, rec.Incarnation, q.Operator))
+	d, err = httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) was already fenced and is now also considered reset, as confirmed by %s", q.Node, rec.Incarnation, q.Operator))
 	return d, true, err
 }
 

@@ -58,7 +58,7 @@ func (f *Fencer) Execute(ctx context.Context) {
 				}
 				began[a.ID] = true
 				if !f.executing.Load() {
-					f.Log.Warn("a fence attempt was begun before this process: it is left to its deadline", zap.Uint64("attempt", a.ID), zap.String("victim", a.Node))
+					f.Log.Warn("fence attempt was started by an earlier control process; waiting for its deadline", zap.Uint64("attempt", a.ID), zap.String("victim", a.Node))
 					continue
 				}
 				f.Go(func() { f.attempt(ctx, a) })
@@ -98,7 +98,7 @@ func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 	// (granter, onGrant). So the attempt began at most one lease period before this node sees it.
 	seen := f.Clock.Now()
 	if f.LeaseLeft() <= 0 {
-		log.Warn("a fence attempt came while this node had no lease: it is left to its deadline")
+		log.Warn("cannot run the fence attempt because this node has no lease; waiting for its deadline")
 		return
 	}
 	rctx, cancel := f.underLease(ctx, seen.Add(drive.Executor(&a, f.LongestLease())))
@@ -114,19 +114,19 @@ func (f *Fencer) attempt(ctx context.Context, a fencing.Attempt) {
 	if len(end.Output) > fencing.MaxOutput {
 		end.Output = strings.ToValidUTF8(end.Output[len(end.Output)-fencing.MaxOutput:], "?")
 	}
-	log.Info("fence attempt ended", zap.String("outcome", string(end.Outcome)), zap.String("output", end.Output))
+	log.Info("fence attempt finished", zap.String("outcome", string(end.Outcome)), zap.String("output", end.Output))
 	// Keep trying to report the result for as long as the leader waits for it.
 	for f.Clock.Now() < seen.Add(a.Deadline.Sub(a.Started)) && ctx.Err() == nil {
 		if err = f.ToLeader(ctx, PathEnd, end, func() error { _, err := f.Apply(ctx, end); return err }); err == nil {
 			return
 		}
-		log.Debug("cannot record the end of a fence attempt yet", zap.Error(err))
+		log.Debug("cannot record the result of a fence attempt yet", zap.Error(err))
 		_ = f.Clock.Sleep(ctx, 100*time.Millisecond)
 	}
-	log.Warn("the end of a fence attempt could not be recorded before its deadline", zap.Error(err))
+	log.Warn("the result of a fence attempt was not recorded before its deadline", zap.Error(err))
 }
 
-var errAttemptLate = errors.New("the deadline of the attempt is near")
+var errAttemptLate = errors.New("the fence attempt is about to reach its deadline")
 
 // underLease returns a context that is canceled when this node's lease expires, or at end if that
 // comes first.
@@ -140,7 +140,7 @@ func (f *Fencer) underLease(ctx context.Context, end env.Boot) (context.Context,
 		for rctx.Err() == nil {
 			left := f.LeaseLeft()
 			if left <= 0 && !mutation.Off(mutation.ExecutorEndsWithLease) {
-				cancel(errors.New("the node lease of the executor has ended"))
+				cancel(errors.New("the lease of the node that runs the fence agent has expired"))
 				return
 			}
 			over := end.Sub(f.Clock.Now())
@@ -181,7 +181,7 @@ func (f *Fencer) Steps(ctx context.Context, a fencing.Attempt) ([]plan.Step, err
 			return pm.Steps, nil
 		}
 	}
-	return nil, fmt.Errorf("node %s has no fence method %s any more", a.Node, a.Device)
+	return nil, fmt.Errorf("node %s no longer has the fence method %s", a.Node, a.Device)
 }
 
 // runSteps runs the steps in order until the method has failed or all steps are done.
@@ -191,7 +191,7 @@ func (f *Fencer) runSteps(ctx context.Context, log *zap.Logger, a fencing.Attemp
 	var ok []bool
 	var said []string
 	for _, s := range steps {
-		log.Info("fence step", zap.String("step", s.String()), zap.String("agent", s.Agent))
+		log.Info("running fence step", zap.String("step", s.String()), zap.String("agent", s.Agent))
 		res, err := f.Agents.Run(ctx, s.Request(a.Node))
 		line := s.String() + ": "
 		if err != nil {

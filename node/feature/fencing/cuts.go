@@ -28,7 +28,7 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 			if x, ok := v.Storage.Volume(p.Volume); ok && p.Node == node && !slices.Contains(names, x.Name) {
 				names = append(names, x.Name)
 				if r, _ := v.Members.Get(x.Config.Primary); r.Status == members.Fenced && r.Name != node {
-					next = "start " + r.Name + ", or if it is gone for good too: clusteradm node remove " + r.Name
+					next = "start " + r.Name + ", or if it is also permanently lost, run clusteradm node remove " + r.Name
 				}
 			}
 		}
@@ -37,7 +37,7 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, cmp.Or(next, "clusteradm volume status "+names[0]),
-		"writes from %s may still reach the disk of volume %s: the volume stays suspended, and %s cannot be removed, until its primary reports that none are left",
+		"writes from %s may still reach the disk of volume %s; the volume stays suspended and %s cannot be removed until the volume's primary confirms that no such writes are pending",
 		node, strings.Join(names, ", "), node)
 }
 
@@ -45,7 +45,7 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 func (fe *Fences) Acked(ctx context.Context, from string, r ipc.Request) (uint64, error) {
 	var q ipc.CutAcked
 	if err := json.Unmarshal(r.Body, &q); err != nil {
-		return 0, api.Errorf(api.CodeUsage, "", "read cut.ack: %v", err)
+		return 0, api.Errorf(api.CodeUsage, "", "decode the cut.ack request: %v", err)
 	}
 	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}
 	if !fe.wantsCut(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {

@@ -46,17 +46,17 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	}
 	old, exists := fe.Fencer.Device(q.Name)
 	if exists && !q.Replace {
-		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list", "fence device %s exists; --replace changes it", q.Name)
+		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list", "fence device %s already exists; use --replace to change it", q.Name)
 	}
 	for _, k := range q.Secret {
 		if _, given := q.Params[k]; !given {
-			return nil, api.Errorf(api.CodeUsage, "", "fence device %s: secret names an option that params does not have", q.Name)
+			return nil, api.Errorf(api.CodeUsage, "", "fence device %s: an option that is listed as secret has no value in params", q.Name)
 		}
 	}
 	md, err := fe.Fencer.Agents.Metadata(r.Context(), q.Agent)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "install it on "+fe.Self().Node+", which leads, and on every node that is to run it",
-			"fence device %s: what %s can do is not known: %v", q.Name, q.Agent, err)
+		return nil, api.Errorf(api.CodeUsage, "install the fence agent on "+fe.Self().Node+" (the leader) and on every node that may run it",
+			"fence device %s: cannot read the metadata of fence agent %s: %v", q.Name, q.Agent, err)
 	}
 	d, secret, err := NewDevice(md, q.Name, q.Agent, q.Params, q.Secret)
 	if err != nil {
@@ -108,7 +108,7 @@ func NewDevice(md *agent.Metadata, name, program string, options map[string]stri
 		}
 	}
 	if miss := slices.DeleteFunc(md.Missing(params), func(s string) bool { return s == "plug" || s == "port" || s == "nodename" }); len(miss) > 0 {
-		return d, nil, api.Errorf(api.CodeUsage, "", "fence device %s: %s needs %v", name, program, miss)
+		return d, nil, api.Errorf(api.CodeUsage, "", "fence device %s: %s requires the options %v", name, program, miss)
 	}
 	for _, a := range md.Actions {
 		if !slices.Contains(d.Actions, string(a.Name)) {
@@ -140,5 +140,5 @@ func (fe *Fences) Seal(ctx context.Context, d *fencing.Device, secret map[string
 func (fe *Fences) deviceDelete(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	res, err := fe.Apply(r.Context(), fencing.DeviceDelete{Name: name})
-	return httpapi.Done(res, err, "fence device "+name+" is deleted")
+	return httpapi.Done(res, err, "fence device "+name+" deleted")
 }

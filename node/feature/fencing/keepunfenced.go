@@ -113,7 +113,7 @@ func (f *Fencer) Unfence(ctx context.Context) ([]api.FenceTestResult, error) {
 	// Catch up first. A follower may not have applied a recent configuration change yet, and would
 	// then find nothing to do.
 	if err := f.Current(ctx); err != nil {
-		return out, fmt.Errorf("learn what is to be unfenced: %w", err)
+		return out, fmt.Errorf("read the current fence configuration for unfencing: %w", err)
 	}
 	ids, _ := f.toUnfence()
 	if len(ids) == 0 {
@@ -168,11 +168,11 @@ func (f *Fencer) Unfence(ctx context.Context) ([]api.FenceTestResult, error) {
 	}
 	f.mu.Unlock()
 	if err != nil {
-		f.Log.Error("this node cannot unfence itself", zap.Error(err))
+		f.Log.Error("unfencing of this node failed", zap.Error(err))
 		f.Event("node.unfence", "node "+me+" cannot unfence itself: "+err.Error(), map[string]any{"node": me, "incarnation": inc})
 		return out, err
 	}
-	f.Log.Info("unfenced", zap.Int("devices", len(out)))
+	f.Log.Info("this node has unfenced itself", zap.Int("devices", len(out)))
 	f.Event("node.unfence", "node "+me+" has unfenced itself", map[string]any{"node": me, "incarnation": inc})
 	return out, nil
 }

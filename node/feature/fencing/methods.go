@@ -46,7 +46,7 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if _, known := fe.Record(q.Node); !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	var have fencing.Ways
 	var devices []fencing.Device
@@ -59,7 +59,7 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 				fencing.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, Delay: u.DelayNS}, have)
 			if len(secret) > 0 {
 				return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add",
-					"fence method %s of %s: %s is a secret and belongs to the device, where it is sealed", x.Name, q.Node, secret[0])
+					"fence method %s of %s: option %s is a secret and must be set on the fence device, where it is stored encrypted", x.Name, q.Node, secret[0])
 			}
 			y.Uses = append(y.Uses, use)
 		}
@@ -86,9 +86,9 @@ func (fe *Fences) ForgetMethods(ctx context.Context, node string, index uint64) 
 		return false, nil
 	}
 	if _, err := fe.Apply(ctx, fencing.WaysSet{Ways: fencing.Ways{Node: node}, Version: ways.Changed}); err != nil {
-		return false, fmt.Errorf("delete the fence methods of the machine that was %s: %w", node, err)
+		return false, fmt.Errorf("delete the fence methods of the former node %s: %w", node, err)
 	}
-	fe.Event("fence.methods-deleted", "the fence methods of "+node+" were deleted, because they belong to a machine that is no longer "+node,
+	fe.Event("fence.methods-deleted", "the fence methods of "+node+" were deleted, because they refer to a machine that is no longer node "+node,
 		map[string]any{"node": node})
 	return true, nil
 }

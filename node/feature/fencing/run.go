@@ -25,25 +25,25 @@ func (fe *Fences) run(r *http.Request) (any, error) {
 	}
 	if q.Confirm != q.Node || q.Node == "" {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm fence run "+q.Node+" --confirm "+q.Node,
-			"fencing %s ends what runs on it: the node's name must be repeated", q.Node)
+			"fencing %s stops everything that runs on it: repeat the node's name to confirm", q.Node)
 	}
 	rec, known := fe.Record(q.Node)
 	switch {
 	case !known:
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	case q.Node == fe.Self().Node && r.Header.Get(httpapi.Forwarded) != "":
 		return nil, fe.abdicate()
 	case q.KeepOut && q.Node != fe.Self().Node:
 		res, err := fe.keepOut(r.Context(), q)
 		if err != nil || !rec.Active() {
-			return httpapi.Done(res, err, fmt.Sprintf("node %s is %s and kept out", rec.Name, rec.Status))
+			return httpapi.Done(res, err, fmt.Sprintf("node %s is %s and blocked from rejoining", rec.Name, rec.Status))
 		}
 	case !rec.Active():
-		return nil, api.Errorf(api.CodeConflict, "clusteradm fence_manual "+q.Node+", once you have seen it off", "%s is %s already", q.Node, rec.Status)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm fence_manual "+q.Node+", after you have verified that the node is powered off", "%s is already %s", q.Node, rec.Status)
 	case q.Node == fe.Self().Node:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node, "%s leads the cluster and does not fence itself", q.Node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node, "%s is the cluster leader and cannot fence itself", q.Node)
 	}
-	reason := "an operator wants it fenced"
+	reason := "an operator requested fencing"
 	if q.Reason != "" {
 		reason += ": " + q.Reason
 	}
@@ -60,8 +60,8 @@ func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, erro
 // abdicate transfers leadership, because the request is to fence this node. The returned error
 // makes the forwarding node find the new leader and retry there.
 func (fe *Fences) abdicate() error {
-	fe.Lead.HandOn(fe.Successor(), "it is to be fenced")
-	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s led and is to be fenced: another must lead first", fe.Self().Node)
+	fe.Lead.HandOn(fe.Successor(), "the leader is about to be fenced")
+	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
 }
 
 // attemptEnded records the result that an executor reports for the attempt that was assigned to it.
@@ -73,11 +73,11 @@ func (fe *Fences) attemptEnded(r *http.Request) (any, error) {
 	c := httpapi.CallerOf(r)
 	for _, a := range fe.Fencer.Attempts() {
 		if a.ID == q.Attempt && (c.Local || a.Executor != c.ID.Name) {
-			return nil, api.Errorf(api.CodeDenied, "", "attempt %d is %s's, not %v's", a.ID, a.Executor, c)
+			return nil, api.Errorf(api.CodeDenied, "", "fence attempt %d is assigned to %s, not to %v", a.ID, a.Executor, c)
 		}
 	}
 	if q.Outcome == fencing.Abandoned {
-		return nil, api.Errorf(api.CodeDenied, "", "only the leader gives an attempt up")
+		return nil, api.Errorf(api.CodeDenied, "", "only the leader may abandon a fence attempt")
 	}
 	res, err := fe.Apply(r.Context(), q)
 	if err != nil {
@@ -94,7 +94,7 @@ func (fe *Fences) test(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if _, known := fe.Record(q.Node); !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	var ways fencing.Ways
 	fe.Cluster().Read(func(v machines.View) { ways = v.Fencing.Ways(q.Node) })
@@ -131,7 +131,7 @@ func (fe *Fences) testStep(ctx context.Context, node string, s plan.Step) api.Fe
 		q.Action = agent.Monitor
 	}
 	if len(s.Executors) > 0 && !slices.Contains(s.Executors, fe.Self().Node) {
-		out.Text = "not asked: only " + fmt.Sprint(s.Executors) + " reach it, and " + fe.Self().Node + " leads"
+		out.Text = "not tested: only " + fmt.Sprint(s.Executors) + " can reach the device, and the test runs on the leader, " + fe.Self().Node
 		return out
 	}
 	res, err := fe.Fencer.Agents.Run(ctx, q)
@@ -153,13 +153,13 @@ func (fe *Fences) testStep(ctx context.Context, node string, s plan.Step) api.Fe
 func (fe *Fences) targetTest(node string) string {
 	rec, _ := fe.Record(node)
 	if rec.InitiatorName == "" {
-		return "built in: the node has no initiator, so the targets have nothing to cut off"
+		return "built in: the node has no iSCSI initiator, so the targets have no access to revoke"
 	}
-	text := "built in: every target cuts " + rec.InitiatorName + " off"
+	text := "built in: every target revokes the access of " + rec.InitiatorName
 	fe.Cluster().Read(func(v machines.View) {
 		x, _ := v.Settings.Get(fencing.BeyondKey(node))
 		if beyond := fencing.Beyond(x.Value, rec.Incarnation); beyond != "" {
-			text += ", and not from " + beyond + " on other disks"
+			text += ", but not its access to " + beyond + " on other disks"
 		}
 	})
 	return text

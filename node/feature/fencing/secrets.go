@@ -13,7 +13,7 @@ import (
 func openSecrets(key seal.Key, d *fencing.Device) (map[string]string, error) {
 	b, err := key.Open(fencing.SealOwner(d.Name), d.Sealed)
 	if err != nil {
-		return nil, fmt.Errorf("open the secrets of fence device %s: %w", d.Name, err)
+		return nil, fmt.Errorf("decrypt the secrets of fence device %s: %w", d.Name, err)
 	}
 	var out map[string]string
 	if err := json.Unmarshal(b, &out); err != nil {

@@ -47,18 +47,18 @@ func (fe *Fences) unfenceNode(r *http.Request) (any, error) {
 	}
 	rec, known := fe.Record(q.Node)
 	if !known {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", q.Node)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	}
 	out := api.FenceTested{APIVersion: api.Version, Node: q.Node, By: me, OK: true, Results: []api.FenceTestResult{}}
 	if h, held := fe.held(q.Node); held {
 		if _, err := fe.Apply(r.Context(), fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, In: true, By: operatorOf(q.Operator)}); err != nil {
 			return nil, err
 		}
-		out.Results = append(out.Results, api.FenceTestResult{Method: "admission", OK: true, Text: "it may come back; " + h.By + " had kept it out"})
+		out.Results = append(out.Results, api.FenceTestResult{Method: "admission", OK: true, Text: "the node may rejoin; it had been blocked by " + h.By})
 	}
 	switch {
 	case !rec.Active() && len(out.Results) == 0:
-		return nil, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node, "%s is %s, and nobody keeps it out: its own clusterd brings it back", q.Node, rec.Status)
+		return nil, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node, "%s is %s and is not blocked from rejoining; it rejoins automatically when its clusterd runs", q.Node, rec.Status)
 	case !rec.Active():
 		return out, nil
 	}
@@ -84,7 +84,7 @@ func (fe *Fences) held(node string) (h fencing.Held, held bool) {
 // for each futile admission request.
 func (fe *Fences) RefuseHeld(node string) error {
 	if h, held := fe.held(node); held {
-		return api.Errorf(api.CodeRefused, "clusteradm fence unfence "+node, "%s is kept out by %s", node, h.By)
+		return api.Errorf(api.CodeRefused, "clusteradm fence unfence "+node, "%s was blocked from rejoining by %s", node, h.By)
 	}
 	return nil
 }

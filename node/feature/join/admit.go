@@ -43,7 +43,7 @@ type admission struct {
 // rollback discarded.
 func (q *admission) clean(rec *members.Record) string {
 	if q.ProofError == "" && q.Incarnation < rec.Incarnation {
-		q.ProofError = fmt.Sprintf("the proof is of incarnation %d, evicted is %d", q.Incarnation, rec.Incarnation)
+		q.ProofError = fmt.Sprintf("the node checked its kernel state in incarnation %d, but was evicted in incarnation %d", q.Incarnation, rec.Incarnation)
 	}
 	if q.ProofError == "" {
 		q.ProofError = predates(q.epoch, rec)
@@ -89,10 +89,10 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	defer jo.Admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	if !known {
-		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT", "%s is no member: it was removed, or never joined", q.Node)
+		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT", "%s is not a cluster member: it was removed or has never joined", q.Node)
 	}
 	if jo.Standing.Rival(q.Node) {
-		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is being recorded", q.Node)
+		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is still being recorded", q.Node)
 	}
 	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {
 		return admitted{rec.Incarnation, jo.Cluster().Index()}, nil // the node only needs its incarnation
@@ -110,15 +110,15 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	//  2. Record the fence evidence before any delay, because other nodes are waiting for the
 	//     fence.
 	if rec.Active() {
-		reason := "its kernel was booted anew: boot id " + q.BootID
+		reason := "the node has rebooted: boot ID " + q.BootID
 		if rec.BootID == q.BootID {
-			reason = "it was evicted and admitted again in a history that a rollback discarded"
+			reason = "the node was evicted and readmitted in a cluster history that a restore or forced quorum has discarded"
 		}
 		if _, err := jo.Lead.Evict(ctx, localnode.MemberOf(&rec), reason); err != nil {
 			return admitted{}, err
 		}
 		if rec, known = jo.Record(q.Node); !known {
-			return admitted{}, api.Errorf(api.CodeNotFound, "", "%s was removed meanwhile", q.Node)
+			return admitted{}, api.Errorf(api.CodeNotFound, "", "%s was removed from the cluster in the meantime", q.Node)
 		}
 	}
 	if err := jo.closeByReturn(ctx, &rec, &q, why); err != nil {
@@ -150,8 +150,8 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, err
 	}
 	jo.adm.forgetClones(q.Node)
-	jo.Log.Info("admitted", zap.String("peer", q.Node), zap.Uint64("incarnation", nr.Incarnation))
-	jo.Event("node.admitted", fmt.Sprintf("node %s is a member in incarnation %d", q.Node, nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
+	jo.Log.Info("node admitted to the cluster", zap.String("peer", q.Node), zap.Uint64("incarnation", nr.Incarnation))
+	jo.Event("node.admitted", fmt.Sprintf("node %s was admitted to the cluster as incarnation %d", q.Node, nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
 	return admitted{nr.Incarnation, res.Index}, nil
 }
 
@@ -162,8 +162,8 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 	var history []fencing.Record
 	jo.Cluster().Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
 	if fencing.CountedGone(history, q.Node, q.BootID) && !mutation.Off(mutation.GoneStaysGone) {
-		return api.Errorf(api.CodeRefused, "reboot it, and see that no copy of its disk runs elsewhere",
-			"the kernel of %s (boot id %s) counted as gone when another one came in its name: what it holds is old", q.Node, q.BootID)
+		return api.Errorf(api.CodeRefused, "reboot the node, and make sure that no clone of its disk is running elsewhere",
+			"this boot of %s (boot ID %s) was declared dead when another machine or boot used the same node name, so its state is stale", q.Node, q.BootID)
 	}
 	if rec.BootID == q.BootID {
 		return nil
@@ -182,10 +182,10 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 		jo.noteCopy(ctx, rec, q.BootID)
 	}
 	if admitted.last <= newcomer.first.Add(t.Renew) {
-		return api.Errorf(api.CodeTimeout, "", "%s was a member until a moment ago: its lease has to end first", q.Node)
+		return api.Errorf(api.CodeTimeout, "", "%s cannot rejoin until its previous lease has expired", q.Node)
 	}
 	return api.Errorf(api.CodeExists, switchCopyOff,
-		"another machine runs as %s at %s and renews its lease: this one has a copy of its data", q.Node, at)
+		"another machine is running as node %s at %s and renews its lease; this machine has a clone of its data", q.Node, at)
 }
 
 // closeByReturn completes the fence of an evicted node that has returned, if the node has rebooted
@@ -216,7 +216,7 @@ func (jo *Joins) refuseFlapping(rec *members.Record, why string) error {
 	}
 	jo.adm.holdUntil(rec.Name, jo.Clock.Now().Add(left))
 	return api.Errorf(api.CodeRefused, "clusteradm fence history",
-		"%s was evicted too often and is held out for %v more: a node that flaps costs everybody a recovery each time", rec.Name, left.Round(time.Second))
+		"%s was evicted too often and must wait another %v to rejoin, because every eviction forces the other nodes to recover", rec.Name, left.Round(time.Second))
 }
 
 // heldOut returns how long a flapping node still has to wait.

@@ -167,7 +167,7 @@ func TestACopyProvesNoFence(t *testing.T) {
 	}
 	for range 40 {
 		pass(5*time.Second, false)
-		if err := ask("copy"); err == nil || !strings.Contains(err.Error(), "copy") {
+		if err := ask("copy"); err == nil || !strings.Contains(err.Error(), "clone") {
 			t.Fatalf("the member is silent, and its copy is admitted: %v", err)
 		}
 	}

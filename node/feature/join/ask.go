@@ -43,7 +43,7 @@ func (jo *Joins) Denied(d lease.Denial) {
 		return
 	}
 	if !known {
-		jo.Log.Warn("the leader renews no lease for this node", zap.String("code", string(d.Code)), zap.String("why", d.Why))
+		jo.Log.Warn("the leader refused to renew this node's lease", zap.String("code", string(d.Code)), zap.String("why", d.Why))
 	}
 	jo.Go(func() {
 		defer func() {
@@ -133,7 +133,7 @@ func (jo *Joins) isAdmitted(a admitted) error {
 			return err
 		}
 	}
-	jo.Log.Info("admitted", zap.Uint64("incarnation", a.Incarnation))
+	jo.Log.Info("node admitted to the cluster", zap.Uint64("incarnation", a.Incarnation))
 	jo.reopenIfCopy()
 	return nil
 }
@@ -152,7 +152,7 @@ func (jo *Joins) reopenIfCopy() {
 // failed.
 func (jo *Joins) heardAnswer(err error) bool {
 	if jo.adm.notAdmitted(err, jo.Clock.Wall()) {
-		jo.Log.Warn("not admitted", zap.Error(err))
+		jo.Log.Warn("this node was not admitted to the cluster", zap.Error(err))
 	}
 	if err != nil && api.AsError(err).Code == api.CodeExists {
 		jo.beCopy()
@@ -171,7 +171,7 @@ func (jo *Joins) beCopy() {
 		return
 	}
 	if err := jo.Raft.Shut(); err != nil {
-		jo.Log.Error("cannot leave the log to the machine that this one is a copy of", zap.Error(err))
+		jo.Log.Error("this machine is a clone of another node, but cannot withdraw from Raft", zap.Error(err))
 	}
 }
 
@@ -230,6 +230,6 @@ func predates(epoch uint64, rec *members.Record) string {
 	if epoch == 0 || epoch >= rec.EvictEpoch {
 		return ""
 	}
-	return fmt.Sprintf("the proof is of epoch %d, and it was evicted in epoch %d: it may have mounted something in between",
+	return fmt.Sprintf("the node checked its kernel state in epoch %d, but was evicted in epoch %d and may have mounted a filesystem in between",
 		epoch, rec.EvictEpoch)
 }

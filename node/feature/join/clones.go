@@ -21,7 +21,7 @@ import (
 
 const (
 	cloneMark     = "@"
-	switchCopyOff = "switch one of them off; a copy that shall be a node of its own needs an empty data_dir and another name"
+	switchCopyOff = "power off one of the two machines; to use a clone as a separate node, give it an empty data_dir and another name"
 )
 
 // cloneID returns the ID of the kernel that sent r if that kernel may be a clone of rec, or "".
@@ -72,7 +72,7 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 		return false, nil
 	}
 	return false, &lease.Denial{Seq: r.Seq, Code: lease.Clone, Why: fmt.Sprintf(
-		"another machine runs as %s at %s with the same boot ID: this one is a clone of its memory", r.Node, rec.Addresses.API)}
+		"another machine is running as node %s at %s with the same boot ID; this machine is a clone of that running virtual machine", r.Node, rec.Addresses.API)}
 }
 
 // RecordClones is the leader task that records clones in the Raft log, so that the next leader

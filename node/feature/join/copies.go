@@ -59,7 +59,7 @@ func (jo *Joins) noteCopy(ctx context.Context, rec *members.Record, boot string)
 	c := copyOf{rec.Incarnation, boot}
 	_, err := jo.Apply(ctx, settings.Set{Key: keyCopy + rec.Name, Value: c.String(), Version: jo.copySetting(rec.Name).Version})
 	if err != nil {
-		jo.Log.Warn("cannot record that a node has a copy", zap.String("peer", rec.Name), zap.Error(err))
+		jo.Log.Warn("cannot record that a node has a clone", zap.String("peer", rec.Name), zap.Error(err))
 	}
 }
 
@@ -71,11 +71,11 @@ func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, is
 	if !rec.Active() && rec.Status != members.Evicted || known == "" && !isCopy {
 		return nil
 	}
-	next := "switch off the machine that is silent, then clusteradm fence_manual " + rec.Name
+	next := "power off the unresponsive machine, then run clusteradm fence_manual " + rec.Name
 	if isCopy || known == boot {
 		return api.Errorf(api.CodeExists, next,
-			"two machines ran as %s, and the one that was a member, at %s, is silent now: this one is a copy of it, "+
-				"and proves nothing of what that one still writes",
+			"two machines were running as node %s, and the original at %s no longer responds; this machine is the clone, "+
+				"so it cannot confirm that the original has stopped writing",
 			rec.Name, at)
 	}
 
@@ -84,11 +84,11 @@ func (jo *Joins) refuseCopy(rec *members.Record, boot string, newcomer voice, is
 	case jo.adm.last(rec.Name, known) > newcomer.first.Add(ttl/2): // the leader may read requests late
 		return nil // the copy is still running, so the original machine has rebooted
 	case now.Sub(newcomer.first) < 2*ttl:
-		return api.Errorf(api.CodeTimeout, "", "%s has a copy, which may have been booted: it is waited for", rec.Name)
+		return api.Errorf(api.CodeTimeout, "", "%s has a clone; waiting to find out whether the original or the clone has rebooted", rec.Name)
 	}
 	return api.Errorf(api.CodeExists, next,
-		"two machines ran as %s, the member at %s and a copy of it, and both fell silent: nobody knows which of them "+
-			"was booted, and the other one may still write",
+		"two machines were running as node %s, the original at %s and a clone, and both stopped responding; it is unknown which one "+
+			"has rebooted, and the other one may still be writing",
 		rec.Name, at)
 }
 
@@ -121,7 +121,7 @@ func (jo *Joins) ForgetCopies(ctx context.Context) {
 	})
 	for key, version := range over {
 		if _, err := jo.Apply(ctx, settings.Delete{Key: key, Version: version}); err != nil && ctx.Err() == nil {
-			jo.Log.Warn("cannot forget the copy of a node", zap.String("setting", key), zap.Error(err))
+			jo.Log.Warn("cannot delete the record of a node's clone", zap.String("setting", key), zap.Error(err))
 		}
 	}
 }

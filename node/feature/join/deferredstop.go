@@ -42,7 +42,7 @@ func (jo *Joins) DeferStop() DeferredStop {
 }
 
 // ErrStopObsolete reports a stop that the cluster will never accept, for example because the node was removed.
-var ErrStopObsolete = errors.New("the cluster no longer waits for this stop")
+var ErrStopObsolete = errors.New("the cluster no longer expects a report of this node stop")
 
 // Run asks the leader to evict the node, and then proves that the node holds nothing. The caller
 // may repeat Run after an error, even if the node has been evicted in the meantime.

@@ -101,7 +101,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	}
 	add, err := jo.judgeJoin(&q)
 	if err != nil {
-		jo.Guard().Log.Warn("refused a join", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
+		jo.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
 		return nil, err
 	}
 	ca, err := jo.Keys.Authority()

@@ -76,7 +76,7 @@ const (
 
 // NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
-	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "the token in it is judged"},
+	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "authenticated by the join token in the request"},
 	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
 	{Method: "POST", Path: PathLeaving, Who: api.ForItself, In: leaveRequest{}, Out: api.Done{}},
 	{Method: "POST", Path: pathStopping, Who: api.ForItself, In: stopping{}, Out: stoppedIn{}},

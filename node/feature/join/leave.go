@@ -37,14 +37,14 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	defer cancel()
 	node := jo.Self().Node
 	if err := jo.known(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
-		jo.Gone("this node was left out of the last change of the cluster's keys")
-		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster, which has other keys by now"}, nil
+		jo.Gone("this node missed the last rotation of the cluster's keys")
+		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
 	} else if err != nil && q.Force && jo.Excluded() != "" {
-		jo.Gone("this node is not a member in the history with which the cluster continues")
-		return api.Done{APIVersion: api.Version, Message: node + " has forgotten its cluster; the files of its volumes stay"}, nil
+		jo.Gone("this node is not a member of the cluster since a restore or forced quorum")
+		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership; its volume files are kept"}, nil
 	} else if err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
-			"%s reaches no leader of its cluster, and only a leader can let it go: %v", node, err)
+			"%s cannot reach the cluster leader, which must approve the leave: %v", node, err)
 	}
 
 	var others int
@@ -60,18 +60,18 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if others == 0 && !q.Force {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force", "%s is the last member: leaving ends the cluster", node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force", "%s is the last member, so leaving would dissolve the cluster", node)
 	}
 	if others == 0 {
-		jo.Gone("the last member has left: the cluster is ended")
-		return api.Done{APIVersion: api.Version, Message: "the cluster is ended; its state lies aside in the data folder"}, nil
+		jo.Gone("the last member has left, and the cluster is dissolved")
+		return api.Done{APIVersion: api.Version, Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
 	}
 	jo.Admin.Drain(ctx)
 	jo.tidyLocks(ctx)
 	// Another node must process the leave as leader, so transfer leadership first.
 	if _, us := jo.Leader(); us {
 		if err := jo.Raft.LeadershipTransfer(ctx, jo.Successor()); err != nil {
-			return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "hand over leadership before leaving: %v", err)
+			return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "transfer leadership before leaving: %v", err)
 		}
 	}
 	for {
@@ -87,7 +87,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 			}
 		}
 		if jo.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "no leader took the leave in time")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "timed out waiting for a leader to accept the leave request")
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (jo *Joins) tidyLocks(ctx context.Context) {
 		err = errors.Join(c.Tidy(ctx), c.Close())
 	}
 	if err != nil {
-		jo.Log.Info("unused lockspaces were not given back", zap.Error(err))
+		jo.Log.Info("cannot release unused lockspaces", zap.Error(err))
 	}
 }
 
@@ -148,18 +148,18 @@ func leaveBar(ms *members.State, st *storage.State, node string, force bool) err
 	}
 
 	if len(only) > 0 && only[0].Reaches() {
-		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name, "%s serves %s", node, only[0].Name)
+		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name, "%s cannot leave while it serves volume %s", node, only[0].Name)
 	}
 	if len(only) > 0 {
 		next := "clusteradm volume replica replace " + only[0].Name + " " + node
 		switch {
 		case spare(only[0]):
 		case len(only[0].Config.Members()) > 1:
-			next = "clusteradm volume status " + only[0].Name + ", and wait until another copy is in sync"
+			next = "clusteradm volume status " + only[0].Name + ", and wait until another replica is in sync"
 		default:
-			next = "clusteradm token create, and join a node that can take them"
+			next = "clusteradm token create, and join a node that can hold the replicas"
 		}
-		return api.Errorf(api.CodeRefused, next, "%s has the only good copy of %s: leaving would lose the data", node, names(only))
+		return api.Errorf(api.CodeRefused, next, "%s has the only in-sync replica of %s, so leaving would lose data", node, names(only))
 	}
 	if !force {
 		if err := keyring.Bar(ms, node); err != nil {
@@ -172,7 +172,7 @@ func leaveBar(ms *members.State, st *storage.State, node string, force bool) err
 			next = "clusteradm volume replica remove " + shared[0].Name + " " + node
 		}
 		return api.Errorf(api.CodeRefused, next,
-			"%s has copies of %s, which are less redundant without them: move or remove them, or leave with --force", node, names(shared))
+			"%s has replicas of %s, and leaving would reduce their redundancy: move or remove the replicas, or leave with --force", node, names(shared))
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	ctx := r.Context()
 	rec, known := jo.Record(q.Node)
 	if !known {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s is no member", q.Node)
+		return nil, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
 	if q.Force {
 		if err := jo.Admin.RemoveCopies(ctx, q.Node); err != nil {
@@ -245,5 +245,5 @@ func (jo *Joins) leftWith(node string) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return ", and with it the only good copy of what was deleted: " + strings.Join(names, ", ")
+	return "; it had the only in-sync replica of these deleted volumes, which can no longer be undeleted: " + strings.Join(names, ", ")
 }

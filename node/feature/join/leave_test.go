@@ -41,12 +41,12 @@ func TestLeaveBar(t *testing.T) {
 		nodes      []string // in addition to n1, which leaves
 		isr, stale []string
 	}{
-		{"the only node", "clusteradm token create, and join a node that can take them", nil, []string{"n1"}, nil},
-		{"the only copy", "clusteradm volume replica replace db n1", []string{"n2"}, []string{"n1"}, nil},
-		{"the only good copy", "clusteradm volume status db, and wait until another copy is in sync", []string{"n2"}, []string{"n1"}, []string{"n2"}},
-		{"a copy for which there is room", "clusteradm volume replica replace db n1", []string{"n2", "n3"}, []string{"n1", "n2"}, nil},
-		{"a copy everywhere", "clusteradm volume replica remove db n1", []string{"n2"}, []string{"n1", "n2"}, nil},
-		{"no copy", "", []string{"n2"}, []string{"n2"}, nil},
+		{"the only node", "clusteradm token create, and join a node that can hold the replicas", nil, []string{"n1"}, nil},
+		{"the only replica", "clusteradm volume replica replace db n1", []string{"n2"}, []string{"n1"}, nil},
+		{"the only in-sync replica", "clusteradm volume status db, and wait until another replica is in sync", []string{"n2"}, []string{"n1"}, []string{"n2"}},
+		{"a replica that can move", "clusteradm volume replica replace db n1", []string{"n2", "n3"}, []string{"n1", "n2"}, nil},
+		{"a replica on every node", "clusteradm volume replica remove db n1", []string{"n2"}, []string{"n1", "n2"}, nil},
+		{"no replica", "", []string{"n2"}, []string{"n2"}, nil},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{}}
 		for _, n := range append(c.nodes, "n1") {

@@ -22,7 +22,7 @@ func (jo *Joins) getNode(r *http.Request) (any, error) {
 			return n, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", name)
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 }
 
 func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
@@ -44,11 +44,11 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	}
 	methods, err := jo.forgetRemoved(r.Context(), name)
 	if !member { // it left, or was removed before
-		return httpapi.Done(res, err, "node "+name+" is no member any more")
+		return httpapi.Done(res, err, "node "+name+" is no longer a cluster member")
 	}
-	removed := "node " + name + " is removed. "
+	removed := "node " + name + " removed. "
 	if methods {
-		removed = "node " + name + " is removed, and its fence methods are deleted. "
+		removed = "node " + name + " removed, and its fence methods deleted. "
 	}
 	return httpapi.Done(res, err, removed+keyring.Kept(rec))
 }
@@ -70,7 +70,7 @@ func removalBar(p *status.View, node string) error {
 		return nil // the state machine decides these cases
 	}
 	if r.Status == members.Member {
-		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is a member of the cluster: it leaves by a command of its own", node)
+		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is an active cluster member and cannot be removed; it must leave the cluster itself", node)
 	}
 
 	volumes := slices.DeleteFunc(p.Storage.ListVolumes(), func(v storage.Volume) bool { return !slices.Contains(v.Config.Members(), node) })
@@ -82,6 +82,6 @@ func removalBar(p *status.View, node string) error {
 		names = append(names, volumes[i].Name)
 	}
 	action, command := status.NextWithoutNode(p, volumes, node)
-	return api.Errorf(api.CodeRefused, command, "%s still counts as having a copy of %s. If %s is gone for good, %s, and then repeat this command",
+	return api.Errorf(api.CodeRefused, command, "%s still has a replica of %s. If %s is permanently lost, %s, and then repeat this command",
 		node, strings.Join(names, ", "), node, action)
 }

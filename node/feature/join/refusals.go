@@ -24,13 +24,13 @@ type refusals struct {
 // problems returns the status entries for a refusal of this node and for duplicate machines.
 func (p *refusals) problems(node string) (out []api.Problem) {
 	if e := p.Refused; e != nil {
-		out = append(out, api.Problem{Severity: api.HealthFaulted, What: node + " is not let into the cluster", Cause: e.Message,
-			Action: cmp.Or(e.Next, "wait: it asks again by itself")})
+		out = append(out, api.Problem{Severity: api.HealthFaulted, What: node + " is not admitted to the cluster", Cause: e.Message,
+			Action: cmp.Or(e.Next, "wait; the node retries automatically")})
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.Doubles)) {
-		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "more than one machine runs as node " + n,
-			Cause:  "they are at " + strings.Join(p.Doubles[n], " and ") + "; one has a copy of the other's data, and only the one that was first is let in",
-			Action: "switch the copy off, or give it an empty data_dir and a name of its own"})
+		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "more than one machine is running as node " + n,
+			Cause:  "the machines are at " + strings.Join(p.Doubles[n], " and ") + "; one has a clone of the other's data, and only the machine that was there first is admitted",
+			Action: "power off the clone, or give it an empty data_dir and its own node name"})
 	}
 	return out
 }
@@ -66,9 +66,9 @@ func (jo *Joins) refusals() refusals {
 // heldOut returns the status entry for a flapping node and reports whether the node is held out.
 func (p *refusals) heldOut(node string) (api.Problem, bool) {
 	left, ok := p.HeldOut[node]
-	return api.Problem{Severity: api.HealthDegraded, What: fmt.Sprintf("node %s is held out for %v", node, left.Round(time.Second)),
-		Cause:  "it was evicted more than twice within ten minutes, and each time costs everybody a recovery",
-		Action: "find out why it comes and goes: its network, its load, its disk; a reboot ends the wait", Command: "clusteradm fence history"}, ok
+	return api.Problem{Severity: api.HealthDegraded, What: fmt.Sprintf("node %s must wait %v before it can rejoin", node, left.Round(time.Second)),
+		Cause:  "it was evicted more than twice within ten minutes, and every eviction forces the other nodes to recover",
+		Action: "check the node's network, load and disk to find out why it keeps failing; rebooting the node ends the wait", Command: "clusteradm fence history"}, ok
 }
 
 // Status returns the nodes that are being refused admission, with their status entries.

@@ -73,7 +73,7 @@ func (jo *Joins) Stop(ctx context.Context) error {
 	jo.mu.asking = true // never reset: this process must not request readmission
 	jo.mu.Unlock()
 	if waits {
-		return errors.New("it is no member at the moment")
+		return errors.New("this node is not an active cluster member")
 	}
 
 	evict := func() (stoppedIn, error) {
@@ -116,7 +116,7 @@ func (jo *Joins) HasStopped() bool { return jo.stopped.Load() }
 
 // left returns an error that lists what prevents a clean proof.
 func (q *admission) left() error {
-	return fmt.Errorf("this machine still holds: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
+	return fmt.Errorf("this node is still using cluster resources: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
 }
 
 // tellLeader posts body to the current leader. It retries until the request succeeds or is refused,
@@ -126,9 +126,9 @@ func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (o
 		p, us := jo.Leader()
 		switch {
 		case us:
-			return out, errors.New("there is no other node that could lead")
+			return out, errors.New("no other node can take over as the leader")
 		case p.API == "" && (jo.LeaseLeft() <= 0 || jo.Clock.Now().Sub(lastLeader) > electionTime):
-			return out, errors.New("there is no quorum")
+			return out, errors.New("the cluster has no quorum")
 		case p.API != "":
 			if out, err = api.Post[T](ctx, jo.Client(p), path, body); err == nil {
 				return out, nil
@@ -162,7 +162,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node, q.Incarnation)
 	case rec.Status == members.Evicted || rec.Status == members.Fenced:
 		return stoppedIn{rec.EvictEpoch}, nil // a retry, or it was already evicted
 	case !rec.Active():
@@ -175,7 +175,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 		// The stop was deferred under an earlier leader. A new control process would have renewed
 		// the lease here by now.
 	case !said:
-		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease here yet", q.Node)
+		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease with this leader yet", q.Node)
 	case now != q.Control:
 		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain)
 	}
@@ -198,13 +198,13 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
-		return api.Errorf(api.CodeConflict, "", "%s is no member in incarnation %d", q.Node, q.Incarnation)
+		return api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node, q.Incarnation)
 	case rec.Status != members.Evicted && rec.Status != members.Fenced:
-		return api.Errorf(api.CodeTimeout, "", "the eviction of %s is not known here yet", q.Node)
+		return api.Errorf(api.CodeTimeout, "", "the leader has not recorded the eviction of %s yet", q.Node)
 	}
 	why := q.clean(&rec)
 	if why == "" || q.epoch == 0 {
-		return api.Errorf(api.CodeRefused, "", "%s did not prove that nothing is left on it: %v", q.Node, q.left())
+		return api.Errorf(api.CodeRefused, "", "%s did not confirm that it has released all cluster resources: %v", q.Node, q.left())
 	}
 	if rec.Status == members.Evicted { // otherwise this is a retry, or the targets fenced it first
 		ev := fencing.Evidence{Method: fencing.Clean, BootID: q.BootID, Output: fencing.StoppedText(why)}

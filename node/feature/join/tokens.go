@@ -32,7 +32,7 @@ func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
 		q.Uses = 1
 	}
 	if q.TTL < time.Second || q.TTL > 30*24*time.Hour {
-		return nil, api.Errorf(api.CodeUsage, "", "a token may live from 1s to 720h, not %v", q.TTL)
+		return nil, api.Errorf(api.CodeUsage, "", "invalid token lifetime %v: must be between 1s and 720h", q.TTL)
 	}
 	if err := jo.Keys.Busy(); err != nil {
 		return nil, err

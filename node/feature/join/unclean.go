@@ -19,8 +19,8 @@ type unclean struct {
 // the refusal for status, which would otherwise advise starting a node that is already running.
 func (jo *Joins) refuseUnclean(q *admission) error {
 	found := slices.DeleteFunc(append(slices.Clone(q.Proof.Found), q.ProofError), func(s string) bool { return s == "" })
-	why := api.Errorf(api.CodeRefused, "mend that on "+q.Node+", or reboot it", "%s was evicted and its kernel still holds: %s",
-		q.Node, cmp.Or(strings.Join(found, "; "), "nobody knows what"))
+	why := api.Errorf(api.CodeRefused, "release these resources on "+q.Node+", or reboot it", "%s was evicted and cannot rejoin while its kernel still holds: %s",
+		q.Node, cmp.Or(strings.Join(found, "; "), "unknown resources"))
 	jo.adm.mu.Lock()
 	defer jo.adm.mu.Unlock()
 	if jo.adm.unclean == nil {
@@ -32,6 +32,6 @@ func (jo *Joins) refuseUnclean(q *admission) error {
 
 // problem returns the status entry for the refusal.
 func (u unclean) problem(node string) api.Problem {
-	return api.Problem{Severity: api.HealthDegraded, What: "node " + node + " runs, and is not let in", Cause: u.why.Message,
+	return api.Problem{Severity: api.HealthDegraded, What: "node " + node + " is running, but is not allowed to rejoin", Cause: u.why.Message,
 		Action: u.why.Next}
 }

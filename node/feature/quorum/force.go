@@ -75,13 +75,13 @@ func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, si
 func (ha *Halves) reported(answers map[string]Answer) (map[string]voters.Log, error) {
 	logs := map[string]voters.Log{}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
-		next := "clusteradm status, on " + node + "; to continue without it, switch it off first"
+		next := "clusteradm status, on " + node + "; to continue without that node, power it off first"
 		switch a := answers[node]; {
 		case a.Refusal != nil:
-			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and does not report its state, so the cluster may live there: %v",
+			return nil, api.Errorf(api.CodeRefused, next, "%s is running at %s but does not report its state, so the cluster may still be running there: %v",
 				node, a.At.API, a.Refusal)
 		case a.NewKeys:
-			return nil, api.Errorf(api.CodeRefused, next, "%s runs at %s and has newer keys: this node was left out of a key rotation",
+			return nil, api.Errorf(api.CodeRefused, next, "%s is running at %s and has newer keys, so this node has missed a key rotation",
 				node, a.At.API)
 		case ha.credible(a.ID):
 			logs[node] = a.Log
@@ -100,7 +100,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 		return p, 0, err
 	}
 	if own.Quorate {
-		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "there is a quorum: nothing needs force")
+		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster has a quorum, so there is no need to force one")
 	}
 	answers, lost, silent := ha.survey(ctx)
 	alive, err := ha.reported(answers)
@@ -122,7 +122,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	}
 	voters := ha.Raft.Configuration().Voters()
 	if len(voters) == 0 {
-		return refuse("clusteradm status", "%s has no log that could become the cluster's", me)
+		return refuse("clusteradm status", "%s has no Raft log from which the cluster could continue", me)
 	}
 	up, racing := 0, own.Racing
 	for _, v := range voters {
@@ -136,30 +136,30 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 		p.Survivors = append(p.Survivors, n)
 		life = max(life, s.Life)
 		if s.Quorate {
-			return refuse("clusteradm status, on "+n, "%s has a quorum: the cluster lives there", n)
+			return refuse("clusteradm status, on "+n, "%s has a quorum, so the cluster is still running there", n)
 		}
 		if s.Newer(own) { // a non-voter has the complete log too
-			return refuse("clusteradm cluster force-quorum, on "+n, "%s knows more than %s (entry %d/%d against %d/%d): its state must be the one that stays", n, me, s.Term, s.Index, own.Term, own.Index)
+			return refuse("clusteradm cluster force-quorum, on "+n, "%s has a newer Raft log than %s (term/index %d/%d, compared with %d/%d), so quorum must be forced on that node", n, me, s.Term, s.Index, own.Term, own.Index)
 		}
 	}
 	slices.Sort(p.Survivors)
 	if up > len(voters)/2 && !racing {
-		return refuse("clusteradm quorum show", "%d of %d voters answer, which is a majority: they will choose a leader by themselves", up, len(voters))
+		return refuse("clusteradm quorum show", "%d of %d voters are reachable, which is a majority, so they will elect a leader automatically", up, len(voters))
 	}
 	if o := ha.Standing.Get().Other; o != nil {
 		life = max(life, o.Life)
-		p.Warning = fmt.Sprintf("what was written and changed in the other half (%s) since the two parted is lost, "+
-			"except in volumes whose only in-sync replicas are there", o)
+		p.Warning = fmt.Sprintf("all writes and configuration changes made in the other partition (%s) since the split will be lost, "+
+			"except on volumes whose only in-sync replicas are in that partition", o)
 		return p, life, nil
 	}
 	if st := ha.Standing.Get(); st.Arbiter.Address != "" {
 		rec, err := ha.Votes.Ask(ctx, st.Arbiter, nil)
 		switch {
 		case err != nil:
-			p.Warning = "the arbiter does not answer: if another node has won there and went on alone, what it did is lost"
+			p.Warning = "the arbiter is unreachable: if another node won the tiebreak and continued alone, its changes will be lost"
 		case rec.Judge(ha.Self().Cluster, me, own.Life) == race.Theirs:
 			life = max(life, rec.Incarnation)
-			p.Warning = rec.Alone + " has won at the arbiter and may have gone on alone: what it did since is lost"
+			p.Warning = rec.Alone + " won the tiebreak at the arbiter and may have continued alone: its changes since then will be lost"
 		default:
 			life = max(life, rec.Incarnation)
 		}
@@ -179,10 +179,10 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+		return nil, api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
-		q.Reason = "quorum by force"
+		q.Reason = "forced quorum"
 	}
 	if err := q.Validate(); err != nil {
 		return nil, err
@@ -195,10 +195,10 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	slices.Sort(q.Lost)
 	names := p.Names()
 	if !slices.Equal(q.Lost, p.Lost) {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum", "the members that do not answer are now: %s", names)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum", "the list of unreachable members has changed and is now: %s", names)
 	}
 	if q.Confirm != manual.Word && q.Confirm != names {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "the word %s, or the names of the lost nodes, must be given: one that still runs destroys what the others recover", manual.Word)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "confirm with the word %s or the names of the lost nodes: if one of them is still running, it will corrupt the data that the other nodes recover", manual.Word)
 	}
 	st, id := ha.Standing.Get(), ha.Self()
 	next := voters.RollbackLife(life, ha.Clock.Wall())
@@ -208,10 +208,10 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	// Update the arbiter, so that a node that starts a tiebreak later finds that it has lost.
 	if st.Arbiter.Address != "" {
 		if err := ha.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
-			ha.Log.Warn("the arbiter does not know of the quorum by force", zap.Error(err))
+			ha.Log.Warn("cannot record the forced quorum at the arbiter", zap.Error(err))
 		}
 	}
-	text := fmt.Sprintf("quorum by force: %s; lost, by the word of %s: %s", q.Reason, q.Operator, names)
+	text := fmt.Sprintf("quorum forced: %s; nodes that %s confirmed as powered off: %s", q.Reason, q.Operator, names)
 	ha.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
 	ha.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
 	return ha.Forced(r.Context(), next, p)
@@ -228,7 +228,7 @@ func (ha *Halves) takeByForce(was race.State, next uint64, lost []string, q *api
 		}
 	})
 	if errors.Is(err, voters.ErrDecided) {
-		return api.Errorf(api.CodeConflict, "clusteradm status", "nothing was forced: %v", err)
+		return api.Errorf(api.CodeConflict, "clusteradm status", "quorum was not forced: %v", err)
 	}
 	return err
 }

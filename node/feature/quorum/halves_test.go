@@ -235,8 +235,8 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 
 	more := voters.Log{Life: 4, Term: 100, Index: 100}
 	m.play(t, map[string]*voters.Log{"n2": &more, "n3": nil})
-	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 knows more") {
-		t.Errorf("n2 knows more: %v", err)
+	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 has a newer Raft log") {
+		t.Errorf("n2 has a newer Raft log: %v", err)
 	}
 	// A node of the other partition is ignored, however.
 	if err := m.Standing.Update(func(s *voters.Standing) { s.Other = &voters.Half{Life: 4} }); err != nil {

@@ -37,7 +37,7 @@ func (ha *Halves) NoteLeased(ctx context.Context) {
 	ha.noted = now
 	text := fmt.Sprintf("%d %d\n", ha.Life(), wall.Unix())
 	if err := durable.WriteFile(leasedPath(ha.Config.DataDir), []byte(text), 0o600); err != nil {
-		ha.Log.Warn("cannot note that this node holds a lease", zap.Error(err))
+		ha.Log.Warn("cannot record the time of this node's last lease", zap.Error(err))
 	}
 }
 
@@ -57,7 +57,7 @@ func (ha *Halves) wentOn(life uint64, since time.Time) bool {
 		_, err = fmt.Sscan(string(b), &of, &at)
 	}
 	if err != nil {
-		ha.Log.Warn("cannot tell when this node last held a lease", zap.Error(err))
+		ha.Log.Warn("cannot read the time of this node's last lease", zap.Error(err))
 		return false
 	}
 	return of == life && time.Unix(at, 0).After(since.Add(clocksAgree))

@@ -206,18 +206,18 @@ func (ha *Halves) stop(other voters.Half) {
 	if was := ha.Shut(); was { // close the gates first
 		return
 	}
-	ha.Log.Error("this cluster is in two halves, which both went on: nothing is served until a person has chosen one",
+	ha.Log.Error("split brain detected: both partitions kept running; I/O is suspended until an operator chooses one",
 		zap.Stringer("other", other), zap.Uint64("life", ha.Life()), zap.String("next", "clusteradm status"))
-	ha.Event("cluster.apart", "another half of this cluster went on by itself ("+other.String()+"): both stop",
+	ha.Event("cluster.apart", "split brain: another partition of this cluster kept running ("+other.String()+"); I/O is suspended in both partitions",
 		map[string]any{"node": other.Node, "life": other.Life})
 	ha.noteOther(&other)
 	if err := ha.Raft.Shut(); err != nil {
-		ha.Log.Error("cannot shut the log", zap.Error(err))
+		ha.Log.Error("cannot make the Raft log read-only", zap.Error(err))
 	}
 }
 
 func (ha *Halves) noteOther(other *voters.Half) {
 	if err := ha.Standing.Update(func(s *voters.Standing) { s.Other = other }); err != nil {
-		ha.Log.Error("cannot write down that there are two clusters", zap.Error(err))
+		ha.Log.Error("cannot record the split brain on disk", zap.Error(err))
 	}
 }

@@ -85,7 +85,7 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	log, err := api.Get[voters.Log](ctx, c.Client, PathLog)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
-		return Answer{}, errors.Join(fmt.Errorf("no answer from %s", peer.API), err)
+		return Answer{}, errors.Join(fmt.Errorf("no response from %s", peer.API), err)
 	}
 
 	// The chain is verified again, because the keys may have changed since the handshake.

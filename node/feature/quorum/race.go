@@ -48,7 +48,7 @@ func (ha *Halves) leasesOfBefore() (time.Duration, error) {
 		}
 		var x members.Extend
 		if err := json.Unmarshal(e.Payload, &x); err != nil {
-			return 0, fmt.Errorf("read a longer lease in the log: %w", err)
+			return 0, fmt.Errorf("decode a lease extension in the Raft log: %w", err)
 		}
 		long = max(long, ha.Rules.Patience(detect.Member{Lease: x.Lease}))
 	}
@@ -99,7 +99,7 @@ func (ha *Halves) Race(ctx context.Context) {
 		if shut != 0 && leases == 0 { // the log accepts no more entries
 			var err error
 			if leases, err = ha.leasesOfBefore(); err != nil {
-				ha.Log.Error("cannot tell when the leases of before are over", zap.Error(err))
+				ha.Log.Error("cannot determine when the leases from before the tiebreak expire", zap.Error(err))
 				_ = ha.Clock.Sleep(ctx, time.Second)
 				continue
 			}
@@ -130,18 +130,18 @@ func (ha *Halves) Race(ctx context.Context) {
 		case act.Shut:
 			if err = ha.Raft.Shut(); err == nil {
 				shut = ha.Clock.Now()
-				ha.Log.Warn("this node takes no part in the log any more, until the race is decided")
+				ha.Log.Warn("this node has withdrawn from Raft until the tiebreak is decided")
 			}
 		case act.Read:
 			answer, err = ha.Votes.Ask(ctx, st.Arbiter, nil)
 		case act.Swap != nil:
 			answer, err = ha.Votes.Ask(ctx, st.Arbiter, act.Swap)
-			ha.Log.Warn("claimed the cluster at the arbiter", zap.Stringer("claim", act.Swap.New), zap.Bool("answered", err == nil))
+			ha.Log.Warn("tiebreak claim sent to the arbiter", zap.Stringer("claim", act.Swap.New), zap.Bool("answered", err == nil))
 		default:
 			_ = ha.Clock.Sleep(ctx, pause)
 		}
 		if err != nil && ctx.Err() == nil {
-			ha.Log.Warn("the race for the arbiter does not go on", zap.String("phase", string(st.Phase)), zap.Error(err))
+			ha.Log.Warn("tiebreak step failed; retrying", zap.String("phase", string(st.Phase)), zap.Error(err))
 			_ = ha.Clock.Sleep(ctx, pause)
 		}
 	}
@@ -157,14 +157,14 @@ func (ha *Halves) saveRace(was, s race.State, voterIDs []string) error {
 		st.Evict, st.Since, st.Rollback = nil, time.Time{}, api.RollbackOptions{}
 		for _, v := range voterIDs {
 			if v != ha.Self().Node {
-				st.Evict = append(st.Evict, voters.Rival{Node: v, Reason: "it lost the race at the arbiter"})
+				st.Evict = append(st.Evict, voters.Rival{Node: v, Reason: "it lost the tiebreak at the arbiter"})
 			}
 		}
 	})
 	if err != nil {
 		return err
 	}
-	text := map[race.Phase]string{race.Racing: "the other voter is gone: racing for the arbiter", race.Won: "the arbiter gave the cluster to this node"}[s.Phase]
+	text := map[race.Phase]string{race.Racing: "the other voter is unreachable; starting a tiebreak at the arbiter", race.Won: "this node won the tiebreak at the arbiter and continues alone"}[s.Phase]
 	ha.Log.Warn(text, zap.Uint64("life", s.Incarnation))
 	ha.Event("race."+string(s.Phase), text, map[string]any{"node": ha.Self().Node, "life": s.Incarnation})
 	return nil
@@ -181,7 +181,7 @@ func (ha *Halves) follows(ctx context.Context, n voters.Later) bool {
 		return false
 	}
 	if _, known := ha.Record(n.Node); !known && !n.Believed && !ha.KnowsNobody() {
-		ha.Log.Warn("a node that is no member says that the cluster is in a later incarnation", zap.String("peer", n.Node))
+		ha.Log.Warn("ignoring a newer cluster incarnation reported by a node that is not a member", zap.String("peer", n.Node))
 		return false
 	}
 	other, theirs, lives, heard := ha.others(ctx, n)
@@ -189,7 +189,7 @@ func (ha *Halves) follows(ctx context.Context, n voters.Later) bool {
 		return false // the probes were interrupted
 	}
 	if !heard { // the report is repeated while the other partition runs
-		ha.Log.Warn("the cluster is said to be in a later incarnation, and nobody of that one answers",
+		ha.Log.Warn("a peer reports a newer cluster incarnation, but no node of that incarnation responds",
 			zap.String("peer", n.Node), zap.Uint64("life", n.Life))
 		return false
 	}
@@ -213,10 +213,10 @@ func (ha *Halves) follows(ctx context.Context, n voters.Later) bool {
 		slices.Sort(s.Targets)
 	})
 	if err != nil {
-		ha.Log.Error("cannot note that this node's log is over", zap.Error(err))
+		ha.Log.Error("cannot record that this node's Raft log is obsolete", zap.Error(err))
 		return false
 	}
-	ha.Log.Warn("the cluster went on without this node: its log is set aside and it comes back as a new one would",
+	ha.Log.Warn("the cluster continued without this node; moving the local Raft log aside and rejoining",
 		zap.String("peer", n.Node), zap.Uint64("life", n.Life))
 	ha.Anew()
 	return true
@@ -235,16 +235,16 @@ func (ha *Halves) coldStart(ctx context.Context, st *voters.Standing) bool {
 	id := ha.Self()
 	switch {
 	case err != nil:
-		ha.setRaceWhy("cold start: the arbiter does not answer, and another node may have the cluster by now")
+		ha.setRaceWhy("cold start: the arbiter is unreachable, and the other node may have taken over the cluster")
 	case rec.Cluster == id.Cluster && rec.Incarnation == st.Incarnation && (rec.Alone == id.Node || rec.Closed):
 		ha.mu.Lock()
 		ha.mu.cleared = true
 		ha.mu.Unlock()
-		ha.Log.Info("the arbiter confirms that this node goes on alone", zap.Stringer("record", rec))
+		ha.Log.Info("the arbiter confirmed that this node may continue alone", zap.Stringer("record", rec))
 		ha.Anew()
 		return true
 	default:
-		ha.setRaceWhy("cold start: the arbiter has " + rec.String() + ", and this node is not the one to go on")
+		ha.setRaceWhy("cold start: the arbiter's record (" + rec.String() + ") does not allow this node to continue alone")
 	}
 	return false
 }

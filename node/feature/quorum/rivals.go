@@ -28,7 +28,7 @@ func (ha *Halves) EvictRivals(ctx context.Context) {
 			err = ha.Standing.Update(func(s *voters.Standing) { s.Evict = s.Evict[1:] })
 		}
 		if err != nil && ctx.Err() == nil {
-			ha.Log.Warn("cannot evict", zap.String("victim", todo[0].Node), zap.Error(err))
+			ha.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying", zap.String("victim", todo[0].Node), zap.Error(err))
 			_ = ha.Clock.Sleep(ctx, 50*time.Millisecond)
 		}
 	}

@@ -53,14 +53,14 @@ var VoteRoutes = []api.Route{
 func (vo *Votes) resigned(r *http.Request) (any, error) {
 	node := httpapi.CallerOf(r).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
-		return nil, api.Errorf(api.CodeRefused, "", "%s is not one of two voters", node)
+		return nil, api.Errorf(api.CodeRefused, "", "%s cannot give up its vote, because it is not one of exactly two voters", node)
 	}
 	vo.Table.Resign(node)
-	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process ends"}
+	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process is stopping"}
 	if err := vo.Votes.Change(r.Context(), c); err != nil {
 		return nil, err
 	}
-	vo.Log.Info("changed who votes", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
+	vo.Log.Info("Raft voters changed", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
 	return api.Done{APIVersion: api.Version}, nil
 }
 
@@ -82,17 +82,17 @@ func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 	old := vo.Votes.Setting(voters.ArbiterSetting)
 	if q.Off {
 		if old.Value == "" {
-			return api.Done{APIVersion: api.Version, Index: vo.Cluster().Index(), Message: "there is no arbiter"}, nil
+			return api.Done{APIVersion: api.Version, Index: vo.Cluster().Index(), Message: "no arbiter is configured"}, nil
 		}
 		res, err := vo.Apply(ctx, settings.Set{Key: voters.ArbiterSetting, Version: old.Version})
-		return httpapi.Done(res, err, "no arbiter decides any more: of two voters neither goes on alone")
+		return httpapi.Done(res, err, "arbiter removed; with two voters, neither can now continue alone")
 	}
 	spec, err := arbiter.ParseSpec(q.Address, q.Secret)
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
 	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show", "%d nodes vote (%s): a majority decides, and an arbiter would be no help", len(n), strings.Join(n, ", "))
+		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n), strings.Join(n, ", "))
 	}
 	if err := vo.Votes.Check(ctx, spec); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " decides which of two voters goes on; clusteradm quorum show tells when both vote"}, nil
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"}, nil
 }
 
 // expectedSet sets the desired number of voters.
@@ -152,20 +152,20 @@ func (vo *Votes) expectedSet(r *http.Request) (any, error) {
 	})
 	old := vo.Votes.Setting(voters.VotersSetting)
 	refuse := func(next, format string, a ...any) (any, error) {
-		return nil, api.Errorf(api.CodeRefused, next, "%d votes would cause an incorrect quorum: %s", q.Votes, fmt.Sprintf(format, a...))
+		return nil, api.Errorf(api.CodeRefused, next, "cannot set the expected votes to %d: %s", q.Votes, fmt.Sprintf(format, a...))
 	}
 	switch n := q.Votes; {
 	case n == 2:
-		return refuse("clusteradm quorum two-node --arbiter HOST --token-file FILE", "of two voters neither is a majority; two nodes need an arbiter instead")
+		return refuse("clusteradm quorum two-node --arbiter HOST --token-file FILE", "neither of two voters is a majority on its own; a two-node cluster needs an arbiter instead")
 	case n < 1 || n > 5 || n%2 == 0:
-		return refuse("clusteradm quorum expected-votes 3", "1, 3 or 5 are possible, because an even number survives no more than one less, and each voter makes every change slower")
+		return refuse("clusteradm quorum expected-votes 3", "must be 1, 3 or 5, because an even number tolerates no more failures than the odd number below it, and each voter slows down every change")
 	case n/2+1 > len(may):
-		return refuse("clusteradm token create", "a majority of them is %d, and %d nodes may vote (%s)", n/2+1, len(may), strings.Join(may, ", "))
+		return refuse("clusteradm token create", "a quorum would need %d votes, but only %d nodes can vote (%s)", n/2+1, len(may), strings.Join(may, ", "))
 	case n == 1 && vo.Votes.Setting(voters.ArbiterSetting).Value != "":
-		return refuse("clusteradm quorum two-node --off", "an arbiter is set up for two voters")
+		return refuse("clusteradm quorum two-node --off", "an arbiter is configured, which requires two voters")
 	}
 	res, err := vo.Apply(r.Context(), settings.Set{Key: voters.VotersSetting, Value: strconv.Itoa(q.Votes), Version: old.Version})
-	return httpapi.Done(res, err, fmt.Sprintf("%d voters are wanted; the vote changes as nodes are up and in step", q.Votes))
+	return httpapi.Done(res, err, fmt.Sprintf("expected votes set to %d; the voters are adjusted as nodes come online and catch up", q.Votes))
 }
 
 // Routes registers the handlers that show and change the voting configuration.
@@ -191,7 +191,7 @@ func (vo *Votes) StepDown(context.Context) {
 		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil || s.State != api.QDiskAlive || s.Score < s.MinScore {
 			continue
 		}
-		vo.Lead.HandOn(v, fmt.Sprintf("the heuristics of %s score %d, %d are needed", me, score, need))
+		vo.Lead.HandOn(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me, score, need))
 		return
 	}
 }

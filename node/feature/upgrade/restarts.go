@@ -36,7 +36,7 @@ var NodeRoutes = []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItse
 // Part returns the routes and the leader task that this package adds to the control process.
 func (re *Restarts) Part() feature.Feature {
 	return feature.Feature{NodeRoutes: NodeRoutes, Routes: func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) }, LeaderTasks: []leader.Task{
-		{Name: "end the longer leases of restarts", Every: leader.Seldom, Limit: 5 * re.Config.Times().TTL, Run: re.endExtensions}}}
+		{Name: "remove the lease extensions of restarted nodes", Every: leader.Seldom, Limit: 5 * re.Config.Times().TTL, Run: re.endExtensions}}}
 }
 
 // Staying reports whether this process is stopping while its workers keep running.
@@ -71,7 +71,7 @@ func (re *Restarts) Stay(ctx context.Context) error {
 	re.Renew() // only once, because repeated requests slow a busy leader further
 	for re.LeaseLeft() < lease*9/10 {
 		if re.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return fmt.Errorf("the leader grants no longer lease: %w", ctx.Err())
+			return fmt.Errorf("the leader did not extend the lease: %w", ctx.Err())
 		}
 	}
 	// Give the new lease time to reach the workers before this process exits.
@@ -119,9 +119,9 @@ func (re *Restarts) endExtensions(ctx context.Context) {
 		_, err := re.Apply(actx, members.Extend{Node: r.Name, Incarnation: r.Incarnation})
 		cancel()
 		if err != nil && ctx.Err() == nil {
-			re.Log.Warn("cannot end the longer lease of a restart", zap.String("peer", r.Name), zap.Error(err))
+			re.Log.Warn("cannot remove the lease extension of a restarted node", zap.String("peer", r.Name), zap.Error(err))
 		} else if err == nil {
-			re.Log.Info("a restarted node has ordinary leases again", zap.String("peer", r.Name))
+			re.Log.Info("lease extension of a restarted node removed", zap.String("peer", r.Name))
 		}
 	}
 }

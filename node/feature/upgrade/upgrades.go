@@ -35,7 +35,7 @@ func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
 	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.programs, LeaderTasks: []leader.Task{
-		{Name: "record what the nodes' programs know", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
+		{Name: "record the cluster formats that the nodes support", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
 }
 
 // programs reports this node's old workers to the leader.
@@ -60,7 +60,7 @@ func (up *upgrades) programs() any {
 // its version.
 func (up *upgrades) keepFormats(ctx context.Context) {
 	if err := up.reportFormats(ctx); err != nil && ctx.Err() == nil {
-		up.Log.Warn("cannot record which cluster format a node knows", zap.Error(err))
+		up.Log.Warn("cannot record which cluster format a node supports", zap.Error(err))
 	}
 	if err := up.Keys.NoteKeys(ctx); err != nil && ctx.Err() == nil {
 		up.Log.Warn("cannot record the key of a node", zap.Error(err))
@@ -84,7 +84,7 @@ func (up *upgrades) reportFormats(ctx context.Context) error {
 		if f == r.Format {
 			continue
 		}
-		up.Log.Info("a node's program knows another cluster format", zap.String("peer", r.Name),
+		up.Log.Info("the cluster format that a node supports has changed", zap.String("peer", r.Name),
 			zap.Uint32("was", r.Format), zap.Uint32("is", f))
 	}
 	return nil
@@ -140,21 +140,21 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 		if len(u.Missing) > 0 {
 			return nil, tooOld(u)
 		}
-		text := fmt.Sprintf("cluster format %d is in force, the newest that the nodes know", u.Format.InForce)
+		text := fmt.Sprintf("cluster format %d is already active and is the newest that the nodes support", u.Format.InForce)
 		return api.Done{APIVersion: api.Version, Message: text}, nil
 	}
 	if err := oldServicesWorker(u); err != nil {
 		return nil, err
 	}
 	res, err := up.Apply(r.Context(), settings.Activate{Format: u.Format.Possible})
-	text := fmt.Sprintf("cluster format %d is in force", u.Format.Possible)
+	text := fmt.Sprintf("cluster format %d is now active", u.Format.Possible)
 	if err == nil && res.Err == nil {
 		up.Log.Info(text, zap.Uint32("was", u.Format.InForce))
 		up.Event("upgrade", text, map[string]any{"format": u.Format.Possible})
 		up.Settle(r.Context(), res.Index) // so that the next command sees the old workers
 	}
 	if len(u.Missing) > 0 {
-		text += "; for a newer one, upgrade clusterd on " + strings.Join(u.Missing, ", ")
+		text += "; to activate a newer format, upgrade clusterd on " + strings.Join(u.Missing, ", ")
 	}
 	return httpapi.Done(res, err, text)
 }
@@ -164,12 +164,12 @@ func tooOld(u api.Upgrade) error {
 	var who []string
 	for _, n := range u.Nodes {
 		if slices.Contains(u.Missing, n.Name) {
-			who = append(who, fmt.Sprintf("%s (%s) knows %d", n.Name, cmp.Or(n.Version, "it does not answer"),
+			who = append(who, fmt.Sprintf("%s (%s) supports format %d", n.Name, cmp.Or(n.Version, "not responding"),
 				n.Format))
 		}
 	}
-	next := "upgrade clusterd there and restart it, or take the node out: clusteradm node remove " + u.Missing[0]
-	return api.Errorf(api.CodeRefused, next, "cluster format %d stays in force, because not every member knows a newer one: %s",
+	next := "upgrade and restart clusterd on these nodes, or remove them: clusteradm node remove " + u.Missing[0]
+	return api.Errorf(api.CodeRefused, next, "cluster format %d remains active, because not every member supports a newer one: %s",
 		u.Format.InForce, strings.Join(who, ", "))
 }
 
@@ -195,7 +195,7 @@ func oldServicesWorker(u api.Upgrade) error {
 	for _, n := range u.Nodes {
 		if slices.Contains(n.OldWorkers, string(ipc.Services)) {
 			return api.Errorf(api.CodeRefused, "systemctl restart clusterd, on "+n.Name+", when no service is starting there",
-				"cluster format %d stays in force, because %s still runs its services with the old version", u.Format.InForce, n.Name)
+				"cluster format %d remains active, because %s still runs its services with the old version", u.Format.InForce, n.Name)
 		}
 	}
 	return nil
