@@ -32,6 +32,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
@@ -96,9 +97,8 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 	t.Cleanup(func() { _ = m.mux.Close() })
 	m.base = newBase(m)
 	m.keys, m.where = newKeys(m), newWhereabouts(m)
-	m.makeParts()
+	m.makeFeatures()
 	m.access.Host = alwaysCurrent{m.access.Host}
-	m.answers = m.answersOfParts()
 	return m
 }
 
@@ -364,7 +364,7 @@ func TestPasswordsAreForAdministrators(t *testing.T) {
 	m := callersMember(t, callersCA(t), "w1")
 	r := httptest.NewRequest("GET", api.PathClusterConf+"?secrets=1", nil)
 	r = r.WithContext(context.WithValue(r.Context(), httpapi.KeyCaller, httpapi.Caller{Local: true}))
-	v, err := m.conf.Export(r)
+	v, err := cmanconf.New(m.deps(), nil, m.mayCall).Export(r)
 	if api.AsError(err).Code != api.CodeDenied || !strings.Contains(err.Error(), "witness") {
 		t.Errorf("%v, %v", v, err)
 	}

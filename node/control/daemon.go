@@ -32,6 +32,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -145,7 +146,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		if d.wasStopped, err = takeStopped(cfg.DataDir, id.UUID); err != nil {
 			return err
 		}
-		d.hearOut(id)
+		quorum.CheckPeers(d.cfg, id, d.standing, d.clock, d.log)
 		if err := d.open(id); err != nil {
 			return err
 		}
@@ -543,8 +544,8 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	}
 	audited(api.PathInit, api.Init{}, httpapi.Handler(d.init))
 	audited(api.PathJoin, api.Join{}, httpapi.Handler(d.join))
-	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(d.restorePlan))
-	audited(api.PathRestore, api.Restore{}, restoreHandler(d.restore))
+	mux.Handle("POST "+api.PathRestorePlan, d.restorer().PlanHandler())
+	audited(api.PathRestore, api.Restore{}, d.restorer().Handler())
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
 	mux.Handle("GET "+api.PathStatus, httpapi.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),

@@ -153,13 +153,13 @@ func (m *member) mayAsk(node, kind string) error {
 	return nil
 }
 
-// applyWorkerRequest handles a worker's request on the leader by passing it to the part that is
+// applyWorkerRequest handles a worker's request on the leader by passing it to the feature that is
 // registered for its kind.
 func (m *member) applyWorkerRequest(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	if err := m.mayAsk(from, q.Kind); err != nil {
 		return 0, err
 	}
-	if answer := m.answers[q.Kind]; answer != nil {
+	if answer := m.workerHandlers[q.Kind]; answer != nil {
 		return answer(ctx, from, q)
 	}
 	return 0, api.Errorf(api.CodeInternal, "", "no handler is registered for the worker request %s", q.Kind)

@@ -10,12 +10,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// routes returns the /v1 router of a member, with the handlers of all parts and of the node itself.
+// routes returns the /v1 router of a member, with the handlers of all features and of the node itself.
 func (m *member) routes() *httpapi.Router {
 	mux := httpapi.NewRouter(m.letIn)
 	mux.OnLeader, mux.Guard = m.onLeader, m.access
 	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.picture(r.Context()), err) }
-	for _, p := range m.parts() {
+	for _, p := range m.features.all {
 		if p.Routes != nil {
 			p.Routes(mux)
 		}

@@ -15,6 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/pki"
+	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
@@ -77,7 +79,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if _, err := m.fences.Acked(t.Context(), "n1", ipc.Request{Kind: ipc.CutAck, Body: ack}); err != nil {
+			if _, err := m.workerHandlers[ipc.CutAck](t.Context(), "n1", ipc.Request{Kind: ipc.CutAck, Body: ack}); err != nil {
 				return err
 			}
 			var open []fencing.Open
@@ -105,11 +107,16 @@ func lead(t *testing.T, dir string, clock env.Clock) *member {
 	m := &member{d: &Daemon{clock: clock, events: newEvents()}, id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(), cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
 	m.ctx = t.Context()
 	m.table.Lead()
+	m.files = callersKeys(t, callersCA(t), pki.Node, "n1")
+	var err error
+	if m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: "b", Log: m.log}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = m.mux.Close() })
 	m.base = newBase(m)
 	m.keys, m.where = newKeys(m), newWhereabouts(m)
 	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table})
-	m.makeParts()
-	m.answers = m.answersOfParts()
+	m.makeFeatures()
 	return m
 }
 

@@ -40,19 +40,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/netcheck"
 	"github.com/blockhouse-san/blockhouse/node/core/selffence"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
-	"github.com/blockhouse-san/blockhouse/node/feature"
-	"github.com/blockhouse-san/blockhouse/node/feature/access"
-	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
-	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
-	"github.com/blockhouse-san/blockhouse/node/feature/targets"
-	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
-	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 	svcsupervisor "github.com/blockhouse-san/blockhouse/service/supervisor"
@@ -61,6 +53,8 @@ import (
 // member holds everything that depends on the node's identity in a cluster. It is opened once, and
 // closed before the node leaves the cluster or the process exits.
 type member struct {
+	features
+
 	d         *Daemon
 	log       *zap.Logger
 	id        *identity.Keeper
@@ -76,27 +70,13 @@ type member struct {
 	end       *selffence.Fence // self-fencing of this node
 	disk      *voters.Disk
 	table     *lease.Table
-	base      localnode.Base // for parts
+	base      localnode.Base // for the features
 	leader    *leader.Leader
-	admin     *volumes.Admin
-	accounts  *targets.Accounts
-	sessions  *targets.Sessions
-	fences    *fencing.Fences
-	joins     *join.Joins
 	where     *addrbook.Whereabouts
-	reach     *netcheck.Reach
-	halves    *quorum.Halves
-	voting    *quorum.Votes
-	conf      *cmanconf.Conf
-	restarts  *upgrade.Restarts
-	nouns     []feature.Feature                // the parts that depend only on feature.Needs
-	answers   map[string]feature.WorkerHandler // handlers of worker requests, by kind
 	proofs    proofs
 	evicted   evictedLeases
-	restored  verdicts
 	witness   *lease.Witness
 	rules     detect.Config
-	access    *access.Access
 	apiSrv    *http.Server
 	guard     *httpapi.Guard // protects the API port
 	handler   http.Handler   // serves /v1 on the socket and the port
@@ -416,7 +396,7 @@ type pictureAt struct{ members, storage, reserved, locks, services, settings, no
 
 func (m *member) pictureAt(restores uint64) pictureAt {
 	nouns := uint64(0)
-	for _, p := range m.nouns {
+	for _, p := range m.features.all {
 		if p.WorkerState != nil {
 			nouns = max(nouns, m.cluster.Modified(p.Machine))
 		}
@@ -467,7 +447,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.Sta
 		}
 		err = errors.Join(e1, e3, e4, e5)
 		s.Nouns = map[string]json.RawMessage{}
-		for _, p := range m.nouns {
+		for _, p := range m.features.all {
 			if p.WorkerState != nil {
 				b, e := json.Marshal(p.WorkerState(v))
 				s.Nouns[p.Name], err = b, errors.Join(err, e)
@@ -653,7 +633,7 @@ func (m *member) renewal() lease.Renewal {
 	if d, ok := m.workers.Storage(); ok {
 		r.Volumes, r.Sessions, r.Said = d.Volumes, d.Sessions, maps.Clone(d.Said)
 	}
-	for _, p := range m.parts() {
+	for _, p := range m.features.all {
 		if p.NodeReport != nil {
 			r.Said.Say(p.Name, p.NodeReport())
 		}

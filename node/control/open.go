@@ -75,9 +75,8 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	undo = append(undo, m.cancel)
 	renew := m.makeLeases()
 	m.makeOwn(agents)
-	m.makeParts()
-	m.halves.Probe = m.newProber()
-	m.leader.Duties, m.answers = m.dutiesOfParts(), m.answersOfParts()
+	m.makeFeatures()
+	m.leader.Duties = m.leaderTasks()
 
 	if err := m.listen(); err != nil {
 		return nil, err
@@ -159,7 +158,8 @@ func (m *member) makeLeases() *lease.Renewer {
 	return renew
 }
 
-// makeOwn creates the components on which all parts depend: workers, fencing, votes and the leader.
+// makeOwn creates the components on which all features depend: workers, fencing, votes and the
+// leader.
 func (m *member) makeOwn(agents *agent.Runner) {
 	d, id := m.d, m.identity()
 	m.changes = &forwarder{m: m}
@@ -194,7 +194,7 @@ func (m *member) listen() error {
 func (m *member) start(renew *lease.Renewer) {
 	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.testify, m.measureSpace, m.leader.Run,
 		m.follow, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
-	for _, p := range m.parts() {
+	for _, p := range m.features.all {
 		run = append(run, p.Loops...)
 	}
 	for _, f := range run {

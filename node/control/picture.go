@@ -16,7 +16,7 @@ import (
 // status returns the document that /v1/status serves.
 func (m *member) status(ctx context.Context) api.Status {
 	var more []func(status.View) []api.Problem
-	for _, p := range m.parts() {
+	for _, p := range m.features.all {
 		if p.Problems != nil {
 			more = append(more, p.Problems)
 		}
@@ -60,7 +60,7 @@ func (m *member) picture(ctx context.Context) status.View {
 	if !p.Stale {
 		p.FenceWhy = m.leader.Waits()
 		p.Leases, p.Hangs = m.table.Leases(), m.leader.Hanging()
-		p.Restored = m.restored.get()
+		p.Restored = m.backups.Verdicts()
 		p.Ills = m.leader.Ills()
 		if patience := 2 * m.d.cfg.Times().TTL; m.table.Led() > patience {
 			p.Hears = m.raft.Hears(patience)

@@ -6,25 +6,18 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/race"
-	"github.com/blockhouse-san/blockhouse/internal/mutation"
-	"github.com/blockhouse-san/blockhouse/membership/fsm"
-	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/membership/pki"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
-	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -127,74 +120,6 @@ func (m *member) turn() {
 		m.mu.turning = true
 		close(m.again)
 	}
-}
-
-// hearOut checks with the other nodes whether the cluster has continued without this node, before
-// the node takes part in Raft. A node that an operator declared dead and that is started again must
-// not form a second cluster if one query can prevent it. hearOut returns as soon as a node in the
-// same cluster incarnation reports a quorum.
-func (d *Daemon) hearOut(id identity.Identity) {
-	st := d.standing.Get()
-	peers := slices.Clone(id.Peers)
-	for _, s := range id.Signers {
-		if !slices.Contains(peers, s.Peer) {
-			peers = append(peers, s.Peer)
-		}
-	}
-	if st.Phase != race.Voting || st.Other != nil || len(peers) == 0 || mutation.Off(mutation.HalvesStop) {
-		return
-	}
-	files, err := pki.LoadFiles(pkiDir(d.cfg))
-	if err != nil {
-		return // openMember reports the error
-	}
-	probe := &quorum.Prober{Files: files, Now: d.clock.Wall, Life: st.Incarnation}
-	defer probe.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.Times().TTL/2)
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer cancel()
-	answers := make(chan quorum.Answer, len(peers))
-	for _, p := range peers {
-		wg.Go(func() {
-			a, _ := probe.AskOne(ctx, p) // a failure yields an empty log, like a refusal
-			answers <- a
-		})
-	}
-
-	var later quorum.Answer
-	for range peers {
-		switch a := <-answers; {
-		case a.Life == st.Incarnation && !a.NewKeys && (a.Quorate || a.Other != nil):
-			return // this history has quorum, or has already detected the split brain
-		case a.Life > max(st.Incarnation, later.Life) && (!a.NewKeys || a.Index > 0):
-			later = a
-		}
-	}
-	switch {
-	case later.NewKeys:
-		other := later.Half(later.ID.Name, d.clock.Wall())
-		other.NewKeys = true
-		d.log.Error("the cluster was restored or its quorum was forced without this node, and now uses newer keys; this node stays suspended",
-			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
-		if err := d.standing.Update(func(s *voters.Standing) { s.Other = &other }); err != nil {
-			d.log.Error("cannot record the other partition on disk", zap.Error(err))
-		}
-	case later.Life != 0:
-		d.standing.Hear(&voters.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
-	}
-}
-
-// newProber returns the prober with which this member asks other nodes for their history.
-func (m *member) newProber() *quorum.Prober {
-	return &quorum.Prober{Files: m.files, Now: m.d.clock.Wall, Life: m.mux.Life(), Address: func() (address string) {
-		m.cluster.Read(func(v machines.View) {
-			if rec, known := v.Members.Get(m.files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
-				address = rec.Addresses.API
-			}
-		})
-		return address
-	}}
 }
 
 // forced reopens the current member after a forced quorum and waits for the result. The member may

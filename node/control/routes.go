@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// ownRoutes lists the routes between nodes that are in neither api.Routes nor the Nodes of a part.
+// ownRoutes lists the routes between nodes that are in neither api.Routes nor any feature.
 var ownRoutes = []api.Route{
 	{Method: "GET", Path: pathReadIndex, Who: api.ForItself, Out: readIndexReply{}},
 	{Method: "POST", Path: volumes.PathDrain, Who: api.ForItself, In: volumes.DrainRequest{}, Out: api.Done{}},
@@ -18,6 +18,5 @@ var ownRoutes = []api.Route{
 	{Method: "POST", Path: volumes.PathStoreProbe, Who: api.ForMembers, In: volumes.StoreProbe{}, Out: volumes.StoreProbed{}},
 	{Method: "POST", Path: volumes.PathDiskProbe, Who: api.ForMembers, Out: api.Done{}},
 	{Method: "POST", Path: volumes.PathScrub, Who: api.ForMembers, In: ipc.Scrub{}, Out: api.Done{}},
-	{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
 	{Method: "GET", Path: volumes.PathStrays, Who: api.ForMembers, Out: map[string]backup.Stray{}},
 }

@@ -1,6 +1,6 @@
-// Package feature defines how a feature (a "noun") plugs into the control process. A Part lists the
-// requests that the feature handles, its background work and its status entries. The list of parts
-// in node/control/parts.go needs no other knowledge of a feature.
+// Package feature defines how a feature plugs into the control process. A Feature lists the
+// requests that the feature handles, its background work and its status entries. Each package below
+// this directory builds its own Feature from Deps, and node/control/features.go lists them.
 package feature
 
 import (
@@ -13,18 +13,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
+	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Feature describes one feature. Fields that the feature does not need are left unset.
 type Feature struct {
-	// Routes registers the handlers for the feature's entries in api.Routes and in Nodes.
+	// Routes registers the handlers for the feature's entries in api.Routes and in NodeRoutes.
 	Routes func(mux *httpapi.Router)
 	// NodeRoutes lists the feature's routes between nodes.
 	NodeRoutes []api.Route
@@ -33,31 +35,31 @@ type Feature struct {
 	// Stopping runs before a planned stop of the node, while the API, the lease and the workers
 	// still work. It does not run before a restart of the control process.
 	Stopping func(ctx context.Context)
-	// LeaderTasks are the feature's background tasks on the leader. Tasks that depend on no other part
-	// are in node/core/leader.
+	// LeaderTasks are the feature's background tasks on the leader. Tasks that belong to no
+	// feature are in node/core/leader.
 	LeaderTasks []leader.Task
-	// WorkerRequests holds the leader's handlers for worker requests, by kind. ipc.WorkerRequests lists
-	// all kinds.
+	// WorkerRequests holds the leader's handlers for worker requests, by kind. ipc.WorkerRequests
+	// lists all kinds.
 	WorkerRequests map[string]WorkerHandler
 
 	// Name is the key under which the feature's reports travel from nodes to the leader
 	// (lease.Renewal.Said).
 	Name string
-	// NodeReport returns this node's report about the feature for each lease renewal, or nil if there is
-	// nothing to report. A worker's report about the feature is forwarded in the same way
+	// NodeReport returns this node's report about the feature for each lease renewal, or nil if
+	// there is nothing to report. A worker's report about the feature is forwarded in the same way
 	// automatically.
 	NodeReport func() any
-	// Machine names the state machine whose changes trigger Tell. Tell returns the feature's state
-	// for the storage workers, which receive it under Name.
-	Machine     fsm.ID
+	// Machine names the state machine whose changes trigger WorkerState.
+	Machine fsm.ID
+	// WorkerState returns the feature's state for the storage workers, which receive it under Name.
 	WorkerState func(v machines.View) any
 	// Problems returns the feature's problems for status. An entry with the severity api.HealthOK
 	// is advice, which does not affect the cluster's health.
 	Problems func(p status.View) []api.Problem
 }
 
-// WorkerHandler applies the change that a worker on the node from has requested, and returns its Raft log
-// index.
+// WorkerHandler applies the change that a worker on the node from has requested, and returns its
+// Raft log index.
 type WorkerHandler func(ctx context.Context, from string, q ipc.Request) (uint64, error)
 
 // Deps holds the dependencies from which a feature is built.
@@ -72,13 +74,40 @@ type Deps struct {
 	View    func(ctx context.Context) status.View
 	// Arbiter returns the arbiter of a two-node cluster as the leader sees it, or nil.
 	Arbiter func() *api.Arbiter
+
+	Identity *identity.Keeper // this node's identity on disk
+	Votes    *voters.Votes    // changes the Raft voters and queries the arbiter
+	Standing *voters.File     // this node's quorum state on disk
+	// Life returns the incarnation of the cluster, which changes with each tiebreak, forced quorum
+	// and restore.
+	Life func() uint64
+}
+
+// InfrequentTask returns a leader task for work that nothing waits for.
+func (n *Deps) InfrequentTask(name string, run func(context.Context)) leader.Task {
+	return leader.Task{Name: name, Every: leader.Seldom, Limit: 5 * n.Config.Times().TTL, Run: run}
+}
+
+// Loops returns its arguments as a value for Feature.Loops.
+func Loops(loops ...func(context.Context)) []func(context.Context) { return loops }
+
+// Successor returns another voter that holds a lease and can take over leadership, or "" to let
+// Raft choose.
+func (n *Deps) Successor() string {
+	l := n.Table.Leases()
+	for _, v := range n.Raft.Configuration().Voters() {
+		if v != n.Self().Node && l[v].Left > 0 && n.Raft.Answers(v) {
+			return v
+		}
+	}
+	return ""
 }
 
 // All returns a map that assigns one handler to several kinds.
-func All(a WorkerHandler, kinds ...string) map[string]WorkerHandler {
+func All(h WorkerHandler, kinds ...string) map[string]WorkerHandler {
 	out := make(map[string]WorkerHandler, len(kinds))
 	for _, k := range kinds {
-		out[k] = a
+		out[k] = h
 	}
 	return out
 }
@@ -102,9 +131,9 @@ func (n *Deps) Settle(ctx context.Context, index uint64) {
 
 // ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
 // on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
-func ReadList[T any](picture func(context.Context) status.View, mux *httpapi.Router, path, kind string, items func(p status.View) []T) {
+func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, path, kind string, items func(p status.View) []T) {
 	mux.Read(path, func(r *http.Request) (any, error) {
-		p := picture(r.Context())
+		p := view(r.Context())
 		return httpapi.List(kind, api.Status{Stale: p.Stale, Index: p.Index}, items(p)), nil
 	})
 }

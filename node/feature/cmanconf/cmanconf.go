@@ -3,7 +3,6 @@
 package cmanconf
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -17,10 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 	fences "github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/service/rgmanager"
 	"github.com/blockhouse-san/blockhouse/service/secret"
@@ -28,16 +26,21 @@ import (
 
 // Conf imports and exports the cluster's configuration as a cluster.conf.
 type Conf struct {
-	localnode.Base
-	Raft    *raftlog.Node
-	Fences  *fences.Fences
-	Picture func(ctx context.Context) status.View
-	// Allows returns nil if the caller has the access level who.
-	Allows func(c httpapi.Caller, who api.Who) error
+	feature.Deps
+	fences *fences.Fences
+	// allows returns nil if the caller has the access level who.
+	allows func(c httpapi.Caller, who api.Who) error
 }
 
-// Routes registers the handlers for cluster.conf.
-func (cc *Conf) Routes(mux *httpapi.Router) {
+// New returns the Conf of a member. allows must return nil if the caller has the access level who.
+func New(deps feature.Deps, f *fences.Fences, allows func(c httpapi.Caller, who api.Who) error) *Conf {
+	return &Conf{Deps: deps, fences: f, allows: allows}
+}
+
+// Feature returns the routes that import and export a cluster.conf.
+func (cc *Conf) Feature() feature.Feature { return feature.Feature{Routes: cc.routes} }
+
+func (cc *Conf) routes(mux *httpapi.Router) {
 	mux.Read(api.PathClusterConf, cc.Export)
 	mux.Change("POST "+api.PathClusterConf, cc.load)
 }
@@ -59,7 +62,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	}
 	ctx := r.Context()
 	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{}, voters: len(cc.Raft.Configuration().Voters()),
-		metadata: func(name string) (*agent.Metadata, error) { return cc.Fences.Fencer.Agents.Metadata(ctx, name) }}
+		metadata: func(name string) (*agent.Metadata, error) { return cc.fences.Fencer.Agents.Metadata(ctx, name) }}
 	cc.Cluster().Read(func(v machines.View) {
 		c.cluster, _, _, _ = v.Members.Cluster()
 		for _, n := range v.Members.State().List() {
@@ -73,11 +76,11 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		}
 		c.format, c.have = v.Settings.Format(), v.Services.State().Services
 	})
-	if c.secrets, err = cc.Fences.Fencer.Secrets(ctx, c.devices); err != nil {
+	if c.secrets, err = cc.fences.Fencer.Secrets(ctx, c.devices); err != nil {
 		return nil, err
 	}
 	for _, s := range c.have {
-		if s.Spec, err = cc.Fences.Keys.OpenService(ctx, &s.Spec); err != nil {
+		if s.Spec, err = cc.Keys.OpenService(ctx, &s.Spec); err != nil {
 			return nil, err
 		}
 	}
@@ -98,7 +101,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		return api.Errorf(e.Code, "repeat the command; the changes that were already applied are kept", "import %s: %s", q.File, e.Message)
 	}
 	for _, d := range c.setDevices {
-		if err := cc.Fences.Seal(ctx, &d.Device, d.secret); err != nil {
+		if err := cc.fences.Seal(ctx, &d.Device, d.secret); err != nil {
 			return nil, again(err)
 		}
 		var have uint64
@@ -123,7 +126,7 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		if have := c.have[s.Spec.Name]; have != nil {
 			old = &have.Spec
 		}
-		if s.Spec, err = cc.Fences.Keys.SealService(ctx, &s.Spec, old); err != nil {
+		if s.Spec, err = cc.Keys.SealService(ctx, &s.Spec, old); err != nil {
 			return nil, again(err)
 		}
 		res, err := cc.Apply(ctx, s)
@@ -140,11 +143,11 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 // secrets.
 func (cc *Conf) Export(r *http.Request) (any, error) {
 	open := httpapi.AsksForSecrets(r)
-	if err := cc.Allows(httpapi.CallerOf(r), api.ForAdmins); open && err != nil {
+	if err := cc.allows(httpapi.CallerOf(r), api.ForAdmins); open && err != nil {
 		return nil, err
 	}
 
-	p := cc.Picture(r.Context())
+	p := cc.View(r.Context())
 	var devices []fencing.Device
 	ways := map[string]fencing.Ways{}
 	var services []service.Spec
@@ -158,7 +161,7 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 		}
 	})
 	out := api.ClusterConfExport{APIVersion: api.Version, Stale: p.Stale, Index: p.Index, LeftOut: []string{}}
-	secrets, err := cc.Fences.Fencer.Secrets(r.Context(), devices)
+	secrets, err := cc.fences.Fencer.Secrets(r.Context(), devices)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +172,7 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 	for i := range services {
 		s := &services[i]
 		if open {
-			if *s, err = cc.Fences.Keys.OpenService(r.Context(), s); err != nil {
+			if *s, err = cc.Keys.OpenService(r.Context(), s); err != nil {
 				return nil, err
 			}
 		} else if names := secret.List(s); len(names) > 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 	fences "github.com/blockhouse-san/blockhouse/node/feature/fencing"
 )
 
@@ -30,12 +31,13 @@ func TestUnsealedPasswordsAreNotShown(t *testing.T) {
 	localnodetest.Populate(t, h.Raft)
 	localnodetest.Must(t, h.Raft, fencing.DeviceSet{Device: device})
 	localnodetest.Must(t, h.Raft, fencing.WaysSet{Ways: ways})
-	cc := &Conf{Base: h.Base(), Fences: &fences.Fences{}, Allows: func(httpapi.Caller, api.Who) error { return nil },
-		Picture: func(context.Context) (p status.View) {
+	deps := feature.Deps{Base: h.Base(),
+		View: func(context.Context) (p status.View) {
 			h.Cluster().Read(func(v machines.View) { p.Members = v.Members.State() })
 			p.Members.Name = "alpha"
 			return p
 		}}
+	cc := New(deps, &fences.Fences{}, func(httpapi.Caller, api.Who) error { return nil })
 	export := func(query string) api.ClusterConfExport {
 		out, err := cc.Export(httptest.NewRequest(http.MethodGet, api.PathClusterConf+query, nil))
 		if err != nil {

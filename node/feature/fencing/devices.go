@@ -27,7 +27,7 @@ func deviceOf(d fencing.Device) api.FenceDevice {
 }
 
 func (fe *Fences) getDevices(r *http.Request) (any, error) {
-	p := fe.Picture(r.Context())
+	p := fe.View(r.Context())
 	out := []api.FenceDevice{}
 	fe.Cluster().Read(func(v machines.View) {
 		for _, d := range v.Fencing.Devices() {

@@ -5,37 +5,42 @@
 package fencing
 
 import (
-	"context"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/keyring"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Fences handles all API requests that query or configure fencing.
 type Fences struct {
-	localnode.Base
-	Fencer    *Fencer
-	Lead      *leader.Leader
-	Keys      *keyring.Ring
-	Picture   func(ctx context.Context) status.View
-	Successor func() string // returns the next leader, or "" to let Raft choose
+	feature.Deps
+	Fencer *Fencer
 }
 
-// NodeRoutes are the routes that nodes call on each other.
-var NodeRoutes = []api.Route{
+// New returns the Fences of a member whose fence attempts are run by fencer.
+func New(deps feature.Deps, fencer *Fencer) *Fences { return &Fences{Deps: deps, Fencer: fencer} }
+
+// Feature returns the routes, loops and worker request handler of fencing.
+func (fe *Fences) Feature() feature.Feature {
+	return feature.Feature{
+		Routes:         fe.routes,
+		NodeRoutes:     nodeRoutes,
+		WorkerRequests: feature.All(fe.Acked, ipc.CutAck),
+		Loops:          feature.Loops(fe.Fencer.Execute, fe.Fencer.KeepUnfenced, fe.emitFenceEvents),
+	}
+}
+
+// nodeRoutes are the routes that nodes call on each other.
+var nodeRoutes = []api.Route{
 	{Method: "POST", Path: PathEnd, Who: api.ForMembers, In: fencing.FenceEnd{}, Out: api.Done{}},
 	{Method: "POST", Path: pathUnfence, Who: api.ForMembers, In: api.Unfence{}, Out: api.FenceTested{}},
 }
 
-// Routes registers the handlers for fence devices, methods and operator-requested fences.
-func (fe *Fences) Routes(mux *httpapi.Router) {
-	feature.ReadList(fe.Picture, mux, api.PathFence, "FenceList", status.Fences)
+// routes registers the handlers for fence devices, methods and operator-requested fences.
+func (fe *Fences) routes(mux *httpapi.Router) {
+	feature.ReadList(fe.View, mux, api.PathFence, "FenceList", status.Fences)
 	mux.Read(api.PathFenceHistory, fe.getHistory)
 	mux.Change("POST "+api.PathFenceAck, fe.ack)
 	mux.Read(api.PathFenceDevices, fe.getDevices)

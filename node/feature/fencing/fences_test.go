@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
 // A node cannot be removed while its writes may still be in flight to a target's disk.
@@ -32,7 +33,7 @@ func TestANodeWithWritesOnTheirWayIsNotRemoved(t *testing.T) {
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
 	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
-	fe := &Fences{Base: h.Base(), Lead: lead}
+	fe := New(feature.Deps{Base: h.Base(), Lead: lead}, nil)
 
 	rec, _ := fe.Record("n2")
 	res, err := lead.Evict(t.Context(), localnode.MemberOf(&rec), "silent")
@@ -61,7 +62,7 @@ func TestAnOperatorsWordFreesServices(t *testing.T) {
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
 	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
-	fe := &Fences{Base: h.Base(), Lead: lead}
+	fe := New(feature.Deps{Base: h.Base(), Lead: lead}, nil)
 	rec, _ := fe.Record("n2")
 	now := time.Unix(1e9, 0)
 	for _, c := range []fsm.Command{

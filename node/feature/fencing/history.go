@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// Tell emits an event for each fence that completes from now on, until ctx is done. Every node
+// emitFenceEvents emits an event for each fence that completes from now on, until ctx is done. Every node
 // derives the events from the Raft log, because a leader that is deposed while committing the
 // record does not know whether it was committed.
-func (fe *Fences) Tell(ctx context.Context) {
+func (fe *Fences) emitFenceEvents(ctx context.Context) {
 	var told uint64 // last history Seq that was processed
 	for first := true; ; {
 		_, _, next := fe.Cluster().Changed()
@@ -42,7 +42,7 @@ func (fe *Fences) Tell(ctx context.Context) {
 
 func (fe *Fences) getHistory(r *http.Request) (any, error) {
 	out := []api.FenceEvent{}
-	p := fe.Picture(r.Context())
+	p := fe.View(r.Context())
 	for _, h := range p.History {
 		out = append(out, status.FenceEvent(h))
 	}

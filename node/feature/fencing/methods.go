@@ -28,7 +28,7 @@ func MethodsOf(w fencing.Ways) api.FenceMethods {
 }
 
 func (fe *Fences) getMethods(r *http.Request) (any, error) {
-	p := fe.Picture(r.Context())
+	p := fe.View(r.Context())
 	out := []api.FenceMethods{}
 	fe.Cluster().Read(func(v machines.View) {
 		for _, n := range v.Members.State().List() {

@@ -85,8 +85,8 @@ func (jo *Joins) Admit(r *http.Request) (any, error) {
 // admitNode admits a node. The leader is admitted in the same way, because after a power failure of
 // all nodes a leader is elected before any node has been readmitted.
 func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
-	jo.Admitting.Lock() // the steps of two requests from one node must not interleave
-	defer jo.Admitting.Unlock()
+	jo.admitting.Lock() // the steps of two requests from one node must not interleave
+	defer jo.admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	if !known {
 		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT", "%s is not a cluster member: it was removed or has never joined", q.Node)
@@ -132,7 +132,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	if err := jo.refuseFlapping(&rec, why); err != nil {
 		return admitted{}, err
 	}
-	if err := jo.Fences.RefuseHeld(q.Node); err != nil {
+	if err := jo.fences.RefuseHeld(q.Node); err != nil {
 		return admitted{}, err
 	}
 
@@ -141,7 +141,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	if err != nil {
 		return admitted{}, err
 	}
-	if admit.Secret, err = jo.Accounts.NextSecret(ctx, q.Node, admit.Next()); err != nil {
+	if admit.Secret, err = jo.accounts.NextSecret(ctx, q.Node, admit.Next()); err != nil {
 		return admitted{}, err
 	}
 	res, err := jo.Apply(ctx, admit)

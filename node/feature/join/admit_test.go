@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 	fences "github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -232,7 +233,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 				pass(500*time.Millisecond, "b")
 			}
 			pass(c.off, "b")
-			m.ForgetCopies(t.Context())
+			m.forgetDiskClones(t.Context())
 
 			lead()
 			var err error
@@ -248,7 +249,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 			if (err == nil) != c.admitted {
 				t.Fatalf("admitted: %v", err)
 			}
-			if m.ForgetCopies(t.Context()); c.admitted && m.copySetting("n2").Value != "" {
+			if m.forgetDiskClones(t.Context()); c.admitted && m.copySetting("n2").Value != "" {
 				t.Error("the copy of a former life is kept for ever")
 			}
 		})
@@ -295,8 +296,9 @@ func newJoins(t *testing.T) (*testJoins, *env.Manual) {
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
 	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
-	return &testJoins{Joins: Joins{Base: h.Base(), Raft: h.Raft, Table: table, Lead: lead, Standing: st, Admitting: new(sync.Mutex),
-		Accounts: &targets.Accounts{Base: h.Base()}, Fences: &fences.Fences{Base: h.Base()}}}, clock
+	deps := feature.Deps{Base: h.Base(), Raft: h.Raft, Table: table, Lead: lead, Standing: st}
+	return &testJoins{Joins: Joins{Deps: deps, admitting: new(sync.Mutex),
+		accounts: &targets.Accounts{Base: h.Base()}, fences: fences.New(deps, nil)}}, clock
 }
 
 type testJoins struct{ Joins }

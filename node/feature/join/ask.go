@@ -64,7 +64,7 @@ func (jo *Joins) askAdmission() error {
 	stop := context.AfterFunc(jo.Context, cancel)
 	defer stop()
 	q := jo.looked()
-	if jo.Stopped() && len(q.Proof.Checked) > 0 {
+	if jo.member.StoppedCleanly() && len(q.Proof.Checked) > 0 {
 		q.Proof.Checked = append(q.Proof.Checked, plannedCheck)
 	}
 	var errs []error
@@ -95,8 +95,8 @@ func (jo *Joins) askAdmission() error {
 // looked inspects what this node's kernel still holds and returns the result as an admission
 // request.
 func (jo *Joins) looked() admission {
-	id := jo.ID.Get()
-	return inspect(jo.Config, id.Node, id.Incarnation, jo.BootID, jo.targets())
+	id := jo.Identity.Get()
+	return inspect(jo.Config, id.Node, id.Incarnation, jo.member.BootID(), jo.targets())
 }
 
 // targets returns the IQNs of the targets to which this node must have no session.
@@ -125,7 +125,7 @@ func inspect(cfg config.Config, node string, incarnation uint64, bootID string, 
 
 // isAdmitted adopts the incarnation that the leader has assigned to this node.
 func (jo *Joins) isAdmitted(a admitted) error {
-	if err := jo.ID.Admitted(a.Incarnation); err != nil {
+	if err := jo.Identity.Admitted(a.Incarnation); err != nil {
 		return err
 	}
 	if len(jo.Standing.Get().Targets) > 0 {
@@ -144,7 +144,7 @@ func (jo *Joins) reopenIfCopy() {
 	copied := jo.adm.copied
 	jo.adm.mu.Unlock()
 	if copied {
-		jo.Go(jo.Anew) // the caller may hold the lock that Anew takes
+		jo.Go(jo.member.Reopen) // the caller may hold the lock that Reopen takes
 	}
 }
 

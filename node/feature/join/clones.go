@@ -75,9 +75,9 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 		"another machine is running as node %s at %s with the same boot ID; this machine is a clone of that running virtual machine", r.Node, rec.Addresses.API)}
 }
 
-// RecordClones is the leader task that records clones in the Raft log, so that the next leader
+// recordClones is the leader task that records clones in the Raft log, so that the next leader
 // refuses them even if the original is silent.
-func (jo *Joins) RecordClones(ctx context.Context) {
+func (jo *Joins) recordClones(ctx context.Context) {
 	clones := map[string]string{}
 	jo.adm.mu.Lock()
 	for node, voices := range jo.adm.voices {
@@ -102,5 +102,5 @@ func (jo *Joins) MayBeCopy() bool {
 	jo.adm.mu.Lock()
 	copied := jo.adm.copied
 	jo.adm.mu.Unlock()
-	return copied || known && jo.CaughtUp() && rec.Addresses.API != jo.Advertised().API
+	return copied || known && jo.CaughtUp() && rec.Addresses.API != jo.member.Advertised().API
 }

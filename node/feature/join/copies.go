@@ -100,9 +100,9 @@ func (a *admissions) last(node, boot string) env.Boot {
 	return a.voices[node][boot].last
 }
 
-// ForgetCopies is the leader task that deletes the records of copies that were switched off while
+// forgetDiskClones is the leader task that deletes the records of copies that were switched off while
 // their member kept running, and the records of nodes that have a new incarnation.
-func (jo *Joins) ForgetCopies(ctx context.Context) {
+func (jo *Joins) forgetDiskClones(ctx context.Context) {
 	over := map[string]uint64{} // versions by key
 	jo.Cluster().Read(func(v machines.View) {
 		s := v.Settings.State()

@@ -30,7 +30,7 @@ func (jo *Joins) DeferStop() DeferredStop {
 	jo.mu.Lock()
 	jo.mu.asking = true // as in Stop, this process never requests admission again
 	jo.mu.Unlock()
-	id := jo.ID.Get()
+	id := jo.Identity.Get()
 	return DeferredStop{
 		Stopping: jo.stopping(),
 		Targets:  jo.targets(),

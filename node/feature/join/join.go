@@ -67,7 +67,7 @@ func (jo *Joins) greet(h http.Handler) http.Handler {
 		var q Request
 		if json.Unmarshal(body, &q) == nil {
 			if _, err := jo.judgeJoin(&q); err == nil {
-				jo.Guard().Welcome(r)
+				jo.member.Guard().Welcome(r)
 			}
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
@@ -101,7 +101,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	}
 	add, err := jo.judgeJoin(&q)
 	if err != nil {
-		jo.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
+		jo.member.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
 		return nil, err
 	}
 	ca, err := jo.Keys.Authority()
@@ -116,8 +116,8 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 		add.Key = key
 	}
 
-	jo.Admitting.Lock()
-	defer jo.Admitting.Unlock()
+	jo.admitting.Lock()
+	defer jo.admitting.Unlock()
 	if _, err := jo.forgetRemoved(ctx, add.Node.Name); err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	who := pki.Identity{Cluster: jo.ID.Get().UUID, Role: pki.Node, Name: rec.Name}
+	who := pki.Identity{Cluster: jo.Identity.Get().UUID, Role: pki.Node, Name: rec.Name}
 	// The node is now in the Raft log, so a certificate without a number is from an earlier join.
 	if jo.Keys.KeysInLog() {
 		who.Number = rec.Index
@@ -142,7 +142,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 		}
 	}
 	if rec.Status == members.Joining {
-		secret, err := jo.Accounts.NextSecret(ctx, rec.Name, rec.Incarnation+1)
+		secret, err := jo.accounts.NextSecret(ctx, rec.Name, rec.Incarnation+1)
 		if err != nil {
 			return nil, err
 		}
@@ -157,7 +157,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := jo.ID.Get()
+	id := jo.Identity.Get()
 	rep := Reply{Cluster: id.Cluster, UUID: id.UUID, Incarnation: rec.Incarnation, Cert: string(cert), CA: string(caPEM), GossipKey: id.GossipKey, ClusterKey: id.ClusterKey,
 		Life: jo.Life()}
 	if keyring.Signs(rec.Roles) {

@@ -3,54 +3,49 @@
 package join
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/identity"
-	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
+// Member is the view that Joins has of the control process in which it runs.
+type Member interface {
+	// BootID returns the boot ID of the running kernel.
+	BootID() string
+	// ControlIncarnation returns the incarnation of the control process.
+	ControlIncarnation() uint64
+	// Advertised returns the addresses at which other nodes reach this node.
+	Advertised() members.Addresses
+	// Guard returns the guard that protects the API port.
+	Guard() *httpapi.Guard
+	// StoppedCleanly reports whether this node was absent only because of a clean stop.
+	StoppedCleanly() bool
+	// EndMembership tells the control process that this node is no longer a member.
+	EndMembership(why string)
+	// Reopen requests that the control process close the member and open it again.
+	Reopen()
+}
+
 // Joins admits and removes nodes.
 type Joins struct {
-	localnode.Base
-	Context  context.Context // canceled when the member is closed
-	ID       *identity.Keeper
-	Raft     *raftlog.Node
-	Table    *lease.Table
-	Lead     *leader.Leader
-	Votes    *voters.Votes
-	Standing *voters.File
-	Keys     *keyring.Ring
-	Accounts *targets.Accounts
-	Fences   *fencing.Fences
-	Admin    *volumes.Admin
-	Picture  func(ctx context.Context) status.View
-	// Admitting is held while a node is being admitted or removed.
-	Admitting *sync.Mutex
-
-	BootID     string                   // of the running kernel
-	Control    uint64                   // incarnation of this control process
-	Life       func() uint64            // incarnation of the cluster
-	Advertised func() members.Addresses // this node's advertised addresses
-	Guard      func() *httpapi.Guard    // protects the API port
-	Stopped    func() bool              // reports an absence due only to a clean stop
-	Gone       func(why string)         // called when this node is no longer a member
-	Anew       func()                   // requests that the member be reopened
+	feature.Deps
+	member   Member
+	accounts *targets.Accounts
+	fences   *fencing.Fences
+	volumes  *volumes.Admin
+	// admitting is held while a node is being admitted or removed.
+	admitting *sync.Mutex
 
 	stopped atomic.Bool // see HasStopped
 	adm     admissions
@@ -67,6 +62,26 @@ type Joins struct {
 	}
 }
 
+// New returns the Joins of a member. Admissions share a lock with the key rotations of deps.Keys.
+func New(deps feature.Deps, member Member, accounts *targets.Accounts, fences *fencing.Fences, admin *volumes.Admin) *Joins {
+	return &Joins{Deps: deps, member: member, accounts: accounts, fences: fences, volumes: admin,
+		admitting: deps.Keys.Admitting}
+}
+
+// Feature returns the routes, leader tasks and node report that manage the membership.
+func (jo *Joins) Feature() feature.Feature {
+	return feature.Feature{
+		Routes:     jo.routes,
+		NodeRoutes: nodeRoutes,
+		LeaderTasks: []leader.Task{
+			jo.InfrequentTask("delete the records of node clones that are powered off", jo.forgetDiskClones),
+			jo.InfrequentTask("record node clones", jo.recordClones),
+		},
+		Name:       Process,
+		NodeReport: func() any { return jo.member.ControlIncarnation() },
+	}
+}
+
 // These paths are used between nodes, not by users.
 const (
 	PathJoin    = "/v1/cluster/join"
@@ -74,8 +89,8 @@ const (
 	PathLeaving = "/v1/cluster/leaving"
 )
 
-// NodeRoutes lists this package's routes between nodes.
-var NodeRoutes = []api.Route{
+// nodeRoutes lists this package's routes between nodes.
+var nodeRoutes = []api.Route{
 	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "authenticated by the join token in the request"},
 	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
 	{Method: "POST", Path: PathLeaving, Who: api.ForItself, In: leaveRequest{}, Out: api.Done{}},
@@ -83,9 +98,9 @@ var NodeRoutes = []api.Route{
 	{Method: "POST", Path: pathStopped, Who: api.ForItself, In: admission{}, Out: api.Done{}},
 }
 
-// Routes registers the handlers for nodes, join tokens and membership changes.
-func (jo *Joins) Routes(mux *httpapi.Router) {
-	feature.ReadList(jo.Picture, mux, api.PathNodes, "NodeList", status.Nodes)
+// routes registers the handlers for nodes, join tokens and membership changes.
+func (jo *Joins) routes(mux *httpapi.Router) {
+	feature.ReadList(jo.View, mux, api.PathNodes, "NodeList", status.Nodes)
 	mux.Read(api.PathNodes+"/{name}", jo.getNode)
 	mux.Change("DELETE "+api.PathNodes+"/{name}", jo.nodeRemove)
 	mux.Handle("POST "+api.PathLeave, httpapi.Handler(jo.leave))

@@ -37,10 +37,10 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	defer cancel()
 	node := jo.Self().Node
 	if err := jo.known(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
-		jo.Gone("this node missed the last rotation of the cluster's keys")
+		jo.member.EndMembership("this node missed the last rotation of the cluster's keys")
 		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
 	} else if err != nil && q.Force && jo.Excluded() != "" {
-		jo.Gone("this node is not a member of the cluster since a restore or forced quorum")
+		jo.member.EndMembership("this node is not a member of the cluster since a restore or forced quorum")
 		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership; its volume files are kept"}, nil
 	} else if err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
@@ -63,10 +63,10 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force", "%s is the last member, so leaving would dissolve the cluster", node)
 	}
 	if others == 0 {
-		jo.Gone("the last member has left, and the cluster is dissolved")
+		jo.member.EndMembership("the last member has left, and the cluster is dissolved")
 		return api.Done{APIVersion: api.Version, Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
 	}
-	jo.Admin.Drain(ctx)
+	jo.volumes.Drain(ctx)
 	jo.tidyLocks(ctx)
 	// Another node must process the leave as leader, so transfer leadership first.
 	if _, us := jo.Leader(); us {
@@ -79,7 +79,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		if p.API != "" && !us {
 			d, err := api.Post[api.Done](ctx, jo.Client(p), PathLeaving, leaveRequest{node, q.Force})
 			if err == nil {
-				jo.Gone("this node has left the cluster")
+				jo.member.EndMembership("this node has left the cluster")
 				return d, nil
 			}
 			if !Retryable(err) && api.AsError(err).Code != api.CodeUnreachable {
@@ -177,18 +177,6 @@ func leaveBar(ms *members.State, st *storage.State, node string, force bool) err
 	return nil
 }
 
-// Successor returns another voter that holds a lease and can take over leadership, or "" to let
-// Raft choose.
-func (jo *Joins) Successor() string {
-	l := jo.Table.Leases()
-	for _, v := range jo.Raft.Configuration().Voters() {
-		if v != jo.Self().Node && l[v].Left > 0 && jo.Raft.Answers(v) {
-			return v
-		}
-	}
-	return ""
-}
-
 // Leaving handles a leave on the leader. It marks the node as left, removes it from the Raft
 // configuration and deletes its record.
 func (jo *Joins) Leaving(r *http.Request) (any, error) {
@@ -201,15 +189,15 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	}
 	// As soon as the node has left, its lease is refused and it requests admission. That request
 	// must wait until the leave is complete, or the node would be readmitted.
-	jo.Admitting.Lock()
-	defer jo.Admitting.Unlock()
+	jo.admitting.Lock()
+	defer jo.admitting.Unlock()
 	ctx := r.Context()
 	rec, known := jo.Record(q.Node)
 	if !known {
 		return nil, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
 	if q.Force {
-		if err := jo.Admin.RemoveCopies(ctx, q.Node); err != nil {
+		if err := jo.volumes.RemoveCopies(ctx, q.Node); err != nil {
 			return nil, err
 		}
 	}

@@ -17,7 +17,7 @@ import (
 
 func (jo *Joins) getNode(r *http.Request) (any, error) {
 	name := r.PathValue("name")
-	for _, n := range status.Nodes(jo.Picture(r.Context())) {
+	for _, n := range status.Nodes(jo.View(r.Context())) {
 		if n.Name == name {
 			return n, nil
 		}
@@ -30,11 +30,11 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	if err := jo.Current(r.Context()); err != nil {
 		return nil, err
 	}
-	p := jo.Picture(r.Context())
+	p := jo.View(r.Context())
 	if err := removalBar(&p, name); err != nil {
 		return nil, err
 	}
-	if err := jo.Fences.RefuseUncut(r.Context(), name); err != nil {
+	if err := jo.fences.RefuseUncut(r.Context(), name); err != nil {
 		return nil, err
 	}
 	rec, member := jo.Record(name)
@@ -59,7 +59,7 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 	var tomb members.Tombstone
 	jo.Cluster().Read(func(v machines.View) { tomb, _ = v.Members.Tombstone(node) })
-	return jo.Fences.ForgetMethods(ctx, node, tomb.Removed)
+	return jo.fences.ForgetMethods(ctx, node, tomb.Removed)
 }
 
 // removalBar returns an error if a node cannot be removed yet. The error's hint is the command that

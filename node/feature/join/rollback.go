@@ -23,7 +23,7 @@ import (
 func (jo *Joins) reconcile(ctx context.Context, rec *members.Record, q *admission, admit *members.Admit) error {
 	replaced := q.caller.Number != 0 && q.caller.Number != rec.Index && q.caller.Key != rec.Key
 	if replaced {
-		if _, err := jo.Fences.ForgetMethods(ctx, rec.Name, rec.Changed); err != nil {
+		if _, err := jo.fences.ForgetMethods(ctx, rec.Name, rec.Changed); err != nil {
 			return err
 		}
 	}

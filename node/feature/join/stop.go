@@ -47,9 +47,6 @@ const startedAgain = "was started again"
 // Process is the key under which a node reports which control process renews its lease.
 const Process = "process"
 
-// SaysProcess returns the value that this node reports under Process.
-func (jo *Joins) SaysProcess() any { return jo.Control }
-
 // stopping is the request of a control process that has stopped its workers and is about to exit.
 type stopping struct {
 	Node        string `json:"node"`
@@ -88,8 +85,8 @@ func (jo *Joins) Stop(ctx context.Context) error {
 
 // stopping returns the request of the first step.
 func (jo *Joins) stopping() stopping {
-	id := jo.ID.Get()
-	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.BootID, Control: jo.Control}
+	id := jo.Identity.Get()
+	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.member.BootID(), Control: jo.member.ControlIncarnation()}
 }
 
 // stopInOrder performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
@@ -157,8 +154,8 @@ func (jo *Joins) stoppingHere(r *http.Request) (any, error) {
 }
 
 func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error) {
-	jo.Admitting.Lock()
-	defer jo.Admitting.Unlock()
+	jo.admitting.Lock()
+	defer jo.admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
@@ -193,8 +190,8 @@ func (jo *Joins) stoppedHere(r *http.Request) (any, error) {
 }
 
 func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
-	jo.Admitting.Lock()
-	defer jo.Admitting.Unlock()
+	jo.admitting.Lock()
+	defer jo.admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
@@ -217,6 +214,6 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	}
 	// Record the worker as dead, so that other nodes need not wait for its volume leases to expire
 	// or for a reset.
-	_, err := jo.Fences.WorkerDead(ctx, &rec)
+	_, err := jo.fences.WorkerDead(ctx, &rec)
 	return err
 }

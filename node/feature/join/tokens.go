@@ -12,7 +12,7 @@ import (
 )
 
 func (jo *Joins) getTokens(r *http.Request) (any, error) {
-	p := jo.Picture(r.Context())
+	p := jo.View(r.Context())
 	out := []api.Token{}
 	for _, t := range p.Members.ListTokens() {
 		out = append(out, api.Token{ID: t.ID, Expires: t.Expires, Uses: t.Uses, Roles: api.WordsOf(t.Roles.Names()...)})
@@ -53,7 +53,7 @@ func (jo *Joins) tokenCreate(r *http.Request) (any, error) {
 	if _, err := jo.Apply(r.Context(), c); err != nil {
 		return nil, err
 	}
-	addr := jo.Advertised().API
+	addr := jo.member.Advertised().API
 	return api.Token{ID: t.ID, Secret: t.Text(), Expires: c.Expires, Uses: q.Uses, Roles: api.WordsOf(roles.Names()...),
 		Join: "clusteradm join " + t.Text() + "@" + addr}, nil
 }

@@ -40,7 +40,7 @@ type caller struct {
 	last env.Boot
 }
 
-// noteCaller remembers a node of another history, so that LookAround probes it in return. The
+// noteCaller remembers a node of another history, so that detectSplitBrain probes it in return. The
 // request changes nothing else, because only an answer from the caller's address is trusted.
 func (ha *Halves) noteCaller(r *http.Request) {
 	c, address := httpapi.CallerOf(r), r.Header.Get(HeaderAddress)
@@ -71,7 +71,7 @@ func (ha *Halves) callers() (out []localnode.Peer) {
 
 // formerSigners returns the removed nodes that still hold the key of the certificate authority.
 func (ha *Halves) formerSigners() (out []localnode.Peer) {
-	for _, s := range ha.Signers() {
+	for _, s := range ha.member.Signers() {
 		if rec, known := ha.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
 			out = append(out, s.Peer)
 		}
@@ -89,7 +89,7 @@ func (ha *Halves) everyone() []localnode.Peer {
 // unless it holds the key of the certificate authority.
 func (ha *Halves) credible(id pki.Identity) (yes bool) {
 	if mutation.Off(mutation.HistoriesNeedTrust) ||
-		slices.ContainsFunc(ha.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
+		slices.ContainsFunc(ha.member.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
 		return true
 	}
 	ha.Cluster().Read(func(v machines.View) {
@@ -105,7 +105,7 @@ func (ha *Halves) credible(id pki.Identity) (yes bool) {
 
 // histories probes the given nodes for their history and returns the answers that can be trusted.
 func (ha *Halves) histories(ctx context.Context, ask []localnode.Peer) map[string]Answer {
-	answers := ha.Probe.Ask(ctx, ask)
+	answers := ha.probe.Ask(ctx, ask)
 	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !ha.credible(a.ID) })
 	return answers
 }

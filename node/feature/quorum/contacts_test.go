@@ -101,7 +101,7 @@ func TestForceAsksFencedNodes(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
 	m.fence(t)
-	m.ReadOnly = true
+	m.readOnly = true
 	m.play(t, map[string]*voters.Log{"n2": {Life: 7, Term: 100, Index: 100}})
 	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 has a newer Raft log") {
 		t.Errorf("n2 has the newer log: %v", err)

@@ -28,7 +28,7 @@ import (
 func (ha *Halves) OwnLog() (voters.Log, error) {
 	st := ha.Standing.Get()
 	term, index, err := ha.Raft.LastLog()
-	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: ha.ReadOnly || st.Phase != race.Voting || st.Other != nil, Quorate: ha.LeaseLeft() > 0,
+	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: ha.readOnly || st.Phase != race.Voting || st.Other != nil, Quorate: ha.LeaseLeft() > 0,
 		Changed: ha.Raft.Written(), Other: st.Other, Since: st.Since}
 	for _, x := range ha.Active() {
 		s.Members = append(s.Members, x.Node)
@@ -50,7 +50,7 @@ func (ha *Halves) logState(r *http.Request) (any, error) {
 func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	probe := &Prober{Files: ha.Probe.Files, Now: ha.Probe.Now, Life: ha.Probe.Life} // uses new connections
+	probe := &Prober{Files: ha.probe.Files, Now: ha.probe.Now, Life: ha.probe.Life} // uses new connections
 	defer probe.Close()
 	alive = probe.Ask(ctx, ha.everyone())
 	delete(alive, ha.Self().Node)
@@ -214,7 +214,7 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	text := fmt.Sprintf("quorum forced: %s; nodes that %s confirmed as powered off: %s", q.Reason, q.Operator, names)
 	ha.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
 	ha.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
-	return ha.Forced(r.Context(), next, p)
+	return ha.member.ReopenForced(r.Context(), next, p)
 }
 
 // takeByForce saves the operator's decision, provided that this node's quorum state has not changed

@@ -11,45 +11,45 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/detect"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
+
+// Member is the view that Halves has of the control process in which it runs.
+type Member interface {
+	// Signers returns identity.Identity.Signers.
+	Signers() []identity.Signer
+	// LeaseRequestedAt returns the time at which the most recently granted lease was requested.
+	LeaseRequestedAt() env.Boot
+	// HasHeldLease reports whether this process has ever held a lease.
+	HasHeldLease() bool
+	// MayBeClone reports whether this machine may be a clone of the member. A clone must not claim
+	// the arbiter.
+	MayBeClone() bool
+	// Suspended reports whether I/O is suspended because of split brain; see voters.Standing.Other.
+	Suspended() bool
+	// Suspend suspends all I/O on this node. It reports whether I/O was already suspended.
+	Suspend() (was bool)
+	// Reopen requests that the control process close the member and open it again.
+	Reopen()
+	// ReopenForced reopens the member after a forced quorum, and waits until the member is the
+	// leader in the cluster incarnation life.
+	ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
+}
 
 // Halves runs a member's tiebreaks, forced quorum and split-brain detection.
 type Halves struct {
-	localnode.Base
-	Raft     *raftlog.Node
-	Lead     *leader.Leader
-	Votes    *voters.Votes
-	Standing *voters.File
-	Rules    detect.Config
-	Newer    News
-	Probe    *Prober
-	// Signers returns identity.Identity.Signers.
-	Signers  func() []identity.Signer
-	ReadOnly bool // Raft was opened read-only
-
-	Life func() uint64 // incarnation of the cluster
-	// Asked returns the time at which the most recently granted lease was requested.
-	Asked  func() env.Boot
-	Leased func() bool // reports whether this process has ever held a lease
-	// MayBeCopy reports whether this machine may be a clone of the member. A clone must not claim
-	// the arbiter.
-	MayBeCopy func() bool
-	// Apart reports whether I/O is suspended because of split brain; see voters.Standing.Other.
-	Apart func() bool
-	// Shut suspends all I/O on this node. It reports whether I/O was already suspended.
-	Shut func() (was bool)
-	// Anew requests that the control process reopen this member.
-	Anew func()
-	// Forced reopens the member after a forced quorum, and waits until the member is the leader in
-	// the cluster incarnation life.
-	Forced func(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
+	feature.Deps
+	member   Member
+	rules    detect.Config
+	newer    News
+	probe    *Prober
+	readOnly bool // Raft was opened read-only
 
 	// lives tracks the nodes that report a quorum in another history of the cluster.
 	lives status.Spells
@@ -63,6 +63,29 @@ type Halves struct {
 		why     string            // what the tiebreak is waiting for
 		callers map[string]caller // by node name
 	}
+}
+
+// NewHalves returns the Halves of a member. The argument newer delivers the reports of the cluster
+// port, and readOnly states whether Raft was opened read-only.
+func NewHalves(deps feature.Deps, member Member, rules detect.Config, newer News, readOnly bool) *Halves {
+	ha := &Halves{Deps: deps, member: member, rules: rules, newer: newer, readOnly: readOnly}
+	ha.probe = &Prober{Files: deps.Keys.Files, Now: deps.Clock.Wall, Life: deps.Life(), Address: ha.probeAddress}
+	return ha
+}
+
+// Feature returns the routes and loops of tiebreaks, forced quorum and split-brain detection.
+func (ha *Halves) Feature() feature.Feature {
+	return feature.Feature{Routes: ha.routes, NodeRoutes: nodeRoutes, Loops: feature.Loops(ha.runTiebreaks, ha.detectSplitBrain)}
+}
+
+// probeAddress returns the API address at which this node wants to be probed in return, or "".
+func (ha *Halves) probeAddress() (address string) {
+	ha.Cluster().Read(func(v machines.View) {
+		if rec, known := v.Members.Get(ha.Keys.Files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
+			address = rec.Addresses.API
+		}
+	})
+	return address
 }
 
 // News delivers reports that the cluster is in a later incarnation than this node.
@@ -97,15 +120,15 @@ func (ha *Halves) Why() string {
 // cluster.
 const PathLog = "/v1/cluster/log"
 
-// NodeRoutes lists the node-to-node routes of this package.
-var NodeRoutes = []api.Route{
+// nodeRoutes lists the node-to-node routes of Halves.
+var nodeRoutes = []api.Route{
 	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: voters.Log{},
 		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
 }
 
-// Routes registers the handlers for forced quorum and for PathLog. This node handles the requests
+// routes registers the handlers for forced quorum and for PathLog. This node handles the requests
 // itself and does not forward them, because there is no leader.
-func (ha *Halves) Routes(mux *httpapi.Router) {
+func (ha *Halves) routes(mux *httpapi.Router) {
 	mux.Handle("GET "+api.PathForce, httpapi.Handler(ha.forcePlan))
 	mux.Handle("POST "+api.PathForce, httpapi.Handler(ha.force))
 	mux.Handle("GET "+PathLog, httpapi.Handler(ha.logState))

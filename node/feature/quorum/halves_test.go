@@ -28,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
 // Status shows the other partition, the log position of each partition, and the command to run. It
@@ -173,7 +174,7 @@ func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
 	for _, after := range []time.Duration{-time.Hour, time.Hour} {
 		m := newHalf(t)
 		clock := m.clock
-		m.ReadOnly = true
+		m.readOnly = true
 		leased := clock.Wall().Unix()
 		if err := os.WriteFile(leasedPath(m.Config.DataDir), fmt.Appendf(nil, "7 %d\n", leased), 0o600); err != nil {
 			t.Fatal(err)
@@ -193,7 +194,7 @@ func TestNobodyFollowsWhoDoesNotAnswer(t *testing.T) {
 	t.Parallel()
 	for _, answers := range []string{"", "n2", "n3"} {
 		m := newHalf(t)
-		m.ReadOnly = true
+		m.readOnly = true
 		logs := map[string]*voters.Log{"n2": nil, "n3": nil}
 		if answers != "" {
 			logs[answers] = &voters.Log{Life: 9, Quorate: true, Members: []string{"n2", "n3"}}
@@ -209,7 +210,7 @@ func TestNobodyFollowsWhoDoesNotAnswer(t *testing.T) {
 func TestNobodyFollowsANodeWithoutALog(t *testing.T) {
 	t.Parallel()
 	m := newHalf(t)
-	m.ReadOnly = true
+	m.readOnly = true
 	m.play(t, map[string]*voters.Log{"n2": {Life: 9, Members: []string{"n2"}}})
 	if m.follows(t.Context(), voters.Later{Node: "n2", Life: 9}) || m.apart.Load() {
 		t.Error("n1 has set its log aside, or has stopped")
@@ -226,7 +227,7 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.caughtUp = false
-	m.ReadOnly = true // otherwise its single voter would be a majority
+	m.readOnly = true // otherwise its single voter would be a majority
 	m.play(t, map[string]*voters.Log{"n2": {}, "n3": nil})
 	p, _, err := m.planForce(t.Context())
 	if err != nil || !slices.Equal(p.Lost, []string{"n3"}) || !slices.Equal(p.Survivors, []string{"n2"}) {
@@ -351,14 +352,27 @@ func newHalf(t *testing.T) *half {
 
 	base := w.Base()
 	base.Host, base.Config.DataDir = w, t.TempDir()
-	return &half{world: w, Halves: &Halves{Base: base, Raft: w.Raft, Standing: st, Rules: detect.Default(base.Config.Times().TTL),
-		Newer: make(News, 1), Life: func() uint64 { return 0 }, Apart: w.apart.Load, Shut: func() bool { return w.apart.Swap(true) }, Anew: func() {},
-		Leased: func() bool { return false }, Probe: probe, Signers: func() []identity.Signer { return w.signers },
-		Asked: func() env.Boot {
-			w.lock.Lock()
-			defer w.lock.Unlock()
-			return w.asked
-		}}}
+	deps := feature.Deps{Base: base, Raft: w.Raft, Standing: st, Life: func() uint64 { return 0 }}
+	return &half{world: w, Halves: &Halves{Deps: deps, member: fakeMember{w: w}, probe: probe,
+		rules: detect.Default(base.Config.Times().TTL), newer: make(News, 1)}}
+}
+
+// fakeMember implements the methods of Member that the tests reach.
+type fakeMember struct {
+	Member
+	w *world
+}
+
+func (f fakeMember) Signers() []identity.Signer { return f.w.signers }
+func (f fakeMember) HasHeldLease() bool         { return false }
+func (f fakeMember) Suspended() bool            { return f.w.apart.Load() }
+func (f fakeMember) Suspend() bool              { return f.w.apart.Swap(true) }
+func (f fakeMember) Reopen()                    {}
+
+func (f fakeMember) LeaseRequestedAt() env.Boot {
+	f.w.lock.Lock()
+	defer f.w.lock.Unlock()
+	return f.w.asked
 }
 
 // play starts peers that report the given logs. A peer with a nil log does not answer.

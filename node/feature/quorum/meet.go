@@ -20,19 +20,19 @@ import (
 // cannot reach each other. As soon as they can, both stop until an operator has chosen one.
 // Otherwise a host with paths to both would write to one partition and read from the other.
 
-// formerEvery is the interval, in rounds of LookAround, at which removed nodes are probed.
+// formerEvery is the interval, in rounds of detectSplitBrain, at which removed nodes are probed.
 const formerEvery = 4
 
-// LookAround detects split brain by periodically probing other nodes for their history. Every node
+// detectSplitBrain detects split brain by periodically probing other nodes for their history. Every node
 // probes the nodes that are not active members of this history. In addition, the leader probes all
 // members and the members probe the leader, so that all of them stop when one has detected another
 // history.
-func (ha *Halves) LookAround(ctx context.Context) {
-	defer ha.Probe.Close()
+func (ha *Halves) detectSplitBrain(ctx context.Context) {
+	defer ha.probe.Close()
 	every := ha.Config.Times().TTL / 2
 	for round := 0; ha.Clock.Sleep(ctx, every) == nil; round++ {
 		lead, us := ha.Leader()
-		all := us || lead.Name == "" || ha.Apart()
+		all := us || lead.Name == "" || ha.member.Suspended()
 		ask := ha.callers()
 		for _, p := range ha.Peers() {
 			if rec, _ := ha.Record(p.Name); all || !rec.Active() || p.Name == lead.Name {
@@ -100,7 +100,7 @@ func (ha *Halves) meet(node string, s voters.Log) {
 			ha.noteOther(&now)
 		}
 	case s.Life > st.Incarnation:
-		ha.Newer.send(voters.Later{Node: node, Life: s.Life, Believed: true}) // the method follows makes the decision
+		ha.newer.send(voters.Later{Node: node, Life: s.Life, Believed: true}) // the method follows makes the decision
 	case s.Life == st.Incarnation && (s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, ha.Self().Node) ||
 		ha.splitInOneLife(node, s)):
 		ha.stop(s.Half(node, ha.Clock.Wall()))
@@ -126,7 +126,7 @@ func (ha *Halves) goesOn(node string, quorate bool) bool {
 	}
 	now := ha.Clock.Now()
 	ha.lives.Bad(node, "", now)
-	return slices.ContainsFunc(ha.lives.List(now, ha.Rules.Patience(detect.Member{})),
+	return slices.ContainsFunc(ha.lives.List(now, ha.rules.Patience(detect.Member{})),
 		func(l status.Lasting) bool { return l.Name == node })
 }
 
@@ -135,7 +135,7 @@ func (ha *Halves) goesOn(node string, quorate bool) bool {
 func (ha *Halves) renews(ctx context.Context) bool {
 	begun := ha.Clock.Now()
 	for ha.LeaseLeft() > 0 {
-		if ha.Asked() >= begun {
+		if ha.member.LeaseRequestedAt() >= begun {
 			return true
 		}
 		if ha.Clock.Sleep(ctx, ha.Config.Times().Renew/4) != nil {
@@ -182,10 +182,10 @@ func (ha *Halves) others(ctx context.Context, n voters.Later) (other voters.Half
 	if ha.wentOn(st.Incarnation, other.Since) {
 		return other, theirs, true, heard
 	}
-	if ha.ReadOnly {
+	if ha.readOnly {
 		return other, theirs, false, heard
 	}
-	led := ha.Leased() // this process has seen a quorum
+	led := ha.member.HasHeldLease() // this process has seen a quorum
 	voters := ha.Raft.Configuration().Voters()
 	up := 0
 	for _, v := range voters {
@@ -203,7 +203,7 @@ func (ha *Halves) others(ctx context.Context, n voters.Later) (other voters.Half
 // stop suspends this node's partition after a split brain was detected. The node serves no I/O and
 // its Raft log accepts no entries until an operator has chosen which partition survives.
 func (ha *Halves) stop(other voters.Half) {
-	if was := ha.Shut(); was { // close the gates first
+	if was := ha.member.Suspend(); was { // close the gates first
 		return
 	}
 	ha.Log.Error("split brain detected: both partitions kept running; I/O is suspended until an operator chooses one",

@@ -33,9 +33,9 @@ func (ha *Halves) raceConfig() race.Config {
 // granted, but this node may not have applied that entry yet, so unapplied entries are searched
 // too.
 func (ha *Halves) leasesOfBefore() (time.Duration, error) {
-	long := ha.Rules.Patience(detect.Member{})
+	long := ha.rules.Patience(detect.Member{})
 	for _, x := range ha.Active() {
-		long = max(long, ha.Rules.Patience(x))
+		long = max(long, ha.rules.Patience(x))
 	}
 	es, err := ha.Raft.Ahead()
 	if err != nil {
@@ -50,13 +50,13 @@ func (ha *Halves) leasesOfBefore() (time.Duration, error) {
 		if err := json.Unmarshal(e.Payload, &x); err != nil {
 			return 0, fmt.Errorf("decode a lease extension in the Raft log: %w", err)
 		}
-		long = max(long, ha.Rules.Patience(detect.Member{Lease: x.Lease}))
+		long = max(long, ha.rules.Patience(detect.Member{Lease: x.Lease}))
 	}
 	return long, nil
 }
 
-// Race runs this node's side of tiebreaks until ctx is canceled or the member must be reopened.
-func (ha *Halves) Race(ctx context.Context) {
+// runTiebreaks runs this node's side of tiebreaks until ctx is canceled or the member must be reopened.
+func (ha *Halves) runTiebreaks(ctx context.Context) {
 	st := ha.Standing.Get()
 	r := race.New(ha.raceConfig(), st.State)
 	var shut env.Boot
@@ -70,7 +70,7 @@ func (ha *Halves) Race(ctx context.Context) {
 	ttl := ha.Config.Times().TTL
 	for last := ha.Clock.Now(); ctx.Err() == nil; {
 		select {
-		case n := <-ha.Newer:
+		case n := <-ha.newer:
 			if ha.follows(ctx, n) {
 				return
 			}
@@ -84,11 +84,11 @@ func (ha *Halves) Race(ctx context.Context) {
 		if n := ha.Standing.Heard(); n != nil { // Raft was opened read-only because of this report
 			ha.Standing.Hear(nil)
 			if !ha.follows(ctx, *n) {
-				ha.Anew()
+				ha.member.Reopen()
 			}
 			return
 		}
-		if ha.ReadOnly && st.Phase == race.Voting {
+		if ha.readOnly && st.Phase == race.Voting {
 			if ha.coldStart(ctx, &st) {
 				return
 			}
@@ -107,11 +107,11 @@ func (ha *Halves) Race(ctx context.Context) {
 		// If this process was not scheduled in time, it cannot know whether the other voter was
 		// silent.
 		now := ha.Clock.Now()
-		late := now.Sub(last) > pause+ha.Rules.MaxDrift
+		late := now.Sub(last) > pause+ha.rules.MaxDrift
 		last = now
 		// A clone gets no heartbeats, so it would win the arbitration against the healthy pair.
 		in := race.Seen{Now: now, Shut: shut, Leases: leases, Touch: late || now.Sub(ha.Raft.Obeyed()) < ttl, Answer: answer, Quorate: ha.CaughtUp() && ha.LeaseLeft() > 0,
-			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, ha.Self().Node) && !ha.MayBeCopy()}
+			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, ha.Self().Node) && !ha.member.MayBeClone()}
 		answer = nil
 		was := r.State()
 		act := r.Step(in)
@@ -121,7 +121,7 @@ func (ha *Halves) Race(ctx context.Context) {
 		case act.Save != nil:
 			err = ha.saveRace(was, *act.Save, voters)
 			if err == nil && act.Save.Phase == race.Won {
-				ha.Anew()
+				ha.member.Reopen()
 				return
 			}
 			if err != nil { // discard the state that could not be saved
@@ -218,7 +218,7 @@ func (ha *Halves) follows(ctx context.Context, n voters.Later) bool {
 	}
 	ha.Log.Warn("the cluster continued without this node; moving the local Raft log aside and rejoining",
 		zap.String("peer", n.Node), zap.Uint64("life", n.Life))
-	ha.Anew()
+	ha.member.Reopen()
 	return true
 }
 
@@ -241,7 +241,7 @@ func (ha *Halves) coldStart(ctx context.Context, st *voters.Standing) bool {
 		ha.mu.cleared = true
 		ha.mu.Unlock()
 		ha.Log.Info("the arbiter confirmed that this node may continue alone", zap.Stringer("record", rec))
-		ha.Anew()
+		ha.member.Reopen()
 		return true
 	default:
 		ha.setRaceWhy("cold start: the arbiter's record (" + rec.String() + ") does not allow this node to continue alone")

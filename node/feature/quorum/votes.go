@@ -19,38 +19,41 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
-	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // pathArbiterCheck is the internal route on which a node checks whether it can use an arbiter.
 const pathArbiterCheck = "/v1/cluster/arbiter-check"
 
-// Votes handles the API requests that configure voting.
-type Votes struct {
-	localnode.Base
-	Raft    *raftlog.Node
-	Table   *lease.Table
-	Lead    *leader.Leader
-	Votes   *voters.Votes
-	Disk    *voters.Disk
-	Keys    *keyring.Ring
-	Picture func(ctx context.Context) status.View
+// voting handles the API requests that configure voting.
+type voting struct {
+	feature.Deps
+	disk *voters.Disk
 }
 
-// VoteRoutes lists the node-to-node routes of this package.
-var VoteRoutes = []api.Route{
+// NewVoting returns the feature that configures the voters and the arbiter.
+func NewVoting(deps feature.Deps, disk *voters.Disk) feature.Feature {
+	vo := &voting{Deps: deps, disk: disk}
+	return feature.Feature{
+		Routes:      vo.routes,
+		NodeRoutes:  voteRoutes,
+		Loops:       feature.Loops(deps.Votes.Follow),
+		LeaderTasks: []leader.Task{deps.InfrequentTask("transfer leadership if the quorum disk heuristics fail", vo.stepDown)},
+	}
+}
+
+// voteRoutes lists the node-to-node routes of voting.
+var voteRoutes = []api.Route{
 	{Method: "POST", Path: voters.PathResign, Who: api.ForItself, Out: api.Done{}},
 	{Method: "POST", Path: pathArbiterCheck, Who: api.ForMembers, In: arbiter.Spec{}, Out: api.Done{}},
 }
 
 // resigned handles voters.PathResign on the leader. It demotes the calling voter.
-func (vo *Votes) resigned(r *http.Request) (any, error) {
+func (vo *voting) resigned(r *http.Request) (any, error) {
 	node := httpapi.CallerOf(r).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
 		return nil, api.Errorf(api.CodeRefused, "", "%s cannot give up its vote, because it is not one of exactly two voters", node)
@@ -64,7 +67,7 @@ func (vo *Votes) resigned(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version}, nil
 }
 
-func (vo *Votes) arbiterCheck(r *http.Request) (any, error) {
+func (vo *voting) arbiterCheck(r *http.Request) (any, error) {
 	spec, err := httpapi.Decode[arbiter.Spec](r)
 	if err != nil {
 		return nil, err
@@ -73,7 +76,7 @@ func (vo *Votes) arbiterCheck(r *http.Request) (any, error) {
 }
 
 // arbiterSet configures or removes the arbiter for two voters.
-func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
+func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.ArbiterSet](r)
 	if err != nil {
 		return nil, err
@@ -137,7 +140,7 @@ func (vo *Votes) arbiterSet(r *http.Request) (any, error) {
 }
 
 // expectedSet sets the desired number of voters.
-func (vo *Votes) expectedSet(r *http.Request) (any, error) {
+func (vo *voting) expectedSet(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.ExpectedVotes](r)
 	if err != nil {
 		return nil, err
@@ -168,26 +171,26 @@ func (vo *Votes) expectedSet(r *http.Request) (any, error) {
 	return httpapi.Done(res, err, fmt.Sprintf("expected votes set to %d; the voters are adjusted as nodes come online and catch up", q.Votes))
 }
 
-// Routes registers the handlers that show and change the voting configuration.
-func (vo *Votes) Routes(mux *httpapi.Router) {
-	mux.Read(api.PathQuorum, func(r *http.Request) (any, error) { return volumes.VotersIn(vo.Picture(r.Context())).Quorum, nil })
+// routes registers the handlers that show and change the voting configuration.
+func (vo *voting) routes(mux *httpapi.Router) {
+	mux.Read(api.PathQuorum, func(r *http.Request) (any, error) { return volumes.VotersIn(vo.View(r.Context())).Quorum, nil })
 	mux.Change("POST "+api.PathArbiter, vo.arbiterSet)
 	mux.Change("POST "+api.PathExpected, vo.expectedSet)
 	mux.Change("POST "+voters.PathResign, vo.resigned)
 	mux.Handle("POST "+pathArbiterCheck, httpapi.Handler(vo.arbiterCheck))
 }
 
-// StepDown transfers leadership to a voter that passes its quorum disk heuristics, if this node
+// stepDown transfers leadership to a voter that passes its quorum disk heuristics, if this node
 // fails its own.
-func (vo *Votes) StepDown(context.Context) {
-	score, need, fit := vo.Disk.Fit()
+func (vo *voting) stepDown(context.Context) {
+	score, need, fit := vo.disk.Fit()
 	if fit {
 		return
 	}
 	me := vo.Self().Node
 	for _, v := range vo.Raft.Configuration().Voters() {
 		rec, known := vo.Record(v)
-		s := vo.Disk.Sight(v, rec.Incarnation)
+		s := vo.disk.Sight(v, rec.Incarnation)
 		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil || s.State != api.QDiskAlive || s.Score < s.MinScore {
 			continue
 		}

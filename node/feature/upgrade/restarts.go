@@ -25,18 +25,23 @@ const PathExtend = "/v1/cluster/extend"
 // Restarts implements both the node's and the leader's side of lease extensions for restarts.
 type Restarts struct {
 	feature.Deps
-	Renew func() // renews the lease immediately
+	renew func() // renews the lease immediately
 
 	staying atomic.Bool
 }
 
-// NodeRoutes lists the node-to-node routes of this package.
-var NodeRoutes = []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItself, In: members.Extend{}, Out: api.Done{}}}
+// NewRestarts returns the Restarts of a member. renew must renew the node's lease immediately.
+func NewRestarts(deps feature.Deps, renew func()) *Restarts {
+	return &Restarts{Deps: deps, renew: renew}
+}
 
-// Part returns the routes and the leader task that this package adds to the control process.
-func (re *Restarts) Part() feature.Feature {
-	return feature.Feature{NodeRoutes: NodeRoutes, Routes: func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) }, LeaderTasks: []leader.Task{
-		{Name: "remove the lease extensions of restarted nodes", Every: leader.Seldom, Limit: 5 * re.Config.Times().TTL, Run: re.endExtensions}}}
+// Feature returns the route and the leader task that manage lease extensions.
+func (re *Restarts) Feature() feature.Feature {
+	return feature.Feature{
+		Routes:      func(mux *httpapi.Router) { mux.Change("POST "+PathExtend, re.Extend) },
+		NodeRoutes:  []api.Route{{Method: "POST", Path: PathExtend, Who: api.ForItself, In: members.Extend{}, Out: api.Done{}}},
+		LeaderTasks: []leader.Task{re.InfrequentTask("remove the lease extensions of restarted nodes", re.endExtensions)},
+	}
 }
 
 // Staying reports whether this process is stopping while its workers keep running.
@@ -68,7 +73,7 @@ func (re *Restarts) Stay(ctx context.Context) error {
 			return err
 		}
 	}
-	re.Renew() // only once, because repeated requests slow a busy leader further
+	re.renew() // only once, because repeated requests slow a busy leader further
 	for re.LeaseLeft() < lease*9/10 {
 		if re.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return fmt.Errorf("the leader did not extend the lease: %w", ctx.Err())

@@ -30,7 +30,7 @@ import (
 
 type upgrades struct{ feature.Deps }
 
-// New returns the part of the control process that handles upgrades.
+// New returns the feature that reports and activates cluster formats.
 func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL

@@ -14,19 +14,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// Every kind of worker request is handled by exactly one part.
+// Every kind of worker request is handled by exactly one feature.
 func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
 	for _, r := range ipc.WorkerRequests {
 		n := 0
-		for _, p := range m.parts() {
+		for _, p := range m.features.all {
 			if p.WorkerRequests[r.Kind] != nil {
 				n++
 			}
 		}
 		if n != 1 {
-			t.Errorf("%s: %d parts answer it", r.Kind, n)
+			t.Errorf("%s: %d features handle it", r.Kind, n)
 		}
 	}
 }
@@ -35,7 +35,7 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 // changed.
 func TestWorkersAreToldOfNouns(t *testing.T) {
 	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
-	m.nouns = append(m.nouns, feature.Feature{Name: "secrets", Machine: fsm.Members,
+	m.features.all = append(m.features.all, feature.Feature{Name: "secrets", Machine: fsm.Members,
 		WorkerState: func(v machines.View) any { return v.Members.State().SecretsForAll }})
 	before := m.pictureAt(0)
 	m.must(t, members.SecretsForAll{On: true})

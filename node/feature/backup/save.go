@@ -1,4 +1,4 @@
-package control
+package backup
 
 import (
 	"errors"
@@ -13,18 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
-	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
-func (m *member) backupRoutes(mux *httpapi.Router) {
-	mux.Handle("POST "+api.PathSave, m.onLeader(false, httpapi.Handler(m.save)))
-	mux.Handle("POST "+api.PathRestorePlan, restoreHandler(m.restorePlan))
-	mux.Handle("POST "+api.PathRestore, restoreHandler(m.restore))
-	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(m.copies))
-}
-
 // save returns the cluster's state and keys as one backup file (see package backup).
-func (m *member) save(r *http.Request) (any, error) {
+func (b *Backups) save(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.Save](r)
 	if err != nil {
 		return nil, err
@@ -34,11 +26,11 @@ func (m *member) save(r *http.Request) (any, error) {
 			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
 			len(q.Passphrase), backup.MinPassphrase)
 	}
-	if c, _ := m.keys.Change(); c.Open() {
+	if c, _ := b.Keys.Change(); c.Open() {
 		return nil, api.Errorf(api.CodeConflict, "run clusteradm cluster rotate-keys to see which nodes the rotation is waiting for",
 			"a key rotation is in progress; save the cluster after it has finished")
 	}
-	ca, err := m.keys.Authority()
+	ca, err := b.Keys.Authority()
 	if err != nil {
 		return nil, err
 	}
@@ -47,15 +39,15 @@ func (m *member) save(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	if err := m.raft.Settle(r.Context()); err != nil {
+	if err := b.Raft.Settle(r.Context()); err != nil {
 		return nil, localnode.NoLeader(err)
 	}
-	id := m.identity()
-	h := backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: m.d.clock.Wall().UTC(),
-		Release: version.String(), Life: m.mux.Life()}
+	id := b.Identity.Get()
+	h := backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: b.Clock.Wall().UTC(),
+		Release: version.String(), Life: b.Life()}
 	var format uint32
 	var sealing string
-	m.cluster.Read(func(v machines.View) {
+	b.Cluster().Read(func(v machines.View) {
 		h.Index, format, sealing = v.Index, v.Settings.Format(), keyring.Wanted(v)
 	})
 	if format < storage.FormatWithAges {
@@ -67,12 +59,12 @@ func (m *member) save(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeConflict, "repeat the command",
 			"%s has not received the key that encrypts the cluster's secrets yet", id.Node)
 	}
-	state, err := m.cluster.Encode()
+	state, err := b.Cluster().Encode()
 	if err != nil {
 		return nil, err
 	}
-	b, err := backup.Encode(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
-		Trusted: string(pki.EncodeCAs(m.files.CAs()...)), Gossip: id.GossipKey, Sealing: id.ClusterKey}, state,
+	file, err := backup.Encode(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
+		Trusted: string(pki.EncodeCAs(b.Keys.Files.CAs()...)), Gossip: id.GossipKey, Sealing: id.ClusterKey}, state,
 		q.Passphrase)
 	if errors.Is(err, backup.ErrTooLarge) {
 		return nil, api.Errorf(api.CodeRefused, "remove services, volumes or targets that you no longer need",
@@ -81,6 +73,6 @@ func (m *member) save(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	m.d.event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
-	return api.Saved{APIVersion: api.Version, Cluster: h.Cluster, Index: h.Index, Time: h.Saved, File: b}, nil
+	b.Event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
+	return api.Saved{APIVersion: api.Version, Cluster: h.Cluster, Index: h.Index, Time: h.Saved, File: file}, nil
 }

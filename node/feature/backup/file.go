@@ -1,4 +1,4 @@
-package control
+package backup
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -36,7 +37,7 @@ type saved struct {
 	// me is the record of this node in state.
 	me members.Record
 	// others are the other nodes, from the file and from own.
-	others []peer
+	others []localnode.Peer
 	// own is the identity of this node in the cluster. It is nil if the node has lost it.
 	own *identity.Identity
 	// number is the node number in the certificate of this node, or 0.
@@ -62,7 +63,7 @@ type keySet struct {
 const saveAgain = "clusteradm init --restore FILE, with an undamaged backup file"
 
 // openSaved checks everything about a file that can be checked without a cluster.
-func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
+func (re *Restorer) openSaved(q api.Restore) (*saved, error) {
 	if err := q.Validate(); err != nil {
 		return nil, err
 	}
@@ -91,24 +92,24 @@ func (d *Daemon) openSaved(q api.Restore) (*saved, error) {
 			if keyring.Signs(r.Roles) {
 				voters = append(voters, r.Name)
 			}
-			if r.Name == d.cfg.Name {
+			if r.Name == re.Config.Name {
 				s.me = r
 			} else {
 				s.others = append(s.others, localnode.PeerOf(r.Name, r.Addresses))
 			}
 		}
 	})
-	if !slices.Contains(voters, d.cfg.Name) || d.cfg.Roles.Witness || !d.cfg.Roles.Voter {
+	if !slices.Contains(voters, re.Config.Name) || re.Config.Roles.Witness || !re.Config.Roles.Voter {
 		return nil, api.Errorf(api.CodeRefused,
 			"set name in clusterd.toml to the name of the node that this machine replaces, and restart clusterd",
-			"this node is named %s, but cluster %s can only be restored on one of its voters: %s", d.cfg.Name, h.Cluster,
+			"this node is named %s, but cluster %s can only be restored on one of its voters: %s", re.Config.Name, h.Cluster,
 			strings.Join(voters, ", "))
 	}
-	if s.fileKeys, err = s.keysOfFile(k, d.clock.Wall()); err != nil {
+	if s.fileKeys, err = s.keysOfFile(k, re.Clock.Wall()); err != nil {
 		return nil, err
 	}
 	s.keys = s.fileKeys
-	return s, d.remember(s)
+	return s, re.remember(s)
 }
 
 // keysOfFile returns the keys in the file, with a new certificate for this node.
@@ -137,14 +138,14 @@ func (s *saved) keyChange() (identity.Change, error) {
 }
 
 // remember adds to s what this node still has on disk of the same cluster.
-func (d *Daemon) remember(s *saved) error {
-	id, known, err := identity.Load(d.cfg.DataDir)
+func (re *Restorer) remember(s *saved) error {
+	id, known, err := identity.Load(re.Config.DataDir)
 	if err != nil || !known || id.UUID != s.UUID || id.Node != s.me.Name {
 		return err
 	}
 	s.own = &id
 	for _, p := range id.Peers {
-		if i := slices.IndexFunc(s.others, func(o peer) bool { return o.Name == p.Name }); i >= 0 {
+		if i := slices.IndexFunc(s.others, func(o localnode.Peer) bool { return o.Name == p.Name }); i >= 0 {
 			s.others[i] = p
 		} else {
 			s.others = append(s.others, p)
@@ -152,12 +153,12 @@ func (d *Daemon) remember(s *saved) error {
 	}
 
 	own := &keySet{gossip: id.GossipKey, sealing: id.ClusterKey}
-	if own.files, err = pki.LoadFiles(pkiDir(d.cfg)); err != nil {
+	if own.files, err = pki.LoadFiles(re.pkiDir()); err != nil {
 		return err
 	}
 	s.number = own.files.ID.Number
-	if own.ca, err = pki.LoadCA(pkiDir(d.cfg)); err != nil {
-		d.log.Warn("cannot load this node's certificate authority; restoring with the one in the backup file", zap.Error(err))
+	if own.ca, err = pki.LoadCA(re.pkiDir()); err != nil {
+		re.Log.Warn("cannot load this node's certificate authority; restoring with the one in the backup file", zap.Error(err))
 		return nil
 	}
 	switch {
@@ -257,3 +258,5 @@ func (s *saved) adoptKeys(now time.Time) error {
 func (k *keySet) save(dir string) error {
 	return errors.Join(k.ca.Save(dir), identity.SaveSuccession(dir, k.files.Succession()), pki.SaveFiles(dir, k.cert, k.key, k.trusted))
 }
+
+func (re *Restorer) pkiDir() string { return filepath.Join(re.Config.DataDir, "pki") }

@@ -1,4 +1,4 @@
-package control
+package backup
 
 import (
 	"context"
@@ -26,7 +26,7 @@ import (
 
 // copies returns the metadata of this node's replicas of the requested volumes. The request states
 // for each volume UUID whether the replica's data is stored next to its metadata.
-func (m *member) copies(r *http.Request) (any, error) {
+func (b *Backups) copies(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[map[string]bool](r)
 	if err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func (m *member) copies(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
 		}
 	}
-	return backup.Look(m.d.cfg.VolumeDir(), m.d.bootID, q), nil
+	return backup.Look(b.Config.VolumeDir(), b.bootID, q), nil
 }
 
 // verdicts holds the latest findings about restored volumes, for status.
@@ -63,14 +63,14 @@ func (v *verdicts) get() map[string]backup.Verdict {
 
 // proveRestored determines the newest replica of each restored volume and promotes it. After a
 // forced quorum it also searches for replicas of volumes whose recorded replicas are all missing.
-func (m *member) proveRestored(ctx context.Context) {
-	records, missing := m.base.Records(), m.withoutReplica()
-	if records == m.restored.none && len(missing) == 0 {
-		m.restored.set(nil)
+func (b *Backups) proveRestored(ctx context.Context) {
+	records, missing := b.Records(), b.withoutReplica()
+	if records == b.restored.none && len(missing) == 0 {
+		b.restored.set(nil)
 		return
 	}
 	open := map[string]storage.Volume{}
-	m.cluster.Read(func(v machines.View) {
+	b.Cluster().Read(func(v machines.View) {
 		for id, x := range v.Storage.Shared().Volumes {
 			if x.State == storage.Ready && (x.Unproven() || slices.Contains(missing, id)) {
 				open[id] = x.Clone()
@@ -78,12 +78,12 @@ func (m *member) proveRestored(ctx context.Context) {
 		}
 	})
 	if len(open) == 0 {
-		m.restored.set(nil)
-		m.restored.none = records
+		b.restored.set(nil)
+		b.restored.none = records
 		return
 	}
 
-	seen, silent := m.admin.Copies(ctx, slices.Collect(maps.Values(open)))
+	seen, silent := b.volumes.Copies(ctx, slices.Collect(maps.Values(open)))
 	left := map[string]backup.Verdict{}
 	for id, v := range open {
 		if !v.Unproven() {
@@ -96,22 +96,22 @@ func (m *member) proveRestored(ctx context.Context) {
 		verdict := backup.Choose(v.Config.Members(), seen[id])
 		verdict.WaitFor(silent)
 		if verdict.Discarded { // the replica that continued is elsewhere, and the restore has fenced its node
-			verdict.WaitFor(m.absentStorageNodes())
+			verdict.WaitFor(b.absentStorageNodes())
 		}
-		err := m.settleRestored(ctx, &v, &verdict)
+		err := b.settleRestored(ctx, &v, &verdict)
 		if err != nil {
-			m.log.Warn("cannot bring a restored volume online yet", zap.String("volume", v.Name), zap.Error(err))
+			b.Log.Warn("cannot bring a restored volume online yet", zap.String("volume", v.Name), zap.Error(err))
 		}
 		if err != nil || verdict.Node == "" {
 			left[id] = verdict
 		}
 	}
-	m.restored.set(left)
+	b.restored.set(left)
 }
 
 // absentStorageNodes returns the members with the storage role that are lost or fenced.
-func (m *member) absentStorageNodes() (out []string) {
-	m.cluster.Read(func(v machines.View) {
+func (b *Backups) absentStorageNodes() (out []string) {
+	b.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if r.Roles.Storage && !r.Active() && r.Status != members.Left {
 				out = append(out, r.Name)
@@ -123,12 +123,12 @@ func (m *member) absentStorageNodes() (out []string) {
 
 // withoutReplica returns the UUIDs of the volumes for which a node cannot open its in-sync replica
 // and no other node has one. It returns nil in a cluster that was never rolled back.
-func (m *member) withoutReplica() (out []string) {
-	if m.mux.Life() == 0 {
+func (b *Backups) withoutReplica() (out []string) {
+	if b.Life() == 0 {
 		return nil
 	}
-	p := status.View{Leases: m.table.Leases()}
-	m.cluster.Read(func(v machines.View) {
+	p := status.View{Leases: b.Table.Leases()}
+	b.Cluster().Read(func(v machines.View) {
 		p.Storage = v.Storage.Shared()
 		for _, l := range p.Leases {
 			for i := range l.Volumes {
@@ -147,10 +147,10 @@ func (m *member) withoutReplica() (out []string) {
 
 // settleRestored updates the record of a restored volume with the members listed in the replicas'
 // metadata. It then promotes the newest replica, if verdict names one.
-func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
+func (b *Backups) settleRestored(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
 	recorded := v.Config.Members()
 	found := slices.DeleteFunc(slices.Clone(verdict.Members), func(node string) bool {
-		rec, _ := m.base.Record(node)
+		rec, _ := b.Record(node)
 		return !slices.Contains(recorded, node) && (!rec.Active() || !rec.Roles.Storage)
 	})
 	if verdict.Node == "" { // an unseen replica may be newer, so no member is dropped
@@ -160,8 +160,8 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 
 	switch {
 	case verdict.Unrecorded, v.Store != "", slices.Equal(found, slices.Sorted(slices.Values(recorded))):
-	case m.base.Format() >= fsm.FormatWithRollbacks:
-		if v, err = m.admin.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
+	case b.Format() >= fsm.FormatWithRollbacks:
+		if v, err = b.volumes.RecordReplicas(ctx, v, found, verdict.Epoch); err != nil {
 			return err
 		}
 	case verdict.Best != "" && !slices.Contains(recorded, verdict.Best):
@@ -170,25 +170,25 @@ func (m *member) settleRestored(ctx context.Context, v *storage.Volume, verdict 
 	if verdict.Node == "" {
 		return nil
 	}
-	return m.trust(ctx, v, *verdict)
+	return b.trust(ctx, v, *verdict)
 }
 
 // trust force-promotes one replica of a restored volume. The other replicas are compared with it in
 // full, because there is no record of which blocks they are missing.
-func (m *member) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
-	v, err := m.admin.RecordSize(ctx, v, found.Size)
+func (b *Backups) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
+	v, err := b.volumes.RecordSize(ctx, v, found.Size)
 	if err != nil {
 		return err
 	}
-	v = m.admin.StandAlone(ctx, v, found.Node)
-	_, err = m.apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
-		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + m.identity().Node,
-		Reason: "the cluster was restored, and this replica is the newest", Now: m.d.clock.Wall()})
+	v = b.volumes.StandAlone(ctx, v, found.Node)
+	_, err = b.Apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
+		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + b.Identity.Get().Node,
+		Reason: "the cluster was restored, and this replica is the newest", Now: b.Clock.Wall()})
 	if err != nil {
 		return err
 	}
 	text := fmt.Sprintf("restored volume %s is served from its newest replica, on %s", v.Name, found.Node)
-	m.log.Info(text)
-	m.d.event("volume.restored", text, map[string]any{"volume": v.Name, "node": found.Node})
+	b.Log.Info(text)
+	b.Event("volume.restored", text, map[string]any{"volume": v.Name, "node": found.Node})
 	return nil
 }

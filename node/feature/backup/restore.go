@@ -1,14 +1,11 @@
-package control
+package backup
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -16,13 +13,16 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/config"
 	"github.com/blockhouse-san/blockhouse/fence/manual"
 	"github.com/blockhouse-san/blockhouse/fence/race"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/pki"
-	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
@@ -34,6 +34,46 @@ import (
 // surveyTime is how long the other nodes have to respond before a restore.
 const surveyTime = 3 * time.Second
 
+// Node is the view that a Restorer has of the control process in which it runs.
+type Node interface {
+	// Advertised returns the addresses at which other nodes reach this node.
+	Advertised() members.Addresses
+	// Install replaces this node's cluster state on disk and opens the member.
+	Install(in Installation) error
+	// AwaitLease waits until this node holds a lease, and returns a response with the message msg.
+	AwaitLease(ctx context.Context, msg string) (any, error)
+	// AwaitForced waits until this node is the leader in the cluster incarnation life.
+	AwaitForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
+}
+
+// Installation is the state with which a node becomes a member of a saved cluster.
+type Installation struct {
+	Identity identity.Identity
+	Standing voters.Standing
+	// SaveKeys stores new keys in the empty directory dir. It is nil if the node keeps its keys.
+	SaveKeys func(dir string) error
+	// State is the cluster state with which a new Raft log starts, with this node as its only
+	// voter. If State is nil, the node receives the log from the other nodes.
+	State []byte
+	// Index is the Raft log index of State.
+	Index uint64
+}
+
+// Restorer restores a cluster from a backup file. It also works on a node that is not a member.
+type Restorer struct {
+	Config   config.Config
+	Clock    env.Clock
+	Log      *zap.Logger
+	Standing *voters.File
+	Node     Node
+}
+
+// PlanHandler returns the handler of api.PathRestorePlan for a node that is not a member.
+func (re *Restorer) PlanHandler() http.Handler { return restoreHandler(re.restorePlan) }
+
+// Handler returns the handler of api.PathRestore for a node that is not a member.
+func (re *Restorer) Handler() http.Handler { return restoreHandler(re.restore) }
+
 // restorePlan is what a restore would do now.
 type restorePlan struct {
 	api.RestorePlan
@@ -44,43 +84,43 @@ type restorePlan struct {
 }
 
 // survey queries the other nodes for their history, using one generation of the keys.
-func (d *Daemon) survey(ctx context.Context, s *saved, k *keySet) map[string]quorum.Answer {
+func (re *Restorer) survey(ctx context.Context, s *saved, k *keySet) map[string]quorum.Answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	probe := &quorum.Prober{Files: k.files, Now: d.clock.Wall}
+	probe := &quorum.Prober{Files: k.files, Now: re.Clock.Wall}
 	defer probe.Close()
 	ask := slices.Clone(s.others)
-	if old := s.me.Addresses.API; s.own == nil && old != d.advertised("").API {
-		ask = append(ask, peer{Name: s.me.Name, API: old}) // the machine that this one replaces
+	if old := s.me.Addresses.API; s.own == nil && old != re.Node.Advertised().API {
+		ask = append(ask, localnode.Peer{Name: s.me.Name, API: old}) // the machine that this one replaces
 	}
 	return probe.Ask(ctx, ask)
 }
 
 // planRestore finds out whether the cluster is lost, and which nodes have to be confirmed as off.
-func (d *Daemon) planRestore(ctx context.Context, s *saved) (restorePlan, error) {
-	p := restorePlan{life: max(s.Life, d.standing.Get().Incarnation), keys: s.keys, RestorePlan: api.RestorePlan{
+func (re *Restorer) planRestore(ctx context.Context, s *saved) (restorePlan, error) {
+	p := restorePlan{life: max(s.Life, re.Standing.Get().Incarnation), keys: s.keys, RestorePlan: api.RestorePlan{
 		Cluster: s.Cluster, Saved: s.Saved, Blank: s.own == nil, OwnKeys: s.keys != s.fileKeys,
 		ForcePlan: api.ForcePlan{APIVersion: api.Version, Node: s.me.Name, Lost: []string{}, Survivors: []string{}}}}
-	answers := d.survey(ctx, s, s.keys)
+	answers := re.survey(ctx, s, s.keys)
 	if _, runs := answers[s.me.Name]; runs {
 		return p, api.Errorf(api.CodeExists, "power off that machine, or give this node another name and run clusteradm join",
 			"another machine is still running as node %s at %s", s.me.Name, answers[s.me.Name].At.API)
 	}
 	a, lives := living(answers)
 	if !lives && p.OwnKeys { // another node may have restored the cluster with the keys of the file
-		if a, lives = living(d.survey(ctx, s, s.fileKeys)); lives {
+		if a, lives = living(re.survey(ctx, s, s.fileKeys)); lives {
 			p.keys, p.OwnKeys = s.fileKeys, false
 		}
 	}
 	if lives {
 		p.Lives, p.life = a.ID.Name, a.Life
 		p.Survivors = slices.Sorted(maps.Keys(answers))
-		return p, d.refuseReplaced(ctx, s, p.keys, a)
+		return p, re.refuseReplaced(ctx, s, p.keys, a)
 	}
 
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		a := answers[node]
-		if err := d.refuseRestore(ctx, s, a); err != nil {
+		if err := re.refuseRestore(ctx, s, a); err != nil {
 			return p, err
 		}
 		if a.NewKeys {
@@ -117,7 +157,7 @@ func living(answers map[string]quorum.Answer) (quorum.Answer, bool) {
 
 // refuseRestore returns an error if the answer of another node shows that the cluster is not lost.
 // A refusal counts as such an answer (SAFETY §6.15).
-func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) error {
+func (re *Restorer) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) error {
 	node := a.ID.Name
 	switch {
 	case a.Refusal != nil:
@@ -132,7 +172,7 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) e
 		return api.Errorf(api.CodeExists, joinAgain(node, s.me.Name),
 			"restore is not needed: %s still has the cluster's Raft log, and its keys are newer than those in the backup file", node)
 	}
-	if err := d.refuseReplaced(ctx, s, s.keys, a); err != nil {
+	if err := re.refuseReplaced(ctx, s, s.keys, a); err != nil {
 		return err
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node+"; if its Raft log is older than the backup file, power it off instead",
@@ -141,10 +181,10 @@ func (d *Daemon) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) e
 
 // refuseReplaced returns an error if a node that has the Raft log would not accept this machine as
 // a member.
-func (d *Daemon) refuseReplaced(ctx context.Context, s *saved, k *keySet, a quorum.Answer) error {
+func (re *Restorer) refuseReplaced(ctx context.Context, s *saved, k *keySet, a quorum.Answer) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
-	c := api.DialTLS(a.At.API, k.files.ClientTLS(d.clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
+	c := api.DialTLS(a.At.API, k.files.ClientTLS(re.Clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
 	defer c.Close()
 	c.SetHeader(httpapi.Forwarded, s.me.Name)
 	c.SetHeader(httpapi.Life, fmt.Sprint(a.Life))
@@ -179,41 +219,41 @@ func (h restoreHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // decodeRestore opens the file of a request and plans its restore.
-func (d *Daemon) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
+func (re *Restorer) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
 	if q, err = httpapi.Decode[api.Restore](r); err != nil {
 		return q, nil, p, err
 	}
-	if s, err = d.openSaved(q); err != nil {
+	if s, err = re.openSaved(q); err != nil {
 		return q, nil, p, err
 	}
-	p, err = d.planRestore(r.Context(), s)
+	p, err = re.planRestore(r.Context(), s)
 	return q, s, p, err
 }
 
-func (d *Daemon) restorePlan(r *http.Request) (any, error) {
-	_, _, p, err := d.decodeRestore(r)
+func (re *Restorer) restorePlan(r *http.Request) (any, error) {
+	_, _, p, err := re.decodeRestore(r)
 	return p.RestorePlan, err
 }
 
 // restore restores the cluster from a backup file, or rejoins this node to the cluster if that is
 // still running. Nothing on this node changes until every check has passed.
-func (d *Daemon) restore(r *http.Request) (any, error) {
-	q, s, p, err := d.decodeRestore(r)
+func (re *Restorer) restore(r *http.Request) (any, error) {
+	q, s, p, err := re.decodeRestore(r)
 	if err != nil {
 		return nil, err
 	}
 	if p.Lives != "" {
-		if err := d.settle(s, p.keys, voters.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
+		if err := re.install(s, p.keys, voters.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
 			return nil, err
 		}
-		return d.firstLease(r.Context(), d.member(),
+		return re.Node.AwaitLease(r.Context(),
 			"cluster "+s.Cluster+" is already running on "+p.Lives+"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
 	}
 	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
 		return nil, err
 	}
 
-	now := d.clock.Wall().UTC()
+	now := re.Clock.Wall().UTC()
 	st := voters.Standing{State: race.State{Incarnation: voters.RollbackLife(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
 		st.Evict = append(st.Evict, voters.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was restored from a backup"), Operator: q.Operator})
@@ -222,12 +262,12 @@ func (d *Daemon) restore(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := d.settle(s, p.keys, st, state); err != nil {
+	if err := re.install(s, p.keys, st, state); err != nil {
 		return nil, err
 	}
-	d.log.Warn("cluster restored from a backup file", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
+	re.Log.Warn("cluster restored from a backup file", zap.String("cluster", s.Cluster), zap.Time("saved", s.Saved),
 		zap.Uint64("life", st.Incarnation), zap.Strings("lost", p.Lost), zap.String("operator", q.Operator))
-	res, err := d.awaitForced(r.Context(), st.Incarnation, p.ForcePlan)
+	res, err := re.Node.AwaitForced(r.Context(), st.Incarnation, p.ForcePlan)
 	if done, ok := res.(api.Done); ok {
 		done.Message = fmt.Sprintf("cluster %s restored from the backup of %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
 		if len(s.others) > 0 {
@@ -269,90 +309,16 @@ func checkMethods(s *saved) (reminder string) {
 	return reminder
 }
 
-// settle makes this node a member of the saved cluster and opens the member. If state is not nil,
-// the node becomes the only voter of a Raft log that starts with that state. Otherwise it receives
-// the log from the other nodes.
-func (d *Daemon) settle(s *saved, k *keySet, st voters.Standing, state []byte) error {
+// install makes this node a member of the saved cluster. See Installation for st and state.
+func (re *Restorer) install(s *saved, k *keySet, st voters.Standing, state []byte) error {
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
 		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
 	if s.own != nil {
 		id.Incarnation, id.Signers, id.Host = max(id.Incarnation, s.own.Incarnation), s.own.Signers, s.own.Host
 	}
-	if err := d.makeRoom(k); err != nil {
-		return err
-	}
-	// Save the quorum state before the Raft log, because a log with one voter must never be opened
-	// in the old cluster incarnation.
-	if err := d.standing.Update(func(x *voters.Standing) { *x = st }); err != nil {
-		return err
-	}
-	if err := d.workersAnew(); err != nil {
-		return err
-	}
-	// An interrupted restore leaves a node without a log, on which the command can be repeated.
-	if err := id.Save(d.cfg.DataDir); err != nil {
-		return err
-	}
-	if state != nil {
-		if err := raftlog.Seed(d.logConfig(id), state, s.state.Index()); err != nil {
-			return err
-		}
-	}
-	return d.open(id)
-}
-
-// makeRoom closes the member, if there is one, and leaves only the keys k in data_dir.
-func (d *Daemon) makeRoom(k *keySet) error {
+	in := Installation{Identity: id, Standing: st, State: state, Index: s.state.Index()}
 	if k.cert != nil {
-		if err := errors.Join(d.forget(), d.clearLeftovers()); err != nil {
-			return err
-		}
-		return k.save(pkiDir(d.cfg))
+		in.SaveKeys = k.save
 	}
-
-	// The keys on disk stay, because the file may not have them.
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err := d.closeMember(); err != nil {
-		return err
-	}
-	for _, name := range clusterFiles {
-		if name == "pki" || name == "standing.json" {
-			continue
-		}
-		if err := os.RemoveAll(filepath.Join(d.cfg.DataDir, name)); err != nil {
-			return fmt.Errorf("remove the remaining files of the lost Raft log: %w", err)
-		}
-	}
-	return nil
-}
-
-// lostLog returns an error if this node still has its Raft log, in which case it must not be
-// restored.
-func (m *member) lostLog() error {
-	id := m.identity()
-	_, index, err := m.raft.LastLog()
-	if err != nil {
-		return err
-	}
-	if index > 0 || !m.base.KnowsNobody() {
-		return api.Errorf(api.CodeExists, "clusteradm status",
-			"restore is not needed: this node is a member of cluster %s and still has its Raft log", id.Cluster)
-	}
-	return nil
-}
-
-func (m *member) restorePlan(r *http.Request) (any, error) {
-	if err := m.lostLog(); err != nil {
-		return nil, err
-	}
-	return m.d.restorePlan(r)
-}
-
-// restore handles a restore on a node that still has its identity but an empty Raft log.
-func (m *member) restore(r *http.Request) (any, error) {
-	if err := m.lostLog(); err != nil {
-		return nil, err
-	}
-	return m.d.restore(r)
+	return re.Node.Install(in)
 }

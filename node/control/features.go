@@ -1,0 +1,162 @@
+package control
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/netcheck"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/access"
+	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
+	"github.com/blockhouse-san/blockhouse/node/feature/disks"
+	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/isns"
+	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
+	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/services"
+	"github.com/blockhouse-san/blockhouse/node/feature/targets"
+	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// features holds the features of a member.
+type features struct {
+	// all lists the features. Loops and leader tasks are started in this order.
+	all []feature.Feature
+	// workerHandlers holds the handlers of all worker requests, by kind.
+	workerHandlers map[string]feature.WorkerHandler
+
+	// The member also calls these features directly.
+	access   *access.Access
+	admin    *volumes.Admin
+	backups  *backup.Backups
+	halves   *quorum.Halves
+	joins    *join.Joins
+	reach    *netcheck.Reach
+	restarts *upgrade.Restarts
+	sessions *targets.Sessions
+}
+
+// deps returns the dependencies from which the features are built.
+func (m *member) deps() feature.Deps {
+	return feature.Deps{
+		Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader, Keys: m.keys, Workers: m.workers,
+		View: m.picture, Identity: m.id, Votes: m.votes, Standing: m.d.standing, Life: m.mux.Life,
+		Arbiter: func() *api.Arbiter { return m.votes.Status(true) },
+	}
+}
+
+// makeFeatures creates the features. They depend on all other components of the member.
+func (m *member) makeFeatures() {
+	deps, self := m.deps(), hosted{m}
+	m.access = access.New(deps, &m.d.audit)
+	m.keys.Ended = m.access.EndedByRotation
+	m.admin = &volumes.Admin{Deps: deps}
+	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}
+	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.picture}
+	fences := fencing.New(deps, m.fencer)
+	m.joins = join.New(deps, self, accounts, fences, m.admin)
+	m.halves = quorum.NewHalves(deps, self, m.rules, m.newer, m.shut)
+	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
+	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
+	m.reach = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
+
+	// Add a new feature to this list.
+	m.features.all = slices.Concat([]feature.Feature{
+		m.joins.Feature(),
+		addressFeature(deps, m.where, m.reach),
+		quorum.NewVoting(deps, m.disk),
+		m.halves.Feature(),
+		m.restarts.Feature(),
+		keyFeature(m.keys),
+		m.backups.Feature(),
+		fences.Feature(),
+		m.access.Part(),
+		cmanconf.New(deps, fences, m.mayCall).Feature(),
+		{Routes: accounts.Routes},
+		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
+	}, m.admin.Parts(), []feature.Feature{
+		upgrade.New(deps),
+		disks.New(deps),
+		lockspaces.New(deps),
+		services.New(deps),
+		isns.New(deps),
+	})
+
+	m.workerHandlers = map[string]feature.WorkerHandler{}
+	for _, f := range m.features.all {
+		maps.Copy(m.workerHandlers, f.WorkerRequests)
+	}
+}
+
+// addressFeature returns the routes and background work of the address book and the network checks.
+// Those packages cannot build a Feature themselves, because node/core does not import node/feature.
+func addressFeature(deps feature.Deps, book *addrbook.Whereabouts, checks *netcheck.Reach) feature.Feature {
+	return feature.Feature{
+		Routes:      book.Routes,
+		NodeRoutes:  addrbook.NodeRoutes,
+		Loops:       feature.Loops(checks.TryPorts, checks.Gossip),
+		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.Keep)},
+	}
+}
+
+// keyFeature is like addressFeature, for the key ring.
+func keyFeature(keys *keyring.Ring) feature.Feature {
+	return feature.Feature{
+		Routes:     keys.Routes,
+		NodeRoutes: keyring.NodeRoutes,
+		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.Follow),
+		LeaderTasks: []leader.Task{
+			{Name: "rotate the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: keys.Tend},
+		},
+	}
+}
+
+// prepareStop runs the Stopping functions of all features, and calls progress every second meanwhile.
+func (m *member) prepareStop(progress func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for _, p := range m.features.all {
+			if p.Stopping != nil {
+				p.Stopping(m.ctx)
+			}
+		}
+	}()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-done:
+			return
+		case <-tick.C:
+			if progress != nil {
+				progress()
+			}
+		}
+	}
+}
+
+// leaderTasks returns the leader tasks of all features.
+func (m *member) leaderTasks() (out []leader.Task) {
+	for _, p := range m.features.all {
+		out = append(out, p.LeaderTasks...)
+	}
+	return out
+}
+
+// nodeRoutes returns the routes between nodes, which are served in addition to api.Routes.
+func (m *member) nodeRoutes() []api.Route {
+	out := slices.Clone(ownRoutes)
+	for _, p := range m.features.all {
+		out = append(out, p.NodeRoutes...)
+	}
+	return out
+}

@@ -1,0 +1,66 @@
+// Package backup saves the cluster's configuration and keys to a file, restores a cluster from such
+// a file, and then finds the newest replica of each restored volume. node/core/backup has the file
+// format and the rules that choose a replica.
+package backup
+
+import (
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/backup"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// Backups handles the requests to save and restore the cluster on a member.
+type Backups struct {
+	feature.Deps
+	restorer *Restorer
+	volumes  *volumes.Admin
+	bootID   string // of the running kernel
+	restored verdicts
+}
+
+// New returns the Backups of a member whose kernel has the given boot ID.
+func New(deps feature.Deps, restorer *Restorer, admin *volumes.Admin, bootID string) *Backups {
+	return &Backups{Deps: deps, restorer: restorer, volumes: admin, bootID: bootID}
+}
+
+// Feature returns the routes and the leader task of backup and restore.
+func (b *Backups) Feature() feature.Feature {
+	return feature.Feature{
+		Routes: b.routes,
+		NodeRoutes: []api.Route{
+			{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
+		},
+		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.proveRestored)},
+	}
+}
+
+// Verdicts returns the findings about the restored volumes that are not served yet, by UUID.
+func (b *Backups) Verdicts() map[string]backup.Verdict { return b.restored.get() }
+
+func (b *Backups) routes(mux *httpapi.Router) {
+	mux.Change("POST "+api.PathSave, b.save)
+	mux.Handle("POST "+api.PathRestorePlan, b.ifLogIsLost(b.restorer.restorePlan))
+	mux.Handle("POST "+api.PathRestore, b.ifLogIsLost(b.restorer.restore))
+	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(b.copies))
+}
+
+// ifLogIsLost returns a handler that runs h only on a node that still has its identity but an empty
+// Raft log. A node that has its log must not be restored.
+func (b *Backups) ifLogIsLost(h restoreHandler) restoreHandler {
+	return func(r *http.Request) (any, error) {
+		_, index, err := b.Raft.LastLog()
+		if err != nil {
+			return nil, err
+		}
+		if index > 0 || !b.KnowsNobody() {
+			return nil, api.Errorf(api.CodeExists, "clusteradm status",
+				"restore is not needed: this node is a member of cluster %s and still has its Raft log", b.Identity.Get().Cluster)
+		}
+		return h(r)
+	}
+}
