@@ -427,14 +427,6 @@ func (d *Daemon) startedAt(ticks uint64) time.Time {
 	return d.bootTime.Add(time.Duration(ticks) * time.Second / hz)
 }
 
-func (d *Daemon) event(kind, text string, data map[string]any) {
-	var idx uint64
-	if m := d.m; m != nil { // the callers are the member's goroutines, which do not outlive it
-		idx = m.cluster.Index()
-	}
-	d.events.add(api.Event{Time: d.clock.Wall(), Index: idx, Kind: kind, Text: text, Data: data})
-}
-
 // advertised returns the addresses at which other nodes reach this node. The argument known is the
 // address that they already have for it, if any.
 func (d *Daemon) advertised(known string) members.Addresses {

@@ -90,3 +90,8 @@ func (e *events) serve(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 }
+
+// event emits an event with the member's current Raft log index.
+func (m *member) event(kind, text string, data map[string]any) {
+	m.d.events.add(api.Event{Time: m.d.clock.Wall(), Index: m.cluster.Index(), Kind: kind, Text: text, Data: data})
+}

@@ -91,9 +91,9 @@ func (m *member) setWorker(ctx context.Context, q storage.WorkerSet) (fsm.Result
 	if err == nil && was.Incarnation != q.Worker {
 		data := map[string]any{"node": q.Node, "worker": q.Worker, "was": was.Incarnation, "index": res.Index}
 		if q.Worker == "" {
-			m.d.event("worker.dead", "the storage worker on "+q.Node+" has exited, so other nodes can take over its volumes immediately", data)
+			m.event("worker.dead", "the storage worker on "+q.Node+" has exited, so other nodes can take over its volumes immediately", data)
 		} else {
-			m.d.event("worker.alive", "a new storage worker is running on "+q.Node, data)
+			m.event("worker.alive", "a new storage worker is running on "+q.Node, data)
 		}
 	}
 	return res, err

@@ -47,7 +47,7 @@ func (h hosted) Client(p localnode.Peer) *api.Client          { return h.m.clien
 func (h hosted) CaughtUp() bool                               { return h.m.isCaughtUp() }
 func (h hosted) LeaseLeft() time.Duration                     { return h.m.leaseLeft() }
 func (h hosted) Go(f func())                                  { h.m.wg.Go(f) }
-func (h hosted) Event(kind, text string, data map[string]any) { h.m.d.event(kind, text, data) }
+func (h hosted) Event(kind, text string, data map[string]any) { h.m.event(kind, text, data) }
 
 func (h hosted) BootID() string                { return h.m.d.bootID }
 func (h hosted) ControlIncarnation() uint64    { return h.m.d.incarnation }

@@ -125,3 +125,17 @@ func (m *member) populate(t *testing.T, others ...string) {
 }
 
 func (m *member) must(t *testing.T, c fsm.Command) { localnodetest.Must(t, m.raft, c) }
+
+// The goroutines of a member emit events while Daemon.m is being set or cleared under Daemon.mu.
+// An event must therefore take its index from the member that emits it.
+func TestEventHasTheIndexOfItsMember(t *testing.T) {
+	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
+	m.d.mu.Lock() // as in Daemon.open, which has not set Daemon.m yet
+	defer m.d.mu.Unlock()
+	m.base.Event("test", "text", nil)
+	past, _, cancel := m.d.events.subscribe()
+	defer cancel()
+	if len(past) != 1 || past[0].Index == 0 || past[0].Index != m.cluster.Index() {
+		t.Errorf("got the events %+v, want one with index %d", past, m.cluster.Index())
+	}
+}
