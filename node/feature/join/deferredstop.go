@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -74,12 +73,8 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	}
 	evict := func() (stoppedIn, error) {
 		in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
-		if err != nil {
-			// Only the conflict with a newer control process is temporary: it ends when the node is
-			// evicted.
-			if e := api.AsError(err); e.Code == api.CodeConflict && !strings.Contains(e.Message, startedAgain) {
-				err = fmt.Errorf("%w: %w", ErrStopObsolete, e)
-			}
+		if err != nil && isObsolete(api.AsError(err)) {
+			err = fmt.Errorf("%w: %w", ErrStopObsolete, api.AsError(err))
 		}
 		return in, err
 	}

@@ -41,8 +41,19 @@ const (
 	electionTime = time.Second
 )
 
-// startedAgain is the leader's reason for refusing the stop of a node that has a newer control process.
+// reasonRestarted marks the refusal to stop a node that has a newer control process.
+const reasonRestarted api.Reason = "restarted"
+
+// startedAgain ends the message of that refusal and must not change. A node with an older release sends
+// no reason, and drops the reason when it forwards the refusal.
 const startedAgain = "was started again"
+
+// isObsolete reports whether the leader will never accept the stop that it refused with err. Only
+// the conflict with a newer control process is temporary, because it ends when the node is evicted.
+func isObsolete(err *api.Error) bool {
+	restarted := err.Reason == reasonRestarted || err.Reason == "" && strings.HasSuffix(err.Message, startedAgain)
+	return err.Code == api.CodeConflict && !restarted
+}
 
 // Process is the key under which a node reports which control process renews its lease.
 const Process = "process"
@@ -174,7 +185,7 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error
 	case !said:
 		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease with this leader yet", q.Node)
 	case now != q.Control:
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain)
+		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain).WithReason(reasonRestarted)
 	}
 	ev, err := httpapi.Value[members.Eviction](jo.Lead.EvictStopped(ctx, localnode.MemberOf(&rec)))
 	return stoppedIn{ev.Epoch}, err

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -158,6 +159,32 @@ func TestNewLeaderAcceptsDeferredStop(t *testing.T) {
 		proof := admission{Node: "n2", BootID: "b", Incarnation: 1, Proof: kernelstate.Proof{Checked: []string{"gfs2 mounts"}}, epoch: in.Epoch}
 		if err := m.fenceStopped(t.Context(), proof); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+// A deferred stop is retried after the refusal for a newer control process, whatever its wording
+// and whichever release sent it. Every other conflict makes the stop obsolete.
+func TestOnlyARestartKeepsARefusedStopPending(t *testing.T) {
+	t.Parallel()
+	m, _ := newJoins(t)
+	renews(m, 1, 8)
+	_, restarted := m.evictStopped(t.Context(), stopping{Node: "n2", Incarnation: 1, BootID: "b", Control: 7})
+	_, replaced := m.evictStopped(t.Context(), stopping{Node: "n2", Incarnation: 2, BootID: "b", Control: 8})
+	reworded, forwarded := *api.AsError(restarted), *api.AsError(restarted)
+	reworded.Message, forwarded.Reason = "other words", ""
+	for name, c := range map[string]struct {
+		err      error
+		obsolete bool
+	}{
+		"restarted":                   {restarted, false},
+		"reworded":                    {&reworded, false},
+		"forwarded by an old release": {&forwarded, false},
+		"sent by an old release":      {api.Errorf(api.CodeConflict, "", "n2 was started again"), false},
+		"another incarnation":         {replaced, true},
+	} {
+		if got := isObsolete(api.AsError(c.err)); got != c.obsolete {
+			t.Errorf("%s: isObsolete(%v) = %v", name, c.err, got)
 		}
 	}
 }
