@@ -37,7 +37,7 @@ func TestAskedEarlyAndLate(t *testing.T) {
 	}
 
 	d.m = nil
-	if w := status(); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), string(api.HealthUninit)) {
+	if w := status(); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), string(api.ProblemNodeNoCluster)) {
 		t.Errorf("asked without a cluster: %d %s", w.Code, w.Body)
 	}
 	if err := d.shutdown(false); err != nil {

@@ -541,7 +541,8 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 	mux.HandleFunc("GET "+api.PathEvents, d.events.serve)
 	mux.Handle("GET "+api.PathStatus, httpapi.Handler(func(*http.Request) (any, error) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
-			Problems: []api.Problem{{Severity: api.HealthUninit, What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
+			Problems: []api.Problem{{Severity: api.HealthUninit, Code: api.ProblemNodeNoCluster, Kind: "node", Name: d.cfg.Name,
+				What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
 				Action:  "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
 				Command: "clusteradm init NAME"}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil

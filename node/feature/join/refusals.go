@@ -24,11 +24,13 @@ type refusals struct {
 // problems returns the status entries for a refusal of this node and for duplicate machines.
 func (p *refusals) problems(node string) (out []api.Problem) {
 	if e := p.Refused; e != nil {
-		out = append(out, api.Problem{Severity: api.HealthFaulted, What: node + " is not admitted to the cluster", Cause: e.Message,
+		out = append(out, api.Problem{Severity: api.HealthFaulted, Code: api.ProblemNodeRefused, Kind: "node", Name: node,
+			What: node + " is not admitted to the cluster", Cause: e.Message,
 			Action: cmp.Or(e.Next, "wait; the node retries automatically")})
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.Doubles)) {
-		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "more than one machine is running as node " + n,
+		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeCloned, Kind: "node", Name: n,
+			What:   "more than one machine is running as node " + n,
 			Cause:  "the machines are at " + strings.Join(p.Doubles[n], " and ") + "; one has a clone of the other's data, and only the machine that was there first is admitted",
 			Action: "power off the clone, or give it an empty data_dir and its own node name"})
 	}
@@ -66,7 +68,8 @@ func (jo *Joins) refusals() refusals {
 // heldOut returns the status entry for a flapping node and reports whether the node is held out.
 func (p *refusals) heldOut(node string) (api.Problem, bool) {
 	left, ok := p.HeldOut[node]
-	return api.Problem{Severity: api.HealthDegraded, What: fmt.Sprintf("node %s must wait %v before it can rejoin", node, left.Round(time.Second)),
+	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeFlapping, Kind: "node", Name: node,
+		What:   fmt.Sprintf("node %s must wait %v before it can rejoin", node, left.Round(time.Second)),
 		Cause:  "it was evicted more than twice within ten minutes, and every eviction forces the other nodes to recover",
 		Action: "check the node's network, load and disk to find out why it keeps failing; rebooting the node ends the wait", Command: "clusteradm fence history"}, ok
 }

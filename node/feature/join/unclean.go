@@ -32,6 +32,7 @@ func (jo *Joins) refuseUnclean(q *admission) error {
 
 // problem returns the status entry for the refusal.
 func (u unclean) problem(node string) api.Problem {
-	return api.Problem{Severity: api.HealthDegraded, What: "node " + node + " is running, but is not allowed to rejoin", Cause: u.why.Message,
+	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeHoldsResources, Kind: "node", Name: node,
+		What: "node " + node + " is running, but is not allowed to rejoin", Cause: u.why.Message,
 		Action: u.why.Next}
 }

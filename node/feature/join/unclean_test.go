@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
@@ -45,5 +46,19 @@ func TestStatusSaysWhatKeepsANodeOut(t *testing.T) {
 	clock.Step(time.Minute)
 	if _, still := m.Status().HeldOut["n2"]; still {
 		t.Error("it was switched off, and status says that it runs")
+	}
+}
+
+func TestAdmissionProblemsHaveCodes(t *testing.T) {
+	t.Parallel()
+	why := api.Errorf(api.CodeRefused, "", "refused")
+	r := refusals{Refused: why, Doubles: map[string][]string{"n2": {"a", "b"}}}
+	flapping, _ := r.heldOut("n2")
+	got := append(r.problems("n2"), flapping, unclean{why: why}.problem("n2"), notAMember("n2", "n1"))
+	for i, want := range []api.ProblemCode{api.ProblemNodeRefused, api.ProblemNodeCloned, api.ProblemNodeFlapping,
+		api.ProblemNodeHoldsResources, api.ProblemNodeMembershipDiscarded} {
+		if p := got[i]; p.Code != want || p.Kind != "node" || p.Name != "n2" {
+			t.Errorf("got %+v, want the code %s for node n2", p, want)
+		}
 	}
 }
