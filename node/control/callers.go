@@ -21,7 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
-// Only members may act, and only under their own identity. letIn checks this for every request on
+// Only members may act, and only under their own identity. authorizeRequest checks this for every request on
 // the node that receives it. A node that forwards a request uses its own identity, and the request
 // is checked again.
 
@@ -64,9 +64,9 @@ func refuse(reason, next, format string, a ...any) *refusal {
 	return &refusal{reason, api.Errorf(api.CodeDenied, next, "refused: "+format, a...)}
 }
 
-// letIn authenticates the caller and checks that it may call a route of the class who. The returned
+// authorizeRequest authenticates the caller and checks that it may call a route of the class who. The returned
 // request carries the caller, and its Forwarded header names the node that really forwarded it.
-func (m *member) letIn(r *http.Request, who api.Who) (*http.Request, error) {
+func (m *member) authorizeRequest(r *http.Request, who api.Who) (*http.Request, error) {
 	if who == api.ForAnyone {
 		return r, nil
 	}
@@ -145,7 +145,7 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 	}
 	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(httpapi.Incarnation), 10, 64)
 	var no *refusal
-	if rights[who].role != "" { // on a route between nodes, a node acts for itself
+	if accessRules[who].role != "" { // on a route between nodes, a node acts for itself
 		c.Certificate, no = forwardedCertificate(r)
 	}
 	return c, no
@@ -162,7 +162,7 @@ func (m *member) mayCall(c httpapi.Caller, who api.Who) error {
 // allows returns nil if c may call the routes for who. A forwarded request needs the rights of both
 // the forwarding node and the principal.
 func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
-	may, me := rights[who], m.identity().Node
+	may, me := accessRules[who], m.identity().Node
 	if who == api.ForAnyone {
 		return nil
 	}
@@ -173,8 +173,8 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 	}
 	switch {
 	case c.Local && may.root:
-		if rec, _, known := m.holder(me); may.notOnWitness && known && votesOnly(rec.Roles) {
-			return m.onlyVotes(me)
+		if rec, _, known := m.leaseHolderRecord(me); may.notOnWitness && known && votesOnly(rec.Roles) {
+			return m.refuseWitness(me)
 		}
 		return nil
 	case c.Local:
@@ -188,7 +188,7 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 
 func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal {
 	node := c.ID.Name
-	rec, _, known := m.holder(node)
+	rec, _, known := m.leaseHolderRecord(node)
 	if !known && m.base.KnowsNobody() {
 		if least < rankMember {
 			return nil
@@ -209,24 +209,24 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 		return refuse("old-incarnation", "",
 			"node %s sent the request as incarnation %d, but its current incarnation is %d", node, c.Incarnation, rec.Incarnation)
 	default:
-		return refuse("not-admitted", m.elsewhere(node),
+		return refuse("not-admitted", m.otherNodeHint(node),
 			"%s is %s in incarnation %d, and only active members may make changes", node, rec.Status, rec.Incarnation)
 	}
-	if rights[who].notOnWitness && votesOnly(rec.Roles) {
-		return m.onlyVotes(node)
+	if accessRules[who].notOnWitness && votesOnly(rec.Roles) {
+		return m.refuseWitness(node)
 	}
 	return nil
 }
 
-// onlyVotes returns the refusal for a request that a witness may not make.
-func (m *member) onlyVotes(node string) *refusal {
-	return refuse("votes-only", m.elsewhere(node),
+// refuseWitness returns the refusal for a request that a witness may not make.
+func (m *member) refuseWitness(node string) *refusal {
+	return refuse("votes-only", m.otherNodeHint(node),
 		"%s is a witness, which only votes and cannot be used to administer the cluster", node)
 }
 
-// elsewhere returns a hint that names another node on which the command can be run, or "" if there
+// otherNodeHint returns a hint that names another node on which the command can be run, or "" if there
 // is none.
-func (m *member) elsewhere(node string) string {
+func (m *member) otherNodeHint(node string) string {
 	var on string
 	m.cluster.Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {

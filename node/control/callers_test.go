@@ -96,7 +96,7 @@ func callersMember(t *testing.T, ca *pki.CA, me string) *member {
 	}
 	t.Cleanup(func() { _ = m.mux.Close() })
 	m.base = newBase(m)
-	m.keys, m.where = newKeys(m), newWhereabouts(m)
+	m.keys, m.addresses = newKeys(m), newAddressBook(m)
 	m.makeFeatures()
 	m.access.Host = alwaysCurrent{m.access.Host}
 	return m
@@ -214,7 +214,7 @@ func TestCallers(t *testing.T) {
 		var cells []string
 		for _, c := range callers {
 			heard := false
-			rt := httpapi.NewRouter(c.at.letIn)
+			rt := httpapi.NewRouter(c.at.authorizeRequest)
 			rt.Handle(r.Pattern(), http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
 				heard = true
 				by := q.Header.Get(httpapi.Forwarded)
@@ -239,13 +239,13 @@ func TestCallers(t *testing.T) {
 		var cells []string
 		for _, c := range callers {
 			ok := c.files != nil && c.files.ID.Role == pki.Node
-			if ok { // letIn leaves the check of each kind to mayAsk
+			if ok { // authorizeRequest leaves the check of each kind to checkWorkerRequest
 				who := c.request(api.Route{Method: "POST", Path: pathWorkerRequest}, nil)
-				if _, err := c.at.letIn(who, api.ForItself); err != nil {
+				if _, err := c.at.authorizeRequest(who, api.ForItself); err != nil {
 					ok = false
 				}
 			}
-			if ok && c.at.mayAsk(c.files.ID.Name, q.Kind) != nil {
+			if ok && c.at.checkWorkerRequest(c.files.ID.Name, q.Kind) != nil {
 				ok = false
 				_, err := c.at.applyWorkerRequest(t.Context(), c.files.ID.Name, ipc.Request{Kind: q.Kind})
 				if err == nil {
@@ -292,14 +292,14 @@ func TestRoutesHaveCallers(t *testing.T) {
 		}
 	}
 	for _, r := range slices.Concat(api.Routes, m.nodeRoutes()) {
-		_, known := rights[r.Who]
+		_, known := accessRules[r.Who]
 		if !known && r.Who != api.ForAnyone {
 			t.Errorf("%s is for %q, which no caller is", r.Pattern(), r.Who)
 		}
 		if rt.Handlers[r.Pattern()] == nil {
 			t.Errorf("%s has no handler", r.Pattern())
 		}
-		if r.Method != "GET" && rights[r.Who].role == api.RoleViewer {
+		if r.Method != "GET" && accessRules[r.Who].role == api.RoleViewer {
 			t.Errorf("%s changes something and is for readers", r.Pattern())
 		}
 	}
@@ -307,11 +307,11 @@ func TestRoutesHaveCallers(t *testing.T) {
 
 // A node is readmitted, removed and so on only at its own request, whatever the Forwarded header
 // claims.
-func TestNodesSpeakForThemselves(t *testing.T) {
+func TestNodesActOnlyForThemselves(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
-	rt := httpapi.NewRouter(m.letIn)
+	rt := httpapi.NewRouter(m.authorizeRequest)
 	for path, h := range map[string]httpapi.Handler{join.PathAdmit: m.joins.Admit, upgrade.PathExtend: m.restarts.Extend, volumes.PathDrain: m.admin.DrainHandler,
 		join.PathLeaving: m.joins.Leaving, pathWorker: m.workerSet} {
 		rt.Handle("POST "+path, h)
@@ -339,7 +339,7 @@ func TestNodesSpeakForThemselves(t *testing.T) {
 }
 
 // A node that has just started refuses no caller permanently, and allows no changes.
-func TestCallersOfWhoKnowsNobody(t *testing.T) {
+func TestCallersBeforeMembersAreKnown(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
@@ -349,10 +349,10 @@ func TestCallersOfWhoKnowsNobody(t *testing.T) {
 	}
 	m.cluster = empty
 	c := callersCall{files: callersKeys(t, ca, pki.Node, "n2"), inc: 1}
-	if _, err := m.letIn(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil), api.ForItself); err != nil {
+	if _, err := m.authorizeRequest(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil), api.ForItself); err != nil {
 		t.Errorf("to say where it is: %v", err)
 	}
-	_, err = m.letIn(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)
+	_, err = m.authorizeRequest(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		t.Errorf("to make a volume: %v", err)
 	}

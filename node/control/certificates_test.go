@@ -19,7 +19,7 @@ import (
 
 // A member whose certificate has expired gets a new one for the same key. The expired certificate
 // is not accepted for other requests.
-func TestCertifyWhoWasOff(t *testing.T) {
+func TestCertificateRenewalAfterDowntime(t *testing.T) {
 	t.Parallel()
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
@@ -28,7 +28,7 @@ func TestCertifyWhoWasOff(t *testing.T) {
 	if err := ca.Save(pkiDir(m.d.cfg)); err != nil {
 		t.Fatal(err)
 	}
-	rt := httpapi.NewRouter(m.letIn)
+	rt := httpapi.NewRouter(m.authorizeRequest)
 	rt.OnLeader = m.onLeader
 	m.keys = newKeys(m)
 	m.keys.Routes(rt)

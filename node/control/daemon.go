@@ -52,9 +52,9 @@ type Daemon struct {
 	standing    *voters.File
 	suspended   *suspendedStop
 	wasStopped  bool // the previous control process was stopped cleanly
-	// cleared is set once the arbiter has confirmed that this node may continue alone. It is
+	// arbiterConfirmed is set once the arbiter has confirmed that this node may continue alone. It is
 	// guarded by mu.
-	cleared bool
+	arbiterConfirmed bool
 
 	known chan struct{} // closed once the on-disk state has shown whether this node is a member
 
@@ -66,8 +66,8 @@ type Daemon struct {
 	changed chan struct{} // signaled when the member was opened or closed
 }
 
-// Tell holds the callbacks that notify the service manager. Each function may be nil.
-type Tell struct {
+// Callbacks holds the callbacks that notify the service manager. Each function may be nil.
+type Callbacks struct {
 	Ready func() // called once the local API is being served
 	// Alive is called every second, as long as the daemon's main loop runs and the state machine
 	// can be read. A process that is running but stuck does not count as alive.
@@ -84,7 +84,7 @@ var ErrRestart = errors.New("the control process is restarting")
 // Run runs the control process until ctx is canceled or a fatal error occurs. A planned stop also
 // stops the workers. If the cause of the cancellation is ErrRestart, they keep running for the next
 // process.
-func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, tell Tell) error {
+func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger, notify Callbacks) error {
 	//  1. Take the node's lock first, so that a second control process fails early.
 	for _, dir := range []string{cfg.DataDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -116,7 +116,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		return err
 	}
 	//  2. Raise the priority before any timing starts, so that control runs even under load.
-	raise(cfg.Priority, log)
+	raisePriority(cfg.Priority, log)
 	if d.bootID, err = env.BootID(); err != nil {
 		return err
 	}
@@ -158,20 +158,20 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	}
 	close(d.known)
 	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation), zap.String("socket", cfg.Socket()))
-	if tell.Ready != nil {
-		tell.Ready()
+	if notify.Ready != nil {
+		notify.Ready()
 	}
-	err = d.watch(ctx, tell.Alive)
+	err = d.watch(ctx, notify.Alive)
 	restart := errors.Is(context.Cause(ctx), ErrRestart)
 	if m := d.member(); m != nil && !restart {
-		m.prepareStop(tell.Stopping)
-		m.awaitDeferredStops(tell.Stopping)
+		m.prepareStop(notify.Stopping)
+		m.awaitDeferredStops(notify.Stopping)
 	}
 	// Shutdown reverses startup: transfer leadership, drain the workers, close the member.
 	return errors.Join(err, d.shutdown(restart))
 }
 
-func raise(c config.Priority, log *zap.Logger) {
+func raisePriority(c config.Priority, log *zap.Logger) {
 	if c.RR {
 		err := sched.RR()
 		if err == nil {
@@ -248,10 +248,10 @@ func (d *Daemon) member() *member {
 	return d.m
 }
 
-// asked returns the member for an API request, or nil if this node belongs to no cluster. It waits
+// memberForRequest returns the member for an API request, or nil if this node belongs to no cluster. It waits
 // during startup and fails after shutdown. A client must not be told at those times that the node
 // belongs to no cluster, because the hint would be to create one.
-func (d *Daemon) asked(ctx context.Context) (*member, error) {
+func (d *Daemon) memberForRequest(ctx context.Context) (*member, error) {
 	select {
 	case <-d.known:
 	case <-ctx.Done():
@@ -268,7 +268,7 @@ func (d *Daemon) asked(ctx context.Context) (*member, error) {
 func (d *Daemon) open(id identity.Identity) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.settleLog(id); err != nil {
+	if err := d.applyLogDecision(id); err != nil {
 		return err
 	}
 	m, err := openMember(d, id)
@@ -290,7 +290,7 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 		var gone, again, stopped <-chan struct{}
 		m := d.member()
 		if m != nil {
-			gone, again = m.gone, m.again
+			gone, again = m.gone, m.reopenRequested
 			if !reported { // log it only once; the channel stays closed
 				stopped = m.cluster.Stopped()
 			}
@@ -319,7 +319,7 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 			why := m.mu.goneWhy
 			m.mu.Unlock()
 			d.log.Warn(why)
-			if err := d.forget(); err != nil {
+			if err := d.discardMembership(); err != nil {
 				return err
 			}
 		}
@@ -335,15 +335,15 @@ func (d *Daemon) closeMember() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	err := m.workers.Shutdown(ctx)
-	m.end.Planned(err)
+	m.selfFence.Planned(err)
 	d.m = nil
 	return errors.Join(err, m.close())
 }
 
-// forget closes the member of a node that no longer belongs to the cluster, and moves its state
+// discardMembership closes the member of a node that no longer belongs to the cluster, and moves its state
 // aside without the cluster's keys. The state can be inspected, but must never be used to contact
 // the cluster again.
-func (d *Daemon) forget() error {
+func (d *Daemon) discardMembership() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	m := d.m
@@ -391,12 +391,12 @@ func (d *Daemon) shutdown(restart bool) error {
 	var err error
 	var deferred bool
 	if restart {
-		if serr := d.m.restarts.Stay(ctx); serr != nil {
+		if serr := d.m.restarts.ExtendLease(ctx); serr != nil {
 			d.log.Warn("cannot extend the lease for the restart; the next control process must start before the normal lease expires", zap.Error(serr))
 		}
 	} else {
 		deferred, err = d.stopWorkers(ctx)
-		d.m.end.Planned(err)
+		d.m.selfFence.Planned(err)
 	}
 	if rerr := d.m.votes.Resign(ctx); rerr != nil {
 		d.log.Warn("cannot give up this node's vote; the other voter has no quorum until the arbiter decides", zap.Error(rerr))
@@ -520,7 +520,7 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		d.readyz(w)
 		return
 	}
-	m, err := d.asked(r.Context())
+	m, err := d.memberForRequest(r.Context())
 	if err != nil {
 		httpapi.WriteError(w, err)
 		return

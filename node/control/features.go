@@ -34,46 +34,46 @@ type features struct {
 	workerHandlers map[string]feature.WorkerHandler
 
 	// The member also calls these features directly.
-	access   *access.Access
-	admin    *volumes.Admin
-	backups  *backup.Backups
-	halves   *quorum.Halves
-	joins    *join.Joins
-	reach    *netcheck.Reach
-	restarts *upgrade.Restarts
-	sessions *targets.Sessions
+	access     *access.Access
+	admin      *volumes.Admin
+	backups    *backup.Backups
+	partitions *quorum.Partitions
+	joins      *join.Joins
+	netChecks  *netcheck.Reach
+	restarts   *upgrade.Restarts
+	sessions   *targets.Sessions
 }
 
 // deps returns the dependencies from which the features are built.
 func (m *member) deps() feature.Deps {
 	return feature.Deps{
 		Base: m.base, Context: m.ctx, Raft: m.raft, Table: m.table, Lead: m.leader, Keys: m.keys, Workers: m.workers,
-		View: m.picture, Identity: m.id, Votes: m.votes, Standing: m.d.standing, Life: m.mux.Life,
+		View: m.view, Identity: m.id, Votes: m.votes, Standing: m.d.standing, Life: m.mux.Life,
 		Arbiter: func() *api.Arbiter { return m.votes.Status(true) },
 	}
 }
 
 // makeFeatures creates the features. They depend on all other components of the member.
 func (m *member) makeFeatures() {
-	deps, self := m.deps(), hosted{m}
+	deps, self := m.deps(), memberAdapter{m}
 	m.access = access.New(deps, &m.d.audit)
 	m.keys.Ended = m.access.EndedByRotation
 	m.admin = &volumes.Admin{Deps: deps}
-	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.picture, BootID: m.d.bootID}
-	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.picture}
+	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.view, BootID: m.d.bootID}
+	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.view}
 	fences := fencing.New(deps, m.fencer)
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
-	m.halves = quorum.NewHalves(deps, self, m.rules, m.newer, m.shut)
+	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
-	m.reach = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.ring, Advertised: m.advertised}
+	m.netChecks = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged, Advertised: m.advertised}
 
 	// Add a new feature to this list.
 	m.features.all = slices.Concat([]feature.Feature{
 		m.joins.Feature(),
-		addressFeature(deps, m.where, m.reach),
+		addressFeature(deps, m.addresses, m.netChecks),
 		quorum.NewVoting(deps, m.disk),
-		m.halves.Feature(),
+		m.partitions.Feature(),
 		m.restarts.Feature(),
 		keyFeature(m.keys),
 		m.backups.Feature(),

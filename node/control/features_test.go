@@ -15,7 +15,7 @@ import (
 )
 
 // Every kind of worker request is handled by exactly one feature.
-func TestEveryWorkerRequestIsAnswered(t *testing.T) {
+func TestEveryWorkerRequestHasAHandler(t *testing.T) {
 	t.Parallel()
 	m := callersMember(t, callersCA(t), "n1")
 	for _, r := range ipc.WorkerRequests {
@@ -33,13 +33,13 @@ func TestEveryWorkerRequestIsAnswered(t *testing.T) {
 
 // A feature's state is sent only to storage workers, and is sent again when its state machine has
 // changed.
-func TestWorkersAreToldOfNouns(t *testing.T) {
-	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
+func TestWorkersReceiveFeatureState(t *testing.T) {
+	m := newSoleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
 	m.features.all = append(m.features.all, feature.Feature{Name: "secrets", Machine: fsm.Members,
 		WorkerState: func(v machines.View) any { return v.Members.State().SecretsForAll }})
-	before := m.pictureAt(0)
+	before := m.stateVersion(0)
 	m.must(t, members.SecretsForAll{On: true})
-	if m.pictureAt(0).nouns == before.nouns {
+	if m.stateVersion(0).features == before.features {
 		t.Error("the log has changed, and nobody is told")
 	}
 

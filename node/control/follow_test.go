@@ -39,7 +39,7 @@ func TestFollowWaitsForTheLeader(t *testing.T) {
 	}
 	defer m.mux.Close()
 	done := make(chan struct{})
-	go func() { defer close(done); m.follow(t.Context()) }()
+	go func() { defer close(done); m.followMembership(t.Context()) }()
 	select {
 	case <-m.gone:
 		t.Fatal("gone before it caught up")
@@ -57,7 +57,7 @@ func TestFollowWaitsForTheLeader(t *testing.T) {
 
 // A readmitted node saves its new incarnation shortly after the Raft log records it, and no further
 // change may follow. The node must still report its storage worker.
-func TestWhoWasJustAdmittedLooksAgain(t *testing.T) {
+func TestReadmittedNodeReportsItsWorker(t *testing.T) {
 	c, err := machines.New(zaptest.NewLogger(t))
 	if err != nil {
 		t.Fatal(err)
@@ -73,7 +73,7 @@ func TestWhoWasJustAdmittedLooksAgain(t *testing.T) {
 	for incarnation, want := range map[uint64]bool{0: true, 1: false} {
 		m := &member{d: &Daemon{}, cluster: c, workers: supervisor.New(supervisor.Config{}),
 			id: identity.Keep(identity.Identity{Node: "n1", Incarnation: incarnation}, t.TempDir())}
-		if _, _, soon := m.testimony(); soon != want {
+		if _, _, soon := m.workerReport(); soon != want {
 			t.Errorf("incarnation %d on disk, 1 in the log: looks again %v", incarnation, soon)
 		}
 	}

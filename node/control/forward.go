@@ -133,13 +133,13 @@ func (m *member) workerRequested(r *http.Request) (any, error) {
 	return replies, nil
 }
 
-// mayAsk returns an error unless the workers of node may make a request of the given kind.
-func (m *member) mayAsk(node, kind string) error {
+// checkWorkerRequest returns an error unless the workers of node may make a request of the given kind.
+func (m *member) checkWorkerRequest(node, kind string) error {
 	q, ok := ipc.FindRequest(kind)
 	if !ok {
 		return api.Errorf(api.CodeUsage, "", "unknown worker request %s: upgrade clusterd on the leader", kind)
 	}
-	rec, _, known := m.holder(node)
+	rec, _, known := m.leaseHolderRecord(node)
 	role := map[ipc.Kind]bool{ipc.Storage: rec.Roles.Storage, ipc.Locks: rec.Roles.Host, ipc.Services: rec.Roles.Host}
 
 	switch {
@@ -156,7 +156,7 @@ func (m *member) mayAsk(node, kind string) error {
 // applyWorkerRequest handles a worker's request on the leader by passing it to the feature that is
 // registered for its kind.
 func (m *member) applyWorkerRequest(ctx context.Context, from string, q ipc.Request) (uint64, error) {
-	if err := m.mayAsk(from, q.Kind); err != nil {
+	if err := m.checkWorkerRequest(from, q.Kind); err != nil {
 		return 0, err
 	}
 	if answer := m.workerHandlers[q.Kind]; answer != nil {

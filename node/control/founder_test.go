@@ -15,7 +15,7 @@ import (
 // The first node of a cluster gets its first lease before the cluster format is activated. Anything
 // created in between, such as a token, would become invalid a moment later, so the node is not
 // ready until then.
-func TestAFounderIsReadyWhenTheClusterIs(t *testing.T) {
+func TestFirstNodeWaitsForTheClusterFormat(t *testing.T) {
 	t.Parallel()
 	cl, err := machines.New(zap.NewNop())
 	if err != nil {

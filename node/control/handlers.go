@@ -12,9 +12,9 @@ import (
 
 // routes returns the /v1 router of a member, with the handlers of all features and of the node itself.
 func (m *member) routes() *httpapi.Router {
-	mux := httpapi.NewRouter(m.letIn)
+	mux := httpapi.NewRouter(m.authorizeRequest)
 	mux.OnLeader, mux.Guard = m.onLeader, m.access
-	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.picture(r.Context()), err) }
+	mux.Missing = func(r *http.Request, err error) error { return notFoundIn(m.view(r.Context()), err) }
 	for _, p := range m.features.all {
 		if p.Routes != nil {
 			p.Routes(mux)

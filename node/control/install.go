@@ -42,7 +42,7 @@ func (d *Daemon) install(in backup.Installation) error {
 	if err := d.standing.Update(func(x *voters.Standing) { *x = in.Standing }); err != nil {
 		return err
 	}
-	if err := d.workersAnew(); err != nil {
+	if err := d.resetWorkers(); err != nil {
 		return err
 	}
 	// An interrupted restore leaves a node without a log, on which the command can be repeated.
@@ -61,7 +61,7 @@ func (d *Daemon) install(in backup.Installation) error {
 // saveKeys is not nil, it replaces the keys too.
 func (d *Daemon) clearForRestore(saveKeys func(dir string) error) error {
 	if saveKeys != nil {
-		if err := errors.Join(d.forget(), d.clearLeftovers()); err != nil {
+		if err := errors.Join(d.discardMembership(), d.clearLeftovers()); err != nil {
 			return err
 		}
 		return saveKeys(pkiDir(d.cfg))

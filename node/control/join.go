@@ -93,7 +93,7 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 		m.mu.Lock()
 		ok := m.mu.caughtUp && m.mu.lease > d.clock.Now()
 		m.mu.Unlock()
-		if ok && !m.identity().Founding { // member.found has finished
+		if ok && !m.identity().Founding { // member.recordNewCluster has finished
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {

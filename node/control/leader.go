@@ -13,9 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
 
-// found records the first member of a new cluster exactly once, even if that node crashed between
+// recordNewCluster records the first member of a new cluster exactly once, even if that node crashed between
 // creating the Raft log and this step.
-func (m *member) found(ctx context.Context) error {
+func (m *member) recordNewCluster(ctx context.Context) error {
 	id := m.identity()
 	if !id.Founding {
 		return nil
@@ -34,10 +34,10 @@ func (m *member) found(ctx context.Context) error {
 	})
 }
 
-// beginToLead runs first whenever this node becomes the leader.
-func (m *member) beginToLead(ctx context.Context) {
-	m.halves.EvictRivals(ctx)
-	if err := m.found(ctx); err != nil && ctx.Err() == nil {
+// onBecomeLeader runs first whenever this node becomes the leader.
+func (m *member) onBecomeLeader(ctx context.Context) {
+	m.partitions.EvictRivals(ctx)
+	if err := m.recordNewCluster(ctx); err != nil && ctx.Err() == nil {
 		m.log.Error("cannot record the new cluster in the Raft log", zap.Error(err))
 	}
 }

@@ -26,11 +26,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// soleVoter returns a member that is the leader and only voter of a new Raft log. The nodes in
+// newSoleVoter returns a member that is the leader and only voter of a new Raft log. The nodes in
 // others are members too, and the test simulates them.
-func soleVoter(t *testing.T, clock env.Clock, others ...string) *member {
+func newSoleVoter(t *testing.T, clock env.Clock, others ...string) *member {
 	t.Helper()
-	m := lead(t, t.TempDir(), clock)
+	m := openAsLeader(t, t.TempDir(), clock)
 	m.populate(t, others...)
 	return m
 }
@@ -39,7 +39,7 @@ func soleVoter(t *testing.T, clock env.Clock, others ...string) *member {
 // entries before it. It must not respond from its state until it has applied them.
 func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	clock, dir := env.NewManual(env.Boot(time.Hour)), t.TempDir()
-	m := lead(t, dir, clock)
+	m := openAsLeader(t, dir, clock)
 	m.populate(t, "n2")
 	volume := localnodetest.Volume(t, m.raft, "n1")
 	var wg sync.WaitGroup
@@ -65,7 +65,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 
 	for name, check := range map[string]func(m *member) error{
 		"a lease": func(m *member) error {
-			if err := m.current(t.Context()); err != nil { // as the granter does
+			if err := m.awaitCurrentState(t.Context()); err != nil { // as the granter does
 				return err
 			}
 			g := lease.Granter{TTL: time.Minute, Member: m.record}
@@ -90,7 +90,7 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 			return nil
 		},
 	} {
-		m := lead(t, dir, clock)
+		m := openAsLeader(t, dir, clock)
 		if err := check(m); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -100,8 +100,8 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	}
 }
 
-// lead opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the leader.
-func lead(t *testing.T, dir string, clock env.Clock) *member {
+// openAsLeader opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the leader.
+func openAsLeader(t *testing.T, dir string, clock env.Clock) *member {
 	t.Helper()
 	h := localnodetest.Lead(t, dir, clock)
 	m := &member{d: &Daemon{clock: clock, events: newEvents()}, id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(), cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
@@ -114,7 +114,7 @@ func lead(t *testing.T, dir string, clock env.Clock) *member {
 	}
 	t.Cleanup(func() { _ = m.mux.Close() })
 	m.base = newBase(m)
-	m.keys, m.where = newKeys(m), newWhereabouts(m)
+	m.keys, m.addresses = newKeys(m), newAddressBook(m)
 	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table})
 	m.makeFeatures()
 	return m
@@ -129,7 +129,7 @@ func (m *member) must(t *testing.T, c fsm.Command) { localnodetest.Must(t, m.raf
 // The goroutines of a member emit events while Daemon.m is being set or cleared under Daemon.mu.
 // An event must therefore take its index from the member that emits it.
 func TestEventHasTheIndexOfItsMember(t *testing.T) {
-	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
+	m := newSoleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
 	m.d.mu.Lock() // as in Daemon.open, which has not set Daemon.m yet
 	defer m.d.mu.Unlock()
 	m.base.Event("test", "text", nil)

@@ -11,7 +11,7 @@ import (
 
 // The fence promises that a node's target made in its former cluster must not carry over to the
 // next cluster. Epochs start over there, so the target would never serve.
-func TestPromisesOfAnotherClusterAreCleared(t *testing.T) {
+func TestFilesOfAnotherClusterAreCleared(t *testing.T) {
 	dir := t.TempDir()
 	st, err := voters.Load(dir)
 	if err != nil {

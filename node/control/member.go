@@ -55,48 +55,48 @@ import (
 type member struct {
 	features
 
-	d         *Daemon
-	log       *zap.Logger
-	id        *identity.Keeper
-	files     *pki.Files
-	keys      *keyring.Ring
-	cluster   *machines.Cluster
-	mux       *raftlog.Mux
-	raft      *raftlog.Node
-	workers   *supervisor.Workers
-	room      atomic.Pointer[lease.Room]
-	granter   *lease.Granter
-	fencer    *fencing.Fencer
-	end       *selffence.Fence // self-fencing of this node
-	disk      *voters.Disk
-	table     *lease.Table
-	base      localnode.Base // for the features
-	leader    *leader.Leader
-	where     *addrbook.Whereabouts
-	proofs    proofs
-	evicted   evictedLeases
-	witness   *lease.Witness
-	rules     detect.Config
-	apiSrv    *http.Server
-	guard     *httpapi.Guard // protects the API port
-	handler   http.Handler   // serves /v1 on the socket and the port
-	refused   *prometheus.CounterVec
-	eventKick chan struct{} // a worker has reported something new
-	kick      func()        // renews the lease immediately
+	d          *Daemon
+	log        *zap.Logger
+	id         *identity.Keeper
+	files      *pki.Files
+	keys       *keyring.Ring
+	cluster    *machines.Cluster
+	mux        *raftlog.Mux
+	raft       *raftlog.Node
+	workers    *supervisor.Workers
+	space      atomic.Pointer[lease.Room]
+	granter    *lease.Granter
+	fencer     *fencing.Fencer
+	selfFence  *selffence.Fence // self-fencing of this node
+	disk       *voters.Disk
+	table      *lease.Table
+	base       localnode.Base // for the features
+	leader     *leader.Leader
+	addresses  *addrbook.Whereabouts
+	readChecks checkBatcher
+	evicted    evictedLeases
+	witness    *lease.Witness
+	rules      detect.Config
+	apiSrv     *http.Server
+	guard      *httpapi.Guard // protects the API port
+	handler    http.Handler   // serves /v1 on the socket and the port
+	refused    *prometheus.CounterVec
+	eventKick  chan struct{} // a worker has reported something new
+	kick       func()        // renews the lease immediately
 
-	ctx      context.Context
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	gone     chan struct{} // closed when this node is no longer a member
-	caughtUp chan struct{} // closed when mu.caughtUp is set
-	again    chan struct{} // closed to reopen the member on another Raft log
-	newer    quorum.News
-	shut     bool // Raft is opened read-only
-	votes    *voters.Votes
-	admitMu  sync.Mutex
-	keyGot   chan struct{} // the sealing key arrived; the workers need it
-	ring     chan struct{} // the gossip keys changed (Identity.Ring)
-	changes  *forwarder    // forwards worker requests
+	ctx               context.Context
+	cancel            context.CancelFunc
+	wg                sync.WaitGroup
+	gone              chan struct{} // closed when this node is no longer a member
+	caughtUp          chan struct{} // closed when mu.caughtUp is set
+	reopenRequested   chan struct{} // closed to reopen the member on another Raft log
+	laterIncarnations quorum.LaterIncarnations
+	readOnly          bool // Raft is opened read-only
+	votes             *voters.Votes
+	admitMu           sync.Mutex
+	sealingKeyChanged chan struct{} // the sealing key arrived; the workers need it
+	gossipKeysChanged chan struct{} // the gossip keys changed (Identity.Ring)
+	changes           *forwarder    // forwards worker requests
 
 	mu struct {
 		sync.Mutex
@@ -139,9 +139,9 @@ func (m *member) record(node string) (rec members.Record, stamp ipc.Stamp, known
 	return rec, stamp, known
 }
 
-// holder is like record, for a node that requests a lease. If the Raft log was recovered without
+// leaseHolderRecord is like record, for a node that requests a lease. If the Raft log was recovered without
 // that node, holder reports it as evicted even before the eviction is committed.
-func (m *member) holder(node string) (members.Record, ipc.Stamp, bool) {
+func (m *member) leaseHolderRecord(node string) (members.Record, ipc.Stamp, bool) {
 	rec, stamp, known := m.record(node)
 	if m.d.standing.Rival(node) {
 		rec.Status = members.Evicted
@@ -173,7 +173,7 @@ func (m *member) leaderPeer() (peer, bool) {
 }
 
 func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
-	if m.isApart() {
+	if m.isSuspended() {
 		return nil, errors.New("split brain: no leases are granted until an operator chooses one partition")
 	}
 	_, c, err := m.mux.Dial(ctx, p.Raft, raftlog.ALPNLease, p.Name)
@@ -188,7 +188,7 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.RemovedNode {
 		// The removal is in the peer's Raft log, and this refusal is the only notice of it. A node
 		// that was removed while unreachable receives no further entries.
-		m.goneBecause("this node was removed from the cluster while it was unreachable")
+		m.endMembership("this node was removed from the cluster while it was unreachable")
 	}
 	return c, err
 }
@@ -347,13 +347,13 @@ func (m *member) readIndexHandler(r *http.Request) (any, error) {
 // publish sends the workers a new state whenever the parts of the cluster state that they use have
 // changed. It runs until ctx is canceled.
 func (m *member) publish(ctx context.Context) {
-	var last pictureAt
+	var last stateVersion
 	var sent ipc.State
 	var enc fsmstorage.Encoder
 	var began env.Boot
 	for {
 		_, restores, next := m.cluster.Changed()
-		mod := m.pictureAt(restores)
+		mod := m.stateVersion(restores)
 		if mod != last {
 			began = m.d.clock.Now()
 			// Reuse the sections that have not changed since the last state, because a PERSISTENT
@@ -366,7 +366,7 @@ func (m *member) publish(ctx context.Context) {
 				keepReserved = &sent
 			}
 			s, err := m.workerState(&enc, keepStorage, keepReserved)
-			if _, again, _ := m.cluster.Changed(); err == nil && m.pictureAt(again) != mod {
+			if _, again, _ := m.cluster.Changed(); err == nil && m.stateVersion(again) != mod {
 				s, err = m.workerState(&enc, nil, nil) // the cluster state changed meanwhile
 			}
 			if err != nil {
@@ -374,7 +374,7 @@ func (m *member) publish(ctx context.Context) {
 				return
 			}
 			if s.Incarnation != 0 {
-				m.tell(s)
+				m.sendWorkerState(s)
 				last, sent = mod, s
 			}
 			env.Rest(ctx, m.d.clock, began)
@@ -382,26 +382,26 @@ func (m *member) publish(ctx context.Context) {
 		select {
 		case <-next:
 		case <-m.evicted.expiry(began, m.d.clock.Now()):
-			last = pictureAt{}
-		case <-m.keyGot:
-			last = pictureAt{}
+			last = stateVersion{}
+		case <-m.sealingKeyChanged:
+			last = stateVersion{}
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// pictureAt identifies the version of the cluster state from which a worker state was built.
-type pictureAt struct{ members, storage, reserved, locks, services, settings, nouns, restores uint64 }
+// stateVersion identifies the version of the cluster state from which a worker state was built.
+type stateVersion struct{ members, storage, reserved, locks, services, settings, features, restores uint64 }
 
-func (m *member) pictureAt(restores uint64) pictureAt {
+func (m *member) stateVersion(restores uint64) stateVersion {
 	nouns := uint64(0)
 	for _, p := range m.features.all {
 		if p.WorkerState != nil {
 			nouns = max(nouns, m.cluster.Modified(p.Machine))
 		}
 	}
-	return pictureAt{max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence)), m.cluster.Modified(fsm.Storage), m.cluster.Modified(fsm.PR),
+	return stateVersion{max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence)), m.cluster.Modified(fsm.Storage), m.cluster.Modified(fsm.PR),
 		m.cluster.Modified(fsm.Lockspace), m.cluster.Modified(fsm.Service), m.cluster.Modified(fsm.Config), nouns, restores}
 }
 
@@ -476,7 +476,7 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 		m.mu.Unlock()
 		return
 	}
-	m.end.Granted(end)
+	m.selfFence.Granted(end)
 	m.joins.Granted()
 	m.mu.asked = max(m.mu.asked, end.Add(-g.TTL))
 	ok := m.mu.caughtUp
@@ -489,9 +489,9 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	}
 }
 
-// follow keeps the identity on disk consistent with the cluster state, and detects when this node
+// followMembership keeps the identity on disk consistent with the cluster state, and detects when this node
 // is no longer a member.
-func (m *member) follow(ctx context.Context) {
+func (m *member) followMembership(ctx context.Context) {
 	var view uint64 // the view in which the open streams were last checked
 	for {
 		_, _, next := m.cluster.Changed()
@@ -540,7 +540,7 @@ func (m *member) follow(ctx context.Context) {
 			if known {
 				why = "this node has left the cluster"
 			}
-			m.goneBecause(why)
+			m.endMembership(why)
 			return
 		}
 		then := m.caughtUp
@@ -556,8 +556,8 @@ func (m *member) follow(ctx context.Context) {
 	}
 }
 
-// goneBecause notifies the daemon, at most once, that this node is no longer a member.
-func (m *member) goneBecause(why string) {
+// endMembership notifies the daemon, at most once, that this node is no longer a member.
+func (m *member) endMembership(why string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.goneWhy == "" {
@@ -573,32 +573,32 @@ func (m *member) leaseLeft() time.Duration {
 	return m.mu.lease.Sub(m.d.clock.Now())
 }
 
-// stoppedInOrder reports whether this node was absent only because of a clean stop. Once this
+// stoppedCleanly reports whether this node was absent only because of a clean stop. Once this
 // process has held a lease, an eviction must have another cause.
-func (m *member) stoppedInOrder() bool {
+func (m *member) stoppedCleanly() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.d.wasStopped && m.mu.lease == 0
 }
 
-// asked returns the time at which the most recently granted lease was requested.
-func (m *member) asked() env.Boot {
+// leaseRequestedAt returns the time at which the most recently granted lease was requested.
+func (m *member) leaseRequestedAt() env.Boot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.asked
 }
 
-// leased reports whether this process has held a lease.
-func (m *member) leased() bool {
+// hasHeldLease reports whether this process has held a lease.
+func (m *member) hasHeldLease() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.lease != 0
 }
 
-// hearVoice records a lease request that this node has received, whether or not it is the leader.
-func (m *member) hearVoice(r lease.Renewal) {
-	m.joins.Heard(r)
-	m.where.Heard(r)
+// noteLeaseRequest records a lease request that this node has received, whether or not it is the leader.
+func (m *member) noteLeaseRequest(r lease.Renewal) {
+	m.joins.NoteLeaseRequest(r)
+	m.addresses.Heard(r)
 }
 
 func (m *member) isCaughtUp() bool {
@@ -612,17 +612,17 @@ func (m *member) renewal() lease.Renewal {
 	id := m.identity()
 	r := lease.Renewal{Node: id.Node, Arbiter: m.d.standing.Get().Version, Incarnation: id.Incarnation, BootID: m.d.bootID, Applied: m.cluster.Index(),
 		Format: machines.Format, Workers: map[string]api.Worker{}, Found: m.witness.Fresh(), Unfence: m.fencer.Pending()}
-	if now := m.room.Load(); now != nil {
+	if now := m.space.Load(); now != nil {
 		r.Space, r.Room = now.Volumes.Free+now.Volumes.Deleted, *now
 	}
-	r.Stay = m.restarts.Staying()
+	r.Stay = m.restarts.Restarting()
 	if term, last, ok := m.raft.Contact(); ok {
 		r.Term, r.Free = term, m.d.clock.Now().Sub(last)
 	}
 	r.Log, _ = m.raft.Position()
-	r.SelfFence, _ = m.end.State()
+	r.SelfFence, _ = m.selfFence.State()
 	r.Clock = m.d.clock.Wall().Unix()
-	r.Unreached, r.Keys = m.reach.Unreached(), m.keys.Said()
+	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Said()
 	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {
@@ -641,9 +641,9 @@ func (m *member) renewal() lease.Renewal {
 	return r
 }
 
-// heard processes a renewal that the leader is about to grant. It returns false if the lease must
+// acceptRenewal processes a renewal that the leader is about to grant. It returns false if the lease must
 // not be granted.
-func (m *member) heard(r lease.Renewal) bool {
+func (m *member) acceptRenewal(r lease.Renewal) bool {
 	l, _ := m.raft.Leadership()
 	before, ok := m.table.Heard(r, l.Term, m.raft.Configuration().Voters())
 	if ok {

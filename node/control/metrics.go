@@ -56,8 +56,8 @@ var (
 	descLUNWritten   = metricDesc("blockhouse_lun_written_bytes_total", "Bytes written by initiators.", lunLabels...)
 	descLUNUnmaps    = metricDesc("blockhouse_lun_unmaps_total", "UNMAP commands received.", lunLabels...)
 	descLUNAborted   = metricDesc("blockhouse_lun_aborted_total", "SCSI commands aborted without a status, by task management or session loss.", lunLabels...)
-	descLUNErrors    = metricDesc("blockhouse_lun_errors_total", "SCSI commands that completed with a status other than GOOD, by sense key or status.", with(lunLabels, "kind")...)
-	descLUNLatency   = metricDesc("blockhouse_lun_latency_seconds", "Time from a command's arrival until its status was queued, by class (read, write, other).", with(lunLabels, "op")...)
+	descLUNErrors    = metricDesc("blockhouse_lun_errors_total", "SCSI commands that completed with a status other than GOOD, by sense key or status.", withLabel(lunLabels, "kind")...)
+	descLUNLatency   = metricDesc("blockhouse_lun_latency_seconds", "Time from a command's arrival until its status was queued, by class (read, write, other).", withLabel(lunLabels, "op")...)
 	descLUNOldest    = metricDesc("blockhouse_lun_oldest_command_seconds", "Time that the oldest pending command of the volume has been waiting for storage.", lunLabels...)
 	descLUNSessions  = metricDesc("blockhouse_lun_sessions", "Number of open sessions that have used the LUN.", lunLabels...)
 	descSessCommands = metricDesc("blockhouse_session_commands_total", "SCSI commands received.", sessionLabels...)
@@ -69,7 +69,7 @@ var (
 	descSessConns    = metricDesc("blockhouse_session_connections", "Number of TCP connections in the session.", sessionLabels...)
 	descSessDigest   = metricDesc("blockhouse_session_digest_errors_total", "PDUs received with a digest error.", sessionLabels...)
 	descSessRetrans  = metricDesc("blockhouse_session_retransmits_total", "PDUs retransmitted after a SNACK.", sessionLabels...)
-	descSessLatency  = metricDesc("blockhouse_session_latency_seconds", "Time from a command's arrival until its status was queued, per session and by class (read, write, other).", with(sessionLabels, "op")...)
+	descSessLatency  = metricDesc("blockhouse_session_latency_seconds", "Time from a command's arrival until its status was queued, per session and by class (read, write, other).", withLabel(sessionLabels, "op")...)
 )
 
 // Describe implements prometheus.Collector.
@@ -82,8 +82,8 @@ func (c *storageMetrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// with returns a copy of l with s appended.
-func with(l []string, s string) []string { return append(l[:len(l):len(l)], s) }
+// withLabel returns a copy of l with s appended.
+func withLabel(l []string, s string) []string { return append(l[:len(l):len(l)], s) }
 
 // errorKinds lists the values of the label "kind". Each value has a series from the start, so that
 // a rate query does not miss the first error.
@@ -152,10 +152,10 @@ func (c *storageMetrics) Collect(ch chan<- prometheus.Metric) {
 		count(descLUNAborted, l.Aborted, id...)
 		gauge(descLUNSessions, float64(l.Sessions), id...)
 		for _, k := range errorKinds {
-			count(descLUNErrors, l.Errors[k], with(id, k)...)
+			count(descLUNErrors, l.Errors[k], withLabel(id, k)...)
 		}
 		for _, op := range ops {
-			hist(descLUNLatency, l.Latency[op], lunBounds, with(id, op)...)
+			hist(descLUNLatency, l.Latency[op], lunBounds, withLabel(id, op)...)
 		}
 	}
 	shown := map[[3]string]bool{}
@@ -178,7 +178,7 @@ func (c *storageMetrics) Collect(ch chan<- prometheus.Metric) {
 		count(descSessDigest, x.DigestErrors, id...)
 		count(descSessRetrans, x.Retransmits, id...)
 		for _, op := range ops {
-			hist(descSessLatency, x.IO.Latency[op], sessionBounds, with(id, op)...)
+			hist(descSessLatency, x.IO.Latency[op], sessionBounds, withLabel(id, op)...)
 		}
 	}
 	gauge(descSessions, float64(len(s.Sessions)))

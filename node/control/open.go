@@ -54,7 +54,7 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 		return nil, err
 	}
 	undo = append(undo, func() { d.reg.Unregister(m.refused) })
-	if m.shut, err = d.held(id); err != nil {
+	if m.readOnly, err = d.mustOpenReadOnly(id); err != nil {
 		return nil, err
 	}
 	if err := m.openMux(); err != nil {
@@ -70,11 +70,11 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 	if err != nil {
 		return nil, err
 	}
-	m.where.Mux, m.where.Raft = m.mux, m.raft
+	m.addresses.Mux, m.addresses.Raft = m.mux, m.raft
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	undo = append(undo, m.cancel)
 	renew := m.makeLeases()
-	m.makeOwn(agents)
+	m.makeCore(agents)
 	m.makeFeatures()
 	m.leader.Duties = m.leaderTasks()
 
@@ -88,23 +88,23 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 // newMember returns a member with only the components that have no dependencies.
 func newMember(d *Daemon, id identity.Identity) *member {
 	m := &member{d: d, id: identity.Keep(id, d.cfg.DataDir), log: d.log.With(zap.String("node", id.Node)),
-		gone: make(chan struct{}), caughtUp: make(chan struct{}), again: make(chan struct{}), newer: make(quorum.News, 1),
-		keyGot: make(chan struct{}, 1), ring: make(chan struct{}, 1), eventKick: make(chan struct{}, 1)}
+		gone: make(chan struct{}), caughtUp: make(chan struct{}), reopenRequested: make(chan struct{}), laterIncarnations: make(quorum.LaterIncarnations, 1),
+		sealingKeyChanged: make(chan struct{}, 1), gossipKeysChanged: make(chan struct{}, 1), eventKick: make(chan struct{}, 1)}
 	m.mu.clients = map[string]*api.Client{}
 	m.mu.apart = d.standing.Get().Other != nil
-	m.end = selffence.New(d.cfg, id.Node, d.bootID, d.clock, m.log)
+	m.selfFence = selffence.New(d.cfg, id.Node, d.bootID, d.clock, m.log)
 	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "blockhouse_refused_total",
 		Help: "API requests refused, by port and reason."}, []string{"port", "reason"})
 	m.base = newBase(m)
 	m.rules = detect.Default(d.cfg.Times().TTL)
 	m.table = lease.NewTable(m.rules, d.clock)
-	m.where = newWhereabouts(m)
+	m.addresses = newAddressBook(m)
 	return m
 }
 
-func newWhereabouts(m *member) *addrbook.Whereabouts {
+func newAddressBook(m *member) *addrbook.Whereabouts {
 	return &addrbook.Whereabouts{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
-		Doubled: func(n string) bool { return m.joins.Doubled(n) }, Renew: func() { m.kick() }}
+		Doubled: func(n string) bool { return m.joins.HasClone(n) }, Renew: func() { m.kick() }}
 }
 
 // openKeys loads the node's certificate. If the node holds the CA key, openKeys also renews the
@@ -127,15 +127,15 @@ func (m *member) openKeys() (err error) {
 // called.
 func (m *member) openMux() (err error) {
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: m.d.bootID,
-		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.newer.Hear, Now: m.d.clock.Wall,
+		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.laterIncarnations.Report, Now: m.d.clock.Wall,
 		Log: m.log.Named("stream"), Registerer: m.d.reg})
 	return err
 }
 
 func (m *member) openLog() (err error) {
 	m.raft, err = raftlog.Open(raftlog.Config{Dir: raftDir(m.d.cfg), Name: m.identity().Node, Address: m.advertised().Raft,
-		Profile: raftlog.Profile(m.d.cfg.Profile), Mux: m.mux, Cluster: m.cluster, Log: m.log.Named("raft"), Shut: m.shut,
-		Locate: raftlog.LocatorFunc(m.where.Locate)})
+		Profile: raftlog.Profile(m.d.cfg.Profile), Mux: m.mux, Cluster: m.cluster, Log: m.log.Named("raft"), Shut: m.readOnly,
+		Locate: raftlog.LocatorFunc(m.addresses.Locate)})
 	return err
 }
 
@@ -143,24 +143,24 @@ func (m *member) openLog() (err error) {
 // node's own lease.
 func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
-	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.current, Leader: m.leaderPeer,
-		Member: m.holder, Heard: m.heard, Spoke: m.hearVoice, Came: m.table.Asks, Ask: m.table.LooksFor, Logs: m.raft.Logs,
+	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.awaitCurrentState, Leader: m.leaderPeer,
+		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.Asks, Ask: m.table.LooksFor, Logs: m.raft.Logs,
 		Lost: m.table.Hint, Screen: func(r lease.Renewal) (bool, *lease.Denial) { return m.joins.Screen(r) }})
 	leader := func() (peer, bool) {
 		p, _ := m.leaderPeer()
 		return p, p.Raft != ""
 	}
-	renew := &lease.Renewer{Interval: times.Renew, TTL: times.TTL, Clock: d.clock, Log: m.log, Leader: leader, Peers: m.where.Peers,
+	renew := &lease.Renewer{Interval: times.Renew, TTL: times.TTL, Clock: d.clock, Log: m.log, Leader: leader, Peers: m.addresses.Peers,
 		Dial: m.dialLease, Fill: m.renewal, Granted: m.onGrant, Denied: func(d lease.Denial) { m.joins.Denied(d) },
 		Kick: make(chan struct{}, 1)}
 	m.kick = func() { poke(renew.Kick) }
-	m.witness = &lease.Witness{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.where.Dial, Kick: m.kick}
+	m.witness = &lease.Witness{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.addresses.Dial, Kick: m.kick}
 	return renew
 }
 
-// makeOwn creates the components on which all features depend: workers, fencing, votes and the
+// makeCore creates the components on which all features depend: workers, fencing, votes and the
 // leader.
-func (m *member) makeOwn(agents *agent.Runner) {
+func (m *member) makeCore(agents *agent.Runner) {
 	d, id := m.d, m.identity()
 	m.changes = &forwarder{m: m}
 	m.workers = supervisor.New(supervisor.Config{Hello: ipc.ControlHello{Incarnation: d.incarnation, Node: id.Node, Cluster: id.UUID, PID: os.Getpid()},
@@ -172,7 +172,7 @@ func (m *member) makeOwn(agents *agent.Runner) {
 		SealingKey: m.keys.SealingKey, Renew: m.workersChanged}
 	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
 		Sight: m.disk.Sight, CanFence: m.fencer.Ready,
-		Begin: []func(context.Context){m.beginToLead}, Beside: []func(context.Context){m.votes.Keep}})
+		Begin: []func(context.Context){m.onBecomeLeader}, Beside: []func(context.Context){m.votes.Keep}})
 }
 
 // listen starts accepting connections on the cluster port and the API port.
@@ -192,22 +192,22 @@ func (m *member) listen() error {
 
 // start launches the goroutines that run until close.
 func (m *member) start(renew *lease.Renewer) {
-	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.testify, m.measureSpace, m.leader.Run,
-		m.follow, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
+	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.reportWorkerState, m.measureSpace, m.leader.Run,
+		m.followMembership, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
 	for _, p := range m.features.all {
 		run = append(run, p.Loops...)
 	}
 	for _, f := range run {
 		m.wg.Go(func() { f(m.ctx) })
 	}
-	m.end.Start(m.ctx)
+	m.selfFence.Start(m.ctx)
 }
 
 // newKeys returns the key ring through which m uses and rotates the cluster's keys.
 func newKeys(m *member) *keyring.Ring {
 	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu,
-		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.ring) },
-		NewSeal: func() { poke(m.keyGot) }, Renew: func() { m.kick() }}
+		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.gossipKeysChanged) },
+		NewSeal: func() { poke(m.sealingKeyChanged) }, Renew: func() { m.kick() }}
 }
 
 // close stops all components of a member. The worker processes keep running.
@@ -222,7 +222,7 @@ func (m *member) close() error {
 	m.guard.Log.Close()
 	m.wg.Wait()
 	m.witness.Wait()
-	m.end.Wait()
+	m.selfFence.Wait()
 	err = errors.Join(err, m.raft.Close(), m.mux.Close())
 	m.d.reg.Unregister(m.refused)
 	for _, c := range m.mu.clients {

@@ -97,7 +97,7 @@ func (m *member) authorizeChange(r *http.Request) (*http.Request, error) {
 	if c.Certificate.Key == "" {
 		return r, nil
 	}
-	if err := m.current(r.Context()); err != nil {
+	if err := m.awaitCurrentState(r.Context()); err != nil {
 		return nil, err
 	}
 	no := m.authenticate(r.Context(), &c)

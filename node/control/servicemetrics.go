@@ -61,8 +61,8 @@ func (c serviceMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, name)
 		}
 		o := s.Owner
-		send(descServiceEnabled, one(!s.Disabled))
-		send(descServiceRunning, one(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
+		send(descServiceEnabled, boolValue(!s.Disabled))
+		send(descServiceRunning, boolValue(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
 		send(descServiceFailures, float64(len(plan.RecentFailures(s, v.now))))
 	}
 }

@@ -77,7 +77,7 @@ func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 
 // extendLease reports whether the node has obtained the longer lease of a restart.
 func (d *Daemon) extendLease(ctx context.Context) bool {
-	err := d.m.restarts.Stay(ctx)
+	err := d.m.restarts.ExtendLease(ctx)
 	if err != nil {
 		d.log.Warn("cannot extend the lease; killing the lock run jobs", zap.Error(err))
 	}

@@ -35,7 +35,7 @@ func (b *Backups) Feature() feature.Feature {
 		NodeRoutes: []api.Route{
 			{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
 		},
-		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.proveRestored)},
+		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
 }
 
@@ -46,7 +46,7 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	mux.Change("POST "+api.PathSave, b.save)
 	mux.Handle("POST "+api.PathRestorePlan, b.ifLogIsLost(b.restorer.restorePlan))
 	mux.Handle("POST "+api.PathRestore, b.ifLogIsLost(b.restorer.restore))
-	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(b.copies))
+	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(b.replicaMetadata))
 }
 
 // ifLogIsLost returns a handler that runs h only on a node that still has its identity but an empty

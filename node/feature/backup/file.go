@@ -27,10 +27,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
-// saved is an opened backup file from "clusteradm cluster save", together with what this node still
+// backupFile is an opened backup file from "clusteradm cluster save", together with what this node still
 // has on disk about that cluster. A node that lost only its Raft log has newer information than the
 // file: the current members and the current keys.
-type saved struct {
+type backupFile struct {
 	backup.Head
 	// state is the saved state. No other goroutine uses it.
 	state *machines.Cluster
@@ -60,10 +60,10 @@ type keySet struct {
 	cert, key, trusted []byte
 }
 
-const saveAgain = "clusteradm init --restore FILE, with an undamaged backup file"
+const otherFileHint = "clusteradm init --restore FILE, with an undamaged backup file"
 
-// openSaved checks everything about a file that can be checked without a cluster.
-func (re *Restorer) openSaved(q api.Restore) (*saved, error) {
+// openFile checks everything about a file that can be checked without a cluster.
+func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 	if err := q.Validate(); err != nil {
 		return nil, err
 	}
@@ -76,9 +76,9 @@ func (re *Restorer) openSaved(q api.Restore) (*saved, error) {
 	case errors.Is(err, backup.ErrNotSaved):
 		return nil, api.Errorf(api.CodeUsage, "", "open the backup file: %v", err)
 	case err != nil:
-		return nil, api.Errorf(api.CodeRefused, saveAgain, "open the backup file: %v", err)
+		return nil, api.Errorf(api.CodeRefused, otherFileHint, "open the backup file: %v", err)
 	}
-	s := &saved{Head: h}
+	s := &backupFile{Head: h}
 	if s.state, err = machines.New(zap.NewNop()); err != nil {
 		return nil, err
 	}
@@ -109,11 +109,11 @@ func (re *Restorer) openSaved(q api.Restore) (*saved, error) {
 		return nil, err
 	}
 	s.keys = s.fileKeys
-	return s, re.remember(s)
+	return s, re.addLocalState(s)
 }
 
 // keysOfFile returns the keys in the file, with a new certificate for this node.
-func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) {
+func (s *backupFile) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) {
 	set := &keySet{gossip: k.Gossip, sealing: k.Sealing, trusted: []byte(k.Trusted)}
 	if set.ca, err = pki.ParseCA([]byte(k.Authority), []byte(k.AuthorityKey)); err != nil {
 		return nil, fmt.Errorf("read the certificate authority in the backup file: %w", err)
@@ -131,14 +131,14 @@ func (s *saved) keysOfFile(k backup.Keys, now time.Time) (_ *keySet, err error) 
 	return set, set.files.WithSuccession([]byte(change.Succession))
 }
 
-func (s *saved) keyChange() (identity.Change, error) {
+func (s *backupFile) keyChange() (identity.Change, error) {
 	var text string
 	s.state.Read(func(v machines.View) { text = voters.Setting(v, identity.Setting).Value })
 	return identity.ParseChange(text)
 }
 
-// remember adds to s what this node still has on disk of the same cluster.
-func (re *Restorer) remember(s *saved) error {
+// addLocalState adds to s what this node still has on disk of the same cluster.
+func (re *Restorer) addLocalState(s *backupFile) error {
 	id, known, err := identity.Load(re.Config.DataDir)
 	if err != nil || !known || id.UUID != s.UUID || id.Node != s.me.Name {
 		return err
@@ -172,7 +172,7 @@ func (re *Restorer) remember(s *saved) error {
 }
 
 // wasRemoved reports whether this node remembers the removal of the machine with that certificate.
-func (s *saved) wasRemoved(id pki.Identity) bool {
+func (s *backupFile) wasRemoved(id pki.Identity) bool {
 	if s.own == nil {
 		return false
 	}
@@ -196,7 +196,7 @@ var noMachine = strings.Repeat("0", 64)
 // rollBack turns the saved state into the start of a new Raft log. It applies the later changes
 // that this node has on disk, so that removed machines and rotated keys stay revoked (SAFETY
 // §6.17).
-func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
+func (s *backupFile) rollBack(o api.RollbackOptions, now time.Time) (state []byte, err error) {
 	var before []members.Record
 	s.state.Read(func(v machines.View) { before = v.Members.State().List() })
 	if err := errors.Join(s.adoptKeys(now), s.state.RollBack(voters.RollbackOf(o, true, now), 0)); err != nil {
@@ -231,7 +231,7 @@ func (s *saved) rollBack(o api.RollbackOptions, now time.Time) (state []byte, er
 
 // adoptKeys changes the saved state as the key rotations since the save did, so that the keys and
 // certificates that they revoked stay revoked (SAFETY §6.17).
-func (s *saved) adoptKeys(now time.Time) error {
+func (s *backupFile) adoptKeys(now time.Time) error {
 	if s.keys == s.fileKeys {
 		return nil
 	}

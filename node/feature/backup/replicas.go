@@ -24,9 +24,9 @@ import (
 
 // This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
 
-// copies returns the metadata of this node's replicas of the requested volumes. The request states
+// replicaMetadata returns the metadata of this node's replicas of the requested volumes. The request states
 // for each volume UUID whether the replica's data is stored next to its metadata.
-func (b *Backups) copies(r *http.Request) (any, error) {
+func (b *Backups) replicaMetadata(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[map[string]bool](r)
 	if err != nil {
 		return nil, err
@@ -61,9 +61,9 @@ func (v *verdicts) get() map[string]backup.Verdict {
 	return maps.Clone(v.by)
 }
 
-// proveRestored determines the newest replica of each restored volume and promotes it. After a
+// promoteNewestReplicas determines the newest replica of each restored volume and promotes it. After a
 // forced quorum it also searches for replicas of volumes whose recorded replicas are all missing.
-func (b *Backups) proveRestored(ctx context.Context) {
+func (b *Backups) promoteNewestReplicas(ctx context.Context) {
 	records, missing := b.Records(), b.withoutReplica()
 	if records == b.restored.none && len(missing) == 0 {
 		b.restored.set(nil)
@@ -98,7 +98,7 @@ func (b *Backups) proveRestored(ctx context.Context) {
 		if verdict.Discarded { // the replica that continued is elsewhere, and the restore has fenced its node
 			verdict.WaitFor(b.absentStorageNodes())
 		}
-		err := b.settleRestored(ctx, &v, &verdict)
+		err := b.updateRestoredVolume(ctx, &v, &verdict)
 		if err != nil {
 			b.Log.Warn("cannot bring a restored volume online yet", zap.String("volume", v.Name), zap.Error(err))
 		}
@@ -145,9 +145,9 @@ func (b *Backups) withoutReplica() (out []string) {
 	return out
 }
 
-// settleRestored updates the record of a restored volume with the members listed in the replicas'
+// updateRestoredVolume updates the record of a restored volume with the members listed in the replicas'
 // metadata. It then promotes the newest replica, if verdict names one.
-func (b *Backups) settleRestored(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
+func (b *Backups) updateRestoredVolume(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
 	recorded := v.Config.Members()
 	found := slices.DeleteFunc(slices.Clone(verdict.Members), func(node string) bool {
 		rec, _ := b.Record(node)
@@ -170,12 +170,12 @@ func (b *Backups) settleRestored(ctx context.Context, v *storage.Volume, verdict
 	if verdict.Node == "" {
 		return nil
 	}
-	return b.trust(ctx, v, *verdict)
+	return b.promote(ctx, v, *verdict)
 }
 
-// trust force-promotes one replica of a restored volume. The other replicas are compared with it in
+// promote force-promotes one replica of a restored volume. The other replicas are compared with it in
 // full, because there is no record of which blocks they are missing.
-func (b *Backups) trust(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
+func (b *Backups) promote(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
 	v, err := b.volumes.RecordSize(ctx, v, found.Size)
 	if err != nil {
 		return err

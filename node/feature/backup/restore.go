@@ -84,7 +84,7 @@ type restorePlan struct {
 }
 
 // survey queries the other nodes for their history, using one generation of the keys.
-func (re *Restorer) survey(ctx context.Context, s *saved, k *keySet) map[string]quorum.Answer {
+func (re *Restorer) survey(ctx context.Context, s *backupFile, k *keySet) map[string]quorum.Answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	probe := &quorum.Prober{Files: k.files, Now: re.Clock.Wall}
@@ -97,7 +97,7 @@ func (re *Restorer) survey(ctx context.Context, s *saved, k *keySet) map[string]
 }
 
 // planRestore finds out whether the cluster is lost, and which nodes have to be confirmed as off.
-func (re *Restorer) planRestore(ctx context.Context, s *saved) (restorePlan, error) {
+func (re *Restorer) planRestore(ctx context.Context, s *backupFile) (restorePlan, error) {
 	p := restorePlan{life: max(s.Life, re.Standing.Get().Incarnation), keys: s.keys, RestorePlan: api.RestorePlan{
 		Cluster: s.Cluster, Saved: s.Saved, Blank: s.own == nil, OwnKeys: s.keys != s.fileKeys,
 		ForcePlan: api.ForcePlan{APIVersion: api.Version, Node: s.me.Name, Lost: []string{}, Survivors: []string{}}}}
@@ -106,9 +106,9 @@ func (re *Restorer) planRestore(ctx context.Context, s *saved) (restorePlan, err
 		return p, api.Errorf(api.CodeExists, "power off that machine, or give this node another name and run clusteradm join",
 			"another machine is still running as node %s at %s", s.me.Name, answers[s.me.Name].At.API)
 	}
-	a, lives := living(answers)
+	a, lives := quoratePeer(answers)
 	if !lives && p.OwnKeys { // another node may have restored the cluster with the keys of the file
-		if a, lives = living(re.survey(ctx, s, s.fileKeys)); lives {
+		if a, lives = quoratePeer(re.survey(ctx, s, s.fileKeys)); lives {
 			p.keys, p.OwnKeys = s.fileKeys, false
 		}
 	}
@@ -145,8 +145,8 @@ func (re *Restorer) planRestore(ctx context.Context, s *saved) (restorePlan, err
 	return p, nil
 }
 
-// living returns the response of a node that has a quorum under the keys with which it was queried.
-func living(answers map[string]quorum.Answer) (quorum.Answer, bool) {
+// quoratePeer returns the response of a node that has a quorum under the keys with which it was queried.
+func quoratePeer(answers map[string]quorum.Answer) (quorum.Answer, bool) {
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		if a := answers[node]; a.Quorate && !a.NewKeys {
 			return a, true
@@ -157,7 +157,7 @@ func living(answers map[string]quorum.Answer) (quorum.Answer, bool) {
 
 // refuseRestore returns an error if the answer of another node shows that the cluster is not lost.
 // A refusal counts as such an answer (SAFETY §6.15).
-func (re *Restorer) refuseRestore(ctx context.Context, s *saved, a quorum.Answer) error {
+func (re *Restorer) refuseRestore(ctx context.Context, s *backupFile, a quorum.Answer) error {
 	node := a.ID.Name
 	switch {
 	case a.Refusal != nil:
@@ -181,7 +181,7 @@ func (re *Restorer) refuseRestore(ctx context.Context, s *saved, a quorum.Answer
 
 // refuseReplaced returns an error if a node that has the Raft log would not accept this machine as
 // a member.
-func (re *Restorer) refuseReplaced(ctx context.Context, s *saved, k *keySet, a quorum.Answer) error {
+func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet, a quorum.Answer) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	c := api.DialTLS(a.At.API, k.files.ClientTLS(re.Clock.Wall, pki.Want{Role: pki.Node, Name: a.ID.Name}))
@@ -219,11 +219,11 @@ func (h restoreHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // decodeRestore opens the file of a request and plans its restore.
-func (re *Restorer) decodeRestore(r *http.Request) (q api.Restore, s *saved, p restorePlan, err error) {
+func (re *Restorer) decodeRestore(r *http.Request) (q api.Restore, s *backupFile, p restorePlan, err error) {
 	if q, err = httpapi.Decode[api.Restore](r); err != nil {
 		return q, nil, p, err
 	}
-	if s, err = re.openSaved(q); err != nil {
+	if s, err = re.openFile(q); err != nil {
 		return q, nil, p, err
 	}
 	p, err = re.planRestore(r.Context(), s)
@@ -300,7 +300,7 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 
 // checkMethods returns a reminder if this node has fence methods and its certificate differs from
 // the one at the time of the backup. Only the operator knows whether the hardware is the same.
-func checkMethods(s *saved) (reminder string) {
+func checkMethods(s *backupFile) (reminder string) {
 	s.state.Read(func(v machines.View) {
 		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
 			reminder = "; if this is not the same hardware as the original " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
@@ -310,7 +310,7 @@ func checkMethods(s *saved) (reminder string) {
 }
 
 // install makes this node a member of the saved cluster. See Installation for st and state.
-func (re *Restorer) install(s *saved, k *keySet, st voters.Standing, state []byte) error {
+func (re *Restorer) install(s *backupFile, k *keySet, st voters.Standing, state []byte) error {
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
 		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
 	if s.own != nil {

@@ -157,7 +157,7 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 			ways[w.Node] = w
 		}
 		for _, s := range v.Services.State().List() {
-			services = append(services, plain(&s.Spec, v.Members.State().List()))
+			services = append(services, normalized(&s.Spec, v.Members.State().List()))
 		}
 	})
 	out := api.ClusterConfExport{APIVersion: api.Version, Stale: p.Stale, Index: p.Index, LeftOut: []string{}}

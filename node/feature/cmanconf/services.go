@@ -86,7 +86,7 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 		return false
 	}
 	set.Spec = spec
-	unchanged := have != nil && same(&spec, &have.Spec, c.nodes)
+	unchanged := have != nil && sameService(&spec, &have.Spec, c.nodes)
 	err = cmp.Or(set.ValidateOpen(), resource.CheckSecrets(&spec))
 	if err == nil && !unchanged {
 		err = cmp.Or(resource.CheckNew(&spec), conflict)
@@ -127,19 +127,19 @@ func dropTimes(s *service.Spec) (had bool) {
 	return had
 }
 
-// same reports whether two configurations start the same resources in the same order, with the same
+// sameService reports whether two configurations start the same resources in the same order, with the same
 // placement on the given nodes.
-func same(a, b *service.Spec, nodes []members.Record) bool {
-	p, q := plain(a, nodes), plain(b, nodes)
+func sameService(a, b *service.Spec, nodes []members.Record) bool {
+	p, q := normalized(a, nodes), normalized(b, nodes)
 	p.Sealed, q.Sealed = nil, nil // the secrets are compared in cleartext
 	x, err1 := json.Marshal(p)
 	y, err2 := json.Marshal(q)
 	return err1 == nil && err2 == nil && string(x) == string(y)
 }
 
-// plain returns a service in the normalized form of a cluster.conf. That form does not preserve how
+// normalized returns a service in the normalized form of a cluster.conf. That form does not preserve how
 // the resources were nested, and omits nodes that have left the cluster.
-func plain(s *service.Spec, nodes []members.Record) service.Spec {
+func normalized(s *service.Spec, nodes []members.Record) service.Spec {
 	out := *s
 	out.Resources = resource.Flat(s)
 	if out.Recovery == service.Restart {

@@ -85,7 +85,7 @@ func TestServicesAreExported(t *testing.T) {
 		t.Fatal(err)
 	}
 	n2 := members.Record{Name: "n2", Status: members.Member}
-	services := string(clusterconf.Write(rgmanager.Write([]service.Spec{plain(&spec, []members.Record{n2})})))
+	services := string(clusterconf.Write(rgmanager.Write([]service.Spec{normalized(&spec, []members.Record{n2})})))
 	text := strings.Replace(string(root.Export()), "</cluster>", services, 1) + "</cluster>"
 	text = strings.ReplaceAll(text, `<?xml version="1.0"?>`, "")
 	c := compared(t, text, nil, nil, nil)

@@ -27,7 +27,7 @@ func (fe *Fences) Feature() feature.Feature {
 	return feature.Feature{
 		Routes:         fe.routes,
 		NodeRoutes:     nodeRoutes,
-		WorkerRequests: feature.All(fe.Acked, ipc.CutAck),
+		WorkerRequests: feature.All(fe.ApplyTargetAck, ipc.CutAck),
 		Loops:          feature.Loops(fe.Fencer.Execute, fe.Fencer.KeepUnfenced, fe.emitFenceEvents),
 	}
 }

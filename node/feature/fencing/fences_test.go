@@ -25,7 +25,7 @@ import (
 )
 
 // A node cannot be removed while its writes may still be in flight to a target's disk.
-func TestANodeWithWritesOnTheirWayIsNotRemoved(t *testing.T) {
+func TestNodeWithPendingWritesIsNotRemoved(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2")
@@ -44,18 +44,18 @@ func TestANodeWithWritesOnTheirWayIsNotRemoved(t *testing.T) {
 	if err := lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "its power is off"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := fe.RefuseUncut(t.Context(), "n2"); err == nil || !strings.Contains(err.Error(), "volume v") {
+	if err := fe.RefusePendingWrites(t.Context(), "n2"); err == nil || !strings.Contains(err.Error(), "volume v") {
 		t.Errorf("removed while the cut is pending: %v", err)
 	}
 	localnodetest.Must(t, h.Raft, fencing.CutAck{Victim: "n2", Epoch: eviction.Epoch, By: "n1", Incarnation: 1, Volumes: []string{volume}})
-	if err := fe.RefuseUncut(t.Context(), "n2"); err != nil {
+	if err := fe.RefusePendingWrites(t.Context(), "n2"); err != nil {
 		t.Errorf("nothing is in the disk any more: %v", err)
 	}
 }
 
 // A stuck service waits until its node is known to be down. If the node was fenced only at the
 // targets and never returns, only a manual confirmation can free the service.
-func TestAnOperatorsWordFreesServices(t *testing.T) {
+func TestManualConfirmationFreesServices(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2")

@@ -32,7 +32,7 @@ func (fe *Fences) run(r *http.Request) (any, error) {
 	case !known:
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", q.Node)
 	case q.Node == fe.Self().Node && r.Header.Get(httpapi.Forwarded) != "":
-		return nil, fe.abdicate()
+		return nil, fe.stepDownForFence()
 	case q.KeepOut && q.Node != fe.Self().Node:
 		res, err := fe.keepOut(r.Context(), q)
 		if err != nil || !rec.Active() {
@@ -57,9 +57,9 @@ func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, erro
 	return fe.Apply(ctx, fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, By: operatorOf(q.Operator), Reason: q.Reason})
 }
 
-// abdicate transfers leadership, because the request is to fence this node. The returned error
+// stepDownForFence transfers leadership, because the request is to fence this node. The returned error
 // makes the forwarding node find the new leader and retry there.
-func (fe *Fences) abdicate() error {
+func (fe *Fences) stepDownForFence() error {
 	fe.Lead.HandOn(fe.Successor(), "the leader is about to be fenced")
 	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
 }

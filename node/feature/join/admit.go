@@ -63,8 +63,8 @@ type admitted struct {
 // history distinguish a node that was stopped cleanly from one that flaps.
 const plannedCheck = "unplanned stop"
 
-// asked decodes an admission request and checks that the caller makes it for itself.
-func asked(r *http.Request) (q admission, err error) {
+// decodeAdmission decodes an admission request and checks that the caller makes it for itself.
+func decodeAdmission(r *http.Request) (q admission, err error) {
 	if q, err = httpapi.Decode[admission](r); err == nil {
 		err = httpapi.AsItself(r, q.Node)
 	}
@@ -75,7 +75,7 @@ func asked(r *http.Request) (q admission, err error) {
 // Admit handles an admission request on the leader. If the node has rebooted or has proved that its
 // kernel is clean, that confirms its own fence, because the evicted incarnation is gone.
 func (jo *Joins) Admit(r *http.Request) (any, error) {
-	q, err := asked(r)
+	q, err := decodeAdmission(r)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	}
 
 	//  1. Check that the request does not come from a clone of the admitted machine.
-	if err := jo.refuseDouble(ctx, &rec, &q); err != nil {
+	if err := jo.refuseSecondMachine(ctx, &rec, &q); err != nil {
 		return admitted{}, err
 	}
 
@@ -121,7 +121,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 			return admitted{}, api.Errorf(api.CodeNotFound, "", "%s was removed from the cluster in the meantime", q.Node)
 		}
 	}
-	if err := jo.closeByReturn(ctx, &rec, &q, why); err != nil {
+	if err := jo.completeFenceOnReturn(ctx, &rec, &q, why); err != nil {
 		return admitted{}, err
 	}
 	if rec.Status == members.Fenced && why == "" && !mutation.Off(mutation.AdmitByKernel) {
@@ -155,10 +155,10 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	return admitted{nr.Incarnation, res.Index}, nil
 }
 
-// refuseDouble refuses a kernel other than the admitted one while the admitted one may still be
+// refuseSecondMachine refuses a kernel other than the admitted one while the admitted one may still be
 // running. It also refuses a kernel that was already counted as gone. In both cases there are two
 // machines, and one is a clone of the other (SAFETY §3).
-func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admission) error {
+func (jo *Joins) refuseSecondMachine(ctx context.Context, rec *members.Record, q *admission) error {
 	var history []fencing.Record
 	jo.Cluster().Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
 	if fencing.CountedGone(history, q.Node, q.BootID) && !mutation.Off(mutation.GoneStaysGone) {
@@ -169,28 +169,28 @@ func (jo *Joins) refuseDouble(ctx context.Context, rec *members.Record, q *admis
 		return nil
 	}
 	t := jo.Config.Times()
-	newcomer := jo.adm.spoke(q.Node, q.BootID, "", jo.Clock.Now())
-	admitted, isCopy := jo.adm.besides(q.Node, rec.BootID, q.BootID, t.TTL/2) // the leader may read requests late
+	newcomer := jo.adm.noteRequest(q.Node, q.BootID, "", jo.Clock.Now())
+	admitted, isClone := jo.adm.runsConcurrently(q.Node, rec.BootID, q.BootID, t.TTL/2) // the leader may read requests late
 	at := cmp.Or(admitted.api, rec.Addresses.API)
 	if mutation.Off(mutation.RebootProvesLate) {
 		return nil
 	}
 	if jo.Table.Ended(localnode.MemberOf(rec), admitted.last) {
-		return jo.refuseCopy(rec, q.BootID, newcomer, isCopy, at)
+		return jo.refuseClone(rec, q.BootID, newcomer, isClone, at)
 	}
-	if isCopy {
-		jo.noteCopy(ctx, rec, q.BootID)
+	if isClone {
+		jo.recordClone(ctx, rec, q.BootID)
 	}
 	if admitted.last <= newcomer.first.Add(t.Renew) {
 		return api.Errorf(api.CodeTimeout, "", "%s cannot rejoin until its previous lease has expired", q.Node)
 	}
-	return api.Errorf(api.CodeExists, switchCopyOff,
+	return api.Errorf(api.CodeExists, powerOffCloneHint,
 		"another machine is running as node %s at %s and renews its lease; this machine has a clone of its data", q.Node, at)
 }
 
-// closeByReturn completes the fence of an evicted node that has returned, if the node has rebooted
+// completeFenceOnReturn completes the fence of an evicted node that has returned, if the node has rebooted
 // or proved that it is clean.
-func (jo *Joins) closeByReturn(ctx context.Context, rec *members.Record, q *admission, why string) error {
+func (jo *Joins) completeFenceOnReturn(ctx context.Context, rec *members.Record, q *admission, why string) error {
 	if rec.Status != members.Evicted || mutation.Off(mutation.AdmitNeedsFenced) {
 		return nil
 	}

@@ -56,7 +56,7 @@ func TestAFlappingNodeIsHeldOutTwiceAsLongEachTime(t *testing.T) {
 }
 
 // A reboot or a clean stop does not count as flapping, either at that admission or at a later one.
-func TestAPlannedWayOutIsNoFlapping(t *testing.T) {
+func TestPlannedAbsenceIsNotFlapping(t *testing.T) {
 	now := time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)
 	at := func(min int) time.Time { return now.Add(time.Duration(min-20) * time.Second) }
 	clean := (&kernelstate.Proof{Checked: []string{"gfs2 mounts"}}).Clean()
@@ -87,29 +87,29 @@ func TestAPlannedWayOutIsNoFlapping(t *testing.T) {
 
 // Two kernels that send requests under one name concurrently are two machines. After a reboot only
 // the new kernel sends requests.
-func TestADoubleIsNoReboot(t *testing.T) {
+func TestSecondMachineIsNotAReboot(t *testing.T) {
 	times := config.Times{TTL: 2 * time.Second, Renew: 200 * time.Millisecond}
 	var a admissions
 	at := env.Boot(time.Hour)
 	speak := func(boot, api string, d time.Duration) {
 		for end := at.Add(d); at < end; at = at.Add(times.Renew) {
-			a.spoke("n1", boot, api, at)
+			a.noteRequest("n1", boot, api, at)
 		}
 	}
 	speak("old", "10.0.0.1:7420", 5*time.Second)
 	speak("new", "10.0.0.1:7420", time.Second)
-	if got := doubles(a.voices["n1"], at, times); len(got) != 0 {
+	if got := concurrentAddresses(a.boots["n1"], at, times); len(got) != 0 {
 		t.Errorf("a reboot counts as two machines: %v", got)
 	}
 	for range 10 {
 		speak("new", "10.0.0.2:7420", times.Renew)
 		speak("old", "10.0.0.1:7420", times.Renew)
 	}
-	if got := doubles(a.voices["n1"], at, times); !slices.Equal(got, []string{"10.0.0.1:7420", "10.0.0.2:7420"}) {
+	if got := concurrentAddresses(a.boots["n1"], at, times); !slices.Equal(got, []string{"10.0.0.1:7420", "10.0.0.2:7420"}) {
 		t.Errorf("two machines run as n1, and we see %v", got)
 	}
 	speak("new", "10.0.0.2:7420", 3*times.TTL)
-	if got := doubles(a.voices["n1"], at, times); len(got) != 0 {
+	if got := concurrentAddresses(a.boots["n1"], at, times); len(got) != 0 {
 		t.Errorf("one of them was switched off, and we still see %v", got)
 	}
 }
@@ -141,7 +141,7 @@ func TestAProofIsOfOneIncarnation(t *testing.T) {
 // Two machines run as n2, and the member loses its network but still reaches the disks. The running
 // copy does not confirm the member's fence, however long the member is silent. A manual
 // confirmation does.
-func TestACopyProvesNoFence(t *testing.T) {
+func TestCloneDoesNotConfirmAFence(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	n2 := lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b"}
@@ -150,7 +150,7 @@ func TestACopyProvesNoFence(t *testing.T) {
 			clock.Step(50 * time.Millisecond)
 			m.Table.Tick()
 			if renews {
-				m.adm.spoke("n2", "b", "10.0.0.2:7420", clock.Now())
+				m.adm.noteRequest("n2", "b", "10.0.0.2:7420", clock.Now())
 				m.Table.Heard(n2, 1, nil)
 			}
 		}
@@ -187,7 +187,7 @@ func TestACopyProvesNoFence(t *testing.T) {
 
 // The record of a copy survives a change of leader and a reboot of the copy. If the copy was
 // switched off earlier or keeps running, the original machine is readmitted as usual.
-func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
+func TestCloneIsRememberedWhenTheMemberIsSilent(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name     string
@@ -199,7 +199,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 		{"the copy", "copy", 0, false, false},
 		{"the copy was booted, or the member", "next", 0, false, false},
 		{"the member was booted", "next", 0, true, true},
-		{"the copy was off", "next", 2 * voiceKept, false, true},
+		{"the copy was off", "next", 2 * bootRetention, false, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -213,7 +213,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 					clock.Step(50 * time.Millisecond)
 					m.Table.Tick()
 					for _, b := range boots {
-						m.adm.spoke("n2", b, "", clock.Now())
+						m.adm.noteRequest("n2", b, "", clock.Now())
 						if b == "b" {
 							m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b"}, 1, nil)
 						}
@@ -249,7 +249,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 			if (err == nil) != c.admitted {
 				t.Fatalf("admitted: %v", err)
 			}
-			if m.forgetDiskClones(t.Context()); c.admitted && m.copySetting("n2").Value != "" {
+			if m.forgetDiskClones(t.Context()); c.admitted && m.cloneSetting("n2").Value != "" {
 				t.Error("the copy of a former life is kept for ever")
 			}
 		})
@@ -257,7 +257,7 @@ func TestACopyIsKnownWhenTheMemberIsSilent(t *testing.T) {
 }
 
 // A machine that was reset requests admission shortly after the last request of its old kernel.
-func TestARebootIsNoCopy(t *testing.T) {
+func TestRebootIsNotAClone(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	ask := func() error {
@@ -267,10 +267,10 @@ func TestARebootIsNoCopy(t *testing.T) {
 	for range 20 {
 		clock.Step(50 * time.Millisecond)
 		m.Table.Tick()
-		m.adm.spoke("n2", "b", "", clock.Now())
+		m.adm.noteRequest("n2", "b", "", clock.Now())
 	}
 	err := ask()
-	m.adm.spoke("n2", "b", "", clock.Now()) // the old kernel's last request is read late
+	m.adm.noteRequest("n2", "b", "", clock.Now()) // the old kernel's last request is read late
 	for range 200 {
 		if err == nil {
 			return

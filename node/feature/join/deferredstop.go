@@ -71,19 +71,19 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 	look := func() admission {
 		return inspect(cfg, s.Stopping.Node, s.Stopping.Incarnation, s.Stopping.BootID, s.Targets)
 	}
-	evict := func() (stoppedIn, error) {
-		in, err := tellAny[stoppedIn](ctx, nodes, pathStopping, s.Stopping)
+	evict := func() (stopReply, error) {
+		in, err := postToAny[stopReply](ctx, nodes, pathStopping, s.Stopping)
 		if err != nil && isObsolete(api.AsError(err)) {
 			err = fmt.Errorf("%w: %w", ErrStopObsolete, api.AsError(err))
 		}
 		return in, err
 	}
-	return stopInOrder(look, evict, func(path string, q admission) (api.Done, error) { return tellAny[api.Done](ctx, nodes, path, q) })
+	return stopCleanly(look, evict, func(path string, q admission) (api.Done, error) { return postToAny[api.Done](ctx, nodes, path, q) })
 }
 
-// tellAny posts body to all nodes at once, because the leader is unknown and some nodes may be
+// postToAny posts body to all nodes at once, because the leader is unknown and some nodes may be
 // down. It returns the first success, or the errors when all have refused or ctx has ended.
-func tellAny[T any](ctx context.Context, nodes []*api.Client, path string, body any) (out T, err error) {
+func postToAny[T any](ctx context.Context, nodes []*api.Client, path string, body any) (out T, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type answer struct {

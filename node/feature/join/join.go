@@ -55,9 +55,9 @@ func Retryable(err error) bool {
 	return c == api.CodeNoQuorum || c == api.CodeTimeout
 }
 
-// greet passes a join request on to h. A client with a valid token is exempted from the limits for
+// exemptValidTokens passes a join request on to h. A client with a valid token is exempted from the limits for
 // unauthenticated clients, so that a flood of connections cannot displace it.
-func (jo *Joins) greet(h http.Handler) http.Handler {
+func (jo *Joins) exemptValidTokens(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxAnonymousBody))
 		if err != nil {
@@ -66,7 +66,7 @@ func (jo *Joins) greet(h http.Handler) http.Handler {
 		}
 		var q Request
 		if json.Unmarshal(body, &q) == nil {
-			if _, err := jo.judgeJoin(&q); err == nil {
+			if _, err := jo.validateJoin(&q); err == nil {
 				jo.member.Guard().Welcome(r)
 			}
 		}
@@ -75,10 +75,10 @@ func (jo *Joins) greet(h http.Handler) http.Handler {
 	})
 }
 
-// judgeJoin builds the command that adds a new node and validates it against the local state. The
+// validateJoin builds the command that adds a new node and validates it against the local state. The
 // caller has no certificate, so nothing is written and nothing waits for the caller before this
 // check.
-func (jo *Joins) judgeJoin(q *Request) (members.AddNode, error) {
+func (jo *Joins) validateJoin(q *Request) (members.AddNode, error) {
 	add := members.AddNode{Request: members.RequestOf(q.Request, q.Proof), Now: jo.Clock.Wall(), Token: q.Token,
 		Node: q.Node, Clean: q.Clean.Clean()}
 	var err error
@@ -99,7 +99,7 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	if err := jo.Raft.Settle(ctx); err != nil {
 		return nil, localnode.NoLeader(err)
 	}
-	add, err := jo.judgeJoin(&q)
+	add, err := jo.validateJoin(&q)
 	if err != nil {
 		jo.member.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
 		return nil, err

@@ -77,7 +77,7 @@ func (jo *Joins) Feature() feature.Feature {
 			jo.InfrequentTask("delete the records of node clones that are powered off", jo.forgetDiskClones),
 			jo.InfrequentTask("record node clones", jo.recordClones),
 		},
-		Name:       Process,
+		Name:       ProcessReport,
 		NodeReport: func() any { return jo.member.ControlIncarnation() },
 	}
 }
@@ -94,7 +94,7 @@ var nodeRoutes = []api.Route{
 	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "authenticated by the join token in the request"},
 	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
 	{Method: "POST", Path: PathLeaving, Who: api.ForItself, In: leaveRequest{}, Out: api.Done{}},
-	{Method: "POST", Path: pathStopping, Who: api.ForItself, In: stopping{}, Out: stoppedIn{}},
+	{Method: "POST", Path: pathStopping, Who: api.ForItself, In: stopping{}, Out: stopReply{}},
 	{Method: "POST", Path: pathStopped, Who: api.ForItself, In: admission{}, Out: api.Done{}},
 }
 
@@ -109,26 +109,26 @@ func (jo *Joins) routes(mux *httpapi.Router) {
 	mux.Change("POST "+api.PathTokens, jo.tokenCreate)
 	mux.Change("DELETE "+api.PathTokens+"/{id}", jo.tokenRevoke)
 
-	mux.Handle("POST "+PathJoin, jo.greet(mux.OnLeader(false, httpapi.Handler(jo.clusterJoin))))
+	mux.Handle("POST "+PathJoin, jo.exemptValidTokens(mux.OnLeader(false, httpapi.Handler(jo.clusterJoin))))
 	mux.Change("POST "+PathAdmit, jo.Admit)
 	mux.Change("POST "+PathLeaving, jo.Leaving)
-	mux.Change("POST "+pathStopping, jo.stoppingHere)
-	mux.Change("POST "+pathStopped, jo.stoppedHere)
+	mux.Change("POST "+pathStopping, jo.handleStopping)
+	mux.Change("POST "+pathStopped, jo.handleStopped)
 }
 
-// Heard records a lease request that this node has received, whether or not it is the leader.
-func (jo *Joins) Heard(r lease.Renewal) {
+// NoteLeaseRequest records a lease request that this node has received, whether or not it is the leader.
+func (jo *Joins) NoteLeaseRequest(r lease.Renewal) {
 	rec, _ := jo.Record(r.Node)
 	jo.adm.renewed(&rec, &r, jo.Clock.Now())
 }
 
-// Doubled reports whether more than one machine is running under the name of node.
-func (jo *Joins) Doubled(node string) bool { return len(jo.refusals().Doubles[node]) > 0 }
+// HasClone reports whether more than one machine is running under the name of node.
+func (jo *Joins) HasClone(node string) bool { return len(jo.refusals().Doubles[node]) > 0 }
 
 // Granted records that the leader has renewed this node's lease.
 func (jo *Joins) Granted() {
 	jo.mu.Lock()
 	jo.mu.denied, jo.mu.unknownTo, jo.mu.unknownSince = "", "", 0
 	jo.mu.Unlock()
-	jo.reopenIfCopy()
+	jo.reopenIfClone()
 }

@@ -36,7 +36,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 	defer cancel()
 	node := jo.Self().Node
-	if err := jo.known(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
+	if err := jo.awaitCurrentState(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
 		jo.member.EndMembership("this node missed the last rotation of the cluster's keys")
 		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
 	} else if err != nil && q.Force && jo.Excluded() != "" {
@@ -49,7 +49,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 
 	var others int
 	jo.Cluster().Read(func(v machines.View) {
-		err = leaveBar(v.Members.State(), v.Storage.State(), node, q.Force)
+		err = checkLeave(v.Members.State(), v.Storage.State(), node, q.Force)
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Name != node {
 				others++
@@ -106,9 +106,9 @@ func (jo *Joins) tidyLocks(ctx context.Context) {
 	}
 }
 
-// known waits until the local state is current, long enough to outlast an election. A node that has
+// awaitCurrentState waits until the local state is current, long enough to outlast an election. A node that has
 // just started may have no state yet, and would conclude that it is the last member.
-func (jo *Joins) known(ctx context.Context) error {
+func (jo *Joins) awaitCurrentState(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*jo.Config.Times().TTL)
 	defer cancel()
 	for {
@@ -119,9 +119,9 @@ func (jo *Joins) known(ctx context.Context) error {
 	}
 }
 
-// leaveBar returns an error if a node cannot leave yet. The error's hint is the command that
+// checkLeave returns an error if a node cannot leave yet. The error's hint is the command that
 // resolves the problem.
-func leaveBar(ms *members.State, st *storage.State, node string, force bool) error {
+func checkLeave(ms *members.State, st *storage.State, node string, force bool) error {
 	// only has the volumes whose sole in-sync replica is on node, and shared has the other volumes
 	// with a replica there.
 	var only, shared []*storage.Volume
@@ -216,12 +216,12 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 		_, err = jo.forgetRemoved(ctx, q.Node)
 	}
 	jo.Event("node.left", "node "+q.Node+" has left", map[string]any{"node": q.Node})
-	return httpapi.Done(res, err, "node "+q.Node+" has left"+jo.leftWith(q.Node))
+	return httpapi.Done(res, err, "node "+q.Node+" has left"+jo.lostDeletedVolumes(q.Node))
 }
 
-// leftWith returns a message suffix that names the deleted volumes that can no longer be undeleted
+// lostDeletedVolumes returns a message suffix that names the deleted volumes that can no longer be undeleted
 // because node has left.
-func (jo *Joins) leftWith(node string) string {
+func (jo *Joins) lostDeletedVolumes(node string) string {
 	var names []string
 	jo.Cluster().Read(func(v machines.View) {
 		for _, d := range v.Storage.Shared().ListDeleted() {

@@ -11,7 +11,7 @@ import (
 )
 
 // The error that prevents the removal of a node names the command that resolves the problem.
-func TestRemovalBar(t *testing.T) {
+func TestCheckRemoval(t *testing.T) {
 	t.Parallel()
 	v := storage.Volume{Name: "db", Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1"}, Others: []replica.Other{{Node: "n3"}}}}
 	st := &storage.State{Volumes: map[string]*storage.Volume{"u": &v}}
@@ -26,7 +26,7 @@ func TestRemovalBar(t *testing.T) {
 		{"n4", members.Fenced, ""},
 	} {
 		ms := &members.State{Members: map[string]*members.Record{c.node: {Name: c.node, Status: c.status}}}
-		err := removalBar(&status.View{Members: ms, Storage: st}, c.node)
+		err := checkRemoval(&status.View{Members: ms, Storage: st}, c.node)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s, %s: %v", c.node, c.status, err)
 		}
@@ -34,7 +34,7 @@ func TestRemovalBar(t *testing.T) {
 }
 
 // The hint for a node that cannot leave yet leads to making its data safe, never to deleting it.
-func TestLeaveBar(t *testing.T) {
+func TestCheckLeave(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name, next string
@@ -56,7 +56,7 @@ func TestLeaveBar(t *testing.T) {
 		for _, n := range c.stale {
 			v.Config.Others = append(v.Config.Others, replica.Other{Node: n})
 		}
-		err := leaveBar(ms, &storage.State{Volumes: map[string]*storage.Volume{"u": v}}, "n1", false)
+		err := checkLeave(ms, &storage.State{Volumes: map[string]*storage.Volume{"u": v}}, "n1", false)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s: %v", c.name, err)
 		}

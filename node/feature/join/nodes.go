@@ -31,10 +31,10 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	p := jo.View(r.Context())
-	if err := removalBar(&p, name); err != nil {
+	if err := checkRemoval(&p, name); err != nil {
 		return nil, err
 	}
-	if err := jo.fences.RefuseUncut(r.Context(), name); err != nil {
+	if err := jo.fences.RefusePendingWrites(r.Context(), name); err != nil {
 		return nil, err
 	}
 	rec, member := jo.Record(name)
@@ -62,9 +62,9 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 	return jo.fences.ForgetMethods(ctx, node, tomb.Removed)
 }
 
-// removalBar returns an error if a node cannot be removed yet. The error's hint is the command that
+// checkRemoval returns an error if a node cannot be removed yet. The error's hint is the command that
 // resolves the problem.
-func removalBar(p *status.View, node string) error {
+func checkRemoval(p *status.View, node string) error {
 	r := p.Members.Members[node]
 	if r == nil || r.Status == members.Evicted {
 		return nil // the state machine decides these cases

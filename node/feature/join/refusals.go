@@ -57,8 +57,8 @@ func (jo *Joins) refusals() refusals {
 			p.Unclean[n] = u
 		}
 	}
-	for n, vs := range a.voices {
-		if at := doubles(vs, now, jo.Config.Times()); len(at) > 1 {
+	for n, vs := range a.boots {
+		if at := concurrentAddresses(vs, now, jo.Config.Times()); len(at) > 1 {
 			p.Doubles[n] = at
 		}
 	}

@@ -55,8 +55,8 @@ func isObsolete(err *api.Error) bool {
 	return err.Code == api.CodeConflict && !restarted
 }
 
-// Process is the key under which a node reports which control process renews its lease.
-const Process = "process"
+// ProcessReport is the key under which a node reports which control process renews its lease.
+const ProcessReport = "process"
 
 // stopping is the request of a control process that has stopped its workers and is about to exit.
 type stopping struct {
@@ -66,7 +66,7 @@ type stopping struct {
 	Control     uint64 `json:"control"` // incarnation of the control process
 }
 
-type stoppedIn struct {
+type stopReply struct {
 	Epoch uint64 `json:"epoch"` // of the eviction
 }
 
@@ -84,14 +84,14 @@ func (jo *Joins) Stop(ctx context.Context) error {
 		return errors.New("this node is not an active cluster member")
 	}
 
-	evict := func() (stoppedIn, error) {
-		in, err := tellLeader[stoppedIn](ctx, jo, pathStopping, jo.stopping())
+	evict := func() (stopReply, error) {
+		in, err := postToLeader[stopReply](ctx, jo, pathStopping, jo.stopping())
 		if err == nil {
 			jo.stopped.Store(true)
 		}
 		return in, err
 	}
-	return stopInOrder(jo.looked, evict, func(path string, q admission) (api.Done, error) { return tellLeader[api.Done](ctx, jo, path, q) })
+	return stopCleanly(jo.inspectSelf, evict, func(path string, q admission) (api.Done, error) { return postToLeader[api.Done](ctx, jo, path, q) })
 }
 
 // stopping returns the request of the first step.
@@ -100,11 +100,11 @@ func (jo *Joins) stopping() stopping {
 	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.member.BootID(), Control: jo.member.ControlIncarnation()}
 }
 
-// stopInOrder performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
-func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove func(path string, q admission) (api.Done, error)) error {
+// stopCleanly performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
+func stopCleanly(look func() admission, evict func() (stopReply, error), prove func(path string, q admission) (api.Done, error)) error {
 	// A node that still has a mount or a session stays a member until its lease expires.
 	if q := look(); q.Proof.Clean() == "" {
-		return q.left()
+		return q.heldResourcesError()
 	}
 	in, err := evict()
 	if err != nil {
@@ -112,9 +112,9 @@ func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove f
 	}
 	q := look()
 	if q.Proof.Clean() == "" {
-		return q.left()
+		return q.heldResourcesError()
 	}
-	_, err = prove(datedPath(pathStopped, in.Epoch), q)
+	_, err = prove(pathWithEpoch(pathStopped, in.Epoch), q)
 	return err
 }
 
@@ -122,14 +122,14 @@ func stopInOrder(look func() admission, evict func() (stoppedIn, error), prove f
 // that, even one that was granted earlier.
 func (jo *Joins) HasStopped() bool { return jo.stopped.Load() }
 
-// left returns an error that lists what prevents a clean proof.
-func (q *admission) left() error {
+// heldResourcesError returns an error that lists what prevents a clean proof.
+func (q *admission) heldResourcesError() error {
 	return fmt.Errorf("this node is still using cluster resources: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
 }
 
-// tellLeader posts body to the current leader. It retries until the request succeeds or is refused,
+// postToLeader posts body to the current leader. It retries until the request succeeds or is refused,
 // no other node leads, or ctx is done.
-func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
+func postToLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
 	for lastLeader := jo.Clock.Now(); ; {
 		p, us := jo.Leader()
 		switch {
@@ -152,8 +152,8 @@ func tellLeader[T any](ctx context.Context, jo *Joins, path string, body any) (o
 	}
 }
 
-// stoppingHere handles the first step on the leader.
-func (jo *Joins) stoppingHere(r *http.Request) (any, error) {
+// handleStopping handles the first step on the leader.
+func (jo *Joins) handleStopping(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[stopping](r)
 	if err != nil {
 		return nil, err
@@ -164,36 +164,36 @@ func (jo *Joins) stoppingHere(r *http.Request) (any, error) {
 	return jo.evictStopped(r.Context(), q)
 }
 
-func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stoppedIn, error) {
+func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stopReply, error) {
 	jo.admitting.Lock()
 	defer jo.admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node, q.Incarnation)
+		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node, q.Incarnation)
 	case rec.Status == members.Evicted || rec.Status == members.Fenced:
-		return stoppedIn{rec.EvictEpoch}, nil // a retry, or it was already evicted
+		return stopReply{rec.EvictEpoch}, nil // a retry, or it was already evicted
 	case !rec.Active():
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
+		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
 	}
 	// A delayed request must not evict a node that has been restarted since.
-	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], Process)
+	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], ProcessReport)
 	switch {
 	case !said && rec.Lease > 0 && jo.Table.Led() >= jo.Config.Times().TTL/2:
 		// The stop was deferred under an earlier leader. A new control process would have renewed
 		// the lease here by now.
 	case !said:
-		return stoppedIn{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease with this leader yet", q.Node)
+		return stopReply{}, api.Errorf(api.CodeTimeout, "", "%s has not renewed its lease with this leader yet", q.Node)
 	case now != q.Control:
-		return stoppedIn{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain).WithReason(reasonRestarted)
+		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s %s", q.Node, startedAgain).WithReason(reasonRestarted)
 	}
 	ev, err := httpapi.Value[members.Eviction](jo.Lead.EvictStopped(ctx, localnode.MemberOf(&rec)))
-	return stoppedIn{ev.Epoch}, err
+	return stopReply{ev.Epoch}, err
 }
 
-// stoppedHere handles the second step on the leader.
-func (jo *Joins) stoppedHere(r *http.Request) (any, error) {
-	q, err := asked(r)
+// handleStopped handles the second step on the leader.
+func (jo *Joins) handleStopped(r *http.Request) (any, error) {
+	q, err := decodeAdmission(r)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +212,7 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	}
 	why := q.clean(&rec)
 	if why == "" || q.epoch == 0 {
-		return api.Errorf(api.CodeRefused, "", "%s did not confirm that it has released all cluster resources: %v", q.Node, q.left())
+		return api.Errorf(api.CodeRefused, "", "%s did not confirm that it has released all cluster resources: %v", q.Node, q.heldResourcesError())
 	}
 	if rec.Status == members.Evicted { // otherwise this is a retry, or the targets fenced it first
 		ev := fencing.Evidence{Method: fencing.Clean, BootID: q.BootID, Output: fencing.StoppedText(why)}

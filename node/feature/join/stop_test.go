@@ -17,13 +17,13 @@ import (
 // renews records a lease renewal from the given control process of n2.
 func renews(m *testJoins, incarnation, control uint64) {
 	var said ipc.Said
-	said.Say(Process, control)
+	said.Say(ProcessReport, control)
 	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: incarnation, BootID: "b", Said: said}, 1, nil)
 }
 
 // A stop request evicts a node only if it comes from the process that renews the lease. The request
 // of a process that has exited may arrive while its successor runs.
-func TestALateStopEvictsNobody(t *testing.T) {
+func TestLateStopDoesNotEvict(t *testing.T) {
 	t.Parallel()
 	m, _ := newJoins(t)
 	q := stopping{Node: "n2", Incarnation: 1, BootID: "b", Control: 7}
@@ -48,7 +48,7 @@ func TestALateStopEvictsNobody(t *testing.T) {
 
 // Only a complete proof completes the fence of a stopped node, and only for the eviction after
 // which it was made.
-func TestWhatProvesAStop(t *testing.T) {
+func TestStopNeedsACompleteProof(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	renews(m, 1, 7)
@@ -110,7 +110,7 @@ func TestWhatProvesAStop(t *testing.T) {
 // Target-level fencing may complete before a node's proof arrives, or the response to the proof may
 // be lost. The storage worker must still be recorded as dead. Otherwise a volume on shared disks
 // would stay with that node until an operator confirmed a reset.
-func TestAStopFreesVolumesWhoeverClosedTheFence(t *testing.T) {
+func TestStopFreesVolumesOfAFencedNode(t *testing.T) {
 	t.Parallel()
 	m, _ := newJoins(t)
 	renews(m, 1, 7)

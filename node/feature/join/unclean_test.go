@@ -13,7 +13,7 @@ import (
 
 // Status names what a fenced but running node still holds, instead of advising the operator to
 // start the node.
-func TestStatusSaysWhatKeepsANodeOut(t *testing.T) {
+func TestStatusListsHeldResources(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)
 	ask := func(found ...string) error {

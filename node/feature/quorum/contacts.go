@@ -42,57 +42,57 @@ type caller struct {
 
 // noteCaller remembers a node of another history, so that detectSplitBrain probes it in return. The
 // request changes nothing else, because only an answer from the caller's address is trusted.
-func (ha *Halves) noteCaller(r *http.Request) {
+func (pa *Partitions) noteCaller(r *http.Request) {
 	c, address := httpapi.CallerOf(r), r.Header.Get(HeaderAddress)
 	life, err := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
-	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == ha.Life() || c.Retired || !ha.credible(c.ID) {
+	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == pa.Life() || c.Retired || !pa.trusted(c.ID) {
 		return
 	}
-	ha.mu.Lock()
-	defer ha.mu.Unlock()
-	if ha.mu.callers == nil {
-		ha.mu.callers = map[string]caller{}
+	pa.mu.Lock()
+	defer pa.mu.Unlock()
+	if pa.mu.callers == nil {
+		pa.mu.callers = map[string]caller{}
 	}
-	if _, known := ha.mu.callers[c.ID.Name]; known || len(ha.mu.callers) < maxCallers {
-		ha.mu.callers[c.ID.Name] = caller{localnode.Peer{Name: c.ID.Name, API: address}, ha.Clock.Now()}
+	if _, known := pa.mu.callers[c.ID.Name]; known || len(pa.mu.callers) < maxCallers {
+		pa.mu.callers[c.ID.Name] = caller{localnode.Peer{Name: c.ID.Name, API: address}, pa.Clock.Now()}
 	}
 }
 
 // callers returns the nodes of other histories that have probed this node recently.
-func (ha *Halves) callers() (out []localnode.Peer) {
-	ha.mu.Lock()
-	defer ha.mu.Unlock()
-	maps.DeleteFunc(ha.mu.callers, func(_ string, c caller) bool { return ha.Clock.Now().Sub(c.last) > callerKept })
-	for _, c := range ha.mu.callers {
+func (pa *Partitions) callers() (out []localnode.Peer) {
+	pa.mu.Lock()
+	defer pa.mu.Unlock()
+	maps.DeleteFunc(pa.mu.callers, func(_ string, c caller) bool { return pa.Clock.Now().Sub(c.last) > callerKept })
+	for _, c := range pa.mu.callers {
 		out = append(out, c.at)
 	}
 	return out
 }
 
 // formerSigners returns the removed nodes that still hold the key of the certificate authority.
-func (ha *Halves) formerSigners() (out []localnode.Peer) {
-	for _, s := range ha.member.Signers() {
-		if rec, known := ha.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
+func (pa *Partitions) formerSigners() (out []localnode.Peer) {
+	for _, s := range pa.member.Signers() {
+		if rec, known := pa.Record(s.Name); !known || !s.Is(rec.Name, rec.Key) {
 			out = append(out, s.Peer)
 		}
 	}
 	return out
 }
 
-// everyone returns all nodes that may be in another history, including the members.
-func (ha *Halves) everyone() []localnode.Peer {
-	return slices.Concat(ha.formerSigners(), ha.callers(), ha.Peers())
+// allKnownNodes returns all nodes that may be in another history, including the members.
+func (pa *Partitions) allKnownNodes() []localnode.Peer {
+	return slices.Concat(pa.formerSigners(), pa.callers(), pa.Peers())
 }
 
-// credible reports whether a node's report about its history is trusted enough to stop this history
+// trusted reports whether a node's report about its history is trusted enough to stop this history
 // (SAFETY §6.19). The caller must have verified the certificate. A removed node is not trusted
 // unless it holds the key of the certificate authority.
-func (ha *Halves) credible(id pki.Identity) (yes bool) {
+func (pa *Partitions) trusted(id pki.Identity) (yes bool) {
 	if mutation.Off(mutation.HistoriesNeedTrust) ||
-		slices.ContainsFunc(ha.member.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
+		slices.ContainsFunc(pa.member.Signers(), func(s identity.Signer) bool { return s.Is(id.Name, id.Key) }) {
 		return true
 	}
-	ha.Cluster().Read(func(v machines.View) {
+	pa.Cluster().Read(func(v machines.View) {
 		rec, member := v.Members.Get(id.Name)
 		tomb, removed := v.Members.Tombstone(id.Name)
 		removed = removed && id.Number <= tomb.Index // a node with a higher number joined later, in another history
@@ -104,8 +104,8 @@ func (ha *Halves) credible(id pki.Identity) (yes bool) {
 }
 
 // histories probes the given nodes for their history and returns the answers that can be trusted.
-func (ha *Halves) histories(ctx context.Context, ask []localnode.Peer) map[string]Answer {
-	answers := ha.probe.Ask(ctx, ask)
-	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !ha.credible(a.ID) })
+func (pa *Partitions) histories(ctx context.Context, ask []localnode.Peer) map[string]Answer {
+	answers := pa.probe.Ask(ctx, ask)
+	maps.DeleteFunc(answers, func(_ string, a Answer) bool { return a.Refusal != nil || !a.NewKeys && !pa.trusted(a.ID) })
 	return answers
 }

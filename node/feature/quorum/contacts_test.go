@@ -18,7 +18,7 @@ import (
 )
 
 // fence evicts n2 and closes its fence.
-func (m *half) fence(t *testing.T) {
+func (m *testPartition) fence(t *testing.T) {
 	t.Helper()
 	rec, _ := m.Record("n2")
 	now := time.Now()
@@ -31,7 +31,7 @@ func (m *half) fence(t *testing.T) {
 // believesRemoved reports whether n1 trusts the removed node n2, which claims a later history.
 func believesRemoved(t *testing.T, signers ...identity.Signer) bool {
 	t.Helper()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	m.fence(t)
 	localnodetest.Must(t, m.world.Raft, members.Remove{Node: "n2"})
 	m.signers = signers
@@ -57,10 +57,10 @@ func TestRemovedNodeIsNotBelieved(t *testing.T) {
 // node.
 func TestSuccessorOfARemovedNodeIsBelieved(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	m.fence(t)
 	localnodetest.Must(t, m.world.Raft, members.Remove{Node: "n2"})
-	if !m.credible(m.certificate(t, "n2", 3).ID) {
+	if !m.trusted(m.certificate(t, "n2", 3).ID) {
 		t.Error("it is not believed")
 	}
 }
@@ -81,13 +81,13 @@ func TestMutation(t *testing.T) {
 func TestTwoWinnersStop(t *testing.T) {
 	t.Parallel()
 	for _, theirs := range [][]string{{"n2"}, {"n1", "n2"}} {
-		m := newHalf(t)
+		m := newTestPartition(t)
 		m.fence(t)
 		ttl := m.Config.Times().TTL
 		for range 12 {
 			m.clock.Step(ttl / 4)
 			m.lease = m.clock.Now().Add(ttl)
-			m.meet("n2", voters.Log{Life: 7, Quorate: true, Members: theirs})
+			m.compareHistory("n2", voters.Log{Life: 7, Quorate: true, Members: theirs})
 		}
 		// A node that still lists n1 as a member merely has an outdated view.
 		if want := !slices.Contains(theirs, "n1"); m.apart.Load() != want {
@@ -99,7 +99,7 @@ func TestTwoWinnersStop(t *testing.T) {
 // A node that is fenced in the log of n1 may have been admitted again in a newer one.
 func TestForceAsksFencedNodes(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	m.fence(t)
 	m.readOnly = true
 	m.play(t, map[string]*voters.Log{"n2": {Life: 7, Term: 100, Index: 100}})

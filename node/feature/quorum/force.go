@@ -25,41 +25,41 @@ import (
 // are evicted, and fenced by manual confirmation, before any node gets a lease.
 
 // OwnLog returns the position of this node's Raft log and the node's quorum state.
-func (ha *Halves) OwnLog() (voters.Log, error) {
-	st := ha.Standing.Get()
-	term, index, err := ha.Raft.LastLog()
-	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: ha.readOnly || st.Phase != race.Voting || st.Other != nil, Quorate: ha.LeaseLeft() > 0,
-		Changed: ha.Raft.Written(), Other: st.Other, Since: st.Since}
-	for _, x := range ha.Active() {
+func (pa *Partitions) OwnLog() (voters.Log, error) {
+	st := pa.Standing.Get()
+	term, index, err := pa.Raft.LastLog()
+	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: pa.readOnly || st.Phase != race.Voting || st.Other != nil, Quorate: pa.LeaseLeft() > 0,
+		Changed: pa.Raft.Written(), Other: st.Other, Since: st.Since}
+	for _, x := range pa.Active() {
 		s.Members = append(s.Members, x.Node)
 	}
 	if len(s.Members) == 0 { // no log entry has been applied yet
-		s.Members = []string{ha.Self().Node}
+		s.Members = []string{pa.Self().Node}
 	}
 	return s, err
 }
 
-func (ha *Halves) logState(r *http.Request) (any, error) {
-	ha.noteCaller(r)
-	return ha.OwnLog()
+func (pa *Partitions) logState(r *http.Request) (any, error) {
+	pa.noteCaller(r)
+	return pa.OwnLog()
 }
 
 // survey probes every known node for its history. The local Raft log may be outdated, so fenced and
 // removed nodes are probed too (SAFETY §6.9). lost lists the members that do not answer and must be
 // confirmed as powered off. silent lists the other nodes that do not answer.
-func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
+func (pa *Partitions) survey(ctx context.Context) (alive map[string]Answer, lost, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	probe := &Prober{Files: ha.probe.Files, Now: ha.probe.Now, Life: ha.probe.Life} // uses new connections
+	probe := &Prober{Files: pa.probe.Files, Now: pa.probe.Now, Life: pa.probe.Life} // uses new connections
 	defer probe.Close()
-	alive = probe.Ask(ctx, ha.everyone())
-	delete(alive, ha.Self().Node)
-	for _, p := range ha.Peers() {
+	alive = probe.Ask(ctx, pa.allKnownNodes())
+	delete(alive, pa.Self().Node)
+	for _, p := range pa.Peers() {
 		if _, ok := alive[p.Name]; ok {
 			continue
 		}
 		// After a restart the local state may be empty or outdated until there is a leader.
-		if rec, _ := ha.Record(p.Name); rec.Active() || !ha.CaughtUp() {
+		if rec, _ := pa.Record(p.Name); rec.Active() || !pa.CaughtUp() {
 			lost = append(lost, p.Name)
 		} else {
 			silent = append(silent, p.Name)
@@ -72,7 +72,7 @@ func (ha *Halves) survey(ctx context.Context) (alive map[string]Answer, lost, si
 
 // reported returns the histories in answers. It returns an error if a node is running that cannot
 // follow a forced quorum (SAFETY §6.15).
-func (ha *Halves) reported(answers map[string]Answer) (map[string]voters.Log, error) {
+func (pa *Partitions) reported(answers map[string]Answer) (map[string]voters.Log, error) {
 	logs := map[string]voters.Log{}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		next := "clusteradm status, on " + node + "; to continue without that node, power it off first"
@@ -83,7 +83,7 @@ func (ha *Halves) reported(answers map[string]Answer) (map[string]voters.Log, er
 		case a.NewKeys:
 			return nil, api.Errorf(api.CodeRefused, next, "%s is running at %s and has newer keys, so this node has missed a key rotation",
 				node, a.At.API)
-		case ha.credible(a.ID):
+		case pa.trusted(a.ID):
 			logs[node] = a.Log
 		}
 	}
@@ -92,27 +92,27 @@ func (ha *Halves) reported(answers map[string]Answer) (map[string]voters.Log, er
 
 // planForce checks whether quorum may be forced on this node, and returns the plan. The new cluster
 // incarnation must be greater than life.
-func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, err error) {
-	me := ha.Self().Node
+func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint64, err error) {
+	me := pa.Self().Node
 	p = api.ForcePlan{APIVersion: api.Version, Node: me, Lost: []string{}, Survivors: []string{}}
-	own, err := ha.OwnLog()
+	own, err := pa.OwnLog()
 	if err != nil {
 		return p, 0, err
 	}
 	if own.Quorate {
 		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster has a quorum, so there is no need to force one")
 	}
-	answers, lost, silent := ha.survey(ctx)
-	alive, err := ha.reported(answers)
+	answers, lost, silent := pa.survey(ctx)
+	alive, err := pa.reported(answers)
 	if err != nil {
 		return p, 0, err
 	}
 	p.Silent = silent
-	ha.Cluster().Read(func(v machines.View) {
+	pa.Cluster().Read(func(v machines.View) {
 		p.Reserved, p.HostDisks = voters.HostAccess(v)
 		p.Outdated = voters.Outdated(v, slices.Concat(lost, silent))
 	})
-	if o := ha.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
+	if o := pa.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
 		maps.DeleteFunc(alive, func(_ string, s voters.Log) bool { return s.Life == o.Life })
 	}
 	p.Lost = append(p.Lost, lost...)
@@ -120,7 +120,7 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	refuse := func(next, format string, a ...any) (api.ForcePlan, uint64, error) {
 		return p, life, api.Errorf(api.CodeRefused, next, format, a...)
 	}
-	voters := ha.Raft.Configuration().Voters()
+	voters := pa.Raft.Configuration().Voters()
 	if len(voters) == 0 {
 		return refuse("clusteradm status", "%s has no Raft log from which the cluster could continue", me)
 	}
@@ -146,18 +146,18 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	if up > len(voters)/2 && !racing {
 		return refuse("clusteradm quorum show", "%d of %d voters are reachable, which is a majority, so they will elect a leader automatically", up, len(voters))
 	}
-	if o := ha.Standing.Get().Other; o != nil {
+	if o := pa.Standing.Get().Other; o != nil {
 		life = max(life, o.Life)
 		p.Warning = fmt.Sprintf("all writes and configuration changes made in the other partition (%s) since the split will be lost, "+
 			"except on volumes whose only in-sync replicas are in that partition", o)
 		return p, life, nil
 	}
-	if st := ha.Standing.Get(); st.Arbiter.Address != "" {
-		rec, err := ha.Votes.Ask(ctx, st.Arbiter, nil)
+	if st := pa.Standing.Get(); st.Arbiter.Address != "" {
+		rec, err := pa.Votes.Ask(ctx, st.Arbiter, nil)
 		switch {
 		case err != nil:
 			p.Warning = "the arbiter is unreachable: if another node won the tiebreak and continued alone, its changes will be lost"
-		case rec.Judge(ha.Self().Cluster, me, own.Life) == race.Theirs:
+		case rec.Judge(pa.Self().Cluster, me, own.Life) == race.Theirs:
 			life = max(life, rec.Incarnation)
 			p.Warning = rec.Alone + " won the tiebreak at the arbiter and may have continued alone: its changes since then will be lost"
 		default:
@@ -167,13 +167,13 @@ func (ha *Halves) planForce(ctx context.Context) (p api.ForcePlan, life uint64, 
 	return p, life, nil
 }
 
-func (ha *Halves) forcePlan(r *http.Request) (any, error) {
-	p, _, err := ha.planForce(r.Context())
+func (pa *Partitions) forcePlan(r *http.Request) (any, error) {
+	p, _, err := pa.planForce(r.Context())
 	return p, err
 }
 
 // force makes this node's Raft log the log of the cluster.
-func (ha *Halves) force(r *http.Request) (any, error) {
+func (pa *Partitions) force(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.Force](r)
 	if err != nil {
 		return nil, err
@@ -187,8 +187,8 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	if err := q.Validate(); err != nil {
 		return nil, err
 	}
-	was := ha.Standing.Get().State
-	p, life, err := ha.planForce(r.Context())
+	was := pa.Standing.Get().State
+	p, life, err := pa.planForce(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -200,28 +200,28 @@ func (ha *Halves) force(r *http.Request) (any, error) {
 	if q.Confirm != manual.Word && q.Confirm != names {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "confirm with the word %s or the names of the lost nodes: if one of them is still running, it will corrupt the data that the other nodes recover", manual.Word)
 	}
-	st, id := ha.Standing.Get(), ha.Self()
-	next := voters.RollbackLife(life, ha.Clock.Wall())
-	if err := ha.takeByForce(was, next, p.Lost, &q); err != nil {
+	st, id := pa.Standing.Get(), pa.Self()
+	next := voters.RollbackLife(life, pa.Clock.Wall())
+	if err := pa.saveForcedQuorum(was, next, p.Lost, &q); err != nil {
 		return nil, err
 	}
 	// Update the arbiter, so that a node that starts a tiebreak later finds that it has lost.
 	if st.Arbiter.Address != "" {
-		if err := ha.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
-			ha.Log.Warn("cannot record the forced quorum at the arbiter", zap.Error(err))
+		if err := pa.Votes.Sync(r.Context(), st.Arbiter, race.Standing(id.Cluster, id.Node, next, 1, false)); err != nil {
+			pa.Log.Warn("cannot record the forced quorum at the arbiter", zap.Error(err))
 		}
 	}
 	text := fmt.Sprintf("quorum forced: %s; nodes that %s confirmed as powered off: %s", q.Reason, q.Operator, names)
-	ha.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
-	ha.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
-	return ha.member.ReopenForced(r.Context(), next, p)
+	pa.Log.Warn(text, zap.Uint64("life", next), zap.String("reason", q.Reason))
+	pa.Event("quorum.force", text, map[string]any{"node": id.Node, "life": next, "lost": p.Lost})
+	return pa.member.ReopenForced(r.Context(), next, p)
 }
 
-// takeByForce saves the operator's decision, provided that this node's quorum state has not changed
+// saveForcedQuorum saves the operator's decision, provided that this node's quorum state has not changed
 // since the plan was made.
-func (ha *Halves) takeByForce(was race.State, next uint64, lost []string, q *api.Force) error {
-	err := ha.Standing.Decide(was, func(s *voters.Standing) {
-		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, ha.Clock.Wall().UTC()
+func (pa *Partitions) saveForcedQuorum(was race.State, next uint64, lost []string, q *api.Force) error {
+	err := pa.Standing.Decide(was, func(s *voters.Standing) {
+		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, pa.Clock.Wall().UTC()
 		s.Rollback = q.RollbackOptions
 		for _, n := range lost {
 			s.Evict = append(s.Evict, voters.Rival{Node: n, Reason: q.Reason, Operator: q.Operator})

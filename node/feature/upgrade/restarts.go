@@ -44,8 +44,8 @@ func (re *Restarts) Feature() feature.Feature {
 	}
 }
 
-// Staying reports whether this process is stopping while its workers keep running.
-func (re *Restarts) Staying() bool { return re.staying.Load() }
+// Restarting reports whether this process is stopping while its workers keep running.
+func (re *Restarts) Restarting() bool { return re.staying.Load() }
 
 // Lease returns the duration of the extended lease for a restart of the control process. It is long
 // enough to unpack and start a new binary. It is also how long a failure of the node during the
@@ -55,9 +55,9 @@ func Lease(ttl time.Duration) time.Duration {
 	return min(max(10*time.Second, 3*ttl), members.MaxLease)
 }
 
-// Stay obtains an extended lease for the time during which no control process renews it. If that
+// ExtendLease obtains an extended lease for the time during which no control process renews it. If that
 // fails, the next process has only the remainder of the ordinary lease.
-func (re *Restarts) Stay(ctx context.Context) error {
+func (re *Restarts) ExtendLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	re.staying.Store(true)
@@ -65,7 +65,7 @@ func (re *Restarts) Stay(ctx context.Context) error {
 	lease := Lease(re.Config.Times().TTL)
 	q := members.Extend{Node: id.Node, Incarnation: id.Incarnation, Lease: lease}
 	for {
-		err := re.ToLeader(ctx, PathExtend, q, func() error { _, err := re.grantStay(ctx, q); return err })
+		err := re.ToLeader(ctx, PathExtend, q, func() error { _, err := re.grantExtension(ctx, q); return err })
 		if err == nil {
 			break
 		}
@@ -92,16 +92,16 @@ func (re *Restarts) Extend(r *http.Request) (any, error) {
 	if err := httpapi.AsItself(r, q.Node); err != nil {
 		return nil, err
 	}
-	res, err := re.grantStay(r.Context(), q)
+	res, err := re.grantExtension(r.Context(), q)
 	if err != nil {
 		return nil, err
 	}
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }
 
-// grantStay allows a node to have extended leases. It calls Table.Stay first, so that the extension
+// grantExtension allows a node to have extended leases. It calls Table.Stay first, so that the extension
 // does not count as finished before the first extended lease is granted.
-func (re *Restarts) grantStay(ctx context.Context, q members.Extend) (fsm.Result, error) {
+func (re *Restarts) grantExtension(ctx context.Context, q members.Extend) (fsm.Result, error) {
 	re.Table.Stay(q.Node)
 	return re.Apply(ctx, q)
 }

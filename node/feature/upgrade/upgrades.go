@@ -34,12 +34,12 @@ type upgrades struct{ feature.Deps }
 func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
-	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.programs, LeaderTasks: []leader.Task{
+	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.oldWorkersReport, LeaderTasks: []leader.Task{
 		{Name: "record the cluster formats that the nodes support", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
 }
 
-// programs reports this node's old workers to the leader.
-func (up *upgrades) programs() any {
+// oldWorkersReport reports this node's old workers to the leader.
+func (up *upgrades) oldWorkersReport() any {
 	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithPrograms {
 		return nil
 	}
@@ -90,8 +90,8 @@ func (up *upgrades) reportFormats(ctx context.Context) error {
 	return nil
 }
 
-// picture returns the progress of the upgrade. It queries every member for its version.
-func (up *upgrades) picture(ctx context.Context) api.Upgrade {
+// progress returns the progress of the upgrade. It queries every member for its version.
+func (up *upgrades) progress(ctx context.Context) api.Upgrade {
 	p := up.View(ctx)
 	u := api.Upgrade{APIVersion: api.Version, Stale: up.LeaseLeft() <= 0, Format: status.Format(p),
 		Nodes: []api.UpgradeNode{}, Missing: []string{}}
@@ -127,7 +127,7 @@ func (up *upgrades) picture(ctx context.Context) api.Upgrade {
 }
 
 func (up *upgrades) show(r *http.Request) (any, error) {
-	return up.picture(r.Context()), nil
+	return up.progress(r.Context()), nil
 }
 
 // run activates the newest format that every member supports.
@@ -135,7 +135,7 @@ func (up *upgrades) run(r *http.Request) (any, error) {
 	if err := up.reportFormats(r.Context()); err != nil {
 		return nil, err
 	}
-	u := up.picture(r.Context())
+	u := up.progress(r.Context())
 	if u.Format.Possible <= u.Format.InForce {
 		if len(u.Missing) > 0 {
 			return nil, tooOld(u)
@@ -181,7 +181,7 @@ func (up *upgrades) routes(mux *httpapi.Router) {
 	mux.HandleFunc("POST "+api.PathUpgrade, func(w http.ResponseWriter, r *http.Request) {
 		if p, us := up.Leader(); !us && p.Name != "" {
 			if rec, known := up.Record(p.Name); known && rec.Format < 2 {
-				httpapi.WriteError(w, tooOld(up.picture(r.Context())))
+				httpapi.WriteError(w, tooOld(up.progress(r.Context())))
 				return
 			}
 		}

@@ -25,7 +25,7 @@ import (
 // request is in progress at a time.
 func (jo *Joins) Denied(d lease.Denial) {
 	if d.Code == lease.Clone { // a clone's clean proof would complete the fence of the original
-		jo.heardAnswer(api.Errorf(api.CodeExists, switchCopyOff, "%s", d.Why))
+		jo.handleAdmissionResult(api.Errorf(api.CodeExists, powerOffCloneHint, "%s", d.Why))
 		return
 	}
 	jo.mu.Lock()
@@ -51,7 +51,7 @@ func (jo *Joins) Denied(d lease.Denial) {
 			jo.mu.asking = false
 			jo.mu.Unlock()
 		}()
-		if err := jo.askAdmission(); jo.heardAnswer(err) {
+		if err := jo.askAdmission(); jo.handleAdmissionResult(err) {
 			time.Sleep(200 * time.Millisecond)
 		}
 	})
@@ -63,7 +63,7 @@ func (jo *Joins) askAdmission() error {
 	defer cancel()
 	stop := context.AfterFunc(jo.Context, cancel)
 	defer stop()
-	q := jo.looked()
+	q := jo.inspectSelf()
 	if jo.member.StoppedCleanly() && len(q.Proof.Checked) > 0 {
 		q.Proof.Checked = append(q.Proof.Checked, plannedCheck)
 	}
@@ -74,15 +74,15 @@ func (jo *Joins) askAdmission() error {
 		if err != nil {
 			return err
 		}
-		return jo.isAdmitted(a)
+		return jo.adoptIncarnation(a)
 	}
 	for _, w := range append([]localnode.Peer{who}, jo.Peers()...) {
 		if w.API == "" {
 			continue
 		}
-		a, err := api.Post[admitted](ctx, jo.Client(w), jo.datedAdmit(), q)
+		a, err := api.Post[admitted](ctx, jo.Client(w), jo.admitPathWithEpoch(), q)
 		if err == nil {
-			return jo.isAdmitted(a)
+			return jo.adoptIncarnation(a)
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", w.Name, err))
 		if c := api.AsError(err).Code; c == api.CodeRefused || c == api.CodeExists {
@@ -92,9 +92,9 @@ func (jo *Joins) askAdmission() error {
 	return errors.Join(errs...)
 }
 
-// looked inspects what this node's kernel still holds and returns the result as an admission
+// inspectSelf inspects what this node's kernel still holds and returns the result as an admission
 // request.
-func (jo *Joins) looked() admission {
+func (jo *Joins) inspectSelf() admission {
 	id := jo.Identity.Get()
 	return inspect(jo.Config, id.Node, id.Incarnation, jo.member.BootID(), jo.targets())
 }
@@ -123,8 +123,8 @@ func inspect(cfg config.Config, node string, incarnation uint64, bootID string, 
 	return q
 }
 
-// isAdmitted adopts the incarnation that the leader has assigned to this node.
-func (jo *Joins) isAdmitted(a admitted) error {
+// adoptIncarnation adopts the incarnation that the leader has assigned to this node.
+func (jo *Joins) adoptIncarnation(a admitted) error {
 	if err := jo.Identity.Admitted(a.Incarnation); err != nil {
 		return err
 	}
@@ -134,38 +134,38 @@ func (jo *Joins) isAdmitted(a admitted) error {
 		}
 	}
 	jo.Log.Info("node admitted to the cluster", zap.Uint64("incarnation", a.Incarnation))
-	jo.reopenIfCopy()
+	jo.reopenIfClone()
 	return nil
 }
 
-// reopenIfCopy reopens the Raft log on a node that was refused as a clone and is now a member.
-func (jo *Joins) reopenIfCopy() {
+// reopenIfClone reopens the Raft log on a node that was refused as a clone and is now a member.
+func (jo *Joins) reopenIfClone() {
 	jo.adm.mu.Lock()
-	copied := jo.adm.copied
+	withdrawn := jo.adm.withdrawn
 	jo.adm.mu.Unlock()
-	if copied {
+	if withdrawn {
 		jo.Go(jo.member.Reopen) // the caller may hold the lock that Reopen takes
 	}
 }
 
-// heardAnswer processes the result of this node's admission request and reports whether the request
+// handleAdmissionResult processes the result of this node's admission request and reports whether the request
 // failed.
-func (jo *Joins) heardAnswer(err error) bool {
+func (jo *Joins) handleAdmissionResult(err error) bool {
 	if jo.adm.notAdmitted(err, jo.Clock.Wall()) {
 		jo.Log.Warn("this node was not admitted to the cluster", zap.Error(err))
 	}
 	if err != nil && api.AsError(err).Code == api.CodeExists {
-		jo.beCopy()
+		jo.withdrawAsClone()
 	}
 	return err != nil
 }
 
-// beCopy stops this node's participation in Raft, where it would cast a second vote under the name
+// withdrawAsClone stops this node's participation in Raft, where it would cast a second vote under the name
 // of the machine that it was cloned from. If the node is admitted later, it reopens the Raft log.
-func (jo *Joins) beCopy() {
+func (jo *Joins) withdrawAsClone() {
 	jo.adm.mu.Lock()
-	was := jo.adm.copied
-	jo.adm.copied = true
+	was := jo.adm.withdrawn
+	jo.adm.withdrawn = true
 	jo.adm.mu.Unlock()
 	if was {
 		return
@@ -181,12 +181,12 @@ func (jo *Joins) beCopy() {
 func (a *admissions) notAdmitted(err error, now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	again := err != nil && a.refused != nil && err.Error() == a.refused.Error() && now.Sub(a.told) < time.Minute
+	again := err != nil && a.refused != nil && err.Error() == a.refused.Error() && now.Sub(a.loggedAt) < time.Minute
 	a.refused = err
 	if err == nil || again {
 		return false
 	}
-	a.told = now
+	a.loggedAt = now
 	return true
 }
 
@@ -200,22 +200,22 @@ func (a *admissions) notAdmitted(err error, now time.Time) bool {
 // body, because older leaders reject unknown fields.
 const epochParam = "epoch"
 
-// datedAdmit returns PathAdmit with the epoch of the last lease refusal, for a proof that was made
+// admitPathWithEpoch returns PathAdmit with the epoch of the last lease refusal, for a proof that was made
 // after that refusal.
-func (jo *Joins) datedAdmit() string {
+func (jo *Joins) admitPathWithEpoch() string {
 	jo.mu.Lock()
 	defer jo.mu.Unlock()
 	if jo.mu.refusedIn == 0 {
 		return PathAdmit // refused by an older release, or not by a leader
 	}
-	return datedPath(PathAdmit, jo.mu.refusedIn)
+	return pathWithEpoch(PathAdmit, jo.mu.refusedIn)
 }
 
-func datedPath(path string, epoch uint64) string {
+func pathWithEpoch(path string, epoch uint64) string {
 	return path + "?" + url.Values{epochParam: {strconv.FormatUint(epoch, 10)}}.Encode()
 }
 
-// proofEpoch returns the epoch that datedAdmit added to the request, or 0 if there is none.
+// proofEpoch returns the epoch that admitPathWithEpoch added to the request, or 0 if there is none.
 func proofEpoch(r *http.Request) uint64 {
 	e, err := strconv.ParseUint(r.URL.Query().Get(epochParam), 10, 64)
 	if err != nil {

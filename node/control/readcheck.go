@@ -7,11 +7,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// current waits until the local state includes every change that any leader acknowledged before the
+// awaitCurrentState waits until the local state includes every change that any leader acknowledged before the
 // call. Call it before returning a refusal or an empty result, because a newly elected leader may
 // not have applied the last entries yet.
-func (m *member) current(ctx context.Context) error {
-	return localnode.NoLeader(m.proofs.wait(ctx, &m.wg, func() error {
+func (m *member) awaitCurrentState(ctx context.Context) error {
+	return localnode.NoLeader(m.readChecks.wait(ctx, &m.wg, func() error {
 		pctx, cancel := context.WithTimeout(m.ctx, m.d.cfg.Times().TTL)
 		defer cancel()
 		i, err := m.raft.ReadIndex(pctx)
@@ -22,25 +22,25 @@ func (m *member) current(ctx context.Context) error {
 	}))
 }
 
-// proofs batches a check that costs a round trip to every node. All callers that arrive while one
+// checkBatcher batches a check that costs a round trip to every node. All callers that arrive while one
 // check is running share the next one, so a result is never older than the call that receives it.
 // The zero value is ready to use.
-type proofs struct {
+type checkBatcher struct {
 	mu   sync.Mutex
-	next *proven // not started yet; nil if no caller is waiting
+	next *batchedCheck // not started yet; nil if no caller is waiting
 	busy bool
 }
 
-type proven struct {
+type batchedCheck struct {
 	done chan struct{}
 	err  error
 }
 
 // wait arranges for prove to run in a goroutine of wg and returns its result.
-func (p *proofs) wait(ctx context.Context, wg *sync.WaitGroup, prove func() error) error {
+func (p *checkBatcher) wait(ctx context.Context, wg *sync.WaitGroup, prove func() error) error {
 	p.mu.Lock()
 	if p.next == nil {
-		p.next = &proven{done: make(chan struct{})}
+		p.next = &batchedCheck{done: make(chan struct{})}
 	}
 	mine := p.next
 	if !p.busy {
@@ -57,7 +57,7 @@ func (p *proofs) wait(ctx context.Context, wg *sync.WaitGroup, prove func() erro
 	}
 }
 
-func (p *proofs) run(prove func() error) {
+func (p *checkBatcher) run(prove func() error) {
 	for {
 		p.mu.Lock()
 		x := p.next

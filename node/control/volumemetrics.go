@@ -59,7 +59,7 @@ func (c *replicaMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(d, t, v, append([]string{name}, labels...)...)
 		}
 		serving := s.Role == core.Serving
-		send(descVolServing, prometheus.GaugeValue, one(serving))
+		send(descVolServing, prometheus.GaugeValue, boolValue(serving))
 		send(descVolEpoch, prometheus.GaugeValue, float64(s.Epoch))
 		send(descVolFailover, prometheus.GaugeValue, s.LastFailover.Seconds())
 		send(descVolRepaired, prometheus.CounterValue, float64(s.Repaired))
@@ -67,13 +67,13 @@ func (c *replicaMetrics) Collect(ch chan<- prometheus.Metric) {
 			continue
 		}
 		for _, p := range s.Peers {
-			send(descVolInSync, prometheus.GaugeValue, one(p.InSync), p.Node)
+			send(descVolInSync, prometheus.GaugeValue, boolValue(p.InSync), p.Node)
 			send(descVolBehind, prometheus.GaugeValue, float64(p.Dirty), p.Node)
 		}
 	}
 }
 
-func one(b bool) float64 {
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}

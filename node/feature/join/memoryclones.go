@@ -20,8 +20,8 @@ import (
 // moved.
 
 const (
-	cloneMark     = "@"
-	switchCopyOff = "power off one of the two machines; to use a clone as a separate node, give it an empty data_dir and another name"
+	cloneMark         = "@"
+	powerOffCloneHint = "power off one of the two machines; to use a clone as a separate node, give it an empty data_dir and another name"
 )
 
 // cloneID returns the ID of the kernel that sent r if that kernel may be a clone of rec, or "".
@@ -35,16 +35,16 @@ func cloneID(rec *members.Record, r *lease.Renewal) string {
 // renewed records a request for a lease.
 func (a *admissions) renewed(rec *members.Record, r *lease.Renewal, now env.Boot) {
 	if id := cloneID(rec, r); id != "" {
-		a.spoke(r.Node, id, r.Addresses.API, now)
+		a.noteRequest(r.Node, id, r.Addresses.API, now)
 		return
 	}
-	a.spoke(r.Node, r.BootID, r.Addresses.API, now)
+	a.noteRequest(r.Node, r.BootID, r.Addresses.API, now)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	v := a.voices[r.Node][r.BootID]
+	v := a.boots[r.Node][r.BootID]
 	v.restarts = r.Stay
-	a.voices[r.Node][r.BootID] = v
-	delete(a.voices[r.Node], r.BootID+cloneMark+r.Addresses.API) // the record has followed a move
+	a.boots[r.Node][r.BootID] = v
+	delete(a.boots[r.Node], r.BootID+cloneMark+r.Addresses.API) // the record has followed a move
 }
 
 // forgetClones forgets the clones of a node that begins a new incarnation. The machine that was
@@ -52,7 +52,7 @@ func (a *admissions) renewed(rec *members.Record, r *lease.Renewal, now env.Boot
 func (a *admissions) forgetClones(node string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.voices[node], func(id string, _ voice) bool { return strings.Contains(id, cloneMark) })
+	maps.DeleteFunc(a.boots[node], func(id string, _ bootActivity) bool { return strings.Contains(id, cloneMark) })
 }
 
 // Screen implements lease.Granter.Screen. It holds back a renewal from a new address until the
@@ -64,8 +64,8 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 		return true, nil
 	}
 	silence := jo.Config.Times().TTL / 2
-	original, isClone := jo.adm.besides(r.Node, rec.BootID, id, silence)
-	if !isClone && jo.knownCopy(&rec) != id {
+	original, isClone := jo.adm.runsConcurrently(r.Node, rec.BootID, id, silence)
+	if !isClone && jo.knownClone(&rec) != id {
 		return original.restarts || min(jo.Clock.Now().Sub(original.last), jo.Table.Led()) >= silence, nil
 	}
 	if jo.Format() < fsm.FormatWithRollbacks {
@@ -80,9 +80,9 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 func (jo *Joins) recordClones(ctx context.Context) {
 	clones := map[string]string{}
 	jo.adm.mu.Lock()
-	for node, voices := range jo.adm.voices {
+	for node, voices := range jo.adm.boots {
 		for id, v := range voices {
-			if v.copy && strings.Contains(id, cloneMark) && jo.Clock.Now().Sub(v.last) < jo.Config.Times().TTL {
+			if v.clone && strings.Contains(id, cloneMark) && jo.Clock.Now().Sub(v.last) < jo.Config.Times().TTL {
 				clones[node] = max(clones[node], id) // only one can be recorded, and the choice must be stable
 			}
 		}
@@ -90,17 +90,17 @@ func (jo *Joins) recordClones(ctx context.Context) {
 	jo.adm.mu.Unlock()
 	for node, id := range clones {
 		if rec, known := jo.Record(node); known {
-			jo.noteCopy(ctx, &rec, id)
+			jo.recordClone(ctx, &rec, id)
 		}
 	}
 }
 
-// MayBeCopy reports whether the leader has refused this machine as a clone, or has not recorded its
+// MayBeClone reports whether the leader has refused this machine as a clone, or has not recorded its
 // address. A clone has no other way to detect that it is not the member.
-func (jo *Joins) MayBeCopy() bool {
+func (jo *Joins) MayBeClone() bool {
 	rec, known := jo.Record(jo.Self().Node)
 	jo.adm.mu.Lock()
-	copied := jo.adm.copied
+	withdrawn := jo.adm.withdrawn
 	jo.adm.mu.Unlock()
-	return copied || known && jo.CaughtUp() && rec.Addresses.API != jo.member.Advertised().API
+	return withdrawn || known && jo.CaughtUp() && rec.Addresses.API != jo.member.Advertised().API
 }

@@ -21,13 +21,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// A tiebreak between two voters ("race"), a forced quorum and a restore all end by reopening the
+// A tiebreak between two voters (fence/race), a forced quorum and a restore all end by reopening the
 // member on a different Raft log. The intermediate state is stored in standing.json, so the
 // operation resumes after a crash at any point.
 
-// settleLog applies the outcome of a tiebreak or forced quorum to the Raft log before the log is
+// applyLogDecision applies the outcome of a tiebreak or forced quorum to the Raft log before the log is
 // opened.
-func (d *Daemon) settleLog(id identity.Identity) error {
+func (d *Daemon) applyLogDecision(id identity.Identity) error {
 	st := d.standing.Get()
 	dir := raftDir(d.cfg)
 	switch st.Phase {
@@ -51,7 +51,7 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 			}
 		}
 		if st.ByForce() {
-			if err := d.workersAnew(); err != nil {
+			if err := d.resetWorkers(); err != nil {
 				return err
 			}
 		}
@@ -61,16 +61,16 @@ func (d *Daemon) settleLog(id identity.Identity) error {
 	return d.standing.Update((*voters.Standing).Settle)
 }
 
-// held reports whether the Raft log must stay read-only for now. That is the case while a tiebreak
+// mustOpenReadOnly reports whether the Raft log must stay read-only for now. That is the case while a tiebreak
 // is undecided or another history of the cluster is known. It is also the case if this node is the
 // only voter and the arbiter has not confirmed that since startup, because another node may have
 // been given the cluster while this node was down.
-func (d *Daemon) held(id identity.Identity) (bool, error) {
+func (d *Daemon) mustOpenReadOnly(id identity.Identity) (bool, error) {
 	st := d.standing.Get()
 	if st.Phase == race.Racing || st.Other != nil || d.standing.Heard() != nil {
 		return true, nil
 	}
-	if st.Arbiter.Address == "" || d.cleared {
+	if st.Arbiter.Address == "" || d.arbiterConfirmed {
 		return false, nil
 	}
 	v, err := raftlog.VotersOf(d.logConfig(id))
@@ -83,7 +83,7 @@ func (d *Daemon) logConfig(id identity.Identity) raftlog.Config {
 }
 
 // reopen closes the member and opens it again on the Raft log that results from a tiebreak or
-// forced quorum. The workers keep running, unless settleLog sets the log aside after a forced
+// forced quorum. The workers keep running, unless applyLogDecision sets the log aside after a forced
 // quorum.
 func (d *Daemon) reopen() error {
 	d.mu.Lock()
@@ -96,12 +96,12 @@ func (d *Daemon) reopen() error {
 	if err := old.close(); err != nil {
 		d.log.Warn("error while closing the old Raft log and its users", zap.Error(err))
 	}
-	old.end.Leave()
+	old.selfFence.Leave()
 	d.m = nil
 	// A decision that this process has just obtained from the arbiter or an operator needs no
 	// second confirmation. After a restart it must be confirmed again.
-	d.cleared = d.cleared || old.halves.Cleared() || d.standing.Get().Phase == race.Won
-	if err := d.settleLog(id); err != nil {
+	d.arbiterConfirmed = d.arbiterConfirmed || old.partitions.ArbiterConfirmed() || d.standing.Get().Phase == race.Won
+	if err := d.applyLogDecision(id); err != nil {
 		return err
 	}
 	m, err := openMember(d, id)
@@ -112,21 +112,21 @@ func (d *Daemon) reopen() error {
 	return nil
 }
 
-// turn requests that the daemon reopen this member.
-func (m *member) turn() {
+// requestReopen requests that the daemon reopen this member.
+func (m *member) requestReopen() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.mu.turning {
 		m.mu.turning = true
-		close(m.again)
+		close(m.reopenRequested)
 	}
 }
 
-// forced reopens the current member after a forced quorum and waits for the result. The member may
+// reopenForced reopens the current member after a forced quorum and waits for the result. The member may
 // already have been reopened since the request began.
-func (d *Daemon) forced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
+func (d *Daemon) reopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
 	if now := d.member(); now != nil {
-		now.turn()
+		now.requestReopen()
 	}
 	return d.awaitForced(ctx, life, p)
 }
@@ -156,15 +156,15 @@ func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) 
 	}
 }
 
-func (m *member) isApart() bool {
+func (m *member) isSuspended() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.mu.apart
 }
 
-// shutGates stops all serving immediately by sending the workers a state in which this node is not
+// suspendIO stops all serving immediately by sending the workers a state in which this node is not
 // a member. It reports whether serving had already been stopped.
-func (m *member) shutGates() (was bool) {
+func (m *member) suspendIO() (was bool) {
 	m.mu.Lock()
 	was = m.mu.apart
 	m.mu.apart, m.mu.lease = true, 0
@@ -173,14 +173,14 @@ func (m *member) shutGates() (was bool) {
 		return true
 	}
 	if s, err := m.workerState(new(storage.Encoder), nil, nil); err == nil {
-		m.tell(s)
+		m.sendWorkerState(s)
 	}
 	return false
 }
 
-// tell sends a state to the workers. If this partition must stop because of a split brain, the
+// sendWorkerState sends a state to the workers. If this partition must stop because of a split brain, the
 // state makes the workers close their gates.
-func (m *member) tell(s ipc.State) {
+func (m *member) sendWorkerState(s ipc.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.apart {

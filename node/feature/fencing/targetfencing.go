@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// RefuseUncut returns an error if a node cannot be removed because its writes may still be in
+// RefusePendingWrites returns an error if a node cannot be removed because its writes may still be in
 // flight to the disk of a target. The volume is suspended for all initiators until those writes
 // have completed.
-func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
+func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 	if err := fe.Current(ctx); err != nil {
 		return err
 	}
@@ -41,20 +41,20 @@ func (fe *Fences) RefuseUncut(ctx context.Context, node string) error {
 		node, strings.Join(names, ", "), node)
 }
 
-// Acked validates a target's acknowledgment of target-level fencing and commits it.
-func (fe *Fences) Acked(ctx context.Context, from string, r ipc.Request) (uint64, error) {
+// ApplyTargetAck validates a target's acknowledgment of target-level fencing and commits it.
+func (fe *Fences) ApplyTargetAck(ctx context.Context, from string, r ipc.Request) (uint64, error) {
 	var q ipc.CutAcked
 	if err := json.Unmarshal(r.Body, &q); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode the cut.ack request: %v", err)
 	}
 	c := fencing.CutAck{Victim: q.Victim, Epoch: q.Epoch, By: from}
-	if !fe.wantsCut(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {
+	if !fe.awaitsTargetAck(&c, q.Volumes) || len(c.Volumes) < len(q.Volumes) {
 		// The target sends its acknowledgment only once. Catch up before skipping any of it, so
 		// that the decision is not based on stale state.
 		if err := fe.Current(ctx); err != nil {
 			return 0, err
 		}
-		if !fe.wantsCut(&c, q.Volumes) {
+		if !fe.awaitsTargetAck(&c, q.Volumes) {
 			return fe.Cluster().Index(), nil
 		}
 	}
@@ -62,9 +62,9 @@ func (fe *Fences) Acked(ctx context.Context, from string, r ipc.Request) (uint64
 	return res.Index, err
 }
 
-// wantsCut reports whether a fence is waiting for the acknowledgment c. It fills in the sender's
+// awaitsTargetAck reports whether a fence is waiting for the acknowledgment c. It fills in the sender's
 // incarnation and the volumes that the sender may acknowledge.
-func (fe *Fences) wantsCut(c *fencing.CutAck, volumes []string) (wanted bool) {
+func (fe *Fences) awaitsTargetAck(c *fencing.CutAck, volumes []string) (wanted bool) {
 	fe.Cluster().Read(func(v machines.View) {
 		for _, o := range v.Fencing.OpenFences() {
 			wanted = wanted || o.Node == c.Victim

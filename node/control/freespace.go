@@ -41,8 +41,8 @@ func (m *member) measureSpace(ctx context.Context) {
 			}
 		}
 		now := r
-		m.room.Store(&now)
-		m.halves.NoteLeased(ctx)
+		m.space.Store(&now)
+		m.partitions.NoteLeased(ctx)
 		if m.d.clock.Sleep(ctx, pause) != nil {
 			return
 		}

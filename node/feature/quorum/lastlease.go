@@ -20,34 +20,34 @@ import (
 
 const (
 	leasedEvery = time.Minute
-	// clocksAgree is the tolerated difference between the clocks of two nodes. A lost node whose
+	// maxClockSkew is the tolerated difference between the clocks of two nodes. A lost node whose
 	// clock is further ahead would appear to have kept running.
-	clocksAgree = 5 * time.Minute
+	maxClockSkew = 5 * time.Minute
 )
 
 func leasedPath(dataDir string) string { return filepath.Join(dataDir, "leased") }
 
 // NoteLeased records on disk that this node is being granted leases. It writes at most once per
 // leasedEvery.
-func (ha *Halves) NoteLeased(ctx context.Context) {
-	now, wall := ha.Clock.Now(), ha.Clock.Wall()
-	if ha.noted != 0 && now.Sub(ha.noted) < leasedEvery || !ha.renews(ctx) {
+func (pa *Partitions) NoteLeased(ctx context.Context) {
+	now, wall := pa.Clock.Now(), pa.Clock.Wall()
+	if pa.noted != 0 && now.Sub(pa.noted) < leasedEvery || !pa.renews(ctx) {
 		return
 	}
-	ha.noted = now
-	text := fmt.Sprintf("%d %d\n", ha.Life(), wall.Unix())
-	if err := durable.WriteFile(leasedPath(ha.Config.DataDir), []byte(text), 0o600); err != nil {
-		ha.Log.Warn("cannot record the time of this node's last lease", zap.Error(err))
+	pa.noted = now
+	text := fmt.Sprintf("%d %d\n", pa.Life(), wall.Unix())
+	if err := durable.WriteFile(leasedPath(pa.Config.DataDir), []byte(text), 0o600); err != nil {
+		pa.Log.Warn("cannot record the time of this node's last lease", zap.Error(err))
 	}
 }
 
-// wentOn reports whether this node held a lease in the cluster incarnation life after an operator
+// heldLeaseAfter reports whether this node held a lease in the cluster incarnation life after an operator
 // created a later incarnation at the time since. It returns false if that is unknown.
-func (ha *Halves) wentOn(life uint64, since time.Time) bool {
+func (pa *Partitions) heldLeaseAfter(life uint64, since time.Time) bool {
 	if since.IsZero() {
 		return false
 	}
-	b, err := os.ReadFile(leasedPath(ha.Config.DataDir))
+	b, err := os.ReadFile(leasedPath(pa.Config.DataDir))
 	if errors.Is(err, os.ErrNotExist) {
 		return false
 	}
@@ -57,8 +57,8 @@ func (ha *Halves) wentOn(life uint64, since time.Time) bool {
 		_, err = fmt.Sscan(string(b), &of, &at)
 	}
 	if err != nil {
-		ha.Log.Warn("cannot read the time of this node's last lease", zap.Error(err))
+		pa.Log.Warn("cannot read the time of this node's last lease", zap.Error(err))
 		return false
 	}
-	return of == life && time.Unix(at, 0).After(since.Add(clocksAgree))
+	return of == life && time.Unix(at, 0).After(since.Add(maxClockSkew))
 }

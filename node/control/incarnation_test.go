@@ -15,7 +15,7 @@ import (
 // reboot. In the meantime the cluster has recorded the storage worker as dead. The new control
 // process's report must be accepted, or other nodes would take over the volumes of a running
 // worker.
-func TestAControlOverAnOldFolderIsHeard(t *testing.T) {
+func TestIncarnationGrowsAfterDataDirRollback(t *testing.T) {
 	t.Parallel()
 	dir, at := t.TempDir(), time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	start := func() uint64 {
@@ -34,7 +34,7 @@ func TestAControlOverAnOldFolderIsHeard(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m := soleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
+	m := newSoleVoter(t, env.NewManual(env.Boot(time.Hour)), "n2")
 	start()
 	m.must(t, storage.WorkerSet{Node: "n2", Incarnation: 1, Control: start(), Seq: 2}) // the worker was stopped
 	if err := os.WriteFile(path, backup, 0o600); err != nil {

@@ -17,14 +17,14 @@ import (
 // pathWorker is the route on which a control process reports which storage worker runs on its node.
 const pathWorker = "/v1/cluster/worker"
 
-// testify keeps the cluster's record of this node's storage worker up to date. It compares the
+// reportWorkerState keeps the cluster's record of this node's storage worker up to date. It compares the
 // cluster state with the actual worker, so a lost response, a new leader or a new incarnation of
 // the node needs no special handling.
-func (m *member) testify(ctx context.Context) {
+func (m *member) reportWorkerState(ctx context.Context) {
 	for {
 		_, _, next := m.cluster.Changed()
 		var again <-chan time.Time
-		q, due, soon := m.testimony()
+		q, due, soon := m.workerReport()
 		if soon {
 			again = time.After(10 * time.Millisecond)
 		}
@@ -52,10 +52,10 @@ func (m *member) testify(ctx context.Context) {
 	}
 }
 
-// testimony returns the report about this node's storage worker, and whether it is due. The result
+// workerReport returns the report about this node's storage worker, and whether it is due. The result
 // soon is true if the node has been readmitted but has not yet saved its new incarnation. The
 // caller must then poll, because no change of the cluster state may follow.
-func (m *member) testimony() (q storage.WorkerSet, due, soon bool) {
+func (m *member) workerReport() (q storage.WorkerSet, due, soon bool) {
 	id := m.identity()
 	living, seq, known := m.workers.Living()
 	q = storage.WorkerSet{Node: id.Node, Incarnation: id.Incarnation, Control: m.d.incarnation, Seq: seq, Worker: living}

@@ -40,7 +40,7 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	fe.Cluster().Read(func(v machines.View) { opens = v.Fencing.OpenFences() })
 	open, err := manual.Find(opens, q.Node)
 	if err != nil {
-		if d, taken, werr := fe.wordForFenced(r.Context(), q); taken {
+		if d, taken, werr := fe.confirmFencedNode(r.Context(), q); taken {
 			return d, werr
 		}
 		return nil, err
@@ -58,12 +58,12 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) is now considered fenced, as confirmed by %s", q.Node, open.Incarnation, open.Epoch, q.Operator))
 }
 
-// wordForFenced accepts a manual confirmation for a node whose fence is already complete, if the
+// confirmFencedNode accepts a manual confirmation for a node whose fence is already complete, if the
 // confirmation adds information. Target-level fencing proves that the node can no longer reach
 // storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed to
 // continue a volume on a replica that may be missing writes, and to free a service that the node
 // could not stop. taken is false if nothing is waiting for the confirmation.
-func (fe *Fences) wordForFenced(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
+func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any, taken bool, err error) {
 	var rec members.Record
 	var said storage.Worker
 	var known bool

@@ -12,9 +12,9 @@ import (
 
 // Concurrent callers share one check, and no caller gets the result of a check that began before
 // its call.
-func TestProofsAreSharedAndNew(t *testing.T) {
+func TestBatchedChecksAreSharedAndFresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p proofs
+		var p checkBatcher
 		var wg, callers sync.WaitGroup
 		var clock, made atomic.Int64 // counters; clock ticks once per event
 		var began atomic.Int64       // start time of the most recently finished check
@@ -46,8 +46,8 @@ func TestProofsAreSharedAndNew(t *testing.T) {
 	})
 }
 
-func TestAProofThatFailsOrHangs(t *testing.T) {
-	var p proofs
+func TestBatchedCheckFailsOrHangs(t *testing.T) {
+	var p checkBatcher
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	deposed := errors.New("deposed")

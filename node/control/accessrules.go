@@ -4,8 +4,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// right specifies which callers may use the routes of one api.Who.
-type right struct {
+// accessRule specifies which callers may use the routes of one api.Who.
+type accessRule struct {
 	// root admits root on this node, through the socket.
 	root bool
 	// role is the minimum role of a user. No user is admitted if it is empty.
@@ -18,8 +18,8 @@ type right struct {
 	notOnWitness bool
 }
 
-// rights is the authorization table of the API. docs/manual/access-table.md lists its effect.
-var rights = map[api.Who]right{
+// accessRules is the authorization table of the API. docs/manual/access-table.md lists its effect.
+var accessRules = map[api.Who]accessRule{
 	api.ForReaders:             {root: true, role: api.RoleViewer, node: rankWaiting},
 	api.ForReadersAndTenants:   {root: true, role: api.RoleViewer, tenant: true, node: rankWaiting},
 	api.ForReadersAndTokens:    {root: true, role: api.RoleViewer, tenant: true, host: true, node: rankWaiting},
@@ -37,7 +37,7 @@ var rights = map[api.Who]right{
 
 // allowsPrincipal returns nil if the user, host or tenant p may call the routes for who on node me.
 func allowsPrincipal(p api.Principal, who api.Who, me string) *refusal {
-	may := rights[who]
+	may := accessRules[who]
 	var no *refusal
 	switch {
 	case p.Kind == api.KindUser && p.Role.Includes(may.role),

@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// workersAnew kills the workers that followed a Raft log which has been set aside. They have seen
+// resetWorkers kills the workers that followed a Raft log which has been set aside. They have seen
 // indexes, epochs and views of that log, and would reject those of the cluster as stale until the
 // cluster reached the same values. The new workers start from the current cluster state.
-func (d *Daemon) workersAnew() error {
+func (d *Daemon) resetWorkers() error {
 	if err := durable.WriteFile(ipc.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
 		return fmt.Errorf("create the marker file that resets the workers: %w", err)
 	}

@@ -33,7 +33,7 @@ import (
 
 // Status shows the other partition, the log position of each partition, and the command to run. It
 // also reports if the other partition does not stop automatically.
-func TestStatusOfTwoHalves(t *testing.T) {
+func TestStatusOfSplitBrain(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	own := voters.Log{Term: 2, Index: 30, Life: 7, Changed: at, Members: []string{"n3"}}.Half("n3", at)
@@ -60,7 +60,7 @@ func TestStatusOfTwoHalves(t *testing.T) {
 
 // A node that rejoins after a forced quorum may have a diverged history. A tiebreak at an arbiter
 // only continues the history that both nodes had.
-func TestByForce(t *testing.T) {
+func TestForcedQuorumMayDiverge(t *testing.T) {
 	t.Parallel()
 	for range 100 {
 		next := voters.RollbackLife(5, time.Time{})
@@ -80,14 +80,14 @@ func TestByForce(t *testing.T) {
 // The arbiter or an operator gave the cluster to n1 while n2 was paused. n2 resumes with a lease
 // that still looks valid on its own clock, and must not stop the cluster. If n2 really has a
 // quorum, it does stop the cluster.
-func TestWhoWakesUpStopsNobody(t *testing.T) {
+func TestResumedNodeDoesNotSuspendOthers(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	clock := m.clock
 	ttl := m.Config.Times().TTL
 	say := func(quorate bool, d time.Duration) {
 		for end := clock.Now().Add(d); clock.Now() < end; clock.Step(ttl / 4) {
-			m.meet("n2", voters.Log{Life: 6, Quorate: quorate})
+			m.compareHistory("n2", voters.Log{Life: 6, Quorate: quorate})
 		}
 	}
 	for range 3 {
@@ -100,8 +100,8 @@ func TestWhoWakesUpStopsNobody(t *testing.T) {
 		t.Error("the other half has a quorum, and this one goes on")
 	}
 
-	m = newHalf(t)
-	if m.meet("n2", voters.Log{Life: 6, Other: &voters.Half{Life: 7}}); !m.apart.Load() {
+	m = newTestPartition(t)
+	if m.compareHistory("n2", voters.Log{Life: 6, Other: &voters.Half{Life: 7}}); !m.apart.Load() {
 		t.Error("the other half stands still because of this one, which goes on")
 	}
 }
@@ -110,7 +110,7 @@ func TestWhoWakesUpStopsNobody(t *testing.T) {
 func TestALeaseFromBeforeAPauseIsNoQuorum(t *testing.T) {
 	t.Parallel()
 	for _, granted := range []bool{false, true} {
-		m := newHalf(t)
+		m := newTestPartition(t)
 		clock := m.clock
 		ttl := m.Config.Times().TTL
 		m.lease, m.asked = clock.Now().Add(ttl/2), clock.Now().Add(-ttl/2)
@@ -137,12 +137,12 @@ func TestALeaseFromBeforeAPauseIsNoQuorum(t *testing.T) {
 
 // A partition that kept running after a forced quorum counts as split brain, even if it was powered
 // off later. A node that was lost before the forced quorum does not, even if its clock is ahead.
-func TestWhoWentOnIsAHalf(t *testing.T) {
+func TestNodeThatKeptRunningIsAPartition(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	clock := m.clock
 	forced := clock.Wall()
-	if m.wentOn(0, forced) {
+	if m.heldLeaseAfter(0, forced) {
 		t.Error("a node that never held a lease went on")
 	}
 	for _, c := range []struct {
@@ -157,11 +157,11 @@ func TestWhoWentOnIsAHalf(t *testing.T) {
 			m.lease = clock.Now().Add(time.Second)
 		}
 		m.NoteLeased(t.Context())
-		if got := m.wentOn(0, forced); got != c.want {
+		if got := m.heldLeaseAfter(0, forced); got != c.want {
 			t.Errorf("lease %v %v after the force: it went on: %v", c.lease, c.after, got)
 		}
 	}
-	if m.wentOn(0, time.Time{}) || m.wentOn(1, forced) {
+	if m.heldLeaseAfter(0, time.Time{}) || m.heldLeaseAfter(1, forced) {
 		t.Error("an arbiter's choice, or the lease of another incarnation, makes a half")
 	}
 }
@@ -169,10 +169,10 @@ func TestWhoWentOnIsAHalf(t *testing.T) {
 // n1 boots and learns that n2 leads a cluster that an operator forced while n1 was unreachable. If
 // the partition of n1 kept running in the meantime, neither side discards its data without an
 // operator's decision.
-func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
+func TestPoweredOffPartitionIsDetected(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{-time.Hour, time.Hour} {
-		m := newHalf(t)
+		m := newTestPartition(t)
 		clock := m.clock
 		m.readOnly = true
 		leased := clock.Wall().Unix()
@@ -181,7 +181,7 @@ func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
 		}
 		forced := time.Unix(leased, 0).Add(-after)
 		m.play(t, map[string]*voters.Log{"n2": {Life: 9, Quorate: true, Since: forced, Members: []string{"n2"}}})
-		gaveUp, st := m.follows(t.Context(), voters.Later{Node: "n2", Life: 9}), m.Standing.Get()
+		gaveUp, st := m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}), m.Standing.Get()
 		if want := after < 0; gaveUp != want || m.apart.Load() == want || (st.Phase == race.Rejoin) != want {
 			t.Errorf("leased %v after the other half began: log set aside: %v, apart: %v", after, gaveUp, m.apart.Load())
 		}
@@ -190,29 +190,29 @@ func TestWhoWasSwitchedOffIsHeard(t *testing.T) {
 
 // n1 learns of a cluster that an operator forced, but then no node of that cluster answers. It is
 // unknown whether n1 kept running concurrently, so n1 discards nothing.
-func TestNobodyFollowsWhoDoesNotAnswer(t *testing.T) {
+func TestUnresponsiveNodeIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	for _, answers := range []string{"", "n2", "n3"} {
-		m := newHalf(t)
+		m := newTestPartition(t)
 		m.readOnly = true
 		logs := map[string]*voters.Log{"n2": nil, "n3": nil}
 		if answers != "" {
 			logs[answers] = &voters.Log{Life: 9, Quorate: true, Members: []string{"n2", "n3"}}
 		}
 		m.play(t, logs)
-		if got := m.follows(t.Context(), voters.Later{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
+		if got := m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
 			t.Errorf("%q answers: log set aside: %v, apart: %v", answers, got, m.apart.Load())
 		}
 	}
 }
 
 // The restore on n2 was interrupted before it wrote its log. The log of n1 may be the only one left.
-func TestNobodyFollowsANodeWithoutALog(t *testing.T) {
+func TestNodeWithoutALogIsNotFollowed(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	m.readOnly = true
 	m.play(t, map[string]*voters.Log{"n2": {Life: 9, Members: []string{"n2"}}})
-	if m.follows(t.Context(), voters.Later{Node: "n2", Life: 9}) || m.apart.Load() {
+	if m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}) || m.apart.Load() {
 		t.Error("n1 has set its log aside, or has stopped")
 	}
 }
@@ -220,9 +220,9 @@ func TestNobodyFollowsANodeWithoutALog(t *testing.T) {
 // All nodes have lost power. Until there is a leader, n1 knows no members from its log, so it
 // probes the nodes that it knew last. The absent nodes must be confirmed as lost by name, and a
 // node with a newer log is not overlooked.
-func TestForceAsksWhomTheNodeKnew(t *testing.T) {
+func TestForceProbesRememberedPeers(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	if err := m.Standing.Update(func(s *voters.Standing) { s.Incarnation = 0 }); err != nil {
 		t.Fatal(err)
 	}
@@ -253,30 +253,30 @@ func TestForceAsksWhomTheNodeKnew(t *testing.T) {
 // later, and would then have the other nodes evicted and counted as reset.
 func TestOneDecisionAtATime(t *testing.T) {
 	t.Parallel()
-	m := newHalf(t)
+	m := newTestPartition(t)
 	voting := race.State{Incarnation: 7}
 	racing := race.State{Incarnation: 7, Phase: race.Racing}
 	won := race.State{Incarnation: 7, Phase: race.Won, Next: 8}
 	word := &api.Force{Operator: "kim", Reason: "off"}
 
-	if err := m.saveRace(voting, racing, nil); err != nil {
+	if err := m.saveTiebreak(voting, racing, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.saveRace(racing, won, []string{"n1", "n2"}); err != nil {
+	if err := m.saveTiebreak(racing, won, []string{"n1", "n2"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.takeByForce(racing, 99, []string{"n2"}, word); err == nil || api.AsError(err).Code != api.CodeConflict {
+	if err := m.saveForcedQuorum(racing, 99, []string{"n2"}, word); err == nil || api.AsError(err).Code != api.CodeConflict {
 		t.Errorf("forced over a race that was won: %v", err)
 	}
 	if st := m.Standing.Get(); st.State != won || st.Evict[0].Operator != "" {
 		t.Errorf("%+v", st)
 	}
 
-	m = newHalf(t)
-	if err := m.takeByForce(voting, 99, []string{"n2"}, word); err != nil {
+	m = newTestPartition(t)
+	if err := m.saveForcedQuorum(voting, 99, []string{"n2"}, word); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.saveRace(voting, racing, nil); !errors.Is(err, voters.ErrDecided) {
+	if err := m.saveTiebreak(voting, racing, nil); !errors.Is(err, voters.ErrDecided) {
 		t.Errorf("a race begins over an operator's word: %v", err)
 	}
 	if st := m.Standing.Get(); st.Phase != race.Won || st.Next != 99 {
@@ -284,9 +284,9 @@ func TestOneDecisionAtATime(t *testing.T) {
 	}
 }
 
-// half is node n1, which leads a cluster in incarnation 7 with the second member n2.
-type half struct {
-	*Halves
+// testPartition is node n1, which leads a cluster in incarnation 7 with the second member n2.
+type testPartition struct {
+	*Partitions
 	*world
 }
 
@@ -331,7 +331,7 @@ func (w *world) certificate(t *testing.T, name string, number int) *pki.Files {
 	return f
 }
 
-func newHalf(t *testing.T) *half {
+func newTestPartition(t *testing.T) *testPartition {
 	t.Helper()
 	clock := env.NewManual(env.Boot(time.Hour))
 	w := &world{Host: localnodetest.Lead(t, t.TempDir(), clock), clock: clock, caughtUp: true}
@@ -353,8 +353,8 @@ func newHalf(t *testing.T) *half {
 	base := w.Base()
 	base.Host, base.Config.DataDir = w, t.TempDir()
 	deps := feature.Deps{Base: base, Raft: w.Raft, Standing: st, Life: func() uint64 { return 0 }}
-	return &half{world: w, Halves: &Halves{Deps: deps, member: fakeMember{w: w}, probe: probe,
-		rules: detect.Default(base.Config.Times().TTL), newer: make(News, 1)}}
+	return &testPartition{world: w, Partitions: &Partitions{Deps: deps, member: fakeMember{w: w}, probe: probe,
+		rules: detect.Default(base.Config.Times().TTL), newer: make(LaterIncarnations, 1)}}
 }
 
 // fakeMember implements the methods of Member that the tests reach.
@@ -376,7 +376,7 @@ func (f fakeMember) LeaseRequestedAt() env.Boot {
 }
 
 // play starts peers that report the given logs. A peer with a nil log does not answer.
-func (m *half) play(t *testing.T, logs map[string]*voters.Log) {
+func (m *testPartition) play(t *testing.T, logs map[string]*voters.Log) {
 	t.Helper()
 	m.Config.Lease.TTL = config.Duration(time.Minute) // the TTL is also how long the peers may take to respond
 	w := m.world

@@ -37,9 +37,9 @@ func TestLargestFile(t *testing.T) {
 	}
 }
 
-// TestDeletedTakeRoom checks that the space of deleted volumes includes all of their files and no
+// TestDeletedVolumesUseSpace checks that the space of deleted volumes includes all of their files and no
 // others.
-func TestDeletedTakeRoom(t *testing.T) {
+func TestDeletedVolumesUseSpace(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{"a.img", "a.rep", "b.img", "other.img"} {

@@ -17,30 +17,30 @@ import (
 
 // EvictRivals commits the evictions that must come first in a recovered Raft log. None of the nodes
 // to be evicted gets a lease until then.
-func (ha *Halves) EvictRivals(ctx context.Context) {
+func (pa *Partitions) EvictRivals(ctx context.Context) {
 	for ctx.Err() == nil {
-		todo := ha.Standing.Get().Evict
+		todo := pa.Standing.Get().Evict
 		if len(todo) == 0 {
 			return
 		}
-		err := ha.evictRival(ctx, todo[0])
+		err := pa.evictRival(ctx, todo[0])
 		if err == nil {
-			err = ha.Standing.Update(func(s *voters.Standing) { s.Evict = s.Evict[1:] })
+			err = pa.Standing.Update(func(s *voters.Standing) { s.Evict = s.Evict[1:] })
 		}
 		if err != nil && ctx.Err() == nil {
-			ha.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying", zap.String("victim", todo[0].Node), zap.Error(err))
-			_ = ha.Clock.Sleep(ctx, 50*time.Millisecond)
+			pa.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying", zap.String("victim", todo[0].Node), zap.Error(err))
+			_ = pa.Clock.Sleep(ctx, 50*time.Millisecond)
 		}
 	}
 }
 
-func (ha *Halves) evictRival(ctx context.Context, v voters.Rival) error {
-	rec, known := ha.Record(v.Node)
+func (pa *Partitions) evictRival(ctx context.Context, v voters.Rival) error {
+	rec, known := pa.Record(v.Node)
 	if !known {
 		return nil
 	}
 	if rec.Active() {
-		if _, err := ha.Lead.Evict(ctx, localnode.MemberOf(&rec), v.Reason); err != nil {
+		if _, err := pa.Lead.Evict(ctx, localnode.MemberOf(&rec), v.Reason); err != nil {
 			return err
 		}
 	}
@@ -48,16 +48,16 @@ func (ha *Halves) evictRival(ctx context.Context, v voters.Rival) error {
 		return nil
 	}
 	var opens []fencing.Open
-	ha.Cluster().Read(func(w machines.View) { opens = w.Fencing.OpenFences() })
+	pa.Cluster().Read(func(w machines.View) { opens = w.Fencing.OpenFences() })
 	i := slices.IndexFunc(opens, func(o fencing.Open) bool { return o.Node == v.Node })
 	if i < 0 {
 		return nil // the node is already fenced
 	}
-	f, err := manual.Record(opens[i], v.Operator, v.Reason, ha.Clock.Wall())
+	f, err := manual.Record(opens[i], v.Operator, v.Reason, pa.Clock.Wall())
 	if err != nil {
 		return err
 	}
-	ha.Cluster().Read(func(w machines.View) { f.Evidence.Pending = drive.Pending(w, v.Node) })
-	_, err = ha.Apply(ctx, f)
+	pa.Cluster().Read(func(w machines.View) { f.Evidence.Pending = drive.Pending(w, v.Node) })
+	_, err = pa.Apply(ctx, f)
 	return err
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-// Member is the view that Halves has of the control process in which it runs.
+// Member is the view that Partitions has of the control process in which it runs.
 type Member interface {
 	// Signers returns identity.Identity.Signers.
 	Signers() []identity.Signer
@@ -42,17 +42,17 @@ type Member interface {
 	ReopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error)
 }
 
-// Halves runs a member's tiebreaks, forced quorum and split-brain detection.
-type Halves struct {
+// Partitions runs a member's tiebreaks, forced quorum and split-brain detection.
+type Partitions struct {
 	feature.Deps
 	member   Member
 	rules    detect.Config
-	newer    News
+	newer    LaterIncarnations
 	probe    *Prober
 	readOnly bool // Raft was opened read-only
 
-	// lives tracks the nodes that report a quorum in another history of the cluster.
-	lives status.Spells
+	// rivalQuorums tracks the nodes that report a quorum in another history of the cluster.
+	rivalQuorums status.Spells
 	// noted is when NoteLeased last wrote its file. Only the goroutine that calls NoteLeased uses
 	// it.
 	noted env.Boot
@@ -65,62 +65,64 @@ type Halves struct {
 	}
 }
 
-// NewHalves returns the Halves of a member. The argument newer delivers the reports of the cluster
+// NewPartitions returns the Partitions of a member. The argument newer delivers the reports of the cluster
 // port, and readOnly states whether Raft was opened read-only.
-func NewHalves(deps feature.Deps, member Member, rules detect.Config, newer News, readOnly bool) *Halves {
-	ha := &Halves{Deps: deps, member: member, rules: rules, newer: newer, readOnly: readOnly}
-	ha.probe = &Prober{Files: deps.Keys.Files, Now: deps.Clock.Wall, Life: deps.Life(), Address: ha.probeAddress}
-	return ha
+func NewPartitions(deps feature.Deps, member Member, rules detect.Config, newer LaterIncarnations, readOnly bool) *Partitions {
+	pa := &Partitions{Deps: deps, member: member, rules: rules, newer: newer, readOnly: readOnly}
+	pa.probe = &Prober{Files: deps.Keys.Files, Now: deps.Clock.Wall, Life: deps.Life(), Address: pa.probeAddress}
+	return pa
 }
 
 // Feature returns the routes and loops of tiebreaks, forced quorum and split-brain detection.
-func (ha *Halves) Feature() feature.Feature {
-	return feature.Feature{Routes: ha.routes, NodeRoutes: nodeRoutes, Loops: feature.Loops(ha.runTiebreaks, ha.detectSplitBrain)}
+func (pa *Partitions) Feature() feature.Feature {
+	return feature.Feature{Routes: pa.routes, NodeRoutes: nodeRoutes, Loops: feature.Loops(pa.runTiebreaks, pa.detectSplitBrain)}
 }
 
 // probeAddress returns the API address at which this node wants to be probed in return, or "".
-func (ha *Halves) probeAddress() (address string) {
-	ha.Cluster().Read(func(v machines.View) {
-		if rec, known := v.Members.Get(ha.Keys.Files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
+func (pa *Partitions) probeAddress() (address string) {
+	pa.Cluster().Read(func(v machines.View) {
+		if rec, known := v.Members.Get(pa.Keys.Files.ID.Name); known && v.Settings.Format() >= fsm.FormatWithRollbacks {
 			address = rec.Addresses.API
 		}
 	})
 	return address
 }
 
-// News delivers reports that the cluster is in a later incarnation than this node.
-type News chan voters.Later
+// LaterIncarnations delivers reports that the cluster is in a later incarnation than this node.
+type LaterIncarnations chan voters.Later
 
-// Hear queues a report that node is in the later cluster incarnation life. The cluster port calls
+// Report queues a report that node is in the later cluster incarnation life. The cluster port calls
 // it, so it must not block.
-func (n News) Hear(node string, life uint64) { n.send(voters.Later{Node: node, Life: life}) }
+func (n LaterIncarnations) Report(node string, life uint64) {
+	n.send(voters.Later{Node: node, Life: life})
+}
 
-func (n News) send(later voters.Later) {
+func (n LaterIncarnations) send(later voters.Later) {
 	select {
 	case n <- later:
 	default: // the report is repeated with the next stream
 	}
 }
 
-// Cleared reports whether the arbiter has confirmed that this node may run alone.
-func (ha *Halves) Cleared() bool {
-	ha.mu.Lock()
-	defer ha.mu.Unlock()
-	return ha.mu.cleared
+// ArbiterConfirmed reports whether the arbiter has confirmed that this node may run alone.
+func (pa *Partitions) ArbiterConfirmed() bool {
+	pa.mu.Lock()
+	defer pa.mu.Unlock()
+	return pa.mu.cleared
 }
 
-// Why returns a human-readable description of what the tiebreak is waiting for.
-func (ha *Halves) Why() string {
-	ha.mu.Lock()
-	defer ha.mu.Unlock()
-	return ha.mu.why
+// TiebreakStatus returns a human-readable description of what the tiebreak is waiting for.
+func (pa *Partitions) TiebreakStatus() string {
+	pa.mu.Lock()
+	defer pa.mu.Unlock()
+	return pa.mu.why
 }
 
 // PathLog is the route on which a node reports its history to any node that ever belonged to the
 // cluster.
 const PathLog = "/v1/cluster/log"
 
-// nodeRoutes lists the node-to-node routes of Halves.
+// nodeRoutes lists the node-to-node routes of Partitions.
 var nodeRoutes = []api.Route{
 	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: voters.Log{},
 		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
@@ -128,8 +130,8 @@ var nodeRoutes = []api.Route{
 
 // routes registers the handlers for forced quorum and for PathLog. This node handles the requests
 // itself and does not forward them, because there is no leader.
-func (ha *Halves) routes(mux *httpapi.Router) {
-	mux.Handle("GET "+api.PathForce, httpapi.Handler(ha.forcePlan))
-	mux.Handle("POST "+api.PathForce, httpapi.Handler(ha.force))
-	mux.Handle("GET "+PathLog, httpapi.Handler(ha.logState))
+func (pa *Partitions) routes(mux *httpapi.Router) {
+	mux.Handle("GET "+api.PathForce, httpapi.Handler(pa.forcePlan))
+	mux.Handle("POST "+api.PathForce, httpapi.Handler(pa.force))
+	mux.Handle("GET "+PathLog, httpapi.Handler(pa.logState))
 }

@@ -21,22 +21,22 @@ func (m *member) status(ctx context.Context) api.Status {
 			more = append(more, p.Problems)
 		}
 	}
-	s := status.Of(m.picture(ctx), more...)
+	s := status.Of(m.view(ctx), more...)
 	s.OldWorkers = m.workers.Old()
 	return s
 }
 
-// picture collects the cluster view from which status is computed. The view is marked stale unless
+// view collects the cluster view from which status is computed. The view is marked stale unless
 // this node is the leader and can verify that now.
-func (m *member) picture(ctx context.Context) status.View {
+func (m *member) view(ctx context.Context) status.View {
 	p := status.View{Node: m.identity().Node, Version: version.String(), Profile: m.d.cfg.Profile, Stale: true}
-	if _, us := m.leaderPeer(); us && !m.isApart() { // a sole voter remains leader after a split-brain stop
+	if _, us := m.leaderPeer(); us && !m.isSuspended() { // a sole voter remains leader after a split-brain stop
 		vctx, cancel := context.WithTimeout(ctx, m.d.cfg.Times().TTL)
 		p.Stale = m.raft.VerifyLeader(vctx) != nil
 		cancel()
 	}
-	_, p.Resets = m.end.State()
-	p.Admission, p.Tried = m.joins.Status(), addrbook.Tried(m.where.Peers())
+	_, p.Resets = m.selfFence.State()
+	p.Admission, p.Tried = m.joins.Status(), addrbook.Tried(m.addresses.Peers())
 	p.Keys = status.Keys{Own: m.keys.Said(), Stranger: m.keys.LeftOut()}
 	p.Keys.Change, _ = m.keys.Change()
 	if begins, now := m.keys.Begins(), m.d.clock.Wall(); now.Before(begins) {
@@ -45,7 +45,7 @@ func (m *member) picture(ctx context.Context) status.View {
 	st := m.raft.Stats()
 	cfg := m.raft.Configuration()
 	if o := m.d.standing.Get().Other; o != nil {
-		own, _ := m.halves.OwnLog()
+		own, _ := m.partitions.OwnLog()
 		h := own.Half(p.Node, m.d.clock.Wall())
 		x := voters.Apart(o, &h)
 		p.Apart = &x
@@ -67,7 +67,7 @@ func (m *member) picture(ctx context.Context) status.View {
 		}
 	} else {
 		p.Raft.Leader = ""
-		p.Race = m.halves.Why()
+		p.Race = m.partitions.TiebreakStatus()
 	}
 	m.cluster.Read(func(v machines.View) {
 		p.Index, p.Format = v.Index, v.Settings.Format()
