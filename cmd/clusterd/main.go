@@ -72,7 +72,8 @@ func root() *cobra.Command {
 				return err
 			}
 			if b, err := textfile.ReadFile(file, textfile.MaxConfig); err == nil && config.IsClusterConf(b) {
-				log.Info("the configuration file is a cluster.conf, from which only the node name and lease duration are read; to apply the rest, run clusteradm config import "+file+" on a cluster member",
+				log.Info("the configuration file is a cluster.conf, from which only the node name and lease "+
+					"duration are read; to apply the rest, run clusteradm config import "+file+" on a cluster member",
 					zap.String("node", cfg.Name), zap.Duration("lease", cfg.Times().TTL))
 			}
 			ctx, stop := untilSignal()
@@ -93,38 +94,73 @@ func root() *cobra.Command {
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	cmd.PersistentFlags().StringVar(&file, "config", defaultConfig, "path of the configuration file (TOML, or a cman cluster.conf)")
-	cmd.Flags().BoolVar(&printDefault, "print-default-config", false, "print a commented configuration file with all default values and exit")
-	cmd.Flags().BoolVar(&witness, "witness", false, "run as a witness, which only votes (same as roles.witness in the configuration file)")
-	cmd.Flags().BoolVar(&arbitrate, "arbiter", false, "run as the arbiter of a two-node cluster instead of as a node (listens on listen.arbiter; the token is in data_dir/arbiter/token)")
+	cmd.PersistentFlags().StringVar(&file, "config", defaultConfig,
+		"path of the configuration file (TOML, or a cman cluster.conf)")
+	cmd.Flags().BoolVar(&printDefault, "print-default-config", false,
+		"print a commented configuration file with all default values and exit")
+	cmd.Flags().BoolVar(&witness, "witness", false,
+		"run as a witness, which only votes (same as roles.witness in the configuration file)")
+	cmd.Flags().BoolVar(&arbitrate, "arbiter", false,
+		"run as the arbiter of a two-node cluster instead of as a node (listens on listen.arbiter; "+
+			"the token is in data_dir/arbiter/token)")
 	cmd.MarkFlagsMutuallyExclusive("arbiter", "witness")
 	worker := &cobra.Command{Use: "worker", Short: "Run a worker process (clusterd starts its workers automatically)"}
 	worker.AddCommand(
-		&cobra.Command{Use: "storage", Short: "Run the iSCSI target and the local replicas", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-			return work(file, storage.Run)
-		}},
-		&cobra.Command{Use: "locks", Short: "Run the distributed lock manager", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-			return work(file, locks.Run)
-		}},
-		&cobra.Command{Use: "services", Short: "Run the HA services that are placed on this node", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-			return work(file, services.Run)
-		}},
-		&cobra.Command{Use: control.FinishStopWorker, Short: "Complete a node stop that was deferred for lock run jobs, unless clusterd starts again", Args: cobra.NoArgs, RunE: func(*cobra.Command, []string) error {
-			return work(file, control.FinishStop)
-		}},
-		&cobra.Command{Use: "hold DIR INCARNATION", Short: "Supervise the processes of one service, and kill them when the node's lease expires", Args: cobra.ExactArgs(2), RunE: func(_ *cobra.Command, args []string) error {
-			inc, err := strconv.ParseUint(args[1], 10, 64)
-			if err != nil {
-				return usageError{err}
-			}
-			return supervisor.Run(context.Background(), args[0], inc)
-		}},
-		&cobra.Command{Use: "dlm-keeper RUN_DIR", Short: "Keep the kernel DLM devices open while the locks worker restarts", Args: cobra.ExactArgs(1), RunE: func(_ *cobra.Command, args []string) error {
-			// Only the locks worker may stop the keeper, because without the keeper the kernel
-			// stops every lockspace permanently.
-			signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
-			return kctl.Keep(context.Background(), args[0])
-		}},
+		&cobra.Command{
+			Use:   "storage",
+			Short: "Run the iSCSI target and the local replicas",
+			Args:  cobra.NoArgs,
+			RunE: func(*cobra.Command, []string) error {
+				return work(file, storage.Run)
+			},
+		},
+		&cobra.Command{
+			Use:   "locks",
+			Short: "Run the distributed lock manager",
+			Args:  cobra.NoArgs,
+			RunE: func(*cobra.Command, []string) error {
+				return work(file, locks.Run)
+			},
+		},
+		&cobra.Command{
+			Use:   "services",
+			Short: "Run the HA services that are placed on this node",
+			Args:  cobra.NoArgs,
+			RunE: func(*cobra.Command, []string) error {
+				return work(file, services.Run)
+			},
+		},
+		&cobra.Command{
+			Use:   control.FinishStopWorker,
+			Short: "Complete a node stop that was deferred for lock run jobs, unless clusterd starts again",
+			Args:  cobra.NoArgs,
+			RunE: func(*cobra.Command, []string) error {
+				return work(file, control.FinishStop)
+			},
+		},
+		&cobra.Command{
+			Use:   "hold DIR INCARNATION",
+			Short: "Supervise the processes of one service, and kill them when the node's lease expires",
+			Args:  cobra.ExactArgs(2),
+			RunE: func(_ *cobra.Command, args []string) error {
+				inc, err := strconv.ParseUint(args[1], 10, 64)
+				if err != nil {
+					return usageError{err}
+				}
+				return supervisor.Run(context.Background(), args[0], inc)
+			},
+		},
+		&cobra.Command{
+			Use:   "dlm-keeper RUN_DIR",
+			Short: "Keep the kernel DLM devices open while the locks worker restarts",
+			Args:  cobra.ExactArgs(1),
+			RunE: func(_ *cobra.Command, args []string) error {
+				// Only the locks worker may stop the keeper, because without the keeper the kernel
+				// stops every lockspace permanently.
+				signal.Ignore(syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+				return kctl.Keep(context.Background(), args[0])
+			},
+		},
 	)
 	cmd.AddCommand(worker)
 	return cmd

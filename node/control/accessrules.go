@@ -47,7 +47,8 @@ func allowsPrincipal(p api.Principal, who api.Who, me string) *refusal {
 	case p.Kind == api.KindHost:
 		no = refuse("only-disks", "run the same command on a cluster node", "host %s is only allowed to attach disks", p.Name)
 	case p.Kind == api.KindTenant:
-		no = refuse("only-own", "run the same command as an operator or administrator", "tenant %s may not make this request", p.Name)
+		no = refuse("only-own", "run the same command as an operator or administrator",
+			"tenant %s may not make this request", p.Name)
 	case who == api.ForRoot:
 		no = refuse("not-here", "run the same command on "+me, "only root on %s may make this request, not %v", me, p)
 	case may.role == "":

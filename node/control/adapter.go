@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// memberAdapter adapts a member to the interfaces that its features use: localnode.Host, join.Member and
-// quorum.Member.
+// memberAdapter adapts a member to the interfaces that its features use: localnode.Host,
+// join.Member and quorum.Member.
 type memberAdapter struct{ m *member }
 
 // newBase returns the localnode.Base from which the features of m are built.

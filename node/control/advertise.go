@@ -14,7 +14,8 @@ import (
 // kernel's lock manager and gossip do not accept host names, and names cannot be resolved during a
 // network outage. A result of "" leaves the choice to addrbook.OwnHost. That is correct on a
 // host whose own name resolves to 127.0.1.1, as on Debian.
-func (d *Daemon) advertiseIP(ctx context.Context, look func(ctx context.Context, network, host string) ([]netip.Addr, error)) string {
+func (d *Daemon) advertiseIP(ctx context.Context,
+	look func(ctx context.Context, network, host string) ([]netip.Addr, error)) string {
 	name := d.cfg.Listen.Advertise
 	if name == "" || net.ParseIP(name) != nil {
 		return name
@@ -30,6 +31,7 @@ func (d *Daemon) advertiseIP(ctx context.Context, look func(ctx context.Context,
 	if err == nil {
 		err = fmt.Errorf("the name resolves to %v on this node, which other nodes cannot reach", as)
 	}
-	d.log.Warn("listen.advertise does not resolve to a usable address; advertising a local interface address instead", zap.String("name", name), zap.Error(err))
+	d.log.Warn("listen.advertise does not resolve to a usable address; advertising a local interface address instead",
+		zap.String("name", name), zap.Error(err))
 	return ""
 }

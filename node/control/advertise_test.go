@@ -25,7 +25,8 @@ func TestAdvertiseIP(t *testing.T) {
 		return nil, errors.New("no such host")
 	}
 	for name, want := range map[string]string{
-		"": "", "192.0.2.9": "192.0.2.9", "2001:db8::1": "2001:db8::1", "localhost": "127.0.0.1", "n1.example": "192.0.2.1", "debian": "", "nowhere": "",
+		"": "", "192.0.2.9": "192.0.2.9", "2001:db8::1": "2001:db8::1", "localhost": "127.0.0.1",
+		"n1.example": "192.0.2.1", "debian": "", "nowhere": "",
 	} {
 		d := &Daemon{log: zap.NewNop(), cfg: config.Config{}}
 		d.cfg.Listen.Advertise = name

@@ -21,9 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 )
 
-// Only members may act, and only under their own identity. authorizeRequest checks this for every request on
-// the node that receives it. A node that forwards a request uses its own identity, and the request
-// is checked again.
+// Only members may act, and only under their own identity. authorizeRequest checks this for every
+// request on the node that receives it. A node that forwards a request uses its own identity, and
+// the request is checked again.
 
 // rank is the membership level of a calling node. Each rank includes the rights of the lower ranks.
 type rank int
@@ -64,8 +64,9 @@ func refuse(reason, next, format string, a ...any) *refusal {
 	return &refusal{reason, api.Errorf(api.CodeDenied, next, "refused: "+format, a...)}
 }
 
-// authorizeRequest authenticates the caller and checks that it may call a route of the class who. The returned
-// request carries the caller, and its Forwarded header names the node that really forwarded it.
+// authorizeRequest authenticates the caller and checks that it may call a route of the class who.
+// The returned request carries the caller, and its Forwarded header names the node that really
+// forwarded it.
 func (m *member) authorizeRequest(r *http.Request, who api.Who) (*http.Request, error) {
 	if who == api.ForAnyone {
 		return r, nil
@@ -141,7 +142,8 @@ func (m *member) identify(r *http.Request, who api.Who) (httpapi.Caller, *refusa
 	life, _ := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
 	if life != m.mux.Life() && r.URL.Path != quorum.PathLog && !again {
 		return c, refuse("other-life", "",
-			"node %s has the Raft log of cluster incarnation %d, but this node is in cluster incarnation %d", id.Name, life, m.mux.Life())
+			"node %s has the Raft log of cluster incarnation %d, but this node is in cluster incarnation %d", id.Name,
+			life, m.mux.Life())
 	}
 	c.Incarnation, _ = strconv.ParseUint(r.Header.Get(httpapi.Incarnation), 10, 64)
 	var no *refusal
@@ -207,7 +209,8 @@ func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal 
 			"%s is not a cluster member: it was removed or has never joined", node)
 	case is == rankFormer:
 		return refuse("old-incarnation", "",
-			"node %s sent the request as incarnation %d, but its current incarnation is %d", node, c.Incarnation, rec.Incarnation)
+			"node %s sent the request as incarnation %d, but its current incarnation is %d", node, c.Incarnation,
+			rec.Incarnation)
 	default:
 		return refuse("not-admitted", m.otherNodeHint(node),
 			"%s is %s in incarnation %d, and only active members may make changes", node, rec.Status, rec.Incarnation)
@@ -224,8 +227,8 @@ func (m *member) refuseWitness(node string) *refusal {
 		"%s is a witness, which only votes and cannot be used to administer the cluster", node)
 }
 
-// otherNodeHint returns a hint that names another node on which the command can be run, or "" if there
-// is none.
+// otherNodeHint returns a hint that names another node on which the command can be run, or "" if
+// there is none.
 func (m *member) otherNodeHint(node string) string {
 	var on string
 	m.cluster.Read(func(v machines.View) {
@@ -247,7 +250,8 @@ func (d *Daemon) asLocal(h http.Handler) http.Handler {
 		cred, ok := r.Context().Value(httpapi.KeyCred).(*unix.Ucred)
 		if !ok || cred.Uid != 0 && int(cred.Uid) != unix.Geteuid() {
 			d.log.Warn("request on the local socket refused", zap.Any("cred", cred))
-			httpapi.WriteError(w, api.Errorf(api.CodeDenied, "run the command as root", "only root and the user that runs clusterd may use the local socket"))
+			httpapi.WriteError(w, api.Errorf(api.CodeDenied, "run the command as root",
+				"only root and the user that runs clusterd may use the local socket"))
 			return
 		}
 		h.ServeHTTP(w, httpapi.WithCaller(r, httpapi.Caller{Local: true}))

@@ -312,7 +312,8 @@ func TestNodesActOnlyForThemselves(t *testing.T) {
 	ca := callersCA(t)
 	m := callersMember(t, ca, "n1")
 	rt := httpapi.NewRouter(m.authorizeRequest)
-	for path, h := range map[string]httpapi.Handler{join.PathAdmit: m.joins.Admit, upgrade.PathExtend: m.restarts.Extend, volumes.PathDrain: m.admin.DrainHandler,
+	for path, h := range map[string]httpapi.Handler{join.PathAdmit: m.joins.Admit,
+		upgrade.PathExtend: m.restarts.Extend, volumes.PathDrain: m.admin.DrainHandler,
 		join.PathLeaving: m.joins.Leaving, pathWorker: m.workerSet} {
 		rt.Handle("POST "+path, h)
 	}

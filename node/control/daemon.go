@@ -52,8 +52,8 @@ type Daemon struct {
 	standing    *voters.File
 	suspended   *suspendedStop
 	wasStopped  bool // the previous control process was stopped cleanly
-	// arbiterConfirmed is set once the arbiter has confirmed that this node may continue alone. It is
-	// guarded by mu.
+	// arbiterConfirmed is set once the arbiter has confirmed that this node may continue alone. It
+	// is guarded by mu.
 	arbiterConfirmed bool
 
 	known chan struct{} // closed once the on-disk state has shown whether this node is a member
@@ -154,10 +154,12 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 		if err := identity.Destroy(cfg.DataDir); err != nil { // left by an interrupted leave or join
 			log.Warn("cannot delete the keys of a former cluster", zap.Error(err))
 		}
-		log.Info("this node does not belong to a cluster", zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
+		log.Info("this node does not belong to a cluster",
+			zap.String("next", "clusteradm init NAME, or clusteradm join HOST:PORT"))
 	}
 	close(d.known)
-	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation), zap.String("socket", cfg.Socket()))
+	log.Info("clusterd is up", zap.String("version", version.String()), zap.Uint64("control", d.incarnation),
+		zap.String("socket", cfg.Socket()))
 	if notify.Ready != nil {
 		notify.Ready()
 	}
@@ -184,7 +186,8 @@ func raisePriority(c config.Priority, log *zap.Logger) {
 		return
 	}
 	if err := sched.Nice(c.Nice); err != nil {
-		log.Warn("cannot raise the priority of the control process; lease renewals may be late under load", zap.Int("nice", c.Nice), zap.Error(err))
+		log.Warn("cannot raise the priority of the control process; lease renewals may be late under load",
+			zap.Int("nice", c.Nice), zap.Error(err))
 		return
 	}
 	log.Info("control process runs with raised priority", zap.Int("nice", c.Nice))
@@ -215,12 +218,14 @@ func (d *Daemon) metrics() error {
 		name, help string
 		fn         func(*member) float64
 	}{
-		{"blockhouse_fsm_applied_index", "Applied index of the replicated state machine.", func(m *member) float64 { return float64(m.cluster.Index()) }},
-		{"blockhouse_node_lease_seconds", "Seconds until this node's lease expires. Negative if it has expired.", func(m *member) float64 {
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			return m.mu.lease.Sub(d.clock.Now()).Seconds()
-		}},
+		{"blockhouse_fsm_applied_index", "Applied index of the replicated state machine.",
+			func(m *member) float64 { return float64(m.cluster.Index()) }},
+		{"blockhouse_node_lease_seconds", "Seconds until this node's lease expires. Negative if it has expired.",
+			func(m *member) float64 {
+				m.mu.Lock()
+				defer m.mu.Unlock()
+				return m.mu.lease.Sub(d.clock.Now()).Seconds()
+			}},
 		{"blockhouse_leader", "1 if this node is the Raft leader, otherwise 0.", func(m *member) float64 {
 			if _, us := m.leaderPeer(); us {
 				return 1
@@ -248,9 +253,9 @@ func (d *Daemon) member() *member {
 	return d.m
 }
 
-// memberForRequest returns the member for an API request, or nil if this node belongs to no cluster. It waits
-// during startup and fails after shutdown. A client must not be told at those times that the node
-// belongs to no cluster, because the hint would be to create one.
+// memberForRequest returns the member for an API request, or nil if this node belongs to no
+// cluster. It waits during startup and fails after shutdown. A client must not be told at those
+// times that the node belongs to no cluster, because the hint would be to create one.
 func (d *Daemon) memberForRequest(ctx context.Context) (*member, error) {
 	select {
 	case <-d.known:
@@ -308,7 +313,8 @@ func (d *Daemon) watch(ctx context.Context, alive func()) error {
 			}
 		case <-stopped:
 			reported = true
-			d.log.Error("the replicated state machine has stopped; this node now serves only status requests", zap.Error(m.cluster.Err()))
+			d.log.Error("the replicated state machine has stopped; this node now serves only status requests",
+				zap.Error(m.cluster.Err()))
 		case <-again:
 			if err := d.reopen(); err != nil {
 				return err
@@ -340,9 +346,9 @@ func (d *Daemon) closeMember() error {
 	return errors.Join(err, m.close())
 }
 
-// discardMembership closes the member of a node that no longer belongs to the cluster, and moves its state
-// aside without the cluster's keys. The state can be inspected, but must never be used to contact
-// the cluster again.
+// discardMembership closes the member of a node that no longer belongs to the cluster, and moves
+// its state aside without the cluster's keys. The state can be inspected, but must never be used to
+// contact the cluster again.
 func (d *Daemon) discardMembership() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -392,7 +398,8 @@ func (d *Daemon) shutdown(restart bool) error {
 	var deferred bool
 	if restart {
 		if serr := d.m.restarts.ExtendLease(ctx); serr != nil {
-			d.log.Warn("cannot extend the lease for the restart; the next control process must start before the normal lease expires", zap.Error(serr))
+			d.log.Warn("cannot extend the lease for the restart; the next control process must start before the "+
+				"normal lease expires", zap.Error(serr))
 		}
 	} else {
 		deferred, err = d.stopWorkers(ctx)
@@ -489,8 +496,8 @@ func (d *Daemon) serveLocal() (func(), error) {
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up the local socket: %w", err), ln.Close())
 	}
-	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: httpapi.Local, ReadHeaderTimeout: 10 * time.Second,
-		ErrorLog: zap.NewStdLog(d.log.Named("api"))}
+	srv := &http.Server{Handler: d.asLocal(http.HandlerFunc(d.local)), ConnContext: httpapi.Local,
+		ReadHeaderTimeout: 10 * time.Second, ErrorLog: zap.NewStdLog(d.log.Named("api"))}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -543,12 +550,14 @@ func (d *Daemon) local(w http.ResponseWriter, r *http.Request) {
 		return api.Status{APIVersion: api.Version, Health: api.HealthUninit, Node: d.cfg.Name, Version: version.String(),
 			Problems: []api.Problem{{Severity: api.HealthUninit, Code: api.ProblemNodeNoCluster, Kind: "node", Name: d.cfg.Name,
 				What: "this node does not belong to a cluster", Cause: "it has not created or joined a cluster yet",
-				Action:  "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
+				Action: "join a cluster with clusteradm join HOST:PORT (get a token with clusteradm token create " +
+					"on a member), restore a cluster with clusteradm init --restore FILE, or create a new cluster",
 				Command: "clusteradm init NAME"}},
 			Nodes: []api.Node{}, Volumes: []api.Volume{}, Fences: []api.Fence{}, LUNs: []api.LUN{}, Targets: []api.Target{}}, nil
 	}))
 	mux.Handle("/v1/", httpapi.Handler(func(*http.Request) (any, error) {
-		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm init NAME, or clusteradm join HOST:PORT", "this node does not belong to a cluster")
+		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm init NAME, or clusteradm join HOST:PORT",
+			"this node does not belong to a cluster")
 	}))
 	mux.ServeHTTP(w, r)
 }

@@ -66,7 +66,8 @@ func (m *member) makeFeatures() {
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
-	m.netChecks = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged, Advertised: m.advertised}
+	m.netChecks = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
+		Advertised: m.advertised}
 
 	// Add a new feature to this list.
 	m.features.all = slices.Concat([]feature.Feature{
@@ -119,7 +120,8 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 	}
 }
 
-// prepareStop runs the Stopping functions of all features, and calls progress every second meanwhile.
+// prepareStop runs the Stopping functions of all features, and calls progress every second
+// meanwhile.
 func (m *member) prepareStop(progress func()) {
 	done := make(chan struct{})
 	go func() {

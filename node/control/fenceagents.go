@@ -23,5 +23,6 @@ func builtinAgents(d *Daemon, id identity.Identity) (map[string]agent.Builtin, e
 	if err != nil {
 		return nil, err
 	}
-	return map[string]agent.Builtin{reservation.Name: scsi, selffence.SBDName: selffence.NewSBDAgent(d.cfg, id.Node, d.clock)}, nil
+	return map[string]agent.Builtin{reservation.Name: scsi,
+		selffence.SBDName: selffence.NewSBDAgent(d.cfg, id.Node, d.clock)}, nil
 }

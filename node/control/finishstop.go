@@ -77,7 +77,8 @@ func (s *finisher) run(ctx context.Context) error {
 			giveUp = time.Now().Add(max(5*time.Second, s.cfg.Times().TTL))
 		}
 		if !giveUp.IsZero() && time.Now().After(giveUp) {
-			return errors.New("terminated before the stop was reported: the locks of this node stay held until it is fenced or returns")
+			return errors.New("terminated before the stop was reported: the locks of this node stay held until it " +
+				"is fenced or returns")
 		}
 		err := unix.Flock(int(s.file.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -131,7 +132,8 @@ func (s *finisher) canceled() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// controlRuns reports which control process is alive: the one that deferred the stop, or another one.
+// controlRuns reports which control process is alive: the one that deferred the stop, or another
+// one.
 func (s *finisher) controlRuns() (stopping, other bool) {
 	p, _ := ipc.ReadPID(ipc.PIDFile(s.cfg.RunDir, "clusterd"))
 	alive, same := p.Alive(), p.Incarnation == fmt.Sprint(s.pending.Stop.Stopping.Control)

@@ -31,7 +31,8 @@ func TestFollowWaitsForTheLeader(t *testing.T) {
 	if r := c.ApplyEntry(1, e); r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	m := &member{d: &Daemon{}, id: identity.Keep(identity.Identity{Node: "n2"}, t.TempDir()), log: zaptest.NewLogger(t), cluster: c, gone: make(chan struct{}), caughtUp: make(chan struct{})}
+	m := &member{d: &Daemon{}, id: identity.Keep(identity.Identity{Node: "n2"}, t.TempDir()), log: zaptest.NewLogger(t),
+		cluster: c, gone: make(chan struct{}), caughtUp: make(chan struct{})}
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: callersKeys(t, callersCA(t), pki.Node, "n2"), Cluster: c,
 		BootID: "b", Log: m.log})
 	if err != nil {

@@ -98,7 +98,8 @@ func (f *forwarder) post(ctx context.Context, body []ipc.Request) ([]ipc.Reply, 
 	_, changed := f.m.raft.Leadership()
 	p, us := f.m.leaderPeer()
 	if us || p.API == "" {
-		return nil, api.Errorf(api.CodeNoQuorum, "", "cannot forward the worker request: no other node is known to be the leader")
+		return nil, api.Errorf(api.CodeNoQuorum, "",
+			"cannot forward the worker request: no other node is known to be the leader")
 	}
 	go func() {
 		select {
@@ -133,7 +134,8 @@ func (m *member) workerRequested(r *http.Request) (any, error) {
 	return replies, nil
 }
 
-// checkWorkerRequest returns an error unless the workers of node may make a request of the given kind.
+// checkWorkerRequest returns an error unless the workers of node may make a request of the given
+// kind.
 func (m *member) checkWorkerRequest(node, kind string) error {
 	q, ok := ipc.FindRequest(kind)
 	if !ok {
@@ -146,7 +148,8 @@ func (m *member) checkWorkerRequest(node, kind string) error {
 	case !known:
 		return api.Errorf(api.CodeDenied, "", "%s sent the worker request %s, but is not a cluster member", node, kind)
 	case !role[q.Worker]:
-		return api.Errorf(api.CodeDenied, "", "%s sent the worker request %s, but its roles do not include a %s worker", node, kind, q.Worker)
+		return api.Errorf(api.CodeDenied, "", "%s sent the worker request %s, but its roles do not include a %s worker",
+			node, kind, q.Worker)
 	case !rec.Active() && !q.Evicted: // its control process retries on this code until readmission
 		return api.Errorf(api.CodeTimeout, "", "%s is %s; its workers will retry after the node has rejoined", node, rec.Status)
 	}

@@ -37,8 +37,8 @@ func TestLargestFile(t *testing.T) {
 	}
 }
 
-// TestDeletedVolumesUseSpace checks that the space of deleted volumes includes all of their files and no
-// others.
+// TestDeletedVolumesUseSpace checks that the space of deleted volumes includes all of their files
+// and no others.
 func TestDeletedVolumesUseSpace(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

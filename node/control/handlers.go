@@ -10,7 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// routes returns the /v1 router of a member, with the handlers of all features and of the node itself.
+// routes returns the /v1 router of a member, with the handlers of all features and of the node
+// itself.
 func (m *member) routes() *httpapi.Router {
 	mux := httpapi.NewRouter(m.authorizeRequest)
 	mux.OnLeader, mux.Guard = m.onLeader, m.access
@@ -60,5 +61,6 @@ func notFoundIn(p status.View, err error) error {
 }
 
 func (m *member) alreadyMember(*http.Request) (any, error) {
-	return nil, api.Errorf(api.CodeExists, "clusteradm status", "this node is already a member of cluster %s", m.identity().Cluster)
+	return nil, api.Errorf(api.CodeExists, "clusteradm status",
+		"this node is already a member of cluster %s", m.identity().Cluster)
 }

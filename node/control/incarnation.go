@@ -41,7 +41,8 @@ func peekIncarnation(dataDir string, now time.Time) (uint64, error) {
 	b, err := os.ReadFile(path)
 	if err == nil {
 		if last, err = strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64); err != nil {
-			return 0, fmt.Errorf("allocate the incarnation number of the control process: %s contains %q, which is not a number", path, b)
+			return 0, fmt.Errorf("allocate the incarnation number of the control process: %s contains %q, "+
+				"which is not a number", path, b)
 		}
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return 0, fmt.Errorf("allocate the incarnation number of the control process: %w", err)

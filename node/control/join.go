@@ -38,15 +38,19 @@ func (d *Daemon) init(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if !clusterRE.MatchString(q.Cluster) {
-		return nil, api.Errorf(api.CodeUsage, "", "invalid cluster name %q: must be 1 to 32 characters from a-z, 0-9, '-' and '_', because it is used in GFS2 lock table names", q.Cluster)
+		return nil, api.Errorf(api.CodeUsage, "",
+			"invalid cluster name %q: must be 1 to 32 characters from a-z, 0-9, '-' and '_', "+
+				"because it is used in GFS2 lock table names", q.Cluster)
 	}
 	if d.cfg.Roles.Witness {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT", "a witness cannot create a cluster; it can only join an existing one")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm join HOST:PORT",
+			"a witness cannot create a cluster; it can only join an existing one")
 	}
 	if err := d.clearLeftovers(); err != nil {
 		return nil, err
 	}
-	id := identity.Identity{Cluster: q.Cluster, UUID: uuid.NewString(), Node: d.cfg.Name, Incarnation: 1, Founding: true, GossipKey: make([]byte, 32)}
+	id := identity.Identity{Cluster: q.Cluster, UUID: uuid.NewString(), Node: d.cfg.Name, Incarnation: 1,
+		Founding: true, GossipKey: make([]byte, 32)}
 	if _, err := rand.Read(id.GossipKey); err != nil {
 		return nil, fmt.Errorf("generate the gossip key: %w", err)
 	}
@@ -97,7 +101,8 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "this node is set up, but has not received a lease from the leader yet")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+				"this node is set up, but has not received a lease from the leader yet")
 		}
 	}
 }
@@ -141,7 +146,8 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 	defer cancel()
 	var ca *x509.Certificate
-	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr), Node: d.newNode()}
+	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr),
+		Node: d.newNode()}
 	// The cluster's targets are not known yet, so they are recognized by their disks.
 	if req.Clean, err = kernelstate.ProveGone(d.cfg, d.bootID, nil); err != nil {
 		d.log.Info("cannot verify that no mounts, lockspaces or sessions of an earlier membership remain", zap.Error(err))
@@ -180,7 +186,8 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	if err := d.standing.Update(func(s *voters.Standing) { s.Incarnation = rep.Life }); err != nil {
 		return nil, err
 	}
-	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation, GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers}
+	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation,
+		GossipKey: rep.GossipKey, ClusterKey: rep.ClusterKey, Peers: rep.Peers}
 	if err := id.Save(d.cfg.DataDir); err != nil {
 		return nil, err
 	}

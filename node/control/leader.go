@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 )
 
-// recordNewCluster records the first member of a new cluster exactly once, even if that node crashed between
-// creating the Raft log and this step.
+// recordNewCluster records the first member of a new cluster exactly once, even if that node
+// crashed between creating the Raft log and this step.
 func (m *member) recordNewCluster(ctx context.Context) error {
 	id := m.identity()
 	if !id.Founding {

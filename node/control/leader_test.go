@@ -100,11 +100,14 @@ func TestANewLeaderKnowsOfTheLastEviction(t *testing.T) {
 	}
 }
 
-// openAsLeader opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the leader.
+// openAsLeader opens the Raft log in dir with n1 as its only voter, and returns n1 once it is the
+// leader.
 func openAsLeader(t *testing.T, dir string, clock env.Clock) *member {
 	t.Helper()
 	h := localnodetest.Lead(t, dir, clock)
-	m := &member{d: &Daemon{clock: clock, events: newEvents()}, id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(), cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
+	m := &member{d: &Daemon{clock: clock, events: newEvents()},
+		id: identity.Keep(identity.Identity{Node: "n1", Incarnation: 1}, t.TempDir()), log: zap.NewNop(),
+		cluster: h.Cluster(), raft: h.Raft, table: lease.NewTable(detect.Default(3*time.Second), clock)}
 	m.ctx = t.Context()
 	m.table.Lead()
 	m.files = callersKeys(t, callersCA(t), pki.Node, "n1")

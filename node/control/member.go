@@ -139,8 +139,8 @@ func (m *member) record(node string) (rec members.Record, stamp ipc.Stamp, known
 	return rec, stamp, known
 }
 
-// leaseHolderRecord is like record, for a node that requests a lease. If the Raft log was recovered without
-// that node, holder reports it as evicted even before the eviction is committed.
+// leaseHolderRecord is like record, for a node that requests a lease. If the Raft log was recovered
+// without that node, holder reports it as evicted even before the eviction is committed.
 func (m *member) leaseHolderRecord(node string) (members.Record, ipc.Stamp, bool) {
 	rec, stamp, known := m.record(node)
 	if m.d.standing.Rival(node) {
@@ -401,7 +401,8 @@ func (m *member) stateVersion(restores uint64) stateVersion {
 			nouns = max(nouns, m.cluster.Modified(p.Machine))
 		}
 	}
-	return stateVersion{max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence)), m.cluster.Modified(fsm.Storage), m.cluster.Modified(fsm.PR),
+	return stateVersion{max(m.cluster.Modified(fsm.Members), m.cluster.Modified(fsm.Fence)),
+		m.cluster.Modified(fsm.Storage), m.cluster.Modified(fsm.PR),
 		m.cluster.Modified(fsm.Lockspace), m.cluster.Modified(fsm.Service), m.cluster.Modified(fsm.Config), nouns, restores}
 }
 
@@ -489,8 +490,8 @@ func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	}
 }
 
-// followMembership keeps the identity on disk consistent with the cluster state, and detects when this node
-// is no longer a member.
+// followMembership keeps the identity on disk consistent with the cluster state, and detects when
+// this node is no longer a member.
 func (m *member) followMembership(ctx context.Context) {
 	var view uint64 // the view in which the open streams were last checked
 	for {
@@ -595,7 +596,8 @@ func (m *member) hasHeldLease() bool {
 	return m.mu.lease != 0
 }
 
-// noteLeaseRequest records a lease request that this node has received, whether or not it is the leader.
+// noteLeaseRequest records a lease request that this node has received, whether or not it is the
+// leader.
 func (m *member) noteLeaseRequest(r lease.Renewal) {
 	m.joins.NoteLeaseRequest(r)
 	m.addresses.Heard(r)
@@ -610,7 +612,8 @@ func (m *member) isCaughtUp() bool {
 // renewal returns the report that this node sends with every lease renewal.
 func (m *member) renewal() lease.Renewal {
 	id := m.identity()
-	r := lease.Renewal{Node: id.Node, Arbiter: m.d.standing.Get().Version, Incarnation: id.Incarnation, BootID: m.d.bootID, Applied: m.cluster.Index(),
+	r := lease.Renewal{Node: id.Node, Arbiter: m.d.standing.Get().Version, Incarnation: id.Incarnation,
+		BootID: m.d.bootID, Applied: m.cluster.Index(),
 		Format: machines.Format, Workers: map[string]api.Worker{}, Found: m.witness.Fresh(), Unfence: m.fencer.Pending()}
 	if now := m.space.Load(); now != nil {
 		r.Space, r.Room = now.Volumes.Free+now.Volumes.Deleted, *now
@@ -641,8 +644,8 @@ func (m *member) renewal() lease.Renewal {
 	return r
 }
 
-// acceptRenewal processes a renewal that the leader is about to grant. It returns false if the lease must
-// not be granted.
+// acceptRenewal processes a renewal that the leader is about to grant. It returns false if the
+// lease must not be granted.
 func (m *member) acceptRenewal(r lease.Renewal) bool {
 	l, _ := m.raft.Leadership()
 	before, ok := m.table.Heard(r, l.Term, m.raft.Configuration().Voters())
@@ -727,11 +730,13 @@ func (m *member) onLeader(read bool, h http.Handler) http.Handler {
 					return
 				}
 				httpapi.WriteError(w, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
-					"the cluster has no quorum, so changes are not possible; at least %d voters must be online", len(m.raft.Configuration().Voters())/2+1))
+					"the cluster has no quorum, so changes are not possible; at least %d voters must be online",
+					len(m.raft.Configuration().Voters())/2+1))
 				return
 			}
 			if m.d.clock.Sleep(ctx, pause) != nil {
-				httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show", "timed out waiting for the leader to respond"))
+				httpapi.WriteError(w, api.Errorf(api.CodeTimeout, "clusteradm quorum show",
+					"timed out waiting for the leader to respond"))
 				return
 			}
 		}

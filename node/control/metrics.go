@@ -41,43 +41,63 @@ func metricDesc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descStorageUp = metricDesc("blockhouse_storage_up", "1 if the storage worker on this node responds, otherwise 0.")
 
-	descLogins       = metricDesc("blockhouse_target_logins_total", "Successful iSCSI logins, by session type (normal, discovery).", "type")
-	descLoginFails   = metricDesc("blockhouse_target_login_failures_total", "Failed iSCSI logins, by reason (authentication, other).", "reason")
-	descEnded        = metricDesc("blockhouse_target_sessions_ended_total", "Closed iSCSI sessions, by reason (logout by the initiator, or dropped).", "reason")
-	descSessions     = metricDesc("blockhouse_target_sessions", "Number of open iSCSI sessions.")
-	descUnlisted     = metricDesc("blockhouse_target_sessions_unlisted", "Number of open iSCSI sessions that have no per-session metrics.")
-	descDigest       = metricDesc("blockhouse_target_digest_errors_total", "PDUs received with a header or data digest error.")
-	descRetransmit   = metricDesc("blockhouse_target_retransmits_total", "PDUs retransmitted at the initiator's request (SNACK).")
-	descRejects      = metricDesc("blockhouse_target_rejects_total", "PDUs that the target rejected.")
-	descPending      = metricDesc("blockhouse_target_pending_bytes", "Bytes of memory held by data transfers in progress.")
-	descLUNCommands  = metricDesc("blockhouse_lun_commands_total", "SCSI commands received.", lunLabels...)
-	descLUNProgress  = metricDesc("blockhouse_lun_commands_in_progress", "SCSI commands in progress (the queue depth).", lunLabels...)
-	descLUNRead      = metricDesc("blockhouse_lun_read_bytes_total", "Bytes read by initiators.", lunLabels...)
-	descLUNWritten   = metricDesc("blockhouse_lun_written_bytes_total", "Bytes written by initiators.", lunLabels...)
-	descLUNUnmaps    = metricDesc("blockhouse_lun_unmaps_total", "UNMAP commands received.", lunLabels...)
-	descLUNAborted   = metricDesc("blockhouse_lun_aborted_total", "SCSI commands aborted without a status, by task management or session loss.", lunLabels...)
-	descLUNErrors    = metricDesc("blockhouse_lun_errors_total", "SCSI commands that completed with a status other than GOOD, by sense key or status.", withLabel(lunLabels, "kind")...)
-	descLUNLatency   = metricDesc("blockhouse_lun_latency_seconds", "Time from a command's arrival until its status was queued, by class (read, write, other).", withLabel(lunLabels, "op")...)
-	descLUNOldest    = metricDesc("blockhouse_lun_oldest_command_seconds", "Time that the oldest pending command of the volume has been waiting for storage.", lunLabels...)
+	descLogins = metricDesc("blockhouse_target_logins_total",
+		"Successful iSCSI logins, by session type (normal, discovery).", "type")
+	descLoginFails = metricDesc("blockhouse_target_login_failures_total",
+		"Failed iSCSI logins, by reason (authentication, other).", "reason")
+	descEnded = metricDesc("blockhouse_target_sessions_ended_total",
+		"Closed iSCSI sessions, by reason (logout by the initiator, or dropped).", "reason")
+	descSessions = metricDesc("blockhouse_target_sessions", "Number of open iSCSI sessions.")
+	descUnlisted = metricDesc("blockhouse_target_sessions_unlisted",
+		"Number of open iSCSI sessions that have no per-session metrics.")
+	descDigest     = metricDesc("blockhouse_target_digest_errors_total", "PDUs received with a header or data digest error.")
+	descRetransmit = metricDesc("blockhouse_target_retransmits_total",
+		"PDUs retransmitted at the initiator's request (SNACK).")
+	descRejects     = metricDesc("blockhouse_target_rejects_total", "PDUs that the target rejected.")
+	descPending     = metricDesc("blockhouse_target_pending_bytes", "Bytes of memory held by data transfers in progress.")
+	descLUNCommands = metricDesc("blockhouse_lun_commands_total", "SCSI commands received.", lunLabels...)
+	descLUNProgress = metricDesc("blockhouse_lun_commands_in_progress",
+		"SCSI commands in progress (the queue depth).", lunLabels...)
+	descLUNRead    = metricDesc("blockhouse_lun_read_bytes_total", "Bytes read by initiators.", lunLabels...)
+	descLUNWritten = metricDesc("blockhouse_lun_written_bytes_total", "Bytes written by initiators.", lunLabels...)
+	descLUNUnmaps  = metricDesc("blockhouse_lun_unmaps_total", "UNMAP commands received.", lunLabels...)
+	descLUNAborted = metricDesc("blockhouse_lun_aborted_total",
+		"SCSI commands aborted without a status, by task management or session loss.", lunLabels...)
+	descLUNErrors = metricDesc("blockhouse_lun_errors_total",
+		"SCSI commands that completed with a status other than GOOD, by sense key or status.", withLabel(lunLabels, "kind")...)
+	descLUNLatency = metricDesc("blockhouse_lun_latency_seconds",
+		"Time from a command's arrival until its status was queued, by class (read, write, other).",
+		withLabel(lunLabels, "op")...)
+	descLUNOldest = metricDesc("blockhouse_lun_oldest_command_seconds",
+		"Time that the oldest pending command of the volume has been waiting for storage.", lunLabels...)
 	descLUNSessions  = metricDesc("blockhouse_lun_sessions", "Number of open sessions that have used the LUN.", lunLabels...)
 	descSessCommands = metricDesc("blockhouse_session_commands_total", "SCSI commands received.", sessionLabels...)
 	descSessProgress = metricDesc("blockhouse_session_commands_in_progress", "SCSI commands in progress.", sessionLabels...)
 	descSessRead     = metricDesc("blockhouse_session_read_bytes_total", "Bytes read by initiators.", sessionLabels...)
 	descSessWritten  = metricDesc("blockhouse_session_written_bytes_total", "Bytes written by initiators.", sessionLabels...)
-	descSessErrors   = metricDesc("blockhouse_session_errors_total", "SCSI commands that completed with a status other than GOOD.", sessionLabels...)
-	descSessAborted  = metricDesc("blockhouse_session_aborted_total", "SCSI commands aborted without a status.", sessionLabels...)
-	descSessConns    = metricDesc("blockhouse_session_connections", "Number of TCP connections in the session.", sessionLabels...)
-	descSessDigest   = metricDesc("blockhouse_session_digest_errors_total", "PDUs received with a digest error.", sessionLabels...)
-	descSessRetrans  = metricDesc("blockhouse_session_retransmits_total", "PDUs retransmitted after a SNACK.", sessionLabels...)
-	descSessLatency  = metricDesc("blockhouse_session_latency_seconds", "Time from a command's arrival until its status was queued, per session and by class (read, write, other).", withLabel(sessionLabels, "op")...)
+	descSessErrors   = metricDesc("blockhouse_session_errors_total",
+		"SCSI commands that completed with a status other than GOOD.", sessionLabels...)
+	descSessAborted = metricDesc("blockhouse_session_aborted_total",
+		"SCSI commands aborted without a status.", sessionLabels...)
+	descSessConns = metricDesc("blockhouse_session_connections",
+		"Number of TCP connections in the session.", sessionLabels...)
+	descSessDigest = metricDesc("blockhouse_session_digest_errors_total",
+		"PDUs received with a digest error.", sessionLabels...)
+	descSessRetrans = metricDesc("blockhouse_session_retransmits_total", "PDUs retransmitted after a SNACK.", sessionLabels...)
+	descSessLatency = metricDesc("blockhouse_session_latency_seconds",
+		"Time from a command's arrival until its status was queued, per session and by class (read, write, other).",
+		withLabel(sessionLabels, "op")...)
 )
 
 // Describe implements prometheus.Collector.
 func (c *storageMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descStorageUp, descLogins, descLoginFails, descEnded, descSessions, descUnlisted, descDigest, descRetransmit,
-		descRejects, descPending, descLUNCommands, descLUNProgress, descLUNOldest, descLUNRead, descLUNWritten, descLUNUnmaps, descLUNAborted, descLUNErrors,
-		descLUNLatency, descLUNSessions, descSessCommands, descSessProgress, descSessRead, descSessWritten, descSessErrors, descSessAborted,
-		descSessConns, descSessDigest, descSessRetrans, descSessLatency} {
+	for _, d := range []*prometheus.Desc{
+		descStorageUp, descLogins, descLoginFails, descEnded, descSessions, descUnlisted, descDigest,
+		descRetransmit, descRejects, descPending, descLUNCommands, descLUNProgress, descLUNOldest, descLUNRead,
+		descLUNWritten, descLUNUnmaps, descLUNAborted, descLUNErrors, descLUNLatency, descLUNSessions,
+		descSessCommands, descSessProgress, descSessRead, descSessWritten, descSessErrors, descSessAborted,
+		descSessConns, descSessDigest, descSessRetrans, descSessLatency,
+	} {
 		ch <- d
 	}
 }

@@ -95,7 +95,8 @@ func TestStorageMetrics(t *testing.T) {
 		r.Record(int64(d))
 	}
 	r.AddTo(&h)
-	io := api.IOStats{Commands: 9, InProgress: 2, Reads: 4, ReadBytes: 4096, Errors: map[string]uint64{"medium_error": 3}, Latency: map[string]latency.Histogram{"read": h}}
+	io := api.IOStats{Commands: 9, InProgress: 2, Reads: 4, ReadBytes: 4096,
+		Errors: map[string]uint64{"medium_error": 3}, Latency: map[string]latency.Histogram{"read": h}}
 	s := api.NodeStats{Logins: 5, Refused: 3, AuthFailures: 2, LUNs: []api.LUNStats{{Target: "iqn.x:t", LUN: 7, Volume: "v", IOStats: io}}}
 	for i := range 2 * maxSessionSeries {
 		s.Sessions = append(s.Sessions, api.Session{Target: "iqn.x:t", Initiator: fmt.Sprintf("iqn.y:%d", i), ISID: "a", IO: &io})
@@ -145,14 +146,16 @@ func TestStorageMetrics(t *testing.T) {
 	all := func(*dto.Metric) bool { return true }
 	lun := series("blockhouse_lun_", all)
 	sess := series("blockhouse_session_", func(m *dto.Metric) bool {
-		return slices.ContainsFunc(m.GetLabel(), func(l *dto.LabelPair) bool { return l.GetName() == "initiator" && l.GetValue() == "iqn.y:5" })
+		return slices.ContainsFunc(m.GetLabel(),
+			func(l *dto.LabelPair) bool { return l.GetName() == "initiator" && l.GetValue() == "iqn.y:5" })
 	})
 	node := series("blockhouse_target_", all) + series("blockhouse_storage_", all)
 	doc, err := os.ReadFile("../../docs/manual/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := fmt.Sprintf("**Cardinality**: %d series for a LUN, %d for a session, %d for the node", lun, sess, node); !strings.Contains(string(doc), want) {
+	if want := fmt.Sprintf("**Cardinality**: %d series for a LUN, %d for a session, %d for the node", lun, sess,
+		node); !strings.Contains(string(doc), want) {
 		t.Errorf("docs/manual/monitoring.md lacks %q", want)
 	}
 	for _, m := range fs["blockhouse_lun_latency_seconds"].GetMetric() {

@@ -88,7 +88,8 @@ func openMember(d *Daemon, id identity.Identity) (_ *member, err error) {
 // newMember returns a member with only the components that have no dependencies.
 func newMember(d *Daemon, id identity.Identity) *member {
 	m := &member{d: d, id: identity.Keep(id, d.cfg.DataDir), log: d.log.With(zap.String("node", id.Node)),
-		gone: make(chan struct{}), caughtUp: make(chan struct{}), reopenRequested: make(chan struct{}), laterIncarnations: make(quorum.LaterIncarnations, 1),
+		gone: make(chan struct{}), caughtUp: make(chan struct{}), reopenRequested: make(chan struct{}),
+		laterIncarnations: make(quorum.LaterIncarnations, 1),
 		sealingKeyChanged: make(chan struct{}, 1), gossipKeysChanged: make(chan struct{}, 1), eventKick: make(chan struct{}, 1)}
 	m.mu.clients = map[string]*api.Client{}
 	m.mu.apart = d.standing.Get().Other != nil
@@ -127,8 +128,8 @@ func (m *member) openKeys() (err error) {
 // called.
 func (m *member) openMux() (err error) {
 	m.mux, err = raftlog.NewMux(raftlog.MuxConfig{Files: m.files, Cluster: m.cluster, BootID: m.d.bootID,
-		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.laterIncarnations.Report, Now: m.d.clock.Wall,
-		Log: m.log.Named("stream"), Registerer: m.d.reg})
+		Incarnation: m.incarnation, Life: m.d.standing.Get().Incarnation, Newer: m.laterIncarnations.Report,
+		Now: m.d.clock.Wall, Log: m.log.Named("stream"), Registerer: m.d.reg})
 	return err
 }
 
@@ -143,15 +144,18 @@ func (m *member) openLog() (err error) {
 // node's own lease.
 func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
-	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.awaitCurrentState, Leader: m.leaderPeer,
-		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.Asks, Ask: m.table.LooksFor, Logs: m.raft.Logs,
+	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.awaitCurrentState,
+		Leader: m.leaderPeer,
+		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.Asks,
+		Ask: m.table.LooksFor, Logs: m.raft.Logs,
 		Lost: m.table.Hint, Screen: func(r lease.Renewal) (bool, *lease.Denial) { return m.joins.Screen(r) }})
 	leader := func() (peer, bool) {
 		p, _ := m.leaderPeer()
 		return p, p.Raft != ""
 	}
-	renew := &lease.Renewer{Interval: times.Renew, TTL: times.TTL, Clock: d.clock, Log: m.log, Leader: leader, Peers: m.addresses.Peers,
-		Dial: m.dialLease, Fill: m.renewal, Granted: m.onGrant, Denied: func(d lease.Denial) { m.joins.Denied(d) },
+	renew := &lease.Renewer{Interval: times.Renew, TTL: times.TTL, Clock: d.clock, Log: m.log, Leader: leader,
+		Peers: m.addresses.Peers,
+		Dial:  m.dialLease, Fill: m.renewal, Granted: m.onGrant, Denied: func(d lease.Denial) { m.joins.Denied(d) },
 		Kick: make(chan struct{}, 1)}
 	m.kick = func() { poke(renew.Kick) }
 	m.witness = &lease.Witness{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.addresses.Dial, Kick: m.kick}
@@ -163,7 +167,8 @@ func (m *member) makeLeases() *lease.Renewer {
 func (m *member) makeCore(agents *agent.Runner) {
 	d, id := m.d, m.identity()
 	m.changes = &forwarder{m: m}
-	m.workers = supervisor.New(supervisor.Config{Hello: ipc.ControlHello{Incarnation: d.incarnation, Node: id.Node, Cluster: id.UUID, PID: os.Getpid()},
+	m.workers = supervisor.New(supervisor.Config{Hello: ipc.ControlHello{Incarnation: d.incarnation, Node: id.Node,
+		Cluster: id.UUID, PID: os.Getpid()},
 		Kinds: supervisor.Of(d.cfg.Roles), RunDir: d.cfg.RunDir, Command: d.workerCommand, Request: m.workerRequest,
 		Changed: m.workersChanged, Clock: d.clock, Log: m.log})
 	m.fencer = &fencing.Fencer{Base: m.base, Agents: agents, SealingKey: m.keys.SealingKey}
@@ -192,7 +197,8 @@ func (m *member) listen() error {
 
 // start launches the goroutines that run until close.
 func (m *member) start(renew *lease.Renewer) {
-	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.reportWorkerState, m.measureSpace, m.leader.Run,
+	run := []func(context.Context){m.granter.Run, m.catchUp, renew.Run, m.workers.Run, m.reportWorkerState,
+		m.measureSpace, m.leader.Run,
 		m.followMembership, m.fetchEvents, func(ctx context.Context) { m.disk.Run(ctx, m.identity().UUID) }}
 	for _, p := range m.features.all {
 		run = append(run, p.Loops...)
@@ -206,8 +212,9 @@ func (m *member) start(renew *lease.Renewer) {
 // newKeys returns the key ring through which m uses and rotates the cluster's keys.
 func newKeys(m *member) *keyring.Ring {
 	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu,
-		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() }, NewGossip: func() { poke(m.gossipKeysChanged) },
-		NewSeal: func() { poke(m.sealingKeyChanged) }, Renew: func() { m.kick() }}
+		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() },
+		NewGossip: func() { poke(m.gossipKeysChanged) },
+		NewSeal:   func() { poke(m.sealingKeyChanged) }, Renew: func() { m.kick() }}
 }
 
 // close stops all components of a member. The worker processes keep running.

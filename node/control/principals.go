@@ -15,12 +15,13 @@ import (
 )
 
 // A user, host or tenant is authorized twice. The node that receives the request checks it against
-// its own cluster state. If that node forwards the request, it sends along what it has read from the
-// client's certificate. The leader checks the credential and the role again, against the newest state.
+// its own cluster state. If that node forwards the request, it sends along what it has read from
+// the client's certificate. The leader checks the credential and the role again, against the newest
+// state.
 
 // clientCertificate returns the certificate of a user, host or tenant of this cluster. The argument
-// verifyErr is the result of Files.Verify. The cluster state decides about the expiry, and about the
-// key of a token, so those two errors do not count here.
+// verifyErr is the result of Files.Verify. The cluster state decides about the expiry, and about
+// the key of a token, so those two errors do not count here.
 func (m *member) clientCertificate(chain []*x509.Certificate, id pki.Identity, verifyErr error) (httpapi.Certificate, bool) {
 	refused, _ := errors.AsType[*pki.RefusedError](verifyErr)
 	if id.Role == "" || id.Role == pki.Node ||
@@ -56,7 +57,8 @@ func forwardedCertificate(r *http.Request) (c httpapi.Certificate, no *refusal) 
 func (m *member) onBehalfOf(r *http.Request, p peer) (*api.Client, error) {
 	c := httpapi.CallerOf(r).Certificate
 	// Before this format only administrators and hosts exist, and an old leader would not check
-	// the header. A node that has just started may not know the format, so other roles always get it.
+	// the header. A node that has just started may not know the format, so other roles always get
+	// it.
 	if c.Key == "" || m.base.Format() < records.Format && m.isCaughtUp() && (c.Role == pki.Admin || c.Role == pki.Host) {
 		return m.client(p), nil
 	}

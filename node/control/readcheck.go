@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// awaitCurrentState waits until the local state includes every change that any leader acknowledged before the
-// call. Call it before returning a refusal or an empty result, because a newly elected leader may
-// not have applied the last entries yet.
+// awaitCurrentState waits until the local state includes every change that any leader acknowledged
+// before the call. Call it before returning a refusal or an empty result, because a newly elected
+// leader may not have applied the last entries yet.
 func (m *member) awaitCurrentState(ctx context.Context) error {
 	return localnode.NoLeader(m.readChecks.wait(ctx, &m.wg, func() error {
 		pctx, cancel := context.WithTimeout(m.ctx, m.d.cfg.Times().TTL)
@@ -22,9 +22,9 @@ func (m *member) awaitCurrentState(ctx context.Context) error {
 	}))
 }
 
-// checkBatcher batches a check that costs a round trip to every node. All callers that arrive while one
-// check is running share the next one, so a result is never older than the call that receives it.
-// The zero value is ready to use.
+// checkBatcher batches a check that costs a round trip to every node. All callers that arrive while
+// one check is running share the next one, so a result is never older than the call that receives
+// it. The zero value is ready to use.
 type checkBatcher struct {
 	mu   sync.Mutex
 	next *batchedCheck // not started yet; nil if no caller is waiting

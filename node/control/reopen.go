@@ -21,12 +21,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// A tiebreak between two voters (fence/race), a forced quorum and a restore all end by reopening the
-// member on a different Raft log. The intermediate state is stored in standing.json, so the
+// A tiebreak between two voters (fence/race), a forced quorum and a restore all end by reopening
+// the member on a different Raft log. The intermediate state is stored in standing.json, so the
 // operation resumes after a crash at any point.
 
-// applyLogDecision applies the outcome of a tiebreak or forced quorum to the Raft log before the log is
-// opened.
+// applyLogDecision applies the outcome of a tiebreak or forced quorum to the Raft log before the
+// log is opened.
 func (d *Daemon) applyLogDecision(id identity.Identity) error {
 	st := d.standing.Get()
 	dir := raftDir(d.cfg)
@@ -61,10 +61,10 @@ func (d *Daemon) applyLogDecision(id identity.Identity) error {
 	return d.standing.Update((*voters.Standing).Settle)
 }
 
-// mustOpenReadOnly reports whether the Raft log must stay read-only for now. That is the case while a tiebreak
-// is undecided or another history of the cluster is known. It is also the case if this node is the
-// only voter and the arbiter has not confirmed that since startup, because another node may have
-// been given the cluster while this node was down.
+// mustOpenReadOnly reports whether the Raft log must stay read-only for now. That is the case while
+// a tiebreak is undecided or another history of the cluster is known. It is also the case if this
+// node is the only voter and the arbiter has not confirmed that since startup, because another node
+// may have been given the cluster while this node was down.
 func (d *Daemon) mustOpenReadOnly(id identity.Identity) (bool, error) {
 	st := d.standing.Get()
 	if st.Phase == race.Racing || st.Other != nil || d.standing.Heard() != nil {
@@ -79,12 +79,13 @@ func (d *Daemon) mustOpenReadOnly(id identity.Identity) (bool, error) {
 
 // logConfig returns the configuration for accessing the Raft log while it is closed.
 func (d *Daemon) logConfig(id identity.Identity) raftlog.Config {
-	return raftlog.Config{Dir: raftDir(d.cfg), Name: id.Node, Address: d.advertised(id.Host).Raft, Profile: raftlog.Profile(d.cfg.Profile), Log: d.log.Named("raft")}
+	return raftlog.Config{Dir: raftDir(d.cfg), Name: id.Node, Address: d.advertised(id.Host).Raft,
+		Profile: raftlog.Profile(d.cfg.Profile), Log: d.log.Named("raft")}
 }
 
 // reopen closes the member and opens it again on the Raft log that results from a tiebreak or
-// forced quorum. The workers keep running, unless applyLogDecision sets the log aside after a forced
-// quorum.
+// forced quorum. The workers keep running, unless applyLogDecision sets the log aside after a
+// forced quorum.
 func (d *Daemon) reopen() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -122,8 +123,8 @@ func (m *member) requestReopen() {
 	}
 }
 
-// reopenForced reopens the current member after a forced quorum and waits for the result. The member may
-// already have been reopened since the request began.
+// reopenForced reopens the current member after a forced quorum and waits for the result. The
+// member may already have been reopened since the request began.
 func (d *Daemon) reopenForced(ctx context.Context, life uint64, p api.ForcePlan) (any, error) {
 	if now := d.member(); now != nil {
 		now.requestReopen()
@@ -148,10 +149,12 @@ func (d *Daemon) awaitForced(ctx context.Context, life uint64, p api.ForcePlan) 
 			return api.Done{APIVersion: api.Version, Index: m.cluster.Index(), Message: msg}, nil
 		}
 		if other := d.standing.Get().Other; other != nil {
-			return nil, api.Errorf(api.CodeConflict, "clusteradm status", "split brain: this node detected another partition that is still running (%s) and has suspended I/O", other)
+			return nil, api.Errorf(api.CodeConflict, "clusteradm status",
+				"split brain: this node detected another partition that is still running (%s) and has suspended I/O", other)
 		}
 		if d.clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "quorum was forced, but this node has not become the leader yet")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+				"quorum was forced, but this node has not become the leader yet")
 		}
 	}
 }
@@ -178,8 +181,8 @@ func (m *member) suspendIO() (was bool) {
 	return false
 }
 
-// sendWorkerState sends a state to the workers. If this partition must stop because of a split brain, the
-// state makes the workers close their gates.
+// sendWorkerState sends a state to the workers. If this partition must stop because of a split
+// brain, the state makes the workers close their gates.
 func (m *member) sendWorkerState(s ipc.State) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -54,7 +54,8 @@ func keepReserve(dir string, at api.Space) (given int64, err error) {
 func (d *Daemon) keepReserve(at api.Space) {
 	given, err := keepReserve(d.cfg.DataDir, at)
 	if given > 0 {
-		d.log.Warn("data_dir is full; released the reserved space", zap.String("data_dir", d.cfg.DataDir), zap.String("reserve", status.Bytes(given)),
+		d.log.Warn("data_dir is full; released the reserved space", zap.String("data_dir", d.cfg.DataDir),
+			zap.String("reserve", status.Bytes(given)),
 			zap.String("next", "free up disk space in data_dir; see clusteradm status"))
 	}
 	if err != nil {

@@ -11,9 +11,12 @@ import (
 )
 
 var (
-	descServiceEnabled  = metricDesc("blockhouse_service_enabled", "1 unless an operator has stopped the service or its recovery policy has disabled it.", "service")
-	descServiceRunning  = metricDesc("blockhouse_service_running", "1 on the node where the service runs and has passed its last check.", "service")
-	descServiceFailures = metricDesc("blockhouse_service_recent_failures", "Failed checks of the service on any node within the last 10 minutes.", "service")
+	descServiceEnabled = metricDesc("blockhouse_service_enabled",
+		"1 unless an operator has stopped the service or its recovery policy has disabled it.", "service")
+	descServiceRunning = metricDesc("blockhouse_service_running",
+		"1 on the node where the service runs and has passed its last check.", "service")
+	descServiceFailures = metricDesc("blockhouse_service_recent_failures",
+		"Failed checks of the service on any node within the last 10 minutes.", "service")
 )
 
 // serviceView is the input of the service metrics.
@@ -62,7 +65,8 @@ func (c serviceMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		o := s.Owner
 		send(descServiceEnabled, boolValue(!s.Disabled))
-		send(descServiceRunning, boolValue(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
+		send(descServiceRunning,
+			boolValue(o != nil && o.Phase == service.Started && o.Node == v.node && o.Incarnation == v.incarnation))
 		send(descServiceFailures, float64(len(plan.RecentFailures(s, v.now))))
 	}
 }

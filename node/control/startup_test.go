@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/config"
 )
 
-// TestRequestsDuringStartupAndAfterShutdown checks that a request during startup waits until the node's membership is
-// known, and that a request after shutdown is told about the shutdown. Neither may get "this node
-// does not belong to a cluster", with the hint to create one.
+// TestRequestsDuringStartupAndAfterShutdown checks that a request during startup waits until the
+// node's membership is known, and that a request after shutdown is told about the shutdown. Neither
+// may get "this node does not belong to a cluster", with the hint to create one.
 func TestRequestsDuringStartupAndAfterShutdown(t *testing.T) {
 	d := &Daemon{cfg: config.Config{Name: "n1"}, known: make(chan struct{})}
 	status := func() *httptest.ResponseRecorder {

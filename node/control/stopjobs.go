@@ -66,7 +66,8 @@ func (d *Daemon) stopWorkers(ctx context.Context) (deferred bool, err error) {
 	if err = d.m.workers.Shutdown(ctx); err == nil && d.clock.Now() < deadline {
 		derr := d.deferStop(deadline)
 		if derr == nil {
-			d.log.Info("lock run jobs keep running if clusterd restarts in time", zap.Duration("within", deadline.Sub(d.clock.Now())))
+			d.log.Info("lock run jobs keep running if clusterd restarts in time",
+				zap.Duration("within", deadline.Sub(d.clock.Now())))
 			return true, nil
 		}
 		d.log.Warn("cannot defer the stop until a restart; killing the lock run jobs", zap.Error(derr))

@@ -35,7 +35,8 @@ func TestOnlyARestartJobDefersTheStop(t *testing.T) {
 
 func TestRestartWindowFollowsTheLease(t *testing.T) {
 	t.Parallel()
-	for ttl, want := range map[time.Duration]time.Duration{2 * time.Second: 6 * time.Second, 15 * time.Second: 36 * time.Second, time.Minute: 48 * time.Second} {
+	for ttl, want := range map[time.Duration]time.Duration{2 * time.Second: 6 * time.Second,
+		15 * time.Second: 36 * time.Second, time.Minute: 48 * time.Second} {
 		if got := restartWindow(ttl); got != want {
 			t.Errorf("ttl %v: got %v, want %v", ttl, got, want)
 		}
@@ -44,7 +45,8 @@ func TestRestartWindowFollowsTheLease(t *testing.T) {
 
 func TestLastVoteWaitsForDeferredStop(t *testing.T) {
 	t.Parallel()
-	all := []members.Record{{Name: "n1", Status: members.Member}, {Name: "n2", Status: members.Member}, {Name: "n3", Status: members.Member, Lease: time.Minute}}
+	all := []members.Record{{Name: "n1", Status: members.Member}, {Name: "n2", Status: members.Member},
+		{Name: "n3", Status: members.Member, Lease: time.Minute}}
 	voters := []string{"n1", "n2", "n3"}
 	down := func(*members.Record) bool { return true }
 	if node := needsVote(all, voters, "n2", down); node != "n3" {
@@ -99,7 +101,8 @@ func TestRestartLeaseOfEvictedNodeIsHiddenWhenItIsOver(t *testing.T) {
 		proved, hidden bool
 	}{{0, false, false}, {time.Second, true, true}, {11 * time.Second, false, false}, {12 * time.Second, false, true}} {
 		r := &members.Record{Name: "n3", Status: members.Fenced, Lease: 10 * time.Second}
-		e.hide(&members.State{Members: map[string]*members.Record{"n3": r}}, env.Boot(time.Hour+c.after), func(string, uint64) bool { return c.proved })
+		e.hide(&members.State{Members: map[string]*members.Record{"n3": r}}, env.Boot(time.Hour+c.after),
+			func(string, uint64) bool { return c.proved })
 		if hidden := r.Lease == 0; hidden != c.hidden {
 			t.Errorf("%+v: the lease is %v", c, r.Lease)
 		}

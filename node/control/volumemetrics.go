@@ -17,17 +17,24 @@ var (
 	volumeLabels = []string{"volume"}
 	peerLabels   = []string{"volume", "peer"}
 
-	descVolServing  = metricDesc("blockhouse_volume_serving", "1 if this node serves the volume as its primary, otherwise 0.", volumeLabels...)
-	descVolEpoch    = metricDesc("blockhouse_volume_epoch", "Epoch of the volume configuration that the local replica has applied.", volumeLabels...)
-	descVolFailover = metricDesc("blockhouse_volume_failover_seconds", "Duration of the last failover to this node. 0 if there was none since the storage worker started.", volumeLabels...)
-	descVolRepaired = metricDesc("blockhouse_volume_repaired_blocks_total", "Damaged 4 KiB blocks that were repaired from another replica.", volumeLabels...)
-	descVolInSync   = metricDesc("blockhouse_volume_copy_in_sync", "1 if the peer's replica is in sync. Reported by the primary.", peerLabels...)
-	descVolBehind   = metricDesc("blockhouse_volume_copy_behind_bytes", "Bytes that the peer's replica may be missing. Reported by the primary.", peerLabels...)
+	descVolServing = metricDesc("blockhouse_volume_serving",
+		"1 if this node serves the volume as its primary, otherwise 0.", volumeLabels...)
+	descVolEpoch = metricDesc("blockhouse_volume_epoch",
+		"Epoch of the volume configuration that the local replica has applied.", volumeLabels...)
+	descVolFailover = metricDesc("blockhouse_volume_failover_seconds",
+		"Duration of the last failover to this node. 0 if there was none since the storage worker started.", volumeLabels...)
+	descVolRepaired = metricDesc("blockhouse_volume_repaired_blocks_total",
+		"Damaged 4 KiB blocks that were repaired from another replica.", volumeLabels...)
+	descVolInSync = metricDesc("blockhouse_volume_copy_in_sync",
+		"1 if the peer's replica is in sync. Reported by the primary.", peerLabels...)
+	descVolBehind = metricDesc("blockhouse_volume_copy_behind_bytes",
+		"Bytes that the peer's replica may be missing. Reported by the primary.", peerLabels...)
 )
 
 // Describe implements prometheus.Collector.
 func (c *replicaMetrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descVolServing, descVolEpoch, descVolFailover, descVolRepaired, descVolInSync, descVolBehind} {
+	for _, d := range []*prometheus.Desc{descVolServing, descVolEpoch, descVolFailover, descVolRepaired, descVolInSync,
+		descVolBehind} {
 		ch <- d
 	}
 }

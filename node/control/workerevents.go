@@ -30,7 +30,8 @@ func (m *member) fetchEvents(ctx context.Context) {
 		}
 		var got ipc.Events
 		actx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := ipc.Ask(actx, ipc.Socket(m.d.cfg.RunDir, ipc.Storage), ipc.TEvents, ipc.EventsAfter{Worker: have.Worker, After: have.Last}, &got)
+		err := ipc.Ask(actx, ipc.Socket(m.d.cfg.RunDir, ipc.Storage), ipc.TEvents,
+			ipc.EventsAfter{Worker: have.Worker, After: have.Last}, &got)
 		cancel()
 		if err != nil {
 			if ctx.Err() == nil {

@@ -17,9 +17,9 @@ import (
 // pathWorker is the route on which a control process reports which storage worker runs on its node.
 const pathWorker = "/v1/cluster/worker"
 
-// reportWorkerState keeps the cluster's record of this node's storage worker up to date. It compares the
-// cluster state with the actual worker, so a lost response, a new leader or a new incarnation of
-// the node needs no special handling.
+// reportWorkerState keeps the cluster's record of this node's storage worker up to date. It
+// compares the cluster state with the actual worker, so a lost response, a new leader or a new
+// incarnation of the node needs no special handling.
 func (m *member) reportWorkerState(ctx context.Context) {
 	for {
 		_, _, next := m.cluster.Changed()
@@ -32,7 +32,8 @@ func (m *member) reportWorkerState(ctx context.Context) {
 			began := m.d.clock.Now()
 			err := m.base.ToLeader(ctx, pathWorker, q, func() error { _, err := m.setWorker(ctx, q); return err })
 			if err == nil {
-				m.log.Info("reported the state of the storage worker to the leader", zap.String("incarnation", q.Worker), zap.Duration("took", m.d.clock.Now().Sub(began)))
+				m.log.Info("reported the state of the storage worker to the leader",
+					zap.String("incarnation", q.Worker), zap.Duration("took", m.d.clock.Now().Sub(began)))
 			} else if ctx.Err() == nil {
 				m.log.Debug("cannot report the state of the storage worker yet", zap.Error(err))
 			}
@@ -52,9 +53,9 @@ func (m *member) reportWorkerState(ctx context.Context) {
 	}
 }
 
-// workerReport returns the report about this node's storage worker, and whether it is due. The result
-// soon is true if the node has been readmitted but has not yet saved its new incarnation. The
-// caller must then poll, because no change of the cluster state may follow.
+// workerReport returns the report about this node's storage worker, and whether it is due. The
+// result soon is true if the node has been readmitted but has not yet saved its new incarnation.
+// The caller must then poll, because no change of the cluster state may follow.
 func (m *member) workerReport() (q storage.WorkerSet, due, soon bool) {
 	id := m.identity()
 	living, seq, known := m.workers.Living()
@@ -66,7 +67,8 @@ func (m *member) workerReport() (q storage.WorkerSet, due, soon bool) {
 		// An evicted node waits for its next incarnation, because reports about the current one are
 		// void.
 		due = known && ok && r.Active() && r.Incarnation == id.Incarnation && r.Status != members.Left &&
-			(!said || w.Incarnation != living || w.Node != id.Incarnation) && (!said || w.Node < id.Incarnation || w.Before(id.Incarnation, q.Control, q.Seq))
+			(!said || w.Incarnation != living || w.Node != id.Incarnation) &&
+			(!said || w.Node < id.Incarnation || w.Before(id.Incarnation, q.Control, q.Seq))
 	})
 	return q, due, soon
 }
@@ -91,7 +93,8 @@ func (m *member) setWorker(ctx context.Context, q storage.WorkerSet) (fsm.Result
 	if err == nil && was.Incarnation != q.Worker {
 		data := map[string]any{"node": q.Node, "worker": q.Worker, "was": was.Incarnation, "index": res.Index}
 		if q.Worker == "" {
-			m.event("worker.dead", "the storage worker on "+q.Node+" has exited, so other nodes can take over its volumes immediately", data)
+			m.event("worker.dead",
+				"the storage worker on "+q.Node+" has exited, so other nodes can take over its volumes immediately", data)
 		} else {
 			m.event("worker.alive", "a new storage worker is running on "+q.Node, data)
 		}

@@ -119,7 +119,8 @@ func (n *Deps) Settle(ctx context.Context, index uint64) {
 	for end := n.Clock.Now().Add(2 * time.Second); n.Clock.Now() < end; {
 		behind := false
 		for _, l := range n.Table.Leases() {
-			if w, ok := l.Workers[string(ipc.Storage)]; ok && l.Left > 0 && w.State == "serving" && w.Error == "" && w.Index < index {
+			if w, ok := l.Workers[string(ipc.Storage)]; ok && l.Left > 0 && w.State == "serving" && w.Error == "" &&
+				w.Index < index {
 				behind = true
 			}
 		}
@@ -131,7 +132,8 @@ func (n *Deps) Settle(ctx context.Context, index uint64) {
 
 // ReadList registers the GET handler that lists the objects of a feature. The cost does not depend
 // on other objects: listing three nodes is equally cheap in a cluster with a thousand volumes.
-func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, path, kind string, items func(p status.View) []T) {
+func ReadList[T any](view func(context.Context) status.View, mux *httpapi.Router, path, kind string,
+	items func(p status.View) []T) {
 	mux.Read(path, func(r *http.Request) (any, error) {
 		p := view(r.Context())
 		return httpapi.List(kind, api.Status{Stale: p.Stale, Index: p.Index}, items(p)), nil

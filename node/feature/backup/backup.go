@@ -33,7 +33,8 @@ func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
 		Routes: b.routes,
 		NodeRoutes: []api.Route{
-			{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{}, Out: map[string]backup.Copy{}},
+			{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{},
+				Out: map[string]backup.Copy{}},
 		},
 		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
@@ -59,7 +60,8 @@ func (b *Backups) ifLogIsLost(h restoreHandler) restoreHandler {
 		}
 		if index > 0 || !b.KnowsNobody() {
 			return nil, api.Errorf(api.CodeExists, "clusteradm status",
-				"restore is not needed: this node is a member of cluster %s and still has its Raft log", b.Identity.Get().Cluster)
+				"restore is not needed: this node is a member of cluster %s and still has its Raft log",
+				b.Identity.Get().Cluster)
 		}
 		return h(r)
 	}

@@ -27,9 +27,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
-// backupFile is an opened backup file from "clusteradm cluster save", together with what this node still
-// has on disk about that cluster. A node that lost only its Raft log has newer information than the
-// file: the current members and the current keys.
+// backupFile is an opened backup file from "clusteradm cluster save", together with what this node
+// still has on disk about that cluster. A node that lost only its Raft log has newer information
+// than the file: the current members and the current keys.
 type backupFile struct {
 	backup.Head
 	// state is the saved state. No other goroutine uses it.
@@ -83,7 +83,8 @@ func (re *Restorer) openFile(q api.Restore) (*backupFile, error) {
 		return nil, err
 	}
 	if err := s.state.Restore(io.NopCloser(bytes.NewReader(state))); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first", "read the cluster state in the backup file: %v", err)
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on this node first",
+			"read the cluster state in the backup file: %v", err)
 	}
 
 	var voters []string
@@ -215,10 +216,12 @@ func (s *backupFile) rollBack(o api.RollbackOptions, now time.Time) (state []byt
 				continue
 			}
 			v.Members.Rebind(r.Name, cmp.Or(successor.Key, noMachine))
-			_, e := v.Fencing.Apply(v.Index, &fencing.WaysSet{Ways: fencing.Ways{Node: r.Name}, Version: v.Fencing.Ways(r.Name).Changed})
+			_, e := v.Fencing.Apply(v.Index,
+				&fencing.WaysSet{Ways: fencing.Ways{Node: r.Name}, Version: v.Fencing.Ways(r.Name).Changed})
 			if successor.Name != "" && e == nil { // it reports its other addresses with its first lease
 				at := members.Addresses{API: successor.API, Raft: successor.Raft}
-				_, e = v.Members.Apply(v.Index, &members.SetAddresses{Node: r.Name, Addresses: at, InitiatorName: r.InitiatorName})
+				_, e = v.Members.Apply(v.Index,
+					&members.SetAddresses{Node: r.Name, Addresses: at, InitiatorName: r.InitiatorName})
 			}
 			err = errors.Join(err, e)
 		}
@@ -239,14 +242,16 @@ func (s *backupFile) adoptKeys(now time.Time) error {
 	if err != nil {
 		return err
 	}
-	change, err := identity.Change{Number: last.Number + 1, Phase: identity.Done, Began: now, CA: string(pki.EncodeCAs(s.keys.ca.Cert)),
+	change, err := identity.Change{Number: last.Number + 1, Phase: identity.Done, Began: now,
+		CA:     string(pki.EncodeCAs(s.keys.ca.Cert)),
 		Gossip: identity.ID(s.keys.gossip), Sealing: s.keys.sealing.ID(), Succession: string(s.keys.files.Succession())}.Text()
 	if err != nil {
 		return err
 	}
 	s.state.Read(func(v machines.View) {
 		var cmd members.Reseal
-		if cmd, err = identity.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing }, s.keys.sealing); err == nil {
+		if cmd, err = identity.Reseal(v.Members.Sealed(), func(string) seal.Key { return s.fileKeys.sealing },
+			s.keys.sealing); err == nil {
 			_, err = v.Members.Apply(v.Index, &cmd)
 		}
 		v.Settings.Overwrite(identity.Setting, change)
@@ -256,7 +261,8 @@ func (s *backupFile) adoptKeys(now time.Time) error {
 
 // save stores a new certificate and the key of the authority in dir, which is empty.
 func (k *keySet) save(dir string) error {
-	return errors.Join(k.ca.Save(dir), identity.SaveSuccession(dir, k.files.Succession()), pki.SaveFiles(dir, k.cert, k.key, k.trusted))
+	return errors.Join(k.ca.Save(dir), identity.SaveSuccession(dir, k.files.Succession()),
+		pki.SaveFiles(dir, k.cert, k.key, k.trusted))
 }
 
 func (re *Restorer) pkiDir() string { return filepath.Join(re.Config.DataDir, "pki") }

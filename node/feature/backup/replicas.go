@@ -24,8 +24,8 @@ import (
 
 // This file finds the newest replica of each volume after a rollback (docs/design/rollback.md).
 
-// replicaMetadata returns the metadata of this node's replicas of the requested volumes. The request states
-// for each volume UUID whether the replica's data is stored next to its metadata.
+// replicaMetadata returns the metadata of this node's replicas of the requested volumes. The
+// request states for each volume UUID whether the replica's data is stored next to its metadata.
 func (b *Backups) replicaMetadata(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[map[string]bool](r)
 	if err != nil {
@@ -61,8 +61,9 @@ func (v *verdicts) get() map[string]backup.Verdict {
 	return maps.Clone(v.by)
 }
 
-// promoteNewestReplicas determines the newest replica of each restored volume and promotes it. After a
-// forced quorum it also searches for replicas of volumes whose recorded replicas are all missing.
+// promoteNewestReplicas determines the newest replica of each restored volume and promotes it.
+// After a forced quorum it also searches for replicas of volumes whose recorded replicas are all
+// missing.
 func (b *Backups) promoteNewestReplicas(ctx context.Context) {
 	records, missing := b.Records(), b.withoutReplica()
 	if records == b.restored.none && len(missing) == 0 {
@@ -145,8 +146,8 @@ func (b *Backups) withoutReplica() (out []string) {
 	return out
 }
 
-// updateRestoredVolume updates the record of a restored volume with the members listed in the replicas'
-// metadata. It then promotes the newest replica, if verdict names one.
+// updateRestoredVolume updates the record of a restored volume with the members listed in the
+// replicas' metadata. It then promotes the newest replica, if verdict names one.
 func (b *Backups) updateRestoredVolume(ctx context.Context, v *storage.Volume, verdict *backup.Verdict) (err error) {
 	recorded := v.Config.Members()
 	found := slices.DeleteFunc(slices.Clone(verdict.Members), func(node string) bool {
@@ -173,8 +174,8 @@ func (b *Backups) updateRestoredVolume(ctx context.Context, v *storage.Volume, v
 	return b.promote(ctx, v, *verdict)
 }
 
-// promote force-promotes one replica of a restored volume. The other replicas are compared with it in
-// full, because there is no record of which blocks they are missing.
+// promote force-promotes one replica of a restored volume. The other replicas are compared with it
+// in full, because there is no record of which blocks they are missing.
 func (b *Backups) promote(ctx context.Context, v *storage.Volume, found backup.Verdict) error {
 	v, err := b.volumes.RecordSize(ctx, v, found.Size)
 	if err != nil {

@@ -145,7 +145,8 @@ func (re *Restorer) planRestore(ctx context.Context, s *backupFile) (restorePlan
 	return p, nil
 }
 
-// quoratePeer returns the response of a node that has a quorum under the keys with which it was queried.
+// quoratePeer returns the response of a node that has a quorum under the keys with which it was
+// queried.
 func quoratePeer(answers map[string]quorum.Answer) (quorum.Answer, bool) {
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		if a := answers[node]; a.Quorate && !a.NewKeys {
@@ -162,7 +163,8 @@ func (re *Restorer) refuseRestore(ctx context.Context, s *backupFile, a quorum.A
 	switch {
 	case a.Refusal != nil:
 		return api.Errorf(api.CodeRefused, "clusteradm status, on "+node+"; to restore without that node, power it off first",
-			"%s is running at %s but does not report its state, so the cluster may still be running there: %v", node, a.At.API, a.Refusal)
+			"%s is running at %s but does not report its state, so the cluster may still be running there: %v", node,
+			a.At.API, a.Refusal)
 	case a.Index == 0:
 		return nil
 	case s.wasRemoved(a.ID):
@@ -170,12 +172,14 @@ func (re *Restorer) refuseRestore(ctx context.Context, s *backupFile, a quorum.A
 			"%s was removed from the cluster, but is still running with its old Raft log", node)
 	case a.NewKeys:
 		return api.Errorf(api.CodeExists, joinAgain(node, s.me.Name),
-			"restore is not needed: %s still has the cluster's Raft log, and its keys are newer than those in the backup file", node)
+			"restore is not needed: %s still has the cluster's Raft log, and its keys are newer than those in the "+
+				"backup file", node)
 	}
 	if err := re.refuseReplaced(ctx, s, s.keys, a); err != nil {
 		return err
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum, on "+node+"; if its Raft log is older than the backup file, power it off instead",
+	return api.Errorf(api.CodeRefused,
+		"clusteradm cluster force-quorum, on "+node+"; if its Raft log is older than the backup file, power it off instead",
 		"%s still has the cluster's Raft log, which may be newer than the backup file", node)
 }
 
@@ -195,7 +199,8 @@ func (re *Restorer) refuseReplaced(ctx context.Context, s *backupFile, k *keySet
 		return nil
 	}
 	return api.Errorf(api.CodeExists, joinAgain(a.ID.Name, s.me.Name),
-		"restore is not needed: %s still has the cluster's Raft log, and does not accept this machine as node %s", a.ID.Name, s.me.Name)
+		"restore is not needed: %s still has the cluster's Raft log, and does not accept this machine as node %s",
+		a.ID.Name, s.me.Name)
 }
 
 func joinAgain(member, me string) string {
@@ -247,7 +252,8 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 			return nil, err
 		}
 		return re.Node.AwaitLease(r.Context(),
-			"cluster "+s.Cluster+" is already running on "+p.Lives+"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
+			"cluster "+s.Cluster+" is already running on "+p.Lives+
+				"; this node has rejoined it, so the backup was not needed"+checkMethods(s))
 	}
 	if err := confirmRestore(&q, &p.RestorePlan); err != nil {
 		return nil, err
@@ -256,7 +262,8 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 	now := re.Clock.Wall().UTC()
 	st := voters.Standing{State: race.State{Incarnation: voters.RollbackLife(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
-		st.Evict = append(st.Evict, voters.Rival{Node: n, Reason: cmp.Or(q.Reason, "the cluster was restored from a backup"), Operator: q.Operator})
+		st.Evict = append(st.Evict, voters.Rival{Node: n,
+			Reason: cmp.Or(q.Reason, "the cluster was restored from a backup"), Operator: q.Operator})
 	}
 	state, err := s.rollBack(q.RollbackOptions, now)
 	if err != nil {
@@ -271,7 +278,8 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 	if done, ok := res.(api.Done); ok {
 		done.Message = fmt.Sprintf("cluster %s restored from the backup of %s", s.Cluster, s.Saved.Format(time.DateTime)+"Z")
 		if len(s.others) > 0 {
-			done.Message += "; the other nodes rejoin when clusterd starts on them; on a node that has also lost its data_dir, run the same command"
+			done.Message += "; the other nodes rejoin when clusterd starts on them; " +
+				"on a node that has also lost its data_dir, run the same command"
 		}
 		done.Message += checkMethods(s)
 		return done, nil
@@ -284,16 +292,20 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 	slices.Sort(q.Lost)
 	switch word := p.Confirmation(); {
 	case !slices.Equal(q.Lost, p.Lost):
-		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE", "the list of unreachable nodes has changed and is now: %s", p.Names())
+		return api.Errorf(api.CodeConflict, "clusteradm init --restore FILE",
+			"the list of unreachable nodes has changed and is now: %s", p.Names())
 	case word != "" && q.Confirm != manual.Word && q.Confirm != word:
 		return api.Errorf(api.CodeRefused, "clusteradm init --restore FILE --yes-i-reset-them "+word,
-			"confirm with the word %s or the names of the lost nodes: if one of them is still serving the old volumes, their data will be corrupted", manual.Word)
+			"confirm with the word %s or the names of the lost nodes: if one of them is still serving the old "+
+				"volumes, their data will be corrupted", manual.Word)
 	case len(p.Reserved) > 0 && q.Confirm == "" && q.Reservations == "":
-		return api.Errorf(api.CodeRefused, "repeat the command with --reservations revoke, or with --reservations keep if no host was fenced since the backup",
+		return api.Errorf(api.CodeRefused,
+			"repeat the command with --reservations revoke, or with --reservations keep if no host was fenced since the backup",
 			"the persistent reservations of %s date from the backup, so a host that was fenced since then could write again",
 			strings.Join(p.Reserved, ", "))
 	case q.Operator == "":
-		return api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
+		return api.Errorf(api.CodeUsage, "",
+			"the request has no operator: a name is required to record who confirmed the action")
 	}
 	return nil
 }
@@ -303,7 +315,8 @@ func confirmRestore(q *api.Restore, p *api.RestorePlan) error {
 func checkMethods(s *backupFile) (reminder string) {
 	s.state.Read(func(v machines.View) {
 		if s.keys.files.ID.Key != s.me.Key && (s.own == nil || s.me.Key != "") && len(v.Fencing.Ways(s.me.Name).Ways) > 0 {
-			reminder = "; if this is not the same hardware as the original " + s.me.Name + ", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
+			reminder = "; if this is not the same hardware as the original " + s.me.Name +
+				", its fence methods are wrong: run clusteradm fence method set " + s.me.Name
 		}
 	})
 	return reminder

@@ -27,7 +27,8 @@ func (b *Backups) save(r *http.Request) (any, error) {
 			len(q.Passphrase), backup.MinPassphrase)
 	}
 	if c, _ := b.Keys.Change(); c.Open() {
-		return nil, api.Errorf(api.CodeConflict, "run clusteradm cluster rotate-keys to see which nodes the rotation is waiting for",
+		return nil, api.Errorf(api.CodeConflict,
+			"run clusteradm cluster rotate-keys to see which nodes the rotation is waiting for",
 			"a key rotation is in progress; save the cluster after it has finished")
 	}
 	ca, err := b.Keys.Authority()

@@ -61,7 +61,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm config check "+q.File, "%v", err)
 	}
 	ctx := r.Context()
-	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{}, voters: len(cc.Raft.Configuration().Voters()),
+	c := confImport{conf: conf, lenient: q.Lenient, ways: map[string]fencing.Ways{},
+		voters:   len(cc.Raft.Configuration().Voters()),
 		metadata: func(name string) (*agent.Metadata, error) { return cc.fences.Fencer.Agents.Metadata(ctx, name) }}
 	cc.Cluster().Read(func(v machines.View) {
 		c.cluster, _, _, _ = v.Members.Cluster()
@@ -98,7 +99,8 @@ func (cc *Conf) load(r *http.Request) (any, error) {
 	// because methods refer to them. Repeating an interrupted import leads to the same result.
 	again := func(err error) error {
 		e := httpapi.Error(err)
-		return api.Errorf(e.Code, "repeat the command; the changes that were already applied are kept", "import %s: %s", q.File, e.Message)
+		return api.Errorf(e.Code, "repeat the command; the changes that were already applied are kept",
+			"import %s: %s", q.File, e.Message)
 	}
 	for _, d := range c.setDevices {
 		if err := cc.fences.Seal(ctx, &d.Device, d.secret); err != nil {
@@ -189,7 +191,8 @@ func (cc *Conf) Export(r *http.Request) (any, error) {
 
 // hideFenceSecrets removes the secret options from devices, and masks the passwords in ways. It
 // returns their names for ClusterConfExport.LeftOut. sealed has the opened secrets of the devices.
-func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]string, ways map[string]fencing.Ways) (hidden []string) {
+func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]string,
+	ways map[string]fencing.Ways) (hidden []string) {
 	for i, d := range devices {
 		var secrets map[string]string
 		if devices[i], secrets = fences.SplitSecrets(d, sealed[d.Name]); len(secrets) > 0 {
@@ -213,7 +216,8 @@ func hideFenceSecrets(devices []fencing.Device, sealed map[string]map[string]str
 }
 
 // confOf returns the cluster's configuration as the elements of a cluster.conf.
-func confOf(p status.View, devices []fencing.Device, secrets map[string]map[string]string, ways map[string]fencing.Ways) *clusterconf.Element {
+func confOf(p status.View, devices []fencing.Device, secrets map[string]map[string]string,
+	ways map[string]fencing.Ways) *clusterconf.Element {
 	el := func(name string, attrs ...string) *clusterconf.Element {
 		e := &clusterconf.Element{Name: name}
 		for i := 0; i < len(attrs); i += 2 {

@@ -48,7 +48,8 @@ type confDevice struct {
 }
 
 func (c *confImport) note(line int, w clusterconf.Weight, what, format string, v ...any) {
-	c.out.Notes = append(c.out.Notes, api.ClusterConfNote{Line: line, Weight: string(w), What: what, Text: fmt.Sprintf(format, v...)})
+	c.out.Notes = append(c.out.Notes,
+		api.ClusterConfNote{Line: line, Weight: string(w), What: what, Text: fmt.Sprintf(format, v...)})
 	c.out.Refused = c.out.Refused || w == clusterconf.Refused
 }
 
@@ -85,7 +86,9 @@ func (c *confImport) compare() {
 		c.note(n.Line, n.Weight, n.What, "%s", n.Text)
 	}
 	if c.conf.Name != c.cluster {
-		w, text := clusterconf.Refused, "this cluster is named %s. If the file is meant for this cluster, change the name in the file; filesystems with the lock table %s:NAME also need the new name"
+		w := clusterconf.Refused
+		text := "this cluster is named %s. If the file is meant for this cluster, change the name in the file; " +
+			"filesystems with the lock table %s:NAME also need the new name"
 		if strings.EqualFold(c.conf.Name, c.cluster) {
 			w, text = clusterconf.Changed, "this cluster is named %s; filesystems with the lock table %s:NAME need the new name"
 		}
@@ -120,7 +123,8 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	program := path.Base(d.Agent)
 	md, err := c.metadata(program)
 	if err != nil {
-		return refuse("cannot read the metadata of fence agent %s: %v. Install the agent on every node (Debian package: fence-agents)", program, err)
+		return refuse("cannot read the metadata of fence agent %s: %v. Install the agent on every node (Debian "+
+			"package: fence-agents)", program, err)
 	}
 	old, secrets := fencing.Device{}, map[string]string(nil)
 	if i := slices.IndexFunc(c.devices, func(x fencing.Device) bool { return x.Name == d.Name }); i >= 0 {
@@ -140,7 +144,8 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	}
 	// An exported file has no secrets, so an import never removes one.
 	for k, v := range secrets {
-		if !slices.ContainsFunc(d.Args, func(a clusterconf.Attr) bool { return md.Spelling(a.Name) == k }) && old.Agent == program {
+		if !slices.ContainsFunc(d.Args, func(a clusterconf.Attr) bool { return md.Spelling(a.Name) == k }) &&
+			old.Agent == program {
 			options[k] = v
 			c.note(d.Line, clusterconf.Kept, what+": "+k, "the file does not set this secret, so the current value is kept")
 		}
@@ -154,10 +159,12 @@ func (c *confImport) device(d clusterconf.FenceDevice) (fencing.Device, bool) {
 	if err := check.Validate(); err != nil {
 		return refuse("%v", err)
 	}
-	ch := api.ClusterConfChange{Kind: "fence-device", Name: d.Name, Action: api.ActionAdd, Becomes: deviceText(nd, secret, secrets)}
+	ch := api.ClusterConfChange{Kind: "fence-device", Name: d.Name,
+		Action: api.ActionAdd, Becomes: deviceText(nd, secret, secrets)}
 	if old.Name != "" {
 		ch.Action, ch.Was = api.ActionChange, deviceText(old, secrets, secrets)
-		if old.Agent == nd.Agent && maps.Equal(old.Params, nd.Params) && maps.Equal(secrets, secret) && slices.Equal(old.Actions, nd.Actions) {
+		if old.Agent == nd.Agent && maps.Equal(old.Params, nd.Params) && maps.Equal(secrets, secret) &&
+			slices.Equal(old.Actions, nd.Actions) {
 			ch.Action = api.ActionNone
 		}
 	}
@@ -204,7 +211,8 @@ func (c *confImport) methods(devices []fencing.Device) {
 			continue
 		}
 		if other, twice := seen[r.Name]; twice {
-			c.note(n.Line, clusterconf.Refused, "node "+n.Name, "matches cluster member %s, but node %s in the file matches it too", r.Name, other)
+			c.note(n.Line, clusterconf.Refused, "node "+n.Name,
+				"matches cluster member %s, but node %s in the file matches it too", r.Name, other)
 			continue
 		}
 		seen[r.Name] = n.Name
@@ -212,7 +220,8 @@ func (c *confImport) methods(devices []fencing.Device) {
 			c.note(n.Line, clusterconf.Changed, "node "+n.Name, "matches cluster member %s", r.Name)
 		}
 		if r.Index != n.ID {
-			c.note(n.Line, clusterconf.Changed, fmt.Sprintf("nodeid=%d of %s", n.ID, n.Name), "the node ID in this cluster is %d, because IDs are assigned when nodes join", r.Index)
+			c.note(n.Line, clusterconf.Changed, fmt.Sprintf("nodeid=%d of %s", n.ID, n.Name),
+				"the node ID in this cluster is %d, because IDs are assigned when nodes join", r.Index)
 		}
 		what := "fence methods of " + n.Name
 		ms, _, err := plan.FromClusterConf(c.conf, n.Name)
@@ -229,7 +238,8 @@ func (c *confImport) methods(devices []fencing.Device) {
 			y := fencing.Way{Name: x.Name}
 			for j, u := range x.Uses {
 				plug := u.Plug
-				if md, err := c.metadata(agents[u.Device]); err == nil && plug == "" && r.Name != n.Name && md.Knows(md.Spelling("plug")) {
+				if md, err := c.metadata(agents[u.Device]); err == nil && plug == "" && r.Name != n.Name &&
+					md.Knows(md.Spelling("plug")) {
 					plug = n.Name // cman's fenced passed the node's name from the file to the agent
 				}
 				if len(u.Params) == 0 {
@@ -265,7 +275,8 @@ func (c *confImport) methods(devices []fencing.Device) {
 		}
 	}
 	for _, r := range c.nodes {
-		if !slices.ContainsFunc(c.conf.Nodes, func(n clusterconf.Node) bool { x, ok := c.memberOf(n.Name); return ok && x.Name == r.Name }) {
+		if !slices.ContainsFunc(c.conf.Nodes,
+			func(n clusterconf.Node) bool { x, ok := c.memberOf(n.Name); return ok && x.Name == r.Name }) {
 			c.note(c.conf.Line(), clusterconf.Kept, "member "+r.Name, "is not in the file and is left unchanged")
 		}
 	}

@@ -26,7 +26,8 @@ const switchMetadata = `<resource-agent name="fence_apc" shortdesc="x"><paramete
 <actions><action name="on"/><action name="off"/><action name="reboot"/><action name="status"/></actions></resource-agent>`
 
 // compared runs an import of text against a cluster of n1, n2 and n3.
-func compared(t *testing.T, text string, devices []fencing.Device, secrets map[string]map[string]string, ways map[string]fencing.Ways) *confImport {
+func compared(t *testing.T, text string, devices []fencing.Device, secrets map[string]map[string]string,
+	ways map[string]fencing.Ways) *confImport {
 	t.Helper()
 	conf, _, err := clusterconf.Parse("f", []byte(text), clusterconf.Options{})
 	if err != nil {
@@ -35,17 +36,19 @@ func compared(t *testing.T, text string, devices []fencing.Device, secrets map[s
 	if err := conf.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	c := &confImport{conf: conf, cluster: "alpha", voters: 3, devices: devices, secrets: secrets, ways: ways, metadata: func(name string) (*agent.Metadata, error) {
-		switch name {
-		case "fence_apc":
-			return agent.ParseMetadata([]byte(switchMetadata))
-		case "fence_scsi":
-			return agent.ParseMetadata([]byte(strings.Replace(switchMetadata, `required="1"`, "", 1)))
-		}
-		return nil, errors.New("no such program")
-	}}
+	c := &confImport{conf: conf, cluster: "alpha", voters: 3, devices: devices, secrets: secrets, ways: ways,
+		metadata: func(name string) (*agent.Metadata, error) {
+			switch name {
+			case "fence_apc":
+				return agent.ParseMetadata([]byte(switchMetadata))
+			case "fence_scsi":
+				return agent.ParseMetadata([]byte(strings.Replace(switchMetadata, `required="1"`, "", 1)))
+			}
+			return nil, errors.New("no such program")
+		}}
 	for i := range 3 {
-		c.nodes = append(c.nodes, members.Record{Name: fmt.Sprintf("n%d", i+1), Index: i + 1, Status: members.Member, InitiatorName: "iqn.2026-11.x:n"})
+		c.nodes = append(c.nodes, members.Record{Name: fmt.Sprintf("n%d", i+1), Index: i + 1, Status: members.Member,
+			InitiatorName: "iqn.2026-11.x:n"})
 	}
 	c.compare()
 	return c
@@ -95,7 +98,8 @@ func TestImportTwice(t *testing.T) {
 	for _, w := range c.setWays {
 		ways[w.Node] = w
 	}
-	p := status.View{Members: &members.State{Name: "alpha", Members: map[string]*members.Record{}}, Index: 7, Raft: status.Raft{Voters: []string{"n1", "n2", "n3"}}}
+	p := status.View{Members: &members.State{Name: "alpha", Members: map[string]*members.Record{}}, Index: 7,
+		Raft: status.Raft{Voters: []string{"n1", "n2", "n3"}}}
 	for i := range c.nodes {
 		p.Members.Members[c.nodes[i].Name] = &c.nodes[i]
 	}
@@ -119,7 +123,8 @@ func TestImportTwice(t *testing.T) {
 func TestImportRefusals(t *testing.T) {
 	t.Parallel()
 	conf := func(node, devices string) string {
-		return "<cluster name='alpha' config_version='1'><clusternodes>\n" + node + "\n</clusternodes><fencedevices>\n" + devices + "\n</fencedevices></cluster>"
+		return "<cluster name='alpha' config_version='1'><clusternodes>\n" + node +
+			"\n</clusternodes><fencedevices>\n" + devices + "\n</fencedevices></cluster>"
 	}
 	node := func(uses string) string {
 		return "<clusternode name='n1' nodeid='1'><fence><method name='1'>" + uses + "</method></fence></clusternode>"
@@ -127,11 +132,16 @@ func TestImportRefusals(t *testing.T) {
 	const pdu = "<fencedevice name='pdu' agent='fence_apc' ipaddr='192.0.2.1'/>"
 	for _, x := range []struct{ text, want string }{
 		{conf(node("<device name='pdu' passwd='x'/>"), pdu), "2: fence methods of n1: passwd: is a secret"},
-		{conf(node("<device name='pdu' action='on'/>"), pdu), "2: fence methods of n1: bad fence method 1 of n1: no step switches the node off"},
-		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc'/>"), "4: fence device pdu: fence_apc requires the options [ip]"},
-		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc' ip='1' ipaddr='2'/>"), "4: fence device pdu: options ip and ipaddr of fence_apc are one option and differ"},
-		{conf(node("<device name='pdu'/><device name='man'/>"), pdu+"<fencedevice name='man' agent='fence_manual'/>"), "2: fence methods of n1: bad fence method 1 of n1: an operator and devices in one method"},
-		{conf(node("<device name='pdu'/>")+"<clusternode name='n1.example' nodeid='2'/>", pdu), "2: node n1.example: matches cluster member n1, but node n1 in the file matches it too"},
+		{conf(node("<device name='pdu' action='on'/>"), pdu),
+			"2: fence methods of n1: bad fence method 1 of n1: no step switches the node off"},
+		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc'/>"),
+			"4: fence device pdu: fence_apc requires the options [ip]"},
+		{conf(node("<device name='pdu'/>"), "<fencedevice name='pdu' agent='fence_apc' ip='1' ipaddr='2'/>"),
+			"4: fence device pdu: options ip and ipaddr of fence_apc are one option and differ"},
+		{conf(node("<device name='pdu'/><device name='man'/>"), pdu+"<fencedevice name='man' agent='fence_manual'/>"),
+			"2: fence methods of n1: bad fence method 1 of n1: an operator and devices in one method"},
+		{conf(node("<device name='pdu'/>")+"<clusternode name='n1.example' nodeid='2'/>", pdu),
+			"2: node n1.example: matches cluster member n1, but node n1 in the file matches it too"},
 		{strings.Replace(conf(node("<device name='pdu'/>"), pdu), "alpha", "beta", 1), "1: name=beta: this cluster is named alpha"},
 	} {
 		c := compared(t, x.text, nil, nil, nil)

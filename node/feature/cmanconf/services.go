@@ -26,7 +26,8 @@ const servicesFormat = 2
 func (c *confImport) services() {
 	list, notes := rgmanager.Read(c.conf, c.lenient)
 	if len(list)+len(notes) > 0 && c.format < servicesFormat {
-		c.note(c.conf.RM.Line, clusterconf.Ignored, "<rm>", "services cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
+		c.note(c.conf.RM.Line, clusterconf.Ignored, "<rm>",
+			"services cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
 		return
 	}
 	for _, n := range notes {
@@ -60,7 +61,9 @@ func (c *confImport) services() {
 func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	spec, what := x.Spec, "service "+x.Spec.Name
 	if c.format < service.FormatWithEdits && dropTimes(&spec) {
-		c.note(x.Line, clusterconf.Ignored, what, "timeouts and intervals cannot be imported in the active cluster format: run clusteradm upgrade run, then import again")
+		c.note(x.Line, clusterconf.Ignored, what,
+			"timeouts and intervals cannot be imported in the active cluster format: run clusteradm upgrade run, "+
+				"then import again")
 	}
 	spec.Resources = resource.Nested(spec.Resources)
 	if spec.Domain.Nodes != nil {
@@ -106,7 +109,9 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 		}
 	}
 	if ch.Action == api.ActionChange && have.Owner != nil {
-		c.note(x.Line, clusterconf.Refused, what, "is running on %s and has a different definition in the file: run clusteradm service stop %s first", have.Owner.Node, spec.Name)
+		c.note(x.Line, clusterconf.Refused, what,
+			"is running on %s and has a different definition in the file: run clusteradm service stop %s first",
+			have.Owner.Node, spec.Name)
 		return false
 	}
 	c.out.Changes = append(c.out.Changes, ch)
@@ -117,7 +122,8 @@ func (c *confImport) service(x rgmanager.Service, conflict error) bool {
 	return true
 }
 
-// dropTimes removes the timeouts and the interval from a flat service, and reports whether it had any.
+// dropTimes removes the timeouts and the interval from a flat service, and reports whether it had
+// any.
 func dropTimes(s *service.Spec) (had bool) {
 	had, s.Interval = s.Interval != 0, 0
 	for i := range s.Resources {
@@ -127,8 +133,8 @@ func dropTimes(s *service.Spec) (had bool) {
 	return had
 }
 
-// sameService reports whether two configurations start the same resources in the same order, with the same
-// placement on the given nodes.
+// sameService reports whether two configurations start the same resources in the same order, with
+// the same placement on the given nodes.
 func sameService(a, b *service.Spec, nodes []members.Record) bool {
 	p, q := normalized(a, nodes), normalized(b, nodes)
 	p.Sealed, q.Sealed = nil, nil // the secrets are compared in cleartext
@@ -137,8 +143,8 @@ func sameService(a, b *service.Spec, nodes []members.Record) bool {
 	return err1 == nil && err2 == nil && string(x) == string(y)
 }
 
-// normalized returns a service in the normalized form of a cluster.conf. That form does not preserve how
-// the resources were nested, and omits nodes that have left the cluster.
+// normalized returns a service in the normalized form of a cluster.conf. That form does not
+// preserve how the resources were nested, and omits nodes that have left the cluster.
 func normalized(s *service.Spec, nodes []members.Record) service.Spec {
 	out := *s
 	out.Resources = resource.Flat(s)

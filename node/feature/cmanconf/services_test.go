@@ -45,7 +45,8 @@ func TestServicesAreImported(t *testing.T) {
 	}
 	c = take(nil)
 	ch := servicesOf(c)
-	if len(ch) != 1 || ch[0].Action != api.ActionAdd || ch[0].Becomes != "ip:192.0.2.1, script:x, fs:data; on n1, n2, or on other nodes when these are down" {
+	if len(ch) != 1 || ch[0].Action != api.ActionAdd ||
+		ch[0].Becomes != "ip:192.0.2.1, script:x, fs:data; on n1, n2, or on other nodes when these are down" {
 		t.Fatalf("%+v, refused %v", ch, c.refusals())
 	}
 	set := c.setServices[0]

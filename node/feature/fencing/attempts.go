@@ -58,7 +58,8 @@ func (f *Fencer) Execute(ctx context.Context) {
 				}
 				began[a.ID] = true
 				if !f.executing.Load() {
-					f.Log.Warn("fence attempt was started by an earlier control process; waiting for its deadline", zap.Uint64("attempt", a.ID), zap.String("victim", a.Node))
+					f.Log.Warn("fence attempt was started by an earlier control process; waiting for its deadline",
+						zap.Uint64("attempt", a.ID), zap.String("victim", a.Node))
 					continue
 				}
 				f.Go(func() { f.attempt(ctx, a) })

@@ -20,7 +20,8 @@ import (
 
 // deviceOf converts a device for the API, without the values of its secrets.
 func deviceOf(d fencing.Device) api.FenceDevice {
-	x := api.FenceDevice{APIVersion: api.Version, Name: d.Name, Agent: d.Agent, Params: map[string]string{}, Actions: d.Actions, Unfence: d.Unfence,
+	x := api.FenceDevice{APIVersion: api.Version, Name: d.Name, Agent: d.Agent, Params: map[string]string{},
+		Actions: d.Actions, Unfence: d.Unfence,
 		Executors: d.Executors, TimeoutNS: d.Timeout, HasSecrets: len(d.Sealed) > 0, Version: d.Changed}
 	maps.Copy(x.Params, MaskPasswords(d.Params))
 	return x
@@ -34,7 +35,8 @@ func (fe *Fences) getDevices(r *http.Request) (any, error) {
 			out = append(out, deviceOf(d))
 		}
 	})
-	return api.List[api.FenceDevice]{APIVersion: api.Version, Kind: "FenceDeviceList", Stale: p.Stale, Index: p.Index, Items: out}, nil
+	return api.List[api.FenceDevice]{APIVersion: api.Version, Kind: "FenceDeviceList", Stale: p.Stale, Index: p.Index,
+		Items: out}, nil
 }
 
 // deviceSet adds or replaces a fence device. The agent must be installed on this node, because the
@@ -46,16 +48,19 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 	}
 	old, exists := fe.Fencer.Device(q.Name)
 	if exists && !q.Replace {
-		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list", "fence device %s already exists; use --replace to change it", q.Name)
+		return nil, api.Errorf(api.CodeExists, "clusteradm fence device list",
+			"fence device %s already exists; use --replace to change it", q.Name)
 	}
 	for _, k := range q.Secret {
 		if _, given := q.Params[k]; !given {
-			return nil, api.Errorf(api.CodeUsage, "", "fence device %s: an option that is listed as secret has no value in params", q.Name)
+			return nil, api.Errorf(api.CodeUsage, "",
+				"fence device %s: an option that is listed as secret has no value in params", q.Name)
 		}
 	}
 	md, err := fe.Fencer.Agents.Metadata(r.Context(), q.Agent)
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "install the fence agent on "+fe.Self().Node+" (the leader) and on every node that may run it",
+		return nil, api.Errorf(api.CodeUsage,
+			"install the fence agent on "+fe.Self().Node+" (the leader) and on every node that may run it",
 			"fence device %s: cannot read the metadata of fence agent %s: %v", q.Name, q.Agent, err)
 	}
 	d, secret, err := NewDevice(md, q.Name, q.Agent, q.Params, q.Secret)
@@ -66,7 +71,8 @@ func (fe *Fences) deviceSet(r *http.Request) (any, error) {
 		res, err := fe.Fencer.Agents.Run(r.Context(), agent.Request{Agent: q.Agent, Action: agent.ValidateAll, Params: q.Params,
 			Secrets: slices.Collect(maps.Values(secret))})
 		if err != nil || !res.OK() {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add --help", "fence device %s: %s", q.Name, cmp.Or(res.Why, fmt.Sprint(err)))
+			return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add --help",
+				"fence device %s: %s", q.Name, cmp.Or(res.Why, fmt.Sprint(err)))
 		}
 	}
 	d.Executors, d.Timeout = q.Executors, q.TimeoutNS
@@ -100,14 +106,16 @@ func NewDevice(md *agent.Metadata, name, program string, options map[string]stri
 	for _, k := range slices.Sorted(maps.Keys(params)) {
 		switch {
 		case !md.Knows(k):
-			return d, nil, api.Errorf(api.CodeUsage, program+" -o metadata", "fence device %s: %s has no option %s", name, program, k)
+			return d, nil, api.Errorf(api.CodeUsage, program+" -o metadata",
+				"fence device %s: %s has no option %s", name, program, k)
 		case agent.Sensitive(k, params[k]), slices.ContainsFunc(declared, func(s string) bool { return md.Spelling(s) == k }):
 			secret[k] = params[k]
 		default:
 			d.Params[k] = params[k]
 		}
 	}
-	if miss := slices.DeleteFunc(md.Missing(params), func(s string) bool { return s == "plug" || s == "port" || s == "nodename" }); len(miss) > 0 {
+	if miss := slices.DeleteFunc(md.Missing(params),
+		func(s string) bool { return s == "plug" || s == "port" || s == "nodename" }); len(miss) > 0 {
 		return d, nil, api.Errorf(api.CodeUsage, "", "fence device %s: %s requires the options %v", name, program, miss)
 	}
 	for _, a := range md.Actions {

@@ -41,7 +41,8 @@ func TestNodeWithPendingWritesIsNotRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "its power is off"}); err != nil {
+	if err := lead.Fenced(t.Context(),
+		"n2", fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "its power is off"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := fe.RefusePendingWrites(t.Context(), "n2"); err == nil || !strings.Contains(err.Error(), "volume v") {
@@ -81,7 +82,8 @@ func TestManualConfirmationFreesServices(t *testing.T) {
 	}
 
 	body := `{"node": "n2", "confirm": "n2", "operator": "op", "reason": "it burnt"}`
-	if _, err := fe.ack(httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathFenceAck, strings.NewReader(body))); err != nil {
+	if _, err := fe.ack(httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.PathFenceAck,
+		strings.NewReader(body))); err != nil {
 		t.Fatal(err)
 	}
 	fe.Cluster().Read(func(v machines.View) {

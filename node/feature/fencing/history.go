@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// emitFenceEvents emits an event for each fence that completes from now on, until ctx is done. Every node
-// derives the events from the Raft log, because a leader that is deposed while committing the
-// record does not know whether it was committed.
+// emitFenceEvents emits an event for each fence that completes from now on, until ctx is done.
+// Every node derives the events from the Raft log, because a leader that is deposed while
+// committing the record does not know whether it was committed.
 func (fe *Fences) emitFenceEvents(ctx context.Context) {
 	var told uint64 // last history Seq that was processed
 	for first := true; ; {
@@ -28,7 +28,8 @@ func (fe *Fences) emitFenceEvents(ctx context.Context) {
 		fe.Cluster().Read(func(v machines.View) { news, _ = v.Fencing.History(told, 0) })
 		for _, r := range news {
 			if !first && r.Event == fencing.EventFenced && r.Evidence != nil {
-				fe.Event("node.fenced", "node "+r.Node+" is fenced: "+status.Evidence(*r.Evidence), map[string]any{"node": r.Node, "epoch": r.Epoch})
+				fe.Event("node.fenced", "node "+r.Node+" is fenced: "+status.Evidence(*r.Evidence),
+					map[string]any{"node": r.Node, "epoch": r.Epoch})
 			}
 		}
 		told, first = told+uint64(len(news)), false
@@ -46,5 +47,6 @@ func (fe *Fences) getHistory(r *http.Request) (any, error) {
 	for _, h := range p.History {
 		out = append(out, status.FenceEvent(h))
 	}
-	return api.List[api.FenceEvent]{APIVersion: api.Version, Kind: "FenceEventList", Stale: p.Stale, Index: p.Index, Items: out}, nil
+	return api.List[api.FenceEvent]{APIVersion: api.Version, Kind: "FenceEventList", Stale: p.Stale, Index: p.Index,
+		Items: out}, nil
 }

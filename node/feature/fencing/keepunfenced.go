@@ -169,7 +169,8 @@ func (f *Fencer) Unfence(ctx context.Context) ([]api.FenceTestResult, error) {
 	f.mu.Unlock()
 	if err != nil {
 		f.Log.Error("unfencing of this node failed", zap.Error(err))
-		f.Event("node.unfence", "node "+me+" cannot unfence itself: "+err.Error(), map[string]any{"node": me, "incarnation": inc})
+		f.Event("node.unfence", "node "+me+" cannot unfence itself: "+err.Error(),
+			map[string]any{"node": me, "incarnation": inc})
 		return out, err
 	}
 	f.Log.Info("this node has unfenced itself", zap.Int("devices", len(out)))

@@ -28,10 +28,12 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	}
 	if q.Confirm != "absolutely" && q.Confirm != q.Node {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm fence_manual "+q.Node,
-			"confirm with the word absolutely or the node's name: if the node is still running, it will corrupt the data that the other nodes recover")
+			"confirm with the word absolutely or the node's name: if the node is still running, "+
+				"it will corrupt the data that the other nodes recover")
 	}
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
+		return nil, api.Errorf(api.CodeUsage, "",
+			"the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
 		q.Reason = "reset manually"
@@ -55,11 +57,13 @@ func (fe *Fences) ack(r *http.Request) (any, error) {
 	}
 	fe.Cluster().Read(func(v machines.View) { rec.Evidence.Pending = drive.Pending(v, open.Node) })
 	res, err := fe.Apply(r.Context(), rec)
-	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d, epoch %d) is now considered fenced, as confirmed by %s", q.Node, open.Incarnation, open.Epoch, q.Operator))
+	return httpapi.Done(res, err,
+		fmt.Sprintf("node %s (incarnation %d, epoch %d) is now considered fenced, as confirmed by %s", q.Node,
+			open.Incarnation, open.Epoch, q.Operator))
 }
 
-// confirmFencedNode accepts a manual confirmation for a node whose fence is already complete, if the
-// confirmation adds information. Target-level fencing proves that the node can no longer reach
+// confirmFencedNode accepts a manual confirmation for a node whose fence is already complete, if
+// the confirmation adds information. Target-level fencing proves that the node can no longer reach
 // storage, but not that its processes are dead (SAFETY §1.15). That stronger guarantee is needed to
 // continue a volume on a replica that may be missing writes, and to free a service that the node
 // could not stop. taken is false if nothing is waiting for the confirmation.
@@ -82,7 +86,8 @@ func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any,
 	}
 	var res fsm.Result
 	for _, s := range owned {
-		if res, err = fe.Apply(ctx, service.Release{Name: s.Name, Seq: s.Seq, By: q.Operator, Reason: q.Reason}); err != nil || res.Err != nil {
+		if res, err = fe.Apply(ctx,
+			service.Release{Name: s.Name, Seq: s.Seq, By: q.Operator, Reason: q.Reason}); err != nil || res.Err != nil {
 			return nil, true, errors.Join(err, res.Err)
 		}
 	}
@@ -94,7 +99,9 @@ func (fe *Fences) confirmFencedNode(ctx context.Context, q api.FenceAck) (d any,
 		fe.Log.Warn(text, zap.String("victim", q.Node), zap.Uint64("incarnation", rec.Incarnation))
 		fe.Event("node.fenced", text, map[string]any{"node": q.Node, "epoch": rec.EvictEpoch, "operator": q.Operator})
 	}
-	d, err = httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) was already fenced and is now also considered reset, as confirmed by %s", q.Node, rec.Incarnation, q.Operator))
+	d, err = httpapi.Done(res, err,
+		fmt.Sprintf("node %s (incarnation %d) was already fenced and is now also considered reset, as confirmed by %s",
+			q.Node, rec.Incarnation, q.Operator))
 	return d, true, err
 }
 

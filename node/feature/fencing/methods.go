@@ -35,7 +35,8 @@ func (fe *Fences) getMethods(r *http.Request) (any, error) {
 			out = append(out, MethodsOf(v.Fencing.Ways(n.Name)))
 		}
 	})
-	return api.List[api.FenceMethods]{APIVersion: api.Version, Kind: "FenceMethodsList", Stale: p.Stale, Index: p.Index, Items: out}, nil
+	return api.List[api.FenceMethods]{APIVersion: api.Version, Kind: "FenceMethodsList", Stale: p.Stale, Index: p.Index,
+		Items: out}, nil
 }
 
 // methodsSet sets the fence methods of a node. It first expands them into a plan, so that an
@@ -59,7 +60,8 @@ func (fe *Fences) methodsSet(r *http.Request) (any, error) {
 				fencing.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: u.Action, Delay: u.DelayNS}, have)
 			if len(secret) > 0 {
 				return nil, api.Errorf(api.CodeUsage, "clusteradm fence device add",
-					"fence method %s of %s: option %s is a secret and must be set on the fence device, where it is stored encrypted", x.Name, q.Node, secret[0])
+					"fence method %s of %s: option %s is a secret and must be set on the fence device, "+
+						"where it is stored encrypted", x.Name, q.Node, secret[0])
 			}
 			y.Uses = append(y.Uses, use)
 		}
@@ -88,7 +90,8 @@ func (fe *Fences) ForgetMethods(ctx context.Context, node string, index uint64) 
 	if _, err := fe.Apply(ctx, fencing.WaysSet{Ways: fencing.Ways{Node: node}, Version: ways.Changed}); err != nil {
 		return false, fmt.Errorf("delete the fence methods of the former node %s: %w", node, err)
 	}
-	fe.Event("fence.methods-deleted", "the fence methods of "+node+" were deleted, because they refer to a machine that is no longer node "+node,
+	fe.Event("fence.methods-deleted",
+		"the fence methods of "+node+" were deleted, because they refer to a machine that is no longer node "+node,
 		map[string]any{"node": node})
 	return true, nil
 }

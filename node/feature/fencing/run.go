@@ -39,16 +39,20 @@ func (fe *Fences) run(r *http.Request) (any, error) {
 			return httpapi.Done(res, err, fmt.Sprintf("node %s is %s and blocked from rejoining", rec.Name, rec.Status))
 		}
 	case !rec.Active():
-		return nil, api.Errorf(api.CodeConflict, "clusteradm fence_manual "+q.Node+", after you have verified that the node is powered off", "%s is already %s", q.Node, rec.Status)
+		return nil, api.Errorf(api.CodeConflict,
+			"clusteradm fence_manual "+q.Node+", after you have verified that the node is powered off",
+			"%s is already %s", q.Node, rec.Status)
 	case q.Node == fe.Self().Node:
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node, "%s is the cluster leader and cannot fence itself", q.Node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave, on "+q.Node,
+			"%s is the cluster leader and cannot fence itself", q.Node)
 	}
 	reason := "an operator requested fencing"
 	if q.Reason != "" {
 		reason += ": " + q.Reason
 	}
 	res, err := fe.Lead.Evict(r.Context(), localnode.MemberOf(&rec), reason)
-	return httpapi.Done(res, err, fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
+	return httpapi.Done(res, err,
+		fmt.Sprintf("node %s (incarnation %d) is evicted and being fenced", rec.Name, rec.Incarnation))
 }
 
 // keepOut bars a node from being readmitted. It must precede the eviction, because a node whose
@@ -57,11 +61,12 @@ func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, erro
 	return fe.Apply(ctx, fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, By: operatorOf(q.Operator), Reason: q.Reason})
 }
 
-// stepDownForFence transfers leadership, because the request is to fence this node. The returned error
-// makes the forwarding node find the new leader and retry there.
+// stepDownForFence transfers leadership, because the request is to fence this node. The returned
+// error makes the forwarding node find the new leader and retry there.
 func (fe *Fences) stepDownForFence() error {
 	fe.Lead.HandOn(fe.Successor(), "the leader is about to be fenced")
-	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show", "%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
+	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
+		"%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
 }
 
 // attemptEnded records the result that an executor reports for the attempt that was assigned to it.
@@ -131,7 +136,8 @@ func (fe *Fences) testStep(ctx context.Context, node string, s plan.Step) api.Fe
 		q.Action = agent.Monitor
 	}
 	if len(s.Executors) > 0 && !slices.Contains(s.Executors, fe.Self().Node) {
-		out.Text = "not tested: only " + fmt.Sprint(s.Executors) + " can reach the device, and the test runs on the leader, " + fe.Self().Node
+		out.Text = "not tested: only " + fmt.Sprint(s.Executors) +
+			" can reach the device, and the test runs on the leader, " + fe.Self().Node
 		return out
 	}
 	res, err := fe.Fencer.Agents.Run(ctx, q)

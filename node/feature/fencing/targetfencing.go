@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// RefusePendingWrites returns an error if a node cannot be removed because its writes may still be in
-// flight to the disk of a target. The volume is suspended for all initiators until those writes
+// RefusePendingWrites returns an error if a node cannot be removed because its writes may still be
+// in flight to the disk of a target. The volume is suspended for all initiators until those writes
 // have completed.
 func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 	if err := fe.Current(ctx); err != nil {
@@ -37,7 +37,8 @@ func (fe *Fences) RefusePendingWrites(ctx context.Context, node string) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, cmp.Or(next, "clusteradm volume status "+names[0]),
-		"writes from %s may still reach the disk of volume %s; the volume stays suspended and %s cannot be removed until the volume's primary confirms that no such writes are pending",
+		"writes from %s may still reach the disk of volume %s; the volume stays suspended and %s cannot be removed "+
+			"until the volume's primary confirms that no such writes are pending",
 		node, strings.Join(names, ", "), node)
 }
 
@@ -62,8 +63,8 @@ func (fe *Fences) ApplyTargetAck(ctx context.Context, from string, r ipc.Request
 	return res.Index, err
 }
 
-// awaitsTargetAck reports whether a fence is waiting for the acknowledgment c. It fills in the sender's
-// incarnation and the volumes that the sender may acknowledge.
+// awaitsTargetAck reports whether a fence is waiting for the acknowledgment c. It fills in the
+// sender's incarnation and the volumes that the sender may acknowledge.
 func (fe *Fences) awaitsTargetAck(c *fencing.CutAck, volumes []string) (wanted bool) {
 	fe.Cluster().Read(func(v machines.View) {
 		for _, o := range v.Fencing.OpenFences() {

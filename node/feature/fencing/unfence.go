@@ -51,14 +51,17 @@ func (fe *Fences) unfenceNode(r *http.Request) (any, error) {
 	}
 	out := api.FenceTested{APIVersion: api.Version, Node: q.Node, By: me, OK: true, Results: []api.FenceTestResult{}}
 	if h, held := fe.held(q.Node); held {
-		if _, err := fe.Apply(r.Context(), fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, In: true, By: operatorOf(q.Operator)}); err != nil {
+		if _, err := fe.Apply(r.Context(),
+			fencing.Hold{Now: fe.Clock.Wall(), Node: q.Node, In: true, By: operatorOf(q.Operator)}); err != nil {
 			return nil, err
 		}
-		out.Results = append(out.Results, api.FenceTestResult{Method: "admission", OK: true, Text: "the node may rejoin; it had been blocked by " + h.By})
+		out.Results = append(out.Results, api.FenceTestResult{Method: "admission", OK: true,
+			Text: "the node may rejoin; it had been blocked by " + h.By})
 	}
 	switch {
 	case !rec.Active() && len(out.Results) == 0:
-		return nil, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node, "%s is %s and is not blocked from rejoining; it rejoins automatically when its clusterd runs", q.Node, rec.Status)
+		return nil, api.Errorf(api.CodeConflict, "systemctl start clusterd, on "+q.Node,
+			"%s is %s and is not blocked from rejoining; it rejoins automatically when its clusterd runs", q.Node, rec.Status)
 	case !rec.Active():
 		return out, nil
 	}
@@ -66,7 +69,8 @@ func (fe *Fences) unfenceNode(r *http.Request) (any, error) {
 	if q.Node == me {
 		did, err = fe.unfenceReply(r.Context())
 	} else {
-		did, err = api.Post[api.FenceTested](r.Context(), fe.Client(localnode.Peer{Name: rec.Name, API: rec.Addresses.API}), pathUnfence, api.Unfence{})
+		did, err = api.Post[api.FenceTested](r.Context(),
+			fe.Client(localnode.Peer{Name: rec.Name, API: rec.Addresses.API}), pathUnfence, api.Unfence{})
 	}
 	if err != nil {
 		return nil, err

@@ -10,7 +10,8 @@ import (
 )
 
 // Release 0.2.0 recognized a secret option only by its name. The devices and methods that it stored
-// can therefore have a password inside a value, such as a URL. This file keeps those out of the output.
+// can therefore have a password inside a value, such as a URL. This file keeps those out of the
+// output.
 
 // MaskPasswords returns a copy of options in which the passwords inside the values are masked.
 func MaskPasswords(options map[string]string) map[string]string {

@@ -43,7 +43,8 @@ type admission struct {
 // rollback discarded.
 func (q *admission) clean(rec *members.Record) string {
 	if q.ProofError == "" && q.Incarnation < rec.Incarnation {
-		q.ProofError = fmt.Sprintf("the node checked its kernel state in incarnation %d, but was evicted in incarnation %d", q.Incarnation, rec.Incarnation)
+		q.ProofError = fmt.Sprintf("the node checked its kernel state in incarnation %d, "+
+			"but was evicted in incarnation %d", q.Incarnation, rec.Incarnation)
 	}
 	if q.ProofError == "" {
 		q.ProofError = predates(q.epoch, rec)
@@ -89,7 +90,8 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	defer jo.admitting.Unlock()
 	rec, known := jo.Record(q.Node)
 	if !known {
-		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT", "%s is not a cluster member: it was removed or has never joined", q.Node)
+		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT",
+			"%s is not a cluster member: it was removed or has never joined", q.Node)
 	}
 	if jo.Standing.Rival(q.Node) {
 		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is still being recorded", q.Node)
@@ -136,7 +138,8 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, err
 	}
 
-	admit := members.Admit{Now: jo.Clock.Wall(), Node: q.Node, From: rec.Incarnation, BootID: q.BootID, Format: q.Format, Clean: why}
+	admit := members.Admit{Now: jo.Clock.Wall(), Node: q.Node, From: rec.Incarnation, BootID: q.BootID,
+		Format: q.Format, Clean: why}
 	err := jo.reconcile(ctx, &rec, &q, &admit)
 	if err != nil {
 		return admitted{}, err
@@ -151,19 +154,21 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 	}
 	jo.adm.forgetClones(q.Node)
 	jo.Log.Info("node admitted to the cluster", zap.String("peer", q.Node), zap.Uint64("incarnation", nr.Incarnation))
-	jo.Event("node.admitted", fmt.Sprintf("node %s was admitted to the cluster as incarnation %d", q.Node, nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
+	jo.Event("node.admitted", fmt.Sprintf("node %s was admitted to the cluster as incarnation %d", q.Node,
+		nr.Incarnation), map[string]any{"node": q.Node, "incarnation": nr.Incarnation})
 	return admitted{nr.Incarnation, res.Index}, nil
 }
 
-// refuseSecondMachine refuses a kernel other than the admitted one while the admitted one may still be
-// running. It also refuses a kernel that was already counted as gone. In both cases there are two
-// machines, and one is a clone of the other (SAFETY §3).
+// refuseSecondMachine refuses a kernel other than the admitted one while the admitted one may still
+// be running. It also refuses a kernel that was already counted as gone. In both cases there are
+// two machines, and one is a clone of the other (SAFETY §3).
 func (jo *Joins) refuseSecondMachine(ctx context.Context, rec *members.Record, q *admission) error {
 	var history []fencing.Record
 	jo.Cluster().Read(func(v machines.View) { history, _ = v.Fencing.History(0, 0) })
 	if fencing.CountedGone(history, q.Node, q.BootID) && !mutation.Off(mutation.GoneStaysGone) {
 		return api.Errorf(api.CodeRefused, "reboot the node, and make sure that no clone of its disk is running elsewhere",
-			"this boot of %s (boot ID %s) was declared dead when another machine or boot used the same node name, so its state is stale", q.Node, q.BootID)
+			"this boot of %s (boot ID %s) was declared dead when another machine or boot used the same node name, "+
+				"so its state is stale", q.Node, q.BootID)
 	}
 	if rec.BootID == q.BootID {
 		return nil
@@ -188,8 +193,8 @@ func (jo *Joins) refuseSecondMachine(ctx context.Context, rec *members.Record, q
 		"another machine is running as node %s at %s and renews its lease; this machine has a clone of its data", q.Node, at)
 }
 
-// completeFenceOnReturn completes the fence of an evicted node that has returned, if the node has rebooted
-// or proved that it is clean.
+// completeFenceOnReturn completes the fence of an evicted node that has returned, if the node has
+// rebooted or proved that it is clean.
 func (jo *Joins) completeFenceOnReturn(ctx context.Context, rec *members.Record, q *admission, why string) error {
 	if rec.Status != members.Evicted || mutation.Off(mutation.AdmitNeedsFenced) {
 		return nil
@@ -216,7 +221,8 @@ func (jo *Joins) refuseFlapping(rec *members.Record, why string) error {
 	}
 	jo.adm.holdUntil(rec.Name, jo.Clock.Now().Add(left))
 	return api.Errorf(api.CodeRefused, "clusteradm fence history",
-		"%s was evicted too often and must wait another %v to rejoin, because every eviction forces the other nodes to recover", rec.Name, left.Round(time.Second))
+		"%s was evicted too often and must wait another %v to rejoin, because every eviction forces the other nodes "+
+			"to recover", rec.Name, left.Round(time.Second))
 }
 
 // heldOut returns how long a flapping node still has to wait.

@@ -43,8 +43,8 @@ func TestAFlappingNodeIsHeldOutTwiceAsLongEachTime(t *testing.T) {
 		{"three times", []time.Duration{3 * time.Minute, time.Minute, 0}, 10 * time.Second},
 		{"four times, 3 s ago", []time.Duration{4 * time.Minute, 3 * time.Minute, time.Minute, 3 * time.Second}, 17 * time.Second},
 		{"three times, long ago", []time.Duration{3 * time.Hour, 2 * time.Hour, 0}, 0},
-		{"a dozen times", []time.Duration{9 * time.Minute, 8 * time.Minute, 7 * time.Minute, 6 * time.Minute, 5 * time.Minute, 4 * time.Minute,
-			3 * time.Minute, 2 * time.Minute, time.Minute, 0}, 10 * time.Minute},
+		{"a dozen times", []time.Duration{9 * time.Minute, 8 * time.Minute, 7 * time.Minute, 6 * time.Minute,
+			5 * time.Minute, 4 * time.Minute, 3 * time.Minute, 2 * time.Minute, time.Minute, 0}, 10 * time.Minute},
 	} {
 		if got := holdOut(evicted(c.ages...), "n1", now, 10*time.Second); got != c.want {
 			t.Errorf("%s: held out %v, want %v", c.name, got, c.want)
@@ -125,7 +125,8 @@ func TestAProofIsOfOneIncarnation(t *testing.T) {
 	}{
 		{"clean", admission{Incarnation: 3, Proof: kernelstate.Proof{Checked: []string{"mounts"}}}, true},
 		{"of the life before", admission{Incarnation: 2, Proof: kernelstate.Proof{Checked: []string{"mounts"}}}, false},
-		{"something is left", admission{Incarnation: 3, Proof: kernelstate.Proof{Checked: []string{"mounts"}, Found: []string{"a mount"}}}, false},
+		{"something is left", admission{Incarnation: 3,
+			Proof: kernelstate.Proof{Checked: []string{"mounts"}, Found: []string{"a mount"}}}, false},
 		{"not looked at", admission{Incarnation: 3}, false},
 		{"could not look", admission{Incarnation: 3, Proof: kernelstate.Proof{Checked: []string{"mounts"}}, ProofError: "EIO"}, false},
 	} {

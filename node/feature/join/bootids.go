@@ -30,16 +30,16 @@ type admissions struct {
 type bootActivity struct {
 	first, last env.Boot
 	api         string // its reported API address; "" from releases that do not report it
-	// clone is set if the admitted kernel still sent requests long after this kernel had started to.
-	// They are then two machines, and this one proves nothing about the other, even when the other
-	// is silent.
+	// clone is set if the admitted kernel still sent requests long after this kernel had started
+	// to. They are then two machines, and this one proves nothing about the other, even when the
+	// other is silent.
 	clone bool
 	// restarts reports that the last renewal announced the end of the control process.
 	restarts bool
 }
 
-// noteRequest records that a kernel has requested a lease or admission, and returns the updated record.
-// For a kernel that was unknown, the time of the first request is now.
+// noteRequest records that a kernel has requested a lease or admission, and returns the updated
+// record. For a kernel that was unknown, the time of the first request is now.
 func (a *admissions) noteRequest(node, boot, at string, now env.Boot) bootActivity {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -60,9 +60,9 @@ func (a *admissions) noteRequest(node, boot, at string, now env.Boot) bootActivi
 	return v
 }
 
-// runsConcurrently checks whether the kernel next runs on a different machine than the kernel admitted, and
-// returns the record of admitted. Once detected, next remains marked as a clone for as long as it
-// sends requests.
+// runsConcurrently checks whether the kernel next runs on a different machine than the kernel
+// admitted, and returns the record of admitted. Once detected, next remains marked as a clone for
+// as long as it sends requests.
 func (a *admissions) runsConcurrently(node, admitted, next string, overlap time.Duration) (was bootActivity, isClone bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -86,13 +86,14 @@ func (a *admissions) holdUntil(node string, end env.Boot) {
 	}
 }
 
-// concurrentAddresses returns the addresses of the kernels that send requests under one node name concurrently,
-// which means that each sent a request after the other had started. After a reboot only the new
-// kernel does so.
+// concurrentAddresses returns the addresses of the kernels that send requests under one node name
+// concurrently, which means that each sent a request after the other had started. After a reboot
+// only the new kernel does so.
 func concurrentAddresses(vs map[string]bootActivity, now env.Boot, t config.Times) (at []string) {
 	for b, v := range vs {
 		for o, w := range vs {
-			if b != o && v.last > w.first.Add(t.Renew) && w.last > v.first.Add(t.Renew) && now.Sub(min(v.last, w.last)) < 2*t.TTL {
+			if b != o && v.last > w.first.Add(t.Renew) && w.last > v.first.Add(t.Renew) &&
+				now.Sub(min(v.last, w.last)) < 2*t.TTL {
 				at = append(at, cmp.Or(v.api, "an unknown address"))
 				break
 			}

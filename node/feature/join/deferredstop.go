@@ -40,7 +40,8 @@ func (jo *Joins) DeferStop() DeferredStop {
 	}
 }
 
-// ErrStopObsolete reports a stop that the cluster will never accept, for example because the node was removed.
+// ErrStopObsolete reports a stop that the cluster will never accept, for example because the node
+// was removed.
 var ErrStopObsolete = errors.New("the cluster no longer expects a report of this node stop")
 
 // Run asks the leader to evict the node, and then proves that the node holds nothing. The caller
@@ -78,7 +79,8 @@ func (s DeferredStop) Run(ctx context.Context, cfg config.Config) error {
 		}
 		return in, err
 	}
-	return stopCleanly(look, evict, func(path string, q admission) (api.Done, error) { return postToAny[api.Done](ctx, nodes, path, q) })
+	return stopCleanly(look, evict,
+		func(path string, q admission) (api.Done, error) { return postToAny[api.Done](ctx, nodes, path, q) })
 }
 
 // postToAny posts body to all nodes at once, because the leader is unknown and some nodes may be

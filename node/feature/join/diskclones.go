@@ -16,16 +16,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// In this file a "clone" is a second machine that was started from a copy of a member's disk. It can
-// be detected only while both machines send requests. Once the member is silent, no leader may
-// mistake the clone, or a later boot of the clone's machine, for a reboot of the member. The cluster
-// state therefore has a setting for each member that has a clone, for as long as the clone exists.
+// In this file a "clone" is a second machine that was started from a copy of a member's disk. It
+// can be detected only while both machines send requests. Once the member is silent, no leader may
+// mistake the clone, or a later boot of the clone's machine, for a reboot of the member. The
+// cluster state therefore has a setting for each member that has a clone, for as long as the clone
+// exists.
 
 // cloneKeyPrefix is the prefix of the setting's key. The node name follows it.
 const cloneKeyPrefix = "node.copy."
 
-// cloneRecord is the value of the setting: the member's incarnation in which the clone was seen, and the
-// clone's boot ID.
+// cloneRecord is the value of the setting: the member's incarnation in which the clone was seen,
+// and the clone's boot ID.
 type cloneRecord struct {
 	incarnation uint64
 	boot        string
@@ -38,8 +39,8 @@ func (jo *Joins) cloneSetting(node string) (x settings.Value) {
 	return x
 }
 
-// knownClone returns the boot ID of the clone that ran concurrently with a member, or "" if there was
-// none.
+// knownClone returns the boot ID of the clone that ran concurrently with a member, or "" if there
+// was none.
 func (jo *Joins) knownClone(rec *members.Record) string {
 	var c cloneRecord
 	_, err := fmt.Sscan(jo.cloneSetting(rec.Name).Value, &c.incarnation, &c.boot)
@@ -50,14 +51,15 @@ func (jo *Joins) knownClone(rec *members.Record) string {
 }
 
 // recordClone records in the cluster state that the kernel boot runs concurrently with a member. A
-// failure is retried with the clone's next request. The clone is refused in any case while the member
-// keeps renewing its lease.
+// failure is retried with the clone's next request. The clone is refused in any case while the
+// member keeps renewing its lease.
 func (jo *Joins) recordClone(ctx context.Context, rec *members.Record, boot string) {
 	if !rec.Active() || jo.knownClone(rec) == boot {
 		return
 	}
 	c := cloneRecord{rec.Incarnation, boot}
-	_, err := jo.Apply(ctx, settings.Set{Key: cloneKeyPrefix + rec.Name, Value: c.String(), Version: jo.cloneSetting(rec.Name).Version})
+	_, err := jo.Apply(ctx,
+		settings.Set{Key: cloneKeyPrefix + rec.Name, Value: c.String(), Version: jo.cloneSetting(rec.Name).Version})
 	if err != nil {
 		jo.Log.Warn("cannot record that a node has a clone", zap.String("peer", rec.Name), zap.Error(err))
 	}
@@ -84,10 +86,12 @@ func (jo *Joins) refuseClone(rec *members.Record, boot string, newcomer bootActi
 	case jo.adm.last(rec.Name, known) > newcomer.first.Add(ttl/2): // the leader may read requests late
 		return nil // the clone is still running, so the original machine has rebooted
 	case now.Sub(newcomer.first) < 2*ttl:
-		return api.Errorf(api.CodeTimeout, "", "%s has a clone; waiting to find out whether the original or the clone has rebooted", rec.Name)
+		return api.Errorf(api.CodeTimeout, "",
+			"%s has a clone; waiting to find out whether the original or the clone has rebooted", rec.Name)
 	}
 	return api.Errorf(api.CodeExists, next,
-		"two machines were running as node %s, the original at %s and a clone, and both stopped responding; it is unknown which one "+
+		"two machines were running as node %s, the original at %s and a clone, and both stopped responding; "+
+			"it is unknown which one "+
 			"has rebooted, and the other one may still be writing",
 		rec.Name, at)
 }
@@ -100,8 +104,8 @@ func (a *admissions) last(node, boot string) env.Boot {
 	return a.boots[node][boot].last
 }
 
-// forgetDiskClones is the leader task that deletes the records of clones that were switched off while
-// their member kept running, and the records of nodes that have a new incarnation.
+// forgetDiskClones is the leader task that deletes the records of clones that were switched off
+// while their member kept running, and the records of nodes that have a new incarnation.
 func (jo *Joins) forgetDiskClones(ctx context.Context) {
 	over := map[string]uint64{} // versions by key
 	jo.Cluster().Read(func(v machines.View) {
@@ -126,9 +130,10 @@ func (jo *Joins) forgetDiskClones(ctx context.Context) {
 	}
 }
 
-// outlived reports whether a member is renewing its lease while its clone has been silent for longer
-// than bootRetention.
+// outlived reports whether a member is renewing its lease while its clone has been silent for
+// longer than bootRetention.
 func (jo *Joins) outlived(rec detect.Member, boot string) bool {
 	left, renewed := jo.Table.Left(rec)
-	return renewed && left > 0 && jo.Table.Led() > bootRetention && jo.Clock.Now().Sub(jo.adm.last(rec.Node, boot)) > bootRetention
+	return renewed && left > 0 && jo.Table.Led() > bootRetention &&
+		jo.Clock.Now().Sub(jo.adm.last(rec.Node, boot)) > bootRetention
 }

@@ -55,8 +55,8 @@ func Retryable(err error) bool {
 	return c == api.CodeNoQuorum || c == api.CodeTimeout
 }
 
-// exemptValidTokens passes a join request on to h. A client with a valid token is exempted from the limits for
-// unauthenticated clients, so that a flood of connections cannot displace it.
+// exemptValidTokens passes a join request on to h. A client with a valid token is exempted from the
+// limits for unauthenticated clients, so that a flood of connections cannot displace it.
 func (jo *Joins) exemptValidTokens(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, httpapi.MaxAnonymousBody))
@@ -75,8 +75,8 @@ func (jo *Joins) exemptValidTokens(h http.Handler) http.Handler {
 	})
 }
 
-// validateJoin builds the command that adds a new node and validates it against the local state. The
-// caller has no certificate, so nothing is written and nothing waits for the caller before this
+// validateJoin builds the command that adds a new node and validates it against the local state.
+// The caller has no certificate, so nothing is written and nothing waits for the caller before this
 // check.
 func (jo *Joins) validateJoin(q *Request) (members.AddNode, error) {
 	add := members.AddNode{Request: members.RequestOf(q.Request, q.Proof), Now: jo.Clock.Wall(), Token: q.Token,
@@ -101,7 +101,8 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 	}
 	add, err := jo.validateJoin(&q)
 	if err != nil {
-		jo.member.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name), zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
+		jo.member.Guard().Log.Warn("join request refused", httpapi.Text("peer", q.Node.Name),
+			zap.String("from", r.RemoteAddr), httpapi.Text("error", err.Error()))
 		return nil, err
 	}
 	ca, err := jo.Keys.Authority()
@@ -146,7 +147,8 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		res, err := jo.Apply(ctx, members.Admit{Now: jo.Clock.Wall(), Node: rec.Name, From: rec.Incarnation, BootID: q.Node.BootID, Format: q.Node.Format, Secret: secret})
+		res, err := jo.Apply(ctx, members.Admit{Now: jo.Clock.Wall(), Node: rec.Name, From: rec.Incarnation,
+			BootID: q.Node.BootID, Format: q.Node.Format, Secret: secret})
 		if rec, err = httpapi.Value[members.Record](res, err); err != nil {
 			return nil, err
 		}
@@ -158,8 +160,8 @@ func (jo *Joins) clusterJoin(r *http.Request) (any, error) {
 		return nil, err
 	}
 	id := jo.Identity.Get()
-	rep := Reply{Cluster: id.Cluster, UUID: id.UUID, Incarnation: rec.Incarnation, Cert: string(cert), CA: string(caPEM), GossipKey: id.GossipKey, ClusterKey: id.ClusterKey,
-		Life: jo.Life()}
+	rep := Reply{Cluster: id.Cluster, UUID: id.UUID, Incarnation: rec.Incarnation, Cert: string(cert),
+		CA: string(caPEM), GossipKey: id.GossipKey, ClusterKey: id.ClusterKey, Life: jo.Life()}
 	if keyring.Signs(rec.Roles) {
 		rep.CAKey = string(caKey)
 	}

@@ -91,7 +91,8 @@ const (
 
 // nodeRoutes lists this package's routes between nodes.
 var nodeRoutes = []api.Route{
-	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{}, Text: "authenticated by the join token in the request"},
+	{Method: "POST", Path: PathJoin, Who: api.ForAnyone, In: Request{}, Out: Reply{},
+		Text: "authenticated by the join token in the request"},
 	{Method: "POST", Path: PathAdmit, Who: api.ForApplicants, In: admission{}, Out: admitted{}},
 	{Method: "POST", Path: PathLeaving, Who: api.ForItself, In: leaveRequest{}, Out: api.Done{}},
 	{Method: "POST", Path: pathStopping, Who: api.ForItself, In: stopping{}, Out: stopReply{}},
@@ -116,7 +117,8 @@ func (jo *Joins) routes(mux *httpapi.Router) {
 	mux.Change("POST "+pathStopped, jo.handleStopped)
 }
 
-// NoteLeaseRequest records a lease request that this node has received, whether or not it is the leader.
+// NoteLeaseRequest records a lease request that this node has received, whether or not it is the
+// leader.
 func (jo *Joins) NoteLeaseRequest(r lease.Renewal) {
 	rec, _ := jo.Record(r.Node)
 	jo.adm.renewed(&rec, &r, jo.Clock.Now())

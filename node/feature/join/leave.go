@@ -38,10 +38,12 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	node := jo.Self().Node
 	if err := jo.awaitCurrentState(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
 		jo.member.EndMembership("this node missed the last rotation of the cluster's keys")
-		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
+		return api.Done{APIVersion: api.Version,
+			Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
 	} else if err != nil && q.Force && jo.Excluded() != "" {
 		jo.member.EndMembership("this node is not a member of the cluster since a restore or forced quorum")
-		return api.Done{APIVersion: api.Version, Message: node + " has discarded its membership; its volume files are kept"}, nil
+		return api.Done{APIVersion: api.Version,
+			Message: node + " has discarded its membership; its volume files are kept"}, nil
 	} else if err != nil {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
 			"%s cannot reach the cluster leader, which must approve the leave: %v", node, err)
@@ -60,11 +62,13 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if others == 0 && !q.Force {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force", "%s is the last member, so leaving would dissolve the cluster", node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm leave --force",
+			"%s is the last member, so leaving would dissolve the cluster", node)
 	}
 	if others == 0 {
 		jo.member.EndMembership("the last member has left, and the cluster is dissolved")
-		return api.Done{APIVersion: api.Version, Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
+		return api.Done{APIVersion: api.Version,
+			Message: "the cluster is dissolved; its state was moved to a subdirectory of data_dir"}, nil
 	}
 	jo.volumes.Drain(ctx)
 	jo.tidyLocks(ctx)
@@ -87,7 +91,8 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 			}
 		}
 		if jo.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm status", "timed out waiting for a leader to accept the leave request")
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm status",
+				"timed out waiting for a leader to accept the leave request")
 		}
 	}
 }
@@ -106,8 +111,8 @@ func (jo *Joins) tidyLocks(ctx context.Context) {
 	}
 }
 
-// awaitCurrentState waits until the local state is current, long enough to outlast an election. A node that has
-// just started may have no state yet, and would conclude that it is the last member.
+// awaitCurrentState waits until the local state is current, long enough to outlast an election. A
+// node that has just started may have no state yet, and would conclude that it is the last member.
 func (jo *Joins) awaitCurrentState(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*jo.Config.Times().TTL)
 	defer cancel()
@@ -148,7 +153,8 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 	}
 
 	if len(only) > 0 && only[0].Reaches() {
-		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name, "%s cannot leave while it serves volume %s", node, only[0].Name)
+		return api.Errorf(api.CodeRefused, "clusteradm volume handover "+only[0].Name,
+			"%s cannot leave while it serves volume %s", node, only[0].Name)
 	}
 	if len(only) > 0 {
 		next := "clusteradm volume replica replace " + only[0].Name + " " + node
@@ -159,7 +165,8 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 		default:
 			next = "clusteradm token create, and join a node that can hold the replicas"
 		}
-		return api.Errorf(api.CodeRefused, next, "%s has the only in-sync replica of %s, so leaving would lose data", node, names(only))
+		return api.Errorf(api.CodeRefused, next, "%s has the only in-sync replica of %s, so leaving would lose data",
+			node, names(only))
 	}
 	if !force {
 		if err := keyring.Bar(ms, node); err != nil {
@@ -172,7 +179,8 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 			next = "clusteradm volume replica remove " + shared[0].Name + " " + node
 		}
 		return api.Errorf(api.CodeRefused, next,
-			"%s has replicas of %s, and leaving would reduce their redundancy: move or remove the replicas, or leave with --force", node, names(shared))
+			"%s has replicas of %s, and leaving would reduce their redundancy: move or remove the replicas, "+
+				"or leave with --force", node, names(shared))
 	}
 	return nil
 }
@@ -219,8 +227,8 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 	return httpapi.Done(res, err, "node "+q.Node+" has left"+jo.lostDeletedVolumes(q.Node))
 }
 
-// lostDeletedVolumes returns a message suffix that names the deleted volumes that can no longer be undeleted
-// because node has left.
+// lostDeletedVolumes returns a message suffix that names the deleted volumes that can no longer be
+// undeleted because node has left.
 func (jo *Joins) lostDeletedVolumes(node string) string {
 	var names []string
 	jo.Cluster().Read(func(v machines.View) {
@@ -233,5 +241,6 @@ func (jo *Joins) lostDeletedVolumes(node string) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return "; it had the only in-sync replica of these deleted volumes, which can no longer be undeleted: " + strings.Join(names, ", ")
+	return "; it had the only in-sync replica of these deleted volumes, which can no longer be undeleted: " +
+		strings.Join(names, ", ")
 }

@@ -13,7 +13,8 @@ import (
 // The error that prevents the removal of a node names the command that resolves the problem.
 func TestCheckRemoval(t *testing.T) {
 	t.Parallel()
-	v := storage.Volume{Name: "db", Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1"}, Others: []replica.Other{{Node: "n3"}}}}
+	v := storage.Volume{Name: "db",
+		Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1"}, Others: []replica.Other{{Node: "n3"}}}}
 	st := &storage.State{Volumes: map[string]*storage.Volume{"u": &v}}
 	for _, c := range []struct {
 		node   string
@@ -43,7 +44,8 @@ func TestCheckLeave(t *testing.T) {
 	}{
 		{"the only node", "clusteradm token create, and join a node that can hold the replicas", nil, []string{"n1"}, nil},
 		{"the only replica", "clusteradm volume replica replace db n1", []string{"n2"}, []string{"n1"}, nil},
-		{"the only in-sync replica", "clusteradm volume status db, and wait until another replica is in sync", []string{"n2"}, []string{"n1"}, []string{"n2"}},
+		{"the only in-sync replica", "clusteradm volume status db, and wait until another replica is in sync",
+			[]string{"n2"}, []string{"n1"}, []string{"n2"}},
 		{"a replica that can move", "clusteradm volume replica replace db n1", []string{"n2", "n3"}, []string{"n1", "n2"}, nil},
 		{"a replica on every node", "clusteradm volume replica remove db n1", []string{"n2"}, []string{"n1", "n2"}, nil},
 		{"no replica", "", []string{"n2"}, []string{"n2"}, nil},

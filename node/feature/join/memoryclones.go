@@ -21,7 +21,8 @@ import (
 
 const (
 	cloneMark         = "@"
-	powerOffCloneHint = "power off one of the two machines; to use a clone as a separate node, give it an empty data_dir and another name"
+	powerOffCloneHint = "power off one of the two machines; to use a clone as a separate node, " +
+		"give it an empty data_dir and another name"
 )
 
 // cloneID returns the ID of the kernel that sent r if that kernel may be a clone of rec, or "".
@@ -72,7 +73,8 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 		return false, nil
 	}
 	return false, &lease.Denial{Seq: r.Seq, Code: lease.Clone, Why: fmt.Sprintf(
-		"another machine is running as node %s at %s with the same boot ID; this machine is a clone of that running virtual machine", r.Node, rec.Addresses.API)}
+		"another machine is running as node %s at %s with the same boot ID; this machine is a clone of that running "+
+			"virtual machine", r.Node, rec.Addresses.API)}
 }
 
 // recordClones is the leader task that records clones in the Raft log, so that the next leader
@@ -95,8 +97,8 @@ func (jo *Joins) recordClones(ctx context.Context) {
 	}
 }
 
-// MayBeClone reports whether the leader has refused this machine as a clone, or has not recorded its
-// address. A clone has no other way to detect that it is not the member.
+// MayBeClone reports whether the leader has refused this machine as a clone, or has not recorded
+// its address. A clone has no other way to detect that it is not the member.
 func (jo *Joins) MayBeClone() bool {
 	rec, known := jo.Record(jo.Self().Node)
 	jo.adm.mu.Lock()

@@ -62,18 +62,20 @@ func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
 	return jo.fences.ForgetMethods(ctx, node, tomb.Removed)
 }
 
-// checkRemoval returns an error if a node cannot be removed yet. The error's hint is the command that
-// resolves the problem.
+// checkRemoval returns an error if a node cannot be removed yet. The error's hint is the command
+// that resolves the problem.
 func checkRemoval(p *status.View, node string) error {
 	r := p.Members.Members[node]
 	if r == nil || r.Status == members.Evicted {
 		return nil // the state machine decides these cases
 	}
 	if r.Status == members.Member {
-		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node, "%s is an active cluster member and cannot be removed; it must leave the cluster itself", node)
+		return api.Errorf(api.CodeRefused, "clusteradm leave, on "+node,
+			"%s is an active cluster member and cannot be removed; it must leave the cluster itself", node)
 	}
 
-	volumes := slices.DeleteFunc(p.Storage.ListVolumes(), func(v storage.Volume) bool { return !slices.Contains(v.Config.Members(), node) })
+	volumes := slices.DeleteFunc(p.Storage.ListVolumes(),
+		func(v storage.Volume) bool { return !slices.Contains(v.Config.Members(), node) })
 	if len(volumes) == 0 {
 		return nil
 	}
@@ -82,6 +84,7 @@ func checkRemoval(p *status.View, node string) error {
 		names = append(names, volumes[i].Name)
 	}
 	action, command := status.NextWithoutNode(p, volumes, node)
-	return api.Errorf(api.CodeRefused, command, "%s still has a replica of %s. If %s is permanently lost, %s, and then repeat this command",
+	return api.Errorf(api.CodeRefused, command,
+		"%s still has a replica of %s. If %s is permanently lost, %s, and then repeat this command",
 		node, strings.Join(names, ", "), node, action)
 }

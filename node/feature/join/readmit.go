@@ -43,7 +43,8 @@ func (jo *Joins) Denied(d lease.Denial) {
 		return
 	}
 	if !known {
-		jo.Log.Warn("the leader refused to renew this node's lease", zap.String("code", string(d.Code)), zap.String("why", d.Why))
+		jo.Log.Warn("the leader refused to renew this node's lease", zap.String("code", string(d.Code)),
+			zap.String("why", d.Why))
 	}
 	jo.Go(func() {
 		defer func() {
@@ -148,8 +149,8 @@ func (jo *Joins) reopenIfClone() {
 	}
 }
 
-// handleAdmissionResult processes the result of this node's admission request and reports whether the request
-// failed.
+// handleAdmissionResult processes the result of this node's admission request and reports whether
+// the request failed.
 func (jo *Joins) handleAdmissionResult(err error) bool {
 	if jo.adm.notAdmitted(err, jo.Clock.Wall()) {
 		jo.Log.Warn("this node was not admitted to the cluster", zap.Error(err))
@@ -160,8 +161,9 @@ func (jo *Joins) handleAdmissionResult(err error) bool {
 	return err != nil
 }
 
-// withdrawAsClone stops this node's participation in Raft, where it would cast a second vote under the name
-// of the machine that it was cloned from. If the node is admitted later, it reopens the Raft log.
+// withdrawAsClone stops this node's participation in Raft, where it would cast a second vote under
+// the name of the machine that it was cloned from. If the node is admitted later, it reopens the
+// Raft log.
 func (jo *Joins) withdrawAsClone() {
 	jo.adm.mu.Lock()
 	was := jo.adm.withdrawn
@@ -200,8 +202,8 @@ func (a *admissions) notAdmitted(err error, now time.Time) bool {
 // body, because older leaders reject unknown fields.
 const epochParam = "epoch"
 
-// admitPathWithEpoch returns PathAdmit with the epoch of the last lease refusal, for a proof that was made
-// after that refusal.
+// admitPathWithEpoch returns PathAdmit with the epoch of the last lease refusal, for a proof that
+// was made after that refusal.
 func (jo *Joins) admitPathWithEpoch() string {
 	jo.mu.Lock()
 	defer jo.mu.Unlock()
@@ -230,6 +232,7 @@ func predates(epoch uint64, rec *members.Record) string {
 	if epoch == 0 || epoch >= rec.EvictEpoch {
 		return ""
 	}
-	return fmt.Sprintf("the node checked its kernel state in epoch %d, but was evicted in epoch %d and may have mounted a filesystem in between",
+	return fmt.Sprintf("the node checked its kernel state in epoch %d, but was evicted in epoch %d and may have "+
+		"mounted a filesystem in between",
 		epoch, rec.EvictEpoch)
 }

@@ -30,8 +30,9 @@ func (p *refusals) problems(node string) (out []api.Problem) {
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.Doubles)) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeCloned, Kind: "node", Name: n,
-			What:   "more than one machine is running as node " + n,
-			Cause:  "the machines are at " + strings.Join(p.Doubles[n], " and ") + "; one has a clone of the other's data, and only the machine that was there first is admitted",
+			What: "more than one machine is running as node " + n,
+			Cause: "the machines are at " + strings.Join(p.Doubles[n], " and ") +
+				"; one has a clone of the other's data, and only the machine that was there first is admitted",
 			Action: "power off the clone, or give it an empty data_dir and its own node name"})
 	}
 	return out
@@ -40,7 +41,8 @@ func (p *refusals) problems(node string) (out []api.Problem) {
 func (jo *Joins) refusals() refusals {
 	now, a := jo.Clock.Now(), &jo.adm
 	p := refusals{HeldOut: map[string]time.Duration{}, Doubles: map[string][]string{}, Unclean: map[string]unclean{}}
-	// LeaseLeft takes the member's lock, under which Granted takes a.mu, so it must be called first.
+	// LeaseLeft takes the member's lock, under which Granted takes a.mu, so it must be called
+	// first.
 	leased := jo.LeaseLeft() > 0
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,15 +71,17 @@ func (jo *Joins) refusals() refusals {
 func (p *refusals) heldOut(node string) (api.Problem, bool) {
 	left, ok := p.HeldOut[node]
 	return api.Problem{Severity: api.HealthDegraded, Code: api.ProblemNodeFlapping, Kind: "node", Name: node,
-		What:   fmt.Sprintf("node %s must wait %v before it can rejoin", node, left.Round(time.Second)),
-		Cause:  "it was evicted more than twice within ten minutes, and every eviction forces the other nodes to recover",
-		Action: "check the node's network, load and disk to find out why it keeps failing; rebooting the node ends the wait", Command: "clusteradm fence history"}, ok
+		What:  fmt.Sprintf("node %s must wait %v before it can rejoin", node, left.Round(time.Second)),
+		Cause: "it was evicted more than twice within ten minutes, and every eviction forces the other nodes to recover",
+		Action: "check the node's network, load and disk to find out why it keeps failing; " +
+			"rebooting the node ends the wait", Command: "clusteradm fence history"}, ok
 }
 
 // Status returns the nodes that are being refused admission, with their status entries.
 func (jo *Joins) Status() status.Admission {
 	p := jo.refusals()
-	out := status.Admission{Refused: p.Refused != nil, Problems: p.problems(jo.Self().Node), HeldOut: map[string]api.Problem{}, Doubles: p.Doubles}
+	out := status.Admission{Refused: p.Refused != nil, Problems: p.problems(jo.Self().Node),
+		HeldOut: map[string]api.Problem{}, Doubles: p.Doubles}
 	if peer := jo.Excluded(); peer != "" && jo.Standing.Get().Other == nil {
 		out.Refused, out.Problems = true, append(out.Problems, notAMember(jo.Self().Node, peer))
 	}

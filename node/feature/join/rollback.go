@@ -71,8 +71,9 @@ func excluded(since, now env.Boot, ttl time.Duration) bool {
 // notAMember is the problem of a node that joined in a history that a rollback discarded.
 func notAMember(node, peer string) api.Problem {
 	return api.Problem{Severity: api.HealthFaulted, Code: api.ProblemNodeMembershipDiscarded, Kind: "node", Name: node,
-		What:    "node " + node + " is not a member of the cluster",
-		Cause:   peer + " does not know this node, because the cluster was restored or its quorum was forced from a state that predates the join of " + node,
+		What: "node " + node + " is not a member of the cluster",
+		Cause: peer + " does not know this node, because the cluster was restored or its quorum was forced from a " +
+			"state that predates the join of " + node,
 		Action:  "make this node leave the cluster by force, then join it again with a new token; its volume files are kept",
 		Command: "clusteradm leave --force"}
 }

@@ -44,8 +44,8 @@ const (
 // reasonRestarted marks the refusal to stop a node that has a newer control process.
 const reasonRestarted api.Reason = "restarted"
 
-// startedAgain ends the message of that refusal and must not change. A node with an older release sends
-// no reason, and drops the reason when it forwards the refusal.
+// startedAgain ends the message of that refusal and must not change. A node with an older release
+// sends no reason, and drops the reason when it forwards the refusal.
 const startedAgain = "was started again"
 
 // isObsolete reports whether the leader will never accept the stop that it refused with err. Only
@@ -91,17 +91,21 @@ func (jo *Joins) Stop(ctx context.Context) error {
 		}
 		return in, err
 	}
-	return stopCleanly(jo.inspectSelf, evict, func(path string, q admission) (api.Done, error) { return postToLeader[api.Done](ctx, jo, path, q) })
+	return stopCleanly(jo.inspectSelf, evict,
+		func(path string, q admission) (api.Done, error) { return postToLeader[api.Done](ctx, jo, path, q) })
 }
 
 // stopping returns the request of the first step.
 func (jo *Joins) stopping() stopping {
 	id := jo.Identity.Get()
-	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.member.BootID(), Control: jo.member.ControlIncarnation()}
+	return stopping{Node: id.Node, Incarnation: id.Incarnation, BootID: jo.member.BootID(),
+		Control: jo.member.ControlIncarnation()}
 }
 
-// stopCleanly performs the two steps of a stop. look inspects this machine, and the other functions reach the leader.
-func stopCleanly(look func() admission, evict func() (stopReply, error), prove func(path string, q admission) (api.Done, error)) error {
+// stopCleanly performs the two steps of a stop. look inspects this machine, and the other functions
+// reach the leader.
+func stopCleanly(look func() admission, evict func() (stopReply, error),
+	prove func(path string, q admission) (api.Done, error)) error {
 	// A node that still has a mount or a session stays a member until its lease expires.
 	if q := look(); q.Proof.Clean() == "" {
 		return q.heldResourcesError()
@@ -127,8 +131,8 @@ func (q *admission) heldResourcesError() error {
 	return fmt.Errorf("this node is still using cluster resources: %s", strings.Join(append(q.Proof.Found, q.ProofError), "; "))
 }
 
-// postToLeader posts body to the current leader. It retries until the request succeeds or is refused,
-// no other node leads, or ctx is done.
+// postToLeader posts body to the current leader. It retries until the request succeeds or is
+// refused, no other node leads, or ctx is done.
 func postToLeader[T any](ctx context.Context, jo *Joins, path string, body any) (out T, err error) {
 	for lastLeader := jo.Clock.Now(); ; {
 		p, us := jo.Leader()
@@ -170,7 +174,8 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stopReply, error
 	rec, known := jo.Record(q.Node)
 	switch {
 	case !known || rec.Incarnation != q.Incarnation || rec.BootID != q.BootID:
-		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node, q.Incarnation)
+		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s is not a cluster member in incarnation %d", q.Node,
+			q.Incarnation)
 	case rec.Status == members.Evicted || rec.Status == members.Fenced:
 		return stopReply{rec.EvictEpoch}, nil // a retry, or it was already evicted
 	case !rec.Active():
@@ -212,7 +217,8 @@ func (jo *Joins) fenceStopped(ctx context.Context, q admission) error {
 	}
 	why := q.clean(&rec)
 	if why == "" || q.epoch == 0 {
-		return api.Errorf(api.CodeRefused, "", "%s did not confirm that it has released all cluster resources: %v", q.Node, q.heldResourcesError())
+		return api.Errorf(api.CodeRefused, "", "%s did not confirm that it has released all cluster resources: %v",
+			q.Node, q.heldResourcesError())
 	}
 	if rec.Status == members.Evicted { // otherwise this is a retry, or the targets fenced it first
 		ev := fencing.Evidence{Method: fencing.Clean, BootID: q.BootID, Output: fencing.StoppedText(why)}

@@ -127,7 +127,8 @@ func TestStopFreesVolumesOfAFencedNode(t *testing.T) {
 		m.Cluster().Read(func(v machines.View) { w, known = v.Storage.Worker("n2") })
 		return known && w.Incarnation == ""
 	}
-	q := admission{Node: "n2", BootID: "b", Incarnation: 1, Proof: kernelstate.Proof{Checked: []string{"gfs2 mounts"}, Found: []string{"a mount"}}, epoch: in.Epoch}
+	q := admission{Node: "n2", BootID: "b", Incarnation: 1,
+		Proof: kernelstate.Proof{Checked: []string{"gfs2 mounts"}, Found: []string{"a mount"}}, epoch: in.Epoch}
 	if err := m.fenceStopped(t.Context(), q); err == nil || dead() {
 		t.Errorf("it proves nothing, and its worker counts as dead: %v", err)
 	}
@@ -156,7 +157,8 @@ func TestNewLeaderAcceptsDeferredStop(t *testing.T) {
 		if err != nil || provedStop() != (i > 0) {
 			t.Fatalf("report %d: %v, proved: %v", i, err, provedStop())
 		}
-		proof := admission{Node: "n2", BootID: "b", Incarnation: 1, Proof: kernelstate.Proof{Checked: []string{"gfs2 mounts"}}, epoch: in.Epoch}
+		proof := admission{Node: "n2", BootID: "b", Incarnation: 1,
+			Proof: kernelstate.Proof{Checked: []string{"gfs2 mounts"}}, epoch: in.Epoch}
 		if err := m.fenceStopped(t.Context(), proof); err != nil {
 			t.Fatal(err)
 		}

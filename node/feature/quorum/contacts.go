@@ -45,7 +45,8 @@ type caller struct {
 func (pa *Partitions) noteCaller(r *http.Request) {
 	c, address := httpapi.CallerOf(r), r.Header.Get(HeaderAddress)
 	life, err := strconv.ParseUint(r.Header.Get(httpapi.Life), 10, 64)
-	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == pa.Life() || c.Retired || !pa.trusted(c.ID) {
+	if _, _, bad := net.SplitHostPort(address); err != nil || bad != nil || life == pa.Life() || c.Retired ||
+		!pa.trusted(c.ID) {
 		return
 	}
 	pa.mu.Lock()

@@ -22,7 +22,8 @@ func (m *testPartition) fence(t *testing.T) {
 	t.Helper()
 	rec, _ := m.Record("n2")
 	now := time.Now()
-	localnodetest.Must(t, m.world.Raft, members.Evict{Now: now, Node: "n2", Incarnation: rec.Incarnation, BootID: rec.BootID, Reason: "lost"})
+	localnodetest.Must(t, m.world.Raft,
+		members.Evict{Now: now, Node: "n2", Incarnation: rec.Incarnation, BootID: rec.BootID, Reason: "lost"})
 	rec, _ = m.Record("n2")
 	localnodetest.Must(t, m.world.Raft, fencing.Fenced{Now: now, Node: "n2", Epoch: rec.EvictEpoch,
 		Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "operator", Reason: "off"}})

@@ -28,7 +28,8 @@ func (pa *Partitions) EvictRivals(ctx context.Context) {
 			err = pa.Standing.Update(func(s *voters.Standing) { s.Evict = s.Evict[1:] })
 		}
 		if err != nil && ctx.Err() == nil {
-			pa.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying", zap.String("victim", todo[0].Node), zap.Error(err))
+			pa.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying",
+				zap.String("victim", todo[0].Node), zap.Error(err))
 			_ = pa.Clock.Sleep(ctx, 50*time.Millisecond)
 		}
 	}

@@ -28,7 +28,8 @@ import (
 func (pa *Partitions) OwnLog() (voters.Log, error) {
 	st := pa.Standing.Get()
 	term, index, err := pa.Raft.LastLog()
-	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Racing: pa.readOnly || st.Phase != race.Voting || st.Other != nil, Quorate: pa.LeaseLeft() > 0,
+	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Quorate: pa.LeaseLeft() > 0,
+		Racing:  pa.readOnly || st.Phase != race.Voting || st.Other != nil,
 		Changed: pa.Raft.Written(), Other: st.Other, Since: st.Since}
 	for _, x := range pa.Active() {
 		s.Members = append(s.Members, x.Node)
@@ -78,10 +79,12 @@ func (pa *Partitions) reported(answers map[string]Answer) (map[string]voters.Log
 		next := "clusteradm status, on " + node + "; to continue without that node, power it off first"
 		switch a := answers[node]; {
 		case a.Refusal != nil:
-			return nil, api.Errorf(api.CodeRefused, next, "%s is running at %s but does not report its state, so the cluster may still be running there: %v",
+			return nil, api.Errorf(api.CodeRefused, next,
+				"%s is running at %s but does not report its state, so the cluster may still be running there: %v",
 				node, a.At.API, a.Refusal)
 		case a.NewKeys:
-			return nil, api.Errorf(api.CodeRefused, next, "%s is running at %s and has newer keys, so this node has missed a key rotation",
+			return nil, api.Errorf(api.CodeRefused, next,
+				"%s is running at %s and has newer keys, so this node has missed a key rotation",
 				node, a.At.API)
 		case pa.trusted(a.ID):
 			logs[node] = a.Log
@@ -100,7 +103,8 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 		return p, 0, err
 	}
 	if own.Quorate {
-		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster has a quorum, so there is no need to force one")
+		return p, 0, api.Errorf(api.CodeRefused, "clusteradm quorum show",
+			"the cluster has a quorum, so there is no need to force one")
 	}
 	answers, lost, silent := pa.survey(ctx)
 	alive, err := pa.reported(answers)
@@ -139,27 +143,32 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 			return refuse("clusteradm status, on "+n, "%s has a quorum, so the cluster is still running there", n)
 		}
 		if s.Newer(own) { // a non-voter has the complete log too
-			return refuse("clusteradm cluster force-quorum, on "+n, "%s has a newer Raft log than %s (term/index %d/%d, compared with %d/%d), so quorum must be forced on that node", n, me, s.Term, s.Index, own.Term, own.Index)
+			return refuse("clusteradm cluster force-quorum, on "+n,
+				"%s has a newer Raft log than %s (term/index %d/%d, compared with %d/%d), "+
+					"so quorum must be forced on that node", n, me, s.Term, s.Index, own.Term, own.Index)
 		}
 	}
 	slices.Sort(p.Survivors)
 	if up > len(voters)/2 && !racing {
-		return refuse("clusteradm quorum show", "%d of %d voters are reachable, which is a majority, so they will elect a leader automatically", up, len(voters))
+		return refuse("clusteradm quorum show",
+			"%d of %d voters are reachable, which is a majority, so they will elect a leader automatically", up, len(voters))
 	}
 	if o := pa.Standing.Get().Other; o != nil {
 		life = max(life, o.Life)
-		p.Warning = fmt.Sprintf("all writes and configuration changes made in the other partition (%s) since the split will be lost, "+
-			"except on volumes whose only in-sync replicas are in that partition", o)
+		p.Warning = fmt.Sprintf("all writes and configuration changes made in the other partition (%s) "+
+			"since the split will be lost, except on volumes whose only in-sync replicas are in that partition", o)
 		return p, life, nil
 	}
 	if st := pa.Standing.Get(); st.Arbiter.Address != "" {
 		rec, err := pa.Votes.Ask(ctx, st.Arbiter, nil)
 		switch {
 		case err != nil:
-			p.Warning = "the arbiter is unreachable: if another node won the tiebreak and continued alone, its changes will be lost"
+			p.Warning = "the arbiter is unreachable: if another node won the tiebreak and continued alone, " +
+				"its changes will be lost"
 		case rec.Judge(pa.Self().Cluster, me, own.Life) == race.Theirs:
 			life = max(life, rec.Incarnation)
-			p.Warning = rec.Alone + " won the tiebreak at the arbiter and may have continued alone: its changes since then will be lost"
+			p.Warning = rec.Alone + " won the tiebreak at the arbiter and may have continued alone: " +
+				"its changes since then will be lost"
 		default:
 			life = max(life, rec.Incarnation)
 		}
@@ -179,7 +188,8 @@ func (pa *Partitions) force(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if q.Operator == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "the request has no operator: a name is required to record who confirmed the action")
+		return nil, api.Errorf(api.CodeUsage, "",
+			"the request has no operator: a name is required to record who confirmed the action")
 	}
 	if q.Reason == "" {
 		q.Reason = "forced quorum"
@@ -195,10 +205,13 @@ func (pa *Partitions) force(r *http.Request) (any, error) {
 	slices.Sort(q.Lost)
 	names := p.Names()
 	if !slices.Equal(q.Lost, p.Lost) {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum", "the list of unreachable members has changed and is now: %s", names)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm cluster force-quorum",
+			"the list of unreachable members has changed and is now: %s", names)
 	}
 	if q.Confirm != manual.Word && q.Confirm != names {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum", "confirm with the word %s or the names of the lost nodes: if one of them is still running, it will corrupt the data that the other nodes recover", manual.Word)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm cluster force-quorum",
+			"confirm with the word %s or the names of the lost nodes: if one of them is still running, "+
+				"it will corrupt the data that the other nodes recover", manual.Word)
 	}
 	st, id := pa.Standing.Get(), pa.Self()
 	next := voters.RollbackLife(life, pa.Clock.Wall())
@@ -217,8 +230,8 @@ func (pa *Partitions) force(r *http.Request) (any, error) {
 	return pa.member.ReopenForced(r.Context(), next, p)
 }
 
-// saveForcedQuorum saves the operator's decision, provided that this node's quorum state has not changed
-// since the plan was made.
+// saveForcedQuorum saves the operator's decision, provided that this node's quorum state has not
+// changed since the plan was made.
 func (pa *Partitions) saveForcedQuorum(was race.State, next uint64, lost []string, q *api.Force) error {
 	err := pa.Standing.Decide(was, func(s *voters.Standing) {
 		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, pa.Clock.Wall().UTC()

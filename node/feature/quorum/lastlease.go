@@ -41,8 +41,8 @@ func (pa *Partitions) NoteLeased(ctx context.Context) {
 	}
 }
 
-// heldLeaseAfter reports whether this node held a lease in the cluster incarnation life after an operator
-// created a later incarnation at the time since. It returns false if that is unknown.
+// heldLeaseAfter reports whether this node held a lease in the cluster incarnation life after an
+// operator created a later incarnation at the time since. It returns false if that is unknown.
 func (pa *Partitions) heldLeaseAfter(life uint64, since time.Time) bool {
 	if since.IsZero() {
 		return false

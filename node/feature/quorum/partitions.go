@@ -65,8 +65,8 @@ type Partitions struct {
 	}
 }
 
-// NewPartitions returns the Partitions of a member. The argument newer delivers the reports of the cluster
-// port, and readOnly states whether Raft was opened read-only.
+// NewPartitions returns the Partitions of a member. The argument newer delivers the reports of the
+// cluster port, and readOnly states whether Raft was opened read-only.
 func NewPartitions(deps feature.Deps, member Member, rules detect.Config, newer LaterIncarnations, readOnly bool) *Partitions {
 	pa := &Partitions{Deps: deps, member: member, rules: rules, newer: newer, readOnly: readOnly}
 	pa.probe = &Prober{Files: deps.Keys.Files, Now: deps.Clock.Wall, Life: deps.Life(), Address: pa.probeAddress}
@@ -75,7 +75,8 @@ func NewPartitions(deps feature.Deps, member Member, rules detect.Config, newer 
 
 // Feature returns the routes and loops of tiebreaks, forced quorum and split-brain detection.
 func (pa *Partitions) Feature() feature.Feature {
-	return feature.Feature{Routes: pa.routes, NodeRoutes: nodeRoutes, Loops: feature.Loops(pa.runTiebreaks, pa.detectSplitBrain)}
+	return feature.Feature{Routes: pa.routes, NodeRoutes: nodeRoutes,
+		Loops: feature.Loops(pa.runTiebreaks, pa.detectSplitBrain)}
 }
 
 // probeAddress returns the API address at which this node wants to be probed in return, or "".

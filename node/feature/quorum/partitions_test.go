@@ -206,7 +206,8 @@ func TestUnresponsiveNodeIsNotFollowed(t *testing.T) {
 	}
 }
 
-// The restore on n2 was interrupted before it wrote its log. The log of n1 may be the only one left.
+// The restore on n2 was interrupted before it wrote its log. The log of n1 may be the only one
+// left.
 func TestNodeWithoutALogIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	m := newTestPartition(t)

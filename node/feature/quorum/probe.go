@@ -70,7 +70,8 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 		distinct = append(distinct, localnode.Peer{Name: address, API: address})
 	}
 	out := map[string]Answer{}
-	for _, a := range localnode.AskAll(distinct, func(x localnode.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
+	for _, a := range localnode.AskAll(distinct,
+		func(x localnode.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
 		// If two machines have the same name, keep the one with the later history.
 		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.Log) {
 			out[a.ID.Name] = a

@@ -23,10 +23,10 @@ import (
 // formerEvery is the interval, in rounds of detectSplitBrain, at which removed nodes are probed.
 const formerEvery = 4
 
-// detectSplitBrain detects split brain by periodically probing other nodes for their history. Every node
-// probes the nodes that are not active members of this history. In addition, the leader probes all
-// members and the members probe the leader, so that all of them stop when one has detected another
-// history.
+// detectSplitBrain detects split brain by periodically probing other nodes for their history. Every
+// node probes the nodes that are not active members of this history. In addition, the leader probes
+// all members and the members probe the leader, so that all of them stop when one has detected
+// another history.
 func (pa *Partitions) detectSplitBrain(ctx context.Context) {
 	defer pa.probe.Close()
 	every := pa.Config.Times().TTL / 2
@@ -64,9 +64,10 @@ func (pa *Partitions) suspects(node string) bool {
 	return slices.ContainsFunc(pa.rivalQuorums.List(pa.Clock.Now(), 0), func(l status.Lasting) bool { return l.Name == node })
 }
 
-// compareNewKeys handles the answer of a node whose keys have replaced those of this node. This node
-// cannot rejoin such a history, and that history does not trust this node, so only this side stops
-// (SAFETY §6.14). A node that merely missed a key rotation has no lease and does not need to stop.
+// compareNewKeys handles the answer of a node whose keys have replaced those of this node. This
+// node cannot rejoin such a history, and that history does not trust this node, so only this side
+// stops (SAFETY §6.14). A node that merely missed a key rotation has no lease and does not need to
+// stop.
 func (pa *Partitions) compareNewKeys(node string, s voters.Log) {
 	life := pa.Standing.Get().Incarnation
 	rival := s.Quorate && (s.Life != life || pa.LeaseLeft() > 0)
@@ -77,16 +78,16 @@ func (pa *Partitions) compareNewKeys(node string, s voters.Log) {
 	}
 }
 
-// splitInSameIncarnation reports whether node and this node each have a quorum without the other in the
-// same cluster incarnation. This happens if both have won a tiebreak at an arbiter.
+// splitInSameIncarnation reports whether node and this node each have a quorum without the other in
+// the same cluster incarnation. This happens if both have won a tiebreak at an arbiter.
 func (pa *Partitions) splitInSameIncarnation(node string, s voters.Log) bool {
 	rec, _ := pa.Record(node)
 	return pa.keepsQuorum(node, s.Quorate && pa.LeaseLeft() > 0 && !rec.Active() &&
 		len(s.Members) > 0 && !slices.Contains(s.Members, pa.Self().Node))
 }
 
-// compareHistory compares another node's report of its history with this node's state, and acts on the
-// result.
+// compareHistory compares another node's report of its history with this node's state, and acts on
+// the result.
 func (pa *Partitions) compareHistory(node string, s voters.Log) {
 	st := pa.Standing.Get()
 	if s.Life < st.Incarnation && !pa.keepsQuorum(node, s.Quorate) {
@@ -101,8 +102,9 @@ func (pa *Partitions) compareHistory(node string, s voters.Log) {
 		}
 	case s.Life > st.Incarnation:
 		pa.newer.send(voters.Later{Node: node, Life: s.Life, Believed: true}) // followLaterIncarnation decides
-	case s.Life == st.Incarnation && (s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, pa.Self().Node) ||
-		pa.splitInSameIncarnation(node, s)):
+	case s.Life == st.Incarnation &&
+		(s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, pa.Self().Node) ||
+			pa.splitInSameIncarnation(node, s)):
 		pa.suspend(s.Half(node, pa.Clock.Wall()))
 	case own.Meet(s.Race()) != race.Part:
 	case s.Life == st.Incarnation:
@@ -117,8 +119,8 @@ func (pa *Partitions) compareHistory(node string, s voters.Log) {
 // after the other nodes have continued without it. So a partition counts as running only if its
 // leases are being renewed.
 
-// keepsQuorum records whether a node of another history reports a quorum. It returns true once the node
-// has done so for longer than a lease can last.
+// keepsQuorum records whether a node of another history reports a quorum. It returns true once the
+// node has done so for longer than a lease can last.
 func (pa *Partitions) keepsQuorum(node string, quorate bool) bool {
 	if !quorate {
 		pa.rivalQuorums.Good(node)
@@ -145,11 +147,12 @@ func (pa *Partitions) renews(ctx context.Context) bool {
 	return false
 }
 
-// examinePartitions examines both partitions before this node leaves its own for the one that n reports. other
-// and theirs describe that partition, and lives reports whether this node's own partition is
-// running. heard is false if the other partition does not report since when it exists. In that case
-// this node may have kept running concurrently with it.
-func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (other voters.Half, theirs race.Half, lives, heard bool) {
+// examinePartitions examines both partitions before this node leaves its own for the one that n
+// reports. other and theirs describe that partition, and lives reports whether this node's own
+// partition is running. heard is false if the other partition does not report since when it exists.
+// In that case this node may have kept running concurrently with it.
+func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (other voters.Half, theirs race.Half,
+	lives, heard bool) {
 	other, theirs = voters.Half{Node: n.Node, Life: n.Life, Met: pa.Clock.Wall().UTC()}, race.Half{Life: n.Life}
 	st := pa.Standing.Get()
 	if st.Phase != race.Voting || st.Other != nil {
@@ -200,15 +203,16 @@ func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (ot
 	return other, theirs, lives || renews || led && up > len(voters)/2, heard
 }
 
-// suspend suspends this node's partition after a split brain was detected. The node serves no I/O and
-// its Raft log accepts no entries until an operator has chosen which partition survives.
+// suspend suspends this node's partition after a split brain was detected. The node serves no I/O
+// and its Raft log accepts no entries until an operator has chosen which partition survives.
 func (pa *Partitions) suspend(other voters.Half) {
 	if was := pa.member.Suspend(); was { // close the gates first
 		return
 	}
 	pa.Log.Error("split brain detected: both partitions kept running; I/O is suspended until an operator chooses one",
 		zap.Stringer("other", other), zap.Uint64("life", pa.Life()), zap.String("next", "clusteradm status"))
-	pa.Event("cluster.apart", "split brain: another partition of this cluster kept running ("+other.String()+"); I/O is suspended in both partitions",
+	pa.Event("cluster.apart", "split brain: another partition of this cluster kept running ("+other.String()+
+		"); I/O is suspended in both partitions",
 		map[string]any{"node": other.Node, "life": other.Life})
 	pa.noteOther(&other)
 	if err := pa.Raft.Shut(); err != nil {

@@ -55,7 +55,8 @@ func (pa *Partitions) longestOldLease() (time.Duration, error) {
 	return long, nil
 }
 
-// runTiebreaks runs this node's side of tiebreaks until ctx is canceled or the member must be reopened.
+// runTiebreaks runs this node's side of tiebreaks until ctx is canceled or the member must be
+// reopened.
 func (pa *Partitions) runTiebreaks(ctx context.Context) {
 	st := pa.Standing.Get()
 	r := race.New(pa.tiebreakConfig(), st.State)
@@ -110,8 +111,10 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 		late := now.Sub(last) > pause+pa.rules.MaxDrift
 		last = now
 		// A clone gets no heartbeats, so it would win the arbitration against the healthy pair.
-		in := race.Seen{Now: now, Shut: shut, Leases: leases, Touch: late || now.Sub(pa.Raft.Obeyed()) < ttl, Answer: answer, Quorate: pa.CaughtUp() && pa.LeaseLeft() > 0,
-			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) && !pa.member.MayBeClone()}
+		in := race.Seen{Now: now, Shut: shut, Leases: leases, Touch: late || now.Sub(pa.Raft.Obeyed()) < ttl,
+			Answer: answer, Quorate: pa.CaughtUp() && pa.LeaseLeft() > 0,
+			Pair: st.Arbiter.Address != "" && len(voters) == 2 && slices.Contains(voters, pa.Self().Node) &&
+				!pa.member.MayBeClone()}
 		answer = nil
 		was := r.State()
 		act := r.Step(in)
@@ -136,7 +139,8 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			answer, err = pa.Votes.Ask(ctx, st.Arbiter, nil)
 		case act.Swap != nil:
 			answer, err = pa.Votes.Ask(ctx, st.Arbiter, act.Swap)
-			pa.Log.Warn("tiebreak claim sent to the arbiter", zap.Stringer("claim", act.Swap.New), zap.Bool("answered", err == nil))
+			pa.Log.Warn("tiebreak claim sent to the arbiter", zap.Stringer("claim", act.Swap.New),
+				zap.Bool("answered", err == nil))
 		default:
 			_ = pa.Clock.Sleep(ctx, pause)
 		}
@@ -164,16 +168,17 @@ func (pa *Partitions) saveTiebreak(was, s race.State, voterIDs []string) error {
 	if err != nil {
 		return err
 	}
-	text := map[race.Phase]string{race.Racing: "the other voter is unreachable; starting a tiebreak at the arbiter", race.Won: "this node won the tiebreak at the arbiter and continues alone"}[s.Phase]
+	text := map[race.Phase]string{race.Racing: "the other voter is unreachable; starting a tiebreak at the arbiter",
+		race.Won: "this node won the tiebreak at the arbiter and continues alone"}[s.Phase]
 	pa.Log.Warn(text, zap.Uint64("life", s.Incarnation))
 	pa.Event("race."+string(s.Phase), text, map[string]any{"node": pa.Self().Node, "life": s.Incarnation})
 	return nil
 }
 
-// followLaterIncarnation reports whether the cluster has continued without this node's Raft log, and if so
-// arranges for that log to be set aside. A node whose own partition is still running does not
-// follow, because the operator who forced the other quorum declared this partition dead. In that
-// case both partitions stop, and the node follows the incarnation that an operator creates
+// followLaterIncarnation reports whether the cluster has continued without this node's Raft log,
+// and if so arranges for that log to be set aside. A node whose own partition is still running does
+// not follow, because the operator who forced the other quorum declared this partition dead. In
+// that case both partitions stop, and the node follows the incarnation that an operator creates
 // afterward.
 func (pa *Partitions) followLaterIncarnation(ctx context.Context, n voters.Later) bool {
 	st := pa.Standing.Get()
@@ -244,7 +249,8 @@ func (pa *Partitions) coldStart(ctx context.Context, st *voters.Standing) bool {
 		pa.member.Reopen()
 		return true
 	default:
-		pa.setTiebreakStatus("cold start: the arbiter's record (" + rec.String() + ") does not allow this node to continue alone")
+		pa.setTiebreakStatus("cold start: the arbiter's record (" + rec.String() +
+			") does not allow this node to continue alone")
 	}
 	return false
 }

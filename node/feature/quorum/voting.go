@@ -56,7 +56,8 @@ var voteRoutes = []api.Route{
 func (vo *voting) resigned(r *http.Request) (any, error) {
 	node := httpapi.CallerOf(r).ID.Name
 	if v := vo.Raft.Configuration().Voters(); len(v) != 2 || !slices.Contains(v, node) || node == vo.Self().Node {
-		return nil, api.Errorf(api.CodeRefused, "", "%s cannot give up its vote, because it is not one of exactly two voters", node)
+		return nil, api.Errorf(api.CodeRefused, "",
+			"%s cannot give up its vote, because it is not one of exactly two voters", node)
 	}
 	vo.Table.Resign(node)
 	c := raftlog.Change{Op: raftlog.OpDemote, ID: node, Why: "its control process is stopping"}
@@ -95,7 +96,9 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "clusteradm quorum two-node --help", "%v", err)
 	}
 	if n := vo.Raft.Configuration().Voters(); len(n) > 2 {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show", "the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n), strings.Join(n, ", "))
+		return nil, api.Errorf(api.CodeRefused, "clusteradm quorum show",
+			"the cluster has %d voters (%s) and decides by majority; an arbiter is only useful with two voters", len(n),
+			strings.Join(n, ", "))
 	}
 	if err := vo.Votes.Check(ctx, spec); err != nil {
 		return nil, err
@@ -136,7 +139,8 @@ func (vo *voting) arbiterSet(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address + " now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"}, nil
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "arbiter " + spec.Address +
+		" now breaks ties between two voters; run clusteradm quorum show to see when both nodes are voters"}, nil
 }
 
 // expectedSet sets the desired number of voters.
@@ -155,20 +159,27 @@ func (vo *voting) expectedSet(r *http.Request) (any, error) {
 	})
 	old := vo.Votes.Setting(voters.VotersSetting)
 	refuse := func(next, format string, a ...any) (any, error) {
-		return nil, api.Errorf(api.CodeRefused, next, "cannot set the expected votes to %d: %s", q.Votes, fmt.Sprintf(format, a...))
+		return nil, api.Errorf(api.CodeRefused, next, "cannot set the expected votes to %d: %s", q.Votes,
+			fmt.Sprintf(format, a...))
 	}
 	switch n := q.Votes; {
 	case n == 2:
-		return refuse("clusteradm quorum two-node --arbiter HOST --token-file FILE", "neither of two voters is a majority on its own; a two-node cluster needs an arbiter instead")
+		return refuse("clusteradm quorum two-node --arbiter HOST --token-file FILE",
+			"neither of two voters is a majority on its own; a two-node cluster needs an arbiter instead")
 	case n < 1 || n > 5 || n%2 == 0:
-		return refuse("clusteradm quorum expected-votes 3", "must be 1, 3 or 5, because an even number tolerates no more failures than the odd number below it, and each voter slows down every change")
+		return refuse("clusteradm quorum expected-votes 3",
+			"must be 1, 3 or 5, because an even number tolerates no more failures than the odd number below it, "+
+				"and each voter slows down every change")
 	case n/2+1 > len(may):
-		return refuse("clusteradm token create", "a quorum would need %d votes, but only %d nodes can vote (%s)", n/2+1, len(may), strings.Join(may, ", "))
+		return refuse("clusteradm token create", "a quorum would need %d votes, but only %d nodes can vote (%s)", n/2+1,
+			len(may), strings.Join(may, ", "))
 	case n == 1 && vo.Votes.Setting(voters.ArbiterSetting).Value != "":
 		return refuse("clusteradm quorum two-node --off", "an arbiter is configured, which requires two voters")
 	}
-	res, err := vo.Apply(r.Context(), settings.Set{Key: voters.VotersSetting, Value: strconv.Itoa(q.Votes), Version: old.Version})
-	return httpapi.Done(res, err, fmt.Sprintf("expected votes set to %d; the voters are adjusted as nodes come online and catch up", q.Votes))
+	res, err := vo.Apply(r.Context(),
+		settings.Set{Key: voters.VotersSetting, Value: strconv.Itoa(q.Votes), Version: old.Version})
+	return httpapi.Done(res, err,
+		fmt.Sprintf("expected votes set to %d; the voters are adjusted as nodes come online and catch up", q.Votes))
 }
 
 // routes registers the handlers that show and change the voting configuration.
@@ -191,7 +202,8 @@ func (vo *voting) stepDown(context.Context) {
 	for _, v := range vo.Raft.Configuration().Voters() {
 		rec, known := vo.Record(v)
 		s := vo.disk.Sight(v, rec.Incarnation)
-		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil || s.State != api.QDiskAlive || s.Score < s.MinScore {
+		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil ||
+			s.State != api.QDiskAlive || s.Score < s.MinScore {
 			continue
 		}
 		vo.Lead.HandOn(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me, score, need))

@@ -55,8 +55,8 @@ func Lease(ttl time.Duration) time.Duration {
 	return min(max(10*time.Second, 3*ttl), members.MaxLease)
 }
 
-// ExtendLease obtains an extended lease for the time during which no control process renews it. If that
-// fails, the next process has only the remainder of the ordinary lease.
+// ExtendLease obtains an extended lease for the time during which no control process renews it. If
+// that fails, the next process has only the remainder of the ordinary lease.
 func (re *Restarts) ExtendLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -99,8 +99,8 @@ func (re *Restarts) Extend(r *http.Request) (any, error) {
 	return api.Done{APIVersion: api.Version, Index: res.Index}, nil
 }
 
-// grantExtension allows a node to have extended leases. It calls Table.Stay first, so that the extension
-// does not count as finished before the first extended lease is granted.
+// grantExtension allows a node to have extended leases. It calls Table.Stay first, so that the
+// extension does not count as finished before the first extended lease is granted.
 func (re *Restarts) grantExtension(ctx context.Context, q members.Extend) (fsm.Result, error) {
 	re.Table.Stay(q.Node)
 	return re.Apply(ctx, q)

@@ -34,8 +34,9 @@ type upgrades struct{ feature.Deps }
 func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
-	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.oldWorkersReport, LeaderTasks: []leader.Task{
-		{Name: "record the cluster formats that the nodes support", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
+	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.oldWorkersReport,
+		LeaderTasks: []leader.Task{
+			{Name: "record the cluster formats that the nodes support", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
 }
 
 // oldWorkersReport reports this node's old workers to the leader.
@@ -169,7 +170,8 @@ func tooOld(u api.Upgrade) error {
 		}
 	}
 	next := "upgrade and restart clusterd on these nodes, or remove them: clusteradm node remove " + u.Missing[0]
-	return api.Errorf(api.CodeRefused, next, "cluster format %d remains active, because not every member supports a newer one: %s",
+	return api.Errorf(api.CodeRefused, next,
+		"cluster format %d remains active, because not every member supports a newer one: %s",
 		u.Format.InForce, strings.Join(who, ", "))
 }
 
@@ -195,7 +197,8 @@ func oldServicesWorker(u api.Upgrade) error {
 	for _, n := range u.Nodes {
 		if slices.Contains(n.OldWorkers, string(ipc.Services)) {
 			return api.Errorf(api.CodeRefused, "systemctl restart clusterd, on "+n.Name+", when no service is starting there",
-				"cluster format %d remains active, because %s still runs its services with the old version", u.Format.InForce, n.Name)
+				"cluster format %d remains active, because %s still runs its services with the old version",
+				u.Format.InForce, n.Name)
 		}
 	}
 	return nil
