@@ -135,7 +135,7 @@ func (a *App) multiplex(ctx context.Context, args []string) int {
 		fmt.Fprintf(a.Out, "  %-14s %s\n", f.Name, f.Short)
 	}
 	if len(args) == 0 {
-		fmt.Fprintln(a.Err, "  There is no interactive shell: name one of these commands.")
+		fmt.Fprintln(a.Err, "The interactive shell is not supported. Specify one of these commands.")
 		return exitUsage
 	}
 	return exitOK
@@ -221,14 +221,14 @@ func (r *run) complain(err error) {
 		r.errorf("%s", l)
 	}
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
-		r.errorf("next: run it as root")
+		r.errorf("next: run the command as root")
 	}
 	// If clusterd has left no socket, the error is ErrShared. Starting clusterd helps only if the
 	// lock type is dlm.
 	down := errors.Is(err, lockd.ErrNoServer) ||
 		errors.Is(err, groups.ErrShared) && strings.Contains(err.Error(), "lock type dlm")
 	if down && !strings.Contains(err.Error(), "\nnext: ") {
-		r.errorf("next: systemctl start clusterd; if it runs: clusteradm status")
+		r.errorf("next: systemctl start clusterd; if it is already running, check clusteradm status")
 	}
 }
 

@@ -81,7 +81,7 @@ func TestArchiveEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, errs, code := b.run("lvcreate -l 1 -n a vg0")
-	if code != 0 || !strings.Contains(errs, "not backed up") {
+	if code != 0 || !strings.Contains(errs, "cannot back up the changed metadata") {
 		t.Errorf("exit %d: %s%s", code, out, errs)
 	}
 }
@@ -122,7 +122,7 @@ func TestPVMove(t *testing.T) {
 		"lvcreate -l 3 -n c vg0 DIR/disk0",
 		"lvcreate -l 4 -i 2 -n s vg0 DIR/disk0 DIR/disk1")
 	b.refused("pvmove DIR/disk2", 5, "No data to move for vg0")
-	b.refused("pvmove DIR/disk0 DIR/disk0", 5, "there is no other place")
+	b.refused("pvmove DIR/disk0 DIR/disk0", 5, "there is no suitable destination")
 	b.refused("pvmove -n x DIR/disk0", 5, "x not found")
 	out := b.must("pvmove -n c DIR/disk0 DIR/disk1", "pvmove DIR/disk0")
 	if !strings.Contains(out, "Moved: 100.00%") {

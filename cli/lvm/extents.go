@@ -80,7 +80,7 @@ func parseRange(m *meta.PV, text string) (meta.Run, error) {
 		end = from + 1
 	}
 	if !valid || from >= end || end > m.Extents {
-		return meta.Run{}, fmt.Errorf("invalid range of extents %q: write FIRST-LAST or FIRST+COUNT, within 0-%d", text, m.Extents-1)
+		return meta.Run{}, fmt.Errorf("invalid extent range %q: must be FIRST-LAST or FIRST+COUNT, within 0-%d", text, m.Extents-1)
 	}
 	return meta.Run{PV: m, Start: from, Extents: end - from}, nil
 }
@@ -111,7 +111,7 @@ var percentBases = map[string]string{"FREE": "FREE", "FR": "FREE", "F": "FREE", 
 
 func (r *run) amount() (a amount, err error) {
 	if r.has("size") == r.has("extents") {
-		return a, usagef("give either a size or a number of extents: --size 20g or --extents 100%%FREE")
+		return a, usagef("specify either a size or a number of extents, such as --size 20g or --extents 100%%FREE")
 	}
 	s := r.opt("size") + r.opt("extents")
 	if s != "" && (s[0] == '+' || s[0] == '-') {
@@ -119,14 +119,14 @@ func (r *run) amount() (a amount, err error) {
 	}
 	if r.has("size") {
 		if a.bytes, err = parseSize(s, 'm'); err == nil && a.bytes == 0 {
-			err = usagef("--size %s: the size must be more than 0", r.opt("size"))
+			err = usagef("invalid --size %s: must be greater than 0", r.opt("size"))
 		}
 		return a, err
 	}
 	number, base, isPercent := strings.Cut(s, "%")
 	a.percent = percentBases[strings.ToUpper(base)]
 	if a.number, err = strconv.ParseUint(number, 10, 31); err != nil || a.number == 0 || isPercent && a.percent == "" {
-		return a, usagef("--extents %s: write a number of at least 1, optionally with %%FREE, %%VG, %%PVS or %%LV", r.opt("extents"))
+		return a, usagef("invalid --extents %s: must be a positive integer, optionally followed by %%FREE, %%VG, %%PVS or %%LV", r.opt("extents"))
 	}
 	return a, nil
 }
@@ -140,7 +140,7 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 		return 0, err
 	}
 	if len(on) > 0 && within == 0 {
-		return 0, fmt.Errorf("%w on the named physical volumes", meta.ErrNoSpace)
+		return 0, fmt.Errorf("%w on the specified physical volumes", meta.ErrNoSpace)
 	}
 	n := a.number
 	if unit := g.ExtentSize * meta.SectorSize; a.bytes > 0 {
@@ -164,7 +164,7 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 		}
 	}
 	if n >= math.MaxUint32 {
-		return 0, fmt.Errorf("%w: a volume cannot have %d", meta.ErrNoSpace, n)
+		return 0, fmt.Errorf("%w: %d extents exceed the maximum size of a logical volume", meta.ErrNoSpace, n)
 	}
 	return n, nil
 }
@@ -174,23 +174,23 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 func (r *run) request() (q meta.Request, err error) {
 	stripes, err := r.number("stripes", 1)
 	if err != nil || stripes < 1 || stripes > 128 {
-		return q, usagef("--stripes %s: must be from 1 to 128", r.opt("stripes"))
+		return q, usagef("invalid --stripes %s: must be between 1 and 128", r.opt("stripes"))
 	}
 	if r.has("stripes") {
 		q.Stripes = int(stripes)
 	}
 	size, err := r.bytes("stripesize", 'k', 4096)
 	if err != nil || size < 4096 || size > 1<<40 || size&(size-1) != 0 {
-		return q, usagef("--stripesize %s: must be a power of 2 from 4k up", r.opt("stripesize"))
+		return q, usagef("invalid --stripesize %s: must be a power of 2 and at least 4k", r.opt("stripesize"))
 	}
 	if r.has("stripesize") {
 		q.StripeSize = size / meta.SectorSize
 	}
 	switch t := r.opt("type"); {
 	case t == "linear" && stripes > 1:
-		return q, usagef("a linear volume has no stripes")
+		return q, usagef("a linear volume cannot have more than one stripe")
 	case r.has("type") && t != "linear" && t != meta.Striped:
-		return q, fmt.Errorf("--type %s: Blockhouse creates linear and striped volumes; lvm2 creates the others", t)
+		return q, fmt.Errorf("--type %s is not supported: Blockhouse creates only linear and striped volumes; use lvm2 for other types", t)
 	}
 	q.Policy = r.policy()
 	return q, r.exclusive("alloc", "contiguous")
@@ -201,7 +201,7 @@ func (r *run) request() (q meta.Request, err error) {
 func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 	if len(r.conf.Strings("allocation/cling_tag_list")) > 0 && slices.ContainsFunc(g.PVs, func(m *meta.PV) bool { return len(m.Tags) > 0 }) {
 		return fmt.Errorf("lvm.conf: allocation/cling_tag_list is not supported\n" +
-			"next: use lvm2, or name the physical volumes and add --config 'allocation/cling_tag_list=[]'")
+			"next: use lvm2, or specify the physical volumes and add --config 'allocation/cling_tag_list=[]'")
 	}
 	if q.Stripes <= 1 {
 		q.StripeSize = 0
@@ -210,7 +210,7 @@ func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 	if q.StripeSize == 0 {
 		q.StripeSize = uint64(r.conf.Int("metadata/stripesize", 64)) * 2
 		if q.StripeSize < 8 || q.StripeSize&(q.StripeSize-1) != 0 {
-			return fmt.Errorf("lvm.conf: metadata/stripesize must be a power of 2 from 4 up")
+			return fmt.Errorf("lvm.conf: metadata/stripesize must be a power of 2 and at least 4")
 		}
 	}
 	if q.StripeSize > g.ExtentSize {

@@ -49,8 +49,8 @@ func TestADiskOfAnAbsentGroupIsNotTaken(t *testing.T) {
 	b.must("pvcreate --pvmetadatacopies 0 DIR/disk1", "vgcreate -s 1m vg0 DIR/disk0 DIR/disk1",
 		"vgcreate -s 1m vg1 DIR/disk2")
 	b.files = all[1:]
-	b.refused("vgcreate vg2 DIR/disk1", 5, "cannot be seen now")
-	b.refused("vgextend vg1 DIR/disk1", 5, "cannot be seen now")
+	b.refused("vgcreate vg2 DIR/disk1", 5, "currently not visible")
+	b.refused("vgextend vg1 DIR/disk1", 5, "currently not visible")
 	b.files = all
 	b.must("vgck")
 }
@@ -94,7 +94,7 @@ func TestRestoreOverASharedGroup(t *testing.T) {
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "vgcfgbackup -f DIR/vg0.bak vg0")
 	b.edit("vg0", func(g *meta.Group) { g.LockType, g.LockArgs = "dlm", "1.0.0:c" })
-	b.refused("vgcfgrestore -y -f DIR/vg0.bak vg0", 5, "their locks are not there")
+	b.refused("vgcfgrestore -y -f DIR/vg0.bak vg0", 5, "cluster locking is not available")
 }
 
 // In a group with a system ID, LVM2 marks volumes as WRITE_LOCKED instead of WRITE.
@@ -142,16 +142,16 @@ func TestARefusalWipesNothing(t *testing.T) {
 	}{
 		{"vgcreate -y vg0 DIR/xfs", 5, "exists"},
 		{"vgcreate -y vg1 DIR/xfs DIR/none", 5, "no such file"},
-		{"vgcreate -y vg1 DIR/xfs DIR/small", 5, "too few"},
-		{"vgcreate -y vg1 DIR/xfs DIR/disk0", 5, "in use, by volume group vg0"},
-		{"vgcreate -y vg1 DIR/xfs DIR/xfs", 5, "named twice"},
-		{"vgcreate -y vg1 DIR/xfs DIR/other", 5, "not among --devices"},
+		{"vgcreate -y vg1 DIR/xfs DIR/small", 5, "too small for"},
+		{"vgcreate -y vg1 DIR/xfs DIR/disk0", 5, "in use by volume group vg0"},
+		{"vgcreate -y vg1 DIR/xfs DIR/xfs", 5, "specified twice"},
+		{"vgcreate -y vg1 DIR/xfs DIR/other", 5, "not listed in --devices"},
 		{"vgcreate -y --alloc some vg1 DIR/xfs", 3, `"some" for --alloc`},
-		{"vgcreate -y -s 1g vg1 DIR/xfs", 5, "has not one"},
+		{"vgcreate -y -s 1g vg1 DIR/xfs", 5, "too small for one extent"},
 		{"vgcreate -y -s 3k vg1 DIR/xfs", 5, "extent size of 3072 bytes"},
 		{"vgextend -y broken DIR/xfs", 5, "is missing"},
-		{"vgextend -y vg0 DIR/xfs DIR/xfs", 5, "named twice"},
-		{"vgextend vg0 DIR/xfs", 5, "it holds xfs"},
+		{"vgextend -y vg0 DIR/xfs DIR/xfs", 5, "specified twice"},
+		{"vgextend vg0 DIR/xfs", 5, "existing xfs signature"},
 	} {
 		b.refused(c.line, c.code, c.want)
 		if b.content() != before {
@@ -167,7 +167,7 @@ func TestQuestionsBeforeALoss(t *testing.T) {
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "pvcreate DIR/disk1")
 	b.refused("pvcreate -ff DIR/disk0", 5, `INITIALIZE physical volume "`)
 	b.refused("pvremove -ff DIR/disk0", 5, `WIPE LABELS from physical volume "`)
-	b.refused("vgchange --systemid elsewhere vg0", 5, "inaccessible from this machine")
+	b.refused("vgchange --systemid elsewhere vg0", 5, "inaccessible from this host")
 	b.must("vgck vg0", "pvcreate -ff -y DIR/disk0")
 
 	// Sectors without a label belong to the user and may hold boot code, for example.
@@ -224,7 +224,7 @@ func TestADiskNamedTwice(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0")
-	b.refused("lvcreate -l 20 -n a vg0 DIR/disk0 DIR/disk0", 5, "15 are free, and 20 are needed")
+	b.refused("lvcreate -l 20 -n a vg0 DIR/disk0 DIR/disk0", 5, "15 free, 20 required")
 	b.must("lvcreate -i 2 --alloc anywhere -l 4 -n a vg0 DIR/disk0:0-1:2-3:2-3", "vgck")
 }
 

@@ -97,7 +97,7 @@ func (r *row) kernelReadAhead() cell {
 // other way. help is the advice that the error gives for an active volume.
 func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
 	if r.state(g.Group, v) == 'a' {
-		return fmt.Errorf("volume %s/%s is active on this host: %s", g.Name, v.Name, help)
+		return fmt.Errorf("logical volume %s/%s is active on this host: %s", g.Name, v.Name, help)
 	}
 	if err := r.spare(g, v); err != nil {
 		return err
@@ -117,6 +117,6 @@ func (r *run) allUnused(g *groups.Group, help string) error {
 
 // These are the hints for errors about active volumes.
 const (
-	helpVolume = "lvm2's lvchange -an %s/%s makes it inactive"
-	helpGroup  = "lvm2's vgchange -an %s makes it inactive"
+	helpVolume = "deactivate it with lvm2's lvchange -an %s/%s"
+	helpGroup  = "deactivate the volume group with lvm2's vgchange -an %s"
 )

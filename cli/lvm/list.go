@@ -93,17 +93,17 @@ func (r *run) tellState(g *groups.Group) {
 		r.warn("volume group %s: %v", g.Name, g.Err)
 	}
 	for _, m := range g.Missing {
-		r.warn("the device of physical volume %s (%s) of volume group %s is not there", m.ID, m.Device, g.Name)
+		r.warn("the device of physical volume %s (%s) in volume group %s is missing", m.ID, m.Device, g.Name)
 	}
 	if err := g.Shrunk(); err != nil {
 		r.warn("%v", err)
 	}
 	for _, c := range g.Stale {
-		r.warn("%s has older metadata of volume group %s: its next change brings them up to date, or vgck --updatemetadata %s", c.Device, g.Name, g.Name)
+		r.warn("%s has outdated metadata of volume group %s; the next change updates it, or run vgck --updatemetadata %s", c.Device, g.Name, g.Name)
 	}
 	for _, p := range g.PVs {
 		if p.Twin != "" {
-			r.warn("%s and %s have the same label: volume group %s is not changed", p.Path, p.Twin, g.Name)
+			r.warn("%s and %s have the same physical volume UUID, so volume group %s cannot be changed", p.Path, p.Twin, g.Name)
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 // objects.
 func (r *run) alone() error {
 	if len(r.args) > 0 {
-		return usagef("it takes no argument %s: %ss lists what is named", r.args[0], r.face.Noun)
+		return usagef("unexpected argument %s: use %ss to list specific objects", r.args[0], r.face.Noun)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func lvremove(r *run) error {
 		return err
 	}
 	if t.empty() {
-		return usagef("name a volume as VG/LV, or a volume group for all of its volumes")
+		return usagef("specify a logical volume as VG/LV, or a volume group to remove all of its logical volumes")
 	}
 	return t.eachVolume(groups.What{Discard: true}, "Logical volume %[2]q successfully removed.", func(c *groups.Change, v *meta.LV) error {
 		if err := r.unused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
@@ -36,7 +36,7 @@ func lvremove(r *run) error {
 
 func lvrename(r *run) error {
 	if len(r.args) != 2 && len(r.args) != 3 {
-		return usagef("write VG OLD NEW, or VG/OLD NEW")
+		return usagef("expected the arguments VG OLD NEW, or VG/OLD NEW")
 	}
 	names := slices.Clone(r.args[len(r.args)-2:])
 	var vg string
@@ -52,7 +52,7 @@ func lvrename(r *run) error {
 		}
 		var other string
 		if other, names[i], err = r.volumeName(name); err == nil && other != vg {
-			err = usagef("a volume cannot be renamed into another group")
+			err = usagef("the old and the new name must be in the same volume group")
 		}
 	}
 	old, to := names[0], names[1]
@@ -63,7 +63,7 @@ func lvrename(r *run) error {
 		return usagef("old and new logical volume names must differ")
 	}
 	err = r.editVolume(vg+"/"+old, groups.What{}, func(c *groups.Change, v *meta.LV) error {
-		if err := r.unused(c.Group, v, "lvm2's lvrename renames its device, too"); err != nil {
+		if err := r.unused(c.Group, v, "use lvm2's lvrename, which also renames the device"); err != nil {
 			return err
 		}
 		return c.Rename(v, to)
@@ -88,9 +88,9 @@ func lvchange(r *run) error {
 	}
 	switch {
 	case t.empty():
-		return usagef("name a volume as VG/LV")
+		return usagef("specify a logical volume as VG/LV")
 	case !r.any(volumeProperties + " " + deviceActions):
-		return usagef("say what to change")
+		return usagef("specify at least one setting to change")
 	}
 	if r.any(deviceActions) {
 		if err := t.requireInactive(); err != nil || r.failed {
@@ -113,7 +113,7 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		// them.
 		kind := segType(v)
 		if by := c.UsedBy(v); by != "" && kind != "thin" || strings.HasSuffix(kind, "-pool") || v.Is("LOCKED") || v.Is("PVMOVE") {
-			return fmt.Errorf("volume %s is a pool or a part of another volume: %w; lvm2 does", name, meta.ErrForeign)
+			return fmt.Errorf("logical volume %s is a pool or part of another volume: this change is %w; use lvm2", name, meta.ErrForeign)
 		}
 	}
 	if r.has("permission") {
@@ -135,7 +135,7 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		case sectors == v.ReadAhead():
 			return fmt.Errorf("read ahead is already %s for %s", r.opt("readahead"), name)
 		case r.state(c.Group.Group, v) == 'a':
-			return fmt.Errorf("volume %s is active on this host: lvm2 changes its device, too", name)
+			return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
 		}
 		v.SetReadAhead(sectors)
 	}
@@ -158,9 +158,9 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 	case !writable && !v.Is(meta.Write):
 		return fmt.Errorf("logical volume %q is already read only", name)
 	case r.state(c.Group.Group, v) == 'a':
-		return fmt.Errorf("volume %s is active on this host: lvm2 changes its device, too", name)
+		return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
 	case writable && segType(v) == "thin" && c.UsedBy(v) != "":
-		return fmt.Errorf("volume %s is the origin of another volume: %w; lvm2 does", name, meta.ErrForeign)
+		return fmt.Errorf("logical volume %s is the origin of another volume: this change is %w; use lvm2", name, meta.ErrForeign)
 	case writable:
 		c.MakeWritable(v)
 		return nil
@@ -175,7 +175,7 @@ const deviceActions = "activate refresh monitor poll"
 // refuseActivation returns an error if --activate requests an activation.
 func (r *run) refuseActivation() error {
 	if strings.Contains(r.opt("activate"), "y") {
-		return errors.New("device-mapper is driven by lvm2 alone: activate volumes with it, or serve one as a LUN from the store lvm:VG/LV")
+		return errors.New("activation is not supported, because Blockhouse does not manage device-mapper: activate the volume with lvm2, or export it as a LUN with the backing store lvm:VG/LV")
 	}
 	return nil
 }
@@ -206,14 +206,14 @@ func (t *targets) requireInactive() (err error) {
 		}
 		for _, v := range selected {
 			if t.state(g.Group, v) == 'a' {
-				return fmt.Errorf("volume %s/%s is active: Blockhouse does not drive device-mapper, lvm2 does", g.Name, v.Name)
+				return fmt.Errorf("logical volume %s/%s is active: Blockhouse does not manage device-mapper; use lvm2", g.Name, v.Name)
 			}
 			switch {
 			case t.face.Noun == "lv" && t.any("monitor poll"):
 				return fmt.Errorf("logical volume %s/%s is not active", g.Name, v.Name)
 			case t.has("activate"):
 			case t.has("refresh") && !v.Plain():
-				return fmt.Errorf("volume %s/%s is of type %s: %w; lvm2 refreshes it", g.Name, v.Name, segType(v), meta.ErrForeign)
+				return fmt.Errorf("logical volume %s/%s has segment type %s: refreshing it is %w; use lvm2", g.Name, v.Name, segType(v), meta.ErrForeign)
 			case t.face.Noun == "lv" && !v.Is(meta.Visible):
 				return fmt.Errorf("operation not permitted on hidden volume %s/%s", g.Name, v.Name)
 			}

@@ -28,7 +28,7 @@ func (r *run) newVolumeName() (vg, lv string, on []string, err error) {
 	switch {
 	case len(on) == 0:
 		if vg = cmp.Or(vg, withoutDevDir(r.Env("LVM_VG_NAME"))); vg == "" {
-			return "", "", nil, usagef("name the volume group")
+			return "", "", nil, usagef("specify a volume group")
 		}
 		return vg, lv, nil, nil
 	case vg != "" && strings.HasPrefix(on[0], "/") && withoutDevDir(on[0]) != vg:
@@ -36,7 +36,7 @@ func (r *run) newVolumeName() (vg, lv string, on []string, err error) {
 	}
 	named, err := groupName(on[0])
 	if err == nil && vg != "" && vg != named {
-		err = usagef("name a single volume group, not %q and %q", vg, named)
+		err = usagef("specify a single volume group, not both %q and %q", vg, named)
 	}
 	return named, lv, on[1:], err
 }
@@ -55,7 +55,7 @@ func lvcreate(r *run) error {
 		return err
 	}
 	if a.sign == '-' || a.percent == "LV" {
-		return usagef("the size of a new volume cannot be relative to its present size")
+		return usagef("the size of a new logical volume cannot be negative or a percentage of LV")
 	}
 	readAhead, err := parseReadAhead(cmp.Or(r.opt("readahead"), r.conf.Str("activation/readahead", "auto")))
 	if err := cmp.Or(err, r.requires("stripesize", "stripes type"), r.unsupported("profile"), r.refuseActivation()); err != nil {
@@ -88,7 +88,7 @@ func lvcreate(r *run) error {
 			return err
 		}
 		if q.Most = a.percent != ""; q.Extents == 0 {
-			return fmt.Errorf("volume group %q has no free extents for the volume, or its size is 0", vg)
+			return fmt.Errorf("volume group %q has no free extents for the logical volume, or the requested size is 0", vg)
 		}
 		if err := g.Create(v, q); err != nil {
 			return err
@@ -115,11 +115,11 @@ func (r *run) wipeNew(c *groups.Change, v *meta.LV) error {
 	if r.flag("wipesignatures", zero && r.conf.Bool("allocation/wipe_signatures_when_zeroing_new_lvs", true)) {
 		found, err := disk.Signatures(data, data.Size())
 		if err != nil {
-			return fmt.Errorf("look for signatures in the new volume: %w", err)
+			return fmt.Errorf("check the new logical volume for signatures: %w", err)
 		}
 		// Scripts written for earlier releases do not pass --yes, so prompt only on a terminal.
 		if len(found) > 0 && r.interactive() && !r.confirm("WARNING: %s signature detected on %s/%s. Wipe it", found[0].Type, c.Name, v.Name) {
-			return fmt.Errorf("logical volume %s/%s not created: use --wipesignatures n --zero n to keep the %s", c.Name, v.Name, found[0].Type)
+			return fmt.Errorf("logical volume %s/%s not created: use --wipesignatures n --zero n to keep the %s signature", c.Name, v.Name, found[0].Type)
 		}
 		for _, s := range found {
 			if err := data.Zero(s.Offset, s.Length); err != nil {

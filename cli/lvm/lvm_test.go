@@ -119,18 +119,18 @@ func TestForeignDisksStay(t *testing.T) {
 		}
 	}
 	b.refused("pvcreate -y DIR/gpt", 5, "it has partitions (gpt)")
-	b.refused("pvcreate DIR/xfs", 5, "it holds xfs")
-	b.refused("vgcreate vg0 DIR/disk0 DIR/xfs", 5, "not among --devices")
-	b.refused("vgcreate --devices DIR/disk0,DIR/xfs vg0 DIR/disk0 DIR/xfs", 5, "it holds xfs")
+	b.refused("pvcreate DIR/xfs", 5, "existing xfs signature")
+	b.refused("vgcreate vg0 DIR/disk0 DIR/xfs", 5, "not listed in --devices")
+	b.refused("vgcreate --devices DIR/disk0,DIR/xfs vg0 DIR/disk0 DIR/xfs", 5, "existing xfs signature")
 	b.refused("pvcreate DIR/none", 5, "no such file")
-	b.refused("pvcreate DIR", 5, "neither a block device nor a file")
+	b.refused("pvcreate DIR", 5, "not a block device or a regular file")
 	if out := b.must("pvs --noheadings -o vg_name"); strings.TrimSpace(out) != "" {
 		t.Errorf("a group was made of half of its disks: %s", out)
 	}
 	b.must("pvcreate -y DIR/xfs", "vgcreate vg0 DIR/disk0")
 	b.refused("pvcreate -y DIR/disk0", 5, "belongs to volume group vg0")
 	b.refused("pvremove DIR/disk0", 5, "belongs to volume group vg0")
-	b.refused("vgcreate vg1 DIR/disk0", 5, "in use, by volume group vg0")
+	b.refused("vgcreate vg1 DIR/disk0", 5, "in use by volume group vg0")
 }
 
 func TestRefusals(t *testing.T) {
@@ -144,28 +144,28 @@ func TestRefusals(t *testing.T) {
 		want string
 	}{
 		{"lvcreate -l 4 -n a vg0", 5, `"a" already exists`},
-		{"lvcreate -l 4 -n x_rimage vg0", 3, "LVM2's own"},
-		{"lvcreate -l 400 -n b vg0", 5, "Not enough free extents: 26 are free, and 400 are needed"},
+		{"lvcreate -l 4 -n x_rimage vg0", 3, "reserved by LVM2"},
+		{"lvcreate -l 400 -n b vg0", 5, "Not enough free extents: 26 free, 400 required"},
 		{"lvcreate -n b vg0", 3, "--size 20g"},
-		{"lvcreate -L 1x -n b vg0", 3, `"1x" is not a size`},
-		{"lvcreate -L -1m -n b vg0", 3, "cannot be relative"},
+		{"lvcreate -L 1x -n b vg0", 3, `Invalid size "1x"`},
+		{"lvcreate -L -1m -n b vg0", 3, "cannot be negative"},
 		{"lvcreate -l 4 -n b none", 5, `Volume group "none" not found`},
 		{"lvcreate -l 4 -n b vg0 DIR/disk7", 5, "is not in volume group"},
-		{"lvcreate --type raid1 -l 4 -n b vg0", 5, "lvm2 creates the others"},
+		{"lvcreate --type raid1 -l 4 -n b vg0", 5, "use lvm2 for other types"},
 		{"lvextend -l 2 vg0/a", 5, "not larger than existing size"},
 		{"lvextend -r -l +2 vg0/a", 5, "gfs2_grow"},
 		{"lvreduce -l 2 vg0/a", 5, "NOT reduced"},
 		{"lvremove vg0/b", 5, `"vg0/b"`},
-		{"lvrename vg0 a pvmove1", 3, "LVM2's own"},
-		{"lvchange -ay vg0/a", 5, "driven by lvm2 alone"},
+		{"lvrename vg0 a pvmove1", 3, "reserved by LVM2"},
+		{"lvchange -ay vg0/a", 5, "does not manage device-mapper"},
 		{"vgremove vg0", 5, "not removed"},
 		{"vgreduce vg0 DIR/disk0", 5, "volume a has extents"},
-		{"vgcreate --shared vg1 DIR/disk0", 5, "clusterd gives no locks on this host"},
+		{"vgcreate --shared vg1 DIR/disk0", 5, "clusterd is not providing LVM2 locks on this host"},
 		{"vgcreate -s 3k vg1 DIR/disk0", 5, "power of 2"},
 		{"lvs -o nofield", 5, "Unrecognised field: nofield"},
 		{"lvs -S lv_size", 5, "FIELD=VALUE"},
 		{"lvs --units x", 3, "--units"},
-		{"lvs --no", 3, "may be"},
+		{"lvs --no", 3, "is ambiguous"},
 		{"vgs none", 5, `Volume group "none" not found`},
 	} {
 		b.refused(c.line, c.code, c.want)
@@ -189,7 +189,7 @@ func TestMissingDisk(t *testing.T) {
 		t.Errorf("%s%s", out, errs)
 	}
 	b.refused("lvcreate -l 1 vg0", 5, "vgreduce --removemissing vg0")
-	b.refused("vgreduce --removemissing vg0", 5, "Volume c lies on the missing")
+	b.refused("vgreduce --removemissing vg0", 5, "Logical volume c has extents on the missing")
 	b.must("vgreduce --removemissing --force vg0", "lvcreate -l 1 -n b vg0")
 	b.files = all
 	if out := b.must("lvs --noheadings -o lv_name", "pvs --noheadings -o vg_name"); strings.Join(strings.Fields(out),
@@ -232,11 +232,11 @@ func TestListingNeverWrites(t *testing.T) {
 	before := b.content()
 	for _, l := range []string{"vgs", "pvs", "lvs", "lvscan", "pvscan", "vgscan", "vgdisplay", "lvdisplay",
 		"pvdisplay"} {
-		if out, errs, code := b.run(l); code != 0 || !strings.Contains(errs, "has older metadata of volume group vg0") {
+		if out, errs, code := b.run(l); code != 0 || !strings.Contains(errs, "has outdated metadata of volume group vg0") {
 			t.Errorf("%s: exit %d %s%s", l, code, out, errs)
 		}
 	}
-	b.refused("vgck", 5, "older metadata")
+	b.refused("vgck", 5, "outdated metadata")
 	if b.content() != before {
 		t.Error("a listing has written")
 	}
@@ -288,9 +288,9 @@ func TestSharedGroup(t *testing.T) {
 		" ") != "wz--ns dlm" {
 		t.Error(out)
 	}
-	b.refused("lvcreate -l 1 vg0", 5, "their locks are not there")
-	b.refused("vgremove -f vg0", 5, "their locks are not there")
-	b.refused("vgchange --addtag x vg0", 5, "their locks are not there")
+	b.refused("lvcreate -l 1 vg0", 5, "cluster locking is not available")
+	b.refused("vgremove -f vg0", 5, "cluster locking is not available")
+	b.refused("vgchange --addtag x vg0", 5, "cluster locking is not available")
 }
 
 // A restore brings back everything that the group contained when it was backed up.
@@ -304,7 +304,7 @@ func TestBackup(t *testing.T) {
 	if now := b.must("lvs --noheadings -o lv_uuid,lv_size,lv_tags,devices"); now != was {
 		t.Errorf("%s\nwas %s", now, was)
 	}
-	b.refused("vgcfgrestore -f DIR/vg0.bak vg1", 5, "is of volume group vg0")
+	b.refused("vgcfgrestore -f DIR/vg0.bak vg1", 5, "is a backup of volume group vg0")
 }
 
 // A change can write to the disks of its group, but not to any other disk that it has scanned.

@@ -51,9 +51,9 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 	x = &resizing{run: r, direction: direction}
 	switch {
 	case len(r.args) == 0, direction < 0 && len(r.args) > 1:
-		return nil, usagef("name one volume as VG/LV")
+		return nil, usagef("specify one logical volume as VG/LV")
 	case r.has("resizefs"):
-		return nil, errors.New("--resizefs: Blockhouse resizes only the volume; resize the filesystem with its own command, such as gfs2_grow")
+		return nil, errors.New("--resizefs is not supported: Blockhouse resizes only the logical volume; resize the filesystem with its own tool, such as gfs2_grow")
 	case len(r.args) > 1 && !r.any("size extents"):
 		x.by = amount{sign: '+', number: 100, percent: "PVS"}
 	default:
@@ -62,7 +62,7 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 		}
 	}
 	if x.by.sign == '+' && direction < 0 || x.by.sign == '-' && direction > 0 {
-		return nil, usagef("%s does not take a size with %c", r.face.Name, x.by.sign)
+		return nil, usagef("%s does not accept a size that begins with %c", r.face.Name, x.by.sign)
 	}
 	x.request, err = r.request()
 	return x, err
@@ -71,10 +71,10 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	g := c.Group.Group
 	if x.state(g, v) == 'a' {
-		return fmt.Errorf("volume %s/%s is active on this host: lvm2 resizes its device, too", c.Name, v.Name)
+		return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2, which also resizes the device", c.Name, v.Name)
 	}
 	if !v.Plain() {
-		return fmt.Errorf("volume %s is of type %s: %w; lvm2 does", v.Name, segType(v), meta.ErrForeign)
+		return fmt.Errorf("logical volume %s has segment type %s: %w; use lvm2", v.Name, segType(v), meta.ErrForeign)
 	}
 	if x.request.On, err = places(c, x.args[1:]); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	case x.by.sign == '+':
 		to += old
 	case x.by.sign == '-' && to >= old:
-		return fmt.Errorf("volume %s has %d extents: it cannot lose %d", v.Name, old, to)
+		return fmt.Errorf("logical volume %s has %d extents and cannot be reduced by %d", v.Name, old, to)
 	case x.by.sign == '-':
 		to = old - to
 	}
@@ -117,12 +117,12 @@ func stripeMultiple(g *meta.Group, stripes int, stripeSize uint64) uint64 {
 func (x *resizing) extend(c *groups.Change, v *meta.LV, more uint64) (err error) {
 	g, q, last := c.Group.Group, x.request, v.Segments[len(v.Segments)-1]
 	if x.opt("type") == "linear" && len(last.Stripes) > 1 && q.Stripes == 0 {
-		return fmt.Errorf("volume %s is striped: add --stripes 1 to extend it with a linear segment", v.Name)
+		return fmt.Errorf("logical volume %s is striped: add --stripes 1 to extend it with a linear segment", v.Name)
 	}
 	if q.Stripes != 1 && slices.ContainsFunc(v.Segments, func(s meta.Segment) bool {
 		return q.Stripes == 0 && len(s.Stripes) != len(last.Stripes) || q.StripeSize == 0 && s.StripeSize != 0 && s.StripeSize != last.StripeSize
 	}) {
-		return fmt.Errorf("the segments of volume %s differ: give the number of stripes (-i) and their size (-I)", v.Name)
+		return fmt.Errorf("the segments of logical volume %s are striped differently: specify the number of stripes (-i) and the stripe size (-I)", v.Name)
 	}
 	q.Stripes, q.StripeSize = cmp.Or(q.Stripes, len(last.Stripes)), cmp.Or(q.StripeSize, last.StripeSize)
 	if err := x.completeRequest(g, &q); err != nil {
@@ -142,7 +142,7 @@ func (x *resizing) extend(c *groups.Change, v *meta.LV, more uint64) (err error)
 func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	g, old := c.Group.Group, v.Extents()
 	if to == 0 {
-		return fmt.Errorf("volume %s cannot be reduced to 0 extents", v.Name)
+		return fmt.Errorf("logical volume %s cannot be reduced to 0 extents", v.Name)
 	}
 	last := v.Segments[slices.IndexFunc(v.Segments, func(s meta.Segment) bool { return to <= s.Start+s.Extents })]
 	kept, err := x.roundToStripes(g, amount{}, to-last.Start, stripeMultiple(g, len(last.Stripes), last.StripeSize))
@@ -156,11 +156,11 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	if x.opt("fs") != "ignore" {
 		kind, needs, err := disk.FilesystemSize(data, data.Size())
 		if err != nil {
-			return fmt.Errorf("look for a filesystem on %s/%s: %w", c.Name, v.Name, err)
+			return fmt.Errorf("check %s/%s for a filesystem: %w", c.Name, v.Name, err)
 		}
 		if needs > uint64(data.Size()) {
-			return fmt.Errorf("the %s filesystem on %s/%s has %s, and would be damaged by a reduction to %s\n"+
-				"next: shrink the filesystem first, or give it up with --fs ignore", kind, c.Name, v.Name, human(needs), human(uint64(data.Size())))
+			return fmt.Errorf("the %s filesystem on %s/%s has a size of %s and would be damaged by a reduction to %s\n"+
+				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name, v.Name, human(needs), human(uint64(data.Size())))
 		}
 	}
 	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s", human(uint64(data.Size())), c.Name, v.Name) {

@@ -39,7 +39,7 @@ func withoutDevDir(arg string) string {
 func groupName(arg string) (string, error) {
 	name := withoutDevDir(arg)
 	if _, notID := ondisk.ParseID(name); notID != nil && meta.CheckName(name) != nil {
-		return "", usagef("invalid volume group name %.200q: it may have letters, digits and + _ . -", arg)
+		return "", usagef("invalid volume group name %.200q: may contain only letters, digits and + _ . -", arg)
 	}
 	return name, nil
 }
@@ -66,7 +66,7 @@ func (r *run) volumeName(arg string) (vg, lv string, err error) {
 	}
 	lv = strings.TrimLeft(lv, "/")
 	if _, err := groupName(vg); err != nil || meta.CheckName(lv) != nil {
-		return "", "", usagef("invalid logical volume name %.200q: write VG/LV", arg)
+		return "", "", usagef("invalid logical volume name %.200q: expected VG/LV", arg)
 	}
 	return vg, lv, nil
 }

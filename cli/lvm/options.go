@@ -55,7 +55,7 @@ func (r *run) parse(args []string) error {
 		a := args[i]
 		value := func(name string) (string, error) {
 			if i++; i >= len(args) {
-				return "", usagef("%s needs a value", name)
+				return "", usagef("option %s requires a value", name)
 			}
 			return args[i], nil
 		}
@@ -70,7 +70,7 @@ func (r *run) parse(args []string) error {
 				return err
 			}
 			if given && !o.value {
-				return usagef("--%s takes no value", o.name)
+				return usagef("option --%s does not take a value", o.name)
 			}
 			if o.value && !given {
 				if v, err = value(a); err != nil {
@@ -126,7 +126,7 @@ func long(t []option, name string) (option, error) {
 		return hits[0], nil
 	}
 	if len(hits) > 1 {
-		return option{}, usagef("--%s may be --%s or --%s", name, hits[0].name, hits[1].name)
+		return option{}, usagef("option --%s is ambiguous: it could be --%s or --%s", name, hits[0].name, hits[1].name)
 	}
 	return option{}, usagef("option --%s is not supported", name)
 }
@@ -147,7 +147,7 @@ func (r *run) opt(name string) string {
 func (r *run) help() {
 	fmt.Fprintf(r.Out, "  %s - %s\n\n  %s %s\n\n", r.face.Name, r.face.Short, r.face.Name, r.face.args)
 	for _, part := range []struct{ head, rows string }{{"Options", r.face.options},
-		{"Options of all commands", common}} {
+		{"Options common to all commands", common}} {
 		if strings.TrimSpace(part.rows) == "" {
 			continue
 		}
@@ -164,6 +164,6 @@ func (r *run) help() {
 		}
 	}
 	fmt.Fprintf(r.Out,
-		"\n  --devices A,B or $%s names the disks and files to look at; else it is all disks that lvm.conf allows.\n",
+		"\n  Use --devices A,B or $%s to select the disks and files to scan.\n  By default, all disks that lvm.conf allows are scanned.\n",
 		groups.EnvDevices)
 }

@@ -22,7 +22,7 @@ func (r *run) layout() (n groups.NewPV, err error) {
 	areas, _ := r.number("pvmetadatacopies", uint64(r.conf.Int("metadata/pvmetadatacopies", 1)))
 	sector, _ := r.number("labelsector", 1)
 	if n.Areas, n.LabelSector = int(areas), &sector; n.Ignored && r.opt("pvmetadatacopies") == "0" {
-		return n, usagef("--metadataignore needs a metadata area")
+		return n, usagef("--metadataignore requires at least one metadata area")
 	}
 	for _, o := range []struct {
 		name string
@@ -64,12 +64,12 @@ func (r *run) really(what, device string, force bool) error {
 	if err := r.spareDisk(inv, p); err != nil || r.has("yes") || p.Group == nil && !p.Label.InUse {
 		return err
 	}
-	of := "a volume group that cannot be seen now"
+	of := "a volume group that is currently not visible"
 	if p.Group != nil {
 		of = fmt.Sprintf("volume group %q", p.Group.Name)
 	}
 	if !r.ask("Really %s physical volume %q of %s", what, device, of) {
-		return fmt.Errorf("physical volume %q is left as it is", device)
+		return fmt.Errorf("physical volume %q was not changed", device)
 	}
 	return nil
 }
@@ -82,13 +82,13 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 	if g := groups.Remnant(d); g != nil && !r.has("uuid") && len(r.opts["force"]) < 2 {
 		for _, v := range g.LVs {
 			if err := r.spare(&groups.Group{Group: g}, v); err != nil {
-				return fmt.Errorf("%s has metadata of volume group %s, so its label may only be damaged (-ff overrides this): %w", d.Path, g.Name, err)
+				return fmt.Errorf("%s contains metadata of volume group %s, so it may be a physical volume with a damaged label (-ff overrides this check): %w", d.Path, g.Name, err)
 			}
 		}
 	}
 	found, err := disk.Signatures(d, d.Size)
 	if err != nil {
-		return fmt.Errorf("%s: look for a filesystem: %w", d.Path, err)
+		return fmt.Errorf("check %s for a filesystem: %w", d.Path, err)
 	}
 	found = slices.DeleteFunc(found, func(s disk.Signature) bool { return s.Type == "LVM2_member" || d.Protected(s.Offset, s.Length) })
 	// A backup GPT without a primary GPT is a remnant, which the kernel ignores.
@@ -98,7 +98,7 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 	confirmed := map[string]bool{}
 	for _, s := range found {
 		if !confirmed[s.Type] && !r.confirm("WARNING: %s signature detected on %s. Wipe it", s.Type, d.Path) {
-			return fmt.Errorf("%s is left as it is: it holds %s", d.Path, s.Type)
+			return fmt.Errorf("%s was not changed: it contains an existing %s signature", d.Path, s.Type)
 		}
 		confirmed[s.Type] = true
 		if err := d.Zero(s.Offset, s.Length); err != nil {
@@ -110,7 +110,7 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 
 func pvcreate(r *run) error {
 	if len(r.args) == 0 {
-		return usagef("name a device or a file")
+		return usagef("specify a device or a file")
 	}
 	n, err := r.layout()
 	if err := cmp.Or(err, r.requires("restorefile", "uuid"), r.exclusive("restorefile", "norestorefile bootloaderareasize")); err != nil {
@@ -121,10 +121,10 @@ func pvcreate(r *run) error {
 			return err
 		}
 		if !r.any("restorefile norestorefile") && r.conf.Bool("devices/require_restorefile_with_uuid", true) {
-			return usagef("--uuid goes with --restorefile FILE, or with --norestorefile")
+			return usagef("--uuid requires --restorefile FILE or --norestorefile")
 		}
 		if len(r.args) > 1 {
-			return usagef("--uuid is for one device")
+			return usagef("--uuid can be used with only one device")
 		}
 		n.KeepHead = !r.flag("zero", false)
 	}
@@ -146,7 +146,7 @@ func pvcreate(r *run) error {
 		}
 		r.notef("Physical volume %q successfully created.", device)
 		if err := r.host.Search.Sees(device, string(n.ID)); err != nil && !r.host.Test {
-			r.warn("%s is not listed: %v", device, err)
+			r.warn("other commands will not find %s: %v", device, err)
 		}
 		return nil
 	})
@@ -154,7 +154,7 @@ func pvcreate(r *run) error {
 
 func pvremove(r *run) error {
 	if len(r.args) == 0 {
-		return usagef("name a physical volume")
+		return usagef("specify a physical volume")
 	}
 	r.removes = true
 	force := len(r.opts["force"]) > 1
@@ -172,14 +172,14 @@ func pvremove(r *run) error {
 
 func pvresize(r *run) error {
 	if len(r.args) == 0 {
-		return usagef("name a physical volume")
+		return usagef("specify a physical volume")
 	}
 	size, err := r.bytes("setphysicalvolumesize", 'm', 0)
 	if err != nil {
 		return err
 	}
-	if size > 0 && !r.confirm("The end of the device is no longer used. Resize") {
-		return errors.New("nothing is resized")
+	if size > 0 && !r.confirm("The device will not be used beyond the requested size. Resize the physical volume") {
+		return errors.New("no physical volume was resized")
 	}
 	done := 0
 	err = r.each(r.args, func(device string) error {

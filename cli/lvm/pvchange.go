@@ -12,18 +12,18 @@ import (
 
 // errAlready aborts the change of a physical volume that already has the requested state. lvm2 does
 // not count that as a failure.
-var errAlready = errors.New("the physical volume has that state already")
+var errAlready = errors.New("the physical volume is already in that state")
 
 func pvchange(r *run) error {
 	if !r.any("allocatable addtag deltag uuid metadataignore") {
-		return usagef("say what to change: --allocatable y|n, --addtag, --deltag, --uuid or --metadataignore y|n")
+		return usagef("specify at least one setting to change: --allocatable y|n, --addtag, --deltag, --uuid or --metadataignore y|n")
 	}
 	t, err := r.targets(ofPV)
 	if err != nil {
 		return err
 	}
 	if r.has("all") != t.empty() {
-		return usagef("name physical volumes, or give --all")
+		return usagef("specify either physical volumes or --all")
 	}
 	devices, groupOf, err := t.devices()
 	if err != nil {
@@ -105,7 +105,7 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 	err := r.host.Edit(r.ctx, vg, groups.What{Always: r.has("metadataignore")}, func(c *groups.Change) error {
 		p := c.All.PV(device)
 		if p == nil || p.Group != c.Group {
-			return fmt.Errorf("physical volume %s has left volume group %s", device, c.Name)
+			return fmt.Errorf("physical volume %s is no longer in volume group %s", device, c.Name)
 		}
 		m := c.PV(string(p.Label.ID))
 		if r.has("allocatable") {

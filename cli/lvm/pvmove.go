@@ -15,7 +15,7 @@ import (
 // lvm2's own pvmove.
 func pvmove(r *run) error {
 	if len(r.args) == 0 {
-		return usagef("name the physical volume to empty, and others for its data if you like")
+		return usagef("specify the source physical volume, optionally followed by destination physical volumes")
 	}
 	inv, err := r.scan(false)
 	if err != nil {
@@ -54,7 +54,7 @@ func pvmove(r *run) error {
 				if strings.Contains(name, "/") {
 					var other string
 					if other, name, err = r.volumeName(name); err != nil || other != vg {
-						return nil, nil, to, cmp.Or(err, usagef("--name %s: the volume is not in volume group %s", r.opt("name"), vg))
+						return nil, nil, to, cmp.Or(err, usagef("--name %s: the logical volume is not in volume group %s", r.opt("name"), vg))
 					}
 				}
 				if of = c.LV(name); of == nil {
@@ -67,7 +67,7 @@ func pvmove(r *run) error {
 		May: func(v *meta.LV) error {
 			at, r.looked = v, false // query device-mapper again, because a move can take hours
 			if r.state(g.Group, v) == 'a' {
-				return fmt.Errorf("volume %s/%s is active on this host: lvm2's pvmove moves it, or make it inactive with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
+				return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2's pvmove, or deactivate the volume with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}
 			return nil
 		},
@@ -79,12 +79,12 @@ func pvmove(r *run) error {
 	switch x, _ := r.storedOn(g, at); { // spare reports any error
 	case x == nil:
 	case x.deleted != nil: // a deleted volume does not block a move once it is closed
-		return fmt.Errorf("%w\nnext: this again in a few seconds: volume %s may not be closed yet", err, x.Name)
+		return fmt.Errorf("%w\nnext: retry in a few seconds; volume %s may not be closed yet", err, x.Name)
 	case g.Shared(): // clusterd provides the locks, so it must keep running
 		r.instead = aside(x)
 	default:
-		r.instead = "systemctl stop clusterd; then this again, and systemctl start clusterd\n" +
-			"or, while other LUNs go on: " + aside(x)
+		r.instead = "systemctl stop clusterd, repeat this command, then systemctl start clusterd\n" +
+			"or, to keep the other LUNs online: " + aside(x)
 	}
 	return cmp.Or(r.spare(g, at), err)
 }
@@ -92,12 +92,12 @@ func pvmove(r *run) error {
 // aside returns instructions for making the cluster release a volume temporarily. Deleting a volume
 // never modifies its backing store.
 func aside(x *stored) string {
-	steps := []string{"clusteradm volume delete " + x.Name, "this again", "clusteradm volume undelete " + x.Name}
+	steps := []string{"clusteradm volume delete " + x.Name, "repeat this command", "clusteradm volume undelete " + x.Name}
 	for _, l := range x.LUNs {
 		target, number := splitLUN(l)
 		steps = append([]string{"clusteradm lun delete " + target + " " + number}, steps...)
 		steps = append(steps, fmt.Sprintf("clusteradm lun create %s --target %s --lun %s", x.Name, target, number))
 	}
-	return "stop its use on all hosts, and note the options of its LUNs; then\n  " + strings.Join(steps, "\n  ") +
-		"\nits data stay; should it be too late to undelete it (keep_deleted), make it anew with --store " + x.Store
+	return "stop using the volume on all hosts, and note the options of its LUNs; then run\n  " + strings.Join(steps, "\n  ") +
+		"\nthe data is preserved; if the volume can no longer be undeleted (see keep_deleted), recreate it with --store " + x.Store
 }

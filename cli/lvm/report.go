@@ -56,7 +56,7 @@ func (p *report) field(name string) (*field, error) {
 }
 
 func usageOfField(name string) error {
-	return fmt.Errorf("unrecognised field: %s (-o help lists all)", name)
+	return fmt.Errorf("unrecognised field: %s (-o help lists all fields)", name)
 }
 
 // choose parses -o, -O, -S and --units.
@@ -186,7 +186,7 @@ func (p *report) deepen() error {
 	case has[ofPVSeg] || p.of == ofPV && (has[ofLV] || has[ofSeg]):
 		p.of = ofPVSeg
 	case has[ofPV] && (has[ofLV] || has[ofSeg]):
-		return fmt.Errorf("fields of physical and of logical volumes do not go together here: use pvs -o+lv_name, or lvs -o+devices")
+		return fmt.Errorf("cannot combine physical volume and logical volume fields in this report: use pvs -o+lv_name or lvs -o+devices")
 	case has[ofSeg]:
 		p.of = ofSeg
 	case has[ofLV]:

@@ -91,7 +91,7 @@ func TestResizeSparesTheExtents(t *testing.T) {
 	const start, end = 1536 << 10, 15 << 20
 	data := bytes.Repeat([]byte("data"), (end-start)/4)
 	b.put(0, start, data)
-	b.unchangedBy("pvresize -y --setphysicalvolumesize 15.5m DIR/disk0", 5, "volume data has extents behind")
+	b.unchangedBy("pvresize -y --setphysicalvolumesize 15.5m DIR/disk0", 5, "volume data uses extents beyond")
 	for _, size := range []int64{16 << 20, 16<<20 + 512<<10, 20 << 20} {
 		if err := os.Truncate(b.files[0], size); err != nil {
 			t.Fatal(err)
@@ -151,7 +151,7 @@ func TestReduceSparesAFilesystem(t *testing.T) {
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 8 -n data vg0")
 	b.put(0, 1<<20, []byte("XFSB\x00\x00\x10\x00\x00\x00\x00\x00\x00\x00\x06\x00")) // 1,536 blocks of 4 KiB
-	b.unchangedBy("lvreduce -f -l 5 vg0/data", 5, "xfs filesystem on vg0/data has 6.00 MiB")
+	b.unchangedBy("lvreduce -f -l 5 vg0/data", 5, "xfs filesystem on vg0/data has a size of 6.00 MiB")
 	b.must("lvreduce -f -l 6 vg0/data", "lvreduce -f --fs ignore -l 5 vg0/data", "lvremove vg0/data", "lvcreate -an -l 8 -n again vg0")
 	if !strings.HasPrefix(b.content()[1<<20:], "XFSB") {
 		t.Error("lvcreate -an has wiped the extents")

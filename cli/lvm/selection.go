@@ -32,7 +32,7 @@ func (p *report) condition(s string) (condition, []*field, error) {
 	x := &selection{p: p, rest: s}
 	c, err := x.any()
 	if err == nil && x.skip() != "" {
-		err = fmt.Errorf("%q is left over", x.rest)
+		err = fmt.Errorf("unexpected text %q at the end", x.rest)
 	}
 	return c, x.used, err
 }
@@ -80,12 +80,12 @@ func (x *selection) all() (condition, error) {
 func (x *selection) one() (condition, error) {
 	if not := x.take("!(", "("); not != "" {
 		if x.depth++; x.depth > maxNesting {
-			return nil, fmt.Errorf("more than %d parentheses are open", maxNesting)
+			return nil, fmt.Errorf("parentheses are nested more than %d levels deep", maxNesting)
 		}
 		c, err := x.any()
 		x.depth--
 		if err == nil && x.take(")") == "" {
-			err = fmt.Errorf("a ) is missing")
+			err = fmt.Errorf("missing closing parenthesis")
 		}
 		if not == "!(" {
 			return func(r *row) bool { return !c(r) }, err
@@ -104,7 +104,7 @@ func (x *selection) one() (condition, error) {
 	x.rest, x.used = x.rest[end:], append(x.used, f)
 	op := x.take("=~", "!~", "!=", ">=", "<=", "=", ">", "<")
 	if op == "" {
-		return nil, fmt.Errorf("%s is followed by no comparison", f.name)
+		return nil, fmt.Errorf("expected a comparison operator after %s", f.name)
 	}
 	switch {
 	case strings.HasSuffix(op, "~"):
@@ -129,13 +129,13 @@ func (x *selection) word(pairs, stops string) (string, error) {
 		}
 		value, rest, closed := strings.Cut(s[1:], pairs[i+1:i+2])
 		if x.rest = rest; !closed {
-			return "", fmt.Errorf("%s has no end", s)
+			return "", fmt.Errorf("missing closing delimiter in %s", s)
 		}
 		return value, nil
 	}
 	end := strings.IndexAny(s+" ", " \t,#&|"+stops)
 	if end == 0 {
-		return "", fmt.Errorf("a value is missing before %q", s)
+		return "", fmt.Errorf("expected a value before %q", s)
 	}
 	x.rest = s[end:]
 	return s[:end], nil
@@ -164,7 +164,7 @@ func compare(f *field, op, value string) (condition, error) {
 			return since(f, op, value)
 		}
 		if op != "=" && op != "!=" {
-			return nil, fmt.Errorf("%s is not a number: use = != =~ or !~", f.name)
+			return nil, fmt.Errorf("field %s is not numeric: use one of the operators = != =~ !~", f.name)
 		}
 		if yesOrNo(f.name) && among("0 1 -1", value) {
 			return func(r *row) bool { return (binary(f.get(r).text) == value) == (op == "=") }, nil
@@ -177,7 +177,7 @@ func compare(f *field, op, value string) (condition, error) {
 	case value == "-1" && among("lv_major lv_minor lv_kernel_major lv_kernel_minor", f.name):
 		want = -1
 	case !ok || unit != 0 && !isSize(f):
-		return nil, fmt.Errorf("%s is a number, and %q is not", f.name, value)
+		return nil, fmt.Errorf("field %s requires a number, not %q", f.name, value)
 	case isSize(f):
 		base := 1024.0
 		if unit = cmp.Or(unit, 'm'); unit < 'a' { // in a selection, a capital letter means powers of 1000
@@ -213,7 +213,7 @@ func since(f *field, op, value string) (condition, error) {
 			return ordered(f, op, float64(t.Unix()), float64(t.Add(length).Unix()-1)), nil
 		}
 	}
-	return nil, fmt.Errorf("%q is not a time: write \"2026-01-31 12:00\"", value)
+	return nil, fmt.Errorf("invalid time %q: expected a value such as \"2026-01-31 12:00\"", value)
 }
 
 func isSize(f *field) bool {
@@ -226,7 +226,7 @@ func isSize(f *field) bool {
 // other tag. A single tag stands for {tag}, and "" stands for no tags.
 func (x *selection) tags(f *field, op string) (condition, error) {
 	if op != "=" && op != "!=" {
-		return nil, fmt.Errorf("%s is a list: use = or !=", f.name)
+		return nil, fmt.Errorf("field %s is a list: use the operator = or !=", f.name)
 	}
 	open := x.take("{", "[")
 	closing := map[string]string{"{": "}", "[": "]"}[open]
@@ -238,7 +238,7 @@ func (x *selection) tags(f *field, op string) (condition, error) {
 			return nil, err
 		}
 		if slices.Contains(want, tag) {
-			return nil, fmt.Errorf("the list for %s has the tag %q twice", f.name, tag)
+			return nil, fmt.Errorf("the list for %s contains the tag %q twice", f.name, tag)
 		}
 		want = append(want, tag)
 		switch {
@@ -249,12 +249,12 @@ func (x *selection) tags(f *field, op string) (condition, error) {
 		case x.take("||", "#") != "" && !both:
 			either = true
 		default:
-			return nil, fmt.Errorf("join the tags of a list either with && or with ||, and end it with %s", closing)
+			return nil, fmt.Errorf("the tags in a list must be joined either all with && or all with ||, and the list must end with %s", closing)
 		}
 	}
 	empty := len(want) == 0 || slices.Equal(want, []string{""})
 	if !empty && slices.Contains(want, "") {
-		return nil, fmt.Errorf("a tag in the list for %s is empty", f.name)
+		return nil, fmt.Errorf("the list for %s contains an empty tag", f.name)
 	}
 	return func(r *row) bool {
 		have := list(f.get(r).text)

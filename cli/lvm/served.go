@@ -129,7 +129,7 @@ func (r *run) spare(g *groups.Group, v *meta.LV) error {
 	switch {
 	case err != nil:
 		next := cmp.Or(api.AsError(err).Next, "clusteradm status")
-		return fmt.Errorf("whether a LUN needs volume %s/%s is not known: %w\nnext: %s", g.Name, v.Name, err, next)
+		return fmt.Errorf("cannot determine whether logical volume %s/%s backs a LUN: %w\nnext: %s", g.Name, v.Name, err, next)
 	case x == nil:
 		return nil
 	case x.deleted != nil:
@@ -137,14 +137,14 @@ func (r *run) spare(g *groups.Group, v *meta.LV) error {
 		if !x.deleted.Until.IsZero() {
 			until = " until " + x.deleted.Until.Format(time.RFC3339)
 		}
-		return fmt.Errorf("volume %s/%s has the data of the deleted volume %s, which can be taken back%s%s",
+		return fmt.Errorf("logical volume %s/%s holds the data of the deleted volume %s, which can still be undeleted%s%s",
 			g.Name, v.Name, x.Name, until, advice("volume delete --now "+x.UUID, "volume list --deleted"))
 	case len(x.LUNs) == 0:
-		return fmt.Errorf("volume %s/%s is in use: it has the data of volume %s of the cluster%s",
+		return fmt.Errorf("logical volume %s/%s is in use: it is the backing store of cluster volume %s%s",
 			g.Name, v.Name, x.Name, advice("volume delete --now "+x.Name, "volume show "+x.Name))
 	}
 	target, number := splitLUN(x.LUNs[0])
-	return fmt.Errorf("volume %s/%s is in use: it has the data of volume %s, LUN %s of %s%s",
+	return fmt.Errorf("logical volume %s/%s is in use: it is the backing store of volume %s, LUN %s of %s%s",
 		g.Name, v.Name, x.Name, number, target, advice("lun delete "+target+" "+number, "volume show "+x.Name))
 }
 
@@ -179,7 +179,7 @@ func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
 			continue
 		}
 		if err := r.spare(p.Group, v); err != nil {
-			return fmt.Errorf("physical volume %s is left as it is: %w", device, err)
+			return fmt.Errorf("physical volume %s was not changed: %w", device, err)
 		}
 	}
 	return nil
@@ -205,5 +205,5 @@ func (r *run) grow(g *groups.Group, v *meta.LV) {
 		r.errorf("next: clusteradm volume resize %s", name)
 		return
 	}
-	r.printf("Volume %s of the cluster has grown with it.", name)
+	r.printf("Cluster volume %s was resized to match.", name)
 }

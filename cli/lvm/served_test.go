@@ -58,7 +58,7 @@ func TestDeletedStays(t *testing.T) {
 			{Name: "web", Store: "lvm:vg0/theirs", Replicas: []string{"n1"}, Until: until},
 		}},
 	})
-	b.refused("lvremove -y vg0/ours", 5, "deleted volume db, which can be taken back until")
+	b.refused("lvremove -y vg0/ours", 5, "deleted volume db, which can still be undeleted until")
 	b.must("lvremove -y vg0/theirs")
 }
 
@@ -71,16 +71,16 @@ func (everywhere) Cluster() bool { return true }
 // shared group, for which clusterd must keep running.
 func TestPVMoveUnderALUN(t *testing.T) {
 	t.Parallel()
-	const steps = "stop its use on all hosts, and note the options of its LUNs; then clusteradm lun delete disks 3 " +
-		"clusteradm volume delete db this again clusteradm volume undelete db " +
-		"clusteradm lun create db --target disks --lun 3 Its data stay;"
+	const steps = "stop using the volume on all hosts, and note the options of its LUNs; then run clusteradm lun delete disks 3 " +
+		"clusteradm volume delete db repeat this command clusteradm volume undelete db " +
+		"clusteradm lun create db --target disks --lun 3 The data is preserved;"
 	for _, c := range []struct {
 		shared, deleted bool
 		want            string
 	}{
-		{false, false, "and systemctl start clusterd Or, while other LUNs go on: " + steps},
+		{false, false, "then systemctl start clusterd Or, to keep the other LUNs online: " + steps},
 		{true, false, "LUN 3 of disks next: " + steps},
-		{true, true, "next: this again in a few seconds"},
+		{true, true, "next: retry in a few seconds"},
 	} {
 		b := newBench(t, 2)
 		b.must("vgcreate vg0 DIR/disk0 DIR/disk1", "lvcreate -L 4M -n data vg0 DIR/disk0")
@@ -126,13 +126,13 @@ func TestDisksOfALUNStay(t *testing.T) {
 		}},
 		api.PathDeleted: api.List[api.DeletedVolume]{},
 	})
-	const lun = "vg0/data is in use: it has the data of volume db, LUN 1 of disks\n  next: clusteradm "
+	const lun = "vg0/data is in use: it is the backing store of volume db, LUN 1 of disks\n  next: clusteradm "
 	before := b.content()
 	b.refused("pvremove -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
 	b.refused("pvcreate -ff -y DIR/disk1", 5, lun+"lun delete disks 1")
 	b.refused("pvcreate -ff -y --devices DIR/disk0 DIR/disk1", 5, lun)
-	b.refused("vgcreate -ff -y vg2 DIR/disk1", 5, "in use, by volume group vg0")
-	b.refused("vgextend -ff -y vg1 DIR/disk1", 5, "in use, by volume group vg0")
+	b.refused("vgcreate -ff -y vg2 DIR/disk1", 5, "in use by volume group vg0")
+	b.refused("vgextend -ff -y vg1 DIR/disk1", 5, "in use by volume group vg0")
 	if b.content() != before {
 		t.Fatal("a disk was changed")
 	}
@@ -152,10 +152,10 @@ func TestSharedGroupWithoutClusterd(t *testing.T) {
 	b := newBench(t, 1)
 	b.must("vgcreate vg0 DIR/disk0")
 	b.share()
-	const next = "\n  next: systemctl start clusterd; if it runs: clusteradm status\n"
+	const next = "\n  next: systemctl start clusterd; if it is already running, check clusteradm status\n"
 	b.refused("lvcreate -l 1 vg0", 5, "has the lock type dlm"+next)
 	if err := os.Mkdir(filepath.Join(b.dir, "none"), 0o700); err != nil { // the path exists, but nothing listens
 		t.Fatal(err)
 	}
-	b.refused("lvcreate -l 1 vg0", 5, "clusterd gives no locks on this host"+next)
+	b.refused("lvcreate -l 1 vg0", 5, "clusterd is not providing LVM2 locks on this host"+next)
 }

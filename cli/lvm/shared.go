@@ -25,14 +25,14 @@ func (r *run) locked(do func(*run) error) error {
 // shareNew configures a new group as a shared group of this cluster.
 func (r *run) shareNew(g *meta.Group) error {
 	if r.has("systemid") {
-		return usagef("a shared group belongs to no host: leave out --systemid")
+		return usagef("--systemid cannot be used for a shared volume group, which has no single owner")
 	}
 	if r.cluster == nil {
 		return groups.ErrShared
 	}
 	of, err := r.cluster.Found(r.ctx, g.Name)
 	if err != nil {
-		return fmt.Errorf("share the new group %s: %w", g.Name, err)
+		return fmt.Errorf("set up cluster locking for the new volume group %s: %w", g.Name, err)
 	}
 	g.LockType, g.LockArgs = of.Type, of.Args
 	return nil
@@ -46,7 +46,7 @@ func (r *run) startNew(name string, id ondisk.ID) error {
 	}
 	r.printf("VG %s starting dlm lockspace", name)
 	if err := r.cluster.Start(r.ctx, name, id.String()); err != nil {
-		return fmt.Errorf("the group is there, and not started on this host: %w\nnext: vgchange --lockstart %s", err, name)
+		return fmt.Errorf("the volume group was created, but its lockspace could not be started on this host: %w\nnext: vgchange --lockstart %s", err, name)
 	}
 	return nil
 }

@@ -82,12 +82,12 @@ func TestSharedBetweenHosts(t *testing.T) {
 	theirs.Run(testlvm.Create("vg0", "data", "1M")...)
 	theirs.Run(testlvm.Change("vg0/data", "-aey")...)
 
-	ours.wants(5, "their locks are not there", "lvcreate -L 1m -n a vg0")
+	ours.wants(5, "cluster locking is not available", "lvcreate -L 1m -n a vg0")
 	defer ours.serveLocks(locks, 2, filepath.Join(run, lockd.OwnSocket))()
 	for _, line := range []string{"lvremove -f vg0/data", "lvrename vg0/data other"} {
 		ours.wants(5, "data: lvchange[", line)
 	}
-	ours.wants(5, "it is started on n1, where vgchange --lockstop vg0 ends that", "vgremove -f vg0")
+	ours.wants(5, "its lockspace is started on n1; run vgchange --lockstop vg0 there", "vgremove -f vg0")
 
 	n := max(testproc.Count(t, 12)/2, 2)
 	var wg sync.WaitGroup
@@ -132,7 +132,7 @@ func TestSharedBetweenHosts(t *testing.T) {
 	ours.wants(0, "renamed", "vgrename vg0 vg1")
 	ours.wants(0, "removed", "vgremove -f vg1")
 	// LVM2 on another host accepts a shared group that Blockhouse has created.
-	ours.wants(3, "leave out --systemid", "vgcreate --shared --systemid n2 vg2 "+disks[0])
+	ours.wants(3, "--systemid cannot be used", "vgcreate --shared --systemid n2 vg2 "+disks[0])
 	ours.wants(0, "created", "vgcreate --shared -s 1m vg2 "+disks[0])
 	ours.wants(0, "extended", "vgextend vg2 "+disks[1])
 	ours.wants(0, "created", "lvcreate -L 1m -n data vg2")

@@ -47,7 +47,7 @@ func (r *run) targets(of level) (*targets, error) {
 	where, used, err := p.condition(r.opt("select"))
 	for _, f := range used {
 		if f.of != of && f.of != ofVG || !among(selectable, f.name) {
-			err = fmt.Errorf("the field %s cannot select objects for %s: list them with %ss -S, and name them", f.name, r.face.Name, r.face.Noun)
+			err = fmt.Errorf("field %s cannot be used to select objects for %s: list the objects with %ss -S, and pass their names", f.name, r.face.Name, r.face.Noun)
 		}
 	}
 	if err != nil {

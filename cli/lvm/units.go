@@ -19,7 +19,7 @@ func parseSize(s string, unit byte) (uint64, error) {
 	scale := scaleOf(cmp.Or(suffix, unit)|0x20, 1024)
 	switch {
 	case !ok || v*scale >= 1<<63:
-		return 0, usagef("%.80q is not a size: write 100m or 20g", s)
+		return 0, usagef("invalid size %.80q: expected a value such as 100m or 20g", s)
 	case scale == 1 && uint64(v)%512 != 0:
 		return 0, usagef("the size %s is not a multiple of 512 bytes", s)
 	}
@@ -57,13 +57,13 @@ func parseUnits(s string) (units, error) {
 	number := strings.TrimRight(s, "hHrRbBsSkKmMgGtTpPeE")
 	u := units{letter: 'r'}
 	if len(s)-len(number) != 1 {
-		return u, usagef("--units %q: write one of h r b s k m g t p e, or capitals for units of 1000", s)
+		return u, usagef("invalid --units %q: must be one of h r b s k m g t p e, or the uppercase letter for powers of 1000", s)
 	}
 	u.letter = s[len(s)-1]
 	if number != "" {
 		n, err := strconv.ParseUint(number, 10, 32)
 		if err != nil || n == 0 || strings.IndexByte("hHrR", u.letter) >= 0 {
-			return u, usagef("--units %q: a number stands before one of b s k m g t p e", s)
+			return u, usagef("invalid --units %q: a custom unit must be a positive number followed by one of b s k m g t p e", s)
 		}
 		if n > 1 {
 			u.factor = n

@@ -56,7 +56,7 @@ func (r *run) checkValues() error {
 		}
 	}
 	if (r.face.changes() || r.has("updatemetadata")) && r.has("readonly") && !r.has("activate") {
-		return usagef("--readonly forbids the changes of %s", r.face.Name)
+		return usagef("--readonly cannot be used when %s changes metadata", r.face.Name)
 	}
 	return r.unsupported("logonly")
 }

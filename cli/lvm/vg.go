@@ -12,7 +12,7 @@ import (
 
 func vgcreate(r *run) error {
 	if len(r.args) < 2 {
-		return usagef("name the new volume group, and its physical volumes")
+		return usagef("specify the name of the new volume group and at least one physical volume")
 	}
 	name, err := newGroupName(r.args[0])
 	if err := cmp.Or(err, r.unsupported("profile"), r.exclusive("shared", "locktype")); err != nil {
@@ -79,7 +79,7 @@ func (r *run) noteCreated(devices []string) {
 
 func vgextend(r *run) error {
 	if len(r.args) < 2 {
-		return usagef("name the volume group, and its new physical volumes")
+		return usagef("specify a volume group and at least one physical volume to add")
 	}
 	vg, err := groupName(r.args[0])
 	if err != nil {
@@ -120,7 +120,7 @@ func restoreMissing(c *groups.Change, devices []string) error {
 
 func vgreduce(r *run) error {
 	if len(r.args) == 0 {
-		return usagef("name the volume group")
+		return usagef("specify a volume group")
 	}
 	vg, err := groupName(r.args[0])
 	if err := cmp.Or(err, r.exclusive("all", "removemissing"), r.requires("mirrorsonly", "removemissing")); err != nil {
@@ -128,7 +128,7 @@ func vgreduce(r *run) error {
 	}
 	switch named := len(r.args) > 1; {
 	case named == r.any("all removemissing"):
-		return usagef("name the physical volumes to remove, or give either --all or --removemissing")
+		return usagef("specify the physical volumes to remove, or --all, or --removemissing")
 	case r.has("removemissing"):
 		return r.removeMissing(vg)
 	}
@@ -186,7 +186,7 @@ func (r *run) removeMissing(vg string) error {
 				continue
 			}
 			if !r.has("force") || r.has("mirrorsonly") {
-				return fmt.Errorf("volume %s lies on the missing %s (%s): bring it back, or lose the volume with vgreduce --removemissing --force %s",
+				return fmt.Errorf("logical volume %s has extents on the missing device %s (%s): reconnect the device, or delete the logical volume with vgreduce --removemissing --force %s",
 					u.LV.Name, u.PV.Device, u.PV.ID, vg)
 			}
 			// A process that still writes to the volume would overwrite the next volume that gets
@@ -207,7 +207,7 @@ func (r *run) removeMissing(vg string) error {
 		return err
 	}
 	for _, name := range lost {
-		r.warn("volume %s is removed: it lay on a missing physical volume", name)
+		r.warn("removed logical volume %s because it had extents on a missing physical volume", name)
 	}
 	if missing {
 		r.notef("Wrote out consistent volume group %s.", vg)
@@ -224,7 +224,7 @@ func vgremove(r *run) error {
 		return err
 	}
 	if t.empty() {
-		return usagef("name a volume group")
+		return usagef("specify a volume group")
 	}
 	return t.eachGroup(notExported, func(vg string) error {
 		err := r.host.Remove(r.ctx, vg, func(g *groups.Group) error {
@@ -252,7 +252,7 @@ const maxRenamed = 121
 
 func vgrename(r *run) error {
 	if len(r.args) != 2 {
-		return usagef("name the volume group, and its new name")
+		return usagef("specify the volume group and its new name")
 	}
 	from, err := groupName(r.args[0])
 	if err != nil {
@@ -263,13 +263,13 @@ func vgrename(r *run) error {
 		return errors.New(err.Error()) // lvm2 does not treat this as a usage error
 	}
 	if len(to) > maxRenamed {
-		return fmt.Errorf("the new name has %d characters, and the limit is %d", len(to), maxRenamed)
+		return fmt.Errorf("the new name has %d characters, but the limit is %d", len(to), maxRenamed)
 	}
 	err = r.host.Edit(r.ctx, from, groups.What{Global: true, Exported: true}, func(c *groups.Change) error {
 		if _, err := c.All.Group(to); !errors.Is(err, groups.ErrNotFound) {
 			return fmt.Errorf("new volume group %q already exists", to)
 		}
-		if err := r.allUnused(c.Group, "lvm2's vgrename renames its device, too"); err != nil {
+		if err := r.allUnused(c.Group, "use lvm2's vgrename, which also renames the device"); err != nil {
 			return err
 		}
 		return c.SetName(to)
@@ -289,7 +289,7 @@ func exported(export bool) func(*run) error {
 			return err
 		}
 		if r.has("all") != t.empty() {
-			return usagef("name volume groups, or give --all")
+			return usagef("specify either volume groups or --all")
 		}
 		return t.eachGroup(func(g *groups.Group) bool { return g.Is(meta.Exported) != export }, func(vg string) error {
 			err := r.host.Edit(r.ctx, vg, groups.What{Exported: true}, func(c *groups.Change) error {
@@ -333,7 +333,7 @@ func errExported(vg string) error {
 // volumes.
 func vgimportclone(r *run) (err error) {
 	if len(r.args) == 0 {
-		return usagef("name the physical volumes of the copy")
+		return usagef("specify the physical volumes of the clone")
 	}
 	q := groups.CloneRequest{Devices: r.args, Import: r.has("import"), AddDevices: r.has("importdevices"), NewID: groups.NewID}
 	if r.has("basevgname") {

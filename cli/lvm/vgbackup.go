@@ -73,7 +73,7 @@ func vgcfgbackup(r *run) (err error) {
 			return err
 		}
 		if slices.Contains(paths, path) {
-			return fmt.Errorf("two volume groups would be saved as %s: name one group, or put %%s into --file for the name of each", path)
+			return fmt.Errorf("two volume groups would be saved to %s: specify one volume group, or use %%s in --file as a placeholder for the group name", path)
 		}
 		paths = append(paths, path)
 	}
@@ -102,13 +102,13 @@ func (r *run) backupPath(g *groups.Group) (string, error) {
 	case r.backups.Dir == "":
 		return "", errBackupsOff
 	case len(g.Missing) > 0:
-		return "", fmt.Errorf("volume group %s has missing physical volumes, so its last backup is kept: use --file", g.Name)
+		return "", fmt.Errorf("volume group %s has missing physical volumes, so its last backup is not overwritten: specify another file with --file", g.Name)
 	}
 	path := r.backups.Path(g.Name)
 	return path, os.MkdirAll(filepath.Dir(path), 0o700)
 }
 
-var errBackupsOff = errors.New("backup/backup in lvm.conf is 0: name a file with --file")
+var errBackupsOff = errors.New("backups are disabled (backup/backup = 0 in lvm.conf): specify a file with --file")
 
 func (r *run) listBackups(vg string) error {
 	l, err := r.backups.List(vg)
@@ -132,7 +132,7 @@ func (r *run) listBackups(vg string) error {
 
 func vgcfgrestore(r *run) error {
 	if len(r.args) != 1 {
-		return usagef("name one volume group")
+		return usagef("specify one volume group")
 	}
 	vg, err := groupName(r.args[0])
 	switch {
@@ -152,7 +152,7 @@ func vgcfgrestore(r *run) error {
 		return err
 	}
 	if g.Name != vg {
-		return fmt.Errorf("%s is of volume group %s, not of %s", path, g.Name, vg)
+		return fmt.Errorf("%s is a backup of volume group %s, not of %s", path, g.Name, vg)
 	}
 	if err := r.checkBackup(g); err != nil {
 		return err
@@ -167,11 +167,11 @@ func vgcfgrestore(r *run) error {
 func (r *run) checkBackup(g *meta.Group) error {
 	for _, v := range g.LVs {
 		if r.state(g, v) == 'a' {
-			return fmt.Errorf("volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
+			return fmt.Errorf("logical volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
 		}
 		if strings.HasPrefix(segType(v), "thin") && !r.has("force") {
-			return fmt.Errorf("volume group %s has thin volumes, and their pool keeps metadata of its own that is not restored\n"+
-				"next: if the pool has not changed since the backup, repeat this with --force", g.Name)
+			return fmt.Errorf("volume group %s has thin volumes, and the thin pool's own metadata cannot be restored from this backup\n"+
+				"next: if the pool has not changed since the backup, repeat this command with --force", g.Name)
 		}
 	}
 	return nil
@@ -192,7 +192,7 @@ func (r *run) mayReplace(now *groups.Group, saved *meta.Group) error {
 			lost = append(lost, v.Name)
 		}
 	}
-	if len(lost) > 0 && !r.confirm("The backup does not have %s, which will be lost. Restore volume group %q",
+	if len(lost) > 0 && !r.confirm("The backup does not contain %s, which will be lost. Restore volume group %q",
 		strings.Join(lost, ", "), saved.Name) {
 		return fmt.Errorf("volume group %q not restored", saved.Name)
 	}

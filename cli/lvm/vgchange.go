@@ -24,15 +24,15 @@ func vgchange(r *run) error {
 	}
 	switch {
 	case r.has("activate") && (r.has("monitor") || r.has("poll")):
-		return usagef("--monitor and --poll go only with an activation")
+		return usagef("--monitor and --poll cannot be combined with deactivation")
 	case !r.any(groupProperties + " systemid " + deviceActions):
-		return usagef("say what to change")
+		return usagef("specify at least one setting to change")
 	case !r.any(groupProperties + " systemid"):
 		return t.requireInactive()
 	case r.has("systemid") && (len(t.selectors) != 1 || t.selectors[0].vg == ""):
-		return usagef("name one volume group")
+		return usagef("specify one volume group")
 	case t.empty() && !r.confirm("Do you really want to change all volume groups"):
-		return errors.New("no volume group is changed: name the volume groups, or add --yes for all of them")
+		return errors.New("no volume group was changed: specify the volume groups, or add --yes to change all of them")
 	}
 	return t.eachGroup(notExported, func(vg string) error {
 		err := r.host.Edit(r.ctx, vg, groups.What{Global: r.has("uuid")}, func(c *groups.Change) error {
@@ -64,7 +64,7 @@ func (r *run) changeGroup(g *groups.Group) error {
 	}
 	if r.has("uuid") {
 		if g.Shared() {
-			return fmt.Errorf("volume group %s is shared: its hosts know it by its UUID", g.Name)
+			return fmt.Errorf("cannot change the UUID of shared volume group %s: its hosts identify it by that UUID", g.Name)
 		}
 		if err := r.allUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
 			return err
@@ -96,7 +96,7 @@ func (r *run) groupSettings(g *meta.Group) error {
 		return err
 	}
 	if lvs != 0 && lvs < uint64(g.VisibleVolumes()) || pvs != 0 && pvs < uint64(len(g.PVs)) {
-		return fmt.Errorf("group %s has %d volumes on %d physical volumes: a limit cannot be lower", g.Name,
+		return fmt.Errorf("volume group %s has %d logical volumes and %d physical volumes: the limits cannot be lower than these numbers", g.Name,
 			g.VisibleVolumes(), len(g.PVs))
 	}
 	g.MaxLV, g.MaxPV = lvs, pvs
@@ -123,7 +123,7 @@ func (r *run) changeSystemID(g *groups.Group) error {
 	case err != nil:
 		return err
 	case g.Shared() && id != "":
-		return fmt.Errorf("volume group %s is shared: a system ID would lock its other hosts out", g.Name)
+		return fmt.Errorf("volume group %s is shared: a system ID would prevent other hosts from using it", g.Name)
 	case id == g.SystemID:
 		return fmt.Errorf("volume group system ID is already %q", id)
 	}
@@ -132,9 +132,9 @@ func (r *run) changeSystemID(g *groups.Group) error {
 		if err := r.allUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
 			return err
 		}
-		question := fmt.Sprintf("volume group %q will become inaccessible from this machine. Give it the system ID %q", g.Name, id)
+		question := fmt.Sprintf("volume group %q will become inaccessible from this host. Set its system ID to %q", g.Name, id)
 		if id == "" {
-			question = fmt.Sprintf("without a system ID, every host can use volume group %q. Remove it", g.Name)
+			question = fmt.Sprintf("without a system ID, every host can use volume group %q. Remove the system ID", g.Name)
 		}
 		if !r.confirm("WARNING: %s", question) {
 			return fmt.Errorf("volume group %q not changed", g.Name)

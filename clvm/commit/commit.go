@@ -48,11 +48,11 @@ type Copy struct {
 
 // Errors returned for a group whose metadata copies are inconsistent.
 var (
-	ErrDiverged = errors.New("two versions of the metadata have the same sequence number")
+	ErrDiverged = errors.New("two different versions of the metadata have the same sequence number")
 	// ErrUnfinished is returned if a change is committed but has not reached every copy.
-	ErrUnfinished = errors.New("the change is made, but not on every copy of the metadata")
+	ErrUnfinished = errors.New("the change is committed, but not all metadata copies were updated")
 	// ErrNoCopy is returned for a group that has no writable metadata area.
-	ErrNoCopy = errors.New("no metadata area can be written")
+	ErrNoCopy = errors.New("the volume group has no writable metadata area")
 )
 
 // Text is a version of a group's metadata.
@@ -189,7 +189,7 @@ type Staged struct {
 // Stage performs the first two phases of Write. The old version remains current.
 func Stage(copies []*Copy, g *meta.Group, o meta.Origin) (*Staged, error) {
 	if err := g.Check(); err != nil {
-		return nil, fmt.Errorf("group %s is not written: %w", g.Name, err)
+		return nil, fmt.Errorf("refusing to write the metadata of volume group %s: %w", g.Name, err)
 	}
 	s := &Staged{name: g.Name, text: g.Encode(o)}
 	s.copies = slices.DeleteFunc(slices.Clone(copies), func(c *Copy) bool { return !c.Writes() })
@@ -220,7 +220,7 @@ func Stage(copies []*Copy, g *meta.Group, o meta.Origin) (*Staged, error) {
 }
 
 // NotMade wraps an error that occurred before the commit.
-func NotMade(err error) error { return fmt.Errorf("the change is not made: %w", err) }
+func NotMade(err error) error { return fmt.Errorf("the change was not committed: %w", err) }
 
 // Commit commits the staged version.
 func (s *Staged) Commit() error {
@@ -284,7 +284,7 @@ func (c *Copy) writeText(l ondisk.Location, text []byte) error {
 
 func (c *Copy) writeHeader(h *ondisk.Header) error {
 	if _, err := c.Disk.WriteAt(h.Encode(), int64(c.Area.Offset)); err != nil {
-		return fmt.Errorf("%s: write the header of the metadata: %w", c.Device, err)
+		return fmt.Errorf("%s: write the metadata area header: %w", c.Device, err)
 	}
 	return nil
 }
@@ -381,7 +381,7 @@ func Resolve(copies []*Copy) State {
 		case s.Group == nil || g.Seqno > s.Group.Seqno:
 			s.Group, latest = g, c
 		case g.Seqno == s.Group.Seqno && c.Header.Committed.CRC != latest.Header.Committed.CRC:
-			s.Err = fmt.Errorf("%w (%d): %s and %s differ; restore the one that is right with vgcfgrestore %s",
+			s.Err = fmt.Errorf("%w (%d): %s and %s differ; restore the correct version with vgcfgrestore %s",
 				ErrDiverged, g.Seqno, latest.Device, c.Device, g.Name)
 		}
 	}

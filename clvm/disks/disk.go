@@ -39,7 +39,7 @@ type Medium interface {
 }
 
 // ErrKind is returned for a path that is neither a block device nor a regular file.
-var ErrKind = errors.New("it is neither a block device nor a file")
+var ErrKind = errors.New("not a block device or a regular file")
 
 // How is the mode in which a disk is opened.
 type How uint8
@@ -89,7 +89,7 @@ func Open(path string, how How) (*Disk, error) {
 			d.Size, err = f.Seek(0, io.SeekEnd)
 		}
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("size of %s: %w", path, err), f.Close())
+			return nil, errors.Join(fmt.Errorf("get the size of %s: %w", path, err), f.Close())
 		}
 		d.sector = int64(n)
 	}
@@ -112,7 +112,7 @@ func (d *Disk) Writable() error {
 	a, err1 := d.f.Stat()
 	b, err2 := w.f.Stat()
 	if err := errors.Join(err1, err2); err != nil || !os.SameFile(a, b) {
-		return errors.Join(fmt.Errorf("%s is another device now", d.Path), err, w.Close())
+		return errors.Join(fmt.Errorf("%s refers to a different device than when it was scanned", d.Path), err, w.Close())
 	}
 	old := d.f
 	d.f, d.how = w.f, Write

@@ -83,7 +83,7 @@ func TestFind(t *testing.T) {
 	}
 	conf, _ := text.Parse(`devices { filter = [ "sda" ] }`)
 	if _, err := (&Search{Conf: conf, Sys: sys, Dev: dev}).Find(); err == nil ||
-		!strings.Contains(err.Error(), `"sda" is not a pattern`) {
+		!strings.Contains(err.Error(), `invalid filter pattern "sda"`) {
 		t.Error(err)
 	}
 	if l, err := (&Search{Named: []string{file}, Sys: sys}).Find(); err != nil || len(l) != 1 || l[0].Path != file {

@@ -118,7 +118,7 @@ func symlinksIn(dirs []string) map[string][]string {
 }
 
 func parsePattern(text string) (pattern, error) {
-	invalid := fmt.Errorf("%q is not a pattern such as \"a|^/dev/sd|\"", text)
+	invalid := fmt.Errorf("invalid filter pattern %q: must have the form \"a|^/dev/sd|\"", text)
 	if len(text) < 3 || text[0] != 'a' && text[0] != 'r' {
 		return pattern{}, invalid
 	}

@@ -68,13 +68,13 @@ func (s *Search) Admits(path string) error {
 	named := slices.ContainsFunc(s.Named, func(n string) bool { return Same(n, path) })
 	if name != "" {
 		if s.inMultipath(name, s.multipathWWIDs()) {
-			return fmt.Errorf("%w: multipath's wwids file lists it\nnext: use its multipath map, or remove it with multipath -w %s", ErrMember, path)
+			return fmt.Errorf("%w: it is listed in multipath's wwids file\nnext: use its multipath map, or remove the entry with multipath -w %s", ErrMember, path)
 		}
 		if why := s.unusable(name, named); why != "" {
 			return fmt.Errorf("%w: %s", ErrExcluded, why)
 		}
 		if len(s.Named) > 0 && !named {
-			return fmt.Errorf("%w: it is not among --devices or $BLOCKHOUSE_LVM_DEVICES", ErrExcluded)
+			return fmt.Errorf("%w: it is not listed in --devices or $BLOCKHOUSE_LVM_DEVICES", ErrExcluded)
 		}
 	}
 	if named {
@@ -165,7 +165,7 @@ func (s *Search) findNamed() (out []Found, err error) {
 			if s.MayLack {
 				continue
 			}
-			return nil, fmt.Errorf("%w: leave it out of --devices or $BLOCKHOUSE_LVM_DEVICES", err)
+			return nil, fmt.Errorf("%w: remove the device from --devices or $BLOCKHOUSE_LVM_DEVICES", err)
 		}
 		if name := s.kernelName(path); name != "" && (s.holder(name) != "" || s.inMultipath(name, wwids)) {
 			continue
@@ -197,16 +197,16 @@ func (s *Search) Sees(path, id string) error {
 	case i >= 0 && (found[i].IDs == nil || slices.Contains(found[i].IDs, id)):
 		return nil
 	case len(s.Named) == 0 && s.File != "" && s.kernelName(path) != "" && s.Admits(path) == nil:
-		return fmt.Errorf("%w those in %s: lvmdevices --adddev %s adds it; or name it with --devices",
+		return fmt.Errorf("%w: it is not listed in %s; add it with lvmdevices --adddev %s, or pass it with --devices",
 			ErrUnseen, s.File, path)
 	case len(s.Named) > 0:
-		return fmt.Errorf("%w --devices or $BLOCKHOUSE_LVM_DEVICES: add it there", ErrUnseen)
+		return fmt.Errorf("%w: it is not listed in --devices or $BLOCKHOUSE_LVM_DEVICES; add it there", ErrUnseen)
 	}
-	return fmt.Errorf("%w the disks that lvm.conf's filters allow, or is in use: name it with --devices", ErrUnseen)
+	return fmt.Errorf("%w: it is in use, or it is not a disk that the filters in lvm.conf allow; pass it with --devices", ErrUnseen)
 }
 
 // ErrUnseen is returned for a device that is not scanned.
-var ErrUnseen = errors.New("it is not among")
+var ErrUnseen = errors.New("the device is not scanned")
 
 // Same reports whether two paths refer to the same device or file.
 func Same(a, b string) bool {
@@ -242,7 +242,7 @@ func or(a, b string) string {
 func (s *Search) unusable(name string, listed bool) string {
 	dir := s.sysDir(name)
 	if size := sysfs(dir + "/size"); size == "" || size == "0" {
-		return "it is empty"
+		return "its size is 0"
 	}
 	entries, _ := os.ReadDir(dir)
 	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { // sda1 is in the directory of sda

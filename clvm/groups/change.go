@@ -57,7 +57,7 @@ func (h *Host) saved(g *meta.Group, when string) {
 
 func (h *Host) warn(err error) {
 	if err != nil && h.Warn != nil {
-		h.Warn(fmt.Errorf("this change of the metadata is not backed up: %w", err))
+		h.Warn(fmt.Errorf("cannot back up the changed metadata: %w", err))
 	}
 }
 
@@ -258,7 +258,7 @@ func (h *Host) named(name string) (string, error) {
 func (inv *Inventory) locked(name, lock string) (*Group, error) {
 	g, err := inv.Group(name)
 	if err == nil && g.Name != lock {
-		err = fmt.Errorf("volume group %s was renamed to %s at this moment: try again", lock, g.Name)
+		err = fmt.Errorf("volume group %s was just renamed to %s: try again", lock, g.Name)
 	}
 	return g, err
 }
@@ -299,8 +299,8 @@ func (h *Host) may(g *Group, l locks.Lock, w What) error {
 // physical volume is present and readable.
 func (g *Group) Newest(l locks.Lock) error {
 	if v := l.Version(); v > g.Seqno && len(g.Missing)+len(g.Damaged) > 0 {
-		return fmt.Errorf("group %s: the disks show version %d, and another host has written %d: "+
-			"a missing disk may hold the newer one\nnext: bring all disks back (pvs lists them), or give up the lost ones with vgreduce --removemissing %[1]s",
+		return fmt.Errorf("volume group %s: the available disks have metadata version %d, but another host has written version %d; "+
+			"a missing disk may hold the newer version\nnext: reconnect all disks (pvs lists them), or remove the lost disks with vgreduce --removemissing %[1]s",
 			g.Name, g.Seqno, v)
 	}
 	return nil
@@ -317,18 +317,18 @@ func (h *Host) MayUse(g *Group) error {
 	case g.Err != nil:
 		return g.Err
 	case g.Is(meta.Exported):
-		return fmt.Errorf("%w: %s is exported: vgimport %s", meta.ErrReadOnly, g.Name, g.Name)
+		return fmt.Errorf("%w: %s is exported; import it with vgimport %s", meta.ErrReadOnly, g.Name, g.Name)
 	case g.Shared() && !h.Locker.Cluster():
 		return fmt.Errorf("%w: %s has the lock type %s", ErrShared, g.Name, g.lockType())
 	case !h.Owns(g.Group):
-		return fmt.Errorf("%w: %s has the system ID %q, and this host has %q", ErrHost, g.Name, g.SystemID, h.SystemID)
+		return fmt.Errorf("%w: %s has the system ID %q, but this host has %q", ErrHost, g.Name, g.SystemID, h.SystemID)
 	}
 	return nil
 }
 
 func (g *Group) lockType() string {
 	if g.LockType == "" {
-		return "of clvmd"
+		return "clvmd"
 	}
 	return g.LockType
 }
@@ -339,7 +339,7 @@ func (h *Host) Unused(ctx context.Context, g *Group, v *meta.LV) error {
 	l, err := h.Locker.Lock(ctx, locks.Resource{Group: g.Name, Args: g.LockArgs, Volume: v.ID.String()},
 		locks.Exclusive)
 	if err != nil {
-		return fmt.Errorf("volume %s/%s is in use: %w", g.Name, v.Name, err)
+		return fmt.Errorf("logical volume %s/%s is in use: %w", g.Name, v.Name, err)
 	}
 	return l.Unlock(0)
 }
@@ -347,7 +347,7 @@ func (h *Host) Unused(ctx context.Context, g *Group, v *meta.LV) error {
 // Vacant returns an error if a group with this name already exists.
 func (inv *Inventory) Vacant(name string) error {
 	if g, err := inv.Group(name); g != nil || errors.Is(err, ErrTwice) {
-		return fmt.Errorf("a volume group called %s %w", name, meta.ErrExists)
+		return fmt.Errorf("a volume group named %s %w", name, meta.ErrExists)
 	}
 	return nil
 }
@@ -368,7 +368,7 @@ func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize
 		for _, d := range devices {
 			p := c.All.PV(d)
 			if p == nil {
-				return fmt.Errorf("%s is not a physical volume: pvcreate %s", d, d)
+				return fmt.Errorf("%s is not a physical volume: initialize it with pvcreate %s", d, d)
 			}
 			if err := c.Join(p); err != nil {
 				return err

@@ -53,7 +53,7 @@ func (d Data) each(off, n int64, f func(disk *disks.Disk, done, at, n int64) err
 		}
 		for pos := off + done - start; done < n && pos < size; pos = off + done - start {
 			if stripes == 0 {
-				return fmt.Errorf("volume %s is of type %s: %w", d.volume.Name, s.Type, meta.ErrForeign)
+				return fmt.Errorf("logical volume %s has segment type %s: %w", d.volume.Name, s.Type, meta.ErrForeign)
 			}
 			stripe := s.Stripes[pos/chunk%stripes]
 			disk, first, err := d.change.locate(meta.Run{PV: g.PV(stripe.On), Start: stripe.Extent})

@@ -285,7 +285,7 @@ func (p *PV) disown(group ondisk.ID) {
 // Errors returned by lookups.
 var (
 	ErrNotFound = errors.New("not found")
-	ErrTwice    = errors.New("there are two")
+	ErrTwice    = errors.New("the name is ambiguous")
 )
 
 // Group finds a group by its name or its UUID.
@@ -302,7 +302,7 @@ func (inv *Inventory) Group(name string) (*Group, error) {
 	case 1:
 		return found[0], nil
 	}
-	return nil, fmt.Errorf("volume group %q: %w, %s and %s: name one by its UUID", name, ErrTwice, found[0].ID,
+	return nil, fmt.Errorf("volume group %q: %w (UUIDs %s and %s): specify the volume group by its UUID", name, ErrTwice, found[0].ID,
 		found[1].ID)
 }
 
@@ -334,10 +334,10 @@ func (g *Group) Device(m *meta.PV) string {
 // Errors returned for a group that cannot be changed at present.
 var (
 	ErrMissing   = errors.New("a physical volume is missing")
-	ErrDuplicate = errors.New("two devices have the same label")
-	ErrShared    = errors.New("the group is shared between hosts, and their locks are not there")
+	ErrDuplicate = errors.New("two devices have the same physical volume UUID")
+	ErrShared    = errors.New("the volume group is shared, but cluster locking is not available")
 	ErrShrunk    = errors.New("a device is smaller than its physical volume")
-	ErrHost      = errors.New("the group belongs to another host")
+	ErrHost      = errors.New("the volume group belongs to another host")
 )
 
 // Check returns all inconsistencies of the group as one error, or nil. This includes devices that
@@ -350,7 +350,7 @@ func (g *Group) Shrunk() error {
 	var errs []error
 	for _, p := range g.PVs {
 		if end := (p.Member.Start + p.Member.Extents*g.ExtentSize) * meta.SectorSize; end > uint64(p.Size) {
-			errs = append(errs, fmt.Errorf("%w: %s has %d bytes, and the extents of group %s end at %d", ErrShrunk,
+			errs = append(errs, fmt.Errorf("%w: %s has %d bytes, but the extents of volume group %s end at byte %d", ErrShrunk,
 				p.Path, p.Size, g.Name, end))
 		}
 	}
@@ -364,20 +364,20 @@ func (g *Group) Changeable(missing bool) error {
 		return g.Err
 	}
 	if err := errors.Join(g.Writable(), g.Shrunk()); err != nil {
-		return fmt.Errorf("group %s is not changed: %w", g.Name, err)
+		return fmt.Errorf("cannot change volume group %s: %w", g.Name, err)
 	}
 	for _, p := range g.PVs {
 		if p.Twin != "" {
-			return fmt.Errorf("%w: %s and %s: name the right one with --devices, or give the copy another UUID (vgimportclone)", ErrDuplicate, p.Path, p.Twin)
+			return fmt.Errorf("%w: %s and %s; select the correct device with --devices, or give the clone a new UUID with vgimportclone", ErrDuplicate, p.Path, p.Twin)
 		}
 	}
 	if len(g.Missing) > 0 && !missing {
-		return fmt.Errorf("%w: %s (%s) of group %s: bring it back, repair its label with pvcreate --uuid, or give it up with vgreduce --removemissing %s",
+		return fmt.Errorf("%w: %s (%s) of volume group %s; reconnect it, repair its label with pvcreate --uuid, or remove it with vgreduce --removemissing %s",
 			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, g.Name)
 	}
 	for _, p := range g.PVs {
 		if m := g.PV(string(p.Label.ID)); !missing && m.Is(meta.Missing) && g.holdsData(m) {
-			return fmt.Errorf("%w: %s was away while volume group %s changed\nnext: vgextend --restoremissing %s %s",
+			return fmt.Errorf("%w: %s was missing while volume group %s was changed\nnext: vgextend --restoremissing %s %s",
 				ErrMissing, p.Path, g.Name, g.Name, p.Path)
 		}
 	}

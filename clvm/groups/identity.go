@@ -59,9 +59,9 @@ func forget(old, now *meta.Group) {
 
 // Errors returned by Ignore.
 var (
-	ErrIgnored = errors.New("its metadata areas are ignored already")
-	ErrUsed    = errors.New("its metadata areas are in use already")
-	ErrLast    = errors.New("the group would have no metadata area")
+	ErrIgnored = errors.New("the metadata areas are already ignored")
+	ErrUsed    = errors.New("the metadata areas are already in use")
+	ErrLast    = errors.New("the volume group would have no metadata area left")
 )
 
 // Ignore sets or clears the ignored flag on the metadata areas of a physical volume of c. Areas
@@ -164,7 +164,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	var listed []string
 	for i, d := range q.Devices {
 		if slices.ContainsFunc(q.Devices[:i], func(o string) bool { return disks.Same(o, d) }) {
-			return "", fmt.Errorf("%s is named twice", d)
+			return "", fmt.Errorf("device %s is specified twice", d)
 		}
 		unseen := h.Search.Sees(d, "")
 		if unseen != nil && !h.Search.Lists(d) {
@@ -176,7 +176,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 		unused, err := h.Search.Open(d, disks.Alone)
 		if err == nil {
 			if unused.Served() {
-				err = errors.New("a LUN is served from it, so it is the original and not a copy")
+				err = errors.New("it backs a LUN, so it is the original and not a clone")
 			}
 			err = errors.Join(err, unused.Close())
 		}
@@ -195,7 +195,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	var renewed []relabeling
 	err = clone.Edit(ctx, old, What{Global: true, Exported: q.Import, Always: true, one: true}, func(c *Change) error {
 		if c.Group.Shared() {
-			return fmt.Errorf("%w: lvm2 imports a copy of %s", ErrShared, old)
+			return fmt.Errorf("%w: use lvm2's vgimportclone to import a clone of %s", ErrShared, old)
 		}
 		if c.Is(meta.Exported) {
 			c.Export(false)
@@ -239,7 +239,7 @@ func (h *Host) only(q CloneRequest) (name string, err error) {
 		case p == nil:
 			return "", fmt.Errorf("%s is not a physical volume", d)
 		case p.Group == nil:
-			return "", fmt.Errorf("devices must be from the same VG: %s is not of that of %s", d, q.Devices[0])
+			return "", fmt.Errorf("devices must be from the same VG: %s is not in the volume group of %s", d, q.Devices[0])
 		case p.Group.Is(meta.Exported) && !q.Import:
 			return "", fmt.Errorf("VG %s is exported, use the --import option", p.Group.Name)
 		}

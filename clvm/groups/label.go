@@ -60,7 +60,7 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 		return nil, err
 	}
 	if d.Served() && current == nil && n.Backup == nil {
-		return nil, fmt.Errorf("%s: %w: a LUN is served from it\nnext: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s", device, ErrKeeps)
+		return nil, fmt.Errorf("%s: %w: it backs a LUN\nnext: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s", device, ErrKeeps)
 	}
 	if err := d.InArray(); err != nil {
 		return nil, fmt.Errorf("cannot use %s: %w", device, err)
@@ -115,7 +115,7 @@ func (h *Host) layout(d *disks.Disk, n NewPV) (ondisk.Label, error) {
 
 func (h *Host) checkMinSize(size uint64) error {
 	if least := uint64(max(512, h.Search.Conf.Int("devices/pv_min_size", 2048))) << 10; size < least {
-		return fmt.Errorf("%d bytes are too few for a physical volume: devices/pv_min_size requires %d", size, least)
+		return fmt.Errorf("%d bytes is too small for a physical volume: devices/pv_min_size requires %d bytes", size, least)
 	}
 	return nil
 }
@@ -126,12 +126,12 @@ func (p *PV) free(force bool) error {
 	case force:
 		return nil
 	case p.Group != nil:
-		return fmt.Errorf("physical volume %s belongs to volume group %s: vgreduce %s %s, or use -ff if you know that nobody needs the group",
+		return fmt.Errorf("physical volume %s belongs to volume group %s: run vgreduce %s %s first, or use -ff if the volume group is no longer needed",
 			p.Path, p.Group.Name, p.Group.Name, p.Path)
 	case p.Label.InUse:
-		return fmt.Errorf("physical volume %s is marked as one of a volume group that cannot be seen now: use -ff if you know that nobody needs it", p.Path)
+		return fmt.Errorf("physical volume %s belongs to a volume group that is currently not visible: use -ff if that volume group is no longer needed", p.Path)
 	case p.Twin != "":
-		return fmt.Errorf("%w: %s and %s may be two paths to one disk: use -ff if %s is a copy", ErrDuplicate, p.Path, p.Twin, p.Path)
+		return fmt.Errorf("%w: %s and %s may be two paths to the same disk; use -ff if %s is a clone", ErrDuplicate, p.Path, p.Twin, p.Path)
 	case p.unreadable():
 		return fmt.Errorf("physical volume %s has metadata that cannot be read: use -ff if its volume group is no longer needed", p.Path)
 	}

@@ -64,7 +64,7 @@ func (n NewPV) aligned(s *disks.Search, device string) NewPV {
 // label returns the layout for a device of the given size. n.Align must be set.
 func (n NewPV) label(size uint64) (ondisk.Label, error) {
 	if n.Size > size {
-		return ondisk.Label{}, fmt.Errorf("the device has %d bytes: its physical volume cannot have %d", size, n.Size)
+		return ondisk.Label{}, fmt.Errorf("the device has %d bytes, so its physical volume cannot have %d bytes", size, n.Size)
 	}
 	if n.AlignOffset > n.Align {
 		return ondisk.Label{}, errors.New("the data alignment offset must not exceed the data alignment")
@@ -95,7 +95,7 @@ func (n NewPV) label(size uint64) (ondisk.Label, error) {
 		areaEnd = min(areaEnd, start, cmp.Or(boot.Offset, start))
 	}
 	if end > l.Size || start >= l.Size {
-		return l, fmt.Errorf("%d bytes are too few for this physical volume: it needs more than %d", l.Size, end)
+		return l, fmt.Errorf("%d bytes is too small for this physical volume: it needs more than %d bytes", l.Size, end)
 	}
 	l.Data = []ondisk.Area{{Offset: start}}
 	if boot.Size > 0 {
@@ -113,7 +113,7 @@ func (n NewPV) label(size uint64) (ondisk.Label, error) {
 	}
 	for _, a := range l.Metadata {
 		if a.Size < minArea {
-			return l, fmt.Errorf("a metadata area of %d bytes is too small: it needs %d", a.Size, minArea)
+			return l, fmt.Errorf("a metadata area of %d bytes is too small: the minimum is %d bytes", a.Size, minArea)
 		}
 	}
 	return l, nil

@@ -24,7 +24,7 @@ func NewID() ondisk.ID {
 func (c *Change) Admit(devices []string, n NewPV, wipe func(*disks.Disk) error) (fresh []string, err error) {
 	for i, device := range devices {
 		if slices.ContainsFunc(devices[:i], func(other string) bool { return disks.Same(other, device) }) {
-			return nil, fmt.Errorf("%s is named twice", device)
+			return nil, fmt.Errorf("device %s is specified twice", device)
 		}
 		p := c.All.PV(device)
 		if p == nil {
@@ -70,7 +70,7 @@ func (c *Change) Join(p *PV) error {
 	case p.Twin != "":
 		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
 	case p.Group != nil:
-		return fmt.Errorf("physical volume %s: %w, by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
+		return fmt.Errorf("physical volume %s is %w by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
 	case p.Outdated == "": // otherwise its former group is known to have dropped it
 		if err := p.free(false); err != nil {
 			return err
@@ -78,7 +78,7 @@ func (c *Change) Join(p *PV) error {
 	}
 	for _, copy := range p.Copies {
 		if copy.Err != nil {
-			return fmt.Errorf("%s: %w: label it again with pvcreate -ff %s", p.Path, copy.Err, p.Path)
+			return fmt.Errorf("%s: %w: reinitialize the device with pvcreate -ff %s", p.Path, copy.Err, p.Path)
 		}
 	}
 	if err := c.checkSectors(p); err != nil {
@@ -109,7 +109,7 @@ func (c *Change) checkSectors(p *PV) error {
 		slices.ContainsFunc(c.PVs, func(member *PV) bool { return member.Sector() == p.Sector() }) {
 		return nil
 	}
-	return fmt.Errorf("devices have inconsistent logical block sizes: %s has %d bytes, and %s has %d\n"+
+	return fmt.Errorf("devices have inconsistent logical block sizes: %s has %d bytes, but %s has %d\n"+
 		"next: use another volume group, or set devices/allow_mixed_block_sizes in lvm.conf", c.PVs[0].Path, c.PVs[0].Sector(), p.Path, p.Sector())
 }
 
@@ -125,7 +125,7 @@ func (c *Change) Leave(p *PV) error {
 	}
 	others := slices.DeleteFunc(slices.Clone(c.Copies), func(x *commit.Copy) bool { return x.PV == p.Label.ID })
 	if len(c.Group.Group.PVs) > 1 && !slices.ContainsFunc(others, (*commit.Copy).Writes) {
-		return fmt.Errorf("%w: %s has the last metadata area of volume group %s", meta.ErrInUse, p.Path, c.Name)
+		return fmt.Errorf("%w: %s holds the last metadata area of volume group %s", meta.ErrInUse, p.Path, c.Name)
 	}
 	if err := c.Group.Group.Remove(m); err != nil {
 		return err

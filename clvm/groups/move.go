@@ -45,7 +45,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 	all, moved := uint64(0), uint64(0)
 	for first := true; first || moved < all; first = false {
 		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("%d of %d extents are moved; the same command moves the rest: %w", moved, all, err)
+			return fmt.Errorf("moved %d of %d extents; run the same command again to move the rest: %w", moved, all, err)
 		}
 		err := step.Edit(ctx, group, What{}, func(c *Change) error {
 			from, of, to, err := q.Plan(c)
@@ -93,7 +93,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 			l, err := h.Locker.Lock(ctx, locks.Resource{Group: c.Name, Args: c.LockArgs, Volume: m.LV.ID.String()},
 				locks.Exclusive)
 			if err != nil {
-				return fmt.Errorf("volume %s/%s is in use: %w", c.Name, m.LV.Name, err)
+				return fmt.Errorf("logical volume %s/%s is in use: %w", c.Name, m.LV.Name, err)
 			}
 			held[m.LV.ID] = l
 			if err := c.copy(m.From, m.To); err != nil {

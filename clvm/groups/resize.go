@@ -42,7 +42,7 @@ func (h *Host) Resize(ctx context.Context, device string, size int64) error {
 			return err
 		}
 		if p.Group != c.Group {
-			return fmt.Errorf("%s has left volume group %s", device, c.Name)
+			return fmt.Errorf("%s is no longer in volume group %s", device, c.Name)
 		}
 		m := c.Group.Group.PV(string(p.Label.ID))
 		had := m.Extents
@@ -70,7 +70,7 @@ func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.L
 	l.Size, l.Metadata = uint64(cmp.Or(size, p.Size))&^(ondisk.Sector-1), slices.Clone(l.Metadata)
 	switch {
 	case l.Size > uint64(p.Size):
-		return nil, l, fmt.Errorf("%s has %d bytes: it cannot have %d", device, p.Size, l.Size)
+		return nil, l, fmt.Errorf("%s has %d bytes, so its physical volume cannot have %d bytes", device, p.Size, l.Size)
 	case len(l.Data) == 0:
 		return nil, l, fmt.Errorf("%s: %w: it has no data area", device, ondisk.ErrLabel)
 	}
@@ -82,7 +82,7 @@ func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.L
 		}
 	}
 	if l.Size <= least {
-		return nil, l, fmt.Errorf("%s: %d bytes are too few for this physical volume: it needs more than %d", device, l.Size, least)
+		return nil, l, fmt.Errorf("%s: %d bytes is too small for this physical volume: it needs more than %d bytes", device, l.Size, least)
 	}
 	return p, l, h.checkMinSize(l.Size)
 }
@@ -97,7 +97,7 @@ func (p *PV) relabel(l ondisk.Label) error {
 		// If the move overwrites the old area, first remove that area from the label.
 		if to.Offset < c.Area.Offset+c.Area.Size && c.Area.Offset < to.Offset+to.Size {
 			if i == 0 || p.Copies[0].Err != nil {
-				return fmt.Errorf("%s: the only readable metadata area would overlap its old position", p.Path)
+				return fmt.Errorf("%s: cannot move the only readable metadata area: the new position would overlap the old position", p.Path)
 			}
 			p.Label.Metadata = p.Label.Metadata[:i]
 			if err := p.WriteLabel(); err != nil {

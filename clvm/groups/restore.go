@@ -69,13 +69,13 @@ func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) er
 	for _, now := range inv.Groups {
 		switch {
 		case now.ID != g.ID && now.Name == g.Name:
-			return nil, fmt.Errorf("another volume group called %s %w, with the UUID %s", g.Name, meta.ErrExists, now.ID)
+			return nil, fmt.Errorf("another volume group named %s %w, with the UUID %s", g.Name, meta.ErrExists, now.ID)
 		case now.ID != g.ID:
 			continue
 		case now.Shared() && (!h.Locker.Cluster() || now.Name != g.Name):
 			return nil, fmt.Errorf("%w: %s has the lock type %s now", ErrShared, now.Name, now.lockType())
 		case !h.Owns(now.Group):
-			return nil, fmt.Errorf("%w: %s has the system ID %q now", ErrHost, g.Name, now.SystemID)
+			return nil, fmt.Errorf("%w: %s now has the system ID %q", ErrHost, g.Name, now.SystemID)
 		}
 		if err := may(now); err != nil {
 			return nil, err
@@ -89,21 +89,21 @@ func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) er
 func checkRestorable(g *meta.Group, m *meta.PV, p *PV) error {
 	switch {
 	case p == nil:
-		return fmt.Errorf("%w: %s (%s): create it again with pvcreate --uuid %s --restorefile FILE DEVICE", ErrMissing, m.Device, m.ID, m.ID)
+		return fmt.Errorf("%w: %s (%s); recreate it with pvcreate --uuid %s --restorefile FILE DEVICE", ErrMissing, m.Device, m.ID, m.ID)
 	case m.Is(meta.Missing):
-		return fmt.Errorf("%w: the backup was made while %s (%s) was missing: use an earlier one", ErrMissing, m.Device, m.ID)
+		return fmt.Errorf("%w: the backup was taken while %s (%s) was missing; use an earlier backup", ErrMissing, m.Device, m.ID)
 	case p.Twin != "":
 		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
 	case p.Group != nil && p.Group.ID != g.ID:
-		return fmt.Errorf("physical volume %s belongs to volume group %s now", p.Path, p.Group.Name)
+		return fmt.Errorf("physical volume %s now belongs to volume group %s", p.Path, p.Group.Name)
 	}
 	first, n := span(g, meta.Run{PV: m, Extents: m.Extents})
 	if first+n > p.Size {
-		return fmt.Errorf("%w: %s has %d bytes, and the extents in the backup end at %d", ErrShrunk, p.Path, p.Size, first+n)
+		return fmt.Errorf("%w: %s has %d bytes, but the extents in the backup end at byte %d", ErrShrunk, p.Path, p.Size, first+n)
 	}
 	for _, a := range p.Label.Metadata {
 		if int64(a.Offset+a.Size) > first && int64(a.Offset) < first+n {
-			return fmt.Errorf("%s has its metadata where the backup has data: create it again with pvcreate -ff --uuid %s --restorefile FILE %s",
+			return fmt.Errorf("the metadata area of %s overlaps the extents in the backup: recreate the physical volume with pvcreate -ff --uuid %s --restorefile FILE %s",
 				p.Path, m.ID, p.Path)
 		}
 	}

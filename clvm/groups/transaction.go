@@ -104,7 +104,7 @@ func (h *Host) record(ctx context.Context, changes []relabeling) (err error) {
 	defer func() { err = errors.Join(err, l.Unlock(0)) }()
 	for _, c := range changes {
 		if err := h.Search.Record(c.device, c.from, c.to); err != nil {
-			return fmt.Errorf("%s is changed, but the devices file is not: %w\nnext: lvmdevices --adddev %s", c.device, err, c.device)
+			return fmt.Errorf("%s was changed, but updating the devices file failed: %w\nnext: lvmdevices --adddev %s", c.device, err, c.device)
 		}
 	}
 	return nil
@@ -162,7 +162,7 @@ func (t *transaction) commit(old, next *meta.Group, pvs []*PV, copies []*commit.
 		return err
 	}
 	t.OnFailure(func(err error) error {
-		return fmt.Errorf("volume group %s is changed, but a later step failed: %w", next.Name, err)
+		return fmt.Errorf("volume group %s was changed, but a later step failed: %w", next.Name, err)
 	})
 	t.old, t.next = old, next
 	for _, p := range pvs { // a power failure may have kept an earlier commit from updating the label

@@ -84,7 +84,7 @@ func (se *session) unstarted(ctx context.Context, g *group) error {
 		return nil
 	}
 	if err == nil {
-		se.blocked, err = "it is started on "+strings.Join(on, ", ")+", where vgchange --lockstop "+g.Name+" ends that", inUse
+		se.blocked, err = "its lockspace is started on "+strings.Join(on, ", ")+"; run vgchange --lockstop "+g.Name+" there", inUse
 	}
 	return errors.Join(err, se.unlock(g, g.resource()))
 }

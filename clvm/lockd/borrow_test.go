@@ -62,7 +62,7 @@ func TestABorrowedGroup(t *testing.T) {
 	// A command that removes a group gets the hosts on which it is started.
 	other.wants("start_vg vg_name=vg1 opts=wait", done)
 	one = connect(t, socket)
-	if m := one.wants("lock_vg vg_name=vg1"+ask+",alone", inUse); !strings.Contains(m["holder"], "started on n2, n1,") {
+	if m := one.wants("lock_vg vg_name=vg1"+ask+",alone", inUse); !strings.Contains(m["holder"], "started on n2, n1;") {
 		t.Errorf("where is it started? %v", m)
 	}
 	one.wants("lock_vg vg_name=vg1 mode=un", notFound)

@@ -127,7 +127,7 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 	}
 	b, err := textfile.ReadFile(path, lvmconf.MaxFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, fmt.Errorf("change the configuration of LVM2: %w", err)
+		return nil, nil, fmt.Errorf("update the LVM2 configuration: %w", err)
 	}
 
 	conf := string(b)
@@ -137,7 +137,7 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 		return before, after, nil
 	}
 	if err := durable.WriteFile(path, []byte(now), perm); err != nil {
-		return nil, nil, fmt.Errorf("change the configuration of LVM2: %w", err)
+		return nil, nil, fmt.Errorf("update the LVM2 configuration: %w", err)
 	}
 	return before, after, nil
 }

@@ -46,7 +46,7 @@ func (d *Direct) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 		}
 		g, ok := all[r.Group]
 		if shared = ok; ok && (g.Type != dlmType || !ours(g.Args, d.Name)) {
-			return nil, fmt.Errorf("lock %s: %w: its lock type is %q, with %q", r, ErrForeign, g.Type, g.Args)
+			return nil, fmt.Errorf("lock %s: %w: it has lock type %q and lock arguments %q", r, ErrForeign, g.Type, g.Args)
 		}
 		d.cluster.Store(shared)
 	}
@@ -158,7 +158,7 @@ func (x *direct) giveBack(ctx context.Context) error {
 		select {
 		case <-time.After(again):
 		case <-ctx.Done():
-			return fmt.Errorf("the lock of %s stays with this node: %w", x.r, err)
+			return fmt.Errorf("cannot release the lock on %s, so this node still holds it: %w", x.r, err)
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (g *group) run(ctx context.Context) {
 		at, err := g.join(ctx)
 		if err != nil {
 			if !told && ctx.Err() == nil {
-				g.s.o.Log.Warn("a volume group has no locks yet", zap.String("lockspace", g.space), zap.Error(err))
+				g.s.o.Log.Warn("cannot join the lockspace of a volume group yet", zap.String("lockspace", g.space), zap.Error(err))
 				told = true
 			}
 			select {
@@ -107,7 +107,7 @@ func (g *group) run(ctx context.Context) {
 		reapers.Go(func() { g.reap(at) })
 		select {
 		case <-at.client.Lost():
-			g.s.o.Log.Warn("the lock manager was replaced, or this node lost its lease", zap.String("lockspace", g.space))
+			g.s.o.Log.Warn("lock manager restarted or node lease expired", zap.String("lockspace", g.space))
 		case <-ctx.Done():
 		}
 		g.mu.Lock()
@@ -222,7 +222,7 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 		if !free && !p.gone() {
 			left++
 			if tell {
-				g.s.o.Log.Info("a command goes on under a lock that it got before", zap.String("lockspace", g.space), zap.String("command", h.Note))
+				g.s.o.Log.Info("LVM2 command is still running with a previously granted lock", zap.String("lockspace", g.space), zap.String("command", h.Note))
 			}
 			continue
 		}
@@ -349,7 +349,7 @@ func (g *group) active() bool {
 	}
 	names, err := g.s.o.Active(g.Started)
 	if err != nil {
-		g.s.o.Log.Warn("nobody knows whether volumes of a group are active", zap.String("group", g.Name), zap.Error(err))
+		g.s.o.Log.Warn("cannot determine whether a volume group has active logical volumes", zap.String("group", g.Name), zap.Error(err))
 	}
 	return err != nil || len(names) > 0
 }
@@ -387,7 +387,7 @@ func (g *group) stop() {
 	defer cancel()
 	for _, l := range locks {
 		if err := l.Unlock(ctx); err != nil {
-			g.s.o.Log.Warn("a lock of a stopped group stays", zap.String("lockspace", g.space), zap.Error(err))
+			g.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("lockspace", g.space), zap.Error(err))
 		}
 	}
 	g.cancel()

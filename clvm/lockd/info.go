@@ -38,7 +38,7 @@ func (se *session) info(context.Context, message) answer {
 			_ = c.Close()
 		}
 		if err != nil {
-			se.s.o.Log.Warn("lvmlockctl did not take its answer", zap.Error(err))
+			se.s.o.Log.Warn("cannot send the response to lvmlockctl", zap.Error(err))
 		}
 	}}
 }

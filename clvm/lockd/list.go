@@ -61,34 +61,34 @@ func (se *session) list(ctx context.Context, _ message) answer {
 }
 
 // ErrNotOurs is returned if the real lvmlockd, not clusterd, listens on the socket.
-var ErrNotOurs = errors.New("lvmlockd itself answers")
+var ErrNotOurs = errors.New("the socket is served by lvmlockd, not by clusterd")
 
 // List queries the server on socket for the locks of the groups that are started on this host.
 func List(ctx context.Context, socket string) (l Listing, err error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return l, fmt.Errorf("%s: %w: nobody gives LVM2 its locks", socket, err)
+		return l, fmt.Errorf("%s: %w: neither clusterd nor lvmlockd provides LVM2 locks on this host", socket, err)
 	case err != nil:
-		return l, fmt.Errorf("ask for the locks of LVM2: %w", err)
+		return l, fmt.Errorf("list LVM2 locks: %w", err)
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	if _, err := c.Write(encode(field{"request", "locks"})); err != nil {
-		return l, fmt.Errorf("ask for the locks of LVM2: %w", err)
+		return l, fmt.Errorf("list LVM2 locks: %w", err)
 	}
 	m, err := read(bufio.NewReader(c))
 	if err != nil {
 		return l, fmt.Errorf("%s: %w", socket, errors.Join(ErrNotOurs, err))
 	}
 	if r := m.number("op_result"); r != 0 {
-		return l, fmt.Errorf("ask for the locks of LVM2: %w", result(r))
+		return l, fmt.Errorf("list LVM2 locks: %w", result(r))
 	}
 	if m["listing"] == "" {
 		return l, fmt.Errorf("%s: %w", socket, ErrNotOurs)
 	}
 	if err := json.Unmarshal([]byte(m["listing"]), &l); err != nil {
-		return l, fmt.Errorf("ask for the locks of LVM2: %w", err)
+		return l, fmt.Errorf("list LVM2 locks: %w", err)
 	}
 	return l, nil
 }

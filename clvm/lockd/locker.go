@@ -59,10 +59,10 @@ type SharedGroup struct {
 // Errors returned by a Locker.
 var (
 	// ErrNoServer is returned if clusterd is unreachable on this host.
-	ErrNoServer = errors.New("clusterd gives no locks on this host")
+	ErrNoServer = errors.New("clusterd is not providing LVM2 locks on this host")
 	// ErrForeign is returned for a group that is shared by another cluster or through another lock
 	// manager.
-	ErrForeign = errors.New("the volume group belongs to another lock manager")
+	ErrForeign = errors.New("the volume group uses a different lock manager")
 )
 
 // tries is how long to keep retrying a lock that is held elsewhere or is not yet available.
@@ -279,7 +279,7 @@ func dial(ctx context.Context, sockets []string) (*conn, error) {
 		case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 			continue
 		case err != nil:
-			return nil, fmt.Errorf("ask clusterd for locks: %w", err)
+			return nil, fmt.Errorf("request locks from clusterd: %w", err)
 		}
 		c := &conn{n, bufio.NewReader(n)}
 		m, err := c.talk(ctx, message{"request": "hello"})
@@ -309,7 +309,7 @@ func (c *conn) talk(ctx context.Context, ask message) (message, error) {
 		m, err = read(c.r)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask clusterd for locks: %w", errors.Join(ctx.Err(), err))
+		return nil, fmt.Errorf("request locks from clusterd: %w", errors.Join(ctx.Err(), err))
 	}
 	return m, nil
 }
@@ -337,7 +337,7 @@ func (r *refusal) Error() string {
 	case r.holder != "":
 		return r.holder
 	case r.result == starting: // the cluster may have no quorum
-		return "the cluster gives no locks now\nnext: clusteradm status"
+		return "the cluster cannot grant locks at the moment\nnext: clusteradm status"
 	}
 	return r.result.Error()
 }

@@ -169,7 +169,7 @@ func TestAnActiveVolumeBelongsToItsHost(t *testing.T) {
 	for _, how := range []string{"-aey", "-asy"} {
 		two.Wants(false, "LV locked by other host: vg0/data", change(how)...)
 	}
-	if !two.told("somebody else has it", "holder", "data: lvchange[") || !two.told("somebody else has it", "holder", "on n1 since") {
+	if !two.told("the lock is already held", "holder", "data: lvchange[") || !two.told("the lock is already held", "holder", "on n1 since") {
 		t.Error("the log does not say who has the volume:", two.logs.All())
 	}
 	one.Wants(true, "", change("-an")...)

@@ -150,7 +150,7 @@ func (se *session) startGroup(ctx context.Context, m message) answer {
 		return answer{result: invalid}
 	}
 	if of.Args != "" && !se.s.ours(of.Args) {
-		se.s.o.Log.Warn("a volume group belongs to another cluster", zap.String("group", of.Name), zap.String("lock args", of.Args),
+		se.s.o.Log.Warn("volume group belongs to another cluster", zap.String("group", of.Name), zap.String("lock args", of.Args),
 			zap.String("this cluster", se.s.o.Cluster))
 		return answer{result: badArgs}
 	}
@@ -187,7 +187,7 @@ func (se *session) leave(g *group) {
 	for at, h := range se.held {
 		if h.g == g {
 			if err := se.unlock(g, at.resource); err != nil {
-				se.s.o.Log.Warn("the lock of a stopped group stays", zap.String("group", g.Name), zap.Error(err))
+				se.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("group", g.Name), zap.Error(err))
 			}
 		}
 	}
@@ -245,12 +245,12 @@ func (se *session) alone(ctx context.Context, m message) (*group, result) {
 	case err != nil:
 		return nil, resultOf(err)
 	case served != "":
-		se.s.o.Log.Warn("a volume group has volumes that are LUNs", zap.String("group", g.Name),
+		se.s.o.Log.Warn("volume group has logical volumes that back LUNs", zap.String("group", g.Name),
 			zap.String("volumes", served), zap.String("next", "clusteradm lun list"))
 		return nil, inUse
 	case len(others) > 0:
-		se.s.o.Log.Warn("a volume group is started on other hosts", zap.String("group", g.Name), zap.Strings("hosts", others),
-			zap.String("next", "there: vgchange --lockstop "+g.Name))
+		se.s.o.Log.Warn("lockspace of the volume group is still started on other hosts", zap.String("group", g.Name), zap.Strings("hosts", others),
+			zap.String("next", "on those hosts, run vgchange --lockstop "+g.Name))
 		return nil, inUse
 	}
 	return g, done

@@ -34,9 +34,9 @@ const (
 func (r result) Error() string {
 	switch r {
 	case notStarted:
-		return "the volume group is not started on this host"
+		return "the lockspace of the volume group is not started on this host"
 	case starting:
-		return "the volume group is being started"
+		return "the lockspace of the volume group is still starting"
 	case badArgs:
 		return "the volume group belongs to another cluster"
 	case failed:
@@ -45,7 +45,7 @@ func (r result) Error() string {
 	if r < 0 && r > -200 {
 		return syscall.Errno(-r).Error()
 	}
-	return fmt.Sprintf("result %d", int(r))
+	return fmt.Sprintf("lvmlockd result code %d", int(r))
 }
 
 // resultOf converts an error to the result that is sent to LVM2.

@@ -65,7 +65,7 @@ type Server struct {
 }
 
 // ErrTaken is returned if an lvmlockd is already running on this host.
-var ErrTaken = errors.New("lvmlockd runs on this machine")
+var ErrTaken = errors.New("lvmlockd is already running on this host")
 
 // Run serves LVM2 until ctx is canceled. Active volumes stay locked after it returns.
 func Run(ctx context.Context, o Options) error {
@@ -94,7 +94,7 @@ func Run(ctx context.Context, o Options) error {
 	defer s.wg.Wait()
 	defer cancel()
 	if err := s.restore(); err != nil {
-		o.Log.Error("the started volume groups are not known: start them again (vgchange --lockstart)", zap.Error(err))
+		o.Log.Error("cannot restore the list of started volume groups; restart them with vgchange --lockstart", zap.Error(err))
 	}
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 	for {
@@ -103,7 +103,7 @@ func Run(ctx context.Context, o Options) error {
 		case ctx.Err() != nil:
 			return nil
 		case err != nil: // most likely out of file descriptors
-			o.Log.Warn("a command of LVM2 was not accepted", zap.Error(err))
+			o.Log.Warn("cannot accept a connection from an LVM2 command", zap.Error(err))
 			time.Sleep(again)
 			continue
 		}
@@ -119,16 +119,16 @@ type pidFile struct{ f *os.File }
 func claim(path, socket string) (*pidFile, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("take the place of lvmlockd: %w", err)
+		return nil, fmt.Errorf("open the PID file of lvmlockd: %w", err)
 	}
 	lock := unix.Flock_t{Type: unix.F_WRLCK}
 	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &lock); err != nil {
 		_ = f.Close()
-		return nil, fmt.Errorf("%w: it has locked %s\nnext: systemctl disable --now lvmlockd", ErrTaken, path)
+		return nil, fmt.Errorf("%w: it holds the lock on %s\nnext: systemctl disable --now lvmlockd", ErrTaken, path)
 	}
 	if c, err := net.Dial("unix", socket); err == nil {
 		_, _ = c.Close(), f.Close()
-		return nil, fmt.Errorf("%w: it answers on %s\nnext: systemctl disable --now lvmlockd", ErrTaken, socket)
+		return nil, fmt.Errorf("%w: it is listening on %s\nnext: systemctl disable --now lvmlockd", ErrTaken, socket)
 	}
 	if err = f.Truncate(0); err == nil {
 		_, err = fmt.Fprintf(f, "%d\n", os.Getpid())
@@ -146,17 +146,17 @@ func (p *pidFile) release() {
 
 func listen(path string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return nil, fmt.Errorf("listen for LVM2: %w", err)
+		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("listen for LVM2: %w", err)
+		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
 	}
 	ln, err := net.Listen("unix", path)
 	if err == nil {
 		err = os.Chmod(path, 0o600)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen for LVM2: %w", err)
+		return nil, fmt.Errorf("listen for LVM2 commands: %w", err)
 	}
 	return ln, nil
 }
@@ -208,7 +208,7 @@ func (s *Server) save() {
 		err = durable.WriteFile(s.o.State, b, 0o600)
 	}
 	if err != nil {
-		s.o.Log.Error("the started volume groups are not remembered", zap.Error(err))
+		s.o.Log.Error("cannot save the list of started volume groups", zap.Error(err))
 	}
 }
 

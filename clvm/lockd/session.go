@@ -70,7 +70,7 @@ func (s *Server) serve(c net.Conn) {
 			m, err := read(r)
 			if err != nil {
 				if !errors.Is(err, io.EOF) && ctx.Err() == nil {
-					s.o.Log.Warn("a command of LVM2 is not understood", zap.Int("pid", se.peer.pid), zap.Error(err))
+					s.o.Log.Warn("cannot read a request from an LVM2 command", zap.Int("pid", se.peer.pid), zap.Error(err))
 				}
 				return
 			}
@@ -124,7 +124,7 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	kind := m.text("vg_lock_type")
 	switch {
 	case !known:
-		se.s.o.Log.Warn("LVM2 asks for something that is not known here", zap.String("request", name), zap.String("command", se.who()))
+		se.s.o.Log.Warn("unknown request from an LVM2 command", zap.String("request", name), zap.String("command", se.who()))
 		a.result = cannot
 	case r.plain != nil:
 		a.text = encode(append([]field{{"response", "OK"}}, r.plain(se)...)...)
@@ -141,7 +141,7 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	if a.flags == "" {
 		a.flags = "none"
 	}
-	se.s.o.Log.Debug("answered LVM2", zap.String("command", se.who()), zap.String("request", name), zap.String("mode", m["mode"]),
+	se.s.o.Log.Debug("handled LVM2 request", zap.String("command", se.who()), zap.String("request", name), zap.String("mode", m["mode"]),
 		zap.String("group", m["vg_name"]), zap.String("volume", m["lv_name"]), zap.Int("result", int(a.result)))
 	if se.blocked != "" { // LVM2 ignores this field
 		a.more = append(a.more, field{"holder", se.blocked})
@@ -247,7 +247,7 @@ func (se *session) uses(ctx context.Context, g *group, j *joined, data bool) err
 	}
 	if err != nil {
 		se.blocked = err.Error()
-		se.s.o.Log.Warn("a lock was refused", zap.String("group", g.Name), zap.String("command", se.who()), zap.Error(err))
+		se.s.o.Log.Warn("lock request refused", zap.String("group", g.Name), zap.String("command", se.who()), zap.Error(err))
 		return cannot
 	}
 	return nil
@@ -261,7 +261,7 @@ func (se *session) holds(g *group) *held {
 // refused records and logs the holders of a lock that was refused.
 func (se *session) refused(g *group, j *joined, resource, volume string) {
 	se.blocked = g.blockers(j, resource)
-	se.s.o.Log.Warn("a lock was refused: somebody else has it", zap.String("group", g.Name), zap.String("volume", volume),
+	se.s.o.Log.Warn("lock request refused: the lock is already held", zap.String("group", g.Name), zap.String("volume", volume),
 		zap.String("command", se.who()), zap.String("holder", se.blocked))
 }
 
@@ -316,7 +316,7 @@ func (se *session) end() {
 	}
 	for at, h := range se.held {
 		if err := se.unlock(h.g, at.resource); err != nil {
-			se.s.o.Log.Warn("the lock of a command that has ended stays", zap.String("command", se.who()), zap.Error(err))
+			se.s.o.Log.Warn("cannot release the lock of an LVM2 command that has exited", zap.String("command", se.who()), zap.Error(err))
 		}
 	}
 	for g := range se.borrowed {

@@ -16,7 +16,7 @@ const messageEnd = "\n##\n"
 // maxMessage is the maximum size of a message, in bytes.
 const maxMessage = 1 << 20
 
-var errTooLong = errors.New("a message has no end")
+var errTooLong = errors.New("message is too long or has no end marker")
 
 // message holds the unquoted values of a request or a response.
 type message map[string]string
@@ -49,12 +49,12 @@ func parse(text string) (message, error) {
 		}
 		key, value, ok := strings.Cut(line, "=")
 		if !ok {
-			return nil, fmt.Errorf("a message has the line %q, which is no \"key = value\"", line)
+			return nil, fmt.Errorf("invalid message line %q: expected \"key = value\"", line)
 		}
 		value = strings.TrimSpace(value)
 		if strings.HasPrefix(value, `"`) {
 			if len(value) < 2 || !strings.HasSuffix(value, `"`) {
-				return nil, fmt.Errorf("a message has the line %q, whose value does not end", line)
+				return nil, fmt.Errorf("invalid message line %q: the closing quotation mark is missing", line)
 			}
 			value = unescape.Replace(value[1 : len(value)-1])
 		}

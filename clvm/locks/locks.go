@@ -41,9 +41,9 @@ type Resource struct {
 func (r Resource) String() string {
 	switch {
 	case r.Volume != "":
-		return "volume " + r.Volume + " of group " + r.Group
+		return "logical volume " + r.Volume + " of volume group " + r.Group
 	case r.Group != "":
-		return "group " + r.Group
+		return "volume group " + r.Group
 	}
 	return "all physical volumes"
 }
@@ -68,7 +68,7 @@ type Lock interface {
 }
 
 // ErrHeld is returned if another process holds the lock.
-var ErrHeld = errors.New("somebody else has the lock")
+var ErrHeld = errors.New("the lock is held by another process")
 
 // DefaultDir is the directory of LVM2's lock files.
 const DefaultDir = "/run/lock/lvm"

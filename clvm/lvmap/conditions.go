@@ -19,9 +19,9 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 	case g.Is(meta.Exported):
 		return fmt.Errorf("volume group %s was exported", g.Name)
 	case !d.host.Owns(g.Group) && !d.hostNow().Owns(g.Group):
-		return fmt.Errorf("%w: its system ID is %q now", groups.ErrHost, g.SystemID)
+		return fmt.Errorf("%w: its system ID is now %q", groups.ErrHost, g.SystemID)
 	case !d.mu.info.Caps.ReadOnly && (!v.Is(meta.Write) || !g.Is(meta.Write)):
-		return errors.New("it was made read-only")
+		return errors.New("the logical volume was made read-only")
 	}
 	return g.Mappable(v)
 }
@@ -62,7 +62,7 @@ func (d *Device) Excluded() error {
 // stop makes all further I/O fail with the given cause. The loss of extents is final and replaces
 // any other cause.
 func (d *Device) stop(cause error) {
-	err := fmt.Errorf("volume %s/%s: %w", d.group, d.volume, cause)
+	err := fmt.Errorf("logical volume %s/%s: %w", d.group, d.volume, cause)
 	if !d.taken.CompareAndSwap(nil, &err) && d.suspended() && !errors.As(cause, new(invalidError)) {
 		d.taken.Store(&err)
 	}
@@ -93,7 +93,7 @@ func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (in
 		used = n > 0 || err != nil
 	}
 	if d.usedBefore.Swap(used) && used {
-		d.stop(invalidError{fmt.Errorf("%w, and a program uses it there", ErrActive)})
+		d.stop(invalidError{fmt.Errorf("%w, and a process on this host has it open", ErrActive)})
 	}
 }
 

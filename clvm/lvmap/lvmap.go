@@ -86,7 +86,7 @@ var (
 )
 
 // ErrActive is returned for a volume that is active in device-mapper.
-var ErrActive = errors.New("device-mapper has the volume on this host")
+var ErrActive = errors.New("the logical volume is active in device-mapper on this host")
 
 // Open opens a logical volume. blockSize must be 512 or 4096, and no smaller than the sector size
 // of the disks.
@@ -103,7 +103,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
 	err = d.look(ctx, func(g *groups.Group, v *meta.LV) error {
 		if dirs, _ := groups.Mapped(); dirs[groups.MapperID(g.ID, v.ID)] != "" {
-			return fmt.Errorf("%w: lvchange -an %s/%s", ErrActive, group, volume)
+			return fmt.Errorf("%w: deactivate it with lvchange -an %s/%s", ErrActive, group, volume)
 		}
 		l, err := h.Locker.Lock(ctx, locks.Resource{Group: group, Args: g.LockArgs, Volume: v.ID.String()},
 			locks.Exclusive)
@@ -124,7 +124,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 		if d.lock != nil {
 			err = errors.Join(err, d.release())
 		}
-		return nil, fmt.Errorf("open volume %s/%s: %w", group, volume, err)
+		return nil, fmt.Errorf("open logical volume %s/%s: %w", group, volume, err)
 	}
 	return d, nil
 }
@@ -150,9 +150,9 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 			}
 		}
 		if file := d.host.Search.File; file != "" && len(d.host.Search.Named) == 0 {
-			return fmt.Errorf("%w among the disks in %s: add its disks with lvmdevices --adddev", err, file)
+			return fmt.Errorf("%w on the disks listed in %s: add its disks with lvmdevices --adddev", err, file)
 		}
-		return fmt.Errorf("%w: clusterd looks at files only if %s in /etc/default/clusterd names them", err,
+		return fmt.Errorf("%w: clusterd scans regular files only if they are listed in %s in /etc/default/clusterd", err,
 			groups.EnvDevices)
 	}
 	if err != nil {
@@ -172,18 +172,18 @@ func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error
 		return fmt.Errorf("logical volume %s/%s %w", d.group, d.volume, groups.ErrNotFound)
 	}
 	if d.id != "" && !g.Shared() {
-		return fmt.Errorf("group %s is not shared any more: other hosts would not see that its volume %s is in use", d.group,
+		return fmt.Errorf("volume group %s is no longer shared: other hosts could not detect that its logical volume %s is in use", d.group,
 			d.volume)
 	}
 	if d.id != "" && d.id != v.ID.String() {
-		return fmt.Errorf("logical volume %s/%s is %s now, and %s was to be opened: it has another name, or was removed",
+		return fmt.Errorf("logical volume %s/%s has the UUID %s, expected %s: the original volume was renamed or removed",
 			d.group, d.volume, v.ID, d.id)
 	}
 	if !v.Plain() {
-		return fmt.Errorf("it is of type %s: only linear and striped volumes can be served", v.Segments[0].Type)
+		return fmt.Errorf("segment type %s is not supported: only linear and striped volumes can be served", v.Segments[0].Type)
 	}
 	if err := g.Mappable(v); err != nil {
-		return fmt.Errorf("it cannot be served without device-mapper: %w", err)
+		return fmt.Errorf("the logical volume cannot be served without device-mapper: %w", err)
 	}
 	return f(g, v)
 }
@@ -193,7 +193,7 @@ func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 	unit := int64(g.ExtentSize * meta.SectorSize)
 	for _, s := range v.Segments {
 		if len(s.Stripes) == 0 {
-			return nil, fmt.Errorf("%w: it is of type %s", meta.ErrForeign, s.Type)
+			return nil, fmt.Errorf("%w: the logical volume has segment type %s", meta.ErrForeign, s.Type)
 		}
 		r := run{start: int64(s.Start) * unit, size: int64(s.Extents) * unit,
 			chunk: int64(s.StripeSize) * meta.SectorSize}
@@ -203,7 +203,7 @@ func layout(g *groups.Group, v *meta.LV) (runs []run, err error) {
 		for _, a := range s.Stripes {
 			m := g.PV(a.On)
 			if m == nil {
-				return nil, fmt.Errorf("%w: it lies on %s", meta.ErrForeign, a.On)
+				return nil, fmt.Errorf("%w: the logical volume is stacked on %s", meta.ErrForeign, a.On)
 			}
 			r.on = append(r.on, place{m.ID, int64(m.Start)*meta.SectorSize + int64(a.Extent)*unit})
 		}
@@ -232,7 +232,7 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 				return err
 			}
 			if i := slices.IndexFunc(g.PVs, func(v *groups.PV) bool { return v.Path == path }); p.off+r.size/int64(len(r.on)) > g.PVs[i].Size {
-				return fmt.Errorf("%w: the volume reaches past the end of %s", groups.ErrShrunk, path)
+				return fmt.Errorf("%w: the logical volume extends past the end of %s", groups.ErrShrunk, path)
 			}
 		}
 	}
@@ -267,7 +267,7 @@ func (d *Device) openDisk(id ondisk.ID, path string) error {
 		return err
 	}
 	if disk.Sector() > int64(d.mu.info.BlockSize) {
-		return errors.Join(fmt.Errorf("%s has sectors of %d bytes: make the volume with --block-size %d", path,
+		return errors.Join(fmt.Errorf("%s has %d-byte sectors: create the volume with --block-size %d", path,
 			disk.Sector(), disk.Sector()), disk.Close())
 	}
 	d.mu.disks[id] = disk
@@ -470,11 +470,11 @@ func (d *Device) Resize(size int64) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if has := int64(v.Extents() * g.ExtentSize * meta.SectorSize); size > has || size < d.mu.info.Size {
-			return fmt.Errorf("volume %s/%s has %d bytes: it cannot grow from %d to %d", d.group, d.volume, has,
+			return fmt.Errorf("logical volume %s/%s has %d bytes: cannot grow the backing store from %d to %d bytes", d.group, d.volume, has,
 				d.mu.info.Size, size)
 		}
 		if runs, err := layout(g, v); err != nil || v.ID != d.lv || !d.covers(g, runs) {
-			return fmt.Errorf("volume %s/%s is another one than that which is open, or lies elsewhere: it cannot grow",
+			return fmt.Errorf("cannot grow the backing store: logical volume %s/%s was replaced or moved after it was opened",
 				d.group, d.volume)
 		}
 		old := d.mu.runs

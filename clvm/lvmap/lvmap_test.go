@@ -203,7 +203,7 @@ func TestTheVolumeThatWasMeant(t *testing.T) {
 		return nil
 	}
 	_, err := open(t.Context(), h, "vg0", "v", Here{ID: "other"}, 512)
-	if err == nil || !strings.Contains(err.Error(), "not shared any more") {
+	if err == nil || !strings.Contains(err.Error(), "no longer shared") {
 		t.Error(err)
 	}
 	if err := h.Edit(t.Context(), "vg0", groups.What{}, share); err != nil {
@@ -211,7 +211,7 @@ func TestTheVolumeThatWasMeant(t *testing.T) {
 	}
 	r := *h
 	r.Locker = reader{h.Locker}
-	if _, err := open(t.Context(), &r, "vg0", "v", Here{ID: "other"}, 512); err == nil || !strings.Contains(err.Error(), "is "+id+" now") {
+	if _, err := open(t.Context(), &r, "vg0", "v", Here{ID: "other"}, 512); err == nil || !strings.Contains(err.Error(), "has the UUID "+id) {
 		t.Error(err)
 	}
 	d, err := open(t.Context(), &r, "vg0", "v", Here{ID: id}, 512)
@@ -409,14 +409,14 @@ func TestNoOldMap(t *testing.T) {
 		t.Errorf("all disks are present: %v", err)
 	}
 	h.Search.Named = h.Search.Named[:2]
-	if err := d.Resize(d.Info().Size); err == nil || !strings.Contains(err.Error(), "another host has written 99") {
+	if err := d.Resize(d.Info().Size); err == nil || !strings.Contains(err.Error(), "another host has written version 99") {
 		t.Errorf("grown by an old map: %v", err)
 	}
 	if err := d.Close(); err != nil {
 		t.Error(err)
 	}
 	if _, err := Open(t.Context(), h, "vg0", "v", 512); err == nil ||
-		!strings.Contains(err.Error(), "another host has written 99") {
+		!strings.Contains(err.Error(), "another host has written version 99") {
 		t.Errorf("opened by an old map: %v", err)
 	}
 }

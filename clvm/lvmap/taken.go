@@ -15,7 +15,7 @@ import (
 
 // ErrTaken is returned for an open volume that has lost its extents or may no longer be served. The
 // volume has to be reopened.
-var ErrTaken = errors.New("it was removed, made smaller or moved while it was open")
+var ErrTaken = errors.New("the logical volume was removed, reduced or moved while it was open")
 
 // Taken returns an error if the volume was stopped, for example because Watch.Look found that it no
 // longer owns its extents. A stopped volume refuses all reads and writes.

@@ -24,7 +24,7 @@ const nonPower = 256
 // CheckExtentSize returns an error unless LVM2 accepts the extent size n, given in sectors.
 func CheckExtentSize(n uint64) error {
 	if n == 0 || bits.OnesCount64(n) != 1 && n%nonPower != 0 || n > 1<<31 {
-		return fmt.Errorf("%w: an extent size of %d sectors: it is a power of 2, or a multiple of 128 KiB",
+		return fmt.Errorf("%w: invalid extent size of %d sectors: must be a power of 2 or a multiple of 128 KiB",
 			ErrMetadata, n)
 	}
 	return nil
@@ -42,7 +42,7 @@ func CheckName(s string) error {
 	case len(s) > maxName:
 		return fmt.Errorf("%w: %q is longer than %d characters", ErrName, s, maxName)
 	case bad != "" || s[0] == '-':
-		return fmt.Errorf("%w: %q: use letters, digits and + _ . -, and no hyphen at the beginning", ErrName, s)
+		return fmt.Errorf("%w: %q may contain only letters, digits and + _ . -, and must not begin with a hyphen", ErrName, s)
 	}
 	return nil
 }
@@ -62,12 +62,12 @@ func CheckVolumeName(s string) error {
 	}
 	for _, p := range reservedPrefixes {
 		if strings.HasPrefix(s, p) {
-			return fmt.Errorf("%w: %q: names that begin with %q are LVM2's own", ErrName, s, p)
+			return fmt.Errorf("%w: %q: names that begin with %q are reserved by LVM2", ErrName, s, p)
 		}
 	}
 	for _, p := range reservedParts {
 		if strings.Contains(s, p) {
-			return fmt.Errorf("%w: %q: names with %q are LVM2's own", ErrName, s, p)
+			return fmt.Errorf("%w: %q: names that contain %q are reserved by LVM2", ErrName, s, p)
 		}
 	}
 	return nil
@@ -77,7 +77,7 @@ func CheckVolumeName(s string) error {
 // device-mapper.
 func CheckPathLength(group, volume string) error {
 	if most := maxName - 3; len(group)+len(volume) > most {
-		return fmt.Errorf("the names of volume group %s and of its volume %s have more than %d characters together", group, volume, most)
+		return fmt.Errorf("the combined length of volume group name %s and logical volume name %s exceeds %d characters", group, volume, most)
 	}
 	return nil
 }
@@ -108,11 +108,11 @@ func (g *Group) Check() error {
 		c.errs = append(c.errs, err)
 	}
 	if g.ID == "" {
-		c.add("the group has no UUID")
+		c.add("the volume group has no UUID")
 	}
-	c.words("the group", g.Status, groupStatus)
+	c.words("the volume group", g.Status, groupStatus)
 	if g.MaxPV != 0 && uint64(len(g.PVs)) > g.MaxPV {
-		c.add("%d physical volumes, and at most %d are allowed", len(g.PVs), g.MaxPV)
+		c.add("the volume group has %d physical volumes, but its limit is %d", len(g.PVs), g.MaxPV)
 	}
 	g.checkPVs(c)
 	g.checkLVs(c)
@@ -124,12 +124,12 @@ func (g *Group) Check() error {
 
 func (g *Group) checkPVs(c *checker) {
 	if len(g.PVs) == 0 {
-		c.add("the group has no physical volume")
+		c.add("the volume group has no physical volumes")
 	}
 	keys, ids := map[string]bool{}, map[string]bool{}
 	for _, p := range g.PVs {
 		if keys[p.Key] || ids[string(p.ID)] {
-			c.add("physical volume %s (%s) is there twice", p.Key, p.ID)
+			c.add("physical volume %s (%s) is listed twice", p.Key, p.ID)
 		}
 		keys[p.Key], ids[string(p.ID)] = true, true
 		if p.ID == "" {
@@ -139,7 +139,7 @@ func (g *Group) checkPVs(c *checker) {
 		// LVM2's pvresize counts only the sectors available for extents, not the sectors before
 		// them.
 		if p.DevSize != 0 && g.ExtentSize != 0 && p.Extents > p.DevSize/g.ExtentSize {
-			c.add("physical volume %s has %d extents, and its device has %d sectors", p.Key, p.Extents, p.DevSize)
+			c.add("physical volume %s has %d extents, which do not fit on its device of %d sectors", p.Key, p.Extents, p.DevSize)
 		}
 	}
 }
@@ -156,7 +156,7 @@ func (g *Group) checkLVs(c *checker) {
 	names := map[string]bool{}
 	for _, v := range g.LVs {
 		if names[v.Name] || ids[string(v.ID)] {
-			c.add("volume %s (%s) is there twice", v.Name, v.ID)
+			c.add("logical volume %s (%s) is listed twice", v.Name, v.ID)
 		}
 		names[v.Name], ids[string(v.ID)] = true, true
 		err := CheckName(v.Name)
@@ -167,9 +167,9 @@ func (g *Group) checkLVs(c *checker) {
 			c.errs = append(c.errs, err)
 		}
 		if v.ID == "" {
-			c.add("volume %s has no UUID", v.Name)
+			c.add("logical volume %s has no UUID", v.Name)
 		}
-		c.words("volume "+v.Name, v.Status, lvStatus)
+		c.words("logical volume "+v.Name, v.Status, lvStatus)
 		g.checkSegments(c, v, pvs, lvs)
 	}
 }
@@ -179,24 +179,24 @@ func (g *Group) checkSegments(c *checker, v *LV, pvs, lvs map[string]bool) {
 	for i := range v.Segments {
 		s := &v.Segments[i]
 		if s.Start != next || s.Extents == 0 {
-			c.add("volume %s: segment %d has %d extents from %d on; it should begin at %d", v.Name, i+1, s.Extents,
+			c.add("logical volume %s: segment %d has %d extents starting at extent %d, expected a non-empty segment starting at extent %d", v.Name, i+1, s.Extents,
 				s.Start, next)
 		}
 		next = s.Start + s.Extents
 		if s.Type == Striped {
 			if n := uint64(len(s.Stripes)); n == 0 || s.Extents%n != 0 || n > 1 && s.StripeSize == 0 {
-				c.add("volume %s: segment %d has %d extents on %d stripes of %d sectors", v.Name, i+1, s.Extents, n,
+				c.add("logical volume %s: segment %d has an invalid layout: %d extents on %d stripes with a stripe size of %d sectors", v.Name, i+1, s.Extents, n,
 					s.StripeSize)
 			}
 		}
 		for _, a := range s.areas() {
 			if !pvs[a.On] && !lvs[a.On] {
-				c.add("volume %s: segment %d lies on %q, which the group does not have", v.Name, i+1, a.On)
+				c.add("logical volume %s: segment %d refers to %q, which is not in the volume group", v.Name, i+1, a.On)
 			}
 		}
 	}
 	if len(v.Segments) == 0 {
-		c.add("volume %s has no extents", v.Name)
+		c.add("logical volume %s has no extents", v.Name)
 	}
 }
 
@@ -209,11 +209,11 @@ func (g *Group) checkOverlaps(c *checker) {
 	}
 	for i, u := range uses {
 		if u.Start+u.Extents > u.PV.Extents {
-			c.add("volume %s has extents %d to %d of %s, which has %d", u.LV.Name, u.Start, u.Start+u.Extents-1,
+			c.add("logical volume %s uses extents %d to %d of %s, which has only %d extents", u.LV.Name, u.Start, u.Start+u.Extents-1,
 				u.PV.Key, u.PV.Extents)
 		}
 		if i > 0 && uses[i-1].PV == u.PV && uses[i-1].Start+uses[i-1].Extents > u.Start {
-			c.add("volumes %s and %s both have extent %d of %s", uses[i-1].LV.Name, u.LV.Name, u.Start, u.PV.Key)
+			c.add("logical volumes %s and %s both use extent %d of %s", uses[i-1].LV.Name, u.LV.Name, u.Start, u.PV.Key)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (g *Group) checkOverlaps(c *checker) {
 // Resizeable returns an error if physical volumes cannot be added to or removed from the group.
 func (g *Group) Resizeable() error {
 	if !g.Is(Resizeable) {
-		return fmt.Errorf("volume group %s is not resizeable: vgchange --resizeable y %s", g.Name, g.Name)
+		return fmt.Errorf("volume group %s is not resizeable: allow resizing with vgchange --resizeable y %s", g.Name, g.Name)
 	}
 	return nil
 }
@@ -236,11 +236,11 @@ func (g *Group) Writable() error {
 	}
 	switch {
 	case g.Is(Exported):
-		return fmt.Errorf("%w: %s is exported: vgimport %s", ErrReadOnly, g.Name, g.Name)
+		return fmt.Errorf("%w: %s is exported; import it with vgimport %s", ErrReadOnly, g.Name, g.Name)
 	case !g.Is(Write):
-		return fmt.Errorf("%w: the status of %s has no WRITE", ErrReadOnly, g.Name)
+		return fmt.Errorf("%w: %s does not have the WRITE status flag", ErrReadOnly, g.Name)
 	case g.Format != "lvm2":
-		return fmt.Errorf("%w: %s has the format %q", ErrForeign, g.Name, g.Format)
+		return fmt.Errorf("%w: volume group %s has the metadata format %q", ErrForeign, g.Name, g.Format)
 	}
 	return nil
 }

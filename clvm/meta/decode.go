@@ -24,7 +24,7 @@ func (r *reader) fail(n *text.Node, want string) {
 
 func (r *reader) str(n *text.Node, to *string) {
 	if n.Value.Kind != text.String {
-		r.fail(n, "a text")
+		r.fail(n, "a string")
 	}
 	*to = n.Value.Str
 }
@@ -55,7 +55,7 @@ func (r *reader) list(n *text.Node, to *[]string) {
 	}
 	for _, v := range n.Value.List {
 		if v.Kind != text.String {
-			r.fail(n, "a list of words")
+			r.fail(n, "a list of strings")
 		}
 		*to = append(*to, v.Str)
 	}
@@ -94,19 +94,19 @@ func Decode(tree text.Section) (*Group, error) {
 			continue
 		}
 		if found != nil {
-			return nil, fmt.Errorf("%w: there are two groups, %s and %s", ErrMetadata, found.Name, tree[i].Name)
+			return nil, fmt.Errorf("%w: found two volume groups, %s and %s, expected one", ErrMetadata, found.Name, tree[i].Name)
 		}
 		found = &tree[i]
 	}
 	if found == nil {
-		return nil, fmt.Errorf("%w: there is no group", ErrMetadata)
+		return nil, fmt.Errorf("%w: no volume group found", ErrMetadata)
 	}
 	return decodeGroup(found)
 }
 
 func decodeGroup(node *text.Node) (*Group, error) {
 	g := &Group{Name: node.Name}
-	r := &reader{where: "group " + g.Name}
+	r := &reader{where: "volume group " + g.Name}
 	var pvs, lvs text.Section
 	for i := range node.Nodes {
 		n := &node.Nodes[i]
@@ -215,7 +215,7 @@ func decodePV(r *reader, node *text.Node) *PV {
 
 func decodeLV(r *reader, node *text.Node) *LV {
 	v := &LV{Name: node.Name}
-	r.where = "volume " + v.Name
+	r.where = "logical volume " + v.Name
 	var count, created uint64
 	for i := range node.Nodes {
 		n := &node.Nodes[i]
@@ -251,7 +251,7 @@ func decodeLV(r *reader, node *text.Node) *LV {
 	r.known(v.ID)
 	v.Created = int64(created)
 	if int(count) != len(v.Segments) && r.err == nil {
-		r.err = fmt.Errorf("%w: volume %s says that it has %d segments, and has %d", ErrMetadata, v.Name, count,
+		r.err = fmt.Errorf("%w: logical volume %s declares %d segments but has %d", ErrMetadata, v.Name, count,
 			len(v.Segments))
 	}
 	return v
@@ -299,7 +299,7 @@ func decodeSegment(r *reader, node *text.Node) Segment {
 		}
 	}
 	if int(count) != len(s.Stripes) && r.err == nil {
-		r.err = fmt.Errorf("%w: %s: a segment says that it has %d stripes, and has %d", ErrMetadata, r.where, count,
+		r.err = fmt.Errorf("%w: %s: a segment declares %d stripes but has %d", ErrMetadata, r.where, count,
 			len(s.Stripes))
 	}
 	return s

@@ -36,11 +36,11 @@ func (g *Group) SetName(name string) error {
 // Add adds a labeled device to the group. size is the size of the device in bytes.
 func (g *Group) Add(l ondisk.Label, device string, size int64) (*PV, error) {
 	if g.PV(string(l.ID)) != nil {
-		return nil, fmt.Errorf("physical volume %s: %w in group %s", l.ID, ErrExists, g.Name)
+		return nil, fmt.Errorf("physical volume %s %w in volume group %s", l.ID, ErrExists, g.Name)
 	}
 	if g.MaxPV != 0 && uint64(len(g.PVs)) >= g.MaxPV {
 		return nil,
-			fmt.Errorf("group %s has %d physical volumes, and no more are allowed: vgchange --maxphysicalvolumes",
+			fmt.Errorf("volume group %s has reached its limit of %d physical volumes: raise the limit with vgchange --maxphysicalvolumes",
 				g.Name, len(g.PVs))
 	}
 	if len(l.Data) == 0 {
@@ -52,7 +52,7 @@ func (g *Group) Add(l ondisk.Label, device string, size int64) (*PV, error) {
 		p.BootStart, p.BootSize = l.Boot[0].Offset/SectorSize, l.Boot[0].Size/SectorSize
 	}
 	if p.Extents = Room(l, p.DevSize) / g.ExtentSize; p.Extents == 0 {
-		return nil, fmt.Errorf("%w: %s has not one of %d KiB", ErrNoSpace, device, g.ExtentSize/2)
+		return nil, fmt.Errorf("%w: %s is too small for one extent of %d KiB", ErrNoSpace, device, g.ExtentSize/2)
 	}
 	for i := 0; ; i++ {
 		if p.Key = "pv" + strconv.Itoa(i); g.PV(p.Key) == nil {
@@ -92,11 +92,11 @@ func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 	}
 	for _, u := range uses {
 		if u.PV == p && u.Start+u.Extents > n {
-			return fmt.Errorf("%w: volume %s has extents behind the first %d of %s, which is all that the new size leaves", ErrInUse, u.LV.Name, n, p.Device)
+			return fmt.Errorf("%w: logical volume %s uses extents beyond the first %d of %s, which do not fit in the new size", ErrInUse, u.LV.Name, n, p.Device)
 		}
 	}
 	if n == 0 {
-		return fmt.Errorf("%w: %s would not have one extent of %d KiB", ErrNoSpace, p.Device, g.ExtentSize/2)
+		return fmt.Errorf("%w: %s would be too small for one extent of %d KiB", ErrNoSpace, p.Device, g.ExtentSize/2)
 	}
 	p.Extents, p.DevSize = n, sectors
 	return nil
@@ -109,10 +109,10 @@ func (g *Group) Remove(p *PV) error {
 		return err
 	}
 	if i := slices.IndexFunc(uses, func(u Use) bool { return u.PV == p }); i >= 0 {
-		return fmt.Errorf("%w: volume %s has extents of %s", ErrInUse, uses[i].LV.Name, p.Device)
+		return fmt.Errorf("%w: logical volume %s has extents on %s", ErrInUse, uses[i].LV.Name, p.Device)
 	}
 	if len(g.PVs) == 1 {
-		return fmt.Errorf("%w: %s is the last physical volume of group %s: remove the group with vgremove %s",
+		return fmt.Errorf("%w: %s is the last physical volume of volume group %s; remove the volume group with vgremove %s",
 			ErrInUse, p.Device, g.Name, g.Name)
 	}
 	g.PVs = slices.DeleteFunc(g.PVs, func(q *PV) bool { return q == p })
@@ -141,9 +141,9 @@ func (g *Group) Create(v *LV, r Request) error {
 	}
 	switch {
 	case g.LV(v.Name) != nil:
-		return fmt.Errorf("volume %s: %w in group %s", v.Name, ErrExists, g.Name)
+		return fmt.Errorf("logical volume %s %w in volume group %s", v.Name, ErrExists, g.Name)
 	case g.MaxLV != 0 && uint64(g.VisibleVolumes()) >= g.MaxLV:
-		return fmt.Errorf("group %s has %d volumes, and no more are allowed: vgchange --logicalvolume", g.Name,
+		return fmt.Errorf("volume group %s has reached its limit of %d logical volumes: raise the limit with vgchange --logicalvolume", g.Name,
 			g.VisibleVolumes())
 	}
 	if err := CheckPathLength(g.Name, v.Name); err != nil {
@@ -169,18 +169,18 @@ func (g *Group) mutable(v *LV) error { return g.standalone(v) }
 // volumes and that no other volume refers to, except through the settings named in except.
 func (g *Group) standalone(v *LV, except ...string) error {
 	if by, setting := g.reference(v, except); by != "" {
-		return fmt.Errorf("volume %s: %w by volume %s, as its %s", v.Name, ErrInUse, by, setting)
+		return fmt.Errorf("logical volume %s is %w by logical volume %s as its %s", v.Name, ErrInUse, by, setting)
 	}
 	for _, s := range v.Segments {
 		if s.Type != Striped {
-			return fmt.Errorf("volume %s is of type %s: %w; lvm2 does", v.Name, s.Type, ErrForeign)
+			return fmt.Errorf("logical volume %s has segment type %s: %w; use lvm2", v.Name, s.Type, ErrForeign)
 		}
 		if slices.ContainsFunc(s.Stripes, func(a Stripe) bool { return g.PV(a.On) == nil }) || v.Is("LOCKED") {
-			return fmt.Errorf("volume %s: %w by an unfinished pvmove or lvconvert of lvm2", v.Name, ErrInUse)
+			return fmt.Errorf("logical volume %s is %w by an unfinished pvmove or lvconvert of lvm2", v.Name, ErrInUse)
 		}
 	}
 	if !v.Is(Visible) {
-		return fmt.Errorf("volume %s is internal to lvm2: %w", v.Name, ErrForeign)
+		return fmt.Errorf("logical volume %s is internal to lvm2: changing it is %w", v.Name, ErrForeign)
 	}
 	return nil
 }
@@ -213,7 +213,7 @@ func (v *LV) mergesInto(origin *LV) bool {
 func (g *Group) checkStripes(volume string, segments []Segment) error {
 	for _, s := range segments {
 		if length := s.each() * g.ExtentSize; len(s.Stripes) > 1 && (s.StripeSize == 0 || length%s.StripeSize != 0) {
-			return fmt.Errorf("volume %s: a stripe of %d KiB is not a multiple of the stripe size of %d KiB", volume,
+			return fmt.Errorf("logical volume %s: the stripe length of %d KiB is not a multiple of the stripe size of %d KiB", volume,
 				length/2, s.StripeSize/2)
 		}
 	}
@@ -269,7 +269,7 @@ func (g *Group) Reduce(v *LV, n uint64) error {
 		return err
 	}
 	if n == 0 || n >= v.Extents() {
-		return fmt.Errorf("volume %s has %d extents: it cannot be reduced to %d", v.Name, v.Extents(), n)
+		return fmt.Errorf("logical volume %s has %d extents and cannot be reduced to %d", v.Name, v.Extents(), n)
 	}
 	left := slices.Clone(v.Segments)
 	for left[len(left)-1].Start >= n {
@@ -278,7 +278,7 @@ func (g *Group) Reduce(v *LV, n uint64) error {
 	last := &left[len(left)-1]
 	last.Extents = n - last.Start
 	if k := uint64(len(last.Stripes)); last.Extents%k != 0 {
-		return fmt.Errorf("volume %s has %d stripes there: it cannot end at extent %d", v.Name, k, n)
+		return fmt.Errorf("the last remaining segment of logical volume %s has %d stripes, so the volume cannot be reduced to %d extents", v.Name, k, n)
 	}
 	if err := g.checkStripes(v.Name, left); err != nil {
 		return err
@@ -344,7 +344,7 @@ func (g *Group) Rename(v *LV, name string) error {
 		return err
 	}
 	if g.LV(name) != nil {
-		return fmt.Errorf("volume %s: %w in group %s", name, ErrExists, g.Name)
+		return fmt.Errorf("logical volume %s %w in volume group %s", name, ErrExists, g.Name)
 	}
 	v.Name = name
 	return nil

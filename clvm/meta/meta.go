@@ -25,12 +25,12 @@ const SectorSize = 512
 var (
 	ErrMetadata = errors.New("damaged metadata")
 	ErrNoSpace  = errors.New("not enough free extents")
-	ErrExists   = errors.New("exists already")
+	ErrExists   = errors.New("already exists")
 	ErrNotFound = errors.New("not found")
 	ErrInUse    = errors.New("in use")
-	ErrForeign  = errors.New("not something that Blockhouse changes")
-	ErrName     = errors.New("not a name that LVM2 takes")
-	ErrReadOnly = errors.New("the group is read-only")
+	ErrForeign  = errors.New("not supported by Blockhouse")
+	ErrName     = errors.New("invalid LVM2 name")
+	ErrReadOnly = errors.New("the volume group is read-only")
 )
 
 // Group is a volume group.
@@ -248,7 +248,7 @@ func (g *Group) Uses() ([]Use, error) {
 		for i := range v.Segments {
 			s := &v.Segments[i]
 			if _, known := areaKeys[s.Type]; !known {
-				return nil, fmt.Errorf("%w: volume %s has a segment of type %q", ErrForeign, v.Name, s.Type)
+				return nil, fmt.Errorf("%w: logical volume %s has a segment of type %q", ErrForeign, v.Name, s.Type)
 			}
 			for _, a := range s.areas() {
 				if p, ok := keys[a.On]; ok {

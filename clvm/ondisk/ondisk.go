@@ -75,7 +75,7 @@ func NewID(random [32]byte) ID {
 func ParseID(s string) (ID, error) {
 	plain := strings.ReplaceAll(s, "-", "")
 	if len(plain) != 32 || strings.Trim(plain, idLetters+"!#") != "" {
-		return "", fmt.Errorf("%q is not a UUID of LVM2: it has 32 letters and digits", s)
+		return "", fmt.Errorf("invalid LVM2 UUID %q: must have 32 letters and digits", s)
 	}
 	return ID(plain), nil
 }
@@ -125,7 +125,7 @@ func DecodeLabel(head []byte) (Label, error) {
 		}
 		switch {
 		case le.Uint64(s[8:]) != uint64(at/Sector):
-			return Label{}, fmt.Errorf("%w: it says that it lies in sector %d, and lies in %d", ErrLabel,
+			return Label{}, fmt.Errorf("%w: it records sector %d as its position, but was found in sector %d", ErrLabel,
 				le.Uint64(s[8:]), at/Sector)
 		case le.Uint32(s[16:]) != CRC(s[20:]):
 			return Label{}, fmt.Errorf("%w: wrong checksum", ErrLabel)
@@ -138,7 +138,7 @@ func DecodeLabel(head []byte) (Label, error) {
 func decodeVolume(s []byte, sector uint64) (Label, error) {
 	at := uint64(le.Uint32(s[20:]))
 	if at < headerAt || at+40 > Sector {
-		return Label{}, fmt.Errorf("%w: its header begins at %d", ErrLabel, at)
+		return Label{}, fmt.Errorf("%w: invalid header offset %d", ErrLabel, at)
 	}
 	id, err := ParseID(string(s[at : at+32]))
 	if err != nil {
@@ -151,14 +151,14 @@ func decodeVolume(s []byte, sector uint64) (Label, error) {
 	l.Data, rest, ok[0] = decodeAreas(rest)
 	l.Metadata, rest, ok[1] = decodeAreas(rest)
 	if !ok[0] || !ok[1] {
-		return Label{}, fmt.Errorf("%w: a list of areas has no end", ErrLabel)
+		return Label{}, fmt.Errorf("%w: the list of data or metadata areas is not terminated", ErrLabel)
 	}
 	if len(rest) < 8 || le.Uint32(rest) == 0 {
 		return l, nil
 	}
 	l.Version, l.InUse = le.Uint32(rest), le.Uint32(rest[4:])&extInUse != 0
 	if l.Boot, _, ok[2] = decodeAreas(rest[8:]); !ok[2] {
-		return Label{}, fmt.Errorf("%w: the list of bootloader areas has no end", ErrLabel)
+		return Label{}, fmt.Errorf("%w: the list of bootloader areas is not terminated", ErrLabel)
 	}
 	return l, nil
 }
@@ -198,7 +198,7 @@ func (l *Label) Encode() []byte {
 		s = appendAreas(s, l.Boot)
 	}
 	if len(s) > Sector {
-		panic("ondisk: more areas than a label holds")
+		panic("ondisk: too many areas for one label")
 	}
 	s = s[:Sector]
 	le.PutUint32(s[16:], CRC(s[20:]))
@@ -233,23 +233,23 @@ var magic = []byte(" LVM2 x[5A%r0N*>")
 func DecodeHeader(s []byte, a Area) (Header, error) {
 	switch {
 	case len(s) < Sector:
-		return Header{}, fmt.Errorf("%w: %d bytes", ErrArea, len(s))
+		return Header{}, fmt.Errorf("%w: it is truncated to %d bytes", ErrArea, len(s))
 	case !bytes.Equal(s[4:20], magic):
-		return Header{}, fmt.Errorf("%w: no magic number", ErrArea)
+		return Header{}, fmt.Errorf("%w: wrong magic number", ErrArea)
 	case le.Uint32(s) != CRC(s[4:Sector]):
 		return Header{}, fmt.Errorf("%w: wrong checksum", ErrArea)
 	case le.Uint32(s[20:]) != 1:
-		return Header{}, fmt.Errorf("%w: version %d", ErrArea, le.Uint32(s[20:]))
+		return Header{}, fmt.Errorf("%w: unsupported version %d", ErrArea, le.Uint32(s[20:]))
 	}
 	h := Header{Area: Area{le.Uint64(s[24:]), le.Uint64(s[32:])}}
 	if h.Area != a {
-		return Header{}, fmt.Errorf("%w: it is that of an area of %d bytes at %d, and lies in one of %d at %d",
+		return Header{}, fmt.Errorf("%w: it describes an area of %d bytes at offset %d, but was found in an area of %d bytes at offset %d",
 			ErrArea, h.Size, h.Offset, a.Size, a.Offset)
 	}
 	h.Committed, h.Precommitted = decodeLocation(s[40:]), decodeLocation(s[64:])
 	for _, l := range []Location{h.Committed, h.Precommitted} {
 		if l.Offset != 0 && (l.Offset < FirstText || l.Offset >= h.Size || l.Size > h.Size-FirstText) {
-			return Header{}, fmt.Errorf("%w: a text of %d bytes at %d, outside the area", ErrArea, l.Size, l.Offset)
+			return Header{}, fmt.Errorf("%w: the metadata text of %d bytes at offset %d is outside the area", ErrArea, l.Size, l.Offset)
 		}
 	}
 	return h, nil
@@ -302,18 +302,18 @@ func (h *Header) Next(text []byte) (Location, error) {
 	n := uint64(len(text))
 	if h.Size < 2*Sector || n > h.MaxText() {
 		return Location{},
-			fmt.Errorf("%w: the text needs %d bytes, and half of the area are %d; remove volumes or tags, or use larger areas (pvcreate --metadatasize)",
+			fmt.Errorf("%w: the metadata needs %d bytes, but the limit is %d (half of the area); remove logical volumes or tags, or use larger areas (pvcreate --metadatasize)",
 				ErrFull, n, h.MaxText())
 	}
 	if h.Size%Sector != 0 {
-		return Location{}, fmt.Errorf("%w: its size, %d bytes, is not one of whole sectors", ErrArea, h.Size)
+		return Location{}, fmt.Errorf("%w: the area size of %d bytes is not a multiple of the sector size", ErrArea, h.Size)
 	}
 	l := Location{Offset: FirstText, Size: n, CRC: CRC(text)}
 	if old := h.Committed; old.Offset != 0 {
 		end := old.Offset + old.Size
 		// Older releases of LVM2 wrote texts that fill more than half of the area.
 		if left := h.Size - FirstText - (roundUp(end) - old.Offset/Sector*Sector); roundUp(n) > left {
-			return Location{}, fmt.Errorf("%w: the text needs %d bytes, and the one in force leaves %d", ErrFull, n,
+			return Location{}, fmt.Errorf("%w: the new metadata needs %d bytes, but only %d are free next to the current metadata", ErrFull, n,
 				left)
 		}
 		if end > h.Size {

@@ -143,14 +143,14 @@ func (p *parser) next() byte {
 
 func (p *parser) section(depth int) (Section, error) {
 	if depth > maxDepth {
-		return nil, p.fail("more than %d sections in each other", maxDepth)
+		return nil, p.fail("sections are nested more than %d levels deep", maxDepth)
 	}
 	var out Section
 	for {
 		c := p.next()
 		switch {
 		case c == 0 && depth > 0:
-			return nil, p.fail("a section has no end: a } is missing")
+			return nil, p.fail("unterminated section: missing }")
 		case c == 0:
 			return out, nil
 		case c == '}' && depth > 0:
@@ -170,7 +170,7 @@ func (p *parser) section(depth int) (Section, error) {
 			p.at++
 			n.Nodes, err = p.section(depth + 1)
 		default:
-			err = p.fail("%q is followed by neither = nor {", name)
+			err = p.fail("expected = or { after %q", name)
 		}
 		if err != nil {
 			return nil, err
@@ -199,7 +199,7 @@ func (p *parser) name(c byte) (string, error) {
 		p.at++
 	}
 	if p.at == from {
-		return "", p.fail("%q where a name should be", c)
+		return "", p.fail("expected a name, found %q", c)
 	}
 	return p.s[from:p.at], nil
 }
@@ -214,9 +214,9 @@ func (p *parser) value(depth int) (Value, error) {
 	case c >= '0' && c <= '9', c == '-', c == '+', c == '.':
 		return p.number()
 	case c == 0:
-		return Value{}, p.fail("the text ends where a value should be")
+		return Value{}, p.fail("expected a value, found the end of the text")
 	case endsName[c] || c < ' ' || c >= 0x7f:
-		return Value{}, p.fail("%q where a value should be", c)
+		return Value{}, p.fail("expected a value, found %q", c)
 	default:
 		word, err := p.name(c)
 		return Text(word), err
@@ -240,7 +240,7 @@ func (p *parser) list(depth int) (Value, error) {
 			p.at++
 		case ']', '"', '\'': // lvm2 does not need a comma before a string
 		default:
-			return Value{}, p.fail("a list has no end: a ] is missing")
+			return Value{}, p.fail("unterminated list: missing ]")
 		}
 	}
 }
@@ -260,7 +260,7 @@ func (p *parser) quoted(quote byte) (Value, error) {
 		}
 	}
 	if p.at >= len(p.s) {
-		return Value{}, &Error{line, "a string has no end: a quotation mark is missing"}
+		return Value{}, &Error{line, "unterminated string: missing closing quotation mark"}
 	}
 	s := p.s[from:p.at]
 	p.at++
@@ -291,7 +291,7 @@ func (p *parser) number() (Value, error) {
 		return Value{Kind: Int, Int: n}, nil
 	}
 	if _, err := strconv.ParseFloat(s, 64); err != nil || !strings.Contains(s, ".") {
-		return Value{}, p.fail("%q is not a number that LVM2 has", s)
+		return Value{}, p.fail("invalid number %q", s)
 	}
 	return Value{Kind: Float, Str: s}, nil
 }

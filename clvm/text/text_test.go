@@ -58,16 +58,16 @@ func TestGetTakesTheLast(t *testing.T) {
 func TestErrorsNameTheLine(t *testing.T) {
 	t.Parallel()
 	for in, want := range map[string]string{
-		"a = 1\nb {\n c = 2\n":     "line 4: a section has no end",
-		"a = 1\nb 2":               `line 2: "b" is followed by neither = nor {`,
-		"a = \"x\n":                "line 1: a string has no end",
-		"\na = [1, 2":              "line 2: a list has no end",
-		"a = 1\n\n}":               "line 3: '}' where a name should be",
-		"a = }":                    "line 1: '}' where a value should be",
-		"a = 1-2":                  `line 1: "1-2" is not a number`,
-		"a = 99999999999999999999": "line 1: \"99999999999999999999\" is not a number",
-		"a =":                      "line 1: the text ends",
-		strings.Repeat("a { ", 99): "more than 32 sections",
+		"a = 1\nb {\n c = 2\n":     "line 4: unterminated section",
+		"a = 1\nb 2":               `line 2: expected = or { after "b"`,
+		"a = \"x\n":                "line 1: unterminated string",
+		"\na = [1, 2":              "line 2: unterminated list",
+		"a = 1\n\n}":               "line 3: expected a name, found '}'",
+		"a = }":                    "line 1: expected a value, found '}'",
+		"a = 1-2":                  `line 1: invalid number "1-2"`,
+		"a = 99999999999999999999": "line 1: invalid number \"99999999999999999999\"",
+		"a =":                      "line 1: expected a value, found the end",
+		strings.Repeat("a { ", 99): "nested more than 32 levels",
 	} {
 		_, err := Parse(in)
 		var e *Error
