@@ -68,11 +68,11 @@ func open(ctx context.Context, socket string, flags uint64) (*Client, error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return nil, fmt.Errorf("open %s: %w: no lock manager runs here\nnext: systemctl status clusterd", socket, err)
+		return nil, fmt.Errorf("open %s: %w: no lock manager is running on this node\nnext: systemctl status clusterd", socket, err)
 	case errors.Is(err, fs.ErrPermission):
-		return nil, fmt.Errorf("open %s: %w: cluster locks are for root", socket, err)
+		return nil, fmt.Errorf("open %s: %w: cluster locks require root privileges", socket, err)
 	case err != nil:
-		return nil, fmt.Errorf("open the lock manager: %w", err)
+		return nil, fmt.Errorf("connect to the lock manager: %w", err)
 	}
 
 	c := &Client{conn: local.Quick(conn), clock: env.Real{}, lost: make(chan struct{}), more: make(chan struct{}, 1)}
@@ -148,7 +148,7 @@ func (c *Client) leased() bool {
 	if c.clock.Now() < env.Boot(c.end.Load()) || mutation.Off(mutation.LockObeysLease) {
 		return true
 	}
-	c.fail(fmt.Errorf("%w: this node is no member of the cluster now", ErrLost))
+	c.fail(fmt.Errorf("%w: this node is no longer a cluster member", ErrLost))
 	return false
 }
 
@@ -157,7 +157,7 @@ func (c *Client) read() {
 	for {
 		f, err := local.Read(r, names)
 		if err != nil {
-			c.fail(fmt.Errorf("%w: the lock manager of this node has ended the connection: %w", ErrLost, err))
+			c.fail(fmt.Errorf("%w: the local lock manager closed the connection: %w", ErrLost, err))
 			return
 		}
 		c.mu.Lock()
@@ -247,7 +247,7 @@ func (c *Client) flush() {
 		return
 	}
 	if _, err := c.conn.Write(b); err != nil {
-		c.fail(fmt.Errorf("%w: the lock manager of this node is gone: %w", ErrLost, err))
+		c.fail(fmt.Errorf("%w: the local lock manager is unreachable: %w", ErrLost, err))
 	}
 }
 

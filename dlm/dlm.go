@@ -58,17 +58,17 @@ type Holder = local.Holder
 // Errors that callers branch on.
 var (
 	// ErrWouldWait means that a NoQueue request conflicts with another lock.
-	ErrWouldWait = errors.New("somebody else has the lock")
+	ErrWouldWait = errors.New("a conflicting lock is held")
 	// ErrDeadlock means that two conversions would wait for each other. The lock keeps its mode.
-	ErrDeadlock = errors.New("two locks would wait for each other")
+	ErrDeadlock = errors.New("deadlock: two lock conversions would wait for each other")
 	// ErrLost means that the node is no longer a member, or that its lock manager has exited. All
 	// of the client's locks are lost.
-	ErrLost = errors.New("the locks of this program are lost")
+	ErrLost = errors.New("all locks of this client are lost")
 	// ErrNoLease means that the node is not currently a cluster member, most likely because the
 	// cluster has no quorum.
-	ErrNoLease = errors.New("this node is no member of a cluster with a quorum at the moment")
+	ErrNoLease = errors.New("this node is not currently a member of a cluster with quorum")
 	// ErrUnlocked means that the lock has already been released.
-	ErrUnlocked = errors.New("the lock was given back")
+	ErrUnlocked = errors.New("the lock was already released")
 )
 
 // Option modifies the behavior of Lock and Convert.

@@ -114,22 +114,22 @@ func TestWhatCannotBe(t *testing.T) {
 	k, s := open(t, c, 1, "jobs")
 	l := lock(t, s, "r", dlm.EX)
 	for what, try := range map[string]func() error{
-		"must have 1 to 64":    func() error { _, err := s.Lock(t.Context(), strings.Repeat("x", 65), dlm.EX); return err },
-		"no mode to lock in":   func() error { _, err := s.Lock(t.Context(), "r", dlm.None); return err },
-		"without blanks":       func() error { _, err := k.Space(t.Context(), "two words"); return err },
-		"127 is the most":      func() error { return l.Write(make([]byte, 128)) },
-		"combination of flags": func() error { return l.Convert(t.Context(), dlm.PR, dlm.Flags(1<<31)) },
-		"given to Lock alone":  func() error { return l.Convert(t.Context(), dlm.PR, dlm.Persistent("me")) },
-		"are none":             func() error { _, err := s.Lock(t.Context(), "r", dlm.PR, dlm.Bytes(5, 5)); return err },
-		"in NL, PR or EX":      func() error { _, err := s.Lock(t.Context(), "r", dlm.CW, dlm.Bytes(5, 6)); return err },
-		"bytes are given":      func() error { return l.Convert(t.Context(), dlm.PR, dlm.Bytes(5, 6)) },
-		"ends with its program": func() error {
+		"must have 1 to 64":          func() error { _, err := s.Lock(t.Context(), strings.Repeat("x", 65), dlm.EX); return err },
+		"invalid lock mode":          func() error { _, err := s.Lock(t.Context(), "r", dlm.None); return err },
+		"without blanks":             func() error { _, err := k.Space(t.Context(), "two words"); return err },
+		"the maximum is 127":         func() error { return l.Write(make([]byte, 128)) },
+		"combination of flags":       func() error { return l.Convert(t.Context(), dlm.PR, dlm.Flags(1<<31)) },
+		"the owner can be set only":  func() error { return l.Convert(t.Context(), dlm.PR, dlm.Persistent("me")) },
+		"[5, 5) is empty":            func() error { _, err := s.Lock(t.Context(), "r", dlm.PR, dlm.Bytes(5, 5)); return err },
+		"mode NL, PR or EX":          func() error { _, err := s.Lock(t.Context(), "r", dlm.CW, dlm.Bytes(5, 6)); return err },
+		"byte range can be set only": func() error { return l.Convert(t.Context(), dlm.PR, dlm.Bytes(5, 6)) },
+		"cannot be persistent": func() error {
 			_, err := s.Lock(t.Context(), "b", dlm.EX, dlm.Bytes(5, 6), dlm.Persistent("me"))
 			return err
 		},
-		"no lock manager runs":  func() error { _, err := dlm.Open(t.Context(), c.Socket(2)); return err },
-		"ended the connection":  func() error { return nonsense(t, c.Socket(1)) },
-		"somebody else has the": func() error { _, err := s.Lock(t.Context(), "r", dlm.EX, dlm.NoQueue()); return err },
+		"no lock manager is running": func() error { _, err := dlm.Open(t.Context(), c.Socket(2)); return err },
+		"closed the connection":      func() error { return nonsense(t, c.Socket(1)) },
+		"a conflicting lock is held": func() error { _, err := s.Lock(t.Context(), "r", dlm.EX, dlm.NoQueue()); return err },
 	} {
 		if err := try(); err == nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("it says %v, and not: %s", err, what)

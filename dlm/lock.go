@@ -56,7 +56,7 @@ func (l *Lock) Relock(ctx context.Context, mode Mode, opts ...Option) error {
 	}
 	defer l.end()
 	if held := l.Mode(); held != None {
-		return fmt.Errorf("lock %s: it is held in %v already: use Convert", l.resource, held)
+		return fmt.Errorf("lock %s: already held in mode %v; use Convert", l.resource, held)
 	}
 	return l.take(ctx, mode, opts)
 }
@@ -72,9 +72,9 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	case err != nil:
 		return fmt.Errorf("lock %s: %w", l.resource, err)
 	case l.resource == "" || len(l.resource) > core.MaxName:
-		return fmt.Errorf("lock %q: the name has %d bytes, and must have 1 to %d", l.resource, len(l.resource), core.MaxName)
+		return fmt.Errorf("lock %q: the name has %d bytes, but must have 1 to %d", l.resource, len(l.resource), core.MaxName)
 	case !mode.Valid():
-		return fmt.Errorf("lock %s: %v is no mode to lock in", l.resource, mode)
+		return fmt.Errorf("lock %s: invalid lock mode %v", l.resource, mode)
 	}
 	if o.job != 0 && l.s.c.jobFile == "" {
 		return fmt.Errorf("lock %s: the lock manager of this node does not support jobs", l.resource)
@@ -83,9 +83,9 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	if parted {
 		switch {
 		case o.end != 0 && o.end <= o.begin:
-			return fmt.Errorf("lock %s: bytes %d to before %d are none", l.resource, o.begin, o.end)
+			return fmt.Errorf("lock %s: byte range [%d, %d) is empty", l.resource, o.begin, o.end)
 		case mode != NL && mode != PR && mode != EX || o.flags&core.ValBlk != 0:
-			return fmt.Errorf("lock %s: a lock on some bytes is in NL, PR or EX, and has no value", l.resource)
+			return fmt.Errorf("lock %s: a byte-range lock must use mode NL, PR or EX and cannot have a value block", l.resource)
 		}
 	}
 
@@ -185,10 +185,10 @@ func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 		f(&o)
 	}
 	if o.owner != "" {
-		return fmt.Errorf("convert %s: an owner is given to Lock alone", l.resource)
+		return fmt.Errorf("convert %s: the owner can be set only when the lock is first requested", l.resource)
 	}
 	if o.begin != 0 || o.end != 0 {
-		return fmt.Errorf("convert %s: bytes are given to Lock alone", l.resource)
+		return fmt.Errorf("convert %s: the byte range can be set only when the lock is first requested", l.resource)
 	}
 	if err := l.begin(ctx); err != nil {
 		return fmt.Errorf("convert %s: %w", l.resource, err)
@@ -263,15 +263,15 @@ func (l *Lock) Unlock(ctx context.Context) error {
 // which must be held in PW or EX, is converted to a weaker mode or unlocked.
 func (l *Lock) Write(value []byte) error {
 	if len(value) > MaxValue {
-		return fmt.Errorf("write the value of %s: it has %d bytes, and %d is the most", l.resource, len(value), MaxValue)
+		return fmt.Errorf("write the value block of %s: the value has %d bytes, but the maximum is %d", l.resource, len(value), MaxValue)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.parted {
-		return fmt.Errorf("write the value of %s: the lock is on some bytes alone", l.resource)
+		return fmt.Errorf("write the value block of %s: a byte-range lock has no value block", l.resource)
 	}
 	if l.mu.mode < PW {
-		return fmt.Errorf("write the value of %s: the lock is held in %v, and that takes PW or EX", l.resource, l.mu.mode)
+		return fmt.Errorf("write the value block of %s: the lock is held in mode %v, but writing requires PW or EX", l.resource, l.mu.mode)
 	}
 	l.mu.writes = append([]byte{}, value...)
 	return nil

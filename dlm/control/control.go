@@ -300,7 +300,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 		}
 	case me == nil: // evicted: this lock manager's state is no longer valid
 	case sp.Seq == l.Seq && l.Halted:
-		w = Wish{Kind: Again, Seq: sp.Seq, Why: "stood still without a lease"}
+		w = Wish{Kind: Again, Seq: sp.Seq, Why: "paused because it had no lease"}
 	case sp.Seq != l.Seq && sp.Started == 0:
 		if me.Stopped < sp.Seq {
 			w = Wish{Kind: Stopped, Seq: sp.Seq}
@@ -321,7 +321,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local) (w Wish, more bool, err error) {
 	if l.Joining {
 		if err := e.k.Answer(sp.Name); err != nil {
-			return w, false, fmt.Errorf("open: %w", err)
+			return w, false, fmt.Errorf("complete the join in the kernel: %w", err)
 		}
 		l.Joining = false
 		if err := e.save(e.m); err != nil {
@@ -344,7 +344,7 @@ func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local
 	case l.Taken && me.Running < sp.Seq:
 		w = Wish{Kind: Running, Seq: sp.Seq}
 	case !l.Over && l.late(v.Now) && !mutation.Off(mutation.LockspaceHurries):
-		w = Wish{Kind: Again, Seq: sp.Seq, Why: fmt.Sprintf("did not end its recovery within %v", l.limit)}
+		w = Wish{Kind: Again, Seq: sp.Seq, Why: fmt.Sprintf("did not complete recovery within %v", l.limit)}
 	}
 	return w, !l.Taken, nil
 }
@@ -377,7 +377,7 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 	}
 	for name := range sp.Nodes {
 		if _, ok := v.Members[name]; !ok {
-			return fmt.Errorf("member %s of the lockspace is no member of the cluster", name)
+			return fmt.Errorf("lockspace member %s is not a cluster member", name)
 		}
 	}
 	want := make(map[int]uint64, len(sp.Nodes))
@@ -393,7 +393,7 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 			continue
 		}
 		if err := e.k.DropMember(sp.Name, id); err != nil {
-			return fmt.Errorf("take node %d out: %w", id, err)
+			return fmt.Errorf("remove node %d: %w", id, err)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(want)) {
@@ -401,7 +401,7 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 			continue
 		}
 		if err := e.k.AddMember(sp.Name, id); err != nil {
-			return fmt.Errorf("take node %d in: %w", id, err)
+			return fmt.Errorf("add node %d: %w", id, err)
 		}
 	}
 	limit := patience
@@ -445,7 +445,7 @@ func (e *Engine) comms(v View, nodes []string) error {
 			continue
 		}
 		if err := e.k.DropComm(id); err != nil {
-			return fmt.Errorf("forget node %d: %w", id, err)
+			return fmt.Errorf("remove the address of node %d: %w", id, err)
 		}
 		delete(e.m.Comms, id)
 	}
@@ -467,7 +467,7 @@ func (e *Engine) meet(v View, nodes []string) error {
 			continue
 		}
 		if err := e.k.AddComm(m.ID, m.Addr, name == v.Node); err != nil {
-			return fmt.Errorf("tell where %s is: %w", name, err)
+			return fmt.Errorf("set the address of node %s: %w", name, err)
 		}
 		e.m.Comms[m.ID], met = m.tag(), true
 	}
@@ -485,11 +485,11 @@ func (e *Engine) close(name string) error {
 	}
 	for _, id := range have {
 		if err := e.k.DropMember(name, id); err != nil {
-			return fmt.Errorf("take node %d out: %w", id, err)
+			return fmt.Errorf("remove node %d: %w", id, err)
 		}
 	}
 	if err := e.k.Answer(name); err != nil {
-		return fmt.Errorf("close: %w", err)
+		return fmt.Errorf("complete the leave in the kernel: %w", err)
 	}
 	delete(e.m.Spaces, name)
 	return errors.Join(e.k.Forget(name), e.save(e.m))

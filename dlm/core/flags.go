@@ -40,7 +40,7 @@ var (
 	// ErrInvalid means that the operation does not accept the mode, name or flags.
 	ErrInvalid = errors.New("invalid mode, name, value or combination of flags")
 	// ErrBusy means that another operation on the lock is in progress.
-	ErrBusy = errors.New("an operation of this lock is in progress")
+	ErrBusy = errors.New("another operation on this lock is in progress")
 	// ErrNotFound means that the lock does not exist or has been released.
 	ErrNotFound = errors.New("no such lock")
 	// ErrOtherMode means that an orphan with this name exists, but in a different mode.

@@ -8,7 +8,7 @@ import (
 
 // ErrDisagree means that a message contradicts the local state, so the nodes disagree about a lock.
 // Only a new generation repairs that.
-var ErrDisagree = errors.New("two nodes disagree about a lock")
+var ErrDisagree = errors.New("two nodes have inconsistent state for a lock")
 
 // drive routes an operation to the master of its resource.
 func (s *Space) drive(i uint32, l *lock) {

@@ -3,7 +3,7 @@ package core
 import "errors"
 
 // ErrExists is returned by an exclusive Open if a lockspace with that name is already open.
-var ErrExists = errors.New("the lockspace exists")
+var ErrExists = errors.New("the lockspace already exists")
 
 // Force determines which locks prevent a lockspace from being closed.
 type Force uint8

@@ -216,7 +216,7 @@ type head struct {
 func (h *head) decode(b []byte) error {
 	le := binary.NativeEndian
 	if le.Uint32(b) != magic || le.Uint32(b[4:])&0xFFFF0000 != version&0xFFFF0000 {
-		return errors.New("not a request of libdlmcontrol")
+		return errors.New("invalid libdlmcontrol request: wrong magic number or version")
 	}
 	h.command, h.option = le.Uint32(b[8:]), le.Uint32(b[12:])
 	h.length, h.data = int32(le.Uint32(b[16:])), int32(le.Uint32(b[20:]))

@@ -273,7 +273,7 @@ func (n *node) begin() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.stop != nil {
-		return fmt.Errorf("%s runs", n.name)
+		return fmt.Errorf("%s is already running", n.name)
 	}
 	programs, err := net.Listen("unix", n.c.Socket(n.id))
 	if err != nil {

@@ -42,20 +42,20 @@ const (
 )
 
 // ErrNone means that the kernel has no lock manager, or that this node cannot use it.
-var ErrNone = errors.New("no lock manager of the kernel")
+var ErrNone = errors.New("the kernel DLM is not available")
 
 // Usable loads the dlm module and checks that this process may drive it. If not, it returns ErrNone
 // with the reason. The kernel communicates with other nodes only in the initial network namespace.
 func Usable() error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%w: only root may drive it", ErrNone)
+		return fmt.Errorf("%w: managing it requires root privileges", ErrNone)
 	}
 	ours, err := os.Readlink("/proc/self/ns/net")
 	if err != nil {
-		return fmt.Errorf("look at the network namespace: %w", err)
+		return fmt.Errorf("check the network namespace: %w", err)
 	}
 	if first, err := os.Readlink("/proc/1/ns/net"); err != nil || ours != first {
-		return fmt.Errorf("%w: it does not use this network namespace", ErrNone)
+		return fmt.Errorf("%w: it works only in the host's initial network namespace", ErrNone)
 	}
 	if _, err := os.Stat(sysfs); err != nil {
 		if out, err := exec.Command("modprobe", "dlm").CombinedOutput(); err != nil {
@@ -89,7 +89,7 @@ func Open(cluster string) (*Kernel, error) {
 		return k, nil
 	}
 	if err := k.clear(k.ours(cluster)); err != nil {
-		return nil, fmt.Errorf("take away what an earlier program left in %s: %w", k.cluster, err)
+		return nil, fmt.Errorf("remove the stale configuration in %s: %w", k.cluster, err)
 	}
 	if err := os.MkdirAll(k.cluster, 0o755); err != nil {
 		return nil, err
@@ -314,7 +314,7 @@ func (k *Kernel) Status(space string) (control.Status, error) {
 	v, err := strconv.ParseUint(strings.TrimSpace(strings.TrimPrefix(string(b), "0x")), 16, 32)
 	switch {
 	case err != nil:
-		return control.Halted, fmt.Errorf("recover_status of %s: %w", space, err)
+		return control.Halted, fmt.Errorf("read recover_status of lockspace %s: %w", space, err)
 	case v&statusDone != 0:
 		return control.Granting, nil
 	case v&statusNodes != 0:

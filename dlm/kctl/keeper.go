@@ -34,7 +34,7 @@ type Owner struct {
 func Keep(ctx context.Context, runDir string) error {
 	sockets, err := listenAsKeeper(keeperName)
 	if err != nil {
-		return fmt.Errorf("keep the kernel's lock manager: %w", err)
+		return fmt.Errorf("run the DLM keeper process: %w", err)
 	}
 	defer sockets.close()
 	events, err := uevents()
@@ -52,7 +52,7 @@ func Keep(ctx context.Context, runDir string) error {
 		return err
 	}
 	if err := sockets.serve(ctx, func(c *net.UnixConn) bool { return serve(c, hello, events) }); err != nil {
-		return fmt.Errorf("keep the kernel's lock manager: %w", err)
+		return fmt.Errorf("run the DLM keeper process: %w", err)
 	}
 	return nil
 }
@@ -84,7 +84,7 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 		}
 		if try == 0 {
 			if err := start(); err != nil {
-				return nil, false, fmt.Errorf("start the keeper of the kernel's lock manager: %w", err)
+				return nil, false, fmt.Errorf("start the DLM keeper process: %w", err)
 			}
 		}
 		select {
@@ -93,7 +93,7 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	return nil, false, fmt.Errorf("the keeper of the kernel's lock manager does not answer: %w", err)
+	return nil, false, fmt.Errorf("the DLM keeper process does not respond: %w", err)
 }
 
 func ask(runDir string) (*Events, error) {
@@ -106,7 +106,7 @@ func ask(runDir string) (*Events, error) {
 	b, oob := make([]byte, 4096), make([]byte, unix.CmsgSpace(4))
 	n, on, _, _, err := c.ReadMsgUnix(b, oob)
 	if err != nil {
-		return nil, fmt.Errorf("ask the keeper of the kernel's lock manager: %w", err)
+		return nil, fmt.Errorf("request the event socket from the DLM keeper process: %w", err)
 	}
 	var fd int
 	if m, err := unix.ParseSocketControlMessage(oob[:on]); err == nil && len(m) == 1 {
@@ -115,14 +115,14 @@ func ask(runDir string) (*Events, error) {
 		}
 	}
 	if fd == 0 {
-		return nil, errors.New("the keeper of the kernel's lock manager gave no socket")
+		return nil, errors.New("the DLM keeper process did not send the event socket")
 	}
 	unix.CloseOnExec(fd)
 	f := os.NewFile(uintptr(fd), "uevents")
 	var o Owner
 	if err := json.Unmarshal(b[:n], &o); err != nil || o.RunDir != runDir {
 		_ = f.Close()
-		return nil, fmt.Errorf("%w: another node of this machine has it (%s, pid %d)", ErrNone, o.RunDir, o.PID)
+		return nil, fmt.Errorf("%w: another node on this host is managing it (%s, pid %d)", ErrNone, o.RunDir, o.PID)
 	}
 	return &Events{f}, nil
 }
@@ -273,7 +273,7 @@ var filter = []bpf.Instruction{
 func uevents() (int, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_KOBJECT_UEVENT)
 	if err != nil {
-		return 0, fmt.Errorf("socket for kernel events: %w", err)
+		return 0, fmt.Errorf("open the socket for kernel events: %w", err)
 	}
 	prog, err := bpf.Assemble(filter)
 	if err == nil {
@@ -288,7 +288,7 @@ func uevents() (int, error) {
 	}
 	if err != nil {
 		_ = unix.Close(fd)
-		return 0, fmt.Errorf("socket for kernel events: %w", err)
+		return 0, fmt.Errorf("open the socket for kernel events: %w", err)
 	}
 	return fd, nil
 }
@@ -320,5 +320,5 @@ func Device(name string) (*os.File, error) {
 		}
 		return os.OpenFile(p, os.O_RDWR, 0)
 	}
-	return nil, fmt.Errorf("%w: /proc/misc has no %s", ErrNone, name)
+	return nil, fmt.Errorf("%w: device %s is not listed in /proc/misc", ErrNone, name)
 }

@@ -100,7 +100,7 @@ func dialKeeper(name string) (*net.UnixConn, error) {
 			return c, err
 		}
 		if time.Since(began) > fullQueueWait {
-			return nil, fmt.Errorf("connect to %s: the listener accepts no connections: %w", name, unix.ECONNREFUSED)
+			return nil, fmt.Errorf("connect to %s: the listener is not accepting connections: %w", name, unix.ECONNREFUSED)
 		}
 	}
 }

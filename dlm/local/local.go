@@ -170,7 +170,7 @@ func Append(b []byte, f *Frame) []byte {
 	return b
 }
 
-var errShort = errors.New("a frame of the lock manager's socket is cut off")
+var errShort = errors.New("truncated frame on the lock manager socket")
 
 // Names caches recently decoded strings, so that repeated names need no allocation. A nil *Names
 // disables caching.
@@ -242,7 +242,7 @@ func Read(r *bufio.Reader, names *Names) (Frame, error) {
 	n := binary.BigEndian.Uint32(head)
 	_, _ = r.Discard(4) // cannot fail: the bytes are buffered
 	if n > MaxFrame {
-		return Frame{}, fmt.Errorf("a frame of the lock manager's socket has %d bytes, and %d is the most", n, MaxFrame)
+		return Frame{}, fmt.Errorf("frame on the lock manager socket is too large: %d bytes, the maximum is %d", n, MaxFrame)
 	}
 	if int(n) <= r.Size() {
 		b, err := r.Peek(int(n))

@@ -81,7 +81,7 @@ func (s *space) request(se *session, f *local.Frame) {
 	case f.Type == local.Lock && c == nil:
 		err = s.lock(se, at, f)
 	case f.Type == local.Lock:
-		err = fmt.Errorf("lock %d exists", f.Lock)
+		err = fmt.Errorf("lock %d already exists", f.Lock)
 	case c == nil:
 		err = core.ErrNotFound
 	case c.op != 0:
@@ -91,7 +91,7 @@ func (s *space) request(se *session, f *local.Frame) {
 	case f.Type == local.Unlock:
 		err = s.unlock(c, f)
 	default:
-		err = fmt.Errorf("request %d is not known: restart this node's locks worker with the new release", f.Type)
+		err = fmt.Errorf("unknown request type %d: restart this node's locks worker with the new release", f.Type)
 	}
 	if err != nil {
 		se.refuse(f.Seq, err)
@@ -114,7 +114,7 @@ func (s *space) lock(se *session, at key, f *local.Frame) error {
 	}
 	if f.Owner != "" {
 		if f.Begin != 0 || f.End != 0 {
-			return errors.New("a lock on some bytes ends with its program")
+			return errors.New("a byte-range lock cannot be persistent")
 		}
 		if old := s.owned[who]; old != nil {
 			return s.adopt(old, c, f)
@@ -165,9 +165,9 @@ func (s *space) asked(c *claim, f *local.Frame) core.Request {
 func (s *space) adopt(old, c *claim, f *local.Frame) error {
 	switch {
 	case old.se == c.se:
-		return fmt.Errorf("%s has this lock already, in this very program", old.owner)
+		return fmt.Errorf("owner %s already holds this lock through the same client", old.owner)
 	case old.op != 0 || old.held == core.None:
-		return errors.New("an earlier program of this owner is still asking for the lock")
+		return errors.New("an earlier client of this owner is still waiting for the lock")
 	}
 	if old.at != old.key {
 		delete(s.claims, old.at)
@@ -282,13 +282,13 @@ func (s *space) told(x core.Call) {
 	err, unsaved := s.save(c), ""
 	if err != nil && x.Status == core.Granted && c.job.id != 0 && was == core.None {
 		// The reply makes the keeper kill the job when the connection ends.
-		s.m.o.Log.Warn("cannot save the lock of a job: it will not survive a restart", zap.String("resource", c.resource), zap.Error(err))
+		s.m.o.Log.Warn("cannot save the lock of a job; it will not survive a restart", zap.String("resource", c.resource), zap.Error(err))
 		err, unsaved = nil, err.Error()
 	}
 	if err != nil && x.Status == core.Granted && seq != 0 && !was.Covers(x.Mode) {
 		// The unsaved lock would be lost when this process exits, but its owner relies on it to
 		// persist.
-		s.m.o.Log.Error("a persistent lock is not granted", zap.String("resource", c.resource), zap.Error(err))
+		s.m.o.Log.Error("cannot save a persistent lock; refusing the request", zap.String("resource", c.resource), zap.Error(err))
 		if c.se != nil {
 			c.se.refuse(seq, err)
 		}

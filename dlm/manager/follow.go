@@ -326,7 +326,7 @@ func (f *follow) DropMember(string, int) error { return nil }
 func (f *follow) Start(name string, _ uint32) error {
 	s, l := f.space(name), f.memory.Spaces[name]
 	if s == nil {
-		return fmt.Errorf("lockspace %s is not here", name)
+		return fmt.Errorf("lockspace %s is not open on this node", name)
 	}
 	next := &start{gen: l.Seq}
 	for id, joined := range l.Members {

@@ -36,7 +36,7 @@ func createJobFile(o Options) string {
 		err = jobfile.Create(path)
 	}
 	if err != nil {
-		o.Log.Error("cannot create the job file: jobs of lock run will not survive a restart", zap.Error(err))
+		o.Log.Error("cannot create the job file; \"lock run\" jobs will not survive a restart", zap.Error(err))
 		return ""
 	}
 	return path
@@ -103,12 +103,12 @@ func (s *space) awaitJob(c *claim, id uint64, log *zap.Logger) bool {
 			}
 			if !gone && !warned {
 				warned = true
-				log.Warn("killing a job of lock run that has lost its keeper or its lease; the lock is held until the job is gone")
+				log.Warn("killing a \"lock run\" job that lost its keeper process or its lease; the lock stays held until the job exits")
 			}
 			wait = min(2*wait, local.Grace) // a process that waits for a disk may take long to die
 		}
 		if err != nil {
-			log.Warn("cannot check a job of lock run; its lock stays held", zap.Error(err))
+			log.Warn("cannot check whether a \"lock run\" job is running; its lock stays held", zap.Error(err))
 			wait = local.Grace
 		}
 		if m.o.Clock.Sleep(m.ctx, wait) != nil {
@@ -126,7 +126,7 @@ func (s *space) releaseJob(c *claim, log *zap.Logger) bool {
 	c.ends = true
 	if err := s.save(c); err != nil {
 		c.ends = false
-		log.Error("cannot release the lock of a job that has ended", zap.Error(err))
+		log.Error("cannot release the lock of a finished job", zap.Error(err))
 		return false
 	}
 	s.drop(c, core.IvValBlk)

@@ -126,7 +126,7 @@ func (l *link) run() {
 		case <-t.C:
 			l.frame(framePing, 0, nil, false)
 			if heard := max(began, l.m.heard(l.id)); l.m.o.Clock.Now().Sub(heard) > silence {
-				l.m.o.Log.Warn("the lock manager of another node is silent", zap.Uint32("node", l.id), zap.Duration("for", silence))
+				l.m.o.Log.Warn("peer lock manager is not responding", zap.Uint32("node", l.id), zap.Duration("for", silence))
 				return
 			}
 		case <-l.ctx.Done():
@@ -140,7 +140,7 @@ func (l *link) run() {
 		}
 		if _, err := c.Write(b); err != nil {
 			if l.ctx.Err() == nil {
-				l.m.o.Log.Info("lost the connection with the lock manager of another node", zap.Uint32("node", l.id), zap.Error(err))
+				l.m.o.Log.Info("connection to peer lock manager lost", zap.Uint32("node", l.id), zap.Error(err))
 			}
 			return
 		}
@@ -156,7 +156,7 @@ func (l *link) dial() net.Conn {
 		}
 		if l.ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
-			l.m.o.Log.Info("cannot reach the lock manager of another node", zap.Uint32("node", l.id), zap.Error(err))
+			l.m.o.Log.Info("cannot connect to peer lock manager", zap.Uint32("node", l.id), zap.Error(err))
 		}
 		if l.m.o.Clock.Sleep(l.ctx, redial) != nil {
 			return nil
@@ -242,7 +242,7 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 		}
 		n := binary.BigEndian.Uint32(head[:])
 		if n < 2 || n > maxFrame {
-			return fmt.Errorf("a frame of node %d has %d bytes", from, n)
+			return fmt.Errorf("invalid frame from node %d: length of %d bytes is out of range", from, n)
 		}
 		if int(n) > cap(b) || cap(b) > roomy {
 			b = make([]byte, n)
@@ -254,7 +254,7 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 		at.(*atomic.Int64).Store(int64(m.o.Clock.Now()))
 		what, used := binary.Uvarint(b[1:])
 		if used <= 0 {
-			return fmt.Errorf("a frame of node %d is cut off", from)
+			return fmt.Errorf("truncated frame from node %d", from)
 		}
 
 		rest := b[1+used:]
@@ -277,7 +277,7 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 		case frameAnswer:
 			var a answer
 			if err := json.Unmarshal(rest, &a); err != nil {
-				return fmt.Errorf("an answer of node %d: %w", from, err)
+				return fmt.Errorf("decode the response from node %d: %w", from, err)
 			}
 			m.asked.Lock()
 			if got := m.asked.pending[what]; got != nil {

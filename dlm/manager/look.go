@@ -93,7 +93,7 @@ func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
 				return nil, nil // the node has failed or left, so its locks are unknown
 			}
 		case <-ctx.Done():
-			return nil, fmt.Errorf("the lock manager of %s does not answer: %w", l.m.nameOf(l.id), ctx.Err())
+			return nil, fmt.Errorf("the lock manager on %s does not respond: %w", l.m.nameOf(l.id), ctx.Err())
 		}
 	}
 }
@@ -111,10 +111,10 @@ func (m *Manager) answer(to uint32, number uint64, ask []byte) {
 	}
 	b, err := json.Marshal(a)
 	if err == nil && len(b) > maxFrame/2 {
-		b, err = json.Marshal(answer{Error: fmt.Sprintf("it has %d locks, which are too many for a list", len(a.Locks))})
+		b, err = json.Marshal(answer{Error: fmt.Sprintf("too many locks to list (%d)", len(a.Locks))})
 	}
 	if err != nil {
-		m.o.Log.Error("cannot say which locks are here", zap.Error(err))
+		m.o.Log.Error("cannot encode the list of local locks", zap.Error(err))
 		return
 	}
 	m.link(to).frame(frameAnswer, number, b, false)

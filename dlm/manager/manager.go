@@ -204,7 +204,7 @@ func (m *Manager) watch() {
 			return
 		}
 		if !m.leased() {
-			m.o.Log.Warn("the node lease is over: every cluster lock of this node's programs is lost")
+			m.o.Log.Warn("node lease expired; all cluster locks held by clients on this node are lost")
 			m.hangUp()
 		}
 	}
@@ -230,7 +230,7 @@ func (m *Manager) Serve(ln net.Listener) error {
 		case errors.Is(err, net.ErrClosed), err != nil && m.ctx.Err() != nil:
 			return nil
 		case err != nil: // most likely out of file descriptors
-			m.o.Log.Warn("a program that wants cluster locks was not accepted", zap.Error(err))
+			m.o.Log.Warn("cannot accept a lock client connection", zap.Error(err))
 			if m.o.Clock.Sleep(m.ctx, 100*time.Millisecond) != nil {
 				return nil
 			}

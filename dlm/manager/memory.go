@@ -65,7 +65,7 @@ func (s *space) save(c *claim) error {
 		err = s.eraseJob(c.job.id)
 	}
 	if err != nil {
-		return fmt.Errorf("write down the persistent locks of %s: %w", s.name, err)
+		return fmt.Errorf("save the persistent locks of lockspace %s: %w", s.name, err)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (s *space) lose() {
 		return
 	}
 	if err := os.Remove(s.path()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.m.o.Log.Error("the file with lost locks stays", zap.String("lockspace", s.name), zap.Error(err))
+		s.m.o.Log.Error("cannot remove the file of lost persistent locks", zap.String("lockspace", s.name), zap.Error(err))
 	}
 }
 
@@ -112,7 +112,7 @@ func (s *space) restore() {
 		err = json.Unmarshal(b, &x)
 	}
 	if err != nil {
-		s.m.o.Log.Error("the persistent locks of the process before are lost", zap.String("lockspace", s.name), zap.Error(err))
+		s.m.o.Log.Error("cannot restore persistent locks after a restart; they are lost", zap.String("lockspace", s.name), zap.Error(err))
 		return
 	}
 	if x.Incarnation != s.m.incarnation.Load() {
@@ -128,7 +128,7 @@ func (s *space) restore() {
 		}
 		q := core.Request{Name: l.Resource, Mode: l.Mode, Flags: core.Persistent, Cookie: c.number, Notify: true}
 		if c.id, err = s.core.Restore(q, l.Token); err != nil {
-			s.m.o.Log.Error("a persistent lock of the process before is lost", zap.String("resource", c.resource), zap.Error(err))
+			s.m.o.Log.Error("cannot restore a persistent lock after a restart; it is lost", zap.String("resource", c.resource), zap.Error(err))
 			continue
 		}
 		s.claims[c.key], s.owned[owned{c.resource, c.owner}] = c, c

@@ -127,7 +127,7 @@ func (se *session) serve() {
 	wg.Go(func() { se.write(ctx) })
 	bye, err := se.read(ctx, &wg)
 	if err != nil && ctx.Err() == nil {
-		se.m.o.Log.Debug("a program with cluster locks has gone", zap.Int("pid", se.pid), zap.Error(err))
+		se.m.o.Log.Debug("lock client disconnected", zap.Int("pid", se.pid), zap.Error(err))
 	}
 	cancel()
 	se.late.stop()
@@ -151,7 +151,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 		return false, err
 	}
 	if f.Type != local.Hello {
-		return false, fmt.Errorf("it begins with frame %d", f.Type)
+		return false, fmt.Errorf("expected a hello frame first, got frame type %d", f.Type)
 	}
 	se.note = f.Note
 	se.beside(ctx, wg, f)
@@ -180,7 +180,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 		case f.Type == local.List, f.Type == local.Tidy:
 			se.beside(ctx, wg, f)
 		case s == nil:
-			se.refuse(f.Seq, fmt.Errorf("lockspace %d was not opened", f.Space))
+			se.refuse(f.Seq, fmt.Errorf("lockspace %d is not open", f.Space))
 		default:
 			s.ask(se, &f)
 			asked = s
@@ -191,7 +191,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 // open attaches the client to a lockspace. If it returns an error, the connection is closed.
 func (se *session) open(f local.Frame) error {
 	if se.spaces[f.Space] != nil {
-		return fmt.Errorf("it opens its lockspace %d twice", f.Space)
+		return fmt.Errorf("the client opened lockspace %d twice", f.Space)
 	}
 	name := f.Name
 	if f.Type == local.Resume {
@@ -258,7 +258,7 @@ func (se *session) list(ctx context.Context, f local.Frame) {
 		b, err = json.Marshal(all)
 	}
 	if err == nil && len(b) > local.MaxFrame/2 {
-		err = fmt.Errorf("the lockspace has %d locks, which are too many for a list: ask for one resource", len(all))
+		err = fmt.Errorf("the lockspace has too many locks to list (%d): specify a resource", len(all))
 	}
 	if err != nil {
 		se.refuse(f.Seq, err)

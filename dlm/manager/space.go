@@ -146,7 +146,7 @@ func (s *space) call(f func()) error {
 	}
 }
 
-var errClosed = errors.New("the lock manager of this node ends")
+var errClosed = errors.New("the lock manager on this node is shutting down")
 
 func (s *space) run() {
 	t := time.NewTicker(sweep)
@@ -238,12 +238,12 @@ func (s *space) turn() {
 		return
 	}
 	if !s.m.leased() {
-		s.halt("stood still without a lease")
+		s.halt("paused because it had no lease")
 	}
 	s.work()
 	s.begin()
 	if s.core.Spent() {
-		s.halt("has given out many tokens")
+		s.halt("is running out of fencing tokens of this generation")
 	}
 
 	for i := 0; i < len(s.core.Calls()); i++ { // told may append more calls
@@ -274,7 +274,7 @@ func (s *space) halt(why string) {
 	}
 	s.core.Stop()
 	s.halted, s.broken = true, why
-	s.m.o.Log.Info("a lockspace stands still", zap.String("lockspace", s.name), zap.String("why", why))
+	s.m.o.Log.Info("lockspace paused", zap.String("lockspace", s.name), zap.String("why", why))
 }
 
 // begin starts the generation that the Raft log has allowed, once the grace period for lost locks
@@ -296,7 +296,7 @@ func (s *space) begin() {
 		}
 	}
 	if err := s.core.Start(next.gen, next.members); err != nil {
-		s.halt(fmt.Sprintf("could not start change %d: %v", next.gen, err))
+		s.halt(fmt.Sprintf("could not start generation %d: %v", next.gen, err))
 	}
 }
 
@@ -354,7 +354,7 @@ func (s *space) receive(from uint32, b []byte) {
 			err = s.core.Receive(m)
 		}
 		if err != nil {
-			s.halt(fmt.Sprintf("got a message of node %d that cannot be: %v", from, err))
+			s.halt(fmt.Sprintf("received an invalid message from node %d: %v", from, err))
 			return
 		}
 		b = b[n:]
@@ -364,7 +364,7 @@ func (s *space) receive(from uint32, b []byte) {
 // severed halts the lockspace if it uses the closed link l, because messages may have been lost.
 func (s *space) severed(l *link) {
 	if s.links[l.id] == l {
-		s.halt(fmt.Sprintf("lost its connection with node %d", l.id))
+		s.halt(fmt.Sprintf("lost its connection to node %d", l.id))
 	}
 }
 

@@ -95,10 +95,10 @@ func bit(b bool) byte {
 func ParseInfo(b []byte) (Info, error) {
 	ne := binary.NativeEndian
 	if len(b) != InfoLen {
-		return Info{}, fmt.Errorf("plock: %d bytes, want %d", len(b), InfoLen)
+		return Info{}, fmt.Errorf("plock: request has %d bytes, expected %d", len(b), InfoLen)
 	}
 	if v := ne.Uint32(b); v != 1 {
-		return Info{}, fmt.Errorf("plock: version %d of the kernel's interface, this program knows 1", v)
+		return Info{}, fmt.Errorf("plock: unsupported kernel interface version %d, expected 1", v)
 	}
 	return Info{
 		Op: b[12], Ex: b[13] != 0, Wait: b[14] != 0, Close: b[15]&flagClose != 0,

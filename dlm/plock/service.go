@@ -56,7 +56,7 @@ func NewService(o Options) (*Service, error) {
 	s := &Service{o: o, core: NewCore(o.Me), streams: map[int32]*stream{}, dials: map[int32]context.CancelFunc{}, spaces: map[uint32][]int32{}}
 	b, err := os.ReadFile(o.Journal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("posix locks of the process before: %w", err)
+		return nil, fmt.Errorf("restore POSIX locks from the journal: %w", err)
 	}
 	for r := range slices.Chunk(b, 1+InfoLen) {
 		if len(r) < 1+InfoLen {
@@ -64,7 +64,7 @@ func NewService(o Options) (*Service, error) {
 		}
 		i, err := ParseInfo(r[1:])
 		if err != nil {
-			return nil, fmt.Errorf("posix locks of the process before: %s: %w", o.Journal, err)
+			return nil, fmt.Errorf("restore POSIX locks from the journal %s: %w", o.Journal, err)
 		}
 		s.core.Restore(Record{RecordKind(r[0]), i})
 	}
@@ -142,7 +142,7 @@ func (s *Service) do(f func(*Core)) {
 func (s *Service) answer(i Info) {
 	s.record(Record{Answered, i})
 	if _, err := s.o.Device.Write(i.Append(nil)); err != nil {
-		s.o.Log.Warn("the kernel does not take the answer about a posix lock", zap.Uint64("inode", i.Inode), zap.Uint32("pid", i.PID), zap.Error(err))
+		s.o.Log.Warn("cannot send a POSIX lock result to the kernel", zap.Uint64("inode", i.Inode), zap.Uint32("pid", i.PID), zap.Error(err))
 	}
 }
 
@@ -156,7 +156,7 @@ func (s *Service) record(r Record) {
 		err = s.compact()
 	}
 	if err != nil {
-		s.o.Log.Error("cannot write down a posix lock: it is lost if this process ends", zap.Error(err))
+		s.o.Log.Error("cannot write a POSIX lock to the journal; the lock is lost if this process exits", zap.Error(err))
 	}
 }
 
@@ -177,7 +177,7 @@ func (s *Service) compact() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("journal of posix locks: %w", err)
+		return fmt.Errorf("rewrite the POSIX lock journal: %w", err)
 	}
 	if s.journal != nil {
 		_ = s.journal.Close()
@@ -199,7 +199,7 @@ func (s *Service) listen() {
 			i, err = ParseInfo(b[:n])
 		}
 		if err != nil {
-			s.o.Log.Error("cannot take a posix lock from the kernel", zap.Error(err))
+			s.o.Log.Error("cannot read a POSIX lock request from the kernel", zap.Error(err))
 			if n == 0 && !s.pause(s.ctx) {
 				return
 			}
@@ -322,7 +322,7 @@ func (s *Service) accept() {
 			if s.ctx.Err() != nil {
 				return
 			}
-			s.o.Log.Warn("cannot accept a node's posix locks", zap.Error(err))
+			s.o.Log.Warn("cannot accept a POSIX lock connection", zap.Error(err))
 			if !s.pause(s.ctx) {
 				return
 			}
@@ -336,7 +336,7 @@ func (s *Service) accept() {
 			id, err := s.greet(c)
 			if err != nil {
 				_ = raw.Close()
-				s.o.Log.Info("refused a connection for posix locks", zap.Stringer("remote", raw.RemoteAddr()), zap.Error(err))
+				s.o.Log.Info("refused a POSIX lock connection", zap.Stringer("remote", raw.RemoteAddr()), zap.Error(err))
 				return
 			}
 			s.talk(id, c)
@@ -356,7 +356,7 @@ func (s *Service) greet(c *tls.Conn) (int32, error) {
 	}
 	id, ok := s.o.ID(node)
 	if !ok || id >= s.o.Me {
-		return 0, fmt.Errorf("%s is not to call here", node)
+		return 0, fmt.Errorf("unexpected connection from node %s: only members with a lower node ID connect to this node", node)
 	}
 	return id, nil
 }
@@ -397,7 +397,7 @@ func (s *Service) dial(ctx context.Context, id int32) {
 		if err != nil {
 			if err.Error() != last && ctx.Err() == nil {
 				last = err.Error()
-				s.o.Log.Info("cannot reach a node for posix locks", zap.String("peer", name), zap.Error(err))
+				s.o.Log.Info("cannot connect to a peer for POSIX locks", zap.String("peer", name), zap.Error(err))
 			}
 			s.pause(ctx)
 			continue

@@ -26,7 +26,7 @@ import (
 const MaxMessage = 3 + 1 + 4 + (numbers+laters)*binary.MaxVarintLen64 + 2*2 + core.MaxName + core.MaxValue
 
 // ErrShort means that the buffer does not contain a complete message yet.
-var ErrShort = errors.New("the message is not complete")
+var ErrShort = errors.New("incomplete message")
 
 const (
 	numbers = 18
@@ -106,7 +106,7 @@ func Decode(b []byte, m *core.Message) (int, error) {
 	length, n := binary.Uvarint(b)
 	switch {
 	case n < 0 || n > 0 && length > MaxMessage:
-		return 0, fmt.Errorf("a message of a lockspace has %d bytes, and %d is the most", length, MaxMessage)
+		return 0, fmt.Errorf("lockspace message is too large: %d bytes, the maximum is %d", length, MaxMessage)
 	case n == 0 || uint64(len(b)-n) < length:
 		return 0, ErrShort
 	}
@@ -116,7 +116,7 @@ func Decode(b []byte, m *core.Message) (int, error) {
 	kind := r.byte()
 	set := r.number()
 	if set>>fields != 0 {
-		return 0, fmt.Errorf("message %d of a lockspace has fields that this version does not know", kind)
+		return 0, fmt.Errorf("lockspace message of type %d has fields that this version does not support", kind)
 	}
 	var all [numbers]uint64
 	for i := range all {
@@ -144,7 +144,7 @@ func Decode(b []byte, m *core.Message) (int, error) {
 	// The comparison with values detects numbers that were too large for their field and were
 	// truncated.
 	if r.bad || len(r.b) > 0 || values(m) != all {
-		return 0, fmt.Errorf("message %d of a lockspace is damaged", kind)
+		return 0, fmt.Errorf("lockspace message of type %d is malformed", kind)
 	}
 	return end, nil
 }

@@ -54,7 +54,7 @@ func (b *beyond) tell(ctx context.Context, what string, on machine.Disks) error 
 		q.LUNs = on.LUNs
 	}
 	if _, err := b.srv.Request(ctx, ipc.LocksBeyond, q); err != nil {
-		return fmt.Errorf("tell the cluster which disks have %s: %w", what, err)
+		return fmt.Errorf("report the disks of %s to the cluster: %w", what, err)
 	}
 
 	b.mu.Lock()

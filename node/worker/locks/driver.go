@@ -55,7 +55,7 @@ func (d *driver) run(ctx context.Context) error {
 	d.k = &kernel{w: d.w, srv: d.srv, cfg: d.cfg, log: d.log}
 	d.e, err = d.k.take(ctx, first)
 	if errors.Is(err, kctl.ErrNone) {
-		d.log.Info("the kernel's lock manager is not driven", zap.Error(err))
+		d.log.Info("not managing the kernel DLM", zap.Error(err))
 		d.w.report(d.srv, Detail{Kernel: err.Error()})
 		return nil
 	}
@@ -80,7 +80,7 @@ func (d *driver) run(ctx context.Context) error {
 	defer stop()
 	tools.Go(func() {
 		if err := dlmc.Serve(tctx, tool{d}); err != nil {
-			d.log.Error("dlm_tool gets no answers", zap.Error(err))
+			d.log.Error("cannot serve dlm_tool requests", zap.Error(err))
 		}
 	})
 	// The end of ctx closes the source of the events, so drive may report it as an error.
@@ -96,7 +96,7 @@ func (d *driver) drive(ctx context.Context) error {
 	events, seen, failed := d.k.events(ctx)
 	d.wishes = newWishes(d.srv, d.note)
 	d.wishes.joins = d.beyond.space
-	d.log.Info("driving the kernel's lock manager")
+	d.log.Info("managing the kernel DLM")
 	for {
 		wait := d.step(ctx)
 		d.tellBeyond(ctx)
@@ -153,21 +153,21 @@ func (d *driver) end() error {
 func (d *driver) want(ctx context.Context, x kctl.Event) error {
 	switch x.Kind {
 	case kctl.Opens:
-		d.note("%s: the kernel opens it", x.Space)
+		d.note("%s: the kernel is joining the lockspace", x.Space)
 		return d.e.Opened(x.Space)
 	case kctl.Closes:
-		d.note("%s: the kernel closes it", x.Space)
+		d.note("%s: the kernel is leaving the lockspace", x.Space)
 		return d.e.Closed(x.Space)
 	case kctl.Replayed:
-		d.note("%s: journal %d is replayed here: %v", x.Space, x.Journal, x.Done)
+		d.note("%s: replay of journal %d finished on this node, success: %v", x.Space, x.Journal, x.Done)
 		_, name, _ := strings.Cut(x.Space, ":")
 		d.tellLog(ctx, ipc.LocksReplayed, ipc.LockspaceRequest{Space: name, Journal: x.Journal, Done: x.Done})
 	case kctl.Withdrawn:
 		// The kernel hands the journal to the other nodes immediately, and they replay it while
 		// writes from this host may still be in flight. Only fencing this host stops those writes
 		// (SAFETY §5).
-		why := "its gfs2 has withdrawn from " + x.Space
-		d.log.Error("this node gives itself up; reboot it", zap.String("why", why))
+		why := "GFS2 has withdrawn from filesystem " + x.Space
+		d.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))
 		d.tellLog(ctx, ipc.LocksLost, ipc.LockspaceRequest{Why: why})
 	case kctl.Unmounted:
 		d.unmounts++
@@ -182,7 +182,7 @@ func (d *driver) tellLog(ctx context.Context, kind string, b ipc.LockspaceReques
 	b.Incarnation = s.Incarnation
 	go func() {
 		if _, err := d.srv.Request(ctx, kind, b); err != nil && ctx.Err() == nil {
-			d.log.Error("the cluster was not told", zap.String("what", kind), zap.Error(err))
+			d.log.Error("cannot send a report to the cluster", zap.String("what", kind), zap.Error(err))
 		}
 	}()
 }
@@ -213,7 +213,7 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 		}
 	}
 	if err != nil {
-		d.log.Error("cannot drive the kernel's lock manager", zap.Error(err))
+		d.log.Error("cannot update the kernel DLM", zap.Error(err))
 		more = true
 	}
 	d.wishes.request(ctx, s, wanted)
@@ -232,15 +232,15 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 func (d *driver) tell(name string, old, l control.Local) {
 	switch {
 	case l.Halted && !old.Halted && old.Seq != 0:
-		d.note("%s: stopped, change %d is over", name, l.Seq)
+		d.note("%s: stopped, change %d is superseded", name, l.Seq)
 	case !l.Halted && l.Seq != old.Seq:
-		d.note("%s: started change %d with the nodes %v", name, l.Seq, slices.Sorted(maps.Keys(l.Members)))
+		d.note("%s: started change %d with nodes %v", name, l.Seq, slices.Sorted(maps.Keys(l.Members)))
 	}
 	if l.Taken && !old.Taken {
-		d.note("%s: the kernel has taken in change %d", name, l.Seq)
+		d.note("%s: the kernel has applied change %d", name, l.Seq)
 	}
 	if l.Over && !old.Over {
-		d.note("%s: the recovery of change %d is over", name, l.Seq)
+		d.note("%s: recovery for change %d is complete", name, l.Seq)
 	}
 }
 

@@ -32,7 +32,7 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 		}
 		return l.beyond.tell(ctx, "volume group "+group, x.on)
 	case <-ctx.Done():
-		return fmt.Errorf("look for the disks of %s: %w", group, ctx.Err())
+		return fmt.Errorf("find the disks of volume group %s: %w", group, ctx.Err())
 	}
 }
 

@@ -43,7 +43,7 @@ func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error)
 	}
 	if c, err := sockname.DialRoot(dlmc.OrderSocket); err == nil {
 		_ = c.Close()
-		return nil, fmt.Errorf("%w: dlm_controld drives it; stop it to let this cluster do so", kctl.ErrNone)
+		return nil, fmt.Errorf("%w: dlm_controld is managing it; stop dlm_controld so that this cluster can take over", kctl.ErrNone)
 	}
 	// Applications can open lockspaces as soon as the keeper runs, so list the lockspaces before
 	// starting it. A lockspace that already exists then was uncontrolled, and a later one is
@@ -86,7 +86,7 @@ func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error)
 			err = json.Unmarshal(b, &m)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, errors.Join(fmt.Errorf("read what the worker before did: %w", err), ev.Close())
+			return nil, errors.Join(fmt.Errorf("read the state of the previous locks worker: %w", err), ev.Close())
 		}
 	}
 	if id, addr, ok := dlm.Self(); ok && m.Comms[id] == "" {
@@ -114,12 +114,12 @@ func (k *kernel) save(m control.Memory) error {
 // lost requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
 // stopped permanently.
 func (k *kernel) lost(ctx context.Context, s ipc.State, have []string) error {
-	why := fmt.Sprintf("its kernel has the lockspaces %v, and nobody controlled them", have)
-	k.log.Error("this node gives itself up; reboot it", zap.String("why", why))
+	why := fmt.Sprintf("the kernel DLM has lockspaces %v that no process was managing", have)
+	k.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))
 	if _, err := k.srv.Request(ctx, ipc.LocksLost, ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: why}); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %s; reboot it", kctl.ErrNone, why)
+	return fmt.Errorf("%w: %s; reboot this node", kctl.ErrNone, why)
 }
 
 func (k *kernel) startKeeper() error {

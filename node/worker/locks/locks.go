@@ -58,7 +58,7 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		ours.Go(func() {
 			o := &own{w: w, srv: srv, cfg: cfg, log: log.Named("dlm")}
 			if err := o.run(octx); err != nil && octx.Err() == nil {
-				log.Error("this node has no cluster locks but the kernel's", zap.Error(err))
+				log.Error("cluster lock manager failed; only kernel DLM locks are available on this node", zap.Error(err))
 			}
 		})
 
@@ -247,7 +247,7 @@ func view(where *places, s ipc.State, leased bool) (control.View, error) {
 		EvictedLeases: map[control.Evicted]time.Duration{}}
 	var ms members.State
 	if err := json.Unmarshal(s.Members, &ms); err != nil {
-		return v, fmt.Errorf("read the members: %w", err)
+		return v, fmt.Errorf("decode the cluster members: %w", err)
 	}
 	for _, r := range ms.Members {
 		if !r.Active() {
@@ -258,7 +258,7 @@ func view(where *places, s ipc.State, leased bool) (control.View, error) {
 		if where != nil {
 			var err error
 			if a, err = where.find(r.Addresses.Raft); err != nil {
-				return v, fmt.Errorf("where is %s: %w", r.Name, err)
+				return v, fmt.Errorf("resolve the address of node %s: %w", r.Name, err)
 			}
 		}
 		v.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: a}
@@ -266,7 +266,7 @@ func view(where *places, s ipc.State, leased bool) (control.View, error) {
 	var ls lockspace.State
 	if len(s.Lockspaces) > 0 { // an older control process sends none
 		if err := json.Unmarshal(s.Lockspaces, &ls); err != nil {
-			return v, fmt.Errorf("read the lockspaces: %w", err)
+			return v, fmt.Errorf("decode the lockspaces: %w", err)
 		}
 	}
 	v.Spaces = ls.Spaces

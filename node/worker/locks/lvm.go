@@ -66,7 +66,7 @@ func (l *lvm) run(ctx context.Context) {
 			failed = " "
 		case failed != err.Error():
 			failed = err.Error()
-			l.log.Error("volume groups get no cluster locks", zap.Error(err))
+			l.log.Error("cannot provide cluster locks for volume groups", zap.Error(err))
 		}
 		select {
 		case <-time.After(confEvery):
@@ -107,7 +107,7 @@ func (l *lvm) nameProcess(name string) (restore func()) {
 		err = os.WriteFile(comm, []byte(name), 0)
 	}
 	if err != nil {
-		l.log.Warn("cannot rename the lock worker; the resource agent LVM-activate will not find it", zap.Error(err))
+		l.log.Warn("cannot rename the locks worker process; the LVM-activate resource agent will not find it", zap.Error(err))
 		return func() {}
 	}
 	return func() { _ = os.WriteFile(comm, bytes.TrimSpace(old), 0) } // the same write has succeeded before
@@ -132,7 +132,7 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 	}
 	for _, v := range volumes.Items {
 		if u, err := storeurl.Parse(v.Store); err == nil && u.Base().Group == group {
-			return fmt.Errorf("volume %s of the cluster is stored on %s; delete it first, which keeps the data", v.Name, v.Store)
+			return fmt.Errorf("cluster volume %s uses the backing store %s; delete that volume first (its data is kept)", v.Name, v.Store)
 		}
 	}
 	return nil

@@ -98,7 +98,7 @@ func (o *own) run(ctx context.Context) error {
 			leaves, o.over = nil, time.After(leaveTime)
 			o.m.Leave()
 		case <-o.over:
-			o.log.Warn("the lockspaces were not given back in time: the others wait until this node is fenced")
+			o.log.Warn("timed out leaving the lockspaces; other nodes will wait until this node is fenced")
 			o.w.stop()
 		case <-news:
 		case a := <-o.wishes.got:
@@ -115,7 +115,7 @@ func (o *own) end(programs net.Listener) {
 	o.w.hear(nil, nil)
 	_ = programs.Close()
 	if err := o.m.Close(); err != nil { // o.listen is not called after this
-		o.log.Warn("cannot end the lock manager", zap.Error(err))
+		o.log.Warn("cannot stop the lock manager", zap.Error(err))
 	}
 	if o.hears != nil {
 		_ = o.hears.Close()
@@ -126,14 +126,14 @@ func (o *own) end(programs net.Listener) {
 // only one worker runs at a time.
 func listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("listen for programs that want locks: %w", err)
+		return nil, fmt.Errorf("listen for lock clients: %w", err)
 	}
 	ln, err := net.Listen("unix", path)
 	if err == nil {
 		err = os.Chmod(path, 0o600)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen for programs that want locks: %w", err)
+		return nil, fmt.Errorf("listen for lock clients: %w", err)
 	}
 	return ln, nil
 }
@@ -142,7 +142,7 @@ func listen(path string) (net.Listener, error) {
 func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, err error) {
 	s, left := o.w.told()
 	if s.Index != first.Index && s.Incarnation != 0 {
-		o.log.Warn("this node is another member now: the worker begins anew")
+		o.log.Warn("node incarnation changed; restarting the locks worker")
 		o.w.stop()
 		return time.Second, nil
 	}
@@ -157,7 +157,7 @@ func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, e
 	o.view.Leased = left > 0
 	list, more, err := o.m.Step(o.view)
 	if err != nil && ctx.Err() == nil {
-		o.log.Error("cannot follow the lockspaces of the cluster", zap.Error(err))
+		o.log.Error("cannot apply lockspace changes from the cluster", zap.Error(err))
 	}
 	if len(list) > 0 { // listen before joining or resuming a lockspace
 		o.listen()
@@ -177,7 +177,7 @@ func (o *own) dial(ctx context.Context, conf peernet.TLS, id int) (net.Conn, err
 	o.listen() // the peer sends its answers over a connection that it opens
 	name, addr, ok := whereIs(o.w.members(), id)
 	if !ok {
-		return nil, fmt.Errorf("node %d is no member", id)
+		return nil, fmt.Errorf("node %d is not a cluster member", id)
 	}
 	d := &net.Dialer{
 		Timeout:         2 * time.Second,
@@ -210,13 +210,13 @@ func (o *own) accept(ln net.Listener) {
 		name, err := peernet.Name(c.(*tls.Conn).ConnectionState())
 		id, known := caller(o.w.members(), name)
 		if err != nil || !known {
-			o.log.Info("refused the lock manager of another node", zap.String("peer", name), zap.Error(err))
+			o.log.Info("refused a connection from a peer lock manager", zap.String("peer", name), zap.Error(err))
 			_ = c.Close()
 			continue
 		}
 		o.wg.Go(func() {
 			if err := o.m.Accept(uint32(id), c); err != nil {
-				o.log.Debug("the lock manager of another node has gone", zap.String("peer", name), zap.Error(err))
+				o.log.Debug("peer lock manager disconnected", zap.String("peer", name), zap.Error(err))
 			}
 		})
 	}

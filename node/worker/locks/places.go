@@ -55,7 +55,7 @@ func (p *places) find(hostport string) (netip.Addr, error) {
 	defer p.mu.Unlock()
 	at := p.known[host]
 	if at == nil {
-		at = &place{err: fmt.Errorf("no answer yet for the name %s", host)}
+		at = &place{err: fmt.Errorf("host name %s is not resolved yet", host)}
 		p.known[host] = at
 	}
 	due := refresh
@@ -101,5 +101,5 @@ func usable(host string, as []netip.Addr, err error) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("the name %s is %v here, which no other host can reach; put an IP address into listen.advertise", host, as)
+	return netip.Addr{}, fmt.Errorf("host name %s resolves to %v on this node, which other nodes cannot reach; set listen.advertise to an IP address", host, as)
 }

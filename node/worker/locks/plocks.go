@@ -21,7 +21,7 @@ const plockALPN = "blockhouse-plock/1"
 func (d *driver) openPlocks(s ipc.State) (*plock.Service, error) {
 	dev, err := kctl.Device("dlm_plock")
 	if err != nil {
-		return nil, fmt.Errorf("posix locks: %w", err)
+		return nil, fmt.Errorf("open the POSIX lock device: %w", err)
 	}
 	conf := peernet.NewTLS(filepath.Join(d.cfg.DataDir, "pki"), plockALPN, d.w.clock.Wall, d.w.members)
 	svc, err := plock.NewService(plock.Options{

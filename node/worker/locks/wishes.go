@@ -58,7 +58,7 @@ func (w *wishes) request(ctx context.Context, s ipc.State, list []control.Wish) 
 			r, err := w.wish(ctx, s, x)
 			a.index = r.Index
 			if err != nil && ctx.Err() == nil {
-				w.note("%s: %s must wait: %v", x.Space, x.Kind, err)
+				w.note("%s: %s request is delayed: %v", x.Space, x.Kind, err)
 				time.Sleep(100 * time.Millisecond)
 			}
 			select {
