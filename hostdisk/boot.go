@@ -145,7 +145,7 @@ func (h *Host) comeBack(ctx context.Context, w *Wish, d *Disk) error {
 func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) error {
 	program, err := clusteradm()
 	if err != nil {
-		return fmt.Errorf("attach disks at boot: %w", err)
+		return fmt.Errorf("set up attaching disks at boot: %w", err)
 	}
 	changed, err := unit(bootUnit, fmt.Sprintf(bootText, program))
 	if err != nil {
@@ -153,7 +153,7 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	}
 	if changed {
 		if _, err := run(ctx, "systemctl", "enable", bootUnit); err != nil {
-			return fmt.Errorf("attach disks at boot: %w", err)
+			return fmt.Errorf("set up attaching disks at boot: %w", err)
 		}
 	}
 	if w.Mount == "" {
@@ -224,7 +224,7 @@ func startHostUnits(ctx context.Context) error {
 	}
 	program, err := clusteradm()
 	if err != nil {
-		return fmt.Errorf("write the units of attached disks: %w", err)
+		return fmt.Errorf("write the systemd units for attached disks: %w", err)
 	}
 	changed := false
 	for name, text := range map[string]string{followUnit: followText, logoutUnit: logoutText} {
@@ -240,7 +240,7 @@ func startHostUnits(ctx context.Context) error {
 		}
 	}
 	if _, err := run(ctx, "systemctl", "start", "--no-block", logoutUnit, followUnit); err != nil {
-		return fmt.Errorf("start the units of attached disks: %w", err)
+		return fmt.Errorf("start the systemd units for attached disks: %w", err)
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (h *Host) UpdateUnits(ctx context.Context) error {
 	}
 	for _, w := range wishes {
 		if failed := withDisk(ctx, w.Volume, h.updateUnitsOf); failed != nil {
-			err = errors.Join(err, fmt.Errorf("update the units of disk %s: %w", w.Volume, failed))
+			err = errors.Join(err, fmt.Errorf("update the systemd units of disk %s: %w", w.Volume, failed))
 		}
 	}
 	return errors.Join(err, withSetupLock(ctx, func() error {
@@ -289,7 +289,7 @@ func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *held) (err error
 func mountUnit(ctx context.Context, dir string) (string, error) {
 	out, err := run(ctx, "systemd-escape", "--path", "--suffix=mount", dir)
 	if err != nil {
-		return "", fmt.Errorf("name the mount on %s: %w", dir, err)
+		return "", fmt.Errorf("determine the mount unit name for %s: %w", dir, err)
 	}
 	return strings.TrimSpace(out), nil
 }
@@ -301,17 +301,17 @@ func unit(name, text string) (changed bool, err error) {
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
 		return false, nil
 	} else if err == nil && !strings.HasPrefix(string(old), madeBy) {
-		return false, fmt.Errorf("%s is there already and not ours", path)
+		return false, fmt.Errorf("%s already exists and was not created by clusteradm", path)
 	}
 	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
-		return false, fmt.Errorf("write a unit: %w", err)
+		return false, fmt.Errorf("write a systemd unit: %w", err)
 	}
 	return true, nil
 }
 
 func reload(ctx context.Context) error {
 	if _, err := run(ctx, "systemctl", "daemon-reload"); err != nil {
-		return fmt.Errorf("have systemd read its units: %w", err)
+		return fmt.Errorf("reload systemd: %w", err)
 	}
 	return nil
 }
@@ -327,7 +327,7 @@ func drop(name string) (gone bool, err error) {
 		err = os.Remove(path)
 	}
 	if err != nil {
-		return false, fmt.Errorf("remove a unit: %w", err)
+		return false, fmt.Errorf("remove a systemd unit: %w", err)
 	}
 	return true, nil
 }

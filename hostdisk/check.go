@@ -37,12 +37,12 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	again := "clusteradm disk attach " + volume
 	if was.WWID == "" && was.Target != "" {
-		return d, []Fault{{"it is detached, but the logout has failed", "clusteradm disk detach " + volume}}, nil
+		return d, []Fault{{"the disk is detached, but the iSCSI logout failed", "clusteradm disk detach " + volume}}, nil
 	}
 	if was.WWID == "" {
-		what := "this host does not have it"
+		what := "the disk is not attached to this host"
 		if w.Volume != "" {
-			what = "it was not attached since this host was booted"
+			what = "the disk has not been attached since this host booted"
 		}
 		return d, []Fault{{what, again}}, nil
 	}
@@ -60,18 +60,18 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	d.Size, d.Service, d.ReadOnly = g.Size, g.Service, g.ReadOnly
 	if g.Service != "" && w.Volume != "" {
-		faults = append(faults, Fault{"it is recorded for boot, although it belongs to the service " + g.Service, again})
+		faults = append(faults, Fault{"the disk is set to attach at boot, but it belongs to service " + g.Service, again})
 	}
 	for _, at := range slices.Sorted(maps.Keys(sessions(g.Target))) {
 		if s := sessions(g.Target)[at]; s != nil && s.failsTooSoon() {
-			faults = append(faults, Fault{fmt.Sprintf("the path over %s fails in less than %d s, which can reorder writes",
+			faults = append(faults, Fault{fmt.Sprintf("the path through %s times out in less than %d s, which can reorder writes",
 				at, minRecovery), fixRecovery + ", then " + again})
 		}
 	}
 
 	for _, s := range []struct{ socket, unit string }{{iscsidSocket, "iscsid"}, {multipathdSocket, "multipathd"}} {
 		if !listens(s.socket) {
-			faults = append(faults, Fault{s.unit + " does not run: lost paths do not come back",
+			faults = append(faults, Fault{s.unit + " is not running, so failed paths will not recover",
 				"systemctl start " + s.unit})
 		}
 	}
@@ -80,22 +80,22 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		d.Paths = append(d.Paths, look(ctx, &g, p, pathsOf(dm), again))
 	}
 	for _, at := range former(&g) {
-		faults = append(faults, Fault{"this host still uses " + at + ", where the disk is no more", again})
+		faults = append(faults, Fault{"this host still uses portal " + at + ", which no longer serves the disk", again})
 	}
 	if dm == "" {
-		return d, append(faults, Fault{"there is no device for it", again}), nil
+		return d, append(faults, Fault{"the disk has no multipath device", again}), nil
 	}
 	d.Device = byID(g.WWID)
 	if has := sizeOf(dm); has < g.Size {
-		faults = append(faults, Fault{fmt.Sprintf("the volume has grown, and its device still has %d bytes", has), again})
+		faults = append(faults, Fault{fmt.Sprintf("the volume has grown, but its device still has %d bytes", has), again})
 	}
 	if how := queueing(ctx, g.WWID); how != "on" && how != "" {
-		faults = append(faults, Fault{"programs get errors when all paths are lost for a moment: multipathd does not wait " +
-			"for them (queueing: " + how + ")", again})
+		faults = append(faults, Fault{"applications get I/O errors if all paths fail briefly, because multipathd does not queue " +
+			"I/O indefinitely (queueing: " + how + ")", again})
 	}
 	up := slices.ContainsFunc(d.Paths, func(p Path) bool { return p.Up })
 	if !exists(d.Device) {
-		faults = append(faults, Fault{"udev has not named its device /dev/" + dm, "systemctl status systemd-udevd"})
+		faults = append(faults, Fault{"udev has not created the /dev/disk/by-id link for /dev/" + dm, "systemctl status systemd-udevd"})
 	} else if !up { // without a path, a read would block
 		d.Filesystem = ""
 	} else if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
@@ -105,10 +105,10 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		if mounted(dir) == numberOf(dm) {
 			d.Mount = dir
 			if up && lacksPanic(d.Device, mountOn(dm, dir), was.Options) {
-				faults = append(faults, Fault{"its GFS2 filesystem is mounted without errors=panic", again})
+				faults = append(faults, Fault{"the GFS2 filesystem is mounted without errors=panic", again})
 			}
 		} else {
-			faults = append(faults, Fault{"it is not mounted on " + dir, again})
+			faults = append(faults, Fault{"the disk is not mounted on " + dir, again})
 		}
 	}
 	return d, faults, nil
@@ -126,9 +126,9 @@ func look(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, 
 	if s != nil && s.state == "LOGGED_IN" {
 		switch sd := s.disk(g.LUN); {
 		case sd == "":
-			return bad("the session has no disk", again)
+			return bad("the iSCSI session has no SCSI disk for this LUN", again)
 		case !contains(in, sd):
-			return bad("multipathd leaves "+sd+" alone: find_multipaths or a blacklist of this host",
+			return bad("multipathd ignores "+sd+": check find_multipaths and the blacklist on this host",
 				"multipath -v3 /dev/"+sd+" | grep "+sd)
 		}
 		x.Up = true
@@ -141,12 +141,12 @@ func look(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, 
 	b, err := os.ReadFile(records(g.Target)[host+","+port])
 	switch {
 	case err != nil:
-		return bad("open-iscsi has no record of it", again)
+		return bad("open-iscsi has no node record for this portal", again)
 	case openiscsi.Value(b, "node.session.auth.password") != g.Secret ||
 		openiscsi.Value(b, "node.session.auth.username") != g.User:
-		return bad("open-iscsi has a secret that does not count any more", again)
+		return bad("open-iscsi has outdated CHAP credentials", again)
 	case s == nil:
 		return bad("this host is not logged in", again)
 	}
-	return bad("the session is lost, and the target does not take it back", again)
+	return bad("the iSCSI session failed, and the target is not accepting the reconnection", again)
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // errHolds indicates that a disk contains data.
-var errHolds = errors.New("it holds data")
+var errHolds = errors.New("the disk contains data")
 
 // These sizes determine how much of a disk is read to find out whether it contains data. Checking
 // for signatures is not enough, because a database on a raw disk has none.
@@ -145,7 +145,7 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 		f, err = os.OpenFile(dev, os.O_RDONLY|unix.O_EXCL, 0)
 	}
 	if errors.Is(err, unix.EBUSY) {
-		return api.Errorf(api.CodeConflict, "fuser -v "+dev, "no filesystem is made on %s: it is in use", dev)
+		return api.Errorf(api.CodeConflict, "fuser -v "+dev, "cannot create a filesystem on %s: the device is in use", dev)
 	}
 	if err != nil {
 		return err
@@ -161,7 +161,7 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	}
 	sector, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKPBSZGET)
 	if err != nil {
-		return fmt.Errorf("sectors of %s: %w", dev, err)
+		return fmt.Errorf("get the sector size of %s: %w", dev, err)
 	}
 	model, err := blank(ctx, kind, size, sector)
 	if err != nil {
@@ -170,7 +170,7 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	defer model.Close()
 	err = holds(ctx, f, parts, model)
 	if err == nil {
-		h.log("goes on where a mkfs.%s was killed", kind)
+		h.log("restarting an interrupted mkfs.%s", kind)
 	}
 	return err
 }
@@ -183,14 +183,14 @@ const dying = 20 * time.Second
 func blank(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
 	fd, err := unix.MemfdCreate("blank "+kind, unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("compare with a new %s: %w", kind, err)
+		return nil, fmt.Errorf("create an empty %s image for comparison: %w", kind, err)
 	}
 	f := os.NewFile(uintptr(fd), "blank "+kind)
 	if err = f.Truncate(size); err == nil {
 		err = format(ctx, kind, "/proc/self/fd/3", sector, f)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("compare with a new %s: %w", kind, errors.Join(err, f.Close()))
+		return nil, fmt.Errorf("create an empty %s image for comparison: %w", kind, errors.Join(err, f.Close()))
 	}
 	return f, nil
 }
@@ -210,7 +210,7 @@ func format(ctx context.Context, kind, dev string, sector int, more ...*os.File)
 	c := exec.CommandContext(ctx, "mkfs."+kind, mkfsArgs(kind, dev, sector)...)
 	c.ExtraFiles, c.SysProcAttr = more, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if _, err := finish(ctx, c); err != nil {
-		return fmt.Errorf("make %s on %s: %w", kind, dev, err)
+		return fmt.Errorf("create %s filesystem on %s: %w", kind, dev, err)
 	}
 	return nil
 }
@@ -222,11 +222,11 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 		return err
 	}
 	if is != "" {
-		return api.Errorf(api.CodeRefused, "wipefs "+dev, "%s holds %s: no filesystem is made there", dev, is)
+		return api.Errorf(api.CodeRefused, "wipefs "+dev, "refusing to create a filesystem: %s already contains %s", dev, is)
 	}
 	if err := h.mayFormat(ctx, kind, dev); errors.Is(err, errHolds) {
-		next := "if nobody needs it any more: blkdiscard " + dev
-		return api.Errorf(api.CodeRefused, next, "no filesystem is made on %s: %v", dev, err)
+		next := "if the data is no longer needed: blkdiscard " + dev
+		return api.Errorf(api.CodeRefused, next, "refusing to create a filesystem on %s: %v", dev, err)
 	} else if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 	}
 	sector, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKPBSZGET)
 	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("sectors of %s: %w", dev, err)
+		return fmt.Errorf("get the sector size of %s: %w", dev, err)
 	}
 	return format(ctx, kind, dev, sector)
 }

@@ -33,7 +33,7 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 		return "several filesystems", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("look at what is on %s: %w", dev, err)
+		return "", fmt.Errorf("probe the contents of %s: %w", dev, err)
 	}
 	if t := openiscsi.Value([]byte(out), "TYPE"); t == "xfs" && halfXFS(dev) {
 		return "", nil
@@ -43,7 +43,7 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 	if openiscsi.Value([]byte(out), "PTTYPE") != "" {
 		return "a partition table", nil
 	}
-	return "something that blkid knows", nil
+	return "a signature that blkid recognizes", nil
 }
 
 // halfXFS reports whether dev has an XFS superblock with sb_inprogress set (see xfs_format.h),
@@ -69,7 +69,7 @@ func lockProto(dev, options string) (string, error) {
 	}
 	f, err := os.Open(dev)
 	if err != nil {
-		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
+		return "", fmt.Errorf("read the GFS2 superblock of %s: %w", dev, err)
 	}
 	defer f.Close()
 	var sb ondisk.Superblock
@@ -78,7 +78,7 @@ func lockProto(dev, options string) (string, error) {
 		err = sb.Decode(b)
 	}
 	if err != nil {
-		return "", fmt.Errorf("look at the gfs2 on %s: %w", dev, err)
+		return "", fmt.Errorf("read the GFS2 superblock of %s: %w", dev, err)
 	}
 	return ondisk.CString(sb.LockProto[:]), nil
 }
@@ -160,11 +160,11 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	case on != "" && on == numberOf(filepath.Base(to)):
 		return ensurePanic(ctx, d.Device, mountOn(filepath.Base(to), w.Mount), w.Options)
 	case on != "":
-		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "something else is mounted on %s", w.Mount)
+		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "another filesystem is already mounted on %s", w.Mount)
 	}
 	if d.Filesystem == "" {
 		return api.Errorf(api.CodeRefused, "clusteradm disk attach "+w.Volume+" --mount "+w.Mount+" --mkfs ext4",
-			"%s has no filesystem that could be mounted", w.Volume)
+			"%s has no filesystem to mount", w.Volume)
 	}
 	if err := os.MkdirAll(w.Mount, 0o755); err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
@@ -177,7 +177,7 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 
 // mountDevice mounts a filesystem on a directory that exists.
 func (h *Host) mountDevice(ctx context.Context, w *Wish, d *Disk, patient bool) error {
-	h.log("mounts it on %s", w.Mount)
+	h.log("mounting the disk on %s", w.Mount)
 	if d.Filesystem == "gfs2" {
 		return h.mountGFS2(ctx, w, d.Device, patient)
 	}
@@ -207,8 +207,8 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *held, force bool) erro
 	if force {
 		failWithoutPath(ctx, was.WWID)
 	} else if !up(was.Target) { // umount would wait uninterruptibly for a path
-		return api.Errorf(api.CodeUnreachable, "clusteradm disk check; or lose that with clusteradm disk detach --force",
-			"unmount %s: no path to the disk is up, and what was written last may not be there yet", dir)
+		return api.Errorf(api.CodeUnreachable, "clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
+			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
 	}
 	if _, err := run(ctx, "umount", dir); err != nil {
 		if !force {

@@ -148,7 +148,7 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 
 func accessChanged(volume string) error {
 	return api.Errorf(api.CodeRefused, "clusteradm disk check "+volume,
-		"the access of this host to %s has changed since the disk was attached, so its paths are not updated", volume)
+		"this host's access to %s has changed since the disk was attached, so its paths are not updated", volume)
 }
 
 // sameGrant reports whether g continues the grant under which the disk was attached. A host that
@@ -204,7 +204,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	}
 	old := sessions(g.Target)
 	for _, p := range portals {
-		h.log("adds a path to %s over %s (%s)", g.Volume, p.Node, p.Address)
+		h.log("adding a path to %s through %s (%s)", g.Volume, p.Node, p.Address)
 		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // the session was opened before the node had the LUN
 			_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", filepath.Base(s.dir)[len("session"):], "--rescan") // checked below
 		}
@@ -224,7 +224,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 	for _, p := range portals { // the disk of a new session may still be appearing
 		if s := old[p.Address]; s != nil && !contains(pathsOf(mapOf(g.WWID)), s.disk(g.LUN)) {
 			err = errors.Join(err, api.Errorf(api.CodeTimeout, "clusteradm disk check "+g.Volume,
-				"the session at %s has not become a path to %s", p.Address, g.Volume))
+				"the iSCSI session to %s has not been added as a path to %s", p.Address, g.Volume))
 		}
 	}
 	return errors.Join(err, failed)
@@ -235,7 +235,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *held, command []string) error {
 	if size := h.grow(ctx, g); size < g.Size {
 		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,
-			"grow the device of %s to %d bytes: it still has %d", volume, g.Size, size)
+			"grow the device of %s to %d bytes: its size is still %d bytes", volume, g.Size, size)
 	}
 	if command == nil {
 		return nil

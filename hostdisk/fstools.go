@@ -44,7 +44,7 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 	if !needsFsck(w, d) {
 		return nil
 	}
-	h.log("checks the filesystem of %s", w.Volume)
+	h.log("checking the filesystem of %s", w.Volume)
 	out, err := run(ctx, "e2fsck", "-p", d.Device)
 	code := codeOf(err)
 	switch {

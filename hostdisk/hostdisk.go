@@ -175,7 +175,7 @@ func read(dir, volume string, v any) error {
 		err = json.Unmarshal(b, v)
 	}
 	if err != nil {
-		return fmt.Errorf("read what is known of disk %s: %w", volume, err)
+		return fmt.Errorf("read the state file of disk %s: %w", volume, err)
 	}
 	return nil
 }
@@ -186,7 +186,7 @@ func write(dir, volume string, v any) error {
 		return err
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("keep what is known of disk %s: %w", volume, err)
+		return fmt.Errorf("save the state file of disk %s: %w", volume, err)
 	}
 	return durable.WriteFile(filepath.Join(dir, volume+".json"), append(b, '\n'), 0o600)
 }
@@ -279,7 +279,7 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 		if back := h.detach(end, undo, w.Volume, false); back != nil {
 			e := api.AsError(err)
 			err = api.Errorf(e.Code, "clusteradm disk detach "+w.Volume,
-				"%s; this host still has the volume, because it could not give it back: %v",
+				"%s; the volume is still attached to this host, because detaching it failed: %v",
 				e.Message, back)
 		}
 	}
@@ -324,7 +324,7 @@ func (w *Wish) applyReadOnly() error {
 // checkName refuses a volume name that cannot be the name of a file.
 func checkName(volume string) error {
 	if volume == "" || volume != filepath.Base(volume) || volume[0] == '.' || volume == "/" {
-		return api.Errorf(api.CodeUsage, "clusteradm volume list", "%q is no name of a volume", volume)
+		return api.Errorf(api.CodeUsage, "clusteradm volume list", "invalid volume name %q", volume)
 	}
 	return nil
 }
@@ -336,19 +336,19 @@ func (h *Host) check(w *Wish) error {
 		return err
 	}
 	if w.Mkfs != "" && w.Mkfs != "ext4" && w.Mkfs != "xfs" {
-		return api.Errorf(api.CodeUsage, "", "filesystem %q: ext4 and xfs can be made; for gfs2 run mkfs-gfs", w.Mkfs)
+		return api.Errorf(api.CodeUsage, "", "unsupported filesystem %q: must be ext4 or xfs; to create GFS2, run mkfs-gfs", w.Mkfs)
 	}
 	if w.Mkfs != "" && w.Shared {
 		return api.Errorf(api.CodeUsage, "",
-			"%s is destroyed when several hosts mount it, and the disk is to be shared; for gfs2 run mkfs-gfs", w.Mkfs)
+			"cannot create %s on a shared disk: mounting it on several hosts would corrupt it; to create GFS2, run mkfs-gfs", w.Mkfs)
 	}
 	if w.Mount != "" && (!filepath.IsAbs(w.Mount) || filepath.Clean(w.Mount) == "/") {
-		return api.Errorf(api.CodeUsage, "", "mount on %q: an absolute folder is needed", w.Mount)
+		return api.Errorf(api.CodeUsage, "", "invalid mount point %q: must be an absolute path other than /", w.Mount)
 	}
 	if w.Mount != "" {
 		dir, err := realFolder(w.Mount)
 		if err != nil {
-			return api.Errorf(api.CodeUsage, "", "mount on %q: %v", w.Mount, err)
+			return api.Errorf(api.CodeUsage, "", "invalid mount point %q: %v", w.Mount, err)
 		}
 		w.Mount = dir
 	}
@@ -376,7 +376,7 @@ func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *held) error 
 
 func notShared(volume, kind string) error {
 	return api.Errorf(api.CodeRefused, "clusteradm disk detach "+volume+", then attach it without --shared",
-		"%s holds %s, which is destroyed when several hosts mount it: it is not mounted from a shared disk", volume, kind)
+		"refusing to mount the shared disk %s: it contains %s, which is corrupted if several hosts mount it", volume, kind)
 }
 
 // granted requests a disk from the cluster. If wwid is not empty and the volume of that name has a
@@ -388,10 +388,10 @@ func granted(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has strin
 		return g, err
 	}
 	if err := c.Detach(ctx, ask.Volume); err != nil {
-		return api.DiskGrant{}, fmt.Errorf("give back another volume that is called %s now: %w", ask.Volume, err)
+		return api.DiskGrant{}, fmt.Errorf("release the different volume that is now named %s: %w", ask.Volume, err)
 	}
-	return api.DiskGrant{}, api.Errorf(api.CodeRefused, "clusteradm disk detach "+ask.Volume+", or attach it by its name",
-		"the volume %s that this host had is gone, and another one is called so", ask.Volume)
+	return api.DiskGrant{}, api.Errorf(api.CodeRefused, "clusteradm disk detach "+ask.Volume+", or attach the new volume by name",
+		"the volume %s that was attached to this host no longer exists, and a different volume now has that name", ask.Volume)
 }
 
 func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Disk, g api.DiskGrant, err error) {
@@ -438,7 +438,7 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	}
 
 	if w.Mkfs != "" && d.Filesystem != w.Mkfs {
-		h.log("makes %s on %s", w.Mkfs, w.Volume)
+		h.log("creating %s filesystem on %s", w.Mkfs, w.Volume)
 		if err := h.mkfs(ctx, w.Mkfs, d.Device); err != nil {
 			return d, g, err
 		}
@@ -577,8 +577,8 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 	if stuck != nil {
 		// Keep the record of the grant, so that stale data in those applications' memory cannot
 		// overwrite what other hosts write.
-		return api.Errorf(api.CodeConflict, "end them, then clusteradm disk detach "+volume+" --force",
-			"%s is given back. Programs here still use it, and what they write is lost: %v", volume, stuck)
+		return api.Errorf(api.CodeConflict, "stop those processes, then run clusteradm disk detach "+volume+" --force",
+			"%s is detached, but processes on this host still use it, and their writes are lost: %v", volume, stuck)
 	}
 	return h.tidy(ctx, volume, cmp.Or(was.mapWWID(), w.WWID), pending)
 }
@@ -594,7 +594,7 @@ func (h *Host) tidy(ctx context.Context, volume, wwid, pending string) error {
 		err = remove(filepath.Join(runDir, volume+".json"))
 	}
 	if err != nil {
-		return fmt.Errorf("forget disk %s: %w", volume, err)
+		return fmt.Errorf("remove the state file of disk %s: %w", volume, err)
 	}
 	err = withSetupLock(ctx, func() error {
 		if left, err := h.Volumes(); err != nil || len(left) > 0 {

@@ -139,7 +139,7 @@ func (h *Host) raiseRecoveryTimeouts(g *api.DiskGrant) {
 		if err := os.WriteFile(filepath.Join(s.dir, "recovery_tmo"), []byte(strconv.Itoa(minRecovery)), 0); err != nil {
 			outcome = err.Error()
 		}
-		h.warn("the path to %s over %s fails in less than %d s, which can reorder writes (%s); %s", g.Volume, s.address,
+		h.warn("the path to %s through %s times out in less than %d s, which can reorder writes (%s); %s", g.Volume, s.address,
 			minRecovery, outcome, fixRecovery)
 	}
 }
@@ -173,15 +173,15 @@ func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
 			continue
 		}
 		if !booted() {
-			return api.Errorf(api.CodeRefused, "start "+s.unit, "%s does not run", s.unit)
+			return api.Errorf(api.CodeRefused, "start "+s.unit, "%s is not running", s.unit)
 		}
-		h.log("starts %s", s.unit)
+		h.log("starting %s", s.unit)
 		if _, err := run(ctx, "systemctl", "start", s.unit); err != nil {
-			return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "%s does not start: %v", s.unit, err)
+			return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "cannot start %s: %v", s.unit, err)
 		}
 		for end := time.Now().Add(10 * time.Second); !listens(s.socket); {
 			if time.Now().After(end) || sleep(ctx, 50*time.Millisecond) != nil {
-				return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "%s was started and does not answer",
+				return api.Errorf(api.CodeRefused, "systemctl status "+s.unit, "%s was started but does not respond",
 					s.unit)
 			}
 		}
@@ -194,7 +194,7 @@ func named(ctx context.Context, initiator string) error {
 	path := ifaceFile()
 	if path == "" {
 		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "new"); err != nil {
-			return fmt.Errorf("tell open-iscsi the name %s: %w", initiator, err)
+			return fmt.Errorf("set the initiator name %s in open-iscsi: %w", initiator, err)
 		}
 		if path = ifaceFile(); path == "" {
 			return fmt.Errorf("open-iscsi has no record of the interface %s in %s or %s", iface, openiscsi.Dir,
@@ -221,13 +221,13 @@ func ifaceFile() string {
 func set(ctx context.Context, path string, want [][2]string) (changed bool, err error) {
 	unlock, err := openiscsi.Lock(ctx, openiscsi.RecordLock)
 	if err != nil {
-		return false, fmt.Errorf("another program holds the records of open-iscsi (%s.write): %w",
+		return false, fmt.Errorf("another process has locked the open-iscsi records (%s.write): %w",
 			openiscsi.RecordLock, err)
 	}
 	defer unlock()
 	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	if err != nil {
-		return false, fmt.Errorf("read a record of open-iscsi: %w", err)
+		return false, fmt.Errorf("read an open-iscsi record: %w", err)
 	}
 	for _, l := range want {
 		changed = changed || openiscsi.Value(b, l[0]) != l[1]
@@ -266,13 +266,13 @@ func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bo
 	path := records(g.Target)[key]
 	if path != "" && !whole(path, g.Target) {
 		if err := os.Remove(path); err != nil {
-			return false, fmt.Errorf("remove a broken record of open-iscsi: %w", err)
+			return false, fmt.Errorf("remove a damaged open-iscsi record: %w", err)
 		}
 		path = ""
 	}
 	if path == "" {
 		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-o", "new")...); err != nil {
-			return false, fmt.Errorf("have open-iscsi know %s: %w", p.Address, err)
+			return false, fmt.Errorf("create the open-iscsi record for %s: %w", p.Address, err)
 		}
 		if path = records(g.Target)[key]; path == "" {
 			return false, fmt.Errorf("open-iscsi has no record of %s in %s or %s", p.Address, openiscsi.Dir,
@@ -301,7 +301,7 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 	if err := h.renewSessions(ctx, g); err != nil {
 		h.warn("%v", err) // the logins below try again
 	}
-	h.log("logs in at %d portals of %s", len(g.Portals), g.Target)
+	h.log("logging in to %d portals of %s", len(g.Portals), g.Target)
 	paths, errs, changed := make([]Path, len(g.Portals)), make([]error, len(g.Portals)), make([]bool, len(g.Portals))
 	// Write all records before the first login, which may hold the record lock.
 	for i, p := range g.Portals {
@@ -316,7 +316,7 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 	}
 	wg.Wait()
 
-	why := "no node has a copy of it"
+	why := "no node has a replica of the volume"
 	for i := range paths {
 		if paths[i].Up {
 			return paths, h.leave(ctx, g, former(g))
@@ -376,7 +376,7 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 		}
 		if time.Since(began) > loginTime || sleep(ctx, 100*time.Millisecond) != nil {
 			if x.Why == "" {
-				x.Why = "the login does not end"
+				x.Why = "the login timed out"
 			}
 			return x, ctx.Err()
 		}
@@ -405,11 +405,11 @@ func former(g *api.DiskGrant) (out []string) {
 // retry them indefinitely.
 func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) error {
 	for _, at := range portals {
-		h.log("logs out at %s, where %s is no more", at, g.Volume)
+		h.log("logging out of portal %s, which no longer serves %s", at, g.Volume)
 		for _, what := range [][]string{{"-u"}, {"-o", "delete"}} {
 			args := append([]string{"-m", "node", "-T", g.Target, "-p", at, "-I", iface}, what...)
 			if _, err := run(ctx, "iscsiadm", args...); err != nil && codeOf(err) != noRecords {
-				return fmt.Errorf("leave the former portal %s of %s: %w", at, g.Volume, err)
+				return fmt.Errorf("log out of the former portal %s of %s: %w", at, g.Volume, err)
 			}
 		}
 	}
@@ -419,7 +419,7 @@ func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) er
 // refused returns a description of a login error.
 func refused(err error) string {
 	if codeOf(err) == authFailed {
-		return "the target refuses this host, or its secret"
+		return "the target rejected this host or its CHAP secret"
 	}
 	return strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
 }
@@ -432,9 +432,9 @@ func closed(ctx context.Context, address string) string {
 		return ""
 	}
 	if strings.Contains(err.Error(), "refused") {
-		return "nothing listens there"
+		return "connection refused: no target is listening on this address"
 	}
-	return "it does not answer: the node is off, or something between is closed"
+	return "no response: the node is down, or a firewall or network failure blocks the connection"
 }
 
 // logout closes the sessions with a target and deletes its open-iscsi records.
@@ -457,7 +457,7 @@ func (h *Host) logout(ctx context.Context, target string) error {
 	}
 	if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-o", "delete"); err != nil &&
 		codeOf(err) != noRecords {
-		return fmt.Errorf("have open-iscsi forget %s: %w", target, err)
+		return fmt.Errorf("delete the open-iscsi records of %s: %w", target, err)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ const lockDir = "/run/blockhouse-disk-locks"
 // done.
 func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	if unix.Geteuid() != 0 {
-		return nil, api.Errorf(api.CodeDenied, "run it as root", "disks of this host are for root")
+		return nil, api.Errorf(api.CodeDenied, "run the command as root", "managing the disks of this host requires root privileges")
 	}
 	if err := checkName(volume); err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	}
 	if err := openiscsi.Unlock(openiscsi.RecordLock); err != nil { // a killed process may have left this lock
 		unlock()
-		return nil, fmt.Errorf("unlock the records of open-iscsi: %w", err)
+		return nil, fmt.Errorf("unlock the open-iscsi records: %w", err)
 	}
 	return unlock, nil
 }

@@ -65,10 +65,10 @@ func inUse(ctx context.Context, wwid string) bool {
 
 // device waits for the paths of a disk, its multipath map and its udev link, and returns the link.
 func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
-	h.log("waits for the device of %s", g.Volume)
+	h.log("waiting for the device of %s", g.Volume)
 	ctx, cancel := context.WithTimeout(ctx, deviceTime)
 	defer cancel()
-	why := "the kernel shows no disk behind the session"
+	why := "the kernel has no SCSI disk for the iSCSI session"
 	var there time.Time            // when the device first became usable
 	next := map[string]time.Time{} // when each path may be added to multipathd again
 	for {
@@ -89,7 +89,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 				return byID(g.WWID), nil
 			}
 		} else if dm != "" {
-			why = "udev has not named " + dm
+			why = "udev has not created the /dev/disk/by-id link for " + dm
 		}
 		again := slices.DeleteFunc(missing, func(sd string) bool { return time.Now().Before(next[sd]) })
 		if len(again) > 0 {
@@ -107,7 +107,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 				next = "remove the devnode, property or protocol entry that matches it from the blacklist in /etc/multipath.conf"
 			}
 			return "", api.Errorf(api.CodeTimeout, next,
-				"the device of %s does not appear: %s", g.Volume, why)
+				"timed out waiting for the device of %s: %s", g.Volume, why)
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (h *Host) grow(ctx context.Context, g *api.DiskGrant) int64 {
 	if sizeOf(dm) >= g.Size {
 		return sizeOf(dm)
 	}
-	h.log("has the kernel see that %s has grown", g.Volume)
+	h.log("rescanning %s to detect its new size", g.Volume)
 	for _, sd := range pathsOf(dm) {
 		// a failure shows in the returned size
 		_ = os.WriteFile(filepath.Join("/sys/block", sd, "device/rescan"), []byte("1"), 0)
@@ -173,7 +173,7 @@ func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
 	}
 	for _, sd := range disks {
 		if out, err := run(ctx, "multipathd", "add", "path", sd); err != nil || !strings.Contains(out, "ok") {
-			why = fmt.Sprintf("multipathd does not take %s: %s", sd, strings.TrimSpace(out))
+			why = fmt.Sprintf("multipathd did not add path %s: %s", sd, strings.TrimSpace(out))
 		}
 	}
 	return why
@@ -243,7 +243,7 @@ func (h *Host) dropMap(ctx context.Context, wwid string, force bool) error {
 func (h *Host) dropSetup(ctx context.Context) error {
 	if ifaceFile() != "" {
 		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "delete"); err != nil {
-			return fmt.Errorf("remove our name from open-iscsi: %w", err)
+			return fmt.Errorf("remove the Blockhouse interface from open-iscsi: %w", err)
 		}
 	}
 	if err := unconfigure(ctx); err != nil {

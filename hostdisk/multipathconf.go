@@ -125,7 +125,7 @@ func reconfigure(ctx context.Context) error {
 		return nil
 	}
 	if _, err := run(ctx, "multipathd", "reconfigure"); err != nil {
-		return fmt.Errorf("have multipathd read its files: %w", err)
+		return fmt.Errorf("reload the multipathd configuration: %w", err)
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func Lacks(mkfs string) (missing []string) {
 func tools(mkfs string) error {
 	missing := Lacks(mkfs)
 	if len(missing) > 0 {
-		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "), "this host lacks %s",
+		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "), "required packages are not installed on this host: %s",
 			strings.Join(missing, " and "))
 	}
 	return nil
@@ -89,7 +89,7 @@ func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 	case err == nil:
 		return out.String(), nil
 	case ctx.Err() != nil: // the command may still be writing to out
-		return "", api.Errorf(api.CodeTimeout, "", "%s %s did not end in time", name, strings.Join(c.Args[1:], " "))
+		return "", api.Errorf(api.CodeTimeout, "", "%s %s timed out", name, strings.Join(c.Args[1:], " "))
 	case errors.As(err, &ended):
 		said := errs.String()
 		if strings.TrimSpace(said) == "" {

@@ -47,7 +47,7 @@ trap - EXIT
 func Script(g *api.DiskGrant) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `#!/bin/sh
-# The disk %s for %s: run this there, as root. It needs open-iscsi and multipath-tools.
+# Attaches disk %s to host %s. Run it on that host as root. Requires open-iscsi and multipath-tools.
 set -e
 umask 077
 mkdir -p /etc/multipath/conf.d
@@ -82,7 +82,7 @@ iscsiadm -m iface -I %[5]s -o update -n iface.initiatorname -v %[6]s
 	fmt.Fprintf(&b, secretScript, openiscsi.RecordLock, openiscsi.Dir, openiscsi.RecordDir, g.Target, iface,
 		secretSetting, g.Secret)
 	b.WriteString(loop)
-	fmt.Fprintf(&b, `	$n -l || echo "no path over $portal yet" >&2
+	fmt.Fprintf(&b, `	$n -l || echo "cannot log in to $portal yet" >&2
 done
 multipathd reconfigure
 tries=0

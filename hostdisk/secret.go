@@ -74,7 +74,7 @@ func (h *Host) followSecret(c Cluster, volume string, was *held) func(context.Co
 		err = h.renewSessions(ctx, &g)
 		if !up(g.Target) {
 			return errors.Join(err, api.Errorf(api.CodeUnreachable, "clusteradm disk check "+volume,
-				"no path to %s is up after the change of its secret", volume))
+				"no path to %s is up after its CHAP secret was changed", volume))
 		}
 		_, failed := h.device(ctx, &g)
 		return errors.Join(err, failed)

@@ -22,7 +22,7 @@ func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *held) err
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm disk attach "+w.Volume+" to repair it, or clusteradm service stop "+g.Service,
-		"%s is attached by the service %s, which decides how it is mounted", w.Volume, g.Service)
+		"%s is attached by service %s, which controls how it is mounted", w.Volume, g.Service)
 }
 
 // leaveToService ensures that a service's volume is not attached at boot, where the host would

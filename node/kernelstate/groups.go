@@ -31,13 +31,13 @@ func volumes(root, dataDir string) (out []string, err error) {
 		var names []string
 		what := "the set of physical volumes and volume groups" // the entry without a name is the global lock
 		if g.Name != "" {
-			what = "shared group " + g.Name
+			what = "shared volume group " + g.Name
 			if names, err = activeIn(root, g); err != nil {
 				return nil, err
 			}
 		}
 		for _, name := range names {
-			out = append(out, fmt.Sprintf("volume %s of shared group %s is active: vgchange -an %s", name, g.Name, g.Name))
+			out = append(out, fmt.Sprintf("logical volume %s of shared volume group %s is active: run vgchange -an %s", name, g.Name, g.Name))
 		}
 		for _, dir := range dirs {
 			who, err := locks.Files{Dir: filepath.Join(root, dir)}.Changes(g.Name)
@@ -45,7 +45,7 @@ func volumes(root, dataDir string) (out []string, err error) {
 				return nil, err
 			}
 			if who != "" {
-				out = append(out, who+" changes "+what+": wait until it has ended")
+				out = append(out, who+" is changing "+what+": wait until it has finished")
 				break
 			}
 		}

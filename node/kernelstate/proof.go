@@ -25,7 +25,7 @@ func (p *Proof) Clean() string {
 	if len(p.Found) > 0 || len(p.Checked) == 0 {
 		return ""
 	}
-	return "proved clean: no " + strings.Join(p.Checked, ", no ")
+	return "verified clean: no " + strings.Join(p.Checked, ", no ")
 }
 
 // vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
@@ -40,14 +40,14 @@ func ProveClean(root string, iqns map[string]bool) (Proof, error) {
 		name string
 		fn   func(string, map[string]bool) ([]string, error)
 	}{
-		{"dlm lockspaces", lockspaces},
-		{"gfs2 mounts", gfsMounts},
-		{"iscsi sessions", kernelSessions},
-		{"disks of ours", disks},
+		{"DLM lockspaces", lockspaces},
+		{"GFS2 mounts", gfsMounts},
+		{"iSCSI sessions", kernelSessions},
+		{"Blockhouse disks", disks},
 	} {
 		found, err := c.fn(root, iqns)
 		if err != nil {
-			return p, fmt.Errorf("prove that no %s are left: %w", c.name, err)
+			return p, fmt.Errorf("verify that no %s remain: %w", c.name, err)
 		}
 		p.Checked = append(p.Checked, c.name)
 		p.Found = append(p.Found, found...)
@@ -67,7 +67,7 @@ func lockspaces(root string, _ map[string]bool) ([]string, error) {
 	var out []string
 	for _, e := range es {
 		if e.IsDir() {
-			out = append(out, "dlm lockspace "+e.Name()+": unmount its filesystem")
+			out = append(out, "DLM lockspace "+e.Name()+" is active: unmount its filesystem")
 		}
 	}
 	return out, nil
@@ -82,7 +82,7 @@ func gfsMounts(root string, _ map[string]bool) ([]string, error) {
 	for l := range strings.Lines(string(b)) {
 		f := strings.Fields(l)
 		if len(f) >= 4 && f[2] == "gfs2" && !strings.Contains(f[3], "lockproto=lock_nolock") {
-			out = append(out, "gfs2 mount on "+f[1]+": umount it")
+			out = append(out, "GFS2 is mounted on "+f[1]+": unmount it")
 		}
 	}
 	return out, nil
@@ -103,7 +103,7 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 			return nil, err
 		}
 		if iqn := strings.TrimSpace(string(b)); iqns[iqn] {
-			out = append(out, "iscsi session to "+iqn+": iscsiadm -m node -T "+iqn+" -u")
+			out = append(out, "iSCSI session to "+iqn+" is open: run iscsiadm -m node -T "+iqn+" -u")
 		}
 	}
 	return out, nil
@@ -131,7 +131,7 @@ func disks(root string, _ map[string]bool) ([]string, error) {
 	for _, e := range es {
 		switch {
 		case ours[e.Name()]:
-			out = append(out, "disk /dev/"+e.Name()+" is ours: log out of its target")
+			out = append(out, "disk /dev/"+e.Name()+" is a Blockhouse LUN: log out of its target")
 		case strings.HasPrefix(e.Name(), "dm-"):
 			slaves, err := os.ReadDir(filepath.Join(blocks, e.Name(), "slaves"))
 			if err != nil && !os.IsNotExist(err) {
@@ -141,14 +141,14 @@ func disks(root string, _ map[string]bool) ([]string, error) {
 			mpath := strings.HasPrefix(string(uuid), "mpath-")
 			for _, s := range slaves {
 				if ours[s.Name()] {
-					out = append(out, "map /dev/"+e.Name()+" stands on our disk /dev/"+s.Name()+": multipath -f")
+					out = append(out, "device-mapper device /dev/"+e.Name()+" uses the Blockhouse LUN /dev/"+s.Name()+": remove it with multipath -f")
 					mpath = false
 				}
 			}
 			// A multipath map without paths queues writes until a path returns. No disk is left to
 			// query, so the map is recognized by the Blockhouse NAA prefix in its UUID.
 			if mpath && len(slaves) == 0 && strings.Contains(string(uuid), naaPrefix) {
-				out = append(out, "multipath map /dev/"+e.Name()+" without paths may hold writes: multipath -f")
+				out = append(out, "multipath map /dev/"+e.Name()+" has no paths and may hold queued writes: remove it with multipath -f")
 			}
 		}
 	}

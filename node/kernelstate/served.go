@@ -37,7 +37,7 @@ func (d *Disks) Add(more Disks) {
 func DisksOf(path string) (Disks, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
-		return Disks{}, fmt.Errorf("look at %s: %w", path, err)
+		return Disks{}, fmt.Errorf("stat %s: %w", path, err)
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFBLK {
 		return Disks{Others: true}, nil

@@ -85,10 +85,10 @@ func TestActiveVolumesOfSharedGroups(t *testing.T) {
 	in := "LVM-" + strings.ReplaceAll(id, "-", "") + strings.Repeat("v", 32)
 	const vg0 = `[{"name":"vg0","uuid":"` + id + `"}]`
 	for _, c := range []struct{ name, uuid, started, want string }{
-		{"active", in, vg0, "volume vg0-data of shared group vg0 is active: vgchange -an vg0"},
+		{"active", in, vg0, "logical volume vg0-data of shared volume group vg0 is active: run vgchange -an vg0"},
 		{"of another group", "LVM-" + strings.Repeat("x", 64), vg0, ""},
 		{"of a group that is not shared", in, `[]`, ""},
-		{"of a group whose UUID nobody told", in, `[{"name":"vg0"}]`, "volume vg0-data of shared group vg0 is active: vgchange -an vg0"},
+		{"of a group whose UUID nobody told", in, `[{"name":"vg0"}]`, "logical volume vg0-data of shared volume group vg0 is active: run vgchange -an vg0"},
 		{"no LVM", "CRYPT-1", `[{"name":"vg0","uuid":"` + id + `"},{"name":"vg1"}]`, ""},
 	} {
 		root := tree(t, map[string]string{"sys/block/dm-0/dm/uuid": c.uuid + "\n",
@@ -132,7 +132,7 @@ func changeIsSeen(t *testing.T, conf, dir string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := found(); strings.Contains(got, "changes shared group vg0") != busy || !busy && got != "" {
+		if got := found(); strings.Contains(got, "is changing shared volume group vg0") != busy || !busy && got != "" {
 			t.Errorf("mode %v in %s, with %q: %q", mode, dir, conf, got)
 		}
 		if err := l.Unlock(0); err != nil {
@@ -143,7 +143,7 @@ func changeIsSeen(t *testing.T, conf, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := found(); !strings.Contains(got, "changes the set of physical volumes") {
+	if got := found(); !strings.Contains(got, "is changing the set of physical volumes") {
 		t.Errorf("under the global lock: %q", got)
 	}
 	if err := global.Unlock(0); err != nil {

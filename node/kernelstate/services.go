@@ -23,21 +23,21 @@ func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool
 	}
 	found, err := statefile.Left(cfg.RunDir, boot)
 	if err != nil {
-		return Proof{}, fmt.Errorf("prove that no services are left: %w", err)
+		return Proof{}, fmt.Errorf("verify that no services are running: %w", err)
 	}
 	active, err := volumes(root, cfg.DataDir)
 	if err != nil {
-		return Proof{}, fmt.Errorf("prove that no volumes of shared groups are active: %w", err)
+		return Proof{}, fmt.Errorf("verify that no shared logical volumes are active: %w", err)
 	}
 	jobs := jobfile.Path(cfg.RunDir)
 	running, err := jobfile.AnyRunning(jobs)
 	if err != nil {
-		return Proof{}, fmt.Errorf("prove that no jobs of lock run are left: %w", err)
+		return Proof{}, fmt.Errorf("verify that no \"lock run\" jobs are running: %w", err)
 	}
 	if running {
-		found = append(found, "a job of clusteradm lock run is still running: fuser -v "+jobs+" lists its processes")
+		found = append(found, "a \"clusteradm lock run\" job is still running: fuser -v "+jobs+" lists its processes")
 	}
-	p.Checked = append(p.Checked, "services", "volumes of shared groups", "jobs of lock run")
+	p.Checked = append(p.Checked, "services", "active shared logical volumes", "lock run jobs")
 	p.Found = append(append(p.Found, found...), active...)
 	slices.Sort(p.Found)
 	return p, nil
