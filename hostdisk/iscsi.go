@@ -2,6 +2,7 @@ package hostdisk
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -11,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -431,7 +433,7 @@ func closed(ctx context.Context, address string) string {
 		_ = c.Close()
 		return ""
 	}
-	if strings.Contains(err.Error(), "refused") {
+	if errors.Is(err, syscall.ECONNREFUSED) {
 		return "connection refused: no target is listening on this address"
 	}
 	return "no response: the node is down, or a firewall or network failure blocks the connection"

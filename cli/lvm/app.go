@@ -212,10 +212,13 @@ func (r *run) warn(format string, a ...any) {
 
 // complain prints an error, with each line capitalized as a sentence.
 func (r *run) complain(err error) {
+	hasHint := false
 	for l := range strings.SplitSeq(err.Error(), "\n") {
+		isHint := strings.HasPrefix(l, "next: ")
+		hasHint = hasHint || isHint
 		first := strings.IndexFunc(l, func(c rune) bool { return !unicode.IsLower(c) })
 		if first > 0 && strings.ContainsRune(" ,:", rune(l[first])) && // a word, not a path or a name
-			!slices.Contains(r.args, l[:first]) && !strings.HasPrefix(l, "next: ") {
+			!slices.Contains(r.args, l[:first]) && !isHint {
 			l = strings.ToUpper(l[:1]) + l[1:]
 		}
 		r.errorf("%s", l)
@@ -223,11 +226,11 @@ func (r *run) complain(err error) {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		r.errorf("next: run the command as root")
 	}
-	// If clusterd has left no socket, the error is ErrShared. Starting clusterd helps only if the
-	// lock type is dlm.
-	down := errors.Is(err, lockd.ErrNoServer) ||
-		errors.Is(err, groups.ErrShared) && strings.Contains(err.Error(), "lock type dlm")
-	if down && !strings.Contains(err.Error(), "\nnext: ") {
+	// If clusterd has left no socket, the error is a LockTypeError. Starting clusterd helps only if
+	// the lock type is dlm.
+	var shared *groups.LockTypeError
+	down := errors.Is(err, lockd.ErrNoServer) || errors.As(err, &shared) && shared.LockType == "dlm"
+	if down && !hasHint {
 		r.errorf("next: systemctl start clusterd; if it is already running, check clusteradm status")
 	}
 }

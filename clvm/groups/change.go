@@ -319,18 +319,29 @@ func (h *Host) MayUse(g *Group) error {
 	case g.Is(meta.Exported):
 		return fmt.Errorf("%w: %s is exported; import it with vgimport %s", meta.ErrReadOnly, g.Name, g.Name)
 	case g.Shared() && !h.Locker.Cluster():
-		return fmt.Errorf("%w: %s has the lock type %s", ErrShared, g.Name, g.lockType())
+		return g.lockTypeError()
 	case !h.Owns(g.Group):
 		return fmt.Errorf("%w: %s has the system ID %q, but this host has %q", ErrHost, g.Name, g.SystemID, h.SystemID)
 	}
 	return nil
 }
 
-func (g *Group) lockType() string {
-	if g.LockType == "" {
-		return "clvmd"
-	}
-	return g.LockType
+// LockTypeError is an ErrShared that names the lock manager which the volume group requires.
+type LockTypeError struct {
+	Group    string
+	LockType string // such as "dlm" or "sanlock"; "clvmd" for a clustered group without a lock type
+}
+
+// Error implements error.
+func (e *LockTypeError) Error() string {
+	return fmt.Sprintf("%v: %s has the lock type %s", ErrShared, e.Group, e.LockType)
+}
+
+// Unwrap returns ErrShared.
+func (e *LockTypeError) Unwrap() error { return ErrShared }
+
+func (g *Group) lockTypeError() error {
+	return &LockTypeError{Group: g.Name, LockType: cmp.Or(g.LockType, "clvmd")}
 }
 
 // Unused returns an error if any process has the volume open. The caller holds the group's lock,

@@ -73,7 +73,7 @@ func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) er
 		case now.ID != g.ID:
 			continue
 		case now.Shared() && (!h.Locker.Cluster() || now.Name != g.Name):
-			return nil, fmt.Errorf("%w: %s has the lock type %s now", ErrShared, now.Name, now.lockType())
+			return nil, now.lockTypeError()
 		case !h.Owns(now.Group):
 			return nil, fmt.Errorf("%w: %s now has the system ID %q", ErrHost, g.Name, now.SystemID)
 		}
