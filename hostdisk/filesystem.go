@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
@@ -83,11 +85,25 @@ func lockProto(dev, options string) (string, error) {
 	return ondisk.CString(sb.LockProto[:]), nil
 }
 
+// allMounts returns the mounts of this host. It parses each line separately, so that one line that
+// the library rejects, such as one longer than 64 KiB, cannot make a mounted disk look unmounted.
+func allMounts() (all []*mountinfo.Info) {
+	for l := range strings.Lines(line("/proc/self/mountinfo")) {
+		if m, err := mountinfo.GetMountsFromReader(strings.NewReader(l), nil); err == nil {
+			all = append(all, m...)
+		}
+	}
+	return all
+}
+
+// mountedNumber returns the device number of a mount as "major:minor".
+func mountedNumber(m *mountinfo.Info) string { return fmt.Sprintf("%d:%d", m.Major, m.Minor) }
+
 // mounted returns the number of the device that is mounted on dir, or "" if there is none.
 func mounted(dir string) (dev string) {
-	for l := range strings.Lines(line("/proc/self/mountinfo")) {
-		if f := strings.Fields(l); len(f) > 4 && unescape(f[4]) == dir {
-			dev = f[2] // the last entry is the topmost mount
+	for _, m := range allMounts() {
+		if m.Mountpoint == dir {
+			dev = mountedNumber(m) // the last entry is the topmost mount
 		}
 	}
 	return dev
@@ -101,10 +117,9 @@ type mountpoint struct {
 
 // mountsOf returns all mounts of the device with the given device number.
 func mountsOf(dev string) (out []mountpoint) {
-	for l := range strings.Lines(line("/proc/self/mountinfo")) {
-		f := strings.Fields(l)
-		if i := slices.Index(f, "-"); i > 5 && len(f) > i+3 && dev != "" && f[2] == dev {
-			out = append(out, mountpoint{unescape(f[4]), f[i+1], strings.Split(f[5]+","+f[i+3], ",")})
+	for _, m := range allMounts() {
+		if mountedNumber(m) == dev {
+			out = append(out, mountpoint{m.Mountpoint, m.FSType, strings.Split(m.Options+","+m.VFSOptions, ",")})
 		}
 	}
 	return out
@@ -129,11 +144,6 @@ func realFolder(dir string) (string, error) {
 		}
 		rest = filepath.Join(filepath.Base(dir), rest)
 	}
-}
-
-// unescape decodes a path from mountinfo, which uses octal escapes such as \040 for a space.
-func unescape(s string) string {
-	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }
 
 // numberOf returns the device number of a disk in the format that mountinfo uses.

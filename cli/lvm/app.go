@@ -19,7 +19,7 @@ import (
 	"unicode"
 
 	"github.com/lestrrat-go/strftime"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/clvm/backup"
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
@@ -332,11 +332,7 @@ func (r *run) confirm(format string, a ...any) bool {
 // interactive reports whether the standard input is a terminal.
 func (r *run) interactive() bool {
 	f, ok := r.In.(*os.File)
-	if ok {
-		_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-		ok = err == nil
-	}
-	return ok
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 func (r *run) ask(format string, a ...any) bool {

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
@@ -35,9 +38,11 @@ func (r *run) open(g *meta.Group, v *meta.LV) bool {
 	if l, _ := os.ReadDir(filepath.Join(dir, "holders")); len(l) > 0 {
 		return true
 	}
-	mounts, _ := os.ReadFile("/proc/self/mountinfo")
+	mounts, _ := mountinfo.GetMounts(nil) // without /proc, no mount is known
 	dev := sysfs(dir, "dev")
-	return dev != "" && strings.Contains(string(mounts), " "+dev+" ")
+	return slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool {
+		return fmt.Sprintf("%d:%d", m.Major, m.Minor) == dev
+	})
 }
 
 // sysfs reads a file in a volume's sysfs directory.

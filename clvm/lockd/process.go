@@ -3,10 +3,10 @@ package lockd
 import (
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -37,17 +37,15 @@ func peer(c net.Conn) (p process) {
 
 // startOf returns the start time of a process, or "" if the process has exited.
 func startOf(pid int) string {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	p, err := procfs.NewProc(pid)
 	if err != nil {
 		return ""
 	}
-	// Field 3 and the later fields follow the parenthesized command name, which may contain any
-	// character.
-	f := strings.Fields(string(b[strings.LastIndexByte(string(b), ')')+1:]))
-	if len(f) < 20 || f[0] == "Z" || f[0] == "X" {
+	stat, err := p.Stat()
+	if err != nil || stat.State == "Z" || stat.State == "X" {
 		return ""
 	}
-	return f[19]
+	return strconv.FormatUint(stat.Starttime, 10)
 }
 
 // gone reports whether the process has exited.
