@@ -360,10 +360,11 @@ type State struct {
 	Err error
 }
 
-// Resolve determines the current version of a group from its copies.
+// Resolve determines the current version of a group from its copies. Copies count as diverged only
+// if they differ at the highest sequence number.
 func Resolve(copies []*Copy) State {
 	var s State
-	var latest *Copy
+	var latest, rival *Copy // rival has the sequence number of latest, but a different text
 	for _, c := range copies {
 		if c.Err != nil {
 			s.Damaged = append(s.Damaged, c)
@@ -379,11 +380,15 @@ func Resolve(copies []*Copy) State {
 		}
 		switch {
 		case s.Group == nil || g.Seqno > s.Group.Seqno:
-			s.Group, latest = g, c
+			s.Group, latest, rival = g, c, nil
 		case g.Seqno == s.Group.Seqno && c.Header.Committed.CRC != latest.Header.Committed.CRC:
-			s.Err = fmt.Errorf("%w (%d): %s and %s differ; restore the correct version with vgcfgrestore %s",
-				ErrDiverged, g.Seqno, latest.Device, c.Device, g.Name)
+			rival = c
 		}
+	}
+	if rival != nil {
+		s.Err = errors.Join(s.Err, fmt.Errorf(
+			"%w (%d): %s and %s differ; restore the correct version with vgcfgrestore %s",
+			ErrDiverged, s.Group.Seqno, latest.Device, rival.Device, s.Group.Name))
 	}
 	for _, c := range copies {
 		if c.Writes() && s.Group != nil && (c.Text == nil || c.Header.Committed.CRC != latest.Header.Committed.CRC) {

@@ -260,6 +260,27 @@ func TestSameNumberWithOtherText(t *testing.T) {
 	}
 }
 
+// Copies that differ at an outdated sequence number are only stale, in whichever order they are read.
+func TestSupersededDivergence(t *testing.T) {
+	t.Parallel()
+	m, g := newMachine(t, 3, 1)
+	l, _ := m.read()
+	a, b := change(g, 2), change(g, 2)
+	a.Tags = []string{"a"}
+	err := errors.Join(Write(l[:1], a, origin), Write(l[1:2], b, origin), Write(l[2:], change(g, 3), origin))
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, _ = m.read()
+	for _, order := range [][3]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
+		s := Resolve([]*Copy{l[order[0]], l[order[1]], l[order[2]]})
+		if s.Err != nil || s.Group.Seqno != 3 || len(s.Stale) != 2 {
+			t.Errorf("order %v: error %v, version %d, %d stale copies; want no error, 3 and 2",
+				order, s.Err, s.Group.Seqno, len(s.Stale))
+		}
+	}
+}
+
 // A copy with a damaged header or text is reported, and the group is read from another copy.
 func TestDamagedCopy(t *testing.T) {
 	t.Parallel()
