@@ -106,8 +106,8 @@ func Local(dir string) string {
 	if err != nil {
 		return ""
 	}
-	if at := setting.FindSubmatch(b); at != nil {
-		return string(at[2])
+	if all := setting.FindAllSubmatch(b, -1); len(all) > 0 {
+		return string(all[len(all)-1][2]) // LVM2 uses the last occurrence
 	}
 	return ""
 }

@@ -45,6 +45,19 @@ func TestConf(t *testing.T) {
 	}
 }
 
+// If lvmlocal.conf repeats the setting, Local returns the last occurrence, which LVM2 uses.
+func TestLocalReturnsLastSetting(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	conf := "global {\n\tuse_lvmlockd = 1\n\tuse_lvmlockd = 0\n\t# use_lvmlockd = 1\n}\n"
+	if err := os.WriteFile(filepath.Join(dir, "lvmlocal.conf"), []byte(conf), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := Local(dir), "use_lvmlockd = 0"; got != want {
+		t.Errorf("Local = %q, want %q", got, want)
+	}
+}
+
 // lvmconfig returns the setting as Debian's lvm2 reports it, including any warnings.
 func lvmconfig(t *testing.T, dir string) string {
 	t.Helper()
