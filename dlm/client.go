@@ -80,7 +80,7 @@ func open(ctx context.Context, socket string, flags uint64) (*Client, error) {
 	c.wg.Go(c.read)
 	c.wg.Go(c.writer)
 	hello := local.Frame{Type: local.Hello, Number: local.Version, Flags: flags, Note: filepath.Base(os.Args[0])}
-	welcome, err := c.ask(ctx, hello)
+	welcome, err := c.call(ctx, hello)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", socket, err), c.Close())
 	}
@@ -178,7 +178,7 @@ func (c *Client) read() {
 	}
 }
 
-func (c *Client) number() uint64 {
+func (c *Client) nextID() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.last++
@@ -200,7 +200,7 @@ func (c *Client) write(f *local.Frame, many bool) {
 		}
 		c.flush()
 		c.sending.Unlock()
-		if !c.left() {
+		if !c.hasQueued() {
 			return
 		}
 		if turn == 1 { // the caller has its own work, so hand over to the writer goroutine
@@ -213,8 +213,8 @@ func (c *Client) write(f *local.Frame, many bool) {
 	}
 }
 
-// left reports whether any frames are still queued for sending.
-func (c *Client) left() bool {
+// hasQueued reports whether any frames are still queued for sending.
+func (c *Client) hasQueued() bool {
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	return len(c.out) > 0
@@ -228,7 +228,7 @@ func (c *Client) writer() {
 		case <-c.lost:
 			return
 		}
-		for left := true; left; left = c.left() {
+		for left := true; left; left = c.hasQueued() {
 			c.sending.Lock()
 			c.flush()
 			c.sending.Unlock()
@@ -254,10 +254,10 @@ func (c *Client) flush() {
 // replies is a pool of reply channels. A channel whose reply may still arrive is not reused.
 var replies = sync.Pool{New: func() any { return make(chan local.Frame, 1) }}
 
-// ask sends a request and waits for its single reply. If ctx is done during a Lock or Convert
+// call sends a request and waits for its single reply. If ctx is done during a Lock or Convert
 // request, ask cancels the request and keeps waiting for its result. For other requests, it returns
 // without waiting for the reply.
-func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
+func (c *Client) call(ctx context.Context, f local.Frame) (local.Frame, error) {
 	got := replies.Get().(chan local.Frame)
 	c.mu.Lock()
 	if err := c.mu.err; err != nil {
@@ -279,7 +279,7 @@ func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
 			if f.Type != local.Hello && !c.leased() { // the reply arrived after the lease expired
 				return f, c.failed()
 			}
-			return r, outcome(ctx, &r)
+			return r, replyError(ctx, &r)
 		case <-c.lost:
 			return f, c.failed()
 		case <-ended:
@@ -292,8 +292,8 @@ func (c *Client) ask(ctx context.Context, f local.Frame) (local.Frame, error) {
 	}
 }
 
-// outcome converts the status of a reply to an error.
-func outcome(ctx context.Context, r *local.Frame) error {
+// replyError converts the status of a reply to an error.
+func replyError(ctx context.Context, r *local.Frame) error {
 	switch core.Status(r.Status) {
 	case core.Granted, core.Unlocked:
 		return nil
@@ -320,8 +320,8 @@ type Space struct {
 // Space joins a lockspace, and creates it if necessary. The lockspace is removed when it is no
 // longer in use.
 func (c *Client) Space(ctx context.Context, name string) (*Space, error) {
-	s := &Space{c: c, id: c.number(), name: name}
-	if _, err := c.ask(ctx, local.Frame{Type: local.Open, Space: s.id, Name: name}); err != nil {
+	s := &Space{c: c, id: c.nextID(), name: name}
+	if _, err := c.call(ctx, local.Frame{Type: local.Open, Space: s.id, Name: name}); err != nil {
 		return nil, fmt.Errorf("open lockspace %s: %w", name, err)
 	}
 	return s, nil
@@ -343,7 +343,7 @@ func (s *Space) Locks(ctx context.Context) ([]Holder, error) { return s.c.Holder
 // resource is "". The order is that of Space.Holders. The query has no side effects: the node does
 // not need to be a member of the lockspace, and a lockspace that does not exist is not created.
 func (c *Client) Holders(ctx context.Context, space, resource string) (out []Holder, err error) {
-	r, err := c.ask(ctx, local.Frame{Type: local.List, Note: space, Name: resource})
+	r, err := c.call(ctx, local.Frame{Type: local.List, Note: space, Name: resource})
 	if err == nil {
 		err = json.Unmarshal(r.Value, &out)
 	}
@@ -356,6 +356,6 @@ func (c *Client) Holders(ctx context.Context, space, resource string) (out []Hol
 // Tidy makes the node leave the lockspaces that none of its clients uses. Without Tidy, the node
 // keeps an unused lockspace for a minute.
 func (c *Client) Tidy(ctx context.Context) error {
-	_, err := c.ask(ctx, local.Frame{Type: local.Tidy})
+	_, err := c.call(ctx, local.Frame{Type: local.Tidy})
 	return err
 }

@@ -109,7 +109,7 @@ func TestOneHoldsAndOneWaits(t *testing.T) {
 }
 
 // Invalid requests are rejected with a reason, and do not affect other locks.
-func TestWhatCannotBe(t *testing.T) {
+func TestInvalidRequests(t *testing.T) {
 	c := dlmtest.New(t, 1)
 	k, s := open(t, c, 1, "jobs")
 	l := lock(t, s, "r", dlm.EX)
@@ -259,7 +259,7 @@ func TestValues(t *testing.T) {
 }
 
 // A holder that blocks a request is notified and can yield.
-func TestWhoIsInTheWayIsTold(t *testing.T) {
+func TestBlockingHolderIsNotified(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -275,7 +275,7 @@ func TestWhoIsInTheWayIsTold(t *testing.T) {
 }
 
 // In a conversion deadlock, one of the two conversions fails and its lock keeps its mode.
-func TestConversionsThatWouldWaitForEachOther(t *testing.T) {
+func TestConversionDeadlockIsReported(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -296,7 +296,7 @@ func TestConversionsThatWouldWaitForEachOther(t *testing.T) {
 }
 
 // A persistent lock outlives its client, and the owner's next client adopts it.
-func TestPersistentLocksOutliveTheirProgram(t *testing.T) {
+func TestPersistentLocksOutliveTheirClient(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	k, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -375,7 +375,7 @@ func TestPersistentLocksOutliveTheirLockManager(t *testing.T) {
 
 // A lock whose holder is lost in any way is granted to the next waiter, with a higher token. It is
 // not granted before the old holder has had time to detect the loss.
-func TestLostLocksGoOn(t *testing.T) {
+func TestLostLocksAreGrantedAgain(t *testing.T) {
 	for how, lose := range map[string]func(*dlmtest.Cluster){
 		"its lock manager is replaced": func(c *dlmtest.Cluster) { c.Stop(1); c.Start(1) },
 		"its node dies":                func(c *dlmtest.Cluster) { c.Kill(1) },
@@ -414,7 +414,7 @@ func TestLostLocksGoOn(t *testing.T) {
 }
 
 // A killed client keeps its lock for the grace period, but its pending conversion is canceled.
-func TestAKilledProgramWaitsForNothing(t *testing.T) {
+func TestKilledClientLeavesNoWaiters(t *testing.T) {
 	c := dlmtest.New(t, 1)
 	_, s := open(t, c, 1, "jobs")
 	told := make(chan dlm.Mode, 1)
@@ -457,7 +457,7 @@ func TestAKilledProgramWaitsForNothing(t *testing.T) {
 
 // A node that is partitioned for a while loses its locks. It rejoins the lockspace when it returns,
 // in the same or in a new incarnation.
-func TestANodeComesBack(t *testing.T) {
+func TestNodeRejoins(t *testing.T) {
 	for how, away := range map[string]func(*dlmtest.Cluster){
 		"soon":               func(*dlmtest.Cluster) {},
 		"after its eviction": func(c *dlmtest.Cluster) { c.Evict(1); c.Fence(1) },
@@ -550,7 +550,7 @@ func TestACounterUnderALock(t *testing.T) {
 
 // A lock that was demoted for another conversion reports NL, even if its own conversion is
 // canceled.
-func TestADemotedLockSaysSo(t *testing.T) {
+func TestDemotionIsReported(t *testing.T) {
 	for _, master := range []int{1, 2} {
 		c := dlmtest.New(t, 2)
 		_, a := open(t, c, 1, "jobs")

@@ -35,9 +35,9 @@ func (c *Client) ResumeJob(ctx context.Context, space, resource string, id uint6
 	if c.jobFile == "" { // an older lock manager has not restored the lock
 		return nil, ErrJobUnknown
 	}
-	s := &Space{c: c, id: c.number(), name: space}
-	l := &Lock{s: s, id: c.number(), resource: resource, turn: make(chan struct{}, 1)}
-	r, err := c.ask(ctx, local.Frame{Type: local.Resume, Space: s.id, Note: space, Lock: l.id, Name: resource, Job: id})
+	s := &Space{c: c, id: c.nextID(), name: space}
+	l := &Lock{s: s, id: c.nextID(), resource: resource, turn: make(chan struct{}, 1)}
+	r, err := c.call(ctx, local.Frame{Type: local.Resume, Space: s.id, Note: space, Lock: l.id, Name: resource, Job: id})
 	if r.Type == local.Reply && core.Status(r.Status) != core.Granted {
 		err = ErrJobUnknown
 	}

@@ -18,9 +18,9 @@ type Lock struct {
 	id       uint64
 	resource string
 	blocking func(Mode)
-	parted   bool          // the lock covers only a byte range
+	hasRange bool          // the lock covers only a byte range
 	turn     chan struct{} // holds one token while no operation is in progress
-	opts     options       // used by take
+	opts     options       // used by acquire
 	unsaved  string        // unsaved is the result of Unsaved.
 
 	mu struct {
@@ -41,7 +41,7 @@ type Lock struct {
 // returns no error and the lock is held.
 func (s *Space) Lock(ctx context.Context, resource string, mode Mode, opts ...Option) (*Lock, error) {
 	l := &Lock{s: s, resource: resource, turn: make(chan struct{}, 1)}
-	if err := l.take(ctx, mode, opts); err != nil {
+	if err := l.acquire(ctx, mode, opts); err != nil {
 		return nil, err
 	}
 	l.turn <- struct{}{}
@@ -58,11 +58,11 @@ func (l *Lock) Relock(ctx context.Context, mode Mode, opts ...Option) error {
 	if held := l.Mode(); held != None {
 		return fmt.Errorf("lock %s: already held in mode %v; use Convert", l.resource, held)
 	}
-	return l.take(ctx, mode, opts)
+	return l.acquire(ctx, mode, opts)
 }
 
-// take requests the lock. The caller must hold the turn token.
-func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
+// acquire requests the lock. The caller must hold the turn token.
+func (l *Lock) acquire(ctx context.Context, mode Mode, opts []Option) error {
 	l.opts = options{}
 	o := &l.opts
 	for _, f := range opts {
@@ -90,7 +90,7 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	}
 
 	l.mu.Lock()
-	l.blocking, l.parted = o.blocking, parted
+	l.blocking, l.hasRange = o.blocking, parted
 	l.mu.mode, l.mu.token, l.mu.reads = None, 0, o.flags&core.ValBlk != 0
 	l.mu.value, l.mu.valid, l.mu.writes, l.mu.told = nil, false, nil, nil
 	l.mu.Unlock()
@@ -101,7 +101,7 @@ func (l *Lock) take(ctx context.Context, mode Mode, opts []Option) error {
 	c.mu.locks[l.id] = l
 	c.mu.Unlock()
 
-	r, err := c.ask(ctx, local.Frame{Type: local.Lock, Space: l.s.id, Lock: l.id, Name: l.resource, Mode: uint64(mode + 1),
+	r, err := c.call(ctx, local.Frame{Type: local.Lock, Space: l.s.id, Lock: l.id, Name: l.resource, Mode: uint64(mode + 1),
 		Flags: uint64(o.flags), Owner: o.owner, Note: o.note, Number: notifies(o.blocking), Begin: o.begin, End: o.end, Job: o.job})
 	if err != nil {
 		l.forget()
@@ -215,7 +215,7 @@ func (l *Lock) Convert(ctx context.Context, mode Mode, opts ...Option) error {
 	l.mu.Unlock()
 	f.Flags = uint64(o.flags)
 
-	r, err := l.s.c.ask(ctx, f)
+	r, err := l.s.c.call(ctx, f)
 	if err != nil {
 		if core.Marks(r.Marks)&core.Demoted != 0 { // others may now hold the old mode
 			l.remember(NL)
@@ -250,7 +250,7 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	l.mu.mode = None
 	l.mu.Unlock()
 	l.forget()
-	if _, err := l.s.c.ask(ctx, f); err != nil {
+	if _, err := l.s.c.call(ctx, f); err != nil {
 		if ctx.Err() == nil && !errors.Is(err, ErrLost) { // rejected, so the lock is still held
 			l.remember(held)
 		}
@@ -267,7 +267,7 @@ func (l *Lock) Write(value []byte) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.parted {
+	if l.hasRange {
 		return fmt.Errorf("write the value block of %s: a byte-range lock has no value block", l.resource)
 	}
 	if l.mu.mode < PW {

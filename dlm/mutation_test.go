@@ -38,7 +38,7 @@ func TestOneMutation(t *testing.T) {
 }
 
 // With all rules enabled, a lock is never granted while its previous holder may still be using it.
-func TestNobodyWorksUnderALockOfTheNext(t *testing.T) {
+func TestOldAndNewHolderNeverOverlap(t *testing.T) {
 	testproc.AllRulesOn(t)
 	if two := twoHolders(t); two != "" {
 		t.Error(two)

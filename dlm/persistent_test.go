@@ -13,7 +13,7 @@ import (
 )
 
 // A client whose upgrade of its owner's persistent lock was rejected can retry.
-func TestAPersistentLockIsAskedForAgain(t *testing.T) {
+func TestPersistentLockIsRequestedAgain(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	k, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -35,7 +35,7 @@ func TestAPersistentLockIsAskedForAgain(t *testing.T) {
 }
 
 // A lock that the next lock manager would restore must not be granted to others.
-func TestAnUnlockThatIsNotWrittenDown(t *testing.T) {
+func TestUnlockThatCannotBeSaved(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -67,7 +67,7 @@ func TestAnUnlockThatIsNotWrittenDown(t *testing.T) {
 }
 
 // A lock keeps its mode if its upgrade cannot be saved.
-func TestAConversionThatIsNotWrittenDown(t *testing.T) {
+func TestConversionThatCannotBeSaved(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")

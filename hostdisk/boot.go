@@ -108,25 +108,25 @@ Where=%[4]s
 Options=%[5]s
 `
 
-// booted reports whether this host was booted with systemd.
-func booted() bool { return exists("/run/systemd/system") }
+// hasSystemd reports whether this host was booted with systemd.
+func hasSystemd() bool { return exists("/run/systemd/system") }
 
-// comeBack records a disk so that it is attached at every boot. On a host without systemd, the init
+// enableAtBoot records a disk so that it is attached at every boot. On a host without systemd, the init
 // system must run "clusteradm disk attach --all".
-func (h *Host) comeBack(ctx context.Context, w *Wish, d *Disk) error {
-	var old kept
-	var was held
-	if err := errors.Join(read(wishDir, w.Volume, &old), read(runDir, w.Volume, &was)); err != nil {
+func (h *Host) enableAtBoot(ctx context.Context, w *Wish, d *Disk) error {
+	var old bootRecord
+	var was runtimeRecord
+	if err := errors.Join(readRecord(wishDir, w.Volume, &old), readRecord(runDir, w.Volume, &was)); err != nil {
 		return err
 	}
-	now := kept{*w, was.Target, was.MadeIt}
+	now := bootRecord{*w, was.Target, was.MadeIt}
 	now.Mkfs, now.WWID = "", was.WWID
 	if old != now {
-		if err := write(wishDir, w.Volume, now); err != nil {
+		if err := writeRecord(wishDir, w.Volume, now); err != nil {
 			return err
 		}
 	}
-	if !booted() {
+	if !hasSystemd() {
 		return nil
 	}
 	clustered := false
@@ -147,7 +147,7 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	if err != nil {
 		return fmt.Errorf("set up attaching disks at boot: %w", err)
 	}
-	changed, err := unit(bootUnit, fmt.Sprintf(bootText, program))
+	changed, err := writeUnit(bootUnit, fmt.Sprintf(bootText, program))
 	if err != nil {
 		return err
 	}
@@ -165,11 +165,11 @@ func (h *Host) writeBootUnits(ctx context.Context, w *Wish, clustered bool) erro
 	}
 	admitChanged := false
 	if clustered && !h.External {
-		if admitChanged, err = unit(admitUnit, fmt.Sprintf(admitText, program)); err != nil {
+		if admitChanged, err = writeUnit(admitUnit, fmt.Sprintf(admitText, program)); err != nil {
 			return err
 		}
 	}
-	if changed, err = unit(name, h.mountUnitText(w, clustered)); err != nil || !changed && !admitChanged {
+	if changed, err = writeUnit(name, h.mountUnitText(w, clustered)); err != nil || !changed && !admitChanged {
 		return err
 	}
 	return reload(ctx)
@@ -219,7 +219,7 @@ func checkUnitValues(w, before *Wish) error {
 // startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because every
 // boot attaches the disks again.
 func startHostUnits(ctx context.Context) error {
-	if !booted() {
+	if !hasSystemd() {
 		return nil
 	}
 	program, err := clusteradm()
@@ -228,7 +228,7 @@ func startHostUnits(ctx context.Context) error {
 	}
 	changed := false
 	for name, text := range map[string]string{followUnit: followText, logoutUnit: logoutText} {
-		written, err := unit(name, fmt.Sprintf(text, program))
+		written, err := writeUnit(name, fmt.Sprintf(text, program))
 		if err != nil {
 			return err
 		}
@@ -250,7 +250,7 @@ func startHostUnits(ctx context.Context) error {
 // errors=panic to a mounted GFS2 filesystem.
 func (h *Host) UpdateUnits(ctx context.Context) error {
 	wishes, err := h.Wishes()
-	if err != nil || len(wishes) == 0 || !booted() {
+	if err != nil || len(wishes) == 0 || !hasSystemd() {
 		return err
 	}
 	for _, w := range wishes {
@@ -267,19 +267,19 @@ func (h *Host) UpdateUnits(ctx context.Context) error {
 	}))
 }
 
-func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *held) (err error) {
+func (h *Host) updateUnitsOf(ctx context.Context, w *Wish, was *runtimeRecord) (err error) {
 	dm := mapOf(was.WWID)
 	if w.Volume == "" || dm == "" {
 		return nil // the next attach writes the units
 	}
-	if !up(was.Target) {
+	if !loggedIn(was.Target) {
 		return api.Errorf(api.CodeUnreachable, "clusteradm disk attach "+w.Volume, "no path to %s is up", w.Volume)
 	}
 	d := Disk{Device: byID(was.WWID)}
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return err
 	}
-	if err := h.comeBack(ctx, w, &d); err != nil {
+	if err := h.enableAtBoot(ctx, w, &d); err != nil {
 		return err
 	}
 	return ensurePanic(ctx, d.Device, mountOn(dm, w.Mount), w.Options)
@@ -294,9 +294,9 @@ func mountUnit(ctx context.Context, dir string) (string, error) {
 	return strings.TrimSpace(out), nil
 }
 
-// unit writes a unit file and reports whether its contents changed. It refuses to overwrite a file
+// writeUnit writes a unit file and reports whether its contents changed. It refuses to overwrite a file
 // that this package did not generate.
-func unit(name, text string) (changed bool, err error) {
+func writeUnit(name, text string) (changed bool, err error) {
 	path := filepath.Join(unitDir, name)
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
 		return false, nil
@@ -316,8 +316,8 @@ func reload(ctx context.Context) error {
 	return nil
 }
 
-// drop removes a unit file if this package generated it, and reports whether it did so.
-func drop(name string) (gone bool, err error) {
+// removeUnit removes a unit file if this package generated it, and reports whether it did so.
+func removeUnit(name string) (gone bool, err error) {
 	path := filepath.Join(unitDir, name)
 	old, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !strings.HasPrefix(string(old), madeBy) {
@@ -332,25 +332,25 @@ func drop(name string) (gone bool, err error) {
 	return true, nil
 }
 
-// stayAway removes the mount unit of a disk, if there is one.
-func (h *Host) stayAway(ctx context.Context, w *Wish) error {
-	if w.Mount == "" || !booted() {
+// removeMountUnit removes the mount unit of a disk, if there is one.
+func (h *Host) removeMountUnit(ctx context.Context, w *Wish) error {
+	if w.Mount == "" || !hasSystemd() {
 		return nil
 	}
 	name, err := mountUnit(ctx, w.Mount)
 	if err != nil {
 		return err
 	}
-	if gone, err := drop(name); err != nil || !gone {
+	if gone, err := removeUnit(name); err != nil || !gone {
 		return err
 	}
 	return reload(ctx)
 }
 
-// dropUnits stops and removes the units that all disks share. During a shutdown it leaves them, because
+// removeHostUnits stops and removes the units that all disks share. During a shutdown it leaves them, because
 // systemd stops them only after the services, and the caller may be a service that is stopping.
-func dropUnits(ctx context.Context) error {
-	if !booted() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
+func removeHostUnits(ctx context.Context) error {
+	if !hasSystemd() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
 		return nil
 	}
 	if state, _ := run(ctx, "systemctl", "is-system-running"); strings.TrimSpace(state) == "stopping" {
@@ -375,7 +375,7 @@ func dropUnits(ctx context.Context) error {
 				return fmt.Errorf("stop %s: %w", u.name, err)
 			}
 		}
-		gone, err := drop(u.name)
+		gone, err := removeUnit(u.name)
 		if err != nil {
 			return err
 		}

@@ -19,8 +19,8 @@ type Fault struct {
 	Next string `json:"next" yaml:"next"`
 }
 
-// gone reports whether err is the cluster's response that the disk is not attached to this host.
-func gone(err error) bool {
+// isNotAttached reports whether err is the cluster's response that the disk is not attached to this host.
+func isNotAttached(err error) bool {
 	return slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
 
@@ -31,8 +31,8 @@ func gone(err error) bool {
 func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, faults []Fault, err error) {
 	d.Volume = volume
 	var w Wish
-	var was held
-	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
+	var was runtimeRecord
+	if err := errors.Join(readRecord(wishDir, volume, &w), readRecord(runDir, volume, &was)); err != nil {
 		return d, nil, err
 	}
 	again := "clusteradm disk attach " + volume
@@ -47,7 +47,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		return d, []Fault{{what, again}}, nil
 	}
 	g, err := c.Attach(ctx, api.DiskAttach{Volume: volume, Held: true})
-	if err != nil && gone(err) {
+	if err != nil && isNotAttached(err) {
 		return d, []Fault{{err.Error(), "clusteradm disk detach " + volume + " --force, then " + again}}, nil
 	}
 	if err != nil {
@@ -77,9 +77,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	dm := mapOf(g.WWID)
 	for _, p := range g.Portals {
-		d.Paths = append(d.Paths, look(ctx, &g, p, pathsOf(dm), again))
+		d.Paths = append(d.Paths, checkPath(ctx, &g, p, pathsOf(dm), again))
 	}
-	for _, at := range former(&g) {
+	for _, at := range formerPortals(&g) {
 		faults = append(faults, Fault{"this host still uses portal " + at + ", which no longer serves the disk", again})
 	}
 	if dm == "" {
@@ -102,7 +102,7 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		faults = append(faults, Fault{err.Error(), again})
 	}
 	if dir := was.Mount; dir != "" {
-		if mounted(dir) == numberOf(dm) {
+		if deviceMountedOn(dir) == deviceNumber(dm) {
 			d.Mount = dir
 			if up && lacksPanic(d.Device, mountOn(dm, dir), was.Options) {
 				faults = append(faults, Fault{"the GFS2 filesystem is mounted without errors=panic", again})
@@ -114,9 +114,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	return d, faults, nil
 }
 
-// look returns the state of one path, with the reason and a suggested fix if the path is down. in
+// checkPath returns the state of one path, with the reason and a suggested fix if the path is down. in
 // lists the block devices of the multipath map, and again is the command that repeats the attach.
-func look(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, again string) Path {
+func checkPath(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, again string) Path {
 	x := Path{Node: p.Node, Address: p.Address}
 	bad := func(why, next string) Path {
 		x.Why, x.Next = why, next
@@ -134,7 +134,7 @@ func look(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, 
 		x.Up = true
 		return x
 	}
-	if why := closed(ctx, p.Address); why != "" {
+	if why := probePortal(ctx, p.Address); why != "" {
 		return bad(why, "clusteradm portal list "+p.Node)
 	}
 	host, port, _ := net.SplitHostPort(p.Address)

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// errHolds indicates that a disk contains data.
-var errHolds = errors.New("the disk contains data")
+// errHasData indicates that a disk contains data.
+var errHasData = errors.New("the disk contains data")
 
 // These sizes determine how much of a disk is read to find out whether it contains data. Checking
 // for signatures is not enough, because a database on a raw disk has none.
@@ -36,10 +36,10 @@ const (
 // span is a byte range of a disk.
 type span struct{ from, to int64 }
 
-// written returns the ranges of a disk that were written since they were created or last discarded,
+// writtenRanges returns the ranges of a disk that were written since they were created or last discarded,
 // according to the target's GET LBA STATUS data. The target stores nothing for the other ranges. If
 // the status is unavailable, written returns the whole disk.
-func written(f *os.File, size int64) []span {
+func writtenRanges(f *os.File, size int64) []span {
 	whole := []span{{0, size}}
 	block, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
 	if err != nil {
@@ -71,9 +71,9 @@ func written(f *os.File, size int64) []span {
 	return out
 }
 
-// places returns the ranges to read: parts if their total size is at most readMost, and otherwise
+// rangesToRead returns the ranges to read: parts if their total size is at most readMost, and otherwise
 // samples of the whole disk.
-func places(parts []span, size int64) []span {
+func rangesToRead(parts []span, size int64) []span {
 	sum := int64(0)
 	for _, s := range parts {
 		sum += s.to - s.from
@@ -95,9 +95,9 @@ func places(parts []span, size int64) []span {
 // filesystem that follows it.
 const piece = 4096
 
-// holds returns errHolds if the given ranges of r contain a nonzero byte. If like is not nil, holds
+// checkEmpty returns errHasData if the given ranges of r contain a nonzero byte. If like is not nil, holds
 // ignores each piece in which like also has nonzero bytes.
-func holds(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) error {
+func checkEmpty(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) error {
 	buf, has, none := make([]byte, 1<<20), make([]byte, piece), make([]byte, 1<<20)
 	for _, s := range parts {
 		for at := s.from / piece * piece; at < s.to; at += int64(len(buf)) {
@@ -111,7 +111,7 @@ func holds(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) e
 				continue
 			}
 			if like == nil {
-				return errHolds
+				return errHasData
 			}
 			for i := 0; i < len(b); {
 				n := min(piece, len(b)-i)
@@ -123,7 +123,7 @@ func holds(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) e
 						return err
 					}
 					if bytes.Equal(has[:n], none[:n]) {
-						return errHolds
+						return errHasData
 					}
 				}
 				i += n
@@ -155,20 +155,20 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 	if err != nil {
 		return err
 	}
-	parts := places(written(f, size), size)
-	if err := holds(ctx, f, parts, nil); !errors.Is(err, errHolds) {
+	parts := rangesToRead(writtenRanges(f, size), size)
+	if err := checkEmpty(ctx, f, parts, nil); !errors.Is(err, errHasData) {
 		return err
 	}
 	sector, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKPBSZGET)
 	if err != nil {
 		return fmt.Errorf("get the sector size of %s: %w", dev, err)
 	}
-	model, err := blank(ctx, kind, size, sector)
+	model, err := blankImage(ctx, kind, size, sector)
 	if err != nil {
 		return err
 	}
 	defer model.Close()
-	err = holds(ctx, f, parts, model)
+	err = checkEmpty(ctx, f, parts, model)
 	if err == nil {
 		h.log("restarting an interrupted mkfs.%s", kind)
 	}
@@ -178,9 +178,9 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 // dying is how long a killed mkfs may keep the disk open while its writes are flushed.
 const dying = 20 * time.Second
 
-// blank returns an in-memory image of a new filesystem of the given kind and size. The image is
+// blankImage returns an in-memory image of a new filesystem of the given kind and size. The image is
 // sparse, so it needs only a few MB.
-func blank(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
+func blankImage(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
 	fd, err := unix.MemfdCreate("blank "+kind, unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("create an empty %s image for comparison: %w", kind, err)
@@ -209,7 +209,7 @@ func mkfsArgs(kind, dev string, sector int) []string {
 func format(ctx context.Context, kind, dev string, sector int, more ...*os.File) error {
 	c := exec.CommandContext(ctx, "mkfs."+kind, mkfsArgs(kind, dev, sector)...)
 	c.ExtraFiles, c.SysProcAttr = more, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if _, err := finish(ctx, c); err != nil {
+	if _, err := runCmd(ctx, c); err != nil {
 		return fmt.Errorf("create %s filesystem on %s: %w", kind, dev, err)
 	}
 	return nil
@@ -224,7 +224,7 @@ func (h *Host) mkfs(ctx context.Context, kind, dev string) error {
 	if is != "" {
 		return api.Errorf(api.CodeRefused, "wipefs "+dev, "refusing to create a filesystem: %s already contains %s", dev, is)
 	}
-	if err := h.mayFormat(ctx, kind, dev); errors.Is(err, errHolds) {
+	if err := h.mayFormat(ctx, kind, dev); errors.Is(err, errHasData) {
 		next := "if the data is no longer needed: blkdiscard " + dev
 		return api.Errorf(api.CodeRefused, next, "refusing to create a filesystem on %s: %v", dev, err)
 	} else if err != nil {

@@ -28,27 +28,27 @@ func (s sparse) ReadAt(p []byte, off int64) (int, error) {
 
 // A filesystem is created only on a disk that contains no data, whether or not the data has a
 // signature.
-func TestWhatHoldsDataIsNotEmpty(t *testing.T) {
+func TestDiskWithDataIsNotEmpty(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 40
-	large := places([]span{{0, size}}, size)
-	if err := holds(t.Context(), sparse{}, large, nil); err != nil {
+	large := rangesToRead([]span{{0, size}}, size)
+	if err := checkEmpty(t.Context(), sparse{}, large, nil); err != nil {
 		t.Errorf("an empty disk: %v", err)
 	}
 	for what, at := range map[string]int64{
 		"a boot sector": 510, "ext4": 1080, "gfs2": 65536, "the last sector, of a backup GPT or RAID": size - 512,
 		"a table of a database in the middle": size / samples * 100,
 	} {
-		if err := holds(t.Context(), sparse{map[int64]byte{at: 1}}, large, nil); !errors.Is(err, errHolds) {
+		if err := checkEmpty(t.Context(), sparse{map[int64]byte{at: 1}}, large, nil); !errors.Is(err, errHasData) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	// If little was written to a disk, every written byte is read.
-	little := places([]span{{3 << 30, 4 << 30}, {size - 4096, size}}, size)
-	if err := holds(t.Context(), sparse{map[int64]byte{4<<30 - 1: 1}}, little, nil); !errors.Is(err, errHolds) {
+	little := rangesToRead([]span{{3 << 30, 4 << 30}, {size - 4096, size}}, size)
+	if err := checkEmpty(t.Context(), sparse{map[int64]byte{4<<30 - 1: 1}}, little, nil); !errors.Is(err, errHasData) {
 		t.Errorf("one byte: %v", err)
 	}
-	if err := holds(t.Context(), bytes.NewReader(make([]byte, 4096)), places([]span{{0, 4096}}, 4096), nil); err != nil {
+	if err := checkEmpty(t.Context(), bytes.NewReader(make([]byte, 4096)), rangesToRead([]span{{0, 4096}}, 4096), nil); err != nil {
 		t.Errorf("a tiny disk: %v", err)
 	}
 }
@@ -68,13 +68,13 @@ func TestKilledMkfs(t *testing.T) {
 		t.Run(fmt.Sprint(x.kind, x.size>>20), func(t *testing.T) {
 			t.Parallel()
 			testproc.Need(t, "mkfs."+x.kind)
-			model, err := blank(t.Context(), x.kind, x.size, 512)
+			model, err := blankImage(t.Context(), x.kind, x.size, 512)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer model.Close()
 			path := filepath.Join(t.TempDir(), "disk")
-			parts := places([]span{{0, x.size}}, x.size)
+			parts := rangesToRead([]span{{0, x.size}}, x.size)
 			kills := 0
 			for n := 1; ; n += 1 + n/testproc.Count(t, 2) { // a high count kills mkfs after every write
 				f, err := os.Create(path)
@@ -88,7 +88,7 @@ func TestKilledMkfs(t *testing.T) {
 					"-e", fmt.Sprintf("inject=pwrite64:signal=KILL:when=%d", n), "mkfs." + x.kind}
 				err = exec.Command("strace", append(args, mkfsArgs(x.kind, path, 512)...)...).Run()
 				ended := err == nil
-				if err := holds(t.Context(), f, parts, model); err != nil {
+				if err := checkEmpty(t.Context(), f, parts, model); err != nil {
 					t.Errorf("killed at write %d: %v", n, err)
 				}
 				if !ended {
@@ -117,7 +117,7 @@ func TestKilledMkfs(t *testing.T) {
 					if _, err := f.WriteAt([]byte{1}, at); err != nil {
 						t.Fatal(err)
 					}
-					if err := holds(t.Context(), f, parts, model); !errors.Is(err, errHolds) {
+					if err := checkEmpty(t.Context(), f, parts, model); !errors.Is(err, errHasData) {
 						t.Errorf("killed at write %d, and then %s was written: %v", n, what, err)
 					}
 					if _, err := f.WriteAt(b, at); err != nil {

@@ -28,7 +28,7 @@ const (
 // empty.
 func filesystemOf(ctx context.Context, dev string) (string, error) {
 	out, err := run(ctx, "blkid", "-p", "-o", "export", dev)
-	switch codeOf(err) {
+	switch exitCode(err) {
 	case blkidNothing:
 		return "", nil
 	case blkidUnsure:
@@ -37,7 +37,7 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("probe the contents of %s: %w", dev, err)
 	}
-	if t := openiscsi.Value([]byte(out), "TYPE"); t == "xfs" && halfXFS(dev) {
+	if t := openiscsi.Value([]byte(out), "TYPE"); t == "xfs" && incompleteXFS(dev) {
 		return "", nil
 	} else if t != "" {
 		return t, nil
@@ -48,9 +48,9 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 	return "a signature that blkid recognizes", nil
 }
 
-// halfXFS reports whether dev has an XFS superblock with sb_inprogress set (see xfs_format.h),
+// incompleteXFS reports whether dev has an XFS superblock with sb_inprogress set (see xfs_format.h),
 // which means that mkfs.xfs was interrupted.
-func halfXFS(dev string) bool {
+func incompleteXFS(dev string) bool {
 	f, err := os.Open(dev)
 	if err != nil {
 		return false
@@ -88,7 +88,7 @@ func lockProto(dev, options string) (string, error) {
 // allMounts returns the mounts of this host. It parses each line separately, so that one line that
 // the library rejects, such as one longer than 64 KiB, cannot make a mounted disk look unmounted.
 func allMounts() (all []*mountinfo.Info) {
-	for l := range strings.Lines(line("/proc/self/mountinfo")) {
+	for l := range strings.Lines(readTrimmed("/proc/self/mountinfo")) {
 		if m, err := mountinfo.GetMountsFromReader(strings.NewReader(l), nil); err == nil {
 			all = append(all, m...)
 		}
@@ -99,8 +99,8 @@ func allMounts() (all []*mountinfo.Info) {
 // mountedNumber returns the device number of a mount as "major:minor".
 func mountedNumber(m *mountinfo.Info) string { return fmt.Sprintf("%d:%d", m.Major, m.Minor) }
 
-// mounted returns the number of the device that is mounted on dir, or "" if there is none.
-func mounted(dir string) (dev string) {
+// deviceMountedOn returns the number of the device that is mounted on dir, or "" if there is none.
+func deviceMountedOn(dir string) (dev string) {
 	for _, m := range allMounts() {
 		if m.Mountpoint == dir {
 			dev = mountedNumber(m) // the last entry is the topmost mount
@@ -130,9 +130,9 @@ func shareable(kind string) bool {
 	return slices.Contains([]string{"gfs2", "ocfs2", "iso9660", "squashfs", "erofs"}, kind)
 }
 
-// realFolder resolves the symbolic links in dir, which yields the path that the kernel reports for
+// resolveDir resolves the symbolic links in dir, which yields the path that the kernel reports for
 // a mount there. The directory need not exist.
-func realFolder(dir string) (string, error) {
+func resolveDir(dir string) (string, error) {
 	rest := ""
 	for dir = filepath.Clean(dir); ; dir = filepath.Dir(dir) {
 		to, err := filepath.EvalSymlinks(dir)
@@ -146,12 +146,12 @@ func realFolder(dir string) (string, error) {
 	}
 }
 
-// numberOf returns the device number of a disk in the format that mountinfo uses.
-func numberOf(dm string) string { return line("/sys/block", dm, "dev") }
+// deviceNumber returns the device number of a disk in the format that mountinfo uses.
+func deviceNumber(dm string) string { return readTrimmed("/sys/block", dm, "dev") }
 
 // mountOn returns the mount of a multipath device on a directory, or nil.
 func mountOn(dm, dir string) *mountpoint {
-	for _, m := range mountsOf(numberOf(dm)) {
+	for _, m := range mountsOf(deviceNumber(dm)) {
 		if m.dir == dir {
 			return &m
 		}
@@ -166,8 +166,8 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
 	}
-	switch on := mounted(w.Mount); {
-	case on != "" && on == numberOf(filepath.Base(to)):
+	switch on := deviceMountedOn(w.Mount); {
+	case on != "" && on == deviceNumber(filepath.Base(to)):
 		return ensurePanic(ctx, d.Device, mountOn(filepath.Base(to), w.Mount), w.Options)
 	case on != "":
 		return api.Errorf(api.CodeConflict, "findmnt "+w.Mount, "another filesystem is already mounted on %s", w.Mount)
@@ -179,7 +179,7 @@ func (h *Host) mount(ctx context.Context, w *Wish, d *Disk, patient bool) error 
 	if err := os.MkdirAll(w.Mount, 0o755); err != nil {
 		return fmt.Errorf("mount %s: %w", w.Volume, err)
 	}
-	if !d.Made && needsFsck(w, d) && len(mountsOf(numberOf(filepath.Base(to)))) == 0 {
+	if !d.Made && needsFsck(w, d) && len(mountsOf(deviceNumber(filepath.Base(to)))) == 0 {
 		return h.checkAndMount(ctx, w, d)
 	}
 	return h.mountDevice(ctx, w, d, patient)
@@ -205,18 +205,18 @@ func mountOptions(w *Wish) string {
 }
 
 // unmount unmounts the filesystem of a disk from its recorded mount point.
-func (h *Host) unmount(ctx context.Context, w *Wish, was *held, force bool) error {
+func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force bool) error {
 	dir := was.Mount
 	if dir == "" {
 		dir = w.Mount
 	}
 	dm := mapOf(was.WWID)
-	if dir == "" || dm == "" || mounted(dir) != numberOf(dm) {
+	if dir == "" || dm == "" || deviceMountedOn(dir) != deviceNumber(dm) {
 		return nil
 	}
 	if force {
 		failWithoutPath(ctx, was.WWID)
-	} else if !up(was.Target) { // umount would wait uninterruptibly for a path
+	} else if !loggedIn(was.Target) { // umount would wait uninterruptibly for a path
 		return api.Errorf(api.CodeUnreachable, "clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
 	}

@@ -100,8 +100,8 @@ func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {
 
 // outdated returns the function that updates a disk, or nil if the disk is up to date.
 func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(context.Context) error, error) {
-	var was held
-	if err := read(runDir, volume, &was); err != nil || was.Target == "" {
+	var was runtimeRecord
+	if err := readRecord(runDir, volume, &was); err != nil || was.Target == "" {
 		return nil, err
 	}
 	if was.WWID == "" {
@@ -109,7 +109,7 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 			if err := h.disconnect(ctx, &was); err != nil {
 				return err
 			}
-			return h.tidy(ctx, volume, "", "")
+			return h.cleanUp(ctx, volume, "", "")
 		}, nil
 	}
 	dm := mapOf(was.WWID)
@@ -138,8 +138,8 @@ func (h *Host) outdated(ctx context.Context, c Cluster, volume string) (func(con
 		return nil, nil
 	}
 	return func(ctx context.Context) error {
-		err := errors.Join(h.addPaths(ctx, &g, missing), h.leave(ctx, &g, obsolete))
-		if !up(g.Target) { // a resize would hang
+		err := errors.Join(h.addPaths(ctx, &g, missing), h.logoutPortals(ctx, &g, obsolete))
+		if !loggedIn(g.Target) { // a resize would hang
 			return err
 		}
 		return errors.Join(err, h.growMounted(ctx, volume, &g, &was, grow))
@@ -154,7 +154,7 @@ func accessChanged(volume string) error {
 // sameGrant reports whether g continues the grant under which the disk was attached. A host that
 // was fenced may have stale data in memory, so only Attach, which checks for such data, may restore
 // its access.
-func sameGrant(g *api.DiskGrant, was *held) bool {
+func sameGrant(g *api.DiskGrant, was *runtimeRecord) bool {
 	if g.WWID != was.WWID || g.Target != was.Target || !g.Shared && g.Grant != was.Grant {
 		return false
 	}
@@ -173,7 +173,7 @@ func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []a
 	all, paths := sessions(g.Target), pathsOf(dm)
 	for _, p := range g.Portals {
 		s := all[p.Address]
-		if s == nil && closed(ctx, p.Address) == "" || s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
+		if s == nil && probePortal(ctx, p.Address) == "" || s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
 			missing = append(missing, p)
 		}
 	}
@@ -188,13 +188,13 @@ func obsoletePortals(g *api.DiskGrant) []string {
 	works := func(at string) bool {
 		return all[at] != nil && all[at].state == "LOGGED_IN" && contains(paths, all[at].disk(g.LUN))
 	}
-	if !up(g.Target) {
+	if !loggedIn(g.Target) {
 		return nil // multipathd would remove the map with its last path
 	}
 	if !slices.ContainsFunc(g.Portals, func(p api.DiskPortal) bool { return !works(p.Address) }) {
-		return former(g)
+		return formerPortals(g)
 	}
-	return slices.DeleteFunc(former(g), works)
+	return slices.DeleteFunc(formerPortals(g), works)
 }
 
 // addPaths logs in at portals and adds their disks to the map.
@@ -208,11 +208,11 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 		if s := old[p.Address]; s != nil && s.disk(g.LUN) == "" { // the session was opened before the node had the LUN
 			_, _ = run(ctx, "iscsiadm", "-m", "session", "-r", filepath.Base(s.dir)[len("session"):], "--rescan") // checked below
 		}
-		changed, failed := record(ctx, g, p)
+		changed, failed := ensureNodeRecord(ctx, g, p)
 		if failed != nil {
 			return failed
 		}
-		x, failed := h.path(ctx, g, p, changed)
+		x, failed := h.loginPortal(ctx, g, p, changed)
 		if failed != nil {
 			return failed
 		}
@@ -220,7 +220,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 			err = errors.Join(err, fmt.Errorf("log in to %s at %s: %s", g.Volume, p.Address, x.Why))
 		}
 	}
-	_, failed := h.device(ctx, g)
+	_, failed := h.waitForDevice(ctx, g)
 	for _, p := range portals { // the disk of a new session may still be appearing
 		if s := old[p.Address]; s != nil && !contains(pathsOf(mapOf(g.WWID)), s.disk(g.LUN)) {
 			err = errors.Join(err, api.Errorf(api.CodeTimeout, "clusteradm disk check "+g.Volume,
@@ -232,7 +232,7 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 
 // growMounted grows the device of a disk, and then its filesystem with the given command, which may
 // be nil.
-func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *held, command []string) error {
+func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *runtimeRecord, command []string) error {
 	if size := h.grow(ctx, g); size < g.Size {
 		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,
 			"grow the device of %s to %d bytes: its size is still %d bytes", volume, g.Size, size)
@@ -244,5 +244,5 @@ func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant,
 		return fmt.Errorf("grow the filesystem of %s: %w", volume, err)
 	}
 	was.Grown = g.Size
-	return write(runDir, volume, was)
+	return writeRecord(runDir, volume, was)
 }

@@ -46,7 +46,7 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 	}
 	h.log("checking the filesystem of %s", w.Volume)
 	out, err := run(ctx, "e2fsck", "-p", d.Device)
-	code := codeOf(err)
+	code := exitCode(err)
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
 		h.warn("the filesystem of %s is mounted without a check; install e2fsprogs", w.Volume)

@@ -105,16 +105,16 @@ const (
 	runDir  = "/run/blockhouse-disks"
 )
 
-// kept is the persistent record, in wishDir, of a disk that is attached at boot.
-type kept struct {
+// bootRecord is the persistent record, in wishDir, of a disk that is attached at boot.
+type bootRecord struct {
 	Wish
 	Target string `json:"target,omitempty"`     // the target for which open-iscsi has records
 	MadeIt bool   `json:"made_mount,omitempty"` // Attach created the mount point
 }
 
-// held is the runtime record of a disk, in runDir, which lasts until the host reboots. A record
+// runtimeRecord is the runtime record of a disk, in runDir, which lasts until the host reboots. A record
 // with a Target and no WWID belongs to a detached disk whose logout has failed.
-type held struct {
+type runtimeRecord struct {
 	Grant  uint64 `json:"grant"`
 	WWID   string `json:"wwid"`
 	Target string `json:"target"`
@@ -133,12 +133,12 @@ type held struct {
 }
 
 // mapWWID returns the WWID for which multipathd may have a map, even if the disk is detached.
-func (was *held) mapWWID() string { return cmp.Or(was.WWID, was.Detached) }
+func (was *runtimeRecord) mapWWID() string { return cmp.Or(was.WWID, was.Detached) }
 
 // Has reports whether this host has attached the volume since boot and has not detached it.
 func (h *Host) Has(volume string) (bool, error) {
-	var was held
-	err := read(runDir, volume, &was)
+	var was runtimeRecord
+	err := readRecord(runDir, volume, &was)
 	return was.WWID != "", err
 }
 
@@ -165,8 +165,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// read decodes the record of a volume in dir into v. It leaves v unchanged if there is no record.
-func read(dir, volume string, v any) error {
+// readRecord decodes the record of a volume in dir into v. It leaves v unchanged if there is no record.
+func readRecord(dir, volume string, v any) error {
 	b, err := os.ReadFile(filepath.Join(dir, volume+".json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -180,7 +180,7 @@ func read(dir, volume string, v any) error {
 	return nil
 }
 
-func write(dir, volume string, v any) error {
+func writeRecord(dir, volume string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -220,7 +220,7 @@ func (h *Host) Wishes() ([]Wish, error) {
 	var out []Wish
 	for _, name := range names {
 		w := Wish{}
-		if err := read(wishDir, name, &w); err != nil {
+		if err := readRecord(wishDir, name, &w); err != nil {
 			return nil, err
 		}
 		if w.Volume != "" {
@@ -246,8 +246,8 @@ func (h *Host) Attach(ctx context.Context, c Cluster, w Wish) (Disk, error) {
 	}
 
 	var before Wish
-	var was held
-	if err := errors.Join(read(wishDir, w.Volume, &before), read(runDir, w.Volume, &was)); err != nil {
+	var was runtimeRecord
+	if err := errors.Join(readRecord(wishDir, w.Volume, &before), readRecord(runDir, w.Volume, &was)); err != nil {
 		return Disk{}, err
 	}
 	if w.Mount == "" {
@@ -346,20 +346,20 @@ func (h *Host) check(w *Wish) error {
 		return api.Errorf(api.CodeUsage, "", "invalid mount point %q: must be an absolute path other than /", w.Mount)
 	}
 	if w.Mount != "" {
-		dir, err := realFolder(w.Mount)
+		dir, err := resolveDir(w.Mount)
 		if err != nil {
 			return api.Errorf(api.CodeUsage, "", "invalid mount point %q: %v", w.Mount, err)
 		}
 		w.Mount = dir
 	}
-	return tools(w.Mkfs)
+	return requireTools(w.Mkfs)
 }
 
 // mayChange rejects changes that are not allowed while the disk is mounted: a different mount
 // point, or sharing a single-host filesystem. If the mount point changes, it removes the old mount
 // unit.
-func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *held) error {
-	on := mountsOf(numberOf(mapOf(was.WWID)))
+func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *runtimeRecord) error {
+	on := mountsOf(deviceNumber(mapOf(was.WWID)))
 	for _, m := range on {
 		if w.Shared && !shareable(m.kind) {
 			return notShared(w.Volume, m.kind)
@@ -369,7 +369,7 @@ func (h *Host) mayChange(ctx context.Context, w, before *Wish, was *held) error 
 		}
 	}
 	if before.Mount != w.Mount {
-		return h.stayAway(ctx, before)
+		return h.removeMountUnit(ctx, before)
 	}
 	return nil
 }
@@ -379,10 +379,10 @@ func notShared(volume, kind string) error {
 		"refusing to mount the shared disk %s: it contains %s, which is corrupted if several hosts mount it", volume, kind)
 }
 
-// granted requests a disk from the cluster. If wwid is not empty and the volume of that name has a
+// requestGrant requests a disk from the cluster. If wwid is not empty and the volume of that name has a
 // different WWID, granted releases the volume immediately and returns an error. The exception is
 // the volume with WWID has, which this host has attached since boot.
-func granted(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has string) (api.DiskGrant, error) {
+func requestGrant(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has string) (api.DiskGrant, error) {
 	g, err := c.Attach(ctx, ask)
 	if err != nil || wwid == "" || g.WWID == wwid || g.WWID == has {
 		return g, err
@@ -394,12 +394,12 @@ func granted(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has strin
 		"the volume %s that was attached to this host no longer exists, and a different volume now has that name", ask.Volume)
 }
 
-func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Disk, g api.DiskGrant, err error) {
+func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecord) (d Disk, g api.DiskGrant, err error) {
 	ask := api.DiskAttach{Volume: w.Volume, Shared: w.Shared, ReadOnly: w.ReadOnly}
 	if was.WWID != "" && inUse(ctx, was.WWID) {
 		ask.InUse, ask.Grant = true, was.Grant
 	}
-	if g, err = granted(ctx, c, ask, w.WWID, was.WWID); err != nil {
+	if g, err = requestGrant(ctx, c, ask, w.WWID, was.WWID); err != nil {
 		return d, g, err
 	}
 	now := *was
@@ -417,16 +417,16 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 	if d.Paths, err = h.login(ctx, &g); err != nil {
 		return d, g, err
 	}
-	if d.Device, err = h.device(ctx, &g); err != nil {
+	if d.Device, err = h.waitForDevice(ctx, &g); err != nil {
 		return d, g, err
 	}
 	d.Size = h.grow(ctx, &g)
-	h.queue(ctx, g.WWID)
+	h.restoreQueueing(ctx, g.WWID)
 	h.raiseRecoveryTimeouts(&g)
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return d, g, err
 	}
-	if ask.GFS2, err = sharing(w, &d, g.Shared); err != nil {
+	if ask.GFS2, err = checkSharing(w, &d, g.Shared); err != nil {
 		return d, g, err
 	}
 	if ask.GFS2 {
@@ -445,18 +445,18 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 		d.Filesystem, d.Made = w.Mkfs, true
 	}
 	if w.Mount != "" && now.Mount != w.Mount {
-		var before kept
-		if err := read(wishDir, w.Volume, &before); err != nil {
+		var before bootRecord
+		if err := readRecord(wishDir, w.Volume, &before); err != nil {
 			return d, g, err
 		}
 		now.Mount, now.MadeIt = w.Mount, !exists(w.Mount) || before.MadeIt && before.Mount == w.Mount
 		now.Options = w.Options
-		if err := write(runDir, w.Volume, now); err != nil {
+		if err := writeRecord(runDir, w.Volume, now); err != nil {
 			return d, g, err
 		}
 	}
 	if w.Boot = w.Boot || exists(filepath.Join(wishDir, w.Volume+".json")); w.Boot {
-		if err := h.comeBack(ctx, w, &d); err != nil {
+		if err := h.enableAtBoot(ctx, w, &d); err != nil {
 			return d, g, err
 		}
 	}
@@ -472,25 +472,25 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *held) (d Dis
 
 // prepare records a disk as attached, and sets up the daemons and units for it. The record is written
 // under the setup lock, so that the detach of another disk does not remove the setup.
-func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now *held) error {
+func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now *runtimeRecord) error {
 	return withSetupLock(ctx, func() error {
-		if err := write(runDir, volume, now); err != nil {
+		if err := writeRecord(runDir, volume, now); err != nil {
 			return err
 		}
-		if err := h.services(ctx, g); err != nil {
+		if err := h.ensureDaemons(ctx, g); err != nil {
 			return err
 		}
-		if err := named(ctx, g.Initiator); err != nil || !now.Manual {
+		if err := setInitiatorName(ctx, g.Initiator); err != nil || !now.Manual {
 			return err
 		}
 		return startHostUnits(ctx)
 	})
 }
 
-// sharing returns an error if a single-host filesystem would be mounted from a shared disk. The
+// checkSharing returns an error if a single-host filesystem would be mounted from a shared disk. The
 // result gfs2 is true if the caller must report a clustered GFS2 filesystem to the cluster, so that
 // other hosts may attach the disk too.
-func sharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
+func checkSharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
 	kind := cmp.Or(d.Filesystem, w.Mkfs)
 	if kind == "gfs2" {
 		proto, err := lockProto(d.Device, w.Options)
@@ -524,9 +524,9 @@ func (h *Host) Detach(ctx context.Context, c Cluster, volume string, force bool)
 }
 
 func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool) error {
-	var w kept
-	var was held
-	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
+	var w bootRecord
+	var was runtimeRecord
+	if err := errors.Join(readRecord(wishDir, volume, &w), readRecord(runDir, volume, &was)); err != nil {
 		return err
 	}
 	if err := h.unmount(ctx, &w.Wish, &was, force); err != nil {
@@ -565,7 +565,7 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 			return err
 		}
 	}
-	if err := h.stayAway(ctx, &w.Wish); err != nil {
+	if err := h.removeMountUnit(ctx, &w.Wish); err != nil {
 		return err
 	}
 
@@ -580,15 +580,15 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 		return api.Errorf(api.CodeConflict, "stop those processes, then run clusteradm disk detach "+volume+" --force",
 			"%s is detached, but processes on this host still use it, and their writes are lost: %v", volume, stuck)
 	}
-	return h.tidy(ctx, volume, cmp.Or(was.mapWWID(), w.WWID), pending)
+	return h.cleanUp(ctx, volume, cmp.Or(was.mapWWID(), w.WWID), pending)
 }
 
-// tidy removes the files of a detached disk, and with the last disk the setup that all disks share.
+// cleanUp removes the files of a detached disk, and with the last disk the setup that all disks share.
 // If pending names a target, a record of it remains until the logout has succeeded.
-func (h *Host) tidy(ctx context.Context, volume, wwid, pending string) error {
+func (h *Host) cleanUp(ctx context.Context, volume, wwid, pending string) error {
 	err := errors.Join(remove(filepath.Join(wishDir, volume+".json")), remove(multipathFileOf(wwid)))
 	if err == nil && pending != "" {
-		return write(runDir, volume, held{Target: pending, Detached: wwid})
+		return writeRecord(runDir, volume, runtimeRecord{Target: pending, Detached: wwid})
 	}
 	if err == nil {
 		err = remove(filepath.Join(runDir, volume+".json"))
@@ -618,18 +618,18 @@ func remove(path string) error {
 	return nil
 }
 
-// through implements Cluster with the API.
-type through struct{ c *api.Client }
+// apiCluster implements Cluster with the API.
+type apiCluster struct{ c *api.Client }
 
 // Through returns a Cluster that uses the API client c. On a node, pass the client of the local
 // socket.
-func Through(c *api.Client) Cluster { return through{c} }
+func Through(c *api.Client) Cluster { return apiCluster{c} }
 
-func (t through) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
+func (t apiCluster) Attach(ctx context.Context, q api.DiskAttach) (api.DiskGrant, error) {
 	return api.Post[api.DiskGrant](ctx, t.c, api.PathDisks, q)
 }
 
-func (t through) Detach(ctx context.Context, volume string) error {
+func (t apiCluster) Detach(ctx context.Context, volume string) error {
 	_, err := api.Delete(ctx, t.c, api.PathDisks+"/"+volume+"/-")
 	return err
 }

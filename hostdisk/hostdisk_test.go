@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-func TestWishesThatCannotComeTrue(t *testing.T) {
+func TestInvalidAttachRequests(t *testing.T) {
 	t.Parallel()
 	h := &Host{}
 	for _, w := range []Wish{{}, {Volume: "../x"}, {Volume: ".x"}, {Volume: "v", Mkfs: "gfs2"},
@@ -41,18 +41,18 @@ func (r *renewed) Detach(_ context.Context, volume string) error {
 
 // A host that was down while its volume was deleted does not attach a new volume of the same name
 // at boot.
-func TestAnotherVolumeOfTheName(t *testing.T) {
+func TestDifferentVolumeWithSameName(t *testing.T) {
 	t.Parallel()
 	c, ask := &renewed{wwid: "3new"}, api.DiskAttach{Volume: "db"}
 	for _, wwid := range []string{"", "3new"} {
-		if g, err := granted(t.Context(), c, ask, wwid, ""); err != nil || g.Volume != "db" || len(c.gave) > 0 {
+		if g, err := requestGrant(t.Context(), c, ask, wwid, ""); err != nil || g.Volume != "db" || len(c.gave) > 0 {
 			t.Errorf("%q: %+v, %v, gave back %v", wwid, g, err, c.gave)
 		}
 	}
-	if _, err := granted(t.Context(), c, ask, "3old", "3new"); err != nil || len(c.gave) > 0 {
+	if _, err := requestGrant(t.Context(), c, ask, "3old", "3new"); err != nil || len(c.gave) > 0 {
 		t.Errorf("it has the new one: %v, gave back %v", err, c.gave)
 	}
-	if g, err := granted(t.Context(), c, ask, "3old", ""); api.AsError(err).Code != api.CodeRefused || g.Volume != "" ||
+	if g, err := requestGrant(t.Context(), c, ask, "3old", ""); api.AsError(err).Code != api.CodeRefused || g.Volume != "" ||
 		len(c.gave) != 1 {
 		t.Errorf("%+v, %v, gave back %v", g, err, c.gave)
 	}
@@ -60,7 +60,7 @@ func TestAnotherVolumeOfTheName(t *testing.T) {
 
 // The kernel reports mount points with symbolic links resolved, so a mount is found only under the
 // resolved path.
-func TestFoldersBehindLinks(t *testing.T) {
+func TestMountPointsBehindSymlinks(t *testing.T) {
 	t.Parallel()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	if err != nil {
@@ -75,11 +75,11 @@ func TestFoldersBehindLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	for in, want := range map[string]string{"srv": "data", "srv/new/db": "data/new/db", "data/../data/db/": "data/db"} {
-		if got, err := realFolder(dir + "/" + in); err != nil || got != filepath.Join(dir, want) {
+		if got, err := resolveDir(dir + "/" + in); err != nil || got != filepath.Join(dir, want) {
 			t.Errorf("%s: %s, %v", in, got, err)
 		}
 	}
-	if got, err := realFolder(filepath.Join(dir, "dangling/db")); err == nil {
+	if got, err := resolveDir(filepath.Join(dir, "dangling/db")); err == nil {
 		t.Errorf("a link to nowhere: %s", got)
 	}
 }
@@ -122,7 +122,7 @@ func TestBrokenRecords(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := whole(path, "iqn.x"); got != want {
+		if got := recordComplete(path, "iqn.x"); got != want {
 			t.Errorf("%v for %q", got, text)
 		}
 	}
@@ -169,10 +169,10 @@ func TestGFS2WithoutLocksIsNotShared(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := &Wish{Volume: "db", Mount: "/srv/db", Options: c.options}
-		if others, err := sharing(w, d, false); err != nil || others != c.several {
+		if others, err := checkSharing(w, d, false); err != nil || others != c.several {
 			t.Errorf("%+v: others are let in: %v, %v", c, others, err)
 		}
-		if _, err := sharing(w, d, true); (err == nil) != c.several {
+		if _, err := checkSharing(w, d, true); (err == nil) != c.several {
 			t.Errorf("%+v: mounted from a shared disk: %v", c, err)
 		}
 	}

@@ -89,7 +89,7 @@ func (s *session) disk(lun int) string {
 	return filepath.Base(found[0])
 }
 
-func line(parts ...string) string {
+func readTrimmed(parts ...string) string {
 	b, err := os.ReadFile(filepath.Join(parts...))
 	if err != nil {
 		return ""
@@ -105,22 +105,22 @@ func sessions(target string) map[string]*session {
 		return out
 	}
 	for _, dir := range dirs {
-		if line(dir, "targetname") != target {
+		if readTrimmed(dir, "targetname") != target {
 			continue
 		}
-		s := &session{dir: dir, state: line(dir, "state")}
+		s := &session{dir: dir, state: readTrimmed(dir, "state")}
 		conns, err := filepath.Glob(filepath.Join(dir, "device/connection*/iscsi_connection/connection*"))
 		if err != nil || len(conns) == 0 {
 			continue
 		}
-		s.address = net.JoinHostPort(line(conns[0], "persistent_address"), line(conns[0], "persistent_port"))
+		s.address = net.JoinHostPort(readTrimmed(conns[0], "persistent_address"), readTrimmed(conns[0], "persistent_port"))
 		out[s.address] = s
 	}
 	return out
 }
 
-// up reports whether this host is logged in to a target through any portal.
-func up(target string) bool {
+// loggedIn reports whether this host is logged in to a target through any portal.
+func loggedIn(target string) bool {
 	for _, s := range sessions(target) {
 		if s.state == "LOGGED_IN" {
 			return true
@@ -151,13 +151,13 @@ const fixRecovery = "remove fast_io_fail_tmo from the overrides section of /etc/
 // failsTooSoon reports whether the kernel would resend a write on another path before the target has
 // discarded it.
 func (s *session) failsTooSoon() bool {
-	n, err := strconv.Atoi(line(s.dir, "recovery_tmo"))
+	n, err := strconv.Atoi(readTrimmed(s.dir, "recovery_tmo"))
 	return err == nil && n >= 0 && n < minRecovery
 }
 
 // listens reports whether an abstract Unix socket with the given name exists.
 func listens(socket string) bool {
-	return strings.Contains(line("/proc/net/unix"), "@"+socket)
+	return strings.Contains(readTrimmed("/proc/net/unix"), "@"+socket)
 }
 
 const (
@@ -165,8 +165,8 @@ const (
 	multipathdSocket = "/org/kernel/linux/storage/multipathd"
 )
 
-// services configures multipathd for a disk and ensures that iscsid and multipathd are running.
-func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
+// ensureDaemons configures multipathd for a disk and ensures that iscsid and multipathd are running.
+func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 	if err := configure(ctx, g.WWID); err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
 		if listens(s.socket) {
 			continue
 		}
-		if !booted() {
+		if !hasSystemd() {
 			return api.Errorf(api.CodeRefused, "start "+s.unit, "%s is not running", s.unit)
 		}
 		h.log("starting %s", s.unit)
@@ -191,8 +191,8 @@ func (h *Host) services(ctx context.Context, g *api.DiskGrant) error {
 	return nil
 }
 
-// named creates or updates the open-iscsi iface record with the given initiator name.
-func named(ctx context.Context, initiator string) error {
+// setInitiatorName creates or updates the open-iscsi iface record with the given initiator name.
+func setInitiatorName(ctx context.Context, initiator string) error {
 	path := ifaceFile()
 	if path == "" {
 		if _, err := run(ctx, "iscsiadm", "-m", "iface", "-I", iface, "-o", "new"); err != nil {
@@ -203,7 +203,7 @@ func named(ctx context.Context, initiator string) error {
 				openiscsi.RecordDir)
 		}
 	}
-	_, err := set(ctx, path, [][2]string{{"iface.iscsi_ifacename", iface}, {"iface.transport_name", "tcp"},
+	_, err := updateRecord(ctx, path, [][2]string{{"iface.iscsi_ifacename", iface}, {"iface.transport_name", "tcp"},
 		{"iface.initiatorname", initiator}})
 	return err
 }
@@ -218,9 +218,9 @@ func ifaceFile() string {
 	return ""
 }
 
-// set applies settings to an open-iscsi record and reports whether the record changed. It edits the
+// updateRecord applies settings to an open-iscsi record and reports whether the record changed. It edits the
 // file directly, because any user could read a secret in the arguments of iscsiadm.
-func set(ctx context.Context, path string, want [][2]string) (changed bool, err error) {
+func updateRecord(ctx context.Context, path string, want [][2]string) (changed bool, err error) {
 	unlock, err := openiscsi.Lock(ctx, openiscsi.RecordLock)
 	if err != nil {
 		return false, fmt.Errorf("another process has locked the open-iscsi records (%s.write): %w",
@@ -257,23 +257,23 @@ func records(target string) map[string]string {
 	return out
 }
 
-// record creates or updates the open-iscsi node record of a portal, including the login settings,
+// ensureNodeRecord creates or updates the open-iscsi node record of a portal, including the login settings,
 // and reports whether the record changed.
-func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bool, err error) {
+func ensureNodeRecord(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bool, err error) {
 	addr, port, err := net.SplitHostPort(p.Address)
 	if err != nil {
 		return false, fmt.Errorf("portal %s: %w", p.Address, err)
 	}
 	key := addr + "," + port
 	path := records(g.Target)[key]
-	if path != "" && !whole(path, g.Target) {
+	if path != "" && !recordComplete(path, g.Target) {
 		if err := os.Remove(path); err != nil {
 			return false, fmt.Errorf("remove a damaged open-iscsi record: %w", err)
 		}
 		path = ""
 	}
 	if path == "" {
-		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-o", "new")...); err != nil {
+		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-o", "new")...); err != nil {
 			return false, fmt.Errorf("create the open-iscsi record for %s: %w", p.Address, err)
 		}
 		if path = records(g.Target)[key]; path == "" {
@@ -281,20 +281,20 @@ func record(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bo
 				openiscsi.RecordDir)
 		}
 	}
-	return set(ctx, path, append(settings(g), [2]string{"iface.initiatorname", g.Initiator}))
+	return updateRecord(ctx, path, append(settings(g), [2]string{"iface.initiatorname", g.Initiator}))
 }
 
-// whole reports whether a node record is complete enough for open-iscsi to find the portal.
+// recordComplete reports whether a node record is complete enough for open-iscsi to find the portal.
 // iscsiadm writes records in place, so a power failure or a full disk can leave one empty or
 // truncated.
-func whole(path, target string) bool {
+func recordComplete(path, target string) bool {
 	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	return err == nil && openiscsi.Value(b, "node.name") == target &&
 		openiscsi.Value(b, "node.conn[0].address") != "" && strings.Contains(string(b), "# END RECORD")
 }
 
-// node returns the iscsiadm arguments that select one portal of a target.
-func node(target string, p api.DiskPortal) []string {
+// nodeArgs returns the iscsiadm arguments that select one portal of a target.
+func nodeArgs(target string, p api.DiskPortal) []string {
 	return []string{"-m", "node", "-T", target, "-p", fmt.Sprintf("%s,%d", p.Address, p.Group), "-I", iface}
 }
 
@@ -308,20 +308,20 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 	// Write all records before the first login, which may hold the record lock.
 	for i, p := range g.Portals {
 		var err error
-		if changed[i], err = record(ctx, g, p); err != nil {
+		if changed[i], err = ensureNodeRecord(ctx, g, p); err != nil {
 			return nil, err
 		}
 	}
 	var wg sync.WaitGroup
 	for i, p := range g.Portals {
-		wg.Go(func() { paths[i], errs[i] = h.path(ctx, g, p, changed[i]) })
+		wg.Go(func() { paths[i], errs[i] = h.loginPortal(ctx, g, p, changed[i]) })
 	}
 	wg.Wait()
 
 	why := "no node has a replica of the volume"
 	for i := range paths {
 		if paths[i].Up {
-			return paths, h.leave(ctx, g, former(g))
+			return paths, h.logoutPortals(ctx, g, formerPortals(g))
 		}
 		if errs[i] != nil {
 			return paths, errs[i]
@@ -332,20 +332,20 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 		g.Volume, why)
 }
 
-// path logs in to one portal. It returns an error only if ctx is done. A problem with the path is
+// loginPortal logs in to one portal. It returns an error only if ctx is done. A problem with the path is
 // reported in the returned Path.
-func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, changed bool) (Path, error) {
+func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, changed bool) (Path, error) {
 	x := Path{Node: p.Node, Address: p.Address}
 	if s := sessions(g.Target)[p.Address]; s != nil {
 		if s.state == "LOGGED_IN" {
 			x.Up = true
 			return x, nil
 		}
-		if x.Why = closed(ctx, p.Address); x.Why != "" && !changed {
+		if x.Why = probePortal(ctx, p.Address); x.Why != "" && !changed {
 			return x, nil // iscsid keeps retrying
 		}
-		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-u")...); err != nil && codeOf(err) != noRecords {
-			if x.Why = err.Error(); codeOf(err) == notConnected {
+		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
+			if x.Why = err.Error(); exitCode(err) == notConnected {
 				x.Why = "iscsid cannot close an old session; restart iscsid, so that it reconnects with the current secret"
 			}
 			return x, ctx.Err()
@@ -353,12 +353,12 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 	}
 	// Use --no_wait, because iscsid keeps retrying a node that is down, and an iscsiadm that is
 	// killed while it waits may leave the records locked.
-	x.Why = closed(ctx, p.Address)
-	login := append(node(g.Target, p), "-l")
-	if _, err := run(ctx, "iscsiadm", append(login, "--no_wait")...); err != nil && codeOf(err) != sessionExists ||
+	x.Why = probePortal(ctx, p.Address)
+	login := append(nodeArgs(g.Target, p), "-l")
+	if _, err := run(ctx, "iscsiadm", append(login, "--no_wait")...); err != nil && exitCode(err) != sessionExists ||
 		x.Why != "" {
 		if x.Why == "" {
-			x.Why = refused(err)
+			x.Why = describeLoginError(err)
 		}
 		return x, ctx.Err()
 	}
@@ -371,8 +371,8 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 		// The login was rejected. Retry synchronously to get the reason. The retry may also
 		// succeed, if the target has received the access record by now.
 		if s == nil && time.Since(asked) > time.Second {
-			if _, err := run(ctx, "iscsiadm", login...); err != nil && codeOf(err) != sessionExists {
-				x.Why = refused(err)
+			if _, err := run(ctx, "iscsiadm", login...); err != nil && exitCode(err) != sessionExists {
+				x.Why = describeLoginError(err)
 			}
 			asked = time.Now()
 		}
@@ -385,10 +385,10 @@ func (h *Host) path(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, cha
 	}
 }
 
-// former returns the portals for which this host still has a session or a record, but at which the
+// formerPortals returns the portals for which this host still has a session or a record, but at which the
 // cluster no longer offers the disk. This happens when a node's address changes or a replica moves
 // to another node.
-func former(g *api.DiskGrant) (out []string) {
+func formerPortals(g *api.DiskGrant) (out []string) {
 	all := slices.Collect(maps.Keys(sessions(g.Target)))
 	for at := range records(g.Target) {
 		addr, port, _ := strings.Cut(at, ",")
@@ -403,14 +403,14 @@ func former(g *api.DiskGrant) (out []string) {
 	return out
 }
 
-// leave logs out of former portals and deletes their records, because open-iscsi would otherwise
+// logoutPortals logs out of former portals and deletes their records, because open-iscsi would otherwise
 // retry them indefinitely.
-func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) error {
+func (h *Host) logoutPortals(ctx context.Context, g *api.DiskGrant, portals []string) error {
 	for _, at := range portals {
 		h.log("logging out of portal %s, which no longer serves %s", at, g.Volume)
 		for _, what := range [][]string{{"-u"}, {"-o", "delete"}} {
 			args := append([]string{"-m", "node", "-T", g.Target, "-p", at, "-I", iface}, what...)
-			if _, err := run(ctx, "iscsiadm", args...); err != nil && codeOf(err) != noRecords {
+			if _, err := run(ctx, "iscsiadm", args...); err != nil && exitCode(err) != noRecords {
 				return fmt.Errorf("log out of the former portal %s of %s: %w", at, g.Volume, err)
 			}
 		}
@@ -418,16 +418,16 @@ func (h *Host) leave(ctx context.Context, g *api.DiskGrant, portals []string) er
 	return nil
 }
 
-// refused returns a description of a login error.
-func refused(err error) string {
-	if codeOf(err) == authFailed {
+// describeLoginError returns a description of a login error.
+func describeLoginError(err error) string {
+	if exitCode(err) == authFailed {
 		return "the target rejected this host or its CHAP secret"
 	}
 	return strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n", "; ")
 }
 
-// closed returns the reason why a TCP connection to address fails, or "" if it succeeds.
-func closed(ctx context.Context, address string) string {
+// probePortal returns the reason why a TCP connection to address fails, or "" if it succeeds.
+func probePortal(ctx context.Context, address string) string {
 	c, err := (&net.Dialer{Timeout: dialTime}).DialContext(ctx, "tcp", address)
 	if err == nil {
 		_ = c.Close()
@@ -441,16 +441,16 @@ func closed(ctx context.Context, address string) string {
 
 // logout closes the sessions with a target and deletes its open-iscsi records.
 func (h *Host) logout(ctx context.Context, target string) error {
-	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !booted() {
+	if len(sessions(target)) > 0 && !listens(iscsidSocket) && !hasSystemd() {
 		return fmt.Errorf("log out of %s: iscsid is not running", target)
 	}
 	ctx, cancel := context.WithTimeout(ctx, logoutTime)
 	defer cancel()
 	if len(sessions(target)) > 0 || len(records(target)) > 0 {
-		if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); codeOf(err) == notConnected {
+		if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-u"); exitCode(err) == notConnected {
 			return fmt.Errorf("log out of %s: iscsid was restarted, and keeps the session until it has reconnected or "+
 				"this host reboots", target)
-		} else if err != nil && codeOf(err) != noRecords {
+		} else if err != nil && exitCode(err) != noRecords {
 			return fmt.Errorf("log out of %s: %w", target, err)
 		}
 	}
@@ -458,7 +458,7 @@ func (h *Host) logout(ctx context.Context, target string) error {
 		return nil
 	}
 	if _, err := run(ctx, "iscsiadm", "-m", "node", "-T", target, "-o", "delete"); err != nil &&
-		codeOf(err) != noRecords {
+		exitCode(err) != noRecords {
 		return fmt.Errorf("delete the open-iscsi records of %s: %w", target, err)
 	}
 	return nil

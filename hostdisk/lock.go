@@ -43,15 +43,15 @@ func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 }
 
 // withDisk calls f under the lock of a volume, with the host's two records of that disk.
-func withDisk(ctx context.Context, volume string, f func(ctx context.Context, w *Wish, was *held) error) error {
+func withDisk(ctx context.Context, volume string, f func(ctx context.Context, w *Wish, was *runtimeRecord) error) error {
 	unlock, err := lockVolume(ctx, volume)
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	var w Wish
-	var was held
-	if err := errors.Join(read(wishDir, volume, &w), read(runDir, volume, &was)); err != nil {
+	var was runtimeRecord
+	if err := errors.Join(readRecord(wishDir, volume, &w), readRecord(runDir, volume, &was)); err != nil {
 		return err
 	}
 	return f(ctx, &w, &was)

@@ -11,8 +11,8 @@ import (
 func (h *Host) PendingLogouts() (pending []string, err error) {
 	volumes, err := volumesIn(runDir)
 	for _, volume := range volumes {
-		var was held
-		if err := read(runDir, volume, &was); err != nil {
+		var was runtimeRecord
+		if err := readRecord(runDir, volume, &was); err != nil {
 			return nil, err
 		}
 		if was.WWID == "" && was.Target != "" {
@@ -43,7 +43,7 @@ func (h *Host) LogoutAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (h *Host) logoutDisk(ctx context.Context, w *Wish, was *held) error {
+func (h *Host) logoutDisk(ctx context.Context, w *Wish, was *runtimeRecord) error {
 	if was.Target == "" || was.WWID != "" && !was.Manual && w.Volume == "" { // a service detaches its own disk
 		return nil
 	}
@@ -58,7 +58,7 @@ func (h *Host) logoutDisk(ctx context.Context, w *Wish, was *held) error {
 
 // disconnect logs out of a disk whose map has been removed, and removes the map again. Unless
 // find_multipaths is strict, multipathd may have recreated the map before the logout.
-func (h *Host) disconnect(ctx context.Context, was *held) error {
+func (h *Host) disconnect(ctx context.Context, was *runtimeRecord) error {
 	err := h.logout(ctx, was.Target)
 	return errors.Join(err, h.dropMap(ctx, was.mapWWID(), true))
 }

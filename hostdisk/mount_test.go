@@ -161,7 +161,7 @@ func (ownedBy) Detach(context.Context, string) error { return nil }
 // An operator can repair the disk of a service, but not change it.
 func TestChangesToTheDiskOfAService(t *testing.T) {
 	t.Parallel()
-	was := &held{WWID: "36", Mount: "/srv/db"}
+	was := &runtimeRecord{WWID: "36", Mount: "/srv/db"}
 	for w, allowed := range map[Wish]bool{
 		{Boot: true, Mount: "/srv/db"}:               true,
 		{Boot: true, Mount: "/mnt"}:                  false,

@@ -21,7 +21,7 @@ func mapOf(wwid string) string {
 		return ""
 	}
 	for _, f := range found {
-		if line(f) == "mpath-"+wwid {
+		if readTrimmed(f) == "mpath-"+wwid {
 			return filepath.Base(filepath.Dir(filepath.Dir(f)))
 		}
 	}
@@ -32,7 +32,7 @@ func mapOf(wwid string) string {
 // the WWID if the host uses user_friendly_names or an alias.
 func mapName(wwid string) string {
 	if dm := mapOf(wwid); dm != "" {
-		return cmp.Or(line("/sys/block", dm, "dm/name"), wwid)
+		return cmp.Or(readTrimmed("/sys/block", dm, "dm/name"), wwid)
 	}
 	return wwid
 }
@@ -63,8 +63,8 @@ func inUse(ctx context.Context, wwid string) bool {
 	return err != nil || strings.TrimSpace(out) != "0"
 }
 
-// device waits for the paths of a disk, its multipath map and its udev link, and returns the link.
-func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
+// waitForDevice waits for the paths of a disk, its multipath map and its udev link, and returns the link.
+func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, error) {
 	h.log("waiting for the device of %s", g.Volume)
 	ctx, cancel := context.WithTimeout(ctx, deviceTime)
 	defer cancel()
@@ -94,7 +94,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 		again := slices.DeleteFunc(missing, func(sd string) bool { return time.Now().Before(next[sd]) })
 		if len(again) > 0 {
 			pause := 5 * time.Second // multipathd adds a path once udev has processed the map
-			if said := h.adopt(ctx, again); said != "" {
+			if said := h.addMultipathPaths(ctx, again); said != "" {
 				why, pause = said, time.Second
 			}
 			for _, sd := range again {
@@ -114,7 +114,7 @@ func (h *Host) device(ctx context.Context, g *api.DiskGrant) (string, error) {
 
 // sizeOf returns the size of a multipath device in bytes, or 0 if the device does not exist.
 func sizeOf(dm string) int64 {
-	n, err := strconv.ParseInt(line("/sys/block", dm, "size"), 10, 64)
+	n, err := strconv.ParseInt(readTrimmed("/sys/block", dm, "size"), 10, 64)
 	if err != nil {
 		return 0
 	}
@@ -152,8 +152,8 @@ func queueing(ctx context.Context, wwid string) string {
 	return ""
 }
 
-// queue restores I/O queueing if it is off, as it is after a forced detach.
-func (h *Host) queue(ctx context.Context, wwid string) {
+// restoreQueueing restores I/O queueing if it is off, as it is after a forced detach.
+func (h *Host) restoreQueueing(ctx context.Context, wwid string) {
 	if queueing(ctx, wwid) == "off" {
 		_, _ = run(ctx, "multipathd", "restorequeueing", "map", mapName(wwid)) // Check reports a failure
 	}
@@ -163,10 +163,10 @@ func (h *Host) queue(ctx context.Context, wwid string) {
 // the events of a new disk.
 const deviceTime = 4 * time.Minute
 
-// adopt adds block devices to multipathd as paths, and returns the reason if that fails. By default
+// addMultipathPaths adds block devices to multipathd as paths, and returns the reason if that fails. By default
 // multipathd accepts only WWIDs that were added explicitly (find_multipaths), and it identifies a
 // device by its udev properties.
-func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
+func (h *Host) addMultipathPaths(ctx context.Context, disks []string) (why string) {
 	awaitUdev(ctx, disks)
 	if _, err := run(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
 		return err.Error()
@@ -182,7 +182,7 @@ func (h *Host) adopt(ctx context.Context, disks []string) (why string) {
 // awaitUdev waits up to 30 s until udev has processed the given disks. "udevadm settle" would also wait
 // for the events of all other disks, which can hang while such a disk has no path.
 func awaitUdev(ctx context.Context, disks []string) {
-	unknown := func(sd string) bool { return numberOf(sd) != "" && !exists("/run/udev/data/b"+numberOf(sd)) }
+	unknown := func(sd string) bool { return deviceNumber(sd) != "" && !exists("/run/udev/data/b"+deviceNumber(sd)) }
 	for end := time.Now().Add(30 * time.Second); slices.ContainsFunc(disks, unknown) && time.Now().Before(end); {
 		if sleep(ctx, 50*time.Millisecond) != nil {
 			return
@@ -249,5 +249,5 @@ func (h *Host) dropSetup(ctx context.Context) error {
 	if err := unconfigure(ctx); err != nil {
 		return err
 	}
-	return dropUnits(ctx)
+	return removeHostUnits(ctx)
 }

@@ -32,8 +32,8 @@ func Lacks(mkfs string) (missing []string) {
 	return missing
 }
 
-// tools returns an error if a command that is needed for a disk is not installed.
-func tools(mkfs string) error {
+// requireTools returns an error if a command that is needed for a disk is not installed.
+func requireTools(mkfs string) error {
 	missing := Lacks(mkfs)
 	if len(missing) > 0 {
 		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "), "required packages are not installed on this host: %s",
@@ -53,15 +53,15 @@ func clusteradm() (string, error) {
 	return path, err
 }
 
-// failed is the error of a command that exited with a nonzero status.
-type failed struct {
-	what string
-	code int
-	said string
+// commandError is the error of a command that exited with a nonzero status.
+type commandError struct {
+	what   string
+	code   int
+	output string
 }
 
-func (f *failed) Error() string {
-	said := strings.TrimSpace(f.said)
+func (f *commandError) Error() string {
+	said := strings.TrimSpace(f.output)
 	if said == "" {
 		said = fmt.Sprintf("exit status %d", f.code)
 	}
@@ -71,11 +71,11 @@ func (f *failed) Error() string {
 // run runs a command and returns its standard output. If the command exits with a nonzero status,
 // the error is a *failed.
 func run(ctx context.Context, name string, args ...string) (string, error) {
-	return finish(ctx, exec.CommandContext(ctx, name, args...))
+	return runCmd(ctx, exec.CommandContext(ctx, name, args...))
 }
 
-// finish is like run, but takes a command that was already created with ctx.
-func finish(ctx context.Context, c *exec.Cmd) (string, error) {
+// runCmd is like run, but takes a command that was already created with ctx.
+func runCmd(ctx context.Context, c *exec.Cmd) (string, error) {
 	name := filepath.Base(c.Args[0])
 	c.Env = append(c.Environ(), "LC_ALL=C")
 	var out, errs strings.Builder
@@ -95,7 +95,7 @@ func finish(ctx context.Context, c *exec.Cmd) (string, error) {
 		if strings.TrimSpace(said) == "" {
 			said = out.String()
 		}
-		return out.String(), &failed{name, ended.ExitCode(), said}
+		return out.String(), &commandError{name, ended.ExitCode(), said}
 	}
 	return "", fmt.Errorf("run %s: %w", name, err)
 }
@@ -118,9 +118,9 @@ func await(ctx context.Context, wait func() error) error {
 	}
 }
 
-// codeOf returns the exit status in an error from run, or 0 if the error has none.
-func codeOf(err error) int {
-	var f *failed
+// exitCode returns the exit status in an error from run, or 0 if the error has none.
+func exitCode(err error) int {
+	var f *commandError
 	if errors.As(err, &f) {
 		return f.code
 	}

@@ -9,7 +9,7 @@ import (
 
 // umount on a disk without a path cannot be interrupted by any signal. The caller must still get a
 // result.
-func TestAProgramThatCannotBeKilled(t *testing.T) {
+func TestUnkillableProcess(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()

@@ -42,17 +42,17 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 	var errs []error
 	for _, p := range replacedPortals(g) {
 		h.log("logging in to %s at %s with the secret of the new token", g.Volume, p.Address)
-		if _, err := run(ctx, "iscsiadm", append(node(g.Target, p), "-u")...); err != nil && codeOf(err) != noRecords {
+		if _, err := run(ctx, "iscsiadm", append(nodeArgs(g.Target, p), "-u")...); err != nil && exitCode(err) != noRecords {
 			errs = append(errs, fmt.Errorf("close the session of %s at %s: %w", g.Volume, p.Address, err))
-			if codeOf(err) != notConnected { // a restarted iscsid recovers such a session from its record
+			if exitCode(err) != notConnected { // a restarted iscsid recovers such a session from its record
 				continue
 			}
 		}
-		if _, err := record(ctx, g, p); err != nil {
+		if _, err := ensureNodeRecord(ctx, g, p); err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		logins.Go(func() { _, _ = h.path(ctx, g, p, true) })
+		logins.Go(func() { _, _ = h.loginPortal(ctx, g, p, true) })
 	}
 	return errors.Join(errs...)
 }
@@ -60,7 +60,7 @@ func (h *Host) renewSessions(ctx context.Context, g *api.DiskGrant) error {
 // followSecret returns the function that switches an attached disk to the secret of a new token.
 // The cluster must first confirm that this host has had the disk without interruption, because
 // otherwise the new sessions would deliver stale writes (SAFETY §4.8).
-func (h *Host) followSecret(c Cluster, volume string, was *held) func(context.Context) error {
+func (h *Host) followSecret(c Cluster, volume string, was *runtimeRecord) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ask, cancel := context.WithTimeout(ctx, askTime)
 		defer cancel()
@@ -72,11 +72,11 @@ func (h *Host) followSecret(c Cluster, volume string, was *held) func(context.Co
 			return accessChanged(volume)
 		}
 		err = h.renewSessions(ctx, &g)
-		if !up(g.Target) {
+		if !loggedIn(g.Target) {
 			return errors.Join(err, api.Errorf(api.CodeUnreachable, "clusteradm disk check "+volume,
 				"no path to %s is up after its CHAP secret was changed", volume))
 		}
-		_, failed := h.device(ctx, &g)
+		_, failed := h.waitForDevice(ctx, &g)
 		return errors.Join(err, failed)
 	}
 }

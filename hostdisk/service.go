@@ -10,13 +10,13 @@ import (
 
 // mayChangeForService refuses an operator's request to change a disk that a service has attached.
 // Repairing the disk is allowed.
-func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *held) error {
+func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *runtimeRecord) error {
 	if !w.Boot || was.WWID == "" || was.Manual || w.Mount == was.Mount && !w.Shared && w.Mkfs == "" {
 		return nil
 	}
 	g, err := c.Attach(ctx, api.DiskAttach{Volume: w.Volume, Held: true})
 	switch {
-	case err != nil && !gone(err):
+	case err != nil && !isNotAttached(err):
 		return err
 	case err != nil, g.Service == "", w.Mount == was.Mount && (g.Shared || !w.Shared) && w.Mkfs == "":
 		return nil
@@ -28,13 +28,13 @@ func mayChangeForService(ctx context.Context, c Cluster, w *Wish, was *held) err
 // leaveToService ensures that a service's volume is not attached at boot, where the host would
 // compete with the service for it. It removes an existing boot record. If that record caused this
 // attach, leaveToService releases the volume and returns an error.
-func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.DiskGrant, was *held) error {
+func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.DiskGrant, was *runtimeRecord) error {
 	if g.Service == "" {
 		return nil
 	}
 	w.Boot = false
 	var recorded Wish
-	if err := read(wishDir, w.Volume, &recorded); err != nil || recorded.Volume == "" {
+	if err := readRecord(wishDir, w.Volume, &recorded); err != nil || recorded.Volume == "" {
 		return err
 	}
 	atBoot := w.WWID != "" && was.WWID == ""
@@ -43,7 +43,7 @@ func (h *Host) leaveToService(ctx context.Context, c Cluster, w *Wish, g *api.Di
 			return fmt.Errorf("return %s to the service %s: %w", w.Volume, g.Service, err)
 		}
 	}
-	if err := h.stayAway(ctx, &recorded); err != nil {
+	if err := h.removeMountUnit(ctx, &recorded); err != nil {
 		return err
 	}
 	if err := remove(filepath.Join(wishDir, w.Volume+".json")); err != nil || !atBoot {

@@ -49,7 +49,7 @@ type App struct {
 	// clusterd's locks for shared groups.
 	Locker locks.Locker
 
-	look func() (map[string]string, bool) // queries device-mapper; defaults to groups.Mapped
+	queryMapper func() (map[string]string, bool) // queries device-mapper; defaults to groups.Mapped
 }
 
 // Face is an LVM2 compatibility command.
@@ -81,20 +81,20 @@ type run struct {
 	failed  bool
 	input   *bufio.Reader // buffers the answers to prompts
 	times   *strftime.Strftime
-	// shownIn is the unit of sizes in the display commands.
-	shownIn units
-	removes bool // the command destroys volumes and their data
-	// instead is the hint to print if the cluster uses a volume. If it is empty, the hint suggests
+	// displayUnits is the unit of sizes in the display commands.
+	displayUnits units
+	removes      bool // the command destroys volumes and their data
+	// inUseHint is the hint to print if the cluster uses a volume. If it is empty, the hint suggests
 	// inspecting the volume.
-	instead string
+	inUseHint string
 
-	asked  bool     // whether stored has been fetched
-	stored []stored // the cluster's volumes
-	node   string   // this host's node name; empty until queried
+	volumesFetched bool            // whether stored has been fetched
+	clusterVolumes []clusterVolume // the cluster's volumes
+	node           string          // this host's node name; empty until queried
 
-	looked bool              // whether mapper and active are set
-	mapper bool              // whether device-mapper is available
-	active map[string]string // the LVM2 volumes that are active in device-mapper
+	mapperQueried bool              // whether mapper and active are set
+	mapper        bool              // whether device-mapper is available
+	active        map[string]string // the LVM2 volumes that are active in device-mapper
 }
 
 // usageError is an invalid command line.
@@ -104,8 +104,8 @@ func (e *usageError) Error() string { return e.text }
 
 func usagef(format string, a ...any) error { return &usageError{fmt.Sprintf(format, a...)} }
 
-// errSaid fails a command that has already printed its error messages.
-var errSaid = errors.New("failed")
+// errReported fails a command that has already printed its error messages.
+var errReported = errors.New("failed")
 
 // Run runs a command and returns its exit status.
 func (a *App) Run(ctx context.Context, name string, args []string) int {
@@ -152,8 +152,8 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 	if b.Now == nil {
 		b.Now = time.Now
 	}
-	if b.look == nil {
-		b.look = groups.Mapped
+	if b.queryMapper == nil {
+		b.queryMapper = groups.Mapped
 	}
 	r := &run{App: &b, ctx: ctx, face: f, words: args}
 	err := r.parse(args)
@@ -168,17 +168,17 @@ func (a *App) start(ctx context.Context, f *Face, args []string) int {
 		return exitOK
 	default:
 		if err = r.setUp(); err == nil {
-			err = r.locked(f.run)
+			err = r.withClusterLocks(f.run)
 		}
 	}
 	var u *usageError
 	switch {
 	case errors.As(err, &u), errors.Is(err, meta.ErrName):
-		r.complain(err)
+		r.printError(err)
 		r.errorf("Run %s --help for its options.", f.Name)
 		return exitUsage
-	case err != nil && !errors.Is(err, errSaid):
-		r.complain(err)
+	case err != nil && !errors.Is(err, errReported):
+		r.printError(err)
 		return exitFailed
 	case err != nil || r.failed:
 		return exitFailed
@@ -210,8 +210,8 @@ func (r *run) warn(format string, a ...any) {
 	}
 }
 
-// complain prints an error, with each line capitalized as a sentence.
-func (r *run) complain(err error) {
+// printError prints an error, with each line capitalized as a sentence.
+func (r *run) printError(err error) {
 	hasHint := false
 	for l := range strings.SplitSeq(err.Error(), "\n") {
 		isHint := strings.HasPrefix(l, "next: ")
@@ -326,7 +326,7 @@ func (r *run) scan(verify bool) (*groups.Inventory, error) {
 // confirm prompts before a destructive step, unless --yes or --force is given. If there is no
 // input, the answer is no.
 func (r *run) confirm(format string, a ...any) bool {
-	return r.has("yes") || r.has("force") || r.ask(format, a...)
+	return r.has("yes") || r.has("force") || r.prompt(format, a...)
 }
 
 // interactive reports whether the standard input is a terminal.
@@ -335,7 +335,7 @@ func (r *run) interactive() bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-func (r *run) ask(format string, a ...any) bool {
+func (r *run) prompt(format string, a ...any) bool {
 	fmt.Fprintf(r.Err, "%s? [y/n]: ", printable.Line(fmt.Sprintf(format, a...)))
 	if r.input == nil {
 		r.input = bufio.NewReader(r.In)

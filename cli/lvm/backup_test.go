@@ -44,7 +44,7 @@ func TestAutomaticBackups(t *testing.T) {
 }
 
 // The archive is pruned as lvm.conf configures, and a failure to write it does not stop a change.
-func TestArchiveEnds(t *testing.T) {
+func TestArchiveIsPruned(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	conf := filepath.Join(b.dir, "lvm.conf")
@@ -138,7 +138,7 @@ func TestPVMove(t *testing.T) {
 }
 
 // The next command removes the partial backup that a killed command has left.
-func TestHalfABackupGoes(t *testing.T) {
+func TestPartialBackupIsRemoved(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0")

@@ -319,12 +319,12 @@ func (s diskState) describe(old diskState) string {
 	for _, g := range s.Groups {
 		_, err := old.Group(string(g.ID))
 		fmt.Fprintf(&b, "group %s: same %v, %v %q extent %d, limits %d %d, %s, missing %d, %v\n", g.Name, err == nil, words(g.Status, g.Flags, g.Tags),
-			g.SystemID, g.ExtentSize, g.MaxLV, g.MaxPV, orWord(g.Policy, meta.Normal), len(g.Missing), g.Group.Check())
+			g.SystemID, g.ExtentSize, g.MaxLV, g.MaxPV, orDefault(g.Policy, meta.Normal), len(g.Missing), g.Group.Check())
 		for _, v := range slices.SortedFunc(slices.Values(g.LVs), func(a, b *meta.LV) int { return strings.Compare(a.Name, b.Name) }) {
 			if segType(v) == "snapshot" { // lvm2 creates this link again whenever it reads the group
 				continue
 			}
-			fmt.Fprintf(&b, "%s/%s: %d %v %s ahead %d,", g.Name, v.Name, v.Extents(), words(v.Status, v.Flags, v.Tags), orWord(v.Policy, meta.Inherit), v.ReadAhead())
+			fmt.Fprintf(&b, "%s/%s: %d %v %s ahead %d,", g.Name, v.Name, v.Extents(), words(v.Status, v.Flags, v.Tags), orDefault(v.Policy, meta.Inherit), v.ReadAhead())
 			shape := ""
 			for _, seg := range v.Segments {
 				if next := fmt.Sprintf("%s %dx%d", seg.Type, len(seg.Stripes), seg.StripeSize); next != shape {

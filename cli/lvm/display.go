@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// block prints a title followed by name-value lines, with the names padded to width.
-func (r *run) block(title string, width int, lines [][2]string) {
+// printSection prints a title followed by name-value lines, with the names padded to width.
+func (r *run) printSection(title string, width int, lines [][2]string) {
 	r.printf("--- %s ---", title)
 	for _, l := range lines {
 		r.printf("%-*s%s", width, l[0], l[1])
@@ -23,18 +23,18 @@ func pvdisplay(r *run) error {
 	return r.show(ofPV, namesDevice, func(x *row) {
 		if r.has("short") {
 			free := x.pvFree()
-			r.printf("Device %q has a capacity of %s", x.device(), r.shownIn.long(free))
+			r.printf("Device %q has a capacity of %s", x.device(), r.displayUnits.long(free))
 			return
 		}
 		if x.m == nil {
-			r.printf("%q is a new physical volume of %q", x.pv.Path, r.shownIn.long(x.pv.Label.Size))
+			r.printf("%q is a new physical volume of %q", x.pv.Path, r.displayUnits.long(x.pv.Label.Size))
 			if r.has("colon") {
 				r.printf("%s::%d:-1:0:0:-1:0:0:0:0:%s", x.pv.Path, x.pv.Size/meta.SectorSize, x.id())
 				return
 			}
-			r.block("NEW Physical volume", 22, [][2]string{{"PV Name", x.pv.Path}, {"VG Name", ""},
-				{"PV Size", r.shownIn.long(x.pv.Label.Size)},
-				{"Allocatable", "NO"}, {"PE Size", r.shownIn.long(0)}, {"Total PE", "0"}, {"Free PE", "0"},
+			r.printSection("NEW Physical volume", 22, [][2]string{{"PV Name", x.pv.Path}, {"VG Name", ""},
+				{"PV Size", r.displayUnits.long(x.pv.Label.Size)},
+				{"Allocatable", "NO"}, {"PE Size", r.displayUnits.long(0)}, {"Total PE", "0"}, {"Free PE", "0"},
 				{"Allocated PE", "0"}, {"PV UUID", x.pv.Label.ID.String()}})
 			if r.has("maps") {
 				r.printf(" ")
@@ -57,14 +57,14 @@ func pvdisplay(r *run) error {
 				allocatable = "yes (but full)"
 			}
 		}
-		r.block("Physical volume", 22, [][2]string{{"PV Name", x.device()}, {"VG Name", x.g.Name},
-			{"PV Size", fmt.Sprintf("%s / not usable %s", r.shownIn.long(total), r.shownIn.long(total-x.m.Extents*x.extent()))},
+		r.printSection("Physical volume", 22, [][2]string{{"PV Name", x.device()}, {"VG Name", x.g.Name},
+			{"PV Size", fmt.Sprintf("%s / not usable %s", r.displayUnits.long(total), r.displayUnits.long(total-x.m.Extents*x.extent()))},
 			{"Allocatable", allocatable},
-			{"PE Size", r.shownIn.long(x.extent())}, {"Total PE", fmt.Sprint(x.m.Extents)},
+			{"PE Size", r.displayUnits.long(x.extent())}, {"Total PE", fmt.Sprint(x.m.Extents)},
 			{"Free PE", fmt.Sprint(x.m.Extents - used)},
 			{"Allocated PE", fmt.Sprint(used)}, {"PV UUID", x.m.ID.String()}})
 		if r.has("maps") {
-			x.extents()
+			x.printExtents()
 		}
 	})
 }
@@ -76,8 +76,8 @@ func vgdisplay(r *run) error {
 	return r.show(ofVG, namesGroup, func(x *row) {
 		all, used := x.g.Extents(), x.use.all
 		if r.has("short") {
-			r.printf("%q %s [%s used / %s free]", x.g.Name, r.shownIn.long(all*x.extent()), r.shownIn.long(used*x.extent()),
-				r.shownIn.long((all-used)*x.extent()))
+			r.printf("%q %s [%s used / %s free]", x.g.Name, r.displayUnits.long(all*x.extent()), r.displayUnits.long(used*x.extent()),
+				r.displayUnits.long((all-used)*x.extent()))
 			return
 		}
 		access, status := "read", "NOT resizable"
@@ -92,7 +92,7 @@ func vgdisplay(r *run) error {
 		}
 		open := 0
 		for _, v := range x.g.LVs {
-			if r.state(x.g.Group, v) == 'a' && r.open(x.g.Group, v) {
+			if r.activeState(x.g.Group, v) == 'a' && r.isOpen(x.g.Group, v) {
 				open++
 			}
 		}
@@ -101,23 +101,23 @@ func vgdisplay(r *run) error {
 				0x100) | bit(x.g.Is(meta.Write), 0x200)
 			r.printf("%s:%s:%d:-1:%d:%d:%d:-1:%d:%d:%d:%d:%d:%d:%d:%d:%s", x.g.Name,
 				map[bool]string{true: "r/w", false: "r"}[x.g.Is(meta.Write)], bits,
-				x.g.MaxLV, visible(x.g), open, x.g.MaxPV, len(x.g.Group.PVs), len(x.g.PVs), all*x.extent()>>10,
+				x.g.MaxLV, countVisible(x.g), open, x.g.MaxPV, len(x.g.Group.PVs), len(x.g.PVs), all*x.extent()>>10,
 				x.extent()>>10, all, used, all-used, x.g.ID)
 			return
 		}
-		r.block("Volume group", 22, [][2]string{{"VG Name", x.g.Name}, {"System ID", x.g.SystemID},
+		r.printSection("Volume group", 22, [][2]string{{"VG Name", x.g.Name}, {"System ID", x.g.SystemID},
 			{"Format", x.g.Format},
 			{"Metadata Areas", fmt.Sprint(mdas(x.g.PVs, false))}, {"Metadata Sequence No", fmt.Sprint(x.g.Seqno)},
 			{"VG Access", access}, {"VG Status", status},
-			{"MAX LV", fmt.Sprint(x.g.MaxLV)}, {"Cur LV", fmt.Sprint(visible(x.g))}, {"Open LV", fmt.Sprint(open)},
+			{"MAX LV", fmt.Sprint(x.g.MaxLV)}, {"Cur LV", fmt.Sprint(countVisible(x.g))}, {"Open LV", fmt.Sprint(open)},
 			{"Max PV", fmt.Sprint(x.g.MaxPV)}, {"Cur PV", fmt.Sprint(len(x.g.Group.PVs))},
 			{"Act PV", fmt.Sprint(len(x.g.PVs))},
-			{"VG Size", r.shownIn.long(all * x.extent())}, {"PE Size", r.shownIn.long(x.extent())}, {"Total PE", fmt.Sprint(all)},
-			{"Alloc PE / Size", fmt.Sprintf("%d / %s", used, r.shownIn.long(used*x.extent()))},
-			{"Free  PE / Size", fmt.Sprintf("%d / %s", all-used, r.shownIn.long((all-used)*x.extent()))},
+			{"VG Size", r.displayUnits.long(all * x.extent())}, {"PE Size", r.displayUnits.long(x.extent())}, {"Total PE", fmt.Sprint(all)},
+			{"Alloc PE / Size", fmt.Sprintf("%d / %s", used, r.displayUnits.long(used*x.extent()))},
+			{"Free  PE / Size", fmt.Sprintf("%d / %s", all-used, r.displayUnits.long((all-used)*x.extent()))},
 			{"VG UUID", x.g.ID.String()}})
 		if r.has("verbose") {
-			x.members()
+			x.printMembers()
 		}
 	})
 }
@@ -131,10 +131,10 @@ func lvdisplay(r *run) error {
 
 func (r *run) displayVolume(x *row) {
 	if r.has("colon") {
-		active := r.state(x.vg(), x.lv) == 'a'
+		active := r.activeState(x.vg(), x.lv) == 'a'
 		r.printf("/dev/%s/%s:%s:%d:%d:-1:%d:%d:%d:-1:%d:%d:%s:%s", x.g.Name, x.lv.Name, x.g.Name,
 			bit(x.lv.Is(meta.Read), 1)|bit(x.lv.Is(meta.Write), 2), bit(active, 1),
-			bit(active && r.open(x.vg(), x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
+			bit(active && r.isOpen(x.vg(), x.lv), 1), x.lv.Extents()*x.g.ExtentSize, x.lv.Extents(),
 			bit(x.lv.Policy == meta.Contiguous, 2), x.lv.ReadAhead(),
 			x.kernelNumber(0).text, x.kernelNumber(1).text)
 		return
@@ -153,24 +153,24 @@ func (r *run) displayVolume(x *row) {
 		f, _ := (&report{run: r, kind: "lv"}).field("lv_time")
 		lines = append(lines, [2]string{"LV Creation host, time", x.lv.Host + ", " + f.get(x).text})
 	}
-	switch x.state(x.vg(), x.lv) {
+	switch x.activeState(x.vg(), x.lv) {
 	case 'a':
-		open := map[bool]string{true: "1", false: "0"}[x.open(x.vg(), x.lv)]
+		open := map[bool]string{true: "1", false: "0"}[x.isOpen(x.vg(), x.lv)]
 		lines = append(lines, [2]string{"LV Status", "available"}, [2]string{"# open", open})
 	case '-':
 		lines = append(lines, [2]string{"LV Status", "NOT available"})
 	}
-	r.block("Logical volume", 23, append(lines,
-		[][2]string{{"LV Size", r.shownIn.long(x.lv.Extents() * x.extent())}, {"Current LE", fmt.Sprint(x.lv.Extents())},
-			{"Segments", fmt.Sprint(len(x.lv.Segments))}, {"Allocation", orWord(x.lv.Policy, meta.Inherit)},
+	r.printSection("Logical volume", 23, append(lines,
+		[][2]string{{"LV Size", r.displayUnits.long(x.lv.Extents() * x.extent())}, {"Current LE", fmt.Sprint(x.lv.Extents())},
+			{"Segments", fmt.Sprint(len(x.lv.Segments))}, {"Allocation", orDefault(x.lv.Policy, meta.Inherit)},
 			{"Read ahead sectors", readAhead}}...))
 	if r.has("maps") {
-		x.segments()
+		x.printSegments()
 	}
 }
 
-// members prints the logical and physical volumes of a group, as vgdisplay --verbose does.
-func (r *row) members() {
+// printMembers prints the logical and physical volumes of a group, as vgdisplay --verbose does.
+func (r *row) printMembers() {
 	p := &report{run: r.run, kind: "lv", of: ofLV, u: r.u}
 	for _, x := range p.rows(&groups.Inventory{Groups: []*groups.Group{r.g}}, func(*row) bool { return true }) {
 		r.displayVolume(x)
@@ -193,8 +193,8 @@ func bit(yes bool, n int) int {
 	return 0
 }
 
-// extents prints how the extents of a physical volume are allocated.
-func (r *row) extents() {
+// printExtents prints how the extents of a physical volume are allocated.
+func (r *row) printExtents() {
 	r.printf("--- Physical Segments ---")
 	p := &report{run: r.run, of: ofPVSeg}
 	p.ofPVs(row{run: r.run, g: r.g, use: r.use}, func(x row) {
@@ -212,8 +212,8 @@ func (r *row) extents() {
 	r.printf(" ")
 }
 
-// segments prints the segments of a logical volume and their locations.
-func (r *row) segments() {
+// printSegments prints the segments of a logical volume and their locations.
+func (r *row) printSegments() {
 	r.printf("--- Segments ---")
 	for i := range r.lv.Segments {
 		s := &r.lv.Segments[i]
@@ -222,7 +222,7 @@ func (r *row) segments() {
 		indent := "  "
 		if len(s.Stripes) > 1 {
 			r.printf("  Stripes\t\t%d", len(s.Stripes))
-			r.printf("  Stripe size\t\t%s", r.shownIn.long(s.StripeSize*meta.SectorSize))
+			r.printf("  Stripe size\t\t%s", r.displayUnits.long(s.StripeSize*meta.SectorSize))
 			indent = "    "
 		}
 		for k, a := range s.Stripes {

@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-// places parses the arguments that restrict an allocation: @TAG, or PV with any number of
+// parsePVRanges parses the arguments that restrict an allocation: @TAG, or PV with any number of
 // :FIRST-LAST or :FIRST+COUNT.
-func places(c *groups.Change, args []string) (out []meta.Run, err error) {
+func parsePVRanges(c *groups.Change, args []string) (out []meta.Run, err error) {
 	for _, arg := range args {
 		if tag, ok := strings.CutPrefix(arg, "@"); ok {
 			n := len(out)
@@ -27,7 +27,7 @@ func places(c *groups.Change, args []string) (out []meta.Run, err error) {
 			}
 			continue
 		}
-		p, ranges := splitPlace(c.All, arg)
+		p, ranges := splitPVRanges(c.All, arg)
 		if p == nil || p.Group != c.Group {
 			return nil, fmt.Errorf("physical volume %q is not in volume group %q", arg, c.Name)
 		}
@@ -42,9 +42,9 @@ func places(c *groups.Change, args []string) (out []meta.Run, err error) {
 	return out, nil
 }
 
-// splitPlace separates a physical volume, whose path may contain colons, from its ranges. A single
+// splitPVRanges separates a physical volume, whose path may contain colons, from its ranges. A single
 // empty range stands for the whole physical volume.
-func splitPlace(inv *groups.Inventory, arg string) (*groups.PV, []string) {
+func splitPVRanges(inv *groups.Inventory, arg string) (*groups.PV, []string) {
 	if p := inv.PV(arg); p != nil {
 		return p, []string{""}
 	}
@@ -148,7 +148,7 @@ func (r *run) extents(a amount, g *meta.Group, on []meta.Run, now uint64) (uint6
 			if a.sign != '-' {
 				n++
 			}
-			r.notef("Rounding up size to full physical extent %s", human(n*unit))
+			r.notef("Rounding up size to full physical extent %s", humanSize(n*unit))
 		}
 	}
 	if a.percent != "" {
@@ -214,7 +214,7 @@ func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 		}
 	}
 	if q.StripeSize > g.ExtentSize {
-		r.notef("Reducing stripe size %s to maximum, physical extent size %s.", human(q.StripeSize*meta.SectorSize), human(g.ExtentSize*meta.SectorSize))
+		r.notef("Reducing stripe size %s to maximum, physical extent size %s.", humanSize(q.StripeSize*meta.SectorSize), humanSize(g.ExtentSize*meta.SectorSize))
 		q.StripeSize = g.ExtentSize
 	}
 	return nil

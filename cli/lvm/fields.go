@@ -99,7 +99,7 @@ func word(f func(*row) bool, yes string) func(*row) cell {
 
 func none(*row) cell { return cell{} }
 
-func unknown(*row) cell { return cell{text: notKnown} }
+func unknown(*row) cell { return cell{text: unknownValue} }
 
 func minusOne(*row) cell { return signed(-1) }
 
@@ -129,7 +129,7 @@ var fields = slices.Concat(volumeFields, diskFields, groupFields, segmentFields,
 
 func rangeOf(d string, from, n uint64) string { return fmt.Sprintf("%s:%d-%d", d, from, from+n-1) }
 
-func orWord(s, missing string) string {
+func orDefault(s, missing string) string {
 	if s == "" {
 		return missing
 	}
@@ -170,7 +170,7 @@ func groupWord(f func(*groups.Group) bool, yes string) func(*row) cell {
 func ifCounted(get func(*row) cell) func(*row) cell {
 	return func(r *row) cell {
 		if r.use != nil && r.use.unknown {
-			return cell{text: notKnown}
+			return cell{text: unknownValue}
 		}
 		return get(r)
 	}
@@ -254,8 +254,8 @@ func (r *row) mdaCopies() cell {
 	return signed(r.g.MetadataCopies)
 }
 
-// own returns a numeric setting that only some segment types have, or an empty cell.
-func (r *row) own(key string) cell {
+// optionalSetting returns a numeric setting that only some segment types have, or an empty cell.
+func (r *row) optionalSetting(key string) cell {
 	v, ok := r.seg.Setting(key)
 	if !ok {
 		return cell{}
@@ -263,8 +263,8 @@ func (r *row) own(key string) cell {
 	return signed(v.Int)
 }
 
-// amount returns a numeric setting of the segment that has no struct field, or 0.
-func (r *row) amount(key string) uint64 {
+// numericSetting returns a numeric setting of the segment that has no struct field, or 0.
+func (r *row) numericSetting(key string) uint64 {
 	v, _ := r.seg.Setting(key)
 	return uint64(max(0, v.Int))
 }
@@ -343,8 +343,8 @@ func (r *row) setting(keys ...string) string {
 	return ""
 }
 
-// places formats the locations of the segment's data.
-func (r *row) places(separator string, one func(device string, from, n uint64) string) string {
+// segmentLocations formats the locations of the segment's data.
+func (r *row) segmentLocations(separator string, one func(device string, from, n uint64) string) string {
 	var out []string
 	for _, name := range r.role().on {
 		out = append(out, one(name, 0, r.seg.Extents))
@@ -385,7 +385,7 @@ func vgAttr(g *groups.Group) string {
 
 func policyLetter(policy, missing string) byte {
 	return map[string]byte{meta.Contiguous: 'c', meta.Cling: 'l', meta.Normal: 'n', meta.Anywhere: 'a',
-		meta.Inherit: 'i'}[orWord(policy, missing)]
+		meta.Inherit: 'i'}[orDefault(policy, missing)]
 }
 
 func (r *row) pvAttr() string {
@@ -425,7 +425,7 @@ func (r *row) lvAttr() string {
 	if r.pool().zero {
 		b[7] = 'z'
 	}
-	if x.target == 'r' && r.state(r.vg(), r.lv) == 'X' {
+	if x.target == 'r' && r.activeState(r.vg(), r.lv) == 'X' {
 		b[8] = 'X' // health
 	}
 	b[1] = 'r'
@@ -436,10 +436,10 @@ func (r *row) lvAttr() string {
 	if r.lv.Is("FIXED_MINOR") {
 		b[3] = 'm'
 	}
-	b[4] = r.state(r.vg(), r.lv)
+	b[4] = r.activeState(r.vg(), r.lv)
 	if b[4] == 'X' {
 		b[5] = 'X'
-	} else if b[4] == 'a' && r.open(r.vg(), r.lv) {
+	} else if b[4] == 'a' && r.isOpen(r.vg(), r.lv) {
 		b[5] = 'o'
 	}
 	if slices.ContainsFunc(r.lv.Segments, func(s meta.Segment) bool {

@@ -12,14 +12,14 @@ import (
 var volumeFields = []field{
 	{"lv_uuid", "LV UUID", ofLV, false, str(func(r *row) string { return r.lv.ID.String() })},
 	{"lv_name", "LV", ofLV, false, str(func(r *row) string {
-		if r.inner() {
+		if r.hidden() {
 			return "[" + r.lv.Name + "]"
 		}
 		return r.lv.Name
 	})},
 	{"lv_full_name", "LV", ofLV, false, str(func(r *row) string { return r.vg().Name + "/" + r.lv.Name })},
 	{"lv_path", "Path", ofLV, false, str(func(r *row) string {
-		if r.inner() {
+		if r.hidden() {
 			return ""
 		}
 		return "/dev/" + r.vg().Name + "/" + r.lv.Name
@@ -27,21 +27,21 @@ var volumeFields = []field{
 	{"lv_dm_path", "DMPath", ofLV, false,
 		str(func(r *row) string { return "/dev/mapper/" + mapperName(r.vg().Name, r.lv.Name) })},
 	{"lv_parent", "Parent", ofLV, false, str(func(r *row) string {
-		if !r.inner() || r.role().target == 'C' { // lvm2 shows no parent for the origin and the pool of a cache
+		if !r.hidden() || r.role().target == 'C' { // lvm2 shows no parent for the origin and the pool of a cache
 			return ""
 		}
-		return r.marked(r.g.UsedBy(r.lv))
+		return r.bracketIfHidden(r.g.UsedBy(r.lv))
 	})},
-	{"lv_layout", "Layout", ofLV, false, str(func(r *row) string { return orWord(r.role().layout, segType(r.lv)) })},
+	{"lv_layout", "Layout", ofLV, false, str(func(r *row) string { return orDefault(r.role().layout, segType(r.lv)) })},
 	{"lv_role", "Role", ofLV, false, str(func(r *row) string {
-		return orWord(r.role().words, map[bool]string{true: "public", false: "private"}[r.lv.Is(meta.Visible)])
+		return orDefault(r.role().words, map[bool]string{true: "public", false: "private"}[r.lv.Is(meta.Visible)])
 	})},
 	{"lv_initial_image_sync", "InitImgSyn", ofLV, false, none},
 	{"lv_image_synced", "ImgSynced", ofLV, false, none},
 	{"lv_merging", "Merging", ofLV, false, none},
 	{"lv_converting", "Converting", ofLV, false, none},
 	{"lv_allocation_policy", "AllocPol", ofLV, false,
-		str(func(r *row) string { return orWord(r.lv.Policy, meta.Inherit) })},
+		str(func(r *row) string { return orDefault(r.lv.Policy, meta.Inherit) })},
 	{"lv_allocation_locked", "AllocLock", ofLV, false,
 		word(func(r *row) bool { return r.lv.Is("LOCKED") }, "allocation locked")},
 	{"lv_fixed_minor", "FixMin", ofLV, false, word(func(r *row) bool { return r.lv.Is("FIXED_MINOR") }, "fixed minor")},
@@ -50,11 +50,11 @@ var volumeFields = []field{
 	{"lv_autoactivation", "AutoAct", ofLV, false, word(func(r *row) bool { return !r.lv.Is("NOAUTOACTIVATE") },
 		"enabled")},
 	{"lv_when_full", "WhenFull", ofLV, false, none},
-	{"lv_active", "Active", ofLV, false, str(func(r *row) string { return r.running("active") })},
-	{"lv_active_locally", "ActLocal", ofLV, false, str(func(r *row) string { return r.running("active locally") })},
-	{"lv_active_remotely", "ActRemote", ofLV, false, str(func(r *row) string { return r.running("") })},
+	{"lv_active", "Active", ofLV, false, str(func(r *row) string { return r.ifActive("active") })},
+	{"lv_active_locally", "ActLocal", ofLV, false, str(func(r *row) string { return r.ifActive("active locally") })},
+	{"lv_active_remotely", "ActRemote", ofLV, false, str(func(r *row) string { return r.ifActive("") })},
 	{"lv_active_exclusively", "ActExcl", ofLV, false,
-		str(func(r *row) string { return r.running("active exclusively") })},
+		str(func(r *row) string { return r.ifActive("active exclusively") })},
 	{"lv_major", "Maj", ofLV, true, func(r *row) cell { return signed(r.lv.Number("major")) }},
 	{"lv_minor", "Min", ofLV, true, func(r *row) cell { return signed(r.lv.Number("minor")) }},
 	{"lv_read_ahead", "Rahead", ofLV, true, func(r *row) cell {
@@ -67,7 +67,9 @@ var volumeFields = []field{
 	{"lv_metadata_size", "MSize", ofLV, true, none},
 	{"seg_count", "#Seg", ofLV, true, num(func(r *row) uint64 { return uint64(len(r.lv.Segments)) })},
 	{"origin", "Origin", ofLV, false,
-		str(func(r *row) string { return orWord(r.role().origin, r.marked(r.setting("origin", "external_origin"))) })},
+		str(func(r *row) string {
+			return orDefault(r.role().origin, r.bracketIfHidden(r.setting("origin", "external_origin")))
+		})},
 	{"origin_uuid", "Origin UUID", ofLV, false, none},
 	{"origin_size", "OSize", ofLV, true, none},
 	{"lv_ancestors", "Ancestors", ofLV, false, none},
@@ -93,7 +95,7 @@ var volumeFields = []field{
 	{"metadata_lv", "Meta", ofLV, false, str(func(r *row) string { return r.poolPart("metadata") })},
 	{"metadata_lv_uuid", "Meta UUID", ofLV, false, none},
 	{"pool_lv", "Pool", ofLV, false,
-		str(func(r *row) string { return r.marked(r.setting("thin_pool", "cache_pool", "vdo_pool")) })},
+		str(func(r *row) string { return r.bracketIfHidden(r.setting("thin_pool", "cache_pool", "vdo_pool")) })},
 	{"pool_lv_uuid", "Pool UUID", ofLV, false, none},
 	{"lv_tags", "LV Tags", ofLV, false, str(func(r *row) string { return sorted(r.lv.Tags) })},
 	{"lv_profile", "LProfile", ofLV, false, str(func(r *row) string { return r.lv.Profile })},
@@ -120,18 +122,18 @@ var volumeFields = []field{
 		if !r.lv.Is(meta.Write) {
 			return "read-only"
 		}
-		return orWord(r.kernel(func(dir string) bool { return sysfs(dir, "ro") == "1" }, "read-only-override"),
+		return orDefault(r.kernelFlag(func(dir string) bool { return sysfs(dir, "ro") == "1" }, "read-only-override"),
 			"writeable")
 	})},
 	{"lv_suspended", "Suspended", ofLV, false, str(func(r *row) string {
-		return r.kernel(func(dir string) bool { return sysfs(dir, "dm/suspended") == "1" }, "suspended")
+		return r.kernelFlag(func(dir string) bool { return sysfs(dir, "dm/suspended") == "1" }, "suspended")
 	})},
 	{"lv_live_table", "LiveTable", ofLV, false,
-		str(func(r *row) string { return r.kernel(func(string) bool { return true }, "live table present") })},
+		str(func(r *row) string { return r.kernelFlag(func(string) bool { return true }, "live table present") })},
 	{"lv_inactive_table", "InactiveTable", ofLV, false,
-		str(func(r *row) string { return r.kernel(func(string) bool { return false }, "inactive table present") })},
+		str(func(r *row) string { return r.kernelFlag(func(string) bool { return false }, "inactive table present") })},
 	{"lv_device_open", "DevOpen", ofLV, false,
-		str(func(r *row) string { return r.kernel(func(string) bool { return r.open(r.vg(), r.lv) }, "open") })},
+		str(func(r *row) string { return r.kernelFlag(func(string) bool { return r.isOpen(r.vg(), r.lv) }, "open") })},
 	{"data_percent", "Data%", ofLV, true, none},
 	{"snap_percent", "Snap%", ofLV, true, none},
 	{"metadata_percent", "Meta%", ofLV, true, none},
@@ -187,7 +189,7 @@ var segmentFields = []field{
 	}},
 	{"stripe_size", "Stripe", ofSeg, true, size(func(r *row) uint64 { return r.seg.StripeSize * meta.SectorSize })},
 	{"region_size", "Region", ofSeg, true,
-		size(func(r *row) uint64 { return r.amount("region_size") * meta.SectorSize })},
+		size(func(r *row) uint64 { return r.numericSetting("region_size") * meta.SectorSize })},
 	{"chunk_size", "Chunk", ofSeg, true, size(func(r *row) uint64 {
 		if x := r.role(); x.snapshot {
 			v, _ := x.segment.Setting("chunk_size")
@@ -199,7 +201,7 @@ var segmentFields = []field{
 				return uint64(max(0, v.Int)) * meta.SectorSize
 			}
 		}
-		return r.amount("chunk_size") * meta.SectorSize
+		return r.numericSetting("chunk_size") * meta.SectorSize
 	})},
 	{"thin_count", "#Thins", ofSeg, true, func(r *row) cell {
 		if r.seg.Type != "thin-pool" {
@@ -217,20 +219,20 @@ var segmentFields = []field{
 		case p.segment != nil && p.segment.Type == "thin-pool":
 			return ""
 		}
-		return notKnown
+		return unknownValue
 	})},
-	{"transaction_id", "TransId", ofSeg, true, func(r *row) cell { return r.own("transaction_id") }},
-	{"thin_id", "ThId", ofSeg, true, func(r *row) cell { return r.own("device_id") }},
+	{"transaction_id", "TransId", ofSeg, true, func(r *row) cell { return r.optionalSetting("transaction_id") }},
+	{"thin_id", "ThId", ofSeg, true, func(r *row) cell { return r.optionalSetting("device_id") }},
 	{"seg_start", "Start", ofSeg, true, size(func(r *row) uint64 { return r.seg.Start * r.extent() })},
 	{"seg_start_pe", "Start", ofSeg, true, num(func(r *row) uint64 { return r.seg.Start })},
 	{"seg_size", "SSize", ofSeg, true, size(func(r *row) uint64 { return r.seg.Extents * r.extent() })},
 	{"seg_size_pe", "SSize", ofSeg, true, num(func(r *row) uint64 { return r.seg.Extents })},
 	{"seg_tags", "Seg Tags", ofSeg, false, str(func(r *row) string { return sorted(r.seg.Tags) })},
-	{"seg_pe_ranges", "PE Ranges", ofSeg, false, str(func(r *row) string { return r.places(" ", rangeOf) })},
-	{"seg_le_ranges", "LE Ranges", ofSeg, false, str(func(r *row) string { return r.places(",", rangeOf) })},
+	{"seg_pe_ranges", "PE Ranges", ofSeg, false, str(func(r *row) string { return r.segmentLocations(" ", rangeOf) })},
+	{"seg_le_ranges", "LE Ranges", ofSeg, false, str(func(r *row) string { return r.segmentLocations(",", rangeOf) })},
 	{"seg_metadata_le_ranges", "Metadata LE Ranges", ofSeg, false, none},
 	{"devices", "Devices", ofSeg, false, str(func(r *row) string {
-		return r.places(",", func(d string, from, _ uint64) string { return fmt.Sprintf("%s(%d)", d, from) })
+		return r.segmentLocations(",", func(d string, from, _ uint64) string { return fmt.Sprintf("%s(%d)", d, from) })
 	})},
 	{"metadata_devices", "Metadata Devs", ofSeg, false, none},
 	{"seg_monitor", "Monitor", ofSeg, false, none},

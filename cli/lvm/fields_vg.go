@@ -104,7 +104,7 @@ var groupFields = []field{
 	{"vg_partial", "Partial", ofVG, false, groupWord(func(g *groups.Group) bool { return len(g.Missing) > 0 },
 		"partial")},
 	{"vg_allocation_policy", "AllocPol", ofVG, false,
-		textOf(func(g *groups.Group) string { return orWord(g.Policy, meta.Normal) })},
+		textOf(func(g *groups.Group) string { return orDefault(g.Policy, meta.Normal) })},
 	{"vg_clustered", "Clustered", ofVG, false, groupWord(func(g *groups.Group) bool { return g.Is(meta.Clustered) },
 		"clustered")},
 	{"vg_shared", "Shared", ofVG, false, groupWord(func(g *groups.Group) bool { return g.Shared() }, "shared")},
@@ -146,7 +146,7 @@ var groupFields = []field{
 	{"max_pv", "MaxPV", ofVG, true, countOf(func(g *groups.Group) int { return int(g.MaxPV) })},
 	{"pv_count", "#PV", ofVG, true, countOf(func(g *groups.Group) int { return len(g.Group.PVs) })},
 	{"vg_missing_pv_count", "#PV Missing", ofVG, true, countOf(func(g *groups.Group) int { return len(g.Missing) })},
-	{"lv_count", "#LV", ofVG, true, countOf(visible)},
+	{"lv_count", "#LV", ofVG, true, countOf(countVisible)},
 	{"snap_count", "#SN", ofVG, true, countOf(func(g *groups.Group) (n int) {
 		for _, v := range g.LVs {
 			if segType(v) == "snapshot" {

@@ -68,7 +68,7 @@ func fullreport(r *run) error {
 
 	all := r.namedGroups(inv)
 	for _, g := range all {
-		r.tellState(g)
+		r.warnAboutGroup(g)
 	}
 	if len(r.args) == 0 && slices.ContainsFunc(inv.PVs, func(p *groups.PV) bool { return p.Group == nil }) {
 		all = append(all, nil)

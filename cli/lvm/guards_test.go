@@ -17,7 +17,7 @@ import (
 
 // A disk of a removed group returns. Its stale metadata lists a disk that now belongs to another
 // group, and must not claim that disk.
-func TestAReturningDiskTakesNoOther(t *testing.T) {
+func TestReturningDiskDoesNotClaimOtherDisks(t *testing.T) {
 	t.Parallel()
 	for _, order := range [][]int{{0, 1}, {1, 0}} {
 		b := newBench(t, 2)
@@ -42,7 +42,7 @@ func TestAReturningDiskTakesNoOther(t *testing.T) {
 }
 
 // The only disk with a group's metadata is missing. The group's other disks still count as in use.
-func TestADiskOfAnAbsentGroupIsNotTaken(t *testing.T) {
+func TestDiskOfAbsentGroupIsNotReused(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 3)
 	all := b.files
@@ -161,7 +161,7 @@ func TestARefusalWipesNothing(t *testing.T) {
 	b.must("vgextend -y vg0 DIR/xfs")
 }
 
-func TestQuestionsBeforeALoss(t *testing.T) {
+func TestPromptsBeforeDataLoss(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "pvcreate DIR/disk1")
@@ -220,7 +220,7 @@ func TestAGroupHasOneLock(t *testing.T) {
 }
 
 // Naming a disk twice does not count its extents twice.
-func TestADiskNamedTwice(t *testing.T) {
+func TestDiskSpecifiedTwice(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0")
@@ -229,7 +229,7 @@ func TestADiskNamedTwice(t *testing.T) {
 }
 
 // An open volume, such as a LUN's, does not lose its extents to another command.
-func TestAVolumeInUseStays(t *testing.T) {
+func TestVolumeInUseIsProtected(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
 	b.must("vgcreate -s 1m vg0 DIR/disk0 DIR/disk1", "lvcreate -l 1 -n a vg0 DIR/disk1",

@@ -42,7 +42,7 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 		}
 	}()
 	for _, g := range inv.Groups {
-		r.tellState(g)
+		r.warnAboutGroup(g)
 	}
 
 	if kind == "pv" && r.has("all") {
@@ -65,7 +65,7 @@ func (r *run) listing(kind string, d defaults, named func(arg string, x *row) bo
 		return any
 	})
 	for i, a := range r.args {
-		if !found[i] && !r.known(inv, kind, a) {
+		if !found[i] && !r.checkArgument(inv, kind, a) {
 			r.failed = true
 		}
 	}
@@ -87,8 +87,8 @@ func (r *run) unlabeled(inv *groups.Inventory) (others []*groups.PV, err error) 
 	return others, err
 }
 
-// tellState warns about problems of a group that a listing cannot show.
-func (r *run) tellState(g *groups.Group) {
+// warnAboutGroup warns about problems of a group that a listing cannot show.
+func (r *run) warnAboutGroup(g *groups.Group) {
 	if g.Err != nil {
 		r.warn("volume group %s: %v", g.Name, g.Err)
 	}
@@ -108,13 +108,13 @@ func (r *run) tellState(g *groups.Group) {
 	}
 }
 
-// known reports whether an argument that produced no rows still names a valid object. If it does
+// checkArgument reports whether an argument that produced no rows still names a valid object. If it does
 // not, known prints an error.
-func (r *run) known(inv *groups.Inventory, kind, a string) bool {
+func (r *run) checkArgument(inv *groups.Inventory, kind, a string) bool {
 	if strings.HasPrefix(a, "@") {
 		_, err := parseTag(a)
 		if err != nil {
-			r.complain(err)
+			r.printError(err)
 		}
 		return err == nil
 	}
@@ -132,13 +132,13 @@ func (r *run) known(inv *groups.Inventory, kind, a string) bool {
 	}
 	switch {
 	case err != nil:
-		r.complain(err)
-	case !r.sees(g):
+		r.printError(err)
+	case !r.listsGroup(g):
 		r.errorf("Cannot access VG %s with system ID %s with local system ID %q.", g.Name, g.SystemID, r.host.SystemID)
 	case kind == "lv" && g.Is(meta.Exported):
-		r.complain(errExported(s.vg))
+		r.printError(errExported(s.vg))
 	case s.lv != "" && g.LV(s.lv) == nil:
-		r.complain(errNoVolume(s.vg, s.lv))
+		r.printError(errNoVolume(s.vg, s.lv))
 	default:
 		return true
 	}
@@ -192,13 +192,13 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 	if slices.ContainsFunc(p.selected, func(f *field) bool { return f.of != of && f.of != ofVG }) {
 		return usagef("--select: %s can select only by its own fields, unless --columns is given", r.face.Name)
 	}
-	r.shownIn = p.u
+	r.displayUnits = p.u
 	inv, err := r.scan(false)
 	if err != nil {
 		return err
 	}
 	for _, g := range inv.Groups {
-		r.tellState(g)
+		r.warnAboutGroup(g)
 	}
 	found := make([]bool, len(r.args))
 	for _, x := range p.rows(inv, func(*row) bool { return true }) {
@@ -213,16 +213,16 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 		}
 	}
 	for i, a := range r.args {
-		if !found[i] && !r.known(inv, kind, a) {
+		if !found[i] && !r.checkArgument(inv, kind, a) {
 			r.failed = true
 		}
 	}
 	return inv.Close()
 }
 
-// alone returns an error if there are arguments, because the scan commands always cover all
+// rejectArguments returns an error if there are arguments, because the scan commands always cover all
 // objects.
-func (r *run) alone() error {
+func (r *run) rejectArguments() error {
 	if len(r.args) > 0 {
 		return usagef("unexpected argument %s: use %ss to list specific objects", r.args[0], r.face.Noun)
 	}
@@ -230,21 +230,21 @@ func (r *run) alone() error {
 }
 
 func lvscan(r *run) error {
-	if err := r.alone(); err != nil {
+	if err := r.rejectArguments(); err != nil {
 		return err
 	}
 	return r.show(ofLV, namesVolume, func(x *row) {
 		state := "inactive"
-		if x.state(x.vg(), x.lv) == 'a' {
+		if x.activeState(x.vg(), x.lv) == 'a' {
 			state = "ACTIVE  "
 		}
-		r.printf("%-17s '/dev/%s/%s' [%s] %s", state, x.g.Name, x.lv.Name, human(x.lv.Extents()*x.extent()),
-			orWord(x.lv.Policy, meta.Inherit))
+		r.printf("%-17s '/dev/%s/%s' [%s] %s", state, x.g.Name, x.lv.Name, humanSize(x.lv.Extents()*x.extent()),
+			orDefault(x.lv.Policy, meta.Inherit))
 	})
 }
 
 func vgscan(r *run) error {
-	if err := r.alone(); err != nil {
+	if err := r.rejectArguments(); err != nil {
 		return err
 	}
 	return r.show(ofVG, namesGroup, func(x *row) {
@@ -257,7 +257,7 @@ func vgscan(r *run) error {
 }
 
 func pvscan(r *run) error {
-	if err := r.alone(); err != nil {
+	if err := r.rejectArguments(); err != nil {
 		return err
 	}
 	type sum struct {
@@ -283,12 +283,12 @@ func pvscan(r *run) error {
 		ids = append(ids, x.id())
 		if x.m == nil {
 			free.n, free.bytes = free.n+1, free.bytes+x.pv.Label.Size
-			lines = append(lines, [3]string{name, "", human(x.pv.Label.Size)})
+			lines = append(lines, [3]string{name, "", humanSize(x.pv.Label.Size)})
 			return
 		}
 		all, taken := x.m.Extents*x.extent(), x.use.taken[x.m]*x.extent()
 		used.n, used.bytes = used.n+1, used.bytes+all
-		lines = append(lines, [3]string{name, "VG " + x.g.Name, human(all) + " / " + human(all-taken) + " free"})
+		lines = append(lines, [3]string{name, "VG " + x.g.Name, humanSize(all) + " / " + humanSize(all-taken) + " free"})
 	})
 	for i, l := range lines {
 		switch {
@@ -307,7 +307,7 @@ func pvscan(r *run) error {
 		r.printf("No matching physical volumes found")
 		return nil
 	}
-	r.printf("Total: %d [%s] / in use: %d [%s] / in no VG: %d [%s]", used.n+free.n, human(used.bytes+free.bytes),
-		used.n, human(used.bytes), free.n, human(free.bytes))
+	r.printf("Total: %d [%s] / in use: %d [%s] / in no VG: %d [%s]", used.n+free.n, humanSize(used.bytes+free.bytes),
+		used.n, humanSize(used.bytes), free.n, humanSize(free.bytes))
 	return nil
 }

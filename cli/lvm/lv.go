@@ -21,7 +21,7 @@ func lvremove(r *run) error {
 		return usagef("specify a logical volume as VG/LV, or a volume group to remove all of its logical volumes")
 	}
 	return t.eachVolume(groups.What{Discard: true}, "Logical volume %[2]q successfully removed.", func(c *groups.Change, v *meta.LV) error {
-		if err := r.unused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
+		if err := r.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
 			return err
 		}
 		if err := c.Delete(v); err != nil {
@@ -63,7 +63,7 @@ func lvrename(r *run) error {
 		return usagef("old and new logical volume names must differ")
 	}
 	err = r.editVolume(vg+"/"+old, groups.What{}, func(c *groups.Change, v *meta.LV) error {
-		if err := r.unused(c.Group, v, "use lvm2's lvrename, which also renames the device"); err != nil {
+		if err := r.checkUnused(c.Group, v, "use lvm2's lvrename, which also renames the device"); err != nil {
 			return err
 		}
 		return c.Rename(v, to)
@@ -122,7 +122,7 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		}
 	}
 	if r.any("alloc contiguous") {
-		if policy := orWord(r.policy(), meta.Inherit); policy == orWord(v.Policy, meta.Inherit) {
+		if policy := orDefault(r.policy(), meta.Inherit); policy == orDefault(v.Policy, meta.Inherit) {
 			return fmt.Errorf("allocation policy of logical volume %s is already %s", name, policy)
 		}
 		v.Policy = r.policy()
@@ -134,13 +134,13 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 			return err
 		case sectors == v.ReadAhead():
 			return fmt.Errorf("read ahead is already %s for %s", r.opt("readahead"), name)
-		case r.state(c.Group.Group, v) == 'a':
+		case r.activeState(c.Group.Group, v) == 'a':
 			return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
 		}
 		v.SetReadAhead(sectors)
 	}
 	if r.flag("setautoactivation", false) && !c.Shared() { // lvm2 would activate a LUN's volume at the next boot
-		if err := r.spare(c.Group, v); err != nil {
+		if err := r.checkNotBackingStore(c.Group, v); err != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 		return fmt.Errorf("logical volume %q is already writable", name)
 	case !writable && !v.Is(meta.Write):
 		return fmt.Errorf("logical volume %q is already read only", name)
-	case r.state(c.Group.Group, v) == 'a':
+	case r.activeState(c.Group.Group, v) == 'a':
 		return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
 	case writable && segType(v) == "thin" && c.UsedBy(v) != "":
 		return fmt.Errorf("logical volume %s is the origin of another volume: this change is %w; use lvm2", name, meta.ErrForeign)
@@ -166,7 +166,7 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 		return nil
 	}
 	v.ReadOnly()
-	return r.unused(c.Group, v, "")
+	return r.checkUnused(c.Group, v, "")
 }
 
 // deviceActions are the options that act on the devices of active volumes.
@@ -189,7 +189,7 @@ func (t *targets) requireInactive() (err error) {
 	}
 	defer func() { err = errors.Join(err, inv.Close()) }()
 	for _, arg := range t.args {
-		t.failed = !t.known(inv, t.face.Noun, arg) || t.failed
+		t.failed = !t.checkArgument(inv, t.face.Noun, arg) || t.failed
 	}
 	for _, g := range inv.Groups {
 		selected := t.volumes(g)
@@ -198,14 +198,14 @@ func (t *targets) requireInactive() (err error) {
 				continue
 			}
 			if g.Is(meta.Exported) {
-				t.complain(errExported(g.Name))
+				t.printError(errExported(g.Name))
 				t.failed = true
 				continue
 			}
 			selected = g.LVs
 		}
 		for _, v := range selected {
-			if t.state(g.Group, v) == 'a' {
+			if t.activeState(g.Group, v) == 'a' {
 				return fmt.Errorf("logical volume %s/%s is active: Blockhouse does not manage device-mapper; use lvm2", g.Name, v.Name)
 			}
 			switch {

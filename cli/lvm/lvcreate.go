@@ -75,7 +75,7 @@ func lvcreate(r *run) error {
 		if g.LV(v.Name) != nil {
 			return fmt.Errorf("logical volume %q already exists in volume group %q", v.Name, vg)
 		}
-		if q.On, err = places(c, on); err != nil {
+		if q.On, err = parsePVRanges(c, on); err != nil {
 			return err
 		}
 		if err := r.completeRequest(g, &q); err != nil {

@@ -100,7 +100,7 @@ func (b *bench) content() string {
 }
 
 // A device that holds other data is not used, and neither is a device that is not listed.
-func TestForeignDisksStay(t *testing.T) {
+func TestForeignDisksAreProtected(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("pvcreate DIR/disk0")
@@ -244,7 +244,7 @@ func TestListingNeverWrites(t *testing.T) {
 }
 
 // No volume is lost when several are created concurrently.
-func TestAtTheSameTime(t *testing.T) {
+func TestConcurrentCommands(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 2)
 	b.must("vgcreate -s 1m vg0 DIR/disk0 DIR/disk1")

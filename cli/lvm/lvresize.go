@@ -38,10 +38,10 @@ func resize(direction int) func(*run) error {
 		}
 		unit := g.ExtentSize * meta.SectorSize
 		r.notef("Size of logical volume %s/%s changed from %s (%d extents) to %s (%d extents).", g.Name, v.Name,
-			human(old*unit), old, human(v.Extents()*unit), v.Extents())
+			humanSize(old*unit), old, humanSize(v.Extents()*unit), v.Extents())
 		r.notef("Logical volume %s/%s successfully resized.", g.Name, v.Name)
 		if v.Extents() > old && !r.host.Test {
-			r.grow(g, v)
+			r.growClusterVolume(g, v)
 		}
 		return nil
 	}
@@ -70,13 +70,13 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 
 func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	g := c.Group.Group
-	if x.state(g, v) == 'a' {
+	if x.activeState(g, v) == 'a' {
 		return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2, which also resizes the device", c.Name, v.Name)
 	}
 	if !v.Plain() {
 		return fmt.Errorf("logical volume %s has segment type %s: %w; use lvm2", v.Name, segType(v), meta.ErrForeign)
 	}
-	if x.request.On, err = places(c, x.args[1:]); err != nil {
+	if x.request.On, err = parsePVRanges(c, x.args[1:]); err != nil {
 		return err
 	}
 	old := v.Extents()
@@ -149,7 +149,7 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 	if to = last.Start + kept; err != nil || to >= old {
 		return cmp.Or(err, errSameSize(old))
 	}
-	if err := cmp.Or(g.Reduce(v, to), x.unused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name))); err != nil {
+	if err := cmp.Or(g.Reduce(v, to), x.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name))); err != nil {
 		return err
 	}
 	data := c.Data(v)
@@ -160,10 +160,10 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 		}
 		if needs > uint64(data.Size()) {
 			return fmt.Errorf("the %s filesystem on %s/%s has a size of %s and would be damaged by a reduction to %s\n"+
-				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name, v.Name, human(needs), human(uint64(data.Size())))
+				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name, v.Name, humanSize(needs), humanSize(uint64(data.Size())))
 		}
 	}
-	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s", human(uint64(data.Size())), c.Name, v.Name) {
+	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s", humanSize(uint64(data.Size())), c.Name, v.Name) {
 		return fmt.Errorf("logical volume %s/%s NOT reduced", c.Name, v.Name)
 	}
 	return nil

@@ -22,7 +22,7 @@ type style struct {
 func (r *run) style() style {
 	c := r.conf
 	s := style{
-		format:    orWord(r.opt("reportformat"), c.Str("report/output_format", "basic")),
+		format:    orDefault(r.opt("reportformat"), c.Str("report/output_format", "basic")),
 		headings:  c.Int("report/headings", 1),
 		separator: c.Str("report/separator", " "),
 		indent:    r.indent(),
@@ -119,25 +119,25 @@ func (p *report) jsonValue(f *field, text string) any {
 const listFields = "lv_tags vg_tags pv_tags seg_tags lv_layout lv_role lv_modules lv_ancestors lv_full_ancestors " +
 	"lv_descendants lv_full_descendants devices metadata_devices seg_le_ranges seg_metadata_le_ranges"
 
-// toTheRight reports whether a column is right-aligned.
-func toTheRight(f *field) bool {
+// rightAligned reports whether a column is right-aligned.
+func rightAligned(f *field) bool {
 	return f.right && f.name != "pv_major" && f.name != "pv_minor" || yesOrNo(f.name)
 }
 
-// answers lists the boolean fields, which --binary shows as 1, 0 or -1.
-const answers = "lv_initial_image_sync lv_image_synced lv_merging lv_converting lv_allocation_locked lv_fixed_minor " +
+// booleanFields lists the boolean fields, which --binary shows as 1, 0 or -1.
+const booleanFields = "lv_initial_image_sync lv_image_synced lv_merging lv_converting lv_allocation_locked lv_fixed_minor " +
 	"lv_skip_activation lv_autoactivation lv_active_locally lv_active_remotely lv_active_exclusively lv_historical lv_suspended " +
 	"lv_live_table lv_inactive_table lv_device_open lv_check_needed lv_merge_failed lv_snapshot_invalid zero " +
 	"vg_extendable vg_exported vg_autoactivation vg_partial vg_clustered vg_shared " +
 	"pv_allocatable pv_exported pv_missing pv_in_use pv_duplicate"
 
-func yesOrNo(field string) bool { return among(answers, field) }
+func yesOrNo(field string) bool { return among(booleanFields, field) }
 
 func binary(text string) string {
 	switch text {
 	case "":
 		return "0"
-	case notKnown:
+	case unknownValue:
 		return "-1"
 	}
 	return "1"
@@ -159,7 +159,7 @@ var widths = map[int]string{
 	38: "lv_uuid pv_uuid vg_uuid origin_uuid move_pv_uuid convert_lv_uuid mirror_log_uuid data_lv_uuid metadata_lv_uuid pool_lv_uuid",
 }
 
-func leastWidth(field string) int {
+func minWidth(field string) int {
 	for n, names := range widths {
 		if among(names, field) {
 			return n
@@ -234,12 +234,12 @@ func (s style) decorate(f *field, c column) column {
 	if s.prefixes || s.rows || !s.aligned {
 		return c
 	}
-	width := max(leastWidth(f.name), len(c.head)) // a heading counts even if it is not shown
+	width := max(minWidth(f.name), len(c.head)) // a heading counts even if it is not shown
 	for _, text := range c.cells {
 		width = max(width, len([]rune(text)))
 	}
 	c.head = fmt.Sprintf("%-*s", width, c.head)
-	if !toTheRight(f) {
+	if !rightAligned(f) {
 		width = -width
 	}
 	for i, text := range c.cells {

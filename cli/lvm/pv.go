@@ -43,8 +43,8 @@ func (r *run) layout() (n groups.NewPV, err error) {
 	return n, nil
 }
 
-// really prompts before a physical volume is forcibly taken from its group.
-func (r *run) really(what, device string, force bool) error {
+// confirmForcedRemoval prompts before a physical volume is forcibly taken from its group.
+func (r *run) confirmForcedRemoval(what, device string, force bool) error {
 	if !force {
 		return nil
 	}
@@ -61,14 +61,14 @@ func (r *run) really(what, device string, force bool) error {
 	if p == nil {
 		return nil
 	}
-	if err := r.spareDisk(inv, p); err != nil || r.has("yes") || p.Group == nil && !p.Label.InUse {
+	if err := r.checkDiskNotBackingStore(inv, p); err != nil || r.has("yes") || p.Group == nil && !p.Label.InUse {
 		return err
 	}
 	of := "a volume group that is currently not visible"
 	if p.Group != nil {
 		of = fmt.Sprintf("volume group %q", p.Group.Name)
 	}
-	if !r.ask("Really %s physical volume %q of %s", what, device, of) {
+	if !r.prompt("Really %s physical volume %q of %s", what, device, of) {
 		return fmt.Errorf("physical volume %q was not changed", device)
 	}
 	return nil
@@ -81,7 +81,7 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 	// A disk with a damaged label looks unused, but another node may serve a LUN from it.
 	if g := groups.Remnant(d); g != nil && !r.has("uuid") && len(r.opts["force"]) < 2 {
 		for _, v := range g.LVs {
-			if err := r.spare(&groups.Group{Group: g}, v); err != nil {
+			if err := r.checkNotBackingStore(&groups.Group{Group: g}, v); err != nil {
 				return fmt.Errorf("%s contains metadata of volume group %s, so it may be a physical volume with a damaged label (-ff overrides this check): %w", d.Path, g.Name, err)
 			}
 		}
@@ -138,7 +138,7 @@ func pvcreate(r *run) error {
 		if !r.has("uuid") {
 			n.ID = groups.NewID()
 		}
-		if err := r.really("INITIALIZE", device, n.Force); err != nil {
+		if err := r.confirmForcedRemoval("INITIALIZE", device, n.Force); err != nil {
 			return err
 		}
 		if err := r.host.Label(r.ctx, device, n, r.wipeSignatures); err != nil {
@@ -159,7 +159,7 @@ func pvremove(r *run) error {
 	r.removes = true
 	force := len(r.opts["force"]) > 1
 	return r.each(r.args, func(device string) error {
-		if err := r.really("WIPE LABELS from", device, force); err != nil {
+		if err := r.confirmForcedRemoval("WIPE LABELS from", device, force); err != nil {
 			return err
 		}
 		if err := r.host.Unlabel(r.ctx, device, force); err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// errAlready aborts the change of a physical volume that already has the requested state. lvm2 does
+// errAlreadySet aborts the change of a physical volume that already has the requested state. lvm2 does
 // not count that as a failure.
-var errAlready = errors.New("the physical volume is already in that state")
+var errAlreadySet = errors.New("the physical volume is already in that state")
 
 func pvchange(r *run) error {
 	if !r.any("allocatable addtag deltag uuid metadataignore") {
@@ -38,13 +38,13 @@ func pvchange(r *run) error {
 			err = r.changeOrphan(device)
 		}
 		switch {
-		case errors.Is(err, errAlready):
+		case errors.Is(err, errAlreadySet):
 			return nil
 		case err == nil:
 			changed = append(changed, device)
 			r.notef("Physical volume %q changed", device)
 		}
-		return ignoring(device, err)
+		return metadataIgnoreError(device, err)
 	})
 	r.notef("%s changed / %s not changed", physicalVolumes(len(changed)), physicalVolumes(len(devices)-len(changed)))
 	return err
@@ -113,7 +113,7 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 			if allocatable == m.Is(meta.Allocatable) {
 				r.errorf("Physical volume %q is already %s.", device, map[bool]string{true: "allocatable", false: "unallocatable"}[allocatable])
 				if !r.any("addtag deltag uuid metadataignore") {
-					return errAlready
+					return errAlreadySet
 				}
 			}
 			if meta.SetFlag(&m.Status, meta.Allocatable, false); allocatable {
@@ -138,7 +138,7 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 		if !r.has("uuid") {
 			return nil
 		}
-		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.state(c.Group.Group, v) == 'a' }) {
+		if slices.ContainsFunc(c.LVs, func(v *meta.LV) bool { return r.activeState(c.Group.Group, v) == 'a' }) {
 			return fmt.Errorf("the volume group of %s has active logical volumes: "+helpGroup, device, c.Name)
 		}
 		c.Renew(p, groups.NewID())
@@ -150,8 +150,8 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 	return err
 }
 
-// ignoring converts errors about ignoring or re-enabling metadata areas to lvm2's wording.
-func ignoring(device string, err error) error {
+// metadataIgnoreError converts errors about ignoring or re-enabling metadata areas to lvm2's wording.
+func metadataIgnoreError(device string, err error) error {
 	switch {
 	case errors.Is(err, groups.ErrIgnored):
 		return fmt.Errorf("metadata areas on physical volume %q already ignored", device)

@@ -21,7 +21,7 @@ func pvmove(r *run) error {
 	if err != nil {
 		return err
 	}
-	p, _ := splitPlace(inv, r.args[0])
+	p, _ := splitPVRanges(inv, r.args[0])
 	source, vg := r.args[0], ""
 	if p != nil {
 		source = p.Path
@@ -44,10 +44,10 @@ func pvmove(r *run) error {
 	err = r.host.Move(r.ctx, vg, groups.MoveRequest{
 		Plan: func(c *groups.Change) (from []meta.Run, of *meta.LV, to meta.Request, err error) {
 			g = c.Group
-			if from, err = places(c, r.args[:1]); err != nil {
+			if from, err = parsePVRanges(c, r.args[:1]); err != nil {
 				return nil, nil, to, err
 			}
-			if to.On, err = places(c, r.args[1:]); err != nil {
+			if to.On, err = parsePVRanges(c, r.args[1:]); err != nil {
 				return nil, nil, to, err
 			}
 			if name := r.opt("name"); name != "" {
@@ -65,8 +65,8 @@ func pvmove(r *run) error {
 			return from, of, to, r.completeRequest(c.Group.Group, &to)
 		},
 		May: func(v *meta.LV) error {
-			at, r.looked = v, false // query device-mapper again, because a move can take hours
-			if r.state(g.Group, v) == 'a' {
+			at, r.mapperQueried = v, false // query device-mapper again, because a move can take hours
+			if r.activeState(g.Group, v) == 'a' {
 				return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2's pvmove, or deactivate the volume with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}
 			return nil
@@ -76,22 +76,22 @@ func pvmove(r *run) error {
 	if !errors.Is(err, locks.ErrHeld) || at == nil {
 		return err
 	}
-	switch x, _ := r.storedOn(g, at); { // spare reports any error
+	switch x, _ := r.clusterVolumeOn(g, at); { // checkNotBackingStore reports any error
 	case x == nil:
 	case x.deleted != nil: // a deleted volume does not block a move once it is closed
 		return fmt.Errorf("%w\nnext: retry in a few seconds; volume %s may not be closed yet", err, x.Name)
 	case g.Shared(): // clusterd provides the locks, so it must keep running
-		r.instead = aside(x)
+		r.inUseHint = releaseInstructions(x)
 	default:
-		r.instead = "systemctl stop clusterd, repeat this command, then systemctl start clusterd\n" +
-			"or, to keep the other LUNs online: " + aside(x)
+		r.inUseHint = "systemctl stop clusterd, repeat this command, then systemctl start clusterd\n" +
+			"or, to keep the other LUNs online: " + releaseInstructions(x)
 	}
-	return cmp.Or(r.spare(g, at), err)
+	return cmp.Or(r.checkNotBackingStore(g, at), err)
 }
 
-// aside returns instructions for making the cluster release a volume temporarily. Deleting a volume
+// releaseInstructions returns instructions for making the cluster release a volume temporarily. Deleting a volume
 // never modifies its backing store.
-func aside(x *stored) string {
+func releaseInstructions(x *clusterVolume) string {
 	steps := []string{"clusteradm volume delete " + x.Name, "repeat this command", "clusteradm volume undelete " + x.Name}
 	for _, l := range x.LUNs {
 		target, number := splitLUN(l)

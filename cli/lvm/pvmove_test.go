@@ -37,7 +37,7 @@ func (b *bench) uuid(volume string) string {
 
 // A move can take hours, and lvm2 may activate a volume in the meantime. Its device would keep
 // using the old extents.
-func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
+func TestPVMoveSkipsNewlyActiveVolume(t *testing.T) {
 	t.Parallel()
 	for volume, left := range map[string]string{"a": "2", "b": "4"} {
 		b := newBench(t, 2)
@@ -45,7 +45,7 @@ func TestPVMoveLeavesWhatBecomesActive(t *testing.T) {
 		id, active := strings.ReplaceAll(strings.TrimSpace(b.must("vgs --noheadings -o uuid"))+b.uuid(volume), "-", ""), ""
 		var errs bytes.Buffer
 		a := &App{Out: &between{func() { active = id }}, Err: &errs, Env: alone(b.dir, b.files),
-			look: func() (map[string]string, bool) { return map[string]string{active: "dm-0"}, true }}
+			queryMapper: func() (map[string]string, bool) { return map[string]string{active: "dm-0"}, true }}
 		code := a.Run(t.Context(), "pvmove", b.files[:1])
 		got := strings.TrimSpace(b.must("pvs --noheadings -o pv_pe_alloc_count DIR/disk0"))
 		if code != exitFailed || !strings.Contains(errs.String(), "vg0/"+volume+" is active") || got != left {

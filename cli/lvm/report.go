@@ -52,10 +52,10 @@ func (p *report) field(name string) (*field, error) {
 			}
 		}
 	}
-	return nil, usageOfField(name)
+	return nil, errUnknownField(name)
 }
 
-func usageOfField(name string) error {
+func errUnknownField(name string) error {
 	return fmt.Errorf("unrecognised field: %s (-o help lists all fields)", name)
 }
 
@@ -96,7 +96,7 @@ func (p *report) choose(d defaults) (err error) {
 			p.cols = l
 		}
 	}
-	for w := range strings.SplitSeq(orWord(p.opt("sort"), d.order), ",") {
+	for w := range strings.SplitSeq(orDefault(p.opt("sort"), d.order), ",") {
 		w, down := strings.CutPrefix(strings.TrimPrefix(w, "+"), "-")
 		f, err := p.field(w)
 		if err != nil {
@@ -111,7 +111,7 @@ func (p *report) choose(d defaults) (err error) {
 	if err := p.chooseRows(); err != nil {
 		return err
 	}
-	return p.deepen()
+	return p.chooseLevel()
 }
 
 // chooseRows parses -S and --units, which the display commands accept too.
@@ -121,7 +121,7 @@ func (p *report) chooseRows() (err error) {
 			return fmt.Errorf("--select %s: %w", s, err)
 		}
 	}
-	p.u, err = parseUnits(orWord(p.opt("units"), p.conf.Str("global/units", "r")))
+	p.u, err = parseUnits(orDefault(p.opt("units"), p.conf.Str("global/units", "r")))
 	p.u.bare = p.has("nosuffix") || !p.conf.Bool("global/suffix", true)
 	return err
 }
@@ -129,7 +129,7 @@ func (p *report) chooseRows() (err error) {
 func (p *report) columns(s string) (out []*field, err error) {
 	for _, name := range list(s) {
 		if name == "all" {
-			for _, l := range p.every() {
+			for _, l := range p.allFields() {
 				for i := range l {
 					out = append(out, &l[i])
 				}
@@ -155,8 +155,8 @@ func (p *report) columns(s string) (out []*field, err error) {
 
 var levels = map[string]level{"lv_all": ofLV, "pv_all": ofPV, "vg_all": ofVG, "seg_all": ofSeg, "pvseg_all": ofPVSeg}
 
-// every returns the fields that "-o all" selects.
-func (p *report) every() [][]field {
+// allFields returns the fields that "-o all" selects.
+func (p *report) allFields() [][]field {
 	segments := p.has("segments")
 	switch {
 	case p.kind == "vg":
@@ -172,8 +172,8 @@ func (p *report) every() [][]field {
 	return [][]field{volumeFields, groupFields}
 }
 
-// deepen determines the level of the rows from the fields in use.
-func (p *report) deepen() error {
+// chooseLevel determines the level of the rows from the fields in use.
+func (p *report) chooseLevel() error {
 	has := [ofPVSeg + 1]bool{}
 	has[p.of] = true
 	for _, f := range slices.Concat(p.cols, p.selected) {
@@ -207,7 +207,7 @@ func (p *report) rows(inv *groups.Inventory, want func(*row) bool) []*row {
 		}
 	}
 	for _, g := range inv.Groups {
-		if !p.sees(g) {
+		if !p.listsGroup(g) {
 			continue
 		}
 		base := row{g: g, use: usageOf(g)}
@@ -220,7 +220,7 @@ func (p *report) rows(inv *groups.Inventory, want func(*row) bool) []*row {
 			for _, v := range g.LVs {
 				r := base
 				r.lv = v
-				if g.Is(meta.Exported) || r.role().link || r.inner() && !p.has("all") {
+				if g.Is(meta.Exported) || r.role().link || r.hidden() && !p.has("all") {
 					continue
 				}
 				if p.of == ofLV {
@@ -251,8 +251,8 @@ func orphanRow(p *groups.PV) row {
 	return row{pv: p, lv: &meta.LV{Status: []string{meta.Visible}}, seg: &meta.Segment{Type: freeSegment}}
 }
 
-// sees reports whether a group is listed on this host.
-func (r *run) sees(g *groups.Group) bool { return r.host.Owns(g.Group) || r.has("foreign") }
+// listsGroup reports whether a group is listed on this host.
+func (r *run) listsGroup(g *groups.Group) bool { return r.host.Owns(g.Group) || r.has("foreign") }
 
 func (p *report) ofPVs(base row, add func(row)) {
 	var uses []meta.Use

@@ -134,8 +134,8 @@ func (r *row) pool() role {
 	return x
 }
 
-// inner reports whether the volume is hidden, that is, listed only with --all.
-func (r *row) inner() bool { return !r.lv.Is(meta.Visible) && !r.role().snapshot }
+// hidden reports whether the volume is hidden, that is, listed only with --all.
+func (r *row) hidden() bool { return !r.lv.Is(meta.Visible) && !r.role().snapshot }
 
 // inPool returns a setting of the volume's thin pool.
 func (r *row) inPool(key string) string {
@@ -151,11 +151,11 @@ func (r *row) poolPart(keys ...string) string {
 	if !strings.HasSuffix(segType(r.lv), "-pool") {
 		return ""
 	}
-	return r.marked(r.setting(keys...))
+	return r.bracketIfHidden(r.setting(keys...))
 }
 
-// marked puts the name of a hidden volume in brackets.
-func (r *row) marked(name string) string {
+// bracketIfHidden puts the name of a hidden volume in brackets.
+func (r *row) bracketIfHidden(name string) string {
 	if name == "" {
 		return ""
 	}
@@ -165,8 +165,8 @@ func (r *row) marked(name string) string {
 	return name
 }
 
-// visible returns the number of a group's volumes that are not hidden.
-func visible(g *groups.Group) (n int) {
+// countVisible returns the number of a group's volumes that are not hidden.
+func countVisible(g *groups.Group) (n int) {
 	var roles map[string]*role
 	if slices.ContainsFunc(g.LVs, func(v *meta.LV) bool { return !v.Plain() }) {
 		roles = rolesOf(g)

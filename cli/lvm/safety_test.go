@@ -84,7 +84,7 @@ func TestSelectionsAndTags(t *testing.T) {
 }
 
 // The second metadata area follows the end of the device, and never enters a volume.
-func TestResizeSparesTheExtents(t *testing.T) {
+func TestResizePreservesExtents(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("pvcreate --pvmetadatacopies 2 --dataalignment 768k DIR/disk0", "vgcreate -s 256k vg0 DIR/disk0", "lvcreate -l 100%FREE -n data vg0")
@@ -105,7 +105,7 @@ func TestResizeSparesTheExtents(t *testing.T) {
 }
 
 // A repair erases the foreign signature, and leaves those that are the data of a volume.
-func TestRepairSparesTheExtents(t *testing.T) {
+func TestRepairPreservesExtents(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 100%FREE -n data vg0", "vgcfgbackup -f DIR/saved vg0")
@@ -146,7 +146,7 @@ func TestArrayMembersAreLeftAlone(t *testing.T) {
 	b.unchangedBy("vgcreate -y vg0 DIR/disk0", 5, "linux_raid_member")
 }
 
-func TestReduceSparesAFilesystem(t *testing.T) {
+func TestReduceProtectsFilesystem(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 8 -n data vg0")

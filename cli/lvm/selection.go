@@ -161,7 +161,7 @@ func (x *selection) pattern(f *field, op string) (condition, error) {
 func compare(f *field, op, value string) (condition, error) {
 	if !f.right {
 		if f.name == "lv_time" {
-			return since(f, op, value)
+			return compareTime(f, op, value)
 		}
 		if op != "=" && op != "!=" {
 			return nil, fmt.Errorf("field %s is not numeric: use one of the operators = != =~ !~", f.name)
@@ -185,32 +185,32 @@ func compare(f *field, op, value string) (condition, error) {
 		}
 		want *= scaleOf(unit|0x20, base)
 	}
-	return ordered(f, op, want, want), nil
+	return compareRange(f, op, want, want), nil
 }
 
-// ordered compares a field with the range of numbers from first to last. An empty cell satisfies
+// compareRange compares a field with the range of numbers from first to last. An empty cell satisfies
 // only "!=".
-func ordered(f *field, op string, first, last float64) condition {
+func compareRange(f *field, op string, first, last float64) condition {
 	return func(r *row) bool {
 		c := f.get(r)
 		below, above := c.number < first, c.number > last
-		if c.text == "" || c.text == notKnown {
+		if c.text == "" || c.text == unknownValue {
 			return op == "!="
 		}
 		return map[string]bool{"=": !below && !above, "!=": below || above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
 	}
 }
 
-// since compares a time with @SECONDS, or with a whole day, minute or second.
-func since(f *field, op, value string) (condition, error) {
+// compareTime compares a time with @SECONDS, or with a whole day, minute or second.
+func compareTime(f *field, op, value string) (condition, error) {
 	if seconds, ok := strings.CutPrefix(value, "@"); ok {
 		n, err := strconv.ParseUint(seconds, 10, 64)
-		return ordered(f, op, float64(n), float64(n)), err
+		return compareRange(f, op, float64(n), float64(n)), err
 	}
 	for layout, length := range map[string]time.Duration{time.DateOnly: 24 * time.Hour, "2006-01-02 15:04": time.Minute,
 		time.DateTime: time.Second, "2006-01-02 15:04:05 -0700": time.Second} {
 		if t, err := time.ParseInLocation(layout, value, time.Local); err == nil {
-			return ordered(f, op, float64(t.Unix()), float64(t.Add(length).Unix()-1)), nil
+			return compareRange(f, op, float64(t.Unix()), float64(t.Add(length).Unix()-1)), nil
 		}
 	}
 	return nil, fmt.Errorf("invalid time %q: expected a value such as \"2026-01-31 12:00\"", value)

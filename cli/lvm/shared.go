@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// locked runs a command with the locks for shared groups from this host's clusterd, unless the App
+// withClusterLocks runs a command with the locks for shared groups from this host's clusterd, unless the App
 // has its own Locker.
-func (r *run) locked(do func(*run) error) error {
+func (r *run) withClusterLocks(do func(*run) error) error {
 	if r.Locker == nil {
 		r.cluster = r.clusterLocks()
 		defer r.cluster.Close()

@@ -81,7 +81,7 @@ func (t *targets) volumes(g *groups.Group) (selected []*meta.LV) {
 	use := usageOf(g)
 	for _, v := range g.LVs {
 		x := row{g: g, use: use, lv: v}
-		shown := !x.inner() && !x.role().link
+		shown := !x.hidden() && !x.role().link
 		named := slices.ContainsFunc(t.selectors, func(s selector) bool {
 			return s.isGroup(g) && (s.lv == v.Name || s.lv == "" && shown) || s.tag != "" && shown && slices.Contains(v.Tags, s.tag)
 		})
@@ -164,7 +164,7 @@ func (t *targets) eachVolume(w groups.What, done string, change func(*groups.Cha
 		err := t.host.Edit(t.ctx, vg, w, func(c *groups.Change) error {
 			for _, s := range t.selectors {
 				if s.lv != "" && s.isGroup(c.Group) && c.LV(s.lv) == nil {
-					t.complain(errNoVolume(vg, s.lv))
+					t.printError(errNoVolume(vg, s.lv))
 					t.failed = true
 				}
 			}
@@ -193,7 +193,7 @@ func (r *run) each(names []string, f func(name string) error) error {
 		if err := f(name); errors.As(err, &u) {
 			return err
 		} else if err != nil {
-			r.complain(err)
+			r.printError(err)
 			r.failed = true
 		}
 	}

@@ -130,8 +130,8 @@ func (u units) suffix(c byte) string {
 	return string(c)
 }
 
-// human formats a number of bytes for a message, such as "12.00 MiB".
-func human(n uint64) string { return units{letter: 'r'}.long(n) }
+// humanSize formats a number of bytes for a message, such as "12.00 MiB".
+func humanSize(n uint64) string { return units{letter: 'r'}.long(n) }
 
 // long formats a size with the full name of its unit, as the display commands do.
 func (u units) long(n uint64) string {

@@ -191,7 +191,7 @@ func (r *run) removeMissing(vg string) error {
 			}
 			// A process that still writes to the volume would overwrite the next volume that gets
 			// its extents.
-			if err := cmp.Or(r.unused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)), g.Delete(u.LV)); err != nil {
+			if err := cmp.Or(r.checkUnused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)), g.Delete(u.LV)); err != nil {
 				return err
 			}
 			lost = append(lost, u.LV.Name)
@@ -231,10 +231,10 @@ func vgremove(r *run) error {
 			if err := t.verify(g); err != nil {
 				return err
 			}
-			if err := r.allUnused(g, fmt.Sprintf(helpGroup, vg)); err != nil {
+			if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, vg)); err != nil {
 				return err
 			}
-			if n := visible(g); n > 0 &&
+			if n := countVisible(g); n > 0 &&
 				!r.confirm("Do you really want to remove volume group %q containing %d logical volumes", vg, n) {
 				return fmt.Errorf("volume group %q not removed", vg)
 			}
@@ -269,7 +269,7 @@ func vgrename(r *run) error {
 		if _, err := c.All.Group(to); !errors.Is(err, groups.ErrNotFound) {
 			return fmt.Errorf("new volume group %q already exists", to)
 		}
-		if err := r.allUnused(c.Group, "use lvm2's vgrename, which also renames the device"); err != nil {
+		if err := r.checkAllUnused(c.Group, "use lvm2's vgrename, which also renames the device"); err != nil {
 			return err
 		}
 		return c.SetName(to)
@@ -313,7 +313,7 @@ func (r *run) export(g *groups.Group, export bool) error {
 	case !export && !is:
 		return fmt.Errorf("volume group %q is not exported", g.Name)
 	}
-	if err := r.allUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
+	if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
 		return err
 	}
 	g.Export(export)

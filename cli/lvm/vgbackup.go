@@ -19,12 +19,12 @@ import (
 // there are no arguments. It prints an error for each argument that names nothing.
 func (r *run) namedGroups(inv *groups.Inventory) (named []*groups.Group) {
 	for _, g := range inv.Groups {
-		if r.sees(g) && (len(r.args) == 0 || slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) })) {
+		if r.listsGroup(g) && (len(r.args) == 0 || slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) })) {
 			named = append(named, g)
 		}
 	}
 	for _, a := range r.args {
-		r.failed = !r.known(inv, "vg", a) || r.failed
+		r.failed = !r.checkArgument(inv, "vg", a) || r.failed
 	}
 	return named
 }
@@ -38,16 +38,16 @@ func vgck(r *run) error {
 	for _, g := range r.namedGroups(inv) {
 		if g.Is(meta.Exported) {
 			if len(r.args) > 0 {
-				r.complain(errExported(g.Name))
+				r.printError(errExported(g.Name))
 				r.failed = true
 			}
 			continue
 		}
 		names = append(names, g.ID.String())
-		r.tellState(g)
+		r.warnAboutGroup(g)
 		bad := g.Err != nil || len(g.Stale)+len(g.Damaged)+len(g.Missing) > 0 || g.Shrunk() != nil
 		if err := g.Group.Check(); err != nil {
-			r.complain(err)
+			r.printError(err)
 			bad = true
 		}
 		r.failed = r.failed || bad && !r.has("updatemetadata")
@@ -166,7 +166,7 @@ func vgcfgrestore(r *run) error {
 
 func (r *run) checkBackup(g *meta.Group) error {
 	for _, v := range g.LVs {
-		if r.state(g, v) == 'a' {
+		if r.activeState(g, v) == 'a' {
 			return fmt.Errorf("logical volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
 		}
 		if strings.HasPrefix(segType(v), "thin") && !r.has("force") {
@@ -183,8 +183,8 @@ func (r *run) mayReplace(now *groups.Group, saved *meta.Group) error {
 	for _, v := range now.LVs {
 		// Volumes that the backup leaves unchanged may stay in use, so LUNs keep running during the
 		// repair of a label.
-		if r.state(now.Group, v) == 'a' || !now.SameIn(saved, v) {
-			if err := r.unused(now, v, fmt.Sprintf(helpGroup, now.Name)); err != nil {
+		if r.activeState(now.Group, v) == 'a' || !now.SameIn(saved, v) {
+			if err := r.checkUnused(now, v, fmt.Sprintf(helpGroup, now.Name)); err != nil {
 				return err
 			}
 		}

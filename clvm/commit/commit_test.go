@@ -243,7 +243,7 @@ func cutAt(t *testing.T, pvs, areas, at, run int, r *rand.Rand, sides map[bool]i
 }
 
 // Diverged copies from two uncoordinated writers are reported, and neither copy is trusted.
-func TestSameNumberWithOtherText(t *testing.T) {
+func TestDivergedCopies(t *testing.T) {
 	t.Parallel()
 	m, g := newMachine(t, 2, 1)
 	l, _ := m.read()

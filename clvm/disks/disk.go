@@ -102,7 +102,7 @@ func (d *Disk) Writable() error {
 	if d.how != Read {
 		return nil
 	}
-	if err := d.by.claimed(d.Path); err != nil {
+	if err := d.by.checkNotMember(d.Path); err != nil {
 		return err
 	}
 	w, err := Open(d.Path, Write)
@@ -135,8 +135,8 @@ func (d *Disk) direct(p []byte, off int64) bool {
 		off%d.sector == 0 && int64(len(p))%d.sector == 0
 }
 
-// around widens a range to whole sectors of the device.
-func (d *Disk) around(off int64, n int) (from, to int64) {
+// sectorRange widens a range to whole sectors of the device.
+func (d *Disk) sectorRange(off int64, n int) (from, to int64) {
 	return off / d.sector * d.sector, (off + int64(n) + d.sector - 1) / d.sector * d.sector
 }
 
@@ -167,7 +167,7 @@ func (d *Disk) read(p []byte, off int64) (int, error) {
 	if d.direct(p, off) {
 		return d.f.ReadAt(p, off)
 	}
-	from, to := d.around(off, len(p))
+	from, to := d.sectorRange(off, len(p))
 	b := aligned(to - from)
 	n, err := d.f.ReadAt(b, from)
 	if int64(n) < off-from+int64(len(p)) {
@@ -185,7 +185,7 @@ func (d *Disk) write(p []byte, off int64) (err error) {
 		_, err = d.f.WriteAt(p, off)
 		return err
 	}
-	from, to := d.around(off, len(p))
+	from, to := d.sectorRange(off, len(p))
 	b := aligned(to - from)
 	if to-from != int64(len(p)) { // read-modify-write for 4096-byte sectors
 		if _, err := d.f.ReadAt(b, from); err != nil {

@@ -61,7 +61,7 @@ var ErrExcluded = errors.New("the device is excluded")
 // Admits returns an error if a device must not become a physical volume. It ignores the devices
 // file, because a new physical volume is added to that file.
 func (s *Search) Admits(path string) error {
-	if err := s.claimed(path); err != nil {
+	if err := s.checkNotMember(path); err != nil {
 		return err
 	}
 	name := s.kernelName(path)
@@ -70,7 +70,7 @@ func (s *Search) Admits(path string) error {
 		if s.inMultipath(name, s.multipathWWIDs()) {
 			return fmt.Errorf("%w: it is listed in multipath's wwids file\nnext: use its multipath map, or remove the entry with multipath -w %s", ErrMember, path)
 		}
-		if why := s.unusable(name, named); why != "" {
+		if why := s.whyUnusable(name, named); why != "" {
 			return fmt.Errorf("%w: %s", ErrExcluded, why)
 		}
 		if len(s.Named) > 0 && !named {
@@ -139,7 +139,7 @@ func (s *Search) Find() ([]Found, error) {
 		if unix.Access(path, unix.F_OK) != nil {
 			continue // a container may have no device node for it
 		}
-		if filter.rejects(path) != "" || s.unusable(name, file != nil) != "" || s.holder(name) != "" || s.inMultipath(name, wwids) {
+		if filter.rejects(path) != "" || s.whyUnusable(name, file != nil) != "" || s.holder(name) != "" || s.inMultipath(name, wwids) {
 			continue
 		}
 		if file == nil {
@@ -237,9 +237,9 @@ func or(a, b string) string {
 	return a
 }
 
-// unusable returns why a block device cannot be a physical volume, or "". listed is true if the
+// whyUnusable returns why a block device cannot be a physical volume, or "". listed is true if the
 // user has listed the device, in which case it may be a logical volume.
-func (s *Search) unusable(name string, listed bool) string {
+func (s *Search) whyUnusable(name string, listed bool) string {
 	dir := s.sysDir(name)
 	if size := sysfs(dir + "/size"); size == "" || size == "0" {
 		return "its size is 0"

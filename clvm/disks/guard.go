@@ -28,7 +28,7 @@ func (d *Disk) Protect(before, after []Allocation) { d.guard = &guard{before, af
 
 // Protected reports whether WriteAt would refuse the range because of Protect.
 func (d *Disk) Protected(off, n int64) bool {
-	return errors.Is(d.allow(write{kind: writeBytes, off: off, n: n}), ErrAllocated)
+	return errors.Is(d.checkWrite(write{kind: writeBytes, off: off, n: n}), ErrAllocated)
 }
 
 type writeKind uint8
@@ -50,8 +50,8 @@ type write struct {
 	from   int64
 }
 
-// allow returns an error if the write lies outside the disk or touches protected data.
-func (d *Disk) allow(w write) error {
+// checkWrite returns an error if the write lies outside the disk or touches protected data.
+func (d *Disk) checkWrite(w write) error {
 	if d.guard == nil {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (d *Disk) submit(w write) error {
 		d.plan.record(w)
 		return nil
 	}
-	if err := d.allow(w); err != nil {
+	if err := d.checkWrite(w); err != nil {
 		return err
 	}
 	return w.execute()

@@ -22,8 +22,8 @@ import (
 // bypass the array or the map.
 var ErrMember = errors.New("the device is a component of another device")
 
-// claimed returns ErrMember if an assembled array or map holds the device.
-func (s *Search) claimed(path string) error {
+// checkNotMember returns ErrMember if an assembled array or map holds the device.
+func (s *Search) checkNotMember(path string) error {
 	if s == nil {
 		s = &Search{}
 	}

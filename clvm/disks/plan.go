@@ -84,11 +84,11 @@ func (p *Plan) Check() error {
 	checked := map[*Disk]bool{}
 	for _, s := range p.steps {
 		for _, w := range s.writes {
-			if err := w.disk.allow(w); err != nil {
+			if err := w.disk.checkWrite(w); err != nil {
 				return err
 			}
 			if !checked[w.disk] {
-				if err := w.disk.by.claimed(w.disk.Path); err != nil {
+				if err := w.disk.by.checkNotMember(w.disk.Path); err != nil {
 					return err
 				}
 			}

@@ -40,9 +40,9 @@ type Host struct {
 	Refusal error
 }
 
-// saved writes a version of a group to the archive or the backup. when is the constant before or
+// saveVersion writes a version of a group to the archive or the backup. when is the constant before or
 // after.
-func (h *Host) saved(g *meta.Group, when string) {
+func (h *Host) saveVersion(g *meta.Group, when string) {
 	if h.Backups == nil || h.Test {
 		return
 	}
@@ -107,7 +107,7 @@ func (h *Host) Edit(ctx context.Context, name string, w What, edit func(*Change)
 
 // EditWith is Edit for a change that adds devices, which the devices file need not list yet.
 func (h *Host) EditWith(ctx context.Context, name string, devices []string, w What, edit func(*Change) error) (err error) {
-	locked, err := h.named(name)
+	locked, err := h.resolveName(name)
 	if err != nil {
 		return err
 	}
@@ -131,11 +131,11 @@ func (h *Host) EditWith(ctx context.Context, name string, devices []string, w Wh
 	}
 	inv := scan(found, w.Repair, w.one)
 	defer func() { err = errors.Join(err, inv.Close()) }()
-	g, err := inv.locked(name, locked)
+	g, err := inv.lockedGroup(name, locked)
 	if err != nil {
 		return err
 	}
-	if err := h.may(g, l, w); err != nil {
+	if err := h.checkMayChange(g, l, w); err != nil {
 		return err
 	}
 
@@ -148,7 +148,7 @@ func (h *Host) EditWith(ctx context.Context, name string, devices []string, w Wh
 	}
 	version = g.Group.Seqno
 	for _, f := range c.Behind {
-		if err := writable(g.PVs...); err != nil {
+		if err := openForWriting(g.PVs...); err != nil {
 			return err
 		}
 		if err := f(); err != nil {
@@ -178,7 +178,7 @@ func (c *Change) plan(t *transaction, w What, edit func(*Change) error) error {
 	}
 	o := t.host.Origin()
 	if w.Always || len(old.LVs) != len(next.LVs) || len(old.PVs) != len(next.PVs) || !bytes.Equal(old.Encode(o), next.Encode(o)) {
-		forget(old, next)
+		dropPendingUUIDs(old, next)
 		c.updateMissing()
 		next.Seqno = old.Seqno + 1
 		if err := t.commit(old, next, c.PVs, c.Copies); err != nil {
@@ -237,9 +237,9 @@ func (h *Host) find(further []string) ([]disks.Found, error) {
 	return found, nil
 }
 
-// named resolves a group's UUID to its name, because groups are locked by name. Any other argument
+// resolveName resolves a group's UUID to its name, because groups are locked by name. Any other argument
 // is returned unchanged.
-func (h *Host) named(name string) (string, error) {
+func (h *Host) resolveName(name string) (string, error) {
 	if _, err := ondisk.ParseID(name); err != nil {
 		return name, nil
 	}
@@ -254,8 +254,8 @@ func (h *Host) named(name string) (string, error) {
 	return name, inv.Close()
 }
 
-// locked looks up a group and verifies that it still has the name under which it was locked.
-func (inv *Inventory) locked(name, lock string) (*Group, error) {
+// lockedGroup looks up a group and verifies that it still has the name under which it was locked.
+func (inv *Inventory) lockedGroup(name, lock string) (*Group, error) {
 	g, err := inv.Group(name)
 	if err == nil && g.Name != lock {
 		err = fmt.Errorf("volume group %s was just renamed to %s: try again", lock, g.Name)
@@ -263,9 +263,9 @@ func (inv *Inventory) locked(name, lock string) (*Group, error) {
 	return g, err
 }
 
-// writable opens the given physical volumes for writing. Only the disks of the change are opened
+// openForWriting opens the given physical volumes for writing. Only the disks of the change are opened
 // this way.
-func writable(l ...*PV) error {
+func openForWriting(l ...*PV) error {
 	for _, p := range l {
 		if err := p.Writable(); err != nil {
 			return err
@@ -274,8 +274,8 @@ func writable(l ...*PV) error {
 	return nil
 }
 
-// may returns an error if this host must not change the group now.
-func (h *Host) may(g *Group, l locks.Lock, w What) error {
+// checkMayChange returns an error if this host must not change the group now.
+func (h *Host) checkMayChange(g *Group, l locks.Lock, w What) error {
 	if w.Exported {
 		back := *g
 		back.Group = g.Group.Clone()
@@ -392,7 +392,7 @@ func (h *Host) Create(ctx context.Context, name string, id ondisk.ID, extentSize
 // CreateWith writes the new group g after build has added its physical volumes. The devices file
 // need not list the devices yet.
 func (h *Host) CreateWith(ctx context.Context, g *meta.Group, devices []string, build func(*Change) error) error {
-	return h.global(ctx, g.Name, devices, func(inv *Inventory, t *transaction) error {
+	return h.withGlobalLock(ctx, g.Name, devices, func(inv *Inventory, t *transaction) error {
 		if err := inv.Vacant(g.Name); err != nil {
 			return err
 		}
@@ -407,12 +407,12 @@ func (h *Host) CreateWith(ctx context.Context, g *meta.Group, devices []string, 
 
 // Remove removes a group. Its physical volumes remain as orphans.
 func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) error {
-	locked, err := h.named(name)
+	locked, err := h.resolveName(name)
 	if err != nil {
 		return err
 	}
-	return h.global(ctx, locked, nil, func(inv *Inventory, t *transaction) error {
-		g, err := inv.locked(name, locked)
+	return h.withGlobalLock(ctx, locked, nil, func(inv *Inventory, t *transaction) error {
+		g, err := inv.lockedGroup(name, locked)
 		if err != nil {
 			return err
 		}
@@ -433,9 +433,9 @@ func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) 
 	})
 }
 
-// global runs a transaction under the global lock and, unless name is empty, under the lock of that
+// withGlobalLock runs a transaction under the global lock and, unless name is empty, under the lock of that
 // group. The inventory also includes the devices in further.
-func (h *Host) global(ctx context.Context, name string, further []string, plan func(*Inventory, *transaction) error) (failed error) {
+func (h *Host) withGlobalLock(ctx context.Context, name string, further []string, plan func(*Inventory, *transaction) error) (failed error) {
 	need := []locks.Resource{{}}
 	if name != "" {
 		need = append(need, locks.Resource{Group: name})

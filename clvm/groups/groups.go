@@ -82,7 +82,7 @@ func scan(found []disks.Found, verify, one bool) *Inventory {
 		wg.Go(func() {
 			room <- struct{}{}
 			defer func() { <-room }()
-			pv, err := look(f, known)
+			pv, err := readDevice(f, known)
 			if err != nil {
 				results[i].warn = fmt.Sprintf("%s: %v", f.Path, err)
 			}
@@ -100,13 +100,13 @@ func scan(found []disks.Found, verify, one bool) *Inventory {
 			inv.PVs = append(inv.PVs, r.pv)
 		}
 	}
-	inv.sort()
+	inv.assignToGroups()
 	return inv
 }
 
-// look opens a device and reads its label and metadata. It returns nil for a device without a
+// readDevice opens a device and reads its label and metadata. It returns nil for a device without a
 // label.
-func look(f disks.Found, known *commit.Known) (*PV, error) {
+func readDevice(f disks.Found, known *commit.Known) (*PV, error) {
 	d, err := f.Open(disks.Read)
 	if err != nil {
 		return nil, err
@@ -171,8 +171,8 @@ func Read(d *disks.Disk, known *commit.Known) (*PV, error) {
 	return p, nil
 }
 
-// sort assigns the physical volumes to their groups.
-func (inv *Inventory) sort() {
+// assignToGroups assigns the physical volumes to their groups.
+func (inv *Inventory) assignToGroups() {
 	slices.SortFunc(inv.PVs, func(a, b *PV) int { return strings.Compare(a.Path, b.Path) })
 	byID := map[ondisk.ID]*PV{}
 	copies := map[ondisk.ID][]*commit.Copy{}
@@ -212,7 +212,7 @@ func (inv *Inventory) sort() {
 		if s.Group == nil {
 			continue
 		}
-		g := &Group{Group: current(s.Group, byID), State: s}
+		g := &Group{Group: withAppliedUUIDs(s.Group, byID), State: s}
 		all = append(all, g)
 		for _, m := range g.Group.PVs {
 			claims[m.ID]++
@@ -227,7 +227,7 @@ func (inv *Inventory) sort() {
 				continue
 			}
 			p.Group, p.Member = g, m
-			p.disown(g.ID)
+			p.dropForeignMetadata(g.ID)
 			g.PVs = append(g.PVs, p)
 			g.Copies = append(g.Copies, p.Copies...)
 		}
@@ -237,7 +237,7 @@ func (inv *Inventory) sort() {
 		if g.State.Group == nil { // no member has a copy, so the group now lives on other disks
 			continue
 		}
-		g.Group = current(g.State.Group, byID)
+		g.Group = withAppliedUUIDs(g.State.Group, byID)
 		inv.Groups = append(inv.Groups, g)
 	}
 	for _, p := range inv.PVs {
@@ -273,8 +273,8 @@ func groupOf(c *commit.Copy) ondisk.ID {
 	return g.ID
 }
 
-// disown drops the metadata texts of other groups, so that the next change overwrites them.
-func (p *PV) disown(group ondisk.ID) {
+// dropForeignMetadata drops the metadata texts of other groups, so that the next change overwrites them.
+func (p *PV) dropForeignMetadata(group ondisk.ID) {
 	for _, c := range p.Copies {
 		if id := groupOf(c); id != "" && id != group {
 			c.Text = nil

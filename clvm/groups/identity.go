@@ -33,8 +33,8 @@ func (h *Host) Renewed(ctx context.Context, group string) error {
 	return h.Edit(ctx, group, What{Always: true}, func(*Change) error { return nil })
 }
 
-// current returns g with each pending UUID applied that a label already carries.
-func current(g *meta.Group, byID map[ondisk.ID]*PV) *meta.Group {
+// withAppliedUUIDs returns g with each pending UUID applied that a label already carries.
+func withAppliedUUIDs(g *meta.Group, byID map[ondisk.ID]*PV) *meta.Group {
 	now := g
 	for i, m := range g.PVs {
 		if m.Next == "" || byID[m.Next] == nil {
@@ -48,8 +48,8 @@ func current(g *meta.Group, byID map[ondisk.ID]*PV) *meta.Group {
 	return now
 }
 
-// forget drops the pending UUIDs that were already in old and never reached a label.
-func forget(old, now *meta.Group) {
+// dropPendingUUIDs drops the pending UUIDs that were already in old and never reached a label.
+func dropPendingUUIDs(old, now *meta.Group) {
 	for _, m := range now.PVs {
 		if was := old.PV(string(m.ID)); was != nil && was.Next == m.Next {
 			m.Next = ""
@@ -110,12 +110,12 @@ func (p *PV) canIgnore(yes bool) error {
 // Alter changes an orphan physical volume. If id is not empty, it becomes the new UUID. If ignore
 // is not nil, it sets whether the metadata areas are ignored.
 func (h *Host) Alter(ctx context.Context, device string, id ondisk.ID, ignore *bool) error {
-	return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
+	return h.withGlobalLock(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 		p := inv.PV(device)
 		if p == nil {
 			return h.notFound(device)
 		}
-		err := p.free(false)
+		err := p.checkOverwritable(false)
 		if err == nil && ignore != nil {
 			err = p.canIgnore(*ignore)
 		}
@@ -185,7 +185,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 		}
 	}
 
-	old, err := clone.only(q)
+	old, err := clone.cloneGroupName(q)
 	if err != nil {
 		return "", err
 	}
@@ -218,7 +218,7 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 		return nil
 	})
 	if err == nil {
-		err = h.record(ctx, renewed)
+		err = h.updateDevicesFile(ctx, renewed)
 	}
 	if err == nil {
 		err = clone.Renewed(ctx, name)
@@ -226,8 +226,8 @@ func (h *Host) ImportClone(ctx context.Context, q CloneRequest) (name string, er
 	return name, err
 }
 
-// only returns the name of the single group on the request's devices.
-func (h *Host) only(q CloneRequest) (name string, err error) {
+// cloneGroupName returns the name of the single group on the request's devices.
+func (h *Host) cloneGroupName(q CloneRequest) (name string, err error) {
 	found, err := h.Search.Find()
 	if err != nil {
 		return "", err

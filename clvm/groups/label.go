@@ -21,7 +21,7 @@ var ErrKeeps = errors.New("the device is in use")
 // its existing content or returns an error. The writes of wipe are part of the plan, like all
 // others.
 func (h *Host) Label(ctx context.Context, device string, n NewPV, wipe func(*disks.Disk) error) error {
-	return h.global(ctx, "", []string{device}, func(inv *Inventory, t *transaction) error {
+	return h.withGlobalLock(ctx, "", []string{device}, func(inv *Inventory, t *transaction) error {
 		_, err := t.label(inv, device, n, wipe)
 		return err
 	})
@@ -31,7 +31,7 @@ func (h *Host) Label(ctx context.Context, device string, n NewPV, wipe func(*dis
 func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*disks.Disk) error) (*PV, error) {
 	var oldID ondisk.ID
 	if p := inv.PV(device); p != nil {
-		if err := p.free(n.Force); err != nil {
+		if err := p.checkOverwritable(n.Force); err != nil {
 			return nil, err
 		}
 		oldID = p.Label.ID
@@ -39,7 +39,7 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 	if slices.ContainsFunc(inv.PVs, func(p *PV) bool { return p.Label.ID == n.ID && !disks.Same(p.Path, device) }) {
 		return nil, fmt.Errorf("a physical volume with the UUID %s %w", n.ID, meta.ErrExists)
 	}
-	d, err := t.openAlone(device)
+	d, err := t.openExclusive(device)
 	if err != nil {
 		return nil, err
 	}
@@ -120,8 +120,8 @@ func (h *Host) checkMinSize(size uint64) error {
 	return nil
 }
 
-// free returns an error if the label must not be overwritten.
-func (p *PV) free(force bool) error {
+// checkOverwritable returns an error if the label must not be overwritten.
+func (p *PV) checkOverwritable(force bool) error {
 	switch {
 	case force:
 		return nil
@@ -145,15 +145,15 @@ func (p *PV) unreadable() bool {
 
 // Unlabel erases the label of a physical volume.
 func (h *Host) Unlabel(ctx context.Context, device string, force bool) error {
-	return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
+	return h.withGlobalLock(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 		p := inv.PV(device)
 		if p == nil {
 			return h.notFound(device)
 		}
-		if err := p.free(force); err != nil {
+		if err := p.checkOverwritable(force); err != nil {
 			return err
 		}
-		d, err := t.openAlone(p.Path)
+		d, err := t.openExclusive(p.Path)
 		if err != nil {
 			return err
 		}
@@ -188,8 +188,8 @@ func eraseLabels(d *disks.Disk, all bool) error {
 	return d.Flush()
 }
 
-// mark records in the label whether the physical volume belongs to a group.
-func (p *PV) mark(inUse bool) error {
+// setInUse records in the label whether the physical volume belongs to a group.
+func (p *PV) setInUse(inUse bool) error {
 	if p.Label.Version == 0 || p.Label.InUse == inUse {
 		return nil
 	}

@@ -72,7 +72,7 @@ func (c *Change) Join(p *PV) error {
 	case p.Group != nil:
 		return fmt.Errorf("physical volume %s is %w by volume group %s", p.Path, meta.ErrInUse, p.Group.Name)
 	case p.Outdated == "": // otherwise its former group is known to have dropped it
-		if err := p.free(false); err != nil {
+		if err := p.checkOverwritable(false); err != nil {
 			return err
 		}
 	}
@@ -139,7 +139,7 @@ func (c *Change) Leave(p *PV) error {
 // long as one copy remains, and its next change corrects any label that already says otherwise.
 func release(l ...*PV) error {
 	for _, p := range l {
-		if err := p.mark(false); err != nil {
+		if err := p.setInUse(false); err != nil {
 			return err
 		}
 	}

@@ -59,7 +59,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				if all == 0 {
 					return fmt.Errorf("%w for %s", ErrNothing, c.Name)
 				}
-				err := rehearse(c.Group.Group, from, of, to, func(v *meta.LV) error {
+				err := simulateMove(c.Group.Group, from, of, to, func(v *meta.LV) error {
 					if err := q.May(v); err != nil {
 						return err
 					}
@@ -68,7 +68,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				if err != nil {
 					return err
 				}
-				h.saved(c.Group.Group, before)
+				h.saveVersion(c.Group.Group, before)
 			}
 			m, err := c.Group.Group.Move(of, from, max(1, moveStep/(c.ExtentSize*meta.SectorSize)), to)
 			if err != nil {
@@ -100,7 +100,7 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 				return err
 			}
 			if moved += m.From.Extents; moved >= all {
-				c.Behind = append(c.Behind, func() error { h.saved(c.Group.Group, after); return nil })
+				c.Behind = append(c.Behind, func() error { h.saveVersion(c.Group.Group, after); return nil })
 			}
 			return nil
 		})
@@ -112,9 +112,9 @@ func (h *Host) Move(ctx context.Context, group string, q MoveRequest) (err error
 	return nil
 }
 
-// rehearse moves all extents in an in-memory copy of the group, so that a move that cannot be
+// simulateMove moves all extents in an in-memory copy of the group, so that a move that cannot be
 // completed never starts.
-func rehearse(g *meta.Group, from []meta.Run, of *meta.LV, to meta.Request, may func(*meta.LV) error) error {
+func simulateMove(g *meta.Group, from []meta.Run, of *meta.LV, to meta.Request, may func(*meta.LV) error) error {
 	g = g.Clone()
 	inClone := func(runs []meta.Run) []meta.Run {
 		runs = slices.Clone(runs)

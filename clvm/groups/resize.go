@@ -25,12 +25,12 @@ func (h *Host) Resize(ctx context.Context, device string, size int64) error {
 	}
 
 	if p.Group == nil {
-		return h.global(ctx, "", nil, func(inv *Inventory, t *transaction) error {
+		return h.withGlobalLock(ctx, "", nil, func(inv *Inventory, t *transaction) error {
 			p, to, err := h.resized(inv, device, size)
 			if err != nil {
 				return err
 			}
-			if err := cmp.Or(p.free(false), t.include(nil, nil, p)); err != nil {
+			if err := cmp.Or(p.checkOverwritable(false), t.include(nil, nil, p)); err != nil {
 				return err
 			}
 			return p.relabel(to)

@@ -11,7 +11,7 @@ import (
 // Restore commits the metadata of a backup. All physical volumes of the backup must be present. If
 // the group currently exists, may is called with it and can refuse the restore.
 func (h *Host) Restore(ctx context.Context, g *meta.Group, may func(now *Group) error) error {
-	return h.global(ctx, g.Name, nil, func(inv *Inventory, t *transaction) error {
+	return h.withGlobalLock(ctx, g.Name, nil, func(inv *Inventory, t *transaction) error {
 		if err := g.Check(); err != nil {
 			return err
 		}

@@ -75,7 +75,7 @@ func (t *transaction) run(ctx context.Context) error {
 	h := t.host
 	var archive sync.WaitGroup
 	if t.old != nil {
-		archive.Go(func() { h.saved(t.old, before) })
+		archive.Go(func() { h.saveVersion(t.old, before) })
 	}
 	err := t.Apply()
 	archive.Wait()
@@ -83,16 +83,16 @@ func (t *transaction) run(ctx context.Context) error {
 		return err
 	}
 	if t.next != nil {
-		h.saved(t.next, after)
+		h.saveVersion(t.next, after)
 		if h.Backups != nil && t.old != nil && t.old.Name != t.next.Name {
 			h.warn(h.Backups.Forget(t.old.Name))
 		}
 	}
-	return h.record(context.WithoutCancel(ctx), t.relabeled)
+	return h.updateDevicesFile(context.WithoutCancel(ctx), t.relabeled)
 }
 
-// record updates the devices file, if one is in use.
-func (h *Host) record(ctx context.Context, changes []relabeling) (err error) {
+// updateDevicesFile updates the devices file, if one is in use.
+func (h *Host) updateDevicesFile(ctx context.Context, changes []relabeling) (err error) {
 	if len(changes) == 0 || h.Search.File == "" {
 		return nil
 	}
@@ -167,7 +167,7 @@ func (t *transaction) commit(old, next *meta.Group, pvs []*PV, copies []*commit.
 	t.old, t.next = old, next
 	for _, p := range pvs { // a power failure may have kept an earlier commit from updating the label
 		if next.PV(string(p.Label.ID)) != nil {
-			if err := p.mark(true); err != nil {
+			if err := p.setInUse(true); err != nil {
 				return err
 			}
 		}
@@ -205,8 +205,8 @@ func (t *transaction) discardFreed(old, next *meta.Group, pvs []*PV) error {
 	return nil
 }
 
-// openAlone opens a device that no other program uses exclusively, and adds it to the plan.
-func (t *transaction) openAlone(device string) (*disks.Disk, error) {
+// openExclusive opens a device that no other program uses exclusively, and adds it to the plan.
+func (t *transaction) openExclusive(device string) (*disks.Disk, error) {
 	d, err := t.host.Search.Open(device, disks.Alone)
 	if err != nil {
 		return nil, fmt.Errorf("cannot use %s: %w", device, err)

@@ -21,13 +21,13 @@ func (se *session) borrow(m message) (*group, error) {
 	case !se.s.ours(of.Args):
 		return nil, badArgs
 	}
-	g := se.s.lend(of)
+	g := se.s.startTemporarily(of)
 	se.borrowed[g] = true
 	return g, nil
 }
 
-// lend starts a group temporarily, unless it is already started, and counts one more borrower.
-func (s *Server) lend(of Started) *group {
+// startTemporarily starts a group temporarily, unless it is already started, and counts one more borrower.
+func (s *Server) startTemporarily(of Started) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.groups[Space(of.Name)]
@@ -41,9 +41,9 @@ func (s *Server) lend(of Started) *group {
 	return g
 }
 
-// takeBack counts one borrower less, and stops a temporarily started group after the last one. If
+// releaseTemporary counts one borrower less, and stops a temporarily started group after the last one. If
 // LVM2 has begun to use the group in the meantime, it becomes a normally started group.
-func (s *Server) takeBack(g *group) {
+func (s *Server) releaseTemporary(g *group) {
 	s.mu.Lock()
 	g.users--
 	if g.users > 0 || !g.lent || s.groups[g.space] != g {
@@ -69,13 +69,13 @@ func (g *group) needed() bool {
 	return n > 0 || g.active()
 }
 
-// unstarted releases the group's lock and returns an error if any host has started the group. It is
+// checkNotStarted releases the group's lock and returns an error if any host has started the group. It is
 // used by commands that are about to remove the group or its name.
-func (se *session) unstarted(ctx context.Context, g *group) error {
-	j, err := g.now()
+func (se *session) checkNotStarted(ctx context.Context, g *group) error {
+	j, err := g.currentConn()
 	var on []string
 	if err == nil {
-		on, err = g.others(ctx, j)
+		on, err = g.otherHosts(ctx, j)
 	}
 	if se.s.started(g) {
 		on = append(on, se.s.o.Node)

@@ -12,7 +12,7 @@ import (
 // arguments returns the command line of the process, or nil if it cannot be read.
 func (p process) arguments() []string {
 	b, err := os.ReadFile("/proc/" + strconv.Itoa(p.pid) + "/cmdline")
-	if err != nil || p.gone() {
+	if err != nil || p.exited() {
 		return nil
 	}
 	return strings.Split(strings.TrimSuffix(string(b), "\x00"), "\x00")

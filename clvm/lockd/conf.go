@@ -132,7 +132,7 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 
 	conf := string(b)
 	now := f(conf)
-	before, after = differ(strings.Split(conf, "\n"), strings.Split(now, "\n"))
+	before, after = changedLines(strings.Split(conf, "\n"), strings.Split(now, "\n"))
 	if now == conf || try {
 		return before, after, nil
 	}
@@ -142,8 +142,8 @@ func Change(path string, f func(string) string, try bool) (before, after []strin
 	return before, after, nil
 }
 
-// differ strips the common leading and trailing lines from two texts.
-func differ(a, b []string) ([]string, []string) {
+// changedLines strips the common leading and trailing lines from two texts.
+func changedLines(a, b []string) ([]string, []string) {
 	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
 		a, b = a[1:], b[1:]
 	}

@@ -83,15 +83,15 @@ type direct struct {
 
 func (x *direct) Version() uint64 { return x.version }
 
-// stays reports whether the lock outlives its process.
-func (x *direct) stays() bool { return x.r.Volume != "" && x.d.Owner != "" }
+// persistent reports whether the lock outlives its process.
+func (x *direct) persistent() bool { return x.r.Volume != "" && x.d.Owner != "" }
 
 func (x *direct) take(ctx context.Context) (err error) {
 	if x.c, err = dlm.Open(ctx, x.d.DLM); err != nil {
 		return err
 	}
 	defer func() {
-		if err != nil || x.stays() {
+		if err != nil || x.persistent() {
 			err = errors.Join(err, x.c.Close())
 			x.c = nil
 		}
@@ -108,7 +108,7 @@ func (x *direct) take(ctx context.Context) (err error) {
 	}
 
 	opts := []dlm.Option{dlm.NoQueue(), dlm.Note(x.d.Note)}
-	if x.stays() {
+	if x.persistent() {
 		opts = append(opts, dlm.Persistent(x.d.Owner))
 	}
 	if x.lock, err = s.Lock(ctx, x.r.Volume, x.mode, opts...); errors.Is(err, dlm.ErrWouldWait) {
@@ -127,8 +127,8 @@ func (x *direct) Unlock(version uint64) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
 	defer cancel()
-	if x.stays() {
-		return errors.Join(err, x.giveBack(ctx))
+	if x.persistent() {
+		return errors.Join(err, x.releaseDetached(ctx))
 	}
 	if x.c == nil {
 		return err
@@ -144,9 +144,9 @@ func (x *direct) Unlock(version uint64) (err error) {
 // that is shutting down must not wait for one.
 const leaveTime = 5 * time.Second
 
-// giveBack releases a persistent volume lock that no process is attached to. To do so, it first
+// releaseLater releases a persistent volume lock that no process is attached to. To do so, it first
 // reacquires the lock under the same owner.
-func (x *direct) giveBack(ctx context.Context) error {
+func (x *direct) releaseDetached(ctx context.Context) error {
 	for {
 		c, err := dlm.Open(ctx, x.d.DLM)
 		if err == nil {
@@ -156,7 +156,7 @@ func (x *direct) giveBack(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return fmt.Errorf("cannot release the lock on %s, so this node still holds it: %w", x.r, err)
 		}
@@ -183,7 +183,7 @@ func (x *direct) end(ctx context.Context, c *dlm.Client) error {
 // Owner was killed, or could not release it when closing the volume. The volume must not be open in
 // any process.
 func (d *Direct) Free(ctx context.Context, r locks.Resource) error {
-	return (&direct{d: d, r: r, mode: dlm.EX}).giveBack(ctx)
+	return (&direct{d: d, r: r, mode: dlm.EX}).releaseDetached(ctx)
 }
 
 // holders formats the holders of a lock for a message.

@@ -11,7 +11,7 @@ import (
 
 // A volume that clusterd serves holds the same lock that LVM2 takes for an activation. The lock
 // survives a restart of the process.
-func TestLocksOfWhatIsServed(t *testing.T) {
+func TestLocksOfServedVolumes(t *testing.T) {
 	t.Parallel()
 	nodes := dlmtest.New(t, 2)
 	lvm2 := connect(t, run(t, nodes, 2))

@@ -29,10 +29,10 @@ type group struct {
 	users int
 
 	mu      sync.Mutex
-	at      *joined       // nil while the lockspace is being joined
-	ready   chan struct{} // closed when at is set
+	at      *lockspaceConn // nil while the lockspace is being joined
+	ready   chan struct{}  // closed when at is set
 	volumes map[string]*dlm.Lock
-	held    map[*held]struct{} // locks held by commands
+	held    map[*heldLock]struct{} // locks held by commands
 	// relying lists the volumes whose lock each running command has requested.
 	relying map[*session][]string
 	// free holds the owners of locks that were released while the lock manager was unavailable.
@@ -46,8 +46,8 @@ type Started struct {
 	Args string `json:"args,omitempty"`
 }
 
-// joined is a connection to the lock manager that has joined a group's lockspace.
-type joined struct {
+// lockspaceConn is a connection to the lock manager that has joined a group's lockspace.
+type lockspaceConn struct {
 	client *dlm.Client
 	space  *dlm.Space
 	// base is the NL lock that marks the group as started on this host. It also preserves the lock
@@ -58,7 +58,7 @@ type joined struct {
 func (s *Server) newGroup(of Started) *group {
 	g := &group{
 		Started: of, s: s, space: GlobalSpace, ended: make(chan struct{}), turn: make(chan struct{}, 1),
-		ready: make(chan struct{}), volumes: map[string]*dlm.Lock{}, held: map[*held]struct{}{}, free: map[string]bool{},
+		ready: make(chan struct{}), volumes: map[string]*dlm.Lock{}, held: map[*heldLock]struct{}{}, free: map[string]bool{},
 		relying: map[*session][]string{},
 	}
 	if of.Name != "" {
@@ -82,8 +82,8 @@ func (g *group) resource() string {
 	return GroupLock
 }
 
-// again is the delay between attempts to reach the lock manager.
-const again = 200 * time.Millisecond
+// retryDelay is the delay between attempts to reach the lock manager.
+const retryDelay = 200 * time.Millisecond
 
 // run keeps this host joined to the lockspace until ctx is canceled.
 func (g *group) run(ctx context.Context) {
@@ -96,7 +96,7 @@ func (g *group) run(ctx context.Context) {
 				told = true
 			}
 			select {
-			case <-time.After(again):
+			case <-time.After(retryDelay):
 			case <-ctx.Done():
 			}
 			continue
@@ -120,8 +120,8 @@ func (g *group) run(ctx context.Context) {
 
 // join joins the lockspace and takes over the persistent locks of the volumes that are active on
 // this host.
-func (g *group) join(ctx context.Context) (_ *joined, err error) {
-	at := &joined{}
+func (g *group) join(ctx context.Context) (_ *lockspaceConn, err error) {
+	at := &lockspaceConn{}
 	if at.client, err = dlm.Open(ctx, g.s.o.DLM); err != nil {
 		return nil, err
 	}
@@ -168,7 +168,7 @@ func (g *group) join(ctx context.Context) (_ *joined, err error) {
 const started = "started"
 
 // reap releases the locks of commands that exited while they had no connection to a server.
-func (g *group) reap(at *joined) {
+func (g *group) reap(at *lockspaceConn) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	defer context.AfterFunc(g.s.ctx, cancel)()
@@ -180,12 +180,12 @@ func (g *group) reap(at *joined) {
 		}
 	}()
 
-	t := time.NewTicker(again)
+	t := time.NewTicker(retryDelay)
 	defer t.Stop()
 	for first := true; ; first = false {
 		left, err := g.sweep(ctx, at, first)
 		if err == nil && left == 0 {
-			g.s.swept(g)
+			g.s.stopGlobalIfUnused(g)
 			return
 		}
 		select {
@@ -198,13 +198,13 @@ func (g *group) reap(at *joined) {
 
 // sweep releases the command locks that are no longer needed. It returns how many locks from
 // earlier connections remain.
-func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err error) {
+func (g *group) sweep(ctx context.Context, at *lockspaceConn, tell bool) (left int, err error) {
 	all, err := at.space.Locks(ctx)
 	if err != nil {
 		return 0, err
 	}
 	for _, h := range all {
-		p, ok := ownedBy(h.Owner)
+		p, ok := parseOwner(h.Owner)
 		if !ok || h.Node != g.s.o.Node || h.Held == dlm.None {
 			continue
 		}
@@ -219,7 +219,7 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 		free := g.free[h.Owner]
 		delete(g.free, h.Owner)
 		g.mu.Unlock()
-		if !free && !p.gone() {
+		if !free && !p.exited() {
 			left++
 			if tell {
 				g.s.o.Log.Info("LVM2 command is still running with a previously granted lock", zap.String("lockspace", g.space), zap.String("command", h.Note))
@@ -238,7 +238,7 @@ func (g *group) sweep(ctx context.Context, at *joined, tell bool) (left int, err
 }
 
 // wait waits for a connection to the lock manager and returns it.
-func (g *group) wait(ctx context.Context) (*joined, error) {
+func (g *group) wait(ctx context.Context) (*lockspaceConn, error) {
 	for {
 		g.mu.Lock()
 		at, ready := g.at, g.ready
@@ -253,7 +253,7 @@ func (g *group) wait(ctx context.Context) (*joined, error) {
 		}
 		select {
 		case <-ready:
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-g.ended:
 			return nil, notStarted
 		case <-ctx.Done():
@@ -262,9 +262,9 @@ func (g *group) wait(ctx context.Context) (*joined, error) {
 	}
 }
 
-// soon is like wait, but with a timeout. A command should not fail just because the lock manager is
+// waitWithTimeout is like wait, but with a timeout. A command should not fail just because the lock manager is
 // restarting, but it must not hang on a host that is not a cluster member.
-func (g *group) soon(ctx context.Context) (*joined, error) {
+func (g *group) waitWithTimeout(ctx context.Context) (*lockspaceConn, error) {
 	short, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	at, err := g.wait(short)
@@ -274,8 +274,8 @@ func (g *group) soon(ctx context.Context) (*joined, error) {
 	return at, err
 }
 
-// now returns the connection to the lock manager without waiting, or an error if there is none.
-func (g *group) now() (*joined, error) {
+// currentConn returns the connection to the lock manager without waiting, or an error if there is none.
+func (g *group) currentConn() (*lockspaceConn, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.at == nil {
@@ -310,23 +310,23 @@ func (g *group) setVolume(uuid string, l *dlm.Lock) {
 	g.volumes[uuid] = l
 }
 
-// rely records that a command requests the lock of a volume. The command may find that the host
+// addVolumeUser records that a command requests the lock of a volume. The command may find that the host
 // already holds the lock.
-func (g *group) rely(se *session, uuid string) {
+func (g *group) addVolumeUser(se *session, uuid string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.relying[se] = append(g.relying[se], uuid)
 }
 
-// stopRelying records that a command has exited.
-func (g *group) stopRelying(se *session) {
+// removeVolumeUser records that a command has exited.
+func (g *group) removeVolumeUser(se *session) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.relying, se)
 }
 
-// reliedOn reports whether a running command has requested the lock of a volume.
-func (g *group) reliedOn(uuid string) bool {
+// hasVolumeUsers reports whether a running command has requested the lock of a volume.
+func (g *group) hasVolumeUsers(uuid string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, uuids := range g.relying {
@@ -354,8 +354,8 @@ func (g *group) active() bool {
 	return err != nil || len(names) > 0
 }
 
-// others returns the other hosts that have started the group.
-func (g *group) others(ctx context.Context, at *joined) (out []string, err error) {
+// otherHosts returns the other hosts that have started the group.
+func (g *group) otherHosts(ctx context.Context, at *lockspaceConn) (out []string, err error) {
 	all, err := at.space.Holders(ctx, g.resource())
 	for _, h := range all {
 		if h.Node != g.s.o.Node && h.Note == started {
@@ -365,10 +365,10 @@ func (g *group) others(ctx context.Context, at *joined) (out []string, err error
 	return out, err
 }
 
-// served describes the group's volumes that any host serves as LUNs, or returns "" if there are
+// servedVolumes describes the group's volumes that any host serves as LUNs, or returns "" if there are
 // none. Their locks would no longer be visible if the group were renamed or stopped using cluster
 // locks.
-func (g *group) served(ctx context.Context, at *joined) (string, error) {
+func (g *group) servedVolumes(ctx context.Context, at *lockspaceConn) (string, error) {
 	all, err := at.space.Locks(ctx)
 	return holders(slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.Owner != ServedOwner })), err
 }
@@ -380,7 +380,7 @@ func (g *group) stop() {
 	for h := range g.held {
 		locks = append(locks, h.lock)
 	}
-	g.volumes, g.held = map[string]*dlm.Lock{}, map[*held]struct{}{}
+	g.volumes, g.held = map[string]*dlm.Lock{}, map[*heldLock]struct{}{}
 	g.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -395,13 +395,13 @@ func (g *group) stop() {
 }
 
 // hold records a lock held by a command. forget removes the record.
-func (g *group) hold(h *held) {
+func (g *group) hold(h *heldLock) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.held[h] = struct{}{}
 }
 
-func (g *group) forget(h *held) {
+func (g *group) forget(h *heldLock) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.held, h)
@@ -419,8 +419,8 @@ func (g *group) has(owner string) bool {
 	return false
 }
 
-// blockers describes the holders of a lock, which LVM2 does not show to its user.
-func (g *group) blockers(at *joined, resource string) string {
+// describeHolders describes the holders of a lock, which LVM2 does not show to its user.
+func (g *group) describeHolders(at *lockspaceConn, resource string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	all, err := at.space.Holders(ctx, resource)

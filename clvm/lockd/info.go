@@ -25,9 +25,9 @@ const (
 
 // info handles "lvmlockctl --info", which shows the locks of this host. List returns the locks of
 // all hosts.
-func (se *session) info(context.Context, message) answer {
+func (se *session) info(context.Context, message) response {
 	text := se.s.describe()
-	return answer{more: []field{{"result", 0}, {"dump_len", len(text)}}, then: func() {
+	return response{more: []field{{"result", 0}, {"dump_len", len(text)}}, then: func() {
 		c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: dumpSocket, Net: "unixgram"})
 		for err == nil && text != "" {
 			n := min(len(text), maxDatagram)
@@ -50,7 +50,7 @@ func (s *Server) describe() string {
 	ids := 0
 	for _, g := range s.all() {
 		g.mu.Lock()
-		ready, held := g.at != nil, map[string][]*held{g.resource(): nil}
+		ready, held := g.at != nil, map[string][]*heldLock{g.resource(): nil}
 		for h := range g.held {
 			held[h.lock.Resource()] = append(held[h.lock.Resource()], h)
 		}
@@ -66,7 +66,7 @@ func (s *Server) describe() string {
 		}
 		fmt.Fprintf(&spaces, "info=ls ls_name=%s vg_name=%s vg_uuid=%s vg_sysid=. vg_args=%s lm_type=dlm host_id=0 create_fail=0 create_done=%d "+
 			"thread_work=0 thread_stop=0 thread_done=0 kill_vg=0 drop_vg=0 sanlock_gl_enabled=0\n",
-			short(g.space), short(g.Name), short(g.UUID), short(g.Args), done)
+			truncateWord(g.space), truncateWord(g.Name), truncateWord(g.UUID), truncateWord(g.Args), done)
 		for resource, all := range held {
 			kind, mode := "lv", dlm.None
 			switch resource {
@@ -81,13 +81,13 @@ func (s *Server) describe() string {
 			fmt.Fprintf(&spaces, "info=r name=%s type=%s mode=%s sh_count=0 version=0\n", resource, kind, modeName(mode))
 			for _, h := range all {
 				if ids++; ids <= maxClients {
-					fmt.Fprintf(&clients, "info=client pid=%d fd=0 pi=0 id=%d name=%s\n", h.pid, ids, short(h.name))
+					fmt.Fprintf(&clients, "info=client pid=%d fd=0 pi=0 id=%d name=%s\n", h.pid, ids, truncateWord(h.name))
 				}
 				fmt.Fprintf(&spaces, "info=lk mode=%s version=%d flags=0x0 client_id=%d\n", modeName(h.lock.Mode()), Version(h.lock), ids)
 			}
 		}
 		for uuid, mode := range volumes {
-			fmt.Fprintf(&spaces, "info=r name=%s type=lv mode=%s sh_count=0 version=0\n", short(uuid), modeName(mode))
+			fmt.Fprintf(&spaces, "info=r name=%s type=lv mode=%s sh_count=0 version=0\n", truncateWord(uuid), modeName(mode))
 			fmt.Fprintf(&spaces, "info=lk mode=%s version=0 flags=0x1 client_id=0\n", modeName(mode))
 		}
 	}
@@ -99,9 +99,9 @@ func (s *Server) describe() string {
 	return text
 }
 
-// short truncates s to a word that lvmlockctl accepts. An empty string becomes ".", because
+// truncateWord truncates s to a word that lvmlockctl accepts. An empty string becomes ".", because
 // lvmlockctl cannot parse empty values.
-func short(s string) string {
+func truncateWord(s string) string {
 	if s == "" {
 		return "."
 	}

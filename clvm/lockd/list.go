@@ -30,13 +30,13 @@ type Listing struct {
 }
 
 // list handles the request that List sends.
-func (se *session) list(ctx context.Context, _ message) answer {
+func (se *session) list(ctx context.Context, _ message) response {
 	l := Listing{Cluster: se.s.o.Cluster, Groups: []Started{}, Locks: []Use{}}
 	for _, g := range se.s.all() {
 		if g.Name != "" {
 			l.Groups = append(l.Groups, g.Started)
 		}
-		j, err := g.now()
+		j, err := g.currentConn()
 		if err != nil {
 			continue
 		}
@@ -45,7 +45,7 @@ func (se *session) list(ctx context.Context, _ message) answer {
 			continue
 		}
 		if err != nil {
-			return answer{result: resultOf(err)}
+			return response{result: resultOf(err)}
 		}
 		for _, h := range all {
 			if h.Held != dlm.NL || h.Wants != dlm.None {
@@ -55,9 +55,9 @@ func (se *session) list(ctx context.Context, _ message) answer {
 	}
 	b, err := json.Marshal(l)
 	if err != nil {
-		return answer{result: failed}
+		return response{result: failed}
 	}
-	return answer{more: []field{{"listing", string(b)}}}
+	return response{more: []field{{"listing", string(b)}}}
 }
 
 // ErrNotOurs is returned if the real lvmlockd, not clusterd, listens on the socket.

@@ -139,7 +139,7 @@ func (l *Locker) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (lock
 // Found prepares the creation of a shared group. It returns the lock type and lock arguments that
 // tie the new group to this cluster. From then on, the global lock is taken cluster-wide.
 func (l *Locker) Found(ctx context.Context, group string) (SharedGroup, error) {
-	m, err := l.tell(ctx, message{"request": "init_vg", "vg_name": group})
+	m, err := l.sendGroupRequest(ctx, message{"request": "init_vg", "vg_name": group})
 	return SharedGroup{Type: dlmType, Args: m["vg_lock_args"]}, err
 }
 
@@ -148,13 +148,13 @@ func (l *Locker) Found(ctx context.Context, group string) (SharedGroup, error) {
 func (l *Locker) Start(ctx context.Context, group, uuid string) error {
 	g, err := l.Found(ctx, group)
 	if err == nil {
-		_, err = l.tell(ctx, message{"request": "start_vg", "opts": "wait", "vg_name": group, "vg_uuid": uuid, "vg_lock_args": g.Args})
+		_, err = l.sendGroupRequest(ctx, message{"request": "start_vg", "opts": "wait", "vg_name": group, "vg_uuid": uuid, "vg_lock_args": g.Args})
 	}
 	return err
 }
 
-// tell sends clusterd a request about a new group.
-func (l *Locker) tell(ctx context.Context, ask message) (message, error) {
+// sendGroupRequest sends clusterd a request about a new group.
+func (l *Locker) sendGroupRequest(ctx context.Context, ask message) (message, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.c == nil {
@@ -165,7 +165,7 @@ func (l *Locker) tell(ctx context.Context, ask message) (message, error) {
 		l.c = c
 	}
 	l.new, ask["cmd"], ask["vg_lock_type"] = true, l.Command, dlmType
-	return l.c.ask(ctx, ask)
+	return l.c.call(ctx, ask)
 }
 
 // request builds the lock request for clusterd. It returns nil if the local lock is sufficient.
@@ -258,10 +258,10 @@ func (b *bothLocks) Unlock(version uint64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), tries)
 	defer cancel()
 	if version > 0 && b.back["request"] == "lock_vg" {
-		_, _ = c.ask(ctx, message{"request": "vg_update", "vg_name": b.r.Group, "version": fmt.Sprint(version)})
+		_, _ = c.call(ctx, message{"request": "vg_update", "vg_name": b.r.Group, "version": fmt.Sprint(version)})
 	}
 	b.back["mode"], b.back["opts"] = "un", ""
-	_, _ = c.ask(ctx, b.back)
+	_, _ = c.call(ctx, b.back)
 	return err
 }
 
@@ -282,7 +282,7 @@ func dial(ctx context.Context, sockets []string) (*conn, error) {
 			return nil, fmt.Errorf("request locks from clusterd: %w", err)
 		}
 		c := &conn{n, bufio.NewReader(n)}
-		m, err := c.talk(ctx, message{"request": "hello"})
+		m, err := c.roundTrip(ctx, message{"request": "hello"})
 		if err == nil && m["server"] != ourName {
 			err = fmt.Errorf("%s: %w", s, ErrNotOurs)
 		}
@@ -294,8 +294,8 @@ func dial(ctx context.Context, sockets []string) (*conn, error) {
 	return nil, ErrNoServer
 }
 
-// talk sends a request and waits for the response.
-func (c *conn) talk(ctx context.Context, ask message) (message, error) {
+// roundTrip sends a request and waits for the response.
+func (c *conn) roundTrip(ctx context.Context, ask message) (message, error) {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	var fields []field
 	for _, k := range slices.Sorted(maps.Keys(ask)) {
@@ -314,9 +314,9 @@ func (c *conn) talk(ctx context.Context, ask message) (message, error) {
 	return m, nil
 }
 
-// ask is like talk, but also returns a negative op_result as an error.
-func (c *conn) ask(ctx context.Context, ask message) (message, error) {
-	m, err := c.talk(ctx, ask)
+// call is like roundTrip, but also returns a negative op_result as an error.
+func (c *conn) call(ctx context.Context, ask message) (message, error) {
+	m, err := c.roundTrip(ctx, ask)
 	if err != nil {
 		return nil, err
 	}
@@ -350,7 +350,7 @@ func (r *refusal) Is(err error) bool { return err == locks.ErrHeld && r.result =
 // block. It gives up after the time in tries, and never repeats a request for a volume's lock.
 func (c *conn) lock(ctx context.Context, ask message) (version uint64, err error) {
 	for end := time.Now().Add(tries); ; {
-		m, err := c.ask(ctx, ask)
+		m, err := c.call(ctx, ask)
 		switch {
 		case err == nil:
 			return uint64(m.number("seqno")), nil
@@ -358,7 +358,7 @@ func (c *conn) lock(ctx context.Context, ask message) (version uint64, err error
 			return 0, err
 		}
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		}

@@ -31,12 +31,12 @@ func peer(c net.Conn) (p process) {
 			p.pid = int(cred.Pid)
 		}
 	})
-	p.start = startOf(p.pid)
+	p.start = startTime(p.pid)
 	return p
 }
 
-// startOf returns the start time of a process, or "" if the process has exited.
-func startOf(pid int) string {
+// startTime returns the start time of a process, or "" if the process has exited.
+func startTime(pid int) string {
 	p, err := procfs.NewProc(pid)
 	if err != nil {
 		return ""
@@ -48,8 +48,8 @@ func startOf(pid int) string {
 	return strconv.FormatUint(stat.Starttime, 10)
 }
 
-// gone reports whether the process has exited.
-func (p process) gone() bool { return p.start == "" || startOf(p.pid) != p.start }
+// exited reports whether the process has exited.
+func (p process) exited() bool { return p.start == "" || startTime(p.pid) != p.start }
 
 // These are the owners of persistent locks. The lock of an active volume belongs to the host. Every
 // other lock belongs to the process that works under it.
@@ -64,9 +64,9 @@ func (p process) owner(serial int64) string {
 	return fmt.Sprintf("%s %d %s %d", commandOwner, p.pid, p.start, serial)
 }
 
-// ownedBy parses a name created by process.owner. ok is false if the name does not identify a
+// parseOwner parses a name created by process.owner. ok is false if the name does not identify a
 // process.
-func ownedBy(owner string) (p process, ok bool) {
+func parseOwner(owner string) (p process, ok bool) {
 	f := strings.Fields(strings.TrimPrefix(owner, commandOwner))
 	if !strings.HasPrefix(owner, commandOwner) || len(f) != 3 {
 		return p, false

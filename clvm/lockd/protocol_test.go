@@ -205,7 +205,7 @@ func TestAnswers(t *testing.T) {
 
 // A command that may not write to the group's disks gets no lock for writing, but it can still read
 // and release locks.
-func TestWhoMayNotWriteGetsNoLock(t *testing.T) {
+func TestRefusedWriterGetsNoLock(t *testing.T) {
 	t.Parallel()
 	var may atomic.Bool
 	uses := func(_ context.Context, group string, _ bool) error {
@@ -267,7 +267,7 @@ func TestAGroupWithActiveVolumesIsNotStopped(t *testing.T) {
 
 // While a command holds the group's lock, Options.Uses is called only once, and again after the
 // command has changed the metadata.
-func TestDisksAreLookedForOnce(t *testing.T) {
+func TestDisksAreScannedOnce(t *testing.T) {
 	t.Parallel()
 	var looks atomic.Int32
 	uses := func(context.Context, string, bool) error {
@@ -295,7 +295,7 @@ func TestDisksAreLookedForOnce(t *testing.T) {
 
 // A command on another host may have extended a locally active volume onto other disks. This host
 // starts to write to them after "lvchange --refresh", which takes only the group's shared lock.
-func TestARefreshLooksForTheDisks(t *testing.T) {
+func TestRefreshScansDisks(t *testing.T) {
 	t.Parallel()
 	var looks atomic.Int32
 	var no atomic.Bool
@@ -340,7 +340,7 @@ func (w *writer) Write(b []byte) (int, error) {
 
 // A lock is released if its command exits before the response is delivered. A command that has
 // received the response keeps the lock, no matter how quickly it exits.
-func TestWhatIsNotHeardIsUndone(t *testing.T) {
+func TestUndeliveredResponseIsUndone(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct {
 		gone, undone bool
@@ -351,8 +351,8 @@ func TestWhatIsNotHeardIsUndone(t *testing.T) {
 			cancel()
 		}
 		undone := false
-		a := answer{undo: func() { undone = true }}
-		if err := a.tell(ctx, &writer{x.err, cancel}); undone != x.undone || (err != nil) != x.undone {
+		a := response{undo: func() { undone = true }}
+		if err := a.send(ctx, &writer{x.err, cancel}); undone != x.undone || (err != nil) != x.undone {
 			t.Errorf("%+v: undone %v, %v", x, undone, err)
 		}
 	}
@@ -428,7 +428,7 @@ func TestACommandOutlivesItsConnection(t *testing.T) {
 	socket := run(t, locks, 1)
 	c := connect(t, socket)
 	c.wants("start_vg vg_name=vg0 opts=wait", done)
-	p := process{os.Getpid(), startOf(os.Getpid())}
+	p := process{os.Getpid(), startTime(os.Getpid())}
 	dead := process{os.Getpid(), "1"} // an earlier process with the same PID
 
 	for _, x := range []process{p, dead} {

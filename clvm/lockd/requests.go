@@ -14,7 +14,7 @@ import (
 // request describes one type of request of the lvmlockd protocol.
 type request struct {
 	op int // operation number in the response
-	do func(se *session, ctx context.Context, m message) answer
+	do func(se *session, ctx context.Context, m message) response
 	// plain is set instead of do for a request whose response has no op_result.
 	plain func(se *session) []field
 }
@@ -28,9 +28,9 @@ const dlmManager = result(2)
 var requests map[string]request
 
 func init() { // avoids an initialization cycle with the handlers
-	nothing := func(*session, context.Context, message) answer { return answer{} }
-	refuse := func(r result) func(*session, context.Context, message) answer {
-		return func(*session, context.Context, message) answer { return answer{result: r} }
+	nothing := func(*session, context.Context, message) response { return response{} }
+	refuse := func(r result) func(*session, context.Context, message) response {
+		return func(*session, context.Context, message) response { return response{result: r} }
 	}
 	requests = map[string]request{
 		"hello": {op: 1, plain: func(*session) []field { return hello(done) }},
@@ -46,9 +46,9 @@ func init() { // avoids an initialization cycle with the handlers
 		"start_wait": {op: 12, do: (*session).awaitStarts},
 		"stop_all":   {op: 13, do: (*session).stopAll},
 
-		"lock_gl":   {op: 7, do: twice((*session).lockGlobal)},
-		"lock_vg":   {op: 7, do: twice((*session).lockGroup)},
-		"lock_lv":   {op: 7, do: twice((*session).lockVolume)},
+		"lock_gl":   {op: 7, do: retryOnce((*session).lockGlobal)},
+		"lock_vg":   {op: 7, do: retryOnce((*session).lockGroup)},
+		"lock_lv":   {op: 7, do: retryOnce((*session).lockVolume)},
 		"vg_update": {op: 8, do: (*session).update},
 
 		"rename_vg_before": {op: 16, do: (*session).freeGroup},
@@ -75,14 +75,14 @@ func init() { // avoids an initialization cycle with the handlers
 
 // noLog handles "lvmlockctl --dump". The dump is empty, because this server writes to clusterd's
 // log.
-func (*session) noLog(context.Context, message) answer {
-	return answer{more: []field{{"result", 0}, {"dump_len", 0}}}
+func (*session) noLog(context.Context, message) response {
+	return response{more: []field{{"result", 0}, {"dump_len", 0}}}
 }
 
-// twice wraps a handler so that it is retried once if it failed because the lock manager was
+// retryOnce wraps a handler so that it is retried once if it failed because the lock manager was
 // restarting.
-func twice(do func(*session, context.Context, message) answer) func(*session, context.Context, message) answer {
-	return func(se *session, ctx context.Context, m message) answer {
+func retryOnce(do func(*session, context.Context, message) response) func(*session, context.Context, message) response {
+	return func(se *session, ctx context.Context, m message) response {
 		a := do(se, ctx, m)
 		if a.result == starting && ctx.Err() == nil {
 			a = do(se, ctx, m)
@@ -126,33 +126,33 @@ func ours(args, cluster string) bool {
 	return version == "1" && args[strings.LastIndexByte(args, ':')+1:] == cluster
 }
 
-func (se *session) initGroup(ctx context.Context, m message) answer {
+func (se *session) initGroup(ctx context.Context, m message) response {
 	name := m.text("vg_name")
 	if name == "" {
-		return answer{result: invalid}
+		return response{result: invalid}
 	}
 	if _, err := se.s.group(name); err == nil {
-		return answer{result: exists}
+		return response{result: exists}
 	}
 	if may := se.s.o.MayShare; may != nil && se.name != "vgcreate" { // vgchange --locktype converts an existing group
 		if err := may(ctx, name); err != nil {
 			se.blocked = err.Error()
 			se.s.o.Log.Warn("refusing to make a volume group shared", zap.String("group", name), zap.Error(err))
-			return answer{result: inUse}
+			return response{result: inUse}
 		}
 	}
-	return answer{more: []field{{"vg_lock_args", se.s.args()}, {"lv_lock_args", "none"}}}
+	return response{more: []field{{"vg_lock_args", se.s.args()}, {"lv_lock_args", "none"}}}
 }
 
-func (se *session) startGroup(ctx context.Context, m message) answer {
+func (se *session) startGroup(ctx context.Context, m message) response {
 	of := Started{Name: m.text("vg_name"), UUID: m.text("vg_uuid"), Args: m.text("vg_lock_args")}
 	if of.Name == "" {
-		return answer{result: invalid}
+		return response{result: invalid}
 	}
 	if of.Args != "" && !se.s.ours(of.Args) {
 		se.s.o.Log.Warn("volume group belongs to another cluster", zap.String("group", of.Name), zap.String("lock args", of.Args),
 			zap.String("this cluster", se.s.o.Cluster))
-		return answer{result: badArgs}
+		return response{result: badArgs}
 	}
 	err := se.s.start(of)
 	if err == nil && m.has("wait") {
@@ -161,25 +161,25 @@ func (se *session) startGroup(ctx context.Context, m message) answer {
 			_, err = g.wait(ctx)
 		}
 	}
-	return answer{result: resultOf(err)}
+	return response{result: resultOf(err)}
 }
 
 // status reports whether a group is started on this host.
-func (se *session) status(_ context.Context, m message) answer {
+func (se *session) status(_ context.Context, m message) response {
 	if _, err := se.s.group(m.text("vg_name")); err != nil {
-		return answer{result: notFound}
+		return response{result: notFound}
 	}
-	return answer{}
+	return response{}
 }
 
 // awaitStarts returns when every started group has joined its lockspace.
-func (se *session) awaitStarts(ctx context.Context, _ message) answer {
+func (se *session) awaitStarts(ctx context.Context, _ message) response {
 	for _, g := range se.s.all() {
 		if _, err := g.wait(ctx); err != nil && !errors.Is(err, notStarted) {
-			return answer{result: resultOf(err)}
+			return response{result: resultOf(err)}
 		}
 	}
-	return answer{}
+	return response{}
 }
 
 // leave stops a group on this host and releases the locks that commands hold in it.
@@ -194,21 +194,21 @@ func (se *session) leave(g *group) {
 	se.s.stop(g)
 }
 
-func (se *session) stopGroup(_ context.Context, m message) answer {
+func (se *session) stopGroup(_ context.Context, m message) response {
 	g, err := se.s.group(m.text("vg_name"))
 	switch {
 	case err != nil:
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	case g.active() && !m.has("force"):
-		return answer{result: inUse}
+		return response{result: inUse}
 	}
 	se.leave(g)
-	return answer{}
+	return response{}
 }
 
 // stopAll stops every group that has no active volumes. The result is the number of groups that
 // remain started.
-func (se *session) stopAll(_ context.Context, m message) answer {
+func (se *session) stopAll(_ context.Context, m message) response {
 	left := 0
 	for _, g := range se.s.all() {
 		if g.active() && !m.has("force") {
@@ -217,30 +217,30 @@ func (se *session) stopAll(_ context.Context, m message) answer {
 		}
 		se.leave(g)
 	}
-	return answer{result: result(left)}
+	return response{result: result(left)}
 }
 
 // busyGroup reports whether other hosts have started a group, or any host serves one of its volumes
 // as a LUN.
-func (se *session) busyGroup(ctx context.Context, m message) answer {
-	_, r := se.alone(ctx, m)
-	return answer{result: r}
+func (se *session) busyGroup(ctx context.Context, m message) response {
+	_, r := se.checkSoleUser(ctx, m)
+	return response{result: r}
 }
 
-func (se *session) alone(ctx context.Context, m message) (*group, result) {
+func (se *session) checkSoleUser(ctx context.Context, m message) (*group, result) {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
 		return nil, resultOf(err)
 	}
-	j, err := g.now()
+	j, err := g.currentConn()
 	if err != nil {
 		return nil, resultOf(err)
 	}
-	others, err := g.others(ctx, j)
+	others, err := g.otherHosts(ctx, j)
 	if err != nil {
 		return nil, resultOf(err)
 	}
-	served, err := g.served(ctx, j)
+	served, err := g.servedVolumes(ctx, j)
 	switch {
 	case err != nil:
 		return nil, resultOf(err)
@@ -257,40 +257,40 @@ func (se *session) alone(ctx context.Context, m message) (*group, result) {
 }
 
 // freeGroup handles the removal or renaming of a group.
-func (se *session) freeGroup(ctx context.Context, m message) answer {
-	g, r := se.alone(ctx, m)
+func (se *session) freeGroup(ctx context.Context, m message) response {
+	g, r := se.checkSoleUser(ctx, m)
 	if r != done {
-		return answer{result: r}
+		return response{result: r}
 	}
 	// Clear the value block, because another group may reuse the name and restart its sequence
 	// numbers.
-	if h := se.held[place{g.space, GroupLock}]; h != nil && h.lock.Mode() == dlm.EX {
+	if h := se.held[resourceKey{g.space, GroupLock}]; h != nil && h.lock.Mode() == dlm.EX {
 		h.changed = 0
 		_ = h.lock.Write(nil) // the lock is held in EX mode
 	}
 	se.leave(g)
-	return answer{}
+	return response{}
 }
 
 // freeVolume handles the removal of a volume. The volume's lock has already been released.
-func (se *session) freeVolume(_ context.Context, m message) answer {
+func (se *session) freeVolume(_ context.Context, m message) response {
 	_, err := se.s.group(m.text("vg_name"))
-	return answer{result: resultOf(err)}
+	return response{result: resultOf(err)}
 }
 
-func (se *session) lockGlobal(ctx context.Context, m message) answer {
+func (se *session) lockGlobal(ctx context.Context, m message) response {
 	g := se.s.global()
 	mode, known := modes[m["mode"]]
 	if known && mode != dlm.None {
-		return answer{result: resultOf(se.lock(ctx, g, mode))}
+		return response{result: resultOf(se.lock(ctx, g, mode))}
 	}
 	if !known {
-		return answer{result: invalid}
+		return response{result: invalid}
 	}
-	return answer{result: resultOf(se.unlock(g, GlobalLock))}
+	return response{result: resultOf(se.unlock(g, GlobalLock))}
 }
 
-func (se *session) lockGroup(ctx context.Context, m message) answer {
+func (se *session) lockGroup(ctx context.Context, m message) response {
 	find := func() (*group, error) { return se.s.group(m.text("vg_name")) }
 	if m.has("borrow") {
 		find = func() (*group, error) { return se.borrow(m) }
@@ -305,50 +305,50 @@ func (se *session) lockGroup(ctx context.Context, m message) answer {
 		err = se.unlock(g, GroupLock)
 	default:
 		if err = se.lock(ctx, g, mode); err == nil && m.has("alone") {
-			err = se.unstarted(ctx, g)
+			err = se.checkNotStarted(ctx, g)
 		}
 	}
-	a := answer{result: resultOf(err)}
-	if h := se.held[place{Space(m.text("vg_name")), GroupLock}]; h != nil && m.has("borrow") {
+	a := response{result: resultOf(err)}
+	if h := se.held[resourceKey{Space(m.text("vg_name")), GroupLock}]; h != nil && m.has("borrow") {
 		a.more = []field{{"seqno", int(Version(h.lock))}}
 	}
 	return a
 }
 
 // update records the new sequence number of the group's metadata.
-func (se *session) update(_ context.Context, m message) answer {
+func (se *session) update(_ context.Context, m message) response {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	}
-	h := se.held[place{g.space, GroupLock}]
+	h := se.held[resourceKey{g.space, GroupLock}]
 	switch {
 	case h == nil:
-		return answer{result: notFound}
+		return response{result: notFound}
 	case h.lock.Mode() != dlm.EX:
-		return answer{result: invalid}
+		return response{result: invalid}
 	case m.has("next_version"):
 		h.changed = cmp.Or(h.changed, Version(h.lock)) + 1
 	default:
 		h.changed = uint32(m.number("version"))
 	}
 	h.uses = nil // volumes may be on other disks now
-	return answer{}
+	return response{}
 }
 
 // query reports the mode in which this host holds a lock.
-func (se *session) query(_ context.Context, m message) answer {
+func (se *session) query(_ context.Context, m message) response {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	}
 	mode := dlm.None
 	uuid := m.text("lv_uuid")
 	if l := g.volume(uuid); l != nil {
 		mode = l.Mode()
 	}
-	if h := se.held[place{g.space, cmp.Or(uuid, GroupLock)}]; h != nil {
+	if h := se.held[resourceKey{g.space, cmp.Or(uuid, GroupLock)}]; h != nil {
 		mode = h.lock.Mode()
 	}
-	return answer{more: []field{{"mode", modeName(mode)}}}
+	return response{more: []field{{"mode", modeName(mode)}}}
 }

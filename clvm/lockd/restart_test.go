@@ -101,7 +101,7 @@ func TestAServerStartsWhileOthersWait(t *testing.T) {
 	for all := []dlm.Holder(nil); len(all) < 2 && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
 		all, _ = other.Holders(ctx, GroupLock)
 	}
-	time.Sleep(again) // its request has reached the lock's master
+	time.Sleep(retryDelay) // its request has reached the lock's master
 	connect(t, run(t, locks, 1)).wants("start_vg vg_name=vg0", done)
 	if err := <-got; err != nil {
 		t.Errorf("each waits for the other: %v", err)
@@ -109,7 +109,7 @@ func TestAServerStartsWhileOthersWait(t *testing.T) {
 }
 
 // The next server may start before the lock manager notices that the previous server has exited.
-func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
+func TestLockOfPreviousServerIsRechecked(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 1)
 	before, s := shares(t, locks, 1, Space("vg0"))
@@ -119,14 +119,14 @@ func TestALockOfTheServerBeforeIsLookedAtAgain(t *testing.T) {
 	}
 	c := connect(t, run(t, locks, 1))
 	c.wants("start_vg vg_name=vg0 opts=wait", done)
-	time.Sleep(again) // the first sweep has finished
+	time.Sleep(retryDelay) // the first sweep has finished
 	_ = before.Close()
 	c.wants("lock_vg mode=ex vg_name=vg0", done)
 }
 
 // The global lock of a command that outlived the server is released, even if no other command on
 // that host requests it.
-func TestTheGlobalLockComesFree(t *testing.T) {
+func TestGlobalLockIsReleased(t *testing.T) {
 	t.Parallel()
 	locks := dlmtest.New(t, 2)
 	r := newReplaced(t, locks)

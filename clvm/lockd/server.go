@@ -79,7 +79,7 @@ func Run(ctx context.Context, o Options) error {
 		o.Log = zap.NewNop()
 	}
 
-	pid, err := claim(o.PidFile, o.Socket)
+	pid, err := lockPIDFile(o.PidFile, o.Socket)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func Run(ctx context.Context, o Options) error {
 			return nil
 		case err != nil: // most likely out of file descriptors
 			o.Log.Warn("cannot accept a connection from an LVM2 command", zap.Error(err))
-			time.Sleep(again)
+			time.Sleep(retryDelay)
 			continue
 		}
 		s.wg.Go(func() { s.serve(c) })
@@ -114,9 +114,9 @@ func Run(ctx context.Context, o Options) error {
 // pidFile signals that an lvmlockd is running, and prevents another one from starting.
 type pidFile struct{ f *os.File }
 
-// claim locks and writes the PID file. It returns ErrTaken if another process has locked the file
+// lockPIDFile locks and writes the PID file. It returns ErrTaken if another process has locked the file
 // or listens on the socket.
-func claim(path, socket string) (*pidFile, error) {
+func lockPIDFile(path, socket string) (*pidFile, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("open the PID file of lvmlockd: %w", err)
@@ -236,9 +236,9 @@ func (s *Server) global() *group {
 	return g
 }
 
-// swept stops the global lockspace if it was started only to release the locks left by the previous
+// stopGlobalIfUnused stops the global lockspace if it was started only to release the locks left by the previous
 // server.
-func (s *Server) swept(g *group) {
+func (s *Server) stopGlobalIfUnused(g *group) {
 	s.mu.Lock()
 	idle := g.lent && s.groups[GlobalSpace] == g
 	if idle {
@@ -260,7 +260,7 @@ func (s *Server) start(of Started) error {
 			g.lent = false
 			return nil
 		}
-		if _, err := g.now(); err != nil {
+		if _, err := g.currentConn(); err != nil {
 			return err
 		}
 		return exists

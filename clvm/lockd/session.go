@@ -19,20 +19,20 @@ type session struct {
 	s    *Server
 	peer process
 	name string // command name
-	held map[place]*held
+	held map[resourceKey]*heldLock
 
 	activated []activation
 	borrowed  map[*group]bool
 	blocked   string // human-readable reason why the current request was refused
 }
 
-// place identifies a lockable resource.
-type place struct {
+// resourceKey identifies a lockable resource.
+type resourceKey struct {
 	space, resource string
 }
 
-// held is a lock that is released when its command exits.
-type held struct {
+// heldLock is a lock that is released when its command exits.
+type heldLock struct {
 	g       *group
 	lock    *dlm.Lock
 	owner   string
@@ -41,11 +41,11 @@ type held struct {
 	changed uint32 // sequence number of the metadata written under this lock
 	// uses is the connection under which Options.Uses allowed the command to write to the group's
 	// volumes. It is reset when the metadata changes, because the volumes may have moved.
-	uses *joined
+	uses *lockspaceConn
 }
 
-// answer is the response to a request.
-type answer struct {
+// response is the response to a request.
+type response struct {
 	result
 	flags string
 	more  []field
@@ -59,8 +59,8 @@ func (s *Server) serve(c net.Conn) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	se := &session{s: s, peer: peer(c), held: map[place]*held{}, borrowed: map[*group]bool{}}
-	defer se.end()
+	se := &session{s: s, peer: peer(c), held: map[resourceKey]*heldLock{}, borrowed: map[*group]bool{}}
+	defer se.releaseAll()
 
 	requests := make(chan message)
 	s.wg.Go(func() { // reading concurrently detects a disconnect while a request is waiting
@@ -85,8 +85,8 @@ func (s *Server) serve(c net.Conn) {
 	for {
 		select {
 		case m := <-requests:
-			a := se.answer(ctx, m)
-			if err := a.tell(ctx, c); err != nil {
+			a := se.handle(ctx, m)
+			if err := a.send(ctx, c); err != nil {
 				return
 			}
 		case <-ctx.Done():
@@ -95,10 +95,10 @@ func (s *Server) serve(c net.Conn) {
 	}
 }
 
-// tell sends the response, and undoes the request if the response cannot be delivered. ctx is
+// send sends the response, and undoes the request if the response cannot be delivered. ctx is
 // ignored after the write, because a command that received the response continues and may already
 // have finished successfully.
-func (a *answer) tell(ctx context.Context, w io.Writer) error {
+func (a *response) send(ctx context.Context, w io.Writer) error {
 	err := ctx.Err()
 	if err == nil {
 		_, err = w.Write(a.text)
@@ -112,8 +112,8 @@ func (a *answer) tell(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// answer executes a request and returns the response.
-func (se *session) answer(ctx context.Context, m message) (a answer) {
+// handle executes a request and returns the response.
+func (se *session) handle(ctx context.Context, m message) (a response) {
 	name := m["request"]
 	se.blocked = ""
 	r, known := requests[name]
@@ -124,7 +124,7 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	kind := m.text("vg_lock_type")
 	switch {
 	case !known:
-		se.s.o.Log.Warn("unknown request from an LVM2 command", zap.String("request", name), zap.String("command", se.who()))
+		se.s.o.Log.Warn("unknown request from an LVM2 command", zap.String("request", name), zap.String("command", se.commandName()))
 		a.result = cannot
 	case r.plain != nil:
 		a.text = encode(append([]field{{"response", "OK"}}, r.plain(se)...)...)
@@ -141,7 +141,7 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	if a.flags == "" {
 		a.flags = "none"
 	}
-	se.s.o.Log.Debug("handled LVM2 request", zap.String("command", se.who()), zap.String("request", name), zap.String("mode", m["mode"]),
+	se.s.o.Log.Debug("handled LVM2 request", zap.String("command", se.commandName()), zap.String("request", name), zap.String("mode", m["mode"]),
 		zap.String("group", m["vg_name"]), zap.String("volume", m["lv_name"]), zap.Int("result", int(a.result)))
 	if se.blocked != "" { // LVM2 ignores this field
 		a.more = append(a.more, field{"holder", se.blocked})
@@ -152,8 +152,8 @@ func (se *session) answer(ctx context.Context, m message) (a answer) {
 	return a
 }
 
-// who returns the command's name and PID for messages.
-func (se *session) who() string { return fmt.Sprintf("%s[%d]", se.name, se.peer.pid) }
+// commandName returns the command's name and PID for messages.
+func (se *session) commandName() string { return fmt.Sprintf("%s[%d]", se.name, se.peer.pid) }
 
 // patience is how long a command waits for a lock that another command holds. LVM2 then retries
 // three times.
@@ -161,30 +161,30 @@ const patience = 5 * time.Second
 
 // lock takes a group's lock or the global lock.
 func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
-	j, err := g.soon(ctx)
+	j, err := g.waitWithTimeout(ctx)
 	if err != nil {
 		return err
 	}
 	if g.Name != "" && mode == dlm.EX {
-		if err := se.uses(ctx, g, j, false); err != nil {
+		if err := se.reportDiskUse(ctx, g, j, false); err != nil {
 			return err
 		}
 	}
-	at, resource := place{g.space, g.resource()}, g.resource()
+	at, resource := resourceKey{g.space, g.resource()}, g.resource()
 	if h := se.held[at]; h != nil {
 		switch {
 		case h.lock.Mode() == mode:
 			return already
 		case h.lock.Mode() == dlm.EX:
-			h.leave()
+			h.writeVersion()
 		}
 		return h.lock.Convert(ctx, mode, dlm.NoQueue())
 	}
 
 	short, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	h := se.holds(g)
-	opts := []dlm.Option{dlm.WithValue(), dlm.Persistent(h.owner), dlm.Note(se.who())}
+	h := se.newHeldLock(g)
+	opts := []dlm.Option{dlm.WithValue(), dlm.Persistent(h.owner), dlm.Note(se.commandName())}
 	h.lock, err = j.space.Lock(short, resource, mode, opts...)
 	if err != nil && ctx.Err() == nil && short.Err() != nil {
 		// The lock may be free, and the lockspace may only be paused until a dead host is fenced.
@@ -194,16 +194,16 @@ func (se *session) lock(ctx context.Context, g *group, mode dlm.Mode) error {
 	if err != nil {
 		switch {
 		case errors.Is(err, dlm.ErrLost): // the lock may have been granted just before the loss
-			g.giveBack(h.owner)
+			g.releaseLater(h.owner)
 		case errors.Is(err, dlm.ErrWouldWait):
-			se.refused(g, j, resource, "")
+			se.recordRefusal(g, j, resource, "")
 		}
 		return err
 	}
 	se.held[at] = h
 	g.hold(h)
 	if mode != dlm.EX && se.refreshes(g) {
-		if err := se.uses(ctx, g, j, true); err != nil {
+		if err := se.reportDiskUse(ctx, g, j, true); err != nil {
 			return se.delayRefresh(ctx, g, errors.Join(err, se.unlock(g, resource)))
 		}
 	}
@@ -234,10 +234,10 @@ func (se *session) refreshes(g *group) bool {
 	return g.Name != "" && (se.name == "lvchange" || se.name == "vgchange") && g.active()
 }
 
-// uses calls Options.Uses to announce that the command is about to write to a group's disks, under
+// reportDiskUse calls Options.Uses to announce that the command is about to write to a group's disks, under
 // locks from the connection j.
-func (se *session) uses(ctx context.Context, g *group, j *joined, data bool) error {
-	h := se.held[place{g.space, GroupLock}]
+func (se *session) reportDiskUse(ctx context.Context, g *group, j *lockspaceConn, data bool) error {
+	h := se.held[resourceKey{g.space, GroupLock}]
 	if se.s.o.Uses == nil || h != nil && h.uses == j {
 		return nil
 	}
@@ -247,26 +247,26 @@ func (se *session) uses(ctx context.Context, g *group, j *joined, data bool) err
 	}
 	if err != nil {
 		se.blocked = err.Error()
-		se.s.o.Log.Warn("lock request refused", zap.String("group", g.Name), zap.String("command", se.who()), zap.Error(err))
+		se.s.o.Log.Warn("lock request refused", zap.String("group", g.Name), zap.String("command", se.commandName()), zap.Error(err))
 		return cannot
 	}
 	return nil
 }
 
-// holds returns the record for a lock that this command is about to acquire.
-func (se *session) holds(g *group) *held {
-	return &held{g: g, owner: se.peer.owner(se.s.nextSerial()), pid: se.peer.pid, name: se.name}
+// newHeldLock returns the record for a lock that this command is about to acquire.
+func (se *session) newHeldLock(g *group) *heldLock {
+	return &heldLock{g: g, owner: se.peer.owner(se.s.nextSerial()), pid: se.peer.pid, name: se.name}
 }
 
-// refused records and logs the holders of a lock that was refused.
-func (se *session) refused(g *group, j *joined, resource, volume string) {
-	se.blocked = g.blockers(j, resource)
+// recordRefusal records and logs the holders of a lock that was refused.
+func (se *session) recordRefusal(g *group, j *lockspaceConn, resource, volume string) {
+	se.blocked = g.describeHolders(j, resource)
 	se.s.o.Log.Warn("lock request refused: the lock is already held", zap.String("group", g.Name), zap.String("volume", volume),
-		zap.String("command", se.who()), zap.String("holder", se.blocked))
+		zap.String("command", se.commandName()), zap.String("holder", se.blocked))
 }
 
-// leave writes the version changed under an exclusive lock to the lock value block.
-func (h *held) leave() {
+// writeVersion writes the version changed under an exclusive lock to the lock value block.
+func (h *heldLock) writeVersion() {
 	switch {
 	case h.lock.Mode() != dlm.EX:
 	case h.lock.Resource() == GlobalLock:
@@ -278,33 +278,33 @@ func (h *held) leave() {
 
 // unlock releases a lock of the command.
 func (se *session) unlock(g *group, resource string) error {
-	at := place{g.space, resource}
+	at := resourceKey{g.space, resource}
 	h := se.held[at]
 	if h == nil {
 		return notFound
 	}
 	delete(se.held, at)
 	g.forget(h)
-	h.leave()
+	h.writeVersion()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	err := h.lock.Unlock(ctx)
 	if errors.Is(err, dlm.ErrLost) {
-		g.giveBack(h.owner)
+		g.releaseLater(h.owner)
 		return nil
 	}
 	return err
 }
 
-// end releases everything that a command still holds. If the session ends because the server is
+// releaseAll releases everything that a command still holds. If the session ends because the server is
 // stopping, the command continues under its locks. The next server releases them (see reap), so
 // their groups must stay recorded as started.
-func (se *session) end() {
+func (se *session) releaseAll() {
 	if se.s.ctx.Err() != nil && len(se.held) > 0 {
 		return
 	}
 	for _, g := range se.s.all() {
-		g.stopRelying(se)
+		g.removeVolumeUser(se)
 	}
 	for _, a := range se.activated {
 		if se.s.o.Inactive == nil || se.s.ctx.Err() != nil {
@@ -316,16 +316,16 @@ func (se *session) end() {
 	}
 	for at, h := range se.held {
 		if err := se.unlock(h.g, at.resource); err != nil {
-			se.s.o.Log.Warn("cannot release the lock of an LVM2 command that has exited", zap.String("command", se.who()), zap.Error(err))
+			se.s.o.Log.Warn("cannot release the lock of an LVM2 command that has exited", zap.String("command", se.commandName()), zap.Error(err))
 		}
 	}
 	for g := range se.borrowed {
-		se.s.takeBack(g)
+		se.s.releaseTemporary(g)
 	}
 }
 
-// giveBack schedules the release of an owner's lock for when the lock manager is available again.
-func (g *group) giveBack(owner string) {
+// releaseLater schedules the release of an owner's lock for when the lock manager is available again.
+func (g *group) releaseLater(owner string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.free[owner] = true

@@ -12,39 +12,39 @@ import (
 // lockVolume takes or releases the lock of a volume. The lock is held either for as long as the
 // volume is active on this host ("persistent"), or for a command that changes the volume.
 // lockVolume never waits for another host.
-func (se *session) lockVolume(ctx context.Context, m message) answer {
+func (se *session) lockVolume(ctx context.Context, m message) response {
 	g, err := se.s.group(m.text("vg_name"))
 	if err != nil {
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	}
-	j, err := g.soon(ctx)
+	j, err := g.waitWithTimeout(ctx)
 	if err != nil {
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	}
 	mode, known := modes[m["mode"]]
 	v := volume{se: se, g: g, j: j, uuid: m.text("lv_uuid"), name: m.text("lv_name")}
 	if !known || v.uuid == "" {
-		return answer{result: invalid}
+		return response{result: invalid}
 	}
 	if mode != dlm.None {
-		if err := se.uses(ctx, g, j, true); err != nil {
-			return answer{result: resultOf(err)}
+		if err := se.reportDiskUse(ctx, g, j, true); err != nil {
+			return response{result: resultOf(err)}
 		}
 	}
 	ready, err := g.work(ctx)
 	if err != nil {
-		return answer{result: resultOf(err)}
+		return response{result: resultOf(err)}
 	}
 	defer ready()
 	if mode != dlm.None {
-		g.rely(se, v.uuid)
+		g.addVolumeUser(se, v.uuid)
 	}
 
 	switch {
 	case mode == dlm.None && m.has("persistent"):
-		return answer{result: resultOf(v.deactivate(ctx))}
+		return response{result: resultOf(v.deactivate(ctx))}
 	case mode == dlm.None:
-		return answer{result: resultOf(se.unlock(g, v.uuid))}
+		return response{result: resultOf(se.unlock(g, v.uuid))}
 	case m.has("persistent"):
 		return v.activate(ctx, mode)
 	}
@@ -55,20 +55,20 @@ func (se *session) lockVolume(ctx context.Context, m message) answer {
 type volume struct {
 	se         *session
 	g          *group
-	j          *joined
+	j          *lockspaceConn
 	uuid, name string
 }
 
-func (v *volume) note() string { return cmp.Or(v.name, "volume") + ": " + v.se.who() }
+func (v *volume) note() string { return cmp.Or(v.name, "volume") + ": " + v.se.commandName() }
 
 // activate takes the volume's lock on behalf of the host.
-func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
-	if h := v.se.held[place{v.g.space, v.uuid}]; h != nil { // the command already holds a non-persistent lock
+func (v *volume) activate(ctx context.Context, mode dlm.Mode) response {
+	if h := v.se.held[resourceKey{v.g.space, v.uuid}]; h != nil { // the command already holds a non-persistent lock
 		if h.lock.Mode() != mode {
-			return answer{result: exists}
+			return response{result: exists}
 		}
 		if err := v.se.unlock(v.g, v.uuid); err != nil {
-			return answer{result: resultOf(err)}
+			return response{result: resultOf(err)}
 		}
 	}
 
@@ -77,17 +77,17 @@ func (v *volume) activate(ctx context.Context, mode dlm.Mode) answer {
 	case l != nil && l.Mode() == mode:
 		// The command that took the lock may fail as well.
 		v.se.activated = append(v.se.activated, activation{*v, l})
-		return answer{result: already}
+		return response{result: already}
 	case l != nil:
-		return answer{result: v.outcome(l.Convert(ctx, mode, dlm.NoQueue()))}
+		return response{result: v.outcome(l.Convert(ctx, mode, dlm.NoQueue()))}
 	}
 	l, err := v.j.space.Lock(ctx, v.uuid, mode, dlm.Persistent(volumeOwner), dlm.NoQueue(), dlm.Note(v.note()))
 	if err != nil {
-		return answer{result: v.outcome(err)}
+		return response{result: v.outcome(err)}
 	}
 	v.g.setVolume(v.uuid, l)
 	v.se.activated = append(v.se.activated, activation{*v, l})
-	return answer{undo: func() { // the command is gone, so it will not activate the volume
+	return response{undo: func() { // the command is gone, so it will not activate the volume
 		short, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		_ = v.deactivate(short)
@@ -110,7 +110,7 @@ func (a activation) undoFailed() error {
 		return err
 	}
 	defer ready()
-	if a.g.volume(a.uuid) != a.lock || a.g.reliedOn(a.uuid) || !a.se.s.o.Inactive(a.uuid) {
+	if a.g.volume(a.uuid) != a.lock || a.g.hasVolumeUsers(a.uuid) || !a.se.s.o.Inactive(a.uuid) {
 		return nil
 	}
 	return a.deactivate(ctx)
@@ -131,34 +131,34 @@ func (v *volume) deactivate(ctx context.Context) error {
 
 // change takes the volume's lock on behalf of the command. If the host already holds the lock in a
 // sufficient mode, no further lock is needed.
-func (v *volume) change(ctx context.Context, mode dlm.Mode) answer {
+func (v *volume) change(ctx context.Context, mode dlm.Mode) response {
 	switch l := v.g.volume(v.uuid); {
 	case l == nil:
 	case l.Mode() == dlm.EX || mode == dlm.PR:
-		return answer{}
+		return response{}
 	default:
-		return answer{result: exists, flags: "SH_EXISTS,"}
+		return response{result: exists, flags: "SH_EXISTS,"}
 	}
 
-	at := place{v.g.space, v.uuid}
+	at := resourceKey{v.g.space, v.uuid}
 	if h := v.se.held[at]; h != nil {
 		if h.lock.Mode() == mode {
-			return answer{result: already}
+			return response{result: already}
 		}
-		return answer{result: v.outcome(h.lock.Convert(ctx, mode, dlm.NoQueue()))}
+		return response{result: v.outcome(h.lock.Convert(ctx, mode, dlm.NoQueue()))}
 	}
-	h := v.se.holds(v.g)
+	h := v.se.newHeldLock(v.g)
 	var err error
 	h.lock, err = v.j.space.Lock(ctx, v.uuid, mode, dlm.Persistent(h.owner), dlm.NoQueue(), dlm.Note(v.note()))
 	switch {
 	case errors.Is(err, dlm.ErrWouldWait) && onlyGrows(v.se.name, v.se.peer.arguments()) && v.served(ctx):
-		return answer{} // the command only adds extents, which the serving node picks up
+		return response{} // the command only adds extents, which the serving node picks up
 	case err != nil:
-		return answer{result: v.outcome(err)}
+		return response{result: v.outcome(err)}
 	}
 	v.se.held[at] = h
 	v.g.hold(h)
-	return answer{}
+	return response{}
 }
 
 // served reports whether the volume is locked only because it is served as a LUN.
@@ -171,7 +171,7 @@ func (v *volume) served(ctx context.Context) bool {
 // outcome converts err to a result. On a lock conflict, it also records the holders.
 func (v *volume) outcome(err error) result {
 	if errors.Is(err, dlm.ErrWouldWait) {
-		v.se.refused(v.g, v.j, v.uuid, v.name)
+		v.se.recordRefusal(v.g, v.j, v.uuid, v.name)
 	}
 	return resultOf(err)
 }

@@ -18,7 +18,7 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 		return fmt.Errorf("the lock type of volume group %s has changed", g.Name)
 	case g.Is(meta.Exported):
 		return fmt.Errorf("volume group %s was exported", g.Name)
-	case !d.host.Owns(g.Group) && !d.hostNow().Owns(g.Group):
+	case !d.host.Owns(g.Group) && !d.currentHost().Owns(g.Group):
 		return fmt.Errorf("%w: its system ID is now %q", groups.ErrHost, g.SystemID)
 	case !d.mu.info.Caps.ReadOnly && (!v.Is(meta.Write) || !g.Is(meta.Write)):
 		return errors.New("the logical volume was made read-only")
@@ -26,9 +26,9 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 	return g.Mappable(v)
 }
 
-// hostNow returns the host as lvm.conf describes it now. If lvm.conf cannot be read, it returns the
+// currentHost returns the host as lvm.conf describes it now. If lvm.conf cannot be read, it returns the
 // host with which the volume was opened.
-func (d *Device) hostNow() *groups.Host {
+func (d *Device) currentHost() *groups.Host {
 	if d.reload != nil {
 		if h, err := d.reload(); err == nil {
 			return h
@@ -37,9 +37,9 @@ func (d *Device) hostNow() *groups.Host {
 	return d.host
 }
 
-// strictHost is hostNow without the exceptions for the LUNs of earlier releases.
+// strictHost is currentHost without the exceptions for the LUNs of earlier releases.
 func (d *Device) strictHost() *groups.Host {
-	h := *d.hostNow()
+	h := *d.currentHost()
 	search := *h.Search
 	search.Lenient, h.Search = false, &search
 	return &h
@@ -97,8 +97,8 @@ func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (in
 	}
 }
 
-// fitting returns the runs that precede the first run on a disk with sectors larger than blockSize.
-func fitting(g *groups.Group, runs []run, blockSize int) []run {
+// runsWithinBlockSize returns the runs that precede the first run on a disk with sectors larger than blockSize.
+func runsWithinBlockSize(g *groups.Group, runs []run, blockSize int) []run {
 	i := slices.IndexFunc(runs, func(r run) bool {
 		return slices.ContainsFunc(g.PVs, func(p *groups.PV) bool {
 			return p.Sector() > int64(blockSize) && slices.ContainsFunc(r.on, func(at place) bool { return at.pv == p.Label.ID })

@@ -101,7 +101,7 @@ func TestOversizedChunksAreNotServed(t *testing.T) {
 	}
 }
 
-func TestOnlyALastingUseOfTheDeviceStops(t *testing.T) {
+func TestOnlySustainedDeviceUseStopsVolume(t *testing.T) {
 	t.Parallel()
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})

@@ -101,7 +101,7 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	d := &Device{host: h, group: group, volume: volume, id: x.ID}
 	d.mu.info = block.Info{BlockSize: blockSize, PhysBlock: max(blockSize, 4096), Caps: block.Caps{WriteCache: true}}
 	d.mu.disks = map[ondisk.ID]*disks.Disk{}
-	err = d.look(ctx, func(g *groups.Group, v *meta.LV) error {
+	err = d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		if dirs, _ := groups.Mapped(); dirs[groups.MapperID(g.ID, v.ID)] != "" {
 			return fmt.Errorf("%w: deactivate it with lvchange -an %s/%s", ErrActive, group, volume)
 		}
@@ -129,9 +129,9 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	return d, nil
 }
 
-// look calls f with the volume's metadata while holding the group's shared lock, so the metadata
+// withMetadata calls f with the volume's metadata while holding the group's shared lock, so the metadata
 // cannot change.
-func (d *Device) look(ctx context.Context, f func(*groups.Group, *meta.LV) error) (err error) {
+func (d *Device) withMetadata(ctx context.Context, f func(*groups.Group, *meta.LV) error) (err error) {
 	l, err := d.host.Locker.Lock(ctx, locks.Resource{Group: d.group}, locks.Shared)
 	if err != nil {
 		return err
@@ -219,12 +219,12 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 	if err != nil {
 		return err
 	}
-	if part := fitting(g, runs, d.mu.info.BlockSize); needed > 0 && sizeOf(part) >= needed {
+	if part := runsWithinBlockSize(g, runs, d.mu.info.BlockSize); needed > 0 && sizeOf(part) >= needed {
 		runs = part
 	}
 	for _, r := range runs {
 		for _, p := range r.on {
-			path, err := under(g, p.pv)
+			path, err := devicePathOf(g, p.pv)
 			if err != nil {
 				return err
 			}
@@ -238,12 +238,12 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 	}
 	d.mu.runs, d.mu.seqno = runs, g.Seqno
 	d.has.Store(sizeOf(runs))
-	d.liesIn(g)
+	d.recordGroupDisks(g)
 	return nil
 }
 
-// under returns the device path of a physical volume.
-func under(g *groups.Group, id ondisk.ID) (path string, err error) {
+// devicePathOf returns the device path of a physical volume.
+func devicePathOf(g *groups.Group, id ondisk.ID) (path string, err error) {
 	i := slices.IndexFunc(g.PVs, func(p *groups.PV) bool { return p.Label.ID == id })
 	if i < 0 {
 		return "", fmt.Errorf("%w: %s (%s)", groups.ErrMissing, g.PV(string(id)).Device, id)
@@ -466,7 +466,7 @@ const resizeTime = 30 * time.Second
 func (d *Device) Resize(size int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), resizeTime)
 	defer cancel()
-	return d.look(ctx, func(g *groups.Group, v *meta.LV) error {
+	return d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if has := int64(v.Extents() * g.ExtentSize * meta.SectorSize); size > has || size < d.mu.info.Size {

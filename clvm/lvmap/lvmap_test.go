@@ -193,7 +193,7 @@ func TestSharedGroup(t *testing.T) {
 
 // A volume that is requested by UUID is opened only if the UUID matches and its group is still
 // shared, so that other hosts see its lock.
-func TestTheVolumeThatWasMeant(t *testing.T) {
+func TestOpenVerifiesVolumeUUID(t *testing.T) {
 	t.Parallel()
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})
@@ -325,7 +325,7 @@ func TestWatch(t *testing.T) {
 
 // lvm2 cannot see that a volume of a local group is open. The extents that it takes away may belong
 // to another volume by the next write, so all further I/O must fail.
-func TestAVolumeIsTakenAway(t *testing.T) {
+func TestVolumeRemovedWhileOpen(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		change func(c *groups.Change, v *meta.LV) error
@@ -394,7 +394,7 @@ func (s *stale) Lock(ctx context.Context, r locks.Resource, m locks.Mode) (locks
 }
 
 // With an outdated mapping, a volume would overwrite extents that now belong to another volume.
-func TestNoOldMap(t *testing.T) {
+func TestStaleMetadataIsRefused(t *testing.T) {
 	t.Parallel()
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})
@@ -422,7 +422,7 @@ func TestNoOldMap(t *testing.T) {
 }
 
 // Look reports a missing disk that would prevent this host from serving the volume.
-func TestLooksForItsDisks(t *testing.T) {
+func TestFindsItsDisks(t *testing.T) {
 	t.Parallel()
 	h := host(t)
 	volume(t, h, "v", striped(6, 3))

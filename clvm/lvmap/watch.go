@@ -14,12 +14,12 @@ import (
 // While a group is unchanged, checking all of its volumes costs one label read and one header read
 // per disk.
 type Watch struct {
-	seen map[*Device][]mark // marks of the metadata against which each volume was last validated
+	seen map[*Device][]metadataMark // marks of the metadata against which each volume was last validated
 }
 
-// mark identifies a metadata area that takes part in a group's changes, and the location of the
+// metadataMark identifies a metadata area that takes part in a group's changes, and the location of the
 // committed text in it. The disks of a volume may have no such area.
-type mark struct {
+type metadataMark struct {
 	path string
 	pv   ondisk.ID
 	area ondisk.Area
@@ -28,17 +28,17 @@ type mark struct {
 
 // marksOf returns one mark for each disk of the group that has a metadata area in use. All disks
 // are watched, because any one of them may miss a change if the writer cannot see it.
-func marksOf(g *groups.Group) (marks []mark) {
+func marksOf(g *groups.Group) (marks []metadataMark) {
 	for _, p := range g.PVs {
 		if i := slices.IndexFunc(p.Copies, func(c *commit.Copy) bool { return c.Writes() && c.Text != nil }); i >= 0 {
-			marks = append(marks, mark{p.Path, p.Label.ID, p.Copies[i].Area, p.Copies[i].Header.Committed})
+			marks = append(marks, metadataMark{p.Path, p.Label.ID, p.Copies[i].Area, p.Copies[i].Header.Committed})
 		}
 	}
 	return marks
 }
 
-// stands reports whether the metadata area is readable and unchanged.
-func (m mark) stands() bool {
+// unchanged reports whether the metadata area is readable and unchanged.
+func (m metadataMark) unchanged() bool {
 	disk, err := disks.Open(m.path, disks.Read)
 	if err != nil {
 		return false
@@ -62,14 +62,14 @@ func (d *Device) Has() int64 { return d.has.Load() }
 // Look updates each open volume's size (see Has) and checks that the volume still owns its extents
 // (see Taken).
 func (w *Watch) Look(ctx context.Context, open []*Device) {
-	now := map[*Device][]mark{}
-	stands := map[mark]bool{}
+	now := map[*Device][]metadataMark{}
+	stands := map[metadataMark]bool{}
 	var changed []*Device
 	for _, d := range open {
 		marks := w.seen[d]
-		moved := slices.ContainsFunc(marks, func(m mark) bool {
+		moved := slices.ContainsFunc(marks, func(m metadataMark) bool {
 			if _, read := stands[m]; !read {
-				stands[m] = m.stands()
+				stands[m] = m.unchanged()
 			}
 			return !stands[m]
 		})
@@ -83,22 +83,22 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 	}
 	w.seen = now
 	if len(changed) > 0 && ctx.Err() == nil {
-		w.judge(changed)
+		w.validate(changed)
 	}
 	for _, d := range open {
 		d.valid.Store(d.suspended() && len(w.seen[d]) > 0 && !d.active.Load())
 	}
 }
 
-// judge reads the metadata and validates the volumes against it. A volume for which the result is
-// inconclusive is checked again by the next Look. judge takes no lock, because a change replaces a
+// validate reads the metadata and validates the volumes against it. A volume for which the result is
+// inconclusive is checked again by the next Look. validate takes no lock, because a change replaces a
 // group's metadata atomically.
-func (w *Watch) judge(all []*Device) {
+func (w *Watch) validate(all []*Device) {
 	inv := rescan(all)
 	defer inv.Close()
 	for _, d := range all {
-		if g := d.keeps(inv); g != nil {
-			d.liesIn(g)
+		if g := d.checkExtents(inv); g != nil {
+			d.recordGroupDisks(g)
 			w.seen[d] = marksOf(g)
 		}
 	}

@@ -76,7 +76,7 @@ func (w *Watches) Look(ctx context.Context, open []*Device, changed func(*Device
 
 func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Device)) {
 	tell := func() {
-		for _, d := range g.news(open) {
+		for _, d := range g.changedVolumes(open) {
 			changed(d)
 		}
 	}
@@ -96,9 +96,9 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 	tell()
 }
 
-// news returns the volumes whose state has changed since the last call, and the volumes that are
+// changedVolumes returns the volumes whose state has changed since the last call, and the volumes that are
 // due for a reminder.
-func (g *groupWatch) news(open []*Device) (changed []*Device) {
+func (g *groupWatch) changedVolumes(open []*Device) (changed []*Device) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	remind := time.Since(g.reminded) > remindAfter

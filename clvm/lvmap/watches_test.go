@@ -15,7 +15,7 @@ import (
 )
 
 // While the check of one group hangs, another group continues to be checked.
-func TestAGroupThatHangsHoldsUpNoOther(t *testing.T) {
+func TestHungGroupDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	var open []*Device
 	h := host(t)
@@ -61,7 +61,7 @@ func hang(t *testing.T, path string) {
 
 // A hung disk outside the group prevents neither the growth of a volume nor the detection of its
 // removal.
-func TestADiskOfOthersHangs(t *testing.T) {
+func TestUnrelatedDiskHangs(t *testing.T) {
 	t.Parallel()
 	h := host(t)
 	volume(t, h, "v", meta.Request{Extents: 4})

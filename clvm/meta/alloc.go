@@ -83,7 +83,7 @@ func (g *Group) pool(r *Request) (pool, error) {
 				some = append(some, Run{f.PV, from, to - from})
 			}
 		}
-		out = append(out, some.once()...)
+		out = append(out, some.mergeOverlaps()...)
 	}
 	// The physical volumes are tried in the order of the request.
 	rank := func(f Run) int { return slices.IndexFunc(r.On, func(on Run) bool { return on.PV == f.PV }) }
@@ -100,8 +100,8 @@ func (g *Group) Allocatable(runs []Run) (n uint64, err error) {
 	return n, err
 }
 
-// once merges overlapping runs. All runs must be on the same physical volume.
-func (p pool) once() (out pool) {
+// mergeOverlaps merges overlapping runs. All runs must be on the same physical volume.
+func (p pool) mergeOverlaps() (out pool) {
 	slices.SortFunc(p, func(a, b Run) int { return cmp.Compare(a.Start, b.Start) })
 	for _, r := range p {
 		if n := len(out) - 1; n >= 0 && r.Start < out[n].Start+out[n].Extents {
@@ -151,9 +151,9 @@ func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 			a.has = append(a.has, on.On)
 		}
 	}
-	a.behind()
+	a.extendInPlace()
 	for a.each > 0 {
-		if a.round() {
+		if a.addSegment() {
 			continue
 		}
 		if !r.Most || a.each == r.Extents/n {
@@ -204,8 +204,8 @@ type allocation struct {
 	out    []Segment
 }
 
-// behind extends the last segment in place, as far as the extents that follow it are free.
-func (a *allocation) behind() {
+// extendInPlace extends the last segment in place, as far as the extents that follow it are free.
+func (a *allocation) extendInPlace() {
 	if len(a.out) == 0 {
 		return
 	}
@@ -213,7 +213,7 @@ func (a *allocation) behind() {
 	if last.Type != Striped || len(last.Stripes) != a.n || a.n > 1 && last.StripeSize != a.size {
 		return
 	}
-	each, take := last.each(), a.each
+	each, take := last.extentsPerArea(), a.each
 	at := make([]int, a.n)
 	for i, s := range last.Stripes {
 		at[i] = slices.IndexFunc(a.free, func(r Run) bool { return r.PV.Key == s.On && r.Start == s.Extent+each })
@@ -256,8 +256,8 @@ func (a *allocation) split() bool {
 	return true
 }
 
-// round adds one segment. It reports whether that was possible.
-func (a *allocation) round() bool {
+// addSegment adds one segment. It reports whether that was possible.
+func (a *allocation) addSegment() bool {
 	var pick []int
 	order := make([]int, len(a.free))
 	for i := range order {

@@ -61,8 +61,8 @@ func (r *reader) list(n *text.Node, to *[]string) {
 	}
 }
 
-// known records an error if the object being read has no UUID.
-func (r *reader) known(id ondisk.ID) {
+// requireID records an error if the object being read has no UUID.
+func (r *reader) requireID(id ondisk.ID) {
 	if id == "" && r.err == nil {
 		r.err = fmt.Errorf("%w: %s has no id", ErrMetadata, r.where)
 	}
@@ -153,7 +153,7 @@ func decodeGroup(node *text.Node) (*Group, error) {
 			g.rest = append(g.rest, *n)
 		}
 	}
-	r.known(g.ID)
+	r.requireID(g.ID)
 	for i := range pvs {
 		if r.section(&pvs[i]) {
 			g.PVs = append(g.PVs, decodePV(r, &pvs[i]))
@@ -209,7 +209,7 @@ func decodePV(r *reader, node *text.Node) *PV {
 			p.rest = append(p.rest, *n)
 		}
 	}
-	r.known(p.ID)
+	r.requireID(p.ID)
 	return p
 }
 
@@ -248,7 +248,7 @@ func decodeLV(r *reader, node *text.Node) *LV {
 			v.rest = append(v.rest, *n)
 		}
 	}
-	r.known(v.ID)
+	r.requireID(v.ID)
 	v.Created = int64(created)
 	if int(count) != len(v.Segments) && r.err == nil {
 		r.err = fmt.Errorf("%w: logical volume %s declares %d segments but has %d", ErrMetadata, v.Name, count,

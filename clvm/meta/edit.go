@@ -212,7 +212,7 @@ func (v *LV) mergesInto(origin *LV) bool {
 // checkStripes returns an error if the last chunk of a stripe would reach past the stripe's extents.
 func (g *Group) checkStripes(volume string, segments []Segment) error {
 	for _, s := range segments {
-		if length := s.each() * g.ExtentSize; len(s.Stripes) > 1 && (s.StripeSize == 0 || length%s.StripeSize != 0) {
+		if length := s.extentsPerArea() * g.ExtentSize; len(s.Stripes) > 1 && (s.StripeSize == 0 || length%s.StripeSize != 0) {
 			return fmt.Errorf("logical volume %s: the stripe length of %d KiB is not a multiple of the stripe size of %d KiB", volume,
 				length/2, s.StripeSize/2)
 		}

@@ -252,7 +252,7 @@ func (g *Group) Uses() ([]Use, error) {
 			}
 			for _, a := range s.areas() {
 				if p, ok := keys[a.On]; ok {
-					per[p] = append(per[p], Use{g.PVs[p], a.Extent, s.each(), v})
+					per[p] = append(per[p], Use{g.PVs[p], a.Extent, s.extentsPerArea(), v})
 				}
 			}
 		}
@@ -273,8 +273,8 @@ func (g *Group) Uses() ([]Use, error) {
 	return out, nil
 }
 
-// each returns the number of extents that the segment occupies on each of its areas.
-func (s *Segment) each() uint64 {
+// extentsPerArea returns the number of extents that the segment occupies on each of its areas.
+func (s *Segment) extentsPerArea() uint64 {
 	if s.Type == Striped && len(s.Stripes) > 0 {
 		return s.Extents / uint64(len(s.Stripes))
 	}

@@ -108,7 +108,7 @@ func (v *LV) at(key string, extent uint64) (segment, stripe int) {
 	for k := range v.Segments {
 		s := &v.Segments[k]
 		for i, a := range s.Stripes {
-			if a.On == key && a.Extent <= extent && extent < a.Extent+s.each() {
+			if a.On == key && a.Extent <= extent && extent < a.Extent+s.extentsPerArea() {
 				return k, i
 			}
 		}
@@ -125,7 +125,7 @@ func (v *LV) before(k, i int, skip uint64) (on string, next uint64) {
 		return s.Stripes[i].On, s.Stripes[i].Extent + skip
 	case k > 0 && len(v.Segments[k-1].Stripes) == len(s.Stripes):
 		p := &v.Segments[k-1]
-		return p.Stripes[i].On, p.Stripes[i].Extent + p.each()
+		return p.Stripes[i].On, p.Stripes[i].Extent + p.extentsPerArea()
 	}
 	return "", 0
 }
@@ -144,7 +144,7 @@ func (v *LV) replace(k, i int, skip, n uint64, to Stripe) {
 	}
 	moved := part(skip, n)
 	moved.Stripes[i] = to
-	l := []Segment{part(0, skip), moved, part(skip+n, s.each()-skip-n)}
+	l := []Segment{part(0, skip), moved, part(skip+n, s.extentsPerArea()-skip-n)}
 	l = slices.DeleteFunc(l, func(p Segment) bool { return p.Extents == 0 })
 	v.Segments = slices.Replace(v.Segments, k, k+1, l...)
 	v.join()
@@ -171,7 +171,7 @@ func (s *Segment) continues(next *Segment) bool {
 		return false
 	}
 	for i, a := range s.Stripes {
-		if next.Stripes[i] != (Stripe{a.On, a.Extent + s.each()}) {
+		if next.Stripes[i] != (Stripe{a.On, a.Extent + s.extentsPerArea()}) {
 			return false
 		}
 	}

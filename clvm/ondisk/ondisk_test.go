@@ -85,7 +85,7 @@ func TestID(t *testing.T) {
 
 // Whatever the sizes of the texts, the next text never overlaps the committed text, and both stay
 // within the ring buffer.
-func TestNextSparesTheTextInForce(t *testing.T) {
+func TestNextPreservesCommittedText(t *testing.T) {
 	t.Parallel()
 	for _, size := range []uint64{8 * Sector, 9 * Sector, 64 * Sector} {
 		h := Header{Area: Area{4096, size}}

@@ -95,8 +95,8 @@ type Member struct {
 
 func (m *Member) tag() string { return fmt.Sprintf("%d %s", m.Incarnation, m.Addr) }
 
-// at reports whether tag contains the address of m, regardless of the incarnation.
-func (m *Member) at(tag string) bool {
+// hasAddress reports whether tag contains the address of m, regardless of the incarnation.
+func (m *Member) hasAddress(tag string) bool {
 	_, addr, _ := strings.Cut(tag, " ")
 	return addr == m.Addr.String()
 }
@@ -252,7 +252,7 @@ func (e *Engine) Spaces() map[string]Local {
 func (e *Engine) Step(v View) (wishes []Wish, more bool, err error) {
 	// A lock manager cannot open a lockspace before it knows its own address.
 	if me, ok := v.Members[v.Node]; ok && len(e.m.Spaces) == 0 && e.m.Comms[me.ID] != me.tag() {
-		if err := e.comms(v, []string{v.Node}); err != nil {
+		if err := e.syncComms(v, []string{v.Node}); err != nil {
 			return nil, true, err
 		}
 	}
@@ -296,7 +296,7 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 	case me == nil && l.Joining:
 		w = Wish{Kind: Join}
 		if sp != nil {
-			err = e.meet(v, sp.Members())
+			err = e.registerNodes(v, sp.Members())
 		}
 	case me == nil: // evicted: this lock manager's state is no longer valid
 	case sp.Seq == l.Seq && l.Halted:
@@ -304,21 +304,21 @@ func (e *Engine) step(v View, name string, l *Local) (w Wish, more bool, err err
 	case sp.Seq != l.Seq && sp.Started == 0:
 		if me.Stopped < sp.Seq {
 			w = Wish{Kind: Stopped, Seq: sp.Seq}
-			err = e.meet(v, sp.Members())
+			err = e.registerNodes(v, sp.Members())
 		}
 	case sp.Seq != l.Seq:
 		if err = e.start(v, sp, l); err != nil {
 			return w, false, err
 		}
-		return e.watch(v, sp, me, l)
+		return e.watchRecovery(v, sp, me, l)
 	default:
-		return e.watch(v, sp, me, l)
+		return e.watchRecovery(v, sp, me, l)
 	}
 	return w, false, err
 }
 
-// watch tracks the recovery of a lockspace that has been started.
-func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local) (w Wish, more bool, err error) {
+// watchRecovery tracks the recovery of a lockspace that has been started.
+func (e *Engine) watchRecovery(v View, sp *lockspace.Space, me *lockspace.Node, l *Local) (w Wish, more bool, err error) {
 	if l.Joining {
 		if err := e.k.Answer(sp.Name); err != nil {
 			return w, false, fmt.Errorf("complete the join in the kernel: %w", err)
@@ -343,16 +343,16 @@ func (e *Engine) watch(v View, sp *lockspace.Space, me *lockspace.Node, l *Local
 	switch {
 	case l.Taken && me.Running < sp.Seq:
 		w = Wish{Kind: Running, Seq: sp.Seq}
-	case !l.Over && l.late(v.Now) && !mutation.Off(mutation.LockspaceHurries):
+	case !l.Over && l.timedOut(v.Now) && !mutation.Off(mutation.LockspaceHurries):
 		w = Wish{Kind: Again, Seq: sp.Seq, Why: fmt.Sprintf("did not complete recovery within %v", l.limit)}
 	}
 	return w, !l.Taken, nil
 }
 
-// late reports whether a recovery has timed out. The Linux DLM waits indefinitely for a reply from
+// timedOut reports whether a recovery has timed out. The Linux DLM waits indefinitely for a reply from
 // another node, and grants no locks until one of the two is restarted. A recovery that times out is
 // therefore repeated. The timeout doubles each time, because the lockspace may simply be large.
-func (l *Local) late(now time.Duration) bool {
+func (l *Local) timedOut(now time.Duration) bool {
 	if l.limit == 0 {
 		l.since, l.limit = now, patience
 	}
@@ -372,7 +372,7 @@ func (e *Engine) halt(name string, l *Local) error {
 
 // start restarts the lockspace with the members of sp. No lock is granted before its final step.
 func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
-	if err := e.comms(v, sp.Members()); err != nil {
+	if err := e.syncComms(v, sp.Members()); err != nil {
 		return err
 	}
 	for name := range sp.Nodes {
@@ -405,7 +405,7 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 		}
 	}
 	limit := patience
-	if !l.Over && l.late(v.Now) {
+	if !l.Over && l.timedOut(v.Now) {
 		limit = 2 * l.limit
 	}
 	l.since, l.limit = v.Now, limit
@@ -420,10 +420,10 @@ func (e *Engine) start(v View, sp *lockspace.Space, l *Local) error {
 	return nil
 }
 
-// comms registers the given nodes with the lock manager, and removes the nodes that have been
+// syncComms registers the given nodes with the lock manager, and removes the nodes that have been
 // evicted since they were registered. The lock manager treats a missing member whose address is
 // still registered as having left cleanly, so gfs2 would never replay that member's journal.
-func (e *Engine) comms(v View, nodes []string) error {
+func (e *Engine) syncComms(v View, nodes []string) error {
 	want := map[int]string{}
 	for _, m := range v.Members {
 		want[m.ID] = m.tag()
@@ -437,7 +437,7 @@ func (e *Engine) comms(v View, nodes []string) error {
 		if e.m.Comms[id] != "" && (e.m.Comms[id] == want[id] || mutation.Off(mutation.LockspaceRenewsComms)) {
 			continue
 		}
-		if id == self.ID && self.at(e.m.Comms[id]) {
+		if id == self.ID && self.hasAddress(e.m.Comms[id]) {
 			e.m.Comms[id] = want[id]
 			if err := e.save(e.m); err != nil {
 				return err
@@ -449,13 +449,13 @@ func (e *Engine) comms(v View, nodes []string) error {
 		}
 		delete(e.m.Comms, id)
 	}
-	return e.meet(v, nodes)
+	return e.registerNodes(v, nodes)
 }
 
-// meet registers those of the given nodes that are cluster members with the lock manager. This must
+// registerNodes registers those of the given nodes that are cluster members with the lock manager. This must
 // happen before any member starts the lockspace with them, because Linux rejects connections from
 // unknown nodes, and a rejected node retries only after 5 s.
-func (e *Engine) meet(v View, nodes []string) error {
+func (e *Engine) registerNodes(v View, nodes []string) error {
 	have, err := e.k.Comms()
 	if err != nil {
 		return err

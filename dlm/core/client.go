@@ -5,7 +5,7 @@ package core
 // without a Call.
 func (s *Space) Lock(q Request) (LockID, error) {
 	if len(q.Name) == 0 || len(q.Name) > MaxName || q.Flags&ConvertOp != 0 || len(q.Value) > s.valueLen ||
-		!legal(None, q.Mode, q.Flags) || !(part{q.Begin, q.End}).valid(q.Mode, q.Flags) {
+		!legal(None, q.Mode, q.Flags) || !(byteRange{q.Begin, q.End}).valid(q.Mode, q.Flags) {
 		return 0, ErrInvalid
 	}
 	if q.Flags&Orphan != 0 {
@@ -14,19 +14,19 @@ func (s *Space) Lock(q Request) (LockID, error) {
 
 	ri := s.resource(q.Name)
 	i, l := s.locks.take()
-	*l = lock{res: ri, gen: l.gen, granted: None, part: part{q.Begin, q.End}}
+	*l = lock{res: ri, gen: l.gen, granted: None, part: byteRange{q.Begin, q.End}}
 	id := s.id(i, l)
-	s.ask(l, q)
+	s.recordRequest(l, q)
 	l.doing = asks
 	s.push(s.resources.at(ri), i, l, unanswered)
-	s.drive(i, l)
+	s.route(i, l)
 	return id, nil
 }
 
 // Convert requests a different mode for a granted lock. A Call reports the result. Until then the
 // client can rely only on the guarantees that both modes share, and with ConvDeadlk on none.
 func (s *Space) Convert(id LockID, q Request) error {
-	i, l := s.own(id)
+	i, l := s.findOwn(id)
 	if l == nil {
 		return ErrNotFound
 	}
@@ -38,22 +38,22 @@ func (s *Space) Convert(id LockID, q Request) error {
 		return ErrInvalid
 	}
 
-	s.ask(l, q)
+	s.recordRequest(l, q)
 	l.doing = converts
-	s.drive(i, l)
+	s.route(i, l)
 	return nil
 }
 
-// own is like find, but returns only locks that this node owns.
-func (s *Space) own(id LockID) (uint32, *lock) {
+// findOwn is like find, but returns only locks that this node owns.
+func (s *Space) findOwn(id LockID) (uint32, *lock) {
 	if i, l := s.find(id); l != nil && l.peer == 0 {
 		return i, l
 	}
 	return 0, nil
 }
 
-// ask records a client's request in the lock.
-func (s *Space) ask(l *lock, q Request) {
+// recordRequest records a client's request in the lock.
+func (s *Space) recordRequest(l *lock, q Request) {
 	l.requested, l.flags, l.client, l.cookie = q.Mode, q.Flags, q.Client, q.Cookie
 	l.marks = 0
 	l.state &= current
@@ -61,17 +61,17 @@ func (s *Space) ask(l *lock, q Request) {
 		l.state |= notify
 	}
 	if valueMoves[l.granted+1][q.Mode] == writes {
-		s.offer(l, q.Value)
+		s.recordValue(l, q.Value)
 	}
 	l.op++
 }
 
-// offer records the value block that a client wants to write. If the client gave none, the lock
+// recordValue records the value block that a client wants to write. If the client gave none, the lock
 // writes the value that it already has, unless that value may be stale.
-func (s *Space) offer(l *lock, value []byte) {
+func (s *Space) recordValue(l *lock, value []byte) {
 	switch {
 	case l.flags&ValBlk != 0 && value != nil:
-		s.keep(l, value)
+		s.setLockValue(l, value)
 	case l.state&current == 0:
 		l.flags &^= ValBlk
 	}
@@ -85,7 +85,7 @@ func (s *Space) offer(l *lock, value []byte) {
 // With CancelOp, the lock is kept and only its pending request is canceled. The Call of that
 // request reports Cancelled, or Granted if the grant came first.
 func (s *Space) Unlock(id LockID, f Flags, value []byte) error {
-	i, l := s.own(id)
+	i, l := s.findOwn(id)
 	switch {
 	case f&^unlockFlags != 0 || f&CancelOp != 0 && f&ForceUnlock != 0 || len(value) > s.valueLen:
 		return ErrInvalid
@@ -94,16 +94,16 @@ func (s *Space) Unlock(id LockID, f Flags, value []byte) error {
 	case f&CancelOp != 0:
 		s.withdraw(i, l)
 		return nil
-	case f&ForceUnlock == 0 && l.doing == unlocks, l.underway() && (f&ForceUnlock == 0 || f&ValBlk != 0):
+	case f&ForceUnlock == 0 && l.doing == unlocks, l.inFlight() && (f&ForceUnlock == 0 || f&ValBlk != 0):
 		return ErrBusy
 	}
 	s.end(i, l, f, value)
 	return nil
 }
 
-// underway reports whether the lock has an operation that has neither completed nor is known to be
+// inFlight reports whether the lock has an operation that has neither completed nor is known to be
 // queued at the master.
-func (l *lock) underway() bool {
+func (l *lock) inFlight() bool {
 	return l.doing != idle && (l.state&sent != 0 || l.queue != converting && l.queue != waiting)
 }
 
@@ -114,9 +114,9 @@ func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 	}
 	l.flags |= f
 	if l.granted >= PW {
-		s.offer(l, value)
+		s.recordValue(l, value)
 	}
-	if l.underway() {
+	if l.inFlight() {
 		l.state |= ending
 		return
 	}
@@ -132,7 +132,7 @@ func (s *Space) end(i uint32, l *lock, f Flags, value []byte) {
 	}
 	l.op++
 	l.doing = unlocks
-	s.drive(i, l)
+	s.route(i, l)
 }
 
 // withdraw cancels the pending request or conversion of a lock.
@@ -141,7 +141,7 @@ func (s *Space) withdraw(i uint32, l *lock) {
 		return
 	}
 	l.state |= cancelling
-	if l.underway() || s.stage != running {
+	if l.inFlight() || s.stage != running {
 		return // the cancellation is handled after the reply, or after Start
 	}
 	r := s.resources.at(l.res)

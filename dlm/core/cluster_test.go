@@ -70,7 +70,7 @@ type claim struct {
 	told    bool   // a blocking notification has arrived
 	gone    bool
 	cancels bool
-	part    part
+	part    byteRange
 }
 
 func newCluster(nodes, resources int) *cluster {
@@ -313,9 +313,11 @@ func (c *cluster) value(k *claim) []byte {
 	return binary.LittleEndian.AppendUint64(nil, k.writes)
 }
 
-func (c *cluster) lock(n *node, res int, mode Mode, f Flags) { c.lockPart(n, res, part{}, mode, f) }
+func (c *cluster) lock(n *node, res int, mode Mode, f Flags) {
+	c.lockPart(n, res, byteRange{}, mode, f)
+}
 
-func (c *cluster) lockPart(n *node, res int, p part, mode Mode, f Flags) {
+func (c *cluster) lockPart(n *node, res int, p byteRange, mode Mode, f Flags) {
 	k := &claim{node: n, res: res, held: None, wants: mode, doing: asks, flags: f, part: p}
 	c.looks(k)
 	id, err := n.s.Lock(Request{
@@ -415,7 +417,7 @@ func (c *cluster) told(n *node, call Call) {
 	case call.Status == Granted:
 		k.held = call.Mode
 		for i := range r.tokens {
-			if k.part.apart(part{uint64(i), uint64(i + 1)}) {
+			if k.part.disjoint(byteRange{uint64(i), uint64(i + 1)}) {
 				continue
 			}
 			t := &r.tokens[i]
@@ -426,7 +428,7 @@ func (c *cluster) told(n *node, call Call) {
 			}
 			t[call.Mode] = max(t[call.Mode], call.Token)
 		}
-		if k.part != (part{}) {
+		if k.part != (byteRange{}) {
 			c.seen["parts"]++
 		}
 		c.read(k, before, did, call)
@@ -481,7 +483,7 @@ func (c *cluster) looks(k *claim) {
 func (c *cluster) compatible(res int) {
 	for i, a := range c.clients {
 		for _, b := range c.clients[:i] {
-			if a.res == res && b.res == res && !a.part.apart(b.part) && !a.sure().Compatible(b.sure()) {
+			if a.res == res && b.res == res && !a.part.disjoint(b.part) && !a.sure().Compatible(b.sure()) {
 				c.fail("%s: node %d has %v, and node %d has %v", c.names[res], a.node.id, a.sure(), b.node.id, b.sure())
 			}
 		}

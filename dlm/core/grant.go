@@ -9,7 +9,7 @@ func (s *Space) excludes(q list, i uint32, m Mode) bool {
 	p := s.locks.at(i).part
 	for j := q.head; j != 0; {
 		o := s.locks.at(j)
-		if j != i && !o.granted.Compatible(m) && !o.part.apart(p) {
+		if j != i && !o.granted.Compatible(m) && !o.part.disjoint(p) {
 			return true
 		}
 		j = o.next
@@ -17,9 +17,9 @@ func (s *Space) excludes(q list, i uint32, m Mode) bool {
 	return false
 }
 
-// fits reports whether a lock can be granted in its requested mode. The argument now is true for a
+// grantable reports whether a lock can be granted in its requested mode. The argument now is true for a
 // request that has just arrived, and false for one that is already queued.
-func (s *Space) fits(r *resource, i uint32, l *lock, now bool) bool {
+func (s *Space) grantable(r *resource, i uint32, l *lock, now bool) bool {
 	if l.flags&Expedite != 0 {
 		return true
 	}
@@ -27,7 +27,7 @@ func (s *Space) fits(r *resource, i uint32, l *lock, now bool) bool {
 		return false
 	}
 
-	converters, waiters := s.first(r.queues[1], l.part), s.first(r.queues[2], l.part)
+	converters, waiters := s.firstOverlapping(r.queues[1], l.part), s.firstOverlapping(r.queues[2], l.part)
 	converts := l.granted != None
 	switch {
 	case converts && now:
@@ -53,7 +53,7 @@ func (s *Space) deadlocks(r *resource, i uint32, l *lock) bool {
 		switch {
 		case j == i:
 			behind = false
-		case o.part.apart(l.part):
+		case o.part.disjoint(l.part):
 		case !l.granted.Compatible(o.requested) && (behind || !o.granted.Compatible(l.requested)):
 			return true
 		}
@@ -72,13 +72,13 @@ const (
 	demoted // the conversion waits, and the lock now holds NL
 )
 
-// judge returns the verdict on a request or conversion. If the lock's flags allow it, judge also
+// decide returns the verdict on a request or conversion. If the lock's flags allow it, decide also
 // changes the requested mode (AltPR, AltCW) or the granted mode (ConvDeadlk).
-func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
+func (s *Space) decide(r *resource, i uint32, l *lock, now bool) verdict {
 	if l.doing == unlocks || l.state&ending != 0 {
 		return waits // the lock is being released, so never grant it
 	}
-	if s.fits(r, i, l, now) {
+	if s.grantable(r, i, l, now) {
 		return grants
 	}
 	if l.granted != None && l.flags&NoQueue == 0 && s.deadlocks(r, i, l) {
@@ -102,7 +102,7 @@ func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
 	// Unlike the kernel, do not accept an alternate mode that is weaker than the granted mode.
 	// Otherwise a holder of PW that waits for EX could end up with less than PW.
 	loses := l.granted != l.requested && l.granted.Covers(l.requested)
-	if !loses && s.fits(r, i, l, now) {
+	if !loses && s.grantable(r, i, l, now) {
 		l.marks |= AltMode
 		return grants
 	}
@@ -112,7 +112,7 @@ func (s *Space) judge(r *resource, i uint32, l *lock, now bool) verdict {
 
 // grant gives a lock its requested mode.
 func (s *Space) grant(r *resource, i uint32, l *lock) {
-	s.exchange(r, l)
+	s.exchangeValue(r, l)
 	if l.queue != granted {
 		s.pull(r, l)
 		s.push(r, i, l, granted)
@@ -128,13 +128,13 @@ func (s *Space) request(r *resource, i uint32, l *lock) {
 		r.value, r.seq = 0, 0
 	}
 	switch {
-	case s.judge(r, i, l, true) == grants:
+	case s.decide(r, i, l, true) == grants:
 		s.grant(r, i, l)
-		s.answer(i, l, Granted)
+		s.complete(i, l, Granted)
 
 	case l.flags&NoQueue != 0:
-		s.answer(i, l, Again)
-		s.refused(r, i, l)
+		s.complete(i, l, Again)
+		s.notifyNoQueueBlockers(r, i, l)
 		s.free(r, i, l)
 
 	default:
@@ -147,11 +147,11 @@ func (s *Space) convert(r *resource, i uint32, l *lock) {
 	if l.flags&HeadQue != 0 && s.excludes(r.queues[1], i, l.requested) {
 		l.flags &^= HeadQue // at the head, it would wait for conversions queued behind it
 	}
-	v := s.judge(r, i, l, true)
+	v := s.decide(r, i, l, true)
 	if v == demoted {
 		// The demotion may unblock other conversions, which may in turn unblock this one.
 		s.regrantConverting(r)
-		if s.fits(r, i, l, true) {
+		if s.grantable(r, i, l, true) {
 			v = grants
 		}
 	}
@@ -159,16 +159,16 @@ func (s *Space) convert(r *resource, i uint32, l *lock) {
 	switch {
 	case v == grants:
 		s.grant(r, i, l)
-		s.answer(i, l, Granted)
+		s.complete(i, l, Granted)
 		s.regrant(r)
 
 	case v == deadlocked && l.flags&NoDlckWt == 0:
 		l.requested = None
-		s.answer(i, l, Deadlock)
+		s.complete(i, l, Deadlock)
 
 	case l.flags&NoQueue != 0:
-		s.answer(i, l, Again)
-		s.refused(r, i, l)
+		s.complete(i, l, Again)
+		s.notifyNoQueueBlockers(r, i, l)
 		l.requested = None
 
 	default:
@@ -187,22 +187,22 @@ func (s *Space) wait(r *resource, i uint32, l *lock, q queue) {
 		l.place = s.locks.at(first).place - 1
 	}
 	s.push(r, i, l, q)
-	if s.fits(r, i, l, false) {
+	if s.grantable(r, i, l, false) {
 		// With HeadQue or NoOrder, the lock may be grantable as soon as it is queued. The kernel
 		// leaves such a lock queued until the next event on the resource.
 		s.grant(r, i, l)
-		s.answer(i, l, Granted)
+		s.complete(i, l, Granted)
 		s.regrant(r)
 		return
 	}
-	s.answer(i, l, queued)
-	s.tellHolders(r.queues[0], i, l)
+	s.complete(i, l, queued)
+	s.notifyHolders(r.queues[0], i, l)
 }
 
 // unlock releases a lock, even if it has a pending request.
 func (s *Space) unlock(r *resource, i uint32, l *lock) {
-	s.leave(r, l)
-	s.answer(i, l, Unlocked)
+	s.writeOnUnlock(r, l)
+	s.complete(i, l, Unlocked)
 	s.free(r, i, l)
 	s.regrant(r)
 }
@@ -214,9 +214,9 @@ func (s *Space) cancel(r *resource, i uint32, l *lock) {
 		s.pull(r, l)
 		s.push(r, i, l, granted)
 		l.requested = None
-		s.answer(i, l, Cancelled)
+		s.complete(i, l, Cancelled)
 	case waiting:
-		s.answer(i, l, Cancelled)
+		s.complete(i, l, Cancelled)
 		s.free(r, i, l)
 	default:
 		return // the grant came first and takes precedence
@@ -231,9 +231,9 @@ func (s *Space) regrant(r *resource) {
 	for i := r.queues[2].head; i != 0; {
 		l := s.locks.at(i)
 		next := l.next
-		if s.judge(r, i, l, false) == grants {
+		if s.decide(r, i, l, false) == grants {
 			s.grant(r, i, l)
-			s.answer(i, l, Granted)
+			s.complete(i, l, Granted)
 		} else {
 			high, cw = max(high, l.requested), cw || l.requested == CW
 		}
@@ -245,7 +245,7 @@ func (s *Space) regrant(r *resource) {
 	case r.state&parted != 0: // with byte ranges, a holder blocks only some of the waiters
 		for _, q := range r.queues[1:3] {
 			for i := q.head; i != 0; i = s.locks.at(i).next {
-				s.tellHolders(r.queues[0], i, s.locks.at(i))
+				s.notifyHolders(r.queues[0], i, s.locks.at(i))
 			}
 		}
 		return
@@ -260,10 +260,10 @@ func (s *Space) regrant(r *resource) {
 				if wanted == PR {
 					wanted = CW
 				}
-				s.tell(i, l, wanted, high)
+				s.notifyHolder(i, l, wanted, high)
 			}
 		case l.blocked < high && !l.granted.Compatible(high):
-			s.tell(i, l, high, high)
+			s.notifyHolder(i, l, high, high)
 		}
 		i = l.next
 	}
@@ -278,16 +278,16 @@ func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 		for i := r.queues[1].head; i != 0; {
 			l := s.locks.at(i)
 			next := l.next
-			switch s.judge(r, i, l, false) {
+			switch s.decide(r, i, l, false) {
 			case grants:
 				s.grant(r, i, l)
-				s.answer(i, l, Granted)
+				s.complete(i, l, Granted)
 				again = true
 			case demoted:
 				again, gaveUp = again || !gaveUp, true
 			case deadlocked: // one of the two waits despite the deadlock, so its holder must yield
 				if l.flags&NoDlckWt != 0 && l.blocked < l.requested {
-					s.tell(i, l, l.requested, l.requested)
+					s.notifyHolder(i, l, l.requested, l.requested)
 				}
 			default:
 				high, cw = max(high, l.requested), cw || l.requested == CW
@@ -298,31 +298,31 @@ func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 	return high, cw
 }
 
-// refused notifies the holders that blocked a NoQueue request, if the request has NoQueueBast set.
-func (s *Space) refused(r *resource, i uint32, l *lock) {
+// notifyNoQueueBlockers notifies the holders that blocked a NoQueue request, if the request has NoQueueBast set.
+func (s *Space) notifyNoQueueBlockers(r *resource, i uint32, l *lock) {
 	if l.flags&NoQueueBast != 0 {
-		s.tellHolders(r.queues[0], i, l)
-		s.tellHolders(r.queues[1], i, l)
+		s.notifyHolders(r.queues[0], i, l)
+		s.notifyHolders(r.queues[1], i, l)
 	}
 }
 
-// tellHolders sends blocking notifications to the holders in q that block l.
-func (s *Space) tellHolders(q list, i uint32, l *lock) {
+// notifyHolders sends blocking notifications to the holders in q that block l.
+func (s *Space) notifyHolders(q list, i uint32, l *lock) {
 	for j := q.head; j != 0; {
 		o := s.locks.at(j)
 		crossed := o.granted == PR && l.requested == CW || o.granted == CW && l.requested == PR
 		switch {
-		case j == i, o.part.apart(l.part):
+		case j == i, o.part.disjoint(l.part):
 		case crossed && o.blocked < EX, !o.granted.Compatible(l.requested) && o.blocked < l.requested:
-			s.tell(j, o, l.requested, l.requested)
+			s.notifyHolder(j, o, l.requested, l.requested)
 		}
 		j = o.next
 	}
 }
 
-// tell notifies a holder that a request waits for the mode wanted, if the holder has enabled
+// notifyHolder notifies a holder that a request waits for the mode wanted, if the holder has enabled
 // notifications. The holder is not notified again until the strongest waiting mode exceeds high.
-func (s *Space) tell(i uint32, l *lock, wanted, high Mode) {
+func (s *Space) notifyHolder(i uint32, l *lock, wanted, high Mode) {
 	if l.state&notify == 0 {
 		return
 	}
@@ -334,9 +334,9 @@ func (s *Space) tell(i uint32, l *lock, wanted, high Mode) {
 	s.call(i, l, Call{Mode: wanted})
 }
 
-// answer reports the result of an operation to the lock's owner. The interim status queued is
+// complete reports the result of an operation to the lock's owner. The interim status queued is
 // reported only to other nodes.
-func (s *Space) answer(i uint32, l *lock, st Status) {
+func (s *Space) complete(i uint32, l *lock, st Status) {
 	l.result = st
 	if l.peer != 0 {
 		s.reply(i, l, st)
@@ -350,24 +350,24 @@ func (s *Space) answer(i uint32, l *lock, st Status) {
 	l.state &^= cancelling
 	c := Call{Status: st, Mode: l.granted, Marks: l.marks, Token: l.token}
 	if st == Granted {
-		c.Value = s.block(l)
+		c.Value = s.copyValueBlock(l)
 	}
 	if st == Unlocked || l.granted == None {
 		c.Mode, c.Token = None, 0
-		c.Later = st == Unlocked && s.soon(l)
+		c.Later = st == Unlocked && s.replyPending(l)
 	}
 	s.call(i, l, c)
 }
 
-// look is the maximum number of waiters that soon examines.
+// look is the maximum number of waiters that replyPending examines.
 const look = 16
 
-// soon reports whether the owner of a lock that is being released will soon receive another
+// replyPending reports whether the owner of a lock that is being released will soon receive another
 // message, because it has other requests waiting for the same resource. The owner is the node for a
 // remote lock, and the client for a local one. The unlock reply can then be delayed, so that a
 // contended lock needs only one message per handover. A new request from the releasing caller would
 // queue behind those waiters anyway.
-func (s *Space) soon(l *lock) bool {
+func (s *Space) replyPending(l *lock) bool {
 	i := s.resources.at(l.res).queues[2].head
 	for n := 0; i != 0 && n < look; n++ {
 		o := s.locks.at(i)

@@ -10,8 +10,8 @@ import (
 // Only a new generation repairs that.
 var ErrDisagree = errors.New("two nodes have inconsistent state for a lock")
 
-// drive routes an operation to the master of its resource.
-func (s *Space) drive(i uint32, l *lock) {
+// route routes an operation to the master of its resource.
+func (s *Space) route(i uint32, l *lock) {
 	r := s.resources.at(l.res)
 	switch {
 	case s.stage != running: // the operation is resumed after Start
@@ -41,7 +41,7 @@ func (s *Space) perform(r *resource, i uint32, l *lock) {
 			l.state &^= current // the lock's value block was never written to the resource
 		}
 		l.requested = None
-		s.answer(i, l, Cancelled)
+		s.complete(i, l, Cancelled)
 		if l.granted == None {
 			s.free(r, i, l)
 		}
@@ -61,12 +61,12 @@ func (s *Space) perform(r *resource, i uint32, l *lock) {
 func (s *Space) forward(r *resource, i uint32, l *lock) {
 	m := Message{
 		To: r.master, Lock: l.remote, Own: s.id(i, l), Op: l.op, Client: l.client,
-		Flags: l.flags, Mode: l.requested, State: uint8(l.state & notify), Value: s.block(l),
+		Flags: l.flags, Mode: l.requested, State: uint8(l.state & notify), Value: s.copyValueBlock(l),
 		Begin: l.part.begin, End: l.part.end,
 		Again: l.state&doubted != 0,
 	}
 	if l.doing == asks || m.Again {
-		m.Name = s.hold(s.name(r))
+		m.Name = s.copyBytes(s.name(r))
 	}
 	switch l.doing {
 	case asks:
@@ -101,26 +101,26 @@ func (s *Space) findMaster(ri uint32, r *resource) {
 	r.state |= asking
 	d := s.directory(r.hash)
 	if d != s.node {
-		s.send(Message{Type: MsgLookup, To: d, Name: s.hold(s.name(r))})
+		s.send(Message{Type: MsgLookup, To: d, Name: s.copyBytes(s.name(r))})
 		return
 	}
 	if r.dir == 0 {
 		r.dir = s.node
 	}
-	s.mastered(ri, r, r.dir, s.given)
+	s.applyLookup(ri, r, r.dir, s.given)
 }
 
-// lookedUp handles a MsgLookup.
-func (s *Space) lookedUp(m Message) {
+// handleLookup handles a MsgLookup.
+func (s *Space) handleLookup(m Message) {
 	r := s.resources.at(s.resource(m.Name))
 	if r.dir == 0 {
 		r.dir = m.From
 	}
-	s.send(Message{Type: MsgLookupReply, To: m.From, Node: r.dir, Token: s.given, Name: s.hold(m.Name)})
+	s.send(Message{Type: MsgLookupReply, To: m.From, Node: r.dir, Token: s.given, Name: s.copyBytes(m.Name)})
 }
 
-// mastered applies the result of a directory lookup.
-func (s *Space) mastered(ri uint32, r *resource, master uint32, given uint64) {
+// applyLookup applies the result of a directory lookup.
+func (s *Space) applyLookup(ri uint32, r *resource, master uint32, given uint64) {
 	r.state &^= asking
 	if s.stage != running {
 		s.restate(ri, r, master)
@@ -132,36 +132,36 @@ func (s *Space) mastered(ri uint32, r *resource, master uint32, given uint64) {
 	if r.master == s.node && !mutation.Off(mutation.LockTokensRise) {
 		s.count = max(s.count, given)
 	}
-	s.driveAll(ri, r)
+	s.routeWaiting(ri, r)
 }
 
-// driveAll routes the requests that were waiting for the master to become known.
-func (s *Space) driveAll(ri uint32, r *resource) {
+// routeWaiting routes the requests that were waiting for the master to become known.
+func (s *Space) routeWaiting(ri uint32, r *resource) {
 	for i := r.queues[3].head; i != 0; {
 		l := s.locks.at(i)
 		next := l.next
 		if l.state&sent == 0 {
-			s.drive(i, l)
+			s.route(i, l)
 		}
 		i = next
 	}
-	s.rest(ri, r)
+	s.markIdle(ri, r)
 }
 
-// giveUp notifies the directory that this node no longer masters an unused resource.
-func (s *Space) giveUp(r *resource) {
+// releaseMastership notifies the directory that this node no longer masters an unused resource.
+func (s *Space) releaseMastership(r *resource) {
 	if r.master != s.node {
 		return
 	}
 	if d := s.directory(r.hash); d != s.node {
-		s.send(Message{Type: MsgRemove, To: d, Token: s.count, Name: s.hold(s.name(r))})
+		s.send(Message{Type: MsgRemove, To: d, Token: s.count, Name: s.copyBytes(s.name(r))})
 		return
 	}
 	s.given = max(s.given, s.count)
 }
 
-// removed handles a MsgRemove.
-func (s *Space) removed(m Message) {
+// handleRemove handles a MsgRemove.
+func (s *Space) handleRemove(m Message) {
 	s.given = max(s.given, m.Token)
 	ri := s.lookup(m.Name, Hash(m.Name))
 	if ri == 0 {
@@ -169,7 +169,7 @@ func (s *Space) removed(m Message) {
 	}
 	if r := s.resources.at(ri); r.dir == m.From {
 		r.dir = 0
-		s.rest(ri, r)
+		s.markIdle(ri, r)
 	}
 }
 
@@ -178,18 +178,18 @@ func (s *Space) reply(i uint32, l *lock, st Status) {
 	m := Message{
 		Type: MsgReply, To: l.peer, Lock: l.remote, Own: s.id(i, l), Op: l.op, Status: st, Mode: l.granted,
 		State: uint8(l.state & current), Marks: l.marks, Token: l.token, Place: l.place, Seq: l.seq,
-		Later: st == queued || st == Unlocked && s.soon(l),
+		Later: st == queued || st == Unlocked && s.replyPending(l),
 	}
 	if st == Granted {
-		m.Value = s.block(l)
+		m.Value = s.copyValueBlock(l)
 	}
 	s.send(m)
 }
 
-// operate executes another node's operation on the master.
-func (s *Space) operate(m Message) error {
+// handleOperation executes another node's operation on the master.
+func (s *Space) handleOperation(m Message) error {
 	if m.Type == MsgRequest {
-		s.requested(m)
+		s.handleRequest(m)
 		return nil
 	}
 
@@ -218,15 +218,15 @@ func (s *Space) operate(m Message) error {
 			s.cancel(r, i, l)
 		}
 	case m.Type == MsgUnlock:
-		s.take(l, m)
+		s.recordRemoteRequest(l, m)
 		if l.queue != converting { // a converting lock keeps its marks; see end
 			l.marks = 0
 		}
 		s.unlock(r, i, l)
 	case l.op == m.Op && !mutation.Off(mutation.LockAnswersOnce):
-		s.repeat(i, l)
+		s.resendReply(i, l)
 	default:
-		s.take(l, m)
+		s.recordRemoteRequest(l, m)
 		l.marks = 0
 		l.requested = m.Mode
 		s.convert(r, i, l)
@@ -234,17 +234,17 @@ func (s *Space) operate(m Message) error {
 	return nil
 }
 
-// take records another node's request in the lock.
-func (s *Space) take(l *lock, m Message) {
+// recordRemoteRequest records another node's request in the lock.
+func (s *Space) recordRemoteRequest(l *lock, m Message) {
 	l.op, l.client, l.flags = m.Op, m.Client, m.Flags
 	l.state = l.state&current | lockState(m.State)&notify
 	if m.Value != nil {
-		s.keep(l, m.Value)
+		s.setLockValue(l, m.Value)
 	}
 }
 
-// repeat resends a reply that was lost during a membership change.
-func (s *Space) repeat(i uint32, l *lock) {
+// resendReply resends a reply that was lost during a membership change.
+func (s *Space) resendReply(i uint32, l *lock) {
 	if l.queue != granted {
 		s.reply(i, l, queued)
 		return
@@ -265,7 +265,7 @@ func (s *Space) copyOf(r *resource, m Message) (uint32, *lock) {
 	return 0, nil
 }
 
-func (s *Space) requested(m Message) {
+func (s *Space) handleRequest(m Message) {
 	ri := s.lookup(m.Name, Hash(m.Name))
 	if ri == 0 || s.resources.at(ri).master != s.node {
 		s.send(Message{Type: MsgReply, To: m.From, Lock: m.Own, Op: m.Op, Status: elsewhere, Mode: None})
@@ -274,12 +274,12 @@ func (s *Space) requested(m Message) {
 	r := s.resources.at(ri)
 	if m.Again && !mutation.Off(mutation.LockAnswersOnce) {
 		if i, l := s.copyOf(r, m); l != nil {
-			s.repeat(i, l)
+			s.resendReply(i, l)
 			return
 		}
 	}
 
-	if s.moves(r, m) {
+	if s.shouldMove(r, m) {
 		s.move(ri, r, m.From)
 		s.send(Message{Type: MsgReply, To: m.From, Lock: m.Own, Op: m.Op, Status: elsewhere, Mode: None})
 		return
@@ -287,15 +287,15 @@ func (s *Space) requested(m Message) {
 
 	i, l := s.locks.take()
 	*l = lock{
-		res: ri, gen: l.gen, peer: m.From, remote: m.Own, granted: None, requested: m.Mode, part: part{m.Begin, m.End},
+		res: ri, gen: l.gen, peer: m.From, remote: m.Own, granted: None, requested: m.Mode, part: byteRange{m.Begin, m.End},
 	}
-	s.take(l, m)
+	s.recordRemoteRequest(l, m)
 	s.request(r, i, l)
 }
 
-// answered handles a master's reply to an operation.
-func (s *Space) answered(m Message) {
-	i, l := s.own(m.Lock)
+// handleReply handles a master's reply to an operation.
+func (s *Space) handleReply(m Message) {
+	i, l := s.findOwn(m.Lock)
 	if l == nil || l.op != m.Op || l.doing == idle {
 		return // superseded by an unlock, or a duplicate
 	}
@@ -305,7 +305,7 @@ func (s *Space) answered(m Message) {
 			r.master = 0
 		}
 		l.state &^= sent | doubted
-		s.drive(i, l)
+		s.route(i, l)
 		return
 	}
 
@@ -319,13 +319,13 @@ func (s *Space) answered(m Message) {
 	}
 	switch m.Status {
 	case queued:
-		s.nowWaits(r, i, l, m)
+		s.markQueued(r, i, l, m)
 		return
 	case Granted:
 		l.granted, l.token, l.seq = m.Mode, m.Token, m.Seq
 		l.state = l.state&^current | lockState(m.State)&current
 		if m.Value != nil {
-			s.keep(l, m.Value)
+			s.setLockValue(l, m.Value)
 		}
 	case Unlocked:
 		l.granted = None
@@ -345,14 +345,14 @@ func (s *Space) answered(m Message) {
 	if l.state&ending != 0 {
 		st = Unlocked
 	}
-	s.answer(i, l, st)
+	s.complete(i, l, st)
 	if l.granted == None {
 		s.free(r, i, l)
 	}
 }
 
-// nowWaits records that the master has queued an operation.
-func (s *Space) nowWaits(r *resource, i uint32, l *lock, m Message) {
+// markQueued records that the master has queued an operation.
+func (s *Space) markQueued(r *resource, i uint32, l *lock, m Message) {
 	l.place = m.Place
 	q := waiting
 	if l.doing == converts {
@@ -371,9 +371,9 @@ func (s *Space) nowWaits(r *resource, i uint32, l *lock, m Message) {
 	}
 }
 
-// inTheWay handles a MsgBast, which reports that a lock of this node blocks a request.
-func (s *Space) inTheWay(m Message) {
-	i, l := s.own(m.Lock)
+// handleBast handles a MsgBast, which reports that a lock of this node blocks a request.
+func (s *Space) handleBast(m Message) {
+	i, l := s.findOwn(m.Lock)
 	if l != nil && l.doing != unlocks && !l.granted.Compatible(m.Mode) {
 		s.call(i, l, Call{Mode: m.Mode})
 	}

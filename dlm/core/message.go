@@ -127,18 +127,18 @@ func (s *Space) send(m Message) {
 	s.sends = append(s.sends, m)
 }
 
-// hold returns a copy of p that is valid until Clear.
-func (s *Space) hold(p []byte) []byte {
+// copyBytes returns a copy of p that is valid until Clear.
+func (s *Space) copyBytes(p []byte) []byte {
 	at := len(s.values)
 	s.values = append(s.values, p...)
 	return s.values[at:len(s.values):len(s.values)]
 }
 
-// block returns a copy of the lock's value block, or nil if the lock has none or the operation does
+// copyValueBlock returns a copy of the lock's value block, or nil if the lock has none or the operation does
 // not use it.
-func (s *Space) block(l *lock) []byte {
+func (s *Space) copyValueBlock(l *lock) []byte {
 	if l.flags&ValBlk == 0 || l.value == 0 {
 		return nil
 	}
-	return s.hold(s.blocks.bytes(l.value, s.valueLen))
+	return s.copyBytes(s.blocks.bytes(l.value, s.valueLen))
 }

@@ -20,10 +20,10 @@ const patience = 8
 // only is set in the State of a MsgRequest if the sender has no other lock on the resource.
 const only = silent
 
-// moves reports whether a resource should migrate to the node that sent the request m. A resource
+// shouldMove reports whether a resource should migrate to the node that sent the request m. A resource
 // does not migrate while a directory lookup is in progress, because the late reply would still name
 // this node as the master.
-func (s *Space) moves(r *resource, m Message) bool {
+func (s *Space) shouldMove(r *resource, m Message) bool {
 	if !r.empty() || r.state&asking != 0 || m.Again || lockState(m.State)&only == 0 {
 		r.uses = 0
 		return false
@@ -37,9 +37,9 @@ func (s *Space) moves(r *resource, m Message) bool {
 
 // move transfers a resource that has no locks to another master.
 func (s *Space) move(ri uint32, r *resource, to uint32) {
-	m := Message{Type: MsgMove, Node: to, Token: s.count, Seq: r.seq, Name: s.hold(s.name(r))}
+	m := Message{Type: MsgMove, Node: to, Token: s.count, Seq: r.seq, Name: s.copyBytes(s.name(r))}
 	if r.value != 0 {
-		m.Value = s.hold(s.blocks.bytes(r.value, s.valueLen))
+		m.Value = s.copyBytes(s.blocks.bytes(r.value, s.valueLen))
 	}
 	if r.state&valueDoubtful != 0 {
 		m.Marks = ValNotValid
@@ -48,7 +48,7 @@ func (s *Space) move(ri uint32, r *resource, to uint32) {
 		s.blocks.drop(r.value, s.valueLen)
 		r.master, r.born, r.value, r.seq, r.uses = 0, 0, 0, 0, 0
 		r.state &^= valueDoubtful
-		s.rest(ri, r)
+		s.markIdle(ri, r)
 	}
 
 	if m.To = s.directory(r.hash); m.To == s.node {
@@ -58,15 +58,15 @@ func (s *Space) move(ri uint32, r *resource, to uint32) {
 	s.send(m)
 }
 
-// moved handles a MsgMove on the directory node, on the new master, or on a node that is both.
-func (s *Space) moved(m Message) {
+// handleMove handles a MsgMove on the directory node, on the new master, or on a node that is both.
+func (s *Space) handleMove(m Message) {
 	ri := s.resource(m.Name)
 	r := s.resources.at(ri)
 	if s.directory(r.hash) == s.node {
 		r.dir, s.given = m.Node, max(s.given, m.Token)
 		if m.Node != s.node {
 			m.To = m.Node
-			m.Name, m.Value = s.hold(m.Name), s.hold(m.Value)
+			m.Name, m.Value = s.copyBytes(m.Name), s.copyBytes(m.Value)
 			s.send(m)
 			return
 		}
@@ -80,5 +80,5 @@ func (s *Space) moved(m Message) {
 	if m.Marks&ValNotValid != 0 {
 		r.state |= valueDoubtful
 	}
-	s.driveAll(ri, r)
+	s.routeWaiting(ri, r)
 }

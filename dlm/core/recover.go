@@ -99,13 +99,13 @@ func (s *Space) Start(gen uint64, members []Member) error {
 	s.dropCopies(gone)
 	s.members = next
 	s.count = max(s.count, gen<<tokenBits)
-	s.renew(gone)
+	s.rebuildDirectory(gone)
 	for _, m := range s.members {
 		if m.ID != s.node {
 			s.send(Message{Type: MsgNamed, To: m.ID, Since: s.finished})
 		}
 	}
-	if err := s.hasNamed(s.node, s.finished); err != nil {
+	if err := s.markNamesDone(s.node, s.finished); err != nil {
 		return err
 	}
 	return s.replay()
@@ -138,35 +138,35 @@ func (s *Space) Receive(m Message) error {
 
 	switch m.Type {
 	case MsgLookup:
-		s.lookedUp(m)
+		s.handleLookup(m)
 	case MsgLookupReply:
 		if ri := s.lookup(m.Name, Hash(m.Name)); ri != 0 {
-			s.mastered(ri, s.resources.at(ri), m.Node, m.Token)
+			s.applyLookup(ri, s.resources.at(ri), m.Node, m.Token)
 		}
-		return s.brought(0)
+		return s.countReplies(0)
 	case MsgRemove:
-		s.removed(m)
+		s.handleRemove(m)
 	case MsgRequest, MsgConvert, MsgUnlock, MsgCancel:
-		return s.operate(m)
+		return s.handleOperation(m)
 	case MsgReply:
-		s.answered(m)
+		s.handleReply(m)
 	case MsgBast:
-		s.inTheWay(m)
+		s.handleBast(m)
 	case MsgMove:
-		s.moved(m)
+		s.handleMove(m)
 	case MsgName:
 		s.resources.at(s.resource(m.Name)).dir = m.From
 	case MsgNamed:
-		return s.hasNamed(m.From, m.Since)
+		return s.markNamesDone(m.From, m.Since)
 	case MsgLock:
-		s.takeIn(m)
+		s.handleRecoveredLock(m)
 	case MsgLockReply:
-		if _, l := s.own(m.Lock); l != nil {
+		if _, l := s.findOwn(m.Lock); l != nil {
 			l.remote = m.Own
 		}
-		return s.brought(1)
+		return s.countReplies(1)
 	case MsgDone:
-		return s.hasDone(m.From)
+		return s.markLocksDone(m.From)
 	}
 	return nil
 }
@@ -202,14 +202,14 @@ func (s *Space) dropCopies(gone func(uint32) bool) {
 func (s *Space) dropCopy(i uint32, l *lock) {
 	r := s.resources.at(l.res)
 	if l.granted >= PW && !mutation.Off(mutation.LockDoubtsValues) {
-		s.doubt(r)
+		s.markValueSuspect(r)
 	}
 	s.free(r, i, l)
 }
 
-// renew registers the resources that this node masters with the directory, and forgets masters that
+// rebuildDirectory registers the resources that this node masters with the directory, and forgets masters that
 // have left.
-func (s *Space) renew(gone func(uint32) bool) {
+func (s *Space) rebuildDirectory(gone func(uint32) bool) {
 	s.idle = s.idle[:0]
 	for i := uint32(1); i <= s.resources.used; i++ {
 		r := s.resources.at(i)
@@ -220,15 +220,15 @@ func (s *Space) renew(gone func(uint32) bool) {
 		r.state &^= asking | listed | unused
 		switch {
 		case r.master != 0 && s.finished == 0:
-			s.lose(r)
+			s.clearMaster(r)
 		case r.master == s.node && uint64(r.born) <= s.finished || r.master == s.node && mutation.Off(mutation.LockForgetsHalves):
 			if d := s.directory(r.hash); d != s.node {
-				s.send(Message{Type: MsgName, To: d, Name: s.hold(s.name(r))})
+				s.send(Message{Type: MsgName, To: d, Name: s.copyBytes(s.name(r))})
 			} else {
 				r.dir = s.node
 			}
 		case r.master == s.node || gone(r.master):
-			s.lose(r)
+			s.clearMaster(r)
 		case !r.known():
 			r.master = 0
 		}
@@ -236,16 +236,16 @@ func (s *Space) renew(gone func(uint32) bool) {
 		switch {
 		case !r.empty():
 		case r.master == s.node:
-			s.rest(i, r)
+			s.markIdle(i, r)
 		default:
 			s.forget(i)
 		}
 	}
 }
 
-// lose records that a resource no longer has a master. The state of its locks will be rebuilt from
+// clearMaster records that a resource no longer has a master. The state of its locks will be rebuilt from
 // their owners.
-func (s *Space) lose(r *resource) {
+func (s *Space) clearMaster(r *resource) {
 	s.blocks.drop(r.value, s.valueLen)
 	r.master, r.born, r.value, r.seq = 0, 0, 0, 0
 	r.state &^= valueDoubtful | proven
@@ -311,9 +311,9 @@ func (s *Space) reduce(r *resource, i uint32, l *lock) {
 	}
 }
 
-// hasNamed records that a member has registered all the resources that it masters. After the last
+// markNamesDone records that a member has registered all the resources that it masters. After the last
 // member, recovery enters the bringing stage.
-func (s *Space) hasNamed(node uint32, finished uint64) error {
+func (s *Space) markNamesDone(node uint32, finished uint64) error {
 	all := true
 	for i := range s.members {
 		m := &s.members[i]
@@ -335,12 +335,12 @@ func (s *Space) hasNamed(node uint32, finished uint64) error {
 	s.eachResource(func(_ uint32, r *resource) {
 		if r.master != 0 && r.master != s.node && (uint64(r.born) > finishedBy(r.master) || finishedBy(r.master) == 0) &&
 			!mutation.Off(mutation.LockForgetsHalves) {
-			s.lose(r)
+			s.clearMaster(r)
 		}
 	})
 	s.dropNew()
 	s.eachResource(func(ri uint32, r *resource) {
-		if r.master == 0 && s.toBring(r) {
+		if r.master == 0 && s.needsRestate(r) {
 			s.missing++
 			s.findMaster(ri, r)
 		}
@@ -348,7 +348,7 @@ func (s *Space) hasNamed(node uint32, finished uint64) error {
 	if err := s.replay(); err != nil {
 		return err
 	}
-	return s.brought(1)
+	return s.countReplies(1)
 }
 
 // dropNew releases the locks of members that have never reached running, because those locks belong
@@ -378,7 +378,7 @@ func (s *Space) Restore(q Request, token uint64) (LockID, error) {
 	i, l := s.locks.take()
 	*l = lock{
 		res: ri, gen: l.gen, client: q.Client, cookie: q.Cookie, flags: q.Flags & Persistent, granted: q.Mode, requested: None,
-		token: token, part: part{q.Begin, q.End},
+		token: token, part: byteRange{q.Begin, q.End},
 	}
 	if q.Notify {
 		l.state |= notify
@@ -395,8 +395,8 @@ func (s *Space) eachResource(do func(uint32, *resource)) {
 	}
 }
 
-// toBring reports whether this node has locks on r that a new master must be informed of.
-func (s *Space) toBring(r *resource) bool {
+// needsRestate reports whether this node has locks on r that a new master must be informed of.
+func (s *Space) needsRestate(r *resource) bool {
 	for i := r.queues[3].head; i != 0; i = s.locks.at(i).next {
 		if s.locks.at(i).doing == unlocks {
 			return true
@@ -428,7 +428,7 @@ func (s *Space) restate(ri uint32, r *resource, master uint32) {
 				Type: MsgLock, To: master, Own: s.id(i, l), Op: l.op, Client: l.client, Flags: l.flags, Mode: l.requested,
 				Held: l.granted, Queue: uint8(l.queue), State: uint8(l.state & (notify | current)), Status: l.result,
 				Marks: l.marks, Token: l.token, Place: l.place, Seq: l.seq, Begin: l.part.begin, End: l.part.end,
-				Name: s.hold(s.name(r)), Value: s.hold(value),
+				Name: s.copyBytes(s.name(r)), Value: s.copyBytes(value),
 			}
 			if l.doing == converts && l.queue == granted {
 				m.Op-- // the conversion will be resent
@@ -440,9 +440,9 @@ func (s *Space) restate(ri uint32, r *resource, master uint32) {
 	s.missing-- // the master lookup is complete
 }
 
-// takeIn handles a MsgLock by adding another node's lock to a resource that this node masters. This
+// handleRecoveredLock handles a MsgLock by adding another node's lock to a resource that this node masters. This
 // node is a new master of the resource, unless the sender is a new process.
-func (s *Space) takeIn(m Message) {
+func (s *Space) handleRecoveredLock(m Message) {
 	ri := s.resource(m.Name)
 	r := s.resources.at(ri)
 	if r.master != s.node {
@@ -455,16 +455,16 @@ func (s *Space) takeIn(m Message) {
 	*l = lock{
 		res: ri, gen: l.gen, peer: m.From, client: m.Client, flags: m.Flags, op: m.Op, remote: m.Own, token: m.Token,
 		place: m.Place, seq: m.Seq, granted: m.Held, requested: m.Mode, marks: m.Marks, state: lockState(m.State),
-		result: m.Status, part: part{m.Begin, m.End},
+		result: m.Status, part: byteRange{m.Begin, m.End},
 	}
 	if mutation.Off(mutation.LockKeepsParts) {
-		l.part = part{}
+		l.part = byteRange{}
 	}
 	if m.Held == m.Mode && queue(m.Queue) == granted {
 		l.requested = None
 	}
 	if len(m.Value) > 0 {
-		s.keep(l, m.Value)
+		s.setLockValue(l, m.Value)
 	}
 	if uint64(r.born) == s.gen {
 		s.inherit(r, l, m.Value)
@@ -495,9 +495,9 @@ func (s *Space) inherit(r *resource, l *lock, value []byte) {
 	}
 }
 
-// brought records that n replies have arrived. After the last reply, it sends MsgDone to the other
+// countReplies records that n replies have arrived. After the last reply, it sends MsgDone to the other
 // members.
-func (s *Space) brought(n int) error {
+func (s *Space) countReplies(n int) error {
 	s.missing -= n
 	if s.missing > 0 || s.stage != bringing {
 		return nil
@@ -507,12 +507,12 @@ func (s *Space) brought(n int) error {
 			s.send(Message{Type: MsgDone, To: m.ID})
 		}
 	}
-	return s.hasDone(s.node)
+	return s.markLocksDone(s.node)
 }
 
-// hasDone records that a member has sent all its locks. After the last member, the lockspace enters
+// markLocksDone records that a member has sent all its locks. After the last member, the lockspace enters
 // the running stage.
-func (s *Space) hasDone(node uint32) error {
+func (s *Space) markLocksDone(node uint32) error {
 	all := true
 	for i := range s.members {
 		m := &s.members[i]
@@ -529,7 +529,7 @@ func (s *Space) hasDone(node uint32) error {
 			s.settle(r)
 		}
 	})
-	s.askAgain()
+	s.resendPending()
 	s.eachResource(func(_ uint32, r *resource) {
 		if r.master == s.node && (r.queues[1].head != 0 || r.queues[2].head != 0) {
 			for i := r.queues[0].head; i != 0; i = s.locks.at(i).next {
@@ -541,9 +541,9 @@ func (s *Space) hasDone(node uint32) error {
 	return s.replay()
 }
 
-// askAgain resends the unanswered operations, and executes those on resources that this node
+// resendPending resends the unanswered operations, and executes those on resources that this node
 // masters.
-func (s *Space) askAgain() {
+func (s *Space) resendPending() {
 	for i := uint32(1); i <= s.locks.used; i++ {
 		l := s.locks.at(i)
 		if l.res == 0 || l.peer != 0 || l.doing == idle || l.state&sent != 0 {
@@ -551,9 +551,9 @@ func (s *Space) askAgain() {
 		}
 		r := s.resources.at(l.res)
 		switch {
-		case r.master != s.node || l.underway() || l.doing == unlocks || l.state&ending != 0:
+		case r.master != s.node || l.inFlight() || l.doing == unlocks || l.state&ending != 0:
 			if !mutation.Off(mutation.LockAsksAgain) || r.master == s.node || l.state&doubted == 0 {
-				s.drive(i, l)
+				s.route(i, l)
 			}
 		case l.state&cancelling != 0:
 			s.cancel(r, i, l)

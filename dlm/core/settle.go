@@ -9,7 +9,7 @@ import (
 
 // settle reconciles the locks that their owners sent to the new master of a resource.
 func (s *Space) settle(r *resource) {
-	s.uncross(r)
+	s.resolveCrossedConversions(r)
 	for q := converting; q <= waiting; q++ {
 		s.sort(r, q)
 	}
@@ -17,7 +17,7 @@ func (s *Space) settle(r *resource) {
 	// The last writer may have left. The value block is known to be the latest only if a holder has
 	// excluded writers ever since it read the value.
 	if r.state&proven == 0 && !mutation.Off(mutation.LockDoubtsValues) {
-		s.doubt(r)
+		s.markValueSuspect(r)
 	}
 	r.state &^= proven
 }
@@ -44,10 +44,10 @@ func (s *Space) sort(r *resource, q queue) {
 	}
 }
 
-// uncross determines which conversions between PR and CW had been granted when the master was lost.
+// resolveCrossedConversions determines which conversions between PR and CW had been granted when the master was lost.
 // Neither mode covers the other, so an owner can neither keep the old mode nor assume the new one.
 // The answer is inferred from other locks that are compatible with only one of the two modes.
-func (s *Space) uncross(r *resource) {
+func (s *Space) resolveCrossedConversions(r *resource) {
 	held := func(do func(i uint32, l *lock, other Mode)) {
 		for _, q := range r.queues[:2] {
 			for i := q.head; i != 0; {
@@ -102,7 +102,7 @@ func (s *Space) crossed(r *resource, i uint32, l *lock, to Mode) {
 		s.pull(r, l)
 		s.push(r, i, l, granted)
 		l.requested, l.token = None, s.next()
-		s.answer(i, l, Granted)
+		s.complete(i, l, Granted)
 	case l.peer != 0: // the owner will resend the conversion
 		l.op++
 		l.token, l.result = s.next(), Granted

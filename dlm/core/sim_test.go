@@ -80,10 +80,10 @@ func (c *cluster) use(rnd *rand.Rand, n *node) {
 	}
 	mode := c.modes[rnd.IntN(len(c.modes))]
 	if len(c.clients) == 0 || rnd.IntN(3) == 0 && len(c.clients) < 12 {
-		p := part{}
+		p := byteRange{}
 		if c.parts && rnd.IntN(4) > 0 {
 			begin := rnd.Uint64N(pieces)
-			p = part{begin, begin + 1 + rnd.Uint64N(pieces-begin)}
+			p = byteRange{begin, begin + 1 + rnd.Uint64N(pieces-begin)}
 		}
 		c.lockPart(n, rnd.IntN(len(c.res)), p, mode, f)
 		return

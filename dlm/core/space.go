@@ -115,7 +115,7 @@ type resource struct {
 	length uint8   // of the name
 	state  resourceState
 	user   uint8 // low bits of the last node to request it while it had no locks
-	uses   uint8 // number of consecutive requests by user; see moves
+	uses   uint8 // number of consecutive requests by user; see shouldMove
 }
 
 type resourceState uint8
@@ -141,7 +141,7 @@ type lock struct {
 	cookie     uint64
 	token      uint64
 	place      uint64 // position in its queue, ascending
-	part       part
+	part       byteRange
 	value      uint32 // reference into blocks
 	seq        uint32 // resource.seq at the time when value matched the resource
 	queue      queue
@@ -311,7 +311,7 @@ func (s *Space) Sweep() {
 		case !r.empty() || r.state&asking != 0 || r.dir != 0 && r.dir != s.node:
 			r.state &^= listed | unused
 		case r.state&unused != 0:
-			s.giveUp(r)
+			s.releaseMastership(r)
 			s.forget(i)
 		default:
 			r.state |= unused
@@ -321,8 +321,8 @@ func (s *Space) Sweep() {
 	s.idle = keep
 }
 
-// rest adds a resource to the idle list for Sweep if it has no locks.
-func (s *Space) rest(i uint32, r *resource) {
+// markIdle adds a resource to the idle list for Sweep if it has no locks.
+func (s *Space) markIdle(i uint32, r *resource) {
 	r.state &^= unused
 	if r.empty() && r.state&listed == 0 {
 		r.state |= listed
@@ -334,7 +334,7 @@ func (s *Space) rest(i uint32, r *resource) {
 func (s *Space) push(r *resource, i uint32, l *lock, q queue) {
 	at := &r.queues[q-granted]
 	l.queue = q
-	if l.part != (part{}) {
+	if l.part != (byteRange{}) {
 		r.state |= parted
 	}
 	if l.flags&HeadQue != 0 && (q == converting || q == waiting) {
@@ -378,7 +378,7 @@ func (s *Space) pull(r *resource, l *lock) {
 func (s *Space) free(r *resource, i uint32, l *lock) {
 	s.pull(r, l)
 	s.blocks.drop(l.value, s.valueLen)
-	s.rest(l.res, r)
+	s.markIdle(l.res, r)
 	*l = lock{gen: l.gen + 1}
 	s.locks.give(i)
 }

@@ -1,28 +1,28 @@
 package core
 
-// exchange copies the value block between a resource and a lock that is about to be granted.
-func (s *Space) exchange(r *resource, l *lock) {
+// exchangeValue copies the value block between a resource and a lock that is about to be granted.
+func (s *Space) exchangeValue(r *resource, l *lock) {
 	move := valueMoves[l.granted+1][l.requested]
 	switch {
 	case move == reads && l.flags&ValBlk != 0 && r.value != 0:
-		s.keep(l, s.blocks.bytes(r.value, s.valueLen))
+		s.setLockValue(l, s.blocks.bytes(r.value, s.valueLen))
 	case move == writes && s.write(r, l):
 	case move == stays:
 	default:
 		// Nothing was copied. If the resource has never had a value, the lock is still up to date.
-		s.sees(r, l, r.seq == 0 && r.value == 0)
+		s.trackLatestValue(r, l, r.seq == 0 && r.value == 0)
 		return
 	}
 
-	s.sees(r, l, move != stays)
+	s.trackLatestValue(r, l, move != stays)
 	if r.state&valueDoubtful != 0 {
 		l.marks |= ValNotValid
 	}
 }
 
-// sees records whether a lock that is about to be granted has the latest value. A lock has the
+// trackLatestValue records whether a lock that is about to be granted has the latest value. A lock has the
 // latest value from the time it reads or writes the value, for as long as it excludes writers.
-func (s *Space) sees(r *resource, l *lock, moved bool) {
+func (s *Space) trackLatestValue(r *resource, l *lock, moved bool) {
 	switch {
 	case r.state&valueDoubtful != 0:
 		l.state &^= current
@@ -34,8 +34,8 @@ func (s *Space) sees(r *resource, l *lock, moved bool) {
 	}
 }
 
-// leave writes the value block on unlock, if the lock is held in PW or EX.
-func (s *Space) leave(r *resource, l *lock) {
+// writeOnUnlock writes the value block on unlock, if the lock is held in PW or EX.
+func (s *Space) writeOnUnlock(r *resource, l *lock) {
 	if l.granted >= PW {
 		s.write(r, l)
 	}
@@ -57,9 +57,9 @@ func (s *Space) write(r *resource, l *lock) bool {
 	return true
 }
 
-// doubt marks a resource's value as possibly lost. It allocates a value block if there is none,
+// markValueSuspect marks a resource's value as possibly lost. It allocates a value block if there is none,
 // because readers would otherwise not receive the ValNotValid mark.
-func (s *Space) doubt(r *resource) {
+func (s *Space) markValueSuspect(r *resource) {
 	r.state |= valueDoubtful
 	if r.value == 0 {
 		s.store(r, nil)
@@ -74,8 +74,8 @@ func (s *Space) store(r *resource, p []byte) {
 	copy(s.blocks.bytes(r.value, s.valueLen), p)
 }
 
-// keep sets the lock's own copy of the value block to p.
-func (s *Space) keep(l *lock, p []byte) {
+// setLockValue sets the lock's own copy of the value block to p.
+func (s *Space) setLockValue(l *lock, p []byte) {
 	if l.value == 0 {
 		l.value = s.blocks.put(s.zeros)
 	}

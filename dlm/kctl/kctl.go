@@ -74,7 +74,7 @@ func Usable() error {
 }
 
 // Lockspaces returns the names of the kernel's lockspaces.
-func Lockspaces() ([]string, error) { return names(sysfs) }
+func Lockspaces() ([]string, error) { return subdirs(sysfs) }
 
 // Open prepares the kernel's lock manager for a cluster. If no lockspace exists, it first removes
 // the configuration that an earlier process left behind. It keeps this node's own address, because
@@ -88,7 +88,7 @@ func Open(cluster string) (*Kernel, error) {
 	if len(have) > 0 {
 		return k, nil
 	}
-	if err := k.clear(k.ours(cluster)); err != nil {
+	if err := k.clear(k.ownCommDir(cluster)); err != nil {
 		return nil, fmt.Errorf("remove the stale configuration in %s: %w", k.cluster, err)
 	}
 	if err := os.MkdirAll(k.cluster, 0o755); err != nil {
@@ -133,9 +133,9 @@ func (k *Kernel) Self() (id int, addr netip.Addr, ok bool) {
 	return 0, netip.Addr{}, false
 }
 
-// ours returns the configfs directory of this node's address, or "" if there is none or the
+// ownCommDir returns the configfs directory of this node's address, or "" if there is none or the
 // existing configuration is for another cluster.
-func (k *Kernel) ours(cluster string) string {
+func (k *Kernel) ownCommDir(cluster string) string {
 	name, err := os.ReadFile(filepath.Join(k.cluster, "cluster_name"))
 	id, _, ok := k.Self()
 	if err != nil || !ok || strings.TrimSpace(string(name)) != cluster {
@@ -167,8 +167,8 @@ func (k *Kernel) clear(keep string) error {
 	return nil
 }
 
-// names returns the subdirectories of dir, or nil if dir does not exist.
-func names(dir string) ([]string, error) {
+// subdirs returns the subdirectories of dir, or nil if dir does not exist.
+func subdirs(dir string) ([]string, error) {
 	es, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -183,7 +183,7 @@ func names(dir string) ([]string, error) {
 }
 
 func ids(dir string) ([]int, error) {
-	ns, err := names(dir)
+	ns, err := subdirs(dir)
 	var out []int
 	for _, n := range ns {
 		if id, err := strconv.Atoi(n); err == nil {
@@ -218,8 +218,8 @@ func (k *Kernel) member(space string, id int) string {
 	return filepath.Join(k.cluster, "spaces", space, "nodes", strconv.Itoa(id))
 }
 
-// tell writes to a sysfs file of a lockspace. It is not an error if the lockspace no longer exists.
-func (k *Kernel) tell(space, file, value string) error {
+// writeSysfs writes to a sysfs file of a lockspace. It is not an error if the lockspace no longer exists.
+func (k *Kernel) writeSysfs(space, file, value string) error {
 	err := write(filepath.Join(k.spaces, space, file), []byte(value))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) {
 		return nil
@@ -289,11 +289,11 @@ func (k *Kernel) DropMember(space string, id int) error { return rmdir(k.member(
 
 // Start implements control.Kernel.
 func (k *Kernel) Start(space string, id uint32) error {
-	return errors.Join(k.tell(space, "id", strconv.FormatUint(uint64(id), 10)), k.tell(space, "nodir", "0"), k.tell(space, "control", "1"))
+	return errors.Join(k.writeSysfs(space, "id", strconv.FormatUint(uint64(id), 10)), k.writeSysfs(space, "nodir", "0"), k.writeSysfs(space, "control", "1"))
 }
 
 // Stop implements control.Kernel.
-func (k *Kernel) Stop(space string) error { return k.tell(space, "control", "0") }
+func (k *Kernel) Stop(space string) error { return k.writeSysfs(space, "control", "0") }
 
 // Bits of recover_status (fs/dlm/dlm_internal.h). The bit that means that all nodes are done is set
 // only on the node with the lowest ID.
@@ -324,7 +324,7 @@ func (k *Kernel) Status(space string) (control.Status, error) {
 }
 
 // Answer implements control.Kernel.
-func (k *Kernel) Answer(space string) error { return k.tell(space, "event_done", "0") }
+func (k *Kernel) Answer(space string) error { return k.writeSysfs(space, "event_done", "0") }
 
 // Forget implements control.Kernel.
 func (k *Kernel) Forget(space string) error {

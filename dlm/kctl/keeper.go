@@ -78,7 +78,7 @@ func serve(c *net.UnixConn, hello []byte, events int) bool {
 // host.
 func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, fresh bool, err error) {
 	for try := range 100 {
-		ev, err = ask(runDir)
+		ev, err = requestEvents(runDir)
 		if err == nil || !errors.Is(err, unix.ECONNREFUSED) {
 			return ev, try > 0, err
 		}
@@ -96,7 +96,7 @@ func Hold(ctx context.Context, runDir string, start func() error) (ev *Events, f
 	return nil, false, fmt.Errorf("the DLM keeper process does not respond: %w", err)
 }
 
-func ask(runDir string) (*Events, error) {
+func requestEvents(runDir string) (*Events, error) {
 	c, err := dialKeeper(keeperName)
 	if err != nil {
 		return nil, err

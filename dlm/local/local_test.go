@@ -15,7 +15,7 @@ var full = local.Frame{
 	Name: "jobs", Owner: "lvm", Note: "host a", Text: "why", Value: []byte{0, 1}, Has: true,
 }
 
-func TestFramesComeBackAsTheyWereSent(t *testing.T) {
+func TestFrameRoundTrip(t *testing.T) {
 	large := full
 	large.Value = make([]byte, 100_000)
 	var b []byte

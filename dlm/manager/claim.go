@@ -45,8 +45,8 @@ type claim struct {
 	adopted  bool // being adopted; the client gets the lock only with the reply
 }
 
-// sure returns the mode that the lock holds regardless of the result of its pending operation.
-func (c *claim) sure() core.Mode {
+// guaranteedMode returns the mode that the lock holds regardless of the result of its pending operation.
+func (c *claim) guaranteedMode() core.Mode {
 	switch {
 	case c.ends:
 		return core.None
@@ -122,7 +122,7 @@ func (s *space) lock(se *session, at key, f *local.Frame) error {
 		s.last++
 		c.key = key{0, s.last}
 	}
-	q := s.asked(c, f)
+	q := s.recordRequest(c, f)
 	s.asks = append(s.asks[:0], f.Name...)
 	q.Name, q.Begin, q.End = s.asks, f.Begin, f.End
 	id, err := s.core.Lock(q)
@@ -151,8 +151,8 @@ func (s *space) newClaim() *claim {
 // maxSpare is the maximum number of released claims that are kept for reuse.
 const maxSpare = 1024
 
-// asked records a client's request in the claim and converts it to a core.Request.
-func (s *space) asked(c *claim, f *local.Frame) core.Request {
+// recordRequest records a client's request in the claim and converts it to a core.Request.
+func (s *space) recordRequest(c *claim, f *local.Frame) core.Request {
 	c.op, c.wants, c.since, c.notify = f.Seq, core.Mode(f.Mode)-1, s.m.o.Clock.Wall(), f.Number != 0
 	q := core.Request{Mode: c.wants, Flags: core.Flags(f.Flags), Client: c.client, Cookie: c.number, Notify: true}
 	if f.Has {
@@ -195,7 +195,7 @@ func (s *space) orphan(c *claim) {
 
 func (s *space) convert(c *claim, f *local.Frame) error {
 	was := *c
-	q := s.asked(c, f)
+	q := s.recordRequest(c, f)
 	err := s.save(c)
 	if err == nil {
 		err = s.core.Convert(c.id, q)
@@ -236,7 +236,7 @@ func (s *space) cancel(c *claim) {
 		_ = s.core.Unlock(c.id, core.CancelOp, nil) // the result of the conversion is the reply
 		return
 	}
-	s.say(c.se, &local.Frame{Type: local.Reply, Seq: c.op, Status: uint64(core.Cancelled)})
+	s.queueReply(c.se, &local.Frame{Type: local.Reply, Seq: c.op, Status: uint64(core.Cancelled)})
 	s.drop(c, 0)
 }
 
@@ -259,8 +259,8 @@ func (s *space) forget(c *claim) {
 	}
 }
 
-// told handles a callback from dlm/core and passes it on to the lock's client.
-func (s *space) told(x core.Call) {
+// handleCallback handles a callback from dlm/core and passes it on to the lock's client.
+func (s *space) handleCallback(x core.Call) {
 	c := s.claims[key{x.Client, x.Cookie}]
 	switch {
 	case c == nil:
@@ -310,9 +310,9 @@ func (s *space) told(x core.Call) {
 		}
 		if x.Later {
 			c.se.put(&f)
-			c.se.late.soon()
+			c.se.late.schedule()
 		} else {
-			s.say(c.se, &f)
+			s.queueReply(c.se, &f)
 		}
 	}
 	if c.adopted && x.Status != core.Granted && x.Mode != core.None {
@@ -326,14 +326,14 @@ func (s *space) told(x core.Call) {
 
 func (s *space) blocking(c *claim, wanted core.Mode) {
 	if c.se != nil && c.notify {
-		s.say(c.se, &local.Frame{Type: local.Blocking, Lock: c.at.number, Mode: uint64(wanted + 1)})
+		s.queueReply(c.se, &local.Frame{Type: local.Blocking, Lock: c.at.number, Mode: uint64(wanted + 1)})
 	}
 }
 
-// left handles the disconnection of a client. If the client sent Bye, its locks are released
+// handleDisconnect handles the disconnection of a client. If the client sent Bye, its locks are released
 // immediately. Otherwise they are released after Grace, because work that the client started may
 // continue for a moment. Persistent locks remain, and job locks are supervised by watchJob.
-func (s *space) left(se *session, bye bool) {
+func (s *space) handleDisconnect(se *session, bye bool) {
 	s.use(-1)
 	s.do(func() {
 		held := false

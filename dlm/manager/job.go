@@ -46,13 +46,13 @@ func createJobFile(o Options) string {
 // so it also works while the lockspace is stopped.
 func (s *space) resume(se *session, f *local.Frame) error {
 	c := s.owned[owned{f.Name, jobOwner(f.Job)}]
-	if c == nil || c.job.id == 0 || c.job.incarnation != s.m.incarnation.Load() || c.sure() == core.None {
+	if c == nil || c.job.id == 0 || c.job.incarnation != s.m.incarnation.Load() || c.guaranteedMode() == core.None {
 		return errors.New("this node does not hold the lock of the job")
 	}
 	s.orphan(c) // the end of the previous connection may not have been processed yet
 	c.at, c.se = key{se.id, f.Lock}, se
 	s.claims[c.at] = c
-	s.say(se, &local.Frame{Type: local.Reply, Seq: f.Seq, Lock: f.Lock, Status: uint64(core.Granted),
+	s.queueReply(se, &local.Frame{Type: local.Reply, Seq: f.Seq, Lock: f.Lock, Status: uint64(core.Granted),
 		Mode: uint64(c.held + 1), Token: c.token})
 	return nil
 }

@@ -58,7 +58,7 @@ type link struct {
 	mu    sync.Mutex
 	out   []byte
 	names map[string]uint64
-	late  late // flushes delayed frames
+	late  delayTimer // flushes delayed frames
 }
 
 // link returns the link to a node, and creates it if necessary.
@@ -84,12 +84,12 @@ func (m *Manager) unlink(id uint32) {
 	l := m.mu.links[id]
 	m.mu.Unlock()
 	if l != nil {
-		l.over()
+		l.shutDown()
 	}
 }
 
-// over closes the link and notifies the lockspaces.
-func (l *link) over() {
+// shutDown closes the link and notifies the lockspaces.
+func (l *link) shutDown() {
 	l.cancel()
 	l.late.stop()
 	l.m.mu.Lock()
@@ -98,13 +98,13 @@ func (l *link) over() {
 	}
 	l.m.mu.Unlock()
 	for _, s := range l.m.all() {
-		s.do(func() { s.severed(l) })
+		s.do(func() { s.handleLinkClosed(l) })
 	}
 }
 
 // run connects to the node and writes frames until the connection is closed.
 func (l *link) run() {
-	defer l.over()
+	defer l.shutDown()
 	c := l.dial()
 	if c == nil {
 		return
@@ -125,7 +125,7 @@ func (l *link) run() {
 		case <-l.kick:
 		case <-t.C:
 			l.frame(framePing, 0, nil, false)
-			if heard := max(began, l.m.heard(l.id)); l.m.o.Clock.Now().Sub(heard) > silence {
+			if heard := max(began, l.m.lastFrameAt(l.id)); l.m.o.Clock.Now().Sub(heard) > silence {
 				l.m.o.Log.Warn("peer lock manager is not responding", zap.Uint32("node", l.id), zap.Duration("for", silence))
 				return
 			}
@@ -174,7 +174,7 @@ func (l *link) frame(kind byte, what uint64, rest []byte, later bool) {
 	l.append(kind, what, rest)
 	l.mu.Unlock()
 	if later {
-		l.late.soon()
+		l.late.schedule()
 		return
 	}
 	l.wake()
@@ -208,10 +208,10 @@ func (l *link) post(space string, messages []byte, later bool) {
 	l.frame(frameMessages, n, messages, later)
 }
 
-// hearing maps each node ID to the env.Boot at which the node's last frame arrived.
-type hearing struct{ sync.Map }
+// lastFrameTimes maps each node ID to the env.Boot at which the node's last frame arrived.
+type lastFrameTimes struct{ sync.Map }
 
-func (m *Manager) heard(id uint32) env.Boot {
+func (m *Manager) lastFrameAt(id uint32) env.Boot {
 	at, _ := m.hears.LoadOrStore(id, new(atomic.Int64))
 	return env.Boot(at.(*atomic.Int64).Load())
 }
@@ -220,7 +220,7 @@ func (m *Manager) heard(id uint32) env.Boot {
 func (m *Manager) Accept(from uint32, c net.Conn) error {
 	defer c.Close()
 	defer context.AfterFunc(m.ctx, func() { _ = c.Close() })()
-	m.heard(from)
+	m.lastFrameAt(from)
 	at, _ := m.hears.Load(from)
 	names := map[uint64]string{}
 	r := bufio.NewReaderSize(c, 64<<10)
@@ -234,7 +234,7 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 	}()
 	for {
 		if said != nil && !local.Ready(r) {
-			said.now()
+			said.runInline()
 			said = nil
 		}
 		if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -266,16 +266,16 @@ func (m *Manager) Accept(from uint32, c net.Conn) error {
 			// mistake for its predecessor.
 			s := m.space(names[what])
 			if said != nil && said != s {
-				said.now()
+				said.runInline()
 			}
 			if said = s; s != nil {
-				s.hear(from, rest)
+				s.queueMessages(from, rest)
 			}
 		case frameAsk:
 			ask := bytes.Clone(rest)
-			m.start(func() { m.answer(from, what, ask) })
+			m.start(func() { m.respond(from, what, ask) })
 		case frameAnswer:
-			var a answer
+			var a queryResponse
 			if err := json.Unmarshal(rest, &a); err != nil {
 				return fmt.Errorf("decode the response from node %d: %w", from, err)
 			}

@@ -4,7 +4,7 @@
 //
 // One goroutine runs each lockspace (space.go). Clients connect through a socket (session.go), and
 // messages from other nodes arrive over links (link.go). The Raft log records which nodes share a
-// lockspace, and Step applies that membership (follow.go).
+// lockspace, and Step applies that membership (reconcile.go).
 //
 // The manager delays the reuse of lost locks. For the duration of Grace, it keeps the locks of a
 // client that disconnected without notice, and it does not restart lockspaces after a node failure.
@@ -67,10 +67,10 @@ type Manager struct {
 	wg      sync.WaitGroup
 	end     atomic.Int64 // expiry of the node lease, as an env.Boot
 	calm    atomic.Int64 // no lockspace starts before this env.Boot
-	quiet   atomic.Int64 // the same for lockspaces that are new on this node; see disturb
-	follow  *follow
-	asked   questions
-	hears   hearing
+	quiet   atomic.Int64 // the same for lockspaces that are new on this node; see startGrace
+	follow  *reconciler
+	asked   pendingQueries
+	hears   lastFrameTimes
 	// incarnation is the most recently reported incarnation of this node.
 	incarnation atomic.Uint64
 	leaving     atomic.Bool
@@ -110,9 +110,9 @@ func New(o Options) *Manager {
 	m.incarnation.Store(o.Incarnation)
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.mu.spaces, m.mu.sessions, m.mu.links = map[string]*space{}, map[*session]struct{}{}, map[uint32]*link{}
-	m.mu.renewed, m.asked.pending = make(chan struct{}), map[uint64]chan answer{}
-	m.follow = newFollow(m)
-	m.disturb(o.Since)
+	m.mu.renewed, m.asked.pending = make(chan struct{}), map[uint64]chan queryResponse{}
+	m.follow = newReconciler(m)
+	m.startGrace(o.Since)
 	m.wg.Go(m.watch)
 	return m
 }
@@ -124,7 +124,7 @@ func (m *Manager) Close() error {
 	m.mu.Lock()
 	m.mu.closed = true
 	m.mu.Unlock()
-	m.hangUp()
+	m.disconnectClients()
 	m.wg.Wait()
 	return nil
 }
@@ -138,11 +138,11 @@ func (m *Manager) Leave() {
 	}
 	for _, s := range m.all() {
 		if s.look().locks > 0 {
-			m.disturb(m.o.Clock.Now())
+			m.startGrace(m.o.Clock.Now())
 		}
 	}
-	m.hangUp()
-	m.news()
+	m.disconnectClients()
+	m.notifyChange()
 }
 
 // Leaving reports whether Leave has been called.
@@ -152,7 +152,7 @@ func (m *Manager) Leaving() bool { return m.leaving.Load() }
 // the goroutine that calls Step.
 func (m *Manager) Left() bool {
 	for name := range m.follow.engine.Spaces() {
-		if s := m.follow.space(name); s == nil || !s.kept() {
+		if s := m.follow.space(name); s == nil || !s.onlyDetachedLocks() {
 			return false
 		}
 	}
@@ -205,13 +205,13 @@ func (m *Manager) watch() {
 		}
 		if !m.leased() {
 			m.o.Log.Warn("node lease expired; all cluster locks held by clients on this node are lost")
-			m.hangUp()
+			m.disconnectClients()
 		}
 	}
 }
 
-// hangUp closes all client connections.
-func (m *Manager) hangUp() {
+// disconnectClients closes all client connections.
+func (m *Manager) disconnectClients() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for se := range m.mu.sessions {
@@ -242,12 +242,12 @@ func (m *Manager) Serve(ln net.Listener) error {
 	}
 }
 
-// disturb records that locks were lost at the given time, so that no lockspace starts until Grace
+// startGrace records that locks were lost at the given time, so that no lockspace starts until Grace
 // has passed. After an eviction, clients on the evicted node may use their locks until that node's
 // lease expires. The leader waits for the expiry if the lockspace has surviving members. If the
 // evicted node was the only member, no record of the lockspace remains, so lockspaces that are new
 // on this node also wait for Options.Lease.
-func (m *Manager) disturb(at env.Boot) {
+func (m *Manager) startGrace(at env.Boot) {
 	calm := at.Add(local.Grace)
 	if int64(calm) <= m.calm.Load() {
 		return
@@ -268,7 +268,7 @@ func (m *Manager) wakeAt(times ...env.Boot) {
 			for _, s := range m.all() {
 				s.wake()
 			}
-			m.news()
+			m.notifyChange()
 		}
 	})
 }
@@ -279,7 +279,7 @@ func (m *Manager) quieted() bool {
 	return m.o.Clock.Now() >= env.Boot(max(m.quiet.Load(), m.restartLeaseEnd.Load()))
 }
 
-func (m *Manager) news() {
+func (m *Manager) notifyChange() {
 	if m.o.News != nil {
 		m.o.News()
 	}

@@ -31,8 +31,8 @@ type session struct {
 	kick chan struct{}
 	mu   sync.Mutex
 	out  []byte
-	busy bool // the writer goroutine is sending earlier output
-	late late // wakes the writer goroutine for delayed frames
+	busy bool       // the writer goroutine is sending earlier output
+	late delayTimer // wakes the writer goroutine for delayed frames
 }
 
 // newSession registers a session for c. It returns nil if the manager is closed.
@@ -138,7 +138,7 @@ func (se *session) serve() {
 	wg.Wait()
 
 	for _, s := range se.spaces {
-		s.left(se, bye)
+		s.handleDisconnect(se, bye)
 	}
 }
 
@@ -154,11 +154,11 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 		return false, fmt.Errorf("expected a hello frame first, got frame type %d", f.Type)
 	}
 	se.note = f.Note
-	se.beside(ctx, wg, f)
+	se.handleAsync(ctx, wg, f)
 	var asked *space // lockspace with queued requests that are not being processed yet
 	for {
 		if asked != nil && !local.Ready(r) {
-			asked.now()
+			asked.runInline()
 			asked = nil
 		}
 		f, err := local.Read(r, names)
@@ -167,7 +167,7 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 		}
 		s := se.spaces[f.Space]
 		if asked != nil && asked != s {
-			asked.now()
+			asked.runInline()
 			asked = nil
 		}
 		switch {
@@ -178,11 +178,11 @@ func (se *session) read(ctx context.Context, wg *sync.WaitGroup) (bye bool, err 
 				return false, err
 			}
 		case f.Type == local.List, f.Type == local.Tidy:
-			se.beside(ctx, wg, f)
+			se.handleAsync(ctx, wg, f)
 		case s == nil:
 			se.refuse(f.Seq, fmt.Errorf("lockspace %d is not open", f.Space))
 		default:
-			s.ask(se, &f)
+			s.queueRequest(se, &f)
 			asked = s
 		}
 	}
@@ -207,7 +207,7 @@ func (se *session) open(f local.Frame) error {
 	}
 	se.spaces[f.Space] = s
 	if f.Type == local.Resume {
-		s.ask(se, &f)
+		s.queueRequest(se, &f)
 		s.wake()
 		return nil
 	}
@@ -215,8 +215,8 @@ func (se *session) open(f local.Frame) error {
 	return nil
 }
 
-// beside handles a slow request concurrently with the client's other requests.
-func (se *session) beside(ctx context.Context, wg *sync.WaitGroup, f local.Frame) {
+// handleAsync handles a slow request concurrently with the client's other requests.
+func (se *session) handleAsync(ctx context.Context, wg *sync.WaitGroup, f local.Frame) {
 	wg.Go(func() {
 		switch f.Type {
 		case local.Hello:

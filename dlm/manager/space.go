@@ -32,7 +32,7 @@ type space struct {
 	mu    sync.Mutex // guards the next three fields
 	todo  []job
 	in    []byte // message bytes of the jobs in todo
-	shown shown
+	shown publishedState
 
 	turning sync.Mutex
 	over    bool       // the lockspace has stopped permanently
@@ -57,8 +57,8 @@ type space struct {
 	next    *start // pending start, delayed by the grace period
 }
 
-// shown is the part of a lockspace's state that other goroutines can read.
-type shown struct {
+// publishedState is the part of a lockspace's state that other goroutines can read.
+type publishedState struct {
 	status control.Status
 	broken string
 	locks  int      // number of locks of this node
@@ -107,15 +107,15 @@ func (s *space) do(f func()) {
 	s.wake()
 }
 
-// ask queues a client's request. The caller must then call now or wake.
-func (s *space) ask(se *session, f *local.Frame) {
+// queueRequest queues a client's request. The caller must then call runInline or wake.
+func (s *space) queueRequest(se *session, f *local.Frame) {
 	s.mu.Lock()
 	s.todo = append(s.todo, job{se: se, ask: *f})
 	s.mu.Unlock()
 }
 
-// hear queues messages from another node. The caller must then call now or wake.
-func (s *space) hear(from uint32, b []byte) {
+// queueMessages queues messages from another node. The caller must then call runInline or wake.
+func (s *space) queueMessages(from uint32, b []byte) {
 	s.mu.Lock()
 	s.in = append(s.in, b...)
 	s.todo = append(s.todo, job{from: from, end: len(s.in)})
@@ -170,7 +170,7 @@ func (s *space) run() {
 		}
 		s.turn()
 		s.turning.Unlock()
-		s.pass()
+		s.wakeIfQueued()
 	}
 }
 
@@ -180,18 +180,18 @@ func (s *space) finish() {
 	s.turning.Unlock()
 }
 
-// now processes the queued work in the calling goroutine, which avoids a switch to the lockspace's
+// runInline processes the queued work in the calling goroutine, which avoids a switch to the lockspace's
 // goroutine. If a turn is already in progress, the new work is processed after that turn.
-func (s *space) now() {
+func (s *space) runInline() {
 	if s.turning.TryLock() {
 		s.turn()
 		s.turning.Unlock()
 	}
-	s.pass()
+	s.wakeIfQueued()
 }
 
-// pass wakes the lockspace's goroutine if more work was queued during a turn.
-func (s *space) pass() {
+// wakeIfQueued wakes the lockspace's goroutine if more work was queued during a turn.
+func (s *space) wakeIfQueued() {
 	s.mu.Lock()
 	left := len(s.todo) > 0
 	s.mu.Unlock()
@@ -246,8 +246,8 @@ func (s *space) turn() {
 		s.halt("is running out of fencing tokens of this generation")
 	}
 
-	for i := 0; i < len(s.core.Calls()); i++ { // told may append more calls
-		s.told(s.core.Calls()[i])
+	for i := 0; i < len(s.core.Calls()); i++ { // handleCallback may append more calls
+		s.handleCallback(s.core.Calls()[i])
 	}
 	s.post()
 	s.core.Clear()
@@ -256,11 +256,11 @@ func (s *space) turn() {
 		s.heard[i] = nil
 	}
 	s.heard = s.heard[:0]
-	s.show()
+	s.publish()
 }
 
-// say queues a frame that is sent to a client at the end of this turn.
-func (s *space) say(se *session, f *local.Frame) {
+// queueReply queues a frame that is sent to a client at the end of this turn.
+func (s *space) queueReply(se *session, f *local.Frame) {
 	se.put(f)
 	if n := len(s.heard); n == 0 || s.heard[n-1] != se {
 		s.heard = append(s.heard, se)
@@ -284,7 +284,7 @@ func (s *space) begin() {
 		return
 	}
 	if !(s.m.calmed() && (s.known || s.m.quieted())) && !mutation.Off(mutation.LockLeavesTime) {
-		return // Manager.disturb wakes the lockspace later
+		return // Manager.startGrace wakes the lockspace later
 	}
 	next := s.next
 	s.next, s.halted, s.broken, s.members, s.known = nil, false, "", next.members, true
@@ -361,15 +361,15 @@ func (s *space) receive(from uint32, b []byte) {
 	}
 }
 
-// severed halts the lockspace if it uses the closed link l, because messages may have been lost.
-func (s *space) severed(l *link) {
+// handleLinkClosed halts the lockspace if it uses the closed link l, because messages may have been lost.
+func (s *space) handleLinkClosed(l *link) {
 	if s.links[l.id] == l {
 		s.halt(fmt.Sprintf("lost its connection to node %d", l.id))
 	}
 }
 
-// show publishes the lockspace's status for other goroutines.
-func (s *space) show() {
+// publish publishes the lockspace's status for other goroutines.
+func (s *space) publish() {
 	st := control.Recovering
 	switch {
 	case s.next != nil:
@@ -388,11 +388,11 @@ func (s *space) show() {
 	s.shown.locks = len(s.claims)
 	s.mu.Unlock()
 	if news {
-		s.m.news()
+		s.m.notifyChange()
 	}
 }
 
-func (s *space) look() shown {
+func (s *space) look() publishedState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.shown

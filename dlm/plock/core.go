@@ -121,7 +121,7 @@ func (c *Core) Restore(r Record) {
 	case Asked:
 		c.ask(s, r.Info)
 	case Answered:
-		c.answered(s, r.Info)
+		c.handleAnswer(s, r.Info)
 	case Owned:
 		s.own[r.Inode] = s.own[r.Inode].set(r.lock())
 	}
@@ -186,7 +186,7 @@ func (c *Core) Start(e Epoch) {
 	s := c.space(e.Space)
 	s.Epoch, s.live = e, true
 	s.all, s.waits, s.claims, s.claimed = map[uint64]file{}, nil, map[int32][]Info{}, map[int32]bool{}
-	c.introduce(s)
+	c.sendClaims(s)
 	early := s.held
 	s.held = map[int32][]Message{}
 	for _, from := range slices.Sorted(maps.Keys(early)) {
@@ -196,8 +196,8 @@ func (c *Core) Start(e Epoch) {
 	}
 }
 
-// introduce sends this node's locks and pending requests to the master.
-func (c *Core) introduce(s *space) {
+// sendClaims sends this node's locks and pending requests to the master.
+func (c *Core) sendClaims(s *space) {
 	c.send(s.master(), Begin, s, Info{})
 	for _, i := range s.locks() {
 		c.send(s.master(), Claim, s, i)
@@ -218,7 +218,7 @@ func (c *Core) Reconnected(node int32) {
 		delete(s.claims, node)
 		s.waits = slices.DeleteFunc(s.waits, func(i Info) bool { return i.Node == node })
 		if s.live && s.master() == node {
-			c.introduce(s)
+			c.sendClaims(s)
 		}
 	}
 }
@@ -227,18 +227,18 @@ func (c *Core) Reconnected(node int32) {
 func (c *Core) Ask(i Info) {
 	i.Node = c.me
 	s := c.space(i.Space)
-	if !s.live && i.Op == OpCancel && c.giveUp(s, i) {
+	if !s.live && i.Op == OpCancel && c.cancelLocally(s, i) {
 		return
 	}
 	c.ask(s, i)
 }
 
-// giveUp cancels a waiting lock request locally while the lockspace is stopped, and reports whether
+// cancelLocally cancels a waiting lock request locally while the lockspace is stopped, and reports whether
 // it did. A stop can last as long as a fence, and a waiting process must still exit when it is
 // killed. This is safe because nothing can grant the lock before the next Start, which no longer
 // requests it. The kernel expects the answers to non-waiting requests in the order in which it sent
 // them, so the cancellation has to wait if an older such request is pending.
-func (c *Core) giveUp(s *space, i Info) bool {
+func (c *Core) cancelLocally(s *space, i Info) bool {
 	at := slices.IndexFunc(s.asks, func(a Info) bool { return i.cancels(&a) })
 	if at < 0 || slices.ContainsFunc(s.asks, func(a Info) bool { return !a.Wait }) {
 		return false
@@ -274,7 +274,7 @@ func (c *Core) Receive(from int32, m Message) {
 	switch {
 	case m.Kind == Answer:
 		if s.live && m.Seq == s.Seq && from == s.master() {
-			c.answered(s, m.Info)
+			c.handleAnswer(s, m.Info)
 		}
 		return
 	case m.Seq < s.Seq: // stale: the sender will resend it, or has left
@@ -295,7 +295,7 @@ func (c *Core) Receive(from int32, m Message) {
 	case Claim:
 		s.claims[from] = append(s.claims[from], m.Info)
 	case Claimed:
-		c.claimed(s, from)
+		c.handleClaims(s, from)
 	case Request:
 		if len(s.claimed) < len(s.Nodes) {
 			s.held[from] = append(s.held[from], m)
@@ -306,10 +306,10 @@ func (c *Core) Receive(from int32, m Message) {
 	}
 }
 
-// claimed replaces the locks recorded for a node with the node's claims. Within an epoch, the
+// handleClaims replaces the locks recorded for a node with the node's claims. Within an epoch, the
 // claims never exceed the recorded locks, because a node holds a lock only after the master has
 // granted it.
-func (c *Core) claimed(s *space, from int32) {
+func (c *Core) handleClaims(s *space, from int32) {
 	for inode, f := range s.all {
 		s.all[inode] = slices.DeleteFunc(f, func(r Range) bool { return r.Owner.Node == from })
 	}
@@ -399,8 +399,8 @@ func (c *Core) grant(s *space) {
 	}
 }
 
-// answered passes the master's answer to the kernel.
-func (c *Core) answered(s *space, i Info) {
+// handleAnswer passes the master's answer to the kernel.
+func (c *Core) handleAnswer(s *space, i Info) {
 	at := slices.IndexFunc(s.asks, func(a Info) bool {
 		if a.Op == OpGet && i.Op == OpGet { // the answer describes the conflicting lock
 			return a.Inode == i.Inode && a.Owner == i.Owner

@@ -74,7 +74,7 @@ func TestAsLinux(t *testing.T) {
 	}
 }
 
-func TestInfoIsTheKernels(t *testing.T) {
+func TestInfoMatchesKernelLayout(t *testing.T) {
 	t.Parallel()
 	i := Info{Op: OpGet, Ex: true, Wait: true, Close: true, PID: 1, Node: 2, Result: -11, Space: 4, Inode: 5, Start: 6, End: 7, Owner: 8}
 	b := i.Append(nil)

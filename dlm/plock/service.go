@@ -73,7 +73,7 @@ func NewService(o Options) (*Service, error) {
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.accept)
-	s.wg.Go(s.listen)
+	s.wg.Go(s.readKernel)
 	return s, nil
 }
 
@@ -95,7 +95,7 @@ func (s *Service) Close() error {
 func (s *Service) Start(e Epoch) {
 	s.do(func(c *Core) {
 		s.spaces[e.Space] = e.Nodes
-		s.reach()
+		s.connectPeers()
 		c.Start(e)
 	})
 }
@@ -108,7 +108,7 @@ func (s *Service) Forget(id uint32) {
 	s.do(func(c *Core) {
 		c.Forget(id)
 		delete(s.spaces, id)
-		s.reach()
+		s.connectPeers()
 	})
 }
 
@@ -186,8 +186,8 @@ func (s *Service) compact() error {
 	return nil
 }
 
-// listen reads requests from the kernel.
-func (s *Service) listen() {
+// readKernel reads requests from the kernel.
+func (s *Service) readKernel() {
 	b := make([]byte, InfoLen)
 	for {
 		n, err := s.o.Device.Read(b)
@@ -271,8 +271,8 @@ func (st *stream) write(done <-chan struct{}) {
 	}
 }
 
-// talk serves a connection until it is closed.
-func (s *Service) talk(id int32, c net.Conn) {
+// serveConn serves a connection until it is closed.
+func (s *Service) serveConn(id int32, c net.Conn) {
 	st := &stream{c: c, kick: make(chan struct{}, 1)}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -333,18 +333,18 @@ func (s *Service) accept() {
 			if !greeted {
 				c = tls.Server(raw, s.o.Server)
 			}
-			id, err := s.greet(c)
+			id, err := s.handshake(c)
 			if err != nil {
 				_ = raw.Close()
 				s.o.Log.Info("refused a POSIX lock connection", zap.Stringer("remote", raw.RemoteAddr()), zap.Error(err))
 				return
 			}
-			s.talk(id, c)
+			s.serveConn(id, c)
 		})
 	}
 }
 
-func (s *Service) greet(c *tls.Conn) (int32, error) {
+func (s *Service) handshake(c *tls.Conn) (int32, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
 	defer cancel()
 	if err := c.HandshakeContext(ctx); err != nil {
@@ -361,9 +361,9 @@ func (s *Service) greet(c *tls.Conn) (int32, error) {
 	return id, nil
 }
 
-// reach maintains outgoing connections to exactly those members that have a higher ID. The caller
+// connectPeers maintains outgoing connections to exactly those members that have a higher ID. The caller
 // must hold s.mu.
-func (s *Service) reach() {
+func (s *Service) connectPeers() {
 	want := map[int32]bool{}
 	for _, ns := range s.spaces {
 		for _, id := range ns {
@@ -403,7 +403,7 @@ func (s *Service) dial(ctx context.Context, id int32) {
 			continue
 		}
 		stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-		s.talk(id, c)
+		s.serveConn(id, c)
 		stop()
 		last = ""
 	}

@@ -235,7 +235,7 @@ func TestServiceExcludes(t *testing.T) {
 
 // A compacted journal must include the request that triggered the compaction. After a worker
 // restart, a held lock is still held and a released lock is free.
-func TestJournalAnew(t *testing.T) {
+func TestJournalCompaction(t *testing.T) {
 	t.Parallel()
 	lock := Info{Op: OpLock, Ex: true, Space: 7, Inode: 1, End: 9, Owner: 1, PID: 1}
 	unlock := Info{Op: OpUnlock, Space: 7, Inode: 1, End: 9, Owner: 1, PID: 1}

@@ -18,10 +18,10 @@ import (
 // node.
 const GroupsFile = "lvm.json"
 
-// volumes lists the logical volumes of started shared groups that are active in device-mapper, and
+// sharedVolumeUses lists the logical volumes of started shared groups that are active in device-mapper, and
 // the running commands that modify such a group. Both are unsafe regardless of who serves the
 // disks, because the node that now holds their locks writes to the same disks.
-func volumes(root, dataDir string) (out []string, err error) {
+func sharedVolumeUses(root, dataDir string) (out []string, err error) {
 	started, err := lockd.ReadStarted(filepath.Join(dataDir, GroupsFile))
 	if err != nil || len(started) == 0 {
 		return nil, err

@@ -43,7 +43,7 @@ func ProveClean(root string, iqns map[string]bool) (Proof, error) {
 		{"DLM lockspaces", lockspaces},
 		{"GFS2 mounts", gfsMounts},
 		{"iSCSI sessions", kernelSessions},
-		{"Blockhouse disks", disks},
+		{"Blockhouse disks", leftoverDisks},
 	} {
 		found, err := c.fn(root, iqns)
 		if err != nil {
@@ -109,9 +109,9 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 	return out, nil
 }
 
-// disks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top of them.
+// leftoverDisks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top of them.
 // Maps matter because a multipath map keeps the queued writes of a session that no longer exists.
-func disks(root string, _ map[string]bool) ([]string, error) {
+func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 	blocks := filepath.Join(root, "sys/block")
 	es, err := os.ReadDir(blocks)
 	if os.IsNotExist(err) {

@@ -34,7 +34,7 @@ func tree(t *testing.T, files map[string]string) string {
 	return root
 }
 
-func TestProofFindsWhatIsLeft(t *testing.T) {
+func TestProofFindsLeftovers(t *testing.T) {
 	const iqn = "iqn.2026-11.x:t"
 	for _, c := range []struct {
 		name, want string
@@ -67,7 +67,7 @@ func TestProofFindsWhatIsLeft(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeLookedAtIsNotProven(t *testing.T) {
+func TestUninspectableKernelIsNotClean(t *testing.T) {
 	root := tree(t, nil)
 	if err := os.Remove(filepath.Join(root, "proc/self/mounts")); err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestWhatCannotBeLookedAtIsNotProven(t *testing.T) {
 }
 
 // SAFETY §3.19: a node that may still run a service is not clean.
-func TestServicesAreLeft(t *testing.T) {
+func TestLeftoverServices(t *testing.T) {
 	run := t.TempDir()
 	prove := func() string {
 		t.Helper()

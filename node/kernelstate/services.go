@@ -25,7 +25,7 @@ func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool
 	if err != nil {
 		return Proof{}, fmt.Errorf("verify that no services are running: %w", err)
 	}
-	active, err := volumes(root, cfg.DataDir)
+	active, err := sharedVolumeUses(root, cfg.DataDir)
 	if err != nil {
 		return Proof{}, fmt.Errorf("verify that no shared logical volumes are active: %w", err)
 	}

@@ -24,36 +24,36 @@ import (
 // engine (dlm/control) decides the next step, and the driver proposes the engine's requests to the
 // Raft log.
 type driver struct {
-	w      *worker
-	srv    *ipc.Server
-	beyond *beyond
-	cfg    config.Config
-	log    *zap.Logger
-	k      *kernel
+	w       *worker
+	srv     *ipc.Server
+	foreign *foreignDisks
+	cfg     config.Config
+	log     *zap.Logger
+	k       *kernel
 
-	kick   <-chan struct{} // signaled when the state or the lease has changed
-	e      *control.Engine
-	wishes wishes
-	plocks *plock.Service
-	where  *places
-	ids    map[string]uint32 // IDs of the local lockspaces, by name
-	epochs map[string]uint64 // change in which each lockspace's POSIX locks run; 0 if stopped
-	notes  notes
+	kick      <-chan struct{} // signaled when the state or the lease has changed
+	e         *control.Engine
+	proposals proposals
+	plocks    *plock.Service
+	where     *addrCache
+	ids       map[string]uint32 // IDs of the local lockspaces, by name
+	epochs    map[string]uint64 // change in which each lockspace's POSIX locks run; 0 if stopped
+	notes     logBuffer
 
 	unmounts int
-	heard    uint64 // the incarnation for which tellBeyond has run
+	heard    uint64 // the incarnation for which reportForeignDisks has run
 }
 
 // run drives the kernel's lock manager until ctx is done. It returns nil early if there is none to
 // drive.
 func (d *driver) run(ctx context.Context) error {
-	d.kick = d.w.news()
-	first, err := d.w.admitted(ctx, d.kick)
+	d.kick = d.w.changes()
+	first, err := d.w.awaitMembership(ctx, d.kick)
 	if err != nil {
 		return err
 	}
 	d.k = &kernel{w: d.w, srv: d.srv, cfg: d.cfg, log: d.log}
-	d.e, err = d.k.take(ctx, first)
+	d.e, err = d.k.takeControl(ctx, first)
 	if errors.Is(err, kctl.ErrNone) {
 		d.log.Info("not managing the kernel DLM", zap.Error(err))
 		d.w.report(d.srv, Detail{Kernel: err.Error()})
@@ -69,7 +69,7 @@ func (d *driver) run(ctx context.Context) error {
 	}
 	defer d.plocks.Close()
 	pctx, forget := context.WithCancel(ctx)
-	d.where = newPlaces(pctx, d.w.wake)
+	d.where = newAddrCache(pctx, d.w.wake)
 	defer d.where.wait()
 	defer forget()
 	d.ids, d.epochs = map[string]uint32{}, map[string]uint64{}
@@ -79,7 +79,7 @@ func (d *driver) run(ctx context.Context) error {
 	tctx, stop := context.WithCancel(ctx)
 	defer stop()
 	tools.Go(func() {
-		if err := dlmc.Serve(tctx, tool{d}); err != nil {
+		if err := dlmc.Serve(tctx, dlmTool{d}); err != nil {
 			d.log.Error("cannot serve dlm_tool requests", zap.Error(err))
 		}
 	})
@@ -87,28 +87,28 @@ func (d *driver) run(ctx context.Context) error {
 	if err := d.drive(ctx); ctx.Err() == nil {
 		return err
 	}
-	return d.end()
+	return d.stopAll()
 }
 
 // drive runs steps until ctx is done.
 func (d *driver) drive(ctx context.Context) error {
 	defer context.AfterFunc(ctx, d.k.close)()
 	events, seen, failed := d.k.events(ctx)
-	d.wishes = newWishes(d.srv, d.note)
-	d.wishes.joins = d.beyond.space
+	d.proposals = newProposals(d.srv, d.note)
+	d.proposals.joins = d.foreign.reportLockspace
 	d.log.Info("managing the kernel DLM")
 	for {
 		wait := d.step(ctx)
-		d.tellBeyond(ctx)
+		d.reportForeignDisks(ctx)
 		select {
 		case x := <-events:
-			if err := d.want(ctx, x); err != nil {
+			if err := d.handleEvent(ctx, x); err != nil {
 				return err
 			}
 			if err := seen(); err != nil {
 				return err
 			}
-		case a := <-d.wishes.got:
+		case a := <-d.proposals.got:
 			a.done = true
 		case <-d.kick:
 		case <-time.After(wait):
@@ -120,25 +120,25 @@ func (d *driver) drive(ctx context.Context) error {
 	}
 }
 
-// tellBeyond reports the disks of the existing lockspaces, once per incarnation. This node may have
+// reportForeignDisks reports the disks of the existing lockspaces, once per incarnation. This node may have
 // joined those lockspaces under an older clusterd or an older cluster format.
-func (d *driver) tellBeyond(ctx context.Context) {
-	s, _ := d.w.told()
+func (d *driver) reportForeignDisks(ctx context.Context) {
+	s, _ := d.w.latest()
 	if s.Incarnation == d.heard || s.Format < fencing.FormatWithBeyond {
 		return
 	}
 	d.heard = s.Incarnation
 	for name := range d.e.Spaces() {
 		go func() {
-			for ctx.Err() == nil && d.beyond.space(ctx, name) != nil {
+			for ctx.Err() == nil && d.foreign.reportLockspace(ctx, name) != nil {
 				_ = d.w.clock.Sleep(ctx, time.Second)
 			}
 		}()
 	}
 }
 
-// end stops all lockspaces. If none exist, it releases the kernel's lock manager.
-func (d *driver) end() error {
+// stopAll stops all lockspaces. If none exist, it releases the kernel's lock manager.
+func (d *driver) stopAll() error {
 	if _, _, err := d.e.Step(control.View{}); err != nil {
 		return err
 	}
@@ -149,8 +149,8 @@ func (d *driver) end() error {
 	return kctl.Release()
 }
 
-// want handles a kernel event.
-func (d *driver) want(ctx context.Context, x kctl.Event) error {
+// handleEvent handles a kernel event.
+func (d *driver) handleEvent(ctx context.Context, x kctl.Event) error {
 	switch x.Kind {
 	case kctl.Opens:
 		d.note("%s: the kernel is joining the lockspace", x.Space)
@@ -161,14 +161,14 @@ func (d *driver) want(ctx context.Context, x kctl.Event) error {
 	case kctl.Replayed:
 		d.note("%s: replay of journal %d finished on this node, success: %v", x.Space, x.Journal, x.Done)
 		_, name, _ := strings.Cut(x.Space, ":")
-		d.tellLog(ctx, ipc.LocksReplayed, ipc.LockspaceRequest{Space: name, Journal: x.Journal, Done: x.Done})
+		d.sendAsync(ctx, ipc.LocksReplayed, ipc.LockspaceRequest{Space: name, Journal: x.Journal, Done: x.Done})
 	case kctl.Withdrawn:
 		// The kernel hands the journal to the other nodes immediately, and they replay it while
 		// writes from this host may still be in flight. Only fencing this host stops those writes
 		// (SAFETY §5).
 		why := "GFS2 has withdrawn from filesystem " + x.Space
 		d.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))
-		d.tellLog(ctx, ipc.LocksLost, ipc.LockspaceRequest{Why: why})
+		d.sendAsync(ctx, ipc.LocksLost, ipc.LockspaceRequest{Why: why})
 	case kctl.Unmounted:
 		d.unmounts++
 		d.w.report(d.srv, Detail{Spaces: d.e.Spaces(), Unmounts: d.unmounts})
@@ -176,9 +176,9 @@ func (d *driver) want(ctx context.Context, x kctl.Event) error {
 	return nil
 }
 
-// tellLog sends a request to the cluster without waiting for the result.
-func (d *driver) tellLog(ctx context.Context, kind string, b ipc.LockspaceRequest) {
-	s, _ := d.w.told()
+// sendAsync sends a request to the cluster without waiting for the result.
+func (d *driver) sendAsync(ctx context.Context, kind string, b ipc.LockspaceRequest) {
+	s, _ := d.w.latest()
 	b.Incarnation = s.Incarnation
 	go func() {
 		if _, err := d.srv.Request(ctx, kind, b); err != nil && ctx.Err() == nil {
@@ -189,7 +189,7 @@ func (d *driver) tellLog(ctx context.Context, kind string, b ipc.LockspaceReques
 
 // step performs the actions that are possible now, and returns the delay until the next step.
 func (d *driver) step(ctx context.Context) (wait time.Duration) {
-	s, left := d.w.told()
+	s, left := d.w.latest()
 	v, verr := view(d.where, s, left > 0)
 	if verr != nil { // lockspaces cannot start without a view, but can always stop
 		v = control.View{}
@@ -204,10 +204,10 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 		wanted, more, serr = d.e.Step(v)
 		err = errors.Join(verr, serr)
 		after := d.e.Spaces()
-		d.tellPlocks(v.Spaces, after)
+		d.syncPlocks(v.Spaces, after)
 		if !maps.EqualFunc(before, after, same) {
 			for n, l := range after {
-				d.tell(n, before[n], l)
+				d.logProgress(n, before[n], l)
 			}
 			d.w.report(d.srv, Detail{Spaces: after, Unmounts: d.unmounts})
 		}
@@ -216,7 +216,7 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 		d.log.Error("cannot update the kernel DLM", zap.Error(err))
 		more = true
 	}
-	d.wishes.request(ctx, s, wanted)
+	d.proposals.request(ctx, s, wanted)
 	switch {
 	case err != nil:
 		return 200 * time.Millisecond
@@ -228,8 +228,8 @@ func (d *driver) step(ctx context.Context) (wait time.Duration) {
 	return time.Second
 }
 
-// tell logs what a step has done to a lockspace.
-func (d *driver) tell(name string, old, l control.Local) {
+// logProgress logs what a step has done to a lockspace.
+func (d *driver) logProgress(name string, old, l control.Local) {
 	switch {
 	case l.Halted && !old.Halted && old.Seq != 0:
 		d.note("%s: stopped, change %d is superseded", name, l.Seq)

@@ -13,7 +13,7 @@ import (
 // uses reports to the cluster that a command is about to write to a volume group
 // (lockd.Options.Uses).
 func (l *lvm) uses(ctx context.Context, group string, data bool) error {
-	if s, _ := l.w.told(); l.beyond.knows(s.Incarnation, machine.Disks{Others: true}) {
+	if s, _ := l.w.latest(); l.foreign.reported(s.Incarnation, machine.Disks{Others: true}) {
 		return nil
 	}
 	type look struct {
@@ -30,7 +30,7 @@ func (l *lvm) uses(ctx context.Context, group string, data bool) error {
 		if !x.seen && !data { // the group is being created
 			return nil
 		}
-		return l.beyond.tell(ctx, "volume group "+group, x.on)
+		return l.foreign.report(ctx, "volume group "+group, x.on)
 	case <-ctx.Done():
 		return fmt.Errorf("find the disks of volume group %s: %w", group, ctx.Err())
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // A listed device that is missing does not make a group count as seen.
-func TestAListedDeviceIsAway(t *testing.T) {
+func TestListedDeviceIsMissing(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("LVM_SYSTEM_DIR", dir)
 	t.Setenv(groups.EnvDevices, filepath.Join(dir, "away"))

@@ -35,9 +35,9 @@ type kernel struct {
 func (k *kernel) memory() string  { return filepath.Join(k.cfg.RunDir, "dlm.json") }
 func (k *kernel) journal() string { return filepath.Join(k.cfg.RunDir, "plocks") }
 
-// take takes control of the kernel's lock manager, or resumes from the previous worker. It returns
+// takeControl takes control of the kernel's lock manager, or resumes from the previous worker. It returns
 // kctl.ErrNone if there is no lock manager to drive.
-func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error) {
+func (k *kernel) takeControl(ctx context.Context, s ipc.State) (*control.Engine, error) {
 	if err := kctl.Usable(); err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error)
 		return nil, err
 	}
 	if fresh && len(have) > 0 {
-		return nil, errors.Join(k.lost(ctx, s, have), ev.Close())
+		return nil, errors.Join(k.requestEviction(ctx, s, have), ev.Close())
 	}
 	if !fresh {
 		if have, err = kctl.Lockspaces(); err != nil {
@@ -92,7 +92,7 @@ func (k *kernel) take(ctx context.Context, s ipc.State) (*control.Engine, error)
 	if id, addr, ok := dlm.Self(); ok && m.Comms[id] == "" {
 		m.Self(id, addr)
 	}
-	if err := k.w.keep(filepath.Join(k.cfg.RunDir, "dlm.lease"), len(have) > 0); err != nil {
+	if err := k.w.persistLease(filepath.Join(k.cfg.RunDir, "dlm.lease"), len(have) > 0); err != nil {
 		return nil, errors.Join(err, ev.Close())
 	}
 	e := control.New(dlm, m, k.save)
@@ -111,9 +111,9 @@ func (k *kernel) save(m control.Memory) error {
 	return durable.WriteFile(k.memory(), b, 0o600)
 }
 
-// lost requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
+// requestEviction requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
 // stopped permanently.
-func (k *kernel) lost(ctx context.Context, s ipc.State, have []string) error {
+func (k *kernel) requestEviction(ctx context.Context, s ipc.State, have []string) error {
 	why := fmt.Sprintf("the kernel DLM has lockspaces %v that no process was managing", have)
 	k.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))
 	if _, err := k.srv.Request(ctx, ipc.LocksLost, ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: why}); err != nil {

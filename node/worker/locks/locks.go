@@ -1,4 +1,4 @@
-// Package locks is the locks worker of a node. It runs Blockhouse's own lock manager (own.go). It
+// Package locks is the locks worker of a node. It runs Blockhouse's own lock manager (nativemanager.go). It
 // also keeps the kernel's lock manager in sync with the cluster's lockspaces, in place of
 // dlm_controld, so that gfs2 can be mounted with lock_dlm (driver.go). If the kernel's lock manager
 // is missing or unusable, the worker reports the reason. The worker also serves locks to the
@@ -56,16 +56,16 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		octx, end := context.WithCancel(ctx)
 		defer end()
 		ours.Go(func() {
-			o := &own{w: w, srv: srv, cfg: cfg, log: log.Named("dlm")}
+			o := &nativeManager{w: w, srv: srv, cfg: cfg, log: log.Named("dlm")}
 			if err := o.run(octx); err != nil && octx.Err() == nil {
 				log.Error("cluster lock manager failed; only kernel DLM locks are available on this node", zap.Error(err))
 			}
 		})
 
-		b := &beyond{w: w, srv: srv}
-		ours.Go(func() { (&lvm{w: w, beyond: b, cfg: cfg, log: log.Named("lvm")}).run(octx) })
+		b := &foreignDisks{w: w, srv: srv}
+		ours.Go(func() { (&lvm{w: w, foreign: b, cfg: cfg, log: log.Named("lvm")}).run(octx) })
 
-		d := &driver{w: w, srv: srv, beyond: b, cfg: cfg, log: log}
+		d := &driver{w: w, srv: srv, foreign: b, cfg: cfg, log: log}
 		if err := d.run(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
@@ -105,8 +105,8 @@ func newWorker(clock env.Clock, stop context.CancelFunc) *worker {
 	return &worker{clock: clock, stop: stop}
 }
 
-// news returns a channel that is signaled when the worker's state or lease has changed.
-func (w *worker) news() <-chan struct{} {
+// changes returns a channel that is signaled when the worker's state or lease has changed.
+func (w *worker) changes() <-chan struct{} {
 	c := make(chan struct{}, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -117,11 +117,11 @@ func (w *worker) news() <-chan struct{} {
 func (w *worker) wake() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.tell()
+	w.wakeLocked()
 }
 
-// tell is like wake, but the caller must hold w.mu.
-func (w *worker) tell() {
+// wakeLocked is like wake, but the caller must hold w.mu.
+func (w *worker) wakeLocked() {
 	for _, c := range w.kicks {
 		select {
 		case c <- struct{}{}:
@@ -130,10 +130,10 @@ func (w *worker) tell() {
 	}
 }
 
-// admitted waits until this node is a member.
-func (w *worker) admitted(ctx context.Context, news <-chan struct{}) (ipc.State, error) {
+// awaitMembership waits until this node is a member.
+func (w *worker) awaitMembership(ctx context.Context, news <-chan struct{}) (ipc.State, error) {
 	for {
-		if s, _ := w.told(); s.Incarnation != 0 {
+		if s, _ := w.latest(); s.Incarnation != 0 {
 			return s, nil
 		}
 		select {
@@ -152,7 +152,7 @@ func (w *worker) OnState(s ipc.State) {
 	}
 	w.state = s
 	w.write()
-	w.tell()
+	w.wakeLocked()
 }
 
 func (w *worker) OnLease(l ipc.Lease, ready bool) {
@@ -163,7 +163,7 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 	}
 	if now := w.clock.Now(); w.end <= now && now < l.End {
 		w.open++
-		w.tell()
+		w.wakeLocked()
 	}
 	w.end = l.End
 	w.write()
@@ -172,9 +172,9 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 	}
 }
 
-// hear registers two callbacks. The function leases is called with the lease expiry now and after
+// subscribe registers two callbacks. The function leases is called with the lease expiry now and after
 // each extension, and leave is called when a shutdown is requested.
-func (w *worker) hear(leases func(env.Boot), leave func()) {
+func (w *worker) subscribe(leases func(env.Boot), leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.leases, w.leave = leases, leave; leases != nil {
@@ -182,10 +182,10 @@ func (w *worker) hear(leases func(env.Boot), leave func()) {
 	}
 }
 
-// keep stores the lease in a file in the run directory, so that it outlives this process like the
+// persistLease stores the lease in a file in the run directory, so that it outlives this process like the
 // kernel's lockspaces do. Replacing the worker then makes those lockspaces stop neither earlier nor
 // later. If resume is true, keep takes over the lease of the previous worker.
-func (w *worker) keep(path string, resume bool) error {
+func (w *worker) persistLease(path string, resume bool) error {
 	l, err := leasefile.Open(path)
 	if err != nil {
 		return err
@@ -226,8 +226,8 @@ func (w *worker) Report(r *ipc.Report) {
 	r.Detail, _ = json.Marshal(w.detail)
 }
 
-// told returns the latest state and the remaining duration of the node lease.
-func (w *worker) told() (ipc.State, time.Duration) {
+// latest returns the latest state and the remaining duration of the node lease.
+func (w *worker) latest() (ipc.State, time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.state, w.end.Sub(w.clock.Now())
@@ -242,7 +242,7 @@ func (w *worker) report(srv *ipc.Server, d Detail) {
 
 // view converts a state to the View that dlm/control needs. The argument where may be nil if the
 // caller needs no addresses.
-func view(where *places, s ipc.State, leased bool) (control.View, error) {
+func view(where *addrCache, s ipc.State, leased bool) (control.View, error) {
 	v := control.View{Node: s.Node, Incarnation: s.Incarnation, Leased: leased, Members: map[string]control.Member{},
 		EvictedLeases: map[control.Evicted]time.Duration{}}
 	var ms members.State

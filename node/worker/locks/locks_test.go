@@ -55,12 +55,12 @@ func TestTheLeaseOutlivesItsWorker(t *testing.T) {
 	next := func(inc uint64, resume bool) *worker {
 		w := newWorker(env.NewManual(0), func() {})
 		w.OnState(ipc.State{Incarnation: inc})
-		if err := w.keep(page, resume); err != nil {
+		if err := w.persistLease(page, resume); err != nil {
 			t.Fatal(err)
 		}
 		return w
 	}
-	left := func(w *worker) time.Duration { _, l := w.told(); return l }
+	left := func(w *worker) time.Duration { _, l := w.latest(); return l }
 	next(1, false).OnLease(ipc.Lease{End: env.Boot(2 * time.Second)}, true)
 	if l := left(next(1, true)); l != 2*time.Second {
 		t.Errorf("the next worker has %v left", l)
@@ -101,7 +101,7 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	}
 	w.OnState(ipc.State{Node: "n1", Incarnation: 1, Members: ms})
 	ctx, cancel := context.WithCancel(context.Background())
-	where := newPlaces(ctx, func() {})
+	where := newAddrCache(ctx, func() {})
 	where.look = func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
 		<-ctx.Done() // no DNS server responds
 		return nil, ctx.Err()
@@ -129,7 +129,7 @@ func TestPlaces(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	news := make(chan struct{}, 1)
-	p := newPlaces(ctx, func() { news <- struct{}{} })
+	p := newAddrCache(ctx, func() { news <- struct{}{} })
 	p.look = func(_ context.Context, _, host string) ([]netip.Addr, error) {
 		switch host {
 		case "n1": // as in Debian's /etc/hosts

@@ -26,10 +26,10 @@ import (
 // While lvm.conf enables it, lvm serves the distribution's LVM2. Otherwise it serves only
 // Blockhouse's own commands, on a private socket.
 type lvm struct {
-	w      *worker
-	beyond *beyond
-	cfg    config.Config
-	log    *zap.Logger
+	w       *worker
+	foreign *foreignDisks
+	cfg     config.Config
+	log     *zap.Logger
 }
 
 // confEvery is the interval at which lvm.conf is checked.
@@ -37,7 +37,7 @@ const confEvery = time.Second
 
 // run serves locks until ctx is done.
 func (l *lvm) run(ctx context.Context) {
-	s, err := l.w.admitted(ctx, l.w.news())
+	s, err := l.w.awaitMembership(ctx, l.w.changes())
 	if err != nil {
 		return
 	}
@@ -49,7 +49,7 @@ func (l *lvm) run(ctx context.Context) {
 
 	failed := ""
 	for ctx.Err() == nil {
-		lvm2 := wanted()
+		lvm2 := lvmLocksEnabled()
 		o.Socket, o.PidFile = filepath.Join(l.cfg.RunDir, lockd.OwnSocket), ""
 		if lvm2 {
 			o.Socket = lockd.SocketPath(os.Getenv)
@@ -89,7 +89,7 @@ func (l *lvm) serve(ctx context.Context, o lockd.Options, lvm2 bool) error {
 	for {
 		select {
 		case <-t.C:
-			if wanted() != lvm2 {
+			if lvmLocksEnabled() != lvm2 {
 				cancel()
 			}
 		case err := <-ended:
@@ -138,9 +138,9 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 	return nil
 }
 
-// wanted reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be
+// lvmLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be
 // read.
-func wanted() bool {
+func lvmLocksEnabled() bool {
 	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
 	return err == nil && lockd.On(string(b))
 }

@@ -26,8 +26,8 @@ func (d *driver) openPlocks(s ipc.State) (*plock.Service, error) {
 	conf := peernet.NewTLS(filepath.Join(d.cfg.DataDir, "pki"), plockALPN, d.w.clock.Wall, d.w.members)
 	svc, err := plock.NewService(plock.Options{
 		Me: int32(s.Index), Device: dev, Journal: d.k.journal(),
-		Listen: d.w.port.hear(plockALPN), Server: conf.Server, Client: conf.Client, Peer: peernet.Name,
-		Node: func(id int32) (string, string, bool) { return whereIs(d.w.members(), int(id)) },
+		Listen: d.w.port.onAccept(plockALPN), Server: conf.Server, Client: conf.Client, Peer: peernet.Name,
+		Node: func(id int32) (string, string, bool) { return lockAddress(d.w.members(), int(id)) },
 		ID:   func(node string) (int32, bool) { return caller(d.w.members(), node) },
 		Log:  d.log.Named("plock"),
 	})
@@ -44,10 +44,10 @@ func caller(s *members.State, node string) (id int32, ok bool) {
 	return int32(idOf(r)), r != nil && r.Active() && r.Roles.Host
 }
 
-// tellPlocks starts and stops the POSIX lock service in step with the lockspaces. It must run
+// syncPlocks starts and stops the POSIX lock service in step with the lockspaces. It must run
 // before a stop is reported to the Raft log, because that report allows the other nodes to
 // continue.
-func (d *driver) tellPlocks(spaces map[string]*lockspace.Space, now map[string]control.Local) {
+func (d *driver) syncPlocks(spaces map[string]*lockspace.Space, now map[string]control.Local) {
 	for name, l := range now {
 		sp := spaces[name]
 		if sp != nil {

@@ -7,7 +7,7 @@ import (
 )
 
 // A node that has a cluster certificate but is not an active host must not connect for locks.
-func TestWhoSpeaksOfLocks(t *testing.T) {
+func TestWhichNodesMayConnect(t *testing.T) {
 	t.Parallel()
 	host := members.Roles{Host: true}
 	s := &members.State{Members: map[string]*members.Record{

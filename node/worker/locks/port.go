@@ -26,11 +26,11 @@ type port struct {
 func newPort(ctx context.Context, w *worker, cfg config.Config, log *zap.Logger) *port {
 	return &port{open: func() *peernet.Port {
 		conf := peernet.ServerTLS(filepath.Join(cfg.DataDir, "pki"), w.clock.Wall, w.members, plockALPN, ownALPN)
-		return peernet.Share(quick{peernet.Listen(ctx, cfg.LocksAddr(), "listen.locks", log)}, conf, log)
+		return peernet.Share(quickListener{peernet.Listen(ctx, cfg.LocksAddr(), "listen.locks", log)}, conf, log)
 	}}
 }
 
-func (p *port) hear(alpn string) net.Listener {
+func (p *port) onAccept(alpn string) net.Listener {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ports == nil {
@@ -47,8 +47,8 @@ func (p *port) close() {
 	}
 }
 
-// whereIs returns the name of the member with the given ID, and the address of its locks worker.
-func whereIs(s *members.State, id int) (name, addr string, ok bool) {
+// lockAddress returns the name of the member with the given ID, and the address of its locks worker.
+func lockAddress(s *members.State, id int) (name, addr string, ok bool) {
 	for _, r := range s.Members {
 		if r.Index == id && r.Active() {
 			return r.Name, cmp.Or(r.Addresses.Locks, config.LocksOf(r.Addresses.Raft)), true
@@ -57,11 +57,11 @@ func whereIs(s *members.State, id int) (name, addr string, ok bool) {
 	return "", "", false
 }
 
-// quick is a listener whose connections are optimized for short messages (local.Quick).
-type quick struct{ net.Listener }
+// quickListener is a listener whose connections are optimized for short messages (local.Quick).
+type quickListener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l quick) Accept() (net.Conn, error) {
+func (l quickListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err

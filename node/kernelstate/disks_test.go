@@ -29,7 +29,7 @@ func link(t *testing.T, root string, links map[string]string) {
 }
 
 // A target can revoke this node's access only to its own LUNs.
-func TestWhichDisksAreBelow(t *testing.T) {
+func TestUnderlyingDisks(t *testing.T) {
 	t.Parallel()
 	naa := scsi.NAA6([16]byte{1})
 	page := scsi.DeviceID(scsi.DesignatorPortValue(1), scsi.DesignatorUUIDValue([16]byte{1}), scsi.DesignatorNAAValue(naa[:]))
@@ -107,7 +107,7 @@ func TestActiveVolumesOfSharedGroups(t *testing.T) {
 
 // A command that modifies a shared group writes to its disks, and would keep writing concurrently
 // with the next lock holder.
-func TestAChangeOfASharedGroupIsNoCleanKernel(t *testing.T) {
+func TestRunningSharedGroupChangeIsNotClean(t *testing.T) {
 	t.Parallel()
 	const elsewhere = `global { locking_dir = "/var/lock/own" }`
 	changeIsSeen(t, "", locks.DefaultDir)

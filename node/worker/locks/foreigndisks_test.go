@@ -25,20 +25,20 @@ func (c *told) Request(_ context.Context, kind string, body any) (ipc.Reply, err
 
 // Each LUN, and the use of other disks, is reported once per incarnation of the node. Further locks
 // cause no requests.
-func TestTheClusterHearsOnce(t *testing.T) {
+func TestForeignDisksAreReportedOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
 	c := &told{}
-	b := &beyond{w: w, srv: c}
+	b := &foreignDisks{w: w, srv: c}
 	lun := func(naa ...string) machine.Disks { return machine.Disks{LUNs: naa} }
 	other := machine.Disks{LUNs: []string{"a"}, Others: true}
 
-	if b.knows(0, machine.Disks{}) {
+	if b.reported(0, machine.Disks{}) {
 		t.Error("a node that is no member may write")
 	}
 	w.OnState(ipc.State{Incarnation: 1})
 	c.err = errors.New("there is no quorum")
-	if err := b.tell(t.Context(), "vg0", other); !errors.Is(err, c.err) || b.knows(1, other) {
+	if err := b.report(t.Context(), "vg0", other); !errors.Is(err, c.err) || b.reported(1, other) {
 		t.Errorf("nobody has heard: %v", err)
 	}
 	c.heard, c.err = nil, nil
@@ -54,7 +54,7 @@ func TestTheClusterHearsOnce(t *testing.T) {
 	} {
 		w.OnState(ipc.State{Incarnation: x.life})
 		c.heard = nil
-		if err := b.tell(t.Context(), "vg0", x.on); err != nil {
+		if err := b.report(t.Context(), "vg0", x.on); err != nil {
 			t.Error(err)
 		}
 		want := x.want
@@ -73,11 +73,11 @@ func TestGroupsOfLvmlockd(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
 	c := &told{}
-	b := &beyond{w: w, srv: c}
+	b := &foreignDisks{w: w, srv: c}
 	for _, format := range []uint32{1, 2} {
 		w.OnState(ipc.State{Incarnation: 1, Format: format})
 		for _, space := range []string{"lvm_global", "lvm_no-such-group", "no-such-filesystem"} {
-			if err := b.space(t.Context(), space); err != nil {
+			if err := b.reportLockspace(t.Context(), space); err != nil {
 				t.Errorf("%s: %v", space, err)
 			}
 		}
@@ -94,8 +94,8 @@ func TestArraysAndOCFS2(t *testing.T) {
 	for _, space := range []string{"5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11", "5F0C2F0A6C3E4B5E9F550A4F5F5C2B11"} {
 		w := newWorker(env.NewManual(0), func() {})
 		w.OnState(ipc.State{Incarnation: 1, Format: 2})
-		b := &beyond{w: w, srv: &told{}}
-		if err := b.space(t.Context(), space); err != nil || !b.knows(1, machine.Disks{Others: true}) {
+		b := &foreignDisks{w: w, srv: &told{}}
+		if err := b.reportLockspace(t.Context(), space); err != nil || !b.reported(1, machine.Disks{Others: true}) {
 			t.Errorf("the cluster has not heard of the disks of %s: %v", space, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// tool supplies the data that dlm_tool shows for this worker.
-type tool struct{ d *driver }
+// dlmTool supplies the data that dlm_tool shows for this worker.
+type dlmTool struct{ d *driver }
 
 func idOf(r *members.Record) int {
 	if r == nil {
@@ -28,15 +28,15 @@ func idOf(r *members.Record) int {
 
 // members returns the membership from the latest state.
 func (w *worker) members() *members.State {
-	s, _ := w.told()
+	s, _ := w.latest()
 	var ms members.State
 	_ = json.Unmarshal(s.Members, &ms) // the driver has already logged any error
 	return &ms
 }
 
 // Status implements dlmc.Source.
-func (t tool) Status() dlmc.Status {
-	s, left := t.d.w.told()
+func (t dlmTool) Status() dlmc.Status {
+	s, left := t.d.w.latest()
 	ms := t.d.w.members()
 	out := dlmc.Status{ID: s.Index, Quorate: left > 0, View: ms.View}
 	for _, r := range ms.List() {
@@ -48,8 +48,8 @@ func (t tool) Status() dlmc.Status {
 }
 
 // Lockspaces implements dlmc.Source.
-func (t tool) Lockspaces() []dlmc.Lockspace {
-	s, _ := t.d.w.told()
+func (t dlmTool) Lockspaces() []dlmc.Lockspace {
+	s, _ := t.d.w.latest()
 	var ls lockspace.State
 	_ = json.Unmarshal(s.Lockspaces, &ls)
 	t.d.w.mu.Lock()
@@ -124,8 +124,8 @@ func change(sp *lockspace.Space, open bool) *dlmc.Change {
 }
 
 // Plocks implements dlmc.Source. It uses the output format of dlm_controld.
-func (t tool) Plocks(space string) string {
-	s, _ := t.d.w.told()
+func (t dlmTool) Plocks(space string) string {
+	s, _ := t.d.w.latest()
 	var ls lockspace.State
 	_ = json.Unmarshal(s.Lockspaces, &ls)
 	sp := ls.Spaces[space]
@@ -150,11 +150,11 @@ func (t tool) Plocks(space string) string {
 }
 
 // Log implements dlmc.Source.
-func (t tool) Log() string { return t.d.notes.text() }
+func (t dlmTool) Log() string { return t.d.notes.text() }
 
 // FenceAck implements dlmc.Source.
-func (t tool) FenceAck(node string) {
-	s, _ := t.d.w.told()
+func (t dlmTool) FenceAck(node string) {
+	s, _ := t.d.w.latest()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	_, err := t.d.srv.Request(ctx, ipc.LocksFenceAck, ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: node})

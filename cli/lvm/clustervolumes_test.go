@@ -46,7 +46,7 @@ func (b *bench) cluster(answers map[string]any) {
 // The backing store of a deleted volume on this host is protected as long as the volume can be
 // undeleted, whichever node is the leader. A volume of another host, in a group with the same name,
 // does not count.
-func TestDeletedStays(t *testing.T) {
+func TestDeletedVolumeIsProtected(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
 	b.must("vgcreate vg0 DIR/disk0", "lvcreate -L 4M -n ours vg0", "lvcreate -L 4M -n theirs vg0")
@@ -115,7 +115,7 @@ func TestPVMoveUnderALUN(t *testing.T) {
 
 // Even a forced command does not take a disk that holds data of a LUN, or the last metadata copy
 // that locates that data.
-func TestDisksOfALUNStay(t *testing.T) {
+func TestDisksOfLUNAreProtected(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 4)
 	b.must("pvcreate --metadatacopies 0 DIR/disk1", "vgcreate vg0 DIR/disk0 DIR/disk1 DIR/disk2",

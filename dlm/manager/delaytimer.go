@@ -10,8 +10,8 @@ import (
 // millisecond, the timer caused a seventh of all wakeups on the master of a contended lock.
 const patience = 4 * time.Millisecond
 
-// late is a timer that calls do after a delay of patience.
-type late struct {
+// delayTimer is a timer that calls do after a delay of patience.
+type delayTimer struct {
 	do func()
 
 	mu    sync.Mutex
@@ -20,8 +20,8 @@ type late struct {
 	over  bool
 }
 
-// soon schedules a call of do within patience.
-func (l *late) soon() {
+// schedule schedules a call of do within patience.
+func (l *delayTimer) schedule() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -35,14 +35,14 @@ func (l *late) soon() {
 	l.waits = true
 }
 
-func (l *late) due() {
+func (l *delayTimer) due() {
 	l.mu.Lock()
 	l.waits = false
 	l.mu.Unlock()
 	l.do()
 }
 
-func (l *late) stop() {
+func (l *delayTimer) stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.over = true; l.t != nil {

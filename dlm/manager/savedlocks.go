@@ -16,18 +16,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// memory is the content of the file that stores this node's persistent locks in one lockspace, so
+// savedLocks is the content of the file that stores this node's persistent locks in one lockspace, so
 // that the next process can restore them. Neither the file nor the locks survive a reboot, so the
 // file is never synced.
-type memory struct {
-	Incarnation uint64       `json:"incarnation"` // of the node
-	Locks       []remembered `json:"locks"`
+type savedLocks struct {
+	Incarnation uint64      `json:"incarnation"` // of the node
+	Locks       []savedLock `json:"locks"`
 	// Jobs are kept apart so that an older manager, which would never release them, ignores them.
-	Jobs []remembered `json:"jobs,omitempty"`
+	Jobs []savedLock `json:"jobs,omitempty"`
 }
 
-// remembered is a saved persistent lock.
-type remembered struct {
+// savedLock is a saved persistent lock.
+type savedLock struct {
 	Resource []byte    `json:"resource"`
 	Owner    string    `json:"owner"`
 	Note     string    `json:"note,omitempty"`
@@ -44,9 +44,9 @@ func (s *space) save(c *claim) error {
 	if c.owner == "" || s.m.o.Dir == "" {
 		return nil
 	}
-	x := memory{Incarnation: s.m.incarnation.Load()}
+	x := savedLocks{Incarnation: s.m.incarnation.Load()}
 	for _, c := range s.owned {
-		switch l := (remembered{[]byte(c.resource), c.owner, c.note, c.sure(), c.token, c.job.id}); {
+		switch l := (savedLock{[]byte(c.resource), c.owner, c.note, c.guaranteedMode(), c.token, c.job.id}); {
 		case l.Mode == core.None:
 		case l.Job != 0:
 			x.Jobs = append(x.Jobs, l)
@@ -61,7 +61,7 @@ func (s *space) save(c *claim) error {
 			err = os.Rename(s.path()+".new", s.path())
 		}
 	}
-	if err != nil && c.job.id != 0 && c.sure() == core.None {
+	if err != nil && c.job.id != 0 && c.guaranteedMode() == core.None {
 		err = s.eraseJob(c.job.id)
 	}
 	if err != nil {
@@ -88,10 +88,10 @@ func (s *space) eraseJob(id uint64) error {
 	return errors.Join(err, f.Close())
 }
 
-// lose discards this node's locks after an eviction, because other nodes may hold them by now. It
+// discardLocks discards this node's locks after an eviction, because other nodes may hold them by now. It
 // also removes the file, which would still list those locks if it has been saved since the
 // readmission.
-func (s *space) lose() {
+func (s *space) discardLocks() {
 	s.reset()
 	if s.m.o.Dir == "" {
 		return
@@ -107,7 +107,7 @@ func (s *space) restore() {
 	if s.m.o.Dir == "" || errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	var x memory
+	var x savedLocks
 	if err == nil {
 		err = json.Unmarshal(b, &x)
 	}
@@ -118,7 +118,7 @@ func (s *space) restore() {
 	if x.Incarnation != s.m.incarnation.Load() {
 		return // the cluster has released the locks of that incarnation
 	}
-	x.Jobs = slices.DeleteFunc(x.Jobs, func(l remembered) bool { return l.Job == 0 }) // see eraseJob
+	x.Jobs = slices.DeleteFunc(x.Jobs, func(l savedLock) bool { return l.Job == 0 }) // see eraseJob
 	for _, l := range slices.Concat(x.Locks, x.Jobs) {
 		s.last++
 		c := &claim{

@@ -26,10 +26,10 @@ func (d *Device) Taken() error {
 	return nil
 }
 
-// keeps checks whether the volume still owns its extents, stops it if not, and updates its known
+// checkExtents checks whether the volume still owns its extents, stops it if not, and updates its known
 // size. It returns the group that now contains the volume, even after a rename. It returns nil if
 // no visible group contains the volume, or if the volume may no longer be served.
-func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
+func (d *Device) checkExtents(inv *groups.Inventory) *groups.Group {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	own, _ := inv.Group(string(d.vg))
@@ -57,7 +57,7 @@ func (d *Device) keeps(inv *groups.Inventory) *groups.Group {
 			d.vgNow.Store(&id)
 			d.autoactivates.Store(!d.shared && !g.LVs[i].Is(meta.NoAutoActivate))
 			if g.Name == d.group && g.LVs[i].Name == d.volume { // Resize finds the volume by name
-				d.has.Store(sizeOf(fitting(g, runs, d.mu.info.BlockSize)))
+				d.has.Store(sizeOf(runsWithinBlockSize(g, runs, d.mu.info.BlockSize)))
 			}
 			return g
 		}

@@ -11,7 +11,7 @@ import (
 // An evicted node loses its persistent locks, even if a client triggers a save just as the node
 // learns of its readmission. Other nodes may hold those locks, so the next process must not restore
 // them.
-func TestAnEvictedNodeRemembersNoLocks(t *testing.T) {
+func TestEvictedNodeDiscardsSavedLocks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	m := New(Options{Node: "n1", ID: 1, Incarnation: 1, Dir: dir})
@@ -37,7 +37,7 @@ func TestAnEvictedNodeRemembersNoLocks(t *testing.T) {
 		}
 		s.turning.Unlock()
 	}()
-	m.follow.watch(&control.View{Node: "n1", Incarnation: 2})
+	m.follow.detectDeparted(&control.View{Node: "n1", Incarnation: 2})
 
 	next := New(Options{Node: "n1", ID: 1, Incarnation: 2, Dir: dir})
 	defer next.Close()

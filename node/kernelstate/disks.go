@@ -77,11 +77,11 @@ func disksOf(root, dev string) (Disks, error) {
 	if err != nil {
 		return Disks{}, fmt.Errorf("find the block device %s: %w", dev, err)
 	}
-	return below(dir)
+	return disksBelow(dir)
 }
 
-// below returns the disks underneath the device with the given sysfs directory.
-func below(dir string) (d Disks, err error) {
+// disksBelow returns the disks underneath the device with the given sysfs directory.
+func disksBelow(dir string) (d Disks, err error) {
 	if _, err := os.Stat(filepath.Join(dir, "partition")); err == nil {
 		dir = filepath.Dir(dir)
 	}
@@ -94,7 +94,7 @@ func below(dir string) (d Disks, err error) {
 		if err != nil {
 			return d, err
 		}
-		on, err := below(at)
+		on, err := disksBelow(at)
 		if err != nil {
 			return d, err
 		}
@@ -103,15 +103,15 @@ func below(dir string) (d Disks, err error) {
 	if len(parts) > 0 {
 		return d, nil
 	}
-	if naa := lun(dir); naa != "" {
+	if naa := lunNAA(dir); naa != "" {
 		return Disks{LUNs: []string{naa}}, nil
 	}
 	return Disks{Others: true}, nil
 }
 
-// lun returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
+// lunNAA returns the NAA identifier of a disk that a Blockhouse cluster serves, or "" for any other
 // disk.
-func lun(dir string) string {
+func lunNAA(dir string) string {
 	v, err := os.ReadFile(filepath.Join(dir, "device/vendor"))
 	if err != nil || strings.TrimSpace(string(v)) != vendor {
 		return ""

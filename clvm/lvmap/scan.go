@@ -23,7 +23,7 @@ func scan(all ...*Device) (*groups.Inventory, error) {
 	})
 	if len(near) > 0 && len(near) < len(found) {
 		inv := groups.Scan(near, false)
-		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.wholeIn(inv) }) {
+		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.completeIn(inv) }) {
 			return inv, nil
 		}
 		_ = inv.Close() // the disks were only read
@@ -37,7 +37,7 @@ func scan(all ...*Device) (*groups.Inventory, error) {
 func rescan(all []*Device) *groups.Inventory {
 	inv, err := scan(all...)
 	if err == nil {
-		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.seenIn(inv) }) {
+		if !slices.ContainsFunc(all, func(d *Device) bool { return !d.allDisksFound(inv) }) {
 			return inv
 		}
 		_ = inv.Close() // the disks were only read
@@ -53,16 +53,16 @@ func rescan(all []*Device) *groups.Inventory {
 	return groups.Scan(found, false)
 }
 
-// seenIn reports whether inv includes all disks on which the volume's group was last seen.
-func (d *Device) seenIn(inv *groups.Inventory) bool {
+// allDisksFound reports whether inv includes all disks on which the volume's group was last seen.
+func (d *Device) allDisksFound(inv *groups.Inventory) bool {
 	return !slices.ContainsFunc(*d.near.Load(), func(path string) bool {
 		return !slices.ContainsFunc(inv.PVs, func(p *groups.PV) bool { return p.Path == path })
 	})
 }
 
-// liesIn records the disks of the volume's group. It omits disks with a duplicate label, because a
+// recordGroupDisks records the disks of the volume's group. It omits disks with a duplicate label, because a
 // scan of only the recorded disks would miss the duplicate.
-func (d *Device) liesIn(g *groups.Group) {
+func (d *Device) recordGroupDisks(g *groups.Group) {
 	var paths []string
 	for _, p := range g.PVs {
 		if p.Twin == "" {
@@ -72,9 +72,9 @@ func (d *Device) liesIn(g *groups.Group) {
 	d.near.Store(&paths)
 }
 
-// wholeIn reports whether inv includes all disks of the volume's group, and the volume's own disks
+// completeIn reports whether inv includes all disks of the volume's group, and the volume's own disks
 // still belong to that group.
-func (d *Device) wholeIn(inv *groups.Inventory) bool {
+func (d *Device) completeIn(inv *groups.Inventory) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	g, err := inv.Group(string(d.vg))

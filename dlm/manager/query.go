@@ -27,10 +27,10 @@ func (m *Manager) holders(ctx context.Context, name, resource string) (all []loc
 			continue
 		}
 		l := m.link(id)
-		more, err := l.ask(ctx, question{Space: name, Resource: resource})
+		more, err := l.query(ctx, lockQuery{Space: name, Resource: resource})
 		if err != nil {
 			if !l.shared.Load() {
-				l.over() // otherwise the link would keep redialing
+				l.shutDown() // otherwise the link would keep redialing
 			}
 			return nil, err
 		}
@@ -40,31 +40,31 @@ func (m *Manager) holders(ctx context.Context, name, resource string) (all []loc
 	return all, nil
 }
 
-// question is a query for the locks of another manager's clients.
-type question struct {
+// lockQuery is a query for the locks of another manager's clients.
+type lockQuery struct {
 	Space    string `json:"space"`
 	Resource string `json:"resource,omitempty"`
 }
 
-type answer struct {
+type queryResponse struct {
 	Locks []local.Holder `json:"locks"`
 	Error string         `json:"error,omitempty"`
 }
 
-// questions tracks the queries that are waiting for an answer.
-type questions struct {
+// pendingQueries tracks the queries that are waiting for an answer.
+type pendingQueries struct {
 	sync.Mutex
 	last    uint64
-	pending map[uint64]chan answer
+	pending map[uint64]chan queryResponse
 }
 
-// ask sends a query to the other node and waits for its answer.
-func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
+// query sends a query to the other node and waits for its answer.
+func (l *link) query(ctx context.Context, q lockQuery) ([]local.Holder, error) {
 	b, err := json.Marshal(q)
 	if err != nil {
 		return nil, err
 	}
-	qs, got := &l.m.asked, make(chan answer, 1)
+	qs, got := &l.m.asked, make(chan queryResponse, 1)
 	qs.Lock()
 	qs.last++
 	n := qs.last
@@ -98,10 +98,10 @@ func (l *link) ask(ctx context.Context, q question) ([]local.Holder, error) {
 	}
 }
 
-// answer responds to another manager's query with the locks of this node's clients.
-func (m *Manager) answer(to uint32, number uint64, ask []byte) {
-	var q question
-	var a answer
+// respond responds to another manager's query with the locks of this node's clients.
+func (m *Manager) respond(to uint32, number uint64, ask []byte) {
+	var q lockQuery
+	var a queryResponse
 	err := json.Unmarshal(ask, &q)
 	if s := m.space(q.Space); s != nil && err == nil {
 		err = s.call(func() { a.Locks = s.list(q.Resource) })
@@ -111,7 +111,7 @@ func (m *Manager) answer(to uint32, number uint64, ask []byte) {
 	}
 	b, err := json.Marshal(a)
 	if err == nil && len(b) > maxFrame/2 {
-		b, err = json.Marshal(answer{Error: fmt.Sprintf("too many locks to list (%d)", len(a.Locks))})
+		b, err = json.Marshal(queryResponse{Error: fmt.Sprintf("too many locks to list (%d)", len(a.Locks))})
 	}
 	if err != nil {
 		m.o.Log.Error("cannot encode the list of local locks", zap.Error(err))

@@ -13,11 +13,11 @@ import (
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
-// beyond reports to the cluster that this node shares data with other hosts on foreign disks, which
+// foreignDisks reports to the cluster that this node shares data with other hosts on foreign disks, which
 // are disks that the cluster's targets do not serve. Target-level fencing cannot revoke the node's
 // access to those disks. The node gets no lock for such data until the cluster has recorded that
 // fact (fencing.BeyondKey).
-type beyond struct {
+type foreignDisks struct {
 	w   *worker
 	srv requester
 
@@ -34,19 +34,19 @@ type requester interface {
 	Request(ctx context.Context, kind string, body any) (ipc.Reply, error)
 }
 
-// knows reports whether all the given disks have been reported to the cluster in this incarnation.
-func (b *beyond) knows(life uint64, on machine.Disks) bool {
+// reported reports whether all the given disks have been reported to the cluster in this incarnation.
+func (b *foreignDisks) reported(life uint64, on machine.Disks) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return life != 0 && life == b.mu.life &&
 		(b.mu.all || !on.Others && !slices.ContainsFunc(on.LUNs, func(x string) bool { return !b.mu.disks[x] }))
 }
 
-// tell reports that this node may write to an object on the given disks, and returns once the
+// report reports that this node may write to an object on the given disks, and returns once the
 // cluster has recorded that.
-func (b *beyond) tell(ctx context.Context, what string, on machine.Disks) error {
-	s, _ := b.w.told()
-	if b.knows(s.Incarnation, on) {
+func (b *foreignDisks) report(ctx context.Context, what string, on machine.Disks) error {
+	s, _ := b.w.latest()
+	if b.reported(s.Incarnation, on) {
 		return nil
 	}
 	q := ipc.LockspaceRequest{Incarnation: s.Incarnation, Why: what}
@@ -75,22 +75,22 @@ const lvmlockd = "lvm_"
 // byUUID matches the lockspace names of clustered md arrays and of ocfs2. A gfs2 name is shorter.
 var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$`)
 
-// space reports the disks of the object that hosts share through a kernel lockspace: a gfs2, a
+// reportLockspace reports the disks of the object that hosts share through a kernel lockspace: a gfs2, a
 // volume group, an md array or an ocfs2.
-func (b *beyond) space(ctx context.Context, name string) error {
-	if s, _ := b.w.told(); s.Format < fencing.FormatWithBeyond {
+func (b *foreignDisks) reportLockspace(ctx context.Context, name string) error {
+	if s, _ := b.w.latest(); s.Format < fencing.FormatWithBeyond {
 		return nil // an older leader does not know the request, and mounts never needed it
 	}
 	if group, ok := strings.CutPrefix(name, lvmlockd); ok && group != "global" {
 		on, _ := disksOf(group)
-		return b.tell(ctx, "volume group "+group, on)
+		return b.report(ctx, "volume group "+group, on)
 	}
 	if byUUID.MatchString(name) { // their disks are not looked up
-		return b.tell(ctx, "the array or filesystem "+name, machine.Disks{Others: true})
+		return b.report(ctx, "the array or filesystem "+name, machine.Disks{Others: true})
 	}
 	on, err := machine.MountedOn(name)
 	if err != nil || len(on.LUNs) == 0 && !on.Others {
 		return err
 	}
-	return b.tell(ctx, "filesystem "+name, on)
+	return b.report(ctx, "filesystem "+name, on)
 }

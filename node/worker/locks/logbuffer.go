@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// notes holds the most recent log lines for dlm_tool dump.
-type notes struct {
+// logBuffer holds the most recent log lines for dlm_tool dump.
+type logBuffer struct {
 	mu    sync.Mutex
 	lines []string
 }
 
-func (n *notes) add(s string) {
+func (n *logBuffer) add(s string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.lines = append(n.lines, s); len(n.lines) > 2000 {
@@ -22,7 +22,7 @@ func (n *notes) add(s string) {
 	}
 }
 
-func (n *notes) text() string {
+func (n *logBuffer) text() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return strings.Join(n.lines, "")

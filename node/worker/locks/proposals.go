@@ -8,29 +8,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// wishes tracks a lock manager's requests while they are proposed to the Raft log.
-type wishes struct {
+// proposals tracks a lock manager's requests while they are proposed to the Raft log.
+type proposals struct {
 	srv  *ipc.Server
 	note func(format string, a ...any)
-	asks map[control.Wish]*ask
-	got  chan *ask // receives completed requests
+	asks map[control.Wish]*proposal
+	got  chan *proposal // receives completed requests
 	// joins, if not nil, is called before this node joins a lockspace.
 	joins func(ctx context.Context, space string) error
 }
 
-// ask is one tracked request.
-type ask struct {
+// proposal is one tracked request.
+type proposal struct {
 	wish  control.Wish
 	done  bool
 	index uint64 // state index from which the result is visible
 }
 
-func newWishes(srv *ipc.Server, note func(string, ...any)) wishes {
-	return wishes{srv: srv, note: note, asks: map[control.Wish]*ask{}, got: make(chan *ask)}
+func newProposals(srv *ipc.Server, note func(string, ...any)) proposals {
+	return proposals{srv: srv, note: note, asks: map[control.Wish]*proposal{}, got: make(chan *proposal)}
 }
 
-// wish sends one request to the control process and waits for the reply.
-func (w *wishes) wish(ctx context.Context, s ipc.State, x control.Wish) (ipc.Reply, error) {
+// propose sends one request to the control process and waits for the reply.
+func (w *proposals) propose(ctx context.Context, s ipc.State, x control.Wish) (ipc.Reply, error) {
 	if x.Kind == control.Join && w.joins != nil {
 		if err := w.joins(ctx, x.Space); err != nil {
 			return ipc.Reply{}, err
@@ -42,7 +42,7 @@ func (w *wishes) wish(ctx context.Context, s ipc.State, x control.Wish) (ipc.Rep
 
 // request sends the given requests. It does not resend a request until the state reflects the
 // result of the previous attempt.
-func (w *wishes) request(ctx context.Context, s ipc.State, list []control.Wish) {
+func (w *proposals) request(ctx context.Context, s ipc.State, list []control.Wish) {
 	for k, a := range w.asks {
 		if a.done && s.Stamp.Index >= a.index {
 			delete(w.asks, k)
@@ -52,10 +52,10 @@ func (w *wishes) request(ctx context.Context, s ipc.State, list []control.Wish) 
 		if w.asks[x] != nil {
 			continue
 		}
-		a := &ask{wish: x}
+		a := &proposal{wish: x}
 		w.asks[x] = a
 		go func() {
-			r, err := w.wish(ctx, s, x)
+			r, err := w.propose(ctx, s, x)
 			a.index = r.Index
 			if err != nil && ctx.Err() == nil {
 				w.note("%s: %s request is delayed: %v", x.Space, x.Kind, err)

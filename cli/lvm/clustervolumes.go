@@ -23,8 +23,8 @@ import (
 // that only while a node serves it. The commands therefore query clusterd, which also knows the
 // deleted volumes that can still be undeleted.
 
-// stored is a cluster volume that may be backed by a logical volume.
-type stored struct {
+// clusterVolume is a cluster volume that may be backed by a logical volume.
+type clusterVolume struct {
 	api.Volume
 	deleted *api.DeletedVolume // nil unless the volume is deleted
 }
@@ -35,9 +35,9 @@ const askTime = 10 * time.Second
 // runDir returns the run directory of this host's clusterd.
 func (r *run) runDir() string { return filepath.Dir(cmp.Or(r.Env("BLOCKHOUSE_SOCKET"), dlm.Socket)) }
 
-// daemon calls f with a client for this host's clusterd. If clusterd's socket does not exist, it
+// withDaemon calls f with a client for this host's clusterd. If clusterd's socket does not exist, it
 // does nothing.
-func (r *run) daemon(f func(ctx context.Context, c *api.Client) error) error {
+func (r *run) withDaemon(f func(ctx context.Context, c *api.Client) error) error {
 	socket := filepath.Join(r.runDir(), "clusterd.sock")
 	if _, err := os.Stat(socket); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -49,9 +49,9 @@ func (r *run) daemon(f func(ctx context.Context, c *api.Client) error) error {
 	return f(ctx, c)
 }
 
-// outside reports whether err means that clusterd is not part of any cluster, and therefore has no
+// notInCluster reports whether err means that clusterd is not part of any cluster, and therefore has no
 // volumes.
-func outside(ctx context.Context, c *api.Client, err error) bool {
+func notInCluster(ctx context.Context, c *api.Client, err error) bool {
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		return false
 	}
@@ -59,13 +59,13 @@ func outside(ctx context.Context, c *api.Client, err error) bool {
 	return err == nil && s.Health == api.HealthUninit
 }
 
-// storedOn returns the cluster volume that a logical volume backs, or nil if there is none.
-func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
-	err = r.daemon(func(ctx context.Context, c *api.Client) error {
-		if !r.asked {
+// clusterVolumeOn returns the cluster volume that a logical volume backs, or nil if there is none.
+func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume, err error) {
+	err = r.withDaemon(func(ctx context.Context, c *api.Client) error {
+		if !r.volumesFetched {
 			there, err := api.Get[api.List[api.Volume]](ctx, c, api.PathVolumes)
-			if err != nil && outside(ctx, c, err) {
-				r.asked = true
+			if err != nil && notInCluster(ctx, c, err) {
+				r.volumesFetched = true
 				return nil
 			}
 			if err != nil {
@@ -76,17 +76,17 @@ func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
 				return err
 			}
 			for _, x := range there.Items {
-				r.stored = append(r.stored, stored{Volume: x})
+				r.clusterVolumes = append(r.clusterVolumes, clusterVolume{Volume: x})
 			}
 			for _, d := range gone.Items {
 				v := api.Volume{Name: d.Name, UUID: d.UUID, Store: d.Store, LV: d.LV, Replicas: d.Replicas}
-				r.stored = append(r.stored, stored{v, &d})
+				r.clusterVolumes = append(r.clusterVolumes, clusterVolume{v, &d})
 			}
-			r.asked = true
+			r.volumesFetched = true
 		}
 
-		for i := range r.stored {
-			x := &r.stored[i]
+		for i := range r.clusterVolumes {
+			x := &r.clusterVolumes[i]
 			if x.LV != "" || g.Shared() {
 				if x.LV == v.ID.String() {
 					found = x
@@ -113,16 +113,16 @@ func (r *run) storedOn(g *groups.Group, v *meta.LV) (found *stored, err error) {
 	return found, err
 }
 
-// spare returns an error, with a hint for the next step, if the cluster needs a logical volume.
-func (r *run) spare(g *groups.Group, v *meta.LV) error {
-	x, err := r.storedOn(g, v)
+// checkNotBackingStore returns an error, with a hint for the next step, if the cluster needs a logical volume.
+func (r *run) checkNotBackingStore(g *groups.Group, v *meta.LV) error {
+	x, err := r.clusterVolumeOn(g, v)
 	// Suggest deleting data only if the command itself would remove the volume.
 	advice := func(removes, keeps string) string {
 		switch {
 		case r.removes:
 			return "\nnext: clusteradm " + removes
-		case r.instead != "":
-			return "\nnext: " + r.instead
+		case r.inUseHint != "":
+			return "\nnext: " + r.inUseHint
 		}
 		return "\nnext: clusteradm " + keeps
 	}
@@ -156,10 +156,10 @@ func splitLUN(lun string) (target, number string) {
 	return lun, ""
 }
 
-// spareDisk returns an error if a forced command would take a device from a logical volume that the
+// checkDiskNotBackingStore returns an error if a forced command would take a device from a logical volume that the
 // cluster needs. That is the case if the device holds data of the volume, or the last metadata copy
 // of its group.
-func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
+func (r *run) checkDiskNotBackingStore(inv *groups.Inventory, p *groups.PV) error {
 	device := p.Path
 	if p.Group == nil && p.Twin != "" { // either duplicate may be the one that is served
 		p = inv.PV(p.Twin)
@@ -178,24 +178,24 @@ func (r *run) spareDisk(inv *groups.Inventory, p *groups.PV) error {
 		if !last && !slices.ContainsFunc(v.Segments, on) {
 			continue
 		}
-		if err := r.spare(p.Group, v); err != nil {
+		if err := r.checkNotBackingStore(p.Group, v); err != nil {
 			return fmt.Errorf("physical volume %s was not changed: %w", device, err)
 		}
 	}
 	return nil
 }
 
-// grow resizes the cluster volume that an extended logical volume backs, so that the hosts of its
+// growClusterVolume resizes the cluster volume that an extended logical volume backs, so that the hosts of its
 // LUN are notified of the new size.
-func (r *run) grow(g *groups.Group, v *meta.LV) {
-	x, err := r.storedOn(g, v)
+func (r *run) growClusterVolume(g *groups.Group, v *meta.LV) {
+	x, err := r.clusterVolumeOn(g, v)
 	if err == nil && (x == nil || x.deleted != nil) {
 		return
 	}
 	name := "NAME"
 	if err == nil {
 		name = x.Name
-		err = r.daemon(func(ctx context.Context, c *api.Client) error {
+		err = r.withDaemon(func(ctx context.Context, c *api.Client) error {
 			_, err := api.Post[api.Volume](ctx, c, api.PathVolumes+"/"+name+"/resize", api.VolumeResize{})
 			return err
 		})

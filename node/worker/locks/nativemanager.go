@@ -32,18 +32,18 @@ const ownALPN = "blockhouse-dlm/1"
 // acknowledge data.
 const unheard = 5 * time.Second
 
-// own runs Blockhouse's own lock manager, which does not use the kernel's DLM.
-type own struct {
+// nativeManager runs Blockhouse's own lock manager, which does not use the kernel's DLM.
+type nativeManager struct {
 	w   *worker
 	srv *ipc.Server
 	cfg config.Config
 	log *zap.Logger
 
-	m      *manager.Manager
-	wishes wishes
-	wg     sync.WaitGroup
-	hears  net.Listener // listener for other nodes; nil until it is first needed
-	listen func()       // opens hears
+	m         *manager.Manager
+	proposals proposals
+	wg        sync.WaitGroup
+	hears     net.Listener // listener for other nodes; nil until it is first needed
+	listen    func()       // opens hears
 
 	at   ipc.Stamp // stamp of view
 	view control.View
@@ -54,9 +54,9 @@ type own struct {
 const leaveTime = 5 * time.Second
 
 // run serves clients until ctx is done.
-func (o *own) run(ctx context.Context) error {
-	news := o.w.news()
-	first, err := o.w.admitted(ctx, news)
+func (o *nativeManager) run(ctx context.Context) error {
+	news := o.w.changes()
+	first, err := o.w.awaitMembership(ctx, news)
 	if err != nil {
 		return err
 	}
@@ -74,14 +74,14 @@ func (o *own) run(ctx context.Context) error {
 		Dial: func(ctx context.Context, id uint32) (net.Conn, error) { return o.dial(ctx, conf, int(id)) },
 	})
 	o.listen = sync.OnceFunc(func() {
-		o.hears = o.w.port.hear(ownALPN)
+		o.hears = o.w.port.onAccept(ownALPN)
 		o.wg.Go(func() { o.accept(o.hears) })
 	})
-	o.wishes = newWishes(o.srv, func(format string, a ...any) { o.log.Info(fmt.Sprintf(format, a...)) })
+	o.proposals = newProposals(o.srv, func(format string, a ...any) { o.log.Info(fmt.Sprintf(format, a...)) })
 	leaves := make(chan struct{})
-	o.w.hear(o.m.SetLease, sync.OnceFunc(func() { close(leaves) }))
+	o.w.subscribe(o.m.SetLease, sync.OnceFunc(func() { close(leaves) }))
 	defer o.wg.Wait()
-	defer o.end(programs)
+	defer o.stop(programs)
 	o.wg.Go(func() { _ = o.m.Serve(programs) })
 
 	for {
@@ -101,7 +101,7 @@ func (o *own) run(ctx context.Context) error {
 			o.log.Warn("timed out leaving the lockspaces; other nodes will wait until this node is fenced")
 			o.w.stop()
 		case <-news:
-		case a := <-o.wishes.got:
+		case a := <-o.proposals.got:
 			a.done = true
 		case <-time.After(wait):
 		case <-ctx.Done():
@@ -110,9 +110,9 @@ func (o *own) run(ctx context.Context) error {
 	}
 }
 
-// end stops the lock manager. Its clients lose their locks, and the other nodes recover them.
-func (o *own) end(programs net.Listener) {
-	o.w.hear(nil, nil)
+// stop stops the lock manager. Its clients lose their locks, and the other nodes recover them.
+func (o *nativeManager) stop(programs net.Listener) {
+	o.w.subscribe(nil, nil)
 	_ = programs.Close()
 	if err := o.m.Close(); err != nil { // o.listen is not called after this
 		o.log.Warn("cannot stop the lock manager", zap.Error(err))
@@ -139,8 +139,8 @@ func listen(path string) (net.Listener, error) {
 }
 
 // step applies the cluster state, and returns the delay until the next step.
-func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, err error) {
-	s, left := o.w.told()
+func (o *nativeManager) step(ctx context.Context, first *ipc.State) (wait time.Duration, err error) {
+	s, left := o.w.latest()
 	if s.Index != first.Index && s.Incarnation != 0 {
 		o.log.Warn("node incarnation changed; restarting the locks worker")
 		o.w.stop()
@@ -162,7 +162,7 @@ func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, e
 	if len(list) > 0 { // listen before joining or resuming a lockspace
 		o.listen()
 	}
-	o.wishes.request(ctx, s, list)
+	o.proposals.request(ctx, s, list)
 	switch {
 	case err != nil:
 		return 200 * time.Millisecond, nil
@@ -173,9 +173,9 @@ func (o *own) step(ctx context.Context, first *ipc.State) (wait time.Duration, e
 }
 
 // dial connects to the lock manager of another node.
-func (o *own) dial(ctx context.Context, conf peernet.TLS, id int) (net.Conn, error) {
+func (o *nativeManager) dial(ctx context.Context, conf peernet.TLS, id int) (net.Conn, error) {
 	o.listen() // the peer sends its answers over a connection that it opens
-	name, addr, ok := whereIs(o.w.members(), id)
+	name, addr, ok := lockAddress(o.w.members(), id)
 	if !ok {
 		return nil, fmt.Errorf("node %d is not a cluster member", id)
 	}
@@ -201,7 +201,7 @@ func (o *own) dial(ctx context.Context, conf peernet.TLS, id int) (net.Conn, err
 }
 
 // accept accepts connections from the lock managers of other nodes.
-func (o *own) accept(ln net.Listener) {
+func (o *nativeManager) accept(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // Listing locks neither joins nor creates a lockspace.
-func TestLookingChangesNothing(t *testing.T) {
+func TestListingChangesNothing(t *testing.T) {
 	c := dlmtest.New(t, 3)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -50,7 +50,7 @@ func TestLookingChangesNothing(t *testing.T) {
 
 // A listing that includes a node that has just failed returns the other nodes' locks, without an
 // error, as soon as that node is evicted.
-func TestLookingWhileANodeDies(t *testing.T) {
+func TestListingWhileNodeDies(t *testing.T) {
 	c := dlmtest.New(t, 3)
 	_, a := open(t, c, 1, "jobs")
 	_, b := open(t, c, 2, "jobs")
@@ -74,7 +74,7 @@ func TestLookingWhileANodeDies(t *testing.T) {
 
 // Before a node leaves the cluster, Tidy immediately leaves the lockspaces that are no longer in
 // use, and no others.
-func TestTidyGivesBackWhatNobodyUses(t *testing.T) {
+func TestTidyLeavesUnusedLockspaces(t *testing.T) {
 	c := dlmtest.New(t, 2)
 	used, s := open(t, c, 1, "used")
 	lock(t, s, "r", dlm.EX)
@@ -96,7 +96,7 @@ func TestTidyGivesBackWhatNobodyUses(t *testing.T) {
 }
 
 // TryOpen reports a missing quorum, so the caller does not need its own timeout.
-func TestWithoutLeaseTryOpenSaysSo(t *testing.T) {
+func TestTryOpenFailsWithoutLease(t *testing.T) {
 	c := dlmtest.New(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	k, err := dlm.TryOpen(t.Context(), c.Socket(1))
 	if err != nil {

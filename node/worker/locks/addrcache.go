@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// places is a nonblocking cache of node addresses. The kernel accepts only IP addresses, not host
+// addrCache is a nonblocking cache of node addresses. The kernel accepts only IP addresses, not host
 // names. Callers must not block on DNS, because a network failure leaves lookups unanswered just
 // when a lockspace must stop on time.
-type places struct {
+type addrCache struct {
 	ctx  context.Context // cancels lookups
 	news func()          // called when an address has changed
 	// look is net.Resolver.LookupNetIP, except in tests.
@@ -20,10 +20,10 @@ type places struct {
 	wg   sync.WaitGroup
 
 	mu    sync.Mutex
-	known map[string]*place // by name
+	known map[string]*addrEntry // by name
 }
 
-type place struct {
+type addrEntry struct {
 	addr   netip.Addr // result of the last successful lookup
 	err    error      // of the last lookup
 	asked  time.Time
@@ -34,15 +34,15 @@ type place struct {
 // address is kept.
 const refresh = 30 * time.Second
 
-func newPlaces(ctx context.Context, news func()) *places {
-	return &places{ctx: ctx, news: news, look: net.DefaultResolver.LookupNetIP, known: map[string]*place{}}
+func newAddrCache(ctx context.Context, news func()) *addrCache {
+	return &addrCache{ctx: ctx, news: news, look: net.DefaultResolver.LookupNetIP, known: map[string]*addrEntry{}}
 }
 
 // wait waits for all running lookups. The context must already be canceled.
-func (p *places) wait() { p.wg.Wait() }
+func (p *addrCache) wait() { p.wg.Wait() }
 
 // find returns the currently known IP address for host:port, and starts a lookup if one is due.
-func (p *places) find(hostport string) (netip.Addr, error) {
+func (p *addrCache) find(hostport string) (netip.Addr, error) {
 	host, _, err := net.SplitHostPort(hostport)
 	if err != nil {
 		return netip.Addr{}, err
@@ -55,7 +55,7 @@ func (p *places) find(hostport string) (netip.Addr, error) {
 	defer p.mu.Unlock()
 	at := p.known[host]
 	if at == nil {
-		at = &place{err: fmt.Errorf("host name %s is not resolved yet", host)}
+		at = &addrEntry{err: fmt.Errorf("host name %s is not resolved yet", host)}
 		p.known[host] = at
 	}
 	due := refresh
@@ -64,7 +64,7 @@ func (p *places) find(hostport string) (netip.Addr, error) {
 	}
 	if !at.asking && time.Since(at.asked) >= due && p.ctx.Err() == nil {
 		at.asking = true
-		p.wg.Go(func() { p.ask(host, at) })
+		p.wg.Go(func() { p.startLookup(host, at) })
 	}
 	if !at.addr.IsValid() {
 		return netip.Addr{}, at.err
@@ -72,7 +72,7 @@ func (p *places) find(hostport string) (netip.Addr, error) {
 	return at.addr, nil
 }
 
-func (p *places) ask(host string, at *place) {
+func (p *addrCache) startLookup(host string, at *addrEntry) {
 	ctx, cancel := context.WithTimeout(p.ctx, 5*time.Second)
 	defer cancel()
 	as, err := p.look(ctx, "ip", host)

@@ -115,16 +115,16 @@ func Look(ctx context.Context, h *groups.Host, group, volume string) (s Seen, er
 	r := *h
 	r.Locker = reader{h.Locker}
 	d := &Device{host: &r, group: group, volume: volume}
-	err = d.look(ctx, func(g *groups.Group, v *meta.LV) error {
+	err = d.withMetadata(ctx, func(g *groups.Group, v *meta.LV) error {
 		s.Size = int64(v.Extents() * g.ExtentSize * meta.SectorSize)
 		if g.Shared() {
 			s.Shared = v.ID.String()
 		}
 		runs, err := layout(g, v)
-		s.Lacks, s.SmallSectors = err, sizeOf(fitting(g, runs, 512))
+		s.Lacks, s.SmallSectors = err, sizeOf(runsWithinBlockSize(g, runs, 512))
 		for _, r := range runs {
 			for _, p := range r.on {
-				if _, err := under(g, p.pv); err != nil {
+				if _, err := devicePathOf(g, p.pv); err != nil {
 					s.Lacks = err
 				}
 			}

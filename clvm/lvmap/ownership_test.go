@@ -77,7 +77,7 @@ func id(n int) ondisk.ID { return ondisk.ID(fmt.Sprintf("%032d", n)) }
 
 // A volume is also taken away if its group is removed, wherever the group's metadata is stored.
 // Missing disks do not count as a removal.
-func TestEveryWayToTakeAVolume(t *testing.T) {
+func TestEveryWayToLoseExtents(t *testing.T) {
 	t.Parallel()
 	type step func(t *testing.T, h *groups.Host)
 	must := func(t *testing.T, err error) {

@@ -14,14 +14,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
 )
 
-const notKnown = "unknown"
+const unknownValue = "unknown"
 
-// state returns 'a' for a volume that is active in device-mapper, '-' for an inactive volume, and
+// activeState returns 'a' for a volume that is active in device-mapper, '-' for an inactive volume, and
 // 'X' if this host has no device-mapper.
-func (r *run) state(g *meta.Group, v *meta.LV) byte {
-	if !r.looked {
-		r.active, r.mapper = r.look()
-		r.looked = true
+func (r *run) activeState(g *meta.Group, v *meta.LV) byte {
+	if !r.mapperQueried {
+		r.active, r.mapper = r.queryMapper()
+		r.mapperQueried = true
 	}
 	switch {
 	case !r.mapper:
@@ -32,8 +32,8 @@ func (r *run) state(g *meta.Group, v *meta.LV) byte {
 	return '-'
 }
 
-// open reports whether an active volume is mounted or held by another device.
-func (r *run) open(g *meta.Group, v *meta.LV) bool {
+// isOpen reports whether an active volume is mounted or held by another device.
+func (r *run) isOpen(g *meta.Group, v *meta.LV) bool {
 	dir := r.active[groups.MapperID(g.ID, v.ID)]
 	if l, _ := os.ReadDir(filepath.Join(dir, "holders")); len(l) > 0 {
 		return true
@@ -51,24 +51,24 @@ func sysfs(dir, name string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// running returns yes for an active volume, "" for an inactive one, and "unknown" without
+// ifActive returns yes for an active volume, "" for an inactive one, and "unknown" without
 // device-mapper.
-func (r *row) running(yes string) string {
-	switch r.state(r.vg(), r.lv) {
+func (r *row) ifActive(yes string) string {
+	switch r.activeState(r.vg(), r.lv) {
 	case 'a':
 		return yes
 	case 'X':
-		return notKnown
+		return unknownValue
 	}
 	return ""
 }
 
-// kernel returns yes if the volume is active and f reports true. It returns "unknown" if the volume
+// kernelFlag returns yes if the volume is active and f reports true. It returns "unknown" if the volume
 // is not active.
-func (r *row) kernel(f func(dir string) bool, yes string) string {
+func (r *row) kernelFlag(f func(dir string) bool, yes string) string {
 	switch {
-	case r.state(r.vg(), r.lv) != 'a':
-		return notKnown
+	case r.activeState(r.vg(), r.lv) != 'a':
+		return unknownValue
 	case f(r.active[groups.MapperID(r.vg().ID, r.lv.ID)]):
 		return yes
 	}
@@ -77,7 +77,7 @@ func (r *row) kernel(f func(dir string) bool, yes string) string {
 
 // kernelNumber returns the major (part 0) or minor (part 1) device number of an active volume.
 func (r *row) kernelNumber(part int) cell {
-	if r.state(r.vg(), r.lv) == 'a' {
+	if r.activeState(r.vg(), r.lv) == 'a' {
 		if l := strings.Split(sysfs(r.active[groups.MapperID(r.vg().ID, r.lv.ID)], "dev"), ":"); len(l) == 2 {
 			n, err := strconv.ParseInt(l[part], 10, 64)
 			if err == nil {
@@ -89,7 +89,7 @@ func (r *row) kernelNumber(part int) cell {
 }
 
 func (r *row) kernelReadAhead() cell {
-	if r.state(r.vg(), r.lv) == 'a' {
+	if r.activeState(r.vg(), r.lv) == 'a' {
 		n, err := strconv.ParseUint(sysfs(r.active[groups.MapperID(r.vg().ID, r.lv.ID)], "queue/read_ahead_kb"), 10, 53)
 		if err == nil {
 			return cell{r.u.size(n << 10), float64(n << 10)}
@@ -98,22 +98,22 @@ func (r *row) kernelReadAhead() cell {
 	return signed(-1)
 }
 
-// unused returns an error if the volume is active in this host's device-mapper or is in use in any
+// checkUnused returns an error if the volume is active in this host's device-mapper or is in use in any
 // other way. help is the advice that the error gives for an active volume.
-func (r *run) unused(g *groups.Group, v *meta.LV, help string) error {
-	if r.state(g.Group, v) == 'a' {
+func (r *run) checkUnused(g *groups.Group, v *meta.LV, help string) error {
+	if r.activeState(g.Group, v) == 'a' {
 		return fmt.Errorf("logical volume %s/%s is active on this host: %s", g.Name, v.Name, help)
 	}
-	if err := r.spare(g, v); err != nil {
+	if err := r.checkNotBackingStore(g, v); err != nil {
 		return err
 	}
 	return r.host.Unused(r.ctx, g, v)
 }
 
-// allUnused calls unused for every volume of a group.
-func (r *run) allUnused(g *groups.Group, help string) error {
+// checkAllUnused calls checkUnused for every volume of a group.
+func (r *run) checkAllUnused(g *groups.Group, help string) error {
 	for _, v := range g.LVs {
-		if err := r.unused(g, v, help); err != nil {
+		if err := r.checkUnused(g, v, help); err != nil {
 			return err
 		}
 	}

@@ -15,9 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
-// follow reconciles this node's lockspaces with the cluster state. Only the caller of Step accesses
+// reconciler reconciles this node's lockspaces with the cluster state. Only the caller of Step accesses
 // it.
-type follow struct {
+type reconciler struct {
 	m       *Manager
 	engine  *control.Engine
 	memory  control.Memory    // shared with engine
@@ -28,13 +28,13 @@ type follow struct {
 	restartLeases map[control.Evicted]env.Boot
 }
 
-func newFollow(m *Manager) *follow {
-	f := &follow{m: m, restartLeases: map[control.Evicted]env.Boot{}}
-	f.anew()
+func newReconciler(m *Manager) *reconciler {
+	f := &reconciler{m: m, restartLeases: map[control.Evicted]env.Boot{}}
+	f.reset()
 	return f
 }
 
-func (f *follow) anew() {
+func (f *reconciler) reset() {
 	f.memory, f.leaving = control.Memory{Comms: map[int]string{}, Spaces: map[string]*control.Local{}}, map[string]bool{}
 	f.engine = control.New(f, f.memory, func(control.Memory) error { return nil })
 }
@@ -46,10 +46,10 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	f := m.follow
 	v.Now = time.Duration(m.o.Clock.Now())
 	v.Leased = v.Leased && m.leased()
-	m.note(&v)
+	m.recordSharers(&v)
 	if v.Incarnation != 0 {
-		f.watch(&v)
-		if err := f.want(&v); err != nil {
+		f.detectDeparted(&v)
+		if err := f.openRequested(&v); err != nil {
 			return nil, true, err
 		}
 	}
@@ -72,8 +72,8 @@ func (m *Manager) Step(v control.View) (wishes []control.Wish, more bool, err er
 	return wishes, more, err
 }
 
-// note records which nodes share each lockspace.
-func (m *Manager) note(v *control.View) {
+// recordSharers records which nodes share each lockspace.
+func (m *Manager) recordSharers(v *control.View) {
 	all, names := map[string][]uint32{}, map[uint32]string{}
 	for name, sp := range v.Spaces {
 		short, ours := lockspace.OwnName(name)
@@ -89,16 +89,16 @@ func (m *Manager) note(v *control.View) {
 	m.mu.sharers, m.mu.names = all, names
 }
 
-// watch detects nodes that are no longer members. Their locks count as lost from about now.
-func (f *follow) watch(v *control.View) {
+// detectDeparted detects nodes that are no longer members. Their locks count as lost from about now.
+func (f *reconciler) detectDeparted(v *control.View) {
 	if was := f.m.incarnation.Swap(v.Incarnation); was != v.Incarnation && was != 0 {
 		// This node was evicted and readmitted.
-		f.m.hangUp()
+		f.m.disconnectClients()
 		for _, s := range f.m.all() {
-			_ = s.call(s.lose)
+			_ = s.call(s.discardLocks)
 		}
-		f.anew()
-		f.m.disturb(f.m.o.Clock.Now())
+		f.reset()
+		f.m.startGrace(f.m.o.Clock.Now())
 	}
 
 	now := map[string]uint64{}
@@ -107,7 +107,7 @@ func (f *follow) watch(v *control.View) {
 	}
 	for name, inc := range f.members {
 		if now[name] != inc {
-			f.m.disturb(f.m.o.Clock.Now())
+			f.m.startGrace(f.m.o.Clock.Now())
 		}
 	}
 	f.members = now
@@ -117,7 +117,7 @@ func (f *follow) watch(v *control.View) {
 // watchRestartLeases makes new lockspaces wait for the restart leases of evicted nodes (SAFETY §5.16).
 // Each lease is counted once, from the first view that has it. The wait ends early only if a view
 // reports the lease as 0, because a node that was removed may still run its jobs.
-func (f *follow) watchRestartLeases(v *control.View) {
+func (f *reconciler) watchRestartLeases(v *control.View) {
 	now := f.m.o.Clock.Now()
 	for node, lease := range v.EvictedLeases {
 		if _, known := f.restartLeases[node]; lease == 0 && known {
@@ -138,8 +138,8 @@ func (f *follow) watchRestartLeases(v *control.View) {
 	}
 }
 
-// want opens the lockspaces that clients have requested, and closes the unused ones.
-func (f *follow) want(v *control.View) error {
+// openRequested opens the lockspaces that clients have requested, and closes the unused ones.
+func (f *reconciler) openRequested(v *control.View) error {
 	known := f.engine.Spaces()
 	for name, sp := range v.Spaces {
 		n := sp.Nodes[v.Node]
@@ -185,7 +185,7 @@ func (f *follow) want(v *control.View) error {
 	return nil
 }
 
-func (f *follow) close(name string) error {
+func (f *reconciler) close(name string) error {
 	f.leaving[name] = true
 	return f.engine.Closed(name)
 }
@@ -209,7 +209,7 @@ func (m *Manager) open(name string, programs int) (*space, error) {
 	}
 	s.use(programs)
 	m.mu.Unlock()
-	m.news()
+	m.notifyChange()
 	return s, nil
 }
 
@@ -256,7 +256,7 @@ func (s *space) retire() (done bool) {
 func (m *Manager) tidy(ctx context.Context) error {
 	began := m.o.Clock.Now()
 	m.tidied.Store(int64(began.Add(2 * local.Grace)))
-	for m.news(); ; {
+	for m.notifyChange(); ; {
 		if err := m.o.Clock.Sleep(ctx, 20*time.Millisecond); err != nil {
 			return err
 		}
@@ -268,8 +268,8 @@ func (m *Manager) tidy(ctx context.Context) error {
 	}
 }
 
-// kept reports whether the lockspace has detached persistent locks and no other locks.
-func (s *space) kept() (yes bool) {
+// onlyDetachedLocks reports whether the lockspace has detached persistent locks and no other locks.
+func (s *space) onlyDetachedLocks() (yes bool) {
 	_ = s.call(func() {
 		yes = len(s.claims) > 0
 		for _, c := range s.claims {
@@ -282,13 +282,13 @@ func (s *space) kept() (yes bool) {
 // The methods below make follow the control.Kernel of its engine. Lockspace membership is stored
 // only in the engine's memory.
 
-func (f *follow) space(name string) *space {
+func (f *reconciler) space(name string) *space {
 	short, _ := lockspace.OwnName(name)
 	return f.m.space(short)
 }
 
 // Comms implements control.Kernel.
-func (f *follow) Comms() (ids []int, err error) {
+func (f *reconciler) Comms() (ids []int, err error) {
 	for id := range f.memory.Comms {
 		ids = append(ids, id)
 	}
@@ -297,16 +297,16 @@ func (f *follow) Comms() (ids []int, err error) {
 }
 
 // AddComm implements control.Kernel. It does nothing, because Options.Dial resolves addresses.
-func (f *follow) AddComm(int, netip.Addr, bool) error { return nil }
+func (f *reconciler) AddComm(int, netip.Addr, bool) error { return nil }
 
 // DropComm implements control.Kernel.
-func (f *follow) DropComm(id int) error {
+func (f *reconciler) DropComm(id int) error {
 	f.m.unlink(uint32(id))
 	return nil
 }
 
 // Members implements control.Kernel.
-func (f *follow) Members(name string) (ids []int, err error) {
+func (f *reconciler) Members(name string) (ids []int, err error) {
 	if l := f.memory.Spaces[name]; l != nil {
 		for id := range l.Members {
 			ids = append(ids, id)
@@ -317,13 +317,13 @@ func (f *follow) Members(name string) (ids []int, err error) {
 }
 
 // AddMember implements control.Kernel.
-func (f *follow) AddMember(string, int) error { return nil }
+func (f *reconciler) AddMember(string, int) error { return nil }
 
 // DropMember implements control.Kernel.
-func (f *follow) DropMember(string, int) error { return nil }
+func (f *reconciler) DropMember(string, int) error { return nil }
 
 // Start implements control.Kernel. The number of the membership change becomes the generation.
-func (f *follow) Start(name string, _ uint32) error {
+func (f *reconciler) Start(name string, _ uint32) error {
 	s, l := f.space(name), f.memory.Spaces[name]
 	if s == nil {
 		return fmt.Errorf("lockspace %s is not open on this node", name)
@@ -336,7 +336,7 @@ func (f *follow) Start(name string, _ uint32) error {
 }
 
 // Stop implements control.Kernel.
-func (f *follow) Stop(name string) error {
+func (f *reconciler) Stop(name string) error {
 	s := f.space(name)
 	if s == nil {
 		return nil
@@ -348,7 +348,7 @@ func (f *follow) Stop(name string) error {
 }
 
 // Status implements control.Kernel.
-func (f *follow) Status(name string) (control.Status, error) {
+func (f *reconciler) Status(name string) (control.Status, error) {
 	if s := f.space(name); s != nil {
 		return s.look().status, nil
 	}
@@ -356,7 +356,7 @@ func (f *follow) Status(name string) (control.Status, error) {
 }
 
 // Answer implements control.Kernel.
-func (f *follow) Answer(name string) error {
+func (f *reconciler) Answer(name string) error {
 	if s := f.space(name); s != nil && !f.leaving[name] {
 		s.do(s.open)
 	}
@@ -364,7 +364,7 @@ func (f *follow) Answer(name string) error {
 }
 
 // Forget implements control.Kernel.
-func (f *follow) Forget(name string) error {
+func (f *reconciler) Forget(name string) error {
 	delete(f.leaving, name)
 	if s := f.space(name); s != nil {
 		return s.call(s.reset)
