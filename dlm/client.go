@@ -68,7 +68,8 @@ func open(ctx context.Context, socket string, flags uint64) (*Client, error) {
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return nil, fmt.Errorf("open %s: %w: no lock manager is running on this node\nnext: systemctl status clusterd", socket, err)
+		return nil, fmt.Errorf("open %s: %w: no lock manager is running on this node\nnext: systemctl status clusterd",
+			socket, err)
 	case errors.Is(err, fs.ErrPermission):
 		return nil, fmt.Errorf("open %s: %w: cluster locks require root privileges", socket, err)
 	case err != nil:

@@ -48,7 +48,8 @@ func lock(t testing.TB, s *dlm.Space, name string, m dlm.Mode, opts ...dlm.Optio
 	return l
 }
 
-// orphaned waits until the lock manager has noticed that the holder of a persistent lock has disconnected.
+// orphaned waits until the lock manager has noticed that the holder of a persistent lock has
+// disconnected.
 func orphaned(t testing.TB, s *dlm.Space, name string) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
@@ -86,7 +87,8 @@ func TestOneHoldsAndOneWaits(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(all) == 2 {
-				if all[0].Note != "first" || all[0].Held != dlm.EX || all[1].Note != "second" || all[1].Wants != dlm.EX || all[1].Held != dlm.None {
+				if all[0].Note != "first" || all[0].Held != dlm.EX || all[1].Note != "second" ||
+					all[1].Wants != dlm.EX || all[1].Held != dlm.None {
 					t.Fatalf("%d nodes: holders are %+v", nodes, all)
 				}
 				break
@@ -198,7 +200,7 @@ func nonsense(t *testing.T, socket string) error {
 		t.Fatal(err)
 	}
 	if n, err := c.Read(make([]byte, 1)); n == 0 && err != nil {
-		return fmt.Errorf("it ended the connection: %w", err)
+		return fmt.Errorf("it closed the connection: %w", err)
 	}
 	return nil
 }

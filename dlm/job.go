@@ -20,8 +20,9 @@ func (c *Client) JobFile() string { return c.jobFile }
 // job exits without unlocking, the lock manager kills the job and then releases the lock.
 func ForJob(id uint64) Option { return func(o *options) { o.job = id } }
 
-// Unsaved returns the reason why the lock manager could not save a lock that was granted with ForJob,
-// or "". Such a lock ends with the connection like an ordinary lock, and must not be resumed.
+// Unsaved returns the reason why the lock manager could not save a lock that was granted with
+// ForJob, or "". Such a lock ends with the connection like an ordinary lock, and must not be
+// resumed.
 func (l *Lock) Unsaved() string { return l.unsaved }
 
 // ErrJobUnknown is the error of ResumeJob if the node no longer holds the job's lock.

@@ -85,7 +85,8 @@ func (l *Lock) acquire(ctx context.Context, mode Mode, opts []Option) error {
 		case o.end != 0 && o.end <= o.begin:
 			return fmt.Errorf("lock %s: byte range [%d, %d) is empty", l.resource, o.begin, o.end)
 		case mode != NL && mode != PR && mode != EX || o.flags&core.ValBlk != 0:
-			return fmt.Errorf("lock %s: a byte-range lock must use mode NL, PR or EX and cannot have a value block", l.resource)
+			return fmt.Errorf("lock %s: a byte-range lock must use mode NL, PR or EX and cannot have a value block",
+				l.resource)
 		}
 	}
 
@@ -263,7 +264,8 @@ func (l *Lock) Unlock(ctx context.Context) error {
 // which must be held in PW or EX, is converted to a weaker mode or unlocked.
 func (l *Lock) Write(value []byte) error {
 	if len(value) > MaxValue {
-		return fmt.Errorf("write the value block of %s: the value has %d bytes, but the maximum is %d", l.resource, len(value), MaxValue)
+		return fmt.Errorf("write the value block of %s: the value has %d bytes, but the maximum is %d",
+			l.resource, len(value), MaxValue)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -271,7 +273,8 @@ func (l *Lock) Write(value []byte) error {
 		return fmt.Errorf("write the value block of %s: a byte-range lock has no value block", l.resource)
 	}
 	if l.mu.mode < PW {
-		return fmt.Errorf("write the value block of %s: the lock is held in mode %v, but writing requires PW or EX", l.resource, l.mu.mode)
+		return fmt.Errorf("write the value block of %s: the lock is held in mode %v, but writing requires PW or EX",
+			l.resource, l.mu.mode)
 	}
 	l.mu.writes = append([]byte{}, value...)
 	return nil

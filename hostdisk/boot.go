@@ -24,8 +24,8 @@ const (
 	bootUnit = "blockhouse-disks.service"
 )
 
-// Further units: followUnit and logoutUnit run while an operator has a disk attached, and the mount unit
-// of a GFS2 filesystem requires an instance of admitUnit.
+// Further units: followUnit and logoutUnit run while an operator has a disk attached, and the mount
+// unit of a GFS2 filesystem requires an instance of admitUnit.
 const (
 	followUnit = "blockhouse-disks-follow.service"
 	logoutUnit = "blockhouse-disks-logout.service"
@@ -48,8 +48,8 @@ Restart=always
 RestartSec=5s
 `
 
-// logoutText is needed because open-iscsi.service logs out only if it found records at boot, and a node
-// that shuts down with sessions is fenced.
+// logoutText is needed because open-iscsi.service logs out only if it found records at boot, and a
+// node that shuts down with sessions is fenced.
 const logoutText = madeBy + `, and removed with the last disk.
 [Unit]
 Description=Log out of Blockhouse disks at shutdown
@@ -111,8 +111,8 @@ Options=%[5]s
 // hasSystemd reports whether this host was booted with systemd.
 func hasSystemd() bool { return exists("/run/systemd/system") }
 
-// enableAtBoot records a disk so that it is attached at every boot. On a host without systemd, the init
-// system must run "clusteradm disk attach --all".
+// enableAtBoot records a disk so that it is attached at every boot. On a host without systemd, the
+// init system must run "clusteradm disk attach --all".
 func (h *Host) enableAtBoot(ctx context.Context, w *Wish, d *Disk) error {
 	var old bootRecord
 	var was runtimeRecord
@@ -216,8 +216,8 @@ func checkUnitValues(w, before *Wish) error {
 	return nil
 }
 
-// startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because every
-// boot attaches the disks again.
+// startHostUnits writes and starts followUnit and logoutUnit. They need not be enabled, because
+// every boot attaches the disks again.
 func startHostUnits(ctx context.Context) error {
 	if !hasSystemd() {
 		return nil
@@ -294,8 +294,8 @@ func mountUnit(ctx context.Context, dir string) (string, error) {
 	return strings.TrimSpace(out), nil
 }
 
-// writeUnit writes a unit file and reports whether its contents changed. It refuses to overwrite a file
-// that this package did not generate.
+// writeUnit writes a unit file and reports whether its contents changed. It refuses to overwrite a
+// file that this package did not generate.
 func writeUnit(name, text string) (changed bool, err error) {
 	path := filepath.Join(unitDir, name)
 	if old, err := os.ReadFile(path); err == nil && string(old) == text {
@@ -347,8 +347,9 @@ func (h *Host) removeMountUnit(ctx context.Context, w *Wish) error {
 	return reload(ctx)
 }
 
-// removeHostUnits stops and removes the units that all disks share. During a shutdown it leaves them, because
-// systemd stops them only after the services, and the caller may be a service that is stopping.
+// removeHostUnits stops and removes the units that all disks share. During a shutdown it leaves
+// them, because systemd stops them only after the services, and the caller may be a service that is
+// stopping.
 func removeHostUnits(ctx context.Context) error {
 	if !hasSystemd() || !exists(filepath.Join(unitDir, bootUnit)) && !exists(filepath.Join(unitDir, followUnit)) {
 		return nil

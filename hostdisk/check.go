@@ -19,7 +19,8 @@ type Fault struct {
 	Next string `json:"next" yaml:"next"`
 }
 
-// isNotAttached reports whether err is the cluster's response that the disk is not attached to this host.
+// isNotAttached reports whether err is the cluster's response that the disk is not attached to this
+// host.
 func isNotAttached(err error) bool {
 	return slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
@@ -64,8 +65,8 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	}
 	for _, at := range slices.Sorted(maps.Keys(sessions(g.Target))) {
 		if s := sessions(g.Target)[at]; s != nil && s.failsTooSoon() {
-			faults = append(faults, Fault{fmt.Sprintf("the path through %s times out in less than %d s, which can reorder writes",
-				at, minRecovery), fixRecovery + ", then " + again})
+			faults = append(faults, Fault{fmt.Sprintf("the path through %s times out in less than %d s, "+
+				"which can reorder writes", at, minRecovery), fixRecovery + ", then " + again})
 		}
 	}
 
@@ -90,12 +91,13 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 		faults = append(faults, Fault{fmt.Sprintf("the volume has grown, but its device still has %d bytes", has), again})
 	}
 	if how := queueing(ctx, g.WWID); how != "on" && how != "" {
-		faults = append(faults, Fault{"applications get I/O errors if all paths fail briefly, because multipathd does not queue " +
-			"I/O indefinitely (queueing: " + how + ")", again})
+		faults = append(faults, Fault{"applications get I/O errors if all paths fail briefly, " +
+			"because multipathd does not queue I/O indefinitely (queueing: " + how + ")", again})
 	}
 	up := slices.ContainsFunc(d.Paths, func(p Path) bool { return p.Up })
 	if !exists(d.Device) {
-		faults = append(faults, Fault{"udev has not created the /dev/disk/by-id link for /dev/" + dm, "systemctl status systemd-udevd"})
+		faults = append(faults, Fault{"udev has not created the /dev/disk/by-id link for /dev/" + dm,
+			"systemctl status systemd-udevd"})
 	} else if !up { // without a path, a read would block
 		d.Filesystem = ""
 	} else if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
@@ -114,8 +116,9 @@ func (h *Host) Check(ctx context.Context, c Cluster, volume string) (d Disk, fau
 	return d, faults, nil
 }
 
-// checkPath returns the state of one path, with the reason and a suggested fix if the path is down. in
-// lists the block devices of the multipath map, and again is the command that repeats the attach.
+// checkPath returns the state of one path, with the reason and a suggested fix if the path is down.
+// in lists the block devices of the multipath map, and again is the command that repeats the
+// attach.
 func checkPath(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, in []string, again string) Path {
 	x := Path{Node: p.Node, Address: p.Address}
 	bad := func(why, next string) Path {

@@ -36,9 +36,9 @@ const (
 // span is a byte range of a disk.
 type span struct{ from, to int64 }
 
-// writtenRanges returns the ranges of a disk that were written since they were created or last discarded,
-// according to the target's GET LBA STATUS data. The target stores nothing for the other ranges. If
-// the status is unavailable, written returns the whole disk.
+// writtenRanges returns the ranges of a disk that were written since they were created or last
+// discarded, according to the target's GET LBA STATUS data. The target stores nothing for the other
+// ranges. If the status is unavailable, written returns the whole disk.
 func writtenRanges(f *os.File, size int64) []span {
 	whole := []span{{0, size}}
 	block, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
@@ -71,8 +71,8 @@ func writtenRanges(f *os.File, size int64) []span {
 	return out
 }
 
-// rangesToRead returns the ranges to read: parts if their total size is at most readMost, and otherwise
-// samples of the whole disk.
+// rangesToRead returns the ranges to read: parts if their total size is at most readMost, and
+// otherwise samples of the whole disk.
 func rangesToRead(parts []span, size int64) []span {
 	sum := int64(0)
 	for _, s := range parts {
@@ -95,8 +95,8 @@ func rangesToRead(parts []span, size int64) []span {
 // filesystem that follows it.
 const piece = 4096
 
-// checkEmpty returns errHasData if the given ranges of r contain a nonzero byte. If like is not nil, holds
-// ignores each piece in which like also has nonzero bytes.
+// checkEmpty returns errHasData if the given ranges of r contain a nonzero byte. If like is not
+// nil, holds ignores each piece in which like also has nonzero bytes.
 func checkEmpty(ctx context.Context, r io.ReaderAt, parts []span, like io.ReaderAt) error {
 	buf, has, none := make([]byte, 1<<20), make([]byte, piece), make([]byte, 1<<20)
 	for _, s := range parts {
@@ -178,8 +178,8 @@ func (h *Host) mayFormat(ctx context.Context, kind, dev string) error {
 // dying is how long a killed mkfs may keep the disk open while its writes are flushed.
 const dying = 20 * time.Second
 
-// blankImage returns an in-memory image of a new filesystem of the given kind and size. The image is
-// sparse, so it needs only a few MB.
+// blankImage returns an in-memory image of a new filesystem of the given kind and size. The image
+// is sparse, so it needs only a few MB.
 func blankImage(ctx context.Context, kind string, size int64, sector int) (*os.File, error) {
 	fd, err := unix.MemfdCreate("blank "+kind, unix.MFD_CLOEXEC)
 	if err != nil {

@@ -48,7 +48,8 @@ func TestDiskWithDataIsNotEmpty(t *testing.T) {
 	if err := checkEmpty(t.Context(), sparse{map[int64]byte{4<<30 - 1: 1}}, little, nil); !errors.Is(err, errHasData) {
 		t.Errorf("one byte: %v", err)
 	}
-	if err := checkEmpty(t.Context(), bytes.NewReader(make([]byte, 4096)), rangesToRead([]span{{0, 4096}}, 4096), nil); err != nil {
+	if err := checkEmpty(t.Context(), bytes.NewReader(make([]byte, 4096)), rangesToRead([]span{{0, 4096}}, 4096),
+		nil); err != nil {
 		t.Errorf("a tiny disk: %v", err)
 	}
 }

@@ -48,8 +48,8 @@ func filesystemOf(ctx context.Context, dev string) (string, error) {
 	return "a signature that blkid recognizes", nil
 }
 
-// incompleteXFS reports whether dev has an XFS superblock with sb_inprogress set (see xfs_format.h),
-// which means that mkfs.xfs was interrupted.
+// incompleteXFS reports whether dev has an XFS superblock with sb_inprogress set (see
+// xfs_format.h), which means that mkfs.xfs was interrupted.
 func incompleteXFS(dev string) bool {
 	f, err := os.Open(dev)
 	if err != nil {
@@ -217,7 +217,8 @@ func (h *Host) unmount(ctx context.Context, w *Wish, was *runtimeRecord, force b
 	if force {
 		failWithoutPath(ctx, was.WWID)
 	} else if !loggedIn(was.Target) { // umount would wait uninterruptibly for a path
-		return api.Errorf(api.CodeUnreachable, "clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
+		return api.Errorf(api.CodeUnreachable,
+			"clusteradm disk check; or discard the unwritten data with clusteradm disk detach --force",
 			"unmount %s: no path to the disk is up, and recent writes may not have reached it yet", dir)
 	}
 	if _, err := run(ctx, "umount", dir); err != nil {

@@ -52,7 +52,8 @@ func Watch(ctx context.Context, interval time.Duration, list func() ([]string, e
 			wg.Go(func() {
 				// follow gets ctx rather than listed, because an update in progress may itself
 				// remove the volume from the list.
-				repeat(listed, interval, func() error { return follow(ctx, volume) }, func(err error) { report(volume, err) })
+				repeat(listed, interval, func() error { return follow(ctx, volume) },
+					func(err error) { report(volume, err) })
 			})
 		}
 		return nil
@@ -76,10 +77,10 @@ func repeat(ctx context.Context, interval time.Duration, f func() error, report 
 	}
 }
 
-// Follow brings an attached disk up to date with its volume. It logs in at new portals, logs out of former
-// ones, logs in again after a new token has replaced the secret, and grows the device. If a service
-// has the disk mounted, it also grows ext4 or XFS. For a detached disk it repeats a logout that has
-// failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
+// Follow brings an attached disk up to date with its volume. It logs in at new portals, logs out of
+// former ones, logs in again after a new token has replaced the secret, and grows the device. If a
+// service has the disk mounted, it also grows ext4 or XFS. For a detached disk it repeats a logout
+// that has failed. It never attaches or mounts a disk, and takes no lock if nothing has changed.
 func (h *Host) Follow(ctx context.Context, c Cluster, volume string) error {
 	if todo, err := h.outdated(ctx, c, volume); err != nil || todo == nil {
 		return err
@@ -173,7 +174,8 @@ func missingPaths(ctx context.Context, g *api.DiskGrant, dm string) (missing []a
 	all, paths := sessions(g.Target), pathsOf(dm)
 	for _, p := range g.Portals {
 		s := all[p.Address]
-		if s == nil && probePortal(ctx, p.Address) == "" || s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
+		if s == nil && probePortal(ctx, p.Address) == "" ||
+			s != nil && s.state == "LOGGED_IN" && !contains(paths, s.disk(g.LUN)) {
 			missing = append(missing, p)
 		}
 	}
@@ -232,7 +234,8 @@ func (h *Host) addPaths(ctx context.Context, g *api.DiskGrant, portals []api.Dis
 
 // growMounted grows the device of a disk, and then its filesystem with the given command, which may
 // be nil.
-func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *runtimeRecord, command []string) error {
+func (h *Host) growMounted(ctx context.Context, volume string, g *api.DiskGrant, was *runtimeRecord,
+	command []string) error {
 	if size := h.grow(ctx, g); size < g.Size {
 		return api.Errorf(api.CodeConflict, "clusteradm disk check "+volume,
 			"grow the device of %s to %d bytes: its size is still %d bytes", volume, g.Size, size)

@@ -62,8 +62,8 @@ func (h *Host) fsck(ctx context.Context, w *Wish, d *Disk) error {
 	return nil
 }
 
-// growCommand returns the command that grows a mounted filesystem to the size of its device, or nil if
-// the filesystem is not grown automatically. m may be nil.
+// growCommand returns the command that grows a mounted filesystem to the size of its device, or nil
+// if the filesystem is not grown automatically. m may be nil.
 func growCommand(device string, m *mountpoint) []string {
 	switch {
 	case m == nil || slices.Contains(m.options, "ro"):

@@ -49,7 +49,8 @@ func (h *Host) mountGFS2(ctx context.Context, w *Wish, device string, patient bo
 			return err
 		}
 		if !patient || refusal.code != mountRefused || time.Now().After(end) || sleep(ctx, time.Second) != nil {
-			why, next, _ := strings.Cut(strings.TrimSpace(strings.ReplaceAll(refusal.output, "mount.gfs2: ", "")), "\nnext: ")
+			why, next, _ := strings.Cut(strings.TrimSpace(strings.ReplaceAll(refusal.output, "mount.gfs2: ", "")),
+				"\nnext: ")
 			code := api.CodeRefused
 			if patient && ctx.Err() != nil { // The wait was cut short, so another attempt may succeed.
 				code = api.CodeTimeout

@@ -93,8 +93,8 @@ type Host struct {
 	Warn func(format string, a ...any)
 	// Socket is the socket of this host's clusterd, which admits GFS2 mounts. "" means the default.
 	Socket string
-	// External is set on a host that is not a node and uses a token. No clusterd runs there, so GFS2 is
-	// mounted without the admission checks.
+	// External is set on a host that is not a node and uses a token. No clusterd runs there, so
+	// GFS2 is mounted without the admission checks.
 	External bool
 }
 
@@ -112,8 +112,8 @@ type bootRecord struct {
 	MadeIt bool   `json:"made_mount,omitempty"` // Attach created the mount point
 }
 
-// runtimeRecord is the runtime record of a disk, in runDir, which lasts until the host reboots. A record
-// with a Target and no WWID belongs to a detached disk whose logout has failed.
+// runtimeRecord is the runtime record of a disk, in runDir, which lasts until the host reboots. A
+// record with a Target and no WWID belongs to a detached disk whose logout has failed.
 type runtimeRecord struct {
 	Grant  uint64 `json:"grant"`
 	WWID   string `json:"wwid"`
@@ -165,7 +165,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// readRecord decodes the record of a volume in dir into v. It leaves v unchanged if there is no record.
+// readRecord decodes the record of a volume in dir into v. It leaves v unchanged if there is no
+// record.
 func readRecord(dir, volume string, v any) error {
 	b, err := os.ReadFile(filepath.Join(dir, volume+".json"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -336,11 +337,13 @@ func (h *Host) check(w *Wish) error {
 		return err
 	}
 	if w.Mkfs != "" && w.Mkfs != "ext4" && w.Mkfs != "xfs" {
-		return api.Errorf(api.CodeUsage, "", "unsupported filesystem %q: must be ext4 or xfs; to create GFS2, run mkfs-gfs", w.Mkfs)
+		return api.Errorf(api.CodeUsage, "",
+			"unsupported filesystem %q: must be ext4 or xfs; to create GFS2, run mkfs-gfs", w.Mkfs)
 	}
 	if w.Mkfs != "" && w.Shared {
 		return api.Errorf(api.CodeUsage, "",
-			"cannot create %s on a shared disk: mounting it on several hosts would corrupt it; to create GFS2, run mkfs-gfs", w.Mkfs)
+			"cannot create %s on a shared disk: mounting it on several hosts would corrupt it; to create GFS2, "+
+				"run mkfs-gfs", w.Mkfs)
 	}
 	if w.Mount != "" && (!filepath.IsAbs(w.Mount) || filepath.Clean(w.Mount) == "/") {
 		return api.Errorf(api.CodeUsage, "", "invalid mount point %q: must be an absolute path other than /", w.Mount)
@@ -379,9 +382,9 @@ func notShared(volume, kind string) error {
 		"refusing to mount the shared disk %s: it contains %s, which is corrupted if several hosts mount it", volume, kind)
 }
 
-// requestGrant requests a disk from the cluster. If wwid is not empty and the volume of that name has a
-// different WWID, granted releases the volume immediately and returns an error. The exception is
-// the volume with WWID has, which this host has attached since boot.
+// requestGrant requests a disk from the cluster. If wwid is not empty and the volume of that name
+// has a different WWID, granted releases the volume immediately and returns an error. The exception
+// is the volume with WWID has, which this host has attached since boot.
 func requestGrant(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has string) (api.DiskGrant, error) {
 	g, err := c.Attach(ctx, ask)
 	if err != nil || wwid == "" || g.WWID == wwid || g.WWID == has {
@@ -390,8 +393,10 @@ func requestGrant(ctx context.Context, c Cluster, ask api.DiskAttach, wwid, has 
 	if err := c.Detach(ctx, ask.Volume); err != nil {
 		return api.DiskGrant{}, fmt.Errorf("release the different volume that is now named %s: %w", ask.Volume, err)
 	}
-	return api.DiskGrant{}, api.Errorf(api.CodeRefused, "clusteradm disk detach "+ask.Volume+", or attach the new volume by name",
-		"the volume %s that was attached to this host no longer exists, and a different volume now has that name", ask.Volume)
+	return api.DiskGrant{}, api.Errorf(api.CodeRefused,
+		"clusteradm disk detach "+ask.Volume+", or attach the new volume by name",
+		"the volume %s that was attached to this host no longer exists, and a different volume now has that name",
+		ask.Volume)
 }
 
 func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecord) (d Disk, g api.DiskGrant, err error) {
@@ -470,8 +475,8 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 	return d, g, nil
 }
 
-// prepare records a disk as attached, and sets up the daemons and units for it. The record is written
-// under the setup lock, so that the detach of another disk does not remove the setup.
+// prepare records a disk as attached, and sets up the daemons and units for it. The record is
+// written under the setup lock, so that the detach of another disk does not remove the setup.
 func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now *runtimeRecord) error {
 	return withSetupLock(ctx, func() error {
 		if err := writeRecord(runDir, volume, now); err != nil {
@@ -487,9 +492,9 @@ func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now
 	})
 }
 
-// checkSharing returns an error if a single-host filesystem would be mounted from a shared disk. The
-// result gfs2 is true if the caller must report a clustered GFS2 filesystem to the cluster, so that
-// other hosts may attach the disk too.
+// checkSharing returns an error if a single-host filesystem would be mounted from a shared disk.
+// The result gfs2 is true if the caller must report a clustered GFS2 filesystem to the cluster, so
+// that other hosts may attach the disk too.
 func checkSharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
 	kind := cmp.Or(d.Filesystem, w.Mkfs)
 	if kind == "gfs2" {
@@ -583,8 +588,8 @@ func (h *Host) detach(ctx context.Context, c Cluster, volume string, force bool)
 	return h.cleanUp(ctx, volume, cmp.Or(was.mapWWID(), w.WWID), pending)
 }
 
-// cleanUp removes the files of a detached disk, and with the last disk the setup that all disks share.
-// If pending names a target, a record of it remains until the logout has succeeded.
+// cleanUp removes the files of a detached disk, and with the last disk the setup that all disks
+// share. If pending names a target, a record of it remains until the logout has succeeded.
 func (h *Host) cleanUp(ctx context.Context, volume, wwid, pending string) error {
 	err := errors.Join(remove(filepath.Join(wishDir, volume+".json")), remove(multipathFileOf(wwid)))
 	if err == nil && pending != "" {

@@ -141,15 +141,15 @@ func (h *Host) raiseRecoveryTimeouts(g *api.DiskGrant) {
 		if err := os.WriteFile(filepath.Join(s.dir, "recovery_tmo"), []byte(strconv.Itoa(minRecovery)), 0); err != nil {
 			outcome = err.Error()
 		}
-		h.warn("the path to %s through %s times out in less than %d s, which can reorder writes (%s); %s", g.Volume, s.address,
-			minRecovery, outcome, fixRecovery)
+		h.warn("the path to %s through %s times out in less than %d s, which can reorder writes (%s); %s",
+			g.Volume, s.address, minRecovery, outcome, fixRecovery)
 	}
 }
 
 const fixRecovery = "remove fast_io_fail_tmo from the overrides section of /etc/multipath.conf"
 
-// failsTooSoon reports whether the kernel would resend a write on another path before the target has
-// discarded it.
+// failsTooSoon reports whether the kernel would resend a write on another path before the target
+// has discarded it.
 func (s *session) failsTooSoon() bool {
 	n, err := strconv.Atoi(readTrimmed(s.dir, "recovery_tmo"))
 	return err == nil && n >= 0 && n < minRecovery
@@ -165,7 +165,8 @@ const (
 	multipathdSocket = "/org/kernel/linux/storage/multipathd"
 )
 
-// ensureDaemons configures multipathd for a disk and ensures that iscsid and multipathd are running.
+// ensureDaemons configures multipathd for a disk and ensures that iscsid and multipathd are
+// running.
 func (h *Host) ensureDaemons(ctx context.Context, g *api.DiskGrant) error {
 	if err := configure(ctx, g.WWID); err != nil {
 		return err
@@ -218,8 +219,8 @@ func ifaceFile() string {
 	return ""
 }
 
-// updateRecord applies settings to an open-iscsi record and reports whether the record changed. It edits the
-// file directly, because any user could read a secret in the arguments of iscsiadm.
+// updateRecord applies settings to an open-iscsi record and reports whether the record changed. It
+// edits the file directly, because any user could read a secret in the arguments of iscsiadm.
 func updateRecord(ctx context.Context, path string, want [][2]string) (changed bool, err error) {
 	unlock, err := openiscsi.Lock(ctx, openiscsi.RecordLock)
 	if err != nil {
@@ -257,8 +258,8 @@ func records(target string) map[string]string {
 	return out
 }
 
-// ensureNodeRecord creates or updates the open-iscsi node record of a portal, including the login settings,
-// and reports whether the record changed.
+// ensureNodeRecord creates or updates the open-iscsi node record of a portal, including the login
+// settings, and reports whether the record changed.
 func ensureNodeRecord(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (changed bool, err error) {
 	addr, port, err := net.SplitHostPort(p.Address)
 	if err != nil {
@@ -284,9 +285,9 @@ func ensureNodeRecord(ctx context.Context, g *api.DiskGrant, p api.DiskPortal) (
 	return updateRecord(ctx, path, append(settings(g), [2]string{"iface.initiatorname", g.Initiator}))
 }
 
-// recordComplete reports whether a node record is complete enough for open-iscsi to find the portal.
-// iscsiadm writes records in place, so a power failure or a full disk can leave one empty or
-// truncated.
+// recordComplete reports whether a node record is complete enough for open-iscsi to find the
+// portal. iscsiadm writes records in place, so a power failure or a full disk can leave one empty
+// or truncated.
 func recordComplete(path, target string) bool {
 	b, err := textfile.ReadFile(path, textfile.MaxConfig)
 	return err == nil && openiscsi.Value(b, "node.name") == target &&
@@ -332,8 +333,8 @@ func (h *Host) login(ctx context.Context, g *api.DiskGrant) ([]Path, error) {
 		g.Volume, why)
 }
 
-// loginPortal logs in to one portal. It returns an error only if ctx is done. A problem with the path is
-// reported in the returned Path.
+// loginPortal logs in to one portal. It returns an error only if ctx is done. A problem with the
+// path is reported in the returned Path.
 func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPortal, changed bool) (Path, error) {
 	x := Path{Node: p.Node, Address: p.Address}
 	if s := sessions(g.Target)[p.Address]; s != nil {
@@ -385,9 +386,9 @@ func (h *Host) loginPortal(ctx context.Context, g *api.DiskGrant, p api.DiskPort
 	}
 }
 
-// formerPortals returns the portals for which this host still has a session or a record, but at which the
-// cluster no longer offers the disk. This happens when a node's address changes or a replica moves
-// to another node.
+// formerPortals returns the portals for which this host still has a session or a record, but at
+// which the cluster no longer offers the disk. This happens when a node's address changes or a
+// replica moves to another node.
 func formerPortals(g *api.DiskGrant) (out []string) {
 	all := slices.Collect(maps.Keys(sessions(g.Target)))
 	for at := range records(g.Target) {
@@ -403,8 +404,8 @@ func formerPortals(g *api.DiskGrant) (out []string) {
 	return out
 }
 
-// logoutPortals logs out of former portals and deletes their records, because open-iscsi would otherwise
-// retry them indefinitely.
+// logoutPortals logs out of former portals and deletes their records, because open-iscsi would
+// otherwise retry them indefinitely.
 func (h *Host) logoutPortals(ctx context.Context, g *api.DiskGrant, portals []string) error {
 	for _, at := range portals {
 		h.log("logging out of portal %s, which no longer serves %s", at, g.Volume)

@@ -17,14 +17,16 @@ import (
 // lockDir. A caller that needs both takes the volume's lock first.
 const setupLock = "/run/lock/blockhouse-disks"
 
-// lockDir is not below /run/lock, where any user could create the lock of a volume first and hold it.
+// lockDir is not below /run/lock, where any user could create the lock of a volume first and hold
+// it.
 const lockDir = "/run/blockhouse-disk-locks"
 
 // lockVolume prevents other processes from changing one disk. It waits for the lock until ctx is
 // done.
 func lockVolume(ctx context.Context, volume string) (unlock func(), err error) {
 	if unix.Geteuid() != 0 {
-		return nil, api.Errorf(api.CodeDenied, "run the command as root", "managing the disks of this host requires root privileges")
+		return nil, api.Errorf(api.CodeDenied, "run the command as root",
+			"managing the disks of this host requires root privileges")
 	}
 	if err := checkName(volume); err != nil {
 		return nil, err
@@ -57,7 +59,8 @@ func withDisk(ctx context.Context, volume string, f func(ctx context.Context, w 
 	return f(ctx, &w, &was)
 }
 
-// withSetupLock calls f under setupLock. f must not wait for a disk, because all disks need the lock.
+// withSetupLock calls f under setupLock. f must not wait for a disk, because all disks need the
+// lock.
 func withSetupLock(ctx context.Context, f func() error) error {
 	unlock, err := lockFile(ctx, setupLock, "the iSCSI and multipath setup")
 	if err != nil {

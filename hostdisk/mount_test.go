@@ -26,7 +26,8 @@ func fakeProgram(t *testing.T, name, script string) {
 
 // A filesystem is mounted only if e2fsck found it clean or has repaired it.
 func TestFsckResults(t *testing.T) {
-	for code, mounts := range map[int]bool{0: true, 1: true, 2: true, 3: true, 4: false, 8: false, 12: false, 32: false, 128: false} {
+	for code, mounts := range map[int]bool{0: true, 1: true, 2: true, 3: true, 4: false, 8: false, 12: false, 32: false,
+		128: false} {
 		fakeProgram(t, "e2fsck", fmt.Sprintf(`test "$*" = "-p /dev/x" && exit %d; exit 16`, code))
 		warned := false
 		h := &Host{Warn: func(string, ...any) { warned = true }}
@@ -48,7 +49,8 @@ func TestFsckOutlastsTheDeadline(t *testing.T) {
 	fakeProgram(t, "mount", "exit 0")
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
-	if err := new(Host).checkAndMount(ctx, &Wish{Volume: "db", Mount: "/srv"}, &Disk{Device: "/dev/x", Filesystem: "ext4"}); err != nil {
+	if err := new(Host).checkAndMount(ctx, &Wish{Volume: "db", Mount: "/srv"},
+		&Disk{Device: "/dev/x", Filesystem: "ext4"}); err != nil {
 		t.Error(err)
 	}
 }
@@ -127,7 +129,8 @@ func TestGrowCommands(t *testing.T) {
 // and advice.
 func TestGFS2Admission(t *testing.T) {
 	fakeProgram(t, "clusteradm", `echo "mount.gfs2: $* at $BLOCKHOUSE_SOCKET" >&2; echo "next: clusteradm fence list" >&2; exit 32`)
-	err := (&Host{Socket: "/run/x.sock"}).mountGFS2(t.Context(), &Wish{Volume: "g", Mount: "/srv", Options: "noatime"}, "/dev/x", false)
+	err := (&Host{Socket: "/run/x.sock"}).mountGFS2(t.Context(), &Wish{Volume: "g", Mount: "/srv", Options: "noatime"},
+		"/dev/x", false)
 	want := api.Errorf(api.CodeRefused, "clusteradm fence list",
 		"mount g on /srv: compat mount.gfs2 /dev/x /srv -o _netdev,noatime at /run/x.sock")
 	if err == nil || fmt.Sprintf("%+v", *api.AsError(err)) != fmt.Sprintf("%+v", *api.AsError(want)) {
@@ -141,9 +144,12 @@ func TestMountUnits(t *testing.T) {
 		options   string
 		clustered bool
 		want      string
-	}{{"", false, "_netdev"}, {"noatime", true, "_netdev,noatime,errors=panic"}, {"errors=withdraw", true, "_netdev,errors=withdraw"}} {
-		lines := strings.Split(new(Host).mountUnitText(&Wish{Volume: "g", Mount: "/srv", WWID: "36", Options: c.options}, c.clustered), "\n")
-		if !slices.Contains(lines, "Options="+c.want) || slices.Contains(lines, "Requires=blockhouse-gfs2-admit@36.service") != c.clustered {
+	}{{"", false, "_netdev"}, {"noatime", true, "_netdev,noatime,errors=panic"}, {"errors=withdraw", true,
+		"_netdev,errors=withdraw"}} {
+		lines := strings.Split(new(Host).mountUnitText(&Wish{Volume: "g", Mount: "/srv", WWID: "36",
+			Options: c.options}, c.clustered), "\n")
+		if !slices.Contains(lines, "Options="+c.want) ||
+			slices.Contains(lines, "Requires=blockhouse-gfs2-admit@36.service") != c.clustered {
 			t.Errorf("%+v: %q", c, lines)
 		}
 	}

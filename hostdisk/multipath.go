@@ -28,8 +28,8 @@ func mapOf(wwid string) string {
 	return ""
 }
 
-// mapName returns the name of a LUN's map, which the commands of multipath-tools expect. It differs from
-// the WWID if the host uses user_friendly_names or an alias.
+// mapName returns the name of a LUN's map, which the commands of multipath-tools expect. It differs
+// from the WWID if the host uses user_friendly_names or an alias.
 func mapName(wwid string) string {
 	if dm := mapOf(wwid); dm != "" {
 		return cmp.Or(readTrimmed("/sys/block", dm, "dm/name"), wwid)
@@ -63,7 +63,8 @@ func inUse(ctx context.Context, wwid string) bool {
 	return err != nil || strings.TrimSpace(out) != "0"
 }
 
-// waitForDevice waits for the paths of a disk, its multipath map and its udev link, and returns the link.
+// waitForDevice waits for the paths of a disk, its multipath map and its udev link, and returns the
+// link.
 func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, error) {
 	h.log("waiting for the device of %s", g.Volume)
 	ctx, cancel := context.WithTimeout(ctx, deviceTime)
@@ -104,7 +105,8 @@ func (h *Host) waitForDevice(ctx context.Context, g *api.DiskGrant) (string, err
 		if sleep(ctx, 100*time.Millisecond) != nil {
 			next := "clusteradm disk check " + g.Volume
 			if strings.Contains(why, "blacklisted") {
-				next = "remove the devnode, property or protocol entry that matches it from the blacklist in /etc/multipath.conf"
+				next = "remove the devnode, property or protocol entry that matches it from the blacklist in " +
+					"/etc/multipath.conf"
 			}
 			return "", api.Errorf(api.CodeTimeout, next,
 				"timed out waiting for the device of %s: %s", g.Volume, why)
@@ -163,9 +165,9 @@ func (h *Host) restoreQueueing(ctx context.Context, wwid string) {
 // the events of a new disk.
 const deviceTime = 4 * time.Minute
 
-// addMultipathPaths adds block devices to multipathd as paths, and returns the reason if that fails. By default
-// multipathd accepts only WWIDs that were added explicitly (find_multipaths), and it identifies a
-// device by its udev properties.
+// addMultipathPaths adds block devices to multipathd as paths, and returns the reason if that
+// fails. By default multipathd accepts only WWIDs that were added explicitly (find_multipaths), and
+// it identifies a device by its udev properties.
 func (h *Host) addMultipathPaths(ctx context.Context, disks []string) (why string) {
 	awaitUdev(ctx, disks)
 	if _, err := run(ctx, "multipath", "-a", "/dev/"+disks[0]); err != nil {
@@ -179,8 +181,8 @@ func (h *Host) addMultipathPaths(ctx context.Context, disks []string) (why strin
 	return why
 }
 
-// awaitUdev waits up to 30 s until udev has processed the given disks. "udevadm settle" would also wait
-// for the events of all other disks, which can hang while such a disk has no path.
+// awaitUdev waits up to 30 s until udev has processed the given disks. "udevadm settle" would also
+// wait for the events of all other disks, which can hang while such a disk has no path.
 func awaitUdev(ctx context.Context, disks []string) {
 	unknown := func(sd string) bool { return deviceNumber(sd) != "" && !exists("/run/udev/data/b"+deviceNumber(sd)) }
 	for end := time.Now().Add(30 * time.Second); slices.ContainsFunc(disks, unknown) && time.Now().Before(end); {

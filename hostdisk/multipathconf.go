@@ -38,8 +38,8 @@ func multipathFileOf(wwid string) string {
 	return "/etc/multipath/conf.d/blockhouse-disk-" + wwid + ".conf"
 }
 
-// multipathShared returns the text of multipathFile. It pins uid_attribute, because another value in the
-// defaults section would give the disk another WWID.
+// multipathShared returns the text of multipathFile. It pins uid_attribute, because another value
+// in the defaults section would give the disk another WWID.
 func multipathShared() string {
 	const last = "\t\tno_path_retry queue\n"
 	return strings.Replace(MultipathDevices, last, last+"\t\tuid_attribute ID_SERIAL\n", 1) + `blacklist_exceptions {
@@ -106,7 +106,8 @@ func writeDropIns(files map[string]string, marker string, apply func() error) er
 	return remove(marker)
 }
 
-// unconfigure removes all drop-ins, including those of disks that a service had when the host crashed.
+// unconfigure removes all drop-ins, including those of disks that a service had when the host
+// crashed.
 func unconfigure(ctx context.Context) error {
 	files, err := filepath.Glob(multipathFileOf("*"))
 	if err != nil || !exists(multipathFile) {

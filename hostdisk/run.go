@@ -36,8 +36,8 @@ func Lacks(mkfs string) (missing []string) {
 func requireTools(mkfs string) error {
 	missing := Lacks(mkfs)
 	if len(missing) > 0 {
-		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "), "required packages are not installed on this host: %s",
-			strings.Join(missing, " and "))
+		return api.Errorf(api.CodeRefused, "apt install "+strings.Join(missing, " "),
+			"required packages are not installed on this host: %s", strings.Join(missing, " and "))
 	}
 	return nil
 }

@@ -26,7 +26,8 @@ func (c *oneDisk) Detach(context.Context, string) error {
 // A failed first attach keeps what an operator has attached for the host, and nothing else.
 func TestUndoKeepsAnApprovedAttachment(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct{ approved, manual, kept bool }{{true, true, true}, {false, true, false}, {true, false, false}} {
+	for _, tc := range []struct{ approved, manual, kept bool }{{true, true, true}, {false, true, false},
+		{true, false, false}} {
 		c := &oneDisk{attached: tc.approved}
 		undo := clusterForUndo(t.Context(), c, &Wish{Volume: "db", Boot: tc.manual})
 		c.attached = true

@@ -35,8 +35,8 @@ const askTime = 10 * time.Second
 // runDir returns the run directory of this host's clusterd.
 func (r *run) runDir() string { return filepath.Dir(cmp.Or(r.Env("BLOCKHOUSE_SOCKET"), dlm.Socket)) }
 
-// withDaemon calls f with a client for this host's clusterd. If clusterd's socket does not exist, it
-// does nothing.
+// withDaemon calls f with a client for this host's clusterd. If clusterd's socket does not exist,
+// it does nothing.
 func (r *run) withDaemon(f func(ctx context.Context, c *api.Client) error) error {
 	socket := filepath.Join(r.runDir(), "clusterd.sock")
 	if _, err := os.Stat(socket); errors.Is(err, fs.ErrNotExist) {
@@ -49,8 +49,8 @@ func (r *run) withDaemon(f func(ctx context.Context, c *api.Client) error) error
 	return f(ctx, c)
 }
 
-// notInCluster reports whether err means that clusterd is not part of any cluster, and therefore has no
-// volumes.
+// notInCluster reports whether err means that clusterd is not part of any cluster, and therefore
+// has no volumes.
 func notInCluster(ctx context.Context, c *api.Client, err error) bool {
 	if api.AsError(err).Code != api.CodeNoQuorum {
 		return false
@@ -113,7 +113,8 @@ func (r *run) clusterVolumeOn(g *groups.Group, v *meta.LV) (found *clusterVolume
 	return found, err
 }
 
-// checkNotBackingStore returns an error, with a hint for the next step, if the cluster needs a logical volume.
+// checkNotBackingStore returns an error, with a hint for the next step, if the cluster needs a
+// logical volume.
 func (r *run) checkNotBackingStore(g *groups.Group, v *meta.LV) error {
 	x, err := r.clusterVolumeOn(g, v)
 	// Suggest deleting data only if the command itself would remove the volume.
@@ -129,7 +130,8 @@ func (r *run) checkNotBackingStore(g *groups.Group, v *meta.LV) error {
 	switch {
 	case err != nil:
 		next := cmp.Or(api.AsError(err).Next, "clusteradm status")
-		return fmt.Errorf("cannot determine whether logical volume %s/%s backs a LUN: %w\nnext: %s", g.Name, v.Name, err, next)
+		return fmt.Errorf("cannot determine whether logical volume %s/%s backs a LUN: %w\nnext: %s",
+			g.Name, v.Name, err, next)
 	case x == nil:
 		return nil
 	case x.deleted != nil:
@@ -156,9 +158,9 @@ func splitLUN(lun string) (target, number string) {
 	return lun, ""
 }
 
-// checkDiskNotBackingStore returns an error if a forced command would take a device from a logical volume that the
-// cluster needs. That is the case if the device holds data of the volume, or the last metadata copy
-// of its group.
+// checkDiskNotBackingStore returns an error if a forced command would take a device from a logical
+// volume that the cluster needs. That is the case if the device holds data of the volume, or the
+// last metadata copy of its group.
 func (r *run) checkDiskNotBackingStore(inv *groups.Inventory, p *groups.PV) error {
 	device := p.Path
 	if p.Group == nil && p.Twin != "" { // either duplicate may be the one that is served
@@ -185,8 +187,8 @@ func (r *run) checkDiskNotBackingStore(inv *groups.Inventory, p *groups.PV) erro
 	return nil
 }
 
-// growClusterVolume resizes the cluster volume that an extended logical volume backs, so that the hosts of its
-// LUN are notified of the new size.
+// growClusterVolume resizes the cluster volume that an extended logical volume backs, so that the
+// hosts of its LUN are notified of the new size.
 func (r *run) growClusterVolume(g *groups.Group, v *meta.LV) {
 	x, err := r.clusterVolumeOn(g, v)
 	if err == nil && (x == nil || x.deleted != nil) {

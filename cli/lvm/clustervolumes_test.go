@@ -71,7 +71,8 @@ func (everywhere) Cluster() bool { return true }
 // shared group, for which clusterd must keep running.
 func TestPVMoveUnderALUN(t *testing.T) {
 	t.Parallel()
-	const steps = "stop using the volume on all hosts, and note the options of its LUNs; then run clusteradm lun delete disks 3 " +
+	const steps = "stop using the volume on all hosts, and note the options of its LUNs; " +
+		"then run clusteradm lun delete disks 3 " +
 		"clusteradm volume delete db repeat this command clusteradm volume undelete db " +
 		"clusteradm lun create db --target disks --lun 3 The data is preserved;"
 	for _, c := range []struct {

@@ -169,14 +169,16 @@ func (d *drawer) line(command string) []string {
 func (d *drawer) arguments(command string, f form, given map[string]string) (args []string) {
 	for _, kinds := range f.positional {
 		n := 1
-		if strings.HasPrefix(kinds, "?") && d.IntN(3) > 0 && command != "vgchange" || given["select"] != "" && d.IntN(2) == 0 {
+		if strings.HasPrefix(kinds, "?") && d.IntN(3) > 0 && command != "vgchange" ||
+			given["select"] != "" && d.IntN(2) == 0 {
 			n = 0
 		}
 		if strings.HasSuffix(kinds, "+") && d.IntN(4) == 0 {
 			n++
 		}
 		for range n {
-			choices := slices.DeleteFunc(strings.Split(strings.Trim(kinds, "?+"), "|"), func(k string) bool { return k == "Select" })
+			choices := slices.DeleteFunc(strings.Split(strings.Trim(kinds, "?+"), "|"),
+				func(k string) bool { return k == "Select" })
 			if arg := d.argument(command, d.one(choices...), len(args)); !slices.Contains(args, arg) {
 				args = append(args, arg)
 			}
@@ -189,8 +191,10 @@ func (d *drawer) argument(command, kind string, position int) string {
 	vg, volume := d.one(d.groups...), d.one(d.volumes...)
 	_, lv, _ := strings.Cut(volume, "/")
 	if d.rarely() {
-		return d.one("", "/", vg+"/", vg+"//", "/"+volume, volume+"/", volume+"/x", volume, vg, lv, "/dev/"+vg+"/", "@", "@a b", "..",
-			"a b", "/dev/mapper/"+strings.Replace(volume, "/", "-", 1)+"-real", "/dev/mapper/"+vg+"-", strings.Repeat("n", 122), "null")
+		return d.one("", "/", vg+"/", vg+"//", "/"+volume, volume+"/", volume+"/x", volume, vg, lv, "/dev/"+vg+"/", "@",
+			"@a b", "..",
+			"a b", "/dev/mapper/"+strings.Replace(volume, "/", "-", 1)+"-real", "/dev/mapper/"+vg+"-",
+			strings.Repeat("n", 122), "null")
 	}
 	switch kind {
 	case "VG", "String":
@@ -221,11 +225,14 @@ func (d *drawer) argument(command, kind string, position int) string {
 }
 
 // settings are the values of --config.
-var settings = []string{"global/test=1", "global/metadata_read_only=1", "devices/allow_mixed_block_sizes=1", "devices/issue_discards=1",
-	"devices/data_alignment=192", "devices/default_data_alignment=2", "devices/pv_min_size=6000", "allocation/physical_extent_size=256",
+var settings = []string{"global/test=1", "global/metadata_read_only=1", "devices/allow_mixed_block_sizes=1",
+	"devices/issue_discards=1",
+	"devices/data_alignment=192", "devices/default_data_alignment=2", "devices/pv_min_size=6000",
+	"allocation/physical_extent_size=256",
 	"metadata/pvmetadatacopies=2", "metadata/pvmetadatasize=255", "metadata/pvmetadataignore=1", "metadata/stripesize=16",
 	"global { system_id_source = lvmlocal } local { system_id = one }", "global/locking_type=4",
-	`global/system_id_source="lvmlocal" local { system_id="two" extra_system_ids=["one"] }`, "devices/require_restorefile_with_uuid=0",
+	`global/system_id_source="lvmlocal" local { system_id="two" extra_system_ids=["one"] }`,
+	"devices/require_restorefile_with_uuid=0",
 	`devices/global_filter=["r|.*|"]`, "metadata/vgmetadatacopies=1", "devices {"}
 
 func (d *drawer) value(command string, o definedOption) string {
@@ -240,14 +247,20 @@ func (d *drawer) value(command string, o definedOption) string {
 		kind, sign = rest, d.one(append(strings.Split(signs[1:], "|"), "")...)
 	}
 	byName := map[string][]string{
-		"config": settings, "restorefile": {d.backup}, "file": {d.backup}, "uuid": d.uuids, "systemid": {"one", "two", "", "localhost", "o ne"},
-		"name": {"a", "b", "c", "d", "e", "f", "pv0", "vg0/g", "vg1/g", "pvmove0"}, "basevgname": {"vg9"},
-		"select": {"lv_name=a", "lv_size>500k", "lv_size<=1M", "lv_tags=t1", "lv_tags={t1||t2}", "lv_tags=[t1,t2]", `lv_tags=""`, "lv_name=~^[a-c]$",
-			`lv_name!~"a{1}"`, "vg_name=vg0", "vg_tags!=t1", "lv_count=0", "pv_used=0", "pv_tags=t2", "vg_name=vg0&&!(lv_name=b)", "data_percent<50",
-			"lv_tags!={'t1'}", "lv_name!~{a}", "lv_name=~[ab]", "lv_name=~'a|'", "lv_size>-1", "lv_tags={t1,}", `lv_tags="t1#t2"`, "lv_tags!~t1",
-			"lv_tags=[t1||t2]", "lv_tags=[t1,t1]", "lv_name!~^a.+", "lv_time>@-1", "lv_name=", "origin=o", "lv_time>2020-01-01", ""},
+		"config": settings, "restorefile": {d.backup}, "file": {d.backup}, "uuid": d.uuids,
+		"systemid": {"one", "two", "", "localhost", "o ne"},
+		"name":     {"a", "b", "c", "d", "e", "f", "pv0", "vg0/g", "vg1/g", "pvmove0"}, "basevgname": {"vg9"},
+		"select": {"lv_name=a", "lv_size>500k", "lv_size<=1M", "lv_tags=t1", "lv_tags={t1||t2}", "lv_tags=[t1,t2]",
+			`lv_tags=""`, "lv_name=~^[a-c]$",
+			`lv_name!~"a{1}"`, "vg_name=vg0", "vg_tags!=t1", "lv_count=0", "pv_used=0", "pv_tags=t2",
+			"vg_name=vg0&&!(lv_name=b)", "data_percent<50",
+			"lv_tags!={'t1'}", "lv_name!~{a}", "lv_name=~[ab]", "lv_name=~'a|'", "lv_size>-1", "lv_tags={t1,}",
+			`lv_tags="t1#t2"`, "lv_tags!~t1",
+			"lv_tags=[t1||t2]", "lv_tags=[t1,t1]", "lv_name!~^a.+", "lv_time>@-1", "lv_name=", "origin=o",
+			"lv_time>2020-01-01", ""},
 		"physicalextentsize": {"64k", "128k", "128k", "256k", "384k", "1m", "1k", "3k"}, "stripes": {"1", "2", "2", "3"},
-		"stripesize": {"4", "16k", "64", "256", "1m", "48"}, "dataalignment": {"4k", "64", "192k", "256", "768k", "1m", "3", "5m"},
+		"stripesize":          {"4", "16k", "64", "256", "1m", "48"},
+		"dataalignment":       {"4k", "64", "192k", "256", "768k", "1m", "3", "5m"},
 		"dataalignmentoffset": {"4", "7s", "64k", "2m"}, "metadatasize": {"16k", "128k", "250k", "1", "1500k", "9m"},
 		"bootloaderareasize": {"100k", "1"}, "setphysicalvolumesize": {"1m", "3m", "5000k", "7m", "7900k", "8m", "9m"},
 	}
@@ -257,7 +270,8 @@ func (d *drawer) value(command string, o definedOption) string {
 	case strings.HasPrefix(kind, "Size"):
 		return sign + d.one("100k", "256k", "0.3", "512K", "1", "1m", "700s", "1.5M", "131072b", "1000b", "3")
 	case kind == "Number[PERCENT]" && d.IntN(2) == 0:
-		return fmt.Sprint(sign, d.one("3", "10", "33", "50", "100", "150"), "%", d.one("FREE", "VG", "PVS", "LV", "free", "ORIGIN"))
+		return fmt.Sprint(sign, d.one("3", "10", "33", "50", "100", "150"), "%",
+			d.one("FREE", "VG", "PVS", "LV", "free", "ORIGIN"))
 	case kind == "Tag":
 		return d.one("t1", "t2", "@t1")
 	case kind == "PV":

@@ -16,8 +16,8 @@ import (
 
 const unknownValue = "unknown"
 
-// activeState returns 'a' for a volume that is active in device-mapper, '-' for an inactive volume, and
-// 'X' if this host has no device-mapper.
+// activeState returns 'a' for a volume that is active in device-mapper, '-' for an inactive volume,
+// and 'X' if this host has no device-mapper.
 func (r *run) activeState(g *meta.Group, v *meta.LV) byte {
 	if !r.mapperQueried {
 		r.active, r.mapper = r.queryMapper()
@@ -63,8 +63,8 @@ func (r *row) ifActive(yes string) string {
 	return ""
 }
 
-// kernelFlag returns yes if the volume is active and f reports true. It returns "unknown" if the volume
-// is not active.
+// kernelFlag returns yes if the volume is active and f reports true. It returns "unknown" if the
+// volume is not active.
 func (r *row) kernelFlag(f func(dir string) bool, yes string) string {
 	switch {
 	case r.activeState(r.vg(), r.lv) != 'a':
@@ -98,8 +98,8 @@ func (r *row) kernelReadAhead() cell {
 	return signed(-1)
 }
 
-// checkUnused returns an error if the volume is active in this host's device-mapper or is in use in any
-// other way. help is the advice that the error gives for an active volume.
+// checkUnused returns an error if the volume is active in this host's device-mapper or is in use in
+// any other way. help is the advice that the error gives for an active volume.
 func (r *run) checkUnused(g *groups.Group, v *meta.LV, help string) error {
 	if r.activeState(g.Group, v) == 'a' {
 		return fmt.Errorf("logical volume %s/%s is active on this host: %s", g.Name, v.Name, help)

@@ -25,8 +25,10 @@ import (
 
 // drawnCommands are the commands of the differential test. A command that is listed twice is picked
 // twice as often.
-var drawnCommands = strings.Fields("lvcreate lvcreate lvcreate lvextend lvextend lvreduce lvresize lvresize lvremove lvrename lvchange " +
-	"lvchange vgchange vgchange vgcreate vgextend vgextend vgreduce vgremove vgrename vgexport vgimport vgimport vgcfgrestore vgck " +
+var drawnCommands = strings.Fields("lvcreate lvcreate lvcreate lvextend lvextend lvreduce lvresize lvresize " +
+	"lvremove lvrename lvchange " +
+	"lvchange vgchange vgchange vgcreate vgextend vgextend vgreduce vgremove vgrename vgexport vgimport vgimport " +
+	"vgcfgrestore vgck " +
 	"pvcreate pvcreate pvremove pvresize pvresize pvchange pvmove")
 
 // Both programs run the same random command line on the same disks. Blockhouse must not succeed
@@ -51,7 +53,8 @@ func TestDifferential(t *testing.T) {
 				rig.t = lane{t, fmt.Sprintf("seed %d: ", seed)}
 				var sequence sync.WaitGroup // a failure ends the goroutine
 				sequence.Go(func() {
-					rig.run(&drawer{Rand: rand.New(rand.NewPCG(uint64(seed), 37)), forms: forms, devices: rig.devices}, score)
+					rig.run(&drawer{Rand: rand.New(rand.NewPCG(uint64(seed), 37)), forms: forms, devices: rig.devices},
+						score)
 				})
 				sequence.Wait()
 			}
@@ -63,15 +66,15 @@ func TestDifferential(t *testing.T) {
 		t.Logf("%4d refusals: %s", score.refusals[reason], reason)
 		refused += score.refusals[reason]
 	}
-	t.Logf("proof: %d sequences: %d commands had the same result, both refused %d, only Blockhouse refused %d, and %d were forms of earlier releases",
-		runs, score.same, score.bothRefused, refused, score.legacy)
+	t.Logf("proof: %d sequences: %d commands had the same result, both refused %d, only Blockhouse refused %d, "+
+		"and %d were forms of earlier releases", runs, score.same, score.bothRefused, refused, score.legacy)
 	if score.same < 4*runs || score.same < 2*refused {
 		t.Errorf("too few commands succeeded")
 	}
 }
 
-// acceptedEarlier reports whether a command line is one of the harmless forms that lvm2 refuses and that
-// earlier releases executed correctly. Scripts may depend on them.
+// acceptedEarlier reports whether a command line is one of the harmless forms that lvm2 refuses and
+// that earlier releases executed correctly. Scripts may depend on them.
 func acceptedEarlier(args []string, refusal string) bool {
 	switch args[0] {
 	case "lvrename": // lvm2 does not accept this kind of path here
@@ -140,7 +143,8 @@ func newRig(t *testing.T) *rig {
 		for at := 4096; at < rigDisk; at += 4096 { // every block gets unique content
 			copy(pattern[at:], bytes.Repeat(fmt.Appendf(nil, "%d %012d\n ", i, at), 256))
 		}
-		r.live, r.before, r.pattern = append(r.live, mapped(name)), append(r.before, mapped(name+".before")), append(r.pattern, pattern)
+		r.live, r.before, r.pattern = append(r.live, mapped(name)), append(r.before,
+			mapped(name+".before")), append(r.pattern, pattern)
 		r.counters = append(r.counters, "")
 		r.devices = append(r.devices, testlvm.Loop(t, filepath.Join(dir, name), "--sector-size", sector))
 	}
@@ -192,7 +196,8 @@ func (r *rig) run(d *drawer, s *score) {
 		r.addForeign("vg0")
 	}
 	for _, name := range []string{"a", "b"} {
-		r.step(s, []string{"lvcreate", "-an", "-n", name, "--addtag", d.one("t1", "t2"), "-i", d.one("1", "1", "2"), "-l", d.one("4", "7", "20", "40%FREE"), "vg0"})
+		r.step(s, []string{"lvcreate", "-an", "-n", name, "--addtag", d.one("t1", "t2"), "-i", d.one("1", "1", "2"),
+			"-l", d.one("4", "7", "20", "40%FREE"), "vg0"})
 	}
 	d.backup = filepath.Join(r.dir, "saved")
 	r.theirs("vgcfgbackup", "-f", d.backup, "vg0")
@@ -237,19 +242,22 @@ func (r *rig) step(s *score, args []string) {
 
 	s.Lock()
 	defer s.Unlock()
-	switch lines := strings.Split(strings.TrimSpace(strings.TrimSuffix(reason, "  Run "+args[0]+" --help for its options.\n")), "\n"); {
+	switch lines := strings.Split(strings.TrimSpace(strings.TrimSuffix(reason,
+		"  Run "+args[0]+" --help for its options.\n")), "\n"); {
 	case ourCode != 0 && lines[0] == "":
 		fail("exit %d without a reason", ourCode)
 	case args[0] == "pvmove":
 	case ourCode != 0 && theirCode != 0:
 		s.bothRefused++
 	case ourCode != 0:
-		s.refusals[fmt.Sprintf("%s: %.70s", args[0], loopNumber.ReplaceAllString(strings.TrimSpace(lines[len(lines)-1]), "loopN"))]++
+		s.refusals[fmt.Sprintf("%s: %.70s", args[0],
+			loopNumber.ReplaceAllString(strings.TrimSpace(lines[len(lines)-1]), "loopN"))]++
 	case theirCode != 0 && acceptedEarlier(args, errs):
 		s.legacy++
 	case theirCode != 0:
 		fail("Blockhouse succeeded, and lvm2 exited %d: %s", theirCode, errs)
-	case args[0] == "vgcfgrestore" && strings.Count(ours.describe(old), " in vg") < strings.Count(old.describe(old), " in vg"):
+	case args[0] == "vgcfgrestore" && strings.Count(ours.describe(old), " in vg") < strings.Count(old.describe(old),
+		" in vg"):
 		s.legacy++ // lvm2 leaves the newer metadata on a disk that is not in the backup
 	case ours.describe(old) != theirs.describe(old):
 		fail("the results differ in %s", differ(ours.describe(old), theirs.describe(old)))
@@ -300,14 +308,16 @@ func (s diskState) offer(d *drawer) {
 func (s diskState) describe(old diskState) string {
 	var b strings.Builder
 	words := func(lists ...[]string) []string { // lvm2 writes WRITE_LOCKED for WRITE in a group with a system ID
-		return slices.Sorted(strings.FieldsSeq(strings.ReplaceAll(strings.Join(slices.Concat(lists...), " "), meta.WriteLocked, meta.Write)))
+		return slices.Sorted(strings.FieldsSeq(strings.ReplaceAll(strings.Join(slices.Concat(lists...), " "),
+			meta.WriteLocked, meta.Write)))
 	}
 	for i, device := range s.devices {
 		p, was := s.PV(device), old.PV(device)
 		if p == nil {
 			continue
 		}
-		fmt.Fprintf(&b, "disk %d: same %v, sector %d, data %d, boot %v,", i, was != nil && was.Label.ID == p.Label.ID, p.Label.Sector, p.Label.Data[0].Offset, p.Label.Boot)
+		fmt.Fprintf(&b, "disk %d: same %v, sector %d, data %d, boot %v,", i,
+			was != nil && was.Label.ID == p.Label.ID, p.Label.Sector, p.Label.Data[0].Offset, p.Label.Boot)
 		for _, c := range p.Copies {
 			fmt.Fprintf(&b, " area %v %v", c.Area, c.Writes())
 		}
@@ -318,13 +328,16 @@ func (s diskState) describe(old diskState) string {
 	}
 	for _, g := range s.Groups {
 		_, err := old.Group(string(g.ID))
-		fmt.Fprintf(&b, "group %s: same %v, %v %q extent %d, limits %d %d, %s, missing %d, %v\n", g.Name, err == nil, words(g.Status, g.Flags, g.Tags),
+		fmt.Fprintf(&b, "group %s: same %v, %v %q extent %d, limits %d %d, %s, missing %d, %v\n",
+			g.Name, err == nil, words(g.Status, g.Flags, g.Tags),
 			g.SystemID, g.ExtentSize, g.MaxLV, g.MaxPV, orDefault(g.Policy, meta.Normal), len(g.Missing), g.Group.Check())
-		for _, v := range slices.SortedFunc(slices.Values(g.LVs), func(a, b *meta.LV) int { return strings.Compare(a.Name, b.Name) }) {
+		for _, v := range slices.SortedFunc(slices.Values(g.LVs),
+			func(a, b *meta.LV) int { return strings.Compare(a.Name, b.Name) }) {
 			if segType(v) == "snapshot" { // lvm2 creates this link again whenever it reads the group
 				continue
 			}
-			fmt.Fprintf(&b, "%s/%s: %d %v %s ahead %d,", g.Name, v.Name, v.Extents(), words(v.Status, v.Flags, v.Tags), orDefault(v.Policy, meta.Inherit), v.ReadAhead())
+			fmt.Fprintf(&b, "%s/%s: %d %v %s ahead %d,", g.Name, v.Name, v.Extents(), words(v.Status, v.Flags, v.Tags),
+				orDefault(v.Policy, meta.Inherit), v.ReadAhead())
 			shape := ""
 			for _, seg := range v.Segments {
 				if next := fmt.Sprintf("%s %dx%d", seg.Type, len(seg.Stripes), seg.StripeSize); next != shape {

@@ -58,7 +58,8 @@ func pvdisplay(r *run) error {
 			}
 		}
 		r.printSection("Physical volume", 22, [][2]string{{"PV Name", x.device()}, {"VG Name", x.g.Name},
-			{"PV Size", fmt.Sprintf("%s / not usable %s", r.displayUnits.long(total), r.displayUnits.long(total-x.m.Extents*x.extent()))},
+			{"PV Size", fmt.Sprintf("%s / not usable %s", r.displayUnits.long(total),
+				r.displayUnits.long(total-x.m.Extents*x.extent()))},
 			{"Allocatable", allocatable},
 			{"PE Size", r.displayUnits.long(x.extent())}, {"Total PE", fmt.Sprint(x.m.Extents)},
 			{"Free PE", fmt.Sprint(x.m.Extents - used)},
@@ -76,8 +77,8 @@ func vgdisplay(r *run) error {
 	return r.show(ofVG, namesGroup, func(x *row) {
 		all, used := x.g.Extents(), x.use.all
 		if r.has("short") {
-			r.printf("%q %s [%s used / %s free]", x.g.Name, r.displayUnits.long(all*x.extent()), r.displayUnits.long(used*x.extent()),
-				r.displayUnits.long((all-used)*x.extent()))
+			r.printf("%q %s [%s used / %s free]", x.g.Name, r.displayUnits.long(all*x.extent()),
+				r.displayUnits.long(used*x.extent()), r.displayUnits.long((all-used)*x.extent()))
 			return
 		}
 		access, status := "read", "NOT resizable"
@@ -112,7 +113,8 @@ func vgdisplay(r *run) error {
 			{"MAX LV", fmt.Sprint(x.g.MaxLV)}, {"Cur LV", fmt.Sprint(countVisible(x.g))}, {"Open LV", fmt.Sprint(open)},
 			{"Max PV", fmt.Sprint(x.g.MaxPV)}, {"Cur PV", fmt.Sprint(len(x.g.Group.PVs))},
 			{"Act PV", fmt.Sprint(len(x.g.PVs))},
-			{"VG Size", r.displayUnits.long(all * x.extent())}, {"PE Size", r.displayUnits.long(x.extent())}, {"Total PE", fmt.Sprint(all)},
+			{"VG Size", r.displayUnits.long(all * x.extent())}, {"PE Size", r.displayUnits.long(x.extent())},
+			{"Total PE", fmt.Sprint(all)},
 			{"Alloc PE / Size", fmt.Sprintf("%d / %s", used, r.displayUnits.long(used*x.extent()))},
 			{"Free  PE / Size", fmt.Sprintf("%d / %s", all-used, r.displayUnits.long((all-used)*x.extent()))},
 			{"VG UUID", x.g.ID.String()}})
@@ -161,7 +163,8 @@ func (r *run) displayVolume(x *row) {
 		lines = append(lines, [2]string{"LV Status", "NOT available"})
 	}
 	r.printSection("Logical volume", 23, append(lines,
-		[][2]string{{"LV Size", r.displayUnits.long(x.lv.Extents() * x.extent())}, {"Current LE", fmt.Sprint(x.lv.Extents())},
+		[][2]string{{"LV Size", r.displayUnits.long(x.lv.Extents() * x.extent())},
+			{"Current LE", fmt.Sprint(x.lv.Extents())},
 			{"Segments", fmt.Sprint(len(x.lv.Segments))}, {"Allocation", orDefault(x.lv.Policy, meta.Inherit)},
 			{"Read ahead sectors", readAhead}}...))
 	if r.has("maps") {

@@ -42,8 +42,8 @@ func parsePVRanges(c *groups.Change, args []string) (out []meta.Run, err error) 
 	return out, nil
 }
 
-// splitPVRanges separates a physical volume, whose path may contain colons, from its ranges. A single
-// empty range stands for the whole physical volume.
+// splitPVRanges separates a physical volume, whose path may contain colons, from its ranges. A
+// single empty range stands for the whole physical volume.
 func splitPVRanges(inv *groups.Inventory, arg string) (*groups.PV, []string) {
 	if p := inv.PV(arg); p != nil {
 		return p, []string{""}
@@ -80,7 +80,8 @@ func parseRange(m *meta.PV, text string) (meta.Run, error) {
 		end = from + 1
 	}
 	if !valid || from >= end || end > m.Extents {
-		return meta.Run{}, fmt.Errorf("invalid extent range %q: must be FIRST-LAST or FIRST+COUNT, within 0-%d", text, m.Extents-1)
+		return meta.Run{}, fmt.Errorf("invalid extent range %q: must be FIRST-LAST or FIRST+COUNT, within 0-%d",
+			text, m.Extents-1)
 	}
 	return meta.Run{PV: m, Start: from, Extents: end - from}, nil
 }
@@ -126,7 +127,8 @@ func (r *run) amount() (a amount, err error) {
 	number, base, isPercent := strings.Cut(s, "%")
 	a.percent = percentBases[strings.ToUpper(base)]
 	if a.number, err = strconv.ParseUint(number, 10, 31); err != nil || a.number == 0 || isPercent && a.percent == "" {
-		return a, usagef("invalid --extents %s: must be a positive integer, optionally followed by %%FREE, %%VG, %%PVS or %%LV", r.opt("extents"))
+		return a, usagef("invalid --extents %s: must be a positive integer, optionally followed by %%FREE, %%VG, "+
+			"%%PVS or %%LV", r.opt("extents"))
 	}
 	return a, nil
 }
@@ -190,7 +192,8 @@ func (r *run) request() (q meta.Request, err error) {
 	case t == "linear" && stripes > 1:
 		return q, usagef("a linear volume cannot have more than one stripe")
 	case r.has("type") && t != "linear" && t != meta.Striped:
-		return q, fmt.Errorf("--type %s is not supported: Blockhouse creates only linear and striped volumes; use lvm2 for other types", t)
+		return q, fmt.Errorf("--type %s is not supported: Blockhouse creates only linear and striped volumes; "+
+			"use lvm2 for other types", t)
 	}
 	q.Policy = r.policy()
 	return q, r.exclusive("alloc", "contiguous")
@@ -199,7 +202,8 @@ func (r *run) request() (q meta.Request, err error) {
 // completeRequest sets the stripe size, which is at most one extent. It refuses settings under
 // which lvm2 would place the extents differently.
 func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
-	if len(r.conf.Strings("allocation/cling_tag_list")) > 0 && slices.ContainsFunc(g.PVs, func(m *meta.PV) bool { return len(m.Tags) > 0 }) {
+	if len(r.conf.Strings("allocation/cling_tag_list")) > 0 &&
+		slices.ContainsFunc(g.PVs, func(m *meta.PV) bool { return len(m.Tags) > 0 }) {
 		return fmt.Errorf("lvm.conf: allocation/cling_tag_list is not supported\n" +
 			"next: use lvm2, or specify the physical volumes and add --config 'allocation/cling_tag_list=[]'")
 	}
@@ -214,7 +218,8 @@ func (r *run) completeRequest(g *meta.Group, q *meta.Request) error {
 		}
 	}
 	if q.StripeSize > g.ExtentSize {
-		r.notef("Reducing stripe size %s to maximum, physical extent size %s.", humanSize(q.StripeSize*meta.SectorSize), humanSize(g.ExtentSize*meta.SectorSize))
+		r.notef("Reducing stripe size %s to maximum, physical extent size %s.",
+			humanSize(q.StripeSize*meta.SectorSize), humanSize(g.ExtentSize*meta.SectorSize))
 		q.StripeSize = g.ExtentSize
 	}
 	return nil

@@ -67,7 +67,8 @@ func (p *peer) addForeign(vg string) {
 		if v.name == "r_rimage_1" {
 			status += `, "WRITEMOSTLY"`
 		}
-		fmt.Fprintf(&lvs, "%s {\nid = \"%06d-aaaa-aaaa-aaaa-aaaa-aaaa-aaaaaa\"\nstatus = [%s]\nflags = []\nsegment_count = 1\n"+
+		fmt.Fprintf(&lvs, "%s {\nid = \"%06d-aaaa-aaaa-aaaa-aaaa-aaaa-aaaaaa\"\nstatus = [%s]\nflags = []\n"+
+			"segment_count = 1\n"+
 			"segment1 {\nstart_extent = 0\nextent_count = 1\n%s\n}\n}\n", v.name, i, status, segment)
 	}
 	text := string(g.Backup(meta.Origin{Time: time.Unix(1, 0)}))

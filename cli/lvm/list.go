@@ -99,17 +99,19 @@ func (r *run) warnAboutGroup(g *groups.Group) {
 		r.warn("%v", err)
 	}
 	for _, c := range g.Stale {
-		r.warn("%s has outdated metadata of volume group %s; the next change updates it, or run vgck --updatemetadata %s", c.Device, g.Name, g.Name)
+		r.warn("%s has outdated metadata of volume group %s; the next change updates it, "+
+			"or run vgck --updatemetadata %s", c.Device, g.Name, g.Name)
 	}
 	for _, p := range g.PVs {
 		if p.Twin != "" {
-			r.warn("%s and %s have the same physical volume UUID, so volume group %s cannot be changed", p.Path, p.Twin, g.Name)
+			r.warn("%s and %s have the same physical volume UUID, so volume group %s cannot be changed",
+				p.Path, p.Twin, g.Name)
 		}
 	}
 }
 
-// checkArgument reports whether an argument that produced no rows still names a valid object. If it does
-// not, known prints an error.
+// checkArgument reports whether an argument that produced no rows still names a valid object. If it
+// does not, known prints an error.
 func (r *run) checkArgument(inv *groups.Inventory, kind, a string) bool {
 	if strings.HasPrefix(a, "@") {
 		_, err := parseTag(a)
@@ -157,7 +159,8 @@ func namesGroup(arg string, x *row) bool {
 
 func namesVolume(arg string, x *row) bool {
 	s, err := x.volumeSelector(arg)
-	return err == nil && (s.isGroup(x.g) && (s.lv == "" || x.lv != nil && s.lv == x.lv.Name) || x.lv != nil && tagged(arg, x.lv.Tags))
+	return err == nil && (s.isGroup(x.g) && (s.lv == "" || x.lv != nil && s.lv == x.lv.Name) ||
+		x.lv != nil && tagged(arg, x.lv.Tags))
 }
 
 func namesDevice(arg string, x *row) bool {
@@ -186,7 +189,8 @@ func pvs(r *run) error {
 func (r *run) show(of level, named func(string, *row) bool, one func(*row)) error {
 	kind := map[level]string{ofPV: "pv", ofVG: "vg", ofLV: "lv"}[of]
 	p := &report{run: r, kind: kind, of: of}
-	if err := cmp.Or(r.requires("options sort separator noheadings nameprefixes rows", "columns"), p.chooseRows()); err != nil {
+	if err := cmp.Or(r.requires("options sort separator noheadings nameprefixes rows", "columns"),
+		p.chooseRows()); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(p.selected, func(f *field) bool { return f.of != of && f.of != ofVG }) {
@@ -220,8 +224,8 @@ func (r *run) show(of level, named func(string, *row) bool, one func(*row)) erro
 	return inv.Close()
 }
 
-// rejectArguments returns an error if there are arguments, because the scan commands always cover all
-// objects.
+// rejectArguments returns an error if there are arguments, because the scan commands always cover
+// all objects.
 func (r *run) rejectArguments() error {
 	if len(r.args) > 0 {
 		return usagef("unexpected argument %s: use %ss to list specific objects", r.args[0], r.face.Noun)

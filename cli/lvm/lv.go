@@ -20,18 +20,20 @@ func lvremove(r *run) error {
 	if t.empty() {
 		return usagef("specify a logical volume as VG/LV, or a volume group to remove all of its logical volumes")
 	}
-	return t.eachVolume(groups.What{Discard: true}, "Logical volume %[2]q successfully removed.", func(c *groups.Change, v *meta.LV) error {
-		if err := r.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
-			return err
-		}
-		if err := c.Delete(v); err != nil {
-			return err
-		}
-		if r.conf.Bool("devices/issue_discards", false) && !r.confirm("Do you really want to remove and DISCARD logical volume %s/%s", c.Name, v.Name) {
-			return fmt.Errorf("logical volume %s/%s not removed", c.Name, v.Name)
-		}
-		return nil
-	})
+	return t.eachVolume(groups.What{Discard: true}, "Logical volume %[2]q successfully removed.",
+		func(c *groups.Change, v *meta.LV) error {
+			if err := r.checkUnused(c.Group, v, fmt.Sprintf(helpVolume, c.Name, v.Name)); err != nil {
+				return err
+			}
+			if err := c.Delete(v); err != nil {
+				return err
+			}
+			if r.conf.Bool("devices/issue_discards", false) &&
+				!r.confirm("Do you really want to remove and DISCARD logical volume %s/%s", c.Name, v.Name) {
+				return fmt.Errorf("logical volume %s/%s not removed", c.Name, v.Name)
+			}
+			return nil
+		})
 }
 
 func lvrename(r *run) error {
@@ -82,7 +84,8 @@ func lvchange(r *run) error {
 	t, err := r.targets(ofLV)
 	if err := cmp.Or(err, r.exclusive("alloc", "contiguous"), r.exclusive("refresh", "activate "+volumeProperties),
 		r.exclusive("activationmode ignoreactivationskip sysinit readonly", volumeProperties),
-		r.requires("activationmode", "activate refresh"), r.requires("ignoreactivationskip sysinit", "activate"), r.exclusive("ignorelockingfailure", "refresh"),
+		r.requires("activationmode", "activate refresh"), r.requires("ignoreactivationskip sysinit",
+			"activate"), r.exclusive("ignorelockingfailure", "refresh"),
 		r.unsupported("profile"), r.refuseActivation()); err != nil {
 		return err
 	}
@@ -112,8 +115,10 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		// For such volumes, lvm2 either applies these options to the component volumes or refuses
 		// them.
 		kind := segType(v)
-		if by := c.UsedBy(v); by != "" && kind != "thin" || strings.HasSuffix(kind, "-pool") || v.Is("LOCKED") || v.Is("PVMOVE") {
-			return fmt.Errorf("logical volume %s is a pool or part of another volume: this change is %w; use lvm2", name, meta.ErrForeign)
+		if by := c.UsedBy(v); by != "" && kind != "thin" || strings.HasSuffix(kind, "-pool") || v.Is("LOCKED") ||
+			v.Is("PVMOVE") {
+			return fmt.Errorf("logical volume %s is a pool or part of another volume: this change is %w; use lvm2",
+				name, meta.ErrForeign)
 		}
 	}
 	if r.has("permission") {
@@ -135,7 +140,8 @@ func (r *run) changeVolume(c *groups.Change, v *meta.LV) error {
 		case sectors == v.ReadAhead():
 			return fmt.Errorf("read ahead is already %s for %s", r.opt("readahead"), name)
 		case r.activeState(c.Group.Group, v) == 'a':
-			return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
+			return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, "+
+				"which also updates the device", name)
 		}
 		v.SetReadAhead(sectors)
 	}
@@ -158,9 +164,11 @@ func (r *run) changePermission(c *groups.Change, v *meta.LV) error {
 	case !writable && !v.Is(meta.Write):
 		return fmt.Errorf("logical volume %q is already read only", name)
 	case r.activeState(c.Group.Group, v) == 'a':
-		return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, which also updates the device", name)
+		return fmt.Errorf("logical volume %s is active on this host: use lvm2's lvchange, "+
+			"which also updates the device", name)
 	case writable && segType(v) == "thin" && c.UsedBy(v) != "":
-		return fmt.Errorf("logical volume %s is the origin of another volume: this change is %w; use lvm2", name, meta.ErrForeign)
+		return fmt.Errorf("logical volume %s is the origin of another volume: this change is %w; use lvm2",
+			name, meta.ErrForeign)
 	case writable:
 		c.MakeWritable(v)
 		return nil
@@ -175,7 +183,8 @@ const deviceActions = "activate refresh monitor poll"
 // refuseActivation returns an error if --activate requests an activation.
 func (r *run) refuseActivation() error {
 	if strings.Contains(r.opt("activate"), "y") {
-		return errors.New("activation is not supported, because Blockhouse does not manage device-mapper: activate the volume with lvm2, or export it as a LUN with the backing store lvm:VG/LV")
+		return errors.New("activation is not supported, because Blockhouse does not manage device-mapper: " +
+			"activate the volume with lvm2, or export it as a LUN with the backing store lvm:VG/LV")
 	}
 	return nil
 }
@@ -206,14 +215,16 @@ func (t *targets) requireInactive() (err error) {
 		}
 		for _, v := range selected {
 			if t.activeState(g.Group, v) == 'a' {
-				return fmt.Errorf("logical volume %s/%s is active: Blockhouse does not manage device-mapper; use lvm2", g.Name, v.Name)
+				return fmt.Errorf("logical volume %s/%s is active: Blockhouse does not manage device-mapper; use lvm2",
+					g.Name, v.Name)
 			}
 			switch {
 			case t.face.Noun == "lv" && t.any("monitor poll"):
 				return fmt.Errorf("logical volume %s/%s is not active", g.Name, v.Name)
 			case t.has("activate"):
 			case t.has("refresh") && !v.Plain():
-				return fmt.Errorf("logical volume %s/%s has segment type %s: refreshing it is %w; use lvm2", g.Name, v.Name, segType(v), meta.ErrForeign)
+				return fmt.Errorf("logical volume %s/%s has segment type %s: refreshing it is %w; use lvm2",
+					g.Name, v.Name, segType(v), meta.ErrForeign)
 			case t.face.Noun == "lv" && !v.Is(meta.Visible):
 				return fmt.Errorf("operation not permitted on hidden volume %s/%s", g.Name, v.Name)
 			}

@@ -58,7 +58,8 @@ func lvcreate(r *run) error {
 		return usagef("the size of a new logical volume cannot be negative or a percentage of LV")
 	}
 	readAhead, err := parseReadAhead(cmp.Or(r.opt("readahead"), r.conf.Str("activation/readahead", "auto")))
-	if err := cmp.Or(err, r.requires("stripesize", "stripes type"), r.unsupported("profile"), r.refuseActivation()); err != nil {
+	if err := cmp.Or(err, r.requires("stripesize", "stripes type"), r.unsupported("profile"),
+		r.refuseActivation()); err != nil {
 		return err
 	}
 
@@ -118,8 +119,10 @@ func (r *run) wipeNew(c *groups.Change, v *meta.LV) error {
 			return fmt.Errorf("check the new logical volume for signatures: %w", err)
 		}
 		// Scripts written for earlier releases do not pass --yes, so prompt only on a terminal.
-		if len(found) > 0 && r.interactive() && !r.confirm("WARNING: %s signature detected on %s/%s. Wipe it", found[0].Type, c.Name, v.Name) {
-			return fmt.Errorf("logical volume %s/%s not created: use --wipesignatures n --zero n to keep the %s signature", c.Name, v.Name, found[0].Type)
+		if len(found) > 0 && r.interactive() &&
+			!r.confirm("WARNING: %s signature detected on %s/%s. Wipe it", found[0].Type, c.Name, v.Name) {
+			return fmt.Errorf("logical volume %s/%s not created: use --wipesignatures n --zero n to keep the "+
+				"%s signature", c.Name, v.Name, found[0].Type)
 		}
 		for _, s := range found {
 			if err := data.Zero(s.Offset, s.Length); err != nil {

@@ -53,7 +53,8 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 	case len(r.args) == 0, direction < 0 && len(r.args) > 1:
 		return nil, usagef("specify one logical volume as VG/LV")
 	case r.has("resizefs"):
-		return nil, errors.New("--resizefs is not supported: Blockhouse resizes only the logical volume; resize the filesystem with its own tool, such as gfs2_grow")
+		return nil, errors.New("--resizefs is not supported: Blockhouse resizes only the logical volume; " +
+			"resize the filesystem with its own tool, such as gfs2_grow")
 	case len(r.args) > 1 && !r.any("size extents"):
 		x.by = amount{sign: '+', number: 100, percent: "PVS"}
 	default:
@@ -71,7 +72,8 @@ func parseResizing(r *run, direction int) (x *resizing, err error) {
 func (x *resizing) apply(c *groups.Change, v *meta.LV) (err error) {
 	g := c.Group.Group
 	if x.activeState(g, v) == 'a' {
-		return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2, which also resizes the device", c.Name, v.Name)
+		return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2, which also resizes the device",
+			c.Name, v.Name)
 	}
 	if !v.Plain() {
 		return fmt.Errorf("logical volume %s has segment type %s: %w; use lvm2", v.Name, segType(v), meta.ErrForeign)
@@ -120,9 +122,11 @@ func (x *resizing) extend(c *groups.Change, v *meta.LV, more uint64) (err error)
 		return fmt.Errorf("logical volume %s is striped: add --stripes 1 to extend it with a linear segment", v.Name)
 	}
 	if q.Stripes != 1 && slices.ContainsFunc(v.Segments, func(s meta.Segment) bool {
-		return q.Stripes == 0 && len(s.Stripes) != len(last.Stripes) || q.StripeSize == 0 && s.StripeSize != 0 && s.StripeSize != last.StripeSize
+		return q.Stripes == 0 && len(s.Stripes) != len(last.Stripes) ||
+			q.StripeSize == 0 && s.StripeSize != 0 && s.StripeSize != last.StripeSize
 	}) {
-		return fmt.Errorf("the segments of logical volume %s are striped differently: specify the number of stripes (-i) and the stripe size (-I)", v.Name)
+		return fmt.Errorf("the segments of logical volume %s are striped differently: "+
+			"specify the number of stripes (-i) and the stripe size (-I)", v.Name)
 	}
 	q.Stripes, q.StripeSize = cmp.Or(q.Stripes, len(last.Stripes)), cmp.Or(q.StripeSize, last.StripeSize)
 	if err := x.completeRequest(g, &q); err != nil {
@@ -160,10 +164,12 @@ func (x *resizing) reduce(c *groups.Change, v *meta.LV, to uint64) error {
 		}
 		if needs > uint64(data.Size()) {
 			return fmt.Errorf("the %s filesystem on %s/%s has a size of %s and would be damaged by a reduction to %s\n"+
-				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name, v.Name, humanSize(needs), humanSize(uint64(data.Size())))
+				"next: shrink the filesystem first, or add --fs ignore if its data is no longer needed", kind, c.Name,
+				v.Name, humanSize(needs), humanSize(uint64(data.Size())))
 		}
 	}
-	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s", humanSize(uint64(data.Size())), c.Name, v.Name) {
+	if !x.confirm("WARNING: Reducing a volume to %s destroys the data beyond that size. Reduce %s/%s",
+		humanSize(uint64(data.Size())), c.Name, v.Name) {
 		return fmt.Errorf("logical volume %s/%s NOT reduced", c.Name, v.Name)
 	}
 	return nil

@@ -11,12 +11,14 @@ import (
 
 // common lists the options that every command accepts. An entry is "name", or "name|n" with a short
 // form. A trailing "=" marks an option that takes a value.
-const common = "help|h longhelp version yes|y force|f quiet|q verbose|v debug|d test|t config= devices= devicesfile= driverloaded= " +
+const common = "help|h longhelp version yes|y force|f quiet|q verbose|v debug|d test|t config= devices= " +
+	"devicesfile= driverloaded= " +
 	"commandprofile= profile= lockopt= journal= nolocking nohints autobackup|A= noudevsync ignorelockingfailure " +
 	"ignoreskippedcluster foreign shared readonly partial|P reportformat="
 
 // reports lists the options of the listing commands.
-const reports = "options|o= sort|O= select|S= units= separator= reportformat= noheadings nosuffix nameprefixes unquoted rows " +
+const reports = "options|o= sort|O= select|S= units= separator= reportformat= noheadings nosuffix nameprefixes " +
+	"unquoted rows " +
 	"aligned unbuffered all|a segments binary configreport= logonly ignoreskippedcluster history|H trustcache"
 
 // synonyms maps alternative option names to the names that the commands use.
@@ -164,6 +166,7 @@ func (r *run) help() {
 		}
 	}
 	fmt.Fprintf(r.Out,
-		"\n  Use --devices A,B or $%s to select the disks and files to scan.\n  By default, all disks that lvm.conf allows are scanned.\n",
+		"\n  Use --devices A,B or $%s to select the disks and files to scan.\n"+
+			"  By default, all disks that lvm.conf allows are scanned.\n",
 		groups.EnvDevices)
 }

@@ -126,7 +126,8 @@ func rightAligned(f *field) bool {
 
 // booleanFields lists the boolean fields, which --binary shows as 1, 0 or -1.
 const booleanFields = "lv_initial_image_sync lv_image_synced lv_merging lv_converting lv_allocation_locked lv_fixed_minor " +
-	"lv_skip_activation lv_autoactivation lv_active_locally lv_active_remotely lv_active_exclusively lv_historical lv_suspended " +
+	"lv_skip_activation lv_autoactivation lv_active_locally lv_active_remotely lv_active_exclusively lv_historical " +
+	"lv_suspended " +
 	"lv_live_table lv_inactive_table lv_device_open lv_check_needed lv_merge_failed lv_snapshot_invalid zero " +
 	"vg_extendable vg_exported vg_autoactivation vg_partial vg_clustered vg_shared " +
 	"pv_allocatable pv_exported pv_missing pv_in_use pv_duplicate"
@@ -149,14 +150,16 @@ var widths = map[int]string{
 	8: "lv_permissions",
 	9: "pv_mda_free pv_mda_size vg_mda_free vg_mda_size",
 	10: "pv_name lv_layout lv_role lv_image_synced lv_merging lv_allocation_policy lv_allocation_locked lv_fixed_minor " +
-		"lv_active_locally lv_active_remotely lv_active_exclusively lv_host lv_suspended lv_device_open pv_exported pv_missing " +
+		"lv_active_locally lv_active_remotely lv_active_exclusively lv_host lv_suspended lv_device_open pv_exported " +
+		"pv_missing " +
 		"vg_permissions vg_exported vg_partial vg_allocation_policy vg_clustered",
 	15: "lv_skip_activation lv_when_full lv_health_status lv_check_needed lv_merge_failed lv_snapshot_invalid",
 	16: "cache_used_blocks cache_read_hits cache_read_misses cache_write_hits",
 	18: "kernel_cache_settings kernel_cache_policy",
 	20: "lv_live_table lv_inactive_table",
 	26: "lv_time lv_time_removed",
-	38: "lv_uuid pv_uuid vg_uuid origin_uuid move_pv_uuid convert_lv_uuid mirror_log_uuid data_lv_uuid metadata_lv_uuid pool_lv_uuid",
+	38: "lv_uuid pv_uuid vg_uuid origin_uuid move_pv_uuid convert_lv_uuid mirror_log_uuid data_lv_uuid " +
+		"metadata_lv_uuid pool_lv_uuid",
 }
 
 func minWidth(field string) int {

@@ -29,7 +29,8 @@ func (r *run) layout() (n groups.NewPV, err error) {
 		unit byte
 		to   *uint64
 	}{
-		{"metadatasize", 'm', &n.AreaSize}, {"bootloaderareasize", 'm', &n.BootSize}, {"setphysicalvolumesize", 'm', &n.Size},
+		{"metadatasize", 'm', &n.AreaSize}, {"bootloaderareasize", 'm', &n.BootSize},
+		{"setphysicalvolumesize", 'm', &n.Size},
 		{"dataalignment", 'k', &n.Align}, {"dataalignmentoffset", 'k', &n.AlignOffset},
 	} {
 		if *o.to, err = r.bytes(o.name, o.unit, 0); err != nil {
@@ -82,7 +83,9 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 	if g := groups.Remnant(d); g != nil && !r.has("uuid") && len(r.opts["force"]) < 2 {
 		for _, v := range g.LVs {
 			if err := r.checkNotBackingStore(&groups.Group{Group: g}, v); err != nil {
-				return fmt.Errorf("%s contains metadata of volume group %s, so it may be a physical volume with a damaged label (-ff overrides this check): %w", d.Path, g.Name, err)
+				return fmt.Errorf("%s contains metadata of volume group %s, "+
+					"so it may be a physical volume with a damaged label (-ff overrides this check): %w",
+					d.Path, g.Name, err)
 			}
 		}
 	}
@@ -90,9 +93,12 @@ func (r *run) wipeSignatures(d *disks.Disk) error {
 	if err != nil {
 		return fmt.Errorf("check %s for a filesystem: %w", d.Path, err)
 	}
-	found = slices.DeleteFunc(found, func(s disk.Signature) bool { return s.Type == "LVM2_member" || d.Protected(s.Offset, s.Length) })
+	found = slices.DeleteFunc(found, func(s disk.Signature) bool {
+		return s.Type == "LVM2_member" || d.Protected(s.Offset, s.Length)
+	})
 	// A backup GPT without a primary GPT is a remnant, which the kernel ignores.
-	if len(found) > 0 && found[0].Table && slices.ContainsFunc(found, func(s disk.Signature) bool { return s.Table && s.Offset <= 4096 }) {
+	if len(found) > 0 && found[0].Table &&
+		slices.ContainsFunc(found, func(s disk.Signature) bool { return s.Table && s.Offset <= 4096 }) {
 		return fmt.Errorf("cannot use %s: it has partitions (%s)", d.Path, found[0].Type)
 	}
 	confirmed := map[string]bool{}
@@ -113,7 +119,8 @@ func pvcreate(r *run) error {
 		return usagef("specify a device or a file")
 	}
 	n, err := r.layout()
-	if err := cmp.Or(err, r.requires("restorefile", "uuid"), r.exclusive("restorefile", "norestorefile bootloaderareasize")); err != nil {
+	if err := cmp.Or(err, r.requires("restorefile", "uuid"),
+		r.exclusive("restorefile", "norestorefile bootloaderareasize")); err != nil {
 		return err
 	}
 	if r.has("uuid") {

@@ -10,13 +10,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// errAlreadySet aborts the change of a physical volume that already has the requested state. lvm2 does
-// not count that as a failure.
+// errAlreadySet aborts the change of a physical volume that already has the requested state. lvm2
+// does not count that as a failure.
 var errAlreadySet = errors.New("the physical volume is already in that state")
 
 func pvchange(r *run) error {
 	if !r.any("allocatable addtag deltag uuid metadataignore") {
-		return usagef("specify at least one setting to change: --allocatable y|n, --addtag, --deltag, --uuid or --metadataignore y|n")
+		return usagef("specify at least one setting to change: --allocatable y|n, --addtag, --deltag, " +
+			"--uuid or --metadataignore y|n")
 	}
 	t, err := r.targets(ofPV)
 	if err != nil {
@@ -111,7 +112,8 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 		if r.has("allocatable") {
 			allocatable := r.flag("allocatable", true)
 			if allocatable == m.Is(meta.Allocatable) {
-				r.errorf("Physical volume %q is already %s.", device, map[bool]string{true: "allocatable", false: "unallocatable"}[allocatable])
+				r.errorf("Physical volume %q is already %s.",
+					device, map[bool]string{true: "allocatable", false: "unallocatable"}[allocatable])
 				if !r.any("addtag deltag uuid metadataignore") {
 					return errAlreadySet
 				}
@@ -150,7 +152,8 @@ func (r *run) changeMember(vg, device string, earlier []string) error {
 	return err
 }
 
-// metadataIgnoreError converts errors about ignoring or re-enabling metadata areas to lvm2's wording.
+// metadataIgnoreError converts errors about ignoring or re-enabling metadata areas to lvm2's
+// wording.
 func metadataIgnoreError(device string, err error) error {
 	switch {
 	case errors.Is(err, groups.ErrIgnored):

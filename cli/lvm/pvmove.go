@@ -54,7 +54,8 @@ func pvmove(r *run) error {
 				if strings.Contains(name, "/") {
 					var other string
 					if other, name, err = r.volumeName(name); err != nil || other != vg {
-						return nil, nil, to, cmp.Or(err, usagef("--name %s: the logical volume is not in volume group %s", r.opt("name"), vg))
+						return nil, nil, to, cmp.Or(err,
+							usagef("--name %s: the logical volume is not in volume group %s", r.opt("name"), vg))
 					}
 				}
 				if of = c.LV(name); of == nil {
@@ -67,7 +68,8 @@ func pvmove(r *run) error {
 		May: func(v *meta.LV) error {
 			at, r.mapperQueried = v, false // query device-mapper again, because a move can take hours
 			if r.activeState(g.Group, v) == 'a' {
-				return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2's pvmove, or deactivate the volume with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
+				return fmt.Errorf("logical volume %s/%s is active on this host: use lvm2's pvmove, "+
+					"or deactivate the volume with lvm2's lvchange -an %s/%s", vg, v.Name, vg, v.Name)
 			}
 			return nil
 		},
@@ -89,8 +91,8 @@ func pvmove(r *run) error {
 	return cmp.Or(r.checkNotBackingStore(g, at), err)
 }
 
-// releaseInstructions returns instructions for making the cluster release a volume temporarily. Deleting a volume
-// never modifies its backing store.
+// releaseInstructions returns instructions for making the cluster release a volume temporarily.
+// Deleting a volume never modifies its backing store.
 func releaseInstructions(x *clusterVolume) string {
 	steps := []string{"clusteradm volume delete " + x.Name, "repeat this command", "clusteradm volume undelete " + x.Name}
 	for _, l := range x.LUNs {
@@ -98,6 +100,8 @@ func releaseInstructions(x *clusterVolume) string {
 		steps = append([]string{"clusteradm lun delete " + target + " " + number}, steps...)
 		steps = append(steps, fmt.Sprintf("clusteradm lun create %s --target %s --lun %s", x.Name, target, number))
 	}
-	return "stop using the volume on all hosts, and note the options of its LUNs; then run\n  " + strings.Join(steps, "\n  ") +
-		"\nthe data is preserved; if the volume can no longer be undeleted (see keep_deleted), recreate it with --store " + x.Store
+	return "stop using the volume on all hosts, and note the options of its LUNs; then run\n  " +
+		strings.Join(steps, "\n  ") +
+		"\nthe data is preserved; if the volume can no longer be undeleted (see keep_deleted), " +
+		"recreate it with --store " + x.Store
 }

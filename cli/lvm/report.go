@@ -186,7 +186,8 @@ func (p *report) chooseLevel() error {
 	case has[ofPVSeg] || p.of == ofPV && (has[ofLV] || has[ofSeg]):
 		p.of = ofPVSeg
 	case has[ofPV] && (has[ofLV] || has[ofSeg]):
-		return fmt.Errorf("cannot combine physical volume and logical volume fields in this report: use pvs -o+lv_name or lvs -o+devices")
+		return fmt.Errorf("cannot combine physical volume and logical volume fields in this report: " +
+			"use pvs -o+lv_name or lvs -o+devices")
 	case has[ofSeg]:
 		p.of = ofSeg
 	case has[ofLV]:

@@ -42,7 +42,8 @@ func (b *bench) shows(line, want string) {
 // configure replaces lvmlocal.conf.
 func (b *bench) configure(settings string) {
 	b.t.Helper()
-	if err := os.WriteFile(filepath.Join(b.dir, "lvmlocal.conf"), []byte(strings.ReplaceAll(settings, "DIR", b.dir)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(b.dir, "lvmlocal.conf"), []byte(strings.ReplaceAll(settings, "DIR", b.dir)),
+		0o600); err != nil {
 		b.t.Fatal(err)
 	}
 }
@@ -52,12 +53,17 @@ func TestMalformedCommandsChangeNothing(t *testing.T) {
 	b := newBench(t, 1)
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 1 -n one vg0", "lvcreate -l 1 -n one-real vg0")
 	before := b.content()
-	for _, line := range []string{"lvremove -f vg0/", "lvremove -f /dev/vg0/", "lvremove -f vg0/one/", "lvremove -f /vg0/one",
+	for _, line := range []string{"lvremove -f vg0/", "lvremove -f /dev/vg0/", "lvremove -f vg0/one/",
+		"lvremove -f /vg0/one",
 		"lvremove -f /dev/mapper/vg0-", "lvremove -f /dev/mapper/vg0-one-real", "lvremove -f vg0/one vg0/", "lvremove -f @",
-		"lvremove -f --select=", "lvremove -f -S lv_name=", "lvremove -f -S data_percent<50", "lvremove -f -S lv_name=~'tmp|'",
-		"lvremove -f -S lv_size>-1", "lvremove -f -S lv_size=nan", "lvremove -f -S lv_tags!={a,}", "lvremove -f -S lv_tags!={a,b||c}", "lvremove -f -S lv_tags!~a", "vgremove -f vg0/one", "vgremove -f vg0/",
-		"vgrename vg0/one x", "vgexport vg0/one", "vgchange --addtag t vg0/one", "vgchange --addtag t", "vgreduce -a vg0/one",
-		"vgcfgrestore -y vg0/one", "lvcreate -l 1 vg0/one", "lvcreate -l 1 -n vg1/x vg0", "lvcreate -l 1 --name= vg0", "lvcreate -l 1 -l 2 vg0",
+		"lvremove -f --select=", "lvremove -f -S lv_name=", "lvremove -f -S data_percent<50",
+		"lvremove -f -S lv_name=~'tmp|'",
+		"lvremove -f -S lv_size>-1", "lvremove -f -S lv_size=nan", "lvremove -f -S lv_tags!={a,}",
+		"lvremove -f -S lv_tags!={a,b||c}", "lvremove -f -S lv_tags!~a", "vgremove -f vg0/one", "vgremove -f vg0/",
+		"vgrename vg0/one x", "vgexport vg0/one", "vgchange --addtag t vg0/one", "vgchange --addtag t",
+		"vgreduce -a vg0/one",
+		"vgcfgrestore -y vg0/one", "lvcreate -l 1 vg0/one", "lvcreate -l 1 -n vg1/x vg0", "lvcreate -l 1 --name= vg0",
+		"lvcreate -l 1 -l 2 vg0",
 		"lvcreate -l 1 -p x vg0", "lvcreate -l 1 -m 1 vg0", "lvcreate -l 1 --zero= vg0", "lvcreate -l 1 --readonly vg0",
 		"vgck --updatemetadata --readonly vg0", "lvrename vg0 one vg1/x",
 		"vgchange -an --addtag t vg0", "lvchange --addtag a,b vg0/one", "vgreduce --removemissing vg0 DIR/disk0"} {
@@ -65,8 +71,8 @@ func TestMalformedCommandsChangeNothing(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", line, code, errs)
 		}
 	}
-	b.must("lvremove --test -f vg0", "lvextend --test -l +1 vg0/one", "vgremove --test -f vg0", "pvremove --test -ff -y DIR/disk0",
-		"lvcreate --config global/test=1 -l 1 vg0")
+	b.must("lvremove --test -f vg0", "lvextend --test -l +1 vg0/one", "vgremove --test -f vg0",
+		"pvremove --test -ff -y DIR/disk0", "lvcreate --config global/test=1 -l 1 vg0")
 	if b.content() != before {
 		t.Error("a disk was changed")
 	}
@@ -75,11 +81,11 @@ func TestMalformedCommandsChangeNothing(t *testing.T) {
 func TestSelectionsAndTags(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
-	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 1 -n a --addtag old vg0", "lvcreate -l 2 -n b vg0", "lvcreate -l 3 -n c vg0",
-		"lvchange --addtag big -S lv_size>1M&&lv_name!=a", "lvremove @old")
+	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 1 -n a --addtag old vg0", "lvcreate -l 2 -n b vg0",
+		"lvcreate -l 3 -n c vg0", "lvchange --addtag big -S lv_size>1M&&lv_name!=a", "lvremove @old")
 	b.shows("lvs -o name,tags", "b big c big")
-	b.must("lvremove -S lv_tags!={'big'}", "lvremove -S lv_name!~{b|c}", "lvremove -S lv_name=~[bc]", `lvremove -S lv_tags="big#x"`,
-		"lvremove -S lv_size>2m vg0")
+	b.must("lvremove -S lv_tags!={'big'}", "lvremove -S lv_name!~{b|c}", "lvremove -S lv_name=~[bc]",
+		`lvremove -S lv_tags="big#x"`, "lvremove -S lv_size>2m vg0")
 	b.shows("lvs -o name", "b")
 }
 
@@ -87,7 +93,8 @@ func TestSelectionsAndTags(t *testing.T) {
 func TestResizePreservesExtents(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, 1)
-	b.must("pvcreate --pvmetadatacopies 2 --dataalignment 768k DIR/disk0", "vgcreate -s 256k vg0 DIR/disk0", "lvcreate -l 100%FREE -n data vg0")
+	b.must("pvcreate --pvmetadatacopies 2 --dataalignment 768k DIR/disk0", "vgcreate -s 256k vg0 DIR/disk0",
+		"lvcreate -l 100%FREE -n data vg0")
 	const start, end = 1536 << 10, 15 << 20
 	data := bytes.Repeat([]byte("data"), (end-start)/4)
 	b.put(0, start, data)
@@ -152,7 +159,8 @@ func TestReduceProtectsFilesystem(t *testing.T) {
 	b.must("vgcreate -s 1m vg0 DIR/disk0", "lvcreate -l 8 -n data vg0")
 	b.put(0, 1<<20, []byte("XFSB\x00\x00\x10\x00\x00\x00\x00\x00\x00\x00\x06\x00")) // 1,536 blocks of 4 KiB
 	b.unchangedBy("lvreduce -f -l 5 vg0/data", 5, "xfs filesystem on vg0/data has a size of 6.00 MiB")
-	b.must("lvreduce -f -l 6 vg0/data", "lvreduce -f --fs ignore -l 5 vg0/data", "lvremove vg0/data", "lvcreate -an -l 8 -n again vg0")
+	b.must("lvreduce -f -l 6 vg0/data", "lvreduce -f --fs ignore -l 5 vg0/data", "lvremove vg0/data",
+		"lvcreate -an -l 8 -n again vg0")
 	if !strings.HasPrefix(b.content()[1<<20:], "XFSB") {
 		t.Error("lvcreate -an has wiped the extents")
 	}
@@ -222,7 +230,8 @@ func TestDevicesFile(t *testing.T) {
 	if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for path, content := range map[string]string{file: "", filepath.Join(p.dir, "lvmlocal.conf"): "devices/use_devicesfile = 1"} {
+	for path, content := range map[string]string{file: "",
+		filepath.Join(p.dir, "lvmlocal.conf"): "devices/use_devicesfile = 1"} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -263,8 +272,8 @@ func TestDefaultsOfLVM2(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(p.dir, "lvm.conf"), []byte(full), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"vgcreate vg0 " + p.devices[0], "lvcreate -l 1 vg0", "pvs", "vgs -v", "lvs -v", "lvs --segments", "pvs --segments -v",
-		"fullreport", "lvdisplay"} {
+	for _, line := range []string{"vgcreate vg0 " + p.devices[0], "lvcreate -l 1 vg0", "pvs", "vgs -v", "lvs -v",
+		"lvs --segments", "pvs --segments -v", "fullreport", "lvdisplay"} {
 		if errs, code := p.blockhouse(strings.Fields(line)); code != 0 || errs != "" {
 			t.Errorf("%s: exit %d: %s", line, code, errs)
 		}

@@ -150,7 +150,8 @@ func (x *selection) pattern(f *field, op string) (condition, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.right || emptyAlternative.MatchString(value) || x.p.face.changes() && (strings.HasSuffix(f.name, "_tags") || f.name == "lv_time") {
+	if f.right || emptyAlternative.MatchString(value) ||
+		x.p.face.changes() && (strings.HasSuffix(f.name, "_tags") || f.name == "lv_time") {
 		return nil, fmt.Errorf("%s cannot be compared with the pattern %q", f.name, value)
 	}
 	matches, err := disks.CompileRegexp(value)
@@ -188,8 +189,8 @@ func compare(f *field, op, value string) (condition, error) {
 	return compareRange(f, op, want, want), nil
 }
 
-// compareRange compares a field with the range of numbers from first to last. An empty cell satisfies
-// only "!=".
+// compareRange compares a field with the range of numbers from first to last. An empty cell
+// satisfies only "!=".
 func compareRange(f *field, op string, first, last float64) condition {
 	return func(r *row) bool {
 		c := f.get(r)
@@ -197,7 +198,8 @@ func compareRange(f *field, op string, first, last float64) condition {
 		if c.text == "" || c.text == unknownValue {
 			return op == "!="
 		}
-		return map[string]bool{"=": !below && !above, "!=": below || above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
+		return map[string]bool{"=": !below && !above, "!=": below ||
+			above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
 	}
 }
 
@@ -249,7 +251,8 @@ func (x *selection) tags(f *field, op string) (condition, error) {
 		case x.take("||", "#") != "" && !both:
 			either = true
 		default:
-			return nil, fmt.Errorf("the tags in a list must be joined either all with && or all with ||, and the list must end with %s", closing)
+			return nil, fmt.Errorf("the tags in a list must be joined either all with && or all with ||, "+
+				"and the list must end with %s", closing)
 		}
 	}
 	empty := len(want) == 0 || slices.Equal(want, []string{""})

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/clvm/ondisk"
 )
 
-// withClusterLocks runs a command with the locks for shared groups from this host's clusterd, unless the App
-// has its own Locker.
+// withClusterLocks runs a command with the locks for shared groups from this host's clusterd,
+// unless the App has its own Locker.
 func (r *run) withClusterLocks(do func(*run) error) error {
 	if r.Locker == nil {
 		r.cluster = r.clusterLocks()
@@ -46,7 +46,8 @@ func (r *run) startNew(name string, id ondisk.ID) error {
 	}
 	r.printf("VG %s starting dlm lockspace", name)
 	if err := r.cluster.Start(r.ctx, name, id.String()); err != nil {
-		return fmt.Errorf("the volume group was created, but its lockspace could not be started on this host: %w\nnext: vgchange --lockstart %s", err, name)
+		return fmt.Errorf("the volume group was created, but its lockspace could not be started on this host: %w\n"+
+			"next: vgchange --lockstart %s", err, name)
 	}
 	return nil
 }

@@ -34,7 +34,8 @@ func (m *member) serveLocks(locks *dlmtest.Cluster, node int, socket string) (en
 	ended := make(chan error, 1)
 	go func() {
 		ended <- lockd.Run(ctx, lockd.Options{
-			Socket: socket, PidFile: socket + ".pid", DLM: locks.Socket(node), Node: fmt.Sprintf("n%d", node), Cluster: "test",
+			Socket: socket, PidFile: socket +
+				".pid", DLM: locks.Socket(node), Node: fmt.Sprintf("n%d", node), Cluster: "test",
 		})
 	}()
 	for c := net.Conn(nil); c == nil && ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
@@ -140,7 +141,8 @@ func TestSharedBetweenHosts(t *testing.T) {
 	theirs.Wants(true, "created", testlvm.Create("vg2", "more", "1M")...)
 	theirs.Wants(true, "", testlvm.Change("vg2/data", "-aey")...)
 	ours.wants(5, "data: lvchange[", "lvremove -f vg2/data")
-	if got := strings.Fields(theirs.Run("vgs", "--driverloaded", "n", "--noheadings", "-o", "lock_type,lv_count", "vg2")); !slices.Equal(got, []string{"dlm", "2"}) {
+	if got := strings.Fields(theirs.Run("vgs", "--driverloaded", "n", "--noheadings", "-o", "lock_type,lv_count",
+		"vg2")); !slices.Equal(got, []string{"dlm", "2"}) {
 		t.Errorf("lvm2 says of the shared group: %v", got)
 	}
 }

@@ -19,7 +19,8 @@ type targets struct {
 
 // selectable lists the fields that may select objects for a change. Blockhouse cannot compute some
 // other fields as lvm2 does, for example data_percent, so they might select the wrong objects.
-const selectable = "lv_name lv_full_name lv_path lv_dm_path lv_uuid lv_tags lv_size lv_host lv_time lv_active origin pool_lv " +
+const selectable = "lv_name lv_full_name lv_path lv_dm_path lv_uuid lv_tags lv_size lv_host lv_time lv_active " +
+	"origin pool_lv " +
 	"vg_name vg_uuid vg_tags vg_size vg_free vg_systemid vg_lock_type vg_extent_size vg_extent_count vg_free_count " +
 	"lv_count pv_count pv_name pv_uuid pv_tags pv_size pv_free pv_used pv_pe_count pv_pe_alloc_count"
 
@@ -47,7 +48,8 @@ func (r *run) targets(of level) (*targets, error) {
 	where, used, err := p.condition(r.opt("select"))
 	for _, f := range used {
 		if f.of != of && f.of != ofVG || !among(selectable, f.name) {
-			err = fmt.Errorf("field %s cannot be used to select objects for %s: list the objects with %ss -S, and pass their names", f.name, r.face.Name, r.face.Noun)
+			err = fmt.Errorf("field %s cannot be used to select objects for %s: list the objects with %ss -S, "+
+				"and pass their names", f.name, r.face.Name, r.face.Noun)
 		}
 	}
 	if err != nil {
@@ -83,7 +85,8 @@ func (t *targets) volumes(g *groups.Group) (selected []*meta.LV) {
 		x := row{g: g, use: use, lv: v}
 		shown := !x.hidden() && !x.role().link
 		named := slices.ContainsFunc(t.selectors, func(s selector) bool {
-			return s.isGroup(g) && (s.lv == v.Name || s.lv == "" && shown) || s.tag != "" && shown && slices.Contains(v.Tags, s.tag)
+			return s.isGroup(g) && (s.lv == v.Name || s.lv == "" && shown) ||
+				s.tag != "" && shown && slices.Contains(v.Tags, s.tag)
 		})
 		if (named || len(t.selectors) == 0 && shown) && t.matches(x) {
 			selected = append(selected, v)

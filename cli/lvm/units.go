@@ -57,13 +57,15 @@ func parseUnits(s string) (units, error) {
 	number := strings.TrimRight(s, "hHrRbBsSkKmMgGtTpPeE")
 	u := units{letter: 'r'}
 	if len(s)-len(number) != 1 {
-		return u, usagef("invalid --units %q: must be one of h r b s k m g t p e, or the uppercase letter for powers of 1000", s)
+		return u, usagef("invalid --units %q: must be one of h r b s k m g t p e, "+
+			"or the uppercase letter for powers of 1000", s)
 	}
 	u.letter = s[len(s)-1]
 	if number != "" {
 		n, err := strconv.ParseUint(number, 10, 32)
 		if err != nil || n == 0 || strings.IndexByte("hHrR", u.letter) >= 0 {
-			return u, usagef("invalid --units %q: a custom unit must be a positive number followed by one of b s k m g t p e", s)
+			return u, usagef("invalid --units %q: a custom unit must be a positive number "+
+				"followed by one of b s k m g t p e", s)
 		}
 		if n > 1 {
 			u.factor = n

@@ -51,7 +51,8 @@ func (r *run) checkValues() error {
 			if _, err := parseTag(value); err != nil {
 				return err
 			}
-		case name == "devices" && len(list(value)) == 0, among("name file restorefile basevgname profile commandprofile", name) && value == "":
+		case name == "devices" && len(list(value)) == 0,
+			among("name file restorefile basevgname profile commandprofile", name) && value == "":
 			return usagef("the value of --%s is empty", name)
 		}
 	}
@@ -162,7 +163,8 @@ func (r *run) policy() string {
 	return r.opt("alloc")
 }
 
-// parseReadAhead returns a read-ahead in sectors, rounded to whole pages: -1 for auto and 0 for none.
+// parseReadAhead returns a read-ahead in sectors, rounded to whole pages: -1 for auto and 0 for
+// none.
 func parseReadAhead(s string) (int64, error) {
 	const page = 4096 / meta.SectorSize
 	switch strings.ToLower(s) {

@@ -68,7 +68,8 @@ func (r *run) needSystemID() error {
 	if r.host.NoSystemID == nil {
 		return nil
 	}
-	return fmt.Errorf("this host has no system ID: %w\nnext: correct lvm.conf, or add --config 'global/system_id_source=\"none\"'", r.host.NoSystemID)
+	return fmt.Errorf("this host has no system ID: %w\n"+
+		"next: correct lvm.conf, or add --config 'global/system_id_source=\"none\"'", r.host.NoSystemID)
 }
 
 func (r *run) noteCreated(devices []string) {
@@ -91,13 +92,14 @@ func vgextend(r *run) error {
 	}
 	var fresh []string
 	devices, restore := r.args[1:], r.has("restoremissing")
-	err = r.host.EditWith(r.ctx, vg, devices, groups.What{Global: true, Missing: restore}, func(c *groups.Change) (err error) {
-		if restore {
-			return restoreMissing(c, devices)
-		}
-		fresh, err = c.Admit(devices, n, r.wipeSignatures)
-		return err
-	})
+	err = r.host.EditWith(r.ctx, vg, devices, groups.What{Global: true, Missing: restore},
+		func(c *groups.Change) (err error) {
+			if restore {
+				return restoreMissing(c, devices)
+			}
+			fresh, err = c.Admit(devices, n, r.wipeSignatures)
+			return err
+		})
 	if err != nil {
 		return err
 	}
@@ -182,16 +184,19 @@ func (r *run) removeMissing(vg string) error {
 			return err
 		}
 		for _, u := range uses {
-			if !slices.ContainsFunc(c.Missing, func(m *meta.PV) bool { return m.ID == u.PV.ID }) || slices.Contains(lost, u.LV.Name) {
+			if !slices.ContainsFunc(c.Missing, func(m *meta.PV) bool { return m.ID == u.PV.ID }) ||
+				slices.Contains(lost, u.LV.Name) {
 				continue
 			}
 			if !r.has("force") || r.has("mirrorsonly") {
-				return fmt.Errorf("logical volume %s has extents on the missing device %s (%s): reconnect the device, or delete the logical volume with vgreduce --removemissing --force %s",
+				return fmt.Errorf("logical volume %s has extents on the missing device %s (%s): "+
+					"reconnect the device, or delete the logical volume with vgreduce --removemissing --force %s",
 					u.LV.Name, u.PV.Device, u.PV.ID, vg)
 			}
 			// A process that still writes to the volume would overwrite the next volume that gets
 			// its extents.
-			if err := cmp.Or(r.checkUnused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)), g.Delete(u.LV)); err != nil {
+			if err := cmp.Or(r.checkUnused(c.Group, u.LV, fmt.Sprintf(helpVolume, vg, u.LV.Name)),
+				g.Delete(u.LV)); err != nil {
 				return err
 			}
 			lost = append(lost, u.LV.Name)
@@ -335,7 +340,8 @@ func vgimportclone(r *run) (err error) {
 	if len(r.args) == 0 {
 		return usagef("specify the physical volumes of the clone")
 	}
-	q := groups.CloneRequest{Devices: r.args, Import: r.has("import"), AddDevices: r.has("importdevices"), NewID: groups.NewID}
+	q := groups.CloneRequest{Devices: r.args, Import: r.has("import"), AddDevices: r.has("importdevices"),
+		NewID: groups.NewID}
 	if r.has("basevgname") {
 		if q.Name, err = groupName(r.opt("basevgname")); err != nil {
 			return err

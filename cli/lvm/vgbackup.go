@@ -19,7 +19,8 @@ import (
 // there are no arguments. It prints an error for each argument that names nothing.
 func (r *run) namedGroups(inv *groups.Inventory) (named []*groups.Group) {
 	for _, g := range inv.Groups {
-		if r.listsGroup(g) && (len(r.args) == 0 || slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) })) {
+		if r.listsGroup(g) && (len(r.args) == 0 ||
+			slices.ContainsFunc(r.args, func(a string) bool { return namesGroup(a, &row{g: g}) })) {
 			named = append(named, g)
 		}
 	}
@@ -73,7 +74,8 @@ func vgcfgbackup(r *run) (err error) {
 			return err
 		}
 		if slices.Contains(paths, path) {
-			return fmt.Errorf("two volume groups would be saved to %s: specify one volume group, or use %%s in --file as a placeholder for the group name", path)
+			return fmt.Errorf("two volume groups would be saved to %s: specify one volume group, "+
+				"or use %%s in --file as a placeholder for the group name", path)
 		}
 		paths = append(paths, path)
 	}
@@ -102,7 +104,8 @@ func (r *run) backupPath(g *groups.Group) (string, error) {
 	case r.backups.Dir == "":
 		return "", errBackupsOff
 	case len(g.Missing) > 0:
-		return "", fmt.Errorf("volume group %s has missing physical volumes, so its last backup is not overwritten: specify another file with --file", g.Name)
+		return "", fmt.Errorf("volume group %s has missing physical volumes, so its last backup is not overwritten: "+
+			"specify another file with --file", g.Name)
 	}
 	path := r.backups.Path(g.Name)
 	return path, os.MkdirAll(filepath.Dir(path), 0o700)
@@ -170,7 +173,8 @@ func (r *run) checkBackup(g *meta.Group) error {
 			return fmt.Errorf("logical volume %s/%s is active on this host: "+helpGroup, g.Name, v.Name, g.Name)
 		}
 		if strings.HasPrefix(segType(v), "thin") && !r.has("force") {
-			return fmt.Errorf("volume group %s has thin volumes, and the thin pool's own metadata cannot be restored from this backup\n"+
+			return fmt.Errorf("volume group %s has thin volumes, and the thin pool's own metadata cannot be "+
+				"restored from this backup\n"+
 				"next: if the pool has not changed since the backup, repeat this command with --force", g.Name)
 		}
 	}

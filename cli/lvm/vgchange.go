@@ -96,8 +96,8 @@ func (r *run) groupSettings(g *meta.Group) error {
 		return err
 	}
 	if lvs != 0 && lvs < uint64(g.VisibleVolumes()) || pvs != 0 && pvs < uint64(len(g.PVs)) {
-		return fmt.Errorf("volume group %s has %d logical volumes and %d physical volumes: the limits cannot be lower than these numbers", g.Name,
-			g.VisibleVolumes(), len(g.PVs))
+		return fmt.Errorf("volume group %s has %d logical volumes and %d physical volumes: "+
+			"the limits cannot be lower than these numbers", g.Name, g.VisibleVolumes(), len(g.PVs))
 	}
 	g.MaxLV, g.MaxPV = lvs, pvs
 	if r.opt("alloc") == meta.Inherit {
@@ -132,7 +132,8 @@ func (r *run) changeSystemID(g *groups.Group) error {
 		if err := r.checkAllUnused(g, fmt.Sprintf(helpGroup, g.Name)); err != nil {
 			return err
 		}
-		question := fmt.Sprintf("volume group %q will become inaccessible from this host. Set its system ID to %q", g.Name, id)
+		question := fmt.Sprintf("volume group %q will become inaccessible from this host. Set its system ID to %q",
+			g.Name, id)
 		if id == "" {
 			question = fmt.Sprintf("without a system ID, every host can use volume group %q. Remove the system ID", g.Name)
 		}

@@ -260,7 +260,8 @@ func TestDivergedCopies(t *testing.T) {
 	}
 }
 
-// Copies that differ at an outdated sequence number are only stale, in whichever order they are read.
+// Copies that differ at an outdated sequence number are only stale, in whichever order they are
+// read.
 func TestSupersededDivergence(t *testing.T) {
 	t.Parallel()
 	m, g := newMachine(t, 3, 1)

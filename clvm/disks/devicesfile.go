@@ -50,7 +50,8 @@ func (s *Search) readDevicesFile() (*devicesFile, error) {
 				values[key] = value
 			}
 		}
-		e := entry{len(f.lines), values["IDTYPE"], values["IDNAME"], strings.ReplaceAll(values["PVID"], "-", ""), values["PART"]}
+		e := entry{len(f.lines), values["IDTYPE"], values["IDNAME"], strings.ReplaceAll(values["PVID"], "-", ""),
+			values["PART"]}
 		if !strings.HasPrefix(line, "#") && (e.idName != "" || e.pvid != "") {
 			f.entries = append(f.entries, e)
 		}
@@ -184,7 +185,8 @@ func (s *Search) Record(path string, old, now ondisk.ID) error {
 	i := f.match(path, id)
 	if i < 0 {
 		i = slices.IndexFunc(f.entries, func(e entry) bool {
-			return e.byName() && (Same(e.idName, path) && e.pvid == string(old) || old != "" && e.pvid == string(old) && labelID(e.idName) != e.pvid)
+			return e.byName() && (Same(e.idName, path) && e.pvid == string(old) ||
+				old != "" && e.pvid == string(old) && labelID(e.idName) != e.pvid)
 		})
 	}
 	chosen := deviceID{"devname", path}

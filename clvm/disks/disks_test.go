@@ -30,7 +30,8 @@ func TestFind(t *testing.T) {
 	t.Parallel()
 	sys := tree(t, map[string]string{
 		"class/block/sda/size": "100\n", "class/block/sda/sda1/partition": "1\n", "class/block/sda/sda1/size": "90\n",
-		"class/block/sda/device/wwid": "naa.a\n", "class/block/sdd/device/wwid": "naa.d\n", "wwids": "# Valid WWIDs:\n/3d/\n",
+		"class/block/sda/device/wwid": "naa.a\n", "class/block/sdd/device/wwid": "naa.d\n",
+		"wwids":                "# Valid WWIDs:\n/3d/\n",
 		"class/block/sdb/size": "100\n", "class/block/sdb/holders/dm-0": "", "class/block/dm-0/size": "100\n",
 		"class/block/dm-0/dm/uuid": "mpath-360\n",
 		"class/block/dm-1/size":    "50\n", "class/block/dm-1/dm/uuid": "LVM-abc\n",
@@ -39,12 +40,14 @@ func TestFind(t *testing.T) {
 	})
 	dev := tree(t, map[string]string{"sda": "", "sda1": "", "sdb": "", "sdc": "", "sdd": "", "dm-0": "", "dm-1": "",
 		"loop0": ""})
-	if err := errors.Join(os.MkdirAll(filepath.Join(dev, "disk/by-id"), 0o755), os.Symlink("sda/sda1", filepath.Join(sys, "class/block/sda1")),
+	if err := errors.Join(os.MkdirAll(filepath.Join(dev, "disk/by-id"), 0o755),
+		os.Symlink("sda/sda1", filepath.Join(sys, "class/block/sda1")),
 		os.Symlink("../../sdd", filepath.Join(dev, "disk/by-id/good"))); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(sys, "system.devices")
-	if err := os.WriteFile(file, []byte("# IDTYPE=sys_wwid IDNAME=naa.d\nVERSION=1\nIDTYPE=sys_wwid IDNAME=naa.a DEVNAME=/dev/sdd PVID=abc PART=1\n"+
+	if err := os.WriteFile(file, []byte("# IDTYPE=sys_wwid IDNAME=naa.d\nVERSION=1\n"+
+		"IDTYPE=sys_wwid IDNAME=naa.a DEVNAME=/dev/sdd PVID=abc PART=1\n"+
 		"IDTYPE=mpath_uuid IDNAME=mpath-360 PVID=.\nIDTYPE=devname IDNAME=/dev/renamed PVID=def\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// nameFilter applies devices/scan, devices/global_filter and devices/filter to the names of a device.
+// nameFilter applies devices/scan, devices/global_filter and devices/filter to the names of a
+// device.
 type nameFilter struct {
 	lists map[string][]pattern // lists holds the patterns of each setting.
 	// aliases holds the other names of each device.
@@ -38,7 +39,8 @@ func (s *Search) nameFilter() (*nameFilter, error) {
 		}
 	}
 	dirs := []string{s.dev()}
-	if scan := s.Conf.Strings("devices/scan"); !slices.ContainsFunc(scan, func(d string) bool { return filepath.Clean(d) == "/dev" }) {
+	if scan := s.Conf.Strings("devices/scan"); !slices.ContainsFunc(scan,
+		func(d string) bool { return filepath.Clean(d) == "/dev" }) {
 		f.scan, dirs = scan, append(dirs, scan...)
 	}
 	if len(f.lists) > 0 || f.scan != nil {
@@ -57,7 +59,8 @@ func (f *nameFilter) rejects(path string) string {
 	}
 	if f.scan != nil {
 		names = slices.DeleteFunc(names, func(name string) bool {
-			return !slices.ContainsFunc(f.scan, func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
+			return !slices.ContainsFunc(f.scan,
+				func(dir string) bool { return strings.HasPrefix(name, filepath.Clean(dir)+"/") })
 		})
 		if len(names) == 0 {
 			return "devices/scan"
@@ -91,7 +94,8 @@ func (s *Search) FilterWarnings() (warnings []string) {
 	for _, key := range filterKeys {
 		for _, text := range s.Conf.Strings(key) {
 			if found := foreignSyntax.FindString(text); found != "" {
-				warnings = append(warnings, fmt.Sprintf("lvm.conf: %s: %s in %s has no special meaning in lvm2's patterns", key, found, text))
+				warnings = append(warnings,
+					fmt.Sprintf("lvm.conf: %s: %s in %s has no special meaning in lvm2's patterns", key, found, text))
 			}
 		}
 	}
@@ -103,7 +107,8 @@ func symlinksIn(dirs []string) map[string][]string {
 	links := map[string][]string{}
 	for _, dir := range dirs {
 		_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error { // a directory may be missing
-			if err == nil && e.IsDir() && path != dir && slices.Contains([]string{"char", "pts", "shm", "mqueue", "hugepages"}, e.Name()) {
+			if err == nil && e.IsDir() && path != dir &&
+				slices.Contains([]string{"char", "pts", "shm", "mqueue", "hugepages"}, e.Name()) {
 				return fs.SkipDir // these hold no names of block devices
 			}
 			if err == nil && e.Type() == fs.ModeSymlink {

@@ -68,7 +68,8 @@ func (s *Search) Admits(path string) error {
 	named := slices.ContainsFunc(s.Named, func(n string) bool { return Same(n, path) })
 	if name != "" {
 		if s.inMultipath(name, s.multipathWWIDs()) {
-			return fmt.Errorf("%w: it is listed in multipath's wwids file\nnext: use its multipath map, or remove the entry with multipath -w %s", ErrMember, path)
+			return fmt.Errorf("%w: it is listed in multipath's wwids file\n"+
+				"next: use its multipath map, or remove the entry with multipath -w %s", ErrMember, path)
 		}
 		if why := s.whyUnusable(name, named); why != "" {
 			return fmt.Errorf("%w: %s", ErrExcluded, why)
@@ -139,7 +140,8 @@ func (s *Search) Find() ([]Found, error) {
 		if unix.Access(path, unix.F_OK) != nil {
 			continue // a container may have no device node for it
 		}
-		if filter.rejects(path) != "" || s.whyUnusable(name, file != nil) != "" || s.holder(name) != "" || s.inMultipath(name, wwids) {
+		if filter.rejects(path) != "" || s.whyUnusable(name, file != nil) != "" || s.holder(name) != "" ||
+			s.inMultipath(name, wwids) {
 			continue
 		}
 		if file == nil {
@@ -202,7 +204,8 @@ func (s *Search) Sees(path, id string) error {
 	case len(s.Named) > 0:
 		return fmt.Errorf("%w: it is not listed in --devices or $BLOCKHOUSE_LVM_DEVICES; add it there", ErrUnseen)
 	}
-	return fmt.Errorf("%w: it is in use, or it is not a disk that the filters in lvm.conf allow; pass it with --devices", ErrUnseen)
+	return fmt.Errorf("%w: it is in use, or it is not a disk that the filters in lvm.conf allow; "+
+		"pass it with --devices", ErrUnseen)
 }
 
 // ErrUnseen is returned for a device that is not scanned.

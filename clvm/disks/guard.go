@@ -69,7 +69,8 @@ func (d *Disk) checkWrite(w write) error {
 	from, to := w.off/d.Sector()*d.Sector(), (w.off+w.n+d.Sector()-1)/d.Sector()*d.Sector()
 	for _, a := range protected {
 		if from < a.Offset+a.Length && a.Offset < to {
-			return fmt.Errorf("%s: refusing to write %d bytes at offset %d: %w (%s)", d.Path, w.n, w.off, ErrAllocated, a.Volume)
+			return fmt.Errorf("%s: refusing to write %d bytes at offset %d: %w (%s)",
+				d.Path, w.n, w.off, ErrAllocated, a.Volume)
 		}
 	}
 	return nil
@@ -139,7 +140,8 @@ func (d *Disk) discard(off, n int64) (err error) {
 		err = unix.Fallocate(int(d.f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, off, n)
 	} else {
 		span := [2]uint64{uint64(off), uint64(n)}
-		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, d.f.Fd(), unix.BLKDISCARD, uintptr(unsafe.Pointer(&span))); errno != 0 {
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, d.f.Fd(), unix.BLKDISCARD,
+			uintptr(unsafe.Pointer(&span))); errno != 0 {
 			err = errno
 		}
 	}

@@ -77,8 +77,8 @@ func (d *Disk) InArray() error {
 			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it; if the superblock is data of a volume, "+
 				"set devices/md_component_detection = 0 in lvm.conf", ErrMember, s.Type)
 		case larger || uint64(s.Offset) >= label.Size && !inVolume:
-			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it, or remove the superblock with mdadm --zero-superblock %s",
-				ErrMember, s.Type, d.Path)
+			return fmt.Errorf("%w (%s)\nnext: assemble the array and use it, "+
+				"or remove the superblock with mdadm --zero-superblock %s", ErrMember, s.Type, d.Path)
 		}
 	}
 	return err

@@ -61,7 +61,8 @@ func (p *Plan) recordFlush(d *Disk) {
 	}
 }
 
-// overlay replaces the bytes in b, which were read from d at off, with those that the plan writes there.
+// overlay replaces the bytes in b, which were read from d at off, with those that the plan writes
+// there.
 func (p *Plan) overlay(d *Disk, b []byte, off int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

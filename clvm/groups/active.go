@@ -59,7 +59,8 @@ func OpenCount(dir string) (int, error) {
 	defer control.Close()
 	request := unix.DmIoctl{Version: [3]uint32{unix.DM_VERSION_MAJOR}, Data_size: unix.SizeofDmIoctl}
 	copy(request.Name[:len(request.Name)-1], strings.TrimSpace(string(name)))
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, control.Fd(), unix.DM_DEV_STATUS, uintptr(unsafe.Pointer(&request))); errno != 0 {
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, control.Fd(), unix.DM_DEV_STATUS,
+		uintptr(unsafe.Pointer(&request))); errno != 0 {
 		return 0, fmt.Errorf("query device-mapper about %s: %w", dir, errno)
 	}
 	return int(request.Open_count), nil

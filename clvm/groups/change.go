@@ -36,12 +36,13 @@ type Host struct {
 	NoSystemID error
 	// Test makes every change stop after its validation, so that nothing is written.
 	Test bool
-	// Refusal is returned for every change. It is set if lvm.conf forbids changes or cannot be honored.
+	// Refusal is returned for every change. It is set if lvm.conf forbids changes or cannot be
+	// honored.
 	Refusal error
 }
 
-// saveVersion writes a version of a group to the archive or the backup. when is the constant before or
-// after.
+// saveVersion writes a version of a group to the archive or the backup. when is the constant before
+// or after.
 func (h *Host) saveVersion(g *meta.Group, when string) {
 	if h.Backups == nil || h.Test {
 		return
@@ -177,7 +178,8 @@ func (c *Change) plan(t *transaction, w What, edit func(*Change) error) error {
 		return err
 	}
 	o := t.host.Origin()
-	if w.Always || len(old.LVs) != len(next.LVs) || len(old.PVs) != len(next.PVs) || !bytes.Equal(old.Encode(o), next.Encode(o)) {
+	if w.Always || len(old.LVs) != len(next.LVs) || len(old.PVs) != len(next.PVs) ||
+		!bytes.Equal(old.Encode(o), next.Encode(o)) {
 		dropPendingUUIDs(old, next)
 		c.updateMissing()
 		next.Seqno = old.Seqno + 1
@@ -237,8 +239,8 @@ func (h *Host) find(further []string) ([]disks.Found, error) {
 	return found, nil
 }
 
-// resolveName resolves a group's UUID to its name, because groups are locked by name. Any other argument
-// is returned unchanged.
+// resolveName resolves a group's UUID to its name, because groups are locked by name. Any other
+// argument is returned unchanged.
 func (h *Host) resolveName(name string) (string, error) {
 	if _, err := ondisk.ParseID(name); err != nil {
 		return name, nil
@@ -263,8 +265,8 @@ func (inv *Inventory) lockedGroup(name, lock string) (*Group, error) {
 	return g, err
 }
 
-// openForWriting opens the given physical volumes for writing. Only the disks of the change are opened
-// this way.
+// openForWriting opens the given physical volumes for writing. Only the disks of the change are
+// opened this way.
 func openForWriting(l ...*PV) error {
 	for _, p := range l {
 		if err := p.Writable(); err != nil {
@@ -299,8 +301,11 @@ func (h *Host) checkMayChange(g *Group, l locks.Lock, w What) error {
 // physical volume is present and readable.
 func (g *Group) Newest(l locks.Lock) error {
 	if v := l.Version(); v > g.Seqno && len(g.Missing)+len(g.Damaged) > 0 {
-		return fmt.Errorf("volume group %s: the available disks have metadata version %d, but another host has written version %d; "+
-			"a missing disk may hold the newer version\nnext: reconnect all disks (pvs lists them), or remove the lost disks with vgreduce --removemissing %[1]s",
+		return fmt.Errorf("volume group %s: the available disks have metadata version %d, "+
+			"but another host has written version %d; "+
+			"a missing disk may hold the newer version\n"+
+			"next: reconnect all disks (pvs lists them), or remove the lost disks with vgreduce "+
+			"--removemissing %[1]s",
 			g.Name, g.Seqno, v)
 	}
 	return nil
@@ -433,9 +438,10 @@ func (h *Host) Remove(ctx context.Context, name string, may func(*Group) error) 
 	})
 }
 
-// withGlobalLock runs a transaction under the global lock and, unless name is empty, under the lock of that
-// group. The inventory also includes the devices in further.
-func (h *Host) withGlobalLock(ctx context.Context, name string, further []string, plan func(*Inventory, *transaction) error) (failed error) {
+// withGlobalLock runs a transaction under the global lock and, unless name is empty, under the lock
+// of that group. The inventory also includes the devices in further.
+func (h *Host) withGlobalLock(ctx context.Context, name string, further []string,
+	plan func(*Inventory, *transaction) error) (failed error) {
 	need := []locks.Resource{{}}
 	if name != "" {
 		need = append(need, locks.Resource{Group: name})

@@ -36,7 +36,10 @@ func (d Data) ReadAt(p []byte, off int64) (int, error) {
 // Zero plans to fill a range with zeros before the change is committed. The change fails if the
 // range was already allocated before the change.
 func (d Data) Zero(off, n int64) error {
-	return d.each(off, n, func(disk *disks.Disk, _, at, n int64) error { return errors.Join(disk.Zero(at, n), disk.Flush()) })
+	return d.each(off, n, func(disk *disks.Disk, _, at,
+		n int64) error {
+		return errors.Join(disk.Zero(at, n), disk.Flush())
+	})
 }
 
 // each calls f for every piece of a range that is contiguous on a disk. done is relative to off,

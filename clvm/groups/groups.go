@@ -127,7 +127,8 @@ func readDevice(f disks.Found, known *commit.Known) (*PV, error) {
 	return p, nil
 }
 
-// inArray returns an error if the device is a member of a RAID array that holds the physical volume.
+// inArray returns an error if the device is a member of a RAID array that holds the physical
+// volume.
 func (p *PV) inArray() error {
 	if p.Label.Size == uint64(p.Size) {
 		return nil
@@ -273,7 +274,8 @@ func groupOf(c *commit.Copy) ondisk.ID {
 	return g.ID
 }
 
-// dropForeignMetadata drops the metadata texts of other groups, so that the next change overwrites them.
+// dropForeignMetadata drops the metadata texts of other groups, so that the next change overwrites
+// them.
 func (p *PV) dropForeignMetadata(group ondisk.ID) {
 	for _, c := range p.Copies {
 		if id := groupOf(c); id != "" && id != group {
@@ -302,8 +304,8 @@ func (inv *Inventory) Group(name string) (*Group, error) {
 	case 1:
 		return found[0], nil
 	}
-	return nil, fmt.Errorf("volume group %q: %w (UUIDs %s and %s): specify the volume group by its UUID", name, ErrTwice, found[0].ID,
-		found[1].ID)
+	return nil, fmt.Errorf("volume group %q: %w (UUIDs %s and %s): specify the volume group by its UUID",
+		name, ErrTwice, found[0].ID, found[1].ID)
 }
 
 // PV returns the physical volume with the given device path or UUID, or nil.
@@ -350,8 +352,8 @@ func (g *Group) Shrunk() error {
 	var errs []error
 	for _, p := range g.PVs {
 		if end := (p.Member.Start + p.Member.Extents*g.ExtentSize) * meta.SectorSize; end > uint64(p.Size) {
-			errs = append(errs, fmt.Errorf("%w: %s has %d bytes, but the extents of volume group %s end at byte %d", ErrShrunk,
-				p.Path, p.Size, g.Name, end))
+			errs = append(errs, fmt.Errorf("%w: %s has %d bytes, but the extents of volume group %s end at byte %d",
+				ErrShrunk, p.Path, p.Size, g.Name, end))
 		}
 	}
 	return errors.Join(errs...)
@@ -368,11 +370,13 @@ func (g *Group) Changeable(missing bool) error {
 	}
 	for _, p := range g.PVs {
 		if p.Twin != "" {
-			return fmt.Errorf("%w: %s and %s; select the correct device with --devices, or give the clone a new UUID with vgimportclone", ErrDuplicate, p.Path, p.Twin)
+			return fmt.Errorf("%w: %s and %s; select the correct device with --devices, "+
+				"or give the clone a new UUID with vgimportclone", ErrDuplicate, p.Path, p.Twin)
 		}
 	}
 	if len(g.Missing) > 0 && !missing {
-		return fmt.Errorf("%w: %s (%s) of volume group %s; reconnect it, repair its label with pvcreate --uuid, or remove it with vgreduce --removemissing %s",
+		return fmt.Errorf("%w: %s (%s) of volume group %s; reconnect it, repair its label with pvcreate --uuid, "+
+			"or remove it with vgreduce --removemissing %s",
 			ErrMissing, g.Missing[0].Device, g.Missing[0].ID, g.Name, g.Name)
 	}
 	for _, p := range g.PVs {

@@ -60,7 +60,9 @@ func (t *transaction) label(inv *Inventory, device string, n NewPV, wipe func(*d
 		return nil, err
 	}
 	if d.Served() && current == nil && n.Backup == nil {
-		return nil, fmt.Errorf("%s: %w: it backs a LUN\nnext: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s", device, ErrKeeps)
+		return nil, fmt.Errorf("%s: %w: it backs a LUN\n"+
+			"next: if its label is damaged, repair it with pvcreate --uuid UUID --restorefile FILE %[1]s",
+			device, ErrKeeps)
 	}
 	if err := d.InArray(); err != nil {
 		return nil, fmt.Errorf("cannot use %s: %w", device, err)
@@ -93,7 +95,8 @@ func Remnant(d *disks.Disk) *meta.Group {
 	if _, err := d.ReadAt(header, firstArea); err != nil {
 		return nil
 	}
-	c := &commit.Copy{Disk: d, Area: ondisk.Area{Offset: firstArea, Size: min(binary.LittleEndian.Uint64(header[32:]), uint64(d.Size))}}
+	c := &commit.Copy{Disk: d, Area: ondisk.Area{Offset: firstArea,
+		Size: min(binary.LittleEndian.Uint64(header[32:]), uint64(d.Size))}}
 	if c.Read(nil); c.Text == nil {
 		return nil
 	}
@@ -108,7 +111,8 @@ func (h *Host) layout(d *disks.Disk, n NewPV) (ondisk.Label, error) {
 		return l, err
 	}
 	if l.Data[0].Offset%uint64(d.Sector()) != 0 || l.Data[0].Offset < ondisk.LabelSpace {
-		return l, fmt.Errorf("the extents cannot start at byte %d: choose a data alignment that is a multiple of 4k", l.Data[0].Offset)
+		return l, fmt.Errorf("the extents cannot start at byte %d: choose a data alignment that is a multiple of 4k",
+			l.Data[0].Offset)
 	}
 	return l, h.checkMinSize(l.Size)
 }
@@ -126,14 +130,17 @@ func (p *PV) checkOverwritable(force bool) error {
 	case force:
 		return nil
 	case p.Group != nil:
-		return fmt.Errorf("physical volume %s belongs to volume group %s: run vgreduce %s %s first, or use -ff if the volume group is no longer needed",
-			p.Path, p.Group.Name, p.Group.Name, p.Path)
+		return fmt.Errorf("physical volume %s belongs to volume group %s: run vgreduce %s %s first, "+
+			"or use -ff if the volume group is no longer needed", p.Path, p.Group.Name, p.Group.Name, p.Path)
 	case p.Label.InUse:
-		return fmt.Errorf("physical volume %s belongs to a volume group that is currently not visible: use -ff if that volume group is no longer needed", p.Path)
+		return fmt.Errorf("physical volume %s belongs to a volume group that is currently not visible: "+
+			"use -ff if that volume group is no longer needed", p.Path)
 	case p.Twin != "":
-		return fmt.Errorf("%w: %s and %s may be two paths to the same disk; use -ff if %s is a clone", ErrDuplicate, p.Path, p.Twin, p.Path)
+		return fmt.Errorf("%w: %s and %s may be two paths to the same disk; use -ff if %s is a clone",
+			ErrDuplicate, p.Path, p.Twin, p.Path)
 	case p.unreadable():
-		return fmt.Errorf("physical volume %s has metadata that cannot be read: use -ff if its volume group is no longer needed", p.Path)
+		return fmt.Errorf("physical volume %s has metadata that cannot be read: "+
+			"use -ff if its volume group is no longer needed", p.Path)
 	}
 	return nil
 }

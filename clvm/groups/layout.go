@@ -64,7 +64,8 @@ func (n NewPV) aligned(s *disks.Search, device string) NewPV {
 // label returns the layout for a device of the given size. n.Align must be set.
 func (n NewPV) label(size uint64) (ondisk.Label, error) {
 	if n.Size > size {
-		return ondisk.Label{}, fmt.Errorf("the device has %d bytes, so its physical volume cannot have %d bytes", size, n.Size)
+		return ondisk.Label{}, fmt.Errorf("the device has %d bytes, so its physical volume cannot have %d bytes",
+			size, n.Size)
 	}
 	if n.AlignOffset > n.Align {
 		return ondisk.Label{}, errors.New("the data alignment offset must not exceed the data alignment")

@@ -103,14 +103,16 @@ func (c *Change) Join(p *PV) error {
 // onto larger sectors could no longer be read by its filesystem or served as the same LUN.
 func (c *Change) checkSectors(p *PV) error {
 	if c.ExtentSize*meta.SectorSize < uint64(p.Sector()) {
-		return fmt.Errorf("the extent size of volume group %s is smaller than the %d-byte sectors of %s", c.Name, p.Sector(), p.Path)
+		return fmt.Errorf("the extent size of volume group %s is smaller than the %d-byte sectors of %s",
+			c.Name, p.Sector(), p.Path)
 	}
 	if len(c.PVs) == 0 || c.t != nil && c.t.host.Search.Conf.Bool("devices/allow_mixed_block_sizes", false) ||
 		slices.ContainsFunc(c.PVs, func(member *PV) bool { return member.Sector() == p.Sector() }) {
 		return nil
 	}
 	return fmt.Errorf("devices have inconsistent logical block sizes: %s has %d bytes, but %s has %d\n"+
-		"next: use another volume group, or set devices/allow_mixed_block_sizes in lvm.conf", c.PVs[0].Path, c.PVs[0].Sector(), p.Path, p.Sector())
+		"next: use another volume group, or set devices/allow_mixed_block_sizes in lvm.conf", c.PVs[0].Path,
+		c.PVs[0].Sector(), p.Path, p.Sector())
 }
 
 // Leave removes a physical volume from the group. Its metadata areas are cleared only after the

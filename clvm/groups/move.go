@@ -149,7 +149,8 @@ func (c *Change) copy(from, to meta.Run) error {
 		return err
 	}
 	if dst.Sector() > src.Sector() {
-		return fmt.Errorf("%s has larger sectors than %s, so the volume's content might no longer be readable", dst.Path, src.Path)
+		return fmt.Errorf("%s has larger sectors than %s, so the volume's content might no longer be readable",
+			dst.Path, src.Path)
 	}
 	_, n := span(c.Group.Group, from)
 	return errors.Join(dst.CopyFrom(src, at, there, n), dst.Flush())

@@ -82,7 +82,8 @@ func (h *Host) resized(inv *Inventory, device string, size int64) (*PV, ondisk.L
 		}
 	}
 	if l.Size <= least {
-		return nil, l, fmt.Errorf("%s: %d bytes is too small for this physical volume: it needs more than %d bytes", device, l.Size, least)
+		return nil, l, fmt.Errorf("%s: %d bytes is too small for this physical volume: it needs more than %d bytes",
+			device, l.Size, least)
 	}
 	return p, l, h.checkMinSize(l.Size)
 }
@@ -97,7 +98,8 @@ func (p *PV) relabel(l ondisk.Label) error {
 		// If the move overwrites the old area, first remove that area from the label.
 		if to.Offset < c.Area.Offset+c.Area.Size && c.Area.Offset < to.Offset+to.Size {
 			if i == 0 || p.Copies[0].Err != nil {
-				return fmt.Errorf("%s: cannot move the only readable metadata area: the new position would overlap the old position", p.Path)
+				return fmt.Errorf("%s: cannot move the only readable metadata area: "+
+					"the new position would overlap the old position", p.Path)
 			}
 			p.Label.Metadata = p.Label.Metadata[:i]
 			if err := p.WriteLabel(); err != nil {

@@ -64,7 +64,8 @@ func (h *Host) Restore(ctx context.Context, g *meta.Group, may func(now *Group) 
 	})
 }
 
-// replacedBy returns the current version of the group that the backup g replaces, or nil if there is none.
+// replacedBy returns the current version of the group that the backup g replaces, or nil if there
+// is none.
 func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) error) (current *meta.Group, err error) {
 	for _, now := range inv.Groups {
 		switch {
@@ -89,9 +90,11 @@ func (h *Host) replacedBy(inv *Inventory, g *meta.Group, may func(now *Group) er
 func checkRestorable(g *meta.Group, m *meta.PV, p *PV) error {
 	switch {
 	case p == nil:
-		return fmt.Errorf("%w: %s (%s); recreate it with pvcreate --uuid %s --restorefile FILE DEVICE", ErrMissing, m.Device, m.ID, m.ID)
+		return fmt.Errorf("%w: %s (%s); recreate it with pvcreate --uuid %s --restorefile FILE DEVICE",
+			ErrMissing, m.Device, m.ID, m.ID)
 	case m.Is(meta.Missing):
-		return fmt.Errorf("%w: the backup was taken while %s (%s) was missing; use an earlier backup", ErrMissing, m.Device, m.ID)
+		return fmt.Errorf("%w: the backup was taken while %s (%s) was missing; use an earlier backup",
+			ErrMissing, m.Device, m.ID)
 	case p.Twin != "":
 		return fmt.Errorf("%w: %s and %s", ErrDuplicate, p.Path, p.Twin)
 	case p.Group != nil && p.Group.ID != g.ID:
@@ -99,12 +102,13 @@ func checkRestorable(g *meta.Group, m *meta.PV, p *PV) error {
 	}
 	first, n := span(g, meta.Run{PV: m, Extents: m.Extents})
 	if first+n > p.Size {
-		return fmt.Errorf("%w: %s has %d bytes, but the extents in the backup end at byte %d", ErrShrunk, p.Path, p.Size, first+n)
+		return fmt.Errorf("%w: %s has %d bytes, but the extents in the backup end at byte %d",
+			ErrShrunk, p.Path, p.Size, first+n)
 	}
 	for _, a := range p.Label.Metadata {
 		if int64(a.Offset+a.Size) > first && int64(a.Offset) < first+n {
-			return fmt.Errorf("the metadata area of %s overlaps the extents in the backup: recreate the physical volume with pvcreate -ff --uuid %s --restorefile FILE %s",
-				p.Path, m.ID, p.Path)
+			return fmt.Errorf("the metadata area of %s overlaps the extents in the backup: "+
+				"recreate the physical volume with pvcreate -ff --uuid %s --restorefile FILE %s", p.Path, m.ID, p.Path)
 		}
 	}
 	return nil

@@ -47,7 +47,8 @@ func (h *Host) transact(ctx context.Context, plan func(*transaction) error) (err
 		return err
 	}
 	if err := t.Check(); errors.Is(err, disks.ErrAllocated) {
-		return fmt.Errorf("%w\nnext: if a metadata area overlaps the extents, pvresize moves it; otherwise choose another layout", err)
+		return fmt.Errorf("%w\nnext: if a metadata area overlaps the extents, pvresize moves it; "+
+			"otherwise choose another layout", err)
 	} else if err != nil {
 		return err
 	}
@@ -104,7 +105,8 @@ func (h *Host) updateDevicesFile(ctx context.Context, changes []relabeling) (err
 	defer func() { err = errors.Join(err, l.Unlock(0)) }()
 	for _, c := range changes {
 		if err := h.Search.Record(c.device, c.from, c.to); err != nil {
-			return fmt.Errorf("%s was changed, but updating the devices file failed: %w\nnext: lvmdevices --adddev %s", c.device, err, c.device)
+			return fmt.Errorf("%s was changed, but updating the devices file failed: %w\nnext: lvmdevices --adddev %s",
+				c.device, err, c.device)
 		}
 	}
 	return nil

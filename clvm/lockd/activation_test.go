@@ -25,7 +25,8 @@ func TestAFailedActivationBlocksNoHost(t *testing.T) {
 	command.wants(activate+"failed", done)
 	other.wants(activate+"failed", busy)
 	_ = command.c.Close()
-	for end := time.Now().Add(time.Minute); other.ask(activate + "failed")["op_result"] != "0"; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); other.ask(activate +
+		"failed")["op_result"] != "0"; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the lock of the failed activation stays")
 		}
@@ -35,7 +36,8 @@ func TestAFailedActivationBlocksNoHost(t *testing.T) {
 
 func TestStatusAndConversion(t *testing.T) {
 	t.Parallel()
-	c := connect(t, runAs(t, dlmtest.New(t, 1), 1, Options{MayShare: func(context.Context, string) error { return errors.New("a LUN") }}))
+	c := connect(t, runAs(t, dlmtest.New(t, 1), 1,
+		Options{MayShare: func(context.Context, string) error { return errors.New("a LUN") }}))
 	c.wants("vg_status vg_name=vg0", notFound)
 	c.wants("init_vg cmd=vgchange vg_name=vg0", inUse)
 	c.wants("init_vg cmd=vgcreate vg_name=vg0", done)

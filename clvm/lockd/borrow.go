@@ -26,7 +26,8 @@ func (se *session) borrow(m message) (*group, error) {
 	return g, nil
 }
 
-// startTemporarily starts a group temporarily, unless it is already started, and counts one more borrower.
+// startTemporarily starts a group temporarily, unless it is already started, and counts one more
+// borrower.
 func (s *Server) startTemporarily(of Started) *group {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,8 +42,8 @@ func (s *Server) startTemporarily(of Started) *group {
 	return g
 }
 
-// releaseTemporary counts one borrower less, and stops a temporarily started group after the last one. If
-// LVM2 has begun to use the group in the meantime, it becomes a normally started group.
+// releaseTemporary counts one borrower less, and stops a temporarily started group after the last
+// one. If LVM2 has begun to use the group in the meantime, it becomes a normally started group.
 func (s *Server) releaseTemporary(g *group) {
 	s.mu.Lock()
 	g.users--
@@ -69,8 +70,8 @@ func (g *group) needed() bool {
 	return n > 0 || g.active()
 }
 
-// checkNotStarted releases the group's lock and returns an error if any host has started the group. It is
-// used by commands that are about to remove the group or its name.
+// checkNotStarted releases the group's lock and returns an error if any host has started the group.
+// It is used by commands that are about to remove the group or its name.
 func (se *session) checkNotStarted(ctx context.Context, g *group) error {
 	j, err := g.currentConn()
 	var on []string
@@ -84,7 +85,8 @@ func (se *session) checkNotStarted(ctx context.Context, g *group) error {
 		return nil
 	}
 	if err == nil {
-		se.blocked, err = "its lockspace is started on "+strings.Join(on, ", ")+"; run vgchange --lockstop "+g.Name+" there", inUse
+		se.blocked, err = "its lockspace is started on "+strings.Join(on,
+			", ")+"; run vgchange --lockstop "+g.Name+" there", inUse
 	}
 	return errors.Join(err, se.unlock(g, g.resource()))
 }

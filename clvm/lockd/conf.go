@@ -85,7 +85,8 @@ func On(conf string) (on bool) {
 	for i, l := range lines {
 		at := setting.FindStringSubmatch(l)
 		if at != nil { // the last occurrence wins
-			on = strings.HasSuffix(at[2], "1") && (strings.Contains(l, mark) || i > 0 && strings.HasPrefix(lines[i-1], instead))
+			on = strings.HasSuffix(at[2], "1") &&
+				(strings.Contains(l, mark) || i > 0 && strings.HasPrefix(lines[i-1], instead))
 		}
 	}
 	return on

@@ -16,7 +16,8 @@ func TestConf(t *testing.T) {
 	t.Parallel()
 	for _, conf := range []string{
 		"", "\n", "devices {\n}\n", "devices {\n}", "# use_lvmlockd = 0\n\n\n", "global {\n\t# use_lvmlockd = 0\n}",
-		"global {\n\tuse_lvmlockd = 0\n\twait_for_locks = 1\n}\n", "global { use_lvmlockd=0 }", "global { wait_for_locks=1 use_lvmlockd=1 } # mine\n",
+		"global {\n\tuse_lvmlockd = 0\n\twait_for_locks = 1\n}\n", "global { use_lvmlockd=0 }",
+		"global { wait_for_locks=1 use_lvmlockd=1 } # mine\n",
 		"global/use_lvmlockd=0\n", "global {\n\tuse_lvmlockd = 1\n}\n",
 		"global {\n\tuse_lvmlockd = 0\n}\nglobal {\n\tuse_lvmlockd = 0\n}\n", "global/use_lvmlockd=1\nglobal/use_lvmlockd=0",
 	} {
@@ -92,7 +93,8 @@ func TestChange(t *testing.T) {
 			t.Errorf("%q becomes %q, %v", before, after, err)
 		}
 	}
-	if before, after, err := Change(filepath.Join(dir, ConfName), SwitchOn, false); err != nil || len(before)+len(after) > 0 {
+	if before, after, err := Change(filepath.Join(dir, ConfName), SwitchOn, false); err != nil ||
+		len(before)+len(after) > 0 {
 		t.Errorf("the second time %q becomes %q, %v", before, after, err)
 	}
 	st, err := os.Lstat(real)

@@ -92,7 +92,8 @@ func (g *group) run(ctx context.Context) {
 		at, err := g.join(ctx)
 		if err != nil {
 			if !told && ctx.Err() == nil {
-				g.s.o.Log.Warn("cannot join the lockspace of a volume group yet", zap.String("lockspace", g.space), zap.Error(err))
+				g.s.o.Log.Warn("cannot join the lockspace of a volume group yet", zap.String("lockspace", g.space),
+					zap.Error(err))
 				told = true
 			}
 			select {
@@ -222,7 +223,8 @@ func (g *group) sweep(ctx context.Context, at *lockspaceConn, tell bool) (left i
 		if !free && !p.exited() {
 			left++
 			if tell {
-				g.s.o.Log.Info("LVM2 command is still running with a previously granted lock", zap.String("lockspace", g.space), zap.String("command", h.Note))
+				g.s.o.Log.Info("LVM2 command is still running with a previously granted lock",
+					zap.String("lockspace", g.space), zap.String("command", h.Note))
 			}
 			continue
 		}
@@ -262,8 +264,8 @@ func (g *group) wait(ctx context.Context) (*lockspaceConn, error) {
 	}
 }
 
-// waitWithTimeout is like wait, but with a timeout. A command should not fail just because the lock manager is
-// restarting, but it must not hang on a host that is not a cluster member.
+// waitWithTimeout is like wait, but with a timeout. A command should not fail just because the lock
+// manager is restarting, but it must not hang on a host that is not a cluster member.
 func (g *group) waitWithTimeout(ctx context.Context) (*lockspaceConn, error) {
 	short, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -274,7 +276,8 @@ func (g *group) waitWithTimeout(ctx context.Context) (*lockspaceConn, error) {
 	return at, err
 }
 
-// currentConn returns the connection to the lock manager without waiting, or an error if there is none.
+// currentConn returns the connection to the lock manager without waiting, or an error if there is
+// none.
 func (g *group) currentConn() (*lockspaceConn, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -310,8 +313,8 @@ func (g *group) setVolume(uuid string, l *dlm.Lock) {
 	g.volumes[uuid] = l
 }
 
-// addVolumeUser records that a command requests the lock of a volume. The command may find that the host
-// already holds the lock.
+// addVolumeUser records that a command requests the lock of a volume. The command may find that the
+// host already holds the lock.
 func (g *group) addVolumeUser(se *session, uuid string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -349,7 +352,8 @@ func (g *group) active() bool {
 	}
 	names, err := g.s.o.Active(g.Started)
 	if err != nil {
-		g.s.o.Log.Warn("cannot determine whether a volume group has active logical volumes", zap.String("group", g.Name), zap.Error(err))
+		g.s.o.Log.Warn("cannot determine whether a volume group has active logical volumes",
+			zap.String("group", g.Name), zap.Error(err))
 	}
 	return err != nil || len(names) > 0
 }
@@ -365,9 +369,9 @@ func (g *group) otherHosts(ctx context.Context, at *lockspaceConn) (out []string
 	return out, err
 }
 
-// servedVolumes describes the group's volumes that any host serves as LUNs, or returns "" if there are
-// none. Their locks would no longer be visible if the group were renamed or stopped using cluster
-// locks.
+// servedVolumes describes the group's volumes that any host serves as LUNs, or returns "" if there
+// are none. Their locks would no longer be visible if the group were renamed or stopped using
+// cluster locks.
 func (g *group) servedVolumes(ctx context.Context, at *lockspaceConn) (string, error) {
 	all, err := at.space.Locks(ctx)
 	return holders(slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.Owner != ServedOwner })), err
@@ -387,7 +391,8 @@ func (g *group) stop() {
 	defer cancel()
 	for _, l := range locks {
 		if err := l.Unlock(ctx); err != nil {
-			g.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("lockspace", g.space), zap.Error(err))
+			g.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("lockspace", g.space),
+				zap.Error(err))
 		}
 	}
 	g.cancel()

@@ -64,7 +64,8 @@ func (s *Server) describe() string {
 		if ready {
 			done = 1
 		}
-		fmt.Fprintf(&spaces, "info=ls ls_name=%s vg_name=%s vg_uuid=%s vg_sysid=. vg_args=%s lm_type=dlm host_id=0 create_fail=0 create_done=%d "+
+		fmt.Fprintf(&spaces, "info=ls ls_name=%s vg_name=%s vg_uuid=%s vg_sysid=. vg_args=%s lm_type=dlm host_id=0 "+
+			"create_fail=0 create_done=%d "+
 			"thread_work=0 thread_stop=0 thread_done=0 kill_vg=0 drop_vg=0 sanlock_gl_enabled=0\n",
 			truncateWord(g.space), truncateWord(g.Name), truncateWord(g.UUID), truncateWord(g.Args), done)
 		for resource, all := range held {
@@ -83,7 +84,8 @@ func (s *Server) describe() string {
 				if ids++; ids <= maxClients {
 					fmt.Fprintf(&clients, "info=client pid=%d fd=0 pi=0 id=%d name=%s\n", h.pid, ids, truncateWord(h.name))
 				}
-				fmt.Fprintf(&spaces, "info=lk mode=%s version=%d flags=0x0 client_id=%d\n", modeName(h.lock.Mode()), Version(h.lock), ids)
+				fmt.Fprintf(&spaces, "info=lk mode=%s version=%d flags=0x0 client_id=%d\n",
+					modeName(h.lock.Mode()), Version(h.lock), ids)
 			}
 		}
 		for uuid, mode := range volumes {

@@ -148,7 +148,8 @@ func (l *Locker) Found(ctx context.Context, group string) (SharedGroup, error) {
 func (l *Locker) Start(ctx context.Context, group, uuid string) error {
 	g, err := l.Found(ctx, group)
 	if err == nil {
-		_, err = l.sendGroupRequest(ctx, message{"request": "start_vg", "opts": "wait", "vg_name": group, "vg_uuid": uuid, "vg_lock_args": g.Args})
+		_, err = l.sendGroupRequest(ctx, message{"request": "start_vg", "opts": "wait", "vg_name": group,
+			"vg_uuid": uuid, "vg_lock_args": g.Args})
 	}
 	return err
 }

@@ -60,7 +60,8 @@ func (h *host) start() {
 	h.logs, h.cancel, h.ended = logs, cancel, make(chan error, 1)
 	go func() {
 		h.ended <- lockd.Run(ctx, lockd.Options{
-			Socket: h.Socket, PidFile: h.Socket + ".pid", DLM: h.locks.Socket(h.node), Node: fmt.Sprintf("n%d", h.node), Cluster: "test",
+			Socket: h.Socket, PidFile: h.Socket +
+				".pid", DLM: h.locks.Socket(h.node), Node: fmt.Sprintf("n%d", h.node), Cluster: "test",
 			State: filepath.Join(h.Dir, "started.json"), Log: zap.New(core),
 		})
 	}()
@@ -169,7 +170,8 @@ func TestAnActiveVolumeBelongsToItsHost(t *testing.T) {
 	for _, how := range []string{"-aey", "-asy"} {
 		two.Wants(false, "LV locked by other host: vg0/data", change(how)...)
 	}
-	if !two.told("the lock is already held", "holder", "data: lvchange[") || !two.told("the lock is already held", "holder", "on n1 since") {
+	if !two.told("the lock is already held", "holder", "data: lvchange[") ||
+		!two.told("the lock is already held", "holder", "on n1 since") {
 		t.Error("the log does not say who has the volume:", two.logs.All())
 	}
 	one.Wants(true, "", change("-an")...)

@@ -26,7 +26,8 @@ func TestMessages(t *testing.T) {
 	t.Parallel()
 	text := "request = \"lock_lv\"\npid =42\nmode=\"ex\"\nvg_name =\"a \\\"b\\\\\"\nlv_name = \"none\"\n##\n"
 	m, err := read(bufio.NewReader(strings.NewReader(text)))
-	if err != nil || m["request"] != "lock_lv" || m.number("pid") != 42 || m["mode"] != "ex" || m["vg_name"] != `a "b\` || m.text("lv_name") != "" {
+	if err != nil || m["request"] != "lock_lv" || m.number("pid") != 42 || m["mode"] != "ex" ||
+		m["vg_name"] != `a "b\` || m.text("lv_name") != "" {
 		t.Errorf("%q %v", m, err)
 	}
 	again, err := read(bufio.NewReader(strings.NewReader(string(encode(field{"vg_name", m["vg_name"]}, field{"op", -2})))))
@@ -448,7 +449,8 @@ func TestACommandOutlivesItsConnection(t *testing.T) {
 	c.wants("start_vg vg_name=vg"+dead.start+" opts=wait", done)
 	c.wants("lock_vg mode=ex vg_name=vg"+dead.start, done)
 	c.wants("start_vg vg_name=vg"+p.start+" opts=wait", done)
-	if _, err := c.c.Write(encode(field{"request", "lock_vg"}, field{"mode", "ex"}, field{"vg_name", "vg" + p.start})); err != nil {
+	if _, err := c.c.Write(encode(field{"request", "lock_vg"}, field{"mode", "ex"},
+		field{"vg_name", "vg" + p.start})); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := read(c.r); err != nil || m.number("op_result") != int64(busy) {

@@ -150,8 +150,8 @@ func (se *session) startGroup(ctx context.Context, m message) response {
 		return response{result: invalid}
 	}
 	if of.Args != "" && !se.s.ours(of.Args) {
-		se.s.o.Log.Warn("volume group belongs to another cluster", zap.String("group", of.Name), zap.String("lock args", of.Args),
-			zap.String("this cluster", se.s.o.Cluster))
+		se.s.o.Log.Warn("volume group belongs to another cluster", zap.String("group", of.Name),
+			zap.String("lock args", of.Args), zap.String("this cluster", se.s.o.Cluster))
 		return response{result: badArgs}
 	}
 	err := se.s.start(of)
@@ -187,7 +187,8 @@ func (se *session) leave(g *group) {
 	for at, h := range se.held {
 		if h.g == g {
 			if err := se.unlock(g, at.resource); err != nil {
-				se.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("group", g.Name), zap.Error(err))
+				se.s.o.Log.Warn("cannot release a lock of a stopped volume group", zap.String("group", g.Name),
+					zap.Error(err))
 			}
 		}
 	}
@@ -249,8 +250,8 @@ func (se *session) checkSoleUser(ctx context.Context, m message) (*group, result
 			zap.String("volumes", served), zap.String("next", "clusteradm lun list"))
 		return nil, inUse
 	case len(others) > 0:
-		se.s.o.Log.Warn("lockspace of the volume group is still started on other hosts", zap.String("group", g.Name), zap.Strings("hosts", others),
-			zap.String("next", "on those hosts, run vgchange --lockstop "+g.Name))
+		se.s.o.Log.Warn("lockspace of the volume group is still started on other hosts", zap.String("group", g.Name),
+			zap.Strings("hosts", others), zap.String("next", "on those hosts, run vgchange --lockstop "+g.Name))
 		return nil, inUse
 	}
 	return g, done

@@ -94,7 +94,8 @@ func Run(ctx context.Context, o Options) error {
 	defer s.wg.Wait()
 	defer cancel()
 	if err := s.restore(); err != nil {
-		o.Log.Error("cannot restore the list of started volume groups; restart them with vgchange --lockstart", zap.Error(err))
+		o.Log.Error("cannot restore the list of started volume groups; restart them with vgchange --lockstart",
+			zap.Error(err))
 	}
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 	for {
@@ -114,8 +115,8 @@ func Run(ctx context.Context, o Options) error {
 // pidFile signals that an lvmlockd is running, and prevents another one from starting.
 type pidFile struct{ f *os.File }
 
-// lockPIDFile locks and writes the PID file. It returns ErrTaken if another process has locked the file
-// or listens on the socket.
+// lockPIDFile locks and writes the PID file. It returns ErrTaken if another process has locked the
+// file or listens on the socket.
 func lockPIDFile(path, socket string) (*pidFile, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
@@ -236,8 +237,8 @@ func (s *Server) global() *group {
 	return g
 }
 
-// stopGlobalIfUnused stops the global lockspace if it was started only to release the locks left by the previous
-// server.
+// stopGlobalIfUnused stops the global lockspace if it was started only to release the locks left by
+// the previous server.
 func (s *Server) stopGlobalIfUnused(g *group) {
 	s.mu.Lock()
 	idle := g.lent && s.groups[GlobalSpace] == g

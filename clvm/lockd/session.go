@@ -124,7 +124,8 @@ func (se *session) handle(ctx context.Context, m message) (a response) {
 	kind := m.text("vg_lock_type")
 	switch {
 	case !known:
-		se.s.o.Log.Warn("unknown request from an LVM2 command", zap.String("request", name), zap.String("command", se.commandName()))
+		se.s.o.Log.Warn("unknown request from an LVM2 command", zap.String("request", name),
+			zap.String("command", se.commandName()))
 		a.result = cannot
 	case r.plain != nil:
 		a.text = encode(append([]field{{"response", "OK"}}, r.plain(se)...)...)
@@ -141,13 +142,15 @@ func (se *session) handle(ctx context.Context, m message) (a response) {
 	if a.flags == "" {
 		a.flags = "none"
 	}
-	se.s.o.Log.Debug("handled LVM2 request", zap.String("command", se.commandName()), zap.String("request", name), zap.String("mode", m["mode"]),
+	se.s.o.Log.Debug("handled LVM2 request", zap.String("command", se.commandName()), zap.String("request", name),
+		zap.String("mode", m["mode"]),
 		zap.String("group", m["vg_name"]), zap.String("volume", m["lv_name"]), zap.Int("result", int(a.result)))
 	if se.blocked != "" { // LVM2 ignores this field
 		a.more = append(a.more, field{"holder", se.blocked})
 	}
 	a.text = encode(append([]field{
-		{"response", "OK"}, {"op", r.op}, {"lock_type", "dlm"}, {"op_result", int(a.result)}, {"lm_result", 0}, {"result_flags", a.flags},
+		{"response", "OK"}, {"op", r.op}, {"lock_type", "dlm"}, {"op_result", int(a.result)}, {"lm_result", 0},
+		{"result_flags", a.flags},
 	}, a.more...)...)
 	return a
 }
@@ -234,8 +237,8 @@ func (se *session) refreshes(g *group) bool {
 	return g.Name != "" && (se.name == "lvchange" || se.name == "vgchange") && g.active()
 }
 
-// reportDiskUse calls Options.Uses to announce that the command is about to write to a group's disks, under
-// locks from the connection j.
+// reportDiskUse calls Options.Uses to announce that the command is about to write to a group's
+// disks, under locks from the connection j.
 func (se *session) reportDiskUse(ctx context.Context, g *group, j *lockspaceConn, data bool) error {
 	h := se.held[resourceKey{g.space, GroupLock}]
 	if se.s.o.Uses == nil || h != nil && h.uses == j {
@@ -247,7 +250,8 @@ func (se *session) reportDiskUse(ctx context.Context, g *group, j *lockspaceConn
 	}
 	if err != nil {
 		se.blocked = err.Error()
-		se.s.o.Log.Warn("lock request refused", zap.String("group", g.Name), zap.String("command", se.commandName()), zap.Error(err))
+		se.s.o.Log.Warn("lock request refused", zap.String("group", g.Name), zap.String("command", se.commandName()),
+			zap.Error(err))
 		return cannot
 	}
 	return nil
@@ -261,8 +265,8 @@ func (se *session) newHeldLock(g *group) *heldLock {
 // recordRefusal records and logs the holders of a lock that was refused.
 func (se *session) recordRefusal(g *group, j *lockspaceConn, resource, volume string) {
 	se.blocked = g.describeHolders(j, resource)
-	se.s.o.Log.Warn("lock request refused: the lock is already held", zap.String("group", g.Name), zap.String("volume", volume),
-		zap.String("command", se.commandName()), zap.String("holder", se.blocked))
+	se.s.o.Log.Warn("lock request refused: the lock is already held", zap.String("group", g.Name),
+		zap.String("volume", volume), zap.String("command", se.commandName()), zap.String("holder", se.blocked))
 }
 
 // writeVersion writes the version changed under an exclusive lock to the lock value block.
@@ -296,8 +300,8 @@ func (se *session) unlock(g *group, resource string) error {
 	return err
 }
 
-// releaseAll releases everything that a command still holds. If the session ends because the server is
-// stopping, the command continues under its locks. The next server releases them (see reap), so
+// releaseAll releases everything that a command still holds. If the session ends because the server
+// is stopping, the command continues under its locks. The next server releases them (see reap), so
 // their groups must stay recorded as started.
 func (se *session) releaseAll() {
 	if se.s.ctx.Err() != nil && len(se.held) > 0 {
@@ -316,7 +320,8 @@ func (se *session) releaseAll() {
 	}
 	for at, h := range se.held {
 		if err := se.unlock(h.g, at.resource); err != nil {
-			se.s.o.Log.Warn("cannot release the lock of an LVM2 command that has exited", zap.String("command", se.commandName()), zap.Error(err))
+			se.s.o.Log.Warn("cannot release the lock of an LVM2 command that has exited",
+				zap.String("command", se.commandName()), zap.Error(err))
 		}
 	}
 	for g := range se.borrowed {
@@ -324,7 +329,8 @@ func (se *session) releaseAll() {
 	}
 }
 
-// releaseLater schedules the release of an owner's lock for when the lock manager is available again.
+// releaseLater schedules the release of an owner's lock for when the lock manager is available
+// again.
 func (g *group) releaseLater(owner string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -92,7 +92,8 @@ func (f Files) Lock(ctx context.Context, r Resource, m Mode) (Lock, error) {
 	return l, nil
 }
 
-// LockDevicesFile takes the lock under which lvm2 changes the devices file with the given base name.
+// LockDevicesFile takes the lock under which lvm2 changes the devices file with the given base
+// name.
 func (f Files) LockDevicesFile(ctx context.Context, name string) (Lock, error) {
 	l, err := f.lock(ctx, "D_"+name, Exclusive, false)
 	if err != nil {

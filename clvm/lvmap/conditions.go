@@ -26,8 +26,8 @@ func (d *Device) stillValid(g *groups.Group, v *meta.LV) error {
 	return g.Mappable(v)
 }
 
-// currentHost returns the host as lvm.conf describes it now. If lvm.conf cannot be read, it returns the
-// host with which the volume was opened.
+// currentHost returns the host as lvm.conf describes it now. If lvm.conf cannot be read, it returns
+// the host with which the volume was opened.
 func (d *Device) currentHost() *groups.Host {
 	if d.reload != nil {
 		if h, err := d.reload(); err == nil {
@@ -97,11 +97,13 @@ func (d *Device) stopIfUsed(active map[string]string, openCount func(string) (in
 	}
 }
 
-// runsWithinBlockSize returns the runs that precede the first run on a disk with sectors larger than blockSize.
+// runsWithinBlockSize returns the runs that precede the first run on a disk with sectors larger
+// than blockSize.
 func runsWithinBlockSize(g *groups.Group, runs []run, blockSize int) []run {
 	i := slices.IndexFunc(runs, func(r run) bool {
 		return slices.ContainsFunc(g.PVs, func(p *groups.PV) bool {
-			return p.Sector() > int64(blockSize) && slices.ContainsFunc(r.on, func(at place) bool { return at.pv == p.Label.ID })
+			return p.Sector() > int64(blockSize) &&
+				slices.ContainsFunc(r.on, func(at place) bool { return at.pv == p.Label.ID })
 		})
 	})
 	if i < 0 {

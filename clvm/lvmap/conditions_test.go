@@ -128,7 +128,8 @@ func TestAnyDiskReportsAChange(t *testing.T) {
 	}
 	other := *h
 	other.Search = &disks.Search{Named: h.Search.Named[1:]}
-	if err := other.Edit(t.Context(), "vg0", groups.What{Missing: true}, func(c *groups.Change) error { return c.Delete(c.LV("v")) }); err != nil {
+	if err := other.Edit(t.Context(), "vg0", groups.What{Missing: true},
+		func(c *groups.Change) error { return c.Delete(c.LV("v")) }); err != nil {
 		t.Fatal(err)
 	}
 	if w.Look(t.Context(), open); !errors.Is(open[0].Taken(), ErrTaken) {

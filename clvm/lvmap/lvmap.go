@@ -129,8 +129,8 @@ func open(ctx context.Context, h *groups.Host, group, volume string, x Here, blo
 	return d, nil
 }
 
-// withMetadata calls f with the volume's metadata while holding the group's shared lock, so the metadata
-// cannot change.
+// withMetadata calls f with the volume's metadata while holding the group's shared lock, so the
+// metadata cannot change.
 func (d *Device) withMetadata(ctx context.Context, f func(*groups.Group, *meta.LV) error) (err error) {
 	l, err := d.host.Locker.Lock(ctx, locks.Resource{Group: d.group}, locks.Shared)
 	if err != nil {
@@ -172,15 +172,16 @@ func (d *Device) withMetadata(ctx context.Context, f func(*groups.Group, *meta.L
 		return fmt.Errorf("logical volume %s/%s %w", d.group, d.volume, groups.ErrNotFound)
 	}
 	if d.id != "" && !g.Shared() {
-		return fmt.Errorf("volume group %s is no longer shared: other hosts could not detect that its logical volume %s is in use", d.group,
-			d.volume)
+		return fmt.Errorf("volume group %s is no longer shared: other hosts could not detect that its logical "+
+			"volume %s is in use", d.group, d.volume)
 	}
 	if d.id != "" && d.id != v.ID.String() {
 		return fmt.Errorf("logical volume %s/%s has the UUID %s, expected %s: the original volume was renamed or removed",
 			d.group, d.volume, v.ID, d.id)
 	}
 	if !v.Plain() {
-		return fmt.Errorf("segment type %s is not supported: only linear and striped volumes can be served", v.Segments[0].Type)
+		return fmt.Errorf("segment type %s is not supported: only linear and striped volumes can be served",
+			v.Segments[0].Type)
 	}
 	if err := g.Mappable(v); err != nil {
 		return fmt.Errorf("the logical volume cannot be served without device-mapper: %w", err)
@@ -231,7 +232,8 @@ func (d *Device) add(g *groups.Group, v *meta.LV, needed int64) error {
 			if err := d.openDisk(p.pv, path); err != nil {
 				return err
 			}
-			if i := slices.IndexFunc(g.PVs, func(v *groups.PV) bool { return v.Path == path }); p.off+r.size/int64(len(r.on)) > g.PVs[i].Size {
+			if i := slices.IndexFunc(g.PVs,
+				func(v *groups.PV) bool { return v.Path == path }); p.off+r.size/int64(len(r.on)) > g.PVs[i].Size {
 				return fmt.Errorf("%w: the logical volume extends past the end of %s", groups.ErrShrunk, path)
 			}
 		}
@@ -470,12 +472,12 @@ func (d *Device) Resize(size int64) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if has := int64(v.Extents() * g.ExtentSize * meta.SectorSize); size > has || size < d.mu.info.Size {
-			return fmt.Errorf("logical volume %s/%s has %d bytes: cannot grow the backing store from %d to %d bytes", d.group, d.volume, has,
-				d.mu.info.Size, size)
+			return fmt.Errorf("logical volume %s/%s has %d bytes: cannot grow the backing store from %d to %d bytes",
+				d.group, d.volume, has, d.mu.info.Size, size)
 		}
 		if runs, err := layout(g, v); err != nil || v.ID != d.lv || !d.covers(g, runs) {
-			return fmt.Errorf("cannot grow the backing store: logical volume %s/%s was replaced or moved after it was opened",
-				d.group, d.volume)
+			return fmt.Errorf("cannot grow the backing store: logical volume %s/%s was replaced or moved after "+
+				"it was opened", d.group, d.volume)
 		}
 		old := d.mu.runs
 		if err := d.add(g, v, size); err != nil {

@@ -211,7 +211,8 @@ func TestOpenVerifiesVolumeUUID(t *testing.T) {
 	}
 	r := *h
 	r.Locker = reader{h.Locker}
-	if _, err := open(t.Context(), &r, "vg0", "v", Here{ID: "other"}, 512); err == nil || !strings.Contains(err.Error(), "has the UUID "+id) {
+	if _, err := open(t.Context(), &r, "vg0", "v", Here{ID: "other"}, 512); err == nil ||
+		!strings.Contains(err.Error(), "has the UUID "+id) {
 		t.Error(err)
 	}
 	d, err := open(t.Context(), &r, "vg0", "v", Here{ID: id}, 512)
@@ -359,12 +360,14 @@ func TestVolumeRemovedWhileOpen(t *testing.T) {
 			defer d.Close()
 			var w Watch
 			w.Look(t.Context(), []*Device{d})
-			if err := h.Edit(t.Context(), "vg0", groups.What{}, func(g *groups.Change) error { return c.change(g, g.LV("v")) }); err != nil {
+			if err := h.Edit(t.Context(), "vg0", groups.What{},
+				func(g *groups.Change) error { return c.change(g, g.LV("v")) }); err != nil {
 				t.Fatal(err)
 			}
 			w.Look(t.Context(), []*Device{d})
 			p := make([]byte, 512)
-			for what, err := range map[string]error{"write": d.WriteAt(t.Context(), p, 0, 0), "read": d.ReadAt(t.Context(), p, 0), "status": block.Failed(d)} {
+			for what, err := range map[string]error{"write": d.WriteAt(t.Context(), p, 0, 0),
+				"read": d.ReadAt(t.Context(), p, 0), "status": block.Failed(d)} {
 				if (err != nil) != c.taken {
 					t.Errorf("%s: %v", what, err)
 				}

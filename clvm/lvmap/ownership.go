@@ -26,9 +26,9 @@ func (d *Device) Taken() error {
 	return nil
 }
 
-// checkExtents checks whether the volume still owns its extents, stops it if not, and updates its known
-// size. It returns the group that now contains the volume, even after a rename. It returns nil if
-// no visible group contains the volume, or if the volume may no longer be served.
+// checkExtents checks whether the volume still owns its extents, stops it if not, and updates its
+// known size. It returns the group that now contains the volume, even after a rename. It returns
+// nil if no visible group contains the volume, or if the volume may no longer be served.
 func (d *Device) checkExtents(inv *groups.Inventory) *groups.Group {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

@@ -60,8 +60,8 @@ func (d *Device) allDisksFound(inv *groups.Inventory) bool {
 	})
 }
 
-// recordGroupDisks records the disks of the volume's group. It omits disks with a duplicate label, because a
-// scan of only the recorded disks would miss the duplicate.
+// recordGroupDisks records the disks of the volume's group. It omits disks with a duplicate label,
+// because a scan of only the recorded disks would miss the duplicate.
 func (d *Device) recordGroupDisks(g *groups.Group) {
 	var paths []string
 	for _, p := range g.PVs {
@@ -72,8 +72,8 @@ func (d *Device) recordGroupDisks(g *groups.Group) {
 	d.near.Store(&paths)
 }
 
-// completeIn reports whether inv includes all disks of the volume's group, and the volume's own disks
-// still belong to that group.
+// completeIn reports whether inv includes all disks of the volume's group, and the volume's own
+// disks still belong to that group.
 func (d *Device) completeIn(inv *groups.Inventory) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

@@ -17,8 +17,8 @@ type Watch struct {
 	seen map[*Device][]metadataMark // marks of the metadata against which each volume was last validated
 }
 
-// metadataMark identifies a metadata area that takes part in a group's changes, and the location of the
-// committed text in it. The disks of a volume may have no such area.
+// metadataMark identifies a metadata area that takes part in a group's changes, and the location of
+// the committed text in it. The disks of a volume may have no such area.
 type metadataMark struct {
 	path string
 	pv   ondisk.ID
@@ -90,9 +90,9 @@ func (w *Watch) Look(ctx context.Context, open []*Device) {
 	}
 }
 
-// validate reads the metadata and validates the volumes against it. A volume for which the result is
-// inconclusive is checked again by the next Look. validate takes no lock, because a change replaces a
-// group's metadata atomically.
+// validate reads the metadata and validates the volumes against it. A volume for which the result
+// is inconclusive is checked again by the next Look. validate takes no lock, because a change
+// replaces a group's metadata atomically.
 func (w *Watch) validate(all []*Device) {
 	inv := rescan(all)
 	defer inv.Close()

@@ -96,8 +96,8 @@ func (g *groupWatch) look(ctx context.Context, open []*Device, changed func(*Dev
 	tell()
 }
 
-// changedVolumes returns the volumes whose state has changed since the last call, and the volumes that are
-// due for a reminder.
+// changedVolumes returns the volumes whose state has changed since the last call, and the volumes
+// that are due for a reminder.
 func (g *groupWatch) changedVolumes(open []*Device) (changed []*Device) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

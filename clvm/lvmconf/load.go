@@ -14,7 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-// MaxFile is the size limit of a configuration file in bytes. lvm2's commented example has about 110 KiB.
+// MaxFile is the size limit of a configuration file in bytes. lvm2's commented example has about
+// 110 KiB.
 const MaxFile = 4 << 20
 
 // Source names the parts of a configuration.

@@ -11,7 +11,8 @@ import (
 func directory(t *testing.T, files map[string]string) string {
 	dir := t.TempDir()
 	for name, content := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(content, "DIR", dir)), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(content, "DIR", dir)),
+			0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -33,12 +34,15 @@ func TestLoadMergesAsLVM2(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(conf.Strings("devices/filter"), []string{"a|a|", "r|b|", "r|c|"}) || conf.Int("global/umask", 0) != 0o77 ||
-		conf.Str("global/units", "") != "m" || !conf.Bool("global/test", false) || conf.Bool("global/metadata_read_only", false) ||
+	if !slices.Equal(conf.Strings("devices/filter"), []string{"a|a|", "r|b|", "r|c|"}) ||
+		conf.Int("global/umask", 0) != 0o77 ||
+		conf.Str("global/units", "") != "m" || !conf.Bool("global/test", false) ||
+		conf.Bool("global/metadata_read_only", false) ||
 		!conf.Bool("devices/issue_discards", false) || Check(conf, Changes|Reports) != nil {
 		t.Errorf("wrong configuration: %v", conf)
 	}
-	if _, err := Load(Source{Dir: dir, Profile: "bad"}); err == nil || !strings.Contains(err.Error(), "cannot set global/test") {
+	if _, err := Load(Source{Dir: dir, Profile: "bad"}); err == nil ||
+		!strings.Contains(err.Error(), "cannot set global/test") {
 		t.Errorf("a profile that changes more than output: %v", err)
 	}
 }

@@ -27,7 +27,8 @@ func CleanSystemID(s string) (string, error) {
 		return -1
 	}, s), punctuation)
 	if id == "" || strings.HasPrefix(id, "localhost") {
-		return "", fmt.Errorf("%w %.40q: it must contain a letter or a digit, and must not begin with localhost", ErrSystemID, s)
+		return "", fmt.Errorf("%w %.40q: it must contain a letter or a digit, and must not begin with localhost",
+			ErrSystemID, s)
 	}
 	return id[:min(len(id), longest)], nil
 }

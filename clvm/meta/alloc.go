@@ -130,7 +130,8 @@ func (p *pool) take(i int, n uint64) Stripe {
 func (g *Group) Allocate(v *LV, r Request) ([]Segment, error) {
 	n := uint64(max(r.Stripes, 1))
 	if r.Extents == 0 || r.Extents%n != 0 {
-		return nil, fmt.Errorf("cannot allocate %d extents on %d stripes: the number of extents must be a positive multiple of the number of stripes", r.Extents, n)
+		return nil, fmt.Errorf("cannot allocate %d extents on %d stripes: "+
+			"the number of extents must be a positive multiple of the number of stripes", r.Extents, n)
 	}
 	free, err := g.pool(&r)
 	if err != nil {
@@ -186,8 +187,8 @@ func noSpace(have uint64, r Request, policy string) error {
 	case have < r.Extents:
 		return fmt.Errorf("%w: %d free, %d required", ErrNoSpace, have, r.Extents)
 	case r.Stripes > 1:
-		return fmt.Errorf("%w: %d are free, but they are not spread evenly over %d physical volumes, as %d stripes require (allocation policy %s)",
-			ErrNoSpace, have, r.Stripes, r.Stripes, policy)
+		return fmt.Errorf("%w: %d are free, but they are not spread evenly over %d physical volumes, "+
+			"as %d stripes require (allocation policy %s)", ErrNoSpace, have, r.Stripes, r.Stripes, policy)
 	}
 	return fmt.Errorf("%w: %d are free, but they do not satisfy the allocation policy %s", ErrNoSpace, have, policy)
 }

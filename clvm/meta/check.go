@@ -42,7 +42,8 @@ func CheckName(s string) error {
 	case len(s) > maxName:
 		return fmt.Errorf("%w: %q is longer than %d characters", ErrName, s, maxName)
 	case bad != "" || s[0] == '-':
-		return fmt.Errorf("%w: %q may contain only letters, digits and + _ . -, and must not begin with a hyphen", ErrName, s)
+		return fmt.Errorf("%w: %q may contain only letters, digits and + _ . -, and must not begin with a hyphen",
+			ErrName, s)
 	}
 	return nil
 }
@@ -77,7 +78,8 @@ func CheckVolumeName(s string) error {
 // device-mapper.
 func CheckPathLength(group, volume string) error {
 	if most := maxName - 3; len(group)+len(volume) > most {
-		return fmt.Errorf("the combined length of volume group name %s and logical volume name %s exceeds %d characters", group, volume, most)
+		return fmt.Errorf("the combined length of volume group name %s and logical volume name %s exceeds "+
+			"%d characters", group, volume, most)
 	}
 	return nil
 }
@@ -139,7 +141,8 @@ func (g *Group) checkPVs(c *checker) {
 		// LVM2's pvresize counts only the sectors available for extents, not the sectors before
 		// them.
 		if p.DevSize != 0 && g.ExtentSize != 0 && p.Extents > p.DevSize/g.ExtentSize {
-			c.add("physical volume %s has %d extents, which do not fit on its device of %d sectors", p.Key, p.Extents, p.DevSize)
+			c.add("physical volume %s has %d extents, which do not fit on its device of %d sectors",
+				p.Key, p.Extents, p.DevSize)
 		}
 	}
 }
@@ -179,13 +182,14 @@ func (g *Group) checkSegments(c *checker, v *LV, pvs, lvs map[string]bool) {
 	for i := range v.Segments {
 		s := &v.Segments[i]
 		if s.Start != next || s.Extents == 0 {
-			c.add("logical volume %s: segment %d has %d extents starting at extent %d, expected a non-empty segment starting at extent %d", v.Name, i+1, s.Extents,
-				s.Start, next)
+			c.add("logical volume %s: segment %d has %d extents starting at extent %d, "+
+				"expected a non-empty segment starting at extent %d", v.Name, i+1, s.Extents, s.Start, next)
 		}
 		next = s.Start + s.Extents
 		if s.Type == Striped {
 			if n := uint64(len(s.Stripes)); n == 0 || s.Extents%n != 0 || n > 1 && s.StripeSize == 0 {
-				c.add("logical volume %s: segment %d has an invalid layout: %d extents on %d stripes with a stripe size of %d sectors", v.Name, i+1, s.Extents, n,
+				c.add("logical volume %s: segment %d has an invalid layout: "+
+					"%d extents on %d stripes with a stripe size of %d sectors", v.Name, i+1, s.Extents, n,
 					s.StripeSize)
 			}
 		}
@@ -209,8 +213,8 @@ func (g *Group) checkOverlaps(c *checker) {
 	}
 	for i, u := range uses {
 		if u.Start+u.Extents > u.PV.Extents {
-			c.add("logical volume %s uses extents %d to %d of %s, which has only %d extents", u.LV.Name, u.Start, u.Start+u.Extents-1,
-				u.PV.Key, u.PV.Extents)
+			c.add("logical volume %s uses extents %d to %d of %s, which has only %d extents",
+				u.LV.Name, u.Start, u.Start+u.Extents-1, u.PV.Key, u.PV.Extents)
 		}
 		if i > 0 && uses[i-1].PV == u.PV && uses[i-1].Start+uses[i-1].Extents > u.Start {
 			c.add("logical volumes %s and %s both use extent %d of %s", uses[i-1].LV.Name, u.LV.Name, u.Start, u.PV.Key)
@@ -221,7 +225,8 @@ func (g *Group) checkOverlaps(c *checker) {
 // Resizeable returns an error if physical volumes cannot be added to or removed from the group.
 func (g *Group) Resizeable() error {
 	if !g.Is(Resizeable) {
-		return fmt.Errorf("volume group %s is not resizeable: allow resizing with vgchange --resizeable y %s", g.Name, g.Name)
+		return fmt.Errorf("volume group %s is not resizeable: allow resizing with vgchange --resizeable y %s",
+			g.Name, g.Name)
 	}
 	return nil
 }

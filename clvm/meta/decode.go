@@ -94,7 +94,8 @@ func Decode(tree text.Section) (*Group, error) {
 			continue
 		}
 		if found != nil {
-			return nil, fmt.Errorf("%w: found two volume groups, %s and %s, expected one", ErrMetadata, found.Name, tree[i].Name)
+			return nil, fmt.Errorf("%w: found two volume groups, %s and %s, expected one",
+				ErrMetadata, found.Name, tree[i].Name)
 		}
 		found = &tree[i]
 	}

@@ -40,8 +40,8 @@ func (g *Group) Add(l ondisk.Label, device string, size int64) (*PV, error) {
 	}
 	if g.MaxPV != 0 && uint64(len(g.PVs)) >= g.MaxPV {
 		return nil,
-			fmt.Errorf("volume group %s has reached its limit of %d physical volumes: raise the limit with vgchange --maxphysicalvolumes",
-				g.Name, len(g.PVs))
+			fmt.Errorf("volume group %s has reached its limit of %d physical volumes: "+
+				"raise the limit with vgchange --maxphysicalvolumes", g.Name, len(g.PVs))
 	}
 	if len(l.Data) == 0 {
 		return nil, fmt.Errorf("%w: physical volume %s has no data area", ErrMetadata, l.ID)
@@ -92,7 +92,8 @@ func (g *Group) Resize(p *PV, l ondisk.Label, size int64) error {
 	}
 	for _, u := range uses {
 		if u.PV == p && u.Start+u.Extents > n {
-			return fmt.Errorf("%w: logical volume %s uses extents beyond the first %d of %s, which do not fit in the new size", ErrInUse, u.LV.Name, n, p.Device)
+			return fmt.Errorf("%w: logical volume %s uses extents beyond the first %d of %s, "+
+				"which do not fit in the new size", ErrInUse, u.LV.Name, n, p.Device)
 		}
 	}
 	if n == 0 {
@@ -143,8 +144,8 @@ func (g *Group) Create(v *LV, r Request) error {
 	case g.LV(v.Name) != nil:
 		return fmt.Errorf("logical volume %s %w in volume group %s", v.Name, ErrExists, g.Name)
 	case g.MaxLV != 0 && uint64(g.VisibleVolumes()) >= g.MaxLV:
-		return fmt.Errorf("volume group %s has reached its limit of %d logical volumes: raise the limit with vgchange --logicalvolume", g.Name,
-			g.VisibleVolumes())
+		return fmt.Errorf("volume group %s has reached its limit of %d logical volumes: "+
+			"raise the limit with vgchange --logicalvolume", g.Name, g.VisibleVolumes())
 	}
 	if err := CheckPathLength(g.Name, v.Name); err != nil {
 		return err
@@ -209,12 +210,14 @@ func (v *LV) mergesInto(origin *LV) bool {
 	})
 }
 
-// checkStripes returns an error if the last chunk of a stripe would reach past the stripe's extents.
+// checkStripes returns an error if the last chunk of a stripe would reach past the stripe's
+// extents.
 func (g *Group) checkStripes(volume string, segments []Segment) error {
 	for _, s := range segments {
-		if length := s.extentsPerArea() * g.ExtentSize; len(s.Stripes) > 1 && (s.StripeSize == 0 || length%s.StripeSize != 0) {
-			return fmt.Errorf("logical volume %s: the stripe length of %d KiB is not a multiple of the stripe size of %d KiB", volume,
-				length/2, s.StripeSize/2)
+		if length := s.extentsPerArea() * g.ExtentSize; len(s.Stripes) > 1 &&
+			(s.StripeSize == 0 || length%s.StripeSize != 0) {
+			return fmt.Errorf("logical volume %s: the stripe length of %d KiB is not a multiple of the stripe "+
+				"size of %d KiB", volume, length/2, s.StripeSize/2)
 		}
 	}
 	return nil
@@ -225,15 +228,17 @@ func (g *Group) checkStripes(volume string, segments []Segment) error {
 func (g *Group) SameIn(other *Group, v *LV) bool {
 	w := other.LV(v.Name)
 	if w == nil || w.ID != v.ID || w.Is(Write) != v.Is(Write) || other.Mappable(w) != nil || g.Mappable(v) != nil ||
-		other.Name != g.Name || other.SystemID != g.SystemID || other.LockType != g.LockType || other.LockArgs != g.LockArgs ||
+		other.Name != g.Name || other.SystemID != g.SystemID || other.LockType != g.LockType ||
+		other.LockArgs != g.LockArgs ||
 		other.ExtentSize != g.ExtentSize || !slices.Equal(other.Status, g.Status) {
 		return false
 	}
 	return slices.EqualFunc(v.Segments, w.Segments, func(a, b Segment) bool {
-		return a.Extents == b.Extents && a.StripeSize == b.StripeSize && slices.EqualFunc(a.Stripes, b.Stripes, func(x, y Stripe) bool {
-			p, q := g.PV(x.On), other.PV(y.On)
-			return x.Extent == y.Extent && p.ID == q.ID && p.Start == q.Start
-		})
+		return a.Extents == b.Extents && a.StripeSize == b.StripeSize &&
+			slices.EqualFunc(a.Stripes, b.Stripes, func(x, y Stripe) bool {
+				p, q := g.PV(x.On), other.PV(y.On)
+				return x.Extent == y.Extent && p.ID == q.ID && p.Start == q.Start
+			})
 	})
 }
 
@@ -278,7 +283,8 @@ func (g *Group) Reduce(v *LV, n uint64) error {
 	last := &left[len(left)-1]
 	last.Extents = n - last.Start
 	if k := uint64(len(last.Stripes)); last.Extents%k != 0 {
-		return fmt.Errorf("the last remaining segment of logical volume %s has %d stripes, so the volume cannot be reduced to %d extents", v.Name, k, n)
+		return fmt.Errorf("the last remaining segment of logical volume %s has %d stripes, "+
+			"so the volume cannot be reduced to %d extents", v.Name, k, n)
 	}
 	if err := g.checkStripes(v.Name, left); err != nil {
 		return err

@@ -342,7 +342,8 @@ func (g *Group) reference(v *LV, except []string) (user, setting string) {
 }
 
 // keywordSettings are the settings of segments whose strings are not names of volumes.
-var keywordSettings = []string{"discards", "policy", "policy_settings", "cache_mode", "mode", "internal_hash", "write_policy"}
+var keywordSettings = []string{"discards", "policy", "policy_settings", "cache_mode", "mode", "internal_hash",
+	"write_policy"}
 
 // names reports whether name occurs as a string anywhere in the node.
 func names(n text.Node, name string) bool {

@@ -33,7 +33,8 @@ func (g *Group) Move(of *LV, from []Run, most uint64, r Request) (*Moved, error)
 		return nil, err
 	}
 	if len(s.Stripes) > 1 && g.ExtentSize%s.StripeSize != 0 { // splitting the segment would reorder its data
-		return nil, fmt.Errorf("move logical volume %s: an extent size that is not a multiple of the stripe size is %w; use lvm2", u.LV.Name, ErrForeign)
+		return nil, fmt.Errorf("move logical volume %s: an extent size that is not a multiple of the stripe size is "+
+			"%w; use lvm2", u.LV.Name, ErrForeign)
 	}
 	policy := g.policy(u.LV, r)
 	free = slices.DeleteFunc(free, func(f Run) bool {
@@ -43,8 +44,8 @@ func (g *Group) Move(of *LV, from []Run, most uint64, r Request) (*Moved, error)
 		return policy != Anywhere && slices.ContainsFunc(s.Stripes, func(a Stripe) bool { return a.On == f.PV.Key })
 	})
 	if len(free) == 0 {
-		return nil, fmt.Errorf("%w: logical volume %s has %d extents on %s, and there is no suitable destination for them", ErrNoSpace,
-			u.LV.Name, u.Extents, u.PV.Device)
+		return nil, fmt.Errorf("%w: logical volume %s has %d extents on %s, "+
+			"and there is no suitable destination for them", ErrNoSpace, u.LV.Name, u.Extents, u.PV.Device)
 	}
 
 	to := slices.MaxFunc(free, func(a,

@@ -243,13 +243,14 @@ func DecodeHeader(s []byte, a Area) (Header, error) {
 	}
 	h := Header{Area: Area{le.Uint64(s[24:]), le.Uint64(s[32:])}}
 	if h.Area != a {
-		return Header{}, fmt.Errorf("%w: it describes an area of %d bytes at offset %d, but was found in an area of %d bytes at offset %d",
-			ErrArea, h.Size, h.Offset, a.Size, a.Offset)
+		return Header{}, fmt.Errorf("%w: it describes an area of %d bytes at offset %d, "+
+			"but was found in an area of %d bytes at offset %d", ErrArea, h.Size, h.Offset, a.Size, a.Offset)
 	}
 	h.Committed, h.Precommitted = decodeLocation(s[40:]), decodeLocation(s[64:])
 	for _, l := range []Location{h.Committed, h.Precommitted} {
 		if l.Offset != 0 && (l.Offset < FirstText || l.Offset >= h.Size || l.Size > h.Size-FirstText) {
-			return Header{}, fmt.Errorf("%w: the metadata text of %d bytes at offset %d is outside the area", ErrArea, l.Size, l.Offset)
+			return Header{}, fmt.Errorf("%w: the metadata text of %d bytes at offset %d is outside the area",
+				ErrArea, l.Size, l.Offset)
 		}
 	}
 	return h, nil
@@ -302,7 +303,8 @@ func (h *Header) Next(text []byte) (Location, error) {
 	n := uint64(len(text))
 	if h.Size < 2*Sector || n > h.MaxText() {
 		return Location{},
-			fmt.Errorf("%w: the metadata needs %d bytes, but the limit is %d (half of the area); remove logical volumes or tags, or use larger areas (pvcreate --metadatasize)",
+			fmt.Errorf("%w: the metadata needs %d bytes, but the limit is %d (half of the area); "+
+				"remove logical volumes or tags, or use larger areas (pvcreate --metadatasize)",
 				ErrFull, n, h.MaxText())
 	}
 	if h.Size%Sector != 0 {
@@ -313,8 +315,8 @@ func (h *Header) Next(text []byte) (Location, error) {
 		end := old.Offset + old.Size
 		// Older releases of LVM2 wrote texts that fill more than half of the area.
 		if left := h.Size - FirstText - (roundUp(end) - old.Offset/Sector*Sector); roundUp(n) > left {
-			return Location{}, fmt.Errorf("%w: the new metadata needs %d bytes, but only %d are free next to the current metadata", ErrFull, n,
-				left)
+			return Location{}, fmt.Errorf("%w: the new metadata needs %d bytes, "+
+				"but only %d are free next to the current metadata", ErrFull, n, left)
 		}
 		if end > h.Size {
 			end -= h.Size - FirstText

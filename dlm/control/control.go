@@ -349,9 +349,10 @@ func (e *Engine) watchRecovery(v View, sp *lockspace.Space, me *lockspace.Node, 
 	return w, !l.Taken, nil
 }
 
-// timedOut reports whether a recovery has timed out. The Linux DLM waits indefinitely for a reply from
-// another node, and grants no locks until one of the two is restarted. A recovery that times out is
-// therefore repeated. The timeout doubles each time, because the lockspace may simply be large.
+// timedOut reports whether a recovery has timed out. The Linux DLM waits indefinitely for a reply
+// from another node, and grants no locks until one of the two is restarted. A recovery that times
+// out is therefore repeated. The timeout doubles each time, because the lockspace may simply be
+// large.
 func (l *Local) timedOut(now time.Duration) bool {
 	if l.limit == 0 {
 		l.since, l.limit = now, patience
@@ -452,9 +453,9 @@ func (e *Engine) syncComms(v View, nodes []string) error {
 	return e.registerNodes(v, nodes)
 }
 
-// registerNodes registers those of the given nodes that are cluster members with the lock manager. This must
-// happen before any member starts the lockspace with them, because Linux rejects connections from
-// unknown nodes, and a rejected node retries only after 5 s.
+// registerNodes registers those of the given nodes that are cluster members with the lock manager.
+// This must happen before any member starts the lockspace with them, because Linux rejects
+// connections from unknown nodes, and a rejected node retries only after 5 s.
 func (e *Engine) registerNodes(v View, nodes []string) error {
 	have, err := e.k.Comms()
 	if err != nil {

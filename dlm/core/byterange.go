@@ -1,6 +1,7 @@
 package core
 
-// byteRange is the byte range [begin, end) that a lock covers. The zero value covers the whole resource.
+// byteRange is the byte range [begin, end) that a lock covers. The zero value covers the whole
+// resource.
 type byteRange struct {
 	begin uint64
 	end   uint64 // 0 means unbounded

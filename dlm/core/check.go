@@ -53,7 +53,8 @@ func (s *Space) checkMaster(r *resource) error {
 	}
 	for _, q := range r.queues[1:3] {
 		if i := q.head; i != 0 && s.grantable(r, i, s.locks.at(i), false) {
-			return fmt.Errorf("resource %q: a request for mode %v is waiting although it could be granted", s.name(r), s.locks.at(i).requested)
+			return fmt.Errorf("resource %q: a request for mode %v is waiting although it could be granted",
+				s.name(r), s.locks.at(i).requested)
 		}
 		for i := q.head; i != 0; i = s.locks.at(i).next {
 			if l := s.locks.at(i); l.next != 0 && s.locks.at(l.next).place <= l.place {

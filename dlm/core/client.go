@@ -66,8 +66,8 @@ func (s *Space) recordRequest(l *lock, q Request) {
 	l.op++
 }
 
-// recordValue records the value block that a client wants to write. If the client gave none, the lock
-// writes the value that it already has, unless that value may be stale.
+// recordValue records the value block that a client wants to write. If the client gave none, the
+// lock writes the value that it already has, unless that value may be stale.
 func (s *Space) recordValue(l *lock, value []byte) {
 	switch {
 	case l.flags&ValBlk != 0 && value != nil:

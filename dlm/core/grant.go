@@ -17,8 +17,8 @@ func (s *Space) excludes(q list, i uint32, m Mode) bool {
 	return false
 }
 
-// grantable reports whether a lock can be granted in its requested mode. The argument now is true for a
-// request that has just arrived, and false for one that is already queued.
+// grantable reports whether a lock can be granted in its requested mode. The argument now is true
+// for a request that has just arrived, and false for one that is already queued.
 func (s *Space) grantable(r *resource, i uint32, l *lock, now bool) bool {
 	if l.flags&Expedite != 0 {
 		return true
@@ -298,7 +298,8 @@ func (s *Space) regrantConverting(r *resource) (high Mode, cw bool) {
 	return high, cw
 }
 
-// notifyNoQueueBlockers notifies the holders that blocked a NoQueue request, if the request has NoQueueBast set.
+// notifyNoQueueBlockers notifies the holders that blocked a NoQueue request, if the request has
+// NoQueueBast set.
 func (s *Space) notifyNoQueueBlockers(r *resource, i uint32, l *lock) {
 	if l.flags&NoQueueBast != 0 {
 		s.notifyHolders(r.queues[0], i, l)
@@ -320,8 +321,9 @@ func (s *Space) notifyHolders(q list, i uint32, l *lock) {
 	}
 }
 
-// notifyHolder notifies a holder that a request waits for the mode wanted, if the holder has enabled
-// notifications. The holder is not notified again until the strongest waiting mode exceeds high.
+// notifyHolder notifies a holder that a request waits for the mode wanted, if the holder has
+// enabled notifications. The holder is not notified again until the strongest waiting mode exceeds
+// high.
 func (s *Space) notifyHolder(i uint32, l *lock, wanted, high Mode) {
 	if l.state&notify == 0 {
 		return

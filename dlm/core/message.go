@@ -134,8 +134,8 @@ func (s *Space) copyBytes(p []byte) []byte {
 	return s.values[at:len(s.values):len(s.values)]
 }
 
-// copyValueBlock returns a copy of the lock's value block, or nil if the lock has none or the operation does
-// not use it.
+// copyValueBlock returns a copy of the lock's value block, or nil if the lock has none or the
+// operation does not use it.
 func (s *Space) copyValueBlock(l *lock) []byte {
 	if l.flags&ValBlk == 0 || l.value == 0 {
 		return nil

@@ -20,9 +20,9 @@ const patience = 8
 // only is set in the State of a MsgRequest if the sender has no other lock on the resource.
 const only = silent
 
-// shouldMove reports whether a resource should migrate to the node that sent the request m. A resource
-// does not migrate while a directory lookup is in progress, because the late reply would still name
-// this node as the master.
+// shouldMove reports whether a resource should migrate to the node that sent the request m. A
+// resource does not migrate while a directory lookup is in progress, because the late reply would
+// still name this node as the master.
 func (s *Space) shouldMove(r *resource, m Message) bool {
 	if !r.empty() || r.state&asking != 0 || m.Again || lockState(m.State)&only == 0 {
 		r.uses = 0

@@ -168,7 +168,8 @@ func (w *world) hear(what string) {
 	w.s.Clear()
 
 	for res := range w.exists { // a value block is discarded with the last lock
-		w.exists[res] = w.exists[res] && slices.ContainsFunc(w.order, func(id LockID) bool { return w.locks[id].res == res && !w.locks[id].gone })
+		w.exists[res] = w.exists[res] && slices.ContainsFunc(w.order,
+			func(id LockID) bool { return w.locks[id].res == res && !w.locks[id].gone })
 	}
 	for i, a := range w.order {
 		for _, b := range w.order[:i] {

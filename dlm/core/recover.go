@@ -207,8 +207,8 @@ func (s *Space) dropCopy(i uint32, l *lock) {
 	s.free(r, i, l)
 }
 
-// rebuildDirectory registers the resources that this node masters with the directory, and forgets masters that
-// have left.
+// rebuildDirectory registers the resources that this node masters with the directory, and forgets
+// masters that have left.
 func (s *Space) rebuildDirectory(gone func(uint32) bool) {
 	s.idle = s.idle[:0]
 	for i := uint32(1); i <= s.resources.used; i++ {
@@ -221,7 +221,8 @@ func (s *Space) rebuildDirectory(gone func(uint32) bool) {
 		switch {
 		case r.master != 0 && s.finished == 0:
 			s.clearMaster(r)
-		case r.master == s.node && uint64(r.born) <= s.finished || r.master == s.node && mutation.Off(mutation.LockForgetsHalves):
+		case r.master == s.node && uint64(r.born) <= s.finished ||
+			r.master == s.node && mutation.Off(mutation.LockForgetsHalves):
 			if d := s.directory(r.hash); d != s.node {
 				s.send(Message{Type: MsgName, To: d, Name: s.copyBytes(s.name(r))})
 			} else {
@@ -243,8 +244,8 @@ func (s *Space) rebuildDirectory(gone func(uint32) bool) {
 	}
 }
 
-// clearMaster records that a resource no longer has a master. The state of its locks will be rebuilt from
-// their owners.
+// clearMaster records that a resource no longer has a master. The state of its locks will be
+// rebuilt from their owners.
 func (s *Space) clearMaster(r *resource) {
 	s.blocks.drop(r.value, s.valueLen)
 	r.master, r.born, r.value, r.seq = 0, 0, 0, 0
@@ -311,8 +312,8 @@ func (s *Space) reduce(r *resource, i uint32, l *lock) {
 	}
 }
 
-// markNamesDone records that a member has registered all the resources that it masters. After the last
-// member, recovery enters the bringing stage.
+// markNamesDone records that a member has registered all the resources that it masters. After the
+// last member, recovery enters the bringing stage.
 func (s *Space) markNamesDone(node uint32, finished uint64) error {
 	all := true
 	for i := range s.members {
@@ -440,8 +441,8 @@ func (s *Space) restate(ri uint32, r *resource, master uint32) {
 	s.missing-- // the master lookup is complete
 }
 
-// handleRecoveredLock handles a MsgLock by adding another node's lock to a resource that this node masters. This
-// node is a new master of the resource, unless the sender is a new process.
+// handleRecoveredLock handles a MsgLock by adding another node's lock to a resource that this node
+// masters. This node is a new master of the resource, unless the sender is a new process.
 func (s *Space) handleRecoveredLock(m Message) {
 	ri := s.resource(m.Name)
 	r := s.resources.at(ri)
@@ -495,8 +496,8 @@ func (s *Space) inherit(r *resource, l *lock, value []byte) {
 	}
 }
 
-// countReplies records that n replies have arrived. After the last reply, it sends MsgDone to the other
-// members.
+// countReplies records that n replies have arrived. After the last reply, it sends MsgDone to the
+// other members.
 func (s *Space) countReplies(n int) error {
 	s.missing -= n
 	if s.missing > 0 || s.stage != bringing {
@@ -510,8 +511,8 @@ func (s *Space) countReplies(n int) error {
 	return s.markLocksDone(s.node)
 }
 
-// markLocksDone records that a member has sent all its locks. After the last member, the lockspace enters
-// the running stage.
+// markLocksDone records that a member has sent all its locks. After the last member, the lockspace
+// enters the running stage.
 func (s *Space) markLocksDone(node uint32) error {
 	all := true
 	for i := range s.members {

@@ -44,9 +44,10 @@ func (s *Space) sort(r *resource, q queue) {
 	}
 }
 
-// resolveCrossedConversions determines which conversions between PR and CW had been granted when the master was lost.
-// Neither mode covers the other, so an owner can neither keep the old mode nor assume the new one.
-// The answer is inferred from other locks that are compatible with only one of the two modes.
+// resolveCrossedConversions determines which conversions between PR and CW had been granted when
+// the master was lost. Neither mode covers the other, so an owner can neither keep the old mode nor
+// assume the new one. The answer is inferred from other locks that are compatible with only one of
+// the two modes.
 func (s *Space) resolveCrossedConversions(r *resource) {
 	held := func(do func(i uint32, l *lock, other Mode)) {
 		for _, q := range r.queues[:2] {
@@ -55,7 +56,8 @@ func (s *Space) resolveCrossedConversions(r *resource) {
 				next := l.next
 				if l.granted == PR || l.granted == CW {
 					other := PR + CW - l.granted
-					if l.requested == None || l.requested == l.granted || l.requested != other && l.flags&(AltPR|AltCW) == 0 {
+					if l.requested == None || l.requested == l.granted ||
+						l.requested != other && l.flags&(AltPR|AltCW) == 0 {
 						other = None
 					}
 					do(i, l, other)

@@ -20,8 +20,9 @@ func (s *Space) exchangeValue(r *resource, l *lock) {
 	}
 }
 
-// trackLatestValue records whether a lock that is about to be granted has the latest value. A lock has the
-// latest value from the time it reads or writes the value, for as long as it excludes writers.
+// trackLatestValue records whether a lock that is about to be granted has the latest value. A lock
+// has the latest value from the time it reads or writes the value, for as long as it excludes
+// writers.
 func (s *Space) trackLatestValue(r *resource, l *lock, moved bool) {
 	switch {
 	case r.state&valueDoubtful != 0:
@@ -57,8 +58,8 @@ func (s *Space) write(r *resource, l *lock) bool {
 	return true
 }
 
-// markValueSuspect marks a resource's value as possibly lost. It allocates a value block if there is none,
-// because readers would otherwise not receive the ValNotValid mark.
+// markValueSuspect marks a resource's value as possibly lost. It allocates a value block if there
+// is none, because readers would otherwise not receive the ValNotValid mark.
 func (s *Space) markValueSuspect(r *resource) {
 	r.state |= valueDoubtful
 	if r.value == 0 {

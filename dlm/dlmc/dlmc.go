@@ -178,7 +178,8 @@ func Serve(ctx context.Context, s Source) error {
 // root. Any user can connect to an abstract socket.
 const maxUnprivileged = 16
 
-// accept calls handle for each connection. It returns when ln is closed and all calls have returned.
+// accept calls handle for each connection. It returns when ln is closed and all calls have
+// returned.
 func accept(ln *net.UnixListener, handle func(*net.UnixConn)) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -391,11 +392,14 @@ func status(s Status) []byte {
 			open++
 		}
 	}
-	rec(stateDaemon, s.ID, fmt.Sprintf("member_count=%d joined_count=0 remove_count=0 daemon_ringid=%d cluster_ringid=%d quorate=%d fence_pid=0 fence_in_progress_unknown=0 zombie_count=%d monotime=%d stateful_merge_wait=0 ",
-		n, s.View, s.View, bit(s.Quorate), open, monotime()))
+	rec(stateDaemon, s.ID, fmt.Sprintf("member_count=%d joined_count=0 remove_count=0 daemon_ringid=%d "+
+		"cluster_ringid=%d quorate=%d fence_pid=0 fence_in_progress_unknown=0 zombie_count=%d monotime=%d "+
+		"stateful_merge_wait=0 ", n, s.View, s.View, bit(s.Quorate), open, monotime()))
 	for _, m := range s.Members {
-		rec(stateDaemonNode, m.ID, fmt.Sprintf("member=%d killed=0 left_reason=none need_fencing=%[2]d delay_fencing=0 fence_pid=0 fence_pid_wait=0 fence_result_wait=%[2]d "+
-			"fence_actor_last=0 fence_actor_done=0 add_time=0 rem_time=0 fail_walltime=0 fail_monotime=0 fence_walltime=0 fence_monotime=0 ", bit(m.Member), bit(m.Fencing)))
+		rec(stateDaemonNode, m.ID, fmt.Sprintf("member=%d killed=0 left_reason=none need_fencing=%[2]d "+
+			"delay_fencing=0 fence_pid=0 fence_pid_wait=0 fence_result_wait=%[2]d "+
+			"fence_actor_last=0 fence_actor_done=0 add_time=0 rem_time=0 fail_walltime=0 fail_monotime=0 "+
+			"fence_walltime=0 fence_monotime=0 ", bit(m.Member), bit(m.Fencing)))
 	}
 	return out
 }

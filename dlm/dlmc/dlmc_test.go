@@ -15,15 +15,18 @@ import (
 type fake struct{ acked chan string }
 
 func (fake) Status() Status {
-	return Status{ID: 1, Quorate: true, View: 7, Members: []Member{{ID: 1, Member: true}, {ID: 2, Member: true}, {ID: 3, Fencing: true}}}
+	return Status{ID: 1, Quorate: true, View: 7,
+		Members: []Member{{ID: 1, Member: true}, {ID: 2, Member: true}, {ID: 3, Fencing: true}}}
 }
 
 func (fake) Lockspaces() []Lockspace {
 	two := []Node{{ID: 1, Started: true, Added: 3}, {ID: 2, Started: true, Added: 4}}
 	return []Lockspace{
 		{Name: "fs1", ID: 0x2df2d2e9, Done: &Change{Seq: 4, Members: 2, Joined: 1, Nodes: two}},
-		{Name: "fs2", ID: 5, Flags: Stopped, Done: &Change{Seq: 4, Members: 3, Joined: 1, Nodes: append(two, Node{ID: 3, Started: true, Added: 4})},
-			Next: &Change{Seq: 9, Members: 2, Removed: 1, Failed: 1, Wait: WaitFencing, Nodes: append(two, Node{ID: 3, Removed: 9, Failed: true})}},
+		{Name: "fs2", ID: 5, Flags: Stopped,
+			Done: &Change{Seq: 4, Members: 3, Joined: 1, Nodes: append(two, Node{ID: 3, Started: true, Added: 4})},
+			Next: &Change{Seq: 9, Members: 2, Removed: 1, Failed: 1, Wait: WaitFencing,
+				Nodes: append(two, Node{ID: 3, Removed: 9, Failed: true})}},
 	}
 }
 

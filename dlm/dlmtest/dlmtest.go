@@ -176,7 +176,8 @@ func (c *Cluster) Fence(node int) {
 	c.log.Read(func(v machines.View) { open = v.Fencing.OpenFences() })
 	for _, o := range open {
 		if o.Node == c.nodes[node-1].name {
-			c.must(fencing.Fenced{Now: time.Now(), Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "a test", Reason: "a test"}})
+			c.must(fencing.Fenced{Now: time.Now(), Node: o.Node, Epoch: o.Epoch,
+				Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "a test", Reason: "a test"}})
 		}
 	}
 }
@@ -228,7 +229,8 @@ func (c *Cluster) found(nodes int) {
 	}
 	now, sum := time.Now(), strings.Repeat("ab", 32)
 	c.must(members.Bootstrap{Cluster: "test", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: one(1)})
-	c.must(members.TokenCreate{Now: now, ID: "t", SHA256: sum, Expires: now.Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true}})
+	c.must(members.TokenCreate{Now: now, ID: "t", SHA256: sum, Expires: now.Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Host: true}})
 	for i := 2; i <= nodes; i++ {
 		n := one(i)
 		c.must(members.AddNode{Request: n.Name, Now: now, Token: "t", Proof: sum, Node: n})

@@ -99,7 +99,8 @@ func Open(cluster string) (*Kernel, error) {
 		{"recover_callbacks", "1"}, // makes gfs2 assign and replay journals on its own
 		{"log_info", "1"},
 	} {
-		if err := write(filepath.Join(k.cluster, o[0]), []byte(o[1])); err != nil && (o[0] != "log_info" || !errors.Is(err, fs.ErrNotExist)) {
+		if err := write(filepath.Join(k.cluster, o[0]), []byte(o[1])); err != nil &&
+			(o[0] != "log_info" || !errors.Is(err, fs.ErrNotExist)) {
 			return nil, err
 		}
 	}
@@ -218,7 +219,8 @@ func (k *Kernel) member(space string, id int) string {
 	return filepath.Join(k.cluster, "spaces", space, "nodes", strconv.Itoa(id))
 }
 
-// writeSysfs writes to a sysfs file of a lockspace. It is not an error if the lockspace no longer exists.
+// writeSysfs writes to a sysfs file of a lockspace. It is not an error if the lockspace no longer
+// exists.
 func (k *Kernel) writeSysfs(space, file, value string) error {
 	err := write(filepath.Join(k.spaces, space, file), []byte(value))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENODEV) {
@@ -281,7 +283,8 @@ func (k *Kernel) AddMember(space string, id int) error {
 	if err := os.Mkdir(d, 0o755); err != nil {
 		return err
 	}
-	return errors.Join(write(filepath.Join(d, "nodeid"), []byte(strconv.Itoa(id))), write(filepath.Join(d, "weight"), []byte("1")))
+	return errors.Join(write(filepath.Join(d, "nodeid"), []byte(strconv.Itoa(id))),
+		write(filepath.Join(d, "weight"), []byte("1")))
 }
 
 // DropMember implements control.Kernel.
@@ -289,7 +292,8 @@ func (k *Kernel) DropMember(space string, id int) error { return rmdir(k.member(
 
 // Start implements control.Kernel.
 func (k *Kernel) Start(space string, id uint32) error {
-	return errors.Join(k.writeSysfs(space, "id", strconv.FormatUint(uint64(id), 10)), k.writeSysfs(space, "nodir", "0"), k.writeSysfs(space, "control", "1"))
+	return errors.Join(k.writeSysfs(space, "id", strconv.FormatUint(uint64(id), 10)), k.writeSysfs(space, "nodir", "0"),
+		k.writeSysfs(space, "control", "1"))
 }
 
 // Stop implements control.Kernel.

@@ -28,7 +28,8 @@ func TestEvents(t *testing.T) {
 	}{
 		{"online@/kernel/dlm/fs1\x00ACTION=online\x00LOCKSPACE=fs1", Event{Kind: Opens, Space: "fs1"}},
 		{"offline@/kernel/dlm/fs1\x00ACTION=offline", Event{Kind: Closes, Space: "fs1"}},
-		{"change@/fs/gfs2/demo:fs1\x00ACTION=change\x00JID=2\x00RECOVERY=Done\x00", Event{Kind: Replayed, Space: "demo:fs1", Journal: 2, Done: true}},
+		{"change@/fs/gfs2/demo:fs1\x00ACTION=change\x00JID=2\x00RECOVERY=Done\x00",
+			Event{Kind: Replayed, Space: "demo:fs1", Journal: 2, Done: true}},
 		{"change@/fs/gfs2/demo:fs1\x00JID=2\x00RECOVERY=Failed", Event{Kind: Replayed, Space: "demo:fs1", Journal: 2}},
 		{"offline@/fs/gfs2/demo:fs1\x00ACTION=offline", Event{Kind: Withdrawn, Space: "demo:fs1"}},
 		{"remove@/fs/gfs2/demo:fs1\x00ACTION=remove", Event{Kind: Unmounted, Space: "demo:fs1"}},

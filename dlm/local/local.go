@@ -150,7 +150,8 @@ func (f *Frame) numbers() [numbers]uint64 {
 	if f.Has {
 		has = 1
 	}
-	return [numbers]uint64{f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status, f.Marks, f.Token, f.Number, has, f.Begin, f.End, f.Job}
+	return [numbers]uint64{f.Seq, f.Space, f.Lock, f.Mode, f.Flags, f.Status, f.Marks, f.Token, f.Number, has, f.Begin,
+		f.End, f.Job}
 }
 
 // Append appends the encoding of f to b.

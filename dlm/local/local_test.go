@@ -37,7 +37,8 @@ func TestFramesOfOtherVersionsAreRead(t *testing.T) {
 	if got, err := local.Decode(append(bytes.Clone(b), 3, 'n', 'e', 'w'), nil); err != nil || !reflect.DeepEqual(got, full) {
 		t.Errorf("a frame with more reads as %+v: %v", got, err)
 	}
-	if got, err := local.Decode([]byte{b[0], 1, 7}, nil); err != nil || got.Type != full.Type || got.Seq != 7 || got.Name != "" {
+	if got, err := local.Decode([]byte{b[0], 1, 7}, nil); err != nil || got.Type != full.Type || got.Seq != 7 ||
+		got.Name != "" {
 		t.Errorf("a frame with less reads as %+v: %v", got, err)
 	}
 	at := bytes.Index(b, []byte("\x04jobs"))

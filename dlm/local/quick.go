@@ -116,7 +116,8 @@ func (w *way) write(fd uintptr) bool {
 // now makes a nonblocking send or receive system call.
 func now(call, fd uintptr, p []byte) (int, unix.Errno) {
 	for {
-		n, _, e := unix.RawSyscall6(call, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, 0, 0)
+		n, _, e := unix.RawSyscall6(call, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)),
+			unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, 0, 0)
 		if e != unix.EINTR {
 			return int(n), e
 		}

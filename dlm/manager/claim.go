@@ -45,7 +45,8 @@ type claim struct {
 	adopted  bool // being adopted; the client gets the lock only with the reply
 }
 
-// guaranteedMode returns the mode that the lock holds regardless of the result of its pending operation.
+// guaranteedMode returns the mode that the lock holds regardless of the result of its pending
+// operation.
 func (c *claim) guaranteedMode() core.Mode {
 	switch {
 	case c.ends:
@@ -282,13 +283,15 @@ func (s *space) handleCallback(x core.Call) {
 	err, unsaved := s.save(c), ""
 	if err != nil && x.Status == core.Granted && c.job.id != 0 && was == core.None {
 		// The reply makes the keeper kill the job when the connection ends.
-		s.m.o.Log.Warn("cannot save the lock of a job; it will not survive a restart", zap.String("resource", c.resource), zap.Error(err))
+		s.m.o.Log.Warn("cannot save the lock of a job; it will not survive a restart",
+			zap.String("resource", c.resource), zap.Error(err))
 		err, unsaved = nil, err.Error()
 	}
 	if err != nil && x.Status == core.Granted && seq != 0 && !was.Covers(x.Mode) {
 		// The unsaved lock would be lost when this process exits, but its owner relies on it to
 		// persist.
-		s.m.o.Log.Error("cannot save a persistent lock; refusing the request", zap.String("resource", c.resource), zap.Error(err))
+		s.m.o.Log.Error("cannot save a persistent lock; refusing the request", zap.String("resource", c.resource),
+			zap.Error(err))
 		if c.se != nil {
 			c.se.refuse(seq, err)
 		}
@@ -330,9 +333,10 @@ func (s *space) blocking(c *claim, wanted core.Mode) {
 	}
 }
 
-// handleDisconnect handles the disconnection of a client. If the client sent Bye, its locks are released
-// immediately. Otherwise they are released after Grace, because work that the client started may
-// continue for a moment. Persistent locks remain, and job locks are supervised by watchJob.
+// handleDisconnect handles the disconnection of a client. If the client sent Bye, its locks are
+// released immediately. Otherwise they are released after Grace, because work that the client
+// started may continue for a moment. Persistent locks remain, and job locks are supervised by
+// watchJob.
 func (s *space) handleDisconnect(se *session, bye bool) {
 	s.use(-1)
 	s.do(func() {

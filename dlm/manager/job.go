@@ -103,7 +103,8 @@ func (s *space) awaitJob(c *claim, id uint64, log *zap.Logger) bool {
 			}
 			if !gone && !warned {
 				warned = true
-				log.Warn("killing a \"lock run\" job that lost its keeper process or its lease; the lock stays held until the job exits")
+				log.Warn("killing a \"lock run\" job that lost its keeper process or its lease; " +
+					"the lock stays held until the job exits")
 			}
 			wait = min(2*wait, local.Grace) // a process that waits for a disk may take long to die
 		}

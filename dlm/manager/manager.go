@@ -242,11 +242,11 @@ func (m *Manager) Serve(ln net.Listener) error {
 	}
 }
 
-// startGrace records that locks were lost at the given time, so that no lockspace starts until Grace
-// has passed. After an eviction, clients on the evicted node may use their locks until that node's
-// lease expires. The leader waits for the expiry if the lockspace has surviving members. If the
-// evicted node was the only member, no record of the lockspace remains, so lockspaces that are new
-// on this node also wait for Options.Lease.
+// startGrace records that locks were lost at the given time, so that no lockspace starts until
+// Grace has passed. After an eviction, clients on the evicted node may use their locks until that
+// node's lease expires. The leader waits for the expiry if the lockspace has surviving members. If
+// the evicted node was the only member, no record of the lockspace remains, so lockspaces that are
+// new on this node also wait for Options.Lease.
 func (m *Manager) startGrace(at env.Boot) {
 	calm := at.Add(local.Grace)
 	if int64(calm) <= m.calm.Load() {

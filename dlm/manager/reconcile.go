@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
 )
 
-// reconciler reconciles this node's lockspaces with the cluster state. Only the caller of Step accesses
-// it.
+// reconciler reconciles this node's lockspaces with the cluster state. Only the caller of Step
+// accesses it.
 type reconciler struct {
 	m       *Manager
 	engine  *control.Engine
@@ -89,7 +89,8 @@ func (m *Manager) recordSharers(v *control.View) {
 	m.mu.sharers, m.mu.names = all, names
 }
 
-// detectDeparted detects nodes that are no longer members. Their locks count as lost from about now.
+// detectDeparted detects nodes that are no longer members. Their locks count as lost from about
+// now.
 func (f *reconciler) detectDeparted(v *control.View) {
 	if was := f.m.incarnation.Swap(v.Incarnation); was != v.Incarnation && was != 0 {
 		// This node was evicted and readmitted.
@@ -114,9 +115,9 @@ func (f *reconciler) detectDeparted(v *control.View) {
 	f.watchRestartLeases(v)
 }
 
-// watchRestartLeases makes new lockspaces wait for the restart leases of evicted nodes (SAFETY §5.16).
-// Each lease is counted once, from the first view that has it. The wait ends early only if a view
-// reports the lease as 0, because a node that was removed may still run its jobs.
+// watchRestartLeases makes new lockspaces wait for the restart leases of evicted nodes (SAFETY
+// §5.16). Each lease is counted once, from the first view that has it. The wait ends early only if
+// a view reports the lease as 0, because a node that was removed may still run its jobs.
 func (f *reconciler) watchRestartLeases(v *control.View) {
 	now := f.m.o.Clock.Now()
 	for node, lease := range v.EvictedLeases {

@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/dlm/core"
 )
 
-// savedLocks is the content of the file that stores this node's persistent locks in one lockspace, so
-// that the next process can restore them. Neither the file nor the locks survive a reboot, so the
-// file is never synced.
+// savedLocks is the content of the file that stores this node's persistent locks in one lockspace,
+// so that the next process can restore them. Neither the file nor the locks survive a reboot, so
+// the file is never synced.
 type savedLocks struct {
 	Incarnation uint64      `json:"incarnation"` // of the node
 	Locks       []savedLock `json:"locks"`
@@ -88,8 +88,8 @@ func (s *space) eraseJob(id uint64) error {
 	return errors.Join(err, f.Close())
 }
 
-// discardLocks discards this node's locks after an eviction, because other nodes may hold them by now. It
-// also removes the file, which would still list those locks if it has been saved since the
+// discardLocks discards this node's locks after an eviction, because other nodes may hold them by
+// now. It also removes the file, which would still list those locks if it has been saved since the
 // readmission.
 func (s *space) discardLocks() {
 	s.reset()
@@ -112,7 +112,8 @@ func (s *space) restore() {
 		err = json.Unmarshal(b, &x)
 	}
 	if err != nil {
-		s.m.o.Log.Error("cannot restore persistent locks after a restart; they are lost", zap.String("lockspace", s.name), zap.Error(err))
+		s.m.o.Log.Error("cannot restore persistent locks after a restart; they are lost",
+			zap.String("lockspace", s.name), zap.Error(err))
 		return
 	}
 	if x.Incarnation != s.m.incarnation.Load() {
@@ -128,7 +129,8 @@ func (s *space) restore() {
 		}
 		q := core.Request{Name: l.Resource, Mode: l.Mode, Flags: core.Persistent, Cookie: c.number, Notify: true}
 		if c.id, err = s.core.Restore(q, l.Token); err != nil {
-			s.m.o.Log.Error("cannot restore a persistent lock after a restart; it is lost", zap.String("resource", c.resource), zap.Error(err))
+			s.m.o.Log.Error("cannot restore a persistent lock after a restart; it is lost",
+				zap.String("resource", c.resource), zap.Error(err))
 			continue
 		}
 		s.claims[c.key], s.owned[owned{c.resource, c.owner}] = c, c

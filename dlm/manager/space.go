@@ -180,8 +180,9 @@ func (s *space) finish() {
 	s.turning.Unlock()
 }
 
-// runInline processes the queued work in the calling goroutine, which avoids a switch to the lockspace's
-// goroutine. If a turn is already in progress, the new work is processed after that turn.
+// runInline processes the queued work in the calling goroutine, which avoids a switch to the
+// lockspace's goroutine. If a turn is already in progress, the new work is processed after that
+// turn.
 func (s *space) runInline() {
 	if s.turning.TryLock() {
 		s.turn()
@@ -361,7 +362,8 @@ func (s *space) receive(from uint32, b []byte) {
 	}
 }
 
-// handleLinkClosed halts the lockspace if it uses the closed link l, because messages may have been lost.
+// handleLinkClosed halts the lockspace if it uses the closed link l, because messages may have been
+// lost.
 func (s *space) handleLinkClosed(l *link) {
 	if s.links[l.id] == l {
 		s.halt(fmt.Sprintf("lost its connection to node %d", l.id))

@@ -147,7 +147,8 @@ func (c *Core) Records() []Record {
 func (s *space) locks() (out []Info) {
 	for _, inode := range slices.Sorted(maps.Keys(s.own)) {
 		for _, r := range s.own[inode] {
-			out = append(out, Info{Op: OpLock, Ex: r.Ex, PID: r.PID, Node: r.Owner.Node, Space: s.Space, Inode: inode, Start: r.Start, End: r.End, Owner: r.Owner.ID})
+			out = append(out, Info{Op: OpLock, Ex: r.Ex, PID: r.PID, Node: r.Owner.Node, Space: s.Space, Inode: inode,
+				Start: r.Start, End: r.End, Owner: r.Owner.ID})
 		}
 	}
 	return out
@@ -165,7 +166,8 @@ func (c *Core) List(id uint32) (locks, waits []Info) {
 		locks = nil
 		for _, inode := range slices.Sorted(maps.Keys(s.all)) {
 			for _, r := range s.all[inode] {
-				locks = append(locks, Info{Ex: r.Ex, PID: r.PID, Node: r.Owner.Node, Inode: inode, Start: r.Start, End: r.End, Owner: r.Owner.ID})
+				locks = append(locks, Info{Ex: r.Ex, PID: r.PID, Node: r.Owner.Node, Inode: inode, Start: r.Start,
+					End: r.End, Owner: r.Owner.ID})
 			}
 		}
 		return locks, slices.Clone(s.waits)
@@ -233,9 +235,9 @@ func (c *Core) Ask(i Info) {
 	c.ask(s, i)
 }
 
-// cancelLocally cancels a waiting lock request locally while the lockspace is stopped, and reports whether
-// it did. A stop can last as long as a fence, and a waiting process must still exit when it is
-// killed. This is safe because nothing can grant the lock before the next Start, which no longer
+// cancelLocally cancels a waiting lock request locally while the lockspace is stopped, and reports
+// whether it did. A stop can last as long as a fence, and a waiting process must still exit when it
+// is killed. This is safe because nothing can grant the lock before the next Start, which no longer
 // requests it. The kernel expects the answers to non-waiting requests in the order in which it sent
 // them, so the cancellation has to wait if an older such request is pending.
 func (c *Core) cancelLocally(s *space, i Info) bool {
@@ -254,7 +256,8 @@ func (c *Core) ask(s *space, i Info) {
 		// An unlock cannot fail, and this node must not claim the lock from now on.
 		s.own[i.Inode] = s.own[i.Inode].clear(i.owner(), i.Start, i.End)
 		if i.Close {
-			s.asks = slices.DeleteFunc(s.asks, func(a Info) bool { return a.Wait && a.Op == OpLock && a.Inode == i.Inode && a.owner() == i.owner() })
+			s.asks = slices.DeleteFunc(s.asks,
+				func(a Info) bool { return a.Wait && a.Op == OpLock && a.Inode == i.Inode && a.owner() == i.owner() })
 		}
 		if len(s.own[i.Inode]) == 0 {
 			delete(s.own, i.Inode)

@@ -76,7 +76,8 @@ func TestAsLinux(t *testing.T) {
 
 func TestInfoMatchesKernelLayout(t *testing.T) {
 	t.Parallel()
-	i := Info{Op: OpGet, Ex: true, Wait: true, Close: true, PID: 1, Node: 2, Result: -11, Space: 4, Inode: 5, Start: 6, End: 7, Owner: 8}
+	i := Info{Op: OpGet, Ex: true, Wait: true, Close: true, PID: 1, Node: 2, Result: -11, Space: 4, Inode: 5, Start: 6,
+		End: 7, Owner: 8}
 	b := i.Append(nil)
 	if got, err := ParseInfo(b); err != nil || got != i || len(b) != InfoLen {
 		t.Errorf("%+v %v of %d bytes", got, err, len(b))
@@ -186,7 +187,8 @@ func (n *cluster) conflict() string {
 			// the write lock, although the answer may still be in flight.
 			for _, a := range n.asks[id] {
 				for _, r := range slices.Clone(f) {
-					if a.Op == OpLock && !a.Ex && a.Inode == inode && a.Owner == r.Owner.ID && r.Ex && r.overlaps(a.Start, a.End) {
+					if a.Op == OpLock && !a.Ex && a.Inode == inode && a.Owner == r.Owner.ID && r.Ex &&
+						r.overlaps(a.Start, a.End) {
 						r.Ex, r.Start, r.End = false, max(r.Start, a.Start), min(r.End, a.End)
 						f = f.set(r)
 					}
@@ -242,7 +244,8 @@ func TestNoWrongGrant(t *testing.T) {
 	t.Parallel()
 	given, cancelled := 0, 0
 	for seed := range uint64(1500) {
-		n := &cluster{rnd: rand.New(rand.NewPCG(seed, 7)), cores: map[int32]*Core{}, wire: map[[2]int32][]Message{}, have: map[int32]map[uint64]file{}, asks: map[int32][]Info{}, log: map[int32][]Record{}}
+		n := &cluster{rnd: rand.New(rand.NewPCG(seed, 7)), cores: map[int32]*Core{}, wire: map[[2]int32][]Message{},
+			have: map[int32]map[uint64]file{}, asks: map[int32][]Info{}, log: map[int32][]Record{}}
 		add := func(id int32) {
 			n.cores[id], n.have[id], n.asks[id], n.log[id] = NewCore(id), map[uint64]file{}, nil, nil
 		}
@@ -386,7 +389,8 @@ func (n *cluster) ask(id int32) {
 		n.asks[id] = append(n.asks[id], Info{Op: OpGet, Owner: o})
 		n.tell(id, Info{Op: OpGet, Ex: true, Space: 1, Inode: inode, Start: start, End: end, Owner: o})
 	default:
-		i := Info{Op: OpLock, Ex: n.rnd.IntN(2) == 0, Wait: n.rnd.IntN(2) == 0, Space: 1, Inode: inode, Start: start, End: end, Owner: o}
+		i := Info{Op: OpLock, Ex: n.rnd.IntN(2) == 0, Wait: n.rnd.IntN(2) == 0, Space: 1, Inode: inode, Start: start,
+			End: end, Owner: o}
 		n.asks[id] = append(n.asks[id], i)
 		n.tell(id, i)
 	}
@@ -454,7 +458,8 @@ func TestGrantThatDowngradesWakesOlderWaiters(t *testing.T) {
 	t.Parallel()
 	writer := Info{Op: OpLock, Ex: true, Node: 1, Owner: 1, End: 9}
 	s := &space{all: map[uint64]file{0: file(nil).set(writer.lock())},
-		waits: []Info{{Op: OpLock, Wait: true, Node: 2, Owner: 2, End: 9}, {Op: OpLock, Wait: true, Node: 1, Owner: 1, End: 19}}}
+		waits: []Info{{Op: OpLock, Wait: true, Node: 2, Owner: 2, End: 9},
+			{Op: OpLock, Wait: true, Node: 1, Owner: 1, End: 19}}}
 	var c Core
 	if c.grant(s); len(s.waits) != 0 || len(c.out) != 2 {
 		t.Errorf("%d requests are granted, and these still wait: %+v", len(c.out), s.waits)

@@ -53,7 +53,8 @@ type Service struct {
 
 // NewService restores the state from the journal and starts the service.
 func NewService(o Options) (*Service, error) {
-	s := &Service{o: o, core: NewCore(o.Me), streams: map[int32]*stream{}, dials: map[int32]context.CancelFunc{}, spaces: map[uint32][]int32{}}
+	s := &Service{o: o, core: NewCore(o.Me), streams: map[int32]*stream{}, dials: map[int32]context.CancelFunc{},
+		spaces: map[uint32][]int32{}}
 	b, err := os.ReadFile(o.Journal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("restore POSIX locks from the journal: %w", err)
@@ -142,7 +143,8 @@ func (s *Service) do(f func(*Core)) {
 func (s *Service) answer(i Info) {
 	s.record(Record{Answered, i})
 	if _, err := s.o.Device.Write(i.Append(nil)); err != nil {
-		s.o.Log.Warn("cannot send a POSIX lock result to the kernel", zap.Uint64("inode", i.Inode), zap.Uint32("pid", i.PID), zap.Error(err))
+		s.o.Log.Warn("cannot send a POSIX lock result to the kernel", zap.Uint64("inode", i.Inode),
+			zap.Uint32("pid", i.PID), zap.Error(err))
 	}
 }
 
@@ -356,13 +358,14 @@ func (s *Service) handshake(c *tls.Conn) (int32, error) {
 	}
 	id, ok := s.o.ID(node)
 	if !ok || id >= s.o.Me {
-		return 0, fmt.Errorf("unexpected connection from node %s: only members with a lower node ID connect to this node", node)
+		return 0, fmt.Errorf("unexpected connection from node %s: "+
+			"only members with a lower node ID connect to this node", node)
 	}
 	return id, nil
 }
 
-// connectPeers maintains outgoing connections to exactly those members that have a higher ID. The caller
-// must hold s.mu.
+// connectPeers maintains outgoing connections to exactly those members that have a higher ID. The
+// caller must hold s.mu.
 func (s *Service) connectPeers() {
 	want := map[int32]bool{}
 	for _, ns := range s.spaces {
@@ -386,7 +389,8 @@ func (s *Service) connectPeers() {
 }
 
 func (s *Service) dial(ctx context.Context, id int32) {
-	d := net.Dialer{Timeout: 2 * time.Second, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3}}
+	d := net.Dialer{Timeout: 2 * time.Second,
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 3}}
 	for last := ""; ctx.Err() == nil; {
 		name, addr, ok := s.o.Node(id)
 		if !ok {

@@ -58,7 +58,8 @@ func (k *kernel) answers(f *os.File) {
 		// order.
 		at := slices.IndexFunc(k.wait, func(w waiter) bool {
 			if i.Wait {
-				return w.Wait && w.Inode == i.Inode && w.Owner == i.Owner && w.Start == i.Start && w.End == i.End && w.Ex == i.Ex
+				return w.Wait && w.Inode == i.Inode && w.Owner == i.Owner && w.Start == i.Start && w.End == i.End &&
+					w.Ex == i.Ex
 			}
 			return !w.Wait
 		})
@@ -191,7 +192,8 @@ func TestServiceExcludes(t *testing.T) {
 						t.Errorf("lock: %d", a.Result)
 						return
 					}
-					if i.Ex && (writers[n].Add(1) > 1 || readers[n].Load() > 0) || !i.Ex && (readers[n].Add(1) < 1 || writers[n].Load() > 0) {
+					if i.Ex && (writers[n].Add(1) > 1 || readers[n].Load() > 0) ||
+						!i.Ex && (readers[n].Add(1) < 1 || writers[n].Load() > 0) {
 						t.Error("two have locks that exclude each other")
 					}
 					if i.Ex {
@@ -213,7 +215,8 @@ func TestServiceExcludes(t *testing.T) {
 		select {
 		case <-done:
 			rate := float64(2*nodes*procs*calls) / time.Since(begin).Seconds()
-			t.Logf("PROOF %d locks and unlocks on %d nodes, %.0f a second, through %d changes of the lockspace", 2*nodes*procs*calls, nodes, rate, changes)
+			t.Logf("PROOF %d locks and unlocks on %d nodes, %.0f a second, through %d changes of the lockspace",
+				2*nodes*procs*calls, nodes, rate, changes)
 			for id := 1; id <= nodes; id++ {
 				if locks, waits := svc[id].List(7); len(locks)+len(waits) > 0 {
 					t.Errorf("node %d has %+v, waits for %+v", id, locks, waits)

@@ -32,7 +32,8 @@ func link(t *testing.T, root string, links map[string]string) {
 func TestUnderlyingDisks(t *testing.T) {
 	t.Parallel()
 	naa := scsi.NAA6([16]byte{1})
-	page := scsi.DeviceID(scsi.DesignatorPortValue(1), scsi.DesignatorUUIDValue([16]byte{1}), scsi.DesignatorNAAValue(naa[:]))
+	page := scsi.DeviceID(scsi.DesignatorPortValue(1), scsi.DesignatorUUIDValue([16]byte{1}),
+		scsi.DesignatorNAAValue(naa[:]))
 	root := tree(t, map[string]string{
 		"sys/devices/sda/device/vendor": "BLKHOUSE\n", "sys/devices/sda/device/vpd_pg83": string(page),
 		"sys/devices/sda/sda1/partition": "1\n",
@@ -60,7 +61,8 @@ func TestUnderlyingDisks(t *testing.T) {
 		}
 
 		at := filepath.Join(root, "sys/fs/gfs2/demo:fs")
-		if err := errors.Join(os.MkdirAll(at, 0o755), os.WriteFile(filepath.Join(at, "id"), []byte(number+"\n"), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(at, 0o755),
+			os.WriteFile(filepath.Join(at, "id"), []byte(number+"\n"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := mountedOn(root, "fs"); err != nil || !reflect.DeepEqual(got, want) {
@@ -88,7 +90,8 @@ func TestActiveVolumesOfSharedGroups(t *testing.T) {
 		{"active", in, vg0, "logical volume vg0-data of shared volume group vg0 is active: run vgchange -an vg0"},
 		{"of another group", "LVM-" + strings.Repeat("x", 64), vg0, ""},
 		{"of a group that is not shared", in, `[]`, ""},
-		{"of a group whose UUID nobody told", in, `[{"name":"vg0"}]`, "logical volume vg0-data of shared volume group vg0 is active: run vgchange -an vg0"},
+		{"of a group whose UUID nobody told", in, `[{"name":"vg0"}]`,
+			"logical volume vg0-data of shared volume group vg0 is active: run vgchange -an vg0"},
 		{"no LVM", "CRYPT-1", `[{"name":"vg0","uuid":"` + id + `"},{"name":"vg1"}]`, ""},
 	} {
 		root := tree(t, map[string]string{"sys/block/dm-0/dm/uuid": c.uuid + "\n",

@@ -18,9 +18,9 @@ import (
 // node.
 const GroupsFile = "lvm.json"
 
-// sharedVolumeUses lists the logical volumes of started shared groups that are active in device-mapper, and
-// the running commands that modify such a group. Both are unsafe regardless of who serves the
-// disks, because the node that now holds their locks writes to the same disks.
+// sharedVolumeUses lists the logical volumes of started shared groups that are active in
+// device-mapper, and the running commands that modify such a group. Both are unsafe regardless of
+// who serves the disks, because the node that now holds their locks writes to the same disks.
 func sharedVolumeUses(root, dataDir string) (out []string, err error) {
 	started, err := lockd.ReadStarted(filepath.Join(dataDir, GroupsFile))
 	if err != nil || len(started) == 0 {
@@ -37,7 +37,8 @@ func sharedVolumeUses(root, dataDir string) (out []string, err error) {
 			}
 		}
 		for _, name := range names {
-			out = append(out, fmt.Sprintf("logical volume %s of shared volume group %s is active: run vgchange -an %s", name, g.Name, g.Name))
+			out = append(out, fmt.Sprintf("logical volume %s of shared volume group %s is active: run vgchange -an %s",
+				name, g.Name, g.Name))
 		}
 		for _, dir := range dirs {
 			who, err := locks.Files{Dir: filepath.Join(root, dir)}.Changes(g.Name)

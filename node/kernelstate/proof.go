@@ -1,5 +1,5 @@
-// Package kernelstate inspects the cluster-related state in this node's kernel: mounted filesystems, and
-// anything that an earlier incarnation of the node has left behind.
+// Package kernelstate inspects the cluster-related state in this node's kernel: mounted
+// filesystems, and anything that an earlier incarnation of the node has left behind.
 package kernelstate
 
 import (
@@ -109,8 +109,9 @@ func kernelSessions(root string, iqns map[string]bool) ([]string, error) {
 	return out, nil
 }
 
-// leftoverDisks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top of them.
-// Maps matter because a multipath map keeps the queued writes of a session that no longer exists.
+// leftoverDisks finds SCSI disks with the Blockhouse vendor ID, and the device-mapper maps on top
+// of them. Maps matter because a multipath map keeps the queued writes of a session that no longer
+// exists.
 func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 	blocks := filepath.Join(root, "sys/block")
 	es, err := os.ReadDir(blocks)
@@ -148,7 +149,8 @@ func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 			// A multipath map without paths queues writes until a path returns. No disk is left to
 			// query, so the map is recognized by the Blockhouse NAA prefix in its UUID.
 			if mpath && len(slaves) == 0 && strings.Contains(string(uuid), naaPrefix) {
-				out = append(out, "multipath map /dev/"+e.Name()+" has no paths and may hold queued writes: remove it with multipath -f")
+				out = append(out, "multipath map /dev/"+e.Name()+" has no paths and may hold queued writes: "+
+					"remove it with multipath -f")
 			}
 		}
 	}

@@ -43,15 +43,18 @@ func TestProofFindsLeftovers(t *testing.T) {
 		{"nothing", "", nil},
 		{"dlm loaded, no lockspace", "", map[string]string{"sys/kernel/dlm/x": ""}},
 		{"lockspace", "DLM lockspace fs1", map[string]string{"sys/kernel/dlm/fs1/id": "1"}},
-		{"gfs2", "GFS2 is mounted on /mnt", map[string]string{"proc/self/mounts": "/dev/sda /mnt gfs2 rw,lockproto=lock_dlm 0 0\n"}},
+		{"gfs2", "GFS2 is mounted on /mnt",
+			map[string]string{"proc/self/mounts": "/dev/sda /mnt gfs2 rw,lockproto=lock_dlm 0 0\n"}},
 		{"local gfs2", "", map[string]string{"proc/self/mounts": "/dev/sda /mnt gfs2 rw,lockproto=lock_nolock 0 0\n"}},
-		{"our session", "iSCSI session to " + iqn, map[string]string{"sys/class/iscsi_session/session1/targetname": iqn + "\n"}},
+		{"our session", "iSCSI session to " + iqn,
+			map[string]string{"sys/class/iscsi_session/session1/targetname": iqn + "\n"}},
 		{"another array's session", "", map[string]string{"sys/class/iscsi_session/session1/targetname": "iqn.other:t\n"}},
 		{"our disk", "disk /dev/sda", map[string]string{"sys/block/sda/device/vendor": "BLKHOUSE\n"}},
 		{"another disk", "", map[string]string{"sys/block/sda/device/vendor": "ATA     \n"}},
 		{"map on our disk", "device-mapper device /dev/dm-0", map[string]string{"sys/block/sda/device/vendor": "BLKHOUSE\n",
 			"sys/block/dm-0/slaves/sda": "", "sys/block/dm-0/dm/uuid": "mpath-3602424baa\n"}},
-		{"map that queues", "has no paths", map[string]string{"sys/block/dm-0/slaves/": "", "sys/block/dm-0/dm/uuid": "mpath-3602424baabb\n"}},
+		{"map that queues", "has no paths",
+			map[string]string{"sys/block/dm-0/slaves/": "", "sys/block/dm-0/dm/uuid": "mpath-3602424baabb\n"}},
 		{"lvm map", "", map[string]string{"sys/block/dm-0/slaves/vda": "", "sys/block/dm-0/dm/uuid": "LVM-xyz\n"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -94,7 +97,8 @@ func TestLeftoverServices(t *testing.T) {
 	if err := os.Mkdir(statefile.Dir(run), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := statefile.Write(statefile.Dir(run), "b1", map[string]*reconcile.Local{"db": {Phase: service.Started}}); err != nil {
+	if err := statefile.Write(statefile.Dir(run), "b1",
+		map[string]*reconcile.Local{"db": {Phase: service.Started}}); err != nil {
 		t.Fatal(err)
 	}
 	if got := prove(); got != "" {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// addrCache is a nonblocking cache of node addresses. The kernel accepts only IP addresses, not host
-// names. Callers must not block on DNS, because a network failure leaves lookups unanswered just
-// when a lockspace must stop on time.
+// addrCache is a nonblocking cache of node addresses. The kernel accepts only IP addresses, not
+// host names. Callers must not block on DNS, because a network failure leaves lookups unanswered
+// just when a lockspace must stop on time.
 type addrCache struct {
 	ctx  context.Context // cancels lookups
 	news func()          // called when an address has changed
@@ -101,5 +101,6 @@ func usable(host string, as []netip.Addr, err error) (netip.Addr, error) {
 			return a, nil
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("host name %s resolves to %v on this node, which other nodes cannot reach; set listen.advertise to an IP address", host, as)
+	return netip.Addr{}, fmt.Errorf("host name %s resolves to %v on this node, which other nodes cannot reach; "+
+		"set listen.advertise to an IP address", host, as)
 }

@@ -41,7 +41,8 @@ func (t dlmTool) Status() dlmc.Status {
 	out := dlmc.Status{ID: s.Index, Quorate: left > 0, View: ms.View}
 	for _, r := range ms.List() {
 		if r.Active() || r.Status == members.Evicted {
-			out.Members = append(out.Members, dlmc.Member{ID: r.Index, Member: r.Active(), Fencing: r.Status == members.Evicted})
+			out.Members = append(out.Members,
+				dlmc.Member{ID: r.Index, Member: r.Active(), Fencing: r.Status == members.Evicted})
 		}
 	}
 	return out
@@ -143,7 +144,8 @@ func (t dlmTool) Plocks(space string) string {
 			if i.Ex {
 				mode = "WR"
 			}
-			fmt.Fprintf(&b, "%d %s %d-%d nodeid %d pid %d owner %x rown 0%s\n", i.Inode, mode, i.Start, i.End, i.Node, i.PID, i.Owner, l.end)
+			fmt.Fprintf(&b, "%d %s %d-%d nodeid %d pid %d owner %x rown 0%s\n",
+				i.Inode, mode, i.Start, i.End, i.Node, i.PID, i.Owner, l.end)
 		}
 	}
 	return b.String()

@@ -120,8 +120,8 @@ func (d *driver) drive(ctx context.Context) error {
 	}
 }
 
-// reportForeignDisks reports the disks of the existing lockspaces, once per incarnation. This node may have
-// joined those lockspaces under an older clusterd or an older cluster format.
+// reportForeignDisks reports the disks of the existing lockspaces, once per incarnation. This node
+// may have joined those lockspaces under an older clusterd or an older cluster format.
 func (d *driver) reportForeignDisks(ctx context.Context) {
 	s, _ := d.w.latest()
 	if s.Incarnation == d.heard || s.Format < fencing.FormatWithBeyond {
@@ -245,5 +245,6 @@ func (d *driver) logProgress(name string, old, l control.Local) {
 }
 
 func same(a, b control.Local) bool {
-	return a.Seq == b.Seq && a.Halted == b.Halted && a.Taken == b.Taken && a.Over == b.Over && a.Joining == b.Joining && a.Leaving == b.Leaving
+	return a.Seq == b.Seq && a.Halted == b.Halted && a.Taken == b.Taken && a.Over == b.Over && a.Joining == b.Joining &&
+		a.Leaving == b.Leaving
 }

@@ -13,10 +13,10 @@ import (
 	machine "github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
-// foreignDisks reports to the cluster that this node shares data with other hosts on foreign disks, which
-// are disks that the cluster's targets do not serve. Target-level fencing cannot revoke the node's
-// access to those disks. The node gets no lock for such data until the cluster has recorded that
-// fact (fencing.BeyondKey).
+// foreignDisks reports to the cluster that this node shares data with other hosts on foreign disks,
+// which are disks that the cluster's targets do not serve. Target-level fencing cannot revoke the
+// node's access to those disks. The node gets no lock for such data until the cluster has recorded
+// that fact (fencing.BeyondKey).
 type foreignDisks struct {
 	w   *worker
 	srv requester
@@ -34,7 +34,8 @@ type requester interface {
 	Request(ctx context.Context, kind string, body any) (ipc.Reply, error)
 }
 
-// reported reports whether all the given disks have been reported to the cluster in this incarnation.
+// reported reports whether all the given disks have been reported to the cluster in this
+// incarnation.
 func (b *foreignDisks) reported(life uint64, on machine.Disks) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -75,8 +76,8 @@ const lvmlockd = "lvm_"
 // byUUID matches the lockspace names of clustered md arrays and of ocfs2. A gfs2 name is shorter.
 var byUUID = regexp.MustCompile(`^(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$`)
 
-// reportLockspace reports the disks of the object that hosts share through a kernel lockspace: a gfs2, a
-// volume group, an md array or an ocfs2.
+// reportLockspace reports the disks of the object that hosts share through a kernel lockspace: a
+// gfs2, a volume group, an md array or an ocfs2.
 func (b *foreignDisks) reportLockspace(ctx context.Context, name string) error {
 	if s, _ := b.w.latest(); s.Format < fencing.FormatWithBeyond {
 		return nil // an older leader does not know the request, and mounts never needed it

@@ -35,15 +35,16 @@ type kernel struct {
 func (k *kernel) memory() string  { return filepath.Join(k.cfg.RunDir, "dlm.json") }
 func (k *kernel) journal() string { return filepath.Join(k.cfg.RunDir, "plocks") }
 
-// takeControl takes control of the kernel's lock manager, or resumes from the previous worker. It returns
-// kctl.ErrNone if there is no lock manager to drive.
+// takeControl takes control of the kernel's lock manager, or resumes from the previous worker. It
+// returns kctl.ErrNone if there is no lock manager to drive.
 func (k *kernel) takeControl(ctx context.Context, s ipc.State) (*control.Engine, error) {
 	if err := kctl.Usable(); err != nil {
 		return nil, err
 	}
 	if c, err := sockname.DialRoot(dlmc.OrderSocket); err == nil {
 		_ = c.Close()
-		return nil, fmt.Errorf("%w: dlm_controld is managing it; stop dlm_controld so that this cluster can take over", kctl.ErrNone)
+		return nil, fmt.Errorf("%w: dlm_controld is managing it; stop dlm_controld so that this cluster can take over",
+			kctl.ErrNone)
 	}
 	// Applications can open lockspaces as soon as the keeper runs, so list the lockspaces before
 	// starting it. A lockspace that already exists then was uncontrolled, and a later one is
@@ -111,8 +112,8 @@ func (k *kernel) save(m control.Memory) error {
 	return durable.WriteFile(k.memory(), b, 0o600)
 }
 
-// requestEviction requests this node's eviction because the kernel has uncontrolled lockspaces, which it has
-// stopped permanently.
+// requestEviction requests this node's eviction because the kernel has uncontrolled lockspaces,
+// which it has stopped permanently.
 func (k *kernel) requestEviction(ctx context.Context, s ipc.State, have []string) error {
 	why := fmt.Sprintf("the kernel DLM has lockspaces %v that no process was managing", have)
 	k.log.Error("requesting the eviction of this node; reboot it", zap.String("why", why))

@@ -1,8 +1,8 @@
-// Package locks is the locks worker of a node. It runs Blockhouse's own lock manager (nativemanager.go). It
-// also keeps the kernel's lock manager in sync with the cluster's lockspaces, in place of
-// dlm_controld, so that gfs2 can be mounted with lock_dlm (driver.go). If the kernel's lock manager
-// is missing or unusable, the worker reports the reason. The worker also serves locks to the
-// distribution's LVM2 (lvm.go).
+// Package locks is the locks worker of a node. It runs Blockhouse's own lock manager
+// (nativemanager.go). It also keeps the kernel's lock manager in sync with the cluster's
+// lockspaces, in place of dlm_controld, so that gfs2 can be mounted with lock_dlm (driver.go). If
+// the kernel's lock manager is missing or unusable, the worker reports the reason. The worker also
+// serves locks to the distribution's LVM2 (lvm.go).
 //
 // Unlike the storage worker, this worker has no orphan time: locking stops when the node lease
 // expires (SAFETY §2).
@@ -172,8 +172,8 @@ func (w *worker) OnLease(l ipc.Lease, ready bool) {
 	}
 }
 
-// subscribe registers two callbacks. The function leases is called with the lease expiry now and after
-// each extension, and leave is called when a shutdown is requested.
+// subscribe registers two callbacks. The function leases is called with the lease expiry now and
+// after each extension, and leave is called when a shutdown is requested.
 func (w *worker) subscribe(leases func(env.Boot), leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -182,9 +182,9 @@ func (w *worker) subscribe(leases func(env.Boot), leave func()) {
 	}
 }
 
-// persistLease stores the lease in a file in the run directory, so that it outlives this process like the
-// kernel's lockspaces do. Replacing the worker then makes those lockspaces stop neither earlier nor
-// later. If resume is true, keep takes over the lease of the previous worker.
+// persistLease stores the lease in a file in the run directory, so that it outlives this process
+// like the kernel's lockspaces do. Replacing the worker then makes those lockspaces stop neither
+// earlier nor later. If resume is true, keep takes over the lease of the previous worker.
 func (w *worker) persistLease(path string, resume bool) error {
 	l, err := leasefile.Open(path)
 	if err != nil {

@@ -93,8 +93,10 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	t.Parallel()
 	w := newWorker(env.NewManual(0), func() {})
 	ms, err := json.Marshal(members.State{Members: map[string]*members.Record{
-		"n1": {Name: "n1", Index: 1, Incarnation: 1, Status: members.Member, Addresses: members.Addresses{Raft: "192.0.2.1:7421"}},
-		"n2": {Name: "n2", Index: 2, Incarnation: 1, Status: members.Member, Addresses: members.Addresses{Raft: "n2.example:7421"}},
+		"n1": {Name: "n1", Index: 1, Incarnation: 1, Status: members.Member,
+			Addresses: members.Addresses{Raft: "192.0.2.1:7421"}},
+		"n2": {Name: "n2", Index: 2, Incarnation: 1, Status: members.Member,
+			Addresses: members.Addresses{Raft: "n2.example:7421"}},
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +114,8 @@ func TestLocksStopWithoutNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &driver{w: w, log: zap.NewNop(), where: where, srv: srv, e: control.New(k, running, func(control.Memory) error { return nil })}
+	d := &driver{w: w, log: zap.NewNop(), where: where, srv: srv,
+		e: control.New(k, running, func(control.Memory) error { return nil })}
 
 	d.step(ctx)
 

@@ -107,7 +107,8 @@ func (l *lvm) nameProcess(name string) (restore func()) {
 		err = os.WriteFile(comm, []byte(name), 0)
 	}
 	if err != nil {
-		l.log.Warn("cannot rename the locks worker process; the LVM-activate resource agent will not find it", zap.Error(err))
+		l.log.Warn("cannot rename the locks worker process; the LVM-activate resource agent will not find it",
+			zap.Error(err))
 		return func() {}
 	}
 	return func() { _ = os.WriteFile(comm, bytes.TrimSpace(old), 0) } // the same write has succeeded before
@@ -132,14 +133,15 @@ func (l *lvm) mayShare(ctx context.Context, group string) error {
 	}
 	for _, v := range volumes.Items {
 		if u, err := storeurl.Parse(v.Store); err == nil && u.Base().Group == group {
-			return fmt.Errorf("cluster volume %s uses the backing store %s; delete that volume first (its data is kept)", v.Name, v.Store)
+			return fmt.Errorf("cluster volume %s uses the backing store %s; "+
+				"delete that volume first (its data is kept)", v.Name, v.Store)
 		}
 	}
 	return nil
 }
 
-// lvmLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file cannot be
-// read.
+// lvmLocksEnabled reports whether lvm.conf enables clusterd's locks. It returns false if the file
+// cannot be read.
 func lvmLocksEnabled() bool {
 	b, err := textfile.ReadFile(filepath.Join(lockd.Dir(os.Getenv), lockd.ConfName), lvmconf.MaxFile)
 	return err == nil && lockd.On(string(b))

@@ -70,7 +70,8 @@ func (o *nativeManager) run(ctx context.Context) error {
 	}
 	conf := peernet.NewTLS(filepath.Join(o.cfg.DataDir, "pki"), ownALPN, o.w.clock.Wall, o.w.members)
 	o.m = manager.New(manager.Options{
-		Node: first.Node, ID: uint32(first.Index), Incarnation: first.Incarnation, Dir: dir, Clock: o.w.clock, News: o.w.wake, Lease: o.cfg.Times().TTL, Log: o.log,
+		Node: first.Node, ID: uint32(first.Index), Incarnation: first.Incarnation, Dir: dir, Clock: o.w.clock,
+		News: o.w.wake, Lease: o.cfg.Times().TTL, Log: o.log,
 		Dial: func(ctx context.Context, id uint32) (net.Conn, error) { return o.dial(ctx, conf, int(id)) },
 	})
 	o.listen = sync.OnceFunc(func() {

@@ -47,7 +47,8 @@ func (p *port) close() {
 	}
 }
 
-// lockAddress returns the name of the member with the given ID, and the address of its locks worker.
+// lockAddress returns the name of the member with the given ID, and the address of its locks
+// worker.
 func lockAddress(s *members.State, id int) (name, addr string, ok bool) {
 	for _, r := range s.Members {
 		if r.Index == id && r.Active() {
