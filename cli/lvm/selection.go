@@ -198,8 +198,8 @@ func compareRange(f *field, op string, first, last float64) condition {
 		if c.text == "" || c.text == unknownValue {
 			return op == "!="
 		}
-		return map[string]bool{"=": !below && !above, "!=": below ||
-			above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
+		return map[string]bool{"=": !below && !above,
+			"!=": below || above, ">": above, "<": below, ">=": !below, "<=": !above}[op]
 	}
 }
 
