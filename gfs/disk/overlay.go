@@ -62,7 +62,7 @@ func (o *Overlay) Changed(f func(off int64, before, after []byte) error) error {
 		off := n * overlayPage
 		k := min(overlayPage, o.base.Size()-off)
 		if _, err := o.base.ReadAt(before[:k], off); err != nil && !errors.Is(err, io.EOF) {
-			return fmt.Errorf("read byte %d: %w", off, err)
+			return fmt.Errorf("read at offset %d: %w", off, err)
 		}
 		after := o.mu.pages[n][:k]
 		if bytes.Equal(before[:k], after) {

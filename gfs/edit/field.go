@@ -100,13 +100,13 @@ func value(i ondisk.FieldInfo, b []byte) any {
 // Errors returned by Change.
 var (
 	ErrField = errors.New("no such field")
-	ErrValue = errors.New("wrong value")
+	ErrValue = errors.New("invalid value")
 )
 
 // put parses text and stores it in the field. The error describes the values that the field
 // accepts.
 func put(i ondisk.FieldInfo, b []byte, text string) error {
-	bad := func(want string) error { return fmt.Errorf("%w: %s takes %s, not %q", ErrValue, i.Name, want, text) }
+	bad := func(want string) error { return fmt.Errorf("%w %q for %s: must be %s", ErrValue, text, i.Name, want) }
 	switch i.Kind {
 	case ondisk.KindString:
 		if len(text) >= i.Size || strings.ContainsRune(text, 0) {
@@ -141,7 +141,7 @@ func put(i ondisk.FieldInfo, b []byte, text string) error {
 		if i.Kind == ondisk.KindSigned {
 			sign = "signed "
 		}
-		return bad(fmt.Sprintf("a %snumber of %d bits (100, 0x64, 0144)", sign, 8*i.Size))
+		return bad(fmt.Sprintf("a %snumber of up to %d bits, such as 100, 0x64 or 0144", sign, 8*i.Size))
 	}
 	return i.PutUint(b, n)
 }
@@ -238,7 +238,7 @@ func change(b []byte, addr uint64, more []ondisk.FieldInfo, sets []Set) ([]Chang
 	t := ondisk.TypeOf(b)
 	infos := ondisk.Fields(t)
 	if infos == nil {
-		return nil, fmt.Errorf("%w: block %d has no structure (no GFS2 magic number): it is file data, or unused", ErrField, addr)
+		return nil, fmt.Errorf("%w: block %d is not a metadata block (no GFS2 magic number): it contains file data or is unused", ErrField, addr)
 	}
 	return changeFields(b, addr, t, append(infos, more...), sets)
 }
@@ -292,7 +292,7 @@ func findField(l Fields, name string) (int, error) {
 		return hit, nil
 	}
 	if len(like) > 1 {
-		return 0, fmt.Errorf("%w: %s may be %s", ErrField, name, strings.Join(like, " or "))
+		return 0, fmt.Errorf("%w: %s is ambiguous: use %s", ErrField, name, strings.Join(like, " or "))
 	}
-	return 0, fmt.Errorf("%w: %s; there are %s", ErrField, name, strings.Join(names, ", "))
+	return 0, fmt.Errorf("%w: %s; valid fields are %s", ErrField, name, strings.Join(names, ", "))
 }

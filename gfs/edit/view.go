@@ -21,7 +21,7 @@ import (
 var ErrView = errors.New("no such view")
 
 // Views lists the names that Show accepts, for help texts.
-const Views = "sb, size, master, root, jindex, journals, journalN, per_node, inum, statfs, rindex, rgs, rgN, quota, a block number (16 or 0x10), /PATH of a file"
+const Views = "sb, size, master, root, jindex, journals, journalN, per_node, inum, statfs, rindex, rgs, rgN, quota, a block number (16 or 0x10), a file's /PATH"
 
 // Dump is the content of one view. Fields that do not apply to the view are empty.
 type Dump struct {
@@ -137,14 +137,14 @@ func Find(f *fs.FS, view string) (uint64, error) {
 		if n, ok := suffix(view, "rg"); ok {
 			rgs, err := f.RGs()
 			if err == nil && n >= len(rgs) {
-				err = fmt.Errorf("%w: rg %d; there are %d resource groups, 0 to %d", ErrView, n, len(rgs), len(rgs)-1)
+				err = fmt.Errorf("%w: rg %d; the filesystem has %d resource groups, numbered 0 to %d", ErrView, n, len(rgs), len(rgs)-1)
 			}
 			if err != nil {
 				return 0, err
 			}
 			return rgs[n].Addr, nil
 		}
-		return 0, fmt.Errorf("%w: %q; there are %s", ErrView, view, Views)
+		return 0, fmt.Errorf("%w: %q; valid views are %s", ErrView, view, Views)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("find %s: %w", view, err)

@@ -31,7 +31,7 @@ func (ip *Inode) hashIndex(name []byte) uint64 {
 func (ip *Inode) HashTable() ([]uint64, error) {
 	n := uint64(1) << ip.Depth
 	if ip.Size != n*8 {
-		return nil, fmt.Errorf("directory %d: %w: depth %d and a table of %d bytes", ip.Num.Addr, ErrCorrupt, ip.Depth, ip.Size)
+		return nil, fmt.Errorf("directory %d: %w: depth %d does not match the hash table size of %d bytes", ip.Num.Addr, ErrCorrupt, ip.Depth, ip.Size)
 	}
 	b, err := ip.ReadAll(8 << ondisk.MaxDepth)
 	if err != nil {
@@ -76,7 +76,7 @@ func (ip *Inode) EachLeaf(f func(addr uint64, b []byte, lf *ondisk.Leaf) error) 
 		last = a
 		for n := 0; a != 0; n++ {
 			if n > maxChain {
-				return fmt.Errorf("directory %d: %w: endless chain of leaves", ip.Num.Addr, ErrCorrupt)
+				return fmt.Errorf("directory %d: %w: the leaf chain contains a loop", ip.Num.Addr, ErrCorrupt)
 			}
 			b, lf, err := ip.leaf(a)
 			if err != nil {
@@ -186,7 +186,7 @@ func (ip *Inode) Open(name string) (*Inode, error) {
 // and must update the link counts.
 func (ip *Inode) AddEntry(name string, ino ondisk.Inum, typ uint16) error {
 	if len(name) == 0 || len(name) > ondisk.MaxName {
-		return fmt.Errorf("add to directory %d: name of %d bytes", ip.Num.Addr, len(name))
+		return fmt.Errorf("add entry to directory %d: invalid name length %d", ip.Num.Addr, len(name))
 	}
 	n := []byte(name)
 	if !ip.Exhash() {
@@ -273,7 +273,7 @@ func (ip *Inode) addToChain(addr uint64, name []byte, ino ondisk.Inum, typ uint1
 		}
 		addr = lf.Next
 	}
-	return fmt.Errorf("directory %d: %w: endless chain of leaves", ip.Num.Addr, ErrCorrupt)
+	return fmt.Errorf("directory %d: %w: the leaf chain contains a loop", ip.Num.Addr, ErrCorrupt)
 }
 
 func (ip *Inode) newLeaf(depth uint16) (uint64, error) {

@@ -72,7 +72,7 @@ func (f *FS) Blocks() uint64 { return uint64(f.dev.Size()) >> f.geom.Shift }
 // Block implements Store. The returned slice belongs to the cache and must not be modified.
 func (f *FS) Block(addr uint64) ([]byte, error) {
 	if addr >= f.Blocks() {
-		return nil, fmt.Errorf("read block %d: %w: the device has %d", addr, ErrRange, f.Blocks())
+		return nil, fmt.Errorf("read block %d: %w: the device has only %d blocks", addr, ErrRange, f.Blocks())
 	}
 	c := &f.cache[addr%cacheSlots]
 	if c.b != nil && c.addr == addr {
@@ -90,7 +90,7 @@ func (f *FS) Block(addr uint64) ([]byte, error) {
 func (f *FS) ReadBlocks(p []byte, addr uint64) error {
 	n := uint64(len(p)) >> f.geom.Shift
 	if addr+n > f.Blocks() || addr+n < addr {
-		return fmt.Errorf("read %d blocks at %d: %w: the device has %d", n, addr, ErrRange, f.Blocks())
+		return fmt.Errorf("read %d blocks at %d: %w: the device has only %d blocks", n, addr, ErrRange, f.Blocks())
 	}
 	if _, err := f.dev.ReadAt(p, int64(addr<<f.geom.Shift)); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %d blocks at %d: %w", n, addr, err)
@@ -237,7 +237,7 @@ func (f *FS) State(addr uint64) (ondisk.BlockState, error) {
 	}
 	i, data := FindRG(rgs, addr)
 	if i < 0 || !data {
-		return 0, fmt.Errorf("block %d: %w: no resource group describes it", addr, ErrRange)
+		return 0, fmt.Errorf("block %d: %w: it is not in any resource group", addr, ErrRange)
 	}
 	blk, off, sh := f.geom.BitmapOffset(addr - rgs[i].Data0)
 	b, err := f.Block(rgs[i].Addr + uint64(blk))

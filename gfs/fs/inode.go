@@ -32,11 +32,11 @@ func ReadInode(s Store, addr uint64) (*Inode, error) {
 	}
 	switch {
 	case ip.Num.Addr != addr:
-		return nil, fmt.Errorf("read inode %d: %w: it says that it is %d", addr, ErrCorrupt, ip.Num.Addr)
+		return nil, fmt.Errorf("read inode %d: %w: it records its own address as %d", addr, ErrCorrupt, ip.Num.Addr)
 	case ip.Height > ondisk.MaxHeight:
-		return nil, fmt.Errorf("read inode %d: %w: height %d", addr, ErrCorrupt, ip.Height)
+		return nil, fmt.Errorf("read inode %d: %w: invalid height %d", addr, ErrCorrupt, ip.Height)
 	case ip.Depth > ondisk.MaxDepth:
-		return nil, fmt.Errorf("read inode %d: %w: depth %d", addr, ErrCorrupt, ip.Depth)
+		return nil, fmt.Errorf("read inode %d: %w: invalid depth %d", addr, ErrCorrupt, ip.Depth)
 	}
 	return ip, nil
 }
@@ -191,7 +191,7 @@ func (ip *Inode) walk(n uint64, create bool) (uint64, error) {
 	var path [ondisk.MaxHeight]uint64
 	h := int(ip.Height)
 	if h == 0 || h > len(path) {
-		return 0, fmt.Errorf("map block of inode %d: %w: height %d", ip.Num.Addr, ErrCorrupt, h)
+		return 0, fmt.Errorf("map block of inode %d: %w: invalid height %d", ip.Num.Addr, ErrCorrupt, h)
 	}
 	for i := h - 1; i > 0; i-- {
 		path[i] = n % uint64(g.InPtrs)
@@ -291,7 +291,7 @@ func (ip *Inode) ReadAt(p []byte, off int64) (int, error) {
 	at, done := uint64(off), 0
 	if ip.Stuffed() {
 		if ip.Size > uint64(g.StuffedMax()) {
-			return 0, fmt.Errorf("inode %d: %w: %d bytes in a dinode", ip.Num.Addr, ErrCorrupt, ip.Size)
+			return 0, fmt.Errorf("inode %d: %w: size %d is too large for data stored in the dinode", ip.Num.Addr, ErrCorrupt, ip.Size)
 		}
 		b, err := ip.S.Block(ip.Num.Addr)
 		if err != nil {
@@ -328,7 +328,7 @@ func (ip *Inode) ReadAt(p []byte, off int64) (int, error) {
 // bytes.
 func (ip *Inode) ReadAll(limit uint64) ([]byte, error) {
 	if ip.Size > limit {
-		return nil, fmt.Errorf("inode %d: %w: %d bytes, at most %d expected", ip.Num.Addr, ErrCorrupt, ip.Size, limit)
+		return nil, fmt.Errorf("inode %d: %w: size is %d bytes, expected at most %d", ip.Num.Addr, ErrCorrupt, ip.Size, limit)
 	}
 	b := make([]byte, ip.Size)
 	if len(b) == 0 {

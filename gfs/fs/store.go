@@ -14,7 +14,7 @@ import (
 
 // Errors that callers branch on.
 var (
-	ErrReadOnly = errors.New("filesystem is opened for reading only")
+	ErrReadOnly = errors.New("filesystem is open read-only")
 	ErrNoSpace  = errors.New("no free blocks")
 	ErrNotExist = errors.New("no such entry")
 	ErrExist    = errors.New("entry exists")

@@ -144,7 +144,7 @@ func (t *Tx) Alloc(dinode bool) (uint64, error) {
 		}
 		// The header counts free blocks that the bitmap does not have. Only fsck can fix that.
 		if st.hint == 0 {
-			return 0, fmt.Errorf("resource group at block %d: %w: %d free blocks in the header, none in the bitmap", r.Addr, ErrCorrupt, st.hdr.Free)
+			return 0, fmt.Errorf("resource group at block %d: %w: the header counts %d free blocks, but the bitmap has none", r.Addr, ErrCorrupt, st.hdr.Free)
 		}
 	}
 	return 0, ErrNoSpace
@@ -211,7 +211,7 @@ func (t *Tx) FreeBlocks() (uint64, error) {
 func (t *Tx) SetState(addr uint64, to ondisk.BlockState) error {
 	i, data := FindRG(t.rgs, addr)
 	if i < 0 || !data {
-		return fmt.Errorf("block %d: %w: no resource group describes it", addr, ErrRange)
+		return fmt.Errorf("block %d: %w: it is not in any resource group", addr, ErrRange)
 	}
 	st, err := t.rg(i)
 	if err != nil {
@@ -276,7 +276,7 @@ func (t *Tx) NextInum(n uint64) (uint64, error) {
 		return 0, err
 	}
 	if len(b) < 8 {
-		return 0, fmt.Errorf("inum file: %w: %d bytes", ErrCorrupt, len(b))
+		return 0, fmt.Errorf("inum file: %w: invalid size of %d bytes", ErrCorrupt, len(b))
 	}
 	first := be.Uint64(b)
 	be.PutUint64(b, first+n)

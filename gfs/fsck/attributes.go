@@ -29,7 +29,7 @@ func (c *checker) closeOff(w *walk) {
 	if mode == w.ip.Mode || mode&ondisk.ModeMask == ondisk.ModeSymlink || w.ip.Flags&ondisk.DISystem != 0 {
 		return
 	}
-	c.problem("Inode %d may have lost an access list: its mode was %04o and is %04o, for its owner alone", w.ip.Num.Addr, w.ip.Mode&0o7777, mode&0o7777)
+	c.problem("Inode %d may have lost an ACL: changing its mode from %04o to %04o, so that only the owner has access", w.ip.Num.Addr, w.ip.Mode&0o7777, mode&0o7777)
 	w.ip.Mode, w.change = mode, true
 }
 
@@ -105,7 +105,7 @@ func (c *checker) eachEA(w *walk) error {
 	}
 	w.aclLost = true
 	// Compact the list of pointers, because readers stop at the first zero.
-	c.problem("Inode %d: %d blocks of extended attributes are damaged: what they held is removed", w.ip.Num.Addr, lost)
+	c.problem("Inode %d: %d extended attribute blocks are damaged: removing the attributes stored in them", w.ip.Num.Addr, lost)
 	clear(in[ondisk.MetaHeaderSize:])
 	for i, a := range good {
 		be.PutUint64(in[ondisk.MetaHeaderSize+8*i:], a)
@@ -115,7 +115,7 @@ func (c *checker) eachEA(w *walk) error {
 
 // loseEA removes all extended attributes of an inode when none of them can be read.
 func (c *checker) loseEA(w *walk) error {
-	c.problem("Inode %d: its extended attributes cannot be read (block %d) and are removed", w.ip.Num.Addr, w.ip.Eattr)
+	c.problem("Inode %d: the extended attributes in block %d cannot be read: removing them", w.ip.Num.Addr, w.ip.Eattr)
 	w.ip.Eattr, w.change, w.aclLost = 0, true, true
 	w.ip.Flags &^= ondisk.DIEAIndirect
 	return nil
@@ -125,7 +125,7 @@ func (c *checker) loseEA(w *walk) error {
 func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, ondisk.MetaType) ([]byte, error), keep func(uint64)) error {
 	mended, lost := chainEA(b)
 	if mended {
-		c.problem("Inode %d: attributes in block %d do not follow each other: %s", w.ip.Num.Addr, a, map[bool]string{true: "what cannot be read is removed", false: "they do again"}[lost])
+		c.problem("Inode %d: the chain of extended attributes in block %d is broken: %s", w.ip.Num.Addr, a, map[bool]string{true: "removing the unreadable attributes", false: "relinking the attributes"}[lost])
 		w.aclLost = w.aclLost || lost
 	}
 	changed := mended
@@ -150,7 +150,7 @@ func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, on
 			w.acl = w.acl || isACL(e) && string(e.Name) == "posix_acl_access"
 			return true
 		}
-		c.problem("Inode %d: the value of attribute %s%s is damaged: the attribute is removed", w.ip.Num.Addr, ondisk.EAPrefix(e.Type), e.Name)
+		c.problem("Inode %d: the value of attribute %s%s is damaged: removing the attribute", w.ip.Num.Addr, ondisk.EAPrefix(e.Type), e.Name)
 		changed = true
 		w.aclLost = w.aclLost || isACL(e)
 		h := e.EAHeader

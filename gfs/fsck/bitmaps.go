@@ -80,7 +80,7 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 					continue
 				}
 				if shown++; shown <= perGroup {
-					c.problem("Block %d is marked %s and is %s", base+s, stateName[is], stateName[to])
+					c.problem("Block %d is marked as %s in the bitmap, but is %s", base+s, stateName[is], stateName[to])
 				}
 			}
 			m[j] = want
@@ -88,12 +88,12 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 		}
 	}
 	if shown > perGroup {
-		c.problem("Resource group %d: %d more blocks are marked wrongly", i, shown-perGroup)
+		c.problem("Resource group %d: %d more blocks have the wrong state in the bitmap", i, shown-perGroup)
 	}
 	c.res.Free += counts[ondisk.Free]
 	c.res.Inodes += counts[ondisk.DinodeSt]
 	if uint64(h.Free) != counts[ondisk.Free] || uint64(h.Dinodes) != counts[ondisk.DinodeSt] {
-		c.problem("Resource group %d: %d free blocks and %d inodes counted, the header says %d and %d",
+		c.problem("Resource group %d: counted %d free blocks and %d inodes, but the header records %d and %d",
 			i, counts[ondisk.Free], counts[ondisk.DinodeSt], h.Free, h.Dinodes)
 		h.Free, h.Dinodes = uint32(counts[ondisk.Free]), uint32(counts[ondisk.DinodeSt])
 		dirty[0] = true
@@ -101,7 +101,7 @@ func (c *checker) reconcile(i int, bits []byte, unlinked map[uint64]bool) error 
 	if h.Flags&^groupFlags != 0 {
 		// Clear all flags. None of them can be trusted, and RGNoAlloc would stop the kernel from
 		// allocating in this group.
-		c.problem("Resource group %d has impossible flags %#x: they are cleared", i, h.Flags)
+		c.problem("Resource group %d has invalid flags %#x: clearing them", i, h.Flags)
 		h.Flags = 0
 		dirty[0] = true
 	}

@@ -34,7 +34,7 @@ func (s *source) ReadAt(p []byte, off int64) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.err == nil {
-		s.mu.err = fmt.Errorf("read %d bytes at byte %d of the device: %w", len(p), off, err)
+		s.mu.err = fmt.Errorf("read %d bytes at device offset %d: %w", len(p), off, err)
 	}
 	return n, readError{err}
 }

@@ -16,7 +16,7 @@ func (c *checker) checkDirs() error {
 	for _, top := range []uint64{c.f.Super.Master.Addr, c.f.Super.Root.Addr} {
 		if ip := c.find(top); ip != nil && ip.dir {
 			if ip.unlinked {
-				c.problem("Inode %d is marked as unlinked and is the master or the root directory", top)
+				c.problem("Inode %d is marked as unlinked, but is the master or root directory", top)
 				ip.unlinked = false
 			}
 			ip.parent = top
@@ -72,7 +72,7 @@ func (c *checker) checkDirs() error {
 func (c *checker) unlinkedByMistake() error {
 	return c.each(func(ip *inode) error {
 		if ip.unlinked && ip.nlink > 0 && ip.found == 0 {
-			c.problem("Inode %d is marked as unlinked and says that it has %d links", ip.addr, ip.nlink)
+			c.problem("Inode %d is marked as unlinked, but has a link count of %d", ip.addr, ip.nlink)
 			ip.unlinked = false
 		}
 		return nil
@@ -98,7 +98,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 		case ".":
 			dot = true
 			if e.Inum != d.Num {
-				c.problem("Directory %d: \".\" points to inode %d", addr, e.Inum.Addr)
+				c.problem("Directory %d: \".\" points to inode %d instead of the directory itself", addr, e.Inum.Addr)
 				bad = append(bad, string(e.Name))
 				dot = false
 				return nil
@@ -107,7 +107,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 			return nil
 		case "..":
 			if e.Type != ondisk.DTDir {
-				c.problem("Directory %d: \"..\" has type %d", addr, e.Type)
+				c.problem("Directory %d: \"..\" has file type %d instead of directory", addr, e.Type)
 				bad = append(bad, string(e.Name))
 				return nil
 			}
@@ -115,7 +115,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 			return nil // checked later, by checkParent
 		}
 		if twice {
-			c.problem("Directory %d: entry %q comes twice", addr, e.Name)
+			c.problem("Directory %d: duplicate entry %q", addr, e.Name)
 			bad = append(bad, string(e.Name))
 			return nil
 		}
@@ -140,7 +140,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 	})
 	if err != nil {
 		if errors.Is(err, fs.ErrCorrupt) {
-			return sub, fmt.Errorf("directory %d was judged and is unreadable: %w", addr, err)
+			return sub, fmt.Errorf("directory %d is unreadable although it passed the inode check: %w", addr, err)
 		}
 		return sub, err
 	}
@@ -240,16 +240,16 @@ func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
 			return nil, false, err
 		}
 		if !ok {
-			c.problem("Directory %d: entry %q points to block %d, which is no inode: it is removed", dir, e.Name, e.Inum.Addr)
+			c.problem("Directory %d: entry %q points to block %d, which is not an inode: removing the entry", dir, e.Name, e.Inum.Addr)
 			return nil, false, nil
 		}
 		if ip = c.find(e.Inum.Addr); ip == nil {
 			return nil, false, nil // invalid mode, already reported
 		}
-		c.problem("Inode %d is not marked as one in the bitmap, or says that it has no links", e.Inum.Addr)
+		c.problem("Inode %d has a directory entry, but is not marked as an inode in the bitmap or has a link count of 0", e.Inum.Addr)
 	}
 	if ip.formal == 0 && e.Inum.Formal != 0 {
-		c.problem("Inode %d has no formal number: it gets that of its entry %q", ip.addr, e.Name)
+		c.problem("Inode %d has no formal inode number: using the number from its directory entry %q", ip.addr, e.Name)
 		if err := c.setFormal(ip, e.Inum.Formal); err != nil {
 			return nil, false, err
 		}
@@ -259,24 +259,24 @@ func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
 		if near(ip.formal, e.Inum.Formal) {
 			c.maybe[ip.addr] = name{dir, e.Name}
 		}
-		c.problem("Directory %d: entry %q is for inode %d/%d, there is %d now: it is removed", dir, e.Name, e.Inum.Formal, e.Inum.Addr, ip.formal)
+		c.problem("Directory %d: entry %q refers to inode %d/%d, but that inode has the formal number %d: removing the entry", dir, e.Name, e.Inum.Formal, e.Inum.Addr, ip.formal)
 		return nil, false, nil
 	case ip.dir && ip.parent != 0:
-		c.problem("Directory %d: entry %q is a second link to directory %d: it is removed", dir, e.Name, ip.addr)
+		c.problem("Directory %d: entry %q is a second link to directory %d: removing the entry", dir, e.Name, ip.addr)
 		return nil, false, nil
 	case ip.typ != e.Type:
-		c.problem("Directory %d: entry %q has type %d, inode %d is of type %d", dir, e.Name, e.Type, ip.addr, ip.typ)
+		c.problem("Directory %d: entry %q has file type %d, but inode %d has file type %d", dir, e.Name, e.Type, ip.addr, ip.typ)
 	}
 	ip.found++
 	if ip.unlinked {
-		c.problem("Inode %d is marked as unlinked and has the name %q in directory %d", ip.addr, e.Name, dir)
+		c.problem("Inode %d is marked as unlinked, but has the name %q in directory %d", ip.addr, e.Name, dir)
 		ip.unlinked = false
 	}
 	if ip.dir {
 		ip.parent = dir
 	}
 	if up := c.find(dir); ip.system && up != nil && !up.system {
-		c.problem("Inode %d is marked as a system inode and is %q in directory %d", ip.addr, e.Name, dir)
+		c.problem("Inode %d is marked as a system inode, but has the name %q in ordinary directory %d", ip.addr, e.Name, dir)
 		ip.system = false
 		return ip, true, c.editInode(ip.addr, func(d *ondisk.Dinode) { d.Flags &^= ondisk.DISystem })
 	}
@@ -326,7 +326,7 @@ func (c *checker) checkParent(addr uint64) error {
 	if e.Inum == want {
 		return nil
 	}
-	c.problem("Directory %d: \"..\" points to inode %d, the parent is %d", addr, e.Inum.Addr, self.parent)
+	c.problem("Directory %d: \"..\" points to inode %d, but the parent directory is %d", addr, e.Inum.Addr, self.parent)
 	return c.setEntry(d, "..", want)
 }
 
@@ -440,7 +440,7 @@ func (c *checker) fixDir(d *fs.Inode, bad []string, dot, dotdot bool) error {
 		if x.have {
 			continue
 		}
-		c.problem("Directory %d has no %q", d.Num.Addr, x.name)
+		c.problem("Directory %d has no %q entry", d.Num.Addr, x.name)
 		err := ip.AddEntry(x.name, ip.Num, ondisk.DTDir)
 		if errors.Is(err, fs.ErrReadOnly) {
 			// The directory is full, so empty it now and refill it in the repair pass.

@@ -206,10 +206,10 @@ func (c *checker) fit(a uint64, r ref) (int, error) {
 // of the block's content.
 func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
 	if r.parent != 0 && !r.meta && clonable && !c.remakes(r.owner) {
-		c.problem("Block %d belongs to several files: inode %d gets a copy", a, r.owner)
+		c.problem("Block %d is claimed by several files: cloning it for inode %d", a, r.owner)
 		c.clones = append(c.clones, clone{r, a})
 	} else {
-		c.problem("Block %d belongs to several inodes: inode %d loses it", a, r.owner)
+		c.problem("Block %d is claimed by several inodes: removing it from inode %d", a, r.owner)
 	}
 	if r.parent == 0 {
 		// The block is a leaf or an attribute block, so rebuild or drop the structure above it.
@@ -289,7 +289,7 @@ func (c *checker) dropPart(owner, a uint64) error {
 	}); err != nil {
 		return fmt.Errorf("directory %d: %w", owner, err)
 	}
-	c.problem("Directory %d is rebuilt from its %d entries", owner, len(entries))
+	c.problem("Directory %d has a duplicate block: rebuilding the directory from its %d entries", owner, len(entries))
 	if err := c.emptyDir(w, entries); err != nil {
 		return err
 	}

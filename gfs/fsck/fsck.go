@@ -67,7 +67,7 @@ var (
 	ErrNoFS = errors.New("no GFS2 superblock")
 	// ErrShort means that the device is smaller than the filesystem. The data beyond the end of the
 	// device is inaccessible, but it must not be treated as lost.
-	ErrShort = errors.New("the device is too short")
+	ErrShort = errors.New("the device is smaller than the filesystem")
 )
 
 type checker struct {
@@ -174,9 +174,9 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 	if err := ctx.Err(); err != nil {
 		return c.res, context.Cause(ctx)
 	}
-	c.cfg.Info("write the repair")
+	c.cfg.Info("writing the repairs to the device")
 	if err := apply(src, mem, c.g); err != nil {
-		return c.res, fmt.Errorf("write the repair: %w", err)
+		return c.res, fmt.Errorf("write repairs: %w", err)
 	}
 	return c.res, nil
 }
@@ -295,16 +295,16 @@ func (c *checker) clearJournal(i int, reason error) error {
 	_, err := journal.Open(c.f, i)
 	switch {
 	case damaged(err):
-		c.problem("Journal %d is missing or damaged (%v): it will be made anew", i, reason)
+		c.problem("Journal %d is missing or damaged (%v): recreating it", i, reason)
 		c.missing[i] = true
 		return c.dropJournal(i)
 	case err != nil:
 		return err
 	case errors.Is(reason, journal.ErrBroken), errors.Is(reason, journal.ErrNoHead):
-		c.problem("Journal %d cannot be replayed (%v): what it held is lost, it will be cleared", i, reason)
+		c.problem("Journal %d cannot be replayed (%v): clearing it and discarding its transactions", i, reason)
 	default: // all was replayed except the counters, which are recomputed
 		c.res.Replayed++
-		c.cfg.Info(fmt.Sprintf("journal %d replayed, but for its counters: %v", i, reason))
+		c.cfg.Info(fmt.Sprintf("journal %d replayed, except for its statfs counters: %v", i, reason))
 	}
 	c.broken[i] = true
 	return nil
@@ -382,7 +382,7 @@ func (c *checker) checkStatfs() error {
 	if err != nil {
 		c.problem("The statfs file cannot be read: %v", err)
 	} else {
-		c.problem("The statfs file is wrong: blocks %d, free %d, dinodes %d; counted %d, %d, %d",
+		c.problem("The statfs file is wrong: it records %d blocks, %d free blocks and %d inodes; counted %d, %d and %d",
 			int64(sc.Total), int64(sc.Free), int64(sc.Dinodes), want.Total, want.Free, want.Dinodes)
 	}
 	set := func(v ondisk.StatfsChange, path ...string) error {
@@ -428,7 +428,7 @@ func (c *checker) rebuildJournals() error {
 			}
 			if _, err := ip.Lookup(p[1] + strconv.Itoa(i)); errors.Is(err, fs.ErrNotExist) {
 				if !c.missing[i] {
-					c.problem("System file %s%d is missing: it will be made anew", p[1], i)
+					c.problem("System file %s%d is missing: recreating it", p[1], i)
 				}
 				c.missing[i] = true
 			}
@@ -452,7 +452,7 @@ func (c *checker) rebuildJournals() error {
 		}
 		used, dinodes, err := grow.Restore(c.dev, c.f, i, mb, 1, c.cfg.Now, false)
 		if errors.Is(err, fs.ErrNoSpace) {
-			c.hopeless("No space to make journal %d anew", i)
+			c.hopeless("Not enough free space to recreate journal %d", i)
 			continue
 		}
 		if err != nil {

@@ -212,55 +212,55 @@ func missing(name string) func(t *testing.T, d journal.Device, f *fs.FS) {
 }
 
 var wounds = []wound{
-	{"link count", "links, says", diField("f100", "di_nlink", 9)},
-	{"blocks", "blocks and says", diField("f100000", "di_blocks", 3)},
-	{"stuffed size", "bytes, says", diField("f100", "di_size", 1<<40)},
-	{"height", "levels high", diField("f100000", "di_height", 200)},
-	{"mode", "impossible mode", diField("f1", "di_mode", 0)},
+	{"link count", "links, but its link count is", diField("f100", "di_nlink", 9)},
+	{"blocks", "blocks, but its block count is", diField("f100000", "di_blocks", 3)},
+	{"stuffed size", "bytes, but its size is", diField("f100", "di_size", 1<<40)},
+	{"height", "invalid metadata tree height", diField("f100000", "di_height", 200)},
+	{"mode", "invalid mode", diField("f1", "di_mode", 0)},
 	{"goal", "allocation goal", diField("f100", "di_goal_meta", 1<<50)},
-	{"num addr", "says that it is inode", diField("f100", "no_addr", 77)},
+	{"num addr", "records the wrong block address", diField("f100", "no_addr", 77)},
 	{"dinode magic", "damaged header", diField("f100", "mh_magic", 0)},
 	{"flags", "flags", diField("f100", "di_flags", 1<<32-1)},
 	{"hash table of a file", "flags", diField("f100", "di_flags", uint64(ondisk.DIExhash))},
 	{"system file in root", "marked as a system inode", diField("f100", "di_flags", uint64(ondisk.DISystem))},
 	{"eattr", "extended attributes", diField("f100", "di_eattr", 5)},
 	{"eattr elsewhere", "extended attributes", diField("f1", "di_eattr", 4655)},
-	{"dir entries", "entries, says", diField("d1", "di_entries", 99)},
+	{"dir entries", "entries, but its entry count is", diField("d1", "di_entries", 99)},
 	{"dir size", "size", diField("d1", "di_size", 99)},
-	{"exhash entries", "entries, says", diField("big", "di_entries", 3)},
-	{"exhash depth", "its leaves fit depth 8", diField("big", "di_depth", 5)},
-	{"exhash size", "its leaves fit depth 8", diField("big", "di_size", 16)},
-	{"leaf magic", "no leaf", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"exhash entries", "entries, but its entry count is", diField("big", "di_entries", 3)},
+	{"exhash depth", "its leaves match depth 8", diField("big", "di_depth", 5)},
+	{"exhash size", "its leaves match depth 8", diField("big", "di_size", 16)},
+	{"leaf magic", "not a valid leaf", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, firstLeaf(t, lookup(t, f, "big")), field(t, ondisk.TypeLF, "mh_magic", 1))
 	}},
-	{"leaf depth", "rebuilt", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"leaf depth", "rebuilding the directory", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, firstLeaf(t, lookup(t, f, "big")), field(t, ondisk.TypeLF, "lf_depth", 1))
 	}},
-	{"leaf entries", "entries, says", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"leaf entries", "entries, but its entry count is", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, firstLeaf(t, lookup(t, f, "big")), field(t, ondisk.TypeLF, "lf_entries", 1000))
 	}},
-	{"leaf loop", "comes twice", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"leaf loop", "invalid or duplicated", func(t *testing.T, d journal.Device, f *fs.FS) {
 		a := firstLeaf(t, lookup(t, f, "big"))
 		edit(t, d, f, a, field(t, ondisk.TypeLF, "lf_next", a))
 	}},
-	{"leaf record", "made anew", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"leaf record", "rebuilding the leaf", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, firstLeaf(t, lookup(t, f, "big")), func(b []byte) { b[ondisk.LeafSize+21] = 3 })
 	}},
-	{"hash table pointer", "rebuilt", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"hash table pointer", "rebuilding the directory", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "big").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*9, 1<<45) })
 	}},
 	{"entry hash", "has hash", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "d1").Num.Addr, func(b []byte) { b[ondisk.DinodeSize+16] ^= 0x40 })
 	}},
-	{"entry type", "has type", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entry type", "has file type", func(t *testing.T, d journal.Device, f *fs.FS) {
 		root := lookup(t, f)
 		removeEntry(t, d, f, root, "f3000", true)
 		addEntry(t, d, f, root, "f3000", lookup(t, f, "f4096").Num, ondisk.DTDir)
 	}},
-	{"entry to nothing", "which is no inode", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entry to nothing", "which is not an inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		addEntry(t, d, f, lookup(t, f), "ghost", ondisk.Inum{Formal: 5, Addr: 15000}, ondisk.DTRegular)
 	}},
-	{"entry for another generation", "there is", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entry for another generation", "has the formal number", func(t *testing.T, d journal.Device, f *fs.FS) {
 		n := lookup(t, f, "f100").Num
 		n.Formal += 1000
 		addEntry(t, d, f, lookup(t, f), "stale", n, ondisk.DTRegular)
@@ -283,19 +283,19 @@ var wounds = []wound{
 	{"lost directory of 1500", "lost+found/lost_dir_", func(t *testing.T, d journal.Device, f *fs.FS) {
 		removeEntry(t, d, f, lookup(t, f), "big", true)
 	}},
-	{"block marked free", "is marked free", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"block marked free", "is marked as free", func(t *testing.T, d journal.Device, f *fs.FS) {
 		setState(t, d, f, 4691, ondisk.Free)
 	}},
-	{"block marked used", "is marked in use", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"block marked used", "is marked as in use", func(t *testing.T, d journal.Device, f *fs.FS) {
 		setState(t, d, f, 16000, ondisk.Used)
 	}},
-	{"dinode marked free", "not marked as one", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"dinode marked free", "not marked as an inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		setState(t, d, f, lookup(t, f, "f100").Num.Addr, ondisk.Free)
 	}},
-	{"dinode marked used", "not marked as one", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"dinode marked used", "not marked as an inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		setState(t, d, f, lookup(t, f, "big").Num.Addr, ondisk.Used)
 	}},
-	{"root marked free", "is marked free", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"root marked free", "is marked as free", func(t *testing.T, d journal.Device, f *fs.FS) {
 		setState(t, d, f, f.Super.Root.Addr, ondisk.Free)
 	}},
 	{"file marked unlinked", "marked as unlinked", func(t *testing.T, d journal.Device, f *fs.FS) {
@@ -304,10 +304,10 @@ var wounds = []wound{
 	{"bitmap of a group wiped", "more blocks", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, 4131, func(b []byte) { clear(b[ondisk.RgrpSize:]) })
 	}},
-	{"rgrp counters", "counted, the header says", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"rgrp counters", "inodes, but the header records", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, 4131, func(b []byte) { field(t, ondisk.TypeRG, "rg_free", 7)(b); ondisk.SealRgrp(b) })
 	}},
-	{"rgrp flags", "impossible flags", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"rgrp flags", "invalid flags", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, 4131, func(b []byte) { field(t, ondisk.TypeRG, "rg_flags", 1<<32-1)(b); ondisk.SealRgrp(b) })
 	}},
 	{"rgrp header", "is damaged", func(t *testing.T, d journal.Device, f *fs.FS) {
@@ -319,10 +319,10 @@ var wounds = []wound{
 	{"bitmap block header", "is damaged", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, 4132, field(t, ondisk.TypeRB, "mh_type", 1))
 	}},
-	{"rindex entry", "impossible", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"rindex entry", "of the rindex is invalid", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+96, 99) })
 	}},
-	{"rindex entry wiped", "impossible", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"rindex entry wiped", "of the rindex is invalid", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { clear(b[ondisk.DinodeSize+192 : ondisk.DinodeSize+288]) })
 	}},
 	{"rindex wiped", "no entries", func(t *testing.T, d journal.Device, f *fs.FS) {
@@ -337,29 +337,29 @@ var wounds = []wound{
 	{"indirect pointer outside", "outside the filesystem", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*5, 1<<60) })
 	}},
-	{"indirect block", "is no", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"indirect block", "is not a valid", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, 5431, func(b []byte) { clear(b) }) // of f3145728
 	}},
-	{"data shared by two files", "gets a copy", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"data shared by two files", "cloning it", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "f100000").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8, 4693) })
 	}},
-	{"data twice in one file", "gets a copy", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"data twice in one file", "cloning it", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, 4691) })
 	}},
-	{"data is a dinode", "loses it", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"data is a dinode", "removing it from inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, 4660) })
 	}},
-	{"data is a directory", "loses it", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"data is a directory", "removing it from inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, lookup(t, f, "d1").Num.Addr) })
 	}},
-	{"data is a dinode further on", "loses it", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"data is a dinode further on", "removing it from inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		last := lookup(t, f, "f3145728").Num.Addr
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, last) })
 	}},
-	{"entry twice", "comes twice", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entry twice", "duplicate entry", func(t *testing.T, d journal.Device, f *fs.FS) {
 		addEntry(t, d, f, lookup(t, f), "f3000", lookup(t, f, "f3000").Num, ondisk.DTRegular)
 	}},
-	{"entry twice in a leaf", "comes twice", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entry twice in a leaf", "duplicate entry", func(t *testing.T, d journal.Device, f *fs.FS) {
 		big := lookup(t, f, "big")
 		var e fs.Entry
 		if err := big.EachEntry(func(x fs.Entry) error { e = x; return nil }); err != nil {
@@ -380,16 +380,16 @@ var wounds = []wound{
 			edit(t, d, f, j.Addr(i), func(b []byte) { clear(b) })
 		}
 	}},
-	{"entries of master", "jindex again", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entries of master", "relinking it as jindex", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, f.Super.Master.Addr, func(b []byte) { clear(b[ondisk.DinodeSize+96 : ondisk.DinodeSize+200]) })
 	}},
-	{"entries of jindex", "is rebuilt from its 4 entries", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entries of jindex", "rebuilding the directory from its 4 entries", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "jindex").Num.Addr, func(b []byte) { b[ondisk.DinodeSize+96+16] ^= 0x40 })
 	}},
-	{"entries of per_node", "is rebuilt from its 8 entries", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"entries of per_node", "rebuilding the directory from its 8 entries", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "per_node").Num.Addr, func(b []byte) { b[ondisk.DinodeSize+96+16] ^= 0x40 })
 	}},
-	{"journals missing", "jindex/journal1 again", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"journals missing", "relinking it as jindex/journal1", func(t *testing.T, d journal.Device, f *fs.FS) {
 		ji := sysfile(t, f, "jindex")
 		for _, n := range []string{"journal0", "journal1"} {
 			removeEntry(t, d, f, ji, n, true)
@@ -405,8 +405,8 @@ var wounds = []wound{
 	{"statfs file missing", "statfs is missing", missing("statfs")},
 	{"inum file missing", "inum is missing", missing("inum")},
 	{"quota file missing", "quota is missing", missing("quota")},
-	{"per_node missing", "per_node/quota_change1 again", missing("per_node")},
-	{"jindex missing", "jindex/journal1 again", missing("jindex")},
+	{"per_node missing", "relinking it as per_node/quota_change1", missing("per_node")},
+	{"jindex missing", "relinking it as jindex/journal1", missing("jindex")},
 	{"rindex inode", "rindex", missing("rindex")},
 	{"master inode", "master", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, f.Super.Master.Addr, func(b []byte) { clear(b) })
@@ -441,7 +441,7 @@ var wounds = []wound{
 	{"inum_range inode", "is missing", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "per_node", "inum_range0").Num.Addr, func(b []byte) { clear(b) })
 	}},
-	{"per_node file missing", "per_node/statfs_change1 again", func(t *testing.T, d journal.Device, f *fs.FS) {
+	{"per_node file missing", "relinking it as per_node/statfs_change1", func(t *testing.T, d journal.Device, f *fs.FS) {
 		removeEntry(t, d, f, sysfile(t, f, "per_node"), "statfs_change1", true)
 	}},
 }

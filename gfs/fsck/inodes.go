@@ -349,7 +349,7 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 		return err
 	}
 	if err := ondisk.CheckMeta(b, ondisk.TypeDI); err != nil {
-		c.problem("Block %d is marked as an inode and is none: %v", addr, err)
+		c.problem("Block %d is marked as an inode, but does not contain one: %v", addr, err)
 		return nil
 	}
 	if err := ip.Decode(b); err != nil {
@@ -364,18 +364,18 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 	}
 	w := &walk{ip: ip, n: 1, di: append([]byte(nil), b...), change: mended}
 	if ip.Num.Addr != addr {
-		c.problem("Inode %d says that it is inode %d", addr, ip.Num.Addr)
+		c.problem("Inode %d records the wrong block address %d for itself", addr, ip.Num.Addr)
 		ip.Num.Addr, w.change = addr, true
 	}
 	typ := ondisk.DirentType(ip.Mode)
 	switch typ {
 	case ondisk.DTFIFO, ondisk.DTChar, ondisk.DTDir, ondisk.DTBlock, ondisk.DTRegular, ondisk.DTSymlink, ondisk.DTSocket:
 	default:
-		c.problem("Inode %d has an impossible mode 0%o: it is removed", addr, ip.Mode)
+		c.problem("Inode %d has an invalid mode 0%o: removing the inode", addr, ip.Mode)
 		return nil
 	}
 	if ip.Format != ondisk.FormatDI {
-		c.problem("Inode %d: header format %d", addr, ip.Format)
+		c.problem("Inode %d has an invalid header format %d", addr, ip.Format)
 		ip.Format, w.change = ondisk.FormatDI, true
 	}
 	c.own(addr)
@@ -386,7 +386,7 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 		return err
 	}
 	if w.n != ip.Blocks {
-		c.problem("Inode %d has %d blocks and says %d", addr, w.n, ip.Blocks)
+		c.problem("Inode %d uses %d blocks, but its block count is %d", addr, w.n, ip.Blocks)
 		c.claimed[addr] = ip.Blocks
 		ip.Blocks, w.change = w.n, true
 	}
@@ -419,20 +419,20 @@ func (c *checker) finish(w *walk) error {
 func (c *checker) walkAll(w *walk) error {
 	ip := w.ip
 	if fl := soundFlags(&ip.Dinode); fl != ip.Flags {
-		c.problem("Inode %d has flags %#x, which cannot be: they become %#x", ip.Num.Addr, ip.Flags, fl)
+		c.problem("Inode %d has invalid flags %#x: changing them to %#x", ip.Num.Addr, ip.Flags, fl)
 		ip.Flags, w.change = fl, true
 	}
 	if int(ip.Height) > ondisk.MaxHeight || ip.Height > uint16(c.g.HeightBlocks(1<<63)) {
-		c.problem("Inode %d has a tree %d levels high: its content is dropped", ip.Num.Addr, ip.Height)
+		c.problem("Inode %d has an invalid metadata tree height %d: discarding its contents", ip.Num.Addr, ip.Height)
 		clear(w.di[ondisk.DinodeSize:])
 		ip.Height, ip.Size, w.change = 0, 0, true
 	}
 	if ip.Depth != 0 && !ip.Exhash() {
-		c.problem("Inode %d has no hash table and says that it has one of depth %d", ip.Num.Addr, ip.Depth)
+		c.problem("Inode %d has no hash table, but records a hash table depth of %d", ip.Num.Addr, ip.Depth)
 		ip.Depth, w.change = 0, true
 	}
 	if ip.Stuffed() && !ip.IsDir() && ip.Size > uint64(c.g.StuffedMax()) {
-		c.problem("Inode %d holds %d bytes, says %d", ip.Num.Addr, c.g.StuffedMax(), ip.Size)
+		c.problem("Inode %d has no data blocks and can hold at most %d bytes, but its size is %d", ip.Num.Addr, c.g.StuffedMax(), ip.Size)
 		ip.Size, w.change = uint64(c.g.StuffedMax()), true
 	}
 	if !ip.Stuffed() {
@@ -502,19 +502,19 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 				want = ondisk.TypeJD
 			}
 			if err := ondisk.CheckMeta(kid, want); err != nil {
-				bad = fmt.Sprintf("is no %s: %v", want, err)
+				bad = fmt.Sprintf("is not a valid %s block: %v", want, err)
 			} else if below := int(w.ip.Height) - lvl - 2; below > 0 {
 				ok, err := c.level(kid, below)
 				if err != nil {
 					return changed, err
 				}
 				if !ok {
-					bad = "leads to no pointers, as it should on this level"
+					bad = "does not lead to the indirect blocks expected at this tree level"
 				}
 			}
 		}
 		if bad != "" {
-			c.problem("Inode %d: block %d %s: the pointer is cleared", w.ip.Num.Addr, a, bad)
+			c.problem("Inode %d: block %d %s: clearing the pointer", w.ip.Num.Addr, a, bad)
 			be.PutUint64(b[off:], 0)
 			changed = true
 			continue
@@ -600,7 +600,7 @@ func (c *checker) walkDir(w *walk) error {
 				return err
 			}
 			if other.bad == "" {
-				c.problem("Directory %d says that its table has depth %d and %d bytes; its leaves fit depth %d", ip.Num.Addr, depth, size, d)
+				c.problem("Directory %d records a hash table of depth %d and %d bytes, but its leaves match depth %d", ip.Num.Addr, depth, size, d)
 				t, w.change = other, true
 				break
 			}
@@ -611,7 +611,7 @@ func (c *checker) walkDir(w *walk) error {
 		}
 	}
 	if t.bad != "" {
-		c.problem("Directory %d: %s: it is rebuilt from its %d entries", ip.Num.Addr, t.bad, len(t.entries))
+		c.problem("Directory %d: %s: rebuilding the directory from its %d entries", ip.Num.Addr, t.bad, len(t.entries))
 		return c.emptyDir(w, t.entries)
 	}
 	for _, a := range t.chain {
@@ -619,7 +619,7 @@ func (c *checker) walkDir(w *walk) error {
 		w.visit(a, true)
 	}
 	if t.n != ip.Entries {
-		c.problem("Directory %d has %d entries, says %d", ip.Num.Addr, t.n, ip.Entries)
+		c.problem("Directory %d has %d entries, but its entry count is %d", ip.Num.Addr, t.n, ip.Entries)
 		ip.Entries, w.change = t.n, true
 	}
 	return nil
@@ -639,9 +639,9 @@ type hashed struct {
 func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
 	switch {
 	case ip.Depth == 0 || ip.Depth > ondisk.MaxDepth:
-		return hashed{bad: fmt.Sprintf("depth %d", ip.Depth)}, nil
+		return hashed{bad: fmt.Sprintf("invalid hash table depth %d", ip.Depth)}, nil
 	case ip.Size != 8<<ip.Depth:
-		return hashed{bad: fmt.Sprintf("depth %d and a table of %d bytes", ip.Depth, ip.Size)}, nil
+		return hashed{bad: fmt.Sprintf("depth %d does not match the hash table size of %d bytes", ip.Depth, ip.Size)}, nil
 	}
 	r := hashReader{c: c, ip: ip, keep: keep}
 	table, err := ip.HashTable()
@@ -656,7 +656,7 @@ func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
 	for _, l := range runsOf(table) {
 		for a, hop := l.addr, 0; a != 0 || hop == 0; hop++ {
 			if !c.valid(a) || seen[a] {
-				r.out.bad = fmt.Sprintf("pointer %d to leaf %d is impossible or comes twice", l.first, a)
+				r.out.bad = fmt.Sprintf("hash table pointer %d to leaf %d is invalid or duplicated", l.first, a)
 				break
 			}
 			seen[a] = true
@@ -713,13 +713,13 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 			r.lost = append(r.lost, l)
 			return 0, nil
 		}
-		r.out.bad = fmt.Sprintf("block %d is no leaf: %v", a, err)
+		r.out.bad = fmt.Sprintf("block %d is not a valid leaf: %v", a, err)
 		return 0, nil
 	}
 	r.out.chain = append(r.out.chain, a)
 	fits := lf.Depth <= r.ip.Depth && 1<<(r.ip.Depth-lf.Depth) == l.n && l.first%l.n == 0
 	if hop == 0 && !fits {
-		r.out.bad = fmt.Sprintf("leaf %d of depth %d has %d pointers from %d on in a table of depth %d", a, lf.Depth, l.n, l.first, r.ip.Depth)
+		r.out.bad = fmt.Sprintf("leaf %d of depth %d does not match its %d pointers starting at index %d in a hash table of depth %d", a, lf.Depth, l.n, l.first, r.ip.Depth)
 	}
 	n, whole, had, was := uint16(0), true, len(r.out.entries), r.out.bad
 	err = ondisk.EachEntry(b, func(e *ondisk.Entry) bool {
@@ -728,9 +728,9 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 		}
 		n++
 		if !nameable(e.Name) {
-			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has a name that no program can open", e.Name, a), false
+			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has an invalid name", e.Name, a), false
 		} else if h := ondisk.NameHash(e.Name); h != e.Hash {
-			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has hash %08X, not %08X", e.Name, a, e.Hash, h), false
+			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has hash %08X, expected %08X", e.Name, a, e.Hash, h), false
 		} else if idx := int(uint64(h) >> (32 - r.ip.Depth)); idx < l.first || idx >= l.first+l.n {
 			r.out.bad = fmt.Sprintf("entry %q is in the wrong leaf %d", e.Name, a)
 		}
@@ -744,7 +744,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 		r.out.bad, whole = fmt.Sprintf("leaf %d: %v", a, err), false
 	}
 	if k := int(lf.Entries) - int(n); whole && k > 0 && len(hidden(b)) == k {
-		r.out.bad, whole = fmt.Sprintf("leaf %d has lost sight of %d entries", a, k), false
+		r.out.bad, whole = fmt.Sprintf("leaf %d contains %d unreachable entries", a, k), false
 	}
 	if !whole && fits {
 		// An entry that hashes to another leaf is either a copy or has a damaged name. Remember the
@@ -762,7 +762,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 			return 0, err
 		}
 		if anew {
-			r.c.problem("Directory %d: %s: the leaf is made anew from its %d entries", r.ip.Num.Addr, r.out.bad, len(list))
+			r.c.problem("Directory %d: %s: rebuilding the leaf from its %d entries", r.ip.Num.Addr, r.out.bad, len(list))
 			r.out.bad, whole = was, true
 			r.out.n += uint32(len(list)) - uint32(n)
 			n, lf.Entries = uint16(len(list)), uint16(len(list))
@@ -775,7 +775,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 		r.out.entries = append(r.out.entries[:had], records(b, int(lf.Entries))...)
 	}
 	if whole && n != lf.Entries {
-		r.c.problem("Directory %d: leaf %d has %d entries, says %d", r.ip.Num.Addr, a, n, lf.Entries)
+		r.c.problem("Directory %d: leaf %d has %d entries, but its entry count is %d", r.ip.Num.Addr, a, n, lf.Entries)
 		lf.Entries = n
 		b = slices.Clone(b) // b belongs to the cache
 		if err := lf.Encode(b); err != nil {
@@ -808,14 +808,14 @@ func (r *hashReader) remake(l leafRun) error {
 			return err
 		}
 		if anew {
-			r.c.problem("Directory %d: block %d is no leaf: it is made anew from its %d entries", r.ip.Num.Addr, l.addr, len(list))
+			r.c.problem("Directory %d: block %d is not a valid leaf: rebuilding the leaf from its %d entries", r.ip.Num.Addr, l.addr, len(list))
 			r.c.remade[l.addr] = was
 			r.out.chain = append(r.out.chain, l.addr)
 			r.out.n += uint32(len(list))
 			return nil
 		}
 	}
-	r.out.bad = fmt.Sprintf("block %d is no leaf", l.addr)
+	r.out.bad = fmt.Sprintf("block %d is not a valid leaf", l.addr)
 	if r.keep {
 		r.out.entries = append(r.out.entries, list...)
 	}
@@ -855,16 +855,16 @@ func (c *checker) walkLinear(w *walk) error {
 	var entries []fs.Entry
 	bad := ""
 	if ip.Height != 0 {
-		bad = fmt.Sprintf("height %d without a hash table", ip.Height)
+		bad = fmt.Sprintf("the height is %d, but there is no hash table", ip.Height)
 	} else {
 		err := ondisk.EachEntry(w.di, func(e *ondisk.Entry) bool {
 			if e.Sentinel() {
 				return true
 			}
 			if !nameable(e.Name) {
-				bad = fmt.Sprintf("entry %q has a name that no program can open", e.Name)
+				bad = fmt.Sprintf("entry %q has an invalid name", e.Name)
 			} else if h := ondisk.NameHash(e.Name); h != e.Hash {
-				bad = fmt.Sprintf("entry %q has hash %08X, not %08X", e.Name, e.Hash, h)
+				bad = fmt.Sprintf("entry %q has hash %08X, expected %08X", e.Name, e.Hash, h)
 			}
 			entries = append(entries, entryOf(e))
 			return true
@@ -873,22 +873,22 @@ func (c *checker) walkLinear(w *walk) error {
 			bad = err.Error()
 		}
 		if k := int(ip.Entries) - len(entries); bad == "" && k > 0 && len(hidden(w.di)) == k {
-			bad = fmt.Sprintf("it has lost sight of %d entries", k)
+			bad = fmt.Sprintf("%d entries are unreachable", k)
 		}
 		if bad != "" {
 			entries = records(w.di, int(ip.Entries))
 		}
 	}
 	if bad != "" {
-		c.problem("Directory %d: %s: it is rebuilt from its %d entries", ip.Num.Addr, bad, len(entries))
+		c.problem("Directory %d: %s: rebuilding the directory from its %d entries", ip.Num.Addr, bad, len(entries))
 		return c.emptyDir(w, entries)
 	}
 	if n := uint32(len(entries)); n != ip.Entries {
-		c.problem("Directory %d has %d entries, says %d", ip.Num.Addr, n, ip.Entries)
+		c.problem("Directory %d has %d entries, but its entry count is %d", ip.Num.Addr, n, ip.Entries)
 		ip.Entries, w.change = n, true
 	}
 	if ip.Size != uint64(c.g.StuffedMax()) {
-		c.problem("Directory %d: size %d, not %d", ip.Num.Addr, ip.Size, c.g.StuffedMax())
+		c.problem("Directory %d has size %d, expected %d", ip.Num.Addr, ip.Size, c.g.StuffedMax())
 		ip.Size, w.change = uint64(c.g.StuffedMax()), true
 	}
 	return nil

@@ -53,7 +53,7 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 	// Leave a margin for the additional bitmap blocks.
 	blocks = max(blocks+blocks/8+64, ondisk.MinJournalMB<<20>>l.g.Shift)
 	if blocks > ondisk.MaxJournalMB<<20>>l.g.Shift {
-		return nil, fmt.Errorf("a log of %d blocks: %w", blocks, fs.ErrNoSpace)
+		return nil, fmt.Errorf("allocate a temporary journal of %d blocks for the repair: %w", blocks, fs.ErrNoSpace)
 	}
 	need := blocks
 	for _, n := range l.g.TreeBlocks(blocks) {
@@ -100,7 +100,7 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 	}
 	l.repair = append(l.repair, heads...)
 	if uint64(journal.Room(l.g, l.repair)) >= blocks || journal.Room(l.g, l.taken) >= j.Blocks() {
-		return nil, fmt.Errorf("a log of %d blocks is too short: %w", blocks, fs.ErrNoSpace)
+		return nil, fmt.Errorf("a temporary journal of %d blocks is too small for the repair: %w", blocks, fs.ErrNoSpace)
 	}
 	return l, nil
 }
@@ -193,7 +193,7 @@ func freeInBoth(before, after *fs.FS, n uint64) ([]uint64, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("%d blocks for a log: %w", n, fs.ErrNoSpace)
+	return nil, fmt.Errorf("allocate %d blocks for a temporary journal: %w", n, fs.ErrNoSpace)
 }
 
 // scratch is an fs.Store that keeps its changes in memory and allocates blocks from a list.

@@ -29,7 +29,7 @@ func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) 
 	if !broken && ondisk.TypeOf(b) != ondisk.TypeNone || !c.inGroup(num.Addr) {
 		return false, nil // checkInodes reports the directory as lost
 	}
-	c.problem("The %s directory (inode %d) is lost: it is made anew", name, num.Addr)
+	c.problem("The %s directory (inode %d) is lost: recreating it", name, num.Addr)
 	ed := c.editor()
 	ip, err := fs.NewInode(ed, num, ondisk.ModeDir|0o755, flags, ondisk.Inum{}, c.cfg.Now)
 	if err != nil {
@@ -71,7 +71,7 @@ func (c *checker) nameSystem(master *fs.Inode) (int, error) {
 		} else if err != nil {
 			return n, err
 		}
-		c.problem("System inode %d is %s again", d.Num.Addr, name)
+		c.problem("System inode %d has no directory entry: relinking it as %s", d.Num.Addr, name)
 		n++
 		if d.IsDir() {
 			master.Nlink++
@@ -252,7 +252,7 @@ func (c *checker) rejoin(name string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	c.problem("System inode %d is %s again", hit.addr, name)
+	c.problem("System inode %d has no directory entry: relinking it as %s", hit.addr, name)
 	if err := master.AddEntry(name, ondisk.Inum{Formal: hit.formal, Addr: hit.addr}, hit.typ); err != nil {
 		return false, err
 	}
@@ -308,7 +308,7 @@ func (c *checker) restoreRindex() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		c.found = nil
 		if err := c.makeSystem("rindex", ondisk.ModeRegular|0o600, data); err != nil {
-			return fmt.Errorf("make rindex: %w", err)
+			return fmt.Errorf("create rindex: %w", err)
 		}
 		return nil
 	}
@@ -323,7 +323,7 @@ func (c *checker) restoreRindex() error {
 		if same {
 			return nil
 		}
-		c.problem("The rindex file has lost entries: they are written again")
+		c.problem("The rindex file is missing entries: rewriting them")
 	}
 
 	tx, err := c.f.Begin()

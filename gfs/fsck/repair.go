@@ -74,7 +74,7 @@ func (c *checker) mendJournals() error {
 		case !damaged(err):
 			return err
 		}
-		c.problem("Journal %d has holes: they are filled", i)
+		c.problem("Journal %d has holes: allocating the missing blocks", i)
 		tx, err := c.f.Begin()
 		if err != nil {
 			return err
@@ -139,7 +139,7 @@ func (c *checker) refill(addr uint64, entries []fs.Entry) error {
 				if !errors.Is(err, fs.ErrNoSpace) {
 					return err
 				}
-				c.hopeless("No space to rebuild directory %d: its entries go to lost+found", addr)
+				c.hopeless("Not enough free space to rebuild directory %d: moving its entries to lost+found", addr)
 				return nil
 			}
 		}
@@ -160,7 +160,7 @@ func (c *checker) cloneBlocks() error {
 		}
 		a, err := tx.Alloc(false)
 		if errors.Is(err, fs.ErrNoSpace) {
-			c.hopeless("No space to copy block %d for inode %d: it has a hole there", cl.src, cl.owner)
+			c.hopeless("Not enough free space to clone block %d for inode %d: leaving a hole in the file", cl.src, cl.owner)
 			continue
 		}
 		if err != nil {
@@ -217,7 +217,7 @@ func (c *checker) checkQuotaChanges() error {
 					continue
 				}
 			}
-			c.problem("Block %d of %s is damaged: what it held is lost", n, file)
+			c.problem("Block %d of %s is damaged: its contents are lost", n, file)
 			lost = append(lost, n)
 		}
 		if len(lost) == 0 {
@@ -234,7 +234,7 @@ func (c *checker) checkQuotaChanges() error {
 		for _, n := range lost {
 			a, err := ip.MapNew(n)
 			if errors.Is(err, fs.ErrNoSpace) {
-				c.hopeless("No space for block %d of %s", n, file)
+				c.hopeless("Not enough free space for block %d of %s", n, file)
 				break
 			}
 			if err != nil {
@@ -274,7 +274,7 @@ func (c *checker) checkInum() error {
 	if err != nil {
 		return err
 	}
-	c.problem("The inum file has %d bytes, not 8", ip.Size)
+	c.problem("The inum file has %d bytes, expected 8", ip.Size)
 	ip.Size, ip.Height = 8, 0
 	if err := ip.Encode(b); err != nil {
 		return err
@@ -312,7 +312,7 @@ func (c *checker) lostFound() error {
 	}
 	root := c.find(c.f.Super.Root.Addr)
 	if root == nil {
-		c.hopeless("%d inodes have no name, and there is no root directory for lost+found", len(lost))
+		c.hopeless("%d inodes have no directory entry, and there is no root directory for lost+found", len(lost))
 		return nil
 	}
 	lf, err := c.openLostFound(root)
@@ -320,7 +320,7 @@ func (c *checker) lostFound() error {
 		return err
 	}
 	if lf == nil {
-		c.hopeless("No space for lost+found: %d inodes stay without a name", len(lost))
+		c.hopeless("Not enough free space for lost+found: %d inodes remain without a directory entry", len(lost))
 		return nil
 	}
 	for len(lost) > 0 {
@@ -347,7 +347,7 @@ func (c *checker) lostFound() error {
 			if _, err := d.Lookup(name); err == nil {
 				name += fmt.Sprintf("_%d", ip.formal)
 			}
-			c.problem("Inode %d has no name: it is now lost+found/%s", ip.addr, name)
+			c.problem("Inode %d has no directory entry: linking it as lost+found/%s", ip.addr, name)
 			if err := d.AddEntry(name, ondisk.Inum{Formal: ip.formal, Addr: ip.addr}, ip.typ); err != nil {
 				return err
 			}
@@ -408,7 +408,7 @@ func (c *checker) renamed(lost []*inode) (rest []*inode, err error) {
 		if err := c.place(tx); err != nil {
 			return nil, err
 		}
-		c.problem("Inode %d has no name: it is %q in directory %d again", ip.addr, at.text, at.dir)
+		c.problem("Inode %d has no directory entry: relinking it as %q in directory %d", ip.addr, at.text, at.dir)
 		ip.found++
 		if !ip.dir {
 			continue
@@ -444,7 +444,7 @@ func (c *checker) openLostFound(root *inode) (*inode, error) {
 		if ip := c.find(e.Inum.Addr); ip != nil && ip.dir {
 			return ip, nil
 		}
-		return nil, fmt.Errorf("lost+found is no directory")
+		return nil, fmt.Errorf("lost+found is not a directory")
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -503,7 +503,7 @@ func (c *checker) checkLinks() error {
 		if d.Nlink == ip.found {
 			return nil
 		}
-		c.problem("Inode %d has %d links, says %d", ip.addr, ip.found, d.Nlink)
+		c.problem("Inode %d has %d links, but its link count is %d", ip.addr, ip.found, d.Nlink)
 		d.Nlink = ip.found
 		if err := d.Encode(b); err != nil {
 			return err

@@ -26,7 +26,7 @@ func (c *checker) checkRindex() error {
 	end := c.g.SBBlock() + 1
 	for i, r := range rgs {
 		if !c.possible(r) || r.Addr < end {
-			c.problem("Entry %d of the rindex is impossible: resource group of %d+%d blocks at %d", i, r.Length, r.Data, r.Addr)
+			c.problem("Entry %d of the rindex is invalid: resource group with %d header and %d data blocks at block %d", i, r.Length, r.Data, r.Addr)
 			bad = true
 			continue
 		}
@@ -61,7 +61,7 @@ func (c *checker) checkRindex() error {
 		}
 		switch err := c.writeRindex(good); {
 		case damaged(err):
-			c.problem("The rindex file is lost: it will be made anew (%v)", err)
+			c.problem("The rindex file is lost (%v): recreating it", err)
 			c.found = good
 		case err != nil:
 			return err
@@ -133,7 +133,7 @@ func (c *checker) whole() error {
 		return nil
 	}
 	have := uint64(c.f.Device().Size())
-	return fmt.Errorf("%w: the filesystem has %d bytes, the device %d, so %d bytes are missing; give it its old size back and check again",
+	return fmt.Errorf("%w: the filesystem needs %d bytes and the device has %d, so %d bytes are missing; restore the device to its original size and check again",
 		ErrShort, have+c.lacks<<c.g.Shift, have, c.lacks<<c.g.Shift)
 }
 
@@ -227,7 +227,7 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 			if !c.possible(x) {
 				return false
 			}
-			c.problem("Resource group at block %d has neither an entry in the rindex nor a header: both are made anew", at)
+			c.problem("Resource group at block %d has neither an entry in the rindex nor a header: recreating both", at)
 			out = slices.Insert(out, first, x)
 			return true
 		}

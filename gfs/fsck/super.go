@@ -52,7 +52,7 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 	}
 	sb.BlockSize, sb.BlockShift = uint32(g.BlockSize), uint32(g.Shift)
 	if p := ondisk.CString(sb.LockProto[:]); p != "lock_dlm" && p != "lock_nolock" {
-		report("The superblock names no lock protocol: it gets lock_dlm")
+		report("The superblock has no valid lock protocol: setting it to lock_dlm")
 		clear(sb.LockProto[:])
 		copy(sb.LockProto[:], "lock_dlm")
 	}
@@ -87,7 +87,7 @@ func openSuper(dev journal.Device, report func(format string, a ...any)) (*fs.FS
 				}
 				return nil, fmt.Errorf("%w: no %s directory was found", cause, x.name)
 			}
-			report("The superblock says that the %s directory is inode %d; it is %d", x.name, x.is.Addr, x.found.Addr)
+			report("The superblock records the %s directory as inode %d, but it is inode %d", x.name, x.is.Addr, x.found.Addr)
 			*x.is = x.found
 		}
 	}

@@ -31,7 +31,7 @@ func (c *checker) mend(addr, formal uint64, b []byte) (bool, error) {
 		changed = true
 	}
 	if d.Mode&ondisk.ModeMask == ondisk.ModeDir && d.Flags&ondisk.DIExhash == 0 && d.Height != 0 {
-		c.problem("Directory %d has height %d and no hash table", addr, d.Height)
+		c.problem("Directory %d has height %d, but no hash table", addr, d.Height)
 		d.Height = 0
 		changed = true
 	}
@@ -135,23 +135,23 @@ func (c *checker) checkSystem() error {
 func (c *checker) mendSystem(entry fs.Entry, d *ondisk.Dinode, mode uint32) (changed bool) {
 	num := entry.Inum
 	if one := (d.Num.Addr == num.Addr) != (d.Num.Formal == num.Formal); one {
-		c.problem("System inode %d says that it is inode %d/%d, its entry %d/%d", num.Addr, d.Num.Formal, d.Num.Addr, num.Formal, num.Addr)
+		c.problem("System inode %d records its number as %d/%d, but its directory entry has %d/%d", num.Addr, d.Num.Formal, d.Num.Addr, num.Formal, num.Addr)
 		d.Num, changed = num, true
 	}
 	if d.Mode != mode {
-		c.problem("System inode %d has mode 0%o", num.Addr, mode)
+		c.problem("System inode %d has an invalid mode 0%o", num.Addr, mode)
 		changed = true
 	}
 	if size := smallFile(entry.Name); size > 0 && (d.Size != size || d.Height != 0) {
-		c.problem("System file %s has %d bytes and height %d, not %d and 0", entry.Name, d.Size, d.Height, size)
+		c.problem("System file %s has %d bytes and height %d, expected %d bytes and height 0", entry.Name, d.Size, d.Height, size)
 		d.Size, d.Height, changed = size, 0, true
 	}
 	if part := d.Size % uint64(c.g.BlockSize); part > 0 && strings.HasPrefix(entry.Name, "quota_change") {
-		c.problem("System file %s has %d bytes, which are no whole blocks", entry.Name, d.Size)
+		c.problem("System file %s has %d bytes, which is not a multiple of the block size", entry.Name, d.Size)
 		d.Size, changed = d.Size-part+uint64(c.g.BlockSize), true
 	}
 	if num != c.f.Super.Root && d.Flags&ondisk.DISystem == 0 {
-		c.problem("System inode %d is not marked as one", num.Addr)
+		c.problem("System inode %d does not have the system flag", num.Addr)
 		d.Flags |= ondisk.DISystem
 		if smallFile(entry.Name) > 0 || entry.Name == "rindex" || entry.Name == "quota" || entry.Type == ondisk.DTDir {
 			d.Flags |= ondisk.DIJdata
@@ -163,7 +163,7 @@ func (c *checker) mendSystem(entry fs.Entry, d *ondisk.Dinode, mode uint32) (cha
 		if d.Size > uint64(c.g.StuffedMax()) {
 			h = c.g.Height(d.Size, c.g.BlockSize)
 		}
-		c.problem("System inode %d has height %d; %d bytes need %d", num.Addr, d.Height, d.Size, h)
+		c.problem("System inode %d has height %d, but its size of %d bytes requires height %d", num.Addr, d.Height, d.Size, h)
 		d.Height, changed = uint16(h), true
 	}
 	return changed
@@ -206,18 +206,18 @@ func (c *checker) rebuildSystem() error {
 		} else if ok {
 			continue
 		}
-		c.problem("System file %s is missing: it will be made anew", s.name)
+		c.problem("System file %s is missing: recreating it", s.name)
 		first := make([]byte, s.size)
 		if s.name == "inum" {
 			be.PutUint64(first, c.maxIno+1+ondisk.InumQuantum)
 		}
 		if err := c.makeSystem(s.name, s.mode, first); err != nil {
-			return fmt.Errorf("make %s: %w", s.name, err)
+			return fmt.Errorf("create %s: %w", s.name, err)
 		}
 	}
 	for _, dir := range []string{"jindex", "per_node"} {
 		if err := c.adopt(dir); err != nil {
-			return fmt.Errorf("fill %s: %w", dir, err)
+			return fmt.Errorf("relink the files of %s: %w", dir, err)
 		}
 	}
 	return nil
@@ -268,7 +268,7 @@ func (c *checker) adopt(dir string) error {
 		next[kind] = n + 1
 		c.journals = max(c.journals, n+1)
 		name := kind + strconv.Itoa(n)
-		c.problem("System inode %d is %s/%s again", ip.addr, dir, name)
+		c.problem("System inode %d has no directory entry: relinking it as %s/%s", ip.addr, dir, name)
 		if err := to.AddEntry(name, d.Num, ip.typ); err != nil {
 			return err
 		}
@@ -289,7 +289,7 @@ func (c *checker) adopt(dir string) error {
 		}
 		// The repair was made without this journal's content, so a replay now would undo the
 		// repair.
-		c.problem("Journal %d was not replayed, for nobody knew of it: it is cleared", n)
+		c.problem("Journal %d was not replayed because it was missing from jindex: clearing it", n)
 		return j.Reset(c.dev)
 	})
 }
@@ -302,7 +302,7 @@ func (c *checker) makeSystem(name string, mode uint32, content []byte) error {
 	}
 	addr, err := tx.Alloc(true)
 	if errors.Is(err, fs.ErrNoSpace) {
-		c.hopeless("No space to make %s anew", name)
+		c.hopeless("Not enough free space to recreate %s", name)
 		return nil
 	}
 	if err != nil {

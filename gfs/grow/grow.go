@@ -20,7 +20,7 @@ import (
 
 // Errors that callers branch on.
 var (
-	ErrNoRoom = errors.New("the device has no room for another resource group")
+	ErrNoRoom = errors.New("the device has too little unused space for another resource group")
 	ErrSpace  = errors.New("insufficient space on the device")
 )
 

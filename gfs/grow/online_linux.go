@@ -128,7 +128,7 @@ func AddJournalsOnline(meta string, f *fs.FS, n, mb, quotaMB int, progress func(
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	// With lock_dlm, this lock is cluster-wide.
 	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return p, fmt.Errorf("somebody else adds journals now: %w", err)
+		return p, fmt.Errorf("another process is adding journals: %w", err)
 	}
 	names, err := dir.Readdirnames(-1)
 	if err != nil {
@@ -227,7 +227,7 @@ func writeSystem(path string, g ondisk.Geometry, size int64, jdata bool, format 
 	if jdata {
 		const journalData = 0x4000 // FS_JOURNAL_DATA_FL, linux/fs.h
 		if err := unix.IoctlSetPointerInt(fd, unix.FS_IOC_SETFLAGS, journalData); err != nil {
-			return fmt.Errorf("make %s journaled: %w", path, err)
+			return fmt.Errorf("enable data journaling on %s: %w", path, err)
 		}
 	}
 	if format == nil {
@@ -299,7 +299,7 @@ func extents(f *os.File, size int64) ([]extent, error) {
 			out, at = append(out, x), x.logical+x.length
 		}
 		if n == 0 {
-			return nil, fmt.Errorf("%w: nothing is allocated at byte %d", fs.ErrCorrupt, at)
+			return nil, fmt.Errorf("%w: no block is allocated at offset %d", fs.ErrCorrupt, at)
 		}
 	}
 	return out, nil

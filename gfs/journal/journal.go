@@ -61,13 +61,13 @@ func Open(f *fs.FS, n int) (*Journal, error) {
 	g := f.Geometry()
 	blocks := ip.Size >> g.Shift
 	if blocks < 2 || blocks > 1<<31 || ip.Size != blocks<<g.Shift {
-		return nil, fmt.Errorf("open journal %d: %w: %d bytes", n, fs.ErrCorrupt, ip.Size)
+		return nil, fmt.Errorf("open journal %d: %w: invalid size of %d bytes", n, fs.ErrCorrupt, ip.Size)
 	}
 	j := &Journal{N: n, f: f, ip: ip, n: uint32(blocks)}
 	for b := uint64(0); b < blocks; b++ {
 		a, err := ip.Map(b)
 		if err == nil && (a == 0 || a >= f.Blocks()) {
-			err = fmt.Errorf("%w: journal block %d is at block %d", fs.ErrCorrupt, b, a)
+			err = fmt.Errorf("%w: journal block %d maps to invalid block %d", fs.ErrCorrupt, b, a)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("open journal %d: %w", n, err)
@@ -163,7 +163,7 @@ type Stats struct {
 func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (Stats, error) {
 	var st Stats
 	if h.Tail >= j.n || h.Blkno >= j.n {
-		return st, fmt.Errorf("journal %d: %w: tail %d, head %d of %d blocks", j.N, ErrBroken, h.Tail, h.Blkno, j.n)
+		return st, fmt.Errorf("journal %d: %w: invalid tail %d with head %d in a journal of %d blocks", j.N, ErrBroken, h.Tail, h.Blkno, j.n)
 	}
 	g := j.f.Geometry()
 	// Positions are relative to the tail, so the code below need not handle wraparound.
@@ -220,7 +220,7 @@ func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (St
 				return fmt.Errorf("%w: journal block %d for block %d: %w", ErrBroken, j.next(h.Tail, at), e.Block, ondisk.ErrMagic)
 			}
 			if e.Block <= g.SBBlock() || e.Block >= j.f.Blocks() {
-				return fmt.Errorf("%w: journal block %d is for block %d", ErrBroken, j.next(h.Tail, at), e.Block)
+				return fmt.Errorf("%w: journal block %d refers to invalid block %d", ErrBroken, j.next(h.Tail, at), e.Block)
 			}
 			if err := apply(e.Block, d); err != nil {
 				return err
@@ -253,14 +253,14 @@ func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescri
 				return err
 			}
 			if ld.Length == 0 || ld.Length > end-pos {
-				return fmt.Errorf("journal %d: %w: descriptor in block %d has length %d, %d blocks before the head", j.N, ErrBroken, at, ld.Length, end-pos)
+				return fmt.Errorf("journal %d: %w: descriptor in block %d has invalid length %d, with %d blocks left before the head", j.N, ErrBroken, at, ld.Length, end-pos)
 			}
 			if err := f(pos, b, &ld); err != nil {
 				return fmt.Errorf("journal %d: %w", j.N, err)
 			}
 			pos += ld.Length
 		default:
-			return fmt.Errorf("journal %d: %w: block %d is neither header nor descriptor", j.N, ErrBroken, at)
+			return fmt.Errorf("journal %d: %w: block %d is neither a log header nor a log descriptor", j.N, ErrBroken, at)
 		}
 	}
 	return nil
@@ -370,7 +370,7 @@ func Recover(dev Device, f *fs.FS, n int) (Stats, bool, error) {
 	f.Drop()
 	fold, err := foldStatfs(f, n, h)
 	if err != nil {
-		return st, true, fmt.Errorf("journal %d: fold statfs: %w", n, err)
+		return st, true, fmt.Errorf("journal %d: merge local statfs changes: %w", n, err)
 	}
 	if len(fold) > 0 {
 		switch nh, err := j.commit(dev, h, fold); {
@@ -409,7 +409,7 @@ func foldStatfs(f *fs.FS, n int, h Head) ([]fs.Change, error) {
 			return fs.Change{}, err
 		}
 		if !ip.Stuffed() || ip.Size < ondisk.StatfsChangeSize {
-			return fs.Change{}, fmt.Errorf("%w: %s of %d bytes", fs.ErrCorrupt, path[len(path)-1], ip.Size)
+			return fs.Change{}, fmt.Errorf("%w: %s has an invalid size of %d bytes", fs.ErrCorrupt, path[len(path)-1], ip.Size)
 		}
 		p := append([]byte(nil), b...)
 		var sc ondisk.StatfsChange
@@ -580,7 +580,7 @@ func (j *Journal) writeLog(dev Device, at, room uint32, cs []fs.Change) (uint32,
 	}
 	need := Room(g, cs)
 	if need > room {
-		return at, fmt.Errorf("journal %d: %w: %d blocks, room for %d", j.N, ErrTooBig, need, room)
+		return at, fmt.Errorf("journal %d: %w: it needs %d blocks, but only %d are available", j.N, ErrTooBig, need, room)
 	}
 	write := func(p []byte) error {
 		err := put(dev, g, j.Addr(at), p)

@@ -105,7 +105,7 @@ func build(l *Layout) (*image, error) {
 	}
 	for _, s := range steps {
 		if err := s.f(); err != nil {
-			return nil, fmt.Errorf("make %s: %w", s.name, err)
+			return nil, fmt.Errorf("create %s: %w", s.name, err)
 		}
 	}
 	return im, nil

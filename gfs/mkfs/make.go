@@ -158,7 +158,7 @@ func (im *image) emit(w *batch, progress Progress) error {
 			default:
 				src, ok := im.blocks[a]
 				if !ok {
-					return fmt.Errorf("block %d is in use and has no content", a)
+					return fmt.Errorf("block %d is allocated, but has no content", a)
 				}
 				copy(b, src)
 			}

@@ -72,12 +72,12 @@ func CheckLocking(proto, table string) error {
 		return nil
 	case "lock_dlm":
 	case "lock_gulm":
-		return refuse("no kernel has had lock_gulm since 2008: use -p lock_dlm", "Invalid lock protocol: %s", proto)
+		return refuse("lock_gulm has not been available in any kernel since 2008: use -p lock_dlm", "Invalid lock protocol: %s", proto)
 	default:
 		return refuse("use -p lock_dlm (shared) or -p lock_nolock (one node only)", "Invalid lock protocol: %s", proto)
 	}
 	if table == "" {
-		return refuse("say -t CLUSTER:FSNAME, or -p lock_nolock for a filesystem of one node", "No lock table specified.")
+		return refuse("use -t CLUSTER:FSNAME, or -p lock_nolock for a single-node filesystem", "No lock table specified.")
 	}
 	return CheckLockTable(table)
 }
@@ -85,7 +85,7 @@ func CheckLocking(proto, table string) error {
 // CheckLockTable validates that table has the form CLUSTER:FSNAME.
 func CheckLockTable(table string) error {
 	bad := func(what string) error {
-		return refuse("the form is CLUSTER:FSNAME, letters, digits, - and _ , at most 32 and 30 long", "Invalid lock table: %s", what)
+		return refuse("use CLUSTER:FSNAME with only letters, digits, - and _; CLUSTER can have up to 32 characters and FSNAME up to 30", "Invalid lock table: %s", what)
 	}
 	for _, r := range table {
 		ok := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == ':'
@@ -131,7 +131,7 @@ func (c Config) Check() error {
 	case c.QuotaMB != 0 && (c.QuotaMB < 1 || c.QuotaMB > 64):
 		return refuse("-c takes 1 to 64 megabytes", "Bad quota change size")
 	case (c.SUnit == 0) != (c.SWidth == 0):
-		return refuse("say -o sunit=BYTES,swidth=BYTES", "Stripe unit and stripe width must be specified together")
+		return refuse("use -o sunit=BYTES,swidth=BYTES", "Stripe unit and stripe width must be specified together")
 	case c.Format != 0 && c.Format != ondisk.Format1801 && c.Format != ondisk.Format1802:
 		return refuse("-o format takes 1801 or 1802", "Invalid filesystem format: %d", c.Format)
 	}

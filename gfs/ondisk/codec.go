@@ -58,7 +58,7 @@ func (f FieldInfo) Uint(b []byte) uint64 {
 // and writes nothing.
 func (f FieldInfo) PutUint(b []byte, v uint64) error {
 	if f.Size < 8 && v>>(8*f.Size) != 0 {
-		return fmt.Errorf("field %s holds %d bytes, %d does not fit", f.Name, f.Size, v)
+		return fmt.Errorf("field %s is %d bytes wide, so the value %d does not fit", f.Name, f.Size, v)
 	}
 	switch f.Size {
 	case 1:
@@ -70,7 +70,7 @@ func (f FieldInfo) PutUint(b []byte, v uint64) error {
 	case 8:
 		be.PutUint64(b[f.Off:], v)
 	default:
-		return fmt.Errorf("field %s is no number", f.Name)
+		return fmt.Errorf("field %s is not numeric", f.Name)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func CheckMeta(b []byte, t MetaType) error {
 		return fmt.Errorf("%w: %#08x", ErrMagic, m)
 	}
 	if got := MetaType(be.Uint32(b[4:])); got != t {
-		return fmt.Errorf("%w: %d (%s), not %d (%s)", ErrType, uint32(got), got, uint32(t), t)
+		return fmt.Errorf("%w: %d (%s), expected %d (%s)", ErrType, uint32(got), got, uint32(t), t)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 // Errors returned by ReadSuperblock. Callers branch on them.
 var (
 	ErrGFS1      = errors.New("this is a GFS1 filesystem: use gfs2_convert first")
-	ErrNewFormat = errors.New("filesystem format is newer than this program")
+	ErrNewFormat = errors.New("filesystem format is newer than this version supports")
 	ErrSB        = errors.New("superblock is damaged")
 )
 
@@ -30,7 +30,7 @@ func ReadSuperblock(b []byte) (Superblock, Geometry, error) {
 	case sb.FSFormat < Format1801 || sb.FSFormat >= 1900:
 		return sb, g, fmt.Errorf("%w: format %d", ErrSB, sb.FSFormat)
 	case sb.FSFormat > Format1802:
-		return sb, g, fmt.Errorf("%w: format %d, newest known is %d", ErrNewFormat, sb.FSFormat, Format1802)
+		return sb, g, fmt.Errorf("%w: format %d, newest supported format is %d", ErrNewFormat, sb.FSFormat, Format1802)
 	case sb.MultihostFormat != FormatMulti:
 		return sb, g, fmt.Errorf("%w: multihost format %d", ErrSB, sb.MultihostFormat)
 	}
@@ -39,7 +39,7 @@ func ReadSuperblock(b []byte) (Superblock, Geometry, error) {
 		return sb, g, fmt.Errorf("%w: %w", ErrSB, err)
 	}
 	if sb.BlockShift != uint32(g.Shift) {
-		return sb, g, fmt.Errorf("%w: shift %d for blocks of %d bytes", ErrSB, sb.BlockShift, sb.BlockSize)
+		return sb, g, fmt.Errorf("%w: block shift %d does not match block size %d", ErrSB, sb.BlockShift, sb.BlockSize)
 	}
 	return sb, g, nil
 }

@@ -15,9 +15,9 @@ import (
 
 // Errors returned when reading or restoring a saved file.
 var (
-	ErrFormat  = errors.New("not a file of saved GFS2 metadata")
-	ErrDamaged = errors.New("the file of saved metadata is damaged or cut off")
-	ErrVerify  = errors.New("the device does not hold what was written to it")
+	ErrFormat  = errors.New("not a GFS2 metadata dump")
+	ErrDamaged = errors.New("the metadata dump is damaged or truncated")
+	ErrVerify  = errors.New("data read back from the device differs from the data written")
 	ErrSize    = errors.New("the device is too small")
 )
 
@@ -61,9 +61,9 @@ func ReadHeader(r io.Reader) (Header, error) {
 	case string(b[:8]) != magic:
 		return h, ErrFormat
 	case be.Uint32(b[8:]) != version:
-		return h, fmt.Errorf("%w of a version that this program knows: %d, not %d", ErrFormat, be.Uint32(b[8:]), version)
+		return h, fmt.Errorf("%w in a supported format: version is %d, expected %d", ErrFormat, be.Uint32(b[8:]), version)
 	case err != nil || h.Size < ondisk.SBOffset+ondisk.BasicBlock:
-		return h, fmt.Errorf("%w: blocks of %d bytes, device of %d", ErrDamaged, h.BlockSize, h.Size)
+		return h, fmt.Errorf("%w: invalid header with block size %d and device size %d", ErrDamaged, h.BlockSize, h.Size)
 	}
 	return h, nil
 }
@@ -121,7 +121,7 @@ func each(r io.ReadSeeker, f func(addr uint64, b []byte) error) (Header, Stats, 
 			break
 		}
 		if addr >= blocks || int64(n) > int64(len(block)) {
-			return h, st, fmt.Errorf("%w: %d bytes for block %d of %d", ErrDamaged, n, addr, blocks)
+			return h, st, fmt.Errorf("%w: invalid record of %d bytes for block %d of %d", ErrDamaged, n, addr, blocks)
 		}
 		if err := read(block[:n], sum); err != nil {
 			return h, st, err
@@ -163,7 +163,7 @@ func Restore(dev Device, r io.ReadSeeker) (Stats, error) {
 		return st, err
 	}
 	if dev.Size() < h.Size {
-		return st, fmt.Errorf("%w: the filesystem's had %d bytes, this one has %d", ErrSize, h.Size, dev.Size())
+		return st, fmt.Errorf("%w: the original device had %d bytes, but this device has %d", ErrSize, h.Size, dev.Size())
 	}
 	if _, _, err := each(r, func(addr uint64, b []byte) error {
 		if _, err := dev.WriteAt(b, int64(addr)*int64(len(b))); err != nil {

@@ -108,7 +108,7 @@ func freezeCall(point string, req uint, what string) error {
 // Tune returns all tunables of a mount, sorted by name.
 func (m Mount) Tune() (names, values []string, err error) {
 	if m.Sysfs == "" {
-		return nil, nil, fmt.Errorf("%s: the kernel shows no /sys/fs/gfs2 entry for it", m.Point)
+		return nil, nil, fmt.Errorf("%s: the mount has no entry in /sys/fs/gfs2", m.Point)
 	}
 	dir, err := os.ReadDir(filepath.Join(m.Sysfs, "tune"))
 	if err != nil {
@@ -128,7 +128,7 @@ func (m Mount) Tune() (names, values []string, err error) {
 // Set writes a sysfs file of the mount, such as "tune/quota_quantum" or "withdraw".
 func (m Mount) Set(name, value string) error {
 	if m.Sysfs == "" {
-		return fmt.Errorf("%s: the kernel shows no /sys/fs/gfs2 entry for it", m.Point)
+		return fmt.Errorf("%s: the mount has no entry in /sys/fs/gfs2", m.Point)
 	}
 	if strings.Contains(name, "..") {
 		return fmt.Errorf("%s: not a tunable", name)

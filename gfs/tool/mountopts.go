@@ -57,11 +57,11 @@ var kernel = map[string]string{
 
 // gone maps obsolete GFS1 options to the reason why GFS2 does not need them.
 var gone = map[string]string{
-	"upgrade":         "GFS2 formats are raised by tunegfs2 -r",
-	"num_glockd":      "GFS2 frees locks by itself",
-	"ignore_local_fs": "GFS2 takes lock_nolock as local by itself",
-	"localcaching":    "GFS2 takes lock_nolock as local by itself",
-	"meta":            "it is the kernel's own",
+	"upgrade":         "use tunegfs2 -r to upgrade the GFS2 format",
+	"num_glockd":      "GFS2 reclaims unused locks automatically",
+	"ignore_local_fs": "GFS2 automatically treats a lock_nolock filesystem as local",
+	"localcaching":    "GFS2 automatically treats a lock_nolock filesystem as local",
+	"meta":            "it is reserved for internal use by the kernel",
 }
 
 // ParseMountArgs parses options in the format of mount -o. An unknown option is an error, or only a
@@ -81,18 +81,18 @@ func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 			continue
 		}
 		if why, ok := gone[k]; ok {
-			m.Notes = append(m.Notes, fmt.Sprintf("option %s is left out: %s", k, why))
+			m.Notes = append(m.Notes, fmt.Sprintf("option %s is ignored: %s", k, why))
 			continue
 		}
 		if k == "oopses_ok" {
 			k, v, has = "errors", "withdraw", true
-			m.Notes = append(m.Notes, "option oopses_ok is errors=withdraw on GFS2")
+			m.Notes = append(m.Notes, "option oopses_ok is translated to errors=withdraw for GFS2")
 		}
 		if (k == "barrier" || k == "nobarrier") && !has {
 			// Drop both options. The kernel (6.1, 6.12) inverts their meaning, so passing "barrier"
 			// would disable barriers. Barriers are enabled by default.
 			if k == "nobarrier" {
-				m.Notes = append(m.Notes, "option nobarrier is left out: without barriers a loss of power may destroy the filesystem")
+				m.Notes = append(m.Notes, "option nobarrier is ignored: without barriers, a power failure can corrupt the filesystem")
 			}
 			continue
 		}
@@ -101,7 +101,7 @@ func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 		case err == nil:
 			m.Opts[k] = v
 		case sloppy:
-			m.Notes = append(m.Notes, fmt.Sprintf("left out: %v", err))
+			m.Notes = append(m.Notes, fmt.Sprintf("ignoring %v", err))
 		default:
 			return m, err
 		}
@@ -116,7 +116,7 @@ func checkOption(k, v string, has bool) error {
 	}
 	switch {
 	case !ok:
-		return bad("GFS2 has no such option (mount -s passes over it)")
+		return bad("GFS2 has no such option (use mount -s to ignore it)")
 	case takes == "" && has:
 		return bad("takes no value")
 	case takes == "":
@@ -124,14 +124,14 @@ func checkOption(k, v string, has bool) error {
 	case k == "quota" && !has:
 		return nil // the same as quota=on
 	case k == "lockproto" && v == "lock_gulm":
-		return bad("lock_gulm is gone from kernel and cluster: use lock_dlm")
+		return bad("lock_gulm is no longer supported by the kernel or the cluster: use lock_dlm")
 	case takes == "text":
 		if v == "" && k != "hostdata" {
 			return bad("needs a value")
 		}
 	case takes == "number":
 		if _, err := strconv.ParseUint(v, 10, 31); err != nil {
-			return bad("takes a number, not %q", v)
+			return bad("invalid value %q: must be a number", v)
 		}
 	default:
 		for _, w := range strings.Fields(takes) {
@@ -139,7 +139,7 @@ func checkOption(k, v string, has bool) error {
 				return nil
 			}
 		}
-		return bad("takes %s, not %q", strings.ReplaceAll(takes, " ", ", "), v)
+		return bad("invalid value %q: must be one of %s", v, strings.ReplaceAll(takes, " ", ", "))
 	}
 	return nil
 }

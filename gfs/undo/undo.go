@@ -39,8 +39,8 @@ var (
 
 // Errors that callers branch on.
 var (
-	ErrFile   = errors.New("not a file of what a repair has overwritten, or a damaged one")
-	ErrDevice = errors.New("it belongs to another device")
+	ErrFile   = errors.New("not a valid undo file")
+	ErrDevice = errors.New("the undo file belongs to another device")
 )
 
 // Device is the device being repaired.
@@ -65,7 +65,7 @@ type Recorder struct {
 func Record(dev Device, path string) (*Recorder, error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("keep what is overwritten: %w", err)
+		return nil, fmt.Errorf("record undo data: %w", err)
 	}
 	b := be.AppendUint64([]byte(magic), uint64(dev.Size()))
 	id := uuid(dev)
@@ -79,7 +79,7 @@ func Record(dev Device, path string) (*Recorder, error) {
 		err = durable.SyncDir(filepath.Dir(path))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("keep what is overwritten in %s: %w", path, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("write undo file %s: %w", path, err), f.Close())
 	}
 	return &Recorder{Overlay: disk.NewOverlay(dev), dev: dev, f: f, kept: map[int64]bool{}}, nil
 }
@@ -122,12 +122,12 @@ func (r *Recorder) Flush() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("keep what is overwritten: %w", err)
+		return fmt.Errorf("record undo data: %w", err)
 	}
 
 	for _, p := range todo {
 		if _, err := r.dev.WriteAt(p.data, p.off); err != nil {
-			return fmt.Errorf("write byte %d: %w", p.off, err)
+			return fmt.Errorf("write at offset %d: %w", p.off, err)
 		}
 	}
 	if err := r.dev.Flush(); err != nil {
@@ -151,18 +151,18 @@ func (r *Recorder) Kept() int64 {
 func Restore(dev Device, path string) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return 0, fmt.Errorf("take a repair back: %w", err)
+		return 0, fmt.Errorf("undo repair: %w", err)
 	}
 	defer f.Close()
 	if _, err := read(f, dev, func([]byte, int64) error { return nil }); err != nil {
-		return 0, fmt.Errorf("take a repair back from %s: %w", path, err)
+		return 0, fmt.Errorf("undo repair from %s: %w", path, err)
 	}
 	n, err := read(f, dev, func(b []byte, off int64) error {
 		_, err := dev.WriteAt(b, off)
 		return err
 	})
 	if err != nil {
-		return n, fmt.Errorf("take a repair back from %s: %w", path, err)
+		return n, fmt.Errorf("undo repair from %s: %w", path, err)
 	}
 	if err := dev.Flush(); err != nil {
 		return n, fmt.Errorf("flush: %w", err)
@@ -181,11 +181,11 @@ func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total i
 		return 0, ErrFile
 	}
 	if size := int64(be.Uint64(h[len(magic):])); size != dev.Size() {
-		return 0, fmt.Errorf("%w: of %d bytes, this one has %d", ErrDevice, size, dev.Size())
+		return 0, fmt.Errorf("%w: that device had %d bytes, but this one has %d", ErrDevice, size, dev.Size())
 	}
 	was, is := [16]byte(h[len(magic)+8:]), uuid(dev)
 	if was != is && was != [16]byte{} && is != [16]byte{} {
-		return 0, fmt.Errorf("%w: to filesystem %s, this one is %s", ErrDevice, ondisk.FormatUUID(was), ondisk.FormatUUID(is))
+		return 0, fmt.Errorf("%w: it was recorded for filesystem %s, but this filesystem is %s", ErrDevice, ondisk.FormatUUID(was), ondisk.FormatUUID(is))
 	}
 
 	for at := int64(headLen); at+flushHead <= st.Size(); {
@@ -205,20 +205,20 @@ func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total i
 			if last {
 				return total, nil // torn
 			}
-			return total, fmt.Errorf("%w: at byte %d", ErrFile, at)
+			return total, fmt.Errorf("%w: wrong checksum at offset %d", ErrFile, at)
 		}
 		at += flushHead + n
 
 		for len(b) > 0 {
 			if len(b) < pieceHead || int64(len(b)-pieceHead) < int64(be.Uint32(b[8:])) {
-				return total, fmt.Errorf("%w: before byte %d", ErrFile, at)
+				return total, fmt.Errorf("%w: truncated record before offset %d", ErrFile, at)
 			}
 			off, k := int64(be.Uint64(b)), int64(be.Uint32(b[8:]))
 			if off < 0 || off+k > dev.Size() {
-				return total, fmt.Errorf("%w: %d bytes at %d", ErrFile, k, off)
+				return total, fmt.Errorf("%w: record of %d bytes at offset %d is outside the device", ErrFile, k, off)
 			}
 			if err := f(b[pieceHead:pieceHead+k], off); err != nil {
-				return total, fmt.Errorf("write byte %d: %w", off, err)
+				return total, fmt.Errorf("write at offset %d: %w", off, err)
 			}
 			total += k
 			b = b[pieceHead+k:]

@@ -33,11 +33,11 @@ var (
 func Take(dev fs.Reader) (Census, error) {
 	f, err := fs.Open(dev)
 	if err != nil {
-		return nil, fmt.Errorf("take a census: %w", err)
+		return nil, fmt.Errorf("list the files: %w", err)
 	}
 	root, err := f.Root()
 	if err != nil {
-		return nil, fmt.Errorf("take a census: %w", err)
+		return nil, fmt.Errorf("list the files: %w", err)
 	}
 	c := Census{}
 	seen := map[uint64]bool{root.Num.Addr: true}
@@ -140,9 +140,9 @@ func (before Census) Lost(after, other Census) (lost []string) {
 		y := after[a]
 		switch {
 		case y == nil:
-			lost = append(lost, fmt.Sprintf("%q (inode %d) is gone", x.Names[0], a))
+			lost = append(lost, fmt.Sprintf("%q (inode %d) is missing", x.Names[0], a))
 		case y.Sum != x.Sum:
-			lost = append(lost, fmt.Sprintf("%q (inode %d) has other bytes", x.Names[0], a))
+			lost = append(lost, fmt.Sprintf("%q (inode %d) has different contents", x.Names[0], a))
 		case other == nil || holds(other[a].Names, x.Names):
 			if !holds(y.Names, x.Names) {
 				lost = append(lost, fmt.Sprintf("%q (inode %d) is named %q", x.Names, a, y.Names))

@@ -62,14 +62,14 @@ func Disk(rng *rand.Rand, dev Device, blockSize int, blocks map[ondisk.MetaType]
 			at = blockSize / 2
 		}
 		copy(b[at:], c[at:])
-		return fmt.Sprintf("%s torn at byte %d, the rest is of %s", what, at, with), write(a, b)
+		return fmt.Sprintf("%s torn at byte %d, with the rest taken from %s", what, at, with), write(a, b)
 	case 6:
 		if err := write(a, c); err != nil {
 			return "", err
 		}
 		return fmt.Sprintf("%s and %s swapped", what, with), write(other, b)
 	case 7:
-		return fmt.Sprintf("%s written to the place of %s as well", what, with), write(other, b)
+		return fmt.Sprintf("%s also written over %s", what, with), write(other, b)
 	default:
 		at := rng.IntN(blockSize)
 		if kind == 8 { // within the header fields

@@ -52,7 +52,7 @@ func (m *maker) entry(dir *fs.Inode, name string, mode uint32, fill func(ip *fs.
 		return nil, err
 	}
 	if err := errors.Join(fill(ip), ip.Put()); err != nil {
-		return nil, fmt.Errorf("make %s: %w", name, err)
+		return nil, fmt.Errorf("create %s: %w", name, err)
 	}
 	return ip, dir.AddEntry(name, ip.Num, ondisk.DirentType(mode))
 }

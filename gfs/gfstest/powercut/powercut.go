@@ -79,12 +79,12 @@ func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Over
 		return nil
 	}
 	for i, e := range r.epochs {
-		if err := state(fmt.Sprintf("epoch %d: nothing", i), nil); err != nil {
+		if err := state(fmt.Sprintf("epoch %d: no writes", i), nil); err != nil {
 			return err
 		}
 		step := max(1, len(e)/max(limit, 1))
 		for k := 0; k < len(e); k += step {
-			if err := state(fmt.Sprintf("epoch %d: write %d of %d alone", i, k, len(e)), e[k:k+1]); err != nil {
+			if err := state(fmt.Sprintf("epoch %d: only write %d of %d", i, k, len(e)), e[k:k+1]); err != nil {
 				return err
 			}
 			if err := state(fmt.Sprintf("epoch %d: write %d of %d missing", i, k, len(e)), append(append([]write(nil), e[:k]...), e[k+1:]...)); err != nil {
@@ -109,7 +109,7 @@ func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Over
 				// The order matters only where writes overlap, and there every order is possible.
 				part[a], part[b] = part[b], part[a]
 			})
-			if err := state(fmt.Sprintf("epoch %d: random part %d (seed %d)", i, k, seed), part); err != nil {
+			if err := state(fmt.Sprintf("epoch %d: random subset %d (seed %d)", i, k, seed), part); err != nil {
 				return err
 			}
 		}
