@@ -54,17 +54,17 @@ var faces []Face
 
 func init() {
 	faces = []Face{
-		{"cman_tool", "cman's: status, nodes, leave, wait and more", (*App).cmanTool},
-		{"fence_tool", "fenced's: the fence domain", (*App).fenceTool},
-		{"fence_node", "fenced's: fence one node", (*App).fenceNode},
-		{"group_tool", "groupd's: all groups", (*App).groupTool},
-		{"corosync-cmapctl", "corosync's: the names that fence_scsi asks for", (*App).cmapctl},
-		{"clustat", "rgmanager's: members and services", (*App).clustat},
-		{"clusvcadm", "rgmanager's: enable, disable and relocate services", (*App).clusvcadm},
-		{"rg_test", "rgmanager's: in which order the services of a cluster.conf start", (*App).rgTest},
-		{"ccs_config_validate", "check a cluster.conf", (*App).ccsConfigValidate},
-		{"ccs_config_dump", "write the cluster as a cluster.conf", (*App).ccsConfigDump},
-		{"ccs_tool", "list nodes and fence devices", (*App).ccsTool},
+		{"cman_tool", "Show and manage cluster membership (from cman)", (*App).cmanTool},
+		{"fence_tool", "Show the fence domain and the fencing history (from fenced)", (*App).fenceTool},
+		{"fence_node", "Fence or unfence a node (from fenced)", (*App).fenceNode},
+		{"group_tool", "Show the state of the cluster's groups (from groupd)", (*App).groupTool},
+		{"corosync-cmapctl", "Show the cluster and node names that fence_scsi queries (from corosync)", (*App).cmapctl},
+		{"clustat", "Show the status of members and services (from rgmanager)", (*App).clustat},
+		{"clusvcadm", "Enable, disable and relocate services (from rgmanager)", (*App).clusvcadm},
+		{"rg_test", "Show the start order of the services in a cluster.conf (from rgmanager)", (*App).rgTest},
+		{"ccs_config_validate", "Validate a cluster.conf", (*App).ccsConfigValidate},
+		{"ccs_config_dump", "Print the cluster configuration as a cluster.conf", (*App).ccsConfigDump},
+		{"ccs_tool", "List nodes and fence devices", (*App).ccsTool},
 	}
 }
 
@@ -92,7 +92,7 @@ func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 			return f.run(a, args)
 		}
 	}
-	fmt.Fprintf(a.Err, "%s: not a name of this program\n", a.name)
+	fmt.Fprintf(a.Err, "%s: unknown command name\n", a.name)
 	return 2
 }
 

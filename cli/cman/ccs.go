@@ -14,7 +14,7 @@ ccs_config_dump [options]
 Options:
   -h               Print this help, then exit
   -V               Print program version information, then exit
-  -r               Accepted: it is always the running cluster that is shown
+  -r               Ignored: the running configuration is always shown
 `
 
 // ccsConfigDump implements ccs_config_dump(8), which prints the cluster configuration as a
@@ -47,7 +47,7 @@ Commands:
   lsnode [-c <file>]     List nodes
   lsfence [-c <file>]    List fence devices
   update, addnode, delnode, addfence, delfence, create
-                         Refused, with the command that does it
+                         Not supported; prints the clusteradm command to use instead
 `
 
 // ccsTool implements the read-only commands of ccs_tool(8). Without a file, it shows the running
@@ -77,7 +77,7 @@ func (a *App) ccsTool(args []string) int {
 	}[op]
 	switch {
 	case next != "":
-		return a.refuse(next, "no file is edited: the configuration is the cluster's")
+		return a.refuse(next, "editing cluster.conf is not supported: the configuration is stored in the cluster state")
 	case op != "lsnode" && op != "lsfence":
 		fmt.Fprint(a.Err, ccsToolUsage)
 		return 1

@@ -73,7 +73,7 @@ func (a *App) clustat(args []string) int {
 	for {
 		c, err := a.cluster()
 		if err == nil && c.Health == api.HealthUninit {
-			err = api.Errorf(api.CodeUnreachable, "clusteradm join HOST:PORT", "this host is in no cluster")
+			err = api.Errorf(api.CodeUnreachable, "clusteradm join HOST:PORT", "this host has not joined a cluster")
 		}
 		if err != nil {
 			e := api.AsError(err)
@@ -189,7 +189,7 @@ func (a *App) noService(service string) int {
 	if !strings.Contains(service, ":") {
 		service = "service:" + service
 	}
-	a.refuse("clusteradm status", "there is no service %s: this cluster runs none", clean(service))
+	a.refuse("clusteradm status", "service %q not found: this cluster has no services", clean(service))
 	return notFound
 }
 

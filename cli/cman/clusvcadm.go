@@ -20,18 +20,18 @@ Resource Group Control Commands:
   -v                     Display version and exit
   -d <group>             Disable <group>.  It stays off until it is enabled
   -e <group>             Enable <group>
-  -e <group> -F          Enable <group> where its failover domain says
+  -e <group> -F          Enable <group> according to its failover domain
   -e <group> -m <member> Enable <group> on <member>
   -r <group> -m <member> Relocate <group> [to <member>]
-  -M <group> -m <member> Migrate <group> to <member>: not possible here
+  -M <group> -m <member> Migrate <group> to <member> (not supported)
   -q                     Quiet operation
   -R <group>             Restart a group in place.
-  -s <group>             Stop <group>.  Here it stays off until it is enabled
-  -Z <group>             Freeze resource group: nothing is done about it
+  -s <group>             Stop <group>.  As with -d, it stays off until it is enabled
+  -Z <group>             Freeze resource group: ignore its failures and do not move it
   -U <group>             Unfreeze (thaw) resource group
-  -c <group>             Convalesce: forget what has failed in <group>
+  -c <group>             Convalesce: clear the recorded failures of <group>
 Resource Group Locking (for cluster Shutdown / Debugging):
-  -l                     Lock resource groups: none starts
+  -l                     Lock resource groups: prevent them from starting
   -S                     Show lock state
   -u                     Unlock resource groups
 `
@@ -230,21 +230,21 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	yes, no := true, false
 	switch q.do {
 	case 'M':
-		fmt.Fprintf(a.Err, "next: clusvcadm -r %s -m %s, which stops it and starts it there\n", clean(q.name), clean(target))
+		fmt.Fprintf(a.Err, "next: clusvcadm -r %s -m %s, which stops the service and starts it on that node\n", clean(q.name), clean(target))
 		return invalid, ""
 	case 'Z', 'U':
 		freeze := q.do == 'Z'
 		return a.ask(g, api.ServiceChange{Frozen: &freeze}, func(api.Service) bool { return true })
 	case 'd', 's':
 		if q.do == 's' {
-			fmt.Fprintf(a.Err, "%s: it stays off until clusvcadm -e %s\n", a.name, clean(q.name))
+			fmt.Fprintf(a.Err, "%s: the service stays stopped until you run clusvcadm -e %s\n", a.name, clean(q.name))
 		}
 		return a.ask(g, api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
 	case 'c':
 		// Refuse, because the service would start while the operator who disabled it may be working
 		// on its data.
 		if g.State == api.ServiceDisabled {
-			fmt.Fprintf(a.Err, "%s: it is disabled\nnext: clusvcadm -e %s, which starts it\n", a.name, clean(q.name))
+			fmt.Fprintf(a.Err, "%s: the service is disabled\nnext: clusvcadm -e %s, which enables and starts it\n", a.name, clean(q.name))
 			return invalid, ""
 		}
 		return a.ask(g, api.ServiceChange{Disabled: &no}, func(s api.Service) bool { return s.State == api.ServiceStarted })

@@ -26,7 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testout"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -304,7 +304,7 @@ func TestAnswers(t *testing.T) {
 		code int
 		errs string // part of stderr; "" = empty
 	}{
-		{ok, "clustat -Q", 0, ""}, {lost, "clustat -Q", 1, ""}, {ok, "clustat -m none", 255, ""}, {ok, "clustat -s web", 255, "there is no service service:web"},
+		{ok, "clustat -Q", 0, ""}, {lost, "clustat -Q", 1, ""}, {ok, "clustat -m none", 255, ""}, {ok, "clustat -s web", 255, `service "service:web" not found`},
 		{ok, "clustat -i 1 -x", 1, ""}, {uninit, "clustat", 1, "Could not connect to CMAN"}, {ok, "clustat -v", 0, ""}, {ok, "clustat -h", 0, ""},
 		{ok, "cman_tool", 1, "cman_tool: no operation specified"}, {ok, "cman_tool status nodes", 1, "can't specify two operations"}, {ok, "cman_tool frob", 1, "unknown option frob"},
 		{ok, "cman_tool -y status", 1, "invalid option -- 'y'"}, {ok, "cman_tool expected -e x", 1, "argument to e (x) is not an integer"}, {ok, "cman_tool -h", 0, ""}, {ok, "cman_tool -V", 0, ""},
@@ -316,9 +316,9 @@ func TestAnswers(t *testing.T) {
 		{ok, "fence_tool join", 0, ""}, {uninit, "fence_tool join", 1, "clusteradm join"}, {ok, "fence_tool leave", 1, "next: clusteradm leave"}, {ok, "fence_tool", 1, "no operation"}, {ok, "fence_tool up", 1, "unknown option up"},
 		{ok, "fence_node", 1, "no node name"}, {ok, "fence_node n4", 0, "fence n4 success"}, {ok, "fence_node n1", 1, "next: clusteradm fence_manual n1"},
 		{ok, "fence_node -U", 0, "unfence n3 success"}, {ok, "fence_node -U n1", 1, "unfence n1 failed"}, {ok, "fence_node -U n1", 1, "next: systemctl start clusterd, on n1"},
-		{ok, "corosync-cmapctl -g nope", 1, "CS_ERR_NOT_EXIST"}, {ok, "corosync-cmapctl -g totem.cluster_name", 0, ""}, {ok, "fence_node nope", 1, "no node is called nope"}, {ok, "fence_node a b", 1, "unknown option b"},
-		{ok, "group_tool dump dlm", 1, "no log of dlm"}, {ok, "group_tool -z", 1, "Please use '-h' for usage."},
-		{ok, "other", 2, "not a name"},
+		{ok, "corosync-cmapctl -g nope", 1, "CS_ERR_NOT_EXIST"}, {ok, "corosync-cmapctl -g totem.cluster_name", 0, ""}, {ok, "fence_node nope", 1, `node "nope" not found`}, {ok, "fence_node a b", 1, "unknown option b"},
+		{ok, "group_tool dump dlm", 1, `cannot dump "dlm"`}, {ok, "group_tool -z", 1, "Please use '-h' for usage."},
+		{ok, "other", 2, "unknown command name"},
 	} {
 		code, _, errs := c.f.run(t, strings.Fields(c.argv)...)
 		if code != c.code || !strings.Contains(errs, c.errs) || c.errs == "" && errs != "" {
@@ -354,7 +354,7 @@ func TestKill(t *testing.T) {
 		s.Fences = append(s.Fences, api.Fence{Node: "n10", Waiting: "an operator who has reset it: clusteradm fence_manual n10"})
 		return s
 	})
-	if code, _, errs := f.run(t, "fence_node", "n10"); code != 1 || !strings.Contains(errs, "fence n10 failed\nfence_node: the fence is open and waits for an operator who has reset it") || !strings.Contains(errs, "next: clusteradm fence_manual n10") {
+	if code, _, errs := f.run(t, "fence_node", "n10"); code != 1 || !strings.Contains(errs, "fence n10 failed\nfence_node: fencing is not complete and is waiting for an operator who has reset it") || !strings.Contains(errs, "next: clusteradm fence_manual n10") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f = newFake(t, func(int) any {
@@ -400,7 +400,7 @@ func TestReload(t *testing.T) {
 	if len(f.posted) != 2 || !strings.Contains(f.posted[0], "config_version") {
 		t.Errorf("%q", f.posted)
 	}
-	if code, out := run("version", "-r43"); code != 1 || !strings.Contains(out, "has config_version 42, and 43 is asked for") {
+	if code, out := run("version", "-r43"); code != 1 || !strings.Contains(out, "has config_version 42, but at least 43 was requested") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 	f.answer = api.ClusterConfImported{Refused: true, Notes: []api.ClusterConfNote{{Line: 4, Weight: "refused", What: "two_node=1", Text: "needs an arbiter"}, {Line: 5, Weight: "kept"}}}
@@ -483,7 +483,7 @@ func TestValidateFace(t *testing.T) {
 		{"-f " + bad, 3, bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
 		{"-q -f " + bad, 3, bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
 		{"-q -v -f " + good, 255, "", "Error: invalid options. -v can not be set together with -q\n"},
-		{"-r", 255, "", "Error: there is no running cluster.conf; validate a file with -f\n"},
+		{"-r", 255, "", "Error: the running cluster does not use a cluster.conf; validate a file with -f\n"},
 	} {
 		code, out, errs := runOn(t.Context(), "none", append([]string{"ccs_config_validate"}, strings.Fields(c.args)...)...)
 		if code != c.code || out != c.out || errs != c.errs {

@@ -27,18 +27,18 @@ cman_tool <join|leave|kill|expected|votes|version|wait|status|nodes|services|deb
     -F <format>        Columns: id,name,type,addr,votes,exp,state
   services           Show the fence domain and the lockspaces
   version            Show the version
-    -r [version]       Take the cluster.conf of this host over (clusteradm config import)
+    -r [version]       Import this host's cluster.conf (clusteradm config import)
   wait               Wait until the node is a member of a cluster
     -q                 Wait until the cluster is quorate
     -t <seconds>       Maximum time to wait
   leave [remove] [force]
     -w                 Wait until this node has left
     -t <seconds>       Maximum time to wait
-  expected -e <votes>  Set how many nodes vote: 1, 3 or 5
+  expected -e <votes>  Set the number of voting nodes: 1, 3 or 5
   kill
     -n <nodename>      Fence a member; may be repeated
   join, votes, debug
-                     Refused, with the command that does it
+                     Not supported; prints the clusteradm command to use instead
 
   -h                 Print this help, then exit
   -V                 Print program version information, then exit
@@ -406,7 +406,7 @@ func (a *App) cmanJoin(o cmanArgs) int {
 		return a.connect(err)
 	}
 	if c.Health == api.HealthUninit {
-		return a.refuse("clusteradm join HOST:PORT (the token: clusteradm token create, on a member)", "cannot join without a token")
+		return a.refuse("clusteradm join HOST:PORT (to get a token, run clusteradm token create on a member)", "cannot join without a token")
 	}
 	if o.wait || o.quorate {
 		return a.waitUntil(o.timeout, func(c cluster, err error) bool {
@@ -426,14 +426,14 @@ func (a *App) cmanReload(o cmanArgs) int {
 	}
 	b, err := readFile(file)
 	if err != nil {
-		return a.refuse("clusteradm config export", "Not reloading: %v. Nothing reads such a file while the cluster runs; a change is in force everywhere when its clusteradm command returns", err)
+		return a.refuse("clusteradm config export", "Not reloading: %v. The cluster does not need a cluster.conf; a change made with clusteradm takes effect on all nodes before the command returns", err)
 	}
 	c, _, err := clusterconf.Parse(file, b, clusterconf.Options{})
 	if err != nil {
 		return a.refuse("ccs_config_validate -f "+file, "Not reloading, configuration is not valid\n%v", err)
 	}
 	if c.Version < o.newest {
-		return a.die("Not reloading: %s has config_version %d, and %d is asked for", clean(file), c.Version, o.newest)
+		return a.die("Not reloading: %s has config_version %d, but at least %d was requested", clean(file), c.Version, o.newest)
 	}
 	d, err := post[api.ClusterConfImported](a, api.PathClusterConf, api.ClusterConfImport{File: file, Text: string(b)})
 	if err != nil {
@@ -500,5 +500,5 @@ func (a *App) cmanRefused(o cmanArgs) int {
 		}
 		return a.refuse("clusteradm quorum show", "can't set votes: every voter has one vote")
 	}
-	return a.refuse("clusteradm events", "%s is not possible: the daemon's log level is set in its configuration file", o.op)
+	return a.refuse("clusteradm events", "%s is not supported: the daemon's log level is set in its configuration file", o.op)
 }

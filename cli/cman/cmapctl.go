@@ -10,8 +10,8 @@ const cmapctlUsage = `Usage:
 
 corosync-cmapctl [-g] [key_name...]
 
-Prints the keys that begin with the given names, or all; with -g exactly those.
-Known are totem.cluster_name and nodelist: what fence agents ask corosync for.
+Print the keys that start with the given names, or all keys. With -g, names must match exactly.
+Only the keys that fence agents query are available: totem.cluster_name and nodelist.
 `
 
 // cmapctl implements the read-only part of corosync-cmapctl(8). fence_scsi derives its keys from

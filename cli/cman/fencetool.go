@@ -16,14 +16,14 @@ fence_tool <ls|join|leave|dump> [options]
 
 Actions:
   ls               List nodes status
-  join             Join the default fence domain (each member is in it)
-  leave            Refused: clusteradm leave
-  dump             Dump the history of fencing
+  join             Join the default fence domain (every cluster member is already in it)
+  leave            Not supported; use clusteradm leave
+  dump             Dump the fencing history
 
 Options:
   -n               Show all node information in ls
   -t, -q, -m, -w <seconds>
-                   Accepted
+                   Accepted and ignored
   -V               Print program version information, then exit
   -h               Print this help, then exit
 `
@@ -70,7 +70,7 @@ func (a *App) fenceTool(args []string) int {
 		}
 		return a.refuse("clusteradm status", "join not complete: %s is %s", clean(c.Node), c.self().State)
 	}
-	return a.refuse("clusteradm leave", "cannot leave: a member of the cluster is in its fence domain, and leaves both together")
+	return a.refuse("clusteradm leave", "cannot leave: a node can leave the fence domain only by leaving the cluster")
 }
 
 // fenceList prints the same output as do_list in fence_tool. In fenced, the master is the member
@@ -178,8 +178,8 @@ const fenceNodeUsage = `Usage:
 fence_node [options] node_name
 
 Options:
-  -U               Unfence the node, the local one if no name is given
-  -v               Show what is done
+  -U               Unfence the node (default: the local node)
+  -v               Show the details of the operation
   -h               Print this help, then exit
   -V               Print program version information, then exit
 `
@@ -227,7 +227,7 @@ func (a *App) fenceNode(args []string) int {
 	i := slices.IndexFunc(c.Nodes, func(n api.Node) bool { return n.Name == victim })
 	if i < 0 {
 		fmt.Fprintf(a.Err, "%s %s failed\n", word, clean(victim))
-		return a.refuse("clusteradm node list", "no node is called %s", clean(victim))
+		return a.refuse("clusteradm node list", "node %q not found", clean(victim))
 	}
 	if word == "unfence" {
 		return a.unfence(victim, verbose)
@@ -235,7 +235,7 @@ func (a *App) fenceNode(args []string) int {
 	n := c.Nodes[i]
 	if n.State == api.NodeFenced {
 		if verbose {
-			fmt.Fprintf(a.Err, "%s %s: it is %s since %s\n", word, clean(victim), n.State, n.Since.In(a.Zone).Format("2006-01-02 15:04:05"))
+			fmt.Fprintf(a.Err, "%s %s: the node has been %s since %s\n", word, clean(victim), n.State, n.Since.In(a.Zone).Format("2006-01-02 15:04:05"))
 		}
 		fmt.Fprintf(a.Err, "%s %s success\n", word, clean(victim))
 		return 0
@@ -245,9 +245,9 @@ func (a *App) fenceNode(args []string) int {
 	}
 	fmt.Fprintf(a.Err, "%s %s failed\n", word, clean(victim))
 	if n.State == api.NodeLost {
-		return a.refuse("clusteradm fence_manual "+victim, "the fence of %s is open and waits for %s", clean(victim), clean(waiting(c, victim)))
+		return a.refuse("clusteradm fence_manual "+victim, "fencing of %s is not complete and is waiting for %s", clean(victim), clean(waiting(c, victim)))
 	}
-	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced when its lease is over, and not before", clean(victim), n.State)
+	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced only after its lease has expired", clean(victim), n.State)
 }
 
 // fenceNow requests that a member be fenced and waits for confirmation. It fails if no automatic
@@ -261,7 +261,7 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		e := api.AsError(err)
 		return fail(e.Next, e.Message)
 	}
-	why := "the cluster does not answer"
+	why := "the cluster does not respond"
 	// stuck counts the consecutive polls in which only manual confirmation was left. One poll is
 	// not enough, because the leader may not have chosen a method yet.
 	stuck := 0
@@ -283,7 +283,10 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		if err != nil {
 			continue
 		}
-		if why = "the fence is open and waits for " + waiting(c, n.Name); strings.Contains(why, "an operator who has reset it") {
+		why = "fencing is not complete and is waiting for " + waiting(c, n.Name)
+		// api.Fence has no field for this state. Every release names the command only when manual
+		// confirmation is the last method left.
+		if strings.Contains(why, "clusteradm fence_manual "+n.Name) {
 			if stuck++; stuck == 15 {
 				break
 			}
@@ -300,7 +303,7 @@ func waiting(c cluster, node string) string {
 			return f.Waiting
 		}
 	}
-	return "an operator"
+	return "manual confirmation"
 }
 
 const groupToolUsage = `Usage:
@@ -314,11 +317,11 @@ Options:
 compat             Show compatibility mode that groupd is running
 
 ls                 Show group state
-   -g <num>        0: as fence_tool shows it, 1: as groupd did. Default 0
+   -g <num>        Output format: 0 for fence_tool's (default), 1 for groupd's
    -n              Show all node information (with -g0)
-   -v              The same
+   -v              Same as -n
 
-dump [fence]       Show the history of fencing (fence_tool dump)
+dump [fence]       Show the fencing history (fence_tool dump)
 `
 
 // groupTool implements group_tool(8).
@@ -366,7 +369,7 @@ func (a *App) groupTool(args []string) int {
 		return 0
 	case "dump":
 		if what != "" && !strings.HasPrefix(what, "fence") {
-			return a.refuse("clusteradm events", "there is no log of %s", clean(what))
+			return a.refuse("clusteradm events", "cannot dump %q: only the fence log is available", clean(what))
 		}
 		return a.fenceDump()
 	}

@@ -148,7 +148,7 @@ func TestClusvcadm(t *testing.T) {
 		{"-e old -m n2.example.org", 0, "'n2.example.org' not in membership list\nClosest match: 'n2'\nMember n2 trying to enable service:old...Success\nservice:old is now running on n2\n", ""},
 		{"-d web", 0, "Local machine disabling service:web...Success\n", ""},
 		{"-d stuck", 254, "Local machine disabling service:stuck...Aborted; service failed\n", "could not stop it"},
-		{"-s web", 0, "Local machine stopping service:web...Success\n", "it stays off until clusvcadm -e web"},
+		{"-s web", 0, "Local machine stopping service:web...Success\n", "stays stopped until you run clusvcadm -e web"},
 		{"-R web", 0, "Local machine trying to restart service:web...Success\n", ""},
 		{"-R old", 248, "Local machine trying to restart service:old...Invalid operation for resource\n", ""},
 		{"-R stuck", 254, "Local machine trying to restart service:stuck...Aborted; service failed\n", "could not stop it"},

@@ -68,7 +68,7 @@ func (a *App) rgRead(file string) (*clusterconf.Config, []*clusterconf.Resource,
 		err = c.Validate()
 	}
 	if err == nil && c.RM == nil {
-		err = errors.New(file + ": there is no <rm>")
+		err = errors.New(file + ": no <rm> section found")
 	}
 	if err != nil {
 		fmt.Fprintf(a.Out, "Error parsing %s\n", clean(file))
@@ -97,8 +97,8 @@ func (a *App) rgTree(do, file string, args []string) int {
 	}
 	op, kind, name := args[0], args[1], args[2]
 	if do == "test" && op != "status" {
-		return a.refuse("clusteradm service start NAME, or rg_test noop FILE "+op+" "+kind+" "+name+" for the order alone",
-			"a service starts and stops only where the cluster places it")
+		return a.refuse("clusteradm service start NAME, or rg_test noop FILE "+op+" "+kind+" "+name+" to show only the order",
+			"test mode cannot start or stop resources: only the cluster starts and stops services")
 	}
 	r := findResource(all, kind, name)
 	if r == nil {
@@ -112,7 +112,7 @@ func (a *App) rgTree(do, file string, args []string) int {
 		return 0
 	}
 	if do == "test" {
-		return a.refuse("clusteradm service show NAME", "rg_test runs no agents")
+		return a.refuse("clusteradm service show NAME", "test mode cannot check the status, because rg_test does not run resource agents")
 	}
 	fmt.Fprintf(a.Out, w[0], clean(name))
 	order := r.Starts()

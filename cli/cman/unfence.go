@@ -22,7 +22,7 @@ func (a *App) unfence(node string, verbose bool) int {
 	}
 	fmt.Fprintf(a.Err, "unfence %s failed\n", clean(node))
 	if err == nil {
-		return a.refuse("clusteradm fence device list", "%s is not let in by every device", clean(node))
+		return a.refuse("clusteradm fence device list", "at least one fence device failed to unfence %s", clean(node))
 	}
 	e := api.AsError(err)
 	return a.refuse(e.Next, "%s", clean(e.Message))

@@ -18,13 +18,13 @@ ccs_config_validate [options]
 Options:
   -h               Print this help, then exit
   -V               Print program version information, then exit
-  -v               Also say what becomes of each option here
+  -v               Also show how Blockhouse handles each option
   -q               Be very quiet
   -f configfile    Validate this file (default ` + DefaultClusterConf + `)
-  -l configfile    The same
+  -l configfile    Same as -f
   -R version       Ensure that config_version is newer than this
   -u -n -o -t tempfile -C loader
-                   Accepted and ignored: there is no schema to load
+                   Accepted and ignored, because no schema is used
 `
 
 // The exit statuses of ccs_config_validate. 1 and 3 come from xmllint, and its own start at 253.
@@ -58,11 +58,11 @@ func (a *App) ccsConfigValidate(args []string) int {
 			quiet = true
 		case 'R':
 			if old, err = strconv.Atoi(o.arg); err != nil {
-				fmt.Fprintf(a.Err, "Error: invalid options. -R %s is no number\n", clean(o.arg))
+				fmt.Fprintf(a.Err, "Error: invalid options. -R %s is not a number\n", clean(o.arg))
 				return exitValidate
 			}
 		case 'r':
-			fmt.Fprintln(a.Err, "Error: there is no running cluster.conf; validate a file with -f")
+			fmt.Fprintln(a.Err, "Error: the running cluster does not use a cluster.conf; validate a file with -f")
 			return exitValidate
 		}
 	}

@@ -13,9 +13,9 @@ import (
 )
 
 // clusterd defines the fence_clusterd agent.
-var clusterd = spec{name: "fence_clusterd", short: "Fence agent for Blockhouse: the targets cut a node off",
-	long: "fence_clusterd has a Blockhouse cluster evict a node: every iSCSI target shuts the node's initiator out, finishes or aborts what it has in flight, " +
-		"and only then the node counts as off. Its power stays on. It may come back after the action on. The agent runs on any member of the Blockhouse cluster but the node itself.",
+var clusterd = spec{name: "fence_clusterd", short: "Fence agent for Blockhouse target-level fencing",
+	long: "fence_clusterd evicts a node from a Blockhouse cluster. Every iSCSI target revokes the access of the node's initiator and completes or aborts its outstanding commands. " +
+		"Only then is the node reported as off, although it stays powered on. The on action allows the node to rejoin. Run the agent on any cluster member except the node being fenced.",
 	fallback: "off"}
 
 func init() {
@@ -71,7 +71,7 @@ func (c *call) cut() int {
 	if s := c.params["power_timeout"]; s != "" {
 		n, err := strconv.ParseFloat(s, 64)
 		if err != nil || n <= 0 || n > 86400 {
-			return c.fail("power_timeout=%s: seconds are needed", s)
+			return c.fail("invalid power_timeout %q: must be a positive number of seconds, at most 86400", s)
 		}
 		limit = time.Duration(n * float64(time.Second))
 	}
@@ -81,7 +81,7 @@ func (c *call) cut() int {
 	if _, err := repeat[api.Done](c, api.PathFenceRun, api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.who()}); err != nil {
 		return c.fail("%v", err)
 	}
-	last := "nobody has answered"
+	last := "no response from the cluster"
 	for {
 		n, err := c.lookup()
 		switch {
@@ -95,7 +95,7 @@ func (c *call) cut() int {
 			last = fmt.Sprintf("%s is %s", n.Name, n.State)
 		}
 		if !c.wait() {
-			return c.fail("%s is not proved to be off after %v: %s (clusteradm fence list)", c.node, limit, last)
+			return c.fail("fencing of %s was not confirmed within %v: %s (see clusteradm fence list)", c.node, limit, last)
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (c *call) letIn() int {
 		return c.fail("%v", err)
 	}
 	if err == nil && !t.OK {
-		return c.fail("%s has not unfenced itself on every device (clusteradm fence unfence %s)", c.node, c.node)
+		return c.fail("at least one fence device failed to unfence %s (retry with clusteradm fence unfence %s)", c.node, c.node)
 	}
 	fmt.Fprintln(c.out, "Success: Powered ON")
 	return done

@@ -83,7 +83,7 @@ func arguments(args []string) (map[string]string, error) {
 		name, v, has := strings.Cut(args[i], "=")
 		opt := flags[name]
 		if opt == "" {
-			return nil, fmt.Errorf("unknown option %s: want -o ACTION -n NODE, or NAME=VALUE lines on standard input", args[i])
+			return nil, fmt.Errorf("unknown option %s: use -o ACTION -n NODE, or NAME=VALUE lines on standard input", args[i])
 		}
 		if !has {
 			if i++; i == len(args) {
@@ -107,7 +107,7 @@ func (s *spec) main(ctx context.Context, params map[string]string, stdout, stder
 	c.node = first(params, "plug", "port", "nodename")
 	i := slices.IndexFunc(s.actions, func(a action) bool { return strings.EqualFold(a.name, name) })
 	if i < 0 {
-		return c.fail("it has no action %s", strconv.Quote(name))
+		return c.fail("unknown action %s", strconv.Quote(name))
 	}
 	if s.actions[i].run == nil {
 		if s.actions[i].name == "metadata" {
@@ -116,7 +116,7 @@ func (s *spec) main(ctx context.Context, params map[string]string, stdout, stder
 		return done
 	}
 	if c.node == "" && !slices.Contains([]string{"monitor", "list", "list-status"}, name) {
-		return c.fail("no node is given: plug=NODE or nodename=NODE")
+		return c.fail("no node specified: use plug=NODE or nodename=NODE")
 	}
 	socket := params["socket"]
 	if socket == "" {
@@ -166,7 +166,7 @@ func (s *spec) metadata(w io.Writer) {
 		{name: "action", kind: "string", fallback: s.fallback, getopt: "-o, --action=[action]", short: "Fencing action", required: true},
 		{name: "plug", kind: "string", getopt: "-n, --plug=[node]", short: "Name of the node in the Blockhouse cluster", obsoletes: "port"},
 		{name: "port", kind: "string", getopt: "-n, --plug=[node]", short: "Name of the node in the Blockhouse cluster", deprecated: true},
-		{name: "power_timeout", kind: "second", fallback: "50", getopt: "--power-timeout=[seconds]", short: "How long to wait for the proof that the node is off"},
+		{name: "power_timeout", kind: "second", fallback: "50", getopt: "--power-timeout=[seconds]", short: "Seconds to wait for confirmation that the node is fenced"},
 		{name: "socket", kind: "string", fallback: verbs.DefaultSocket, getopt: "--socket=[path]", short: "Unix socket of clusterd on this host"},
 	} {
 		if p.name == "power_timeout" && s.name != clusterd.name {
@@ -229,7 +229,7 @@ func (c *call) lookup() (api.Node, error) {
 			return n, nil
 		}
 	}
-	return api.Node{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", c.node)
+	return api.Node{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", c.node)
 }
 
 // wait sleeps for one polling interval. It returns false if the context is done first.
@@ -270,7 +270,7 @@ func (c *call) state() int {
 	}
 	st := power(n)
 	if st == failed {
-		return c.fail("%s is %s: nobody can say that it is off", n.Name, n.State)
+		return c.fail("%s is %s: cannot confirm that it is off", n.Name, n.State)
 	}
 	fmt.Fprintf(c.out, "Status: %s\n", map[int]string{done: "ON", off: "OFF"}[st])
 	return st

@@ -215,8 +215,8 @@ func TestStatus(t *testing.T) {
 		want   int
 		text   string
 	}{
-		{"action=status\nplug=n9", false, 1, "no node is called n9"}, {"action=status", false, 1, "no node is given"}, {"action=monitor", false, 0, ""},
-		{"action=list", false, 0, "n1,\nn2,\n"}, {"action=list-status", false, 0, "n1,,on\nn2,,off\n"}, {"action=reboot\nplug=n2", false, 1, "no action"},
+		{"action=status\nplug=n9", false, 1, `node "n9" not found`}, {"action=status", false, 1, "no node specified"}, {"action=monitor", false, 0, ""},
+		{"action=list", false, 0, "n1,\nn2,\n"}, {"action=list-status", false, 0, "n1,,on\nn2,,off\n"}, {"action=reboot\nplug=n2", false, 1, "unknown action"},
 		{"action=validate-all\nplug=n2", false, 0, ""},
 		// Without quorum, the agent must not report a node as off.
 		{"action=status\nplug=n2", true, 1, "no quorum"}, {"action=monitor", true, 1, "no quorum"},
@@ -252,7 +252,7 @@ func TestClusterdOff(t *testing.T) {
 			d.node.State = api.NodeFenced
 		}
 	}
-	if st, out := d.runIn(expiring{ctx}, t, &clusterd, long, "nodename=n2", "power_timeout=60"); st != 1 || !strings.Contains(out, "n2 is not proved to be off after 1m0s: n2 is online") {
+	if st, out := d.runIn(expiring{ctx}, t, &clusterd, long, "nodename=n2", "power_timeout=60"); st != 1 || !strings.Contains(out, "fencing of n2 was not confirmed within 1m0s: n2 is online") {
 		t.Errorf("exit %d: %s", st, out)
 	}
 	if len(d.posts) != 2 || !strings.HasPrefix(d.posts[1], `/v1/fence/run {"node":"n2","reason":"off","confirm":"n2","keep_out":true`) {

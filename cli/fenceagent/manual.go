@@ -10,9 +10,9 @@ import (
 
 // manual defines the fence_manual agent. When it is run with arguments, fence_manual is the
 // operator's confirmation command instead.
-var manual = spec{name: "fence_manual", short: "Fence agent for operators: somebody resets the node by hand",
-	long: "fence_manual waits until an operator has reset the node and said so on a member of the Blockhouse cluster (clusteradm fence_manual NODE), " +
-		"or until the cluster has proved by itself that the node is off, or the node has come back in a new incarnation.",
+var manual = spec{name: "fence_manual", short: "Fence agent that waits for an operator to reset the node manually",
+	long: "fence_manual waits until an operator has reset the node and confirmed this on a member of the Blockhouse cluster (clusteradm fence_manual NODE). " +
+		"It also succeeds if the cluster fences the node by another method, or if the node restarts and rejoins.",
 	fallback: "off"}
 
 func init() {
@@ -44,11 +44,11 @@ func (c *call) await() int {
 			seen = max(seen, n.Incarnation)
 			if n.State != said {
 				said = n.State
-				fmt.Fprintf(c.err, "%s is %s. Once you have reset it: clusteradm fence_manual %s\n", n.Name, n.State, n.Name)
+				fmt.Fprintf(c.err, "%s is %s. After you have reset it, run: clusteradm fence_manual %s\n", n.Name, n.State, n.Name)
 			}
 		}
 		if !c.wait() {
-			return c.fail("ended before anybody said that %s was reset", c.node)
+			return c.fail("interrupted before the reset of %s was confirmed", c.node)
 		}
 	}
 }

@@ -64,22 +64,22 @@ var faces []Face
 
 func init() {
 	faces = []Face{
-		{"mkfs-gfs", "mkfs-gfs", "make a GFS2 filesystem", (*App).mkfs},
-		{"mkfs.gfs2", "mkfs-gfs", "gfs2-utils' name of mkfs-gfs", (*App).mkfs},
-		{"gfs2_mkfs", "mkfs-gfs", "gfs2-utils' older name of mkfs-gfs", (*App).mkfs},
-		{"gfs_mkfs", "mkfs-gfs", "GFS1's name of mkfs-gfs", (*App).mkfs},
-		{"gfs_tool", "clusteradm", "look at and tune a GFS2 filesystem", (*App).gfsTool},
-		{"gfs2_tool", "clusteradm", "the same under its later name", (*App).gfsTool},
-		{"gfs2_grow", "clusteradm", "make a GFS2 filesystem larger", (*App).gfs2Grow},
-		{"gfs2_jadd", "clusteradm", "add journals to a GFS2 filesystem", (*App).gfs2Jadd},
-		{"fsck-gfs", "clusteradm", "check and repair a GFS2 filesystem", (*App).fsckFace},
-		{"fsck.gfs2", "clusteradm", "gfs2-utils' name of fsck-gfs", (*App).fsckFace},
-		{"gfs2_fsck", "clusteradm", "gfs2-utils' older name of fsck-gfs", (*App).fsckFace},
-		{"gfs_fsck", "clusteradm", "GFS1's name of fsck-gfs", (*App).fsckFace},
-		{"gfs2_edit", "clusteradm", "show the structures of a GFS2 filesystem", (*App).gfs2Edit},
-		{"mount.gfs", "clusteradm", "mount(8)'s helper: mount a GFS2 filesystem with the options of GFS1 or GFS2", (*App).mountHelper},
-		{"mount.gfs2", "clusteradm", "the same for mount -t gfs2", (*App).mountHelper},
-		{"tunegfs2", "clusteradm", "change the superblock of a GFS2 filesystem", (*App).tunegfs2},
+		{"mkfs-gfs", "mkfs-gfs", "Create a GFS2 filesystem", (*App).mkfs},
+		{"mkfs.gfs2", "mkfs-gfs", "Create a GFS2 filesystem (gfs2-utils name for mkfs-gfs)", (*App).mkfs},
+		{"gfs2_mkfs", "mkfs-gfs", "Create a GFS2 filesystem (older gfs2-utils name for mkfs-gfs)", (*App).mkfs},
+		{"gfs_mkfs", "mkfs-gfs", "Create a GFS2 filesystem (GFS1 name for mkfs-gfs)", (*App).mkfs},
+		{"gfs_tool", "clusteradm", "Inspect and tune a GFS2 filesystem", (*App).gfsTool},
+		{"gfs2_tool", "clusteradm", "Inspect and tune a GFS2 filesystem (newer name for gfs_tool)", (*App).gfsTool},
+		{"gfs2_grow", "clusteradm", "Grow a GFS2 filesystem", (*App).gfs2Grow},
+		{"gfs2_jadd", "clusteradm", "Add journals to a GFS2 filesystem", (*App).gfs2Jadd},
+		{"fsck-gfs", "clusteradm", "Check and repair a GFS2 filesystem", (*App).fsckFace},
+		{"fsck.gfs2", "clusteradm", "Check and repair a GFS2 filesystem (gfs2-utils name for fsck-gfs)", (*App).fsckFace},
+		{"gfs2_fsck", "clusteradm", "Check and repair a GFS2 filesystem (older gfs2-utils name for fsck-gfs)", (*App).fsckFace},
+		{"gfs_fsck", "clusteradm", "Check and repair a GFS2 filesystem (GFS1 name for fsck-gfs)", (*App).fsckFace},
+		{"gfs2_edit", "clusteradm", "Show the on-disk structures of a GFS2 filesystem", (*App).gfs2Edit},
+		{"mount.gfs", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs)", (*App).mountHelper},
+		{"mount.gfs2", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs2)", (*App).mountHelper},
+		{"tunegfs2", "clusteradm", "Change the superblock of a GFS2 filesystem", (*App).tunegfs2},
 	}
 }
 
@@ -97,12 +97,12 @@ func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 	for _, f := range faces {
 		names = append(names, f.Name)
 	}
-	fmt.Fprintf(a.Err, "%s: not a name of this program; it answers to %s\n", name, strings.Join(names, ", "))
+	fmt.Fprintf(a.Err, "%s: unknown command name; run this binary as one of %s\n", name, strings.Join(names, ", "))
 	return 2
 }
 
 // errScheme means that a target's URL scheme has no Opener.
-var errScheme = errors.New("unknown kind of target")
+var errScheme = errors.New("unsupported URL scheme")
 
 // open opens a path or a URL.
 func (a *App) open(ctx context.Context, target string, write bool) (disk.Device, error) {

@@ -27,7 +27,7 @@ func Disk(urls ...string) (multipath.Options, error) {
 		for _, u := range us {
 			t := multipath.Target{Portal: u.Portal.HostPort(), IQN: u.Target, LUN: u.LUN}
 			if slices.Contains(o.Paths, t) {
-				return o, fmt.Errorf("iSCSI URL: portal %s came twice", t.Portal)
+				return o, fmt.Errorf("iSCSI URL: portal %s is listed twice", t.Portal)
 			}
 			o.Paths = append(o.Paths, t)
 		}

@@ -158,7 +158,7 @@ func titleOf(d edit.Dump) string {
 	if t := blockTitles[d.Meta]; t != "" {
 		return t
 	}
-	return "no structure: file data, or unused"
+	return "not metadata: file data or unused"
 }
 
 func printRecords(w io.Writer, d edit.Dump) {
@@ -388,7 +388,7 @@ func (a *App) askBlock(f *fs.FS, args []string) error {
 		}
 		i, _ := fs.FindRG(rgs, addr)
 		if i < 0 {
-			return fmt.Errorf("block %d: no resource group describes it", addr)
+			return fmt.Errorf("block %d: it is not in any resource group", addr)
 		}
 		fmt.Fprintln(a.Out, rgs[i].Addr)
 	case args[1] == "field" && len(args) == 3:

@@ -73,7 +73,7 @@ func TestLikeGfs2Edit(t *testing.T) {
 	}
 	// The original prints bogus output in these cases. It shows a nonexistent group as zeros, and
 	// parses the value of an attribute as the next attribute.
-	if r := ours(t, "", "gfs2_edit", "-p", "rg", "99", img); r.rc != 1 || !strings.Contains(r.err, "there are 3 resource groups, 0 to 2") {
+	if r := ours(t, "", "gfs2_edit", "-p", "rg", "99", img); r.rc != 1 || !strings.Contains(r.err, "has 3 resource groups, numbered 0 to 2") {
 		t.Errorf("%+v", r)
 	}
 	if r := ours(t, "", "gfs2_edit", "-p", "0x20bc", img); strings.Count(r.out, "ea_rec_len") != 2 || !strings.Contains(r.out, "user.big\n") {

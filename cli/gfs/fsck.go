@@ -30,18 +30,18 @@ const (
 )
 
 const fsckUsageText = `Usage: %s [-afhnpqvVy] <device>
-  -a, -p  preen: repair without asking; a clean filesystem is not looked at
+  -a, -p  preen: repair without prompting, and skip a clean filesystem
   -f      check even a clean filesystem (with -a and -p)
-  -n      repair nothing; dirty journals are replayed in memory
-  -y      repair without asking
-  -q      say less
-  -v      say more
-  -V      version
-  -h      this text
-  --undo FILE        keep what a repair overwrites in FILE, a new one
-  --undo-from FILE   take the whole repair back that FILE belongs to, and end
-  --even-if-mounted  do not ask clusterd whether a node has it mounted
-Without -a, -n, -p or -y it checks first and asks before it repairs.
+  -n      check only; replay dirty journals in memory and write nothing
+  -y      repair without prompting
+  -q      print less output
+  -v      print more output
+  -V      print the version
+  -h      print this help
+  --undo FILE        save the data that the repair overwrites in FILE, which must not exist
+  --undo-from FILE   undo the whole repair recorded in FILE, then exit
+  --even-if-mounted  do not check with clusterd whether a node has the filesystem mounted
+Without -a, -n, -p or -y, the command checks first and prompts before repairing.
 `
 
 func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
@@ -98,17 +98,17 @@ func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
 		return fail(fsckUsage, "options -p/-a, -n and -y may not be used together")
 	}
 	if from != "" && count(preen, no, yes, keep != "") > 0 {
-		return fail(fsckUsage, "--undo-from takes a repair back and does nothing else: leave -a, -n, -p, -y and --undo out")
+		return fail(fsckUsage, "--undo-from only undoes a repair and cannot be combined with -a, -n, -p, -y or --undo")
 	}
 	if keep != "" && no {
-		return fail(fsckUsage, "-n repairs nothing, so there is nothing for --undo to keep")
+		return fail(fsckUsage, "--undo cannot be combined with -n, which makes no changes")
 	}
 	if target == "" {
 		return fail(fsckUsage, "no device specified; please use '-h' for help")
 	}
 	if !no && !strings.Contains(target, "://") {
 		if m, err := findMount(target); err == nil {
-			return fail(fsckUsage, "%s is mounted on %s: unmount it on every node first, or look with -n", m.Source, m.Point)
+			return fail(fsckUsage, "%s is mounted on %s: unmount it on every node first, or use -n for a read-only check", m.Source, m.Point)
 		}
 	}
 	d, err := a.open(ctx, target, !no)
@@ -160,7 +160,7 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 			return fsckOK
 		}
 		if err == nil && proto != "lock_nolock" {
-			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: a node may have it mounted, so -a and -p leave it alone; use -y when none has\n", name, target, proto)
+			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n", name, target, proto)
 			return fsckUncorrected
 		}
 	}
@@ -256,7 +256,7 @@ func summary(r fsck.Result) string {
 		parts = append(parts, "no errors")
 	}
 	if r.Left > 0 {
-		parts = append(parts, fmt.Sprintf("%d of them beyond repair", r.Left))
+		parts = append(parts, fmt.Sprintf("%d of them not repairable", r.Left))
 	}
 	return strings.Join(parts, ", ")
 }

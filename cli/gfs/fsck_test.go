@@ -66,9 +66,9 @@ func TestFsck(t *testing.T) {
 	if _, err := d.WriteAt([]byte{0, 0, 0, 9}, int64(f.Super.Root.Addr)<<12+52); err != nil { // di_nlink
 		t.Fatal(err)
 	}
-	run("", 4, "has 2 links, says 9\n", "-n", hurt)
-	run("", 4, "has 2 links, says 9\n", "-n", hurt)
-	run("", 1, "has 2 links, says 9\n", "-y", hurt)
+	run("", 4, "has 2 links, but its link count is 9\n", "-n", hurt)
+	run("", 4, "has 2 links, but its link count is 9\n", "-n", hurt)
+	run("", 1, "has 2 links, but its link count is 9\n", "-y", hurt)
 	run("", 0, ": no errors.\n", "-n", hurt)
 	gfstest.FsckClean(t, hurt)
 
@@ -99,7 +99,7 @@ func TestFsckShort(t *testing.T) {
 	}
 	for _, args := range [][]string{{"-p"}, {"-a"}, {"-p", "-f"}, {"-y"}, {"-n"}} {
 		r := ours(t, "", "fsck.gfs2", append(args, path)...)
-		if r.rc != fsckError || !strings.Contains(r.err, "the device is too short") || !strings.Contains(r.err, "bytes are missing") {
+		if r.rc != fsckError || !strings.Contains(r.err, "the device is smaller than the filesystem") || !strings.Contains(r.err, "bytes are missing") {
 			t.Errorf("fsck.gfs2 %v: rc %d\n%s%s", args, r.rc, r.out, r.err)
 		}
 		if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, whole[:keeps]) {
@@ -137,8 +137,8 @@ func TestUndo(t *testing.T) {
 	run(1, "--undo-from "+way+" "+hurt, "-y", "--undo", way, hurt)
 	run(0, "no errors", "-n", hurt)
 	run(16, "exists", "-y", "--undo", way, hurt)
-	run(16, "does nothing else", "-y", "--undo-from", way, hurt)
-	run(0, "before the repair", "--undo-from", way, hurt)
+	run(16, "only undoes a repair", "-y", "--undo-from", way, hurt)
+	run(0, "repair undone", "--undo-from", way, hurt)
 	if read() != before {
 		t.Error("the device is not what it was")
 	}

@@ -40,29 +40,29 @@ var toolVerbs = []struct {
 	name, args, what string
 	run              func(g *gfsTool) error
 }{
-	{"margs", "OPTIONS", "options for the next mount of GFS2 on this host, once", (*gfsTool).margs},
-	{"df", "[MOUNTPOINT|DEVICE]...", "usage of filesystems", (*gfsTool).df},
+	{"margs", "OPTIONS", "set options for the next GFS2 mount on this host only", (*gfsTool).margs},
+	{"df", "[MOUNTPOINT|DEVICE]...", "show filesystem usage", (*gfsTool).df},
 	{"sb", "MOUNTPOINT|DEVICE proto|table|ondisk|multihost|uuid|all [NEW]", "show or change the superblock", (*gfsTool).sb},
-	{"getsb", "MOUNTPOINT|DEVICE", "all fields of the superblock", (*gfsTool).getsb},
-	{"jindex", "MOUNTPOINT|DEVICE", "the journals", (*gfsTool).jindex},
-	{"journals", "MOUNTPOINT|DEVICE", "the journals with their sizes", (*gfsTool).journals},
-	{"rindex", "MOUNTPOINT|DEVICE", "the resource groups", (*gfsTool).rindex},
-	{"quota", "MOUNTPOINT|DEVICE", "the quota file", (*gfsTool).quota},
-	{"stat", "FILE | DEVICE PATH", "the dinode of a file", (*gfsTool).stat},
-	{"layout", "FILE | DEVICE PATH", "where the blocks of a file lie", (*gfsTool).layout},
+	{"getsb", "MOUNTPOINT|DEVICE", "show all superblock fields", (*gfsTool).getsb},
+	{"jindex", "MOUNTPOINT|DEVICE", "show the journal index", (*gfsTool).jindex},
+	{"journals", "MOUNTPOINT|DEVICE", "list the journals and their sizes", (*gfsTool).journals},
+	{"rindex", "MOUNTPOINT|DEVICE", "show the resource groups", (*gfsTool).rindex},
+	{"quota", "MOUNTPOINT|DEVICE", "show the quota file", (*gfsTool).quota},
+	{"stat", "FILE | DEVICE PATH", "show the dinode of a file", (*gfsTool).stat},
+	{"layout", "FILE | DEVICE PATH", "show the block locations of a file", (*gfsTool).layout},
 	{"setflag", "FLAG FILE...", "set jdata, inherit_jdata, immutable, appendonly, noatime or sync", (*gfsTool).setflag},
-	{"clearflag", "FLAG FILE...", "clear it", (*gfsTool).clearflag},
-	{"list", "", "mounted filesystems", (*gfsTool).list},
-	{"freeze", "MOUNTPOINT", "stop writing", (*gfsTool).freeze},
-	{"unfreeze", "MOUNTPOINT", "go on writing", (*gfsTool).unfreeze},
-	{"gettune", "MOUNTPOINT", "tunables", (*gfsTool).gettune},
+	{"clearflag", "FLAG FILE...", "clear a flag that setflag has set", (*gfsTool).clearflag},
+	{"list", "", "list mounted filesystems", (*gfsTool).list},
+	{"freeze", "MOUNTPOINT", "suspend writes to the filesystem", (*gfsTool).freeze},
+	{"unfreeze", "MOUNTPOINT", "resume writes to the filesystem", (*gfsTool).unfreeze},
+	{"gettune", "MOUNTPOINT", "show the tunables", (*gfsTool).gettune},
 	{"settune", "MOUNTPOINT NAME VALUE", "change a tunable", (*gfsTool).settune},
-	{"withdraw", "MOUNTPOINT", "make this node leave the filesystem", (*gfsTool).withdraw},
-	{"counters", "MOUNTPOINT", "how many locks and inodes this node holds", (*gfsTool).counters},
-	{"lockdump", "MOUNTPOINT", "the glocks of this node", (*gfsTool).lockdump},
-	{"reclaim", "MOUNTPOINT", "nothing to do on GFS2", (*gfsTool).reclaim},
+	{"withdraw", "MOUNTPOINT", "withdraw this node from the filesystem", (*gfsTool).withdraw},
+	{"counters", "MOUNTPOINT", "show how many locks and inodes this node holds", (*gfsTool).counters},
+	{"lockdump", "MOUNTPOINT", "show the glocks of this node", (*gfsTool).lockdump},
+	{"reclaim", "MOUNTPOINT", "do nothing (GFS2 reclaims metadata automatically)", (*gfsTool).reclaim},
 	{"shrink", "MOUNTPOINT", "drop clean cached inodes", (*gfsTool).shrink},
-	{"version", "", "version of this program", (*gfsTool).version},
+	{"version", "", "print the version", (*gfsTool).version},
 }
 
 func (a *App) gfsTool(ctx context.Context, name string, args []string) int {
@@ -104,7 +104,7 @@ func (a *App) gfsTool(ctx context.Context, name string, args []string) int {
 		}
 		return 0
 	}
-	fmt.Fprintf(a.Err, "%s: no action %q; try %s help\n", name, verb, name)
+	fmt.Fprintf(a.Err, "%s: unknown action %q; try %s help\n", name, verb, name)
 	return 1
 }
 
@@ -330,7 +330,7 @@ func (g *gfsTool) sb() error {
 	if m, ok := mounted(dev); ok && !write {
 		d, err = disk.OpenMounted(m.Source, m.Point, false)
 	} else if ok {
-		return fmt.Errorf("%s is mounted on %s: its kernel keeps a superblock of its own; unmount it on every node first", m.Source, m.Point)
+		return fmt.Errorf("%s is mounted on %s: the kernel caches the superblock of a mounted filesystem; unmount it on every node first", m.Source, m.Point)
 	} else {
 		d, err = g.open(g.ctx, dev, write)
 	}
@@ -376,16 +376,16 @@ func setSB(sb *ondisk.Superblock, field, value string) error {
 		return tool.SetName(&sb.LockTable, value)
 	case "ondisk":
 		if value != "1801" && value != "1802" {
-			return fmt.Errorf("ondisk format is 1801 or 1802, not %s", value)
+			return fmt.Errorf("invalid ondisk format %s: must be 1801 or 1802", value)
 		}
 		n, err := strconv.ParseUint(value, 10, 32)
 		if err == nil && uint32(n) < sb.FSFormat {
-			err = errors.New("the format can only rise: files may already use what the older one lacks")
+			err = errors.New("the format cannot be downgraded: files may already use features that the older format does not have")
 		}
 		sb.FSFormat = uint32(n)
 		return err
 	}
-	return fmt.Errorf("%s cannot be changed here; tunegfs2 -U sets the uuid", field)
+	return fmt.Errorf("%s cannot be changed with this command; to set the UUID, use tunegfs2 -U", field)
 }
 
 // printFields prints "  name = value" lines as gfs_tool did.
@@ -570,7 +570,7 @@ func (g *gfsTool) flag(set bool) error {
 	case strings.HasSuffix(name, "directio"):
 		return fmt.Errorf("GFS2 has no flag %s: open the file with O_DIRECT", name)
 	case !ok:
-		return fmt.Errorf("%s is no flag; there are jdata, inherit_jdata, immutable, appendonly, noatime and sync", name)
+		return fmt.Errorf("unknown flag %q: must be jdata, inherit_jdata, immutable, appendonly, noatime or sync", name)
 	}
 	for _, path := range g.args[1:] {
 		if err := changeFlag(path, name, bit, set); err != nil {
@@ -591,9 +591,9 @@ func changeFlag(path, name string, bit int, set bool) (err error) {
 	case err != nil:
 		return err
 	case fi.IsDir() && name == "jdata":
-		return fmt.Errorf("%s is a directory: inherit_jdata gives new files in it the flag", path)
+		return fmt.Errorf("%s is a directory: use inherit_jdata to set the flag on new files in it", path)
 	case !fi.IsDir() && name == "inherit_jdata":
-		return fmt.Errorf("%s is no directory: use jdata", path)
+		return fmt.Errorf("%s is not a directory: use jdata", path)
 	}
 	if _, err := mountOf(path); err != nil {
 		return err
@@ -705,7 +705,7 @@ func (g *gfsTool) settune() error {
 		return err
 	}
 	if i := sort.SearchStrings(names, g.args[1]); i == len(names) || names[i] != g.args[1] {
-		return fmt.Errorf("%s is no tunable; there are %s", g.args[1], strings.Join(names, ", "))
+		return fmt.Errorf("unknown tunable %q: must be one of %s", g.args[1], strings.Join(names, ", "))
 	}
 	return m.Set("tune/"+g.args[1], g.args[2])
 }
@@ -728,9 +728,9 @@ func (g *gfsTool) glocks() (*os.File, error) {
 	f, err := os.Open(filepath.Join(debugfs, "gfs2", filepath.Base(m.Sysfs), "glocks"))
 	if errors.Is(err, os.ErrNotExist) {
 		if _, err := os.Stat(debugfs); err != nil {
-			return nil, errors.New("the kernel shows its locks in debugfs, and this one was built without it")
+			return nil, errors.New("cannot read the glocks: this kernel was built without debugfs")
 		}
-		return nil, fmt.Errorf("%w: mount -t debugfs debugfs %s", err, debugfs)
+		return nil, fmt.Errorf("%w; to mount debugfs, run: mount -t debugfs debugfs %s", err, debugfs)
 	}
 	return f, err
 }
@@ -790,7 +790,7 @@ func (g *gfsTool) reclaim() error {
 	if _, err := g.mount(1); err != nil {
 		return err
 	}
-	fmt.Fprintln(g.Out, "GFS2 gives unused metadata back by itself: nothing to do.")
+	fmt.Fprintln(g.Out, "GFS2 reclaims unused metadata automatically: nothing to do.")
 	return nil
 }
 

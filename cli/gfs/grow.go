@@ -71,7 +71,7 @@ func (a *App) offline(ctx context.Context, target string) (disk.Device, *fs.FS, 
 				return nil, inUsef("%v: run fsck-gfs first", err)
 			}
 			if !h.Clean() {
-				return nil, inUsef("journal %d is dirty: a node has %s mounted, or died with it mounted; unmount it everywhere, or run fsck-gfs, first", i, target)
+				return nil, inUsef("journal %d is dirty: a node has %s mounted, or crashed while it was mounted; first unmount it on every node or run fsck-gfs", i, target)
 			}
 		}
 		return f, nil
@@ -260,7 +260,7 @@ func (a *App) gfs2Jadd(ctx context.Context, name string, args []string) int {
 			quiet = true
 		case 'j':
 			if n, err = strconv.Atoi(o.arg); err != nil || n < 1 || n > 1<<16 {
-				return fail("no journals specified: -j takes a number from 1 on, not %q", o.arg)
+				return fail("no journals specified: -j takes a positive number, not %q", o.arg)
 			}
 		case 'J':
 			if mb, err = megabytes(o.arg); err != nil || mb < ondisk.MinJournalMB || mb > ondisk.MaxJournalMB {

@@ -14,7 +14,7 @@ import (
 func TestGrowJadd(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{})
-	if r := ours(t, "", "gfs2_grow", img); r.rc != 1 || !strings.Contains(r.err, "no room for another resource group: grow the device by at least 32 MB first") {
+	if r := ours(t, "", "gfs2_grow", img); r.rc != 1 || !strings.Contains(r.err, "too little unused space for another resource group: grow the device by at least 32 MB first") {
 		t.Errorf("%+v", r)
 	}
 	if err := os.Truncate(img, 300<<20); err != nil {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/google/uuid"
 
@@ -111,7 +112,7 @@ func (m *mkfsRun) parse(args []string) error {
 	case m.target == "":
 		return bad("", "No device specified. Use -h for help")
 	case m.haveSUnit != m.haveSWidth:
-		return bad("say -o sunit=BYTES,swidth=BYTES", "Stripe unit and stripe width must be specified together")
+		return bad("use -o sunit=BYTES,swidth=BYTES", "Stripe unit and stripe width must be specified together")
 	}
 	if err := m.cfg.Check(); err != nil {
 		return err
@@ -184,7 +185,7 @@ func (m *mkfsRun) property(o opt) (err error) {
 		}
 	case 't':
 		if o.arg == "" {
-			return bad("the form is -t CLUSTER:FSNAME", "Lock table is empty.")
+			return bad("use -t CLUSTER:FSNAME", "Lock table is empty.")
 		}
 		c.LockTable, m.haveTable = o.arg, true
 	case 'U':
@@ -201,7 +202,7 @@ func (m *mkfsRun) setUUID() error {
 	}
 	u, err := uuid.Parse(m.uuidText)
 	if err != nil || len(m.uuidText) != 36 {
-		return bad("the form is 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", "Failed to parse UUID option.")
+		return bad("use a UUID such as 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", "Failed to parse UUID option.")
 	}
 	m.cfg.UUID = [16]byte(u)
 	return nil
@@ -229,7 +230,7 @@ func (m *mkfsRun) operand(arg string) error {
 	case m.cfg.Blocks == 0 && nerr == nil && n > 0:
 		m.cfg.Blocks = n
 	case m.cfg.Blocks == 0 && arg[:min(1, len(arg))] != "" && arg[0] >= '0' && arg[0] <= '9':
-		return bad("the size is a number of filesystem blocks", "Invalid size: %s", arg)
+		return bad("give the size as a number of filesystem blocks", "Invalid size: %s", arg)
 	default:
 		return bad("", "More than one device specified (try -h for help)")
 	}
@@ -337,8 +338,8 @@ func (m *mkfsRun) run() (err error) {
 	dev, err := m.open(m.ctx, m.target, true)
 	if err != nil {
 		text := pathText(m.target, err)
-		if strings.Contains(text, "busy") {
-			text += "\n" + m.name + ": it is mounted or in use by another driver; unmount it first"
+		if errors.Is(err, syscall.EBUSY) {
+			text += "\n" + m.name + ": the device is mounted or in use by another driver; unmount it first"
 		}
 		return exitError{mkfsFailed, errors.New(text)}
 	}
@@ -414,7 +415,7 @@ func (m *mkfsRun) run() (err error) {
 	res, err := mkfs.Make(m.ctx, dev, l, bar.update)
 	if err != nil {
 		bar.end()
-		return exitError{mkfsFailed, fmt.Errorf("%s: %w\n%s: the device holds no filesystem now", m.target, err, m.name)}
+		return exitError{mkfsFailed, fmt.Errorf("%s: %w\n%s: the device is left without a valid filesystem", m.target, err, m.name)}
 	}
 	switch {
 	case m.jsonText:

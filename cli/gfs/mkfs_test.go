@@ -354,7 +354,7 @@ func TestLUN(t *testing.T) {
 			t.Error("not closed or not discarded")
 		}
 		if failAt != 0 {
-			if rc != 1 || !strings.Contains(e.String(), "medium error") || !strings.Contains(e.String(), "holds no filesystem") {
+			if rc != 1 || !strings.Contains(e.String(), "medium error") || !strings.Contains(e.String(), "without a valid filesystem") {
 				t.Errorf("rc %d %s", rc, e.String())
 			}
 			b, err := os.ReadFile(img)
@@ -370,13 +370,13 @@ func TestLUN(t *testing.T) {
 			t.Errorf("%v: %s", err, out)
 		}
 	}
-	if got := ours(t, "", "mkfs-gfs", "-O", "-p", "lock_nolock", "nbd://h/x"); got.rc != 1 || !strings.Contains(got.err, `unknown kind of target "nbd"`) {
+	if got := ours(t, "", "mkfs-gfs", "-O", "-p", "lock_nolock", "nbd://h/x"); got.rc != 1 || !strings.Contains(got.err, `unsupported URL scheme "nbd"`) {
 		t.Errorf("%+v", got)
 	}
 }
 
 func TestMisnamed(t *testing.T) {
-	if got := ours(t, "", "gfs_frob"); got.rc != 2 || !strings.Contains(got.err, "it answers to mkfs-gfs, ") {
+	if got := ours(t, "", "gfs_frob"); got.rc != 2 || !strings.Contains(got.err, "as one of mkfs-gfs, ") {
 		t.Errorf("%+v", got)
 	}
 }

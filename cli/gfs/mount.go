@@ -33,9 +33,9 @@ func refuse(next, format string, x ...any) error { return &refusal{fmt.Sprintf(f
 
 const mountHelp = `Usage: %s DEVICE DIRECTORY [-fnsvh] [-o OPTIONS]
 
-mount(8) calls it for mount -t gfs and mount -t gfs2. It takes the options of GFS1 and
-GFS2, looks whether this host may mount a filesystem of the cluster now, and has the
-kernel's gfs2 mount it. mount -i -t gfs2 goes past it.
+mount(8) runs this helper for mount -t gfs and mount -t gfs2. It accepts GFS1 and GFS2
+options, checks that this host may currently mount a cluster filesystem, and mounts it
+with the kernel's gfs2 driver. To bypass the helper, use mount -i -t gfs2.
 `
 
 // mountHelper implements /sbin/mount.gfs and /sbin/mount.gfs2. The calling convention is described
@@ -69,7 +69,7 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 		case 'o':
 			text = append(text, o.arg)
 		case 'N':
-			fmt.Fprintf(a.Err, "%s: -N: call mount inside the namespace: nsenter --mount=%s mount ...\n", name, o.arg)
+			fmt.Fprintf(a.Err, "%s: -N is not supported; run mount inside the namespace instead: nsenter --mount=%s mount ...\n", name, o.arg)
 			return mountUsage
 		case 0:
 			paths = append(paths, o.arg)
@@ -109,9 +109,9 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 	if text != "" {
 		left, err := tool.ParseMountArgs(text, false)
 		if err != nil {
-			return fmt.Errorf("arguments left by gfs_tool margs: %w", err)
+			return fmt.Errorf("arguments saved by gfs_tool margs: %w", err)
 		}
-		say("v:with the arguments left by gfs_tool margs: %s", text)
+		say("v:using the arguments saved by gfs_tool margs: %s", text)
 		m.Override(left)
 	}
 	for _, n := range m.Notes {
@@ -168,7 +168,7 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		return fmt.Errorf("%s: %w", dev, err)
 	}
 	if sb.FSFormat == ondisk.FormatFS1 {
-		return refuse("gfs2_convert "+dev, "%s is a GFS1 filesystem, which no kernel mounts any more", dev)
+		return refuse("gfs2_convert "+dev, "%s is a GFS1 filesystem, which current kernels cannot mount", dev)
 	}
 	pick := func(opt string, field []byte) string {
 		if v := m.Opts[opt]; v != "" {
@@ -193,10 +193,10 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		}
 		m.Opts["errors"] = "panic"
 		if b, err := os.ReadFile("/proc/sys/kernel/panic"); err == nil && strings.TrimSpace(string(b)) == "0" {
-			say("an error in the filesystem stops this host (errors=panic), and it will not boot by itself: sysctl kernel.panic=10")
+			say("a filesystem error will panic this host (errors=panic), and it will not reboot automatically; to enable that, run sysctl kernel.panic=10")
 		}
 	case "withdraw":
-		say("errors=withdraw: after an error in the filesystem this host is evicted from the cluster at once, and fenced; reboot it then")
+		say("errors=withdraw: after a filesystem error, this host is immediately evicted from the cluster and fenced, and you must reboot it")
 	}
 	return nil
 }
@@ -206,22 +206,22 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 	cluster, _, ok := strings.Cut(table, ":")
 	if !ok {
-		return refuse("tunegfs2 -o locktable=CLUSTER:NAME "+dev, "%s has the lock table %q, which names no cluster", dev, table)
+		return refuse("tunegfs2 -o locktable=CLUSTER:NAME "+dev, "%s has the lock table %q, which does not contain a cluster name", dev, table)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	st, err := a.Status(ctx)
 	if err != nil {
-		return refuse("systemctl start clusterd (for a cluster of corosync: mount -i -t gfs2 ...)", "%s belongs to cluster %s, and this host's clusterd does not answer: %v", dev, cluster, err)
+		return refuse("systemctl start clusterd (in a corosync cluster, use mount -i -t gfs2 ...)", "%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)
 	}
 	if st.Health == api.HealthUninit {
-		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, and this host is in none", dev, cluster)
+		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, but this host has not joined a cluster", dev, cluster)
 	}
 	if st.Cluster != cluster {
-		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev, "%s belongs to cluster %s, and this host to %s; if no host of %s uses it any more, rename it", dev, cluster, st.Cluster, cluster)
+		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev, "%s belongs to cluster %s, but this host is in cluster %s; if no host in %s still uses the filesystem, change its lock table", dev, cluster, st.Cluster, cluster)
 	}
 	if st.Stale || !st.Quorum.Quorate {
-		return refuse("clusteradm quorum show", "cluster %s has no quorum here: nobody may say who else writes to %s", cluster, dev)
+		return refuse("clusteradm quorum show", "cluster %s has no quorum on this host, so it is unknown which other nodes write to %s", cluster, dev)
 	}
 	state := api.NodeUnknown
 	for _, n := range st.Nodes {
@@ -230,11 +230,11 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 		}
 	}
 	if state != api.NodeOnline {
-		return refuse("clusteradm node show "+st.Node, "this host, %s, is %s in cluster %s", st.Node, state, cluster)
+		return refuse("clusteradm node show "+st.Node, "this host (%s) is %s in cluster %s, but must be online", st.Node, state, cluster)
 	}
 	if len(st.Fences) > 0 {
 		f := st.Fences[0]
-		return refuse("clusteradm fence list", "node %s is lost and not yet fenced, so it may still write to %s; the cluster waits for %s", f.Node, dev, f.Waiting)
+		return refuse("clusteradm fence list", "node %s is lost and not yet fenced, so it may still write to %s; fencing is waiting for %s", f.Node, dev, f.Waiting)
 	}
 	return nil
 }
@@ -247,15 +247,15 @@ func mountError(dev, dir string, err error) error {
 	at := fmt.Sprintf("mount %s on %s: %s", dev, dir, strerror(no))
 	switch no {
 	case unix.ENODEV:
-		return refuse("modprobe gfs2", "%s: this kernel has no gfs2", at)
+		return refuse("modprobe gfs2", "%s: the gfs2 kernel module is not available", at)
 	case unix.EUSERS:
-		return refuse("gfs2_jadd -j 1 DIRECTORY, on a node that has it mounted", "%s: every journal is in use by another node", at)
+		return refuse("gfs2_jadd -j 1 DIRECTORY, on a node that has the filesystem mounted", "%s: every journal is in use by another node", at)
 	case unix.EBUSY:
-		return refuse("findmnt "+dev, "%s: it is mounted already, or the directory is in use", at)
+		return refuse("findmnt "+dev, "%s: the filesystem is already mounted, or the directory is in use", at)
 	case unix.EPERM, unix.ENOENT, unix.ENOTDIR, unix.EACCES:
 		return errors.New(at)
 	case unix.ENOTCONN, unix.EUNATCH, unix.ECONNREFUSED:
-		return refuse("clusteradm status", "%s: nobody controls the kernel's lock manager on this host", at)
+		return refuse("clusteradm status", "%s: no daemon is controlling the kernel's lock manager (DLM) on this host", at)
 	}
 	return refuse("dmesg | grep -i gfs2", "%s", at)
 }

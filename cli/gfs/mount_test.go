@@ -53,10 +53,10 @@ func TestMountRefusals(t *testing.T) {
 		text, data string
 	}{
 		{name: "ok", args: "-o rw,acl", rc: 0, data: "acl,errors=panic"},
-		{name: "withdraw", args: "-o errors=withdraw", rc: 0, data: "errors=withdraw", text: "this host is evicted from the cluster"},
+		{name: "withdraw", args: "-o errors=withdraw", rc: 0, data: "errors=withdraw", text: "this host is immediately evicted from the cluster"},
 		{name: "debug", args: "-o debug", rc: 0, data: "debug"},
 		{name: "barriers", args: "-o barrier,acl", rc: 0, data: "acl,errors=panic"},
-		{name: "no barriers", args: "-o nobarrier", rc: 0, data: "errors=panic", text: "nobarrier is left out"},
+		{name: "no barriers", args: "-o nobarrier", rc: 0, data: "errors=panic", text: "nobarrier is ignored"},
 		{name: "nolock", args: "-o lockproto=lock_nolock", err: errors.New("down"), rc: 0, data: "lockproto=lock_nolock"},
 		{name: "no clusterd", err: errors.New("down"), rc: 32, text: "next: systemctl start clusterd"},
 		{name: "no member", change: func(s *api.Status) { s.Health = api.HealthUninit }, rc: 32, text: "next: clusteradm join"},
@@ -67,7 +67,7 @@ func TestMountRefusals(t *testing.T) {
 		{name: "too few journals", kernel: unix.EUSERS, rc: 32, text: "next: gfs2_jadd"}, // row 21 of gfs/fsck/testdata/pains.md
 		{name: "no module", kernel: unix.ENODEV, rc: 32, text: "next: modprobe gfs2"},
 		{name: "unknown option", args: "-o acll", rc: 1, text: "GFS2 has no such option"},
-		{name: "sloppy", args: "-s -o acll", rc: 0, data: "errors=panic", text: "left out"},
+		{name: "sloppy", args: "-s -o acll", rc: 0, data: "errors=panic", text: "ignoring mount option acll"},
 		{name: "gulm", args: "-o lockproto=lock_gulm", rc: 1, text: "use lock_dlm"},
 		{name: "fake", args: "-f", rc: 0},
 		{name: "usage", args: "x", rc: 1, text: "Usage"},

@@ -80,12 +80,12 @@ func withSecret(url string) (string, error) {
 	}
 	b, err := textfile.ReadFile(file, textfile.MaxSecret)
 	if err != nil {
-		return "", fmt.Errorf("the CHAP secret of %s: %w", user, err)
+		return "", fmt.Errorf("read the CHAP secret of %s: %w", user, err)
 	}
 	b, err = textfile.Line(b)
 	secret := string(b)
 	if err != nil || secret == "" || strings.Contains(secret, "/") {
-		return "", fmt.Errorf("the CHAP secret of %s in %s: a URL takes none that is empty or has a slash", user, file)
+		return "", fmt.Errorf("invalid CHAP secret for %s in %s: must be one non-empty line without a slash", user, file)
 	}
 	return "iscsi://" + user + "%" + secret + rest[len(user):], nil
 }

@@ -64,7 +64,7 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 				case "locktable":
 					t.table, t.setTable = v, true
 				default:
-					return fail(exDataErr, "Invalid option '%s': lockproto=NAME and locktable=CLUSTER:FSNAME are stored in the superblock", k)
+					return fail(exDataErr, "Invalid option '%s': only lockproto=NAME and locktable=CLUSTER:FSNAME can be stored in the superblock", k)
 				}
 			}
 		case 0:
@@ -151,7 +151,7 @@ func (t *tuning) edit(sb *ondisk.Superblock) error {
 	if t.setUUID {
 		u, err := uuid.Parse(t.uuidText)
 		if err != nil || len(t.uuidText) != 36 {
-			return fmt.Errorf("Invalid UUID '%s': the form is 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", t.uuidText)
+			return fmt.Errorf("Invalid UUID '%s': use a UUID such as 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", t.uuidText)
 		}
 		sb.UUID = [16]byte(u)
 	}

@@ -14,7 +14,7 @@ func (a *App) keeping(name, target string, d disk.Device, path string, quiet boo
 	r, err := undo.Record(d, path)
 	if err != nil {
 		if errors.Is(err, os.ErrExist) {
-			err = fmt.Errorf("%s exists: it may be the way back from an earlier repair; name a new file", path)
+			err = fmt.Errorf("%s already exists and may be needed to undo an earlier repair; specify a new file", path)
 		}
 		fmt.Fprintf(a.Err, "%s: %v\n", name, err)
 		return fsckUsage
@@ -31,7 +31,7 @@ func (a *App) keeping(name, target string, d disk.Device, path string, quiet boo
 			fmt.Fprintf(a.Err, "%s: %v\n", name, err)
 		}
 	case !quiet:
-		fmt.Fprintf(a.Out, "To take this repair back: %s --undo-from %s %s\n", name, path, target)
+		fmt.Fprintf(a.Out, "To undo this repair, run: %s --undo-from %s %s\n", name, path, target)
 	}
 	return rc
 }
@@ -47,7 +47,7 @@ func (a *App) takeBack(name, target string, d disk.Device, path string, quiet bo
 		return fsckError
 	}
 	if !quiet {
-		fmt.Fprintf(a.Out, "%s: %d bytes are what they were before the repair.\n", target, n)
+		fmt.Fprintf(a.Out, "%s: repair undone, %d bytes restored.\n", target, n)
 	}
 	return fsckOK
 }

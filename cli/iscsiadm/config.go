@@ -68,7 +68,7 @@ func (t *tool) config() (map[string]string, error) {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case errors.Is(err, fs.ErrPermission) && i > 0:
-			t.warn("%v: its settings do not apply\nnext: put this user's settings into %s, which may be empty", err, paths[0])
+			t.warn("%v: the file's settings are ignored\nnext: put this user's settings into %s, which may be empty", err, paths[0])
 			continue
 		case err != nil:
 			return nil, refuse(errInvalid, "replace the file with a text file of NAME = VALUE lines", "%v", err)
@@ -123,7 +123,7 @@ func (t *tool) applyConfig(conf map[string]string, path string, lines []line) er
 		}
 	}
 	for _, why := range skipped {
-		t.warn("%s; the line is not applied", why)
+		t.warn("%s; ignoring the line", why)
 	}
 	return nil
 }
@@ -168,14 +168,14 @@ func (t *tool) nameIn(path string, lines []line) (name, alias string, err error)
 		case name == "":
 			name = value
 		case name != value:
-			unused = append(unused, fmt.Errorf("%s:%d: a second InitiatorName follows %s", path, l.number, name))
+			unused = append(unused, fmt.Errorf("%s:%d: duplicate InitiatorName, already set to %s", path, l.number, name))
 		}
 	}
 	if len(unused) > 0 && name == "" {
 		return "", "", unused[0]
 	}
 	for _, why := range unused[:min(len(unused), maxSkippedLines)] {
-		t.warn("%v; the line is not applied", why)
+		t.warn("%v; ignoring the line", why)
 	}
 	return name, alias, nil
 }

@@ -40,11 +40,11 @@ func (t *tool) discovery() error {
 	a := &discoveryAddress{method: m, host: e.host, port: e.port}
 	discovers := t.has("D") || t.mode == "discovery" && (!untyped || t.has("l"))
 	if discovers || untyped {
-		t.dropAssignments("in a discovery", "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting")
+		t.dropAssignments("during a discovery", "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting")
 	}
 	switch {
 	case t.op&opNonpersistent != 0 && t.op&(opNew|opUpdate|opDelete) != 0:
-		return refuse(errInvalid, "leave out one of them", "-o nonpersistent cannot be combined with an operation that changes records")
+		return refuse(errInvalid, "remove one of the -o options", "-o nonpersistent cannot be combined with an operation that changes records")
 	case t.has("l") && !discovers:
 		return refuse(errInvalid, "add --discover", "-l has no effect without a discovery")
 	}

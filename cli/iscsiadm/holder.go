@@ -141,18 +141,18 @@ func (t *tool) startHolder(ctx context.Context, s *session) error {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		_ = os.RemoveAll(dir)
-		return fmt.Errorf("hold the disks of %s: %s%w", s.Target, said, cmpErr(err))
+		return fmt.Errorf("start the session process for %s: %s%w", s.Target, said, cmpErr(err))
 	}
 	if waits != "" {
-		fmt.Fprintf(t.Err, "iscsiadm: not all disks of %s can be used now:%s\n"+
-			"iscsiadm: they will be as soon as that changes, or once you log in where they are served\n", s.Target, waits)
+		fmt.Fprintf(t.Err, "iscsiadm: some disks of %s are not available yet:%s\n"+
+			"iscsiadm: they are attached automatically when they become available, or when you log in to a portal that serves them\n", s.Target, waits)
 	}
 	return cmd.Process.Release()
 }
 
 func cmpErr(err error) error {
 	if err == nil {
-		return errors.New("the process ended")
+		return errors.New("the process exited")
 	}
 	return err
 }
@@ -173,7 +173,7 @@ func (t *tool) stopHolder(s *session) error {
 	}
 	for end := time.Now().Add(limit); t.held(n); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) || t.ctx.Err() != nil {
-			return fmt.Errorf("process %d has not ended yet: %s says what it waits for", pid, t.holder(n, "log"))
+			return fmt.Errorf("session process %d has not exited yet: see %s for the reason", pid, t.holder(n, "log"))
 		}
 	}
 	why, _ := os.ReadFile(t.holder(n, "error"))
@@ -270,7 +270,7 @@ func hold(ctx context.Context, dir string, o IO) int {
 			continue
 		}
 		if e := h.scan(); e != nil {
-			h.log.Warn("the target does not say which disks it has", zap.Error(e))
+			h.log.Warn("LUN scan failed", zap.Error(e))
 		}
 	}
 
@@ -279,7 +279,7 @@ func hold(ctx context.Context, dir string, o IO) int {
 	}
 	wg.Wait()
 	if err = h.close(); err != nil {
-		h.log.Error("not everything was made durable", zap.Error(err))
+		h.log.Error("flushing and closing the disks failed", zap.Error(err))
 		_ = write(filepath.Join(dir, "error"), err.Error())
 		return errSome
 	}
@@ -429,12 +429,12 @@ func (h *holding) scan() error {
 	for i, lun := range luns {
 		f := found[i]
 		if f.err != nil {
-			h.log.Warn("a logical unit is no disk that can be used now", zap.Uint16("lun", uint16(lun)), zap.Error(f.err))
+			h.log.Warn("LUN is not available as a disk", zap.Uint16("lun", uint16(lun)), zap.Error(f.err))
 			h.waits = append(h.waits, fmt.Sprintf("LUN %d: %s", lun, strings.ReplaceAll(f.err.Error(), "\n", ", ")))
 			continue
 		}
 		h.open[lun], h.list = f.x, append(h.list, f.disk)
-		h.log.Info("a disk is there", zap.Uint16("lun", uint16(lun)), zap.String("path", f.Path))
+		h.log.Info("disk attached", zap.Uint16("lun", uint16(lun)), zap.String("path", f.Path))
 	}
 	b, err := json.Marshal(h.list)
 	if err != nil {

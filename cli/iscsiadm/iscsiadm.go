@@ -140,7 +140,7 @@ func folder() (string, error) {
 	}
 	h, err := os.UserHomeDir()
 	if err != nil {
-		return "", fmt.Errorf("where the records are: %w; set %s", err, EnvDir)
+		return "", fmt.Errorf("determine the record directory: %w; set %s", err, EnvDir)
 	}
 	return filepath.Join(h, ".local/state/blockhouse-iscsi"), nil
 }
@@ -154,7 +154,7 @@ func (t *tool) run() error {
 		fmt.Fprintf(t.Out, "iscsiadm version %s\n", version)
 		return nil
 	case t.has("k"):
-		return fail(errNotSupp, "iscsiadm: there is no iscsid here: log out of the sessions")
+		return fail(errNotSupp, "iscsiadm: -k is not supported, because this iscsiadm does not use iscsid: log out of the sessions instead")
 	case t.mode == "":
 		return fail(errInvalid, "%s", helpVerbose)
 	}
@@ -225,13 +225,13 @@ func Iname(args []string, o IO) int {
 	return 0
 }
 
-const help = `iscsiadm (clusteradm), as version ` + version + `: disks over iSCSI without a kernel initiator
+const help = `iscsiadm (clusteradm), compatible with version ` + version + `: use iSCSI disks without a kernel initiator
 
-iscsiadm -m discovery -t st|isns -p HOST[:PORT] [-l] [-o new|update|delete|nonpersistent]...   find targets, and log in to them
+iscsiadm -m discovery -t st|isns -p HOST[:PORT] [-l] [-o new|update|delete|nonpersistent]...   discover targets and log in to them
 iscsiadm -m discoverydb -t st|isns -p HOST[:PORT] [-D] [-o new|delete|update|show] [-n NAME -v VALUE]...
 iscsiadm -m discoverydb [-P 0|1]                            list discovery addresses and their targets
 iscsiadm -m node [-T TARGET] [-p HOST[:PORT]] [-l | -u | -R | -s] [-o new|delete|update|show] [-n NAME -v VALUE]... [-S]
 iscsiadm -m node -L all|manual|automatic|onboot | -U all|manual|automatic
-iscsiadm -m session [-r SID] [-u | -R | -s] [-P 0|1|2|3]    -P 3 says where the disks are
+iscsiadm -m session [-r SID] [-u | -R | -s] [-P 0|1|2|3]    -P 3 shows the paths of the disks
 iscsiadm -m iface [-I default] [-P 0|1]
 `

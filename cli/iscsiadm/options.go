@@ -100,7 +100,7 @@ func parse(args []string) (options, error) {
 			values = append(values, value)
 		}
 		if d := len(names) - len(values); d > 1 || d < -1 {
-			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "option -%c is repeated before its pair is complete", last)
+			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "option -%c is repeated, but -n and -v must be given in pairs", last)
 		}
 	}
 	if len(names) != len(values) && !o.has("hV") {
@@ -115,7 +115,7 @@ func parse(args []string) (options, error) {
 var errIncompleteUpdate = refuse(errInvalid, "give each setting as -n NAME -v VALUE", "update requires name and value")
 
 func errOperand(word string) error {
-	return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "argument '%s' belongs to no option", word)
+	return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "unexpected argument '%s'", word)
 }
 
 // splitOption returns the letters of the options in one word, and the value that the word attaches
@@ -216,11 +216,11 @@ func (t *tool) checkOptions() error {
 	case len(t.operands) > 0 && changes:
 		return errOperand(t.operands[0])
 	case len(t.operands) > 0:
-		t.warn("argument '%s' belongs to no option and is not used", t.operands[0])
+		t.warn("ignoring unexpected argument '%s'", t.operands[0])
 	}
 	// Longhorn passes an empty -p with -T to select all portals of the target.
 	if changes && t.target == "" && (t.has("T") || t.has("p") && t.portal == "") {
-		return refuse(errInvalid, "give a value, or leave the option out to select everything", "the value of -T or -p is empty")
+		return refuse(errInvalid, "give a value, or omit the option to select everything", "the value of -T or -p is empty")
 	}
 	if t.mode == "node" || t.mode == "session" {
 		if err := t.chooseAction(); err != nil {

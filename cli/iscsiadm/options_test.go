@@ -26,7 +26,7 @@ func TestRefusedCommandLines(t *testing.T) {
 	}{
 		{"-m node -o delete -T ''", errInvalid, "-T or -p is empty"},
 		{"-m node -o delete -p ''", errInvalid, "-T or -p is empty"},
-		{"-m node -o delete iqn.2026-01.x:b", errInvalid, "'iqn.2026-01.x:b' belongs to no option"},
+		{"-m node -o delete iqn.2026-01.x:b", errInvalid, "unexpected argument 'iqn.2026-01.x:b'"},
 		{"-m node -o delete -T iqn.2026-01.x:b -T iqn.2026-01.x:a", errInvalid, "-T is given twice"},
 		{"-m node -o delete -I eth9", errNoMemory, "'eth9'"},
 		{"-m node -o delete -p 127.0.0.1,2", errNone, "group tag 1"},
@@ -67,7 +67,7 @@ func TestIgnoredPartsCauseWarnings(t *testing.T) {
 	a.serve(1, 1, target.Auth{}, "a")
 	discover := "-m discovery -t st -p " + a.portals[0]
 	h.expect(discover+" -n node.startup -v automatic", 0, "-n node.startup has no effect")
-	h.expect(discover+" -o update -n node.startup -v automatic -l", 0, "no effect in a discovery", "successful")
+	h.expect(discover+" -o update -n node.startup -v automatic -l", 0, "no effect during a discovery", "successful")
 	h.expect("-m node -R -u", 0, "Rescanning", "-u has no effect together with -R")
 	h.expect("-m node -u -o delete", 0, "Logout of", "-o delete has no effect together with -u")
 	h.hasRecords("1 a")

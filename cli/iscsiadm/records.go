@@ -115,7 +115,7 @@ func (t *tool) usable(r *record) (*record, error) {
 		if protects(l.name) {
 			return nil, refuse(errInvalid, "correct or remove the line", "%s:%d: unknown setting %.80q", r.path, l.number, l.name)
 		}
-		t.warn("%s:%d: unknown setting %.80q; the line is not applied", r.path, l.number, l.name)
+		t.warn("%s:%d: unknown setting %.80q; ignoring the line", r.path, l.number, l.name)
 	}
 	out := defaultRecord(r.table, r.path)
 	for _, s := range r.table {
@@ -145,7 +145,7 @@ func (r *record) update(assignments []assignment) error {
 		}
 		var err error
 		if checked[i].value, err = s.check(a.value); err != nil {
-			return refuse(errInvalid, "repeat the command with such a value; no setting was changed", "%v", err)
+			return refuse(errInvalid, "repeat the command with a valid value; no setting was changed", "%v", err)
 		}
 	}
 	for _, a := range checked {

@@ -76,7 +76,7 @@ const allAlgorithms = "SHA3-256,SHA256,SHA1,MD5"
 var chapAlgorithms = map[string]iscsi.CHAPAlgorithm{"MD5": iscsi.CHAPMD5, "SHA1": iscsi.CHAPSHA1, "SHA256": iscsi.CHAPSHA256, "SHA3-256": iscsi.CHAPSHA3256}
 
 func parseAlgorithms(v string) (string, error) {
-	invalid := errors.New("must be a list out of " + allAlgorithms)
+	invalid := errors.New("must be a comma-separated list of one or more of " + allAlgorithms)
 	var list []string
 	for _, name := range strings.FieldsFunc(v, func(c rune) bool { return c == ',' || c == ' ' }) {
 		if chapAlgorithms[name] == 0 {

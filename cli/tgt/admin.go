@@ -24,21 +24,21 @@ var adminOptions = []option{
 }
 
 const adminUsage = `Usage: tgt-admin [OPTION]...
-  -e, --execute             read the configuration and make what it says
-      --update <value>      make targets anew from the configuration
+  -e, --execute             read the configuration file and apply it
+      --update <value>      recreate targets from the configuration file
       --delete <value>      delete targets
-      --offline <value>     take no login
-      --ready <value>       take logins again
+      --offline <value>     take targets offline, so that they reject logins
+      --ready <value>       bring targets online, so that they accept logins
                             <value>: help, ALL, tid=N or an IQN
   -s, --show                show the targets
       --dump                print the configuration, without secrets
-  -c, --conf <file>         configuration (` + defaultConf + `)
-      --ignore-errors       go on after an error
-  -f, --force               also targets that are in use
+  -c, --conf <file>         configuration file (default ` + defaultConf + `)
+      --ignore-errors       continue after an error
+  -f, --force               also update or delete targets that are in use
   -p, --pretend             only print the commands
-  -v, --verbose             print the commands too
-  -C, --control-port <n>    taken and not needed: one daemon serves all
-  -h, --help                this text
+  -v, --verbose             print the commands as they run
+  -C, --control-port <n>    accepted and ignored: one daemon serves all targets
+  -h, --help                print this help
 `
 
 // admin is one run of tgt-admin.
@@ -217,7 +217,7 @@ func (a *admin) fits(c *conf) error {
 		have := a.byName(t.iqn)
 		for i := range a.st.Targets {
 			if o := &a.st.Targets[i]; have == nil && t.tid != 0 && o.TID == t.tid {
-				return t.at.errorf("controller_tid %d of %s belongs to target %s already", t.tid, t.iqn, o.IQN)
+				return t.at.errorf("controller_tid %d of %s is already used by target %s", t.tid, t.iqn, o.IQN)
 			}
 		}
 		for _, l := range t.luns {
@@ -235,7 +235,7 @@ func (a *admin) fits(c *conf) error {
 				}
 			}
 			if taken && !l.share && (other.lun == nil || !other.lun.share) {
-				return l.at.errorf("%s %s is a disk of target %s already: allow-in-use yes shares it between the two", l.at.key, l.path, other.iqn)
+				return l.at.errorf("%s %s is already used by target %s: set allow-in-use yes to share it between both targets", l.at.key, l.path, other.iqn)
 			}
 		}
 	}
@@ -370,7 +370,7 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 		}
 		p.comment("# Target %s already exists%s", t.iqn, mark)
 		if t.alias != "" && t.alias != have.Alias {
-			p.warn("# The alias of %s stays %q: it is given when a target is made", t.iqn, have.Alias)
+			p.warn("# The alias of %s remains %q: an alias can be set only when the target is created", t.iqn, have.Alias)
 		}
 		was, read := a.memory.Targets[key(t.iqn)]
 		now, there := a.memory.of(t), a.shown(have)
@@ -386,7 +386,7 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 		case !read && len(lacks) > 0:
 			// Only warn. The cluster can also be changed by other commands, so it is unknown
 			// whether the file or the cluster is newer.
-			p.warn("# Target %s is not as %s says it: %s. tgt-admin --update %s -c %s makes it so",
+			p.warn("# Target %s differs from %s in: %s. To apply the file, run tgt-admin --update %s -c %s",
 				t.iqn, a.confFile, strings.Join(lacks, ", "), t.iqn, a.confFile)
 			p.skip(t.iqn)
 		}
@@ -645,7 +645,7 @@ func (a *admin) dump() error {
 		addrs, names := split(&t.ACL)
 		if len(addrs)+len(names) == 0 && !t.Offline {
 			// Like the original tool, --execute allows all initiators if a target has no rule.
-			a.printf("\t# nobody may log in; give a rule and take the next line away\n\tstate offline\n")
+			a.printf("\t# no initiator may log in; add an access rule and remove the next line\n\tstate offline\n")
 		}
 		for _, x := range addrs {
 			a.printf("\tinitiator-address %s\n", x)

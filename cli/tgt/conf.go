@@ -78,10 +78,10 @@ func (c *conf) fault(e *entry, format string, a ...any) {
 }
 
 const (
-	frozen  = "what initiators know a LUN by is its volume's, so that it is the same on every node; it is passed over"
-	follows = "it follows from the store, and is passed over"
-	byISNS  = "initiators find the targets by the portals' addresses (SendTargets); to register them there, run clusteradm isns register SERVER; it is passed over"
-	noISNS  = "an iSNS server does not say here who may log in to %s, because it proves nobody's name: "
+	frozen  = "ignored, because a LUN takes its SCSI identity from its volume, so that it is the same on every node"
+	follows = "ignored, because the backing store determines this value"
+	byISNS  = "ignored; initiators discover the targets with SendTargets at a portal address; to register the targets with an iSNS server, run clusteradm isns register SERVER"
+	noISNS  = "iSNS access control is not supported for %s, because an iSNS server does not authenticate initiators: "
 )
 
 // lunNotes maps the LUN directives that are ignored to the reason.
@@ -89,7 +89,7 @@ var lunNotes = map[string]string{
 	"scsi_id": frozen, "scsi_sn": frozen, "vendor_id": frozen, "product_id": frozen, "product_rev": frozen,
 	"sense_format": follows, "path": follows, "lbppbe": follows, "la_lba": follows, "optimal_xfer_gran": follows,
 	"optimal_xfer_len": follows, "thin_provisioning": follows, "rotation_rate": follows,
-	"bsopts": "files and devices have no such options; it is passed over",
+	"bsopts": "ignored, because files and block devices have no backing store options",
 }
 
 // The known directives: those of a LUN, a target's negotiation parameters, and all others.
@@ -114,7 +114,7 @@ func known(directive string) bool { return slices.Contains(allDirectives, direct
 func (e *entry) unknown(where string, possible ...[]string) error {
 	for _, p := range slices.Concat(possible...) {
 		if p != e.key && plain(p) == plain(e.key) {
-			return e.errorf("unknown directive %q%s; is it %s?", e.key, where, p)
+			return e.errorf("unknown directive %q%s; did you mean %s?", e.key, where, p)
 		}
 	}
 	return e.errorf("unknown directive %q%s", e.key, where)
@@ -134,7 +134,7 @@ func (c *conf) account(e *entry) ([2]string, error) {
 	f := strings.Fields(e.value)
 	if len(f) < 2 {
 		// Never include the value in the error, because it may contain a secret.
-		return [2]string{}, e.errorf("%s: a name and a secret are needed", e.key)
+		return [2]string{}, e.errorf("%s: expected a user name and a secret", e.key)
 	}
 	for i := range f {
 		if n := len(f[i]); n >= 2 && f[i][0] == '"' && f[i][n-1] == '"' {
@@ -143,10 +143,10 @@ func (c *conf) account(e *entry) ([2]string, error) {
 	}
 	u := [2]string{f[0], f[1]}
 	if len(u[0]) > 255 || len(u[1]) < 1 || len(u[1]) > 255 {
-		return u, e.errorf("%s: names and secrets have up to 255 bytes", e.key)
+		return u, e.errorf("%s: the name and the secret must be 1 to 255 bytes long", e.key)
 	}
 	if len(f) > 2 {
-		c.note(e, "what stands behind the secret is passed over")
+		c.note(e, "the text after the secret is ignored")
 	}
 
 	// An account has one secret, wherever it is bound. The first secret in the file wins.
@@ -155,7 +155,7 @@ func (c *conf) account(e *entry) ([2]string, error) {
 	}
 	if first, ok := c.known[u[0]]; ok && first != u[1] {
 		at := c.users[u[0]]
-		c.notes = append(c.notes, e.errorf("%s %s: the secret of line %d counts, because an account has one", e.key, u[0], at.line).Error())
+		c.notes = append(c.notes, e.errorf("%s %s: using the secret from line %d, because an account can have only one secret", e.key, u[0], at.line).Error())
 		u[1] = first
 	} else if !ok {
 		c.known[u[0]], c.users[u[0]] = u[1], e
@@ -170,7 +170,7 @@ func yesValue(e *entry) (bool, error) {
 	case "no", "off", "false", "0":
 		return false, nil
 	}
-	return false, e.errorf("%s %s: yes or no is possible", e.key, e.value)
+	return false, e.errorf("%s %s: must be yes or no", e.key, e.value)
 }
 
 // once detects a directive that is repeated with a different value, and rejects it with the
@@ -207,7 +207,7 @@ func understand(entries []*entry) (*conf, error) {
 	var isns, out *entry
 	for _, e := range merge(entries, "target") {
 		if e.block != (e.key == "target") {
-			return nil, e.unknown("; what belongs to a target stands between <target IQN> and </target>", globalDirectives)
+			return nil, e.unknown("; target directives must be between <target IQN> and </target>", globalDirectives)
 		}
 		var err error
 		if e.value == "" && e.key != "target" && known(e.key) {
@@ -230,7 +230,7 @@ func understand(entries []*entry) (*conf, error) {
 		case "control-port":
 			if err = seen.see(e); err == nil {
 				if _, nerr := strconv.ParseUint(e.value, 10, 15); nerr != nil {
-					err = e.errorf("control-port %s: a number is needed", e.value)
+					err = e.errorf("control-port %s: must be a number", e.value)
 				}
 			}
 			c.controlPort = e.value
@@ -269,8 +269,8 @@ func understand(entries []*entry) (*conf, error) {
 	if isns != nil {
 		for _, t := range c.targets {
 			if len(t.addresses)+len(t.names)+len(t.incoming) == 0 {
-				return nil, isns.errorf("iSNSAccessControl On: "+noISNS+"give that target "+
-					"initiator-address, initiator-name or incominguser, or switch this off", t.iqn)
+				return nil, isns.errorf("iSNSAccessControl On: "+noISNS+"give the target "+
+					"initiator-address, initiator-name or incominguser, or turn this setting off", t.iqn)
 			}
 		}
 	}
@@ -321,16 +321,16 @@ func (c *conf) transport(e *entry) error {
 	case "iscsi":
 		return nil
 	case "iser":
-		c.note(e, "there is no RDMA: the targets are served over TCP, and initiators log in with transport tcp")
+		c.note(e, "RDMA is not supported: the targets are served over TCP, and initiators log in with transport tcp")
 		return nil
 	}
-	return e.errorf("%s %s: only iscsi is served", e.key, e.value)
+	return e.errorf("%s %s: only iscsi is supported", e.key, e.value)
 }
 
 // checkTarget returns an error if name is not a valid target name.
 func checkTarget(e *entry, name string) error {
 	if err := iscsi.CheckName(strings.ToLower(name)); err != nil || strings.ContainsFunc(name, func(r rune) bool { return r > '~' }) {
-		return e.errorf("target %q: iqn.YYYY-MM.reversed.domain[:string] is needed", name)
+		return e.errorf("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string]", name)
 	}
 	return nil
 }
@@ -374,7 +374,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 		case "outgoinguser":
 			var u [2]string
 			if u, err = c.account(e); err == nil && t.outgoing != nil && t.outgoing[0] != u[0] {
-				c.note(e, "a target has one, and the first counts")
+				c.note(e, "set more than once for the target; using the first value")
 			} else if t.outgoing == nil {
 				t.outgoing = &u
 			}
@@ -396,7 +396,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 			if err = seen.see(e); err == nil {
 				n, nerr := strconv.ParseUint(e.value, 10, 31)
 				if nerr != nil || n == 0 {
-					err = e.errorf("controller_tid %s: a number from 1 on is needed", e.value)
+					err = e.errorf("controller_tid %s: must be a positive number", e.value)
 				}
 				t.tid = int(n)
 			}
@@ -426,7 +426,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 // CHAP reflection attack (RFC 7143 9.2.1).
 func (c *conf) bothWays(at *entry, in [][2]string, out *[2]string) {
 	if out != nil && slices.ContainsFunc(in, func(u [2]string) bool { return u[0] == out[0] }) {
-		c.fault(at, "account %s is incoming and outgoing: the target needs one of its own to prove itself with", out[0])
+		c.fault(at, "account %s is both incoming and outgoing: the target needs a separate account to authenticate itself", out[0])
 	}
 }
 
@@ -434,14 +434,14 @@ func (c *conf) bothWays(at *entry, in [][2]string, out *[2]string) {
 func (c *conf) param(t *confTarget, e *entry, name, value string) {
 	if name == "state" {
 		if value != "offline" && value != "ready" {
-			c.fault(e, "state %s: offline or ready is possible", value)
+			c.fault(e, "state %s: must be offline or ready", value)
 		}
 	} else if err := api.CheckTargetParam(name, value); err != nil {
 		c.fault(e, "%v", err)
 	}
 	if i := slices.IndexFunc(t.params, func(kv [2]string) bool { return kv[0] == name }); i >= 0 {
 		if t.params[i][1] != value {
-			c.note(e, "a target has one, and the first counts")
+			c.note(e, "set more than once for the target; using the first value")
 		}
 		return
 	}
@@ -465,13 +465,13 @@ func (c *conf) defaults(t *confTarget, defaults []*entry) error {
 		lseen := once{}
 		for _, e := range defaults {
 			if e.key == "lun" && len(t.luns) > 1 {
-				c.note(e, "it stands beside %d stores, and is passed over: write it into the block of one", len(t.luns))
+				c.note(e, "ignored, because the target has %d backing stores: move it into the block of one backing store", len(t.luns))
 				continue
 			}
 			if e.key == "block-size" {
 				// The original tool ignores block-size at target level. Honoring it would make
 				// existing disks unreadable, because partition tables count in blocks.
-				c.note(e, "it counts within <backing-store …> alone, and is passed over here, as by the real tool")
+				c.note(e, "ignored outside a <backing-store …> block, as in the original tgt-admin")
 				continue
 			}
 			// As in the original tool, a target-level lun overrides the LUN's own, and mode_page
@@ -540,12 +540,12 @@ func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
 	case "lun":
 		n, err := strconv.ParseUint(e.value, 10, 15)
 		if err != nil || n > 16383 || n == 0 {
-			return e.errorf("lun %s: 1 to 16383 is possible", e.value)
+			return e.errorf("lun %s: must be a number from 1 to 16383", e.value)
 		}
 		l.number = int(n)
 	case "block-size":
 		if e.value != "512" && e.value != "4096" {
-			return e.errorf("block-size %s: 512 or 4096 is possible", e.value)
+			return e.errorf("block-size %s: must be 512 or 4096", e.value)
 		}
 		l.block = e.value
 	case "bs-type":
@@ -565,7 +565,7 @@ func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
 	case "mode_page":
 		_, err := cachePage(e.value)
 		if errors.Is(err, errOtherPage) {
-			c.note(e, "%v; it is passed over", errOtherPage)
+			c.note(e, "ignored: %v", errOtherPage)
 			return nil
 		}
 		if err != nil {
@@ -577,7 +577,7 @@ func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
 		if err != nil {
 			c.fault(e, "%v", reason(err))
 		} else if e.key == "online" && !on {
-			c.fault(e, "online %s: a LUN that nobody may use is left out of the file; state offline does it for a target", e.value)
+			c.fault(e, "online %s: a single LUN cannot be offline; remove the LUN from the file, or set state offline for the whole target", e.value)
 		}
 		l.params = append(l.params, [2]string{e.key, e.value})
 	}
@@ -594,10 +594,10 @@ func (c *conf) flags(l *confLUN, e *entry) {
 		case "sync":
 			off := false
 			l.cache = &off
-			c.note(e, "sync is served as write-cache off: each write is durable before it is answered")
+			c.note(e, "sync is treated as write-cache off: each write is durable before it is acknowledged")
 		default:
 			l.flags = f
-			c.fault(e, "bsoflags %s: direct and sync are possible", e.value)
+			c.fault(e, "bsoflags %s: must be direct or sync", e.value)
 		}
 	}
 }
@@ -608,14 +608,14 @@ var pageParams = []string{"removable", "readonly", "online", "mode_page"}
 func (c *conf) more(l *confLUN, e *entry, iqn string) {
 	kv, err := params(e.value)
 	if err != nil {
-		c.fault(e, "params %s: NAME=VALUE is needed", e.value)
+		c.fault(e, "params %s: expected NAME=VALUE", e.value)
 		l.more = append(l.more, e.value)
 		return
 	}
 	var keep []string
 	for _, p := range kv {
 		if !slices.Contains(pageParams, p[0]) && lunNotes[p[0]] == "" {
-			c.fault(e, "params %s: a disk has no %s", e.value, p[0])
+			c.fault(e, "params %s: %s is not a disk parameter", e.value, p[0])
 			keep = append(keep, p[0]+"="+p[1])
 			continue
 		}

@@ -128,7 +128,7 @@ func (p *parser) file(path string, into *entry, depth int) error {
 		}
 	}
 	if l.comment > 0 {
-		p.note(&entry{file: path, line: l.comment}, "this comment is not closed: the rest of the file is passed over")
+		p.note(&entry{file: path, line: l.comment}, "this comment is not closed: the rest of the file is ignored")
 	}
 	if len(open) > 1 {
 		e := open[len(open)-1]
@@ -147,23 +147,23 @@ func (p *parser) directive(line string, e *entry, open []*entry, depth int) ([]*
 		name = strings.TrimSpace(name)
 		if !ok || len(open) == 1 || !closes(name, top.key) {
 			if len(open) > 1 {
-				return nil, e.errorf("%q closes nothing; <%s> of line %d is open", line, top.key, top.line)
+				return nil, e.errorf("unexpected closing tag %q: <%s> from line %d is still open", line, top.key, top.line)
 			}
-			return nil, e.errorf("%q closes nothing", line)
+			return nil, e.errorf("unexpected closing tag %q: no block is open", line)
 		}
 		return open[:len(open)-1], nil
 
 	case strings.HasPrefix(line, "<"):
 		inner, ok := strings.CutSuffix(line[1:], ">")
 		if !ok {
-			return nil, e.errorf("%q: the block's > is missing", line)
+			return nil, e.errorf("%q: the closing > is missing", line)
 		}
 		inner, empty := strings.CutSuffix(inner, "/")
 		if e.key, e.value = keyValue(inner); e.key == "" {
-			return nil, e.errorf("a block without a name")
+			return nil, e.errorf("the block has no name")
 		}
 		if len(open) > 3 {
-			return nil, e.errorf("blocks lie too deep")
+			return nil, e.errorf("blocks are nested too deeply")
 		}
 		e.block = true
 		top.sub = append(top.sub, e)
@@ -175,7 +175,7 @@ func (p *parser) directive(line string, e *entry, open []*entry, depth int) ([]*
 
 	e.key, e.value = keyValue(line)
 	if strings.HasPrefix(e.value, "<<") {
-		return nil, e.errorf("%s: a value stands on one line here, not between << and its mark", e.key)
+		return nil, e.errorf("%s: here-documents (<<) are not supported: write the value on one line", e.key)
 	}
 	switch strings.ToLower(e.key) {
 	case "include", "includeoptional":
@@ -200,14 +200,14 @@ func closes(name, block string) bool {
 func (p *parser) include(e, into *entry, depth int) error {
 	want := strings.Trim(e.value, `'"`)
 	if want == "" {
-		p.note(e, "%s names no file, and is passed over", e.key)
+		p.note(e, "%s has no file name and is ignored", e.key)
 		return nil
 	}
 	if len(want) > maxPattern {
 		return e.errorf("include %.80s…: the name is longer than %d bytes", want, maxPattern)
 	}
 	if depth+1 > maxInclude {
-		return e.errorf("include %s: files include each other more than %d deep", want, maxInclude)
+		return e.errorf("include %s: includes are nested more than %d levels deep", want, maxInclude)
 	}
 
 	places := []string{want}
@@ -224,7 +224,7 @@ func (p *parser) include(e, into *entry, depth int) error {
 		}
 	}
 	if found == nil && !isPattern(want) && strings.EqualFold(e.key, "include") {
-		return e.errorf("include %s: there is no such file", want)
+		return e.errorf("include %s: file not found", want)
 	}
 
 	for _, f := range found {
@@ -233,7 +233,7 @@ func (p *parser) include(e, into *entry, depth int) error {
 			return e.errorf("include %s: %v", want, err)
 		}
 		if p.loaded[abs] {
-			p.note(e, "%s is read already, and is passed over here", f)
+			p.note(e, "%s was already read and is not included again", f)
 			continue
 		}
 		if err := p.file(f, into, depth+1); err != nil {
@@ -371,7 +371,7 @@ func (l *lines) next() (string, *entry, error) {
 		if more {
 			line = line[:len(line)-1]
 		} else if b := strings.TrimSpace(line); strings.HasSuffix(b, `\`) && !strings.HasSuffix(b, `\\`) {
-			return "", nil, here.errorf("the line does not go on, because something stands behind its backslash: take that away")
+			return "", nil, here.errorf("the backslash does not continue the line, because whitespace or a comment follows it: remove everything after the backslash")
 		}
 		if joined = join(joined, line); more && l.at < len(l.text) {
 			continue
@@ -426,7 +426,7 @@ func (l *lines) uncomment(s string, here *entry) (string, error) {
 			l.comment = here.line
 			return "", nil
 		case word:
-			return "", here.errorf("a comment that begins behind a directive has to end in its line (*/)")
+			return "", here.errorf("a comment that starts after a directive must be closed with */ on the same line")
 		default:
 			from = i + 2
 		}

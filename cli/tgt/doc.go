@@ -144,7 +144,7 @@ func (s *session) status() (*api.Status, error) {
 	}
 	if st.Health == api.HealthUninit {
 		return nil, &failure{noDaemon, exitNoDaemon,
-			api.Errorf(api.CodeNoQuorum, "clusteradm init NAME", "this node belongs to no cluster")}
+			api.Errorf(api.CodeNoQuorum, "clusteradm init NAME", "this node has not joined a cluster")}
 	}
 	s.st = &st
 	return s.st, nil
@@ -208,9 +208,9 @@ type Face struct {
 // Faces returns the compatibility commands of this package.
 func Faces() []Face {
 	return []Face{
-		{"tgtadm", "tgt's: targets, LUNs, accounts by number", Tgtadm},
-		{"tgt-admin", "tgt's: make what targets.conf says, and print it", Admin},
-		{"tgt-setup-lun", "tgt's: a target with one disk in one command", SetupLUN},
-		{"ietadm", "iscsitarget's: the same by its words, and ietd.conf", Ietadm},
+		{"tgtadm", "Manage targets, LUNs and accounts by target ID (from tgt)", Tgtadm},
+		{"tgt-admin", "Apply targets.conf, or print the configuration in its format (from tgt)", Admin},
+		{"tgt-setup-lun", "Create a target with one LUN in a single command (from tgt)", SetupLUN},
+		{"ietadm", "Manage targets, LUNs and accounts, and import ietd.conf (from iscsitarget)", Ietadm},
 	}
 }

@@ -68,7 +68,7 @@ func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, the
 
 		if served && disk.Path == before.Path && (another || had && !has) {
 			if have.Sessions > 0 && !a.force {
-				p.warn("# LUN %d of %s stays as it is: hosts are logged in. Take their sessions away, or add --force", num, t.iqn)
+				p.warn("# LUN %d of %s is not changed, because hosts are logged in. Close their sessions, or add --force", num, t.iqn)
 				p.skip(t.iqn)
 				continue
 			}
@@ -84,7 +84,7 @@ func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, the
 		case !served:
 			p.lun(l, n)
 		case disk.Path != after.Path || disk.Block != after.on(disk).Block:
-			p.warn("# LUN %d of %s is %s, not %s, and stays so: somebody else has given it that number", num, t.iqn, disk.Path, after.Path)
+			p.warn("# LUN %d of %s is %s instead of %s and is not changed: the LUN number was assigned outside this file", num, t.iqn, disk.Path, after.Path)
 		case disk != after.on(disk):
 			p.editFlags(n, num, &disk, &after)
 		}

@@ -65,7 +65,7 @@ func (c *conf) admit(fsys files, folder string) error {
 	allow, deny, portals := rules[0], rules[1], rules[2]
 	for _, t := range c.targets {
 		if e, _, all := portals.of(t.iqn); portals.there && !all {
-			c.tell(e, "%s is served at every address of the cluster all the same", t.iqn)
+			c.tell(e, "portal restrictions are not supported: %s is served at every address of the cluster", t.iqn)
 		}
 		if !deny.there {
 			if allow.there {
@@ -80,7 +80,7 @@ func (c *conf) admit(fsys files, folder string) error {
 			c.letIn(t, allow)
 		case len(who) > 0:
 			t.closed = true
-			c.tell(e, "rules say who may log in, not who may not: nobody may log in to %s before `clusteradm acl add %[1]s WHO`", t.iqn)
+			c.tell(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
 		}
 	}
 	return nil
@@ -101,15 +101,15 @@ func (c *conf) letIn(t *confTarget, allow *ietRules) {
 		case bad != nil && iscsi.CheckName(strings.ToLower(name)) == nil:
 			t.names = append(t.names, name)
 		default:
-			c.tell(e, "%s is left out: an address, a network or the name of one initiator is possible", w)
+			c.tell(e, "%s is ignored: must be an address, a network or a single initiator name", w)
 		}
 	}
 	if len(t.addresses) > 0 && len(t.names) > 0 {
-		c.tell(e, "%s may not log in to %s: a host has to fit the rules for addresses and those for names", strings.Join(t.names, ", "), t.iqn)
+		c.tell(e, "%s may not log in to %s: the name rules are dropped, because a host would have to match both an address rule and a name rule", strings.Join(t.names, ", "), t.iqn)
 		t.names = nil
 	}
 	if t.closed = len(t.addresses)+len(t.names) == 0; t.closed {
-		c.tell(e, "nobody may log in to %s before `clusteradm acl add %[1]s WHO`", t.iqn)
+		c.tell(e, "no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
 	}
 }
 

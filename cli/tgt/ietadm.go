@@ -13,14 +13,14 @@ import (
 )
 
 const ietUsage = `Usage: ietadm [OPTION]...
-  --op new     --tid=N --params Name=IQN                        make a target (N 0: the next free)
-  --op new     --tid=N --lun=N --params Path=FILE[,IOMode=ro]   make a LUN
-  --op new     [--tid=N] --user --params IncomingUser=U,Password=P   or OutgoingUser; without --tid: discovery
+  --op new     --tid=N --params Name=IQN                        create a target (--tid=0: next free ID)
+  --op new     --tid=N --lun=N --params Path=FILE[,IOMode=ro]   create a LUN
+  --op new     [--tid=N] --user --params IncomingUser=U,Password=P   or OutgoingUser; omit --tid for discovery
   --op delete  --tid=N [--lun=N | --user --params IncomingUser=U | --sid=N --cid=N]
   --op show    [--tid=N] [--user]
   --op update  --tid=N --params KEY=VALUE[,KEY=VALUE]
-  --import FILE [--pretend]    make what an ietd.conf says
-The same with other words: clusteradm target, lun, acl, account, session.
+  --import FILE [--pretend]    apply the configuration in an ietd.conf
+Equivalent native commands: clusteradm target, lun, acl, account and session.
 `
 
 var ietOptions = []option{{"op", 'o', true}, {"tid", 't', true}, {"sid", 's', true}, {"cid", 'c', true}, {"lun", 'l', true}, {"params", 'p', true},
@@ -60,7 +60,7 @@ func (s *session) ietadm(args []string) error {
 			return nil
 		}
 		if p.opt.long == "op" && !slices.Contains([]string{"new", "delete", "show", "update"}, p.arg) {
-			return invalid("unknown operation %q: new, delete, show and update are possible", p.arg)
+			return invalid("unknown operation %q: must be new, delete, show or update", p.arg)
 		}
 		v[p.opt.long] = p.arg
 	}
@@ -105,7 +105,7 @@ func (s *session) ietadm(args []string) error {
 	case r.op == "show" && r.tid < 0:
 		return s.targetShow(r)
 	case r.tid < 0:
-		return invalid("--tid is missing; the daemon is not ended from here: systemctl stop clusterd")
+		return invalid("--tid is missing; this command cannot stop the daemon: use systemctl stop clusterd")
 	case r.op == "show":
 		return s.targetShow(r)
 	case r.op == "new" && r.lun < 0:
@@ -190,7 +190,7 @@ func (s *session) ietLUNNew(r *request, kv [][2]string, set func(byte, string)) 
 	set('y', l.block)
 	if l.block != "" {
 		if r.block, err = strconv.Atoi(l.block); err != nil {
-			return invalid("BlockSize=%s: 512 or 4096 is possible", l.block)
+			return invalid("BlockSize=%s: must be 512 or 4096", l.block)
 		}
 	}
 	if err := s.mapLUN(r); err != nil {
@@ -213,7 +213,7 @@ func (s *session) ietUser(r *request, get func(string) string, set func(byte, st
 	name := get("IncomingUser")
 	if out := get("OutgoingUser"); out != "" {
 		if name != "" {
-			return invalid("IncomingUser and OutgoingUser in one command")
+			return invalid("IncomingUser and OutgoingUser cannot be combined in one command")
 		}
 		name = out
 		set('O', "1")
@@ -253,7 +253,7 @@ func (s *session) ietUser(r *request, get func(string) string, set func(byte, st
 	case "new":
 		if !exists {
 			if get("Password") == "" {
-				return invalid("Password is missing: there is no account %s yet", name)
+				return invalid("Password is missing: account %q does not exist yet", name)
 			}
 			if err := s.accountNew(r); err != nil {
 				return err
@@ -271,7 +271,7 @@ func (s *session) ietUser(r *request, get func(string) string, set func(byte, st
 		}
 		return s.accountDelete(r) // the account was not bound anywhere else
 	}
-	return invalid("operation %s is not possible for users", r.op)
+	return invalid("operation %s is not supported with --user", r.op)
 }
 
 func (s *session) importIET(file string, pretend bool) error {
@@ -285,7 +285,7 @@ func (s *session) importIET(file string, pretend bool) error {
 	}
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
-			return invalid("there is no file %s", file)
+			return invalid("file %s not found", file)
 		}
 		return invalid("%w", err)
 	}

@@ -39,14 +39,14 @@ func TestReadIET(t *testing.T) {
 	}
 	const a = "Target iqn.2001-04.x:a\n"
 	for text, want := range map[string]string{
-		"Bogus 1": `/f:1: unknown directive "Bogus"`, a + "MaxBurst-Length 1": `/f:2: unknown directive "MaxBurst-Length"; is it MaxBurstLength?`,
-		"MaxBurstLength 1": "before the first Target", "Target disk": "iqn.YYYY-MM",
-		a + a: "/f:2: target iqn.2001-04.x:a is defined twice", "Lun 0 Path=/a": "under a Target", a + "Lun 0": "under a Target",
-		a + "Lun 0 Type=fileio": "Path=FILE is missing", a + "Lun 0 Path=/a,Type=tape": "fileio and blockio",
-		a + "Lun 0 Path=/a,IOMode=fast": "ro, wt and wb", a + "Lun 0 Path=/a,BlockSize=1024": "512 or 4096", a + "Lun 0 Path=/a,x=1": "/f:2: Lun 0: unknown parameter",
-		a + "Lun 0 Path=/a\nLun 0 Path=/b": "given twice", a + "Lun 99999 Path=/a": "0 to 16383", "IncomingUser hunter2": "a name and a secret",
+		"Bogus 1": `/f:1: unknown directive "Bogus"`, a + "MaxBurst-Length 1": `/f:2: unknown directive "MaxBurst-Length"; did you mean MaxBurstLength?`,
+		"MaxBurstLength 1": "must come after a Target line", "Target disk": "iqn.YYYY-MM",
+		a + a: "/f:2: target iqn.2001-04.x:a is defined twice", "Lun 0 Path=/a": "after a Target line", a + "Lun 0": "after a Target line",
+		a + "Lun 0 Type=fileio": "Path=FILE is missing", a + "Lun 0 Path=/a,Type=tape": "fileio or blockio",
+		a + "Lun 0 Path=/a,IOMode=fast": "ro, wt or wb", a + "Lun 0 Path=/a,BlockSize=1024": "512 or 4096", a + "Lun 0 Path=/a,x=1": "/f:2: Lun 0: unknown LUN parameter",
+		a + "Lun 0 Path=/a\nLun 0 Path=/b": "given twice", a + "Lun 99999 Path=/a": "0 to 16383", "IncomingUser hunter2": "a user name and a secret",
 		a + "InitialR2T maybe": "/f:2: InitialR2T=maybe", a + "NOPInterval soon": "a number of seconds", "Target": "missing value",
-		"iSNSServer 192.0.2.1\niSNSAccessControl Yes\n" + a: "/f:2: iSNSAccessControl Yes: an iSNS server does not say here who",
+		"iSNSServer 192.0.2.1\niSNSAccessControl Yes\n" + a: "/f:2: iSNSAccessControl Yes: iSNS access control is not supported",
 	} {
 		if _, err := read(text); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v, want %q", text, err, want)
@@ -56,21 +56,21 @@ func TestReadIET(t *testing.T) {
 	// Files as people write them must be parsed as ietd parses them.
 	for _, c := range []struct{ text, want, note string }{
 		{a + "\tLun 0 Path=/dev/sdc,Type=fileio,ScsiId=xyz,ScsiSN=xyz\t# the first\n\tMaxConnections\t\t1\t\t# of a session\n\t\t\t\t# only one\nInitialR2T Yes # Wait",
-			"0=/dev/sdc MaxConnections=1 InitialR2T=Yes", "ScsiId: what initiators know"},
+			"0=/dev/sdc MaxConnections=1 InitialR2T=Yes", "ScsiId: ignored, because a LUN takes its SCSI identity"},
 		{a + "Lun 0 \\\n  Path=/my disk, \\\n  Type=blockio", "0=/my disk", ""},
-		{a + "Lun 1 Sectors=10000,Type=nullio\nLun 2 Path=/a,IOMode=wt", "2=/a nocache", "Lun 1, Type=nullio: it keeps nothing"},
-		{a + "OutgoingUser\nIncomingUser\nAlias\nMaxBurstLength # later", "", "OutgoingUser: it has no value, and is passed over"},
-		{a + "IncomingUser joe #secret # of joe\nOutgoingUser x hunter2\nOutgoingUser y hunter2", "joe y", "OutgoingUser: there is one, and the last counts"},
+		{a + "Lun 1 Sectors=10000,Type=nullio\nLun 2 Path=/a,IOMode=wt", "2=/a nocache", "Lun 1, Type=nullio: a nullio LUN discards all writes"},
+		{a + "OutgoingUser\nIncomingUser\nAlias\nMaxBurstLength # later", "", "OutgoingUser: ignored, because it has no value"},
+		{a + "IncomingUser joe #secret # of joe\nOutgoingUser x hunter2\nOutgoingUser y hunter2", "joe y", "OutgoingUser: set more than once; using the last value"},
 		{a + "MaxSessions 0", "", ""},
-		{a + "MaxSessions 1", "", "a target has no limit of sessions"},
-		{a + "MaxBurstLength 4\nMaxOutstandingR2T 0x10\nheaderdigest crc32c,none", "MaxBurstLength=512 MaxOutstandingR2T=16 HeaderDigest=CRC32C,None", "4 is out of range and counts as 512"},
+		{a + "MaxSessions 1", "", "session limits are not supported"},
+		{a + "MaxBurstLength 4\nMaxOutstandingR2T 0x10\nheaderdigest crc32c,none", "MaxBurstLength=512 MaxOutstandingR2T=16 HeaderDigest=CRC32C,None", "4 is out of range; using 512"},
 		{a + "MaxBurstLength 4096\nMaxBurstLength 8192", "MaxBurstLength=8192", ""},
 		{a + "NOPInterval 30\nNOPTimeout 30", "nop_interval=30 nop_count=2", ""},
 		{a + "NOPTimeout 0\nNOPInterval 30", "nop_interval=30 nop_count=2", ""},
 		{a + "NOPInterval 30\nNOPTimeout 15", "nop_interval=30 nop_count=2", ""},
 		{a + "NOPInterval 5\nNOPTimeout 60", "nop_interval=5 nop_count=13", ""},
 		{a + "NOPInterval 0\nNOPTimeout 30", "nop_interval=0", ""},
-		{"iSNSServer 192.0.2.1\niSNSAccessControl No\n" + a, "", "iSNSServer: initiators find the targets by"},
+		{"iSNSServer 192.0.2.1\niSNSAccessControl No\n" + a, "", "iSNSServer: ignored; initiators discover the targets"},
 	} {
 		got, err := read(c.text)
 		if err != nil {
@@ -97,15 +97,15 @@ func TestIETAccess(t *testing.T) {
 		{"# by default\n\nALL ALL", "", "ALL ALL", everybody, ""},
 		{a + " 192.168.0.0/16, [3ffe:505:2:1::]/64,[3ffe::2]\nALL ALL", "", "", "-I 192.168.0.0/16 -I [3ffe:505:2:1::]/64 -I [3ffe::2]", ""},
 		{"iqn.2001-04.x:b ALL\n" + a + ` iqn\.1998-01\.com\.vmware:esx1`, "", "", "-Q iqn.1998-01.com.vmware:esx1", ""},
-		{a + ` 192.168.22.3, .*:mscs1-[1-4]\.example\.com`, "", "", "-I 192.168.22.3", `/initiators.allow:1: .*:mscs1-[1-4]\.example\.com is left out`},
+		{a + ` 192.168.22.3, .*:mscs1-[1-4]\.example\.com`, "", "", "-I 192.168.22.3", `/initiators.allow:1: .*:mscs1-[1-4]\.example\.com is ignored`},
 		{a + " 192.168.22.3, iqn.1998-01.com.vmware:esx1", "", "", "-I 192.168.22.3", "iqn.1998-01.com.vmware:esx1 may not log in to " + a},
-		{a + " 192.168.22.3/24\nALL ALL", "", "", "", "nobody may log in to " + a + " before `clusteradm acl add " + a + " WHO`"},
-		{"iqn.2001-04.x:b ALL", "", "", "", "nobody may log in"},
-		{"# nobody", "", "", "", "nobody may log in"},
+		{a + " 192.168.22.3/24\nALL ALL", "", "", "", "no initiator may log in to " + a + " until you run `clusteradm acl add " + a + " INITIATOR`"},
+		{"iqn.2001-04.x:b ALL", "", "", "", "no initiator may log in"},
+		{"# nobody", "", "", "", "no initiator may log in"},
 		{a + " 192.168.22.3", "# nobody is denied", "", everybody, ""},
 		{a + " 192.168.22.3", "ALL ALL", "", "-I 192.168.22.3", ""},
-		{"", "ALL ALL", "", "", "nobody may log in"},
-		{"ALL ALL", a + " 192.168.22.3", "", "", "/initiators.deny:1: rules say who may log in, not who may not"},
+		{"", "ALL ALL", "", "", "no initiator may log in"},
+		{"ALL ALL", a + " 192.168.22.3", "", "", "/initiators.deny:1: deny rules are not supported"},
 		{"", "", a + " 192.168.22.3", everybody, "/targets.allow:1: " + a + " is served at every address"},
 	} {
 		files := map[string]string{"/f": "Target " + a + "\nAlias my disk # of old\n"}
@@ -149,7 +149,7 @@ func TestIetadmCommandLine(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"--op bogus": `unknown operation "bogus"`, "--bogus": "unrecognized option '--bogus'", "x": "unexpected argument 'x'", "--op new --tid=x": "-t argument value 'x' invalid",
-		"--op new --tid=1": "failed to send request", "--import /nonexistent.conf": "there is no file /nonexistent.conf",
+		"--op new --tid=1": "failed to send request", "--import /nonexistent.conf": "file /nonexistent.conf not found",
 	} {
 		var out, errs bytes.Buffer
 		if code := Ietadm(t.Context(), strings.Fields(args), IO{Out: &out, Err: &errs, Socket: filepath.Join(t.TempDir(), "none")}); code == 0 || !strings.Contains(errs.String(), want) {

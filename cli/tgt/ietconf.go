@@ -30,13 +30,13 @@ func (x *ietParams) add(name, value string) (known bool, err error) {
 		return true, nil
 	case "maxsessions":
 		if n, err := strconv.ParseUint(value, 0, 32); err != nil || n > 0 {
-			x.notes = append(x.notes, "a target has no limit of sessions: which hosts may log in is set with clusteradm acl")
+			x.notes = append(x.notes, "session limits are not supported: use clusteradm acl to control which hosts may log in")
 		}
 		return true, nil
 	case "nopinterval", "noptimeout":
 		n, err := strconv.ParseUint(value, 0, 32)
 		if err != nil {
-			return true, fmt.Errorf("%s=%s: a number of seconds is needed", name, value)
+			return true, fmt.Errorf("%s=%s: must be a number of seconds", name, value)
 		}
 		if strings.EqualFold(name, "nopinterval") {
 			x.interval = strconv.FormatUint(min(n, 3600), 10)
@@ -79,7 +79,7 @@ func (x *ietParams) number(p *api.TargetParam, value string) string {
 		return value // rejected later, with an error that states the range
 	}
 	if near := min(max(n, p.Min), p.Max); x.clamped && near != n {
-		x.notes = append(x.notes, fmt.Sprintf("%s is out of range and counts as %d", value, near))
+		x.notes = append(x.notes, fmt.Sprintf("%s is out of range; using %d", value, near))
 		n = near
 	}
 	return strconv.FormatUint(n, 10)
@@ -101,7 +101,7 @@ func (x *ietParams) list() [][2]string {
 }
 
 // errNull is returned for a nullio LUN, which has no backing store.
-var errNull = errors.New("it keeps nothing that is written, and is left out")
+var errNull = errors.New("a nullio LUN discards all writes and is not created")
 
 // ietLUN parses the parameters of a LUN. The notes describe the ones that are ignored.
 func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
@@ -116,7 +116,7 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 			case "nullio":
 				return nil, nil, errNull
 			default:
-				return nil, nil, fmt.Errorf("type %s: fileio and blockio are possible", p[1])
+				return nil, nil, fmt.Errorf("type %s: must be fileio or blockio", p[1])
 			}
 		case "iomode":
 			switch strings.ToLower(p[1]) {
@@ -127,18 +127,18 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 				l.cache = &off // each write is durable before it is acknowledged
 			case "wb":
 			default:
-				return nil, nil, fmt.Errorf("IOMode %s: ro, wt and wb are possible", p[1])
+				return nil, nil, fmt.Errorf("IOMode %s: must be ro, wt or wb", p[1])
 			}
 		case "blocksize":
 			if p[1] != "512" && p[1] != "4096" {
-				return nil, nil, fmt.Errorf("BlockSize=%s: 512 or 4096 is possible", p[1])
+				return nil, nil, fmt.Errorf("BlockSize=%s: must be 512 or 4096", p[1])
 			}
 			l.block = p[1]
 		case "scsiid", "scsisn":
 			notes = append(notes, p[0]+": "+frozen)
 		case "sectors": // only used by nullio
 		default:
-			return nil, nil, fmt.Errorf("unknown parameter %q of a LUN", p[0])
+			return nil, nil, fmt.Errorf("unknown LUN parameter %q", p[0])
 		}
 	}
 	if l.path == "" {
@@ -200,7 +200,7 @@ func (r *ietReader) line(line string, e *entry) error {
 		if !known && !slices.ContainsFunc(ietDirectives, func(d string) bool { return strings.EqualFold(d, e.key) }) {
 			return e.unknown("", ietDirectives, targetParams)
 		}
-		r.note(e, "it has no value, and is passed over")
+		r.note(e, "ignored, because it has no value")
 		return nil
 	}
 
@@ -232,7 +232,7 @@ func (r *ietReader) line(line string, e *entry) error {
 	}
 	if r.t == nil {
 		if known, _ := (&ietParams{}).add(e.key, e.value); known {
-			return e.errorf("%s stands before the first Target", e.key)
+			return e.errorf("%s must come after a Target line", e.key)
 		}
 		return e.unknown("", ietDirectives, targetParams)
 	}
@@ -264,7 +264,7 @@ func (r *ietReader) end() {
 
 func (r *ietReader) target(e *entry) error {
 	if e.value == "" {
-		return e.errorf("Target has a missing value: iqn.YYYY-MM.reversed.domain[:string] is needed")
+		return e.errorf("Target has a missing value: expected iqn.YYYY-MM.reversed.domain[:string]")
 	}
 	if err := checkTarget(e, e.value); err != nil {
 		return err
@@ -291,7 +291,7 @@ func (r *ietReader) user(e *entry) error {
 		addUser(in, u)
 	} else {
 		if *out != nil && (*out)[0] != u[0] {
-			r.note(e, "there is one, and the last counts")
+			r.note(e, "set more than once; using the last value")
 		}
 		*out = &u
 	}
@@ -305,15 +305,15 @@ func (r *ietReader) lun(line string, e *entry) error {
 	rest, _, _ = strings.Cut(rest, " #")
 	rest, _, _ = strings.Cut(rest, "\t#")
 	if r.t == nil || rest == "" {
-		return e.errorf("write Lun NUMBER Path=FILE,Type=fileio under a Target")
+		return e.errorf("expected Lun NUMBER Path=FILE,Type=fileio after a Target line")
 	}
 	num, err := strconv.ParseUint(number, 10, 15)
 	if err != nil || num > 16383 {
-		return e.errorf("Lun %s: 0 to 16383 is possible", number)
+		return e.errorf("Lun %s: must be a number from 0 to 16383", number)
 	}
 	kv, err := params(rest)
 	if err != nil {
-		return e.errorf("Lun %s: NAME=VALUE,… is needed", number)
+		return e.errorf("Lun %s: expected NAME=VALUE,…", number)
 	}
 	l, notes, err := ietLUN(kv)
 	if errors.Is(err, errNull) {
@@ -353,7 +353,7 @@ func (r *ietReader) access() error {
 	for _, t := range r.targets {
 		if len(t.incoming) == 0 {
 			return r.isns.errorf("iSNSAccessControl Yes: "+noISNS+
-				"give that target an IncomingUser, or switch this off and use clusteradm acl", t.iqn)
+				"give the target an IncomingUser, or turn this setting off and use clusteradm acl", t.iqn)
 		}
 	}
 	return nil

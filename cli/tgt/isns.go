@@ -26,11 +26,11 @@ func (s *session) register(name, value string) error {
 	switch name {
 	case "iSNS", "iSNSAccessControl":
 		if !on && !strings.EqualFold(value, "off") {
-			return invalid("%s %q: On or Off is possible", name, value)
+			return invalid("%s %q: must be On or Off", name, value)
 		}
 		if name == "iSNSAccessControl" {
 			if on {
-				return invalid("%s On: "+noISNS+"use --op bind --mode target", name, "a target")
+				return invalid("%s On: "+noISNS+"use --op bind --mode target", name, "any target")
 			}
 			return nil
 		}
@@ -40,7 +40,7 @@ func (s *session) register(name, value string) error {
 	case "iSNSServerPort":
 		port, err := strconv.Atoi(value)
 		if err != nil {
-			return invalid("%s %q: a port is needed", name, value)
+			return invalid("%s %q: must be a port number", name, value)
 		}
 		q.Port = &port
 	}

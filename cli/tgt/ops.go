@@ -34,7 +34,7 @@ func isName(s string) bool {
 
 func (s *session) targetNew(r *request) error {
 	if !isName(r.s('T')) {
-		return invalid("target name %q: iqn.YYYY-MM.reversed.domain[:string], eui.… or naa.… is needed (RFC 7143 4.2.7)", r.s('T'))
+		return invalid("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string], eui.… or naa.… (RFC 7143 4.2.7)", r.s('T'))
 	}
 	_, err := api.Post[api.Target](s.ctx, s.cl, api.PathTargets, api.TargetCreate{Name: r.s('T'), TID: r.tid, Alias: s.alias})
 	return refusal(err, texts{api.CodeExists: "this target already exists"})
@@ -94,7 +94,7 @@ func addressRule(a string) ([]string, error) {
 	if err != nil {
 		ip, ierr := netip.ParseAddr(plain)
 		if ierr != nil || ip.Zone() != "" {
-			return nil, fmt.Errorf("initiator address %q: an address, address/length or ALL is needed", a)
+			return nil, fmt.Errorf("initiator address %q: must be an address, address/length or ALL", a)
 		}
 		p = netip.PrefixFrom(ip, ip.BitLen())
 	}
@@ -107,7 +107,7 @@ func (s *session) targetBind(r *request) error {
 		return err
 	}
 	if r.has('B') || r.has('H') {
-		return invalid("--bus and --host are for SAS and FC targets; this is iSCSI")
+		return invalid("--bus and --host are for SAS and FC targets; only iSCSI is supported")
 	}
 	var l api.ACL
 	if n := r.s('Q'); n != "" {
@@ -157,12 +157,12 @@ func (s *session) targetUpdate(r *request) error {
 	switch name {
 	case "state":
 		if value != "offline" && value != "ready" {
-			return invalid("state %q: offline or ready is possible", value)
+			return invalid("state %q: must be offline or ready", value)
 		}
 		off := value == "offline"
 		q.Offline = &off
 	case "RedirectCallback":
-		return invalid("%s: no program is run for a login; use RedirectAddress, RedirectPort and RedirectReason", name)
+		return invalid("%s is not supported; use RedirectAddress, RedirectPort and RedirectReason", name)
 	case api.RedirectAddress, api.RedirectPort, api.RedirectReason: // an empty value unsets it
 		if err := api.CheckTargetParam(name, value); err != nil {
 			return invalid("%w", err)
@@ -213,19 +213,19 @@ func (s *session) mapLUN(r *request) error {
 		return err
 	}
 	if f := r.s('f'); f != "" && f != "direct" {
-		return invalid("backing store flags %q: how stores are written is the node's storage.cache; direct is its default", f)
+		return invalid("backing store flags %q: only direct is accepted; the node's storage.cache setting (default direct) controls how backing stores are written", f)
 	}
 	if r.has('S') && r.s('S') != "" {
-		return invalid("backing store options %q: there are none", r.s('S'))
+		return invalid("backing store options %q: no options are supported", r.s('S'))
 	}
 	if r.block != 0 && r.block != 512 && r.block != 4096 {
-		return invalid("block size %d: 512 or 4096 is possible", r.block)
+		return invalid("block size %d: must be 512 or 4096", r.block)
 	}
 	b := r.s('b')
 	q := api.LUNCreate{Target: t.IQN, LUN: r.lun, BlockSize: r.block, Replicas: 1, RequestID: uuid.NewString()}
 	if name, ok := strings.CutPrefix(b, "volume:"); ok {
 		if q.Volume = name; s.volume(name) == nil {
-			return invalid("no volume is called %s", name)
+			return invalid("volume %q not found", name)
 		}
 	} else {
 		if q.Store, err = storeOf(b); err != nil {
@@ -250,7 +250,7 @@ func checkDeviceType(y string) error {
 	case "", "disk":
 		return nil
 	case "cd", "dvd", "osd", "controller", "changer", "tape", "pt", "passthrough", "ssc", "smc", "mmc", "sbc":
-		return invalid("device type %s: only disks are served", y)
+		return invalid("device type %s: only disks are supported", y)
 	}
 	return fail("unknown target type: " + y)
 }
@@ -260,13 +260,13 @@ func checkStoreType(e string) error {
 	case "", "rdwr", "aio":
 		return nil
 	}
-	return invalid("backing store type %s: only rdwr (files and devices) is served", e)
+	return invalid("backing store type %s: only rdwr (files and devices) is supported", e)
 }
 
 // storeOf returns the backing store URL for a path.
 func storeOf(b string) (string, error) {
 	if b == "" || b == "None" {
-		return "", invalid("--backing-store is missing: a file, a device or volume:NAME is needed")
+		return "", invalid("--backing-store is missing: specify a file, a block device or volume:NAME")
 	}
 	abs, err := filepath.Abs(b)
 	if err != nil {
@@ -282,7 +282,7 @@ func storeOf(b string) (string, error) {
 	case m&os.ModeDevice != 0 && m&os.ModeCharDevice == 0:
 		return storeurl.ForPath(storeurl.Block, abs), nil
 	}
-	return "", invalid("backing store %s: it is neither a file nor a block device", b)
+	return "", invalid("backing store %s: must be a regular file or a block device", b)
 }
 
 // volumeOn returns the volume that uses the given backing store on this node, or nil if there is
@@ -359,7 +359,7 @@ func (s *session) undo(iqn string, q *api.LUNCreate) {
 	if _, err := api.Delete(s.ctx, s.cl, path(api.PathLUNs, iqn, strconv.Itoa(q.LUN))); err == nil {
 		_, err = api.Delete(s.ctx, s.cl, path(api.PathVolumes, q.Volume)+"?now=1")
 		if err != nil {
-			s.warn("volume %s is left: %v", q.Volume, err)
+			s.warn("could not delete volume %s: %v", q.Volume, err)
 		}
 	}
 }
@@ -372,7 +372,7 @@ func (s *session) lunDelete(r *request) error {
 	l := findLUN(t, r.lun)
 	if l == nil {
 		if r.lun == 0 {
-			return invalid("LUN 0 is the controller")
+			return invalid("LUN 0 is the controller and cannot be deleted")
 		}
 		return fail("can't find the logical unit")
 	}
@@ -390,7 +390,7 @@ func boolean(k, v string) (bool, error) {
 	case "0", "no", "off":
 		return false, nil
 	}
-	return false, invalid("%s=%s: 1 or 0 is possible", k, v)
+	return false, invalid("%s=%s: must be 1 or 0", k, v)
 }
 
 // params splits "k=v,k=v" into pairs.
@@ -402,7 +402,7 @@ func params(s string) ([][2]string, error) {
 		}
 		k, v, ok := strings.Cut(p, "=")
 		if !ok {
-			return nil, invalid("parameter %q: write NAME=VALUE", p)
+			return nil, invalid("parameter %q: expected NAME=VALUE", p)
 		}
 		out = append(out, [2]string{strings.TrimSpace(k), strings.Trim(strings.TrimSpace(v), `"`)})
 	}
@@ -412,7 +412,7 @@ func params(s string) ([][2]string, error) {
 	return out, nil
 }
 
-var errOtherPage = errors.New("page 8 (caching) can be set, and in it the write cache; the other pages follow from the store")
+var errOtherPage = errors.New("only the write cache bit of page 8 (caching) can be set; the backing store determines the other pages")
 
 // cachePage parses a mode page of the form PAGE:SUBPAGE:LENGTH:BYTE… and reports whether it
 // disables the write cache. Only the caching page can be set, and within it only the write cache
@@ -422,14 +422,14 @@ func cachePage(v string) (off bool, err error) {
 	for f := range strings.SplitSeq(v, ":") {
 		x, err := strconv.ParseUint(f, 0, 8)
 		if err != nil {
-			return false, invalid("mode_page=%s: PAGE:SUBPAGE:LENGTH:BYTE:… is needed", v)
+			return false, invalid("mode_page=%s: expected PAGE:SUBPAGE:LENGTH:BYTE:…", v)
 		}
 		n = append(n, x)
 	}
 	const caching, wce = 8, 4
 	switch {
 	case len(n) < 4 || uint64(len(n)-3) != n[2]:
-		return false, invalid("mode_page=%s: the length is not that of the bytes behind it", v)
+		return false, invalid("mode_page=%s: LENGTH does not match the number of bytes that follow it", v)
 	case n[0] != caching || n[1] != 0:
 		return false, invalid("mode_page=%s: %w", v, errOtherPage)
 	}
@@ -456,7 +456,7 @@ func (s *session) lunUpdate(r *request) error {
 			if v == have {
 				return nil
 			}
-			return invalid("%s=%s: what initiators know a LUN by is frozen when its volume is made, so that it is the same on every node; it is %q", k, v, have)
+			return invalid("%s=%s: the SCSI identity of a LUN is fixed when its volume is created, so that it is the same on every node; the value is %q", k, v, have)
 		}
 		var b bool
 		switch k {
@@ -468,11 +468,11 @@ func (s *session) lunUpdate(r *request) error {
 			q.Removable = &b
 		case "online":
 			if b, err = boolean(k, v); err == nil && !b {
-				err = invalid("online=%s: a LUN is taken away with --op delete, a target with --name state --value offline", v)
+				err = invalid("online=%s: a single LUN cannot be offline; remove it with --op delete, or take the target offline with --name state --value offline", v)
 			}
 		case "thin_provisioning":
 			if b, err = boolean(k, v); err == nil && b != thin(s.volume(l.Volume)) {
-				err = invalid("thin_provisioning=%s: it follows from the store", v)
+				err = invalid("thin_provisioning=%s: cannot be changed, because the backing store determines this value", v)
 			}
 		case "scsi_id":
 			err = same(scsiID(l))
@@ -488,7 +488,7 @@ func (s *session) lunUpdate(r *request) error {
 			b, err = cachePage(v)
 			q.NoCache = &b
 		case "sense_format", "lbppbe", "la_lba", "optimal_xfer_gran", "optimal_xfer_len", "path", "bsopts", "bsoflags", "rotation_rate":
-			err = invalid("%s=%s: it follows from the store and is not set by hand", k, v)
+			err = invalid("%s=%s: cannot be set, because the backing store determines this value", k, v)
 		default:
 			err = invalid("unknown parameter %q", k)
 		}
@@ -538,7 +538,7 @@ func (s *session) accountBind(r *request) error {
 func (s *session) systemUpdate(r *request) error {
 	switch r.s('n') {
 	case "debug":
-		return invalid("debug: the log's level is log.level of clusterd's file")
+		return invalid("debug: set log.level in the clusterd configuration file instead")
 	case "iSNS", "iSNSServerIP", "iSNSServerPort", "iSNSAccessControl":
 		return s.register(r.s('n'), r.s('v'))
 	}
@@ -546,7 +546,7 @@ func (s *session) systemUpdate(r *request) error {
 }
 
 func (s *session) systemDelete(*request) error {
-	return invalid("the daemon is not ended from here: systemctl stop clusterd")
+	return invalid("this command cannot stop the daemon: use systemctl stop clusterd")
 }
 
 // portalChange opens or closes a portal on the node that receives the request. Like the original
@@ -554,7 +554,7 @@ func (s *session) systemDelete(*request) error {
 func (s *session) portalChange(r *request) error {
 	k, v, _ := strings.Cut(r.s('P'), "=")
 	if k != "portal" || v == "" {
-		return invalid("parameter %q: portal=ADDRESS[:PORT] is needed", r.s('P'))
+		return invalid("parameter %q: expected portal=ADDRESS[:PORT]", r.s('P'))
 	}
 	v = api.PortalAddress(v)
 	if r.op == "delete" {
@@ -568,7 +568,7 @@ func (s *session) portalChange(r *request) error {
 	if p.State == "failed" {
 		// tgtd does not keep a portal that it failed to open.
 		if _, err := api.Delete(s.ctx, s.cl, path(api.PathPortals, p.Node, p.Address)); err != nil {
-			s.warn("portal %s is left: %v", p.Address, err)
+			s.warn("could not remove portal %s: %v", p.Address, err)
 		}
 		return invalid("%s", p.Error)
 	}
@@ -579,7 +579,7 @@ func (s *session) lldChange(r *request) error {
 	if r.op == "start" {
 		return nil // the driver is always running
 	}
-	why := errors.New("the iSCSI driver is not stopped from here: systemctl stop clusterd, or --name state --value offline for a target")
+	why := errors.New("this command cannot stop the iSCSI driver: use systemctl stop clusterd, or take a target offline with --name state --value offline")
 	if len(s.st.Targets) > 0 {
 		return &failure{"this driver is busy", exitInvalid, why}
 	}

@@ -66,8 +66,9 @@ func (a *admin) setSecrets(p *plan, c *conf) error {
 		if err == nil {
 			continue
 		}
+		// An older leader rejects the JSON field "replace" as unknown and has no code for that.
 		if e := api.AsError(err); e.Code == api.CodeUsage && strings.Contains(e.Message, "replace") {
-			a.warn("account %s keeps the secret that it has: the leader runs an older release, which cannot change one", u[0])
+			a.warn("the secret of account %s is not changed: the leader runs an older release that cannot change secrets", u[0])
 			continue
 		}
 		if !a.ignore {
@@ -120,7 +121,7 @@ func (a *admin) takeBack(iqn string) {
 	s := *a.session
 	s.st, s.keep = nil, true
 	left := func(err error) {
-		a.warn("target %s is left as it is, without a part of what the file says: %v", iqn, reason(err))
+		a.warn("target %s is only partially configured and could not be removed: %v", iqn, reason(err))
 	}
 	if _, err := s.status(); err != nil {
 		left(err)
@@ -140,10 +141,10 @@ func (a *admin) takeBack(iqn string) {
 			continue
 		}
 		if err := s.forget(&l); err != nil {
-			a.warn("volume %s is left: %v", l.Volume, reason(err))
+			a.warn("could not delete volume %s: %v", l.Volume, reason(err))
 		}
 	}
-	a.warn("target %s is taken back, because it was not complete", iqn)
+	a.warn("target %s was removed again, because it could not be fully configured", iqn)
 }
 
 // tidy deletes the volumes that were kept for a recreated target but not reused.

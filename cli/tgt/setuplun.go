@@ -19,8 +19,8 @@ import (
 
 const setupUsage = `usage:
 	tgt-setup-lun -n tgt_name -d dev -b bs_name -B block_size -t transport -C control_port [initiator_IP1 initiator_IP2 ...]
-A target with a disk in one command. Without addresses it lets everybody in.
-The same with other words: clusteradm target, lun, acl.
+Create a target with one LUN. If no addresses are given, any initiator may log in.
+Equivalent native commands: clusteradm target, lun and acl.
 `
 
 // SetupLUN runs tgt-setup-lun and returns its exit code.
@@ -109,7 +109,7 @@ func (u *setup) run(args []string) error {
 	if !strings.HasPrefix(name, "iqn") {
 		host, err := os.Hostname()
 		if err != nil {
-			return invalid("find the host's name: %w", err)
+			return invalid("get the host name: %w", err)
 		}
 		host, _, _ = strings.Cut(host, ".")
 		name = "iqn.2001-04.com." + host + "-" + name

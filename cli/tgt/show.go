@@ -260,7 +260,7 @@ func (s *session) connShow(r *request) error {
 }
 
 func (s *session) sessionShow(*request) error {
-	return invalid("tgtadm never showed sessions: use --mode conn --op show --tid N, or clusteradm session list")
+	return invalid("--mode session has no show operation, as in the original tgtadm: use --mode conn --op show --tid N, or clusteradm session list")
 }
 
 const (

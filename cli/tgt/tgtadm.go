@@ -263,12 +263,12 @@ func (s *session) do(r *request) error {
 	}
 	h := handlers[r.mode+" "+r.op]
 	if h == nil {
-		return invalid("there is no operation %s of a %s", r.op, r.mode)
+		return invalid("operation %s is not supported in %s mode", r.op, r.mode)
 	}
 	return h(s, r)
 }
 
-const help = `tgtadm (clusterd), as version ` + version + `
+const help = `tgtadm (clusterd), compatible with version ` + version + `
 
 Usage: tgtadm --lld iscsi --mode MODE --op OP [OPTION]...
   target       new --tid N --targetname IQN | delete --tid N [--force] | show [--tid N]
@@ -277,8 +277,8 @@ Usage: tgtadm --lld iscsi --mode MODE --op OP [OPTION]...
   logicalunit  new --tid N --lun N --backing-store FILE|DEVICE|volume:NAME [--blocksize 512|4096]
                delete --tid N --lun N | update --tid N --lun N --params readonly=1,removable=1
   account      new --user U --password P | delete --user U | show
-               bind, unbind [--tid N] --user U [--outgoing]     without --tid: discovery
+               bind, unbind [--tid N] --user U [--outgoing]     omit --tid for discovery
   connection   show --tid N | delete --tid N --sid N --cid N
   portal, system, lld   show
-The same with other words: clusteradm target, lun, acl, account, session.
+Equivalent native commands: clusteradm target, lun, acl, account and session.
 `
