@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
@@ -119,11 +120,7 @@ func (a *App) open(ctx context.Context, target string, write bool) (disk.Device,
 // isTerminal reports whether w is a terminal, on which progress can be drawn.
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // pathText formats an error for a path as the C tools do, for example "PATH: No such file or

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
@@ -196,10 +196,8 @@ func (u *setup) yes() bool {
 	if u.In == nil {
 		return false
 	}
-	if f, ok := u.In.(*os.File); ok {
-		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			fmt.Fprint(u.Err, "Add a new lun to the existing target? (yes/NO): ")
-		}
+	if f, ok := u.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		fmt.Fprint(u.Err, "Add a new lun to the existing target? (yes/NO): ")
 	}
 	l, err := bufio.NewReader(io.LimitReader(u.In, textfile.MaxSecret)).ReadString('\n')
 	return (err == nil || errors.Is(err, io.EOF)) && strings.TrimRight(l, "\n") == "yes"

@@ -1,7 +1,6 @@
 package tool
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -23,8 +23,8 @@ type Mount struct {
 var ErrNotMounted = errors.New("not a mounted gfs2 file system")
 
 // FindMount returns the GFS2 mount for path, which is a mount point or the mounted device.
-// mountinfo supplies the content of /proc/self/mountinfo.
-func FindMount(path string, mountinfo io.Reader, sysfs string) (Mount, error) {
+// table supplies the content of /proc/self/mountinfo.
+func FindMount(path string, table io.Reader, sysfs string) (Mount, error) {
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
 		return Mount{}, err
@@ -32,54 +32,34 @@ func FindMount(path string, mountinfo io.Reader, sysfs string) (Mount, error) {
 	if real, err = filepath.Abs(real); err != nil {
 		return Mount{}, err
 	}
-	s := bufio.NewScanner(mountinfo)
-	for s.Scan() {
-		// 36 35 98:0 / /mnt rw,noatime shared:1 - gfs2 /dev/x rw,lockproto=...
-		pre, post, ok := strings.Cut(s.Text(), " - ")
-		p, q := strings.Fields(pre), strings.Fields(post)
-		if !ok || len(p) < 6 || len(q) < 3 || q[0] != "gfs2" {
-			continue
-		}
-		m := Mount{Point: unescape(p[4]), Source: unescape(q[1]), Options: map[string]string{}}
+	mounts, err := mountinfo.GetMountsFromReader(table, mountinfo.FSTypeFilter("gfs2"))
+	if err != nil {
+		return Mount{}, err
+	}
+	for _, info := range mounts {
+		m := Mount{Point: info.Mountpoint, Source: info.Source, Options: map[string]string{}}
 		if m.Point != real && m.Source != real {
 			continue
 		}
-		for _, o := range strings.Split(p[5]+","+q[2], ",") {
+		for _, o := range strings.Split(info.Options+","+info.VFSOptions, ",") {
 			k, v, _ := strings.Cut(o, "=")
 			m.Options[k] = v
 		}
 		// /sys/fs/gfs2/NAME/id is "major:minor".
+		device := fmt.Sprintf("%d:%d", info.Major, info.Minor)
 		dirs, err := os.ReadDir(sysfs)
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return m, err
 		}
 		for _, d := range dirs {
-			if id, err := os.ReadFile(filepath.Join(sysfs, d.Name(), "id")); err == nil && strings.TrimSpace(string(id)) == p[2] {
+			id, err := os.ReadFile(filepath.Join(sysfs, d.Name(), "id"))
+			if err == nil && strings.TrimSpace(string(id)) == device {
 				m.Sysfs = filepath.Join(sysfs, d.Name())
 			}
 		}
 		return m, nil
 	}
-	if err := s.Err(); err != nil {
-		return Mount{}, err
-	}
 	return Mount{}, fmt.Errorf("%s: %w", path, ErrNotMounted)
-}
-
-// unescape decodes the octal escapes that mountinfo uses for characters such as spaces.
-func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if n := (s[i+1]-'0')<<6 | (s[i+2]-'0')<<3 | (s[i+3] - '0'); s[i+1] <= '3' && s[i+1] >= '0' {
-				b.WriteByte(n)
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
 }
 
 const (
