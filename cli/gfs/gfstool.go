@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
@@ -115,12 +116,28 @@ func (g *gfsTool) help(w io.Writer) {
 	}
 }
 
-func mountinfo() (io.ReadCloser, error) { return os.Open("/proc/self/mountinfo") }
+const (
+	procMountinfo = "/proc/self/mountinfo"
+	sysfsGFS2     = "/sys/fs/gfs2"
+)
 
-const sysfsGFS2 = "/sys/fs/gfs2"
+// mountPoints returns the mount points of the GFS2 filesystems in the mountinfo file at path.
+func mountPoints(path string) ([]string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	mounts, err := mountinfo.GetMountsFromReader(f, mountinfo.FSTypeFilter("gfs2"))
+	var points []string
+	for _, m := range mounts {
+		points = append(points, m.Mountpoint)
+	}
+	return points, err
+}
 
 func findMount(path string) (tool.Mount, error) {
-	f, err := mountinfo()
+	f, err := os.Open(procMountinfo)
 	if err != nil {
 		return tool.Mount{}, err
 	}
@@ -178,18 +195,8 @@ func (g *gfsTool) with(n int, f func(v *fs.FS, m *tool.Mount) error) error {
 func (g *gfsTool) df() error {
 	targets := g.args
 	if len(targets) == 0 {
-		f, err := mountinfo()
-		if err != nil {
-			return err
-		}
-		s := bufio.NewScanner(f)
-		for s.Scan() {
-			pre, post, _ := strings.Cut(s.Text(), " - ")
-			if p := strings.Fields(pre); strings.HasPrefix(post, "gfs2 ") && len(p) > 4 {
-				targets = append(targets, p[4])
-			}
-		}
-		if err := errors.Join(s.Err(), f.Close()); err != nil {
+		var err error
+		if targets, err = mountPoints(procMountinfo); err != nil {
 			return err
 		}
 	}

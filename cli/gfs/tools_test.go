@@ -1,6 +1,9 @@
 package gfs
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -155,5 +158,19 @@ G:  s:UN n:8/0 f:I t:UN d:EX/0 a:0 v:0 r:2 m:200 p:0
 `
 	if d := cmp.Diff(want, b.String()); d != "" {
 		t.Error(d)
+	}
+}
+
+// TestMountPoints checks that gfs_tool df finds a mount point whose name the kernel escapes.
+func TestMountPoints(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "mountinfo")
+	table := "30 25 0:27 / /proc rw - proc proc rw\n" +
+		`36 25 8:16 / /mnt/a\040b rw shared:1 - gfs2 /dev/sdb rw` + "\n"
+	if err := os.WriteFile(path, []byte(table), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := mountPoints(path); err != nil || !slices.Equal(got, []string{"/mnt/a b"}) {
+		t.Errorf("got %q, %v", got, err)
 	}
 }
