@@ -388,7 +388,7 @@ func TestConfErrors(t *testing.T) {
 		in("backing-store /a /* the first\n*/"):             "must be closed with */ on the same line",
 		in("controller_tid 3") + "<target iqn.2013-05.x:b>\ncontroller_tid 3\n</target>": "have the same controller_tid 3",
 		in("incominguser hunter2"):                        "targets.conf:2: incominguser: expected a user name and a secret",
-		in("controller_tid 0"):                            "from 1 on",
+		in("controller_tid 0"):                            "must be a positive number",
 		in("allow-in-use maybe"):                          "yes or no",
 		in("<backing-store /a>\nlun 0\n</backing-store>"): "1 to 16383",
 		in("<backing-store /a>\nlun 3\n</backing-store>\n<backing-store /b>\nlun 3\n</backing-store>"): "LUN 3 is given twice",
@@ -398,7 +398,7 @@ func TestConfErrors(t *testing.T) {
 		"<target iqn.x:a>\n</backing-store>":        "<target> from line 1 is still open",
 		"<target iqn.x:a":                           "> is missing",
 		"include /none.conf":                        "file not found",
-		"<target iqn.backup.sheep:usun>\n</target>": "targets.conf:1: target \"iqn.backup.sheep:usun\": iqn.YYYY-MM",
+		"<target iqn.backup.sheep:usun>\n</target>": "targets.conf:1: invalid target name \"iqn.backup.sheep:usun\": expected iqn.YYYY-MM",
 	} {
 		_, err := load(map[string]string{"/etc/tgt/targets.conf": text})
 		if err == nil || !strings.Contains(err.Error(), want) {

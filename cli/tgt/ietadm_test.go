@@ -106,7 +106,7 @@ func TestIETAccess(t *testing.T) {
 		{a + " 192.168.22.3", "ALL ALL", "", "-I 192.168.22.3", ""},
 		{"", "ALL ALL", "", "", "no initiator may log in"},
 		{"ALL ALL", a + " 192.168.22.3", "", "", "/initiators.deny:1: deny rules are not supported"},
-		{"", "", a + " 192.168.22.3", everybody, "/targets.allow:1: " + a + " is served at every address"},
+		{"", "", a + " 192.168.22.3", everybody, "/targets.allow:1: portal restrictions are not supported: " + a + " is served at every address"},
 	} {
 		files := map[string]string{"/f": "Target " + a + "\nAlias my disk # of old\n"}
 		for name, text := range map[string]string{"/initiators.allow": x.allow, "/initiators.deny": x.deny, "/targets.allow": x.portals} {
