@@ -24,6 +24,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/cli/verbs"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/version"
@@ -228,51 +229,9 @@ func hosts(n api.Node) []string {
 	return out
 }
 
-// opt is one option from the command line. Operands have the letter 0.
-type opt struct {
-	letter byte
-	arg    string
-}
-
-// getopt parses args in order with the rules of getopt(3): "b:" takes an argument, "b::" takes only
-// an attached argument, letters can be combined, and operands may appear between options.
-func getopt(name, spec string, args []string) ([]opt, error) {
-	var out []opt
-	for i := 0; i < len(args); i++ {
-		s := args[i]
-		switch {
-		case s == "--":
-			for _, o := range args[i+1:] {
-				out = append(out, opt{arg: o})
-			}
-			return out, nil
-		case len(s) < 2 || s[0] != '-':
-			out = append(out, opt{arg: s})
-			continue
-		}
-		for j := 1; j < len(s); j++ {
-			c := s[j]
-			k := strings.IndexByte(spec, c)
-			if k < 0 || c == ':' {
-				return out, fmt.Errorf("%s: invalid option -- '%c'", name, c)
-			}
-			colons := len(spec[k+1:]) - len(strings.TrimLeft(spec[k+1:], ":"))
-			if colons == 0 {
-				out = append(out, opt{letter: c})
-				continue
-			}
-			v := s[j+1:]
-			if v == "" && colons == 1 {
-				if i++; i >= len(args) {
-					return out, fmt.Errorf("%s: option requires an argument -- '%c'", name, c)
-				}
-				v = args[i]
-			}
-			out = append(out, opt{c, v})
-			break
-		}
-	}
-	return out, nil
+// parseOptions parses args like getopt(3) with the option string spec. Operands have the letter 0.
+func (a *App) parseOptions(spec string, args []string) ([]getopt.Item, error) {
+	return getopt.Parser{Program: a.name, Options: getopt.Letters(spec), Long: getopt.LongNever}.Parse(args)
 }
 
 // usage reports an invalid command line.
@@ -283,9 +242,9 @@ func (a *App) usage(err error) int {
 }
 
 // told handles -h and -V, which all ccs commands support, and reports whether either was given.
-func (a *App) told(opts []opt, usage, program string) bool {
+func (a *App) told(opts []getopt.Item, usage, program string) bool {
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			fmt.Fprint(a.Out, usage)
 			return true

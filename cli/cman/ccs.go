@@ -20,7 +20,7 @@ Options:
 // ccsConfigDump implements ccs_config_dump(8), which prints the cluster configuration as a
 // cluster.conf. It omits secrets. clusteradm config export --secrets includes them.
 func (a *App) ccsConfigDump(args []string) int {
-	opts, err := getopt(a.name, "hVnC:r", args)
+	opts, err := a.parseOptions("hVnC:r", args)
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		fmt.Fprint(a.Err, dumpUsage)
@@ -53,7 +53,7 @@ Commands:
 // ccsTool implements the read-only commands of ccs_tool(8). Without a file, it shows the running
 // cluster.
 func (a *App) ccsTool(args []string) int {
-	opts, err := getopt(a.name, "hVc:vCF", args)
+	opts, err := a.parseOptions("hVc:vCF", args)
 	if err != nil {
 		return a.usage(err)
 	}
@@ -62,12 +62,12 @@ func (a *App) ccsTool(args []string) int {
 	}
 	op, file := "", ""
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'c':
-			file = o.arg
+			file = o.Arg
 		case 0:
 			if op == "" {
-				op = o.arg
+				op = o.Arg
 			}
 		}
 	}

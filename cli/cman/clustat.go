@@ -32,7 +32,7 @@ const notFound = 255
 // clustat implements clustat(8). It omits the service table if there are no services, as the
 // original does when rgmanager is not running.
 func (a *App) clustat(args []string) int {
-	opts, err := getopt(a.name, "fIls:m:i:xvQh?", args)
+	opts, err := a.parseOptions("fIls:m:i:xvQh?", args)
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		fmt.Fprint(a.Out, clustatUsage)
@@ -42,7 +42,7 @@ func (a *App) clustat(args []string) int {
 	var xml, quorum, id, long bool
 	every := time.Duration(0)
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'v':
 			fmt.Fprintf(a.Out, "clustat version %s\n", version.String())
 			return 0
@@ -53,11 +53,11 @@ func (a *App) clustat(args []string) int {
 		case 'l':
 			long = true
 		case 'm':
-			member = o.arg
+			member = o.Arg
 		case 's':
-			service = o.arg
+			service = o.Arg
 		case 'i':
-			n, _ := strconv.Atoi(o.arg)
+			n, _ := strconv.Atoi(o.Arg)
 			every = time.Duration(max(n, 1)) * time.Second
 		case 'x':
 			if every > 0 {

@@ -72,24 +72,24 @@ var actions = map[byte]string{'e': "trying to enable", 'd': "disabling", 's': "s
 
 // clusvcadm implements clusvcadm(8).
 func (a *App) clusvcadm(args []string) int {
-	opts, err := getopt(a.name, "lSue:M:d:r:n:c:m:FvR:s:Z:U:qh?", args)
+	opts, err := a.parseOptions("lSue:M:d:r:n:c:m:FvR:s:Z:U:qh?", args)
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 	}
 	var q request
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'l', 'u', 'S':
-			return a.lockGroups(o.letter)
+			return a.lockGroups(o.Short)
 		case 'v':
 			fmt.Fprintln(a.Out, version.String())
 			return 0
 		case 'q':
 			a.Out = io.Discard
 		case 'F', 'm', 'n':
-			q.domain = q.domain || o.letter == 'F'
-			if o.letter != 'F' {
-				q.node = o.arg
+			q.domain = q.domain || o.Short == 'F'
+			if o.Short != 'F' {
+				q.node = o.Arg
 			}
 			if q.domain && q.node != "" {
 				fmt.Fprintln(a.Err, "Cannot use '-F' with '-n' or '-m'")
@@ -100,7 +100,7 @@ func (a *App) clusvcadm(args []string) int {
 			return 1 // as in the original
 		case 0: // the original ignores operands
 		default:
-			q.do, q.name = o.letter, o.arg
+			q.do, q.name = o.Short, o.Arg
 		}
 	}
 	if err != nil || q.name == "" {

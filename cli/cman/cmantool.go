@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 )
@@ -63,34 +64,34 @@ var cmanOps = []string{"join", "leave", "expected", "votes", "kill", "version", 
 
 // cmanTool implements cman_tool(8).
 func (a *App) cmanTool(args []string) int {
-	opts, err := getopt(a.name, "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazhXD::Sd::r::", args)
+	opts, err := a.parseOptions("m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazhXD::Sd::r::", args)
 	if err != nil {
 		return a.usage(err)
 	}
 	c := cmanArgs{votes: -1, expected: -1}
 	help := false
-	number := func(o opt) (int, bool) {
-		n, err := strconv.Atoi(o.arg)
+	number := func(o getopt.Item) (int, bool) {
+		n, err := strconv.Atoi(o.Arg)
 		switch {
 		case err != nil:
-			a.die("argument to %c (%s) is not an integer", o.letter, o.arg)
+			a.die("argument to %c (%s) is not an integer", o.Short, o.Arg)
 		case n < 0:
-			a.die("argument to %c cannot be negative", o.letter)
+			a.die("argument to %c cannot be negative", o.Short)
 		}
 		return n, err == nil && n >= 0
 	}
 	for _, o := range opts {
 		ok := true
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			help = true
 		case 'V':
 			fmt.Fprintf(a.Out, "cman_tool %s (Blockhouse)\n", version.String())
 			return 0
 		case 'n':
-			c.nodes = append(c.nodes, o.arg)
+			c.nodes = append(c.nodes, o.Arg)
 		case 'F':
-			c.format = o.arg
+			c.format = o.Arg
 		case 'a':
 			c.addresses = true
 		case 'q':
@@ -108,21 +109,21 @@ func (a *App) cmanTool(args []string) int {
 		case 'p', 'N':
 			_, ok = number(o)
 		case 'r':
-			if c.reload = true; o.arg != "" {
+			if c.reload = true; o.Arg != "" {
 				c.newest, ok = number(o)
 			}
 		case 0:
 			switch {
-			case slices.Contains(cmanOps, o.arg):
+			case slices.Contains(cmanOps, o.Arg):
 				if c.op != "" {
 					return a.die("can't specify two operations")
 				}
-				c.op = o.arg
-			case o.arg == "force":
+				c.op = o.Arg
+			case o.Arg == "force":
 				c.force = true
-			case o.arg == "remove":
+			case o.Arg == "remove":
 			default:
-				return a.die("unknown option %s", o.arg)
+				return a.die("unknown option %s", o.Arg)
 			}
 		}
 		if !ok {

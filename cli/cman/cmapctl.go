@@ -17,21 +17,21 @@ Only the keys that fence agents query are available: totem.cluster_name and node
 // cmapctl implements the read-only part of corosync-cmapctl(8). fence_scsi derives its keys from
 // the cluster name, which it gets from this command (option corosync_cmap_path).
 func (a *App) cmapctl(args []string) int {
-	opts, err := getopt(a.name, "gh", args)
+	opts, err := a.parseOptions("gh", args)
 	if err != nil {
 		return a.usage(err)
 	}
 	exact := false
 	var names []string
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'g':
 			exact = true
 		case 'h':
 			fmt.Fprint(a.Out, cmapctlUsage)
 			return 0
 		case 0:
-			names = append(names, o.arg)
+			names = append(names, o.Arg)
 		}
 	}
 	c, st := a.here()

@@ -30,13 +30,13 @@ Options:
 
 // fenceTool implements fence_tool(8).
 func (a *App) fenceTool(args []string) int {
-	opts, err := getopt(a.name, "nt:q:m:w:Vh", args)
+	opts, err := a.parseOptions("nt:q:m:w:Vh", args)
 	if err != nil {
 		return a.usage(err)
 	}
 	op, all := "", false
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'n':
 			all = true
 		case 'V':
@@ -46,10 +46,10 @@ func (a *App) fenceTool(args []string) int {
 			fmt.Fprint(a.Out, fenceToolUsage)
 			return 0
 		case 0:
-			if !slices.Contains([]string{"ls", "join", "leave", "dump"}, o.arg) {
-				return a.die("unknown option %s", o.arg)
+			if !slices.Contains([]string{"ls", "join", "leave", "dump"}, o.Arg) {
+				return a.die("unknown option %s", o.Arg)
 			}
-			op = o.arg
+			op = o.Arg
 		}
 	}
 	switch op {
@@ -190,13 +190,13 @@ const fenceNodeLimit = 2 * time.Minute
 // fenceNode implements fence_node(8). It evicts and fences a member and reports the outcome. For a
 // node that has already been evicted, it reports the state of the fence.
 func (a *App) fenceNode(args []string) int {
-	opts, err := getopt(a.name, "UvhV", args)
+	opts, err := a.parseOptions("UvhV", args)
 	if err != nil {
 		return a.usage(err)
 	}
 	victim, word, verbose := "", "fence", false
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'U':
 			word = "unfence"
 		case 'v':
@@ -209,9 +209,9 @@ func (a *App) fenceNode(args []string) int {
 			return 0
 		case 0:
 			if victim != "" {
-				return a.die("unknown option %s", o.arg)
+				return a.die("unknown option %s", o.Arg)
 			}
-			victim = o.arg
+			victim = o.Arg
 		}
 	}
 	if victim == "" && word == "fence" {
@@ -326,15 +326,15 @@ dump [fence]       Show the fencing history (fence_tool dump)
 
 // groupTool implements group_tool(8).
 func (a *App) groupTool(args []string) int {
-	opts, err := getopt(a.name, "g:hVvn", args)
+	opts, err := a.parseOptions("g:hVvn", args)
 	if err != nil {
 		return a.usage(err)
 	}
 	op, all, old, what := "ls", false, false, ""
 	for i, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'g':
-			old = o.arg == "1"
+			old = o.Arg == "1"
 		case 'n', 'v':
 			all = true
 		case 'h':
@@ -344,13 +344,13 @@ func (a *App) groupTool(args []string) int {
 			fmt.Fprintf(a.Out, "group_tool %s (Blockhouse)\n", version.String())
 			return 0
 		case 0:
-			if slices.Contains([]string{"dump", "ls", "list", "compat"}, o.arg) {
-				if op = o.arg; op == "list" {
+			if slices.Contains([]string{"dump", "ls", "list", "compat"}, o.Arg) {
+				if op = o.Arg; op == "list" {
 					op = "ls"
 				}
 				for _, r := range opts[i+1:] {
-					if r.letter == 0 {
-						what = r.arg
+					if r.Short == 0 {
+						what = r.Arg
 						break
 					}
 				}

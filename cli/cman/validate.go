@@ -37,7 +37,7 @@ const (
 
 // ccsConfigValidate implements ccs_config_validate(8).
 func (a *App) ccsConfigValidate(args []string) int {
-	opts, err := getopt(a.name, "t:hVnC:f:l:rR:ovqu", args)
+	opts, err := a.parseOptions("t:hVnC:f:l:rR:ovqu", args)
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		fmt.Fprint(a.Err, validateUsage)
@@ -49,16 +49,16 @@ func (a *App) ccsConfigValidate(args []string) int {
 	path, old := DefaultClusterConf, 0
 	verbose, quiet := false, false
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'f', 'l':
-			path = o.arg
+			path = o.Arg
 		case 'v':
 			verbose = true
 		case 'q':
 			quiet = true
 		case 'R':
-			if old, err = strconv.Atoi(o.arg); err != nil {
-				fmt.Fprintf(a.Err, "Error: invalid options. -R %s is not a number\n", clean(o.arg))
+			if old, err = strconv.Atoi(o.Arg); err != nil {
+				fmt.Fprintf(a.Err, "Error: invalid options. -R %s is not a number\n", clean(o.Arg))
 				return exitValidate
 			}
 		case 'r':

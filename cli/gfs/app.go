@@ -23,6 +23,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 )
 
@@ -150,4 +151,11 @@ func strerror(no syscall.Errno) string {
 	}
 	s := no.Error()
 	return strings.ToUpper(s[:1]) + s[1:]
+}
+
+// parseOptions parses args with the getopt(3) option string spec and the given long options, which
+// cannot be abbreviated. Operands and long options have the letter 0.
+func parseOptions(name, spec string, args []string, long ...getopt.Option) ([]getopt.Item, error) {
+	options := append(getopt.Letters(spec), long...)
+	return getopt.Parser{Program: name, Options: options, Long: getopt.LongExact}.Parse(args)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/fs"
 	"github.com/blockhouse-san/blockhouse/gfs/fsck"
@@ -49,7 +50,8 @@ func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
 		fmt.Fprintf(a.Err, name+": "+format+"\n", x...)
 		return rc
 	}
-	opts, err := getopt(name, "afhnpqvVy", map[string]bool{evenMounted: false, "undo": true, "undo-from": true}, args)
+	opts, err := parseOptions(name, "afhnpqvVy", args,
+		getopt.Flag(evenMounted, 0), getopt.Value("undo", 0), getopt.Value("undo-from", 0))
 	if err != nil {
 		fmt.Fprintln(a.Err, err)
 		return fail(fsckUsage, "please use '-h' for help")
@@ -57,7 +59,7 @@ func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
 	var preen, force, no, yes, quiet, verbose, anyway bool
 	target, keep, from := "", "", ""
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'a', 'p':
 			preen = true
 		case 'f':
@@ -77,21 +79,21 @@ func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
 			fmt.Fprintf(a.Out, "%s %s\n", name, version.String())
 			return fsckOK
 		case 0:
-			switch o.long {
+			switch o.Long {
 			case evenMounted:
 				anyway = true
 				continue
 			case "undo":
-				keep = o.arg
+				keep = o.Arg
 				continue
 			case "undo-from":
-				from = o.arg
+				from = o.Arg
 				continue
 			}
 			if target != "" {
-				return fail(fsckUsage, "more than one device: %s and %s", target, o.arg)
+				return fail(fsckUsage, "more than one device: %s and %s", target, o.Arg)
 			}
-			target = o.arg
+			target = o.Arg
 		}
 	}
 	if b := count(preen, no, yes); b > 1 {

@@ -124,7 +124,7 @@ The filesystem is a mount point, or a device or file that no node has mounted.
 `
 
 func (a *App) gfs2Grow(ctx context.Context, name string, args []string) int {
-	opts, err := getopt(name, "hqTVvDK", nil, args)
+	opts, err := parseOptions(name, "hqTVvDK", args)
 	if err != nil {
 		fmt.Fprintf(a.Err, "%v\nPlease use '-h' for help.\n", err)
 		return 1
@@ -132,7 +132,7 @@ func (a *App) gfs2Grow(ctx context.Context, name string, args []string) int {
 	quiet, test := false, false
 	var targets []string
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			fmt.Fprint(a.Out, growUsage)
 			return 0
@@ -144,7 +144,7 @@ func (a *App) gfs2Grow(ctx context.Context, name string, args []string) int {
 		case 'T':
 			test = true
 		case 0:
-			targets = append(targets, o.arg)
+			targets = append(targets, o.Arg)
 		}
 	}
 	if len(targets) == 0 {
@@ -242,14 +242,14 @@ func (a *App) gfs2Jadd(ctx context.Context, name string, args []string) int {
 		fmt.Fprintf(a.Err, name+": "+format+"\n", x...)
 		return 1
 	}
-	opts, err := getopt(name, "c:DhJ:j:qV", nil, args)
+	opts, err := parseOptions(name, "c:DhJ:j:qV", args)
 	if err != nil {
 		fmt.Fprintf(a.Err, "%v\nPlease use '-h' for help.\n", err)
 		return 1
 	}
 	n, mb, quota, quiet, target := 1, defaultJaddMB, 1, false, ""
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			fmt.Fprint(a.Out, jaddUsage)
 			return 0
@@ -259,22 +259,22 @@ func (a *App) gfs2Jadd(ctx context.Context, name string, args []string) int {
 		case 'q':
 			quiet = true
 		case 'j':
-			if n, err = strconv.Atoi(o.arg); err != nil || n < 1 || n > 1<<16 {
-				return fail("no journals specified: -j takes a positive number, not %q", o.arg)
+			if n, err = strconv.Atoi(o.Arg); err != nil || n < 1 || n > 1<<16 {
+				return fail("no journals specified: -j takes a positive number, not %q", o.Arg)
 			}
 		case 'J':
-			if mb, err = megabytes(o.arg); err != nil || mb < ondisk.MinJournalMB || mb > ondisk.MaxJournalMB {
-				return fail("bad journal size: -J takes 8 to 1024 megabytes, not %q", o.arg)
+			if mb, err = megabytes(o.Arg); err != nil || mb < ondisk.MinJournalMB || mb > ondisk.MaxJournalMB {
+				return fail("bad journal size: -J takes 8 to 1024 megabytes, not %q", o.Arg)
 			}
 		case 'c':
-			if quota, err = megabytes(o.arg); err != nil || quota < 1 || quota > 64 {
-				return fail("bad quota change size: -c takes 1 to 64 megabytes, not %q", o.arg)
+			if quota, err = megabytes(o.Arg); err != nil || quota < 1 || quota > 64 {
+				return fail("bad quota change size: -c takes 1 to 64 megabytes, not %q", o.Arg)
 			}
 		case 0:
 			if target != "" {
 				return fail("More than one device specified (try -h for help)")
 			}
-			target = o.arg
+			target = o.Arg
 		}
 	}
 	if target == "" {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/cli/size"
 	"github.com/blockhouse-san/blockhouse/gfs/disk"
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
@@ -68,7 +69,7 @@ func (a *App) mkfs(ctx context.Context, name string, args []string) int {
 	if errors.As(err, &me) && me.Hint != "" {
 		fmt.Fprintf(a.Err, "%s: %s\n", name, me.Hint)
 	}
-	var ue *usageError
+	var ue *getopt.Error
 	if errors.As(err, &ue) {
 		fmt.Fprintln(a.Err, "Please use '-h' for help.")
 	}
@@ -98,7 +99,8 @@ func (m *mkfsRun) parse(args []string) error {
 	if m.gfs1 {
 		spec += "s:"
 	}
-	opts, err := getopt(m.name, spec, map[string]bool{evenMounted: false, "json": false, "help": false, "version": false}, args)
+	opts, err := parseOptions(m.name, spec, args,
+		getopt.Flag(evenMounted, 0), getopt.Flag("json", 0), getopt.Flag("help", 0), getopt.Flag("version", 0))
 	if err != nil {
 		return err
 	}
@@ -121,75 +123,75 @@ func (m *mkfsRun) parse(args []string) error {
 }
 
 // option handles one option or operand.
-func (m *mkfsRun) option(o opt) error {
+func (m *mkfsRun) option(o getopt.Item) error {
 	switch {
-	case o.letter == 'h' || o.long == "help":
+	case o.Short == 'h' || o.Long == "help":
 		m.usage()
 		m.done = true
-	case o.letter == 'V' || o.long == "version":
+	case o.Short == 'V' || o.Long == "version":
 		fmt.Fprintf(m.Out, "%s %s\n", m.name, version.String())
 		m.done = true
-	case o.long == "json":
+	case o.Long == "json":
 		m.jsonText = true
-	case o.long == evenMounted:
+	case o.Long == evenMounted:
 		m.anyway = true
-	case o.letter == 'o':
-		return m.extended(o.arg)
-	case o.letter == 's':
+	case o.Short == 'o':
+		return m.extended(o.Arg)
+	case o.Short == 's':
 		fmt.Fprintf(m.Err, "%s: -s (blocks in a journal segment) has no meaning in GFS2; ignored\n", m.name)
-	case o.letter == 'D':
+	case o.Short == 'D':
 		m.debug = true
-	case o.letter == 'K':
+	case o.Short == 'K':
 		m.keep = true
-	case o.letter == 'O':
+	case o.Short == 'O':
 		m.force = true
-	case o.letter == 'q':
+	case o.Short == 'q':
 		m.quiet = true
-	case o.letter != 0:
+	case o.Short != 0:
 		return m.property(o)
-	case o.arg != "gfs2" && o.arg != "gfs": // mkfs -t gfs2 may pass the type along
-		return m.operand(o.arg)
+	case o.Arg != "gfs2" && o.Arg != "gfs": // mkfs -t gfs2 may pass the type along
+		return m.operand(o.Arg)
 	}
 	return nil
 }
 
 // property handles an option that sets a property of the filesystem.
-func (m *mkfsRun) property(o opt) (err error) {
+func (m *mkfsRun) property(o getopt.Item) (err error) {
 	c := &m.cfg
-	switch o.letter {
+	switch o.Short {
 	case 'b':
-		n, err := size.Parse(o.arg)
+		n, err := size.Parse(o.Arg)
 		if err != nil || n <= 0 || n > 1<<30 {
 			return bad("", "Block size must be a power of two between 512 and %d", min(os.Getpagesize(), ondisk.MaxBlock))
 		}
 		c.BlockSize = int(n)
 	case 'c':
-		if c.QuotaMB, err = megabytes(o.arg); err != nil || c.QuotaMB == 0 {
+		if c.QuotaMB, err = megabytes(o.Arg); err != nil || c.QuotaMB == 0 {
 			return bad("-c takes 1 to 64 megabytes", "Bad quota change size")
 		}
 	case 'J':
-		if c.JournalMB, err = megabytes(o.arg); err != nil || c.JournalMB == 0 {
+		if c.JournalMB, err = megabytes(o.Arg); err != nil || c.JournalMB == 0 {
 			return bad("-J takes 8 to 1024 megabytes, as in -J 64 or -J 64M", "Bad journal size")
 		}
 	case 'r':
-		if c.RGMB, err = megabytes(o.arg); err != nil || c.RGMB == 0 {
+		if c.RGMB, err = megabytes(o.Arg); err != nil || c.RGMB == 0 {
 			return bad("-r takes 32 to 2048 megabytes", "Bad resource group size")
 		}
 	case 'j':
-		c.Journals, err = journals(o.arg)
+		c.Journals, err = journals(o.Arg)
 		return err
 	case 'p':
-		c.LockProto = o.arg
-		if o.arg == "" {
+		c.LockProto = o.Arg
+		if o.Arg == "" {
 			c.LockProto = " "
 		}
 	case 't':
-		if o.arg == "" {
+		if o.Arg == "" {
 			return bad("use -t CLUSTER:FSNAME", "Lock table is empty.")
 		}
-		c.LockTable, m.haveTable = o.arg, true
+		c.LockTable, m.haveTable = o.Arg, true
 	case 'U':
-		m.uuidText = o.arg
+		m.uuidText = o.Arg
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ with the kernel's gfs2 driver. To bypass the helper, use mount -i -t gfs2.
 // mountHelper implements /sbin/mount.gfs and /sbin/mount.gfs2. The calling convention is described
 // in mount(8), under EXTERNAL HELPERS.
 func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
-	opts, err := getopt(name, "fnsvhVrwo:t:N:", nil, args)
+	opts, err := parseOptions(name, "fnsvhVrwo:t:N:", args)
 	if err != nil {
 		fmt.Fprintf(a.Err, "%v\n"+mountHelp, err, name)
 		return mountUsage
@@ -49,7 +49,7 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 	var paths, text []string
 	fake, sloppy, verbose := false, false, false
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			fmt.Fprintf(a.Out, mountHelp, name)
 			return 0
@@ -67,12 +67,12 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 		case 'w':
 			text = append(text, "rw")
 		case 'o':
-			text = append(text, o.arg)
+			text = append(text, o.Arg)
 		case 'N':
-			fmt.Fprintf(a.Err, "%s: -N is not supported; run mount inside the namespace instead: nsenter --mount=%s mount ...\n", name, o.arg)
+			fmt.Fprintf(a.Err, "%s: -N is not supported; run mount inside the namespace instead: nsenter --mount=%s mount ...\n", name, o.Arg)
 			return mountUsage
 		case 0:
-			paths = append(paths, o.arg)
+			paths = append(paths, o.Arg)
 		}
 	}
 	if len(paths) != 2 {

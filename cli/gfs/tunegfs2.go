@@ -31,7 +31,7 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 		fmt.Fprintf(a.Err, format+"\n", x...)
 		return rc
 	}
-	opts, err := getopt(name, "hL:U:lo:Vr:", nil, args)
+	opts, err := parseOptions(name, "hL:U:lo:Vr:", args)
 	if err != nil {
 		fmt.Fprint(a.Out, tuneUsage)
 		return fail(exUsage, "%v", err)
@@ -40,7 +40,7 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 	var dev string
 	var t tuning
 	for _, o := range opts {
-		switch o.letter {
+		switch o.Short {
 		case 'h':
 			fmt.Fprint(a.Out, tuneUsage)
 			return 0
@@ -50,13 +50,13 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 		case 'l':
 			list = true
 		case 'L':
-			t.label, t.setLabel = o.arg, true
+			t.label, t.setLabel = o.Arg, true
 		case 'U':
-			t.uuidText, t.setUUID = o.arg, true
+			t.uuidText, t.setUUID = o.Arg, true
 		case 'r':
-			t.format, t.setFormat = o.arg, true
+			t.format, t.setFormat = o.Arg, true
 		case 'o':
-			for _, kv := range strings.Split(o.arg, ",") {
+			for _, kv := range strings.Split(o.Arg, ",") {
 				k, v, _ := strings.Cut(kv, "=")
 				switch k {
 				case "lockproto":
@@ -72,7 +72,7 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 				fmt.Fprint(a.Out, tuneUsage)
 				return fail(exUsage, "Incorrect number of arguments")
 			}
-			dev = o.arg
+			dev = o.Arg
 		}
 	}
 	if dev == "" {

@@ -1,6 +1,7 @@
 package iscsiadm
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
@@ -39,16 +41,21 @@ type options struct {
 	given                      map[byte]string // given has the last value of each option, by its letter.
 }
 
-const (
-	valueOptions  = "mtpTIonvrPdLUHkCaAbcix"
-	flagOptions   = "luRsDShVW"
-	singleOptions = "mtpTrPLU" // These options cannot have two different values.
-)
+// singleOptions are the options that cannot have two different values.
+const singleOptions = "mtpTrPLU"
 
-var longOptions = map[string]byte{"mode": 'm', "type": 't', "portal": 'p', "targetname": 'T', "interface": 'I', "op": 'o', "name": 'n', "value": 'v',
-	"sid": 'r', "print": 'P', "debug": 'd', "login": 'l', "logout": 'u', "loginall": 'L', "logoutall": 'U', "rescan": 'R', "stats": 's',
-	"discover": 'D', "show": 'S', "help": 'h', "version": 'V', "no_wait": 'W', "host": 'H', "killiscsid": 'k',
-	"submode": 'C', "ip": 'a', "packetsize": 'b', "count": 'c', "interval": 'i', "index": 'x', "portal_type": 'A'}
+var parser = getopt.Parser{Program: "iscsiadm", Options: []getopt.Option{
+	getopt.Value("mode", 'm'), getopt.Value("type", 't'), getopt.Value("portal", 'p'),
+	getopt.Value("targetname", 'T'), getopt.Value("interface", 'I'), getopt.Value("op", 'o'),
+	getopt.Value("name", 'n'), getopt.Value("value", 'v'), getopt.Value("sid", 'r'), getopt.Value("print", 'P'),
+	getopt.Value("debug", 'd'), getopt.Flag("login", 'l'), getopt.Flag("logout", 'u'),
+	getopt.Value("loginall", 'L'), getopt.Value("logoutall", 'U'), getopt.Flag("rescan", 'R'),
+	getopt.Flag("stats", 's'), getopt.Flag("discover", 'D'), getopt.Flag("show", 'S'), getopt.Flag("help", 'h'),
+	getopt.Flag("version", 'V'), getopt.Flag("no_wait", 'W'), getopt.Value("host", 'H'),
+	getopt.Value("killiscsid", 'k'), getopt.Value("submode", 'C'), getopt.Value("ip", 'a'),
+	getopt.Value("packetsize", 'b'), getopt.Value("count", 'c'), getopt.Value("interval", 'i'),
+	getopt.Value("index", 'x'), getopt.Value("portal_type", 'A'),
+}}
 
 // modeOptions has the options that open-iscsi allows in each mode, in addition to -m and -d.
 var modeOptions = map[string]string{"discovery": "tpIonvlDSP", "discoverydb": "tpIonvlDSP", "node": "TpIonvluLURsSPW",
@@ -63,35 +70,28 @@ func (o *options) has(letters string) bool {
 func parse(args []string) (options, error) {
 	o := options{sid: -1, level: -1, given: map[byte]string{}}
 	var names, values []string
-	for i := 0; i < len(args) && !o.has("hV"); i++ {
-		word := args[i]
-		switch {
-		case word == "--":
-			o.operands, i = append(o.operands, args[i+1:]...), len(args)
-			continue
-		case len(word) < 2 || word[0] != '-':
-			if !o.has("m") { // open-iscsi loses some of the options in this case.
-				return o, errOperand(word)
-			}
-			o.operands = append(o.operands, word)
-			continue
+	for len(args) > 0 && !o.has("hV") {
+		if args[0] == "--" {
+			o.operands = append(o.operands, args[1:]...)
+			break
 		}
-		letters, value, attached, err := splitOption(word)
+		items, rest, err := parser.Next(args)
 		if err != nil {
-			return o, err
+			return o, syntaxError(err)
 		}
-		last := letters[len(letters)-1]
-		if strings.IndexByte(valueOptions, last) >= 0 && !attached {
-			if i++; i == len(args) {
-				return o, fail(errInvalid, "iscsiadm: option requires an argument -- '%c'", last)
+		args = rest
+		last, value := items[len(items)-1].Short, items[len(items)-1].Arg
+		if last == 0 {
+			if !o.has("m") { // open-iscsi loses some of the options in this case.
+				return o, errOperand(value)
 			}
-			value = args[i]
+			o.operands = append(o.operands, value)
+			continue
 		}
-		for _, c := range []byte(letters[:len(letters)-1]) {
-			o.given[c] = ""
-		}
-		if err := o.take(last, value); err != nil {
-			return o, err
+		for _, it := range items {
+			if err := o.take(it.Short, it.Arg); err != nil {
+				return o, err
+			}
 		}
 		switch last {
 		case 'n':
@@ -118,41 +118,25 @@ func errOperand(word string) error {
 	return refuse(errInvalid, "select a target with -T, a portal with -p or a session with -r", "unexpected argument '%s'", word)
 }
 
-// splitOption returns the letters of the options in one word, and the value that the word attaches
-// to the last of them.
-func splitOption(word string) (letters, value string, attached bool, err error) {
-	if name, long := strings.CutPrefix(word, "--"); long {
-		name, value, attached = strings.Cut(name, "=")
-		c, err := longOption(name)
-		if err == nil && attached && strings.IndexByte(flagOptions, c) >= 0 {
-			err = fail(errInvalid, "iscsiadm: option '--%s' doesn't allow an argument\n%s", name, helpVerbose)
-		}
-		return string(c), value, attached, err
+// syntaxError converts an error of the parser to iscsiadm's wording.
+func syntaxError(err error) error {
+	var e *getopt.Error
+	if !errors.As(err, &e) {
+		return err
 	}
-	for i := 1; i < len(word); i++ {
-		switch c := word[i]; {
-		case strings.IndexByte(valueOptions, c) >= 0:
-			return word[1 : i+1], word[i+1:], i+1 < len(word), nil
-		case strings.IndexByte(flagOptions, c) < 0:
-			return "", "", false, fail(errInvalid, "iscsiadm: unrecognized character '%c'", c)
-		}
+	switch e.Kind {
+	case getopt.UnknownShort:
+		return fail(errInvalid, "iscsiadm: unrecognized character '%c'", e.Option.Short)
+	case getopt.UnknownLong:
+		return fail(errInvalid, "%v\n%s", e, helpVerbose)
+	case getopt.Ambiguous:
+		slices.Sort(e.Matches)
+		return refuse(errInvalid, "use one of --"+strings.Join(e.Matches, ", --"), "option '--%s' is ambiguous", e.Name)
+	case getopt.UnexpectedArg:
+		return fail(errInvalid, "iscsiadm: option '--%s' doesn't allow an argument\n%s", e.Name, helpVerbose)
+	default:
+		return fail(errInvalid, "iscsiadm: option requires an argument -- '%c'", e.Option.Short)
 	}
-	return word[1:], "", false, nil
-}
-
-// longOption returns the letter of a long option, which may be abbreviated to a unique prefix.
-func longOption(name string) (byte, error) {
-	if c, ok := longOptions[name]; ok {
-		return c, nil
-	}
-	matches := slices.DeleteFunc(slices.Sorted(maps.Keys(longOptions)), func(n string) bool { return !strings.HasPrefix(n, name) })
-	switch len(matches) {
-	case 0:
-		return 0, fail(errInvalid, "iscsiadm: unrecognized option '--%s'\n%s", name, helpVerbose)
-	case 1:
-		return longOptions[matches[0]], nil
-	}
-	return 0, refuse(errInvalid, "write one of --"+strings.Join(matches, ", --"), "option '--%s' is ambiguous", name)
 }
 
 // take records one option.

@@ -12,15 +12,18 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 )
 
 const defaultConf = "/etc/tgt/targets.conf"
 
-var adminOptions = []option{
-	{"execute", 'e', false}, {"delete", 0, true}, {"offline", 0, true}, {"ready", 0, true}, {"update", 0, true}, {"show", 's', false}, {"conf", 'c', true},
-	{"ignore-errors", 0, false}, {"force", 'f', false}, {"pretend", 'p', false}, {"dump", 0, false}, {"verbose", 'v', false}, {"help", 'h', false},
-	{"control-port", 'C', true},
+var adminOptions = []getopt.Option{
+	getopt.Flag("execute", 'e'), getopt.Value("delete", 0), getopt.Value("offline", 0),
+	getopt.Value("ready", 0), getopt.Value("update", 0), getopt.Flag("show", 's'), getopt.Value("conf", 'c'),
+	getopt.Flag("ignore-errors", 0), getopt.Flag("force", 'f'), getopt.Flag("pretend", 'p'),
+	getopt.Flag("dump", 0), getopt.Flag("verbose", 'v'), getopt.Flag("help", 'h'),
+	getopt.Value("control-port", 'C'),
 }
 
 const adminUsage = `Usage: tgt-admin [OPTION]...
@@ -85,16 +88,16 @@ func (a *admin) run(args []string) error {
 	acts := map[string]string{}
 	port := ""
 	for _, p := range ps {
-		switch p.opt.long {
+		switch p.Long {
 		case "":
 			// The original tool ignores operands. Reject them, because a user who names a file here
 			// means --conf.
-			return usage("tgt-admin: unexpected argument '%s'", p.arg)
+			return usage("tgt-admin: unexpected argument '%s'", p.Arg)
 		case "help":
 			a.print(adminUsage)
 			return nil
 		case "conf":
-			a.confFile, a.confGiven = p.arg, true
+			a.confFile, a.confGiven = p.Arg, true
 		case "force":
 			a.force = true
 		case "pretend":
@@ -104,9 +107,9 @@ func (a *admin) run(args []string) error {
 		case "ignore-errors":
 			a.ignore = true
 		case "control-port":
-			port = p.arg
+			port = p.Arg
 		default:
-			acts[p.opt.long] = p.arg
+			acts[p.Long] = p.Arg
 		}
 	}
 	p := &plan{port: port}

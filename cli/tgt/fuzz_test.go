@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 )
 
 // FuzzCommandLine checks that the tools either reject a command line with one of their own errors
@@ -46,12 +48,12 @@ func FuzzCommandLine(f *testing.F) {
 		}
 		if ps, err := perlopt(adminOptions, args); err == nil {
 			for _, p := range ps {
-				if p.opt.long != "" && !p.opt.arg && p.arg != "" {
-					t.Fatalf("%q: --%s has the argument %q", args, p.opt.long, p.arg)
+				if p.Long != "" && p.Mode == getopt.NoArg && p.Arg != "" {
+					t.Fatalf("%q: --%s has the argument %q", args, p.Long, p.Arg)
 				}
 			}
 		}
-		if _, err := getopt("ietadm", ietOptions, args); err != nil && !errors.As(err, new(*usageError)) {
+		if _, err := parseOptions("ietadm", ietOptions, args); err != nil && !errors.As(err, new(*usageError)) {
 			t.Fatalf("%q: %T %v", args, err, err)
 		}
 	})

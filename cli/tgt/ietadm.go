@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 )
 
 const ietUsage = `Usage: ietadm [OPTION]...
@@ -23,8 +25,11 @@ const ietUsage = `Usage: ietadm [OPTION]...
 Equivalent native commands: clusteradm target, lun, acl, account and session.
 `
 
-var ietOptions = []option{{"op", 'o', true}, {"tid", 't', true}, {"sid", 's', true}, {"cid", 'c', true}, {"lun", 'l', true}, {"params", 'p', true},
-	{"user", 'u', false}, {"version", 'v', false}, {"help", 'h', false}, {"import", 0, true}, {"pretend", 0, false}}
+var ietOptions = []getopt.Option{
+	getopt.Value("op", 'o'), getopt.Value("tid", 't'), getopt.Value("sid", 's'), getopt.Value("cid", 'c'),
+	getopt.Value("lun", 'l'), getopt.Value("params", 'p'), getopt.Flag("user", 'u'),
+	getopt.Flag("version", 'v'), getopt.Flag("help", 'h'), getopt.Value("import", 0), getopt.Flag("pretend", 0),
+}
 
 // Ietadm runs iscsitarget's ietadm and returns its exit code. The original tool is no longer
 // packaged, so this command has not been compared with it.
@@ -43,15 +48,15 @@ func Ietadm(ctx context.Context, args []string, o IO) int {
 }
 
 func (s *session) ietadm(args []string) error {
-	ps, err := getopt("ietadm", ietOptions, args)
+	ps, err := parseOptions("ietadm", ietOptions, args)
 	if err != nil {
 		return err
 	}
 	v := map[string]string{}
 	for _, p := range ps {
-		switch p.opt.long {
+		switch p.Long {
 		case "":
-			return usage("ietadm: unexpected argument '%s'", p.arg)
+			return usage("ietadm: unexpected argument '%s'", p.Arg)
 		case "help":
 			s.print(ietUsage)
 			return nil
@@ -59,10 +64,10 @@ func (s *session) ietadm(args []string) error {
 			s.printf("ietadm (clusterd)\n")
 			return nil
 		}
-		if p.opt.long == "op" && !slices.Contains([]string{"new", "delete", "show", "update"}, p.arg) {
-			return invalid("unknown operation %q: must be new, delete, show or update", p.arg)
+		if p.Long == "op" && !slices.Contains([]string{"new", "delete", "show", "update"}, p.Arg) {
+			return invalid("unknown operation %q: must be new, delete, show or update", p.Arg)
 		}
-		v[p.opt.long] = p.arg
+		v[p.Long] = p.Arg
 	}
 	if file, ok := v["import"]; ok {
 		_, pretend := v["pretend"]
@@ -159,7 +164,7 @@ func ietRequest(v map[string]string) (*request, error) {
 		if !ok {
 			continue
 		}
-		i := slices.IndexFunc(ietOptions, func(o option) bool { return o.long == n })
+		i := slices.IndexFunc(ietOptions, func(o getopt.Option) bool { return o.Long == n })
 		x, err := number(ietOptions[i], text, 1<<40)
 		if err != nil {
 			return nil, err

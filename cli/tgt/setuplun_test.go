@@ -35,9 +35,9 @@ func TestPerlOptions(t *testing.T) {
 		ps, err := perlopt(adminOptions, strings.Fields(args))
 		var got []string
 		for _, p := range ps {
-			s := p.opt.long
-			if p.arg != "" {
-				s += "=" + p.arg
+			s := p.Long
+			if p.Arg != "" {
+				s += "=" + p.Arg
 			}
 			got = append(got, s)
 		}

@@ -8,18 +8,23 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/blockhouse-san/blockhouse/cli/internal/getopt"
 )
 
 // version is the version of tgt that these commands imitate. -V prints it.
 const version = "1.0.85"
 
-var tgtadmOptions = []option{
-	{"debug", 'd', false}, {"help", 'h', false}, {"version", 'V', false}, {"lld", 'L', true}, {"op", 'o', true}, {"mode", 'm', true},
-	{"tid", 't', true}, {"sid", 's', true}, {"cid", 'c', true}, {"lun", 'l', true}, {"name", 'n', true}, {"value", 'v', true},
-	{"backing-store", 'b', true}, {"bstype", 'E', true}, {"bsopts", 'S', true}, {"bsoflags", 'f', true}, {"blocksize", 'y', true},
-	{"targetname", 'T', true}, {"initiator-address", 'I', true}, {"initiator-name", 'Q', true}, {"user", 'u', true}, {"password", 'p', true},
-	{"host", 'H', true}, {"force", 'F', false}, {"outgoing", 'O', false}, {"params", 'P', true}, {"bus", 'B', true}, {"device-type", 'Y', true},
-	{"control-port", 'C', true},
+var tgtadmOptions = []getopt.Option{
+	getopt.Flag("debug", 'd'), getopt.Flag("help", 'h'), getopt.Flag("version", 'V'), getopt.Value("lld", 'L'),
+	getopt.Value("op", 'o'), getopt.Value("mode", 'm'), getopt.Value("tid", 't'), getopt.Value("sid", 's'),
+	getopt.Value("cid", 'c'), getopt.Value("lun", 'l'), getopt.Value("name", 'n'), getopt.Value("value", 'v'),
+	getopt.Value("backing-store", 'b'), getopt.Value("bstype", 'E'), getopt.Value("bsopts", 'S'),
+	getopt.Value("bsoflags", 'f'), getopt.Value("blocksize", 'y'), getopt.Value("targetname", 'T'),
+	getopt.Value("initiator-address", 'I'), getopt.Value("initiator-name", 'Q'), getopt.Value("user", 'u'),
+	getopt.Value("password", 'p'), getopt.Value("host", 'H'), getopt.Flag("force", 'F'),
+	getopt.Flag("outgoing", 'O'), getopt.Value("params", 'P'), getopt.Value("bus", 'B'),
+	getopt.Value("device-type", 'Y'), getopt.Value("control-port", 'C'),
 }
 
 var modes = map[string]string{"system": "system", "sys": "system", "target": "target", "tgt": "target", "logicalunit": "logicalunit", "lu": "logicalunit",
@@ -50,13 +55,13 @@ type done struct{ text string }
 
 func (d done) Error() string { return d.text }
 
-func number(o option, s string, limit int64) (int64, error) {
+func number(o getopt.Option, s string, limit int64) (int64, error) {
 	n, err := strconv.ParseInt(s, 0, 64)
 	switch {
 	case errors.Is(err, strconv.ErrRange), err == nil && n > limit:
-		return 0, usage("-%c argument value '%s' out of range", o.short, s)
+		return 0, usage("-%c argument value '%s' out of range", o.Short, s)
 	case err != nil, n < 0, strings.ContainsAny(s, "_bBoO"): // reject literals that Go accepts but C does not
-		return 0, usage("-%c argument value '%s' invalid", o.short, s)
+		return 0, usage("-%c argument value '%s' invalid", o.Short, s)
 	}
 	return n, nil
 }
@@ -70,48 +75,48 @@ func parse(args []string) (*request, error) {
 			args[i] = "--lld"
 		}
 	}
-	ps, err := getopt("tgtadm", tgtadmOptions, args)
+	ps, err := parseOptions("tgtadm", tgtadmOptions, args)
 	r := &request{given: map[byte]bool{}, val: map[byte]string{}, tid: -1, lun: -1, sid: -1, cid: -1, lld: "iscsi"}
 	for _, p := range ps {
-		o := p.opt
-		if o.long == "" {
-			return nil, usage("tgtadm: unrecognized option '%s'", p.arg)
+		o := p.Option
+		if o.Long == "" {
+			return nil, usage("tgtadm: unrecognized option '%s'", p.Arg)
 		}
-		r.given[o.short], r.val[o.short], r.order = true, p.arg, append(r.order, o.short)
+		r.given[o.Short], r.val[o.Short], r.order = true, p.Arg, append(r.order, o.Short)
 		var n int64
 		var perr error
-		switch o.short {
+		switch o.Short {
 		case 'h':
 			return nil, done{help}
 		case 'V':
 			return nil, done{version + "\n"}
 		case 'L':
-			r.lld = p.arg
+			r.lld = p.Arg
 		case 'o':
-			if !slices.Contains(ops, p.arg) {
-				return nil, &failure{"unknown operation: " + p.arg, 1, nil}
+			if !slices.Contains(ops, p.Arg) {
+				return nil, &failure{"unknown operation: " + p.Arg, 1, nil}
 			}
-			r.op = p.arg
+			r.op = p.Arg
 		case 'm':
-			if r.mode = modes[p.arg]; r.mode == "" {
-				return nil, &failure{"unknown mode: " + p.arg, 1, nil}
+			if r.mode = modes[p.Arg]; r.mode == "" {
+				return nil, &failure{"unknown mode: " + p.Arg, 1, nil}
 			}
 		case 't':
-			if n, perr = number(o, p.arg, math.MaxInt32); perr == nil && n == 0 {
+			if n, perr = number(o, p.Arg, math.MaxInt32); perr == nil && n == 0 {
 				return nil, fail("'tid' cannot be 0")
 			}
 			r.tid = int(n)
 		case 'l':
-			n, perr = number(o, p.arg, 16383)
+			n, perr = number(o, p.Arg, 16383)
 			r.lun = int(n)
 		case 's':
-			r.sid, perr = number(o, p.arg, math.MaxInt64)
+			r.sid, perr = number(o, p.Arg, math.MaxInt64)
 		case 'c':
-			r.cid, perr = number(o, p.arg, math.MaxInt32)
+			r.cid, perr = number(o, p.Arg, math.MaxInt32)
 		case 'H':
-			_, perr = number(o, p.arg, math.MaxInt32)
+			_, perr = number(o, p.Arg, math.MaxInt32)
 		case 'C':
-			_, perr = number(o, p.arg, math.MaxInt16) // tgtd's control port; unused, because there is one daemon
+			_, perr = number(o, p.Arg, math.MaxInt16) // tgtd's control port; unused, because there is one daemon
 		}
 		if perr != nil {
 			return nil, perr
@@ -124,7 +129,7 @@ func parse(args []string) (*request, error) {
 		return nil, err
 	}
 	if r.has('y') {
-		n, err := number(option{short: 'y'}, r.s('y'), math.MaxInt32)
+		n, err := number(getopt.Option{Short: 'y'}, r.s('y'), math.MaxInt32)
 		if err != nil {
 			return nil, err
 		}
