@@ -51,10 +51,10 @@ type Face struct {
 	run         func(a *App, args []string) int
 }
 
-var faces []Face
+var commands []Face
 
 func init() {
-	faces = []Face{
+	commands = []Face{
 		{"cman_tool", "Show and manage cluster membership (from cman)", (*App).cmanTool},
 		{"fence_tool", "Show the fence domain and the fencing history (from fenced)", (*App).fenceTool},
 		{"fence_node", "Fence or unfence a node (from fenced)", (*App).fenceNode},
@@ -70,7 +70,7 @@ func init() {
 }
 
 // Faces returns the commands that Main implements.
-func Faces() []Face { return slices.Clone(faces) }
+func Faces() []Face { return slices.Clone(commands) }
 
 // Main runs the command that argv0 names and returns its exit status.
 func Main(argv0 string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
@@ -88,7 +88,7 @@ func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 			a.cl.Close()
 		}
 	}()
-	for _, f := range faces {
+	for _, f := range commands {
 		if f.Name == a.name {
 			return f.run(a, args)
 		}
@@ -202,8 +202,8 @@ func (c cluster) votes(n api.Node) int {
 	return 0
 }
 
-// connect reports a failed request to clusterd with cman's messages, and returns the exit status.
-func (a *App) connect(err error) int {
+// requestFailed reports a failed request to clusterd with cman's messages, and returns the exit status.
+func (a *App) requestFailed(err error) int {
 	e := api.AsError(err)
 	switch e.Code {
 	case api.CodeDenied:
@@ -241,8 +241,8 @@ func (a *App) usage(err error) int {
 	return 1
 }
 
-// told handles -h and -V, which all ccs commands support, and reports whether either was given.
-func (a *App) told(opts []getopt.Item, usage, program string) bool {
+// printHelpOrVersion handles -h and -V, which all ccs commands support, and reports whether either was given.
+func (a *App) printHelpOrVersion(opts []getopt.Item, usage, program string) bool {
 	for _, o := range opts {
 		switch o.Short {
 		case 'h':

@@ -26,12 +26,12 @@ func (a *App) ccsConfigDump(args []string) int {
 		fmt.Fprint(a.Err, dumpUsage)
 		return exitValidate
 	}
-	if a.told(opts, dumpUsage, "ccs_config_dump version") {
+	if a.printHelpOrVersion(opts, dumpUsage, "ccs_config_dump version") {
 		return 0
 	}
 	d, err := get[api.ClusterConfExport](a, api.PathClusterConf)
 	if err != nil {
-		return a.connect(err)
+		return a.requestFailed(err)
 	}
 	fmt.Fprint(a.Out, d.Text)
 	return 0
@@ -57,7 +57,7 @@ func (a *App) ccsTool(args []string) int {
 	if err != nil {
 		return a.usage(err)
 	}
-	if a.told(opts, ccsToolUsage, "ccs_tool") {
+	if a.printHelpOrVersion(opts, ccsToolUsage, "ccs_tool") {
 		return 0
 	}
 	op, file := "", ""
@@ -90,7 +90,7 @@ func (a *App) ccsTool(args []string) int {
 	} else {
 		d, err := get[api.ClusterConfExport](a, api.PathClusterConf)
 		if err != nil {
-			return a.connect(err)
+			return a.requestFailed(err)
 		}
 		file, text = "the cluster", []byte(d.Text)
 	}

@@ -41,29 +41,29 @@ type result int
 
 // The result codes that scripts expect.
 const (
-	done         result = 0
-	failure      result = -1
-	aborted      result = -2
-	noService    result = -4
-	tryAgain     result = -6
-	dependency   result = -7
-	invalid      result = -8
-	noQuorum     result = -9
-	runsAlready  result = -10 // its exit status is 0
-	isFrozen     result = -11
-	noNode       result = -12
-	fencing      result = -13
-	notRunnable  result = -15
-	notPermitted result = -18
-	stayedAtHome result = -17
+	done           result = 0
+	failure        result = -1
+	aborted        result = -2
+	noService      result = -4
+	tryAgain       result = -6
+	dependency     result = -7
+	invalid        result = -8
+	noQuorum       result = -9
+	alreadyRunning result = -10 // its exit status is 0
+	isFrozen       result = -11
+	noNode         result = -12
+	fencing        result = -13
+	notRunnable    result = -15
+	notPermitted   result = -18
+	notRelocated   result = -17
 )
 
 var results = map[result]string{
 	done: "Success", failure: "Failure", aborted: "Aborted; service failed", noService: "Service does not exist", tryAgain: "Temporary failure; try again",
 	dependency: "Operation violates dependency rule", invalid: "Invalid operation for resource", noQuorum: "Operation requires quorum",
-	runsAlready: "Service is already running", isFrozen: "Failure: Service is frozen", noNode: "Target node dead / nonexistent",
+	alreadyRunning: "Service is already running", isFrozen: "Failure: Service is frozen", noNode: "Target node dead / nonexistent",
 	fencing: "Fencing operation pending; try again later", notRunnable: "Service not runnable", notPermitted: "Permission denied",
-	stayedAtHome: "Failed; service running on original owner",
+	notRelocated: "Failed; service running on original owner",
 }
 
 // actions maps each service option to the wording that describes it in the output.
@@ -135,7 +135,7 @@ func (a *App) operate(q request) int {
 		}
 	}
 
-	shown := clean(full(q.name))
+	shown := clean(qualifiedName(q.name))
 	switch {
 	case q.do == 'r' || q.do == 'M':
 		fmt.Fprintf(a.Out, "Trying to %s %s", actions[q.do], shown)
@@ -157,7 +157,7 @@ func (a *App) operate(q request) int {
 		}
 		fmt.Fprintf(a.Out, "%s%s is now running on %s\n", warn, shown, clean(on))
 	}
-	if r == runsAlready {
+	if r == alreadyRunning {
 		return 0
 	}
 	return int(r) & 255
@@ -225,7 +225,7 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	if (q.do == 'e' || q.do == 'c' || q.do == 'r' || q.do == 'R') && (g.For == api.ForPerson || g.For == api.ForFence) {
 		// Send no request, because it would take effect later, once the node is fenced.
 		a.explain(g.Service)
-		return hopeless(g.Service, 0), g.Node
+		return blockedResult(g.Service, 0), g.Node
 	}
 	yes, no := true, false
 	switch q.do {
@@ -234,12 +234,12 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 		return invalid, ""
 	case 'Z', 'U':
 		freeze := q.do == 'Z'
-		return a.ask(g, api.ServiceChange{Frozen: &freeze}, func(api.Service) bool { return true })
+		return a.applyAndWait(g, api.ServiceChange{Frozen: &freeze}, func(api.Service) bool { return true })
 	case 'd', 's':
 		if q.do == 's' {
 			fmt.Fprintf(a.Err, "%s: the service stays stopped until you run clusvcadm -e %s\n", a.name, clean(q.name))
 		}
-		return a.ask(g, api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
+		return a.applyAndWait(g, api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
 	case 'c':
 		// Refuse, because the service would start while the operator who disabled it may be working
 		// on its data.
@@ -247,22 +247,22 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 			fmt.Fprintf(a.Err, "%s: the service is disabled\nnext: clusvcadm -e %s, which enables and starts it\n", a.name, clean(q.name))
 			return invalid, ""
 		}
-		return a.ask(g, api.ServiceChange{Disabled: &no}, func(s api.Service) bool { return s.State == api.ServiceStarted })
+		return a.applyAndWait(g, api.ServiceChange{Disabled: &no}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 	case 'R':
 		if g.Node == "" {
 			return invalid, ""
 		}
-		return a.ask(g, api.ServiceChange{Restart: true}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
+		return a.applyAndWait(g, api.ServiceChange{Restart: true}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	case 'r':
 		return a.relocate(g, target)
 	}
 	if g.State == api.ServiceStarted {
-		return runsAlready, ""
+		return alreadyRunning, ""
 	}
 	if target == "" && !q.domain && c.serves(c.self()) {
 		target = c.Node
 	}
-	return a.ask(g, api.ServiceChange{Disabled: &no, To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
+	return a.applyAndWait(g, api.ServiceChange{Disabled: &no, To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 }
 
 // relocate moves a service to target, or to the best other node if target is empty.
@@ -281,27 +281,27 @@ func (a *App) relocate(g *group, target string) (result, string) {
 			}
 		}
 		if target == "" || target == g.Node {
-			return stayedAtHome, ""
+			return notRelocated, ""
 		}
 	}
 	if target != "" && target == g.Node { // stay here, even if a move was pending
-		return a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
+		return a.applyAndWait(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 	}
-	r, on := a.ask(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
+	r, on := a.applyAndWait(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	if r == done && on == g.Node {
-		return stayedAtHome, on // it failed to start on the target and moved back
+		return notRelocated, on // it failed to start on the target and moved back
 	}
 	if r == notRunnable && g.State == api.ServiceStarted && on == g.Node {
 		// Cancel the move, so that it does not happen unexpectedly later.
 		_, _ = post[api.Service](a, api.PathServices+"/"+url.PathEscape(g.Name), api.ServiceChange{To: g.Node})
-		r = stayedAtHome
+		r = notRelocated
 	}
 	return r, on
 }
 
-// ask applies a change to a service and waits, without a timeout, until ok returns true or the
+// applyAndWait applies a change to a service and waits, without a timeout, until ok returns true or the
 // service can no longer reach the requested state.
-func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
+func (a *App) applyAndWait(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
 	path := api.PathServices + "/" + url.PathEscape(g.Name)
 	s, err := post[api.Service](a, path, change)
 	before := len(s.Failures)
@@ -319,7 +319,7 @@ func (a *App) ask(g *group, change api.ServiceChange, ok func(api.Service) bool)
 		if ok(s) {
 			return done, s.Node
 		}
-		if r := hopeless(s, before); r != done {
+		if r := blockedResult(s, before); r != done {
 			a.explain(s)
 			return r, s.Node
 		}
@@ -342,10 +342,10 @@ func (a *App) explain(s api.Service) {
 	}
 }
 
-// hopeless returns the reason why a service will not reach the requested state without
+// blockedResult returns the reason why a service will not reach the requested state without
 // intervention, or done if it still can. before is the number of failures that the service had
 // before the request.
-func hopeless(s api.Service, before int) result {
+func blockedResult(s api.Service, before int) result {
 	switch s.For {
 	case api.ForFence:
 		return fencing

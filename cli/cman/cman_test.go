@@ -460,7 +460,7 @@ func TestRefresh(t *testing.T) {
 	}
 }
 
-func TestValidateFace(t *testing.T) {
+func TestValidateCommand(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := func(text string) string {

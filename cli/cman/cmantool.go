@@ -168,12 +168,12 @@ func clusterID(name string) int {
 	return v & 0xffff
 }
 
-// here returns the status of this node's cluster. On failure it prints an error and returns a
+// localCluster returns the status of this node's cluster. On failure it prints an error and returns a
 // nonzero exit status.
-func (a *App) here() (cluster, int) {
+func (a *App) localCluster() (cluster, int) {
 	c, err := a.cluster()
 	if err != nil {
-		return c, a.connect(err)
+		return c, a.requestFailed(err)
 	}
 	if c.Health == api.HealthUninit {
 		return c, a.refuse("clusteradm join HOST:PORT", "Error getting cluster info: Node is not yet a cluster member")
@@ -183,7 +183,7 @@ func (a *App) here() (cluster, int) {
 
 // cmanStatus prints the same lines as show_status in cman_tool, in the same order.
 func (a *App) cmanStatus() int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -254,7 +254,7 @@ func spaced(l []string) string {
 
 // cmanNodes prints the same table as show_nodes in cman_tool.
 func (a *App) cmanNodes(o cmanArgs) int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -321,7 +321,7 @@ func (a *App) cmanVersion(o cmanArgs) int {
 	if o.reload {
 		return a.cmanReload(o)
 	}
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st == 0 {
 		fmt.Fprintf(a.Out, "%s config %d\n", cmanVersion, c.Index)
 	}
@@ -369,7 +369,7 @@ func isMember(c cluster, err error) bool {
 
 func (a *App) cmanWait(o cmanArgs) int {
 	if _, err := a.cluster(); err != nil && api.AsError(err).Code != api.CodeTimeout {
-		return a.connect(err) // like the original, wait for membership but not for the daemon
+		return a.requestFailed(err) // like the original, wait for membership but not for the daemon
 	}
 	return a.waitUntil(o.timeout, func(c cluster, err error) bool {
 		return isMember(c, err) && (!o.quorate || c.Quorum.Quorate)
@@ -377,7 +377,7 @@ func (a *App) cmanWait(o cmanArgs) int {
 }
 
 func (a *App) cmanLeave(o cmanArgs) int {
-	if _, st := a.here(); st != 0 {
+	if _, st := a.localCluster(); st != 0 {
 		return st
 	}
 	ctx, cancel := a.ctx, context.CancelFunc(func() {})
@@ -404,7 +404,7 @@ func (a *App) cmanLeave(o cmanArgs) int {
 func (a *App) cmanJoin(o cmanArgs) int {
 	c, err := a.cluster()
 	if err != nil {
-		return a.connect(err)
+		return a.requestFailed(err)
 	}
 	if c.Health == api.HealthUninit {
 		return a.refuse("clusteradm join HOST:PORT (to get a token, run clusteradm token create on a member)", "cannot join without a token")
@@ -438,7 +438,7 @@ func (a *App) cmanReload(o cmanArgs) int {
 	}
 	d, err := post[api.ClusterConfImported](a, api.PathClusterConf, api.ClusterConfImport{File: file, Text: string(b)})
 	if err != nil {
-		return a.connect(err)
+		return a.requestFailed(err)
 	}
 	if !d.Refused {
 		return 0
@@ -456,7 +456,7 @@ func (a *App) cmanKill(o cmanArgs) int {
 	if len(o.nodes) == 0 {
 		return a.die("No node name specified")
 	}
-	if _, st := a.here(); st != 0 {
+	if _, st := a.localCluster(); st != 0 {
 		return st
 	}
 	st := 0
@@ -472,7 +472,7 @@ func (a *App) cmanKill(o cmanArgs) int {
 // cmanExpected sets the number of voters. Like the original, it refuses a number that would cause
 // an incorrect quorum.
 func (a *App) cmanExpected(o cmanArgs) int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -490,7 +490,7 @@ func (a *App) cmanExpected(o cmanArgs) int {
 }
 
 func (a *App) cmanRefused(o cmanArgs) int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}

@@ -34,7 +34,7 @@ func (a *App) cmapctl(args []string) int {
 			names = append(names, o.Arg)
 		}
 	}
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}

@@ -60,7 +60,7 @@ func (a *App) fenceTool(args []string) int {
 	case "dump":
 		return a.fenceDump()
 	}
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -76,7 +76,7 @@ func (a *App) fenceTool(args []string) int {
 // fenceList prints the same output as do_list in fence_tool. In fenced, the master is the member
 // with the lowest ID. Here it is the leader, because the leader does the fencing.
 func (a *App) fenceList(all bool) int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -217,7 +217,7 @@ func (a *App) fenceNode(args []string) int {
 	if victim == "" && word == "fence" {
 		return a.die("no node name specified")
 	}
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}
@@ -362,7 +362,7 @@ func (a *App) groupTool(args []string) int {
 	}
 	switch op {
 	case "compat":
-		if _, st := a.here(); st != 0 {
+		if _, st := a.localCluster(); st != 0 {
 			return st
 		}
 		fmt.Fprintln(a.Out, "groupd compatibility mode 0")
@@ -385,7 +385,7 @@ func (a *App) groupList(all bool) int { return a.fenceList(all) }
 
 // groupOld prints the groupd_list table of version 2 of the cluster suite.
 func (a *App) groupOld() int {
-	c, st := a.here()
+	c, st := a.localCluster()
 	if st != 0 {
 		return st
 	}

@@ -91,8 +91,8 @@ func (g *group) idle() bool {
 // runs reports whether clustat -s exits with 0 for the service.
 func (g *group) runs() bool { return slices.Contains([]int{starting, started, stopping}, g.state) }
 
-// full returns a name in rgmanager's TYPE:NAME form. The type defaults to "service".
-func full(name string) string {
+// qualifiedName returns a name in rgmanager's TYPE:NAME form. The type defaults to "service".
+func qualifiedName(name string) string {
 	if strings.Contains(name, ":") {
 		return name
 	}
@@ -101,9 +101,9 @@ func full(name string) string {
 
 // find returns the service with the given rgmanager name, or nil.
 func find(all []group, name string) *group {
-	_, plain, _ := strings.Cut(full(name), ":")
+	_, plain, _ := strings.Cut(qualifiedName(name), ":")
 	for i := range all {
-		if all[i].name == full(name) || all[i].Name == plain {
+		if all[i].name == qualifiedName(name) || all[i].Name == plain {
 			return &all[i]
 		}
 	}
@@ -168,8 +168,8 @@ func (g *group) flags() (n int, text string) {
 
 const ctime = "Mon Jan _2 15:04:05 2006"
 
-// moved returns the time of the service's last transition, as Unix time and in ctime(3) format.
-func (a *App) moved(g *group) (unix int64, text string) {
+// lastTransition returns the time of the service's last transition, as Unix time and in ctime(3) format.
+func (a *App) lastTransition(g *group) (unix int64, text string) {
 	if !g.Since.IsZero() {
 		unix = g.Since.Unix()
 	}
@@ -181,7 +181,7 @@ func (a *App) groupLong(g *group) {
 	if flags == "" {
 		flags = "none"
 	}
-	_, when := a.moved(g)
+	_, when := a.lastTransition(g)
 	fmt.Fprintf(a.Out, "Service Name      : %s\n  Current State   : %s (%d)\n  Flags           : %s (%d)\n  Owner           : %s\n  Last Owner      : %s\n  Last Transition : %s\n\n",
 		g.name, stateNames[g.state], g.state, flags, n, g.owner(), g.last(), when)
 }
@@ -203,7 +203,7 @@ func (a *App) groupsXML(all []group, only string, esc func(string) string) int {
 	for i := range all {
 		g := &all[i]
 		n, flags := g.flags()
-		unix, when := a.moved(g)
+		unix, when := a.lastTransition(g)
 		fmt.Fprintf(a.Out, "    <group name=\"%s\" state=\"%d\" state_str=\"%s\" flags=\"%d\" flags_str=\"%s\" owner=\"%s\" last_owner=\"%s\" restarts=\"%d\" last_transition=\"%d\" last_transition_str=\"%s\"/>\n",
 			esc(g.name), g.state, stateNames[g.state], n, flags, esc(g.owner()), esc(g.last()), len(g.Failures), unix, when)
 	}

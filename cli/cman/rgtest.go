@@ -25,8 +25,8 @@ const rgTestUsage = `usage: rg_test [agent_path] <args..>
 
 `
 
-// failed1 is the original's exit status on failure, which is -1.
-const failed1 = 255
+// exitRGTestFailed is the original's exit status on failure, which is -1.
+const exitRGTestFailed = 255
 
 // rgTest implements rg_test(8), which shows what rgmanager does with the services of a cluster.conf
 // and in which order. It runs no agents, because a service may start only where the cluster places
@@ -49,7 +49,7 @@ func (a *App) rgTest(args []string) int {
 		return a.rgDelta(args[1], args[2])
 	case do == "delta":
 		fmt.Fprint(a.Out, "Operation requires two arguments\n\tdelta <configfile1> <configfile2>\n\n")
-		return failed1
+		return exitRGTestFailed
 	case (do == "test" || do == "noop") && len(args) > 1:
 		return a.rgTree(do, args[1], args[2:])
 	}

@@ -43,7 +43,7 @@ func (a *App) ccsConfigValidate(args []string) int {
 		fmt.Fprint(a.Err, validateUsage)
 		return exitValidate
 	}
-	if a.told(opts, validateUsage, "ccs_config_validate version") {
+	if a.printHelpOrVersion(opts, validateUsage, "ccs_config_validate version") {
 		return 0
 	}
 	path, old := DefaultClusterConf, 0

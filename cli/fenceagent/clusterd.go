@@ -19,7 +19,7 @@ var clusterd = spec{name: "fence_clusterd", short: "Fence agent for Blockhouse t
 	fallback: "off"}
 
 func init() {
-	clusterd.actions = []action{{"on", (*call).letIn}, {"off", (*call).cut}, {"status", (*call).state}, {"monitor", (*call).monitor}, {"list", (*call).list},
+	clusterd.actions = []action{{"on", (*call).unfence}, {"off", (*call).fenceOff}, {"status", (*call).state}, {"monitor", (*call).monitor}, {"list", (*call).list},
 		{"list-status", (*call).listStatus}, {"metadata", nil}, {"validate-all", nil}}
 }
 
@@ -55,8 +55,8 @@ func repeat[T any](c *call, path string, in any) (T, error) {
 	}
 }
 
-// who returns the operator name that is recorded in the fencing history.
-func (c *call) who() string {
+// operator returns the operator name that is recorded in the fencing history.
+func (c *call) operator() string {
 	host, err := os.Hostname()
 	if err != nil {
 		host = "unknown"
@@ -64,9 +64,9 @@ func (c *call) who() string {
 	return c.name + "@" + host
 }
 
-// cut implements the off action. It evicts the node, keeps it from rejoining, and waits for the
+// fenceOff implements the off action. It evicts the node, keeps it from rejoining, and waits for the
 // fence to be confirmed.
-func (c *call) cut() int {
+func (c *call) fenceOff() int {
 	limit := 50 * time.Second
 	if s := c.params["power_timeout"]; s != "" {
 		n, err := strconv.ParseFloat(s, 64)
@@ -78,7 +78,7 @@ func (c *call) cut() int {
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	c.ctx = ctx
-	if _, err := repeat[api.Done](c, api.PathFenceRun, api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.who()}); err != nil {
+	if _, err := repeat[api.Done](c, api.PathFenceRun, api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.operator()}); err != nil {
 		return c.fail("%v", err)
 	}
 	last := "no response from the cluster"
@@ -100,10 +100,10 @@ func (c *call) cut() int {
 	}
 }
 
-// letIn implements the on action. It allows the node back in, and the node's own clusterd then
+// unfence implements the on action. It allows the node back in, and the node's own clusterd then
 // rejoins.
-func (c *call) letIn() int {
-	t, err := repeat[api.FenceTested](c, api.PathFenceUnfence, api.Unfence{Node: c.node, Operator: c.who()})
+func (c *call) unfence() int {
+	t, err := repeat[api.FenceTested](c, api.PathFenceUnfence, api.Unfence{Node: c.node, Operator: c.operator()})
 	if err != nil && api.AsError(err).Code != api.CodeConflict { // a conflict means it is not kept out
 		return c.fail("%v", err)
 	}

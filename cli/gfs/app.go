@@ -60,12 +60,12 @@ type Face struct {
 }
 
 // Faces returns the commands that Main implements.
-func Faces() []Face { return append([]Face(nil), faces...) }
+func Faces() []Face { return append([]Face(nil), commands...) }
 
-var faces []Face
+var commands []Face
 
 func init() {
-	faces = []Face{
+	commands = []Face{
 		{"mkfs-gfs", "mkfs-gfs", "Create a GFS2 filesystem", (*App).mkfs},
 		{"mkfs.gfs2", "mkfs-gfs", "Create a GFS2 filesystem (gfs2-utils name for mkfs-gfs)", (*App).mkfs},
 		{"gfs2_mkfs", "mkfs-gfs", "Create a GFS2 filesystem (older gfs2-utils name for mkfs-gfs)", (*App).mkfs},
@@ -74,10 +74,10 @@ func init() {
 		{"gfs2_tool", "clusteradm", "Inspect and tune a GFS2 filesystem (newer name for gfs_tool)", (*App).gfsTool},
 		{"gfs2_grow", "clusteradm", "Grow a GFS2 filesystem", (*App).gfs2Grow},
 		{"gfs2_jadd", "clusteradm", "Add journals to a GFS2 filesystem", (*App).gfs2Jadd},
-		{"fsck-gfs", "clusteradm", "Check and repair a GFS2 filesystem", (*App).fsckFace},
-		{"fsck.gfs2", "clusteradm", "Check and repair a GFS2 filesystem (gfs2-utils name for fsck-gfs)", (*App).fsckFace},
-		{"gfs2_fsck", "clusteradm", "Check and repair a GFS2 filesystem (older gfs2-utils name for fsck-gfs)", (*App).fsckFace},
-		{"gfs_fsck", "clusteradm", "Check and repair a GFS2 filesystem (GFS1 name for fsck-gfs)", (*App).fsckFace},
+		{"fsck-gfs", "clusteradm", "Check and repair a GFS2 filesystem", (*App).fsck},
+		{"fsck.gfs2", "clusteradm", "Check and repair a GFS2 filesystem (gfs2-utils name for fsck-gfs)", (*App).fsck},
+		{"gfs2_fsck", "clusteradm", "Check and repair a GFS2 filesystem (older gfs2-utils name for fsck-gfs)", (*App).fsck},
+		{"gfs_fsck", "clusteradm", "Check and repair a GFS2 filesystem (GFS1 name for fsck-gfs)", (*App).fsck},
 		{"gfs2_edit", "clusteradm", "Show the on-disk structures of a GFS2 filesystem", (*App).gfs2Edit},
 		{"mount.gfs", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs)", (*App).mountHelper},
 		{"mount.gfs2", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs2)", (*App).mountHelper},
@@ -88,7 +88,7 @@ func init() {
 // Run is like Main, but uses the streams and dependencies in a.
 func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 	name := filepath.Base(argv0)
-	for _, f := range faces {
+	for _, f := range commands {
 		if f.Name == name {
 			b := *a
 			b.Out, b.Err = HideSecrets(args, a.Out, a.Err)
@@ -96,7 +96,7 @@ func (a *App) Run(ctx context.Context, argv0 string, args []string) int {
 		}
 	}
 	var names []string
-	for _, f := range faces {
+	for _, f := range commands {
 		names = append(names, f.Name)
 	}
 	fmt.Fprintf(a.Err, "%s: unknown command name; run this binary as one of %s\n", name, strings.Join(names, ", "))

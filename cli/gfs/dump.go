@@ -340,7 +340,7 @@ func (a *App) runEdit(ctx context.Context, args []string) error {
 	if len(args) > 1 {
 		switch args[1] {
 		case "blocktype", "blockrg", "blockalloc", "field":
-			return a.askBlock(f, args)
+			return a.queryBlock(f, args)
 		}
 	}
 	for i := 0; i < len(args); i++ {
@@ -361,8 +361,8 @@ func (a *App) runEdit(ctx context.Context, args []string) error {
 	return nil
 }
 
-// askBlock prints one property of a block in a format for scripts.
-func (a *App) askBlock(f *fs.FS, args []string) error {
+// queryBlock prints one property of a block in a format for scripts.
+func (a *App) queryBlock(f *fs.FS, args []string) error {
 	addr, err := edit.Find(f, args[0])
 	if err != nil {
 		return err

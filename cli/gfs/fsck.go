@@ -45,7 +45,7 @@ const fsckUsageText = `Usage: %s [-afhnpqvVy] <device>
 Without -a, -n, -p or -y, the command checks first and prompts before repairing.
 `
 
-func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
+func (a *App) fsck(ctx context.Context, name string, args []string) int {
 	fail := func(rc int, format string, x ...any) int {
 		fmt.Fprintf(a.Err, name+": "+format+"\n", x...)
 		return rc
@@ -118,16 +118,16 @@ func (a *App) fsckFace(ctx context.Context, name string, args []string) int {
 		return fail(fsckUsage, "%s", pathText(target, err))
 	}
 	if !no && !anyway {
-		if err := mountedBy(ctx, tableOf(d)); err != nil {
+		if err := mountedBy(ctx, lockTableOf(d)); err != nil {
 			return fail(fsckUsage, "%v", errors.Join(err, d.Close()))
 		}
 	}
 	var rc int
 	switch {
 	case from != "":
-		rc = a.takeBack(name, target, d, from, quiet)
+		rc = a.undoRepair(name, target, d, from, quiet)
 	case keep != "":
-		rc = a.keeping(name, target, d, keep, quiet, func(d disk.Device) int {
+		rc = a.repairWithUndo(name, target, d, keep, quiet, func(d disk.Device) int {
 			return a.fsckRun(ctx, name, target, d, preen, force, no, yes, quiet, verbose)
 		})
 	default:

@@ -10,7 +10,7 @@ import (
 )
 
 // TestGrowJadd runs gfs2_grow and gfs2_jadd on an unmounted filesystem, which the originals refuse
-// (row 14 of gfs/fsck/testdata/pains.md).
+// (row 14 of gfs/fsck/testdata/known-problems.md).
 func TestGrowJadd(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{})

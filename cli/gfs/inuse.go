@@ -16,9 +16,9 @@ import (
 // evenMounted is the option that skips the mountedBy check.
 const evenMounted = "even-if-mounted"
 
-// tableOf returns the lock table of the filesystem on d, or "" if d holds no filesystem that
+// lockTableOf returns the lock table of the filesystem on d, or "" if d holds no filesystem that
 // several nodes could mount.
-func tableOf(d disk.Device) string {
+func lockTableOf(d disk.Device) string {
 	f, err := fs.Open(d)
 	if err != nil || ondisk.CString(f.Super.LockProto[:]) == "lock_nolock" {
 		return ""

@@ -40,10 +40,10 @@ type mkfsRun struct {
 	cfg    mkfs.Config
 	target string
 
-	haveSUnit, haveSWidth, haveTable            bool
-	force, quiet, debug, keep, jsonText, anyway bool
-	uuidText                                    string
-	done                                        bool // -h, -V or -o help: nothing is left to do
+	haveSUnit, haveSWidth, haveTable                    bool
+	force, quiet, debug, keep, jsonText, skipMountCheck bool
+	uuidText                                            string
+	done                                                bool // -h, -V or -o help: nothing is left to do
 }
 
 func (a *App) mkfs(ctx context.Context, name string, args []string) int {
@@ -134,7 +134,7 @@ func (m *mkfsRun) option(o getopt.Item) error {
 	case o.Long == "json":
 		m.jsonText = true
 	case o.Long == evenMounted:
-		m.anyway = true
+		m.skipMountCheck = true
 	case o.Short == 'o':
 		return m.extended(o.Arg)
 	case o.Short == 's':
@@ -329,8 +329,8 @@ func (m *mkfsRun) extended(s string) error {
 	return nil
 }
 
-// say prints to stdout unless --json is set.
-func (m *mkfsRun) say(format string, a ...any) {
+// printf prints to stdout unless --json is set.
+func (m *mkfsRun) printf(format string, a ...any) {
 	if !m.jsonText {
 		fmt.Fprintf(m.Out, format, a...)
 	}
@@ -352,8 +352,8 @@ func (m *mkfsRun) run() (err error) {
 	}()
 	// Neither the existing filesystem nor one with the new lock table may be mounted. A mounted
 	// filesystem with the same lock table would share its locks with the new one.
-	if !m.anyway {
-		tables := []string{tableOf(dev)}
+	if !m.skipMountCheck {
+		tables := []string{lockTableOf(dev)}
 		if m.cfg.LockProto != "lock_nolock" && m.cfg.LockTable != tables[0] {
 			tables = append(tables, m.cfg.LockTable)
 		}
@@ -369,9 +369,9 @@ func (m *mkfsRun) run() (err error) {
 	}
 	switch {
 	case found.Table:
-		m.say("It appears to contain a partition table (%s).\n", found.Type)
+		m.printf("It appears to contain a partition table (%s).\n", found.Type)
 	case found.Type != "":
-		m.say("It appears to contain an existing filesystem (%s)\n", found.Type)
+		m.printf("It appears to contain an existing filesystem (%s)\n", found.Type)
 	}
 	t := dev.Topology()
 	m.cfg.Now = m.Now().Unix()
@@ -384,18 +384,18 @@ func (m *mkfsRun) run() (err error) {
 		m.printPlan(l)
 	}
 	if t.Physical > l.Geom.BlockSize {
-		m.say("Warning: Block size %d is inefficient because it is less than the physical block size (%d).\n", l.Geom.BlockSize, t.Physical)
+		m.printf("Warning: Block size %d is inefficient because it is less than the physical block size (%d).\n", l.Geom.BlockSize, t.Physical)
 	}
 	path := m.target
 	if st, err := os.Lstat(path); err == nil && st.Mode()&os.ModeSymlink != 0 {
 		if real, err := filepath.EvalSymlinks(path); err == nil {
 			if real, err = filepath.Abs(real); err == nil {
-				m.say("%s is a symbolic link to %s\n", path, real)
+				m.printf("%s is a symbolic link to %s\n", path, real)
 				path = real
 			}
 		}
 	}
-	m.say("This will destroy any data on %s\n", path)
+	m.printf("This will destroy any data on %s\n", path)
 	if !m.force {
 		if err := m.confirm(); err != nil {
 			return err
@@ -411,7 +411,7 @@ func (m *mkfsRun) run() (err error) {
 	}
 	bar := &progressBar{w: m.Out, silent: m.quiet || m.jsonText || m.gfs1, draw: isTerminal(m.Out)}
 	if m.gfs1 && !m.quiet && !m.jsonText {
-		m.table1(l, m.target)
+		m.printGFS1Summary(l, m.target)
 		fmt.Fprintln(m.Out, "\nSyncing...")
 	}
 	res, err := mkfs.Make(m.ctx, dev, l, bar.update)
@@ -426,7 +426,7 @@ func (m *mkfsRun) run() (err error) {
 	case m.gfs1:
 		fmt.Fprintln(m.Out, "All Done")
 	default:
-		m.table2(res, dev.Size())
+		m.printGFS2Summary(res, dev.Size())
 	}
 	return nil
 }
@@ -472,7 +472,7 @@ func gigabytes(blocks, bs uint64) string {
 	return fmt.Sprintf("%.2f GB (%d blocks)", float64(blocks)*float64(bs)/(1<<30), blocks)
 }
 
-func (m *mkfsRun) table2(res mkfs.Result, bytes int64) {
+func (m *mkfsRun) printGFS2Summary(res mkfs.Result, bytes int64) {
 	l := res.Layout
 	bs := uint64(l.Geom.BlockSize)
 	row(m.Out, "Device:", "%s", m.target)
@@ -487,8 +487,8 @@ func (m *mkfsRun) table2(res mkfs.Result, bytes int64) {
 	row(m.Out, "UUID:", "%s", ondisk.FormatUUID(l.UUID))
 }
 
-// table1 prints the summary of gfs_mkfs, which the original printed before it wrote the filesystem.
-func (m *mkfsRun) table1(l *mkfs.Layout, dev string) {
+// printGFS1Summary prints the summary of gfs_mkfs, which the original printed before it wrote the filesystem.
+func (m *mkfsRun) printGFS1Summary(l *mkfs.Layout, dev string) {
 	row(m.Out, "Device:", "%s", dev)
 	row(m.Out, "Blocksize:", "%d", l.Geom.BlockSize)
 	row(m.Out, "Filesystem Size:", "%d", l.FSBlocks)
@@ -528,17 +528,17 @@ func (m *mkfsRun) printJSON(res mkfs.Result, bytes int64) error {
 }
 
 func (m *mkfsRun) printPlan(l *mkfs.Layout) {
-	m.say("File system options:\n")
-	m.say("  bsize = %d\n  qcsize = %d\n  jsize = %d\n  journals = %d\n", l.BlockSize, l.QuotaMB, l.JournalMB, l.Journals)
-	m.say("  proto = %s\n  table = %s\n  rgsize = %d\n  fssize = %d\n", l.LockProto, l.LockTable, l.RGMB, l.Blocks)
-	m.say("  sunit = %d\n  swidth = %d\n  format = %d\n", l.SUnit, l.SWidth, l.Format)
+	m.printf("File system options:\n")
+	m.printf("  bsize = %d\n  qcsize = %d\n  jsize = %d\n  journals = %d\n", l.BlockSize, l.QuotaMB, l.JournalMB, l.Journals)
+	m.printf("  proto = %s\n  table = %s\n  rgsize = %d\n  fssize = %d\n", l.LockProto, l.LockTable, l.RGMB, l.Blocks)
+	m.printf("  sunit = %d\n  swidth = %d\n  format = %d\n", l.SUnit, l.SWidth, l.Format)
 	if l.NoAlign || l.Align.Base == 0 {
-		m.say("  rgrp align = (disabled)\n")
+		m.printf("  rgrp align = (disabled)\n")
 	} else {
-		m.say("  rgrp align = %d+%d blocks\n", l.Align.Base, l.Align.Off)
+		m.printf("  rgrp align = %d+%d blocks\n", l.Align.Base, l.Align.Off)
 	}
 	for _, rg := range l.RGs {
-		m.say("  ri_addr: %d  ri_length: %d  ri_data0: %d  ri_data: %d  ri_bitbytes: %d\n", rg.Addr, rg.Length, rg.Data0, rg.Data, rg.Bitbytes)
+		m.printf("  ri_addr: %d  ri_length: %d  ri_data0: %d  ri_data: %d  ri_bitbytes: %d\n", rg.Addr, rg.Length, rg.Data0, rg.Data, rg.Bitbytes)
 	}
 }
 

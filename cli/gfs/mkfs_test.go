@@ -167,8 +167,8 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-// TestGFS1Face runs gfs_mkfs as in the tutorial.
-func TestGFS1Face(t *testing.T) {
+// TestGFS1Command runs gfs_mkfs as in the tutorial.
+func TestGFS1Command(t *testing.T) {
 	t.Parallel()
 	img := image(t, 1<<30)
 	got := ours(t, "y\n", "/sbin/gfs_mkfs", "-p", "lock_dlm", "-t", "gfscluster:gfslv", "-j", "5", "-s", "16", img)
@@ -375,7 +375,7 @@ func TestLUN(t *testing.T) {
 	}
 }
 
-func TestMisnamed(t *testing.T) {
+func TestUnknownCommandName(t *testing.T) {
 	if got := ours(t, "", "gfs_frob"); got.rc != 2 || !strings.Contains(got.err, "as one of mkfs-gfs, ") {
 		t.Errorf("%+v", got)
 	}

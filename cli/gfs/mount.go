@@ -95,9 +95,9 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 	return 0
 }
 
-// lockPatience is how long a mount waits for a newly started clusterd to take control of the
+// dlmWaitTimeout is how long a mount waits for a newly started clusterd to take control of the
 // kernel's lock manager.
-const lockPatience = 10 * time.Second
+const dlmWaitTimeout = 10 * time.Second
 
 func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fake bool, say func(format string, x ...any)) (err error) {
 	text, done, err := tool.TakeMargs(a.RunDir)
@@ -126,7 +126,7 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 	if fake {
 		return nil
 	}
-	for end := time.Now().Add(lockPatience); ; {
+	for end := time.Now().Add(dlmWaitTimeout); ; {
 		err := a.Mount(dev, dir, "gfs2", m.Flags, m.Data())
 		if err == nil {
 			break
@@ -134,7 +134,7 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 		// While GFS2 waits for the other nodes, any signal aborts the mount, and the call is not
 		// restarted. That includes the signals that the Go runtime sends to its own threads, so
 		// retry on EINTR. A signal that is meant to stop the command cancels ctx.
-		again := errors.Is(err, unix.EINTR) || uncontrolled(err) && time.Now().Before(end)
+		again := errors.Is(err, unix.EINTR) || dlmNotReady(err) && time.Now().Before(end)
 		if !again || (env.Real{}).Sleep(ctx, 100*time.Millisecond) != nil {
 			return mountError(dev, dir, err)
 		}
@@ -143,9 +143,9 @@ func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fa
 	return nil
 }
 
-// uncontrolled reports whether err means that the kernel's lock manager is waiting for clusterd.
+// dlmNotReady reports whether err means that the kernel's lock manager is waiting for clusterd.
 // Either it does not know this node's address yet, or no process has its monitor device open.
-func uncontrolled(err error) bool {
+func dlmNotReady(err error) bool {
 	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.EUNATCH)
 }
 

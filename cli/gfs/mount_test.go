@@ -64,7 +64,7 @@ func TestMountRefusals(t *testing.T) {
 		{name: "no quorum", change: func(s *api.Status) { s.Stale = true }, rc: 32, text: "next: clusteradm quorum show"},
 		{name: "lost", change: func(s *api.Status) { s.Nodes[0].State = api.NodeLost }, rc: 32, text: "next: clusteradm node show n1"},
 		{name: "open fence", change: func(s *api.Status) { s.Fences = []api.Fence{{Node: "n2", Waiting: "an operator"}} }, rc: 32, text: "node n2 is lost and not yet fenced"},
-		{name: "too few journals", kernel: unix.EUSERS, rc: 32, text: "next: gfs2_jadd"}, // row 21 of gfs/fsck/testdata/pains.md
+		{name: "too few journals", kernel: unix.EUSERS, rc: 32, text: "next: gfs2_jadd"}, // row 21 of gfs/fsck/testdata/known-problems.md
 		{name: "no module", kernel: unix.ENODEV, rc: 32, text: "next: modprobe gfs2"},
 		{name: "unknown option", args: "-o acll", rc: 1, text: "GFS2 has no such option"},
 		{name: "sloppy", args: "-s -o acll", rc: 0, data: "errors=panic", text: "ignoring mount option acll"},

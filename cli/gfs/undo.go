@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/undo"
 )
 
-// keeping runs a repair and records the overwritten data in an undo file at path.
-func (a *App) keeping(name, target string, d disk.Device, path string, quiet bool, repair func(disk.Device) int) int {
+// repairWithUndo runs a repair and records the overwritten data in an undo file at path.
+func (a *App) repairWithUndo(name, target string, d disk.Device, path string, quiet bool, repair func(disk.Device) int) int {
 	r, err := undo.Record(d, path)
 	if err != nil {
 		if errors.Is(err, os.ErrExist) {
@@ -36,8 +36,8 @@ func (a *App) keeping(name, target string, d disk.Device, path string, quiet boo
 	return rc
 }
 
-// takeBack rolls back a repair from the undo file at path.
-func (a *App) takeBack(name, target string, d disk.Device, path string, quiet bool) int {
+// undoRepair rolls back a repair from the undo file at path.
+func (a *App) undoRepair(name, target string, d disk.Device, path string, quiet bool) int {
 	n, err := undo.Restore(d, path)
 	if err != nil {
 		fmt.Fprintf(a.Err, "%s: %s: %v\n", name, target, err)

@@ -110,10 +110,10 @@ func (t *tool) applyConfig(conf map[string]string, path string, lines []line) er
 		switch {
 		case err == nil:
 			conf[s.name] = value
-			if protects(s.name) && len(value) > 1 && strings.ContainsAny(value[:1], `"'`) && value[0] == value[len(value)-1] {
+			if isSecuritySetting(s.name) && len(value) > 1 && strings.ContainsAny(value[:1], `"'`) && value[0] == value[len(value)-1] {
 				t.warn("%s:%d: the quotes are part of %s, as in open-iscsi", path, l.number, s.name)
 			}
-		case protects(l.name) && !strings.HasPrefix(l.name, ";"):
+		case isSecuritySetting(l.name) && !strings.HasPrefix(l.name, ";"):
 			return refuse(errInvalid, "correct or remove the line", "%s:%d: %v", path, l.number, err)
 		case len(skipped) == maxSkippedLines:
 			return refuse(errInvalid, "replace the file with a text file of NAME = VALUE lines",

@@ -45,8 +45,8 @@ import (
 // holdFlag makes this binary run as the holder process.
 const holdFlag = "--hold-disks-in"
 
-// endTime is how long the holder may take to make all data durable when it stops.
-const endTime = export.LeaveTime + export.FlushTime + 10*time.Second
+// exitTimeout is how long the holder may take to make all data durable when it stops.
+const exitTimeout = export.LeaveTime + export.FlushTime + 10*time.Second
 
 // disk is a logical unit that is attached for applications to use.
 type disk struct {
@@ -55,10 +55,10 @@ type disk struct {
 }
 
 // attachTime is how long the holder waits for a disk to become usable. It is shorter than the login
-// timeout. A disk that another node serves takes longer, and is retried every lookAgain.
+// timeout. A disk that another node serves takes longer, and is retried every rescanInterval.
 const (
-	attachTime = 5 * time.Second
-	lookAgain  = 10 * time.Second
+	attachTime     = 5 * time.Second
+	rescanInterval = 10 * time.Second
 )
 
 type counters struct {
@@ -160,7 +160,7 @@ func cmpErr(err error) error {
 // stopHolder stops the holder process. It returns an error if the holder could not make all data
 // durable.
 func (t *tool) stopHolder(s *session) error {
-	n, limit := s.Disks, endTime+t.holderSession(s).config().LogoutTimeout
+	n, limit := s.Disks, exitTimeout+t.holderSession(s).config().LogoutTimeout
 	b, err := os.ReadFile(t.holder(n, "pid"))
 	pid, perr := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil || perr != nil || pid <= 1 {
@@ -215,16 +215,16 @@ func (t *tool) rescan(n int) error {
 	return syscall.Kill(pid, syscall.SIGUSR1)
 }
 
-// holding is the state of the holder process.
-type holding struct {
+// holderProcess is the state of the holder process.
+type holderProcess struct {
 	*tool
 	s    session
 	dir  string
 	log  *zap.Logger
 	open map[scsi.LUN]*export.Export
 	list []disk
-	// waits lists the reason for each disk that is not attached yet.
-	waits []string
+	// unavailable lists the reason for each disk that is not attached yet.
+	unavailable []string
 
 	portalsMu   sync.Mutex
 	lastPortals []string // lastPortals is the previous result of portals.
@@ -232,11 +232,11 @@ type holding struct {
 	sent, received atomic.Int64
 }
 
-// hold is the main function of the holder process. It serves the disks of a target until a signal
+// runHolder is the main function of the holder process. It serves the disks of a target until a signal
 // stops it.
-func hold(ctx context.Context, dir string, o IO) int {
+func runHolder(ctx context.Context, dir string, o IO) int {
 	ready := os.NewFile(4, "ready")
-	h := &holding{tool: &tool{IO: o, ctx: ctx, options: options{sid: -1}}, dir: dir, open: map[scsi.LUN]*export.Export{}}
+	h := &holderProcess{tool: &tool{IO: o, ctx: ctx, options: options{sid: -1}}, dir: dir, open: map[scsi.LUN]*export.Export{}}
 	var err error
 	h.Dir = filepath.Dir(filepath.Dir(dir))
 	if h.log, err = logging.New("info", "console"); err == nil {
@@ -252,16 +252,16 @@ func hold(ctx context.Context, dir string, o IO) int {
 	var wg sync.WaitGroup
 	ln, err := net.Listen("unix", filepath.Join(dir, "control"))
 	if err == nil {
-		wg.Go(func() { h.tell(ln) })
-		fmt.Fprintln(ready, "ok", strings.Join(h.waits, "; "))
+		wg.Go(func() { h.serveCounters(ln) })
+		fmt.Fprintln(ready, "ok", strings.Join(h.unavailable, "; "))
 	} else {
 		fmt.Fprintln(ready, err)
 	}
 	_ = ready.Close()
 	for err == nil && ctx.Err() == nil {
 		var later <-chan time.Time
-		if len(h.waits) > 0 {
-			later = time.After(lookAgain)
+		if len(h.unavailable) > 0 {
+			later = time.After(rescanInterval)
 		}
 		select {
 		case <-again:
@@ -286,8 +286,8 @@ func hold(ctx context.Context, dir string, o IO) int {
 	return 0
 }
 
-// tell sends the counters to each client that connects.
-func (h *holding) tell(ln net.Listener) {
+// serveCounters sends the counters to each client that connects.
+func (h *holderProcess) serveCounters(ln net.Listener) {
 	for {
 		c, err := ln.Accept()
 		if err != nil {
@@ -300,7 +300,7 @@ func (h *holding) tell(ln net.Listener) {
 	}
 }
 
-func (h *holding) begin() error {
+func (h *holderProcess) begin() error {
 	b, err := os.ReadFile(filepath.Join(h.dir, "session"))
 	if err != nil {
 		return err
@@ -320,7 +320,7 @@ func (h *holding) begin() error {
 // portals returns the portal of the first login, followed by the target's other known portals. It
 // omits a portal whose record requires protection that the first login does not have. A portal that
 // is in use is kept, because a changed record applies only to the next login.
-func (h *holding) portals() []string {
+func (h *holderProcess) portals() []string {
 	h.portalsMu.Lock()
 	defer h.portalsMu.Unlock()
 	out := []string{net.JoinHostPort(h.s.Host, strconv.Itoa(h.s.Port))}
@@ -332,7 +332,7 @@ func (h *holding) portals() []string {
 	quiet := &tool{IO: IO{Err: io.Discard, Dir: h.Dir}}
 	nodes, _ := quiet.nodes(selection{target: h.s.Target, tag: noTag}) // Without records, the first portal remains.
 	for _, n := range nodes {
-		if s, err := quiet.sessionSettings(n); err == nil && h.s.lacks(s) == "" || slices.Contains(h.lastPortals, n.address()) {
+		if s, err := quiet.sessionSettings(n); err == nil && h.s.weakerSetting(s) == "" || slices.Contains(h.lastPortals, n.address()) {
 			add(n.address())
 		}
 	}
@@ -346,7 +346,7 @@ func (h *holding) portals() []string {
 	return out
 }
 
-func (h *holding) paths(lun scsi.LUN) (out []multipath.Target) {
+func (h *holderProcess) paths(lun scsi.LUN) (out []multipath.Target) {
 	for _, p := range h.portals() {
 		out = append(out, multipath.Target{Portal: p, IQN: h.s.Target, LUN: lun})
 	}
@@ -355,7 +355,7 @@ func (h *holding) paths(lun scsi.LUN) (out []multipath.Target) {
 
 // config returns the session's initiator configuration, with a dialer that counts the bytes sent
 // and received.
-func (h *holding) config() initiator.Config {
+func (h *holderProcess) config() initiator.Config {
 	c := h.s.config()
 	c.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
@@ -369,7 +369,7 @@ func (h *holding) config() initiator.Config {
 
 type counted struct {
 	net.Conn
-	h *holding
+	h *holderProcess
 }
 
 // SetLinger lets multipath discard the unsent writes of a path that it abandons.
@@ -393,7 +393,7 @@ func (c *counted) Write(b []byte) (int, error) {
 }
 
 // scan attaches the disks that are not attached yet.
-func (h *holding) scan() error {
+func (h *holderProcess) scan() error {
 	cfg := h.config()
 	cfg.Path = 1
 	var luns []scsi.LUN
@@ -425,12 +425,12 @@ func (h *holding) scan() error {
 		wg.Go(func() { found[i].disk, found[i].x, found[i].err = h.attach(lun) })
 	}
 	wg.Wait()
-	h.waits = nil
+	h.unavailable = nil
 	for i, lun := range luns {
 		f := found[i]
 		if f.err != nil {
 			h.log.Warn("LUN is not available as a disk", zap.Uint16("lun", uint16(lun)), zap.Error(f.err))
-			h.waits = append(h.waits, fmt.Sprintf("LUN %d: %s", lun, strings.ReplaceAll(f.err.Error(), "\n", ", ")))
+			h.unavailable = append(h.unavailable, fmt.Sprintf("LUN %d: %s", lun, strings.ReplaceAll(f.err.Error(), "\n", ", ")))
 			continue
 		}
 		h.open[lun], h.list = f.x, append(h.list, f.disk)
@@ -444,7 +444,7 @@ func (h *holding) scan() error {
 }
 
 // attach exports a disk as a file, or as an NBD socket if FUSE is not available.
-func (h *holding) attach(lun scsi.LUN) (disk, *export.Export, error) {
+func (h *holderProcess) attach(lun scsi.LUN) (disk, *export.Export, error) {
 	ctx, cancel := context.WithTimeout(h.ctx, attachTime)
 	defer cancel()
 	file := filepath.Join(h.dir, fmt.Sprintf("lun%d", lun))
@@ -460,7 +460,7 @@ func (h *holding) attach(lun scsi.LUN) (disk, *export.Export, error) {
 	return disk{LUN: int(lun), Path: file}, x, err
 }
 
-func (h *holding) close() error {
+func (h *holderProcess) close() error {
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var all error

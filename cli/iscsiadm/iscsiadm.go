@@ -106,13 +106,13 @@ type tool struct {
 // Main runs iscsiadm and returns its exit code.
 func Main(ctx context.Context, args []string, o IO) int {
 	if len(args) == 2 && args[0] == holdFlag {
-		return hold(ctx, args[1], o)
+		return runHolder(ctx, args[1], o)
 	}
 	t := &tool{IO: o, ctx: ctx}
 	var err error
 	if t.options, err = parse(args); err == nil {
 		if t.Dir == "" {
-			t.Dir, err = folder()
+			t.Dir, err = recordDir()
 		}
 		if err == nil {
 			err = t.run()
@@ -131,7 +131,7 @@ func Main(ctx context.Context, args []string, o IO) int {
 	return f.code
 }
 
-func folder() (string, error) {
+func recordDir() (string, error) {
 	if d := os.Getenv(EnvDir); d != "" {
 		return filepath.Abs(d)
 	}

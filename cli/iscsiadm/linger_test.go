@@ -23,7 +23,7 @@ func TestAbandonedPathIsReset(t *testing.T) {
 	defer l.Close()
 	ctx, abandon := context.WithCancel(t.Context())
 	defer abandon()
-	h := &holding{s: session{Initiator: "iqn.2026-01.org.example:host"}}
+	h := &holderProcess{s: session{Initiator: "iqn.2026-01.org.example:host"}}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -106,7 +106,7 @@ func (t *tool) loginTo(n *node) error {
 		if o.Target != s.Target {
 			continue
 		}
-		if name := t.holderSession(o).lacks(s); name != "" {
+		if name := t.holderSession(o).weakerSetting(s); name != "" {
 			return refuse(errInvalid, "log out of the target with -m node -T "+s.Target+" -u, then log in again",
 				"%s differs from the running session, whose settings apply to all portals of the target", name)
 		}

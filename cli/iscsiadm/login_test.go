@@ -59,7 +59,7 @@ func TestStricterPortalIsNotUsed(t *testing.T) {
 		records := &tool{IO: IO{Dir: h.dir}}
 		sessions, err := records.sessions()
 		must(t, err)
-		return (&holding{tool: records, s: *sessions[0]}).portals()
+		return (&holderProcess{tool: records, s: *sessions[0]}).portals()
 	}
 	if got := portals(); !slices.Equal(got, a.portals) {
 		t.Errorf("the disks use the portals %v, want %v", got, a.portals)

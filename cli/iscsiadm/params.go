@@ -113,9 +113,9 @@ func (s *session) config() initiator.Config {
 	return c
 }
 
-// lacks returns the name of a setting in which other requires more protection than s has, or "" if
+// weakerSetting returns the name of a setting in which other requires more protection than s has, or "" if
 // there is none.
-func (s *session) lacks(other *session) string {
+func (s *session) weakerSetting(other *session) string {
 	have, want := iscsi.DefaultWant(), other.Options.Want
 	if s.Options != nil {
 		have = s.Options.Want

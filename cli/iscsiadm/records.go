@@ -112,7 +112,7 @@ func (r *record) inherit(old *record) {
 // other value with the default and warns, or fails if the setting protects the session.
 func (t *tool) usable(r *record) (*record, error) {
 	for _, l := range r.unknown {
-		if protects(l.name) {
+		if isSecuritySetting(l.name) {
 			return nil, refuse(errInvalid, "correct or remove the line", "%s:%d: unknown setting %.80q", r.path, l.number, l.name)
 		}
 		t.warn("%s:%d: unknown setting %.80q; ignoring the line", r.path, l.number, l.name)
@@ -123,7 +123,7 @@ func (t *tool) usable(r *record) (*record, error) {
 		switch {
 		case err == nil:
 			out.values[s.name] = v
-		case protects(s.name):
+		case isSecuritySetting(s.name):
 			return nil, refuse(errInvalid, "correct it with -o update -n "+s.name+" -v VALUE, or delete the record", "%s: %v", r.path, err)
 		default:
 			t.warn("%s: %v; using %s", r.path, err, s.def)

@@ -132,9 +132,9 @@ func bareValue(value string) string {
 	return strings.TrimFunc(value, func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(`"'“”‘’`, c) })
 }
 
-// protects reports whether a setting with this name controls authentication, digests or the
+// isSecuritySetting reports whether a setting with this name controls authentication, digests or the
 // interface. Such a setting is never skipped, even if its name is misspelled.
-func protects(name string) bool {
+func isSecuritySetting(name string) bool {
 	name = strings.ToLower(name)
 	return !strings.HasSuffix(name, "auth_timeout") &&
 		slices.ContainsFunc([]string{"auth", "chap", "passw", "username", "digest", "iface."}, func(w string) bool { return strings.Contains(name, w) })

@@ -51,8 +51,8 @@ type admin struct {
 	confGiven               bool
 	force, pretend, verbose bool
 	ignore                  bool
-	anew                    bool // apply the file even where it was not edited (--update, --import)
-	memory                  *memory
+	reapply                 bool // apply the file even where it was not edited (--update, --import)
+	applied                 *appliedRecord
 	volumes                 []string // volumes that existed before this run
 }
 
@@ -151,7 +151,7 @@ func (a *admin) load() (*conf, error) {
 	}
 	var c *conf
 	if err == nil {
-		c, err = understand(es)
+		c, err = interpretConf(es)
 	}
 	if err != nil {
 		fmt.Fprintf(a.Err, "tgt-admin: %v\n", err)
@@ -164,12 +164,12 @@ func (a *admin) load() (*conf, error) {
 		}
 		return nil, exit(1)
 	}
-	a.tell(append(notes, c.notes...))
+	a.printNotes(append(notes, c.notes...))
 	return c, nil
 }
 
-// tell prints the notes about directives that are ignored or behave differently here.
-func (a *admin) tell(notes []string) {
+// printNotes prints the notes about directives that are ignored or behave differently here.
+func (a *admin) printNotes(notes []string) {
 	for _, n := range notes {
 		fmt.Fprintf(a.Err, "%s: note: %s\n", a.name, printable.Line(n))
 	}
@@ -200,17 +200,17 @@ func (a *admin) begin(p *plan, c *conf) error {
 	for _, v := range st.Volumes {
 		a.volumes = append(a.volumes, v.Name)
 	}
-	a.memory = recall(memoryFile(a.Socket), st.UUID)
-	p.said = func(u [2]string) bool { return !a.anew && a.memory.has(u) }
-	if err := a.fits(c); err != nil && !a.ignore {
+	a.applied = loadApplied(appliedFile(a.Socket), st.UUID)
+	p.secretApplied = func(u [2]string) bool { return !a.reapply && a.applied.has(u) }
+	if err := a.checkConflicts(c); err != nil && !a.ignore {
 		fmt.Fprintf(a.Err, "%s: %v\n", a.name, err)
 		return exit(1)
 	}
 	return nil
 }
 
-// fits returns an error if the configuration uses a tid or a disk that another target already has.
-func (a *admin) fits(c *conf) error {
+// checkConflicts returns an error if the configuration uses a tid or a disk that another target already has.
+func (a *admin) checkConflicts(c *conf) error {
 	type place struct {
 		iqn string
 		lun *confLUN
@@ -291,9 +291,9 @@ func (a *admin) discovery(p *plan, c *conf) error {
 			}
 		}
 	}
-	_, read := a.memory.Targets[discovery]
+	_, read := a.applied.Targets[discovery]
 	for _, u := range c.incoming {
-		if a.anew || read || !bound["incoming "+u[0]] {
+		if a.reapply || read || !bound["incoming "+u[0]] {
 			p.secret(u)
 		}
 		if p.account(u); !bound["incoming "+u[0]] {
@@ -301,7 +301,7 @@ func (a *admin) discovery(p *plan, c *conf) error {
 		}
 	}
 	if u := c.outgoing; u != nil {
-		if a.anew || read || !bound["outgoing "+u[0]] {
+		if a.reapply || read || !bound["outgoing "+u[0]] {
 			p.secret(*u)
 		}
 		if p.account(*u); !bound["outgoing "+u[0]] {
@@ -339,23 +339,23 @@ func (a *admin) add(p *plan) error {
 	if err := a.discovery(p, c); err != nil {
 		return err
 	}
-	if err := a.bring(p, c, "!"); err != nil {
+	if err := a.planTargets(p, c, "!"); err != nil {
 		return err
 	}
 	if len(c.targets) > 0 {
 		p.comment("")
-		a.others(p, c)
+		a.listUnconfigured(p, c)
 	}
 	return a.execute(p, c)
 }
 
-// bring plans the creation of the file's missing targets, and applies the file's edits to the
+// planTargets plans the creation of the file's missing targets, and applies the file's edits to the
 // existing ones.
-func (a *admin) bring(p *plan, c *conf, mark string) error {
+func (a *admin) planTargets(p *plan, c *conf, mark string) error {
 	tid, counted := a.tids(c), false
-	edit := func(t *confTarget, have *api.Target, was saying) error {
+	edit := func(t *confTarget, have *api.Target, was targetSettings) error {
 		if !counted {
-			if err := a.count(); err != nil {
+			if err := a.refreshSessionCounts(); err != nil {
 				return err
 			}
 			counted = true
@@ -375,14 +375,14 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 		if t.alias != "" && t.alias != have.Alias {
 			p.warn("# The alias of %s remains %q: an alias can be set only when the target is created", t.iqn, have.Alias)
 		}
-		was, read := a.memory.Targets[key(t.iqn)]
-		now, there := a.memory.of(t), a.shown(have)
-		lacks := now.lacks(&there)
-		if !read && !a.anew {
+		was, read := a.applied.Targets[key(t.iqn)]
+		now, there := a.applied.of(t), a.currentSettings(have)
+		lacks := now.differences(&there)
+		if !read && !a.reapply {
 			lacks = append(lacks, a.otherSecrets(t, &there)...)
 		}
 		switch {
-		case read && !reflect.DeepEqual(was, now), !read && a.anew:
+		case read && !reflect.DeepEqual(was, now), !read && a.reapply:
 			if err := edit(t, have, was); err != nil {
 				return err
 			}
@@ -397,9 +397,9 @@ func (a *admin) bring(p *plan, c *conf, mark string) error {
 	return nil
 }
 
-// others lists the targets that are not in the configuration. The original tool removes such
+// listUnconfigured lists the targets that are not in the configuration. The original tool removes such
 // targets. They are kept here, because other nodes or other users may have created them.
-func (a *admin) others(p *plan, c *conf) {
+func (a *admin) listUnconfigured(p *plan, c *conf) {
 	for i := range a.st.Targets {
 		if !c.has(a.st.Targets[i].IQN) {
 			p.comment("# Target %s is not in the configuration file; --delete removes it", a.st.Targets[i].IQN)
@@ -442,7 +442,7 @@ func (a *admin) update(p *plan, v string) error {
 	if v == "help" {
 		return a.help("update")
 	}
-	a.anew = true
+	a.reapply = true
 	c, err := a.load()
 	if err != nil {
 		return err
@@ -450,7 +450,7 @@ func (a *admin) update(p *plan, v string) error {
 	if err := a.begin(p, c); err != nil {
 		return err
 	}
-	if err := a.count(); err != nil {
+	if err := a.refreshSessionCounts(); err != nil {
 		return err
 	}
 	if strings.HasPrefix(v, "tid=") {
@@ -491,7 +491,7 @@ func (a *admin) update(p *plan, v string) error {
 		p.comment("")
 	}
 	if v == "ALL" || !c.has(v) {
-		a.others(p, c)
+		a.listUnconfigured(p, c)
 	}
 	return a.execute(p, c)
 }
@@ -528,7 +528,7 @@ func (a *admin) delete(p *plan, v string) error {
 	if _, err := a.status(); err != nil {
 		return err
 	}
-	if err := a.count(); err != nil {
+	if err := a.refreshSessionCounts(); err != nil {
 		return err
 	}
 	switch t := a.byName(v); {

@@ -27,7 +27,7 @@ type conf struct {
 	isns         [][2]string // iSNS registration, as names and values for --mode sys
 
 	notes []string        // one note for each directive that is ignored or differs here
-	said  map[string]bool // directives that already have a note
+	noted map[string]bool // directives that already have a note
 	users map[string]*entry
 	known map[string]string // secrets by user
 }
@@ -64,11 +64,11 @@ type confLUN struct {
 // note records how a directive that is not supported as written is handled. Each directive gets at
 // most one note.
 func (c *conf) note(e *entry, format string, a ...any) {
-	if c.said == nil {
-		c.said = map[string]bool{}
+	if c.noted == nil {
+		c.noted = map[string]bool{}
 	}
-	if !c.said[e.key] {
-		c.said[e.key] = true
+	if !c.noted[e.key] {
+		c.noted[e.key] = true
 		c.notes = append(c.notes, e.errorf("%s: %s", e.key, fmt.Sprintf(format, a...)).Error())
 	}
 }
@@ -78,17 +78,17 @@ func (c *conf) fault(e *entry, format string, a ...any) {
 }
 
 const (
-	frozen  = "ignored, because a LUN takes its SCSI identity from its volume, so that it is the same on every node"
-	follows = "ignored, because the backing store determines this value"
-	byISNS  = "ignored; initiators discover the targets with SendTargets at a portal address; to register the targets with an iSNS server, run clusteradm isns register SERVER"
-	noISNS  = "iSNS access control is not supported for %s, because an iSNS server does not authenticate initiators: "
+	noteIdentity        = "ignored, because a LUN takes its SCSI identity from its volume, so that it is the same on every node"
+	noteFromStore       = "ignored, because the backing store determines this value"
+	noteISNSServer      = "ignored; initiators discover the targets with SendTargets at a portal address; to register the targets with an iSNS server, run clusteradm isns register SERVER"
+	noISNSAccessControl = "iSNS access control is not supported for %s, because an iSNS server does not authenticate initiators: "
 )
 
 // lunNotes maps the LUN directives that are ignored to the reason.
 var lunNotes = map[string]string{
-	"scsi_id": frozen, "scsi_sn": frozen, "vendor_id": frozen, "product_id": frozen, "product_rev": frozen,
-	"sense_format": follows, "path": follows, "lbppbe": follows, "la_lba": follows, "optimal_xfer_gran": follows,
-	"optimal_xfer_len": follows, "thin_provisioning": follows, "rotation_rate": follows,
+	"scsi_id": noteIdentity, "scsi_sn": noteIdentity, "vendor_id": noteIdentity, "product_id": noteIdentity, "product_rev": noteIdentity,
+	"sense_format": noteFromStore, "path": noteFromStore, "lbppbe": noteFromStore, "la_lba": noteFromStore, "optimal_xfer_gran": noteFromStore,
+	"optimal_xfer_len": noteFromStore, "thin_provisioning": noteFromStore, "rotation_rate": noteFromStore,
 	"bsopts": "ignored, because files and block devices have no backing store options",
 }
 
@@ -173,11 +173,11 @@ func yesValue(e *entry) (bool, error) {
 	return false, e.errorf("%s %s: must be yes or no", e.key, e.value)
 }
 
-// once detects a directive that is repeated with a different value, and rejects it with the
+// seenValues detects a directive that is repeated with a different value, and rejects it with the
 // original tool's message.
-type once map[string]string
+type seenValues map[string]string
 
-func (o once) see(e *entry) error {
+func (o seenValues) see(e *entry) error {
 	if v, ok := o[e.key]; ok && v != e.value {
 		return e.errorf("Multiple '%s' definitions not allowed!", e.key)
 	}
@@ -200,9 +200,9 @@ func addWords(to *[]string, s string) {
 	}
 }
 
-func understand(entries []*entry) (*conf, error) {
+func interpretConf(entries []*entry) (*conf, error) {
 	c := &conf{}
-	seen := once{}
+	seen := seenValues{}
 	// The entries that enable iSNSAccessControl and set the outgoing discovery account.
 	var isns, out *entry
 	for _, e := range merge(entries, "target") {
@@ -265,11 +265,11 @@ func understand(entries []*entry) (*conf, error) {
 			return nil, err
 		}
 	}
-	c.bothWays(out, c.incoming, c.outgoing)
+	c.checkCHAPDirections(out, c.incoming, c.outgoing)
 	if isns != nil {
 		for _, t := range c.targets {
 			if len(t.addresses)+len(t.names)+len(t.incoming) == 0 {
-				return nil, isns.errorf("iSNSAccessControl On: "+noISNS+"give the target "+
+				return nil, isns.errorf("iSNSAccessControl On: "+noISNSAccessControl+"give the target "+
 					"initiator-address, initiator-name or incominguser, or turn this setting off", t.iqn)
 			}
 		}
@@ -340,7 +340,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 	if err := checkTarget(at, t.iqn); err != nil {
 		return nil, err
 	}
-	seen := once{}
+	seen := seenValues{}
 	var defaults []*entry // LUN directives at target level apply to all its LUNs
 	for _, e := range merge(at.sub, "backing-store", "direct-store") {
 		var err error
@@ -356,7 +356,7 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 		switch e.key {
 		case "backing-store", "direct-store":
 			l := &confLUN{at: e, path: e.value, number: -1}
-			lseen := once{}
+			lseen := seenValues{}
 			for _, x := range e.sub {
 				if err := c.lun(l, x, lseen, t.iqn); err != nil {
 					return nil, err
@@ -418,13 +418,13 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 			return nil, err
 		}
 	}
-	c.bothWays(at, t.incoming, t.outgoing)
+	c.checkCHAPDirections(at, t.incoming, t.outgoing)
 	return t, c.defaults(t, defaults)
 }
 
-// bothWays records a fault if one account is used in both directions, because that would allow a
+// checkCHAPDirections records a fault if one account is used in both directions, because that would allow a
 // CHAP reflection attack (RFC 7143 9.2.1).
-func (c *conf) bothWays(at *entry, in [][2]string, out *[2]string) {
+func (c *conf) checkCHAPDirections(at *entry, in [][2]string, out *[2]string) {
 	if out != nil && slices.ContainsFunc(in, func(u [2]string) bool { return u[0] == out[0] }) {
 		c.fault(at, "account %s is both incoming and outgoing: the target needs a separate account to authenticate itself", out[0])
 	}
@@ -462,7 +462,7 @@ func (c *conf) defaults(t *confTarget, defaults []*entry) error {
 	}
 	numbers := map[int]bool{}
 	for _, l := range t.luns {
-		lseen := once{}
+		lseen := seenValues{}
 		for _, e := range defaults {
 			if e.key == "lun" && len(t.luns) > 1 {
 				c.note(e, "ignored, because the target has %d backing stores: move it into the block of one backing store", len(t.luns))
@@ -510,7 +510,7 @@ func (l *confLUN) has(k string) bool {
 }
 
 // lun applies a LUN directive to l.
-func (c *conf) lun(l *confLUN, e *entry, seen once, iqn string) error {
+func (c *conf) lun(l *confLUN, e *entry, seen seenValues, iqn string) error {
 	if !slices.Contains(lunDirectives, e.key) {
 		return e.unknown("", lunDirectives)
 	}
@@ -621,7 +621,7 @@ func (c *conf) more(l *confLUN, e *entry, iqn string) {
 		}
 		one := confLUN{at: l.at}
 		x := &entry{key: p[0], value: p[1], file: e.file, line: e.line}
-		if err := c.lun(&one, x, once{}, iqn); err != nil {
+		if err := c.lun(&one, x, seenValues{}, iqn); err != nil {
 			c.faults = append(c.faults, err)
 		}
 		if len(one.params) > 0 {

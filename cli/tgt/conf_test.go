@@ -40,11 +40,11 @@ func TestDiskUnderAnotherName(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := understand(es)
+		c, err := interpretConf(es)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.fits(c); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := a.checkConflicts(c); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
@@ -132,7 +132,7 @@ func load(m map[string]string) (*conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := understand(es)
+	c, err := interpretConf(es)
 	if c != nil {
 		c.notes = append(notes, c.notes...)
 		err = errors.Join(append(c.faults, err)...)
@@ -334,10 +334,10 @@ func (c *conf) shortly() string {
 		s := []string{t.iqn}
 		for _, l := range t.luns {
 			s = append(s, fmt.Sprintf("%d=%s", l.number, l.path))
-			if l.saying().ReadOnly {
+			if l.settings().ReadOnly {
 				s = append(s, "ro")
 			}
-			if l.saying().NoCache {
+			if l.settings().NoCache {
 				s = append(s, "nocache")
 			}
 		}

@@ -85,7 +85,7 @@ func readConf(fs files, path string) (entries []*entry, notes []string, err erro
 	all := []string{path}
 	if p.isDir(path) {
 		p.home = path
-		all = p.folder(path)
+		all = p.filesIn(path)
 	}
 	for _, f := range all {
 		if err := p.file(f, root, 0); err != nil {
@@ -260,7 +260,7 @@ func (p *parser) find(name string) ([]string, error) {
 		case err != nil:
 			return nil, err
 		case p.isDir(name):
-			return p.folder(name), nil
+			return p.filesIn(name), nil
 		}
 		return []string{name}, nil
 	}
@@ -281,8 +281,8 @@ func (p *parser) find(name string) ([]string, error) {
 	return out, nil
 }
 
-// folder returns the regular files in a directory, including hidden ones, sorted by name.
-func (p *parser) folder(dir string) []string {
+// filesIn returns the regular files in a directory, including hidden ones, sorted by name.
+func (p *parser) filesIn(dir string) []string {
 	quoted := strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(dir)
 	hits, _ := p.fs.glob(filepath.Join(quoted, "*")) // the pattern is always valid
 	hits = slices.DeleteFunc(hits, func(h string) bool {

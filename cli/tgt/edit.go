@@ -11,8 +11,8 @@ import (
 
 // edit plans the changes to an existing target that were made in the file since it was last read.
 // The target's sessions stay up. A LUN that they may be using is removed only with --force.
-func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was saying) {
-	n, now, there := fmt.Sprint(have.TID), a.memory.of(t), a.shown(have)
+func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was targetSettings) {
+	n, now, there := fmt.Sprint(have.TID), a.applied.of(t), a.currentSettings(have)
 	for _, k := range keysOf(was.Params, now.Params) {
 		before, after := or(was.Params[k], paramDefault(k)), or(now.Params[k], paramDefault(k))
 		if before != after && there.Params[k] != after {
@@ -58,7 +58,7 @@ func (a *admin) edit(p *plan, t *confTarget, have *api.Target, was saying) {
 	}
 }
 
-func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, there *saying) {
+func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, there *targetSettings) {
 	n := fmt.Sprint(have.TID)
 	for _, num := range keysOf(was.LUNs, now.LUNs) {
 		before, had := was.LUNs[num]
@@ -93,7 +93,7 @@ func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, the
 
 // editFlags updates only the flags that differ, because a change of access mode closes the sessions
 // of a disk.
-func (p *plan) editFlags(n string, lun int, is, want *lunSaying) {
+func (p *plan) editFlags(n string, lun int, is, want *lunSettings) {
 	set := func(kv string) { p.lunParam(n, lun, kv, kv) }
 	if is.ReadOnly != want.ReadOnly {
 		set("readonly=" + bit(want.ReadOnly))

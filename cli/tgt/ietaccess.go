@@ -52,9 +52,9 @@ func (r *ietRules) of(iqn string) (e *entry, who []string, all bool) {
 	return e, who, false
 }
 
-// admit imports the access rules from the files next to an ietd.conf. It never admits an initiator
+// importAccessRules imports the access rules from the files next to an ietd.conf. It never admits an initiator
 // that ietd would have denied. A rule that cannot be expressed is omitted with a note.
-func (c *conf) admit(fsys files, folder string) error {
+func (c *conf) importAccessRules(fsys files, folder string) error {
 	var rules [3]*ietRules
 	for i, name := range []string{"initiators.allow", "initiators.deny", "targets.allow"} {
 		var err error
@@ -65,11 +65,11 @@ func (c *conf) admit(fsys files, folder string) error {
 	allow, deny, portals := rules[0], rules[1], rules[2]
 	for _, t := range c.targets {
 		if e, _, all := portals.of(t.iqn); portals.there && !all {
-			c.tell(e, "portal restrictions are not supported: %s is served at every address of the cluster", t.iqn)
+			c.addNote(e, "portal restrictions are not supported: %s is served at every address of the cluster", t.iqn)
 		}
 		if !deny.there {
 			if allow.there {
-				c.letIn(t, allow)
+				c.addAllowRules(t, allow)
 			}
 			continue
 		}
@@ -77,17 +77,17 @@ func (c *conf) admit(fsys files, folder string) error {
 		// initiators.allow does not.
 		switch e, who, all := deny.of(t.iqn); {
 		case all:
-			c.letIn(t, allow)
+			c.addAllowRules(t, allow)
 		case len(who) > 0:
 			t.closed = true
-			c.tell(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
+			c.addNote(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
 		}
 	}
 	return nil
 }
 
-// letIn adds the rules from initiators.allow to a target.
-func (c *conf) letIn(t *confTarget, allow *ietRules) {
+// addAllowRules adds the rules from initiators.allow to a target.
+func (c *conf) addAllowRules(t *confTarget, allow *ietRules) {
 	e, who, all := allow.of(t.iqn)
 	if all {
 		return
@@ -101,19 +101,19 @@ func (c *conf) letIn(t *confTarget, allow *ietRules) {
 		case bad != nil && iscsi.CheckName(strings.ToLower(name)) == nil:
 			t.names = append(t.names, name)
 		default:
-			c.tell(e, "%s is ignored: must be an address, a network or a single initiator name", w)
+			c.addNote(e, "%s is ignored: must be an address, a network or a single initiator name", w)
 		}
 	}
 	if len(t.addresses) > 0 && len(t.names) > 0 {
-		c.tell(e, "%s may not log in to %s: the name rules are dropped, because a host would have to match both an address rule and a name rule", strings.Join(t.names, ", "), t.iqn)
+		c.addNote(e, "%s may not log in to %s: the name rules are dropped, because a host would have to match both an address rule and a name rule", strings.Join(t.names, ", "), t.iqn)
 		t.names = nil
 	}
 	if t.closed = len(t.addresses)+len(t.names) == 0; t.closed {
-		c.tell(e, "no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
+		c.addNote(e, "no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
 	}
 }
 
-// tell adds a note about an entry. Unlike note, it does not suppress repeats.
-func (c *conf) tell(e *entry, format string, a ...any) {
+// addNote adds a note about an entry. Unlike note, it does not suppress repeats.
+func (c *conf) addNote(e *entry, format string, a ...any) {
 	c.notes = append(c.notes, e.errorf(format, a...).Error())
 }

@@ -286,7 +286,7 @@ func (s *session) importIET(file string, pretend bool) error {
 	}
 	c, err := readIET(disk, abs)
 	if err == nil {
-		err = c.admit(disk, filepath.Dir(abs))
+		err = c.importAccessRules(disk, filepath.Dir(abs))
 	}
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -294,8 +294,8 @@ func (s *session) importIET(file string, pretend bool) error {
 		}
 		return invalid("%w", err)
 	}
-	a := &admin{session: s, confFile: abs, pretend: pretend, verbose: true, anew: true}
-	a.tell(c.notes)
+	a := &admin{session: s, confFile: abs, pretend: pretend, verbose: true, reapply: true}
+	a.printNotes(c.notes)
 	p := &plan{}
 	if err := a.begin(p, c); err != nil {
 		return err
@@ -303,7 +303,7 @@ func (s *session) importIET(file string, pretend bool) error {
 	if err := a.discovery(p, c); err != nil {
 		return err
 	}
-	if err := a.bring(p, c, ""); err != nil {
+	if err := a.planTargets(p, c, ""); err != nil {
 		return err
 	}
 	return a.execute(p, c)

@@ -116,7 +116,7 @@ func TestIETAccess(t *testing.T) {
 		}
 		c, err := readIET(mem(files), "/f")
 		if err == nil {
-			err = c.admit(mem(files), "/")
+			err = c.importAccessRules(mem(files), "/")
 		}
 		if err != nil {
 			t.Errorf("%+v: %v", x, err)

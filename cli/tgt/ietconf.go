@@ -135,7 +135,7 @@ func ietLUN(kv [][2]string) (l *confLUN, notes []string, err error) {
 			}
 			l.block = p[1]
 		case "scsiid", "scsisn":
-			notes = append(notes, p[0]+": "+frozen)
+			notes = append(notes, p[0]+": "+noteIdentity)
 		case "sectors": // only used by nullio
 		default:
 			return nil, nil, fmt.Errorf("unknown LUN parameter %q", p[0])
@@ -213,7 +213,7 @@ func (r *ietReader) line(line string, e *entry) error {
 	case "lun":
 		return r.lun(line, e)
 	case "isnsserver":
-		r.note(e, byISNS)
+		r.note(e, noteISNSServer)
 		return nil
 	case "isnsaccesscontrol":
 		on, err := yesValue(e)
@@ -295,7 +295,7 @@ func (r *ietReader) user(e *entry) error {
 		}
 		*out = &u
 	}
-	r.bothWays(e, *in, *out)
+	r.checkCHAPDirections(e, *in, *out)
 	return nil
 }
 
@@ -352,7 +352,7 @@ func (r *ietReader) access() error {
 	}
 	for _, t := range r.targets {
 		if len(t.incoming) == 0 {
-			return r.isns.errorf("iSNSAccessControl Yes: "+noISNS+
+			return r.isns.errorf("iSNSAccessControl Yes: "+noISNSAccessControl+
 				"give the target an IncomingUser, or turn this setting off and use clusteradm acl", t.iqn)
 		}
 	}

@@ -30,7 +30,7 @@ func (s *session) register(name, value string) error {
 		}
 		if name == "iSNSAccessControl" {
 			if on {
-				return invalid("%s On: "+noISNS+"use --op bind --mode target", name, "any target")
+				return invalid("%s On: "+noISNSAccessControl+"use --op bind --mode target", name, "any target")
 			}
 			return nil
 		}

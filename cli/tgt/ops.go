@@ -45,7 +45,7 @@ func (s *session) targetDelete(r *request) error {
 	if err != nil {
 		return err
 	}
-	if err := s.count(); err != nil {
+	if err := s.refreshSessionCounts(); err != nil {
 		return err
 	}
 	if t.Sessions > 0 && !r.has('F') {
@@ -58,16 +58,16 @@ func (s *session) targetDelete(r *request) error {
 		return nil
 	}
 	for _, l := range t.LUNs {
-		if err := s.forget(&l); err != nil {
+		if err := s.deleteVolumeOf(&l); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// forget deletes the volume of a deleted LUN if the volume was created for that LUN. The data is
+// deleteVolumeOf deletes the volume of a deleted LUN if the volume was created for that LUN. The data is
 // stored in the user's own file or device, which is left in place.
-func (s *session) forget(l *api.LUN) error {
+func (s *session) deleteVolumeOf(l *api.LUN) error {
 	v := s.volume(l.Volume)
 	if v == nil || v.Store == "" || len(v.LUNs) > 1 {
 		return nil
@@ -379,7 +379,7 @@ func (s *session) lunDelete(r *request) error {
 	if _, err := api.Delete(s.ctx, s.cl, path(api.PathLUNs, t.IQN, strconv.Itoa(r.lun))); err != nil {
 		return refusal(err, texts{api.CodeNotFound: "can't find the logical unit"})
 	}
-	return s.forget(l)
+	return s.deleteVolumeOf(l)
 }
 
 // boolean parses the values that tgtadm accepts for yes and no.
@@ -611,10 +611,10 @@ func (s *session) sessions(iqn string) ([]api.Session, error) {
 	return out, nil
 }
 
-// count updates the session counts in the cached status from the live session list. The counts in
+// refreshSessionCounts updates the session counts in the cached status from the live session list. The counts in
 // the status date from each node's last lease renewal, and a target must not be deleted while a
 // newer session is using it.
-func (s *session) count() error {
+func (s *session) refreshSessionCounts() error {
 	l, err := s.sessions("")
 	if err != nil {
 		return err

@@ -24,15 +24,15 @@ type step struct {
 
 // plan is the list of steps that tgt-admin will run.
 type plan struct {
-	port  string          // tgtd's control port; only printed and passed on
-	there map[string]bool // accounts that exist
-	known map[string]bool // accounts that exist or that the plan creates
-	steps []step
-	made  string                 // the target that is being planned
-	said  func(u [2]string) bool // reports whether an earlier run applied this secret
-	users [][2]string            // existing accounts whose secret is set from the file
-	kept  []string               // volumes of deleted targets that are kept for reuse
-	left  map[string]bool        // targets to which the file is not fully applied
+	port          string          // tgtd's control port; only printed and passed on
+	there         map[string]bool // accounts that exist
+	known         map[string]bool // accounts that exist or that the plan creates
+	steps         []step
+	made          string                 // the target that is being planned
+	secretApplied func(u [2]string) bool // reports whether an earlier run applied this secret
+	users         [][2]string            // existing accounts whose secret is set from the file
+	kept          []string               // volumes of deleted targets that are kept for reuse
+	left          map[string]bool        // targets to which the file is not fully applied
 }
 
 func (p *plan) comment(format string, a ...any) {
@@ -75,7 +75,7 @@ func (p *plan) account(u [2]string, lld ...string) {
 // secret plans to set an existing account's secret from the file, unless an earlier run already
 // applied that secret.
 func (p *plan) secret(u [2]string) {
-	if p.there[u[0]] && !(p.said != nil && p.said(u)) {
+	if p.there[u[0]] && !(p.secretApplied != nil && p.secretApplied(u)) {
 		p.users = append(p.users, u)
 	}
 }

@@ -44,8 +44,8 @@ type setup struct {
 	port []string // arguments prepended to every tgtadm command
 }
 
-// say prints an error and returns exit code 1, the tool's only failure code.
-func (u *setup) say(format string, a ...any) error {
+// fail prints an error and returns exit code 1, the tool's only failure code.
+func (u *setup) fail(format string, a ...any) error {
 	u.printf("Error: "+format+"\n", a...)
 	return exit(1)
 }
@@ -85,11 +85,11 @@ func (u *setup) run(args []string) error {
 	dev, name := u.val['d'], u.val['n']
 	switch st, err := os.Stat(dev); {
 	case dev == "":
-		return u.say("a device is mandatory")
+		return u.fail("a device is mandatory")
 	case !strings.HasPrefix(dev, "volume:") && (err != nil || st.IsDir()):
-		return u.say("%s is not a device", dev)
+		return u.fail("%s is not a device", dev)
 	case name == "":
-		return u.say("target name is mandatory")
+		return u.fail("target name is mandatory")
 	}
 	if _, err := u.status(); err != nil {
 		u.printf("tgtd is not running\nExiting...\n")
@@ -114,11 +114,11 @@ func (u *setup) run(args []string) error {
 		host, _, _ = strings.Cut(host, ".")
 		name = "iqn.2001-04.com." + host + "-" + name
 	}
-	return u.make(name, dev, args)
+	return u.create(name, dev, args)
 }
 
-// make creates the target or uses the existing one, and then adds the LUN and the access rules.
-func (u *setup) make(name, dev string, initiators []string) error {
+// create creates the target or uses the existing one, and then adds the LUN and the access rules.
+func (u *setup) create(name, dev string, initiators []string) error {
 	i := slices.IndexFunc(u.st.Targets, func(t api.Target) bool { return strings.EqualFold(t.IQN, name) })
 	made := i < 0
 	var t api.Target
@@ -129,7 +129,7 @@ func (u *setup) make(name, dev string, initiators []string) error {
 		}
 		u.printf("Creating new target (name=%s, tid=%d)\n", name, t.TID)
 		if !u.tgtadm("--op", "new", "--mode", "target", "--tid", strconv.Itoa(t.TID), "-T", name) {
-			return u.say("failed to create target (name=%s, tid=%d)", name, t.TID)
+			return u.fail("failed to create target (name=%s, tid=%d)", name, t.TID)
 		}
 	} else {
 		t = u.st.Targets[i]

@@ -85,7 +85,7 @@ func apply(dev *source, o *disk.Overlay, g ondisk.Geometry) error {
 	before, err := fs.Open(dev)
 	if err == nil {
 		fresh, heads, others = sorted(before, rest)
-		j = carrier(before, o, rest)
+		j = journalForRepair(before, o, rest)
 	} else {
 		others = rest
 	}
@@ -165,8 +165,8 @@ func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
 	return fresh, heads, others
 }
 
-// carrier returns a clean journal that the repair does not modify, or nil if there is none.
-func carrier(before *fs.FS, o *disk.Overlay, cs []fs.Change) *journal.Journal {
+// journalForRepair returns a clean journal that the repair does not modify, or nil if there is none.
+func journalForRepair(before *fs.FS, o *disk.Overlay, cs []fs.Change) *journal.Journal {
 	after, err := fs.Open(o)
 	if err != nil {
 		return nil

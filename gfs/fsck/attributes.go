@@ -16,15 +16,15 @@ func (c *checker) walkEA(w *walk) error {
 		return err
 	}
 	if w.aclLost && !w.acl {
-		c.closeOff(w)
+		c.restrictToOwner(w)
 	}
 	return nil
 }
 
-// closeOff restricts an inode to its owner because its ACL is lost or may be lost. The group bits
+// restrictToOwner restricts an inode to its owner because its ACL is lost or may be lost. The group bits
 // of the mode hold the ACL mask, so without the ACL the owning group would gain the permissions of
 // the mask. Users that the ACL denied would gain the "other" permissions.
-func (c *checker) closeOff(w *walk) {
+func (c *checker) restrictToOwner(w *walk) {
 	mode := w.ip.Mode &^ 0o077
 	if mode == w.ip.Mode || mode&ondisk.ModeMask == ondisk.ModeSymlink || w.ip.Flags&ondisk.DISystem != 0 {
 		return
@@ -62,7 +62,7 @@ func (c *checker) eachEA(w *walk) error {
 			return err
 		}
 		if b == nil {
-			return c.loseEA(w)
+			return c.dropEA(w)
 		}
 		keep(w.ip.Eattr)
 		return c.walkEABlock(w, w.ip.Eattr, b, sound, keep)
@@ -73,7 +73,7 @@ func (c *checker) eachEA(w *walk) error {
 		return err
 	}
 	if in == nil {
-		return c.loseEA(w)
+		return c.dropEA(w)
 	}
 	var good []uint64
 	lost := 0
@@ -97,7 +97,7 @@ func (c *checker) eachEA(w *walk) error {
 		}
 	}
 	if len(good) == 0 {
-		return c.loseEA(w)
+		return c.dropEA(w)
 	}
 	keep(w.ip.Eattr)
 	if lost == 0 {
@@ -113,8 +113,8 @@ func (c *checker) eachEA(w *walk) error {
 	return c.put(w.ip.Eattr, in)
 }
 
-// loseEA removes all extended attributes of an inode when none of them can be read.
-func (c *checker) loseEA(w *walk) error {
+// dropEA removes all extended attributes of an inode when none of them can be read.
+func (c *checker) dropEA(w *walk) error {
 	c.problem("Inode %d: the extended attributes in block %d cannot be read: removing them", w.ip.Num.Addr, w.ip.Eattr)
 	w.ip.Eattr, w.change, w.aclLost = 0, true, true
 	w.ip.Flags &^= ondisk.DIEAIndirect

@@ -122,7 +122,7 @@ func (c *checker) checkDir(addr uint64) ([]uint64, error) {
 		if c.named(e.Inum, e.Type) {
 			return nil
 		}
-		ip, ok, err := c.judge(addr, entryOf(e))
+		ip, ok, err := c.checkEntry(addr, entryOf(e))
 		if err != nil {
 			return err
 		}
@@ -230,9 +230,9 @@ func before(chain [][]byte, off int) map[string]bool {
 	return names
 }
 
-// judge reports whether a directory entry validly refers to an inode. If so, judge counts the link
+// checkEntry reports whether a directory entry validly refers to an inode. If so, it counts the link
 // and returns the inode.
-func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
+func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 	ip := c.find(e.Inum.Addr)
 	if ip == nil {
 		ok, err := c.recover(e.Inum.Addr, e.Inum.Formal)
@@ -256,7 +256,7 @@ func (c *checker) judge(dir uint64, e fs.Entry) (*inode, bool, error) {
 	}
 	switch {
 	case ip.formal != e.Inum.Formal:
-		if near(ip.formal, e.Inum.Formal) {
+		if differsInOneByte(ip.formal, e.Inum.Formal) {
 			c.maybe[ip.addr] = name{dir, e.Name}
 		}
 		c.problem("Directory %d: entry %q refers to inode %d/%d, but that inode has the formal number %d: removing the entry", dir, e.Name, e.Inum.Formal, e.Inum.Addr, ip.formal)
@@ -494,7 +494,7 @@ func (c *checker) checkSalvaged(addr uint64, keep []fs.Entry) ([]uint64, error) 
 		if names[e.Name] {
 			continue
 		}
-		ip, ok, err := c.judge(addr, e)
+		ip, ok, err := c.checkEntry(addr, e)
 		if err != nil {
 			return nil, err
 		}

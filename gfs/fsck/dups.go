@@ -62,7 +62,7 @@ func (c *checker) checkDups() error {
 			for _, r := range list {
 				touched[r.owner] = true
 			}
-			if err := c.settle(a, list, dinode); err != nil {
+			if err := c.resolveDuplicate(a, list, dinode); err != nil {
 				return err
 			}
 			delete(c.dups, a)
@@ -102,8 +102,8 @@ func pointers(list []ref) int {
 	return len(seen)
 }
 
-// settle assigns block a to one of the references in list and drops the others.
-func (c *checker) settle(a uint64, list []ref, dinode bool) error {
+// resolveDuplicate assigns block a to one of the references in list and drops the others.
+func (c *checker) resolveDuplicate(a uint64, list []ref, dinode bool) error {
 	slices.SortStableFunc(list, func(x, y ref) int { return cmp.Compare(x.owner, y.owner) })
 	if was, ok := c.remade[a]; ok && len(list) > 1 {
 		// The block was mistaken for a leaf that had lost its header, but it is file data. Restore
@@ -125,7 +125,7 @@ func (c *checker) settle(a uint64, list []ref, dinode bool) error {
 	keep, best := -1, 0
 	if !dinode {
 		for i, r := range list {
-			fit, err := c.fit(a, r)
+			fit, err := c.pointerScore(a, r)
 			if err != nil {
 				return err
 			}
@@ -151,11 +151,11 @@ func (c *checker) settle(a uint64, list []ref, dinode bool) error {
 	return nil
 }
 
-// fit returns a score for how likely r is the genuine pointer to block a. A file's blocks are
+// pointerScore returns a score for how likely r is the genuine pointer to block a. A file's blocks are
 // allocated consecutively, so the neighbors of a genuine pointer point to nearby blocks. For
 // metadata, the score also rises if the inode's block count matches its tree, which is only true
 // for the tree that belongs to the inode.
-func (c *checker) fit(a uint64, r ref) (int, error) {
+func (c *checker) pointerScore(a uint64, r ref) (int, error) {
 	if r.parent == 0 {
 		return 0, nil
 	}
@@ -205,7 +205,7 @@ func (c *checker) fit(a uint64, r ref) (int, error) {
 // dropRef removes reference r to block a. If clonable is set, the owner of r may later get a copy
 // of the block's content.
 func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
-	if r.parent != 0 && !r.meta && clonable && !c.remakes(r.owner) {
+	if r.parent != 0 && !r.meta && clonable && !c.isRegenerated(r.owner) {
 		c.problem("Block %d is claimed by several files: cloning it for inode %d", a, r.owner)
 		c.clones = append(c.clones, clone{r, a})
 	} else {
@@ -223,9 +223,9 @@ func (c *checker) dropRef(a uint64, r ref, clonable bool) error {
 	return c.put(r.parent, b)
 }
 
-// remakes reports whether the inode is a system file whose holes the repair pass fills with
+// isRegenerated reports whether the inode is a system file whose holes the repair pass fills with
 // regenerated content.
-func (c *checker) remakes(addr uint64) bool {
+func (c *checker) isRegenerated(addr uint64) bool {
 	ip := c.find(addr)
 	if ip == nil || !ip.system || ip.dir {
 		return false
@@ -268,7 +268,7 @@ func (c *checker) dropPart(owner, a uint64) error {
 		ip.Eattr = 0
 		ip.Flags &^= ondisk.DIEAIndirect
 		w.change = true
-		c.closeOff(w)
+		c.restrictToOwner(w)
 		return c.finish(w)
 	}
 	if !ip.Exhash() {

@@ -94,14 +94,14 @@ type checker struct {
 	salvage  map[uint64][]fs.Entry // directories to be rebuilt
 	journals int                   // expected number of journals
 	// maybe holds removed entries that probably name an inode, by the address of that inode.
-	maybe   map[uint64]name
-	remade  map[uint64][]byte // original content of rebuilt headerless leaves
-	missing map[int]bool      // journals to be recreated
-	broken  map[int]bool      // journals to be cleared
-	drop    map[uint64]bool   // dinodes of the journals to be recreated
-	clones  []clone
-	maxIno  uint64
-	lacks   uint64 // filesystem blocks beyond the end of the device
+	maybe         map[uint64]name
+	remade        map[uint64][]byte // original content of rebuilt headerless leaves
+	missing       map[int]bool      // journals to be recreated
+	broken        map[int]bool      // journals to be cleared
+	drop          map[uint64]bool   // dinodes of the journals to be recreated
+	clones        []clone
+	maxIno        uint64
+	missingBlocks uint64 // filesystem blocks beyond the end of the device
 }
 
 // name identifies a directory entry.
@@ -187,8 +187,8 @@ func (c *checker) problem(format string, a ...any) {
 	c.cfg.Report(fmt.Sprintf(format, a...))
 }
 
-// hopeless reports a problem that cannot be repaired.
-func (c *checker) hopeless(format string, a ...any) {
+// unrepairable reports a problem that cannot be repaired.
+func (c *checker) unrepairable(format string, a ...any) {
 	c.res.Left++
 	c.problem(format, a...)
 }
@@ -388,7 +388,7 @@ func (c *checker) checkStatfs() error {
 	set := func(v ondisk.StatfsChange, path ...string) error {
 		ip, err := c.f.System(path...)
 		if damaged(err) {
-			c.hopeless("System file %s cannot be read: %v", path[len(path)-1], err)
+			c.unrepairable("System file %s cannot be read: %v", path[len(path)-1], err)
 			return nil
 		}
 		if err != nil {
@@ -452,7 +452,7 @@ func (c *checker) rebuildJournals() error {
 		}
 		used, dinodes, err := grow.Restore(c.dev, c.f, i, mb, 1, c.cfg.Now, false)
 		if errors.Is(err, fs.ErrNoSpace) {
-			c.hopeless("Not enough free space to recreate journal %d", i)
+			c.unrepairable("Not enough free space to recreate journal %d", i)
 			continue
 		}
 		if err != nil {
@@ -466,9 +466,9 @@ func (c *checker) rebuildJournals() error {
 	return nil
 }
 
-// place writes the blocks of tx in place. It needs no journal, because writes to the in-memory
+// writeInPlace writes the blocks of tx in place. It needs no journal, because writes to the in-memory
 // overlay cannot be torn.
-func (c *checker) place(tx *fs.Tx) error {
+func (c *checker) writeInPlace(tx *fs.Tx) error {
 	c.res.Free += uint64(tx.FreeDelta)
 	c.res.Inodes += uint64(tx.DinodeDelta)
 	for _, ch := range append(tx.Fresh(), tx.Changed()...) {

@@ -47,7 +47,7 @@ func TestClean(t *testing.T) {
 }
 
 // TestDirty checks that a dirty journal is replayed in memory and that no problems remain.
-// fsck.gfs2 -n reports errors for the same image (row 1 of gfs/fsck/testdata/pains.md).
+// fsck.gfs2 -n reports errors for the same image (row 1 of gfs/fsck/testdata/known-problems.md).
 func TestDirty(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
@@ -74,8 +74,8 @@ func TestDirty(t *testing.T) {
 	}
 }
 
-// wound is one kind of damage. do modifies an image, and want is the expected report.
-type wound struct {
+// corruption is one kind of damage. do modifies an image, and want is the expected report.
+type corruption struct {
 	name string
 	want string
 	do   func(t *testing.T, d journal.Device, f *fs.FS)
@@ -211,7 +211,7 @@ func missing(name string) func(t *testing.T, d journal.Device, f *fs.FS) {
 	}
 }
 
-var wounds = []wound{
+var corruptions = []corruption{
 	{"link count", "links, but its link count is", diField("f100", "di_nlink", 9)},
 	{"blocks", "blocks, but its block count is", diField("f100000", "di_blocks", 3)},
 	{"stuffed size", "bytes, but its size is", diField("f100", "di_size", 1<<40)},
@@ -446,13 +446,13 @@ var wounds = []wound{
 	}},
 }
 
-// TestWounds checks that each kind of damage is reported and repaired, that neither Check nor
+// TestCorruptions checks that each kind of damage is reported and repaired, that neither Check nor
 // fsck.gfs2 finds a problem afterward, and that most files survive.
-func TestWounds(t *testing.T) {
+func TestCorruptions(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "fsck.gfs2")
 	base := gfstest.Load(t, gfstest.Clean4096)
-	for _, w := range wounds {
+	for _, w := range corruptions {
 		t.Run(w.name, func(t *testing.T) {
 			t.Parallel()
 			path := copyOf(t, base)

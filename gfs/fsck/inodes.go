@@ -34,10 +34,10 @@ func (c *checker) checkInodes() error {
 		if err := d.Decode(b); err != nil {
 			return err
 		}
-		if !near(d.Num.Addr, a) || c.find(d.Num.Addr) != nil {
+		if !differsInOneByte(d.Num.Addr, a) || c.find(d.Num.Addr) != nil {
 			continue
 		}
-		if err := c.aside(a, b); err != nil {
+		if err := c.walkOutOfOrder(a, b); err != nil {
 			return err
 		}
 	}
@@ -55,7 +55,7 @@ func (c *checker) checkInodes() error {
 			return err
 		}
 		if !ok {
-			c.hopeless("The %s directory (inode %d) cannot be read", d.name, d.num.Addr)
+			c.unrepairable("The %s directory (inode %d) cannot be read", d.name, d.num.Addr)
 		}
 	}
 	return nil
@@ -107,10 +107,10 @@ func (c *checker) checkGroup(i int, g *group) error {
 	}
 	c.clean[i] = g.zero && c.freeHeader(i, g.bits)
 	for _, f := range g.files.list {
-		c.own(r.Data0 + f.rel())
+		c.markDinode(r.Data0 + f.rel())
 	}
 	for k := range g.plain {
-		c.own(g.plain[k].addr)
+		c.markDinode(g.plain[k].addr)
 	}
 	c.maxIno = max(c.maxIno, g.top)
 	c.res.Inodes += uint64(len(g.files.list) + len(g.plain))
@@ -138,8 +138,8 @@ func (c *checker) checkGroup(i int, g *group) error {
 	return nil
 }
 
-// own marks a block as a dinode. An inode that claimed the block earlier will lose it.
-func (c *checker) own(a uint64) {
+// markDinode marks a block as a dinode. An inode that claimed the block earlier will lose it.
+func (c *checker) markDinode(a uint64) {
 	if c.blocks.get(a) != ondisk.Free {
 		c.dups[a] = true
 	}
@@ -302,14 +302,14 @@ func (c *checker) recover(addr, formal uint64) (bool, error) {
 	if ondisk.CheckMeta(b, ondisk.TypeDI) != nil || d.Decode(b) != nil {
 		return false, nil
 	}
-	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal || c.blocks.get(addr) != ondisk.Free) || formal != 0 && !near(d.Num.Formal, formal) {
+	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal || c.blocks.get(addr) != ondisk.Free) || formal != 0 && !differsInOneByte(d.Num.Formal, formal) {
 		return false, nil
 	}
-	return true, c.aside(addr, b)
+	return true, c.walkOutOfOrder(addr, b)
 }
 
-// aside walks a dinode out of address order.
-func (c *checker) aside(addr uint64, b []byte) error {
+// walkOutOfOrder walks a dinode out of address order.
+func (c *checker) walkOutOfOrder(addr uint64, b []byte) error {
 	n := len(c.inodes)
 	if err := c.walkInode(addr, b, false, true); err != nil || len(c.inodes) == n {
 		return err
@@ -344,7 +344,7 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 		return nil
 	}
 	ip := &fs.Inode{S: c.f}
-	mended, err := c.mend(addr, 0, b)
+	mended, err := c.repairDinodeHeader(addr, 0, b)
 	if err != nil {
 		return err
 	}
@@ -378,7 +378,7 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 		c.problem("Inode %d has an invalid header format %d", addr, ip.Format)
 		ip.Format, w.change = ondisk.FormatDI, true
 	}
-	c.own(addr)
+	c.markDinode(addr)
 	c.res.Inodes++
 	c.maxIno = max(c.maxIno, ip.Num.Formal)
 	w.visit = func(a uint64, _ bool) { c.claim(a) }
@@ -504,7 +504,7 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 			if err := ondisk.CheckMeta(kid, want); err != nil {
 				bad = fmt.Sprintf("is not a valid %s block: %v", want, err)
 			} else if below := int(w.ip.Height) - lvl - 2; below > 0 {
-				ok, err := c.level(kid, below)
+				ok, err := c.hasIndirectLevels(kid, below)
 				if err != nil {
 					return changed, err
 				}
@@ -537,10 +537,10 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 	return changed, nil
 }
 
-// level reports whether the indirect block b leads to further indirect blocks, down to a depth of
+// hasIndirectLevels reports whether the indirect block b leads to further indirect blocks, down to a depth of
 // more levels. A block that leads only to other kinds of block belongs to another file or another
 // level of the tree, so its pointers must not be cleared.
-func (c *checker) level(b []byte, more int) (bool, error) {
+func (c *checker) hasIndirectLevels(b []byte, more int) (bool, error) {
 	some := false
 	for off := ondisk.MetaHeaderSize; off+8 <= len(b); off += 8 {
 		a := be.Uint64(b[off:])
@@ -558,7 +558,7 @@ func (c *checker) level(b []byte, more int) (bool, error) {
 		if more == 1 {
 			return true, nil
 		}
-		if ok, err := c.level(kid, more-1); ok || err != nil {
+		if ok, err := c.hasIndirectLevels(kid, more-1); ok || err != nil {
 			return ok, err
 		}
 	}
@@ -625,9 +625,9 @@ func (c *checker) walkDir(w *walk) error {
 	return nil
 }
 
-// hashed is the content of a directory that has a hash table. If the directory is damaged, bad
+// hashedDir is the content of a directory that has a hash table. If the directory is damaged, bad
 // describes a defect and entries holds only the entries that could be read.
-type hashed struct {
+type hashedDir struct {
 	bad     string
 	n       uint32     // number of entries
 	entries []fs.Entry // only if requested
@@ -636,12 +636,12 @@ type hashed struct {
 
 // readHash reads all leaves of a directory and validates them against its depth and size. It
 // collects the entries only if keep is set, because millions of names take a lot of memory.
-func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
+func (c *checker) readHash(ip *fs.Inode, keep bool) (hashedDir, error) {
 	switch {
 	case ip.Depth == 0 || ip.Depth > ondisk.MaxDepth:
-		return hashed{bad: fmt.Sprintf("invalid hash table depth %d", ip.Depth)}, nil
+		return hashedDir{bad: fmt.Sprintf("invalid hash table depth %d", ip.Depth)}, nil
 	case ip.Size != 8<<ip.Depth:
-		return hashed{bad: fmt.Sprintf("depth %d does not match the hash table size of %d bytes", ip.Depth, ip.Size)}, nil
+		return hashedDir{bad: fmt.Sprintf("depth %d does not match the hash table size of %d bytes", ip.Depth, ip.Size)}, nil
 	}
 	r := hashReader{c: c, ip: ip, keep: keep}
 	table, err := ip.HashTable()
@@ -666,7 +666,7 @@ func (c *checker) readHash(ip *fs.Inode, keep bool) (hashed, error) {
 		}
 	}
 	for _, l := range r.lost {
-		if err := r.remake(l); err != nil {
+		if err := r.rebuildHeaderless(l); err != nil {
 			return r.out, err
 		}
 	}
@@ -678,7 +678,7 @@ type hashReader struct {
 	c    *checker
 	ip   *fs.Inode
 	keep bool // collect the entries
-	out  hashed
+	out  hashedDir
 	lost []leafRun // leaves without a header
 }
 
@@ -727,7 +727,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 			return true
 		}
 		n++
-		if !nameable(e.Name) {
+		if !validName(e.Name) {
 			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has an invalid name", e.Name, a), false
 		} else if h := ondisk.NameHash(e.Name); h != e.Hash {
 			r.out.bad, whole = fmt.Sprintf("entry %q in leaf %d has hash %08X, expected %08X", e.Name, a, e.Hash, h), false
@@ -743,7 +743,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	if err != nil {
 		r.out.bad, whole = fmt.Sprintf("leaf %d: %v", a, err), false
 	}
-	if k := int(lf.Entries) - int(n); whole && k > 0 && len(hidden(b)) == k {
+	if k := int(lf.Entries) - int(n); whole && k > 0 && len(hiddenEntries(b)) == k {
 		r.out.bad, whole = fmt.Sprintf("leaf %d contains %d unreachable entries", a, k), false
 	}
 	if !whole && fits {
@@ -757,7 +757,7 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 			}
 			return !in
 		})
-		anew, err := r.c.remakeLeaf(r.ip, a, lf, l.first, list)
+		anew, err := r.c.rewriteLeaf(r.ip, a, lf, l.first, list)
 		if err != nil {
 			return 0, err
 		}
@@ -788,8 +788,8 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	return lf.Next, nil
 }
 
-// remake rebuilds a leaf that has lost its header. The records in the leaf may still be intact.
-func (r *hashReader) remake(l leafRun) error {
+// rebuildHeaderless rebuilds a leaf that has lost its header. The records in the leaf may still be intact.
+func (r *hashReader) rebuildHeaderless(l leafRun) error {
 	b, err := r.c.block(l.addr)
 	if err != nil {
 		return err
@@ -803,7 +803,7 @@ func (r *hashReader) remake(l leafRun) error {
 	}
 	list := slices.DeleteFunc(records(b, -1), func(e fs.Entry) bool { return !inLeaf(r.ip, e.Name, l.first, l.n) })
 	if r.out.bad == "" && bits.OnesCount(uint(l.n)) == 1 && l.first%l.n == 0 {
-		anew, err := r.c.remakeLeaf(r.ip, l.addr, lf, l.first, list)
+		anew, err := r.c.rewriteLeaf(r.ip, l.addr, lf, l.first, list)
 		if err != nil {
 			return err
 		}
@@ -828,9 +828,9 @@ func inLeaf(ip *fs.Inode, name string, first, n int) bool {
 	return i >= first && i < first+n
 }
 
-// remakeLeaf rewrites a leaf with the given entries, so that the rest of the directory can stay
+// rewriteLeaf rewrites a leaf with the given entries, so that the rest of the directory can stay
 // unchanged. It returns false and writes nothing unless all the entries belong in that leaf.
-func (c *checker) remakeLeaf(ip *fs.Inode, a uint64, lf ondisk.Leaf, first int, list []fs.Entry) (bool, error) {
+func (c *checker) rewriteLeaf(ip *fs.Inode, a uint64, lf ondisk.Leaf, first int, list []fs.Entry) (bool, error) {
 	b := make([]byte, c.g.BlockSize)
 	lf.Entries = uint16(len(list))
 	if err := lf.Encode(b); err != nil {
@@ -861,7 +861,7 @@ func (c *checker) walkLinear(w *walk) error {
 			if e.Sentinel() {
 				return true
 			}
-			if !nameable(e.Name) {
+			if !validName(e.Name) {
 				bad = fmt.Sprintf("entry %q has an invalid name", e.Name)
 			} else if h := ondisk.NameHash(e.Name); h != e.Hash {
 				bad = fmt.Sprintf("entry %q has hash %08X, expected %08X", e.Name, e.Hash, h)
@@ -872,7 +872,7 @@ func (c *checker) walkLinear(w *walk) error {
 		if err != nil {
 			bad = err.Error()
 		}
-		if k := int(ip.Entries) - len(entries); bad == "" && k > 0 && len(hidden(w.di)) == k {
+		if k := int(ip.Entries) - len(entries); bad == "" && k > 0 && len(hiddenEntries(w.di)) == k {
 			bad = fmt.Sprintf("%d entries are unreachable", k)
 		}
 		if bad != "" {

@@ -24,7 +24,7 @@ import (
 func TestPowerCut(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Load(t, gfstest.Clean4096)
-	for _, w := range wounds {
+	for _, w := range corruptions {
 		few := []string{"leaf magic", "data shared by two files"}
 		if testproc.Count(t, 0) == 0 && !slices.Contains(few, w.name) {
 			continue
@@ -113,15 +113,15 @@ func TestLargeRepair(t *testing.T) {
 	t.Logf("%d states", all)
 }
 
-// TestBrokenOff checks that a repair that is canceled in any pass has written nothing.
-func TestBrokenOff(t *testing.T) {
+// TestCanceledRepair checks that a repair that is canceled in any pass has written nothing.
+func TestCanceledRepair(t *testing.T) {
 	t.Parallel()
 	hurt := disk.NewOverlay(gfstest.Open(t, gfstest.Load(t, gfstest.Clean4096)))
 	f, err := fs.Open(hurt)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, w := range wounds {
+	for _, w := range corruptions {
 		if w.name == "leaf magic" {
 			w.do(t, hurt, f)
 		}

@@ -10,14 +10,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// remakeTop recreates the master or root directory in its old block. Either nothing is left of the
-// directory, or only a dinode with unreadable entries is left (broken). remakeTop returns false if
+// recreateTopDir recreates the master or root directory in its old block. Either nothing is left of the
+// directory, or only a dinode with unreadable entries is left (broken). recreateTopDir returns false if
 // the block is used for something else.
 //
 // The system inodes that the next passes need are identified by their content and linked into
 // master again. The others follow once blocks can be allocated (see rebuildSystem). The former
 // children of root end up in lost+found.
-func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) {
+func (c *checker) recreateTopDir(num ondisk.Inum, master, broken bool) (bool, error) {
 	name, flags := "root", uint32(0)
 	if master {
 		name, flags = "master", ondisk.DISystem
@@ -36,7 +36,7 @@ func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) 
 		return false, err
 	}
 	if master {
-		if _, err := c.nameSystem(ip); err != nil {
+		if _, err := c.relinkEarlySystem(ip); err != nil {
 			return false, err
 		}
 	}
@@ -47,9 +47,9 @@ func (c *checker) remakeTop(num ondisk.Inum, master, broken bool) (bool, error) 
 // as many names as fit in a 512-byte dinode.
 var early = []string{"jindex", "per_node", "rindex"}
 
-// nameSystem searches for the system inodes in early that master no longer lists, and links them
+// relinkEarlySystem searches for the system inodes in early that master no longer lists, and links them
 // into master again. It returns how many it linked.
-func (c *checker) nameSystem(master *fs.Inode) (int, error) {
+func (c *checker) relinkEarlySystem(master *fs.Inode) (int, error) {
 	var lost []string
 	for _, name := range early {
 		if _, err := master.Lookup(name); errors.Is(err, fs.ErrNotExist) {
@@ -186,7 +186,7 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 		// In an rindex file, the first entry points to a resource group header.
 		var r ondisk.Rindex
 		b := make([]byte, ondisk.RindexSize)
-		if _, err := ip.ReadAt(b, 0); err == nil && r.Decode(b) == nil && c.possible(r) {
+		if _, err := ip.ReadAt(b, 0); err == nil && r.Decode(b) == nil && c.plausibleGroup(r) {
 			if h, err := c.f.Block(r.Addr); err == nil && ondisk.CheckMeta(h, ondisk.TypeRG) == nil {
 				return "rindex", nil
 			}
@@ -218,9 +218,9 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 	return "", nil
 }
 
-// rejoin links a system inode into master again if master has lost the entry but the inode still
+// relinkInMaster links a system inode into master again if master has lost the entry but the inode still
 // exists. Only inodes that have no other name are candidates.
-func (c *checker) rejoin(name string) (bool, error) {
+func (c *checker) relinkInMaster(name string) (bool, error) {
 	want := name
 	if name == "statfs" {
 		want = "statfs_change" // same size; checkStatfs rewrites all of these files
@@ -257,7 +257,7 @@ func (c *checker) rejoin(name string) (bool, error) {
 		return false, err
 	}
 	hit.found++
-	if err := c.place(tx); err != nil || !hit.dir {
+	if err := c.writeInPlace(tx); err != nil || !hit.dir {
 		return true, err
 	}
 	hit.parent = master.Num.Addr
@@ -269,9 +269,9 @@ func (c *checker) rejoin(name string) (bool, error) {
 	return true, c.setEntry(d, "..", master.Num)
 }
 
-// ordinary clears the system flag of an inode that moves to lost+found, and of everything below
+// clearSystemFlag clears the system flag of an inode that moves to lost+found, and of everything below
 // that inode.
-func (c *checker) ordinary(ip *inode) error {
+func (c *checker) clearSystemFlag(ip *inode) error {
 	if !ip.system {
 		return nil
 	}
@@ -285,7 +285,7 @@ func (c *checker) ordinary(ip *inode) error {
 	}
 	return d.EachEntry(func(e fs.Entry) error {
 		if kid := c.find(e.Inum.Addr); kid != nil && e.Name != "." && e.Name != ".." {
-			return c.ordinary(kid)
+			return c.clearSystemFlag(kid)
 		}
 		return nil
 	})
@@ -341,5 +341,5 @@ func (c *checker) restoreRindex() error {
 		return err
 	}
 	c.found = nil
-	return c.place(tx)
+	return c.writeInPlace(tx)
 }

@@ -21,7 +21,7 @@ func records(b []byte, want int) (list []fs.Entry) {
 		e, ok := record(b, off)
 		var next int
 		if ok {
-			next = behind(b, off, &e)
+			next = nextRecord(b, off, &e)
 		} else {
 			next = resync(b, off, int(e.RecLen))
 			e.Name = nameIn(b[off+ondisk.DirentSize:next], e.Hash)
@@ -30,14 +30,14 @@ func records(b []byte, want int) (list []fs.Entry) {
 			if n := nameIn(b[off+ondisk.DirentSize:next], e.Hash); n != nil {
 				e.Name = n
 			}
-			e.Name = trueName(e.Name, e.Hash)
-			if nameable(e.Name) {
+			e.Name = nameForHash(e.Name, e.Hash)
+			if validName(e.Name) {
 				list = append(list, entryOf(&e))
 			}
 		}
 		off = next
 	}
-	if more := hidden(b); len(more) > 0 && len(list)+len(more) == want {
+	if more := hiddenEntries(b); len(more) > 0 && len(list)+len(more) == want {
 		for i := range more {
 			list = append(list, entryOf(&more[i]))
 		}
@@ -45,10 +45,10 @@ func records(b []byte, want int) (list []fs.Entry) {
 	return list
 }
 
-// behind returns the offset of the record that follows the valid record e. It trusts e's length,
+// nextRecord returns the offset of the record that follows the valid record e. It trusts e's length,
 // unless there is no valid record at that offset and one begins earlier. The remains of deleted
 // entries do not count, and are recognized because their chain ends exactly where e ends.
-func behind(b []byte, off int, e *ondisk.Entry) int {
+func nextRecord(b []byte, off int, e *ondisk.Entry) int {
 	next := off + int(e.RecLen)
 	if next == len(b) {
 		return next
@@ -82,10 +82,10 @@ func named(b []byte, at int) bool {
 	return ok && !e.Sentinel() && ondisk.NameHash(e.Name) == e.Hash
 }
 
-// hidden returns apparent entries in the unused space at the end of other records. They are either
+// hiddenEntries returns apparent entries in the unused space at the end of other records. They are either
 // deleted entries or live entries that are covered by a record whose length is too large. The
 // caller distinguishes the two cases by the block's entry count.
-func hidden(b []byte) (list []ondisk.Entry) {
+func hiddenEntries(b []byte) (list []ondisk.Entry) {
 	for off := ondisk.DirStart(b); off+ondisk.DirentSize <= len(b); {
 		e, ok := record(b, off)
 		if !ok {
@@ -166,9 +166,9 @@ func nameIn(b []byte, hash uint32) []byte {
 	return nil
 }
 
-// trueName returns the name that has the given hash and differs from name in at most one byte. If
+// nameForHash returns the name that has the given hash and differs from name in at most one byte. If
 // there is none, the hash must be the damaged part, and name is returned unchanged.
-func trueName(name []byte, hash uint32) []byte {
+func nameForHash(name []byte, hash uint32) []byte {
 	diff := ondisk.NameHash(name) ^ hash
 	if diff == 0 {
 		return name
@@ -190,14 +190,14 @@ func trueName(name []byte, hash uint32) []byte {
 	return name
 }
 
-// nameable reports whether name is a valid filename: not empty, and without NUL or slash.
-func nameable(name []byte) bool {
+// validName reports whether name is a valid filename: not empty, and without NUL or slash.
+func validName(name []byte) bool {
 	return len(name) > 0 && bytes.IndexByte(name, 0) < 0 && bytes.IndexByte(name, '/') < 0
 }
 
-// near reports whether a and b differ in at most one byte, which suggests that one is a damaged
+// differsInOneByte reports whether a and b differ in at most one byte, which suggests that one is a damaged
 // version of the other.
-func near(a, b uint64) bool {
+func differsInOneByte(a, b uint64) bool {
 	for d := a ^ b; d != 0; d >>= 8 {
 		if d&0xff != 0 {
 			return d>>8 == 0

@@ -34,7 +34,7 @@ func (c *checker) repair() error {
 		return err
 	}
 	c.journals = max(c.journals, n)
-	if err := c.mendJournals(); err != nil {
+	if err := c.fillJournalHoles(); err != nil {
 		return err
 	}
 	if err := c.rebuildJournals(); err != nil {
@@ -54,9 +54,9 @@ func (c *checker) repair() error {
 	return c.lostFound()
 }
 
-// mendJournals fills the holes that earlier passes left in journals by clearing invalid pointers.
+// fillJournalHoles fills the holes that earlier passes left in journals by clearing invalid pointers.
 // These journals are clean, because their content has already been written in place.
-func (c *checker) mendJournals() error {
+func (c *checker) fillJournalHoles() error {
 	for i := range c.journals {
 		if c.missing[i] {
 			continue
@@ -103,7 +103,7 @@ func (c *checker) mendJournals() error {
 		if err := ip.Put(); err != nil {
 			return err
 		}
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 		// fsck.gfs2 and older kernels find the head by binary search, so the sequence number must
@@ -139,11 +139,11 @@ func (c *checker) refill(addr uint64, entries []fs.Entry) error {
 				if !errors.Is(err, fs.ErrNoSpace) {
 					return err
 				}
-				c.hopeless("Not enough free space to rebuild directory %d: moving its entries to lost+found", addr)
+				c.unrepairable("Not enough free space to rebuild directory %d: moving its entries to lost+found", addr)
 				return nil
 			}
 		}
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 		entries = entries[k:]
@@ -160,7 +160,7 @@ func (c *checker) cloneBlocks() error {
 		}
 		a, err := tx.Alloc(false)
 		if errors.Is(err, fs.ErrNoSpace) {
-			c.hopeless("Not enough free space to clone block %d for inode %d: leaving a hole in the file", cl.src, cl.owner)
+			c.unrepairable("Not enough free space to clone block %d for inode %d: leaving a hole in the file", cl.src, cl.owner)
 			continue
 		}
 		if err != nil {
@@ -185,7 +185,7 @@ func (c *checker) cloneBlocks() error {
 			return err
 		}
 		be.PutUint64(di[64:], be.Uint64(di[64:])+1) // di_blocks
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 	}
@@ -234,7 +234,7 @@ func (c *checker) checkQuotaChanges() error {
 		for _, n := range lost {
 			a, err := ip.MapNew(n)
 			if errors.Is(err, fs.ErrNoSpace) {
-				c.hopeless("Not enough free space for block %d of %s", n, file)
+				c.unrepairable("Not enough free space for block %d of %s", n, file)
 				break
 			}
 			if err != nil {
@@ -249,7 +249,7 @@ func (c *checker) checkQuotaChanges() error {
 		if err := ip.Put(); err != nil {
 			return err
 		}
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 	}
@@ -263,7 +263,7 @@ func (c *checker) checkInum() error {
 	ip, err := c.f.System("inum")
 	switch {
 	case damaged(err):
-		c.hopeless("The inum file cannot be read: %v", err)
+		c.unrepairable("The inum file cannot be read: %v", err)
 		return nil
 	case err != nil:
 		return err
@@ -306,13 +306,13 @@ func (c *checker) lostFound() error {
 	}); err != nil {
 		return err
 	}
-	lost, err := c.renamed(lost)
+	lost, err := c.restoreNames(lost)
 	if err != nil || len(lost) == 0 {
 		return err
 	}
 	root := c.find(c.f.Super.Root.Addr)
 	if root == nil {
-		c.hopeless("%d inodes have no directory entry, and there is no root directory for lost+found", len(lost))
+		c.unrepairable("%d inodes have no directory entry, and there is no root directory for lost+found", len(lost))
 		return nil
 	}
 	lf, err := c.openLostFound(root)
@@ -320,7 +320,7 @@ func (c *checker) lostFound() error {
 		return err
 	}
 	if lf == nil {
-		c.hopeless("Not enough free space for lost+found: %d inodes remain without a directory entry", len(lost))
+		c.unrepairable("Not enough free space for lost+found: %d inodes remain without a directory entry", len(lost))
 		return nil
 	}
 	for len(lost) > 0 {
@@ -340,7 +340,7 @@ func (c *checker) lostFound() error {
 					return err
 				}
 			}
-			if err := c.ordinary(ip); err != nil {
+			if err := c.clearSystemFlag(ip); err != nil {
 				return err
 			}
 			name := fmt.Sprintf("lost_%s_%d", kindName(ip), ip.addr)
@@ -357,7 +357,7 @@ func (c *checker) lostFound() error {
 				lf.found++
 			}
 		}
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 		for _, ip := range lost[:k] {
@@ -377,9 +377,9 @@ func (c *checker) lostFound() error {
 	return nil
 }
 
-// renamed restores the names of orphaned inodes whose entries were removed because of a damaged
+// restoreNames restores the names of orphaned inodes whose entries were removed because of a damaged
 // field. It returns the inodes that are still orphaned.
-func (c *checker) renamed(lost []*inode) (rest []*inode, err error) {
+func (c *checker) restoreNames(lost []*inode) (rest []*inode, err error) {
 	for _, ip := range lost {
 		at, ok := c.maybe[ip.addr]
 		up := c.find(at.dir)
@@ -405,7 +405,7 @@ func (c *checker) renamed(lost []*inode) (rest []*inode, err error) {
 		} else if err != nil {
 			return nil, err
 		}
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return nil, err
 		}
 		c.problem("Inode %d has no directory entry: relinking it as %q in directory %d", ip.addr, at.text, at.dir)
@@ -475,7 +475,7 @@ func (c *checker) openLostFound(root *inode) (*inode, error) {
 	if err := rd.AddEntry("lost+found", num, ondisk.DTDir); err != nil {
 		return nil, err
 	}
-	if err := c.place(tx); err != nil {
+	if err := c.writeInPlace(tx); err != nil {
 		return nil, err
 	}
 	root.found++

@@ -25,7 +25,7 @@ func (c *checker) checkRindex() error {
 	var good []ondisk.Rindex
 	end := c.g.SBBlock() + 1
 	for i, r := range rgs {
-		if !c.possible(r) || r.Addr < end {
+		if !c.plausibleGroup(r) || r.Addr < end {
 			c.problem("Entry %d of the rindex is invalid: resource group with %d header and %d data blocks at block %d", i, r.Length, r.Data, r.Addr)
 			bad = true
 			continue
@@ -33,7 +33,7 @@ func (c *checker) checkRindex() error {
 		good = append(good, r)
 		end = r.Data0 + uint64(r.Data)
 	}
-	if err := c.whole(); err != nil {
+	if err := c.checkDeviceSize(); err != nil {
 		return err
 	}
 	for i := range good {
@@ -53,7 +53,7 @@ func (c *checker) checkRindex() error {
 		if good, err = c.scan(good); err != nil {
 			return err
 		}
-		if err := c.whole(); err != nil {
+		if err := c.checkDeviceSize(); err != nil {
 			return err
 		}
 		if len(good) == 0 {
@@ -88,7 +88,7 @@ func (c *checker) findMaster() error {
 	n := 0
 	switch {
 	case err == nil:
-		if n, err = c.nameSystem(master); damaged(err) {
+		if n, err = c.relinkEarlySystem(master); damaged(err) {
 			return nil // master's entries are damaged; it is rebuilt later
 		} else if err != nil {
 			return err
@@ -111,30 +111,30 @@ func (c *checker) findMaster() error {
 	return c.checkRindex()
 }
 
-// possible reports whether an rindex entry is plausible, without reading the disk. An entry that is
+// plausibleGroup reports whether an rindex entry is plausible, without reading the disk. An entry that is
 // valid but extends beyond the device is not damaged. It means that the device has shrunk, and
-// possible records the number of missing blocks in c.lacks.
-func (c *checker) possible(r ondisk.Rindex) bool {
+// plausibleGroup records the number of missing blocks in c.missingBlocks.
+func (c *checker) plausibleGroup(r ondisk.Rindex) bool {
 	end := r.Data0 + uint64(r.Data)
 	if r.Addr <= c.g.SBBlock() || r.Data == 0 || r.Data%ondisk.NBBY != 0 || r.Bitbytes != r.Data/ondisk.NBBY ||
 		r.Data0 != r.Addr+uint64(r.Length) || uint64(r.Length) < c.g.BitBlocks(uint64(r.Data)) || uint64(r.Length) > c.g.BitBlocks(uint64(r.Data))+1 || end <= r.Data0 {
 		return false
 	}
 	if have := c.f.Blocks(); end > have {
-		c.lacks = max(c.lacks, end-have)
+		c.missingBlocks = max(c.missingBlocks, end-have)
 		return false
 	}
 	return true
 }
 
-// whole returns ErrShort if any resource group extends beyond the end of the device.
-func (c *checker) whole() error {
-	if c.lacks == 0 {
+// checkDeviceSize returns ErrShort if any resource group extends beyond the end of the device.
+func (c *checker) checkDeviceSize() error {
+	if c.missingBlocks == 0 {
 		return nil
 	}
 	have := uint64(c.f.Device().Size())
 	return fmt.Errorf("%w: the filesystem needs %d bytes and the device has %d, so %d bytes are missing; restore the device to its original size and check again",
-		ErrShort, have+c.lacks<<c.g.Shift, have, c.lacks<<c.g.Shift)
+		ErrShort, have+c.missingBlocks<<c.g.Shift, have, c.missingBlocks<<c.g.Shift)
 }
 
 // header decodes b, read from block a, as a resource group header and returns the matching rindex
@@ -145,7 +145,7 @@ func (c *checker) header(b []byte, a uint64) (ondisk.Rindex, bool) {
 		return ondisk.Rindex{}, false
 	}
 	r := ondisk.Rindex{Addr: a, Length: uint32(h.Data0 - a), Data0: h.Data0, Data: h.Data, Bitbytes: h.Bitbytes}
-	return r, c.possible(r)
+	return r, c.plausibleGroup(r)
 }
 
 // headerIn reports whether one of the first blocks of a gap is a resource group header.
@@ -198,14 +198,14 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 		a = next
 		c.cfg.Progress("scan", a, c.f.Blocks())
 	}
-	return c.between(out), nil
+	return c.fillGroupGaps(out), nil
 }
 
-// between adds the groups that have lost both their rindex entry and their header. It fills gaps
+// fillGroupGaps adds the groups that have lost both their rindex entry and their header. It fills gaps
 // between known groups, and before the first, with groups of the same size as the known ones. Any
 // remainder becomes a group if it contains filesystem metadata, because mkfs gives journals their
 // own groups.
-func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
+func (c *checker) fillGroupGaps(rgs []ondisk.Rindex) []ondisk.Rindex {
 	var like ondisk.Rindex // a group that is directly followed by another
 	for i := 1; i < len(rgs); i++ {
 		if r := rgs[i-1]; r.Data0+uint64(r.Data) <= rgs[i].Addr && rgs[i].Addr-r.Data0-uint64(r.Data) < ondisk.NBBY {
@@ -224,7 +224,7 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 		first := len(out)
 		add := func(at, length, data uint64) bool {
 			x := ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data), Bitbytes: uint32(data / ondisk.NBBY)}
-			if !c.possible(x) {
+			if !c.plausibleGroup(x) {
 				return false
 			}
 			c.problem("Resource group at block %d has neither an entry in the rindex nor a header: recreating both", at)
@@ -235,7 +235,7 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 		for step > 0 && at >= end+step && add(at-step, uint64(like.Length), uint64(like.Data)) {
 			at -= step
 		}
-		if at > end && c.inhabited(end, at) {
+		if at > end && c.containsMetadata(end, at) {
 			length, data := c.g.SplitRG(at - end)
 			add(end, length, data)
 		}
@@ -245,9 +245,9 @@ func (c *checker) between(rgs []ondisk.Rindex) []ondisk.Rindex {
 	return out
 }
 
-// inhabited reports whether the blocks [from, to) include a dinode or log header that carries its
+// containsMetadata reports whether the blocks [from, to) include a dinode or log header that carries its
 // own address.
-func (c *checker) inhabited(from, to uint64) bool {
+func (c *checker) containsMetadata(from, to uint64) bool {
 	for a := from; a < to; a++ {
 		b, err := c.f.Block(a)
 		if err != nil {
@@ -345,7 +345,7 @@ func (c *checker) loadRindex() error {
 	c.f.Drop()
 	c.f.Believe(nil)
 	rgs, err := c.f.RGs()
-	if c.found != nil && (err != nil || len(rgs) < len(c.found) || slices.ContainsFunc(rgs, func(r ondisk.Rindex) bool { return !c.possible(r) })) {
+	if c.found != nil && (err != nil || len(rgs) < len(c.found) || slices.ContainsFunc(rgs, func(r ondisk.Rindex) bool { return !c.plausibleGroup(r) })) {
 		rgs, err = c.found, nil // journal replay did not restore the file either
 	} else {
 		c.found = nil

@@ -126,7 +126,7 @@ func (s *scanner) scan(r *ondisk.Rindex) (*group, error) {
 	}
 	s.at, out.zero = dinodesIn(s.at[:0], s.g, out.bits, r)
 	err := eachBlock(s.f, &s.buf, s.at, func(a uint64, b []byte) error {
-		if s.g.GetState(out.bits, a-r.Data0) != ondisk.DinodeSt || !s.plain(out, a, b) {
+		if s.g.GetState(out.bits, a-r.Data0) != ondisk.DinodeSt || !s.recordIfClean(out, a, b) {
 			out.rest = append(out.rest, a)
 		}
 		return nil
@@ -147,9 +147,9 @@ func (s *scanner) valid(a uint64) bool {
 	return true
 }
 
-// plain records an inode in out and returns true if the inode needs no further checking. Each
+// recordIfClean records an inode in out and returns true if the inode needs no further checking. Each
 // condition that it rejects is one that walkInode reports or handles specially.
-func (s *scanner) plain(out *group, addr uint64, b []byte) bool {
+func (s *scanner) recordIfClean(out *group, addr uint64, b []byte) bool {
 	ip := &s.ip
 	if ondisk.CheckMeta(b, ondisk.TypeDI) != nil || ip.Decode(b) != nil {
 		return false

@@ -11,12 +11,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// mend repairs the dinode fields that must be valid before the rest can be read: the header, and
+// repairDinodeHeader repairs the dinode fields that must be valid before the rest can be read: the header, and
 // the height of a directory without a hash table. It reports whether it changed b.
 //
-// mend acts only if the other fields show that b is an inode. The mode must be valid, and the
+// repairDinodeHeader acts only if the other fields show that b is an inode. The mode must be valid, and the
 // dinode must carry either its own address or the formal number from its directory entry.
-func (c *checker) mend(addr, formal uint64, b []byte) (bool, error) {
+func (c *checker) repairDinodeHeader(addr, formal uint64, b []byte) (bool, error) {
 	var d ondisk.Dinode
 	if err := d.Decode(b); err != nil {
 		return false, err
@@ -71,7 +71,7 @@ func (c *checker) checkSystem() error {
 				return err
 			}
 		}
-		changed, err := c.mend(num.Addr, num.Formal, b)
+		changed, err := c.repairDinodeHeader(num.Addr, num.Formal, b)
 		if err != nil {
 			return err
 		}
@@ -82,7 +82,7 @@ func (c *checker) checkSystem() error {
 			// The dinode is lost. Master and root are recreated now, and other inodes once blocks
 			// can be allocated.
 			if num == c.f.Super.Master || num == c.f.Super.Root {
-				made, err := c.remakeTop(num, num == c.f.Super.Master, false)
+				made, err := c.recreateTopDir(num, num == c.f.Super.Master, false)
 				if err != nil {
 					return err
 				}
@@ -93,7 +93,7 @@ func (c *checker) checkSystem() error {
 			}
 			continue
 		}
-		if c.mendSystem(entry, &d, mode) {
+		if c.repairSystemDinode(entry, &d, mode) {
 			changed = true
 		}
 		if changed {
@@ -120,7 +120,7 @@ func (c *checker) checkSystem() error {
 		})
 		if err != nil && num == c.f.Super.Master && !remade {
 			remade = true
-			if _, err := c.remakeTop(num, true, true); err != nil {
+			if _, err := c.recreateTopDir(num, true, true); err != nil {
 				return err
 			}
 			delete(seen, num.Addr)
@@ -130,9 +130,9 @@ func (c *checker) checkSystem() error {
 	return nil
 }
 
-// mendSystem corrects the fields of a system dinode and reports whether it needs to be written.
+// repairSystemDinode corrects the fields of a system dinode and reports whether it needs to be written.
 // mode is the dinode's mode as read from the disk.
-func (c *checker) mendSystem(entry fs.Entry, d *ondisk.Dinode, mode uint32) (changed bool) {
+func (c *checker) repairSystemDinode(entry fs.Entry, d *ondisk.Dinode, mode uint32) (changed bool) {
 	num := entry.Inum
 	if one := (d.Num.Addr == num.Addr) != (d.Num.Formal == num.Formal); one {
 		c.problem("System inode %d records its number as %d/%d, but its directory entry has %d/%d", num.Addr, d.Num.Formal, d.Num.Addr, num.Formal, num.Addr)
@@ -201,7 +201,7 @@ func (c *checker) rebuildSystem() error {
 		if _, err := c.f.System(s.name); !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if ok, err := c.rejoin(s.name); err != nil {
+		if ok, err := c.relinkInMaster(s.name); err != nil {
 			return fmt.Errorf("find %s: %w", s.name, err)
 		} else if ok {
 			continue
@@ -216,18 +216,18 @@ func (c *checker) rebuildSystem() error {
 		}
 	}
 	for _, dir := range []string{"jindex", "per_node"} {
-		if err := c.adopt(dir); err != nil {
+		if err := c.relinkSystemFiles(dir); err != nil {
 			return fmt.Errorf("relink the files of %s: %w", dir, err)
 		}
 	}
 	return nil
 }
 
-// adopt links system files back into jindex or per_node after their entries, or the whole
+// relinkSystemFiles links system files back into jindex or per_node after their entries, or the whole
 // directory, were lost. It visits the files in address order, in which mkfs numbers them, and gives
 // each the first free name. rebuildJournals recreates files that are still missing, and lostFound
 // handles any that are left over.
-func (c *checker) adopt(dir string) error {
+func (c *checker) relinkSystemFiles(dir string) error {
 	next := map[string]int{}
 	return c.each(func(ip *inode) error {
 		if !ip.system || ip.dir || ip.unlinked || ip.found > 0 {
@@ -273,7 +273,7 @@ func (c *checker) adopt(dir string) error {
 			return err
 		}
 		ip.found++
-		if err := c.place(tx); err != nil {
+		if err := c.writeInPlace(tx); err != nil {
 			return err
 		}
 		if kind != "journal" {
@@ -282,7 +282,7 @@ func (c *checker) adopt(dir string) error {
 		delete(c.missing, n)
 		j, err := journal.Open(c.f, n)
 		if err != nil {
-			return nil // mendJournals fills its holes
+			return nil // fillJournalHoles fills its holes
 		}
 		if h, err := j.Head(); err == nil && h.Clean() {
 			return nil
@@ -302,7 +302,7 @@ func (c *checker) makeSystem(name string, mode uint32, content []byte) error {
 	}
 	addr, err := tx.Alloc(true)
 	if errors.Is(err, fs.ErrNoSpace) {
-		c.hopeless("Not enough free space to recreate %s", name)
+		c.unrepairable("Not enough free space to recreate %s", name)
 		return nil
 	}
 	if err != nil {
@@ -331,7 +331,7 @@ func (c *checker) makeSystem(name string, mode uint32, content []byte) error {
 	if err := master.AddEntry(name, num, typ); err != nil {
 		return err
 	}
-	if err := c.place(tx); err != nil {
+	if err := c.writeInPlace(tx); err != nil {
 		return err
 	}
 	links := uint32(1)

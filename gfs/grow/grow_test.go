@@ -75,7 +75,7 @@ func statfs(t testing.TB, f *fs.FS) uint64 {
 }
 
 // TestGrow grows filesystems of various sizes and block sizes several times in a row, including
-// ones with few resource groups (rows 9 and 10 of gfs/fsck/testdata/pains.md). fsck.gfs2 must find
+// ones with few resource groups (rows 9 and 10 of gfs/fsck/testdata/known-problems.md). fsck.gfs2 must find
 // no problems.
 func TestGrow(t *testing.T) {
 	t.Parallel()
@@ -195,7 +195,7 @@ func fill(t testing.TB, d journal.Device, f *fs.FS) {
 }
 
 // TestGrowHalfEntry grows a filesystem whose rindex ends with a partial entry from gfs2_grow (row
-// 11 of gfs/fsck/testdata/pains.md).
+// 11 of gfs/fsck/testdata/known-problems.md).
 func TestGrowHalfEntry(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})
@@ -229,8 +229,8 @@ func TestGrowHalfEntry(t *testing.T) {
 	gfstest.FsckClean(t, path)
 }
 
-// judge writes a crash state to a file and checks it with fsck.gfs2.
-func judge(t *testing.T, what string, d *disk.Overlay) {
+// checkCrashState writes a crash state to a file and checks it with fsck.gfs2.
+func checkCrashState(t *testing.T, what string, d *disk.Overlay) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "state")
 	out, err := os.Create(path)
@@ -264,9 +264,9 @@ func judge(t *testing.T, what string, d *disk.Overlay) {
 	}
 }
 
-// cut runs a change on an image and simulates a power failure at every point. It recovers each
+// simulatePowerCuts runs a change on an image and simulates a power failure at every point. It recovers each
 // state and checks that ok returns true. fsck.gfs2 checks every nth state.
-func cut(t *testing.T, path string, limit int, change func(d journal.Device, f *fs.FS) error, ok func(f *fs.FS) bool) {
+func simulatePowerCuts(t *testing.T, path string, limit int, change func(d journal.Device, f *fs.FS) error, ok func(f *fs.FS) bool) {
 	base := gfstest.Open(t, path)
 	rec := powercut.New(base)
 	if err := change(rec, open(t, rec)); err != nil {
@@ -283,7 +283,7 @@ func cut(t *testing.T, path string, limit int, change func(d journal.Device, f *
 			t.Errorf("%s: neither old nor new", what)
 		}
 		if n++; n%7 == 0 {
-			judge(t, what, d)
+			checkCrashState(t, what, d)
 		}
 	})
 	if err != nil {
@@ -293,7 +293,7 @@ func cut(t *testing.T, path string, limit int, change func(d journal.Device, f *
 		t.Errorf("%d states", n)
 	}
 	d := disk.NewOverlay(rec)
-	judge(t, "end", d)
+	checkCrashState(t, "end", d)
 }
 
 func TestGrowPowerCut(t *testing.T) {
@@ -302,7 +302,7 @@ func TestGrowPowerCut(t *testing.T) {
 	path := gfstest.Make(t, 40<<20, mkfs.Config{})
 	larger(t, path, 120<<20)
 	seen := map[int]bool{}
-	cut(t, path, gfstest.Cuts(t, 6), growAll, func(f *fs.FS) bool {
+	simulatePowerCuts(t, path, gfstest.Cuts(t, 6), growAll, func(f *fs.FS) bool {
 		rgs, err := f.RGs()
 		seen[len(rgs)] = true
 		return err == nil && (len(rgs) == 2 || len(rgs) == 3)
@@ -371,7 +371,7 @@ func TestAddJournalsPowerCut(t *testing.T) {
 	testproc.Need(t, "fsck.gfs2")
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})
 	seen := map[int]bool{}
-	cut(t, path, gfstest.Cuts(t, 5), addJournals(2, 8), func(f *fs.FS) bool {
+	simulatePowerCuts(t, path, gfstest.Cuts(t, 5), addJournals(2, 8), func(f *fs.FS) bool {
 		n, err := f.Journals()
 		seen[n] = true
 		return err == nil && (n == 1 || n == 3)
@@ -382,7 +382,7 @@ func TestAddJournalsPowerCut(t *testing.T) {
 }
 
 // TestAddJournalsNoSpace checks that a lack of space is detected before anything is written (row 12
-// of gfs/fsck/testdata/pains.md), and that a fragmented filesystem gets fragmented journals.
+// of gfs/fsck/testdata/known-problems.md), and that a fragmented filesystem gets fragmented journals.
 func TestAddJournalsNoSpace(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})

@@ -77,7 +77,7 @@ func afterKill(t testing.TB, name string) map[string]string {
 
 // TestKernelJournal replays the journal of a killed kernel. fsck.gfs2 must find no problems, every
 // synced file must exist, and statfs must be correct. fsck.gfs2's own replay gets statfs wrong (row
-// 2 of gfs/fsck/testdata/pains.md).
+// 2 of gfs/fsck/testdata/known-problems.md).
 func TestKernelJournal(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{gfstest.Dirty4096, gfstest.Dirty1024} {

@@ -169,7 +169,7 @@ func blocks(t testing.TB, saved []byte) []byte {
 }
 
 // TestNothingLeaks checks that the saved file contains no file data (stuffed or not), link targets
-// or attribute values, including copies in the journals (row 24 of gfs/fsck/testdata/pains.md).
+// or attribute values, including copies in the journals (row 24 of gfs/fsck/testdata/known-problems.md).
 // With NoNames it must contain no names either.
 func TestNothingLeaks(t *testing.T) {
 	t.Parallel()
@@ -257,7 +257,7 @@ func TestWhole(t *testing.T) {
 }
 
 // TestRestoreFails checks that Restore fails for a truncated file, a flipped bit, a device that is
-// too small, and a device that fails or drops writes (row 30 of gfs/fsck/testdata/pains.md). It
+// too small, and a device that fails or drops writes (row 30 of gfs/fsck/testdata/known-problems.md). It
 // must detect the first two before it writes anything.
 func TestRestoreFails(t *testing.T) {
 	t.Parallel()

@@ -9,7 +9,7 @@ import (
 )
 
 // TestFindMount looks up a mount by device and by path, including a mount point with spaces (row 29
-// of gfs/fsck/testdata/pains.md). The sysfs directory must be found by the device number.
+// of gfs/fsck/testdata/known-problems.md). The sysfs directory must be found by the device number.
 func TestFindMount(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

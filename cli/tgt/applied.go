@@ -23,16 +23,16 @@ import (
 // edits, the type memory records the file's settings from the last time it was applied on this
 // node.
 
-// saying holds the settings of a target as a configuration file specifies them.
-type saying struct {
-	Params   map[string]string `json:"params"` // includes state
-	LUNs     map[int]lunSaying `json:"luns"`
-	Rules    []string          `json:"rules"`    // tgtadm's -I and -Q options with their values
-	Incoming map[string]string `json:"incoming"` // digests of the secrets, by name
-	Outgoing map[string]string `json:"outgoing"`
+// targetSettings holds the settings of a target as a configuration file specifies them.
+type targetSettings struct {
+	Params   map[string]string   `json:"params"` // includes state
+	LUNs     map[int]lunSettings `json:"luns"`
+	Rules    []string            `json:"rules"`    // tgtadm's -I and -Q options with their values
+	Incoming map[string]string   `json:"incoming"` // digests of the secrets, by name
+	Outgoing map[string]string   `json:"outgoing"`
 }
 
-type lunSaying struct {
+type lunSettings struct {
 	Path      string `json:"path"`
 	Block     int    `json:"block"` // 0 means the disk's current block size
 	ReadOnly  bool   `json:"read_only"`
@@ -43,30 +43,30 @@ type lunSaying struct {
 // discovery is the pseudo-target to which discovery accounts are bound.
 const discovery = "discovery"
 
-// key returns the key of a target in memory.Targets.
+// key returns the key of a target in appliedRecord.Targets.
 func key(iqn string) string { return strings.ToLower(iqn) }
 
 // on returns the settings that disk has if it matches l. An unspecified block size is taken from
 // disk.
-func (l lunSaying) on(disk lunSaying) lunSaying {
+func (l lunSettings) on(disk lunSettings) lunSettings {
 	if l.Block == 0 {
 		l.Block = disk.Block
 	}
 	return l
 }
 
-// memory records the settings that were last applied from configuration files, by target.
-type memory struct {
-	Cluster string            `json:"cluster"` // uuid
-	Key     string            `json:"key"`     // HMAC key for the digests of secrets
-	Targets map[string]saying `json:"targets"`
+// appliedRecord records the settings that were last applied from configuration files, by target.
+type appliedRecord struct {
+	Cluster string                    `json:"cluster"` // uuid
+	Key     string                    `json:"key"`     // HMAC key for the digests of secrets
+	Targets map[string]targetSettings `json:"targets"`
 
 	path string
 }
 
-// memoryFile returns the path of the record. It is stored with the node's data, or next to the
+// appliedFile returns the path of the record. It is stored with the node's data, or next to the
 // socket if that is not the default one.
-func memoryFile(socket string) string {
+func appliedFile(socket string) string {
 	dir := filepath.Dir(socket)
 	if socket == verbs.DefaultSocket {
 		dir = "/var/lib/blockhouse"
@@ -74,22 +74,22 @@ func memoryFile(socket string) string {
 	return filepath.Join(dir, "imported-targets.json")
 }
 
-// recall loads the record for a cluster. It returns an empty record if the file is missing, is
+// loadApplied loads the record for a cluster. It returns an empty record if the file is missing, is
 // unreadable or belongs to another cluster.
-func recall(path, cluster string) *memory {
-	m := &memory{}
+func loadApplied(path, cluster string) *appliedRecord {
+	m := &appliedRecord{}
 	if b, err := os.ReadFile(path); err != nil || json.Unmarshal(b, m) != nil || m.Cluster != cluster || m.Key == "" {
-		m = &memory{Cluster: cluster, Key: rand.Text()}
+		m = &appliedRecord{Cluster: cluster, Key: rand.Text()}
 	}
 	if m.Targets == nil {
-		m.Targets = map[string]saying{}
+		m.Targets = map[string]targetSettings{}
 	}
 	m.path = path
 	return m
 }
 
-// keep saves the record. A user without write access works without one.
-func (m *memory) keep() error {
+// save saves the record. A user without write access works without one.
+func (m *appliedRecord) save() error {
 	b, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return err
@@ -97,14 +97,14 @@ func (m *memory) keep() error {
 	return durable.WriteFile(m.path, append(b, '\n'), 0o600)
 }
 
-func (m *memory) digest(secret string) string {
+func (m *appliedRecord) digest(secret string) string {
 	h := hmac.New(sha256.New, []byte(m.Key))
 	h.Write([]byte(secret))
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // has reports whether a previously applied file specified this secret for this account.
-func (m *memory) has(u [2]string) bool {
+func (m *appliedRecord) has(u [2]string) bool {
 	d := m.digest(u[1])
 	for _, s := range m.Targets {
 		if s.Incoming[u[0]] == d || s.Outgoing[u[0]] == d {
@@ -115,13 +115,13 @@ func (m *memory) has(u [2]string) bool {
 }
 
 // of returns the settings that the file specifies for a target.
-func (m *memory) of(t *confTarget) saying {
-	s := saying{Params: map[string]string{}, LUNs: map[int]lunSaying{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
+func (m *appliedRecord) of(t *confTarget) targetSettings {
+	s := targetSettings{Params: map[string]string{}, LUNs: map[int]lunSettings{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
 	for _, kv := range t.params {
 		s.Params[kv[0]] = kv[1]
 	}
 	for _, l := range t.luns {
-		s.LUNs[l.number] = l.saying()
+		s.LUNs[l.number] = l.settings()
 	}
 	for _, a := range t.addresses {
 		s.Rules = append(s.Rules, "-I "+a)
@@ -142,8 +142,8 @@ func (m *memory) of(t *confTarget) saying {
 	return s
 }
 
-func (l *confLUN) saying() lunSaying {
-	s := lunSaying{Path: l.path, NoCache: l.cache != nil && !*l.cache}
+func (l *confLUN) settings() lunSettings {
+	s := lunSettings{Path: l.path, NoCache: l.cache != nil && !*l.cache}
 	if !strings.HasPrefix(l.path, "volume:") {
 		if abs, err := filepath.Abs(l.path); err == nil {
 			s.Path = abs
@@ -169,10 +169,10 @@ func (l *confLUN) saying() lunSaying {
 	return s
 }
 
-// shown returns a target's current settings in the cluster, in the same form as a file's settings.
+// currentSettings returns a target's current settings in the cluster, in the same form as a file's settings.
 // The secrets are empty because the API does not reveal them.
-func (s *session) shown(t *api.Target) saying {
-	out := saying{Params: map[string]string{"state": "ready"}, LUNs: map[int]lunSaying{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
+func (s *session) currentSettings(t *api.Target) targetSettings {
+	out := targetSettings{Params: map[string]string{"state": "ready"}, LUNs: map[int]lunSettings{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
 	for _, p := range api.TargetParams {
 		out.Params[p.Name] = p.Default
 	}
@@ -184,7 +184,7 @@ func (s *session) shown(t *api.Target) saying {
 	}
 	for _, l := range t.LUNs {
 		v := s.volume(l.Volume)
-		out.LUNs[l.LUN] = lunSaying{Path: backing(v, l.Volume), Block: blockSize(v), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache}
+		out.LUNs[l.LUN] = lunSettings{Path: backing(v, l.Volume), Block: blockSize(v), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache}
 	}
 	addrs, names := split(&t.ACL)
 	for _, a := range addrs {
@@ -232,8 +232,8 @@ func hasRule(rules []string, r string) bool {
 	return slices.ContainsFunc(rules, func(x string) bool { return sameRule(x, r) })
 }
 
-// lacks lists the settings in now, from the file, that the cluster's target there does not match.
-func (now *saying) lacks(there *saying) []string {
+// differences lists the settings in now, from the file, that the cluster's target there does not match.
+func (now *targetSettings) differences(there *targetSettings) []string {
 	var out []string
 	add := func(what string) {
 		if !slices.Contains(out, what) {

@@ -389,14 +389,14 @@ func TestSystemPointers(t *testing.T) {
 	}
 }
 
-// dying is a device with a range that becomes unreadable after a few reads.
-type dying struct {
+// failingDevice is a device with a range that becomes unreadable after a few reads.
+type failingDevice struct {
 	*disk.Overlay
 	from, to int64
 	left     *atomic.Int32
 }
 
-func (d dying) ReadAt(p []byte, off int64) (int, error) {
+func (d failingDevice) ReadAt(p []byte, off int64) (int, error) {
 	if off < d.to && off+int64(len(p)) > d.from && d.left.Add(-1) < 0 {
 		return 0, syscall.EIO
 	}
@@ -435,7 +435,7 @@ func TestUnreadable(t *testing.T) {
 	}
 	for what, a := range blocks {
 		for times := range int32(12) {
-			d := dying{disk.NewOverlay(hurt), int64(a) << 12, int64(a+1) << 12, &atomic.Int32{}}
+			d := failingDevice{disk.NewOverlay(hurt), int64(a) << 12, int64(a+1) << 12, &atomic.Int32{}}
 			d.left.Store(times)
 			_, err := fsck.Check(context.Background(), d, fsck.Config{Repair: true})
 			if d.left.Load() >= 0 && times > 0 {

@@ -36,7 +36,7 @@ func (a *admin) execute(p *plan, c *conf) error {
 		if code != 0 && !a.ignore {
 			a.printf("Command:\n\t%s\nexited with code: %d.\n", s.show, code)
 			if made[s.made] {
-				a.takeBack(s.made)
+				a.rollBack(s.made)
 			}
 			return exit(code)
 		}
@@ -45,8 +45,8 @@ func (a *admin) execute(p *plan, c *conf) error {
 	if a.pretend || c == nil {
 		return nil
 	}
-	a.remember(p, c)
-	return a.tidy(p.kept)
+	a.recordApplied(p, c)
+	return a.deleteUnusedVolumes(p.kept)
 }
 
 // setSecrets sets the secrets of existing accounts from the file. It runs before all other steps
@@ -79,7 +79,7 @@ func (a *admin) setSecrets(p *plan, c *conf) error {
 }
 
 // otherSecrets lists the accounts of a target whose secret differs from the one in the file.
-func (a *admin) otherSecrets(t *confTarget, there *saying) []string {
+func (a *admin) otherSecrets(t *confTarget, there *targetSettings) []string {
 	var out []string
 	ask := func(u [2]string) {
 		// The request permits a replacement nowhere, so it only reveals whether the secret differs.
@@ -102,22 +102,22 @@ func (a *admin) otherSecrets(t *confTarget, there *saying) []string {
 	return out
 }
 
-// remember records the file's current settings for the targets to which they were applied.
-func (a *admin) remember(p *plan, c *conf) {
+// recordApplied records the file's current settings for the targets to which they were applied.
+func (a *admin) recordApplied(p *plan, c *conf) {
 	for _, t := range c.targets {
 		if !p.left[key(t.iqn)] {
-			a.memory.Targets[key(t.iqn)] = a.memory.of(t)
+			a.applied.Targets[key(t.iqn)] = a.applied.of(t)
 		}
 	}
 	if c.outgoing != nil || len(c.incoming) > 0 {
-		a.memory.Targets[discovery] = a.memory.of(&confTarget{incoming: c.incoming, outgoing: c.outgoing})
+		a.applied.Targets[discovery] = a.applied.of(&confTarget{incoming: c.incoming, outgoing: c.outgoing})
 	}
-	_ = a.memory.keep() // a user without write access works without the record
+	_ = a.applied.save() // a user without write access works without the record
 }
 
-// takeBack deletes a target that could not be completed, along with the volumes that were created
+// rollBack deletes a target that could not be completed, along with the volumes that were created
 // for it.
-func (a *admin) takeBack(iqn string) {
+func (a *admin) rollBack(iqn string) {
 	s := *a.session
 	s.st, s.keep = nil, true
 	left := func(err error) {
@@ -140,15 +140,15 @@ func (a *admin) takeBack(iqn string) {
 		if slices.Contains(a.volumes, l.Volume) {
 			continue
 		}
-		if err := s.forget(&l); err != nil {
+		if err := s.deleteVolumeOf(&l); err != nil {
 			a.warn("could not delete volume %s: %v", l.Volume, reason(err))
 		}
 	}
 	a.warn("target %s was removed again, because it could not be fully configured", iqn)
 }
 
-// tidy deletes the volumes that were kept for a recreated target but not reused.
-func (a *admin) tidy(kept []string) error {
+// deleteUnusedVolumes deletes the volumes that were kept for a recreated target but not reused.
+func (a *admin) deleteUnusedVolumes(kept []string) error {
 	if len(kept) == 0 {
 		return nil
 	}
@@ -161,7 +161,7 @@ func (a *admin) tidy(kept []string) error {
 		if v := s.volume(name); v == nil || len(v.LUNs) > 0 {
 			continue
 		}
-		if err := s.forget(&api.LUN{Volume: name}); err != nil {
+		if err := s.deleteVolumeOf(&api.LUN{Volume: name}); err != nil {
 			return err
 		}
 	}

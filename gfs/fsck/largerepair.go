@@ -11,7 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// large is a repair that does not fit in a journal. For the duration of the repair, the journal is
+// largeRepair is a repair that does not fit in a journal. For the duration of the repair, the journal is
 // relocated to blocks that are free both before and after the repair, and is enlarged as needed.
 // The steps are:
 //
@@ -22,7 +22,7 @@ import (
 //	mark the temporary blocks as free         through the journal
 //
 // A crash between two steps leaves unused blocks that are marked as used.
-type large struct {
+type largeRepair struct {
 	g      ondisk.Geometry
 	j      *journal.Journal
 	place  []fs.Change // the journal's temporary blocks
@@ -35,8 +35,8 @@ type large struct {
 
 // planLarge finds space for a temporary journal that can hold the changes. It writes nothing, and
 // returns fs.ErrNoSpace if there is not enough space.
-func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.Change) (*large, error) {
-	l := &large{g: before.Geometry(), j: j}
+func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.Change) (*largeRepair, error) {
+	l := &largeRepair{g: before.Geometry(), j: j}
 	after, err := fs.Open(o)
 	if err != nil {
 		return nil, err
@@ -107,7 +107,7 @@ func planLarge(o *disk.Overlay, before *fs.FS, j *journal.Journal, changed []fs.
 
 // put writes the repair. The blocks in fresh, which nothing refers to yet, are written before the
 // repair's transaction.
-func (l *large) put(dev journal.Device, fresh []fs.Change) error {
+func (l *largeRepair) put(dev journal.Device, fresh []fs.Change) error {
 	if err := l.j.Put(dev, l.place, l.taken); err != nil {
 		return err
 	}

@@ -18,10 +18,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestBesideTgtAdmin generates random targets.conf files in all syntax variants and compares our
+// TestAgainstTgtAdmin generates random targets.conf files in all syntax variants and compares our
 // commands with those that the original tgt-admin prints. sameCommands handles the intended
 // differences.
-func TestBesideTgtAdmin(t *testing.T) {
+func TestAgainstTgtAdmin(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "tgt-admin", "perl")
 	testproc.NeedRoot(t, "because tgt-admin refuses other users")
@@ -326,7 +326,7 @@ func (g *confWriter) checkSecrets(t *testing.T, seed uint64, conf, real string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := understand(es)
+	c, err := interpretConf(es)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -150,11 +150,11 @@ func TestMemoryOfEmpty(t *testing.T) {
 	}
 }
 
-// TestPains checks that every row of the table of known problems (testdata/pains.md) names an
+// TestKnownProblems checks that every row of the table of known problems (testdata/known-problems.md) names an
 // existing test.
-func TestPains(t *testing.T) {
+func TestKnownProblems(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("testdata/pains.md")
+	page, err := os.ReadFile("testdata/known-problems.md")
 	if err != nil {
 		t.Fatal(err)
 	}

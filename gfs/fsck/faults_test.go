@@ -28,8 +28,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// made describes a filesystem that mkfs.gfs2 creates.
-type made struct {
+// fsParams describes a filesystem that mkfs.gfs2 creates.
+type fsParams struct {
 	name  string
 	args  string
 	grown bool // created smaller, and grown when half full
@@ -38,7 +38,7 @@ type made struct {
 
 // makes covers the variations that the options of mkfs.gfs2 allow. The first few are part of every
 // run.
-var makes = []made{
+var makes = []fsParams{
 	{name: "4096", args: "-b 4096 -j 2 -J 8"},
 	{name: "1024", args: "-b 1024 -j 2 -J 8 -r 32", dirty: true},
 	{name: "512", args: "-b 512 -j 1 -J 8 -r 32"},
@@ -62,8 +62,8 @@ var makes = []made{
 	{name: "1801, not aligned", args: "-b 4096 -j 4 -J 8 -o format=1801,align=0", dirty: true},
 }
 
-// used is a populated filesystem to be damaged.
-type used struct {
+// populatedFS is a populated filesystem to be damaged.
+type populatedFS struct {
 	name      string
 	path      string
 	blockSize int
@@ -72,7 +72,7 @@ type used struct {
 }
 
 // use creates and populates filesystem i of makes.
-func use(t *testing.T, i int) *used {
+func use(t *testing.T, i int) *populatedFS {
 	t.Helper()
 	m := makes[i]
 	const now = 1700000000
@@ -118,7 +118,7 @@ func use(t *testing.T, i int) *used {
 		}
 	}
 
-	u := &used{name: m.name, path: path}
+	u := &populatedFS{name: m.name, path: path}
 	mounted := disk.NewOverlay(d)
 	f, err := fs.Open(mounted)
 	if err != nil {
@@ -134,8 +134,8 @@ func use(t *testing.T, i int) *used {
 	return u
 }
 
-// hurt returns a damaged in-memory copy and a description of the damage.
-func (u *used) hurt(t *testing.T, seed uint64) (*disk.Overlay, string) {
+// corrupt returns a damaged in-memory copy and a description of the damage.
+func (u *populatedFS) corrupt(t *testing.T, seed uint64) (*disk.Overlay, string) {
 	t.Helper()
 	d := disk.NewOverlay(gfstest.Open(t, u.path))
 	rng := rand.New(rand.NewPCG(seed, 7))
@@ -151,7 +151,7 @@ func (u *used) hurt(t *testing.T, seed uint64) (*disk.Overlay, string) {
 }
 
 // onDisk writes a copy to a file, for external tools.
-func (u *used) onDisk(t *testing.T, d *disk.Overlay) string {
+func (u *populatedFS) onDisk(t *testing.T, d *disk.Overlay) string {
 	t.Helper()
 	path := copyOf(t, u.path)
 	out, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -168,9 +168,9 @@ func (u *used) onDisk(t *testing.T, d *disk.Overlay) string {
 	return path
 }
 
-// peer runs fsck.gfs2 -y and returns the files that survive, or none if it crashes or hangs. It
+// repairWithFsckGFS2 runs fsck.gfs2 -y and returns the files that survive, or none if it crashes or hangs. It
 // normally needs a tenth of a second for these images.
-func peer(t *testing.T, path string) census.Census {
+func repairWithFsckGFS2(t *testing.T, path string) census.Census {
 	t.Helper()
 	err := exec.Command("prlimit", "--cpu=3", "--fsize=1099511627776", "fsck.gfs2", "-y", path).Run()
 	var exit *exec.ExitError
@@ -230,13 +230,13 @@ func TestNoWorseThanPeer(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			u := use(t, i)
-			u.cutOff(t, uint64(first))
+			u.checkTruncated(t, uint64(first))
 			for seed, n := first, 0; seed < last; seed++ {
 				if seed%len(makes) != i {
 					continue
 				}
 				t.Run(fmt.Sprint(seed), func(t *testing.T) {
-					u.judge(t, uint64(seed))
+					u.compareRepair(t, uint64(seed))
 					if n%50 == 0 && (i < 2 || testproc.Count(t, 0) > 0) {
 						u.kill(t, uint64(seed))
 					}
@@ -247,16 +247,16 @@ func TestNoWorseThanPeer(t *testing.T) {
 	}
 }
 
-// judge compares a repair with that of fsck.gfs2.
-func (u *used) judge(t *testing.T, seed uint64) {
+// compareRepair compares a repair with that of fsck.gfs2.
+func (u *populatedFS) compareRepair(t *testing.T, seed uint64) {
 	t.Helper()
-	d, what := u.hurt(t, seed)
+	d, what := u.corrupt(t, seed)
 	theirs := u.onDisk(t, d)
 	saved, lines, bad := repairOf(t, d)
 	if bad != "" {
 		t.Errorf("%s: %s", what, bad)
 	}
-	if lost := u.files.Lost(saved, peer(t, theirs)); len(lost) > 0 {
+	if lost := u.files.Lost(saved, repairWithFsckGFS2(t, theirs)); len(lost) > 0 {
 		t.Errorf("%s: fsck.gfs2 saves more than we do, %s", what, some(lost))
 	}
 	ours := u.onDisk(t, d)
@@ -275,13 +275,13 @@ func (u *used) judge(t *testing.T, seed uint64) {
 
 // kill interrupts a repair in the middle of its writes in several ways, and repairs again. The
 // second repair must preserve every file that an uninterrupted repair preserves.
-func (u *used) kill(t *testing.T, seed uint64) {
+func (u *populatedFS) kill(t *testing.T, seed uint64) {
 	t.Helper()
 	states := 2
 	if testproc.Count(t, 0) > 0 {
 		states = 7
 	}
-	d, what := u.hurt(t, seed)
+	d, what := u.corrupt(t, seed)
 	rec := powercut.New(d)
 	whole, _, bad := repairOf(t, rec)
 	if bad != "" {
@@ -310,8 +310,8 @@ func (u *used) kill(t *testing.T, seed uint64) {
 	}
 }
 
-// cutOff checks that a device that is truncated at any point within the filesystem is refused.
-func (u *used) cutOff(t *testing.T, seed uint64) {
+// checkTruncated checks that a device that is truncated at any point within the filesystem is refused.
+func (u *populatedFS) checkTruncated(t *testing.T, seed uint64) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 5))
 	st, err := os.Stat(u.path)
