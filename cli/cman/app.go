@@ -76,7 +76,8 @@ func Faces() []Face { return slices.Clone(commands) }
 func Main(argv0 string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	a := &App{Out: stdout, Err: stderr, Env: os.Getenv, Now: time.Now, Zone: time.Local, Columns: columns(stdout), Poll: 200 * time.Millisecond}
+	a := &App{Out: stdout, Err: stderr, Env: os.Getenv, Now: time.Now, Zone: time.Local, Columns: columns(stdout),
+		Poll: 200 * time.Millisecond}
 	return a.Run(ctx, argv0, args)
 }
 
@@ -202,7 +203,8 @@ func (c cluster) votes(n api.Node) int {
 	return 0
 }
 
-// requestFailed reports a failed request to clusterd with cman's messages, and returns the exit status.
+// requestFailed reports a failed request to clusterd with cman's messages, and returns the exit
+// status.
 func (a *App) requestFailed(err error) int {
 	e := api.AsError(err)
 	switch e.Code {
@@ -241,7 +243,8 @@ func (a *App) usage(err error) int {
 	return 1
 }
 
-// printHelpOrVersion handles -h and -V, which all ccs commands support, and reports whether either was given.
+// printHelpOrVersion handles -h and -V, which all ccs commands support, and reports whether either
+// was given.
 func (a *App) printHelpOrVersion(opts []getopt.Item, usage, program string) bool {
 	for _, o := range opts {
 		switch o.Short {

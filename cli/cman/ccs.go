@@ -72,8 +72,11 @@ func (a *App) ccsTool(args []string) int {
 		}
 	}
 	next := map[string]string{
-		"update": "clusteradm config import FILE", "addnode": "clusteradm token create, then clusteradm join HOST:PORT on the new node", "delnode": "clusteradm leave, on the node, or clusteradm node remove NODE",
-		"addfence": "clusteradm fence device add NAME AGENT --set NAME=VALUE", "delfence": "clusteradm fence device rm NAME", "create": "clusteradm init NAME",
+		"update":   "clusteradm config import FILE",
+		"addnode":  "clusteradm token create, then clusteradm join HOST:PORT on the new node",
+		"delnode":  "clusteradm leave, on the node, or clusteradm node remove NODE",
+		"addfence": "clusteradm fence device add NAME AGENT --set NAME=VALUE",
+		"delfence": "clusteradm fence device rm NAME", "create": "clusteradm init NAME",
 	}[op]
 	switch {
 	case next != "":

@@ -218,7 +218,8 @@ func (a *App) clustatXML(c cluster, all []group, member, service string) int {
 			if member != "" {
 				st = 1 - b2i(c.member(n))
 			}
-			fmt.Fprintf(a.Out, "    <node name=\"%s\" state=\"%d\" local=\"%d\" estranged=\"0\" rgmanager=\"%d\" rgmanager_master=\"0\" qdisk=\"0\" nodeid=\"0x%08x\"/>\n",
+			fmt.Fprintf(a.Out, "    <node name=\"%s\" state=\"%d\" local=\"%d\" estranged=\"0\" rgmanager=\"%d\" "+
+				"rgmanager_master=\"0\" qdisk=\"0\" nodeid=\"0x%08x\"/>\n",
 				esc(n.Name), b2i(c.member(n)), b2i(n.Name == c.Node), b2i(len(all) > 0 && c.serves(n)), n.Index)
 		}
 		fmt.Fprint(a.Out, "  </nodes>\n")

@@ -59,10 +59,12 @@ const (
 )
 
 var results = map[result]string{
-	done: "Success", failure: "Failure", aborted: "Aborted; service failed", noService: "Service does not exist", tryAgain: "Temporary failure; try again",
-	dependency: "Operation violates dependency rule", invalid: "Invalid operation for resource", noQuorum: "Operation requires quorum",
-	alreadyRunning: "Service is already running", isFrozen: "Failure: Service is frozen", noNode: "Target node dead / nonexistent",
-	fencing: "Fencing operation pending; try again later", notRunnable: "Service not runnable", notPermitted: "Permission denied",
+	done: "Success", failure: "Failure", aborted: "Aborted; service failed", noService: "Service does not exist",
+	tryAgain: "Temporary failure; try again", dependency: "Operation violates dependency rule",
+	invalid: "Invalid operation for resource", noQuorum: "Operation requires quorum",
+	alreadyRunning: "Service is already running", isFrozen: "Failure: Service is frozen",
+	noNode: "Target node dead / nonexistent", fencing: "Fencing operation pending; try again later",
+	notRunnable: "Service not runnable", notPermitted: "Permission denied",
 	notRelocated: "Failed; service running on original owner",
 }
 
@@ -230,7 +232,8 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	yes, no := true, false
 	switch q.do {
 	case 'M':
-		fmt.Fprintf(a.Err, "next: clusvcadm -r %s -m %s, which stops the service and starts it on that node\n", clean(q.name), clean(target))
+		fmt.Fprintf(a.Err, "next: clusvcadm -r %s -m %s, which stops the service and starts it on that node\n",
+			clean(q.name), clean(target))
 		return invalid, ""
 	case 'Z', 'U':
 		freeze := q.do == 'Z'
@@ -252,7 +255,8 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 		if g.Node == "" {
 			return invalid, ""
 		}
-		return a.applyAndWait(g, api.ServiceChange{Restart: true}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
+		return a.applyAndWait(g, api.ServiceChange{Restart: true},
+			func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	case 'r':
 		return a.relocate(g, target)
 	}
@@ -262,7 +266,8 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 	if target == "" && !q.domain && c.serves(c.self()) {
 		target = c.Node
 	}
-	return a.applyAndWait(g, api.ServiceChange{Disabled: &no, To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
+	return a.applyAndWait(g, api.ServiceChange{Disabled: &no, To: target},
+		func(s api.Service) bool { return s.State == api.ServiceStarted })
 }
 
 // relocate moves a service to target, or to the best other node if target is empty.
@@ -287,7 +292,8 @@ func (a *App) relocate(g *group, target string) (result, string) {
 	if target != "" && target == g.Node { // stay here, even if a move was pending
 		return a.applyAndWait(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.State == api.ServiceStarted })
 	}
-	r, on := a.applyAndWait(g, api.ServiceChange{To: target}, func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
+	r, on := a.applyAndWait(g, api.ServiceChange{To: target},
+		func(s api.Service) bool { return s.Run != g.Run && s.State == api.ServiceStarted })
 	if r == done && on == g.Node {
 		return notRelocated, on // it failed to start on the target and moved back
 	}
@@ -299,8 +305,8 @@ func (a *App) relocate(g *group, target string) (result, string) {
 	return r, on
 }
 
-// applyAndWait applies a change to a service and waits, without a timeout, until ok returns true or the
-// service can no longer reach the requested state.
+// applyAndWait applies a change to a service and waits, without a timeout, until ok returns true or
+// the service can no longer reach the requested state.
 func (a *App) applyAndWait(g *group, change api.ServiceChange, ok func(api.Service) bool) (result, string) {
 	path := api.PathServices + "/" + url.PathEscape(g.Name)
 	s, err := post[api.Service](a, path, change)
@@ -393,7 +399,8 @@ func (a *App) lockGroups(do byte) int {
 		} else {
 			a.resultOf(err)
 		}
-		fmt.Fprintln(a.Out, map[byte]string{'l': "Lock operation failed", 'u': "Unlock operation failed", 'S': "Query operation failed"}[do])
+		fmt.Fprintln(a.Out, map[byte]string{'l': "Lock operation failed", 'u': "Unlock operation failed",
+			'S': "Query operation failed"}[do])
 		return 1
 	}
 	if l.Locked {

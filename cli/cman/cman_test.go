@@ -132,12 +132,13 @@ func (f *fake) run(t *testing.T, argv ...string) (code int, out, errs string) {
 }
 
 func appOn(socket string, out, errs io.Writer) *App {
-	return &App{Out: out, Err: errs, Now: func() time.Time { return now }, Zone: time.FixedZone("x", 3600), Poll: 5 * time.Millisecond, Env: func(k string) string {
-		if k == verbs.EnvSocket {
-			return socket
-		}
-		return ""
-	}}
+	return &App{Out: out, Err: errs, Now: func() time.Time { return now }, Zone: time.FixedZone("x", 3600),
+		Poll: 5 * time.Millisecond, Env: func(k string) string {
+			if k == verbs.EnvSocket {
+				return socket
+			}
+			return ""
+		}}
 }
 
 func runOn(ctx context.Context, socket string, argv ...string) (int, string, string) {
@@ -166,10 +167,15 @@ func golden(t *testing.T, name, got string) {
 
 // nodes is not in node ID order, just like a list that is sorted by name.
 var nodes = []api.Node{
-	{Name: "n10", Index: 10, State: api.NodeOnline, Incarnation: 123456, Vote: "nonvoter", Raft: "192.0.2.10:7421", API: "192.0.2.10:7420", Since: now.Add(-time.Minute)},
-	{Name: "n1", Index: 1, State: api.NodeLost, Incarnation: 4, Vote: "voter", Raft: "192.0.2.1:7421", Since: now.Add(-3 * time.Minute)},
-	{Name: "n2", Index: 2, Roles: []string{"host"}, State: api.NodeOnline, Incarnation: 5, Vote: "leader", Raft: "192.0.2.2:7421", API: "192.0.2.2:7420", Portals: []string{"198.51.100.2:3260"}, Since: now.Add(-26 * time.Hour)},
-	{Name: "n3", Index: 3, Roles: []string{"voter", "host"}, State: api.NodeOnline, Incarnation: 6, Vote: "voter", Raft: "[2001:db8::3]:7421", Since: now.Add(-26 * time.Hour),
+	{Name: "n10", Index: 10, State: api.NodeOnline, Incarnation: 123456, Vote: "nonvoter", Raft: "192.0.2.10:7421",
+		API: "192.0.2.10:7420", Since: now.Add(-time.Minute)},
+	{Name: "n1", Index: 1, State: api.NodeLost, Incarnation: 4, Vote: "voter", Raft: "192.0.2.1:7421",
+		Since: now.Add(-3 * time.Minute)},
+	{Name: "n2", Index: 2, Roles: []string{"host"}, State: api.NodeOnline, Incarnation: 5, Vote: "leader",
+		Raft: "192.0.2.2:7421", API: "192.0.2.2:7420", Portals: []string{"198.51.100.2:3260"},
+		Since: now.Add(-26 * time.Hour)},
+	{Name: "n3", Index: 3, Roles: []string{"voter", "host"}, State: api.NodeOnline, Incarnation: 6, Vote: "voter",
+		Raft: "[2001:db8::3]:7421", Since: now.Add(-26 * time.Hour),
 		Workers: map[string]api.Worker{"storage": {State: "serving"}, "locks": {State: "down"}}},
 	{Name: "n4", Index: 4, State: api.NodeFenced, Incarnation: 2, Vote: "none", Since: now.Add(-time.Hour)},
 	{Name: "n5", Index: 5, State: api.NodeJoining, Vote: "none"},
@@ -187,16 +193,20 @@ const exported = `<?xml version="1.0"?>
 
 var history = []api.FenceEvent{
 	{Index: 30, Time: now.Add(-2 * time.Hour), Node: "n4", Incarnation: 1, Epoch: 9, Event: "evict", Reason: "node lease ended"},
-	{Index: 31, Time: now.Add(-time.Hour), Node: "n4", Incarnation: 1, Epoch: 9, Event: "fenced", Method: "manual", Operator: "root@n2", Reason: "pulled\nthe plug"},
+	{Index: 31, Time: now.Add(-time.Hour), Node: "n4", Incarnation: 1, Epoch: 9, Event: "fenced", Method: "manual",
+		Operator: "root@n2", Reason: "pulled\nthe plug"},
 	{Index: 20, Time: now.Add(-time.Hour), Node: "n2", Incarnation: 4, Epoch: 10, Event: "fenced", Method: "rejoin"},
-	{Index: 40, Time: now.Add(-time.Minute), Node: "n10", Incarnation: 3, Epoch: 11, Event: "fenced", Method: "agent:pdu1", Evidence: "Success: Powered OFF"},
+	{Index: 40, Time: now.Add(-time.Minute), Node: "n10", Incarnation: 3, Epoch: 11, Event: "fenced",
+		Method: "agent:pdu1", Evidence: "Success: Powered OFF"},
 }
 
 func status() api.Status {
-	return api.Status{APIVersion: api.Version, Health: api.HealthDegraded, Cluster: "alpha", Node: "n2", View: 8, Index: 42, Epoch: 12,
-		Quorum: api.Quorum{Quorate: true, Leader: "n2", Voters: []string{"n1", "n2", "n3"}, Online: []string{"n2", "n3"}, Needed: 2},
-		Nodes:  append([]api.Node(nil), nodes...),
-		Fences: []api.Fence{{Node: "n1", Incarnation: 4, Epoch: 12, Since: now.Add(-3 * time.Minute), Reason: "node lease ended", Waiting: "an operator"}}}
+	return api.Status{APIVersion: api.Version, Health: api.HealthDegraded, Cluster: "alpha", Node: "n2", View: 8,
+		Index: 42, Epoch: 12, Quorum: api.Quorum{Quorate: true, Leader: "n2", Voters: []string{"n1", "n2", "n3"},
+			Online: []string{"n2", "n3"}, Needed: 2},
+		Nodes: append([]api.Node(nil), nodes...),
+		Fences: []api.Fence{{Node: "n1", Incarnation: 4, Epoch: 12, Since: now.Add(-3 * time.Minute),
+			Reason: "node lease ended", Waiting: "an operator"}}}
 }
 
 func inquorate() api.Status {
@@ -276,19 +286,30 @@ func TestLayouts(t *testing.T) {
 		}
 	}
 	has("cman_tool nodes", "Node  Sts   Inc   Joined               Name",
-		"   1   X      4                        n1", "   2   M      5   2026-11-04 08:08:07  n2", "  10   M  123456   2026-11-05 10:07:07  n10", "   5   X      0                        n5")
+		"   1   X      4                        n1", "   2   M      5   2026-11-04 08:08:07  n2",
+		"  10   M  123456   2026-11-05 10:07:07  n10", "   5   X      0                        n5")
 	has("cman_tool nodes -a", "       Addresses: 192.0.2.2 198.51.100.2 ", "       Addresses: 2001:db8::3 ")
 	has("cman_tool nodes -F id,name,type,votes", "3 n3 M 1 ", "4 n4 X 0 ")
-	has("cman_tool status", "Version: 6.2.0", "Nodes: 3", "Expected votes: 3", "Total votes: 2", "Node votes: 1", "Quorum: 2  ", "Active subsystems: 2", "Flags: ", "Ports Bound: 0  ",
+	has("cman_tool status", "Version: 6.2.0", "Nodes: 3", "Expected votes: 3", "Total votes: 2", "Node votes: 1",
+		"Quorum: 2  ", "Active subsystems: 2", "Flags: ", "Ports Bound: 0  ",
 		"Node name: n3", "Node ID: 3", "Node addresses: 2001:db8::3 ")
-	has("fence_tool ls", "fence domain", "member count  3", "victim count  1", "victim now    1", "master nodeid 2", "wait state    fencing", "members       2 3 10 ")
-	has("fence_tool ls -n", "nodeid 4 member 0 victim 0 last fence master 0 how override", "nodeid 1 member 0 victim 1 last fence master 0 how none", "nodeid 2 member 1 victim 0 last fence master 0 how member", "nodeid 10 member 1 victim 0 last fence master 0 how agent")
-	has("ccs_tool lsnode", "Cluster name: alpha, config_version: 42", "Nodename                        Votes Nodeid Fencetype", "n1                                 1    1    pdu1", "n10                                0   10    ")
+	has("fence_tool ls", "fence domain", "member count  3", "victim count  1", "victim now    1", "master nodeid 2",
+		"wait state    fencing", "members       2 3 10 ")
+	has("fence_tool ls -n", "nodeid 4 member 0 victim 0 last fence master 0 how override",
+		"nodeid 1 member 0 victim 1 last fence master 0 how none",
+		"nodeid 2 member 1 victim 0 last fence master 0 how member",
+		"nodeid 10 member 1 victim 0 last fence master 0 how agent")
+	has("ccs_tool lsnode", "Cluster name: alpha, config_version: 42",
+		"Nodename                        Votes Nodeid Fencetype", "n1                                 1    1    pdu1",
+		"n10                                0   10    ")
 	has("ccs_tool lsfence", "Name             Agent", "pdu1             fence_apc")
 	has("corosync-cmapctl totem.cluster_name", "totem.cluster_name (str) = alpha")
-	has("corosync-cmapctl nodelist", "nodelist.node.1.name (str) = n2", "nodelist.node.1.nodeid (u32) = 2", "nodelist.node.1.ring0_addr (str) = 192.0.2.2")
+	has("corosync-cmapctl nodelist", "nodelist.node.1.name (str) = n2", "nodelist.node.1.nodeid (u32) = 2",
+		"nodelist.node.1.ring0_addr (str) = 192.0.2.2")
 	has("clustat", "Cluster Status for alpha @ Thu Nov  5 10:08:07 2026", "Member Status: Quorate",
-		" Member Name                             ID   Status", " ------ ----                             ---- ------", " n3                                          3 Online, Local", " n1                                          1 Offline")
+		" Member Name                             ID   Status", " ------ ----                             ---- ------",
+		" n3                                          3 Online, Local",
+		" n1                                          1 Offline")
 	has("clustat -x", `    <node name="n3" state="1" local="1" estranged="0" rgmanager="0" rgmanager_master="0" qdisk="0" nodeid="0x00000003"/>`, `  <quorum quorate="1" groupmember="0"/>`)
 }
 
@@ -304,19 +325,32 @@ func TestAnswers(t *testing.T) {
 		code int
 		errs string // part of stderr; "" = empty
 	}{
-		{ok, "clustat -Q", 0, ""}, {lost, "clustat -Q", 1, ""}, {ok, "clustat -m none", 255, ""}, {ok, "clustat -s web", 255, `service "service:web" not found`},
-		{ok, "clustat -i 1 -x", 1, ""}, {uninit, "clustat", 1, "Could not connect to CMAN"}, {ok, "clustat -v", 0, ""}, {ok, "clustat -h", 0, ""},
-		{ok, "cman_tool", 1, "cman_tool: no operation specified"}, {ok, "cman_tool status nodes", 1, "can't specify two operations"}, {ok, "cman_tool frob", 1, "unknown option frob"},
-		{ok, "cman_tool -y status", 1, "invalid option -- 'y'"}, {ok, "cman_tool expected -e x", 1, "argument to e (x) is not an integer"}, {ok, "cman_tool -h", 0, ""}, {ok, "cman_tool -V", 0, ""},
-		{ok, "cman_tool expected -e 3", 0, ""}, {ok, "cman_tool expected", 1, "(-e) not specified"}, {ok, "cman_tool votes -v 1", 0, ""}, {ok, "cman_tool votes -v 4", 1, "every voter has one vote"},
-		{ok, "cman_tool kill", 1, "No node name specified"}, {uninit, "cman_tool kill -n n1", 1, "not yet a cluster member"},
-		{ok, "ccs_tool", 1, "Usage: ccs_tool"}, {ok, "ccs_tool update /etc/cluster/cluster.conf", 1, "next: clusteradm config import FILE"}, {ok, "ccs_tool lsnode -c /none", 1, "Unable to open /none"}, {ok, "cman_tool debug -d3", 1, "next: clusteradm events"},
-		{uninit, "cman_tool status", 1, "Node is not yet a cluster member"}, {uninit, "cman_tool join", 1, "next: clusteradm join HOST:PORT"}, {ok, "cman_tool join", 1, "Node is already active"},
-		{ok, "cman_tool join -w", 0, ""}, {ok, "cman_tool wait -q -t 60", 0, ""}, {lost, "cman_tool wait", 0, ""}, {lost, "cman_tool -t 1 -q wait", 2, "Timed-out waiting for cluster"},
-		{ok, "fence_tool join", 0, ""}, {uninit, "fence_tool join", 1, "clusteradm join"}, {ok, "fence_tool leave", 1, "next: clusteradm leave"}, {ok, "fence_tool", 1, "no operation"}, {ok, "fence_tool up", 1, "unknown option up"},
-		{ok, "fence_node", 1, "no node name"}, {ok, "fence_node n4", 0, "fence n4 success"}, {ok, "fence_node n1", 1, "next: clusteradm fence_manual n1"},
-		{ok, "fence_node -U", 0, "unfence n3 success"}, {ok, "fence_node -U n1", 1, "unfence n1 failed"}, {ok, "fence_node -U n1", 1, "next: systemctl start clusterd, on n1"},
-		{ok, "corosync-cmapctl -g nope", 1, "CS_ERR_NOT_EXIST"}, {ok, "corosync-cmapctl -g totem.cluster_name", 0, ""}, {ok, "fence_node nope", 1, `node "nope" not found`}, {ok, "fence_node a b", 1, "unknown option b"},
+		{ok, "clustat -Q", 0, ""}, {lost, "clustat -Q", 1, ""}, {ok, "clustat -m none", 255, ""},
+		{ok, "clustat -s web", 255, `service "service:web" not found`}, {ok, "clustat -i 1 -x", 1, ""},
+		{uninit, "clustat", 1, "Could not connect to CMAN"}, {ok, "clustat -v", 0, ""}, {ok, "clustat -h", 0, ""},
+		{ok, "cman_tool", 1, "cman_tool: no operation specified"}, {ok, "cman_tool status nodes", 1,
+			"can't specify two operations"}, {ok, "cman_tool frob", 1, "unknown option frob"},
+		{ok, "cman_tool -y status", 1, "invalid option -- 'y'"}, {ok, "cman_tool expected -e x", 1,
+			"argument to e (x) is not an integer"}, {ok, "cman_tool -h", 0, ""}, {ok, "cman_tool -V", 0, ""},
+		{ok, "cman_tool expected -e 3", 0, ""}, {ok, "cman_tool expected", 1, "(-e) not specified"},
+		{ok, "cman_tool votes -v 1", 0, ""}, {ok, "cman_tool votes -v 4", 1, "every voter has one vote"},
+		{ok, "cman_tool kill", 1, "No node name specified"},
+		{uninit, "cman_tool kill -n n1", 1, "not yet a cluster member"}, {ok, "ccs_tool", 1, "Usage: ccs_tool"},
+		{ok, "ccs_tool update /etc/cluster/cluster.conf", 1, "next: clusteradm config import FILE"},
+		{ok, "ccs_tool lsnode -c /none", 1, "Unable to open /none"},
+		{ok, "cman_tool debug -d3", 1, "next: clusteradm events"},
+		{uninit, "cman_tool status", 1, "Node is not yet a cluster member"}, {uninit, "cman_tool join", 1,
+			"next: clusteradm join HOST:PORT"}, {ok, "cman_tool join", 1, "Node is already active"},
+		{ok, "cman_tool join -w", 0, ""}, {ok, "cman_tool wait -q -t 60", 0, ""}, {lost, "cman_tool wait", 0, ""},
+		{lost, "cman_tool -t 1 -q wait", 2, "Timed-out waiting for cluster"}, {ok, "fence_tool join", 0, ""},
+		{uninit, "fence_tool join", 1, "clusteradm join"}, {ok, "fence_tool leave", 1, "next: clusteradm leave"},
+		{ok, "fence_tool", 1, "no operation"}, {ok, "fence_tool up", 1, "unknown option up"},
+		{ok, "fence_node", 1, "no node name"}, {ok, "fence_node n4", 0, "fence n4 success"},
+		{ok, "fence_node n1", 1, "next: clusteradm fence_manual n1"}, {ok, "fence_node -U", 0, "unfence n3 success"},
+		{ok, "fence_node -U n1", 1, "unfence n1 failed"},
+		{ok, "fence_node -U n1", 1, "next: systemctl start clusterd, on n1"},
+		{ok, "corosync-cmapctl -g nope", 1, "CS_ERR_NOT_EXIST"}, {ok, "corosync-cmapctl -g totem.cluster_name", 0, ""},
+		{ok, "fence_node nope", 1, `node "nope" not found`}, {ok, "fence_node a b", 1, "unknown option b"},
 		{ok, "group_tool dump dlm", 1, `cannot dump "dlm"`}, {ok, "group_tool -z", 1, "Please use '-h' for usage."},
 		{ok, "other", 2, "unknown command name"},
 	} {
@@ -326,7 +360,8 @@ func TestAnswers(t *testing.T) {
 		}
 	}
 	none := filepath.Join(t.TempDir(), "none")
-	for _, argv := range []string{"cman_tool status", "cman_tool wait", "cman_tool nodes", "fence_tool ls", "fence_node n1", "group_tool ls"} {
+	for _, argv := range []string{"cman_tool status", "cman_tool wait", "cman_tool nodes", "fence_tool ls",
+		"fence_node n1", "group_tool ls"} {
 		code, out, errs := runOn(t.Context(), none, strings.Fields(argv)...)
 		if code != 1 || out != "" || !strings.Contains(errs, "Cannot open connection to cman, is it running ?\nnext: ") {
 			t.Errorf("%s: exit %d, %q, %q", argv, code, out, errs)
@@ -344,7 +379,8 @@ func TestKill(t *testing.T) {
 	if code, out, errs := f.run(t, "cman_tool", "kill", "-n", "n2", "-n", "n10"); code != 0 || out != "" || errs != "" {
 		t.Errorf("exit %d, %q, %q", code, out, errs)
 	}
-	if diff := cmp.Diff([]string{`{"node":"n2","reason":"cman_tool kill","confirm":"n2"}`, `{"node":"n10","reason":"cman_tool kill","confirm":"n10"}`}, f.posted); diff != "" {
+	if diff := cmp.Diff([]string{`{"node":"n2","reason":"cman_tool kill","confirm":"n2"}`,
+		`{"node":"n10","reason":"cman_tool kill","confirm":"n10"}`}, f.posted); diff != "" {
 		t.Error(diff)
 	}
 	// The history has a fence of n10 in incarnation 3. It must not count for the current
@@ -354,7 +390,8 @@ func TestKill(t *testing.T) {
 		s.Fences = append(s.Fences, api.Fence{Node: "n10", Waiting: "an operator who has reset it: clusteradm fence_manual n10"})
 		return s
 	})
-	if code, _, errs := f.run(t, "fence_node", "n10"); code != 1 || !strings.Contains(errs, "fence n10 failed\nfence_node: fencing is not complete and is waiting for an operator who has reset it") || !strings.Contains(errs, "next: clusteradm fence_manual n10") {
+	if code, _, errs := f.run(t, "fence_node", "n10"); code != 1 ||
+		!strings.Contains(errs, "fence n10 failed\nfence_node: fencing is not complete and is waiting for an operator who has reset it") || !strings.Contains(errs, "next: clusteradm fence_manual n10") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f = newFake(t, func(int) any {
@@ -362,7 +399,8 @@ func TestKill(t *testing.T) {
 		s.Nodes[0].Incarnation = 3
 		return s
 	})
-	if code, _, errs := f.run(t, "fence_node", "-v", "n10"); code != 0 || errs != "fence n10: agent:pdu1: Success: Powered OFF\nfence n10 success\n" {
+	if code, _, errs := f.run(t, "fence_node", "-v", "n10"); code != 0 ||
+		errs != "fence n10: agent:pdu1: Success: Powered OFF\nfence n10 success\n" {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f.answer = api.Errorf(api.CodeRefused, "clusteradm leave, on n2", "n2 leads the cluster")
@@ -382,11 +420,13 @@ func TestReload(t *testing.T) {
 	conf := filepath.Join(t.TempDir(), "cluster.conf")
 	run := func(argv ...string) (int, string) {
 		var out, errs bytes.Buffer
-		a := &App{Out: &out, Err: &errs, Now: time.Now, Zone: time.UTC, Poll: time.Millisecond, Conf: conf, Env: func(string) string { return f.socket }}
+		a := &App{Out: &out, Err: &errs, Now: time.Now, Zone: time.UTC, Poll: time.Millisecond, Conf: conf,
+			Env: func(string) string { return f.socket }}
 		code := a.Run(t.Context(), "cman_tool", argv)
 		return code, out.String() + errs.String()
 	}
-	if code, out := run("version", "-r"); code != 1 || !strings.Contains(out, "Not reloading") || !strings.Contains(out, "next: clusteradm config export") {
+	if code, out := run("version", "-r"); code != 1 || !strings.Contains(out, "Not reloading") ||
+		!strings.Contains(out, "next: clusteradm config export") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 	if err := os.WriteFile(conf, []byte(exported), 0o600); err != nil {
@@ -400,11 +440,15 @@ func TestReload(t *testing.T) {
 	if len(f.posted) != 2 || !strings.Contains(f.posted[0], "config_version") {
 		t.Errorf("%q", f.posted)
 	}
-	if code, out := run("version", "-r43"); code != 1 || !strings.Contains(out, "has config_version 42, but at least 43 was requested") {
+	if code, out := run("version", "-r43"); code != 1 ||
+		!strings.Contains(out, "has config_version 42, but at least 43 was requested") {
 		t.Errorf("exit %d, %q", code, out)
 	}
-	f.answer = api.ClusterConfImported{Refused: true, Notes: []api.ClusterConfNote{{Line: 4, Weight: "refused", What: "two_node=1", Text: "needs an arbiter"}, {Line: 5, Weight: "kept"}}}
-	if code, out := run("version", "-r"); code != 1 || !strings.HasPrefix(out, conf+":4: two_node=1: needs an arbiter\ncman_tool: Not reloading") {
+	f.answer = api.ClusterConfImported{Refused: true,
+		Notes: []api.ClusterConfNote{{Line: 4, Weight: "refused", What: "two_node=1", Text: "needs an arbiter"},
+			{Line: 5, Weight: "kept"}}}
+	if code, out := run("version", "-r"); code != 1 ||
+		!strings.HasPrefix(out, conf+":4: two_node=1: needs an arbiter\ncman_tool: Not reloading") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 }
@@ -418,7 +462,8 @@ func TestTwoNode(t *testing.T) {
 		s.Quorum.Arbiter = &api.Arbiter{Address: "third:7423", State: api.ArbiterReady}
 		return s
 	})
-	if code, out, _ := f.run(t, "cman_tool", "status"); code != 0 || !strings.Contains(out, "\nFlags: 2node \n") || !strings.Contains(out, "\nQuorum: 1  \n") || !strings.Contains(out, "\nExpected votes: 2\n") {
+	if code, out, _ := f.run(t, "cman_tool", "status"); code != 0 || !strings.Contains(out, "\nFlags: 2node \n") ||
+		!strings.Contains(out, "\nQuorum: 1  \n") || !strings.Contains(out, "\nExpected votes: 2\n") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 }
@@ -439,7 +484,8 @@ func TestLeave(t *testing.T) {
 	}
 	f = newFake(t, quorate)
 	f.leave = api.Errorf(api.CodeRefused, "clusteradm volume delete v1", "n3 holds the only copy")
-	if code, _, errs := f.run(t, "cman_tool", "leave"); code != 1 || errs != "cman_tool: Error leaving cluster: n3 holds the only copy\nnext: clusteradm volume delete v1\n" {
+	if code, _, errs := f.run(t, "cman_tool", "leave"); code != 1 ||
+		errs != "cman_tool: Error leaving cluster: n3 holds the only copy\nnext: clusteradm volume delete v1\n" {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f.leave = api.Done{}
@@ -478,9 +524,10 @@ func TestValidateCommand(t *testing.T) {
 		code      int
 		out, errs string
 	}{
-		{"-f " + good, 0, "Configuration validates\n", ""}, {"-q -l " + good, 0, "", ""}, {"-R 6 -f " + good, 0, "Configuration validates\n", ""},
-		{"-R 7 -f " + good, 254, "", "Error: Configuration version is older than running config!\n"},
-		{"-f " + bad, 3, bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
+		{"-f " + good, 0, "Configuration validates\n", ""}, {"-q -l " + good, 0, "", ""},
+		{"-R 6 -f " + good, 0, "Configuration validates\n", ""},
+		{"-R 7 -f " + good, 254, "", "Error: Configuration version is older than running config!\n"}, {"-f " + bad, 3,
+			bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
 		{"-q -f " + bad, 3, bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
 		{"-q -v -f " + good, 255, "", "Error: invalid options. -v can not be set together with -q\n"},
 		{"-r", 255, "", "Error: the running cluster does not use a cluster.conf; validate a file with -f\n"},
@@ -490,13 +537,16 @@ func TestValidateCommand(t *testing.T) {
 			t.Errorf("%s: exit %d, %q, %q", c.args, code, out, errs)
 		}
 	}
-	if code, out, _ := runOn(t.Context(), "none", "ccs_config_validate", "-f", torn); code != 1 || !strings.Contains(out, torn+":1: ") {
+	if code, out, _ := runOn(t.Context(), "none", "ccs_config_validate", "-f", torn); code != 1 ||
+		!strings.Contains(out, torn+":1: ") {
 		t.Errorf("exit %d, %q", code, out)
 	}
-	if code, _, errs := runOn(t.Context(), "none", "ccs_config_validate", "-f", filepath.Join(dir, "none")); code != 255 || !strings.Contains(errs, "Unable to get the configuration") {
+	if code, _, errs := runOn(t.Context(), "none", "ccs_config_validate", "-f",
+		filepath.Join(dir, "none")); code != 255 || !strings.Contains(errs, "Unable to get the configuration") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
-	if code, out, _ := runOn(t.Context(), "none", "ccs_config_validate", "-v", "-f", good); code != 0 || !strings.Contains(out, "no fence method of n1") {
+	if code, out, _ := runOn(t.Context(), "none", "ccs_config_validate", "-v", "-f", good); code != 0 ||
+		!strings.Contains(out, "no fence method of n1") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 }

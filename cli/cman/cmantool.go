@@ -168,8 +168,8 @@ func clusterID(name string) int {
 	return v & 0xffff
 }
 
-// localCluster returns the status of this node's cluster. On failure it prints an error and returns a
-// nonzero exit status.
+// localCluster returns the status of this node's cluster. On failure it prints an error and returns
+// a nonzero exit status.
 func (a *App) localCluster() (cluster, int) {
 	c, err := a.cluster()
 	if err != nil {
@@ -407,7 +407,8 @@ func (a *App) cmanJoin(o cmanArgs) int {
 		return a.requestFailed(err)
 	}
 	if c.Health == api.HealthUninit {
-		return a.refuse("clusteradm join HOST:PORT (to get a token, run clusteradm token create on a member)", "cannot join without a token")
+		return a.refuse("clusteradm join HOST:PORT (to get a token, run clusteradm token create on a member)",
+			"cannot join without a token")
 	}
 	if o.wait || o.quorate {
 		return a.waitUntil(o.timeout, func(c cluster, err error) bool {
@@ -427,7 +428,9 @@ func (a *App) cmanReload(o cmanArgs) int {
 	}
 	b, err := readFile(file)
 	if err != nil {
-		return a.refuse("clusteradm config export", "Not reloading: %v. The cluster does not need a cluster.conf; a change made with clusteradm takes effect on all nodes before the command returns", err)
+		return a.refuse("clusteradm config export",
+			"Not reloading: %v. The cluster does not need a cluster.conf; "+
+				"a change made with clusteradm takes effect on all nodes before the command returns", err)
 	}
 	c, _, err := clusterconf.Parse(file, b, clusterconf.Options{})
 	if err != nil {
@@ -461,7 +464,8 @@ func (a *App) cmanKill(o cmanArgs) int {
 	}
 	st := 0
 	for _, name := range o.nodes {
-		if _, err := post[api.Done](a, api.PathFenceRun, api.FenceRun{Node: name, Confirm: name, Reason: "cman_tool kill"}); err != nil {
+		if _, err := post[api.Done](a, api.PathFenceRun,
+			api.FenceRun{Node: name, Confirm: name, Reason: "cman_tool kill"}); err != nil {
 			e := api.AsError(err)
 			st = a.refuse(e.Next, "Can't kill node %s : %s", clean(name), e.Message)
 		}

@@ -53,7 +53,8 @@ func (a *App) cmapctl(args []string) int {
 	all = append(all, entry{"totem.cluster_name", "str", c.Cluster})
 	slices.SortFunc(all, func(x, y entry) int { return strings.Compare(x.key, y.key) })
 	for _, e := range all {
-		if len(names) == 0 || slices.ContainsFunc(names, func(s string) bool { return e.key == s || !exact && strings.HasPrefix(e.key, s) }) {
+		if len(names) == 0 || slices.ContainsFunc(names,
+			func(s string) bool { return e.key == s || !exact && strings.HasPrefix(e.key, s) }) {
 			fmt.Fprintf(a.Out, "%s (%s) = %s\n", e.key, e.typ, clean(e.value))
 		}
 	}

@@ -100,7 +100,8 @@ func (a *App) fenceList(all bool) int {
 	if len(c.Fences) > 0 {
 		now = c.index(c.Fences[0].Node)
 	}
-	fmt.Fprintf(a.Out, "fence domain\nmember count  %d\nvictim count  %d\nvictim now    %d\nmaster nodeid %d\nwait state    %s\nmembers       %s\n",
+	fmt.Fprintf(a.Out, "fence domain\nmember count  %d\nvictim count  %d\nvictim now    %d\nmaster nodeid %d\n"+
+		"wait state    %s\nmembers       %s\n",
 		len(ids), len(c.Fences), now, c.index(c.Quorum.Leader), wait, spaced(ids))
 	if !all {
 		fmt.Fprintln(a.Out)
@@ -126,7 +127,8 @@ func (a *App) fenceList(all bool) int {
 		}
 		// The history does not record the leader at the time. fenced also prints 0 for an unknown
 		// master.
-		fmt.Fprintf(a.Out, "nodeid %d member %d victim %d last fence master %d how %s\n", n.Index, b2i(c.member(n)), b2i(victims[n.Name]), 0, h)
+		fmt.Fprintf(a.Out, "nodeid %d member %d victim %d last fence master %d how %s\n", n.Index, b2i(c.member(n)),
+			b2i(victims[n.Name]), 0, h)
 	}
 	fmt.Fprintln(a.Out)
 	return 0
@@ -235,7 +237,8 @@ func (a *App) fenceNode(args []string) int {
 	n := c.Nodes[i]
 	if n.State == api.NodeFenced {
 		if verbose {
-			fmt.Fprintf(a.Err, "%s %s: the node has been %s since %s\n", word, clean(victim), n.State, n.Since.In(a.Zone).Format("2006-01-02 15:04:05"))
+			fmt.Fprintf(a.Err, "%s %s: the node has been %s since %s\n", word, clean(victim), n.State,
+				n.Since.In(a.Zone).Format("2006-01-02 15:04:05"))
 		}
 		fmt.Fprintf(a.Err, "%s %s success\n", word, clean(victim))
 		return 0
@@ -245,9 +248,11 @@ func (a *App) fenceNode(args []string) int {
 	}
 	fmt.Fprintf(a.Err, "%s %s failed\n", word, clean(victim))
 	if n.State == api.NodeLost {
-		return a.refuse("clusteradm fence_manual "+victim, "fencing of %s is not complete and is waiting for %s", clean(victim), clean(waiting(c, victim)))
+		return a.refuse("clusteradm fence_manual "+victim, "fencing of %s is not complete and is waiting for %s",
+			clean(victim), clean(waiting(c, victim)))
 	}
-	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced only after its lease has expired", clean(victim), n.State)
+	return a.refuse("clusteradm node show "+victim, "%s is %s; a node is fenced only after its lease has expired",
+		clean(victim), n.State)
 }
 
 // fenceNow requests that a member be fenced and waits for confirmation. It fails if no automatic

@@ -21,8 +21,8 @@ const (
 	disabled    = 119
 )
 
-var stateNames = map[int]string{stopped: "stopped", starting: "starting", started: "started", stopping: "stopping", failed: "failed",
-	recoverable: "recoverable", recovering: "recovering", disabled: "disabled"}
+var stateNames = map[int]string{stopped: "stopped", starting: "starting", started: "started", stopping: "stopping",
+	failed: "failed", recoverable: "recoverable", recovering: "recovering", disabled: "disabled"}
 
 var states = map[string]int{
 	api.ServiceStarted: started, api.ServiceStarting: starting, api.ServiceStopping: stopping, api.ServiceFailed: recovering,
@@ -168,7 +168,8 @@ func (g *group) flags() (n int, text string) {
 
 const ctime = "Mon Jan _2 15:04:05 2006"
 
-// lastTransition returns the time of the service's last transition, as Unix time and in ctime(3) format.
+// lastTransition returns the time of the service's last transition, as Unix time and in ctime(3)
+// format.
 func (a *App) lastTransition(g *group) (unix int64, text string) {
 	if !g.Since.IsZero() {
 		unix = g.Since.Unix()
@@ -182,7 +183,8 @@ func (a *App) groupLong(g *group) {
 		flags = "none"
 	}
 	_, when := a.lastTransition(g)
-	fmt.Fprintf(a.Out, "Service Name      : %s\n  Current State   : %s (%d)\n  Flags           : %s (%d)\n  Owner           : %s\n  Last Owner      : %s\n  Last Transition : %s\n\n",
+	fmt.Fprintf(a.Out, "Service Name      : %s\n  Current State   : %s (%d)\n  Flags           : %s (%d)\n"+
+		"  Owner           : %s\n  Last Owner      : %s\n  Last Transition : %s\n\n",
 		g.name, stateNames[g.state], g.state, flags, n, g.owner(), g.last(), when)
 }
 
@@ -204,7 +206,8 @@ func (a *App) groupsXML(all []group, only string, esc func(string) string) int {
 		g := &all[i]
 		n, flags := g.flags()
 		unix, when := a.lastTransition(g)
-		fmt.Fprintf(a.Out, "    <group name=\"%s\" state=\"%d\" state_str=\"%s\" flags=\"%d\" flags_str=\"%s\" owner=\"%s\" last_owner=\"%s\" restarts=\"%d\" last_transition=\"%d\" last_transition_str=\"%s\"/>\n",
+		fmt.Fprintf(a.Out, "    <group name=\"%s\" state=\"%d\" state_str=\"%s\" flags=\"%d\" flags_str=\"%s\" "+
+			"owner=\"%s\" last_owner=\"%s\" restarts=\"%d\" last_transition=\"%d\" last_transition_str=\"%s\"/>\n",
 			esc(g.name), g.state, stateNames[g.state], n, flags, esc(g.owner()), esc(g.last()), len(g.Failures), unix, when)
 	}
 	fmt.Fprint(a.Out, "  </groups>\n")

@@ -28,9 +28,11 @@ func someGroups() *fakeGroups {
 		{Name: "mysql", State: api.ServiceStarted, Node: "n2", Frozen: true, Resources: script, Run: 5, Since: since},
 		{Name: "old", State: api.ServiceDisabled, Last: "n2", Resources: script, Run: 4, For: api.ForStart, Why: "it is disabled"},
 		{Name: "never", State: api.ServiceStopped, Resources: script, For: api.ForNode, Why: "n1 is down"},
-		{Name: "lost", State: api.ServiceLost, Node: "n1", Resources: script, For: api.ForFence, Why: "n1 is not fenced yet", Failures: []string{"n2: no"}},
+		{Name: "lost", State: api.ServiceLost, Node: "n1", Resources: script, For: api.ForFence,
+			Why: "n1 is not fenced yet", Failures: []string{"n2: no"}},
 		{Name: "stuck", State: api.ServiceStuck, Node: "n2", Resources: script, For: api.ForPerson, Why: "n2 could not stop it"},
-		{Name: "guest", State: api.ServiceStarted, Node: "n10", Resources: []api.ServiceResource{{Type: "ocf:heartbeat:VirtualDomain", Name: "guest"}}},
+		{Name: "guest", State: api.ServiceStarted, Node: "n10",
+			Resources: []api.ServiceResource{{Type: "ocf:heartbeat:VirtualDomain", Name: "guest"}}},
 	}}
 }
 
@@ -44,7 +46,8 @@ func (g *fakeGroups) answer(r *http.Request) any {
 		return api.ServiceLock{APIVersion: api.Version, Locked: g.locked}
 	}
 	if r.URL.Path == api.PathServicePlan {
-		return api.List[api.ServicePlan]{Items: []api.ServicePlan{{Service: "web", Now: "n3", Then: "n2"}, {Service: "guest", Now: "n10", Then: "n10"}}}
+		return api.List[api.ServicePlan]{Items: []api.ServicePlan{{Service: "web", Now: "n3", Then: "n2"},
+			{Service: "guest", Now: "n10", Then: "n10"}}}
 	}
 	name, ok := strings.CutPrefix(r.URL.Path, api.PathServices+"/")
 	i := slices.IndexFunc(g.all, func(s api.Service) bool { return s.Name == name })
@@ -87,7 +90,8 @@ func TestClustatShowsServices(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
 	f.groups = someGroups()
-	for file, argv := range map[string]string{"clustat.groups": "clustat", "clustat.groups.l": "clustat -l", "clustat.groups.x": "clustat -x"} {
+	for file, argv := range map[string]string{"clustat.groups": "clustat", "clustat.groups.l": "clustat -l",
+		"clustat.groups.x": "clustat -x"} {
 		code, out, errs := f.run(t, strings.Fields(argv)...)
 		if code != 0 || errs != "" {
 			t.Errorf("%s: exit %d, %q", argv, code, errs)
@@ -115,7 +119,8 @@ func TestClustatOfOneService(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, quorate)
 	f.groups = someGroups()
-	for name, want := range map[string]int{"web": 0, "service:web": 0, "old": 119, "never": 110, "lost": 117, "stuck": 114, "none": 255, "vm:guest": 0} {
+	for name, want := range map[string]int{"web": 0, "service:web": 0, "old": 119, "never": 110, "lost": 117,
+		"stuck": 114, "none": 255, "vm:guest": 0} {
 		code, out, _ := f.run(t, "clustat", "-s", name)
 		if lines := strings.Count(out, "\n"); code != want || want != 255 && lines != 3 || want == 255 && lines != 0 {
 			t.Errorf("%s: exit %d, want %d:\n%s", name, code, want, out)
@@ -142,10 +147,12 @@ func TestClusvcadm(t *testing.T) {
 		{"-e nothing", 252, "Local machine trying to enable service:nothing...Service does not exist\n", ""},
 		{"-e mysql", 245, "Local machine trying to enable service:mysql...Failure: Service is frozen\n", ""},
 		{"-e never", 241, "Local machine trying to enable service:never...Service not runnable\n", "n1 is down"},
-		{"-e lost", 243, "Local machine trying to enable service:lost...Fencing operation pending; try again later\n", "n1 is not fenced yet"},
+		{"-e lost", 243, "Local machine trying to enable service:lost...Fencing operation pending; try again later\n",
+			"n1 is not fenced yet"},
 		{"-e old -m n1", 244, "Member n1 trying to enable service:old...Target node dead / nonexistent\n", ""},
 		{"-e old -m nod", 1, "'nod' not in membership list\nNo matches for 'nod' found\n", ""},
-		{"-e old -m n2.example.org", 0, "'n2.example.org' not in membership list\nClosest match: 'n2'\nMember n2 trying to enable service:old...Success\nservice:old is now running on n2\n", ""},
+		{"-e old -m n2.example.org", 0,
+			"'n2.example.org' not in membership list\nClosest match: 'n2'\nMember n2 trying to enable service:old...Success\nservice:old is now running on n2\n", ""},
 		{"-d web", 0, "Local machine disabling service:web...Success\n", ""},
 		{"-d stuck", 254, "Local machine disabling service:stuck...Aborted; service failed\n", "could not stop it"},
 		{"-s web", 0, "Local machine stopping service:web...Success\n", "stays stopped until you run clusvcadm -e web"},
@@ -158,15 +165,17 @@ func TestClusvcadm(t *testing.T) {
 		{"-r web -m n10", 239, "Trying to relocate service:web to n10...Failed; service running on original owner\n", "cannot"},
 		{"-r vm:guest", 239, "Trying to relocate vm:guest...Failed; service running on original owner\n", ""},
 		{"-r old", 248, "Trying to relocate service:old...Invalid operation for resource\n", ""},
-		{"-M vm:guest -m n2", 248, "Trying to migrate vm:guest to n2...Invalid operation for resource\n", "next: clusvcadm -r vm:guest -m n2"},
+		{"-M vm:guest -m n2", 248, "Trying to migrate vm:guest to n2...Invalid operation for resource\n",
+			"next: clusvcadm -r vm:guest -m n2"},
 		{"-M vm:guest", 1, "Migration requires a target cluster member\n", ""},
 		{"-Z web", 0, "Local machine freezing service:web...Success\n", ""},
 		{"-U mysql", 0, "Local machine unfreezing service:mysql...Success\n", ""},
 		{"-c web", 0, "Local machine convalescing service:web...Success\n", ""},
 		{"-c old", 248, "Local machine convalescing service:old...Invalid operation for resource\n", "next: clusvcadm -e old"},
-		{"-l", 0, "Resource groups locked\n", ""}, {"-u", 0, "Resource groups unlocked\n", ""}, {"-S", 0, "Resource groups unlocked\n", ""},
-		{"-e old -F -m n2", 1, "", "Cannot use '-F' with '-n' or '-m'"},
-		{"-q -d web", 0, "", ""}, {"", 1, clusvcadmUsage, ""}, {"-h", 1, clusvcadmUsage, ""}, {"-y", 1, clusvcadmUsage, "invalid option"},
+		{"-l", 0, "Resource groups locked\n", ""}, {"-u", 0, "Resource groups unlocked\n", ""},
+		{"-S", 0, "Resource groups unlocked\n", ""}, {"-e old -F -m n2", 1, "", "Cannot use '-F' with '-n' or '-m'"},
+		{"-q -d web", 0, "", ""}, {"", 1, clusvcadmUsage, ""}, {"-h", 1, clusvcadmUsage, ""},
+		{"-y", 1, clusvcadmUsage, "invalid option"},
 	} {
 		f := newFake(t, quorate)
 		f.groups = someGroups()

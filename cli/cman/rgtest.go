@@ -105,14 +105,16 @@ func (a *App) rgTree(do, file string, args []string) int {
 		fmt.Fprintf(a.Out, "No resource %s of type %s found\n", clean(name), clean(kind))
 		return 0
 	}
-	words := map[string][2]string{"start": {"Starting %s...\n", "Start of %s complete\n"}, "stop": {"Stopping %s...\n", "Stop of %s complete\n"},
-		"status": {"Checking status of %s...\n", "Status of %s is good\n"}}
+	words := map[string][2]string{"start": {"Starting %s...\n", "Start of %s complete\n"},
+		"stop": {"Stopping %s...\n", "Stop of %s complete\n"}, "status": {"Checking status of %s...\n",
+			"Status of %s is good\n"}}
 	w, known := words[op]
 	if !known {
 		return 0
 	}
 	if do == "test" {
-		return a.refuse("clusteradm service show NAME", "test mode cannot check the status, because rg_test does not run resource agents")
+		return a.refuse("clusteradm service show NAME",
+			"test mode cannot check the status, because rg_test does not run resource agents")
 	}
 	fmt.Fprintf(a.Out, w[0], clean(name))
 	order := r.Starts()
@@ -266,7 +268,8 @@ func (a *App) rgRules() int {
 	kinds := clusterconf.ResourceTypes()
 	fmt.Fprintf(a.Err, "Loaded %d resource rules\n", len(kinds))
 	for _, k := range kinds {
-		fmt.Fprintf(a.Out, "Resource Rules for \"%s\"\nBecomes: %s\nExplicitly defined child resource types:\n", k, rgmanager.Becomes(k))
+		fmt.Fprintf(a.Out, "Resource Rules for \"%s\"\nBecomes: %s\nExplicitly defined child resource types:\n", k,
+			rgmanager.Becomes(k))
 		types, start, stop := clusterconf.Levels(k)
 		for i, t := range types {
 			fmt.Fprintf(a.Out, "  %s [ startlevel = %d stoplevel = %d ] \n", t, start[i], stop[i])

@@ -14,13 +14,16 @@ import (
 
 // clusterd defines the fence_clusterd agent.
 var clusterd = spec{name: "fence_clusterd", short: "Fence agent for Blockhouse target-level fencing",
-	long: "fence_clusterd evicts a node from a Blockhouse cluster. Every iSCSI target revokes the access of the node's initiator and completes or aborts its outstanding commands. " +
-		"Only then is the node reported as off, although it stays powered on. The on action allows the node to rejoin. Run the agent on any cluster member except the node being fenced.",
+	long: "fence_clusterd evicts a node from a Blockhouse cluster. " +
+		"Every iSCSI target revokes the access of the node's initiator and completes or aborts its outstanding commands. " +
+		"Only then is the node reported as off, although it stays powered on. " +
+		"The on action allows the node to rejoin. Run the agent on any cluster member except the node being fenced.",
 	fallback: "off"}
 
 func init() {
-	clusterd.actions = []action{{"on", (*call).unfence}, {"off", (*call).fenceOff}, {"status", (*call).state}, {"monitor", (*call).monitor}, {"list", (*call).list},
-		{"list-status", (*call).listStatus}, {"metadata", nil}, {"validate-all", nil}}
+	clusterd.actions = []action{{"on", (*call).unfence}, {"off", (*call).fenceOff}, {"status", (*call).state},
+		{"monitor", (*call).monitor}, {"list", (*call).list}, {"list-status", (*call).listStatus}, {"metadata",
+			nil}, {"validate-all", nil}}
 }
 
 // Clusterd runs fence_clusterd and returns its exit status.
@@ -64,8 +67,8 @@ func (c *call) operator() string {
 	return c.name + "@" + host
 }
 
-// fenceOff implements the off action. It evicts the node, keeps it from rejoining, and waits for the
-// fence to be confirmed.
+// fenceOff implements the off action. It evicts the node, keeps it from rejoining, and waits for
+// the fence to be confirmed.
 func (c *call) fenceOff() int {
 	limit := 50 * time.Second
 	if s := c.params["power_timeout"]; s != "" {
@@ -78,7 +81,8 @@ func (c *call) fenceOff() int {
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	c.ctx = ctx
-	if _, err := repeat[api.Done](c, api.PathFenceRun, api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.operator()}); err != nil {
+	if _, err := repeat[api.Done](c, api.PathFenceRun,
+		api.FenceRun{Node: c.node, Confirm: c.node, KeepOut: true, Reason: "off", Operator: c.operator()}); err != nil {
 		return c.fail("%v", err)
 	}
 	last := "no response from the cluster"

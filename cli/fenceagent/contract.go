@@ -73,7 +73,8 @@ func Options(r io.Reader) (map[string]string, error) {
 }
 
 // flags maps the command-line flags for interactive use to option names.
-var flags = map[string]string{"-o": "action", "--action": "action", "-n": "plug", "--plug": "plug", "--socket": "socket", "--power-timeout": "power_timeout"}
+var flags = map[string]string{"-o": "action", "--action": "action", "-n": "plug", "--plug": "plug",
+	"--socket": "socket", "--power-timeout": "power_timeout"}
 
 // arguments parses a command line. If there are no arguments, the caller reads the options from
 // stdin instead.
@@ -160,14 +161,20 @@ func (s *spec) metadata(w io.Writer) {
 		_ = xml.EscapeText(&b, []byte(t)) // writing to a strings.Builder cannot fail
 		return b.String()
 	}
-	fmt.Fprintf(w, "<?xml version=\"1.0\" ?>\n<resource-agent name=%q shortdesc=\"%s\" >\n<longdesc>%s</longdesc>\n<vendor-url>https://github.com/blockhouse-san/blockhouse</vendor-url>\n<parameters>\n",
+	fmt.Fprintf(w, "<?xml version=\"1.0\" ?>\n<resource-agent name=%q shortdesc=\"%s\" >\n<longdesc>%s</longdesc>\n"+
+		"<vendor-url>https://github.com/blockhouse-san/blockhouse</vendor-url>\n<parameters>\n",
 		s.name, text(s.short), text(s.long))
 	for _, p := range []parameter{
-		{name: "action", kind: "string", fallback: s.fallback, getopt: "-o, --action=[action]", short: "Fencing action", required: true},
-		{name: "plug", kind: "string", getopt: "-n, --plug=[node]", short: "Name of the node in the Blockhouse cluster", obsoletes: "port"},
-		{name: "port", kind: "string", getopt: "-n, --plug=[node]", short: "Name of the node in the Blockhouse cluster", deprecated: true},
-		{name: "power_timeout", kind: "second", fallback: "50", getopt: "--power-timeout=[seconds]", short: "Seconds to wait for confirmation that the node is fenced"},
-		{name: "socket", kind: "string", fallback: verbs.DefaultSocket, getopt: "--socket=[path]", short: "Unix socket of clusterd on this host"},
+		{name: "action", kind: "string", fallback: s.fallback, getopt: "-o, --action=[action]",
+			short: "Fencing action", required: true},
+		{name: "plug", kind: "string", getopt: "-n, --plug=[node]",
+			short: "Name of the node in the Blockhouse cluster", obsoletes: "port"},
+		{name: "port", kind: "string", getopt: "-n, --plug=[node]",
+			short: "Name of the node in the Blockhouse cluster", deprecated: true},
+		{name: "power_timeout", kind: "second", fallback: "50", getopt: "--power-timeout=[seconds]",
+			short: "Seconds to wait for confirmation that the node is fenced"},
+		{name: "socket", kind: "string", fallback: verbs.DefaultSocket, getopt: "--socket=[path]",
+			short: "Unix socket of clusterd on this host"},
 	} {
 		if p.name == "power_timeout" && s.name != clusterd.name {
 			continue
@@ -186,7 +193,8 @@ func (s *spec) metadata(w io.Writer) {
 		if p.required {
 			required = 1
 		}
-		fmt.Fprintf(w, "\t<parameter name=%q unique=\"0\" required=\"%d\"%s>\n\t\t<getopt mixed=%q />\n\t\t<content type=%q%s  />\n\t\t<shortdesc lang=\"en\">%s</shortdesc>\n\t</parameter>\n",
+		fmt.Fprintf(w, "\t<parameter name=%q unique=\"0\" required=\"%d\"%s>\n\t\t<getopt mixed=%q />\n"+
+			"\t\t<content type=%q%s  />\n\t\t<shortdesc lang=\"en\">%s</shortdesc>\n\t</parameter>\n",
 			p.name, required, more, p.getopt, p.kind, def, text(p.short))
 	}
 	fmt.Fprint(w, "</parameters>\n<actions>\n")
@@ -286,7 +294,8 @@ func (s *spec) usage(args []string, w io.Writer) bool {
 		for _, a := range s.actions {
 			l = append(l, a.name)
 		}
-		fmt.Fprintf(w, "%s\n\nUsage: %s -o ACTION -n NODE, or NAME=VALUE lines on standard input\nActions: %s\n", s.long, s.name, strings.Join(l, ", "))
+		fmt.Fprintf(w, "%s\n\nUsage: %s -o ACTION -n NODE, or NAME=VALUE lines on standard input\nActions: %s\n",
+			s.long, s.name, strings.Join(l, ", "))
 	default:
 		return false
 	}

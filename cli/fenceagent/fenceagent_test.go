@@ -162,7 +162,8 @@ func (d *daemon) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if d.polls++; d.onPoll != nil {
 			d.onPoll(d.polls)
 		}
-		_ = json.NewEncoder(w).Encode(api.Status{APIVersion: api.Version, Stale: d.stale, Quorum: api.Quorum{Quorate: !d.stale}, Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}, d.node}})
+		_ = json.NewEncoder(w).Encode(api.Status{APIVersion: api.Version, Stale: d.stale,
+			Quorum: api.Quorum{Quorate: !d.stale}, Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}, d.node}})
 		return
 	}
 	b, _ := io.ReadAll(r.Body)
@@ -200,7 +201,8 @@ const long = 30 * time.Second
 
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	for state, want := range map[api.NodeState]int{api.NodeOnline: 0, api.NodeSuspect: 0, api.NodeFenced: 2, api.NodeLost: 1, api.NodeLeft: 1} {
+	for state, want := range map[api.NodeState]int{api.NodeOnline: 0, api.NodeSuspect: 0, api.NodeFenced: 2,
+		api.NodeLost: 1, api.NodeLeft: 1} {
 		d := newDaemon(t, state)
 		for _, s := range []*spec{&clusterd, &manual} {
 			if st, out := d.run(t, s, long, "action=status", "nodename=n2"); st != want {
@@ -215,8 +217,9 @@ func TestStatus(t *testing.T) {
 		want   int
 		text   string
 	}{
-		{"action=status\nplug=n9", false, 1, `node "n9" not found`}, {"action=status", false, 1, "no node specified"}, {"action=monitor", false, 0, ""},
-		{"action=list", false, 0, "n1,\nn2,\n"}, {"action=list-status", false, 0, "n1,,on\nn2,,off\n"}, {"action=reboot\nplug=n2", false, 1, "unknown action"},
+		{"action=status\nplug=n9", false, 1, `node "n9" not found`}, {"action=status", false, 1, "no node specified"},
+		{"action=monitor", false, 0, ""}, {"action=list", false, 0, "n1,\nn2,\n"},
+		{"action=list-status", false, 0, "n1,,on\nn2,,off\n"}, {"action=reboot\nplug=n2", false, 1, "unknown action"},
 		{"action=validate-all\nplug=n2", false, 0, ""},
 		// Without quorum, the agent must not report a node as off.
 		{"action=status\nplug=n2", true, 1, "no quorum"}, {"action=monitor", true, 1, "no quorum"},
@@ -235,7 +238,8 @@ func TestStatus(t *testing.T) {
 func TestClusterdOff(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
-	if st, out := newDaemon(t, api.NodeOnline).run(t, &clusterd, long, "nodename=n2", "power_timeout=0.2"); st != 1 || time.Since(began) >= long {
+	if st, out := newDaemon(t, api.NodeOnline).run(t, &clusterd, long, "nodename=n2", "power_timeout=0.2"); st != 1 ||
+		time.Since(began) >= long {
 		t.Errorf("power_timeout=0.2: exit %d after %v: %s", st, time.Since(began), out)
 	}
 
@@ -252,10 +256,12 @@ func TestClusterdOff(t *testing.T) {
 			d.node.State = api.NodeFenced
 		}
 	}
-	if st, out := d.runIn(expiring{ctx}, t, &clusterd, long, "nodename=n2", "power_timeout=60"); st != 1 || !strings.Contains(out, "fencing of n2 was not confirmed within 1m0s: n2 is online") {
+	if st, out := d.runIn(expiring{ctx}, t, &clusterd, long, "nodename=n2", "power_timeout=60"); st != 1 ||
+		!strings.Contains(out, "fencing of n2 was not confirmed within 1m0s: n2 is online") {
 		t.Errorf("exit %d: %s", st, out)
 	}
-	if len(d.posts) != 2 || !strings.HasPrefix(d.posts[1], `/v1/fence/run {"node":"n2","reason":"off","confirm":"n2","keep_out":true`) {
+	if len(d.posts) != 2 || !strings.HasPrefix(d.posts[1],
+		`/v1/fence/run {"node":"n2","reason":"off","confirm":"n2","keep_out":true`) {
 		t.Errorf("%q", d.posts)
 	}
 	if st, out := d.run(t, &clusterd, long, "action=off", "port=n2"); st != 0 {

@@ -11,12 +11,14 @@ import (
 // manual defines the fence_manual agent. When it is run with arguments, fence_manual is the
 // operator's confirmation command instead.
 var manual = spec{name: "fence_manual", short: "Fence agent that waits for an operator to reset the node manually",
-	long: "fence_manual waits until an operator has reset the node and confirmed this on a member of the Blockhouse cluster (clusteradm fence_manual NODE). " +
+	long: "fence_manual waits until an operator has reset the node and confirmed this on a member of the Blockhouse " +
+		"cluster (clusteradm fence_manual NODE). " +
 		"It also succeeds if the cluster fences the node by another method, or if the node restarts and rejoins.",
 	fallback: "off"}
 
 func init() {
-	manual.actions = []action{{"off", (*call).await}, {"reboot", (*call).await}, {"status", (*call).state}, {"monitor", (*call).monitor}, {"metadata", nil}, {"validate-all", nil}}
+	manual.actions = []action{{"off", (*call).await}, {"reboot", (*call).await}, {"status", (*call).state},
+		{"monitor", (*call).monitor}, {"metadata", nil}, {"validate-all", nil}}
 }
 
 // Manual runs fence_manual as an agent and returns its exit status.

@@ -80,7 +80,8 @@ func init() {
 		{"gfs_fsck", "clusteradm", "Check and repair a GFS2 filesystem (GFS1 name for fsck-gfs)", (*App).fsck},
 		{"gfs2_edit", "clusteradm", "Show the on-disk structures of a GFS2 filesystem", (*App).gfs2Edit},
 		{"mount.gfs", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs)", (*App).mountHelper},
-		{"mount.gfs2", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs2)", (*App).mountHelper},
+		{"mount.gfs2", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs2)",
+			(*App).mountHelper},
 		{"tunegfs2", "clusteradm", "Change the superblock of a GFS2 filesystem", (*App).tunegfs2},
 	}
 }

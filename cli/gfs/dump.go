@@ -75,19 +75,22 @@ func BadSuper(err error) bool {
 }
 
 var structTitles = map[ondisk.MetaType]string{
-	ondisk.TypeSB: "Superblock", ondisk.TypeRG: "Resource Group Header", ondisk.TypeRB: "Resource Group Bitmap", ondisk.TypeDI: "Dinode",
-	ondisk.TypeIN: "Indirect Block", ondisk.TypeLF: "Leaf", ondisk.TypeJD: "Journaled data", ondisk.TypeLH: "Log Header", ondisk.TypeLD: "Log descriptor",
-	ondisk.TypeEA: "Ext. attrib", ondisk.TypeED: "Eattr Data", ondisk.TypeLB: "Log Buffer", ondisk.TypeQC: "Quota Change",
+	ondisk.TypeSB: "Superblock", ondisk.TypeRG: "Resource Group Header", ondisk.TypeRB: "Resource Group Bitmap",
+	ondisk.TypeDI: "Dinode", ondisk.TypeIN: "Indirect Block", ondisk.TypeLF: "Leaf", ondisk.TypeJD: "Journaled data",
+	ondisk.TypeLH: "Log Header", ondisk.TypeLD: "Log descriptor", ondisk.TypeEA: "Ext. attrib",
+	ondisk.TypeED: "Eattr Data", ondisk.TypeLB: "Log Buffer", ondisk.TypeQC: "Quota Change",
 }
 
 var blockTitles = map[ondisk.MetaType]string{
 	ondisk.TypeSB: "superblock", ondisk.TypeRG: "resource group", ondisk.TypeRB: "allocation bitmap", ondisk.TypeDI: "inode",
-	ondisk.TypeIN: "indirect", ondisk.TypeLF: "leaf", ondisk.TypeJD: "journal data", ondisk.TypeLH: "log header", ondisk.TypeLD: "log descriptor",
-	ondisk.TypeEA: "extended attribute", ondisk.TypeED: "extended attribute data", ondisk.TypeLB: "log buffer", ondisk.TypeQC: "quota change",
+	ondisk.TypeIN: "indirect", ondisk.TypeLF: "leaf", ondisk.TypeJD: "journal data", ondisk.TypeLH: "log header",
+	ondisk.TypeLD: "log descriptor", ondisk.TypeEA: "extended attribute", ondisk.TypeED: "extended attribute data",
+	ondisk.TypeLB: "log buffer", ondisk.TypeQC: "quota change",
 }
 
 var direntTypes = map[uint16]string{
-	ondisk.DTFIFO: "Fifo", ondisk.DTChar: "ChrDev", ondisk.DTDir: "Dir", ondisk.DTBlock: "BlkDev", ondisk.DTRegular: "File", ondisk.DTSymlink: "Symlink", ondisk.DTSocket: "Socket",
+	ondisk.DTFIFO: "Fifo", ondisk.DTChar: "ChrDev", ondisk.DTDir: "Dir", ondisk.DTBlock: "BlkDev",
+	ondisk.DTRegular: "File", ondisk.DTSymlink: "Symlink", ondisk.DTSocket: "Socket",
 }
 
 // quoted quotes s if necessary, so that control characters in names do not reach the terminal.
@@ -207,7 +210,8 @@ func printEntries(w io.Writer, d edit.Dump) {
 			}
 		}
 		n++
-		fmt.Fprintf(w, "   %d/%d [%08X] %d/%d (0x%x/0x%x) +%d: %-7s %s\n", n, n, e.Hash, e.Formal, e.Addr, e.Formal, e.Addr, e.Rahead, direntTypes[e.Type], quoted(e.Name))
+		fmt.Fprintf(w, "   %d/%d [%08X] %d/%d (0x%x/0x%x) +%d: %-7s %s\n", n, n, e.Hash, e.Formal, e.Addr, e.Formal,
+			e.Addr, e.Rahead, direntTypes[e.Type], quoted(e.Name))
 	}
 }
 
@@ -236,7 +240,8 @@ func printPointers(w io.Writer, d edit.Dump) {
 		if d.Meta != ondisk.TypeDI {
 			at = "" // the offset depends on the block's position in the tree
 		}
-		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("%s%d: 0x%x => 0x%x / %d     %s", strings.Repeat("   ", q.Level), q.Index, q.Index, q.Block, q.Block, at), " "))
+		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("%s%d: 0x%x => 0x%x / %d     %s", strings.Repeat("   ", q.Level),
+			q.Index, q.Index, q.Block, q.Block, at), " "))
 	}
 }
 
@@ -248,16 +253,18 @@ var logFlags = []struct {
 }{
 	{1, "UNMOUNT"}, {2, "NORMAL"}, {4, "SYNC"}, {8, "SHUTDOWN"}, {0x10, "FREEZE"}, {0x20, "RECOVERY"}, {0x80000000, "USERSPACE"},
 	{0x100, "SHUTDOWN"}, {0x200, "JDATA_WPAGES"}, {0x400, "SET_FLAGS"}, {0x800, "AIL_EMPTY_GL"}, {0x1000, "AIL_FLUSH"},
-	{0x2000, "RGRP_GO_SYNC"}, {0x4000, "INODE_GO_SYNC"}, {0x8000, "INODE_GO_INVAL"}, {0x10000, "FREEZE_GO_SYNC"}, {0x20000, "KILL_SB"},
-	{0x40000, "DO_SYNC"}, {0x80000, "INPLACE_RESERVE"}, {0x100000, "WRITE_INODE"}, {0x200000, "MAKE_FS_RO"}, {0x400000, "SYNC_FS"},
-	{0x800000, "EVICT_INODE"}, {0x1000000, "TRANS_END"}, {0x2000000, "LOGD_JFLUSH_REQD"}, {0x4000000, "LOGD_AIL_FLUSH_REQD"},
+	{0x2000, "RGRP_GO_SYNC"}, {0x4000, "INODE_GO_SYNC"}, {0x8000, "INODE_GO_INVAL"}, {0x10000, "FREEZE_GO_SYNC"},
+	{0x20000, "KILL_SB"}, {0x40000, "DO_SYNC"}, {0x80000, "INPLACE_RESERVE"}, {0x100000, "WRITE_INODE"},
+	{0x200000, "MAKE_FS_RO"}, {0x400000, "SYNC_FS"}, {0x800000, "EVICT_INODE"}, {0x1000000, "TRANS_END"},
+	{0x2000000, "LOGD_JFLUSH_REQD"}, {0x4000000, "LOGD_AIL_FLUSH_REQD"},
 }
 
 func printLog(w io.Writer, d edit.Dump) {
 	if n, ok := strings.CutPrefix(d.View, "journal"); ok && d.Log != nil {
 		fmt.Fprintf(w, "Dumping journal #%s.\n", n)
 	}
-	kinds := map[uint64]string{uint64(ondisk.LDMetadata): "Metadata", uint64(ondisk.LDRevoke): "Revoke", uint64(ondisk.LDJdata): "Jdata"}
+	kinds := map[uint64]string{uint64(ondisk.LDMetadata): "Metadata", uint64(ondisk.LDRevoke): "Revoke",
+		uint64(ondisk.LDJdata): "Jdata"}
 	for _, r := range d.Log {
 		at := fmt.Sprintf("0x%x (j+%4x)", r.Block, r.Position)
 		if r.Fields.Get("lh_sequence") != nil {
@@ -267,11 +274,13 @@ func printLog(w io.Writer, d edit.Dump) {
 					fl = append(fl, f.name)
 				}
 			}
-			fmt.Fprintf(w, "%s: Log header: Seq: 0x%x, tail: 0x%x, blk: 0x%x [%s]\n", at, r.Fields.Uint("lh_sequence"), r.Fields.Uint("lh_tail"), r.Fields.Uint("lh_blkno"), strings.Join(fl, "/"))
+			fmt.Fprintf(w, "%s: Log header: Seq: 0x%x, tail: 0x%x, blk: 0x%x [%s]\n", at, r.Fields.Uint("lh_sequence"),
+				r.Fields.Uint("lh_tail"), r.Fields.Uint("lh_blkno"), strings.Join(fl, "/"))
 			continue
 		}
 		t := r.Fields.Uint("ld_type")
-		fmt.Fprintf(w, "%s: Log descriptor, type %d (%s) len:%d, data1: %d\n", at, t, kinds[t], r.Fields.Uint("ld_length"), r.Fields.Uint("ld_data1"))
+		fmt.Fprintf(w, "%s: Log descriptor, type %d (%s) len:%d, data1: %d\n", at, t, kinds[t],
+			r.Fields.Uint("ld_length"), r.Fields.Uint("ld_data1"))
 		for i, b := range r.Blocks {
 			if i%4 == 0 {
 				fmt.Fprint(w, strings.Repeat(" ", 20))

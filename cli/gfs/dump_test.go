@@ -19,7 +19,9 @@ var (
 	}{
 		{`(?m)^-{6,}.*$`, "lines of dashes, some with a title", ""},
 		{`(?m)^(  di_mode .*)\(decimal\)`, "the mode is octal, not decimal", "$1(octal)"},
-		{`(?m)^Directory block: .*(\(\d+ dirents\))\.?$`, "the leaf's header as one line: zeroes for a dinode, lf_dirent_format in the wrong byte order for a leaf", "Directory block $1."},
+		{`(?m)^Directory block: .*(\(\d+ dirents\))\.?$`,
+			"the leaf's header as one line: zeroes for a dinode, lf_dirent_format in the wrong byte order for a leaf",
+			"Directory block $1."},
 		{`(?m)^(  l[hd]_\w+ +0x)([0-9A-F]{8}\(hex\))`, "two fields in capital letters", "$1\x01$2"},
 		{`(?s)^Block #RG List.*?(RG index entries found)`, "rgs begins with the inode of rindex", "$1"},
 		{`(?m)^Block #Journal Status: .*$`, "a title in the place of a block number", ""},
@@ -64,7 +66,8 @@ func TestLikeGfs2Edit(t *testing.T) {
 	}
 	// Compare the dump of a dirty journal.
 	dirty := gfstest.Load(t, gfstest.Dirty4096)
-	if d := cmp.Diff(norm(theirs(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil), norm(ours(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil)); d != "" {
+	if d := cmp.Diff(norm(theirs(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil),
+		norm(ours(t, "", "gfs2_edit", "-p", "journal0", dirty).out, nil)); d != "" {
 		t.Errorf("journal0: %s", d)
 	}
 	// Without a view, the command shows the superblock, as the original's manual specifies.
@@ -73,10 +76,12 @@ func TestLikeGfs2Edit(t *testing.T) {
 	}
 	// The original prints bogus output in these cases. It shows a nonexistent group as zeros, and
 	// parses the value of an attribute as the next attribute.
-	if r := ours(t, "", "gfs2_edit", "-p", "rg", "99", img); r.rc != 1 || !strings.Contains(r.err, "has 3 resource groups, numbered 0 to 2") {
+	if r := ours(t, "", "gfs2_edit", "-p", "rg", "99", img); r.rc != 1 ||
+		!strings.Contains(r.err, "has 3 resource groups, numbered 0 to 2") {
 		t.Errorf("%+v", r)
 	}
-	if r := ours(t, "", "gfs2_edit", "-p", "0x20bc", img); strings.Count(r.out, "ea_rec_len") != 2 || !strings.Contains(r.out, "user.big\n") {
+	if r := ours(t, "", "gfs2_edit", "-p", "0x20bc", img); strings.Count(r.out, "ea_rec_len") != 2 ||
+		!strings.Contains(r.out, "user.big\n") {
 		t.Errorf("%+v", r)
 	}
 	// Change a field and read it back with the original.

@@ -110,7 +110,8 @@ func (a *App) fsck(ctx context.Context, name string, args []string) int {
 	}
 	if !no && !strings.Contains(target, "://") {
 		if m, err := findMount(target); err == nil {
-			return fail(fsckUsage, "%s is mounted on %s: unmount it on every node first, or use -n for a read-only check", m.Source, m.Point)
+			return fail(fsckUsage, "%s is mounted on %s: unmount it on every node first, or use -n for a read-only check",
+				m.Source, m.Point)
 		}
 	}
 	d, err := a.open(ctx, target, !no)
@@ -162,7 +163,9 @@ func (a *App) fsckRun(ctx context.Context, name, target string, d disk.Device, p
 			return fsckOK
 		}
 		if err == nil && proto != "lock_nolock" {
-			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n", name, target, proto)
+			fmt.Fprintf(a.Err, "%s: %s is a cluster filesystem (%s) with a dirty journal: "+
+				"a node may have it mounted, so -a and -p do not repair it; use -y once it is unmounted on every node\n",
+				name, target, proto)
 			return fsckUncorrected
 		}
 	}

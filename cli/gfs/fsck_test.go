@@ -99,7 +99,8 @@ func TestFsckShort(t *testing.T) {
 	}
 	for _, args := range [][]string{{"-p"}, {"-a"}, {"-p", "-f"}, {"-y"}, {"-n"}} {
 		r := ours(t, "", "fsck.gfs2", append(args, path)...)
-		if r.rc != fsckError || !strings.Contains(r.err, "the device is smaller than the filesystem") || !strings.Contains(r.err, "bytes are missing") {
+		if r.rc != fsckError || !strings.Contains(r.err, "the device is smaller than the filesystem") ||
+			!strings.Contains(r.err, "bytes are missing") {
 			t.Errorf("fsck.gfs2 %v: rc %d\n%s%s", args, r.rc, r.out, r.err)
 		}
 		if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, whole[:keeps]) {

@@ -286,7 +286,8 @@ func (g *gfsTool) printDF(path string, u tool.Usage, m *tool.Mount) {
 }
 
 var sbFields = []struct{ field, text string }{
-	{"proto", "lock protocol name"}, {"table", "lock table name"}, {"ondisk", "ondisk format"}, {"multihost", "multihost format"}, {"uuid", "uuid"},
+	{"proto", "lock protocol name"}, {"table", "lock table name"}, {"ondisk", "ondisk format"},
+	{"multihost", "multihost format"}, {"uuid", "uuid"},
 }
 
 func sbValue(sb *ondisk.Superblock, field string) string {
@@ -337,7 +338,8 @@ func (g *gfsTool) sb() error {
 	if m, ok := mounted(dev); ok && !write {
 		d, err = disk.OpenMounted(m.Source, m.Point, false)
 	} else if ok {
-		return fmt.Errorf("%s is mounted on %s: the kernel caches the superblock of a mounted filesystem; unmount it on every node first", m.Source, m.Point)
+		return fmt.Errorf("%s is mounted on %s: the kernel caches the superblock of a mounted filesystem; "+
+			"unmount it on every node first", m.Source, m.Point)
 	} else {
 		d, err = g.open(g.ctx, dev, write)
 	}
@@ -436,7 +438,8 @@ func (g *gfsTool) jindex() error {
 		for i := 0; i < n && err == nil; i++ {
 			var ip *fs.Inode
 			if ip, err = v.Journal(i); err == nil {
-				fmt.Fprintf(g.Out, "Journal %d:\n  no_formal_ino = %d\n  no_addr = %d\n  di_size = %d\n", i, ip.Num.Formal, ip.Num.Addr, ip.Size)
+				fmt.Fprintf(g.Out, "Journal %d:\n  no_formal_ino = %d\n  no_addr = %d\n  di_size = %d\n", i,
+					ip.Num.Formal, ip.Num.Addr, ip.Size)
 			}
 		}
 		return err
@@ -562,7 +565,8 @@ func mountOf(path string) (tool.Mount, error) {
 }
 
 // fileFlags maps the flags that gfs_tool sets to their FS_IOC_SETFLAGS values (linux/fs.h).
-var fileFlags = map[string]int{"jdata": 0x4000, "inherit_jdata": 0x4000, "immutable": 0x10, "appendonly": 0x20, "noatime": 0x80, "sync": 0x8}
+var fileFlags = map[string]int{"jdata": 0x4000, "inherit_jdata": 0x4000, "immutable": 0x10, "appendonly": 0x20,
+	"noatime": 0x80, "sync": 0x8}
 
 func (g *gfsTool) setflag() error   { return g.flag(true) }
 func (g *gfsTool) clearflag() error { return g.flag(false) }

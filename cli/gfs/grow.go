@@ -71,7 +71,8 @@ func (a *App) offline(ctx context.Context, target string) (disk.Device, *fs.FS, 
 				return nil, inUsef("%v: run fsck-gfs first", err)
 			}
 			if !h.Clean() {
-				return nil, inUsef("journal %d is dirty: a node has %s mounted, or crashed while it was mounted; first unmount it on every node or run fsck-gfs", i, target)
+				return nil, inUsef("journal %d is dirty: a node has %s mounted, or crashed while it was mounted; "+
+					"first unmount it on every node or run fsck-gfs", i, target)
 			}
 		}
 		return f, nil
@@ -282,7 +283,8 @@ func (a *App) gfs2Jadd(ctx context.Context, name string, args []string) int {
 	}
 	p, err := a.addJournals(ctx, target, n, mb, quota)
 	if errors.Is(err, grow.ErrSpace) {
-		return fail("Insufficient space on the device to add %d %dMB journals (%dMB QC size)\n\nRequired space  : %*d blocks\nAvailable space : %*d blocks",
+		return fail("Insufficient space on the device to add %d %dMB journals (%dMB QC size)\n\n"+
+			"Required space  : %*d blocks\nAvailable space : %*d blocks",
 			n, mb, quota, 10, p.Need, 10, p.Free)
 	}
 	if err != nil {

@@ -14,13 +14,15 @@ import (
 func TestGrowJadd(t *testing.T) {
 	t.Parallel()
 	img := gfstest.Make(t, 64<<20, mkfs.Config{})
-	if r := ours(t, "", "gfs2_grow", img); r.rc != 1 || !strings.Contains(r.err, "too little unused space for another resource group: grow the device by at least 32 MB first") {
+	if r := ours(t, "", "gfs2_grow", img); r.rc != 1 || !strings.Contains(r.err,
+		"too little unused space for another resource group: grow the device by at least 32 MB first") {
 		t.Errorf("%+v", r)
 	}
 	if err := os.Truncate(img, 300<<20); err != nil {
 		t.Fatal(err)
 	}
-	if r := ours(t, "", "gfs2_grow", "-T", img); r.rc != 0 || !strings.HasSuffix(r.out, "(Test mode--File system was not changed)\n") {
+	if r := ours(t, "", "gfs2_grow", "-T", img); r.rc != 0 ||
+		!strings.HasSuffix(r.out, "(Test mode--File system was not changed)\n") {
 		t.Errorf("%+v", r)
 	}
 	r := ours(t, "", "gfs2_grow", img)
@@ -29,11 +31,13 @@ func TestGrowJadd(t *testing.T) {
 		t.Errorf("%+v\nwant %s", r, want)
 	}
 	gfstest.FsckClean(t, img)
-	if r := ours(t, "", "gfs2_jadd", "-j", "2", "-J", "8M", img); r.rc != 0 || r.out != "Filesystem: "+img+"\nOld journals: 1\nNew journals: 3\n" {
+	if r := ours(t, "", "gfs2_jadd", "-j", "2", "-J", "8M", img); r.rc != 0 ||
+		r.out != "Filesystem: "+img+"\nOld journals: 1\nNew journals: 3\n" {
 		t.Errorf("%+v", r)
 	}
 	gfstest.FsckClean(t, img)
-	if r := ours(t, "", "gfs2_jadd", "-j", "9", img); r.rc != 1 || !strings.Contains(r.err, "Insufficient space on the device to add 9 128MB journals") {
+	if r := ours(t, "", "gfs2_jadd", "-j", "9", img); r.rc != 1 ||
+		!strings.Contains(r.err, "Insufficient space on the device to add 9 128MB journals") {
 		t.Errorf("%+v", r)
 	}
 	for _, args := range []string{"-J 4 IMG", "-j 0 IMG", "-c 99 IMG", "", "IMG IMG", "-Z IMG", "/nonexistent"} {

@@ -40,7 +40,8 @@ func mountedBy(ctx context.Context, table string) error {
 	defer cancel()
 	st, err := clusterStatus(ctx)
 	if err != nil {
-		return fmt.Errorf("check with clusterd whether a node has %s mounted: %w\nstart clusterd, or use --%s if you are sure that no node has it mounted", table, err, evenMounted)
+		return fmt.Errorf("check with clusterd whether a node has %s mounted: %w\n"+
+			"start clusterd, or use --%s if you are sure that no node has it mounted", table, err, evenMounted)
 	}
 	var by []string
 	for _, n := range st.Nodes {
@@ -54,7 +55,8 @@ func mountedBy(ctx context.Context, table string) error {
 	case len(by) > 0:
 		return inUsef("%s is mounted on %s: unmount it there first", table, strings.Join(by, ", "))
 	case st.Stale:
-		return fmt.Errorf("cannot check whether a node has %s mounted, because the cluster has no leader: see clusteradm status, or use --%s if you are sure that no node has it mounted", table, evenMounted)
+		return fmt.Errorf("cannot check whether a node has %s mounted, because the cluster has no leader: "+
+			"see clusteradm status, or use --%s if you are sure that no node has it mounted", table, evenMounted)
 	}
 	return nil
 }

@@ -25,7 +25,8 @@ func TestInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st := api.Status{Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}, {Name: "n2", State: api.NodeOnline, Mounts: []string{"shop:logs", "shop:data"}}}}
+	st := api.Status{Nodes: []api.Node{{Name: "n1", State: api.NodeOnline},
+		{Name: "n2", State: api.NodeOnline, Mounts: []string{"shop:logs", "shop:data"}}}}
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		if err := json.NewEncoder(w).Encode(st); err != nil {

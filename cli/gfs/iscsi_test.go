@@ -73,7 +73,8 @@ func TestISCSI(t *testing.T) {
 	if out, err := exec.Command("fsck.gfs2", "-n", img).CombinedOutput(); err != nil {
 		t.Errorf("fsck.gfs2: %v %s", err, out)
 	}
-	if got := ours(t, "n\n", "mkfs-gfs", "-p", "lock_nolock", url); got.rc != 255 || !strings.Contains(got.out, "existing filesystem (gfs2)") {
+	if got := ours(t, "n\n", "mkfs-gfs", "-p", "lock_nolock", url); got.rc != 255 ||
+		!strings.Contains(got.out, "existing filesystem (gfs2)") {
 		t.Errorf("%+v", got)
 	}
 	if got := ours(t, "", "mkfs-gfs", "-O", "-p", "lock_nolock", url+"7"); got.rc != 1 || got.err == "" {

@@ -245,7 +245,8 @@ func megabytes(s string) (int, error) {
 	if n, err := strconv.Atoi(s); err == nil {
 		return n, nil
 	}
-	if t := strings.TrimSuffix(strings.TrimSuffix(s, "B"), "b"); strings.HasSuffix(s, "B") && len(t) > 0 && strings.ContainsAny(t[len(t)-1:], "MG") {
+	if t := strings.TrimSuffix(strings.TrimSuffix(s, "B"), "b"); strings.HasSuffix(s, "B") && len(t) > 0 &&
+		strings.ContainsAny(t[len(t)-1:], "MG") {
 		s = t
 	}
 	n, err := size.Parse(s)
@@ -384,7 +385,8 @@ func (m *mkfsRun) run() (err error) {
 		m.printPlan(l)
 	}
 	if t.Physical > l.Geom.BlockSize {
-		m.printf("Warning: Block size %d is inefficient because it is less than the physical block size (%d).\n", l.Geom.BlockSize, t.Physical)
+		m.printf("Warning: Block size %d is inefficient because it is less than the physical block size (%d).\n",
+			l.Geom.BlockSize, t.Physical)
 	}
 	path := m.target
 	if st, err := os.Lstat(path); err == nil && st.Mode()&os.ModeSymlink != 0 {
@@ -487,7 +489,8 @@ func (m *mkfsRun) printGFS2Summary(res mkfs.Result, bytes int64) {
 	row(m.Out, "UUID:", "%s", ondisk.FormatUUID(l.UUID))
 }
 
-// printGFS1Summary prints the summary of gfs_mkfs, which the original printed before it wrote the filesystem.
+// printGFS1Summary prints the summary of gfs_mkfs, which the original printed before it wrote the
+// filesystem.
 func (m *mkfsRun) printGFS1Summary(l *mkfs.Layout, dev string) {
 	row(m.Out, "Device:", "%s", dev)
 	row(m.Out, "Blocksize:", "%d", l.Geom.BlockSize)
@@ -538,13 +541,15 @@ func (m *mkfsRun) printPlan(l *mkfs.Layout) {
 		m.printf("  rgrp align = %d+%d blocks\n", l.Align.Base, l.Align.Off)
 	}
 	for _, rg := range l.RGs {
-		m.printf("  ri_addr: %d  ri_length: %d  ri_data0: %d  ri_data: %d  ri_bitbytes: %d\n", rg.Addr, rg.Length, rg.Data0, rg.Data, rg.Bitbytes)
+		m.printf("  ri_addr: %d  ri_length: %d  ri_data0: %d  ri_data: %d  ri_bitbytes: %d\n", rg.Addr, rg.Length,
+			rg.Data0, rg.Data, rg.Bitbytes)
 	}
 }
 
 func (m *mkfsRun) usage() {
 	fmt.Fprintf(m.Out, "Usage:\n%s [options] <device> [size]\n\n", m.name)
-	fmt.Fprint(m.Out, "Create a gfs2 file system on a device. If a size, in blocks, is not specified, the whole device will be used.\n"+
+	fmt.Fprint(m.Out, "Create a gfs2 file system on a device. "+
+		"If a size, in blocks, is not specified, the whole device will be used.\n"+
 		"The device is a block device, a file, or iscsi://HOST[:PORT][,HOST[:PORT]...]/IQN/LUN.\n\nOptions:\n")
 	rows := [][3]string{
 		{"-b", "<size>", "File system block size, in bytes"},

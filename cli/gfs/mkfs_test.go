@@ -71,14 +71,15 @@ func TestRefused(t *testing.T) {
 		"-p lock_dlm IMG", "IMG", "-p lock_foo IMG", "-t '' IMG", "-t ab IMG", "-t :b IMG", "-t a: IMG", "-t a:b:c IMG", "-t a.b:c IMG",
 		"-t " + long + ":b IMG", "-t a:" + long + " IMG",
 		nolock + "-b 1000 IMG", nolock + "-b 65536 IMG", nolock + "-b 256 IMG",
-		nolock + "-J 4 IMG", nolock + "-J 1025 IMG", nolock + "-J 0 IMG", nolock + "-j 0 IMG", nolock + "-j -1 IMG", nolock + "-j x IMG",
-		nolock + "-r 16 IMG", nolock + "-r 2049 IMG", nolock + "-c 65 IMG", nolock + "-c 0 IMG",
+		nolock + "-J 4 IMG", nolock + "-J 1025 IMG", nolock + "-J 0 IMG", nolock + "-j 0 IMG", nolock + "-j -1 IMG",
+		nolock + "-j x IMG", nolock + "-r 16 IMG", nolock + "-r 2049 IMG", nolock + "-c 65 IMG", nolock + "-c 0 IMG",
 		nolock + "-o sunit=4096 IMG", nolock + "-o swidth=4096 IMG", nolock + "-o sunit=abc,swidth=5 IMG", nolock + "-o sunit= IMG",
-		nolock + "-o sunit IMG", nolock + "-o align=2 IMG", nolock + "-o format=1800 IMG", nolock + "-o format=x IMG", nolock + "-o format IMG",
-		nolock + "-o sunit=1000,swidth=4000 IMG", nolock + "-o sunit=8192,swidth=12288 IMG", nolock + "-o '' IMG", nolock + "-o foo=1 IMG",
-		nolock + "IMG 99999999", nolock + "IMG 3000", "", nolock + "IMG OTHER", nolock + "IMG 5 6", nolock + "-U xx IMG",
-		nolock + "/nonexistent/file", nolock + "-Z IMG", nolock + "-J", nolock + "/dev/null",
-		nolock + "-j 5 -J 16 IMG", nolock + "-j 2 -J 20 IMG", nolock + "-j 8 IMG",
+		nolock + "-o sunit IMG", nolock + "-o align=2 IMG", nolock + "-o format=1800 IMG", nolock + "-o format=x IMG",
+		nolock + "-o format IMG", nolock + "-o sunit=1000,swidth=4000 IMG", nolock + "-o sunit=8192,swidth=12288 IMG",
+		nolock + "-o '' IMG", nolock + "-o foo=1 IMG", nolock + "IMG 99999999", nolock + "IMG 3000", "",
+		nolock + "IMG OTHER", nolock + "IMG 5 6", nolock + "-U xx IMG", nolock + "/nonexistent/file",
+		nolock + "-Z IMG", nolock + "-J", nolock + "/dev/null", nolock + "-j 5 -J 16 IMG", nolock + "-j 2 -J 20 IMG",
+		nolock + "-j 8 IMG",
 	} {
 		t.Run(c, func(t *testing.T) {
 			img := image(t, 64<<20)
@@ -145,8 +146,9 @@ func TestOutput(t *testing.T) {
 	testproc.Need(t, "mkfs.gfs2")
 	for _, c := range []struct{ stdin, args string }{
 		{"", "-O -p lock_dlm -t cl:fs -j 2 -J 8"},
-		{"y\n", "-p lock_nolock"}, {"n\n", "-p lock_nolock"}, {"", "-p lock_nolock"}, {"\nYes\n", "-p lock_nolock"}, {"maybe\n", "-p lock_nolock"},
-		{"", "-O -q -p lock_nolock"}, {"", "-o help"}, {"", "-O -p lock_nolock -b 512 -o format=1801,align=0"},
+		{"y\n", "-p lock_nolock"}, {"n\n", "-p lock_nolock"}, {"", "-p lock_nolock"}, {"\nYes\n", "-p lock_nolock"},
+		{"maybe\n", "-p lock_nolock"}, {"", "-O -q -p lock_nolock"}, {"", "-o help"},
+		{"", "-O -p lock_nolock -b 512 -o format=1801,align=0"},
 	} {
 		img := image(t, 64<<20)
 		args := append(strings.Fields(c.args), img)
@@ -202,7 +204,8 @@ func TestJSON(t *testing.T) {
 	if err := json.Unmarshal([]byte(got.out), &j); err != nil || got.rc != 0 || got.err != "" {
 		t.Fatalf("%v %+v", err, got)
 	}
-	if j.UUID != "1b4e28ba-2fa1-11d2-883f-b9a761bde3fb" || j.BlockSize != 4096 || j.JournalSize != 16<<20 || j.LockTable != "cl:fs" || j.WriteCalls > 128 {
+	if j.UUID != "1b4e28ba-2fa1-11d2-883f-b9a761bde3fb" || j.BlockSize != 4096 || j.JournalSize != 16<<20 ||
+		j.LockTable != "cl:fs" || j.WriteCalls > 128 {
 		t.Errorf("%+v", j)
 	}
 }
@@ -299,7 +302,8 @@ type lun struct {
 
 func (l *lun) Info() block.Info {
 	st, _ := l.f.Stat()
-	return block.Info{Size: st.Size(), BlockSize: 512, PhysBlock: 4096, MaxUnmap: 16 << 20, Caps: block.Caps{Thin: true, UnmapZeroes: true}}
+	return block.Info{Size: st.Size(), BlockSize: 512, PhysBlock: 4096, MaxUnmap: 16 << 20,
+		Caps: block.Caps{Thin: true, UnmapZeroes: true}}
 }
 func (l *lun) ReadAt(_ context.Context, p []byte, off int64) error {
 	if err := l.Info().Check(off, int64(len(p))); err != nil {
@@ -363,14 +367,16 @@ func TestLUN(t *testing.T) {
 			}
 			continue
 		}
-		if rc != 0 || !strings.Contains(o.String(), "Discarding device contents (may take a while on large devices): Done\nAdding journals: Done\n") {
+		if rc != 0 || !strings.Contains(o.String(),
+			"Discarding device contents (may take a while on large devices): Done\nAdding journals: Done\n") {
 			t.Errorf("rc %d\n%s%s", rc, o.String(), e.String())
 		}
 		if out, err := exec.Command("fsck.gfs2", "-n", img).CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}
 	}
-	if got := ours(t, "", "mkfs-gfs", "-O", "-p", "lock_nolock", "nbd://h/x"); got.rc != 1 || !strings.Contains(got.err, `unsupported URL scheme "nbd"`) {
+	if got := ours(t, "", "mkfs-gfs", "-O", "-p", "lock_nolock", "nbd://h/x"); got.rc != 1 ||
+		!strings.Contains(got.err, `unsupported URL scheme "nbd"`) {
 		t.Errorf("%+v", got)
 	}
 }

@@ -69,7 +69,8 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 		case 'o':
 			text = append(text, o.Arg)
 		case 'N':
-			fmt.Fprintf(a.Err, "%s: -N is not supported; run mount inside the namespace instead: nsenter --mount=%s mount ...\n", name, o.Arg)
+			fmt.Fprintf(a.Err, "%s: -N is not supported; run mount inside the namespace instead: "+
+				"nsenter --mount=%s mount ...\n", name, o.Arg)
 			return mountUsage
 		case 0:
 			paths = append(paths, o.Arg)
@@ -99,7 +100,8 @@ func (a *App) mountHelper(ctx context.Context, name string, args []string) int {
 // kernel's lock manager.
 const dlmWaitTimeout = 10 * time.Second
 
-func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fake bool, say func(format string, x ...any)) (err error) {
+func (a *App) mountFS(ctx context.Context, dev, dir string, m tool.MountArgs, fake bool,
+	say func(format string, x ...any)) (err error) {
 	text, done, err := tool.TakeMargs(a.RunDir)
 	if err != nil {
 		return fmt.Errorf("read the arguments of gfs_tool margs: %w", err)
@@ -193,10 +195,12 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 		}
 		m.Opts["errors"] = "panic"
 		if b, err := os.ReadFile("/proc/sys/kernel/panic"); err == nil && strings.TrimSpace(string(b)) == "0" {
-			say("a filesystem error will panic this host (errors=panic), and it will not reboot automatically; to enable that, run sysctl kernel.panic=10")
+			say("a filesystem error will panic this host (errors=panic), and it will not reboot automatically; " +
+				"to enable that, run sysctl kernel.panic=10")
 		}
 	case "withdraw":
-		say("errors=withdraw: after a filesystem error, this host is immediately evicted from the cluster and fenced, and you must reboot it")
+		say("errors=withdraw: after a filesystem error, this host is immediately evicted from the cluster and " +
+			"fenced, and you must reboot it")
 	}
 	return nil
 }
@@ -206,22 +210,27 @@ func (a *App) mayMount(ctx context.Context, dev string, m *tool.MountArgs, say f
 func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 	cluster, _, ok := strings.Cut(table, ":")
 	if !ok {
-		return refuse("tunegfs2 -o locktable=CLUSTER:NAME "+dev, "%s has the lock table %q, which does not contain a cluster name", dev, table)
+		return refuse("tunegfs2 -o locktable=CLUSTER:NAME "+dev,
+			"%s has the lock table %q, which does not contain a cluster name", dev, table)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	st, err := a.Status(ctx)
 	if err != nil {
-		return refuse("systemctl start clusterd (in a corosync cluster, use mount -i -t gfs2 ...)", "%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)
+		return refuse("systemctl start clusterd (in a corosync cluster, use mount -i -t gfs2 ...)",
+			"%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)
 	}
 	if st.Health == api.HealthUninit {
 		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, but this host has not joined a cluster", dev, cluster)
 	}
 	if st.Cluster != cluster {
-		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev, "%s belongs to cluster %s, but this host is in cluster %s; if no host in %s still uses the filesystem, change its lock table", dev, cluster, st.Cluster, cluster)
+		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev,
+			"%s belongs to cluster %s, but this host is in cluster %s; "+
+				"if no host in %s still uses the filesystem, change its lock table", dev, cluster, st.Cluster, cluster)
 	}
 	if st.Stale || !st.Quorum.Quorate {
-		return refuse("clusteradm quorum show", "cluster %s has no quorum on this host, so it is unknown which other nodes write to %s", cluster, dev)
+		return refuse("clusteradm quorum show",
+			"cluster %s has no quorum on this host, so it is unknown which other nodes write to %s", cluster, dev)
 	}
 	state := api.NodeUnknown
 	for _, n := range st.Nodes {
@@ -230,11 +239,14 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 		}
 	}
 	if state != api.NodeOnline {
-		return refuse("clusteradm node show "+st.Node, "this host (%s) is %s in cluster %s, but must be online", st.Node, state, cluster)
+		return refuse("clusteradm node show "+st.Node, "this host (%s) is %s in cluster %s, but must be online",
+			st.Node, state, cluster)
 	}
 	if len(st.Fences) > 0 {
 		f := st.Fences[0]
-		return refuse("clusteradm fence list", "node %s is lost and not yet fenced, so it may still write to %s; fencing is waiting for %s", f.Node, dev, f.Waiting)
+		return refuse("clusteradm fence list",
+			"node %s is lost and not yet fenced, so it may still write to %s; fencing is waiting for %s", f.Node, dev,
+			f.Waiting)
 	}
 	return nil
 }
@@ -249,7 +261,8 @@ func mountError(dev, dir string, err error) error {
 	case unix.ENODEV:
 		return refuse("modprobe gfs2", "%s: the gfs2 kernel module is not available", at)
 	case unix.EUSERS:
-		return refuse("gfs2_jadd -j 1 DIRECTORY, on a node that has the filesystem mounted", "%s: every journal is in use by another node", at)
+		return refuse("gfs2_jadd -j 1 DIRECTORY, on a node that has the filesystem mounted",
+			"%s: every journal is in use by another node", at)
 	case unix.EBUSY:
 		return refuse("findmnt "+dev, "%s: the filesystem is already mounted, or the directory is in use", at)
 	case unix.EPERM, unix.ENOENT, unix.ENOTDIR, unix.EACCES:

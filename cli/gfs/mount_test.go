@@ -42,7 +42,8 @@ func TestMountRefusals(t *testing.T) {
 	t.Parallel()
 	dev := loop(t, gfstest.Make(t, 64<<20, mkfs.Config{LockTable: "gfscluster:gfslv", LockProto: "lock_dlm"}))
 	ok := func() api.Status {
-		return api.Status{Health: api.HealthOK, Cluster: "gfscluster", Node: "n1", Quorum: api.Quorum{Quorate: true}, Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}}}
+		return api.Status{Health: api.HealthOK, Cluster: "gfscluster", Node: "n1", Quorum: api.Quorum{Quorate: true},
+			Nodes: []api.Node{{Name: "n1", State: api.NodeOnline}}}
 	}
 	for _, c := range []struct {
 		name, args string
@@ -53,7 +54,8 @@ func TestMountRefusals(t *testing.T) {
 		text, data string
 	}{
 		{name: "ok", args: "-o rw,acl", rc: 0, data: "acl,errors=panic"},
-		{name: "withdraw", args: "-o errors=withdraw", rc: 0, data: "errors=withdraw", text: "this host is immediately evicted from the cluster"},
+		{name: "withdraw", args: "-o errors=withdraw", rc: 0, data: "errors=withdraw",
+			text: "this host is immediately evicted from the cluster"},
 		{name: "debug", args: "-o debug", rc: 0, data: "debug"},
 		{name: "barriers", args: "-o barrier,acl", rc: 0, data: "acl,errors=panic"},
 		{name: "no barriers", args: "-o nobarrier", rc: 0, data: "errors=panic", text: "nobarrier is ignored"},
@@ -63,7 +65,10 @@ func TestMountRefusals(t *testing.T) {
 		{name: "other cluster", change: func(s *api.Status) { s.Cluster = "b" }, rc: 32, text: "next: tunegfs2 -L b:NAME"},
 		{name: "no quorum", change: func(s *api.Status) { s.Stale = true }, rc: 32, text: "next: clusteradm quorum show"},
 		{name: "lost", change: func(s *api.Status) { s.Nodes[0].State = api.NodeLost }, rc: 32, text: "next: clusteradm node show n1"},
-		{name: "open fence", change: func(s *api.Status) { s.Fences = []api.Fence{{Node: "n2", Waiting: "an operator"}} }, rc: 32, text: "node n2 is lost and not yet fenced"},
+		{name: "open fence", change: func(s *api.Status) {
+			s.Fences = []api.Fence{{Node: "n2",
+				Waiting: "an operator"}}
+		}, rc: 32, text: "node n2 is lost and not yet fenced"},
 		{name: "too few journals", kernel: unix.EUSERS, rc: 32, text: "next: gfs2_jadd"}, // row 21 of gfs/fsck/testdata/known-problems.md
 		{name: "no module", kernel: unix.ENODEV, rc: 32, text: "next: modprobe gfs2"},
 		{name: "unknown option", args: "-o acll", rc: 1, text: "GFS2 has no such option"},
@@ -132,13 +137,14 @@ func TestMargs(t *testing.T) {
 	var data []string
 	var e bytes.Buffer
 	fail := error(unix.EBUSY)
-	a := &App{In: strings.NewReader(""), Out: &e, Err: &e, Now: time.Now, RunDir: dir, Mount: func(_, _, _ string, flags uintptr, d string) error {
-		if flags&unix.MS_NOATIME != 0 {
-			d += " noatime"
-		}
-		data = append(data, d)
-		return fail
-	}}
+	a := &App{In: strings.NewReader(""), Out: &e, Err: &e, Now: time.Now, RunDir: dir,
+		Mount: func(_, _, _ string, flags uintptr, d string) error {
+			if flags&unix.MS_NOATIME != 0 {
+				d += " noatime"
+			}
+			data = append(data, d)
+			return fail
+		}}
 	run := func(want int, args ...string) {
 		t.Helper()
 		if rc := a.Run(t.Context(), args[0], args[1:]); rc != want {
@@ -156,7 +162,8 @@ func TestMargs(t *testing.T) {
 	run(0, "gfs_tool", "margs", "acl")
 	run(0, "gfs_tool", "margs", "")
 	run(0, "mount.gfs", dev, "/x")
-	if got, want := strings.Join(data, "; "), "lockproto=lock_nolock,noacl noatime; lockproto=lock_nolock,noacl noatime; acl; "; got != want {
+	if got, want := strings.Join(data,
+		"; "), "lockproto=lock_nolock,noacl noatime; lockproto=lock_nolock,noacl noatime; acl; "; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {

@@ -25,7 +25,8 @@ func openISCSI(ctx context.Context, target string, _ bool) (disk.Device, error) 
 	if err != nil {
 		return nil, err
 	}
-	d, err := multipath.OpenURL(ctx, target, multipath.Options{Session: initiator.Config{InitiatorName: initiatorName(), Path: isidPath}})
+	d, err := multipath.OpenURL(ctx, target,
+		multipath.Options{Session: initiator.Config{InitiatorName: initiatorName(), Path: isidPath}})
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,8 @@ func TestSecretsStayHidden(t *testing.T) {
 		if opened != "" && opened != url {
 			t.Errorf("%v: opened %s", args, opened)
 		}
-		if s := out.String(); strings.Contains(s, "horse") || strings.Contains(s, "staple") || opened != "" && !strings.Contains(s, "bob%…@h") {
+		if s := out.String(); strings.Contains(s, "horse") || strings.Contains(s, "staple") ||
+			opened != "" && !strings.Contains(s, "bob%…@h") {
 			t.Errorf("%v: %s", args, s)
 		}
 	}

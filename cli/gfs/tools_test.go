@@ -131,7 +131,8 @@ func TestGfsTool(t *testing.T) {
 		gfstest.FsckClean(t, img)
 	}
 	k := gfstest.Load(t, gfstest.Clean4096)
-	if r := ours(t, "", "gfs_tool", "layout", k, "/f1048576"); r.rc != 0 || !strings.Contains(r.out, "  data     4691-4946 (256)\n") {
+	if r := ours(t, "", "gfs_tool", "layout", k, "/f1048576"); r.rc != 0 ||
+		!strings.Contains(r.out, "  data     4691-4946 (256)\n") {
 		t.Errorf("%+v", r)
 	}
 }

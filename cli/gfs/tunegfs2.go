@@ -64,7 +64,8 @@ func (a *App) tunegfs2(ctx context.Context, name string, args []string) int {
 				case "locktable":
 					t.table, t.setTable = v, true
 				default:
-					return fail(exDataErr, "Invalid option '%s': only lockproto=NAME and locktable=CLUSTER:FSNAME can be stored in the superblock", k)
+					return fail(exDataErr, "Invalid option '%s': "+
+						"only lockproto=NAME and locktable=CLUSTER:FSNAME can be stored in the superblock", k)
 				}
 			}
 		case 0:

@@ -18,9 +18,10 @@ func savedVariants(text string) map[string]string {
 		wide = binary.LittleEndian.AppendUint16(wide, u)
 	}
 	return map[string]string{"plain": text, "BOM": "\ufeff" + text, "UTF-16": string(wide),
-		"CR": strings.ReplaceAll(text, "\n", "\r"), "CRLF": strings.ReplaceAll(text, "\n", "\r\n"), "no last line end": strings.TrimSpace(text),
-		"no spaces": strings.ReplaceAll(text, " = ", "="), "more spaces": strings.NewReplacer(" = ", "\t=\u00a0 ", "\n", " \n\n  ").Replace(text),
-		"lower case": strings.ToLower(text)}
+		"CR": strings.ReplaceAll(text, "\n", "\r"), "CRLF": strings.ReplaceAll(text, "\n", "\r\n"),
+		"no last line end": strings.TrimSpace(text), "no spaces": strings.ReplaceAll(text, " = ", "="),
+		"more spaces": strings.NewReplacer(" = ", "\t=\u00a0 ", "\n",
+			" \n\n  ").Replace(text), "lower case": strings.ToLower(text)}
 }
 
 func TestConfigVariants(t *testing.T) {
@@ -72,9 +73,10 @@ func TestUnusableConfigLines(t *testing.T) {
 	t.Parallel()
 	for line, code := range map[string]int{
 		"node.session.auth.authmethod = KRB5": errInvalid, "node.session.auth.pasword_in = hidden": errInvalid,
-		"node.session.auth.password hidden": errInvalid, "node.session.auth.password hidden==": errInvalid, "node.session.auth.chap_algs = SHA512": errInvalid,
-		"node.conn[0].iscsi.DataDigest = Yes": errInvalid, "iface.net_ifacename = eth1": errInvalid,
-		"node.startup = auto": 0, "node.session.nr_sessions = 4": 0, "node.session.iscsi.MaxBurstLength = 16777216": 0, "node.nonsense = 1": 0,
+		"node.session.auth.password hidden": errInvalid, "node.session.auth.password hidden==": errInvalid,
+		"node.session.auth.chap_algs = SHA512": errInvalid, "node.conn[0].iscsi.DataDigest = Yes": errInvalid,
+		"iface.net_ifacename = eth1": errInvalid, "node.startup = auto": 0, "node.session.nr_sessions = 4": 0,
+		"node.session.iscsi.MaxBurstLength = 16777216": 0, "node.nonsense = 1": 0,
 		"iscsid.safe_logout = Yes": 0, `node.session.auth.password = "hidden"`: 0,
 	} {
 		h := newHost(t)

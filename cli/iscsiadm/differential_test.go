@@ -35,7 +35,8 @@ func TestAgainstOpenISCSI(t *testing.T) {
 	c.configure("")
 	g.nodeNames = c.checkEverySetting("-m node -T " + drawnTargets[0] + " -p 127.0.0.1:3260,1")
 	// With a password_in, the test's target would have to authenticate in each discovery.
-	g.discoveryNames = slices.DeleteFunc(c.checkEverySetting("-m discoverydb -t st -p 127.0.0.1"), func(n string) bool { return strings.HasSuffix(n, "password_in") })
+	g.discoveryNames = slices.DeleteFunc(c.checkEverySetting("-m discoverydb -t st -p 127.0.0.1"),
+		func(n string) bool { return strings.HasSuffix(n, "password_in") })
 
 	first := testproc.Number(t, "SIM_FROM", 1)
 	for seed := first; seed < first+testproc.Count(t, 8); seed++ {
@@ -171,7 +172,8 @@ func (c *comparison) step(cmd command) {
 		c.restore(before)
 		return
 	case !slices.Equal(slices.Sorted(maps.Keys(ourRecords)), slices.Sorted(maps.Keys(theirRecords))):
-		c.fatalf("we have the records %q, and open-iscsi has %q", slices.Sorted(maps.Keys(ourRecords)), slices.Sorted(maps.Keys(theirRecords)))
+		c.fatalf("we have the records %q, and open-iscsi has %q", slices.Sorted(maps.Keys(ourRecords)),
+			slices.Sorted(maps.Keys(theirRecords)))
 	}
 	for selector, want := range theirRecords {
 		got := ourRecords[selector]
@@ -201,13 +203,15 @@ func (c *comparison) mutualCHAPIncomplete(r result) bool {
 	return c.updated[discoveryAuth+"username_in"] && strings.Contains(r.err, "mutual CHAP needs it")
 }
 
-// normalize returns the lines of an output in sorted order, because open-iscsi's order depends on the
-// filesystem. It leaves out the interface iser, and corrects the names in open-iscsi's iSNS record.
+// normalize returns the lines of an output in sorted order, because open-iscsi's order depends on
+// the filesystem. It leaves out the interface iser, and corrects the names in open-iscsi's iSNS
+// record.
 func normalize(out string) []string {
 	if strings.Contains(out, "discovery.type = isns") {
 		out = strings.ReplaceAll(out, "discovery.sendtargets.", "discovery.isns.")
 	}
-	lines := slices.DeleteFunc(strings.Split(out, "\n"), func(l string) bool { return l == "Iface: iser" || strings.HasPrefix(l, "iser ") })
+	lines := slices.DeleteFunc(strings.Split(out, "\n"),
+		func(l string) bool { return l == "Iface: iser" || strings.HasPrefix(l, "iser ") })
 	slices.Sort(lines)
 	return lines
 }

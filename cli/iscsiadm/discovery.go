@@ -40,11 +40,13 @@ func (t *tool) discovery() error {
 	a := &discoveryAddress{method: m, host: e.host, port: e.port}
 	discovers := t.has("D") || t.mode == "discovery" && (!untyped || t.has("l"))
 	if discovers || untyped {
-		t.dropAssignments("during a discovery", "use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting")
+		t.dropAssignments("during a discovery",
+			"use -m discoverydb -o update without -D for a discovery setting, or -m node -o update for a node setting")
 	}
 	switch {
 	case t.op&opNonpersistent != 0 && t.op&(opNew|opUpdate|opDelete) != 0:
-		return refuse(errInvalid, "remove one of the -o options", "-o nonpersistent cannot be combined with an operation that changes records")
+		return refuse(errInvalid, "remove one of the -o options",
+			"-o nonpersistent cannot be combined with an operation that changes records")
 	case t.has("l") && !discovers:
 		return refuse(errInvalid, "add --discover", "-l has no effect without a discovery")
 	}
@@ -211,7 +213,8 @@ func (t *tool) querySendTargets(at endpoint, r *record, cfg initiator.Config) (o
 	targets, err := initiator.Discover(ctx, at.address(), cfg)
 	if err != nil {
 		code := codeOf(err)
-		return nil, fail(code, "iscsiadm: cannot make connection to %s: %v\niscsiadm: Could not perform SendTargets discovery: %s", at.host, err, reasons[code])
+		return nil, fail(code, "iscsiadm: cannot make connection to %s: %v\n"+
+			"iscsiadm: Could not perform SendTargets discovery: %s", at.host, err, reasons[code])
 	}
 	for _, x := range targets {
 		for _, p := range x.Portals {

@@ -113,9 +113,10 @@ func TestRecordsOfEarlierReleases(t *testing.T) {
 	host, port, _ := strings.Cut(a.portals[0], ":")
 	dir := "nodes/iqn.2026-01.x:a/" + host + "," + port
 	h.write("send_targets/"+host+","+port+"/st_config", "# BEGIN RECORD 2.1.8\ndiscovery.type = sendtargets\n# END RECORD\n")
-	h.write(dir+",1/default", "# BEGIN RECORD 2.1.8\nnode.startup = auto\nnode.discovery_address = "+host+"\nnode.discovery_port = "+port+
-		"\nnode.discovery_type = sendtargets\nnode.session.auth.authmethod = chap\nnode.session.auth.username = u\n"+
-		"node.session.auth.password = secretsecret12\nnode.session.auth.username_in = \nnode.conn[0].timeo.login_timeout = 120\n# END RECORD\n")
+	h.write(dir+",1/default",
+		"# BEGIN RECORD 2.1.8\nnode.startup = auto\nnode.discovery_address = "+host+"\nnode.discovery_port = "+port+
+			"\nnode.discovery_type = sendtargets\nnode.session.auth.authmethod = chap\nnode.session.auth.username = u\n"+
+			"node.session.auth.password = secretsecret12\nnode.session.auth.username_in = \nnode.conn[0].timeo.login_timeout = 120\n# END RECORD\n")
 	h.expect("-m discoverydb -P 1", 0, port+"\nTarget: iqn.2026-01.x:a\n")
 	h.expect("-m node -l", 0, "successful", `"auto" for node.startup`)
 

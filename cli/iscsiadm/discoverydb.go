@@ -73,7 +73,8 @@ func (t *tool) discoveryRecord(a *discoveryAddress, refresh bool) (*record, erro
 // discoveryRecordOp creates, shows, updates or deletes the record of an address.
 func (t *tool) discoveryRecordOp(a *discoveryAddress) error {
 	if !slices.Contains([]operation{0, opNew, opShow, opUpdate, opDelete}, t.op) {
-		return refuse(errInvalid, "add --discover, or give one of -o new, show, update and delete", "the given -o operations require a discovery")
+		return refuse(errInvalid, "add --discover, or give one of -o new, show, update and delete",
+			"the given -o operations require a discovery")
 	}
 	unlock, err := t.lock()
 	if err != nil {

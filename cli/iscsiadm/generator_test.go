@@ -12,23 +12,30 @@ var (
 	drawnTargets = []string{"iqn.2026-01.x:a", "iqn.2026-01.x:b", "iqn.2026-01.x:c"}
 	// servedPortals are spellings of the portals at which the test's target listens.
 	servedPortals = []string{"127.0.0.1", "127.0.0.1:3260", "127.0.0.2:3260"}
-	drawnPortals  = append([]string{"127.0.0.1:3260,1", "127.0.0.2:3260,2", "127.0.0.3:3261", "[::1]:3260,1", "::1"}, servedPortals...)
-	drawnValues   = []string{"0", "1", "2", "120", "0512", "4096", "262144", "16777216", "-1", "-20", "4294967296", "12x", "", "Yes", "No", "yes", "CHAP", "chap",
-		"None", "manual", "automatic", "onboot", "auto", "CRC32C", "None,CRC32C", "MD5", "SHA256,MD5,MD5", "SHA512", "tcp", "iser", "two words", "a#b", `"quoted"`}
+	drawnPortals  = append([]string{"127.0.0.1:3260,1", "127.0.0.2:3260,2", "127.0.0.3:3261", "[::1]:3260,1", "::1"},
+		servedPortals...)
+	drawnValues = []string{"0", "1", "2", "120", "0512", "4096", "262144", "16777216", "-1", "-20", "4294967296",
+		"12x", "", "Yes", "No", "yes", "CHAP", "chap",
+		"None", "manual", "automatic", "onboot", "auto", "CRC32C", "None,CRC32C", "MD5", "SHA256,MD5,MD5", "SHA512",
+		"tcp", "iser", "two words", "a#b", `"quoted"`}
 	// commonSettings are valid pairs that programs and guides set. They must never be refused.
 	commonSettings = []assignment{{"node.startup", "automatic"}, {"node.startup", "manual"}, {"node.conn[0].startup", "automatic"},
 		{"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", "shop"}, {"node.session.auth.password", "secret # 1"},
 		{"node.session.auth.chap_algs", "SHA256,MD5"}, {"node.session.scan", "manual"}, {"node.session.cmds_max", "1024"},
-		{"node.session.err_timeo.abort_timeout", "30"}, {"node.session.initial_login_retry_max", "0"}, {"node.conn[0].iscsi.DataDigest", "CRC32C"},
-		{"node.conn[0].timeo.noop_out_interval", "0"}, {"node.session.timeo.replacement_timeout", "-1"}}
+		{"node.session.err_timeo.abort_timeout", "30"}, {"node.session.initial_login_retry_max", "0"},
+		{"node.conn[0].iscsi.DataDigest", "CRC32C"}, {"node.conn[0].timeo.noop_out_interval",
+			"0"}, {"node.session.timeo.replacement_timeout", "-1"}}
 	// spellings are the long forms of each option, with the shortest unique abbreviation.
-	spellings = map[string][]string{"-m": {"--mode", "--m"}, "-T": {"--targetname", "--target", "--ta"}, "-p": {"--portal"}, "-t": {"--type", "--ty"},
-		"-o": {"--op", "--o"}, "-n": {"--name", "--na"}, "-v": {"--value", "--va"}, "-I": {"--interface", "--interf"}, "-P": {"--print", "--pr"},
-		"-D": {"--discover", "--di"}, "-S": {"--show", "--sh"}, "-d": {"--debug", "--de"}}
+	spellings = map[string][]string{"-m": {"--mode", "--m"}, "-T": {"--targetname", "--target", "--ta"},
+		"-p": {"--portal"}, "-t": {"--type", "--ty"}, "-o": {"--op", "--o"}, "-n": {"--name", "--na"},
+		"-v": {"--value", "--va"}, "-I": {"--interface", "--interf"}, "-P": {"--print", "--pr"}, "-D": {"--discover",
+			"--di"}, "-S": {"--show", "--sh"}, "-d": {"--debug", "--de"}}
 	// oddOptions are added to commands for which they may be wrong.
-	oddOptions = [][]string{{"-I", "eth9"}, {"-I", ""}, {"-T", ""}, {"-T", drawnTargets[0]}, {"-p", servedPortals[0]}, {"-o", "delete"}, {"-o", "show"},
-		{"-o", "update"}, {"-o", "frob"}, {"-o", "apply"}, {"-n", "node.startup"}, {"-v", "manual"}, {"-t", "slp"}, {"-r", "1"}, {"-u"}, {"-R"}, {"-s"}, {"-W"}, {"-S"},
-		{"-U", "all"}, {"-U", "auto"}, {"-L", "auto"}, {"-l", "-u"}, {"-Z"}, {"--port", "127.0.0.1"}, {"--log"}, {"--show=1"}, {"--nonsense"}, {"stray"}, {"-m", "iface"}}
+	oddOptions = [][]string{{"-I", "eth9"}, {"-I", ""}, {"-T", ""}, {"-T", drawnTargets[0]}, {"-p", servedPortals[0]},
+		{"-o", "delete"}, {"-o", "show"}, {"-o", "update"}, {"-o", "frob"}, {"-o", "apply"}, {"-n", "node.startup"},
+		{"-v", "manual"}, {"-t", "slp"}, {"-r", "1"}, {"-u"}, {"-R"}, {"-s"}, {"-W"}, {"-S"}, {"-U", "all"}, {"-U",
+			"auto"}, {"-L", "auto"}, {"-l", "-u"}, {"-Z"}, {"--port", "127.0.0.1"}, {"--log"}, {"--show=1"},
+		{"--nonsense"}, {"stray"}, {"-m", "iface"}}
 )
 
 // command is a drawn command line.
@@ -36,7 +43,8 @@ type command struct {
 	args []string
 	// ordinary is true if the command has nothing that we may refuse while open-iscsi accepts it.
 	ordinary bool
-	// keepsUpdates is true if open-iscsi resets existing records, while we keep what -o update has set.
+	// keepsUpdates is true if open-iscsi resets existing records, while we keep what -o update has
+	// set.
 	keepsUpdates bool
 }
 
@@ -175,7 +183,8 @@ func (g *generator) command() command {
 		c.keepsUpdates = true
 	case n < 83:
 		address("discoverydb", "st")
-		pairs(g.discoveryNames, sendTargetsTable, []assignment{{"discovery.sendtargets.auth.authmethod", "CHAP"}, {"discovery.sendtargets.auth.username", "shop"}})
+		pairs(g.discoveryNames, sendTargetsTable, []assignment{{"discovery.sendtargets.auth.authmethod", "CHAP"},
+			{"discovery.sendtargets.auth.username", "shop"}})
 	case n < 90:
 		address("discoverydb", pick(g, []string{"st", "st", "isns"}))
 		maybe(80, "-o", pick(g, []string{"new", "new", "delete", "show"}))
@@ -205,8 +214,8 @@ func (g *generator) command() command {
 	return c
 }
 
-// spell writes an option and its value in one of the forms that getopt_long accepts. If the first word
-// is empty, the other words are already spelled.
+// spell writes an option and its value in one of the forms that getopt_long accepts. If the first
+// word is empty, the other words are already spelled.
 func (g *generator) spell(option ...string) []string {
 	name, rest := option[0], option[1:]
 	if name == "" {

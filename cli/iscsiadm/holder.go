@@ -145,7 +145,8 @@ func (t *tool) startHolder(ctx context.Context, s *session) error {
 	}
 	if waits != "" {
 		fmt.Fprintf(t.Err, "iscsiadm: some disks of %s are not available yet:%s\n"+
-			"iscsiadm: they are attached automatically when they become available, or when you log in to a portal that serves them\n", s.Target, waits)
+			"iscsiadm: they are attached automatically when they become available, "+
+			"or when you log in to a portal that serves them\n", s.Target, waits)
 	}
 	return cmd.Process.Release()
 }
@@ -232,8 +233,8 @@ type holderProcess struct {
 	sent, received atomic.Int64
 }
 
-// runHolder is the main function of the holder process. It serves the disks of a target until a signal
-// stops it.
+// runHolder is the main function of the holder process. It serves the disks of a target until a
+// signal stops it.
 func runHolder(ctx context.Context, dir string, o IO) int {
 	ready := os.NewFile(4, "ready")
 	h := &holderProcess{tool: &tool{IO: o, ctx: ctx, options: options{sid: -1}}, dir: dir, open: map[scsi.LUN]*export.Export{}}

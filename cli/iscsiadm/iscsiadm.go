@@ -154,7 +154,8 @@ func (t *tool) run() error {
 		fmt.Fprintf(t.Out, "iscsiadm version %s\n", version)
 		return nil
 	case t.has("k"):
-		return fail(errNotSupp, "iscsiadm: -k is not supported, because this iscsiadm does not use iscsid: log out of the sessions instead")
+		return fail(errNotSupp, "iscsiadm: -k is not supported, because this iscsiadm does not use iscsid: "+
+			"log out of the sessions instead")
 	case t.mode == "":
 		return fail(errInvalid, "%s", helpVerbose)
 	}

@@ -52,7 +52,8 @@ func newHost(t *testing.T) *host {
 		t.Fatal(err)
 	}
 	h := &host{t, dir}
-	if err := os.WriteFile(filepath.Join(dir, "initiatorname.iscsi"), []byte("InitiatorName=iqn.2026-01.x:Host\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "initiatorname.iscsi"), []byte("InitiatorName=iqn.2026-01.x:Host\n"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	h.write("iscsid.conf", "") // The machine's own file must not apply.
@@ -93,8 +94,8 @@ func (h *host) write(name, text string) {
 	must(h, write(filepath.Join(h.dir, name), text))
 }
 
-// expect runs a command line, in which ” is an empty argument. It checks the exit code, and that the
-// output contains each of the texts. It returns the output.
+// expect runs a command line, in which ” is an empty argument. It checks the exit code, and that
+// the output contains each of the texts. It returns the output.
 func (h *host) expect(line string, code int, texts ...string) string {
 	h.Helper()
 	args := strings.Fields(line)
@@ -133,13 +134,16 @@ func TestRecords(t *testing.T) {
 		{"-m host", "iscsiadm: No iSCSI hosts.\n(exit status 21)\n"},
 		{"-m discovery -t st", "iscsiadm: Please specify portal as <ipaddr>[:<ipport>]\n(exit status 7)\n"},
 		{"-m node -o frob", "iscsiadm: can not recognize operation: 'frob'\nnext: use new, delete, update, show or nonpersistent\n(exit status 7)\n"},
-		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1:3260,1 -o new", "New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] 127.0.0.1,3260,1 iqn.2026-01.x:t] added\n"},
-		{"-m node --targetname=iqn.2026-01.x:u -p [::1]:3261,4 -o new", "New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] ::1,3261,4 iqn.2026-01.x:u] added\n"},
+		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1:3260,1 -o new",
+			"New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] 127.0.0.1,3260,1 iqn.2026-01.x:t] added\n"},
+		{"-m node --targetname=iqn.2026-01.x:u -p [::1]:3261,4 -o new",
+			"New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] ::1,3261,4 iqn.2026-01.x:u] added\n"},
 		{"-m node", "127.0.0.1:3260,1 iqn.2026-01.x:t\n[::1]:3261,4 iqn.2026-01.x:u\n"},
 		{"-m node -P 1", "Target: iqn.2026-01.x:t\n\tPortal: 127.0.0.1:3260,1\n\t\tIface Name: default\nTarget: iqn.2026-01.x:u\n\tPortal: [::1]:3261,4\n\t\tIface Name: default\n"},
 		{"-m node -T iqn.2026-01.x:t -o update -n node.nonsense -v joe",
 			"iscsiadm: Cannot modify node.nonsense. Invalid param name.\niscsiadm: Could not execute operation on all records: invalid parameter\n(exit status 7)\n"},
-		{"-m node -T iqn.2026-01.x:t -o update -n node.startup", "iscsiadm: update requires name and value\nnext: give each setting as -n NAME -v VALUE\n(exit status 7)\n"},
+		{"-m node -T iqn.2026-01.x:t -o update -n node.startup",
+			"iscsiadm: update requires name and value\nnext: give each setting as -n NAME -v VALUE\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1 -o update -n node.startup -v automatic", ""},
 		{"-m node -T iqn.2026-01.x:zz -o delete", none},
 		{"-m discoverydb -t isns -p 127.0.0.1 -o new", "New discovery record for [127.0.0.1,3205] added.\n"},
@@ -150,7 +154,8 @@ func TestRecords(t *testing.T) {
 	} {
 		h.does(c[0], c[1])
 	}
-	if got := h.run("-m node -T iqn.2026-01.x:t"); !strings.Contains(got, "node.startup = automatic\n") || !strings.Contains(got, "node.session.auth.username = <empty>\n") {
+	if got := h.run("-m node -T iqn.2026-01.x:t"); !strings.Contains(got, "node.startup = automatic\n") ||
+		!strings.Contains(got, "node.session.auth.username = <empty>\n") {
 		t.Errorf("the record is\n%s", got)
 	}
 	h.does("-m node -o delete", "")
@@ -182,8 +187,9 @@ func serveGated(t *testing.T, secret string, g target.Gate) (portal string, read
 		}
 	})
 	any := netip.MustParseAddrPort("127.0.0.1:0")
-	conf := target.Target{IQN: iqn, TPGT: 3, RelPort: 1, Portals: []netip.AddrPort{any}, ACL: target.ACL{Names: []string{"iqn.2026-01.x:host"}},
-		LUNs: []target.LUN{{Number: 1, Volume: "v", Generation: 1, Device: dev, Gate: g, Identity: target.Identity{Product: "disk", Serial: "1"}}}}
+	conf := target.Target{IQN: iqn, TPGT: 3, RelPort: 1, Portals: []netip.AddrPort{any},
+		ACL: target.ACL{Names: []string{"iqn.2026-01.x:host"}}, LUNs: []target.LUN{{Number: 1, Volume: "v",
+			Generation: 1, Device: dev, Gate: g, Identity: target.Identity{Product: "disk", Serial: "1"}}}}
 	if secret != "" {
 		conf.Auth.Accounts = []target.Account{{Name: "u", Secret: target.Secret(secret)}}
 	}
@@ -216,7 +222,8 @@ func TestSession(t *testing.T) {
 	h.does("-m session", "tcp: [1] "+portal+",3 "+iqn+" (non-flash)\n")
 	tree := h.run("-m session -P 3")
 	m := regexp.MustCompile(`Lun: 1\n\t\t\tAttached scsi disk (\S+)\t\tState: running\n$`).FindStringSubmatch(tree)
-	if m == nil || !strings.Contains(tree, "\t\tSID: 1\n\t\tiSCSI Connection State: LOGGED IN\n") || !strings.Contains(tree, "Iface IPaddress: 127.0.0.1\n") {
+	if m == nil || !strings.Contains(tree, "\t\tSID: 1\n\t\tiSCSI Connection State: LOGGED IN\n") ||
+		!strings.Contains(tree, "Iface IPaddress: 127.0.0.1\n") {
 		t.Fatalf("-P 3:\n%s", tree)
 	}
 
@@ -230,7 +237,8 @@ func TestSession(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if s := h.run("-m session -s"); !strings.HasPrefix(s, "Stats for session "+sid(1)+"\niSCSI SNMP:\n\ttxdata_octets: ") || strings.Contains(s, "octets: 0\n") {
+	if s := h.run("-m session -s"); !strings.HasPrefix(s,
+		"Stats for session "+sid(1)+"\niSCSI SNMP:\n\ttxdata_octets: ") || strings.Contains(s, "octets: 0\n") {
 		t.Errorf("-s: %s", s)
 	}
 	h.does("-m session -r 1 -u", "Logging out of session "+sid(1)+"\nLogout of "+sid(1)+" successful.\n")
@@ -310,12 +318,15 @@ func TestRefusals(t *testing.T) {
 	t.Parallel()
 	portal, _ := serveDisk(t, "a secret of ours")
 	h := newHost(t)
-	if out := h.run("-m discovery -t st -p 127.0.0.1:1"); !strings.Contains(out, "connection refused") || !strings.HasSuffix(out, "encountered connection failure\n(exit status 4)\n") {
+	if out := h.run("-m discovery -t st -p 127.0.0.1:1"); !strings.Contains(out, "connection refused") ||
+		!strings.HasSuffix(out, "encountered connection failure\n(exit status 4)\n") {
 		t.Errorf("nobody listens: %s", out)
 	}
 	h.does("-m discovery", "(exit status 21)\n") // no record was stored
 
-	if out := h.run("-m discovery -t st -l -p " + portal); !strings.Contains(out, "initiator reported error (24 - iSCSI login failed due to authorization failure)\n") || !strings.HasSuffix(out, "(exit status 24)\n") {
+	if out := h.run("-m discovery -t st -l -p " + portal); !strings.Contains(out,
+		"initiator reported error (24 - iSCSI login failed due to authorization failure)\n") ||
+		!strings.HasSuffix(out, "(exit status 24)\n") {
 		t.Errorf("without a secret: %s", out)
 	}
 	for k, v := range map[string]string{"authmethod": "CHAP", "username": "u", "password": "wrong"} {
@@ -336,7 +347,8 @@ func TestRefusals(t *testing.T) {
 func TestIname(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	if code := Iname([]string{"-p", "iqn.2013-05.com.magedu"}, IO{Out: &out, Err: &out}); code != 0 || !regexp.MustCompile(`^iqn\.2013-05\.com\.magedu:[0-9a-f]{12}\n$`).MatchString(out.String()) {
+	if code := Iname([]string{"-p", "iqn.2013-05.com.magedu"}, IO{Out: &out, Err: &out}); code != 0 ||
+		!regexp.MustCompile(`^iqn\.2013-05\.com\.magedu:[0-9a-f]{12}\n$`).MatchString(out.String()) {
 		t.Errorf("%d: %s", code, out.String())
 	}
 	if code := Iname([]string{"-p"}, IO{Out: &out, Err: &out}); code != 1 {

@@ -33,7 +33,8 @@ func (t *tool) login(nodes []*node) error {
 	for _, n := range todo {
 		if err := t.loginTo(n); err != nil {
 			c := codeOf(err)
-			fmt.Fprintf(t.Err, "iscsiadm: Could not login to [iface: default, target: %s, portal: %s].\niscsiadm: initiator reported error (%d - %s)\n",
+			fmt.Fprintf(t.Err, "iscsiadm: Could not login to [iface: default, target: %s, portal: %s].\n"+
+				"iscsiadm: initiator reported error (%d - %s)\n",
 				n.target, n.portal(), c, reasons[c])
 			if errors.As(err, new(*failure)) {
 				fmt.Fprintln(t.Err, printable.Text(err.Error()))
@@ -133,7 +134,8 @@ func (t *tool) loginTo(n *node) error {
 	s.Params = [][2]string{{"HeaderDigest", digest(p.HeaderDigest)}, {"DataDigest", digest(p.DataDigest)},
 		{"MaxRecvDataSegmentLength", fmt.Sprint(p.MaxRecv)}, {"MaxXmitDataSegmentLength", fmt.Sprint(p.MaxSend)},
 		{"FirstBurstLength", fmt.Sprint(p.FirstBurstLength)}, {"MaxBurstLength", fmt.Sprint(p.MaxBurstLength)},
-		{"ImmediateData", yes(p.ImmediateData)}, {"InitialR2T", yes(p.InitialR2T)}, {"MaxOutstandingR2T", fmt.Sprint(p.MaxOutstandingR2T)}}
+		{"ImmediateData", yes(p.ImmediateData)}, {"InitialR2T", yes(p.InitialR2T)}, {"MaxOutstandingR2T",
+			fmt.Sprint(p.MaxOutstandingR2T)}}
 	if err := x.Logout(ctx); err != nil {
 		return err
 	}

@@ -27,7 +27,8 @@ func discovered(t *testing.T, n int, auth target.Auth) (*array, *host) {
 	return a, h
 }
 
-// A record with a setting for mutual CHAP never logs in to a target that does not authenticate itself.
+// A record with a setting for mutual CHAP never logs in to a target that does not authenticate
+// itself.
 func TestMutualCHAPIsNeverSkipped(t *testing.T) {
 	t.Parallel()
 	_, h := discovered(t, 1, target.Auth{})
@@ -49,10 +50,12 @@ func TestCHAPAlgorithmsApply(t *testing.T) {
 	h.expect("-m session -P 2 -S", 0, "password: secretsecret12\n")
 }
 
-// All portals of a target share the first login's settings, so a stricter record must not be among them.
+// All portals of a target share the first login's settings, so a stricter record must not be among
+// them.
 func TestStricterPortalIsNotUsed(t *testing.T) {
 	t.Parallel()
-	a, h := discovered(t, 2, target.Auth{Accounts: accounts, Out: target.Account{Name: "t", Secret: target.Secret("targetsecret12")}})
+	a, h := discovered(t, 2,
+		target.Auth{Accounts: accounts, Out: target.Account{Name: "t", Secret: target.Secret("targetsecret12")}})
 	h.expect("-m node -o update"+oneWay, 0)
 	h.expect("-m node -l -p "+a.portals[0], 0)
 	portals := func() []string {
@@ -78,7 +81,8 @@ func TestSettingsReachTheSession(t *testing.T) {
 	h.write("iscsid.conf", patientConfig+"node.conn[0].iscsi.HeaderDigest = CRC32C\nnode.conn[0].iscsi.MaxRecvDataSegmentLength = 4096\n"+
 		"node.session.iscsi.ImmediateData = No\nnode.session.iscsi.MaxBurstLength = 8192\nnode.conn[0].timeo.noop_out_interval = 0\nnode.session.scan = manual\n")
 	h.expect("-m discovery -t st -o nonpersistent -l -p "+portal, 0, "successful")
-	out := h.expect("-m session -P 3", 0, "HeaderDigest: CRC32C\n", "DataDigest: None\n", "MaxRecvDataSegmentLength: 4096\n", "ImmediateData: No\n", "FirstBurstLength: 8192\n")
+	out := h.expect("-m session -P 3", 0, "HeaderDigest: CRC32C\n", "DataDigest: None\n",
+		"MaxRecvDataSegmentLength: 4096\n", "ImmediateData: No\n", "FirstBurstLength: 8192\n")
 	if strings.Contains(out, "Attached scsi disk") {
 		t.Errorf("a disk is attached before a manual scan:\n%s", out)
 	}

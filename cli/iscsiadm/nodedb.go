@@ -41,7 +41,8 @@ func (e endpoint) same(o endpoint) bool {
 
 // inUse reports whether one of the sessions is logged in to the endpoint.
 func (e endpoint) inUse(sessions []*session) bool {
-	return slices.ContainsFunc(sessions, func(s *session) bool { return e.same(endpoint{target: s.Target, host: s.Host, port: s.Port}) })
+	return slices.ContainsFunc(sessions,
+		func(s *session) bool { return e.same(endpoint{target: s.Target, host: s.Host, port: s.Port}) })
 }
 
 // check returns an error if the endpoint cannot be used in the directory names of a record.
@@ -236,7 +237,8 @@ func (n *node) remove() error {
 	return nil
 }
 
-// removeIdle deletes the records that no session uses. It reports the others and returns their number.
+// removeIdle deletes the records that no session uses. It reports the others and returns their
+// number.
 func (t *tool) removeIdle(nodes []*node) (kept int, err error) {
 	sessions, err := t.sessions()
 	if err != nil {

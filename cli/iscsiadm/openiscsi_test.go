@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// This file runs open-iscsi's iscsiadm in namespaces, so that it cannot reach the machine's records,
-// sessions or iscsid.
+// This file runs open-iscsi's iscsiadm in namespaces, so that it cannot reach the machine's
+// records, sessions or iscsid.
 
 const insideEnv = "BLOCKHOUSE_ISCSIADM_NAMESPACE"
 

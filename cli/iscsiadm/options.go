@@ -24,7 +24,8 @@ const (
 	opNonpersistent
 )
 
-var operations = map[string]operation{"new": opNew, "delete": opDelete, "update": opUpdate, "show": opShow, "nonpersistent": opNonpersistent}
+var operations = map[string]operation{"new": opNew, "delete": opDelete, "update": opUpdate, "show": opShow,
+	"nonpersistent": opNonpersistent}
 
 // assignment is a pair of -n NAME and -v VALUE.
 type assignment struct{ name, value string }
@@ -100,7 +101,8 @@ func parse(args []string) (options, error) {
 			values = append(values, value)
 		}
 		if d := len(names) - len(values); d > 1 || d < -1 {
-			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE", "option -%c is repeated, but -n and -v must be given in pairs", last)
+			return o, refuse(errInvalid, "give each setting as -n NAME -v VALUE",
+				"option -%c is repeated, but -n and -v must be given in pairs", last)
 		}
 	}
 	if len(names) != len(values) && !o.has("hV") {
@@ -193,7 +195,8 @@ func (t *tool) checkOptions() error {
 		return nil // Every command of these modes fails, because there are no such objects.
 	}
 	if t.has("HCabci") {
-		return refuse(errNotSupp, "use ping(8) to test a route", "options -H, -C, -a, -b, -c and -i need an offload adapter, which is not supported")
+		return refuse(errNotSupp, "use ping(8) to test a route",
+			"options -H, -C, -a, -b, -c and -i need an offload adapter, which is not supported")
 	}
 	changes := t.has("uU") || t.op&(opDelete|opUpdate) != 0 || t.mode == "node" && t.has("lL")
 	switch {

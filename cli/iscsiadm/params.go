@@ -77,9 +77,9 @@ func (t *tool) sessionSettings(n *node) (*session, error) {
 		Recovery: r.values["node.session.timeo.replacement_timeout"]}, nil
 }
 
-// chap returns the credentials of a usable record, or nil if it has none. As in open-iscsi, they apply
-// whatever authmethod is. Incomplete settings for mutual CHAP are an error, because the target
-// would not be authenticated.
+// chap returns the credentials of a usable record, or nil if it has none. As in open-iscsi, they
+// apply whatever authmethod is. Incomplete settings for mutual CHAP are an error, because the
+// target would not be authenticated.
 func (t *tool) chap(r *record, prefix string) (*iscsi.CHAPCredentials, error) {
 	c := &iscsi.CHAPCredentials{User: r.values[prefix+"username"], Secret: []byte(r.values[prefix+"password"]),
 		PeerUser: r.values[prefix+"username_in"], PeerSecret: []byte(r.values[prefix+"password_in"])}
@@ -113,8 +113,8 @@ func (s *session) config() initiator.Config {
 	return c
 }
 
-// weakerSetting returns the name of a setting in which other requires more protection than s has, or "" if
-// there is none.
+// weakerSetting returns the name of a setting in which other requires more protection than s has,
+// or "" if there is none.
 func (s *session) weakerSetting(other *session) string {
 	have, want := iscsi.DefaultWant(), other.Options.Want
 	if s.Options != nil {
@@ -149,5 +149,6 @@ func (s *session) checkDigests(p iscsi.Params) error {
 	default:
 		return nil
 	}
-	return refuse(errFatal, "enable the digest on the target, or set the value CRC32C,None", "%s is CRC32C, but the target refused the digest", name)
+	return refuse(errFatal, "enable the digest on the target, or set the value CRC32C,None",
+		"%s is CRC32C, but the target refused the digest", name)
 }

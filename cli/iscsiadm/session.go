@@ -107,7 +107,8 @@ func (t *tool) session() error {
 	case len(all) == 0:
 		return fail(errNone, "iscsiadm: No active sessions.")
 	case t.op == opNew:
-		return refuse(errNotSupp, "log in at another portal for a second path", "-o new: a second session at one portal is not supported")
+		return refuse(errNotSupp, "log in at another portal for a second path",
+			"-o new: a second session at one portal is not supported")
 	case t.op&^opShow != 0:
 		return t.changeNodes(selection{target: all[0].Target, hosts: []string{all[0].Host}, port: all[0].Port, tag: noTag})
 	}
@@ -130,7 +131,8 @@ func only(all []*session, sid int) ([]*session, error) {
 			return []*session{s}, nil
 		}
 	}
-	return nil, fail(errSysfs, "iscsiadm: could not read session targetname: 5\niscsiadm: Could not get session info for sid %d", sid)
+	return nil, fail(errSysfs,
+		"iscsiadm: could not read session targetname: 5\niscsiadm: Could not get session info for sid %d", sid)
 }
 
 // sessionsOf applies the requested action (logout, rescan or statistics) to the selected sessions.
@@ -198,7 +200,8 @@ func (t *tool) logout(all []*session) error {
 	for _, s := range all {
 		if err := t.end(s); err != nil {
 			failed = true
-			fmt.Fprintf(t.Err, "iscsiadm: Could not logout of %s.\niscsiadm: initiator reported error (%d - iSCSI logout failed)\n  why: %v\n", s, errLogout, err)
+			fmt.Fprintf(t.Err, "iscsiadm: Could not logout of %s.\n"+
+				"iscsiadm: initiator reported error (%d - iSCSI logout failed)\n  why: %v\n", s, errLogout, err)
 			continue
 		}
 		t.printf("Logout of %s successful.\n", s.String())
@@ -241,9 +244,11 @@ func (t *tool) tree(all []*session) {
 			last = s.Target
 		}
 		t.printf("\tCurrent Portal: %s\n\tPersistent Portal: %s\n", s.at(), s.at())
-		t.printf("\t\t**********\n\t\tInterface:\n\t\t**********\n\t\tIface Name: default\n\t\tIface Transport: tcp\n\t\tIface Initiatorname: %s\n"+
+		t.printf("\t\t**********\n\t\tInterface:\n\t\t**********\n\t\tIface Name: default\n"+
+			"\t\tIface Transport: tcp\n\t\tIface Initiatorname: %s\n"+
 			"\t\tIface IPaddress: %s\n\t\tIface HWaddress: default\n\t\tIface Netdev: default\n\t\tSID: %d\n"+
-			"\t\tiSCSI Connection State: LOGGED IN\n\t\tiSCSI Session State: LOGGED_IN\n\t\tInternal iscsid Session State: NO CHANGE\n", s.Initiator, ip(s.Local), s.SID)
+			"\t\tiSCSI Connection State: LOGGED IN\n\t\tiSCSI Session State: LOGGED_IN\n"+
+			"\t\tInternal iscsid Session State: NO CHANGE\n", s.Initiator, ip(s.Local), s.SID)
 		if t.level >= 2 {
 			chap := cmp.Or(s.CHAP, &iscsi.CHAPCredentials{})
 			password, passwordIn := "********", "********"

@@ -73,7 +73,8 @@ func between(least, most int) valueType {
 
 const allAlgorithms = "SHA3-256,SHA256,SHA1,MD5"
 
-var chapAlgorithms = map[string]iscsi.CHAPAlgorithm{"MD5": iscsi.CHAPMD5, "SHA1": iscsi.CHAPSHA1, "SHA256": iscsi.CHAPSHA256, "SHA3-256": iscsi.CHAPSHA3256}
+var chapAlgorithms = map[string]iscsi.CHAPAlgorithm{"MD5": iscsi.CHAPMD5, "SHA1": iscsi.CHAPSHA1,
+	"SHA256": iscsi.CHAPSHA256, "SHA3-256": iscsi.CHAPSHA3256}
 
 func parseAlgorithms(v string) (string, error) {
 	invalid := errors.New("must be a comma-separated list of one or more of " + allAlgorithms)
@@ -132,12 +133,13 @@ func bareValue(value string) string {
 	return strings.TrimFunc(value, func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(`"'“”‘’`, c) })
 }
 
-// isSecuritySetting reports whether a setting with this name controls authentication, digests or the
-// interface. Such a setting is never skipped, even if its name is misspelled.
+// isSecuritySetting reports whether a setting with this name controls authentication, digests or
+// the interface. Such a setting is never skipped, even if its name is misspelled.
 func isSecuritySetting(name string) bool {
 	name = strings.ToLower(name)
 	return !strings.HasSuffix(name, "auth_timeout") &&
-		slices.ContainsFunc([]string{"auth", "chap", "passw", "username", "digest", "iface."}, func(w string) bool { return strings.Contains(name, w) })
+		slices.ContainsFunc([]string{"auth", "chap", "passw", "username", "digest", "iface."},
+			func(w string) bool { return strings.Contains(name, w) })
 }
 
 // table has the settings of one kind of record, in the order in which iscsiadm prints them.
@@ -198,9 +200,9 @@ var ifaceTable = func() (t table) {
 	return t
 }()
 
-// nodeTable is the record of a target at a portal. The defaults are those of open-iscsi, except that
-// chap_algs, MaxOutstandingR2T, login_timeout, the NOP-Out times and the digests default to what
-// this initiator does without configuration. params.go applies the settings to a session.
+// nodeTable is the record of a target at a portal. The defaults are those of open-iscsi, except
+// that chap_algs, MaxOutstandingR2T, login_timeout, the NOP-Out times and the digests default to
+// what this initiator does without configuration. params.go applies the settings to a session.
 var nodeTable = slices.Concat(table{
 	identity("node.name", ""),
 	identity("node.tpgt", "-1"),

@@ -209,7 +209,8 @@ func (a *admin) begin(p *plan, c *conf) error {
 	return nil
 }
 
-// checkConflicts returns an error if the configuration uses a tid or a disk that another target already has.
+// checkConflicts returns an error if the configuration uses a tid or a disk that another target
+// already has.
 func (a *admin) checkConflicts(c *conf) error {
 	type place struct {
 		iqn string
@@ -238,7 +239,8 @@ func (a *admin) checkConflicts(c *conf) error {
 				}
 			}
 			if taken && !l.share && (other.lun == nil || !other.lun.share) {
-				return l.at.errorf("%s %s is already used by target %s: set allow-in-use yes to share it between both targets", l.at.key, l.path, other.iqn)
+				return l.at.errorf("%s %s is already used by target %s: set allow-in-use yes to share it between both targets",
+					l.at.key, l.path, other.iqn)
 			}
 		}
 	}
@@ -305,7 +307,8 @@ func (a *admin) discovery(p *plan, c *conf) error {
 			p.secret(*u)
 		}
 		if p.account(*u); !bound["outgoing "+u[0]] {
-			p.runAs("--mode account --op bind --user="+u[0]+"  --outgoing", "--mode", "account", "--op", "bind", "--user="+u[0], "--outgoing")
+			p.runAs("--mode account --op bind --user="+u[0]+"  --outgoing", "--mode", "account", "--op", "bind",
+				"--user="+u[0], "--outgoing")
 		}
 	}
 	a.isns(p, c)
@@ -397,8 +400,8 @@ func (a *admin) planTargets(p *plan, c *conf, mark string) error {
 	return nil
 }
 
-// listUnconfigured lists the targets that are not in the configuration. The original tool removes such
-// targets. They are kept here, because other nodes or other users may have created them.
+// listUnconfigured lists the targets that are not in the configuration. The original tool removes
+// such targets. They are kept here, because other nodes or other users may have created them.
 func (a *admin) listUnconfigured(p *plan, c *conf) {
 	for i := range a.st.Targets {
 		if !c.has(a.st.Targets[i].IQN) {
@@ -426,7 +429,8 @@ const (
 	helpUse  = "\t\t\t\tThe target will be %[2]s only if it's not used\n\t\t\t\t(no initiator is connected to it).\n" +
 		"\t\t\t\tIf you want to %[1]s targets which are in use,\n\t\t\t\tyou have to add \"--force\" flag.\n"
 	helpTail = "\nExample usage:\n      --%[1]s help\t      - display this help\n      --%[1]s ALL\t      - %[1]s all targets\n" +
-		"      --%[1]s tid=4\t      - %[1]s target 4 (target with tid 4)\n      --%[1]s iqn.2008-08.com.example:some.target - %[1]s this target\n\n"
+		"      --%[1]s tid=4\t      - %[1]s target 4 (target with tid 4)\n" +
+		"      --%[1]s iqn.2008-08.com.example:some.target - %[1]s this target\n\n"
 )
 
 func (a *admin) help(act string) error {
@@ -575,7 +579,8 @@ func (a *admin) state(p *plan, act, v string) error {
 			return exit(1)
 		}
 		tid := fmt.Sprintf("--tid=%d", t.TID)
-		p.runAs("--op update --mode target "+tid+` --name="`+v+`" -n state -v `+act, "--op", "update", "--mode", "target", tid, "-n", "state", "-v", act)
+		p.runAs("--op update --mode target "+tid+` --name="`+v+`" -n state -v `+act, "--op", "update", "--mode",
+			"target", tid, "-n", "state", "-v", act)
 	}
 	return a.execute(p, nil)
 }

@@ -116,7 +116,8 @@ func (m *appliedRecord) has(u [2]string) bool {
 
 // of returns the settings that the file specifies for a target.
 func (m *appliedRecord) of(t *confTarget) targetSettings {
-	s := targetSettings{Params: map[string]string{}, LUNs: map[int]lunSettings{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
+	s := targetSettings{Params: map[string]string{}, LUNs: map[int]lunSettings{}, Incoming: map[string]string{},
+		Outgoing: map[string]string{}}
 	for _, kv := range t.params {
 		s.Params[kv[0]] = kv[1]
 	}
@@ -169,10 +170,11 @@ func (l *confLUN) settings() lunSettings {
 	return s
 }
 
-// currentSettings returns a target's current settings in the cluster, in the same form as a file's settings.
-// The secrets are empty because the API does not reveal them.
+// currentSettings returns a target's current settings in the cluster, in the same form as a file's
+// settings. The secrets are empty because the API does not reveal them.
 func (s *session) currentSettings(t *api.Target) targetSettings {
-	out := targetSettings{Params: map[string]string{"state": "ready"}, LUNs: map[int]lunSettings{}, Incoming: map[string]string{}, Outgoing: map[string]string{}}
+	out := targetSettings{Params: map[string]string{"state": "ready"}, LUNs: map[int]lunSettings{},
+		Incoming: map[string]string{}, Outgoing: map[string]string{}}
 	for _, p := range api.TargetParams {
 		out.Params[p.Name] = p.Default
 	}
@@ -184,7 +186,8 @@ func (s *session) currentSettings(t *api.Target) targetSettings {
 	}
 	for _, l := range t.LUNs {
 		v := s.volume(l.Volume)
-		out.LUNs[l.LUN] = lunSettings{Path: backing(v, l.Volume), Block: blockSize(v), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache}
+		out.LUNs[l.LUN] = lunSettings{Path: backing(v, l.Volume), Block: blockSize(v), ReadOnly: l.ReadOnly,
+			Removable: l.Removable, NoCache: l.NoCache}
 	}
 	addrs, names := split(&t.ACL)
 	for _, a := range addrs {
@@ -232,7 +235,8 @@ func hasRule(rules []string, r string) bool {
 	return slices.ContainsFunc(rules, func(x string) bool { return sameRule(x, r) })
 }
 
-// differences lists the settings in now, from the file, that the cluster's target there does not match.
+// differences lists the settings in now, from the file, that the cluster's target there does not
+// match.
 func (now *targetSettings) differences(there *targetSettings) []string {
 	var out []string
 	add := func(what string) {

@@ -78,33 +78,36 @@ func (c *conf) fault(e *entry, format string, a ...any) {
 }
 
 const (
-	noteIdentity        = "ignored, because a LUN takes its SCSI identity from its volume, so that it is the same on every node"
-	noteFromStore       = "ignored, because the backing store determines this value"
-	noteISNSServer      = "ignored; initiators discover the targets with SendTargets at a portal address; to register the targets with an iSNS server, run clusteradm isns register SERVER"
+	noteIdentity   = "ignored, because a LUN takes its SCSI identity from its volume, so that it is the same on every node"
+	noteFromStore  = "ignored, because the backing store determines this value"
+	noteISNSServer = "ignored; initiators discover the targets with SendTargets at a portal address; " +
+		"to register the targets with an iSNS server, run clusteradm isns register SERVER"
 	noISNSAccessControl = "iSNS access control is not supported for %s, because an iSNS server does not authenticate initiators: "
 )
 
 // lunNotes maps the LUN directives that are ignored to the reason.
 var lunNotes = map[string]string{
-	"scsi_id": noteIdentity, "scsi_sn": noteIdentity, "vendor_id": noteIdentity, "product_id": noteIdentity, "product_rev": noteIdentity,
-	"sense_format": noteFromStore, "path": noteFromStore, "lbppbe": noteFromStore, "la_lba": noteFromStore, "optimal_xfer_gran": noteFromStore,
-	"optimal_xfer_len": noteFromStore, "thin_provisioning": noteFromStore, "rotation_rate": noteFromStore,
+	"scsi_id": noteIdentity, "scsi_sn": noteIdentity, "vendor_id": noteIdentity, "product_id": noteIdentity,
+	"product_rev": noteIdentity, "sense_format": noteFromStore, "path": noteFromStore, "lbppbe": noteFromStore,
+	"la_lba": noteFromStore, "optimal_xfer_gran": noteFromStore, "optimal_xfer_len": noteFromStore,
+	"thin_provisioning": noteFromStore, "rotation_rate": noteFromStore,
 	"bsopts": "ignored, because files and block devices have no backing store options",
 }
 
 // The known directives: those of a LUN, a target's negotiation parameters, and all others.
 var (
-	lunDirectives = []string{"lun", "write-cache", "params", "mode_page", "removable", "readonly", "online", "device-type", "bs-type", "bsopts",
-		"bsoflags", "block-size", "allow-in-use", "scsi_id", "scsi_sn", "vendor_id", "product_id", "product_rev", "sense_format", "path",
-		"lbppbe", "la_lba", "optimal_xfer_gran", "optimal_xfer_len", "thin_provisioning", "rotation_rate"}
+	lunDirectives = []string{"lun", "write-cache", "params", "mode_page", "removable", "readonly", "online",
+		"device-type", "bs-type", "bsopts", "bsoflags", "block-size", "allow-in-use", "scsi_id", "scsi_sn",
+		"vendor_id", "product_id", "product_rev", "sense_format", "path", "lbppbe", "la_lba", "optimal_xfer_gran",
+		"optimal_xfer_len", "thin_provisioning", "rotation_rate"}
 	targetParams = []string{"MaxRecvDataSegmentLength", "MaxXmitDataSegmentLength", "HeaderDigest", "DataDigest", "InitialR2T",
 		"MaxOutstandingR2T", "ImmediateData", "FirstBurstLength", "MaxBurstLength", "DataPDUInOrder", "DataSequenceInOrder",
-		"ErrorRecoveryLevel", "IFMarker", "OFMarker", "DefaultTime2Wait", "DefaultTime2Retain", "OFMarkInt", "IFMarkInt", "MaxConnections",
-		"nop_interval", "nop_count", "MaxQueueCmd", "state"}
-	targetDirectives = []string{"backing-store", "direct-store", "driver", "incominguser", "outgoinguser", "initiator-address", "initiator-name",
-		"controller_tid", "allow-in-use"}
-	globalDirectives = []string{"target", "default-driver", "include", "ignore-errors", "control-port", "iSNSServerIP", "iSNSServerPort",
-		"iSNSAccessControl", "iSNS", "incomingdiscoveryuser", "outgoingdiscoveryuser"}
+		"ErrorRecoveryLevel", "IFMarker", "OFMarker", "DefaultTime2Wait", "DefaultTime2Retain", "OFMarkInt",
+		"IFMarkInt", "MaxConnections", "nop_interval", "nop_count", "MaxQueueCmd", "state"}
+	targetDirectives = []string{"backing-store", "direct-store", "driver", "incominguser", "outgoinguser",
+		"initiator-address", "initiator-name", "controller_tid", "allow-in-use"}
+	globalDirectives = []string{"target", "default-driver", "include", "ignore-errors", "control-port", "iSNSServerIP",
+		"iSNSServerPort", "iSNSAccessControl", "iSNS", "incomingdiscoveryuser", "outgoingdiscoveryuser"}
 	allDirectives = slices.Concat(globalDirectives, targetDirectives, targetParams, lunDirectives)
 )
 
@@ -155,7 +158,9 @@ func (c *conf) account(e *entry) ([2]string, error) {
 	}
 	if first, ok := c.known[u[0]]; ok && first != u[1] {
 		at := c.users[u[0]]
-		c.notes = append(c.notes, e.errorf("%s %s: using the secret from line %d, because an account can have only one secret", e.key, u[0], at.line).Error())
+		c.notes = append(c.notes,
+			e.errorf("%s %s: using the secret from line %d, because an account can have only one secret", e.key, u[0],
+				at.line).Error())
 		u[1] = first
 	} else if !ok {
 		c.known[u[0]], c.users[u[0]] = u[1], e
@@ -329,7 +334,8 @@ func (c *conf) transport(e *entry) error {
 
 // checkTarget returns an error if name is not a valid target name.
 func checkTarget(e *entry, name string) error {
-	if err := iscsi.CheckName(strings.ToLower(name)); err != nil || strings.ContainsFunc(name, func(r rune) bool { return r > '~' }) {
+	if err := iscsi.CheckName(strings.ToLower(name)); err != nil ||
+		strings.ContainsFunc(name, func(r rune) bool { return r > '~' }) {
 		return e.errorf("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string]", name)
 	}
 	return nil
@@ -422,8 +428,8 @@ func (c *conf) target(at *entry) (*confTarget, error) {
 	return t, c.defaults(t, defaults)
 }
 
-// checkCHAPDirections records a fault if one account is used in both directions, because that would allow a
-// CHAP reflection attack (RFC 7143 9.2.1).
+// checkCHAPDirections records a fault if one account is used in both directions, because that would
+// allow a CHAP reflection attack (RFC 7143 9.2.1).
 func (c *conf) checkCHAPDirections(at *entry, in [][2]string, out *[2]string) {
 	if out != nil && slices.ContainsFunc(in, func(u [2]string) bool { return u[0] == out[0] }) {
 		c.fault(at, "account %s is both incoming and outgoing: the target needs a separate account to authenticate itself", out[0])
@@ -577,7 +583,8 @@ func (c *conf) lun(l *confLUN, e *entry, seen seenValues, iqn string) error {
 		if err != nil {
 			c.fault(e, "%v", reason(err))
 		} else if e.key == "online" && !on {
-			c.fault(e, "online %s: a single LUN cannot be offline; remove the LUN from the file, or set state offline for the whole target", e.value)
+			c.fault(e, "online %s: a single LUN cannot be offline; "+
+				"remove the LUN from the file, or set state offline for the whole target", e.value)
 		}
 		l.params = append(l.params, [2]string{e.key, e.value})
 	}

@@ -28,8 +28,9 @@ func TestDiskUnderAnotherName(t *testing.T) {
 	if err := errors.Join(os.WriteFile(img, nil, 0o600), os.Symlink(img, link), os.WriteFile(other, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	st := api.Status{Node: "n1", Volumes: []api.Volume{{Name: "disk", Store: storeurl.ForPath(storeurl.File, img) + "?integrity=off", Replicas: []string{"n1"},
-		LUNs: []string{"iqn.2001-04.x:a/1"}}}}
+	st := api.Status{Node: "n1",
+		Volumes: []api.Volume{{Name: "disk", Store: storeurl.ForPath(storeurl.File, img) + "?integrity=off",
+			Replicas: []string{"n1"}, LUNs: []string{"iqn.2001-04.x:a/1"}}}}
 	a := &admin{session: &session{st: &st}}
 	for text, want := range map[string]string{
 		"backing-store " + link:                          "is already used by target iqn.2001-04.x:a: set allow-in-use yes",
@@ -61,7 +62,8 @@ func TestDiskOfThisHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	store := storeurl.ForPath(storeurl.File, img)
-	volumes := []api.Volume{{Name: "theirs", Store: store, Replicas: []string{"n1"}}, {Name: "ours", Store: store, Replicas: []string{"n2"}}}
+	volumes := []api.Volume{{Name: "theirs", Store: store, Replicas: []string{"n1"}},
+		{Name: "ours", Store: store, Replicas: []string{"n2"}}}
 	cl := api.Dial(fake(t, map[string]any{api.PathStatus: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		st := api.Status{APIVersion: api.Version, Health: api.HealthOK, Node: "n1", Volumes: volumes}
 		if r.Header.Get(api.HeaderForwarded) != "" {
@@ -201,7 +203,8 @@ Length 65536
 func TestConf(t *testing.T) {
 	t.Parallel()
 	c, err := load(map[string]string{"/etc/tgt/targets.conf": everyDirective,
-		"/etc/tgt/conf.d/b.conf": "<target iqn.2013-05.x:b>\nbacking-store /b\nreadonly 1\n</target>\n", "/etc/tgt/conf.d/a.conf": "<target iqn.2013-05.x:a>\n</target>"})
+		"/etc/tgt/conf.d/b.conf": "<target iqn.2013-05.x:b>\nbacking-store /b\nreadonly 1\n</target>\n",
+		"/etc/tgt/conf.d/a.conf": "<target iqn.2013-05.x:a>\n</target>"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +216,8 @@ func TestConf(t *testing.T) {
 		t.Fatalf("included: %+v %+v", c.targets[1], c.targets[2].luns[0])
 	}
 	x := c.targets[0]
-	if x.tid != 7 || !x.allowInUse || fmt.Sprint(x.incoming, *x.outgoing, x.addresses, x.names) != "[[christina 123#456] [other secret]] [clyde 654321] [172.16.0.0/16 10.0.0.1] [iqn.2000-01.x:a]" {
+	if x.tid != 7 || !x.allowInUse || fmt.Sprint(x.incoming, *x.outgoing, x.addresses,
+		x.names) != "[[christina 123#456] [other secret]] [clyde 654321] [172.16.0.0/16 10.0.0.1] [iqn.2000-01.x:a]" {
 		t.Fatalf("%+v", x)
 	}
 	if fmt.Sprint(x.params) != "[[MaxRecvDataSegmentLength 8192] [HeaderDigest CRC32C] [state ready] [FirstBurstLength 65536]]" {
@@ -239,7 +243,8 @@ func TestConf(t *testing.T) {
 	}
 	// Each ignored directive is reported once, with its line number.
 	notes := strings.Join(c.notes, "\n")
-	for _, k := range []string{"scsi_id", "scsi_sn", "vendor_id", "product_id", "product_rev", "sense_format", "path", "lbppbe", "la_lba",
+	for _, k := range []string{"scsi_id", "scsi_sn", "vendor_id", "product_id", "product_rev", "sense_format", "path",
+		"lbppbe", "la_lba",
 		"optimal_xfer_gran", "optimal_xfer_len", "thin_provisioning", "bsopts"} {
 		if strings.Count(notes, ": "+k+": ") != 1 {
 			t.Errorf("%s is told %d times:\n%s", k, strings.Count(notes, ": "+k+": "), notes)
@@ -261,43 +266,67 @@ func TestConfForms(t *testing.T) {
 		want       string // targets with their LUNs, and other details under test
 		note       string
 	}{
-		{name: "two blocks are one", text: in("backing-store /a\nincominguser joe 123456789012") + in("backing-store /b\nbacking-store /a\nMaxBurstLength 4096"),
+		{name: "two blocks are one", text: in("backing-store /a\nincominguser joe 123456789012") +
+			in("backing-store /b\nbacking-store /a\nMaxBurstLength 4096"),
 			want: a + " 1=/a 2=/b MaxBurstLength=4096 joe"},
-		{name: "a comment of C", text: "/* first */ " + in("/* two\nbacking-store /x\n lines */ backing-store /a /* behind */\nlun 7 /* b */"), want: a + " 7=/a"},
-		{name: "a comment that is not closed", text: in("backing-store /a") + "/* " + in("backing-store /b"), want: a + " 1=/a", note: "targets.conf:4: this comment is not closed"},
+		{name: "a comment of C", text: "/* first */ " +
+			in("/* two\nbacking-store /x\n lines */ backing-store /a /* behind */\nlun 7 /* b */"), want: a + " 7=/a"},
+		{name: "a comment that is not closed", text: in("backing-store /a") + "/* " + in("backing-store /b"),
+			want: a + " 1=/a", note: "targets.conf:4: this comment is not closed"},
 		{name: "a comment that ends in a backslash", text: in("backing-store /a # C:\\\nlun 3"), want: a + " 3=/a"},
 		{name: "signs in comments", text: in(`backing-store /a # it's 5" "wide`), want: a + " 1=/a"},
-		{name: "# in a value", text: in("backing-store /a\\#1\nbacking-store \"/b #2\"\nincominguser joe a#b"), want: a + " 1=/a#1 2=/b #2 joe"},
+		{name: "# in a value", text: in("backing-store /a\\#1\nbacking-store \"/b #2\"\nincominguser joe a#b"),
+			want: a + " 1=/a#1 2=/b #2 joe"},
 		{name: "the other case closes", text: "<target " + a + ">\nbacking-store /a\n</Target>\n", want: a + " 1=/a"},
-		{name: "blocks in quotes", text: "<target \"" + a + "\" >\n<backing-store \"/a b\">\nlun 4\n</backing-store >\n</target>", want: a + " 4=/a b"},
-		{name: "an empty block", text: "<target " + a + ">\n<backing-store /a/>\n</target>\n<target " + b + "/>", want: a + " 1=/a, " + b},
-		{name: "blocks of one disk", text: in("<backing-store /a>\nlun 3\n</backing-store>\n<backing-store /a>\nreadonly 1\n</backing-store>"), want: a + " 3=/a ro"},
+		{name: "blocks in quotes", text: "<target \"" + a +
+			"\" >\n<backing-store \"/a b\">\nlun 4\n</backing-store >\n</target>", want: a + " 4=/a b"},
+		{name: "an empty block", text: "<target " + a + ">\n<backing-store /a/>\n</target>\n<target " + b + "/>",
+			want: a + " 1=/a, " + b},
+		{name: "blocks of one disk",
+			text: in("<backing-store /a>\nlun 3\n</backing-store>\n<backing-store /a>\nreadonly 1\n</backing-store>"),
+			want: a + " 3=/a ro"},
 		{name: "lines go on", text: in("backing-store \\\n   /a\nincominguser joe \\\n\t123456789012\nMaxBurst\\\nLength 4096\nlun\\\n  5"),
 			want: a + " 5=/a MaxBurstLength=4096 joe"},
 		{name: "the key alone goes on", text: in("backing-store\\\n   /a"), want: a + " 1=/a"},
-		{name: "a lun for all", text: in("backing-store /a\nbacking-store /b\nlun 10"), want: a + " 1=/a 2=/b", note: "lun: ignored, because the target has 2 backing stores"},
+		{name: "a lun for all", text: in("backing-store /a\nbacking-store /b\nlun 10"), want: a + " 1=/a 2=/b",
+			note: "lun: ignored, because the target has 2 backing stores"},
 		{name: "a lun for one", text: in("backing-store /a\nlun 10"), want: a + " 10=/a"},
-		{name: "signs of equality", text: in("backing-store=/a\nlun = 3\nMaxBurstLength\t=\t4096"), want: a + " 3=/a MaxBurstLength=4096"},
+		{name: "signs of equality", text: in("backing-store=/a\nlun = 3\nMaxBurstLength\t=\t4096"),
+			want: a + " 3=/a MaxBurstLength=4096"},
 		{name: "blanks of a web page", text: in("backing-store\u00a0/a\n\u00a0lun\u00a03"), want: a + " 3=/a"},
-		{name: "two outgoing users", text: in("incominguser in 123456789012\noutgoinguser a 123456789012\noutgoinguser b 123456789012"), want: a + " in a", note: "outgoinguser: set more than once"},
-		{name: "two secrets", text: in("incominguser joe hunter2\n") + "<target " + b + ">\nincominguser joe hunter3\n</target>", want: a + " joe, " + b + " joe",
+		{name: "two outgoing users",
+			text: in("incominguser in 123456789012\noutgoinguser a 123456789012\noutgoinguser b 123456789012"),
+			want: a + " in a", note: "outgoinguser: set more than once"},
+		{name: "two secrets", text: in("incominguser joe hunter2\n") + "<target " + b +
+			">\nincominguser joe hunter3\n</target>", want: a + " joe, " + b + " joe",
 			note: "incominguser joe: using the secret from line 2"},
-		{name: "words behind a secret", text: in("incominguser joe hunter2 of joe"), want: a + " joe", note: "the text after the secret is ignored"},
+		{name: "words behind a secret", text: in("incominguser joe hunter2 of joe"), want: a + " joe",
+			note: "the text after the secret is ignored"},
 		{name: "iSNS", text: "iSNSServerIP 192.0.2.1\niSNS On\n" + in("backing-store /a"), want: a + " 1=/a"},
 		{name: "iser", text: "default-driver iser\n" + in("backing-store /a"), want: a + " 1=/a", note: "RDMA is not supported"},
 		{name: "nothing behind a global directive", text: "default-driver\nincomingdiscoveryuser\nignore-errors\n" + in(""), want: a},
-		{name: "sync", text: in("backing-store /a\nbsoflags sync"), want: a + " 1=/a nocache", note: "sync is treated as write-cache off"},
-		{name: "an optional include", text: "IncludeOptional none.conf\nINCLUDE *.none\ninclude\n" + in(""), want: a, note: "include has no file name"},
-		{name: "a folder", text: "include conf.d", more: map[string]string{"/etc/tgt/conf.d/z": in("backing-store /b"), "/etc/tgt/conf.d/.a": in("backing-store /a")}, want: a + " 1=/a 2=/b"},
+		{name: "sync", text: in("backing-store /a\nbsoflags sync"), want: a + " 1=/a nocache",
+			note: "sync is treated as write-cache off"},
+		{name: "an optional include", text: "IncludeOptional none.conf\nINCLUDE *.none\ninclude\n" + in(""), want: a,
+			note: "include has no file name"},
+		{name: "a folder", text: "include conf.d", more: map[string]string{"/etc/tgt/conf.d/z": in("backing-store /b"),
+			"/etc/tgt/conf.d/.a": in("backing-store /a")}, want: a + " 1=/a 2=/b"},
 		{name: "hidden files and braces", text: "include \"/etc/tgt/conf.d/{b,a}[!x]*.conf\"", want: a + " 1=/a 2=/b",
-			more: map[string]string{"/etc/tgt/conf.d/a1.conf": in("backing-store /a"), "/etc/tgt/conf.d/b1.conf": in("backing-store /b"), "/etc/tgt/conf.d/ax.conf": "bogus", "/etc/tgt/conf.d/.a1.conf": "bogus"}},
-		{name: "a hidden file", text: "include conf.d/*", more: map[string]string{"/etc/tgt/conf.d/.a.conf.swp": "bogus", "/etc/tgt/conf.d/a": in("")}, want: a},
+			more: map[string]string{"/etc/tgt/conf.d/a1.conf": in("backing-store /a"),
+				"/etc/tgt/conf.d/b1.conf": in("backing-store /b"), "/etc/tgt/conf.d/ax.conf": "bogus",
+				"/etc/tgt/conf.d/.a1.conf": "bogus"}},
+		{name: "a hidden file", text: "include conf.d/*",
+			more: map[string]string{"/etc/tgt/conf.d/.a.conf.swp": "bogus", "/etc/tgt/conf.d/a": in("")}, want: a},
 		{name: "beside the first file", text: "include conf.d/a.conf", want: a + " 1=/a",
-			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf", "/etc/tgt/b.conf": in("backing-store /a"), "/etc/tgt/conf.d/b.conf": in("backing-store /b")}},
+			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf",
+				"/etc/tgt/b.conf": in("backing-store /a"), "/etc/tgt/conf.d/b.conf": in("backing-store /b")}},
 		{name: "beside the file itself", text: "include conf.d/a.conf", want: a + " 1=/a",
 			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf", "/etc/tgt/conf.d/b.conf": in("backing-store /a")}},
-		{name: "a file twice", text: "include a.conf\ninclude /etc/tgt/*.conf", more: map[string]string{"/etc/tgt/a.conf": in("backing-store /a")}, want: a + " 1=/a", note: "targets.conf was already read"},
-		{name: "a piece of a target", text: "<target " + a + ">\ninclude a\n</target>", more: map[string]string{"/etc/tgt/a": "backing-store /a"}, want: a + " 1=/a"},
+		{name: "a file twice", text: "include a.conf\ninclude /etc/tgt/*.conf",
+			more: map[string]string{"/etc/tgt/a.conf": in("backing-store /a")}, want: a + " 1=/a",
+			note: "targets.conf was already read"},
+		{name: "a piece of a target", text: "<target " + a + ">\ninclude a\n</target>",
+			more: map[string]string{"/etc/tgt/a": "backing-store /a"}, want: a + " 1=/a"},
 	} {
 		m := map[string]string{"/etc/tgt/targets.conf": x.text}
 		maps.Copy(m, x.more)
@@ -309,7 +338,8 @@ func TestConfForms(t *testing.T) {
 		if got := c.shortly(); got != x.want {
 			t.Errorf("%s: %s, want %s", x.name, got, x.want)
 		}
-		if notes := strings.Join(c.notes, "\n"); x.note == "" && notes != "" || !strings.Contains(notes, x.note) || strings.Contains(notes, "hunter") {
+		if notes := strings.Join(c.notes, "\n"); x.note == "" && notes != "" || !strings.Contains(notes, x.note) ||
+			strings.Contains(notes, "hunter") {
 			t.Errorf("%s: the notes are %q, want %q", x.name, notes, x.note)
 		}
 	}
@@ -366,26 +396,27 @@ func TestConfErrors(t *testing.T) {
 		in("backing-store"):                                 "targets.conf:2: Option backing-store has a missing value!",
 		"default-driver iscsi\ndefault-driver x":            "targets.conf:2: Multiple 'default-driver' definitions not allowed!",
 		"default-driver fcoe":                               "only iscsi",
-		"iSNSAccessControl On\n" + in(""):                   "targets.conf:1: iSNSAccessControl On: iSNS access control is not supported",
-		in("vendor-id x"):                                   `targets.conf:2: unknown directive "vendor-id" in target iqn.2013-05.x:a; did you mean vendor_id?`,
-		"Target x":                                          "did you mean target?",
-		in("MaxBurstLength 4"):                              "targets.conf:2: MaxBurstLength=4: 512 to",
-		in("MaxConnections 99999"):                          "targets.conf:2: MaxConnections=99999: 1 to",
-		in("initiator-address 10.0.0.0/33"):                 "targets.conf:2: initiator address",
-		in("initiator-name x" + strings.Repeat("y", 223)):   "targets.conf:2: initiator name",
-		in("bs-type rbd"):                                   "targets.conf:2: backing store type rbd",
-		in("device-type cd"):                                "targets.conf:2: device type cd",
-		in("bsoflags fast"):                                 "direct or sync",
-		in("online 0"):                                      "targets.conf:2: online 0",
-		in("readonly perhaps"):                              "targets.conf:2: readonly=perhaps",
-		in("mode_page 8:0:1"):                               "targets.conf:2: mode_page",
-		in("params element_type=4"):                         "element_type is not a disk parameter",
-		in("params x"):                                      "expected NAME=VALUE",
-		in("state off"):                                     "offline or ready",
-		in("incominguser a b\noutgoinguser a b"):            "account a is both incoming and outgoing",
-		in("backing-store /a \\ \nlun 3"):                   "targets.conf:2: the backslash does not continue the line",
-		in("vendor_id <<EOF\nx\nEOF"):                       "here-documents (<<) are not supported",
-		in("backing-store /a /* the first\n*/"):             "must be closed with */ on the same line",
+		"iSNSAccessControl On\n" +
+			in(""): "targets.conf:1: iSNSAccessControl On: iSNS access control is not supported",
+		in("vendor-id x"):                                 `targets.conf:2: unknown directive "vendor-id" in target iqn.2013-05.x:a; did you mean vendor_id?`,
+		"Target x":                                        "did you mean target?",
+		in("MaxBurstLength 4"):                            "targets.conf:2: MaxBurstLength=4: 512 to",
+		in("MaxConnections 99999"):                        "targets.conf:2: MaxConnections=99999: 1 to",
+		in("initiator-address 10.0.0.0/33"):               "targets.conf:2: initiator address",
+		in("initiator-name x" + strings.Repeat("y", 223)): "targets.conf:2: initiator name",
+		in("bs-type rbd"):                                 "targets.conf:2: backing store type rbd",
+		in("device-type cd"):                              "targets.conf:2: device type cd",
+		in("bsoflags fast"):                               "direct or sync",
+		in("online 0"):                                    "targets.conf:2: online 0",
+		in("readonly perhaps"):                            "targets.conf:2: readonly=perhaps",
+		in("mode_page 8:0:1"):                             "targets.conf:2: mode_page",
+		in("params element_type=4"):                       "element_type is not a disk parameter",
+		in("params x"):                                    "expected NAME=VALUE",
+		in("state off"):                                   "offline or ready",
+		in("incominguser a b\noutgoinguser a b"):          "account a is both incoming and outgoing",
+		in("backing-store /a \\ \nlun 3"):                 "targets.conf:2: the backslash does not continue the line",
+		in("vendor_id <<EOF\nx\nEOF"):                     "here-documents (<<) are not supported",
+		in("backing-store /a /* the first\n*/"):           "must be closed with */ on the same line",
 		in("controller_tid 3") + "<target iqn.2013-05.x:b>\ncontroller_tid 3\n</target>": "have the same controller_tid 3",
 		in("incominguser hunter2"):                        "targets.conf:2: incominguser: expected a user name and a secret",
 		in("controller_tid 0"):                            "must be a positive number",

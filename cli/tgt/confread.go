@@ -371,7 +371,8 @@ func (l *lines) next() (string, *entry, error) {
 		if more {
 			line = line[:len(line)-1]
 		} else if b := strings.TrimSpace(line); strings.HasSuffix(b, `\`) && !strings.HasSuffix(b, `\\`) {
-			return "", nil, here.errorf("the backslash does not continue the line, because whitespace or a comment follows it: remove everything after the backslash")
+			return "", nil, here.errorf("the backslash does not continue the line, " +
+				"because whitespace or a comment follows it: remove everything after the backslash")
 		}
 		if joined = join(joined, line); more && l.at < len(l.text) {
 			continue

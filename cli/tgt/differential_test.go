@@ -142,7 +142,8 @@ func (g *confWriter) line(key, value string) string {
 	if g.some(6) {
 		value = `"` + value + `"`
 	}
-	s := g.one("", "\t", "    ") + key + between + value + g.one("", "", " ", "\t# "+g.one("LUN 1", `the "big" one`, "Büro 3", "C:\\"), " /* as before */")
+	s := g.one("", "\t", "    ") + key + between + value +
+		g.one("", "", " ", "\t# "+g.one("LUN 1", `the "big" one`, "Büro 3", "C:\\"), " /* as before */")
 	if strings.Contains(value, " ") && !strings.ContainsAny(s, "#*\"") && g.some(3) {
 		s = strings.Replace(s, " ", " \\\n", 1)
 	}
@@ -239,7 +240,8 @@ func (g *confWriter) target(t *testing.T, n int, tid bool) string {
 	if g.some(4) {
 		parts = append(parts, g.line("initiator-name", "iqn.1993-08.org.debian:01:"+fmt.Sprint(n)))
 	}
-	for _, kv := range [][2]string{{"MaxBurstLength", "262144"}, {"HeaderDigest", "CRC32C"}, {"InitialR2T", "Yes"}, {"MaxConnections", "1"},
+	for _, kv := range [][2]string{{"MaxBurstLength", "262144"}, {"HeaderDigest", "CRC32C"}, {"InitialR2T", "Yes"},
+		{"MaxConnections", "1"},
 		{"state", g.one("ready", "offline")}, {"driver", "iscsi"}, {"allow-in-use", "yes"}} {
 		if g.some(5) {
 			parts = append(parts, g.line(kv[0], kv[1]))

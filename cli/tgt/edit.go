@@ -84,7 +84,8 @@ func (a *admin) editLUNs(p *plan, t *confTarget, have *api.Target, was, now, the
 		case !served:
 			p.lun(l, n)
 		case disk.Path != after.Path || disk.Block != after.on(disk).Block:
-			p.warn("# LUN %d of %s is %s instead of %s and is not changed: the LUN number was assigned outside this file", num, t.iqn, disk.Path, after.Path)
+			p.warn("# LUN %d of %s is %s instead of %s and is not changed: the LUN number was assigned outside this file",
+				num, t.iqn, disk.Path, after.Path)
 		case disk != after.on(disk):
 			p.editFlags(n, num, &disk, &after)
 		}

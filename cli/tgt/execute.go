@@ -32,7 +32,8 @@ func (a *admin) execute(p *plan, c *conf) error {
 		if s.args == nil || a.pretend {
 			continue
 		}
-		code := Tgtadm(a.ctx, s.args, IO{Out: io.Discard, Err: a.Err, Socket: a.Socket, zero: a.zero, share: s.share, keep: s.keep, reset: s.reset, alias: s.alias})
+		code := Tgtadm(a.ctx, s.args, IO{Out: io.Discard, Err: a.Err, Socket: a.Socket, zero: a.zero, share: s.share,
+			keep: s.keep, reset: s.reset, alias: s.alias})
 		if code != 0 && !a.ignore {
 			a.printf("Command:\n\t%s\nexited with code: %d.\n", s.show, code)
 			if made[s.made] {

@@ -55,14 +55,15 @@ func TestForeignNamesStayText(t *testing.T) {
 	st := api.Status{APIVersion: api.Version, Health: api.HealthOK, Node: "n1",
 		Nodes:   []api.Node{{Name: "n1", Index: 1, Portals: []string{"192.0.2.1:3260"}}},
 		Volumes: []api.Volume{{Name: "v1", Size: 1 << 20, BlockSize: 512, LUNs: []string{iqn + "/1"}}},
-		Targets: []api.Target{{IQN: iqn, TID: 1, Incoming: []string{"alice"}, Outgoing: "bob", Params: map[string]string{"MaxBurstLength": "1"},
-			LUNs: []api.LUN{{Target: iqn, LUN: 1, Volume: "v1"}},
-			ACL:  api.ACL{Initiators: []string{"iqn.host"}, Addresses: []string{"192.0.2.7/32"}}}}}
+		Targets: []api.Target{{IQN: iqn, TID: 1, Incoming: []string{"alice"}, Outgoing: "bob",
+			Params: map[string]string{"MaxBurstLength": "1"}, LUNs: []api.LUN{{Target: iqn, LUN: 1, Volume: "v1"}},
+			ACL: api.ACL{Initiators: []string{"iqn.host"}, Addresses: []string{"192.0.2.7/32"}}}}}
 	keep := []string{iqn, "n1", "ok", "v1", "1"}
 	socket := fake(t, map[string]any{
 		api.PathStatus: printabletest.Spoil(t, st, keep...),
 		api.PathSessions: printabletest.Spoil(t, api.List[api.Session]{Items: []api.Session{
-			{Node: "n1", Target: iqn, Initiator: "iqn.host", Alias: "host", Address: "192.0.2.7:1", TSIH: 1, ISID: "00023d000001"}}}, keep...),
+			{Node: "n1", Target: iqn, Initiator: "iqn.host", Alias: "host", Address: "192.0.2.7:1", TSIH: 1,
+				ISID: "00023d000001"}}}, keep...),
 		api.PathAccounts: printabletest.Spoil(t, api.List[api.Account]{Items: []api.Account{
 			{Name: "alice", Bindings: []api.Binding{{Target: "discovery", Direction: "incoming"}}}}}, "discovery", "incoming"),
 	})
@@ -72,14 +73,16 @@ func TestForeignNamesStayText(t *testing.T) {
 	}
 	for _, line := range []string{
 		"tgtadm --lld iscsi --op show --mode target", "tgtadm --lld iscsi --op show --mode target --tid 1",
-		"tgtadm --lld iscsi --op show --mode account", "tgtadm --lld iscsi --op show --mode system", "tgtadm --lld iscsi --op show --mode portal",
-		"tgtadm --lld iscsi --op show --mode conn --tid 1", "tgtadm --lld iscsi --op show --mode session --tid 1", "tgtadm --lld iscsi --op delete --mode target --tid 1",
+		"tgtadm --lld iscsi --op show --mode account", "tgtadm --lld iscsi --op show --mode system",
+		"tgtadm --lld iscsi --op show --mode portal", "tgtadm --lld iscsi --op show --mode conn --tid 1",
+		"tgtadm --lld iscsi --op show --mode session --tid 1", "tgtadm --lld iscsi --op delete --mode target --tid 1",
 		"tgt-admin --show", "tgt-admin --dump", "ietadm --op show --tid=1",
 	} {
 		args := strings.Fields(line)
 		var out, errs bytes.Buffer
 		tools[args[0]](t.Context(), args[1:], IO{Out: &out, Err: &errs, Socket: socket})
-		if !printabletest.Check(t, line, out.String()+errs.String()) && !strings.Contains(line, "--tid") && !strings.Contains(line, "portal") {
+		if !printabletest.Check(t, line, out.String()+errs.String()) && !strings.Contains(line, "--tid") &&
+			!strings.Contains(line, "portal") {
 			t.Errorf("%s: no foreign name comes out, so that nothing is tested:\n%s%s", line, out.String(), errs.String())
 		}
 	}

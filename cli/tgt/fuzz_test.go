@@ -13,9 +13,11 @@ import (
 // or parse it into values within the API's limits.
 func FuzzCommandLine(f *testing.F) {
 	for _, s := range []string{
-		"--lld iscsi --op new --mode target --tid 1 -T iqn.2013-05.com.magedu:tsan.disk1", "-L iscsi -onew -mlu -t1 -l0x2 -b/dev/sda5 -y 4096", "-lld iscsi --op=show --mode=tgt --tid=",
-		"--op bind --mode account --tid 1 --user clyde --outgoing", "--op update --mode lu --tid 1 --lun 1 --params readonly=1,,x=\"y\"", "--t 1", "--", "-- x", "-", "--=", "-F3", "--op stop --mode lld",
-		"-e -p -c /etc/tgt/targets.conf", "--update=ALL -force", "-d", "--delete",
+		"--lld iscsi --op new --mode target --tid 1 -T iqn.2013-05.com.magedu:tsan.disk1",
+		"-L iscsi -onew -mlu -t1 -l0x2 -b/dev/sda5 -y 4096", "-lld iscsi --op=show --mode=tgt --tid=",
+		"--op bind --mode account --tid 1 --user clyde --outgoing",
+		"--op update --mode lu --tid 1 --lun 1 --params readonly=1,,x=\"y\"", "--t 1", "--", "-- x", "-", "--=",
+		"-F3", "--op stop --mode lld", "-e -p -c /etc/tgt/targets.conf", "--update=ALL -force", "-d", "--delete",
 	} {
 		f.Add(strings.ReplaceAll(s, " ", "\x00"))
 	}

@@ -52,8 +52,8 @@ func (r *ietRules) of(iqn string) (e *entry, who []string, all bool) {
 	return e, who, false
 }
 
-// importAccessRules imports the access rules from the files next to an ietd.conf. It never admits an initiator
-// that ietd would have denied. A rule that cannot be expressed is omitted with a note.
+// importAccessRules imports the access rules from the files next to an ietd.conf. It never admits
+// an initiator that ietd would have denied. A rule that cannot be expressed is omitted with a note.
 func (c *conf) importAccessRules(fsys files, folder string) error {
 	var rules [3]*ietRules
 	for i, name := range []string{"initiators.allow", "initiators.deny", "targets.allow"} {
@@ -80,7 +80,8 @@ func (c *conf) importAccessRules(fsys files, folder string) error {
 			c.addAllowRules(t, allow)
 		case len(who) > 0:
 			t.closed = true
-			c.addNote(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl add %[1]s INITIATOR`", t.iqn)
+			c.addNote(e, "deny rules are not supported: no initiator may log in to %s until you run `clusteradm acl "+
+				"add %[1]s INITIATOR`", t.iqn)
 		}
 	}
 	return nil
@@ -105,7 +106,8 @@ func (c *conf) addAllowRules(t *confTarget, allow *ietRules) {
 		}
 	}
 	if len(t.addresses) > 0 && len(t.names) > 0 {
-		c.addNote(e, "%s may not log in to %s: the name rules are dropped, because a host would have to match both an address rule and a name rule", strings.Join(t.names, ", "), t.iqn)
+		c.addNote(e, "%s may not log in to %s: the name rules are dropped, "+
+			"because a host would have to match both an address rule and a name rule", strings.Join(t.names, ", "), t.iqn)
 		t.names = nil
 	}
 	if t.closed = len(t.addresses)+len(t.names) == 0; t.closed {

@@ -185,8 +185,8 @@ type ietReader struct {
 	isns   *entry // the entry that enables iSNSAccessControl
 }
 
-var ietDirectives = []string{"Target", "IncomingUser", "OutgoingUser", "Lun", "Alias", "MaxSessions", "Wthreads", "QueuedCommands", "NOPInterval",
-	"NOPTimeout", "iSNSServer", "iSNSAccessControl"}
+var ietDirectives = []string{"Target", "IncomingUser", "OutgoingUser", "Lun", "Alias", "MaxSessions", "Wthreads",
+	"QueuedCommands", "NOPInterval", "NOPTimeout", "iSNSServer", "iSNSAccessControl"}
 
 func (r *ietReader) line(line string, e *entry) error {
 	f := strings.Fields(line)

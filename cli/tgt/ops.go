@@ -34,7 +34,8 @@ func isName(s string) bool {
 
 func (s *session) targetNew(r *request) error {
 	if !isName(r.s('T')) {
-		return invalid("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string], eui.… or naa.… (RFC 7143 4.2.7)", r.s('T'))
+		return invalid("invalid target name %q: expected iqn.YYYY-MM.reversed.domain[:string], "+
+			"eui.… or naa.… (RFC 7143 4.2.7)", r.s('T'))
 	}
 	_, err := api.Post[api.Target](s.ctx, s.cl, api.PathTargets, api.TargetCreate{Name: r.s('T'), TID: r.tid, Alias: s.alias})
 	return refusal(err, texts{api.CodeExists: "this target already exists"})
@@ -65,8 +66,8 @@ func (s *session) targetDelete(r *request) error {
 	return nil
 }
 
-// deleteVolumeOf deletes the volume of a deleted LUN if the volume was created for that LUN. The data is
-// stored in the user's own file or device, which is left in place.
+// deleteVolumeOf deletes the volume of a deleted LUN if the volume was created for that LUN. The
+// data is stored in the user's own file or device, which is left in place.
 func (s *session) deleteVolumeOf(l *api.LUN) error {
 	v := s.volume(l.Volume)
 	if v == nil || v.Store == "" || len(v.LUNs) > 1 {
@@ -213,7 +214,8 @@ func (s *session) mapLUN(r *request) error {
 		return err
 	}
 	if f := r.s('f'); f != "" && f != "direct" {
-		return invalid("backing store flags %q: only direct is accepted; the node's storage.cache setting (default direct) controls how backing stores are written", f)
+		return invalid("backing store flags %q: only direct is accepted; "+
+			"the node's storage.cache setting (default direct) controls how backing stores are written", f)
 	}
 	if r.has('S') && r.s('S') != "" {
 		return invalid("backing store options %q: no options are supported", r.s('S'))
@@ -412,7 +414,8 @@ func params(s string) ([][2]string, error) {
 	return out, nil
 }
 
-var errOtherPage = errors.New("only the write cache bit of page 8 (caching) can be set; the backing store determines the other pages")
+var errOtherPage = errors.New("only the write cache bit of page 8 (caching) can be set; " +
+	"the backing store determines the other pages")
 
 // cachePage parses a mode page of the form PAGE:SUBPAGE:LENGTH:BYTE… and reports whether it
 // disables the write cache. Only the caching page can be set, and within it only the write cache
@@ -456,7 +459,8 @@ func (s *session) lunUpdate(r *request) error {
 			if v == have {
 				return nil
 			}
-			return invalid("%s=%s: the SCSI identity of a LUN is fixed when its volume is created, so that it is the same on every node; the value is %q", k, v, have)
+			return invalid("%s=%s: the SCSI identity of a LUN is fixed when its volume is created, "+
+				"so that it is the same on every node; the value is %q", k, v, have)
 		}
 		var b bool
 		switch k {
@@ -468,7 +472,8 @@ func (s *session) lunUpdate(r *request) error {
 			q.Removable = &b
 		case "online":
 			if b, err = boolean(k, v); err == nil && !b {
-				err = invalid("online=%s: a single LUN cannot be offline; remove it with --op delete, or take the target offline with --name state --value offline", v)
+				err = invalid("online=%s: a single LUN cannot be offline; "+
+					"remove it with --op delete, or take the target offline with --name state --value offline", v)
 			}
 		case "thin_provisioning":
 			if b, err = boolean(k, v); err == nil && b != thin(s.volume(l.Volume)) {
@@ -504,7 +509,8 @@ func (s *session) lunUpdate(r *request) error {
 }
 
 func (s *session) accountNew(r *request) error {
-	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathAccounts, api.AccountCreate{Name: r.s('u'), Secret: r.s('p'), RequestID: uuid.NewString()})
+	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathAccounts,
+		api.AccountCreate{Name: r.s('u'), Secret: r.s('p'), RequestID: uuid.NewString()})
 	if a.Warning != "" {
 		s.warn("%s", a.Warning)
 	}
@@ -528,11 +534,13 @@ func (s *session) accountBind(r *request) error {
 			return fail("this target already has an outgoing account")
 		}
 	}
-	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathBindings, api.AccountBind{Account: r.s('u'), Target: where, Outgoing: r.has('O'), Remove: r.op == "unbind"})
+	a, err := api.Post[api.Account](s.ctx, s.cl, api.PathBindings,
+		api.AccountBind{Account: r.s('u'), Target: where, Outgoing: r.has('O'), Remove: r.op == "unbind"})
 	if a.Warning != "" {
 		s.warn("%s", a.Warning)
 	}
-	return refusal(err, texts{api.CodeExists: "this account already exists", api.CodeConflict: "this target already has an outgoing account", api.CodeNotFound: "can't find the account"})
+	return refusal(err, texts{api.CodeExists: "this account already exists",
+		api.CodeConflict: "this target already has an outgoing account", api.CodeNotFound: "can't find the account"})
 }
 
 func (s *session) systemUpdate(r *request) error {
@@ -579,7 +587,8 @@ func (s *session) lldChange(r *request) error {
 	if r.op == "start" {
 		return nil // the driver is always running
 	}
-	why := errors.New("this command cannot stop the iSCSI driver: use systemctl stop clusterd, or take a target offline with --name state --value offline")
+	why := errors.New("this command cannot stop the iSCSI driver: " +
+		"use systemctl stop clusterd, or take a target offline with --name state --value offline")
 	if len(s.st.Targets) > 0 {
 		return &failure{"this driver is busy", exitInvalid, why}
 	}
@@ -611,9 +620,9 @@ func (s *session) sessions(iqn string) ([]api.Session, error) {
 	return out, nil
 }
 
-// refreshSessionCounts updates the session counts in the cached status from the live session list. The counts in
-// the status date from each node's last lease renewal, and a target must not be deleted while a
-// newer session is using it.
+// refreshSessionCounts updates the session counts in the cached status from the live session list.
+// The counts in the status date from each node's last lease renewal, and a target must not be
+// deleted while a newer session is using it.
 func (s *session) refreshSessionCounts() error {
 	l, err := s.sessions("")
 	if err != nil {

@@ -14,8 +14,8 @@ func (e *usageError) Error() string { return e.text }
 
 func usage(format string, a ...any) error { return &usageError{fmt.Sprintf(format, a...)} }
 
-// parseOptions parses args like getopt_long(3). With a usageError, it returns the items that precede
-// the problem.
+// parseOptions parses args like getopt_long(3). With a usageError, it returns the items that
+// precede the problem.
 func parseOptions(program string, table []getopt.Option, args []string) ([]getopt.Item, error) {
 	items, err := getopt.Parser{Program: program, Options: table}.Parse(args)
 	if err != nil {

@@ -52,7 +52,8 @@ func (p *plan) runAs(show string, args ...string) {
 	if p.port == "" {
 		p.port = "0"
 	}
-	p.steps = append(p.steps, step{show: "tgtadm -C " + p.port + " " + show, args: append([]string{"-C", p.port}, args...), made: p.made})
+	p.steps = append(p.steps,
+		step{show: "tgtadm -C " + p.port + " " + show, args: append([]string{"-C", p.port}, args...), made: p.made})
 }
 
 // last returns the most recently added step.
@@ -121,7 +122,8 @@ func (p *plan) bind(n, op, user string, more ...string) {
 
 // lunParam plans to set a LUN parameter. show is the parameter as the original tool prints it.
 func (p *plan) lunParam(n string, lun int, show, kv string) {
-	args := []string{"--lld", "iscsi", "--op", "update", "--mode", "logicalunit", "--tid", n, fmt.Sprintf("--lun=%d", lun), "--params"}
+	args := []string{"--lld", "iscsi", "--op", "update", "--mode", "logicalunit", "--tid", n,
+		fmt.Sprintf("--lun=%d", lun), "--params"}
 	p.runAs(strings.Join(args, " ")+" "+show, append(args, kv)...)
 }
 
@@ -184,7 +186,8 @@ func (p *plan) lun(l *confLUN, n string) {
 	args := []string{"--lld", "iscsi", "--op", "new", "--mode", "logicalunit", "--tid", n, "--lun", num, "-b"}
 	show := strings.Join(args, " ") + ` "` + l.path + `"`
 	args = append(args, l.path)
-	for _, o := range [][2]string{{"--device-type", l.device}, {"--bstype", l.bstype}, {"--bsopts", ""}, {"--bsoflags", l.flags}, {"--blocksize", l.block}} {
+	for _, o := range [][2]string{{"--device-type", l.device}, {"--bstype", l.bstype}, {"--bsopts", ""},
+		{"--bsoflags", l.flags}, {"--blocksize", l.block}} {
 		show += " "
 		if o[1] != "" {
 			args = append(args, o[0], o[1])

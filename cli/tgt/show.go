@@ -109,8 +109,11 @@ func (s *session) showTarget(t *api.Target, sess []api.Session) {
 	}
 	s.printf("    LUN information:\n")
 	if findLUN(t, 0) == nil {
-		s.printf("        LUN: 0\n            Type: controller\n            SCSI ID: IET     %04x0000\n            SCSI SN: beaf%d0\n", t.TID, t.TID)
-		s.printf("            Size: 0 MB, Block size: 1\n            Online: Yes\n            Removable media: No\n            Prevent removal: No\n            Readonly: No\n            SWP: No\n            Thin-provisioning: No\n")
+		s.printf("        LUN: 0\n            Type: controller\n            SCSI ID: IET     %04x0000\n"+
+			"            SCSI SN: beaf%d0\n", t.TID, t.TID)
+		s.printf("            Size: 0 MB, Block size: 1\n            Online: Yes\n            Removable media: No\n" +
+			"            Prevent removal: No\n            Readonly: No\n            SWP: No\n" +
+			"            Thin-provisioning: No\n")
 		s.printf("            Backing store type: null\n            Backing store path: None\n            Backing store flags: \n")
 	}
 	luns := slices.Clone(t.LUNs)
@@ -121,10 +124,14 @@ func (s *session) showTarget(t *api.Target, sess []api.Session) {
 		if v != nil {
 			size, block = v.Size, v.BlockSize
 		}
-		s.printf("        LUN: %d\n            Type: disk\n            SCSI ID: %s\n            SCSI SN: %s\n", l.LUN, scsiID(&l), scsiSN(v))
-		s.printf("            Size: %d MB, Block size: %d\n            Online: %s\n", size/1000/1000, block, yes(l.State == api.HealthOK || l.State == api.HealthDegraded))
-		s.printf("            Removable media: %s\n            Prevent removal: No\n            Readonly: %s\n            SWP: No\n            Thin-provisioning: %s\n", yes(l.Removable), yes(l.ReadOnly), yes(thin(v)))
-		s.printf("            Backing store type: rdwr\n            Backing store path: %s\n            Backing store flags: \n", backing(v, l.Volume))
+		s.printf("        LUN: %d\n            Type: disk\n            SCSI ID: %s\n            SCSI SN: %s\n", l.LUN,
+			scsiID(&l), scsiSN(v))
+		s.printf("            Size: %d MB, Block size: %d\n            Online: %s\n", size/1000/1000, block,
+			yes(l.State == api.HealthOK || l.State == api.HealthDegraded))
+		s.printf("            Removable media: %s\n            Prevent removal: No\n            Readonly: %s\n"+
+			"            SWP: No\n            Thin-provisioning: %s\n", yes(l.Removable), yes(l.ReadOnly), yes(thin(v)))
+		s.printf("            Backing store type: rdwr\n            Backing store path: %s\n"+
+			"            Backing store flags: \n", backing(v, l.Volume))
 	}
 	s.printf("    Account information:\n")
 	for _, n := range t.Incoming {
@@ -193,7 +200,8 @@ func (s *session) systemShow(*request) error {
 	if err != nil {
 		return err
 	}
-	s.printf("System:\n    State: ready\n    debug: off\nLLDs:\n    iscsi: ready\nBacking stores:\n    rdwr (bsoflags direct)\nDevice types:\n    disk\n")
+	s.printf("System:\n    State: ready\n    debug: off\nLLDs:\n    iscsi: ready\nBacking stores:\n" +
+		"    rdwr (bsoflags direct)\nDevice types:\n    disk\n")
 	// List incoming accounts first, as the daemon does.
 	var in, out []string
 	for _, a := range as {
@@ -217,7 +225,8 @@ func (s *session) systemShow(*request) error {
 	if err != nil { // the leader runs an older release
 		at = map[string]string{"iSNS": "Off", "iSNSServerPort": "3205"}
 	}
-	s.printf("iSNS:\n    iSNS=%s\n    iSNSServerIP=%s\n    iSNSServerPort=%s\n    iSNSAccessControl=Off\n", at["iSNS"], at["iSNSServerIP"], at["iSNSServerPort"])
+	s.printf("iSNS:\n    iSNS=%s\n    iSNSServerIP=%s\n    iSNSServerPort=%s\n    iSNSAccessControl=Off\n", at["iSNS"],
+		at["iSNSServerIP"], at["iSNSServerPort"])
 	return nil
 }
 
@@ -254,13 +263,15 @@ func (s *session) connShow(r *request) error {
 		return err
 	}
 	for _, x := range l {
-		s.printf("Session: %d\n    Connection: 0\n        Initiator: %s\n        IP Address: %s\n", s.sid(&x), x.Initiator, host(x.Address))
+		s.printf("Session: %d\n    Connection: 0\n        Initiator: %s\n        IP Address: %s\n", s.sid(&x),
+			x.Initiator, host(x.Address))
 	}
 	return nil
 }
 
 func (s *session) sessionShow(*request) error {
-	return invalid("--mode session has no show operation, as in the original tgtadm: use --mode conn --op show --tid N, or clusteradm session list")
+	return invalid("--mode session has no show operation, as in the original tgtadm: " +
+		"use --mode conn --op show --tid N, or clusteradm session list")
 }
 
 const (
@@ -318,7 +329,8 @@ func (s *session) stat(r *request) error {
 // statRow prints one row of statistics. The submitted and done columns are equal, because commands
 // in flight are not counted separately.
 func (s *session) statRow(tid int, lun, sid string, x *api.IOStats, errs uint64) {
-	s.printf("%3d %3s %3s %12d %6d %12d %6d %12d %6d %12d %6d %4d\n", tid, lun, sid, x.ReadBytes, x.Reads, x.ReadBytes, x.Reads, x.WriteBytes, x.Writes, x.WriteBytes, x.Writes, errs)
+	s.printf("%3d %3s %3s %12d %6d %12d %6d %12d %6d %12d %6d %4d\n", tid, lun, sid, x.ReadBytes, x.Reads, x.ReadBytes,
+		x.Reads, x.WriteBytes, x.Writes, x.WriteBytes, x.Writes, errs)
 }
 
 // connRow prints a connection's statistics. Of the PDU counters only commands are counted; tgtd

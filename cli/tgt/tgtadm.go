@@ -27,8 +27,9 @@ var tgtadmOptions = []getopt.Option{
 	getopt.Value("device-type", 'Y'), getopt.Value("control-port", 'C'),
 }
 
-var modes = map[string]string{"system": "system", "sys": "system", "target": "target", "tgt": "target", "logicalunit": "logicalunit", "lu": "logicalunit",
-	"portal": "portal", "pt": "portal", "session": "session", "sess": "session", "connection": "connection", "conn": "connection", "account": "account", "lld": "lld"}
+var modes = map[string]string{"system": "system", "sys": "system", "target": "target", "tgt": "target",
+	"logicalunit": "logicalunit", "lu": "logicalunit", "portal": "portal", "pt": "portal", "session": "session",
+	"sess": "session", "connection": "connection", "conn": "connection", "account": "account", "lld": "lld"}
 
 // ops lists the operations in the order of their numbers in tgtadm, because one error message
 // prints the number.
@@ -160,8 +161,8 @@ var syntaxes = map[string]syntax{
 	"logicalunit new": {letters: "tlbESfyY"}, "logicalunit delete": {letters: "tl"}, "logicalunit stat": {letters: "tl"},
 	"logicalunit update": {letters: "tlfyP", text: notSupported},
 	"portal new":         {letters: "P"}, "portal delete": {letters: "P"}, "portal show": {text: notSupported},
-	"account new": {letters: "fup"}, "account delete": {letters: "u"}, "account show": {}, "account bind": {letters: "tuO"}, "account unbind": {letters: "tuO"},
-	"lld show": {}, "lld start": {}, "lld stop": {},
+	"account new": {letters: "fup"}, "account delete": {letters: "u"}, "account show": {},
+	"account bind": {letters: "tuO"}, "account unbind": {letters: "tuO"}, "lld show": {}, "lld start": {}, "lld stop": {},
 }
 
 func (r *request) syntax() syntax {
@@ -248,14 +249,18 @@ func Tgtadm(ctx context.Context, args []string, o IO) int {
 
 // handlers maps a mode and operation to its handler.
 var handlers = map[string]func(*session, *request) error{
-	"target new": (*session).targetNew, "target delete": (*session).targetDelete, "target show": (*session).targetShow, "target bind": (*session).targetBind,
-	"target unbind": (*session).targetBind, "target update": (*session).targetUpdate, "target stat": (*session).stat,
-	"logicalunit new": (*session).lunNew, "logicalunit delete": (*session).lunDelete, "logicalunit update": (*session).lunUpdate, "logicalunit stat": (*session).stat,
-	"account new": (*session).accountNew, "account delete": (*session).accountDelete, "account bind": (*session).accountBind, "account unbind": (*session).accountBind,
-	"account show": (*session).accountShow, "system show": (*session).systemShow, "system stat": (*session).stat, "system update": (*session).systemUpdate,
-	"system delete": (*session).systemDelete, "portal show": (*session).portalShow, "portal new": (*session).portalChange, "portal delete": (*session).portalChange,
-	"lld show": (*session).lldShow, "lld start": (*session).lldChange, "lld stop": (*session).lldChange,
-	"connection show": (*session).connShow, "connection delete": (*session).connDelete, "connection stat": (*session).connStat,
+	"target new": (*session).targetNew, "target delete": (*session).targetDelete, "target show": (*session).targetShow,
+	"target bind": (*session).targetBind, "target unbind": (*session).targetBind,
+	"target update": (*session).targetUpdate, "target stat": (*session).stat, "logicalunit new": (*session).lunNew,
+	"logicalunit delete": (*session).lunDelete, "logicalunit update": (*session).lunUpdate,
+	"logicalunit stat": (*session).stat, "account new": (*session).accountNew,
+	"account delete": (*session).accountDelete, "account bind": (*session).accountBind,
+	"account unbind": (*session).accountBind, "account show": (*session).accountShow,
+	"system show": (*session).systemShow, "system stat": (*session).stat, "system update": (*session).systemUpdate,
+	"system delete": (*session).systemDelete, "portal show": (*session).portalShow,
+	"portal new": (*session).portalChange, "portal delete": (*session).portalChange, "lld show": (*session).lldShow,
+	"lld start": (*session).lldChange, "lld stop": (*session).lldChange, "connection show": (*session).connShow,
+	"connection delete": (*session).connDelete, "connection stat": (*session).connStat,
 	"session show": (*session).sessionShow, "session stat": (*session).sessionStat,
 }
 

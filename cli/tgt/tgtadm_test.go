@@ -91,7 +91,8 @@ func TestParams(t *testing.T) {
 
 func TestCachePage(t *testing.T) {
 	t.Parallel()
-	for v, want := range map[string]bool{cacheOff[len("mode_page="):]: true, "8:0:1:0x10": true, "8:0:1:0x14": false, "0x8:0:2:4:0": false} {
+	for v, want := range map[string]bool{cacheOff[len("mode_page="):]: true, "8:0:1:0x10": true, "8:0:1:0x14": false,
+		"0x8:0:2:4:0": false} {
 		if off, err := cachePage(v); off != want || err != nil {
 			t.Errorf("%s: %v, %v", v, off, err)
 		}

@@ -76,7 +76,8 @@ func TestEveryField(t *testing.T) {
 			if ondisk.TypeOf(after) == ondisk.TypeRG && x.Name != "rg_crc" && !ondisk.RgrpCRCOK(after) {
 				t.Errorf("%s: wrong rg_crc", x.Name)
 			}
-			if ondisk.TypeOf(after) == ondisk.TypeLH && x.Name != "lh_hash" && x.Name != "lh_crc" && x.Name != "lh_blkno" && !ondisk.LogHeaderOK(after, 0xc9) {
+			if ondisk.TypeOf(after) == ondisk.TypeLH && x.Name != "lh_hash" && x.Name != "lh_crc" &&
+				x.Name != "lh_blkno" && !ondisk.LogHeaderOK(after, 0xc9) {
 				t.Errorf("%s: wrong checksums of the log header", x.Name)
 			}
 			if _, err := d.WriteAt(before, int64(addr)<<12); err != nil {
@@ -140,7 +141,8 @@ func TestRefused(t *testing.T) {
 func TestJSON(t *testing.T) {
 	t.Parallel()
 	_, f := open(t, gfstest.Load(t, gfstest.Clean4096))
-	for _, v := range []string{"sb", "size", "master", "root", "jindex", "journals", "journal0", "per_node", "inum", "statfs", "rindex", "rgs", "rg 1", "quota", "/big", "/f3145728", "0x20bc", "0x20b9"} {
+	for _, v := range []string{"sb", "size", "master", "root", "jindex", "journals", "journal0", "per_node", "inum",
+		"statfs", "rindex", "rgs", "rg 1", "quota", "/big", "/f3145728", "0x20bc", "0x20b9"} {
 		s, err := Show(f, v)
 		if err != nil {
 			t.Errorf("%s: %v", v, err)

@@ -238,7 +238,8 @@ func change(b []byte, addr uint64, more []ondisk.FieldInfo, sets []Set) ([]Chang
 	t := ondisk.TypeOf(b)
 	infos := ondisk.Fields(t)
 	if infos == nil {
-		return nil, fmt.Errorf("%w: block %d is not a metadata block (no GFS2 magic number): it contains file data or is unused", ErrField, addr)
+		return nil, fmt.Errorf("%w: block %d is not a metadata block (no GFS2 magic number): "+
+			"it contains file data or is unused", ErrField, addr)
 	}
 	return changeFields(b, addr, t, append(infos, more...), sets)
 }

@@ -31,7 +31,8 @@ func (ip *Inode) hashIndex(name []byte) uint64 {
 func (ip *Inode) HashTable() ([]uint64, error) {
 	n := uint64(1) << ip.Depth
 	if ip.Size != n*8 {
-		return nil, fmt.Errorf("directory %d: %w: depth %d does not match the hash table size of %d bytes", ip.Num.Addr, ErrCorrupt, ip.Depth, ip.Size)
+		return nil, fmt.Errorf("directory %d: %w: depth %d does not match the hash table size of %d bytes",
+			ip.Num.Addr, ErrCorrupt, ip.Depth, ip.Size)
 	}
 	b, err := ip.ReadAll(8 << ondisk.MaxDepth)
 	if err != nil {
@@ -285,7 +286,8 @@ func (ip *Inode) newLeaf(depth uint16) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	lf := ondisk.Leaf{MetaHeader: ondisk.Meta(ondisk.TypeLF), Depth: depth, DirentFormat: uint32(ondisk.FormatDE), Inode: ip.Num.Addr}
+	lf := ondisk.Leaf{MetaHeader: ondisk.Meta(ondisk.TypeLF), Depth: depth, DirentFormat: uint32(ondisk.FormatDE),
+		Inode: ip.Num.Addr}
 	be.PutUint16(b[ondisk.LeafSize+20:], uint16(len(b)-ondisk.LeafSize)) // one empty record
 	return a, lf.Encode(b)
 }

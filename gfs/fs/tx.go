@@ -144,7 +144,8 @@ func (t *Tx) Alloc(dinode bool) (uint64, error) {
 		}
 		// The header counts free blocks that the bitmap does not have. Only fsck can fix that.
 		if st.hint == 0 {
-			return 0, fmt.Errorf("resource group at block %d: %w: the header counts %d free blocks, but the bitmap has none", r.Addr, ErrCorrupt, st.hdr.Free)
+			return 0, fmt.Errorf("resource group at block %d: %w: the header counts %d free blocks, but the bitmap has none",
+				r.Addr, ErrCorrupt, st.hdr.Free)
 		}
 	}
 	return 0, ErrNoSpace

@@ -165,7 +165,8 @@ func sorted(before *fs.FS, cs []fs.Change) (fresh, heads, others []fs.Change) {
 	return fresh, heads, others
 }
 
-// journalForRepair returns a clean journal that the repair does not modify, or nil if there is none.
+// journalForRepair returns a clean journal that the repair does not modify, or nil if there is
+// none.
 func journalForRepair(before *fs.FS, o *disk.Overlay, cs []fs.Change) *journal.Journal {
 	after, err := fs.Open(o)
 	if err != nil {

@@ -21,15 +21,16 @@ func (c *checker) walkEA(w *walk) error {
 	return nil
 }
 
-// restrictToOwner restricts an inode to its owner because its ACL is lost or may be lost. The group bits
-// of the mode hold the ACL mask, so without the ACL the owning group would gain the permissions of
-// the mask. Users that the ACL denied would gain the "other" permissions.
+// restrictToOwner restricts an inode to its owner because its ACL is lost or may be lost. The group
+// bits of the mode hold the ACL mask, so without the ACL the owning group would gain the
+// permissions of the mask. Users that the ACL denied would gain the "other" permissions.
 func (c *checker) restrictToOwner(w *walk) {
 	mode := w.ip.Mode &^ 0o077
 	if mode == w.ip.Mode || mode&ondisk.ModeMask == ondisk.ModeSymlink || w.ip.Flags&ondisk.DISystem != 0 {
 		return
 	}
-	c.problem("Inode %d may have lost an ACL: changing its mode from %04o to %04o, so that only the owner has access", w.ip.Num.Addr, w.ip.Mode&0o7777, mode&0o7777)
+	c.problem("Inode %d may have lost an ACL: changing its mode from %04o to %04o, so that only the owner has access",
+		w.ip.Num.Addr, w.ip.Mode&0o7777, mode&0o7777)
 	w.ip.Mode, w.change = mode, true
 }
 
@@ -122,10 +123,12 @@ func (c *checker) dropEA(w *walk) error {
 }
 
 // walkEABlock validates and repairs the extended attributes in one block.
-func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, ondisk.MetaType) ([]byte, error), keep func(uint64)) error {
+func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, ondisk.MetaType) ([]byte, error),
+	keep func(uint64)) error {
 	mended, lost := chainEA(b)
 	if mended {
-		c.problem("Inode %d: the chain of extended attributes in block %d is broken: %s", w.ip.Num.Addr, a, map[bool]string{true: "removing the unreadable attributes", false: "relinking the attributes"}[lost])
+		c.problem("Inode %d: the chain of extended attributes in block %d is broken: %s", w.ip.Num.Addr, a,
+			map[bool]string{true: "removing the unreadable attributes", false: "relinking the attributes"}[lost])
 		w.aclLost = w.aclLost || lost
 	}
 	changed := mended
@@ -150,7 +153,8 @@ func (c *checker) walkEABlock(w *walk, a uint64, b []byte, sound func(uint64, on
 			w.acl = w.acl || isACL(e) && string(e.Name) == "posix_acl_access"
 			return true
 		}
-		c.problem("Inode %d: the value of attribute %s%s is damaged: removing the attribute", w.ip.Num.Addr, ondisk.EAPrefix(e.Type), e.Name)
+		c.problem("Inode %d: the value of attribute %s%s is damaged: removing the attribute", w.ip.Num.Addr,
+			ondisk.EAPrefix(e.Type), e.Name)
 		changed = true
 		w.aclLost = w.aclLost || isACL(e)
 		h := e.EAHeader
@@ -220,7 +224,8 @@ func chainEA(b []byte) (changed, lost bool) {
 func chains(b []byte, off int) bool {
 	good := true
 	return ondisk.EachEAFrom(b, off, func(e *ondisk.EA) bool {
-		good = e.Unused() && e.Off > off || !e.Unused() && !bytes.ContainsFunc(e.Name, func(r rune) bool { return r <= ' ' || r == 0x7f })
+		good = e.Unused() && e.Off > off ||
+			!e.Unused() && !bytes.ContainsFunc(e.Name, func(r rune) bool { return r <= ' ' || r == 0x7f })
 		return good
 	}) == nil && good
 }

@@ -78,7 +78,8 @@ func TestOneAttribute(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			if names := slices.Sorted(maps.Keys(got)); !slices.Equal(names, slices.Sorted(slices.Values(x.left))) || ip.Mode&0o7777 != x.mode {
+			if names := slices.Sorted(maps.Keys(got)); !slices.Equal(names, slices.Sorted(slices.Values(x.left))) ||
+				ip.Mode&0o7777 != x.mode {
 				t.Errorf("attributes %q, mode %o\n%s", names, ip.Mode, lines)
 			}
 			if v, ok := got[acl]; ok && !bytes.Equal(v, populate.ACL) {

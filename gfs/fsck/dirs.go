@@ -230,8 +230,8 @@ func before(chain [][]byte, off int) map[string]bool {
 	return names
 }
 
-// checkEntry reports whether a directory entry validly refers to an inode. If so, it counts the link
-// and returns the inode.
+// checkEntry reports whether a directory entry validly refers to an inode. If so, it counts the
+// link and returns the inode.
 func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 	ip := c.find(e.Inum.Addr)
 	if ip == nil {
@@ -259,7 +259,8 @@ func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 		if differsInOneByte(ip.formal, e.Inum.Formal) {
 			c.maybe[ip.addr] = name{dir, e.Name}
 		}
-		c.problem("Directory %d: entry %q refers to inode %d/%d, but that inode has the formal number %d: removing the entry", dir, e.Name, e.Inum.Formal, e.Inum.Addr, ip.formal)
+		c.problem("Directory %d: entry %q refers to inode %d/%d, but that inode has the formal number %d: removing the entry",
+			dir, e.Name, e.Inum.Formal, e.Inum.Addr, ip.formal)
 		return nil, false, nil
 	case ip.dir && ip.parent != 0:
 		c.problem("Directory %d: entry %q is a second link to directory %d: removing the entry", dir, e.Name, ip.addr)

@@ -151,8 +151,8 @@ func (c *checker) resolveDuplicate(a uint64, list []ref, dinode bool) error {
 	return nil
 }
 
-// pointerScore returns a score for how likely r is the genuine pointer to block a. A file's blocks are
-// allocated consecutively, so the neighbors of a genuine pointer point to nearby blocks. For
+// pointerScore returns a score for how likely r is the genuine pointer to block a. A file's blocks
+// are allocated consecutively, so the neighbors of a genuine pointer point to nearby blocks. For
 // metadata, the score also rises if the inode's block count matches its tree, which is only true
 // for the tree that belongs to the inode.
 func (c *checker) pointerScore(a uint64, r ref) (int, error) {

@@ -168,8 +168,8 @@ func (u *populatedFS) onDisk(t *testing.T, d *disk.Overlay) string {
 	return path
 }
 
-// repairWithFsckGFS2 runs fsck.gfs2 -y and returns the files that survive, or none if it crashes or hangs. It
-// normally needs a tenth of a second for these images.
+// repairWithFsckGFS2 runs fsck.gfs2 -y and returns the files that survive, or none if it crashes or
+// hangs. It normally needs a tenth of a second for these images.
 func repairWithFsckGFS2(t *testing.T, path string) census.Census {
 	t.Helper()
 	err := exec.Command("prlimit", "--cpu=3", "--fsize=1099511627776", "fsck.gfs2", "-y", path).Run()
@@ -310,7 +310,8 @@ func (u *populatedFS) kill(t *testing.T, seed uint64) {
 	}
 }
 
-// checkTruncated checks that a device that is truncated at any point within the filesystem is refused.
+// checkTruncated checks that a device that is truncated at any point within the filesystem is
+// refused.
 func (u *populatedFS) checkTruncated(t *testing.T, seed uint64) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 5))

@@ -60,7 +60,8 @@ func places(t *testing.T, f *fs.FS) []place {
 		}
 		meta("inode", ondisk.TypeDI, lookup(t, f, path...).Num.Addr)
 	}
-	for _, p := range []string{"jindex", "per_node", "inum", "statfs", "rindex", "quota", "jindex/journal1", "per_node/inum_range0", "per_node/statfs_change1", "per_node/quota_change0", ""} {
+	for _, p := range []string{"jindex", "per_node", "inum", "statfs", "rindex", "quota", "jindex/journal1",
+		"per_node/inum_range0", "per_node/statfs_change1", "per_node/quota_change0", ""} {
 		var path []string
 		if p != "" {
 			path = strings.Split(p, "/")
@@ -82,14 +83,16 @@ func places(t *testing.T, f *fs.FS) []place {
 			b, err := f.Block(a)
 			if typ := ondisk.TypeOf(b); err == nil && !first[typ] && typ != ondisk.TypeNone && typ != ondisk.TypeLF {
 				first[typ] = true
-				meta(map[ondisk.MetaType]string{ondisk.TypeIN: "indirect block", ondisk.TypeEA: "EA block", ondisk.TypeED: "EA data", ondisk.TypeJD: "hash table"}[typ], typ, a)
+				meta(map[ondisk.MetaType]string{ondisk.TypeIN: "indirect block", ondisk.TypeEA: "EA block",
+					ondisk.TypeED: "EA data", ondisk.TypeJD: "hash table"}[typ], typ, a)
 				if typ == ondisk.TypeEA {
 					out = append(out, place{"attribute", a, ondisk.MetaHeaderSize, ondisk.EAFields()})
 				}
 			}
 			return err
 		}
-		if err := errors.Join(ip.EachBlock(func(a uint64, _ int, _ bool) error { return note(a) }), ip.EABlocks(func(a uint64, _ ondisk.MetaType) error { return note(a) })); err != nil {
+		if err := errors.Join(ip.EachBlock(func(a uint64, _ int, _ bool) error { return note(a) }),
+			ip.EABlocks(func(a uint64, _ ondisk.MetaType) error { return note(a) })); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -156,7 +159,8 @@ func TestEveryField(t *testing.T) {
 			for k := range raw {
 				raw[k] = byte(v >> (8 * (fd.Size - 1 - k)))
 			}
-			list = append(list, mutate.Mutation{What: fmt.Sprintf("%s %d %s: %d to %d", p.name, p.addr, fd.Name, old, v), Addr: p.addr, Off: p.off + fd.Off, Value: raw})
+			list = append(list, mutate.Mutation{What: fmt.Sprintf("%s %d %s: %d to %d", p.name, p.addr, fd.Name, old,
+				v), Addr: p.addr, Off: p.off + fd.Off, Value: raw})
 			keys = append(keys, p.name+" "+fd.Name)
 		}
 	}

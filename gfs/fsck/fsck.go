@@ -145,8 +145,9 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 	mem := disk.NewOverlay(src)
 	c := &checker{
 		ctx: ctx, cfg: cfg, dev: mem, res: Result{Replayed: replayed},
-		extra: map[uint64]*inode{}, dups: map[uint64]bool{}, claimed: map[uint64]uint64{}, maybe: map[uint64]name{}, salvage: map[uint64][]fs.Entry{},
-		remade: map[uint64][]byte{}, missing: map[int]bool{}, broken: map[int]bool{}, drop: map[uint64]bool{},
+		extra: map[uint64]*inode{}, dups: map[uint64]bool{}, claimed: map[uint64]uint64{}, maybe: map[uint64]name{},
+		salvage: map[uint64][]fs.Entry{}, remade: map[uint64][]byte{}, missing: map[int]bool{}, broken: map[int]bool{},
+		drop: map[uint64]bool{},
 	}
 	f, err := openSuper(mem, c.problem)
 	if err := cmp.Or(src.failed(), err); err != nil {
@@ -157,8 +158,9 @@ func Check(ctx context.Context, dev journal.Device, cfg Config) (Result, error) 
 		name string
 		run  func() error
 	}{
-		{"system inodes", c.checkSystem}, {"rindex", c.checkRindex}, {"journals", c.checkJournals}, {"inodes", c.checkInodes}, {"duplicate blocks", c.checkDups},
-		{"directories", c.checkDirs}, {"bitmaps", c.checkBitmaps}, {"repair", c.repair}, {"link counts", c.checkLinks}, {"statfs", c.checkStatfs},
+		{"system inodes", c.checkSystem}, {"rindex", c.checkRindex}, {"journals", c.checkJournals},
+		{"inodes", c.checkInodes}, {"duplicate blocks", c.checkDups}, {"directories", c.checkDirs},
+		{"bitmaps", c.checkBitmaps}, {"repair", c.repair}, {"link counts", c.checkLinks}, {"statfs", c.checkStatfs},
 	} {
 		if err := ctx.Err(); err != nil {
 			return c.res, context.Cause(ctx)
@@ -343,7 +345,8 @@ func system(s fs.Store, master uint64, name string) (*fs.Inode, error) {
 // directory may have lost entries.
 func (c *checker) countJournals() (int, error) {
 	n := 0
-	for _, d := range []struct{ dir, prefix string }{{"jindex", "journal"}, {"per_node", "inum_range"}, {"per_node", "statfs_change"}, {"per_node", "quota_change"}} {
+	for _, d := range []struct{ dir, prefix string }{{"jindex", "journal"}, {"per_node", "inum_range"},
+		{"per_node", "statfs_change"}, {"per_node", "quota_change"}} {
 		ip, err := c.f.System(d.dir)
 		if err != nil {
 			c.cfg.Info(fmt.Sprintf("system directory %s cannot be read: %v", d.dir, err))
@@ -421,7 +424,8 @@ func (c *checker) checkStatfs() error {
 // rebuildJournals recreates all missing journals and per-node files.
 func (c *checker) rebuildJournals() error {
 	for i := range c.journals {
-		for _, p := range [][]string{{"jindex", "journal"}, {"per_node", "inum_range"}, {"per_node", "statfs_change"}, {"per_node", "quota_change"}} {
+		for _, p := range [][]string{{"jindex", "journal"}, {"per_node", "inum_range"}, {"per_node", "statfs_change"},
+			{"per_node", "quota_change"}} {
 			ip, err := c.f.System(p[0])
 			if err != nil {
 				continue // already reported
@@ -466,8 +470,8 @@ func (c *checker) rebuildJournals() error {
 	return nil
 }
 
-// writeInPlace writes the blocks of tx in place. It needs no journal, because writes to the in-memory
-// overlay cannot be torn.
+// writeInPlace writes the blocks of tx in place. It needs no journal, because writes to the
+// in-memory overlay cannot be torn.
 func (c *checker) writeInPlace(tx *fs.Tx) error {
 	c.res.Free += uint64(tx.FreeDelta)
 	c.res.Inodes += uint64(tx.DinodeDelta)

@@ -24,7 +24,8 @@ import (
 func check(t testing.TB, d journal.Device, repair bool) (fsck.Result, string) {
 	t.Helper()
 	var lines []string
-	res, err := fsck.Check(context.Background(), d, fsck.Config{Repair: repair, Now: 1700000000, Report: func(s string) { lines = append(lines, s) }})
+	res, err := fsck.Check(context.Background(), d,
+		fsck.Config{Repair: repair, Now: 1700000000, Report: func(s string) { lines = append(lines, s) }})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, strings.Join(lines, "\n"))
 	}
@@ -34,7 +35,8 @@ func check(t testing.TB, d journal.Device, repair bool) (fsck.Result, string) {
 // TestClean checks that filesystems written by mkfs and by the kernel have no problems.
 func TestClean(t *testing.T) {
 	t.Parallel()
-	for _, c := range []mkfs.Config{{}, {BlockSize: 512, Journals: 5}, {BlockSize: 1024, Journals: 3, RGMB: 32}, {SUnit: 65536, SWidth: 262144}, {Format: 1801}} {
+	for _, c := range []mkfs.Config{{}, {BlockSize: 512, Journals: 5}, {BlockSize: 1024, Journals: 3, RGMB: 32},
+		{SUnit: 65536, SWidth: 262144}, {Format: 1801}} {
 		res, lines := check(t, gfstest.Open(t, gfstest.Make(t, 300<<20, c)), false)
 		if res.Problems != 0 || res.Inodes == 0 || res.Free == 0 {
 			t.Errorf("%+v: %+v\n%s", c, res, lines)
@@ -326,7 +328,8 @@ var corruptions = []corruption{
 		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { clear(b[ondisk.DinodeSize+192 : ondisk.DinodeSize+288]) })
 	}},
 	{"rindex wiped", "no entries", func(t *testing.T, d journal.Device, f *fs.FS) {
-		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { field(t, ondisk.TypeDI, "di_size", 0)(b); clear(b[ondisk.DinodeSize:]) })
+		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr,
+			func(b []byte) { field(t, ondisk.TypeDI, "di_size", 0)(b); clear(b[ondisk.DinodeSize:]) })
 	}},
 	{"statfs", "statfs file is wrong", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "statfs").Num.Addr, func(b []byte) { b[ondisk.DinodeSize+15]++ })
@@ -350,7 +353,8 @@ var corruptions = []corruption{
 		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, 4660) })
 	}},
 	{"data is a directory", "removing it from inode", func(t *testing.T, d journal.Device, f *fs.FS) {
-		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+8*7, lookup(t, f, "d1").Num.Addr) })
+		edit(t, d, f, lookup(t, f, "f1048576").Num.Addr,
+			func(b []byte) { put64(b, ondisk.DinodeSize+8*7, lookup(t, f, "d1").Num.Addr) })
 	}},
 	{"data is a dinode further on", "removing it from inode", func(t *testing.T, d journal.Device, f *fs.FS) {
 		last := lookup(t, f, "f3145728").Num.Addr
@@ -492,7 +496,8 @@ func TestRefuses(t *testing.T) {
 	t.Parallel()
 	for format, want := range map[uint32]error{1803: ondisk.ErrNewFormat, 4242: nil, 1309: ondisk.ErrGFS1} {
 		d := disk.NewOverlay(gfstest.Open(t, gfstest.Make(t, 64<<20, mkfs.Config{})))
-		if _, err := d.WriteAt([]byte{byte(format >> 24), byte(format >> 16), byte(format >> 8), byte(format)}, ondisk.SBOffset+24); err != nil {
+		if _, err := d.WriteAt([]byte{byte(format >> 24), byte(format >> 16), byte(format >> 8), byte(format)},
+			ondisk.SBOffset+24); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := fsck.Check(context.Background(), d, fsck.Config{Repair: true}); !errors.Is(err, want) {

@@ -195,7 +195,8 @@ const groupFlags = ondisk.RGJournal | ondisk.RGMeta | ondisk.RGData | ondisk.RGN
 func (c *checker) freeHeader(i int, bits []byte) bool {
 	var h ondisk.Rgrp
 	r := &c.rgs[i]
-	return h.Decode(bits) == nil && h.Flags&^groupFlags == 0 && h.Free == r.Data && h.Dinodes == 0 && h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes && ondisk.RgrpCRCOK(bits)
+	return h.Decode(bits) == nil && h.Flags&^groupFlags == 0 && h.Free == r.Data && h.Dinodes == 0 &&
+		h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes && ondisk.RgrpCRCOK(bits)
 }
 
 // headerType returns the metadata type of block k of a resource group.
@@ -219,7 +220,8 @@ func headerSound(b []byte, k int, r *ondisk.Rindex) bool {
 	}
 	var h ondisk.Rgrp
 	// Old kernels left the three fields that mirror the rindex at zero.
-	return h.Decode(b) == nil && ondisk.RgrpCRCOK(b) && (h.Data0 == 0 || h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes)
+	return h.Decode(b) == nil && ondisk.RgrpCRCOK(b) &&
+		(h.Data0 == 0 || h.Data0 == r.Data0 && h.Data == r.Data && h.Bitbytes == r.Bitbytes)
 }
 
 // checkHeaders repairs the metadata headers of a resource group's blocks, both in bits and on disk.
@@ -302,7 +304,8 @@ func (c *checker) recover(addr, formal uint64) (bool, error) {
 	if ondisk.CheckMeta(b, ondisk.TypeDI) != nil || d.Decode(b) != nil {
 		return false, nil
 	}
-	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal || c.blocks.get(addr) != ondisk.Free) || formal != 0 && !differsInOneByte(d.Num.Formal, formal) {
+	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal || c.blocks.get(addr) != ondisk.Free) ||
+		formal != 0 && !differsInOneByte(d.Num.Formal, formal) {
 		return false, nil
 	}
 	return true, c.walkOutOfOrder(addr, b)
@@ -398,7 +401,8 @@ func (c *checker) walkInode(addr uint64, b []byte, unlinked, sure bool) error {
 		return err
 	}
 	c.inodes = append(c.inodes, inode{
-		addr: addr, formal: ip.Num.Formal, nlink: ip.Nlink, typ: typ, unlinked: unlinked, dir: typ == ondisk.DTDir, system: ip.Flags&ondisk.DISystem != 0,
+		addr: addr, formal: ip.Num.Formal, nlink: ip.Nlink, typ: typ, unlinked: unlinked, dir: typ == ondisk.DTDir,
+		system: ip.Flags&ondisk.DISystem != 0,
 	})
 	return nil
 }
@@ -432,7 +436,8 @@ func (c *checker) walkAll(w *walk) error {
 		ip.Depth, w.change = 0, true
 	}
 	if ip.Stuffed() && !ip.IsDir() && ip.Size > uint64(c.g.StuffedMax()) {
-		c.problem("Inode %d has no data blocks and can hold at most %d bytes, but its size is %d", ip.Num.Addr, c.g.StuffedMax(), ip.Size)
+		c.problem("Inode %d has no data blocks and can hold at most %d bytes, but its size is %d", ip.Num.Addr,
+			c.g.StuffedMax(), ip.Size)
 		ip.Size, w.change = uint64(c.g.StuffedMax()), true
 	}
 	if !ip.Stuffed() {
@@ -456,8 +461,9 @@ func (c *checker) walkAll(w *walk) error {
 // soundFlags returns the dinode's flags without those that contradict its other fields. The kernel
 // withdraws from the filesystem if it reads a file that claims to have a hash table.
 func soundFlags(d *ondisk.Dinode) uint32 {
-	const known = ondisk.DIJdata | ondisk.DIExhash | ondisk.DIUnused | ondisk.DIEAIndirect | ondisk.DIDirectIO | ondisk.DIImmutable | ondisk.DIAppendOnly |
-		ondisk.DINoAtime | ondisk.DISync | ondisk.DISystem | ondisk.DITopDir | ondisk.DITruncInProg | ondisk.DIInheritDIO | ondisk.DIInheritJdata
+	const known = ondisk.DIJdata | ondisk.DIExhash | ondisk.DIUnused | ondisk.DIEAIndirect | ondisk.DIDirectIO |
+		ondisk.DIImmutable | ondisk.DIAppendOnly | ondisk.DINoAtime | ondisk.DISync | ondisk.DISystem |
+		ondisk.DITopDir | ondisk.DITruncInProg | ondisk.DIInheritDIO | ondisk.DIInheritJdata
 	fl := d.Flags
 	if fl&^known != 0 { // garbage, so keep only the flags that the passes can verify
 		fl &= ondisk.DIJdata | ondisk.DIExhash | ondisk.DIEAIndirect | ondisk.DISystem
@@ -537,9 +543,9 @@ func (c *checker) walkTree(w *walk, b []byte, lvl int) (bool, error) {
 	return changed, nil
 }
 
-// hasIndirectLevels reports whether the indirect block b leads to further indirect blocks, down to a depth of
-// more levels. A block that leads only to other kinds of block belongs to another file or another
-// level of the tree, so its pointers must not be cleared.
+// hasIndirectLevels reports whether the indirect block b leads to further indirect blocks, down to
+// a depth of more levels. A block that leads only to other kinds of block belongs to another file
+// or another level of the tree, so its pointers must not be cleared.
 func (c *checker) hasIndirectLevels(b []byte, more int) (bool, error) {
 	some := false
 	for off := ondisk.MetaHeaderSize; off+8 <= len(b); off += 8 {
@@ -600,7 +606,8 @@ func (c *checker) walkDir(w *walk) error {
 				return err
 			}
 			if other.bad == "" {
-				c.problem("Directory %d records a hash table of depth %d and %d bytes, but its leaves match depth %d", ip.Num.Addr, depth, size, d)
+				c.problem("Directory %d records a hash table of depth %d and %d bytes, but its leaves match depth %d",
+					ip.Num.Addr, depth, size, d)
 				t, w.change = other, true
 				break
 			}
@@ -719,7 +726,8 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	r.out.chain = append(r.out.chain, a)
 	fits := lf.Depth <= r.ip.Depth && 1<<(r.ip.Depth-lf.Depth) == l.n && l.first%l.n == 0
 	if hop == 0 && !fits {
-		r.out.bad = fmt.Sprintf("leaf %d of depth %d does not match its %d pointers starting at index %d in a hash table of depth %d", a, lf.Depth, l.n, l.first, r.ip.Depth)
+		r.out.bad = fmt.Sprintf("leaf %d of depth %d does not match its %d pointers starting at index %d in a hash "+
+			"table of depth %d", a, lf.Depth, l.n, l.first, r.ip.Depth)
 	}
 	n, whole, had, was := uint16(0), true, len(r.out.entries), r.out.bad
 	err = ondisk.EachEntry(b, func(e *ondisk.Entry) bool {
@@ -788,14 +796,16 @@ func (r *hashReader) leaf(l leafRun, a uint64, hop int) (next uint64, err error)
 	return lf.Next, nil
 }
 
-// rebuildHeaderless rebuilds a leaf that has lost its header. The records in the leaf may still be intact.
+// rebuildHeaderless rebuilds a leaf that has lost its header. The records in the leaf may still be
+// intact.
 func (r *hashReader) rebuildHeaderless(l leafRun) error {
 	b, err := r.c.block(l.addr)
 	if err != nil {
 		return err
 	}
 	lf := ondisk.Leaf{
-		MetaHeader: ondisk.Meta(ondisk.TypeLF), Depth: r.ip.Depth - uint16(bits.Len(uint(l.n))-1), DirentFormat: uint32(ondisk.FormatDE), Inode: r.ip.Num.Addr,
+		MetaHeader: ondisk.Meta(ondisk.TypeLF), Depth: r.ip.Depth - uint16(bits.Len(uint(l.n))-1),
+		DirentFormat: uint32(ondisk.FormatDE), Inode: r.ip.Num.Addr,
 	}
 	was := slices.Clone(b)
 	if err := lf.Encode(b); err != nil {
@@ -808,7 +818,8 @@ func (r *hashReader) rebuildHeaderless(l leafRun) error {
 			return err
 		}
 		if anew {
-			r.c.problem("Directory %d: block %d is not a valid leaf: rebuilding the leaf from its %d entries", r.ip.Num.Addr, l.addr, len(list))
+			r.c.problem("Directory %d: block %d is not a valid leaf: rebuilding the leaf from its %d entries",
+				r.ip.Num.Addr, l.addr, len(list))
 			r.c.remade[l.addr] = was
 			r.out.chain = append(r.out.chain, l.addr)
 			r.out.n += uint32(len(list))

@@ -150,8 +150,8 @@ func TestMemoryOfEmpty(t *testing.T) {
 	}
 }
 
-// TestKnownProblems checks that every row of the table of known problems (testdata/known-problems.md) names an
-// existing test.
+// TestKnownProblems checks that every row of the table of known problems
+// (testdata/known-problems.md) names an existing test.
 func TestKnownProblems(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("testdata/known-problems.md")
@@ -177,7 +177,8 @@ func TestKnownProblems(t *testing.T) {
 				t.Errorf("row %s: %v", r[1], err)
 				continue
 			}
-			if !regexp.MustCompile(`(?m)^func `+x[1]+`\(t \*testing\.T\)`).Match(src) || x[2] != "" && !regexp.MustCompile(regexp.QuoteMeta(`"`+x[2]+`"`)).Match(src) {
+			if !regexp.MustCompile(`(?m)^func `+x[1]+`\(t \*testing\.T\)`).Match(src) ||
+				x[2] != "" && !regexp.MustCompile(regexp.QuoteMeta(`"`+x[2]+`"`)).Match(src) {
 				t.Errorf("row %s: %s has no %s %s", r[1], x[3], x[1], x[2])
 			}
 		}

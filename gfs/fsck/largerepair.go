@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// largeRepair is a repair that does not fit in a journal. For the duration of the repair, the journal is
-// relocated to blocks that are free both before and after the repair, and is enlarged as needed.
-// The steps are:
+// largeRepair is a repair that does not fit in a journal. For the duration of the repair, the
+// journal is relocated to blocks that are free both before and after the repair, and is enlarged as
+// needed. The steps are:
 //
 //	mark the temporary blocks as used         through the journal
 //	point the journal's dinode at them        single block write

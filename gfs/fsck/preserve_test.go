@@ -336,7 +336,8 @@ func TestSystemPointers(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{512, 4096} {
 		base, had := filled(t, mkfs.Config{BlockSize: size, Journals: 2, JournalMB: 8})
-		for _, path := range []string{"jindex/journal0", "jindex/journal1", "per_node/quota_change1", "quota", "rindex", "jindex", "per_node"} {
+		for _, path := range []string{"jindex/journal0", "jindex/journal1", "per_node/quota_change1", "quota",
+			"rindex", "jindex", "per_node"} {
 			f, err := fs.Open(base)
 			if err != nil {
 				t.Fatal(err)
@@ -359,8 +360,9 @@ func TestSystemPointers(t *testing.T) {
 				t.Fatal(err)
 			}
 			for what, to := range map[string]uint64{
-				"outside": 1 << 34, "a bit": old ^ 1<<40, "itself": ip.Num.Addr, "master": f.Super.Master.Addr, "a file": lookup(t, f, "shapes", "solid0").Num.Addr,
-				"data": data, "the superblock": f.Geometry().SBBlock(), "nothing": 0, "a group": f.Geometry().SBBlock() + 1,
+				"outside": 1 << 34, "a bit": old ^ 1<<40, "itself": ip.Num.Addr, "master": f.Super.Master.Addr,
+				"a file": lookup(t, f, "shapes", "solid0").Num.Addr, "data": data,
+				"the superblock": f.Geometry().SBBlock(), "nothing": 0, "a group": f.Geometry().SBBlock() + 1,
 			} {
 				t.Run(fmt.Sprintf("%d/%s leads to %s", size, path, what), func(t *testing.T) {
 					d := disk.NewOverlay(base)
@@ -421,10 +423,12 @@ func TestUnreadable(t *testing.T) {
 		t.Fatal(err)
 	}
 	blocks := map[string]uint64{
-		"superblock": f.Geometry().SBBlock(), "master": f.Super.Master.Addr, "root": f.Super.Root.Addr, "group": rgs[0].Addr, "last group": rgs[len(rgs)-1].Addr,
-		"file": lookup(t, f, "shapes", "solid0").Num.Addr, "leaf": firstLeaf(t, lookup(t, f, "shapes", "long")),
+		"superblock": f.Geometry().SBBlock(), "master": f.Super.Master.Addr, "root": f.Super.Root.Addr,
+		"group": rgs[0].Addr, "last group": rgs[len(rgs)-1].Addr, "file": lookup(t, f, "shapes", "solid0").Num.Addr,
+		"leaf": firstLeaf(t, lookup(t, f, "shapes", "long")),
 	}
-	for _, path := range []string{"jindex", "per_node", "rindex", "quota", "inum", "statfs", "jindex/journal0", "per_node/statfs_change1", "per_node/quota_change0"} {
+	for _, path := range []string{"jindex", "per_node", "rindex", "quota", "inum", "statfs", "jindex/journal0",
+		"per_node/statfs_change1", "per_node/quota_change0"} {
 		ip := sysfile(t, f, strings.Split(path, "/")...)
 		blocks[path] = ip.Num.Addr
 		if !ip.Stuffed() && path != "quota" { // quota blocks are plain data

@@ -10,9 +10,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// recreateTopDir recreates the master or root directory in its old block. Either nothing is left of the
-// directory, or only a dinode with unreadable entries is left (broken). recreateTopDir returns false if
-// the block is used for something else.
+// recreateTopDir recreates the master or root directory in its old block. Either nothing is left of
+// the directory, or only a dinode with unreadable entries is left (broken). recreateTopDir returns
+// false if the block is used for something else.
 //
 // The system inodes that the next passes need are identified by their content and linked into
 // master again. The others follow once blocks can be allocated (see rebuildSystem). The former
@@ -47,8 +47,8 @@ func (c *checker) recreateTopDir(num ondisk.Inum, master, broken bool) (bool, er
 // as many names as fit in a 512-byte dinode.
 var early = []string{"jindex", "per_node", "rindex"}
 
-// relinkEarlySystem searches for the system inodes in early that master no longer lists, and links them
-// into master again. It returns how many it linked.
+// relinkEarlySystem searches for the system inodes in early that master no longer lists, and links
+// them into master again. It returns how many it linked.
 func (c *checker) relinkEarlySystem(master *fs.Inode) (int, error) {
 	var lost []string
 	for _, name := range early {
@@ -218,8 +218,8 @@ func (c *checker) kind(ip *fs.Inode) (string, error) {
 	return "", nil
 }
 
-// relinkInMaster links a system inode into master again if master has lost the entry but the inode still
-// exists. Only inodes that have no other name are candidates.
+// relinkInMaster links a system inode into master again if master has lost the entry but the inode
+// still exists. Only inodes that have no other name are candidates.
 func (c *checker) relinkInMaster(name string) (bool, error) {
 	want := name
 	if name == "statfs" {
@@ -269,8 +269,8 @@ func (c *checker) relinkInMaster(name string) (bool, error) {
 	return true, c.setEntry(d, "..", master.Num)
 }
 
-// clearSystemFlag clears the system flag of an inode that moves to lost+found, and of everything below
-// that inode.
+// clearSystemFlag clears the system flag of an inode that moves to lost+found, and of everything
+// below that inode.
 func (c *checker) clearSystemFlag(ip *inode) error {
 	if !ip.system {
 		return nil

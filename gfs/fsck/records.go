@@ -45,9 +45,9 @@ func records(b []byte, want int) (list []fs.Entry) {
 	return list
 }
 
-// nextRecord returns the offset of the record that follows the valid record e. It trusts e's length,
-// unless there is no valid record at that offset and one begins earlier. The remains of deleted
-// entries do not count, and are recognized because their chain ends exactly where e ends.
+// nextRecord returns the offset of the record that follows the valid record e. It trusts e's
+// length, unless there is no valid record at that offset and one begins earlier. The remains of
+// deleted entries do not count, and are recognized because their chain ends exactly where e ends.
 func nextRecord(b []byte, off int, e *ondisk.Entry) int {
 	next := off + int(e.RecLen)
 	if next == len(b) {
@@ -82,9 +82,9 @@ func named(b []byte, at int) bool {
 	return ok && !e.Sentinel() && ondisk.NameHash(e.Name) == e.Hash
 }
 
-// hiddenEntries returns apparent entries in the unused space at the end of other records. They are either
-// deleted entries or live entries that are covered by a record whose length is too large. The
-// caller distinguishes the two cases by the block's entry count.
+// hiddenEntries returns apparent entries in the unused space at the end of other records. They are
+// either deleted entries or live entries that are covered by a record whose length is too large.
+// The caller distinguishes the two cases by the block's entry count.
 func hiddenEntries(b []byte) (list []ondisk.Entry) {
 	for off := ondisk.DirStart(b); off+ondisk.DirentSize <= len(b); {
 		e, ok := record(b, off)
@@ -166,8 +166,8 @@ func nameIn(b []byte, hash uint32) []byte {
 	return nil
 }
 
-// nameForHash returns the name that has the given hash and differs from name in at most one byte. If
-// there is none, the hash must be the damaged part, and name is returned unchanged.
+// nameForHash returns the name that has the given hash and differs from name in at most one byte.
+// If there is none, the hash must be the damaged part, and name is returned unchanged.
 func nameForHash(name []byte, hash uint32) []byte {
 	diff := ondisk.NameHash(name) ^ hash
 	if diff == 0 {
@@ -195,8 +195,8 @@ func validName(name []byte) bool {
 	return len(name) > 0 && bytes.IndexByte(name, 0) < 0 && bytes.IndexByte(name, '/') < 0
 }
 
-// differsInOneByte reports whether a and b differ in at most one byte, which suggests that one is a damaged
-// version of the other.
+// differsInOneByte reports whether a and b differ in at most one byte, which suggests that one is a
+// damaged version of the other.
 func differsInOneByte(a, b uint64) bool {
 	for d := a ^ b; d != 0; d >>= 8 {
 		if d&0xff != 0 {

@@ -54,8 +54,8 @@ func (c *checker) repair() error {
 	return c.lostFound()
 }
 
-// fillJournalHoles fills the holes that earlier passes left in journals by clearing invalid pointers.
-// These journals are clean, because their content has already been written in place.
+// fillJournalHoles fills the holes that earlier passes left in journals by clearing invalid
+// pointers. These journals are clean, because their content has already been written in place.
 func (c *checker) fillJournalHoles() error {
 	for i := range c.journals {
 		if c.missing[i] {
@@ -377,8 +377,8 @@ func (c *checker) lostFound() error {
 	return nil
 }
 
-// restoreNames restores the names of orphaned inodes whose entries were removed because of a damaged
-// field. It returns the inodes that are still orphaned.
+// restoreNames restores the names of orphaned inodes whose entries were removed because of a
+// damaged field. It returns the inodes that are still orphaned.
 func (c *checker) restoreNames(lost []*inode) (rest []*inode, err error) {
 	for _, ip := range lost {
 		at, ok := c.maybe[ip.addr]

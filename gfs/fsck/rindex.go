@@ -26,7 +26,8 @@ func (c *checker) checkRindex() error {
 	end := c.g.SBBlock() + 1
 	for i, r := range rgs {
 		if !c.plausibleGroup(r) || r.Addr < end {
-			c.problem("Entry %d of the rindex is invalid: resource group with %d header and %d data blocks at block %d", i, r.Length, r.Data, r.Addr)
+			c.problem("Entry %d of the rindex is invalid: resource group with %d header and %d data blocks at block %d",
+				i, r.Length, r.Data, r.Addr)
 			bad = true
 			continue
 		}
@@ -111,13 +112,14 @@ func (c *checker) findMaster() error {
 	return c.checkRindex()
 }
 
-// plausibleGroup reports whether an rindex entry is plausible, without reading the disk. An entry that is
-// valid but extends beyond the device is not damaged. It means that the device has shrunk, and
-// plausibleGroup records the number of missing blocks in c.missingBlocks.
+// plausibleGroup reports whether an rindex entry is plausible, without reading the disk. An entry
+// that is valid but extends beyond the device is not damaged. It means that the device has shrunk,
+// and plausibleGroup records the number of missing blocks in c.missingBlocks.
 func (c *checker) plausibleGroup(r ondisk.Rindex) bool {
 	end := r.Data0 + uint64(r.Data)
 	if r.Addr <= c.g.SBBlock() || r.Data == 0 || r.Data%ondisk.NBBY != 0 || r.Bitbytes != r.Data/ondisk.NBBY ||
-		r.Data0 != r.Addr+uint64(r.Length) || uint64(r.Length) < c.g.BitBlocks(uint64(r.Data)) || uint64(r.Length) > c.g.BitBlocks(uint64(r.Data))+1 || end <= r.Data0 {
+		r.Data0 != r.Addr+uint64(r.Length) || uint64(r.Length) < c.g.BitBlocks(uint64(r.Data)) ||
+		uint64(r.Length) > c.g.BitBlocks(uint64(r.Data))+1 || end <= r.Data0 {
 		return false
 	}
 	if have := c.f.Blocks(); end > have {
@@ -133,7 +135,8 @@ func (c *checker) checkDeviceSize() error {
 		return nil
 	}
 	have := uint64(c.f.Device().Size())
-	return fmt.Errorf("%w: the filesystem needs %d bytes and the device has %d, so %d bytes are missing; restore the device to its original size and check again",
+	return fmt.Errorf("%w: the filesystem needs %d bytes and the device has %d, so %d bytes are missing; "+
+		"restore the device to its original size and check again",
 		ErrShort, have+c.missingBlocks<<c.g.Shift, have, c.missingBlocks<<c.g.Shift)
 }
 
@@ -186,7 +189,8 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 				continue
 			}
 			// A newly found group must not overlap a known group.
-			if i := sort.Search(len(out), func(x int) bool { return out[x].Addr > r.Addr }); i < len(out) && r.Data0+uint64(r.Data) > out[i].Addr {
+			if i := sort.Search(len(out), func(x int) bool { return out[x].Addr > r.Addr }); i < len(out) &&
+				r.Data0+uint64(r.Data) > out[i].Addr {
 				continue
 			}
 			c.problem("Resource group at block %d is not in the rindex", r.Addr)
@@ -201,10 +205,10 @@ func (c *checker) scan(known []ondisk.Rindex) ([]ondisk.Rindex, error) {
 	return c.fillGroupGaps(out), nil
 }
 
-// fillGroupGaps adds the groups that have lost both their rindex entry and their header. It fills gaps
-// between known groups, and before the first, with groups of the same size as the known ones. Any
-// remainder becomes a group if it contains filesystem metadata, because mkfs gives journals their
-// own groups.
+// fillGroupGaps adds the groups that have lost both their rindex entry and their header. It fills
+// gaps between known groups, and before the first, with groups of the same size as the known ones.
+// Any remainder becomes a group if it contains filesystem metadata, because mkfs gives journals
+// their own groups.
 func (c *checker) fillGroupGaps(rgs []ondisk.Rindex) []ondisk.Rindex {
 	var like ondisk.Rindex // a group that is directly followed by another
 	for i := 1; i < len(rgs); i++ {
@@ -223,7 +227,8 @@ func (c *checker) fillGroupGaps(rgs []ondisk.Rindex) []ondisk.Rindex {
 		// Fill the gap backward, because the space before the first group may be stripe alignment.
 		first := len(out)
 		add := func(at, length, data uint64) bool {
-			x := ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data), Bitbytes: uint32(data / ondisk.NBBY)}
+			x := ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data),
+				Bitbytes: uint32(data / ondisk.NBBY)}
 			if !c.plausibleGroup(x) {
 				return false
 			}
@@ -245,8 +250,8 @@ func (c *checker) fillGroupGaps(rgs []ondisk.Rindex) []ondisk.Rindex {
 	return out
 }
 
-// containsMetadata reports whether the blocks [from, to) include a dinode or log header that carries its
-// own address.
+// containsMetadata reports whether the blocks [from, to) include a dinode or log header that
+// carries its own address.
 func (c *checker) containsMetadata(from, to uint64) bool {
 	for a := from; a < to; a++ {
 		b, err := c.f.Block(a)
@@ -345,7 +350,8 @@ func (c *checker) loadRindex() error {
 	c.f.Drop()
 	c.f.Believe(nil)
 	rgs, err := c.f.RGs()
-	if c.found != nil && (err != nil || len(rgs) < len(c.found) || slices.ContainsFunc(rgs, func(r ondisk.Rindex) bool { return !c.plausibleGroup(r) })) {
+	if c.found != nil && (err != nil || len(rgs) < len(c.found) ||
+		slices.ContainsFunc(rgs, func(r ondisk.Rindex) bool { return !c.plausibleGroup(r) })) {
 		rgs, err = c.found, nil // journal replay did not restore the file either
 	} else {
 		c.found = nil

@@ -29,7 +29,8 @@ type group struct {
 
 // reset prepares g for another resource group and reuses its memory.
 func (g *group) reset(first uint64, bytes int) {
-	*g = group{first: first, bits: slices.Grow(g.bits[:0], bytes)[:bytes], files: files{list: g.files.list[:0]}, plain: g.plain[:0], runs: g.runs[:0], rest: g.rest[:0]}
+	*g = group{first: first, bits: slices.Grow(g.bits[:0], bytes)[:bytes], files: files{list: g.files.list[:0]},
+		plain: g.plain[:0], runs: g.runs[:0], rest: g.rest[:0]}
 }
 
 // run is a range of blocks.
@@ -147,8 +148,8 @@ func (s *scanner) valid(a uint64) bool {
 	return true
 }
 
-// recordIfClean records an inode in out and returns true if the inode needs no further checking. Each
-// condition that it rejects is one that walkInode reports or handles specially.
+// recordIfClean records an inode in out and returns true if the inode needs no further checking.
+// Each condition that it rejects is one that walkInode reports or handles specially.
 func (s *scanner) recordIfClean(out *group, addr uint64, b []byte) bool {
 	ip := &s.ip
 	if ondisk.CheckMeta(b, ondisk.TypeDI) != nil || ip.Decode(b) != nil {
@@ -160,7 +161,8 @@ func (s *scanner) recordIfClean(out *group, addr uint64, b []byte) bool {
 	default:
 		return false
 	}
-	if ip.Format != ondisk.FormatDI || ip.Num.Addr != addr || ip.Nlink == 0 || ip.Flags&ondisk.DISystem != 0 || soundFlags(&ip.Dinode) != ip.Flags || ip.Height > 1 || ip.Depth != 0 || !s.valid(ip.GoalMeta) ||
+	if ip.Format != ondisk.FormatDI || ip.Num.Addr != addr || ip.Nlink == 0 || ip.Flags&ondisk.DISystem != 0 ||
+		soundFlags(&ip.Dinode) != ip.Flags || ip.Height > 1 || ip.Depth != 0 || !s.valid(ip.GoalMeta) ||
 		ip.Stuffed() && ip.Size > uint64(s.g.StuffedMax()) {
 		return false
 	}

@@ -11,17 +11,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 )
 
-// repairDinodeHeader repairs the dinode fields that must be valid before the rest can be read: the header, and
-// the height of a directory without a hash table. It reports whether it changed b.
+// repairDinodeHeader repairs the dinode fields that must be valid before the rest can be read: the
+// header, and the height of a directory without a hash table. It reports whether it changed b.
 //
-// repairDinodeHeader acts only if the other fields show that b is an inode. The mode must be valid, and the
-// dinode must carry either its own address or the formal number from its directory entry.
+// repairDinodeHeader acts only if the other fields show that b is an inode. The mode must be valid,
+// and the dinode must carry either its own address or the formal number from its directory entry.
 func (c *checker) repairDinodeHeader(addr, formal uint64, b []byte) (bool, error) {
 	var d ondisk.Dinode
 	if err := d.Decode(b); err != nil {
 		return false, err
 	}
-	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal) || ondisk.DirentType(d.Mode) == ondisk.DTUnknown || d.Mode&^0o177777 != 0 {
+	if d.Num.Addr != addr && (formal == 0 || d.Num.Formal != formal) ||
+		ondisk.DirentType(d.Mode) == ondisk.DTUnknown || d.Mode&^0o177777 != 0 {
 		return false, nil
 	}
 	changed := false
@@ -130,12 +131,13 @@ func (c *checker) checkSystem() error {
 	return nil
 }
 
-// repairSystemDinode corrects the fields of a system dinode and reports whether it needs to be written.
-// mode is the dinode's mode as read from the disk.
+// repairSystemDinode corrects the fields of a system dinode and reports whether it needs to be
+// written. mode is the dinode's mode as read from the disk.
 func (c *checker) repairSystemDinode(entry fs.Entry, d *ondisk.Dinode, mode uint32) (changed bool) {
 	num := entry.Inum
 	if one := (d.Num.Addr == num.Addr) != (d.Num.Formal == num.Formal); one {
-		c.problem("System inode %d records its number as %d/%d, but its directory entry has %d/%d", num.Addr, d.Num.Formal, d.Num.Addr, num.Formal, num.Addr)
+		c.problem("System inode %d records its number as %d/%d, but its directory entry has %d/%d", num.Addr,
+			d.Num.Formal, d.Num.Addr, num.Formal, num.Addr)
 		d.Num, changed = num, true
 	}
 	if d.Mode != mode {
@@ -194,8 +196,9 @@ func (c *checker) rebuildSystem() error {
 		mode uint32
 		size uint64
 	}{
-		{"inum", ondisk.ModeRegular | 0o600, 8}, {"statfs", ondisk.ModeRegular | 0o600, ondisk.StatfsChangeSize}, {"quota", ondisk.ModeRegular | 0o600, 2 * ondisk.QuotaSize},
-		{"jindex", ondisk.ModeDir | 0o700, 0}, {"per_node", ondisk.ModeDir | 0o700, 0},
+		{"inum", ondisk.ModeRegular | 0o600, 8}, {"statfs", ondisk.ModeRegular | 0o600, ondisk.StatfsChangeSize},
+		{"quota", ondisk.ModeRegular | 0o600, 2 * ondisk.QuotaSize}, {"jindex", ondisk.ModeDir | 0o700, 0},
+		{"per_node", ondisk.ModeDir | 0o700, 0},
 	} {
 		// Reread master each time, because adding an entry may convert it to a hash table.
 		if _, err := c.f.System(s.name); !errors.Is(err, fs.ErrNotExist) {
@@ -223,10 +226,10 @@ func (c *checker) rebuildSystem() error {
 	return nil
 }
 
-// relinkSystemFiles links system files back into jindex or per_node after their entries, or the whole
-// directory, were lost. It visits the files in address order, in which mkfs numbers them, and gives
-// each the first free name. rebuildJournals recreates files that are still missing, and lostFound
-// handles any that are left over.
+// relinkSystemFiles links system files back into jindex or per_node after their entries, or the
+// whole directory, were lost. It visits the files in address order, in which mkfs numbers them, and
+// gives each the first free name. rebuildJournals recreates files that are still missing, and
+// lostFound handles any that are left over.
 func (c *checker) relinkSystemFiles(dir string) error {
 	next := map[string]int{}
 	return c.each(func(ip *inode) error {
@@ -341,6 +344,7 @@ func (c *checker) makeSystem(name string, mode uint32, content []byte) error {
 			m.found++
 		}
 	}
-	c.extra[addr] = &inode{addr: addr, formal: num.Formal, parent: master.Num.Addr, nlink: links, found: links, typ: typ, dir: typ == ondisk.DTDir, system: true}
+	c.extra[addr] = &inode{addr: addr, formal: num.Formal, parent: master.Num.Addr, nlink: links, found: links,
+		typ: typ, dir: typ == ondisk.DTDir, system: true}
 	return nil
 }

@@ -297,7 +297,8 @@ func (b *builder) add(jindex, perNode *fs.Inode, j int, p JournalPlan, missing b
 		return err
 	}
 	if quota != nil {
-		if err := b.fill(quota, uint64(p.QuotaMB)<<20, func(blk []byte, _ uint64, _ uint32) { ondisk.PutMeta(blk, ondisk.TypeQC) }); err != nil {
+		if err := b.fill(quota, uint64(p.QuotaMB)<<20,
+			func(blk []byte, _ uint64, _ uint32) { ondisk.PutMeta(blk, ondisk.TypeQC) }); err != nil {
 			return err
 		}
 	}
@@ -446,7 +447,8 @@ func Restore(dev journal.Device, f *fs.FS, j, mb, quotaMB int, now int64, logged
 				continue
 			}
 			err := journal.Commit(dev, tx, i)
-			if err == nil || !errors.Is(err, journal.ErrUnclean) && !errors.Is(err, journal.ErrNoHead) && !errors.Is(err, fs.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
+			if err == nil || !errors.Is(err, journal.ErrUnclean) && !errors.Is(err, journal.ErrNoHead) &&
+				!errors.Is(err, fs.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
 				return blocks, dinodes, err
 			}
 		}

@@ -75,15 +75,16 @@ func statfs(t testing.TB, f *fs.FS) uint64 {
 }
 
 // TestGrow grows filesystems of various sizes and block sizes several times in a row, including
-// ones with few resource groups (rows 9 and 10 of gfs/fsck/testdata/known-problems.md). fsck.gfs2 must find
-// no problems.
+// ones with few resource groups (rows 9 and 10 of gfs/fsck/testdata/known-problems.md). fsck.gfs2
+// must find no problems.
 func TestGrow(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		bs    int
 		sizes []int64 // MiB
 	}{
-		{4096, []int64{40, 80, 200, 5000}}, {512, []int64{100, 140, 600}}, {1024, []int64{300, 340, 3000}}, {4096, []int64{1280, 1320, 40000}},
+		{4096, []int64{40, 80, 200, 5000}}, {512, []int64{100, 140, 600}}, {1024, []int64{300, 340, 3000}},
+		{4096, []int64{1280, 1320, 40000}},
 	} {
 		t.Run(fmt.Sprint(c.bs, c.sizes), func(t *testing.T) {
 			t.Parallel()
@@ -264,9 +265,10 @@ func checkCrashState(t *testing.T, what string, d *disk.Overlay) {
 	}
 }
 
-// simulatePowerCuts runs a change on an image and simulates a power failure at every point. It recovers each
-// state and checks that ok returns true. fsck.gfs2 checks every nth state.
-func simulatePowerCuts(t *testing.T, path string, limit int, change func(d journal.Device, f *fs.FS) error, ok func(f *fs.FS) bool) {
+// simulatePowerCuts runs a change on an image and simulates a power failure at every point. It
+// recovers each state and checks that ok returns true. fsck.gfs2 checks every nth state.
+func simulatePowerCuts(t *testing.T, path string, limit int, change func(d journal.Device, f *fs.FS) error,
+	ok func(f *fs.FS) bool) {
 	base := gfstest.Open(t, path)
 	rec := powercut.New(base)
 	if err := change(rec, open(t, rec)); err != nil {
@@ -382,7 +384,8 @@ func TestAddJournalsPowerCut(t *testing.T) {
 }
 
 // TestAddJournalsNoSpace checks that a lack of space is detected before anything is written (row 12
-// of gfs/fsck/testdata/known-problems.md), and that a fragmented filesystem gets fragmented journals.
+// of gfs/fsck/testdata/known-problems.md), and that a fragmented filesystem gets fragmented
+// journals.
 func TestAddJournalsNoSpace(t *testing.T) {
 	t.Parallel()
 	path := gfstest.Make(t, 64<<20, mkfs.Config{})

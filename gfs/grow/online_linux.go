@@ -178,7 +178,8 @@ func addOnline(meta string, g ondisk.Geometry, j, mb, quotaMB int) (err error) {
 	}{
 		{newInode + ".r", "per_node/inum_range" + num, ondisk.InumRangeSize, true, nil},
 		{newInode + ".s", "per_node/statfs_change" + num, ondisk.StatfsChangeSize, true, nil},
-		{newInode + ".q", "per_node/quota_change" + num, int64(quotaMB) << 20, false, func(b []byte, _, _ uint64, _ uint32) { ondisk.PutMeta(b, ondisk.TypeQC) }},
+		{newInode + ".q", "per_node/quota_change" + num, int64(quotaMB) << 20, false,
+			func(b []byte, _, _ uint64, _ uint32) { ondisk.PutMeta(b, ondisk.TypeQC) }},
 		{newInode, "jindex/journal" + num, int64(mb) << 20, false, func(b []byte, jinode, addr uint64, i uint32) {
 			journal.FormatBlock(b, jinode, addr, i, uint64(i))
 		}},
@@ -214,7 +215,8 @@ func addOnline(meta string, g ondisk.Geometry, j, mb, quotaMB int) (err error) {
 
 // writeSystem writes a file of size bytes and makes it durable. If format is nil, the file contains
 // zeros. Otherwise format fills each block and receives the block's address on the device.
-func writeSystem(path string, g ondisk.Geometry, size int64, jdata bool, format func(b []byte, jinode, addr uint64, i uint32)) (err error) {
+func writeSystem(path string, g ondisk.Geometry, size int64, jdata bool,
+	format func(b []byte, jinode, addr uint64, i uint32)) (err error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

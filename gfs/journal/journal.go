@@ -163,7 +163,8 @@ type Stats struct {
 func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (Stats, error) {
 	var st Stats
 	if h.Tail >= j.n || h.Blkno >= j.n {
-		return st, fmt.Errorf("journal %d: %w: invalid tail %d with head %d in a journal of %d blocks", j.N, ErrBroken, h.Tail, h.Blkno, j.n)
+		return st, fmt.Errorf("journal %d: %w: invalid tail %d with head %d in a journal of %d blocks", j.N, ErrBroken,
+			h.Tail, h.Blkno, j.n)
 	}
 	g := j.f.Geometry()
 	// Positions are relative to the tail, so the code below need not handle wraparound.
@@ -253,7 +254,8 @@ func (j *Journal) each(h Head, f func(pos uint32, b []byte, ld *ondisk.LogDescri
 				return err
 			}
 			if ld.Length == 0 || ld.Length > end-pos {
-				return fmt.Errorf("journal %d: %w: descriptor in block %d has invalid length %d, with %d blocks left before the head", j.N, ErrBroken, at, ld.Length, end-pos)
+				return fmt.Errorf("journal %d: %w: descriptor in block %d has invalid length %d, "+
+					"with %d blocks left before the head", j.N, ErrBroken, at, ld.Length, end-pos)
 			}
 			if err := f(pos, b, &ld); err != nil {
 				return fmt.Errorf("journal %d: %w", j.N, err)
@@ -313,7 +315,8 @@ func (j *Journal) Reset(dev Device) error {
 			k := min(uint32(scanBytes>>g.Shift), r.n-done)
 			buf = buf[:uint64(k)<<g.Shift]
 			for i := range k {
-				FormatBlock(buf[uint64(i)<<g.Shift:uint64(i+1)<<g.Shift], j.ip.Num.Addr, r.addr+uint64(done+i), r.jblk+done+i, uint64(r.jblk+done+i))
+				FormatBlock(buf[uint64(i)<<g.Shift:uint64(i+1)<<g.Shift], j.ip.Num.Addr, r.addr+uint64(done+i),
+					r.jblk+done+i, uint64(r.jblk+done+i))
 			}
 			if err := put(dev, g, r.addr+uint64(done), buf); err != nil {
 				return fmt.Errorf("reset journal %d: %w", j.N, err)
@@ -427,7 +430,8 @@ func foldStatfs(f *fs.FS, n int, h Head) ([]fs.Change, error) {
 	if err != nil {
 		return nil, err
 	}
-	local, err := edit([]string{"per_node", "statfs_change" + strconv.Itoa(n)}, func(sc *ondisk.StatfsChange) { *sc = ondisk.StatfsChange{} })
+	local, err := edit([]string{"per_node", "statfs_change" + strconv.Itoa(n)},
+		func(sc *ondisk.StatfsChange) { *sc = ondisk.StatfsChange{} })
 	if err != nil {
 		return nil, err
 	}

@@ -129,7 +129,8 @@ func (im *image) journal(rgi int) (ondisk.Inum, error) {
 	im.formal++
 	im.used[rgi], im.nDinodes = 1, im.nDinodes+1
 	im.dinodes[rgi] = []uint64{0}
-	ip, err := fs.NewInode(im, ondisk.Inum{Formal: im.formal, Addr: rg.Data0}, ondisk.ModeRegular|0o600, ondisk.DISystem, ondisk.Inum{}, l.Now)
+	ip, err := fs.NewInode(im, ondisk.Inum{Formal: im.formal, Addr: rg.Data0}, ondisk.ModeRegular|0o600,
+		ondisk.DISystem, ondisk.Inum{}, l.Now)
 	if err != nil {
 		return ondisk.Inum{}, err
 	}

@@ -12,12 +12,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// TestImageIsComplete checks that the speed does not come from writing less. An image must take as much
-// space as that of mkfs.gfs2, within 5%, and every block of every journal must have a valid header.
+// TestImageIsComplete checks that the speed does not come from writing less. An image must take as
+// much space as that of mkfs.gfs2, within 5%, and every block of every journal must have a valid
+// header.
 func TestImageIsComplete(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mkfs.gfs2")
-	for _, c := range []combo{{size: 1 << 30, j: 5, align: -1}, {size: 300 << 20, b: 1024, j: 3, align: -1}, {size: 20 << 30, j: 2, J: 32, align: -1}} {
+	for _, c := range []combo{{size: 1 << 30, j: 5, align: -1}, {size: 300 << 20, b: 1024, j: 3, align: -1},
+		{size: 20 << 30, j: 2, J: 32, align: -1}} {
 		theirs, ours := sparse(t, "theirs", c.size), sparse(t, "ours", c.size)
 		if out, err := exec.Command("mkfs.gfs2", c.args(theirs)...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)

@@ -85,7 +85,8 @@ func CheckLocking(proto, table string) error {
 // CheckLockTable validates that table has the form CLUSTER:FSNAME.
 func CheckLockTable(table string) error {
 	bad := func(what string) error {
-		return refuse("use CLUSTER:FSNAME with only letters, digits, - and _; CLUSTER can have up to 32 characters and FSNAME up to 30", "Invalid lock table: %s", what)
+		return refuse("use CLUSTER:FSNAME with only letters, digits, - and _; "+
+			"CLUSTER can have up to 32 characters and FSNAME up to 30", "Invalid lock table: %s", what)
 	}
 	for _, r := range table {
 		ok := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == ':'
@@ -341,7 +342,8 @@ func NewRindex(g ondisk.Geometry, at, n uint64) (ondisk.Rindex, error) {
 	if data == 0 {
 		return ondisk.Rindex{}, fmt.Errorf("plan resource group at block %d: %d blocks are too few", at, n)
 	}
-	return ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data), Bitbytes: uint32(data / ondisk.NBBY)}, nil
+	return ondisk.Rindex{Addr: at, Length: uint32(length), Data0: at + length, Data: uint32(data),
+		Bitbytes: uint32(data / ondisk.NBBY)}, nil
 }
 
 // PlanRGs divides space blocks into resource groups of about target blocks and returns their

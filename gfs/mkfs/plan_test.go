@@ -17,7 +17,8 @@ func TestHugeSmallBlocks(t *testing.T) {
 	}
 	end := l.Geom.SBBlock() + 1
 	for i, r := range l.RGs {
-		if r.Addr < end || r.Addr > end+ondisk.NBBY || r.Data0 != r.Addr+uint64(r.Length) || l.Geom.BitBlocks(uint64(r.Data)) > uint64(r.Length) {
+		if r.Addr < end || r.Addr > end+ondisk.NBBY || r.Data0 != r.Addr+uint64(r.Length) ||
+			l.Geom.BitBlocks(uint64(r.Data)) > uint64(r.Length) {
 			t.Fatalf("resource group %d: %+v, the one before ends at %d", i, r, end)
 		}
 		end = r.Data0 + uint64(r.Data)
@@ -54,7 +55,8 @@ func TestTopology(t *testing.T) {
 		{Topology{Logical: 512, Physical: 512, MinIO: 512, OptIO: 1024}, 4096, Align{}},
 		{Topology{Logical: 512, Physical: 4096, MinIO: 4096, OptIO: 33553920}, 4096, Align{}},
 		{Topology{Logical: 512, Physical: 512, MinIO: 65536, OptIO: 262144}, 4096, Align{Base: 64, Off: 16}},
-		{Topology{Logical: 512, Physical: 512, MinIO: 524288, OptIO: 524288 * 23}, 4096, Align{Base: 128 * 23, Off: 128}}, // a wide RAID
+		{Topology{Logical: 512, Physical: 512, MinIO: 524288, OptIO: 524288 * 23}, 4096,
+			Align{Base: 128 * 23, Off: 128}}, // a wide RAID
 		{Topology{Logical: 512, Physical: 512, MinIO: 65536, OptIO: 100000}, 4096, Align{}},
 	} {
 		l, err := Plan(Config{LockProto: "lock_nolock"}, 20<<30, c.topo)

@@ -27,7 +27,8 @@ func TestRealImage(t *testing.T) {
 			if err := os.Truncate(path, 64<<20); err != nil {
 				t.Fatal(err)
 			}
-			if out, err := exec.Command("mkfs.gfs2", "-O", "-q", "-b", strconv.Itoa(bs), "-j", "2", "-p", "lock_dlm", "-t", "cl:fs", path).CombinedOutput(); err != nil {
+			if out, err := exec.Command("mkfs.gfs2", "-O", "-q", "-b", strconv.Itoa(bs), "-j", "2", "-p", "lock_dlm",
+				"-t", "cl:fs", path).CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
 			img, err := os.ReadFile(path)

@@ -150,7 +150,8 @@ func (s *saver) run(rgs []ondisk.Rindex) error {
 	bits := []byte(nil)
 	for i := range rgs {
 		r := &rgs[i]
-		if r.Length == 0 || uint64(r.Length) > s.f.Blocks() || uint64(r.Data) > s.f.Blocks() || r.Data0 < r.Addr || s.g.BitBlocks(uint64(r.Data)) > uint64(r.Length) {
+		if r.Length == 0 || uint64(r.Length) > s.f.Blocks() || uint64(r.Data) > s.f.Blocks() || r.Data0 < r.Addr ||
+			s.g.BitBlocks(uint64(r.Data)) > uint64(r.Length) {
 			s.st.Damaged++
 			continue
 		}

@@ -169,11 +169,12 @@ func blocks(t testing.TB, saved []byte) []byte {
 }
 
 // TestNothingLeaks checks that the saved file contains no file data (stuffed or not), link targets
-// or attribute values, including copies in the journals (row 24 of gfs/fsck/testdata/known-problems.md).
-// With NoNames it must contain no names either.
+// or attribute values, including copies in the journals (row 24 of
+// gfs/fsck/testdata/known-problems.md). With NoNames it must contain no names either.
 func TestNothingLeaks(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]Options{gfstest.Clean4096: {}, gfstest.Dirty4096: {NoNames: true}, gfstest.Dirty1024: {NoNames: true}} {
+	for name, o := range map[string]Options{gfstest.Clean4096: {}, gfstest.Dirty4096: {NoNames: true},
+		gfstest.Dirty1024: {NoNames: true}} {
 		img := gfstest.Load(t, name)
 		content, names := secrets(t, img)
 		if len(content) < 100 || len(names) < 20 {
@@ -257,8 +258,8 @@ func TestWhole(t *testing.T) {
 }
 
 // TestRestoreFails checks that Restore fails for a truncated file, a flipped bit, a device that is
-// too small, and a device that fails or drops writes (row 30 of gfs/fsck/testdata/known-problems.md). It
-// must detect the first two before it writes anything.
+// too small, and a device that fails or drops writes (row 30 of
+// gfs/fsck/testdata/known-problems.md). It must detect the first two before it writes anything.
 func TestRestoreFails(t *testing.T) {
 	t.Parallel()
 	saved, _ := save(t, gfstest.Make(t, 64<<20, mkfs.Config{}), Options{})
@@ -275,7 +276,8 @@ func TestRestoreFails(t *testing.T) {
 			bad[rnd.IntN(len(bad))] ^= 1 << rnd.IntN(8)
 		}
 		dev := &dev{size: h.Size}
-		if _, err := Restore(dev, bytes.NewReader(bad)); err == nil && !bytes.Equal(bad[headerSize+4:headerSize+10], saved[headerSize+4:headerSize+10]) {
+		if _, err := Restore(dev, bytes.NewReader(bad)); err == nil &&
+			!bytes.Equal(bad[headerSize+4:headerSize+10], saved[headerSize+4:headerSize+10]) {
 			continue // the time and OS fields of the gzip header are never read
 		} else if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrFormat) || dev.writes > 0 {
 			t.Errorf("round %d: %v, %d writes", i, err, dev.writes)
@@ -318,7 +320,8 @@ func TestDamaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer base.Close()
-	meta := []int64{17, 18, 2072, 2073, 4129, 4652, 4654, 4656, 4657, 4659, 4947, 5431, 5718, 5723, 5783, 7276, 0x20b9, 0x20bc, 0x20fd}
+	meta := []int64{17, 18, 2072, 2073, 4129, 4652, 4654, 4656, 4657, 4659, 4947, 5431, 5718, 5723, 5783, 7276, 0x20b9,
+		0x20bc, 0x20fd}
 	for range testproc.Count(t, 3) {
 		o := disk.NewOverlay(base)
 		for range 8 {

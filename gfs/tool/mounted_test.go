@@ -15,7 +15,8 @@ func TestFindMount(t *testing.T) {
 	dir := t.TempDir()
 	point, dev := filepath.Join(dir, "a b"), filepath.Join(dir, "dev")
 	sys := filepath.Join(dir, "sys")
-	for _, err := range []error{os.Mkdir(point, 0o700), os.WriteFile(dev, nil, 0o600), os.MkdirAll(filepath.Join(sys, "c:f", "tune"), 0o700),
+	for _, err := range []error{os.Mkdir(point, 0o700), os.WriteFile(dev, nil, 0o600),
+		os.MkdirAll(filepath.Join(sys, "c:f", "tune"), 0o700),
 		os.WriteFile(filepath.Join(sys, "c:f", "id"), []byte("8:16\n"), 0o600),
 		os.WriteFile(filepath.Join(sys, "c:f", "tune", "quota_quantum"), []byte("60\n"), 0o600)} {
 		if err != nil {
@@ -23,10 +24,12 @@ func TestFindMount(t *testing.T) {
 		}
 	}
 	info := "30 25 0:27 / /proc rw - proc proc rw\n" +
-		"36 25 8:16 / " + strings.ReplaceAll(point, " ", `\040`) + " rw,noatime shared:1 - gfs2 " + dev + " rw,lockproto=lock_dlm,localflocks\n"
+		"36 25 8:16 / " + strings.ReplaceAll(point, " ", `\040`) + " rw,noatime shared:1 - gfs2 " + dev +
+		" rw,lockproto=lock_dlm,localflocks\n"
 	for _, p := range []string{point, dev} {
 		m, err := FindMount(p, strings.NewReader(info), sys)
-		if err != nil || m.Point != point || m.Source != dev || m.Options["lockproto"] != "lock_dlm" || m.Sysfs != filepath.Join(sys, "c:f") {
+		if err != nil || m.Point != point || m.Source != dev || m.Options["lockproto"] != "lock_dlm" ||
+			m.Sysfs != filepath.Join(sys, "c:f") {
 			t.Errorf("%+v %v", m, err)
 		}
 		if err := m.Set("tune/quota_quantum", "30"); err != nil {

@@ -40,8 +40,9 @@ var vfs = map[string]struct {
 }
 
 // userland lists the options that mount(8) and fstab understand but the kernel does not.
-var userland = map[string]bool{"defaults": true, "auto": true, "noauto": true, "user": true, "users": true, "nouser": true, "owner": true,
-	"group": true, "_netdev": true, "nofail": true, "comment": true, "loop": true, "mand": true, "nomand": true}
+var userland = map[string]bool{"defaults": true, "auto": true, "noauto": true, "user": true, "users": true,
+	"nouser": true, "owner": true, "group": true, "_netdev": true, "nofail": true, "comment": true, "loop": true,
+	"mand": true, "nomand": true}
 
 // kernel maps the options of the kernel's gfs2 to the values they accept: "" for none, "text",
 // "number", or a list of allowed words.

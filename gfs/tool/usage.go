@@ -74,7 +74,8 @@ func Quotas(f *fs.FS) ([]QuotaEntry, error) {
 	buf := make([]byte, ondisk.QuotaSize)
 	// The file can be sparse, with up to 2^33 entries, so read only the allocated blocks.
 	each := func(from, to uint64) error {
-		for off := from / ondisk.QuotaSize * ondisk.QuotaSize; off+ondisk.QuotaSize <= min(to+ondisk.QuotaSize, ip.Size); off += ondisk.QuotaSize {
+		for off := from / ondisk.QuotaSize * ondisk.QuotaSize; off+ondisk.QuotaSize <= min(to+ondisk.QuotaSize,
+			ip.Size); off += ondisk.QuotaSize {
 			if n := len(out); n > 0 && quotaOff(out[n-1]) >= off {
 				continue
 			}

@@ -177,7 +177,8 @@ func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total i
 		return 0, err
 	}
 	h := make([]byte, headLen)
-	if _, err := file.ReadAt(h, 0); err != nil || string(h[:len(magic)]) != magic || crc32.Checksum(h[:headLen-4], castagnoli) != be.Uint32(h[headLen-4:]) {
+	if _, err := file.ReadAt(h, 0); err != nil || string(h[:len(magic)]) != magic ||
+		crc32.Checksum(h[:headLen-4], castagnoli) != be.Uint32(h[headLen-4:]) {
 		return 0, ErrFile
 	}
 	if size := int64(be.Uint64(h[len(magic):])); size != dev.Size() {
@@ -185,7 +186,8 @@ func read(file *os.File, dev Device, f func(b []byte, off int64) error) (total i
 	}
 	was, is := [16]byte(h[len(magic)+8:]), uuid(dev)
 	if was != is && was != [16]byte{} && is != [16]byte{} {
-		return 0, fmt.Errorf("%w: it was recorded for filesystem %s, but this filesystem is %s", ErrDevice, ondisk.FormatUUID(was), ondisk.FormatUUID(is))
+		return 0, fmt.Errorf("%w: it was recorded for filesystem %s, but this filesystem is %s", ErrDevice,
+			ondisk.FormatUUID(was), ondisk.FormatUUID(is))
 	}
 
 	for at := int64(headLen); at+flushHead <= st.Size(); {

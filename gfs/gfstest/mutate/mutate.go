@@ -25,7 +25,8 @@ func Draw(t testing.TB, f *fs.FS, n int, seed uint64) []Mutation {
 	t.Helper()
 	byType := Blocks(t, f)
 	rng := rand.New(rand.NewPCG(seed, 5))
-	types := []ondisk.MetaType{ondisk.TypeDI, ondisk.TypeRG, ondisk.TypeLF, ondisk.TypeIN, ondisk.TypeRB, ondisk.TypeEA, ondisk.TypeDI, ondisk.TypeDI}
+	types := []ondisk.MetaType{ondisk.TypeDI, ondisk.TypeRG, ondisk.TypeLF, ondisk.TypeIN, ondisk.TypeRB,
+		ondisk.TypeEA, ondisk.TypeDI, ondisk.TypeDI}
 	var out []Mutation
 	for i := 0; len(out) < n; i++ {
 		typ := types[i%len(types)]
@@ -39,7 +40,8 @@ func Draw(t testing.TB, f *fs.FS, n int, seed uint64) []Mutation {
 		}
 		fields := ondisk.Fields(typ)
 		if i/len(types)%3 == 2 { // after the header: pointers, entries, bitmaps
-			size := map[ondisk.MetaType]int{ondisk.TypeDI: ondisk.DinodeSize, ondisk.TypeRG: ondisk.RgrpSize, ondisk.TypeLF: ondisk.LeafSize}[typ]
+			size := map[ondisk.MetaType]int{ondisk.TypeDI: ondisk.DinodeSize, ondisk.TypeRG: ondisk.RgrpSize,
+				ondisk.TypeLF: ondisk.LeafSize}[typ]
 			if size == 0 {
 				size = ondisk.MetaHeaderSize
 			}

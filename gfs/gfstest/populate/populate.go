@@ -197,7 +197,8 @@ func (p *populator) attribute(ip *fs.Inode) error {
 	ondisk.PutMeta(b, ondisk.TypeEA)
 	name, value := "comment", fmt.Sprint("file ", p.made)
 	h := ondisk.EAHeader{
-		RecLen: uint32(len(b) - ondisk.MetaHeaderSize), DataLen: uint32(len(value)), NameLen: uint8(len(name)), Type: ondisk.EAUsr, Flags: ondisk.EAFlagLast,
+		RecLen: uint32(len(b) - ondisk.MetaHeaderSize), DataLen: uint32(len(value)), NameLen: uint8(len(name)),
+		Type: ondisk.EAUsr, Flags: ondisk.EAFlagLast,
 	}
 	if err := h.Encode(b[ondisk.MetaHeaderSize:]); err != nil {
 		return err

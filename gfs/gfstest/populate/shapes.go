@@ -147,7 +147,8 @@ func (m *maker) links() error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(m.top.AddEntry(name+"-again", ip.Num, ondisk.DTRegular), other.AddEntry(name, ip.Num, ondisk.DTRegular)); err != nil {
+		if err := errors.Join(m.top.AddEntry(name+"-again", ip.Num, ondisk.DTRegular),
+			other.AddEntry(name, ip.Num, ondisk.DTRegular)); err != nil {
 			return err
 		}
 		if _, err := m.text(other, name+"-sym", uint32(ondisk.DTSymlink)<<12|0o777, 1); err != nil {
@@ -202,7 +203,8 @@ func WithACL(ip *fs.Inode, large []byte) error {
 	at += first
 	per := len(b) - ondisk.MetaHeaderSize
 	h = ondisk.EAHeader{
-		RecLen: uint32(len(b) - at), DataLen: uint32(len(large)), NameLen: 5, Type: ondisk.EAUsr, Flags: ondisk.EAFlagLast, NumPtrs: uint8((len(large) + per - 1) / per),
+		RecLen: uint32(len(b) - at), DataLen: uint32(len(large)), NameLen: 5, Type: ondisk.EAUsr,
+		Flags: ondisk.EAFlagLast, NumPtrs: uint8((len(large) + per - 1) / per),
 	}
 	if err := h.Encode(b[at:]); err != nil {
 		return err

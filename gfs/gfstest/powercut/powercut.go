@@ -87,7 +87,8 @@ func (r *Recorder) Each(seed uint64, limit int, f func(what string, d *disk.Over
 			if err := state(fmt.Sprintf("epoch %d: only write %d of %d", i, k, len(e)), e[k:k+1]); err != nil {
 				return err
 			}
-			if err := state(fmt.Sprintf("epoch %d: write %d of %d missing", i, k, len(e)), append(append([]write(nil), e[:k]...), e[k+1:]...)); err != nil {
+			if err := state(fmt.Sprintf("epoch %d: write %d of %d missing", i, k, len(e)),
+				append(append([]write(nil), e[:k]...), e[k+1:]...)); err != nil {
 				return err
 			}
 		}
