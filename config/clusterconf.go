@@ -29,7 +29,7 @@ func fromClusterConf(file string, b []byte) (Config, error) {
 	}
 	host, err := os.Hostname()
 	if err != nil {
-		return Config{}, fmt.Errorf("%s: which node is this: %w", file, err)
+		return Config{}, fmt.Errorf("%s: determine the name of this node: %w", file, err)
 	}
 	c := Default()
 	if c.Name, err = nodeOf(cc, host); err != nil {
@@ -62,8 +62,10 @@ func nodeOf(cc *clusterconf.Config, host string) (string, error) {
 		whole = short
 	}
 	if len(whole) != 1 {
-		return "", &Error{File: cc.File(), Line: cc.Line(), Msg: fmt.Sprintf("no clusternode is this host, %s (there are %s): write a configuration of clusterd's own with name = …",
-			host, strings.Join(names, ", "))}
+		return "", &Error{File: cc.File(), Line: cc.Line(),
+			Msg: fmt.Sprintf("no <clusternode> matches this host, %s (the file lists %s); "+
+				"write a clusterd.toml that sets name instead",
+				host, strings.Join(names, ", "))}
 	}
 	return strings.ToLower(whole[0]), nil
 }

@@ -19,16 +19,19 @@ func TestClusterConf(t *testing.T) {
 		return []byte(`<?xml version="1.0"?>
 <cluster name="a" config_version="1">` + token + `<clusternodes><clusternode name="` + name + `" nodeid="1"/><clusternode name="other.example" nodeid="2"/></clusternodes></cluster>`)
 	}
-	for token, want := range map[string]time.Duration{"": 10 * time.Second, `<totem token="21000"/>`: 21 * time.Second, `<totem token="300"/>`: time.Second, `<totem token="90000"/>`: time.Minute} {
+	for token, want := range map[string]time.Duration{"": 10 * time.Second, `<totem token="21000"/>`: 21 * time.Second,
+		`<totem token="300"/>`: time.Second, `<totem token="90000"/>`: time.Minute} {
 		c, err := Parse("f", file(host, token))
 		if err != nil || c.Name != strings.ToLower(host) || c.Times().TTL != want || c.DataDir != Default().DataDir {
 			t.Errorf("%q: %v, %+v", token, err, c)
 		}
 	}
-	if _, err := Parse("f", file("else.example", "")); err == nil || !strings.Contains(err.Error(), "f:2: no clusternode is this host, "+host+" (there are else.example, other.example)") {
+	if _, err := Parse("f", file("else.example", "")); err == nil || !strings.Contains(err.Error(),
+		"f:2: no <clusternode> matches this host, "+host+" (the file lists else.example, other.example)") {
 		t.Error(err)
 	}
-	if _, err := Parse("f", file(host, "<cmann/>")); err == nil || !strings.Contains(err.Error(), "f:2: <cluster> has no element <cmann>") {
+	if _, err := Parse("f", file(host, "<cmann/>")); err == nil ||
+		!strings.Contains(err.Error(), "f:2: <cluster> contains an unknown element <cmann>") {
 		t.Error(err)
 	}
 }
@@ -42,7 +45,9 @@ func TestNodeOf(t *testing.T) {
 		for _, n := range strings.Fields(c.nodes) {
 			x.WriteString(`<clusternode name="` + n + `" nodeid="1"/>`)
 		}
-		cc, _, err := clusterconf.Parse("f", []byte(`<cluster name="a" config_version="1"><clusternodes>`+x.String()+`</clusternodes></cluster>`), clusterconf.Options{})
+		cc, _, err := clusterconf.Parse("f",
+			[]byte(`<cluster name="a" config_version="1"><clusternodes>`+x.String()+`</clusternodes></cluster>`),
+			clusterconf.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

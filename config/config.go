@@ -26,58 +26,58 @@ import (
 // Config is the whole file. The comment tag of a field becomes its comment in the output of
 // `clusterd --print-default-config`.
 type Config struct {
-	Name    string `toml:"name" comment:"The node's name: 1 to 63 of a-z 0-9 . _ -. Must be unique in the cluster and never change. Empty: the host's name."`
-	DataDir string `toml:"data_dir" comment:"Raft log, keys and certificates, leases. Belongs to one node only; never copy it to another."`
-	RunDir  string `toml:"run_dir" comment:"Sockets and pid files."`
-	Profile string `toml:"profile" comment:"How fast a failure is noticed: fast (node lease 1 s), normal (2 s) or wan (10 s). The same on every node."`
+	Name    string `toml:"name" comment:"Node name: 1 to 63 of the characters a-z 0-9 . _ -. It must be unique in the cluster and must never change. Empty: the host name."`
+	DataDir string `toml:"data_dir" comment:"Directory for the Raft log, keys, certificates and leases. It belongs to one node; never copy it to another node."`
+	RunDir  string `toml:"run_dir" comment:"Directory for sockets and PID files."`
+	Profile string `toml:"profile" comment:"How quickly a node failure is detected: fast (node lease 1 s), normal (2 s) or wan (10 s). Use the same value on every node."`
 
-	Listen   Listen   `toml:"listen" comment:"Addresses. HOST may be empty (all); then advertise says what others use."`
-	Roles    Roles    `toml:"roles" comment:"What this node does."`
-	Storage  Storage  `toml:"storage" comment:"Local copies of volumes."`
-	ISCSI    ISCSI    `toml:"iscsi" comment:"The target's side of a connection."`
-	Fence    Fence    `toml:"fence" comment:"Stopping nodes that are lost."`
-	Watchdog Watchdog `toml:"watchdog" comment:"Resetting this machine when the cluster has to do without it."`
-	SBD      SBD      `toml:"sbd" comment:"Being fenced by a message on a shared disk."`
-	QDisk    QDisk    `toml:"qdisk" comment:"The quorum disk: tells a dead node from one without a network."`
-	Lease    Lease    `toml:"lease" comment:"Times that the profile sets; change them only with a reason."`
+	Listen   Listen   `toml:"listen" comment:"Listen addresses, as HOST:PORT. An empty HOST means all addresses; other nodes then connect to the address in advertise."`
+	Roles    Roles    `toml:"roles" comment:"Roles of this node."`
+	Storage  Storage  `toml:"storage" comment:"Local replicas of volumes."`
+	ISCSI    ISCSI    `toml:"iscsi" comment:"iSCSI names and connection timeouts."`
+	Fence    Fence    `toml:"fence" comment:"Fencing of failed nodes."`
+	Watchdog Watchdog `toml:"watchdog" comment:"Self-fencing: a watchdog resets this machine when it loses its place in the cluster."`
+	SBD      SBD      `toml:"sbd" comment:"Storage-based death (SBD): other nodes fence this node with a message on a shared disk."`
+	QDisk    QDisk    `toml:"qdisk" comment:"The quorum disk distinguishes a failed node from a node that has only lost its network."`
+	Lease    Lease    `toml:"lease" comment:"Node lease timing. The profile sets these values, and they rarely need to be changed."`
 	Log      Log      `toml:"log" comment:"Logging."`
-	Priority Priority `toml:"priority" comment:"Scheduling of the control process: it must run when everything else is busy."`
+	Priority Priority `toml:"priority" comment:"Scheduling priority of the control process, which must keep running under heavy load."`
 }
 
 // Listen holds the addresses of a node.
 type Listen struct {
-	Advertise string   `toml:"advertise" comment:"Address by which other nodes reach this one (IP, or a name that is looked up at the start; no port). Empty: the host part of api, or the first global address."`
-	API       string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS) and joining."`
+	Advertise string   `toml:"advertise" comment:"Address that other nodes use to reach this node: an IP address, or a name that is resolved at startup, without a port. Empty: the host part of api, or the first global address."`
+	API       string   `toml:"api" comment:"Admin API (HTTP/JSON over mTLS). New nodes also join through this address."`
 	Raft      string   `toml:"raft" comment:"Raft and lease streams (mTLS)."`
-	Gossip    string   `toml:"gossip" comment:"memberlist, TCP and UDP; hints only."`
+	Gossip    string   `toml:"gossip" comment:"Gossip (memberlist) over TCP and UDP. It provides hints only; membership is decided through Raft."`
 	ISCSI     []string `toml:"iscsi" comment:"Portals of the iSCSI target."`
-	Replica   string   `toml:"replica" comment:"Between the copies of replicated volumes (mTLS). Empty: port 7424 of raft's address."`
-	Locks     string   `toml:"locks" comment:"Cluster locks, and POSIX locks of shared filesystems, between hosts (mTLS). Empty: port 7425 of raft's address."`
-	Arbiter   string   `toml:"arbiter" comment:"Of clusterd --arbiter only, which decides between the two voters of other machines (TLS, by token)."`
+	Replica   string   `toml:"replica" comment:"Replication traffic between the replicas of volumes (mTLS). Empty: port 7424 on the raft address."`
+	Locks     string   `toml:"locks" comment:"Traffic between hosts for cluster locks and for POSIX locks on shared filesystems (mTLS). Empty: port 7425 on the raft address."`
+	Arbiter   string   `toml:"arbiter" comment:"Used only by clusterd --arbiter, which breaks ties between two voters on other machines (TLS with token authentication)."`
 }
 
 // Roles selects what a node does.
 type Roles struct {
-	Storage bool `toml:"storage" comment:"Keeps copies of volumes and serves them."`
-	Host    bool `toml:"host" comment:"Uses LUNs: initiator, locks, filesystems, services."`
-	Voter   bool `toml:"voter" comment:"May vote. 3 or 5 voters are chosen from the nodes that may."`
-	Witness bool `toml:"witness" comment:"A vote and nothing else; excludes storage and host."`
+	Storage bool `toml:"storage" comment:"The node stores replicas of volumes and serves them."`
+	Host    bool `toml:"host" comment:"The node uses LUNs: it runs an initiator, cluster locks, filesystems and services."`
+	Voter   bool `toml:"voter" comment:"The node is eligible to vote. The cluster chooses 3 or 5 voters from the eligible nodes."`
+	Witness bool `toml:"witness" comment:"The node only votes. This role cannot be combined with storage or host."`
 }
 
 // Storage configures the local replicas of volumes.
 type Storage struct {
-	Dir   string `toml:"dir" comment:"Folder of the volumes' files. Empty: data_dir/volumes."`
-	Cache string `toml:"cache" comment:"direct (O_DIRECT, default), sync (direct, and durable before status) or buffered (page cache)."`
+	Dir   string `toml:"dir" comment:"Directory for the backing files of volumes. Empty: data_dir/volumes."`
+	Cache string `toml:"cache" comment:"Cache mode: direct (O_DIRECT, the default), sync (direct, and each write is durable before it is acknowledged) or buffered (page cache)."`
 	// KeepDeleted is applied only by the leader.
-	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be taken back, unless its room is needed. 0s: not at all. The same on every node."`
+	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be undeleted, unless its space is needed earlier. 0s disables undelete. Use the same value on every node."`
 }
 
 // ISCSI holds the defaults for iSCSI sessions.
 type ISCSI struct {
-	InitiatorName string   `toml:"initiator_name" comment:"This node's own initiator name. Empty: made from its name and the cluster's."`
-	IQNPrefix     string   `toml:"iqn_prefix" comment:"Prefix of targets created by a short name."`
-	NopInterval   Duration `toml:"nop_interval" comment:"NOP-In ping of idle and busy connections. More than 1s counts as 1s."`
-	NopTimeout    Duration `toml:"nop_timeout" comment:"A connection that does not answer a ping for so long is reset and its unread bytes are discarded. More than 1s counts as 1s."`
+	InitiatorName string   `toml:"initiator_name" comment:"Initiator name of this node. Empty: generated from the node name and the cluster name."`
+	IQNPrefix     string   `toml:"iqn_prefix" comment:"IQN prefix for targets that are created with a short name."`
+	NopInterval   Duration `toml:"nop_interval" comment:"Interval between NOP-In pings, on both idle and busy connections. Values above 1s are capped at 1s."`
+	NopTimeout    Duration `toml:"nop_timeout" comment:"If a connection does not respond to a ping within this time, it is reset and its unread data is discarded. Values above 1s are capped at 1s."`
 }
 
 // longestPing is the upper limit for both the ping interval and the ping timeout. A write that is
@@ -98,7 +98,8 @@ func (i *ISCSI) Pings() (interval, timeout time.Duration, note string) {
 		more = append(more, "iscsi.nop_timeout = "+i.NopTimeout.D().String())
 	}
 	if len(more) > 0 {
-		note = fmt.Sprintf("%s is too long and counts as %v: a write stuck on one path could land after newer ones from another path",
+		note = fmt.Sprintf("%s is too long and is capped at %v, "+
+			"because a write stuck on one path could otherwise overwrite newer writes from another path",
 			strings.Join(more, ", "), longestPing)
 	}
 	return interval, timeout, note
@@ -106,28 +107,28 @@ func (i *ISCSI) Pings() (interval, timeout time.Duration, note string) {
 
 // Fence configures what the node may assume and run when it fences another node.
 type Fence struct {
-	AgentDirs     []string `toml:"agent_dirs" comment:"Folders of fence agents (programs called fence_*), in order. $PATH is not used."`
-	AssumeNoPause bool     `toml:"assume_no_pause" comment:"No node is a virtual machine, or can stop without noticing. Then a target whose lease is over by long counts as silent; otherwise only its own word, a fence agent or an operator counts."`
-	HoldOut       Duration `toml:"hold_out" comment:"How long a node that was evicted more than twice within 10 minutes is kept out; each further eviction doubles it, up to 10m. 0s: it may always come back at once. The same on every node."`
+	AgentDirs     []string `toml:"agent_dirs" comment:"Directories that are searched, in order, for fence agents (programs named fence_*). $PATH is not used."`
+	AssumeNoPause bool     `toml:"assume_no_pause" comment:"Set this only if no node is a virtual machine or can otherwise be paused. A target whose lease expired long ago is then assumed to have stopped. Otherwise fencing requires that target's acknowledgment, a fence agent or manual confirmation."`
+	HoldOut       Duration `toml:"hold_out" comment:"How long a node must wait to rejoin after it was evicted more than twice within 10 minutes. Each further eviction doubles the wait, up to 10m. 0s lets the node rejoin immediately. Use the same value on every node."`
 }
 
 // Lease overrides the profile's timeouts. A zero value selects the profile's value.
 type Lease struct {
-	TTL     Duration `toml:"ttl" comment:"Node lease. 0: by profile."`
-	TOrphan Duration `toml:"t_orphan" comment:"How long a target goes on without a node lease, where its other copies allow it. More than a control restart or an election takes."`
-	Renew   Duration `toml:"renew" comment:"Interval of renewals. 0: by profile (a tenth of the lease)."`
+	TTL     Duration `toml:"ttl" comment:"Duration of the node lease. 0: set by the profile."`
+	TOrphan Duration `toml:"t_orphan" comment:"How long a target keeps serving a volume without a node lease, if the other replicas allow it. It should be longer than a restart of the control process or a leader election."`
+	Renew   Duration `toml:"renew" comment:"Interval between lease renewals. 0: set by the profile (a tenth of the lease)."`
 }
 
 // Log configures logging.
 type Log struct {
-	Level  string `toml:"level" comment:"debug, info, warn or error."`
-	Format string `toml:"format" comment:"console or json."`
+	Level  string `toml:"level" comment:"Log level: debug, info, warn or error."`
+	Format string `toml:"format" comment:"Log format: console or json."`
 }
 
 // Priority raises the scheduling priority of the control process.
 type Priority struct {
-	Nice int  `toml:"nice" comment:"-20 to 0; tried, and a refusal is logged once."`
-	RR   bool `toml:"rr" comment:"SCHED_RR priority 10 where the system allows it."`
+	Nice int  `toml:"nice" comment:"Nice value, from -20 to 0. If the system does not allow it, the failure is logged once."`
+	RR   bool `toml:"rr" comment:"Use SCHED_RR with priority 10 if the system allows it."`
 }
 
 // Duration is a duration in Go's notation, such as "250ms" or "2s".
@@ -137,7 +138,7 @@ type Duration time.Duration
 func (d *Duration) UnmarshalText(b []byte) error {
 	v, err := time.ParseDuration(string(b))
 	if err != nil {
-		return fmt.Errorf("%q is no duration: write it as 250ms, 2s or 1m30s", string(b))
+		return fmt.Errorf("invalid duration %q: must be a value such as 250ms, 2s or 1m30s", string(b))
 	}
 	*d = Duration(v)
 	return nil
@@ -343,7 +344,7 @@ func Parse(file string, b []byte) (Config, error) {
 	unknown := md.Undecoded()
 	for i, k := range unknown {
 		if i == maxErrors {
-			errs = append(errs, &Error{File: file, Msg: fmt.Sprintf("%d more keys are unknown", len(unknown)-i)})
+			errs = append(errs, &Error{File: file, Msg: fmt.Sprintf("and %d more unknown keys", len(unknown)-i)})
 			break
 		}
 		key := k.String()
@@ -388,19 +389,20 @@ func (c *Config) check() (errs []*Error) {
 		errs = append(errs, &Error{Key: key, Msg: fmt.Sprintf(format, a...)})
 	}
 	if !nameRE.MatchString(c.Name) {
-		bad("name", "%q: 1 to 63 of a-z, 0-9, '.', '_', '-', beginning with a letter or digit", c.Name)
+		bad("name", "invalid name %q: must be 1 to 63 of the characters a-z, 0-9, '.', '_' and '-', "+
+			"and start with a letter or digit", c.Name)
 	}
 	for _, p := range []struct{ key, v string }{{"data_dir", c.DataDir}, {"run_dir", c.RunDir}} {
 		if !filepath.IsAbs(p.v) {
-			bad(p.key, "%q is no absolute path", p.v)
+			bad(p.key, "%q is not an absolute path", p.v)
 		}
 	}
 	if c.Storage.Dir != "" && !filepath.IsAbs(c.Storage.Dir) {
-		bad("storage.dir", "%q is no absolute path", c.Storage.Dir)
+		bad("storage.dir", "%q is not an absolute path", c.Storage.Dir)
 	}
 	// sun_path holds 108 bytes, including the terminating NUL.
 	if n := len(filepath.Join(c.RunDir, "clusterd-storage.sock")); n > 107 {
-		bad("run_dir", "too long by %d bytes for the name of a socket (107)", n-107)
+		bad("run_dir", "the path is %d bytes too long for the sockets in it (a socket path is limited to 107 bytes)", n-107)
 	}
 	oneOf := func(key, v string, of ...string) {
 		for _, o := range of {
@@ -408,7 +410,7 @@ func (c *Config) check() (errs []*Error) {
 				return
 			}
 		}
-		bad(key, "%q: must be one of %s", v, strings.Join(of, ", "))
+		bad(key, "invalid value %q: must be one of %s", v, strings.Join(of, ", "))
 	}
 	oneOf("profile", c.Profile, "fast", "normal", "wan")
 	oneOf("storage.cache", c.Storage.Cache, "direct", "sync", "buffered")
@@ -419,24 +421,24 @@ func (c *Config) check() (errs []*Error) {
 		bad("iscsi.initiator_name", "%q: %s", c.ISCSI.InitiatorName, why)
 	}
 	if c.Roles.Witness && (c.Roles.Storage || c.Roles.Host) {
-		bad("roles.witness", "a witness has a vote and nothing else: set storage and host to false")
+		bad("roles.witness", "a witness only votes: set roles.storage and roles.host to false")
 	}
 	if c.Roles.Witness && !c.Roles.Voter {
 		bad("roles.voter", "a witness must be a voter")
 	}
 	if c.Roles.Storage && len(c.Listen.ISCSI) == 0 {
-		bad("listen.iscsi", "a storage node needs a portal")
+		bad("listen.iscsi", "a storage node requires at least one portal")
 	}
 	if !c.Roles.Storage && !c.Roles.Host && !c.Roles.Voter {
-		bad("roles.voter", "a node without any role does nothing")
+		bad("roles.voter", "the node has no role: enable at least one of voter, storage and host")
 	}
 	c.checkTimes(bad)
 	if !strings.HasPrefix(c.ISCSI.IQNPrefix, "iqn.") {
-		bad("iscsi.iqn_prefix", "%q: must begin with iqn.YYYY-MM.", c.ISCSI.IQNPrefix)
+		bad("iscsi.iqn_prefix", "invalid prefix %q: must start with iqn.YYYY-MM.", c.ISCSI.IQNPrefix)
 	}
 	c.checkSelfFence(bad)
 	if c.Priority.Nice < -20 || c.Priority.Nice > 0 {
-		bad("priority.nice", "%d: must be -20 to 0", c.Priority.Nice)
+		bad("priority.nice", "invalid value %d: must be between -20 and 0", c.Priority.Nice)
 	}
 	return errs
 }
@@ -446,14 +448,14 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 	addr := func(key, v string) {
 		h, p, err := net.SplitHostPort(v)
 		if err != nil {
-			bad(key, "%q is no HOST:PORT", v)
+			bad(key, "invalid address %q: must be HOST:PORT", v)
 			return
 		}
 		if n, err := strconv.Atoi(p); err != nil || n < 1 || n > 65535 {
-			bad(key, "%q: the port must be 1 to 65535", v)
+			bad(key, "invalid address %q: the port must be between 1 and 65535", v)
 		}
 		if h != "" && net.ParseIP(h) == nil && !nameRE.MatchString(h) {
-			bad(key, "%q: %q is neither an address nor a name", v, h)
+			bad(key, "invalid address %q: %q is neither an IP address nor a host name", v, h)
 		}
 	}
 	addr("listen.api", c.Listen.API)
@@ -466,9 +468,10 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 		addr("listen.iscsi", a)
 	}
 	seen := map[string]string{}
-	for _, l := range []struct{ key, v string }{{"listen.api", c.Listen.API}, {"listen.raft", c.Listen.Raft}, {"listen.gossip", c.Listen.Gossip}, {"listen.replica", c.ReplicaAddr()}, {"listen.locks", c.LocksAddr()}} {
+	for _, l := range []struct{ key, v string }{{"listen.api", c.Listen.API}, {"listen.raft", c.Listen.Raft},
+		{"listen.gossip", c.Listen.Gossip}, {"listen.replica", c.ReplicaAddr()}, {"listen.locks", c.LocksAddr()}} {
 		if o := seen[l.v]; o != "" {
-			bad(l.key, "%q is taken by %s", l.v, o)
+			bad(l.key, "address %q is already used by %s", l.v, o)
 		}
 		seen[l.v] = l.key
 	}
@@ -480,25 +483,26 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 func (c *Config) checkTimes(bad func(key, format string, a ...any)) {
 	t := c.Times()
 	if t.TTL < 500*time.Millisecond || t.TTL > time.Minute {
-		bad("lease.ttl", "%v: must be 500ms to 1m", t.TTL)
+		bad("lease.ttl", "invalid value %v: must be between 500ms and 1m", t.TTL)
 	}
 	if t.Renew < 20*time.Millisecond || t.Renew > t.TTL/4 {
-		bad("lease.renew", "%v: must be 20ms to a quarter of the lease (%v), so that a lost renewal costs nothing", t.Renew, t.TTL)
+		bad("lease.renew", "invalid value %v: must be between 20ms and a quarter of the lease (%v), "+
+			"so that the lease survives a lost renewal", t.Renew, t.TTL)
 	}
 	if t.TOrphan < 0 || t.TOrphan > 10*time.Minute {
-		bad("lease.t_orphan", "%v: must be 0 to 10m", t.TOrphan)
+		bad("lease.t_orphan", "invalid value %v: must be between 0s and 10m", t.TOrphan)
 	}
 	if k := c.Storage.KeepDeleted.D(); k < 0 || k > 366*24*time.Hour {
-		bad("storage.keep_deleted", "%v: must be 0s to 8784h, which is a year", k)
+		bad("storage.keep_deleted", "invalid value %v: must be between 0s and 8784h (one year)", k)
 	}
 	if h := c.Fence.HoldOut.D(); h < 0 || h > 10*time.Minute {
-		bad("fence.hold_out", "%v: must be 0s to 10m", h)
+		bad("fence.hold_out", "invalid value %v: must be between 0s and 10m", h)
 	}
 	if n := c.ISCSI.NopInterval.D(); n < 100*time.Millisecond || n > time.Minute {
-		bad("iscsi.nop_interval", "%v: must be 100ms to 1m", n)
+		bad("iscsi.nop_interval", "invalid value %v: must be between 100ms and 1m", n)
 	}
 	if n := c.ISCSI.NopTimeout.D(); n < 100*time.Millisecond || n > time.Minute {
-		bad("iscsi.nop_timeout", "%v: must be 100ms to 1m", n)
+		bad("iscsi.nop_timeout", "invalid value %v: must be between 100ms and 1m", n)
 	}
 }
 

@@ -39,29 +39,40 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"wrong table", "name = \"n1\"\napi = \"x\"\n", "f:2: api: unknown key; did you mean listen.api?"},
 		{"syntax", "name = \"n1\"\nprofile = \n", "f:2: profile"},
 		{"type", "name = 3\n", "f:1: name"},
-		{"value", "name = \"n1\"\nprofile = \"slow\"\n", "f:2: profile: \"slow\": must be one of fast, normal, wan"},
+		{"value", "name = \"n1\"\nprofile = \"slow\"\n", "f:2: profile: invalid value \"slow\": must be one of fast, normal, wan"},
 		{"duration", "name = \"n1\"\n[lease]\nttl = \"2 sec\"\n", "f:3: lease.ttl"},
-		{"renew too slow", "name = \"n1\"\n[lease]\nrenew = \"1s\"\n", "f:3: lease.renew: 1s: must be 20ms to a quarter"},
+		{"renew too slow", "name = \"n1\"\n[lease]\nrenew = \"1s\"\n",
+			"f:3: lease.renew: invalid value 1s: must be between 20ms and a quarter"},
 		{"witness", "name = \"n1\"\n[roles]\nwitness = true\n", "f:3: roles.witness"},
 		{"port", "name = \"n1\"\n[listen]\napi = \":0\"\n", "f:3: listen.api"},
-		{"name", "name = \"n 1\"\n", "f:1: name: \"n 1\""},
+		{"name", "name = \"n 1\"\n", "f:1: name: invalid name \"n 1\""},
 		{"relative", "name = \"n1\"\ndata_dir = \"x\"\n", "f:2: data_dir"},
-		{"watchdog under the lease", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2s\"\n", "f:4: watchdog.timeout: 2s: must be whole seconds, and more than the node lease (2s)"},
+		{"watchdog under the lease", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2s\"\n",
+			"f:4: watchdog.timeout: invalid value 2s: must be whole seconds and longer than the node lease (2s)"},
 		{"half seconds", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2500ms\"\n", "f:4: watchdog.timeout"},
-		{"sbd without a watchdog", "name = \"n1\"\n[sbd]\ndevices = [\"/a\"]\n", "f:3: sbd.devices: they need watchdog.device"},
-		{"four sbd devices", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/b\", \"/c\", \"/d\"]\n", "f:3: sbd.devices: 4 devices"},
-		{"one sbd device twice", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/a\"]\n", "f:3: sbd.devices: \"/a\" is there twice"},
-		{"heuristic", "name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nscore = 1\n", "f:4: qdisk.heuristic: heuristic 1 has no program"},
-		{"score", "name = \"n1\"\n[qdisk]\ndevice = \"/a\"\nmin_score = 2\n[[qdisk.heuristic]]\nprogram = \"true\"\n", "f:4: qdisk.min_score: 2: all heuristics together score 1"},
-		{"unknown key of a heuristic", "name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nprogram = \"true\"\nsore = 1\n", "f:6: qdisk.heuristic.sore: unknown key"},
+		{"sbd without a watchdog", "name = \"n1\"\n[sbd]\ndevices = [\"/a\"]\n", "f:3: sbd.devices: SBD requires watchdog.device"},
+		{"four sbd devices", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/b\", \"/c\", \"/d\"]\n",
+			"f:3: sbd.devices: too many devices: 4"},
+		{"one sbd device twice", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/a\"]\n",
+			"f:3: sbd.devices: device \"/a\" is empty or listed twice"},
+		{"heuristic", "name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nscore = 1\n",
+			"f:4: qdisk.heuristic: heuristic 1 has no program"},
+		{"score", "name = \"n1\"\n[qdisk]\ndevice = \"/a\"\nmin_score = 2\n[[qdisk.heuristic]]\nprogram = \"true\"\n",
+			"f:4: qdisk.min_score: invalid value 2: must be between 0 and the total score of all heuristics (1)"},
+		{"unknown key of a heuristic",
+			"name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nprogram = \"true\"\nsore = 1\n",
+			"f:6: qdisk.heuristic.sore: unknown key"},
 		{"deleted volumes", "name = \"n1\"\n[storage]\nkeep_deleted = \"-1s\"\n",
-			"f:3: storage.keep_deleted: -1s: must be 0s to 8784h, which is a year"},
-		{"hold-out", "name = \"n1\"\n[fence]\nhold_out = \"11m\"\n", "f:3: fence.hold_out: 11m0s: must be 0s to 10m"},
-		{"advertise with a port", "name = \"n1\"\n[listen]\nadvertise = \"192.0.2.1:7420\"\n", "f:3: listen.advertise: \"192.0.2.1:7420\": an address without a port"},
+			"f:3: storage.keep_deleted: invalid value -1s: must be between 0s and 8784h (one year)"},
+		{"hold-out", "name = \"n1\"\n[fence]\nhold_out = \"11m\"\n",
+			"f:3: fence.hold_out: invalid value 11m0s: must be between 0s and 10m"},
+		{"advertise with a port", "name = \"n1\"\n[listen]\nadvertise = \"192.0.2.1:7420\"\n",
+			"f:3: listen.advertise: \"192.0.2.1:7420\": must be an address without a port"},
 		{"advertise", "name = \"n1\"\n[listen]\nadvertise = \"host 1\"\n", "f:3: listen.advertise"},
-		{"two initiator names", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a,iqn.2026-01.x:b\"\n", "one name"},
+		{"two initiator names", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a,iqn.2026-01.x:b\"\n", "a single name"},
 		{"initiator name", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a b\"\n", "f:3: iscsi.initiator_name"},
-		{"same port", "name = \"n1\"\n[listen]\napi = \":1\"\nraft = \":1\"\n", "f:4: listen.raft: \":1\" is taken by listen.api"},
+		{"same port", "name = \"n1\"\n[listen]\napi = \":1\"\nraft = \":1\"\n",
+			"f:4: listen.raft: address \":1\" is already used by listen.api"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Parse("f", []byte(c.in))
@@ -79,7 +90,8 @@ func TestPastedValues(t *testing.T) {
 		{"[2001:db8::1]", "InitiatorName=" + iqn, "2001:db8::1"},
 		{"n1.example", " InitiatorName = " + iqn + " ", "n1.example"},
 	} {
-		got, err := Parse("f", fmt.Appendf(nil, "name = \"n1\"\n[listen]\nadvertise = %q\n[iscsi]\ninitiator_name = %q\n", c.advertise, c.initiator))
+		got, err := Parse("f", fmt.Appendf(nil, "name = \"n1\"\n[listen]\nadvertise = %q\n[iscsi]\ninitiator_name = %q\n",
+			c.advertise, c.initiator))
 		if err != nil || got.Listen.Advertise != c.wantAdvertise || got.ISCSI.InitiatorName != iqn {
 			t.Errorf("%q, %q: read as %q, %q: %v", c.advertise, c.initiator, got.Listen.Advertise, got.ISCSI.InitiatorName, err)
 		}
@@ -123,7 +135,8 @@ func TestForms(t *testing.T) {
 	t.Parallel()
 	const sample = "# node one\nname = \"n1\"\ndata_dir = \"/var/lib/x\"\n\n[listen]\napi = \"192.0.2.1:7420\"\n"
 	textfiletest.Check(t, sample, "#", "", func(file []byte) (Config, error) { return Parse("f", file) })
-	if _, err := Parse("f", []byte(strings.Replace(sample, `"n1"`, "“n1”", 1))); err == nil || !strings.Contains(err.Error(), "f:2: ") || !strings.Contains(err.Error(), "typographic quotation mark") {
+	if _, err := Parse("f", []byte(strings.Replace(sample, `"n1"`, "“n1”", 1))); err == nil ||
+		!strings.Contains(err.Error(), "f:2: ") || !strings.Contains(err.Error(), "typographic quotation mark") {
 		t.Error(err)
 	}
 }

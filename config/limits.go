@@ -17,7 +17,8 @@ const (
 // cost grows with the square of the depth and length of keys. Syntax errors are left to the parser.
 func checkLimits(file, text string) error {
 	if len(text) > maxTOML {
-		return &Error{File: file, Msg: fmt.Sprintf("the text has %d bytes, and the limit for TOML is %d KiB", len(text), maxTOML>>10)}
+		return &Error{File: file,
+			Msg: fmt.Sprintf("the file is too large: %d bytes, but the limit for TOML is %d KiB", len(text), maxTOML>>10)}
 	}
 	// length and dots describe the key or value that is being read.
 	depth, length, dots, inValue := 0, 0, 0, false

@@ -27,7 +27,7 @@ func TestExcessiveTOMLIsRefusedBriefly(t *testing.T) {
 		"long key":                 {strings.Repeat("a", n) + " = 1", "a key is longer than 256"},
 		"long table":               {"a = [1]\n['" + strings.Repeat("a", n) + "']", "f:2: a key is longer than 256"},
 		"large file":               {strings.Repeat("\n", 300<<10), "the limit for TOML is 256 KiB"},
-		"many unknown keys":        {unknown.String(), "980 more keys are unknown"},
+		"many unknown keys":        {unknown.String(), "980 more unknown keys"},
 		"long value":               {"profile = '" + strings.Repeat("a", 100*n) + "'", "f:1: profile"},
 	} {
 		_, err := config.Parse("f", []byte(c.text))

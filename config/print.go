@@ -13,9 +13,9 @@ import (
 // Print writes c as a commented file that Parse reads back as c.
 func Print(w io.Writer, c Config) error {
 	var b bytes.Buffer
-	b.WriteString("# clusterd's configuration (TOML). Every value shown is what an empty file means.\n")
-	b.WriteString("# An unknown key is an error. What the cluster agrees on (targets, volumes, ACLs)\n")
-	b.WriteString("# is not here: see clusteradm(8).\n\n")
+	b.WriteString("# Configuration of clusterd (TOML). All values shown are the defaults.\n")
+	b.WriteString("# An unknown key is an error. Cluster-wide settings (targets, volumes, ACLs)\n")
+	b.WriteString("# are not stored here: see clusteradm(8).\n\n")
 	v := reflect.ValueOf(c)
 	if err := fields(&b, v); err != nil {
 		return err

@@ -25,9 +25,9 @@ func nameFault(s string) string {
 	case s == "":
 		return ""
 	case len(s) > 223:
-		return "longer than 223 bytes"
+		return "must be at most 223 bytes long"
 	case strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == 0x7f || strings.ContainsRune(`",;=`, r) }):
-		return "a host has one name, without blanks, quotes, commas or '='; copy it from /etc/iscsi/initiatorname.iscsi"
+		return "must be a single name without spaces, quotes, commas or '='; copy it from /etc/iscsi/initiatorname.iscsi"
 	}
 	return ""
 }
@@ -38,7 +38,7 @@ func hostFault(s string) string {
 	case s == "" || net.ParseIP(s) != nil || nameRE.MatchString(strings.ToLower(s)):
 		return ""
 	case strings.Contains(s, ":"):
-		return "an address without a port is wanted; the ports are those of listen.api and its neighbours"
+		return "must be an address without a port; the ports are set by listen.api and the other listen keys"
 	}
-	return "neither an IP address nor a name"
+	return "must be an IP address or a host name"
 }

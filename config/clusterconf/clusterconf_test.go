@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile/textfiletest"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
 
 func golden(t *testing.T, name, got string) {
 	t.Helper()
@@ -54,7 +54,8 @@ func full(t *testing.T) *Config {
 func TestParse(t *testing.T) {
 	t.Parallel()
 	c := full(t)
-	if c.Name != "alpha" || c.Version != 42 || c.Cman.TwoNode || c.Cman.ExpectedVotes != 3 || c.Cman.Multicast != "239.192.0.1" || c.Totem.Token != 21*time.Second || c.Lease() != 21*time.Second {
+	if c.Name != "alpha" || c.Version != 42 || c.Cman.TwoNode || c.Cman.ExpectedVotes != 3 ||
+		c.Cman.Multicast != "239.192.0.1" || c.Totem.Token != 21*time.Second || c.Lease() != 21*time.Second {
 		t.Errorf("%+v %+v", c.Cman, c.Totem)
 	}
 	q := *c.Quorumd
@@ -85,7 +86,8 @@ func TestParse(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"ipaddr": "192.0.2.1", "login": "apc"}, d.Args.Map("passwd")); diff != "" {
 		t.Error(diff)
 	}
-	if len(c.RM.Services) != 2 || c.RM.Services[0].Domain != "db" || c.RM.Domains[0].Nodes[1].Priority != 2 || len(c.RM.Resources) != 2 {
+	if len(c.RM.Services) != 2 || c.RM.Services[0].Domain != "db" || c.RM.Domains[0].Nodes[1].Priority != 2 ||
+		len(c.RM.Resources) != 2 {
 		t.Errorf("%+v", c.RM)
 	}
 }
@@ -121,7 +123,8 @@ const two = `<cluster name="a" config_version="1"><cman two_node="1" expected_vo
 func TestTwoNode(t *testing.T) {
 	t.Parallel()
 	for dev, want := range map[string]Weight{"scsi": Changed, "apc": Refused} {
-		c, _, err := Parse("f", []byte(fmt.Sprintf(two, `<fence><method name="1"><device name="`+dev+`"/></method></fence>`)), Options{})
+		c, _, err := Parse("f",
+			[]byte(fmt.Sprintf(two, `<fence><method name="1"><device name="`+dev+`"/></method></fence>`)), Options{})
 		if err != nil || c.Validate() != nil {
 			t.Fatal(err)
 		}
@@ -152,10 +155,11 @@ func TestNoMethod(t *testing.T) {
 		}
 		return strings.Join(s, "|")
 	}
-	if got := text(map[string]bool{"n1": true}); got != "it is cut off at the targets|its failure waits for an operator (clusteradm fence_manual n2)" {
+	if got := text(map[string]bool{"n1": true}); got != "target-level fencing is used|if the node fails, "+
+		"manual confirmation is required (clusteradm fence_manual n2)" {
 		t.Error(got)
 	}
-	if got := text(nil); !strings.Contains(got, "if it has an initiator name") {
+	if got := text(nil); !strings.Contains(got, "if the node has an initiator name") {
 		t.Error(got)
 	}
 }
@@ -168,35 +172,39 @@ func TestErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ from, to, want string }{
-		{`post_join_delay="20"`, `post_join_dealy="20"`, `f:12: <fence_daemon> has no attribute post_join_dealy; is it post_join_delay?`},
-		{`<gfs_controld enable`, `<gfs_contrld enable`, `f:14: <cluster> has no element <gfs_contrld>; is it gfs_controld?`},
-		{`nodeid="3"`, ``, `f:36: <clusternode> needs the attribute nodeid`},
-		{`nodeid="3"`, `nodeid="two"`, `f:36: <clusternode> nodeid="two": a whole number from 1 on is needed`},
+		{`post_join_delay="20"`, `post_join_dealy="20"`,
+			`f:12: <fence_daemon> has an unknown attribute post_join_dealy; did you mean post_join_delay?`},
+		{`<gfs_controld enable`, `<gfs_contrld enable`,
+			`f:14: <cluster> contains an unknown element <gfs_contrld>; did you mean gfs_controld?`},
+		{`nodeid="3"`, ``, `f:36: <clusternode> requires the attribute nodeid`},
+		{`nodeid="3"`, `nodeid="two"`, `f:36: <clusternode> nodeid="two": must be an integer of at least 1`},
 		{`token="21000"`, `token="-1"`, `f:7: <totem> token="-1"`},
-		{`ordered="1"`, `ordered="maybe"`, `f:46: <failoverdomain> ordered="maybe": 0 or 1 is needed`},
+		{`ordered="1"`, `ordered="maybe"`, `f:46: <failoverdomain> ordered="maybe": must be 0 or 1`},
 		{`config_version="42"`, `config_version="0"`, `f:3: <cluster> config_version="0"`},
-		{`<dlm log`, `<dlm/><dlm log`, `f:13: <cluster> has the element <dlm> twice`},
+		{`<dlm log`, `<dlm/><dlm log`, `f:13: <cluster> contains the element <dlm> twice`},
 		{`nodeid="3"`, `nodeid="3" nodeid="4"`, `f:36: <clusternode> has the attribute nodeid twice`},
 		{`</cluster>`, ``, `f:63: unexpected EOF`},
-		{`<clusternodes>`, `<clusternodes>hello`, `f:16: text in <clusternodes>`},
-		{`<clusternodes>`, `<clusternodes><x:clusternode/>`, `f:16: <clusternodes> has no element <x:clusternode>`},
+		{`<clusternodes>`, `<clusternodes>hello`, `f:16: unexpected text in <clusternodes>`},
+		{`<clusternodes>`, `<clusternodes><x:clusternode/>`, `f:16: <clusternodes> contains an unknown element <x:clusternode>`},
 		{`<cluster name`, `<klaster name`, `f:`},
 		// Validate detects the following mistakes.
 		{`nodeid="3"`, `nodeid="2"`, `f:36: nodes n2 and n3 have the same nodeid 2`},
-		{`name="n3"`, `name="n2"`, `f:36: node n2 is there twice`},
-		{`<device name="pdu2" port="1" action="off"/>`, `<device name="pdu9"/>`, `f:21: method power of node n1: no fencedevice is called pdu9`},
-		{`<unfence><device name="scsi"`, `<unfence><device name="s"`, `f:34: unfence of node n2: no fencedevice is called s`},
-		{`agent="fence_scsi"`, `agent="scsi"`, `f:41: fence device scsi: "scsi" is no name of a fence agent`},
-		{`name="pdu2" agent`, `name="pdu1" agent`, `f:40: fence device pdu1 is there twice`},
-		{`<method name="hand">`, `<method name="power">`, `f:25: node n1 has the method power twice`},
-		{`expected_votes="3"`, `expected_votes="1" two_node="1"`, `f:4: two_node=1 needs expected_votes=1 and two nodes; there are 3`},
-		{`label="qdisk"`, ``, `f:8: <quorumd> needs device or label`},
-		{`min_score="2"`, `min_score="9"`, `f:8: min_score 9 is more than all heuristics together have (3)`},
-		{`<failoverdomainnode name="n2"`, `<failoverdomainnode name="n7"`, `f:46: failover domain db: no node is called n7`},
-		{`<fs ref="data">`, `<fs ref="dat">`, `f:57: <fs ref="dat">: there is no such resource`},
+		{`name="n3"`, `name="n2"`, `f:36: node n2 is defined twice`},
+		{`<device name="pdu2" port="1" action="off"/>`, `<device name="pdu9"/>`,
+			`f:21: method power of node n1: fence device "pdu9" is not defined`},
+		{`<unfence><device name="scsi"`, `<unfence><device name="s"`, `f:34: unfence of node n2: fence device "s" is not defined`},
+		{`agent="fence_scsi"`, `agent="scsi"`, `f:41: fence device scsi: invalid agent "scsi"`},
+		{`name="pdu2" agent`, `name="pdu1" agent`, `f:40: fence device pdu1 is defined twice`},
+		{`<method name="hand">`, `<method name="power">`, `f:25: node n1 defines fence method power twice`},
+		{`expected_votes="3"`, `expected_votes="1" two_node="1"`,
+			`f:4: two_node=1 requires two nodes and expected_votes=1, but the node count is 3`},
+		{`label="qdisk"`, ``, `f:8: <quorumd> requires a device or label`},
+		{`min_score="2"`, `min_score="9"`, `f:8: min_score 9 exceeds the total score of all heuristics (3)`},
+		{`<failoverdomainnode name="n2"`, `<failoverdomainnode name="n7"`, `f:46: failover domain db: node "n7" is not defined`},
+		{`<fs ref="data">`, `<fs ref="dat">`, `f:57: <fs ref="dat">: the referenced resource is not defined`},
 		{`depend="service:mysql"`, `depend="mysql"`, `f:60: service web depends on mysql`},
-		{`recovery="relocate"`, `recovery="pray"`, `f:56: service mysql: recovery="pray"`},
-		{`name="alpha"`, `name="al pha"`, `f:3: the cluster's name "al pha"`},
+		{`recovery="relocate"`, `recovery="pray"`, `f:56: service mysql: invalid recovery "pray"`},
+		{`name="alpha"`, `name="al pha"`, `f:3: invalid cluster name "al pha"`},
 	} {
 		if strings.Count(string(b), c.from) < 1 {
 			t.Fatalf("%q is not in the file", c.from)
@@ -214,7 +222,8 @@ func TestErrors(t *testing.T) {
 
 func TestLenient(t *testing.T) {
 	t.Parallel()
-	b := []byte("<cluster name='a' config_version='1' nmae='b'>\n<cmann/><clusternodes><clusternode name='n1' nodeid='1'/></clusternodes></cluster>")
+	b := []byte("<cluster name='a' config_version='1' nmae='b'>\n<cmann/><clusternodes><clusternode name='n1' " +
+		"nodeid='1'/></clusternodes></cluster>")
 	c, warn, err := Parse("f", b, Options{Lenient: true})
 	if err != nil || len(warn) != 2 || warn[0].Line != 1 || warn[1].Line != 2 || strings.Contains(string(c.Export()), "cmann") {
 		t.Errorf("%v, %v", warn, err)
@@ -232,14 +241,15 @@ func TestLenient(t *testing.T) {
 // the RHEL 6 tools.
 func TestManualPages(t *testing.T) {
 	t.Parallel()
-	const head, tail = `<cluster name="a" config_version="1">`, `<clusternodes><clusternode name="n1" nodeid="1"/></clusternodes></cluster>`
+	const head, tail = `<cluster name="a" config_version="1">`,
+		`<clusternodes><clusternode name="n1" nodeid="1"/></clusternodes></cluster>`
 	for section, note := range map[string]string{
-		`<cman><multicast addr="239.255.1.1"/><altmulticast addr="239.255.2.1" port="5405" ttl="2"/></cman>`: "altmulticast 239.255.2.1: there are no redundant rings",
-		`<aisexec user="root" group="root"/>`: "<aisexec>: there is no corosync",
-		`<uidgid uid="ha" gid="ha"/>`:         "<uidgid>: there is no corosync",
-		`<event delivery_queue_size="1000"/>`: "<event>: there is no corosync",
+		`<cman><multicast addr="239.255.1.1"/><altmulticast addr="239.255.2.1" port="5405" ttl="2"/></cman>`: "altmulticast 239.255.2.1: redundant rings are not supported",
+		`<aisexec user="root" group="root"/>`: "<aisexec>: corosync is not used",
+		`<uidgid uid="ha" gid="ha"/>`:         "<uidgid>: corosync is not used",
+		`<event delivery_queue_size="1000"/>`: "<event>: corosync is not used",
 		`<logging to_file="no"/>`:             "<logging>: logging is set in",
-		`<totem vsftype="none" token="10000" token_retransmits_before_loss_const="20" join="60" consensus="4800" rrp_mode="none"/>`: "vsftype=none: there is no totem",
+		`<totem vsftype="none" token="10000" token_retransmits_before_loss_const="20" join="60" consensus="4800" rrp_mode="none"/>`: "vsftype=none: the totem protocol is not used",
 	} {
 		c, _, err := Parse("f", []byte(head+section+tail), Options{})
 		if err == nil {
@@ -263,7 +273,8 @@ func TestManualPages(t *testing.T) {
 func TestNodesWithoutNumbers(t *testing.T) {
 	t.Parallel()
 	b := []byte(`<cluster name="a" config_version="1"><clusternodes><clusternode name="n1"/><clusternode name="n2" nodeid="1"/><clusternode name="n3" nodeid=""/></clusternodes></cluster>`)
-	if _, _, err := Parse("f", b, Options{}); err == nil || !strings.Contains(err.Error(), "number the nodes from 1 on, or pass over it with --lenient") {
+	if _, _, err := Parse("f", b, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "number the nodes starting at 1, or use --lenient") {
 		t.Error(err)
 	}
 	c, warn, err := Parse("f", b, Options{Lenient: true})
@@ -274,7 +285,8 @@ func TestNodesWithoutNumbers(t *testing.T) {
 
 func TestForms(t *testing.T) {
 	t.Parallel()
-	const sample = "<?xml version=\"1.0\"?>\n<cluster name=\"demo\" config_version=\"1\">\n<clusternodes>\n<clusternode name=\"n1\" nodeid=\"1\"/>\n</clusternodes>\n</cluster>\n"
+	const sample = "<?xml version=\"1.0\"?>\n<cluster name=\"demo\" " +
+		"config_version=\"1\">\n<clusternodes>\n<clusternode name=\"n1\" nodeid=\"1\"/>\n</clusternodes>\n</cluster>\n"
 	read := func(file []byte) (string, error) {
 		c, _, err := Parse("f", file, Options{})
 		if err != nil {
@@ -307,8 +319,10 @@ func TestForms(t *testing.T) {
 func TestLimits(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]string{
-		"size": strings.Repeat(" ", MaxFile+1), "depth": strings.Repeat("<cluster>", maxDepth+1), "empty": "", "two": "<cluster/><cluster/>",
-		"entity": `<!DOCTYPE x [<!ENTITY a "aaaa">]><cluster name="&a;" config_version="1"/>`, "encoding": `<?xml version="1.0" encoding="utf-16"?><cluster/>`,
+		"size": strings.Repeat(" ", MaxFile+1), "depth": strings.Repeat("<cluster>", maxDepth+1), "empty": "",
+		"two":      "<cluster/><cluster/>",
+		"entity":   `<!DOCTYPE x [<!ENTITY a "aaaa">]><cluster name="&a;" config_version="1"/>`,
+		"encoding": `<?xml version="1.0" encoding="utf-16"?><cluster/>`,
 	} {
 		if _, _, err := Parse("f", []byte(s), Options{}); err == nil {
 			t.Errorf("%s is read", name)
@@ -366,10 +380,12 @@ func TestTheOrderOfResources(t *testing.T) {
 		}
 		return strings.Join(out, " ")
 	}
-	if got := ids(tree.Starts()); got != "service:s lvm:vg fs:data fs:in nfsexport:e nfsclient:c ip:192.0.2.1 script:b fs:a smb:smb script:sh apache:last" {
+	if got := ids(tree.Starts()); got != "service:s lvm:vg fs:data fs:in nfsexport:e nfsclient:c ip:192.0.2.1 "+
+		"script:b fs:a smb:smb script:sh apache:last" {
 		t.Errorf("start: %s", got)
 	}
-	if got := ids(tree.Stops()); got != "apache:last script:sh fs:a script:b ip:192.0.2.1 smb:smb nfsclient:c nfsexport:e fs:in fs:data lvm:vg service:s" {
+	if got := ids(tree.Stops()); got != "apache:last script:sh fs:a script:b ip:192.0.2.1 smb:smb nfsclient:c "+
+		"nfsexport:e fs:in fs:data lvm:vg service:s" {
 		t.Errorf("stop: %s", got)
 	}
 	client := tree.Starts()[5]

@@ -167,13 +167,14 @@ func Parse(file string, b []byte, o Options) (*Config, []Warning, error) {
 		return nil, nil, err
 	}
 	if root.Name != "cluster" {
-		return nil, nil, &Error{file, root.Line, fmt.Sprintf("the file begins with <%s>: a cluster.conf begins with <cluster>", root.Name)}
+		return nil, nil, &Error{file, root.Line,
+			fmt.Sprintf("the root element is <%s>: the root element of a cluster.conf must be <cluster>", root.Name)}
 	}
 	p := &parser{file: file}
 	var warn []Warning
 	unknown := p.bad
 	if o.Lenient {
-		unknown = func(line int, why string) { warn = append(warn, Warning{line, why + "; passed over"}) }
+		unknown = func(line int, why string) { warn = append(warn, Warning{line, why + "; ignored"}) }
 		warn = numberNodes(root)
 	}
 	schema.check(root, unknown, p.bad)
@@ -205,7 +206,7 @@ func numberNodes(root *Element) []Warning {
 			next++
 		}
 		n.Attrs = append(without(n.Attrs, "nodeid"), Attr{"nodeid", strconv.Itoa(next)})
-		out = append(out, Warning{n.Line, fmt.Sprintf("<clusternode> %s has no nodeid; it is taken as %d", n.attr("name"), next)})
+		out = append(out, Warning{n.Line, fmt.Sprintf("<clusternode> %s has no nodeid; using %d", n.attr("name"), next)})
 		next++
 	}
 	return out
@@ -228,7 +229,7 @@ func (p *parser) err() error {
 	var out []error
 	for i, e := range p.errs {
 		if i == maxErrs {
-			out = append(out, fmt.Errorf("and %d more", len(p.errs)-i))
+			out = append(out, fmt.Errorf("and %d more errors", len(p.errs)-i))
 			break
 		}
 		out = append(out, e)
@@ -245,7 +246,7 @@ func (p *parser) number(e *Element, name string, low, def int) int {
 	}
 	n, err := strconv.Atoi(strings.TrimSpace(s))
 	if err != nil || n < low || n > 1<<30 {
-		p.bad(e.Line, fmt.Sprintf("<%s> %s=%q: a whole number from %d on is needed", e.Name, name, s, low))
+		p.bad(e.Line, fmt.Sprintf("<%s> %s=%q: must be an integer of at least %d", e.Name, name, s, low))
 		return def
 	}
 	return n
@@ -258,7 +259,7 @@ func (p *parser) flag(e *Element, name string) bool {
 	case "1", "yes", "on", "true":
 		return true
 	default:
-		p.bad(e.Line, fmt.Sprintf("<%s> %s=%q: 0 or 1 is needed", e.Name, name, s))
+		p.bad(e.Line, fmt.Sprintf("<%s> %s=%q: must be 0 or 1", e.Name, name, s))
 		return false
 	}
 }
@@ -268,7 +269,8 @@ func (p *parser) config(root *Element) *Config {
 	for _, e := range root.Children {
 		switch e.Name {
 		case "cman":
-			c.Cman = Cman{Line: e.Line, TwoNode: p.flag(e, "two_node"), ExpectedVotes: p.number(e, "expected_votes", 1, 0), Attrs: e.Attrs}
+			c.Cman = Cman{Line: e.Line, TwoNode: p.flag(e, "two_node"),
+				ExpectedVotes: p.number(e, "expected_votes", 1, 0), Attrs: e.Attrs}
 			p.number(e, "port", 1, 0)
 			p.number(e, "cluster_id", 0, 0)
 			p.number(e, "quorum_dev_poll", 0, 0)
@@ -280,11 +282,15 @@ func (p *parser) config(root *Element) *Config {
 		case "quorumd":
 			c.Quorumd = p.quorumd(e)
 		case "fence_daemon":
-			f := FenceDaemon{Line: e.Line, CleanStart: p.flag(e, "clean_start"), SkipUndefined: p.flag(e, "skip_undefined"), OverridePath: e.attr("override_path")}
+			f := FenceDaemon{Line: e.Line, CleanStart: p.flag(e, "clean_start"),
+				SkipUndefined: p.flag(e, "skip_undefined"), OverridePath: e.attr("override_path")}
 			// For fenced, -1 means "wait indefinitely".
-			f.PostJoinDelay, f.postJoinSet = time.Duration(p.number(e, "post_join_delay", -1, 0))*time.Second, has(e, "post_join_delay")
-			f.PostFailDelay, f.postFailSet = time.Duration(p.number(e, "post_fail_delay", 0, 0))*time.Second, has(e, "post_fail_delay")
-			f.OverrideTime, f.overrideT = time.Duration(p.number(e, "override_time", 0, 0))*time.Second, has(e, "override_time")
+			f.PostJoinDelay, f.postJoinSet = time.Duration(p.number(e, "post_join_delay", -1, 0))*time.Second,
+				has(e, "post_join_delay")
+			f.PostFailDelay, f.postFailSet = time.Duration(p.number(e, "post_fail_delay", 0, 0))*time.Second,
+				has(e, "post_fail_delay")
+			f.OverrideTime, f.overrideT = time.Duration(p.number(e, "override_time", 0, 0))*time.Second,
+				has(e, "override_time")
 			c.Fence = f
 		case "clusternodes":
 			for _, n := range e.Children {
@@ -292,7 +298,8 @@ func (p *parser) config(root *Element) *Config {
 			}
 		case "fencedevices":
 			for _, d := range e.Children {
-				c.Devices = append(c.Devices, FenceDevice{d.Line, d.attr("name"), d.attr("agent"), without(d.Attrs, "name", "agent")})
+				c.Devices = append(c.Devices,
+					FenceDevice{d.Line, d.attr("name"), d.attr("agent"), without(d.Attrs, "name", "agent")})
 			}
 		case "rm":
 			c.RM = p.rm(e)
@@ -310,17 +317,21 @@ func without(a Attrs, names ...string) Attrs {
 }
 
 func (p *parser) quorumd(e *Element) *Quorumd {
-	q := &Quorumd{Line: e.Line, Interval: time.Duration(p.number(e, "interval", 1, 1)) * time.Second, TKO: p.number(e, "tko", 1, 10), Votes: p.number(e, "votes", 0, 0),
-		MinScore: p.number(e, "min_score", 0, 0), Device: e.attr("device"), Label: e.attr("label"), MasterWins: p.flag(e, "master_wins"), Attrs: e.Attrs}
+	q := &Quorumd{Line: e.Line, Interval: time.Duration(p.number(e, "interval", 1, 1)) * time.Second,
+		TKO: p.number(e, "tko", 1, 10), Votes: p.number(e, "votes", 0, 0),
+		MinScore: p.number(e, "min_score", 0, 0), Device: e.attr("device"), Label: e.attr("label"),
+		MasterWins: p.flag(e, "master_wins"), Attrs: e.Attrs}
 	for _, h := range e.Children {
-		q.Heuristics = append(q.Heuristics, Heuristic{Line: h.Line, Program: h.attr("program"), Score: p.number(h, "score", 1, 1),
-			Interval: time.Duration(p.number(h, "interval", 1, 2)) * time.Second, TKO: p.number(h, "tko", 1, 1)})
+		q.Heuristics = append(q.Heuristics,
+			Heuristic{Line: h.Line, Program: h.attr("program"), Score: p.number(h, "score", 1, 1),
+				Interval: time.Duration(p.number(h, "interval", 1, 2)) * time.Second, TKO: p.number(h, "tko", 1, 1)})
 	}
 	return q
 }
 
 func (p *parser) node(e *Element) Node {
-	n := Node{Line: e.Line, Name: e.attr("name"), ID: p.number(e, "nodeid", 1, 0), Votes: p.number(e, "votes", 0, 1), Weight: e.attr("weight")}
+	n := Node{Line: e.Line, Name: e.attr("name"), ID: p.number(e, "nodeid", 1, 0), Votes: p.number(e, "votes", 0, 1),
+		Weight: e.attr("weight")}
 	for _, c := range e.Children {
 		switch c.Name {
 		case "altname":
@@ -348,7 +359,8 @@ func (p *parser) rm(e *Element) *RM {
 		switch c.Name {
 		case "failoverdomains":
 			for _, d := range c.Children {
-				x := Domain{Line: d.Line, Name: d.attr("name"), Ordered: p.flag(d, "ordered"), Restricted: p.flag(d, "restricted"), NoFailback: p.flag(d, "nofailback")}
+				x := Domain{Line: d.Line, Name: d.attr("name"), Ordered: p.flag(d, "ordered"),
+					Restricted: p.flag(d, "restricted"), NoFailback: p.flag(d, "nofailback")}
 				for _, n := range d.Children {
 					x.Nodes = append(x.Nodes, DomainNode{n.attr("name"), p.number(n, "priority", 0, 0)})
 				}
@@ -418,32 +430,32 @@ var (
 func (c *Config) Validate() error {
 	p := &parser{file: c.file}
 	if !clusterName.MatchString(c.Name) {
-		p.bad(c.root.Line, fmt.Sprintf("the cluster's name %q: 1 to 32 of A-Z a-z 0-9 _ - are needed", c.Name))
+		p.bad(c.root.Line, fmt.Sprintf("invalid cluster name %q: must be 1 to 32 of the characters A-Z a-z 0-9 _ -", c.Name))
 	}
 	if len(c.Nodes) == 0 {
-		p.bad(c.root.Line, "there is no clusternode")
+		p.bad(c.root.Line, "the file defines no <clusternode>")
 	}
 	ids, names, devices := map[int]string{}, map[string]bool{}, map[string]bool{}
 	for _, d := range c.Devices {
 		if devices[d.Name] {
-			p.bad(d.Line, fmt.Sprintf("fence device %s is there twice", d.Name))
+			p.bad(d.Line, fmt.Sprintf("fence device %s is defined twice", d.Name))
 		}
 		devices[d.Name] = true
 		if !agentName.MatchString(d.Agent) {
-			p.bad(d.Line, fmt.Sprintf("fence device %s: %q is no name of a fence agent (fence_…)", d.Name, d.Agent))
+			p.bad(d.Line, fmt.Sprintf("fence device %s: invalid agent %q: the name must start with fence_", d.Name, d.Agent))
 		}
 	}
 	uses := func(what string, l []Use) {
 		for _, u := range l {
 			if !devices[u.Device] {
-				p.bad(u.Line, fmt.Sprintf("%s: no fencedevice is called %s", what, u.Device))
+				p.bad(u.Line, fmt.Sprintf("%s: fence device %q is not defined", what, u.Device))
 			}
 		}
 	}
 	votes := 0
 	for _, n := range c.Nodes {
 		if names[n.Name] {
-			p.bad(n.Line, fmt.Sprintf("node %s is there twice", n.Name))
+			p.bad(n.Line, fmt.Sprintf("node %s is defined twice", n.Name))
 		}
 		names[n.Name] = true
 		if other, twice := ids[n.ID]; twice {
@@ -454,7 +466,7 @@ func (c *Config) Validate() error {
 		seen := map[string]bool{}
 		for _, m := range n.Methods {
 			if seen[m.Name] {
-				p.bad(m.Line, fmt.Sprintf("node %s has the method %s twice", n.Name, m.Name))
+				p.bad(m.Line, fmt.Sprintf("node %s defines fence method %s twice", n.Name, m.Name))
 			}
 			seen[m.Name] = true
 			if len(m.Uses) == 0 {
@@ -465,7 +477,8 @@ func (c *Config) Validate() error {
 		uses("unfence of node "+n.Name, n.Unfence)
 	}
 	if c.Cman.TwoNode && (len(c.Nodes) != 2 || c.Cman.ExpectedVotes != 1) {
-		p.bad(c.Cman.Line, fmt.Sprintf("two_node=1 needs expected_votes=1 and two nodes; there are %d and expected_votes is %d", len(c.Nodes), c.Cman.ExpectedVotes))
+		p.bad(c.Cman.Line, fmt.Sprintf("two_node=1 requires two nodes and expected_votes=1, "+
+			"but the node count is %d and expected_votes is %d", len(c.Nodes), c.Cman.ExpectedVotes))
 	}
 	if q := c.Quorumd; q != nil {
 		c.checkQuorumd(p, q)
@@ -478,23 +491,24 @@ func (c *Config) Validate() error {
 
 func (c *Config) checkQuorumd(p *parser, q *Quorumd) {
 	if q.Device == "" && q.Label == "" {
-		p.bad(q.Line, "<quorumd> needs device or label")
+		p.bad(q.Line, "<quorumd> requires a device or label attribute")
 	}
 	if len(q.Heuristics) > 10 {
-		p.bad(q.Line, fmt.Sprintf("%d heuristics: there may be 10", len(q.Heuristics)))
+		p.bad(q.Line, fmt.Sprintf("too many heuristics: %d, but the limit is 10", len(q.Heuristics)))
 	}
 	sum := 0
 	for _, h := range q.Heuristics {
 		sum += h.Score
 	}
 	if len(q.Heuristics) > 0 && q.MinScore > sum {
-		p.bad(q.Line, fmt.Sprintf("min_score %d is more than all heuristics together have (%d): no node would ever be well", q.MinScore, sum))
+		p.bad(q.Line, fmt.Sprintf("min_score %d exceeds the total score of all heuristics (%d), "+
+			"so no node could ever reach it", q.MinScore, sum))
 	}
 	if q.MasterWins && len(q.Heuristics) > 0 {
-		p.bad(q.Line, "master_wins does not go with heuristics")
+		p.bad(q.Line, "master_wins cannot be combined with heuristics")
 	}
 	if len(c.Nodes) > 16 {
-		p.bad(q.Line, fmt.Sprintf("a quorum disk has room for 16 nodes, there are %d", len(c.Nodes)))
+		p.bad(q.Line, fmt.Sprintf("a quorum disk supports at most 16 nodes, but the cluster has %d", len(c.Nodes)))
 	}
 }
 
@@ -502,16 +516,16 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 	domains, services, shared := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, d := range c.RM.Domains {
 		if domains[d.Name] {
-			p.bad(d.Line, fmt.Sprintf("failover domain %s is there twice", d.Name))
+			p.bad(d.Line, fmt.Sprintf("failover domain %s is defined twice", d.Name))
 		}
 		domains[d.Name] = true
 		in := map[string]bool{}
 		for _, n := range d.Nodes {
 			if !nodes[n.Name] {
-				p.bad(d.Line, fmt.Sprintf("failover domain %s: no node is called %s", d.Name, n.Name))
+				p.bad(d.Line, fmt.Sprintf("failover domain %s: node %q is not defined", d.Name, n.Name))
 			}
 			if in[n.Name] {
-				p.bad(d.Line, fmt.Sprintf("failover domain %s has node %s twice", d.Name, n.Name))
+				p.bad(d.Line, fmt.Sprintf("failover domain %s lists node %s twice", d.Name, n.Name))
 			}
 			in[n.Name] = true
 		}
@@ -522,10 +536,10 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 	for _, s := range c.RM.Services {
 		id := s.Tree.Name + ":" + s.Name
 		if s.Name == "" {
-			p.bad(s.Line, fmt.Sprintf("<%s> needs name or ref", s.Tree.Name))
+			p.bad(s.Line, fmt.Sprintf("<%s> requires a name or ref attribute", s.Tree.Name))
 		}
 		if services[id] {
-			p.bad(s.Line, fmt.Sprintf("%s is there twice", id))
+			p.bad(s.Line, fmt.Sprintf("%s is defined twice", id))
 		}
 		services[id] = true
 		refs(p, s.Tree, shared)
@@ -534,8 +548,10 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 		if d := s.Tree.attr("depend"); d != "" && !services[d] {
 			p.bad(s.Line, fmt.Sprintf("service %s depends on %s, which does not exist (write service:NAME)", s.Name, d))
 		}
-		if r := strings.ToLower(s.Tree.attr("recovery")); r != "" && !slices.Contains([]string{"restart", "relocate", "disable", "restart-disable"}, r) {
-			p.bad(s.Line, fmt.Sprintf("service %s: recovery=%q: restart, relocate, disable or restart-disable is needed", s.Name, r))
+		if r := strings.ToLower(s.Tree.attr("recovery")); r != "" &&
+			!slices.Contains([]string{"restart", "relocate", "disable", "restart-disable"}, r) {
+			p.bad(s.Line, fmt.Sprintf("service %s: invalid recovery %q: must be restart, relocate, "+
+				"disable or restart-disable", s.Name, r))
 		}
 	}
 }
@@ -550,7 +566,7 @@ func primary(e *Element) string {
 
 func refs(p *parser, e *Element, shared map[string]bool) {
 	if r, ok := e.Attrs.Get("ref"); ok && !shared[e.Name+":"+r] {
-		p.bad(e.Line, fmt.Sprintf("<%s ref=%q>: there is no such resource", e.Name, r))
+		p.bad(e.Line, fmt.Sprintf("<%s ref=%q>: the referenced resource is not defined", e.Name, r))
 	}
 	for _, c := range e.Children {
 		refs(p, c, shared)

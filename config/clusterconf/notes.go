@@ -102,10 +102,13 @@ func (c *Config) Notes(in Cluster) []Note {
 	c.fenceNotes(add, in.Initiators)
 	for _, e := range c.Others {
 		text := map[string]string{
-			"dlm": "locks are run by this cluster itself", "gfs_controld": "filesystems are mounted by this cluster itself; a withdraw is a death",
-			"group": "there is no groupd", "logging": "logging is set in clusterd's configuration file",
-			"fence_xvmd": "there is no fence_xvmd: run it outside, or use an agent of the hypervisor", "clvmd": "clvm uses this cluster's locks",
-			"aisexec": "there is no corosync: clusterd runs as root", "event": "there is no corosync", "uidgid": "there is no corosync",
+			"dlm":          "clusterd has its own lock manager",
+			"gfs_controld": "clusterd manages GFS2 mounts itself and treats a withdraw as a node failure",
+			"group":        "groupd is not used", "logging": "logging is set in clusterd's configuration file",
+			"fence_xvmd": "fence_xvmd is not provided: run it separately, or use a fence agent for the hypervisor",
+			"clvmd":      "clustered LVM uses the lock manager of clusterd",
+			"aisexec":    "corosync is not used, and clusterd runs as root", "event": "corosync is not used",
+			"uidgid": "corosync is not used",
 		}[e.Name]
 		add(e.Line, Ignored, "<"+e.Name+">", "%s", text)
 	}
@@ -118,92 +121,114 @@ type adder func(line int, w Weight, what, text string, v ...any)
 func (c *Config) quorumNotes(add adder, voters int) {
 	if c.Cman.TwoNode {
 		if voters > 2 {
-			add(c.Cman.Line, Changed, "two_node=1", "is not needed: the cluster has %d voters, and two of three go on", voters)
+			add(c.Cman.Line, Changed, "two_node=1",
+				"not needed, because the cluster has %d voters and keeps quorum if one of them fails", voters)
 		} else if d, ok := c.Arbiter(); ok {
-			add(c.Cman.Line, Changed, "two_node=1", "becomes a race of the two nodes at one arbiter, device %s: the winner goes on alone. A third vote (clusterd --witness) is better", d.Name)
+			add(c.Cman.Line, Changed, "two_node=1",
+				"becomes a tiebreak between the two nodes with device %s as the arbiter, "+
+					"and the winner continues alone. A third vote (clusterd --witness) is recommended instead", d.Name)
 		} else {
-			add(c.Cman.Line, Refused, "two_node=1", "needs an arbiter that decides in one step: a device of %s that both nodes use, clusterd --arbiter, or a third vote (clusterd --witness). Power switches alone can stop both nodes", strings.Join(arbiters, ", "))
+			add(c.Cman.Line, Refused, "two_node=1",
+				"requires an arbiter that picks one node atomically: a device of %s that both nodes use, clusterd "+
+					"--arbiter, or a third vote (clusterd --witness). With power switches alone, "+
+					"both nodes can be powered off", strings.Join(arbiters, ", "))
 		}
 	} else if c.Cman.ExpectedVotes > 0 {
-		add(c.Cman.Line, Ignored, fmt.Sprintf("expected_votes=%d", c.Cman.ExpectedVotes), "the quorum is the majority of the voters, which are 3 or 5 nodes")
+		add(c.Cman.Line, Ignored, fmt.Sprintf("expected_votes=%d", c.Cman.ExpectedVotes),
+			"quorum is always a majority of the voters, which are 3 or 5 of the nodes")
 	}
 	for _, a := range c.Cman.Attrs {
 		switch a.Name {
 		case "two_node", "expected_votes":
 		case "keyfile":
-			add(c.Cman.Line, Changed, a.Name+"="+a.Value, "every connection uses certificates of the cluster's own CA")
+			add(c.Cman.Line, Changed, a.Name+"="+a.Value,
+				"all connections are secured with certificates from the cluster's own CA")
 		case "broadcast", "transport":
 			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "only TCP and unicast UDP are used")
 		case "port":
 			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "ports are set in clusterd's configuration file (listen)")
 		case "quorum_dev_poll":
-			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "a quorum disk is evidence and has no vote")
+			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "the quorum disk only helps to diagnose failures and has no vote")
 		default:
-			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "has no meaning here")
+			add(c.Cman.Line, Ignored, a.Name+"="+a.Value, "clusterd has no equivalent option")
 		}
 	}
 	if c.Cman.Multicast != "" {
-		add(c.Cman.Line, Ignored, "multicast "+c.Cman.Multicast, "no multicast is used")
+		add(c.Cman.Line, Ignored, "multicast "+c.Cman.Multicast, "multicast is not used")
 	}
 	for _, m := range c.root.all("cman") {
 		for _, a := range m.all("altmulticast") {
-			add(a.Line, Ignored, "altmulticast "+a.attr("addr"), "there are no redundant rings: give the nodes a bonded interface")
+			add(a.Line, Ignored, "altmulticast "+a.attr("addr"),
+				"redundant rings are not supported: use a bonded interface on each node")
 		}
 	}
 	for _, n := range c.Nodes {
 		if n.Votes != 1 {
-			add(n.Line, Changed, fmt.Sprintf("votes=%d of %s", n.Votes, n.Name), "a node has one vote or none")
+			add(n.Line, Changed, fmt.Sprintf("votes=%d of %s", n.Votes, n.Name), "a node has at most one vote")
 		}
 		if n.Weight != "" {
-			add(n.Line, Ignored, fmt.Sprintf("weight=%s of %s", n.Weight, n.Name), "locks are mastered where they are used")
+			add(n.Line, Ignored, fmt.Sprintf("weight=%s of %s", n.Weight, n.Name),
+				"each lock is mastered on a node that uses it")
 		}
 		for _, a := range n.AltNames {
-			add(n.Line, Ignored, fmt.Sprintf("altname %s of %s", a, n.Name), "there are no redundant rings: give the node a bonded interface")
+			add(n.Line, Ignored, fmt.Sprintf("altname %s of %s", a, n.Name),
+				"redundant rings are not supported: use a bonded interface on the node")
 		}
 	}
 	if len(c.Nodes)%2 == 0 && !c.Cman.TwoNode {
-		add(c.root.Line, Changed, fmt.Sprintf("%d nodes", len(c.Nodes)), "an even number of voters survives no more than one less: add a witness")
+		add(c.root.Line, Changed, fmt.Sprintf("%d nodes", len(c.Nodes)),
+			"an even number of voters tolerates no more failures than one voter fewer: add a witness")
 	}
 	if q := c.Quorumd; q != nil {
-		add(q.Line, Changed, "quorumd", "becomes evidence: a block that each node writes tells a lost network from a dead node. It has no vote")
+		add(q.Line, Changed, "quorumd",
+			"the quorum disk has no vote. Each node writes a heartbeat to it, "+
+				"which distinguishes a network failure from a node failure")
 		if q.Votes > 0 || q.MasterWins {
-			add(q.Line, Changed, fmt.Sprintf("quorumd votes=%d", q.Votes), "add a witness in its place (clusterd --witness): a third vote that needs no disk")
+			add(q.Line, Changed, fmt.Sprintf("quorumd votes=%d", q.Votes),
+				"replace the vote of the disk with a witness (clusterd --witness), "+
+					"which provides a third vote without a disk")
 		}
 		for _, h := range q.Heuristics {
-			add(h.Line, Kept, "heuristic "+h.Program, "score %d every %v, %d misses", h.Score, h.Interval, h.TKO)
+			add(h.Line, Kept, "heuristic "+h.Program, "score %d, interval %v, tko %d", h.Score, h.Interval, h.TKO)
 		}
 		if need := q.Interval * time.Duration(q.TKO+1); c.Lease() < need {
-			add(q.Line, Changed, "quorumd interval and tko", "the disk takes %v to notice what the lease of %v notices earlier: it will say little", need, c.Lease())
+			add(q.Line, Changed, "quorumd interval and tko",
+				"the quorum disk needs %v to detect a failure that the lease of %v detects earlier, "+
+					"so the disk adds little information", need, c.Lease())
 		}
 	}
 }
 
 // leaseText is the note about the token timeout. The lease is set in each node's own configuration,
 // because a node needs it before it can contact the cluster.
-const leaseText = "becomes the node lease of %v%s. clusterd --config takes it from this file; in its own it is lease.ttl"
+const leaseText = "becomes a node lease of %v%s. clusterd --config reads the value from this file; " +
+	"in clusterd.toml, set lease.ttl"
 
 func (c *Config) totemNotes(add adder) {
 	if c.Totem.Token > 0 {
 		w, more := Kept, ""
 		if c.Totem.Token > DefaultLease {
-			more = fmt.Sprintf("; with the default of %v a failure is noticed %v earlier", DefaultLease, c.Lease()-DefaultLease)
+			more = fmt.Sprintf("; the default of %v would detect a failure %v earlier", DefaultLease, c.Lease()-DefaultLease)
 		}
 		if c.Lease() != c.Totem.Token {
-			w, more = Changed, fmt.Sprintf(", because a lease has %v to %v%s", MinLease, MaxLease, more)
+			w, more = Changed, fmt.Sprintf(", because a lease must be between %v and %v%s", MinLease, MaxLease, more)
 		}
 		add(c.Totem.Line, w, fmt.Sprintf("token=%d", c.Totem.Token.Milliseconds()), leaseText, c.Lease(), more)
 	} else {
-		add(c.root.Line, Kept, "no totem token", leaseText, cmanToken, fmt.Sprintf(", as in cman; the default is %v", DefaultLease))
+		add(c.root.Line, Kept, "no totem token",
+			leaseText, cmanToken, fmt.Sprintf(", which is cman's default; clusterd's default is %v", DefaultLease))
 	}
 	for _, a := range c.Totem.Attrs {
 		switch a.Name {
 		case "token":
 		case "rrp_mode":
-			add(c.Totem.Line, Ignored, a.Name+"="+a.Value, "there are no redundant rings: give the nodes a bonded interface")
+			add(c.Totem.Line, Ignored, a.Name+"="+a.Value,
+				"redundant rings are not supported: use a bonded interface on each node")
 		case "secauth", "keyfile":
-			add(c.Totem.Line, Changed, a.Name+"="+a.Value, "every connection uses certificates of the cluster's own CA")
+			add(c.Totem.Line, Changed, a.Name+"="+a.Value,
+				"all connections are secured with certificates from the cluster's own CA")
 		default:
-			add(c.Totem.Line, Ignored, a.Name+"="+a.Value, "there is no totem")
+			add(c.Totem.Line, Ignored, a.Name+"="+a.Value, "the totem protocol is not used")
 		}
 	}
 }
@@ -211,39 +236,48 @@ func (c *Config) totemNotes(add adder) {
 func (c *Config) fenceNotes(add adder, initiators map[string]bool) {
 	f := c.Fence
 	if f.postJoinSet {
-		add(f.Line, Ignored, "post_join_delay", "whoever was evicted is let in when it is proved harmless, without a delay")
+		add(f.Line, Ignored, "post_join_delay",
+			"an evicted node is readmitted without a delay once it is confirmed to be safe")
 	}
 	if f.postFailSet && f.PostFailDelay > 0 {
-		add(f.Line, Ignored, "post_fail_delay", "a node is evicted when its lease is over: make the lease longer instead")
+		add(f.Line, Ignored, "post_fail_delay", "a node is evicted when its lease expires: increase the lease instead")
 	}
 	if f.CleanStart {
-		add(f.Line, Ignored, "clean_start=1", "nodes that were not seen are never taken for dead")
+		add(f.Line, Ignored, "clean_start=1", "a node that has not been seen is never assumed to be down")
 	}
 	if f.SkipUndefined {
-		add(f.Line, Ignored, "skip_undefined=1", "a node without a method waits for an operator")
+		add(f.Line, Ignored, "skip_undefined=1", "a node without a fence method requires manual confirmation")
 	}
 	if f.OverridePath != "" || f.overrideT {
-		add(f.Line, Ignored, "override_path, override_time", "an operator's word (clusteradm fence_manual) is taken at any time")
+		add(f.Line, Ignored, "override_path, override_time",
+			"manual confirmation (clusteradm fence_manual) is accepted at any time")
 	}
 	for _, d := range c.Devices {
 		if d.Manual() {
-			add(d.Line, Changed, "device "+d.Name+" (fence_manual)", "needs no method: an operator's word (clusteradm fence_manual) always counts, and is waited for when nothing else can fence the node")
+			add(d.Line, Changed, "device "+d.Name+" (fence_manual)",
+				"no method is needed. Manual confirmation (clusteradm fence_manual) is always accepted, "+
+					"and the cluster waits for it if nothing else can fence the node")
 		}
 	}
 	for _, n := range c.Nodes {
 		for _, u := range n.Unfence {
-			add(u.Line, Changed, "unfence of "+n.Name, "the agent of device %s says itself whether a node must be switched on before it uses storage", u.Device)
+			add(u.Line, Changed, "unfence of "+n.Name,
+				"the metadata of the agent of device %s determines whether a node must be unfenced before it "+
+					"uses storage", u.Device)
 		}
 		if len(n.Methods) > 0 {
 			continue
 		}
 		switch has, known := initiators[n.Name], initiators != nil; {
 		case !known:
-			add(n.Line, Changed, "no fence method of "+n.Name, "it is cut off at the targets if it has an initiator name, and otherwise waits for an operator")
+			add(n.Line, Changed, "no fence method for "+n.Name,
+				"target-level fencing is used if the node has an initiator name; "+
+					"otherwise manual confirmation is required")
 		case has:
-			add(n.Line, Changed, "no fence method of "+n.Name, "it is cut off at the targets")
+			add(n.Line, Changed, "no fence method for "+n.Name, "target-level fencing is used")
 		default:
-			add(n.Line, Changed, "no fence method of "+n.Name, "its failure waits for an operator (clusteradm fence_manual %s)", n.Name)
+			add(n.Line, Changed, "no fence method for "+n.Name,
+				"if the node fails, manual confirmation is required (clusteradm fence_manual %s)", n.Name)
 		}
 	}
 }

@@ -141,7 +141,8 @@ func Levels(kind string) (types []string, start, stop []int) {
 
 // ResourceTypes returns the resource types that rgmanager knows, sorted.
 func ResourceTypes() []string {
-	return slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(resources), func(s string) bool { return s == "action" || s == "ocf" })))
+	return slices.Sorted(slices.Values(slices.DeleteFunc(slices.Clone(resources),
+		func(s string) bool { return s == "action" || s == "ocf" })))
 }
 
 // Below returns the direct children of r in start order, or in stop order if stop is true.

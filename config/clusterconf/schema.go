@@ -33,36 +33,47 @@ var (
 	logAttrs = "to_syslog to_logfile to_file syslog_facility syslog_priority logfile_priority logfile debug " +
 		"to_stderr timestamp fileline function_name"
 	// totemAttrs lists the attributes from corosync.conf(5) that cman(5) accepts in <totem>.
-	totemAttrs = "consensus join token fail_recv_const token_retransmits_before_loss_const rrp_mode secauth keyfile " +
-		"version vsftype threads netmtu nodeid clear_node_high_bit transport token_retransmit hold send_join merge downcheck " +
-		"seqno_unchanged_const heartbeat_failures_allowed max_network_delay window_size max_messages miss_count_const " +
-		"rrp_problem_count_timeout rrp_problem_count_threshold rrp_problem_count_mcast_threshold rrp_token_expired_timeout " +
+	totemAttrs = "consensus join token fail_recv_const token_retransmits_before_loss_const rrp_mode secauth " +
+		"keyfile version vsftype threads netmtu nodeid clear_node_high_bit transport token_retransmit " +
+		"hold send_join merge downcheck seqno_unchanged_const heartbeat_failures_allowed " +
+		"max_network_delay window_size max_messages miss_count_const rrp_problem_count_timeout " +
+		"rrp_problem_count_threshold rrp_problem_count_mcast_threshold rrp_token_expired_timeout " +
 		"rrp_autorecovery_check_timeout"
-	plockAttrs = "enable_plock plock_debug plock_rate_limit plock_ownership drop_resources_time drop_resources_count drop_resources_age"
-	subtree    = "__independent_subtree __enforce_timeouts __max_failures __failure_expire_time __max_restarts __restart_expire_time"
-	device     = &kind{need: []string{"name"}, open: true}
+	plockAttrs = "enable_plock plock_debug plock_rate_limit plock_ownership drop_resources_time " +
+		"drop_resources_count drop_resources_age"
+	subtree = "__independent_subtree __enforce_timeouts __max_failures __failure_expire_time __max_restarts " +
+		"__restart_expire_time"
+	device = &kind{need: []string{"name"}, open: true}
 )
 
 // resources lists the resource types that rgmanager knows. Their attributes are left to their
 // agents.
-var resources = strings.Fields("ip fs clusterfs netfs nfsexport nfsclient nfsserver script lvm lvm_by_lv lvm_by_vg mysql apache named openldap postgres-8 " +
-	"tomcat-5 tomcat-6 samba smb oracledb orainstance oralistener SAPInstance SAPDatabase ASEHAagent drbd bind-mount checkquorum db2 ocf vm service action")
+var resources = strings.Fields("ip fs clusterfs netfs nfsexport nfsclient nfsserver script lvm lvm_by_lv lvm_by_vg mysql " +
+	"apache named openldap postgres-8 tomcat-5 tomcat-6 samba smb oracledb orainstance " +
+	"oralistener SAPInstance SAPDatabase ASEHAagent drbd bind-mount checkquorum db2 ocf vm " +
+	"service action")
 
 // serviceAttrs lists the attributes of a service. Those of other resources are left to their
 // agents. The attributes after, with, apart_from, check_interval and no_probe are not rgmanager's;
 // an exported configuration uses them.
-var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts restart_expire_time priority nfslock nfs_client_cache " +
-	"after with apart_from check_interval no_probe " + subtree)
+var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts " +
+	"restart_expire_time priority nfslock nfs_client_cache after with apart_from check_interval " +
+	"no_probe" + subtree)
 
 var schema = &kind{
 	need: []string{"name", "config_version"}, may: []string{"alias"},
-	once: strings.Fields("cman totem quorumd fence_daemon fence_xvmd dlm gfs_controld group logging clusternodes fencedevices rm clvmd aisexec event"),
+	once: strings.Fields("cman totem quorumd fence_daemon fence_xvmd dlm gfs_controld group logging clusternodes " +
+		"fencedevices rm clvmd aisexec event"),
 	children: map[string]*kind{
-		"cman": {may: strings.Fields("two_node expected_votes upgrading disallowed quorum_dev_poll shutdown_timeout ccsd_poll debug_mask port cluster_id hash_cluster_id nodename broadcast transport keyfile disable_openais"),
+		"cman": {may: strings.Fields("two_node expected_votes upgrading disallowed quorum_dev_poll shutdown_timeout ccsd_poll " +
+			"debug_mask port cluster_id hash_cluster_id nodename broadcast transport keyfile " +
+			"disable_openais"),
 			once: []string{"multicast", "altmulticast"}, children: map[string]*kind{"multicast": leaf("", "addr port ttl"), "altmulticast": leaf("", "addr port ttl")}},
 		"totem": node("", totemAttrs, map[string]*kind{
 			"interface": leaf("", "ringnumber bindnetaddr mcastaddr mcastport broadcast ttl")}),
-		"quorumd": node("", "interval tko votes min_score device label cman_label status_file scheduler reboot priority tko_up upgrade_wait master_wait use_uptime stop_cman paranoid allow_kill max_error_cycles io_timeout master_wins log_level log_facility", map[string]*kind{
+		"quorumd": node("", "interval tko votes min_score device label cman_label status_file scheduler reboot priority "+
+			"tko_up upgrade_wait master_wait use_uptime stop_cman paranoid allow_kill max_error_cycles "+
+			"io_timeout master_wins log_level log_facility", map[string]*kind{
 			"heuristic": leaf("program", "score interval tko")}),
 		"fence_daemon": leaf("", "post_join_delay post_fail_delay override_path override_time clean_start skip_undefined"),
 		"fence_xvmd":   leaf("", "debug port use_uuid multicast_address auth hash uri key_file multicast_interface"),
@@ -78,7 +89,8 @@ var schema = &kind{
 				"unfence": node("", "", map[string]*kind{"device": device}),
 			}}}),
 		"fencedevices": node("", "", map[string]*kind{"fencedevice": {need: []string{"name", "agent"}, open: true}}),
-		"rm": {may: strings.Fields("disabled log_level log_facility status_child_max status_poll_interval transition_throttling central_processing"),
+		"rm": {may: strings.Fields("disabled log_level log_facility status_child_max status_poll_interval transition_throttling " +
+			"central_processing"),
 			once: []string{"failoverdomains", "events", "resources", "resource-defaults"},
 			children: map[string]*kind{
 				"failoverdomains": node("", "", map[string]*kind{"failoverdomain": node("name", "ordered restricted nofailback", map[string]*kind{"failoverdomainnode": leaf("name", "priority")})}),
@@ -104,9 +116,9 @@ var innerService = &kind{may: serviceAttrs, res: true}
 func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 	for _, n := range k.need {
 		if v, ok := e.Attrs.Get(n); !ok || v == "" {
-			why := fmt.Sprintf("<%s> needs the attribute %s", e.Name, n)
+			why := fmt.Sprintf("<%s> requires the attribute %s", e.Name, n)
 			if n == "nodeid" {
-				why += ": number the nodes from 1 on, or pass over it with --lenient. Clusters of RHEL 4 and 5 numbered them by themselves"
+				why += ": number the nodes starting at 1, or use --lenient to number them automatically, as RHEL 4 and 5 did"
 			}
 			bad(e.Line, why)
 		}
@@ -117,7 +129,7 @@ func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 			if slices.Contains(known, a.Name) {
 				return false
 			}
-			unknown(e.Line, fmt.Sprintf("<%s> has no attribute %s%s", e.Name, a.Name, suggest(a.Name, known)))
+			unknown(e.Line, fmt.Sprintf("<%s> has an unknown attribute %s%s", e.Name, a.Name, suggest(a.Name, known)))
 			return true
 		})
 	}
@@ -134,11 +146,11 @@ func (k *kind) check(e *Element, unknown, bad func(line int, why string)) {
 			if k.res {
 				known = append(known, resources...)
 			}
-			unknown(c.Line, fmt.Sprintf("<%s> has no element <%s>%s", e.Name, c.Name, suggest(c.Name, known)))
+			unknown(c.Line, fmt.Sprintf("<%s> contains an unknown element <%s>%s", e.Name, c.Name, suggest(c.Name, known)))
 			return true
 		}
 		if count[c.Name]++; count[c.Name] == 2 && slices.Contains(k.once, c.Name) {
-			bad(c.Line, fmt.Sprintf("<%s> has the element <%s> twice", e.Name, c.Name))
+			bad(c.Line, fmt.Sprintf("<%s> contains the element <%s> twice", e.Name, c.Name))
 		}
 		next.check(c, unknown, bad)
 		return false
@@ -156,7 +168,7 @@ func suggest(name string, known []string) string {
 	if best == "" {
 		return ""
 	}
-	return "; is it " + best + "?"
+	return "; did you mean " + best + "?"
 }
 
 func distance(a, b string) int {

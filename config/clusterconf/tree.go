@@ -84,7 +84,7 @@ func (e *Element) all(name string) []*Element {
 // Decode converts the content of a file from its original encoding to UTF-8.
 func Decode(file string, b []byte) (string, error) {
 	if len(b) > MaxFile {
-		return "", &Error{file, 1, fmt.Sprintf("the file has %d bytes, the limit is %d", len(b), MaxFile)}
+		return "", &Error{file, 1, fmt.Sprintf("the file is too large: %d bytes, but the limit is %d", len(b), MaxFile)}
 	}
 	text, err := textfile.Decode(b)
 	if err != nil {
@@ -116,11 +116,12 @@ func newDecoder(text string) *xml.Decoder {
 	d := xml.NewDecoder(strings.NewReader(text))
 	d.CharsetReader = func(charset string, r io.Reader) (io.Reader, error) {
 		switch strings.ToLower(charset) {
-		case "utf-8", "utf8", "us-ascii", "ascii", "utf-16", "utf-16le", "utf-16be", "utf-32", "iso-8859-1", "iso-8859-15", "latin1", "latin-1",
+		case "utf-8", "utf8", "us-ascii", "ascii", "utf-16", "utf-16le", "utf-16be", "utf-32", "iso-8859-1",
+			"iso-8859-15", "latin1", "latin-1",
 			"windows-1252", "cp1252":
 			return r, nil
 		}
-		return nil, fmt.Errorf("encoding %q: save the file as UTF-8", charset)
+		return nil, fmt.Errorf("unsupported encoding %q: save the file as UTF-8", charset)
 	}
 	return d
 }
@@ -151,7 +152,7 @@ func parseTree(file string, b []byte) (*Element, error) {
 		switch t := t.(type) {
 		case xml.StartElement:
 			if len(stack) == maxDepth {
-				return nil, &Error{file, line, fmt.Sprintf("more than %d elements inside each other", maxDepth)}
+				return nil, &Error{file, line, fmt.Sprintf("elements are nested more than %d levels deep", maxDepth)}
 			}
 			e := &Element{Name: local(t.Name), Line: line}
 			for _, a := range t.Attr {
@@ -168,7 +169,7 @@ func parseTree(file string, b []byte) (*Element, error) {
 			case root == nil:
 				root = e
 			default:
-				return nil, &Error{file, line, "a second element at the top"}
+				return nil, &Error{file, line, "the file has more than one root element"}
 			}
 			stack = append(stack, e)
 		case xml.EndElement:
@@ -183,13 +184,13 @@ func parseTree(file string, b []byte) (*Element, error) {
 			}
 			e := stack[len(stack)-1]
 			if e.Name != "event" {
-				return nil, &Error{file, line, fmt.Sprintf("text in <%s>: %.20q", e.Name, s)}
+				return nil, &Error{file, line, fmt.Sprintf("unexpected text in <%s>: %.20q", e.Name, s)}
 			}
 			e.Text += s
 		}
 	}
 	if root == nil {
-		return nil, &Error{file, 1, "there is no element"}
+		return nil, &Error{file, 1, "the file contains no XML element"}
 	}
 	return root, nil
 }

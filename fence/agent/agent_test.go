@@ -71,7 +71,8 @@ func script(t *testing.T, name, params, actions, body string) *Runner {
 	t.Helper()
 	dir := t.TempDir()
 	text := "#!/bin/sh\nin=$(cat)\ncase \"$in\" in\n*action=metadata*) cat <<'X'\n" +
-		`<resource-agent name="` + name + `"><parameters>` + params + "</parameters><actions>" + actions + "</actions></resource-agent>\nX\nexit 0;;\nesac\n" + body + "\n"
+		`<resource-agent name="` + name + `"><parameters>` + params + "</parameters><actions>" + actions +
+		"</actions></resource-agent>\nX\nexit 0;;\nesac\n" + body + "\n"
 	install(t, filepath.Join(dir, name), text)
 	return New(Config{Node: "n1", Dirs: []string{dir}})
 }
@@ -148,9 +149,12 @@ func TestAlreadyOff(t *testing.T) {
 func TestNoInputWithoutAction(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		a := Action(rapid.OneOf(rapid.SampledFrom([]string{"", "off", "on", "reboot", "status", "\n", "off\noption=reboot", "=", "#"}), rapid.String()).Draw(t, "action"))
-		name := rapid.OneOf(rapid.SampledFrom([]string{"action", "option", "ACTION", "Option", "plug", " action", "action ", "#", "", "a\naction"}), rapid.String())
-		value := rapid.OneOf(rapid.SampledFrom([]string{"\naction=reboot", "\raction=reboot", "x\n#", "", "=", "\x00", " x"}), rapid.String())
+		a := Action(rapid.OneOf(rapid.SampledFrom([]string{"", "off", "on", "reboot", "status", "\n",
+			"off\noption=reboot", "=", "#"}), rapid.String()).Draw(t, "action"))
+		name := rapid.OneOf(rapid.SampledFrom([]string{"action", "option", "ACTION", "Option", "plug", " action",
+			"action ", "#", "", "a\naction"}), rapid.String())
+		value := rapid.OneOf(rapid.SampledFrom([]string{"\naction=reboot", "\raction=reboot", "x\n#", "", "=", "\x00",
+			" x"}), rapid.String())
 		params := rapid.MapOf(name, value).Draw(t, "params")
 		b, err := encode(a, params)
 		if err != nil {
@@ -205,7 +209,8 @@ func TestRefusals(t *testing.T) {
 		{Request{Agent: "sh", Action: Off, Target: "n2"}, ErrNotFound, 3},
 		{Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"option": "status"}}, ErrParam, 2},
 		{Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"action": "on"}}, ErrParam, 2},
-		{Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"login": "a", "username": "b"}}, ErrParam, 2},
+		{Request{Agent: "fence_fake", Action: Off, Target: "n2",
+			Params: map[string]string{"login": "a", "username": "b"}}, ErrParam, 2},
 		{Request{Agent: "fence_fake", Action: Off, Target: "n2\naction=on"}, ErrParam, 2},
 		{Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"x": "1\naction=on"}}, ErrParam, 2},
 		{Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"delay": "soon"}}, ErrParam, 2},
@@ -238,9 +243,12 @@ func TestOutcomes(t *testing.T) {
 		exit  int
 		power Power
 	}{
-		{Status, "0", fencing.OK, 0, PowerOn}, {Status, "2", fencing.OK, 2, PowerOff}, {Status, "1", fencing.Failed, 1, PowerUnknown}, {Status, "8", fencing.Failed, 8, PowerUnknown},
-		{Monitor, "0", fencing.OK, 0, PowerUnknown}, {Monitor, "2", fencing.OK, 2, PowerOff}, {Monitor, "1", fencing.Failed, 1, PowerUnknown},
-		{Off, "0", fencing.OK, 0, PowerUnknown}, {Off, "2", fencing.Failed, 2, PowerUnknown}, {Off, "1", fencing.Failed, 1, PowerUnknown}, {Reboot, "2", fencing.Failed, 2, PowerUnknown},
+		{Status, "0", fencing.OK, 0, PowerOn}, {Status, "2", fencing.OK, 2, PowerOff},
+		{Status, "1", fencing.Failed, 1, PowerUnknown}, {Status, "8", fencing.Failed, 8, PowerUnknown},
+		{Monitor, "0", fencing.OK, 0, PowerUnknown}, {Monitor, "2", fencing.OK, 2, PowerOff},
+		{Monitor, "1", fencing.Failed, 1, PowerUnknown},
+		{Off, "0", fencing.OK, 0, PowerUnknown}, {Off, "2", fencing.Failed, 2, PowerUnknown},
+		{Off, "1", fencing.Failed, 1, PowerUnknown}, {Reboot, "2", fencing.Failed, 2, PowerUnknown},
 		{Off, "kill", fencing.Failed, -1, PowerUnknown},
 	} {
 		res := run(t, r, Request{Agent: "fence_fake", Action: c.a, Target: "n2", Params: map[string]string{"rc": c.rc}})
@@ -293,7 +301,8 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			body := `trap '' TERM HUP; (trap '' TERM HUP; sh -c 'echo $$ >` + dir + `/p.new; mv ` + dir + `/p.new ` + dir + `/pid; exec sleep 1000') & `
+			body := `trap '' TERM HUP; (trap '' TERM HUP; sh -c 'echo $$ >` + dir + `/p.new; mv ` + dir + `/p.new ` +
+				dir + `/pid; exec sleep 1000') & `
 			if how == "exit" {
 				body += `while [ ! -e ` + dir + `/pid ]; do sleep 0.05; done; exit 0`
 			} else {
@@ -351,7 +360,8 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 func TestStrangerHoldsTheOutput(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	r := script(t, "fence_fake", plainParams, plainActions, `setsid sh -c 'echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+`/pid; exec sleep 60' & while [ ! -e `+dir+`/pid ]; do sleep 0.05; done; exit 0`)
+	r := script(t, "fence_fake", plainParams, plainActions, `setsid sh -c 'echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+
+		`/pid; exec sleep 60' & while [ ! -e `+dir+`/pid ]; do sleep 0.05; done; exit 0`)
 	start := time.Now()
 	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: patience})
 	if pid := readPID(t, dir+"/pid"); pid > 1 {
@@ -367,10 +377,12 @@ func TestStrangerHoldsTheOutput(t *testing.T) {
 func TestDelay(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"`)
-	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Params: map[string]string{"delay": "0.5"}}); !strings.Contains(res.Output, "delay=1\n") {
+	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
+		Params: map[string]string{"delay": "0.5"}}); !strings.Contains(res.Output, "delay=1\n") {
 		t.Errorf("agents take whole seconds: %q", res.Output)
 	}
-	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Delay: 1200 * time.Millisecond}); !strings.Contains(res.Output, "delay=2\n") {
+	if res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
+		Delay: 1200 * time.Millisecond}); !strings.Contains(res.Output, "delay=2\n") {
 		t.Errorf("%q", res.Output)
 	}
 	none := script(t, "fence_none", "", plainActions, `echo "$in"`)
@@ -399,7 +411,8 @@ func TestOutputTail(t *testing.T) {
 		ring := newTail(secrets)
 		var all strings.Builder
 		for range rapid.IntRange(0, 60).Draw(t, "writes") {
-			s := rapid.OneOf(rapid.StringMatching(`[a-zé\n]{0,400}`), rapid.SampledFrom(append([]string{"é"}, secrets...))).Draw(t, "s")
+			s := rapid.OneOf(rapid.StringMatching(`[a-zé\n]{0,400}`),
+				rapid.SampledFrom(append([]string{"é"}, secrets...))).Draw(t, "s")
 			all.WriteString(s)
 			if n, err := ring.Write([]byte(s)); n != len(s) || err != nil {
 				t.Fatalf("%d, %v", n, err)
@@ -421,7 +434,8 @@ func TestOutputTail(t *testing.T) {
 			t.Fatalf("%q is no end of %q", got, clean)
 		}
 	})
-	r := script(t, "fence_fake", plainParams, plainActions, `i=0; while [ $i -lt 3000 ]; do echo "line $i"; i=$((i+1)); done; echo the end >&2; exit 1`)
+	r := script(t, "fence_fake", plainParams, plainActions,
+		`i=0; while [ $i -lt 3000 ]; do echo "line $i"; i=$((i+1)); done; echo the end >&2; exit 1`)
 	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2"})
 	if len(res.Output) > MaxOutput || !strings.HasSuffix(res.Output, "line 2999\nthe end\n") {
 		t.Errorf("%d bytes: %q", len(res.Output), res.Output)
@@ -430,7 +444,8 @@ func TestOutputTail(t *testing.T) {
 
 func TestSecret(t *testing.T) {
 	t.Parallel()
-	for _, n := range []string{"passwd", "password", "snmp_priv_passwd", "PASSWORD", "community", "hexadecimal_kg", "token", "client_secret"} {
+	for _, n := range []string{"passwd", "password", "snmp_priv_passwd", "PASSWORD", "community", "hexadecimal_kg",
+		"token", "client_secret"} {
 		if !Secret(n) {
 			t.Errorf("%s is shown", n)
 		}
@@ -449,7 +464,8 @@ func TestMetadataCache(t *testing.T) {
 	dir := t.TempDir()
 	p := filepath.Join(dir, "fence_fake")
 	write := func(actions string) {
-		text := "#!/bin/sh\ncat >/dev/null; echo x >>" + count + "\necho '<resource-agent name=\"fence_fake\"><actions>" + actions + "</actions></resource-agent>'\n"
+		text := "#!/bin/sh\ncat >/dev/null; echo x >>" + count + "\necho '<resource-agent name=\"fence_fake\"><actions>" +
+			actions + "</actions></resource-agent>'\n"
 		install(t, p, text)
 	}
 	write(`<action name="off"/>`)
@@ -474,7 +490,8 @@ func TestMetadataCache(t *testing.T) {
 
 func TestBadMetadata(t *testing.T) {
 	t.Parallel()
-	for _, s := range []string{"", "<", "<x/>", `<resource-agent/>`, `<resource-agent><actions/></resource-agent>`, strings.Repeat("x", maxMetadata+1)} {
+	for _, s := range []string{"", "<", "<x/>", `<resource-agent/>`, `<resource-agent><actions/></resource-agent>`,
+		strings.Repeat("x", maxMetadata+1)} {
 		if _, err := ParseMetadata([]byte(s)); !errors.Is(err, ErrMetadata) {
 			t.Errorf("%.40q: %v", s, err)
 		}
@@ -515,7 +532,8 @@ func TestParseList(t *testing.T) {
 // failure.
 func TestUnfence(t *testing.T) {
 	t.Parallel()
-	r := script(t, "fence_san", plainParams, `<action name="on" on_target="1" automatic="1"/><action name="off"/>`, `echo "$in"; case "$in" in *ip=bad*) exit 1;; esac`)
+	r := script(t, "fence_san", plainParams, `<action name="on" on_target="1" automatic="1"/><action name="off"/>`,
+		`echo "$in"; case "$in" in *ip=bad*) exit 1;; esac`)
 	power := script(t, "fence_power", plainParams, plainActions, `exit 1`)
 	r.cfg.Dirs = append(r.cfg.Dirs, power.cfg.Dirs...)
 	res, err := r.Unfence(t.Context(), []Request{{Agent: "fence_power"}, {Agent: "fence_san", Params: map[string]string{"ip": "a"}}})

@@ -29,11 +29,12 @@ type Builtin interface {
 // ErrOff is a Builtin's equivalent of exit status 2.
 var ErrOff = errors.New("off")
 
-var errLimit = errors.New("the time limit is over")
+var errLimit = errors.New("timed out")
 
 // call is the counterpart of execute for a Builtin. in is the input that an external agent would
 // read, and call closes it.
-func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File, timeout time.Duration, out *whole, t *tail) (ended, error) {
+func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File, timeout time.Duration, out *whole,
+	t *tail) (ended, error) {
 	defer in.Close()
 	text, err := io.ReadAll(in)
 	if err != nil {
@@ -66,9 +67,9 @@ func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File
 	case err == nil:
 		return ended{outcome: fencing.OK}, nil
 	case ctx.Err() != nil:
-		return ended{outcome: fencing.Failed, exit: -1, why: "ended: " + context.Cause(ctx).Error(), cancelled: true}, nil
+		return ended{outcome: fencing.Failed, exit: -1, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}, nil
 	case late:
-		return ended{outcome: fencing.TimedOut, exit: -1, why: fmt.Sprintf("no end after %v: %v", timeout, err)}, nil
+		return ended{outcome: fencing.TimedOut, exit: -1, why: fmt.Sprintf("timed out after %v: %v", timeout, err)}, nil
 	case errors.Is(err, ErrOff):
 		return ended{outcome: fencing.Failed, exit: 2, why: err.Error()}, nil
 	}

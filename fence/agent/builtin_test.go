@@ -35,7 +35,8 @@ func (f fakeBuiltin) Do(ctx context.Context, a Action, params map[string]string,
 // option names, timeouts and masking.
 func TestBuiltin(t *testing.T) {
 	t.Parallel()
-	meta, err := ParseMetadata([]byte(`<resource-agent name="own"><parameters>` + plainParams + `<parameter name="do"/></parameters><actions>` + plainActions + `</actions></resource-agent>`))
+	meta, err := ParseMetadata([]byte(`<resource-agent name="own"><parameters>` + plainParams +
+		`<parameter name="do"/></parameters><actions>` + plainActions + `</actions></resource-agent>`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,14 +51,17 @@ func TestBuiltin(t *testing.T) {
 		exit    int
 		power   Power
 	}{
-		{Off, "", fencing.OK, 0, PowerUnknown}, {Off, "fail", fencing.Failed, 1, PowerUnknown}, {Off, "off", fencing.Failed, 2, PowerUnknown},
-		{Status, "", fencing.OK, 0, PowerOn}, {Status, "off", fencing.OK, 2, PowerOff}, {Off, "hang", fencing.TimedOut, -1, PowerUnknown},
+		{Off, "", fencing.OK, 0, PowerUnknown}, {Off, "fail", fencing.Failed, 1, PowerUnknown},
+		{Off, "off", fencing.Failed, 2, PowerUnknown},
+		{Status, "", fencing.OK, 0, PowerOn}, {Status, "off", fencing.OK, 2, PowerOff},
+		{Off, "hang", fencing.TimedOut, -1, PowerUnknown},
 	} {
 		timeout := patience
 		if c.do == "hang" {
 			timeout = 500 * time.Millisecond
 		}
-		res := run(t, r, Request{Agent: "own", Action: c.a, Target: "n2", Timeout: timeout, Params: map[string]string{"do": c.do, "passwd": "s3cret", "login": "a=b"}})
+		res := run(t, r, Request{Agent: "own", Action: c.a, Target: "n2",
+			Timeout: timeout, Params: map[string]string{"do": c.do, "passwd": "s3cret", "login": "a=b"}})
 		if res.Outcome != c.outcome || res.ExitCode != c.exit || res.Power != c.power || res.OK() != (res.Why == "") {
 			t.Errorf("%s %s: %+v", c.a, c.do, res)
 		}
@@ -72,7 +76,8 @@ func TestBuiltin(t *testing.T) {
 	if err != nil || !res.Cancelled || res.Outcome != fencing.Failed || !strings.Contains(res.Why, "lease ended") {
 		t.Errorf("%+v, %v", res, err)
 	}
-	for want, q := range map[error]Request{ErrSelf: {Agent: "own", Action: Off, Target: "n1"}, ErrNoAction: {Agent: "own", Target: "n2"}, ErrNotAdvertised: {Agent: "own", Action: ValidateAll, Target: "n2"}} {
+	for want, q := range map[error]Request{ErrSelf: {Agent: "own", Action: Off, Target: "n1"},
+		ErrNoAction: {Agent: "own", Target: "n2"}, ErrNotAdvertised: {Agent: "own", Action: ValidateAll, Target: "n2"}} {
 		if _, err := r.Run(t.Context(), q); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
 		}

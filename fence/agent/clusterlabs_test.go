@@ -42,7 +42,8 @@ func TestFenceDummyFile(t *testing.T) {
 		}
 	}
 	// The agent does not advertise list, so that action is not run.
-	if _, _, err := r.List(t.Context(), Request{Agent: "fence_dummy"}, false); err == nil || !strings.Contains(err.Error(), "does not advertise") {
+	if _, _, err := r.List(t.Context(), Request{Agent: "fence_dummy"}, false); err == nil ||
+		!strings.Contains(err.Error(), "does not advertise") {
 		t.Errorf("list: %v", err)
 	}
 }
@@ -56,11 +57,13 @@ func TestFenceDummyDeprecatedSpelling(t *testing.T) {
 	if err := os.WriteFile(file, []byte("off"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	res := run(t, r, Request{Agent: "fence_dummy", Action: Status, Target: "n2", Params: map[string]string{"status_file": file, "option": "status"}})
+	res := run(t, r, Request{Agent: "fence_dummy", Action: Status, Target: "n2",
+		Params: map[string]string{"status_file": file, "option": "status"}})
 	if res.Power != PowerOff || strings.Contains(res.Output, "Rebooted") {
 		t.Errorf("%+v", res)
 	}
-	if _, err := r.Run(t.Context(), Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"status_file": file, "option": "status"}}); err == nil {
+	if _, err := r.Run(t.Context(), Request{Agent: "fence_dummy", Action: Off, Target: "n2",
+		Params: map[string]string{"status_file": file, "option": "status"}}); err == nil {
 		t.Error("two actions are accepted")
 	}
 	if b, _ := os.ReadFile(file); string(b) != "off" {
@@ -71,7 +74,8 @@ func TestFenceDummyDeprecatedSpelling(t *testing.T) {
 func TestFenceDummyFail(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_dummy")
-	res := run(t, r, Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"type": "fail", "plug": "n2", "power_timeout": "1"}})
+	res := run(t, r, Request{Agent: "fence_dummy", Action: Off, Target: "n2",
+		Params: map[string]string{"type": "fail", "plug": "n2", "power_timeout": "1"}})
 	if res.Outcome != fencing.Failed || res.ExitCode != 1 || res.Output == "" {
 		t.Errorf("%+v", res)
 	}
@@ -84,7 +88,8 @@ func TestFenceDummyDelayAndTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "status")
-	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"status_file": file}, Delay: 1500 * time.Millisecond}
+	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"status_file": file},
+		Delay: 1500 * time.Millisecond}
 	start := time.Now()
 	if res := run(t, r, q); !res.OK() || time.Since(start) < 2*time.Second { // rounded up to whole seconds
 		t.Errorf("%+v after %v", res, time.Since(start))
@@ -109,7 +114,8 @@ func TestFenceDummyRandomSleep(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_dummy")
 	file := filepath.Join(t.TempDir(), "status")
-	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2", Params: map[string]string{"status_file": file, "random_sleep_range": "1"}}
+	q := Request{Agent: "fence_dummy", Action: Off, Target: "n2",
+		Params: map[string]string{"status_file": file, "random_sleep_range": "1"}}
 	start := time.Now()
 	if res := run(t, r, q); !res.OK() || time.Since(start) < time.Second {
 		t.Errorf("%+v after %v", res, time.Since(start))
@@ -145,7 +151,8 @@ func TestRealMetadata(t *testing.T) {
 			continue
 		}
 		must, onTarget := m.Unfences()
-		if m.Name != c.agent || !m.Advertises(Off) || m.Power() != c.power || must != c.unfences || onTarget != c.unfences || m.Advertises(ListStatus) != c.list {
+		if m.Name != c.agent || !m.Advertises(Off) || m.Power() != c.power || must != c.unfences ||
+			onTarget != c.unfences || m.Advertises(ListStatus) != c.list {
 			t.Errorf("%s: power %v, unfences %v %v, actions %v", c.agent, m.Power(), must, onTarget, m.Actions)
 		}
 	}
@@ -153,8 +160,9 @@ func TestRealMetadata(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for old, want := range map[string]string{"port": "plug", "ipaddr": "ip", "login": "username", "passwd": "password", "passwd_script": "password_script",
-		"debug": "debug_file", "option": "action", "sudo": "use_sudo", "ip": "ip", "plug": "plug"} {
+	for old, want := range map[string]string{"port": "plug", "ipaddr": "ip", "login": "username", "passwd": "password",
+		"passwd_script": "password_script",
+		"debug":         "debug_file", "option": "action", "sudo": "use_sudo", "ip": "ip", "plug": "plug"} {
 		if got := m.Spelling(old); got != want {
 			t.Errorf("%s is spelled %s, not %s", old, got, want)
 		}
@@ -173,8 +181,10 @@ func TestRealFailures(t *testing.T) {
 	t.Parallel()
 	r := debian(t, "fence_scsi", "fence_ipmilan")
 	for _, q := range []Request{
-		{Agent: "fence_scsi", Action: Off, Target: "n2", Params: map[string]string{"devices": "/dev/null", "logfile": filepath.Join(t.TempDir(), "log")}},
-		{Agent: "fence_ipmilan", Action: Off, Target: "n2", Params: map[string]string{"ipaddr": "127.0.0.1", "ipport": "1", "login": "u", "passwd": "verysecret"}},
+		{Agent: "fence_scsi", Action: Off, Target: "n2",
+			Params: map[string]string{"devices": "/dev/null", "logfile": filepath.Join(t.TempDir(), "log")}},
+		{Agent: "fence_ipmilan", Action: Off, Target: "n2",
+			Params: map[string]string{"ipaddr": "127.0.0.1", "ipport": "1", "login": "u", "passwd": "verysecret"}},
 	} {
 		if res := run(t, r, q); res.Outcome != fencing.Failed || res.ExitCode != 1 || strings.Contains(res.Output, "verysecret") {
 			t.Errorf("%s: %+v", q.Agent, res)

@@ -38,11 +38,12 @@ func encode(a Action, params map[string]string) ([]byte, error) {
 		v := params[k]
 		switch {
 		case !paramName.MatchString(k):
-			return nil, fmt.Errorf("%w: %q is no name of an option", ErrParam, k)
+			return nil, fmt.Errorf("%w: %q is not a valid option name", ErrParam, k)
 		case strings.EqualFold(k, "action") || strings.EqualFold(k, "option"):
-			return nil, fmt.Errorf("%w: %s is not an option", ErrParam, k)
+			return nil, fmt.Errorf("%w: %s is reserved and cannot be set as an option", ErrParam, k)
 		case strings.ContainsAny(v, "\n\r\x00") || !utf8.ValidString(v):
-			return nil, fmt.Errorf("%w: the value of %s has a line break, a zero byte or no UTF-8: a line of the agent's input cannot carry it", ErrParam, k)
+			return nil, fmt.Errorf("%w: the value of %s contains a line break, a NUL byte or invalid UTF-8, "+
+				"which cannot be passed to an agent", ErrParam, k)
 		case strings.TrimSpace(v) != v:
 			return nil, fmt.Errorf("%w: the value of %s begins or ends with white space, which agents strip", ErrParam, k)
 		}
@@ -60,7 +61,7 @@ func input(a Action, params map[string]string) (*os.File, error) {
 	}
 	fd, err := unix.MemfdCreate("fence-agent-input", unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, fmt.Errorf("make the agent's input: %w", err)
+		return nil, fmt.Errorf("create the agent's input: %w", err)
 	}
 	f := os.NewFile(uintptr(fd), "fence-agent-input")
 	if _, err := f.Write(b); err != nil {
@@ -113,7 +114,8 @@ func limited(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
 // execute runs path with in as its input, closes in, and waits until the whole process group is
 // gone. out receives standard output if it is not nil, and t receives both streams. An error means
 // that nothing was started.
-func execute(ctx context.Context, clock env.Clock, path string, more []string, in *os.File, timeout time.Duration, out *whole, t *tail) (ended, error) {
+func execute(ctx context.Context, clock env.Clock, path string, more []string, in *os.File, timeout time.Duration,
+	out *whole, t *tail) (ended, error) {
 	defer in.Close()
 	if err := ctx.Err(); err != nil {
 		return ended{}, fmt.Errorf("start %s: %w", path, context.Cause(ctx))
@@ -152,9 +154,9 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 		<-p.done
 		cancel()
 		if ctx.Err() != nil {
-			e = ended{outcome: fencing.Failed, why: "ended: " + context.Cause(ctx).Error(), cancelled: true}
+			e = ended{outcome: fencing.Failed, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}
 		} else {
-			e = ended{outcome: fencing.TimedOut, why: fmt.Sprintf("no end after %v; it was killed", timeout)}
+			e = ended{outcome: fencing.TimedOut, why: fmt.Sprintf("timed out after %v and was killed", timeout)}
 		}
 	}
 	<-alarm

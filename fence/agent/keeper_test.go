@@ -47,7 +47,8 @@ func TestRunsAnAgent(t *testing.T) {
 	dir := os.Getenv(keeperEnv)
 	testproc.OnlyIf(t, dir != "", "child process of TestAnAgentEndsInTimeByItself")
 	r := script(t, "fence_fake", plainParams, plainActions,
-		`trap '' TERM HUP; sh -c 'trap "" TERM HUP; echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+`/pid; exec sleep 1000'; sleep 1000`)
+		`trap '' TERM HUP; sh -c 'trap "" TERM HUP; echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+
+			`/pid; exec sleep 1000'; sleep 1000`)
 	// On a busy machine the timeout can expire before the agent has started its child.
 	for timeout := 2 * time.Second; timeout < patience; timeout *= 2 {
 		run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2", Timeout: timeout})

@@ -68,13 +68,13 @@ type Metadata struct {
 const maxMetadata = 1 << 20
 
 // ErrMetadata is the error for unusable metadata.
-var ErrMetadata = errors.New("bad metadata of a fence agent")
+var ErrMetadata = errors.New("invalid fence agent metadata")
 
 // ParseMetadata parses the document that an agent prints for action=metadata. It skips unknown
 // elements and attributes, which vary between generations of agents.
 func ParseMetadata(b []byte) (*Metadata, error) {
 	if len(b) > maxMetadata {
-		return nil, fmt.Errorf("%w: %d bytes, limit %d", ErrMetadata, len(b), maxMetadata)
+		return nil, fmt.Errorf("%w: %d bytes, but the limit is %d", ErrMetadata, len(b), maxMetadata)
 	}
 	var doc struct {
 		XMLName  xml.Name
@@ -111,7 +111,7 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 		return nil, fmt.Errorf("%w: %w", ErrMetadata, err)
 	}
 	if doc.XMLName.Local != "resource-agent" {
-		return nil, fmt.Errorf("%w: the document is <%s>, not <resource-agent>", ErrMetadata, doc.XMLName.Local)
+		return nil, fmt.Errorf("%w: the root element is <%s>, expected <resource-agent>", ErrMetadata, doc.XMLName.Local)
 	}
 	m := &Metadata{Name: doc.Name, Short: doc.Short, byName: map[string]int{}, newer: map[string]string{}}
 	for _, s := range doc.Symlinks {
@@ -121,7 +121,8 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 		if p.Name == "" {
 			continue
 		}
-		q := Param{Name: p.Name, Required: truth(p.Required), Deprecated: truth(p.Deprecated), Obsoletes: p.Obsoletes, Type: p.Content.Type, Short: strings.TrimSpace(p.Short)}
+		q := Param{Name: p.Name, Required: truth(p.Required), Deprecated: truth(p.Deprecated), Obsoletes: p.Obsoletes,
+			Type: p.Content.Type, Short: strings.TrimSpace(p.Short)}
 		if p.Content.Default != nil {
 			q.Default, q.HasDefault = *p.Content.Default, true
 		}
@@ -142,7 +143,7 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 		}
 	}
 	if len(m.Actions) == 0 {
-		return nil, fmt.Errorf("%w: it advertises no action", ErrMetadata)
+		return nil, fmt.Errorf("%w: the agent advertises no actions", ErrMetadata)
 	}
 	return m, nil
 }
@@ -233,11 +234,11 @@ func (m *Metadata) Resolve(params map[string]string) (out map[string]string, not
 		v := params[k]
 		n := m.Spelling(k)
 		if prev, twice := out[n]; twice && prev != v {
-			return nil, nil, fmt.Errorf("options %s and %s of %s are one option and differ", from[n], k, m.Name)
+			return nil, nil, fmt.Errorf("options %s and %s of %s are aliases but have different values", from[n], k, m.Name)
 		}
 		out[n], from[n] = v, k
 		if n != k {
-			notes = append(notes, fmt.Sprintf("option %s of %s is now called %s", k, m.Name, n))
+			notes = append(notes, fmt.Sprintf("option %s of %s has been renamed to %s", k, m.Name, n))
 		}
 		if n != "action" && !m.Knows(n) {
 			notes = append(notes, fmt.Sprintf("option %s is unknown to %s and will be ignored", k, m.Name))

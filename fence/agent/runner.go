@@ -142,15 +142,16 @@ func (r Result) End(attempt uint64, now time.Time) fencing.FenceEnd {
 // These errors reject a request before the action is started.
 var (
 	ErrNotFound      = errors.New("fence agent is not installed")
-	ErrNoAction      = errors.New("no action is given: an agent would reboot the node")
+	ErrNoAction      = errors.New("no action specified (an agent would default to rebooting the node)")
 	ErrNotAdvertised = errors.New("fence agent does not advertise the action")
-	ErrSelf          = errors.New("a node does not fence itself")
-	ErrOnTarget      = errors.New("must run on the node itself")
-	ErrParam         = errors.New("bad option")
+	ErrSelf          = errors.New("a node cannot fence itself")
+	ErrOnTarget      = errors.New("must run on the node that it applies to")
+	ErrParam         = errors.New("invalid option")
 )
 
 func refuse(kind fsm.ErrKind, q Request, err error, next string) error {
-	return &refusal{&fsm.Error{Kind: kind, Op: strings.TrimSpace("run " + q.Agent + " " + string(q.Action)), Object: q.Target, Why: err.Error(), Next: next}, err}
+	return &refusal{&fsm.Error{Kind: kind, Op: strings.TrimSpace("run " + q.Agent + " " + string(q.Action)),
+		Object: q.Target, Why: err.Error(), Next: next}, err}
 }
 
 // refusal is an error that has the exit code of its kind and also matches the sentinel error that
@@ -168,7 +169,7 @@ var agentName = regexp.MustCompile(`^fence_[A-Za-z0-9_.-]+$`)
 // Find returns the path of an agent.
 func (r *Runner) Find(name string) (string, error) {
 	if !agentName.MatchString(name) {
-		return "", fmt.Errorf("%w: %q is no name of an agent (fence_…)", ErrNotFound, name)
+		return "", fmt.Errorf("%w: invalid agent name %q: must start with fence_", ErrNotFound, name)
 	}
 	for _, d := range r.cfg.Dirs {
 		p := filepath.Join(d, name)
@@ -176,7 +177,7 @@ func (r *Runner) Find(name string) (string, error) {
 			return p, nil
 		}
 	}
-	return "", fmt.Errorf("%w: %s is in none of %s", ErrNotFound, name, strings.Join(r.cfg.Dirs, ", "))
+	return "", fmt.Errorf("%w: %s not found in %s", ErrNotFound, name, strings.Join(r.cfg.Dirs, ", "))
 }
 
 // Installed returns the sorted names of the available agents.
@@ -214,7 +215,7 @@ func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 	}
 	st, err := os.Stat(path)
 	if err != nil {
-		return nil, fmt.Errorf("metadata of %s: %w", name, err)
+		return nil, fmt.Errorf("read metadata of %s: %w", name, err)
 	}
 	r.mu.Lock()
 	c, ok := r.cache[path]
@@ -230,18 +231,18 @@ func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 	// A wrapper may print its own messages on stderr, so only stdout is parsed.
 	x, err := execute(ctx, r.cfg.Clock, path, r.cfg.Env, in, DefaultTimeout, out, newTail(nil))
 	if err != nil {
-		return nil, fmt.Errorf("metadata of %s: %w", name, err)
+		return nil, fmt.Errorf("read metadata of %s: %w", name, err)
 	}
 	if x.outcome != fencing.OK || x.exit != 0 {
-		return nil, fmt.Errorf("metadata of %s: %w: %s", name, ErrMetadata, x.why)
+		return nil, fmt.Errorf("read metadata of %s: %w: %s", name, ErrMetadata, x.why)
 	}
 	b, over := out.bytes()
 	if over {
-		return nil, fmt.Errorf("metadata of %s: %w: more than %d bytes", name, ErrMetadata, maxMetadata)
+		return nil, fmt.Errorf("read metadata of %s: %w: more than %d bytes", name, ErrMetadata, maxMetadata)
 	}
 	m, err := ParseMetadata(b)
 	if err != nil {
-		return nil, fmt.Errorf("metadata of %s: %w", name, err)
+		return nil, fmt.Errorf("read metadata of %s: %w", name, err)
 	}
 	if m.Name == "" {
 		m.Name = name
@@ -274,7 +275,8 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 		if err := r.cfg.Clock.Sleep(ctx, p.waitHere); err != nil {
 			_ = in.Close() // an unread memfd
 			return Result{Outcome: fencing.Failed, ExitCode: -1, Power: PowerUnknown, Cancelled: true,
-				Why: q.Agent + " was not started: " + context.Cause(ctx).Error(), Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes}, nil, nil
+				Why: q.Agent + " was not started: " + context.Cause(ctx).Error(), Took: r.cfg.Clock.Now().Sub(start),
+				Notes: p.notes}, nil, nil
 		}
 	}
 	secrets := p.secrets
@@ -311,7 +313,9 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 			return res, nil, err
 		} else if must, _ := m.Unfences(); must {
 			res.Outcome = fencing.Failed
-			res.Why = q.Agent + " found no access of " + q.Target + " to take away, which proves nothing: it may write without"
+			res.Why = q.Agent + " reported that " + q.Target +
+				" was already off, so no access was revoked; this does not confirm the fence, " +
+				"because the node may still be able to write"
 		}
 	}
 	var b []byte
@@ -338,7 +342,7 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 	}
 	if r.cfg.Builtin[q.Agent] == nil {
 		if path, err = r.Find(q.Agent); err != nil {
-			return "", nil, p, refuse(fsm.KindNotFound, q, err, "install the package fence-agents")
+			return "", nil, p, refuse(fsm.KindNotFound, q, err, "install the fence-agents package")
 		}
 	}
 	m, err := r.Metadata(ctx, q.Agent)
@@ -351,19 +355,21 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 		for _, a := range m.Actions {
 			has = append(has, string(a.Name))
 		}
-		return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w; it has %s", ErrNotAdvertised, strings.Join(has, ", ")), "")
+		return "", nil, p, refuse(fsm.KindInvalid, q,
+			fmt.Errorf("%w; supported actions: %s", ErrNotAdvertised, strings.Join(has, ", ")), "")
 	}
 	switch q.Action {
 	case Off, Reboot:
 		if q.Target == "" {
-			return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w: no target", ErrParam), "")
+			return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w: the node to fence is missing", ErrParam), "")
 		}
 		if r.cfg.Node != "" && q.Target == r.cfg.Node {
 			return "", nil, p, refuse(fsm.KindRefused, q, ErrSelf, "")
 		}
 	}
 	if info.OnTarget && q.Target != r.cfg.Node {
-		return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%s of %s %w, and this is %s", q.Action, q.Agent, ErrOnTarget, r.cfg.Node), "")
+		return "", nil, p, refuse(fsm.KindInvalid, q,
+			fmt.Errorf("action %s of %s %w, but this is node %s", q.Action, q.Agent, ErrOnTarget, r.cfg.Node), "")
 	}
 	params, notes, err := m.Resolve(q.Params)
 	if err != nil {
@@ -372,7 +378,8 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 	p.notes = notes
 	if a, ok := params["action"]; ok {
 		if Action(a) != q.Action {
-			return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w: action=%s among the options, and %s is asked for", ErrParam, a, q.Action), "")
+			return "", nil, p, refuse(fsm.KindInvalid, q,
+				fmt.Errorf("%w: the option action=%s conflicts with the requested action %s", ErrParam, a, q.Action), "")
 		}
 		delete(params, "action")
 	}
@@ -402,7 +409,8 @@ func (r *Runner) prepare(ctx context.Context, q Request) (path string, in *os.Fi
 		// A configured delay must not count against the timeout.
 		n, err := strconv.ParseFloat(s, 64)
 		if err != nil || n < 0 || n > 3600 {
-			return "", nil, p, refuse(fsm.KindInvalid, q, fmt.Errorf("%w: delay=%q: seconds from 0 to 3600 are needed", ErrParam, s), "")
+			return "", nil, p, refuse(fsm.KindInvalid, q,
+				fmt.Errorf("%w: delay=%q: must be between 0 and 3600 seconds", ErrParam, s), "")
 		}
 		n = math.Ceil(n) // agents take whole seconds only
 		params["delay"] = strconv.Itoa(int(n))

@@ -66,7 +66,7 @@ func ParseSpec(address, secret string) (Spec, error) {
 		host, path, _ := strings.Cut(rest, "/")
 		if i := strings.LastIndexByte(host, '@'); i >= 0 {
 			if s.Secret != "" {
-				return s, errors.New("the URL has a user and password, and a secret is given beside it")
+				return s, errors.New("the URL already contains a user and password, so a separate secret is not allowed")
 			}
 			s.Secret, host = host[:i], host[i+1:]
 		}
@@ -78,16 +78,17 @@ func ParseSpec(address, secret string) (Spec, error) {
 		return s, err
 	}
 	if strings.Contains(s.Address, "://") {
-		return s, fmt.Errorf("%q is neither HOST:PORT nor iscsi://HOST/IQN/LUN", redact.Text(s.Address))
+		return s, fmt.Errorf("invalid arbiter address %q: must be HOST:PORT or iscsi://HOST/IQN/LUN", redact.Text(s.Address))
 	}
 	if _, _, err := net.SplitHostPort(s.Address); err != nil {
 		s.Address = net.JoinHostPort(strings.Trim(s.Address, "[]"), DefaultPort)
 	}
 	if h, _, err := net.SplitHostPort(s.Address); err != nil || h == "" {
-		return s, fmt.Errorf("%q is neither HOST:PORT nor iscsi://HOST/IQN/LUN", address)
+		return s, fmt.Errorf("invalid arbiter address %q: must be HOST:PORT or iscsi://HOST/IQN/LUN", address)
 	}
 	if _, err := pki.ParseToken(s.Secret); err != nil {
-		return s, fmt.Errorf("that is not the token of the arbiter: copy all of the file arbiter/%s in the data_dir of its machine", TokenFile)
+		return s, fmt.Errorf("invalid arbiter token: copy the entire file arbiter/%s from the data_dir of the arbiter",
+			TokenFile)
 	}
 	return s, nil
 }
@@ -124,7 +125,7 @@ func Machine() (string, error) {
 	}
 	ns, err := os.Readlink("/proc/self/ns/net")
 	if err != nil {
-		return "", fmt.Errorf("name this machine: %w", err)
+		return "", fmt.Errorf("identify this machine: %w", err)
 	}
 	return boot + " " + ns, nil
 }

@@ -84,9 +84,11 @@ func array(t *testing.T, d block.Device) Spec {
 	}
 	t.Cleanup(func() { _ = srv.Close() })
 	p := netip.MustParseAddrPort("127.0.0.1:0")
-	if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: arrayIQN, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{p}, ACL: target.ACL{Open: true},
+	if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: arrayIQN, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{p}, ACL: target.ACL{Open: true},
 		LUNs: []target.LUN{{Number: 1, Volume: "11111111-2222-4333-8444-555555555555", Generation: 1, Device: d,
-			Identity: target.Identity{Product: "arr12345lun1    ", Revision: "1   ", Serial: "1", UUID: [16]byte{1}}}}}}}); err != nil {
+			Identity: target.Identity{Product: "arr12345lun1    ", Revision: "1   ", Serial: "1",
+				UUID: [16]byte{1}}}}}}}); err != nil {
 		t.Fatal(err)
 	}
 	a, ok := srv.Addr(p)
@@ -173,7 +175,8 @@ func TestServiceKeepsItsRecordsAndItsToken(t *testing.T) {
 	if _, err := open(t, spec, "n1").Swap(t.Context(), race.Record{}, rec); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := NewService(dir, time.Now(), zaptest.NewLogger(t)); err == nil || !strings.Contains(err.Error(), "another clusterd --arbiter") {
+	if _, err := NewService(dir, time.Now(), zaptest.NewLogger(t)); err == nil ||
+		!strings.Contains(err.Error(), "another clusterd --arbiter") {
 		t.Errorf("a second service on the same folder: %v", err)
 	}
 	stop()
@@ -249,8 +252,8 @@ func TestParseSpec(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ in, secret, address, keeps, bad string }{
 		{in: "iscsi://u%pw@192.0.2.1/" + arrayIQN + "/1", address: "iscsi://192.0.2.1/" + arrayIQN + "/1", keeps: "u%pw"},
-		{in: "192.0.2.1", bad: "token of the arbiter"},
-		{in: "http://192.0.2.1", bad: "neither HOST:PORT"},
+		{in: "192.0.2.1", bad: "invalid arbiter token"},
+		{in: "http://192.0.2.1", bad: "must be HOST:PORT"},
 		{in: "iscsi://192.0.2.1/" + arrayIQN, bad: "iSCSI URL"},
 	} {
 		s, err := ParseSpec(c.in, c.secret)

@@ -59,7 +59,7 @@ func (c *service) do(ctx context.Context, method string, in any) (reply, error) 
 	}
 	defer a.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(a.Body, 1<<16)).Decode(&rep); err != nil {
-		return fail(fmt.Errorf("read its answer: %w", err))
+		return fail(fmt.Errorf("read the response: %w", err))
 	}
 	if a.StatusCode != http.StatusOK {
 		return fail(errors.New(rep.Error))

@@ -68,7 +68,7 @@ func TestUnauthenticatedClientsAreLimited(t *testing.T) {
 		t.Error("an oversized header was accepted")
 	}
 	for _, message := range []string{"too many unauthenticated connections: closed the oldest",
-		"refused a request without the arbiter's token"} {
+		"arbiter request rejected: missing or invalid token"} {
 		if n := logs.FilterMessage(message).Len(); n != 1 {
 			t.Errorf("%q was logged %d times, want once", message, n)
 		}

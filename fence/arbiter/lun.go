@@ -34,7 +34,7 @@ const lunMagic = "BHARBIT1"
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // ErrForeign means that the block contains something other than this cluster's record.
-var ErrForeign = errors.New("its first block holds something else")
+var ErrForeign = errors.New("the first block of the LUN contains other data")
 
 func encodeBlock(r race.Record, size int) ([]byte, error) {
 	b := make([]byte, size)
@@ -46,7 +46,7 @@ func encodeBlock(r race.Record, size int) ([]byte, error) {
 		return nil, err
 	}
 	if 16+len(j) > size {
-		return nil, fmt.Errorf("record of %d bytes in a block of %d", len(j), size)
+		return nil, fmt.Errorf("the record (%d bytes) does not fit in a block of %d bytes", len(j), size)
 	}
 	copy(b, lunMagic)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(j)))
@@ -60,14 +60,14 @@ func decodeBlock(b []byte) (r race.Record, err error) {
 		return r, nil
 	}
 	if len(b) < 16 || string(b[:8]) != lunMagic {
-		return r, fmt.Errorf("%w: give the arbiter a LUN of its own", ErrForeign)
+		return r, fmt.Errorf("%w: use a dedicated LUN for the arbiter", ErrForeign)
 	}
 	n := binary.BigEndian.Uint32(b[8:])
 	if int64(n) > int64(len(b)-16) || crc32.Checksum(b[16:16+n], castagnoli) != binary.BigEndian.Uint32(b[12:]) {
-		return r, errors.New("the record is damaged")
+		return r, errors.New("the arbiter record is corrupt")
 	}
 	if err := json.Unmarshal(b[16:16+n], &r); err != nil {
-		return r, fmt.Errorf("read the record: %w", err)
+		return r, fmt.Errorf("read the arbiter record: %w", err)
 	}
 	return r, nil
 }
@@ -96,15 +96,16 @@ func (l *lun) with(ctx context.Context, fn func(d *initiator.Device) error) (err
 		}
 	}()
 	// Use a separate ISID, because the kernel of the same host may use other LUNs of that target.
-	d, err := initiator.OpenURL(ctx, l.spec.url(), initiator.Config{InitiatorName: l.opts.Initiator, Host: l.opts.Initiator + " arbiter",
-		LoginTimeout: 5 * time.Second, LogoutTimeout: time.Second, NopInterval: -1})
+	d, err := initiator.OpenURL(ctx, l.spec.url(),
+		initiator.Config{InitiatorName: l.opts.Initiator, Host: l.opts.Initiator + " arbiter",
+			LoginTimeout: 5 * time.Second, LogoutTimeout: time.Second, NopInterval: -1})
 	if err != nil {
 		return err
 	}
 	defer d.Close()
 	dev, ok := d.(*initiator.Device)
 	if !ok {
-		return fmt.Errorf("%T has no COMPARE AND WRITE", d)
+		return fmt.Errorf("%T does not support COMPARE AND WRITE", d)
 	}
 	return fn(dev)
 }
@@ -116,7 +117,7 @@ func (l *lun) read(ctx context.Context, d *initiator.Device) ([]byte, race.Recor
 	}
 	r, err := decodeBlock(b)
 	if err == nil && r.Cluster != "" && r.Cluster != l.opts.Cluster {
-		err = fmt.Errorf("%w: the record of cluster %s", ErrForeign, r.Cluster)
+		err = fmt.Errorf("%w: the arbiter record of cluster %s", ErrForeign, r.Cluster)
 	}
 	return b, r, err
 }

@@ -82,7 +82,7 @@ func NewService(dir string, now time.Time, log *zap.Logger) (_ *Service, err err
 	}()
 	// Two services on one directory would break the atomicity of the compare-and-set.
 	if err := unix.Flock(int(s.lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return nil, fmt.Errorf("open arbiter %s: another clusterd --arbiter runs on it: %w", dir, err)
+		return nil, fmt.Errorf("open arbiter %s: another clusterd --arbiter is using this directory: %w", dir, err)
 	}
 	ca, err := pki.LoadCA(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -161,7 +161,7 @@ func Run(ctx context.Context, dir, addr string, log *zap.Logger, ready, alive fu
 	if err != nil {
 		return fmt.Errorf("listen as arbiter: %w", err)
 	}
-	log.Info("arbiter is up", zap.Stringer("address", ln.Addr()), zap.String("token", filepath.Join(dir, TokenFile)))
+	log.Info("arbiter started", zap.Stringer("address", ln.Addr()), zap.String("token", filepath.Join(dir, TokenFile)))
 	ready()
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -176,7 +176,8 @@ func Run(ctx context.Context, dir, addr string, log *zap.Logger, ready, alive fu
 			case <-t.C:
 				if err := s.renew(time.Now()); err != nil && !warned {
 					warned = true
-					log.Error("when this certificate ends no node trusts the arbiter; it is tried again", zap.Error(err))
+					log.Error("arbiter certificate renewal failed and will be retried; "+
+						"nodes will reject the arbiter once the certificate expires", zap.Error(err))
 				}
 				s.mu.Lock() // a swap that hangs on the disk must stop the heartbeat
 				alive()
@@ -202,8 +203,8 @@ func (s *Service) Serve(ctx context.Context, ln net.Listener) error {
 		mux.HandleFunc(method+" "+recordsPath+"{cluster}", func(w http.ResponseWriter, r *http.Request) {
 			proof := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 			if subtle.ConstantTimeCompare([]byte(proof), []byte(s.proof)) != 1 {
-				events.Warn("refused a request without the arbiter's token", zap.String("peer", r.RemoteAddr))
-				s.respond(w, http.StatusForbidden, reply{Error: "the token is not this arbiter's"})
+				events.Warn("arbiter request rejected: missing or invalid token", zap.String("peer", r.RemoteAddr))
+				s.respond(w, http.StatusForbidden, reply{Error: "invalid token for this arbiter"})
 				return
 			}
 			gate.Authenticated(r.Context().Value(connKey{}).(net.Conn))
@@ -252,20 +253,21 @@ func (s *Service) respond(w http.ResponseWriter, status int, rep reply) {
 func (s *Service) handle(w http.ResponseWriter, r *http.Request, swap bool) {
 	id, err := uuid.Parse(r.PathValue("cluster"))
 	if err != nil {
-		s.respond(w, http.StatusBadRequest, reply{Error: "no uuid of a cluster: " + err.Error()})
+		s.respond(w, http.StatusBadRequest, reply{Error: "invalid cluster UUID: " + err.Error()})
 		return
 	}
 	var q swapRequest
 	if swap {
 		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<16))
 		if err := d.Decode(&q); err != nil || q.Next.Cluster != id.String() {
-			s.respond(w, http.StatusBadRequest, reply{Error: fmt.Sprintf("no swap of this cluster's record: %v", err)})
+			s.respond(w, http.StatusBadRequest,
+				reply{Error: fmt.Sprintf("invalid update request for this cluster's record: %v", err)})
 			return
 		}
 	}
 	rec, err := s.apply(id.String(), swap, q)
 	if err != nil {
-		s.log.Error("cannot keep the record of a cluster", zap.String("cluster", id.String()), zap.Error(err))
+		s.log.Error("failed to read or write the arbiter record", zap.String("cluster", id.String()), zap.Error(err))
 		s.respond(w, http.StatusInternalServerError, reply{Error: err.Error()})
 		return
 	}
@@ -297,6 +299,7 @@ func (s *Service) apply(cluster string, swap bool, q swapRequest) (race.Record, 
 	if err := durable.WriteFile(path, append(b, '\n'), 0o600); err != nil {
 		return rec, err
 	}
-	s.log.Info("changed the record of a cluster", zap.String("cluster", cluster), zap.Stringer("old", q.Old), zap.Stringer("new", q.Next))
+	s.log.Info("arbiter record updated", zap.String("cluster", cluster), zap.Stringer("old", q.Old),
+		zap.Stringer("new", q.Next))
 	return q.Next, nil
 }

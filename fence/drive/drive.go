@@ -112,7 +112,7 @@ func giveUp(a *fencing.Attempt, wall time.Time) *fencing.FenceEnd {
 		wall = a.Deadline // the deadline was set from another node's wall clock
 	}
 	return &fencing.FenceEnd{Now: wall, Attempt: a.ID, Outcome: fencing.Abandoned, ExitCode: -1,
-		Output: fmt.Sprintf("%s did not report by the deadline", a.Executor)}
+		Output: fmt.Sprintf("%s did not report a result by the deadline", a.Executor)}
 }
 
 // Next returns the next action. It never returns the same Start twice for a position, because by
@@ -125,13 +125,16 @@ func (d *Driver) Next(in *Input) Act {
 	cut := in.cut()
 	if len(cut.waiting) == 0 && len(cut.acks)+len(cut.silent) > 0 && in.Beyond == "" && in.NeedsPower == "" {
 		return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
-			Method: fencing.Target, Acks: cut.acks, Silent: cut.silent, Pending: slices.Concat(cut.pending, cut.silent), Output: cut.text()}}, Why: "cut off at every target"}
+			Method: fencing.Target, Acks: cut.acks, Silent: cut.silent, Pending: slices.Concat(cut.pending, cut.silent),
+			Output: cut.text()}}, Why: "all targets have revoked the node's access"}
 	}
 	ended := in.ended()
 	for _, r := range ended {
-		if (r.Outcome == fencing.OK || mutation.Off(mutation.SuccessFences)) && r.Method == fencing.Agent && (r.Power || in.NeedsPower == "") {
+		if (r.Outcome == fencing.OK || mutation.Off(mutation.SuccessFences)) && r.Method == fencing.Agent &&
+			(r.Power || in.NeedsPower == "") {
 			return Act{Close: &fencing.Fenced{Now: in.Wall, Node: o.Node, Epoch: o.Epoch, Evidence: fencing.Evidence{
-				Method: fencing.Agent, Attempt: r.Attempt, Pending: slices.Concat(cut.pending, cut.silent, cut.names()), Output: tail(r.Text)}},
+				Method: fencing.Agent, Attempt: r.Attempt, Pending: slices.Concat(cut.pending, cut.silent, cut.names()),
+				Output: tail(r.Text)}},
 				Why: "attempt " + fmt.Sprint(r.Attempt) + " succeeded"}
 		}
 	}
@@ -140,15 +143,17 @@ func (d *Driver) Next(in *Input) Act {
 			continue // belongs to an older fence; only Admit has to wait for it
 		}
 		if !d.runs.over(&a, in.Now) {
-			return Act{Why: fmt.Sprintf("attempt %d: %s on %s, until %s", a.ID, a.Device, a.Executor, a.Deadline.UTC().Format(time.TimeOnly))}
+			return Act{Why: fmt.Sprintf("fence attempt %d to finish (device %s, run by %s, deadline %s UTC)",
+				a.ID, a.Device, a.Executor, a.Deadline.UTC().Format(time.TimeOnly))}
 		}
-		return Act{End: giveUp(&a, in.Wall), Why: "the executor is gone"}
+		return Act{End: giveUp(&a, in.Wall), Why: "the node that ran the fence attempt did not report a result"}
 	}
 	pos, ok := in.Plan.Start()
 	if !ok {
+		// Released versions of fence_node recognize this state by its text.
 		who := "an operator who has reset it"
 		if in.Beyond != "" {
-			who += ", since it may write to " + in.Beyond + " on disks that no target here serves"
+			who += ", because it may write to " + in.Beyond + " on disks that no target of this cluster serves"
 		}
 		return Act{Why: cmp.Or(cut.why(), who+": clusteradm fence_manual "+o.Node)}
 	}
@@ -263,19 +268,20 @@ func (c *cutState) why() string {
 	for i, n := range nodes {
 		nodes[i] = n + " (" + strings.Join(by[n], ", ") + ")"
 	}
-	return "the targets have not cut it off yet: " + strings.Join(nodes, "; ")
+	return "these nodes to revoke its access to their volumes: " + strings.Join(nodes, "; ")
 }
 
 func (c *cutState) text() string {
 	var s []string
 	if len(c.acks) > 0 {
-		s = append(s, "cut off by "+strings.Join(c.acks, ", "))
+		s = append(s, "access revoked by "+strings.Join(c.acks, ", "))
 	}
 	if len(c.silent) > 0 {
-		s = append(s, counted(len(c.silent), "volume is", "volumes are")+" not served any more")
+		s = append(s, counted(len(c.silent), "volume is", "volumes are")+" no longer served")
 	}
 	if len(c.pending) > 0 {
-		s = append(s, "cut pending on "+counted(len(c.pending), "volume, which stays", "volumes, which stay")+" suspended")
+		s = append(s,
+			"revocation pending on "+counted(len(c.pending), "volume, which stays", "volumes, which stay")+" suspended")
 	}
 	return strings.Join(s, "; ")
 }

@@ -51,7 +51,8 @@ func (w *world) do(a Act) bool {
 	case a.Start != nil:
 		w.id++
 		s := a.Start
-		w.in.Running = append(w.in.Running, fencing.Attempt{ID: w.id, Node: s.Node, Epoch: s.Epoch, Method: s.Method, Device: s.Device, Executor: s.Executor, Started: s.Now, Deadline: s.Deadline, Request: s.Request})
+		w.in.Running = append(w.in.Running, fencing.Attempt{ID: w.id, Node: s.Node, Epoch: s.Epoch, Method: s.Method,
+			Device: s.Device, Executor: s.Executor, Started: s.Now, Deadline: s.Deadline, Request: s.Request})
 	case a.End != nil:
 		w.end(a.End.Attempt, a.End.Outcome)
 	case a.Close != nil:
@@ -64,7 +65,8 @@ func (w *world) end(id uint64, o fencing.Outcome) {
 	i := slices.IndexFunc(w.in.Running, func(a fencing.Attempt) bool { return a.ID == id })
 	a := w.in.Running[i]
 	w.in.Running = slices.Delete(w.in.Running, i, i+1)
-	w.in.History = append(w.in.History, fencing.Record{Event: fencing.EventEnd, Node: a.Node, Epoch: a.Epoch, Attempt: id, Method: a.Method, Outcome: o, Text: "said"})
+	w.in.History = append(w.in.History, fencing.Record{Event: fencing.EventEnd, Node: a.Node, Epoch: a.Epoch, Attempt: id,
+		Method: a.Method, Outcome: o, Text: "said"})
 }
 
 // TestCutClosesByItself checks that the fence closes as soon as all targets have acknowledged, and
@@ -78,12 +80,13 @@ func TestCutClosesByItself(t *testing.T) {
 	}
 	w.in.Open.Cuts = map[string]string{"u1": "n1"}
 	w.pass(time.Second)
-	if a := d.Next(&w.in); a.Start != nil || a.Close != nil || !strings.HasSuffix(a.Why, "yet: n3 (v2)") {
+	if a := d.Next(&w.in); a.Start != nil || a.Close != nil || !strings.HasSuffix(a.Why, "volumes: n3 (v2)") {
 		t.Fatalf("%+v", a)
 	}
 	w.in.Open.Cuts["u2"] = "n3"
 	a := d.Next(&w.in)
-	if a.Close == nil || a.Close.Evidence.Method != fencing.Target || !slices.Equal(a.Close.Evidence.Acks, []string{"n1", "n3"}) || len(a.Close.Evidence.Pending) != 0 {
+	if a.Close == nil || a.Close.Evidence.Method != fencing.Target ||
+		!slices.Equal(a.Close.Evidence.Acks, []string{"n1", "n3"}) || len(a.Close.Evidence.Pending) != 0 {
 		t.Fatalf("%+v", a)
 	}
 	if err := a.Close.Validate(); err != nil {
@@ -96,7 +99,8 @@ func TestCutClosesByItself(t *testing.T) {
 func TestSilentTargets(t *testing.T) {
 	t.Parallel()
 	for _, pauses := range []bool{false, true} {
-		w := newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u1", Name: "v1", Primary: "n1"}, Volume{UUID: "u2", Name: "v2", Primary: "n2", Silent: true, Pauses: pauses})
+		w := newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u1", Name: "v1", Primary: "n1"},
+			Volume{UUID: "u2", Name: "v2", Primary: "n2", Silent: true, Pauses: pauses})
 		w.in.Open.Cuts = map[string]string{"u1": "n1"}
 		var d Driver
 		for range 11 {
@@ -120,7 +124,8 @@ func TestSilentTargets(t *testing.T) {
 // and no methods.
 func TestNothingToSpeakForIt(t *testing.T) {
 	t.Parallel()
-	for _, w := range []*world{newWorld(plan.Plan{Victim: "n2"}), newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u", Name: "v", Primary: "n2", Silent: true, Pauses: true})} {
+	for _, w := range []*world{newWorld(plan.Plan{Victim: "n2"}),
+		newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u", Name: "v", Primary: "n2", Silent: true, Pauses: true})} {
 		var d Driver
 		for range 100 {
 			if a := d.Next(&w.in); w.do(a) || a.Start != nil {
@@ -158,7 +163,8 @@ func TestOrder(t *testing.T) {
 		}
 		w.pass(100 * time.Millisecond)
 	}
-	want := []string{"ipmi by n1", "ipmi by n3", "pdu by n1", "pdu by n3", "ipmi by n1", "ipmi by n3", "pdu by n1", "pdu by n3", "ipmi by n1"}
+	want := []string{"ipmi by n1", "ipmi by n3", "pdu by n1", "pdu by n3", "ipmi by n1", "ipmi by n3", "pdu by n1",
+		"pdu by n3", "ipmi by n1"}
 	if !slices.Equal(tries, want) {
 		t.Errorf("got  %v\nwant %v", tries, want)
 	}
@@ -180,7 +186,8 @@ func TestOrder(t *testing.T) {
 // steps.
 func TestBudget(t *testing.T) {
 	t.Parallel()
-	m := plan.Planned{Steps: []plan.Step{{Timeout: 20 * time.Second, Delay: 5 * time.Second, Params: map[string]string{"delay": "7"}}, {Params: map[string]string{"delay": "7"}}}}
+	m := plan.Planned{Steps: []plan.Step{{Timeout: 20 * time.Second, Delay: 5 * time.Second,
+		Params: map[string]string{"delay": "7"}}, {Params: map[string]string{"delay": "7"}}}}
 	const ttl, steps = 2 * time.Second, 25*time.Second + 67*time.Second
 	b := Budget(m, ttl)
 	if want := grace + ttl + steps + steps/10; b != want {
@@ -230,7 +237,8 @@ func TestAgentProof(t *testing.T) {
 	}
 	w.do(a)
 	w.end(w.id, fencing.OK)
-	if a = d.Next(&w.in); a.Close == nil || a.Close.Evidence.Method != fencing.Agent || !slices.Equal(a.Close.Evidence.Pending, []string{"u1"}) {
+	if a = d.Next(&w.in); a.Close == nil || a.Close.Evidence.Method != fencing.Agent ||
+		!slices.Equal(a.Close.Evidence.Pending, []string{"u1"}) {
 		t.Fatalf("%+v", a)
 	}
 }
@@ -241,7 +249,8 @@ func TestDriver(t *testing.T) {
 	t.Parallel()
 	p := powerPlan(t)
 	rapid.Check(t, func(r *rapid.T) {
-		w := newWorld(p, Volume{UUID: "u1", Name: "v1", Primary: "n1"}, Volume{UUID: "u2", Name: "v2", Primary: "n3"}, Volume{UUID: "u3", Name: "v3", Primary: "n2", Silent: true, Pauses: rapid.Bool().Draw(r, "pauses")})
+		w := newWorld(p, Volume{UUID: "u1", Name: "v1", Primary: "n1"}, Volume{UUID: "u2", Name: "v2", Primary: "n3"},
+			Volume{UUID: "u3", Name: "v3", Primary: "n2", Silent: true, Pauses: rapid.Bool().Draw(r, "pauses")})
 		d := &Driver{}
 		for range rapid.IntRange(1, 200).Draw(r, "steps") {
 			switch rapid.IntRange(0, 6).Draw(r, "event") {
@@ -249,7 +258,8 @@ func TestDriver(t *testing.T) {
 				w.pass(time.Duration(rapid.IntRange(1, 30).Draw(r, "s")) * time.Second)
 			case 1:
 				if len(w.in.Running) > 0 {
-					w.end(w.in.Running[0].ID, rapid.SampledFrom([]fencing.Outcome{fencing.OK, fencing.Failed, fencing.TimedOut}).Draw(r, "outcome"))
+					w.end(w.in.Running[0].ID,
+						rapid.SampledFrom([]fencing.Outcome{fencing.OK, fencing.Failed, fencing.TimedOut}).Draw(r, "outcome"))
 				}
 			case 2:
 				v := rapid.SampledFrom(w.in.Volumes[:2]).Draw(r, "acked")
@@ -288,7 +298,8 @@ func TestDriver(t *testing.T) {
 				}
 				e := a.Close.Evidence
 				if e.Method == fencing.Agent {
-					if !slices.ContainsFunc(w.in.History, func(h fencing.Record) bool { return h.Attempt == e.Attempt && h.Outcome == fencing.OK }) {
+					if !slices.ContainsFunc(w.in.History,
+						func(h fencing.Record) bool { return h.Attempt == e.Attempt && h.Outcome == fencing.OK }) {
 						r.Fatalf("no success: %+v", e)
 					}
 				} else {

@@ -138,7 +138,7 @@ func (l *Leader) late(opens []fencing.Open, running []fencing.Attempt, s Seen) (
 			continue
 		}
 		out = append(out, Decision{Open: fencing.Open{Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch},
-			Act: Act{End: giveUp(&a, s.Wall), Why: "the executor is gone"}})
+			Act: Act{End: giveUp(&a, s.Wall), Why: "the node that ran the fence attempt did not report a result"}})
 	}
 	return out
 }
@@ -204,7 +204,8 @@ func PlanOf(w fencing.Ways, devices []fencing.Device) (plan.Plan, error) {
 	for _, x := range w.Ways {
 		pm := plan.Method{Name: x.Name, Kind: fencing.Agent}
 		for _, u := range x.Uses {
-			pm.Uses = append(pm.Uses, plan.Use{Device: u.Device, Plug: u.Plug, Params: u.Params, Action: agent.Action(u.Action), Delay: u.Delay})
+			pm.Uses = append(pm.Uses, plan.Use{Device: u.Device, Plug: u.Plug, Params: u.Params,
+				Action: agent.Action(u.Action), Delay: u.Delay})
 		}
 		ms = append(ms, pm)
 	}

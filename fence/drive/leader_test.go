@@ -46,7 +46,8 @@ func TestAnAttemptOutlivesItsFence(t *testing.T) {
 	t.Parallel()
 	c, apply := newState(t)
 	node := func(n string) members.NewNode {
-		return members.NewNode{Name: n, BootID: "boot-" + n, Format: 1, Roles: members.Roles{Host: true}, Addresses: members.Addresses{Raft: n + ":1"}}
+		return members.NewNode{Name: n, BootID: "boot-" + n, Format: 1, Roles: members.Roles{Host: true},
+			Addresses: members.Addresses{Raft: n + ":1"}}
 	}
 	const attempt = 30 * time.Second
 	zeros := strings.Repeat("0", 64)
@@ -56,7 +57,8 @@ func TestAnAttemptOutlivesItsFence(t *testing.T) {
 		members.AddNode{Request: "n2", Now: t0, Token: "t", Proof: zeros, Node: node("n2")},
 		members.Admit{Now: t0, Node: "n2", BootID: "boot-n2"},
 		members.Evict{Now: t0, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "silent", By: "n1"},
-		fencing.FenceStart{Request: "r", Now: t0, Node: "n2", Epoch: 3, Method: fencing.Agent, Device: "pdu", Executor: "n1", Deadline: t0.Add(attempt)},
+		fencing.FenceStart{Request: "r", Now: t0, Node: "n2", Epoch: 3, Method: fencing.Agent, Device: "pdu",
+			Executor: "n1", Deadline: t0.Add(attempt)},
 		fencing.Fenced{Now: t0, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-new"}},
 	} {
 		if r := apply(cmd); r.Err != nil {

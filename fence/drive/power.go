@@ -18,7 +18,7 @@ func needsPower(v machines.View, node string) string {
 	}
 	for _, s := range v.Services.State().List() {
 		if s.Owner != nil && s.Owner.Node == node {
-			return "it runs service " + s.Name
+			return "it is running service " + s.Name
 		}
 	}
 	for _, x := range reachable(v.Storage.Shared()) {

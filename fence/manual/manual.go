@@ -23,7 +23,8 @@ const Prompt = "Continue [NO/" + Word + "]? "
 // Warning returns the text that precedes the prompt: two lines and a blank line, as
 // fence_ack_manual prints them.
 func Warning(node string) string {
-	return "About to override fencing for " + node + ".\nImproper use of this command can cause severe file system damage.\n\n"
+	return "About to override fencing for " + node +
+		".\nImproper use of this command can cause severe file system damage.\n\n"
 }
 
 // Accepted reports whether an answer confirms the fence. The answer must be exactly Word, apart
@@ -38,8 +39,8 @@ func Confirmed(node, flag string) error {
 	}
 	return &fsm.Error{
 		Kind: fsm.KindInvalid, Op: "fence_manual", Object: node,
-		Why:  fmt.Sprintf("--yes-i-reset-it names %q", flag),
-		Next: "repeat the node: --yes-i-reset-it " + node,
+		Why:  fmt.Sprintf("--yes-i-reset-it names a different node, %q", flag),
+		Next: "repeat the node name: --yes-i-reset-it " + node,
 	}
 }
 
@@ -50,7 +51,8 @@ func Find(open []fencing.Open, node string) (fencing.Open, error) {
 			return o, nil
 		}
 	}
-	e := &fsm.Error{Kind: fsm.KindNoOpenFence, Op: "fence_manual", Object: node, Why: "no fence of this node is open", Next: "run clusteradm status"}
+	e := &fsm.Error{Kind: fsm.KindNoOpenFence, Op: "fence_manual", Object: node, Why: "the node has no open fence",
+		Next: "run clusteradm status"}
 	if len(open) > 0 {
 		names := make([]string, len(open))
 		for i, o := range open {
@@ -66,10 +68,12 @@ func Find(open []fencing.Open, node string) (fencing.Open, error) {
 // required, because the history is what people consult after damage has occurred.
 func Record(o fencing.Open, operator, reason string, now time.Time) (fencing.Fenced, error) {
 	if operator = strings.TrimSpace(operator); operator == "" {
-		return fencing.Fenced{}, &fsm.Error{Kind: fsm.KindInvalid, Op: "fence_manual", Object: o.Node, Why: "operator is missing"}
+		return fencing.Fenced{}, &fsm.Error{Kind: fsm.KindInvalid, Op: "fence_manual", Object: o.Node,
+			Why: "the operator's name is missing"}
 	}
 	if reason = strings.TrimSpace(reason); reason == "" {
-		return fencing.Fenced{}, &fsm.Error{Kind: fsm.KindInvalid, Op: "fence_manual", Object: o.Node, Why: "reason is missing", Next: "say with --reason how the node was reset"}
+		return fencing.Fenced{}, &fsm.Error{Kind: fsm.KindInvalid, Op: "fence_manual", Object: o.Node,
+			Why: "the reason is missing", Next: "use --reason to describe how the node was reset"}
 	}
 	return fencing.Fenced{
 		Now: now.UTC(), Node: o.Node, Epoch: o.Epoch,

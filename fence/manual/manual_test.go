@@ -14,7 +14,8 @@ import (
 // The texts must match those of fence_ack_manual exactly.
 func TestTexts(t *testing.T) {
 	t.Parallel()
-	if got := Warning("n3"); got != "About to override fencing for n3.\nImproper use of this command can cause severe file system damage.\n\n" {
+	if got := Warning("n3"); got != "About to override fencing for n3.\nImproper use of this command can cause "+
+		"severe file system damage.\n\n" {
 		t.Errorf("%q", got)
 	}
 	if Prompt != "Continue [NO/absolutely]? " {
@@ -73,7 +74,8 @@ func TestRecord(t *testing.T) {
 	o := fencing.Open{Node: "n3", Epoch: 8}
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.FixedZone("x", 3600))
 	c, err := Record(o, " root@n1 ", "pulled the plug\n", now)
-	if err != nil || c.Node != "n3" || c.Epoch != 8 || c.Evidence.Method != fencing.Manual || c.Evidence.Operator != "root@n1" || c.Evidence.Reason != "pulled the plug" || c.Now.Location() != time.UTC {
+	if err != nil || c.Node != "n3" || c.Epoch != 8 || c.Evidence.Method != fencing.Manual ||
+		c.Evidence.Operator != "root@n1" || c.Evidence.Reason != "pulled the plug" || c.Now.Location() != time.UTC {
 		t.Fatalf("%+v, %v", c, err)
 	}
 	if err := c.Validate(); err != nil {

@@ -17,7 +17,7 @@ import (
 func FromClusterConf(c *clusterconf.Config, node string) ([]Method, []Device, error) {
 	n, ok := c.Node(node)
 	if !ok {
-		return nil, nil, fmt.Errorf("no clusternode is called %s", node)
+		return nil, nil, fmt.Errorf("<clusternode> %q not found", node)
 	}
 	var devices []Device
 	manual := map[string]bool{}
@@ -40,7 +40,8 @@ func FromClusterConf(c *clusterconf.Config, node string) ([]Method, []Device, er
 			if !ok {
 				a, _ = u.Args.Get("option")
 			}
-			x.Uses = append(x.Uses, Use{Device: u.Device, Params: u.Args.Map("action", "option", "nodename"), Action: agent.Action(a)})
+			x.Uses = append(x.Uses,
+				Use{Device: u.Device, Params: u.Args.Map("action", "option", "nodename"), Action: agent.Action(a)})
 			// The plug distinguishes the outlets of one device.
 			last := &x.Uses[len(x.Uses)-1]
 			if n, err := strconv.Atoi(last.Params["delay"]); err == nil && n > 0 && n <= 3600 {
@@ -55,7 +56,8 @@ func FromClusterConf(c *clusterconf.Config, node string) ([]Method, []Device, er
 			}
 		}
 		if x.Kind == fencing.Manual && len(x.Uses) > 0 {
-			return nil, nil, fmt.Errorf("%w %s of %s: an operator and devices in one method: give the operator a method of its own, the last", ErrConfig, m.Name, node)
+			return nil, nil, fmt.Errorf("%w %s of %s: a method cannot mix manual confirmation with devices; "+
+				"put fence_manual in a separate, last method", ErrConfig, m.Name, node)
 		}
 		methods = append(methods, x)
 	}

@@ -136,7 +136,7 @@ type Planned struct {
 }
 
 // ErrConfig is returned for a method whose configuration cannot fence a node.
-var ErrConfig = errors.New("bad fence method")
+var ErrConfig = errors.New("invalid fence method")
 
 // New expands the methods of a node into a plan. Every method must be able to confirm a fence. A
 // method that never switches the node off is rejected here, so that the mistake does not surface
@@ -146,7 +146,7 @@ func New(victim string, methods []Method, devices []Device, want Want) (Plan, er
 	for i := range devices {
 		d := &devices[i]
 		if byName[d.Name] != nil {
-			return Plan{}, fmt.Errorf("%w: device %s is there twice", ErrConfig, d.Name)
+			return Plan{}, fmt.Errorf("%w: device %s is defined twice", ErrConfig, d.Name)
 		}
 		byName[d.Name] = d
 	}
@@ -158,7 +158,8 @@ func New(victim string, methods []Method, devices []Device, want Want) (Plan, er
 		}
 		if m.Kind != fencing.Agent {
 			if len(m.Uses) > 0 {
-				return Plan{}, fmt.Errorf("%w %s of %s: %s takes no devices", ErrConfig, name, victim, m.Kind)
+				return Plan{}, fmt.Errorf("%w %s of %s: a method of kind %s cannot have devices",
+					ErrConfig, name, victim, m.Kind)
 			}
 			p.Methods = append(p.Methods, Planned{Name: name, Kind: m.Kind})
 			continue
@@ -175,24 +176,24 @@ func New(victim string, methods []Method, devices []Device, want Want) (Plan, er
 // expand turns the devices of one method into steps.
 func expand(uses []Use, devices map[string]*Device, want Want) ([]Step, error) {
 	if len(uses) == 0 {
-		return nil, errors.New("it has no device")
+		return nil, errors.New("the method has no device")
 	}
 	supplies, seen := 0, map[string]bool{}
 	for _, u := range uses {
 		d := devices[u.Device]
 		if d == nil {
-			return nil, fmt.Errorf("no device is called %s", u.Device)
+			return nil, fmt.Errorf("fence device %q not found", u.Device)
 		}
 		id := u.Device + "\x00" + u.Plug + "\x00" + string(u.Action)
 		if seen[id] {
-			return nil, fmt.Errorf("device %s is there twice with the same plug and action", u.Device)
+			return nil, fmt.Errorf("device %s is listed twice with the same plug and action", u.Device)
 		}
 		seen[id] = true
 		if u.Action != "" && u.Action != agent.Off && u.Action != agent.On && u.Action != agent.Reboot {
-			return nil, fmt.Errorf("action %s of device %s does not fence", u.Action, u.Device)
+			return nil, fmt.Errorf("invalid action %s for device %s: must be off, on or reboot", u.Action, u.Device)
 		}
 		if u.Action != "" && !d.has(u.Action) {
-			return nil, fmt.Errorf("%s, the agent of device %s, has no action %s", d.Agent, u.Device, u.Action)
+			return nil, fmt.Errorf("agent %s of device %s does not support the action %s", d.Agent, u.Device, u.Action)
 		}
 		if u.Action == "" && d.power() {
 			supplies++
@@ -202,7 +203,8 @@ func expand(uses []Use, devices map[string]*Device, want Want) ([]Step, error) {
 	stops := false
 	for _, u := range uses {
 		d := devices[u.Device]
-		s := Step{Device: d.Name, Agent: d.Agent, Plug: u.Plug, Params: map[string]string{}, Delay: u.Delay, Timeout: d.Timeout, Required: true, Executors: slices.Clone(d.Executors)}
+		s := Step{Device: d.Name, Agent: d.Agent, Plug: u.Plug, Params: map[string]string{}, Delay: u.Delay,
+			Timeout: d.Timeout, Required: true, Executors: slices.Clone(d.Executors)}
 		maps.Copy(s.Params, d.Params)
 		maps.Copy(s.Params, u.Params)
 		switch {
@@ -220,13 +222,13 @@ func expand(uses []Use, devices map[string]*Device, want Want) ([]Step, error) {
 		case d.has(agent.Off):
 			s.Action = agent.Off
 		default:
-			return nil, fmt.Errorf("%s, the agent of device %s, has no action off", d.Agent, d.Name)
+			return nil, fmt.Errorf("agent %s of device %s does not support the action off", d.Agent, d.Name)
 		}
 		stops = stops || s.Action != agent.On
 		first = append(first, s)
 	}
 	if !stops {
-		return nil, errors.New("no step switches the node off")
+		return nil, errors.New("no step powers the node off")
 	}
 	return append(first, last...), nil
 }
@@ -310,7 +312,7 @@ func (p Plan) Failed(pos Position, executors int) (Position, time.Duration) {
 // Describe returns a line for status, such as "method power (2 of 3), on another node, round 4".
 func (p Plan) Describe(pos Position) string {
 	if pos.Method >= len(p.Methods) {
-		return "no automatic method: waits for an operator"
+		return "manual confirmation, because there is no automatic fence method"
 	}
 	s := fmt.Sprintf("method %s (%d of %d)", p.Methods[pos.Method].Name, pos.Method+1, len(p.Methods))
 	if pos.Try > 0 {

@@ -19,7 +19,8 @@ var (
 	powerActions  = []agent.Action{agent.On, agent.Off, agent.Reboot, agent.Status, agent.Monitor}
 	fabricActions = []agent.Action{agent.On, agent.Off, agent.Status}
 	devices       = []Device{
-		{Name: "pdu1", Agent: "fence_apc", Actions: powerActions, Params: map[string]string{"ip": "192.0.2.1", "login": "a"}, Timeout: 5 * time.Second},
+		{Name: "pdu1", Agent: "fence_apc",
+			Actions: powerActions, Params: map[string]string{"ip": "192.0.2.1", "login": "a"}, Timeout: 5 * time.Second},
 		{Name: "pdu2", Agent: "fence_apc", Actions: powerActions},
 		{Name: "ipmi", Agent: "fence_ipmilan", Actions: powerActions, Executors: []string{"n1", "n2"}},
 		{Name: "san", Agent: "fence_scsi", Actions: fabricActions},
@@ -62,31 +63,39 @@ func TestExpand(t *testing.T) {
 			"power agent\n  off pdu1:3\n  off pdu2:4\n  on pdu1:3 (if possible)\n  on pdu2:4 (if possible)\n"},
 		{"two outlets of one device", Reboot, []Method{ag("power", use("pdu1", "3"), use("pdu1", "4"))},
 			"power agent\n  off pdu1:3\n  off pdu1:4\n  on pdu1:3 (if possible)\n  on pdu1:4 (if possible)\n"},
-		{"two supplies, off", Off, []Method{ag("power", use("pdu1", "3"), use("pdu2", "4"))}, "power agent\n  off pdu1:3\n  off pdu2:4\n"},
+		{"two supplies, off", Off, []Method{ag("power", use("pdu1", "3"), use("pdu2", "4"))},
+			"power agent\n  off pdu1:3\n  off pdu2:4\n"},
 		{"fabric knows no reboot", Reboot, []Method{ag("san", use("san", ""))}, "san agent\n  off san\n"},
-		{"fabric and power: all of", Reboot, []Method{ag("both", use("san", ""), use("ipmi", ""))}, "both agent\n  off san\n  reboot ipmi\n"},
+		{"fabric and power: all of", Reboot, []Method{ag("both", use("san", ""), use("ipmi", ""))},
+			"both agent\n  off san\n  reboot ipmi\n"},
 		{"fabric and two supplies", Reboot, []Method{ag("all", use("pdu1", "1"), use("san", ""), use("pdu2", "2"))},
 			"all agent\n  off pdu1:1\n  off san\n  off pdu2:2\n  on pdu1:1 (if possible)\n  on pdu2:2 (if possible)\n"},
-		{"written out", Reboot, []Method{ag("old", use("pdu1", "3", agent.Off), use("pdu2", "4", agent.Off), use("pdu1", "3", agent.On), use("pdu2", "4", agent.On))},
+		{"written out",
+			Reboot, []Method{ag("old", use("pdu1", "3", agent.Off), use("pdu2", "4", agent.Off),
+				use("pdu1", "3", agent.On), use("pdu2", "4", agent.On))},
 			"old agent\n  off pdu1:3\n  off pdu2:4\n  on pdu1:3 (if possible)\n  on pdu2:4 (if possible)\n"},
-		{"on first is needed", Reboot, []Method{ag("odd", use("pdu1", "3", agent.On), use("ipmi", ""))}, "odd agent\n  on pdu1:3\n  reboot ipmi\n"},
-		{"methods in order, built-in ones between", Reboot, []Method{{"", fencing.Target, nil}, ag("", use("dump", "")), ag("power", use("ipmi", "")), {"last", fencing.Manual, nil}},
+		{"on first is needed", Reboot, []Method{ag("odd", use("pdu1", "3", agent.On), use("ipmi", ""))},
+			"odd agent\n  on pdu1:3\n  reboot ipmi\n"},
+		{"methods in order, built-in ones between", Reboot, []Method{{"", fencing.Target, nil}, ag("", use("dump", "")),
+			ag("power", use("ipmi", "")), {"last", fencing.Manual, nil}},
 			"1 target\n2 agent\n  off dump\npower agent\n  reboot ipmi\nlast manual\n"},
 		{"no method", Reboot, nil, ""},
 
-		{"no device", Reboot, []Method{ag("x")}, "error: it has no device"},
-		{"unknown device", Reboot, []Method{ag("x", use("nope", ""))}, "error: no device is called nope"},
+		{"no device", Reboot, []Method{ag("x")}, "error: the method has no device"},
+		{"unknown device", Reboot, []Method{ag("x", use("nope", ""))}, "error: fence device \"nope\" not found"},
 		{"twice", Reboot, []Method{ag("x", use("ipmi", ""), use("ipmi", ""))}, "error: twice"},
-		{"only on", Reboot, []Method{ag("x", use("pdu1", "1", agent.On))}, "error: no step switches the node off"},
-		{"status does not fence", Reboot, []Method{ag("x", use("pdu1", "1", agent.Status))}, "error: does not fence"},
-		{"reboot of a fabric agent", Reboot, []Method{ag("x", use("san", "", agent.Reboot))}, "error: has no action reboot"},
-		{"agent without off", Reboot, []Method{ag("x", use("blind", ""))}, "error: has no action off"},
-		{"built-in with devices", Reboot, []Method{{"x", fencing.Manual, []Use{use("ipmi", "")}}}, "error: takes no devices"},
+		{"only on", Reboot, []Method{ag("x", use("pdu1", "1", agent.On))}, "error: no step powers the node off"},
+		{"status does not fence", Reboot, []Method{ag("x", use("pdu1", "1", agent.Status))}, "error: invalid action status"},
+		{"reboot of a fabric agent", Reboot, []Method{ag("x", use("san", "", agent.Reboot))},
+			"error: does not support the action reboot"},
+		{"agent without off", Reboot, []Method{ag("x", use("blind", ""))}, "error: does not support the action off"},
+		{"built-in with devices", Reboot, []Method{{"x", fencing.Manual, []Use{use("ipmi", "")}}}, "error: cannot have devices"},
 	} {
 		p, err := New("n3", c.methods, devices, c.want)
 		got := show(p)
 		if err != nil {
-			if want, ok := strings.CutPrefix(c.text, "error: "); !ok || !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {
+			if want, ok := strings.CutPrefix(c.text, "error: "); !ok || !errors.Is(err, ErrConfig) ||
+				!strings.Contains(err.Error(), want) {
 				t.Errorf("%s: %v", c.name, err)
 			}
 			continue
@@ -103,11 +112,14 @@ func TestExpand(t *testing.T) {
 // TestRequest checks the request that a step passes to the agent.
 func TestRequest(t *testing.T) {
 	t.Parallel()
-	p, err := New("n3", []Method{ag("power", Use{Device: "pdu1", Plug: "3", Params: map[string]string{"login": "b"}, Delay: time.Second}, use("pdu2", "4"))}, devices, Reboot)
+	p, err := New("n3",
+		[]Method{ag("power", Use{Device: "pdu1", Plug: "3", Params: map[string]string{"login": "b"}, Delay: time.Second},
+			use("pdu2", "4"))}, devices, Reboot)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := agent.Request{Agent: "fence_apc", Action: agent.Off, Target: "n3", Plug: "3", Params: map[string]string{"ip": "192.0.2.1", "login": "b"}, Delay: time.Second, Timeout: 5 * time.Second}
+	want := agent.Request{Agent: "fence_apc", Action: agent.Off, Target: "n3", Plug: "3",
+		Params: map[string]string{"ip": "192.0.2.1", "login": "b"}, Delay: time.Second, Timeout: 5 * time.Second}
 	if diff := cmp.Diff(want, p.Methods[0].Steps[0].Request("n3")); diff != "" {
 		t.Error(diff)
 	}
@@ -135,7 +147,8 @@ func TestOutcome(t *testing.T) {
 		done, succeeded bool
 	}{
 		{nil, false, false}, {[]bool{true}, false, false}, {[]bool{false}, true, false}, {[]bool{true, false}, true, false},
-		{[]bool{true, true}, true, true}, {[]bool{true, true, false, false}, true, true}, {[]bool{false, true, true, true}, true, false},
+		{[]bool{true, true}, true, true}, {[]bool{true, true, false, false}, true, true},
+		{[]bool{false, true, true, true}, true, false},
 	} {
 		if d, s := m.Outcome(c.ok); d != c.done || s != c.succeeded || m.Fenced(c.ok) != c.succeeded {
 			t.Errorf("%v: done %v, succeeded %v", c.ok, d, s)
@@ -150,7 +163,8 @@ func TestOutcome(t *testing.T) {
 // The manual method is never tried.
 func TestCycle(t *testing.T) {
 	t.Parallel()
-	p, err := New("n3", []Method{{"hand", fencing.Manual, nil}, {"cut", fencing.Target, nil}, ag("power", use("ipmi", "")), ag("san", use("san", ""))}, devices, Reboot)
+	p, err := New("n3", []Method{{"hand", fencing.Manual, nil}, {"cut", fencing.Target, nil},
+		ag("power", use("ipmi", "")), ag("san", use("san", ""))}, devices, Reboot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,7 +207,7 @@ func TestCycle(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if pos, ok := hand.Start(); ok || hand.Automatic() || !strings.Contains(hand.Describe(pos), "operator") {
+	if pos, ok := hand.Start(); ok || hand.Automatic() || !strings.Contains(hand.Describe(pos), "manual confirmation") {
 		t.Errorf("%+v", pos)
 	}
 }

@@ -82,7 +82,7 @@ func (d *Disk) create(cluster uuid.UUID, overwrite bool) error {
 func (d *Disk) read(n int, b []byte) error {
 	_, err := d.f.ReadAt(b, int64(n)*blockSize)
 	if errors.Is(err, io.EOF) {
-		err = fmt.Errorf("%w: %d bytes are needed", io.ErrUnexpectedEOF, Size)
+		err = fmt.Errorf("%w: the device must have at least %d bytes", io.ErrUnexpectedEOF, Size)
 	}
 	return err
 }

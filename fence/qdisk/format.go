@@ -53,10 +53,10 @@ const (
 
 // Errors.
 var (
-	ErrFormat  = errors.New("no quorum disk")
+	ErrFormat  = errors.New("not a quorum disk")
 	ErrInUse   = errors.New("the device is not empty")
 	ErrCluster = errors.New("the quorum disk belongs to another cluster")
-	ErrEntry   = errors.New("bad entry")
+	ErrEntry   = errors.New("invalid quorum disk entry")
 )
 
 // Entry is the status that a node writes to its block.
@@ -76,7 +76,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func seal(b []byte) { binary.BigEndian.PutUint32(b[crcAt:], crc32.Checksum(b[:crcAt], castagnoli)) }
 
 func sound(b []byte, magic string) bool {
-	return len(b) == blockSize && string(b[:8]) == magic && binary.BigEndian.Uint32(b[crcAt:]) == crc32.Checksum(b[:crcAt], castagnoli)
+	return len(b) == blockSize && string(b[:8]) == magic &&
+		binary.BigEndian.Uint32(b[crcAt:]) == crc32.Checksum(b[:crcAt], castagnoli)
 }
 
 // encodeHeader fills a zeroed block.
@@ -95,7 +96,7 @@ func parseHeader(b []byte) (cluster uuid.UUID, err error) {
 	case binary.BigEndian.Uint32(b[8:]) != version:
 		return cluster, fmt.Errorf("%w of version %d (it has version %d)", ErrFormat, version, binary.BigEndian.Uint32(b[8:]))
 	case binary.BigEndian.Uint32(b[12:]) != MaxNodes:
-		return cluster, fmt.Errorf("%w: %d node blocks", ErrFormat, binary.BigEndian.Uint32(b[12:]))
+		return cluster, fmt.Errorf("%w: unexpected number of node blocks, %d", ErrFormat, binary.BigEndian.Uint32(b[12:]))
 	}
 	copy(cluster[:], b[16:])
 	return cluster, nil
@@ -131,6 +132,7 @@ func parseEntry(b []byte, index int, cluster uuid.UUID) (Entry, bool) {
 	if !sound(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 || b[72] > maxName {
 		return Entry{}, false
 	}
-	return Entry{Index: index, Node: string(b[73 : 73+int(b[72])]), Incarnation: be.Uint64(b[48:]), Boot: uuid.UUID(b[32:48]), Seq: be.Uint64(b[56:]),
+	return Entry{Index: index, Node: string(b[73 : 73+int(b[72])]), Incarnation: be.Uint64(b[48:]),
+		Boot: uuid.UUID(b[32:48]), Seq: be.Uint64(b[56:]),
 		Leased: be.Uint32(b[12:])&flagLease != 0, Score: be.Uint32(b[64:]), MinScore: be.Uint32(b[68:])}, true
 }

@@ -52,9 +52,9 @@ func (r Record) String() string {
 	case r.Closed:
 		return fmt.Sprintf("incarnation %d, closed", r.Incarnation)
 	case r.Alone == "":
-		return fmt.Sprintf("incarnation %d, both vote", r.Incarnation)
+		return fmt.Sprintf("incarnation %d, both nodes vote", r.Incarnation)
 	}
-	return fmt.Sprintf("incarnation %d, %s alone", r.Incarnation, r.Alone)
+	return fmt.Sprintf("incarnation %d, %s is the only voter", r.Incarnation, r.Alone)
 }
 
 // Verdict is what a Record means for a node.
@@ -194,7 +194,7 @@ func (r *Racer) Step(in Seen) Act {
 		return r.race(in)
 	case Won, Rejoin:
 	}
-	return Act{Why: "the log is being put in order"}
+	return Act{Why: "the Raft log is being reconfigured after the tiebreak"}
 }
 
 func (r *Racer) vote(in Seen) Act {
@@ -207,52 +207,52 @@ func (r *Racer) vote(in Seen) Act {
 		r.alone, r.lost = true, in.Now
 	}
 	if in.Now.Sub(r.lost) < r.cfg.Patience {
-		return Act{Why: "the other voter does not answer"}
+		return Act{Why: "the other voter is not responding"}
 	}
 	// Read the arbiter before entering the tiebreak. While the arbiter is unreachable too, the two
 	// voters can still reconnect and continue as if nothing had happened.
 	if in.Answer == nil {
-		return Act{Read: true, Why: "neither the other voter nor the arbiter answers"}
+		return Act{Read: true, Why: "neither the other voter nor the arbiter is responding"}
 	}
 	a := *in.Answer
 	switch v := a.Judge(r.cfg.Cluster, r.cfg.Me, r.state.Incarnation); {
 	case v == Free && (r.met || a.Alone == r.cfg.Me):
 		r.state.Phase = Racing
 		s := r.state
-		return Act{Save: &s, Why: "racing for the arbiter"}
+		return Act{Save: &s, Why: "tiebreak at the arbiter in progress"}
 	case v == Free:
-		return Act{Why: "cold start: the other voter must come up too, because neither was alone before"}
+		return Act{Why: "cold start: the other voter must also start, because neither node was running alone before"}
 	case v == Blocked && a.Alone != "":
-		return Act{Why: "only " + a.Alone + " may go on alone"}
+		return Act{Why: "only " + a.Alone + " is allowed to continue alone"}
 	case v == Blocked:
-		return Act{Why: "the arbiter has " + a.String() + " and gives nobody the right to go on"}
+		return Act{Why: "the arbiter record (" + a.String() + ") allows no node to continue alone"}
 	}
-	return Act{Why: "the other voter has won: this node is taken back when it answers"}
+	return Act{Why: "the other voter won the tiebreak; this node rejoins when it can reach that voter"}
 }
 
 func (r *Racer) race(in Seen) Act {
 	if in.Shut == 0 {
-		return Act{Shut: true, Why: "racing for the arbiter"}
+		return Act{Shut: true, Why: "tiebreak at the arbiter in progress"}
 	}
 	if in.Now.Sub(in.Shut) < in.Leases && !mutation.Off(mutation.RaceWaitsForLeases) {
-		return Act{Why: "racing for the arbiter: the leases of before have to be over"}
+		return Act{Why: "tiebreak at the arbiter in progress: waiting for earlier leases to expire"}
 	}
 	if in.Answer == nil {
-		return Act{Read: true, Why: "the arbiter does not answer: nobody may go on"}
+		return Act{Read: true, Why: "the arbiter is not responding, so neither node can continue alone"}
 	}
 	a := *in.Answer
 	switch a.Judge(r.cfg.Cluster, r.cfg.Me, r.state.Incarnation) {
 	case Free:
 		// If the response to a claim is lost, the record is read again first. The claim is repeated
 		// only if the record is unchanged, so it can win at most once.
-		return Act{Swap: &Swap{a, a.Claim(r.cfg.Me)}, Why: "racing for the arbiter"}
+		return Act{Swap: &Swap{a, a.Claim(r.cfg.Me)}, Why: "tiebreak at the arbiter in progress"}
 	case Ours:
 		r.state.Phase, r.state.Next = Won, a.Incarnation
 		s := r.state
-		return Act{Save: &s, Why: "won the race"}
+		return Act{Save: &s, Why: "won the tiebreak"}
 	case Theirs:
-		return Act{Why: "the other voter has won: this node is taken back when it answers"}
+		return Act{Why: "the other voter won the tiebreak; this node rejoins when it can reach that voter"}
 	case Blocked:
 	}
-	return Act{Why: "the arbiter has " + a.String() + ": this node may not go on alone"}
+	return Act{Why: "the arbiter record (" + a.String() + ") does not allow this node to continue alone"}
 }

@@ -138,8 +138,10 @@ func (w world) key() world {
 }
 
 func (s *side) less(o *side) bool {
-	for _, c := range [][2]int{{int(s.inc), int(o.inc)}, {int(s.phase), int(o.phase)}, {int(s.shut), int(o.shut)}, {int(s.lease), int(o.lease)},
-		{b2i(s.up), b2i(o.up)}, {b2i(s.met), b2i(o.met)}, {b2i(s.answer.ok), b2i(o.answer.ok)}, {b2i(s.fly.ok), b2i(o.fly.ok)}, {b2i(s.full), b2i(o.full)}} {
+	for _, c := range [][2]int{{int(s.inc), int(o.inc)}, {int(s.phase), int(o.phase)}, {int(s.shut), int(o.shut)},
+		{int(s.lease), int(o.lease)},
+		{b2i(s.up), b2i(o.up)}, {b2i(s.met), b2i(o.met)}, {b2i(s.answer.ok), b2i(o.answer.ok)},
+		{b2i(s.fly.ok), b2i(o.fly.ok)}, {b2i(s.full), b2i(o.full)}} {
 		if c[0] != c[1] {
 			return c[0] < c[1]
 		}
@@ -257,7 +259,8 @@ func successors(w world) (out []next) {
 func step(w world, i int) (out []next) {
 	s := w.n[i]
 	r := Racer{cfg: Config{Cluster: "c", Me: names[i], Patience: ticksPatience},
-		state: State{Incarnation: uint64(s.inc), Phase: phases[s.phase], Next: uint64(s.next)}, met: s.met, alone: s.alone, lost: now.Add(-dur(s.lost))}
+		state: State{Incarnation: uint64(s.inc), Phase: phases[s.phase], Next: uint64(s.next)}, met: s.met,
+		alone: s.alone, lost: now.Add(-dur(s.lost))}
 	in := Seen{Now: now, Leases: ticksTTL, Pair: s.conf == 3, Quorate: s.quorate}
 	if s.shut >= 0 {
 		in.Shut = now.Add(-dur(s.shut))

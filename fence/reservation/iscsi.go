@@ -24,7 +24,7 @@ func (a *Agent) check(name string, params map[string]string) error {
 		return err
 	}
 	if !strings.HasPrefix(name, "/dev/") {
-		return fmt.Errorf("%s is neither /dev/… nor iscsi://HOST/IQN/LUN", name)
+		return fmt.Errorf("invalid device %s: must be a path under /dev or iscsi://HOST/IQN/LUN", name)
 	}
 	return nil
 }
@@ -48,13 +48,15 @@ func (a *Agent) open(ctx context.Context, name string, params map[string]string)
 	// Applications on this node that write through their own sessions use another nexus. Register
 	// that nexus only if it is not registered yet, because the login terminates their current
 	// session.
-	own := scsi.TransportID{Name: iscsi.NormalizeName(a.cfg.Initiator), ISID: initiator.FixedISID(a.cfg.Initiator, u.Target, 0), HasISID: true}
+	own := scsi.TransportID{Name: iscsi.NormalizeName(a.cfg.Initiator),
+		ISID: initiator.FixedISID(a.cfg.Initiator, u.Target, 0), HasISID: true}
 	d.others = func(ctx context.Context, register func(path) error) error {
 		b, err := d.readIn(ctx, scsi.SAReadFullStatus)
 		if err != nil {
 			return err
 		}
-		if _, l, err := scsi.ParseReadFullStatus(b); err != nil || slices.ContainsFunc(l, func(r scsi.PRFullStatus) bool { return r.ID == own }) {
+		if _, l, err := scsi.ParseReadFullStatus(b); err != nil ||
+			slices.ContainsFunc(l, func(r scsi.PRFullStatus) bool { return r.ID == own }) {
 			return err
 		}
 		cfg.Path = 0
@@ -75,9 +77,11 @@ func (a *Agent) login(name string, params map[string]string) (*initiator.URL, in
 	case err != nil:
 		return nil, cfg, err
 	case u.CHAP != nil:
-		return nil, cfg, errors.New("a password in a URL is shown to everybody: set username, and password from a file")
+		return nil, cfg, errors.New("a password in a URL is visible to all users: set the username option, " +
+			"and read the password option from a file")
 	case a.cfg.Initiator == "":
-		return nil, cfg, fmt.Errorf("%s has no initiator name (role host, or iscsi.initiator_name in its configuration)", a.cfg.Node)
+		return nil, cfg, fmt.Errorf("node %s has no initiator name: give it the host role, "+
+			"or set iscsi.initiator_name in its configuration", a.cfg.Node)
 	}
 	if params["username"] != "" {
 		cfg.CHAP = &iscsi.CHAPCredentials{User: params["username"], Secret: []byte(params["password"])}

@@ -48,11 +48,11 @@ type Agent struct {
 
 const metadata = `<resource-agent name="scsi" shortdesc="SCSI persistent reservations, built in"><parameters>
 <parameter name="action" required="1"><content type="string" default="off"/></parameter>
-<parameter name="devices" required="1"><content type="string"/><shortdesc>disks, with commas between them: /dev/disk/by-id/… or iscsi://HOST/IQN/LUN</shortdesc></parameter>
-<parameter name="aptpl"><content type="boolean" default="0"/><shortdesc>registrations survive a power loss of the disk</shortdesc></parameter>
+<parameter name="devices" required="1"><content type="string"/><shortdesc>Comma-separated list of disks: /dev/disk/by-id/… or iscsi://HOST/IQN/LUN</shortdesc></parameter>
+<parameter name="aptpl"><content type="boolean" default="0"/><shortdesc>Keep registrations across a power loss of the disk</shortdesc></parameter>
 <parameter name="username" obsoletes="login"><content type="string"/><shortdesc>CHAP user of iscsi:// disks</shortdesc></parameter>
 <parameter name="password" obsoletes="passwd"><content type="string"/><shortdesc>CHAP secret of iscsi:// disks</shortdesc></parameter>
-<parameter name="plug" obsoletes="port"><content type="string"/><shortdesc>the node</shortdesc></parameter>
+<parameter name="plug" obsoletes="port"><content type="string"/><shortdesc>Name of the node to fence or unfence</shortdesc></parameter>
 </parameters><actions><action name="on" on_target="1" automatic="1"/><action name="off"/><action name="status"/><action name="monitor"/><action name="metadata"/><action name="validate-all"/></actions></resource-agent>`
 
 // New returns the agent. It opens no disk.
@@ -82,7 +82,7 @@ func Key(cluster, node string) uint64 {
 func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]string, out io.Writer) error {
 	names := strings.FieldsFunc(params["devices"], func(r rune) bool { return r == ',' || r == ' ' })
 	if len(names) == 0 {
-		return errors.New("devices names no disk")
+		return errors.New("the devices option must name at least one disk")
 	}
 	node := params["nodename"]
 	if node == "" {
@@ -90,10 +90,10 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 	}
 	mine, key := Key(a.cfg.Cluster, a.cfg.Node), Key(a.cfg.Cluster, node)
 	if node == "" && act != agent.Monitor && act != agent.ValidateAll {
-		return errors.New("no node is given")
+		return errors.New("the node to fence is missing")
 	}
 	if act == agent.Off && key == mine {
-		return fmt.Errorf("%s has this node's own key %#x", node, key)
+		return fmt.Errorf("node %s has the same reservation key as this node, %#x", node, key)
 	}
 	var errs []error
 	with := 0 // number of disks that have the node's key
@@ -126,7 +126,7 @@ func (a *Agent) Do(ctx context.Context, act agent.Action, params map[string]stri
 		return err
 	}
 	if act == agent.Status && with == 0 {
-		return fmt.Errorf("%s: no disk has its key %#x: %w", node, key, agent.ErrOff)
+		return fmt.Errorf("node %s: its key %#x is not registered on any disk: %w", node, key, agent.ErrOff)
 	}
 	return nil
 }
@@ -189,14 +189,15 @@ func (d *disk) admit(ctx context.Context, key uint64, aptpl string, out io.Write
 		return err
 	}
 	if !typ.Registrants() {
-		return fmt.Errorf("it is reserved by somebody else (%v), not for registrants: this node could not write", typ)
+		return fmt.Errorf("another initiator holds a reservation (%v) that excludes other registrants, "+
+			"so this node could not write", typ)
 	}
 	keys, err := d.keys(ctx)
 	if err == nil && !slices.Contains(keys, key) {
-		err = fmt.Errorf("key %#x is gone again", key)
+		err = fmt.Errorf("key %#x was removed right after it was registered", key)
 	}
 	if err == nil {
-		fmt.Fprintf(out, "%s: key %#x is registered, reserved: %v\n", d.name, key, typ)
+		fmt.Fprintf(out, "%s: registered key %#x, reservation type: %v\n", d.name, key, typ)
 	}
 	return err
 }
@@ -208,7 +209,8 @@ func (d *disk) fence(ctx context.Context, mine, victim uint64, aptpl string, out
 		return err
 	}
 	if !slices.Contains(keys, mine) {
-		return fmt.Errorf("this node's own key %#x is not registered: it was fenced itself, or never unfenced (clusteradm fence unfence)", mine)
+		return fmt.Errorf("this node's own key %#x is not registered: "+
+			"the node has been fenced or was never unfenced (run clusteradm fence unfence)", mine)
 	}
 	// Register again, because the path may have a different nexus than during unfencing. The
 	// command also waits until an earlier PREEMPT AND ABORT whose response was lost has finished
@@ -217,7 +219,8 @@ func (d *disk) fence(ctx context.Context, mine, victim uint64, aptpl string, out
 		return err
 	}
 	if slices.Contains(keys, victim) {
-		if err := reserveOut(ctx, d.paths[0], scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly, &scsi.PROut{Key: mine, NewKey: victim}); err != nil {
+		if err := reserveOut(ctx, d.paths[0], scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly,
+			&scsi.PROut{Key: mine, NewKey: victim}); err != nil {
 			return err
 		}
 	}
@@ -232,9 +235,9 @@ func (d *disk) fence(ctx context.Context, mine, victim uint64, aptpl string, out
 		return err
 	}
 	if typ == 0 {
-		return errors.New("nobody has reserved it, so that everybody may write (clusteradm fence unfence)")
+		return errors.New("the disk has no reservation, so any initiator can write to it (run clusteradm fence unfence)")
 	}
-	fmt.Fprintf(out, "%s: key %#x is removed, reserved: %v\n", d.name, victim, typ)
+	fmt.Fprintf(out, "%s: removed key %#x, reservation type: %v\n", d.name, victim, typ)
 	return nil
 }
 
@@ -305,7 +308,8 @@ func do(ctx context.Context, p path, c *scsi.CDB, out, in []byte) (int, error) {
 		case se.Sense != nil && se.Sense.Key == scsi.UnitAttention && attentions < 16:
 			attentions++
 			continue
-		case se.Status == scsi.StatusBusy, se.Status == scsi.StatusTaskSetFull, se.Sense != nil && se.Sense.Key == scsi.NotReady && se.Sense.Code == scsi.ASCTransition:
+		case se.Status == scsi.StatusBusy, se.Status == scsi.StatusTaskSetFull,
+			se.Sense != nil && se.Sense.Key == scsi.NotReady && se.Sense.Code == scsi.ASCTransition:
 		default:
 			return 0, err
 		}

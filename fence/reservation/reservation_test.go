@@ -38,7 +38,8 @@ func serve(t *testing.T) (portal string, urls []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		x.LUNs = append(x.LUNs, target.LUN{Number: scsi.LUN(i), Volume: fmt.Sprint(i), Generation: 1, Device: dev, Identity: target.Identity{Product: "test", Serial: fmt.Sprint(i)}})
+		x.LUNs = append(x.LUNs, target.LUN{Number: scsi.LUN(i), Volume: fmt.Sprint(i), Generation: 1, Device: dev,
+			Identity: target.Identity{Product: "test", Serial: fmt.Sprint(i)}})
 	}
 	t.Cleanup(func() {
 		if err := s.Close(); err != nil {
@@ -69,7 +70,8 @@ func node(t *testing.T, name string) *agent.Runner {
 
 func run(t *testing.T, r *agent.Runner, act agent.Action, target string, devices ...string) agent.Result {
 	t.Helper()
-	res, err := r.Run(t.Context(), agent.Request{Agent: Name, Action: act, Target: target, Timeout: time.Minute, Params: map[string]string{"devices": strings.Join(devices, ",")}})
+	res, err := r.Run(t.Context(), agent.Request{Agent: Name, Action: act, Target: target, Timeout: time.Minute,
+		Params: map[string]string{"devices": strings.Join(devices, ",")}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +154,7 @@ func TestFenceAndUnfence(t *testing.T) {
 		t.Errorf("%+v", res)
 	}
 	// A fenced node cannot fence, so one of two nodes that fence each other survives.
-	failed(t, run(t, n2, agent.Off, "n1", disks...), "fenced itself")
+	failed(t, run(t, n2, agent.Off, "n1", disks...), "has been fenced")
 	may("n1", true)
 
 	ok(t, run(t, n2, agent.On, "n2", disks...))
@@ -183,7 +185,8 @@ func TestAnotherNexus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(reserveOut(t.Context(), session{s, 0}, scsi.SARegister, 0, &scsi.PROut{Key: Key("demo", "n1")}), s.Close()); err != nil {
+	if err := errors.Join(reserveOut(t.Context(), session{s, 0}, scsi.SARegister, 0, &scsi.PROut{Key: Key("demo", "n1")}),
+		s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	ok(t, run(t, n1, agent.Off, "n2", disks[0]))
@@ -210,17 +213,18 @@ func TestNothingReserved(t *testing.T) {
 		}
 	}
 	prOut(scsi.SARelease, scsi.PRWriteExclusiveRegOnly)
-	failed(t, run(t, n1, agent.Off, "n2", disks[0]), "nobody has reserved it")
+	failed(t, run(t, n1, agent.Off, "n2", disks[0]), "has no reservation")
 	// A foreign reservation that excludes this node is not mistaken for ours.
 	prOut(scsi.SAReserve, scsi.PRWriteExclusive)
-	failed(t, run(t, node(t, "n2"), agent.On, "n2", disks[0]), "reserved by somebody else")
+	failed(t, run(t, node(t, "n2"), agent.On, "n2", disks[0]), "another initiator holds a reservation")
 }
 
 func TestValidate(t *testing.T) {
 	t.Parallel()
 	r := node(t, "n1")
 	ok(t, run(t, r, agent.ValidateAll, "n1", "/dev/sda", "iscsi://127.0.0.1/"+iqn+"/1"))
-	for dev, why := range map[string]string{"sda": "neither", "iscsi://u%p@127.0.0.1/" + iqn + "/1": "shown to everybody", "iscsi://x": "no target", "": "names no disk"} {
+	for dev, why := range map[string]string{"sda": "invalid device", "iscsi://u%p@127.0.0.1/" + iqn +
+		"/1": "visible to all users", "iscsi://x": "no target", "": "at least one disk"} {
 		failed(t, run(t, r, agent.ValidateAll, "n1", dev), why)
 	}
 	// Test a device without persistent reservations, and a missing device.

@@ -62,7 +62,7 @@ func under(sys, dev string) ([]string, error) {
 		out = append(out, below...)
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("%s has no path", dev)
+		return nil, fmt.Errorf("multipath device %s has no paths", dev)
 	}
 	return out, nil
 }

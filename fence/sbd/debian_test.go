@@ -55,7 +55,8 @@ func TestDebianCreates(t *testing.T) {
 		sbd(t, "-d", dev, "allocate", "node1")
 		d := open(t, dev)
 		h, err := d.Header()
-		if err != nil || h.Version != 2 || h.Minor != 1 || h.Slots != 255 || h.Timeouts != (Timeouts{time.Second, 0, time.Second, 2 * time.Second}) {
+		if err != nil || h.Version != 2 || h.Minor != 1 || h.Slots != 255 ||
+			h.Timeouts != (Timeouts{time.Second, 0, time.Second, 2 * time.Second}) {
 			t.Fatalf("%+v, %v", h, err)
 		}
 		if diff := cmp.Diff(sbd(t, "-d", dev, "dump"), h.Dump(dev)); diff != "" {
@@ -113,8 +114,10 @@ func TestDebianReadsOurs(t *testing.T) {
 		told := make(chan Message, 1)
 		done := make(chan error, 1)
 		go func() {
-			done <- Watch(t.Context(), env.Real{}, quick, []*Disk{d}, slots, Hooks{Pet: func() {}, Test: func(string) {}, Vouched: func() bool { return true },
-				Do: func(m Message, _ string) { told <- m }, Failed: func(_ string, err error) { t.Error(err) }, Silent: func(string) {}})
+			done <- Watch(t.Context(), env.Real{}, quick, []*Disk{d}, slots,
+				Hooks{Pet: func() {}, Test: func(string) {}, Vouched: func() bool { return true },
+					Do: func(m Message, _ string) { told <- m }, Failed: func(_ string, err error) { t.Error(err) },
+					Silent: func(string) {}})
 		}()
 		start := time.Now()
 		sbd(t, "-d", dev, "-n", "node9", "message", "node1", "reset")

@@ -109,7 +109,8 @@ func (d *Disk) Header() (Header, error) {
 		return h, fmt.Errorf("%s: %w", d.path, err)
 	}
 	if int(h.SectorSize) != d.sector {
-		return h, fmt.Errorf("%s: %w: made for sectors of %d bytes, the device has %d", d.path, ErrFormat, h.SectorSize, d.sector)
+		return h, fmt.Errorf("%s: %w: formatted for %d-byte sectors, but the device has %d-byte sectors",
+			d.path, ErrFormat, h.SectorSize, d.sector)
 	}
 	return h, nil
 }
@@ -133,7 +134,7 @@ func (d *Disk) Create(t Timeouts, id uuid.UUID, overwrite bool) (Header, error) 
 				return Header{}, err
 			}
 			if bytes.ContainsFunc(b, func(r rune) bool { return r != 0 }) {
-				return Header{}, fmt.Errorf("create sbd device %s: %w: sector %d holds data", d.path, ErrInUse, s)
+				return Header{}, fmt.Errorf("create sbd device %s: %w: sector %d contains data", d.path, ErrInUse, s)
 			}
 		}
 	}
@@ -250,7 +251,8 @@ func (d *Disk) Allocate(ctx context.Context, clock env.Clock, node string) (int,
 // a boot. Any message in the mailboxes then predates this kernel and is cleared. A process that was
 // only restarted must keep the messages, because one of them may be fencing the node. Join returns
 // the slot number and the message found for each disk.
-func Join(ctx context.Context, clock env.Clock, disks []*Disk, node string, fresh bool) (slots []int, found []Message, err error) {
+func Join(ctx context.Context, clock env.Clock, disks []*Disk, node string,
+	fresh bool) (slots []int, found []Message, err error) {
 	for _, d := range disks {
 		n, err := d.Allocate(ctx, clock, node)
 		if err != nil {
@@ -345,13 +347,13 @@ func (d *Disk) setMailbox(slot int, from string, m Message) error {
 // msgwait has elapsed.
 func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from string, m Message) error {
 	if !m.Kills() {
-		return fmt.Errorf("fence %s: %w: message %s does not end a node", victim, ErrParam, m)
+		return fmt.Errorf("fence %s: %w: message %s does not stop a node", victim, ErrParam, m)
 	}
 	if strings.EqualFold(victim, from) {
-		return fmt.Errorf("fence %s: %w: a node does not fence itself", victim, ErrParam)
+		return fmt.Errorf("fence %s: %w: a node cannot fence itself", victim, ErrParam)
 	}
 	if len(disks) < 1 || len(disks) > 3 {
-		return fmt.Errorf("fence %s: %w: %d devices: 1 to 3 are needed", victim, ErrParam, len(disks))
+		return fmt.Errorf("fence %s: %w: got %d devices, expected 1 to 3", victim, ErrParam, len(disks))
 	}
 	type outcome struct {
 		wait time.Duration
@@ -395,7 +397,8 @@ func Fence(ctx context.Context, clock env.Clock, disks []*Disk, victim, from str
 	}
 	// The wait begins after the last write.
 	if err := clock.Sleep(ctx, wait); err != nil {
-		return fmt.Errorf("fence %s: the message is written, and msgwait (%v) is not over: %w", victim, wait, err)
+		return fmt.Errorf("fence %s: the message was written, but the wait for msgwait (%v) was interrupted: %w",
+			victim, wait, err)
 	}
 	return nil
 }

@@ -62,10 +62,10 @@ var (
 	ErrFormat  = errors.New("no sbd header")
 	ErrInUse   = errors.New("the device is not empty")
 	ErrNoSlot  = errors.New("the node has no slot")
-	ErrFull    = errors.New("all slots are taken")
-	ErrParam   = errors.New("bad parameter")
-	ErrVerify  = errors.New("what was written does not read back")
-	ErrQuorum  = errors.New("too few devices took the message")
+	ErrFull    = errors.New("all slots are in use")
+	ErrParam   = errors.New("invalid parameter")
+	ErrVerify  = errors.New("the data read back differs from the data written")
+	ErrQuorum  = errors.New("the message was written to too few devices")
 	ErrMsgWait = errors.New("msgwait must be at least twice the watchdog timeout")
 )
 
@@ -99,7 +99,7 @@ func ParseMessage(s string) (Message, error) {
 			return Message(i), nil
 		}
 	}
-	return 0, fmt.Errorf("%w: message %q: use test, reset, off, crashdump, clear or exit", ErrParam, s)
+	return 0, fmt.Errorf("%w: message %q: must be test, reset, off, crashdump, clear or exit", ErrParam, s)
 }
 
 // Kills reports whether the message is fatal to the node that reads it.
@@ -114,7 +114,8 @@ type Timeouts struct {
 }
 
 // DefaultTimeouts are the defaults of sbd.
-var DefaultTimeouts = Timeouts{Watchdog: 5 * time.Second, Allocate: 2 * time.Second, Loop: time.Second, MsgWait: 10 * time.Second}
+var DefaultTimeouts = Timeouts{Watchdog: 5 * time.Second, Allocate: 2 * time.Second, Loop: time.Second,
+	MsgWait: 10 * time.Second}
 
 // Validate checks the constraints on which the fencing guarantee depends.
 func (t Timeouts) Validate() error {
@@ -122,13 +123,14 @@ func (t Timeouts) Validate() error {
 		name string
 		d    time.Duration
 		min  time.Duration
-	}{{"watchdog", t.Watchdog, time.Second}, {"allocate", t.Allocate, 0}, {"loop", t.Loop, 0}, {"msgwait", t.MsgWait, time.Second}} {
+	}{{"watchdog", t.Watchdog, time.Second}, {"allocate", t.Allocate, 0}, {"loop", t.Loop, 0},
+		{"msgwait", t.MsgWait, time.Second}} {
 		if x.d < x.min || x.d%time.Second != 0 || x.d/time.Second > math.MaxInt32 {
-			return fmt.Errorf("%w: %s timeout %v: whole seconds from %v are needed", ErrParam, x.name, x.d, x.min)
+			return fmt.Errorf("%w: %s timeout %v: must be whole seconds and at least %v", ErrParam, x.name, x.d, x.min)
 		}
 	}
 	if t.MsgWait < 2*t.Watchdog {
-		return fmt.Errorf("%w: %v and %v", ErrMsgWait, t.MsgWait, t.Watchdog)
+		return fmt.Errorf("%w: msgwait is %v and the watchdog timeout is %v", ErrMsgWait, t.MsgWait, t.Watchdog)
 	}
 	return nil
 }
@@ -170,9 +172,9 @@ func ParseHeader(b []byte) (Header, error) {
 	case h.Version != version:
 		return h, fmt.Errorf("%w of version %d (it has version %d)", ErrFormat, version, h.Version)
 	case h.Slots == 0:
-		return h, fmt.Errorf("%w with slots", ErrFormat)
+		return h, fmt.Errorf("%w: the slot count is 0", ErrFormat)
 	case h.SectorSize < 512 || h.SectorSize > 65536 || h.SectorSize&(h.SectorSize-1) != 0:
-		return h, fmt.Errorf("%w: sector size %d", ErrFormat, h.SectorSize)
+		return h, fmt.Errorf("%w: invalid sector size %d", ErrFormat, h.SectorSize)
 	}
 	return h, nil
 }
@@ -180,9 +182,12 @@ func ParseHeader(b []byte) (Header, error) {
 // Dump returns the output of "sbd -d DEVICE dump".
 func (h Header) Dump(device string) string {
 	s := func(d time.Duration) int64 { return int64(d / time.Second) }
-	return fmt.Sprintf("==Dumping header on disk %s\nHeader version     : %d.%d\nUUID               : %s\nNumber of slots    : %d\nSector size        : %d\n"+
-		"Timeout (watchdog) : %d\nTimeout (allocate) : %d\nTimeout (loop)     : %d\nTimeout (msgwait)  : %d\n==Header on disk %s is dumped\n",
-		device, h.Version, h.Minor, h.UUID, h.Slots, h.SectorSize, s(h.Timeouts.Watchdog), s(h.Timeouts.Allocate), s(h.Timeouts.Loop), s(h.Timeouts.MsgWait), device)
+	return fmt.Sprintf("==Dumping header on disk %s\nHeader version     : %d.%d\nUUID               : "+
+		"%s\nNumber of slots    : %d\nSector size        : %d\n"+
+		"Timeout (watchdog) : %d\nTimeout (allocate) : %d\nTimeout (loop)     : %d\nTimeout (msgwait)  : "+
+		"%d\n==Header on disk %s is dumped\n",
+		device, h.Version, h.Minor, h.UUID, h.Slots, h.SectorSize, s(h.Timeouts.Watchdog), s(h.Timeouts.Allocate),
+		s(h.Timeouts.Loop), s(h.Timeouts.MsgWait), device)
 }
 
 // Slot is a slot that belongs to a node, with its mailbox.
@@ -225,7 +230,7 @@ func parseRecord(b []byte) record {
 // longer name, and two nodes could then share a mailbox.
 func CheckName(s string) error {
 	if s == "" || len(s) > maxName || strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-		return fmt.Errorf("%w: node name %q: 1 to %d bytes without white space are needed", ErrParam, s, maxName)
+		return fmt.Errorf("%w: node name %q: must be 1 to %d bytes without white space", ErrParam, s, maxName)
 	}
 	return nil
 }

@@ -116,7 +116,8 @@ func TestHeaderRoundTrip(t *testing.T) {
 			return time.Duration(rapid.Uint32().Draw(t, l)) * time.Second
 		}
 		h := Header{Version: 2, Minor: rapid.Byte().Draw(t, "minor"), Slots: rapid.ByteRange(1, 255).Draw(t, "slots"),
-			SectorSize: uint32(512) << rapid.IntRange(0, 3).Draw(t, "size"), Timeouts: Timeouts{sec("a"), sec("b"), sec("c"), sec("d")}}
+			SectorSize: uint32(512) << rapid.IntRange(0, 3).Draw(t, "size"),
+			Timeouts:   Timeouts{sec("a"), sec("b"), sec("c"), sec("d")}}
 		copy(h.UUID[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "uuid"))
 		b := make([]byte, 512)
 		h.encode(b)
@@ -309,7 +310,8 @@ func TestFence(t *testing.T) {
 		devices, bad int
 		forget       bool
 		ok           bool
-	}{{1, 0, false, true}, {1, 1, false, false}, {1, 1, true, false}, {2, 0, false, true}, {2, 1, false, false}, {3, 1, false, true}, {3, 1, true, true}, {3, 2, false, false}} {
+	}{{1, 0, false, true}, {1, 1, false, false}, {1, 1, true, false}, {2, 0, false, true}, {2, 1, false, false},
+		{3, 1, false, true}, {3, 1, true, true}, {3, 2, false, false}} {
 		t.Run(fmt.Sprintf("%d of %d, forget %v", c.bad, c.devices, c.forget), func(t *testing.T) {
 			t.Parallel()
 			var disks []*Disk
@@ -326,7 +328,8 @@ func TestFence(t *testing.T) {
 			start := time.Now()
 			err := Fence(t.Context(), env.Real{}, disks, "n2", "n1", Reset)
 			took := time.Since(start)
-			if (err == nil) != c.ok || err == nil && took < quick.MsgWait || err != nil && (!errors.Is(err, ErrQuorum) || took > patience) {
+			if (err == nil) != c.ok || err == nil && took < quick.MsgWait ||
+				err != nil && (!errors.Is(err, ErrQuorum) || took > patience) {
 				t.Fatalf("%v after %v", err, took)
 			}
 			if c.forget && !c.ok && !errors.Is(err, ErrVerify) {
@@ -354,7 +357,8 @@ func TestFence(t *testing.T) {
 	// A context that ends before msgwait has elapsed does not confirm the fence.
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := Fence(ctx, env.Real{}, []*Disk{d}, "n2", "n1", Off); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "msgwait") {
+	if err := Fence(ctx, env.Real{}, []*Disk{d}, "n2", "n1", Off); !errors.Is(err, context.DeadlineExceeded) ||
+		!strings.Contains(err.Error(), "msgwait") {
 		t.Errorf("%v", err)
 	}
 	// sbd can create a device whose timeouts are unsafe.
@@ -377,7 +381,8 @@ func TestWatcherPets(t *testing.T) {
 	for _, c := range []struct {
 		devices, good int
 		vouched, pet  bool
-	}{{1, 1, false, true}, {1, 0, false, false}, {1, 0, true, true}, {2, 1, false, true}, {2, 0, false, false}, {3, 3, false, true}, {3, 2, false, true}, {3, 1, false, false}, {3, 1, true, true}} {
+	}{{1, 1, false, true}, {1, 0, false, false}, {1, 0, true, true}, {2, 1, false, true}, {2, 0, false, false},
+		{3, 3, false, true}, {3, 2, false, true}, {3, 1, false, false}, {3, 1, true, true}} {
 		w := NewWatcher(DefaultTimeouts, c.devices, 0)
 		for i := range c.good {
 			w.Read(i, 10*s, Clear, "")

@@ -82,7 +82,7 @@ func (w *Watcher) Tick(now env.Boot, vouched bool) Verdict {
 	v := Verdict{Do: w.do, From: w.from, Tests: w.tests}
 	w.tests = nil
 	if w.do.Kills() {
-		v.Why = "told to " + w.do.String() + " by " + w.from
+		v.Why = "received the message " + w.do.String() + " from " + w.from
 		return v
 	}
 	good := 0
@@ -97,7 +97,7 @@ func (w *Watcher) Tick(now env.Boot, vouched bool) Verdict {
 	}
 	v.Pet = good >= need || vouched
 	if !v.Pet {
-		v.Why = fmt.Sprintf("%d of %d devices answer, and the node lease is over", good, len(w.dev))
+		v.Why = fmt.Sprintf("only %d of %d devices are responding, and the node lease has expired", good, len(w.dev))
 	}
 	return v
 }

@@ -25,8 +25,8 @@ import (
 // watchdog.
 var (
 	ErrDevice   = errors.New("no watchdog device")
-	ErrTimeout  = errors.New("the driver does not take the timeout")
-	ErrNoWayOut = errors.New("the driver does not let the watchdog be stopped (nowayout)")
+	ErrTimeout  = errors.New("the driver does not support the timeout")
+	ErrNoWayOut = errors.New("the driver does not allow the watchdog to be stopped (nowayout)")
 )
 
 // info is struct watchdog_info (linux/watchdog.h).
@@ -66,10 +66,10 @@ func Open(path string, timeout time.Duration) (*Dog, error) {
 		return nil, fmt.Errorf("open watchdog: %w: %w", ErrDevice, err)
 	}
 	if st.Mode()&os.ModeCharDevice == 0 {
-		return nil, fmt.Errorf("open watchdog: %w: %s is no character device", ErrDevice, path)
+		return nil, fmt.Errorf("open watchdog: %w: %s is not a character device", ErrDevice, path)
 	}
 	if timeout < time.Second || timeout%time.Second != 0 {
-		return nil, fmt.Errorf("open watchdog %s: %w: %v is not in whole seconds", path, ErrTimeout, timeout)
+		return nil, fmt.Errorf("open watchdog %s: %w: %v is not a whole number of seconds", path, ErrTimeout, timeout)
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
@@ -90,7 +90,7 @@ func (d *Dog) start(timeout time.Duration) error {
 	}
 	d.identity = unix.ByteSliceToString(i.identity[:])
 	if err := fit(i.options); err != nil {
-		return fmt.Errorf("%w: the driver «%s» %w; next: modprobe softdog", ErrDevice, d.identity, err)
+		return fmt.Errorf("%w: the driver %q %w; next: modprobe softdog", ErrDevice, d.identity, err)
 	}
 	want := int32(timeout / time.Second)
 	got := want
@@ -98,7 +98,7 @@ func (d *Dog) start(timeout time.Duration) error {
 		return fmt.Errorf("%w: %v: %w", ErrTimeout, timeout, err)
 	}
 	if got != want {
-		return fmt.Errorf("%w: %v: it makes %d s of them", ErrTimeout, timeout, got)
+		return fmt.Errorf("%w: requested %v, but the driver set %d s", ErrTimeout, timeout, got)
 	}
 	// Disable the pretimeout. Some drivers panic the machine that long before the timeout (9 s for
 	// hpwdt), so any short delay would trigger it. A driver without a pretimeout returns an error,
@@ -123,7 +123,7 @@ func fit(options uint32) error {
 	case options&alarmOnly != 0:
 		return errors.New("only raises an alarm and never resets the machine")
 	case options&magicClose == 0:
-		return errors.New("stops when its device is closed, also by a clusterd that dies")
+		return errors.New("stops the watchdog when the device is closed, even if clusterd crashes")
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func (d *Dog) NoWayOut() bool { return d.noWayOut }
 func (d *Dog) Pet() error {
 	var unused int32
 	if err := d.ioctl(unix.WDIOC_KEEPALIVE, unsafe.Pointer(&unused)); err != nil {
-		return fmt.Errorf("pet watchdog: %w", err)
+		return fmt.Errorf("send watchdog keepalive: %w", err)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (d *Dog) End(w Way) error {
 
 func (d *Dog) press(w Way) error {
 	if err := os.WriteFile(d.trigger, []byte{byte(w)}, 0); err != nil {
-		return fmt.Errorf("end this machine: %w", err)
+		return fmt.Errorf("self-fence this machine through sysrq: %w", err)
 	}
 	return nil
 }

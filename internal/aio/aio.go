@@ -112,7 +112,8 @@ func (e *Engine) Submit(rs []*Request) (n int) {
 		cbs := e.take(rs[n:], room[:0])
 		begun := 0
 		for begun < len(cbs) {
-			k, _, err := unix.Syscall(unix.SYS_IO_SUBMIT, e.ctx, uintptr(len(cbs)-begun), uintptr(unsafe.Pointer(&cbs[begun])))
+			k, _, err := unix.Syscall(unix.SYS_IO_SUBMIT, e.ctx, uintptr(len(cbs)-begun),
+				uintptr(unsafe.Pointer(&cbs[begun])))
 			if err == unix.EINTR {
 				continue
 			}

@@ -89,7 +89,8 @@ func (c *Conn) Poll(p []byte) (n int, err error) {
 		return 0, nil
 	}
 	gone := c.Control(func(fd uintptr) {
-		r, _, e := unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)), unix.MSG_DONTWAIT, 0, 0)
+		r, _, e := unix.RawSyscall6(unix.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)),
+			unix.MSG_DONTWAIT, 0, 0)
 		switch e {
 		case 0:
 			n = int(r)

@@ -140,7 +140,7 @@ func TestLogSummarizes(t *testing.T) {
 				t.Errorf("logged %q", s)
 			}
 		}
-		want := "refused a <nil>|refused b <nil>|refused, again a 999|refused a <nil>|refused, again a 1"
+		want := "refused a <nil>|refused b <nil>|refused (repeated) a 999|refused a <nil>|refused (repeated) a 1"
 		if s := strings.Join(got, "|"); s != want {
 			t.Errorf("logged %s, want %s", s, want)
 		}

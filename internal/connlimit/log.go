@@ -95,7 +95,7 @@ func (l *Log) tick(e event) {
 
 func (l *Log) summarize(e event, r *repeat) {
 	if r.count > 0 {
-		l.log.Log(e.level, e.message+", again", append([]zap.Field{zap.Int("times", r.count)}, r.last...)...)
+		l.log.Log(e.level, e.message+" (repeated)", append([]zap.Field{zap.Int("times", r.count)}, r.last...)...)
 	}
 	r.count, r.last = 0, nil
 }
@@ -119,7 +119,7 @@ func (l *Log) Write(b []byte) (int, error) {
 	if strings.HasPrefix(text, "http: panic") {
 		l.log.Error(text)
 	} else {
-		l.Warn("a connection failed", Text("error", text))
+		l.Warn("connection failed", Text("error", text))
 	}
 	return len(b), nil
 }

@@ -25,7 +25,8 @@ func TestRealClockIsBoottime(t *testing.T) {
 
 func TestRest(t *testing.T) {
 	c := Real{}
-	for _, x := range []struct{ took, least time.Duration }{{3 * time.Millisecond, 12 * time.Millisecond}, {time.Second, 50 * time.Millisecond}} {
+	for _, x := range []struct{ took, least time.Duration }{{3 * time.Millisecond, 12 * time.Millisecond},
+		{time.Second, 50 * time.Millisecond}} {
 		now := c.Now()
 		Rest(t.Context(), c, now.Add(-x.took))
 		if d := c.Now().Sub(now); d < x.least {

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrTaken means that another machine responds for the address.
-var ErrTaken = errors.New("another machine has it")
+var ErrTaken = errors.New("the address is in use by another machine")
 
 // Has reports whether this machine has the address.
 func Has(a netip.Addr) (bool, error) {
@@ -83,7 +83,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 			x.Flags, x.ValidLft = unix.IFA_F_NODAD, forever
 		}
 		if err := netlink.AddrAdd(l, x); err != nil && !errors.Is(err, unix.EEXIST) {
-			return fmt.Errorf("add %s to %s: %w", a, l.Attrs().Name, err)
+			return fmt.Errorf("add address %s to %s: %w", a, l.Attrs().Name, err)
 		}
 	}
 	if err := on.Route(a); err != nil {
@@ -138,14 +138,14 @@ func drop(a netip.Addr, ours bool) error {
 		}
 		l, err := netlink.LinkByIndex(x.LinkIndex)
 		if err != nil {
-			return fmt.Errorf("drop %s: %w", a, err)
+			return fmt.Errorf("remove address %s: %w", a, err)
 		}
 		if err := netlink.AddrDel(l, &x); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("drop %s from %s: %w", a, l.Attrs().Name, err)
+			return fmt.Errorf("remove address %s from %s: %w", a, l.Attrs().Name, err)
 		}
 		if a.Is6() {
 			if err := pruneRoutes(l); err != nil {
-				return fmt.Errorf("drop %s: %w", a, err)
+				return fmt.Errorf("remove address %s: %w", a, err)
 			}
 		}
 	}
@@ -204,7 +204,8 @@ func open(l netlink.Link) (*socket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for ARP: %w", err)
 	}
-	s := &socket{fd: fd, own: l.Attrs().HardwareAddr, to: unix.SockaddrLinklayer{Protocol: proto, Ifindex: l.Attrs().Index, Halen: 6, Addr: [8]byte{255, 255, 255, 255, 255, 255}}}
+	s := &socket{fd: fd, own: l.Attrs().HardwareAddr, to: unix.SockaddrLinklayer{Protocol: proto,
+		Ifindex: l.Attrs().Index, Halen: 6, Addr: [8]byte{255, 255, 255, 255, 255, 255}}}
 	if err := unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: proto, Ifindex: l.Attrs().Index}); err != nil {
 		s.close()
 		return nil, fmt.Errorf("listen for ARP on %s: %w", l.Attrs().Name, err)
@@ -237,7 +238,8 @@ func packet(op uint16, own net.HardwareAddr, sender, target netip.Addr) []byte {
 // speaker returns the sender's MAC address if the ARP packet b comes from another machine that uses
 // the address a, and nil otherwise.
 func speaker(b []byte, a netip.Addr, own net.HardwareAddr) net.HardwareAddr {
-	if len(b) < arpLen || binary.BigEndian.Uint16(b[2:]) != unix.ETH_P_IP || string(b[14:18]) != string(a.AsSlice()) || string(b[8:14]) == string(own) {
+	if len(b) < arpLen || binary.BigEndian.Uint16(b[2:]) != unix.ETH_P_IP || string(b[14:18]) != string(a.AsSlice()) ||
+		string(b[8:14]) == string(own) {
 		return nil
 	}
 	return append(net.HardwareAddr(nil), b[8:14]...)
@@ -258,7 +260,7 @@ func (s *socket) answer(ctx context.Context, a netip.Addr, limit time.Duration) 
 			n, _, err = unix.Recvfrom(s.fd, b, unix.MSG_DONTWAIT)
 		}
 		if err != nil && !errors.Is(err, unix.EAGAIN) {
-			return nil, fmt.Errorf("hear ARP for %s: %w", a, err)
+			return nil, fmt.Errorf("receive ARP replies for %s: %w", a, err)
 		}
 		if err == nil {
 			if mac := speaker(b[:n], a, s.own); mac != nil {

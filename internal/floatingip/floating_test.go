@@ -66,7 +66,8 @@ func hear(a netip.Addr) error {
 func TestMove(t *testing.T) {
 	n := testnet.New(t)
 	seg := n.Bridge("10.82.0.254/24")
-	a, b, client := seg.Attach(n.Node("a"), "10.82.0.1/24"), seg.Attach(n.Node("b"), "10.82.0.2/24"), seg.Attach(n.Node("client"), "10.82.0.3/24")
+	a, b, client := seg.Attach(n.Node("a"), "10.82.0.1/24"), seg.Attach(n.Node("b"), "10.82.0.2/24"),
+		seg.Attach(n.Node("client"), "10.82.0.3/24")
 	const moving = "10.82.0.50"
 	// The client trusts its ARP entries for an hour, so it finds a moved address only if that is announced.
 	if out, err := client.Node().Run("ip", "ntable", "change", "name", "arp_cache", "dev", client.If,
@@ -135,7 +136,8 @@ func TestMove(t *testing.T) {
 	}
 	noRoutes := func(why string) {
 		t.Helper()
-		if out, err := a.Node().Run("sh", "-ec", "ip -4 route show proto $0; ip -6 route show proto $0", fmt.Sprint(routeProtocol)); err != nil || out != "" {
+		if out, err := a.Node().Run("sh", "-ec", "ip -4 route show proto $0; ip -6 route show proto $0",
+			fmt.Sprint(routeProtocol)); err != nil || out != "" {
 			t.Errorf("%s: %s %v", why, out, err)
 		}
 	}
@@ -189,7 +191,8 @@ func TestMove(t *testing.T) {
 	do(b, "take", a.IP(), "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := client.Node().Dial(ctx, "tcp", a.IP()+":3260"); err == nil || !strings.Contains(err.Error(), unix.ECONNREFUSED.Error()) {
+	if _, err := client.Node().Dial(ctx, "tcp", a.IP()+":3260"); err == nil ||
+		!strings.Contains(err.Error(), unix.ECONNREFUSED.Error()) {
 		t.Errorf("the lost machine's port: %v", err)
 	}
 	do(b, "drop", a.IP(), "")

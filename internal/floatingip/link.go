@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNoNetwork means that this machine has no interface that can take the address.
-var ErrNoNetwork = errors.New("no interface of this machine is on its network")
+var ErrNoNetwork = errors.New("no local interface is on the network of the address")
 
 // Link selects the interface for an address. The zero value selects the first Ethernet interface
 // that has an address of its own in the same network.

@@ -43,8 +43,10 @@ func sendNDP(c *ipv6.PacketConn, l netlink.Link, kind ipv6.ICMPType, target neti
 	if kind == ipv6.ICMPTypeNeighborAdvertisement {
 		flags, option = flagOverride, optionTargetMAC
 	}
-	b := slices.Concat([]byte{byte(kind), 0, 0, 0, flags, 0, 0, 0}, target.AsSlice(), []byte{option, 1}, l.Attrs().HardwareAddr)
-	if _, err := c.WriteTo(b, &ipv6.ControlMessage{HopLimit: ndpHopLimit, IfIndex: l.Attrs().Index}, &net.IPAddr{IP: to}); err != nil {
+	b := slices.Concat([]byte{byte(kind), 0, 0, 0, flags, 0, 0, 0}, target.AsSlice(), []byte{option, 1},
+		l.Attrs().HardwareAddr)
+	if _, err := c.WriteTo(b, &ipv6.ControlMessage{HopLimit: ndpHopLimit, IfIndex: l.Attrs().Index},
+		&net.IPAddr{IP: to}); err != nil {
 		return fmt.Errorf("send a %v for %s: %w", kind, target, err)
 	}
 	return nil

@@ -49,7 +49,8 @@ func (on Link) Route(a netip.Addr) error {
 
 // pruneRoutes removes the IPv6 routes of this package whose interface has no address left in their network.
 func pruneRoutes(l netlink.Link) error {
-	routes, err := netlink.RouteListFiltered(unix.AF_INET6, &netlink.Route{LinkIndex: l.Attrs().Index, Protocol: routeProtocol},
+	routes, err := netlink.RouteListFiltered(unix.AF_INET6,
+		&netlink.Route{LinkIndex: l.Attrs().Index, Protocol: routeProtocol},
 		netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL)
 	if err != nil {
 		return fmt.Errorf("list routes of %s: %w", l.Attrs().Name, err)

@@ -134,7 +134,8 @@ func Revoke(path string) (release func(), err error) {
 }
 
 func lock(f *os.File, offset uint64) error {
-	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: int64(offset), Len: 1}); err != nil {
+	if err := unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK,
+		&unix.Flock_t{Type: unix.F_RDLCK, Start: int64(offset), Len: 1}); err != nil {
 		return fmt.Errorf("lock %s: %w", f.Name(), err)
 	}
 	return nil

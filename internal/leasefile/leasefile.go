@@ -24,11 +24,11 @@ const leaseLen = 16
 func Open(path string) (*Lease, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open the lease: %w", err)
+		return nil, fmt.Errorf("open the lease file: %w", err)
 	}
 	defer f.Close()
 	if err := f.Truncate(leaseLen); err != nil {
-		return nil, fmt.Errorf("open the lease: %w", err)
+		return nil, fmt.Errorf("open the lease file: %w", err)
 	}
 	b, err := unix.Mmap(int(f.Fd()), 0, leaseLen, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 func New(level, format string) (*zap.Logger, error) {
 	var lv zapcore.Level
 	if err := lv.Set(level); err != nil {
-		return nil, fmt.Errorf("log level %q: %w", level, err)
+		return nil, fmt.Errorf("invalid log level %q: %w", level, err)
 	}
 	ec := zap.NewProductionEncoderConfig()
 	ec.EncodeTime = zapcore.RFC3339NanoTimeEncoder
@@ -30,7 +30,7 @@ func New(level, format string) (*zap.Logger, error) {
 	case "console":
 		enc = zapcore.NewConsoleEncoder(ec)
 	default:
-		return nil, fmt.Errorf("log format %q: must be console or json", format)
+		return nil, fmt.Errorf("invalid log format %q: must be console or json", format)
 	}
 	if journal {
 		enc = journalEncoder{enc}

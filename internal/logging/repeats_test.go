@@ -41,7 +41,8 @@ func TestRepeats(t *testing.T) {
 			sum += times
 			got = append(got, strings.TrimSpace(fmt.Sprint(e.Message, " ", m["node"], " ", times > 0)))
 		}
-		want := []string{"no answer n1 false", "no answer n1 true", "no answer n1 false", "no answer n2 false", "here n1 false", "here n1 false",
+		want := []string{"no answer n1 false", "no answer n1 true", "no answer n1 false", "no answer n2 false",
+			"here n1 false", "here n1 false",
 			"no answer n1 true", "no answer n1 true", "no answer n2 false"}
 		if fmt.Sprint(got) != fmt.Sprint(want) || sum != 1499 {
 			t.Errorf("%d times, written was\n%q, want\n%q", sum, got, want)

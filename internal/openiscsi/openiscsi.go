@@ -32,7 +32,7 @@ func InitiatorName(dir string) (string, error) {
 	path := filepath.Join(dir, "initiatorname.iscsi")
 	text, err := textfile.ReadText(path, textfile.MaxConfig)
 	if err != nil {
-		return "", fmt.Errorf("name of this host's initiator: %w", err)
+		return "", fmt.Errorf("read this host's initiator name: %w", err)
 	}
 	for l := range strings.Lines(text) {
 		l = strings.TrimSpace(l)
@@ -40,7 +40,7 @@ func InitiatorName(dir string) (string, error) {
 			return n, nil
 		}
 	}
-	return "", fmt.Errorf("name of this host's initiator: %s: %w", path, errNone)
+	return "", fmt.Errorf("read this host's initiator name from %s: %w", path, errNone)
 }
 
-var errNone = errors.New("it holds no InitiatorName")
+var errNone = errors.New("the file has no InitiatorName line")

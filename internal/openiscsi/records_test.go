@@ -11,7 +11,8 @@ func TestSet(t *testing.T) {
 	t.Parallel()
 	const record = "# BEGIN RECORD 2.1.8\nnode.name = iqn.x\nnode.startup = manual\n# END RECORD\n"
 	got := Set([]byte(record), [][2]string{{"node.startup", "automatic"}, {"node.session.auth.username", "u"}})
-	if Value(got, "node.startup") != "automatic" || Value(got, "node.session.auth.username") != "u" || Value(got, "node.name") != "iqn.x" || Value(got, "node") != "" {
+	if Value(got, "node.startup") != "automatic" || Value(got, "node.session.auth.username") != "u" ||
+		Value(got, "node.name") != "iqn.x" || Value(got, "node") != "" {
 		t.Errorf("%s", got)
 	}
 }

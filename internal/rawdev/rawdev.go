@@ -11,7 +11,7 @@ import (
 )
 
 // ErrKind means that a path is neither a block device nor a regular file.
-var ErrKind = errors.New("it is neither a block device nor a file")
+var ErrKind = errors.New("not a block device or a regular file")
 
 // Open opens a block device or, for tests and tools, a regular file. Writes are durable when they
 // return. sector is the device's logical block size, or 0 for a file. Reads and writes must cover
@@ -36,7 +36,7 @@ func Open(path string, write bool) (f *os.File, sector int, err error) {
 		return f, 0, err
 	}
 	if sector, err = unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET); err != nil {
-		return nil, 0, errors.Join(fmt.Errorf("sector size of %s: %w", path, err), f.Close())
+		return nil, 0, errors.Join(fmt.Errorf("get the sector size of %s: %w", path, err), f.Close())
 	}
 	return f, sector, nil
 }

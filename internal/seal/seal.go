@@ -39,7 +39,7 @@ func (Key) GoString() string { return "(hidden)" }
 func New(r io.Reader) (Key, error) {
 	k := make(Key, KeySize)
 	if _, err := io.ReadFull(r, k); err != nil {
-		return nil, fmt.Errorf("make a sealing key: %w", err)
+		return nil, fmt.Errorf("generate an encryption key for secrets: %w", err)
 	}
 	return k, nil
 }
@@ -55,15 +55,15 @@ func (k Key) ID() string {
 }
 
 // ErrOpen means that a sealed secret has a different key or owner, or is damaged.
-var ErrOpen = errors.New("the sealed secret does not open with this key")
+var ErrOpen = errors.New("the secret cannot be decrypted with this key")
 
 func (k Key) aead() (cipher.AEAD, error) {
 	if len(k) != KeySize {
-		return nil, fmt.Errorf("sealing key of %d bytes: %d are needed", len(k), KeySize)
+		return nil, fmt.Errorf("invalid encryption key: got %d bytes, expected %d", len(k), KeySize)
 	}
 	b, err := aes.NewCipher(k)
 	if err != nil {
-		return nil, fmt.Errorf("sealing key: %w", err)
+		return nil, fmt.Errorf("invalid encryption key: %w", err)
 	}
 	return cipher.NewGCM(b)
 }
@@ -76,7 +76,7 @@ func (k Key) Seal(owner string, secret []byte, r io.Reader) ([]byte, error) {
 	}
 	nonce := make([]byte, a.NonceSize(), a.NonceSize()+len(secret)+a.Overhead())
 	if _, err := io.ReadFull(r, nonce); err != nil {
-		return nil, fmt.Errorf("seal a secret: %w", err)
+		return nil, fmt.Errorf("encrypt a secret: %w", err)
 	}
 	return a.Seal(nonce, nonce, secret, []byte(owner)), nil
 }

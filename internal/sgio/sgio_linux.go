@@ -65,7 +65,7 @@ func Do(f *os.File, cdb, out, in []byte, limit time.Duration) (Answer, error) {
 		return Answer{}, fmt.Errorf("SG_IO: %w", errno)
 	}
 	if h.status == 0 && h.hostStatus != 0 {
-		return Answer{}, fmt.Errorf("SG_IO: the command did not reach the disk, or its answer was lost (host status %#x)",
+		return Answer{}, fmt.Errorf("SG_IO: the command did not reach the disk, or its response was lost (host status %#x)",
 			h.hostStatus)
 	}
 	return Answer{Status: h.status, Sense: sense[:h.senseLen], N: len(data) - int(h.residual)}, nil

@@ -66,7 +66,7 @@ func Loop(t testing.TB, file string, options ...string) string {
 	t.Helper()
 	out, err := exec.Command("losetup", append(options, "--find", "--show", file)...).CombinedOutput()
 	if err != nil {
-		t.Fatalf("there are no loop devices: %v %s", err, out)
+		t.Fatalf("attach a loop device: %v %s", err, out)
 	}
 	dev := strings.TrimSpace(string(out))
 	t.Cleanup(func() {
@@ -95,7 +95,8 @@ func (h *Host) Try(args ...string) (string, error) {
 	out, err := cmd.Output()
 	said := string(out)
 	for line := range strings.Lines(errs.String()) {
-		if !strings.Contains(line, "device-mapper") && !strings.Contains(line, "/dev/mapper/control") && !strings.Contains(line, "libdevmapper") {
+		if !strings.Contains(line, "device-mapper") && !strings.Contains(line, "/dev/mapper/control") &&
+			!strings.Contains(line, "libdevmapper") {
 			said += line
 		}
 	}

@@ -60,7 +60,7 @@ func New(t testing.TB, opts ...Option) *Net {
 	if why != nil || len(opts) > 0 && opts[0] == UserNamespace {
 		n.user = true
 		if err := probe("-Urn"); err != nil {
-			t.Fatalf("no network namespace: unshare -n: %v; unshare -Urn: %v", why, err)
+			t.Fatalf("create a network namespace: unshare -n: %v; unshare -Urn: %v", why, err)
 		}
 	}
 	n.hub = n.newNode("hub")
@@ -194,7 +194,7 @@ func (b *Bridge) Tap() *Port {
 	t.Helper()
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
-		t.Fatalf("no tap device: %v", err)
+		t.Fatalf("create a tap device: %v", err)
 	}
 	f.Close()
 	p := b.newPort(netip.Prefix{}, nil)
@@ -259,7 +259,7 @@ func (n *Net) Drop(from, to *Port) *Fault {
 func (n *Net) Loss(from, to *Port, percent float64) *Fault {
 	n.t.Helper()
 	if percent <= 0 || percent > 100 || from == nil && to == nil {
-		n.t.Fatalf("loss: want a port and more than 0 up to 100 percent, have %v", percent)
+		n.t.Fatalf("inject packet loss: requires a port and a percentage above 0 and at most 100, got %v", percent)
 	}
 	match := ""
 	var chains []string
@@ -291,7 +291,7 @@ func (n *Net) Loss(from, to *Port, percent float64) *Fault {
 		out := n.hub.mustRun("nft", "-e", "-a", "add", "rule", "netdev", table, c, match+"counter drop")
 		_, handle, ok := strings.Cut(out, "# handle ")
 		if !ok {
-			n.t.Fatalf("loss: nft named no handle: %q", out)
+			n.t.Fatalf("inject packet loss: nft printed no rule handle: %q", out)
 		}
 		f.rules = append(f.rules, rule{c, strings.Fields(handle)[0]})
 	}
@@ -335,7 +335,7 @@ func (f *Fault) Dropped() int {
 			if _, count, ok := strings.Cut(line, "counter packets "); ok {
 				k, err := strconv.Atoi(strings.Fields(count)[0])
 				if err != nil {
-					f.net.t.Fatalf("dropped: %q: %v", line, err)
+					f.net.t.Fatalf("parse the count of dropped packets in %q: %v", line, err)
 				}
 				total += k
 			}

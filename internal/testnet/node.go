@@ -197,7 +197,7 @@ func (nd *Node) request(ctx context.Context, rq request) (*os.File, error) {
 	err = unix.Sendmsg(int(nd.sock.Fd()), msg, unix.UnixRights(int(theirs.Fd())), nil, unix.MSG_NOSIGNAL)
 	theirs.Close()
 	if err != nil {
-		return fail(fmt.Errorf("ask the holder: %w", err))
+		return fail(fmt.Errorf("send a request to the namespace holder: %w", err))
 	}
 	deadline := time.Now().Add(20 * time.Second)
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {

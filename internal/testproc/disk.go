@@ -39,7 +39,7 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 		// page before a write to that page has arrived.
 		&fuse.MountOptions{FsName: "failing", ExplicitDataCacheControl: true})
 	if err != nil {
-		t.Fatalf("a file system that fails cannot be mounted at %s: %v", dir, err)
+		t.Fatalf("mount a fault-injecting filesystem at %s: %v", dir, err)
 	}
 	go s.Serve()
 	if err := s.WaitMount(); err != nil {

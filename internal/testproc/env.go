@@ -29,11 +29,11 @@ func ArtefactDir(t testing.TB) string {
 		root = filepath.Join(os.TempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
 	}
 	if err := os.MkdirAll(root, 0o755); err != nil {
-		t.Fatalf("create artefact folder: %v; set %s to a writable folder", err, ArtefactEnv)
+		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtefactEnv)
 	}
 	dir, err := os.MkdirTemp(root, strings.Map(fileRune, t.Name())+"-")
 	if err != nil {
-		t.Fatalf("create artefact folder: %v; set %s to a writable folder", err, ArtefactEnv)
+		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtefactEnv)
 	}
 	// A guest's hostfs and child processes with another UID must be able to read the directory.
 	if err := os.Chmod(dir, 0o755); err != nil {
@@ -46,11 +46,11 @@ func ArtefactDir(t testing.TB) string {
 	t.Cleanup(func() {
 		artefacts.Delete(t)
 		if t.Failed() {
-			t.Logf("artefacts kept in %s", dir)
+			t.Logf("artifacts kept in %s", dir)
 			return
 		}
 		if err := os.RemoveAll(dir); err != nil {
-			t.Errorf("remove artefacts: %v", err)
+			t.Errorf("remove artifacts: %v", err)
 		}
 		_ = os.Remove(root) // succeeds only if it is empty
 	})

@@ -19,7 +19,7 @@ const MutationEnv = "BLOCKHOUSE_MUTATION"
 // AllRulesOn skips the test in a child process of Mutated, where safety rules are off.
 func AllRulesOn(t testing.TB) {
 	t.Helper()
-	OnlyIf(t, os.Getenv(MutationEnv) == "", "a safety rule is switched off")
+	OnlyIf(t, os.Getenv(MutationEnv) == "", "a safety rule is disabled")
 }
 
 // MutationChild skips the test unless it runs in a child process of Mutated.
@@ -35,7 +35,8 @@ func Mutated(t *testing.T) func(rules, run string, env ...string) ([]byte, error
 	t.Helper()
 	Tier(t, Integration)
 	bin := filepath.Join(t.TempDir(), "mutated")
-	if out, err := exec.Command("go", "test", "-c", "-tags", "mutations,invariants", "-o", bin, ".").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "test", "-c", "-tags", "mutations,invariants", "-o",
+		bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
 	}
 	return func(rules, run string, env ...string) ([]byte, error) {
@@ -71,7 +72,7 @@ func Missed(t *testing.T, ms []Mutation) {
 			out, err := run(m.Rules, "^TestOneMutation$", append(m.Env, "GOMAXPROCS=1")...)
 			_, what, missed := bytes.Cut(out, []byte("MISSED "))
 			if err != nil || !missed {
-				t.Errorf("%s is off and nobody notices: %v\n%s", m.Rules, err, out)
+				t.Errorf("%s is disabled, but no test detects it: %v\n%s", m.Rules, err, out)
 				return
 			}
 			seed, what, _ := bytes.Cut(what, []byte(" "))

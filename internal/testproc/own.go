@@ -16,10 +16,10 @@ import (
 func Own(t testing.TB, pgid int, alive func() bool) (end func() error) {
 	t.Helper()
 	if err := reaperStart(); err != nil {
-		t.Fatalf("own process group %d: %v", pgid, err)
+		t.Fatalf("register process group %d for cleanup: %v", pgid, err)
 	}
 	if err := reaperAdd(pgid); err != nil {
-		t.Fatalf("own process group %d: %v", pgid, err)
+		t.Fatalf("register process group %d for cleanup: %v", pgid, err)
 	}
 	return func() error {
 		defer reaperDel(pgid)
@@ -27,7 +27,7 @@ func Own(t testing.TB, pgid int, alive func() bool) (end func() error) {
 			return nil
 		}
 		if err := syscall.Kill(-pgid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
-			return fmt.Errorf("end process group %d: %w", pgid, err)
+			return fmt.Errorf("kill process group %d: %w", pgid, err)
 		}
 		return nil
 	}

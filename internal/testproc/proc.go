@@ -74,7 +74,7 @@ func (s exitStatus) error() error {
 	case s.err != nil:
 		return s.err
 	case s.signalled:
-		return fmt.Errorf("ended by signal %d (%s)", s.value, syscall.Signal(s.value))
+		return fmt.Errorf("killed by signal %d (%s)", s.value, syscall.Signal(s.value))
 	case s.value != 0:
 		return fmt.Errorf("exit code %d", s.value)
 	}
@@ -93,7 +93,7 @@ func Start(t testing.TB, s Spec) *Proc {
 	}
 	t.Cleanup(func() {
 		if err := p.Close(); err != nil {
-			t.Errorf("end %s: %v", p.name, err)
+			t.Errorf("stop %s: %v", p.name, err)
 		}
 		if t.Failed() {
 			t.Logf("%s (pid %d, %s): last output:\n%s", p.name, p.pid, p.log, p.Tail(4096))
@@ -238,7 +238,8 @@ func (p *Proc) WaitFor(re string, timeout time.Duration) ([]string, error) {
 		}
 		switch {
 		case dead:
-			return nil, fmt.Errorf("%s ended with code %d without a line matching %q; output: %s", p.name, p.ExitCode(), re, p.log)
+			return nil, fmt.Errorf("%s exited with code %d without printing a line matching %q; output: %s",
+				p.name, p.ExitCode(), re, p.log)
 		case time.Now().After(deadline):
 			return nil, fmt.Errorf("%s wrote no line matching %q within %v; output: %s", p.name, re, timeout, p.log)
 		}
@@ -264,7 +265,7 @@ func (p *Proc) Wait(timeout time.Duration) error {
 	select {
 	case <-p.exited:
 	case <-timer.C:
-		return fmt.Errorf("%s (pid %d) did not end within %v", p.name, p.pid, timeout)
+		return fmt.Errorf("%s (pid %d) did not exit within %v", p.name, p.pid, timeout)
 	}
 	if err := p.status.error(); err != nil {
 		return fmt.Errorf("%s: %w; output: %s", p.name, err, p.log)
@@ -375,7 +376,8 @@ func (p *Proc) end(grace time.Duration) error {
 		}
 		time.Sleep(time.Duration(min(i, 10)) * time.Millisecond)
 	}
-	return fmt.Errorf("process group %d (%s) still has live processes %v after SIGKILL; look at /proc/PID/stack", p.pid, p.name, left)
+	return fmt.Errorf("process group %d (%s) still has live processes %v after SIGKILL; look at /proc/PID/stack",
+		p.pid, p.name, left)
 }
 
 type procStat struct {

@@ -69,7 +69,7 @@ func TestOutputAndExitCode(t *testing.T) {
 func TestWaitForFailsEarlyAtTheEnd(t *testing.T) {
 	t.Parallel()
 	p := sh(t, "echo nothing of interest")
-	if _, err := p.WaitFor("never", time.Hour); err == nil || !strings.Contains(err.Error(), "ended") {
+	if _, err := p.WaitFor("never", time.Hour); err == nil || !strings.Contains(err.Error(), "exited") {
 		t.Errorf("wait: %v", err)
 	}
 }
@@ -153,7 +153,8 @@ func TestCleanupEndsOrphansOfTheGroup(t *testing.T) {
 
 func TestStopIsGentle(t *testing.T) {
 	t.Parallel()
-	p := Start(t, Spec{Name: "gentle", Grace: long, Args: []string{"/bin/sh", "-c", "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.01; done"}})
+	p := Start(t, Spec{Name: "gentle", Grace: long,
+		Args: []string{"/bin/sh", "-c", "trap 'echo bye; exit 3' TERM; echo ready; while :; do sleep 0.01; done"}})
 	p.MustWaitFor(t, "^ready$", long)
 	if err := p.Stop(); err != nil {
 		t.Fatal(err)

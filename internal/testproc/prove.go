@@ -18,7 +18,7 @@ func Count(t testing.TB, few int) int {
 	}
 	n, err := strconv.Atoi(v)
 	if err != nil || n < 1 {
-		t.Fatalf("%s=%q: a positive number is needed", ProveEnv, v)
+		t.Fatalf("invalid %s %q: must be a positive integer", ProveEnv, v)
 	}
 	return n
 }
@@ -33,7 +33,7 @@ func Number(t testing.TB, env string, unset int) int {
 	}
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 0 {
-		t.Fatalf("%s=%q: a number is needed", env, s)
+		t.Fatalf("invalid %s %q: must be a non-negative integer", env, s)
 	}
 	return n
 }

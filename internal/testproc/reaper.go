@@ -62,7 +62,7 @@ func reaperAdd(pgid int) error {
 	reaper.mu.Lock()
 	defer reaper.mu.Unlock()
 	if _, err := fmt.Fprintf(reaper.pipe, "+ %d\n", pgid); err != nil {
-		return fmt.Errorf("tell the reaper of group %d: %w", pgid, err)
+		return fmt.Errorf("register process group %d with the reaper: %w", pgid, err)
 	}
 	return nil
 }

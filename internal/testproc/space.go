@@ -16,7 +16,7 @@ func SmallFS(t testing.TB, dir, size string) {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("small", dir, "tmpfs", 0, "size="+size); err != nil {
-		t.Fatalf("a file system of its own for %s cannot be mounted: %v", dir, err)
+		t.Fatalf("mount a tmpfs at %s: %v", dir, err)
 	}
 	t.Cleanup(func() {
 		// Unmount lazily, because processes that are stopped after this cleanup still use the

@@ -88,7 +88,8 @@ func (e *TooLargeError) Error() string {
 	if e.Size == 0 {
 		return fmt.Sprintf("the input is larger than the limit of %s; %s", sizeText(e.Limit), hint)
 	}
-	return fmt.Sprintf("the file is too large: its size is %s and the limit is %s; %s", sizeText(e.Size), sizeText(e.Limit), hint)
+	return fmt.Sprintf("the file is too large: its size is %s and the limit is %s; %s",
+		sizeText(e.Size), sizeText(e.Limit), hint)
 }
 
 // sizeText formats a size exactly: in the largest unit that divides it, or else in bytes.

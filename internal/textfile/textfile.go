@@ -19,14 +19,14 @@ import (
 // others lists the magic numbers of common non-text files, with a description for the error
 // message.
 var others = []struct{ begin, what string }{
-	{"PK\x03\x04", "a ZIP archive, as word processors and spreadsheets save"},
-	{"\xd0\xcf\x11\xe0", "a document of an office program"},
-	{`{\rtf`, "a document in rich text (RTF)"},
+	{"PK\x03\x04", "a ZIP archive, such as a word processor document or a spreadsheet"},
+	{"\xd0\xcf\x11\xe0", "an office document"},
+	{`{\rtf`, "a rich text (RTF) document"},
 	{"%PDF", "a PDF document"},
-	{"\x1f\x8b", "packed by gzip"},
-	{"BZh", "packed by bzip2"},
-	{"\xfd7zXZ", "packed by xz"},
-	{"\x28\xb5\x2f\xfd", "packed by zstd"},
+	{"\x1f\x8b", "gzip-compressed data"},
+	{"BZh", "bzip2-compressed data"},
+	{"\xfd7zXZ", "xz-compressed data"},
+	{"\x28\xb5\x2f\xfd", "zstd-compressed data"},
 }
 
 // Error describes why input cannot be read as text.
@@ -46,7 +46,7 @@ func (e *Error) Error() string { return e.Why }
 func Decode(b []byte) (string, error) {
 	for _, o := range others {
 		if bytes.HasPrefix(b, []byte(o.begin)) {
-			return "", &Error{Why: "this is " + o.what + ", and not a text file: save it as plain text"}
+			return "", &Error{Why: "this is " + o.what + ", not a text file: save it as plain text"}
 		}
 	}
 	text, err := unicodeText(b)
@@ -57,7 +57,7 @@ func Decode(b []byte) (string, error) {
 	text = strings.ReplaceAll(text, "\r", "\n")
 	text = strings.TrimSuffix(text, "\x1a") // DOS end-of-file marker
 	if before, _, nul := strings.Cut(text, "\x00"); nul {
-		return "", &Error{lineOf(before), "there is a NUL byte, which no text has: save the file anew as plain text"}
+		return "", &Error{lineOf(before), "the file contains a NUL byte: save it again as plain text"}
 	}
 	return unfence(text), nil
 }
@@ -88,7 +88,8 @@ func unicodeText(b []byte) (string, error) {
 		return string(b), nil
 	}
 	if len(b)%wide != 0 {
-		return "", &Error{Why: fmt.Sprintf("it is UTF-%d, and the last character is cut off: save it anew, as UTF-8", 8*wide)}
+		return "", &Error{Why: fmt.Sprintf("the file is UTF-%d and its last character is truncated: "+
+			"save it again as UTF-8", 8*wide)}
 	}
 
 	var out strings.Builder
@@ -101,7 +102,8 @@ func unicodeText(b []byte) (string, error) {
 			i += 2
 		}
 		if !utf8.ValidRune(r) || r == utf8.RuneError {
-			return "", &Error{lineOf(out.String()), fmt.Sprintf("it is damaged UTF-%d: save it anew, as UTF-8", 8*wide)}
+			return "", &Error{lineOf(out.String()),
+				fmt.Sprintf("the file contains invalid UTF-%d: save it again as UTF-8", 8*wide)}
 		}
 		out.WriteRune(r)
 	}
@@ -161,7 +163,7 @@ func Line(b []byte) ([]byte, error) {
 }
 
 // ErrLines is returned by Line for a file with more than one line.
-var ErrLines = errors.New("there is more than one line")
+var ErrLines = errors.New("the file has more than one line")
 
 // Cause describes a problem in a line that is hard to see on a screen, such as a non-breaking
 // space. It returns "" if there is none. Call it for a line that a parser has rejected.
@@ -173,15 +175,17 @@ func Cause(text string, line int) string {
 	for i, r := range lines[line-1] {
 		switch {
 		case r == utf8.RuneError && !strings.HasPrefix(lines[line-1][i:], "\ufffd"):
-			return fmt.Sprintf("the line is not in UTF-8 (byte %#x): save the file as UTF-8", lines[line-1][i])
+			return fmt.Sprintf("the line is not valid UTF-8 (byte %#x): save the file as UTF-8", lines[line-1][i])
 		case strings.ContainsRune("“”„‟«»″", r):
-			return fmt.Sprintf("the line has a typographic quotation mark (%U): type a plain one", r)
+			return fmt.Sprintf("the line contains a typographic quotation mark (%U): "+
+				"replace it with an ASCII quotation mark", r)
 		case strings.ContainsRune("‘’‚‛′", r):
-			return fmt.Sprintf("the line has a typographic apostrophe (%U): type a plain one", r)
+			return fmt.Sprintf("the line contains a typographic apostrophe (%U): replace it with an ASCII apostrophe", r)
 		case r > 0x7f && unicode.IsSpace(r), r == '\ufeff', r == '\u200b':
-			return fmt.Sprintf("the line has a blank of a special kind (%U), as web pages do: type a plain one", r)
+			return fmt.Sprintf("the line contains a non-ASCII space (%U), perhaps copied from a web page: "+
+				"replace it with a normal space", r)
 		case r < ' ' && r != '\t', r == 0x7f:
-			return fmt.Sprintf("the line has a control character (%U): take it away", r)
+			return fmt.Sprintf("the line contains a control character (%U): remove it", r)
 		}
 	}
 	return ""

@@ -37,7 +37,7 @@ func TestLinesKeepTheirNumbers(t *testing.T) {
 		t.Errorf("a NUL in line 2: %v", err)
 	}
 	_, err := textfile.Decode([]byte("\xff\xfea\x00\n\x00\x00\xdca\x00"))
-	if !errors.As(err, &e) || e.Line != 2 || !strings.Contains(e.Why, "damaged UTF-16") {
+	if !errors.As(err, &e) || e.Line != 2 || !strings.Contains(e.Why, "invalid UTF-16") {
 		t.Errorf("half a character in line 2: %v", err)
 	}
 }
@@ -46,12 +46,12 @@ func TestCause(t *testing.T) {
 	t.Parallel()
 	text := "plain 'text' \"here\"\ta\nname\u00a0= 1\nname = “x”\nname = ‘x’\nB\xfcro\nB\ufffdro\n\x1b[1mx\n"
 	for line, want := range []string{"", "", "(U+00A0)", "quotation mark (U+201C)", "apostrophe (U+2018)",
-		"not in UTF-8 (byte 0xfc)", "", "control character (U+001B)", "", ""} {
+		"not valid UTF-8 (byte 0xfc)", "", "control character (U+001B)", "", ""} {
 		if got := textfile.Cause(text, line); got != want && (want == "" || !strings.Contains(got, want)) {
 			t.Errorf("line %d: %q, want %q", line, got, want)
 		}
 	}
-	if got := textfile.Because("no value", text, 2); !strings.HasPrefix(got, "no value; the line has a blank") {
+	if got := textfile.Because("no value", text, 2); !strings.HasPrefix(got, "no value; the line contains a non-ASCII space") {
 		t.Error(got)
 	}
 }

@@ -38,7 +38,8 @@ type Verdict struct {
 // nodes, voters lists the nodes that may lead, and led is how long this node has led. A recent
 // leader does not transfer leadership, because it may have received leadership for the same reason.
 // The lost node then answers every probe but renews with no leader, which is not a network fault.
-func (c Config) Judge(l Lost, leader string, members int, words map[string]Reach, voters []string, led time.Duration) Verdict {
+func (c Config) Judge(l Lost, leader string, members int, words map[string]Reach, voters []string,
+	led time.Duration) Verdict {
 	if members < WitnessFrom {
 		return Verdict{Evict: true}
 	}
@@ -103,7 +104,8 @@ func Words(words map[string]Reach) string {
 	for _, x := range []struct {
 		r    Reach
 		text string
-	}{{Answers, "reached by"}, {Refused, "its machine answers, its control does not, say"}, {Silent, "nothing answers, say"}} {
+	}{{Answers, "reachable from"}, {Refused, "machine is up but clusterd does not respond, as seen from"},
+		{Silent, "unreachable from"}} {
 		var who []string
 		for _, w := range slices.Sorted(maps.Keys(words)) {
 			if words[w] == x.r {

@@ -11,7 +11,8 @@ func TestDeaf(t *testing.T) {
 	for _, c := range []struct {
 		voters []string
 		want   bool
-	}{{[]string{"n1"}, false}, {[]string{"n1", "n2", "n3"}, true}, {[]string{"n1", "n2", "n4"}, false}, {[]string{"n1", "n2", "n3", "n4", "n5"}, false}, {[]string{"n1", "n2"}, true}} {
+	}{{[]string{"n1"}, false}, {[]string{"n1", "n2", "n3"}, true}, {[]string{"n1", "n2", "n4"}, false},
+		{[]string{"n1", "n2", "n3", "n4", "n5"}, false}, {[]string{"n1", "n2"}, true}} {
 		if got := Deaf(lost, c.voters); got != c.want {
 			t.Errorf("%v: %v", c.voters, got)
 		}
@@ -62,7 +63,8 @@ func TestJudge(t *testing.T) {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
-	if w := Words(map[string]Reach{"n2": Refused, "n3": Silent, "n4": Refused}); w != "its machine answers, its control does not, say n2, n4; nothing answers, say n3" {
+	if w := Words(map[string]Reach{"n2": Refused, "n3": Silent, "n4": Refused}); w != "machine is up but clusterd "+
+		"does not respond, as seen from n2, n4; unreachable from n3" {
 		t.Errorf("%q", w)
 	}
 }

@@ -75,7 +75,7 @@ func (e Envelope) Append(b []byte) []byte {
 // ParseEnvelope splits a log entry. Payload aliases b.
 func ParseEnvelope(b []byte) (Envelope, error) {
 	if len(b) < headerLen {
-		return Envelope{}, fmt.Errorf("parse envelope: %d bytes, the header alone has %d", len(b), headerLen)
+		return Envelope{}, fmt.Errorf("parse envelope: got %d bytes, but the header alone is %d bytes", len(b), headerLen)
 	}
 	e := Envelope{
 		Machine: ID(b[0]),
@@ -85,7 +85,7 @@ func ParseEnvelope(b []byte) (Envelope, error) {
 		Payload: b[headerLen:],
 	}
 	if e.Machine == 0 {
-		return Envelope{}, errors.New("parse envelope: machine 0")
+		return Envelope{}, errors.New("parse envelope: invalid state machine ID 0")
 	}
 	if e.Flags&^FlagIgnorable != 0 {
 		return Envelope{}, fmt.Errorf("parse envelope: unknown flags %#02x", e.Flags)

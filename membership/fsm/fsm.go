@@ -98,7 +98,8 @@ type StopError struct {
 }
 
 func (e *StopError) Error() string {
-	return fmt.Sprintf("state machine stopped at index %d: %v; upgrade clusterd on this node, then restart it", e.Index, e.Cause)
+	return fmt.Sprintf("state machine stopped at index %d: %v; upgrade clusterd on this node, then restart it",
+		e.Index, e.Cause)
 }
 
 func (e *StopError) Unwrap() error { return e.Cause }
@@ -136,12 +137,13 @@ func New(log *zap.Logger, machines ...Machine) (*FSM, error) {
 	f.mu.stopped = make(chan struct{})
 	for i, m := range f.machines {
 		if m.ID() == 0 || i > 0 && f.machines[i-1].ID() == m.ID() {
-			return nil, fmt.Errorf("new fsm: machine %v registered twice or 0", m.ID())
+			return nil, fmt.Errorf("create state machine: sub-machine %v is registered twice or has ID 0", m.ID())
 		}
 		for _, k := range m.Kinds() {
 			key := kindKey(m.ID(), k.Number)
-			if _, dup := f.kinds[key]; dup || k.Number == 0 || k.Since == 0 || k.New == nil || int(k.MaxVersion) != 1+len(k.Later) {
-				return nil, fmt.Errorf("new fsm: bad or double row for kind %v/%d", m.ID(), k.Number)
+			if _, dup := f.kinds[key]; dup || k.Number == 0 || k.Since == 0 || k.New == nil ||
+				int(k.MaxVersion) != 1+len(k.Later) {
+				return nil, fmt.Errorf("create state machine: command %v/%d is invalid or registered twice", m.ID(), k.Number)
 			}
 			f.kinds[key] = kindRow{m, k}
 		}
@@ -159,7 +161,7 @@ func (f *FSM) Kinds() map[ID][]Kind {
 }
 
 // errUnknownIgnorable signals internally that an entry must be skipped.
-var errUnknownIgnorable = errors.New("unknown kind, ignorable")
+var errUnknownIgnorable = errors.New("unknown command that can be ignored")
 
 func (f *FSM) decode(b []byte) (kindRow, any, error) {
 	e, err := ParseEnvelope(b)
@@ -178,10 +180,11 @@ func (f *FSM) decodePayload(e Envelope) (kindRow, any, error) {
 		if !ok {
 			return kindRow{}, nil, fmt.Errorf("unknown command %v/%d", e.Machine, e.Kind)
 		}
-		return kindRow{}, nil, fmt.Errorf("command %v/%s: version %d, this binary knows up to %d", e.Machine, row.k.Name, e.Version, row.k.MaxVersion)
+		return kindRow{}, nil, fmt.Errorf("command %v/%s: unsupported version %d: this binary supports up to %d",
+			e.Machine, row.k.Name, e.Version, row.k.MaxVersion)
 	}
 	if e.Version == 0 {
-		return kindRow{}, nil, fmt.Errorf("command %v/%s: version 0", e.Machine, row.k.Name)
+		return kindRow{}, nil, fmt.Errorf("command %v/%s: invalid version 0", e.Machine, row.k.Name)
 	}
 	cmd := row.k.New()
 	if err := DecodeStrict(e.Payload, cmd); err != nil {
@@ -218,14 +221,16 @@ func (f *FSM) Check(entry []byte, active, voters uint32) error {
 	row, cmd, err := f.decodePayload(e)
 	switch {
 	case errors.Is(err, errUnknownIgnorable):
-		return &Error{Kind: KindInvalid, Op: "propose", Why: "this node does not know the command"}
+		return &Error{Kind: KindInvalid, Op: "propose", Why: "this node does not support the command"}
 	case err != nil:
 		return &Error{Kind: KindInvalid, Op: "propose", Why: err.Error()}
 	}
 	if since := row.k.since(e.Version); since > 1 && (since > active || since > voters) {
+		// Released nodes recognize this error by the words "needs cluster format".
 		return &Error{
 			Kind: KindRefused, Op: "propose", Object: row.k.Name,
-			Why:  fmt.Sprintf("needs cluster format %d; in force is %d, the oldest voter knows %d", since, active, voters),
+			Why: fmt.Sprintf("needs cluster format %d, "+
+				"but the active format is %d and the oldest voter supports up to %d", since, active, voters),
 			Next: "upgrade clusterd on every node, then run clusteradm upgrade run",
 		}
 	}
@@ -246,7 +251,8 @@ func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 		return Result{Index: index, Err: f.mu.stop}
 	}
 	if index <= f.mu.applied {
-		return Result{Index: index, Err: f.halt(index, fmt.Errorf("entry is not above the applied index %d", f.mu.applied))}
+		return Result{Index: index,
+			Err: f.halt(index, fmt.Errorf("the entry's index is not above the applied index %d", f.mu.applied))}
 	}
 	row, cmd, err := f.decode(entry)
 	switch {
@@ -264,7 +270,8 @@ func (f *FSM) ApplyEntry(index uint64, entry []byte) (res Result) {
 	// again after each restart. A stopped node can still report its status.
 	defer func() {
 		if p := recover(); p != nil {
-			res = Result{Index: index, Err: f.halt(index, fmt.Errorf("command %v/%s panicked: %v", row.m.ID(), row.k.Name, p))}
+			res = Result{Index: index,
+				Err: f.halt(index, fmt.Errorf("command %v/%s panicked: %v", row.m.ID(), row.k.Name, p))}
 		}
 	}()
 	v, err := row.m.Apply(index, cmd)
@@ -344,7 +351,7 @@ func (f *FSM) Wait(ctx context.Context, index uint64) error {
 		select {
 		case <-next:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for index %d, applied is %d: %w", index, applied, ctx.Err())
+			return fmt.Errorf("wait for Raft index %d (applied: %d): %w", index, applied, ctx.Err())
 		}
 	}
 }
@@ -398,7 +405,8 @@ func As[T any](r Result) (T, error) {
 	}
 	v, ok := r.Value.(T)
 	if !ok {
-		return zero, fmt.Errorf("result of index %d is %T, not %v", r.Index, r.Value, reflect.TypeFor[T]())
+		return zero, fmt.Errorf("the result of Raft entry %d has type %T, expected %v",
+			r.Index, r.Value, reflect.TypeFor[T]())
 	}
 	return v, nil
 }

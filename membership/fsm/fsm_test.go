@@ -95,14 +95,14 @@ func TestUnknownEntries(t *testing.T) {
 		{"unknown kind, ignorable", entry(9, FlagIgnorable, 77, 1, `{}`), ""},
 		{"unknown machine", entry(4, 0, 1, 1, `{}`), "unknown command pr/1"},
 		{"unknown machine, ignorable", entry(4, FlagIgnorable, 1, 1, `{}`), ""},
-		{"newer version", entry(9, 0, 1, 2, `{"by":2}`), "version 2, this binary knows up to 1"},
+		{"newer version", entry(9, 0, 1, 2, `{"by":2}`), "version 2: this binary supports up to 1"},
 		{"newer version, ignorable", entry(9, FlagIgnorable, 1, 2, `{"by":2}`), ""},
 		{"version 0", entry(9, 0, 1, 0, `{"by":2}`), "version 0"},
 		{"unknown field", entry(9, 0, 1, 1, `{"by":2,"more":1}`), "unknown field"},
 		{"trailing data", entry(9, 0, 1, 1, `{"by":2}{}`), "trailing data"},
 		{"empty payload", entry(9, 0, 1, 1, ``), "EOF"},
 		{"unknown flag", entry(9, 2, 1, 1, `{"by":2}`), "unknown flags 0x02"},
-		{"machine 0", entry(0, 0, 1, 1, `{}`), "machine 0"},
+		{"machine 0", entry(0, 0, 1, 1, `{}`), "machine ID 0"},
 		{"short", []byte{9, 0, 0}, "header alone"},
 		{"panic", entry(9, 0, 1, 1, `{"by":13}`), "panicked: unlucky"},
 	} {
@@ -225,14 +225,16 @@ func TestSnapshotOfOtherBinaries(t *testing.T) {
 		t.Fatal(err)
 	}
 	f, _ := newCounter(t)
-	if err := f.Restore(io.NopCloser(bytes.NewReader(snap(t, two)))); err == nil || !strings.Contains(err.Error(), "machine-10 is unknown") {
+	if err := f.Restore(io.NopCloser(bytes.NewReader(snap(t, two)))); err == nil ||
+		!strings.Contains(err.Error(), "machine-10 is unknown") {
 		t.Fatalf("unknown section: %v", err)
 	}
 	newer, err := New(zap.NewNop(), &counter{id: 9, sect: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Restore(io.NopCloser(bytes.NewReader(snap(t, newer)))); err == nil || !strings.Contains(err.Error(), "section version 2") {
+	if err := f.Restore(io.NopCloser(bytes.NewReader(snap(t, newer)))); err == nil ||
+		!strings.Contains(err.Error(), "section version 2") {
 		t.Fatalf("newer section: %v", err)
 	}
 	// A sub-machine that has no section in the snapshot becomes empty.
@@ -298,13 +300,15 @@ func TestErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	wrapped := fmt.Errorf("outer: %w", back)
-	if !errors.Is(wrapped, ErrNoOpenFence) || !errors.Is(wrapped, ErrRefused) || errors.Is(wrapped, ErrNotFound) || ExitCode(wrapped) != 9 {
+	if !errors.Is(wrapped, ErrNoOpenFence) || !errors.Is(wrapped, ErrRefused) || errors.Is(wrapped, ErrNotFound) ||
+		ExitCode(wrapped) != 9 {
 		t.Fatalf("%v is of the wrong kind", wrapped)
 	}
 	if got := e.Error(); got != "record fence n1: no fence of this node is open; run x" {
 		t.Fatal(got)
 	}
-	for kind, code := range map[ErrKind]int{KindOther: 1, KindInvalid: 2, KindNotFound: 3, KindExists: 4, KindConflict: 4, KindNoQuorum: 5, KindTimeout: 6, KindDenied: 7, KindUnreachable: 8, KindRefused: 9} {
+	for kind, code := range map[ErrKind]int{KindOther: 1, KindInvalid: 2, KindNotFound: 3, KindExists: 4, KindConflict: 4,
+		KindNoQuorum: 5, KindTimeout: 6, KindDenied: 7, KindUnreachable: 8, KindRefused: 9} {
 		if got := ExitCode(&Error{Kind: kind}); got != code {
 			t.Errorf("kind %d: exit %d, want %d", kind, got, code)
 		}

@@ -19,7 +19,7 @@ func PlainName(name string) string {
 func BadName(why, command, name string) *Error {
 	e := &Error{Kind: KindInvalid, Why: why}
 	if plain := PlainName(name); plain != "" && plain != name {
-		e.Next = "run " + command + " " + plain + ", with the same options"
+		e.Next = "run " + command + " " + plain + " with the same options"
 	}
 	return e
 }

@@ -40,7 +40,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func section(m Machine) ([]byte, error) {
 	var b bytes.Buffer
 	if err := m.Snapshot(&b); err != nil {
-		return nil, fmt.Errorf("snapshot machine %v: %w", m.ID(), err)
+		return nil, fmt.Errorf("write snapshot of state machine %v: %w", m.ID(), err)
 	}
 	return b.Bytes(), nil
 }
@@ -157,12 +157,12 @@ func (f *FSM) restore(r io.Reader) error {
 		return fmt.Errorf("restore snapshot: header: %w", err)
 	}
 	if v := binary.BigEndian.Uint32(hdr[8:]); v != snapFormat {
-		return fmt.Errorf("restore snapshot: format %d, this binary knows %d", v, snapFormat)
+		return fmt.Errorf("restore snapshot: unsupported format %d: this binary supports format %d", v, snapFormat)
 	}
 	n := binary.BigEndian.Uint32(hdr[12:])
 	applied := binary.BigEndian.Uint64(hdr[16:])
 	if n > 255 {
-		return fmt.Errorf("restore snapshot: %d sections", n)
+		return fmt.Errorf("restore snapshot: too many sections (%d)", n)
 	}
 
 	f.mu.Lock()
@@ -177,19 +177,20 @@ func (f *FSM) restore(r io.Reader) error {
 			return fmt.Errorf("restore snapshot: section %d: %w", i+1, err)
 		}
 		if id <= last {
-			return fmt.Errorf("restore snapshot: section %d: machine %v out of order", i+1, id)
+			return fmt.Errorf("restore snapshot: section %d: state machine %v is out of order", i+1, id)
 		}
 		last = id
 		m := f.machine(id)
 		if m == nil {
-			return fmt.Errorf("restore snapshot: machine %v is unknown to this binary; upgrade clusterd", id)
+			return fmt.Errorf("restore snapshot: state machine %v is unknown to this binary; upgrade clusterd", id)
 		}
 		if version == 0 || version > m.Version() {
-			return fmt.Errorf("restore snapshot: machine %v: section version %d, this binary knows %d; upgrade clusterd", id, version, m.Version())
+			return fmt.Errorf("restore snapshot: state machine %v: unsupported section version %d: "+
+				"this binary supports up to %d; upgrade clusterd", id, version, m.Version())
 		}
 		install, err := m.Restore(version, bytes.NewReader(payload))
 		if err != nil {
-			return fmt.Errorf("restore snapshot: machine %v: %w", id, err)
+			return fmt.Errorf("restore snapshot: state machine %v: %w", id, err)
 		}
 		seen[id] = true
 		installs = append(installs, install)
@@ -203,7 +204,7 @@ func (f *FSM) restore(r io.Reader) error {
 		return fmt.Errorf("restore snapshot: trailer: %w", err)
 	}
 	if got := binary.BigEndian.Uint64(tail[8:]); got != total {
-		return fmt.Errorf("restore snapshot: trailer counts %d bytes, read %d", got, total)
+		return fmt.Errorf("restore snapshot: the trailer records %d bytes, but %d were read", got, total)
 	}
 	for _, m := range f.machines {
 		if seen[m.ID()] {
@@ -211,7 +212,7 @@ func (f *FSM) restore(r io.Reader) error {
 		}
 		install, err := m.Restore(0, nil)
 		if err != nil {
-			return fmt.Errorf("restore snapshot: machine %v: %w", m.ID(), err)
+			return fmt.Errorf("restore snapshot: state machine %v: %w", m.ID(), err)
 		}
 		installs = append(installs, install)
 	}
@@ -242,11 +243,11 @@ func (f *FSM) machine(id ID) Machine {
 
 func checkFrame(b []byte, magic string) error {
 	if string(b[:8]) != magic {
-		return fmt.Errorf("magic %q, want %q", b[:8], magic)
+		return fmt.Errorf("invalid magic %q, expected %q", b[:8], magic)
 	}
 	body := b[:len(b)-4]
 	if got, want := binary.BigEndian.Uint32(b[len(body):]), crc32.Checksum(body, castagnoli); got != want {
-		return fmt.Errorf("crc %08x, computed %08x", got, want)
+		return fmt.Errorf("checksum mismatch: stored crc %08x, computed %08x", got, want)
 	}
 	return nil
 }
@@ -257,21 +258,21 @@ func readSection(r io.Reader) (ID, uint32, []byte, error) {
 		return 0, 0, nil, fmt.Errorf("header: %w", err)
 	}
 	if got, want := binary.BigEndian.Uint32(h[20:]), crc32.Checksum(h[:20], castagnoli); got != want {
-		return 0, 0, nil, fmt.Errorf("header crc %08x, computed %08x", got, want)
+		return 0, 0, nil, fmt.Errorf("header checksum mismatch: stored crc %08x, computed %08x", got, want)
 	}
 	id, version, n := ID(h[0]), binary.BigEndian.Uint32(h[4:]), binary.BigEndian.Uint64(h[8:])
 	if h[1] != 0 || h[2] != 0 || h[3] != 0 {
 		return 0, 0, nil, errors.New("reserved bytes are not zero")
 	}
 	if n > maxSection {
-		return 0, 0, nil, fmt.Errorf("machine %v: %d bytes, limit %d", id, n, maxSection)
+		return 0, 0, nil, fmt.Errorf("state machine %v: the section has %d bytes, but the limit is %d", id, n, maxSection)
 	}
 	var b bytes.Buffer
 	if _, err := io.CopyN(&b, r, int64(n)); err != nil {
-		return 0, 0, nil, fmt.Errorf("machine %v: %w", id, err)
+		return 0, 0, nil, fmt.Errorf("state machine %v: %w", id, err)
 	}
 	if got, want := binary.BigEndian.Uint32(h[16:]), crc32.Checksum(b.Bytes(), castagnoli); got != want {
-		return 0, 0, nil, fmt.Errorf("machine %v: crc %08x, computed %08x", id, got, want)
+		return 0, 0, nil, fmt.Errorf("state machine %v: checksum mismatch: stored crc %08x, computed %08x", id, got, want)
 	}
 	return id, version, b.Bytes(), nil
 }

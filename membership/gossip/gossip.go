@@ -107,7 +107,7 @@ const maxMeta = memberlist.MetaMaxSize
 // nodes.
 func Start(cfg Config) (*Gossip, error) {
 	if cfg.Name == "" || cfg.Cluster == "" || len(cfg.Keys) == 0 || cfg.Log == nil {
-		return nil, errors.New("start gossip: name, cluster, keys and log are needed")
+		return nil, errors.New("start gossip: name, cluster, keys and logger are required")
 	}
 	if err := checkMeta(cfg.Meta); err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
@@ -164,7 +164,7 @@ func split(hp string) (string, int, error) {
 	}
 	n, err := strconv.ParseUint(p, 10, 16)
 	if err != nil {
-		return "", 0, fmt.Errorf("port of %q: %w", hp, err)
+		return "", 0, fmt.Errorf("invalid port in %q: %w", hp, err)
 	}
 	return h, int(n), nil
 }
@@ -175,7 +175,8 @@ func checkMeta(m Meta) error {
 		return err
 	}
 	if len(b) > maxMeta {
-		return fmt.Errorf("node metadata of %d bytes, gossip carries %d: advertise fewer portals", len(b), maxMeta)
+		return fmt.Errorf("the node metadata has %d bytes, but the gossip limit is %d: advertise fewer portals",
+			len(b), maxMeta)
 	}
 	return nil
 }
@@ -232,7 +233,7 @@ func (g *Gossip) SetMeta(m Meta, timeout time.Duration) error {
 // call it on every node with {old, new}, then with {new, old}, and then with {new}.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	if len(keys) == 0 {
-		return errors.New("set gossip keys: none given")
+		return errors.New("set gossip keys: at least one key is required")
 	}
 	for _, k := range keys {
 		if err := g.ring.AddKey(k); err != nil {
@@ -263,7 +264,7 @@ func (g *Gossip) Close(patience time.Duration) error {
 			g.mu.Unlock()
 			// There may be no peer to receive the announcement, so shut down even if it fails.
 			if err := errors.Join(g.list.UpdateNode(patience/2), g.list.Leave(patience/2)); err != nil {
-				g.log.Info("gossip goodbye not heard", zap.Error(err))
+				g.log.Info("failed to announce gossip leave", zap.Error(err))
 			}
 		}
 		g.hangUp()
@@ -276,7 +277,7 @@ func (g *Gossip) Close(patience time.Duration) error {
 func (g *Gossip) meta(n *memberlist.Node) Meta {
 	var m Meta
 	if err := json.Unmarshal(n.Meta, &m); err != nil && len(n.Meta) > 0 {
-		g.log.Warn("gossip metadata unreadable", zap.String("node", n.Name), zap.Error(err))
+		g.log.Warn("invalid gossip metadata", zap.String("node", n.Name), zap.Error(err))
 	}
 	return m
 }

@@ -42,7 +42,8 @@ func newTransport(ctx context.Context, mc *memberlist.Config, events *connlimit.
 	var t *memberlist.NetTransport
 	var err error
 	for range tries {
-		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr}, BindPort: mc.BindPort, Logger: mc.Logger})
+		t, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr},
+			BindPort: mc.BindPort, Logger: mc.Logger})
 		if err == nil {
 			break
 		}

@@ -44,7 +44,7 @@ func (ca *CA) SignPinned(csrPEM []byte, id Identity, now time.Time, d time.Durat
 	}
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, "", fmt.Errorf("sign %s: %w", id, err)
+		return nil, "", fmt.Errorf("sign certificate for %s: %w", id, err)
 	}
 	return encodePEM("CERTIFICATE", der), KeyID(leaf.RawSubjectPublicKeyInfo), nil
 }

@@ -88,7 +88,7 @@ func (i Identity) String() string { return i.URI().String() }
 // IdentityOf returns the identity in a certificate. It does not verify the certificate.
 func IdentityOf(c *x509.Certificate) (Identity, error) {
 	if len(c.URIs) != 1 || c.URIs[0].Scheme != "blockhouse" {
-		return Identity{}, fmt.Errorf("certificate %s: no blockhouse URI", c.Subject)
+		return Identity{}, fmt.Errorf("certificate %s: the blockhouse URI is missing", c.Subject)
 	}
 	u := c.URIs[0]
 	role, name, ok := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
@@ -97,7 +97,7 @@ func IdentityOf(c *x509.Certificate) (Identity, error) {
 		id.Number = n
 	}
 	if !ok || id.Cluster == "" || name == "" || strings.Contains(name, "/") || !id.Role.known() {
-		return Identity{}, fmt.Errorf("certificate %s: URI %s", c.Subject, u)
+		return Identity{}, fmt.Errorf("certificate %s: invalid URI %s", c.Subject, u)
 	}
 	return id, nil
 }
@@ -126,7 +126,7 @@ func caURI(cluster string) *url.URL {
 func serial() (*big.Int, error) {
 	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
-		return nil, fmt.Errorf("make serial number: %w", err)
+		return nil, fmt.Errorf("generate serial number: %w", err)
 	}
 	return n.Add(n, big.NewInt(1)), nil
 }
@@ -135,7 +135,7 @@ func serial() (*big.Int, error) {
 func NewCA(cluster string, now time.Time) (*CA, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make CA key: %w", err)
+		return nil, fmt.Errorf("generate CA key: %w", err)
 	}
 	return selfSigned(cluster, key, now.Add(-backdate), now.Add(CALifetime))
 }
@@ -149,7 +149,7 @@ func Successor(ca *x509.Certificate, now time.Time) (*CA, error) {
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, fmt.Errorf("make CA key: %w", err)
+		return nil, fmt.Errorf("generate CA key: %w", err)
 	}
 	return selfSigned(cluster, key, ca.NotBefore, now.Add(CALifetime))
 }
@@ -193,11 +193,11 @@ func sign(cluster string, key *ecdsa.PrivateKey, sn *big.Int, from, to time.Time
 	}
 	der, err := x509.CreateCertificate(chance, t, t, &key.PublicKey, key)
 	if err != nil {
-		return nil, fmt.Errorf("make CA certificate: %w", err)
+		return nil, fmt.Errorf("create CA certificate: %w", err)
 	}
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("make CA certificate: %w", err)
+		return nil, fmt.Errorf("create CA certificate: %w", err)
 	}
 	return &CA{Cluster: cluster, Cert: c, key: key}, nil
 }
@@ -209,10 +209,10 @@ func Hash(ca *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(ca.Raw)
 // DER.
 func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Duration) ([]byte, error) {
 	if id.Cluster != ca.Cluster {
-		return nil, fmt.Errorf("sign %s: the CA is of cluster %s", id, ca.Cluster)
+		return nil, fmt.Errorf("sign certificate for %s: the CA belongs to cluster %s", id, ca.Cluster)
 	}
 	if !id.Role.known() || id.Name == "" || strings.ContainsAny(id.Name, "/ ") {
-		return nil, fmt.Errorf("sign %s: not the name of a node, a user, a host or a tenant", id)
+		return nil, fmt.Errorf("sign certificate for %s: not a valid node, user, host or tenant name", id)
 	}
 	sn, err := serial()
 	if err != nil {
@@ -239,7 +239,7 @@ func (ca *CA) Sign(id Identity, pub crypto.PublicKey, now time.Time, d time.Dura
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, ca.Cert, pub, ca.key)
 	if err != nil {
-		return nil, fmt.Errorf("sign %s: %w", id, err)
+		return nil, fmt.Errorf("sign certificate for %s: %w", id, err)
 	}
 	return der, nil
 }
@@ -263,7 +263,7 @@ func (ca *CA) SignAgain(leaf *x509.Certificate, now time.Time) (certPEM []byte, 
 func (ca *CA) SignCSR(csrPEM []byte, id Identity, now time.Time) (certPEM []byte, err error) {
 	req, err := parseCSR(csrPEM)
 	if err != nil {
-		return nil, fmt.Errorf("sign %s: %w", id, err)
+		return nil, fmt.Errorf("sign certificate for %s: %w", id, err)
 	}
 	der, err := ca.Sign(id, req.PublicKey, now, LeafLifetime)
 	if err != nil {
@@ -275,17 +275,17 @@ func (ca *CA) SignCSR(csrPEM []byte, id Identity, now time.Time) (certPEM []byte
 func parseCSR(csrPEM []byte) (*x509.CertificateRequest, error) {
 	b, rest := pem.Decode(csrPEM)
 	if b == nil || b.Type != "CERTIFICATE REQUEST" || len(rest) > 0 {
-		return nil, errors.New("no single certificate request in the input")
+		return nil, errors.New("the input must contain exactly one certificate request")
 	}
 	req, err := x509.ParseCertificateRequest(b.Bytes)
 	if err != nil {
 		return nil, err
 	}
 	if err := req.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("request: %w", err)
+		return nil, fmt.Errorf("verify certificate request: %w", err)
 	}
 	if _, ok := req.PublicKey.(*ecdsa.PublicKey); !ok {
-		return nil, fmt.Errorf("request with a %T; ECDSA P-256 is needed", req.PublicKey)
+		return nil, fmt.Errorf("the certificate request has a key of type %T: must be ECDSA P-256", req.PublicKey)
 	}
 	return req, nil
 }
@@ -304,11 +304,12 @@ func KeyOfCSR(csrPEM []byte) (string, error) {
 func NewCSR(name string) (csrPEM, keyPEM []byte, err error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make key of %s: %w", name, err)
+		return nil, nil, fmt.Errorf("generate the key of %s: %w", name, err)
 	}
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, key)
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}},
+		key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make certificate request of %s: %w", name, err)
+		return nil, nil, fmt.Errorf("create the certificate request of %s: %w", name, err)
 	}
 	keyPEM, err = encodeKey(key)
 	if err != nil {
@@ -332,7 +333,7 @@ func encodeKey(k *ecdsa.PrivateKey) ([]byte, error) {
 func parseCert(what string, b []byte) (*x509.Certificate, error) {
 	p, _ := pem.Decode(b)
 	if p == nil || p.Type != "CERTIFICATE" {
-		return nil, fmt.Errorf("%s: no PEM certificate", what)
+		return nil, fmt.Errorf("%s: no PEM certificate found", what)
 	}
 	c, err := x509.ParseCertificate(p.Bytes)
 	if err != nil {
@@ -344,7 +345,7 @@ func parseCert(what string, b []byte) (*x509.Certificate, error) {
 func parseKey(what string, b []byte) (*ecdsa.PrivateKey, error) {
 	p, _ := pem.Decode(b)
 	if p == nil || p.Type != "PRIVATE KEY" {
-		return nil, fmt.Errorf("%s: no PEM private key", what)
+		return nil, fmt.Errorf("%s: no PEM private key found", what)
 	}
 	k, err := x509.ParsePKCS8PrivateKey(p.Bytes)
 	if err != nil {
@@ -352,7 +353,7 @@ func parseKey(what string, b []byte) (*ecdsa.PrivateKey, error) {
 	}
 	e, ok := k.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("%s: %T, ECDSA is needed", what, k)
+		return nil, fmt.Errorf("%s: unsupported key type %T: must be ECDSA", what, k)
 	}
 	return e, nil
 }
@@ -369,7 +370,7 @@ func (ca *CA) Encode() (certPEM, keyPEM []byte, err error) {
 // ClusterOf returns the cluster UUID of a CA certificate.
 func ClusterOf(ca *x509.Certificate) (string, error) {
 	if !ca.IsCA || len(ca.URIs) != 1 || ca.URIs[0].Scheme != "blockhouse" || ca.URIs[0].Path != "/ca" {
-		return "", fmt.Errorf("certificate %s is no cluster CA", ca.Subject)
+		return "", fmt.Errorf("certificate %s is not a cluster CA", ca.Subject)
 	}
 	return ca.URIs[0].Host, nil
 }
@@ -395,7 +396,7 @@ func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 		}
 		return &CA{Cluster: cluster, Cert: c, key: k}, nil
 	}
-	return nil, errors.New("cluster CA: key and certificate do not belong together")
+	return nil, errors.New("cluster CA: the private key does not match the certificate")
 }
 
 // ParseCAs parses the CAs that a node trusts. The signing CA comes first, and releases that support
@@ -465,7 +466,7 @@ func readKey(path string) ([]byte, error) {
 		return nil, err
 	}
 	if m := fi.Mode().Perm(); m&0o077 != 0 {
-		return nil, fmt.Errorf("%s has mode %04o: others can read the key; run chmod 600 %s", path, m, path)
+		return nil, fmt.Errorf("%s has mode %04o, so other users can read the key; run chmod 600 %s", path, m, path)
 	}
 	return readPEM(path)
 }

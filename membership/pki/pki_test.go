@@ -72,7 +72,7 @@ func TestVerify(t *testing.T) {
 		{"none", nil, t0, Want{}, NoCertificate, []string{"no certificate"}},
 		{"other cluster", chain(other), t0, Want{}, OtherCluster, []string{uuidA, uuidB, "n1"}},
 		{"same uuid, other CA", chain(forged), t0, Want{}, Untrusted, []string{"n2", "not signed"}},
-		{"expired", chain(n2), later, Want{}, Expired, []string{"n2", "expired 2031"}},
+		{"expired", chain(n2), later, Want{}, Expired, []string{"n2", "expired at 2031"}},
 		{"not yet", chain(n2), t0.Add(-2 * time.Hour), Want{}, NotYetValid, []string{"n2", "clocks"}},
 		{"wrong name", chain(n2), t0, Want{Name: "n3"}, WrongName, []string{"n2", "n3"}},
 		{"wrong role", chain(adm), t0, Want{Role: Node}, WrongRole, []string{"admin root"}},
@@ -131,7 +131,8 @@ func TestSignCSR(t *testing.T) {
 	if _, err := ca.SignCSR(csr, Identity{Cluster: uuidA, Role: Node, Name: "n2/x"}, t0); err == nil {
 		t.Error("signed a bad name")
 	}
-	if _, err := ca.SignCSR(bytes.Replace(csr, []byte("REQUEST-----\nMI"), []byte("REQUEST-----\nMJ"), 1), Identity{Cluster: uuidA, Role: Node, Name: "n2"}, t0); err == nil {
+	if _, err := ca.SignCSR(bytes.Replace(csr, []byte("REQUEST-----\nMI"), []byte("REQUEST-----\nMJ"), 1),
+		Identity{Cluster: uuidA, Role: Node, Name: "n2"}, t0); err == nil {
 		t.Error("signed a damaged request")
 	}
 	_, otherKey, err := NewCSR("x")
@@ -231,7 +232,7 @@ func TestToken(t *testing.T) {
 			in[end] = c
 			if got, err := ParseToken(string(in)); err == nil && got == tok {
 				t.Fatalf("two texts for one token: %s", in)
-			} else if err != nil && strings.Contains(err.Error(), "want") {
+			} else if err != nil && strings.Contains(err.Error(), "expected") {
 				t.Fatalf("no character is missing: %v", err)
 			}
 		}
@@ -332,7 +333,9 @@ func TestTLS(t *testing.T) {
 		})
 	}
 	var pinned *x509.Certificate
-	if serr, cerr := handshake(t, n1.ServerTLS(), tok.JoinTLS(now, func(c *x509.Certificate) { pinned = c })); serr != nil || cerr != nil || pinned == nil || Hash(pinned) != tok.CAHash {
+	if serr, cerr := handshake(t, n1.ServerTLS(),
+		tok.JoinTLS(now, func(c *x509.Certificate) { pinned = c })); serr != nil || cerr != nil || pinned == nil ||
+		Hash(pinned) != tok.CAHash {
 		t.Fatalf("join: %v %v %v", serr, cerr, pinned)
 	}
 }

@@ -122,7 +122,8 @@ func TestNodesRenewAlike(t *testing.T) {
 		}
 		ca = first
 	}
-	if long, err := ca.Renew(ca.Cert.NotAfter.Add(50 * 365 * 24 * time.Hour)); err != nil || CADue(long.Cert, ca.Cert.NotAfter.Add(50*365*24*time.Hour)) {
+	if long, err := ca.Renew(ca.Cert.NotAfter.Add(50 * 365 * 24 * time.Hour)); err != nil ||
+		CADue(long.Cert, ca.Cert.NotAfter.Add(50*365*24*time.Hour)) {
 		t.Errorf("a cluster that was off for 50 years: %v", err)
 	}
 }

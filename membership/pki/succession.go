@@ -42,7 +42,7 @@ func (ca *CA) Succeed(succession []byte, next *x509.Certificate) ([]byte, error)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &template, ca.Cert, next.PublicKey, ca.key)
 	if err != nil {
-		return nil, fmt.Errorf("sign the next authority: %w", err)
+		return nil, fmt.Errorf("cross-sign the next CA: %w", err)
 	}
 	chain = chain[max(0, len(chain)-maxSuccession+1):]
 	return append(EncodeCAs(chain...), encodePEM("CERTIFICATE", der)...), nil
@@ -60,7 +60,7 @@ func parseSuccession(succession []byte) ([]*x509.Certificate, error) {
 func (f *Files) WithSuccession(succession []byte) error {
 	chain, err := parseSuccession(succession)
 	if err != nil {
-		return fmt.Errorf("read the succession of authorities: %w", err)
+		return fmt.Errorf("read the chain of successive CAs: %w", err)
 	}
 	f.succession = chain
 	for _, c := range chain {
@@ -73,7 +73,7 @@ func (f *Files) WithSuccession(succession []byte) error {
 func (f *Files) LoadSuccession(dir string) error {
 	b, err := os.ReadFile(filepath.Join(dir, SuccessionFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read the succession of authorities: %w", err)
+		return fmt.Errorf("read the chain of successive CAs: %w", err)
 	}
 	return f.WithSuccession(b)
 }
@@ -108,7 +108,8 @@ func (f *Files) Successor(chain []*x509.Certificate) (Identity, bool) {
 			linked = append(linked, c)
 		}
 	}
-	return id, len(linked) > trusted && signedBy(chain[0], linked[trusted:]) == nil && signedBy(chain[0], linked[:trusted]) != nil
+	return id, len(linked) > trusted && signedBy(chain[0], linked[trusted:]) == nil &&
+		signedBy(chain[0], linked[:trusted]) != nil
 }
 
 func (f *Files) nodeOfCluster(leaf *x509.Certificate) (Identity, bool) {

@@ -40,7 +40,7 @@ type RefusedError struct {
 func (e *RefusedError) Denied() bool { return true }
 
 func (e *RefusedError) Error() string {
-	s := "peer refused: " + e.Text
+	s := "peer rejected: " + e.Text
 	if e.Next != "" {
 		s += "; " + e.Next
 	}
@@ -109,7 +109,7 @@ func NewFiles(certPEM, keyPEM, caPEM []byte) (*Files, error) {
 			return nil, err
 		}
 		if cluster != "" && of != cluster {
-			return nil, fmt.Errorf("the cluster CAs are of two clusters, %s and %s", cluster, of)
+			return nil, fmt.Errorf("the CA certificates belong to two different clusters, %s and %s", cluster, of)
 		}
 		cluster = of
 	}
@@ -132,7 +132,7 @@ func NewFiles(certPEM, keyPEM, caPEM []byte) (*Files, error) {
 		return nil, err
 	}
 	if !key.PublicKey.Equal(leaf.PublicKey) {
-		return nil, fmt.Errorf("certificate of %s: the key is another", id)
+		return nil, fmt.Errorf("certificate of %s: the private key does not match", id)
 	}
 	// The chain includes the CAs, so that a joining node can pin one by its hash.
 	chain := [][]byte{leaf.Raw}
@@ -231,8 +231,9 @@ func (f *Files) Verify(chain []*x509.Certificate, now time.Time, want Want) (Ide
 	f = f.Now()
 	if len(chain) == 0 {
 		return Identity{}, &RefusedError{
-			Reason: NoCertificate, Text: "it presented no certificate",
-			Next: "nodes join with clusteradm join, administrators use the local socket or a certificate of this cluster",
+			Reason: NoCertificate, Text: "no certificate was presented",
+			Next: "add a node with clusteradm join; as an administrator, " +
+				"use the local socket or a certificate of this cluster",
 		}
 	}
 	leaf := chain[0]
@@ -242,34 +243,44 @@ func (f *Files) Verify(chain []*x509.Certificate, now time.Time, want Want) (Ide
 	}
 	if id.Cluster != f.ID.Cluster {
 		return id, &RefusedError{
-			Reason: OtherCluster, Text: fmt.Sprintf("%s %s has a certificate of cluster %s, this is cluster %s", id.Role, id.Name, id.Cluster, f.ID.Cluster),
-			Next: "check the address, or join the node anew with a token of this cluster",
+			Reason: OtherCluster, Text: fmt.Sprintf("%s %s has a certificate of cluster %s, but this is cluster %s",
+				id.Role, id.Name, id.Cluster, f.ID.Cluster),
+			Next: "check the address, or join the node again with a token of this cluster",
 		}
 	}
 	roots := x509.NewCertPool()
 	for _, c := range f.CAs() {
 		roots.AddCert(c)
 	}
-	_, err = leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+	_, err = leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now,
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	var inv x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &inv) && inv.Reason == x509.Expired:
 		if now.Before(leaf.NotBefore) {
-			return id, &RefusedError{Reason: NotYetValid, Text: fmt.Sprintf("the certificate of %s %s begins %s, the clock here says %s", id.Role, id.Name, leaf.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)), Next: "set the clocks"}
+			return id, &RefusedError{Reason: NotYetValid,
+				Text: fmt.Sprintf("the certificate of %s %s is not valid before %s, and the local time is %s",
+					id.Role, id.Name, leaf.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339)),
+				Next: "synchronize the clocks"}
 		}
 		if want.Ended && signedBy(leaf, f.CAs()) == nil {
 			break
 		}
-		return id, &RefusedError{Reason: Expired, Text: fmt.Sprintf("the certificate of %s %s expired %s", id.Role, id.Name, leaf.NotAfter.UTC().Format(time.RFC3339)),
-			Next: "check the clocks; a node that is still a member gets another one by itself"}
+		return id, &RefusedError{Reason: Expired, Text: fmt.Sprintf("the certificate of %s %s expired at %s",
+			id.Role, id.Name, leaf.NotAfter.UTC().Format(time.RFC3339)),
+			Next: "check the clocks; a node that is still a member renews its certificate automatically"}
 	case err != nil:
-		return id, &RefusedError{Reason: Untrusted, Text: fmt.Sprintf("the certificate of %s %s is not signed by the CA of this cluster: %v", id.Role, id.Name, err)}
+		return id, &RefusedError{Reason: Untrusted,
+			Text: fmt.Sprintf("the certificate of %s %s is not signed by the CA of this cluster: %v",
+				id.Role, id.Name, err)}
 	}
 	if want.Role != "" && id.Role != want.Role {
-		return id, &RefusedError{Reason: WrongRole, Text: fmt.Sprintf("%s %s came where a %s is needed", id.Role, id.Name, want.Role)}
+		return id, &RefusedError{Reason: WrongRole,
+			Text: fmt.Sprintf("the peer is %s %s, but the role %s is required", id.Role, id.Name, want.Role)}
 	}
 	if want.Name != "" && id.Name != want.Name {
-		return id, &RefusedError{Reason: WrongName, Text: fmt.Sprintf("it is %s %s, %s was expected", id.Role, id.Name, want.Name), Next: "check the addresses in clusteradm node list"}
+		return id, &RefusedError{Reason: WrongName, Text: fmt.Sprintf("the peer is %s %s, expected %s",
+			id.Role, id.Name, want.Name), Next: "check the addresses in clusteradm node list"}
 	}
 	if want.Former != nil && id.Role == Node && want.Former.Former(id) {
 		return id, FormerHolder(id.Name)
@@ -279,8 +290,9 @@ func (f *Files) Verify(chain []*x509.Certificate, now time.Time, want Want) (Ide
 
 // FormerHolder returns the refusal for a machine whose node name now belongs to another machine.
 func FormerHolder(node string) *RefusedError {
-	return &RefusedError{Reason: Former, Next: "join that machine anew, under another name",
-		Text: fmt.Sprintf("its certificate is that of a machine that was node %s before: it was removed, and another one has the name",
+	return &RefusedError{Reason: Former, Next: "join that machine again under another name",
+		Text: fmt.Sprintf("the certificate belongs to a machine that was removed as node %s; "+
+			"another machine now has that name",
 			node)}
 }
 
@@ -309,7 +321,8 @@ func (f *Files) ServerTLS(alpn ...string) *tls.Config {
 // themselves, such as net/http. A refused handshake fails with a *RefusedError, which is also
 // passed once to refused, without the peer's address. If optional is set, a peer without a
 // certificate is accepted, as the join call requires.
-func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, refused func(*RefusedError), alpn ...string) *tls.Config {
+func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, refused func(*RefusedError),
+	alpn ...string) *tls.Config {
 	c := f.ServerTLS(alpn...)
 	c.VerifyConnection = func(cs tls.ConnectionState) error {
 		if optional && len(cs.PeerCertificates) == 0 {
@@ -378,7 +391,9 @@ func (t Token) JoinTLS(now func() time.Time, got func(ca *x509.Certificate), alp
 				}
 				return nil
 			}
-			return &RefusedError{Reason: Untrusted, Text: "the server's CA is not the one of the token", Next: "check the address; the token is of another cluster or somebody is in between"}
+			return &RefusedError{Reason: Untrusted, Text: "the server's CA does not match the token",
+				Next: "check the address; either the token belongs to another cluster or the connection is being " +
+					"intercepted"}
 		},
 	}
 }

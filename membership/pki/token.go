@@ -32,10 +32,10 @@ func NewToken(caHash [sha256.Size]byte, rand io.Reader) (Token, error) {
 	var id [5]byte
 	t := Token{CAHash: caHash}
 	if _, err := io.ReadFull(rand, id[:]); err != nil {
-		return Token{}, fmt.Errorf("make token: %w", err)
+		return Token{}, fmt.Errorf("generate token: %w", err)
 	}
 	if _, err := io.ReadFull(rand, t.secret[:]); err != nil {
-		return Token{}, fmt.Errorf("make token: %w", err)
+		return Token{}, fmt.Errorf("generate token: %w", err)
 	}
 	t.ID = b32.EncodeToString(id[:])
 	return t, nil
@@ -65,7 +65,8 @@ func ParseToken(s string) (Token, error) {
 	s = strings.ToLower(strings.TrimSpace(s))
 	p := strings.Split(s, "-")
 	if len(p) != 4 || p[0] != tokenPrefix {
-		return Token{}, fmt.Errorf("join token: %d parts in %d characters; bh1-ID-SECRET-CAHASH is needed: copy all of what clusteradm token create printed", len(p), len(s))
+		return Token{}, fmt.Errorf("invalid join token (%d parts, %d characters): expected bh1-ID-SECRET-CAHASH; "+
+			"copy the entire token that clusteradm token create printed", len(p), len(s))
 	}
 	t := Token{ID: p[1]}
 	var id [5]byte
@@ -77,11 +78,12 @@ func ParseToken(s string) (Token, error) {
 		b, err := b32.DecodeString(f.text)
 		// The re-encoding catches stray bits in the last character.
 		if err != nil || len(b) != len(f.dst) || b32.EncodeToString(b) != f.text {
-			why := "a character is wrong"
+			why := "invalid character"
 			if want := b32.EncodedLen(len(f.dst)); len(f.text) != want {
-				why = fmt.Sprintf("%d characters, want %d", len(f.text), want)
+				why = fmt.Sprintf("%d characters, expected %d", len(f.text), want)
 			}
-			return Token{}, fmt.Errorf("join token: the %s is damaged (%s): copy all of what clusteradm token create printed", f.what, why)
+			return Token{}, fmt.Errorf("invalid join token: the %s part is malformed (%s); "+
+				"copy the entire token that clusteradm token create printed", f.what, why)
 		}
 		copy(f.dst, b)
 	}

@@ -152,7 +152,8 @@ type testCluster struct {
 
 func (c *testCluster) add(name string, tune func(*Config)) *testNode {
 	c.t.Helper()
-	n := &testNode{t: c.t, name: name, dir: filepath.Join(c.t.TempDir(), name), files: issue(c.t, c.ca, pki.Node, name, time.Now()), tune: tune,
+	n := &testNode{t: c.t, name: name, dir: filepath.Join(c.t.TempDir(), name),
+		files: issue(c.t, c.ca, pki.Node, name, time.Now()), tune: tune,
 		newer: make(chan uint64, 1), pipes: c.pipes}
 	n.start()
 	c.nodes = append(c.nodes, n)

@@ -70,7 +70,8 @@ func heartbeat(a *raft.AppendEntriesRequest) bool {
 }
 
 // AppendEntries implements raft.Transport.
-func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a *raft.AppendEntriesRequest, r *raft.AppendEntriesResponse) error {
+func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a *raft.AppendEntriesRequest,
+	r *raft.AppendEntriesResponse) error {
 	if !heartbeat(a) {
 		c.await(id, a.Term)
 		return c.reached(id, c.NetworkTransport.AppendEntries(id, target, a, r))
@@ -91,7 +92,8 @@ func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a 
 }
 
 // InstallSnapshot implements raft.Transport.
-func (c *contacts) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, a *raft.InstallSnapshotRequest, r *raft.InstallSnapshotResponse, data io.Reader) error {
+func (c *contacts) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, a *raft.InstallSnapshotRequest,
+	r *raft.InstallSnapshotResponse, data io.Reader) error {
 	c.await(id, a.Term)
 	return c.reached(id, c.NetworkTransport.InstallSnapshot(id, target, a, r, data))
 }

@@ -15,7 +15,10 @@ import (
 func answer(t *testing.T, c *contacts, term uint64, obeyed bool) {
 	t.Helper()
 	out := make(chan raft.RPCResponse, 1)
-	c.noting(func(rpc raft.RPC) { rpc.Respond(&raft.AppendEntriesResponse{Term: term, Success: obeyed}, nil) })(raft.RPC{Command: &raft.AppendEntriesRequest{Term: term}, RespChan: out})
+	c.noting(func(rpc raft.RPC) {
+		rpc.Respond(&raft.AppendEntriesResponse{Term: term, Success: obeyed},
+			nil)
+	})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: term}, RespChan: out})
 	if r := <-out; r.Response.(*raft.AppendEntriesResponse).Success != obeyed {
 		t.Fatal("the answer is another one")
 	}

@@ -17,7 +17,8 @@ func TestHears(t *testing.T) {
 		for _, n := range c.nodes {
 			if n != l {
 				n.stop()
-				eventually(t, "the silence of one is noticed", func() bool { return len(heard()) == 2 && !slices.Contains(heard(), n.name) })
+				eventually(t, "the silence of one is noticed",
+					func() bool { return len(heard()) == 2 && !slices.Contains(heard(), n.name) })
 				return
 			}
 		}

@@ -87,7 +87,7 @@ type RefusedError struct {
 
 func (e *RefusedError) Error() string {
 	if e.Remote {
-		return "refused by the other end (" + string(e.Reason) + "): " + e.Text
+		return "refused by the peer (" + string(e.Reason) + "): " + e.Text
 	}
 	return "refused (" + string(e.Reason) + "): " + e.Text
 }
@@ -100,7 +100,7 @@ func appendString(b []byte, s string) []byte {
 func (h Hello) check() error {
 	for _, s := range []string{h.Cluster, h.Node, h.BootID} {
 		if len(s) > 255 {
-			return fmt.Errorf("hello of node %q: field of %d bytes", h.Node, len(s))
+			return fmt.Errorf("handshake of node %q: a field is too long (%d bytes)", h.Node, len(s))
 		}
 	}
 	return nil
@@ -138,7 +138,7 @@ func encodeAnswer(r Reason, text string, h Hello) []byte {
 	return frame(answerMagic, binary.BigEndian.AppendUint64(append(b, text...), h.Life))
 }
 
-var errShortBody = errors.New("frame ends early")
+var errShortBody = errors.New("truncated frame")
 
 type cursor struct {
 	b   []byte
@@ -185,14 +185,16 @@ func readFrame(r io.Reader, magic string) ([]byte, *RefusedError) {
 		return nil, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read handshake: %v", err)}
 	}
 	if string(h[:4]) != magic {
-		return nil, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("handshake starts with %q, want %q", h[:4], magic)}
+		return nil, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("handshake starts with %q, expected %q", h[:4], magic)}
 	}
 	if v := binary.BigEndian.Uint16(h[4:]); v != helloVersion {
-		return nil, &RefusedError{Reason: BadVersion, Text: fmt.Sprintf("handshake version %d, this clusterd speaks %d", v, helloVersion)}
+		return nil, &RefusedError{Reason: BadVersion,
+			Text: fmt.Sprintf("unsupported handshake version %d: this clusterd supports version %d", v, helloVersion)}
 	}
 	n := binary.BigEndian.Uint16(h[6:])
 	if n > maxFrame {
-		return nil, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("handshake of %d bytes, limit %d", n, maxFrame)}
+		return nil, &RefusedError{Reason: BadFrame,
+			Text: fmt.Sprintf("the handshake has %d bytes, but the limit is %d", n, maxFrame)}
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(r, body); err != nil {
@@ -209,7 +211,7 @@ func readHello(r io.Reader) (Hello, *RefusedError) {
 	c := &cursor{b: b}
 	h := c.hello()
 	if c.err != nil {
-		return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read hello: %v", c.err)}
+		return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read handshake request: %v", c.err)}
 	}
 	return h, nil
 }
@@ -226,12 +228,12 @@ func readAnswer(r io.Reader) (Hello, *RefusedError) {
 	if code == 0 {
 		h := c.hello()
 		if c.err != nil {
-			return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read answer: %v", c.err)}
+			return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read handshake response: %v", c.err)}
 		}
 		return h, nil
 	}
 	if c.err != nil {
-		return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read answer: %v", c.err)}
+		return Hello{}, &RefusedError{Reason: BadFrame, Text: fmt.Sprintf("read handshake response: %v", c.err)}
 	}
 	e := &RefusedError{Reason: Reason(fmt.Sprintf("code-%d", code)), Text: text, Remote: true, Life: c.life()}
 	if int(code) < len(codes) {

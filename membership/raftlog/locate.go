@@ -27,7 +27,7 @@ type locator struct{ n *Node }
 
 const nameEnds = "@"
 
-var errNowhere = errors.New("no address is known")
+var errNowhere = errors.New("the node's address is unknown")
 
 // ServerAddr implements raft.ServerAddressProvider.
 func (l locator) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {

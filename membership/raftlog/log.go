@@ -148,7 +148,8 @@ func (l *hlog) ImpliedArgs() []any { return l.args }
 func (l *hlog) Name() string       { return l.name }
 
 func (l *hlog) With(args ...any) hclog.Logger {
-	return &hlog{z: l.z.With(fields(args)...), name: l.name, args: append(append([]any{}, l.args...), args...), peers: l.peers}
+	return &hlog{z: l.z.With(fields(args)...), name: l.name, args: append(append([]any{}, l.args...), args...),
+		peers: l.peers}
 }
 
 func (l *hlog) Named(name string) hclog.Logger {

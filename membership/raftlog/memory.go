@@ -72,7 +72,7 @@ func openMemory(c *Config) (*memory, error) {
 		err = json.Unmarshal(b, &m.known)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read how long the logs of the voters were: %s: %w", m.path, err)
+		return nil, fmt.Errorf("read the recorded Raft log positions of the voters from %s: %w", m.path, err)
 	}
 	return m, nil
 }
@@ -103,7 +103,8 @@ func (m *memory) keep(stop <-chan struct{}) {
 			return
 		}
 		if err := m.save(); err != nil {
-			m.log.Error("a voter that comes back with an older log may not be recognised", zap.Error(err))
+			m.log.Error("failed to save the Raft log positions of the voters; "+
+				"a voter with a rolled-back log may go undetected", zap.Error(err))
 		}
 		select {
 		case <-time.After(memoryLag):
@@ -121,7 +122,7 @@ func (m *memory) save() error {
 		err = m.write(m.path, append(b, '\n'), 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("remember how long the logs of the voters are: %w", err)
+		return fmt.Errorf("save the Raft log positions of the voters: %w", err)
 	}
 	return nil
 }
@@ -145,7 +146,8 @@ func (m *memory) meet(h Hello) bool {
 	was := m.known[h.Node]
 	short := h.Logged && h.Log.Compare(was) < 0 && !mutation.Off(mutation.VoterKeepsLog)
 	if short && !m.short[h.Node] {
-		m.log.Warn("the log of a node ends before what it had acknowledged: its disk was put back to an older state. Its vote does not count until a leader has brought it up to date",
+		m.log.Warn("peer's Raft log is missing entries that it acknowledged, so its disk was rolled back; "+
+			"its vote is ignored until a leader has brought it up to date",
 			zap.String("peer", h.Node), zap.Uint64("index", h.Log.Index), zap.Uint64("was", was.Index))
 	}
 	m.short[h.Node] = short
@@ -168,14 +170,16 @@ func (m *memory) counts(node string, voters []string) bool {
 }
 
 // RequestVote implements raft.Transport.
-func (c *contacts) RequestVote(id raft.ServerID, target raft.ServerAddress, a *raft.RequestVoteRequest, r *raft.RequestVoteResponse) error {
+func (c *contacts) RequestVote(id raft.ServerID, target raft.ServerAddress, a *raft.RequestVoteRequest,
+	r *raft.RequestVoteResponse) error {
 	err := c.NetworkTransport.RequestVote(id, target, a, r)
 	r.Granted = r.Granted && c.counts(id)
 	return err
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (c *contacts) RequestPreVote(id raft.ServerID, target raft.ServerAddress, a *raft.RequestPreVoteRequest, r *raft.RequestPreVoteResponse) error {
+func (c *contacts) RequestPreVote(id raft.ServerID, target raft.ServerAddress, a *raft.RequestPreVoteRequest,
+	r *raft.RequestPreVoteResponse) error {
 	err := c.NetworkTransport.RequestPreVote(id, target, a, r)
 	r.Granted = r.Granted && c.counts(id)
 	return err

@@ -25,26 +25,28 @@ func RegisterMetrics(reg prometheus.Registerer) error {
 	metricsOnce.Lock()
 	defer metricsOnce.Unlock()
 	if metricsOnce.done {
-		return errors.New("register raft metrics: done already in this process")
+		return errors.New("register Raft metrics: already registered in this process")
 	}
-	hs, err := hashiprom.NewPrometheusSinkFrom(hashiprom.PrometheusOpts{Registerer: reg, Expiration: time.Minute, Name: "blockhouse_hashicorp_sink"})
+	hs, err := hashiprom.NewPrometheusSinkFrom(hashiprom.PrometheusOpts{Registerer: reg, Expiration: time.Minute,
+		Name: "blockhouse_hashicorp_sink"})
 	if err != nil {
-		return fmt.Errorf("register raft metrics: %w", err)
+		return fmt.Errorf("register Raft metrics: %w", err)
 	}
-	as, err := armonprom.NewPrometheusSinkFrom(armonprom.PrometheusOpts{Registerer: reg, Expiration: time.Minute, Name: "blockhouse_armon_sink"})
+	as, err := armonprom.NewPrometheusSinkFrom(armonprom.PrometheusOpts{Registerer: reg, Expiration: time.Minute,
+		Name: "blockhouse_armon_sink"})
 	if err != nil {
-		return fmt.Errorf("register raft metrics: %w", err)
+		return fmt.Errorf("register Raft metrics: %w", err)
 	}
 	// Runtime metrics come from client_golang's own collector.
 	hc := hashi.DefaultConfig("")
 	hc.EnableHostname, hc.EnableRuntimeMetrics = false, false
 	if _, err := hashi.NewGlobal(hc, hs); err != nil {
-		return fmt.Errorf("register raft metrics: %w", err)
+		return fmt.Errorf("register Raft metrics: %w", err)
 	}
 	ac := armon.DefaultConfig("")
 	ac.EnableHostname, ac.EnableRuntimeMetrics = false, false
 	if _, err := armon.NewGlobal(ac, as); err != nil {
-		return fmt.Errorf("register raft metrics: %w", err)
+		return fmt.Errorf("register Raft metrics: %w", err)
 	}
 	metricsOnce.done = true
 	return nil

@@ -99,7 +99,7 @@ type Mux struct {
 // NewMux returns a mux that is not listening yet. Dial can be used immediately.
 func NewMux(cfg MuxConfig) (*Mux, error) {
 	if cfg.Files == nil || cfg.Cluster == nil || cfg.Log == nil || cfg.BootID == "" {
-		return nil, errors.New("new mux: files, cluster, boot id and log are needed")
+		return nil, errors.New("create stream multiplexer: certificates, cluster, boot ID and logger are required")
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -118,7 +118,8 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 		cfg: cfg,
 		log: cfg.Log,
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "blockhouse_stream_refused_total", Help: "Cluster streams refused, by protocol, reason and which end refused.",
+			Name: "blockhouse_stream_refused_total",
+			Help: "Cluster streams refused, by protocol, reason and which end refused.",
 		}, []string{"protocol", "reason", "by"}),
 		accepts: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "blockhouse_stream_accepted_total", Help: "Cluster streams accepted, by protocol.",
@@ -133,7 +134,7 @@ func NewMux(cfg MuxConfig) (*Mux, error) {
 		for _, c := range []prometheus.Collector{m.refused, m.accepts} {
 			if err := cfg.Registerer.Register(c); err != nil {
 				m.cancel()
-				return nil, fmt.Errorf("new mux: %w", err)
+				return nil, fmt.Errorf("create stream multiplexer: %w", err)
 			}
 		}
 	}
@@ -189,12 +190,13 @@ func (m *Mux) Hello() Hello {
 func (m *Mux) Listen(addr string) error {
 	ln, err := (&net.ListenConfig{}).Listen(m.ctx, "tcp", addr)
 	if err != nil {
-		return fmt.Errorf("listen for the cluster on %s: %w", addr, err)
+		return fmt.Errorf("listen for cluster connections on %s: %w", addr, err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.closed || m.mu.ln != nil {
-		return errors.Join(errors.New("listen for the cluster: mux is closed or listens already"), ln.Close())
+		return errors.Join(errors.New("listen for cluster connections: the multiplexer is closed or already listening"),
+			ln.Close())
 	}
 	m.mu.ln = ln
 	m.wg.Go(func() { m.accept(ln) })
@@ -220,7 +222,7 @@ func (m *Mux) accept(ln net.Listener) {
 			}
 			// After an error such as running out of file descriptors, keep accepting, but do not
 			// spin.
-			m.log.Warn("accept cluster stream", zap.Error(err))
+			m.log.Warn("failed to accept cluster stream", zap.Error(err))
 			select {
 			case <-time.After(100 * time.Millisecond):
 				continue
@@ -358,11 +360,12 @@ func (m *Mux) serve(raw net.Conn) {
 	}
 	m.accepts.WithLabelValues(peer.ALPN).Inc()
 	if _, err := c.Write(encodeAnswer("", "", m.Hello())); err != nil {
-		m.log.Info("cluster stream lost in handshake", zap.String("node", hello.Node), zap.Error(err))
+		m.log.Info("cluster stream lost during handshake", zap.String("node", hello.Node), zap.Error(err))
 		return
 	}
 	_ = raw.SetDeadline(time.Time{})
-	m.log.Debug("cluster stream accepted", zap.String("protocol", peer.ALPN), zap.String("node", hello.Node), zap.Uint64("incarnation", hello.Incarnation))
+	m.log.Debug("cluster stream accepted", zap.String("protocol", peer.ALPN), zap.String("node", hello.Node),
+		zap.Uint64("incarnation", hello.Incarnation))
 	if h := m.handler(peer.ALPN); h != nil {
 		h(m.ctx, peer, c)
 	}
@@ -403,7 +406,8 @@ func (m *Mux) judge(id pki.Identity, certErr error, p Peer, frame *RefusedError)
 		return err
 	}
 	if m.handler(p.ALPN) == nil {
-		return &RefusedError{Reason: NotServed, Text: fmt.Sprintf("protocol %q is not served here (yet)", p.ALPN)}
+		return &RefusedError{Reason: NotServed,
+			Text: fmt.Sprintf("this node does not serve protocol %q, or is still starting", p.ALPN)}
 	}
 	return nil
 }
@@ -452,12 +456,16 @@ func (m *Mux) believed(h Hello, id pki.Identity) Hello {
 func (m *Mux) sameLife(h Hello) *RefusedError {
 	switch {
 	case h.Life < m.cfg.Life:
-		return &RefusedError{Reason: OtherLife, Text: fmt.Sprintf("the log of node %s is of incarnation %d of the cluster, which is in incarnation %d: it sets its log aside and comes back", h.Node, h.Life, m.cfg.Life)}
+		return &RefusedError{Reason: OtherLife,
+			Text: fmt.Sprintf("the Raft log of node %s belongs to cluster incarnation %d, "+
+				"but the current incarnation is %d; the node will set its log aside and rejoin", h.Node, h.Life, m.cfg.Life)}
 	case h.Life > m.cfg.Life:
 		if m.cfg.Newer != nil {
 			m.cfg.Newer(h.Node, h.Life)
 		}
-		return &RefusedError{Reason: OtherLife, Text: fmt.Sprintf("the log here is of incarnation %d of the cluster, node %s is in incarnation %d", m.cfg.Life, h.Node, h.Life)}
+		return &RefusedError{Reason: OtherLife,
+			Text: fmt.Sprintf("the local Raft log belongs to cluster incarnation %d, but node %s is in incarnation %d",
+				m.cfg.Life, h.Node, h.Life)}
 	}
 	return nil
 }
@@ -475,11 +483,13 @@ func (m *Mux) matches(h Hello, id pki.Identity) *RefusedError {
 	if h.Cluster != m.cfg.Files.ID.Cluster {
 		return &RefusedError{
 			Reason: Reason(pki.OtherCluster),
-			Text:   fmt.Sprintf("node %s says it is of cluster %s, this is cluster %s", h.Node, h.Cluster, m.cfg.Files.ID.Cluster),
+			Text: fmt.Sprintf("node %s claims to belong to cluster %s, but this is cluster %s",
+				h.Node, h.Cluster, m.cfg.Files.ID.Cluster),
 		}
 	}
 	if h.Node != id.Name {
-		return &RefusedError{Reason: Reason(pki.WrongName), Text: fmt.Sprintf("it says it is node %s, its certificate says %s", h.Node, id.Name)}
+		return &RefusedError{Reason: Reason(pki.WrongName),
+			Text: fmt.Sprintf("the peer claims to be node %s, but its certificate is for %s", h.Node, id.Name)}
 	}
 	return nil
 }
@@ -510,13 +520,19 @@ func Admission(c *machines.Cluster, h Hello) *RefusedError {
 	case uuid == "":
 		return nil // this node has just joined and has no state yet
 	case uuid != h.Cluster:
-		return &RefusedError{Reason: Reason(pki.OtherCluster), Text: fmt.Sprintf("node %s says it is of cluster %s, this is cluster %s", h.Node, h.Cluster, uuid)}
+		return &RefusedError{Reason: Reason(pki.OtherCluster),
+			Text: fmt.Sprintf("node %s claims to belong to cluster %s, but this is cluster %s", h.Node, h.Cluster, uuid)}
 	case gone && h.Incarnation <= tomb.Incarnation:
-		return &RefusedError{Reason: RemovedNode, Text: fmt.Sprintf("node %s was removed from the cluster in incarnation %d; join it anew with a token", h.Node, tomb.Incarnation)}
+		return &RefusedError{Reason: RemovedNode,
+			Text: fmt.Sprintf("node %s was removed from the cluster in incarnation %d; join it again with a token",
+				h.Node, tomb.Incarnation)}
 	case known && h.Incarnation < rec.Incarnation:
-		return &RefusedError{Reason: OldIncarnation, Text: fmt.Sprintf("node %s comes in incarnation %d, %d was admitted", h.Node, h.Incarnation, rec.Incarnation)}
+		return &RefusedError{Reason: OldIncarnation,
+			Text: fmt.Sprintf("node %s connected with the outdated incarnation %d; the admitted incarnation is %d",
+				h.Node, h.Incarnation, rec.Incarnation)}
 	case !known && h.Index <= index:
-		return &RefusedError{Reason: UnknownNode, Text: fmt.Sprintf("node %s is no member of this cluster; join it with a token", h.Node)}
+		return &RefusedError{Reason: UnknownNode,
+			Text: fmt.Sprintf("node %s is not a member of this cluster; join it with a token", h.Node)}
 	}
 	return nil
 }
@@ -547,7 +563,8 @@ func (m *Mux) Dial(ctx context.Context, addr, alpn, node string) (Peer, net.Conn
 			by = "there"
 		}
 		m.refused.WithLabelValues(alpn, string(r.Reason), by).Inc()
-		m.log.Warn("cluster stream refused", zap.String("reason", string(r.Reason)), zap.String("why", r.Text), zap.String("by", by),
+		m.log.Warn("cluster stream refused", zap.String("reason", string(r.Reason)), zap.String("why", r.Text),
+			zap.String("by", by),
 			zap.String("protocol", alpn), zap.String("address", addr), zap.String("node", node))
 	}
 	return Peer{}, nil, fmt.Errorf("dial node %s at %s for %s: %w", node, addr, alpn, err)

@@ -118,7 +118,8 @@ func (s server) count(t *testing.T, metric string, labels map[string]string) flo
 // rawClient connects to the port without our dialer, so that it can send an invalid hello.
 func rawClient(t *testing.T, addr string, f *pki.Files, alpn string, send []byte) (Hello, *RefusedError) {
 	t.Helper()
-	d := &tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, NextProtos: []string{alpn}}} //nolint:gosec // a test's bad client
+	d := &tls.Dialer{Config: &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
+		NextProtos: []string{alpn}}} //nolint:gosec // a test's bad client
 	if f != nil {
 		d.Config.Certificates = []tls.Certificate{f.Cert}
 	}
@@ -166,21 +167,34 @@ func TestRefusals(t *testing.T) {
 		{"accepted", n2, ALPNRaft, hello(nil), "", nil},
 		{"newer incarnation than known", n2, ALPNRaft, hello(func(h *Hello) { h.Incarnation = 4 }), "", nil},
 		{"no certificate", nil, ALPNRaft, hello(nil), "no-certificate", []string{"no certificate"}},
-		{"certificate of a second cluster", issue(t, b, pki.Node, "n2", now), ALPNRaft, hello(nil), "other-cluster", []string{uuidA, uuidB}},
-		{"certificate of a CA that claims to be ours", issue(t, fake, pki.Node, "n2", now), ALPNRaft, hello(nil), "untrusted", []string{"not signed by the CA"}},
-		{"expired certificate", issue(t, a, pki.Node, "n2", now.Add(-2*pki.LeafLifetime)), ALPNRaft, hello(nil), "expired", []string{"n2 expired"}},
+		{"certificate of a second cluster", issue(t, b, pki.Node, "n2", now), ALPNRaft, hello(nil), "other-cluster",
+			[]string{uuidA, uuidB}},
+		{"certificate of a CA that claims to be ours", issue(t, fake, pki.Node, "n2", now), ALPNRaft, hello(nil),
+			"untrusted", []string{"not signed by the CA"}},
+		{"expired certificate", issue(t, a, pki.Node, "n2", now.Add(-2*pki.LeafLifetime)), ALPNRaft, hello(nil),
+			"expired", []string{"n2 expired"}},
 		{"administrator's certificate", issue(t, a, pki.Admin, "n2", now), ALPNRaft, hello(nil), "wrong-role", []string{"admin n2"}},
-		{"hello of another cluster", n2, ALPNRaft, hello(func(h *Hello) { h.Cluster = uuidB }), "other-cluster", []string{uuidA, uuidB}},
-		{"hello of another node", n2, ALPNRaft, hello(func(h *Hello) { h.Node = "n1" }), "wrong-name", []string{"node n1", "says n2"}},
-		{"old incarnation", n2, ALPNRaft, hello(func(h *Hello) { h.Incarnation = 2 }), "old-incarnation", []string{"incarnation 2, 3 was admitted"}},
-		{"old incarnation that claims to know more", n2, ALPNRaft, hello(func(h *Hello) { h.Incarnation = 2; h.Index = 1 << 40 }), "old-incarnation", []string{"incarnation 2"}},
-		{"unknown node", issue(t, a, pki.Node, "n9", now), ALPNRaft, hello(func(h *Hello) { h.Node = "n9" }), "unknown-node", []string{"n9 is no member"}},
-		{"removed node", issue(t, a, pki.Node, "n3", now), ALPNRaft, hello(func(h *Hello) { h.Node, h.Incarnation, h.Index = "n3", 1, 1<<40 }), "removed-node", []string{"n3 was removed"}},
-		{"node we have not heard of yet", issue(t, a, pki.Node, "n9", now), ALPNRaft, hello(func(h *Hello) { h.Node, h.Index = "n9", 1<<40 }), "", nil},
+		{"hello of another cluster", n2, ALPNRaft, hello(func(h *Hello) { h.Cluster = uuidB }), "other-cluster",
+			[]string{uuidA, uuidB}},
+		{"hello of another node", n2, ALPNRaft, hello(func(h *Hello) { h.Node = "n1" }), "wrong-name",
+			[]string{"node n1", "certificate is for n2"}},
+		{"old incarnation", n2, ALPNRaft, hello(func(h *Hello) { h.Incarnation = 2 }), "old-incarnation",
+			[]string{"incarnation 2; the admitted incarnation is 3"}},
+		{"old incarnation that claims to know more", n2, ALPNRaft,
+			hello(func(h *Hello) { h.Incarnation = 2; h.Index = 1 << 40 }), "old-incarnation", []string{"incarnation 2"}},
+		{"unknown node", issue(t, a, pki.Node, "n9", now), ALPNRaft, hello(func(h *Hello) { h.Node = "n9" }),
+			"unknown-node", []string{"n9 is not a member"}},
+		{"removed node",
+			issue(t, a, pki.Node, "n3", now), ALPNRaft, hello(func(h *Hello) {
+				h.Node, h.Incarnation, h.Index = "n3",
+					1, 1<<40
+			}), "removed-node", []string{"n3 was removed"}},
+		{"node we have not heard of yet",
+			issue(t, a, pki.Node, "n9", now), ALPNRaft, hello(func(h *Hello) { h.Node, h.Index = "n9", 1<<40 }), "", nil},
 		{"protocol nobody serves", n2, ALPNLease, hello(nil), "not-served", []string{ALPNLease}},
 		{"garbage", n2, ALPNRaft, bytes.Repeat([]byte("x"), 64), "bad-frame", []string{"handshake starts with"}},
 		{"future version", n2, ALPNRaft, append([]byte("BHHS\x00\x07"), hello(nil)[6:]...), "bad-version", []string{"version 7"}},
-		{"short body", n2, ALPNRaft, []byte("BHHS\x00\x01\x00\x02\xff\xff"), "bad-frame", []string{"ends early"}},
+		{"short body", n2, ALPNRaft, []byte("BHHS\x00\x01\x00\x02\xff\xff"), "bad-frame", []string{"truncated frame"}},
 		{"huge body", n2, ALPNRaft, []byte("BHHS\x00\x01\xff\xff"), "bad-frame", []string{"limit"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -215,7 +229,8 @@ func TestRefusals(t *testing.T) {
 					t.Errorf("answer %q lacks %q", rerr.Text, want)
 				}
 			}
-			if n := s.count(t, "blockhouse_stream_refused_total", map[string]string{"reason": string(tc.why), "protocol": tc.alpn, "by": "here"}); n != 1 {
+			if n := s.count(t, "blockhouse_stream_refused_total",
+				map[string]string{"reason": string(tc.why), "protocol": tc.alpn, "by": "here"}); n != 1 {
 				t.Errorf("refusal counted %v", n)
 			}
 			if n := s.count(t, "blockhouse_stream_accepted_total", nil); n != 0 {
@@ -235,7 +250,8 @@ func TestDial(t *testing.T) {
 	client := func(f *pki.Files, inc uint64) server {
 		core, logs := observer.New(zapcore.InfoLevel)
 		reg := prometheus.NewRegistry()
-		m, err := NewMux(MuxConfig{Files: f, Cluster: known(t), BootID: "b", Log: zap.New(core), Registerer: reg, Incarnation: func() uint64 { return inc }})
+		m, err := NewMux(MuxConfig{Files: f, Cluster: known(t), BootID: "b",
+			Log: zap.New(core), Registerer: reg, Incarnation: func() uint64 { return inc }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -330,7 +346,8 @@ func TestMuxClose(t *testing.T) {
 
 func TestHelloRoundTrip(t *testing.T) {
 	t.Parallel()
-	h := Hello{Cluster: uuidA, Node: "n1", BootID: "b", Incarnation: 1 << 60, Index: 42, Life: 7, Log: Position{Term: 3, Index: 50}, Logged: true}
+	h := Hello{Cluster: uuidA, Node: "n1", BootID: "b",
+		Incarnation: 1 << 60, Index: 42, Life: 7, Log: Position{Term: 3, Index: 50}, Logged: true}
 	got, rerr := readHello(bytes.NewReader(encodeHello(h)))
 	if rerr != nil || got != h {
 		t.Fatalf("%+v %v", got, rerr)
@@ -360,7 +377,8 @@ func TestHelloRoundTrip(t *testing.T) {
 			t.Errorf("%s came back as %v", r, rerr)
 		}
 	}
-	if _, rerr := readAnswer(bytes.NewReader([]byte("BHHA\x00\x01\x00\x04\xfa\x00\x01x"))); rerr == nil || rerr.Reason != "code-250" || rerr.Text != "x" {
+	if _, rerr := readAnswer(bytes.NewReader([]byte("BHHA\x00\x01\x00\x04\xfa\x00\x01x"))); rerr == nil ||
+		rerr.Reason != "code-250" || rerr.Text != "x" {
 		t.Errorf("a reason of a newer peer: %v", rerr)
 	}
 }

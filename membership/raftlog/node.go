@@ -88,9 +88,9 @@ type NotLeaderError struct {
 
 func (e *NotLeaderError) Error() string {
 	if e.ID == "" {
-		return "no leader is known: the cluster has no quorum or is electing; run clusteradm quorum show"
+		return "no leader is known: the cluster has no quorum or is electing a leader; run clusteradm quorum show"
 	}
-	return fmt.Sprintf("this node does not lead, node %s at %s does", e.ID, e.Addr)
+	return fmt.Sprintf("this node is not the leader; the leader is node %s at %s", e.ID, e.Addr)
 }
 
 func (e *NotLeaderError) Unwrap() error {
@@ -105,7 +105,7 @@ func (e *NotLeaderError) Unwrap() error {
 var ErrInDoubt = errors.New("outcome unknown")
 
 // ErrClosed is returned by calls on a closed node.
-var ErrClosed = errors.New("raft node is closed")
+var ErrClosed = errors.New("the Raft node is closed")
 
 // Node is the local Raft instance.
 type Node struct {
@@ -143,7 +143,7 @@ func Open(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	if cfg.Mux == nil || cfg.Cluster == nil {
-		return nil, errors.New("open raft: mux and cluster are needed")
+		return nil, errors.New("open Raft: multiplexer and cluster are required")
 	}
 	n := &Node{cfg: cfg, log: cfg.Log, stop: make(chan struct{}), notify: make(chan bool, 16)}
 	n.mu.changed = make(chan struct{})
@@ -161,7 +161,7 @@ func Open(cfg Config) (_ *Node, err error) {
 	}
 	undo = append(undo, n.store.Close)
 	if n.cache, err = raft.NewLogCache(512, n.store); err != nil {
-		return nil, fmt.Errorf("open raft: %w", err)
+		return nil, fmt.Errorf("open Raft: %w", err)
 	}
 	hb := cfg.Profile.Heartbeat()
 	rc := cfg.raft()
@@ -182,12 +182,12 @@ func Open(cfg Config) (_ *Node, err error) {
 		const never = 365 * 24 * time.Hour
 		rc.HeartbeatTimeout, rc.ElectionTimeout = never, never
 		if err := n.closeTransport(); err != nil {
-			return nil, fmt.Errorf("open raft shut: %w", err)
+			return nil, fmt.Errorf("open Raft without a transport: %w", err)
 		}
 	}
 	n.raft, err = raft.NewRaft(rc, cfg.Cluster, n.cache, n.store, n.snaps, n.trans)
 	if err != nil {
-		return nil, fmt.Errorf("open raft: %w", err)
+		return nil, fmt.Errorf("open Raft: %w", err)
 	}
 	n.ready.Store(n.raft)
 	obs := make(chan raft.Observation, 16)
@@ -215,9 +215,9 @@ func (c *Config) complete() error {
 	}
 	switch {
 	case c.Profile.Heartbeat() == 0:
-		return fmt.Errorf("open raft: profile %q; normal, fast or wan", c.Profile)
+		return fmt.Errorf("open Raft: invalid profile %q: must be normal, fast or wan", c.Profile)
 	case c.Name == "" || c.Address == "" || c.Dir == "" || c.Log == nil:
-		return errors.New("open raft: dir, name, address and log are needed")
+		return errors.New("open Raft: directory, name, address and logger are required")
 	}
 	return nil
 }
@@ -248,7 +248,7 @@ func (c *Config) raft() *raft.Config {
 // openStores opens the store for the log and votes, and the snapshot store.
 func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return nil, nil, fmt.Errorf("open raft: %w", err)
+		return nil, nil, fmt.Errorf("open Raft: %w", err)
 	}
 	path := filepath.Join(c.Dir, "raft.db")
 	store, err := raftboltdb.New(raftboltdb.Options{
@@ -265,11 +265,11 @@ func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 		MsgpackUseNewTimeFormat: true,
 	})
 	if err != nil {
-		return nil, nil, fmt.Errorf("open raft log %s: %w", path, err)
+		return nil, nil, fmt.Errorf("open Raft log %s: %w", path, err)
 	}
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(c.Dir, 2, HCLog(c.Log, "").Named("snapshot"))
 	if err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("open raft snapshots: %w", err), store.Close())
+		return nil, nil, errors.Join(fmt.Errorf("open Raft snapshots: %w", err), store.Close())
 	}
 	return store, snaps, nil
 }
@@ -333,10 +333,10 @@ func (n *Node) guard() {
 			return
 		}
 		if n.IsLeader() {
-			n.log.Error("leader cannot apply, leadership is handed on", zap.Error(n.cfg.Cluster.Err()))
+			n.log.Error("leader cannot apply Raft entries; transferring leadership", zap.Error(n.cfg.Cluster.Err()))
 			ctx, cancel := context.WithTimeout(context.Background(), pause)
 			if err := n.LeadershipTransfer(ctx, ""); err != nil {
-				n.log.Warn("leadership not handed on", zap.Error(err))
+				n.log.Warn("leadership transfer failed", zap.Error(err))
 			}
 			cancel()
 		}
@@ -383,10 +383,12 @@ func (n *Node) Bootstrap() error {
 		ID: raft.ServerID(n.cfg.Name), Address: raft.ServerAddress(n.cfg.Address), Suffrage: raft.Voter,
 	}}}).Error()
 	if errors.Is(err, raft.ErrCantBootstrap) {
-		return &fsm.Error{Kind: fsm.KindExists, Op: "bootstrap", Object: n.cfg.Dir, Why: "the folder holds the log of a cluster already", Next: "use an empty folder, or start clusterd on this one"}
+		return &fsm.Error{Kind: fsm.KindExists, Op: "bootstrap", Object: n.cfg.Dir,
+			Why:  "the directory already contains the Raft log of a cluster",
+			Next: "use an empty directory, or start clusterd with this one"}
 	}
 	if err != nil {
-		return fmt.Errorf("bootstrap raft: %w", err)
+		return fmt.Errorf("bootstrap Raft: %w", err)
 	}
 	return nil
 }
@@ -447,7 +449,7 @@ func (n *Node) explain(op string, err error) error {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return fmt.Errorf("%s: %w: %w", op, err, errors.Join(ErrInDoubt, fsm.ErrTimeout))
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%s: raft is too busy to take it: %w", op, fsm.ErrTimeout)
+		return fmt.Errorf("%s: Raft is too busy to accept the request: %w", op, fsm.ErrTimeout)
 	case errors.Is(err, raft.ErrRaftShutdown):
 		return fmt.Errorf("%s: %w", op, ErrClosed)
 	}
@@ -486,7 +488,7 @@ func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error)
 	}
 	res, ok := f.Response().(fsm.Result)
 	if !ok {
-		return fsm.Result{}, fmt.Errorf("%s: state machine answered %T", op, f.Response())
+		return fsm.Result{}, fmt.Errorf("%s: the state machine returned the unexpected type %T", op, f.Response())
 	}
 	// Followers learn that an entry is committed when they receive the next entry, or otherwise up
 	// to a fifth of a heartbeat later. Append an empty entry immediately, so that callers that wait
@@ -527,7 +529,7 @@ func (n *Node) VerifyTerm(ctx context.Context, term uint64) error {
 		return err
 	}
 	if now := n.raft.CurrentTerm(); now != term {
-		return fmt.Errorf("verify leader: leads in term %d, not in %d: %w", now, term, &NotLeaderError{})
+		return fmt.Errorf("verify leader: the current term is %d, not %d: %w", now, term, &NotLeaderError{})
 	}
 	return nil
 }
@@ -586,7 +588,7 @@ func (n *Node) lastCommand(index uint64) (uint64, error) {
 			if errors.Is(err, raft.ErrLogNotFound) {
 				return n.cfg.Cluster.Index(), nil
 			}
-			return 0, fmt.Errorf("read raft log at %d: %w", i, err)
+			return 0, fmt.Errorf("read Raft log at index %d: %w", i, err)
 		}
 		if l.Type == raft.LogCommand {
 			return i, nil
@@ -657,12 +659,14 @@ func (n *Node) Configuration() Configuration {
 // AddNonvoter adds a node that receives the log but has no vote, or changes the address of such a
 // node. Like AddVoter, Demote and Remove, it works only on the leader.
 func (n *Node) AddNonvoter(ctx context.Context, id, addr string) error {
-	return n.explain("add nonvoter "+id, n.await(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
+	return n.explain("add nonvoter "+id,
+		n.await(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
 // AddVoter makes a node a voter.
 func (n *Node) AddVoter(ctx context.Context, id, addr string) error {
-	return n.explain("add voter "+id, n.await(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
+	return n.explain("add voter "+id,
+		n.await(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
 // Demote turns a voter into a nonvoter.
@@ -716,7 +720,7 @@ func (n *Node) Stats() Stats {
 func (n *Node) Fresh() (bool, error) {
 	has, err := raft.HasExistingState(n.cache, n.store, n.snaps)
 	if err != nil {
-		return false, fmt.Errorf("look for a raft log in %s: %w", n.cfg.Dir, err)
+		return false, fmt.Errorf("check for a Raft log in %s: %w", n.cfg.Dir, err)
 	}
 	return !has, nil
 }

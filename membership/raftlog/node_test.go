@@ -116,14 +116,16 @@ func TestNotLeaderAndNoQuorum(t *testing.T) {
 		if _, err := follower.ReadIndex(within(t)); !errors.As(err, &nl) {
 			t.Fatalf("read index on a follower: %v", err)
 		}
-		if r, err := leader.Apply(within(t), settings.Set{Key: "x", Value: "1", Version: 7}); !errors.Is(err, fsm.ErrConflict) || r.Index == 0 {
+		if r, err := leader.Apply(within(t),
+			settings.Set{Key: "x", Value: "1", Version: 7}); !errors.Is(err, fsm.ErrConflict) || r.Index == 0 {
 			t.Fatalf("a refusal: %+v, %v", r, err)
 		}
 		if _, err := leader.Apply(within(t), settings.Set{Key: ""}); !errors.Is(err, fsm.ErrInvalid) {
 			t.Fatalf("a malformed command: %v", err)
 		}
 		follower.stop()
-		if _, err := leader.Apply(within(t), settings.Set{Key: "y", Value: "1"}); !errors.Is(err, ErrInDoubt) && !errors.Is(err, fsm.ErrNoQuorum) {
+		if _, err := leader.Apply(within(t), settings.Set{Key: "y", Value: "1"}); !errors.Is(err, ErrInDoubt) &&
+			!errors.Is(err, fsm.ErrNoQuorum) {
 			t.Fatalf("apply without a majority: %v", err)
 		}
 		eventually(t, "the lonely leader steps down", func() bool { return !leader.IsLeader() })
@@ -292,8 +294,8 @@ func TestStoppedLeader(t *testing.T) {
 		if !ok || !errors.As(res.Err, &stop) {
 			t.Fatalf("%+v", res)
 		}
-		eventually(t, "leadership is handed on", func() bool {
-			return leader.logs.FilterMessage("leader cannot apply, leadership is handed on").Len() == 1
+		eventually(t, "leadership is transferred", func() bool {
+			return leader.logs.FilterMessage("leader cannot apply Raft entries; transferring leadership").Len() == 1
 		})
 		if s := leader.Stats(); !strings.Contains(s.Stopped, "unknown command config/99") {
 			t.Fatalf("%+v", s)
@@ -363,7 +365,8 @@ func TestOpenRefusals(t *testing.T) {
 
 func TestProfiles(t *testing.T) {
 	t.Parallel()
-	for p, want := range map[Profile]time.Duration{Normal: 500 * time.Millisecond, Fast: 350 * time.Millisecond, WAN: 2 * time.Second, "x": 0} {
+	for p, want := range map[Profile]time.Duration{Normal: 500 * time.Millisecond, Fast: 350 * time.Millisecond,
+		WAN: 2 * time.Second, "x": 0} {
 		if got := p.Heartbeat(); got != want {
 			t.Errorf("%s: %v", p, got)
 		}
@@ -384,7 +387,8 @@ func TestHCLog(t *testing.T) {
 		t.Fatalf("%d lines: %v", len(got), got)
 	}
 	f := got[0].ContextMap()
-	if got[0].Level != zapcore.InfoLevel || got[0].LoggerName != "raft.transport" || f["peer"] != "n2" || fmt.Sprint(f["term"]) != "7" || f["error"] != "boom" || f["extra"] != "odd" {
+	if got[0].Level != zapcore.InfoLevel || got[0].LoggerName != "raft.transport" || f["peer"] != "n2" ||
+		fmt.Sprint(f["term"]) != "7" || f["error"] != "boom" || f["extra"] != "odd" {
 		t.Fatalf("%+v %v", got[0], f)
 	}
 	if got[1].Level != zapcore.ErrorLevel || got[2].Message != "line" {

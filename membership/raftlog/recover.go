@@ -19,7 +19,7 @@ import (
 func (n *Node) Shut() error {
 	n.cfg.Mux.Handle(ALPNRaft, nil)
 	if err := n.closeTransport(); err != nil {
-		return fmt.Errorf("shut raft: %w", err)
+		return fmt.Errorf("close the Raft transport: %w", err)
 	}
 	return nil
 }
@@ -57,19 +57,19 @@ func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 	if err := raft.RecoverCluster(cfg.raft(), fresh, store, store, snaps, trans, raft.Configuration{Servers: []raft.Server{{
 		ID: raft.ServerID(cfg.Name), Address: raft.ServerAddress(cfg.Address), Suffrage: raft.Voter,
 	}}}); err != nil {
-		return fmt.Errorf("recover the log with %s as its only voter: %w", cfg.Name, err)
+		return fmt.Errorf("recover the Raft log with %s as the only voter: %w", cfg.Name, err)
 	}
 	if err := fresh.Err(); err != nil {
-		return fmt.Errorf("recover the log: %w", err)
+		return fmt.Errorf("recover the Raft log: %w", err)
 	}
 	if rollback != nil {
 		if err := rollBackSnapshot(&cfg, snaps, fresh, *rollback); err != nil {
-			return fmt.Errorf("roll back the log: %w", err)
+			return fmt.Errorf("roll back the Raft log: %w", err)
 		}
 	}
 	// The recorded log positions belong to the old cluster. The other nodes start with new logs.
 	if err := os.Remove(memoryPath(cfg.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("recover the log: %w", err)
+		return fmt.Errorf("recover the Raft log: %w", err)
 	}
 	return nil
 }
@@ -79,7 +79,7 @@ func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 func rollBackSnapshot(cfg *Config, snaps raft.SnapshotStore, state *machines.Cluster, r machines.Rollback) error {
 	all, err := snaps.List()
 	if err != nil || len(all) == 0 {
-		return errors.Join(errors.New("the recovered log has no snapshot"), err)
+		return errors.Join(errors.New("the recovered Raft log has no snapshot"), err)
 	}
 	if err := state.RollBack(r, all[0].Index); err != nil {
 		return err
@@ -106,23 +106,23 @@ func VotersOf(cfg Config) (out []string, err error) {
 	var from uint64
 	ss, err := snaps.List()
 	if err != nil {
-		return nil, fmt.Errorf("list snapshots: %w", err)
+		return nil, fmt.Errorf("list Raft snapshots: %w", err)
 	}
 	if len(ss) > 0 {
 		c, from = ss[0].Configuration, ss[0].Index
 	}
 	first, err := store.FirstIndex()
 	if err != nil {
-		return nil, fmt.Errorf("read raft log: %w", err)
+		return nil, fmt.Errorf("read Raft log: %w", err)
 	}
 	last, err := store.LastIndex()
 	if err != nil {
-		return nil, fmt.Errorf("read raft log: %w", err)
+		return nil, fmt.Errorf("read Raft log: %w", err)
 	}
 	for i := max(first, from+1); i <= last && last > 0; i++ {
 		var l raft.Log
 		if err := store.GetLog(i, &l); err != nil {
-			return nil, fmt.Errorf("read raft log at %d: %w", i, err)
+			return nil, fmt.Errorf("read Raft log at index %d: %w", i, err)
 		}
 		if l.Type == raft.LogConfiguration {
 			c = raft.DecodeConfiguration(l.Data)
@@ -142,14 +142,14 @@ func (n *Node) Ahead() (out []fsm.Envelope, err error) {
 	for i := n.cfg.Cluster.Index() + 1; i <= n.raft.LastIndex(); i++ {
 		var l raft.Log
 		if err := n.cache.GetLog(i, &l); err != nil {
-			return nil, fmt.Errorf("read raft log at %d: %w", i, err)
+			return nil, fmt.Errorf("read Raft log at index %d: %w", i, err)
 		}
 		if l.Type != raft.LogCommand {
 			continue
 		}
 		e, err := fsm.ParseEnvelope(l.Data)
 		if err != nil {
-			return nil, fmt.Errorf("read raft log at %d: %w", i, err)
+			return nil, fmt.Errorf("read Raft log at index %d: %w", i, err)
 		}
 		out = append(out, e)
 	}
@@ -165,7 +165,7 @@ func (n *Node) LastLog() (term, index uint64, err error) {
 	case err == nil:
 		return l.Term, index, nil
 	case !errors.Is(err, raft.ErrLogNotFound):
-		return 0, 0, fmt.Errorf("read raft log at %d: %w", index, err)
+		return 0, 0, fmt.Errorf("read Raft log at index %d: %w", index, err)
 	}
 	// The log has no entries after the newest snapshot.
 	ss, err := n.snaps.List()
@@ -198,15 +198,16 @@ func Seed(cfg Config, state []byte, index uint64) (err error) {
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
 	if last, err := store.LastIndex(); err != nil || last > 0 {
-		return errors.Join(fmt.Errorf("begin a log in %s: there is one, up to entry %d", cfg.Dir, last), err)
+		return errors.Join(fmt.Errorf("initialize the Raft log in %s: a log already exists (last index %d)",
+			cfg.Dir, last), err)
 	}
 
 	const term = 1 // the first leader is elected in the next term
 	if err := store.SetUint64([]byte("CurrentTerm"), term); err != nil {
-		return fmt.Errorf("begin a log: %w", err)
+		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
 	if err := writeSnapshot(&cfg, snaps, state, index, term); err != nil {
-		return fmt.Errorf("begin a log: %w", err)
+		return fmt.Errorf("initialize the Raft log: %w", err)
 	}
 	return nil
 }

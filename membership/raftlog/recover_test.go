@@ -38,7 +38,8 @@ func TestShutIsForGood(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := lead.Apply(ctx, settings.Set{Key: "k2", Value: "v2"}); !errors.Is(err, fsm.ErrTimeout) && !errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, ErrInDoubt) {
+		if _, err := lead.Apply(ctx, settings.Set{Key: "k2", Value: "v2"}); !errors.Is(err, fsm.ErrTimeout) &&
+			!errors.Is(err, fsm.ErrNoQuorum) && !errors.Is(err, ErrInDoubt) {
 			t.Fatalf("a leader whose only follower is shut commits: %v", err)
 		}
 	}
@@ -64,7 +65,8 @@ func TestRecover(t *testing.T) {
 	for _, n := range c.nodes {
 		n.stop()
 	}
-	cfg := Config{Dir: other.dir, Name: other.name, Address: other.addr, Profile: Fast, Mux: other.mux, Cluster: other.cluster, Log: other.mux.log}
+	cfg := Config{Dir: other.dir, Name: other.name, Address: other.addr, Profile: Fast, Mux: other.mux,
+		Cluster: other.cluster, Log: other.mux.log}
 	for range 2 { // the second call simulates a retry after a crash
 		if err := Recover(cfg); err != nil {
 			t.Fatal(err)

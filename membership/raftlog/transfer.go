@@ -20,7 +20,7 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	}
 	c := n.Configuration()
 	if _, ok := c.Find(id); !ok && id != "" {
-		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: id, Why: "it is not in the raft configuration"}
+		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: id, Why: "the node is not in the Raft configuration"}
 	}
 	others := slices.DeleteFunc(c.Voters(), func(v string) bool { return v == n.cfg.Name })
 	if id != "" { // wait for id only, because others may respond sooner
@@ -28,9 +28,9 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	}
 	live := n.answering(ctx, others)
 	if len(live) == 0 {
-		why := "no other voter answers"
+		why := "no other voter is responding"
 		if id != "" {
-			why = "it does not answer"
+			why = "the node is not responding"
 		}
 		return &fsm.Error{Kind: fsm.KindUnreachable, Op: op, Object: id, Why: why, Next: "run clusteradm quorum show"}
 	}

@@ -163,11 +163,11 @@ func (p *voterPlan) addListeners() {
 		switch {
 		case !p.present(r.Name):
 		case !ok:
-			p.step(OpAddNonvoter, r.Name, "it is "+string(r.Status)+" and not in the log")
+			p.step(OpAddNonvoter, r.Name, "the node (status: "+string(r.Status)+") is not in the Raft configuration yet")
 		case s.Address != r.Addresses.Raft && !s.Voter:
-			p.step(OpAddNonvoter, r.Name, "its address was "+s.Address)
+			p.step(OpAddNonvoter, r.Name, "the node's address changed from "+s.Address)
 		case s.Address != r.Addresses.Raft && r.Name != p.Leader:
-			p.step(OpAddVoter, r.Name, "its address was "+s.Address)
+			p.step(OpAddVoter, r.Name, "the node's address changed from "+s.Address)
 		}
 	}
 }
@@ -200,15 +200,15 @@ func (p *voterPlan) surplus() (bad []surplus) {
 		switch {
 		case !s.Voter || s.ID == p.Leader:
 		case r == nil:
-			bad = append(bad, surplus{s.ID, "it is no member", true, true})
+			bad = append(bad, surplus{s.ID, "the node is not a member", true, true})
 		case r.Status == members.Left:
-			bad = append(bad, surplus{s.ID, "it has left", true, true})
+			bad = append(bad, surplus{s.ID, "the node has left", true, true})
 		case r.Status == members.Fenced:
-			bad = append(bad, surplus{s.ID, "it is fenced", false, false})
+			bad = append(bad, surplus{s.ID, "the node is fenced", false, false})
 		case r.Status == members.Leaving:
-			bad = append(bad, surplus{s.ID, "it is leaving", false, true})
+			bad = append(bad, surplus{s.ID, "the node is leaving", false, true})
 		case r.Status == members.Member && !wantsVote(r):
-			bad = append(bad, surplus{s.ID, "it does not want a vote", false, false})
+			bad = append(bad, surplus{s.ID, "the node does not have the voter role", false, false})
 		}
 	}
 	return bad
@@ -228,7 +228,7 @@ func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 		aim-- // do not promote into an even number
 	}
 	for ; good < aim && len(cand) > 0; good++ {
-		p.step(OpAddVoter, cand[0].Name, "caught up and stable")
+		p.step(OpAddVoter, cand[0].Name, "the node is caught up and stable")
 		cand = cand[1:]
 	}
 
@@ -252,7 +252,7 @@ func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 func (p *voterPlan) removeListeners() {
 	for _, s := range p.Config.Servers {
 		if r := p.recs[s.ID]; !s.Voter && s.ID != p.Leader && (r == nil || r.Status == members.Left) {
-			p.step(OpRemove, s.ID, "it is no member any more")
+			p.step(OpRemove, s.ID, "the node is no longer a member")
 		}
 	}
 }
@@ -285,7 +285,7 @@ func (p *voterPlan) makeOdd() {
 			break
 		}
 		if p.safe(r.Name) {
-			p.step(OpDemote, r.Name, "an even number of voters tolerates no more than one less")
+			p.step(OpDemote, r.Name, "an even number of voters tolerates no more failures than one voter fewer")
 		}
 	}
 }
@@ -303,7 +303,7 @@ func (p *voterPlan) handOn() {
 			h.Applied+p.Policy.MaxLag >= p.Index {
 			why := "the leader is a witness"
 			if !l.Roles.Witness {
-				why = "the leader is " + string(l.Status)
+				why = "the leader's status is " + string(l.Status)
 			}
 			p.step(OpTransfer, r.Name, why)
 			return

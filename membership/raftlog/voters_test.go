@@ -26,7 +26,8 @@ func voterInput(lines string) VoterInput {
 		r := members.Record{Name: name, Index: i + 1, Status: members.Member, Incarnation: 1}
 		r.Addresses.Raft = name + ":1"
 		r.Roles = members.Roles{Voter: has("v"), Witness: has("w")}
-		for f, st := range map[string]members.Status{"j": members.Joining, "g": members.Leaving, "l": members.Left, "e": members.Evicted, "f": members.Fenced} {
+		for f, st := range map[string]members.Status{"j": members.Joining, "g": members.Leaving, "l": members.Left,
+			"e": members.Evicted, "f": members.Fenced} {
 			if has(f) {
 				r.Status = st
 			}
@@ -100,7 +101,8 @@ func TestPlanVoters(t *testing.T) {
 		{"three stay three with a fourth", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nv", ""},
 		{"five with a fifth", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Nv\nn5 Nv", "add-voter n4, add-voter n5"},
 		{"never seven", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vv\nn5 Vv\nn6 Nv\nn7 Nv", ""},
-		{"from one to five at once", "n1 LVv\nn2 Nv\nn3 Nv\nn4 Nv\nn5 Nv\nn6 Nv", "add-voter n2, add-voter n3, add-voter n4, add-voter n5"},
+		{"from one to five at once", "n1 LVv\nn2 Nv\nn3 Nv\nn4 Nv\nn5 Nv\nn6 Nv",
+			"add-voter n2, add-voter n3, add-voter n4, add-voter n5"},
 		{"an interrupted pair is completed", "n1 LVv\nn2 Vv\nn3 Nv", "add-voter n3"},
 		{"two voters and nobody else stay", "n1 LVv\nn2 Vv", ""},
 		{"four without a candidate become three", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vv", "demote n4"},
@@ -113,7 +115,8 @@ func TestPlanVoters(t *testing.T) {
 		{"an evicted voter keeps its place until it is fenced", "n1 LVv\nn2 Vv\nn3 Vve d\nn4 Nv", ""},
 		{"a fenced voter is replaced, then demoted", "n1 LVv\nn2 Vv\nn3 Vvf d\nn4 Nv", "add-voter n4, demote n3"},
 		{"a fenced voter without replacement stays", "n1 LVv\nn2 Vv\nn3 Vvf d", ""},
-		{"one of five fenced: four is no better than three, but not below", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vv\nn5 Vvf d", "demote n5, demote n4"},
+		{"one of five fenced: four is no better than three, but not below", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vv\nn5 Vvf d",
+			"demote n5, demote n4"},
 		{"two of five fenced", "n1 LVv\nn2 Vv\nn3 Vv\nn4 Vvf d\nn5 Vvf d", "demote n4, demote n5"},
 		{"a node that left goes", "n1 LVv\nn2 Vv\nn3 Vvl d", "remove n3"},
 		{"a leaving one gives its vote back", "n1 LVv\nn2 Vv\nn3 Vvg", "demote n3"},
@@ -144,8 +147,10 @@ func TestPlanVotersProperties(t *testing.T) {
 		n := rapid.IntRange(1, 8).Draw(t, "n")
 		var lines []string
 		for i := range n {
-			flags := rapid.SampledFrom([]string{"V", "V", "N", ""}).Draw(t, "raft") + rapid.SampledFrom([]string{"v", "v", "w", ""}).Draw(t, "role") +
-				rapid.SampledFrom([]string{"", "", "d", "s", "b"}).Draw(t, "health") + rapid.SampledFrom([]string{"", "", "", "j", "g", "l", "e", "f", "x"}).Draw(t, "status")
+			flags := rapid.SampledFrom([]string{"V", "V", "N", ""}).Draw(t, "raft") +
+				rapid.SampledFrom([]string{"v", "v", "w", ""}).Draw(t, "role") +
+				rapid.SampledFrom([]string{"", "", "d", "s", "b"}).Draw(t, "health") +
+				rapid.SampledFrom([]string{"", "", "", "j", "g", "l", "e", "f", "x"}).Draw(t, "status")
 			if i == 0 {
 				flags = "LVv"
 			}
@@ -180,7 +185,8 @@ func TestPlanVotersProperties(t *testing.T) {
 				switch c.Op {
 				case OpAddVoter:
 					h := in.Health[c.ID]
-					if !before.Voter && (!h.Alive || h.Stable < 10*time.Second || h.Applied < 9000 || recs[c.ID].Status != members.Member || !wantsVote(ptr(recs[c.ID]))) {
+					if !before.Voter && (!h.Alive || h.Stable < 10*time.Second || h.Applied < 9000 ||
+						recs[c.ID].Status != members.Member || !wantsVote(ptr(recs[c.ID]))) {
 						t.Fatalf("promotes %s: %+v", c.ID, h)
 					}
 				case OpDemote, OpRemove:

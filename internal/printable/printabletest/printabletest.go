@@ -61,11 +61,11 @@ func Check(t testing.TB, what, out string) bool {
 	t.Helper()
 	for l := range strings.Lines(out) {
 		if strings.HasPrefix(l, "forged") {
-			t.Errorf("%s: a name begins a line: %q", what, l)
+			t.Errorf("%s: untrusted text starts a line: %q", what, l)
 		}
 		for _, r := range strings.TrimSuffix(l, "\n") {
 			if !unicode.IsGraphic(r) && r != '\t' {
-				t.Errorf("%s: %U reaches the terminal: %q", what, r, l)
+				t.Errorf("%s: unprintable character %U reaches the terminal: %q", what, r, l)
 				break
 			}
 		}

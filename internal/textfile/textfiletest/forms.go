@@ -62,28 +62,28 @@ func Forms(sample, comment, closing string) []Form {
 	text := func(s string) []byte { return []byte(s) }
 	return []Form{
 		{"byte-order mark", text("\ufeff" + sample), ""},
-		{"UTF-16 of Windows", wide(binary.LittleEndian, "\ufeff"), ""},
-		{"UTF-16, the other order", wide(binary.BigEndian, "\ufeff"), ""},
-		{"UTF-16 without a mark", wide(binary.LittleEndian, ""), ""},
-		{"UTF-16 without a mark, the other order", wide(binary.BigEndian, ""), ""},
+		{"UTF-16LE", wide(binary.LittleEndian, "\ufeff"), ""},
+		{"UTF-16BE", wide(binary.BigEndian, "\ufeff"), ""},
+		{"UTF-16LE without a byte-order mark", wide(binary.LittleEndian, ""), ""},
+		{"UTF-16BE without a byte-order mark", wide(binary.BigEndian, ""), ""},
 		{"UTF-32", wider, ""},
-		{"line ends of Windows", text(strings.ReplaceAll(sample, "\n", "\r\n")), ""},
-		{"line ends of the old Mac", text(strings.ReplaceAll(sample, "\n", "\r")), ""},
-		{"two kinds of line ends", text(mixed), ""},
-		{"no line end at the end", text(strings.TrimSuffix(sample, "\n")), ""},
+		{"CRLF line endings", text(strings.ReplaceAll(sample, "\n", "\r\n")), ""},
+		{"CR line endings", text(strings.ReplaceAll(sample, "\n", "\r")), ""},
+		{"mixed line endings", text(mixed), ""},
+		{"no final newline", text(strings.TrimSuffix(sample, "\n")), ""},
 		{"empty lines at the end", text(sample + "\n\n  \n"), ""},
-		{"blanks at the ends of lines", text(blanks), ""},
-		{"the end mark of DOS", text(sample + "\x1a"), ""},
-		{"a code fence of Markdown", text("```\n" + sample + "```\n"), ""},
+		{"trailing spaces", text(blanks), ""},
+		{"DOS end-of-file marker", text(sample + "\x1a"), ""},
+		{"Markdown code fence", text("```\n" + sample + "```\n"), ""},
 		{"a comment in many scripts", text(say("Büro 3, Архив, 倉庫 👩‍🎨")), ""},
-		{"a comment in Windows-1252?", text(say("B\xfcro 3")), "not in UTF-8"},
-		{"a blank of a web page?", text(odd("\u00a0")), "blank of a special kind (U+00A0)"},
-		{"a tab for a blank", text(odd("\t")), ""},
+		{"a comment in Windows-1252?", text(say("B\xfcro 3")), "not valid UTF-8"},
+		{"a non-breaking space?", text(odd("\u00a0")), "non-ASCII space (U+00A0)"},
+		{"a tab instead of a space", text(odd("\t")), ""},
 		{"a NUL", text(sample + "\x00"), "NUL"},
-		{"UTF-16 that is cut off", wide(binary.LittleEndian, "\ufeff")[:21], "cut off"},
+		{"truncated UTF-16", wide(binary.LittleEndian, "\ufeff")[:21], "truncated"},
 		{"a spreadsheet", text("PK\x03\x04" + sample), "ZIP archive"},
 		{"rich text", text(`{\rtf1\ansi ` + sample + "}"), "RTF"},
-		{"a packed file", text("\x1f\x8b\x08" + sample), "gzip"},
+		{"a compressed file", text("\x1f\x8b\x08" + sample), "gzip"},
 	}
 }
 
@@ -93,15 +93,15 @@ func Check[T any](t *testing.T, sample, comment, closing string, read func(file 
 	t.Helper()
 	want, err := read([]byte(sample))
 	if err != nil {
-		t.Fatalf("the sample itself: %v", err)
+		t.Fatalf("read the unmodified sample: %v", err)
 	}
 	for _, f := range Forms(sample, comment, closing) {
 		got, err := read(f.File)
 		switch {
 		case err == nil && f.Why != "" && !strings.HasSuffix(f.Name, "?"):
-			t.Errorf("%s: it was read", f.Name)
+			t.Errorf("%s: the file was accepted, want an error", f.Name)
 		case err == nil && !reflect.DeepEqual(got, want):
-			t.Errorf("%s: it is read as %+v, and the sample as %+v", f.Name, got, want)
+			t.Errorf("%s: got %+v, want %+v", f.Name, got, want)
 		case err != nil && (f.Why == "" || !strings.Contains(err.Error(), f.Why)):
 			t.Errorf("%s: %v", f.Name, err)
 		}

@@ -82,7 +82,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 			return nil, err
 		}
 		if next.Users == nil || next.Tenants == nil || next.Credentials == nil || next.RemovedUsers == nil {
-			return nil, fmt.Errorf("the users, tenants or credentials are missing")
+			return nil, fmt.Errorf("the users, tenants or credentials field is missing")
 		}
 	}
 	return func() { m.s = next }, nil

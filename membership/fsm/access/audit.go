@@ -73,7 +73,8 @@ func (c *AuditAppend) Validate() error {
 			size += len(s)
 		}
 		if size > maxAuditEntry || e.Nonce == "" {
-			return fmt.Errorf("append to the audit log: an entry needs a nonce and at most %d bytes", maxAuditEntry)
+			return fmt.Errorf("append to the audit log: an entry must have a nonce and be at most %d bytes long",
+				maxAuditEntry)
 		}
 	}
 	return nil

@@ -133,7 +133,7 @@ func (c *CredentialAdd) apply(m *Machine) (any, error) {
 	switch {
 	case exists && c.Mode == ToNew:
 		return nil, &fsm.Error{Kind: fsm.KindExists, Op: "create " + x.Kind, Object: x.Name,
-			Why: "the " + x.Kind + " already exists", Next: "run clusteradm " + another + ", for another credential"}
+			Why: "the " + x.Kind + " already exists", Next: "run clusteradm " + another + " to add another credential"}
 	case exists:
 	case c.Mode == ToExisting:
 		return nil, notFound("add credential", x.Kind, x.Name)

@@ -123,7 +123,7 @@ func name(what, s string) error {
 	if s == "" || len(s) > 63 || strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("._-", r)
 	}) {
-		return fmt.Errorf("%s %q: 1 to 63 letters, digits, dots, underscores and hyphens are needed", what, s)
+		return fmt.Errorf("invalid %s name %q: must be 1 to 63 letters, digits, dots, underscores and hyphens", what, s)
 	}
 	return nil
 }
@@ -136,17 +136,19 @@ func (c *DeviceSet) Validate() error {
 	}
 	switch _, err := hex.DecodeString(d.Key); {
 	case !slices.Contains(Builtin, d.Agent) && !strings.HasPrefix(d.Agent, "fence_") || strings.ContainsAny(d.Agent, "/ "):
-		return fmt.Errorf("fence device %s: agent %q is neither a program called fence_* nor built in (%s)", d.Name, d.Agent, strings.Join(Builtin, ", "))
+		return fmt.Errorf("fence device %s: invalid agent %q: must be a program named fence_* or a built-in agent (%s)",
+			d.Name, d.Agent, strings.Join(Builtin, ", "))
 	case len(d.Actions) == 0:
-		return fmt.Errorf("fence device %s: it is not known what %s can do", d.Name, d.Agent)
+		return fmt.Errorf("fence device %s: the actions that %s supports are unknown", d.Name, d.Agent)
 	case d.Timeout < 0:
-		return fmt.Errorf("fence device %s: negative timeout", d.Name)
+		return fmt.Errorf("fence device %s: the timeout must not be negative", d.Name)
 	case (len(d.Sealed) > 0) != (d.Key != ""), err != nil:
-		return fmt.Errorf("fence device %s: sealed options and the key's name belong together", d.Name)
+		return fmt.Errorf("fence device %s: encrypted options and a valid key ID must be set together", d.Name)
 	}
 	for k, v := range d.Params {
 		if strings.ContainsAny(k, "\n=") || strings.Contains(v, "\n") || k == "" {
-			return fmt.Errorf("fence device %s: option %q has a name or a value that an agent cannot read", d.Name, k)
+			return fmt.Errorf("fence device %s: invalid option %q: the name must not be empty or contain '=', "+
+				"and neither name nor value may contain a newline", d.Name, k)
 		}
 	}
 	return nil
@@ -155,7 +157,7 @@ func (c *DeviceSet) Validate() error {
 // Validate implements fsm.Validator.
 func (c *WaysSet) Validate() error {
 	if c.Ways.Node == "" {
-		return fmt.Errorf("fence methods: the node is missing")
+		return fmt.Errorf("set fence methods: the node name is missing")
 	}
 	seen := map[string]bool{}
 	for _, w := range c.Ways.Ways {
@@ -163,11 +165,11 @@ func (c *WaysSet) Validate() error {
 			return err
 		}
 		if seen[w.Name] || w.Name == string(Target) || w.Name == string(Manual) {
-			return fmt.Errorf("fence method %s of %s: the name is taken", w.Name, c.Ways.Node)
+			return fmt.Errorf("fence method %s of %s: the name is reserved or already in use", w.Name, c.Ways.Node)
 		}
 		seen[w.Name] = true
 		if len(w.Uses) == 0 {
-			return fmt.Errorf("fence method %s of %s: it has no device", w.Name, c.Ways.Node)
+			return fmt.Errorf("fence method %s of %s: at least one device is required", w.Name, c.Ways.Node)
 		}
 	}
 	return nil
@@ -176,7 +178,7 @@ func (c *WaysSet) Validate() error {
 // Validate implements fsm.Validator.
 func (c *CutAck) Validate() error {
 	if c.Victim == "" || c.By == "" || c.Epoch == 0 {
-		return fmt.Errorf("ack of a cut: victim, epoch and target are needed")
+		return fmt.Errorf("acknowledge target-level fence: the fenced node, the epoch and the target node are required")
 	}
 	return nil
 }
@@ -209,12 +211,14 @@ func (m *Machine) AllWays() []Ways {
 }
 
 func stale(op, object string, have, want uint64) error {
-	why := fmt.Sprintf("it was changed at %d, not at %d: somebody else changed it", have, want)
+	why := fmt.Sprintf("modified concurrently: the current version is %d, expected %d", have, want)
 	switch {
 	case have == 0:
-		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: object, Why: "there is none", Next: "clusteradm fence device list"}
+		return &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: object, Why: "not found",
+			Next: "clusteradm fence device list"}
 	case want == 0:
-		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: object, Why: "it exists", Next: "clusteradm fence device list"}
+		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: object, Why: "already exists",
+			Next: "clusteradm fence device list"}
 	}
 	return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: object, Why: why, Next: "clusteradm fence device list"}
 }
@@ -241,7 +245,8 @@ func (m *Machine) deviceDelete(c *DeviceDelete) (any, error) {
 		for _, x := range w.Ways {
 			if slices.ContainsFunc(x.Uses, func(u Use) bool { return u.Device == c.Name }) {
 				return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "delete fence device", Object: c.Name,
-					Why: fmt.Sprintf("method %s of node %s uses it", x.Name, w.Node), Next: "clusteradm fence method clear " + w.Node}
+					Why:  fmt.Sprintf("the device is used by fence method %s of node %s", x.Name, w.Node),
+					Next: "clusteradm fence method clear " + w.Node}
 			}
 		}
 	}
@@ -262,7 +267,7 @@ func (m *Machine) waysSet(index uint64, c *WaysSet) (any, error) {
 		for _, u := range x.Uses {
 			if m.s.Devices[u.Device] == nil {
 				return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "set fence methods of", Object: w.Node,
-					Why: "no fence device is called " + u.Device, Next: "clusteradm fence device list"}
+					Why: "no such fence device: " + u.Device, Next: "clusteradm fence device list"}
 			}
 		}
 	}
@@ -281,7 +286,8 @@ func (m *Machine) waysSet(index uint64, c *WaysSet) (any, error) {
 func (m *Machine) cutAck(c *CutAck) (any, error) {
 	o := m.s.Open[c.Victim]
 	if o != nil && c.Victim == c.By {
-		return nil, &fsm.Error{Kind: fsm.KindInvalid, Op: "ack a cut", Object: c.By, Why: "it is evicted and speaks for itself"}
+		return nil, &fsm.Error{Kind: fsm.KindInvalid, Op: "acknowledge target-level fence on", Object: c.By,
+			Why: "an evicted node cannot confirm its own fence"}
 	}
 	m.s.Pending = slices.DeleteFunc(m.s.Pending, func(p PendingCut) bool {
 		return p.Node == c.Victim && p.Epoch <= c.Epoch && slices.Contains(c.Volumes, p.Volume)

@@ -156,7 +156,8 @@ type PendingCut struct {
 }
 
 func newState() *State {
-	return &State{Open: map[string]*Open{}, Attempts: map[uint64]*Attempt{}, Devices: map[string]*Device{}, Ways: map[string]*Ways{}}
+	return &State{Open: map[string]*Open{}, Attempts: map[uint64]*Attempt{}, Devices: map[string]*Device{},
+		Ways: map[string]*Ways{}}
 }
 
 // Command kind numbers of sub-machine 2. Only append to this list.
@@ -218,11 +219,11 @@ func (Fenced) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Fence, kindFen
 func (c *FenceStart) Validate() error {
 	switch {
 	case c.Request == "" || c.Method == "" || c.Executor == "":
-		return fmt.Errorf("start fence of %s: request, method and executor are needed", c.Node)
+		return fmt.Errorf("start fence of %s: request ID, method and executing node are required", c.Node)
 	case c.Executor == c.Node:
-		return fmt.Errorf("start fence of %s: the victim cannot be the executor", c.Node)
+		return fmt.Errorf("start fence of %s: a node cannot fence itself", c.Node)
 	case c.Now.IsZero() || !c.Deadline.After(c.Now):
-		return fmt.Errorf("start fence of %s: the deadline is not after the start", c.Node)
+		return fmt.Errorf("start fence of %s: the deadline must be after the start time", c.Node)
 	}
 	return nil
 }
@@ -232,13 +233,14 @@ func (c *FenceEnd) Validate() error {
 	switch c.Outcome {
 	case OK, Failed, TimedOut, Abandoned:
 	default:
-		return fmt.Errorf("end fence attempt %d: outcome %q", c.Attempt, c.Outcome)
+		return fmt.Errorf("finish fence attempt %d: invalid outcome %q", c.Attempt, c.Outcome)
 	}
 	if c.Now.IsZero() {
-		return fmt.Errorf("end fence attempt %d: time is missing", c.Attempt)
+		return fmt.Errorf("finish fence attempt %d: the time is missing", c.Attempt)
 	}
 	if len(c.Output) > MaxOutput {
-		return fmt.Errorf("end fence attempt %d: output of %d bytes, limit %d", c.Attempt, len(c.Output), MaxOutput)
+		return fmt.Errorf("finish fence attempt %d: the output has %d bytes, but the limit is %d",
+			c.Attempt, len(c.Output), MaxOutput)
 	}
 	return nil
 }
@@ -247,34 +249,37 @@ func (c *FenceEnd) Validate() error {
 func (c *Fenced) Validate() error {
 	e := &c.Evidence
 	if c.Now.IsZero() || c.Epoch == 0 {
-		return fmt.Errorf("fenced %s: time and epoch are needed", c.Node)
+		return fmt.Errorf("record fence of %s: time and epoch are required", c.Node)
 	}
 	if len(e.Output) > MaxOutput {
-		return fmt.Errorf("fenced %s: output of %d bytes, limit %d", c.Node, len(e.Output), MaxOutput)
+		return fmt.Errorf("record fence of %s: the output has %d bytes, but the limit is %d",
+			c.Node, len(e.Output), MaxOutput)
 	}
 	switch e.Method {
 	case Manual:
 		if e.Operator == "" || e.Reason == "" {
-			return fmt.Errorf("fenced %s: manual evidence needs operator and reason", c.Node)
+			return fmt.Errorf("record fence of %s: a manual confirmation requires an operator and a reason", c.Node)
 		}
 	case Target:
 		if len(e.Acks) == 0 && len(e.Silent) == 0 {
-			return fmt.Errorf("fenced %s: target evidence needs acks, or volumes that are not served any more", c.Node)
+			return fmt.Errorf("record fence of %s: target-level fencing requires acknowledgments, "+
+				"or volumes that are no longer served", c.Node)
 		}
 	case Agent:
 		if e.Attempt == 0 {
-			return fmt.Errorf("fenced %s: agent evidence needs its attempt", c.Node)
+			return fmt.Errorf("record fence of %s: a confirmation by a fence agent requires the attempt number", c.Node)
 		}
 	case Rejoin:
 		if e.BootID == "" {
-			return fmt.Errorf("fenced %s: rejoin evidence needs the new boot id", c.Node)
+			return fmt.Errorf("record fence of %s: a confirmation by reboot requires the new boot ID", c.Node)
 		}
 	case Clean:
 		if e.BootID == "" || e.Output == "" {
-			return fmt.Errorf("fenced %s: clean evidence needs the boot id and what was looked at", c.Node)
+			return fmt.Errorf("record fence of %s: a confirmation that the node is clean requires the boot ID and a "+
+				"list of the checks", c.Node)
 		}
 	default:
-		return fmt.Errorf("fenced %s: method %q", c.Node, e.Method)
+		return fmt.Errorf("record fence of %s: unknown method %q", c.Node, e.Method)
 	}
 	return nil
 }
@@ -312,9 +317,11 @@ func (*Machine) Kinds() []fsm.Kind {
 	return []fsm.Kind{
 		{Number: kindStart, Name: "fence-start", Since: 1, MaxVersion: 1, New: func() any { return new(FenceStart) }},
 		{Number: kindEnd, Name: "fence-end", Since: 1, MaxVersion: 1, New: func() any { return new(FenceEnd) }},
-		{Number: kindFenced, Name: "fenced", Since: 1, MaxVersion: 1, New: func() any { return new(Fenced) }, Touches: []fsm.ID{fsm.Members, fsm.Storage, fsm.PR, fsm.Lockspace, fsm.Service}},
+		{Number: kindFenced, Name: "fenced", Since: 1, MaxVersion: 1, New: func() any { return new(Fenced) },
+			Touches: []fsm.ID{fsm.Members, fsm.Storage, fsm.PR, fsm.Lockspace, fsm.Service}},
 		{Number: kindDeviceSet, Name: "fence-device-set", Since: 1, MaxVersion: 1, New: func() any { return new(DeviceSet) }},
-		{Number: kindDeviceDelete, Name: "fence-device-delete", Since: 1, MaxVersion: 1, New: func() any { return new(DeviceDelete) }},
+		{Number: kindDeviceDelete, Name: "fence-device-delete",
+			Since: 1, MaxVersion: 1, New: func() any { return new(DeviceDelete) }},
 		{Number: kindWaysSet, Name: "fence-ways-set", Since: 1, MaxVersion: 1, New: func() any { return new(WaysSet) }},
 		{Number: kindCutAck, Name: "cut-ack", Since: 1, MaxVersion: 1, New: func() any { return new(CutAck) }},
 		{Number: kindHold, Name: "fence-hold", Since: 1, MaxVersion: 1, New: func() any { return new(Hold) }},
@@ -416,7 +423,8 @@ func (m *Machine) Open(index uint64, v members.Victim) {
 		Node: v.Node, Incarnation: v.Incarnation, BootID: v.BootID, Epoch: v.Epoch,
 		Since: v.At, Reason: v.Reason, By: v.By, Index: index,
 	}
-	m.add(Record{Index: index, At: v.At, Event: EventEvicted, Node: v.Node, Incarnation: v.Incarnation, Epoch: v.Epoch, Executor: v.By, Text: v.Reason})
+	m.add(Record{Index: index, At: v.At, Event: EventEvicted, Node: v.Node, Incarnation: v.Incarnation, Epoch: v.Epoch,
+		Executor: v.By, Text: v.Reason})
 }
 
 // Admitted adds the history record for an Admit.
@@ -432,7 +440,7 @@ func (m *Machine) add(r Record) Record {
 
 func noOpenFence(op, node string) error {
 	return &fsm.Error{
-		Kind: fsm.KindNoOpenFence, Op: op, Object: node, Why: "no fence of this node is open",
+		Kind: fsm.KindNoOpenFence, Op: op, Object: node, Why: "the node has no open fence",
 		Next: "run clusteradm fence list to see open fences, or clusteradm status",
 	}
 }
@@ -468,19 +476,22 @@ func (m *Machine) start(index uint64, c *FenceStart) (any, error) {
 	}
 	o := m.s.Open[c.Node]
 	if o == nil {
-		return nil, noOpenFence("start fence", c.Node)
+		return nil, noOpenFence("start fence of", c.Node)
 	}
 	if o.Epoch != c.Epoch {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "start fence", Object: c.Node, Why: fmt.Sprintf("the open fence is of epoch %d, not %d", o.Epoch, c.Epoch)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "start fence of", Object: c.Node,
+			Why: fmt.Sprintf("the open fence has epoch %d, not %d", o.Epoch, c.Epoch)}
 	}
 	m.s.LastID++
 	o.Attempts++
 	a := &Attempt{
 		ID: m.s.LastID, Node: c.Node, Incarnation: o.Incarnation, Epoch: c.Epoch, Method: c.Method, Device: c.Device,
-		Executor: c.Executor, Started: c.Now.UTC(), Deadline: c.Deadline.UTC(), Request: c.Request, Power: m.switchesOff(c.Node, c.Device),
+		Executor: c.Executor, Started: c.Now.UTC(), Deadline: c.Deadline.UTC(), Request: c.Request,
+		Power: m.switchesOff(c.Node, c.Device),
 	}
 	m.s.Attempts[a.ID] = a
-	m.add(Record{Index: index, At: a.Started, Event: EventStart, Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch, Attempt: a.ID, Method: a.Method, Executor: a.Executor, Text: a.Device})
+	m.add(Record{Index: index, At: a.Started, Event: EventStart, Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch,
+		Attempt: a.ID, Method: a.Method, Executor: a.Executor, Text: a.Device})
 	return *a, nil
 }
 
@@ -490,18 +501,20 @@ func (m *Machine) end(index uint64, c *FenceEnd) (any, error) {
 		if c.Attempt > 0 && c.Attempt <= m.s.LastID {
 			return nil, nil // the attempt has already finished
 		}
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "end fence attempt", Object: fmt.Sprint(c.Attempt), Why: "no such attempt"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "finish fence attempt", Object: fmt.Sprint(c.Attempt),
+			Why: "no such attempt"}
 	}
 	if c.Outcome == Abandoned && c.Now.Before(a.Deadline) && !mutation.Off(mutation.AttemptHasDeadline) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: "abandon fence attempt", Object: fmt.Sprint(a.ID),
-			Why: fmt.Sprintf("it may still act on %s until %s", a.Node, a.Deadline.Format(time.RFC3339Nano)),
+			Why: fmt.Sprintf("the attempt can still affect node %s until %s", a.Node, a.Deadline.Format(time.RFC3339Nano)),
 		}
 	}
 	delete(m.s.Attempts, a.ID)
 	m.add(Record{
-		Index: index, At: c.Now.UTC(), Event: EventEnd, Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch, Attempt: a.ID,
-		Method: a.Method, Executor: a.Executor, Outcome: c.Outcome, ExitCode: c.ExitCode, Text: c.Output, Power: a.Power,
+		Index: index, At: c.Now.UTC(), Event: EventEnd, Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch,
+		Attempt: a.ID,
+		Method:  a.Method, Executor: a.Executor, Outcome: c.Outcome, ExitCode: c.ExitCode, Text: c.Output, Power: a.Power,
 	})
 	return nil, nil
 }
@@ -516,23 +529,28 @@ func (m *Machine) fenced(index uint64, c *Fenced) (any, error) {
 		}
 	}
 	if o == nil {
-		return nil, noOpenFence("record fence", c.Node)
+		return nil, noOpenFence("record fence of", c.Node)
 	}
 	if o.Epoch != c.Epoch && !mutation.Off(mutation.FencedNamesEpoch) {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "record fence", Object: c.Node, Why: fmt.Sprintf("the open fence is of epoch %d, not %d", o.Epoch, c.Epoch)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "record fence of", Object: c.Node,
+			Why: fmt.Sprintf("the open fence has epoch %d, not %d", o.Epoch, c.Epoch)}
 	}
 	switch e := &c.Evidence; e.Method {
 	case Rejoin:
 		if e.BootID == o.BootID {
-			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "record fence", Object: c.Node, Why: "it is back with the kernel that was evicted (boot id " + o.BootID + ")", Next: "reboot it, or run clusteradm fence_manual " + c.Node + " after you have reset it"}
+			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "record fence of", Object: c.Node,
+				Why:  "the node has not rebooted since it was evicted (boot ID " + o.BootID + ")",
+				Next: "reboot the node, or run clusteradm fence_manual " + c.Node + " after you have reset it"}
 		}
 	case Clean:
 		if e.BootID != o.BootID {
-			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "record fence", Object: c.Node, Why: "the proof is of kernel boot " + e.BootID + ", evicted was " + o.BootID}
+			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "record fence of", Object: c.Node,
+				Why: "the confirmation is for boot ID " + e.BootID + ", but the node was evicted with boot ID " + o.BootID}
 		}
 	case Agent:
 		if !m.succeeded(c.Node, c.Epoch, e.Attempt) {
-			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "record fence", Object: c.Node, Why: fmt.Sprintf("attempt %d did not end with success", e.Attempt)}
+			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: "record fence of", Object: c.Node,
+				Why: fmt.Sprintf("fence attempt %d did not succeed", e.Attempt)}
 		}
 	}
 	delete(m.s.Open, c.Node)
@@ -555,7 +573,8 @@ func (m *Machine) provesDead(c *Fenced) bool {
 	case Manual, Rejoin:
 		return true
 	case Agent:
-		return slices.ContainsFunc(m.s.History, func(r Record) bool { return r.Event == EventEnd && r.Attempt == c.Evidence.Attempt && r.Power })
+		return slices.ContainsFunc(m.s.History,
+			func(r Record) bool { return r.Event == EventEnd && r.Attempt == c.Evidence.Attempt && r.Power })
 	}
 	return false
 }

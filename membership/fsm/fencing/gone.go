@@ -28,6 +28,7 @@ func CountedGone(history []Record, node, bootID string) bool {
 	prefix := goneBefore + bootID + goneAfter
 	return slices.ContainsFunc(history, func(r Record) bool {
 		return r.Node == node && (r.Event == EventAdmit && strings.HasPrefix(r.Text, prefix) ||
-			r.Event == EventFenced && r.Evidence != nil && r.Evidence.Method == Rejoin && strings.HasPrefix(r.Evidence.Output, prefix))
+			r.Event == EventFenced && r.Evidence != nil && r.Evidence.Method == Rejoin &&
+				strings.HasPrefix(r.Evidence.Output, prefix))
 	})
 }

@@ -31,7 +31,7 @@ func (Hold) FSMKind() (id fsm.ID, kind uint16, version uint32) { return fsm.Fenc
 // Validate implements fsm.Validator.
 func (c *Hold) Validate() error {
 	if c.Node == "" || c.By == "" || c.Now.IsZero() {
-		return fmt.Errorf("hold %s out: node, time and who wants it are needed", c.Node)
+		return fmt.Errorf("block readmission of %s: node, time and requester are required", c.Node)
 	}
 	return nil
 }

@@ -11,7 +11,8 @@ func (m *Machine) Sealed() []members.Sealed {
 	var out []members.Sealed
 	for _, d := range m.s.Devices {
 		if len(d.Sealed) > 0 {
-			out = append(out, members.Sealed{Kind: members.SecretOfDevice, Name: d.Name, Owner: SealOwner(d.Name), Key: d.Key, Was: d.Sealed})
+			out = append(out, members.Sealed{Kind: members.SecretOfDevice, Name: d.Name, Owner: SealOwner(d.Name),
+				Key: d.Key, Was: d.Sealed})
 		}
 	}
 	return out

@@ -201,7 +201,7 @@ const MaxName = 64
 // Validate implements fsm.Validator.
 func (m *Member) Validate() error {
 	if m.Node == "" || m.Incarnation == 0 {
-		return errors.New("lockspace: node and incarnation are needed")
+		return errors.New("lockspace: node and incarnation are required")
 	}
 	return validName(m.Space, MaxName)
 }
@@ -209,7 +209,8 @@ func (m *Member) Validate() error {
 func validName(name string, most int) error {
 	if name == "" || len(name) > most || name[0] == '.' ||
 		strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }) {
-		return fmt.Errorf("lockspace name %q: 1 to %d printable characters without blanks and '/' are needed", name, most)
+		return fmt.Errorf("invalid lockspace name %q: must be 1 to %d printable ASCII characters without spaces or "+
+			"'/', and not start with '.'", name, most)
 	}
 	return nil
 }
@@ -220,7 +221,8 @@ const maxJournal = 4096
 // Validate implements fsm.Validator.
 func (c *Replayed) Validate() error {
 	if c.Journal < 0 || c.Journal > maxJournal || c.Now.IsZero() {
-		return fmt.Errorf("replay of journal %d of lockspace %s: journal and time are needed", c.Journal, c.Space)
+		return fmt.Errorf("replay journal %d of lockspace %s: a valid journal number and a time are required",
+			c.Journal, c.Space)
 	}
 	return c.Member.Validate()
 }
@@ -279,7 +281,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 			return nil, err
 		}
 		if s.Spaces == nil {
-			return nil, errors.New("spaces is missing")
+			return nil, errors.New("the spaces field is missing")
 		}
 		for name, sp := range s.Spaces {
 			if sp == nil || len(sp.Nodes) == 0 {
@@ -339,7 +341,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 func (m *Machine) find(op string, c *Member) (*Space, *Node, error) {
 	_, inc, ok := m.members.Host(c.Node)
 	if !ok || inc != c.Incarnation {
-		return nil, nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Space, Why: fmt.Sprintf("%s is no member in incarnation %d", c.Node, c.Incarnation)}
+		return nil, nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Space,
+			Why: fmt.Sprintf("node %s is not a cluster member with incarnation %d", c.Node, c.Incarnation)}
 	}
 	sp := m.s.Spaces[c.Space]
 	if sp == nil {
@@ -363,7 +366,8 @@ func (m *Machine) join(index uint64, c *Join) (any, error) {
 	}
 	for _, g := range sp.Gone {
 		if g.Node == c.Node && !mutation.Off(mutation.LockspaceRejoinsLate) {
-			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Space, Why: "not every member has taken in yet that " + c.Node + " was gone"}
+			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Space,
+				Why: "some members have not yet processed that " + c.Node + " left or failed"}
 		}
 	}
 	id, inc, _ := m.members.Host(c.Node)
@@ -459,7 +463,8 @@ func (m *Machine) RollBack(index uint64, raise func(uint64) uint64) {
 // NodeUse implements fsm.NodeUser.
 func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	if in := m.Of(node); step == fsm.NodeLeaves && len(in) > 0 {
-		return fmt.Sprintf("it is in the lockspaces %v", in), "unmount their filesystems, and end what has locks there"
+		return fmt.Sprintf("the node is a member of the lockspaces %v", in),
+			"unmount the filesystems of those lockspaces, and stop the processes that hold locks in them"
 	}
 	return "", ""
 }

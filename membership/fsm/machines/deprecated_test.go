@@ -55,14 +55,14 @@ func TestNeighboursOfTheFirstRelease(t *testing.T) {
 	log := newScript(t)
 	log.twoNodes(me)
 
-	log.refused(me, members.Leave{Node: "n2", Incarnation: 1}, "it is in the lockspaces [gfs]")
+	log.refused(me, members.Leave{Node: "n2", Incarnation: 1}, "is a member of the lockspaces [gfs]")
 	log.must(me, members.Evict{Now: log.now, Node: "n2", Incarnation: 1, BootID: "b", Reason: "silent", By: "n1"})
 	own.want(t, "open n2", "lost n2")
 
 	me.MarkFenced(99, "n2", 1)
 	own.want(t, "purge iqn.2026-01.test:n2")
 
-	log.refused(me, members.Remove{Node: "n2"}, "it holds copies of the volumes [v1]")
+	log.refused(me, members.Remove{Node: "n2"}, "holds replicas of the volumes [v1]")
 	own.copies = nil
 	log.must(me, members.Remove{Node: "n2"})
 	own.want(t, "removed n2")

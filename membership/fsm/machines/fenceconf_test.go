@@ -13,7 +13,8 @@ import (
 
 func bmc(user string) fencing.Device {
 	return fencing.Device{Name: "bmc2", Agent: "fence_ipmilan", Params: map[string]string{"ip": "192.0.2.2", "username": user},
-		Sealed: []byte("0123456789012345678901234567"), Key: "0011223344556677", Actions: []string{"off", "on", "reboot"}, Timeout: 20 * time.Second}
+		Sealed: []byte("0123456789012345678901234567"), Key: "0011223344556677",
+		Actions: []string{"off", "on", "reboot"}, Timeout: 20 * time.Second}
 }
 
 func (l *log) devices() (out []fencing.Device) {
@@ -137,12 +138,15 @@ func TestHeldOut(t *testing.T) {
 		}
 	}
 	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "off"})
-	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e.Epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}})
+	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: e.Epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}})
 	admit := members.Admit{Now: epochStart, Node: "n2", From: 1, BootID: "boot-later"}
 	l.refused(admit, fsm.ErrRefused, 9)
 	var h []fencing.Record
 	l.c.Read(func(v machines.View) { h, _ = v.Fencing.History(0, 0) })
-	if i := slices.IndexFunc(h, func(r fencing.Record) bool { return r.Event == fencing.EventHeld }); i < 0 || h[i].Text != "pacemaker" || slices.ContainsFunc(h[i+1:], func(r fencing.Record) bool { return r.Event == fencing.EventHeld }) {
+	if i := slices.IndexFunc(h, func(r fencing.Record) bool { return r.Event == fencing.EventHeld }); i < 0 ||
+		h[i].Text != "pacemaker" ||
+		slices.ContainsFunc(h[i+1:], func(r fencing.Record) bool { return r.Event == fencing.EventHeld }) {
 		t.Errorf("history: %+v", h)
 	}
 	out.In = true
@@ -155,7 +159,8 @@ func TestHeldOut(t *testing.T) {
 	out.In = false
 	l.apply(out)
 	e = must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 2, BootID: "boot-later", Reason: "off"})
-	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e.Epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}})
+	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: e.Epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}})
 	if r := l.apply(members.Remove{Node: "n2"}); r.Err != nil {
 		t.Fatal(r.Err)
 	}

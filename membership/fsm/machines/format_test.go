@@ -173,7 +173,8 @@ func TestFirstFormatIsFrozen(t *testing.T) {
 		cmd := reflect.ValueOf(k.New())
 		only(cmd.Elem(), f.steps)
 		if _, _, v := cmd.Interface().(fsm.Command).FSMKind(); v < 2 || int(v) > 1+len(k.Later) || k.Later[v-2] < 2 {
-			t.Errorf("%s: an older node refuses it: a command that has it must be of a version that a later format introduced (fsm.Kind.Later), not %d", l, v)
+			t.Errorf("%s: an older node refuses it: a command that has it must be of a version that a later format "+
+				"introduced (fsm.Kind.Later), not %d", l, v)
 		}
 	}
 }

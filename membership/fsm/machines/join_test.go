@@ -81,7 +81,7 @@ func TestTokensOfTheFirstFormatEndWithIt(t *testing.T) {
 	l.reports("n1", 2)
 	must[uint32](l, settings.Activate{Format: 2})
 	res := l.apply(joining(2, "id", sum("secret"), "n2"))
-	if res.Err == nil || !strings.Contains(res.Err.Error(), "made before clusteradm upgrade run") {
+	if res.Err == nil || !strings.Contains(res.Err.Error(), "created before clusteradm upgrade run") {
 		t.Errorf("%v", res.Err)
 	}
 }
@@ -97,7 +97,7 @@ func TestJudgeOfJoins(t *testing.T) {
 		l.c.Read(func(v machines.View) { err = v.Members.Judge(&c) })
 		return err
 	}
-	if err := judge(); err == nil || !strings.Contains(err.Error(), "roles storage, host; the node also wants voter") ||
+	if err := judge(); err == nil || !strings.Contains(err.Error(), "roles storage, host, but the node also requests voter") ||
 		!strings.Contains(err.Error(), "--roles voter,storage") {
 		t.Errorf("%v", err)
 	}

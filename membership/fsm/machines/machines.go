@@ -65,9 +65,10 @@ func New(log *zap.Logger) (*Cluster, error) {
 	re.Bind(st)
 	f, err := fsm.New(log, me, fe, st, re, lo, sv, se, ac)
 	if err != nil {
-		return nil, fmt.Errorf("put state machines together: %w", err)
+		return nil, fmt.Errorf("assemble state machines: %w", err)
 	}
-	return &Cluster{FSM: f, v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se, Access: ac}}, nil
+	return &Cluster{FSM: f,
+		v: View{Members: me, Fencing: fe, Storage: st, PR: re, Locks: lo, Services: sv, Settings: se, Access: ac}}, nil
 }
 
 // Read calls fn and prevents changes to the state until fn returns. fn must be short, must not call

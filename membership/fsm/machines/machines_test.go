@@ -74,8 +74,10 @@ func bootstrapped(t *testing.T) *log {
 
 func (l *log) join(name string) members.Record {
 	l.t.Helper()
-	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "tok-" + name, SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
-	must[members.Record](l, members.AddNode{Request: "add-" + name, Now: epochStart, Token: "tok-" + name, Proof: sum("s"), Node: newNode(name, 1)})
+	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "tok-" + name, SHA256: sum("s"),
+		Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
+	must[members.Record](l, members.AddNode{Request: "add-" + name, Now: epochStart, Token: "tok-" + name,
+		Proof: sum("s"), Node: newNode(name, 1)})
 	return must[members.Record](l, members.Admit{Now: epochStart, Node: name, From: 0, BootID: "boot-" + name})
 }
 
@@ -94,7 +96,8 @@ func TestLifeOfANode(t *testing.T) {
 	b.UUID = "00000000-0000-4000-8000-000000000000"
 	l.refused(b, fsm.ErrExists, 4)
 
-	tok := members.TokenCreate{Now: epochStart, ID: "t1", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}}
+	tok := members.TokenCreate{Now: epochStart, ID: "t1", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1,
+		Roles: members.Roles{Storage: true, Voter: true}}
 	must[members.Token](l, tok)
 	l.refused(tok, fsm.ErrExists, 4)
 	add := members.AddNode{Request: "q1", Now: epochStart, Token: "t1", Proof: sum("x"), Node: newNode("n2", 1)}
@@ -138,7 +141,8 @@ func TestLifeOfANode(t *testing.T) {
 	stale = evict
 	stale.BootID = "boot-other"
 	l.refused(stale, fsm.ErrConflict, 4)
-	l.refused(fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "o", Reason: "r"}}, fsm.ErrNoOpenFence, 9)
+	l.refused(fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "o", Reason: "r"}}, fsm.ErrNoOpenFence, 9)
 	ev := must[members.Eviction](l, evict)
 	if ev.Epoch != 3 || ev.Already || l.member("n2").Status != members.Evicted {
 		t.Fatalf("evicted: %+v", ev)
@@ -149,16 +153,21 @@ func TestLifeOfANode(t *testing.T) {
 	l.refused(members.Admit{Now: epochStart, Node: "n2", From: 1, BootID: "boot-new"}, fsm.ErrRefused, 9) // fence open
 	l.refused(members.Remove{Node: "n2"}, fsm.ErrRefused, 9)
 
-	l.refused(fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3", Epoch: 3, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)}, fsm.ErrNoOpenFence, 9)
-	start := fencing.FenceStart{Request: "f1", Now: epochStart, Node: "n2", Epoch: 3, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)}
+	l.refused(fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3",
+		Epoch: 3, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)}, fsm.ErrNoOpenFence, 9)
+	start := fencing.FenceStart{Request: "f1", Now: epochStart, Node: "n2",
+		Epoch: 3, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)}
 	a := must[fencing.Attempt](l, start)
 	if again := must[fencing.Attempt](l, start); again.ID != a.ID {
 		t.Fatalf("repeat began attempt %d, had %d", again.ID, a.ID)
 	}
-	agentProof := fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
+	agentProof := fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
 	l.refused(agentProof, fsm.ErrRefused, 9) // the attempt is still running
-	l.refused(fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-n2"}}, fsm.ErrRefused, 9)
-	manual := fencing.Fenced{Now: epochStart, Node: "n2", Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "o", Reason: "pulled the plug"}}
+	l.refused(fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-n2"}}, fsm.ErrRefused, 9)
+	manual := fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: 3, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "o", Reason: "pulled the plug"}}
 	rec := must[fencing.Record](l, manual)
 	if again := must[fencing.Record](l, manual); again.Seq != rec.Seq {
 		t.Fatalf("repeated Fenced wrote record %d, had %d", again.Seq, rec.Seq)
@@ -209,8 +218,10 @@ func TestLifeOfANode(t *testing.T) {
 
 func (l *log) join2(name string, t *testing.T) members.Record {
 	t.Helper()
-	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "again", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: -1, Roles: members.Roles{Storage: true, Voter: true}})
-	r := must[members.Record](l, members.AddNode{Request: "again", Now: epochStart, Token: "again", Proof: sum("s"), Node: newNode(name, 1)})
+	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "again",
+		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: -1, Roles: members.Roles{Storage: true, Voter: true}})
+	r := must[members.Record](l,
+		members.AddNode{Request: "again", Now: epochStart, Token: "again", Proof: sum("s"), Node: newNode(name, 1)})
 	return must[members.Record](l, members.Admit{Now: epochStart, Node: name, From: r.Incarnation, BootID: "boot-" + name})
 }
 
@@ -235,13 +246,17 @@ func TestRejoinAndAgentEvidence(t *testing.T) {
 	l.join("n2")
 	l.join("n3")
 	e2 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "reboot"})
-	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: e2.Epoch, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-2"}})
+	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: e2.Epoch, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-2"}})
 	e3 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n3", Incarnation: 1, BootID: "boot-n3", Reason: "silent"})
-	a := must[fencing.Attempt](l, fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3", Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
+	a := must[fencing.Attempt](l, fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3",
+		Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
 	l.apply(fencing.FenceEnd{Now: epochStart, Attempt: a.ID, Outcome: fencing.TimedOut})
-	proof := fencing.Fenced{Now: epochStart, Node: "n3", Epoch: e3.Epoch, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
+	proof := fencing.Fenced{Now: epochStart, Node: "n3",
+		Epoch: e3.Epoch, Evidence: fencing.Evidence{Method: fencing.Agent, Attempt: a.ID}}
 	l.refused(proof, fsm.ErrRefused, 9) // a timeout is not a success
-	a = must[fencing.Attempt](l, fencing.FenceStart{Request: "g", Now: epochStart, Node: "n3", Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
+	a = must[fencing.Attempt](l, fencing.FenceStart{Request: "g", Now: epochStart, Node: "n3",
+		Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
 	l.apply(fencing.FenceEnd{Now: epochStart, Attempt: a.ID, Outcome: fencing.OK})
 	proof.Evidence.Attempt = a.ID
 	must[fencing.Record](l, proof)
@@ -365,7 +380,8 @@ func TestSettings(t *testing.T) {
 	if f := must[uint32](l, settings.Activate{Format: 2}); f != 2 {
 		t.Fatalf("format %d", f)
 	}
-	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
+	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t",
+		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
 	l.refused(members.AddNode{Request: "r", Now: epochStart, Token: "t", Proof: sum("s"), Node: newNode("old", 1)}, fsm.ErrRefused, 9)
 	if a, low := l.c.Formats([]string{"n1", "stranger"}); a != 2 || low != 1 {
 		t.Fatalf("formats %d %d", a, low)
@@ -376,8 +392,10 @@ func TestSettings(t *testing.T) {
 func TestReadGivesCopies(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
-	must[storage.Target](l, storage.TargetCreate{Request: "t", IQN: "iqn.2026-01.org.x:a", ACL: storage.ACL{CIDRs: []string{"10.0.0.0/8"}}})
-	must[storage.Mapped](l, storage.LunCreateVolume{Request: "l", Volume: newVolume(t, "v", 1, "n1"), Target: "iqn.2026-01.org.x:a", Number: 1})
+	must[storage.Target](l,
+		storage.TargetCreate{Request: "t", IQN: "iqn.2026-01.org.x:a", ACL: storage.ACL{CIDRs: []string{"10.0.0.0/8"}}})
+	must[storage.Mapped](l, storage.LunCreateVolume{Request: "l",
+		Volume: newVolume(t, "v", 1, "n1"), Target: "iqn.2026-01.org.x:a", Number: 1})
 	before := hash(t, l.c)
 	l.c.Read(func(v machines.View) {
 		if v.Index != l.n {
@@ -433,8 +451,10 @@ func TestARemovedNodeMayStillRun(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	r := l.join("n2")
-	ev := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: r.Incarnation, BootID: r.BootID, Reason: "lease lost"})
-	if res := l.apply(fencing.Fenced{Now: epochStart, Node: "n2", Epoch: ev.Epoch, Evidence: fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}}); res.Err != nil {
+	ev := must[members.Eviction](l,
+		members.Evict{Now: epochStart, Node: "n2", Incarnation: r.Incarnation, BootID: r.BootID, Reason: "lease lost"})
+	if res := l.apply(fencing.Fenced{Now: epochStart, Node: "n2",
+		Epoch: ev.Epoch, Evidence: fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}}); res.Err != nil {
 		t.Fatal(res.Err)
 	}
 	if res := l.apply(members.Remove{Node: "n2"}); res.Err != nil {
@@ -445,7 +465,8 @@ func TestARemovedNodeMayStillRun(t *testing.T) {
 	if tomb.EvictEpoch != ev.Epoch || tomb.InitiatorName != newNode("n2", 1).InitiatorName {
 		t.Errorf("%+v", tomb)
 	}
-	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "again", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
+	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "again",
+		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
 	add := members.AddNode{Request: "again", Now: epochStart, Token: "again", Proof: sum("s"), Node: newNode("n2", 1)}
 	l.refused(add, fsm.ErrRefused, 9)
 	add.Clean = "nothing is left"

@@ -64,11 +64,13 @@ func (s *script) twoNodes(me *members.Machine) {
 	s.t.Helper()
 	sum := strings.Repeat("ab", 32)
 	node := func(n string) members.NewNode {
-		return members.NewNode{Name: n, BootID: "b", Format: 1, InitiatorName: "iqn.2026-01.test:" + n, Roles: members.Roles{Host: true},
+		return members.NewNode{Name: n, BootID: "b", Format: 1, InitiatorName: "iqn.2026-01.test:" + n,
+			Roles:     members.Roles{Host: true},
 			Addresses: members.Addresses{Raft: n + ":1"}}
 	}
 	s.must(me, members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: node("n1")})
-	s.must(me, members.TokenCreate{Now: s.now, ID: "t", SHA256: sum, Expires: s.now.Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true}})
+	s.must(me, members.TokenCreate{Now: s.now, ID: "t", SHA256: sum, Expires: s.now.Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Host: true}})
 	s.must(me, members.AddNode{Request: "r", Now: s.now, Token: "t", Proof: sum, Node: node("n2")})
 	s.must(me, members.Admit{Now: s.now, Node: "n2", BootID: "b"})
 }

@@ -19,7 +19,8 @@ func TestPortals(t *testing.T) {
 	for _, a := range []string{"127.0.0.9:3260", "[fd00::1]:3260", "127.0.0.8:3261", "0.0.0.0:4000"} {
 		must[members.Record](l, add(a))
 	}
-	if got := l.member("n2"); !slices.Equal(got.Portals, []string{"0.0.0.0:4000", "127.0.0.8:3261", "127.0.0.9:3260", "[fd00::1]:3260"}) || got.Changed != was.Changed {
+	if got := l.member("n2"); !slices.Equal(got.Portals,
+		[]string{"0.0.0.0:4000", "127.0.0.8:3261", "127.0.0.9:3260", "[fd00::1]:3260"}) || got.Changed != was.Changed {
 		t.Fatalf("%+v", got)
 	}
 	before := hash(t, l.c)
@@ -29,10 +30,10 @@ func TestPortals(t *testing.T) {
 		exit int
 		text string
 	}{
-		{add("127.0.0.9:3260"), fsm.ErrExists, 4, "was added before"},
-		{add("127.0.0.1:3260"), fsm.ErrExists, 4, "in the file"},
+		{add("127.0.0.9:3260"), fsm.ErrExists, 4, "was added earlier"},
+		{add("127.0.0.1:3260"), fsm.ErrExists, 4, "configuration file"},
 		{add("0.0.0.0:3261"), fsm.ErrConflict, 4, "127.0.0.8:3261"},
-		{add("[::]:3260"), fsm.ErrConflict, 4, "excludes it"},
+		{add("[::]:3260"), fsm.ErrConflict, 4, "conflicts with portal"},
 		{add("10.0.0.1:4000"), fsm.ErrConflict, 4, "0.0.0.0:4000"},
 		{add("10.0.0.1:7001"), fsm.ErrRefused, 9, "raft address"},
 		{members.PortalAdd{Node: "n9", Address: "10.0.0.1:1"}, fsm.ErrNotFound, 3, "no such node"},
@@ -72,7 +73,8 @@ func TestPortals(t *testing.T) {
 
 func TestCanonicalPortal(t *testing.T) {
 	t.Parallel()
-	for in, want := range map[string]string{"10.0.0.1:3260": "10.0.0.1:3260", "[FD00:0::1]:3260": "[fd00::1]:3260", "[::ffff:10.0.0.1]:3260": "10.0.0.1:3260", "[::]:1": "[::]:1"} {
+	for in, want := range map[string]string{"10.0.0.1:3260": "10.0.0.1:3260", "[FD00:0::1]:3260": "[fd00::1]:3260",
+		"[::ffff:10.0.0.1]:3260": "10.0.0.1:3260", "[::]:1": "[::]:1"} {
 		got, err := members.CanonicalPortal(in)
 		if err != nil || got != want {
 			t.Errorf("%q: %q, %v", in, got, err)
@@ -81,7 +83,9 @@ func TestCanonicalPortal(t *testing.T) {
 			t.Errorf("%q: only the one form is recorded: %v", in, c.Validate())
 		}
 	}
-	for _, in := range []string{"", "10.0.0.1", "host:3260", ":3260", "10.0.0.1:0", "10.0.0.1:70000", "[fe80::1%eth0]:3260", "224.0.0.1:3260", "[ff02::1]:3260", "255.255.255.255:3260", "999.0.0.1:3260", "fd00::1:3260"} {
+	for _, in := range []string{"", "10.0.0.1", "host:3260", ":3260", "10.0.0.1:0", "10.0.0.1:70000",
+		"[fe80::1%eth0]:3260", "224.0.0.1:3260", "[ff02::1]:3260", "255.255.255.255:3260", "999.0.0.1:3260",
+		"fd00::1:3260"} {
 		if got, err := members.CanonicalPortal(in); err == nil {
 			t.Errorf("%q became %q", in, got)
 		}
@@ -102,10 +106,11 @@ func TestPortalTakeover(t *testing.T) {
 	l.refused(over("n1", "192.0.2.9", members.TakeoverServe), fsm.ErrRefused, 9) // n2's
 	l.refused(over("n9", "192.0.2.7", members.TakeoverServe), fsm.ErrNotFound, 3)
 	loop := over("n2", "127.0.0.1", "serve")
-	if err := loop.Validate(); err == nil || !strings.Contains(err.Error(), "no other host reaches it") {
+	if err := loop.Validate(); err == nil || !strings.Contains(err.Error(), "cannot reach a loopback address") {
 		t.Errorf("an address of the machine alone: %v", err)
 	}
-	for _, bad := range []members.PortalTakeover{over("n2", "127.0.0.1", "rst"), over("n2", "fd00::1", "rst"), over("n2", "192.0.2.7", "always"), over("n2", "192.0.2.7:1", "rst"), over("n2", "0.0.0.0", "rst")} {
+	for _, bad := range []members.PortalTakeover{over("n2", "127.0.0.1", "rst"), over("n2", "fd00::1", "rst"),
+		over("n2", "192.0.2.7", "always"), over("n2", "192.0.2.7:1", "rst"), over("n2", "0.0.0.0", "rst")} {
 		if bad.Validate() == nil {
 			t.Errorf("%+v is taken", bad)
 		}

@@ -135,7 +135,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	}
 	var secret *members.Secret
 	if r.IntN(2) == 0 {
-		secret = &members.Secret{Incarnation: inc + uint64(r.IntN(3)/2), Sealed: bytes.Repeat([]byte{byte(i)}, 29), Key: "0123456789abcdef"}
+		secret = &members.Secret{Incarnation: inc + uint64(r.IntN(3)/2), Sealed: bytes.Repeat([]byte{byte(i)}, 29),
+			Key: "0123456789abcdef"}
 	}
 	inSpace := lockspace.Member{Node: node, Incarnation: max(1, inc), Space: "fs" + string("12"[r.IntN(2)])}
 	var change uint64
@@ -152,7 +153,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 81:
 		return members.SetKey{Node: node, Incarnation: inc, Key: sum(req)}
 	case 80:
-		return storage.VolumeAges{Node: cfg.Primary, Volumes: []storage.CopiesAges{{UUID: cfg.UUID, Epoch: cfg.Epoch, Ages: map[string]uint64{node: volEpoch}}}}
+		return storage.VolumeAges{Node: cfg.Primary,
+			Volumes: []storage.CopiesAges{{UUID: cfg.UUID, Epoch: cfg.Epoch, Ages: map[string]uint64{node: volEpoch}}}}
 	case 79:
 		return lockspace.Replayed{Member: inSpace, Journal: int(seed), Now: now, Done: seed > 1}
 	case 71, 72, 73:
@@ -182,9 +184,11 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 		if r.IntN(2) == 0 {
 			return storage.ReplicasFound{Request: req, UUID: cfg.UUID, Epoch: volEpoch, Members: []string{node}, Above: inc}
 		}
-		return storage.VolumeForce{Request: req, UUID: cfg.UUID, Epoch: volEpoch, Node: node, Lineage: "l-" + req, Operator: "op", Reason: "lost", Now: now}
+		return storage.VolumeForce{Request: req, UUID: cfg.UUID, Epoch: volEpoch, Node: node, Lineage: "l-" + req,
+			Operator: "op", Reason: "lost", Now: now}
 	case 70:
-		return storage.WorkerSet{Node: node, Incarnation: 1 + inc, Control: 1 + uint64(seed)/3, Seq: uint64(i) + 1, Worker: []string{"", "w1", "w2"}[r.IntN(3)]}
+		return storage.WorkerSet{Node: node, Incarnation: 1 + inc, Control: 1 + uint64(seed)/3, Seq: uint64(i) + 1,
+			Worker: []string{"", "w1", "w2"}[r.IntN(3)]}
 	case 60, 61:
 		return members.SecretSet{Node: node, Secret: secret}
 	case 62:
@@ -196,8 +200,10 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 58:
 		return members.PortalRemove{Node: node, Address: fmt.Sprintf("127.0.0.%d:3260", 1+r.IntN(3))}
 	case 50, 51, 52, 53, 54:
-		q := targetpr.Request{Kind: targetpr.KindOut, SA: []int{scsi.SARegisterAndIgnoreKey, scsi.SAReserve, scsi.SAPreemptAndAbort}[r.IntN(3)], Type: scsi.PRWriteExclusiveRegOnly,
-			Nexus: targetpr.Nexus{ID: scsi.TransportID{Name: newNode(node, 1).InitiatorName}, Port: 1}, Param: &scsi.PROut{Key: 1, NewKey: 1}}
+		q := targetpr.Request{Kind: targetpr.KindOut, SA: []int{scsi.SARegisterAndIgnoreKey, scsi.SAReserve,
+			scsi.SAPreemptAndAbort}[r.IntN(3)], Type: scsi.PRWriteExclusiveRegOnly,
+			Nexus: targetpr.Nexus{ID: scsi.TransportID{Name: newNode(node, 1).InitiatorName}, Port: 1},
+			Param: &scsi.PROut{Key: 1, NewKey: 1}}
 		if r.IntN(4) == 0 {
 			q = targetpr.Request{Kind: targetpr.KindReserve, Nexus: q.Nexus}
 		}
@@ -205,7 +211,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 55:
 		return pr.Barrier{Node: "n1", Worker: tok, Seq: uint64(i), Volume: vol.Config.UUID, Epoch: max(1, volEpoch)}
 	case 46:
-		return fencing.DeviceSet{Device: fencing.Device{Name: tok, Agent: "fence_dummy", Actions: []string{"off"}, Params: map[string]string{"a": req}}, Version: version}
+		return fencing.DeviceSet{Device: fencing.Device{Name: tok, Agent: "fence_dummy",
+			Actions: []string{"off"}, Params: map[string]string{"a": req}}, Version: version}
 	case 47:
 		return fencing.DeviceDelete{Name: tok}
 	case 48:
@@ -222,7 +229,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 0, 1:
 		return members.Bootstrap{Cluster: "c1", UUID: clusterUUID, Node: newNode("n1", 1)}
 	case 2, 3:
-		return members.TokenCreate{Now: now, ID: tok, SHA256: sum("s"), Expires: now.Add(time.Hour), Uses: int(seed), Roles: members.Roles{Storage: true, Voter: true}}
+		return members.TokenCreate{Now: now, ID: tok, SHA256: sum("s"), Expires: now.Add(time.Hour), Uses: int(seed),
+			Roles: members.Roles{Storage: true, Voter: true}}
 	case 4:
 		return members.TokenRevoke{ID: tok}
 	case 5, 6, 7:
@@ -231,7 +239,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 		if secret != nil {
 			secret.Incarnation = inc + 1
 		}
-		return members.Admit{Now: now, Node: node, From: inc, BootID: boot, Clean: []string{"", "nothing left"}[r.IntN(2)], Secret: secret}
+		return members.Admit{Now: now, Node: node, From: inc, BootID: boot,
+			Clean: []string{"", "nothing left"}[r.IntN(2)], Secret: secret}
 	case 11, 12:
 		return members.Evict{Now: now, Node: node, Incarnation: inc, BootID: boot, Reason: "lease lost", By: "n1"}
 	case 13:
@@ -239,13 +248,15 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 14:
 		return members.Remove{Node: node}
 	case 15:
-		return members.SetAddresses{Node: node, Addresses: members.Addresses{Raft: "127.0.0.1:7002"}, InitiatorName: "iqn.2026-01.org.blockhouse:" + boot}
+		return members.SetAddresses{Node: node, Addresses: members.Addresses{Raft: "127.0.0.1:7002"},
+			InitiatorName: "iqn.2026-01.org.blockhouse:" + boot}
 	case 28, 29, 30:
 		return storage.LunCreateVolume{Request: req, Volume: vol, Target: iqn, Number: storage.NextFree}
 	case 31, 32:
 		return storage.TargetCreate{Request: req, IQN: iqn, ACL: acl}
 	case 33:
-		return fencing.FenceStart{Request: req, Now: now, Node: node, Epoch: epoch, Method: fencing.Agent, Executor: "n9", Deadline: now.Add(time.Minute)}
+		return fencing.FenceStart{Request: req, Now: now, Node: node, Epoch: epoch, Method: fencing.Agent, Executor: "n9",
+			Deadline: now.Add(time.Minute)}
 	case 38, 39:
 		gone := fsm.Command(storage.VolumeRemove{UUID: vol.Config.UUID})
 		c.Read(func(v machines.View) {
@@ -278,14 +289,17 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 16:
 		return members.ReportFormat{Node: node, Format: uint32(seed)}
 	case 17:
-		return fencing.FenceStart{Request: req, Now: now, Node: node, Epoch: epoch, Method: fencing.Agent, Executor: "n9", Deadline: now.Add(time.Minute)}
+		return fencing.FenceStart{Request: req, Now: now, Node: node, Epoch: epoch, Method: fencing.Agent, Executor: "n9",
+			Deadline: now.Add(time.Minute)}
 	case 18:
 		if seed == 1 {
 			attempt = inc
 		}
-		return fencing.FenceEnd{Now: now, Attempt: attempt, Outcome: []fencing.Outcome{fencing.OK, fencing.Failed, fencing.Abandoned}[r.IntN(3)], Output: "out"}
+		return fencing.FenceEnd{Now: now, Attempt: attempt,
+			Outcome: []fencing.Outcome{fencing.OK, fencing.Failed, fencing.Abandoned}[r.IntN(3)], Output: "out"}
 	case 19:
-		return fencing.Fenced{Now: now, Node: node, Epoch: epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}}
+		return fencing.Fenced{Now: now, Node: node, Epoch: epoch,
+			Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset"}}
 	case 20:
 		return storage.VolumeCreate{Request: req, Volume: vol}
 	case 21:
@@ -574,7 +588,8 @@ func check(t *rapid.T, c *machines.Cluster) {
 		st := v.Storage.State()
 		for _, x := range st.ListVolumes() {
 			c := &x.Config
-			if !c.InSync(c.Primary) || c.Preferred != "" && !x.Shown(c.Preferred) || slices.ContainsFunc(c.Others, func(o replica.Other) bool { return c.InSync(o.Node) || o.Since > c.Epoch }) {
+			if !c.InSync(c.Primary) || c.Preferred != "" && !x.Shown(c.Preferred) || slices.ContainsFunc(c.Others,
+				func(o replica.Other) bool { return c.InSync(o.Node) || o.Since > c.Epoch }) {
 				t.Fatalf("volume %+v", x)
 			}
 			if x.Reaches() && len(c.Members()) != 1 { // it can move between nodes but never gets a second replica
@@ -603,7 +618,8 @@ func check(t *rapid.T, c *machines.Cluster) {
 				t.Fatalf("reservations of volume %s, which is gone", id)
 			}
 			for _, r := range s.List() {
-				if r.Status == members.Fenced && slices.ContainsFunc(x.Registrations, func(g targetpr.Registration) bool { return g.ID.Name == r.InitiatorName && x.Changed < r.Changed }) {
+				if r.Status == members.Fenced && slices.ContainsFunc(x.Registrations,
+					func(g targetpr.Registration) bool { return g.ID.Name == r.InitiatorName && x.Changed < r.Changed }) {
 					t.Fatalf("%s is fenced and still registered on %s", r.Name, id)
 				}
 			}

@@ -22,8 +22,10 @@ func TestSecretPerIncarnation(t *testing.T) {
 	die := func(boot string) {
 		t.Helper()
 		r := l.member("n2")
-		ev := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: r.Incarnation, BootID: r.BootID, Reason: "lease lost", By: "n1"})
-		must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2", Epoch: ev.Epoch, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: boot, Output: "booted anew"}})
+		ev := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2",
+			Incarnation: r.Incarnation, BootID: r.BootID, Reason: "lease lost", By: "n1"})
+		must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2",
+			Epoch: ev.Epoch, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: boot, Output: "booted anew"}})
 	}
 	admit := func(from uint64, boot string, s *members.Secret) members.Admit {
 		return members.Admit{Now: epochStart.Add(time.Minute), Node: "n2", From: from, BootID: boot, Secret: s}
@@ -39,7 +41,8 @@ func TestSecretPerIncarnation(t *testing.T) {
 
 	die("b3")
 	before := hash(t, l.c)
-	for name, s := range map[string]*members.Secret{"none": nil, "of the old incarnation": secret(2, 2), "of a later one": secret(4, 2), "the old one again": secret(3, 1)} {
+	for name, s := range map[string]*members.Secret{"none": nil, "of the old incarnation": secret(2, 2),
+		"of a later one": secret(4, 2), "the old one again": secret(3, 1)} {
 		if r := l.apply(admit(2, "b3", s)); r.Err == nil {
 			t.Fatalf("admitted with a secret that is %s", name)
 		}
@@ -65,7 +68,8 @@ func TestSecretPerIncarnation(t *testing.T) {
 	if r := l.apply(members.SecretsForAll{On: true}); r.Err != nil {
 		t.Fatal(r.Err)
 	}
-	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t3", SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
+	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t3",
+		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
 	must[members.Record](l, members.AddNode{Request: "add-n3", Now: epochStart, Token: "t3", Proof: sum("s"), Node: newNode("n3", 1)})
 	l.refused(members.Admit{Now: epochStart, Node: "n3", BootID: "boot-n3"}, fsm.ErrConflict, 4)
 	must[members.Record](l, members.Admit{Now: epochStart, Node: "n3", BootID: "boot-n3", Secret: secret(1, 5)})

@@ -11,7 +11,9 @@ import (
 )
 
 func mounting(device string) service.Spec {
-	return service.Spec{Name: "db", Resources: []service.Resource{{Type: "fs", Name: "fs", Params: map[string]string{"device": device, "directory": "/srv"}}}}
+	return service.Spec{Name: "db",
+		Resources: []service.Resource{{Type: "fs", Name: "fs",
+			Params: map[string]string{"device": device, "directory": "/srv"}}}}
 }
 
 func (l *log) edit(request string, spec service.Spec) error {
@@ -28,7 +30,8 @@ func TestAnEditIsPendingUntilTheOwnerAppliesIt(t *testing.T) {
 	if err := l.edit("2", newService("db")); !errors.Is(err, fsm.ErrRefused) {
 		t.Errorf("a second edit while the first is pending: %v", err)
 	}
-	report := service.Report{Name: "db", Seq: 1, Node: "n2", Incarnation: 1, Phase: service.Started, Now: epochStart, Applied: l.service("db").Version}
+	report := service.Report{Name: "db", Seq: 1, Node: "n2", Incarnation: 1, Phase: service.Started, Now: epochStart,
+		Applied: l.service("db").Version}
 	l.apply(report)
 	if err := l.edit("3", newService("db")); err != nil {
 		t.Fatalf("an edit after the first was applied: %v", err)
@@ -49,7 +52,8 @@ func TestAnEditCannotCreateACycle(t *testing.T) {
 	must[service.Service](l, service.Define{Request: "c", Spec: cache})
 	must[service.Service](l, service.Define{Request: "w", Spec: web})
 	var e *fsm.Error
-	if err := l.edit("1", db); !errors.As(err, &e) || e.Why != "it would wait for itself: db depends on web depends on cache depends on db" {
+	if err := l.edit("1", db); !errors.As(err, &e) ||
+		e.Why != "circular dependency: db depends on web depends on cache depends on db" {
 		t.Errorf("got %v", err)
 	}
 	if err := l.apply(service.Remove{Name: "cache"}).Err; !errors.Is(err, fsm.ErrRefused) {

@@ -14,7 +14,8 @@ import (
 )
 
 func newService(name string) service.Spec {
-	return service.Spec{Name: name, Resources: []service.Resource{{Type: "ip", Name: "address", Params: map[string]string{"address": "192.0.2.50/24"}}}}
+	return service.Spec{Name: name, Resources: []service.Resource{{Type: "ip", Name: "address",
+		Params: map[string]string{"address": "192.0.2.50/24"}}}}
 }
 
 func (l *log) service(name string) (s *service.Service) {
@@ -72,7 +73,8 @@ func TestAServiceHasOneOwner(t *testing.T) {
 		t.Fatalf("after it has stopped: %+v", s)
 	}
 	l.refused(service.Place{Name: "db", Seq: 0, Node: "n1", Incarnation: 1, Now: epochStart}, fsm.ErrConflict, 4) // an old plan
-	if s := must[service.Service](l, service.Place{Name: "db", Seq: 1, Node: "n1", Incarnation: 1, Now: epochStart}); s.Owner.Seq != 2 || s.To != "" {
+	if s := must[service.Service](l,
+		service.Place{Name: "db", Seq: 1, Node: "n1", Incarnation: 1, Now: epochStart}); s.Owner.Seq != 2 || s.To != "" {
 		t.Fatalf("placed: %+v", s)
 	}
 	say(1, 1, "n2", service.Stopped) // repeated
@@ -112,7 +114,8 @@ func TestAFenceEndsAnOwnership(t *testing.T) {
 	// A service that could not be stopped may outlive the lease too. Only power fencing or an
 	// operator can then end the ownership.
 	l = owned(t)
-	l.apply(service.Report{Name: "db", Seq: 1, Node: "n2", Incarnation: 1, Phase: service.Stuck, Now: epochStart, Failure: &service.Failure{During: service.Stuck, Why: "a process does not end"}})
+	l.apply(service.Report{Name: "db", Seq: 1, Node: "n2", Incarnation: 1, Phase: service.Stuck, Now: epochStart,
+		Failure: &service.Failure{During: service.Stuck, Why: "a process does not end"}})
 	word := service.Release{Name: "db", Seq: 1, By: "op", Reason: "the machine is on the scrap heap"}
 	l.refused(word, fsm.ErrRefused, 9)
 	l.lose(cut)
@@ -136,7 +139,8 @@ func TestAFenceThatDoesNotCutTheDisk(t *testing.T) {
 		l := bootstrapped(t)
 		l.join("n2")
 		s := newService("db")
-		s.Resources[0].Children = []service.Resource{{Type: "fs", Name: "fs", Params: map[string]string{"device": disk, "directory": "/srv"}}}
+		s.Resources[0].Children = []service.Resource{{Type: "fs", Name: "fs",
+			Params: map[string]string{"device": disk, "directory": "/srv"}}}
 		must[service.Service](l, service.Define{Request: "d", Spec: s})
 		must[service.Service](l, service.Place{Name: "db", Node: "n2", Incarnation: 1, Now: epochStart})
 		l.lose(fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}})
@@ -236,13 +240,13 @@ func TestWishesForServices(t *testing.T) {
 
 	for name, spoil := range map[string]func(*service.Spec){
 		"has no resources": func(s *service.Spec) { s.Resources = nil },
-		"two resources are called a": func(s *service.Spec) {
+		"resource name a is used twice": func(s *service.Spec) {
 			s.Resources = []service.Resource{{Type: "ip", Name: "a", Children: []service.Resource{{Type: "fs", Name: "a"}}}}
 		},
-		"a name has 1 to 64":  func(s *service.Spec) { s.Name = "../etc" },
-		"may run nowhere":     func(s *service.Spec) { s.Domain.Restricted = true },
-		"recovery \"reboot\"": func(s *service.Spec) { s.Recovery = "reboot" },
-		"depends on itself":   func(s *service.Spec) { s.Depend = s.Name },
+		"invalid service name":   func(s *service.Spec) { s.Name = "../etc" },
+		"cannot run on any node": func(s *service.Spec) { s.Domain.Restricted = true },
+		"recovery \"reboot\"":    func(s *service.Spec) { s.Recovery = "reboot" },
+		"depends on itself":      func(s *service.Spec) { s.Depend = s.Name },
 	} {
 		bad := service.Define{Request: "bad", Spec: newService("bad")}
 		spoil(&bad.Spec)

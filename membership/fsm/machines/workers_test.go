@@ -39,13 +39,15 @@ func TestWhichFenceEndsWorkers(t *testing.T) {
 		must[storage.Worker](l, storage.WorkerSet{Node: "n2", Incarnation: 1, Control: 1, Seq: 1, Worker: "w"})
 		if tc.actions != nil {
 			do(fencing.DeviceSet{Device: fencing.Device{Name: "d", Agent: "fence_x", Actions: tc.actions}})
-			do(fencing.WaysSet{Ways: fencing.Ways{Node: "n2", Ways: []fencing.Way{{Name: "w", Uses: []fencing.Use{{Device: "d", Action: "off"}}}}}})
+			do(fencing.WaysSet{Ways: fencing.Ways{Node: "n2",
+				Ways: []fencing.Way{{Name: "w", Uses: []fencing.Use{{Device: "d", Action: "off"}}}}}})
 		}
 		do(members.Evict{Now: now, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "lost", By: "n1"})
 		var epoch uint64
 		l.c.Read(func(v machines.View) { epoch = v.Fencing.OpenFences()[0].Epoch })
 		if tc.actions != nil {
-			a := must[fencing.Attempt](l, fencing.FenceStart{Request: "r", Now: now, Node: "n2", Epoch: epoch, Method: fencing.Agent, Device: "w", Executor: "n1", Deadline: now.Add(time.Minute)})
+			a := must[fencing.Attempt](l, fencing.FenceStart{Request: "r", Now: now, Node: "n2",
+				Epoch: epoch, Method: fencing.Agent, Device: "w", Executor: "n1", Deadline: now.Add(time.Minute)})
 			do(fencing.FenceEnd{Now: now, Attempt: a.ID, Outcome: fencing.OK})
 			tc.ev.Attempt = a.ID
 		}

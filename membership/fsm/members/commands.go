@@ -227,12 +227,12 @@ func (*Machine) Kinds() []fsm.Kind {
 // label, because it appears in certificates, lock tables and file names.
 func ValidName(s string) error {
 	if s == "" || len(s) > 63 {
-		return fmt.Errorf("name %q: 1 to 63 characters are needed", s)
+		return fmt.Errorf("name %q: must be 1 to 63 characters long", s)
 	}
 	for i, c := range s {
 		ok := c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || (c == '-' || c == '_' || c == '.') && i > 0
 		if !ok {
-			return fmt.Errorf("name %q: use a-z, 0-9, and after the first character also '-', '_' and '.'", s)
+			return fmt.Errorf("name %q: must consist of a-z, 0-9, '-', '_' and '.', and start with a letter or digit", s)
 		}
 	}
 	return nil
@@ -241,7 +241,7 @@ func ValidName(s string) error {
 func validHostPort(what, a string) error {
 	h, p, err := net.SplitHostPort(a)
 	if err != nil || h == "" || p == "" || p == "0" {
-		return fmt.Errorf("%s address %q: host:port is needed", what, a)
+		return fmt.Errorf("invalid %s address %q: must be HOST:PORT", what, a)
 	}
 	return nil
 }
@@ -285,7 +285,7 @@ func (n NewNode) Validate() error {
 		return err
 	}
 	if n.BootID == "" {
-		return fmt.Errorf("node %s: boot id is missing", n.Name)
+		return fmt.Errorf("node %s: boot ID is missing", n.Name)
 	}
 	if n.Format == 0 {
 		return fmt.Errorf("node %s: cluster format is missing", n.Name)
@@ -299,14 +299,14 @@ func (c *Bootstrap) Validate() error {
 		return err
 	}
 	if len(c.UUID) != 36 || c.UUID != strings.ToLower(c.UUID) {
-		return fmt.Errorf("cluster uuid %q: lower-case RFC 9562 text is needed", c.UUID)
+		return fmt.Errorf("invalid cluster UUID %q: must be in lowercase RFC 9562 format", c.UUID)
 	}
 	return c.Node.Validate()
 }
 
 func validSum(s string) error {
 	if b, err := hex.DecodeString(s); err != nil || len(b) != 32 || s != strings.ToLower(s) {
-		return fmt.Errorf("hash %q: 64 lower-case hex digits are needed", s)
+		return fmt.Errorf("invalid hash %q: must be 64 lowercase hexadecimal digits", s)
 	}
 	return nil
 }
@@ -314,13 +314,13 @@ func validSum(s string) error {
 // Validate implements fsm.Validator.
 func (c *TokenCreate) Validate() error {
 	if c.ID == "" {
-		return fmt.Errorf("token id is missing")
+		return fmt.Errorf("token ID is missing")
 	}
 	if c.Uses == 0 || c.Uses < -1 {
-		return fmt.Errorf("token %s: uses %d; give 1 or more, or -1 for unlimited", c.ID, c.Uses)
+		return fmt.Errorf("token %s: invalid number of uses %d: must be 1 or more, or -1 for unlimited", c.ID, c.Uses)
 	}
 	if c.Now.IsZero() || !c.Expires.After(c.Now) {
-		return fmt.Errorf("token %s: expiry is not after its creation", c.ID)
+		return fmt.Errorf("token %s: the expiry must be after the creation time", c.ID)
 	}
 	return validSum(c.SHA256)
 }
@@ -328,7 +328,7 @@ func (c *TokenCreate) Validate() error {
 // Validate implements fsm.Validator.
 func (c *AddNode) Validate() error {
 	if c.Request == "" {
-		return fmt.Errorf("add node %s: request id is missing", c.Node.Name)
+		return fmt.Errorf("add node %s: request ID is missing", c.Node.Name)
 	}
 	if c.Now.IsZero() {
 		return fmt.Errorf("add node %s: time is missing", c.Node.Name)
@@ -347,7 +347,7 @@ func (c *AddNode) Validate() error {
 // Validate implements fsm.Validator.
 func (c *Admit) Validate() error {
 	if c.BootID == "" {
-		return fmt.Errorf("admit %s: boot id is missing", c.Node)
+		return fmt.Errorf("admit %s: boot ID is missing", c.Node)
 	}
 	if c.Secret != nil {
 		return c.Secret.validate(c.Node)
@@ -358,7 +358,7 @@ func (c *Admit) Validate() error {
 // Validate implements fsm.Validator.
 func (c *Evict) Validate() error {
 	if c.BootID == "" || c.Reason == "" || c.Now.IsZero() {
-		return fmt.Errorf("evict %s: boot id, reason and time are needed", c.Node)
+		return fmt.Errorf("evict %s: boot ID, reason and time are required", c.Node)
 	}
 	return nil
 }
@@ -369,7 +369,7 @@ func (c *SetAddresses) Validate() error { return c.Addresses.Validate() }
 // Validate implements fsm.Validator.
 func (c *ReportFormat) Validate() error {
 	if c.Format == 0 {
-		return fmt.Errorf("report format of %s: 0", c.Node)
+		return fmt.Errorf("report cluster format of %s: the format must not be 0", c.Node)
 	}
 	return nil
 }

@@ -61,10 +61,11 @@ func (n named) NodeChanged(index uint64, e fsm.NodeEvent) {
 
 func (n named) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	if in := n.locks.Of(node); step == fsm.NodeLeaves && len(in) > 0 {
-		return fmt.Sprintf("it is in the lockspaces %v", in), "unmount their filesystems first"
+		return fmt.Sprintf("the node is a member of the lockspaces %v", in),
+			"unmount the filesystems of those lockspaces first"
 	}
 	if vols := n.users.NodeUsers(node); step == fsm.NodeGoes && len(vols) > 0 {
-		return fmt.Sprintf("it holds copies of the volumes %v", vols), "remove or move them first"
+		return fmt.Sprintf("the node holds replicas of the volumes %v", vols), "remove or move those replicas first"
 	}
 	return "", ""
 }

@@ -64,14 +64,15 @@ func (m *Machine) judgeMachine(c *AddNode) error {
 	}
 	evicted := c.Clean == "" && !mutation.Off(mutation.AdmitByKernel) // without proof, the kernel may be an evicted one
 	escaped := func(node string) error {
-		return refuse(fsm.KindRefused, "reboot it, or unmount its filesystems and log out of all targets, and join again",
-			"it still runs the kernel that was evicted as node %s", strings.SplitN(node, replaced, 2)[0])
+		return refuse(fsm.KindRefused,
+			"reboot the node, or unmount its filesystems and log out of all targets; then join again",
+			"the machine has not rebooted since it was evicted as node %s", strings.SplitN(node, replaced, 2)[0])
 	}
 
 	for _, r := range m.s.List() {
 		if sameInitiator(r.InitiatorName, c.Node.InitiatorName) {
 			return refuse(fsm.KindExists, nextInitiator,
-				"initiator name %s is that of node %s, %s, for targets: a fence of one would cut the other",
+				"initiator name %s is equivalent to that of node %s (%s), so fencing one node would also block the other",
 				c.Node.InitiatorName, r.Name, r.InitiatorName)
 		}
 		if evicted && (r.Status == Evicted || r.Status == Fenced) && r.BootID == c.Node.BootID {
@@ -134,31 +135,35 @@ func (m *Machine) judge(c *AddNode) (*Record, error) {
 	case !c.Now.Before(t.Expires):
 		return refuse(fsm.KindDenied, again, "token %s expired at %s", c.Token, t.Expires.Format(time.RFC3339))
 	case sum(t.SHA256) == c.Proof: // the token was stored in the old, unhashed form
-		return refuse(fsm.KindDenied, again, "token %s was made before clusteradm upgrade run, and is void since", c.Token)
+		return refuse(fsm.KindDenied, again,
+			"token %s is no longer valid, because it was created before clusteradm upgrade run", c.Token)
 	case subtle.ConstantTimeCompare([]byte(t.SHA256), []byte(c.Proof)) != 1:
-		return refuse(fsm.KindDenied, again, "the secret of token %s is wrong", c.Token)
+		return refuse(fsm.KindDenied, again, "invalid secret for token %s", c.Token)
 	}
 	if extra := c.Node.Roles.without(t.Roles).Names(); len(extra) > 0 {
 		return refuse(fsm.KindDenied,
-			"run clusteradm token create --roles "+strings.Join(c.Node.Roles.Names(), ",")+" on a member, or change [roles] in the new node's clusterd.toml",
-			"token %s is for the roles %s; the node also wants %s", c.Token,
+			"run clusteradm token create --roles "+strings.Join(c.Node.Roles.Names(), ",")+
+				" on a member, or change [roles] in the new node's clusterd.toml",
+			"token %s allows the roles %s, but the node also requests %s", c.Token,
 			strings.Join(t.Roles.Names(), ", "), strings.Join(extra, ", "))
 	}
 
 	if known != nil {
-		return refuse(fsm.KindExists, "join under another name, or run clusteradm node remove "+c.Node.Name+" on a member first",
-			"a node of this name is %s", known.Status)
+		return refuse(fsm.KindExists,
+			"join under another name, or run clusteradm node remove "+c.Node.Name+" on a member first",
+			"a node with this name already exists (status: %s)", known.Status)
 	}
 	if f := m.config.Format(); c.Node.Format < f {
-		return refuse(fsm.KindRefused, "upgrade clusterd on it first",
-			"its clusterd knows cluster formats up to %d, the cluster runs %d", c.Node.Format, f)
+		return refuse(fsm.KindRefused, "upgrade clusterd on that node first",
+			"the node's clusterd supports cluster formats up to %d, but the cluster uses format %d", c.Node.Format, f)
 	}
 	if err := m.uniqueInitiator(opJoin, c.Node.Name, c.Node.InitiatorName); err != nil {
 		return nil, err
 	}
 	if old := m.s.Removed[c.Node.Name]; old != nil && old.BootID == c.Node.BootID && c.Clean == "" {
-		return refuse(fsm.KindRefused, "reboot it, or unmount its filesystems and log out of all targets, and join again",
-			"it still runs the kernel that was evicted before the node was removed")
+		return refuse(fsm.KindRefused,
+			"reboot the node, or unmount its filesystems and log out of all targets; then join again",
+			"the machine was evicted before the node was removed, and has not rebooted since")
 	}
 	return nil, nil
 }
@@ -197,7 +202,7 @@ func RolesOf(names []string) (Roles, error) {
 		case "witness":
 			r.Witness, r.Voter = true, true
 		default:
-			return r, fmt.Errorf("role %q: the roles are voter, storage, host and witness", n)
+			return r, fmt.Errorf("invalid role %q: must be voter, storage, host or witness", n)
 		}
 	}
 	return r, nil

@@ -30,14 +30,15 @@ func (SetKey) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Members, kindSetKe
 func (c *SetKey) Validate() error { return validSum(c.Key) }
 
 func (m *Machine) setKey(index uint64, c *SetKey) (any, error) {
-	const op = "note the key"
+	const op = "record the key of node"
 	r, err := m.get(op, c.Node)
 	if err != nil {
 		return nil, err
 	}
 	if !r.Active() || r.Incarnation != c.Incarnation {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
-			Why: fmt.Sprintf("it is %s in incarnation %d, not a member in %d", r.Status, r.Incarnation, c.Incarnation)}
+			Why: fmt.Sprintf("the node has status %s and incarnation %d; expected an active member with incarnation %d",
+				r.Status, r.Incarnation, c.Incarnation)}
 	}
 	if r.Key == "" {
 		r.Key, r.Changed = c.Key, index

@@ -232,7 +232,8 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 // Apply implements fsm.Machine.
 func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	if _, boot := cmd.(*Bootstrap); !boot && m.s.UUID == "" {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "apply", Why: "there is no cluster yet", Next: "run clusteradm init"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "apply", Why: "the cluster has not been initialized",
+			Next: "run clusteradm init"}
 	}
 	switch c := cmd.(type) {
 	case *Bootstrap:
@@ -252,20 +253,20 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	case *Remove:
 		return m.remove(index, c)
 	case *SetRoles:
-		return m.change("set roles", index, c.Node, func(r *Record) error {
+		return m.change("set roles of", index, c.Node, func(r *Record) error {
 			r.Roles = c.Roles
 			return nil
 		})
 	case *SetAddresses:
-		return m.change("set addresses", index, c.Node, func(r *Record) error {
-			if err := m.uniqueInitiator("set addresses", c.Node, c.InitiatorName); err != nil {
+		return m.change("set addresses of", index, c.Node, func(r *Record) error {
+			if err := m.uniqueInitiator("set addresses of", c.Node, c.InitiatorName); err != nil {
 				return err
 			}
 			r.Addresses, r.InitiatorName = c.Addresses, c.InitiatorName
 			return nil
 		})
 	case *ReportFormat:
-		r, err := m.get("report format", c.Node)
+		r, err := m.get("report cluster format of", c.Node)
 		if err != nil {
 			return nil, err
 		}
@@ -301,7 +302,8 @@ func (m *Machine) get(op, node string) (*Record, error) {
 	if r := m.s.Members[node]; r != nil {
 		return r, nil
 	}
-	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: node, Why: "no such node", Next: "run clusteradm node list"}
+	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: node, Why: "no such node",
+		Next: "run clusteradm node list"}
 }
 
 func (m *Machine) change(op string, index uint64, node string, fn func(*Record) error) (any, error) {
@@ -317,7 +319,7 @@ func (m *Machine) change(op string, index uint64, node string, fn func(*Record) 
 	return r.Clone(), nil
 }
 
-const nextInitiator = "give this node its own name in /etc/iscsi/initiatorname.iscsi (iscsi-iname makes one)"
+const nextInitiator = "give this node a unique name in /etc/iscsi/initiatorname.iscsi (iscsi-iname generates one)"
 
 func (m *Machine) uniqueInitiator(op, node, iqn string) error {
 	if iqn == "" {
@@ -327,7 +329,8 @@ func (m *Machine) uniqueInitiator(op, node, iqn string) error {
 		if r.Name != node && r.InitiatorName == iqn {
 			return &fsm.Error{
 				Kind: fsm.KindExists, Op: op, Object: node,
-				Why:  fmt.Sprintf("initiator name %s belongs to node %s: a fence of one would cut the other", iqn, r.Name),
+				Why: fmt.Sprintf("initiator name %s belongs to node %s, so fencing one node would also block the other",
+					iqn, r.Name),
 				Next: nextInitiator,
 			}
 		}
@@ -355,7 +358,7 @@ func (m *Machine) bootstrap(index uint64, c *Bootstrap) (any, error) {
 		}
 		return nil, &fsm.Error{
 			Kind: fsm.KindExists, Op: "bootstrap", Object: c.Cluster,
-			Why: fmt.Sprintf("this is already cluster %s (%s)", m.s.Name, m.s.UUID),
+			Why: fmt.Sprintf("this node already belongs to cluster %s (%s)", m.s.Name, m.s.UUID),
 		}
 	}
 	m.s.Name, m.s.UUID = c.Cluster, c.UUID
@@ -381,7 +384,8 @@ func (m *Machine) tokenCreate(c *TokenCreate) (any, error) {
 
 func (m *Machine) tokenRevoke(c *TokenRevoke) (any, error) {
 	if m.s.Tokens[c.ID] == nil {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "revoke token", Object: c.ID, Why: "no such token", Next: "run clusteradm token list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: "revoke token", Object: c.ID, Why: "no such token",
+			Next: "run clusteradm token list"}
 	}
 	delete(m.s.Tokens, c.ID)
 	return nil, nil
@@ -427,40 +431,46 @@ func (m *Machine) admit(index uint64, c *Admit) (any, error) {
 		return r.Clone(), nil // repeated command
 	}
 	if r.Incarnation != c.From {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: fmt.Sprintf("incarnation is %d, not %d", r.Incarnation, c.From)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
+			Why: fmt.Sprintf("the node's incarnation is %d, not %d", r.Incarnation, c.From)}
 	}
 	switch r.Status {
 	case Joining, Left, Fenced:
 	case Evicted:
 		if !mutation.Off(mutation.AdmitNeedsFenced) {
-			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "its eviction is not fenced yet", Next: "run clusteradm fence list"}
+			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
+				Why: "the node was evicted and has not been fenced yet", Next: "run clusteradm fence list"}
 		}
 	default:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "it is " + string(r.Status) + " in incarnation " + fmt.Sprint(r.Incarnation)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
+			Why: "the node's status is " + string(r.Status) + ", with incarnation " + fmt.Sprint(r.Incarnation)}
 	}
 	if f := m.config.Format(); c.Format != 0 && c.Format < f {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Node,
-			Why:  fmt.Sprintf("its clusterd knows cluster formats up to %d, the cluster runs %d", c.Format, f),
-			Next: "upgrade clusterd on it first",
+			Why: fmt.Sprintf("the node's clusterd supports cluster formats up to %d, but the cluster uses format %d",
+				c.Format, f),
+			Next: "upgrade clusterd on that node first",
 		}
 	}
 	if by := m.fences.HeldBy(c.Node); by != "" {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: by + " keeps it out", Next: "run clusteradm fence unfence " + c.Node}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
+			Why: by + " has blocked the node from rejoining", Next: "run clusteradm fence unfence " + c.Node}
 	}
 	open, attempts := m.fences.Pending(c.Node)
 	if open && !mutation.Off(mutation.AdmitNeedsFenced) || attempts > 0 && !mutation.Off(mutation.AdmitWaitsForAttempts) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Node,
-			Why:  fmt.Sprintf("fence open: %v, attempts still running: %d; a late one would hit the new incarnation", open, attempts),
+			Why: fmt.Sprintf("fencing is still in progress (fence open: %v, running attempts: %d), "+
+				"and a late attempt would hit the readmitted node", open, attempts),
 			Next: "run clusteradm fence list",
 		}
 	}
 	if r.Status == Fenced && r.BootID == c.BootID && c.Clean == "" && !mutation.Off(mutation.AdmitByKernel) {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: c.Node,
-			Why:  "it still runs the kernel that was evicted (boot id " + c.BootID + ")",
-			Next: "reboot it, or unmount its filesystems, stop its lockspaces and log out of all targets",
+			Why:  "the node has not rebooted since it was evicted (boot ID " + c.BootID + ")",
+			Next: "reboot the node, or unmount its filesystems, stop its lockspaces and log out of all targets",
 		}
 	}
 	secret, err := m.admitSecret(r, c)
@@ -489,14 +499,15 @@ func (m *Machine) evict(index uint64, c *Evict) (any, error) {
 	if r.Incarnation != c.Incarnation || r.BootID != c.BootID {
 		return nil, &fsm.Error{
 			Kind: fsm.KindConflict, Op: op, Object: c.Node,
-			Why: fmt.Sprintf("incarnation %d of boot %s is meant, the member is incarnation %d of boot %s", c.Incarnation, c.BootID, r.Incarnation, r.BootID),
+			Why: fmt.Sprintf("the request is for incarnation %d with boot ID %s, "+
+				"but the node has incarnation %d with boot ID %s", c.Incarnation, c.BootID, r.Incarnation, r.BootID),
 		}
 	}
 	switch r.Status {
 	case Evicted, Fenced:
 		return Eviction{Epoch: r.EvictEpoch, Already: true}, nil
 	case Left:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "it has left"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "the node has left the cluster"}
 	case Joining, Member, Leaving:
 	}
 	m.s.Epoch++
@@ -517,7 +528,8 @@ func (m *Machine) leave(index uint64, c *Leave) (any, error) {
 		return nil, err
 	}
 	if r.Incarnation != c.Incarnation {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: fmt.Sprintf("incarnation is %d, not %d", r.Incarnation, c.Incarnation)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
+			Why: fmt.Sprintf("the node's incarnation is %d, not %d", r.Incarnation, c.Incarnation)}
 	}
 	want := Leaving
 	if c.Done {
@@ -527,9 +539,10 @@ func (m *Machine) leave(index uint64, c *Leave) (any, error) {
 	case r.Status == want:
 		return r.Clone(), nil
 	case !r.Active():
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "it is " + string(r.Status)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
+			Why: "the node's status is " + string(r.Status)}
 	case c.Done && r.Status != Leaving:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "it has not begun to leave"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "the node has not started to leave"}
 	}
 	if err := m.used(op, c.Node, fsm.NodeLeaves); err != nil {
 		return nil, err
@@ -555,12 +568,16 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 	switch r.Status {
 	case Joining, Left, Fenced:
 	case Evicted:
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "its fence is open", Next: "run clusteradm fence_manual " + c.Node + " after you have reset it"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "the node has not been fenced yet",
+			Next: "run clusteradm fence_manual " + c.Node + " after you have reset the node"}
 	default:
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: "it is " + string(r.Status), Next: "run clusteradm leave on it"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
+			Why: "the node's status is " + string(r.Status), Next: "run clusteradm leave on that node"}
 	}
 	if _, attempts := m.fences.Pending(c.Node); attempts > 0 {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node, Why: fmt.Sprintf("%d fence attempts still run", attempts), Next: "run clusteradm fence list"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node,
+			Why:  fmt.Sprintf("fence attempts against the node are still running (%d)", attempts),
+			Next: "run clusteradm fence list"}
 	}
 	if err := m.used(op, c.Node, fsm.NodeGoes); err != nil {
 		return nil, err

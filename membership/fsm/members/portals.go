@@ -31,16 +31,17 @@ type PortalRemove struct {
 func CanonicalPortal(s string) (string, error) {
 	p, err := netip.ParseAddrPort(s)
 	if err != nil {
-		return "", fmt.Errorf("portal %q: ADDRESS:PORT with an IPv4 address or an IPv6 address in brackets is needed", s)
+		return "", fmt.Errorf("invalid portal %q: must be ADDRESS:PORT, "+
+			"with an IPv4 address or an IPv6 address in brackets", s)
 	}
 	p = netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
 	switch {
 	case p.Port() == 0:
-		return "", fmt.Errorf("portal %q: port 0 is none", s)
+		return "", fmt.Errorf("invalid portal %q: the port must not be 0", s)
 	case p.Addr().Zone() != "":
-		return "", fmt.Errorf("portal %q: an address with a zone means nothing to an initiator", s)
+		return "", fmt.Errorf("invalid portal %q: initiators cannot use an address with an IPv6 zone", s)
 	case p.Addr().IsMulticast() || p.Addr() == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return "", fmt.Errorf("portal %q: nobody can listen at a multicast or broadcast address", s)
+		return "", fmt.Errorf("invalid portal %q: must not be a multicast or broadcast address", s)
 	}
 	return p.String(), nil
 }
@@ -49,7 +50,7 @@ func CanonicalPortal(s string) (string, error) {
 func (c *PortalAdd) Validate() error {
 	p, err := CanonicalPortal(c.Address)
 	if err == nil && p != c.Address {
-		err = fmt.Errorf("portal %q is not in its one form, %q", c.Address, p)
+		err = fmt.Errorf("portal %q is not in canonical form: expected %q", c.Address, p)
 	}
 	return err
 }
@@ -75,16 +76,19 @@ func (m *Machine) portalAdd(c *PortalAdd) (any, error) {
 		return nil, err // Validate has already checked the address
 	}
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) (any, error) {
-		return nil, &fsm.Error{Kind: kind, Op: op, Object: c.Node + " " + c.Address, Why: fmt.Sprintf(why, args...), Next: next}
+		return nil, &fsm.Error{Kind: kind, Op: op, Object: c.Node + " " + c.Address, Why: fmt.Sprintf(why, args...),
+			Next: next}
 	}
 	const list = "run clusteradm portal list"
 	if !r.Roles.Storage {
-		return refuse(fsm.KindRefused, "run clusteradm node list", "node %s has not the storage role", c.Node)
+		return refuse(fsm.KindRefused, "run clusteradm node list", "node %s does not have the storage role", c.Node)
 	}
-	for _, o := range []struct{ what, addr string }{{"raft", r.Addresses.Raft}, {"API", r.Addresses.API}, {"gossip", r.Addresses.Gossip}, {"replica", r.Addresses.Replica}, {"locks", r.Addresses.Locks}} {
+	for _, o := range []struct{ what, addr string }{{"raft", r.Addresses.Raft}, {"API", r.Addresses.API},
+		{"gossip", r.Addresses.Gossip}, {"replica", r.Addresses.Replica}, {"locks", r.Addresses.Locks}} {
 		// Compare only the ports, because an advertised address may stand for a wildcard listener.
 		if _, port, err := net.SplitHostPort(o.addr); err == nil && port == fmt.Sprint(p.Port()) {
-			return refuse(fsm.KindRefused, "choose another port", "port %s of %s is that of its %s address %s", port, c.Node, o.what, o.addr)
+			return refuse(fsm.KindRefused, "choose another port",
+				"port %s of node %s is already used by its %s address %s", port, c.Node, o.what, o.addr)
 		}
 	}
 	for i, have := range slices.Concat(r.Portals, r.Addresses.ISCSI) {
@@ -92,17 +96,18 @@ func (m *Machine) portalAdd(c *PortalAdd) (any, error) {
 		if err != nil || !covers(h, p) {
 			continue // a conflict with a host name in the node's file shows up when the portal is opened
 		}
-		from := "was added before"
+		from := "was added earlier"
 		if i >= len(r.Portals) {
-			from = "is in the file of the node (listen.iscsi)"
+			from = "is set in the node's configuration file (listen.iscsi)"
 		}
 		if h == p {
-			return refuse(fsm.KindExists, list, "it %s", from)
+			return refuse(fsm.KindExists, list, "the portal already exists: it %s", from)
 		}
-		return refuse(fsm.KindConflict, list, "%s, which %s, excludes it", have, from)
+		return refuse(fsm.KindConflict, list, "the address conflicts with portal %s, which %s", have, from)
 	}
 	if len(r.Portals) >= maxPortals {
-		return refuse(fsm.KindRefused, list, "the node has %d portals beside those of its file, and may have no more", len(r.Portals))
+		return refuse(fsm.KindRefused, list,
+			"the node has reached the limit of %d portals in addition to those in its configuration file", len(r.Portals))
 	}
 	r.Portals = append(r.Portals, c.Address)
 	slices.Sort(r.Portals)
@@ -119,10 +124,12 @@ func (m *Machine) portalRemove(c *PortalRemove) (any, error) {
 	switch {
 	case i >= 0:
 	case slices.Contains(r.Addresses.ISCSI, c.Address):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node + " " + c.Address, Why: "it is in the file of the node",
-			Next: "change listen.iscsi there and restart clusterd"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node + " " + c.Address,
+			Why:  "the portal is set in the node's configuration file",
+			Next: "change listen.iscsi on that node and restart clusterd"}
 	default:
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Node + " " + c.Address, Why: "no such portal", Next: "run clusteradm portal list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Node + " " + c.Address, Why: "no such portal",
+			Next: "run clusteradm portal list"}
 	}
 	if r.Portals = slices.Delete(r.Portals, i, i+1); len(r.Portals) == 0 {
 		r.Portals = nil // always nil when empty, so that snapshots are identical before and after a restore

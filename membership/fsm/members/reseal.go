@@ -51,11 +51,11 @@ func (Reseal) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Members, kindResea
 // Validate implements fsm.Validator.
 func (c *Reseal) Validate() error {
 	if b, err := hex.DecodeString(c.Key); err != nil || len(b) != 8 {
-		return fmt.Errorf("seal the secrets anew: key id %q", c.Key)
+		return fmt.Errorf("re-encrypt secrets: invalid key ID %q", c.Key)
 	}
 	for _, s := range c.Secrets {
 		if len(s.Next) < 29 {
-			return fmt.Errorf("seal the secrets anew: that of %s %s has %d bytes, which is too short", s.Kind, s.Name,
+			return fmt.Errorf("re-encrypt secrets: the encrypted secret of %s %s is too short (%d bytes)", s.Kind, s.Name,
 				len(s.Next))
 		}
 	}
@@ -86,8 +86,8 @@ func (m *Machine) reseal(index uint64, c *Reseal) (any, error) {
 	have, next := m.Sealed(), slices.SortedFunc(slices.Values(c.Secrets), bySecret)
 	same := func(a, b Sealed) bool { return bySecret(a, b) == 0 && bytes.Equal(a.Was, b.Was) }
 	if !slices.EqualFunc(have, next, same) {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "seal the secrets anew", Object: c.Key,
-			Why: "one of them was changed meanwhile", Next: "try again"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "re-encrypt secrets with key", Object: c.Key,
+			Why: "a secret was changed concurrently", Next: "try again"}
 	}
 	under := func(old Sealed) []byte {
 		i, _ := slices.BinarySearchFunc(next, old, bySecret)

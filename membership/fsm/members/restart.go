@@ -26,7 +26,7 @@ func (Extend) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Members, kindExten
 // Validate implements fsm.Validator.
 func (c *Extend) Validate() error {
 	if c.Lease < 0 || c.Lease > MaxLease {
-		return fmt.Errorf("extend the lease of %s: %v; 0 to %v", c.Node, c.Lease, MaxLease)
+		return fmt.Errorf("extend the lease of %s: invalid duration %v: must be between 0 and %v", c.Node, c.Lease, MaxLease)
 	}
 	return nil
 }
@@ -38,7 +38,9 @@ func (m *Machine) extend(index uint64, c *Extend) (any, error) {
 	case err != nil:
 		return nil, err
 	case !r.Active() || r.Incarnation != c.Incarnation:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: fmt.Sprintf("incarnation %d is %s", r.Incarnation, r.Status)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node,
+			Why: fmt.Sprintf("the node is not active in the requested incarnation (current incarnation: %d, status: %s)",
+				r.Incarnation, r.Status)}
 	}
 	if r.Lease != c.Lease {
 		r.Lease, r.Changed = c.Lease, index

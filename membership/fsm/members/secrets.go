@@ -34,10 +34,11 @@ func (s *Secret) clone() *Secret {
 
 func (s *Secret) validate(node string) error {
 	if len(s.Sealed) < 29 || len(s.Sealed) > 1024 {
-		return fmt.Errorf("secret of node %s: a sealed secret has 29 to 1024 bytes, not %d", node, len(s.Sealed))
+		return fmt.Errorf("CHAP secret of node %s: the encrypted secret must be 29 to 1024 bytes long, not %d",
+			node, len(s.Sealed))
 	}
 	if b, err := hex.DecodeString(s.Key); err != nil || len(b) != 8 {
-		return fmt.Errorf("secret of node %s: key id %q", node, s.Key)
+		return fmt.Errorf("CHAP secret of node %s: invalid key ID %q", node, s.Key)
 	}
 	return nil
 }
@@ -68,7 +69,7 @@ func (s *State) NeedsSecret(r *Record) bool {
 }
 
 func (m *Machine) secretSet(c *SecretSet) (any, error) {
-	const op = "set secret of node"
+	const op = "set CHAP secret of node"
 	r, err := m.get(op, c.Node)
 	if err != nil {
 		return nil, err
@@ -79,9 +80,11 @@ func (m *Machine) secretSet(c *SecretSet) (any, error) {
 	switch {
 	case c.Secret == nil:
 	case r.InitiatorName == "":
-		return refuse(fsm.KindRefused, "run clusteradm node show "+c.Node, "it has no initiator: only a node with the host role logs in")
+		return refuse(fsm.KindRefused, "run clusteradm node show "+c.Node,
+			"the node has no initiator; only nodes with the host role log in to targets")
 	case c.Secret.Incarnation != r.Incarnation:
-		return refuse(fsm.KindConflict, "try again", "it is for incarnation %d, the node is incarnation %d", c.Secret.Incarnation, r.Incarnation)
+		return refuse(fsm.KindConflict, "try again", "the secret is for incarnation %d, but the node has incarnation %d",
+			c.Secret.Incarnation, r.Incarnation)
 	}
 	r.Secret = c.Secret.clone()
 	return r.Clone(), nil
@@ -93,8 +96,11 @@ func (m *Machine) admitSecret(r *Record, c *Admit) (*Secret, error) {
 	if !m.s.NeedsSecret(r) {
 		return nil, nil
 	}
-	if c.Secret == nil || c.Secret.Incarnation != c.Next() || r.Secret != nil && slices.Equal(r.Secret.Sealed, c.Secret.Sealed) {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "admit", Object: c.Node, Why: "it logs in with a secret of its own, and there is no new one for its next incarnation", Next: "try again"}
+	if c.Secret == nil || c.Secret.Incarnation != c.Next() ||
+		r.Secret != nil && slices.Equal(r.Secret.Sealed, c.Secret.Sealed) {
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: "admit", Object: c.Node,
+			Why:  "the node logs in with its own CHAP secret, but no new secret was provided for its next incarnation",
+			Next: "try again"}
 	}
 	return c.Secret.clone(), nil
 }

@@ -37,16 +37,18 @@ func (c *PortalTakeover) Validate() error {
 	a, err := netip.ParseAddr(c.Address)
 	switch {
 	case err != nil || a.Unmap().String() != c.Address || !a.Is4():
-		return fmt.Errorf("take over %q: an IPv4 address without a port is needed", c.Address)
+		return fmt.Errorf("enable takeover of %q: must be an IPv4 address without a port", c.Address)
 	case a.IsLoopback():
-		return fmt.Errorf("take over %s: every machine has this address for itself, and no other host reaches it; "+
-			"name one of the network of your hosts", c.Address)
+		return fmt.Errorf("enable takeover of %s: other hosts cannot reach a loopback address; "+
+			"use an address on the network of your hosts", c.Address)
 	case a.IsUnspecified():
-		return fmt.Errorf("take over %s: it stands for all addresses of a machine; name one of them", c.Address)
+		return fmt.Errorf("enable takeover of %s: the wildcard address cannot move between nodes; use a specific address",
+			c.Address)
 	case a.IsMulticast():
-		return fmt.Errorf("take over %s: it is a multicast address, and no host logs in there", c.Address)
+		return fmt.Errorf("enable takeover of %s: hosts cannot log in to a multicast address", c.Address)
 	case c.Mode != "" && c.Mode != TakeoverReset && c.Mode != TakeoverServe:
-		return fmt.Errorf("take over %s: mode %q; %s or %s", c.Address, c.Mode, TakeoverReset, TakeoverServe)
+		return fmt.Errorf("enable takeover of %s: invalid mode %q: must be %s or %s",
+			c.Address, c.Mode, TakeoverReset, TakeoverServe)
 	}
 	return nil
 }
@@ -54,7 +56,8 @@ func (c *PortalTakeover) Validate() error {
 // fixed reports whether addr is a static address of the node: one of its other services uses the
 // address, or its configuration file lists it as a portal.
 func (r *Record) fixed(addr string) bool {
-	for _, a := range append([]string{r.Addresses.Raft, r.Addresses.API, r.Addresses.Gossip, r.Addresses.Replica, r.Addresses.Locks}, r.Addresses.ISCSI...) {
+	for _, a := range append([]string{r.Addresses.Raft, r.Addresses.API, r.Addresses.Gossip, r.Addresses.Replica,
+		r.Addresses.Locks}, r.Addresses.ISCSI...) {
 		if h, _, err := net.SplitHostPort(a); err == nil && h == addr {
 			return true
 		}
@@ -63,13 +66,14 @@ func (r *Record) fixed(addr string) bool {
 }
 
 func (m *Machine) portalTakeover(c *PortalTakeover) (any, error) {
-	const op = "take over portal"
+	const op = "set takeover of portal"
 	r, err := m.get(op, c.Node)
 	if err != nil {
 		return nil, err
 	}
 	refuse := func(next, why string, args ...any) (any, error) {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node + " " + c.Address, Why: fmt.Sprintf(why, args...), Next: next}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Node + " " + c.Address,
+			Why: fmt.Sprintf(why, args...), Next: next}
 	}
 	if c.Mode == "" {
 		if delete(r.Takeover, c.Address); len(r.Takeover) == 0 {
@@ -78,14 +82,15 @@ func (m *Machine) portalTakeover(c *PortalTakeover) (any, error) {
 		return r.Clone(), nil
 	}
 	if !r.Roles.Storage {
-		return refuse("run clusteradm node list", "node %s has not the storage role", c.Node)
+		return refuse("run clusteradm node list", "node %s does not have the storage role", c.Node)
 	}
 	for _, o := range m.s.List() {
 		switch {
 		case o.Name != r.Name && o.Takeover[c.Address] != "":
-			return refuse("run clusteradm portal list", "it is one of %s", o.Name)
+			return refuse("run clusteradm portal list", "the address is already a takeover address of node %s", o.Name)
 		case o.fixed(c.Address) && (o.Name != r.Name || c.Mode == TakeoverServe):
-			return refuse("choose an address that no machine has", "machine %s has it by itself", o.Name)
+			return refuse("choose an address that is not configured on any machine",
+				"the address is a fixed address of node %s", o.Name)
 		}
 	}
 	next := maps.Clone(r.Takeover)

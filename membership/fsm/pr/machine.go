@@ -74,7 +74,7 @@ func (c *Change) Validate() error {
 // Validate implements fsm.Validator.
 func (c *Barrier) Validate() error {
 	if c.Node == "" || c.Worker == "" || c.Volume == "" || c.Seq == 0 || c.Epoch == 0 {
-		return errors.New("change reservations: node, worker, seq, volume and epoch are needed")
+		return errors.New("change reservations: node, worker, sequence number, volume and epoch are required")
 	}
 	return nil
 }
@@ -122,7 +122,8 @@ func (*Machine) SectionVersion(format uint32) uint32 { return min(format, 2) }
 // Kinds implements fsm.Machine.
 func (*Machine) Kinds() []fsm.Kind {
 	return []fsm.Kind{
-		{Number: kindChange, Name: "pr-change", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithModes}, New: func() any { return new(Change) }},
+		{Number: kindChange, Name: "pr-change", Since: 1, MaxVersion: 2, Later: []uint32{FormatWithModes},
+			New: func() any { return new(Change) }},
 		{Number: kindBarrier, Name: "pr-barrier", Since: 1, MaxVersion: 1, New: func() any { return new(Barrier) }},
 	}
 }
@@ -139,7 +140,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 			return nil, err
 		}
 		if s.Volumes == nil {
-			return nil, errors.New("volumes is missing")
+			return nil, errors.New("the volumes field is missing")
 		}
 		for id, v := range s.Volumes {
 			if v == nil {
@@ -172,16 +173,18 @@ func (m *Machine) decide(index uint64, b *Barrier, c *Change) (any, error) {
 		if b.Seq == v.Last.Seq {
 			return v.Last.clone(), nil
 		}
-		return nil, conflict(fmt.Sprintf("request %d of worker %s comes after its request %d", b.Seq, b.Worker, v.Last.Seq))
+		return nil, conflict(fmt.Sprintf("request %d of worker %s arrived out of order, after request %d",
+			b.Seq, b.Worker, v.Last.Seq))
 	}
 	primary, epoch, ok := m.volumes.Serving(b.Volume)
 	switch {
 	case !ok:
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: b.Volume, Why: "no such volume", Next: "run clusteradm volume list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: b.Volume, Why: "no such volume",
+			Next: "run clusteradm volume list"}
 	case primary != b.Node:
-		return nil, conflict("its primary is " + primary + ", not " + b.Node)
+		return nil, conflict("the volume's primary is " + primary + ", not " + b.Node)
 	case epoch != b.Epoch:
-		return nil, conflict(fmt.Sprintf("its epoch is %d, not %d", epoch, b.Epoch))
+		return nil, conflict(fmt.Sprintf("the volume's epoch is %d, not %d", epoch, b.Epoch))
 	}
 	if v == nil {
 		v = &Volume{}

@@ -26,7 +26,8 @@ func (v *volumes) Serving(uuid string) (string, uint64, bool) {
 }
 
 func nexus(i int) pr.Nexus {
-	return pr.Nexus{ID: scsi.TransportID{Name: fmt.Sprintf("iqn.h%d", i), ISID: [6]byte{0, 2, 61, 0, 0, byte(i)}, HasISID: true}, Port: 1}
+	return pr.Nexus{ID: scsi.TransportID{Name: fmt.Sprintf("iqn.h%d", i), ISID: [6]byte{0, 2, 61, 0, 0, byte(i)},
+		HasISID: true}, Port: 1}
 }
 
 func register(i int, key, newKey uint64) pr.Request {
@@ -141,7 +142,8 @@ func TestNexusLossNamesWhatItEnds(t *testing.T) {
 	m := newMachine(t)
 	m.ask(pr.Request{Kind: pr.KindReserve, Nexus: nexus(1)})
 	v, _ := m.Volume("v1")
-	loss := Change{Node: "n1", Worker: "w1", Volume: "v1", Epoch: 1, Request: pr.Request{Kind: pr.KindNexusLoss, Nexus: nexus(1)}, LegacySeq: v.LegacySeq}
+	loss := Change{Node: "n1", Worker: "w1", Volume: "v1",
+		Epoch: 1, Request: pr.Request{Kind: pr.KindNexusLoss, Nexus: nexus(1)}, LegacySeq: v.LegacySeq}
 	m.ask(pr.Request{Kind: pr.KindReserve, Nexus: nexus(1)}) // the new session
 	m.seq++
 	loss.Seq = m.seq
@@ -180,7 +182,8 @@ func TestNoticesAreDerivedFromTheState(t *testing.T) {
 	att := func(i int, code scsi.ASC) pr.Attention { return pr.Attention{Nexus: nexus(i), Code: code} }
 	v, _ := m.Volume("v1")
 	for since, want := range map[uint64]pr.Result{
-		0: {Notify: []pr.Attention{att(2, scsi.ASCReservationsReleased), att(3, scsi.ASCReservationsReleased), att(2, scsi.ASCRegistrationsPreempted)},
+		0: {Notify: []pr.Attention{att(2, scsi.ASCReservationsReleased), att(3, scsi.ASCReservationsReleased),
+			att(2, scsi.ASCRegistrationsPreempted)},
 			Abort: []pr.Victim{{Nexus: nexus(2)}}},
 		5: {Notify: []pr.Attention{att(2, scsi.ASCRegistrationsPreempted)}, Abort: []pr.Victim{{Nexus: nexus(2)}}},
 		6: {}, 7: {},
@@ -264,7 +267,8 @@ func TestFrozenForm(t *testing.T) {
 	}
 	h1 := `{"id":{"name":"iqn.h1","isid":[0,2,61,0,0,1],"has_isid":true},"port":1`
 	h2 := `{"id":{"name":"iqn.h2","isid":[0,2,61,0,0,2],"has_isid":true},"port":1}`
-	want = `{"volumes":{"v1":{"generation":3,"registrations":[` + h1 + `,"key":1}],"type":1,"holder":` + h1 + `},"seq":4,"changed":4,"notices":[` +
+	want = `{"volumes":{"v1":{"generation":3,"registrations":[` + h1 + `,"key":1}],"type":1,"holder":` + h1 +
+		`},"seq":4,"changed":4,"notices":[` +
 		`{"nexus":` + h2 + `,"code":10757,"at":4},{"nexus":` + h2 + `,"abort":true,"at":4}],` +
 		`"last":{"worker":"w1","seq":5,"index":5,"at":4,"outcome":{"status":2,"sense":{"key":5,"code":9728,"pointer":{"byte":8,"bit":-1}}}}}}}`
 	if s.String() != want {
@@ -281,19 +285,23 @@ func TestAnyRequest(t *testing.T) {
 		a.Bind(vols)
 		ids := []scsi.TransportID{nexus(1).ID, nexus(2).ID, nexus(3).ID}
 		for i := range rapid.IntRange(1, 30).Draw(r, "n") {
-			c := &Change{Node: "n1", Worker: rapid.SampledFrom([]string{"w1", "w2"}).Draw(r, "worker"), Seq: uint64(rapid.IntRange(1, 30).Draw(r, "seq")), Volume: "v1", Epoch: 1,
+			c := &Change{Node: "n1", Worker: rapid.SampledFrom([]string{"w1", "w2"}).Draw(r, "worker"),
+				Seq: uint64(rapid.IntRange(1, 30).Draw(r, "seq")), Volume: "v1", Epoch: 1,
 				Request: pr.Request{Kind: pr.Kind(rapid.IntRange(0, 7).Draw(r, "kind")), SA: rapid.IntRange(0, 9).Draw(r, "sa"),
 					Type: scsi.PRType(rapid.IntRange(0, 8).Draw(r, "type")), Nexus: nexus(rapid.IntRange(1, 3).Draw(r, "who"))},
 				LegacySeq: uint64(rapid.IntRange(0, 5).Draw(r, "legacy"))}
 			if rapid.IntRange(0, 9).Draw(r, "param") > 0 {
-				c.Request.Param = &scsi.PROut{Key: rapid.Uint64Range(0, 3).Draw(r, "key"), NewKey: rapid.Uint64Range(0, 3).Draw(r, "new"), AllTGPT: rapid.Bool().Draw(r, "all"),
-					SpecIPT: rapid.Bool().Draw(r, "spec"), Unregister: rapid.Bool().Draw(r, "unreg"), IDs: ids[:rapid.IntRange(0, 3).Draw(r, "ids")]}
+				c.Request.Param = &scsi.PROut{Key: rapid.Uint64Range(0, 3).Draw(r, "key"),
+					NewKey: rapid.Uint64Range(0, 3).Draw(r, "new"), AllTGPT: rapid.Bool().Draw(r, "all"),
+					SpecIPT: rapid.Bool().Draw(r, "spec"), Unregister: rapid.Bool().Draw(r, "unreg"),
+					IDs: ids[:rapid.IntRange(0, 3).Draw(r, "ids")]}
 				if len(c.Request.Param.IDs) == 0 {
 					c.Request.Param.IDs = nil
 				}
 			}
 			if c.Request.Kind == pr.KindModes {
-				c.Request.Modes = []pr.ModePage{{Page: uint8(rapid.IntRange(8, 10).Draw(r, "page")), Body: []byte{rapid.Byte().Draw(r, "body")}}}
+				c.Request.Modes = []pr.ModePage{{Page: uint8(rapid.IntRange(8, 10).Draw(r, "page")),
+					Body: []byte{rapid.Byte().Draw(r, "body")}}}
 			}
 			if rapid.Bool().Draw(r, "names") {
 				c.Request.Names = []string{"iqn.h1"}
@@ -385,7 +393,8 @@ func TestModePagesNeedTheirFormat(t *testing.T) {
 	if err := c.Validate(); err != nil {
 		t.Error(err)
 	}
-	for name, pages := range map[string][]pr.ModePage{"none": nil, "an empty one": {{Page: 8}}, "too long": {{Page: 8, Body: make([]byte, 257)}}} {
+	for name, pages := range map[string][]pr.ModePage{"none": nil, "an empty one": {{Page: 8}},
+		"too long": {{Page: 8, Body: make([]byte, 257)}}} {
 		bad := c
 		if bad.Request.Modes = pages; bad.Validate() == nil {
 			t.Errorf("%s: taken", name)

@@ -10,7 +10,8 @@ func TestClaims(t *testing.T) {
 	type params = map[string]string
 	s := Spec{Resources: []Resource{
 		{Type: "volume", Params: params{"volume": "db"}, Children: []Resource{
-			{Type: "fs", Params: params{"directory": "/srv"}, Children: []Resource{{Type: "mysql", Params: params{"datadir": "/srv/db"}}}}}},
+			{Type: "fs", Params: params{"directory": "/srv"},
+				Children: []Resource{{Type: "mysql", Params: params{"datadir": "/srv/db"}}}}}},
 		{Type: "fs", Params: params{"directory": "/mnt", "device": "/dev/sdb"}},
 		{Type: "fs", Params: params{"directory": "/web", "volume": "web"}},
 		{Type: "ip", Params: params{"address": "192.0.2.1/24"}},

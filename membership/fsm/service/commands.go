@@ -156,7 +156,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindLapse, "service-lapse", func() any { return new(Lapse) }),
 		row(kindRelease, "service-release", func() any { return new(Release) }),
 		row(kindStandby, "service-standby", func() any { return new(Standby) }),
-		{Number: kindSeal, Name: "service-seal", Since: FormatWithSecrets, MaxVersion: 1, New: func() any { return new(Seal) }},
+		{Number: kindSeal, Name: "service-seal",
+			Since: FormatWithSecrets, MaxVersion: 1, New: func() any { return new(Seal) }},
 	}
 }
 
@@ -181,35 +182,38 @@ func (c *Define) ValidateOpen() error {
 	s := &c.Spec
 	switch {
 	case !names.MatchString(s.Name):
-		return fmt.Errorf("service %q: a name has 1 to 64 letters, digits, '-', '_' and '.', and begins with a letter or a digit", s.Name)
+		return fmt.Errorf("invalid service name %q: must be 1 to 64 letters, digits, '-', '_' and '.', "+
+			"and start with a letter or digit", s.Name)
 	case c.Request == "":
-		return fmt.Errorf("service %s: the request's id is missing", s.Name)
+		return fmt.Errorf("service %s: request ID is missing", s.Name)
 	case len(s.Resources) == 0:
 		return fmt.Errorf("service %s has no resources", s.Name)
 	case s.MaxRestarts < 0 || s.MaxRestarts > MaxRestarts || s.Window < 0:
-		return fmt.Errorf("service %s: max_restarts can be 0 to %d, and window cannot be negative", s.Name, MaxRestarts)
+		return fmt.Errorf("service %s: max_restarts must be between 0 and %d, and window must not be negative",
+			s.Name, MaxRestarts)
 	case s.Depend == s.Name:
 		return fmt.Errorf("service %s depends on itself", s.Name)
 	}
 	switch s.Recovery {
 	case "", Restart, Relocate, Disable, RestartDisable:
 	default:
-		return fmt.Errorf("service %s: recovery %q: restart, relocate, disable or restart-disable are known", s.Name, s.Recovery)
+		return fmt.Errorf("service %s: invalid recovery %q: must be restart, relocate, disable or restart-disable",
+			s.Name, s.Recovery)
 	}
 	for n, p := range s.Domain.Nodes {
 		if n == "" || p < 0 || p > 100 {
-			return fmt.Errorf("service %s: node %q has priority %d: 0 to 100 are possible", s.Name, n, p)
+			return fmt.Errorf("service %s: node %q has invalid priority %d: must be between 0 and 100", s.Name, n, p)
 		}
 	}
 	if s.Domain.Restricted && len(s.Domain.Nodes) == 0 {
-		return fmt.Errorf("service %s may run nowhere: its restricted domain has no nodes", s.Name)
+		return fmt.Errorf("service %s cannot run on any node, because its restricted failover domain is empty", s.Name)
 	}
 	return cmp.Or(check(s.Name, s.Resources, map[string]bool{}, maxDepth), s.validateLimits())
 }
 
 func check(service string, rs []Resource, seen map[string]bool, depth int) error {
 	if depth == 0 {
-		return fmt.Errorf("service %s: resources lie more than %d deep in each other", service, maxDepth)
+		return fmt.Errorf("service %s: resources are nested more than %d levels deep", service, maxDepth)
 	}
 	for i := range rs {
 		r := &rs[i]
@@ -217,9 +221,10 @@ func check(service string, rs []Resource, seen map[string]bool, depth int) error
 		case r.Type == "":
 			return fmt.Errorf("service %s: resource %q has no type", service, r.Name)
 		case !names.MatchString(r.Name):
-			return fmt.Errorf("service %s: resource %q: a name has 1 to 64 letters, digits, '-', '_' and '.', and begins with a letter or a digit", service, r.Name)
+			return fmt.Errorf("service %s: invalid resource name %q: must be 1 to 64 letters, digits, '-', "+
+				"'_' and '.', and start with a letter or digit", service, r.Name)
 		case seen[r.Name]:
-			return fmt.Errorf("service %s: two resources are called %s", service, r.Name)
+			return fmt.Errorf("service %s: resource name %s is used twice", service, r.Name)
 		}
 		seen[r.Name] = true
 		if err := check(service, r.Children, seen, depth-1); err != nil {
@@ -232,7 +237,7 @@ func check(service string, rs []Resource, seen map[string]bool, depth int) error
 // Validate implements fsm.Validator.
 func (c *Place) Validate() error {
 	if c.Name == "" || c.Node == "" || c.Incarnation == 0 || c.Now.IsZero() {
-		return errors.New("place a service: name, node, incarnation and time are needed")
+		return errors.New("place service: name, node, incarnation and time are required")
 	}
 	return nil
 }
@@ -240,7 +245,8 @@ func (c *Place) Validate() error {
 // Validate implements fsm.Validator.
 func (c *Stop) Validate() error {
 	if c.Name == "" || c.Seq == 0 || c.Why == "" || len(c.Why) > MaxWhy {
-		return fmt.Errorf("stop service %s: its number and a reason of at most %d bytes are needed", c.Name, MaxWhy)
+		return fmt.Errorf("stop service %s: the ownership number and a reason of at most %d bytes are required",
+			c.Name, MaxWhy)
 	}
 	return nil
 }
@@ -250,13 +256,14 @@ func (c *Report) Validate() error {
 	switch c.Phase {
 	case Started, Failed, Stuck, Stopped:
 	default:
-		return fmt.Errorf("report of service %s: phase %q", c.Name, c.Phase)
+		return fmt.Errorf("report state of service %s: invalid phase %q", c.Name, c.Phase)
 	}
 	switch {
 	case c.Name == "" || c.Node == "" || c.Seq == 0 || c.Incarnation == 0 || c.Now.IsZero():
-		return fmt.Errorf("report of service %s: node, incarnation, number and time are needed", c.Name)
+		return fmt.Errorf("report state of service %s: node, incarnation, ownership number and time are required", c.Name)
 	case c.Failure != nil && len(c.Failure.Why) > MaxWhy:
-		return fmt.Errorf("report of service %s: a reason of %d bytes, limit %d", c.Name, len(c.Failure.Why), MaxWhy)
+		return fmt.Errorf("report state of service %s: the reason has %d bytes, but the limit is %d",
+			c.Name, len(c.Failure.Why), MaxWhy)
 	}
 	return nil
 }
@@ -264,7 +271,7 @@ func (c *Report) Validate() error {
 // Validate implements fsm.Validator.
 func (c *Release) Validate() error {
 	if c.By == "" || c.Reason == "" || c.Seq == 0 {
-		return fmt.Errorf("release service %s: its number, who says so and how they made sure are needed", c.Name)
+		return fmt.Errorf("release service %s: the ownership number, the operator's name and a reason are required", c.Name)
 	}
 	return nil
 }

@@ -25,8 +25,8 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 		return nil, err
 	case s.Version != c.Version:
 		return nil, &fsm.Error{
-			Kind: fsm.KindConflict, Op: op, Object: name, Why: "somebody else changed it meanwhile",
-			Next: "look at it again, then repeat the command",
+			Kind: fsm.KindConflict, Op: op, Object: name, Why: "the service was modified concurrently",
+			Next: "check the current definition, then repeat the command",
 		}
 	}
 	changesResources := !SameResources(s.Resources, c.Spec.Resources) || !SameSecrets(&s.Spec, &c.Spec)
@@ -53,7 +53,7 @@ func (m *Machine) define(index uint64, c *Define) (any, error) {
 
 // NameTaken returns the error for a new service with the name of an existing one.
 func NameTaken(name string) error {
-	return &fsm.Error{Kind: fsm.KindExists, Op: "add service", Object: name, Why: "there is one of that name",
+	return &fsm.Error{Kind: fsm.KindExists, Op: "add service", Object: name, Why: "a service with this name already exists",
 		Next: "run clusteradm service show " + name}
 }
 
@@ -68,7 +68,8 @@ func mayDefine(op string, s *Service, live, changesResources bool) error {
 	case !live, o.Phase == Stuck:
 		return owned(op, s)
 	case s.Frozen:
-		return refuse("the service is frozen, so its resources cannot be restarted", "run clusteradm service freeze --off "+s.Name)
+		return refuse("the service is frozen, so its resources cannot be restarted",
+			"run clusteradm service freeze --off "+s.Name)
 	case o.Previous != nil:
 		return refuse(o.Node+" has not applied the previous edit yet", "wait, or run clusteradm service stop "+s.Name)
 	}
@@ -90,7 +91,7 @@ func (m *Machine) checkRequirements(op string, spec *Spec) error {
 		slices.Reverse(path)
 		return &fsm.Error{
 			Kind: fsm.KindRefused, Op: op, Object: spec.Name,
-			Why: "it would wait for itself: " + spec.Name + " depends on " + strings.Join(path, " depends on "),
+			Why: "circular dependency: " + spec.Name + " depends on " + strings.Join(path, " depends on "),
 		}
 	}
 	return nil
@@ -102,8 +103,10 @@ func (m *Machine) checkColocation(op string, spec *Spec) error {
 		if !leader.Exclusive && !slices.Contains(leader.Apart, follower.Name) {
 			return nil
 		}
-		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: spec.Name, Next: "run clusteradm service show " + leader.Name,
-			Why: follower.Name + " must run with " + leader.Name + ", which would not share a node with it"}
+		return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: spec.Name,
+			Next: "run clusteradm service show " + leader.Name,
+			Why: follower.Name + " must run with " + leader.Name +
+				", but their constraints do not allow them to share a node"}
 	}
 	if leader := m.s.Services[spec.With]; leader != nil {
 		if err := check(spec, &leader.Spec); err != nil {

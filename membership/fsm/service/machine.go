@@ -60,11 +60,11 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 			return nil, err
 		}
 		if s.Services == nil {
-			return nil, errors.New("services is missing")
+			return nil, errors.New("the services field is missing")
 		}
 		for name, x := range s.Services {
 			if x == nil || x.Name != name {
-				return nil, fmt.Errorf("service %s has another name in its record, or none", name)
+				return nil, fmt.Errorf("the record of service %s is empty or has a different name", name)
 			}
 		}
 		n = s
@@ -105,14 +105,15 @@ func (m *Machine) get(op, name string) (*Service, error) {
 	if s := m.s.Services[name]; s != nil {
 		return s, nil
 	}
-	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: name, Why: "no such service", Next: "run clusteradm service list"}
+	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: name, Why: "no such service",
+		Next: "run clusteradm service list"}
 }
 
 // member returns an error if the node does not belong to the cluster.
 func (m *Machine) member(op, object, node string) error {
 	if m.members.Standing(node) == "left" {
 		return &fsm.Error{
-			Kind: fsm.KindNotFound, Op: op, Object: object, Why: "no member is called " + node, Next: "run clusteradm node list",
+			Kind: fsm.KindNotFound, Op: op, Object: object, Why: "no such node: " + node, Next: "run clusteradm node list",
 		}
 	}
 	return nil
@@ -126,13 +127,14 @@ func owned(op string, s *Service) error {
 	}
 	if n := s.Owner.Node; s.Owner.Phase == Stuck {
 		return &fsm.Error{
-			Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: n + " could not stop it, and may still run a part of it",
+			Kind: fsm.KindRefused, Op: op, Object: s.Name,
+			Why:  n + " failed to stop the service and may still be running part of it",
 			Next: "reset " + n + ", and try again when the service has stopped",
 		}
 	}
 	return &fsm.Error{
-		Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: s.Owner.Node + " runs it, or may do so",
-		Next: "run clusteradm service stop " + s.Name + ", and try again when it has stopped",
+		Kind: fsm.KindRefused, Op: op, Object: s.Name, Why: s.Owner.Node + " is or may still be running the service",
+		Next: "run clusteradm service stop " + s.Name + ", and try again when the service has stopped",
 	}
 }
 
@@ -144,7 +146,8 @@ func (m *Machine) remove(c *Remove) error {
 	}
 	for _, o := range m.s.List() {
 		if slices.Contains(o.Requires(), c.Name) {
-			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: o.Name + " depends on it", Next: "remove " + o.Name + " first"}
+			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: o.Name + " depends on this service",
+				Next: "remove " + o.Name + " first"}
 		}
 	}
 	if err := owned(op, s); err != nil {
@@ -167,7 +170,7 @@ func (m *Machine) wish(c *Wish) (any, error) {
 		if _, _, active := m.members.Host(*c.To); !active {
 			return nil, &fsm.Error{
 				Kind: fsm.KindRefused, Op: op, Object: c.Name,
-				Why:  *c.To + " is " + m.members.Standing(*c.To) + ", and takes no service before it is back",
+				Why:  *c.To + " is " + m.members.Standing(*c.To) + " and cannot run services until it rejoins",
 				Next: "run clusteradm node show " + *c.To + ", or choose another node",
 			}
 		}
@@ -202,13 +205,13 @@ func (m *Machine) place(c *Place) (any, error) {
 	switch {
 	case mutation.Off(mutation.ServiceOneOwner):
 	case s.Owner != nil:
-		why = "it is " + s.Owner.Node + "'s"
+		why = "the service is already owned by " + s.Owner.Node
 	case s.Seq != c.Seq: // the plan predates the last ownership
-		why = fmt.Sprintf("it had owner %d since", s.Seq)
+		why = fmt.Sprintf("the placement is out of date: the service's ownership number is now %d", s.Seq)
 	case !active || inc != c.Incarnation:
-		why = fmt.Sprintf("%s is no member in incarnation %d", c.Node, c.Incarnation)
+		why = fmt.Sprintf("node %s is not a cluster member with incarnation %d", c.Node, c.Incarnation)
 	case s.Disabled || s.Frozen:
-		why = "it is disabled or frozen"
+		why = "the service is disabled or frozen"
 	}
 	if why != "" {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: why}
@@ -293,7 +296,8 @@ func (m *Machine) release(c *Release) error {
 	}
 	if _, inc, ok := m.members.Host(s.Owner.Node); ok && inc == s.Owner.Incarnation {
 		return &fsm.Error{
-			Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: s.Owner.Node + " is a member, and may run it",
+			Kind: fsm.KindRefused, Op: op, Object: c.Name,
+			Why:  s.Owner.Node + " is still a cluster member and may be running the service",
 			Next: "run clusteradm service stop " + c.Name + ", or reset " + s.Owner.Node,
 		}
 	}
@@ -364,5 +368,5 @@ func (m *Machine) NodeUse(node string, _ fsm.NodeStep) (why, next string) {
 	if len(owns) == 0 {
 		return "", ""
 	}
-	return "it runs services, or may do so: " + strings.Join(owns, ", "), "run clusteradm service list"
+	return "the node is or may still be running these services: " + strings.Join(owns, ", "), "run clusteradm service list"
 }

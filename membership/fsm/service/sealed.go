@@ -38,11 +38,11 @@ func SameSecrets(a, b *Spec) bool {
 // parameters.
 func (s *Spec) validateSealed() error {
 	if s.listsSecrets() != (s.Sealed != nil) {
-		return fmt.Errorf("service %s: secret parameters and their sealed values belong together", s.Name)
+		return fmt.Errorf("service %s: secret parameters and their encrypted values must be set together", s.Name)
 	}
 	if x := s.Sealed; x != nil {
 		if key, err := hex.DecodeString(x.Key); err != nil || len(key) != 8 || x.ID == "" || len(x.Data) == 0 {
-			return fmt.Errorf("service %s: its sealed parameters lack their ID, their key or their data", s.Name)
+			return fmt.Errorf("service %s: the ID, key ID or data of the encrypted parameters is missing", s.Name)
 		}
 	}
 	return nil
@@ -73,14 +73,14 @@ func (c *Seal) Validate() error {
 }
 
 func (m *Machine) seal(c *Seal) error {
-	const op = "seal the secret parameters of service"
+	const op = "encrypt the secret parameters of service"
 	s, err := m.get(op, c.Name)
 	if err != nil {
 		return err
 	}
 	sameTime := func(a, b Failure) bool { return a.At.Equal(b.At) }
 	if s.Version != c.Version || s.Sealed != nil || !slices.EqualFunc(s.Failures, c.Failures, sameTime) {
-		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: "the service was changed meanwhile"}
+		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: "the service was modified concurrently"}
 	}
 	s.Resources, s.Sealed, s.Failures = c.Resources, &c.Sealed, c.Failures
 	return nil

@@ -40,7 +40,8 @@ func TestSealingRestartsNothing(t *testing.T) {
 	for _, x := range m.Sealed() {
 		m.Reseal(10, x.Name, "new key", append(x.Was, '!'))
 	}
-	if string(s.Sealed.Data) != "two!" || string(s.Owner.Previous.Sealed.Data) != "one!" || s.Version != 9 || !SameSecrets(&s.Spec, &before.Spec) {
+	if string(s.Sealed.Data) != "two!" || string(s.Owner.Previous.Sealed.Data) != "one!" || s.Version != 9 ||
+		!SameSecrets(&s.Spec, &before.Spec) {
 		t.Errorf("after a rotation: %+v and %+v", s.Sealed, s.Owner.Previous.Sealed)
 	}
 	if before.Sealed.Key == "new key" || before.Owner.Previous.Sealed.Key == "new key" {

@@ -40,7 +40,8 @@ func (s *Spec) Requires() []string {
 
 // NeedsEditFormat reports whether the configuration uses a field that FormatWithEdits added.
 func (s *Spec) NeedsEditFormat() bool {
-	return s.Interval != 0 || len(s.After) > 0 || s.With != "" || len(s.Apart) > 0 || s.NoProbe || s.Sealed != nil || s.listsSecrets() ||
+	return s.Interval != 0 || len(s.After) > 0 || s.With != "" || len(s.Apart) > 0 || s.NoProbe || s.Sealed != nil ||
+		s.listsSecrets() ||
 		anyResource(s.Resources, func(r *Resource) bool { return r.Timeouts != Timeouts{} })
 }
 
@@ -80,13 +81,14 @@ func (s *Spec) validateLimits() error {
 	if invalid(s.Interval) || anyResource(s.Resources, func(r *Resource) bool {
 		return invalid(r.Timeouts.Start) || invalid(r.Timeouts.Stop) || invalid(r.Timeouts.Check)
 	}) {
-		return fmt.Errorf("service %s: timeouts and the check interval must be between %v and %v", s.Name, MinTimeout, MaxTimeout)
+		return fmt.Errorf("service %s: timeouts and the check interval must be between %v and %v",
+			s.Name, MinTimeout, MaxTimeout)
 	}
 	if s.With == s.Name || slices.Contains(s.After, s.Name) || slices.Contains(s.Apart, s.Name) {
 		return fmt.Errorf("service %s: a constraint must name another service", s.Name)
 	}
 	if s.Exclusive && s.With != "" {
-		return fmt.Errorf("service %s cannot both be exclusive and run with %s", s.Name, s.With)
+		return fmt.Errorf("service %s cannot be exclusive and also run with %s", s.Name, s.With)
 	}
 	if slices.Contains(s.Apart, s.With) {
 		return fmt.Errorf("service %s cannot run both with and apart from %s", s.Name, s.With)

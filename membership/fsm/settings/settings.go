@@ -66,7 +66,7 @@ func (Activate) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Config, kindActi
 // Validate implements fsm.Validator.
 func (c *Set) Validate() error {
 	if c.Key == "" || len(c.Key) > 255 {
-		return fmt.Errorf("set: key %q: 1 to 255 bytes are needed", c.Key)
+		return fmt.Errorf("change setting: invalid key %q: must be 1 to 255 bytes long", c.Key)
 	}
 	return nil
 }
@@ -196,9 +196,9 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		}
 		if node, low := m.members.LowestFormat(); low < c.Format {
 			return nil, &fsm.Error{
-				Kind: fsm.KindRefused, Op: "activate format", Object: fmt.Sprint(c.Format),
-				Why:  fmt.Sprintf("node %s knows formats up to %d", node, low),
-				Next: "upgrade clusterd on it first",
+				Kind: fsm.KindRefused, Op: "activate cluster format", Object: fmt.Sprint(c.Format),
+				Why:  fmt.Sprintf("node %s supports cluster formats only up to %d", node, low),
+				Next: "upgrade clusterd on that node first",
 			}
 		}
 		m.s.Format = c.Format
@@ -211,7 +211,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 func conflict(op, key string, have, want uint64) error {
 	return &fsm.Error{
 		Kind: fsm.KindConflict, Op: op + " setting", Object: key,
-		Why:  fmt.Sprintf("version is %d, not %d: somebody else changed it", have, want),
-		Next: "look at it again, then repeat the command",
+		Why:  fmt.Sprintf("modified concurrently: the current version is %d, expected %d", have, want),
+		Next: "check the current value, then repeat the command",
 	}
 }

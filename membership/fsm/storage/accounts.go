@@ -122,11 +122,11 @@ func (LunSet) FSMKind() (fsm.ID, uint16, uint32)        { return fsm.Storage, ki
 
 func validAccount(s string) error {
 	if s == "" || len(s) > 255 {
-		return fmt.Errorf("account name of %d bytes: 1 to 255 are needed (RFC 7143 6.1)", len(s))
+		return fmt.Errorf("invalid account name of %d bytes: must be 1 to 255 bytes long (RFC 7143 6.1)", len(s))
 	}
 	for _, c := range s {
 		if c <= ' ' || c == 0x7f {
-			return fmt.Errorf("account name %q: no blanks and no control characters are allowed", s)
+			return fmt.Errorf("invalid account name %q: must not contain spaces or control characters", s)
 		}
 	}
 	return nil
@@ -135,10 +135,11 @@ func validAccount(s string) error {
 // Validate implements fsm.Validator.
 func (c *AccountCreate) Validate() error {
 	if len(c.Sealed) < 29 || len(c.Sealed) > 1024 {
-		return fmt.Errorf("create account %s: a sealed secret has 29 to 1024 bytes, not %d", c.Name, len(c.Sealed))
+		return fmt.Errorf("create account %s: the encrypted secret must be 29 to 1024 bytes long, not %d",
+			c.Name, len(c.Sealed))
 	}
 	if b, err := hex.DecodeString(c.Key); err != nil || len(b) != 8 {
-		return fmt.Errorf("create account %s: key id %q", c.Name, c.Key)
+		return fmt.Errorf("create account %s: invalid key ID %q", c.Name, c.Key)
 	}
 	return first(needRequest("create account", c.Request), validAccount(c.Name))
 }
@@ -149,8 +150,11 @@ func (c *AccountBind) Validate() error { return validAccount(c.Name) }
 // Validate implements fsm.Validator.
 func (c *TargetSet) Validate() error {
 	for k, v := range c.Params {
-		if k == "" || len(k) > 63 || len(v) > 255 || strings.ContainsFunc(k+v, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-			return fmt.Errorf("change target %s: parameter %q=%q: names have 1 to 63 bytes, values up to 255", c.Target, k, v)
+		if k == "" || len(k) > 63 || len(v) > 255 ||
+			strings.ContainsFunc(k+v, func(r rune) bool { return r < ' ' || r == 0x7f }) {
+			return fmt.Errorf("change target %s: invalid parameter %q=%q: "+
+				"the name must be 1 to 63 bytes and the value at most 255 bytes, without control characters",
+				c.Target, k, v)
 		}
 	}
 	return nil
@@ -202,7 +206,8 @@ func (m *Machine) account(op, name string) (*Account, error) {
 	if a := m.s.Accounts[name]; a != nil {
 		return a, nil
 	}
-	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: name, Why: "no such account", Next: "run clusteradm account list"}
+	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: name, Why: "no such account",
+		Next: "run clusteradm account list"}
 }
 
 func (m *Machine) accountCreate(index uint64, c *AccountCreate) (any, error) {
@@ -219,7 +224,8 @@ func (m *Machine) accountCreate(index uint64, c *AccountCreate) (any, error) {
 	// All accounts use the same key, so a node that is missing the key can read from any account
 	// which key to request.
 	if k := m.s.SealingKey(); k != "" && k != c.Key {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: "the other accounts are sealed with key " + k + ", this one with " + c.Key}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name,
+			Why: "the existing accounts are encrypted with key " + k + ", but the new account uses key " + c.Key}
 	}
 	a := &Account{Name: c.Name, Sealed: slices.Clone(c.Sealed), Key: c.Key, Created: index, Request: c.Request}
 	if old != nil {
@@ -248,7 +254,9 @@ func (m *Machine) accountDelete(c *AccountDelete) (any, error) {
 		for _, where := range slices.Sorted(maps.Keys(auths)) {
 			if a := auths[where]; len(a.Incoming) == 1 && a.Incoming[0] == c.Name {
 				return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name,
-					Why: "it is the only account of " + where + ", which would then ask nobody for a secret", Next: "bind another one, or add --force"}
+					Why: "this is the only account bound to " + where +
+						", which would be left without CHAP authentication",
+					Next: "bind another account first, or add --force"}
 			}
 		}
 	}
@@ -279,7 +287,7 @@ func (t *Target) needs(op, account string) error {
 	for _, initiator := range slices.Sorted(maps.Keys(t.ACL.Accounts)) {
 		if t.ACL.Accounts[initiator] == account {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: account,
-				Why:  "initiator " + initiator + " logs in to " + t.IQN + " with this account alone",
+				Why:  "initiator " + initiator + " can log in to " + t.IQN + " only with this account",
 				Next: "run clusteradm acl remove " + t.IQN + " " + initiator}
 		}
 	}
@@ -320,14 +328,16 @@ func (m *Machine) accountBind(c *AccountBind) (any, error) {
 	}
 	switch {
 	case c.Outgoing && a.Outgoing != "":
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name, Why: where + " already has the outgoing account " + a.Outgoing,
-			Next: "unbind that one first"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Name,
+			Why:  where + " already has the outgoing account " + a.Outgoing,
+			Next: "unbind that account first"}
 	case !c.Outgoing && slices.Contains(a.Incoming, c.Name):
-		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "it is bound to " + where}
+		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "the account is already bound to " + where}
 	case c.Outgoing && slices.Contains(a.Incoming, c.Name), !c.Outgoing && a.Outgoing == c.Name:
 		// Using one secret in both directions lets an attacker reflect a challenge (RFC 7143
 		// 9.2.1).
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: "it is bound to " + where + " in the other direction; one secret must not serve both"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.Name, Why: "the account is already bound to " +
+			where + " in the other direction; incoming and outgoing authentication must use different secrets"}
 	}
 	if c.Outgoing {
 		a.Outgoing = c.Name
@@ -346,7 +356,8 @@ func (m *Machine) accountUnbind(c *AccountUnbind) (any, error) {
 	}
 	i := slices.Index(a.Incoming, c.Name)
 	if c.Outgoing && a.Outgoing != c.Name || !c.Outgoing && i < 0 {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Name, Why: "it is not bound to " + where, Next: "run clusteradm account list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Name,
+			Why: "the account is not bound to " + where, Next: "run clusteradm account list"}
 	}
 	if t := m.s.Targets[c.Target]; t != nil && !c.Outgoing {
 		if err := t.needs(op, c.Name); err != nil {
@@ -362,8 +373,14 @@ func (m *Machine) accountUnbind(c *AccountUnbind) (any, error) {
 	return a.Clone(), nil
 }
 
+// These operations are also allowed on the target of a disk.
+const (
+	opChangeTarget = "change target"
+	opChangeLUN    = "change lun"
+)
+
 func (m *Machine) targetSet(c *TargetSet) (any, error) {
-	t, err := m.target("change target", c.Target)
+	t, err := m.target(opChangeTarget, c.Target)
 	if err != nil {
 		return nil, err
 	}
@@ -388,14 +405,15 @@ func (m *Machine) targetSet(c *TargetSet) (any, error) {
 }
 
 func (m *Machine) lunSet(c *LunSet) (any, error) {
-	const op = "change lun"
+	const op = opChangeLUN
 	t, err := m.target(op, c.Target)
 	if err != nil {
 		return nil, err
 	}
 	l := t.LUNs[c.Number]
 	if l == nil {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Target, Why: fmt.Sprintf("no LUN %d", c.Number), Next: "run clusteradm lun list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Target,
+			Why: fmt.Sprintf("LUN %d not found", c.Number), Next: "run clusteradm lun list"}
 	}
 	if c.ReadOnly != nil {
 		l.ReadOnly = *c.ReadOnly
@@ -424,6 +442,7 @@ func (s *State) ListAccounts() []Account {
 	for _, a := range s.Accounts {
 		out = append(out, a.Clone())
 	}
-	slices.SortFunc(out, func(a, b Account) int { return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(a.Name, b.Name)) })
+	slices.SortFunc(out,
+		func(a, b Account) int { return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(a.Name, b.Name)) })
 	return out
 }

@@ -109,7 +109,7 @@ func TestAccounts(t *testing.T) {
 	}
 	wrong := acct("clyde")
 	wrong.Key = "8899aabbccddeeff"
-	r.refused(wrong, fsm.ErrConflict, "sealed with key")
+	r.refused(wrong, fsm.ErrConflict, "encrypted with key")
 	r.ok(acct("clyde"))
 	if got := r.m.State().ListAccounts(); len(got) != 2 || got[0].Name != "clyde" {
 		t.Fatalf("newest first: %+v", got)
@@ -118,11 +118,11 @@ func TestAccounts(t *testing.T) {
 	r.refused(&AccountBind{Target: a, Name: "nobody"}, fsm.ErrNotFound, "no such account")
 	r.refused(&AccountBind{Target: "iqn.x:none", Name: "clyde"}, fsm.ErrNotFound, "no such target")
 	r.ok(&AccountBind{Target: a, Name: "christina"})
-	r.refused(&AccountBind{Target: a, Name: "christina"}, fsm.ErrExists, "it is bound")
-	r.refused(&AccountBind{Target: a, Name: "christina", Outgoing: true}, fsm.ErrRefused, "both")
+	r.refused(&AccountBind{Target: a, Name: "christina"}, fsm.ErrExists, "is already bound")
+	r.refused(&AccountBind{Target: a, Name: "christina", Outgoing: true}, fsm.ErrRefused, "must use different secrets")
 	r.ok(&AccountBind{Target: a, Name: "clyde", Outgoing: true})
 	r.refused(&AccountBind{Target: a, Name: "clyde", Outgoing: true}, fsm.ErrConflict, "already has the outgoing account")
-	r.refused(&AccountBind{Target: a, Name: "clyde"}, fsm.ErrRefused, "both")
+	r.refused(&AccountBind{Target: a, Name: "clyde"}, fsm.ErrRefused, "must use different secrets")
 	r.ok(&AccountBind{Name: "clyde"})
 	r.ok(&AccountBind{Target: b, Name: "clyde"})
 	r.ok(&AccountBind{Target: b, Name: "christina"})
@@ -141,8 +141,8 @@ func TestAccounts(t *testing.T) {
 	}
 
 	// Removing the only account would disable authentication on the target.
-	r.refused(&AccountDelete{Name: "christina"}, fsm.ErrRefused, "only account of "+a)
-	r.refused(&AccountDelete{Name: "clyde"}, fsm.ErrRefused, "only account of discovery")
+	r.refused(&AccountDelete{Name: "christina"}, fsm.ErrRefused, "only account bound to "+a)
+	r.refused(&AccountDelete{Name: "clyde"}, fsm.ErrRefused, "only account bound to discovery")
 	r.refused(&AccountUnbind{Target: a, Name: "clyde"}, fsm.ErrNotFound, "not bound")
 	r.refused(&AccountUnbind{Target: b, Name: "clyde", Outgoing: true}, fsm.ErrNotFound, "not bound")
 	r.ok(&AccountUnbind{Target: b, Name: "clyde"})
@@ -177,13 +177,14 @@ func TestAccounts(t *testing.T) {
 func TestAccountRules(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]fsm.Validator{
-		"no name":      &AccountCreate{Request: "r", Sealed: make([]byte, 40), Key: "0011223344556677"},
-		"blank":        &AccountCreate{Request: "r", Name: "a b", Sealed: make([]byte, 40), Key: "0011223344556677"},
-		"no secret":    &AccountCreate{Request: "r", Name: "a", Key: "0011223344556677"},
-		"a bare one":   &AccountCreate{Request: "r", Name: "a", Sealed: []byte("123456"), Key: "0011223344556677"},
-		"no key":       &AccountCreate{Request: "r", Name: "a", Sealed: make([]byte, 40)},
-		"no request":   &AccountCreate{Name: "a", Sealed: make([]byte, 40), Key: "0011223344556677"},
-		"long name":    &AccountCreate{Request: "r", Name: strings.Repeat("a", 256), Sealed: make([]byte, 40), Key: "0011223344556677"},
+		"no name":    &AccountCreate{Request: "r", Sealed: make([]byte, 40), Key: "0011223344556677"},
+		"blank":      &AccountCreate{Request: "r", Name: "a b", Sealed: make([]byte, 40), Key: "0011223344556677"},
+		"no secret":  &AccountCreate{Request: "r", Name: "a", Key: "0011223344556677"},
+		"a bare one": &AccountCreate{Request: "r", Name: "a", Sealed: []byte("123456"), Key: "0011223344556677"},
+		"no key":     &AccountCreate{Request: "r", Name: "a", Sealed: make([]byte, 40)},
+		"no request": &AccountCreate{Name: "a", Sealed: make([]byte, 40), Key: "0011223344556677"},
+		"long name": &AccountCreate{Request: "r", Name: strings.Repeat("a", 256), Sealed: make([]byte, 40),
+			Key: "0011223344556677"},
 		"bind no name": &AccountBind{},
 		"param name":   &TargetSet{Params: map[string]string{"": "1"}},
 		"param value":  &TargetSet{Params: map[string]string{"x": "a\nb"}},
@@ -211,7 +212,7 @@ func TestTargetAndLunSet(t *testing.T) {
 		t.Fatalf("%+v", x)
 	}
 	r.refused(&TargetSet{Target: "iqn.x:none"}, fsm.ErrNotFound, "no such target")
-	r.refused(&LunSet{Target: a, Number: 1, ReadOnly: &yes}, fsm.ErrNotFound, "no LUN 1")
+	r.refused(&LunSet{Target: a, Number: 1, ReadOnly: &yes}, fsm.ErrNotFound, "LUN 1 not found")
 	r.ok(&LunCreateVolume{Request: "l", Volume: volumeAt(t, "v1", 1, ""), Target: a, Number: 1})
 	r.ok(&LunSet{Target: a, Number: 1, ReadOnly: &yes, Removable: &yes})
 	if l := r.m.State().Targets[a].LUNs[1]; !l.ReadOnly || !l.Removable {
@@ -233,20 +234,23 @@ func volumeAt(t *testing.T, name string, seed byte, store string, nodes ...strin
 		t.Fatal(err)
 	}
 	return NewVolume{Name: name, Identity: ident, Store: store,
-		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: nodes, Lineage: "l"}}
+		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: nodes,
+			Lineage: "l"}}
 }
 
 func TestStores(t *testing.T) {
 	t.Parallel()
 	r := newRun(t)
 	r.ok(&VolumeCreate{Request: "1", Volume: volumeAt(t, "v1", 1, "file:/srv/a.img")})
-	r.refused(&VolumeCreate{Request: "2", Volume: volumeAt(t, "v2", 2, "file:/srv/a.img")}, fsm.ErrConflict, "is the store of volume v1")
+	r.refused(&VolumeCreate{Request: "2", Volume: volumeAt(t, "v2", 2, "file:/srv/a.img")}, fsm.ErrConflict,
+		"is already the backing store of volume v1")
 	r.ok(&VolumeCreate{Request: "3", Volume: volumeAt(t, "v3", 3, "file:/srv/a.img", "n2")}) // another disk
 	r.ok(&VolumeCreate{Request: "4", Volume: volumeAt(t, "v4", 4, "block:/dev/sda5")})
 	if v := r.m.State().VolumeByName("v4"); v.Store != "block:/dev/sda5" {
 		t.Fatalf("%+v", v)
 	}
-	for n, same := range []string{"file:/srv/a.img?cache=sync", "file:/srv//x/../a.img", "block:/dev/sda5", "powercut:file:/srv/a.img"} {
+	for n, same := range []string{"file:/srv/a.img?cache=sync", "file:/srv//x/../a.img", "block:/dev/sda5",
+		"powercut:file:/srv/a.img"} {
 		want := map[string]string{"block:/dev/sda5": "volume v4"}[same]
 		if want == "" {
 			want = "volume v1"
@@ -255,7 +259,8 @@ func TestStores(t *testing.T) {
 	}
 	// An NBD export is the same store on all nodes. Stores in memory never conflict.
 	r.ok(&VolumeCreate{Request: "5", Volume: volumeAt(t, "v5", 5, "nbd://h:10809/x")})
-	r.refused(&VolumeCreate{Request: "6", Volume: volumeAt(t, "v6", 6, "nbd://h:10809/x?reconnect=5s", "n2")}, fsm.ErrConflict, "volume v5")
+	r.refused(&VolumeCreate{Request: "6", Volume: volumeAt(t, "v6", 6, "nbd://h:10809/x?reconnect=5s", "n2")},
+		fsm.ErrConflict, "volume v5")
 	r.ok(&VolumeCreate{Request: "7", Volume: volumeAt(t, "v7", 7, "mem:")})
 	with := volumeAt(t, "v8", 8, "mem:")
 	r.ok(&VolumeCreate{Request: "8", Volume: with})
@@ -268,7 +273,8 @@ func TestStores(t *testing.T) {
 	if !r.m.State().VolumeByName("v10").Integrity {
 		t.Error("integrity is not recorded")
 	}
-	for _, bad := range []string{"/srv/a.img", "file:", "file:a", "nbd:/x", "nbd://H/x", "file:/a?integrity=on", "file:/a?cache=none", "file:/a\x00b", "file:" + "/" + strings.Repeat("x", 4096)} {
+	for _, bad := range []string{"/srv/a.img", "file:", "file:a", "nbd:/x", "nbd://H/x", "file:/a?integrity=on",
+		"file:/a?cache=none", "file:/a\x00b", "file:" + "/" + strings.Repeat("x", 4096)} {
 		v := volumeAt(t, "v9", 9, bad)
 		if v.Validate() == nil {
 			t.Errorf("%q: accepted", bad)

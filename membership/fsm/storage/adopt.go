@@ -45,7 +45,7 @@ func (c VolumeAdopt) FSMKind() (fsm.ID, uint16, uint32) {
 // Validate implements fsm.Validator.
 func (c *VolumeAdopt) Validate() error {
 	if c.Epoch == 0 {
-		return fmt.Errorf("adopt volume %s: its epoch is missing", c.Volume.Name)
+		return fmt.Errorf("adopt volume %s: the epoch is missing", c.Volume.Name)
 	}
 	if len(c.Volume.Absent) > 0 {
 		return fmt.Errorf("adopt volume %s: only existing replicas can be adopted", c.Volume.Name)

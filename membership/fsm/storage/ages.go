@@ -34,7 +34,7 @@ func (VolumeAges) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindV
 // Validate implements fsm.Validator.
 func (c *VolumeAges) Validate() error {
 	if c.Node == "" || len(c.Volumes) == 0 {
-		return fmt.Errorf("remember how old copies are: a node and volumes are needed")
+		return fmt.Errorf("record data generations of replicas: a node and at least one volume are required")
 	}
 	return nil
 }

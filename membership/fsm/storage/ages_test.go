@@ -76,7 +76,8 @@ func TestAgesInSnapshots(t *testing.T) {
 	if l.SectionVersion(1) != 3 || strings.Contains(section(), "ages") {
 		t.Errorf("format 1 gets a section of version %d: %s", l.SectionVersion(1), section())
 	}
-	if err := l.do(VolumeAges{Node: "n1", Volumes: []CopiesAges{{UUID: volID, Epoch: 5, Ages: map[string]uint64{"n1": 7}}}}); err != nil {
+	if err := l.do(VolumeAges{Node: "n1",
+		Volumes: []CopiesAges{{UUID: volID, Epoch: 5, Ages: map[string]uint64{"n1": 7}}}}); err != nil {
 		t.Fatal(err)
 	}
 	install, err := l.Restore(l.SectionVersion(2), strings.NewReader(section()))

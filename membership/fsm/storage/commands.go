@@ -285,7 +285,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeReady) }},
 		row(kindVolumeCAS, "volume-cas", func() any { return new(VolumeCAS) }),
 		later(kindVolumeRemove, "volume-remove", func() any { return new(VolumeRemove) }),
-		{Number: kindVolumeRemoved, Name: "volume-removed", Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},
+		{Number: kindVolumeRemoved, Name: "volume-removed",
+			Since: 1, MaxVersion: 1, New: func() any { return new(VolumeRemoved) }, Touches: []fsm.ID{fsm.PR}},
 		later(kindTargetCreate, "target-create", func() any { return new(TargetCreate) }),
 		row(kindTargetDelete, "target-delete", func() any { return new(TargetDelete) }),
 		row(kindLunCreate, "lun-create", func() any { return new(LunCreate) }),
@@ -294,7 +295,8 @@ func (*Machine) Kinds() []fsm.Kind {
 		later(kindACLSet, "acl-set", func() any { return new(ACLSet) }),
 		later(kindACLAdd, "acl-add", func() any { return new(ACLAdd) }),
 		later(kindACLRemove, "acl-remove", func() any { return new(ACLRemove) }),
-		{Number: kindAccountCreate, Name: "account-create", Since: 1, MaxVersion: 2, Later: []uint32{2}, New: func() any { return new(AccountCreate) }},
+		{Number: kindAccountCreate, Name: "account-create",
+			Since: 1, MaxVersion: 2, Later: []uint32{2}, New: func() any { return new(AccountCreate) }},
 		row(kindAccountDelete, "account-delete", func() any { return new(AccountDelete) }),
 		row(kindAccountBind, "account-bind", func() any { return new(AccountBind) }),
 		row(kindAccountUnbind, "account-unbind", func() any { return new(AccountUnbind) }),
@@ -307,12 +309,14 @@ func (*Machine) Kinds() []fsm.Kind {
 		row(kindReplicaErased, "replica-erased", func() any { return new(ReplicaErased) }),
 		row(kindVolumeForce, "volume-force", func() any { return new(VolumeForce) }),
 		row(kindWorkerSet, "worker-set", func() any { return new(WorkerSet) }),
-		{Number: kindVolumeAges, Name: "volume-ages", Since: FormatWithAges, MaxVersion: 1, New: func() any { return new(VolumeAges) }},
+		{Number: kindVolumeAges, Name: "volume-ages",
+			Since: FormatWithAges, MaxVersion: 1, New: func() any { return new(VolumeAges) }},
 		{Number: kindVolumeUndelete, Name: "volume-undelete", Since: FormatWithDeleted, MaxVersion: 1,
 			New: func() any { return new(VolumeUndelete) }},
 		{Number: kindVolumePurge, Name: "volume-purge", Since: FormatWithDeleted, MaxVersion: 1,
 			New: func() any { return new(VolumePurge) }},
-		{Number: kindVolumeAdopt, Name: "volume-adopt", Since: FormatWithAges, MaxVersion: 2, Later: []uint32{FormatWithTenants},
+		{Number: kindVolumeAdopt, Name: "volume-adopt",
+			Since: FormatWithAges, MaxVersion: 2, Later: []uint32{FormatWithTenants},
 			New: func() any { return new(VolumeAdopt) }},
 		{Number: kindVolumeLimit, Name: "volume-limit", Since: FormatWithLimits, MaxVersion: 1,
 			New: func() any { return new(VolumeLimit) }},
@@ -334,7 +338,7 @@ func (*Machine) Kinds() []fsm.Kind {
 func NewIdentity(id uuid.UUID, rand io.Reader) (Identity, error) {
 	var b [4]byte
 	if _, err := io.ReadFull(rand, b[:]); err != nil {
-		return Identity{}, fmt.Errorf("make volume identity: %w", err)
+		return Identity{}, fmt.Errorf("generate volume identity: %w", err)
 	}
 	naa := scsi.NAA6(id)
 	return Identity{
@@ -349,7 +353,7 @@ func NewIdentity(id uuid.UUID, rand io.Reader) (Identity, error) {
 func CanonicalName(s string) (string, error) {
 	s = strings.ToLower(s)
 	if len(s) > 223 {
-		return "", fmt.Errorf("iSCSI name of %d bytes: 223 are allowed (RFC 7143 4.2.7.1)", len(s))
+		return "", fmt.Errorf("invalid iSCSI name of %d bytes: the limit is 223 (RFC 7143 4.2.7.1)", len(s))
 	}
 	// A target would reject a configuration with an invalid name, and would then serve nothing.
 	if err := iscsi.CheckName(s); err != nil {
@@ -357,7 +361,7 @@ func CanonicalName(s string) (string, error) {
 	}
 	for _, c := range s {
 		if !(c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '.' || c == '-' || c == ':' || c == '_') {
-			return "", fmt.Errorf("iSCSI name %q: %q is not allowed; use a-z, 0-9, '.', '-' and ':'", s, c)
+			return "", fmt.Errorf("invalid iSCSI name %q: %q is not allowed; use a-z, 0-9, '.', '-' and ':'", s, c)
 		}
 	}
 	return s, nil
@@ -390,7 +394,7 @@ func CanonicalACL(a ACL) (ACL, error) {
 		}
 		p, err := netip.ParsePrefix(s)
 		if err != nil {
-			return ACL{}, fmt.Errorf("initiator address %q: an address or address/length is needed", s)
+			return ACL{}, fmt.Errorf("invalid initiator address %q: must be ADDRESS or ADDRESS/PREFIX", s)
 		}
 		out.CIDRs = append(out.CIDRs, p.Masked().String())
 	}
@@ -400,7 +404,8 @@ func CanonicalACL(a ACL) (ACL, error) {
 			return ACL{}, err
 		}
 		if !slices.Contains(out.Initiators, c) {
-			return ACL{}, fmt.Errorf("account %s is for initiator %s, which is not in the list", a.Accounts[n], c)
+			return ACL{}, fmt.Errorf("account %s is assigned to initiator %s, which is not in the access list",
+				a.Accounts[n], c)
 		}
 		if err := validAccount(a.Accounts[n]); err != nil {
 			return ACL{}, err
@@ -423,7 +428,7 @@ func (a ACL) Validate() error {
 		return err
 	}
 	if !slices.Equal(c.Initiators, a.Initiators) || !slices.Equal(c.CIDRs, a.CIDRs) || !maps.Equal(c.Accounts, a.Accounts) {
-		return fmt.Errorf("access list is not canonical")
+		return fmt.Errorf("the access list is not in canonical form")
 	}
 	return nil
 }
@@ -434,17 +439,17 @@ func validIQN(s string) error {
 		return err
 	}
 	if c != s {
-		return fmt.Errorf("iSCSI name %q is not canonical, %q is", s, c)
+		return fmt.Errorf("iSCSI name %q is not in canonical form: expected %q", s, c)
 	}
 	return nil
 }
 
 func validConfig(c *replica.Config) error {
 	if u, err := uuid.Parse(c.UUID); err != nil || u.String() != c.UUID {
-		return fmt.Errorf("volume uuid %q: lower-case RFC 9562 text is needed", c.UUID)
+		return fmt.Errorf("invalid volume UUID %q: must be in lowercase RFC 9562 format", c.UUID)
 	}
 	if c.BlockSize != 512 && c.BlockSize != 4096 {
-		return fmt.Errorf("volume %s: block size %d; 512 or 4096", c.UUID, c.BlockSize)
+		return fmt.Errorf("volume %s: invalid block size %d: must be 512 or 4096", c.UUID, c.BlockSize)
 	}
 	if c.Size <= 0 || c.Size%int64(c.BlockSize) != 0 {
 		return fmt.Errorf("volume %s: size %d is not a positive multiple of %d", c.UUID, c.Size, c.BlockSize)
@@ -453,16 +458,17 @@ func validConfig(c *replica.Config) error {
 		return fmt.Errorf("volume %s: primary %q is not in the in-sync set %v", c.UUID, c.Primary, c.ISR)
 	}
 	if c.Want != 0 && c.Want <= c.Size || c.Want%int64(c.BlockSize) != 0 {
-		return fmt.Errorf("volume %s: %d bytes are wanted, there are %d", c.UUID, c.Want, c.Size)
+		return fmt.Errorf("volume %s: invalid requested size %d: "+
+			"must be a multiple of the block size and larger than the current size %d", c.UUID, c.Want, c.Size)
 	}
 	all := c.Members()
 	slices.Sort(all)
 	if len(slices.Compact(slices.Clone(all))) != len(all) || all[0] == "" {
-		return fmt.Errorf("volume %s: members %v are not distinct names", c.UUID, all)
+		return fmt.Errorf("volume %s: invalid replica nodes %v: must be distinct, non-empty names", c.UUID, all)
 	}
 	for _, o := range c.Others {
 		if o.State != "stale" && o.State != "rebuilding" && o.State != core.NewCopy {
-			return fmt.Errorf("volume %s: member %s in state %q", c.UUID, o.Node, o.State)
+			return fmt.Errorf("volume %s: the replica on %s has the invalid state %q", c.UUID, o.Node, o.State)
 		}
 	}
 	return nil
@@ -470,11 +476,13 @@ func validConfig(c *replica.Config) error {
 
 func validName(what, s string) error {
 	if s == "" || len(s) > 127 {
-		return fmt.Errorf("%s name %q: 1 to 127 characters are needed", what, s)
+		return fmt.Errorf("invalid %s name %q: must be 1 to 127 characters long", what, s)
 	}
 	for i, c := range s {
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || (c == '-' || c == '_' || c == '.') && i > 0) {
-			why := fmt.Sprintf("%s name %q: use letters, digits, and after the first character also '-', '_' and '.'", what, s)
+		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || (c == '-' || c == '_' || c == '.') &&
+			i > 0) {
+			why := fmt.Sprintf("invalid %s name %q: must consist of letters, digits, '-', '_' and '.', "+
+				"and start with a letter or digit", what, s)
 			return fsm.BadName(why, "clusteradm "+what+" create", s)
 		}
 	}
@@ -490,7 +498,7 @@ func (v *NewVolume) Validate() error {
 		return err
 	}
 	if v.Config.Epoch != 1 || len(v.Config.Others) != 0 || v.Config.Lineage == "" {
-		return fmt.Errorf("volume %s: a new one has epoch 1, a lineage and only in-sync members", v.Name)
+		return fmt.Errorf("volume %s: a new volume must have epoch 1, a lineage and only in-sync replicas", v.Name)
 	}
 	if v.Store != "" {
 		u, err := storeurl.Parse(v.Store)
@@ -498,16 +506,18 @@ func (v *NewVolume) Validate() error {
 		case err != nil:
 			return fmt.Errorf("volume %s: %w", v.Name, err)
 		case u.String() != v.Store || u.WantsIntegrity() != "":
-			return fmt.Errorf("volume %s: store %q is not in its one form, %q", v.Name, v.Store, u)
+			return fmt.Errorf("volume %s: backing store %q is not in canonical form: expected %q", v.Name, v.Store, u)
 		case !u.OwnSize() && v.Integrity:
-			return fmt.Errorf("volume %s: checksums of a store in memory protect nothing", v.Name)
+			return fmt.Errorf("volume %s: checksums are not supported on an in-memory backing store", v.Name)
 		}
 	}
 	if v.Store != "" && len(v.Config.ISR) != 1 {
-		return fmt.Errorf("volume %s: the store %s is on one node, the volume has %d copies", v.Name, v.Store, len(v.Config.ISR))
+		return fmt.Errorf("volume %s: backing store %s is local to one node, so the volume cannot have %d replicas",
+			v.Name, v.Store, len(v.Config.ISR))
 	}
 	if v.LV != "" && (v.Store == "" || v.Integrity) {
-		return fmt.Errorf("volume %s: a shared logical volume is the store, and checksums would lie on one node", v.Name)
+		return fmt.Errorf("volume %s: a volume on a shared logical volume requires a backing store and cannot have "+
+			"checksums, which would be stored on only one node", v.Name)
 	}
 	id := v.Identity
 	if len(id.Product) != 8 || len(id.NAA) != 32 || id.NAA[0] != '6' || id.Serial == "" {
@@ -515,7 +525,7 @@ func (v *NewVolume) Validate() error {
 	}
 	for i, node := range v.Absent {
 		if node == "" || v.Store != "" || v.Config.InSync(node) || slices.Contains(v.Absent[:i], node) {
-			return fmt.Errorf("volume %s: node %q cannot get a replica later", v.Name, node)
+			return fmt.Errorf("volume %s: cannot defer the creation of a replica on node %q", v.Name, node)
 		}
 	}
 	return first(CheckOwnedName(v.Name, v.Owner), CheckLabels(v.Labels))
@@ -523,14 +533,14 @@ func (v *NewVolume) Validate() error {
 
 func validLUN(n int) error {
 	if n < NextFree || n > MaxLUN {
-		return fmt.Errorf("LUN %d: 0 to %d are possible", n, MaxLUN)
+		return fmt.Errorf("invalid LUN %d: must be between 0 and %d", n, MaxLUN)
 	}
 	return nil
 }
 
 func needRequest(op, r string) error {
 	if r == "" {
-		return fmt.Errorf("%s: request id is missing", op)
+		return fmt.Errorf("%s: request ID is missing", op)
 	}
 	return nil
 }
@@ -552,7 +562,8 @@ func (c *VolumeCreate) Validate() error {
 // Validate implements fsm.Validator.
 func (c *VolumeCAS) Validate() error {
 	if c.Config.Epoch != c.Epoch+1 {
-		return fmt.Errorf("change volume %s: from epoch %d to %d; one step is allowed", c.Config.UUID, c.Epoch, c.Config.Epoch)
+		return fmt.Errorf("change volume %s: cannot go from epoch %d to %d: the epoch must increase by 1",
+			c.Config.UUID, c.Epoch, c.Config.Epoch)
 	}
 	return first(needRequest("change volume", c.Request), validConfig(&c.Config))
 }
@@ -560,7 +571,7 @@ func (c *VolumeCAS) Validate() error {
 // Validate implements fsm.Validator.
 func (c *TargetCreate) Validate() error {
 	if c.TID < 0 {
-		return fmt.Errorf("create target: tid %d", c.TID)
+		return fmt.Errorf("create target: invalid tid %d: must not be negative", c.TID)
 	}
 	return first(needRequest("create target", c.Request), validIQN(c.IQN), c.ACL.Validate())
 }

@@ -62,7 +62,8 @@ func (VolumePurge) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Storage, k
 // Validate implements fsm.Validator.
 func (c *VolumeRemove) Validate() error {
 	if k := c.Keep; k != nil && (k.At.IsZero() || !k.At.Before(k.Until)) {
-		return fmt.Errorf("remove volume %s: it cannot be deleted at %v and kept until %v", c.UUID, k.At, k.Until)
+		return fmt.Errorf("remove volume %s: the deletion time %v must be set and be before the end of the "+
+			"retention period, %v", c.UUID, k.At, k.Until)
 	}
 	return nil
 }
@@ -160,10 +161,10 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 		return nil, notDeleted(op, c.UUID)
 	case old.Kept.Left != "":
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: old.Name,
-			Why: "its only copy in sync was on " + old.Kept.Left + ", which has left the cluster"}
+			Why: "the only in-sync replica was on " + old.Kept.Left + ", which has left the cluster"}
 	}
 	if x := m.s.VolumeByName(c.Name); x != nil {
-		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "another volume has this name now",
+		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: c.Name, Why: "another volume now has this name",
 			Next: "run clusteradm volume undelete " + c.UUID + " --as NAME"}
 	}
 
@@ -202,7 +203,7 @@ func (m *Machine) volumePurge(index uint64, c *VolumePurge) (any, error) {
 		return nil, notDeleted(op, c.UUID)
 	case v.Kept.Index != c.Index:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
-			Why: "it was taken back and deleted again meanwhile"}
+			Why: "the volume was undeleted and deleted again in the meantime"}
 	}
 	return cloneGone(m.purge(index, v)), nil
 }

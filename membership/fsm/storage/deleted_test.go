@@ -147,7 +147,8 @@ func TestNameOfADeletedVolume(t *testing.T) {
 	}
 	second = anotherVolume(t, "v1")
 	l.must(VolumeCreate{Request: "r", Volume: second})
-	if err := l.do(VolumeUndelete{Request: "u", UUID: volID, Name: "v1"}); !errors.Is(err, fsm.ErrExists) || l.s.Deleted[volID] == nil {
+	if err := l.do(VolumeUndelete{Request: "u", UUID: volID, Name: "v1"}); !errors.Is(err, fsm.ErrExists) ||
+		l.s.Deleted[volID] == nil {
 		t.Errorf("two of one name: %v", err)
 	}
 	l.must(VolumeUndelete{Request: "u", UUID: volID, Name: "v2"})

@@ -19,7 +19,7 @@ func (m *Machine) Encode() (rest json.RawMessage, volumes map[string]json.RawMes
 	others := *m.s
 	others.Volumes, others.Deleted = nil, nil
 	if rest, err = json.Marshal(&others); err != nil {
-		return nil, nil, fmt.Errorf("encode the state of storage: %w", err)
+		return nil, nil, fmt.Errorf("encode the storage state: %w", err)
 	}
 	return rest, volumes, nil
 }

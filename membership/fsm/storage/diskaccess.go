@@ -62,7 +62,7 @@ type services interface {
 // CheckCaller returns an error if the caller's token was revoked or replaced. Like the other
 // exported readers in this file, it must be called inside fsm.FSM.View.
 func (m *Machine) CheckCaller(by DiskCaller) error {
-	next := "run clusteradm host token create " + by.Name + " FILE, on a node"
+	next := "run clusteradm host token create " + by.Name + " FILE on a cluster node"
 	switch by.Kind {
 	case ByHost:
 		if m.s.MayAttach(by.Name, by.Key) {
@@ -180,12 +180,12 @@ func (m *Machine) Attachment(by DiskCaller, v *Volume, host string, member bool,
 	if h := v.Disk.Host(host); h != nil && h.Member == member && (process == "" || h.Process == process) {
 		return h, nil
 	}
-	why := "no host has it"
+	why := "it is not attached to any host"
 	if v.Disk != nil && len(v.Disk.Hosts) > 0 {
-		why = m.nameFor(by, &v.Disk.Hosts[0]) + " has it"
+		why = m.nameFor(by, &v.Disk.Hosts[0]) + " has attached it"
 	}
 	return nil, &fsm.Error{Kind: fsm.KindConflict, Reason: fsm.ReasonNotHeld,
-		Why: host + " does not have the disk " + v.Name + ": " + why, Next: "run clusteradm disk attach " + v.Name}
+		Why: host + " has not attached disk " + v.Name + ": " + why, Next: "run clusteradm disk attach " + v.Name}
 }
 
 // nameFor returns the name of h for use in a message, or "another host" if the caller may not see

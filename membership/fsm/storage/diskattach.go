@@ -62,10 +62,10 @@ func (c DiskAttach) FSMKind() (fsm.ID, uint16, uint32) {
 // Validate implements fsm.Validator.
 func (c *DiskAttach) Validate() error {
 	if name, err := CanonicalInitiator(c.Initiator); err != nil || name != c.Initiator {
-		return fmt.Errorf("attach disk: initiator name %q is not canonical", c.Initiator)
+		return fmt.Errorf("attach disk: initiator name %q is not in canonical form", c.Initiator)
 	}
 	if b, err := hex.DecodeString(c.Key); err != nil || len(b) != 8 || len(c.Sealed) < 29 || len(c.Sealed) > 1024 {
-		return fmt.Errorf("attach disk: the secret of %s is not sealed", c.Host)
+		return fmt.Errorf("attach disk: the CHAP secret of %s is not encrypted", c.Host)
 	}
 	return first(validName("host", c.Host), validIQN(c.Target), validAccount(c.Account), c.validateVersion2())
 }
@@ -73,11 +73,11 @@ func (c *DiskAttach) Validate() error {
 func (c *DiskAttach) validateVersion2() error {
 	switch {
 	case c.By.version() == 1 && (c.Held || c.ReadOnly || c.MaxHosts != 0 || c.Join != ""):
-		return errors.New("attach disk: held, read_only, max_hosts and join need a caller")
+		return errors.New("attach disk: held, read_only, max_hosts and join require the caller's identity")
 	case c.By.version() == 1:
 		return nil
 	case c.Member != (c.By.Kind == ByNode):
-		return errors.New("attach disk: only a node attaches its own disks")
+		return errors.New("attach disk: the disks of a cluster node can be attached only by that node")
 	case c.MaxHosts < 0 || c.MaxHosts > MaxDiskHosts:
 		return fmt.Errorf("attach disk: invalid max_hosts %d: must be 0 to %d", c.MaxHosts, MaxDiskHosts)
 	}
@@ -129,7 +129,7 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 		return 0, err
 	}
 	if c.Member && m.isOut(&DiskHost{Name: c.Host, Member: true}) {
-		return 0, refuseAttach(v, "", c.Host+" is no active member", "run clusteradm status")
+		return 0, refuseAttach(v, "", c.Host+" is not an active cluster member", "run clusteradm status")
 	}
 	if v.State != Ready {
 		return 0, &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
@@ -139,7 +139,8 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 	switch {
 	case h == nil:
 	case h.Member != c.Member:
-		return 0, refuseAttach(v, fsm.ReasonAttached, "another host that is called "+c.Host+" has it", "run clusteradm disk list")
+		return 0, refuseAttach(v, fsm.ReasonAttached,
+			"the disk is attached to a different host that is also named "+c.Host, "run clusteradm disk list")
 	case h.Process != c.Process && (h.Process == "" || h.Process != c.After):
 		return 0, h.busy(v)
 	case h.ReadOnly != c.ReadOnly:
@@ -158,7 +159,7 @@ func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffec
 	case c.InUse && c.Grant != 0 && (!d.Shared || h.Grant != 0) && !d.continues(h, c.Grant):
 		return 0, diskStale(v, c.Host)
 	case c.By.Kind == ByTenant && c.Shared != d.Shared, shared && d.joined():
-		return 0, mismatch(v, c.Host+" has it as "+d.mode(), "run clusteradm disk detach "+v.Name+" first")
+		return 0, mismatch(v, c.Host+" has already attached it as "+d.mode(), "run clusteradm disk detach "+v.Name+" first")
 	case d.Shared && !d.GFS2 && !shared && len(d.Hosts) > 1:
 		return 0, m.sharedByOthers(c, v, fsm.ReasonMismatch)
 	case d.Shared && c.MaxHosts != 0 && c.MaxHosts != d.MaxHosts:
@@ -195,9 +196,9 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 	}
 	if t := m.s.Targets[c.Target]; t != nil && t.Disk != c.Volume {
 		if c.By.HasToken() {
-			return refuseAttach(v, "", "the name of its target is taken", "run clusteradm target list, on a node")
+			return refuseAttach(v, "", "the disk's target name is already in use", "run clusteradm target list, on a node")
 		}
-		return refuseAttach(v, "", "there is a target "+c.Target+" already", "run clusteradm target delete "+c.Target)
+		return refuseAttach(v, "", "target "+c.Target+" already exists", "run clusteradm target delete "+c.Target)
 	}
 	if shared {
 		return nil
@@ -206,7 +207,9 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 		if c.By.HasToken() {
 			return m.sharedByOthers(c, v, fsm.ReasonMismatch)
 		}
-		return refuseAttach(v, fsm.ReasonAttached, fmt.Sprintf("it is LUN %d of %s, where others may use it", l.Number, l.Target),
+		return refuseAttach(v, fsm.ReasonAttached,
+			fmt.Sprintf("the volume is exported as LUN %d of %s, where other initiators may be using it",
+				l.Number, l.Target),
 			fmt.Sprintf("run clusteradm lun delete %s %d", l.Target, l.Number))
 	}
 	return nil
@@ -236,7 +239,8 @@ func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, share
 			next = holder.giveBack(v)
 		}
 		return refuseAttach(v, fsm.ReasonAttached,
-			m.nameFor(c.By, holder)+" has it, and its filesystem would be destroyed if two hosts mounted it", next)
+			m.nameFor(c.By, holder)+
+				" has attached the disk, and its filesystem would be corrupted if two hosts mounted it", next)
 	case d.Shared && !shared:
 		return m.sharedByOthers(c, v, fsm.ReasonAttached)
 	case d.Shared && c.MaxHosts != 0 && c.MaxHosts != d.MaxHosts:
@@ -245,7 +249,7 @@ func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, share
 		return refuseAttach(v, fsm.ReasonAttached, fmt.Sprintf("the disk has reached its limit of %d hosts", d.MaxHosts),
 			"run clusteradm disk list, and detach the disk from one host")
 	case c.By.version() > 1 && slices.ContainsFunc(others, func(h DiskHost) bool { return h.Initiator == c.Initiator }):
-		return refuseAttach(v, fsm.ReasonAttached, "another host has it under the initiator name "+c.Initiator,
+		return refuseAttach(v, fsm.ReasonAttached, "another host has attached the disk with the initiator name "+c.Initiator,
 			"run clusteradm disk list -o wide, on a node")
 	}
 	return nil
@@ -262,12 +266,14 @@ func (m *Machine) checkAccount(c *DiskAttach, v *Volume) error {
 		taken = m.s.Accounts[c.Account] != nil && (h.Account != c.Account || m.replacesSecret(c, h))
 	}
 	if taken {
-		return &fsm.Error{Kind: fsm.KindExists, Op: opAttach, Object: v.Name, Why: "an account is called " + c.Account,
+		return &fsm.Error{Kind: fsm.KindExists, Op: opAttach, Object: v.Name,
+			Why:  "an account already exists with the name " + c.Account,
 			Next: "run clusteradm account delete " + c.Account}
 	}
 	if k := m.s.SealingKey(); k != "" && k != c.Key {
 		return &fsm.Error{Kind: fsm.KindConflict, Op: opAttach, Object: v.Name,
-			Why: "the accounts are sealed with key " + k + ", this one with " + c.Key, Next: "try again"}
+			Why:  "the existing accounts are encrypted with key " + k + ", but the new account uses key " + c.Key,
+			Next: "try again"}
 	}
 	return nil
 }
@@ -288,21 +294,23 @@ func mismatch(v *Volume, why, next string) error {
 
 func accessMismatch(v *Volume, h *DiskHost) error {
 	if h.ReadOnly {
-		return mismatch(v, h.Name+" has it read-only", "add --read-only, or run clusteradm disk detach "+v.Name+" first")
+		return mismatch(v, h.Name+" has attached the disk read-only",
+			"add --read-only, or run clusteradm disk detach "+v.Name+" first")
 	}
-	return mismatch(v, h.Name+" has it with write access", "run clusteradm disk detach "+v.Name+" first")
+	return mismatch(v, h.Name+" has attached the disk with write access", "run clusteradm disk detach "+v.Name+" first")
 }
 
 func limitMismatch(v *Volume) error {
-	return mismatch(v, fmt.Sprintf("it is shared with max_hosts %d", v.Disk.MaxHosts), "repeat the request with that value")
+	return mismatch(v, fmt.Sprintf("the disk is already shared with max_hosts %d", v.Disk.MaxHosts),
+		"repeat the request with that value")
 }
 
 // busy returns the error for a request from a host on which the kernel or another process already
 // has the disk.
 func (h *DiskHost) busy(v *Volume) error {
-	why := h.Name + " has it as a disk of its kernel"
+	why := h.Name + " has attached the disk as a kernel block device"
 	if h.Process != "" {
-		why = "a program of " + h.Name + " has it (clusteradm disk serve)"
+		why = "a process on " + h.Name + " is using the disk (clusteradm disk serve)"
 	}
 	return refuseAttach(v, fsm.ReasonAttached, why, "run clusteradm disk detach "+v.Name+", on "+h.Name)
 }
@@ -311,14 +319,15 @@ func (h *DiskHost) busy(v *Volume) error {
 // hosts may have had the disk in the meantime.
 func diskStale(v *Volume, host string) error {
 	return refuseAttach(v, fsm.ReasonStaleGrant,
-		host+" was shut out while it used the disk, and others may have written since: what it still has in memory would destroy that",
-		"reboot "+host+", or run there: clusteradm disk detach "+v.Name+" --force")
+		host+" lost access while it was using the disk, and other hosts may have written to it since; "+
+			"the host's cached data would overwrite those writes",
+		"reboot "+host+", or run this on that host: clusteradm disk detach "+v.Name+" --force")
 }
 
 // sharedByOthers returns the error for a request for exclusive access to a shared disk.
 func (m *Machine) sharedByOthers(c *DiskAttach, v *Volume, reason string) error {
-	return refuseAttach(v, reason, m.nameFor(c.By, &v.Disk.Hosts[0])+" has it as a shared disk",
-		"run clusteradm disk attach "+v.Name+" --shared, if its filesystem is made for several hosts")
+	return refuseAttach(v, reason, m.nameFor(c.By, &v.Disk.Hosts[0])+" has attached it as a shared disk",
+		"run clusteradm disk attach "+v.Name+" --shared if the disk has a cluster filesystem")
 }
 
 func (m *Machine) diskAttach(index uint64, c *DiskAttach) (any, error) {

@@ -211,5 +211,5 @@ func TestNodeDroppedByAContinuingNodeIsStale(t *testing.T) {
 	h1.Initiator += ".new"
 	l.must(h1)
 	fenced["h1"], fenced["h2"] = true, false
-	l.refused(h2, "others may have written")
+	l.refused(h2, "other hosts may have written")
 }

@@ -254,7 +254,7 @@ func (m *Machine) CheckDetach(c *DiskDetach) error {
 	h := v.Disk.Host(c.Host)
 	if h == nil || c.Process != "" && h.Process != c.Process || !m.VisibleHost(c.By, h) || c.By.Kind == ByNode && !h.Member {
 		return &fsm.Error{Kind: fsm.KindNotFound, Reason: fsm.ReasonNotHeld, Op: op, Object: v.Name,
-			Why: c.Host + " does not have it", Next: "run clusteradm disk list"}
+			Why: c.Host + " has not attached the disk", Next: "run clusteradm disk list"}
 	}
 	return nil
 }
@@ -319,12 +319,12 @@ func (m *Machine) disksOf(node string) (out []string) {
 // operations "change target" and "change lun" are allowed.
 func (m *Machine) ownDisk(op string, t *Target) error {
 	v := m.s.Volumes[t.Disk]
-	if t.Disk == "" || v == nil || op == "change target" || op == "change lun" {
+	if t.Disk == "" || v == nil || op == opChangeTarget || op == opChangeLUN {
 		return nil
 	}
-	why, next := "it is the disk of a host", "run clusteradm disk list"
+	why, next := "the target belongs to a disk and is managed by clusteradm disk", "run clusteradm disk list"
 	if len(v.Disk.Hosts) > 0 {
-		why = "it is the disk " + v.Name + " of " + v.Disk.Hosts[0].Name
+		why = "the target belongs to disk " + v.Name + ", which is attached to " + v.Disk.Hosts[0].Name
 	}
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: t.IQN, Why: why, Next: next}
 }
@@ -334,7 +334,7 @@ func (m *Machine) ownDisk(op string, t *Target) error {
 func (v *Volume) held(op string) error {
 	h := &v.Disk.Hosts[0]
 	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
-		Why: "it is the disk of " + h.Name, Next: h.giveBack(v)}
+		Why: "the volume is attached as a disk to " + h.Name, Next: h.giveBack(v)}
 }
 
 // giveBack returns a hint with the command that detaches the volume from the host.
@@ -342,5 +342,6 @@ func (h *DiskHost) giveBack(v *Volume) string {
 	if h.Member {
 		return "run clusteradm disk detach " + v.Name + ", on " + h.Name
 	}
-	return "run clusteradm disk detach " + v.Name + " on " + h.Name + ", or with --host " + h.Name + " here if that is gone"
+	return "run clusteradm disk detach " + v.Name + " on " + h.Name + ", or with --host " + h.Name +
+		" on this node if that host is gone"
 }

@@ -67,20 +67,20 @@ func TestOneHostHasADisk(t *testing.T) {
 		t.Error("attached again, it changed")
 	}
 
-	l.refused(attachOf("h2"), "h1 has it")
+	l.refused(attachOf("h2"), "h1 has attached the disk")
 	shared := attachOf("h2")
 	shared.Shared = true
-	l.refused(shared, "h1 has it")
+	l.refused(shared, "h1 has attached the disk")
 	outside := attachOf("h1")
 	outside.Member = false
-	l.refused(outside, "another host")
-	l.refused(LunCreate{Request: "r", Target: diskIQN, Number: 2, Volume: volID}, "disk v1 of h1")
-	l.refused(ACLAdd{Target: diskIQN, ACL: ACL{Open: true}}, "disk v1 of h1")
-	l.refused(TargetDelete{IQN: diskIQN, Force: true}, "disk v1 of h1")
-	l.refused(VolumeRemove{UUID: volID}, "disk of h1")
-	l.refused(DiskDetach{Volume: volID, Host: "h2"}, "does not have it")
+	l.refused(outside, "a different host")
+	l.refused(LunCreate{Request: "r", Target: diskIQN, Number: 2, Volume: volID}, "disk v1, which is attached to h1")
+	l.refused(ACLAdd{Target: diskIQN, ACL: ACL{Open: true}}, "disk v1, which is attached to h1")
+	l.refused(TargetDelete{IQN: diskIQN, Force: true}, "disk v1, which is attached to h1")
+	l.refused(VolumeRemove{UUID: volID}, "attached as a disk to h1")
+	l.refused(DiskDetach{Volume: volID, Host: "h2"}, "has not attached the disk")
 	l.must(TargetCreate{Request: "t", IQN: "iqn.2026-11.x:open", ACL: ACL{Open: true}})
-	l.refused(LunCreate{Request: "r", Target: "iqn.2026-11.x:open", Number: 1, Volume: volID}, "disk of h1")
+	l.refused(LunCreate{Request: "r", Target: "iqn.2026-11.x:open", Number: 1, Volume: volID}, "attached as a disk to h1")
 	if why, _ := l.NodeUse("h1", fsm.NodeLeaves); !strings.Contains(why, "v1") {
 		t.Errorf("h1 may leave: %q", why)
 	}
@@ -91,7 +91,7 @@ func TestOneHostHasADisk(t *testing.T) {
 		t.Errorf("after the fence %q may log in", got)
 	}
 	fenced["h1"] = false
-	l.refused(attachOf("h1"), "h2 has it")
+	l.refused(attachOf("h1"), "h2 has attached the disk")
 
 	l.must(DiskDetach{Volume: volID, Host: "h2"})
 	if l.s.Targets[diskIQN] != nil || len(l.s.Accounts) != 0 || len(l.s.LUNsOf(volID)) != 0 {
@@ -125,9 +125,9 @@ func TestAStaleHostGetsNoDisk(t *testing.T) {
 	l.must(attachOf("h2"))
 	l.must(DiskDetach{Volume: volID, Host: "h2"})
 	fenced["h1"] = false
-	l.refused(mounted, "shut out while it used the disk")
+	l.refused(mounted, "lost access while it was using the disk")
 	l.must(attachOf("h1"))
-	l.refused(mounted, "shut out while it used the disk")
+	l.refused(mounted, "lost access while it was using the disk")
 }
 
 // Several hosts can attach a disk that is meant for a cluster filesystem.
@@ -145,7 +145,7 @@ func TestSharedDisks(t *testing.T) {
 	if got := l.holders(); got != "iqn.2026-11.x:h1 iqn.2026-11.x:h2" {
 		t.Errorf("%q may log in", got)
 	}
-	l.refused(VolumeRemove{UUID: volID}, "disk of h1")
+	l.refused(VolumeRemove{UUID: volID}, "attached as a disk to h1")
 	l.must(DiskDetach{Volume: volID, Host: "h1"})
 	if got := l.holders(); got != "iqn.2026-11.x:h2" {
 		t.Errorf("%q may log in", got)
@@ -196,20 +196,20 @@ func TestServedDisks(t *testing.T) {
 	l.must(of("h1", "a", ""))
 	l.must(of("h1", "a", ""))
 	targets("a")
-	l.refused(of("h2", "b", ""), "h1 has it")
-	l.refused(attachOf("h2"), "h1 has it")
-	l.refused(attachOf("h1"), "a program of h1 has it")
-	l.refused(of("h1", "b", ""), "a program of h1 has it")
-	l.refused(of("h1", "b", "c"), "a program of h1 has it")
+	l.refused(of("h2", "b", ""), "h1 has attached the disk")
+	l.refused(attachOf("h2"), "h1 has attached the disk")
+	l.refused(attachOf("h1"), "a process on h1 is using the disk")
+	l.refused(of("h1", "b", ""), "a process on h1 is using the disk")
+	l.refused(of("h1", "b", "c"), "a process on h1 is using the disk")
 	l.must(of("h1", "b", "a"))
 	targets("b")
-	l.refused(DiskDetach{Volume: volID, Host: "h1", Process: "a"}, "does not have it")
+	l.refused(DiskDetach{Volume: volID, Host: "h1", Process: "a"}, "has not attached the disk")
 	l.must(DiskDetach{Volume: volID, Host: "h1", Process: "b"})
 	targets()
 
 	l.must(attachOf("h1"))
-	l.refused(of("h1", "c", ""), "a disk of its kernel")
-	l.refused(of("h1", "c", "c"), "a disk of its kernel")
+	l.refused(of("h1", "c", ""), "a kernel block device")
+	l.refused(of("h1", "c", "c"), "a kernel block device")
 	l.must(DiskDetach{Volume: volID, Host: "h1"})
 
 	// A fence detaches a shared disk, because other hosts recover the state that the fenced host

@@ -38,7 +38,7 @@ func (e *Encoder) Encode(s *State) (out Encoded, err error) {
 	rest := *s
 	rest.Volumes, rest.Targets, rest.Deleted = nil, nil, nil
 	if out.Rest, err = json.Marshal(&rest); err != nil {
-		return out, fmt.Errorf("encode the state of storage: %w", err)
+		return out, fmt.Errorf("encode the storage state: %w", err)
 	}
 	return out, nil
 }

@@ -46,7 +46,7 @@ func (m *Machine) replicasFound(index uint64, c *ReplicasFound) (any, error) {
 	case v.Config.Epoch != c.Epoch:
 		return nil, epochConflict(op, v, c.Epoch)
 	case v.State != Ready || v.Store != "" || v.Reaches():
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "it is not a replicated volume that is ready"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "the volume must be replicated and ready"}
 	}
 	for _, node := range c.Members {
 		if !slices.Contains(v.Config.Members(), node) && !m.members.IsStorage(node) {

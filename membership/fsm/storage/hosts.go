@@ -188,7 +188,7 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 	switch {
 	case old == nil:
 	case old.Tenant != c.Tenant:
-		return refuse(fsm.KindExists, "a host of this name has another owner", "run clusteradm host list")
+		return refuse(fsm.KindExists, "a host with this name belongs to another owner", "run clusteradm host list")
 	case old.RevokedKey == c.Key:
 		return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonRevoked, Op: "register host", Object: c.Name,
 			Why: "this key was revoked", Next: "repeat the request with a new key"}
@@ -197,7 +197,8 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.s.Hosts)) {
 		if strings.EqualFold(name, c.Name) {
-			return refuse(fsm.KindExists, "host "+name+" exists, and initiator names ignore case", "run clusteradm host list")
+			return refuse(fsm.KindExists, "host "+name+" already exists, and initiator names are case-insensitive",
+				"run clusteradm host list")
 		}
 	}
 	if c.Tenant == "" {
@@ -212,7 +213,7 @@ func (m *Machine) checkHostOwner(c *HostSet, old *Host) error {
 			Next: "run clusteradm host remove NAME, for an unused host"}
 	}
 	if slices.ContainsFunc(m.s.DisksOfHost(c.Name), func(v *Volume) bool { return v.Owner != c.Tenant }) {
-		return refuse(fsm.KindExists, "a host of this name has another owner", "run clusteradm disk list")
+		return refuse(fsm.KindExists, "a host with this name belongs to another owner", "run clusteradm disk list")
 	}
 	return nil
 }
@@ -284,7 +285,8 @@ func (c *HostRemove) apply(m *Machine, _ uint64) (any, error) {
 			where = " --host " + c.Name
 		}
 		return nil, &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: c.Name,
-			Why: "it has the disk " + disks[0].Name, Next: "run clusteradm disk detach " + disks[0].Name + where}
+			Why:  "the host still has an attached disk, " + disks[0].Name,
+			Next: "run clusteradm disk detach " + disks[0].Name + where}
 	}
 	m.s.Hosts = maps.Clone(m.s.Hosts)
 	if delete(m.s.Hosts, c.Name); len(m.s.Hosts) == 0 {

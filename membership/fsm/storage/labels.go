@@ -34,7 +34,7 @@ func checkLabelKey(key string) error {
 // CheckLabels returns an error if a volume cannot have these labels.
 func CheckLabels(labels map[string]string) error {
 	if len(labels) > MaxLabels {
-		return fmt.Errorf("too many labels: %d, but a volume can have %d", len(labels), MaxLabels)
+		return fmt.Errorf("too many labels: %d, but the limit per volume is %d", len(labels), MaxLabels)
 	}
 	total := 0
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
@@ -48,7 +48,7 @@ func CheckLabels(labels map[string]string) error {
 		total += len(key) + len(labels[key])
 	}
 	if total > MaxLabelBytes {
-		return fmt.Errorf("labels too long: %d bytes, but a volume can have %d", total, MaxLabelBytes)
+		return fmt.Errorf("labels too long: %d bytes, but the limit per volume is %d", total, MaxLabelBytes)
 	}
 	return nil
 }

@@ -41,20 +41,22 @@ func (c *VolumeLimit) Validate() error {
 	l := &c.Limits
 	switch {
 	case l.IOPS != 0 && l.IOPS < LeastIOPS:
-		return fmt.Errorf("%d commands a second: below %d, hosts time out and reset the disk", l.IOPS, LeastIOPS)
+		return fmt.Errorf("invalid limit of %d IOPS: must be at least %d, or hosts time out and reset the disk",
+			l.IOPS, LeastIOPS)
 	case l.Bytes != 0 && l.Bytes < LeastBytes:
-		return fmt.Errorf("%d bytes a second: below %d MiB, hosts time out and reset the disk", l.Bytes,
+		return fmt.Errorf("invalid limit of %d bytes/s: must be at least %d MiB/s, or hosts time out and reset the disk",
+			l.Bytes,
 			LeastBytes>>20)
 	case l.Burst < 0 || l.Burst > MostBurst:
-		return fmt.Errorf("a burst of %v: 0 to %v are possible", l.Burst, MostBurst)
+		return fmt.Errorf("invalid burst %v: must be between 0 and %v", l.Burst, MostBurst)
 	case l.Burst != 0 && l.IOPS == 0 && l.Bytes == 0:
-		return fmt.Errorf("a burst of %v: there is no limit that it could pass", l.Burst)
+		return fmt.Errorf("a burst of %v requires an IOPS or bandwidth limit", l.Burst)
 	}
 	return nil
 }
 
 func (m *Machine) volumeLimit(index uint64, c *VolumeLimit) (any, error) {
-	v, err := m.volume("limit volume", c.UUID)
+	v, err := m.volume("set I/O limits of volume", c.UUID)
 	if err != nil {
 		return nil, err
 	}

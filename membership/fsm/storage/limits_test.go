@@ -17,7 +17,8 @@ func TestVolumeLimit(t *testing.T) {
 	if got := l.vol().Limits; got != (Limits{}) {
 		t.Errorf("lifted, and there is %+v", got)
 	}
-	for _, bad := range []Limits{{IOPS: 1}, {IOPS: -500}, {Bytes: 1 << 20}, {IOPS: 500, Burst: -1}, {IOPS: 500, Burst: 2 * time.Hour}, {Burst: time.Second}} {
+	for _, bad := range []Limits{{IOPS: 1}, {IOPS: -500}, {Bytes: 1 << 20}, {IOPS: 500, Burst: -1},
+		{IOPS: 500, Burst: 2 * time.Hour}, {Burst: time.Second}} {
 		if (&VolumeLimit{UUID: volID, Limits: bad}).Validate() == nil {
 			t.Errorf("%+v is taken", bad)
 		}

@@ -100,10 +100,11 @@ func (m *Machine) Gone(uuid string) bool { return m.s.Gone[uuid] != nil || m.s.D
 // NodeUse implements fsm.NodeUser.
 func (m *Machine) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	if vols := m.NodeUsers(node); step == fsm.NodeGoes && len(vols) > 0 {
-		return fmt.Sprintf("it holds copies of the volumes %v", vols), "remove or move them first"
+		return fmt.Sprintf("the node holds replicas of the volumes %v", vols), "remove or move those replicas first"
 	}
 	if disks := m.disksOf(node); step == fsm.NodeLeaves && len(disks) > 0 {
-		return fmt.Sprintf("it has the disks %v attached", disks), "run clusteradm disk detach " + disks[0] + ", on " + node
+		return fmt.Sprintf("the node has the disks %v attached", disks),
+			"run clusteradm disk detach " + disks[0] + ", on " + node
 	}
 	return "", ""
 }
@@ -148,7 +149,7 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 			return nil, err
 		}
 		if s.Volumes == nil || s.Targets == nil || s.Gone == nil {
-			return nil, fmt.Errorf("volumes, targets or gone is missing")
+			return nil, fmt.Errorf("the volumes, targets or gone field is missing")
 		}
 		if version < 3 { // each volume had one replica, on the primary
 			for _, v := range s.Volumes {
@@ -264,7 +265,8 @@ func (m *Machine) volume(op, uuid string) (*Volume, error) {
 	if v := m.s.Volumes[uuid]; v != nil {
 		return m.s.renewVolume(v), nil
 	}
-	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: uuid, Why: "no such volume", Next: "run clusteradm volume list"}
+	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: uuid, Why: "no such volume",
+		Next: "run clusteradm volume list"}
 }
 
 // target is like volume, but for a target.
@@ -275,22 +277,26 @@ func (m *Machine) target(op, iqn string) (*Target, error) {
 		}
 		return m.s.renewTarget(t), nil
 	}
-	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: iqn, Why: "no such target", Next: "run clusteradm target list"}
+	return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: iqn, Why: "no such target",
+		Next: "run clusteradm target list"}
 }
 
 // checkNew returns an error if the volume n cannot be created.
 func (m *Machine) checkNew(n *NewVolume) error {
 	const op = "create volume"
 	if old := m.s.VolumeByName(n.Name); old != nil {
-		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name, Why: "a volume of this name is " + string(old.State), Next: "run clusteradm volume show " + n.Name}
+		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name,
+			Why:  "a volume with this name already exists and is " + string(old.State),
+			Next: "run clusteradm volume show " + n.Name}
 	}
 	if m.s.Volumes[n.Config.UUID] != nil || m.Gone(n.Config.UUID) {
-		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name, Why: "uuid " + n.Config.UUID + " is or was in use"}
+		return &fsm.Error{Kind: fsm.KindExists, Op: op, Object: n.Name, Why: "UUID " + n.Config.UUID + " is or was in use"}
 	}
 	for _, vs := range []map[string]*Volume{m.s.Volumes, m.s.Deleted} {
 		for _, v := range vs {
 			if a, b := &v.Identity, &n.Identity; a.Product == b.Product || a.NAA == b.NAA || a.Serial == b.Serial {
-				return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name, Why: "its identity is taken", Next: "try again"}
+				return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name,
+					Why: "the generated SCSI identity is already used by another volume", Next: "try again"}
 			}
 		}
 	}
@@ -299,13 +305,14 @@ func (m *Machine) checkNew(n *NewVolume) error {
 		v = m.s.VolumeOn(n.Store, n.Config.Primary)
 	}
 	if v != nil {
-		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name, Why: n.Store + " on " + v.Config.Primary + " is the store of volume " + v.Name,
+		return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: n.Name,
+			Why:  n.Store + " on " + v.Config.Primary + " is already the backing store of volume " + v.Name,
 			Next: "run clusteradm volume show " + v.Name}
 	}
 	for _, node := range n.Config.ISR {
 		if !m.members.IsStorage(node) {
 			return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonNoNodes, Op: op, Object: n.Name,
-				Why: "node " + node + " is no member with the storage role", Next: "run clusteradm node list"}
+				Why: "node " + node + " is not a cluster member with the storage role", Next: "run clusteradm node list"}
 		}
 	}
 	return nil
@@ -348,7 +355,8 @@ func (m *Machine) made(op, request, name string) (*Volume, error) {
 			continue
 		}
 		if v.Name != name {
-			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: name, Why: "request id " + request + " made volume " + v.Name}
+			return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: name,
+				Why: "request ID " + request + " was already used to create volume " + v.Name}
 		}
 		return v, nil
 	}
@@ -370,7 +378,7 @@ func (m *Machine) volumeCreate(index uint64, c *VolumeCreate) (any, error) {
 }
 
 func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
-	const op = "make volume ready"
+	const op = "finish creation of volume"
 	v, err := m.volume(op, c.UUID)
 	if err != nil {
 		return nil, err
@@ -393,9 +401,9 @@ func (m *Machine) volumeReady(index uint64, c *VolumeReady) (any, error) {
 	case c.Epoch < since || c.Epoch > v.Config.Epoch:
 		return nil, epochConflict(op, v, c.Epoch)
 	case v.State == Removing:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "it is " + string(v.State)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	case !slices.Contains(v.Config.Members(), node):
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: node + " is none of its members"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: node + " has no replica of the volume"}
 	}
 	if v.Made(node) {
 		return v.Clone(), nil
@@ -415,7 +423,8 @@ func (v *Volume) ReadyWith(n int) bool {
 }
 
 func epochConflict(op string, v *Volume, want uint64) error {
-	return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: fmt.Sprintf("its epoch is %d, not %d", v.Config.Epoch, want),
+	return &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
+		Why:  fmt.Sprintf("the volume's epoch is %d, not %d", v.Config.Epoch, want),
 		Next: "run clusteradm volume status " + v.Name}
 }
 
@@ -450,7 +459,7 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 	if luns := m.s.LUNsOf(c.UUID); len(luns) > 0 {
 		return nil, &fsm.Error{
 			Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
-			Why:  fmt.Sprintf("LUN %d of %s points to it", luns[0].Number, luns[0].Target),
+			Why:  fmt.Sprintf("the volume is exported as LUN %d of %s", luns[0].Number, luns[0].Target),
 			Next: fmt.Sprintf("run clusteradm lun delete %s %d", luns[0].Target, luns[0].Number),
 		}
 	}
@@ -476,7 +485,7 @@ func (m *Machine) volumeRemoved(index uint64, c *VolumeRemoved) (any, error) {
 	case v.Config.Epoch != c.Epoch:
 		return nil, epochConflict(op, v, c.Epoch)
 	case v.State != Removing:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "it is " + string(v.State)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	}
 	g := v.gone(index)
 	delete(m.s.Volumes, c.UUID)
@@ -518,7 +527,8 @@ func (m *Machine) targetCreate(index uint64, c *TargetCreate) (any, error) {
 	if err := boundTo(c.IQN, &Auth{}, c.ACL.Accounts); err != nil {
 		return nil, err
 	}
-	t := &Target{IQN: c.IQN, TID: tid, Alias: c.Alias, ACL: c.ACL.Clone(), LUNs: map[int]*LUN{}, Generation: m.next(), Created: index, Request: c.Request}
+	t := &Target{IQN: c.IQN, TID: tid, Alias: c.Alias, ACL: c.ACL.Clone(), LUNs: map[int]*LUN{}, Generation: m.next(),
+		Created: index, Request: c.Request}
 	m.s.Targets[c.IQN] = t
 	return t.Clone(), nil
 }
@@ -537,7 +547,9 @@ func (m *Machine) targetDelete(c *TargetDelete) (any, error) {
 		return nil, err
 	}
 	if len(t.LUNs) > 0 && !c.Force {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.IQN, Why: fmt.Sprintf("it has %d LUNs", len(t.LUNs)), Next: "delete them first, or add --force (volumes stay)"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: c.IQN,
+			Why:  fmt.Sprintf("the target still has LUNs (%d)", len(t.LUNs)),
+			Next: "delete the LUNs first, or add --force (the volumes are kept)"}
 	}
 	delete(m.s.Targets, c.IQN)
 	m.next()
@@ -612,10 +624,12 @@ func (m *Machine) lunDelete(c *LunDelete) (any, error) {
 	}
 	l := t.LUNs[c.Number]
 	if l == nil {
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Target, Why: fmt.Sprintf("no LUN %d", c.Number), Next: "run clusteradm lun list"}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: c.Target,
+			Why: fmt.Sprintf("LUN %d not found", c.Number), Next: "run clusteradm lun list"}
 	}
 	if c.Generation != 0 && l.Generation != c.Generation {
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Target, Why: fmt.Sprintf("LUN %d has generation %d, not %d", c.Number, l.Generation, c.Generation)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Target,
+			Why: fmt.Sprintf("LUN %d has generation %d, not %d", c.Number, l.Generation, c.Generation)}
 	}
 	delete(t.LUNs, c.Number)
 	t.Generation = m.next()
@@ -639,7 +653,8 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 	case l != nil || old != nil:
 		// Only the volume or only the LUN matches the request. Either the LUN has been deleted
 		// since, or the request ID was used for something else.
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Volume.Name, Why: "request id " + c.Request + " was used before"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Volume.Name,
+			Why: "request ID " + c.Request + " was used before"}
 	}
 	n, err := t.number(op, c.Number)
 	if err != nil {
@@ -649,7 +664,8 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 		return nil, err
 	}
 	v := m.put(index, c.Request, &c.Volume)
-	return Mapped{Volume: v.Clone(), LUN: m.bind(t, LUN{Number: n, Volume: v.Config.UUID, ReadOnly: c.ReadOnly, Request: c.Request})}, nil
+	return Mapped{Volume: v.Clone(),
+		LUN: m.bind(t, LUN{Number: n, Volume: v.Config.UUID, ReadOnly: c.ReadOnly, Request: c.Request})}, nil
 }
 
 func (m *Machine) acl(iqn string, fn func(*ACL) (ACL, error)) (any, error) {
@@ -683,7 +699,8 @@ func boundTo(iqn string, auth *Auth, accounts map[string]string) error {
 
 func aclWithout(iqn string, a, b ACL) (ACL, error) {
 	missing := func(s string) error {
-		return &fsm.Error{Kind: fsm.KindNotFound, Op: "change access list", Object: iqn, Why: s + " is not in the list", Next: "run clusteradm acl list " + iqn}
+		return &fsm.Error{Kind: fsm.KindNotFound, Op: "change access list", Object: iqn,
+			Why: s + " is not in the access list", Next: "run clusteradm acl list " + iqn}
 	}
 	out := a.Clone()
 	if b.Open {

@@ -32,7 +32,8 @@ func (VolumeMove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindV
 // Validate implements fsm.Validator.
 func (c *VolumeMove) Validate() error {
 	if c.Node == "" || c.Node == c.By {
-		return fmt.Errorf("move volume %s: from %q to %q", c.UUID, c.By, c.Node)
+		return fmt.Errorf("move volume %s: invalid move from %q to %q: the destination must be another node",
+			c.UUID, c.By, c.Node)
 	}
 	return needRequest("move volume", c.Request)
 }
@@ -86,16 +87,17 @@ func (m *Machine) volumeMove(index uint64, c *VolumeMove) (any, error) {
 	case v.Config.Epoch != c.Epoch:
 		return nil, epochConflict(op, v, c.Epoch)
 	case !v.Reaches() || v.State == Creating:
-		return nil, refuse("its data are on "+was, "")
+		return nil, refuse("the volume is not on shared storage or is still being created; its data is on "+was, "")
 	case !m.members.IsStorage(c.Node):
-		return nil, refuse("node "+c.Node+" is no active member with the storage role", "run clusteradm node list")
+		return nil, refuse("node "+c.Node+" is not an active member with the storage role", "run clusteradm node list")
 	case c.Node == was:
-		return nil, refuse(was+" serves it already", "")
+		return nil, refuse(was+" already serves the volume", "")
 	case c.By != "" && (c.By != was || c.Node != v.Config.Preferred):
-		return nil, refuse(fmt.Sprintf("%s gives it to %s, and %s was to give it to %q", c.By, c.Node, was,
+		return nil, refuse(fmt.Sprintf("%s requested a handover to %s, "+
+			"but the primary is %s and the preferred node is %q", c.By, c.Node, was,
 			v.Config.Preferred), "")
 	case c.By == "" && !m.dead(was):
-		return nil, refuse(was+" is not known to be dead, and may still write to it", NextReset(was))
+		return nil, refuse(was+" is not confirmed to be down and may still write to the volume", NextReset(was))
 	}
 
 	v.moveTo(index, c.Request, c.Node)

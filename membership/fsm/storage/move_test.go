@@ -25,13 +25,13 @@ func TestWhoMayServeASharedVolume(t *testing.T) {
 		{"the worker lives", nil, VolumeMove{Node: "n2"}, "may still write"},
 		{"another one of the node lives", []fsm.Command{silent}, VolumeMove{Node: "n2"}, "may still write"},
 		{"it is dead", []fsm.Command{lost}, VolumeMove{Node: "n2"}, ""},
-		{"for no member", []fsm.Command{lost}, VolumeMove{Node: "n9"}, "no active member"},
+		{"for no member", []fsm.Command{lost}, VolumeMove{Node: "n9"}, "not an active member"},
 		{"for itself", []fsm.Command{lost}, VolumeMove{Node: "n1"}, "already"},
 		{"it was given away", []fsm.Command{give}, VolumeMove{Node: "n2", By: "n1", Epoch: 6}, ""},
 		{"that was before", []fsm.Command{give}, VolumeMove{Node: "n2", By: "n1", Epoch: 5}, "epoch is 6"},
-		{"to somebody else", []fsm.Command{give}, VolumeMove{Node: "n3", By: "n1", Epoch: 6}, "gives it to n3"},
-		{"by somebody else", []fsm.Command{give}, VolumeMove{Node: "n2", By: "n3", Epoch: 6}, "gives it to n2"},
-		{"unasked", nil, VolumeMove{Node: "n2", By: "n1"}, "gives it to n2"},
+		{"to somebody else", []fsm.Command{give}, VolumeMove{Node: "n3", By: "n1", Epoch: 6}, "requested a handover to n3"},
+		{"by somebody else", []fsm.Command{give}, VolumeMove{Node: "n2", By: "n3", Epoch: 6}, "requested a handover to n2"},
+		{"unasked", nil, VolumeMove{Node: "n2", By: "n1"}, "requested a handover to n2"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			l := newLab(t)
@@ -70,7 +70,7 @@ func TestWhoMayServeASharedVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := l.do(VolumeMove{Request: "r", UUID: volID, Epoch: 5, Node: "n3"})
-	if err == nil || !strings.Contains(err.Error(), "its data are on n1") {
+	if err == nil || !strings.Contains(err.Error(), "its data is on n1") {
 		t.Errorf("a volume with copies: %v", err)
 	}
 }

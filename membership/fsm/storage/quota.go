@@ -89,7 +89,7 @@ func (m *Machine) checkQuota(op, volume, owner string, bytes int64, isNew bool) 
 			owner, MaxTenantVolumes, used.DeletedVolumes)
 		refusal.Next = "run clusteradm volume list --deleted, as an administrator"
 	case quota > 0 && bytes > used.Available(quota):
-		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its quota of %s are left",
+		refusal.Why = fmt.Sprintf("tenant %s needs %s more, but only %s of its %s quota is left",
 			owner, sizeText(bytes), sizeText(used.Available(quota)), sizeText(quota))
 		refusal.Next = "run clusteradm tenant set " + owner + " --quota SIZE, as an administrator"
 	default:

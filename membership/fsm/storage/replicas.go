@@ -104,7 +104,7 @@ func (WorkerSet) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Storage, ki
 // Validate implements fsm.Validator.
 func (c *VolumeResize) Validate() error {
 	if c.Size <= 0 {
-		return fmt.Errorf("resize volume %s: size %d", c.UUID, c.Size)
+		return fmt.Errorf("resize volume %s: invalid size %d: must be positive", c.UUID, c.Size)
 	}
 	return nil
 }
@@ -124,17 +124,17 @@ func (c *ReplicaRemove) Validate() error { return needRequest("remove replica", 
 func (c *VolumeForce) Validate() error {
 	switch {
 	case c.Lineage == "" || c.Node == "" || c.Now.IsZero():
-		return fmt.Errorf("force volume %s: node, lineage and time are needed", c.UUID)
+		return fmt.Errorf("force-promote volume %s: node, lineage and time are required", c.UUID)
 	case c.Operator == "" || c.Reason == "":
-		return fmt.Errorf("force volume %s: who says so, and why, must be recorded", c.UUID)
+		return fmt.Errorf("force-promote volume %s: the operator's name and a reason are required", c.UUID)
 	}
-	return needRequest("force volume", c.Request)
+	return needRequest("force-promote volume", c.Request)
 }
 
 // Validate implements fsm.Validator.
 func (c *WorkerSet) Validate() error {
 	if c.Node == "" || c.Incarnation == 0 || c.Control == 0 || c.Seq == 0 {
-		return fmt.Errorf("set worker of %q: node, incarnations and number are needed", c.Node)
+		return fmt.Errorf("record storage worker of %q: node, incarnations and sequence number are required", c.Node)
 	}
 	return nil
 }
@@ -220,58 +220,62 @@ func (m *Machine) checkCAS(v *Volume, by string, n *replica.Config) string {
 	case !old.InSync(by):
 		return by + " is not in sync"
 	case !old.InSync(n.Primary):
-		return n.Primary + " is not in sync: only an in-sync member can be the primary"
+		return n.Primary + " is not in sync, and only an in-sync replica can be the primary"
 	case by != old.Primary && n.Primary != by:
-		return by + " is not the primary: it may only take over"
+		return by + " is not the primary, so it can only make itself the primary"
 	case n.Primary != by && n.Incarnation != "":
-		return "only " + n.Primary + " says which process of it acts"
+		return "only " + n.Primary + " can set its own worker incarnation"
 	case n.BlockSize != old.BlockSize || n.Lineage != old.Lineage:
-		return "block size and lineage stay"
-	case (n.Size != old.Size || n.Want != old.Want) && (by != old.Primary || old.Want == 0 || n.Size != old.Want || n.Want != 0):
-		return "only the primary changes the size, to the one that is wanted"
+		return "the block size and the lineage cannot change"
+	case (n.Size != old.Size || n.Want != old.Want) &&
+		(by != old.Primary || old.Want == 0 || n.Size != old.Want || n.Want != 0):
+		return "only the primary can change the size, and only to the requested size"
 	case n.Preferred != old.Preferred && n.Preferred != "":
-		return "who is preferred is not for its members to say"
+		return "a replica cannot change the preferred primary"
 	}
 	if w := m.s.Workers[by]; w != nil && n.Incarnation != "" && n.Incarnation != w.Incarnation {
-		return "worker " + n.Incarnation + " of " + by + " is dead"
+		return "worker " + n.Incarnation + " of " + by + " is no longer running"
 	}
 	was, is := old.Members(), n.Members()
 	slices.Sort(was)
 	slices.Sort(is)
 	if !slices.Equal(was, is) {
-		return fmt.Sprintf("the members are %v, not %v: they are added and removed by commands of their own", was, is)
+		return fmt.Sprintf("the replicas are on %v, not %v; use the commands that add and remove replicas to change them",
+			was, is)
 	}
 	for _, x := range n.ISR {
 		switch {
 		case old.InSync(x):
 		case by != old.Primary || n.Primary != by:
-			return x + " is not in sync: only the primary brings it back"
+			return x + " is not in sync, and only the primary can mark it as in sync"
 		case !v.Made(x):
-			return "the copy on " + x + " is not made yet"
+			return "the replica on " + x + " has not been created yet"
 		}
 	}
 	for _, o := range n.Others {
 		was := old.Other(o.Node)
 		switch {
 		case was == nil && (o.State == core.NewCopy || o.Since != n.Epoch):
-			return fmt.Sprintf("%s leaves the in-sync set as %s since epoch %d", o.Node, o.State, o.Since)
+			return fmt.Sprintf("%s cannot leave the in-sync set with state %s since epoch %d: "+
+				"it must be marked out of sync as of the new epoch", o.Node, o.State, o.Since)
 		case was != nil && o.Since != was.Since:
-			return fmt.Sprintf("%s is out of sync since epoch %d, not %d", o.Node, was.Since, o.Since)
+			return fmt.Sprintf("%s has been out of sync since epoch %d, not %d", o.Node, was.Since, o.Since)
 		case was != nil && (o.State == core.NewCopy) != (was.State == core.NewCopy):
-			return fmt.Sprintf("%s is %s, and stays so until it is in sync", o.Node, was.State)
+			return fmt.Sprintf("the replica on %s must keep the state %s until it is in sync", o.Node, was.State)
 		}
 	}
 	return ""
 }
 
 func (m *Machine) volumePrefer(index uint64, c *VolumePrefer) (any, error) {
-	const op = "hand volume over"
+	const op = "hand over volume"
 	v, err := m.volume(op, c.UUID)
 	if err != nil {
 		return nil, err
 	}
 	if c.Node != "" && !v.Config.InSync(c.Node) && !(v.Reaches() && m.members.IsStorage(c.Node)) {
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Node + " has no copy that is in sync", Next: "run clusteradm volume status " + v.Name}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: c.Node + " has no in-sync replica",
+			Next: "run clusteradm volume status " + v.Name}
 	}
 	v.Stay = c.Stay && c.Node != ""
 	if c.Node != v.Config.Preferred {
@@ -294,17 +298,23 @@ func (m *Machine) replicaAdd(index uint64, c *ReplicaAdd) (any, error) {
 	show := "run clusteradm volume status " + v.Name
 	switch {
 	case v.State != Ready:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "it is " + string(v.State)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	case v.Store != "":
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "its store " + v.Store + " is on one node: it cannot be replicated", Next: "make a volume without --store and copy the data"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why:  "backing store " + v.Store + " is local to one node and cannot be replicated",
+			Next: "create a volume without --store and copy the data to it"}
 	case slices.Contains(v.Config.Members(), c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: v.Name, Why: c.Node + " has a copy already", Next: show}
+		return nil, &fsm.Error{Kind: fsm.KindExists, Op: op, Object: v.Name, Why: c.Node + " already has a replica",
+			Next: show}
 	case v.Dropped[c.Node] != 0:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: c.Node + " has not erased its former copy yet", Next: "try again when " + c.Node + " is online"}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
+			Why: c.Node + " has not erased its previous replica yet", Next: "try again when " + c.Node + " is online"}
 	case !m.members.IsStorage(c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "node " + c.Node + " is no member with the storage role", Next: "run clusteradm node list"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why: "node " + c.Node + " is not a cluster member with the storage role", Next: "run clusteradm node list"}
 	case c.Replaces != "" && !slices.Contains(v.Config.Members(), c.Replaces):
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name, Why: c.Replaces + " has no copy", Next: show}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
+			Why: c.Replaces + " has no replica of the volume", Next: show}
 	}
 	n := v.Config.Clone()
 	n.Others = append(n.Others, replica.Other{Node: c.Node, State: core.NewCopy, Since: v.Config.Epoch + 1})
@@ -332,13 +342,16 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	show := "run clusteradm volume status " + v.Name
 	switch {
 	case !slices.Contains(v.Config.Members(), c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name, Why: c.Node + " has no copy", Next: show}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
+			Why: c.Node + " has no replica of the volume", Next: show}
 	case len(v.Config.ISR) == 1 && v.Config.InSync(c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "the copy on " + c.Node + " is the only one that is in sync", Next: show}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why: "the replica on " + c.Node + " is the only in-sync replica", Next: show}
 	case v.Config.Primary == c.Node:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: c.Node + " is its primary", Next: "run clusteradm volume handover " + v.Name}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: c.Node + " is the volume's primary",
+			Next: "run clusteradm volume handover " + v.Name}
 	case v.State == Creating:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "it is " + string(v.State)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	}
 	n := v.Config.Clone()
 	n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == c.Node })
@@ -384,7 +397,7 @@ func (m *Machine) dead(node string) bool {
 }
 
 func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
-	const op = "force volume"
+	const op = "force-promote volume"
 	v, err := m.volume(op, c.UUID)
 	if err != nil {
 		return nil, err
@@ -397,18 +410,21 @@ func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
 	}
 	switch {
 	case v.State != Ready:
-		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "it is " + string(v.State)}
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is " + string(v.State)}
 	case !slices.Contains(v.Config.Members(), c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name, Why: c.Node + " has no copy", Next: "run clusteradm volume status " + v.Name}
+		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
+			Why: c.Node + " has no replica of the volume", Next: "run clusteradm volume status " + v.Name}
 	case !v.Made(c.Node) || v.Config.Other(c.Node) != nil && v.Config.Other(c.Node).State == core.NewCopy:
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "the copy on " + c.Node + " was never whole"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why: "the replica on " + c.Node + " never completed its initial sync"}
 	case !m.members.IsStorage(c.Node):
-		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name, Why: "node " + c.Node + " is no active member", Next: "run clusteradm node list"}
+		return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
+			Why: "node " + c.Node + " is not an active member", Next: "run clusteradm node list"}
 	}
 	for _, n := range v.Config.ISR {
 		if n != c.Node && !m.dead(n) {
 			return nil, &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: v.Name,
-				Why:  n + " is in sync and not known to be dead: it may still serve the volume, or take it over",
+				Why:  n + " is in sync and not confirmed to be down, so it may still serve the volume or take it over",
 				Next: NextReset(n)}
 		}
 	}
@@ -422,7 +438,8 @@ func (m *Machine) volumeForce(index uint64, c *VolumeForce) (any, error) {
 		}
 	}
 	v.Stay = false
-	v.Forced = &Forced{Node: c.Node, Operator: c.Operator, Reason: c.Reason, At: c.Now.UTC(), Lineage: v.Config.Lineage, Epoch: v.Config.Epoch + 1}
+	v.Forced = &Forced{Node: c.Node, Operator: c.Operator, Reason: c.Reason, At: c.Now.UTC(), Lineage: v.Config.Lineage,
+		Epoch: v.Config.Epoch + 1}
 	v.changeTo(index, c.Request, n)
 	return v.Clone(), nil
 }
@@ -462,7 +479,8 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 }
 
 // NextReset returns the hint for an operator about a node that may still be serving a volume.
-// Scripts parse this text.
+// Scripts extract the first command from this text.
 func NextReset(node string) string {
-	return "reset " + node + " and say so with clusteradm fence_manual " + node + ", or have it fenced with clusteradm fence run " + node
+	return "reset " + node + " and confirm the reset with clusteradm fence_manual " + node +
+		", or fence the node with clusteradm fence run " + node
 }

@@ -36,9 +36,11 @@ func newLab(t *testing.T) *lab {
 	l := &lab{Machine: New(members{}), t: t, index: 10}
 	l.Bind(nothing{})
 	l.s.Volumes[volID] = &Volume{Name: "v1", State: Ready, Copies: []string{"n1", "n2", "n3"}, LastCAS: "old", Config: replica.Config{
-		UUID: volID, Size: 1 << 20, BlockSize: 512, Epoch: 5, Primary: "n1", Incarnation: "w1", ISR: []string{"n1", "n2"}, Lineage: "l1",
+		UUID: volID, Size: 1 << 20, BlockSize: 512, Epoch: 5, Primary: "n1", Incarnation: "w1",
+		ISR: []string{"n1", "n2"}, Lineage: "l1",
 		Others: []replica.Other{{Node: "n3", State: "stale", Since: 4}}}}
-	l.s.Workers = map[string]*Worker{"n1": {Incarnation: "w1", Node: 1, Control: 1, Seq: 1}, "n2": {Incarnation: "w2", Node: 1, Control: 1, Seq: 1}}
+	l.s.Workers = map[string]*Worker{"n1": {Incarnation: "w1", Node: 1, Control: 1, Seq: 1},
+		"n2": {Incarnation: "w2", Node: 1, Control: 1, Seq: 1}}
 	return l
 }
 
@@ -133,7 +135,8 @@ func TestWhoMayChangeTheRecord(t *testing.T) {
 		why    string // reason for the refusal; "" if allowed
 	}{
 		{"the primary begins anew", "n1", func(c *replica.Config) {}, ""},
-		{"the primary drops a member", "n1", func(c *replica.Config) { c.ISR, c.Others = []string{"n1"}, append(c.Others, stale("n2", 6)) }, ""},
+		{"the primary drops a member", "n1",
+			func(c *replica.Config) { c.ISR, c.Others = []string{"n1"}, append(c.Others, stale("n2", 6)) }, ""},
 		{"the primary brings one back", "n1", func(c *replica.Config) { c.ISR, c.Others = []string{"n1", "n2", "n3"}, nil }, ""},
 		{"an in-sync member takes over", "n2", func(c *replica.Config) {
 			c.Primary, c.Incarnation, c.ISR, c.Others = "n2", "w2", []string{"n2"}, append(c.Others, stale("n1", 6))
@@ -145,21 +148,29 @@ func TestWhoMayChangeTheRecord(t *testing.T) {
 		}, "n3 is not in sync"},
 		{"a stale member is given the volume", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n3", "" }, "not in"},
 		{"a stranger", "n9", func(c *replica.Config) { c.Incarnation = "" }, "n9 is not in sync"},
-		{"a secondary drops another member", "n2", func(c *replica.Config) { c.ISR, c.Others = []string{"n1"}, append(c.Others, stale("n2", 6)) }, "may only take over"},
+		{"a secondary drops another member", "n2", func(c *replica.Config) {
+			c.ISR, c.Others = []string{"n1"},
+				append(c.Others, stale("n2", 6))
+		}, "can only make itself the primary"},
 		{"who takes over brings one back", "n2", func(c *replica.Config) {
 			c.Primary, c.Incarnation, c.ISR, c.Others = "n2", "w2", []string{"n2", "n3"}, []replica.Other{stale("n1", 6)}
-		}, "only the primary brings it back"},
+		}, "only the primary can mark it as in sync"},
 		{"an empty in-sync set", "n1", func(c *replica.Config) { c.ISR = nil }, "in-sync set"},
-		{"a member that is none", "n1", func(c *replica.Config) { c.ISR = append(c.ISR, "n4") }, "commands of their own"},
-		{"a member vanishes", "n1", func(c *replica.Config) { c.Others = nil }, "commands of their own"},
+		{"a member that is none", "n1", func(c *replica.Config) { c.ISR = append(c.ISR, "n4") },
+			"commands that add and remove replicas"},
+		{"a member vanishes", "n1", func(c *replica.Config) { c.Others = nil }, "commands that add and remove replicas"},
 		{"another lineage", "n1", func(c *replica.Config) { c.Lineage = "l2" }, "lineage"},
 		{"another size", "n1", func(c *replica.Config) { c.Size *= 2 }, "size"},
 		{"a wish of its own", "n1", func(c *replica.Config) { c.Preferred = "n1" }, "preferred"},
-		{"a dead worker", "n1", func(c *replica.Config) { c.Incarnation = "w0" }, "is dead"},
-		{"the name of another's worker", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n2", "w2" }, "only n2 says"},
-		{"an older drop is made younger", "n1", func(c *replica.Config) { c.Others = []replica.Other{stale("n3", 6)} }, "since epoch 4"},
-		{"a drop is made older", "n1", func(c *replica.Config) { c.ISR, c.Others = []string{"n1"}, append(c.Others, stale("n2", 4)) }, "since epoch 4"},
-		{"two steps at once", "n1", func(c *replica.Config) { c.Epoch++ }, "one step"},
+		{"a dead worker", "n1", func(c *replica.Config) { c.Incarnation = "w0" }, "is no longer running"},
+		{"the name of another's worker", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n2", "w2" }, "only n2 can set"},
+		{"an older drop is made younger", "n1", func(c *replica.Config) { c.Others = []replica.Other{stale("n3", 6)} },
+			"since epoch 4"},
+		{"a drop is made older", "n1", func(c *replica.Config) {
+			c.ISR, c.Others = []string{"n1"},
+				append(c.Others, stale("n2", 4))
+		}, "since epoch 4"},
+		{"two steps at once", "n1", func(c *replica.Config) { c.Epoch++ }, "must increase by 1"},
 	} {
 		l := newLab(t)
 		n := l.vol().Config.Clone()
@@ -196,7 +207,7 @@ func TestNewCopy(t *testing.T) {
 		n.ISR, n.Others = append(n.ISR, "n4"), n.Others[:1]
 		return l.do(VolumeCAS{Request: fmt.Sprint("j", n.Epoch), Epoch: n.Epoch - 1, Config: n})
 	}
-	if err := join(); err == nil || !strings.Contains(err.Error(), "not made") {
+	if err := join(); err == nil || !strings.Contains(err.Error(), "has not been created") {
 		t.Fatalf("joined without a copy: %v", err)
 	}
 	n := c.Clone()
@@ -287,9 +298,11 @@ func TestResize(t *testing.T) {
 func TestForce(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	f := VolumeForce{Request: "f", UUID: volID, Epoch: 5, Node: "n3", Lineage: "l2", Operator: "kim", Reason: "fire", Now: time.Unix(1, 0)}
+	f := VolumeForce{Request: "f", UUID: volID, Epoch: 5, Node: "n3", Lineage: "l2", Operator: "kim", Reason: "fire",
+		Now: time.Unix(1, 0)}
 	force := func() error { return l.do(f) }
-	if err := force(); !errors.Is(err, fsm.ErrRefused) || !strings.Contains(err.Error(), "n1 is in sync and not known to be dead") {
+	if err := force(); !errors.Is(err, fsm.ErrRefused) ||
+		!strings.Contains(err.Error(), "n1 is in sync and not confirmed to be down") {
 		t.Fatalf("with both alive: %v", err)
 	}
 	if err := l.do(WorkerSet{Node: "n1", Incarnation: 1, Control: 1, Seq: 2}); err != nil {
@@ -308,7 +321,8 @@ func TestForce(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := &l.vol().Config
-	if c.Lineage != "l2" || c.Primary != "n3" || !slices.Equal(c.ISR, []string{"n3"}) || c.Other("n1").State != core.NewCopy || c.Epoch != 6 || l.vol().Forced.Operator != "kim" {
+	if c.Lineage != "l2" || c.Primary != "n3" || !slices.Equal(c.ISR, []string{"n3"}) ||
+		c.Other("n1").State != core.NewCopy || c.Epoch != 6 || l.vol().Forced.Operator != "kim" {
 		t.Errorf("%+v", l.vol())
 	}
 	f.Request, f.Epoch, f.Node = "f2", 6, "n1"
@@ -361,7 +375,8 @@ func TestWorkerSet(t *testing.T) {
 func TestRemoveEverywhere(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	for _, c := range []fsm.Command{ReplicaRemove{Request: "r", UUID: volID, Node: "n2"}, VolumeRemove{UUID: volID}, VolumeRemoved{UUID: volID, Epoch: 6}} {
+	for _, c := range []fsm.Command{ReplicaRemove{Request: "r", UUID: volID, Node: "n2"}, VolumeRemove{UUID: volID},
+		VolumeRemoved{UUID: volID, Epoch: 6}} {
 		if err := l.do(c); err != nil {
 			t.Fatal(err)
 		}

@@ -10,7 +10,8 @@ import (
 func (m *Machine) Sealed() []fsmmembers.Sealed {
 	var out []fsmmembers.Sealed
 	for _, a := range m.s.Accounts {
-		out = append(out, fsmmembers.Sealed{Kind: fsmmembers.SecretOfAccount, Name: a.Name, Owner: a.Name, Key: a.Key, Was: a.Sealed})
+		out = append(out,
+			fsmmembers.Sealed{Kind: fsmmembers.SecretOfAccount, Name: a.Name, Owner: a.Name, Key: a.Key, Was: a.Sealed})
 	}
 	return out
 }

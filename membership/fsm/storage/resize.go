@@ -25,15 +25,17 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 	later := ok && in.Format() >= laterResize
 	switch {
 	case v.State != Ready:
-		return nil, refuse(fsm.KindConflict, "it is "+string(v.State), "")
+		return nil, refuse(fsm.KindConflict, "the volume is "+string(v.State), "")
 	case c.Size%int64(v.Config.BlockSize) != 0:
-		return nil, refuse(fsm.KindInvalid, fmt.Sprintf("%d bytes are no multiple of %d", c.Size, v.Config.BlockSize), "")
+		return nil, refuse(fsm.KindInvalid,
+			fmt.Sprintf("invalid size %d: must be a multiple of the block size %d", c.Size, v.Config.BlockSize), "")
 	case v.Store != "" && !later:
-		return nil, refuse(fsm.KindRefused, "its store is "+v.Store+", which has its own size", upgrade)
+		return nil, refuse(fsm.KindRefused, "the volume's size is determined by its backing store, "+v.Store, upgrade)
 	case c.Size < v.Config.Size:
-		return nil, refuse(fsm.KindRefused, fmt.Sprintf("it has %d bytes, and a volume only grows", v.Config.Size), "")
+		return nil, refuse(fsm.KindRefused, fmt.Sprintf("the volume has %d bytes and cannot be shrunk", v.Config.Size), "")
 	case c.Size < v.goal() && !later:
-		return nil, refuse(fsm.KindRefused, fmt.Sprintf("it is to have %d bytes, and a volume only grows", v.goal()), upgrade)
+		return nil, refuse(fsm.KindRefused,
+			fmt.Sprintf("the volume is already growing to %d bytes and cannot be shrunk", v.goal()), upgrade)
 	case c.Size == v.goal():
 		return v.Clone(), nil
 	}

@@ -26,7 +26,8 @@ func TestCanonicalName(t *testing.T) {
 			t.Errorf("%q: %q, %v", in, got, err)
 		}
 	}
-	for _, in := range []string{"", "iqn.", "disk1", "iqn.2013-05.com.x:a b", "iqn.2013-05.com.x:ä", "iqn.x\n", "iqn." + strings.Repeat("a", 220)} {
+	for _, in := range []string{"", "iqn.", "disk1", "iqn.2013-05.com.x:a b", "iqn.2013-05.com.x:ä", "iqn.x\n",
+		"iqn." + strings.Repeat("a", 220)} {
 		if got, err := CanonicalName(in); err == nil {
 			t.Errorf("%q became %q", in, got)
 		}
@@ -35,11 +36,13 @@ func TestCanonicalName(t *testing.T) {
 
 func TestACL(t *testing.T) {
 	t.Parallel()
-	a, err := CanonicalACL(ACL{Initiators: []string{"iqn.2001-04.com.x:B", "iqn.2001-04.com.x:a", "iqn.2001-04.com.x:b"}, CIDRs: []string{"172.16.5.5/16", "10.0.0.1", "fd00::1/64", "10.0.0.1/32"}})
+	a, err := CanonicalACL(ACL{Initiators: []string{"iqn.2001-04.com.x:B", "iqn.2001-04.com.x:a", "iqn.2001-04.com.x:b"},
+		CIDRs: []string{"172.16.5.5/16", "10.0.0.1", "fd00::1/64", "10.0.0.1/32"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(a.Initiators, []string{"iqn.2001-04.com.x:a", "iqn.2001-04.com.x:b"}) || !slices.Equal(a.CIDRs, []string{"10.0.0.1/32", "172.16.0.0/16", "fd00::/64"}) {
+	if !slices.Equal(a.Initiators, []string{"iqn.2001-04.com.x:a", "iqn.2001-04.com.x:b"}) ||
+		!slices.Equal(a.CIDRs, []string{"10.0.0.1/32", "172.16.0.0/16", "fd00::/64"}) {
 		t.Fatalf("%+v", a)
 	}
 	if err := a.Validate(); err != nil {
@@ -87,7 +90,8 @@ func TestIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	naa := scsi.NAA6(id)
-	if got.Product != "abababab" || got.Serial != "3f0e9c3a7a514c1e9a530c5d9b8e2f10" || got.NAA != hex.EncodeToString(naa[:]) || got.NAA[:3] != "602" {
+	if got.Product != "abababab" || got.Serial != "3f0e9c3a7a514c1e9a530c5d9b8e2f10" ||
+		got.NAA != hex.EncodeToString(naa[:]) || got.NAA[:3] != "602" {
 		t.Fatalf("%+v", got)
 	}
 	if _, err := NewIdentity(id, bytes.NewReader(nil)); err == nil {
