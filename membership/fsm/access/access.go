@@ -75,17 +75,12 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	next := newSection()
-	if version > 0 {
-		var err error
-		if next, err = fsm.ReadJSON[section](r); err != nil {
-			return nil, err
+	return fsm.RestoreJSON(&m.s, version, r, newSection(), func(s *section) error {
+		if s.Users == nil || s.Tenants == nil || s.Credentials == nil || s.RemovedUsers == nil {
+			return fmt.Errorf("the users, tenants or credentials field is missing")
 		}
-		if next.Users == nil || next.Tenants == nil || next.Credentials == nil || next.RemovedUsers == nil {
-			return nil, fmt.Errorf("the users, tenants or credentials field is missing")
-		}
-	}
-	return func() { m.s = next }, nil
+		return nil
+	})
 }
 
 // Kind numbers of machine 9. Append only.

@@ -333,27 +333,13 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
-		if s.Open == nil {
-			s.Open = n.Open
-		}
-		if s.Attempts == nil {
-			s.Attempts = n.Attempts
-		}
-		if s.Devices == nil {
-			s.Devices = n.Devices
-		}
-		if s.Ways == nil {
-			s.Ways = n.Ways
-		}
-		n = s
-	}
-	return func() { m.s = n }, nil
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
+		fsm.InitMap(&s.Open)
+		fsm.InitMap(&s.Attempts)
+		fsm.InitMap(&s.Devices)
+		fsm.InitMap(&s.Ways)
+		return nil
+	})
 }
 
 // OpenFences returns the open fences, sorted by node name. Call it inside fsm.FSM.View.

@@ -274,23 +274,17 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
 		if s.Spaces == nil {
-			return nil, errors.New("the spaces field is missing")
+			return errors.New("the spaces field is missing")
 		}
 		for name, sp := range s.Spaces {
 			if sp == nil || len(sp.Nodes) == 0 {
-				return nil, fmt.Errorf("lockspace %s has no members", name)
+				return fmt.Errorf("lockspace %s has no members", name)
 			}
 		}
-		n = s
-	}
-	return func() { m.s = n }, nil
+		return nil
+	})
 }
 
 // Apply implements fsm.Machine.

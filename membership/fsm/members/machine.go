@@ -208,25 +208,12 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
-		if s.Members != nil {
-			n.Members = s.Members
-		}
-		if s.Tokens != nil {
-			n.Tokens = s.Tokens
-		}
-		if s.Removed != nil {
-			n.Removed = s.Removed
-		}
-		s.Members, s.Tokens, s.Removed = n.Members, n.Tokens, n.Removed
-		n = s
-	}
-	return func() { m.s = n }, nil
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
+		fsm.InitMap(&s.Members)
+		fsm.InitMap(&s.Tokens)
+		fsm.InitMap(&s.Removed)
+		return nil
+	})
 }
 
 // Apply implements fsm.Machine.

@@ -133,23 +133,17 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
 		if s.Volumes == nil {
-			return nil, errors.New("the volumes field is missing")
+			return errors.New("the volumes field is missing")
 		}
 		for id, v := range s.Volumes {
 			if v == nil {
-				return nil, fmt.Errorf("reservations of volume %s are null", id)
+				return fmt.Errorf("reservations of volume %s are null", id)
 			}
 		}
-		n = s
-	}
-	return func() { m.s = n }, nil
+		return nil
+	})
 }
 
 // Apply implements fsm.Machine.

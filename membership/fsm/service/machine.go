@@ -53,23 +53,17 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
 		if s.Services == nil {
-			return nil, errors.New("the services field is missing")
+			return errors.New("the services field is missing")
 		}
 		for name, x := range s.Services {
 			if x == nil || x.Name != name {
-				return nil, fmt.Errorf("the record of service %s is empty or has a different name", name)
+				return fmt.Errorf("the record of service %s is empty or has a different name", name)
 			}
 		}
-		n = s
-	}
-	return func() { m.s = n }, nil
+		return nil
+	})
 }
 
 // Apply implements fsm.Machine.

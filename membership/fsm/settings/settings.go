@@ -107,18 +107,10 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
-		if s.Values == nil {
-			s.Values = n.Values
-		}
-		n = s
-	}
-	return func() { m.s = n }, nil
+	return fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
+		fsm.InitMap(&s.Values)
+		return nil
+	})
 }
 
 // Format returns the active cluster format. Call it inside fsm.FSM.View.

@@ -142,14 +142,9 @@ func (m *Machine) Snapshot(w io.Writer) error { return fsm.WriteJSON(w, m.s) }
 
 // Restore implements fsm.Machine.
 func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
-	n := newState()
-	if version > 0 {
-		s, err := fsm.ReadJSON[State](r)
-		if err != nil {
-			return nil, err
-		}
+	install, err := fsm.RestoreJSON(&m.s, version, r, newState(), func(s *State) error {
 		if s.Volumes == nil || s.Targets == nil || s.Gone == nil {
-			return nil, fmt.Errorf("the volumes, targets or gone field is missing")
+			return fmt.Errorf("the volumes, targets or gone field is missing")
 		}
 		if version < 3 { // each volume had one replica, on the primary
 			for _, v := range s.Volumes {
@@ -158,9 +153,12 @@ func (m *Machine) Restore(version uint32, r io.Reader) (func(), error) {
 				}
 			}
 		}
-		n = s
+		return nil
+	})
+	if err != nil {
+		return nil, err
 	}
-	return func() { m.s = n; m.changed() }, nil
+	return func() { install(); m.changed() }, nil
 }
 
 // Apply implements fsm.Machine.
