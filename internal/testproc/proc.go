@@ -12,7 +12,6 @@
 package testproc
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -20,7 +19,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,6 +27,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -312,7 +311,7 @@ func (p *Proc) Freeze() error {
 	}
 	p.frozen.Store(true)
 	for range 30_000 {
-		if st, ok := readStat(p.pid); !ok || st.state == 'T' || st.state == 't' || st.state == 'Z' {
+		if st, ok := readStat(p.pid); !ok || st.State == "T" || st.State == "t" || st.State == "Z" {
 			return nil
 		}
 		time.Sleep(2 * time.Millisecond)
@@ -380,28 +379,14 @@ func (p *Proc) end(grace time.Duration) error {
 		p.pid, p.name, left)
 }
 
-type procStat struct {
-	state byte
-	pgrp  int
-}
-
-func readStat(pid int) (procStat, bool) {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+// readStat returns the contents of /proc/PID/stat, or false if the process no longer exists.
+func readStat(pid int) (procfs.ProcStat, bool) {
+	p, err := procfs.NewProc(pid)
 	if err != nil {
-		return procStat{}, false
+		return procfs.ProcStat{}, false
 	}
-	// The command name is in parentheses and may contain spaces, so parse from the last
-	// parenthesis.
-	i := bytes.LastIndexByte(b, ')')
-	if i < 0 {
-		return procStat{}, false
-	}
-	f := strings.Fields(string(b[i+1:]))
-	if len(f) < 3 {
-		return procStat{}, false
-	}
-	pgrp, err := strconv.Atoi(f[2])
-	return procStat{state: f[0][0], pgrp: pgrp}, err == nil
+	st, err := p.Stat()
+	return st, err == nil
 }
 
 // liveGroup lists the members of a process group that are not zombies.
@@ -409,18 +394,14 @@ func liveGroup(pgid int) []int {
 	if err := unix.Kill(-pgid, 0); err == unix.ESRCH {
 		return nil
 	}
-	dirs, err := os.ReadDir("/proc")
+	all, err := procfs.AllProcs()
 	if err != nil {
 		return nil
 	}
 	var live []int
-	for _, d := range dirs {
-		pid, err := strconv.Atoi(d.Name())
-		if err != nil {
-			continue
-		}
-		if st, ok := readStat(pid); ok && st.pgrp == pgid && st.state != 'Z' && st.state != 'X' {
-			live = append(live, pid)
+	for _, p := range all {
+		if st, err := p.Stat(); err == nil && st.PGRP == pgid && st.State != "Z" && st.State != "X" {
+			live = append(live, p.PID)
 		}
 	}
 	return live

@@ -35,7 +35,7 @@ func sh(t *testing.T, script string) *Proc {
 
 func alive(pid int) bool {
 	st, ok := readStat(pid)
-	return ok && st.state != 'Z' && st.state != 'X'
+	return ok && st.State != "Z" && st.State != "X"
 }
 
 func awaitGone(t *testing.T, pid int) {
@@ -95,8 +95,8 @@ func TestFreezeAndThaw(t *testing.T) {
 	if err := p.Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	if st, _ := readStat(p.PID()); st.state != 'T' {
-		t.Errorf("state %c, want T", st.state)
+	if st, _ := readStat(p.PID()); st.State != "T" {
+		t.Errorf("state %s, want T", st.State)
 	}
 	before := len(p.Output())
 	time.Sleep(100 * time.Millisecond)
