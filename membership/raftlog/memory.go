@@ -87,14 +87,20 @@ func (m *memory) learn(ps map[string]Position) {
 			continue
 		}
 		m.known[node] = p
-		select {
-		case m.news <- struct{}{}:
-		default:
-		}
+		m.markDirty()
 	}
 }
 
-// keep saves newly learned positions, at most once per memoryLag, until stop is closed.
+// markDirty schedules a save.
+func (m *memory) markDirty() {
+	select {
+	case m.news <- struct{}{}:
+	default:
+	}
+}
+
+// keep saves newly learned positions, at most once per memoryLag, until stop is closed. It
+// retries a save that failed.
 func (m *memory) keep(stop <-chan struct{}) {
 	for {
 		select {
@@ -105,6 +111,7 @@ func (m *memory) keep(stop <-chan struct{}) {
 		if err := m.save(); err != nil {
 			m.log.Error("failed to save the Raft log positions of the voters; "+
 				"a voter with a rolled-back log may go undetected", zap.Error(err))
+			m.markDirty()
 		}
 		select {
 		case <-time.After(memoryLag):

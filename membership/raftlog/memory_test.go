@@ -2,7 +2,10 @@ package raftlog
 
 import (
 	"os"
+	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap/zaptest"
@@ -191,5 +194,43 @@ func TestOnlyVotersMayHaveForgotten(t *testing.T) {
 		if got := m.counts("n2", c.voters); got != c.want {
 			t.Errorf("of %v: the vote of n2 counts: %v", c.voters, got)
 		}
+	}
+}
+
+// An idle cluster learns no new positions, so a failed save must be repeated without that trigger.
+func TestFailedSaveOfPositionsIsRetried(t *testing.T) {
+	t.Parallel()
+	for name, idle := range map[string]time.Duration{"while running": 2 * memoryLag, "on close": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
+				if err != nil {
+					t.Fatal(err)
+				}
+				var writes atomic.Int32
+				m.write = func(string, []byte, os.FileMode) error {
+					if writes.Add(1) == 1 {
+						return syscall.ENOSPC
+					}
+					return nil
+				}
+				stop := make(chan struct{})
+				go m.keep(stop)
+				m.learn(map[string]Position{"n1": {1, 10}})
+				time.Sleep(idle)
+				synctest.Wait()
+				close(stop)
+				synctest.Wait()
+				if idle == 0 {
+					if err := m.close(); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if n := writes.Load(); n != 2 {
+					t.Errorf("got %d writes, want the failed write and one retry", n)
+				}
+			})
+		})
 	}
 }
