@@ -244,12 +244,12 @@ func (c *Config) LocksAddr() string {
 }
 
 // ReplicaOf returns the default replication address of the node with the given Raft address.
-func ReplicaOf(raft string) string { return beside(raft, replicaPort) }
+func ReplicaOf(raft string) string { return withPort(raft, replicaPort) }
 
 // LocksOf returns the default address of the locks worker of the node with the given Raft address.
-func LocksOf(raft string) string { return beside(raft, locksPort) }
+func LocksOf(raft string) string { return withPort(raft, locksPort) }
 
-func beside(raft, port string) string {
+func withPort(raft, port string) string {
 	host, _, err := net.SplitHostPort(raft)
 	if err != nil {
 		host = raft
@@ -359,7 +359,7 @@ func Parse(file string, b []byte) (Config, error) {
 			c.Name, _, _ = strings.Cut(strings.ToLower(h), ".")
 		}
 	}
-	c.tidy()
+	c.normalize()
 	for _, e := range c.check() {
 		e.File, e.Line = file, lines[e.Key]
 		errs = append(errs, e)
@@ -417,7 +417,7 @@ func (c *Config) check() (errs []*Error) {
 	oneOf("log.level", c.Log.Level, "debug", "info", "warn", "error")
 	oneOf("log.format", c.Log.Format, "console", "json")
 	c.checkListen(bad)
-	if why := nameFault(c.ISCSI.InitiatorName); why != "" {
+	if why := initiatorNameProblem(c.ISCSI.InitiatorName); why != "" {
 		bad("iscsi.initiator_name", "%q: %s", c.ISCSI.InitiatorName, why)
 	}
 	if c.Roles.Witness && (c.Roles.Storage || c.Roles.Host) {
@@ -475,7 +475,7 @@ func (c *Config) checkListen(bad func(key, format string, a ...any)) {
 		}
 		seen[l.v] = l.key
 	}
-	if why := hostFault(c.Listen.Advertise); why != "" {
+	if why := advertiseProblem(c.Listen.Advertise); why != "" {
 		bad("listen.advertise", "%q: %s", c.Listen.Advertise, why)
 	}
 }

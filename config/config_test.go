@@ -26,7 +26,7 @@ func TestPrintedDefaultReadsBack(t *testing.T) {
 	if d := cmp.Diff(want, got); d != "" {
 		t.Fatal(d)
 	}
-	for _, k := range known() {
+	for _, k := range knownKeys() {
 		if !strings.Contains(b.String(), k[strings.LastIndex(k, ".")+1:]) {
 			t.Errorf("key %s is not printed", k)
 		}
@@ -98,7 +98,7 @@ func TestPastedValues(t *testing.T) {
 	}
 }
 
-func TestEveryFaultIsReportedAtOnce(t *testing.T) {
+func TestAllErrorsAreReportedAtOnce(t *testing.T) {
 	_, err := Parse("f", []byte("name = \"n1\"\nprofile = \"x\"\nbogus = 1\n[log]\nlevel = \"loud\"\n"))
 	for _, want := range []string{"f:2: profile", "f:3: bogus", "f:5: log.level"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

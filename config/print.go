@@ -65,8 +65,8 @@ func comment(b *bytes.Buffer, text string) {
 	b.WriteString(line + "\n")
 }
 
-// known returns all valid keys of the file.
-func known() []string {
+// knownKeys returns all valid keys of the file.
+func knownKeys() []string {
 	var keys []string
 	t := reflect.TypeFor[Config]()
 	for i := range t.NumField() {
@@ -85,7 +85,7 @@ func known() []string {
 // nearest returns the known key that a mistyped key most likely means, or "".
 func nearest(key string) string {
 	best, dist := "", 3
-	for _, k := range known() {
+	for _, k := range knownKeys() {
 		if d := distance(key, k); d < dist {
 			best, dist = k, d
 		}
@@ -94,7 +94,7 @@ func nearest(key string) string {
 		return best
 	}
 	last := key[strings.LastIndex(key, ".")+1:]
-	for _, k := range known() {
+	for _, k := range knownKeys() {
 		if strings.HasSuffix(k, "."+last) || k == last {
 			return k
 		}

@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 
-// tidy normalizes commonly pasted values: an address in brackets, and a whole line from
+// normalize normalizes commonly pasted values: an address in brackets, and a whole line from
 // open-iscsi's initiator name file.
-func (c *Config) tidy() {
+func (c *Config) normalize() {
 	a := strings.TrimSpace(c.Listen.Advertise)
 	if ip := strings.TrimSuffix(strings.TrimPrefix(a, "["), "]"); net.ParseIP(ip) != nil {
 		a = ip
@@ -18,9 +18,9 @@ func (c *Config) tidy() {
 	c.ISCSI.InitiatorName = openiscsi.NameOf(c.ISCSI.InitiatorName)
 }
 
-// nameFault returns why s is not a valid iSCSI initiator name, or "" if it is valid. Names are
-// compared literally, so fencing a name that no host uses would have no effect.
-func nameFault(s string) string {
+// initiatorNameProblem returns why s is not a valid iSCSI initiator name, or "" if it is valid.
+// Names are compared literally, so fencing a name that no host uses would have no effect.
+func initiatorNameProblem(s string) string {
 	switch {
 	case s == "":
 		return ""
@@ -32,8 +32,8 @@ func nameFault(s string) string {
 	return ""
 }
 
-// hostFault returns why s cannot be advertised as this node's address, or "" if it can.
-func hostFault(s string) string {
+// advertiseProblem returns why s cannot be advertised as this node's address, or "" if it can.
+func advertiseProblem(s string) string {
 	switch {
 	case s == "" || net.ParseIP(s) != nil || nameRE.MatchString(strings.ToLower(s)):
 		return ""

@@ -531,7 +531,7 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 		}
 	}
 	for _, r := range c.RM.Resources {
-		shared[r.Name+":"+primary(r)] = true
+		shared[r.Name+":"+primaryAttr(r)] = true
 	}
 	for _, s := range c.RM.Services {
 		id := s.Tree.Name + ":" + s.Name
@@ -556,8 +556,8 @@ func (c *Config) checkRM(p *parser, nodes map[string]bool) {
 	}
 }
 
-// primary returns the value of the attribute by which ref= refers to a resource.
-func primary(e *Element) string {
+// primaryAttr returns the value of the attribute by which ref= refers to a resource.
+func primaryAttr(e *Element) string {
 	if e.Name == "ip" {
 		return e.attr("address")
 	}

@@ -26,10 +26,10 @@ func (r *Resource) Get(name string) string { v, _ := r.Attrs.Get(name); return v
 // ID returns the type and the name, such as "fs:data".
 func (r *Resource) ID() string { return r.Type + ":" + r.Name }
 
-// heirs lists the inherited attributes of each resource type, in lookup order. In each pair, the
-// first name is the resource's attribute, and the second is the attribute of the nearest ancestor
-// that provides the value.
-var heirs = map[string][][2]string{
+// inheritedAttrs lists the inherited attributes of each resource type, in lookup order. In each
+// pair, the first name is the resource's attribute, and the second is the attribute of the nearest
+// ancestor that provides the value.
+var inheritedAttrs = map[string][][2]string{
 	"nfsclient": {{"path", "path"}, {"path", "mountpoint"}, {"fsid", "fsid"}},
 	"nfsexport": {{"device", "device"}, {"path", "mountpoint"}, {"fsid", "fsid"}},
 	"nfsserver": {{"path", "mountpoint"}},
@@ -64,7 +64,7 @@ func (c *Config) definitions() definitions {
 	}
 	if c.RM != nil {
 		for _, e := range slices.Backward(c.RM.Resources) { // the first of two with the same name wins
-			out.shared[[2]string{e.Name, primary(e)}] = e
+			out.shared[[2]string{e.Name, primaryAttr(e)}] = e
 		}
 	}
 	return out
@@ -77,7 +77,7 @@ func (d definitions) resource(e *Element, above []*Resource) *Resource {
 		from = d.shared[[2]string{e.Name, ref}]
 		r.Actions = append(from.all("action"), r.Actions...)
 	}
-	r.Name = primary(from)
+	r.Name = primaryAttr(from)
 	if r.Name == "" {
 		r.Name = e.attr("ref")
 	}
@@ -91,7 +91,7 @@ func (d definitions) resource(e *Element, above []*Resource) *Resource {
 			r.Attrs = append(r.Attrs, a)
 		}
 	}
-	for _, h := range heirs[e.Name] {
+	for _, h := range inheritedAttrs[e.Name] {
 		if r.Get(h[0]) != "" {
 			continue
 		}

@@ -97,7 +97,7 @@ func Decode(file string, b []byte) (string, error) {
 	}
 
 	// If the text is not valid UTF-8, use the encoding from the XML declaration.
-	if !utf8.ValidString(text) && byteWide.MatchString(text) {
+	if !utf8.ValidString(text) && singleByteCharset.MatchString(text) {
 		var out strings.Builder
 		for _, c := range []byte(text) {
 			out.WriteRune(rune(c)) // ISO-8859-1 equals the first 256 Unicode code points
@@ -107,8 +107,8 @@ func Decode(file string, b []byte) (string, error) {
 	return text, nil
 }
 
-// byteWide matches a document that declares a single-byte character set.
-var byteWide = regexp.MustCompile(`(?i)^\s*<\?xml[^>]*encoding\s*=\s*["'](iso-8859-1|iso-8859-15|latin-?1|windows-1252|cp1252)["']`)
+// singleByteCharset matches a document that declares a single-byte character set.
+var singleByteCharset = regexp.MustCompile(`(?i)^\s*<\?xml[^>]*encoding\s*=\s*["'](iso-8859-1|iso-8859-15|latin-?1|windows-1252|cp1252)["']`)
 
 // newDecoder returns an XML decoder for the result of Decode, which has already converted the
 // declared encoding.

@@ -357,7 +357,7 @@ func TestTheWholeGroupIsKilled(t *testing.T) {
 }
 
 // A child that left the process group and keeps the output open causes only a short delay.
-func TestStrangerHoldsTheOutput(t *testing.T) {
+func TestEscapedProcessHoldsOutputOpen(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	r := script(t, "fence_fake", plainParams, plainActions, `setsid sh -c 'echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+
@@ -426,7 +426,7 @@ func TestOutputTail(t *testing.T) {
 		if i := strings.IndexFunc(got, func(r rune) bool { return r >= 'A' && r <= 'Z' }); i >= 0 {
 			t.Fatalf("%q of %q with secrets %q", got, all.String(), secrets)
 		}
-		clean := hide(all.String(), 0, secrets)
+		clean := maskSecrets(all.String(), 0, secrets)
 		if all.Len() < MaxOutput && got != clean && len(clean) <= MaxOutput {
 			t.Fatalf("%q, want %q", got, clean)
 		}

@@ -29,16 +29,16 @@ type Builtin interface {
 // ErrOff is a Builtin's equivalent of exit status 2.
 var ErrOff = errors.New("off")
 
-var errLimit = errors.New("timed out")
+var errTimeout = errors.New("timed out")
 
 // call is the counterpart of execute for a Builtin. in is the input that an external agent would
 // read, and call closes it.
-func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File, timeout time.Duration, out *whole,
-	t *tail) (ended, error) {
+func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File, timeout time.Duration, out *fullOutput,
+	t *tail) (runResult, error) {
 	defer in.Close()
 	text, err := io.ReadAll(in)
 	if err != nil {
-		return ended{}, fmt.Errorf("read the options: %w", err)
+		return runResult{}, fmt.Errorf("read the options: %w", err)
 	}
 	params := map[string]string{}
 	for line := range strings.Lines(string(text)) {
@@ -56,22 +56,22 @@ func call(ctx context.Context, clock env.Clock, b Builtin, a Action, in *os.File
 	go func() {
 		defer close(alarm)
 		if clock.Sleep(dctx, timeout) == nil {
-			cancel(errLimit)
+			cancel(errTimeout)
 		}
 	}()
 	err = b.Do(dctx, a, params, w)
-	late := errors.Is(context.Cause(dctx), errLimit)
+	late := errors.Is(context.Cause(dctx), errTimeout)
 	cancel(nil)
 	<-alarm
 	switch {
 	case err == nil:
-		return ended{outcome: fencing.OK}, nil
+		return runResult{outcome: fencing.OK}, nil
 	case ctx.Err() != nil:
-		return ended{outcome: fencing.Failed, exit: -1, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}, nil
+		return runResult{outcome: fencing.Failed, exit: -1, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}, nil
 	case late:
-		return ended{outcome: fencing.TimedOut, exit: -1, why: fmt.Sprintf("timed out after %v: %v", timeout, err)}, nil
+		return runResult{outcome: fencing.TimedOut, exit: -1, why: fmt.Sprintf("timed out after %v: %v", timeout, err)}, nil
 	case errors.Is(err, ErrOff):
-		return ended{outcome: fencing.Failed, exit: 2, why: err.Error()}, nil
+		return runResult{outcome: fencing.Failed, exit: 2, why: err.Error()}, nil
 	}
-	return ended{outcome: fencing.Failed, exit: 1, why: err.Error()}, nil
+	return runResult{outcome: fencing.Failed, exit: 1, why: err.Error()}, nil
 }

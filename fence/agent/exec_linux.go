@@ -73,34 +73,34 @@ func input(a Action, params map[string]string) (*os.File, error) {
 	return f, nil
 }
 
-// ended describes how an agent's run ended.
-type ended struct {
+// runResult describes how an agent's run ended.
+type runResult struct {
 	outcome   fencing.Outcome
 	exit      int
 	why       string
 	cancelled bool
 }
 
-// lag is how long the output may still be read after the process group is dead. The limit is needed
-// because a process that left the group may keep the pipe open.
-const lag = time.Second
+// outputGrace is how long the output may still be read after the process group is dead. The limit
+// is needed because a process that left the group may keep the pipe open.
+const outputGrace = time.Second
 
-// keepers are the possible paths of coreutils' timeout(1).
-var keepers = []string{"/usr/bin/timeout", "/bin/timeout"}
+// timeoutPaths are the possible paths of coreutils' timeout(1).
+var timeoutPaths = []string{"/usr/bin/timeout", "/bin/timeout"}
 
-// limited returns a command that runs path under timeout(1), which enforces the limit independently
-// of this process. This process may stall because it is stopped or swapped out, and an agent that
-// kept running could then fence a node that has long since been readmitted. If this process dies,
-// timeout(1) kills the agent and all its children. On a node without timeout(1), the only safeguard
-// is the parent-death signal, which kills just the agent.
-func limited(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
+// withTimeout returns a command that runs path under timeout(1), which enforces the limit
+// independently of this process. This process may stall because it is stopped or swapped out, and
+// an agent that kept running could then fence a node that has long since been readmitted. If this
+// process dies, timeout(1) kills the agent and all its children. On a node without timeout(1), the
+// only safeguard is the parent-death signal, which kills just the agent.
+func withTimeout(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
 	if end, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(end))
 	}
-	for _, k := range keepers {
+	for _, k := range timeoutPaths {
 		if _, err := os.Stat(k); err == nil {
 			// The margin lets this process kill the agent first, so that it knows the outcome.
-			seconds := max(limit, 0).Seconds() + lag.Seconds()
+			seconds := max(limit, 0).Seconds() + outputGrace.Seconds()
 			cmd := exec.Command(k, "--signal=KILL", "--kill-after=1", fmt.Sprintf("%.3f", seconds), path)
 			cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 			return cmd
@@ -115,12 +115,12 @@ func limited(ctx context.Context, path string, limit time.Duration) *exec.Cmd {
 // gone. out receives standard output if it is not nil, and t receives both streams. An error means
 // that nothing was started.
 func execute(ctx context.Context, clock env.Clock, path string, more []string, in *os.File, timeout time.Duration,
-	out *whole, t *tail) (ended, error) {
+	out *fullOutput, t *tail) (runResult, error) {
 	defer in.Close()
 	if err := ctx.Err(); err != nil {
-		return ended{}, fmt.Errorf("start %s: %w", path, context.Cause(ctx))
+		return runResult{}, fmt.Errorf("start %s: %w", path, context.Cause(ctx))
 	}
-	cmd := limited(ctx, path, timeout)
+	cmd := withTimeout(ctx, path, timeout)
 	cmd.Stdin = in
 	cmd.Stdout, cmd.Stderr = io.Writer(t), io.Writer(t)
 	if out != nil {
@@ -129,14 +129,14 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C", "LC_ALL=C", "HOME=/"}
 	cmd.Env = append(cmd.Env, more...)
-	cmd.WaitDelay = lag
+	cmd.WaitDelay = outputGrace
 	cmd.SysProcAttr.Setpgid = true
 
 	p := &process{cmd: cmd, started: make(chan error, 1), done: make(chan struct{})}
 	go p.main()
 	if err := <-p.started; err != nil {
 		<-p.done
-		return ended{}, fmt.Errorf("start %s: %w", path, err)
+		return runResult{}, fmt.Errorf("start %s: %w", path, err)
 	}
 	// The timeout is measured on a clock that keeps running while the node is suspended.
 	tctx, cancel := context.WithCancel(ctx)
@@ -145,7 +145,7 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 		defer close(alarm)
 		_ = clock.Sleep(tctx, timeout)
 	}()
-	var e ended
+	var e runResult
 	select {
 	case <-p.done:
 		cancel()
@@ -154,9 +154,9 @@ func execute(ctx context.Context, clock env.Clock, path string, more []string, i
 		<-p.done
 		cancel()
 		if ctx.Err() != nil {
-			e = ended{outcome: fencing.Failed, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}
+			e = runResult{outcome: fencing.Failed, why: "canceled: " + context.Cause(ctx).Error(), cancelled: true}
 		} else {
-			e = ended{outcome: fencing.TimedOut, why: fmt.Sprintf("timed out after %v and was killed", timeout)}
+			e = runResult{outcome: fencing.TimedOut, why: fmt.Sprintf("timed out after %v and was killed", timeout)}
 		}
 	}
 	<-alarm

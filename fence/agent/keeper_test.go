@@ -15,7 +15,7 @@ const keeperEnv = "BLOCKHOUSE_AGENT_DIR"
 
 // An agent and its children are killed in time even if the process that runs the agent is stopped
 // or dead and cannot enforce the timeout.
-func TestAnAgentEndsInTimeByItself(t *testing.T) {
+func TestAgentTimesOutWithoutItsCaller(t *testing.T) {
 	t.Parallel()
 	for _, how := range []struct {
 		name string
@@ -42,10 +42,10 @@ func TestAnAgentEndsInTimeByItself(t *testing.T) {
 	}
 }
 
-// TestRunsAnAgent is the control process of TestAnAgentEndsInTimeByItself.
+// TestRunsAnAgent is the control process of TestAgentTimesOutWithoutItsCaller.
 func TestRunsAnAgent(t *testing.T) {
 	dir := os.Getenv(keeperEnv)
-	testproc.OnlyIf(t, dir != "", "child process of TestAnAgentEndsInTimeByItself")
+	testproc.OnlyIf(t, dir != "", "child process of TestAgentTimesOutWithoutItsCaller")
 	r := script(t, "fence_fake", plainParams, plainActions,
 		`trap '' TERM HUP; sh -c 'trap "" TERM HUP; echo $$ >`+dir+`/p.new; mv `+dir+`/p.new `+dir+
 			`/pid; exec sleep 1000'; sleep 1000`)

@@ -121,7 +121,7 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 		if p.Name == "" {
 			continue
 		}
-		q := Param{Name: p.Name, Required: truth(p.Required), Deprecated: truth(p.Deprecated), Obsoletes: p.Obsoletes,
+		q := Param{Name: p.Name, Required: parseBool(p.Required), Deprecated: parseBool(p.Deprecated), Obsoletes: p.Obsoletes,
 			Type: p.Content.Type, Short: strings.TrimSpace(p.Short)}
 		if p.Content.Default != nil {
 			q.Default, q.HasDefault = *p.Content.Default, true
@@ -139,7 +139,7 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 	}
 	for _, a := range doc.Actions {
 		if a.Name != "" {
-			m.Actions = append(m.Actions, ActionInfo{Action(a.Name), truth(a.OnTarget), truth(a.Automatic)})
+			m.Actions = append(m.Actions, ActionInfo{Action(a.Name), parseBool(a.OnTarget), parseBool(a.Automatic)})
 		}
 	}
 	if len(m.Actions) == 0 {
@@ -148,7 +148,7 @@ func ParseMetadata(b []byte) (*Metadata, error) {
 	return m, nil
 }
 
-func truth(s string) bool {
+func parseBool(s string) bool {
 	switch strings.ToLower(s) {
 	case "1", "true", "yes", "on":
 		return true

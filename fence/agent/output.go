@@ -58,7 +58,7 @@ func (t *tail) String() string {
 	if lost && t.longest > 0 {
 		start = t.longest - 1
 	}
-	out := strings.ToValidUTF8(hide(raw, start, t.secrets), "?")
+	out := strings.ToValidUTF8(maskSecrets(raw, start, t.secrets), "?")
 	if len(out) > MaxOutput {
 		out = out[len(out)-MaxOutput:]
 		for len(out) > 0 && out[0]&0xC0 == 0x80 { // do not start in the middle of a rune
@@ -68,8 +68,8 @@ func (t *tail) String() string {
 	return out
 }
 
-// hide masks all secrets in s and drops the text before offset start.
-func hide(s string, start int, secrets []string) string {
+// maskSecrets masks all secrets in s and drops the text before offset start.
+func maskSecrets(s string, start int, secrets []string) string {
 	type span struct{ a, b int }
 	var spans []span
 	for _, x := range secrets {
@@ -121,15 +121,15 @@ func Secret(name string) bool {
 // Sensitive reports whether an option has a secret name, or a password inside its value, as in a URL.
 func Sensitive(name, value string) bool { return Secret(name) || len(redact.Passwords(value)) > 0 }
 
-// whole keeps all output up to a limit, so that it can be parsed.
-type whole struct {
+// fullOutput keeps all output up to a limit, so that it can be parsed.
+type fullOutput struct {
 	mu   sync.Mutex
 	b    []byte
 	max  int
 	over bool
 }
 
-func (w *whole) Write(p []byte) (int, error) {
+func (w *fullOutput) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if room := w.max - len(w.b); len(p) > room {
@@ -140,7 +140,7 @@ func (w *whole) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (w *whole) bytes() ([]byte, bool) {
+func (w *fullOutput) bytes() ([]byte, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.b), w.over

@@ -227,7 +227,7 @@ func (r *Runner) Metadata(ctx context.Context, name string) (*Metadata, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &whole{max: maxMetadata}
+	out := &fullOutput{max: maxMetadata}
 	// A wrapper may print its own messages on stderr, so only stdout is parsed.
 	x, err := execute(ctx, r.cfg.Clock, path, r.cfg.Env, in, DefaultTimeout, out, newTail(nil))
 	if err != nil {
@@ -281,11 +281,11 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 	}
 	secrets := p.secrets
 	t := newTail(secrets)
-	var out *whole
+	var out *fullOutput
 	if keep > 0 {
-		out = &whole{max: keep}
+		out = &fullOutput{max: keep}
 	}
-	var x ended
+	var x runResult
 	if b := r.cfg.Builtin[q.Agent]; b != nil {
 		x, err = call(ctx, r.cfg.Clock, b, q.Action, in, timeout+p.delay, out, t)
 	} else {
@@ -294,7 +294,7 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 	if err != nil {
 		return Result{}, nil, fmt.Errorf("run %s %s: %w", q.Agent, q.Action, err)
 	}
-	res := Result{Outcome: x.outcome, ExitCode: x.exit, Power: PowerUnknown, Output: t.String(), Why: hide(x.why, 0, secrets),
+	res := Result{Outcome: x.outcome, ExitCode: x.exit, Power: PowerUnknown, Output: t.String(), Why: maskSecrets(x.why, 0, secrets),
 		Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes, Cancelled: x.cancelled}
 	if q.Action == Status || q.Action == Monitor {
 		// FenceAgentAPI: 0 is on, 2 is "reachable and off", and any other status is inconclusive.

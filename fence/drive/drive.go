@@ -88,17 +88,17 @@ type Driver struct {
 	tried int      // number of finished attempts seen
 	due   env.Boot // earliest time of the next attempt
 	begun bool
-	runs  runs
+	runs  attemptTimes
 }
 
-// runs records when this leader first saw each attempt running. An attempt may act for the duration
-// that it was given at its start, on whichever node it runs. That duration is measured on this
-// leader's boot clock, from no earlier than the start, because the wall clocks of two leaders may
-// differ by any amount.
-type runs map[uint64]env.Boot
+// attemptTimes records when this leader first saw each attempt running. An attempt may act for the
+// duration that it was given at its start, on whichever node it runs. That duration is measured on
+// this leader's boot clock, from no earlier than the start, because the wall clocks of two leaders
+// may differ by any amount.
+type attemptTimes map[uint64]env.Boot
 
-// over reports whether the executor's time for the attempt has elapsed.
-func (r runs) over(a *fencing.Attempt, now env.Boot) bool {
+// expired reports whether the executor's time for the attempt has elapsed.
+func (r attemptTimes) expired(a *fencing.Attempt, now env.Boot) bool {
 	since, ok := r[a.ID]
 	if !ok {
 		since, r[a.ID] = now, now
@@ -106,8 +106,8 @@ func (r runs) over(a *fencing.Attempt, now env.Boot) bool {
 	return now.Sub(since) >= a.Deadline.Sub(a.Started) || mutation.Off(mutation.AttemptHasDeadline)
 }
 
-// giveUp returns the command that abandons an attempt whose executor reported no result.
-func giveUp(a *fencing.Attempt, wall time.Time) *fencing.FenceEnd {
+// abandon returns the command that abandons an attempt whose executor reported no result.
+func abandon(a *fencing.Attempt, wall time.Time) *fencing.FenceEnd {
 	if wall.Before(a.Deadline) {
 		wall = a.Deadline // the deadline was set from another node's wall clock
 	}
@@ -119,7 +119,7 @@ func giveUp(a *fencing.Attempt, wall time.Time) *fencing.FenceEnd {
 // the next call the attempt is running or has finished.
 func (d *Driver) Next(in *Input) Act {
 	if !d.begun {
-		d.begun, d.began, d.runs = true, in.Now, runs{}
+		d.begun, d.began, d.runs = true, in.Now, attemptTimes{}
 	}
 	o := &in.Open
 	cut := in.cut()
@@ -142,11 +142,11 @@ func (d *Driver) Next(in *Input) Act {
 		if a.Epoch != o.Epoch {
 			continue // belongs to an older fence; only Admit has to wait for it
 		}
-		if !d.runs.over(&a, in.Now) {
+		if !d.runs.expired(&a, in.Now) {
 			return Act{Why: fmt.Sprintf("fence attempt %d to finish (device %s, run by %s, deadline %s UTC)",
 				a.ID, a.Device, a.Executor, a.Deadline.UTC().Format(time.TimeOnly))}
 		}
-		return Act{End: giveUp(&a, in.Wall), Why: "the node that ran the fence attempt did not report a result"}
+		return Act{End: abandon(&a, in.Wall), Why: "the node that ran the fence attempt did not report a result"}
 	}
 	pos, ok := in.Plan.Start()
 	if !ok {
@@ -277,16 +277,16 @@ func (c *cutState) text() string {
 		s = append(s, "access revoked by "+strings.Join(c.acks, ", "))
 	}
 	if len(c.silent) > 0 {
-		s = append(s, counted(len(c.silent), "volume is", "volumes are")+" no longer served")
+		s = append(s, plural(len(c.silent), "volume is", "volumes are")+" no longer served")
 	}
 	if len(c.pending) > 0 {
 		s = append(s,
-			"revocation pending on "+counted(len(c.pending), "volume, which stays", "volumes, which stay")+" suspended")
+			"revocation pending on "+plural(len(c.pending), "volume, which stays", "volumes, which stay")+" suspended")
 	}
 	return strings.Join(s, "; ")
 }
 
-func counted(n int, one, many string) string {
+func plural(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}

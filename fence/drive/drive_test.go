@@ -69,9 +69,9 @@ func (w *world) end(id uint64, o fencing.Outcome) {
 		Method: a.Method, Outcome: o, Text: "said"})
 }
 
-// TestCutClosesByItself checks that the fence closes as soon as all targets have acknowledged, and
-// that no agent runs before CutPatience has elapsed.
-func TestCutClosesByItself(t *testing.T) {
+// TestTargetAcksCloseTheFence checks that the fence closes as soon as all targets have
+// acknowledged, and that no agent runs before CutPatience has elapsed.
+func TestTargetAcksCloseTheFence(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t), Volume{UUID: "u1", Name: "v1", Primary: "n1"}, Volume{UUID: "u2", Name: "v2", Primary: "n3"})
 	var d Driver
@@ -120,9 +120,9 @@ func TestSilentTargets(t *testing.T) {
 	}
 }
 
-// TestNothingToSpeakForIt checks that only an operator can close a fence if there are no volumes
-// and no methods.
-func TestNothingToSpeakForIt(t *testing.T) {
+// TestNoTargetCanConfirmTheFence checks that only an operator can close a fence if there are no
+// volumes and no methods.
+func TestNoTargetCanConfirmTheFence(t *testing.T) {
 	t.Parallel()
 	for _, w := range []*world{newWorld(plan.Plan{Victim: "n2"}),
 		newWorld(plan.Plan{Victim: "n2"}, Volume{UUID: "u", Name: "v", Primary: "n2", Silent: true, Pauses: true})} {
@@ -223,9 +223,9 @@ func TestExecutorIsGone(t *testing.T) {
 	}
 }
 
-// TestAgentProof checks that an agent's success closes the fence, and that the evidence lists the
-// volumes whose target has not acknowledged.
-func TestAgentProof(t *testing.T) {
+// TestAgentConfirmsTheFence checks that an agent's success closes the fence, and that the evidence
+// lists the volumes whose target has not acknowledged.
+func TestAgentConfirmsTheFence(t *testing.T) {
 	t.Parallel()
 	w := newWorld(powerPlan(t), Volume{UUID: "u1", Name: "v1", Primary: "n1"})
 	var d Driver
@@ -347,7 +347,7 @@ func TestTimeOfDay(t *testing.T) {
 
 // Targets block a node only from their own disks. A node that may write to other disks must be
 // fenced by a device or by an operator.
-func TestACutIsNoFenceOfOtherDisks(t *testing.T) {
+func TestTargetFenceDoesNotCoverForeignDisks(t *testing.T) {
 	t.Parallel()
 	for _, p := range []plan.Plan{{Victim: "n2"}, powerPlan(t)} {
 		w := newWorld(p, Volume{UUID: "u1", Name: "v1", Primary: "n1"})

@@ -44,18 +44,18 @@ type Leader struct {
 	silent  map[string]env.Boot // when this leader first saw each node without a lease
 	looked  env.Boot            // time of the last Step
 	said    map[uint64]string
-	runs    runs // attempts that have outlived their fence
+	runs    attemptTimes // attempts that have outlived their fence
 }
 
 // Step returns a decision for every open fence. It is called inside machines.Cluster.Read and keeps
 // no reference to v.
 func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	if l.drivers == nil {
-		*l = Leader{drivers: map[uint64]*Driver{}, silent: map[string]env.Boot{}, said: map[uint64]string{}, runs: runs{}}
+		*l = Leader{drivers: map[uint64]*Driver{}, silent: map[string]env.Boot{}, said: map[uint64]string{}, runs: attemptTimes{}}
 	}
 	opens := v.Fencing.OpenFences()
 	running := v.Fencing.Running()
-	late := l.late(opens, running, s)
+	late := l.abandonOverdue(opens, running, s)
 	if s.Now.Sub(l.looked) >= cmp.Or(s.Lease, s.TTL) {
 		// Since the last Step, a target may have held a lease, and may serve for T_orphan after
 		// that lease.
@@ -126,19 +126,19 @@ func (l *Leader) Step(v machines.View, s Seen) []Decision {
 	return append(out, late...)
 }
 
-// late abandons the attempts whose fence was closed by other evidence and whose executor is gone.
-// The victim cannot be admitted until those attempts have ended.
-func (l *Leader) late(opens []fencing.Open, running []fencing.Attempt, s Seen) (out []Decision) {
+// abandonOverdue abandons the attempts whose fence was closed by other evidence and whose executor
+// is gone. The victim cannot be admitted until those attempts have ended.
+func (l *Leader) abandonOverdue(opens []fencing.Open, running []fencing.Attempt, s Seen) (out []Decision) {
 	if len(running) == 0 {
 		clear(l.runs)
 		return nil
 	}
 	for _, a := range running {
-		if slices.ContainsFunc(opens, func(o fencing.Open) bool { return o.Epoch == a.Epoch }) || !l.runs.over(&a, s.Now) {
+		if slices.ContainsFunc(opens, func(o fencing.Open) bool { return o.Epoch == a.Epoch }) || !l.runs.expired(&a, s.Now) {
 			continue
 		}
 		out = append(out, Decision{Open: fencing.Open{Node: a.Node, Incarnation: a.Incarnation, Epoch: a.Epoch},
-			Act: Act{End: giveUp(&a, s.Wall), Why: "the node that ran the fence attempt did not report a result"}})
+			Act: Act{End: abandon(&a, s.Wall), Why: "the node that ran the fence attempt did not report a result"}})
 	}
 	return out
 }

@@ -117,7 +117,7 @@ func TestReachableGrowsWithTheVolumes(t *testing.T) {
 
 // The leader waits for a slow Raft log and checks again much later. In the meantime a silent target
 // may have obtained a lease and lost it again, so it may still be serving the victim.
-func TestSilenceIsCountedWhileSomebodyListens(t *testing.T) {
+func TestSilenceCountsOnlyWhileObserved(t *testing.T) {
 	t.Parallel()
 	c, apply := newState(t)
 	node := func(n string) members.NewNode {

@@ -73,9 +73,11 @@ type Entry struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func seal(b []byte) { binary.BigEndian.PutUint32(b[crcAt:], crc32.Checksum(b[:crcAt], castagnoli)) }
+func setChecksum(b []byte) {
+	binary.BigEndian.PutUint32(b[crcAt:], crc32.Checksum(b[:crcAt], castagnoli))
+}
 
-func sound(b []byte, magic string) bool {
+func validBlock(b []byte, magic string) bool {
 	return len(b) == blockSize && string(b[:8]) == magic &&
 		binary.BigEndian.Uint32(b[crcAt:]) == crc32.Checksum(b[:crcAt], castagnoli)
 }
@@ -86,12 +88,12 @@ func encodeHeader(b []byte, cluster uuid.UUID) {
 	binary.BigEndian.PutUint32(b[8:], version)
 	binary.BigEndian.PutUint32(b[12:], MaxNodes)
 	copy(b[16:], cluster[:])
-	seal(b)
+	setChecksum(b)
 }
 
 func parseHeader(b []byte) (cluster uuid.UUID, err error) {
 	switch {
-	case !sound(b, headerMagic):
+	case !validBlock(b, headerMagic):
 		return cluster, ErrFormat
 	case binary.BigEndian.Uint32(b[8:]) != version:
 		return cluster, fmt.Errorf("%w of version %d (it has version %d)", ErrFormat, version, binary.BigEndian.Uint32(b[8:]))
@@ -121,7 +123,7 @@ func (e *Entry) encode(b []byte, cluster uuid.UUID) error {
 	be.PutUint32(b[68:], e.MinScore)
 	b[72] = byte(len(e.Node))
 	copy(b[73:], e.Node)
-	seal(b)
+	setChecksum(b)
 	return nil
 }
 
@@ -129,7 +131,7 @@ func (e *Entry) encode(b []byte, cluster uuid.UUID) error {
 // corrupt, or belongs to another cluster or format version.
 func parseEntry(b []byte, index int, cluster uuid.UUID) (Entry, bool) {
 	be := binary.BigEndian
-	if !sound(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 || b[72] > maxName {
+	if !validBlock(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 || b[72] > maxName {
 		return Entry{}, false
 	}
 	return Entry{Index: index, Node: string(b[73 : 73+int(b[72])]), Incarnation: be.Uint64(b[48:]),

@@ -83,7 +83,7 @@ func FuzzParse(f *testing.F) {
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) == blockSize { // a wrong checksum would skip the rest of the parser
-			seal(b)
+			setChecksum(b)
 		}
 		if e, ok := parseEntry(b, 1, cluster); ok {
 			if err := e.encode(make([]byte, blockSize), cluster); err != nil {

@@ -9,13 +9,13 @@ import (
 // Interval is how often a node writes its block and the leader reads all blocks.
 const Interval = 250 * time.Millisecond
 
-// fresh is the maximum age of a live node's block: three write intervals. The block of a dead node
-// is older than that by the time the shortest node lease expires, so the node is then not reported
-// as alive.
-const fresh = 3 * Interval
+// maxBlockAge is the maximum age of a live node's block: three write intervals. The block of a dead
+// node is older than that by the time the shortest node lease expires, so the node is then not
+// reported as alive.
+const maxBlockAge = 3 * Interval
 
-// away is the gap between two reads after which the earlier observations are discarded.
-const away = 10 * Interval
+// maxReadGap is the gap between two reads after which the earlier observations are discarded.
+const maxReadGap = 10 * Interval
 
 // State is a node's state according to the quorum disk.
 type State string
@@ -38,10 +38,10 @@ type Sight struct {
 // has changed, because the disk holds no timestamps from the writers.
 type Watcher struct {
 	read env.Boot // start of the last successful read
-	seen map[string]sight
+	seen map[string]observation
 }
 
-type sight struct {
+type observation struct {
 	e       Entry
 	changed env.Boot
 	moved   bool // the block has changed since it was first seen
@@ -49,8 +49,8 @@ type sight struct {
 
 // Read records a successful read that started at the given time.
 func (w *Watcher) Read(begun env.Boot, entries []Entry) {
-	if w.seen == nil || begun.Sub(w.read) > away {
-		w.seen = map[string]sight{} // after a gap, the times of changes are unknown
+	if w.seen == nil || begun.Sub(w.read) > maxReadGap {
+		w.seen = map[string]observation{} // after a gap, the times of changes are unknown
 		w.read = begun
 	}
 	before := w.read
@@ -59,7 +59,7 @@ func (w *Watcher) Read(begun env.Boot, entries []Entry) {
 		s, ok := w.seen[e.Node]
 		switch {
 		case !ok:
-			s = sight{changed: begun}
+			s = observation{changed: begun}
 		case s.e != e:
 			// The block was written after the previous read, possibly immediately after it.
 			s.changed, s.moved = before, true
@@ -72,12 +72,12 @@ func (w *Watcher) Read(begun env.Boot, entries []Entry) {
 // Node returns the state of a node. An entry from another incarnation of the node is ignored.
 func (w *Watcher) Node(node string, incarnation uint64, now env.Boot) Sight {
 	s, ok := w.seen[node]
-	if !ok || s.e.Incarnation != incarnation || now.Sub(w.read) > fresh {
+	if !ok || s.e.Incarnation != incarnation || now.Sub(w.read) > maxBlockAge {
 		return Sight{State: Unknown}
 	}
 	out := Sight{Entry: s.e, State: Alive, Age: now.Sub(s.changed)}
 	switch {
-	case out.Age > fresh:
+	case out.Age > maxBlockAge:
 		out.State = Silent
 	case !s.moved:
 		out.State = Unknown

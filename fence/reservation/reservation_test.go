@@ -242,7 +242,7 @@ func TestPathsOfAMap(t *testing.T) {
 		}
 	}
 	for dev, want := range map[string][]string{"sdc": {"sdc"}, "dm-0": {"sda", "sdb"}, "dm-1": {"sda", "sdb"}, "dm-2": nil} {
-		if got, err := under(sys, dev); !slices.Equal(got, want) || (err != nil) != (want == nil) {
+		if got, err := underlyingDisks(sys, dev); !slices.Equal(got, want) || (err != nil) != (want == nil) {
 			t.Errorf("%s: %v, %v", dev, got, err)
 		}
 	}

@@ -28,7 +28,7 @@ func openKernel(name string) (*disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	paths, err := under("/sys/block", filepath.Base(real))
+	paths, err := underlyingDisks("/sys/block", filepath.Base(real))
 	if err != nil {
 		return nil, err
 	}
@@ -43,9 +43,9 @@ func openKernel(name string) (*disk, error) {
 	return d, nil
 }
 
-// under returns the disks beneath a device-mapper device, which for dm-multipath are its paths. For
-// any other device it returns the device itself.
-func under(sys, dev string) ([]string, error) {
+// underlyingDisks returns the disks beneath a device-mapper device, which for dm-multipath are its
+// paths. For any other device it returns the device itself.
+func underlyingDisks(sys, dev string) ([]string, error) {
 	if !strings.HasPrefix(dev, "dm-") {
 		return []string{dev}, nil
 	}
@@ -55,7 +55,7 @@ func under(sys, dev string) ([]string, error) {
 	}
 	var out []string
 	for _, e := range l {
-		below, err := under(sys, e.Name())
+		below, err := underlyingDisks(sys, e.Name())
 		if err != nil {
 			return nil, err
 		}

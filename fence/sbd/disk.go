@@ -82,9 +82,9 @@ func (d *Disk) write(sector int, b []byte) error {
 	return nil
 }
 
-// put writes a sector and reads it back, as sbd does. If a message were silently lost, its
-// recipient would wrongly count as dead.
-func (d *Disk) put(sector int, b []byte) error {
+// writeVerified writes a sector and reads it back, as sbd does. If a message were silently lost,
+// its recipient would wrongly count as dead.
+func (d *Disk) writeVerified(sector int, b []byte) error {
 	if err := d.write(sector, b); err != nil {
 		return err
 	}
@@ -147,11 +147,11 @@ func (d *Disk) Create(t Timeouts, id uuid.UUID, overwrite bool) (Header, error) 
 	h := Header{Version: version, Minor: minor, Slots: maxSlots, SectorSize: uint32(d.sector), Timeouts: t, UUID: id}
 	b := block.Alloc(d.sector)
 	h.encode(b)
-	return h, d.put(0, b)
+	return h, d.writeVerified(0, b)
 }
 
-func slotSector(n int) int { return 1 + 2*n }
-func boxSector(n int) int  { return 2 + 2*n }
+func slotSector(n int) int    { return 1 + 2*n }
+func mailboxSector(n int) int { return 2 + 2*n }
 
 // List returns all allocated slots.
 func (d *Disk) List() ([]Slot, error) {
@@ -180,7 +180,7 @@ func (d *Disk) List() ([]Slot, error) {
 
 // Mailbox returns the message in a slot's mailbox and its sender.
 func (d *Disk) Mailbox(slot int) (Message, string, error) {
-	b, err := d.read(boxSector(slot))
+	b, err := d.read(mailboxSector(slot))
 	if err != nil {
 		return 0, "", err
 	}
@@ -232,7 +232,7 @@ func (d *Disk) Allocate(ctx context.Context, clock env.Clock, node string) (int,
 			return 0, fmt.Errorf("allocate slot for %s on %s: %w", node, d.path, ErrFull)
 		}
 		// Clear the mailbox first, because a stale message would kill the slot's new owner.
-		if err := d.put(boxSector(free), block.Alloc(d.sector)); err != nil {
+		if err := d.writeVerified(mailboxSector(free), block.Alloc(d.sector)); err != nil {
 			return 0, err
 		}
 		b := block.Alloc(d.sector)
@@ -291,8 +291,8 @@ func Leave(disks []*Disk, slots []int, node string) (Message, string, error) {
 		}
 		// Do not free the slot yet, because a node that allocates a free slot clears its mailbox.
 		b = block.Alloc(d.sector)
-		record{1, leaving}.encode(b)
-		if err := d.put(slotSector(slots[i]), b); err != nil {
+		record{1, releasingOwner}.encode(b)
+		if err := d.writeVerified(slotSector(slots[i]), b); err != nil {
 			return Clear, "", err
 		}
 		ours = append(ours, i)
@@ -307,15 +307,15 @@ func Leave(disks []*Disk, slots []int, node string) (Message, string, error) {
 		}
 	}
 	for _, i := range ours {
-		if err := disks[i].put(slotSector(slots[i]), block.Alloc(disks[i].sector)); err != nil {
+		if err := disks[i].writeVerified(slotSector(slots[i]), block.Alloc(disks[i].sector)); err != nil {
 			return Clear, "", err
 		}
 	}
 	return Clear, "", nil
 }
 
-// leaving is the owner name of a slot that is being released. It is not a valid node name.
-const leaving = "-"
+// releasingOwner is the owner name of a slot that is being released. It is not a valid node name.
+const releasingOwner = "-"
 
 // Send writes a message to a node's mailbox and returns when the message is durable. That alone
 // does not confirm a fence; see Fence.
@@ -336,7 +336,7 @@ func (d *Disk) Send(node, from string, m Message) error {
 func (d *Disk) setMailbox(slot int, from string, m Message) error {
 	b := block.Alloc(d.sector)
 	record{uint8(m), from}.encode(b)
-	return d.put(boxSector(slot), b)
+	return d.writeVerified(mailboxSector(slot), b)
 }
 
 // Fence sends a fatal message through one to three devices, and then waits for the longest msgwait

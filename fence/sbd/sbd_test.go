@@ -364,7 +364,7 @@ func TestFence(t *testing.T) {
 	// sbd can create a device whose timeouts are unsafe.
 	b := block.Alloc(512)
 	Header{Version: 2, Minor: 1, Slots: 255, SectorSize: 512, Timeouts: Timeouts{5 * time.Second, 0, 0, 5 * time.Second}}.encode(b)
-	if err := d.put(0, b); err != nil {
+	if err := d.writeVerified(0, b); err != nil {
 		t.Fatal(err)
 	}
 	if err := Fence(t.Context(), env.Real{}, []*Disk{d}, "n2", "n1", Reset); !errors.Is(err, ErrMsgWait) {
@@ -443,10 +443,10 @@ func TestWatcherMessages(t *testing.T) {
 	}
 }
 
-// TestFenceProves checks the overall safety property. Any devices may be failing or slow for the
-// victim, and the sender may reach any subset of them. If Fence succeeds, then by the end of
+// TestFenceIsConfirmed checks the overall safety property. Any devices may be failing or slow for
+// the victim, and the sender may reach any subset of them. If Fence succeeds, then by the end of
 // msgwait the victim has read the message or its watchdog has fired.
-func TestFenceProves(t *testing.T) {
+func TestFenceIsConfirmed(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		tm := Timeouts{Watchdog: 5 * time.Second, Loop: time.Second, MsgWait: 10 * time.Second}
@@ -598,8 +598,8 @@ func TestLeave(t *testing.T) {
 	if slots, _, err = Join(t.Context(), env.Real{}, []*Disk{d}, "n1", true); err != nil {
 		t.Fatal(err)
 	}
-	gone := NewDisk(&leaver{File: d.f, at: int64(boxSector(slots[0])) * int64(d.sector), leave: func() {
-		if err := d.put(slotSector(slots[0]), block.Alloc(d.sector)); err != nil {
+	gone := NewDisk(&leaver{File: d.f, at: int64(mailboxSector(slots[0])) * int64(d.sector), leave: func() {
+		if err := d.writeVerified(slotSector(slots[0]), block.Alloc(d.sector)); err != nil {
 			t.Error(err)
 		}
 	}}, "leaver", d.sector)

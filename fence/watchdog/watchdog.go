@@ -89,7 +89,7 @@ func (d *Dog) start(timeout time.Duration) error {
 		return fmt.Errorf("%w: %w", ErrDevice, err)
 	}
 	d.identity = unix.ByteSliceToString(i.identity[:])
-	if err := fit(i.options); err != nil {
+	if err := checkOptions(i.options); err != nil {
 		return fmt.Errorf("%w: the driver %q %w; next: modprobe softdog", ErrDevice, d.identity, err)
 	}
 	want := int32(timeout / time.Second)
@@ -117,8 +117,8 @@ func (d *Dog) start(timeout time.Duration) error {
 	return d.Pet()
 }
 
-// fit returns an error if the driver cannot reset a machine whose clusterd has died.
-func fit(options uint32) error {
+// checkOptions returns an error if the driver cannot reset a machine whose clusterd has died.
+func checkOptions(options uint32) error {
 	switch {
 	case options&alarmOnly != 0:
 		return errors.New("only raises an alarm and never resets the machine")
@@ -208,17 +208,17 @@ const (
 // before they wait for a disk that may never respond, and processes keep running in the meantime.
 // So if the machine is still running after the watchdog's timeout, End resets it.
 func (d *Dog) End(w Way) error {
-	if err := d.press(w); err != nil {
+	if err := d.triggerSysrq(w); err != nil {
 		return err
 	}
 	if w != Off {
 		return nil
 	}
 	time.Sleep(d.timeout)
-	return d.press(Reset)
+	return d.triggerSysrq(Reset)
 }
 
-func (d *Dog) press(w Way) error {
+func (d *Dog) triggerSysrq(w Way) error {
 	if err := os.WriteFile(d.trigger, []byte{byte(w)}, 0); err != nil {
 		return fmt.Errorf("self-fence this machine through sysrq: %w", err)
 	}

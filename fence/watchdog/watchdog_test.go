@@ -45,7 +45,7 @@ func TestDriversThatDoNotReset(t *testing.T) {
 		{"any close stops it", 0x8080, false},
 		{"it only raises an alarm", 0x8580, false},
 	} {
-		if err := fit(c.options); (err == nil) != c.ok {
+		if err := checkOptions(c.options); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -76,7 +76,7 @@ func TestNoWayOutInSysfs(t *testing.T) {
 }
 
 // A machine that fails to power off is reset.
-func TestOffEndsWithAReset(t *testing.T) {
+func TestPowerOffFallsBackToReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, offEndsWithAReset)
 }

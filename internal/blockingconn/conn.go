@@ -38,21 +38,21 @@ type Conn struct {
 // New returns a Conn that wraps c and takes ownership of it.
 func New(c *net.TCPConn) *Conn { return &Conn{Conn: c, tcp: c} }
 
-// settled counts the connections of this process that use blocking reads.
-var settled atomic.Int32
+// blockingConns counts the connections of this process that use blocking reads.
+var blockingConns atomic.Int32
 
 // Settle switches the connection to blocking reads and reports whether it did. At most GOMAXPROCS/2
 // connections can be settled at a time. No read or write may be in progress during the call, and no
 // deadline may be set. A settled connection does not support read deadlines.
 func (c *Conn) Settle() bool {
-	if int(settled.Add(1)) > runtime.GOMAXPROCS(0)/2 || !c.settle() {
-		settled.Add(-1)
+	if int(blockingConns.Add(1)) > runtime.GOMAXPROCS(0)/2 || !c.switchToBlocking() {
+		blockingConns.Add(-1)
 		return false
 	}
 	return true
 }
 
-func (c *Conn) settle() bool {
+func (c *Conn) switchToBlocking() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	raw, err := c.tcp.SyscallConn()
@@ -183,14 +183,15 @@ func (s *socket) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.users--
-	s.end()
+	s.closeIfUnused()
 }
 
-// end closes the descriptor if the socket is closed and no call is using it. The caller holds mu.
-func (s *socket) end() {
+// closeIfUnused closes the descriptor if the socket is closed and no call is using it. The caller
+// holds mu.
+func (s *socket) closeIfUnused() {
 	if s.closed && s.users == 0 {
 		_ = unix.Close(s.fd)
-		settled.Add(-1)
+		blockingConns.Add(-1)
 	}
 }
 
@@ -202,13 +203,13 @@ func (s *socket) close() error {
 	}
 	s.closed = true
 	_ = unix.Shutdown(s.fd, unix.SHUT_RDWR) // wakes blocked calls; may fail if the peer has closed
-	s.end()
+	s.closeIfUnused()
 	return nil
 }
 
-// gone returns net.ErrClosed if the socket was closed, because that is then the cause of err.
+// closedOr returns net.ErrClosed if the socket was closed, because that is then the cause of err.
 // Otherwise it returns err.
-func (s *socket) gone(err error) error {
+func (s *socket) closedOr(err error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -217,16 +218,16 @@ func (s *socket) gone(err error) error {
 	return err
 }
 
-// turn is how long a reader runs before it yields to other goroutines. The runtime would preempt it
-// after 10 ms, which costs more.
-const turn = 5 * time.Millisecond
+// yieldInterval is how long a reader runs before it yields to other goroutines. The runtime would
+// preempt it after 10 ms, which costs more.
+const yieldInterval = 5 * time.Millisecond
 
 func (s *socket) read(p []byte) (int, error) {
 	if !s.enter() {
 		return 0, net.ErrClosed
 	}
 	defer s.leave()
-	if now := time.Since(s.began); now-s.rest > turn {
+	if now := time.Since(s.began); now-s.rest > yieldInterval {
 		s.rest = now
 		runtime.Gosched()
 	}
@@ -235,17 +236,17 @@ func (s *socket) read(p []byte) (int, error) {
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
-			return 0, s.gone(os.NewSyscallError("read", err))
+			return 0, s.closedOr(os.NewSyscallError("read", err))
 		case n == 0 && len(p) > 0:
-			return 0, s.gone(io.EOF)
+			return 0, s.closedOr(io.EOF)
 		default:
 			return n, nil
 		}
 	}
 }
 
-// most is the maximum number of buffers in one system call (IOV_MAX).
-const most = 1024
+// maxIovecs is the maximum number of buffers in one system call (IOV_MAX).
+const maxIovecs = 1024
 
 func (s *socket) write(b *net.Buffers) (done int64, err error) {
 	if !s.enter() {
@@ -253,16 +254,16 @@ func (s *socket) write(b *net.Buffers) (done int64, err error) {
 	}
 	defer s.leave()
 	for len(*b) > 0 {
-		if s.left() <= 0 {
+		if s.untilDeadline() <= 0 {
 			return done, os.ErrDeadlineExceeded
 		}
-		n, err := unix.SendmsgBuffers(s.fd, (*b)[:min(len(*b), most)], nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		n, err := unix.SendmsgBuffers(s.fd, (*b)[:min(len(*b), maxIovecs)], nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case errors.Is(err, unix.EAGAIN):
-			s.room()
+			s.waitWritable()
 		case err != nil:
-			return done, s.gone(os.NewSyscallError("sendmsg", err))
+			return done, s.closedOr(os.NewSyscallError("sendmsg", err))
 		default:
 			done += int64(n)
 			consume(b, n)
@@ -283,21 +284,21 @@ func consume(b *net.Buffers, n int) {
 	}
 }
 
-// look is how often a blocked writer checks whether its deadline has changed.
-const look = 500 * time.Millisecond
+// deadlinePoll is how often a blocked writer checks whether its deadline has changed.
+const deadlinePoll = 500 * time.Millisecond
 
-// room waits until the socket is writable, but no longer than look or the deadline.
-func (s *socket) room() {
-	wait := min(s.left(), look)
+// waitWritable waits until the socket is writable, but no longer than deadlinePoll or the deadline.
+func (s *socket) waitWritable() {
+	wait := min(s.untilDeadline(), deadlinePoll)
 	fds := []unix.PollFd{{Fd: int32(s.fd), Events: unix.POLLOUT}}
 	_, _ = unix.Poll(fds, int(wait/time.Millisecond)+1) // the next write reports any error
 }
 
-// left returns the time until the write deadline, or look if there is no deadline.
-func (s *socket) left() time.Duration {
+// untilDeadline returns the time until the write deadline, or deadlinePoll if there is no deadline.
+func (s *socket) untilDeadline() time.Duration {
 	d := s.deadline.Load()
 	if d == 0 {
-		return look
+		return deadlinePoll
 	}
 	return time.Duration(d) - time.Since(s.began)
 }

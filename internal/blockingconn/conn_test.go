@@ -105,7 +105,7 @@ func TestBothWays(t *testing.T) {
 		}
 		var b net.Buffers
 		var want []byte
-		for range 3 * most {
+		for range 3 * maxIovecs {
 			p := all[r.IntN(8<<10):][:r.IntN(8<<10)]
 			b, want = append(b, p), append(want, p...)
 		}

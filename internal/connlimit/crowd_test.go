@@ -10,7 +10,7 @@ func TestCrowd(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	var w Crowd[int]
 	if _, n := w.Largest(); n != 0 || w.Oldest(a) != 0 {
-		t.Error("an empty crowd has somebody")
+		t.Error("an empty set has a connection")
 	}
 	w.Add(1, a)
 	w.Add(2, b)

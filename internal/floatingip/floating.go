@@ -80,7 +80,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 		if a.Is6() {
 			// Taken has just done the duplicate address detection. The preferred lifetime is zero,
 			// so that the node's own connections do not use an address that will move away.
-			x.Flags, x.ValidLft = unix.IFA_F_NODAD, forever
+			x.Flags, x.ValidLft = unix.IFA_F_NODAD, infiniteLifetime
 		}
 		if err := netlink.AddrAdd(l, x); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add address %s to %s: %w", a, l.Attrs().Name, err)
@@ -89,7 +89,7 @@ func (on Link) Take(ctx context.Context, a netip.Addr) error {
 	if err := on.Route(a); err != nil {
 		return err
 	}
-	return tell(l, a)
+	return announceOnce(l, a)
 }
 
 // Announce repeats the announcement if this machine still has the address. The first announcement
@@ -102,13 +102,13 @@ func (on Link) Announce(a netip.Addr) error {
 	if have, err := Has(a); err != nil || !have {
 		return err
 	}
-	return tell(l, a)
+	return announceOnce(l, a)
 }
 
 // AnnounceInterval is the time between the announcements (RFC 5227 1.1).
 const AnnounceInterval = 2 * time.Second
 
-func tell(l netlink.Link, a netip.Addr) error {
+func announceOnce(l netlink.Link, a netip.Addr) error {
 	if a.Is6() {
 		return advertise(l, a)
 	}
@@ -172,7 +172,7 @@ func (on Link) Taken(ctx context.Context, a netip.Addr) error {
 		if err := s.send(arpRequest, netip.IPv4Unspecified(), a); err != nil {
 			return err
 		}
-		mac, err := s.answer(ctx, a, probeWait)
+		mac, err := s.awaitReply(ctx, a, probeWait)
 		if err != nil {
 			return err
 		}
@@ -235,9 +235,9 @@ func packet(op uint16, own net.HardwareAddr, sender, target netip.Addr) []byte {
 	return b
 }
 
-// speaker returns the sender's MAC address if the ARP packet b comes from another machine that uses
-// the address a, and nil otherwise.
-func speaker(b []byte, a netip.Addr, own net.HardwareAddr) net.HardwareAddr {
+// conflictingMAC returns the sender's MAC address if the ARP packet b comes from another machine
+// that uses the address a, and nil otherwise.
+func conflictingMAC(b []byte, a netip.Addr, own net.HardwareAddr) net.HardwareAddr {
 	if len(b) < arpLen || binary.BigEndian.Uint16(b[2:]) != unix.ETH_P_IP || string(b[14:18]) != string(a.AsSlice()) ||
 		string(b[8:14]) == string(own) {
 		return nil
@@ -245,7 +245,7 @@ func speaker(b []byte, a netip.Addr, own net.HardwareAddr) net.HardwareAddr {
 	return append(net.HardwareAddr(nil), b[8:14]...)
 }
 
-func (s *socket) answer(ctx context.Context, a netip.Addr, limit time.Duration) (net.HardwareAddr, error) {
+func (s *socket) awaitReply(ctx context.Context, a netip.Addr, limit time.Duration) (net.HardwareAddr, error) {
 	b := make([]byte, 64)
 	for end := time.Now().Add(limit); ctx.Err() == nil; {
 		left := time.Until(end)
@@ -263,7 +263,7 @@ func (s *socket) answer(ctx context.Context, a netip.Addr, limit time.Duration) 
 			return nil, fmt.Errorf("receive ARP replies for %s: %w", a, err)
 		}
 		if err == nil {
-			if mac := speaker(b[:n], a, s.own); mac != nil {
+			if mac := conflictingMAC(b[:n], a, s.own); mac != nil {
 				return mac, nil
 			}
 		}

@@ -54,7 +54,7 @@ func hear(a netip.Addr) error {
 		return err
 	}
 	defer s.close()
-	mac, err := s.answer(context.Background(), a, time.Second)
+	mac, err := s.awaitReply(context.Background(), a, time.Second)
 	if err == nil && mac == nil {
 		return errors.New("silence")
 	}
@@ -203,7 +203,7 @@ func TestMove(t *testing.T) {
 	do(client, "taken", a.IP(), ErrTaken.Error())
 }
 
-func TestSpeaker(t *testing.T) {
+func TestConflictingMAC(t *testing.T) {
 	own, other := []byte{1, 2, 3, 4, 5, 6}, []byte{6, 5, 4, 3, 2, 1}
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	for name, x := range map[string]struct {
@@ -217,7 +217,7 @@ func TestSpeaker(t *testing.T) {
 		"cut off":          {packet(arpReply, other, a, b)[:arpLen-1], ""},
 		"another protocol": {append([]byte{0, 1, 0, 0}, packet(arpReply, other, a, b)[4:]...), ""},
 	} {
-		if got := speaker(x.b, a, own).String(); got != x.want {
+		if got := conflictingMAC(x.b, a, own).String(); got != x.want {
 			t.Errorf("%s: %q, want %q", name, got, x.want)
 		}
 	}

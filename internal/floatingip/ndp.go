@@ -16,8 +16,8 @@ import (
 	"golang.org/x/net/ipv6"
 )
 
-// forever is the infinite lifetime of an address.
-const forever = math.MaxUint32
+// infiniteLifetime is the infinite lifetime of an address.
+const infiniteLifetime = math.MaxUint32
 
 // Neighbor Discovery (RFC 4861, sections 4.3, 4.4 and 4.6.1). Both messages have this layout:
 //

@@ -35,5 +35,5 @@ func New(level, format string) (*zap.Logger, error) {
 	if journal {
 		enc = journalEncoder{enc}
 	}
-	return zap.New(withoutRepeats(zapcore.NewCore(enc, zapcore.Lock(os.Stderr), lv), minute)), nil
+	return zap.New(withoutRepeats(zapcore.NewCore(enc, zapcore.Lock(os.Stderr), lv), repeatInterval)), nil
 }

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// minute is how often a recurring warning or error is logged.
-const minute = time.Minute
+// repeatInterval is how often a recurring warning or error is logged.
+const repeatInterval = time.Minute
 
 // repeats rate-limits warnings and errors. It logs the first occurrence immediately, and then logs
 // the message with a count once a minute while it recurs. Otherwise a message that recurs several
@@ -58,20 +58,20 @@ func (r *repeats) Write(e zapcore.Entry, fields []zapcore.Field) error {
 		return r.Core.Write(e, fields)
 	}
 	key := strings.Join([]string{e.Level.String(), e.LoggerName, e.Message, r.context, textOf(fields)}, "\x00")
-	if r.seen.again(key, r.Core, e, fields) {
+	if r.seen.isRepeat(key, r.Core, e, fields) {
 		return nil
 	}
 	return r.Core.Write(e, fields)
 }
 
-// again records an occurrence of a message and reports whether the message was logged recently.
-func (s *seen) again(key string, c zapcore.Core, e zapcore.Entry, fields []zapcore.Field) bool {
+// isRepeat records an occurrence of a message and reports whether the message was logged recently.
+func (s *seen) isRepeat(key string, c zapcore.Core, e zapcore.Entry, fields []zapcore.Field) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.lines[key]
 	if l == nil {
 		s.lines[key] = &line{}
-		time.AfterFunc(s.every, func() { s.sum(key) })
+		time.AfterFunc(s.every, func() { s.summarize(key) })
 		return false
 	}
 	l.times++
@@ -79,8 +79,8 @@ func (s *seen) again(key string, c zapcore.Core, e zapcore.Entry, fields []zapco
 	return true
 }
 
-// sum logs how often a message recurred, or forgets the message if it did not recur.
-func (s *seen) sum(key string) {
+// summarize logs how often a message recurred, or forgets the message if it did not recur.
+func (s *seen) summarize(key string) {
 	s.mu.Lock()
 	l := *s.lines[key]
 	if l.times == 0 {
@@ -91,13 +91,13 @@ func (s *seen) sum(key string) {
 	s.lines[key] = &line{}
 	s.mu.Unlock()
 
-	time.AfterFunc(s.every, func() { s.sum(key) })
+	time.AfterFunc(s.every, func() { s.summarize(key) })
 	_ = l.core.Write(l.entry, append(l.with, zap.Int("times", l.times))) // there is nowhere to report the error
 }
 
-// passing matches numbers that vary between occurrences, such as ports, process IDs and sizes. Node
-// names have fewer digits.
-var passing = regexp.MustCompile(`[0-9]{4,}`)
+// varyingNumbers matches numbers that vary between occurrences, such as ports, process IDs and
+// sizes. Node names have fewer digits.
+var varyingNumbers = regexp.MustCompile(`[0-9]{4,}`)
 
 // textOf returns the text of the fields, which distinguishes one message from another. It ignores
 // numeric fields and masks long numbers.
@@ -112,5 +112,5 @@ func textOf(fields []zapcore.Field) string {
 		}
 		b.WriteByte(0)
 	}
-	return passing.ReplaceAllString(b.String(), "#")
+	return varyingNumbers.ReplaceAllString(b.String(), "#")
 }

@@ -18,7 +18,7 @@ import (
 func TestRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		core, logs := observer.New(zap.DebugLevel)
-		l := zap.New(withoutRepeats(core, minute))
+		l := zap.New(withoutRepeats(core, repeatInterval))
 		for i := range 1500 { // two and a half minutes
 			by := l.With(zap.String("node", "n1"))
 			by.Warn("no answer", zap.Error(fmt.Errorf("read 127.0.0.1:%d: reset", 40000+i)), zap.Int("try", i))

@@ -44,7 +44,7 @@ func TestFailingFS(t *testing.T) {
 
 // Child processes must not inherit the FUSE descriptor. Otherwise a killed test would leave a
 // hanging mount.
-func TestNobodyInheritsTheDisk(t *testing.T) {
+func TestChildrenDoNotInheritTheDisk(t *testing.T) {
 	t.Parallel()
 	FailingFS(t, filepath.Join(t.TempDir(), "disk"), t.TempDir())
 	out, err := exec.Command("ls", "-l", "/proc/self/fd").CombinedOutput()

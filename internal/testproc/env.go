@@ -14,14 +14,14 @@ import (
 // is a directory under os.TempDir.
 const ArtefactEnv = "BLOCKHOUSE_ARTEFACTS"
 
-var artefacts sync.Map // testing.TB → string
+var artifacts sync.Map // testing.TB → string
 
 // ArtefactDir returns the test's directory for logs and captures. The directory is removed if the
 // test passes. If the test fails, the directory is kept and its path is logged. Every call with the
 // same t returns the same directory.
 func ArtefactDir(t testing.TB) string {
 	t.Helper()
-	if d, ok := artefacts.Load(t); ok {
+	if d, ok := artifacts.Load(t); ok {
 		return d.(string)
 	}
 	root := os.Getenv(ArtefactEnv)
@@ -39,12 +39,12 @@ func ArtefactDir(t testing.TB) string {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if prev, loaded := artefacts.LoadOrStore(t, dir); loaded {
+	if prev, loaded := artifacts.LoadOrStore(t, dir); loaded {
 		_ = os.Remove(dir)
 		return prev.(string)
 	}
 	t.Cleanup(func() {
-		artefacts.Delete(t)
+		artifacts.Delete(t)
 		if t.Failed() {
 			t.Logf("artifacts kept in %s", dir)
 			return

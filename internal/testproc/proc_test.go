@@ -66,7 +66,7 @@ func TestOutputAndExitCode(t *testing.T) {
 	}
 }
 
-func TestWaitForFailsEarlyAtTheEnd(t *testing.T) {
+func TestWaitForFailsWhenProcessExits(t *testing.T) {
 	t.Parallel()
 	p := sh(t, "echo nothing of interest")
 	if _, err := p.WaitFor("never", time.Hour); err == nil || !strings.Contains(err.Error(), "exited") {
@@ -232,7 +232,7 @@ func (r *recorder) end() {
 	}
 }
 
-func TestArtefactsStayOnFailureOnly(t *testing.T) {
+func TestArtifactsStayOnFailureOnly(t *testing.T) {
 	root := t.TempDir()
 	t.Setenv(ArtefactEnv, root)
 	for _, fail := range []bool{false, true} {

@@ -16,9 +16,9 @@ import (
 	"unicode/utf8"
 )
 
-// others lists the magic numbers of common non-text files, with a description for the error
+// binaryFormats lists the magic numbers of common non-text files, with a description for the error
 // message.
-var others = []struct{ begin, what string }{
+var binaryFormats = []struct{ begin, what string }{
 	{"PK\x03\x04", "a ZIP archive, such as a word processor document or a spreadsheet"},
 	{"\xd0\xcf\x11\xe0", "an office document"},
 	{`{\rtf`, "a rich text (RTF) document"},
@@ -44,7 +44,7 @@ func (e *Error) Error() string { return e.Why }
 //
 // The error is an *Error.
 func Decode(b []byte) (string, error) {
-	for _, o := range others {
+	for _, o := range binaryFormats {
 		if bytes.HasPrefix(b, []byte(o.begin)) {
 			return "", &Error{Why: "this is " + o.what + ", not a text file: save it as plain text"}
 		}
@@ -59,7 +59,7 @@ func Decode(b []byte) (string, error) {
 	if before, _, nul := strings.Cut(text, "\x00"); nul {
 		return "", &Error{lineOf(before), "the file contains a NUL byte: save it again as plain text"}
 	}
-	return unfence(text), nil
+	return stripCodeFence(text), nil
 }
 
 // lineOf returns the line number at the end of the text before.
@@ -126,8 +126,8 @@ func alternate(b []byte, odd int) bool {
 	return len(b) >= 4 && nul*4 > len(b)
 }
 
-// unfence blanks the ``` lines around text that was copied from a Markdown page.
-func unfence(text string) string {
+// stripCodeFence blanks the ``` lines around text that was copied from a Markdown page.
+func stripCodeFence(text string) string {
 	if !strings.HasPrefix(strings.TrimSpace(text), "```") {
 		return text
 	}

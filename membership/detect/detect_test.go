@@ -46,7 +46,7 @@ func TestANewLeaderWaitsForTheOldOnesLeases(t *testing.T) {
 
 // The old leader died at 100 s and the new one has led since 101 s. A majority has not followed the
 // old leader since its death. So its leases expire 2 s after its death, not 2 s after the election.
-func TestTheOldLeadersLeasesEndWithItsMajority(t *testing.T) {
+func TestOldLeasesExpireWithOldLeadersMajority(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	lead, died := at(101*time.Second), at(100*time.Second)
 	voters := []string{"a", "b", "c", "d", "e"}
@@ -127,7 +127,7 @@ func TestOnlyTheDeadDoNotFindTheLeader(t *testing.T) {
 // A leader responds to renewals from its election on, but starts checking leases only when its log
 // has settled. A lease that it granted in between counts like any other, however early the previous
 // leader's leases expired.
-func TestWhatWasGrantedBeforeWeWatchedCounts(t *testing.T) {
+func TestEarlierGrantsCount(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	tb := New(cfg)
 	n := []Member{{Node: "n1", Incarnation: 1, BootID: "b"}}
@@ -145,7 +145,7 @@ func TestWhatWasGrantedBeforeWeWatchedCounts(t *testing.T) {
 	}
 }
 
-func TestOurOwnStallAccusesNobody(t *testing.T) {
+func TestLeaderStallLosesNoNode(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
 	tb.Lead(0)
@@ -222,7 +222,7 @@ func TestAStallIsNoRenewal(t *testing.T) {
 
 // Waited counts only the time during which the leader was running, because a response may be unread
 // after a stall.
-func TestWaitingStandsStillWithUs(t *testing.T) {
+func TestWaitingPausesDuringLeaderStall(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
 	now := at(time.Hour)
@@ -245,7 +245,7 @@ func TestWaitingStandsStillWithUs(t *testing.T) {
 	}
 }
 
-func TestARestartHasTheTimeThatTheLogGivesIt(t *testing.T) {
+func TestRestartGetsItsExtendedLease(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
 	tb.Lead(0)
@@ -278,7 +278,7 @@ func TestARenewalOfAnOldIncarnationDoesNotCount(t *testing.T) {
 
 // This is a regression test. A node that was admitted long after the leader's election was evicted
 // immediately because it had not renewed yet, and was then admitted again, in an endless loop.
-func TestWhoWasAdmittedJustNowHasTimeToRenew(t *testing.T) {
+func TestNewlyAdmittedNodeHasTimeToRenew(t *testing.T) {
 	cfg := Default(time.Second)
 	tb := New(cfg)
 	tb.Lead(0)

@@ -7,7 +7,7 @@ import (
 
 // Another kernel under a node's name proves that the admitted kernel has stopped only after the
 // admitted kernel has been silent for as long as any of its leases can last.
-func TestAnotherKernelProvesNothingWhileTheFirstOneSpeaks(t *testing.T) {
+func TestNewBootIDIsNoRebootWhileOldOneRenews(t *testing.T) {
 	cfg := Default(2 * time.Second)
 	m := Member{Node: "n1", Incarnation: 1, BootID: "old"}
 	for _, c := range []struct {

@@ -362,7 +362,7 @@ func (g *grown) SectionVersion(format uint32) uint32 {
 }
 
 // Every possible member, including the oldest, can read a snapshot.
-func TestSnapshotInTheFormatInForce(t *testing.T) {
+func TestSnapshotUsesActiveFormat(t *testing.T) {
 	t.Parallel()
 	machines := func() (*FSM, *formatKeeper) {
 		k := &formatKeeper{counter{id: Config, n: 1, sect: 1}}

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-var unfit = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
+var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 
 // PlainName converts an arbitrary string to a valid name for a cluster object, for example "my
 // disk" to "my-disk". The result may be empty.
 func PlainName(name string) string {
-	s := strings.TrimLeft(unfit.ReplaceAllString(strings.TrimSpace(name), "-"), "-_.")
+	s := strings.TrimLeft(invalidNameChars.ReplaceAllString(strings.TrimSpace(name), "-"), "-_.")
 	return strings.TrimRight(s[:min(len(s), 64)], "-")
 }
 

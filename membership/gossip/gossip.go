@@ -330,9 +330,9 @@ type logLines struct {
 	rejected *connlimit.Log
 }
 
-// aboutInput reports whether a line of memberlist concerns a received packet or connection. Any
+// concernsInput reports whether a line of memberlist concerns a received packet or connection. Any
 // client can cause such lines.
-func aboutInput(line string) bool {
+func concernsInput(line string) bool {
 	return strings.Contains(line, "from=") || strings.Contains(line, "Remote node state size") ||
 		strings.Contains(line, "Could not set the deadline")
 }
@@ -351,7 +351,7 @@ func (w logLines) Write(p []byte) (int, error) {
 	switch {
 	case level == "DEBUG", level == "TRACE":
 		w.z.Debug(s)
-	case aboutInput(string(p)):
+	case concernsInput(string(p)):
 		w.rejected.Warn("gossip message rejected", connlimit.Text("error", s))
 	case level == "WARN":
 		w.z.Warn(s)

@@ -118,17 +118,17 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, err
 	}
-	return &ending{c, context.AfterFunc(t.ctx, func() { _ = c.Close() })}, nil
+	return &contextConn{c, context.AfterFunc(t.ctx, func() { _ = c.Close() })}, nil
 }
 
-// ending is a connection that is closed when a context ends.
-type ending struct {
+// contextConn is a connection that is closed when a context ends.
+type contextConn struct {
 	net.Conn
 	stop func() bool
 }
 
 // Close implements net.Conn.
-func (c *ending) Close() error {
+func (c *contextConn) Close() error {
 	c.stop()
 	return c.Conn.Close()
 }

@@ -17,7 +17,7 @@ func reasonOf(err error) Reason {
 }
 
 // An expired certificate is accepted only for its renewal, and only if it was once valid.
-func TestEndedCertificate(t *testing.T) {
+func TestExpiredCertificate(t *testing.T) {
 	t.Parallel()
 	a, other := newCA(t, uuidA), newCA(t, uuidA)
 	n1, n2, forged := issue(t, a, Node, "n1"), issue(t, a, Node, "n2"), issue(t, other, Node, "n2")

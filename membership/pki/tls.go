@@ -329,7 +329,7 @@ func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, 
 			return nil
 		}
 		_, err := f.Verify(cs.PeerCertificates, now(), want)
-		return note(err, refused)
+		return reportRefusal(err, refused)
 	}
 	// A resumed session would still be verified, but tickets issued under a former CA are not
 	// wanted either.
@@ -337,7 +337,7 @@ func (f *Files) StrictServerTLS(now func() time.Time, want Want, optional bool, 
 	return c
 }
 
-func note(err error, refused func(*RefusedError)) error {
+func reportRefusal(err error, refused func(*RefusedError)) error {
 	var r *RefusedError
 	if errors.As(err, &r) && refused != nil {
 		refused(r)

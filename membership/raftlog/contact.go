@@ -42,7 +42,7 @@ type contacts struct {
 	// handling is held for reading while raft handles a heartbeat.
 	handling sync.RWMutex
 
-	memory *memory
+	positions *logPositions
 	// look queries a node again for the position of its last log entry.
 	look   func(raft.ServerID)
 	voters func() []string // voters in the Raft configuration
@@ -74,7 +74,7 @@ func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a 
 	r *raft.AppendEntriesResponse) error {
 	if !heartbeat(a) {
 		c.await(id, a.Term)
-		return c.reached(id, c.NetworkTransport.AppendEntries(id, target, a, r))
+		return c.recordResult(id, c.NetworkTransport.AppendEntries(id, target, a, r))
 	}
 	sent := c.clock.Now()
 	if err := c.NetworkTransport.AppendEntries(id, target, a, r); err != nil {
@@ -95,41 +95,41 @@ func (c *contacts) AppendEntries(id raft.ServerID, target raft.ServerAddress, a 
 func (c *contacts) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, a *raft.InstallSnapshotRequest,
 	r *raft.InstallSnapshotResponse, data io.Reader) error {
 	c.await(id, a.Term)
-	return c.reached(id, c.NetworkTransport.InstallSnapshot(id, target, a, r, data))
+	return c.recordResult(id, c.NetworkTransport.InstallSnapshot(id, target, a, r, data))
 }
 
 // await delays a request to an unreachable peer until the peer accepts a heartbeat. Otherwise Raft
 // would retry with a backoff that grows to ten seconds, and the peer could receive no entries for
 // that long after its return.
 func (c *contacts) await(id raft.ServerID, term uint64) {
-	for c.isAway(id) && c.replicates(id, term) && !c.offers() {
+	for c.isUnreachable(id) && c.replicates(id, term) && !c.transferring() {
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// offering is how long await is disabled after a leadership transfer starts. It exceeds Raft's
-// longest backoff.
-const offering = 30 * time.Second
+// transferWindow is how long await is disabled after a leadership transfer starts. It exceeds
+// Raft's longest backoff.
+const transferWindow = 30 * time.Second
 
-// offers reports whether a leadership transfer started recently. During a transfer, Raft first has
-// the peer's replication goroutine bring the peer up to date, and refuses every change until that
-// goroutine responds. Raft can queue only one such request, so a second transfer would never finish
-// while await blocks the goroutine.
-func (c *contacts) offers() bool {
+// transferring reports whether a leadership transfer started recently. During a transfer, Raft
+// first has the peer's replication goroutine bring the peer up to date, and refuses every change
+// until that goroutine responds. Raft can queue only one such request, so a second transfer would
+// never finish while await blocks the goroutine.
+func (c *contacts) transferring() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.offered != 0 && c.clock.Now().Sub(c.mu.offered) < offering
+	return c.mu.offered != 0 && c.clock.Now().Sub(c.mu.offered) < transferWindow
 }
 
-func (c *contacts) offer() {
+func (c *contacts) beginTransfer() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.offered = c.clock.Now()
 }
 
-// living returns the nodes in ids that accepted a heartbeat of term that is younger than within.
-// The node with the most recent heartbeat comes first.
-func (c *contacts) living(ids []string, term uint64, within time.Duration) (out []string) {
+// responsive returns the nodes in ids that accepted a heartbeat of term that is younger than
+// within. The node with the most recent heartbeat comes first.
+func (c *contacts) responsive(ids []string, term uint64, within time.Duration) (out []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.clock.Now()
@@ -144,13 +144,13 @@ func (c *contacts) living(ids []string, term uint64, within time.Duration) (out 
 	return out
 }
 
-func (c *contacts) isAway(id raft.ServerID) bool {
+func (c *contacts) isUnreachable(id raft.ServerID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.mu.away[id]
 }
 
-func (c *contacts) reached(id raft.ServerID, err error) error {
+func (c *contacts) recordResult(id raft.ServerID, err error) error {
 	if err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -161,12 +161,12 @@ func (c *contacts) reached(id raft.ServerID, err error) error {
 
 // SetHeartbeatHandler implements raft.Transport.
 func (c *contacts) SetHeartbeatHandler(f func(raft.RPC)) {
-	c.NetworkTransport.SetHeartbeatHandler(c.noting(f))
+	c.NetworkTransport.SetHeartbeatHandler(c.recordingHeartbeats(f))
 }
 
-// noting wraps the handler f so that its response to a heartbeat is recorded before the response
-// leaves this node.
-func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
+// recordingHeartbeats wraps the handler f so that its response to a heartbeat is recorded before
+// the response leaves this node.
+func (c *contacts) recordingHeartbeats(f func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		c.handling.RLock()
 		defer c.handling.RUnlock()
@@ -184,10 +184,10 @@ func (c *contacts) noting(f func(raft.RPC)) func(raft.RPC) {
 		select {
 		case r := <-answer:
 			resp, ok := r.Response.(*raft.AppendEntriesResponse)
-			c.answered(a.Term, ok && r.Error == nil && resp.Success)
+			c.recordResponse(a.Term, ok && r.Error == nil && resp.Success)
 			out <- r
 		default: // Raft is shutting down and sends no response
-			c.answered(a.Term, false)
+			c.recordResponse(a.Term, false)
 		}
 	}
 }
@@ -201,17 +201,17 @@ func (c *contacts) afterHeartbeats(f func() error) error {
 	return f()
 }
 
-func (c *contacts) answered(term uint64, obeyed bool) {
+func (c *contacts) recordResponse(term uint64, obeyed bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.answering--
 	if obeyed {
-		c.obey(term)
+		c.acceptLeader(term)
 	}
 }
 
-// obey records that this node accepts a leader of term now. The caller must hold c.mu.
-func (c *contacts) obey(term uint64) {
+// acceptLeader records that this node accepts a leader of term now. The caller must hold c.mu.
+func (c *contacts) acceptLeader(term uint64) {
 	now := c.clock.Now()
 	switch {
 	case term > c.mu.term:
@@ -224,9 +224,10 @@ func (c *contacts) obey(term uint64) {
 	}
 }
 
-// proven reports whether a majority of the voters, including self, accepted heartbeats of term that
-// were sent at or after begun. If so, it records that this node accepted itself as leader.
-func (c *contacts) proven(voters []string, self string, term uint64, begun env.Boot) bool {
+// confirmMajority reports whether a majority of the voters, including self, accepted heartbeats of
+// term that were sent at or after begun. If so, it records that this node accepted itself as
+// leader.
+func (c *contacts) confirmMajority(voters []string, self string, term uint64, begun env.Boot) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := 0
@@ -238,13 +239,13 @@ func (c *contacts) proven(voters []string, self string, term uint64, begun env.B
 	if n <= len(voters)/2 {
 		return false
 	}
-	c.obey(term)
+	c.acceptLeader(term)
 	return true
 }
 
-// before returns when this node last accepted a leader of a term earlier than term, which must be
-// its current term. It returns false if the node may be accepting such a leader right now.
-func (c *contacts) before(term uint64) (env.Boot, bool) {
+// lastLeaderBefore returns when this node last accepted a leader of a term earlier than term, which
+// must be its current term. It returns false if the node may be accepting such a leader right now.
+func (c *contacts) lastLeaderBefore(term uint64) (env.Boot, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -263,7 +264,7 @@ func (c *contacts) before(term uint64) (env.Boot, bool) {
 func (n *Node) Contact() (term uint64, last env.Boot, ok bool) {
 	// Read the term first, because older leaders are rejected from this point on.
 	term = n.raft.CurrentTerm()
-	last, ok = n.trans.before(term)
+	last, ok = n.trans.lastLeaderBefore(term)
 	return term, last, ok
 }
 

@@ -15,7 +15,7 @@ import (
 func answer(t *testing.T, c *contacts, term uint64, obeyed bool) {
 	t.Helper()
 	out := make(chan raft.RPCResponse, 1)
-	c.noting(func(rpc raft.RPC) {
+	c.recordingHeartbeats(func(rpc raft.RPC) {
 		rpc.Respond(&raft.AppendEntriesResponse{Term: term, Success: obeyed},
 			nil)
 	})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: term}, RespChan: out})
@@ -30,7 +30,7 @@ func TestContactBeforeATerm(t *testing.T) {
 	c := newContacts(nil, clk, nil)
 	want := func(term uint64, at env.Boot) {
 		t.Helper()
-		if got, ok := c.before(term); !ok || got != at {
+		if got, ok := c.lastLeaderBefore(term); !ok || got != at {
 			t.Errorf("before term %d: %v %v, want %v", term, got, ok, at)
 		}
 	}
@@ -44,29 +44,29 @@ func TestContactBeforeATerm(t *testing.T) {
 	want(8, start.Add(time.Second))
 	answer(t, c, 9, true)
 	want(9, start.Add(time.Second))
-	if _, ok := c.before(8); ok {
+	if _, ok := c.lastLeaderBefore(8); ok {
 		t.Error("an answer of a term that is over")
 	}
 	// The result is unknown while a heartbeat is being handled.
-	c.noting(func(rpc raft.RPC) {
-		if _, ok := c.before(10); ok {
+	c.recordingHeartbeats(func(rpc raft.RPC) {
+		if _, ok := c.lastLeaderBefore(10); ok {
 			t.Error("known while a heartbeat is being answered")
 		}
 		rpc.Respond(nil, errors.New("no"))
 	})(raft.RPC{Command: &raft.AppendEntriesRequest{Term: 9}, RespChan: make(chan raft.RPCResponse, 1)})
-	c.noting(func(raft.RPC) {})( // raft is shutting down
+	c.recordingHeartbeats(func(raft.RPC) {})( // raft is shutting down
 		raft.RPC{Command: &raft.AppendEntriesRequest{Term: 9}, RespChan: make(chan raft.RPCResponse, 1)})
 	want(10, start.Add(2*time.Second))
 	// A leader accepts itself.
 	clk.Step(time.Second)
-	if !c.proven([]string{"n1"}, "n1", 11, clk.Now()) {
+	if !c.confirmMajority([]string{"n1"}, "n1", 11, clk.Now()) {
 		t.Error("a single voter does not lead itself")
 	}
 	want(12, clk.Now())
 	want(11, start.Add(2*time.Second))
 }
 
-func TestProven(t *testing.T) {
+func TestConfirmMajority(t *testing.T) {
 	clk := env.NewManual(100)
 	c := newContacts(nil, clk, nil)
 	c.mu.acks["n2"] = ack{5, 90}
@@ -78,11 +78,11 @@ func TestProven(t *testing.T) {
 		begun env.Boot
 		want  bool
 	}{{5, 90, true}, {5, 91, false}, {4, 99, true}, {4, 100, false}, {6, 0, false}} {
-		if got := c.proven(v, "n1", x.term, x.begun); got != x.want {
+		if got := c.confirmMajority(v, "n1", x.term, x.begun); got != x.want {
 			t.Errorf("term %d begun %d: %v", x.term, x.begun, got)
 		}
 	}
-	if c.proven([]string{"n2", "n3"}, "n1", 5, 90) {
+	if c.confirmMajority([]string{"n2", "n3"}, "n1", 5, 90) {
 		t.Error("one of two, and not its own")
 	}
 }
@@ -123,7 +123,7 @@ func TestContactAfterAnElection(t *testing.T) {
 func TestTheStoreClosesAfterTheLastHeartbeat(t *testing.T) {
 	c := newContacts(nil, env.Real{}, nil)
 	closed := make(chan struct{})
-	c.noting(func(raft.RPC) {
+	c.recordingHeartbeats(func(raft.RPC) {
 		go func() { _ = c.afterHeartbeats(func() error { close(closed); return nil }) }()
 		select {
 		case <-closed:

@@ -7,7 +7,7 @@ import "time"
 // even if they send it other messages.
 func (n *Node) Hears(within time.Duration) []string {
 	voters := n.Configuration().Voters()
-	out := n.trans.living(voters, n.raft.CurrentTerm(), within)
+	out := n.trans.responsive(voters, n.raft.CurrentTerm(), within)
 	for _, v := range voters {
 		if v == n.cfg.Name {
 			out = append(out, v)

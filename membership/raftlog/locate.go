@@ -25,9 +25,9 @@ func (f LocatorFunc) Locate(node string) string { return f(node) }
 // address. If two nodes swap addresses, neither must receive messages meant for the other.
 type locator struct{ n *Node }
 
-const nameEnds = "@"
+const nameSeparator = "@"
 
-var errNowhere = errors.New("the node's address is unknown")
+var errNoAddress = errors.New("the node's address is unknown")
 
 // ServerAddr implements raft.ServerAddressProvider.
 func (l locator) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
@@ -46,16 +46,16 @@ func (l locator) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 		}
 	}
 	if at == "" {
-		return "", errNowhere
+		return "", errNoAddress
 	}
-	return raft.ServerAddress(string(id) + nameEnds + at), nil
+	return raft.ServerAddress(string(id) + nameSeparator + at), nil
 }
 
-// whom splits a transport address into the network address and the name of the node that is
+// splitAddress splits a transport address into the network address and the name of the node that is
 // expected there.
-func (n *Node) whom(a raft.ServerAddress) (addr, node string) {
-	if id, at, ok := strings.Cut(string(a), nameEnds); ok {
+func (n *Node) splitAddress(a raft.ServerAddress) (addr, node string) {
+	if id, at, ok := strings.Cut(string(a), nameSeparator); ok {
 		return at, id
 	}
-	return string(a), n.expect(a)
+	return string(a), n.nodeAt(a)
 }

@@ -71,9 +71,9 @@ func closed(args []any) bool {
 	})
 }
 
-// news reports whether msg has not been logged for peer within peerQuiet. If so, it records the
-// current time for the message.
-func (p *peers) news(msg, peer string) bool {
+// shouldLog reports whether msg has not been logged for peer within peerQuiet. If so, it records
+// the current time for the message.
+func (p *peers) shouldLog(msg, peer string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -118,7 +118,7 @@ func (l *hlog) write(level hclog.Level, msg string, args []any) {
 		return
 	}
 	if peer := l.peers.of(args); peer != "" && level >= hclog.Warn {
-		if !l.peers.news(msg, peer) {
+		if !l.peers.shouldLog(msg, peer) {
 			return
 		}
 		zl = zapcore.InfoLevel

@@ -43,16 +43,16 @@ func (p Position) Compare(o Position) int {
 	return cmp.Or(cmp.Compare(p.Term, o.Term), cmp.Compare(p.Index, o.Index))
 }
 
-// memoryLag is the maximum delay between learning a position and making it durable. The state that
-// a disk is rolled back to is assumed to be older than that.
-const memoryLag = 5 * time.Second
+// saveInterval is the maximum delay between learning a position and making it durable. The state
+// that a disk is rolled back to is assumed to be older than that.
+const saveInterval = 5 * time.Second
 
-// memory holds the known log positions of the other nodes. It is stored in Dir/voters.json.
-type memory struct {
+// logPositions holds the known log positions of the other nodes. It is stored in Dir/voters.json.
+type logPositions struct {
 	path  string
 	log   *zap.Logger
 	write func(path string, b []byte, perm os.FileMode) error
-	news  chan struct{} // signals changes that are not yet on disk
+	dirty chan struct{} // signals changes that are not yet on disk
 
 	// mu is never held during disk I/O, because leases and elections depend on it.
 	mu    sync.Mutex
@@ -62,10 +62,10 @@ type memory struct {
 	short map[string]bool
 }
 
-func memoryPath(dir string) string { return filepath.Join(dir, "voters.json") }
+func positionsPath(dir string) string { return filepath.Join(dir, "voters.json") }
 
-func openMemory(c *Config) (*memory, error) {
-	m := &memory{path: memoryPath(c.Dir), log: c.Log, write: durable.WriteFile, news: make(chan struct{}, 1),
+func openLogPositions(c *Config) (*logPositions, error) {
+	m := &logPositions{path: positionsPath(c.Dir), log: c.Log, write: durable.WriteFile, dirty: make(chan struct{}, 1),
 		known: map[string]Position{}, short: map[string]bool{}}
 	b, err := os.ReadFile(m.path)
 	if err == nil {
@@ -79,7 +79,7 @@ func openMemory(c *Config) (*memory, error) {
 
 // learn records positions that the logs had reached no later than the time of the call. It does not
 // wait for disk I/O.
-func (m *memory) learn(ps map[string]Position) {
+func (m *logPositions) learn(ps map[string]Position) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for node, p := range ps {
@@ -92,19 +92,19 @@ func (m *memory) learn(ps map[string]Position) {
 }
 
 // markDirty schedules a save.
-func (m *memory) markDirty() {
+func (m *logPositions) markDirty() {
 	select {
-	case m.news <- struct{}{}:
+	case m.dirty <- struct{}{}:
 	default:
 	}
 }
 
-// keep saves newly learned positions, at most once per memoryLag, until stop is closed. It
+// saveLoop saves newly learned positions, at most once per saveInterval, until stop is closed. It
 // retries a save that failed.
-func (m *memory) keep(stop <-chan struct{}) {
+func (m *logPositions) saveLoop(stop <-chan struct{}) {
 	for {
 		select {
-		case <-m.news:
+		case <-m.dirty:
 		case <-stop:
 			return
 		}
@@ -114,14 +114,14 @@ func (m *memory) keep(stop <-chan struct{}) {
 			m.markDirty()
 		}
 		select {
-		case <-time.After(memoryLag):
+		case <-time.After(saveInterval):
 		case <-stop:
 			return
 		}
 	}
 }
 
-func (m *memory) save() error {
+func (m *logPositions) save() error {
 	m.mu.Lock()
 	b, err := json.Marshal(m.known)
 	m.mu.Unlock()
@@ -134,20 +134,20 @@ func (m *memory) save() error {
 	return nil
 }
 
-// close saves any positions that keep has not saved yet.
-func (m *memory) close() error {
+// close saves any positions that saveLoop has not saved yet.
+func (m *logPositions) close() error {
 	select {
-	case <-m.news:
+	case <-m.dirty:
 		return m.save()
 	default:
 		return nil
 	}
 }
 
-// meet checks the hello of a peer on an incoming or outgoing stream, and reports whether the peer's
-// log is at least as long as it was before. A peer that does not send its position, such as an
-// older version, passes the check.
-func (m *memory) meet(h Hello) bool {
+// checkHello checks the hello of a peer on an incoming or outgoing stream, and reports whether the
+// peer's log is at least as long as it was before. A peer that does not send its position, such as
+// an older version, passes the check.
+func (m *logPositions) checkHello(h Hello) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	was := m.known[h.Node]
@@ -164,7 +164,7 @@ func (m *memory) meet(h Hello) bool {
 // counts reports whether the vote of node counts. With an even number of voters, any two majorities
 // share at least two voters, so one voter with a shortened log is tolerated. With two voters, for
 // example, the other voter has every committed entry.
-func (m *memory) counts(node string, voters []string) bool {
+func (m *logPositions) counts(node string, voters []string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := 0
@@ -195,15 +195,15 @@ func (c *contacts) RequestPreVote(id raft.ServerID, target raft.ServerAddress, a
 // counts reports whether the vote of id counts. It queries a node with a short log again, because
 // the node may have caught up in the meantime.
 func (c *contacts) counts(id raft.ServerID) bool {
-	if c.memory.counts(string(id), c.voters()) {
+	if c.positions.counts(string(id), c.voters()) {
 		return true
 	}
 	c.look(id)
-	return c.memory.counts(string(id), c.voters())
+	return c.positions.counts(string(id), c.voters())
 }
 
-// look opens a stream to a node only to receive its hello.
-func (n *Node) look(id raft.ServerID) {
+// fetchHello opens a stream to a node only to receive its hello.
+func (n *Node) fetchHello(id raft.ServerID) {
 	a, err := locator{n}.ServerAddr(id)
 	if err != nil {
 		return
@@ -235,9 +235,9 @@ func (n *Node) Position() (Position, bool) {
 // that may receive a vote request.
 func (n *Node) Logs() map[string]Position {
 	out := map[string]Position{}
-	n.memory.mu.Lock()
-	maps.Copy(out, n.memory.known)
-	n.memory.mu.Unlock()
+	n.positions.mu.Lock()
+	maps.Copy(out, n.positions.known)
+	n.positions.mu.Unlock()
 	if p, ok := n.Position(); ok {
 		out[n.cfg.Name] = p
 	}
@@ -246,4 +246,4 @@ func (n *Node) Logs() map[string]Position {
 
 // Learn records the position that another node reports for its own log, or the positions that a
 // leader reports for all logs.
-func (n *Node) Learn(ps map[string]Position) { n.memory.learn(ps) }
+func (n *Node) Learn(ps map[string]Position) { n.positions.learn(ps) }

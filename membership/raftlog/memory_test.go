@@ -130,9 +130,9 @@ func TestOneOfTwoVotersWithAnOldLog(t *testing.T) {
 
 // Every lease renewal updates the log positions, and every new stream checks them. A hung disk must
 // delay neither.
-func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
+func TestLogPositionsDoNotWaitForDisk(t *testing.T) {
 	t.Parallel()
-	m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
+	m, err := openLogPositions(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 		return nil
 	}
 	stop, kept := make(chan struct{}), make(chan struct{})
-	go func() { defer close(kept); m.keep(stop) }()
+	go func() { defer close(kept); m.saveLoop(stop) }()
 	m.learn(map[string]Position{"n1": {1, 10}})
 	<-writes // the write now hangs
 
@@ -151,7 +151,7 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 	go func() {
 		defer close(done)
 		m.learn(map[string]Position{"n1": {1, 20}})
-		if m.meet(Hello{Node: "n1", Log: Position{1, 19}, Logged: true}) || m.counts("n1", []string{"n1", "n2", "n3"}) {
+		if m.checkHello(Hello{Node: "n1", Log: Position{1, 19}, Logged: true}) || m.counts("n1", []string{"n1", "n2", "n3"}) {
 			t.Error("a log that became shorter counts")
 		}
 	}()
@@ -175,15 +175,15 @@ func TestMemoryOfLogsWaitsForNoDisk(t *testing.T) {
 
 // Of two voters, the one that was not rolled back has every committed entry, even if a nonvoter
 // also has a short log. That happens when a machine is reinstalled under its old name.
-func TestOnlyVotersMayHaveForgotten(t *testing.T) {
+func TestOnlyVotersAreCheckedForShortLogs(t *testing.T) {
 	t.Parallel()
-	m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
+	m, err := openLogPositions(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.learn(map[string]Position{"n2": {1, 10}, "n3": {1, 10}, "n4": {1, 10}})
 	for _, n := range []string{"n2", "n3"} {
-		if m.meet(Hello{Node: n, Logged: true}) {
+		if m.checkHello(Hello{Node: n, Logged: true}) {
 			t.Fatalf("the log of %s is as long as it was", n)
 		}
 	}
@@ -200,11 +200,11 @@ func TestOnlyVotersMayHaveForgotten(t *testing.T) {
 // An idle cluster learns no new positions, so a failed save must be repeated without that trigger.
 func TestFailedSaveOfPositionsIsRetried(t *testing.T) {
 	t.Parallel()
-	for name, idle := range map[string]time.Duration{"while running": 2 * memoryLag, "on close": 0} {
+	for name, idle := range map[string]time.Duration{"while running": 2 * saveInterval, "on close": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				m, err := openMemory(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
+				m, err := openLogPositions(&Config{Dir: t.TempDir(), Log: zaptest.NewLogger(t)})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -216,7 +216,7 @@ func TestFailedSaveOfPositionsIsRetried(t *testing.T) {
 					return nil
 				}
 				stop := make(chan struct{})
-				go m.keep(stop)
+				go m.saveLoop(stop)
 				m.learn(map[string]Position{"n1": {1, 10}})
 				time.Sleep(idle)
 				synctest.Wait()

@@ -234,7 +234,7 @@ func (m *Mux) accept(ln net.Listener) {
 			_ = c.Close()
 			return
 		}
-		thin(c)
+		useLinearTimeouts(c)
 		m.gate.Add(c)
 		m.wg.Go(func() {
 			defer m.untrack(c)
@@ -243,10 +243,11 @@ func (m *Mux) accept(ln net.Listener) {
 	}
 }
 
-// thin makes TCP retransmit lost segments at constant intervals. By default each further loss
-// doubles the interval, so at 25% packet loss a renewal or heartbeat can be delayed for longer than
-// a lease lasts. The setting applies only to thin streams, which have few segments in flight.
-func thin(c net.Conn) {
+// useLinearTimeouts makes TCP retransmit lost segments at constant intervals. By default each
+// further loss doubles the interval, so at 25% packet loss a renewal or heartbeat can be delayed
+// for longer than a lease lasts. The setting applies only to thin streams, which have few segments
+// in flight.
+func useLinearTimeouts(c net.Conn) {
 	tc, ok := c.(*net.TCPConn)
 	if !ok {
 		return
@@ -351,7 +352,7 @@ func (m *Mux) serve(raw net.Conn) {
 	if certErr == nil {
 		m.gate.Authenticated(raw)
 	}
-	if err := m.judge(id, certErr, peer, rerr); err != nil {
+	if err := m.checkPeer(id, certErr, peer, rerr); err != nil {
 		m.refused.WithLabelValues(peer.ALPN, string(err.Reason), "here").Inc()
 		m.logRefusal(peer, err, certErr == nil)
 		_, _ = c.Write(encodeAnswer(err.Reason, err.Text, Hello{Life: m.cfg.Life}))
@@ -384,9 +385,9 @@ func (m *Mux) logRefusal(p Peer, r *RefusedError, authenticated bool) {
 	m.log.Warn("cluster stream refused", slices.Insert(fields, 0, zap.String("reason", string(r.Reason)))...)
 }
 
-// judge returns the reason to refuse an accepted stream, or nil. id and certErr are the result of
-// verifying the peer's certificate, which takes precedence over the peer's hello.
-func (m *Mux) judge(id pki.Identity, certErr error, p Peer, frame *RefusedError) *RefusedError {
+// checkPeer returns the reason to refuse an accepted stream, or nil. id and certErr are the result
+// of verifying the peer's certificate, which takes precedence over the peer's hello.
+func (m *Mux) checkPeer(id pki.Identity, certErr error, p Peer, frame *RefusedError) *RefusedError {
 	if certErr != nil {
 		return certRefused(certErr)
 	}
@@ -399,10 +400,10 @@ func (m *Mux) judge(id pki.Identity, certErr error, p Peer, frame *RefusedError)
 	if Former(m.cfg.Cluster, id) {
 		return m.replaced(p.Hello)
 	}
-	if err := m.sameLife(p.Hello); err != nil {
+	if err := m.checkClusterIncarnation(p.Hello); err != nil {
 		return err
 	}
-	if err := Admission(m.cfg.Cluster, m.believed(p.Hello, id)); err != nil {
+	if err := Admission(m.cfg.Cluster, m.trustedHello(p.Hello, id)); err != nil {
 		return err
 	}
 	if m.handler(p.ALPN) == nil {
@@ -439,10 +440,10 @@ func (m *Mux) replaced(h Hello) *RefusedError {
 	return r
 }
 
-// believed returns h with its applied index cleared if the certificate is older than the local
+// trustedHello returns h with its applied index cleared if the certificate is older than the local
 // cluster state. A member with such a certificate would be in the state, so the peer's claim to
 // have a newer state must not get it admitted.
-func (m *Mux) believed(h Hello, id pki.Identity) Hello {
+func (m *Mux) trustedHello(h Hello, id pki.Identity) Hello {
 	m.cfg.Cluster.Read(func(v machines.View) {
 		if v.Members.Knows(id.Number) {
 			h.Index = 0
@@ -451,9 +452,9 @@ func (m *Mux) believed(h Hello, id pki.Identity) Hello {
 	return h
 }
 
-// sameLife refuses a peer whose log belongs to another cluster incarnation, because the entries of
-// the two logs must never mix (SAFETY §6).
-func (m *Mux) sameLife(h Hello) *RefusedError {
+// checkClusterIncarnation refuses a peer whose log belongs to another cluster incarnation, because
+// the entries of the two logs must never mix (SAFETY §6).
+func (m *Mux) checkClusterIncarnation(h Hello) *RefusedError {
 	switch {
 	case h.Life < m.cfg.Life:
 		return &RefusedError{Reason: OtherLife,
@@ -577,7 +578,7 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 	if err != nil {
 		return Peer{}, nil, err
 	}
-	thin(raw)
+	useLinearTimeouts(raw)
 	// Closing the connection interrupts every blocking call below.
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	stopMux := context.AfterFunc(m.ctx, func() { _ = raw.Close() })
@@ -619,7 +620,7 @@ func (m *Mux) dial(ctx context.Context, addr, alpn, node string) (_ Peer, _ net.
 	if rerr := m.matches(got, id); rerr != nil {
 		return Peer{}, nil, rerr
 	}
-	if rerr := m.sameLife(got); rerr != nil {
+	if rerr := m.checkClusterIncarnation(got); rerr != nil {
 		return Peer{}, nil, rerr
 	}
 	return Peer{Hello: got, Addr: raw.RemoteAddr(), ALPN: alpn}, c, nil

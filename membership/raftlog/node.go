@@ -109,19 +109,19 @@ var ErrClosed = errors.New("the Raft node is closed")
 
 // Node is the local Raft instance.
 type Node struct {
-	cfg    Config
-	log    *zap.Logger
-	raft   *raft.Raft
-	ready  atomic.Pointer[raft.Raft] // set once Raft runs; the stream layer may dial earlier
-	trans  *contacts
-	layer  *stream
-	memory *memory
-	store  *raftboltdb.BoltStore
-	cache  *raft.LogCache
-	snaps  raft.SnapshotStore
-	stop   chan struct{}
-	wg     sync.WaitGroup
-	notify chan bool
+	cfg       Config
+	log       *zap.Logger
+	raft      *raft.Raft
+	ready     atomic.Pointer[raft.Raft] // set once Raft runs; the stream layer may dial earlier
+	trans     *contacts
+	layer     *stream
+	positions *logPositions
+	store     *raftboltdb.BoltStore
+	cache     *raft.LogCache
+	snaps     raft.SnapshotStore
+	stop      chan struct{}
+	wg        sync.WaitGroup
+	notify    chan bool
 	// settled is the term in which this leader has committed an entry of its own. Until then, its
 	// commit index may lag behind entries that were already acknowledged (Raft dissertation §6.4).
 	settled atomic.Uint64
@@ -165,15 +165,15 @@ func Open(cfg Config) (_ *Node, err error) {
 	}
 	hb := cfg.Profile.Heartbeat()
 	rc := cfg.raft()
-	if n.memory, err = openMemory(&cfg); err != nil {
+	if n.positions, err = openLogPositions(&cfg); err != nil {
 		return nil, err
 	}
-	n.layer = newStream(cfg.Mux, cfg.Address, n.whom, n.memory.meet)
+	n.layer = newStream(cfg.Mux, cfg.Address, n.splitAddress, n.positions.checkHello)
 	n.trans = newContacts(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.layer, MaxPool: 3, Timeout: max(4*hb, 2*time.Second), Logger: rc.Logger.Named("transport"),
 		MsgpackUseNewTimeFormat: true, ServerAddressProvider: locator{n},
 	}), cfg.Clock, n.replicates)
-	n.trans.memory, n.trans.look, n.trans.voters = n.memory, n.look, n.voters
+	n.trans.positions, n.trans.look, n.trans.voters = n.positions, n.fetchHello, n.voters
 	undo = append(undo, n.closeTransport)
 	rc.NotifyCh = n.notify
 	if cfg.Shut {
@@ -192,8 +192,8 @@ func Open(cfg Config) (_ *Node, err error) {
 	n.ready.Store(n.raft)
 	obs := make(chan raft.Observation, 16)
 	n.wg.Go(func() { n.watch(obs) })
-	n.wg.Go(n.guard)
-	n.wg.Go(func() { n.memory.keep(n.stop) })
+	n.wg.Go(n.resignIfStopped)
+	n.wg.Go(func() { n.positions.saveLoop(n.stop) })
 	if m, ok := cfg.Mux.(interface {
 		Tell(end func() (Position, bool))
 	}); ok {
@@ -274,8 +274,8 @@ func openStores(c *Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	return store, snaps, nil
 }
 
-// expect returns the name of the node that has address a in the Raft configuration, or "".
-func (n *Node) expect(a raft.ServerAddress) string {
+// nodeAt returns the name of the node that has address a in the Raft configuration, or "".
+func (n *Node) nodeAt(a raft.ServerAddress) string {
 	r := n.ready.Load()
 	if r == nil {
 		return ""
@@ -321,10 +321,10 @@ func (n *Node) watch(obs chan raft.Observation) {
 	}
 }
 
-// guard transfers leadership while the local state machine is stopped, because a leader that cannot
-// apply entries cannot serve any request. It tries at most every ten seconds, because the other
-// nodes may have stopped at the same entry.
-func (n *Node) guard() {
+// resignIfStopped transfers leadership while the local state machine is stopped, because a leader
+// that cannot apply entries cannot serve any request. It tries at most every ten seconds, because
+// the other nodes may have stopped at the same entry.
+func (n *Node) resignIfStopped() {
 	const pause = 10 * time.Second
 	for {
 		select {
@@ -437,8 +437,8 @@ func (n *Node) notLeader() error {
 	return &NotLeaderError{ID: string(id), Addr: string(a)}
 }
 
-// explain converts Raft's errors to the errors of this package and of package fsm.
-func (n *Node) explain(op string, err error) error {
+// convertError converts Raft's errors to the errors of this package and of package fsm.
+func (n *Node) convertError(op string, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -484,7 +484,7 @@ func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error)
 	}
 	f := n.raft.Apply(entry, enqueueTimeout(ctx))
 	if err := n.await(ctx, f); err != nil {
-		return fsm.Result{}, n.explain(op, err)
+		return fsm.Result{}, n.convertError(op, err)
 	}
 	res, ok := f.Response().(fsm.Result)
 	if !ok {
@@ -504,7 +504,7 @@ func (n *Node) ApplyEntry(ctx context.Context, entry []byte) (fsm.Result, error)
 func (n *Node) Barrier(ctx context.Context) error {
 	term := n.raft.CurrentTerm()
 	if err := n.await(ctx, n.raft.Barrier(enqueueTimeout(ctx))); err != nil {
-		return n.explain("barrier", err)
+		return n.convertError("barrier", err)
 	}
 	n.settled.Store(term)
 	return nil
@@ -540,9 +540,9 @@ func (n *Node) VerifyLeader(ctx context.Context) error {
 	term, begun := n.raft.CurrentTerm(), n.cfg.Clock.Now()
 	for {
 		if err := n.await(ctx, n.raft.VerifyLeader()); err != nil {
-			return n.explain("verify leader", err)
+			return n.convertError("verify leader", err)
 		}
-		if n.trans.proven(n.Configuration().Voters(), n.cfg.Name, term, begun) {
+		if n.trans.confirmMajority(n.Configuration().Voters(), n.cfg.Name, term, begun) {
 			return nil
 		}
 		// Raft counted a response to an older heartbeat, or the term has changed.
@@ -608,7 +608,7 @@ func (n *Node) Snapshot(ctx context.Context) error {
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}
-	return n.explain("snapshot", err)
+	return n.convertError("snapshot", err)
 }
 
 // Server is one row of the raft configuration.
@@ -659,24 +659,24 @@ func (n *Node) Configuration() Configuration {
 // AddNonvoter adds a node that receives the log but has no vote, or changes the address of such a
 // node. Like AddVoter, Demote and Remove, it works only on the leader.
 func (n *Node) AddNonvoter(ctx context.Context, id, addr string) error {
-	return n.explain("add nonvoter "+id,
+	return n.convertError("add nonvoter "+id,
 		n.await(ctx, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
 // AddVoter makes a node a voter.
 func (n *Node) AddVoter(ctx context.Context, id, addr string) error {
-	return n.explain("add voter "+id,
+	return n.convertError("add voter "+id,
 		n.await(ctx, n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(addr), 0, enqueueTimeout(ctx))))
 }
 
 // Demote turns a voter into a nonvoter.
 func (n *Node) Demote(ctx context.Context, id string) error {
-	return n.explain("demote "+id, n.await(ctx, n.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTimeout(ctx))))
+	return n.convertError("demote "+id, n.await(ctx, n.raft.DemoteVoter(raft.ServerID(id), 0, enqueueTimeout(ctx))))
 }
 
 // Remove removes a node from the Raft configuration.
 func (n *Node) Remove(ctx context.Context, id string) error {
-	return n.explain("remove "+id, n.await(ctx, n.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout(ctx))))
+	return n.convertError("remove "+id, n.await(ctx, n.raft.RemoveServer(raft.ServerID(id), 0, enqueueTimeout(ctx))))
 }
 
 // Stats holds the Raft state that status pages show.
@@ -739,7 +739,7 @@ func (n *Node) Close() error {
 		err := n.raft.Shutdown().Error()
 		close(n.stop)
 		n.wg.Wait()
-		n.closeErr = errors.Join(err, n.closeTransport(), n.trans.afterHeartbeats(n.store.Close), n.memory.close())
+		n.closeErr = errors.Join(err, n.closeTransport(), n.trans.afterHeartbeats(n.store.Close), n.positions.close())
 	})
 	return n.closeErr
 }

@@ -400,7 +400,7 @@ func TestHCLog(t *testing.T) {
 }
 
 // A node that is off for a night does not flood the journal, and is not logged as a local error.
-func TestHCLogSaysOnceThatANodeIsOff(t *testing.T) {
+func TestHCLogReportsUnreachableNodeOnce(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zapcore.DebugLevel)
 	l := HCLog(zap.New(core), "raft").(*hlog)

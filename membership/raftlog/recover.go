@@ -68,7 +68,7 @@ func recoverLog(cfg Config, rollback *machines.Rollback) (err error) {
 		}
 	}
 	// The recorded log positions belong to the old cluster. The other nodes start with new logs.
-	if err := os.Remove(memoryPath(cfg.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Remove(positionsPath(cfg.Dir)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("recover the Raft log: %w", err)
 	}
 	return nil

@@ -26,9 +26,9 @@ func pairOf(t *testing.T) (*testCluster, *testNode, *testNode) {
 	return nil, nil, nil
 }
 
-// TestShutIsForGood checks that a voter that is shut acknowledges no entries and grants no votes,
+// TestShutIsPermanent checks that a voter that is shut acknowledges no entries and grants no votes,
 // even after a restart. Its state can still be read.
-func TestShutIsForGood(t *testing.T) {
+func TestShutIsPermanent(t *testing.T) {
 	t.Parallel()
 	c, lead, other := pairOf(t)
 	if err := other.Shut(); err != nil {

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestStreamsRepeatAtEvenIntervals(t *testing.T) {
+func TestStreamsRetransmitAtConstantIntervals(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -18,7 +18,7 @@ func TestStreamsRepeatAtEvenIntervals(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	thin(c)
+	useLinearTimeouts(c)
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	const op = "transfer leadership"
 	if !n.IsLeader() {
-		return n.explain(op, raft.ErrNotLeader)
+		return n.convertError(op, raft.ErrNotLeader)
 	}
 	c := n.Configuration()
 	if _, ok := c.Find(id); !ok && id != "" {
@@ -26,7 +26,7 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 	if id != "" { // wait for id only, because others may respond sooner
 		others = slices.DeleteFunc(others, func(v string) bool { return v != id })
 	}
-	live := n.answering(ctx, others)
+	live := n.respondingVoters(ctx, others)
 	if len(live) == 0 {
 		why := "no other voter is responding"
 		if id != "" {
@@ -35,9 +35,9 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 		return &fsm.Error{Kind: fsm.KindUnreachable, Op: op, Object: id, Why: why, Next: "run clusteradm quorum show"}
 	}
 
-	n.trans.offer()
+	n.trans.beginTransfer()
 	if id == "" && len(live) == len(others) { // let Raft pick the most up-to-date voter
-		return n.explain(op, n.await(ctx, n.raft.LeadershipTransfer()))
+		return n.convertError(op, n.await(ctx, n.raft.LeadershipTransfer()))
 	}
 	var err error
 	for _, v := range live {
@@ -47,15 +47,15 @@ func (n *Node) LeadershipTransfer(ctx context.Context, id string) error {
 			break
 		}
 	}
-	return n.explain(op, err)
+	return n.convertError(op, err)
 }
 
-// answering returns the voters that currently respond to heartbeats. A new leader has not received
-// any responses yet, so answering waits briefly for the first one.
-func (n *Node) answering(ctx context.Context, voters []string) []string {
+// respondingVoters returns the voters that currently respond to heartbeats. A new leader has not
+// received any responses yet, so respondingVoters waits briefly for the first one.
+func (n *Node) respondingVoters(ctx context.Context, voters []string) []string {
 	hb := n.cfg.Profile.Heartbeat()
 	for end := n.cfg.Clock.Now().Add(hb); ; {
-		live := n.trans.living(voters, n.raft.CurrentTerm(), hb)
+		live := n.trans.responsive(voters, n.raft.CurrentTerm(), hb)
 		if len(live) > 0 || n.cfg.Clock.Now() >= end || n.cfg.Clock.Sleep(ctx, min(hb/10, 20*time.Millisecond)) != nil {
 			return live
 		}
@@ -65,5 +65,5 @@ func (n *Node) answering(ctx context.Context, voters []string) []string {
 // Answers reports whether a voter currently follows this leader, so that leadership can be
 // transferred to it.
 func (n *Node) Answers(id string) bool {
-	return len(n.trans.living([]string{id}, n.raft.CurrentTerm(), n.cfg.Profile.Heartbeat())) > 0
+	return len(n.trans.responsive([]string{id}, n.raft.CurrentTerm(), n.cfg.Profile.Heartbeat())) > 0
 }

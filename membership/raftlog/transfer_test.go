@@ -15,11 +15,11 @@ import (
 
 // Leadership is repeatedly transferred to an unreachable voter. The other two of three voters still
 // have a quorum and must keep working.
-func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
+func TestFailedTransfersLeaveAWorkingLeader(t *testing.T) {
 	for name, offer := range map[string]func(ctx context.Context, l *testNode, to string) error{
 		"to one who is known to be away": func(ctx context.Context, l *testNode, to string) error { return l.LeadershipTransfer(ctx, to) },
 		"to one who has just gone": func(ctx context.Context, l *testNode, to string) error {
-			l.trans.offer()
+			l.trans.beginTransfer()
 			s, _ := l.Configuration().Find(to)
 			return l.await(ctx, l.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(s.Address)))
 		},
@@ -57,7 +57,7 @@ func TestOffersInVainLeaveALeaderThatWorks(t *testing.T) {
 
 // If no node is named, leadership goes to a voter that can take it, even if another voter has just
 // failed.
-func TestLeadershipGoesToWhoAnswers(t *testing.T) {
+func TestLeadershipGoesToResponsiveVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startInBubble(t, 3)
 		l := c.leader()
@@ -72,7 +72,7 @@ func TestLeadershipGoesToWhoAnswers(t *testing.T) {
 		}
 		rest[0].stop()
 		eventually(t, "its silence is noticed", func() bool {
-			return len(l.trans.living([]string{rest[0].name}, l.raft.CurrentTerm(), Fast.Heartbeat())) == 0
+			return len(l.trans.responsive([]string{rest[0].name}, l.raft.CurrentTerm(), Fast.Heartbeat())) == 0
 		})
 		if err := l.LeadershipTransfer(within(t), ""); err != nil {
 			t.Fatalf("to anybody: %v", err)

@@ -82,12 +82,12 @@ type VoterInput struct {
 //   - A witness does not lead while another voter can.
 func PlanVoters(in VoterInput) []Change {
 	p := newVoterPlan(in)
-	p.addListeners()
+	p.addNonvoters()
 	cand, bad := p.candidates(), p.surplus()
 	p.elect(cand, bad)
-	p.removeListeners()
+	p.removeNonvoters()
 	p.makeOdd()
-	p.handOn()
+	p.transferLeadership()
 	return p.out
 }
 
@@ -156,8 +156,8 @@ func (p *voterPlan) step(op ChangeOp, id, why string) {
 	}
 }
 
-// addListeners adds missing nodes to the configuration as nonvoters, and updates changed addresses.
-func (p *voterPlan) addListeners() {
+// addNonvoters adds missing nodes to the configuration as nonvoters, and updates changed addresses.
+func (p *voterPlan) addNonvoters() {
 	for _, r := range sortedRecords(p.Members) {
 		s, ok := p.Config.Find(r.Name)
 		switch {
@@ -248,8 +248,8 @@ func (p *voterPlan) elect(cand []*members.Record, bad []surplus) {
 	}
 }
 
-// removeListeners removes the nonvoters that no longer belong in the configuration.
-func (p *voterPlan) removeListeners() {
+// removeNonvoters removes the nonvoters that no longer belong in the configuration.
+func (p *voterPlan) removeNonvoters() {
 	for _, s := range p.Config.Servers {
 		if r := p.recs[s.ID]; !s.Voter && s.ID != p.Leader && (r == nil || r.Status == members.Left) {
 			p.step(OpRemove, s.ID, "the node is no longer a member")
@@ -290,9 +290,9 @@ func (p *voterPlan) makeOdd() {
 	}
 }
 
-// handOn transfers leadership if the leader is a witness or is leaving. It must be the last step,
-// because this node stops planning once it is no longer the leader.
-func (p *voterPlan) handOn() {
+// transferLeadership transfers leadership if the leader is a witness or is leaving. It must be the
+// last step, because this node stops planning once it is no longer the leader.
+func (p *voterPlan) transferLeadership() {
 	l := p.recs[p.Leader]
 	if l == nil || !l.Roles.Witness && l.Status != members.Leaving && p.present(p.Leader) {
 		return

@@ -27,7 +27,7 @@ func Spoil[T any](t testing.TB, doc T, keep ...string) (out T) {
 	if err := json.Unmarshal(b, &v); err != nil {
 		t.Fatal(err)
 	}
-	if b, err = json.Marshal(spoil(v, keep)); err != nil {
+	if b, err = json.Marshal(injectForeign(v, keep)); err != nil {
 		t.Fatal(err)
 	}
 	if err := json.Unmarshal(b, &out); err != nil {
@@ -36,7 +36,7 @@ func Spoil[T any](t testing.TB, doc T, keep ...string) (out T) {
 	return out
 }
 
-func spoil(v any, keep []string) any {
+func injectForeign(v any, keep []string) any {
 	switch v := v.(type) {
 	case string:
 		if _, err := time.Parse(time.RFC3339, v); err == nil || slices.Contains(keep, v) {
@@ -45,11 +45,11 @@ func spoil(v any, keep []string) any {
 		return v + Foreign
 	case []any:
 		for i := range v {
-			v[i] = spoil(v[i], keep)
+			v[i] = injectForeign(v[i], keep)
 		}
 	case map[string]any:
 		for k := range v {
-			v[k] = spoil(v[k], keep)
+			v[k] = injectForeign(v[k], keep)
 		}
 	}
 	return v

@@ -119,7 +119,7 @@ func (DeviceDelete) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Fence, kindD
 func (WaysSet) FSMKind() (fsm.ID, uint16, uint32)      { return fsm.Fence, kindWaysSet, 1 }
 func (CutAck) FSMKind() (fsm.ID, uint16, uint32)       { return fsm.Fence, kindCutAck, 1 }
 
-func name(what, s string) error {
+func validName(what, s string) error {
 	if s == "" || len(s) > 63 || strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune("._-", r)
 	}) {
@@ -131,7 +131,7 @@ func name(what, s string) error {
 // Validate implements fsm.Validator.
 func (c *DeviceSet) Validate() error {
 	d := &c.Device
-	if err := name("fence device", d.Name); err != nil {
+	if err := validName("fence device", d.Name); err != nil {
 		return err
 	}
 	switch _, err := hex.DecodeString(d.Key); {
@@ -161,7 +161,7 @@ func (c *WaysSet) Validate() error {
 	}
 	seen := map[string]bool{}
 	for _, w := range c.Ways.Ways {
-		if err := name("fence method", w.Name); err != nil {
+		if err := validName("fence method", w.Name); err != nil {
 			return err
 		}
 		if seen[w.Name] || w.Name == string(Target) || w.Name == string(Manual) {
@@ -210,7 +210,7 @@ func (m *Machine) AllWays() []Ways {
 	return out
 }
 
-func stale(op, object string, have, want uint64) error {
+func versionConflict(op, object string, have, want uint64) error {
 	why := fmt.Sprintf("modified concurrently: the current version is %d, expected %d", have, want)
 	switch {
 	case have == 0:
@@ -230,7 +230,7 @@ func (m *Machine) deviceSet(index uint64, c *DeviceSet) (any, error) {
 		have = old.Changed
 	}
 	if have != c.Version {
-		return nil, stale("set fence device", d.Name, have, c.Version)
+		return nil, versionConflict("set fence device", d.Name, have, c.Version)
 	}
 	d.Changed = index
 	m.s.Devices[d.Name] = &d
@@ -239,7 +239,7 @@ func (m *Machine) deviceSet(index uint64, c *DeviceSet) (any, error) {
 
 func (m *Machine) deviceDelete(c *DeviceDelete) (any, error) {
 	if m.s.Devices[c.Name] == nil {
-		return nil, stale("delete fence device", c.Name, 0, 0)
+		return nil, versionConflict("delete fence device", c.Name, 0, 0)
 	}
 	for _, w := range m.AllWays() {
 		for _, x := range w.Ways {
@@ -261,7 +261,7 @@ func (m *Machine) waysSet(index uint64, c *WaysSet) (any, error) {
 		have = old.Changed
 	}
 	if have != c.Version {
-		return nil, stale("set fence methods of", w.Node, have, c.Version)
+		return nil, versionConflict("set fence methods of", w.Node, have, c.Version)
 	}
 	for _, x := range w.Ways {
 		for _, u := range x.Uses {

@@ -22,16 +22,16 @@ type Lockspaces interface{ FenceClosed(index uint64) }
 // Bind connects m to neighboring state machines that implement only the deprecated interfaces.
 //
 // Deprecated: use Connect.
-func (m *Machine) Bind(n Members, w Workers, l Lockspaces) { m.Connect(named{n, w, l}) }
+func (m *Machine) Bind(n Members, w Workers, l Lockspaces) { m.Connect(boundNodes{n, w, l}) }
 
-// named adapts the arguments of Bind to the Nodes interface.
-type named struct {
+// boundNodes adapts the arguments of Bind to the Nodes interface.
+type boundNodes struct {
 	members Members
 	workers Workers
 	locks   Lockspaces
 }
 
-func (n named) NodeFenced(index uint64, node string, incarnation uint64, dead bool) {
+func (n boundNodes) NodeFenced(index uint64, node string, incarnation uint64, dead bool) {
 	n.members.MarkFenced(index, node, incarnation)
 	if dead {
 		n.workers.NodeDead(node, incarnation)

@@ -295,14 +295,14 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	case *Leave:
 		sp, n, err := m.find("leave lockspace", &c.Member)
 		if n != nil {
-			m.out(index, sp, c.Node, false)
+			m.removeNode(index, sp, c.Node, false)
 		}
 		return nil, err
 	case *Stopped:
 		sp, n, err := m.find("stop lockspace", &c.Member)
 		if n != nil && c.Seq <= sp.Seq && c.Seq > n.Stopped {
 			n.Stopped = c.Seq
-			m.settle(index, sp)
+			m.startIfReady(index, sp)
 		}
 		return nil, err
 	case *Running:
@@ -380,8 +380,8 @@ func (m *Machine) newID(name string) uint32 {
 	return id
 }
 
-// out removes a node from a lockspace.
-func (m *Machine) out(index uint64, sp *Space, node string, failed bool) {
+// removeNode removes a node from a lockspace.
+func (m *Machine) removeNode(index uint64, sp *Space, node string, failed bool) {
 	n, why := sp.Nodes[node], " left"
 	if failed {
 		why = " failed"
@@ -399,11 +399,11 @@ func (m *Machine) change(index uint64, sp *Space, why string) {
 	m.s.Last++
 	sp.Seq, sp.Index, sp.Started, sp.Why = m.s.Last, index, 0, why
 	sp.prune()
-	m.settle(index, sp)
+	m.startIfReady(index, sp)
 }
 
-// settle starts a change once all members have stopped and no fence is open.
-func (m *Machine) settle(index uint64, sp *Space) {
+// startIfReady starts a change once all members have stopped and no fence is open.
+func (m *Machine) startIfReady(index uint64, sp *Space) {
 	if sp.Started != 0 || m.fences.AnyOpen() && !mutation.Off(mutation.LockspaceWaitsForFence) {
 		return
 	}
@@ -438,9 +438,9 @@ func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 		sp := m.s.Spaces[name]
 		switch {
 		case e.What == fsm.NodeLost && sp.Nodes[e.Node] != nil:
-			m.out(index, sp, e.Node, true)
+			m.removeNode(index, sp, e.Node, true)
 		case e.What == fsm.NodeFenced:
-			m.settle(index, sp)
+			m.startIfReady(index, sp)
 		}
 	}
 }

@@ -45,9 +45,9 @@ func (f *first) want(t *testing.T, heard ...string) {
 	f.heard = nil
 }
 
-// TestNeighboursOfTheFirstRelease checks that implementations of the first release's interfaces
+// TestNeighborsOfTheFirstRelease checks that implementations of the first release's interfaces
 // still compile and receive the same calls.
-func TestNeighboursOfTheFirstRelease(t *testing.T) {
+func TestNeighborsOfTheFirstRelease(t *testing.T) {
 	t.Parallel()
 	own := &first{spaces: []string{"gfs"}, copies: []string{"v1"}}
 	me := members.New(own)

@@ -36,7 +36,7 @@ func (l *log) reports(node string, format uint32) {
 
 // A reader of the Raft log, a snapshot or -o json learns a member's name and boot ID, and the
 // stored form of requests and proofs. None of that is enough to join or to repeat a join.
-func TestWhatTheLogHasLetsNobodyIn(t *testing.T) {
+func TestRaftLogHoldsNoUsableJoinSecret(t *testing.T) {
 	t.Parallel()
 	for _, format := range []uint32{1, 2} {
 		l := bootstrapped(t)
@@ -74,7 +74,7 @@ func TestWhatTheLogHasLetsNobodyIn(t *testing.T) {
 	}
 }
 
-func TestTokensOfTheFirstFormatEndWithIt(t *testing.T) {
+func TestUpgradeInvalidatesFormat1Tokens(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	l.token(1, members.Roles{Storage: true, Voter: true})
@@ -87,7 +87,7 @@ func TestTokensOfTheFirstFormatEndWithIt(t *testing.T) {
 }
 
 // Judge returns the error that AddNode would return, and changes nothing.
-func TestJudgeOfJoins(t *testing.T) {
+func TestJoinValidation(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	l.token(1, members.Roles{Host: true, Storage: true})
@@ -116,7 +116,7 @@ func TestJudgeOfJoins(t *testing.T) {
 
 // A fence revokes an initiator name, which targets compare case-insensitively. An eviction applies
 // to the kernel, regardless of the node name under which it returns.
-func TestAMachineEscapesNoFence(t *testing.T) {
+func TestMachineCannotEscapeFenceByRejoining(t *testing.T) {
 	t.Parallel()
 	for _, format := range []uint32{1, 2} {
 		l := bootstrapped(t)

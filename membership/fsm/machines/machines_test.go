@@ -83,7 +83,7 @@ func (l *log) join(name string) members.Record {
 
 // This test walks through the whole life cycle of a node and tries every forbidden step on the way.
 // An evicted kernel is admitted only with proof (SAFETY §3).
-func TestLifeOfANode(t *testing.T) {
+func TestNodeLifecycle(t *testing.T) {
 	t.Parallel()
 	l := newLog(t)
 	l.refused(members.Leave{Node: "n1"}, fsm.ErrNotFound, 3) // no cluster yet
@@ -389,7 +389,7 @@ func TestSettings(t *testing.T) {
 }
 
 // A reader sees the state at one index and gets copies, so modifying them has no effect.
-func TestReadGivesCopies(t *testing.T) {
+func TestReadReturnsCopies(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	must[storage.Target](l,

@@ -77,9 +77,9 @@ func (s *script) twoNodes(me *members.Machine) {
 
 var powerOff = fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "its power is off"}
 
-// TestAMachineHearsWhatBecomesOfNodes checks that a new sub-machine receives node events once it is
+// TestMachinesAreNotifiedOfNodeEvents checks that a new sub-machine receives node events once it is
 // listed in New. The sub-machines that make decisions about nodes need no change.
-func TestAMachineHearsWhatBecomesOfNodes(t *testing.T) {
+func TestMachinesAreNotifiedOfNodeEvents(t *testing.T) {
 	fe := fencing.New()
 	me := members.New(fe)
 	st, se, own := storage.New(me), settings.New(me), &services{runs: map[string]bool{"n2": true}}

@@ -129,7 +129,7 @@ func TestAFenceEndsAnOwnership(t *testing.T) {
 }
 
 // Target-level fencing does not protect a disk that the targets do not serve (SAFETY §8.3).
-func TestAFenceThatDoesNotCutTheDisk(t *testing.T) {
+func TestFenceThatDoesNotCoverTheDisk(t *testing.T) {
 	t.Parallel()
 	for disk, frees := range map[string]bool{
 		"/dev/mapper/db": false,
@@ -212,7 +212,7 @@ func TestManyRestartsAreCounted(t *testing.T) {
 	}
 }
 
-func TestWishesForServices(t *testing.T) {
+func TestDesiredStateOfServices(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	def := service.Define{Request: "d", Spec: newService("db"), Disabled: true}
@@ -326,7 +326,7 @@ func genService(c *machines.Cluster, node string, inc uint64, n int, now time.Ti
 
 // The nodes that an operator's move has passed over are remembered for as long as the service stays
 // on the node that it was moved to.
-func TestWhatAMovePassesOver(t *testing.T) {
+func TestNodesThatAMoveSkips(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	l.join("n2")

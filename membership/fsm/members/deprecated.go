@@ -32,7 +32,7 @@ type Lockspaces interface {
 //
 // Deprecated: use Connect.
 func (m *Machine) Bind(u Users, c Settings, r Reservations, l Lockspaces) {
-	m.Connect(c, named{u, r, l})
+	m.Connect(c, boundMachines{u, r, l})
 	for _, n := range []any{u, m.fences} {
 		if s, ok := n.(Secrets); ok {
 			m.others.secrets = append(m.others.secrets, s)
@@ -40,14 +40,14 @@ func (m *Machine) Bind(u Users, c Settings, r Reservations, l Lockspaces) {
 	}
 }
 
-// named adapts the arguments of Bind to fsm.NodeWatcher and fsm.NodeUser.
-type named struct {
+// boundMachines adapts the arguments of Bind to fsm.NodeWatcher and fsm.NodeUser.
+type boundMachines struct {
 	users    Users
 	reserved Reservations
 	locks    Lockspaces
 }
 
-func (n named) NodeChanged(index uint64, e fsm.NodeEvent) {
+func (n boundMachines) NodeChanged(index uint64, e fsm.NodeEvent) {
 	switch e.What {
 	case fsm.NodeLost:
 		n.locks.NodeLost(index, e.Node)
@@ -59,7 +59,7 @@ func (n named) NodeChanged(index uint64, e fsm.NodeEvent) {
 	}
 }
 
-func (n named) NodeUse(node string, step fsm.NodeStep) (why, next string) {
+func (n boundMachines) NodeUse(node string, step fsm.NodeStep) (why, next string) {
 	if in := n.locks.Of(node); step == fsm.NodeLeaves && len(in) > 0 {
 		return fmt.Sprintf("the node is a member of the lockspaces %v", in),
 			"unmount the filesystems of those lockspaces first"

@@ -15,25 +15,25 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// laterJoins is the first cluster format in which the Raft log contains nothing that could be used
-// to join the cluster.
-const laterJoins = 2
+// formatWithHashedTokens is the first cluster format in which the Raft log contains nothing that
+// could be used to join the cluster.
+const formatWithHashedTokens = 2
 
 // StoredProof returns the form in which the Raft log stores a joining node's proof under the given
 // cluster format. From format 2 that is a hash, so a reader of the log cannot present the proof.
 // Nodes that support only the first format compare the proof itself with the token's record.
 func StoredProof(format uint32, proof string) string {
-	if format < laterJoins {
+	if format < formatWithHashedTokens {
 		return proof
 	}
-	return sum(proof)
+	return sha256Hex(proof)
 }
 
 // RequestOf returns AddNode.Request for a joining node with the given join ID and proof. Only the
 // joining node knows both values, so a reader of the Raft log cannot replay the join.
-func RequestOf(id, proof string) string { return sum(id + " " + proof) }
+func RequestOf(id, proof string) string { return sha256Hex(id + " " + proof) }
 
-func sum(s string) string {
+func sha256Hex(s string) string {
 	h := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(h[:])
 }
@@ -45,20 +45,20 @@ func (m *Machine) Judge(c *AddNode) error {
 	if err := c.Validate(); err != nil {
 		return &fsm.Error{Kind: fsm.KindInvalid, Op: opJoin, Why: err.Error()}
 	}
-	known, err := m.judge(c)
+	known, err := m.checkJoin(c)
 	if err != nil || known != nil {
 		return err
 	}
-	return m.judgeMachine(c)
+	return m.checkJoiningMachine(c)
 }
 
 const opJoin = "join"
 
-// judgeMachine refuses a machine that would be hit by the fence of another node, or that has
+// checkJoiningMachine refuses a machine that would be hit by the fence of another node, or that has
 // escaped a fence (SAFETY §3.19, §3.20). It compares initiator names as targets do, and compares
 // boot IDs regardless of the node name. Nodes that support only the first cluster format lack this
 // check. So while that format is active, Apply skips the check and only Judge enforces it.
-func (m *Machine) judgeMachine(c *AddNode) error {
+func (m *Machine) checkJoiningMachine(c *AddNode) error {
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) error {
 		return &fsm.Error{Kind: kind, Op: opJoin, Object: c.Node.Name, Why: fmt.Sprintf(why, args...), Next: next}
 	}
@@ -95,7 +95,7 @@ func sameInitiator(a, b string) bool {
 // replace keeps the tombstone old of an evicted machine when the new node n takes over its name. It
 // is unknown whether the old machine was ever reset, so its initiator stays blocked and its kernel
 // may not join. The exception is an initiator name that n itself uses. That name is released,
-// because judgeMachine has accepted it.
+// because checkJoiningMachine has accepted it.
 func (m *Machine) replace(old *Tombstone, n *NewNode) {
 	if old != nil && old.BootID != "" && old.BootID != n.BootID && !mutation.Off(mutation.CutOutlivesNode) {
 		m.s.Removed[fmt.Sprintf("%s%s%d", n.Name, replaced, old.Index)] = old
@@ -115,9 +115,9 @@ const replaced = "#"
 // taken over.
 func Replaced(key string) bool { return strings.Contains(key, replaced) }
 
-// judge validates c. It returns the existing record if c repeats the AddNode that created it. The
-// token is checked first, so a caller without a token learns nothing about the cluster.
-func (m *Machine) judge(c *AddNode) (*Record, error) {
+// checkJoin validates c. It returns the existing record if c repeats the AddNode that created it.
+// The token is checked first, so a caller without a token learns nothing about the cluster.
+func (m *Machine) checkJoin(c *AddNode) (*Record, error) {
 	refuse := func(kind fsm.ErrKind, next, why string, args ...any) (*Record, error) {
 		return nil, &fsm.Error{Kind: kind, Op: opJoin, Object: c.Node.Name, Why: fmt.Sprintf(why, args...), Next: next}
 	}
@@ -134,7 +134,7 @@ func (m *Machine) judge(c *AddNode) (*Record, error) {
 		return refuse(fsm.KindDenied, again, "token %s is unknown, used up or revoked", c.Token)
 	case !c.Now.Before(t.Expires):
 		return refuse(fsm.KindDenied, again, "token %s expired at %s", c.Token, t.Expires.Format(time.RFC3339))
-	case sum(t.SHA256) == c.Proof: // the token was stored in the old, unhashed form
+	case sha256Hex(t.SHA256) == c.Proof: // the token was stored in the old, unhashed form
 		return refuse(fsm.KindDenied, again,
 			"token %s is no longer valid, because it was created before clusteradm upgrade run", c.Token)
 	case subtle.ConstantTimeCompare([]byte(t.SHA256), []byte(c.Proof)) != 1:

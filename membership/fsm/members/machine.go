@@ -36,11 +36,11 @@ type Machine struct {
 	s      *State
 	fences Fences
 	config Settings
-	others *others
+	others *neighbors
 }
 
-// others holds the neighboring state machines, grouped by the interfaces that they implement.
-type others struct {
+// neighbors holds the neighboring state machines, grouped by the interfaces that they implement.
+type neighbors struct {
 	watchers []fsm.NodeWatcher
 	users    []fsm.NodeUser
 	secrets  []Secrets
@@ -52,7 +52,7 @@ type Settings interface {
 }
 
 // New returns a machine with empty state. Call Connect before the first Apply.
-func New(f Fences) *Machine { return &Machine{s: newState(), fences: f, others: &others{}} }
+func New(f Fences) *Machine { return &Machine{s: newState(), fences: f, others: &neighbors{}} }
 
 // Connect links m to its neighboring state machines. Each fsm.NodeWatcher is notified of node
 // events. Each fsm.NodeUser is consulted before a node leaves or is removed. Each implementation of
@@ -72,14 +72,14 @@ func (m *Machine) Connect(c Settings, neighbours ...any) {
 	}
 }
 
-func (m *Machine) tell(index uint64, e fsm.NodeEvent) {
+func (m *Machine) notify(index uint64, e fsm.NodeEvent) {
 	for _, w := range m.others.watchers {
 		w.NodeChanged(index, e)
 	}
 }
 
-// used returns an error if another state machine still uses the node and refuses the step.
-func (m *Machine) used(op, node string, step fsm.NodeStep) error {
+// checkUnused returns an error if another state machine still uses the node and refuses the step.
+func (m *Machine) checkUnused(op, node string, step fsm.NodeStep) error {
 	for _, u := range m.others.users {
 		if why, next := u.NodeUse(node, step); why != "" {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: node, Why: why, Next: next}
@@ -156,7 +156,7 @@ func (m *Machine) NodeFenced(index uint64, node string, inc uint64, dead bool) {
 			e.Initiators = []string{iscsi.NormalizeName(r.InitiatorName)} // normalized as targets do
 		}
 	}
-	m.tell(index, e)
+	m.notify(index, e)
 }
 
 // Host returns the node number and the incarnation of an active member.
@@ -260,7 +260,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		if r.Format != c.Format {
 			r.Format, r.Changed = c.Format, index
 		}
-		if m.config.Format() >= laterJoins {
+		if m.config.Format() >= formatWithHashedTokens {
 			r.Request = "" // the node is running, so its join will not be retried
 		}
 		return nil, nil
@@ -379,14 +379,14 @@ func (m *Machine) tokenRevoke(c *TokenRevoke) (any, error) {
 }
 
 func (m *Machine) addNode(index uint64, c *AddNode) (any, error) {
-	if r, err := m.judge(c); err != nil {
+	if r, err := m.checkJoin(c); err != nil {
 		return nil, err
 	} else if r != nil {
 		return r.Clone(), nil
 	}
-	today := m.config.Format() >= laterJoins
+	today := m.config.Format() >= formatWithHashedTokens
 	if today {
-		if err := m.judgeMachine(c); err != nil {
+		if err := m.checkJoiningMachine(c); err != nil {
 			return nil, err
 		}
 	}
@@ -504,7 +504,7 @@ func (m *Machine) evict(index uint64, c *Evict) (any, error) {
 		Node: c.Node, Incarnation: c.Incarnation, BootID: c.BootID, Epoch: m.s.Epoch,
 		Reason: c.Reason, By: c.By, At: c.Now.UTC(),
 	})
-	m.tell(index, fsm.NodeEvent{What: fsm.NodeLost, Node: c.Node, Incarnation: c.Incarnation})
+	m.notify(index, fsm.NodeEvent{What: fsm.NodeLost, Node: c.Node, Incarnation: c.Incarnation})
 	return Eviction{Epoch: m.s.Epoch}, nil
 }
 
@@ -531,7 +531,7 @@ func (m *Machine) leave(index uint64, c *Leave) (any, error) {
 	case c.Done && r.Status != Leaving:
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: c.Node, Why: "the node has not started to leave"}
 	}
-	if err := m.used(op, c.Node, fsm.NodeLeaves); err != nil {
+	if err := m.checkUnused(op, c.Node, fsm.NodeLeaves); err != nil {
 		return nil, err
 	}
 	if c.Done {
@@ -566,7 +566,7 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 			Why:  fmt.Sprintf("fence attempts against the node are still running (%d)", attempts),
 			Next: "run clusteradm fence list"}
 	}
-	if err := m.used(op, c.Node, fsm.NodeGoes); err != nil {
+	if err := m.checkUnused(op, c.Node, fsm.NodeGoes); err != nil {
 		return nil, err
 	}
 	t := &Tombstone{Incarnation: r.Incarnation, Index: r.Index, Removed: index}
@@ -576,7 +576,7 @@ func (m *Machine) remove(index uint64, c *Remove) (any, error) {
 	m.s.Removed[c.Node] = t
 	delete(m.s.Members, c.Node)
 	m.fences.Removed(c.Node)
-	m.tell(index, fsm.NodeEvent{What: fsm.NodeRemoved, Node: c.Node, Incarnation: t.Incarnation})
+	m.notify(index, fsm.NodeEvent{What: fsm.NodeRemoved, Node: c.Node, Incarnation: t.Incarnation})
 	m.s.View++
 	return nil, nil
 }

@@ -53,9 +53,9 @@ func (c *PortalTakeover) Validate() error {
 	return nil
 }
 
-// fixed reports whether addr is a static address of the node: one of its other services uses the
-// address, or its configuration file lists it as a portal.
-func (r *Record) fixed(addr string) bool {
+// hasStaticAddress reports whether addr is a static address of the node: one of its other services
+// uses the address, or its configuration file lists it as a portal.
+func (r *Record) hasStaticAddress(addr string) bool {
 	for _, a := range append([]string{r.Addresses.Raft, r.Addresses.API, r.Addresses.Gossip, r.Addresses.Replica,
 		r.Addresses.Locks}, r.Addresses.ISCSI...) {
 		if h, _, err := net.SplitHostPort(a); err == nil && h == addr {
@@ -88,7 +88,7 @@ func (m *Machine) portalTakeover(c *PortalTakeover) (any, error) {
 		switch {
 		case o.Name != r.Name && o.Takeover[c.Address] != "":
 			return refuse("run clusteradm portal list", "the address is already a takeover address of node %s", o.Name)
-		case o.fixed(c.Address) && (o.Name != r.Name || c.Mode == TakeoverServe):
+		case o.hasStaticAddress(c.Address) && (o.Name != r.Name || c.Mode == TakeoverServe):
 			return refuse("choose an address that is not configured on any machine",
 				"the address is a fixed address of node %s", o.Name)
 		}

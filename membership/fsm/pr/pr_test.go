@@ -97,7 +97,7 @@ func TestARequestIsDecidedOnce(t *testing.T) {
 	}
 }
 
-func TestWhoMayAsk(t *testing.T) {
+func TestOnlyThePrimaryChangesReservations(t *testing.T) {
 	m := newMachine(t)
 	ok := Change{Node: "n1", Worker: "w1", Seq: 5, Volume: "v1", Epoch: 1, Request: register(1, 0, 7)}
 	for name, c := range map[string]func(*Change){

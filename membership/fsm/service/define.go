@@ -66,7 +66,7 @@ func mayDefine(op string, s *Service, live, changesResources bool) error {
 	case o == nil, live && !changesResources:
 		return nil
 	case !live, o.Phase == Stuck:
-		return owned(op, s)
+		return ownedError(op, s)
 	case s.Frozen:
 		return refuse("the service is frozen, so its resources cannot be restarted",
 			"run clusteradm service freeze --off "+s.Name)

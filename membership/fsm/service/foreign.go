@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// ourDisk matches the stable names of a disk that the cluster serves, or of its partitions.
-var ourDisk = regexp.MustCompile(`^/dev/(disk/by-id/(dm-uuid-(part\d+-)?mpath-3|dm-name-3|scsi-3|wwn-0x)|mapper/3)` +
-	ours + `[0-9a-f]{25}((-part|p)?\d+)?$`)
+// clusterDisk matches the stable names of a disk that the cluster serves, or of its partitions.
+var clusterDisk = regexp.MustCompile(`^/dev/(disk/by-id/(dm-uuid-(part\d+-)?mpath-3|dm-name-3|scsi-3|wwn-0x)|mapper/3)` +
+	clusterDiskID + `[0-9a-f]{25}((-part|p)?\d+)?$`)
 
 // networkShare matches host:/export and //host/share.
 var networkShare = regexp.MustCompile(`^([^/=]+:|//)`)
@@ -42,7 +42,7 @@ func (r *Resource) Device() string {
 // a Lapse with the same result.
 func (s *Spec) ForeignDisk() (disk string) {
 	anyResource(s.Resources, func(r *Resource) bool {
-		if d := r.Device(); !ourDisk.MatchString(d) {
+		if d := r.Device(); !clusterDisk.MatchString(d) {
 			disk = d
 		}
 		return disk != ""

@@ -74,7 +74,7 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 	case *Remove:
 		return nil, m.remove(c)
 	case *Wish:
-		return m.wish(c)
+		return m.setDesired(c)
 	case *Place:
 		return m.place(c)
 	case *Stop:
@@ -113,9 +113,9 @@ func (m *Machine) member(op, object, node string) error {
 	return nil
 }
 
-// owned returns an error if the service has an owner, which still depends on the service's
+// ownedError returns an error if the service has an owner, which still depends on the service's
 // configuration.
-func owned(op string, s *Service) error {
+func ownedError(op string, s *Service) error {
 	if s.Owner == nil {
 		return nil
 	}
@@ -144,14 +144,14 @@ func (m *Machine) remove(c *Remove) error {
 				Next: "remove " + o.Name + " first"}
 		}
 	}
-	if err := owned(op, s); err != nil {
+	if err := ownedError(op, s); err != nil {
 		return err
 	}
 	delete(m.s.Services, c.Name)
 	return nil
 }
 
-func (m *Machine) wish(c *Wish) (any, error) {
+func (m *Machine) setDesired(c *Wish) (any, error) {
 	const op = "change service"
 	s, err := m.get(op, c.Name)
 	if err != nil {
@@ -256,7 +256,7 @@ func (m *Machine) report(c *Report) {
 		o.Previous = nil
 	}
 	if c.Phase == Stopped {
-		s.free()
+		s.endOwnership()
 	} else if c.Phase != o.Phase {
 		o.Phase, o.Since = c.Phase, c.Now.UTC()
 	}
@@ -268,13 +268,13 @@ func (s *Service) failed(f Failure) {
 	s.Failures = all[max(0, len(all)-max(maxFailures, s.MaxRestarts+1)):]
 }
 
-// free ends an ownership.
-func (s *Service) free() { s.Last, s.Owner = s.Owner.Node, nil }
+// endOwnership ends an ownership.
+func (s *Service) endOwnership() { s.Last, s.Owner = s.Owner.Node, nil }
 
 func (m *Machine) lapse(c *Lapse) {
 	for _, s := range m.s.Services {
 		if o := s.Owner; s.Lapses() && o.Node == c.Node && o.Incarnation == c.Incarnation {
-			s.free()
+			s.endOwnership()
 		}
 	}
 }
@@ -299,7 +299,7 @@ func (m *Machine) release(c *Release) error {
 		Node: s.Owner.Node, Incarnation: s.Owner.Incarnation, At: s.Owner.Since, During: s.Owner.Phase,
 		Why: "released by " + c.By + ": " + c.Reason,
 	})
-	s.free()
+	s.endOwnership()
 	return nil
 }
 
@@ -336,7 +336,7 @@ func (m *Machine) NodeChanged(_ uint64, e fsm.NodeEvent) {
 		switch o := s.Owner; {
 		case o == nil || o.Node != e.Node || o.Incarnation != e.Incarnation:
 		case e.Dead || mutation.Off(mutation.ServiceOutlivesFence):
-			s.free()
+			s.endOwnership()
 		default:
 			o.Fenced = true
 		}

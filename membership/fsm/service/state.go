@@ -150,22 +150,23 @@ const (
 	Stopped  Phase = "stopped"
 )
 
-// ours is part of the /dev/disk/by-id name of every disk that the cluster serves (scsi.NAA6).
-const ours = "602424b"
+// clusterDiskID is part of the /dev/disk/by-id name of every disk that the cluster serves
+// (scsi.NAA6).
+const clusterDiskID = "602424b"
 
 // Uncut returns a disk that the service mounts and that the cluster's targets may not serve, or ""
 // if there is none. Target-level fencing does not stop the owner from writing to such a disk.
-func (s *Spec) Uncut() string { return uncut(s.Resources) }
+func (s *Spec) Uncut() string { return unfencedDevice(s.Resources) }
 
-func uncut(rs []Resource) string {
+func unfencedDevice(rs []Resource) string {
 	for i := range rs {
 		r := &rs[i]
 		disk := r.Params["device"]
 		mounts := r.Type == "fs" || r.Type == "ocf:heartbeat:Filesystem"
-		if mounts && strings.HasPrefix(disk, "/dev/") && !strings.Contains(disk, ours) {
+		if mounts && strings.HasPrefix(disk, "/dev/") && !strings.Contains(disk, clusterDiskID) {
 			return disk
 		}
-		if disk := uncut(r.Children); disk != "" {
+		if disk := unfencedDevice(r.Children); disk != "" {
 			return disk
 		}
 	}

@@ -168,15 +168,15 @@ func (s *State) VolumeOn(store, node string) *Volume {
 		return nil
 	}
 	for _, v := range s.ListVolumes() {
-		if v.liesOn(store, node) {
+		if v.usesStore(store, node) {
 			return &v
 		}
 	}
 	return nil
 }
 
-// liesOn reports whether v uses the given backing store on node.
-func (v *Volume) liesOn(store, node string) bool {
+// usesStore reports whether v uses the given backing store on node.
+func (v *Volume) usesStore(store, node string) bool {
 	key, shared := keyOf(store)
 	if key == "" {
 		return false
@@ -245,7 +245,7 @@ func (m *Machine) accountDelete(c *AccountDelete) (any, error) {
 		return nil, err
 	}
 	for _, iqn := range slices.Sorted(maps.Keys(m.s.Targets)) {
-		if err := m.s.Targets[iqn].needs(op, c.Name); err != nil {
+		if err := m.s.Targets[iqn].checkAccountUnused(op, c.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -281,9 +281,9 @@ func (m *Machine) accountDelete(c *AccountDelete) (any, error) {
 	return nil, nil
 }
 
-// needs returns an error if an entry of the access list refers to the account, which then must not
-// be removed.
-func (t *Target) needs(op, account string) error {
+// checkAccountUnused returns an error if an entry of the access list refers to the account, which
+// then must not be removed.
+func (t *Target) checkAccountUnused(op, account string) error {
 	for _, initiator := range slices.Sorted(maps.Keys(t.ACL.Accounts)) {
 		if t.ACL.Accounts[initiator] == account {
 			return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: account,
@@ -360,7 +360,7 @@ func (m *Machine) accountUnbind(c *AccountUnbind) (any, error) {
 			Why: "the account is not bound to " + where, Next: "run clusteradm account list"}
 	}
 	if t := m.s.Targets[c.Target]; t != nil && !c.Outgoing {
-		if err := t.needs(op, c.Name); err != nil {
+		if err := t.checkAccountUnused(op, c.Name); err != nil {
 			return nil, err
 		}
 	}

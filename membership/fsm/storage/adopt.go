@@ -54,7 +54,7 @@ func (c *VolumeAdopt) Validate() error {
 }
 
 func (m *Machine) volumeAdopt(index uint64, c *VolumeAdopt) (any, error) {
-	v, err := m.made("adopt volume", c.Request, c.Volume.Name)
+	v, err := m.volumeOfRequest("adopt volume", c.Request, c.Volume.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -52,16 +52,16 @@ func (m *Machine) volumeAges(c *VolumeAges) (any, error) {
 		for node, age := range said.Ages {
 			v.Ages[node] = max(v.Ages[node], age)
 		}
-		v.keepAges(&v.Config)
+		v.pruneAges(&v.Config)
 	}
 	return nil, nil
 }
 
-// keepAges discards the data generations that became invalid when the configuration changed from
+// pruneAges discards the data generations that became invalid when the configuration changed from
 // old. These belong to replicas that were or are out of sync, or that an operator declared in sync.
 // A volume with a single replica keeps no generation (except the unproven marker), because there is
 // no better replica to use.
-func (v *Volume) keepAges(old *replica.Config) {
+func (v *Volume) pruneAges(old *replica.Config) {
 	c := &v.Config
 	maps.DeleteFunc(v.Ages, func(node string, age uint64) bool {
 		return c.Lineage != old.Lineage || len(c.Members()) == 1 && !core.IsUnproven(age) ||

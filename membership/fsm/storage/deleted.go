@@ -99,10 +99,10 @@ func (s *State) MadeBy(request string) string {
 	return ""
 }
 
-// marked records how long a volume that is being removed will be retained. A volume that never
-// became ready has no data to retain. A request to erase immediately also overrides an earlier
-// request to retain the volume.
-func (v *Volume) marked(c *VolumeRemove) {
+// setRetention records how long a volume that is being removed will be retained. A volume that
+// never became ready has no data to retain. A request to erase immediately also overrides an
+// earlier request to retain the volume.
+func (v *Volume) setRetention(c *VolumeRemove) {
 	switch {
 	case c.Keep == nil || v.State == Creating:
 		v.Kept = nil
@@ -111,8 +111,8 @@ func (v *Volume) marked(c *VolumeRemove) {
 	}
 }
 
-// keep stores a removed volume in State.Deleted.
-func (m *Machine) keep(index uint64, v *Volume) {
+// retainDeleted stores a removed volume in State.Deleted.
+func (m *Machine) retainDeleted(index uint64, v *Volume) {
 	k := *v.Kept
 	k.Index = index
 
@@ -124,8 +124,8 @@ func (m *Machine) keep(index uint64, v *Volume) {
 	m.s.Deleted[v.Config.UUID] = v
 }
 
-// unkeep removes a volume from State.Deleted after it was purged or undeleted.
-func (m *Machine) unkeep(uuid string) {
+// dropDeleted removes a volume from State.Deleted after it was purged or undeleted.
+func (m *Machine) dropDeleted(uuid string) {
 	if delete(m.s.Deleted, uuid); len(m.s.Deleted) == 0 {
 		m.s.Deleted = nil // an empty map is always nil, as after a snapshot
 	}
@@ -135,7 +135,7 @@ func (m *Machine) unkeep(uuid string) {
 func (m *Machine) purge(index uint64, v *Volume) *Gone {
 	g := v.gone(index)
 	m.s.Gone[v.Config.UUID] = g
-	m.unkeep(v.Config.UUID)
+	m.dropDeleted(v.Config.UUID)
 	return g
 }
 
@@ -148,7 +148,7 @@ func (v *Volume) gone(index uint64) *Gone {
 
 func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 	const op = "undelete volume"
-	made, err := m.made(op, c.Request, c.Name)
+	made, err := m.volumeOfRequest(op, c.Request, c.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 
 	// The volume must not count against the quota twice, as a deleted volume and as a new one.
 	delete(m.s.Deleted, c.UUID)
-	err = m.checkQuota(op, c.Name, old.Owner, old.goal(), false)
+	err = m.checkQuota(op, c.Name, old.Owner, old.requestedSize(), false)
 	if m.s.Deleted[c.UUID] = old; err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (m *Machine) volumeUndelete(index uint64, c *VolumeUndelete) (any, error) {
 		v.changeTo(index, c.Request, n)
 	}
 	m.s.Volumes[c.UUID] = &v
-	m.unkeep(c.UUID)
+	m.dropDeleted(c.UUID)
 	return v.Clone(), nil
 }
 
@@ -213,19 +213,19 @@ func notDeleted(op, uuid string) error {
 		Next: "run clusteradm volume list --deleted"}
 }
 
-// overwritten purges the deleted volumes whose backing store the new volume n reuses.
-func (m *Machine) overwritten(index uint64, n *NewVolume) {
+// purgeOverwritten purges the deleted volumes whose backing store the new volume n reuses.
+func (m *Machine) purgeOverwritten(index uint64, n *NewVolume) {
 	for _, v := range m.s.Deleted {
-		if n.LV != "" && n.LV == v.LV || v.liesOn(n.Store, n.Config.Primary) {
+		if n.LV != "" && n.LV == v.LV || v.usesStore(n.Store, n.Config.Primary) {
 			m.purge(index, v)
 		}
 	}
 }
 
-// leftBy removes a node that has left the cluster from the deleted volumes, so that its replicas
-// are not used if it returns. A volume whose only in-sync replica was on that node can no longer be
-// undeleted.
-func (m *Machine) leftBy(index uint64, node string) {
+// dropNodeFromDeleted removes a node that has left the cluster from the deleted volumes, so that
+// its replicas are not used if it returns. A volume whose only in-sync replica was on that node can
+// no longer be undeleted.
+func (m *Machine) dropNodeFromDeleted(index uint64, node string) {
 	for id, old := range m.s.Deleted {
 		if !slices.Contains(old.Config.Members(), node) || old.Kept.Left != "" || old.Reaches() {
 			continue

@@ -128,7 +128,7 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 	if err := m.refuseManaged(opAttach, c.By); err != nil {
 		return 0, err
 	}
-	if c.Member && m.isOut(&DiskHost{Name: c.Host, Member: true}) {
+	if c.Member && m.isFenced(&DiskHost{Name: c.Host, Member: true}) {
 		return 0, refuseAttach(v, "", c.Host+" is not an active cluster member", "run clusteradm status")
 	}
 	if v.State != Ready {
@@ -142,18 +142,18 @@ func (m *Machine) attachEffect(c *DiskAttach, v *Volume) (AttachEffect, error) {
 		return 0, refuseAttach(v, fsm.ReasonAttached,
 			"the disk is attached to a different host that is also named "+c.Host, "run clusteradm disk list")
 	case h.Process != c.Process && (h.Process == "" || h.Process != c.After):
-		return 0, h.busy(v)
+		return 0, h.busyError(v)
 	case h.ReadOnly != c.ReadOnly:
 		return 0, accessMismatch(v, h)
 	case h.Initiator == c.Initiator && h.Process == c.Process:
-		return m.checkAgain(c, v, h)
+		return m.checkReattach(c, v, h)
 	}
 	return AttachNew, m.checkNewHost(c, v, cmp.Or(v.Disk, &Disk{}))
 }
 
-// checkAgain checks the request of a host that already has the disk. The host keeps the volume even
-// if its token could not attach it now, because an operator or an earlier release granted it.
-func (m *Machine) checkAgain(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffect, error) {
+// checkReattach checks the request of a host that already has the disk. The host keeps the volume
+// even if its token could not attach it now, because an operator or an earlier release granted it.
+func (m *Machine) checkReattach(c *DiskAttach, v *Volume, h *DiskHost) (AttachEffect, error) {
 	d, shared := v.Disk, c.Shared || c.GFS2
 	switch {
 	case c.InUse && c.Grant != 0 && (!d.Shared || h.Grant != 0) && !d.continues(h, c.Grant):
@@ -185,7 +185,7 @@ func (m *Machine) checkNewHost(c *DiskAttach, v *Volume, d *Disk) error {
 			"a service or another target uses the volume, so a token cannot attach it", next)
 	}
 	shared := c.Shared || c.GFS2 || d.GFS2
-	others := slices.DeleteFunc(slices.Clone(d.Hosts), func(h DiskHost) bool { return h.Name == c.Host || m.isOut(&h) })
+	others := slices.DeleteFunc(slices.Clone(d.Hosts), func(h DiskHost) bool { return h.Name == c.Host || m.isFenced(&h) })
 	if len(others) > 0 {
 		if err := m.checkOthers(c, v, others, shared); err != nil {
 			return err
@@ -236,7 +236,7 @@ func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, share
 	case !d.Shared && !joins:
 		next := "run clusteradm disk list, on a node"
 		if m.VisibleHost(c.By, holder) {
-			next = holder.giveBack(v)
+			next = holder.detachHint(v)
 		}
 		return refuseAttach(v, fsm.ReasonAttached,
 			m.nameFor(c.By, holder)+
@@ -259,7 +259,7 @@ func (m *Machine) checkOthers(c *DiskAttach, v *Volume, others []DiskHost, share
 func (m *Machine) checkAccount(c *DiskAttach, v *Volume) error {
 	d := cmp.Or(v.Disk, &Disk{})
 	h := d.Host(c.Host)
-	taken := m.s.Accounts[c.Account] != nil && h == nil && !m.ofDisk(d, c.Account)
+	taken := m.s.Accounts[c.Account] != nil && h == nil && !m.isDiskAccount(d, c.Account)
 	if c.By.version() > 1 && h != nil {
 		// Sessions are closed only if their account name disappears, so a new secret needs a new
 		// name.
@@ -305,9 +305,9 @@ func limitMismatch(v *Volume) error {
 		"repeat the request with that value")
 }
 
-// busy returns the error for a request from a host on which the kernel or another process already
-// has the disk.
-func (h *DiskHost) busy(v *Volume) error {
+// busyError returns the error for a request from a host on which the kernel or another process
+// already has the disk.
+func (h *DiskHost) busyError(v *Volume) error {
 	why := h.Name + " has attached the disk as a kernel block device"
 	if h.Process != "" {
 		why = "a process on " + h.Name + " is using the disk (clusteradm disk serve)"
@@ -346,7 +346,7 @@ func (m *Machine) diskAttach(index uint64, c *DiskAttach) (any, error) {
 		}
 	}
 	if effect == AttachNew {
-		m.diskGive(index, c, d)
+		m.grantDisk(index, c, d)
 	} else {
 		m.diskUpdate(index, c, d)
 	}
@@ -369,17 +369,17 @@ func (m *Machine) diskUpdate(index uint64, c *DiskAttach, d *Disk) {
 		delete(m.s.Accounts, h.Account)
 		h.Account, h.Token, h.SecretReplaced = c.Account, c.By.Key, true
 		m.putDiskAccount(index, c)
-		m.letIn(m.s.renewTarget(m.s.Targets[d.Target]), d)
+		m.admitOnlyDiskHosts(m.s.renewTarget(m.s.Targets[d.Target]), d)
 	}
 }
 
-// diskGive adds a host to d and sets up the account, target and access list that the host needs to
+// grantDisk adds a host to d and sets up the account, target and access list that the host needs to
 // log in.
-func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
+func (m *Machine) grantDisk(index uint64, c *DiskAttach, d *Disk) {
 	h := DiskHost{Name: c.Host, Member: c.Member, Initiator: c.Initiator, Account: c.Account, Since: index,
 		Process: c.Process, ReadOnly: c.ReadOnly, Approved: c.By.Kind == ByOperator}
 	for _, old := range slices.Clone(d.Hosts) {
-		if old.Name == c.Host || m.isOut(&old) {
+		if old.Name == c.Host || m.isFenced(&old) {
 			m.dropDiskHost(d, old.Name)
 		}
 	}
@@ -421,7 +421,7 @@ func (m *Machine) diskGive(index uint64, c *DiskAttach, d *Disk) {
 	} else {
 		t = m.s.renewTarget(t)
 	}
-	m.letIn(t, d)
+	m.admitOnlyDiskHosts(t, d)
 }
 
 func (m *Machine) putDiskAccount(index uint64, c *DiskAttach) {

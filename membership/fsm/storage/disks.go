@@ -152,19 +152,20 @@ func diskKinds() []fsm.Kind {
 	}
 }
 
-// out is an optional interface of the membership state machine that reports which nodes can no
-// longer write.
-type out interface{ IsOut(node string) bool }
+// fencedNodes is an optional interface of the membership state machine that reports which nodes can
+// no longer write.
+type fencedNodes interface{ IsOut(node string) bool }
 
-// isOut reports whether h is a node that cannot write, because it is fenced or is no longer a
+// isFenced reports whether h is a node that cannot write, because it is fenced or is no longer a
 // member.
-func (m *Machine) isOut(h *DiskHost) bool {
-	o, ok := m.members.(out)
+func (m *Machine) isFenced(h *DiskHost) bool {
+	o, ok := m.members.(fencedNodes)
 	return ok && h.Member && o.IsOut(h.Name)
 }
 
-// letIn replaces the access list and accounts of t, so that only the hosts of d may log in.
-func (m *Machine) letIn(t *Target, d *Disk) {
+// admitOnlyDiskHosts replaces the access list and accounts of t, so that only the hosts of d may
+// log in.
+func (m *Machine) admitOnlyDiskHosts(t *Target, d *Disk) {
 	t.ACL, t.Auth = ACL{Accounts: map[string]string{}}, Auth{}
 	for _, h := range d.Hosts {
 		t.ACL.Initiators = append(t.ACL.Initiators, h.Initiator)
@@ -175,18 +176,18 @@ func (m *Machine) letIn(t *Target, d *Disk) {
 	t.Generation = m.next()
 }
 
-// ofDisk reports whether an account belongs to one of the hosts of d.
-func (m *Machine) ofDisk(d *Disk, account string) bool {
+// isDiskAccount reports whether an account belongs to one of the hosts of d.
+func (m *Machine) isDiskAccount(d *Disk, account string) bool {
 	return slices.ContainsFunc(d.Hosts, func(h DiskHost) bool { return h.Account == account })
 }
 
-// diskTake revokes a host's access to d. For a shared disk, it records which host may resume with
+// revokeDisk revokes a host's access to d. For a shared disk, it records which host may resume with
 // cached data (SAFETY §4.8). Only the last host to leave has missed no write. The kernel of a
 // fenced node loses its access before it is removed from the record, so it does not count as the
 // last host.
-func (m *Machine) diskTake(d *Disk, host string) {
+func (m *Machine) revokeDisk(d *Disk, host string) {
 	if h := d.Host(host); h != nil && d.Shared {
-		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isOut(h)) && !m.exportedElsewhere(d) {
+		if d.Last = ""; len(d.Hosts) == 1 && (h.Process != "" || !m.isFenced(h)) && !m.exportedElsewhere(d) {
 			d.Last, d.Grant = host, d.GrantOf(h)
 		}
 	}
@@ -212,7 +213,7 @@ func (m *Machine) forgetLastHost(index uint64, v *Volume) {
 }
 
 // dropDiskHost removes a host from d, and with the last host everything that was created for the
-// disk. Commands of cluster format 2 use it instead of diskTake, because their rules are frozen.
+// disk. Commands of cluster format 2 use it instead of revokeDisk, because their rules are frozen.
 func (m *Machine) dropDiskHost(d *Disk, host string) {
 	i := slices.IndexFunc(d.Hosts, func(h DiskHost) bool { return h.Name == host })
 	if i < 0 {
@@ -225,12 +226,12 @@ func (m *Machine) dropDiskHost(d *Disk, host string) {
 	if d.Hosts = slices.Delete(d.Hosts, i, i+1); len(d.Hosts) > 0 {
 		if !d.Shared { // the disk was joined, and now belongs to the remaining host
 			d.Last, d.Grant = d.Hosts[0].Name, d.Hosts[0].Grant
-			if m.isOut(&d.Hosts[0]) { // the node has missed the writes since it was fenced
+			if m.isFenced(&d.Hosts[0]) { // the node has missed the writes since it was fenced
 				d.Last = ""
 			}
 		}
 		if t := m.s.Targets[d.Target]; t != nil {
-			m.letIn(m.s.renewTarget(t), d)
+			m.admitOnlyDiskHosts(m.s.renewTarget(t), d)
 		}
 		return
 	}
@@ -266,7 +267,7 @@ func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
 	v := m.s.renewVolume(m.s.Volumes[c.Volume])
 	d := v.Disk.clone()
 	if c.By.version() > 1 {
-		m.diskTake(d, c.Host)
+		m.revokeDisk(d, c.Host)
 	} else {
 		m.dropDiskHost(d, c.Host)
 	}
@@ -274,21 +275,21 @@ func (m *Machine) diskDetach(index uint64, c *DiskDetach) (any, error) {
 	return v.Clone(), nil
 }
 
-// takeDisks detaches all disks from a removed node. Another node may reuse the name, and the old
-// node's credentials must not give access then.
-func (m *Machine) takeDisks(index uint64, node string) {
-	m.takeDisksIf(index, node, func(*Disk, *DiskHost) bool { return true })
+// detachAllDisks detaches all disks from a removed node. Another node may reuse the name, and the
+// old node's credentials must not give access then.
+func (m *Machine) detachAllDisks(index uint64, node string) {
+	m.detachDisksIf(index, node, func(*Disk, *DiskHost) bool { return true })
 }
 
-// takeShared detaches the multi-host disks that processes on a fenced node have. The other hosts
-// recover the state that the node left, and a process's pending writes must not overwrite the
+// detachSharedDisks detaches the multi-host disks that processes on a fenced node have. The other
+// hosts recover the state that the node left, and a process's pending writes must not overwrite the
 // result when the node returns. Disks that the node's kernel has are kept, because the cluster can
 // determine when a kernel may safely return.
-func (m *Machine) takeShared(index uint64, node string) {
-	m.takeDisksIf(index, node, func(d *Disk, h *DiskHost) bool { return d.MultiHost() && h.Process != "" })
+func (m *Machine) detachSharedDisks(index uint64, node string) {
+	m.detachDisksIf(index, node, func(d *Disk, h *DiskHost) bool { return d.MultiHost() && h.Process != "" })
 }
 
-func (m *Machine) takeDisksIf(index uint64, node string, which func(*Disk, *DiskHost) bool) {
+func (m *Machine) detachDisksIf(index uint64, node string, which func(*Disk, *DiskHost) bool) {
 	for _, v := range m.s.ListVolumes() {
 		if h := v.Disk.Host(node); h == nil || !h.Member || !which(v.Disk, h) {
 			continue
@@ -296,7 +297,7 @@ func (m *Machine) takeDisksIf(index uint64, node string, which func(*Disk, *Disk
 		rec := m.s.renewVolume(m.s.Volumes[v.Config.UUID])
 		d := v.Disk.clone()
 		if d.Host(node).Grant != 0 { // only records since FormatWithTenants have a grant
-			m.diskTake(d, node)
+			m.revokeDisk(d, node)
 		} else {
 			m.dropDiskHost(d, node)
 		}
@@ -315,9 +316,9 @@ func (m *Machine) disksOf(node string) (out []string) {
 	return out
 }
 
-// ownDisk returns an error if op would manually modify the dedicated target of a disk. The
-// operations "change target" and "change lun" are allowed.
-func (m *Machine) ownDisk(op string, t *Target) error {
+// checkNotDiskTarget returns an error if op would manually modify the dedicated target of a disk.
+// The operations "change target" and "change lun" are allowed.
+func (m *Machine) checkNotDiskTarget(op string, t *Target) error {
 	v := m.s.Volumes[t.Disk]
 	if t.Disk == "" || v == nil || op == opChangeTarget || op == opChangeLUN {
 		return nil
@@ -329,16 +330,16 @@ func (m *Machine) ownDisk(op string, t *Target) error {
 	return &fsm.Error{Kind: fsm.KindRefused, Op: op, Object: t.IQN, Why: why, Next: next}
 }
 
-// held returns the error for an operation that would export an attached volume to other initiators
-// or take it away from its host.
-func (v *Volume) held(op string) error {
+// checkNotAttached returns the error for an operation that would export an attached volume to other
+// initiators or take it away from its host.
+func (v *Volume) checkNotAttached(op string) error {
 	h := &v.Disk.Hosts[0]
 	return &fsm.Error{Kind: fsm.KindRefused, Reason: fsm.ReasonAttached, Op: op, Object: v.Name,
-		Why: "the volume is attached as a disk to " + h.Name, Next: h.giveBack(v)}
+		Why: "the volume is attached as a disk to " + h.Name, Next: h.detachHint(v)}
 }
 
-// giveBack returns a hint with the command that detaches the volume from the host.
-func (h *DiskHost) giveBack(v *Volume) string {
+// detachHint returns a hint with the command that detaches the volume from the host.
+func (h *DiskHost) detachHint(v *Volume) string {
 	if h.Member {
 		return "run clusteradm disk detach " + v.Name + ", on " + h.Name
 	}

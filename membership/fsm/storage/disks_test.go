@@ -161,7 +161,7 @@ func TestSharedDisks(t *testing.T) {
 }
 
 // A volume that another target exports cannot be attached exclusively.
-func TestALUNForOthersIsNoDisk(t *testing.T) {
+func TestExportedVolumeCannotBeAttached(t *testing.T) {
 	t.Parallel()
 	l, _ := diskLab(t)
 	l.must(TargetCreate{Request: "t", IQN: "iqn.2026-11.x:open", ACL: ACL{Open: true}})

@@ -265,7 +265,7 @@ func (c *HostChange) apply(m *Machine, index uint64) (any, error) {
 		h.Key, h.RevokedKey = "", h.Key
 		for _, v := range m.s.DisksOfHost(c.Name) {
 			d := v.Disk.clone()
-			m.diskTake(d, c.Name)
+			m.revokeDisk(d, c.Name)
 			v = m.s.renewVolume(v)
 			v.Disk, v.Changed = d, index
 		}

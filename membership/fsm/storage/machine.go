@@ -270,7 +270,7 @@ func (m *Machine) volume(op, uuid string) (*Volume, error) {
 // target is like volume, but for a target.
 func (m *Machine) target(op, iqn string) (*Target, error) {
 	if t := m.s.Targets[iqn]; t != nil {
-		if err := m.ownDisk(op, t); err != nil {
+		if err := m.checkNotDiskTarget(op, t); err != nil {
 			return nil, err
 		}
 		return m.s.renewTarget(t), nil
@@ -340,14 +340,14 @@ func (m *Machine) put(index uint64, request string, n *NewVolume) *Volume {
 		v.changeTo(index, fmt.Sprintf("absent@%d", index), c)
 	}
 	m.s.Volumes[v.Config.UUID] = v
-	m.overwritten(index, n)
+	m.purgeOverwritten(index, n)
 	return v
 }
 
-// made returns the volume that request created, or nil. A request ID creates at most one volume,
-// and reusing the ID for another volume is refused. Otherwise the result of the search would depend
-// on map iteration order.
-func (m *Machine) made(op, request, name string) (*Volume, error) {
+// volumeOfRequest returns the volume that request created, or nil. A request ID creates at most one
+// volume, and reusing the ID for another volume is refused. Otherwise the result of the search
+// would depend on map iteration order.
+func (m *Machine) volumeOfRequest(op, request, name string) (*Volume, error) {
 	for _, v := range m.s.Volumes {
 		if v.Request != request {
 			continue
@@ -362,7 +362,7 @@ func (m *Machine) made(op, request, name string) (*Volume, error) {
 }
 
 func (m *Machine) volumeCreate(index uint64, c *VolumeCreate) (any, error) {
-	v, err := m.made("create volume", c.Request, c.Volume.Name)
+	v, err := m.volumeOfRequest("create volume", c.Request, c.Volume.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -452,7 +452,7 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 		return nil, err
 	}
 	if v.Disk != nil && len(v.Disk.Hosts) > 0 {
-		return nil, v.held(op)
+		return nil, v.checkNotAttached(op)
 	}
 	if luns := m.s.LUNsOf(c.UUID); len(luns) > 0 {
 		return nil, &fsm.Error{
@@ -461,7 +461,7 @@ func (m *Machine) volumeRemove(index uint64, c *VolumeRemove) (any, error) {
 			Next: fmt.Sprintf("run clusteradm lun delete %s %d", luns[0].Target, luns[0].Number),
 		}
 	}
-	if v.marked(c); v.State != Removing {
+	if v.setRetention(c); v.State != Removing {
 		v.State, v.Changed = Removing, index
 	}
 	return v.Clone(), nil
@@ -489,7 +489,7 @@ func (m *Machine) volumeRemoved(index uint64, c *VolumeRemoved) (any, error) {
 	delete(m.s.Volumes, c.UUID)
 	m.reserved.VolumeGone(c.UUID)
 	if v.Kept != nil {
-		m.keep(index, v)
+		m.retainDeleted(index, v)
 	} else {
 		m.s.Gone[c.UUID] = g
 	}
@@ -571,7 +571,7 @@ func (t *Target) number(op string, want int) (int, error) {
 	return want, nil
 }
 
-func (t *Target) made(request string) *LUN {
+func (t *Target) lunOfRequest(request string) *LUN {
 	for _, l := range t.LUNs {
 		if l.Request == request {
 			return l
@@ -593,7 +593,7 @@ func (m *Machine) lunCreate(index uint64, c *LunCreate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if l := t.made(c.Request); l != nil {
+	if l := t.lunOfRequest(c.Request); l != nil {
 		return *l, nil
 	}
 	v, err := m.volume(op, c.Volume)
@@ -604,7 +604,7 @@ func (m *Machine) lunCreate(index uint64, c *LunCreate) (any, error) {
 		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name, Why: "the volume is being removed"}
 	}
 	if v.Disk.Exclusive() {
-		return nil, v.held(op)
+		return nil, v.checkNotAttached(op)
 	}
 	n, err := t.number(op, c.Number)
 	if err != nil {
@@ -640,11 +640,11 @@ func (m *Machine) lunCreateVolume(index uint64, c *LunCreateVolume) (any, error)
 	if err != nil {
 		return nil, err
 	}
-	old, err := m.made(op, c.Request, c.Volume.Name)
+	old, err := m.volumeOfRequest(op, c.Request, c.Volume.Name)
 	if err != nil {
 		return nil, err
 	}
-	l := t.made(c.Request)
+	l := t.lunOfRequest(c.Request)
 	switch {
 	case l != nil && old != nil && l.Volume == old.Config.UUID:
 		return Mapped{Volume: old.Clone(), LUN: *l}, nil

@@ -11,7 +11,7 @@ import (
 
 // A volume on shared disks moves to another node only when the previous primary can no longer write
 // (SAFETY §1.3). Either its storage worker is dead, or it has handed the volume over itself.
-func TestWhoMayServeASharedVolume(t *testing.T) {
+func TestSharedVolumeMoveRules(t *testing.T) {
 	t.Parallel()
 	lost := WorkerSet{Node: "n1", Incarnation: 1, Control: 1, Seq: 2}
 	silent := WorkerSet{Node: "n1", Incarnation: 1, Control: 1, Seq: 2, Worker: "w1b"}
@@ -76,7 +76,7 @@ func TestWhoMayServeASharedVolume(t *testing.T) {
 }
 
 // A shared logical volume backs only one volume, whichever node the request names.
-func TestASharedVolumeIsThereOnce(t *testing.T) {
+func TestSharedVolumeIsUnique(t *testing.T) {
 	t.Parallel()
 	s := &State{Volumes: map[string]*Volume{"a": {Name: "a"}, "b": {Name: "b", LV: "lv-1"}}}
 	if v := s.VolumeOfLV("lv-1"); v == nil || v.Name != "b" || s.VolumeOfLV("") != nil || s.VolumeOfLV("lv-2") != nil {
@@ -86,7 +86,7 @@ func TestASharedVolumeIsThereOnce(t *testing.T) {
 
 // The primary of a deleted volume on shared disks has closed it and may have left the cluster
 // since. Another node then serves the volume when it is undeleted.
-func TestASharedVolumeIsTakenBackByAnotherNode(t *testing.T) {
+func TestSharedVolumeIsUndeletedOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	v := l.vol()

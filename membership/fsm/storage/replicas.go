@@ -201,15 +201,15 @@ func (m *Machine) LastChange() (index uint64) {
 // expected.
 func (v *Volume) Made(node string) bool { return slices.Contains(v.Copies, node) }
 
-// goal returns the size of the volume, or the requested size if a resize is pending.
-func (v *Volume) goal() int64 { return max(v.Config.Size, v.Config.Want) }
+// requestedSize returns the size of the volume, or the requested size if a resize is pending.
+func (v *Volume) requestedSize() int64 { return max(v.Config.Size, v.Config.Want) }
 
 // changeTo installs c as the volume's configuration, with the next epoch.
 func (v *Volume) changeTo(index uint64, request string, c replica.Config) {
 	c.Epoch = v.Config.Epoch + 1
 	old := v.Config
 	v.Config, v.Changed, v.LastCAS = c.Clone(), index, request
-	v.keepAges(&old)
+	v.pruneAges(&old)
 }
 
 // checkCAS returns the reason why the member by may not change the configuration of v to n, or ""
@@ -356,7 +356,7 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	n := v.Config.Clone()
 	n.ISR = slices.DeleteFunc(n.ISR, func(s string) bool { return s == c.Node })
 	n.Others = slices.DeleteFunc(n.Others, func(o replica.Other) bool { return o.Node == c.Node })
-	m.copyGone(v, c.Node)
+	m.replicaRemoved(v, c.Node)
 	v.without(index, c.Request, c.Node, n)
 	return v.Clone(), nil
 }
@@ -467,11 +467,11 @@ func (m *Machine) newest(node string, n *Worker) *Worker {
 func (m *Machine) NodeChanged(index uint64, e fsm.NodeEvent) {
 	defer m.changed()
 	if e.What == fsm.NodeRemoved {
-		m.leftBy(index, e.Node)
-		m.takeDisks(index, e.Node)
+		m.dropNodeFromDeleted(index, e.Node)
+		m.detachAllDisks(index, e.Node)
 	}
 	if e.What == fsm.NodeFenced {
-		m.takeShared(index, e.Node)
+		m.detachSharedDisks(index, e.Node)
 	}
 	if e.What == fsm.NodeFenced && e.Dead {
 		m.newest(e.Node, &Worker{Node: e.Incarnation, Control: ^uint64(0)})

@@ -125,8 +125,8 @@ func stale(node string, since uint64) replica.Other {
 	return replica.Other{Node: node, State: "stale", Since: since}
 }
 
-// TestWhoMayChangeTheRecord checks each rule for a compare-and-set by a member (SAFETY §1).
-func TestWhoMayChangeTheRecord(t *testing.T) {
+// TestVolumeCASRules checks each rule for a compare-and-set by a member (SAFETY §1).
+func TestVolumeCASRules(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
@@ -186,9 +186,9 @@ func TestWhoMayChangeTheRecord(t *testing.T) {
 	}
 }
 
-// TestNewCopy checks that an added member can join the in-sync set only after it has created its
+// TestNewReplica checks that an added member can join the in-sync set only after it has created its
 // replica, and that the replica stays marked as new until it is in sync.
-func TestNewCopy(t *testing.T) {
+func TestNewReplica(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	add := ReplicaAdd{Request: "a", UUID: volID, Node: "n4", Replaces: "n2"}

@@ -6,10 +6,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// laterResize is the first cluster format in which a pending resize can be replaced by a smaller
-// one, and in which a volume on a user-specified backing store can grow. Older versions refuse
-// both, and every node must apply a Raft log entry in the same way.
-const laterResize = 2
+// formatWithResizeChanges is the first cluster format in which a pending resize can be replaced by
+// a smaller one, and in which a volume on a user-specified backing store can grow. Older versions
+// refuse both, and every node must apply a Raft log entry in the same way.
+const formatWithResizeChanges = 2
 
 func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 	const op = "resize volume"
@@ -22,7 +22,7 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 	}
 	const upgrade = "upgrade clusterd on every node, then run clusteradm upgrade run"
 	in, ok := m.members.(formats)
-	later := ok && in.Format() >= laterResize
+	later := ok && in.Format() >= formatWithResizeChanges
 	switch {
 	case v.State != Ready:
 		return nil, refuse(fsm.KindConflict, "the volume is "+string(v.State), "")
@@ -33,14 +33,14 @@ func (m *Machine) volumeResize(index uint64, c *VolumeResize) (any, error) {
 		return nil, refuse(fsm.KindRefused, "the volume's size is determined by its backing store, "+v.Store, upgrade)
 	case c.Size < v.Config.Size:
 		return nil, refuse(fsm.KindRefused, fmt.Sprintf("the volume has %d bytes and cannot be shrunk", v.Config.Size), "")
-	case c.Size < v.goal() && !later:
+	case c.Size < v.requestedSize() && !later:
 		return nil, refuse(fsm.KindRefused,
-			fmt.Sprintf("the volume is already growing to %d bytes and cannot be shrunk", v.goal()), upgrade)
-	case c.Size == v.goal():
+			fmt.Sprintf("the volume is already growing to %d bytes and cannot be shrunk", v.requestedSize()), upgrade)
+	case c.Size == v.requestedSize():
 		return v.Clone(), nil
 	}
 
-	if more := c.Size - v.goal(); more > 0 {
+	if more := c.Size - v.requestedSize(); more > 0 {
 		if err := m.checkQuota(op, v.Name, v.Owner, more, false); err != nil {
 			return nil, err
 		}

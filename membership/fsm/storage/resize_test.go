@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 )
 
-// TestResizeIsTakenBack checks that a size that is not yet committed is only a request, and that
+// TestResizeCanBeWithdrawn checks that a size that is not yet committed is only a request, and that
 // the last request wins. Older versions accept neither a smaller request nor the growth of a
 // user-specified backing store, so no node accepts them while older versions may be members.
-func TestResizeIsTakenBack(t *testing.T) {
+func TestResizeCanBeWithdrawn(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
 		name   string
@@ -57,9 +57,9 @@ func TestResizeWithoutAFormat(t *testing.T) {
 	}
 }
 
-// TestResizeBetweenWishAndCommit checks that a primary that has grown its backing store cannot
+// TestResizeBetweenRequestAndCommit checks that a primary that has grown its backing store cannot
 // commit that size if the request has been withdrawn since.
-func TestResizeBetweenWishAndCommit(t *testing.T) {
+func TestResizeBetweenRequestAndCommit(t *testing.T) {
 	l := newLab(t)
 	l.members = members{2}
 	if err := l.do(VolumeResize{UUID: volID, Size: 160 << 20}); err != nil {

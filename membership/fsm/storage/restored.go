@@ -107,7 +107,7 @@ func (m *Machine) DetachHosts(index uint64) {
 		d := v.Disk.clone()
 		for _, h := range v.Disk.Hosts {
 			if !h.Member {
-				m.diskTake(d, h.Name)
+				m.revokeDisk(d, h.Name)
 				d.Last, d.Grant = "", 0 // a host that still has it mounted must not continue
 			}
 		}

@@ -1,11 +1,11 @@
 package storage
 
-// copyGone updates Volume.Short when the replica on node is removed. If the node was lost, the
-// volume should get a new replica when a node can hold one, and the status reports that. An
+// replicaRemoved updates Volume.Short when the replica on node is removed. If the node was lost,
+// the volume should get a new replica when a node can hold one, and the status reports that. An
 // operator who removes the replica of an active node wants fewer replicas. Older versions do not
-// know Short, so it is tracked only from cluster format 2. Call copyGone before the node is removed
-// from Replacing.
-func (m *Machine) copyGone(v *Volume, node string) {
+// know Short, so it is tracked only from cluster format 2. Call replicaRemoved before the node is
+// removed from Replacing.
+func (m *Machine) replicaRemoved(v *Volume, node string) {
 	in, ok := m.members.(formats)
 	if !ok || in.Format() < 2 {
 		return

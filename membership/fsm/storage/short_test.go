@@ -2,9 +2,9 @@ package storage
 
 import "testing"
 
-// TestCopiesThatWentWithTheirNodes checks that a volume should return to the number of replicas
+// TestReplicasLostWithTheirNodes checks that a volume should return to the number of replicas
 // that it had before a node was lost, unless an operator wants fewer.
-func TestCopiesThatWentWithTheirNodes(t *testing.T) {
+func TestReplicasLostWithTheirNodes(t *testing.T) {
 	t.Parallel()
 	gone := ReplicaRemove{Request: "gone", UUID: volID, Node: "n9"} // no longer a member
 	again := ReplicaAdd{Request: "again", UUID: volID, Node: "n4"}

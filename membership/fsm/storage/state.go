@@ -63,7 +63,7 @@ type Volume struct {
 	// Ages holds the last reported data generation of each in-sync replica (see VolumeAges).
 	Ages map[string]uint64 `json:"ages,omitempty"`
 	// Short is the number of replicas that were lost with their nodes and have not been replaced
-	// (see copyGone).
+	// (see replicaRemoved).
 	Short int `json:"short,omitempty"`
 	// Kept specifies how long the volume is retained. It is set during and after the deletion, and
 	// is nil if the volume is not retained.
