@@ -226,7 +226,7 @@ func moveDeadline(t *testing.T, first, then time.Duration) bool {
 }
 
 // At most GOMAXPROCS/2 connections can be settled, and closing one frees its place.
-func TestRoom(t *testing.T) {
+func TestWriteWaitsForBufferSpace(t *testing.T) {
 	n := runtime.GOMAXPROCS(0) / 2
 	var all []*Conn
 	for range n {

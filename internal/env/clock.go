@@ -132,7 +132,7 @@ func (m *Manual) Sleep(ctx context.Context, d time.Duration) error {
 // BootID returns the kernel's random ID of the current boot. It distinguishes a rebooted machine
 // from a restarted daemon (SAFETY §3).
 func BootID() (string, error) {
-	if id := played(); id != "" {
+	if id := bootIDOverride(); id != "" {
 		return id, nil
 	}
 	return bootID("/proc/sys/kernel/random/boot_id")

@@ -117,7 +117,7 @@ func runHalves(seed uint64) string {
 
 // In whatever order the partitions of a split brain detect each other, neither continues
 // automatically, and all nodes follow the partition that an operator chooses.
-func TestHalves(t *testing.T) {
+func TestSplitBrain(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {
 		for seed := range uint64(100) {
@@ -133,7 +133,7 @@ func TestHalves(t *testing.T) {
 			t.Fatalf("seed %d: %s", seed, v)
 		}
 	}
-	out, err := testproc.Mutated(t)(string(mutation.HalvesStop), "^TestHalves$")
+	out, err := testproc.Mutated(t)(string(mutation.HalvesStop), "^TestSplitBrain$")
 	if err != nil || !strings.Contains(string(out), "both halves of") {
 		t.Fatalf("%s is off and nobody notices: %v\n%s", mutation.HalvesStop, err, out)
 	}
