@@ -268,7 +268,7 @@ func (c *cutState) why() string {
 	for i, n := range nodes {
 		nodes[i] = n + " (" + strings.Join(by[n], ", ") + ")"
 	}
-	return "these nodes to revoke its access to their volumes: " + strings.Join(nodes, "; ")
+	return "acknowledgment of target-level fencing from " + strings.Join(nodes, "; ")
 }
 
 func (c *cutState) text() string {

@@ -80,7 +80,7 @@ func TestTargetAcksCloseTheFence(t *testing.T) {
 	}
 	w.in.Open.Cuts = map[string]string{"u1": "n1"}
 	w.pass(time.Second)
-	if a := d.Next(&w.in); a.Start != nil || a.Close != nil || !strings.HasSuffix(a.Why, "volumes: n3 (v2)") {
+	if a := d.Next(&w.in); a.Start != nil || a.Close != nil || !strings.HasSuffix(a.Why, "from n3 (v2)") {
 		t.Fatalf("%+v", a)
 	}
 	w.in.Open.Cuts["u2"] = "n3"

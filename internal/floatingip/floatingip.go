@@ -1,6 +1,6 @@
-// Package floatingip manages floating IP addresses. It checks whether another machine has an address,
-// adds the address to the interface on its network, announces it to the neighbors, and removes it.
-// It needs CAP_NET_ADMIN and CAP_NET_RAW.
+// Package floatingip manages floating IP addresses. It checks whether another machine has an
+// address, adds the address to the interface on its network, announces it to the neighbors, and
+// removes it. It needs CAP_NET_ADMIN and CAP_NET_RAW.
 //
 // The caller decides which machine should have an address.
 package floatingip
