@@ -9,7 +9,7 @@ import (
 
 // Every rule must be listed in docs/design/safety.md, with the failure that it prevents.
 func TestRulesAreDocumented(t *testing.T) {
-	src, err := os.ReadFile("fault.go")
+	src, err := os.ReadFile("rules.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,11 +70,11 @@ func TestRulesAreSwitchedOff(t *testing.T) {
 		"test/sim/service/service_test.go", "dlm/core/mutation_test.go", "dlm/mutation_test.go",
 	} {
 		list := regexp.MustCompile(`(?s)\nvar mutations = .*?\n}\n`).FindString(read("../../" + sim))
-		for _, r := range regexp.MustCompile(`fault\.(\w+)`).FindAllStringSubmatch(list, -1) {
+		for _, r := range regexp.MustCompile(`mutation\.(\w+)`).FindAllStringSubmatch(list, -1) {
 			off[r[1]] = true
 		}
 	}
-	rules := regexp.MustCompile(`(\w+) +Rule = "`).FindAllStringSubmatch(read("fault.go"), -1)
+	rules := regexp.MustCompile(`(\w+) +Rule = "`).FindAllStringSubmatch(read("rules.go"), -1)
 	if len(rules) < 20 {
 		t.Fatalf("only %d rules found", len(rules))
 	}
@@ -85,7 +85,7 @@ func TestRulesAreSwitchedOff(t *testing.T) {
 		case off[r[1]]:
 		case file == "":
 			t.Errorf("no simulation switches %s off: it needs a row in mutations (test/sim)", r[1])
-		case !strings.Contains(read(file), "fault."+r[1]):
+		case !strings.Contains(read(file), "mutation."+r[1]):
 			t.Errorf("%s does not switch %s off", file, r[1])
 		}
 	}
