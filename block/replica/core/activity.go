@@ -142,15 +142,15 @@ func (a *activity) release(off, end int64) {
 // park delays a write on the primary if the log has no space for its extents, and reports whether
 // it did so.
 func (m *Member) park(t *task) bool {
-	a := &m.act
-	if a.loose() < m.o.MaxExtents || m.broken != "" || mutation.Off(mutation.ReplicaBoundsLog) {
+	a := &m.writes.log
+	if a.loose() < m.opts.MaxExtents || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
 		return false // a failed store evicts nothing, so waiting is pointless
 	}
 	first, last := extents(t.off, t.end)
 	for id := first; id <= last; id++ {
 		if e := a.at[id]; e == nil || e.closing {
 			a.parked = append(a.parked, t)
-			m.ctl = true
+			m.needControl = true
 			return true
 		}
 	}
@@ -159,18 +159,18 @@ func (m *Member) park(t *task) bool {
 
 // unpark retries the parked writes in their original order.
 func (m *Member) unpark() {
-	m.ripe = append(m.ripe, m.act.parked...)
-	clear(m.act.parked)
-	m.act.parked = m.act.parked[:0]
+	m.tasks.runnable = append(m.tasks.runnable, m.writes.log.parked...)
+	clear(m.writes.log.parked)
+	m.writes.log.parked = m.writes.log.parked[:0]
 }
 
 // enter makes new extents durable, using one Persist for all extents of an event.
 func (m *Member) enter() {
-	a := &m.act
+	a := &m.writes.log
 	if len(a.adding) == 0 {
 		return
 	}
-	if a.loose() > 2*m.o.MaxExtents {
+	if a.loose() > 2*m.opts.MaxExtents {
 		// This replica evicts extents more slowly than the primary, which throttles its writes at a
 		// lower threshold. The primary's timeout limits this wait.
 		if m.leave(); a.leaving {
@@ -181,7 +181,7 @@ func (m *Member) enter() {
 	a.adding = nil
 	m.persist(&Persist{Add: ids, Sync: true}, func(r Result) {
 		if r.Err != nil {
-			m.unlogged = r.Err
+			m.health.logErr = r.Err
 			m.fail("its activity log cannot be written", r.Err)
 		}
 		for _, id := range ids {
@@ -199,10 +199,10 @@ func (m *Member) enter() {
 				switch {
 				case t.kind == 0:
 					t.run(m, t) // not a client write (see restore)
-				case m.unlogged == nil:
+				case m.health.logErr == nil:
 					m.store(t)
 				default:
-					m.unstored(t, m.unlogged)
+					m.unstored(t, m.health.logErr)
 				}
 			}
 		}
@@ -213,8 +213,8 @@ func (m *Member) enter() {
 // them in a batch with one flush and one Persist, because nearly every random write to a large
 // volume needs a new extent.
 func (m *Member) leave() {
-	a := &m.act
-	if m.broken != "" {
+	a := &m.writes.log
+	if m.health.failure != "" {
 		m.unpark()
 		return
 	}
@@ -222,12 +222,12 @@ func (m *Member) leave() {
 		return
 	}
 	var old []*extent
-	over := a.loose() - m.o.Extents
+	over := a.loose() - m.opts.Extents
 	if len(a.parked) > 0 {
 		over = max(over, 1)
 	}
 	if over > 0 {
-		over += m.o.Extents / 8
+		over += m.opts.Extents / 8
 	}
 	for e := a.use.prev; e != &a.use && (over > 0 || m.now.Sub(e.last) >= idle); e = e.prev {
 		if e.busy == 0 && e.durable {
@@ -246,7 +246,7 @@ func (m *Member) leave() {
 	a.leaving = true
 	at := a.touches
 	// Allow extra time, because the cache may hold much data and no client requested this flush.
-	slow := m.now.Add(3 * m.o.FlushTimeout)
+	slow := m.now.Add(3 * m.opts.FlushTimeout)
 	m.begin(Action{Kind: Flush}, job{at: slow, then: func(r Result) {
 		a.leaving = false
 		m.unpark()
@@ -257,7 +257,7 @@ func (m *Member) leave() {
 			m.failFlush(r.Err)
 			return
 		}
-		p := &Persist{Commit: m.commit, Sync: true}
+		p := &Persist{Commit: m.writes.commit, Sync: true}
 		for _, e := range old {
 			if e.touched <= at && e.busy == 0 && !e.pinned && a.at[e.id] == e {
 				p.Drop = append(p.Drop, e.id)
@@ -271,7 +271,7 @@ func (m *Member) leave() {
 		// The dirty bits of these extents have not been written yet. After a crash, New treats
 		// every active extent as entirely dirty, which costs some comparing but saves a Persist per
 		// write.
-		for peer, d := range m.maps {
+		for peer, d := range m.resync.dirtyMaps {
 			if rs := d.within(p.Drop); len(rs) > 0 {
 				p.Mark = append(p.Mark, Mark{Peer: peer, Since: d.since, Ranges: rs})
 			}

@@ -108,11 +108,11 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 	a := &m.ages
 	if p.Config != nil {
 		all := p.Config.Members()
-		in := p.Config.InSync(m.o.Node)
+		in := p.Config.InSync(m.opts.Node)
 		if in && !a.in {
 			a.least = max(a.least, lifeAge(p.Config.Epoch))
 		}
-		if o := p.Config.Other(m.o.Node); o != nil && o.State == NewCopy && !mutation.Off(mutation.ReplicaWholeFirst) {
+		if o := p.Config.Other(m.opts.Node); o != nil && o.State == NewCopy && !mutation.Off(mutation.ReplicaWholeFirst) {
 			a.least = max(a.least, lifeAge(o.Since)) // a peer may remember this node's previous replica
 		}
 		a.in = in
@@ -124,12 +124,12 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 			a.kept = a.rev
 		}
 	}
-	if m.blank || len(p.Add) == 0 && a.least < a.next {
+	if m.health.blank || len(p.Add) == 0 && a.least < a.next {
 		return then
 	}
 	a.next = max(a.next, a.least) + 1
 	p.Age, p.Sync = a.next, true
-	a.raised, a.touches = m.now, m.act.touches
+	a.raised, a.touches = m.now, m.writes.log.touches
 	return func(r Result) {
 		if r.Err == nil {
 			a.own = max(a.own, p.Age)
@@ -146,7 +146,7 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 func (m *Member) save() {
 	const lull = time.Second
 	if a := &m.ages; m.now.Sub(a.saved) >= lull {
-		if a.saved = m.now; a.kept != a.rev && m.inst.UUID != "" {
+		if a.saved = m.now; a.kept != a.rev && m.installedConfig.UUID != "" {
 			m.persist(&Persist{Sync: true}, nil)
 		}
 	}
@@ -156,7 +156,7 @@ func (m *Member) save() {
 // already in its activity log.
 func (m *Member) turnOlder() {
 	a := &m.ages
-	if !a.in || m.blank || m.act.touches == a.touches || a.raised != 0 && m.now.Sub(a.raised) < m.o.AgeEvery {
+	if !a.in || m.health.blank || m.writes.log.touches == a.touches || a.raised != 0 && m.now.Sub(a.raised) < m.opts.AgeEvery {
 		return
 	}
 	a.least = max(a.least, a.next)
@@ -166,17 +166,17 @@ func (m *Member) turnOlder() {
 // register requests that the ages of the in-sync replicas be stored in the volume record.
 func (m *Member) register() {
 	a := &m.ages
-	if m.term == nil || m.term.phase != serving || len(m.rec.Members()) == 1 {
+	if m.term == nil || m.term.phase != serving || len(m.record.Members()) == 1 {
 		return
 	}
 
 	// The record drops the age of a replica that leaves the set, so report it as soon as it
 	// returns.
-	maps.DeleteFunc(a.asked, func(node string, _ env.Boot) bool { return !m.rec.InSync(node) })
-	news := Ages{m.rec.Epoch, map[string]uint64{}}
-	for _, n := range m.rec.ISR {
-		age, pause := a.own, m.o.AgeEvery
-		if n != m.o.Node {
+	maps.DeleteFunc(a.asked, func(node string, _ env.Boot) bool { return !m.record.InSync(node) })
+	news := Ages{m.record.Epoch, map[string]uint64{}}
+	for _, n := range m.record.ISR {
+		age, pause := a.own, m.opts.AgeEvery
+		if n != m.opts.Node {
 			age = m.peer(n).age
 		}
 		if lifeOf(age) > lifeOf(a.logged[n]) {
@@ -202,23 +202,23 @@ func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
 	m.ages.logged = ages
 	for n, age := range ages {
 		switch {
-		case n != m.o.Node:
+		case n != m.opts.Node:
 			m.aged(n, age)
-		case age > m.ages.next && m.rec.InSync(n):
+		case age > m.ages.next && m.record.InSync(n):
 			m.revert(age)
 			if m.term != nil {
 				m.stop()
 			}
 		}
 	}
-	m.ctl = true
+	m.needControl = true
 	m.settle()
 }
 
 // Last returns the final metadata update to apply on a clean shutdown, after all others.
 func (m *Member) Last() *Persist {
 	p := &Persist{Age: m.ages.own, Ages: maps.Clone(m.ages.known), Sync: true}
-	if m.lossy != nil {
+	if m.health.flushErr != nil {
 		p.Boot = unflushed // in case failFlush ran too late to persist it
 	}
 	return p
@@ -231,11 +231,11 @@ func (m *Member) news(p *peer) []Range {
 		return nil
 	}
 	p.ages = a.rev
-	if a.toldRev != a.rev || a.toldAt != m.rec.Epoch {
-		a.toldRev, a.toldAt, a.told = a.rev, m.rec.Epoch, nil
-		for _, n := range m.rec.Members() {
+	if a.toldRev != a.rev || a.toldAt != m.record.Epoch {
+		a.toldRev, a.toldAt, a.told = a.rev, m.record.Epoch, nil
+		for _, n := range m.record.Members() {
 			age := a.known[n]
-			if n == m.o.Node {
+			if n == m.opts.Node {
 				age = a.own
 			}
 			a.told = append(a.told, Range{Len: int64(age)})
@@ -253,7 +253,7 @@ func (m *Member) hear(c *Config, told []Range) {
 	for i, n := range c.Members() {
 		switch {
 		case i >= len(told):
-		case n != m.o.Node:
+		case n != m.opts.Node:
 			m.aged(n, uint64(told[i].Len))
 		case uint64(told[i].Len) > m.ages.next && !mutation.Off(mutation.ReplicaAges):
 			m.revert(uint64(told[i].Len))
@@ -263,16 +263,16 @@ func (m *Member) hear(c *Config, told []Range) {
 
 // revert records that this replica was rolled back after it had reached the age from.
 func (m *Member) revert(from uint64) {
-	m.ages.old = !m.blank || m.ages.old
-	m.blank, m.ages.least = true, max(m.ages.least, from)
+	m.ages.old = !m.health.blank || m.ages.old
+	m.health.blank, m.ages.least = true, max(m.ages.least, from)
 }
 
 // chosen marks this replica as valid if an operator has force-promoted it, regardless of its age
 // and its metadata. The new lineage of a forced quorum does not select a replica.
 func (m *Member) chosen(old *Config) {
-	if m.blank && old.UUID != "" && m.rec.Lineage != old.Lineage && m.rec.Primary == m.o.Node && !m.rec.RolledBack() {
-		m.blank, m.ages.old = false, false
-		m.persist(&Persist{Boot: m.o.Boot, Sync: true}, nil)
+	if m.health.blank && old.UUID != "" && m.record.Lineage != old.Lineage && m.record.Primary == m.opts.Node && !m.record.RolledBack() {
+		m.health.blank, m.ages.old = false, false
+		m.persist(&Persist{Boot: m.opts.Boot, Sync: true}, nil)
 	}
 }
 
@@ -306,20 +306,20 @@ func (m *Member) settled(p *peer) {
 func (m *Member) reckon() {
 	for _, p := range m.peers {
 		knows := uint64(p.status.Len)
-		if !p.hello || knows <= m.ages.next || m.blank || mutation.Off(mutation.ReplicaAges) {
+		if !p.hello || knows <= m.ages.next || m.health.blank || mutation.Off(mutation.ReplicaAges) {
 			continue
 		}
 		switch {
-		case m.rec.InSync(p.node) && m.rec.InSync(m.o.Node):
+		case m.record.InSync(p.node) && m.record.InSync(m.opts.Node):
 			m.revert(knows)
 			if m.term != nil {
 				m.stop()
 			}
-		case m.term != nil && m.term.phase == serving && m.maps[p.node] != nil:
-			all := []Range{{0, m.rec.Size}}
-			m.maps[p.node].markAll(all)
+		case m.term != nil && m.term.phase == serving && m.resync.dirtyMaps[p.node] != nil:
+			all := []Range{{0, m.record.Size}}
+			m.resync.dirtyMaps[p.node].markAll(all)
 			m.ages.least = max(m.ages.least, knows)
-			m.persist(&Persist{Mark: []Mark{{Peer: p.node, Since: m.maps[p.node].since, Ranges: all}}, Sync: true}, nil)
+			m.persist(&Persist{Mark: []Mark{{Peer: p.node, Since: m.resync.dirtyMaps[p.node].since, Ranges: all}}, Sync: true}, nil)
 		}
 	}
 }

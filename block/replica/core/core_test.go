@@ -70,7 +70,7 @@ func TestHandoverToOneThatDies(t *testing.T) {
 		p.settle()
 	}
 	alive := map[string]string{"a": "a1", "b": "b1"}
-	wish := a.rec.Clone()
+	wish := a.record.Clone()
 	wish.Epoch, wish.Preferred = wish.Epoch+1, "b"
 	tell(wish, alive)
 	for range 20 {
@@ -78,7 +78,7 @@ func TestHandoverToOneThatDies(t *testing.T) {
 		a.Tick(p.now)
 		b.Tick(p.now)
 		p.settle()
-		tell(b.rec, alive)
+		tell(b.record, alive)
 	}
 	if r := b.State(); r.Role != Serving {
 		t.Fatalf("b is %s: %s", r.Role, r.Why)

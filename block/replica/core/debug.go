@@ -4,7 +4,7 @@ import "fmt"
 
 // Debug returns a dump of the internal state, for simulations.
 func (m *Member) Debug() string {
-	s := fmt.Sprintf("now %d rec %d inst %d promised %d shut %v ask %+v writing %d locks %d doubts %d ring %d bid %d", m.now, m.rec.Epoch, m.inst.Epoch, m.promised, m.shut, m.ask, m.writing, m.locks.n, len(m.doubts), len(m.ring.q)-m.ring.head, m.bidAt)
+	s := fmt.Sprintf("now %d rec %d inst %d promised %d shut %v ask %+v writing %d locks %d doubts %d ring %d bid %d", m.now, m.record.Epoch, m.installedConfig.Epoch, m.promised, m.pendingPromise, m.pendingCAS, m.actions.writing, m.tasks.locks.n, len(m.writes.doubts), len(m.writes.ring.q)-m.writes.ring.head, m.promotion.notBefore)
 	if tm := m.term; tm != nil {
 		s += fmt.Sprintf("\n  term phase %d eff %b installed %b win %d first %d n %d flushes %d reads %d asks %d beacon %d least %d lease %d", tm.phase, tm.eff, tm.installed, len(tm.win)-tm.head, tm.first, tm.n, len(tm.flushes), len(tm.reads), len(tm.asks), tm.beacon, tm.least, tm.lease)
 	}

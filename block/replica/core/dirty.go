@@ -142,25 +142,25 @@ func sortMarks(ms []Mark) {
 // If fresh is set, a replica outside the in-sync set starts with empty maps and records the writes
 // that it sees. The primary sends it the rest before it joins the set (rejoin.go).
 func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
-	fresh = fresh && !c.InSync(m.o.Node)
-	for peer := range m.maps {
+	fresh = fresh && !c.InSync(m.opts.Node)
+	for peer := range m.resync.dirtyMaps {
 		if c.Other(peer) == nil || fresh {
-			delete(m.maps, peer)
+			delete(m.resync.dirtyMaps, peer)
 			p.Forget = append(p.Forget, peer)
 		}
 	}
 	slices.Sort(p.Forget)
 	var open []Range
 	for _, o := range c.Others {
-		d := m.maps[o.Node]
-		if o.Node == m.o.Node || d != nil && d.since == o.Since {
+		d := m.resync.dirtyMaps[o.Node]
+		if o.Node == m.opts.Node || d != nil && d.since == o.Since {
 			continue
 		}
 		// A new replica is empty, regardless of what is known about the node's previous replica.
-		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) && (d != nil || m.inst.InSync(o.Node) || m.inst.UUID == "" && !m.blank)
+		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) && (d != nil || m.installedConfig.InSync(o.Node) || m.installedConfig.UUID == "" && !m.health.blank)
 		if d == nil {
 			d = &dirty{}
-			m.maps[o.Node] = d
+			m.resync.dirtyMaps[o.Node] = d
 		}
 		d.since = o.Since
 		mk := Mark{Peer: o.Node, Since: o.Since}

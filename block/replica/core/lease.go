@@ -23,7 +23,7 @@ type grant struct {
 }
 
 // grace returns how long after a grant it has certainly expired.
-func (m *Member) grace() time.Duration { return m.o.TTL*21/20 + 200*time.Millisecond }
+func (m *Member) grace() time.Duration { return m.opts.TTL*21/20 + 200*time.Millisecond }
 
 // visible returns the commit that other replicas may act on. It is zero until this term serves,
 // because the previous term's ranges in doubt have not been reconciled yet.
@@ -31,7 +31,7 @@ func (m *Member) visible() LSN {
 	if m.term.phase < serving {
 		return LSN{}
 	}
-	return m.commit
+	return m.writes.commit
 }
 
 // sendBeacon requests a grant from all peers. The sequence number is the current time, so a
@@ -41,7 +41,7 @@ func (m *Member) sendBeacon() {
 	tm.beacon, tm.sent = max(tm.beacon+1, uint64(m.now)), m.now
 	for _, p := range m.peers {
 		if p.mode >= following {
-			m.send(p, Message{Type: MsgBeacon, Epoch: m.rec.Epoch, Seq: tm.beacon, Commit: m.visible(), Lineage: m.rec.Lineage})
+			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visible(), Lineage: m.record.Lineage})
 		}
 	}
 	m.measure()
@@ -50,24 +50,24 @@ func (m *Member) sendBeacon() {
 // takeBeacon grants a lease to the primary of the installed epoch, unless this replica is
 // requesting promotion itself.
 func (m *Member) takeBeacon(p *peer, msg *Message) {
-	if !m.obeys(p, msg) || msg.Lineage != m.inst.Lineage {
+	if !m.obeys(p, msg) || msg.Lineage != m.installedConfig.Lineage {
 		m.refuse(p)
 		return
 	}
 	m.takeCommit(msg)
-	if m.ask != nil || m.rec.Epoch > m.inst.Epoch && (m.rec.Primary != p.node || m.rec.Incarnation != p.inc) {
+	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch && (m.record.Primary != p.node || m.record.Incarnation != p.inc) {
 		return
 	}
-	m.heard = m.now
+	m.promotion.primarySeenAt = m.now
 	i := 0
-	for i < len(m.grants) && m.grants[i].Holder != (Holder{p.node, p.inc}) {
+	for i < len(m.secondary.grants) && m.secondary.grants[i].Holder != (Holder{p.node, p.inc}) {
 		i++
 	}
-	if i == len(m.grants) {
-		m.grants = append(m.grants, grant{Holder: Holder{p.node, p.inc}})
+	if i == len(m.secondary.grants) {
+		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.inc}})
 	}
-	m.grants[i].last = m.now
-	m.send(p, Message{Type: MsgGrant, Epoch: m.inst.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
+	m.secondary.grants[i].last = m.now
+	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
 }
 
 func (m *Member) granted(p *peer, msg *Message) {
@@ -79,7 +79,7 @@ func (m *Member) granted(p *peer, msg *Message) {
 	m.measure()
 	m.confirm()
 	if m.term.phase != serving || p.mode == following {
-		m.ctl = true
+		m.needControl = true
 	}
 }
 
@@ -103,7 +103,7 @@ func (m *Member) measure() {
 	case least == 0:
 		tm.lease = 0
 	default:
-		tm.lease = env.Boot(least).Add(m.o.TTL)
+		tm.lease = env.Boot(least).Add(m.opts.TTL)
 	}
 }
 
@@ -114,7 +114,7 @@ func (m *Member) leased() bool {
 	if m.now < m.term.lease {
 		return true
 	}
-	m.ctl = true
+	m.needControl = true
 	return false
 }
 
@@ -122,21 +122,21 @@ func (m *Member) leased() bool {
 func (m *Member) clock() {
 	// After this process was paused, messages from its peers are still waiting to be read. Do not
 	// count the pause as their silence.
-	if m.now.Sub(m.ticked) > m.o.Timeout/2 {
-		m.heard, m.patient = m.now, m.now.Add(m.o.Timeout/2)
+	if m.now.Sub(m.lastTick) > m.opts.Timeout/2 {
+		m.promotion.primarySeenAt, m.noTimeoutBefore = m.now, m.now.Add(m.opts.Timeout/2)
 	}
-	m.ticked = m.now
+	m.lastTick = m.now
 	tm := m.term
 	if tm == nil || tm.phase >= serving && !m.leased() {
 		return
 	}
-	if tm.phase >= connecting && m.now >= tm.sent.Add(m.o.Beacon*3/4) {
+	if tm.phase >= connecting && m.now >= tm.sent.Add(m.opts.Beacon*3/4) {
 		m.sendBeacon()
 	}
-	if m.now < m.patient {
+	if m.now < m.noTimeoutBefore {
 		return
 	}
-	late := m.now.Add(-m.o.Timeout)
+	late := m.now.Add(-m.opts.Timeout)
 	for _, p := range m.peers {
 		switch {
 		case p.mode == installing && p.since < late:
@@ -170,38 +170,38 @@ func (m *Member) attest(alive map[string]string) {
 	dead := func(h Holder) bool {
 		inc, known := alive[h.Node]
 		if mutation.Off(mutation.ReplicaAttestsProcess) {
-			return m.lived[h.Node] != "" && m.lived[h.Node] != inc // some process on that node has died
+			return m.firstAttest[h.Node] != "" && m.firstAttest[h.Node] != inc // some process on that node has died
 		}
 		return known && inc != h.Incarnation
 	}
-	if mutation.Off(mutation.ReplicaAttestsProcess) && m.lived == nil {
-		m.lived = alive
+	if mutation.Off(mutation.ReplicaAttestsProcess) && m.firstAttest == nil {
+		m.firstAttest = alive
 	}
-	for i := range m.grants {
-		if dead(m.grants[i].Holder) {
-			m.grants[i].dead = true
+	for i := range m.secondary.grants {
+		if dead(m.secondary.grants[i].Holder) {
+			m.secondary.grants[i].dead = true
 		}
 	}
-	if m.rec.Incarnation != "" && m.rec.Primary != m.o.Node && !m.gone && dead(Holder{m.rec.Primary, m.rec.Incarnation}) {
-		m.gone, m.heard = true, m.now
+	if m.record.Incarnation != "" && m.record.Primary != m.opts.Node && !m.promotion.primaryDead && dead(Holder{m.record.Primary, m.record.Incarnation}) {
+		m.promotion.primaryDead, m.promotion.primarySeenAt = true, m.now
 	}
 }
 
 // release ends the lease of a primary that has given it up.
 func (m *Member) release(p *peer, msg *Message) {
-	for i := range m.grants {
-		if m.grants[i].Holder == (Holder{p.node, p.inc}) {
-			m.grants[i].dead = true
+	for i := range m.secondary.grants {
+		if m.secondary.grants[i].Holder == (Holder{p.node, p.inc}) {
+			m.secondary.grants[i].dead = true
 		}
 	}
 	r := *msg
-	m.released, m.bidAt, m.ctl = &r, 0, true
+	m.promotion.release, m.promotion.notBefore, m.needControl = &r, 0, true
 }
 
 // waitOut returns the time at which all leases granted by this replica have expired.
 func (m *Member) waitOut() env.Boot {
 	var end env.Boot
-	for _, g := range m.grants {
+	for _, g := range m.secondary.grants {
 		if !g.dead {
 			end = max(end, g.last.Add(m.grace()))
 		}
@@ -212,8 +212,8 @@ func (m *Member) waitOut() env.Boot {
 // holders returns the processes that may hold a lease from this replica, including next.
 func (m *Member) holders(next Holder) []Holder {
 	var hs []Holder
-	keep := m.grants[:0]
-	for _, g := range m.grants {
+	keep := m.secondary.grants[:0]
+	for _, g := range m.secondary.grants {
 		if !g.dead && g.last.Add(m.grace()) > m.now {
 			keep = append(keep, g)
 			if g.Holder != next {
@@ -221,7 +221,7 @@ func (m *Member) holders(next Holder) []Holder {
 			}
 		}
 	}
-	m.grants = keep
+	m.secondary.grants = keep
 	if next.Node != "" {
 		hs = append(hs, next)
 	}
@@ -230,11 +230,11 @@ func (m *Member) holders(next Holder) []Holder {
 
 // wake returns the next time at which a check is due, as far as is currently known.
 func (m *Member) wake() env.Boot {
-	if m.rec.UUID == "" {
+	if m.record.UUID == "" {
 		return 0
 	}
 	// Count from the last tick rather than from now, or a busy replica would never get a tick.
-	next := max(m.now, m.ticked.Add(m.o.Beacon))
+	next := max(m.now, m.lastTick.Add(m.opts.Beacon))
 	if m.term != nil {
 		if m.term.phase == reconciling {
 			if w := m.waitOut(); w > m.now {
@@ -244,8 +244,8 @@ func (m *Member) wake() env.Boot {
 		if l := m.term.lease; l > m.now {
 			next = min(next, l)
 		}
-	} else if m.rec.InSync(m.o.Node) {
-		for _, at := range [...]env.Boot{m.bidAt, m.due()} {
+	} else if m.record.InSync(m.opts.Node) {
+		for _, at := range [...]env.Boot{m.promotion.notBefore, m.due()} {
 			if at > m.now {
 				next = min(next, at)
 			}

@@ -32,7 +32,7 @@ func (c *Config) CompletedIn(known *Config, node string) bool {
 // another lineage keeps its own until the primary has removed it from the in-sync set. It therefore
 // reports itself blank again, which makes even a primary of release 0.2.0 compare it in full.
 func (m *Member) lineageAfter(s *promise) string {
-	if s.from != nil && s.cfg.InSync(m.o.Node) && m.beginsLineage(&s.cfg) {
+	if s.from != nil && s.cfg.InSync(m.opts.Node) && m.beginsLineage(&s.cfg) {
 		return m.lineage
 	}
 	return s.cfg.Lineage
@@ -45,7 +45,7 @@ func (m *Member) beginsLineage(c *Config) bool {
 
 // withoutOthers returns the next configuration, in which only this replica is in sync.
 func (m *Member) withoutOthers() Config {
-	return m.rec.without(slices.DeleteFunc(slices.Clone(m.rec.ISR), func(node string) bool { return node == m.o.Node })...)
+	return m.record.without(slices.DeleteFunc(slices.Clone(m.record.ISR), func(node string) bool { return node == m.opts.Node })...)
 }
 
 // markOthers marks the whole volume dirty for every replica that is not in sync in c. The marks are
@@ -53,7 +53,7 @@ func (m *Member) withoutOthers() Config {
 func (m *Member) markOthers(c *Config, p *Persist) {
 	all := []Range{{0, c.Size}}
 	for _, o := range c.Others {
-		m.maps[o.Node].markAll(all)
+		m.resync.dirtyMaps[o.Node].markAll(all)
 		p.Mark = slices.DeleteFunc(p.Mark, func(k Mark) bool { return k.Peer == o.Node })
 		p.Mark = append(p.Mark, Mark{Peer: o.Node, Since: o.Since, Ranges: all})
 	}

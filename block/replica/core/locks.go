@@ -2,6 +2,13 @@ package core
 
 import "github.com/blockhouse-san/blockhouse/internal/env"
 
+// taskQueue orders the operations in progress by their ranges.
+type taskQueue struct {
+	locks    locks   // locks contains every task that holds or waits for its range lock
+	runnable []*task // runnable lists the tasks that have acquired their lock but have not run yet
+	pool     []*task // pool holds finished tasks for reuse
+}
+
 // task is an operation in progress: an Op on the primary, a write received by a secondary, or a
 // range being copied. All of them share one struct so that tasks can be pooled (Member.free) and
 // the write path does not allocate.

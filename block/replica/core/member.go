@@ -15,73 +15,53 @@ import (
 //
 // The implementation is divided as follows: record.go handles changes to the volume record,
 // promote.go promotion, write.go and read.go I/O on the primary, replica.go the secondaries,
-// lease.go leases, and rejoin.go resync.
+// lease.go leases, rejoin.go resync, and verify.go verification. Each part of the state is declared
+// in the file that implements it.
 type Member struct {
-	o    Options
-	now  env.Boot
-	out  [2]Ready // filled and returned alternately
-	turn int
-	ctl  bool // control needs to run
+	opts   Options // opts has the defaults applied
+	format uint32  // format is the active cluster format; see UseFormat
 
-	rec      Config // newest record seen
-	inst     Config // installed configuration, whose epoch is promised
-	promised uint64
-	lineage  string
-	named    bool   // Attest has listed this process
-	current  bool   // the last Configure was as new as rec
-	format   uint32 // see UseFormat
+	now             env.Boot // now is the time of the current event
+	lastTick        env.Boot // lastTick is the time of the last Tick
+	noTimeoutBefore env.Boot // noTimeoutBefore suspends peer timeouts after this process was paused
 
-	// State of the local data.
-	broken string // why the store or metadata failed; only a new process recovers
-	// full means that broken is temporary. It clears once the other replicas have continued without
-	// this one, or have had time to do so.
-	full     bool
-	fullAt   env.Boot
-	lossy    error // flush error; data may be lost even if later flushes succeed
-	unlogged error // activity log write error; no more extents can be added
-	blank    bool  // the replica is unexpectedly empty
-	suspect  bool  // see State
-	said     uint8 // flags last sent to the peers
-	commit   LSN
-	act      activity
-	ring     ring
-	doubts   []Range
-	maps     map[string]*dirty
-	ages     ages
-	repaired int64
-	judge    judge // state of the running verification
+	out         [2]Ready // out holds two Readys, which are filled and returned alternately
+	outIndex    int      // outIndex selects the Ready that is being filled
+	needControl bool     // needControl makes settle run control before the event ends
 
-	// Operations in progress.
-	jobs    []job
-	idle    []int32 // free slots in jobs
-	writing int     // number of Actions that modify the store
-	locks   locks
-	ripe    []*task // tasks that hold their range lock and are ready to run
-	pool    []*task
+	record        Config // record is the newest volume record seen
+	recordCurrent bool   // recordCurrent is set if the last Configure was as new as record
+	pendingCAS    *ask   // pendingCAS is the requested change of the record, or nil
+	lastRequestID uint64 // lastRequestID numbers the CAS requests and the requests to peers
 
-	peers  []*peer // in order of discovery
-	prim   *peer   // the primary that this replica follows, while its stream is open
-	shut   *promise
-	held   []Message // messages from prim that wait for an Install to complete
-	grants []grant
+	installedConfig Config   // installedConfig is the configuration whose epoch is promised
+	promised        uint64   // promised is the epoch below which requests are rejected
+	pendingPromise  *promise // pendingPromise is the epoch that is being promised, or nil
+	lineage         string   // lineage is the lineage that the local data belongs to
 
-	heard    env.Boot // when a primary was last seen
-	gone     bool     // the primary's process is dead (Attest)
-	released *Message // the primary's MsgRelease, if any
-	bidAt    env.Boot // earliest time to request promotion
-	spent    uint64   // highest epoch in which this process acted as the primary
-	ask      *ask
-	asked    uint64 // counter for request IDs
+	attested    bool              // attested is set once Attest has listed this process
+	firstAttest map[string]string // firstAttest is the first Attest's list; for mutation tests only
 
-	term    *term
-	lease   uint64
-	window  int64
-	again   env.Boot          // earliest time to retry a handover that was not accepted
-	handed  bool              // this replica has handed the volume over
-	lived   map[string]string // argument of the first Attest; for mutation tests only
-	stray   []Range           // ranges copied by any resync; for mutation tests only
-	patient env.Boot          // no peer times out before this time
-	ticked  env.Boot
+	peers            []*peer // peers lists the other replicas in order of discovery
+	term             *term   // term is the current term as the primary, or nil
+	leaseIncarnation uint64  // leaseIncarnation increases whenever this replica starts to serve
+
+	health       healthState       // health lists the impairments of the local replica
+	ages         ages              // ages holds the data generations, which reveal a rollback
+	actions      actionTable       // actions tracks the Actions that the runner is performing
+	tasks        taskQueue         // tasks orders the operations in progress
+	writes       writeState        // writes tracks the writes that a replica may be missing
+	secondary    secondaryState    // secondary is the state of following a primary
+	promotion    promotionState    // promotion decides when to request the primary role
+	resync       resyncState       // resync tracks what the absent replicas are missing
+	verification verificationState // verification is the state of comparing the replicas
+}
+
+// actionTable tracks the Actions that were passed to the runner and are not done yet.
+type actionTable struct {
+	jobs      []job   // jobs has one slot for each Action; the Action's ID contains the index
+	freeSlots []int32 // freeSlots lists the unused indexes of jobs
+	writing   int     // writing is the number of Actions that modify the backing store
 }
 
 // peer is another replica of the volume.
@@ -143,15 +123,24 @@ const self = 1 // this replica's bit in a set of replicas
 // Configure.
 func New(o Options, d Durable, now env.Boot) *Member {
 	o = o.WithDefaults()
-	m := &Member{o: o, now: now, ticked: now, heard: now, maps: map[string]*dirty{}, window: 1 << 20,
-		promised: d.Promised, lineage: d.Lineage, inst: d.Config.Clone(), commit: d.Commit}
-	m.act.init()
-	m.blank = d.Boot == "" && !o.New
+	m := &Member{
+		opts:            o,
+		now:             now,
+		lastTick:        now,
+		installedConfig: d.Config.Clone(),
+		promised:        d.Promised,
+		lineage:         d.Lineage,
+		writes:          writeState{commit: d.Commit},
+		promotion:       promotionState{primarySeenAt: now},
+		resync:          resyncState{dirtyMaps: map[string]*dirty{}, window: 1 << 20},
+	}
+	m.writes.log.init()
+	m.health.blank = d.Boot == "" && !o.New
 	m.ages.init(d, o.Node)
 	// The extents in the activity log may differ from the other replicas at unknown offsets. Each
 	// extent is therefore entirely in doubt, and is marked dirty for every absent replica.
 	for _, id := range d.Active {
-		m.act.at[id] = &extent{id: id, durable: true}
+		m.writes.log.at[id] = &extent{id: id, durable: true}
 	}
 	m.doubtLog(d.Config.Size)
 	m.mistrust(d.Unsure)
@@ -164,22 +153,22 @@ func New(o Options, d Durable, now env.Boot) *Member {
 				}
 			}
 		}
-		t.markAll(m.doubts)
-		m.maps[x.Peer] = t
+		t.markAll(m.writes.doubts)
+		m.resync.dirtyMaps[x.Peer] = t
 	}
 	for _, h := range d.Granted {
-		m.grants = append(m.grants, grant{Holder: h, last: now})
+		m.secondary.grants = append(m.secondary.grants, grant{Holder: h, last: now})
 	}
 	if mutation.Off(mutation.ReplicaRemembersGrants) {
-		m.grants, m.heard = nil, 0
+		m.secondary.grants, m.promotion.primarySeenAt = nil, 0
 	}
 	// If the node may have lost power, or a flush failed, unflushed writes may be missing from this
 	// replica alone. An empty activity log shows that there were no such writes (SAFETY §1.20).
-	m.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !mutation.Off(mutation.ReplicaSuspects)
-	if !m.suspect && !m.blank {
+	m.health.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !mutation.Off(mutation.ReplicaSuspects)
+	if !m.health.suspect && !m.health.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
-	m.said = m.flags()
+	m.health.announced = m.flags()
 	return m
 }
 
@@ -194,11 +183,11 @@ func (m *Member) at(now env.Boot) { m.now = max(m.now, now) }
 // incarnation could appear in the record before another replica knows that it is alive.
 func (m *Member) Attest(alive map[string]string, now env.Boot) {
 	m.at(now)
-	m.named = m.named || alive[m.o.Node] == m.o.Incarnation
-	if m.current {
+	m.attested = m.attested || alive[m.opts.Node] == m.opts.Incarnation
+	if m.recordCurrent {
 		m.attest(alive)
 	}
-	m.ctl = true
+	m.needControl = true
 	m.settle()
 }
 
@@ -219,7 +208,7 @@ func (m *Member) Connected(node, incarnation string, now env.Boot) {
 	m.disconnected(p)
 	p.up, p.inc, p.hello, p.age = true, incarnation, false, 0
 	m.greet(p)
-	m.ctl = true
+	m.needControl = true
 	m.settle()
 }
 
@@ -236,16 +225,16 @@ func (m *Member) disconnected(p *peer) {
 	}
 	p.up, p.hello = false, false
 	m.lose(p, "its stream ended", 0)
-	if m.prim == p {
+	if m.secondary.primary == p {
 		// Writes from this stream that have not yet reached the store must not be applied after
 		// newer writes from the next stream (SAFETY §1.10).
-		m.prim, m.held = nil, nil
-		if m.shut != nil && m.shut.from == p {
-			m.shut = nil
+		m.secondary.primary, m.secondary.deferred = nil, nil
+		if m.pendingPromise != nil && m.pendingPromise.from == p {
+			m.pendingPromise = nil
 		}
 		m.abandon()
 	}
-	m.ctl = true
+	m.needControl = true
 }
 
 // Receive processes a message from a peer. Core owns msg.Data until Done is called for the Action
@@ -253,8 +242,8 @@ func (m *Member) disconnected(p *peer) {
 func (m *Member) Receive(node string, msg *Message, now env.Boot) {
 	m.at(now)
 	if p := m.peer(node); p.up {
-		if m.shut != nil && m.shut.from == p && msg.Type != MsgRefuse {
-			m.held = append(m.held, *msg)
+		if m.pendingPromise != nil && m.pendingPromise.from == p && msg.Type != MsgRefuse {
+			m.secondary.deferred = append(m.secondary.deferred, *msg)
 		} else {
 			m.receive(p, msg)
 		}
@@ -284,17 +273,17 @@ func (m *Member) receive(p *peer, msg *Message) {
 		m.takeMap(p, msg)
 	case MsgStatus:
 		again := p.hello && p.status.Flags != msg.Flags
-		p.hello, p.fresh, p.status, m.ctl = true, true, *msg, true
+		p.hello, p.fresh, p.status, m.needControl = true, true, *msg, true
 		if again {
 			m.greet(p) // so that the peer compares itself with this replica's current state
 		}
 	case MsgRefuse:
 		// The peer has promised a newer epoch. Read the record to find its primary.
-		if msg.Epoch > m.rec.Epoch {
+		if msg.Epoch > m.record.Epoch {
 			m.ready().Refresh = true
 		}
 	case MsgRelease:
-		if m.prim == p && msg.Epoch == m.inst.Epoch {
+		if m.secondary.primary == p && msg.Epoch == m.installedConfig.Epoch {
 			m.takeCommit(msg)
 			m.release(p, msg)
 		}
@@ -340,18 +329,18 @@ func (m *Member) Submit(op Op, now env.Boot) {
 func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	m.at(now)
 	i := int(uint32(id)) - 1
-	if i < 0 || i >= len(m.jobs) || m.jobs[i].gen != uint32(id>>32) || !m.jobs[i].used {
+	if i < 0 || i >= len(m.actions.jobs) || m.actions.jobs[i].gen != uint32(id>>32) || !m.actions.jobs[i].used {
 		return
 	}
-	if r.Err != nil && !m.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !mutation.Off(mutation.ReplicaCountsSyncs) {
+	if r.Err != nil && !m.actions.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !mutation.Off(mutation.ReplicaCountsSyncs) {
 		m.Unflushed(r.Err, now) // the callback would assume that only this Action failed
 	}
-	j := m.jobs[i]
-	m.jobs[i] = job{gen: j.gen + 1}
-	m.idle = append(m.idle, int32(i))
+	j := m.actions.jobs[i]
+	m.actions.jobs[i] = job{gen: j.gen + 1}
+	m.actions.freeSlots = append(m.actions.freeSlots, int32(i))
 	if j.writes {
-		if m.writing--; m.writing == 0 && m.shut != nil {
-			m.ctl = true
+		if m.actions.writing--; m.actions.writing == 0 && m.pendingPromise != nil {
+			m.needControl = true
 		}
 	}
 	switch {
@@ -367,7 +356,7 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 // Tick advances time. Call it at Ready.Wake or earlier. A late call only reduces availability.
 func (m *Member) Tick(now env.Boot) {
 	m.at(now)
-	m.ctl = true
+	m.needControl = true
 	m.clock()
 	m.settle()
 }
@@ -377,39 +366,39 @@ func (m *Member) Tick(now env.Boot) {
 // limit while there is foreground load.
 func (m *Member) SetResync(window int64, now env.Boot) {
 	m.at(now)
-	m.window, m.ctl = window, true
+	m.resync.window, m.needControl = window, true
 	m.settle()
 }
 
 // settle runs all work that an event has unblocked.
 func (m *Member) settle() {
 	for {
-		for i := 0; i < len(m.ripe); i++ {
-			if t := m.ripe[i]; !t.dead {
+		for i := 0; i < len(m.tasks.runnable); i++ {
+			if t := m.tasks.runnable[i]; !t.dead {
 				t.run(m, t)
 			}
 		}
-		clear(m.ripe)
-		m.ripe = m.ripe[:0]
+		clear(m.tasks.runnable)
+		m.tasks.runnable = m.tasks.runnable[:0]
 		m.enter()
-		if !m.ctl {
+		if !m.needControl {
 			return
 		}
-		m.ctl = false
+		m.needControl = false
 		m.control()
 	}
 }
 
 // control runs all work that is not on the I/O path.
 func (m *Member) control() {
-	if m.full && m.term == nil && !m.stalls() && (!m.rec.InSync(m.o.Node) || m.lossy == nil && m.now >= m.fullAt.Add(pause)) {
+	if m.health.temporary && m.term == nil && !m.stalls() && (!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(pause)) {
 		// Any write that this replica is missing is in the peers' dirty maps, was never
 		// acknowledged, or is in its own activity log.
-		if m.lossy != nil {
-			m.doubtLog(m.inst.Size)
-			m.suspect = true
+		if m.health.flushErr != nil {
+			m.doubtLog(m.installedConfig.Size)
+			m.health.suspect = true
 		}
-		m.broken, m.full, m.lossy = "", false, nil
+		m.health.failure, m.health.temporary, m.health.flushErr = "", false, nil
 	}
 	m.announce()
 	m.reckon()
@@ -426,22 +415,22 @@ func (m *Member) control() {
 
 // Ready returns the pending work.
 func (m *Member) Ready() Ready {
-	r := m.out[m.turn]
+	r := m.out[m.outIndex]
 	r.Wake = m.wake()
-	m.turn ^= 1
-	n := &m.out[m.turn]
+	m.outIndex ^= 1
+	n := &m.out[m.outIndex]
 	clear(n.Sends)
 	clear(n.Actions)
 	*n = Ready{Sends: n.Sends[:0], Actions: n.Actions[:0], CAS: n.CAS[:0], Answers: n.Answers[:0], Drop: n.Drop[:0]}
 	return r
 }
 
-func (m *Member) ready() *Ready { return &m.out[m.turn] }
+func (m *Member) ready() *Ready { return &m.out[m.outIndex] }
 
 // Valid reports whether a command status may be sent now under the given lease incarnation (SAFETY
 // §1.2).
 func (m *Member) Valid(lease uint64, now env.Boot) bool {
-	return m.term != nil && m.term.phase >= serving && lease == m.lease && now < m.term.lease
+	return m.term != nil && m.term.phase >= serving && lease == m.leaseIncarnation && now < m.term.lease
 }
 
 const never = env.Boot(math.MaxInt64)
@@ -458,22 +447,22 @@ func (m *Member) send(p *peer, msg Message) {
 // begin allocates a job slot for an Action and queues the Action for the runner.
 func (m *Member) begin(a Action, j job) {
 	var i int
-	if n := len(m.idle); n > 0 {
-		i = int(m.idle[n-1])
-		m.idle = m.idle[:n-1]
+	if n := len(m.actions.freeSlots); n > 0 {
+		i = int(m.actions.freeSlots[n-1])
+		m.actions.freeSlots = m.actions.freeSlots[:n-1]
 	} else {
-		i = len(m.jobs)
-		m.jobs = append(m.jobs, job{})
+		i = len(m.actions.jobs)
+		m.actions.jobs = append(m.actions.jobs, job{})
 	}
-	j.gen, j.used, j.at = m.jobs[i].gen, true, max(j.at, m.now)
+	j.gen, j.used, j.at = m.actions.jobs[i].gen, true, max(j.at, m.now)
 	if a.Kind == Grow {
 		j.at = never // no timeout
 	}
 	j.writes, j.flush = a.Kind == Write || a.Kind == Zero || a.Kind == Unmap, a.Kind == Flush
 	if j.writes {
-		m.writing++
+		m.actions.writing++
 	}
-	m.jobs[i] = j
+	m.actions.jobs[i] = j
 	a.ID = uint64(j.gen)<<32 | uint64(i+1)
 	m.ready().Actions = append(m.ready().Actions, a)
 }
@@ -492,9 +481,9 @@ func (m *Member) persist(p *Persist, then func(Result)) {
 }
 
 func (m *Member) task() *task {
-	if n := len(m.pool); n > 0 {
-		t := m.pool[n-1]
-		m.pool = m.pool[:n-1]
+	if n := len(m.tasks.pool); n > 0 {
+		t := m.tasks.pool[n-1]
+		m.tasks.pool = m.tasks.pool[:n-1]
 		return t
 	}
 	return &task{}
@@ -504,18 +493,18 @@ func (m *Member) task() *task {
 func (m *Member) free(t *task) {
 	after := t.after[:0]
 	*t = task{span: span{after: after}}
-	if len(m.pool) < 1024 {
-		m.pool = append(m.pool, t)
+	if len(m.tasks.pool) < 1024 {
+		m.tasks.pool = append(m.tasks.pool, t)
 	}
 }
 
 func (m *Member) lock(t *task) {
-	if m.locks.add(t) {
-		m.ripe = append(m.ripe, t)
+	if m.tasks.locks.add(t) {
+		m.tasks.runnable = append(m.tasks.runnable, t)
 	}
 }
 
-func (m *Member) unlock(t *task) { m.ripe = m.locks.drop(t, m.ripe) }
+func (m *Member) unlock(t *task) { m.tasks.runnable = m.tasks.locks.drop(t, m.tasks.runnable) }
 
 func (m *Member) answer(t *task, err error) {
 	if t.op != 0 {
@@ -533,12 +522,12 @@ func (m *Member) abandon() {
 			m.answer(t, ErrNotServing)
 		}
 	}
-	each(m.locks.root, end)
-	m.locks = locks{rnd: m.locks.rnd}
-	clear(m.ripe)
-	m.ripe = m.ripe[:0]
-	clear(m.act.parked)
-	m.act.parked = m.act.parked[:0]
+	each(m.tasks.locks.root, end)
+	m.tasks.locks = locks{rnd: m.tasks.locks.rnd}
+	clear(m.tasks.runnable)
+	m.tasks.runnable = m.tasks.runnable[:0]
+	clear(m.writes.log.parked)
+	m.writes.log.parked = m.writes.log.parked[:0]
 	if tm := m.term; tm != nil {
 		for _, t := range tm.win[tm.head:] {
 			end(t)
@@ -555,21 +544,21 @@ func (m *Member) abandon() {
 // standAside gives the volume up to another replica. This replica becomes usable again once the
 // others have continued without it.
 func (m *Member) standAside(why string) {
-	m.broken, m.full, m.fullAt, m.ctl = why, true, m.now, true
+	m.health.failure, m.health.temporary, m.health.failedAt, m.needControl = why, true, m.now, true
 }
 
 // fail marks this replica as failed. Once a store has failed a write or a flush, its later
 // successes cannot be trusted.
 func (m *Member) fail(what string, err error) {
-	if m.broken == "" || m.full && !noSpace(err) {
-		m.broken, m.full, m.fullAt = fmt.Sprintf("%s: %v", what, err), noSpace(err), m.now
-		if m.term == nil && m.prim != nil {
+	if m.health.failure == "" || m.health.temporary && !noSpace(err) {
+		m.health.failure, m.health.temporary, m.health.failedAt = fmt.Sprintf("%s: %v", what, err), noSpace(err), m.now
+		if m.term == nil && m.secondary.primary != nil {
 			// Notify the primary now, even if it has no request outstanding. It must drop this
 			// replica, because the next process on this node will not know about the failure.
-			m.send(m.prim, Message{Type: MsgInstalled, Epoch: m.inst.Epoch, Err: m.broken})
+			m.send(m.secondary.primary, Message{Type: MsgInstalled, Epoch: m.installedConfig.Epoch, Err: m.health.failure})
 		}
 	}
-	m.ctl = true
+	m.needControl = true
 }
 
 func (m *Member) peer(node string) *peer {
@@ -587,7 +576,7 @@ func (m *Member) peer(node string) *peer {
 func (m *Member) bits(nodes []string) uint64 {
 	var b uint64
 	for _, n := range nodes {
-		if n == m.o.Node {
+		if n == m.opts.Node {
 			b |= self
 		} else {
 			b |= m.peer(n).bit

@@ -8,8 +8,8 @@ func (m *Member) Lease() (incarnation uint64, end env.Boot) {
 	if m.term == nil || m.term.phase < serving {
 		return 0, 0
 	}
-	return m.lease, m.term.lease
+	return m.leaseIncarnation, m.term.lease
 }
 
 // Size returns the volume's size in the newest record, in bytes.
-func (m *Member) Size() int64 { return m.rec.Size }
+func (m *Member) Size() int64 { return m.record.Size }

@@ -23,6 +23,25 @@ import (
 // usually won before the next one tries.
 const turn = 300 * time.Millisecond
 
+// promotionState determines when this replica requests promotion, and when it hands over.
+type promotionState struct {
+	// primarySeenAt is when a primary was last seen. The takeover timeout counts from this time.
+	primarySeenAt env.Boot
+	// primaryDead is set once Attest has shown that the primary's process is dead.
+	primaryDead bool
+	// release is the MsgRelease with which the primary gave up its lease, or nil.
+	release *Message
+	// notBefore is the earliest time to request promotion.
+	notBefore env.Boot
+	// lastEpochLed is the highest epoch in which this process acted as the primary. A new term
+	// needs a higher epoch.
+	lastEpochLed uint64
+	// handedOver is set from a handover until the record names another primary or a term begins.
+	handedOver bool
+	// retryHandoverAt is the earliest time to retry a handover that was not accepted.
+	retryHandoverAt env.Boot
+}
+
 // phase is the stage that a term has reached.
 type phase uint8
 
@@ -73,23 +92,23 @@ type term struct {
 
 // consider requests promotion if this replica may and should become the primary.
 func (m *Member) consider() {
-	if m.term != nil || m.ask != nil || m.shut != nil || !m.named || m.blank || !m.rec.InSync(m.o.Node) {
+	if m.term != nil || m.pendingCAS != nil || m.pendingPromise != nil || !m.attested || m.health.blank || !m.record.InSync(m.opts.Node) {
 		return
 	}
 	// The only in-sync replica continues regardless of its condition.
-	doubtful := !m.alone() && (m.suspect || m.broken != "")
-	if doubtful && m.broken != "" && !m.best() {
+	doubtful := !m.alone() && (m.health.suspect || m.health.failure != "")
+	if doubtful && m.health.failure != "" && !m.best() {
 		return
 	}
-	mine := m.rec.Primary == m.o.Node
-	if mine && m.rec.Epoch > m.spent && (m.rec.Incarnation == m.o.Incarnation || mutation.Off(mutation.ReplicaNewEpoch) && m.rec.Incarnation != "") {
+	mine := m.record.Primary == m.opts.Node
+	if mine && m.record.Epoch > m.promotion.lastEpochLed && (m.record.Incarnation == m.opts.Incarnation || mutation.Off(mutation.ReplicaNewEpoch) && m.record.Incarnation != "") {
 		m.take()
 		return
 	}
-	if m.now < m.bidAt {
+	if m.now < m.promotion.notBefore {
 		return
 	}
-	c := m.rec.Clone()
+	c := m.record.Clone()
 	c.Epoch++
 	switch {
 	case doubtful:
@@ -98,19 +117,19 @@ func (m *Member) consider() {
 			return
 		}
 	case mine:
-	case m.released != nil:
-		if m.released.Flags&flagBroken != 0 {
-			c = m.rec.without(m.rec.Primary)
+	case m.promotion.release != nil:
+		if m.promotion.release.Flags&flagBroken != 0 {
+			c = m.record.without(m.record.Primary)
 		}
 	case m.now >= m.due():
-		c = m.rec.without(m.rec.Primary)
+		c = m.record.without(m.record.Primary)
 	default:
 		return
 	}
-	if m.beginsLineage(&m.rec) {
+	if m.beginsLineage(&m.record) {
 		c = m.withoutOthers()
 	}
-	c.Primary, c.Incarnation = m.o.Node, m.o.Incarnation
+	c.Primary, c.Incarnation = m.opts.Node, m.opts.Incarnation
 	if mutation.Off(mutation.ReplicaPromisesLate) {
 		m.promised = c.Epoch
 		m.persist(&Persist{Promised: c.Epoch, Sync: true}, nil)
@@ -122,36 +141,36 @@ func (m *Member) consider() {
 // period if the primary's process is dead, but the candidates are still staggered.
 func (m *Member) due() env.Boot {
 	rank := 0
-	for _, n := range m.rec.ISR {
-		if n == m.o.Node {
+	for _, n := range m.record.ISR {
+		if n == m.opts.Node {
 			break
 		}
-		if n != m.rec.Primary {
+		if n != m.record.Primary {
 			rank++
 		}
 	}
-	if m.rec.Preferred == m.o.Node {
+	if m.record.Preferred == m.opts.Node {
 		rank = 0
 	}
 	d := time.Duration(rank) * turn
-	if m.gone {
-		return m.heard.Add(d)
+	if m.promotion.primaryDead {
+		return m.promotion.primarySeenAt.Add(d)
 	}
-	return m.heard.Add(m.grace() + d)
+	return m.promotion.primarySeenAt.Add(m.grace() + d)
 }
 
 // take starts a term after the record has named this process as the primary.
 func (m *Member) take() {
 	m.abandon()
-	m.prim, m.held, m.handed = nil, nil, false
-	m.spent = m.rec.Epoch
-	m.term = &term{began: m.now, since: m.rec.Epoch, resumed: m.suspect, asItIs: m.broken != ""}
+	m.secondary.primary, m.secondary.deferred, m.promotion.handedOver = nil, nil, false
+	m.promotion.lastEpochLed = m.record.Epoch
+	m.term = &term{began: m.now, since: m.record.Epoch, resumed: m.health.suspect, asItIs: m.health.failure != ""}
 	for _, p := range m.peers {
 		p.mode, p.failed, p.retry, p.sync, p.granted = away, false, 0, nil, 0
 	}
-	m.shut = &promise{cfg: m.rec.Clone()}
+	m.pendingPromise = &promise{cfg: m.record.Clone()}
 	m.relate()
-	m.ctl = true
+	m.needControl = true
 }
 
 // stop ends the term. Another replica may or may not have become the primary.
@@ -164,8 +183,8 @@ func (m *Member) stop() {
 	}
 	m.abandon()
 	m.term = nil
-	if m.shut != nil && m.shut.from == nil {
-		m.shut = nil
+	if m.pendingPromise != nil && m.pendingPromise.from == nil {
+		m.pendingPromise = nil
 	}
 	for _, p := range m.peers {
 		p.mode, p.sync = away, nil
@@ -173,11 +192,11 @@ func (m *Member) stop() {
 	if tm.phase >= serving {
 		m.ready().Reset = true
 	}
-	if m.ask != nil && !m.ask.bid {
-		m.ask = nil // the record will show its outcome
+	if m.pendingCAS != nil && !m.pendingCAS.bid {
+		m.pendingCAS = nil // the record will show its outcome
 	}
-	m.heard = m.now
-	m.ctl = true
+	m.promotion.primarySeenAt = m.now
+	m.needControl = true
 }
 
 // lead advances the term.
@@ -190,7 +209,7 @@ func (m *Member) lead() {
 	if tm.crowded {
 		m.crowded()
 	}
-	if m.broken != "" && m.stepDown() {
+	if m.health.failure != "" && m.stepDown() {
 		return
 	}
 	m.connect()
@@ -225,7 +244,7 @@ func (m *Member) connect() {
 		return
 	}
 	for _, p := range m.peers {
-		if m.rec.InSync(p.node) && p.mode == away && p.up && p.hello && !p.failed {
+		if m.record.InSync(p.node) && p.mode == away && p.up && p.hello && !p.failed {
 			p.mode, p.since = installing, m.now
 			m.install(p, 0)
 		}
@@ -233,7 +252,7 @@ func (m *Member) connect() {
 }
 
 func (m *Member) install(p *peer, flags uint8) {
-	c := m.rec.Clone()
+	c := m.record.Clone()
 	p.ages = 0 // resend all ages, because the stream may be new or the replica order different
 	m.send(p, Message{Type: MsgInstall, Epoch: c.Epoch, Flags: flags, Config: &c, Ranges: m.news(p)})
 }
@@ -241,17 +260,17 @@ func (m *Member) install(p *peer, flags uint8) {
 // installed handles a replica's confirmation that it has promised the epoch.
 func (m *Member) installed(p *peer, msg *Message) {
 	tm := m.term
-	if tm == nil || msg.Epoch != m.rec.Epoch || p.mode == away {
+	if tm == nil || msg.Epoch != m.record.Epoch || p.mode == away {
 		return
 	}
 	if msg.Err != "" {
 		m.lose(p, msg.Err, pause)
 		return
 	}
-	m.ctl = true
+	m.needControl = true
 	if p.mode == installing {
 		m.returned(p, msg)
-		if !m.rec.InSync(p.node) {
+		if !m.record.InSync(p.node) {
 			tm.installed |= p.bit
 			m.follow(p, msg)
 			return
@@ -307,26 +326,26 @@ func (m *Member) serve() {
 		return
 	}
 	if m.now >= tm.lease {
-		if tm.beacon == tm.least || m.now >= tm.sent.Add(m.o.Beacon) {
+		if tm.beacon == tm.least || m.now >= tm.sent.Add(m.opts.Beacon) {
 			m.sendBeacon()
 		}
 		return
 	}
 	tm.phase = serving
 	m.certain()
-	m.retire(LSN{m.rec.Epoch, tm.n})
-	p := &Persist{Granted: []Holder{}, Commit: m.commit}
-	if m.suspect {
-		if m.suspect = false; m.lossy == nil {
-			p.Boot, p.Sync = m.o.Boot, true
+	m.retire(LSN{m.record.Epoch, tm.n})
+	p := &Persist{Granted: []Holder{}, Commit: m.writes.commit}
+	if m.health.suspect {
+		if m.health.suspect = false; m.health.flushErr == nil {
+			p.Boot, p.Sync = m.opts.Boot, true
 		}
 	}
 	m.persist(p, nil)
-	m.lease++
+	m.leaseIncarnation++
 	r := m.ready()
-	r.Reset, r.PowerLost = true, tm.resumed || m.lossy != nil
+	r.Reset, r.PowerLost = true, tm.resumed || m.health.flushErr != nil
 	m.sendBeacon()
-	m.ctl = true
+	m.needControl = true
 }
 
 // stepDown gives the volume up to another replica after the local one has failed, and reports
@@ -338,7 +357,7 @@ func (m *Member) stepDown() bool {
 	}
 	for _, p := range m.peers {
 		if p.mode == inSync {
-			m.send(p, Message{Type: MsgRelease, Epoch: m.rec.Epoch, Commit: m.visible(), Flags: flagBroken})
+			m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visible(), Flags: flagBroken})
 		}
 	}
 	m.stop()
@@ -350,59 +369,59 @@ func (m *Member) stepDown() bool {
 // leases to expire.
 func (m *Member) handover() {
 	tm := m.term
-	to := m.rec.Preferred
+	to := m.record.Preferred
 	if tm.phase == serving {
-		if to == "" || to == m.o.Node || !m.rec.InSync(to) || m.peer(to).mode != inSync || m.ask != nil || m.now < m.again {
+		if to == "" || to == m.opts.Node || !m.record.InSync(to) || m.peer(to).mode != inSync || m.pendingCAS != nil || m.now < m.promotion.retryHandoverAt {
 			return
 		}
 		// Do not retry a declined handover immediately, because each attempt resets the sessions.
-		tm.phase, m.again = handing, m.now.Add(time.Minute)
+		tm.phase, m.promotion.retryHandoverAt = handing, m.now.Add(time.Minute)
 		tm.handed = m.now
 		m.sendBeacon()
 	}
-	if p := m.peer(to); tm.head == len(tm.win) && len(tm.flushes) == 0 && len(tm.reads) == 0 && m.locks.n == 0 && p.mode == inSync {
-		m.send(p, Message{Type: MsgRelease, Epoch: m.rec.Epoch, Commit: m.visible()})
+	if p := m.peer(to); tm.head == len(tm.win) && len(tm.flushes) == 0 && len(tm.reads) == 0 && m.tasks.locks.n == 0 && p.mode == inSync {
+		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visible()})
 		m.stop()
-		m.handed, m.bidAt = true, m.now.Add(m.o.TTL)
-	} else if m.now >= tm.handed.Add(m.o.TTL) || p.mode != inSync {
+		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.opts.TTL)
+	} else if m.now >= tm.handed.Add(m.opts.TTL) || p.mode != inSync {
 		tm.phase = serving // abort the handover and keep the sessions
 	}
 }
 
 func (m *Member) role() (Role, string) {
 	switch tm := m.term; {
-	case m.rec.UUID == "":
+	case m.record.UUID == "":
 		return Standby, "the record is not known yet"
-	case !slices.Contains(m.rec.Members(), m.o.Node):
+	case !slices.Contains(m.record.Members(), m.opts.Node):
 		return Removed, "the record does not name this node"
-	case m.broken != "":
+	case m.health.failure != "":
 		switch {
 		case tm == nil || tm.phase != serving:
-		case m.lossy != nil:
-			return Serving, m.broken + "; every further flush fails until clusterd's storage worker is started anew"
+		case m.health.flushErr != nil:
+			return Serving, m.health.failure + "; every further flush fails until clusterd's storage worker is started anew"
 		default:
-			return Serving, m.broken
+			return Serving, m.health.failure
 		}
-		return Suspended, m.broken + m.waits()
+		return Suspended, m.health.failure + m.waits()
 	case tm != nil && tm.phase == serving:
 		return Serving, ""
 	case tm != nil && tm.phase == handing:
-		return Handing, "hands over to " + m.rec.Preferred
+		return Handing, "hands over to " + m.record.Preferred
 	case tm != nil:
 		return Promoting, [...]string{"waits for older I/O in the store", "waits for the other in-sync members", "makes the copies equal and waits for the former primary's lease"}[tm.phase]
-	case m.blank && m.ages.old && m.rec.InSync(m.o.Node):
+	case m.health.blank && m.ages.old && m.record.InSync(m.opts.Node):
 		return Suspended, wasReverted + "; another in-sync member has to serve, or clusteradm volume force-promote"
-	case m.blank && m.rec.InSync(m.o.Node):
+	case m.health.blank && m.record.InSync(m.opts.Node):
 		return Suspended, "the copy is empty; another in-sync member has to serve, or clusteradm volume force-promote"
-	case m.suspect && m.rec.InSync(m.o.Node):
+	case m.health.suspect && m.record.InSync(m.opts.Node):
 		return Suspended, "power was lost, or a flush failed, with writes that were not flushed" + m.waits()
-	case m.rec.Primary == m.o.Node && !m.named:
+	case m.record.Primary == m.opts.Node && !m.attested:
 		return Promoting, "waits until the cluster knows this worker process"
-	case m.rec.Primary == m.o.Node && m.handed && m.now < m.bidAt:
-		return Standby, "handed over to " + m.rec.Preferred
-	case m.rec.Primary == m.o.Node && m.spent < m.rec.Epoch:
+	case m.record.Primary == m.opts.Node && m.promotion.handedOver && m.now < m.promotion.notBefore:
+		return Standby, "handed over to " + m.record.Preferred
+	case m.record.Primary == m.opts.Node && m.promotion.lastEpochLed < m.record.Epoch:
 		return Recovering, "asks for an epoch of its own, as every new process does"
-	case m.rec.Primary == m.o.Node:
+	case m.record.Primary == m.opts.Node:
 		return Recovering, "the lease ended; asks for a new epoch"
 	}
 	return Standby, ""
@@ -410,31 +429,31 @@ func (m *Member) role() (Role, string) {
 
 // State returns the status of the replica.
 func (m *Member) State() State {
-	s := State{Epoch: m.rec.Epoch, Lease: m.lease, Suspect: m.suspect || m.lossy != nil, Blank: m.blank,
-		Partial: m.inst.UUID != "" && !m.inst.InSync(m.o.Node), Failed: m.broken != "" && !m.full, Repaired: m.repaired}
+	s := State{Epoch: m.record.Epoch, Lease: m.leaseIncarnation, Suspect: m.health.suspect || m.health.flushErr != nil, Blank: m.health.blank,
+		Partial: m.installedConfig.UUID != "" && !m.installedConfig.InSync(m.opts.Node), Failed: m.health.failure != "" && !m.health.temporary, Repaired: m.verification.repaired}
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
-		s.Commit = m.commit
+		s.Commit = m.writes.commit
 	}
 	if m.term != nil {
 		s.LeaseEnd = m.term.lease
 	}
-	for _, n := range m.rec.Members() {
-		if n == m.o.Node {
+	for _, n := range m.record.Members() {
+		if n == m.opts.Node {
 			continue
 		}
 		p := m.peer(n)
-		ps := PeerState{Node: n, InSync: m.rec.InSync(n), Connected: p.up, Syncing: p.mode == following || p.mode == counted, Done: p.done, Sent: p.sent, Repaired: p.repaired}
+		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up, Syncing: p.mode == following || p.mode == counted, Done: p.done, Sent: p.sent, Repaired: p.repaired}
 		if p.sync != nil {
 			ps.Unread = p.sync.unread
 		}
-		if d := m.maps[n]; d != nil {
+		if d := m.resync.dirtyMaps[n]; d != nil {
 			ps.Dirty = int64(d.n) * ChunkSize
 		}
 		s.Peers = append(s.Peers, ps)
 	}
 	if s.Role == Serving && s.Why == "" {
 		for _, p := range m.peers {
-			if !m.rec.InSync(p.node) && p.why != "" && m.rec.Other(p.node) != nil {
+			if !m.record.InSync(p.node) && p.why != "" && m.record.Other(p.node) != nil {
 				s.Why = fmt.Sprintf("%s is not in sync: %s", p.node, p.why)
 			}
 		}

@@ -30,7 +30,7 @@ func (m *Member) didRead(t *task, r Result) {
 		m.answer(t, ErrNotServing)
 		return
 	}
-	if tm.eff == self || !m.o.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
+	if tm.eff == self || !m.opts.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
 		m.answer(t, nil)
 		m.free(t)
 		return
@@ -57,7 +57,7 @@ func (m *Member) readFailed(t *task, err error) {
 		t.tries++
 		m.repair(t)
 		return
-	case !m.last() && m.broken == "":
+	case !m.last() && m.health.failure == "":
 		m.standAside("its store keeps failing reads: " + err.Error())
 		err = ErrNotServing
 	}
@@ -85,7 +85,7 @@ func (m *Member) confirm() {
 	if tm.reads = tm.reads[:k]; k > 0 && tm.least == tm.beacon {
 		m.sendBeacon()
 	} else if k == 0 && tm.phase == handing {
-		m.ctl = true
+		m.needControl = true
 	}
 }
 
@@ -94,7 +94,7 @@ func (m *Member) confirm() {
 // task stays in the range lock throughout, where abandon finds and answers it if the term ends.
 func (m *Member) repair(t *task) {
 	off, end := t.off, t.end
-	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.rec.Size), true
+	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.record.Size), true
 	t.run = func(m *Member, t *task) {
 		m.sums(t, t.whole(), func([]digest, bool) {
 			m.unlock(t)
@@ -140,11 +140,11 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 	w := m.task()
 	w.run = func(m *Member, w *task) {
 		m.free(w)
-		release := func() { m.act.release(x.Off, x.Off+x.Len) }
+		release := func() { m.writes.log.release(x.Off, x.Off+x.Len) }
 		switch {
 		case t.dead:
 			release()
-		case m.unlogged != nil:
+		case m.health.logErr != nil:
 			release()
 			then(false)
 		default:
@@ -152,7 +152,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 		}
 	}
 
-	m.act.hold(x.Off, x.Off+x.Len, w, m.now)
+	m.writes.log.hold(x.Off, x.Off+x.Len, w, m.now)
 	if w.cold == 0 {
 		w.run(m, w)
 	}
@@ -171,7 +171,7 @@ func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func
 			return
 		}
 		if r.Err == nil {
-			m.repaired += x.Len
+			m.verification.repaired += x.Len
 		}
 		m.restored(t, x)
 		then(r.Err == nil)
@@ -191,5 +191,5 @@ func (m *Member) restored(t *task, x Range) {
 			p.sync.work.mark(x.Off, x.end())
 		}
 	}
-	each(m.locks.root, func(o *task) { o.stale = o.stale || o != t && o.off < x.end() && x.Off < o.end })
+	each(m.tasks.locks.root, func(o *task) { o.stale = o.stale || o != t && o.off < x.end() && x.Off < o.end })
 }

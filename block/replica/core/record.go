@@ -29,39 +29,39 @@ type ask struct {
 // of times. A record older than one already seen is ignored.
 func (m *Member) Configure(cfg Config, now env.Boot) {
 	m.at(now)
-	m.current = cfg.Epoch >= m.rec.Epoch
+	m.recordCurrent = cfg.Epoch >= m.record.Epoch
 	m.learn(cfg)
 	m.settle()
 }
 
 func (m *Member) learn(c Config) {
-	if m.rec.UUID != "" && c.Epoch <= m.rec.Epoch {
+	if m.record.UUID != "" && c.Epoch <= m.record.Epoch {
 		return
 	}
-	old := m.rec
-	m.rec = c.Clone()
-	m.ctl = true
+	old := m.record
+	m.record = c.Clone()
+	m.needControl = true
 	m.chosen(&old)
-	m.bits(m.rec.Members()) // assigns a bit to every replica
-	if m.ask != nil && c.Epoch > m.ask.Epoch {
-		m.ask = nil
+	m.bits(m.record.Members()) // assigns a bit to every replica
+	if m.pendingCAS != nil && c.Epoch > m.pendingCAS.Epoch {
+		m.pendingCAS = nil
 	}
 	if c.Primary != old.Primary || c.Incarnation != old.Incarnation {
-		m.gone = false
+		m.promotion.primaryDead = false
 		if old.UUID != "" || !mutation.Off(mutation.ReplicaRemembersGrants) {
-			m.heard = m.now
+			m.promotion.primarySeenAt = m.now
 		}
 	}
-	if c.Primary != m.o.Node {
-		m.again = 0 // the last handover succeeded, so the next one need not wait
-		if m.handed {
-			m.handed, m.bidAt = false, 0 // the new primary may fail right away
+	if c.Primary != m.opts.Node {
+		m.promotion.retryHandoverAt = 0 // the last handover succeeded, so the next one need not wait
+		if m.promotion.handedOver {
+			m.promotion.handedOver, m.promotion.notBefore = false, 0 // the new primary may fail right away
 		}
 	}
-	m.released = nil
+	m.promotion.release = nil
 	switch {
 	case m.term == nil:
-	case c.Primary == m.o.Node && c.Incarnation == m.o.Incarnation && c.Lineage == old.Lineage && c.InSync(m.o.Node):
+	case c.Primary == m.opts.Node && c.Incarnation == m.opts.Incarnation && c.Lineage == old.Lineage && c.InSync(m.opts.Node):
 		m.adopt()
 	default:
 		m.stop()
@@ -69,9 +69,9 @@ func (m *Member) learn(c Config) {
 }
 
 func (m *Member) cas(c Config, bid bool) {
-	m.asked++
-	m.ask = &ask{CAS: CAS{Request: m.o.Incarnation + "-" + strconv.FormatUint(m.asked, 10), Epoch: m.rec.Epoch, Config: c}, bid: bid, at: m.now}
-	m.ready().CAS = append(m.ready().CAS, CAS{m.ask.Request, m.ask.Epoch, c.Clone()})
+	m.lastRequestID++
+	m.pendingCAS = &ask{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10), Epoch: m.record.Epoch, Config: c}, bid: bid, at: m.now}
+	m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, c.Clone()})
 	if m.term != nil {
 		m.relate()
 	}
@@ -81,7 +81,7 @@ func (m *Member) cas(c Config, bid bool) {
 // record and calls Configure. It does the same after Unknown, as soon as it can.
 func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 	m.at(now)
-	a := m.ask
+	a := m.pendingCAS
 	if a == nil || a.Request != request {
 		return
 	}
@@ -92,7 +92,7 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 		// The request may still be committed. The record then names this process, and the term
 		// starts after learn. Until then this replica is a secondary and grants leases again
 		// (SAFETY §1.14).
-		m.ask, m.bidAt = nil, m.now.Add(2*retryCAS)
+		m.pendingCAS, m.promotion.notBefore = nil, m.now.Add(2*retryCAS)
 		m.ready().Refresh = true
 	default:
 		// The outcome is in doubt even after a refusal, because this same request may have produced
@@ -101,7 +101,7 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 		a.unknown, a.at = true, m.now
 		m.ready().Refresh = true
 		if mutation.Off(mutation.ReplicaCountsDoubt) {
-			m.ask = nil
+			m.pendingCAS = nil
 			for _, p := range m.peers {
 				if p.mode == counted {
 					m.lose(p, "", 0)
@@ -109,16 +109,16 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 			}
 		}
 	}
-	m.ctl = true
+	m.needControl = true
 	m.settle()
 }
 
 // propose requests the next change of the record that the primary needs.
 func (m *Member) propose() {
-	if m.ask != nil {
-		if m.ask.unknown && m.now >= m.ask.at.Add(retryCAS) {
-			m.ask.at = m.now
-			m.ready().CAS = append(m.ready().CAS, CAS{m.ask.Request, m.ask.Epoch, m.ask.Config.Clone()})
+	if m.pendingCAS != nil {
+		if m.pendingCAS.unknown && m.now >= m.pendingCAS.at.Add(retryCAS) {
+			m.pendingCAS.at = m.now
+			m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, m.pendingCAS.Config.Clone()})
 		}
 		return
 	}
@@ -127,16 +127,16 @@ func (m *Member) propose() {
 		return
 	}
 	var gone []string
-	for _, n := range m.rec.ISR {
-		if n == m.o.Node {
+	for _, n := range m.record.ISR {
+		if n == m.opts.Node {
 			continue
 		}
-		if p := m.peer(n); p.mode == away && (p.failed || m.now >= tm.began.Add(m.o.Timeout)) {
+		if p := m.peer(n); p.mode == away && (p.failed || m.now >= tm.began.Add(m.opts.Timeout)) {
 			gone = append(gone, n)
 		}
 	}
 	if len(gone) > 0 {
-		m.cas(m.rec.without(gone...), false)
+		m.cas(m.record.without(gone...), false)
 		return
 	}
 	if tm.phase != serving {
@@ -144,12 +144,12 @@ func (m *Member) propose() {
 	}
 	for _, p := range m.peers {
 		if p.mode == counted && p.ready {
-			m.cas(m.rec.with(p.node), false)
+			m.cas(m.record.with(p.node), false)
 			return
 		}
 	}
-	if m.rec.Want > m.rec.Size && tm.have(m.rec.Want) {
-		c := m.rec.Clone()
+	if m.record.Want > m.record.Size && tm.have(m.record.Want) {
+		c := m.record.Clone()
 		c.Epoch++
 		c.Size, c.Want = c.Want, 0
 		m.cas(c, false)
@@ -162,9 +162,9 @@ func (m *Member) propose() {
 // set.
 func (m *Member) relate() {
 	tm := m.term
-	eff := m.bits(m.rec.ISR)
-	if m.ask != nil {
-		eff |= m.bits(m.ask.Config.ISR)
+	eff := m.bits(m.record.ISR)
+	if m.pendingCAS != nil {
+		eff |= m.bits(m.pendingCAS.Config.ISR)
 	}
 	for _, p := range m.peers {
 		if p.mode == counted {
@@ -183,15 +183,15 @@ func (m *Member) relate() {
 func (m *Member) adopt() {
 	tm := m.term
 	if tm.phase == promising {
-		m.shut = &promise{cfg: m.rec.Clone()} // restart the promise with the new record
-		m.spent = m.rec.Epoch
+		m.pendingPromise = &promise{cfg: m.record.Clone()} // restart the promise with the new record
+		m.promotion.lastEpochLed = m.record.Epoch
 		m.relate()
 		return
 	}
-	m.spent = m.rec.Epoch
+	m.promotion.lastEpochLed = m.record.Epoch
 	tm.installed = 0
 	for _, p := range m.peers {
-		switch in := m.rec.InSync(p.node); {
+		switch in := m.record.InSync(p.node); {
 		case in && p.mode == counted:
 			p.mode, p.sync = inSync, nil
 			m.settled(p)
@@ -202,27 +202,27 @@ func (m *Member) adopt() {
 			p.failed = true
 		case !in && p.mode == inSync:
 			m.lose(p, "it was taken out of the in-sync set", 0)
-		case !in && m.rec.Other(p.node) == nil:
+		case !in && m.record.Other(p.node) == nil:
 			m.lose(p, "it is no member", 0)
-		case !in && p.sync != nil && p.sync.work.since != m.rec.Other(p.node).Since:
+		case !in && p.sync != nil && p.sync.work.since != m.record.Other(p.node).Since:
 			m.lose(p, "it was removed and is a new copy", 0) // the old replica's resync progress does not apply
 		}
-		if !m.rec.InSync(p.node) {
+		if !m.record.InSync(p.node) {
 			p.failed = false
 		}
 	}
-	per := &Persist{Promised: m.rec.Epoch, Sync: true}
-	c := m.rec.Clone()
+	per := &Persist{Promised: m.record.Epoch, Sync: true}
+	c := m.record.Clone()
 	per.Config = &c
 	m.remaps(&c, false, per)
-	m.inst, m.promised = m.rec.Clone(), m.rec.Epoch
-	epoch := m.rec.Epoch
+	m.installedConfig, m.promised = m.record.Clone(), m.record.Epoch
+	epoch := m.record.Epoch
 	m.persist(per, func(r Result) {
 		if r.Err != nil {
 			m.fail("its configuration cannot be written", r.Err)
-		} else if m.term == tm && m.rec.Epoch == epoch {
+		} else if m.term == tm && m.record.Epoch == epoch {
 			tm.installed |= self
-			m.ctl = true
+			m.needControl = true
 			m.recheck()
 		}
 	})

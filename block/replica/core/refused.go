@@ -31,7 +31,7 @@ func (m *Member) refusedBy(member uint64, t *task, partial bool) {
 func (m *Member) leaveToResync(p *peer, t *task) {
 	t.sent &^= p.bit
 	p.sync.work.mark(t.off, t.end)
-	m.ctl = true
+	m.needControl = true
 	m.progress(t)
 	m.advance()
 }
@@ -49,19 +49,19 @@ func (m *Member) crowded() {
 		}
 		full := t.full
 		t.full = 0
-		tm.crowded, m.ctl = true, true // the window changes, so scan it again
+		tm.crowded, m.needControl = true, true // the window changes, so scan it again
 		if t.partial&full != 0 && t.tries == 0 {
 			m.repeat(t)
 			return
 		}
-		if t.acks&m.bits(m.rec.ISR) == 0 {
+		if t.acks&m.bits(m.record.ISR) == 0 {
 			m.tooFull(t) // a replica that is still joining could not take over
 			return
 		}
 		if full&self != 0 {
 			if t.partial&self == 0 {
 				m.fail("its store failed a write", t.err)
-			} else if m.broken == "" {
+			} else if m.health.failure == "" {
 				m.standAside("its store failed a write: " + t.err.Error())
 			}
 			tm.yields = true
@@ -83,7 +83,7 @@ func (m *Member) crowded() {
 // so the range is first made equal on all of them.
 func (m *Member) tooFull(t *task) {
 	t.at = m.now
-	for _, d := range m.maps {
+	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end) // including replicas that are being resynced
 	}
 	for _, p := range m.peers {
@@ -131,11 +131,11 @@ func endsOf(t *task) []Range {
 // because only some replicas have the write. t stays in the window, so that the range remains in
 // doubt until the second write has replaced it there.
 func (m *Member) repeat(t *task) {
-	for _, d := range m.maps {
+	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end)
 	}
 	t.repeated, t.acks = true, t.acks|t.sent&m.term.eff
-	blocks := m.handOn(t, t.off/SumSize*SumSize, min((t.end+SumSize-1)/SumSize*SumSize, m.rec.Size))
+	blocks := m.handOn(t, t.off/SumSize*SumSize, min((t.end+SumSize-1)/SumSize*SumSize, m.record.Size))
 	blocks.run = func(m *Member, blocks *task) {
 		m.repairEnds(blocks, func() {
 			again := m.handOn(blocks, t.off, t.end)
@@ -156,7 +156,7 @@ func (m *Member) repeat(t *task) {
 func (m *Member) handOn(t *task, off, end int64) *task {
 	next := m.task()
 	next.off, next.end, next.excl, next.op, t.op = off, end, true, t.op, 0
-	m.locks.addAhead(next) // it waits at least for t
+	m.tasks.locks.addAhead(next) // it waits at least for t
 	m.unlock(t)
 	return next
 }

@@ -19,19 +19,29 @@ import (
 // unit is the number of bytes compared at a time. Writes to that range wait, but reads do not.
 const unit = 4 * ChunkSize
 
+// resyncState is the part of the resync state that outlives a single attempt.
+type resyncState struct {
+	// dirtyMaps holds, by node, the chunks that each replica outside the in-sync set is missing.
+	dirtyMaps map[string]*dirty
+	// window limits the bytes that a resync has in flight; see SetResync.
+	window int64
+	// allCopied lists the ranges copied by any resync. Only mutation tests use it.
+	allCopied []Range
+}
+
 // rejoin resyncs the replicas outside the in-sync set, one at a time.
 func (m *Member) rejoin() {
 	busy := false
 	for _, p := range m.peers {
-		if m.rec.Other(p.node) == nil {
+		if m.record.Other(p.node) == nil {
 			continue
 		}
 		switch p.mode {
 		case following:
 			busy = true
 			if !p.sync.over() {
-				m.copyOn(p, m.window)
-			} else if m.now.Sub(env.Boot(p.granted)) < m.o.TTL/2 && m.reached(p) {
+				m.copyOn(p, m.resync.window)
+			} else if m.now.Sub(env.Boot(p.granted)) < m.opts.TTL/2 && m.reached(p) {
 				p.mode, p.barrier = counted, m.term.n
 				m.relate()
 				m.admit(p)
@@ -44,9 +54,9 @@ func (m *Member) rejoin() {
 		}
 	}
 	for _, p := range m.peers {
-		if !busy && m.rec.Other(p.node) != nil && p.mode == away && p.up && p.hello && m.now >= p.retry && m.maps[p.node] != nil &&
+		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hello && m.now >= p.retry && m.resync.dirtyMaps[p.node] != nil &&
 			// a pending CAS may make it in sync, and it must leave the set first
-			(m.ask == nil || !m.ask.Config.InSync(p.node)) {
+			(m.pendingCAS == nil || !m.pendingCAS.Config.InSync(p.node)) {
 			busy = true
 			p.mode, p.since = installing, m.now
 			m.install(p, 0)
@@ -56,9 +66,9 @@ func (m *Member) rejoin() {
 
 // follow starts the resync of p, which has promised the epoch and reported its ranges in doubt.
 func (m *Member) follow(p *peer, msg *Message) {
-	d := m.maps[p.node]
+	d := m.resync.dirtyMaps[p.node]
 	if msg.Flags&flagBlank != 0 {
-		d.mark(0, m.rec.Size)
+		d.mark(0, m.record.Size)
 	}
 	d.markAll(msg.Ranges)
 	if mutation.Off(mutation.ReplicaCopiesBits) && len(msg.Ranges) == 0 {
@@ -118,12 +128,12 @@ func (m *Member) admit(p *peer) {
 		}
 		m.question(p, Message{Type: MsgAsk, Kind: Flush, Flags: whole}, func(a *Message) {
 			if a != nil {
-				p.ready, m.ctl = true, true
+				p.ready, m.needControl = true, true
 			}
 		})
 	}
-	for _, o := range m.rec.Others {
-		d := m.maps[o.Node]
+	for _, o := range m.record.Others {
+		d := m.resync.dirtyMaps[o.Node]
 		if o.Node == p.node || d == nil {
 			continue
 		}
@@ -175,7 +185,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 		s.cursor = first + n
 		s.units++
 		t := m.task()
-		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.rec.Size)
+		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
 		if t.off >= t.end {
 			s.work.clear(t.off, (first+n)*ChunkSize, 0)
 			s.units--
@@ -191,7 +201,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 					return // p was dropped in the meantime
 				}
 				s.units--
-				m.ctl = true
+				m.needControl = true
 				r := Range{t.off, t.end - t.off}
 				if !ok {
 					s.failed = true
@@ -204,7 +214,7 @@ func (m *Member) copyOn(p *peer, window int64) {
 					return // its chunks stay dirty for the next round
 				}
 				p.done, p.sent = p.done+t.end-t.off, p.sent+differ
-				s.work.clear(t.off, t.end, m.rec.Size)
+				s.work.clear(t.off, t.end, m.record.Size)
 				m.copied(p, r)
 			})
 		}
@@ -217,16 +227,16 @@ func (m *Member) copyOn(p *peer, window int64) {
 // cleared on disk.
 func (m *Member) copied(p *peer, r Range) {
 	s := p.sync
-	d := m.maps[p.node]
+	d := m.resync.dirtyMaps[p.node]
 	if d != s.work {
 		return // reconciliation: p is in sync and has no dirty map
 	}
 	all := &s.copied
 	if mutation.Off(mutation.ReplicaClearsOwn) {
-		all = &m.stray
+		all = &m.resync.allCopied
 	}
 	*all = append(*all, r)
-	if len(*all) < m.o.Copied && d.n > 0 {
+	if len(*all) < m.opts.Copied && d.n > 0 {
 		return
 	}
 	rs := union(*all)
@@ -245,8 +255,8 @@ func (tm *term) have(size int64) bool { return tm.grown == size && tm.eff&^tm.si
 // grow grows every backing store to the size requested in the record.
 func (m *Member) grow() {
 	tm := m.term
-	want, eff := m.rec.Want, tm.eff
-	if want <= m.rec.Size || tm.have(want) || tm.growing || m.now < tm.retryGrow {
+	want, eff := m.record.Want, tm.eff
+	if want <= m.record.Size || tm.have(want) || tm.growing || m.now < tm.retryGrow {
 		return
 	}
 	tm.growing = true
@@ -256,7 +266,7 @@ func (m *Member) grow() {
 		if left--; left > 0 || m.term != tm {
 			return
 		}
-		tm.growing, m.ctl = false, true
+		tm.growing, m.needControl = false, true
 		if ok {
 			tm.grown, tm.sized = want, eff
 		} else {

@@ -19,6 +19,13 @@ const (
 	flagPartial                    // Ack: ErrPartialWrite; since FormatWithHoles
 )
 
+// secondaryState is the state of a replica that follows a primary.
+type secondaryState struct {
+	primary  *peer     // primary is the replica being followed, or nil if its stream is closed
+	deferred []Message // deferred holds messages from primary until its Install has completed
+	grants   []grant   // grants lists the leases granted by this replica that may still be valid
+}
+
 // promise is an epoch that this replica is about to promise, after which it rejects older epochs.
 type promise struct {
 	from    *peer // nil if this replica is the primary
@@ -29,44 +36,44 @@ type promise struct {
 
 // obeys reports whether a message comes from the primary of the installed epoch.
 func (m *Member) obeys(p *peer, msg *Message) bool {
-	return m.prim == p && m.term == nil && msg.Epoch == m.inst.Epoch && msg.Epoch >= m.promised
+	return m.secondary.primary == p && m.term == nil && msg.Epoch == m.installedConfig.Epoch && msg.Epoch >= m.promised
 }
 
 func (m *Member) refuse(p *peer) {
-	m.send(p, Message{Type: MsgRefuse, Epoch: max(m.promised, m.rec.Epoch)})
+	m.send(p, Message{Type: MsgRefuse, Epoch: max(m.promised, m.record.Epoch)})
 }
 
 // takeInstall starts rejecting requests from older epochs. keepPromise continues once the store has
 // drained (SAFETY §1.9).
 func (m *Member) takeInstall(p *peer, msg *Message) {
 	c := msg.Config
-	if c == nil || c.Primary != p.node || c.Incarnation != p.inc || c.Epoch < m.promised || c.Epoch < m.rec.Epoch && (c.Primary != m.rec.Primary || c.Incarnation != m.rec.Incarnation) {
+	if c == nil || c.Primary != p.node || c.Incarnation != p.inc || c.Epoch < m.promised || c.Epoch < m.record.Epoch && (c.Primary != m.record.Primary || c.Incarnation != m.record.Incarnation) {
 		m.refuse(p)
 		return
 	}
 	m.learn(*c)
 	m.hear(c, msg.Ranges)
 	goesOn := msg.Flags&flagContinue != 0
-	if m.term != nil || goesOn && m.prim != p {
+	if m.term != nil || goesOn && m.secondary.primary != p {
 		m.refuse(p)
 		return
 	}
 	m.promised = c.Epoch
-	m.heard = m.now
+	m.promotion.primarySeenAt = m.now
 	if !goesOn {
 		if m.drains(c) {
 			m.abandon()
 		}
-		m.held = nil
+		m.secondary.deferred = nil
 	}
-	m.prim = p
-	m.shut = &promise{from: p, cfg: c.Clone(), goesOn: goesOn}
-	m.ctl = true
+	m.secondary.primary = p
+	m.pendingPromise = &promise{from: p, cfg: c.Clone(), goesOn: goesOn}
+	m.needControl = true
 }
 
 // drains reports whether older I/O must complete before c is promised.
 func (m *Member) drains(c *Config) bool {
-	if c.InSync(m.o.Node) {
+	if c.InSync(m.opts.Node) {
 		return !mutation.Off(mutation.ReplicaDrains)
 	}
 	return !mutation.Off(mutation.ReplicaRejoinPromises)
@@ -76,30 +83,30 @@ func (m *Member) drains(c *Config) bool {
 // write from the old epoch could overwrite a write from the new one. The ranges in doubt are
 // reported only after that.
 func (m *Member) keepPromise() {
-	s := m.shut
-	if s == nil || s.running || m.broken != "" && s.from == nil && !m.term.asItIs && !m.alone() {
+	s := m.pendingPromise
+	if s == nil || s.running || m.health.failure != "" && s.from == nil && !m.term.asItIs && !m.alone() {
 		return
 	}
-	if m.broken != "" && s.from != nil {
-		m.shut = nil
-		m.send(s.from, Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, Err: m.broken})
+	if m.health.failure != "" && s.from != nil {
+		m.pendingPromise = nil
+		m.send(s.from, Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, Err: m.health.failure})
 		m.catchUp()
 		return
 	}
-	if m.drains(&s.cfg) && (m.writing > 0 || s.goesOn && m.locks.n > 0) {
+	if m.drains(&s.cfg) && (m.actions.writing > 0 || s.goesOn && m.tasks.locks.n > 0) {
 		return
 	}
 	s.running = true
-	if m.inst.Size < s.cfg.Size { // also true for a new replica, which was created under an older record
+	if m.installedConfig.Size < s.cfg.Size { // also true for a new replica, which was created under an older record
 		m.do(Action{Kind: Grow, Len: s.cfg.Size}, func(r Result) {
 			if r.Err != nil {
 				m.fail("its store cannot grow", r.Err)
 			}
 			s.running = r.Err != nil && s.from == nil // a primary has no peer to notify, so its promise stays pending
-			if m.shut == s && r.Err == nil {
-				m.inst.Size = s.cfg.Size
+			if m.pendingPromise == s && r.Err == nil {
+				m.installedConfig.Size = s.cfg.Size
 			}
-			m.ctl = true
+			m.needControl = true
 		})
 		return
 	}
@@ -119,15 +126,15 @@ func (m *Member) keepPromise() {
 	if s.from == nil && m.beginsLineage(&s.cfg) {
 		m.markOthers(&s.cfg, p)
 	}
-	m.inst, m.lineage, m.promised = s.cfg.Clone(), p.Lineage, s.cfg.Epoch
+	m.installedConfig, m.lineage, m.promised = s.cfg.Clone(), p.Lineage, s.cfg.Epoch
 	m.persist(p, func(r Result) {
 		if r.Err != nil {
 			m.fail("its promise cannot be written", r.Err)
 		}
-		if m.shut != s {
+		if m.pendingPromise != s {
 			return
 		}
-		m.shut, m.ctl = nil, true
+		m.pendingPromise, m.needControl = nil, true
 		if s.from == nil {
 			if tm := m.term; tm != nil && r.Err == nil {
 				tm.phase, tm.began = connecting, m.now
@@ -135,7 +142,7 @@ func (m *Member) keepPromise() {
 			}
 			return
 		}
-		a := Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, LSN: m.commit, Flags: flags, Err: m.broken, Seq: m.ages.own}
+		a := Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, LSN: m.writes.commit, Flags: flags, Err: m.health.failure, Seq: m.ages.own}
 		if !s.goesOn {
 			a.Ranges = m.open()
 		}
@@ -146,17 +153,17 @@ func (m *Member) keepPromise() {
 
 // catchUp processes the messages that the primary sent after its Install.
 func (m *Member) catchUp() {
-	held := m.held
-	m.held = nil
+	held := m.secondary.deferred
+	m.secondary.deferred = nil
 	for i := range held {
-		if m.shut != nil {
-			m.held = append(m.held, held[i:]...)
+		if m.pendingPromise != nil {
+			m.secondary.deferred = append(m.secondary.deferred, held[i:]...)
 			return
 		}
-		if m.prim == nil {
+		if m.secondary.primary == nil {
 			return
 		}
-		m.receive(m.prim, &held[i])
+		m.receive(m.secondary.primary, &held[i])
 	}
 }
 
@@ -178,7 +185,7 @@ func (m *Member) takeWrite(p *peer, msg *Message) {
 
 // missed marks a write in the dirty maps of the replicas that are not in the bit set sent.
 func (m *Member) missed(t *task, sent uint64) {
-	for peer, d := range m.maps {
+	for peer, d := range m.resync.dirtyMaps {
 		if sent == 0 || sent&m.peer(peer).bit == 0 {
 			d.mark(t.off, t.end)
 		}
@@ -214,7 +221,7 @@ func (m *Member) stored(t *task, r Result) {
 		return
 	}
 	m.unlock(t)
-	a := Message{Type: MsgAck, Epoch: m.inst.Epoch, LSN: t.lsn, Seq: m.ages.own}
+	a := Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Seq: m.ages.own}
 	if r.Err != nil {
 		a.Err = r.Err.Error()
 		switch {
@@ -226,8 +233,8 @@ func (m *Member) stored(t *task, r Result) {
 	}
 	m.send(t.from, a)
 	m.free(t)
-	if m.shut != nil {
-		m.ctl = true
+	if m.pendingPromise != nil {
+		m.needControl = true
 	}
 }
 
@@ -236,8 +243,8 @@ func (m *Member) takeCommit(msg *Message) {
 	if msg.Commit.Epoch == 0 {
 		return
 	}
-	m.hear(&m.inst, msg.Ranges)
-	if m.inst.InSync(m.o.Node) {
+	m.hear(&m.installedConfig, msg.Ranges)
+	if m.installedConfig.InSync(m.opts.Node) {
 		m.certain()
 		// This must not happen earlier. While the primary is still being promoted, a continued
 		// epoch does not show that this replica is complete.
@@ -250,15 +257,15 @@ func (m *Member) takeCommit(msg *Message) {
 // must be durable before the record lists the replica as in sync, because it may be the only
 // replica from then on.
 func (m *Member) whole(then func(Result)) {
-	if !m.suspect && !m.blank || m.broken != "" {
+	if !m.health.suspect && !m.health.blank || m.health.failure != "" {
 		then(Result{})
 		return
 	}
-	if m.blank {
-		m.ages.least = max(m.ages.least, lifeAge(m.inst.Epoch))
+	if m.health.blank {
+		m.ages.least = max(m.ages.least, lifeAge(m.installedConfig.Epoch))
 	}
-	m.suspect, m.blank = false, false
-	m.persist(&Persist{Boot: m.o.Boot, Sync: true}, then)
+	m.health.suspect, m.health.blank = false, false
+	m.persist(&Persist{Boot: m.opts.Boot, Sync: true}, then)
 }
 
 // takeAsk handles a MsgAsk request from the primary.
@@ -273,7 +280,7 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 			a.Err = r.Err.Error()
 		}
 		a.Sums, a.Data, a.Ranges = r.Sums, r.Data, r.Holes
-		if m.prim == p {
+		if m.secondary.primary == p {
 			m.send(p, a)
 		}
 	}
@@ -281,7 +288,7 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 	if kind == Flush || kind == Grow {
 		m.do(Action{Kind: msg.Kind, Len: msg.Len}, func(r Result) {
 			switch {
-			case r.Err == nil && whole && m.prim == p:
+			case r.Err == nil && whole && m.secondary.primary == p:
 				m.whole(tell)
 				return
 			case r.Err == nil:
@@ -315,10 +322,10 @@ func (m *Member) takeMap(p *peer, msg *Message) {
 		m.refuse(p)
 		return
 	}
-	d := m.maps[msg.Peer]
+	d := m.resync.dirtyMaps[msg.Peer]
 	if d == nil {
 		d = &dirty{}
-		m.maps[msg.Peer] = d
+		m.resync.dirtyMaps[msg.Peer] = d
 	}
 	d.since = msg.LSN.Epoch
 	d.markAll(msg.Ranges)
@@ -328,7 +335,7 @@ func (m *Member) takeMap(p *peer, msg *Message) {
 		if r.Err != nil {
 			a.Err = r.Err.Error()
 		}
-		if m.prim == p {
+		if m.secondary.primary == p {
 			m.send(p, a)
 		}
 	})

@@ -26,29 +26,29 @@ type ring struct {
 // note records a write in the ring and the activity log before it goes to the store. t waits until
 // its extents are durable.
 func (m *Member) note(t *task) {
-	m.act.hold(t.off, t.end, t, m.now)
-	if !m.act.leaving && m.act.loose() > 2*m.o.Extents {
-		m.ctl = true // some extents must be evicted
+	m.writes.log.hold(t.off, t.end, t, m.now)
+	if !m.writes.log.leaving && m.writes.log.loose() > 2*m.opts.Extents {
+		m.needControl = true // some extents must be evicted
 	}
-	m.ring.q = append(m.ring.q, ringEntry{t.lsn, t.off, t.end})
+	m.writes.ring.q = append(m.writes.ring.q, ringEntry{t.lsn, t.off, t.end})
 }
 
 // retire removes the writes covered by commit from the ring. The caller has checked that the commit
 // was sent under the installed epoch, because an older epoch does not account for replicas that
 // have been dropped since.
 func (m *Member) retire(commit LSN) {
-	if commit.Compare(m.commit) <= 0 {
+	if commit.Compare(m.writes.commit) <= 0 {
 		return
 	}
-	m.commit = commit
-	r := &m.ring
+	m.writes.commit = commit
+	r := &m.writes.ring
 	for r.head < len(r.q) && r.q[r.head].lsn.Compare(commit) <= 0 {
 		e := &r.q[r.head]
-		m.act.release(e.off, e.end)
+		m.writes.log.release(e.off, e.end)
 		r.head++
 	}
-	if len(m.act.parked) > 0 && !m.act.leaving {
-		m.ctl = true // some extents can be evicted now
+	if len(m.writes.log.parked) > 0 && !m.writes.log.leaving {
+		m.needControl = true // some extents can be evicted now
 	}
 	if r.head == len(r.q) {
 		r.q, r.head = r.q[:0], 0
@@ -60,44 +60,44 @@ func (m *Member) retire(commit LSN) {
 
 // doubt turns the ring into ranges in doubt.
 func (m *Member) doubt() {
-	for _, e := range m.ring.q[m.ring.head:] {
-		m.act.release(e.off, e.end)
-		m.doubts = append(m.doubts, Range{e.off, e.end - e.off})
-		m.act.pin(e.off, e.end)
+	for _, e := range m.writes.ring.q[m.writes.ring.head:] {
+		m.writes.log.release(e.off, e.end)
+		m.writes.doubts = append(m.writes.doubts, Range{e.off, e.end - e.off})
+		m.writes.log.pin(e.off, e.end)
 	}
-	m.ring.q, m.ring.head = m.ring.q[:0], 0
-	m.doubts = union(m.doubts)
+	m.writes.ring.q, m.writes.ring.head = m.writes.ring.q[:0], 0
+	m.writes.doubts = union(m.writes.doubts)
 }
 
 // doubtLog marks every extent of the activity log as in doubt.
 func (m *Member) doubtLog(size int64) {
-	for _, id := range slices.Sorted(maps.Keys(m.act.at)) {
+	for _, id := range slices.Sorted(maps.Keys(m.writes.log.at)) {
 		off := int64(id) * ExtentSize
 		end := off + ExtentSize
 		if size > off {
 			end = min(end, size)
 		}
-		m.act.pin(off, end)
-		m.doubts = append(m.doubts, Range{off, end - off})
+		m.writes.log.pin(off, end)
+		m.writes.doubts = append(m.writes.doubts, Range{off, end - off})
 	}
-	m.doubts = union(m.doubts)
+	m.writes.doubts = union(m.writes.doubts)
 }
 
 // certain clears all ranges in doubt.
 func (m *Member) certain() {
-	if len(m.doubts) == 0 {
+	if len(m.writes.doubts) == 0 {
 		return
 	}
-	for _, r := range m.doubts {
-		m.act.unpin(r.Off, r.Off+r.Len, m.now)
+	for _, r := range m.writes.doubts {
+		m.writes.log.unpin(r.Off, r.Off+r.Len, m.now)
 	}
-	m.doubts = nil
+	m.writes.doubts = nil
 }
 
 // open returns the ranges that may not be on every replica.
 func (m *Member) open() []Range {
-	out := slices.Clone(m.doubts)
-	for _, e := range m.ring.q[m.ring.head:] {
+	out := slices.Clone(m.writes.doubts)
+	for _, e := range m.writes.ring.q[m.writes.ring.head:] {
 		out = append(out, Range{e.off, e.end - e.off})
 	}
 	return union(out)

@@ -10,7 +10,7 @@ const Stalled = "its store has not answered"
 // then. The hung I/O must complete before this replica promises another epoch (SAFETY §1.9). The
 // check also applies during promotion, as soon as other replicas follow this one and wait for it.
 func (m *Member) watchStore() {
-	if m.term == nil || m.term.phase < connecting || m.broken != "" {
+	if m.term == nil || m.term.phase < connecting || m.health.failure != "" {
 		return
 	}
 	others := false
@@ -21,14 +21,14 @@ func (m *Member) watchStore() {
 		return
 	}
 	if m.stalls() {
-		m.standAside(fmt.Sprintf("%s for %v", Stalled, m.o.FlushTimeout))
+		m.standAside(fmt.Sprintf("%s for %v", Stalled, m.opts.FlushTimeout))
 	}
 }
 
 // stalls reports whether an Action has been outstanding for too long.
 func (m *Member) stalls() bool {
-	for i := range m.jobs {
-		if j := &m.jobs[i]; j.used && m.now.Sub(j.at) > m.o.FlushTimeout {
+	for i := range m.actions.jobs {
+		if j := &m.actions.jobs[i]; j.used && m.now.Sub(j.at) > m.opts.FlushTimeout {
 			return true
 		}
 	}

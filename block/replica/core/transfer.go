@@ -77,7 +77,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 	s := p.sync
 	for int64(s.units)*unit < window {
 		first, n := s.work.next(s.cursor, MaxLen/ChunkSize)
-		if n == 0 || first*ChunkSize >= m.rec.Size {
+		if n == 0 || first*ChunkSize >= m.record.Size {
 			if s.units == 0 {
 				s.freed, s.cursor = true, 0
 			}
@@ -86,20 +86,20 @@ func (m *Member) sendHoles(p *peer, window int64) {
 		s.cursor = first + n
 		s.units++
 		t := m.task()
-		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.rec.Size)
+		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
 		t.run = func(m *Member, t *task) {
 			m.punch(p, t, func(equal []Range) {
 				if m.unlock(t); p.sync != s {
 					return // p was dropped in the meantime
 				}
 				s.units--
-				m.ctl = true
+				m.needControl = true
 				if t.stale {
 					return
 				}
 				for _, r := range equal {
 					p.done += r.Len
-					s.work.clear(r.Off, r.end(), m.rec.Size)
+					s.work.clear(r.Off, r.end(), m.record.Size)
 					m.copied(p, r)
 				}
 			})
@@ -112,7 +112,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 // that are now holes on both sides. It does not call then if the term has ended.
 func (m *Member) punch(p *peer, t *task, then func(equal []Range)) {
 	m.holes(t, t.whole(), func(holes []Range) {
-		holes = wholeChunks(holes, m.rec.Size)
+		holes = wholeChunks(holes, m.record.Size)
 		send := func(theirs []Range) {
 			m.ship(p, t, subtract(holes, theirs), nil, func(ok bool) {
 				switch {

@@ -36,11 +36,11 @@ func (d *Durable) MayHaveLostWrites(boot string) bool {
 
 // failFlush marks this replica as failed after a flush error.
 func (m *Member) failFlush(err error) {
-	if m.lossy == nil {
+	if m.health.flushErr == nil {
 		m.persist(&Persist{Boot: unflushed, Sync: true}, nil)
 		m.compareLogAgain()
 	}
-	m.lossy = err
+	m.health.flushErr = err
 	m.fail("its store failed a flush", err)
 }
 
@@ -51,15 +51,15 @@ func (m *Member) compareLogAgain() {
 	if mutation.Off(mutation.ReplicaStopsWhenLossy) {
 		return
 	}
-	m.doubtLog(m.rec.Size) // for a replica whose removal from the in-sync set is not known here yet
-	for id := range m.act.at {
+	m.doubtLog(m.record.Size) // for a replica whose removal from the in-sync set is not known here yet
+	for id := range m.writes.log.at {
 		off := int64(id) * ExtentSize
-		for _, d := range m.maps {
-			d.mark(off, min(off+ExtentSize, m.rec.Size))
+		for _, d := range m.resync.dirtyMaps {
+			d.mark(off, min(off+ExtentSize, m.record.Size))
 		}
 	}
 	for _, p := range m.peers {
-		if m.term != nil && m.ask != nil && m.ask.Config.InSync(p.node) {
+		if m.term != nil && m.pendingCAS != nil && m.pendingCAS.Config.InSync(p.node) {
 			m.term.yields = true
 		}
 		if p.mode == counted {

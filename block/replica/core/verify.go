@@ -22,20 +22,26 @@ const gap = 16 << 10
 // FUA is the flag for a Write that must be durable on completion. Its value equals block.FUA.
 const FUA uint8 = 1
 
-// judge is the state of the running verification: the authoritative replica, if any, and the number
-// of bytes that still differ.
-type judge struct {
-	from string
-	open int64
+// verificationState is the state of comparing the in-sync replicas with each other.
+type verificationState struct {
+	// authority is the node whose replica an operator has declared correct, or "".
+	authority string
+	// unresolved is the number of differing bytes that the running verification left unchanged.
+	unresolved int64
+	// repaired is the number of local bytes that this process has replaced with data from another
+	// replica, during a verification or after a read error.
+	repaired int64
 }
 
 // Compare starts a verification of the replicas, which Ops of kind Verify then carry out. from is
 // the in-sync replica that an operator has declared correct wherever replicas differ, or "".
-func (m *Member) Compare(from string) { m.judge = judge{from: from} }
+func (m *Member) Compare(from string) {
+	m.verification.authority, m.verification.unresolved = from, 0
+}
 
 // Differing returns the number of differing bytes that the verification left unchanged because it
 // could not determine which replica is correct.
-func (m *Member) Differing() int64 { return m.judge.open }
+func (m *Member) Differing() int64 { return m.verification.unresolved }
 
 // opinion is one replica's contents in a range, as a digest for each SumSize block. It has no
 // digests if the replica cannot read all of the blocks.
@@ -165,14 +171,14 @@ func (m *Member) plan(t *task, copies []opinion, units, word int) plan {
 func (m *Member) decide(t *task, copies []opinion, units int) {
 	word, damaged, readable := -1, false, false
 	for k, c := range copies {
-		if m.judge.from != "" && (k == 0 && m.judge.from == m.o.Node || k > 0 && m.judge.from == c.p.node) {
+		if m.verification.authority != "" && (k == 0 && m.verification.authority == m.opts.Node || k > 0 && m.verification.authority == c.p.node) {
 			word = k
 		}
 		damaged, readable = damaged || c.sums == nil, readable || c.sums != nil
 	}
 	switch {
-	case word < 0 && m.judge.from != "":
-		m.verified(t, 0, fmt.Errorf("the copy of %s is not in sync any more", m.judge.from))
+	case word < 0 && m.verification.authority != "":
+		m.verified(t, 0, fmt.Errorf("the copy of %s is not in sync any more", m.verification.authority))
 		return
 	case damaged && units > 1:
 		m.verified(t, 0, ErrMedium)
@@ -200,7 +206,7 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 			m.lock(t)
 			return
 		}
-		if m.ask != nil {
+		if m.pendingCAS != nil {
 			m.verified(t, 0, ErrMedium) // the pending CAS may add a replica that has the same bad data
 			return
 		}
@@ -216,7 +222,7 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 				m.verified(t, 0, ErrMedium)
 				return
 			}
-			m.judge.open += p.open
+			m.verification.unresolved += p.open
 			m.verified(t, p.differ, nil)
 		})
 	})
@@ -295,7 +301,7 @@ func (m *Member) absentLack(rs []Range, then func(ok bool)) {
 		}
 	}
 	p := &Persist{Sync: true}
-	for peer, d := range m.maps {
+	for peer, d := range m.resync.dirtyMaps {
 		d.markAll(rs)
 		p.Mark = append(p.Mark, Mark{Peer: peer, Since: d.since, Ranges: rs})
 	}
@@ -431,8 +437,8 @@ func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
 // extents may already have left the log.
 func (m *Member) mistrust(rs []Range) {
 	for _, r := range rs {
-		m.act.hold(r.Off, r.Off+r.Len, nil, m.now)
-		m.ring.q = append(m.ring.q, ringEntry{off: r.Off, end: r.Off + r.Len})
+		m.writes.log.hold(r.Off, r.Off+r.Len, nil, m.now)
+		m.writes.ring.q = append(m.writes.ring.q, ringEntry{off: r.Off, end: r.Off + r.Len})
 	}
 	m.doubt()
 }

@@ -4,12 +4,35 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
 // Every in-sync replica may be impaired, because its node lost power or its disk is failing. As
 // long as one replica may be healthy, the others wait for it. Once all of them have reported an
 // impairment, the best one serves, so that two simultaneous faults need no operator.
+
+// healthState lists the impairments of the local replica.
+type healthState struct {
+	// failure is the reason why the backing store or the metadata failed, or "". Unless the failure
+	// is temporary, only a new process recovers from it.
+	failure string
+	// temporary is set if the backing store is only full or slow. The failure is then cleared once
+	// the other replicas have continued without this one, or have had time to do so.
+	temporary bool
+	// failedAt is when failure was set.
+	failedAt env.Boot
+	// flushErr is the error of a failed flush. Data may be lost even if later flushes succeed.
+	flushErr error
+	// logErr is the error of a failed write to the activity log. No more extents can be added.
+	logErr error
+	// blank is set if the replica is unexpectedly empty, or was rolled back.
+	blank bool
+	// suspect is set if the replica may have lost acknowledged writes; see State.
+	suspect bool
+	// announced holds the status flags that were last sent to the peers.
+	announced uint8
+}
 
 // worth ranks the condition of a replica. Lower is better.
 type worth uint8
@@ -41,13 +64,13 @@ func worthOf(flags uint8) worth {
 // only full or slow is not flagged, because it recovers soon.
 func (m *Member) flags() uint8 {
 	var f uint8
-	if m.suspect || m.lossy != nil {
+	if m.health.suspect || m.health.flushErr != nil {
 		f |= flagSuspect
 	}
-	if m.blank {
+	if m.health.blank {
 		f |= flagBlank
 	}
-	if m.broken != "" && (!m.full || m.lossy != nil) {
+	if m.health.failure != "" && (!m.health.temporary || m.health.flushErr != nil) {
 		f |= flagBroken
 	}
 	return f
@@ -55,7 +78,7 @@ func (m *Member) flags() uint8 {
 
 // greet sends this replica's status to a peer.
 func (m *Member) greet(p *peer) {
-	m.send(p, Message{Type: MsgStatus, Epoch: m.inst.Epoch, LSN: m.commit, Lineage: m.lineage, Flags: m.flags(),
+	m.send(p, Message{Type: MsgStatus, Epoch: m.installedConfig.Epoch, LSN: m.writes.commit, Lineage: m.lineage, Flags: m.flags(),
 		Seq: m.ages.own, Len: int64(m.ages.known[p.node])})
 }
 
@@ -63,10 +86,10 @@ func (m *Member) greet(p *peer) {
 // for this replica, or it for them. They respond with their current status.
 func (m *Member) announce() {
 	f := m.flags()
-	if f == m.said {
+	if f == m.health.announced {
 		return
 	}
-	m.said = f
+	m.health.announced = f
 	for _, p := range m.peers {
 		if p.up {
 			p.fresh = false
@@ -88,14 +111,14 @@ func (m *Member) best() bool {
 	if mine == sound || mine == empty || mine != cut && mutation.Off(mutation.ReplicaGoesOn) {
 		return false
 	}
-	return !slices.ContainsFunc(m.rec.ISR, m.precedes)
+	return !slices.ContainsFunc(m.record.ISR, m.precedes)
 }
 
 // precedes reports whether the in-sync replica on node has or may have priority over this one. A
 // replica whose current status is unknown has priority. Among replicas that lost power, the one
 // with the highest commit has the most unflushed data (SAFETY §1.20).
 func (m *Member) precedes(node string) bool {
-	if node == m.o.Node {
+	if node == m.opts.Node {
 		return false
 	}
 	p := m.peer(node)
@@ -114,23 +137,23 @@ func (m *Member) precedes(node string) bool {
 	case its != mine:
 		return its < mine
 	case mine != cut:
-		return m.o.Node > node
+		return m.opts.Node > node
 	}
-	at, of := LSN{m.inst.Epoch, 0}, LSN{p.status.Epoch, 0}
+	at, of := LSN{m.installedConfig.Epoch, 0}, LSN{p.status.Epoch, 0}
 	c := at.Compare(of)
 	if c == 0 {
-		c = m.commit.Compare(p.status.LSN)
+		c = m.writes.commit.Compare(p.status.LSN)
 	}
-	return c < 0 || c == 0 && m.o.Node > node
+	return c < 0 || c == 0 && m.opts.Node > node
 }
 
 // waits returns a message suffix that names the replicas for which this impaired replica waits.
 func (m *Member) waits() string {
-	if !m.rec.InSync(m.o.Node) {
+	if !m.record.InSync(m.opts.Node) {
 		return ""
 	}
 	var out []string
-	for _, n := range m.rec.ISR {
+	for _, n := range m.record.ISR {
 		if m.precedes(n) {
 			out = append(out, n)
 		}

@@ -12,6 +12,15 @@ import (
 // it when the whole effective set has it. A replica that does not accept the write is first removed
 // from the in-sync set by a committed change. The write is held until then.
 
+// writeState tracks the writes that may not be on every replica. The primary and the secondaries
+// both keep it.
+type writeState struct {
+	commit LSN      // commit is the LSN up to which every in-sync replica has all writes
+	ring   ring     // ring lists the writes after commit, in order
+	doubts []Range  // doubts lists the ranges of writes for which no commit will arrive
+	log    activity // log is the activity log, which covers ring and doubts across a crash
+}
+
 // question is an outstanding request to a replica.
 type question struct {
 	p    *peer
@@ -25,7 +34,7 @@ const pause = 10 * time.Second
 
 // alone reports whether no other replica is in sync according to the committed record. A joining
 // replica does not count, because it may still be dropped, together with any data that only it has.
-func (m *Member) alone() bool { return m.bits(m.rec.ISR) == self }
+func (m *Member) alone() bool { return m.bits(m.record.ISR) == self }
 
 // write starts a write that has acquired its range lock.
 func (m *Member) write(t *task) {
@@ -41,7 +50,7 @@ func (m *Member) write(t *task) {
 			m.sendWrite(p, t)
 		}
 	}
-	if len(m.maps) > 0 {
+	if len(m.resync.dirtyMaps) > 0 {
 		m.missed(t, t.sent)
 	}
 	if t.cold == 0 {
@@ -53,7 +62,7 @@ func (m *Member) write(t *task) {
 func (m *Member) number(t *task) {
 	tm := m.term
 	tm.n++
-	t.lsn, t.at = LSN{m.rec.Epoch, tm.n}, m.now
+	t.lsn, t.at = LSN{m.record.Epoch, tm.n}, m.now
 	if tm.head == len(tm.win) {
 		tm.first = tm.n
 		tm.win, tm.head = tm.win[:0], 0
@@ -63,7 +72,7 @@ func (m *Member) number(t *task) {
 
 func (m *Member) sendWrite(p *peer, t *task) {
 	m.ready().Sends = append(m.ready().Sends, Send{To: p.node, Late: p.mode == following, Msg: Message{
-		Type: MsgWrite, Epoch: m.rec.Epoch, LSN: t.lsn, Commit: m.visible(), Ranges: m.news(p),
+		Type: MsgWrite, Epoch: m.record.Epoch, LSN: t.lsn, Commit: m.visible(), Ranges: m.news(p),
 		Kind: t.kind, Flags: t.flags, Off: t.off, Len: t.end - t.off, Data: t.data,
 	}})
 }
@@ -101,7 +110,7 @@ func (m *Member) wrote(t *task, r Result) {
 // received the write are resynced to match.
 func (m *Member) spoil(t *task, err error) {
 	m.answer(t, err)
-	for _, d := range m.maps {
+	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end)
 	}
 	for _, p := range m.peers {
@@ -118,7 +127,7 @@ func (m *Member) unstored(t *task, err error) {
 		return
 	}
 	// The primary closes the stream, which cancels the task.
-	m.send(t.from, Message{Type: MsgAck, Epoch: m.inst.Epoch, LSN: t.lsn, Err: err.Error()})
+	m.send(t.from, Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Err: err.Error()})
 }
 
 // acked handles a replica's response to a write.
@@ -158,7 +167,7 @@ func (m *Member) progress(t *task) {
 	}
 	if t.full != 0 {
 		if (t.acks|t.full)&tm.eff == tm.eff && tm.installed&tm.eff == tm.eff {
-			tm.crowded, m.ctl = true, true
+			tm.crowded, m.needControl = true, true
 		}
 		return
 	}
@@ -200,7 +209,7 @@ func (m *Member) advance() {
 	m.retire(last)
 	if tm.head == len(tm.win) {
 		tm.win, tm.head = tm.win[:0], 0
-		m.ctl = m.ctl || tm.phase != serving || m.barred()
+		m.needControl = m.needControl || tm.phase != serving || m.barred()
 	} else if tm.head > 1024 && tm.head > len(tm.win)/2 {
 		n := copy(tm.win, tm.win[tm.head:])
 		clear(tm.win[n:])
@@ -223,8 +232,8 @@ func (m *Member) recheck() {
 
 // flush makes all acknowledged writes durable on every replica in the effective set.
 func (m *Member) flush(t *task) {
-	if m.lossy != nil { // this is the last replica; see stepDown
-		m.answer(t, m.lossy)
+	if m.health.flushErr != nil { // this is the last replica; see stepDown
+		m.answer(t, m.health.flushErr)
 		m.free(t)
 		return
 	}
@@ -298,7 +307,7 @@ func (m *Member) flushed() {
 	}
 	clear(tm.flushes[n:])
 	if tm.flushes = tm.flushes[:n]; n == 0 && tm.phase == handing {
-		m.ctl = true
+		m.needControl = true
 	}
 }
 
@@ -309,9 +318,9 @@ func (m *Member) question(p *peer, msg Message, then func(*Message)) {
 		return
 	}
 	tm := m.term
-	m.asked++ // unique across terms, so that a late response is never mismatched
-	msg.Seq, msg.Epoch = m.asked, m.rec.Epoch
-	tm.asks = append(tm.asks, question{p, m.asked, m.now.Add(m.o.FlushTimeout), then})
+	m.lastRequestID++ // unique across terms, so that a late response is never mismatched
+	msg.Seq, msg.Epoch = m.lastRequestID, m.record.Epoch
+	tm.asks = append(tm.asks, question{p, m.lastRequestID, m.now.Add(m.opts.FlushTimeout), then})
 	m.send(p, msg)
 }
 
@@ -358,7 +367,7 @@ func (m *Member) lose(p *peer, why string, pause time.Duration) {
 			i++
 		}
 	}
-	d := m.maps[p.node]
+	d := m.resync.dirtyMaps[p.node]
 	for _, t := range tm.win[tm.head:] {
 		if t.sent&^t.acks&p.bit == 0 {
 			continue
@@ -372,6 +381,6 @@ func (m *Member) lose(p *peer, why string, pause time.Duration) {
 			t.then = nil
 		}
 	}
-	m.ctl = true
+	m.needControl = true
 	m.relate()
 }
