@@ -115,7 +115,7 @@ func (e *Export) open(ctx context.Context) error {
 	}
 	e.disk = bytewise.New(d)
 	if o.Look != nil {
-		e.served.Go(func() { e.look(d, lookEvery) })
+		e.served.Go(func() { e.pollPaths(d, lookEvery) })
 	}
 
 	if o.Socket != "" {
@@ -142,8 +142,8 @@ func (e *Export) open(ctx context.Context) error {
 	return nil
 }
 
-// look polls Options.Look and adds new paths to d. It ends the export if the volume is lost.
-func (e *Export) look(d *multipath.Device, every time.Duration) {
+// pollPaths polls Options.Look and adds new paths to d. It ends the export if the volume is lost.
+func (e *Export) pollPaths(d *multipath.Device, every time.Duration) {
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {

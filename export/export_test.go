@@ -217,7 +217,7 @@ func TestLook(t *testing.T) {
 	}
 	defer closed(t, e)
 	d := e.disk.Inner().(*multipath.Device)
-	e.served.Go(func() { e.look(d, time.Millisecond) })
+	e.served.Go(func() { e.pollPaths(d, time.Millisecond) })
 	<-asked
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		if ps := d.Paths(); len(ps) == 2 && ps[1].Up {

@@ -86,14 +86,14 @@ func (l *link) run() {
 	g.Go(func() { l.fail(l.write()) })
 	l.watch()
 	g.Wait()
-	l.gone()
+	l.removeFromSession()
 }
 
-// gone removes a failed connection from the session. If it was the last one, the session ends.
+// removeFromSession removes a failed connection from the session. If it was the last one, the session ends.
 // Otherwise unsent commands move to another connection, and commands that were sent fail. The
 // target terminates them too, because below error recovery level 2 tasks do not outlive their
 // connection.
-func (l *link) gone() {
+func (l *link) removeFromSession() {
 	s := l.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,7 +165,7 @@ func (l *link) gone() {
 			s.mu.buried[l.cid] = done
 		}
 		s.side.Go(func() {
-			s.bury(l, replaced, lost, gens)
+			s.terminateConnTasks(l, replaced, lost, gens)
 			s.mu.Lock()
 			if !replaced {
 				delete(s.mu.buried, l.cid)
@@ -176,11 +176,11 @@ func (l *link) gone() {
 	}
 }
 
-// bury terminates the commands of a lost connection. It requests that the target close the
+// terminateConnTasks terminates the commands of a lost connection. It requests that the target close the
 // connection. It then sends ABORT TASK for each command that the target may never have received.
 // The target treats such a command as received and aborted, so no gap remains in CmdSN (RFC 7143
 // 11.5.1).
-func (s *Session) bury(l *link, replaced bool, lost []*task, gens []uint16) {
+func (s *Session) terminateConnTasks(l *link, replaced bool, lost []*task, gens []uint16) {
 	giveUp := func(err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -302,9 +302,9 @@ func (l *link) renegotiation() *control {
 	return c
 }
 
-// leave logs out at the target's request, when the commands in flight have completed or at the
+// logoutWhenIdle logs out at the target's request, when the commands in flight have completed or at the
 // latest after limit.
-func (s *Session) leave(limit time.Duration) {
+func (s *Session) logoutWhenIdle(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	s.mu.Lock()

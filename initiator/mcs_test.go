@@ -318,7 +318,7 @@ func TestAbortsOverConnections(t *testing.T) {
 
 // During a session logout, a target closes the connections in any order. The response is on one of
 // them, and the others may close before it is read.
-func TestLogoutWithTheOthersGone(t *testing.T) {
+func TestLogoutAfterOtherConnectionsClosed(t *testing.T) {
 	t.Parallel()
 	_, at := served(t, 1<<20)
 	var self atomic.Pointer[proxy]

@@ -13,7 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-func broke(format string, a ...any) error {
+func protocolError(format string, a ...any) error {
 	return fmt.Errorf("%w: %w", ErrProtocol, fmt.Errorf(format, a...))
 }
 
@@ -28,7 +28,7 @@ func (l *link) read() error {
 			}
 			var pe *iscsi.ProtocolError
 			if errors.As(err, &pe) || errors.Is(err, iscsi.ErrHeaderDigest) {
-				return broke("%w", err)
+				return protocolError("%w", err)
 			}
 			return fmt.Errorf("%w: %w", ErrDropped, err)
 		}
@@ -41,7 +41,7 @@ func (l *link) read() error {
 				}
 				return err
 			case errors.Is(err, iscsi.ErrDataDigest):
-				return broke("%w", err) // the only option at error recovery level 0 (§7.7)
+				return protocolError("%w", err) // the only option at error recovery level 0 (§7.7)
 			case errors.Is(err, ErrProtocol), errors.Is(err, ErrRejected), errors.Is(err, ErrDropped):
 				return err
 			}
@@ -90,8 +90,8 @@ func (s *Session) find(itt uint32) *task {
 	return t
 }
 
-// stray logs a PDU for a task that is not in flight, usually because it was aborted.
-func (l *link) stray(op iscsi.Opcode, itt uint32) {
+// logStrayPDU logs a PDU for a task that is not in flight, usually because it was aborted.
+func (l *link) logStrayPDU(op iscsi.Opcode, itt uint32) {
 	s := l.s
 	s.cfg.Logger.Debug("pdu for no task", zap.String("iqn", s.target), zap.Stringer("pdu", op), zap.Uint32("itt", itt))
 }
@@ -109,9 +109,9 @@ func (l *link) pdu(h *iscsi.BHS) error {
 	case iscsi.OpTaskMgmtResp:
 		var p iscsi.TaskMgmtResponse
 		if err := p.Decode(h); err != nil {
-			return broke("%w", err)
+			return protocolError("%w", err)
 		}
-		if fresh, err := l.numbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+		if fresh, err := l.handleSequenceNumbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 			return err
 		}
 		l.answered(op, p.ITT, func(c *control) { c.resp = p.Response })
@@ -120,9 +120,9 @@ func (l *link) pdu(h *iscsi.BHS) error {
 	case iscsi.OpLogoutResp:
 		var p iscsi.LogoutResponse
 		if err := p.Decode(h); err != nil {
-			return broke("%w", err)
+			return protocolError("%w", err)
 		}
-		if fresh, err := l.numbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+		if fresh, err := l.handleSequenceNumbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 			return err
 		}
 		l.answered(op, p.ITT, func(c *control) {
@@ -134,13 +134,13 @@ func (l *link) pdu(h *iscsi.BHS) error {
 	case iscsi.OpTextResp:
 		var p iscsi.TextResponse
 		if err := p.Decode(h); err != nil {
-			return broke("%w", err)
+			return protocolError("%w", err)
 		}
 		data, err := l.r.AppendData(nil)
 		if err != nil {
 			return err
 		}
-		if fresh, err := l.numbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+		if fresh, err := l.handleSequenceNumbers(op, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 			return err
 		}
 		l.answered(op, p.ITT, func(c *control) { c.text, c.data = p, data })
@@ -150,7 +150,7 @@ func (l *link) pdu(h *iscsi.BHS) error {
 	case iscsi.OpReject:
 		return l.reject(h)
 	default:
-		return broke("%s from a target in full feature phase", op)
+		return protocolError("%s from a target in full feature phase", op)
 	}
 }
 
@@ -169,22 +169,22 @@ func (l *link) answered(op iscsi.Opcode, itt uint32, set func(*control)) {
 	}
 	s.mu.Unlock()
 	if c == nil {
-		l.stray(op, itt)
+		l.logStrayPDU(op, itt)
 	}
 }
 
 func (l *link) dataIn(h *iscsi.BHS) error {
 	var p iscsi.DataIn
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
 	t := l.take(p.ITT)
 	if t == nil {
-		l.stray(iscsi.OpDataIn, p.ITT)
+		l.logStrayPDU(iscsi.OpDataIn, p.ITT)
 		if err := l.r.DiscardData(); err != nil && !l.lost(err) {
 			return err
 		}
-		_, err := l.numbers(iscsi.OpDataIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.HasStatus)
+		_, err := l.handleSequenceNumbers(iscsi.OpDataIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.HasStatus)
 		return err
 	}
 	defer l.put(t)
@@ -192,13 +192,13 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 	again, dup := false, false
 	switch {
 	case !t.cmd.Read:
-		return broke("Data-In for a command that reads nothing")
+		return protocolError("Data-In for a command that reads nothing")
 	case p.DataSN == t.dataSN:
 		if int64(p.Offset) != int64(t.next) {
-			return broke("Data-In is for offset %d, want %d", p.Offset, t.next)
+			return protocolError("Data-In is for offset %d, want %d", p.Offset, t.next)
 		}
 	case !l.recovers():
-		return broke("Data-In has DataSN %d, want %d", p.DataSN, t.dataSN)
+		return protocolError("Data-In has DataSN %d, want %d", p.DataSN, t.dataSN)
 	case t.dataSN < p.DataSN:
 		if err := l.askData(t, p.DataSN); err != nil {
 			return err
@@ -208,7 +208,7 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 		dup = !again
 	}
 	if int64(p.Offset)+int64(n) > int64(len(t.in)) {
-		return broke("Data-In of %d bytes at offset %d of %d", n, p.Offset, len(t.in))
+		return protocolError("Data-In of %d bytes at offset %d of %d", n, p.Offset, len(t.in))
 	}
 	if dup {
 		return l.r.DiscardData()
@@ -240,7 +240,7 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 	if p.HasStatus && len(t.missing) > 0 {
 		l.hold(t, p.StatSN)
 	}
-	fresh, err := l.numbers(iscsi.OpDataIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.HasStatus)
+	fresh, err := l.handleSequenceNumbers(iscsi.OpDataIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.HasStatus)
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 	if p.HasStatus && fresh {
 		return l.status(t, Result{Status: scsi.Status(p.Status), Residual: residual(p.Overflow, p.Underflow, p.Residual)})
 	}
-	return l.settle(t)
+	return l.completeHeldStatus(t)
 }
 
 func residual(over, under bool, n uint32) int64 {
@@ -268,7 +268,7 @@ func (l *link) response(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.ScsiResponse
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
 	var sense []byte
 	if l.r.DataLen() > 0 {
@@ -277,7 +277,7 @@ func (l *link) response(h *iscsi.BHS) error {
 			return err
 		}
 		if sense, _, err = iscsi.ParseSense(d); err != nil {
-			return broke("%w", err)
+			return protocolError("%w", err)
 		}
 	}
 	t := s.find(p.ITT)
@@ -290,11 +290,11 @@ func (l *link) response(h *iscsi.BHS) error {
 	if t != nil && len(t.missing) > 0 {
 		l.hold(t, p.StatSN)
 	}
-	if fresh, err := l.numbers(iscsi.OpScsiResponse, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpScsiResponse, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 		return err
 	}
 	if t == nil {
-		l.stray(iscsi.OpScsiResponse, p.ITT)
+		l.logStrayPDU(iscsi.OpScsiResponse, p.ITT)
 		return nil
 	}
 	if p.Response != iscsi.ResponseCompleted {
@@ -320,11 +320,11 @@ func (l *link) complete(t *task, r Result) error {
 			want -= r.Residual
 		}
 		if r.Status == scsi.StatusGood && int64(t.got) != want && !t.cmd.Bidi {
-			return broke("command ended GOOD with %d of %d bytes read, residual %d", t.got, len(t.in), r.Residual)
+			return protocolError("command ended GOOD with %d of %d bytes read, residual %d", t.got, len(t.in), r.Residual)
 		}
 	case t.cmd.Write:
 		if r.Residual > int64(len(t.out)) {
-			return broke("residual %d of %d bytes", r.Residual, len(t.out))
+			return protocolError("residual %d of %d bytes", r.Residual, len(t.out))
 		}
 		r.N = len(t.out) - int(max(r.Residual, 0))
 	}
@@ -339,31 +339,31 @@ func (l *link) r2t(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.R2T
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
-	if fresh, err := l.numbers(iscsi.OpR2T, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, false); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpR2T, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, false); err != nil || !fresh {
 		return err
 	}
 	t := s.find(p.ITT)
 	if t == nil {
-		l.stray(iscsi.OpR2T, p.ITT)
+		l.logStrayPDU(iscsi.OpR2T, p.ITT)
 		return nil
 	}
 	switch {
 	case !t.cmd.Write:
-		return broke("R2T for a command that writes nothing")
+		return protocolError("R2T for a command that writes nothing")
 	case p.R2TSN != t.r2tSN:
-		return broke("R2T has R2TSN %d, want %d", p.R2TSN, t.r2tSN)
+		return protocolError("R2T has R2TSN %d, want %d", p.R2TSN, t.r2tSN)
 	case int64(p.Offset)+int64(p.Length) > int64(len(t.out)):
-		return broke("R2T for [%d,+%d) of %d bytes", p.Offset, p.Length, len(t.out))
+		return protocolError("R2T for [%d,+%d) of %d bytes", p.Offset, p.Length, len(t.out))
 	case int64(p.Length) > int64(s.p.MaxBurstLength):
-		return broke("R2T for %d bytes, MaxBurstLength is %d", p.Length, s.p.MaxBurstLength)
+		return protocolError("R2T for %d bytes, MaxBurstLength is %d", p.Length, s.p.MaxBurstLength)
 	}
 	t.r2tSN++
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.mu.r2ts++; t.mu.r2ts > s.p.MaxOutstandingR2T {
-		return broke("%d R2Ts outstanding, MaxOutstandingR2T is %d", t.mu.r2ts, s.p.MaxOutstandingR2T)
+		return protocolError("%d R2Ts outstanding, MaxOutstandingR2T is %d", t.mu.r2ts, s.p.MaxOutstandingR2T)
 	}
 	l.mu.urgent.push(work{t: t, gen: t.mu.gen, lun: p.LUN, ttt: p.TTT, off: int(p.Offset), n: int(p.Length)})
 	l.kick()
@@ -374,13 +374,13 @@ func (l *link) nopIn(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.NopIn
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
 	data, err := l.r.AppendData(nil)
 	if err != nil {
 		return err
 	}
-	if fresh, err := l.numbers(iscsi.OpNopIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.ITT != iscsi.ReservedTag); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpNopIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.ITT != iscsi.ReservedTag); err != nil || !fresh {
 		return err
 	}
 	if p.ITT != iscsi.ReservedTag {
@@ -396,7 +396,7 @@ func (l *link) nopIn(h *iscsi.BHS) error {
 	defer s.mu.Unlock()
 	// Limit the queued replies, so that a target cannot exhaust our memory with pings.
 	if l.mu.urgent.len() > 4*len(s.slots)+1024 {
-		return broke("flood of NOP-Ins")
+		return protocolError("flood of NOP-Ins")
 	}
 	l.mu.urgent.push(work{pdu: &iscsi.NopOut{Immediate: true, LUN: p.LUN, ITT: iscsi.ReservedTag, TTT: p.TTT}})
 	l.kick()
@@ -407,13 +407,13 @@ func (l *link) async(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.Async
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
 	data, err := l.r.AppendData(nil)
 	if err != nil {
 		return err
 	}
-	if fresh, err := l.numbers(iscsi.OpAsync, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpAsync, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 		return err
 	}
 	s.cfg.Logger.Info("asynchronous message", zap.String("iqn", s.target), zap.Stringer("event", p.Event), zap.Uint16("p1", p.Param1),
@@ -421,7 +421,7 @@ func (l *link) async(h *iscsi.BHS) error {
 	var sense []byte
 	if p.Event == iscsi.AsyncSCSI {
 		if sense, _, err = iscsi.ParseSense(data); err != nil {
-			return broke("%w", err)
+			return protocolError("%w", err)
 		}
 	}
 	if s.cfg.OnAsync != nil {
@@ -436,7 +436,7 @@ func (l *link) async(h *iscsi.BHS) error {
 		}
 		s.mu.Unlock()
 		if first {
-			s.side.Go(func() { s.leave(time.Duration(p.Param3) * time.Second) })
+			s.side.Go(func() { s.logoutWhenIdle(time.Duration(p.Param3) * time.Second) })
 		}
 	case iscsi.AsyncDropConnection:
 		err := fmt.Errorf("%w: %s, reconnect after %d s", ErrDropped, p.Event, p.Param2)
@@ -464,13 +464,13 @@ func (l *link) reject(h *iscsi.BHS) error {
 	s := l.s
 	var p iscsi.Reject
 	if err := p.Decode(h); err != nil {
-		return broke("%w", err)
+		return protocolError("%w", err)
 	}
 	data, err := l.r.AppendData(nil)
 	if err != nil {
 		return err
 	}
-	if fresh, err := l.numbers(iscsi.OpReject, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpReject, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 		return err
 	}
 	if len(data) < iscsi.BHSLen {

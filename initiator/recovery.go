@@ -57,10 +57,10 @@ func (l *link) push(w work) {
 	l.kick()
 }
 
-// numbers processes a PDU's StatSN and command window. advance means that the PDU consumes a
+// handleSequenceNumbers processes a PDU's StatSN and command window. advance means that the PDU consumes a
 // StatSN, which must be the next one. If error recovery is enabled, skipped StatSNs are requested
 // again instead, and fresh is false for a duplicate.
-func (l *link) numbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool) (fresh bool, err error) {
+func (l *link) handleSequenceNumbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool) (fresh bool, err error) {
 	fresh = true
 	if advance {
 		st := &l.statuses
@@ -69,9 +69,9 @@ func (l *link) numbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool
 			st.next++
 			st.snacks = 0
 		case !l.recovers():
-			return false, broke("%s has StatSN %d, want %d", op, stat, st.next)
+			return false, protocolError("%s has StatSN %d, want %d", op, stat, st.next)
 		case st.next.Less(stat):
-			if err := l.lose(st.next, stat); err != nil {
+			if err := l.requestLostStatus(st.next, stat); err != nil {
 				return false, err
 			}
 			st.next = stat.Add(1)
@@ -86,12 +86,12 @@ func (l *link) numbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool
 	return fresh, nil
 }
 
-// lose records the StatSNs in [from, to) as lost and requests them with a SNACK.
-func (l *link) lose(from, to iscsi.Serial) error {
+// requestLostStatus records the StatSNs in [from, to) as lost and requests them with a SNACK.
+func (l *link) requestLostStatus(from, to iscsi.Serial) error {
 	st := &l.statuses
 	n := to.Diff(from)
 	if st.snacks++; st.snacks > maxSNACKs || n < 1 || n > 4096 {
-		return broke("StatSN %d to %d are missing, asked for something %d times", from, to, st.snacks)
+		return protocolError("StatSN %d to %d are missing, asked for something %d times", from, to, st.snacks)
 	}
 	if st.lost == nil {
 		st.lost = map[iscsi.Serial]bool{}
@@ -116,14 +116,14 @@ func (l *link) lostPDU(h *iscsi.BHS) error {
 	case stat == st.next:
 		st.next++
 	case st.next.Less(stat):
-		if err := l.lose(st.next, stat); err != nil {
+		if err := l.requestLostStatus(st.next, stat); err != nil {
 			return err
 		}
 		st.next = stat.Add(1)
 	case !st.lost[stat]:
 		return nil
 	}
-	return l.lose(stat, stat.Add(1))
+	return l.requestLostStatus(stat, stat.Add(1))
 }
 
 // acknowledge advances ExpStatSN up to the first lost or held status.
@@ -166,7 +166,7 @@ func (l *link) hold(t *task, stat iscsi.Serial) {
 func (l *link) askData(t *task, end uint32) error {
 	from := t.dataSN
 	if end-from > 1<<16 {
-		return broke("Data-In %d to %d are missing", from, end)
+		return protocolError("Data-In %d to %d are missing", from, end)
 	}
 	for sn := from; sn < end; sn++ {
 		t.missing = append(t.missing, sn)
@@ -176,7 +176,7 @@ func (l *link) askData(t *task, end uint32) error {
 
 func (l *link) snackData(t *task, from, n uint32) error {
 	if t.snacks++; t.snacks > maxSNACKs {
-		return broke("data of one command were asked for %d times", t.snacks)
+		return protocolError("data of one command were asked for %d times", t.snacks)
 	}
 	l.s.cfg.Logger.Debug("data are asked for again", zap.Uint32("itt", t.cmd.ITT), zap.Uint32("data_sn", from), zap.Uint32("n", n))
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, LUN: t.lun, ITT: t.cmd.ITT, TTT: iscsi.ReservedTag, BegRun: from, RunLength: n}})
@@ -192,8 +192,8 @@ func (l *link) status(t *task, r Result) error {
 	return nil
 }
 
-// settle completes a command whose status was held, if all its data has now arrived.
-func (l *link) settle(t *task) error {
+// completeHeldStatus completes a command whose status was held, if all its data has now arrived.
+func (l *link) completeHeldStatus(t *task) error {
 	if !t.held || len(t.missing) > 0 {
 		return nil
 	}

@@ -40,9 +40,9 @@ func mustLogin(t *testing.T, portal string, cfg Config) *Session {
 	return s
 }
 
-// TestTargetMisdeeds has one misbehavior of a target per row. The command in flight, the session
+// TestTargetProtocolViolations has one misbehavior of a target per row. The command in flight, the session
 // and a later command must all report the cause, and no invalid bytes may be accepted as data.
-func TestTargetMisdeeds(t *testing.T) {
+func TestTargetProtocolViolations(t *testing.T) {
 	t.Parallel()
 	crc := iscsi.DefaultWant()
 	crc.HeaderDigests, crc.DataDigests = []string{"CRC32C"}, []string{"CRC32C"}

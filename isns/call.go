@@ -50,7 +50,7 @@ func (db *DB) Explain(c Call) (response *wire.Message, after *DB, cause string) 
 	m := c.Message
 	who := &caller{Call: c, name: iscsi.NormalizeName(m.Source())}
 	who.may = c.Admin || db.Control != nil && db.Control(who.name, c.From)
-	who.Message = who.meant()
+	who.Message = who.withIntendedAddresses()
 	answer := &wire.Message{Function: m.Function, Response: true, Server: true, Transaction: m.Transaction}
 	if who.name == "" && !c.Admin {
 		answer.Status = wire.SourceAbsent
@@ -119,10 +119,10 @@ func (c *caller) owns(e *Entity) bool {
 	return false
 }
 
-// meant returns the message with the portal addresses that the sender intended. Unless it is
+// withIntendedAddresses returns the message with the portal addresses that the sender intended. Unless it is
 // configured with an address, tgtd listens on all addresses and registers the iSNS server's address
-// as its portal. meant replaces that address, and an unspecified address, with the sender's.
-func (c *caller) meant() *wire.Message {
+// as its portal. withIntendedAddresses replaces that address, and an unspecified address, with the sender's.
+func (c *caller) withIntendedAddresses() *wire.Message {
 	m := c.Message
 	if m.Function != wire.DevAttrReg && m.Function != wire.DevDereg || !c.From.IsValid() {
 		return m
@@ -170,7 +170,7 @@ func (db *DB) Drop(id string, ip netip.Addr, port uint32) *DB {
 		return db
 	}
 	e = next.without(e, -1, i)
-	if e != nil && !slices.ContainsFunc(e.asked(), func(i int) bool { return e.here(&e.Portals[i]) }) {
+	if e != nil && !slices.ContainsFunc(e.esiPortals(), func(i int) bool { return e.isSourceAddress(&e.Portals[i]) }) {
 		delete(next.Entities, strings.ToLower(id)) // no remaining portal can be monitored reliably
 	}
 	return next

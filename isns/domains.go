@@ -85,9 +85,9 @@ func (db *DB) sees(c *caller, e *Entity, node Object) bool {
 	return !db.Hidden
 }
 
-// through reports whether the caller may discover a portal of a node that it can discover. A domain
+// seesPortal reports whether the caller may discover a portal of a node that it can discover. A domain
 // that lists portals of an entity hides that entity's other portals.
-func (db *DB) through(c *caller, e *Entity, node, portal Object) bool {
+func (db *DB) seesPortal(c *caller, e *Entity, node, portal Object) bool {
 	if c.may {
 		return true
 	}

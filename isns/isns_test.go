@@ -148,7 +148,7 @@ func TestOnlyTheOwnerChanges(t *testing.T) {
 }
 
 // Some clients do not place attributes where the standard specifies.
-func TestHabitsOfClients(t *testing.T) {
+func TestClientQuirks(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
 	const a, b = "iqn.1991-05.com.microsoft:orange", "iqn.2000-05.com.wasabisystems:cyan"
@@ -299,7 +299,7 @@ func TestGetNext(t *testing.T) {
 }
 
 // The server connects only to a client's source address, regardless of the portals that it claims.
-func TestWhomTheServerCalls(t *testing.T) {
+func TestNotificationAddresses(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
 	w.register(hostA, "iqn.x:array", wire.TypeTarget, wire.Num(wire.ESIPort, 700), wire.Num(wire.ESIInterval, 1), wire.Num(wire.SCNPort, 701),
@@ -332,7 +332,7 @@ func TestWhomTheServerCalls(t *testing.T) {
 	// removed.
 	id := w.db.ofNode("iqn.x:array").ID()
 	db := w.db.Drop(id, hostA, 3260)
-	if e := db.ofNode("iqn.x:array"); e == nil || len(e.asked()) != 2 {
+	if e := db.ofNode("iqn.x:array"); e == nil || len(e.esiPortals()) != 2 {
 		t.Errorf("without one of its portals it is %+v", e)
 	}
 	if db.Drop(id, hostA, 3261).ofNode("iqn.x:array") != nil {

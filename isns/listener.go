@@ -32,16 +32,16 @@ func (e *Entity) listener(port uint32) (Listener, bool) {
 	return Listener{netip.AddrPortFrom(e.From, uint16(port)), port&wire.UDP != 0}, true
 }
 
-// here reports whether a portal has the address from which its entity was registered.
-func (e *Entity) here(p *Part) bool { return p.Object.Get(wire.PortalIP).Addr() == e.From }
+// isSourceAddress reports whether a portal has the address from which its entity was registered.
+func (e *Entity) isSourceAddress(p *Part) bool { return p.Object.Get(wire.PortalIP).Addr() == e.From }
 
-// listens returns the address at which an entity receives SCNs, or false if it has none. One
+// scnAddress returns the address at which an entity receives SCNs, or false if it has none. One
 // address is sufficient (section 6.3.7).
-func (e *Entity) listens() (l Listener, ok bool) {
+func (e *Entity) scnAddress() (l Listener, ok bool) {
 	for i := range e.Portals {
 		p := &e.Portals[i]
-		if x, named := e.listener(p.Object.Get(wire.SCNPort).Num()); named && !p.Gone && (!ok || e.here(p)) {
-			if l, ok = x, true; e.here(p) {
+		if x, named := e.listener(p.Object.Get(wire.SCNPort).Num()); named && !p.Gone && (!ok || e.isSourceAddress(p)) {
+			if l, ok = x, true; e.isSourceAddress(p) {
 				break
 			}
 		}
@@ -49,8 +49,8 @@ func (e *Entity) listens() (l Listener, ok bool) {
 	return l, ok
 }
 
-// asked returns the positions in e.Portals of the portals that have requested ESIs.
-func (e *Entity) asked() (out []int) {
+// esiPortals returns the positions in e.Portals of the portals that have requested ESIs.
+func (e *Entity) esiPortals() (out []int) {
 	for i, p := range e.Portals {
 		if _, ok := e.listener(p.Object.Get(wire.ESIPort).Num()); ok && !p.Gone {
 			out = append(out, i)
@@ -59,10 +59,10 @@ func (e *Entity) asked() (out []int) {
 	return out
 }
 
-// most returns the maximum size in bytes of the attributes in one message. A UDP message must fit
+// maxAttrBytes returns the maximum size in bytes of the attributes in one message. A UDP message must fit
 // in one frame. A TCP message must fit in one PDU, because tgtd cannot read a message that is
 // split.
-func (l Listener) most() int {
+func (l Listener) maxAttrBytes() int {
 	if l.UDP {
 		return 1400
 	}

@@ -66,7 +66,7 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 		if e.Own() {
 			continue
 		}
-		to, ok := e.listens()
+		to, ok := e.scnAddress()
 		if !ok {
 			continue
 		}
@@ -87,7 +87,7 @@ func (db *DB) Notices(old *DB, now time.Time) (out []Notice) {
 				}
 				if db.sees(c, x.e, x.node) || old.sees(c, x.e, x.node) {
 					change := []wire.Attr{wire.Num(wire.NodeSCNs, x.bits|bits&wire.Management), it}
-					if m == nil || size+wire.Size(change) > to.most() {
+					if m == nil || size+wire.Size(change) > to.maxAttrBytes() {
 						m = &wire.Message{Function: wire.SCN, Server: true,
 							Attrs: []wire.Attr{me, wire.Time(wire.Timestamp, uint64(now.Unix()))}}
 						size = wire.Size(m.Attrs)
@@ -120,12 +120,12 @@ func (db *DB) Questions(now time.Time) (out []Question) {
 		if e.Own() {
 			continue
 		}
-		for _, i := range e.asked() {
+		for _, i := range e.esiPortals() {
 			o := e.Portals[i].Object
 			to, _ := e.listener(o.Get(wire.ESIPort).Num())
 			ip, port := o.Get(wire.PortalIP), o.Get(wire.PortalPort)
 			out = append(out, Question{Entity: e.ID(), IP: ip.Addr(), Port: port.Num(),
-				Here: e.here(&e.Portals[i]), To: to,
+				Here: e.isSourceAddress(&e.Portals[i]), To: to,
 				Every: time.Duration(max(o.Get(wire.ESIInterval).Num(), db.MinESI, 1)) * time.Second,
 				Message: &wire.Message{Function: wire.ESI, Server: true,
 					Attrs: []wire.Attr{wire.Time(wire.Timestamp, uint64(now.Unix())), e.Object.Get(wire.EntityID), ip, port}}})

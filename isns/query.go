@@ -9,24 +9,24 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// wish lists the attributes that a query requests for one kind of object. An empty list requests
+// requestedAttrs lists the attributes that a query requests for one kind of object. An empty list requests
 // all attributes.
-type wish struct {
+type requestedAttrs struct {
 	kind wire.Kind
 	tags []wire.Tag
 }
 
-// wishes groups the requested attributes of a message by kind of object, in message order.
-func wishes(attrs []wire.Attr) (out []wish) {
+// groupRequestedAttrs groups the requested attributes of a message by kind of object, in message order.
+func groupRequestedAttrs(attrs []wire.Attr) (out []requestedAttrs) {
 	for _, a := range attrs {
 		s, ok := a.Tag.Spec()
 		if !ok {
 			continue
 		}
-		i := slices.IndexFunc(out, func(w wish) bool { return w.kind == s.Of })
+		i := slices.IndexFunc(out, func(w requestedAttrs) bool { return w.kind == s.Of })
 		if i < 0 {
 			i = len(out)
-			out = append(out, wish{kind: s.Of})
+			out = append(out, requestedAttrs{kind: s.Of})
 		}
 		out[i].tags = append(out[i].tags, a.Tag)
 	}
@@ -34,7 +34,7 @@ func wishes(attrs []wire.Attr) (out []wish) {
 }
 
 // pick appends the requested attributes of o to out.
-func (w *wish) pick(out []wire.Attr, o Object) []wire.Attr {
+func (w *requestedAttrs) pick(out []wire.Attr, o Object) []wire.Attr {
 	switch {
 	case len(w.tags) == 0:
 		return append(out, o...)
@@ -97,28 +97,28 @@ func kindOf(key []wire.Attr) (wire.Kind, error) {
 	return kind, nil
 }
 
-// found is a matching object together with its related objects.
-type found struct {
+// match is a matching object together with its related objects.
+type match struct {
 	e              *Entity
 	nodes, portals []Object
 	domains        []*Domain
 	sets           []*Set
 }
 
-// look calls yield for every object of a kind that matches key and is visible to the caller.
-func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object, found)) {
+// forEachMatch calls yield for every object of a kind that matches key and is visible to the caller.
+func (db *DB) forEachMatch(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object, match)) {
 	switch kind {
 	case wire.Domain:
 		for _, id := range slices.Sorted(maps.Keys(db.Domains)) {
 			if d := db.Domains[id]; db.member(c, d) && d.object().matches(key) {
-				yield(d.object(), found{domains: []*Domain{d}})
+				yield(d.object(), match{domains: []*Domain{d}})
 			}
 		}
 		return
 	case wire.Set:
 		for _, id := range slices.Sorted(maps.Keys(db.Sets)) {
 			if s := db.Sets[id]; c.may && s.object().matches(key) {
-				yield(s.object(), found{sets: []*Set{s}})
+				yield(s.object(), match{sets: []*Set{s}})
 			}
 		}
 		return
@@ -146,7 +146,7 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 			}
 			at := len(portals)
 			for i, n := range nodes {
-				if e.group(n, p.Object) != nil && db.through(c, e, n, p.Object) {
+				if e.group(n, p.Object) != nil && db.seesPortal(c, e, n, p.Object) {
 					behind[at], by[i] = append(behind[at], n), append(by[i], p.Object)
 				}
 			}
@@ -156,20 +156,20 @@ func (db *DB) look(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object
 		}
 		switch kind {
 		case wire.Entity:
-			yield(e.Object, found{e: e, nodes: nodes, portals: portals})
+			yield(e.Object, match{e: e, nodes: nodes, portals: portals})
 		case wire.Node:
 			for i, n := range nodes {
-				yield(n, found{e: e, nodes: []Object{n}, portals: by[i]})
+				yield(n, match{e: e, nodes: []Object{n}, portals: by[i]})
 			}
 		case wire.Portal:
 			for i, p := range portals {
-				yield(p, found{e: e, nodes: behind[i], portals: []Object{p}})
+				yield(p, match{e: e, nodes: behind[i], portals: []Object{p}})
 			}
 		case wire.Group:
 			for i, n := range nodes {
 				for _, p := range by[i] {
 					if g := e.group(n, p); g.matches(key) {
-						yield(g, found{e: e, nodes: []Object{n}, portals: []Object{p}})
+						yield(g, match{e: e, nodes: []Object{n}, portals: []Object{p}})
 					}
 				}
 			}
@@ -196,16 +196,16 @@ func (db *DB) query(c *caller) ([]wire.Attr, error) {
 	if err != nil {
 		return nil, err
 	}
-	want := wishes(attrs)
+	want := groupRequestedAttrs(attrs)
 	if len(want) == 0 {
-		want = []wish{{kind: wire.Entity}, {kind: wire.Node}, {kind: wire.Portal}, {kind: wire.Group}}
+		want = []requestedAttrs{{kind: wire.Entity}, {kind: wire.Node}, {kind: wire.Portal}, {kind: wire.Group}}
 		if kind == wire.Domain || kind == wire.Set {
-			want = []wish{{kind: kind}}
+			want = []requestedAttrs{{kind: kind}}
 		}
 	}
 	out := append(slices.Clone(key), wire.Ask(wire.Delimiter))
 	n := 0
-	db.look(c, kind, key, func(_ Object, f found) {
+	db.forEachMatch(c, kind, key, func(_ Object, f match) {
 		n++
 		for _, w := range want {
 			out = db.add(out, c, &w, &f)
@@ -218,7 +218,7 @@ func (db *DB) query(c *caller) ([]wire.Attr, error) {
 }
 
 // add appends the attributes that w requests from a matching object and its related objects.
-func (db *DB) add(out []wire.Attr, c *caller, w *wish, f *found) []wire.Attr {
+func (db *DB) add(out []wire.Attr, c *caller, w *requestedAttrs, f *match) []wire.Attr {
 	switch {
 	case w.kind == wire.Entity && f.e != nil:
 		out = w.pick(out, f.e.Object)
@@ -233,7 +233,7 @@ func (db *DB) add(out []wire.Attr, c *caller, w *wish, f *found) []wire.Attr {
 	case w.kind == wire.Group:
 		for _, n := range f.nodes {
 			for _, p := range f.portals {
-				if g := f.e.group(n, p); g != nil && db.through(c, f.e, n, p) {
+				if g := f.e.group(n, p); g != nil && db.seesPortal(c, f.e, n, p) {
 					out = w.pick(out, g)
 				}
 			}
@@ -289,7 +289,7 @@ func (db *DB) next(c *caller) ([]wire.Attr, error) {
 		return slices.CompareFunc(a, b, func(x, y wire.Attr) int { return bytes.Compare(x.Value, y.Value) })
 	}
 	var best Object
-	db.look(c, kind, scope, func(o Object, _ found) {
+	db.forEachMatch(c, kind, scope, func(o Object, _ match) {
 		if k := keyOf(o); (len(key[0].Value) == 0 || compare(k, key) > 0) && (best == nil || compare(k, keyOf(best)) < 0) {
 			best = o
 		}
@@ -297,7 +297,7 @@ func (db *DB) next(c *caller) ([]wire.Attr, error) {
 	if best == nil {
 		return nil, wire.NoSuchEntry
 	}
-	w := wish{kind: kind}
+	w := requestedAttrs{kind: kind}
 	for _, a := range ask {
 		w.tags = append(w.tags, a.Tag)
 	}

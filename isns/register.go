@@ -448,7 +448,7 @@ func (db *DB) listen(c *caller) ([]wire.Attr, error) {
 	var bits wire.Attr
 	var heard bool
 	if e != nil {
-		_, heard = e.listens()
+		_, heard = e.scnAddress()
 	}
 	if c.Message.Function == wire.SCNReg {
 		i := slices.IndexFunc(attrs, func(a wire.Attr) bool { return a.Tag == wire.NodeSCNs })

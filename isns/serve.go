@@ -64,7 +64,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			defer s.remove(c)
 			end := context.AfterFunc(ctx, func() { _ = c.Close() })
 			defer end()
-			s.talk(ctx, c, from)
+			s.serveConn(ctx, c, from)
 		})
 	}
 }
@@ -94,13 +94,13 @@ func (s *Server) remove(c net.Conn) {
 	_ = c.Close()
 }
 
-// hurry shortens the read deadline once the first byte of a message has arrived.
-type hurry struct {
+// deadlineReader shortens the read deadline once the first byte of a message has arrived.
+type deadlineReader struct {
 	net.Conn
 	began bool
 }
 
-func (h *hurry) Read(b []byte) (int, error) {
+func (h *deadlineReader) Read(b []byte) (int, error) {
 	n, err := h.Conn.Read(b)
 	if n > 0 && !h.began {
 		h.began = true
@@ -111,14 +111,14 @@ func (h *hurry) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// talk handles the requests of a connection in order. A client may send several requests before it
+// serveConn handles the requests of a connection in order. A client may send several requests before it
 // reads a response.
-func (s *Server) talk(ctx context.Context, c net.Conn, from netip.Addr) {
+func (s *Server) serveConn(ctx context.Context, c net.Conn, from netip.Addr) {
 	for {
 		if c.SetReadDeadline(time.Now().Add(idle)) != nil {
 			return
 		}
-		m, err := wire.Read(&hurry{Conn: c}, maxRequest)
+		m, err := wire.Read(&deadlineReader{Conn: c}, maxRequest)
 		var answer *wire.Message
 		var bad *wire.FormatError
 		switch {

@@ -82,7 +82,7 @@ func TestClient(t *testing.T) {
 }
 
 // A host that opens many connections loses its oldest one, and a malformed request gets a response.
-func TestStrangers(t *testing.T) {
+func TestUnauthenticatedClients(t *testing.T) {
 	t.Parallel()
 	s := serve(t, newDB())
 	dial := func() net.Conn {

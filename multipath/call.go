@@ -93,7 +93,7 @@ func (d *Device) call(ctx context.Context, r request) error {
 		return fail(err)
 	}
 	d.dirty.Store(true)
-	var doubt *leg
+	var doubt *pathSession
 	err = d.attempts(ctx, &r, &doubt)
 	d.dirty.Store(true) // a flush that began in the meantime may not cover this write
 	if doubt == nil {
@@ -102,7 +102,7 @@ func (d *Device) call(ctx context.Context, r request) error {
 		// The write may still execute on the lost path. Keep its range locked until that is no
 		// longer possible.
 		d.wg.Go(func() {
-			d.settled(doubt, nil)
+			d.waitSessionGone(doubt, nil)
 			d.ranges.unlock(s)
 		})
 	}
@@ -115,7 +115,7 @@ func (d *Device) call(ctx context.Context, r request) error {
 // attempts runs r on one path after another until the logical unit returns a final result. If
 // attempts gives up while a write may still execute on a lost session, it stores that session in
 // *doubt.
-func (d *Device) attempts(ctx context.Context, r *request, doubt **leg) error {
+func (d *Device) attempts(ctx context.Context, r *request, doubt **pathSession) error {
 	var since time.Time // time of the first failure
 	var last error
 	pause := pauseFirst
@@ -134,18 +134,18 @@ func (d *Device) attempts(ctx context.Context, r *request, doubt **leg) error {
 		last = err
 		lost := l.s.Err() != nil
 		if lost && r.writes {
-			limit := time.NewTimer(d.left(since))
+			limit := time.NewTimer(d.timeLeft(since))
 			undo := context.AfterFunc(ctx, func() { limit.Reset(d.o.drain) })
-			ok := d.settled(l, limit.C)
+			ok := d.waitSessionGone(l, limit.C)
 			undo()
 			limit.Stop()
 			if !ok {
 				*doubt = l
-				return fmt.Errorf("%w: the write may yet be done: %w", d.over(ctx), err)
+				return fmt.Errorf("%w: the write may yet be done: %w", d.giveUpReason(ctx), err)
 			}
 		}
 		switch {
-		case final(err, lost):
+		case isFinalError(err, lost):
 			return err
 		case ctx.Err() != nil:
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
@@ -165,8 +165,8 @@ func (d *Device) attempts(ctx context.Context, r *request, doubt **leg) error {
 	}
 }
 
-// over returns the reason why a call gives up.
-func (d *Device) over(ctx context.Context) error {
+// giveUpReason returns the reason why a call gives up.
+func (d *Device) giveUpReason(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -178,8 +178,8 @@ func (d *Device) over(ctx context.Context) error {
 	}
 }
 
-// left returns how much of NoPathTimeout remains, counted from since.
-func (d *Device) left(since time.Time) time.Duration {
+// timeLeft returns how much of NoPathTimeout remains, counted from since.
+func (d *Device) timeLeft(since time.Time) time.Duration {
 	if d.o.NoPathTimeout < 0 {
 		return 1 << 62
 	}
@@ -188,7 +188,7 @@ func (d *Device) left(since time.Time) time.Duration {
 
 // acquire waits for a usable path, adds the call to the path's in-flight counters and returns the
 // path's session.
-func (d *Device) acquire(ctx context.Context, r *request, since *time.Time, last error) (*leg, error) {
+func (d *Device) acquire(ctx context.Context, r *request, since *time.Time, last error) (*pathSession, error) {
 	closing := d.closing
 	if r.last {
 		closing = nil
@@ -217,11 +217,11 @@ func (d *Device) acquire(ctx context.Context, r *request, since *time.Time, last
 			if since.IsZero() {
 				*since = time.Now()
 			}
-			limit = time.NewTimer(d.left(*since))
+			limit = time.NewTimer(d.timeLeft(*since))
 			defer limit.Stop()
 			d.waiting.Add(1)
 			defer d.waiting.Add(-1)
-			d.hurryUp()
+			d.wakePaths()
 		}
 		select {
 		case <-changed:
@@ -236,7 +236,7 @@ func (d *Device) acquire(ctx context.Context, r *request, since *time.Time, last
 }
 
 // attempt runs r on one path.
-func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
+func (d *Device) attempt(ctx context.Context, l *pathSession, r *request) error {
 	p := l.p
 	d.mu.Lock()
 	load := p.bytes
@@ -244,7 +244,7 @@ func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
 	began := time.Now()
 	// If the call is slow, check all paths. Another port may have taken over the logical unit
 	// without any notification on this path.
-	long := time.AfterFunc(slow, func() { d.waiting.Add(1); d.hurryUp() })
+	long := time.AfterFunc(slow, func() { d.waiting.Add(1); d.wakePaths() })
 	if r.off+r.n > l.dev.Info().Size {
 		// The logical unit has grown, and this path still has the old size. TEST UNIT READY picks
 		// up the unit attention that updates it.
@@ -273,7 +273,7 @@ func (d *Device) attempt(ctx context.Context, l *leg, r *request) error {
 // later than the port that does.
 func (d *Device) rescan(ctx context.Context, r *request) {
 	d.mu.Lock()
-	var legs []*leg
+	var legs []*pathSession
 	for _, p := range d.mu.paths {
 		if p.leg != nil {
 			legs = append(legs, p.leg)
@@ -301,16 +301,16 @@ func (d *Device) rescan(ctx context.Context, r *request) {
 }
 
 // sizeLocked updates the device's capacity if the capacity reported on l has changed.
-func (d *Device) sizeLocked(l *leg, i block.Info) {
+func (d *Device) sizeLocked(l *pathSession, i block.Info) {
 	if i.Size != l.size {
 		l.size = i.Size
 		d.info.Store(&i)
 	}
 }
 
-// final reports whether err comes from the logical unit itself, so that another path would return
+// isFinalError reports whether err comes from the logical unit itself, so that another path would return
 // the same error.
-func final(err error, lost bool) bool {
+func isFinalError(err error, lost bool) bool {
 	var se *initiator.StatusError
 	if !errors.As(err, &se) {
 		return !lost && (errors.Is(err, block.ErrOutOfRange) || errors.Is(err, block.ErrMisaligned) || errors.Is(err, block.ErrReadOnly) ||

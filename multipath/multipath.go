@@ -195,7 +195,7 @@ func Open(ctx context.Context, o Options) (*Device, error) {
 	}
 	d.mu.Unlock()
 	d.waiting.Add(1)
-	err := d.opened(ctx)
+	err := d.waitFirstPath(ctx)
 	d.waiting.Add(-1)
 	if err != nil {
 		d.stop()
@@ -228,9 +228,9 @@ func (d *Device) addLocked(t Target) {
 	d.wg.Go(p.run)
 }
 
-// opened waits for the first usable path. It gives up when every path has failed once, because
+// waitFirstPath waits for the first usable path. It gives up when every path has failed once, because
 // retrying does not fix a wrong name or secret.
-func (d *Device) opened(ctx context.Context) error {
+func (d *Device) waitFirstPath(ctx context.Context) error {
 	limit := time.NewTimer(d.o.Session.LoginTimeout * 3)
 	defer limit.Stop()
 	for late := false; ; {
@@ -408,8 +408,8 @@ func (d *Device) changeLocked() {
 	d.mu.changed = make(chan struct{})
 }
 
-// hurryUp triggers an immediate check of all paths.
-func (d *Device) hurryUp() {
+// wakePaths triggers an immediate check of all paths.
+func (d *Device) wakePaths() {
 	d.mu.Lock()
 	paths := d.mu.paths
 	d.mu.Unlock()

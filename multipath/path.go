@@ -39,7 +39,7 @@ type path struct {
 	kick  chan struct{} // requests an immediate check
 	dials int           // consecutive failed dials
 
-	leg       *leg // nil: not logged in
+	leg       *pathSession // nil: not logged in
 	state     scsi.AccessState
 	preferred bool
 	tried     bool  // at least one login has succeeded or failed
@@ -56,8 +56,8 @@ type path struct {
 	powerOn time.Time
 }
 
-// leg is one session of a path.
-type leg struct {
+// pathSession is one session of a path.
+type pathSession struct {
 	p     *path
 	s     *initiator.Session
 	dev   *initiator.Device
@@ -116,7 +116,7 @@ func (p *path) run() {
 			continue
 		}
 		wait = hurry
-		p.keep(l)
+		p.monitor(l)
 	}
 }
 
@@ -176,7 +176,7 @@ func (p *path) session() initiator.Config {
 }
 
 // connect logs in and verifies that the path leads to the expected logical unit.
-func (p *path) connect() (*leg, error) {
+func (p *path) connect() (*pathSession, error) {
 	d := p.d
 	if !d.o.careless {
 		p.reinstate()
@@ -185,8 +185,8 @@ func (p *path) connect() (*leg, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.over(s.TPGT())
-	l := &leg{p: p, s: s, moved: make(chan struct{}, 1)}
+	p.recordSessionsEnded(s.TPGT())
+	l := &pathSession{p: p, s: s, moved: make(chan struct{}, 1)}
 	ctx, cancel := context.WithTimeout(d.ctx, d.o.Session.LoginTimeout)
 	defer cancel()
 	if err := l.identify(ctx); err != nil {
@@ -211,9 +211,9 @@ func (p *path) connect() (*leg, error) {
 	return l, nil
 }
 
-// over records that no command from an earlier session of this path with the portal group can still
+// recordSessionsEnded records that no command from an earlier session of this path with the portal group can still
 // execute.
-func (p *path) over(group uint16) {
+func (p *path) recordSessionsEnded(group uint16) {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
 	if p.shut == nil {
@@ -229,7 +229,7 @@ func (p *path) over(group uint16) {
 func (p *path) reinstate() {
 	d := p.d
 	d.mu.Lock()
-	var via []*leg
+	var via []*pathSession
 	for _, q := range d.mu.paths {
 		if q == p || q.leg == nil || q.to.IQN != p.to.IQN {
 			continue
@@ -244,7 +244,7 @@ func (p *path) reinstate() {
 		if err != nil {
 			continue
 		}
-		p.over(s.TPGT())
+		p.recordSessionsEnded(s.TPGT())
 		d.o.Logger.Info("the lost session was ended through another portal", p.fields(zap.String("via", l.p.to.Portal))...)
 		_ = s.Close()
 		return
@@ -252,7 +252,7 @@ func (p *path) reinstate() {
 }
 
 // identify opens the logical unit and checks that it is the same as on the other paths.
-func (l *leg) identify(ctx context.Context) error {
+func (l *pathSession) identify(ctx context.Context) error {
 	d := l.p.d
 	attend := func(c scsi.ASC) {
 		if c == scsi.ASCPowerOn {
@@ -265,7 +265,7 @@ func (l *leg) identify(ctx context.Context) error {
 			case l.moved <- struct{}{}:
 			default:
 			}
-			d.hurryUp()
+			d.wakePaths()
 		}
 	}
 	var err error
@@ -321,8 +321,8 @@ func designator(ds []scsi.Designator) string {
 	return ""
 }
 
-// keep checks the path periodically until its session ends.
-func (p *path) keep(l *leg) {
+// monitor checks the path periodically until its session ends.
+func (p *path) monitor(l *pathSession) {
 	d := p.d
 	last := time.Now()
 	for {
@@ -358,7 +358,7 @@ func (p *path) keep(l *leg) {
 	}
 }
 
-func (p *path) lost(l *leg) {
+func (p *path) lost(l *pathSession) {
 	d := p.d
 	why := l.s.Err()
 	d.mu.Lock()
@@ -374,7 +374,7 @@ func (p *path) lost(l *leg) {
 }
 
 // check tests whether the port serves I/O and, if needed, queries the states of all port groups.
-func (p *path) check(l *leg) {
+func (p *path) check(l *pathSession) {
 	d := p.d
 	ctx, cancel := context.WithTimeout(d.ctx, d.o.Session.NopInterval+d.o.Session.NopTimeout)
 	defer cancel()
@@ -407,7 +407,7 @@ func (p *path) check(l *leg) {
 	}
 	var why error
 	switch s, ok := notReady(ready); {
-	case ready == nil && err != nil && final(err, false):
+	case ready == nil && err != nil && isFinalError(err, false):
 		// The target does not support REPORT TARGET PORT GROUPS.
 	case ready == nil:
 		why = err
@@ -456,7 +456,7 @@ func notReady(err error) (scsi.AccessState, bool) {
 // reported at time sent or later. Commands that were sent to an inactive port and have not executed
 // yet never will. If a path to such a port still has commands outstanding after the grace period,
 // its session is dropped.
-func (d *Device) servesLocked(l *leg, gs []scsi.PortGroup, sent time.Time) {
+func (d *Device) servesLocked(l *pathSession, gs []scsi.PortGroup, sent time.Time) {
 	for _, g := range gs {
 		if g.Group == l.group || active(g.State) {
 			continue
@@ -490,7 +490,7 @@ func (d *Device) servesLocked(l *leg, gs []scsi.PortGroup, sent time.Time) {
 
 // demote takes the path out of use if err shows that its port does not currently serve I/O, and
 // reports whether err shows that. The next check may restore the path.
-func (l *leg) demote(err error) bool {
+func (l *pathSession) demote(err error) bool {
 	d, p := l.p.d, l.p
 	s, ok := notReady(err)
 	d.mu.Lock()
@@ -498,15 +498,15 @@ func (l *leg) demote(err error) bool {
 		p.state = s
 	}
 	d.mu.Unlock()
-	d.hurryUp()
+	d.wakePaths()
 	return ok
 }
 
-// settled waits until no command of the lost session l can execute at the target, and then returns
+// waitSessionGone waits until no command of the lost session l can execute at the target, and then returns
 // true. It returns false when the device's context is canceled. If limit is not nil, it also
 // returns false when limit fires or shortly after Close is called, because Close waits for the
 // caller.
-func (d *Device) settled(l *leg, limit <-chan time.Time) bool {
+func (d *Device) waitSessionGone(l *pathSession, limit <-chan time.Time) bool {
 	<-l.s.Done()
 	d.waiting.Add(1)
 	defer d.waiting.Add(-1)

@@ -11,11 +11,11 @@ import (
 
 // unflushed records the acknowledged writes that no flush has covered. Device.mu guards it.
 type unflushed struct {
-	writes map[*leg]acknowledged
+	writes map[*pathSession]acknowledged
 	// restarted is the session that served a command after its path received the most recent 29/00
 	// (power on), and restartedAt is when that unit attention arrived. Only sessions that serve
 	// commands count, because a standby port that restarts loses no writes.
-	restarted   *leg
+	restarted   *pathSession
 	restartedAt time.Time
 }
 
@@ -24,7 +24,7 @@ type unflushed struct {
 type acknowledged struct{ first, last time.Time }
 
 // served records a command that l completed. volatile is set for a write that needs a flush.
-func (u *unflushed) served(l *leg, sent, done time.Time, volatile bool) {
+func (u *unflushed) served(l *pathSession, sent, done time.Time, volatile bool) {
 	if sent.After(l.alive) {
 		l.alive = sent
 	}
@@ -35,7 +35,7 @@ func (u *unflushed) served(l *leg, sent, done time.Time, volatile bool) {
 		return
 	}
 	if u.writes == nil {
-		u.writes = map[*leg]acknowledged{}
+		u.writes = map[*pathSession]acknowledged{}
 	}
 	a, known := u.writes[l]
 	if a.last = done; !known {
@@ -51,7 +51,7 @@ var errPowerLost = fmt.Errorf("multipath: %w: the target lost power before it ha
 func (d *Device) flushed(ctx context.Context, began time.Time) error {
 	d.mu.Lock()
 	restarted, at := d.mu.restarted, d.mu.restartedAt
-	var doubtful []*leg
+	var doubtful []*pathSession
 	for l, a := range d.mu.writes {
 		// Most targets also report 29/00 on a first login. The session that did the writes shows
 		// whether the target really restarted, because it would not have survived a restart.

@@ -85,11 +85,11 @@ func (s *Server) Reconfigure(c Config) (drained <-chan struct{}, err error) {
 	ch.setPortals(s.wanted(&c), opened)
 	s.mu.Unlock()
 
-	return ch.carryOut(), nil
+	return ch.execute(), nil
 }
 
 // unchanged returns, for each target of c, the served target if its configuration is the same, or
-// else nil. The caller holds Server.mu, as it does for all functions below except carryOut.
+// else nil. The caller holds Server.mu, as it does for all functions below except execute.
 func (s *Server) unchanged(c *Config) []*servedTarget {
 	out := make([]*servedTarget, len(c.Targets))
 	for i := range c.Targets {
@@ -221,7 +221,7 @@ func (ch *change) recheck() {
 		}
 		t := n.conf.Load()
 		for _, sess := range ss {
-			if !sess.allowed(&t.ACL) || !ch.s.stays(sess, t) {
+			if !sess.allowed(&t.ACL) || !ch.s.staysAuthorized(sess, t) {
 				ch.drop = append(ch.drop, sess)
 			}
 		}
@@ -252,11 +252,11 @@ func (ch *change) setTarget(name string, t *Target) {
 	}
 	for _, sess := range ch.sessions[n] {
 		switch {
-		case !sess.allowed(&t.ACL) || !s.stays(sess, t):
+		case !sess.allowed(&t.ACL) || !s.staysAuthorized(sess, t):
 			ch.drop = append(ch.drop, sess)
 		case changed:
 			for _, u := range n.units() {
-				sess.attend(u, scsi.ASCReportedLunsChanged)
+				sess.queueAttention(u, scsi.ASCReportedLunsChanged)
 			}
 			ch.announce = append(ch.announce, sess)
 		}
@@ -326,21 +326,21 @@ func (ch *change) replaceUnits(told map[*logicalUnit]scsi.ASC) {
 
 	for _, u := range s.lus {
 		if size := u.dev.Info().Size; u.size.Swap(size) != size {
-			ch.tell(u, scsi.ASCCapacityChanged)
+			ch.queueAttentions(u, scsi.ASCCapacityChanged)
 		}
 		if code := told[u]; code != 0 {
-			ch.tell(u, code)
+			ch.queueAttentions(u, code)
 		}
 	}
 }
 
-func (ch *change) tell(u *logicalUnit, code scsi.ASC) {
+func (ch *change) queueAttentions(u *logicalUnit, code scsi.ASC) {
 	for n, ss := range ch.sessions {
 		if !n.has(u) {
 			continue
 		}
 		for _, sess := range ss {
-			sess.attend(u, code)
+			sess.queueAttention(u, code)
 		}
 	}
 }
@@ -384,9 +384,9 @@ func (ch *change) setPortals(want []netip.AddrPort, opened map[netip.AddrPort]*l
 	}
 }
 
-// carryOut executes the plan. It returns a channel that is closed when no aborted command is left
+// execute executes the plan. It returns a channel that is closed when no aborted command is left
 // in a backend.
-func (ch *change) carryOut() <-chan struct{} {
+func (ch *change) execute() <-chan struct{} {
 	s := ch.s
 	for _, l := range ch.closing {
 		_ = l.l.Close()

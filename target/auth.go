@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// guard slows down attempts to guess secrets. It also tracks outstanding challenges to prevent
+// loginThrottle slows down attempts to guess secrets. It also tracks outstanding challenges to prevent
 // reflection attacks (RFC 7143 9.2.1).
-type guard struct {
+type loginThrottle struct {
 	mu         sync.Mutex
 	addrs      map[netip.Addr]*failures // by source
 	challenges map[string]int
@@ -36,12 +36,12 @@ const (
 	authLockedFor = 10 * time.Second
 )
 
-func newGuard() *guard {
-	return &guard{addrs: map[netip.Addr]*failures{}, challenges: map[string]int{}}
+func newLoginThrottle() *loginThrottle {
+	return &loginThrottle{addrs: map[netip.Addr]*failures{}, challenges: map[string]int{}}
 }
 
 // locked reports whether an address is locked out because of failures from its source.
-func (g *guard) locked(a netip.Addr, now time.Time) bool {
+func (g *loginThrottle) locked(a netip.Addr, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	f := g.addrs[connlimit.Source(a)]
@@ -49,7 +49,7 @@ func (g *guard) locked(a netip.Addr, now time.Time) bool {
 }
 
 // failed counts a failure and returns how long to wait before answering it.
-func (g *guard) failed(a netip.Addr, now time.Time) time.Duration {
+func (g *loginThrottle) failed(a netip.Addr, now time.Time) time.Duration {
 	a = connlimit.Source(a)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,19 +73,19 @@ func (g *guard) failed(a netip.Addr, now time.Time) time.Duration {
 	return min(authDelay<<min(f.n-1, 10), authMaxDelay)
 }
 
-func (g *guard) succeeded(a netip.Addr) {
+func (g *loginThrottle) succeeded(a netip.Addr) {
 	g.mu.Lock()
 	delete(g.addrs, connlimit.Source(a))
 	g.mu.Unlock()
 }
 
-func (g *guard) issue(ch []byte) {
+func (g *loginThrottle) issue(ch []byte) {
 	g.mu.Lock()
 	g.challenges[string(ch)]++
 	g.mu.Unlock()
 }
 
-func (g *guard) done(chs [][]byte) {
+func (g *loginThrottle) done(chs [][]byte) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, ch := range chs {
@@ -95,7 +95,7 @@ func (g *guard) done(chs [][]byte) {
 	}
 }
 
-func (g *guard) outstanding(ch []byte) bool {
+func (g *loginThrottle) outstanding(ch []byte) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.challenges[string(ch)] > 0
@@ -127,8 +127,8 @@ func (t *Target) accountsOf(initiator string) []Account {
 	return []Account{{Name: name, Secret: t.Auth.secret(name)}}
 }
 
-// stays reports whether a session may continue after a change of accounts. Server.mu is held.
-func (s *Server) stays(x *session, t *Target) bool {
+// staysAuthorized reports whether a session may continue after a change of accounts. Server.mu is held.
+func (s *Server) staysAuthorized(x *session, t *Target) bool {
 	if x.proof != "" {
 		own, ok := s.own[x.name]
 		return !ok || x.proof == string(own.Secret)

@@ -181,7 +181,7 @@ func TestReflection(t *testing.T) {
 
 // TestLockOut checks that failed guesses are delayed and then locked out for a while, per address.
 func TestLockOut(t *testing.T) {
-	g := newGuard()
+	g := newLoginThrottle()
 	a, other := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
 	now := time.Unix(1000, 0)
 	var last time.Duration

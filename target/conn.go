@@ -107,10 +107,10 @@ type conn struct {
 	}
 	flushing sync.Mutex // held while encoding and writing; guards the following fields
 	w        *iscsi.Writer
-	outlet   outlet // output of w if tcp is set
+	outlet   socketWriter // output of w if tcp is set
 	spare    []response
 	statSN   iscsi.Serial
-	kept     []kept // in order of StatSN
+	kept     []retainedResponse // in order of StatSN
 	deadline time.Time
 	failed   bool
 }
@@ -321,7 +321,7 @@ func (c *conn) logout(p *iscsi.LogoutRequest) {
 	switch {
 	case all:
 		s.abort(func(*task) bool { return true }, func() {
-			s.lose()
+			s.handleNexusLoss()
 			s.loggedOut.Store(true)
 			c.queue(response{pdu: resp, last: true})
 			c.kick()
@@ -368,7 +368,7 @@ func (c *conn) arm(x *ackBarrier, sn iscsi.Serial) {
 	c.acks.Lock()
 	x.sn, x.armed = sn, true
 	c.acks.Unlock()
-	c.pass(false)
+	c.runBarriers(false)
 }
 
 // acknowledge processes the ExpStatSN of a PDU. It runs on the reader.
@@ -380,7 +380,7 @@ func (c *conn) acknowledge(sn iscsi.Serial) {
 	c.acked.Store(uint32(sn))
 	c.acks.Unlock()
 	if c.waiting.Load() > 0 {
-		c.pass(false)
+		c.runBarriers(false)
 	}
 }
 
@@ -389,11 +389,11 @@ func (c *conn) releaseBarriers() {
 	c.acks.Lock()
 	c.acks.closed = true
 	c.acks.Unlock()
-	c.pass(true)
+	c.runBarriers(true)
 }
 
-// pass runs the barriers that have been acknowledged, or every barrier if all is set.
-func (c *conn) pass(all bool) {
+// runBarriers runs the barriers that have been acknowledged, or every barrier if all is set.
+func (c *conn) runBarriers(all bool) {
 	var run []func()
 	c.acks.Lock()
 	sn := iscsi.Serial(c.acked.Load())

@@ -20,15 +20,15 @@ const (
 )
 
 var (
-	errCrowded = errors.New("too many connections of one source")
-	errIdle    = errors.New("the discovery session was idle")
+	errTooManyConns = errors.New("too many connections of one source")
+	errIdle         = errors.New("the discovery session was idle")
 )
 
-// makeRoom decides whether to accept a new connection, and returns the connection to close for it
+// evictPendingLogin decides whether to accept a new connection, and returns the connection to close for it
 // if MaxLogins has been reached. The new connection displaces one from a source that has more
 // pending logins. If all sources have equally many, the earlier connections may finish. A source
 // that has logged in to a target before also displaces any source that has not. Server.mu is held.
-func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
+func (s *Server) evictPendingLogin(remote netip.Addr) (out *conn, ok bool) {
 	if s.logins.Len() < s.opt.MaxLogins {
 		return nil, true
 	}
@@ -45,9 +45,9 @@ func (s *Server) makeRoom(remote netip.Addr) (out *conn, ok bool) {
 	return out, ok
 }
 
-// discovered registers a discovery session and returns the connection of the session that it
+// addDiscoverySession registers a discovery session and returns the connection of the session that it
 // displaces, or nil. Server.mu is held.
-func (s *Server) discovered(c *conn) (out *conn) {
+func (s *Server) addDiscoverySession(c *conn) (out *conn) {
 	w := &s.discoveries
 	from := connlimit.Source(c.remote.Addr())
 	w.Add(c, from)

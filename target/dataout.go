@@ -62,7 +62,7 @@ func (t *task) advance(own bool) (run *task) {
 		s.mu.Unlock()
 		t.respond(*t.verdict)
 	case t.arrived < t.want || len(t.holes) > 0 || t.again > 0:
-		t.ask()
+		t.sendR2Ts()
 		s.mu.Unlock()
 	default:
 		return t.ready(own)
@@ -70,8 +70,8 @@ func (t *task) advance(own bool) (run *task) {
 	return nil
 }
 
-// ask sends as many R2Ts as the session's parameters allow.
-func (t *task) ask() {
+// sendR2Ts sends as many R2Ts as the session's parameters allow.
+func (t *task) sendR2Ts() {
 	p := &t.s.params
 	t.asked = max(t.asked, t.next)
 	send := func(r r2t) {
@@ -92,9 +92,9 @@ func (t *task) ask() {
 	}
 }
 
-// bury makes the connection silently discard stray Data-Out for a task that ended early. s.mu is
+// discardDataOut makes the connection silently discard stray Data-Out for a task that ended early. s.mu is
 // held.
-func (c *conn) bury(itt uint32) {
+func (c *conn) discardDataOut(itt uint32) {
 	if len(c.tombs) >= maxTombs {
 		clear(c.tombs)
 	}
@@ -126,11 +126,11 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 		return c.r.DiscardData()
 	}
 
-	i, code, why := t.place(&p, n)
+	i, code, why := t.checkDataOut(&p, n)
 	if why != "" {
 		// A bad sequence fails the task immediately, and further data for it is discarded. The task
 		// must neither complete with GOOD nor hang.
-		c.bury(t.itt)
+		c.discardDataOut(t.itt)
 		t.final = true
 		t.verdict = &outcome{status: scsi.StatusCheckCondition, sense: scsi.Check(scsi.AbortedCommand, code)}
 		c.log.Warn("bad Data-Out", zap.String("why", why), zap.Uint32("itt", p.ITT), zap.Uint32("ttt", p.TTT),
@@ -147,9 +147,9 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 	if lost != nil {
 		s.countProtocol(lost)
 		c.reject(b, iscsi.RejectDataDigest) // must precede the recovery R2T
-		t.lose(int(p.Offset), n)
+		t.recordLostData(int(p.Offset), n)
 		if t.recoveries > maxRecoveries && t.verdict == nil {
-			c.bury(t.itt)
+			c.discardDataOut(t.itt)
 			t.final = true
 			t.verdict = &outcome{status: scsi.StatusCheckCondition,
 				sense: scsi.Check(scsi.AbortedCommand, scsi.ASCProtocolCRC)}
@@ -180,9 +180,9 @@ func (c *conn) onDataOut(b *iscsi.BHS) error {
 	return nil
 }
 
-// place validates a Data-Out of n bytes. It returns the index of the matching R2T, -1 for
+// checkDataOut validates a Data-Out of n bytes. It returns the index of the matching R2T, -1 for
 // unsolicited data, or the reason why the PDU is invalid. s.mu is held.
-func (t *task) place(p *iscsi.DataOut, n int) (i int, code scsi.ASC, why string) {
+func (t *task) checkDataOut(p *iscsi.DataOut, n int) (i int, code scsi.ASC, why string) {
 	wrong := func(code scsi.ASC, why string) (int, scsi.ASC, string) { return 0, code, why }
 	if p.TTT == iscsi.ReservedTag {
 		end := t.unsolicitedEnd()

@@ -86,7 +86,7 @@ func runCapacity16(x *exec) error {
 
 // runRead reads as much as the initiator's expected transfer length allows.
 func runRead(x *exec) error {
-	if !x.room() {
+	if !x.allocReadBuffer() {
 		return nil
 	}
 	if err := x.lu.dev.ReadAt(x.ctx, x.data, x.offset()); err != nil {
@@ -97,7 +97,7 @@ func runRead(x *exec) error {
 
 // startRead is the asynchronous form of runRead.
 func startRead(x *exec, d block.Starter) {
-	if !x.room() {
+	if !x.allocReadBuffer() {
 		x.Ended(nil, x.lu.gate.Now())
 		x.Told()
 		return
@@ -105,8 +105,8 @@ func startRead(x *exec, d block.Starter) {
 	d.(block.ReadStarter).StartRead(x.data, x.offset(), x.task)
 }
 
-// room allocates the buffer for a read and reports whether there is anything to read.
-func (x *exec) room() bool {
+// allocReadBuffer allocates the buffer for a read and reports whether there is anything to read.
+func (x *exec) allocReadBuffer() bool {
 	bs := uint64(x.lu.blockSize())
 	x.moved = x.cdb.Blocks() * bs
 	n := min(x.moved, (uint64(x.edtl)+bs-1)/bs*bs)

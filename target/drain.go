@@ -86,7 +86,7 @@ func (t *task) backend() *logicalUnit {
 		return nil
 	case t.inPieces:
 		return t.calling
-	case t.h.unlocked || t.decides(): // these take long by design, or wait for the cluster
+	case t.h.unlocked || t.isReservationCommand(): // these take long by design, or wait for the cluster
 		return nil
 	}
 	return t.lu

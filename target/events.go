@@ -141,9 +141,9 @@ func (l *eventLimit) sweep(now time.Time) (out []Event) {
 	return out
 }
 
-// tell counts an event and emits it, subject to the rate limits. It reports whether the event was
+// emitEvent counts an event and emits it, subject to the rate limits. It reports whether the event was
 // emitted, because suppressed events are not logged either.
-func (s *Server) tell(e Event) bool {
+func (s *Server) emitEvent(e Event) bool {
 	switch t := &s.totals; e.Kind {
 	case EventLogin:
 		if e.Discovery {
@@ -171,8 +171,8 @@ func (s *Server) tell(e Event) bool {
 	return true
 }
 
-// tellSuppressed emits the summaries of suppressed events whose window has expired.
-func (s *Server) tellSuppressed() {
+// emitSuppressed emits the summaries of suppressed events whose window has expired.
+func (s *Server) emitSuppressed() {
 	for _, e := range s.limit.sweep(time.Now()) {
 		if s.opt.OnEvent != nil {
 			s.opt.OnEvent(e)
@@ -192,12 +192,12 @@ func (s *session) event(k EventKind, cause error) Event {
 	return e
 }
 
-// over emits the event for the end of a session, and reports whether to log it.
-func (s *session) over(why error) bool {
+// emitEnded emits the event for the end of a session, and reports whether to log it.
+func (s *session) emitEnded(why error) bool {
 	if s.loggedOut.Load() {
-		return s.srv.tell(s.event(EventLogout, nil))
+		return s.srv.emitEvent(s.event(EventLogout, nil))
 	}
-	return s.srv.tell(s.event(EventDrop, why))
+	return s.srv.emitEvent(s.event(EventDrop, why))
 }
 
 // loginFailed emits the event for a failed login and reports whether to log it. A connection that
@@ -213,11 +213,11 @@ func (c *conn) loginFailed(err error, id *iscsi.LoginIdentity) bool {
 	case errors.As(err, &le) && le.Status == iscsi.StatusAuthFailure:
 		e.Kind = EventAuthFailure
 	}
-	return c.srv.tell(e)
+	return c.srv.emitEvent(e)
 }
 
 // storeFailed emits the event for a command that failed in the backing store.
 func (t *task) storeFailed(err error) {
-	t.c.srv.tell(Event{Kind: EventStoreError, Target: t.s.tgt.iqn, Initiator: t.s.name, LUN: t.ent.num,
+	t.c.srv.emitEvent(Event{Kind: EventStoreError, Target: t.s.tgt.iqn, Initiator: t.s.name, LUN: t.ent.num,
 		Volume: t.lu.volume, Cause: err.Error()})
 }

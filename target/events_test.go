@@ -91,7 +91,7 @@ func TestEventFlood(t *testing.T) {
 	}
 	told := 0
 	for range 1000 {
-		if b.srv.tell(Event{Kind: EventAuthFailure, Remote: from(1)}) {
+		if b.srv.emitEvent(Event{Kind: EventAuthFailure, Remote: from(1)}) {
 			told++
 		}
 	}
@@ -103,7 +103,7 @@ func TestEventFlood(t *testing.T) {
 		t.Errorf("%+v", e)
 	}
 	for i := range 3 * eventSources {
-		b.srv.tell(Event{Kind: EventAuthFailure, Remote: from(100 + i)})
+		b.srv.emitEvent(Event{Kind: EventAuthFailure, Remote: from(100 + i)})
 	}
 	if n := len(log.of(EventAuthFailure)); n != failuresInAll {
 		t.Errorf("told %d times of many addresses", n)
@@ -111,7 +111,7 @@ func TestEventFlood(t *testing.T) {
 	if n := len(b.srv.limit.src); n > eventSources+8 {
 		t.Errorf("%d sources are remembered", n)
 	}
-	if !b.srv.tell(Event{Kind: EventLogin, Remote: from(2)}) {
+	if !b.srv.emitEvent(Event{Kind: EventLogin, Remote: from(2)}) {
 		t.Error("an honest login is not told")
 	}
 	if s := b.srv.Stats(); s.AuthFailures != 1000+3*eventSources || s.Refused != s.AuthFailures {

@@ -76,7 +76,7 @@ func (t *task) check() *outcome {
 		switch cmd.Op {
 		case scsi.OpInquiry, scsi.OpReportLuns, scsi.OpRequestSense:
 		default:
-			if code, ok := t.s.attention(t.lu); ok {
+			if code, ok := t.s.takeAttention(t.lu); ok {
 				return bad(scsi.Check(scsi.UnitAttention, code))
 			}
 		}

@@ -183,7 +183,7 @@ func runReportLuns(x *exec) error {
 		}
 		slices.Sort(luns)
 	}
-	x.s.unattend(scsi.ASCReportedLunsChanged)
+	x.s.dropAttention(scsi.ASCReportedLunsChanged)
 	x.reply(scsi.ReportLuns(luns))
 	return nil
 }
@@ -195,7 +195,7 @@ func runRequestSense(x *exec) error {
 		s = scsi.Check(scsi.IllegalRequest, scsi.ASCLUNotSupported)
 	} else if p := x.lu.medium.sanitizing.Load(); p >= 0 {
 		s = x.lu.medium.progress(p)
-	} else if code, ok := x.s.attention(x.lu); ok {
+	} else if code, ok := x.s.takeAttention(x.lu); ok {
 		s = scsi.Check(scsi.UnitAttention, code)
 	}
 	x.reply(s.Bytes(desc))

@@ -66,9 +66,9 @@ func (r *limiter) wait(now int64) time.Duration {
 	return time.Duration(max(r.next[0], r.next[1], now) - now)
 }
 
-// book charges a command of n bytes. The time counts from its arrival, so that a late timer does
+// charge charges a command of n bytes. The time counts from its arrival, so that a late timer does
 // not lower the rate.
-func (r *limiter) book(l *Limits, n, since int64) {
+func (r *limiter) charge(l *Limits, n, since int64) {
 	for i, cost := range l.costs(n) {
 		r.next[i] = max(r.next[i], since-int64(l.Burst)) + cost
 	}
@@ -89,7 +89,7 @@ func (r *limiter) holdWaiter(w waiter) bool {
 	if len(r.waiting) == 0 {
 		wait := r.wait(w.since)
 		if wait == 0 {
-			r.book(l, w.n, w.since)
+			r.charge(l, w.n, w.since)
 			return false
 		}
 		r.wakeIn(wait)
@@ -106,7 +106,7 @@ func (r *limiter) release(l *Limits) {
 			r.wakeIn(wait)
 			return
 		}
-		r.book(l, w.n, w.since)
+		r.charge(l, w.n, w.since)
 		r.dismiss(0)
 	}
 }

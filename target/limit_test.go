@@ -15,7 +15,7 @@ func TestLimiter(t *testing.T) {
 	r := &limiter{}
 	take := func(n, now int64) time.Duration {
 		wait := r.wait(now)
-		r.book(r.l.Load(), n, now)
+		r.charge(r.l.Load(), n, now)
 		return wait
 	}
 	if r.hold(nil, 1<<20) {

@@ -134,7 +134,7 @@ func (s *Server) accept(l *listener) {
 			continue
 		}
 		c := newConn(s, nc)
-		out, room := s.makeRoom(c.remote.Addr())
+		out, room := s.evictPendingLogin(c.remote.Addr())
 		if s.closed || !room {
 			s.mu.Unlock()
 			_ = nc.Close()
@@ -145,7 +145,7 @@ func (s *Server) accept(l *listener) {
 		s.wg.Add(1)
 		s.mu.Unlock()
 		if out != nil {
-			out.shut(errCrowded)
+			out.shut(errTooManyConns)
 		}
 		go func() {
 			defer s.wg.Done()

@@ -217,7 +217,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 			s.mu.Unlock()
 			return 0, iscsi.StatusForbidden
 		}
-		if !s.stays(x, t) || s.secretChanged(c, id, t) {
+		if !s.staysAuthorized(x, t) || s.secretChanged(c, id, t) {
 			s.mu.Unlock()
 			return 0, iscsi.StatusAuthFailure
 		}
@@ -228,9 +228,9 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 		for _, o := range s.sessions {
 			switch {
 			case o.tgt != n || o.name != x.name:
-			case o.nexus == x.nexus && o.holds(c, id.User):
+			case o.nexus == x.nexus && o.blocksLogin(c, id.User):
 				s.mu.Unlock()
-				return s.contest(c, id, p, o)
+				return s.checkTakeover(c, id, p, o)
 			case o.nexus == x.nexus:
 				olds, again = append(olds, o), true
 			case o.hungUp(): // end its nexus before this one begins
@@ -257,7 +257,7 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	var crowded *conn
 	if id.Discovery {
 		x.asked.Store(s.now())
-		crowded = s.discovered(c)
+		crowded = s.addDiscoverySession(c)
 	}
 
 	x.log = c.log.With(zap.String("initiator", x.name), zap.Uint16("tsih", tsih))
@@ -268,14 +268,14 @@ func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16
 	c.log = x.log
 	s.mu.Unlock()
 	if crowded != nil {
-		crowded.s.end(errCrowded)
+		crowded.s.end(errTooManyConns)
 	}
 
 	s.reinstate(x, olds)
 	for u, code := range attentions {
-		x.attend(u, code)
+		x.queueAttention(u, code)
 	}
-	if s.tell(x.event(EventLogin, nil)) {
+	if s.emitEvent(x.event(EventLogin, nil)) {
 		x.log.Info("session started", zap.Stringer("isid", x.isid), zap.Bool("discovery", id.Discovery))
 	}
 	return tsih, iscsi.StatusSuccess

@@ -65,7 +65,7 @@ func (m *modeState) init(writeCache, noCache, thin bool, res Reservations) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.told = m.look().pages
+	m.told = m.rebuildView().pages
 }
 
 // forbidCache turns the write cache off permanently, and reports whether that is a change.
@@ -73,7 +73,7 @@ func (m *modeState) forbidCache() (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if changed, m.noCache = !m.noCache, true; changed {
-		m.look()
+		m.rebuildView()
 	}
 	return changed
 }
@@ -81,7 +81,7 @@ func (m *modeState) forbidCache() (changed bool) {
 // announceCache notifies initiators that the write cache is off. They then stop sending flushes, so
 // it flushes the earlier writes.
 func (s *Server) announceCache(u *logicalUnit) {
-	s.tellModes(u)
+	s.notifyModeChanges(u)
 	u.passWrites()
 	// A port that does not serve the volume cannot flush it, and has acknowledged nothing.
 	if err := u.dev.Flush(context.Background()); err != nil && !errors.Is(err, block.ErrFenced) {
@@ -95,7 +95,7 @@ func (m *modeState) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.own = nil
-	m.told = m.look().pages
+	m.told = m.rebuildView().pages
 }
 
 // defaultPages returns the pages as they are before any MODE SELECT.
@@ -147,11 +147,11 @@ func (m *modeState) view() *modeView {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.look()
+	return m.rebuildView()
 }
 
-// look rebuilds the view. mu is held.
-func (m *modeState) look() *modeView {
+// rebuildView rebuilds the view. mu is held.
+func (m *modeState) rebuildView() *modeView {
 	v := &modeView{}
 	selected := [][]pr.ModePage{m.own}
 	if m.keeper != nil {
@@ -203,14 +203,14 @@ func (m *modeState) take(by pr.Nexus, ps []pr.ModePage) {
 			return o.Page == p.Page && o.Subpage == p.Subpage
 		}), p)
 	}
-	m.look()
+	m.rebuildView()
 }
 
-// news returns, for each page changed since the last call, the nexus that changed it.
-func (m *modeState) news() (by []pr.Nexus) {
+// takeChanges returns, for each page changed since the last call, the nexus that changed it.
+func (m *modeState) takeChanges() (by []pr.Nexus) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	v := m.look()
+	v := m.rebuildView()
 	for i, p := range v.pages {
 		if !bytes.Equal(p.current, m.told[i].current) {
 			by = append(by, p.by)
@@ -220,15 +220,15 @@ func (m *modeState) news() (by []pr.Nexus) {
 	return by
 }
 
-// tellModes queues a unit attention for every nexus whose mode pages another nexus has changed.
-func (s *Server) tellModes(u *logicalUnit) {
-	by := u.mode.news()
+// notifyModeChanges queues a unit attention for every nexus whose mode pages another nexus has changed.
+func (s *Server) notifyModeChanges(u *logicalUnit) {
+	by := u.mode.takeChanges()
 	if len(by) == 0 {
 		return
 	}
 	for _, x := range s.list() {
 		if x.tgt != nil && x.tgt.has(u) && slices.ContainsFunc(by, func(n pr.Nexus) bool { return n != x.nexus }) {
-			x.attend(u, scsi.ASCModeChanged)
+			x.queueAttention(u, scsi.ASCModeChanged)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func checkModeSense(t *task) *scsi.Sense {
 		return scsi.Check(scsi.IllegalRequest, scsi.ASCSavingNotSupported)
 	}
 	if len(t.lu.mode.sense(uint8(t.cdb.Get(scsi.FPage)), uint8(t.cdb.Get(scsi.FSubpage)), 0)) == 0 {
-		if t.lu.mode.knows(uint8(t.cdb.Get(scsi.FPage))) {
+		if t.lu.mode.hasPage(uint8(t.cdb.Get(scsi.FPage))) {
 			return scsi.InvalidField(&t.cdb, scsi.FSubpage)
 		}
 		return scsi.InvalidField(&t.cdb, scsi.FPage)
@@ -246,7 +246,7 @@ func checkModeSense(t *task) *scsi.Sense {
 	return nil
 }
 
-func (m *modeState) knows(page uint8) bool {
+func (m *modeState) hasPage(page uint8) bool {
 	for _, p := range m.view().pages {
 		if p.page == page {
 			return true
@@ -339,7 +339,7 @@ func runModeSelect(x *exec) error {
 			return scsi.InvalidParam(head, -1)
 		}
 	}
-	next, err := x.lu.mode.choose(m.Pages, at)
+	next, err := x.lu.mode.validatePages(m.Pages, at)
 	if err != nil || len(m.Pages) == 0 {
 		return err
 	}
@@ -369,7 +369,7 @@ func (x *exec) selectModes(ps []pr.ModePage) error {
 		return x.reserve(pr.Request{Kind: pr.KindModes, Nexus: x.s.nexus, Modes: ps})
 	}
 	x.lu.mode.take(x.s.nexus, ps)
-	x.s.srv.tellModes(x.lu)
+	x.s.srv.notifyModeChanges(x.lu)
 	return nil
 }
 
@@ -384,9 +384,9 @@ func (u *logicalUnit) passWrites() {
 	}
 }
 
-// choose validates the pages of a MODE SELECT and returns those that change. On an error it returns
+// validatePages validates the pages of a MODE SELECT and returns those that change. On an error it returns
 // none.
-func (m *modeState) choose(ps []scsi.ModePage, at []int) (next []pr.ModePage, err error) {
+func (m *modeState) validatePages(ps []scsi.ModePage, at []int) (next []pr.ModePage, err error) {
 	pages := m.view().pages
 	for k, p := range ps {
 		i := slices.IndexFunc(pages, func(o modePage) bool { return o.page == p.Page && o.sub == p.Subpage })

@@ -159,7 +159,7 @@ func TestModePagesOfAVolume(t *testing.T) {
 
 // Until the Raft log can store mode pages, hosts cannot turn the write cache off, because the next
 // node would not know. Changes to other bits last as long as this process serves the volume.
-func TestModePagesThatNobodyKeeps(t *testing.T) {
+func TestModePagesWithoutKeeper(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}}
 	l, _, _ := cached(t, r)
@@ -193,7 +193,7 @@ func (d synced) Info() block.Info {
 }
 
 // A host cannot override an administrator's settings for a read-only LUN or a disabled write cache.
-func TestModePagesUndoNoAdministrator(t *testing.T) {
+func TestModePagesDoNotOverrideConfiguration(t *testing.T) {
 	t.Parallel()
 	r := &shared{state: &pr.State{}, keeps: true}
 	l, m, pc := cached(t, r)

@@ -162,7 +162,7 @@ func (t *task) queueError() {
 				continue
 			}
 			if n := x.abortInto(g, func(o *task) bool { return o.lu == t.lu && o != t }); n > 0 && x != t.s {
-				x.attend(t.lu, scsi.ASCCommandsCleared)
+				x.queueAttention(t.lu, scsi.ASCCommandsCleared)
 			}
 		}
 		g.release()

@@ -10,10 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 )
 
-// outlet writes to a TCP connection, and supports callers that must not block on the initiator. The
-// kernel may accept less than conn.takes estimates: under tcp_notsent_lowat, under memory pressure,
-// or when a tiny window forces small segments. outlet is guarded by conn.flushing.
-type outlet struct {
+// socketWriter writes to a TCP connection, and supports callers that must not block on the initiator. The
+// kernel may accept less than conn.sendCapacity estimates: under tcp_notsent_lowat, under memory pressure,
+// or when a tiny window forces small segments. socketWriter is guarded by conn.flushing.
+type socketWriter struct {
 	tcp     *blockingconn.Conn
 	hurried bool   // writes must not block
 	rest    []byte // unsent data of hurried writes; sent before anything else
@@ -28,17 +28,17 @@ type outlet struct {
 // mostPieces is the maximum number of buffers per system call (IOV_MAX).
 const mostPieces = 1024
 
-func (o *outlet) init(tcp *blockingconn.Conn) { o.tcp, o.call = tcp, o.sendmsg }
+func (o *socketWriter) init(tcp *blockingconn.Conn) { o.tcp, o.call = tcp, o.sendmsg }
 
 // Write implements io.Writer.
-func (o *outlet) Write(p []byte) (int, error) {
+func (o *socketWriter) Write(p []byte) (int, error) {
 	n, err := o.WriteBuffers(&net.Buffers{p})
 	return int(n), err
 }
 
 // WriteBuffers implements iscsi.BuffersWriter. It copies the data that a hurried write leaves
 // unsent, because the buffers are freed afterward.
-func (o *outlet) WriteBuffers(b *net.Buffers) (n int64, err error) {
+func (o *socketWriter) WriteBuffers(b *net.Buffers) (n int64, err error) {
 	if !o.hurried {
 		return o.tcp.WriteBuffers(b)
 	}
@@ -59,7 +59,7 @@ func (o *outlet) WriteBuffers(b *net.Buffers) (n int64, err error) {
 }
 
 // catchUp writes the unsent data, unless writes must not block.
-func (o *outlet) catchUp() error {
+func (o *socketWriter) catchUp() error {
 	if o.hurried || len(o.rest) == 0 {
 		return nil
 	}
@@ -69,7 +69,7 @@ func (o *outlet) catchUp() error {
 }
 
 // offer writes as much of b as the kernel accepts without blocking, and returns the byte count.
-func (o *outlet) offer(b net.Buffers) (int, error) {
+func (o *socketWriter) offer(b net.Buffers) (int, error) {
 	for _, p := range b {
 		v := unix.Iovec{Base: unsafe.SliceData(p)}
 		v.SetLen(len(p))
@@ -85,7 +85,7 @@ func (o *outlet) offer(b net.Buffers) (int, error) {
 	return o.took, o.err
 }
 
-func (o *outlet) sendmsg(fd uintptr) {
+func (o *socketWriter) sendmsg(fd uintptr) {
 	for iov := o.iov; len(iov) > 0; {
 		part := iov[:min(len(iov), mostPieces)]
 		iov = iov[len(part):]

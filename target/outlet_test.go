@@ -52,7 +52,7 @@ func unlike(n int) []byte {
 
 // A device's completion callback does not block on a SNACK response to an initiator that is not
 // reading. All data arrives when the initiator reads again.
-func TestSNACKHoldsNoDeviceUp(t *testing.T) {
+func TestSNACKDoesNotBlockDevice(t *testing.T) {
 	t.Parallel()
 	l0, s := startLUN(t, 0)
 	l1 := lunOf(t, 1)
@@ -105,7 +105,7 @@ func TestSNACKHoldsNoDeviceUp(t *testing.T) {
 // The kernel may accept less than its free space, as with net.ipv4.tcp_notsent_lowat. A
 // non-blocking flush still does not block, and all data arrives in order, even if the connection is
 // closed afterward.
-func TestSocketTakesLessThanItSays(t *testing.T) {
+func TestSocketAcceptsLessThanEstimated(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"alone", "more follows", "last"} {
 		t.Run(name, func(t *testing.T) {
@@ -143,7 +143,7 @@ func TestSocketTakesLessThanItSays(t *testing.T) {
 }
 
 // A hurried write with more buffers than one system call accepts arrives intact.
-func TestOutletOfManyPieces(t *testing.T) {
+func TestSocketWriterWithManyBuffers(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
 	c := b.ready(loginOpt{})

@@ -16,7 +16,7 @@ import (
 func (c *conn) read() {
 	for {
 		err := c.step()
-		if errors.Is(err, errRoleGone) {
+		if errors.Is(err, errReaderReplaced) {
 			return
 		}
 		if err == nil {
@@ -41,11 +41,11 @@ func (c *conn) read() {
 	}
 }
 
-var errRoleGone = errors.New("another goroutine reads on")
+var errReaderReplaced = errors.New("another goroutine reads on")
 
 // step handles one PDU.
 func (c *conn) step() error {
-	if d := c.started; d != nil && (c.crowded() || !c.follows()) {
+	if d := c.started; d != nil && (c.queueFull() || !c.nextPDUReady()) {
 		c.started = nil // the next steps may block
 		if err := c.inline(d.Push); err != nil {
 			return err
@@ -57,18 +57,18 @@ func (c *conn) step() error {
 	if !c.src.Whole(c.r.HeaderDigest, c.r.DataDigest) {
 		c.began = 0 // the next PDU may take long to arrive
 	}
-	if err := c.waitRoom(); err != nil {
+	if err := c.waitForQueueSpace(); err != nil {
 		return err
 	}
 	b, err := c.r.Next()
 	c.lastRead.Store(c.srv.now())
 	if err != nil {
-		return c.judge(b, err)
+		return c.rejectOrFail(b, err)
 	}
 	if c.track {
 		c.acknowledge(b.ExpStatSN())
 	}
-	return c.judge(b, c.dispatch(b))
+	return c.rejectOrFail(b, c.dispatch(b))
 }
 
 // mostStarted is the maximum number of commands started in one batch. The backing store works on
@@ -77,10 +77,10 @@ func (c *conn) step() error {
 // more CPU.
 const mostStarted = 8
 
-// follows reports whether another PDU has arrived that can join the current batch. It polls the
+// nextPDUReady reports whether another PDU has arrived that can join the current batch. It polls the
 // socket for initiators that send each command separately, because starting commands one by one
 // costs more.
-func (c *conn) follows() bool {
+func (c *conn) nextPDUReady() bool {
 	if c.inBatch >= mostStarted {
 		return false
 	}
@@ -92,9 +92,9 @@ func (c *conn) follows() bool {
 	return true
 }
 
-// judge turns a protocol error into a Reject if the stream can still be parsed. It returns every
+// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. It returns every
 // other error, which closes the connection.
-func (c *conn) judge(b *iscsi.BHS, err error) error {
+func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (c *conn) consume(h *iscsi.BHS, why iscsi.RejectReason) {
 	switch h.Opcode() {
 	case iscsi.OpNopOut, iscsi.OpScsiCommand, iscsi.OpTaskMgmtReq, iscsi.OpTextReq, iscsi.OpLogoutReq:
 		if !h.Immediate() {
-			c.s.spend(h.CmdSN())
+			c.s.skipCmdSN(h.CmdSN())
 		}
 	}
 }
@@ -146,12 +146,12 @@ func (c *conn) rejectPDU(b *iscsi.BHS, ahs []byte, why iscsi.RejectReason) {
 	c.queue(response{pdu: &iscsi.Reject{Reason: why}, data: h})
 }
 
-// waitRoom blocks while too many responses are queued for a peer that does not read them.
-func (c *conn) waitRoom() error {
-	for c.crowded() {
+// waitForQueueSpace blocks while too many responses are queued for a peer that does not read them.
+func (c *conn) waitForQueueSpace() error {
+	for c.queueFull() {
 		c.began = 0 // this may take long
 		c.flush()
-		if !c.crowded() {
+		if !c.queueFull() {
 			return nil
 		}
 		select {
@@ -163,7 +163,7 @@ func (c *conn) waitRoom() error {
 	return nil
 }
 
-func (c *conn) crowded() bool {
+func (c *conn) queueFull() bool {
 	c.out.Lock()
 	defer c.out.Unlock()
 	return c.out.pending > maxPending
@@ -236,7 +236,7 @@ func (c *conn) onNop(b *iscsi.BHS) error {
 // reading. A command that follows other inline commands may take twice as long.
 const inlineLimit = 2 * time.Millisecond
 
-// carryOut runs a task on the reader. On a device with asynchronous I/O, consecutive commands are
+// execute runs a task on the reader. On a device with asynchronous I/O, consecutive commands are
 // batched, and step pushes the batch.
 func (c *conn) carryOut(t *task) error {
 	before := c.started
@@ -294,7 +294,7 @@ func (c *conn) inline(f func()) error {
 		return nil
 	}
 	c.kick()
-	return errRoleGone
+	return errReaderReplaced
 }
 
 // watchAgain schedules watch. One timer covers many commands, because setting a timer wakes a

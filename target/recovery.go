@@ -28,8 +28,8 @@ const (
 	maxRecoveries = 256
 )
 
-// kept is a response that was sent and is not acknowledged.
-type kept struct {
+// retainedResponse is a response that was sent and is not acknowledged.
+type retainedResponse struct {
 	sn    iscsi.Serial // its StatSN
 	o     response
 	segs  []segment // its Data-In
@@ -63,7 +63,7 @@ func segments(out []segment, off, size, limit, burst int) []segment {
 	return out
 }
 
-func (k *kept) free(s *session) {
+func (k *retainedResponse) free(s *session) {
 	if k.data {
 		s.kept.Add(-int64(len(k.o.in)))
 	}
@@ -71,9 +71,9 @@ func (k *kept) free(s *session) {
 	k.o = response{}
 }
 
-// keep retains a response that was just encoded with StatSN sn. It takes ownership of the Data-In
+// retain retains a response that was just encoded with StatSN sn. It takes ownership of the Data-In
 // buffer if maxKept allows. flushing is held.
-func (c *conn) keep(sn iscsi.Serial, o *response, k kept) {
+func (c *conn) retain(sn iscsi.Serial, o *response, k retainedResponse) {
 	k.sn, k.o = sn, *o
 	k.o.buf, k.o.in = nil, nil
 	if len(o.in) > 0 {
@@ -86,12 +86,12 @@ func (c *conn) keep(sn iscsi.Serial, o *response, k kept) {
 		}
 	}
 	if len(c.kept) >= maxKeptResponses {
-		c.letGo(1)
+		c.releaseRetained(1)
 	}
 	c.kept = append(c.kept, k)
 }
 
-func (c *conn) letGo(n int) {
+func (c *conn) releaseRetained(n int) {
 	for i := range c.kept[:n] {
 		c.kept[i].free(c.s)
 	}
@@ -107,14 +107,14 @@ func (c *conn) trim() {
 		n++
 	}
 	if n > 0 {
-		c.letGo(n)
+		c.releaseRetained(n)
 	}
 }
 
 // encodeKept replaces encodeSCSI when responses are retained. It sends the status in a separate
 // PDU, so that a lost status can be distinguished from lost data.
 func (c *conn) encodeKept(o *response, exp, mx iscsi.Serial) error {
-	k := kept{segs: segments(nil, 0, len(o.in), c.w.MaxData, c.s.params.MaxBurstLength)}
+	k := retainedResponse{segs: segments(nil, 0, len(o.in), c.w.MaxData, c.s.params.MaxBurstLength)}
 	if slices.ContainsFunc(k.segs, func(s segment) bool { return s.ack }) {
 		k.ttt = c.ttt()
 	}
@@ -127,11 +127,11 @@ func (c *conn) encodeKept(o *response, exp, mx iscsi.Serial) error {
 	if err := c.encodeStatus(o, sn, uint32(len(k.segs)), 0, exp, mx); err != nil {
 		return err
 	}
-	c.keep(sn, o, k)
+	c.retain(sn, o, k)
 	return nil
 }
 
-func (c *conn) encodeSegment(o *response, k *kept, i int, exp, mx iscsi.Serial) error {
+func (c *conn) encodeSegment(o *response, k *retainedResponse, i int, exp, mx iscsi.Serial) error {
 	s := k.segs[i]
 	d := iscsi.DataIn{ITT: o.itt, TTT: iscsi.ReservedTag, ExpCmdSN: exp, MaxCmdSN: mx, DataSN: uint32(i),
 		Offset: uint32(s.off), Final: s.final}
@@ -239,7 +239,7 @@ func (c *conn) resend(o *response, exp, mx iscsi.Serial) error {
 	if err := c.w.End(nil, q.data); err != nil {
 		return err
 	}
-	c.keep(r.StatSN, &q, kept{})
+	c.retain(r.StatSN, &q, retainedResponse{})
 	return nil
 }
 
@@ -247,7 +247,7 @@ func (c *conn) resendRun(p *iscsi.SNACK, exp, mx iscsi.Serial) (iscsi.RejectReas
 	if p.Type == iscsi.SNACKStatus {
 		return c.resendStatus(p, exp, mx)
 	}
-	i := slices.IndexFunc(c.kept, func(k kept) bool {
+	i := slices.IndexFunc(c.kept, func(k retainedResponse) bool {
 		if p.Type == iscsi.SNACKDataACK {
 			return k.ttt != 0 && k.ttt == p.TTT
 		}
@@ -375,8 +375,8 @@ func renumber(p iscsi.PDU, stat, exp, mx iscsi.Serial) {
 // recover from.
 func (c *conn) dataLost(err error) bool { return c.keeps && errors.Is(err, iscsi.ErrDataDigest) }
 
-// lose records data of the command that must be requested again. s.mu is held.
-func (t *task) lose(off, n int) {
+// recordLostData records data of the command that must be requested again. s.mu is held.
+func (t *task) recordLostData(off, n int) {
 	if off < t.want {
 		t.holes = append(t.holes, r2t{off: uint32(off), length: uint32(min(n, t.want-off))})
 		t.recoveries++

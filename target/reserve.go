@@ -132,7 +132,7 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 	s.mu.Unlock()
 	if u != nil {
 		s.notify(u, r.Notify)
-		s.tellModes(u)
+		s.notifyModeChanges(u)
 	}
 	done := make(chan struct{})
 	g := &group{done: func() { close(done) }}
@@ -143,10 +143,10 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 		// Match by volume, because a unit that Apply has just replaced may still have commands.
 		if slices.ContainsFunc(r.Abort, func(v pr.Victim) bool { return v.Is(x.nexus) }) {
 			x.abortInto(g, func(t *task) bool {
-				return t.lu != nil && t.lu.volume == volume && !t.decides()
+				return t.lu != nil && t.lu.volume == volume && !t.isReservationCommand()
 			})
 		}
-		x.drainInto(g, func(t *task) bool { return t.trespasses(volume, u) })
+		x.drainInto(g, func(t *task) bool { return t.conflictsInBackend(volume, u) })
 	}
 	g.release()
 	select {
@@ -157,14 +157,14 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 	}
 }
 
-// trespasses reports whether a task that would now conflict is in the volume's backend, or may
+// conflictsInBackend reports whether a task that would now conflict is in the volume's backend, or may
 // reach it without another check. Its session's mu is held.
-func (t *task) trespasses(volume string, u *logicalUnit) bool {
+func (t *task) conflictsInBackend(volume string, u *logicalUnit) bool {
 	if t.state != stateRun || t.lu == nil {
 		return false
 	}
 	switch {
-	case t.decides():
+	case t.isReservationCommand():
 		return false
 	case t.cdb.Cmd.Op == scsi.OpSanitize:
 		return false // outlives every reservation (SBC-3 4.11)
@@ -176,9 +176,9 @@ func (t *task) trespasses(volume string, u *logicalUnit) bool {
 	return false
 }
 
-// decides reports whether the command is one that Reservations.Apply serializes. Such a command may
+// isReservationCommand reports whether the command is one that Reservations.Apply serializes. Such a command may
 // be waiting for the enforcer, so the enforcer must not wait for it.
-func (t *task) decides() bool {
+func (t *task) isReservationCommand() bool {
 	cmd := t.cdb.Cmd
 	return cmd.Effect == scsi.EffectReserve || cmd.Op == scsi.OpModeSelect6 || cmd.Op == scsi.OpModeSelect10
 }

@@ -66,7 +66,7 @@ func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second 
 
 // GOOD is sent only when the I/O of initiators that lost access has left the backend. Commands in
 // the range queue are checked again when they leave it (SAFETY §4).
-func TestReservationWaitsForTrespassers(t *testing.T) {
+func TestReservationWaitsForConflictingCommands(t *testing.T) {
 	t.Parallel()
 	b, a, c, free, first, second := trespass(t)
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAReserve, scsi.PRWriteExclusive, 24)
@@ -172,7 +172,7 @@ func TestEnforce(t *testing.T) {
 
 // A command that had an effect but may no longer get a status resets the session, and is never
 // reported as "not ready". A command without an effect keeps its error.
-func TestUnsaid(t *testing.T) {
+func TestStatusWithheldByGate(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ err, e, want error }{
 		{nil, ErrUnsure, ErrReset},
@@ -183,7 +183,7 @@ func TestUnsaid(t *testing.T) {
 		{nil, ErrReset, ErrReset},
 		{nil, ErrStandby, ErrStandby},
 	} {
-		if got := unsaid(c.err, c.e); !errors.Is(got, c.want) || errors.Is(got, ErrReset) && !errors.Is(c.want, ErrReset) {
+		if got := withheldStatusError(c.err, c.e); !errors.Is(got, c.want) || errors.Is(got, ErrReset) && !errors.Is(c.want, ErrReset) {
 			t.Errorf("%v, gate %v: %v, want %v", c.err, c.e, got, c.want)
 		}
 	}

@@ -162,7 +162,7 @@ func (x *exec) start(j job) error {
 	// An abort ends the command, not the operation.
 	select {
 	case <-done:
-	case <-x.cut():
+	case <-x.abortChan():
 		return errAborted
 	}
 	z.mu.Lock()
@@ -173,8 +173,8 @@ func (x *exec) start(j job) error {
 	return nil
 }
 
-// cut returns a channel that is closed when the task is aborted.
-func (t *task) cut() <-chan struct{} {
+// abortChan returns a channel that is closed when the task is aborted.
+func (t *task) abortChan() <-chan struct{} {
 	ch := make(chan struct{})
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()

@@ -70,9 +70,9 @@ func TestSanitize(t *testing.T) {
 	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "afterwards", scsi.StatusGood, 0, 0)
 }
 
-// TestSanitizeGoesOn checks that other commands get 02/04/1B during a SANITIZE. Aborts and resets
+// TestSanitizeContinues checks that other commands get 02/04/1B during a SANITIZE. Aborts and resets
 // end the command but not the operation, and fencing ends the operation.
-func TestSanitizeGoesOn(t *testing.T) {
+func TestSanitizeContinues(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
 	hold := make(chan struct{})

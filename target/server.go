@@ -42,7 +42,7 @@ type Server struct {
 	stop  chan struct{}
 	wg    sync.WaitGroup
 
-	guard    *guard
+	guard    *loginThrottle
 	buffered atomic.Int64 // bytes of data phases in memory
 	totals   totals
 	limit    eventLimit
@@ -115,7 +115,7 @@ func New(o Options) (*Server, error) {
 		targets: map[string]*servedTarget{}, listeners: map[netip.AddrPort]*listener{},
 		sessions: map[uint16]*session{}, conns: map[*conn]struct{}{},
 		lus: map[string]*logicalUnit{}, local: map[string]*Local{}, stats: map[lunKey]*lunStats{},
-		draining: map[string]*drainingVolume{}, cut: map[string]uint64{}, lost: map[pr.Nexus]bool{}, guard: newGuard(),
+		draining: map[string]*drainingVolume{}, cut: map[string]uint64{}, lost: map[pr.Nexus]bool{}, guard: newLoginThrottle(),
 	}
 	s.wg.Add(1)
 	go s.watch()
@@ -176,7 +176,7 @@ func (s *Server) notify(u *logicalUnit, as []pr.Attention) {
 		}
 		for _, a := range as {
 			if a.For(x.nexus) {
-				x.attend(u, a.Code)
+				x.queueAttention(u, a.Code)
 			}
 		}
 	}
@@ -218,7 +218,7 @@ func (s *Server) watch() {
 		now := s.now()
 		if time.Duration(now-swept) > eventWindow/4 {
 			swept = now
-			s.tellSuppressed()
+			s.emitSuppressed()
 		}
 		if stall := time.Duration(now - last); s.opt.StallLimit > 0 && stall > s.opt.StallLimit {
 			s.log.Error("the server stalled: every connection is reset", zap.Duration("stall", stall))

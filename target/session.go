@@ -289,16 +289,16 @@ func (s *session) order(u turn, sn iscsi.Serial, immediate bool) (taken bool, ru
 	}
 }
 
-// spend marks a CmdSN as received although no request will arrive for it. The mark survives the
-// loss of any connection. spend reports whether the number was still expected.
-func (s *session) spend(sn iscsi.Serial) bool {
+// skipCmdSN marks a CmdSN as received although no request will arrive for it. The mark survives the
+// loss of any connection. skipCmdSN reports whether the number was still expected.
+func (s *session) skipCmdSN(sn iscsi.Serial) bool {
 	taken, _ := s.order(turn{f: func() {}}, sn, false)
 	return taken
 }
 
-// settle runs a turn once every command with a number below sn has arrived on any connection. With
+// runAfterCmdSN runs a turn once every command with a number below sn has arrived on any connection. With
 // a single connection it runs the turn immediately (RFC 7143 4.2.3.3 c).
-func (s *session) settle(u turn, sn iscsi.Serial) {
+func (s *session) runAfterCmdSN(u turn, sn iscsi.Serial) {
 	s.mu.Lock()
 	if len(s.conns) > 1 && s.expCmdSN.Less(sn) && !s.ended {
 		s.held = append(s.held, heldTurn{u, sn})
@@ -345,8 +345,8 @@ func (s *session) inWindow(sn iscsi.Serial) bool {
 	return !s.ended && s.wants(sn)
 }
 
-// attend queues a unit attention of a logical unit.
-func (s *session) attend(u *logicalUnit, code scsi.ASC) {
+// queueAttention queues a unit attention of a logical unit.
+func (s *session) queueAttention(u *logicalUnit, code scsi.ASC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended || slices.Contains(s.ua[u], code) {
@@ -364,8 +364,8 @@ func (s *session) attend(u *logicalUnit, code scsi.ASC) {
 	s.attentions.Add(1)
 }
 
-// attention takes the oldest unit attention of a logical unit off the queue.
-func (s *session) attention(u *logicalUnit) (scsi.ASC, bool) {
+// takeAttention takes the oldest unit attention of a logical unit off the queue.
+func (s *session) takeAttention(u *logicalUnit) (scsi.ASC, bool) {
 	if s.attentions.Load() == 0 {
 		return 0, false
 	}
@@ -383,8 +383,8 @@ func (s *session) attention(u *logicalUnit) (scsi.ASC, bool) {
 	return q[0], true
 }
 
-// unattend drops one kind of unit attention. REPORT LUNS uses it to clear 3F/0E.
-func (s *session) unattend(code scsi.ASC) {
+// dropAttention drops one kind of unit attention. REPORT LUNS uses it to clear 3F/0E.
+func (s *session) dropAttention(code scsi.ASC) {
 	if s.attentions.Load() == 0 {
 		return
 	}
@@ -588,10 +588,10 @@ func (s *session) end(why error) {
 		c.releaseBarriers()
 	}
 	s.abort(func(*task) bool { return true }, func() {
-		s.lose()
+		s.handleNexusLoss()
 		s.retireStats()
 		s.srv.forget(s) // listed until now, so that a new login of the nexus waits
-		if s.over(why) {
+		if s.emitEnded(why) {
 			s.log.Info("session ended", zap.NamedError("cause", why))
 		}
 		close(s.drained)
@@ -612,9 +612,9 @@ func (s *session) afterAcks(c *conn, done func()) {
 	g.release()
 }
 
-// lose handles I_T nexus loss once, by releasing RESERVE and PREVENT. A logout calls it before
+// handleNexusLoss handles I_T nexus loss once, by releasing RESERVE and PREVENT. A logout calls it before
 // responding, so that it is complete before the initiator's next login.
-func (s *session) lose() {
+func (s *session) handleNexusLoss() {
 	s.lost.Do(func() {
 		if s.tgt == nil {
 			return

@@ -328,7 +328,7 @@ func TestStartedWritesFail(t *testing.T) {
 
 // A local backing store that stalls in Push does not block the reader, and an initiator that reads
 // no responses does not block the device.
-func TestStartedWritesHoldNobodyUp(t *testing.T) {
+func TestStartedWritesDoNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	l, s := startLUN(t, 0)
 	b := newBench(t, Options{}, l)

@@ -11,10 +11,10 @@ import (
 // connection to it (join) nor replace it and inherit its reservations. So that a stale session does
 // not lock out an initiator that changed its account, the existing session is pinged first.
 
-// holds reports whether a session blocks a login of the same nexus. An initiator's own secret
+// blocksLogin reports whether a session blocks a login of the same nexus. An initiator's own secret
 // (Config.Own) proves that it owns the name, regardless of who used the name before. Server.mu is
 // held.
-func (x *session) holds(c *conn, user string) bool {
+func (x *session) blocksLogin(c *conn, user string) bool {
 	if x.user == user || c.proof != "" || x.hungUp() {
 		return false
 	}
@@ -23,10 +23,10 @@ func (x *session) holds(c *conn, user string) bool {
 	return !x.ended
 }
 
-// contest refuses the login if the session that it would replace still responds. Otherwise it
+// checkTakeover refuses the login if the session that it would replace still responds. Otherwise it
 // replaces that session.
-func (s *Server) contest(c *conn, id *iscsi.LoginIdentity, p iscsi.Params, old *session) (uint16, iscsi.LoginStatus) {
-	if old.answers() {
+func (s *Server) checkTakeover(c *conn, id *iscsi.LoginIdentity, p iscsi.Params, old *session) (uint16, iscsi.LoginStatus) {
+	if old.respondsToPing() {
 		c.refusal = fmt.Sprintf("a session under this initiator name and ISID is open from %s, with %s; "+
 			"this login came with %s", old.remote.Addr(), accountText(old.user), accountText(id.User))
 		return 0, iscsi.StatusForbidden
@@ -42,9 +42,9 @@ func accountText(user string) string {
 	return fmt.Sprintf("CHAP account %q", user)
 }
 
-// answers pings a session's initiator and reports whether anything arrives within the session's
+// respondsToPing pings a session's initiator and reports whether anything arrives within the session's
 // ping timeout.
-func (x *session) answers() bool {
+func (x *session) respondsToPing() bool {
 	asked := x.srv.now()
 	conns := x.connections()
 	for _, c := range conns {

@@ -74,7 +74,7 @@ type task struct {
 	locked  bool
 	counted bool          // charged to its volume's rate limits
 	pooled  bool          // runs on a worker of the pool
-	alone   bool          // runs synchronously although it could be started; see lonely
+	alone   bool          // runs synchronously although it could be started; see runsOnReader
 	begun   block.Starter // device that reports its completion, or nil
 	now     env.Boot      // time for Gate.Enter; 0: read the clock in run
 	left    env.Boot      // when it left the gate, if the reader did it
@@ -167,7 +167,7 @@ func (c *conn) onCommand(b *iscsi.BHS) error {
 			// The initiator resends the whole command (RFC 7143 7.8), so further data for this task
 			// is useless.
 			if c.dataLost(err) {
-				c.bury(t.itt)
+				c.discardDataOut(t.itt)
 			}
 			s.mu.Unlock()
 			if c.dataLost(err) {
@@ -313,7 +313,7 @@ func (t *task) lockRange(own bool) (run *task) {
 		return nil
 	}
 	if own && t.starter() != nil {
-		t.alone = t.lonely()
+		t.alone = t.runsOnReader()
 		return t
 	}
 
@@ -484,10 +484,10 @@ func (t *task) starter() block.Starter {
 	return nil
 }
 
-// lonely reports whether the reader should run the command synchronously. That is the case if the
+// runsOnReader reports whether the reader should run the command synchronously. That is the case if the
 // command depends only on the backing store, no other command of the unit is running, and no
 // further PDU has arrived.
-func (t *task) lonely() bool {
+func (t *task) runsOnReader() bool {
 	d, ok := t.lu.dev.(block.ReadStarter)
 	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil && t.lu.begun.Load() == 0 &&
 		!t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
@@ -521,7 +521,7 @@ func (t *task) Told() { t.c.flushNow() }
 // exit leaves the gate after a command that ended with err, and returns the command's final result.
 func (t *task) exit(err error, now env.Boot) error {
 	if e := t.lu.gate.Leave(t.x.in, gateOp(t.cdb.Cmd), now); e != nil {
-		return unsaid(err, e)
+		return withheldStatusError(err, e)
 	}
 	return err
 }
@@ -546,10 +546,10 @@ func (t *task) conclude(err error) {
 	}
 }
 
-// unsaid returns the result of a command that ended with err when the gate forbids its status with
+// withheldStatusError returns the result of a command that ended with err when the gate forbids its status with
 // e. A command that had no effect keeps its error, unless the session is reset anyway. A command
 // that may have had an effect is never reported as "not ready".
-func unsaid(err, e error) error {
+func withheldStatusError(err, e error) error {
 	switch {
 	case errors.Is(err, ErrReset):
 		return err
@@ -626,11 +626,11 @@ func (t *task) end() {
 	t.buf.Free()
 	t.buf = nil
 	t.leave()
-	t.call(ends)
+	t.runCallbacks(ends)
 }
 
-// call runs the callbacks that waited for the task to end.
-func (t *task) call(ends []func()) {
+// runCallbacks runs the callbacks that waited for the task to end.
+func (t *task) runCallbacks(ends []func()) {
 	for _, f := range ends {
 		if t.begun != nil { // the device must not wait for it
 			t.lu.background(func(context.Context) { f() })
@@ -664,7 +664,7 @@ func (t *task) respond(o outcome) {
 		}
 	}
 	t.leave()
-	t.call(ends)
+	t.runCallbacks(ends)
 }
 
 // response builds the iSCSI response for o.

@@ -107,7 +107,7 @@ func (u *logicalUnit) count(ctx context.Context) {
 	by.log.Info("thin provisioning threshold is reached", zap.String("volume", u.volume), zap.Uint32("used", used), zap.Uint32("threshold", limit))
 	for _, x := range by.srv.list() {
 		if x == by || !single && x.tgt != nil && x.tgt.has(u) {
-			x.attend(u, scsi.ASCThinThreshold)
+			x.queueAttention(u, scsi.ASCThinThreshold)
 		}
 	}
 }

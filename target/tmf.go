@@ -18,7 +18,7 @@ func (c *conn) onTaskMgmt(b *iscsi.BHS) error {
 	}
 	u := turn{c: c, f: func() { c.taskMgmt(&p) }}
 	if p.Immediate && p.Function != iscsi.FuncAbortTask {
-		c.s.settle(u, p.CmdSN)
+		c.s.runAfterCmdSN(u, p.CmdSN)
 		return nil
 	}
 	c.s.order(u, p.CmdSN, p.Immediate)
@@ -56,7 +56,7 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 		s.mu.Lock()
 		t := s.tasks[p.RefTag]
 		if t != nil && t.wireLUN == p.LUN {
-			t.c.bury(p.RefTag)
+			t.c.discardDataOut(p.RefTag)
 			t.forgone = true
 		}
 		s.mu.Unlock()
@@ -65,19 +65,19 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 			// Consume the CmdSN. A command that has not fully arrived, or that was waiting for its
 			// turn on a connection that was just lost, would otherwise leave a gap.
 			if !t.immediate {
-				s.spend(t.cmdSN)
+				s.skipCmdSN(t.cmdSN)
 			}
 			s.abort(func(x *task) bool { return x == t }, complete)
 		case t != nil:
 			answer(iscsi.TaskNotFound)
-		case s.spend(p.RefCmdSN): // not received yet: it counts as received and aborted (§11.5.1)
+		case s.skipCmdSN(p.RefCmdSN): // not received yet: it counts as received and aborted (§11.5.1)
 			answer(iscsi.TaskComplete)
 		default:
 			answer(iscsi.TaskNotFound)
 		}
 	case iscsi.FuncAbortTaskSet:
 		match := func(t *task) bool { return t.lu == ent.lu && t.precedes(p.CmdSN) }
-		s.buryAll(match)
+		s.discardAllDataOut(match)
 		s.abort(match, complete)
 	case iscsi.FuncClearTaskSet:
 		c.srv.clear([]*logicalUnit{ent.lu}, s, p.CmdSN, scsi.ASCCommandsCleared, false, complete)
@@ -114,13 +114,13 @@ func (t *task) precedes(sn iscsi.Serial) bool {
 	return t.immediate || t.s.params.MaxConnections <= 1 || t.cmdSN.Less(sn)
 }
 
-// buryAll remembers the tags of the tasks that match, each on its connection.
-func (s *session) buryAll(match func(*task) bool) {
+// discardAllDataOut remembers the tags of the tasks that match, each on its connection.
+func (s *session) discardAllDataOut(match func(*task) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for itt, t := range s.tasks {
 		if match(t) {
-			t.c.bury(itt)
+			t.c.discardDataOut(itt)
 		}
 	}
 }
@@ -139,10 +139,10 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 				continue
 			}
 			match := func(t *task) bool { return t.lu == u && (x != by || t.precedes(sn)) }
-			x.buryAll(match)
+			x.discardAllDataOut(match)
 			n := x.abortInto(g, match)
 			if reset || x != by && n > 0 { // a reset also notifies its sender (SAM-5 7.6)
-				x.attend(u, code)
+				x.queueAttention(u, code)
 			}
 		}
 	}

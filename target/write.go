@@ -82,7 +82,7 @@ func (c *conn) writer() {
 			c.flushing.Lock()
 			c.flushLocked() // returns the buffers
 			c.failed = true
-			c.letGo(len(c.kept))
+			c.releaseRetained(len(c.kept))
 			c.flushing.Unlock()
 			return
 		}
@@ -111,7 +111,7 @@ func (c *conn) flushNow() {
 	}
 	done := false
 	if c.flushing.TryLock() {
-		if n := c.takes(); n > 0 && len(c.outlet.rest) == 0 {
+		if n := c.sendCapacity(); n > 0 && len(c.outlet.rest) == 0 {
 			c.outlet.hurried = true
 			done = c.flushSome(n) >= 0 && len(c.outlet.rest) == 0
 			c.outlet.hurried = false
@@ -123,9 +123,9 @@ func (c *conn) flushNow() {
 	}
 }
 
-// takes estimates how many bytes the kernel will accept now without blocking. It returns half of
+// sendCapacity estimates how many bytes the kernel will accept now without blocking. It returns half of
 // the reported free space, because the kernel also counts the overhead of each segment.
-func (c *conn) takes() (n int) {
+func (c *conn) sendCapacity() (n int) {
 	if c.tcp == nil {
 		return 0
 	}
@@ -272,7 +272,7 @@ func (c *conn) encode(o *response) error {
 		return err
 	}
 	if numbered && c.keeps {
-		c.keep(sn, o, kept{})
+		c.retain(sn, o, retainedResponse{})
 	}
 	return nil
 }

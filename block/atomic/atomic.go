@@ -109,14 +109,14 @@ func (d *Device) recover(ctx context.Context) error {
 	be := binary.BigEndian
 	off, n := int64(be.Uint64(h[32:])), int64(be.Uint64(h[40:]))
 	if n <= 0 || n > Longest {
-		return d.forget(ctx)
+		return d.clearRecord(ctx)
 	}
 	buf := block.Alloc(int(header + n))
 	if err := d.journal.ReadAt(ctx, buf, 0); err != nil {
 		return err
 	}
 	if be.Uint32(h[8:]) != crc32.Checksum(buf[12:], castagnoli) {
-		return d.forget(ctx) // torn record, so the write had not started
+		return d.clearRecord(ctx) // torn record, so the write had not started
 	}
 	if !bytes.Equal(h[16:32], d.id[:]) {
 		return ErrForeign
@@ -125,7 +125,7 @@ func (d *Device) recover(ctx context.Context) error {
 		return fmt.Errorf("undo [%d,+%d): %w", off, n, err)
 	}
 	d.undoneOff, d.undoneLen = off, n
-	return d.forget(ctx)
+	return d.clearRecord(ctx)
 }
 
 // Undone returns the byte range of the write that Open rolled back. The length is 0 if there was
@@ -145,8 +145,8 @@ func (d *Device) Failed() error {
 	return block.Failed(d.Device)
 }
 
-// forget clears the journal record.
-func (d *Device) forget(ctx context.Context) error {
+// clearRecord clears the journal record.
+func (d *Device) clearRecord(ctx context.Context) error {
 	return d.journal.WriteAt(ctx, none, 0, block.FUA)
 }
 
@@ -223,29 +223,29 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	be.PutUint32(h[8:], crc32.Checksum(buf[12:header+n], castagnoli))
 	if err := d.journal.WriteAt(ctx, buf[:header+n], 0, block.FUA); err != nil {
 		// The store is unchanged, so there is no data to restore.
-		return d.undone(off, nil, fmt.Errorf("atomic write: journal: %w", err))
+		return d.rollBack(off, nil, fmt.Errorf("atomic write: journal: %w", err))
 	}
 	// Ignore cancellation from here on, because it would leave a partial write.
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Device.WriteAt(ctx, p, off, block.FUA); err != nil {
-		return d.undone(off, old, fmt.Errorf("atomic write: %w", err))
+		return d.rollBack(off, old, fmt.Errorf("atomic write: %w", err))
 	}
-	if err := d.forget(ctx); err != nil {
-		return d.undone(off, old, fmt.Errorf("atomic write: journal: %w", err))
+	if err := d.clearRecord(ctx); err != nil {
+		return d.rollBack(off, old, fmt.Errorf("atomic write: journal: %w", err))
 	}
 	return nil
 }
 
-// undone restores the old contents of a range, if given, clears the record, and returns cause. If
+// rollBack restores the old contents of a range, if given, clears the record, and returns cause. If
 // either step fails, the device rejects writes until it is reopened.
-func (d *Device) undone(off int64, old []byte, cause error) error {
+func (d *Device) rollBack(off int64, old []byte, cause error) error {
 	ctx := context.Background()
 	var err error
 	if len(old) > 0 {
 		err = d.restore(ctx, old, off)
 	}
 	if err == nil {
-		err = d.forget(ctx)
+		err = d.clearRecord(ctx)
 	}
 	if err != nil {
 		cause = errors.Join(cause, fmt.Errorf("undo [%d,+%d): %w", off, len(old), err))

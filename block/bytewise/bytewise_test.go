@@ -94,8 +94,8 @@ func (b *between) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-// TestNeighbours checks that a partial write does not undo a concurrent write to the same block.
-func TestNeighbours(t *testing.T) {
+// TestNeighbors checks that a partial write does not undo a concurrent write to the same block.
+func TestNeighbors(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	for name, write := range map[string]func(d *Device) error{

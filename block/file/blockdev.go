@@ -86,7 +86,7 @@ func blkDiscard(fd int, off, n int64) error {
 func inUse(path string) error {
 	why := users("/", path)
 	if f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_CLOEXEC, 0); err == nil {
-		if h := holder(f); h != "" {
+		if h := describeLockHolder(f); h != "" {
 			why = append(why, "as a store"+h)
 		}
 		_ = f.Close()

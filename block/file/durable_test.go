@@ -74,7 +74,7 @@ func TestNoSpaceMayBeALostWrite(t *testing.T) {
 
 // The kernel reports a lost page only once. Either of two concurrent syncs may get the error, and
 // the other may return first.
-func TestLostWriteIsToldToAnotherSync(t *testing.T) {
+func TestLostWriteIsReportedToAnotherSync(t *testing.T) {
 	ctx := context.Background()
 	syncs := map[string]func(*File) error{
 		"flush": func(d *File) error { return d.Flush(ctx) },

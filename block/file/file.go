@@ -73,7 +73,7 @@ type File struct {
 	info      atomic.Pointer[block.Info]
 	flushErr  atomic.Pointer[error]
 	room      *Room // nil if the store may fill the filesystem
-	started   *started
+	started   *pendingBatch
 	syncs     *syncs
 	writers   chan struct{} // limits concurrent writes through the page cache
 	engine    engine
@@ -175,7 +175,7 @@ func Open(path string, o Options) (*File, error) {
 
 func open(f *os.File, path string, o Options) (*File, error) {
 	s := &File{f: f, path: path, cache: o.Cache, given: o.Least > 0, log: o.Logger.With(zap.String("store", path)), memAlign: 1,
-		writers: make(chan struct{}, cachedWriters), started: &started{}, syncs: &syncs{}}
+		writers: make(chan struct{}, cachedWriters), started: &pendingBatch{}, syncs: &syncs{}}
 	fd := int(f.Fd()) // blocking mode; regular files are never in the poller
 	s.fd = fd
 	how := unix.LOCK_EX
@@ -184,7 +184,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	}
 	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%w%s: stop it first", ErrInUse, holder(f))
+			return nil, fmt.Errorf("%w%s: stop it first", ErrInUse, describeLockHolder(f))
 		}
 		return nil, fmt.Errorf("lock: %w", err)
 	}
@@ -197,7 +197,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	switch {
 	case st.Mode().IsRegular():
 		info.Size, s.fs = st.Size(), filesystemOf(fd)
-		if o.Room.holds(fd) {
+		if o.Room.contains(fd) {
 			s.room = o.Room
 		}
 		info.Caps.Thin, info.Caps.UnmapZeroes = s.canPunch(info.Size, o.ReadOnly), true
@@ -220,7 +220,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	}
 	s.info.Store(&info)
 	if o.Cache != Buffered {
-		if s.whyCached = s.goDirect(o.BlockSize); s.whyCached != nil {
+		if s.whyCached = s.enableDirectIO(o.BlockSize); s.whyCached != nil {
 			s.log.Warn("direct I/O is not possible, the page cache is used", zap.Error(s.whyCached))
 		}
 	}
@@ -245,8 +245,8 @@ func deviceSize(fd int) (int64, error) {
 	return n, nil
 }
 
-// holder describes the process that holds the lock on f, based on /proc/locks.
-func holder(f *os.File) string {
+// describeLockHolder describes the process that holds the lock on f, based on /proc/locks.
+func describeLockHolder(f *os.File) string {
 	st, err := f.Stat()
 	if err != nil {
 		return ""
@@ -284,8 +284,8 @@ func (s *File) canPunch(size int64, readOnly bool) bool {
 	return err == nil
 }
 
-// goDirect switches the open file to direct I/O, or returns the reason why it cannot.
-func (s *File) goDirect(bs int) error {
+// enableDirectIO switches the open file to direct I/O, or returns the reason why it cannot.
+func (s *File) enableDirectIO(bs int) error {
 	off, mem := 0, 0
 	var stx unix.Statx_t
 	err := unix.Statx(s.fd, "", unix.AT_EMPTY_PATH, unix.STATX_DIOALIGN, &stx)
@@ -444,7 +444,7 @@ func (s *File) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags)
 	if len(p) == 0 {
 		return nil
 	}
-	if err := s.spare(off, int64(len(p))); err != nil {
+	if err := s.checkReserve(off, int64(len(p))); err != nil {
 		return s.fail("write", off, int64(len(p)), err)
 	}
 	if err := s.write(p, off, fl&block.FUA != 0 || s.cache == Sync); err != nil {
@@ -505,7 +505,7 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 		}
 		fallthrough // the device has no write-zeroes command
 	default:
-		if err := s.spare(off, n); err != nil {
+		if err := s.checkReserve(off, n); err != nil {
 			return s.fail(op, off, n, err)
 		}
 		err = s.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
@@ -538,7 +538,7 @@ func unsupported(err error) bool {
 func (s *File) fallocate(mode uint32, off, n int64) error {
 	for try := 0; ; {
 		err := unix.Fallocate(s.fd, mode|unix.FALLOC_FL_KEEP_SIZE, off, n)
-		if !errors.Is(err, unix.EINTR) && !s.retries(err, n, &try) {
+		if !errors.Is(err, unix.EINTR) && !s.shouldRetry(err, n, &try) {
 			return err
 		}
 	}

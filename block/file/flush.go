@@ -41,9 +41,9 @@ type syncs struct {
 	under []chan struct{}
 }
 
-// together runs a sync. The kernel reports a lost page only once, to any one of several concurrent
+// runSync runs a sync. The kernel reports a lost page only once, to any one of several concurrent
 // syncs. A successful sync can therefore be trusted only after the concurrent ones have returned.
-func (s *File) together(do func() error) error {
+func (s *File) runSync(do func() error) error {
 	s.marker.begin()
 	defer s.marker.end()
 	if s.uncached() {
@@ -70,7 +70,7 @@ func (s *File) together(do func() error) error {
 	return s.failed()
 }
 
-func (s *File) flush() error { return s.together(s.datasync) }
+func (s *File) flush() error { return s.runSync(s.datasync) }
 
 func (s *File) datasync() error {
 	if err := s.failed(); err != nil {

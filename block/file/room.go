@@ -33,8 +33,8 @@ func NewRoom(dir string) (*Room, error) {
 	return &Room{dir: dir, dev: st.Dev}, nil
 }
 
-// holds reports whether a file is on the Room's filesystem.
-func (r *Room) holds(fd int) bool {
+// contains reports whether a file is on the Room's filesystem.
+func (r *Room) contains(fd int) bool {
 	var st unix.Stat_t
 	return r != nil && unix.Fstat(fd, &st) == nil && st.Dev == r.dev
 }
@@ -73,8 +73,8 @@ func Space(dir string) (free, size int64, err error) {
 	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize, nil
 }
 
-// spare returns an error for a write that would use the reserved space.
-func (s *File) spare(off, n int64) error {
+// checkReserve returns an error for a write that would use the reserved space.
+func (s *File) checkReserve(off, n int64) error {
 	if s.room == nil || s.room.take(n) || s.hasSpace(off, n) {
 		return nil
 	}

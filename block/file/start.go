@@ -69,15 +69,15 @@ func (g *engine) end() {
 	}
 }
 
-// started holds the requests that were started but not yet pushed. They do not hold the store's
+// pendingBatch holds the requests that were started but not yet pushed. They do not hold the store's
 // lock, because the caller may wait for a lock between two requests.
-type started struct {
+type pendingBatch struct {
 	sync.Mutex
-	fs []*flight
+	fs []*asyncRequest
 }
 
-// flight is an asynchronous read or write.
-type flight struct {
+// asyncRequest is an asynchronous read or write.
+type asyncRequest struct {
 	aio.Request
 	s      *File
 	b      *block.Batch
@@ -98,16 +98,16 @@ func (s *File) Waits() bool { return false }
 
 // StartRead is the asynchronous form of ReadAt.
 func (s *File) StartRead(p []byte, off int64, end block.Ender) {
-	s.start(&flight{s: s, end: end, Request: aio.Request{P: p, Off: off}})
+	s.start(&asyncRequest{s: s, end: end, Request: aio.Request{P: p, Off: off}})
 }
 
 // StartWrite is the asynchronous form of WriteAt.
 func (s *File) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
-	s.start(&flight{s: s, end: end,
+	s.start(&asyncRequest{s: s, end: end,
 		Request: aio.Request{P: p, Off: off, Write: true, Sync: fl&block.FUA != 0 || s.cache == Sync}})
 }
 
-func (s *File) start(f *flight) {
+func (s *File) start(f *asyncRequest) {
 	f.FD, f.End = s.fd, f
 	s.started.Lock()
 	s.started.fs = append(s.started.fs, f)
@@ -125,7 +125,7 @@ func (s *File) Push() {
 	}
 	if err := s.enter(context.Background()); err != nil {
 		for _, f := range fs {
-			f.tell(err)
+			f.complete(err)
 		}
 		return
 	}
@@ -136,10 +136,10 @@ func (s *File) Push() {
 		f.b = b
 		switch err := f.check(); {
 		case err != nil || len(f.P) == 0:
-			f.tell(err)
+			f.complete(err)
 			b.Leave()
 		case !s.StartsReads() || !block.Aligned(f.P, s.memAlign):
-			f.elsewhere(f.do)
+			f.runInGoroutine(f.do)
 		default:
 			if f.marked = f.Sync; f.marked {
 				s.marker.begin()
@@ -149,15 +149,15 @@ func (s *File) Push() {
 	}
 	if len(rs) > 0 {
 		for _, r := range rs[s.engine.get(s.log).Submit(rs):] {
-			f := r.End.(*flight)
-			f.elsewhere(f.do)
+			f := r.End.(*asyncRequest)
+			f.runInGoroutine(f.do)
 		}
 	}
 	b.Leave()
 }
 
 // check performs the same validation as ReadAt and WriteAt.
-func (f *flight) check() error {
+func (f *asyncRequest) check() error {
 	n := int64(len(f.P))
 	if !f.Write {
 		return f.s.Info().Check(f.Off, n)
@@ -165,42 +165,42 @@ func (f *flight) check() error {
 	if err := f.s.writable(f.Off, n); err != nil {
 		return err
 	}
-	return f.named(f.s.spare(f.Off, n))
+	return f.wrapError(f.s.checkReserve(f.Off, n))
 }
 
 // do performs the I/O synchronously.
-func (f *flight) do() error {
+func (f *asyncRequest) do() error {
 	if f.Write {
 		return f.s.write(f.P, f.Off, f.Sync)
 	}
 	return f.s.read(f.P, f.Off)
 }
 
-// elsewhere runs do in a goroutine, for a request that kernel AIO did not accept or did not
+// runInGoroutine runs do in a goroutine, for a request that kernel AIO did not accept or did not
 // complete.
-func (f *flight) elsewhere(do func() error) {
+func (f *asyncRequest) runInGoroutine(do func() error) {
 	f.late = true
 	go func() {
-		err := f.named(do())
+		err := f.wrapError(do())
 		f.leave()
-		f.tell(err)
+		f.complete(err)
 	}()
 }
 
-func (f *flight) leave() {
+func (f *asyncRequest) leave() {
 	if f.marked {
 		f.s.marker.end()
 	}
 	f.b.Leave()
 }
 
-func (f *flight) tell(err error) {
+func (f *asyncRequest) complete(err error) {
 	f.end.Ended(err, env.Real{}.Now())
 	f.end.Told()
 }
 
-// named adds the operation and its range to err.
-func (f *flight) named(err error) error {
+// wrapError adds the operation and its range to err.
+func (f *asyncRequest) wrapError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -214,20 +214,20 @@ func (f *flight) named(err error) error {
 // Done implements aio.Ender. A failed or short request is retried in a goroutine, which also
 // determines the error. The exception is a failed durable write. Its sync may have reported the
 // loss of another write, and the kernel reports that only once.
-func (f *flight) Done(n int, err error, now env.Boot) {
+func (f *asyncRequest) Done(n int, err error, now env.Boot) {
 	switch {
 	case err == nil && n == len(f.P):
 		f.leave()
 		f.end.Ended(nil, now)
 	case err == nil, !f.Sync, errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR), errors.Is(err, unix.ENOSPC):
-		f.elsewhere(f.do)
+		f.runInGoroutine(f.do)
 	default:
-		f.elsewhere(func() error { return f.s.synced(err, f.P, f.Off) })
+		f.runInGoroutine(func() error { return f.s.synced(err, f.P, f.Off) })
 	}
 }
 
 // Told implements aio.Ender.
-func (f *flight) Told() {
+func (f *asyncRequest) Told() {
 	if !f.late {
 		f.end.Told()
 	}

@@ -34,7 +34,7 @@ func direct(t *testing.T, size int64) *File {
 }
 
 // If more requests are started than the kernel accepts, each still completes exactly once.
-func TestMoreThanTheKernelTakes(t *testing.T) {
+func TestMoreRequestsThanTheKernelAccepts(t *testing.T) {
 	t.Parallel()
 	const n = 3 * underWay
 	d := direct(t, n*4096)

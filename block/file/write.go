@@ -16,7 +16,7 @@ func (s *File) write(p []byte, off int64, dsync bool) error {
 		return s.put(p, off, 0)
 	}
 	if s.uncached() {
-		return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
+		return s.runSync(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
 	}
 	// A sync may also report that the kernel has lost other pages. It does so only once, to the
 	// first caller, and the error may be ENOSPC. Write without a sync first, to find out whether
@@ -27,7 +27,7 @@ func (s *File) write(p []byte, off int64, dsync bool) error {
 	if s.direct { // the data may have reached the disk, so a second write would double the I/O
 		return s.flush()
 	}
-	return s.together(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
+	return s.runSync(func() error { return s.synced(s.put(p, off, unix.RWF_DSYNC), p, off) })
 }
 
 // synced handles the result err of a write with RWF_DSYNC and returns the final error.
@@ -74,7 +74,7 @@ func (s *File) put(p []byte, off int64, flags int) error {
 			switch {
 			case errors.Is(err, unix.EINTR):
 				continue
-			case (flags == 0 || s.uncached()) && s.retries(err, int64(len(b)), &try):
+			case (flags == 0 || s.uncached()) && s.shouldRetry(err, int64(len(b)), &try):
 				continue
 			case err != nil:
 				return err
@@ -95,9 +95,9 @@ const (
 	spaceMargin  = 16 << 20             // the filesystem needs space for its own blocks too
 )
 
-// retries reports whether to retry an operation that needs n bytes and failed with err. If so, it
+// shouldRetry reports whether to retry an operation that needs n bytes and failed with err. If so, it
 // pauses before returning. try counts the retries.
-func (s *File) retries(err error, n int64, try *int) bool {
+func (s *File) shouldRetry(err error, n int64, try *int) bool {
 	if !errors.Is(err, unix.ENOSPC) || s.blockDev || *try == spaceRetries {
 		return false
 	}

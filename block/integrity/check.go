@@ -41,7 +41,7 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 	defer d.judging.Unlock()
 	defer d.saveDamagedOrWarn()
 	for _, k := range mismatches {
-		switch e := d.judge(ctx, u+k, unitOf(p, k)); {
+		switch e := d.handleMismatch(ctx, u+k, unitOf(p, k)); {
 		case e == nil:
 		case errors.Is(e, errDoubt):
 			err = e
@@ -56,9 +56,9 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 	return bad, err
 }
 
-// judge handles unit u, whose data p did not match its entry, and returns nil if p may be served.
+// handleMismatch handles unit u, whose data p did not match its entry, and returns nil if p may be served.
 // If the unit was deallocated, p is zeroed. The caller holds d.judging.
-func (d *Device) judge(ctx context.Context, u int64, p []byte) error {
+func (d *Device) handleMismatch(ctx context.Context, u int64, p []byte) error {
 	// Read the state before the entry, because another reader may have corrected the entry and
 	// resolved the doubt since the caller's comparison.
 	d.st.Lock()
@@ -92,6 +92,6 @@ func (d *Device) judge(ctx context.Context, u int64, p []byte) error {
 		return nil
 	}
 	d.mismatches.Add(1)
-	d.found(u)
+	d.recordDamage(u)
 	return fmt.Errorf("%w: 4096 bytes at %d", block.ErrChecksum, u*unit)
 }

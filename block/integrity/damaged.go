@@ -165,8 +165,8 @@ func (d *Device) saveDamagedOrWarn() {
 	}
 }
 
-// found records that unit u is damaged, and reports it once. The caller saves the list.
-func (d *Device) found(u int64) {
+// recordDamage records that unit u is damaged, and reports it once. The caller saves the list.
+func (d *Device) recordDamage(u int64) {
 	off := u * unit
 	d.st.Lock()
 	if !d.st.damaged.contains(u) {
@@ -186,8 +186,8 @@ func (d *Device) found(u int64) {
 	}
 }
 
-// healed records that the units [u, u+n) were completely rewritten. The caller holds their locks.
-func (d *Device) healed(u, n int64) error {
+// recordRewritten records that the units [u, u+n) were completely rewritten. The caller holds their locks.
+func (d *Device) recordRewritten(u, n int64) error {
 	d.st.Lock()
 	d.forgetFailedLocked(u, n)
 	listed := d.st.damaged.overlaps(u, u+n)

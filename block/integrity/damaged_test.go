@@ -64,7 +64,7 @@ func TestKnownDamageSurvivesACrash(t *testing.T) {
 	flip(t, p.side, damagedAt/sector)
 	d = p.open(t)
 	defer d.Close()
-	d.settle(bg)
+	d.resolveDoubts(bg)
 	wantDamage(t, d, "after the crash")
 	if err := d.WriteAt(bg, make([]byte, 512), 0, 0); !errors.Is(err, block.ErrPartialWrite) {
 		t.Errorf("a partial write: %v", err)

@@ -20,8 +20,8 @@ var errDoubt = fmt.Errorf("%w, perhaps because it was being written at a crash",
 // damaged intents.
 func (d *Device) Doubts() []block.Extent { return slices.Clone(d.doubts) }
 
-// settle reads the regions in doubt to make their checksums valid again.
-func (d *Device) settle(ctx context.Context) {
+// resolveDoubts reads the regions in doubt to make their checksums valid again.
+func (d *Device) resolveDoubts(ctx context.Context) {
 	if d.o.Elsewhere != nil && d.o.Elsewhere() {
 		ctx = block.Vouched(ctx)
 	}
@@ -38,7 +38,7 @@ func (d *Device) settle(ctx context.Context) {
 	slices.Sort(rs)
 	before, left := d.adopted.Load(), 0
 	for _, r := range rs {
-		if err := d.settleOne(ctx, r); err != nil {
+		if err := d.resolveRegion(ctx, r); err != nil {
 			if ctx.Err() != nil {
 				return
 			}
@@ -55,7 +55,7 @@ func (d *Device) settle(ctx context.Context) {
 	}
 }
 
-func (d *Device) settleOne(ctx context.Context, r int64) error {
+func (d *Device) resolveRegion(ctx context.Context, r int64) error {
 	d.st.Lock()
 	number, ok := d.st.doubt[r]
 	d.st.Unlock()
@@ -78,7 +78,7 @@ func (d *Device) settleOne(ctx context.Context, r int64) error {
 		delete(d.st.doubt, r)
 		h := d.st.hot[r]
 		if h == nil {
-			h = &hot{}
+			h = &activeRegion{}
 			d.st.hot[r] = h
 		}
 		// The recomputed entries become durable with the next flush.

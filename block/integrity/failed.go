@@ -98,7 +98,7 @@ func (d *Device) adoptFailed(u int64, p []byte) {
 			h.gen = d.st.gen // the intent stays until the entry is durable
 		}
 		d.st.Unlock()
-		err = d.healed(u, 1)
+		err = d.recordRewritten(u, 1)
 	}
 	if err != nil {
 		d.o.Logger.Warn("cannot write the checksum of a block after a failed write", zap.Int64("offset", u*unit), zap.Error(err))

@@ -49,7 +49,7 @@ func TestFlushOvertakesAWrite(t *testing.T) {
 	}
 	close(hold)
 	err := <-done
-	if err = errors.Join(err, d.cool(func(*hot) bool { return true }, block.FUA)); err != nil {
+	if err = errors.Join(err, d.clearIdleIntents(func(*activeRegion) bool { return true }, block.FUA)); err != nil {
 		t.Fatal(err)
 	}
 	// The disk has written the data but not the checksum.

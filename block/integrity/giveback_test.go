@@ -38,8 +38,8 @@ func (d *littered) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags
 	return d.Mem.WriteZeroes(ctx, off, n, fl)
 }
 
-// TestStoreThatPromisesNoZeroes runs the conformance suite on such a disk.
-func TestStoreThatPromisesNoZeroes(t *testing.T) {
+// TestStoreWithoutZeroingUnmap runs the conformance suite on such a disk.
+func TestStoreWithoutZeroingUnmap(t *testing.T) {
 	t.Parallel()
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
 		p := newPair(tb, 1<<20+512)

@@ -68,8 +68,8 @@ const (
 type Device struct {
 	data, side block.Device
 	starter    block.ReadStarter // data, if it implements ReadStarter
-	started    flights           // started but not yet pushed
-	done       flights           // completed by the store, with checksum handling pending
+	started    requestQueue      // started but not yet pushed
+	done       requestQueue      // completed by the store, with checksum handling pending
 	o          Options
 	g          atomic.Pointer[geometry] // changed with life held, like info
 	info       atomic.Pointer[block.Info]
@@ -82,8 +82,8 @@ type Device struct {
 	st      struct {
 		sync.Mutex
 		bits    []*intents
-		hot     map[int64]*hot
-		pending map[int64]bool   // hot regions whose bit is not yet durable
+		hot     map[int64]*activeRegion
+		pending map[int64]bool   // active regions whose bit is not yet durable
 		doubt   map[int64]uint64 // regions in doubt, with the value of doubts at that time
 		doubts  uint64
 		gen     uint64 // incremented by each flush
@@ -155,7 +155,7 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	g, info := geometryOf(data.Info().Size), data.Info()
 	d.g.Store(&g)
 	d.info.Store(&info)
-	d.st.hot, d.st.pending, d.st.doubt, d.st.bad = map[int64]*hot{}, map[int64]bool{}, map[int64]uint64{}, map[int64]bool{}
+	d.st.hot, d.st.pending, d.st.doubt, d.st.bad = map[int64]*activeRegion{}, map[int64]bool{}, map[int64]uint64{}, map[int64]bool{}
 	d.st.gen, d.st.doubts, d.st.failed = 1, 1, map[int64]map[int64]*outcome{}
 	if err := d.load(ctx); err != nil {
 		return nil, fmt.Errorf("open checksums: %w", err)
@@ -163,7 +163,7 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	run, stop := context.WithCancel(context.Background())
 	d.stop = stop
 	if o.Tick > 0 {
-		d.wg.Go(func() { d.keep(run) })
+		d.wg.Go(func() { d.runMaintenance(run) })
 		d.wg.Go(func() { d.watchMerged(run) })
 	}
 	return d, nil
@@ -268,15 +268,15 @@ func (d *Device) enter(ctx context.Context, off, n int64, write bool) error {
 		return err
 	}
 	d.life.RLock()
-	err := d.allowed(off, n, write)
+	err := d.checkAllowed(off, n, write)
 	if err != nil {
 		d.life.RUnlock()
 	}
 	return err
 }
 
-// allowed returns an error if a call must be rejected. The caller holds d.life.
-func (d *Device) allowed(off, n int64, write bool) error {
+// checkAllowed returns an error if a call must be rejected. The caller holds d.life.
+func (d *Device) checkAllowed(off, n int64, write bool) error {
 	info := d.info.Load()
 	err := info.Check(off, n)
 	switch {
@@ -293,19 +293,19 @@ func (d *Device) allowed(off, n int64, write bool) error {
 	return nil
 }
 
-// some is a set of unit locks, given as two ascending index ranges.
-type some [2][2]int64
+// lockSet is a set of unit locks, given as two ascending index ranges.
+type lockSet [2][2]int64
 
 // locks returns the locks that cover the units [u, u+n).
-func (d *Device) locks(u, n int64) some {
+func (d *Device) locks(u, n int64) lockSet {
 	const m = int64(len(d.units))
 	switch {
 	case n >= m:
-		return some{{0, m}}
+		return lockSet{{0, m}}
 	case u%m+n > m:
-		return some{{0, u%m + n - m}, {u % m, m}}
+		return lockSet{{0, u%m + n - m}, {u % m, m}}
 	default:
-		return some{{u % m, u%m + n}}
+		return lockSet{{u % m, u%m + n}}
 	}
 }
 
@@ -324,7 +324,7 @@ func (d *Device) lock(u, n int64, write bool) (unlock func()) {
 	return func() { d.unlock(s, write) }
 }
 
-func (d *Device) unlock(s some, write bool) {
+func (d *Device) unlock(s lockSet, write bool) {
 	for _, r := range s {
 		for k := r[0]; k < r[1]; k++ {
 			if write {
@@ -467,7 +467,7 @@ func (d *Device) write(ctx context.Context, p []byte, off int64, fl block.Flags)
 		// get a valid checksum.
 		buf := block.Get(int(to - from))
 		defer buf.Free()
-		if err := d.around(ctx, buf.B, u, from, off, int64(len(p))); err != nil {
+		if err := d.readEdgeUnits(ctx, buf.B, u, from, off, int64(len(p))); err != nil {
 			return err
 		}
 		copy(buf.B[off-from:], p)
@@ -479,12 +479,12 @@ func (d *Device) write(ctx context.Context, p []byte, off int64, fl block.Flags)
 	if err := d.begin(off, int64(len(p))); err != nil {
 		return err
 	}
-	return d.wrote(d.data.WriteAt(background, p, off, fl), u, whole, off, int64(len(p)))
+	return d.finishWrite(d.data.WriteAt(background, p, off, fl), u, whole, off, int64(len(p)))
 }
 
-// wrote finishes a write of [off, off+n) for which the store returned err. whole is the new
+// finishWrite finishes a write of [off, off+n) for which the store returned err. whole is the new
 // contents of the affected units, starting at unit u.
-func (d *Device) wrote(err error, u int64, whole []byte, off, n int64) error {
+func (d *Device) finishWrite(err error, u int64, whole []byte, off, n int64) error {
 	defer d.end(off, n)
 	if err == nil {
 		err = d.put(u, whole)
@@ -493,12 +493,12 @@ func (d *Device) wrote(err error, u int64, whole []byte, off, n int64) error {
 		d.writeFailed(off, n, func(k int64) uint32 { return sum(unitOf(whole, k-u)) })
 		return err
 	}
-	return d.healed(u, (int64(len(whole))+unit-1)/unit)
+	return d.recordRewritten(u, (int64(len(whole))+unit-1)/unit)
 }
 
-// around reads and verifies the first and last unit of b, which starts at offset from, unless [off,
+// readEdgeUnits reads and verifies the first and last unit of b, which starts at offset from, unless [off,
 // off+n) covers them completely.
-func (d *Device) around(ctx context.Context, b []byte, u, from, off, n int64) error {
+func (d *Device) readEdgeUnits(ctx context.Context, b []byte, u, from, off, n int64) error {
 	one := func(at int64) error { return d.readRest(ctx, unitOf(b, at/unit), u+at/unit) }
 	last := (int64(len(b)) - 1) / unit * unit
 	if off != from {
@@ -572,7 +572,7 @@ func (d *Device) giveBack(off, n int64) error {
 		d.writeFailed(off, n, nil)
 		return err
 	}
-	return d.healed(u, k)
+	return d.recordRewritten(u, k)
 }
 
 // WriteZeroes makes the range read as zeroes.
@@ -652,7 +652,7 @@ func (d *Device) zeroOne(ctx context.Context, off, n int64, fl block.Flags, do f
 		d.writeFailed(off, n, zeroes)
 		return err
 	}
-	return d.healed(u, k)
+	return d.recordRewritten(u, k)
 }
 
 // Flush makes data and checksums durable.
@@ -742,7 +742,7 @@ func (d *Device) Close() error {
 			err = d.flush()
 		}
 		if err == nil {
-			err = d.cool(func(*hot) bool { return true }, block.FUA)
+			err = d.clearIdleIntents(func(*activeRegion) bool { return true }, block.FUA)
 		}
 	}
 	if e := errors.Join(d.data.Close(), d.side.Close()); err == nil {

@@ -136,7 +136,7 @@ func TestPowerCut(t *testing.T) {
 			now := map[int64]byte{} // written since the last flush
 			touched := map[int64]bool{}
 			if rapid.Bool().Draw(r, "settle") {
-				d.settle(bg)
+				d.resolveDoubts(bg)
 			}
 			span := func() (int64, int64) {
 				k := rapid.Int64Range(0, 2).Draw(r, "region")*(region/512) + rapid.Int64Range(0, 20).Draw(r, "sector")
@@ -165,7 +165,7 @@ func TestPowerCut(t *testing.T) {
 					}
 					clear(now)
 				case 1:
-					if err := d.cool(func(*hot) bool { return true }, 0); err != nil {
+					if err := d.clearIdleIntents(func(*activeRegion) bool { return true }, 0); err != nil {
 						r.Fatal(err)
 					}
 				case 2:
@@ -220,7 +220,7 @@ func TestPowerCut(t *testing.T) {
 					r.Fatalf("region %d is in doubt and nobody wrote to it", q)
 				}
 			}
-			d.settle(bg)
+			d.resolveDoubts(bg)
 			if s := d.Stats(); s.Doubt != 0 || s.Mismatches != 0 {
 				r.Fatalf("after settling: %+v", s)
 			}
@@ -271,7 +271,7 @@ func TestRotAndCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(d.Flush(bg), d.cool(func(*hot) bool { return true }, 0), d.WriteAt(bg, w, 2*region+4096, 0)); err != nil {
+	if err := errors.Join(d.Flush(bg), d.clearIdleIntents(func(*activeRegion) bool { return true }, 0), d.WriteAt(bg, w, 2*region+4096, 0)); err != nil {
 		t.Fatal(err)
 	}
 	d.stop() // simulates a crash, without Close
@@ -447,7 +447,7 @@ func TestFailures(t *testing.T) {
 	if err := d.ReadAt(bg, all, 0); err != nil || all[8192] != 3 {
 		t.Errorf("after failed writes: %v", err)
 	}
-	d.settle(bg)
+	d.resolveDoubts(bg)
 	if s := d.Stats(); s.Doubt != 0 || s.Adopted != 1 {
 		t.Errorf("%+v", s)
 	}

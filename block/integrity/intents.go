@@ -10,8 +10,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// hot is the state of a recently written region.
-type hot struct {
+// activeRegion is the state of a recently written region.
+type activeRegion struct {
 	inflight int
 	gen      uint64 // generation of the last write
 	tick     uint64 // of the last write
@@ -48,7 +48,7 @@ func (d *Device) begin(off, n int64) error {
 	for r := r0; r <= r1; r++ {
 		h := d.st.hot[r]
 		if h == nil {
-			h = &hot{}
+			h = &activeRegion{}
 			d.st.hot[r] = h
 			if !d.st.bits[r/perSector].get(r % perSector) {
 				d.st.pending[r] = true
@@ -109,7 +109,7 @@ func (d *Device) persist(r0, r1 int64) error {
 		s.set(r%perSector, true)
 		secs[r/perSector] = s
 	}
-	out := sealed(secs)
+	out := sealSectors(secs)
 	d.st.Unlock()
 	for n, s := range out {
 		if err := d.side.WriteAt(background, s[:], d.g.Load().intentAt(n), block.FUA); err != nil {
@@ -124,8 +124,8 @@ func (d *Device) persist(r0, r1 int64) error {
 	return nil
 }
 
-// sealed seals sectors and returns copies for writing. The caller holds d.st.
-func sealed(secs map[int64]*intents) map[int64]intents {
+// sealSectors seals sectors and returns copies for writing. The caller holds d.st.
+func sealSectors(secs map[int64]*intents) map[int64]intents {
 	out := map[int64]intents{}
 	for n, s := range secs {
 		s.seal()
@@ -134,9 +134,9 @@ func sealed(secs map[int64]*intents) map[int64]intents {
 	return out
 }
 
-// cool clears the intent bits of the regions for which idle returns true and whose writes are all
+// clearIdleIntents clears the intent bits of the regions for which idle returns true and whose writes are all
 // durable. The change need not be durable, because a stale bit only leaves a region in doubt.
-func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
+func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags) error {
 	d.io.Lock()
 	defer d.io.Unlock()
 	d.st.Lock()
@@ -150,7 +150,7 @@ func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 		s.set(r%perSector, false)
 		secs[r/perSector] = s
 	}
-	out := sealed(secs)
+	out := sealSectors(secs)
 	d.st.Unlock()
 	for n, s := range out {
 		if err := d.side.WriteAt(background, s[:], d.g.Load().intentAt(n), fl); err != nil {
@@ -160,8 +160,8 @@ func (d *Device) cool(idle func(*hot) bool, fl block.Flags) error {
 	return nil
 }
 
-// keep runs in the background to clear the intent bits of idle regions and to resolve doubts.
-func (d *Device) keep(ctx context.Context) {
+// runMaintenance runs in the background to clear the intent bits of idle regions and to resolve doubts.
+func (d *Device) runMaintenance(ctx context.Context) {
 	t := time.NewTicker(d.o.Tick)
 	defer t.Stop()
 	var seen, tried, triedAt uint64
@@ -173,7 +173,7 @@ func (d *Device) keep(ctx context.Context) {
 		}
 		d.st.Unlock()
 		if again {
-			d.settle(ctx)
+			d.resolveDoubts(ctx)
 		}
 		d.saveDamagedOrWarn()
 		select {
@@ -203,7 +203,7 @@ func (d *Device) keep(ctx context.Context) {
 			}
 			seen++
 		}
-		if err := d.cool(func(h *hot) bool { return full && h.tick < now || h.tick+2 <= now }, 0); err != nil && ctx.Err() == nil {
+		if err := d.clearIdleIntents(func(h *activeRegion) bool { return full && h.tick < now || h.tick+2 <= now }, 0); err != nil && ctx.Err() == nil {
 			d.o.Logger.Warn("idle regions keep their intent", zap.Error(err))
 		}
 	}

@@ -40,7 +40,7 @@ func TestResize(t *testing.T) {
 			last := bytes.Repeat([]byte{7}, int(min(x.from, 8<<10)))
 			at := x.from - int64(len(last))
 			rot := int64(16 << 10)
-			if err := errors.Join(v.WriteAt(bg, last, at, 0), v.WriteAt(bg, last[:4096], rot, 0), v.Flush(bg), v.cool(func(*hot) bool { return true }, 0)); err != nil {
+			if err := errors.Join(v.WriteAt(bg, last, at, 0), v.WriteAt(bg, last[:4096], rot, 0), v.Flush(bg), v.clearIdleIntents(func(*activeRegion) bool { return true }, 0)); err != nil {
 				t.Fatal(err)
 			}
 			if err := data.WriteAt(bg, append(bytes.Clone(last[:511]), 'x'), rot, 0); err != nil { // corrupts it

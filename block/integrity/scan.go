@@ -81,7 +81,7 @@ func (d *Device) scanUnits(ctx context.Context, u int64, p []byte, cause error) 
 	}
 	for _, k := range unreadable {
 		if !d.getsAnotherRead(k) {
-			d.found(k)
+			d.recordDamage(k)
 			d.forgetFailed(k, 1)
 		}
 	}

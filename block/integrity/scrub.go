@@ -108,7 +108,7 @@ func (d *Device) pass(ctx context.Context, rate int64) error {
 		}
 		if err != nil {
 			// A read error is as serious as a mismatch. Record it and continue with the rest.
-			unread = errors.Join(first(unread), err)
+			unread = errors.Join(truncateError(unread), err)
 			if d.Failed() != nil || ctx.Err() != nil {
 				return err
 			}
@@ -126,8 +126,8 @@ func (d *Device) pass(ctx context.Context, rate int64) error {
 	return unread
 }
 
-// first truncates an error message to keep a list of joined errors short.
-func first(err error) error {
+// truncateError truncates an error message to keep a list of joined errors short.
+func truncateError(err error) error {
 	if err != nil && len(err.Error()) > 200 {
 		return errors.New(err.Error()[:200] + " …")
 	}

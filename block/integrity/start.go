@@ -7,19 +7,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// flights is a queue of commands whose next step is performed as a batch.
-type flights struct {
+// requestQueue is a queue of commands whose next step is performed as a batch.
+type requestQueue struct {
 	sync.Mutex
-	fs []*flight
+	fs []*asyncRequest
 }
 
-func (s *flights) add(f *flight) {
+func (s *requestQueue) add(f *asyncRequest) {
 	s.Lock()
 	defer s.Unlock()
 	s.fs = append(s.fs, f)
 }
 
-func (s *flights) take() []*flight {
+func (s *requestQueue) take() []*asyncRequest {
 	s.Lock()
 	defer s.Unlock()
 	fs := s.fs
@@ -30,10 +30,10 @@ func (s *flights) take() []*flight {
 // surely is the context for reads that accept only verified data.
 var surely = block.Vouched(background)
 
-// flight is an asynchronous read or write. Requests for whole units use the store's asynchronous
+// asyncRequest is an asynchronous read or write. Requests for whole units use the store's asynchronous
 // I/O, and one goroutine handles the checksums of all those that complete together. Other requests
 // take the same path as ReadAt and WriteAt.
-type flight struct {
+type asyncRequest struct {
 	d     *Device
 	b     *block.Batch // holds life
 	p     []byte
@@ -42,7 +42,7 @@ type flight struct {
 	write bool
 	end   block.Ender
 
-	locks some
+	locks lockSet
 	err   error // result from the underlying store
 	now   env.Boot
 }
@@ -58,12 +58,12 @@ func (d *Device) Waits() bool { return false }
 
 // StartRead is the asynchronous form of ReadAt with block.Vouched.
 func (d *Device) StartRead(p []byte, off int64, end block.Ender) {
-	d.started.add(&flight{d: d, p: p, off: off, end: end})
+	d.started.add(&asyncRequest{d: d, p: p, off: off, end: end})
 }
 
 // StartWrite is the asynchronous form of WriteAt.
 func (d *Device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
-	d.started.add(&flight{d: d, p: p, off: off, fl: fl, write: true, end: end})
+	d.started.add(&asyncRequest{d: d, p: p, off: off, fl: fl, write: true, end: end})
 }
 
 // Push submits all started requests.
@@ -76,11 +76,11 @@ func (d *Device) Push() {
 	b := block.NewBatch(&d.life, len(fs))
 	for _, f := range fs {
 		f.b = b
-		switch err := d.allowed(f.off, int64(len(f.p)), f.write); {
+		switch err := d.checkAllowed(f.off, int64(len(f.p)), f.write); {
 		case err != nil || len(f.p) == 0:
-			f.tell(err)
+			f.complete(err)
 		case !f.begin():
-			go f.elsewhere()
+			go f.runInGoroutine()
 		case f.write:
 			d.starter.StartWrite(f.p, f.off, f.fl, f)
 		default:
@@ -95,7 +95,7 @@ func (d *Device) Push() {
 
 // begin tries to lock the units and reports whether it succeeded. It must not block, because other
 // requests of the same Push may hold the locks.
-func (f *flight) begin() bool {
+func (f *asyncRequest) begin() bool {
 	d, n := f.d, int64(len(f.p))
 	u, k, from, to := d.span(f.off, n)
 	if n > piece || d.starter == nil || from != f.off || to != f.off+n {
@@ -112,7 +112,7 @@ func (f *flight) begin() bool {
 	return true
 }
 
-func (d *Device) tryLock(s some, write bool) bool {
+func (d *Device) tryLock(s lockSet, write bool) bool {
 	for i, r := range s {
 		for k := r[0]; k < r[1]; k++ {
 			if write && d.units[k].TryLock() || !write && d.units[k].TryRLock() {
@@ -129,35 +129,35 @@ func (d *Device) tryLock(s some, write bool) bool {
 	return true
 }
 
-func (f *flight) elsewhere() {
+func (f *asyncRequest) runInGoroutine() {
 	if f.write {
-		f.tell(f.d.writeAll(background, f.p, f.off, f.fl))
+		f.complete(f.d.writeAll(background, f.p, f.off, f.fl))
 	} else {
-		f.tell(f.d.readAll(surely, f.p, f.off))
+		f.complete(f.d.readAll(surely, f.p, f.off))
 	}
 }
 
-func (f *flight) tell(err error) {
+func (f *asyncRequest) complete(err error) {
 	f.b.Leave()
 	f.end.Ended(err, env.Real{}.Now())
 	f.end.Told()
 }
 
 // Ended implements block.Ender for the underlying store.
-func (f *flight) Ended(err error, now env.Boot) {
+func (f *asyncRequest) Ended(err error, now env.Boot) {
 	f.err, f.now = err, now
 	f.d.done.add(f)
 }
 
 // Told implements block.Ender. It handles the checksums in a goroutine, because they are read from
 // a file and the underlying store must not wait for that.
-func (f *flight) Told() {
+func (f *asyncRequest) Told() {
 	if fs := f.d.done.take(); len(fs) > 0 { // otherwise an earlier call has handled the whole batch
 		go finish(fs)
 	}
 }
 
-func finish(fs []*flight) {
+func finish(fs []*asyncRequest) {
 	for _, f := range fs {
 		err := f.sums()
 		f.d.unlock(f.locks, f.write)
@@ -170,7 +170,7 @@ func finish(fs []*flight) {
 }
 
 // sums verifies the checksums after a read, or updates them after a write.
-func (f *flight) sums() error {
+func (f *asyncRequest) sums() error {
 	d, u := f.d, f.off/unit
 	if !f.write {
 		if f.err != nil {
@@ -179,5 +179,5 @@ func (f *flight) sums() error {
 		_, err := d.check(surely, u, f.p)
 		return err
 	}
-	return d.wrote(f.err, u, f.p, f.off, int64(len(f.p)))
+	return d.finishWrite(f.err, u, f.p, f.off, int64(len(f.p)))
 }

@@ -33,7 +33,7 @@ func TestBadSectorLeavesNoDoubt(t *testing.T) {
 	must(t, d.Close())
 	d = open(t, disk, kept{p.side}, -1)
 	defer d.Close()
-	d.settle(bg)
+	d.resolveDoubts(bg)
 	flip(t, p.data, 2<<20/sector)
 	got := make([]byte, unit)
 	if err := d.ReadAt(bg, got, 2<<20); err == nil && !bytes.Equal(got, want) {
@@ -185,8 +185,8 @@ func TestTransientReadErrorInDoubt(t *testing.T) {
 	_ = d.Close()
 	d = open(t, fault.New(kept{p.data}, fault.Rule{Ops: fault.Read, Times: 2, Err: block.ErrMedium}), kept{p.side}, -1)
 	defer d.Close()
-	d.settle(bg)
-	d.settle(bg)
+	d.resolveDoubts(bg)
+	d.resolveDoubts(bg)
 	if err := d.ReadAt(bg, make([]byte, sector), sector); err != nil {
 		t.Errorf("a flushed sector is lost although the disk is well again: %v", err)
 	}
@@ -209,7 +209,7 @@ func TestBadSectorOfAReplicaLeavesNoDoubt(t *testing.T) {
 	must(t, errors.Join(d.WriteAt(bg, want, 0, 0), d.WriteAt(bg, want, 2<<20, 0), d.Flush(bg)))
 	disk.Set(fault.Rule{Ops: fault.Read, Len: unit, Err: block.ErrMedium})
 	for range 4 {
-		d.settle(bg)
+		d.resolveDoubts(bg)
 	}
 	flip(t, data, 2<<20/sector)
 	got := make([]byte, unit)
@@ -258,12 +258,12 @@ func TestFailedWriteSettlesNoDoubtOfAReplica(t *testing.T) {
 	must(t, err)
 	defer d.Close()
 	got := make([]byte, unit)
-	if d.settle(bg); d.ReadAt(block.Vouched(bg), got, 0) == nil {
+	if d.resolveDoubts(bg); d.ReadAt(block.Vouched(bg), got, 0) == nil {
 		t.Fatal("the block is vouched for at once")
 	}
 	disk.Set(fault.Rule{Ops: fault.Write, Times: 1, Err: block.ErrNoSpace})
 	_ = d.WriteAt(bg, want, 100*unit, 0)
-	d.settle(bg)
+	d.resolveDoubts(bg)
 	if err := d.ReadAt(block.Vouched(bg), got, 0); err == nil && !bytes.Equal(got, want) {
 		t.Errorf("wrong data are vouched for: %+v", d.Stats())
 	}

@@ -121,7 +121,7 @@ func Open(ctx context.Context, o Options) (*Client, error) {
 	if err != nil {
 		return nil, c.opening(err)
 	}
-	if err := c.judge(&x); err != nil {
+	if err := c.validateExport(&x); err != nil {
 		_ = nc.Close()
 		return nil, c.opening(err)
 	}
@@ -135,8 +135,8 @@ func (c *Client) opening(err error) error {
 	return fmt.Errorf("open nbd export %q at %s: %w", c.o.Export, c.o.Addr, err)
 }
 
-// judge returns an error if the export is not usable as a backing store.
-func (c *Client) judge(x *export) error {
+// validateExport returns an error if the export is not usable as a backing store.
+func (c *Client) validateExport(x *export) error {
 	bs := uint32(c.o.BlockSize)
 	if c.o.Least > 0 {
 		x.size -= x.size % int64(bs)
@@ -232,7 +232,7 @@ func (c *Client) reader(k *conn) {
 	for {
 		id, ended, err := d.next()
 		if err != nil {
-			c.lost(k, err)
+			c.handleLostConn(k, err)
 			return
 		}
 		if ended == nil {
@@ -284,8 +284,8 @@ func (c *Client) Failed() error {
 	return c.mu.dead
 }
 
-// lost closes a broken connection, and either reconnects or fails the store.
-func (c *Client) lost(k *conn, why error) {
+// handleLostConn closes a broken connection, and either reconnects or fails the store.
+func (c *Client) handleLostConn(k *conn, why error) {
 	_ = k.c.Close()
 	k.mu.Lock()
 	pend := k.pend
@@ -347,7 +347,7 @@ func (c *Client) reconnect() {
 			_ = c.fail(fmt.Errorf("after a reconnect the export has %d bytes, it had %d", x.size, c.size.Load()))
 			return
 		default:
-			if err := c.judge(&x); err != nil {
+			if err := c.validateExport(&x); err != nil {
 				_ = nc.Close()
 				c.log.Warn("the NBD server is back with an export that does not fit; it is asked again", zap.Error(err))
 				break
@@ -394,7 +394,7 @@ func (c *Client) Resize(size int64) error {
 			}
 		}
 		_ = k.c.Close() // no requests are in flight
-		if err := c.after(ctx, k); err != nil {
+		if err := c.waitReplaced(ctx, k); err != nil {
 			return failed(err)
 		}
 		if k, err = c.current(ctx); err != nil {
@@ -467,9 +467,9 @@ func (c *Client) do(ctx context.Context, x *call) error {
 			x.fl &^= fua
 		}
 		if !k.send(x) {
-			// The connection was lost before the request was sent. Wait until lost has decided
+			// The connection was lost before the request was sent. Wait until handleLostConn has decided
 			// whether to reconnect.
-			if err := c.after(ctx, k); err != nil {
+			if err := c.waitReplaced(ctx, k); err != nil {
 				return err
 			}
 			continue
@@ -493,8 +493,8 @@ func (c *Client) do(ctx context.Context, x *call) error {
 	}
 }
 
-// after waits until k is no longer the current connection.
-func (c *Client) after(ctx context.Context, k *conn) error {
+// waitReplaced waits until k is no longer the current connection.
+func (c *Client) waitReplaced(ctx context.Context, k *conn) error {
 	for {
 		c.mu.Lock()
 		now, change := c.mu.conn, c.mu.change

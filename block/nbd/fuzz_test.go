@@ -122,7 +122,7 @@ func FuzzServe(f *testing.F) {
 			t.Fatal(err)
 		}
 		s := NewServer(ServerOptions{Device: bytewise.New(m), Name: "v"})
-		s.take(&script{r: bytes.NewReader(data)})
+		s.startConn(&script{r: bytes.NewReader(data)})
 		s.wg.Wait()
 		if len(s.mu.peers) != 0 {
 			t.Fatal("a client stays")

@@ -22,36 +22,36 @@ type export struct {
 
 func (x *export) has(flag uint16) bool { return x.flags&flag != 0 }
 
-type shaker struct {
+type handshaker struct {
 	rw  io.ReadWriter
 	x   export
 	buf [20]byte
 }
 
-func (s *shaker) read(n int) ([]byte, error) {
+func (s *handshaker) read(n int) ([]byte, error) {
 	_, err := io.ReadFull(s.rw, s.buf[:n])
 	return s.buf[:n], err
 }
 
 // handshake performs the newstyle negotiation up to the transmission phase.
 func handshake(rw io.ReadWriter, name string) (export, error) {
-	s := &shaker{rw: rw, x: export{minBlock: 1, prefBlock: 4096, maxPayload: maxPayload}}
+	s := &handshaker{rw: rw, x: export{minBlock: 1, prefBlock: 4096, maxPayload: maxPayload}}
 	err := s.run(name)
 	return s.x, err
 }
 
-func (s *shaker) run(name string) error {
+func (s *handshaker) run(name string) error {
 	b, err := s.read(18)
 	if err != nil {
 		return fmt.Errorf("greeting: %w", err)
 	}
 	if m := binary.BigEndian.Uint64(b); m != magicServer {
-		return protocol("the greeting begins with %016x: no NBD server", m)
+		return protocolError("the greeting begins with %016x: no NBD server", m)
 	}
 	if m := binary.BigEndian.Uint64(b[8:]); m == magicOldstyle {
 		return errors.New("the server speaks the oldstyle handshake, which names no export; start it with newstyle")
 	} else if m != magicOption {
-		return protocol("greeting %016x", m)
+		return protocolError("greeting %016x", m)
 	}
 	flags := uint32(binary.BigEndian.Uint16(b[16:]))
 	if flags&flagFixedNewstyle == 0 {
@@ -69,7 +69,7 @@ func (s *shaker) run(name string) error {
 			return err
 		}
 	}
-	ok, err := s.goFor(name)
+	ok, err := s.optionGo(name)
 	if err != nil || ok {
 		return err
 	}
@@ -77,7 +77,7 @@ func (s *shaker) run(name string) error {
 }
 
 // option sends an option.
-func (s *shaker) option(opt uint32, data []byte) error {
+func (s *handshaker) option(opt uint32, data []byte) error {
 	b := binary.BigEndian.AppendUint64(nil, magicOption)
 	b = binary.BigEndian.AppendUint32(b, opt)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(data)))
@@ -87,7 +87,7 @@ func (s *shaker) option(opt uint32, data []byte) error {
 
 // ask sends an option and reads all of its replies. It returns false if the server does not support
 // or does not allow the option.
-func (s *shaker) ask(opt uint32, data []byte, each func(typ uint32, data []byte) error) (bool, error) {
+func (s *handshaker) ask(opt uint32, data []byte, each func(typ uint32, data []byte) error) (bool, error) {
 	if err := s.option(opt, data); err != nil {
 		return false, fmt.Errorf("option %d: %w", opt, err)
 	}
@@ -98,7 +98,7 @@ func (s *shaker) ask(opt uint32, data []byte, each func(typ uint32, data []byte)
 		}
 		typ, n := binary.BigEndian.Uint32(b[12:]), binary.BigEndian.Uint32(b[16:])
 		if m, o := binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]); m != magicOptReply || o != opt || n > maxText {
-			return false, protocol("a reply of %d bytes to option %d, %d was asked", n, o, opt)
+			return false, protocolError("a reply of %d bytes to option %d, %d was asked", n, o, opt)
 		}
 		text := make([]byte, n)
 		if _, err := io.ReadFull(s.rw, text); err != nil {
@@ -118,25 +118,25 @@ func (s *shaker) ask(opt uint32, data []byte, each func(typ uint32, data []byte)
 		case typ&repError != 0:
 			return false, fmt.Errorf("the server refuses option %d (error %d): %.200q", opt, typ&^repError, text)
 		case each == nil:
-			return false, protocol("reply %d to option %d", typ, opt)
+			return false, protocolError("reply %d to option %d", typ, opt)
 		}
 		if err := each(typ, text); err != nil {
 			return false, err
 		}
 	}
-	return false, protocol("option %d has more than 64 replies", opt)
+	return false, protocolError("option %d has more than 64 replies", opt)
 }
 
 func named(name string) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(name))), name...)
 }
 
-func (s *shaker) metaContext(name string) error {
+func (s *handshaker) metaContext(name string) error {
 	const query = "base:allocation"
 	b := binary.BigEndian.AppendUint32(named(name), 1)
 	_, err := s.ask(optSetMetaContext, append(b, named(query)...), func(typ uint32, p []byte) error {
 		if typ != repMetaContext || len(p) < 4 {
-			return protocol("reply %d of %d bytes to set meta context", typ, len(p))
+			return protocolError("reply %d of %d bytes to set meta context", typ, len(p))
 		}
 		if string(p[4:]) == query {
 			s.x.meta, s.x.context = true, binary.BigEndian.Uint32(p)
@@ -146,13 +146,13 @@ func (s *shaker) metaContext(name string) error {
 	return err
 }
 
-func (s *shaker) goFor(name string) (bool, error) {
+func (s *handshaker) optionGo(name string) (bool, error) {
 	b := binary.BigEndian.AppendUint16(named(name), 1)
 	b = binary.BigEndian.AppendUint16(b, infoBlockSize)
 	got := false
 	ok, err := s.ask(optGo, b, func(typ uint32, p []byte) error {
 		if typ != repInfo || len(p) < 2 {
-			return protocol("reply %d of %d bytes to go", typ, len(p))
+			return protocolError("reply %d of %d bytes to go", typ, len(p))
 		}
 		switch info := binary.BigEndian.Uint16(p); {
 		case info == infoExport && len(p) == 12:
@@ -161,34 +161,34 @@ func (s *shaker) goFor(name string) (bool, error) {
 		case info == infoBlockSize && len(p) == 14:
 			s.x.minBlock, s.x.prefBlock, s.x.maxPayload = binary.BigEndian.Uint32(p[2:]), binary.BigEndian.Uint32(p[6:]), binary.BigEndian.Uint32(p[10:])
 			if m := s.x.minBlock; m == 0 || m&(m-1) != 0 || m > 64<<10 || s.x.maxPayload < m {
-				return protocol("block sizes %d, %d, %d", m, s.x.prefBlock, s.x.maxPayload)
+				return protocolError("block sizes %d, %d, %d", m, s.x.prefBlock, s.x.maxPayload)
 			}
 			s.x.maxPayload = min(s.x.maxPayload, maxPayload)
 		case info == infoExport, info == infoBlockSize:
-			return protocol("information %d of %d bytes", info, len(p))
+			return protocolError("information %d of %d bytes", info, len(p))
 		}
 		return nil
 	})
 	if ok && !got {
-		return false, protocol("no information of the export")
+		return false, protocolError("no information of the export")
 	}
 	return ok, err
 }
 
-func (s *shaker) export(b []byte) error {
+func (s *handshaker) export(b []byte) error {
 	n := binary.BigEndian.Uint64(b)
 	if n > 1<<62 {
-		return protocol("an export of %d bytes", n)
+		return protocolError("an export of %d bytes", n)
 	}
 	s.x.size, s.x.flags = int64(n), binary.BigEndian.Uint16(b[8:])
 	if s.x.flags&xHasFlags == 0 {
-		return protocol("export flags %#x", s.x.flags)
+		return protocolError("export flags %#x", s.x.flags)
 	}
 	return nil
 }
 
 // exportName selects the export on servers without GO, which reject it by closing the connection.
-func (s *shaker) exportName(name string, noZeroes bool) error {
+func (s *handshaker) exportName(name string, noZeroes bool) error {
 	if err := s.option(optExportName, []byte(name)); err != nil {
 		return fmt.Errorf("export name: %w", err)
 	}

@@ -61,7 +61,7 @@ const (
 // errClient means that the client violated the protocol, so the connection is out of sync.
 var errClient = errors.New("the client breaks the NBD protocol")
 
-func misuse(format string, a ...any) error {
+func clientError(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", errClient, fmt.Sprintf(format, a...))
 }
 
@@ -90,8 +90,8 @@ func (s *Server) Serve(l net.Listener) error {
 		switch {
 		case err == nil:
 			wait = 5 * time.Millisecond
-			s.take(c)
-		case s.isShut():
+			s.startConn(c)
+		case s.isClosed():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("nbd: accept: %w", err)
@@ -103,14 +103,14 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 }
 
-func (s *Server) isShut() bool {
+func (s *Server) isClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.shut
 }
 
-// take serves a connection in new goroutines.
-func (s *Server) take(c net.Conn) {
+// startConn serves a connection in new goroutines.
+func (s *Server) startConn(c net.Conn) {
 	p := &peer{s: s, c: c, r: bufio.NewReaderSize(c, 64<<10), memory: semaphore.NewWeighted(peerMemory)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,7 +125,7 @@ func (s *Server) take(c net.Conn) {
 	s.wg.Go(func() {
 		err := p.run()
 		switch {
-		case err == nil, s.isShut():
+		case err == nil, s.isClosed():
 		case errors.Is(err, errClient):
 			s.log.Warn("a client is sent away", zap.Error(err))
 		default:
@@ -194,7 +194,7 @@ type peer struct {
 func (p *peer) run() error {
 	defer p.c.Close()
 	ok, err := p.negotiate()
-	if err != nil || !ok || !p.patience(0) {
+	if err != nil || !ok || !p.setReadTimeout(0) {
 		return err
 	}
 	err = p.transmission()
@@ -202,9 +202,9 @@ func (p *peer) run() error {
 	return err
 }
 
-// patience sets the read timeout to d, with 0 meaning none. It returns false if the server is
+// setReadTimeout sets the read timeout to d, with 0 meaning none. It returns false if the server is
 // shutting down.
-func (p *peer) patience(d time.Duration) bool {
+func (p *peer) setReadTimeout(d time.Duration) bool {
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
 	var t time.Time

@@ -23,7 +23,7 @@ func (p *peer) negotiate() (bool, error) {
 		return false, err
 	}
 	var b [16]byte
-	if !p.patience(optionTime) {
+	if !p.setReadTimeout(optionTime) {
 		return false, nil
 	}
 	if err := p.full(b[:4]); err != nil {
@@ -31,16 +31,16 @@ func (p *peer) negotiate() (bool, error) {
 	}
 	flags := binary.BigEndian.Uint32(b[:])
 	if flags&^(flagFixedNewstyle|flagNoZeroes) != 0 {
-		return false, misuse("client flags %#x", flags)
+		return false, clientError("client flags %#x", flags)
 	}
 	p.noZeroes = flags&flagNoZeroes != 0
 
-	for p.patience(optionTime) {
+	for p.setReadTimeout(optionTime) {
 		if err := p.full(b[:]); err != nil {
 			return false, err
 		}
 		if m := binary.BigEndian.Uint64(b[:]); m != magicOption {
-			return false, misuse("an option begins with %016x", m)
+			return false, clientError("an option begins with %016x", m)
 		}
 		opt, n := binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint32(b[12:])
 		if n > maxOption {
@@ -48,7 +48,7 @@ func (p *peer) negotiate() (bool, error) {
 				return false, err
 			}
 			if opt == optExportName {
-				return false, misuse("an export name of %d bytes", n)
+				return false, clientError("an export name of %d bytes", n)
 			}
 			if err := p.send((&replies{opt: opt}).fail(repErrTooBig, "%d bytes are too many", n)); err != nil {
 				return false, err
@@ -120,13 +120,13 @@ func (p *peer) option(opt uint32, data []byte) *replies {
 	return r.fail(repErrUnsup, "option %d is not known here", opt)
 }
 
-// words parses the fields of an option's data.
-type words struct {
+// optionParser parses the fields of an option's data.
+type optionParser struct {
 	b   []byte
 	bad bool
 }
 
-func (w *words) take(n uint32) []byte {
+func (w *optionParser) take(n uint32) []byte {
 	if w.bad || uint64(n) > uint64(len(w.b)) {
 		w.bad = true
 		return make([]byte, min(n, 4))
@@ -136,10 +136,10 @@ func (w *words) take(n uint32) []byte {
 	return b
 }
 
-func (w *words) u16() uint16 { return binary.BigEndian.Uint16(w.take(2)) }
-func (w *words) u32() uint32 { return binary.BigEndian.Uint32(w.take(4)) }
+func (w *optionParser) u16() uint16 { return binary.BigEndian.Uint16(w.take(2)) }
+func (w *optionParser) u32() uint32 { return binary.BigEndian.Uint32(w.take(4)) }
 
-func (w *words) text() string {
+func (w *optionParser) text() string {
 	n := w.u32()
 	s := string(w.take(n))
 	if n > maxName || !utf8.ValidString(s) {
@@ -149,10 +149,10 @@ func (w *words) text() string {
 }
 
 // ended reports whether the data was valid and has been consumed completely.
-func (w *words) ended() bool { return !w.bad && len(w.b) == 0 }
+func (w *optionParser) ended() bool { return !w.bad && len(w.b) == 0 }
 
-// knows reports whether name selects the export.
-func (p *peer) knows(name string) bool { return name == "" || name == p.s.o.Name }
+// matchesExport reports whether name selects the export.
+func (p *peer) matchesExport(name string) bool { return name == "" || name == p.s.o.Name }
 
 func (p *peer) noExport(r *replies, name string) *replies {
 	return r.fail(repErrUnknown, "there is no export %.100q; this one is %q", name, p.s.o.Name)
@@ -160,7 +160,7 @@ func (p *peer) noExport(r *replies, name string) *replies {
 
 // info handles the options INFO and GO.
 func (p *peer) info(r *replies, data []byte) *replies {
-	w := words{b: data}
+	w := optionParser{b: data}
 	name := w.text()
 	asked := map[uint16]bool{}
 	for k := w.u16(); k > 0 && !w.bad; k-- {
@@ -169,7 +169,7 @@ func (p *peer) info(r *replies, data []byte) *replies {
 	switch {
 	case !w.ended():
 		return r.fail(repErrInvalid, "the option's data are not a name and a list of requests")
-	case !p.knows(name):
+	case !p.matchesExport(name):
 		return p.noExport(r, name)
 	}
 
@@ -207,7 +207,7 @@ func (p *peer) flags() uint16 {
 
 // contexts handles the options LIST_META_CONTEXT and SET_META_CONTEXT.
 func (p *peer) contexts(r *replies, data []byte) *replies {
-	w := words{b: data}
+	w := optionParser{b: data}
 	name := w.text()
 	n := w.u32()
 	list := r.opt == optListMetaContext
@@ -224,7 +224,7 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 		return r.fail(repErrInvalid, "the option's data are not a name and a list of queries")
 	case !p.structured:
 		return r.fail(repErrInvalid, "structured replies come first")
-	case !p.knows(name):
+	case !p.matchesExport(name):
 		return p.noExport(r, name)
 	}
 	if found {
@@ -239,8 +239,8 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 // exportName handles the EXPORT_NAME option of old clients, which can be rejected only by closing
 // the connection.
 func (p *peer) exportName(name string) (bool, error) {
-	if !p.knows(name) {
-		return false, misuse("there is no export %.100q", name)
+	if !p.matchesExport(name) {
+		return false, clientError("there is no export %.100q", name)
 	}
 	p.allocation = p.chosen && p.context == name
 	b := binary.BigEndian.AppendUint64(nil, uint64(p.s.o.Device.Info().Size))

@@ -67,7 +67,7 @@ func (p *peer) transmission() error {
 			return err
 		}
 		if m := binary.BigEndian.Uint32(h[:]); m != magicRequest {
-			return misuse("a request begins with %08x", m)
+			return clientError("a request begins with %08x", m)
 		}
 		r := &request{
 			flags: binary.BigEndian.Uint16(h[4:]), cmd: binary.BigEndian.Uint16(h[6:]), cookie: binary.BigEndian.Uint64(h[8:]),
@@ -116,7 +116,7 @@ func (p *peer) receive(r *request) error {
 // do executes a request and sends the reply.
 func (p *peer) do(r *request) {
 	var payload []byte
-	err := p.allowed(r)
+	err := p.checkSupported(r)
 	if err == nil {
 		switch r.cmd {
 		case cmdRead:
@@ -151,8 +151,8 @@ var commands = map[uint16]uint16{
 	cmdRead: cmdFlagDF, cmdWrite: 0, cmdFlush: 0, cmdTrim: 0, cmdWriteZeroes: cmdFlagNoHole | cmdFlagFastZero, cmdBlockStatus: cmdFlagReqOne,
 }
 
-// allowed returns an error for a request that the export does not support.
-func (p *peer) allowed(r *request) error {
+// checkSupported returns an error for a request that the export does not support.
+func (p *peer) checkSupported(r *request) error {
 	flags, known := commands[r.cmd]
 	switch {
 	case !known:

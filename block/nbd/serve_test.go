@@ -306,7 +306,7 @@ func TestServeShutdown(t *testing.T) {
 		go func() { done <- c.WriteAt(t.Context(), make([]byte, 512), 0, 0) }()
 		<-began
 		go func() { down <- s.Shutdown(t.Context()) }()
-		for !s.isShut() {
+		for !s.isClosed() {
 			time.Sleep(time.Millisecond)
 		}
 		close(d.open)

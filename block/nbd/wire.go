@@ -116,7 +116,7 @@ var (
 	errShape   = fmt.Errorf("%w, perhaps for its length", errRefused)
 )
 
-func protocol(format string, a ...any) error {
+func protocolError(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", errProtocol, fmt.Sprintf(format, a...))
 }
 
@@ -199,7 +199,7 @@ func (d *decoder) next() (cookie uint64, ended *call, err error) {
 	case m == magicChunk && d.structured:
 		return d.chunk()
 	default:
-		return 0, nil, protocol("a reply begins with %08x", m)
+		return 0, nil, protocolError("a reply begins with %08x", m)
 	}
 }
 
@@ -211,13 +211,13 @@ func (d *decoder) simple() (uint64, *call, error) {
 	c := d.find(cookie)
 	switch {
 	case c == nil:
-		return 0, nil, protocol("reply to %#x, which was not asked", cookie)
+		return 0, nil, protocolError("reply to %#x, which was not asked", cookie)
 	case len(c.covered) > 0 || c.runs != nil || c.err != nil:
-		return 0, nil, protocol("a simple reply after chunks")
+		return 0, nil, protocolError("a simple reply after chunks")
 	case errno != 0:
 		c.err = errnoOf(errno)
 	case d.structured && c.cmd == cmdRead, c.cmd == cmdBlockStatus:
-		return 0, nil, protocol("a simple reply to command %d", c.cmd)
+		return 0, nil, protocolError("a simple reply to command %d", c.cmd)
 	case c.cmd == cmdRead:
 		if err := d.full(c.p); err != nil {
 			return 0, nil, err
@@ -234,14 +234,14 @@ func (d *decoder) chunk() (uint64, *call, error) {
 	cookie, n := binary.BigEndian.Uint64(d.head[4:]), binary.BigEndian.Uint32(d.head[12:])
 	c := d.find(cookie)
 	if c == nil {
-		return 0, nil, protocol("chunk for %#x, which was not asked", cookie)
+		return 0, nil, protocolError("chunk for %#x, which was not asked", cookie)
 	}
 	done := flags&chunkDone != 0
 	var err error
 	switch {
 	case typ == chunkNone:
 		if n != 0 || !done {
-			return 0, nil, protocol("an empty chunk of %d bytes", n)
+			return 0, nil, protocolError("an empty chunk of %d bytes", n)
 		}
 	case typ == chunkOffsetData && c.cmd == cmdRead:
 		err = d.data(c, n)
@@ -252,16 +252,16 @@ func (d *decoder) chunk() (uint64, *call, error) {
 	case typ&chunkIsError != 0:
 		err = d.failure(c, typ, n)
 	default:
-		err = protocol("chunk of type %d for command %d", typ, c.cmd)
+		err = protocolError("chunk of type %d for command %d", typ, c.cmd)
 	}
 	if err != nil || !done {
 		return 0, nil, err
 	}
 	if c.err == nil && c.cmd == cmdRead && c.filled != uint64(c.n) {
-		return 0, nil, protocol("a read of %d bytes was answered with %d", c.n, c.filled)
+		return 0, nil, protocolError("a read of %d bytes was answered with %d", c.n, c.filled)
 	}
 	if c.err == nil && c.cmd == cmdBlockStatus && len(c.runs) == 0 {
-		return 0, nil, protocol("block status without extents")
+		return 0, nil, protocolError("block status without extents")
 	}
 	return cookie, c, nil
 }
@@ -270,15 +270,15 @@ func (d *decoder) chunk() (uint64, *call, error) {
 // once n bytes have been received, none of the buffer's previous contents remain.
 func (c *call) cover(off, n uint64) ([]byte, error) {
 	if n == 0 || off < c.off || n > uint64(c.n) || off-c.off > uint64(c.n)-n {
-		return nil, protocol("a chunk [%d,+%d) of a read [%d,+%d)", off, n, c.off, c.n)
+		return nil, protocolError("a chunk [%d,+%d) of a read [%d,+%d)", off, n, c.off, c.n)
 	}
 	for _, x := range c.covered {
 		if off < x[1] && x[0] < off+n {
-			return nil, protocol("chunks of a read overlap at %d", off)
+			return nil, protocolError("chunks of a read overlap at %d", off)
 		}
 	}
 	if len(c.covered) >= 1<<12 {
-		return nil, protocol("a read in more than %d chunks", len(c.covered))
+		return nil, protocolError("a read in more than %d chunks", len(c.covered))
 	}
 	c.covered = append(c.covered, [2]uint64{off, off + n})
 	c.filled += n
@@ -287,7 +287,7 @@ func (c *call) cover(off, n uint64) ([]byte, error) {
 
 func (d *decoder) data(c *call, n uint32) error {
 	if n <= 8 {
-		return protocol("a data chunk of %d bytes", n)
+		return protocolError("a data chunk of %d bytes", n)
 	}
 	if err := d.full(d.head[:8]); err != nil {
 		return err
@@ -301,7 +301,7 @@ func (d *decoder) data(c *call, n uint32) error {
 
 func (d *decoder) hole(c *call, n uint32) error {
 	if n != 12 {
-		return protocol("a hole chunk of %d bytes", n)
+		return protocolError("a hole chunk of %d bytes", n)
 	}
 	if err := d.full(d.head[:12]); err != nil {
 		return err
@@ -313,19 +313,19 @@ func (d *decoder) hole(c *call, n uint32) error {
 
 func (d *decoder) status(c *call, n uint32) error {
 	if n < 12 || n > maxText || (n-4)%8 != 0 {
-		return protocol("a block status of %d bytes", n)
+		return protocolError("a block status of %d bytes", n)
 	}
 	b := make([]byte, n)
 	if err := d.full(b); err != nil {
 		return err
 	}
 	if id := binary.BigEndian.Uint32(b); id != d.context || c.runs != nil {
-		return protocol("a block status of context %d", id)
+		return protocolError("a block status of context %d", id)
 	}
 	for b = b[4:]; len(b) > 0; b = b[8:] {
 		r := run{binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])}
 		if r.n == 0 {
-			return protocol("an empty extent")
+			return protocolError("an empty extent")
 		}
 		c.runs = append(c.runs, r)
 	}
@@ -334,7 +334,7 @@ func (d *decoder) status(c *call, n uint32) error {
 
 func (d *decoder) failure(c *call, typ uint16, n uint32) error {
 	if n < 6 || n > maxText {
-		return protocol("an error chunk of %d bytes", n)
+		return protocolError("an error chunk of %d bytes", n)
 	}
 	b := make([]byte, n)
 	if err := d.full(b); err != nil {
@@ -343,11 +343,11 @@ func (d *decoder) failure(c *call, typ uint16, n uint32) error {
 	text := b[6:]
 	k := int(binary.BigEndian.Uint16(b[4:]))
 	if k > len(text) || typ == chunkErrorOffset && len(text)-k != 8 {
-		return protocol("an error text of %d bytes in %d", k, len(text))
+		return protocolError("an error text of %d bytes in %d", k, len(text))
 	}
 	errno := binary.BigEndian.Uint32(b)
 	if errno == 0 {
-		return protocol("an error chunk without an error")
+		return protocolError("an error chunk without an error")
 	}
 	if err := errnoOf(errno); c.err == nil {
 		if c.err = err; k > 0 {

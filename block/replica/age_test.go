@@ -57,7 +57,7 @@ func (n *labNode) holds(b byte, extent int64) {
 
 // A rolled-back replica is missing writes from a time when it was in sync, and no dirty map records
 // them.
-func TestOldDisk(t *testing.T) {
+func TestRolledBackDisk(t *testing.T) {
 	begin := func(t *testing.T) (*lab, *labNode) {
 		l := newLab(t, 24<<20, "a", "b", "c")
 		for _, n := range []string{"a", "b", "c"} {

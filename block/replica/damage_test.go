@@ -87,7 +87,7 @@ func (n *labNode) lost() {
 
 // A block that was repaired from another replica stays repaired if the power fails before the next
 // flush. Nothing else would cause the block to be checked again.
-func TestMendedBlockOutlivesPowerLoss(t *testing.T) {
+func TestRepairedBlockSurvivesPowerLoss(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()
 	const at = 5 << 20
@@ -240,7 +240,7 @@ func (l *lab) hasByte(b byte, off int64, nodes ...string) (has []string) {
 // When replicas without checksums differ, the data held by more than half of them wins, regardless
 // of which is the primary. Without such a majority, nothing is overwritten unless an operator
 // chooses a replica.
-func TestCopiesThatDiffer(t *testing.T) {
+func TestDifferingReplicas(t *testing.T) {
 	t.Parallel()
 	const at = 1 << 20
 	for _, tc := range []struct {

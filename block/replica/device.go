@@ -24,7 +24,7 @@ type device struct {
 	size   atomic.Int64 // of the volume; the backing store may already be larger
 
 	starter block.ReadStarter // the backing store, if it implements ReadStarter
-	local   local
+	local   directBatch
 	handed  atomic.Bool // core has requests that were started but not yet pushed
 }
 

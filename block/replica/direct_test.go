@@ -14,7 +14,7 @@ import (
 
 // The only replica's disk hangs while another replica is added. Queries that cover all volumes must
 // still return, so that the node's other volumes do not wait for that disk.
-func TestSecondCopyBesideADeadDisk(t *testing.T) {
+func TestAddReplicaWhileADiskIsDead(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	n := l.start("a", true)
 	l.serving()

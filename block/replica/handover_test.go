@@ -28,15 +28,15 @@ func TestHandoverThereAndBack(t *testing.T) {
 // All goroutines that wait while one of them probes a route continue as soon as the route is up.
 func TestRouteOpensForAll(t *testing.T) {
 	r := &route{}
-	r.tried(false)
+	r.recordAttempt(false)
 	down := r.down
-	r.tried(false)
+	r.recordAttempt(false)
 	select {
 	case <-down:
 		t.Fatal("it is open")
 	default:
 	}
-	r.tried(true)
+	r.recordAttempt(true)
 	<-down
 	if r.down != nil {
 		t.Error("it is still down for the next")

@@ -11,27 +11,27 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// landed collects the reads and writes that the backing store has completed but that have not been
+// completions collects the reads and writes that the backing store has completed but that have not been
 // reported to core. Requests that complete together are reported as one event.
-type landed struct {
+type completions struct {
 	under atomic.Int64 // requests in flight
 	sync.Mutex
-	ls []*launched
+	ls []*asyncAction
 }
 
-// launched is a read or write from core that was submitted to the backing store asynchronously.
-type launched struct {
+// asyncAction is a read or write from core that was submitted to the backing store asynchronously.
+type asyncAction struct {
 	v     *Volume
 	a     core.Action
 	r     core.Result
 	begin time.Time // start time of a lone write, or zero if it is not timed
 }
 
-// launch starts reads and writes on a backing store that supports asynchronous I/O, and returns the
+// startAsync starts reads and writes on a backing store that supports asynchronous I/O, and returns the
 // remaining actions. These are other kinds of action, reads with AsItIs or without a buffer, and a
 // lone write that is faster when done synchronously. A lone write that is started anyway is timed,
 // because otherwise a store that was slow once would be considered slow permanently.
-func (v *Volume) launch(as []core.Action, wait time.Duration) []core.Action {
+func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action {
 	var begin time.Time
 	if len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0 {
 		if wait <= latency.Short {
@@ -44,10 +44,10 @@ func (v *Volume) launch(as []core.Action, wait time.Duration) []core.Action {
 		switch {
 		case a.Kind == core.Write:
 			v.landed.under.Add(1)
-			v.dev.starter.StartWrite(a.Data, a.Off, block.Flags(a.Flags), &launched{v: v, a: a, begin: begin})
+			v.dev.starter.StartWrite(a.Data, a.Off, block.Flags(a.Flags), &asyncAction{v: v, a: a, begin: begin})
 		case a.Kind == core.Read && a.Data != nil && a.Flags&core.AsItIs == 0:
 			v.landed.under.Add(1)
-			v.dev.starter.StartRead(a.Data, a.Off, &launched{v: v, a: a})
+			v.dev.starter.StartRead(a.Data, a.Off, &asyncAction{v: v, a: a})
 		default:
 			rest = append(rest, a)
 		}
@@ -57,13 +57,13 @@ func (v *Volume) launch(as []core.Action, wait time.Duration) []core.Action {
 }
 
 // Ended implements block.Ender.
-func (l *launched) Ended(err error, _ env.Boot) {
+func (l *asyncAction) Ended(err error, _ env.Boot) {
 	d := &l.v.landed
 	d.under.Add(-1)
 	if !l.begin.IsZero() {
 		l.v.wait.Observe(int64(time.Since(l.begin)), l.a.Len)
 	}
-	l.r.Err = known(err)
+	l.r.Err = withCoreError(err)
 	d.Lock()
 	d.ls = append(d.ls, l)
 	d.Unlock()
@@ -72,7 +72,7 @@ func (l *launched) Ended(err error, _ env.Boot) {
 // Told implements block.Ender. It reports to core from a new goroutine, because core may respond
 // with a mode change, which waits for direct-mode commands. The caller completes those commands and
 // so must not block.
-func (l *launched) Told() {
+func (l *asyncAction) Told() {
 	d := &l.v.landed
 	d.Lock()
 	ls := d.ls
@@ -81,14 +81,14 @@ func (l *launched) Told() {
 	if len(ls) == 0 { // an earlier call has handled the whole batch
 		return
 	}
-	go l.v.land(ls)
+	go l.v.reportCompletions(ls)
 }
 
-// land reports completed requests to core.
-func (v *Volume) land(ls []*launched) {
+// reportCompletions reports completed requests to core.
+func (v *Volume) reportCompletions(ls []*asyncAction) {
 	v.mu.Lock()
 	for _, x := range ls {
-		v.ended(&x.a, x.r)
+		v.actionDone(&x.a, x.r)
 	}
 	v.pump(nil)
 	v.release()

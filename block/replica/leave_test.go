@@ -10,7 +10,7 @@ import (
 
 // The writes of a volume with one replica are in no activity log, so they must be flushed before a
 // second replica is added, even if State is called during the mode change.
-func TestSecondCopyFindsAllDurable(t *testing.T) {
+func TestAddedReplicaFindsAllDurable(t *testing.T) {
 	l := newLab(t, 1<<20, "a")
 	a := l.start("a", true)
 	l.serving()
@@ -22,7 +22,7 @@ func TestSecondCopyFindsAllDurable(t *testing.T) {
 	a.store.Set(fault.Rule{Ops: fault.Flush, Delay: time.Microsecond}) // counts the flushes
 	a.v.mu.Lock()
 	a.v.mu.others = true
-	a.v.look()
+	a.v.updateState()
 	a.v.mu.Unlock()
 	l.change(func(c *Config) { c.Others = []Other{{Node: "b", State: "new", Since: c.Epoch + 1}} })
 	wait(t, "the member has the record", func() bool { return len(a.v.State().Peers) == 1 })

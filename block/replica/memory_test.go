@@ -130,8 +130,8 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 	}
 }
 
-// TestFailedFlushOfASingleCopy checks a flush that fails while a second replica is being added.
-func TestFailedFlushOfASingleCopy(t *testing.T) {
+// TestFailedFlushOfASingleReplica checks a flush that fails while a second replica is being added.
+func TestFailedFlushOfASingleReplica(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 4<<20, "a")
 	a := l.start("a", true)
@@ -150,7 +150,7 @@ func TestFailedFlushOfASingleCopy(t *testing.T) {
 
 // A replica whose store has failed stays out of sync until an operator acts, and reports the reason
 // in one line.
-func TestFailedStoreOfACopy(t *testing.T) {
+func TestFailedStoreOfAReplica(t *testing.T) {
 	l := newLab(t, 4<<20, "a", "b")
 	b := l.start("b", true)
 	l.start("a", true)

@@ -76,8 +76,8 @@ type route struct {
 	down chan struct{} // closed when the node is reachable again; nil while it is
 }
 
-// tried records whether the node was reachable.
-func (r *route) tried(open bool) {
+// recordAttempt records whether the node was reachable.
+func (r *route) recordAttempt(open bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -149,16 +149,16 @@ func (m *Mesh) accept() {
 			continue
 		}
 		m.gate.Add(c)
-		m.wg.Go(func() { m.welcome(c) })
+		m.wg.Go(func() { m.serveConn(c) })
 	}
 }
 
-// welcome serves one incoming connection until it ends.
-func (m *Mesh) welcome(raw net.Conn) {
+// serveConn serves one incoming connection until it ends.
+func (m *Mesh) serveConn(raw net.Conn) {
 	defer raw.Close()
 	quit := context.AfterFunc(m.run, func() { _ = raw.Close() })
 	defer quit()
-	v, h, c, err := m.greet(raw)
+	v, h, c, err := m.acceptHello(raw)
 	if err != nil {
 		m.gate.Remove(raw)
 		m.o.Log.Debug("a stream of another storage worker was refused", zap.Stringer("from", raw.RemoteAddr()), zap.Error(err))
@@ -173,8 +173,8 @@ func (m *Mesh) welcome(raw net.Conn) {
 	v.join(h.Node, h.Incarnation, c, bufio.NewReaderSize(c, outBuf), m.hello(h.Volume))
 }
 
-func (m *Mesh) greet(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
-	raw, err := tune(tcp)
+func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
+	raw, err := tuneTCP(tcp)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -208,7 +208,7 @@ func (m *Mesh) greet(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error) {
 		why = fmt.Sprintf("its certificate is that of %s", node)
 	case v == nil:
 		why = "the volume is not open on " + m.o.Node
-	case !v.knows(node) && !(v.o.Shown && h.Ask != nil):
+	case !v.isMember(node) && !(v.o.Shown && h.Ask != nil):
 		why = fmt.Sprintf("%s is no member of the volume", node)
 	case h.Ask != nil && m.o.Answer == nil:
 		why = "it answers no questions"
@@ -272,15 +272,15 @@ func (m *Mesh) hello(volume string) *wire.Hello {
 	return &wire.Hello{Version: wire.Version, Cluster: m.o.Cluster, Volume: volume, Node: m.o.Node, Incarnation: m.o.Incarnation}
 }
 
-// tune configures TCP for a stream, so that the connection fails when the peer's kernel stops
+// tuneTCP configures TCP for a stream, so that the connection fails when the peer's kernel stops
 // responding. Streams also need TCP_NODELAY, which is Go's default.
-func tune(c net.Conn) (*push, error) {
+func tuneTCP(c net.Conn) (*batchConn, error) {
 	t, ok := c.(*net.TCPConn)
 	if !ok {
 		return nil, fmt.Errorf("%T is no TCP connection", c)
 	}
 	_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2})
-	p, err := newPush(t)
+	p, err := newBatchConn(t)
 	if err == nil {
 		_ = p.raw.Control(func(fd uintptr) {
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(silence.Milliseconds()))
@@ -314,7 +314,7 @@ func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw, err := tune(tcp)
+	raw, err := tuneTCP(tcp)
 	if err != nil {
 		return nil, errors.Join(err, tcp.Close())
 	}
@@ -364,8 +364,8 @@ func (m *Mesh) Close() error {
 	return err
 }
 
-// knows reports whether a node has, or is due to get, a replica of the volume.
-func (v *Volume) knows(node string) bool {
+// isMember reports whether a node has, or is due to get, a replica of the volume.
+func (v *Volume) isMember(node string) bool {
 	v.inbox.Lock()
 	defer v.inbox.Unlock()
 	return slices.Contains(v.inbox.cfg.Members(), node)
@@ -392,13 +392,13 @@ func (v *Volume) dial(cfg *Config) {
 		if v.o.Node < node && v.inbox.dialers[node] == nil {
 			ctx, stop := context.WithCancel(v.run)
 			v.inbox.dialers[node] = stop
-			v.wg.Go(func() { v.reach(ctx, node) })
+			v.wg.Go(func() { v.maintainStream(ctx, node) })
 		}
 	}
 }
 
-// reach maintains the stream to a node, and reconnects until ctx ends.
-func (v *Volume) reach(ctx context.Context, node string) {
+// maintainStream maintains the stream to a node, and reconnects until ctx ends.
+func (v *Volume) maintainStream(ctx context.Context, node string) {
 	m := v.o.Mesh
 	r := m.route(node)
 	said := ""
@@ -418,7 +418,7 @@ func (v *Volume) reach(ctx context.Context, node string) {
 		}
 		c, h, err := m.dial(ctx, node, v.o.Config.UUID)
 		var op *net.OpError
-		r.tried(!errors.As(err, &op))
+		r.recordAttempt(!errors.As(err, &op))
 		if err != nil {
 			if said != err.Error() && ctx.Err() == nil {
 				said = err.Error()
@@ -480,7 +480,7 @@ func (v *Volume) install(s *stream, incarnation string, answer *wire.Hello) bool
 	v.mu.streams[s.peer] = s
 	v.mu.m.Connected(s.peer, incarnation, now)
 	v.pump(nil)
-	v.look()
+	v.updateState()
 	v.log.Info("stream to another copy", zap.String("node", s.peer), zap.String("incarnation", incarnation))
 	return true
 }

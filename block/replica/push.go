@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// push is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of at
-// most 16 KiB at a time, and push batches many records into one system call. It also offers a
+// batchConn is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of at
+// most 16 KiB at a time, and batchConn batches many records into one system call. It also offers a
 // nonblocking send, so that a sender need not hand its data to another goroutine, which would cost
 // more than sending it.
-type push struct {
+type batchConn struct {
 	*net.TCPConn
 	raw syscall.RawConn
 
@@ -35,13 +35,13 @@ const (
 	recordLen = 5        // of a TLS record's header
 )
 
-func newPush(c *net.TCPConn) (*push, error) {
+func newBatchConn(c *net.TCPConn) (*batchConn, error) {
 	raw, err := c.SyscallConn()
-	return &push{TCPConn: c, raw: raw}, err
+	return &batchConn{TCPConn: c, raw: raw}, err
 }
 
 // Read returns at most the rest of the current record, so that whole knows the record boundaries.
-func (c *push) Read(p []byte) (int, error) {
+func (c *batchConn) Read(p []byte) (int, error) {
 	if c.in == nil {
 		c.in = make([]byte, readAhead)
 	}
@@ -68,28 +68,28 @@ func (c *push) Read(p []byte) (int, error) {
 }
 
 // record returns the length of the record that starts at c.r.
-func (c *push) record() int { return recordLen + (int(c.in[c.r+3])<<8 | int(c.in[c.r+4])) }
+func (c *batchConn) record() int { return recordLen + (int(c.in[c.r+3])<<8 | int(c.in[c.r+4])) }
 
-// whole reports whether the next record can be read without blocking.
-func (c *push) whole() bool {
+// hasWholeRecord reports whether the next record can be read without blocking.
+func (c *batchConn) hasWholeRecord() bool {
 	return c.left == 0 && c.w-c.r >= recordLen && c.w-c.r >= c.record()
 }
 
 // begin makes Write buffer its data until send is called. If patient is set, sending may block.
-func (c *push) begin(patient bool) {
+func (c *batchConn) begin(patient bool) {
 	c.mu.Lock()
 	c.gather, c.patient = true, patient
 	c.mu.Unlock()
 }
 
-// behind reports whether unsent data remains, which needs a blocking send.
-func (c *push) behind() bool {
+// hasUnsent reports whether unsent data remains, which needs a blocking send.
+func (c *batchConn) hasUnsent() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.out) > 0
 }
 
-func (c *push) Write(p []byte) (int, error) {
+func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.gather {
@@ -104,13 +104,13 @@ func (c *push) Write(p []byte) (int, error) {
 
 // send transmits the buffered data. In patient mode it sends everything, and otherwise only what
 // the kernel accepts immediately.
-func (c *push) send() error {
+func (c *batchConn) send() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.flush()
 }
 
-func (c *push) flush() error {
+func (c *batchConn) flush() error {
 	if len(c.out) == 0 {
 		return nil
 	}

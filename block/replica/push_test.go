@@ -35,20 +35,20 @@ func TestPushReadsRecords(t *testing.T) {
 		got = append(got, b[:k]...)
 	}
 	read(3)
-	if c.whole() {
+	if c.hasWholeRecord() {
 		t.Error("in the middle of a record")
 	}
 	for len(got) < 105 {
 		read(4096)
 	}
-	if len(got) != 105 || !c.whole() {
-		t.Fatalf("%d bytes were read, the next record is whole: %v", len(got), c.whole())
+	if len(got) != 105 || !c.hasWholeRecord() {
+		t.Fatalf("%d bytes were read, the next record is whole: %v", len(got), c.hasWholeRecord())
 	}
 	read(4096)
 	for len(got) < 110+5 && c.w-c.r < 5 { // the third header
 		read(1)
 	}
-	if c.whole() {
+	if c.hasWholeRecord() {
 		t.Error("a byte is missing")
 	}
 	send(want[cut:])
@@ -61,7 +61,7 @@ func TestPushReadsRecords(t *testing.T) {
 }
 
 // pushPair returns a connection and its peer.
-func pushPair(t *testing.T) (*push, net.Conn) {
+func pushPair(t *testing.T) (*batchConn, net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -72,7 +72,7 @@ func pushPair(t *testing.T) (*push, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := tune(tcp)
+	c, err := tuneTCP(tcp)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +101,7 @@ func TestPushNeverWaits(t *testing.T) {
 	}
 	c.begin(false)
 	k := 0
-	for ; !c.behind(); k++ { // the kernel buffers a few megabytes
+	for ; !c.hasUnsent(); k++ { // the kernel buffers a few megabytes
 		put(k)
 	}
 	put(k)
@@ -111,8 +111,8 @@ func TestPushNeverWaits(t *testing.T) {
 		got <- b
 	}()
 	c.begin(true)
-	if err := c.send(); err != nil || c.behind() {
-		t.Fatalf("patient send: %v, something is left: %v", err, c.behind())
+	if err := c.send(); err != nil || c.hasUnsent() {
+		t.Fatalf("patient send: %v, something is left: %v", err, c.hasUnsent())
 	}
 	put(k + 1)
 	_ = c.CloseWrite()

@@ -207,8 +207,8 @@ func TestNoControl(t *testing.T) {
 	l.same("a", "b")
 }
 
-// TestAddCopy adds a second replica to a volume during writes, and then removes it.
-func TestAddCopy(t *testing.T) {
+// TestAddReplica adds a second replica to a volume during writes, and then removes it.
+func TestAddReplica(t *testing.T) {
 	ctx := context.Background()
 	l := newLab(t, 16<<20, "a")
 	a := l.start("a", true)

@@ -16,14 +16,14 @@ import (
 // they are pushed. They must not take it earlier, because between two commands the caller may wait
 // for a mode change, which in turn waits for all holders of the gate.
 
-// local holds the commands that were started in direct mode and not yet pushed.
-type local struct {
+// directBatch holds the commands that were started in direct mode and not yet pushed.
+type directBatch struct {
 	sync.Mutex
-	cs []*passage
+	cs []*directCommand
 }
 
-// passage is a command that goes straight to the backing store.
-type passage struct {
+// directCommand is a command that goes straight to the backing store.
+type directCommand struct {
 	d     *device
 	b     *block.Batch // holds the gate
 	p     []byte
@@ -36,7 +36,7 @@ type passage struct {
 
 // Ended implements block.Ender. After a checksum error it retries a read without block.Vouched,
 // because no other replica could supply a block that the backing store cannot verify.
-func (x *passage) Ended(err error, now env.Boot) {
+func (x *directCommand) Ended(err error, now env.Boot) {
 	if !x.write && errors.Is(err, block.ErrChecksum) {
 		x.late = true
 		go func() {
@@ -52,7 +52,7 @@ func (x *passage) Ended(err error, now env.Boot) {
 }
 
 // Told implements block.Ender.
-func (x *passage) Told() {
+func (x *directCommand) Told() {
 	if !x.late {
 		x.end.Told()
 	}
@@ -71,15 +71,15 @@ func (d *device) Waits() bool { return !d.direct.Load() }
 
 // StartRead is the asynchronous form of ReadAt.
 func (d *device) StartRead(p []byte, off int64, end block.Ender) {
-	d.begin(&passage{d: d, p: p, off: off, end: end})
+	d.begin(&directCommand{d: d, p: p, off: off, end: end})
 }
 
 // StartWrite is the asynchronous form of WriteAt.
 func (d *device) StartWrite(p []byte, off int64, fl block.Flags, end block.Ender) {
-	d.begin(&passage{d: d, p: p, off: off, fl: fl, write: true, end: end})
+	d.begin(&directCommand{d: d, p: p, off: off, fl: fl, write: true, end: end})
 }
 
-func (d *device) begin(x *passage) {
+func (d *device) begin(x *directCommand) {
 	if d.direct.Load() && d.StartsReads() {
 		d.local.Lock()
 		d.local.cs = append(d.local.cs, x)
@@ -91,7 +91,7 @@ func (d *device) begin(x *passage) {
 		d.gate.RUnlock()
 	}
 	if direct || err != nil || len(x.p) == 0 || len(x.p) > core.MaxLen {
-		x.elsewhere()
+		x.runSync()
 		return
 	}
 	k := core.Read
@@ -109,20 +109,20 @@ func (d *device) Push() {
 	d.local.cs = nil
 	d.local.Unlock()
 	if len(cs) > 0 {
-		d.pass(cs)
+		d.submitDirect(cs)
 	}
 	if d.handed.Swap(false) {
 		d.v.push()
 	}
 }
 
-// pass submits commands to the backing store, or reroutes them if direct mode has ended.
-func (d *device) pass(cs []*passage) {
+// submitDirect submits commands to the backing store, or reroutes them if direct mode has ended.
+func (d *device) submitDirect(cs []*directCommand) {
 	d.gate.RLock()
 	if !d.direct.Load() {
 		d.gate.RUnlock()
 		for _, x := range cs {
-			go x.elsewhere()
+			go x.runSync()
 		}
 		return
 	}
@@ -144,8 +144,8 @@ func (d *device) pass(cs []*passage) {
 	b.Leave()
 }
 
-// elsewhere runs a command through the synchronous path.
-func (x *passage) elsewhere() {
+// runSync runs a command through the synchronous path.
+func (x *directCommand) runSync() {
 	var err error
 	if x.write {
 		err = x.d.WriteAt(context.Background(), x.p, x.off, x.fl)

@@ -22,16 +22,16 @@ func (v *Volume) State() State {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.mu.closing {
-		v.look()
+		v.updateState()
 	}
 	st := v.mu.st
 	st.Peers = append([]Peer(nil), st.Peers...)
 	return st
 }
 
-// look updates the cached State from core and signals changes. The caller holds mu. It reads the
+// updateState updates the cached State from core and signals changes. The caller holds mu. It reads the
 // clock, which is a system call, only when something has changed.
-func (v *Volume) look() {
+func (v *Volume) updateState() {
 	c := v.mu.m.State()
 	old := &v.mu.st
 	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd, Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit, Mended: blocks(c.Repaired),
@@ -74,15 +74,15 @@ func (v *Volume) look() {
 	}
 	v.mu.st = st
 	if tell {
-		poke(v.changed)
+		notify(v.changed)
 	}
 }
 
 // blocks returns the number of 4 KiB blocks needed for the given bytes.
 func blocks(bytes int64) int64 { return (bytes + core.SumSize - 1) / core.SumSize }
 
-// announcer calls OnState.
-func (v *Volume) announcer() {
+// notifyStateLoop calls OnState.
+func (v *Volume) notifyStateLoop() {
 	for {
 		select {
 		case <-v.run.Done():
@@ -118,8 +118,8 @@ const (
 	windowBusy = 256 << 10
 )
 
-// pace sets the resync window and measures the resync rate. It is called at every tick.
-func (v *Volume) pace(now env.Boot) {
+// paceResync sets the resync window and measures the resync rate. It is called at every tick.
+func (v *Volume) paceResync(now env.Boot) {
 	dt := now.Sub(v.mu.sampled)
 	if dt < 200*time.Millisecond {
 		return

@@ -21,8 +21,8 @@ var _ = [1]struct{}{}[uint8(block.FUA)-core.FUA]
 // that is in doubt locally, because another replica may have a verified version.
 var fromCopies = block.Vouched(context.Background())
 
-// unsure adds the ranges that the backing store has in doubt to the metadata d.
-func (v *Volume) unsure(d core.Durable) core.Durable {
+// addDoubtfulRanges adds the ranges that the backing store has in doubt to the metadata d.
+func (v *Volume) addDoubtfulRanges(d core.Durable) core.Durable {
 	for s := v.o.Store; s != nil; {
 		if x, ok := s.(block.Doubter); ok {
 			for _, e := range x.Doubts() {
@@ -77,34 +77,34 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	default:
 		r.Err = fmt.Errorf("no such action: %d", a.Kind)
 	}
-	r.Err = known(r.Err)
+	r.Err = withCoreError(r.Err)
 	return r
 }
 
-// known wraps a backing store error so that it also matches the corresponding core errors.
-func known(err error) error {
+// withCoreError wraps a backing store error so that it also matches the corresponding core errors.
+func withCoreError(err error) error {
 	if errors.Is(err, block.ErrFlushFailed) {
-		err = alias{err, core.ErrUnflushed} // in addition to the cause of the failure
+		err = aliasError{err, core.ErrUnflushed} // in addition to the cause of the failure
 	}
 	if errors.Is(err, block.ErrPartialWrite) {
-		err = alias{err, core.ErrPartialWrite}
+		err = aliasError{err, core.ErrPartialWrite}
 	}
 	switch {
 	case errors.Is(err, block.ErrNoSpace):
-		return alias{err, core.ErrNoSpace}
+		return aliasError{err, core.ErrNoSpace}
 	case errors.Is(err, block.ErrMedium):
-		return alias{err, core.ErrMedium}
+		return aliasError{err, core.ErrMedium}
 	}
 	return err
 }
 
-// alias makes an error also match a core error, without changing its message.
-type alias struct {
+// aliasError makes an error also match a core error, without changing its message.
+type aliasError struct {
 	error
 	as error
 }
 
-func (a alias) Unwrap() []error { return []error{a.error, a.as} }
+func (a aliasError) Unwrap() []error { return []error{a.error, a.as} }
 
 // sums returns the checksums of every 4 KiB of a range (core.Result.Sums). If any part is damaged,
 // it returns no checksums and lists the damaged parts in bad.
@@ -117,7 +117,7 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 	for n > 0 {
 		b := buf.B[:min(n, int64(len(buf.B)))]
 		if e := d.ReadAt(ctx, b, off); errors.Is(e, block.ErrMedium) {
-			bad, err = damage(ctx, d, b, off, bad), e
+			bad, err = findBadBlocks(ctx, d, b, off, bad), e
 		} else if e != nil {
 			return nil, nil, e
 		}
@@ -136,8 +136,8 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 	return append(out, hashes...), nil, nil
 }
 
-// damage appends the unreadable blocks of a range to bad. b is a buffer of the range's length.
-func damage(ctx context.Context, d block.Device, b []byte, off int64, bad []core.Range) []core.Range {
+// findBadBlocks appends the unreadable blocks of a range to bad. b is a buffer of the range's length.
+func findBadBlocks(ctx context.Context, d block.Device, b []byte, off int64, bad []core.Range) []core.Range {
 	for len(b) > 0 {
 		k := min(len(b), core.SumSize)
 		if d.ReadAt(ctx, b[:k], off) != nil {

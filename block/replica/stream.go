@@ -33,7 +33,7 @@ type stream struct {
 	v    *Volume
 	peer string
 	conn *tls.Conn
-	tcp  *push // beneath conn
+	tcp  *batchConn // beneath conn
 	r    *bufio.Reader
 	done chan struct{} // closed when all reading and writing has stopped
 	kick chan struct{}
@@ -58,7 +58,7 @@ type item struct {
 }
 
 func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream {
-	s := &stream{v: v, peer: peer, conn: conn, tcp: conn.NetConn().(*push), r: r, done: make(chan struct{}), kick: make(chan struct{}, 1), end: make(chan struct{})}
+	s := &stream{v: v, peer: peer, conn: conn, tcp: conn.NetConn().(*batchConn), r: r, done: make(chan struct{}), kick: make(chan struct{}, 1), end: make(chan struct{})}
 	s.mu.nobody = sync.NewCond(&s.mu.Mutex)
 	return s
 }
@@ -98,9 +98,9 @@ func (s *stream) flush() {
 	switch {
 	case s.mu.busy || len(s.mu.queue) == 0: // a busy sender drains the queue or wakes the writer
 		s.mu.Unlock()
-	case s.mu.size > outBuf+joined || s.tcp.behind():
+	case s.mu.size > outBuf+joined || s.tcp.hasUnsent():
 		s.mu.Unlock()
-		poke(s.kick)
+		notify(s.kick)
 	default:
 		s.drain(false)
 	}
@@ -184,12 +184,12 @@ func (s *stream) drain(patient bool) {
 		}
 	}
 	s.mu.busy = false
-	left := len(s.mu.queue) > 0 || s.tcp.behind()
+	left := len(s.mu.queue) > 0 || s.tcp.hasUnsent()
 	s.mu.Unlock()
 	if err != nil {
 		s.kill()
 	} else if left {
-		poke(s.kick)
+		notify(s.kick)
 	}
 }
 
@@ -248,7 +248,7 @@ func (s *stream) read() error {
 		own := v.pump(room[:0])
 		v.release()
 		clear(msgs)
-		v.carry(own)
+		v.runActionChain(own)
 		clear(own)
 	}
 }
@@ -256,7 +256,7 @@ func (s *stream) read() error {
 // more reports whether another message can be read without blocking.
 func (s *stream) more(r *wire.Reader) bool {
 	for !r.Complete(s.r) {
-		if !s.tcp.whole() {
+		if !s.tcp.hasWholeRecord() {
 			return false
 		}
 		if _, err := s.r.Peek(s.r.Buffered() + 1); err != nil {

@@ -60,7 +60,7 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 		}
 		v.log.Info("copies compared", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Int64("differed", r.Differ), zap.Int64("still", r.Open), zap.Error(err))
 		v.mu.Unlock()
-		poke(v.changed)
+		notify(v.changed)
 	})
 	return nil
 }
@@ -76,9 +76,9 @@ func (v *Volume) StopVerify() bool {
 	return true
 }
 
-// level makes the replicas of a range equal. If several replicas are damaged in different places,
+// verifyRange makes the replicas of a range equal. If several replicas are damaged in different places,
 // it splits the range, because each smaller range may still be intact on one of them.
-func (v *Volume) level(ctx context.Context, off, n int64) (differ int64, err error) {
+func (v *Volume) verifyRange(ctx context.Context, off, n int64) (differ int64, err error) {
 	differ, err = v.submit(core.Verify, nil, off, n, 0)
 	for try := 0; n <= core.SumSize && errors.Is(err, core.ErrMedium) && try < 3; try++ {
 		// The error may also mean that a replica has just been dropped, so retry.
@@ -94,11 +94,11 @@ func (v *Volume) level(ctx context.Context, off, n int64) (differ int64, err err
 		return differ, err
 	}
 	h := (n/2 + core.SumSize - 1) / core.SumSize * core.SumSize
-	a, err := v.level(ctx, off, h)
+	a, err := v.verifyRange(ctx, off, h)
 	if err != nil {
 		return a, err
 	}
-	b, err := v.level(ctx, off+h, n-h)
+	b, err := v.verifyRange(ctx, off+h, n-h)
 	return a + b, err
 }
 
@@ -112,7 +112,7 @@ func (v *Volume) compare(ctx context.Context, rate int64) error {
 	for off := int64(0); off < size; off += piece {
 		n := min(piece, size-off)
 		at := v.o.Clock.Now()
-		differ, err := v.level(ctx, off, n)
+		differ, err := v.verifyRange(ctx, off, n)
 		if errors.Is(err, core.ErrMedium) {
 			unread = err // continue with the rest
 		} else if err != nil {

@@ -42,7 +42,7 @@ type Volume struct {
 	changed chan struct{} // signals that OnState must be called
 
 	wait   latency.Wait // write latency of the local backing store
-	landed landed
+	landed completions
 
 	// lease and leaseEnd are the lease after the last event. Valid reads them without locking.
 	lease    atomic.Uint64
@@ -129,7 +129,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v := &Volume{o: o, log: o.Log.With(zap.String("volume", o.Config.UUID)),
 		todo: make(chan struct{}, 1), news: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	v.dev = newDevice(v, o.Store)
-	known, fresh, err := v.remember()
+	known, fresh, err := v.openMetadata()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open volume %s: %w", o.Config.UUID, err), o.Store.Close(), o.Marker.Close())
 	}
@@ -148,7 +148,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	v.mu.past = !known.Clean && len(known.Config.Members()) == 1 // the previous process did not shut down cleanly
 	v.wg.Go(v.persister)
 	v.wg.Go(v.control)
-	v.wg.Go(v.announcer)
+	v.wg.Go(v.notifyStateLoop)
 	if o.Mesh != nil {
 		if err := o.Mesh.add(v); err != nil {
 			return nil, errors.Join(fmt.Errorf("open volume %s: %w", o.Config.UUID, err), v.Close())
@@ -158,9 +158,9 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	return v, nil
 }
 
-// remember opens the metadata file, or creates it. fresh means that there was no file and that none
+// openMetadata opens the metadata file, or creates it. fresh means that there was no file and that none
 // is needed, because this is the only replica.
-func (v *Volume) remember() (known core.Durable, fresh bool, err error) {
+func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 	id := v.o.Config.UUID
 	v.meta, err = meta.Open(v.o.Path, id)
 	if errors.Is(err, meta.ErrDamaged) {
@@ -183,7 +183,7 @@ func (v *Volume) remember() (known core.Durable, fresh bool, err error) {
 			}
 			known = v.meta.Durable()
 		}
-		return v.unsure(known), false, nil
+		return v.addDoubtfulRanges(known), false, nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return known, false, err
@@ -204,7 +204,7 @@ func (v *Volume) Configure(cfg Config) {
 	}
 	v.inbox.Unlock()
 	if newer {
-		poke(v.news)
+		notify(v.news)
 	}
 }
 
@@ -217,7 +217,7 @@ func (v *Volume) Attest(alive map[string]string) {
 	v.inbox.alive = alive
 	v.inbox.Unlock()
 	if news {
-		poke(v.news)
+		notify(v.news)
 	}
 }
 
@@ -230,11 +230,11 @@ func (v *Volume) Recall(ages map[string]uint64) {
 	v.inbox.ages = ages
 	v.inbox.Unlock()
 	if news {
-		poke(v.news)
+		notify(v.news)
 	}
 }
 
-func poke(c chan struct{}) {
+func notify(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -281,14 +281,14 @@ func (v *Volume) event(f func(now env.Boot)) {
 	v.mu.m.UseFormat(v.o.ClusterFormat())
 	f(now)
 	v.pump(nil)
-	v.look()
+	v.updateState()
 }
 
 func (v *Volume) tick() {
 	v.event(func(now env.Boot) {
 		v.mu.wake = 0
 		v.mu.m.Tick(now)
-		v.pace(now)
+		v.paceResync(now)
 	})
 }
 
@@ -318,7 +318,7 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		case v.mu.closing:
 		case a.Persist != nil:
 			v.mu.persists = append(v.mu.persists, *a)
-			poke(v.todo)
+			notify(v.todo)
 		case len(own) < cap(own):
 			own = append(own, *a)
 			v.mu.running++
@@ -338,7 +338,7 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 		v.mu.idle = append(v.mu.idle, int(a.ID-1))
 		o.over, o.err, o.differ = true, a.Err, a.Differ
 		o.loose = a.Err != nil || len(v.mu.leaving) > 0
-		v.tell(o)
+		v.completeOp(o)
 	}
 	if r.Ages != nil && v.o.Ages != nil {
 		v.o.Ages(*r.Ages)
@@ -350,7 +350,7 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 	v.leaseEnd.Store(int64(end))
 	if v.lease.Swap(lease) != lease || r.Reset {
 		v.mu.lost = v.mu.lost || r.PowerLost
-		v.look()
+		v.updateState()
 	}
 	if r.Wake != 0 && (v.mu.wake == 0 || r.Wake < v.mu.wake) && !v.mu.closing && !v.mu.direct {
 		v.mu.wake = r.Wake
@@ -359,9 +359,9 @@ func (v *Volume) pump(own []core.Action) []core.Action {
 	return own
 }
 
-// tell wakes the caller that waits for an operation, or queues an asynchronous operation for
+// completeOp wakes the caller that waits for an operation, or queues an asynchronous operation for
 // release to report. The caller holds mu.
-func (v *Volume) tell(o *op) {
+func (v *Volume) completeOp(o *op) {
 	switch {
 	case o.end != nil:
 		v.mu.told = append(v.mu.told, o)
@@ -419,12 +419,12 @@ func (v *Volume) reportLoose(o *op) {
 	v.free(o)
 	v.report(o, v.o.Clock.Now()).Told()
 	v.mu.Lock()
-	v.rest()
+	v.workDone()
 	v.mu.Unlock()
 }
 
-// rest records the end of a piece of work that Close waits for. The caller holds mu.
-func (v *Volume) rest() {
+// workDone records the end of a piece of work that Close waits for. The caller holds mu.
+func (v *Volume) workDone() {
 	if v.mu.running--; v.mu.running == 0 {
 		v.mu.quiet.Broadcast()
 	}
@@ -521,7 +521,7 @@ func (v *Volume) push() {
 	clear(v.mu.begun)
 	v.mu.begun = v.mu.begun[:0]
 	v.release()
-	v.carry(own)
+	v.runActionChain(own)
 }
 
 // allStreams returns the active streams and the dropped ones whose goroutines may still be running.
@@ -548,12 +548,12 @@ func (v *Volume) act(a core.Action) {
 	}
 }
 
-// carry runs actions on the backing store, and any that their completion triggers. Short writes run
+// runActionChain runs actions on the backing store, and any that their completion triggers. Short writes run
 // in this goroutine if that is fastest, and everything else runs asynchronously.
-func (v *Volume) carry(as []core.Action) {
+func (v *Volume) runActionChain(as []core.Action) {
 	wait := v.wait.Load()
 	if v.dev.starter != nil && v.dev.starter.StartsReads() {
-		if as = v.launch(as, wait); len(as) == 0 {
+		if as = v.startAsync(as, wait); len(as) == 0 {
 			return
 		}
 	}
@@ -594,20 +594,20 @@ func (v *Volume) perform(as []core.Action) {
 	}
 	v.mu.Lock()
 	for i := range as {
-		v.ended(&as[i], rs[i])
+		v.actionDone(&as[i], rs[i])
 	}
 }
 
-// ended reports a completed action to core. The caller holds mu. As in begin, the time of the last
+// actionDone reports a completed action to core. The caller holds mu. As in begin, the time of the last
 // event is sufficient.
-func (v *Volume) ended(a *core.Action, r core.Result) {
+func (v *Volume) actionDone(a *core.Action, r core.Result) {
 	if a.Kind == core.Write && len(v.mu.bufs) > 0 {
 		if b, ok := v.mu.bufs[&a.Data[0]]; ok {
 			delete(v.mu.bufs, &a.Data[0])
 			b.b.Free()
 		}
 	}
-	v.rest()
+	v.workDone()
 	v.mu.m.Done(a.ID, r, 0)
 }
 
@@ -695,7 +695,7 @@ func (v *Volume) reads() {
 			v.inbox.asked = 0
 		}
 		v.inbox.Unlock()
-		poke(v.news) // even if nothing changed, because core is waiting for the read
+		notify(v.news) // even if nothing changed, because core is waiting for the read
 		if done {
 			return
 		}
@@ -753,7 +753,7 @@ func (v *Volume) Close() error {
 		if o != nil {
 			v.mu.ops[i] = nil
 			o.over, o.err, o.loose = true, block.ErrClosed, false
-			v.tell(o)
+			v.completeOp(o)
 		}
 	}
 	v.release()

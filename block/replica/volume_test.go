@@ -51,7 +51,7 @@ func solo(t *testing.T, dir string, store func(id string) (block.Device, error))
 			Config:  Config{UUID: id, Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: "a", ISR: []string{"a"}, Lineage: "l"},
 			CAS:     func(context.Context, core.CAS) error { return nil },
 			Read:    func(context.Context) error { return errors.New("unreachable") },
-			OnState: func() { poke(ready) }})
+			OnState: func() { notify(ready) }})
 		if err != nil {
 			tb.Fatal(err)
 		}

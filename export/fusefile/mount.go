@@ -93,10 +93,10 @@ func Mount(path string, o Options) (*File, error) {
 	if f.log == nil {
 		f.log = zap.NewNop()
 	}
-	f.under, err = lay(bin, path)
+	f.under, err = openPlaceholder(bin, path)
 	for began := time.Now(); errors.Is(err, errHeld) && time.Since(began) < dying; {
 		time.Sleep(dying / 20)
-		f.under, err = lay(bin, path)
+		f.under, err = openPlaceholder(bin, path)
 	}
 	if err != nil {
 		return nil, err
@@ -105,13 +105,13 @@ func Mount(path string, o Options) (*File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.under.remove())
 	}
-	if err := f.under.cover(); err != nil {
+	if err := f.under.removePermissions(); err != nil {
 		f.log.Warn("the file below the mount stays as it is", zap.String("path", path), zap.Error(err))
 	}
 
 	err = f.serve(fd, o)
 	if err == nil {
-		err = f.settle()
+		err = f.primePoll()
 	}
 	if err == nil && !f.under.written() {
 		return f, nil
@@ -150,10 +150,10 @@ func (f *File) serve(fd int, o Options) error {
 	return nil
 }
 
-// settle polls the file once so that the kernel learns that it does not support polling. Otherwise,
+// primePoll polls the file once so that the kernel learns that it does not support polling. Otherwise,
 // when this process opens the file, the Go runtime would poll it in a way that blocks the
 // goroutines that must handle the poll request.
-func (f *File) settle() error {
+func (f *File) primePoll() error {
 	fd, err := unix.Open(f.path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -255,12 +255,12 @@ func (f *File) Close(ctx context.Context) (err error) {
 		f.helper.Wait()
 		err = errors.Join(err, f.under.remove())
 	}()
-	if f.over() {
+	if f.isUnmounted() {
 		return nil
 	}
 	// Unmount lazily. The file can no longer be opened, and the mount ends when the last
 	// application closes it.
-	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.over() {
+	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.isUnmounted() {
 		return fmt.Errorf("unmount %s: %w: %s", f.path, err, bytes.TrimSpace(out))
 	}
 	waits := time.AfterFunc(time.Second, func() { f.log.Warn("programs still have the file open", zap.String("path", f.path)) })
@@ -284,8 +284,8 @@ func (f *File) Close(ctx context.Context) (err error) {
 	}
 }
 
-// over reports whether the mount has ended.
-func (f *File) over() bool {
+// isUnmounted reports whether the mount has ended.
+func (f *File) isUnmounted() bool {
 	select {
 	case <-f.done:
 		return true
@@ -309,8 +309,8 @@ const (
 	waiting fs.FileMode = 0o200 // fusermount3 checks for write permission
 )
 
-// lay opens or creates the placeholder and locks it.
-func lay(bin, path string) (*placeholder, error) {
+// openPlaceholder opens or creates the placeholder and locks it.
+func openPlaceholder(bin, path string) (*placeholder, error) {
 	st, err := os.Lstat(path)
 	if errors.Is(err, syscall.ENOTCONN) { // left by a process that was killed along with its fusermount3
 		if out, err := exec.Command(bin, "-u", "-z", "--", path).CombinedOutput(); err != nil {
@@ -340,7 +340,7 @@ func lay(bin, path string) (*placeholder, error) {
 	if err = unix.Flock(int(p.f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
 		err = p.f.Chmod(waiting)
 	}
-	if err != nil || !p.there() {
+	if err != nil || !p.isIntact() {
 		if st != nil {
 			_ = p.f.Chmod(p.mode)
 		}
@@ -350,15 +350,15 @@ func lay(bin, path string) (*placeholder, error) {
 	return p, nil
 }
 
-// there reports whether the placeholder is still at its path and is empty.
-func (p *placeholder) there() bool {
+// isIntact reports whether the placeholder is still at its path and is empty.
+func (p *placeholder) isIntact() bool {
 	now, err := os.Lstat(p.path)
 	was, err2 := p.f.Stat()
 	return err == nil && err2 == nil && os.SameFile(now, was) && was.Size() == 0
 }
 
-// cover removes all permissions from the placeholder once the mount hides it.
-func (p *placeholder) cover() error { return p.f.Chmod(shut) }
+// removePermissions removes all permissions from the placeholder once the mount hides it.
+func (p *placeholder) removePermissions() error { return p.f.Chmod(shut) }
 
 // written reports whether an application has written to the placeholder instead of the disk.
 func (p *placeholder) written() bool {
@@ -374,7 +374,7 @@ func (p *placeholder) remove() error {
 	case p.written():
 		_ = p.f.Chmod(0o600)
 		return fmt.Errorf("%w: %s has what was written to it before the disk was there, and the disk does not", ErrTaken, p.path)
-	case !p.there():
+	case !p.isIntact():
 	case p.made:
 		_ = os.Remove(p.path)
 	default:

@@ -18,9 +18,9 @@ import (
 // needed, and a write that would exceed MaxExtents waits for an eviction. The primary delays such a
 // write before assigning its LSN, because no replica's timeout is running yet.
 
-// idle is how long an extent stays in the log without a write. An idle volume therefore has an
+// extentIdleTime is how long an extent stays in the log without a write. An idle volume therefore has an
 // empty log and recovers immediately from any failure.
-const idle = 10 * time.Second
+const extentIdleTime = 10 * time.Second
 
 type extent struct {
 	id         uint32
@@ -35,44 +35,44 @@ type extent struct {
 	wait       []*task // writes waiting for the extent to become durable
 }
 
-type activity struct {
-	at      map[uint32]*extent
-	use     extent   // head of the circular LRU list; next is the most recently used
-	pins    int      // number of pinned extents
-	adding  []uint32 // new extents not yet submitted in a Persist
-	touches uint64
-	leaving bool    // the flush that precedes an eviction is in progress
-	parked  []*task // writes on the primary that wait for space in the log
+type activityLog struct {
+	extents  map[uint32]*extent
+	lru      extent   // head of the circular LRU list; next is the most recently used
+	pins     int      // number of pinned extents
+	adding   []uint32 // new extents not yet submitted in a Persist
+	touches  uint64
+	evicting bool    // the flush that precedes an eviction is in progress
+	delayed  []*task // writes on the primary that wait for space in the log
 }
 
-func (a *activity) init() {
-	a.at = map[uint32]*extent{}
-	a.use.next, a.use.prev = &a.use, &a.use
+func (a *activityLog) init() {
+	a.extents = map[uint32]*extent{}
+	a.lru.next, a.lru.prev = &a.lru, &a.lru
 }
 
-func (a *activity) front(e *extent) {
+func (a *activityLog) moveToFront(e *extent) {
 	a.unlink(e)
-	e.prev, e.next = &a.use, a.use.next
+	e.prev, e.next = &a.lru, a.lru.next
 	e.prev.next, e.next.prev = e, e
 }
 
-func (a *activity) unlink(e *extent) {
+func (a *activityLog) unlink(e *extent) {
 	if e.prev != nil {
 		e.prev.next, e.next.prev = e.next, e.prev
 		e.prev, e.next = nil, nil
 	}
 }
 
-func (a *activity) remove(e *extent) {
+func (a *activityLog) remove(e *extent) {
 	a.unlink(e)
-	delete(a.at, e.id)
+	delete(a.extents, e.id)
 }
 
 // pin keeps the extents of a range in the log, regardless of writes elsewhere.
-func (a *activity) pin(off, end int64) {
+func (a *activityLog) pin(off, end int64) {
 	first, last := extents(off, end)
 	for id := first; id <= last; id++ {
-		if e := a.at[id]; !e.pinned {
+		if e := a.extents[id]; !e.pinned {
 			e.pinned = true
 			a.pins++
 			a.unlink(e)
@@ -80,36 +80,36 @@ func (a *activity) pin(off, end int64) {
 	}
 }
 
-func (a *activity) unpin(off, end int64, now env.Boot) {
+func (a *activityLog) unpin(off, end int64, now env.Boot) {
 	first, last := extents(off, end)
 	for id := first; id <= last; id++ {
-		if e := a.at[id]; e.pinned {
+		if e := a.extents[id]; e.pinned {
 			e.pinned, e.last = false, now
 			a.pins--
-			a.front(e)
+			a.moveToFront(e)
 		}
 	}
 }
 
-// loose returns the number of extents in the log that are not pinned.
-func (a *activity) loose() int { return len(a.at) - a.pins }
+// unpinned returns the number of extents in the log that are not pinned.
+func (a *activityLog) unpinned() int { return len(a.extents) - a.pins }
 
 func extents(off, end int64) (first, last uint32) {
 	return uint32(off / ExtentSize), uint32((end - 1) / ExtentSize)
 }
 
 // hold marks the extents of a range as in use. If t is not nil, it waits for the extents that are
-// not yet durable, which t.cold counts.
-func (a *activity) hold(off, end int64, t *task, now env.Boot) {
+// not yet durable, which t.pendingExtents counts.
+func (a *activityLog) hold(off, end int64, t *task, now env.Boot) {
 	if end <= off {
 		return
 	}
 	first, last := extents(off, end)
 	for id := first; id <= last; id++ {
-		e := a.at[id]
+		e := a.extents[id]
 		if e == nil {
 			e = &extent{id: id}
-			a.at[id] = e
+			a.extents[id] = e
 		}
 		if !e.durable && !e.adding {
 			e.adding = true
@@ -118,38 +118,38 @@ func (a *activity) hold(off, end int64, t *task, now env.Boot) {
 		a.touches++
 		e.busy++
 		e.touched, e.last = a.touches, now
-		if !e.pinned && a.use.next != e {
-			a.front(e)
+		if !e.pinned && a.lru.next != e {
+			a.moveToFront(e)
 		}
 		if !e.durable && t != nil {
-			t.cold++
+			t.pendingExtents++
 			e.wait = append(e.wait, t)
 		}
 	}
 }
 
 // release undoes one hold of a range.
-func (a *activity) release(off, end int64) {
+func (a *activityLog) release(off, end int64) {
 	if end <= off {
 		return
 	}
 	first, last := extents(off, end)
 	for id := first; id <= last; id++ {
-		a.at[id].busy--
+		a.extents[id].busy--
 	}
 }
 
-// park delays a write on the primary if the log has no space for its extents, and reports whether
+// delayIfLogFull delays a write on the primary if the log has no space for its extents, and reports whether
 // it did so.
-func (m *Member) park(t *task) bool {
+func (m *Member) delayIfLogFull(t *task) bool {
 	a := &m.writes.log
-	if a.loose() < m.opts.MaxExtents || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
+	if a.unpinned() < m.opts.MaxExtents || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
 		return false // a failed store evicts nothing, so waiting is pointless
 	}
 	first, last := extents(t.off, t.end)
 	for id := first; id <= last; id++ {
-		if e := a.at[id]; e == nil || e.closing {
-			a.parked = append(a.parked, t)
+		if e := a.extents[id]; e == nil || e.closing {
+			a.delayed = append(a.delayed, t)
 			m.needControl = true
 			return true
 		}
@@ -157,23 +157,23 @@ func (m *Member) park(t *task) bool {
 	return false
 }
 
-// unpark retries the parked writes in their original order.
-func (m *Member) unpark() {
-	m.tasks.runnable = append(m.tasks.runnable, m.writes.log.parked...)
-	clear(m.writes.log.parked)
-	m.writes.log.parked = m.writes.log.parked[:0]
+// retryDelayedWrites retries the parked writes in their original order.
+func (m *Member) retryDelayedWrites() {
+	m.tasks.runnable = append(m.tasks.runnable, m.writes.log.delayed...)
+	clear(m.writes.log.delayed)
+	m.writes.log.delayed = m.writes.log.delayed[:0]
 }
 
-// enter makes new extents durable, using one Persist for all extents of an event.
-func (m *Member) enter() {
+// persistNewExtents makes new extents durable, using one Persist for all extents of an event.
+func (m *Member) persistNewExtents() {
 	a := &m.writes.log
 	if len(a.adding) == 0 {
 		return
 	}
-	if a.loose() > 2*m.opts.MaxExtents {
+	if a.unpinned() > 2*m.opts.MaxExtents {
 		// This replica evicts extents more slowly than the primary, which throttles its writes at a
 		// lower threshold. The primary's timeout limits this wait.
-		if m.leave(); a.leaving {
+		if m.evictExtents(); a.evicting {
 			return
 		}
 	}
@@ -185,7 +185,7 @@ func (m *Member) enter() {
 			m.fail("its activity log cannot be written", r.Err)
 		}
 		for _, id := range ids {
-			e := a.at[id]
+			e := a.extents[id]
 			if e == nil || !e.adding {
 				continue
 			}
@@ -193,43 +193,43 @@ func (m *Member) enter() {
 			wait := e.wait
 			e.wait = nil
 			for _, t := range wait {
-				if t.cold--; t.cold > 0 || t.dead {
+				if t.pendingExtents--; t.pendingExtents > 0 || t.canceled {
 					continue
 				}
 				switch {
 				case t.kind == 0:
 					t.run(m, t) // not a client write (see restore)
 				case m.health.logErr == nil:
-					m.store(t)
+					m.submitWrite(t)
 				default:
-					m.unstored(t, m.health.logErr)
+					m.failUnsubmitted(t, m.health.logErr)
 				}
 			}
 		}
 	})
 }
 
-// leave evicts idle extents, and the least recently used ones if the log is too large. It evicts
+// evictExtents evicts idle extents, and the least recently used ones if the log is too large. It evicts
 // them in a batch with one flush and one Persist, because nearly every random write to a large
 // volume needs a new extent.
-func (m *Member) leave() {
+func (m *Member) evictExtents() {
 	a := &m.writes.log
 	if m.health.failure != "" {
-		m.unpark()
+		m.retryDelayedWrites()
 		return
 	}
-	if a.leaving {
+	if a.evicting {
 		return
 	}
 	var old []*extent
-	over := a.loose() - m.opts.Extents
-	if len(a.parked) > 0 {
+	over := a.unpinned() - m.opts.Extents
+	if len(a.delayed) > 0 {
 		over = max(over, 1)
 	}
 	if over > 0 {
 		over += m.opts.Extents / 8
 	}
-	for e := a.use.prev; e != &a.use && (over > 0 || m.now.Sub(e.last) >= idle); e = e.prev {
+	for e := a.lru.prev; e != &a.lru && (over > 0 || m.now.Sub(e.last) >= extentIdleTime); e = e.prev {
 		if e.busy == 0 && e.durable {
 			old = append(old, e)
 			over--
@@ -241,15 +241,15 @@ func (m *Member) leave() {
 	for _, e := range old {
 		// Block writes to the victims. If all extents stayed hot, a new one would wait
 		// indefinitely.
-		e.closing = len(a.parked) > 0
+		e.closing = len(a.delayed) > 0
 	}
-	a.leaving = true
+	a.evicting = true
 	at := a.touches
 	// Allow extra time, because the cache may hold much data and no client requested this flush.
 	slow := m.now.Add(3 * m.opts.FlushTimeout)
-	m.begin(Action{Kind: Flush}, job{at: slow, then: func(r Result) {
-		a.leaving = false
-		m.unpark()
+	m.startAction(Action{Kind: Flush}, job{at: slow, then: func(r Result) {
+		a.evicting = false
+		m.retryDelayedWrites()
 		for _, e := range old {
 			e.closing = false
 		}
@@ -259,7 +259,7 @@ func (m *Member) leave() {
 		}
 		p := &Persist{Commit: m.writes.commit, Sync: true}
 		for _, e := range old {
-			if e.touched <= at && e.busy == 0 && !e.pinned && a.at[e.id] == e {
+			if e.touched <= at && e.busy == 0 && !e.pinned && a.extents[e.id] == e {
 				p.Drop = append(p.Drop, e.id)
 				a.remove(e)
 			}

@@ -72,7 +72,7 @@ func TestColdWriteAmongHotOnes(t *testing.T) {
 }
 
 // Ranges in doubt stay in the log however full it is, and do not delay any write.
-func TestWritesBesideDoubts(t *testing.T) {
+func TestWritesWithRangesInDoubt(t *testing.T) {
 	l := newLab(t, 20*core.ExtentSize, core.Options{Extents: 2, MaxExtents: 4}, "a", "b", "c")
 	b := l.node("b")
 	var ids []uint64
@@ -98,7 +98,7 @@ func TestWritesBesideDoubts(t *testing.T) {
 
 // The last replica continues when its store fails a flush. No extent can be evicted from then on,
 // and no write waits.
-func TestLogOfABrokenCopy(t *testing.T) {
+func TestActivityLogOfAFailedReplica(t *testing.T) {
 	l := newLab(t, 16*core.ExtentSize, core.Options{Extents: 2, MaxExtents: 4}, "a", "b")
 	a := l.node("a")
 	l.cut(l.node("b"))

@@ -35,43 +35,43 @@ import (
 // ages holds the data generations that a replica knows. A peer that reports 0 does not track its
 // age.
 type ages struct {
-	own   uint64            // durable age of this replica
-	next  uint64            // last age submitted in a Persist
-	least uint64            // the next age must be higher than this
-	in    bool              // this replica is in the in-sync set
-	old   bool              // this replica was rolled back
-	known map[string]uint64 // ages of the other replicas
-	rev   uint64            // incremented whenever own or known changes
-	kept  uint64            // rev that survives a power loss once the pending Persists complete
-	saved env.Boot          // when save last checked
+	own        uint64            // durable age of this replica
+	next       uint64            // last age submitted in a Persist
+	floor      uint64            // the next age must be higher than this
+	inSync     bool              // this replica is in the in-sync set
+	rolledBack bool              // this replica was rolled back
+	known      map[string]uint64 // ages of the other replicas
+	rev        uint64            // incremented whenever own or known changes
+	durableRev uint64            // rev that survives a power loss once the pending Persists complete
+	checkedAt  env.Boot          // when save last checked
 
-	logged  map[string]uint64   // ages stored in the volume record
-	asked   map[string]env.Boot // time of the last request to update the record, by replica
-	raised  env.Boot            // when this replica's age was last increased
-	touches uint64              // activity.touches at that time
+	inRecord    map[string]uint64   // ages stored in the volume record
+	publishedAt map[string]env.Boot // time of the last request to update the record, by replica
+	raisedAt    env.Boot            // when this replica's age was last increased
+	touches     uint64              // activity.touches at that time
 
-	told            []Range // ages to send to peers, cached for rev toldRev and epoch toldAt
-	toldRev, toldAt uint64
+	cached                 []Range // ages to send to peers, cached for rev cachedRev and epoch cachedEpoch
+	cachedRev, cachedEpoch uint64
 }
 
 // firstAge is the age of a replica that has never received a write.
 const firstAge = 1
 
-// wasReverted is the reason shown to operators for a rolled-back replica.
-const wasReverted = "its disk was put back to an older state"
+// reasonRolledBack is the reason shown to operators for a rolled-back replica.
+const reasonRolledBack = "its disk was put back to an older state"
 
-// lifeAge returns a lower bound for the age of a replica that joined the in-sync set in the given
+// baseAge returns a lower bound for the age of a replica that joined the in-sync set in the given
 // epoch. Any earlier replica on the same node has a lower age, even if no peer remembers it.
-func lifeAge(epoch uint64) uint64 { return epoch << 32 }
+func baseAge(epoch uint64) uint64 { return epoch << 32 }
 
-// lifeOf returns the epoch in which a replica of this age joined the in-sync set.
-func lifeOf(age uint64) uint64 { return age >> 32 }
+// joinEpoch returns the epoch in which a replica of this age joined the in-sync set.
+func joinEpoch(age uint64) uint64 { return age >> 32 }
 
 func (a *ages) init(d Durable, node string) {
-	a.in = d.Config.InSync(node)
+	a.inSync = d.Config.InSync(node)
 	a.own = max(d.Age, firstAge)
 	a.next, a.rev = a.own, 1
-	a.asked = map[string]env.Boot{}
+	a.publishedAt = map[string]env.Boot{}
 	a.known = maps.Clone(d.Ages)
 	if a.known == nil {
 		a.known = map[string]uint64{}
@@ -81,11 +81,11 @@ func (a *ages) init(d Durable, node string) {
 // Unproven returns an age that no replica from an earlier epoch can have reached. Storing it in the
 // volume record makes all replicas wait, which is needed when they must not count as in sync until
 // their metadata has been compared.
-func Unproven(epoch uint64) uint64 { return lifeAge(epoch) }
+func Unproven(epoch uint64) uint64 { return baseAge(epoch) }
 
 // IsUnproven reports whether age was returned by Unproven. The age of a real replica is always
 // above the base age of its epoch.
-func IsUnproven(age uint64) bool { return age != 0 && age == lifeAge(lifeOf(age)) }
+func IsUnproven(age uint64) bool { return age != 0 && age == baseAge(joinEpoch(age)) }
 
 // Ages holds the data generations of the in-sync replicas, as reported by their own processes.
 type Ages struct {
@@ -93,43 +93,43 @@ type Ages struct {
 	Of    map[string]uint64
 }
 
-// aged records the age of another replica.
-func (m *Member) aged(node string, age uint64) {
+// recordPeerAge records the age of another replica.
+func (m *Member) recordPeerAge(node string, age uint64) {
 	if a := &m.ages; age > a.known[node] {
 		a.known[node] = age
 		a.rev++
 	}
 }
 
-// stamp adds the required ages to a metadata update: this replica's next age, unless it is blank,
+// addAges adds the required ages to a metadata update: this replica's next age, unless it is blank,
 // and the ages of the other replicas if they have changed. It returns the completion callback to
 // use in place of then.
-func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
+func (m *Member) addAges(p *Persist, then func(Result)) func(Result) {
 	a := &m.ages
 	if p.Config != nil {
 		all := p.Config.Members()
 		in := p.Config.InSync(m.opts.Node)
-		if in && !a.in {
-			a.least = max(a.least, lifeAge(p.Config.Epoch))
+		if in && !a.inSync {
+			a.floor = max(a.floor, baseAge(p.Config.Epoch))
 		}
 		if o := p.Config.Other(m.opts.Node); o != nil && o.State == NewCopy && !mutation.Off(mutation.ReplicaWholeFirst) {
-			a.least = max(a.least, lifeAge(o.Since)) // a peer may remember this node's previous replica
+			a.floor = max(a.floor, baseAge(o.Since)) // a peer may remember this node's previous replica
 		}
-		a.in = in
+		a.inSync = in
 		maps.DeleteFunc(a.known, func(node string, _ uint64) bool { return !slices.Contains(all, node) })
 	}
-	if a.kept != a.rev {
+	if a.durableRev != a.rev {
 		p.Ages = maps.Clone(a.known)
 		if p.Sync = p.Sync || len(p.Clear) > 0; p.Sync {
-			a.kept = a.rev
+			a.durableRev = a.rev
 		}
 	}
-	if m.health.blank || len(p.Add) == 0 && a.least < a.next {
+	if m.health.blank || len(p.Add) == 0 && a.floor < a.next {
 		return then
 	}
-	a.next = max(a.next, a.least) + 1
+	a.next = max(a.next, a.floor) + 1
 	p.Age, p.Sync = a.next, true
-	a.raised, a.touches = m.now, m.writes.log.touches
+	a.raisedAt, a.touches = m.now, m.writes.log.touches
 	return func(r Result) {
 		if r.Err == nil {
 			a.own = max(a.own, p.Age)
@@ -141,30 +141,30 @@ func (m *Member) stamp(p *Persist, then func(Result)) func(Result) {
 	}
 }
 
-// save persists the ages of the other replicas if no other metadata update has done so recently. If
+// persistAges persists the ages of the other replicas if no other metadata update has done so recently. If
 // all replicas stop now and one returns rolled back, another replica must be able to detect it.
-func (m *Member) save() {
+func (m *Member) persistAges() {
 	const lull = time.Second
-	if a := &m.ages; m.now.Sub(a.saved) >= lull {
-		if a.saved = m.now; a.kept != a.rev && m.installedConfig.UUID != "" {
+	if a := &m.ages; m.now.Sub(a.checkedAt) >= lull {
+		if a.checkedAt = m.now; a.durableRev != a.rev && m.installedConfig.UUID != "" {
 			m.persist(&Persist{Sync: true}, nil)
 		}
 	}
 }
 
-// turnOlder increases the age of a valid replica that receives writes only to extents that are
+// increaseAge increases the age of a valid replica that receives writes only to extents that are
 // already in its activity log.
-func (m *Member) turnOlder() {
+func (m *Member) increaseAge() {
 	a := &m.ages
-	if !a.in || m.health.blank || m.writes.log.touches == a.touches || a.raised != 0 && m.now.Sub(a.raised) < m.opts.AgeEvery {
+	if !a.inSync || m.health.blank || m.writes.log.touches == a.touches || a.raisedAt != 0 && m.now.Sub(a.raisedAt) < m.opts.AgeEvery {
 		return
 	}
-	a.least = max(a.least, a.next)
+	a.floor = max(a.floor, a.next)
 	m.persist(&Persist{}, nil)
 }
 
-// register requests that the ages of the in-sync replicas be stored in the volume record.
-func (m *Member) register() {
+// publishAges requests that the ages of the in-sync replicas be stored in the volume record.
+func (m *Member) publishAges() {
 	a := &m.ages
 	if m.term == nil || m.term.phase != serving || len(m.record.Members()) == 1 {
 		return
@@ -172,18 +172,18 @@ func (m *Member) register() {
 
 	// The record drops the age of a replica that leaves the set, so report it as soon as it
 	// returns.
-	maps.DeleteFunc(a.asked, func(node string, _ env.Boot) bool { return !m.record.InSync(node) })
+	maps.DeleteFunc(a.publishedAt, func(node string, _ env.Boot) bool { return !m.record.InSync(node) })
 	news := Ages{m.record.Epoch, map[string]uint64{}}
 	for _, n := range m.record.ISR {
 		age, pause := a.own, m.opts.AgeEvery
 		if n != m.opts.Node {
 			age = m.peer(n).age
 		}
-		if lifeOf(age) > lifeOf(a.logged[n]) {
+		if joinEpoch(age) > joinEpoch(a.inRecord[n]) {
 			pause = min(pause, time.Second) // it has just joined the set
 		}
-		if at := a.asked[n]; age > max(a.logged[n], firstAge) && (at == 0 || m.now.Sub(at) >= pause) {
-			a.asked[n], news.Of[n] = m.now, age
+		if at := a.publishedAt[n]; age > max(a.inRecord[n], firstAge) && (at == 0 || m.now.Sub(at) >= pause) {
+			a.publishedAt[n], news.Of[n] = m.now, age
 		}
 	}
 	if len(news.Of) > 0 {
@@ -195,58 +195,58 @@ func (m *Member) register() {
 // as the last Configure, or a newer one. Call it between Configure and Attest, so that a replica
 // never requests promotion before it knows whether its disk was rolled back.
 func (m *Member) Recall(ages map[string]uint64, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	if mutation.Off(mutation.ReplicaRecordsAges) {
 		ages = nil
 	}
-	m.ages.logged = ages
+	m.ages.inRecord = ages
 	for n, age := range ages {
 		switch {
 		case n != m.opts.Node:
-			m.aged(n, age)
+			m.recordPeerAge(n, age)
 		case age > m.ages.next && m.record.InSync(n):
-			m.revert(age)
+			m.markRolledBack(age)
 			if m.term != nil {
-				m.stop()
+				m.endTerm()
 			}
 		}
 	}
 	m.needControl = true
-	m.settle()
+	m.runPending()
 }
 
 // Last returns the final metadata update to apply on a clean shutdown, after all others.
 func (m *Member) Last() *Persist {
 	p := &Persist{Age: m.ages.own, Ages: maps.Clone(m.ages.known), Sync: true}
 	if m.health.flushErr != nil {
-		p.Boot = unflushed // in case failFlush ran too late to persist it
+		p.Boot = bootFlushFailed // in case failFlush ran too late to persist it
 	}
 	return p
 }
 
-// news returns the ages if they have changed since they were last sent to p, and otherwise nil.
-func (m *Member) news(p *peer) []Range {
+// changedAges returns the ages if they have changed since they were last sent to p, and otherwise nil.
+func (m *Member) changedAges(p *peer) []Range {
 	a := &m.ages
-	if p.ages == a.rev {
+	if p.agesRev == a.rev {
 		return nil
 	}
-	p.ages = a.rev
-	if a.toldRev != a.rev || a.toldAt != m.record.Epoch {
-		a.toldRev, a.toldAt, a.told = a.rev, m.record.Epoch, nil
+	p.agesRev = a.rev
+	if a.cachedRev != a.rev || a.cachedEpoch != m.record.Epoch {
+		a.cachedRev, a.cachedEpoch, a.cached = a.rev, m.record.Epoch, nil
 		for _, n := range m.record.Members() {
 			age := a.known[n]
 			if n == m.opts.Node {
 				age = a.own
 			}
-			a.told = append(a.told, Range{Len: int64(age)})
+			a.cached = append(a.cached, Range{Len: int64(age)})
 		}
 	}
-	return a.told
+	return a.cached
 }
 
-// hear records the ages sent by the primary of c. They may reveal that this replica was rolled
+// receiveAges records the ages sent by the primary of c. They may reveal that this replica was rolled
 // back.
-func (m *Member) hear(c *Config, told []Range) {
+func (m *Member) receiveAges(c *Config, told []Range) {
 	if len(told) == 0 {
 		return
 	}
@@ -254,71 +254,71 @@ func (m *Member) hear(c *Config, told []Range) {
 		switch {
 		case i >= len(told):
 		case n != m.opts.Node:
-			m.aged(n, uint64(told[i].Len))
+			m.recordPeerAge(n, uint64(told[i].Len))
 		case uint64(told[i].Len) > m.ages.next && !mutation.Off(mutation.ReplicaAges):
-			m.revert(uint64(told[i].Len))
+			m.markRolledBack(uint64(told[i].Len))
 		}
 	}
 }
 
-// revert records that this replica was rolled back after it had reached the age from.
-func (m *Member) revert(from uint64) {
-	m.ages.old = !m.health.blank || m.ages.old
-	m.health.blank, m.ages.least = true, max(m.ages.least, from)
+// markRolledBack records that this replica was rolled back after it had reached the age from.
+func (m *Member) markRolledBack(from uint64) {
+	m.ages.rolledBack = !m.health.blank || m.ages.rolledBack
+	m.health.blank, m.ages.floor = true, max(m.ages.floor, from)
 }
 
-// chosen marks this replica as valid if an operator has force-promoted it, regardless of its age
+// acceptForcedPromotion marks this replica as valid if an operator has force-promoted it, regardless of its age
 // and its metadata. The new lineage of a forced quorum does not select a replica.
-func (m *Member) chosen(old *Config) {
+func (m *Member) acceptForcedPromotion(old *Config) {
 	if m.health.blank && old.UUID != "" && m.record.Lineage != old.Lineage && m.record.Primary == m.opts.Node && !m.record.RolledBack() {
-		m.health.blank, m.ages.old = false, false
+		m.health.blank, m.ages.rolledBack = false, false
 		m.persist(&Persist{Boot: m.opts.Boot, Sync: true}, nil)
 	}
 }
 
-// reverted reports whether the age reported by p shows that its replica was rolled back.
-func (m *Member) reverted(p *peer, age uint64) bool {
+// isRolledBack reports whether the age reported by p shows that its replica was rolled back.
+func (m *Member) isRolledBack(p *peer, age uint64) bool {
 	return age < m.ages.known[p.node] && !mutation.Off(mutation.ReplicaAges)
 }
 
-// returned checks the age of a returning replica. A rolled-back replica is treated as blank.
-func (m *Member) returned(p *peer, msg *Message) {
-	p.old = m.reverted(p, msg.Seq) && (msg.Flags&flagBlank == 0 || msg.Seq > firstAge)
-	if p.old {
+// checkReturningAge checks the age of a returning replica. A rolled-back replica is treated as blank.
+func (m *Member) checkReturningAge(p *peer, msg *Message) {
+	p.rolledBack = m.isRolledBack(p, msg.Seq) && (msg.Flags&flagBlank == 0 || msg.Seq > firstAge)
+	if p.rolledBack {
 		msg.Flags |= flagBlank
 	}
 	p.ageless = msg.Seq == 0
-	m.aged(p.node, msg.Seq)
+	m.recordPeerAge(p.node, msg.Seq)
 }
 
-// settled is called when p is in sync after a resync. If p does not track its age, the age
+// dropUntrackedAge is called when p is in sync after a resync. If p does not track its age, the age
 // remembered for it is no longer meaningful and is discarded.
-func (m *Member) settled(p *peer) {
+func (m *Member) dropUntrackedAge(p *peer) {
 	if p.ageless && m.ages.known[p.node] != 0 {
 		delete(m.ages.known, p.node)
 		m.ages.rev++
 	}
 }
 
-// reckon checks the ages that the peers remember for this replica. If another in-sync replica knows
+// detectOwnRollback checks the ages that the peers remember for this replica. If another in-sync replica knows
 // a higher age, this replica must not serve. If no such replica is left, the older state is the
 // only data available, and the peer is marked entirely dirty.
-func (m *Member) reckon() {
+func (m *Member) detectOwnRollback() {
 	for _, p := range m.peers {
 		knows := uint64(p.status.Len)
-		if !p.hello || knows <= m.ages.next || m.health.blank || mutation.Off(mutation.ReplicaAges) {
+		if !p.hasStatus || knows <= m.ages.next || m.health.blank || mutation.Off(mutation.ReplicaAges) {
 			continue
 		}
 		switch {
 		case m.record.InSync(p.node) && m.record.InSync(m.opts.Node):
-			m.revert(knows)
+			m.markRolledBack(knows)
 			if m.term != nil {
-				m.stop()
+				m.endTerm()
 			}
 		case m.term != nil && m.term.phase == serving && m.resync.dirtyMaps[p.node] != nil:
 			all := []Range{{0, m.record.Size}}
 			m.resync.dirtyMaps[p.node].markAll(all)
-			m.ages.least = max(m.ages.least, knows)
+			m.ages.floor = max(m.ages.floor, knows)
 			m.persist(&Persist{Mark: []Mark{{Peer: p.node, Since: m.resync.dirtyMaps[p.node].since, Ranges: all}}, Sync: true}, nil)
 		}
 	}

@@ -104,7 +104,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 }
 
 // If a rolled-back replica is all that is left, it serves after an operator force-promotes it.
-func TestOldDiskByForce(t *testing.T) {
+func TestRolledBackDiskForcePromoted(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		l := newLab(t, 4*core.ExtentSize, core.Options{}, "a", "b")
 		b := l.node("b")
@@ -162,7 +162,7 @@ func TestRecordIsNeverAhead(t *testing.T) {
 
 // The last replica has lost its metadata but not its data. It waits until an operator
 // force-promotes it, and then serves, even after another restart.
-func TestForgetfulCopyByForce(t *testing.T) {
+func TestForcePromoteWithoutMetadata(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	b := l.node("b")
 	l.write(0, 1)

@@ -144,7 +144,7 @@ func BenchmarkWrite(b *testing.B) {
 func TestLocks(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		var l locks
+		var l rangeLocks
 		type held struct {
 			t    *task
 			has  bool

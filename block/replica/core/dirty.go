@@ -8,16 +8,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/mutation"
 )
 
-// dirty is the bitmap of the chunks that a replica outside the in-sync set is missing. Every
+// dirtyMap is the bitmap of the chunks that a replica outside the in-sync set is missing. Every
 // in-sync replica keeps one, so that any future primary can resync the absent replica. A bit is
 // cleared only after its chunk has been copied and acknowledged (SAFETY §1.7).
-type dirty struct {
+type dirtyMap struct {
 	since uint64
 	bits  []uint64
 	n     int // bits set
 }
 
-func (d *dirty) set(i int64) {
+func (d *dirtyMap) set(i int64) {
 	for int64(len(d.bits)) <= i/64 {
 		d.bits = append(d.bits, 0)
 	}
@@ -27,7 +27,7 @@ func (d *dirty) set(i int64) {
 	}
 }
 
-func (d *dirty) mark(off, end int64) {
+func (d *dirtyMap) mark(off, end int64) {
 	if end <= off {
 		return
 	}
@@ -36,7 +36,7 @@ func (d *dirty) mark(off, end int64) {
 	}
 }
 
-func (d *dirty) markAll(rs []Range) {
+func (d *dirtyMap) markAll(rs []Range) {
 	for _, r := range rs {
 		d.mark(r.Off, r.Off+r.Len)
 	}
@@ -44,7 +44,7 @@ func (d *dirty) markAll(rs []Range) {
 
 // clear clears the chunks that lie entirely within the range. This includes a short last chunk if
 // the range extends to the end of the volume.
-func (d *dirty) clear(off, end, size int64) {
+func (d *dirtyMap) clear(off, end, size int64) {
 	for i := (off + ChunkSize - 1) / ChunkSize; (i+1)*ChunkSize <= end || end >= size && i*ChunkSize < end; i++ {
 		if w := i / 64; w < int64(len(d.bits)) && d.bits[w]&(1<<(i%64)) != 0 {
 			d.bits[w] &^= 1 << (i % 64)
@@ -54,7 +54,7 @@ func (d *dirty) clear(off, end, size int64) {
 }
 
 // next returns the first run of set bits at or after chunk from, limited to n chunks.
-func (d *dirty) next(from int64, n int64) (first, count int64) {
+func (d *dirtyMap) next(from int64, n int64) (first, count int64) {
 	for w := from / 64; w < int64(len(d.bits)); w++ {
 		v := d.bits[w]
 		if w == from/64 {
@@ -72,12 +72,12 @@ func (d *dirty) next(from int64, n int64) (first, count int64) {
 	return 0, 0
 }
 
-func (d *dirty) has(i int64) bool {
+func (d *dirtyMap) has(i int64) bool {
 	return i/64 < int64(len(d.bits)) && d.bits[i/64]&(1<<(i%64)) != 0
 }
 
 // ranges returns all dirty ranges.
-func (d *dirty) ranges() []Range {
+func (d *dirtyMap) ranges() []Range {
 	var out []Range
 	for at := int64(0); ; {
 		first, n := d.next(at, 1<<40)
@@ -101,7 +101,7 @@ func extend(rs []Range, r Range, gap int64) []Range {
 }
 
 // within returns the dirty ranges that lie in the given extents, which must be sorted.
-func (d *dirty) within(ids []uint32) []Range {
+func (d *dirtyMap) within(ids []uint32) []Range {
 	const per = ExtentSize / ChunkSize
 	var out []Range
 	for _, id := range ids {
@@ -116,7 +116,7 @@ func (d *dirty) within(ids []uint32) []Range {
 }
 
 // without returns the parts of the sorted ranges rs that are not dirty.
-func (d *dirty) without(rs []Range) []Range {
+func (d *dirtyMap) without(rs []Range) []Range {
 	var out []Range
 	for _, r := range rs {
 		for off := r.Off; off < r.Off+r.Len; off = (off/ChunkSize + 1) * ChunkSize {
@@ -134,14 +134,14 @@ func sortMarks(ms []Mark) {
 	slices.SortFunc(ms, func(a, b Mark) int { return strings.Compare(a.Peer, b.Peer) })
 }
 
-// remaps adapts the dirty maps to a configuration that is being installed, and adds to p the
+// updateDirtyMaps adapts the dirty maps to a configuration that is being installed, and adds to p the
 // changes that must become durable with it (SAFETY §1.5). A replica that leaves the in-sync set is
 // marked as missing everything that is not known to be on all replicas: the uncommitted writes and
 // the ranges in doubt. Otherwise a write that was held during the change would be in no map.
 //
 // If fresh is set, a replica outside the in-sync set starts with empty maps and records the writes
 // that it sees. The primary sends it the rest before it joins the set (rejoin.go).
-func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
+func (m *Member) updateDirtyMaps(c *Config, fresh bool, p *Persist) {
 	fresh = fresh && !c.InSync(m.opts.Node)
 	for peer := range m.resync.dirtyMaps {
 		if c.Other(peer) == nil || fresh {
@@ -159,7 +159,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 		// A new replica is empty, regardless of what is known about the node's previous replica.
 		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) && (d != nil || m.installedConfig.InSync(o.Node) || m.installedConfig.UUID == "" && !m.health.blank)
 		if d == nil {
-			d = &dirty{}
+			d = &dirtyMap{}
 			m.resync.dirtyMaps[o.Node] = d
 		}
 		d.since = o.Since
@@ -168,7 +168,7 @@ func (m *Member) remaps(c *Config, fresh bool, p *Persist) {
 		case fresh:
 		case known:
 			if open == nil {
-				open = m.open()
+				open = m.uncommittedRanges()
 			}
 			if !mutation.Off(mutation.ReplicaSeedsMaps) {
 				mk.Ranges = open

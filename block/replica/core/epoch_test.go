@@ -31,7 +31,7 @@ func TestNoAckBeforeThePromise(t *testing.T) {
 
 // After a power loss on every replica, the one with the highest epoch serves. The highest commit
 // breaks a tie.
-func TestBestCopyAfterPowerLoss(t *testing.T) {
+func TestBestReplicaAfterPowerLoss(t *testing.T) {
 	for _, c := range []struct {
 		mine, its core.LSN // Epoch is also that of the configuration
 		want      bool
@@ -99,7 +99,7 @@ func TestGrantIsWaitedFor(t *testing.T) {
 }
 
 // If no replica has space for a write, the write fails and no replica is dropped.
-func TestNobodyHasSpace(t *testing.T) {
+func TestNoReplicaHasSpace(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	l.fails = func(_ *node, act *core.Action) error {
 		if act.Persist == nil && act.Kind == core.Write {

@@ -9,7 +9,7 @@ import (
 
 // The only in-sync replica fails an operation while another replica is joining. The client gets the
 // error regardless of what happens to the joining replica, which must not keep the failed write.
-func TestFailureWhileCountedIn(t *testing.T) {
+func TestFailureWhileJoining(t *testing.T) {
 	for _, k := range []core.Kind{core.Flush, core.Write} {
 		t.Run(map[core.Kind]string{core.Flush: "flush", core.Write: "write"}[k], func(t *testing.T) {
 			for _, lost := range []bool{false, true} {
@@ -60,7 +60,7 @@ func TestFailureWhileCountedIn(t *testing.T) {
 // A secondary's store fails a flush that the primary did not request. The primary must be notified
 // immediately. Otherwise the secondary's next process, which does not know about the failure, could
 // promote the replica.
-func TestMemberTellsThatItIsBroken(t *testing.T) {
+func TestReplicaReportsItsFailure(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 1)
@@ -91,7 +91,7 @@ func TestMemberTellsThatItIsBroken(t *testing.T) {
 // One of two replicas is lost, and the other fails a write before the record is updated. That
 // replica is then the last one and continues to serve. The client gets the error and keeps the rest
 // of the data.
-func TestLastCopyGoesOn(t *testing.T) {
+func TestLastReplicaKeepsServing(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 1)

@@ -10,7 +10,7 @@ import (
 
 // A replica is dropped while a flush request to it is outstanding, and is in sync again before that
 // flush completes. The request must be resent.
-func TestFlushAsksWhoCameBack(t *testing.T) {
+func TestFlushIncludesRejoinedReplica(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 1)

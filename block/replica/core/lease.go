@@ -22,12 +22,12 @@ type grant struct {
 	dead bool
 }
 
-// grace returns how long after a grant it has certainly expired.
-func (m *Member) grace() time.Duration { return m.opts.TTL*21/20 + 200*time.Millisecond }
+// grantTimeout returns how long after a grant it has certainly expired.
+func (m *Member) grantTimeout() time.Duration { return m.opts.TTL*21/20 + 200*time.Millisecond }
 
-// visible returns the commit that other replicas may act on. It is zero until this term serves,
+// visibleCommit returns the commit that other replicas may act on. It is zero until this term serves,
 // because the previous term's ranges in doubt have not been reconciled yet.
-func (m *Member) visible() LSN {
+func (m *Member) visibleCommit() LSN {
 	if m.term.phase < serving {
 		return LSN{}
 	}
@@ -38,57 +38,57 @@ func (m *Member) visible() LSN {
 // response shows when its beacon was sent.
 func (m *Member) sendBeacon() {
 	tm := m.term
-	tm.beacon, tm.sent = max(tm.beacon+1, uint64(m.now)), m.now
+	tm.beacon, tm.beaconSentAt = max(tm.beacon+1, uint64(m.now)), m.now
 	for _, p := range m.peers {
 		if p.mode >= following {
-			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visible(), Lineage: m.record.Lineage})
+			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visibleCommit(), Lineage: m.record.Lineage})
 		}
 	}
-	m.measure()
+	m.updateLease()
 }
 
-// takeBeacon grants a lease to the primary of the installed epoch, unless this replica is
+// handleBeacon grants a lease to the primary of the installed epoch, unless this replica is
 // requesting promotion itself.
-func (m *Member) takeBeacon(p *peer, msg *Message) {
-	if !m.obeys(p, msg) || msg.Lineage != m.installedConfig.Lineage {
+func (m *Member) handleBeacon(p *peer, msg *Message) {
+	if !m.isFromPrimary(p, msg) || msg.Lineage != m.installedConfig.Lineage {
 		m.refuse(p)
 		return
 	}
-	m.takeCommit(msg)
-	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch && (m.record.Primary != p.node || m.record.Incarnation != p.inc) {
+	m.handleCommit(msg)
+	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch && (m.record.Primary != p.node || m.record.Incarnation != p.incarnation) {
 		return
 	}
 	m.promotion.primarySeenAt = m.now
 	i := 0
-	for i < len(m.secondary.grants) && m.secondary.grants[i].Holder != (Holder{p.node, p.inc}) {
+	for i < len(m.secondary.grants) && m.secondary.grants[i].Holder != (Holder{p.node, p.incarnation}) {
 		i++
 	}
 	if i == len(m.secondary.grants) {
-		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.inc}})
+		m.secondary.grants = append(m.secondary.grants, grant{Holder: Holder{p.node, p.incarnation}})
 	}
 	m.secondary.grants[i].last = m.now
 	m.send(p, Message{Type: MsgGrant, Epoch: m.installedConfig.Epoch, Seq: msg.Seq, Len: int64(m.ages.own)})
 }
 
-func (m *Member) granted(p *peer, msg *Message) {
-	if m.term == nil || msg.Epoch < m.term.since || p.mode < following || msg.Seq <= p.granted || msg.Seq > m.term.beacon {
+func (m *Member) handleGrant(p *peer, msg *Message) {
+	if m.term == nil || msg.Epoch < m.term.firstEpoch || p.mode < following || msg.Seq <= p.granted || msg.Seq > m.term.beacon {
 		return
 	}
 	p.granted, p.age = msg.Seq, uint64(msg.Len)
-	m.aged(p.node, p.age)
-	m.measure()
-	m.confirm()
+	m.recordPeerAge(p.node, p.age)
+	m.updateLease()
+	m.completeConfirmedReads()
 	if m.term.phase != serving || p.mode == following {
 		m.needControl = true
 	}
 }
 
-// measure computes the end of the lease from the oldest grant in the effective set.
-func (m *Member) measure() {
+// updateLease computes the end of the lease from the oldest grant in the effective set.
+func (m *Member) updateLease() {
 	tm := m.term
 	least, most, alone := tm.beacon, uint64(0), true
 	for _, p := range m.peers {
-		if tm.eff&p.bit != 0 {
+		if tm.effective&p.bit != 0 {
 			alone = false
 			least, most = min(least, p.granted), max(most, p.granted)
 		}
@@ -96,30 +96,30 @@ func (m *Member) measure() {
 	if mutation.Off(mutation.ReplicaAllGrant) && !alone {
 		least = most
 	}
-	tm.least = least
+	tm.ackedBeacon = least
 	switch {
 	case alone:
-		tm.lease = never
+		tm.leaseEnd = never
 	case least == 0:
-		tm.lease = 0
+		tm.leaseEnd = 0
 	default:
-		tm.lease = env.Boot(least).Add(m.opts.TTL)
+		tm.leaseEnd = env.Boot(least).Add(m.opts.TTL)
 	}
 }
 
-// leased reports whether the lease is valid. It is checked before every completion (SAFETY §1.2).
-// When the lease has expired, lead ends the term, the sessions are reset, and this replica promotes
+// hasLease reports whether the lease is valid. It is checked before every completion (SAFETY §1.2).
+// When the lease has expired, advanceTerm ends the term, the sessions are reset, and this replica promotes
 // itself again.
-func (m *Member) leased() bool {
-	if m.now < m.term.lease {
+func (m *Member) hasLease() bool {
+	if m.now < m.term.leaseEnd {
 		return true
 	}
 	m.needControl = true
 	return false
 }
 
-// clock sends beacons and handles timeouts.
-func (m *Member) clock() {
+// checkTimeouts sends beacons and handles timeouts.
+func (m *Member) checkTimeouts() {
 	// After this process was paused, messages from its peers are still waiting to be read. Do not
 	// count the pause as their silence.
 	if m.now.Sub(m.lastTick) > m.opts.Timeout/2 {
@@ -127,10 +127,10 @@ func (m *Member) clock() {
 	}
 	m.lastTick = m.now
 	tm := m.term
-	if tm == nil || tm.phase >= serving && !m.leased() {
+	if tm == nil || tm.phase >= serving && !m.hasLease() {
 		return
 	}
-	if tm.phase >= connecting && m.now >= tm.sent.Add(m.opts.Beacon*3/4) {
+	if tm.phase >= connecting && m.now >= tm.beaconSentAt.Add(m.opts.Beacon*3/4) {
 		m.sendBeacon()
 	}
 	if m.now < m.noTimeoutBefore {
@@ -140,23 +140,23 @@ func (m *Member) clock() {
 	for _, p := range m.peers {
 		switch {
 		case p.mode == installing && p.since < late:
-			m.lose(p, "it did not promise the epoch in time", time.Second)
+			m.dropPeer(p, "it did not promise the epoch in time", time.Second)
 		case p.mode >= following && p.since < late && env.Boot(p.granted) < late:
-			m.lose(p, "it does not answer", time.Second)
+			m.dropPeer(p, "it does not answer", time.Second)
 		}
 	}
-	for i := tm.head; i < len(tm.win) && tm.win[i].at < late; i++ {
+	for i := tm.head; i < len(tm.window) && tm.window[i].at < late; i++ {
 		for _, p := range m.peers {
-			if p.mode != away && tm.win[i].sent&^(tm.win[i].acks|tm.win[i].full)&p.bit != 0 {
-				m.lose(p, "a write was not acknowledged in time", time.Second)
+			if p.mode != away && tm.window[i].sent&^(tm.window[i].acks|tm.window[i].refusedBy)&p.bit != 0 {
+				m.dropPeer(p, "a write was not acknowledged in time", time.Second)
 				i = tm.head - 1 // the window has changed
 				break
 			}
 		}
 	}
-	for i := 0; i < len(tm.asks); i++ {
-		if q := &tm.asks[i]; m.now >= q.end {
-			m.lose(q.p, "a question was not answered in time", time.Second)
+	for i := 0; i < len(tm.requests); i++ {
+		if q := &tm.requests[i]; m.now >= q.deadline {
+			m.dropPeer(q.p, "a question was not answered in time", time.Second)
 			i = -1
 		}
 	}
@@ -187,10 +187,10 @@ func (m *Member) attest(alive map[string]string) {
 	}
 }
 
-// release ends the lease of a primary that has given it up.
-func (m *Member) release(p *peer, msg *Message) {
+// handleRelease ends the lease of a primary that has given it up.
+func (m *Member) handleRelease(p *peer, msg *Message) {
 	for i := range m.secondary.grants {
-		if m.secondary.grants[i].Holder == (Holder{p.node, p.inc}) {
+		if m.secondary.grants[i].Holder == (Holder{p.node, p.incarnation}) {
 			m.secondary.grants[i].dead = true
 		}
 	}
@@ -198,23 +198,23 @@ func (m *Member) release(p *peer, msg *Message) {
 	m.promotion.release, m.promotion.notBefore, m.needControl = &r, 0, true
 }
 
-// waitOut returns the time at which all leases granted by this replica have expired.
-func (m *Member) waitOut() env.Boot {
+// grantsExpireAt returns the time at which all leases granted by this replica have expired.
+func (m *Member) grantsExpireAt() env.Boot {
 	var end env.Boot
 	for _, g := range m.secondary.grants {
 		if !g.dead {
-			end = max(end, g.last.Add(m.grace()))
+			end = max(end, g.last.Add(m.grantTimeout()))
 		}
 	}
 	return end
 }
 
-// holders returns the processes that may hold a lease from this replica, including next.
-func (m *Member) holders(next Holder) []Holder {
+// leaseHolders returns the processes that may hold a lease from this replica, including next.
+func (m *Member) leaseHolders(next Holder) []Holder {
 	var hs []Holder
 	keep := m.secondary.grants[:0]
 	for _, g := range m.secondary.grants {
-		if !g.dead && g.last.Add(m.grace()) > m.now {
+		if !g.dead && g.last.Add(m.grantTimeout()) > m.now {
 			keep = append(keep, g)
 			if g.Holder != next {
 				hs = append(hs, g.Holder)
@@ -228,8 +228,8 @@ func (m *Member) holders(next Holder) []Holder {
 	return hs
 }
 
-// wake returns the next time at which a check is due, as far as is currently known.
-func (m *Member) wake() env.Boot {
+// nextWakeup returns the next time at which a check is due, as far as is currently known.
+func (m *Member) nextWakeup() env.Boot {
 	if m.record.UUID == "" {
 		return 0
 	}
@@ -237,15 +237,15 @@ func (m *Member) wake() env.Boot {
 	next := max(m.now, m.lastTick.Add(m.opts.Beacon))
 	if m.term != nil {
 		if m.term.phase == reconciling {
-			if w := m.waitOut(); w > m.now {
+			if w := m.grantsExpireAt(); w > m.now {
 				next = min(next, w)
 			}
 		}
-		if l := m.term.lease; l > m.now {
+		if l := m.term.leaseEnd; l > m.now {
 			next = min(next, l)
 		}
 	} else if m.record.InSync(m.opts.Node) {
-		for _, at := range [...]env.Boot{m.promotion.notBefore, m.due()} {
+		for _, at := range [...]env.Boot{m.promotion.notBefore, m.takeoverTime()} {
 			if at > m.now {
 				next = min(next, at)
 			}

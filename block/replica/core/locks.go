@@ -4,41 +4,41 @@ import "github.com/blockhouse-san/blockhouse/internal/env"
 
 // taskQueue orders the operations in progress by their ranges.
 type taskQueue struct {
-	locks    locks   // locks contains every task that holds or waits for its range lock
-	runnable []*task // runnable lists the tasks that have acquired their lock but have not run yet
-	pool     []*task // pool holds finished tasks for reuse
+	locks    rangeLocks // locks contains every task that holds or waits for its range lock
+	runnable []*task    // runnable lists the tasks that have acquired their lock but have not run yet
+	pool     []*task    // pool holds finished tasks for reuse
 }
 
 // task is an operation in progress: an Op on the primary, a write received by a secondary, or a
-// range being copied. All of them share one struct so that tasks can be pooled (Member.free) and
+// range being copied. All of them share one struct so that tasks can be pooled (Member.freeTask) and
 // the write path does not allocate.
 type task struct {
 	span
 	run func(*Member, *task) // called when the range lock is acquired
 
-	kind    Kind
-	flags   uint8
-	data    []byte
-	op      uint64 // Op.ID, or 0 if no Answer is expected
-	seq     uint64 // of the request, or of the beacon that confirms a read
-	from    *peer  // sender, on a secondary
-	lsn     LSN
-	at      env.Boot // when it was sent to the replicas
-	cold    int32    // extents that are not in the activity log yet
-	tries   uint8    // number of repairs so far for this read or write
-	stale   bool     // another task restored part of the range, so the comparison may be outdated
-	nowhere bool     // a repair found no replica that can read some part of the range
+	kind           Kind
+	flags          uint8
+	data           []byte
+	op             uint64 // Op.ID, or 0 if no Answer is expected
+	seq            uint64 // of the request, or of the beacon that confirms a read
+	from           *peer  // sender, on a secondary
+	lsn            LSN
+	at             env.Boot // when it was sent to the replicas
+	pendingExtents int32    // extents that are not in the activity log yet
+	tries          uint8    // number of repairs so far for this read or write
+	stale          bool     // another task restored part of the range, so the comparison may be outdated
+	unrepairable   bool     // a repair found no replica that can read some part of the range
 
 	sent, acks uint64 // bit sets of replicas
-	full       uint64 // replicas that refused the write without failing
+	refusedBy  uint64 // replicas that refused the write without failing
 	partial    uint64 // subset of full that reported ErrPartialWrite; the rest are out of space
 	repeated   bool   // another task repeats the write and completes this one
 	err        error  // error with which the local store refused the write
 	inStore    bool   // an Action is in progress, so data is in use
 	answered   bool   // the client has its status and the range is unlocked
-	over       bool   // every replica that was sent the write has acknowledged it
-	owned      bool   // holds the range lock
-	dead       bool   // belongs to an earlier term or stream and is not continued
+	fullyAcked bool   // every replica that was sent the write has acknowledged it
+	locked     bool   // holds the range lock
+	canceled   bool   // belongs to an earlier term or stream and is not continued
 	then       func(ok bool)
 }
 
@@ -56,14 +56,14 @@ type span struct {
 	after       []*task // tasks that wait for this one
 }
 
-// locks is the range lock of a volume. An operation costs O(log n) plus the number of overlaps.
-type locks struct {
+// rangeLocks is the range lock of a volume. An operation costs O(log n) plus the number of overlaps.
+type rangeLocks struct {
 	root *task
 	rnd  uint32
 	n    int
 }
 
-func (t *task) fix() {
+func (t *task) updateMax() {
 	t.max = t.end
 	if t.left != nil {
 		t.max = max(t.max, t.left.max)
@@ -82,11 +82,11 @@ func split(t *task, off int64) (l, r *task) {
 		return nil, nil
 	case t.off < off:
 		t.right, r = split(t.right, off)
-		t.fix()
+		t.updateMax()
 		return t, r
 	default:
 		l, t.left = split(t.left, off)
-		t.fix()
+		t.updateMax()
 		return l, t
 	}
 }
@@ -99,11 +99,11 @@ func merge(l, r *task) *task {
 		return l
 	case l.prio > r.prio:
 		l.right = merge(l.right, r)
-		l.fix()
+		l.updateMax()
 		return l
 	default:
 		r.left = merge(l, r.left)
-		r.fix()
+		r.updateMax()
 		return r
 	}
 }
@@ -111,7 +111,7 @@ func merge(l, r *task) *task {
 func insert(root, t *task) *task {
 	if root == nil || t.prio > root.prio {
 		t.left, t.right = split(root, t.off)
-		t.fix()
+		t.updateMax()
 		return t
 	}
 	if t.off <= root.off {
@@ -119,7 +119,7 @@ func insert(root, t *task) *task {
 	} else {
 		root.right = insert(root.right, t)
 	}
-	root.fix()
+	root.updateMax()
 	return root
 }
 
@@ -140,7 +140,7 @@ func remove(root, t *task) (*task, bool) {
 		root.right, found = remove(root.right, t)
 	}
 	if found {
-		root.fix()
+		root.updateMax()
 	}
 	return root, found
 }
@@ -160,14 +160,14 @@ func overlaps(n, t *task) {
 }
 
 // add queues t for its range and reports whether it acquired the lock immediately.
-func (l *locks) add(t *task) bool {
+func (l *rangeLocks) add(t *task) bool {
 	overlaps(l.root, t)
 	return l.insert(t)
 }
 
 // addAhead queues the writer t behind the tasks that hold part of its range or were also added by
 // addAhead, and ahead of all others. It reports whether t acquired the lock immediately.
-func (l *locks) addAhead(t *task) bool {
+func (l *rangeLocks) addAhead(t *task) bool {
 	t.ahead = true
 	each(l.root, func(n *task) {
 		first, second := n, t
@@ -182,7 +182,7 @@ func (l *locks) addAhead(t *task) bool {
 	return l.insert(t)
 }
 
-func (l *locks) insert(t *task) bool {
+func (l *rangeLocks) insert(t *task) bool {
 	// A deterministic xorshift balances the tree as well as real randomness would.
 	if l.rnd == 0 {
 		l.rnd = 2463534242
@@ -197,7 +197,7 @@ func (l *locks) insert(t *task) bool {
 }
 
 // drop unlocks the range of t and appends to free the tasks that have now acquired their ranges.
-func (l *locks) drop(t *task, free []*task) []*task {
+func (l *rangeLocks) drop(t *task, free []*task) []*task {
 	var found bool
 	if l.root, found = remove(l.root, t); !found {
 		return free

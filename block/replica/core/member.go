@@ -29,10 +29,10 @@ type Member struct {
 	outIndex    int      // outIndex selects the Ready that is being filled
 	needControl bool     // needControl makes settle run control before the event ends
 
-	record        Config // record is the newest volume record seen
-	recordCurrent bool   // recordCurrent is set if the last Configure was as new as record
-	pendingCAS    *ask   // pendingCAS is the requested change of the record, or nil
-	lastRequestID uint64 // lastRequestID numbers the CAS requests and the requests to peers
+	record        Config      // record is the newest volume record seen
+	recordCurrent bool        // recordCurrent is set if the last Configure was as new as record
+	pendingCAS    *casRequest // pendingCAS is the requested change of the record, or nil
+	lastRequestID uint64      // lastRequestID numbers the CAS requests and the requests to peers
 
 	installedConfig Config   // installedConfig is the configuration whose epoch is promised
 	promised        uint64   // promised is the epoch below which requests are rejected
@@ -66,42 +66,42 @@ type actionTable struct {
 
 // peer is another replica of the volume.
 type peer struct {
-	node, inc string
-	bit       uint64
-	up        bool
-	hello     bool // its status has been received
-	status    Message
-	fresh     bool // the status arrived after this replica last announced its own
+	node, incarnation string
+	bit               uint64
+	up                bool
+	hasStatus         bool // its status has been received
+	status            Message
+	statusCurrent     bool // the status arrived after this replica last announced its own
 
 	// The remaining fields are used by the primary.
-	mode    mode
-	since   env.Boot
-	failed  bool // was dropped in this term
-	why     string
-	retry   env.Boot
-	granted uint64  // last beacon that it acknowledged
-	sync    *resync // resync in progress, or nil
-	barrier uint64  // last write sent before the peer entered mode counted
-	handed  bool    // admit has started sending the dirty maps and the flush
-	ready   bool    // may be added to the in-sync set
-	done    int64
-	sent    int64
-	ages    uint64 // revision of the ages last sent to it (age.go)
-	old     bool   // it returned rolled back
-	ageless bool   // it does not track its age
-	age     uint64 // age that its process reported in a grant
+	mode       peerMode
+	since      env.Boot
+	failed     bool // was dropped in this term
+	reason     string
+	retryAt    env.Boot
+	granted    uint64         // last beacon that it acknowledged
+	resync     *resyncAttempt // resync in progress, or nil
+	barrier    uint64         // last write sent before the peer entered mode joining
+	finishing  bool           // finishResync has started sending the dirty maps and the flush
+	ready      bool           // may be added to the in-sync set
+	done       int64
+	sent       int64
+	agesRev    uint64 // revision of the ages last sent to it (age.go)
+	rolledBack bool   // it returned rolled back
+	ageless    bool   // it does not track its age
+	age        uint64 // age that its process reported in a grant
 
 	repaired int64 // bytes on the peer that a verification has replaced
 }
 
-// mode is the state of a peer from the primary's point of view.
-type mode uint8
+// peerMode is the state of a peer from the primary's point of view.
+type peerMode uint8
 
 const (
-	away       mode = iota // receives nothing
-	installing             // is promising the epoch
-	following              // receives every write, but its acks are not required
-	counted                // its acks are required, but it is not yet in the in-sync set
+	away       peerMode = iota // receives nothing
+	installing                 // is promising the epoch
+	following                  // receives every write, but its acks are not required
+	joining                    // its acks are required, but it is not yet in the in-sync set
 	inSync
 )
 
@@ -132,7 +132,7 @@ func New(o Options, d Durable, now env.Boot) *Member {
 		lineage:         d.Lineage,
 		writes:          writeState{commit: d.Commit},
 		promotion:       promotionState{primarySeenAt: now},
-		resync:          resyncState{dirtyMaps: map[string]*dirty{}, window: 1 << 20},
+		resync:          resyncState{dirtyMaps: map[string]*dirtyMap{}, window: 1 << 20},
 	}
 	m.writes.log.init()
 	m.health.blank = d.Boot == "" && !o.New
@@ -140,12 +140,12 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	// The extents in the activity log may differ from the other replicas at unknown offsets. Each
 	// extent is therefore entirely in doubt, and is marked dirty for every absent replica.
 	for _, id := range d.Active {
-		m.writes.log.at[id] = &extent{id: id, durable: true}
+		m.writes.log.extents[id] = &extent{id: id, durable: true}
 	}
-	m.doubtLog(d.Config.Size)
-	m.mistrust(d.Unsure)
+	m.markLogInDoubt(d.Config.Size)
+	m.markInDoubt(d.Unsure)
 	for _, x := range d.Dirty {
-		t := &dirty{since: x.Since}
+		t := &dirtyMap{since: x.Since}
 		for w, b := range x.Map {
 			for i := range 64 {
 				if b&(1<<i) != 0 {
@@ -168,12 +168,12 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	if !m.health.suspect && !m.health.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
-	m.health.announced = m.flags()
+	m.health.announced = m.statusFlags()
 	return m
 }
 
-// at advances the clock at the start of an event.
-func (m *Member) at(now env.Boot) { m.now = max(m.now, now) }
+// advanceClock advances the clock at the start of an event.
+func (m *Member) advanceClock(now env.Boot) { m.now = max(m.now, now) }
 
 // Attest supplies the live worker process of each node. Call it after Configure, with data from the
 // same cluster state or a newer one. All other processes of these nodes are dead, which ends their
@@ -182,13 +182,13 @@ func (m *Member) at(now env.Boot) { m.now = max(m.now, now) }
 // A replica does not request promotion until Attest has listed its own process. Otherwise its
 // incarnation could appear in the record before another replica knows that it is alive.
 func (m *Member) Attest(alive map[string]string, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.attested = m.attested || alive[m.opts.Node] == m.opts.Incarnation
 	if m.recordCurrent {
 		m.attest(alive)
 	}
 	m.needControl = true
-	m.settle()
+	m.runPending()
 }
 
 // FormatWithHoles is the first cluster format in which replicas query each other for holes and
@@ -203,28 +203,28 @@ func (m *Member) UseFormat(format uint32) { m.format = format }
 // same node must already be closed, and everything accepted from it is by then in the store or
 // discarded.
 func (m *Member) Connected(node, incarnation string, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	p := m.peer(node)
 	m.disconnected(p)
-	p.up, p.inc, p.hello, p.age = true, incarnation, false, 0
-	m.greet(p)
+	p.up, p.incarnation, p.hasStatus, p.age = true, incarnation, false, 0
+	m.sendStatus(p)
 	m.needControl = true
-	m.settle()
+	m.runPending()
 }
 
 // Disconnected reports that the stream to node has closed. Unacknowledged messages are lost.
 func (m *Member) Disconnected(node string, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.disconnected(m.peer(node))
-	m.settle()
+	m.runPending()
 }
 
 func (m *Member) disconnected(p *peer) {
 	if !p.up {
 		return
 	}
-	p.up, p.hello = false, false
-	m.lose(p, "its stream ended", 0)
+	p.up, p.hasStatus = false, false
+	m.dropPeer(p, "its stream ended", 0)
 	if m.secondary.primary == p {
 		// Writes from this stream that have not yet reached the store must not be applied after
 		// newer writes from the next stream (SAFETY §1.10).
@@ -232,7 +232,7 @@ func (m *Member) disconnected(p *peer) {
 		if m.pendingPromise != nil && m.pendingPromise.from == p {
 			m.pendingPromise = nil
 		}
-		m.abandon()
+		m.cancelTasks()
 	}
 	m.needControl = true
 }
@@ -240,7 +240,7 @@ func (m *Member) disconnected(p *peer) {
 // Receive processes a message from a peer. Core owns msg.Data until Done is called for the Action
 // that carries the data.
 func (m *Member) Receive(node string, msg *Message, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	if p := m.peer(node); p.up {
 		if m.pendingPromise != nil && m.pendingPromise.from == p && msg.Type != MsgRefuse {
 			m.secondary.deferred = append(m.secondary.deferred, *msg)
@@ -248,34 +248,34 @@ func (m *Member) Receive(node string, msg *Message, now env.Boot) {
 			m.receive(p, msg)
 		}
 	}
-	m.settle()
+	m.runPending()
 }
 
 func (m *Member) receive(p *peer, msg *Message) {
 	switch msg.Type {
 	case MsgWrite:
-		m.takeWrite(p, msg)
+		m.handleWrite(p, msg)
 	case MsgAck:
-		m.acked(p, msg)
+		m.handleAck(p, msg)
 	case MsgBeacon:
-		m.takeBeacon(p, msg)
+		m.handleBeacon(p, msg)
 	case MsgGrant:
-		m.granted(p, msg)
+		m.handleGrant(p, msg)
 	case MsgAsk:
-		m.takeAsk(p, msg)
+		m.handleAsk(p, msg)
 	case MsgTell:
-		m.told(p, msg)
+		m.handleTell(p, msg)
 	case MsgInstall:
-		m.takeInstall(p, msg)
+		m.handleInstall(p, msg)
 	case MsgInstalled:
-		m.installed(p, msg)
+		m.handleInstalled(p, msg)
 	case MsgMap:
-		m.takeMap(p, msg)
+		m.handleMap(p, msg)
 	case MsgStatus:
-		again := p.hello && p.status.Flags != msg.Flags
-		p.hello, p.fresh, p.status, m.needControl = true, true, *msg, true
+		again := p.hasStatus && p.status.Flags != msg.Flags
+		p.hasStatus, p.statusCurrent, p.status, m.needControl = true, true, *msg, true
 		if again {
-			m.greet(p) // so that the peer compares itself with this replica's current state
+			m.sendStatus(p) // so that the peer compares itself with this replica's current state
 		}
 	case MsgRefuse:
 		// The peer has promised a newer epoch. Read the record to find its primary.
@@ -284,8 +284,8 @@ func (m *Member) receive(p *peer, msg *Message) {
 		}
 	case MsgRelease:
 		if m.secondary.primary == p && msg.Epoch == m.installedConfig.Epoch {
-			m.takeCommit(msg)
-			m.release(p, msg)
+			m.handleCommit(msg)
+			m.handleRelease(p, msg)
 		}
 	}
 }
@@ -293,17 +293,17 @@ func (m *Member) receive(p *peer, msg *Message) {
 // Submit starts an operation. Its Answer appears in the next or a later Ready. The time now may be
 // that of an earlier event, or 0, because no Answer depends on it.
 func (m *Member) Submit(op Op, now env.Boot) {
-	m.at(now)
-	if m.term == nil || m.term.phase != serving || !m.leased() {
+	m.advanceClock(now)
+	if m.term == nil || m.term.phase != serving || !m.hasLease() {
 		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: ErrNotServing})
-		m.settle()
+		m.runPending()
 		return
 	}
 	if op.Len > MaxLen {
 		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes: at most %d", op.Len, MaxLen)})
 		return
 	}
-	t := m.task()
+	t := m.newTask()
 	t.kind, t.flags, t.data, t.op = op.Kind, op.Flags, op.Data, op.ID
 	t.off, t.end = op.Off, op.Off+op.Len
 	switch {
@@ -322,12 +322,12 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		t.run = (*Member).write
 		m.lock(t)
 	}
-	m.settle()
+	m.runPending()
 }
 
 // Done reports the result of an Action.
 func (m *Member) Done(id uint64, r Result, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	i := int(uint32(id)) - 1
 	if i < 0 || i >= len(m.actions.jobs) || m.actions.jobs[i].gen != uint32(id>>32) || !m.actions.jobs[i].used {
 		return
@@ -350,37 +350,37 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	case j.then != nil:
 		j.then(r)
 	}
-	m.settle()
+	m.runPending()
 }
 
 // Tick advances time. Call it at Ready.Wake or earlier. A late call only reduces availability.
 func (m *Member) Tick(now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.needControl = true
-	m.clock()
-	m.settle()
+	m.checkTimeouts()
+	m.runPending()
 }
 
 // SetResync limits the bytes in flight for the resync of replicas outside the in-sync set. A
 // nonzero window allows at least one ChunkSize, and 0 pauses the resync. The runner lowers the
 // limit while there is foreground load.
 func (m *Member) SetResync(window int64, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.resync.window, m.needControl = window, true
-	m.settle()
+	m.runPending()
 }
 
-// settle runs all work that an event has unblocked.
-func (m *Member) settle() {
+// runPending runs all work that an event has unblocked.
+func (m *Member) runPending() {
 	for {
 		for i := 0; i < len(m.tasks.runnable); i++ {
-			if t := m.tasks.runnable[i]; !t.dead {
+			if t := m.tasks.runnable[i]; !t.canceled {
 				t.run(m, t)
 			}
 		}
 		clear(m.tasks.runnable)
 		m.tasks.runnable = m.tasks.runnable[:0]
-		m.enter()
+		m.persistNewExtents()
 		if !m.needControl {
 			return
 		}
@@ -391,32 +391,32 @@ func (m *Member) settle() {
 
 // control runs all work that is not on the I/O path.
 func (m *Member) control() {
-	if m.health.temporary && m.term == nil && !m.stalls() && (!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(pause)) {
+	if m.health.temporary && m.term == nil && !m.storeIsStalled() && (!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(failedPeerDelay)) {
 		// Any write that this replica is missing is in the peers' dirty maps, was never
 		// acknowledged, or is in its own activity log.
 		if m.health.flushErr != nil {
-			m.doubtLog(m.installedConfig.Size)
+			m.markLogInDoubt(m.installedConfig.Size)
 			m.health.suspect = true
 		}
 		m.health.failure, m.health.temporary, m.health.flushErr = "", false, nil
 	}
-	m.announce()
-	m.reckon()
-	m.keepPromise()
-	m.consider()
+	m.announceStatus()
+	m.detectOwnRollback()
+	m.persistPromise()
+	m.maybeRequestPromotion()
 	if m.term != nil {
-		m.lead()
+		m.advanceTerm()
 	}
-	m.leave()
-	m.turnOlder()
-	m.save()
-	m.register()
+	m.evictExtents()
+	m.increaseAge()
+	m.persistAges()
+	m.publishAges()
 }
 
 // Ready returns the pending work.
 func (m *Member) Ready() Ready {
 	r := m.out[m.outIndex]
-	r.Wake = m.wake()
+	r.Wake = m.nextWakeup()
 	m.outIndex ^= 1
 	n := &m.out[m.outIndex]
 	clear(n.Sends)
@@ -430,7 +430,7 @@ func (m *Member) ready() *Ready { return &m.out[m.outIndex] }
 // Valid reports whether a command status may be sent now under the given lease incarnation (SAFETY
 // §1.2).
 func (m *Member) Valid(lease uint64, now env.Boot) bool {
-	return m.term != nil && m.term.phase >= serving && lease == m.leaseIncarnation && now < m.term.lease
+	return m.term != nil && m.term.phase >= serving && lease == m.leaseIncarnation && now < m.term.leaseEnd
 }
 
 const never = env.Boot(math.MaxInt64)
@@ -438,14 +438,14 @@ const never = env.Boot(math.MaxInt64)
 func (m *Member) send(p *peer, msg Message) {
 	if p.up {
 		if msg.Commit.Epoch != 0 {
-			msg.Ranges = m.news(p)
+			msg.Ranges = m.changedAges(p)
 		}
 		m.ready().Sends = append(m.ready().Sends, Send{To: p.node, Msg: msg})
 	}
 }
 
-// begin allocates a job slot for an Action and queues the Action for the runner.
-func (m *Member) begin(a Action, j job) {
+// startAction allocates a job slot for an Action and queues the Action for the runner.
+func (m *Member) startAction(a Action, j job) {
 	var i int
 	if n := len(m.actions.freeSlots); n > 0 {
 		i = int(m.actions.freeSlots[n-1])
@@ -467,20 +467,20 @@ func (m *Member) begin(a Action, j job) {
 	m.ready().Actions = append(m.ready().Actions, a)
 }
 
-func (m *Member) do(a Action, then func(Result)) { m.begin(a, job{then: then}) }
+func (m *Member) runAction(a Action, then func(Result)) { m.startAction(a, job{then: then}) }
 
-// doTask runs an Action for a task. The task's data is in use until the Action is done.
-func (m *Member) doTask(a Action, t *task, done func(*Member, *task, Result)) {
+// runTaskAction runs an Action for a task. The task's data is in use until the Action is done.
+func (m *Member) runTaskAction(a Action, t *task, done func(*Member, *task, Result)) {
 	t.inStore = true
-	m.begin(a, job{t: t, done: done})
+	m.startAction(a, job{t: t, done: done})
 }
 
 func (m *Member) persist(p *Persist, then func(Result)) {
-	then = m.stamp(p, then)
-	m.do(Action{Persist: p}, then)
+	then = m.addAges(p, then)
+	m.runAction(Action{Persist: p}, then)
 }
 
-func (m *Member) task() *task {
+func (m *Member) newTask() *task {
 	if n := len(m.tasks.pool); n > 0 {
 		t := m.tasks.pool[n-1]
 		m.tasks.pool = m.tasks.pool[:n-1]
@@ -489,8 +489,8 @@ func (m *Member) task() *task {
 	return &task{}
 }
 
-// free returns a task to the pool. No references to it may remain.
-func (m *Member) free(t *task) {
+// freeTask returns a task to the pool. No references to it may remain.
+func (m *Member) freeTask(t *task) {
 	after := t.after[:0]
 	*t = task{span: span{after: after}}
 	if len(m.tasks.pool) < 1024 {
@@ -513,23 +513,23 @@ func (m *Member) answer(t *task, err error) {
 	}
 }
 
-// abandon cancels all tasks. Actions that have already reached the store are awaited where it
-// matters (keepPromise), and their Ops are answered once their buffers are no longer in use.
-func (m *Member) abandon() {
+// cancelTasks cancels all tasks. Actions that have already reached the store are awaited where it
+// matters (persistPromise), and their Ops are answered once their buffers are no longer in use.
+func (m *Member) cancelTasks() {
 	end := func(t *task) {
-		t.dead = true
+		t.canceled = true
 		if !t.inStore {
 			m.answer(t, ErrNotServing)
 		}
 	}
 	each(m.tasks.locks.root, end)
-	m.tasks.locks = locks{rnd: m.tasks.locks.rnd}
+	m.tasks.locks = rangeLocks{rnd: m.tasks.locks.rnd}
 	clear(m.tasks.runnable)
 	m.tasks.runnable = m.tasks.runnable[:0]
-	clear(m.writes.log.parked)
-	m.writes.log.parked = m.writes.log.parked[:0]
+	clear(m.writes.log.delayed)
+	m.writes.log.delayed = m.writes.log.delayed[:0]
 	if tm := m.term; tm != nil {
-		for _, t := range tm.win[tm.head:] {
+		for _, t := range tm.window[tm.head:] {
 			end(t)
 		}
 		for _, t := range tm.flushes {
@@ -541,9 +541,9 @@ func (m *Member) abandon() {
 	}
 }
 
-// standAside gives the volume up to another replica. This replica becomes usable again once the
+// failTemporarily gives the volume up to another replica. This replica becomes usable again once the
 // others have continued without it.
-func (m *Member) standAside(why string) {
+func (m *Member) failTemporarily(why string) {
 	m.health.failure, m.health.temporary, m.health.failedAt, m.needControl = why, true, m.now, true
 }
 
@@ -572,8 +572,8 @@ func (m *Member) peer(node string) *peer {
 	return p
 }
 
-// bits returns the bit set for the given replicas.
-func (m *Member) bits(nodes []string) uint64 {
+// replicaBits returns the bit set for the given replicas.
+func (m *Member) replicaBits(nodes []string) uint64 {
 	var b uint64
 	for _, n := range nodes {
 		if n == m.opts.Node {

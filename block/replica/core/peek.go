@@ -8,7 +8,7 @@ func (m *Member) Lease() (incarnation uint64, end env.Boot) {
 	if m.term == nil || m.term.phase < serving {
 		return 0, 0
 	}
-	return m.leaseIncarnation, m.term.lease
+	return m.leaseIncarnation, m.term.leaseEnd
 }
 
 // Size returns the volume's size in the newest record, in bytes.

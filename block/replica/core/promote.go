@@ -19,9 +19,9 @@ import (
 // process never acts under an epoch in which another process has acted, or in which it has already
 // stopped once (SAFETY §1.12).
 
-// turn staggers the promotion requests of successive in-sync replicas. The first replica has
+// promotionStagger staggers the promotion requests of successive in-sync replicas. The first replica has
 // usually won before the next one tries.
-const turn = 300 * time.Millisecond
+const promotionStagger = 300 * time.Millisecond
 
 // promotionState determines when this replica requests promotion, and when it hands over.
 type promotionState struct {
@@ -50,59 +50,59 @@ const (
 	connecting               // the other in-sync replicas promise the epoch
 	reconciling              // differences are reconciled and earlier grants expire
 	serving
-	handing // accepts no new requests before handing over to the preferred primary
+	handingOver // accepts no new requests before handing over to the preferred primary
 )
 
 // term is one period as the primary. It starts when the record names this process.
 type term struct {
-	phase     phase
-	began     env.Boot
-	since     uint64 // its first epoch
-	resumed   bool   // all replicas lost power, and the best one continues
-	asItIs    bool   // the store is failing, but no replica was better when the term began
-	yields    bool   // the local store failed an operation that succeeded on other replicas
-	eff       uint64 // effective set: replicas whose acks are required (see relate)
-	installed uint64 // replicas that have promised the record's epoch
-	doubts    []Range
+	phase          phase
+	began          env.Boot
+	firstEpoch     uint64 // its first epoch
+	resumed        bool   // all replicas lost power, and the best one continues
+	failingAtStart bool   // the store is failing, but no replica was better when the term began
+	mustStepDown   bool   // the local store failed an operation that succeeded on other replicas
+	effective      uint64 // effective set: replicas whose acks are required (see updateEffectiveSet)
+	installed      uint64 // replicas that have promised the record's epoch
+	doubts         []Range
 
-	// win holds the writes that some replica may be missing, in LSN order. The LSN.N of win[head]
+	// window holds the writes that some replica may be missing, in LSN order. The LSN.N of window[head]
 	// is first.
-	win   []*task
-	head  int
-	first uint64
-	n     uint64 // LSN.N of the last write
+	window []*task
+	head   int
+	first  uint64
+	lastN  uint64 // LSN.N of the last write
 
-	crowded bool // some replica has refused a write
+	hasRefusedWrites bool // some replica has refused a write
 
-	flushes []*task
-	reads   []*task // completed reads that await confirmation
-	asks    []question
+	flushes  []*task
+	reads    []*task // completed reads that await confirmation
+	requests []peerRequest
 
-	beacon uint64   // sequence number of the last beacon
-	sent   env.Boot // when the last beacon was sent
-	least  uint64   // latest beacon that all replicas acknowledged
-	lease  env.Boot
+	beacon       uint64   // sequence number of the last beacon
+	beaconSentAt env.Boot // when the last beacon was sent
+	ackedBeacon  uint64   // latest beacon that all replicas acknowledged
+	leaseEnd     env.Boot
 
-	grown     int64  // size reached by the stores of the replicas in sized
-	sized     uint64 // bit set of replicas
-	growing   bool
-	retryGrow env.Boot
-	handed    env.Boot
+	grown      int64  // size reached by the stores of the replicas in sized
+	sized      uint64 // bit set of replicas
+	growing    bool
+	retryGrow  env.Boot
+	handoverAt env.Boot
 }
 
-// consider requests promotion if this replica may and should become the primary.
-func (m *Member) consider() {
+// maybeRequestPromotion requests promotion if this replica may and should become the primary.
+func (m *Member) maybeRequestPromotion() {
 	if m.term != nil || m.pendingCAS != nil || m.pendingPromise != nil || !m.attested || m.health.blank || !m.record.InSync(m.opts.Node) {
 		return
 	}
 	// The only in-sync replica continues regardless of its condition.
-	doubtful := !m.alone() && (m.health.suspect || m.health.failure != "")
-	if doubtful && m.health.failure != "" && !m.best() {
+	doubtful := !m.isOnlyInSync() && (m.health.suspect || m.health.failure != "")
+	if doubtful && m.health.failure != "" && !m.isBestImpaired() {
 		return
 	}
 	mine := m.record.Primary == m.opts.Node
 	if mine && m.record.Epoch > m.promotion.lastEpochLed && (m.record.Incarnation == m.opts.Incarnation || mutation.Off(mutation.ReplicaNewEpoch) && m.record.Incarnation != "") {
-		m.take()
+		m.startTerm()
 		return
 	}
 	if m.now < m.promotion.notBefore {
@@ -113,7 +113,7 @@ func (m *Member) consider() {
 	switch {
 	case doubtful:
 		// Another replica may have promoted itself first. It gets the same timeout as any primary.
-		if !m.best() || !mine && m.now < m.due() {
+		if !m.isBestImpaired() || !mine && m.now < m.takeoverTime() {
 			return
 		}
 	case mine:
@@ -121,7 +121,7 @@ func (m *Member) consider() {
 		if m.promotion.release.Flags&flagBroken != 0 {
 			c = m.record.without(m.record.Primary)
 		}
-	case m.now >= m.due():
+	case m.now >= m.takeoverTime():
 		c = m.record.without(m.record.Primary)
 	default:
 		return
@@ -134,12 +134,12 @@ func (m *Member) consider() {
 		m.promised = c.Epoch
 		m.persist(&Persist{Promised: c.Epoch, Sync: true}, nil)
 	}
-	m.cas(c, true)
+	m.requestCAS(c, true)
 }
 
-// due returns when this replica may request to replace an unresponsive primary. There is no grace
+// takeoverTime returns when this replica may request to replace an unresponsive primary. There is no grace
 // period if the primary's process is dead, but the candidates are still staggered.
-func (m *Member) due() env.Boot {
+func (m *Member) takeoverTime() env.Boot {
 	rank := 0
 	for _, n := range m.record.ISR {
 		if n == m.opts.Node {
@@ -152,169 +152,169 @@ func (m *Member) due() env.Boot {
 	if m.record.Preferred == m.opts.Node {
 		rank = 0
 	}
-	d := time.Duration(rank) * turn
+	d := time.Duration(rank) * promotionStagger
 	if m.promotion.primaryDead {
 		return m.promotion.primarySeenAt.Add(d)
 	}
-	return m.promotion.primarySeenAt.Add(m.grace() + d)
+	return m.promotion.primarySeenAt.Add(m.grantTimeout() + d)
 }
 
-// take starts a term after the record has named this process as the primary.
-func (m *Member) take() {
-	m.abandon()
+// startTerm starts a term after the record has named this process as the primary.
+func (m *Member) startTerm() {
+	m.cancelTasks()
 	m.secondary.primary, m.secondary.deferred, m.promotion.handedOver = nil, nil, false
 	m.promotion.lastEpochLed = m.record.Epoch
-	m.term = &term{began: m.now, since: m.record.Epoch, resumed: m.health.suspect, asItIs: m.health.failure != ""}
+	m.term = &term{began: m.now, firstEpoch: m.record.Epoch, resumed: m.health.suspect, failingAtStart: m.health.failure != ""}
 	for _, p := range m.peers {
-		p.mode, p.failed, p.retry, p.sync, p.granted = away, false, 0, nil, 0
+		p.mode, p.failed, p.retryAt, p.resync, p.granted = away, false, 0, nil, 0
 	}
 	m.pendingPromise = &promise{cfg: m.record.Clone()}
-	m.relate()
+	m.updateEffectiveSet()
 	m.needControl = true
 }
 
-// stop ends the term. Another replica may or may not have become the primary.
-func (m *Member) stop() {
+// endTerm ends the term. Another replica may or may not have become the primary.
+func (m *Member) endTerm() {
 	tm := m.term
 	// Writes in flight to a replica outside the in-sync set may never arrive, so mark them dirty.
 	// This replica may also lead the next term, which reconciles only the in-sync replicas.
-	for _, t := range tm.win[tm.head:] {
-		m.missed(t, t.acks)
+	for _, t := range tm.window[tm.head:] {
+		m.markMissed(t, t.acks)
 	}
-	m.abandon()
+	m.cancelTasks()
 	m.term = nil
 	if m.pendingPromise != nil && m.pendingPromise.from == nil {
 		m.pendingPromise = nil
 	}
 	for _, p := range m.peers {
-		p.mode, p.sync = away, nil
+		p.mode, p.resync = away, nil
 	}
 	if tm.phase >= serving {
 		m.ready().Reset = true
 	}
-	if m.pendingCAS != nil && !m.pendingCAS.bid {
+	if m.pendingCAS != nil && !m.pendingCAS.promotion {
 		m.pendingCAS = nil // the record will show its outcome
 	}
 	m.promotion.primarySeenAt = m.now
 	m.needControl = true
 }
 
-// lead advances the term.
-func (m *Member) lead() {
+// advanceTerm advances the term.
+func (m *Member) advanceTerm() {
 	tm := m.term
-	if tm.phase >= serving && !m.leased() {
-		m.stop()
+	if tm.phase >= serving && !m.hasLease() {
+		m.endTerm()
 		return
 	}
-	if tm.crowded {
-		m.crowded()
+	if tm.hasRefusedWrites {
+		m.handleRefusedWrites()
 	}
 	if m.health.failure != "" && m.stepDown() {
 		return
 	}
-	m.connect()
+	m.installOnInSync()
 	switch tm.phase {
 	case connecting:
-		if tm.installed&tm.eff == tm.eff {
+		if tm.installed&tm.effective == tm.effective {
 			tm.phase = reconciling
 			m.reconcile()
 			m.sendBeacon()
 		}
 	case serving:
 		if m.handover(); m.term == tm && tm.phase == serving {
-			m.rejoin()
+			m.advanceResync()
 			m.grow()
 		}
-	case handing:
+	case handingOver:
 		m.handover()
 	}
 	if m.term != tm {
 		return
 	}
 	if tm.phase == reconciling {
-		m.serve()
+		m.maybeStartServing()
 	}
 	m.propose()
 }
 
-// connect installs the epoch on each connected in-sync replica that does not have it yet.
-func (m *Member) connect() {
+// installOnInSync installs the epoch on each connected in-sync replica that does not have it yet.
+func (m *Member) installOnInSync() {
 	tm := m.term
 	if tm.phase < connecting || tm.phase >= serving {
 		return
 	}
 	for _, p := range m.peers {
-		if m.record.InSync(p.node) && p.mode == away && p.up && p.hello && !p.failed {
+		if m.record.InSync(p.node) && p.mode == away && p.up && p.hasStatus && !p.failed {
 			p.mode, p.since = installing, m.now
-			m.install(p, 0)
+			m.sendInstall(p, 0)
 		}
 	}
 }
 
-func (m *Member) install(p *peer, flags uint8) {
+func (m *Member) sendInstall(p *peer, flags uint8) {
 	c := m.record.Clone()
-	p.ages = 0 // resend all ages, because the stream may be new or the replica order different
-	m.send(p, Message{Type: MsgInstall, Epoch: c.Epoch, Flags: flags, Config: &c, Ranges: m.news(p)})
+	p.agesRev = 0 // resend all ages, because the stream may be new or the replica order different
+	m.send(p, Message{Type: MsgInstall, Epoch: c.Epoch, Flags: flags, Config: &c, Ranges: m.changedAges(p)})
 }
 
-// installed handles a replica's confirmation that it has promised the epoch.
-func (m *Member) installed(p *peer, msg *Message) {
+// handleInstalled handles a replica's confirmation that it has promised the epoch.
+func (m *Member) handleInstalled(p *peer, msg *Message) {
 	tm := m.term
 	if tm == nil || msg.Epoch != m.record.Epoch || p.mode == away {
 		return
 	}
 	if msg.Err != "" {
-		m.lose(p, msg.Err, pause)
+		m.dropPeer(p, msg.Err, failedPeerDelay)
 		return
 	}
 	m.needControl = true
 	if p.mode == installing {
-		m.returned(p, msg)
+		m.checkReturningAge(p, msg)
 		if !m.record.InSync(p.node) {
 			tm.installed |= p.bit
-			m.follow(p, msg)
+			m.startResync(p, msg)
 			return
 		}
 		// A replica that is empty or has lost acknowledged writes is not in sync, regardless of the
 		// record. It is dropped and rejoins like an absent replica.
 		if msg.Flags&flagBlank != 0 || msg.Flags&flagSuspect != 0 && !tm.resumed {
 			why := "it lost power, or failed a flush, with writes that were not flushed"
-			if p.old {
-				why = wasReverted
+			if p.rolledBack {
+				why = reasonRolledBack
 			}
-			m.lose(p, why, 0)
+			m.dropPeer(p, why, 0)
 			return
 		}
 		p.mode = inSync
 		tm.doubts = append(tm.doubts, msg.Ranges...)
 	}
 	tm.installed |= p.bit
-	m.recheck()
+	m.recheckWaiting()
 }
 
 // reconcile starts to resolve all possible differences between the in-sync replicas before the
 // first read. Afterwards, an unacknowledged write is either on all of them or on none.
 func (m *Member) reconcile() {
 	tm := m.term
-	tm.doubts = union(append(tm.doubts, m.open()...))
+	tm.doubts = union(append(tm.doubts, m.uncommittedRanges()...))
 	for _, p := range m.peers {
 		if p.mode == inSync && !mutation.Off(mutation.ReplicaReconciles) {
-			p.sync = &resync{work: &dirty{}}
-			p.sync.work.markAll(tm.doubts)
+			p.resync = &resyncAttempt{work: &dirtyMap{}}
+			p.resync.work.markAll(tm.doubts)
 		}
 	}
 }
 
-// serve starts serving once reconciliation is complete and there is nothing left to wait for.
-func (m *Member) serve() {
+// maybeStartServing starts serving once reconciliation is complete and there is nothing left to wait for.
+func (m *Member) maybeStartServing() {
 	tm := m.term
 	equal := true
 	for _, p := range m.peers {
-		if p.mode == inSync && p.sync != nil {
-			if p.sync.over() {
-				p.sync = nil
+		if p.mode == inSync && p.resync != nil {
+			if p.resync.done() {
+				p.resync = nil
 			} else {
-				m.copyOn(p, 8<<20)
+				m.continueResync(p, 8<<20)
 				equal = false
 			}
 		}
@@ -322,18 +322,18 @@ func (m *Member) serve() {
 	if !equal {
 		return
 	}
-	if tm.installed&tm.eff != tm.eff || m.waitOut() > m.now {
+	if tm.installed&tm.effective != tm.effective || m.grantsExpireAt() > m.now {
 		return
 	}
-	if m.now >= tm.lease {
-		if tm.beacon == tm.least || m.now >= tm.sent.Add(m.opts.Beacon) {
+	if m.now >= tm.leaseEnd {
+		if tm.beacon == tm.ackedBeacon || m.now >= tm.beaconSentAt.Add(m.opts.Beacon) {
 			m.sendBeacon()
 		}
 		return
 	}
 	tm.phase = serving
-	m.certain()
-	m.retire(LSN{m.record.Epoch, tm.n})
+	m.clearDoubts()
+	m.retire(LSN{m.record.Epoch, tm.lastN})
 	p := &Persist{Granted: []Holder{}, Commit: m.writes.commit}
 	if m.health.suspect {
 		if m.health.suspect = false; m.health.flushErr == nil {
@@ -352,15 +352,15 @@ func (m *Member) serve() {
 // whether it did so. The last replica continues to serve and returns the store's errors to the
 // client.
 func (m *Member) stepDown() bool {
-	if m.last() && !m.term.yields {
+	if m.isLastResort() && !m.term.mustStepDown {
 		return false // even while another replica is joining; it can take over once it is in sync
 	}
 	for _, p := range m.peers {
 		if p.mode == inSync {
-			m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visible(), Flags: flagBroken})
+			m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit(), Flags: flagBroken})
 		}
 	}
-	m.stop()
+	m.endTerm()
 	return true
 }
 
@@ -375,15 +375,15 @@ func (m *Member) handover() {
 			return
 		}
 		// Do not retry a declined handover immediately, because each attempt resets the sessions.
-		tm.phase, m.promotion.retryHandoverAt = handing, m.now.Add(time.Minute)
-		tm.handed = m.now
+		tm.phase, m.promotion.retryHandoverAt = handingOver, m.now.Add(time.Minute)
+		tm.handoverAt = m.now
 		m.sendBeacon()
 	}
-	if p := m.peer(to); tm.head == len(tm.win) && len(tm.flushes) == 0 && len(tm.reads) == 0 && m.tasks.locks.n == 0 && p.mode == inSync {
-		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visible()})
-		m.stop()
+	if p := m.peer(to); tm.head == len(tm.window) && len(tm.flushes) == 0 && len(tm.reads) == 0 && m.tasks.locks.n == 0 && p.mode == inSync {
+		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit()})
+		m.endTerm()
 		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.opts.TTL)
-	} else if m.now >= tm.handed.Add(m.opts.TTL) || p.mode != inSync {
+	} else if m.now >= tm.handoverAt.Add(m.opts.TTL) || p.mode != inSync {
 		tm.phase = serving // abort the handover and keep the sessions
 	}
 }
@@ -402,19 +402,19 @@ func (m *Member) role() (Role, string) {
 		default:
 			return Serving, m.health.failure
 		}
-		return Suspended, m.health.failure + m.waits()
+		return Suspended, m.health.failure + m.waitingForSuffix()
 	case tm != nil && tm.phase == serving:
 		return Serving, ""
-	case tm != nil && tm.phase == handing:
+	case tm != nil && tm.phase == handingOver:
 		return Handing, "hands over to " + m.record.Preferred
 	case tm != nil:
 		return Promoting, [...]string{"waits for older I/O in the store", "waits for the other in-sync members", "makes the copies equal and waits for the former primary's lease"}[tm.phase]
-	case m.health.blank && m.ages.old && m.record.InSync(m.opts.Node):
-		return Suspended, wasReverted + "; another in-sync member has to serve, or clusteradm volume force-promote"
+	case m.health.blank && m.ages.rolledBack && m.record.InSync(m.opts.Node):
+		return Suspended, reasonRolledBack + "; another in-sync member has to serve, or clusteradm volume force-promote"
 	case m.health.blank && m.record.InSync(m.opts.Node):
 		return Suspended, "the copy is empty; another in-sync member has to serve, or clusteradm volume force-promote"
 	case m.health.suspect && m.record.InSync(m.opts.Node):
-		return Suspended, "power was lost, or a flush failed, with writes that were not flushed" + m.waits()
+		return Suspended, "power was lost, or a flush failed, with writes that were not flushed" + m.waitingForSuffix()
 	case m.record.Primary == m.opts.Node && !m.attested:
 		return Promoting, "waits until the cluster knows this worker process"
 	case m.record.Primary == m.opts.Node && m.promotion.handedOver && m.now < m.promotion.notBefore:
@@ -435,16 +435,16 @@ func (m *Member) State() State {
 		s.Commit = m.writes.commit
 	}
 	if m.term != nil {
-		s.LeaseEnd = m.term.lease
+		s.LeaseEnd = m.term.leaseEnd
 	}
 	for _, n := range m.record.Members() {
 		if n == m.opts.Node {
 			continue
 		}
 		p := m.peer(n)
-		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up, Syncing: p.mode == following || p.mode == counted, Done: p.done, Sent: p.sent, Repaired: p.repaired}
-		if p.sync != nil {
-			ps.Unread = p.sync.unread
+		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up, Syncing: p.mode == following || p.mode == joining, Done: p.done, Sent: p.sent, Repaired: p.repaired}
+		if p.resync != nil {
+			ps.Unread = p.resync.unread
 		}
 		if d := m.resync.dirtyMaps[n]; d != nil {
 			ps.Dirty = int64(d.n) * ChunkSize
@@ -453,8 +453,8 @@ func (m *Member) State() State {
 	}
 	if s.Role == Serving && s.Why == "" {
 		for _, p := range m.peers {
-			if !m.record.InSync(p.node) && p.why != "" && m.record.Other(p.node) != nil {
-				s.Why = fmt.Sprintf("%s is not in sync: %s", p.node, p.why)
+			if !m.record.InSync(p.node) && p.reason != "" && m.record.Other(p.node) != nil {
+				s.Why = fmt.Sprintf("%s is not in sync: %s", p.node, p.reason)
 			}
 		}
 	}

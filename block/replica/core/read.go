@@ -12,11 +12,11 @@ import (
 
 // read submits a read once no write overlaps it.
 func (m *Member) read(t *task) {
-	m.doTask(Action{Kind: Read, Off: t.off, Len: t.end - t.off, Data: t.data}, t, (*Member).didRead)
+	m.runTaskAction(Action{Kind: Read, Off: t.off, Len: t.end - t.off, Data: t.data}, t, (*Member).readDone)
 }
 
-func (m *Member) didRead(t *task, r Result) {
-	if t.dead {
+func (m *Member) readDone(t *task, r Result) {
+	if t.canceled {
 		m.answer(t, ErrNotServing)
 		return
 	}
@@ -26,20 +26,20 @@ func (m *Member) didRead(t *task, r Result) {
 		return
 	}
 	tm := m.term
-	if !m.leased() {
+	if !m.hasLease() {
 		m.answer(t, ErrNotServing)
 		return
 	}
-	if tm.eff == self || !m.opts.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
+	if tm.effective == self || !m.opts.ConfirmReads || mutation.Off(mutation.ReplicaConfirmsReads) {
 		m.answer(t, nil)
-		m.free(t)
+		m.freeTask(t)
 		return
 	}
 	// Only a beacon sent after this point can confirm the read. One beacon is outstanding at a
 	// time, and the next one confirms all reads that completed in the meantime.
 	t.seq = tm.beacon + 1
 	tm.reads = append(tm.reads, t)
-	if tm.least == tm.beacon {
+	if tm.ackedBeacon == tm.beacon {
 		m.sendBeacon()
 	}
 }
@@ -52,29 +52,29 @@ const readRepairs = 2
 // there.
 func (m *Member) readFailed(t *task, err error) {
 	switch {
-	case t.nowhere, mutation.Off(mutation.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
+	case t.unrepairable, mutation.Off(mutation.ReplicaRepairsReads) && !errors.Is(err, ErrMedium):
 	case t.tries < readRepairs:
 		t.tries++
 		m.repair(t)
 		return
-	case !m.last() && m.health.failure == "":
-		m.standAside("its store keeps failing reads: " + err.Error())
+	case !m.isLastResort() && m.health.failure == "":
+		m.failTemporarily("its store keeps failing reads: " + err.Error())
 		err = ErrNotServing
 	}
 	m.answer(t, err)
-	m.free(t)
+	m.freeTask(t)
 }
 
-// confirm completes the reads that all replicas have confirmed.
-func (m *Member) confirm() {
+// completeConfirmedReads completes the reads that all replicas have confirmed.
+func (m *Member) completeConfirmedReads() {
 	tm := m.term
-	if tm == nil || len(tm.reads) == 0 || tm.phase < serving || !m.leased() {
+	if tm == nil || len(tm.reads) == 0 || tm.phase < serving || !m.hasLease() {
 		return
 	}
 	n := 0
-	for n < len(tm.reads) && (tm.reads[n].seq <= tm.least || tm.eff == self) {
+	for n < len(tm.reads) && (tm.reads[n].seq <= tm.ackedBeacon || tm.effective == self) {
 		m.answer(tm.reads[n], nil)
-		m.free(tm.reads[n])
+		m.freeTask(tm.reads[n])
 		n++
 	}
 	if n == 0 {
@@ -82,21 +82,21 @@ func (m *Member) confirm() {
 	}
 	k := copy(tm.reads, tm.reads[n:])
 	clear(tm.reads[k:])
-	if tm.reads = tm.reads[:k]; k > 0 && tm.least == tm.beacon {
+	if tm.reads = tm.reads[:k]; k > 0 && tm.ackedBeacon == tm.beacon {
 		m.sendBeacon()
-	} else if k == 0 && tm.phase == handing {
+	} else if k == 0 && tm.phase == handingOver {
 		m.needControl = true
 	}
 }
 
-// repair fetches the unreadable data from another in-sync replica, rewrites it (see sums), and
+// repair fetches the unreadable data from another in-sync replica, rewrites it (see localDigests), and
 // retries the read. The repair is a write, so the read's own task locks the range exclusively. The
-// task stays in the range lock throughout, where abandon finds and answers it if the term ends.
+// task stays in the range lock throughout, where cancelTasks finds and answers it if the term ends.
 func (m *Member) repair(t *task) {
 	off, end := t.off, t.end
 	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.record.Size), true
 	t.run = func(m *Member, t *task) {
-		m.sums(t, t.whole(), func([]digest, bool) {
+		m.localDigests(t, t.whole(), func([]digest, bool) {
 			m.unlock(t)
 			t.off, t.end, t.excl, t.run = off, end, false, (*Member).read
 			m.lock(t)
@@ -112,9 +112,9 @@ func (m *Member) repair(t *task) {
 func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 	for ; i < len(m.peers); i++ {
 		if p := m.peers[i]; p.mode == inSync {
-			m.question(p, Message{Type: MsgAsk, Kind: Read, Off: x.Off, Len: x.Len}, func(a *Message) {
+			m.sendRequest(p, Message{Type: MsgAsk, Kind: Read, Off: x.Off, Len: x.Len}, func(a *Message) {
 				switch {
-				case t.dead:
+				case t.canceled:
 				case a == nil || a.Err != "":
 					m.fetch(t, x, i+1, then)
 				default:
@@ -124,7 +124,7 @@ func (m *Member) fetch(t *task, x Range, i int, then func(ok bool)) {
 			return
 		}
 	}
-	t.nowhere = true
+	t.unrepairable = true
 	then(false)
 }
 
@@ -137,12 +137,12 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 		return
 	}
 
-	w := m.task()
+	w := m.newTask()
 	w.run = func(m *Member, w *task) {
-		m.free(w)
+		m.freeTask(w)
 		release := func() { m.writes.log.release(x.Off, x.Off+x.Len) }
 		switch {
-		case t.dead:
+		case t.canceled:
 			release()
 		case m.health.logErr != nil:
 			release()
@@ -153,7 +153,7 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 	}
 
 	m.writes.log.hold(x.Off, x.Off+x.Len, w, m.now)
-	if w.cold == 0 {
+	if w.pendingExtents == 0 {
 		w.run(m, w)
 	}
 }
@@ -161,34 +161,34 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 // overwrite performs the write for restore. It calls ended when the store has finished, even if t
 // is dead by then.
 func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func(ok bool), ended func()) {
-	m.doTask(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
+	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
 		ended()
 		if r.Err != nil && !refused(r.Err) {
 			m.fail("its store failed a write", r.Err)
 		}
-		if t.dead {
+		if t.canceled {
 			m.answer(t, ErrNotServing)
 			return
 		}
 		if r.Err == nil {
 			m.verification.repaired += x.Len
 		}
-		m.restored(t, x)
+		m.recheckRestored(t, x)
 		then(r.Err == nil)
 	})
 }
 
-// restored schedules another comparison of a range that t fetched during reconciliation. The
+// recheckRestored schedules another comparison of a range that t fetched during reconciliation. The
 // replicas may still differ in that phase, so a peer that matched the local replica may no longer
 // match.
-func (m *Member) restored(t *task, x Range) {
+func (m *Member) recheckRestored(t *task, x Range) {
 	if m.term.phase >= serving {
 		return
 	}
 	for _, p := range m.peers {
-		if p.sync != nil || p.mode == inSync && m.term.phase == reconciling {
-			p.sync = cmp.Or(p.sync, &resync{work: &dirty{}})
-			p.sync.work.mark(x.Off, x.end())
+		if p.resync != nil || p.mode == inSync && m.term.phase == reconciling {
+			p.resync = cmp.Or(p.resync, &resyncAttempt{work: &dirtyMap{}})
+			p.resync.work.mark(x.Off, x.end())
 		}
 	}
 	each(m.tasks.locks.root, func(o *task) { o.stale = o.stale || o != t && o.off < x.end() && x.Off < o.end })

@@ -62,7 +62,7 @@ func (d *damaged) act(i int, a *Action) (r Result) {
 
 // A repair made by a read must be durable before it counts. Otherwise a power loss would bring the
 // damage back in a range that no log marks for comparison.
-func TestMendedDataAreDurable(t *testing.T) {
+func TestRepairedDataIsDurable(t *testing.T) {
 	d := newDamaged(t)
 	d.m[0].Submit(Op{ID: 1, Kind: Read, Off: 512, Len: 512, Data: make([]byte, 512)}, d.now)
 	d.settle()
@@ -78,7 +78,7 @@ func TestMendedDataAreDurable(t *testing.T) {
 
 // A power loss during a repair may bring the damage back in an undetectable form. The block's
 // extent must therefore enter the activity log first, so that the replicas are compared there.
-func TestMendedExtentsAreLogged(t *testing.T) {
+func TestRepairedExtentsAreLogged(t *testing.T) {
 	for _, kind := range []Kind{Read, Verify} {
 		d := newDamaged(t)
 		logging := false
@@ -107,7 +107,7 @@ func TestMendedExtentsAreLogged(t *testing.T) {
 }
 
 // A read is answered when the term ends, whichever stage it has reached.
-func TestReadsOutliveNoTerm(t *testing.T) {
+func TestReadsEndWithTheTerm(t *testing.T) {
 	for what, hold := range map[string]func(any) bool{
 		"the other member does not answer": func(x any) bool { m, ok := x.(*Message); return ok && m.Type == MsgTell },
 		"the data are being written":       func(x any) bool { a, ok := x.(*Action); return ok && a.Kind == Write },

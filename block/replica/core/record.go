@@ -16,33 +16,33 @@ import (
 // make the retry idempotent.
 const retryCAS = 200 * time.Millisecond
 
-// ask is a CAS in progress.
-type ask struct {
+// casRequest is a CAS in progress.
+type casRequest struct {
 	CAS
-	bid     bool // a promotion request, which the replica may abandon
-	at      env.Boot
-	unknown bool
+	promotion bool // a promotion request, which the replica may abandon
+	sentAt    env.Boot
+	unknown   bool
 }
 
 // Configure supplies the volume record. Call it at startup, after every change, and after a Refresh
 // with a record at least as new as that request. It is level-triggered and may be called any number
 // of times. A record older than one already seen is ignored.
 func (m *Member) Configure(cfg Config, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.recordCurrent = cfg.Epoch >= m.record.Epoch
-	m.learn(cfg)
-	m.settle()
+	m.applyRecord(cfg)
+	m.runPending()
 }
 
-func (m *Member) learn(c Config) {
+func (m *Member) applyRecord(c Config) {
 	if m.record.UUID != "" && c.Epoch <= m.record.Epoch {
 		return
 	}
 	old := m.record
 	m.record = c.Clone()
 	m.needControl = true
-	m.chosen(&old)
-	m.bits(m.record.Members()) // assigns a bit to every replica
+	m.acceptForcedPromotion(&old)
+	m.replicaBits(m.record.Members()) // assigns a bit to every replica
 	if m.pendingCAS != nil && c.Epoch > m.pendingCAS.Epoch {
 		m.pendingCAS = nil
 	}
@@ -62,35 +62,35 @@ func (m *Member) learn(c Config) {
 	switch {
 	case m.term == nil:
 	case c.Primary == m.opts.Node && c.Incarnation == m.opts.Incarnation && c.Lineage == old.Lineage && c.InSync(m.opts.Node):
-		m.adopt()
+		m.continueTerm()
 	default:
-		m.stop()
+		m.endTerm()
 	}
 }
 
-func (m *Member) cas(c Config, bid bool) {
+func (m *Member) requestCAS(c Config, bid bool) {
 	m.lastRequestID++
-	m.pendingCAS = &ask{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10), Epoch: m.record.Epoch, Config: c}, bid: bid, at: m.now}
+	m.pendingCAS = &casRequest{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10), Epoch: m.record.Epoch, Config: c}, promotion: bid, sentAt: m.now}
 	m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, c.Clone()})
 	if m.term != nil {
-		m.relate()
+		m.updateEffectiveSet()
 	}
 }
 
 // Answered reports the outcome of a CAS. After Refused, the runner does a linearizable read of the
 // record and calls Configure. It does the same after Unknown, as soon as it can.
 func (m *Member) Answered(request string, o Outcome, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	a := m.pendingCAS
 	if a == nil || a.Request != request {
 		return
 	}
 	switch {
 	case o == Committed:
-		m.learn(a.Config)
-	case a.bid:
+		m.applyRecord(a.Config)
+	case a.promotion:
 		// The request may still be committed. The record then names this process, and the term
-		// starts after learn. Until then this replica is a secondary and grants leases again
+		// starts after applyRecord. Until then this replica is a secondary and grants leases again
 		// (SAFETY §1.14).
 		m.pendingCAS, m.promotion.notBefore = nil, m.now.Add(2*retryCAS)
 		m.ready().Refresh = true
@@ -98,26 +98,26 @@ func (m *Member) Answered(request string, o Outcome, now env.Boot) {
 		// The outcome is in doubt even after a refusal, because this same request may have produced
 		// the conflicting record. Both configurations apply until a later epoch is seen (SAFETY
 		// §1.8).
-		a.unknown, a.at = true, m.now
+		a.unknown, a.sentAt = true, m.now
 		m.ready().Refresh = true
 		if mutation.Off(mutation.ReplicaCountsDoubt) {
 			m.pendingCAS = nil
 			for _, p := range m.peers {
-				if p.mode == counted {
-					m.lose(p, "", 0)
+				if p.mode == joining {
+					m.dropPeer(p, "", 0)
 				}
 			}
 		}
 	}
 	m.needControl = true
-	m.settle()
+	m.runPending()
 }
 
 // propose requests the next change of the record that the primary needs.
 func (m *Member) propose() {
 	if m.pendingCAS != nil {
-		if m.pendingCAS.unknown && m.now >= m.pendingCAS.at.Add(retryCAS) {
-			m.pendingCAS.at = m.now
+		if m.pendingCAS.unknown && m.now >= m.pendingCAS.sentAt.Add(retryCAS) {
+			m.pendingCAS.sentAt = m.now
 			m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, m.pendingCAS.Config.Clone()})
 		}
 		return
@@ -136,76 +136,76 @@ func (m *Member) propose() {
 		}
 	}
 	if len(gone) > 0 {
-		m.cas(m.record.without(gone...), false)
+		m.requestCAS(m.record.without(gone...), false)
 		return
 	}
 	if tm.phase != serving {
 		return
 	}
 	for _, p := range m.peers {
-		if p.mode == counted && p.ready {
-			m.cas(m.record.with(p.node), false)
+		if p.mode == joining && p.ready {
+			m.requestCAS(m.record.with(p.node), false)
 			return
 		}
 	}
-	if m.record.Want > m.record.Size && tm.have(m.record.Want) {
+	if m.record.Want > m.record.Size && tm.allGrownTo(m.record.Want) {
 		c := m.record.Clone()
 		c.Epoch++
 		c.Size, c.Want = c.Want, 0
-		m.cas(c, false)
+		m.requestCAS(c, false)
 	}
 }
 
-// relate computes the effective set, whose acks are required. It is the union of the in-sync set,
+// updateEffectiveSet computes the effective set, whose acks are required. It is the union of the in-sync set,
 // the in-sync set of a pending CAS, and the replicas that are joining (SAFETY §1.8). It then
 // updates the lease and resumes the operations that were waiting for a replica that has left the
 // set.
-func (m *Member) relate() {
+func (m *Member) updateEffectiveSet() {
 	tm := m.term
-	eff := m.bits(m.record.ISR)
+	eff := m.replicaBits(m.record.ISR)
 	if m.pendingCAS != nil {
-		eff |= m.bits(m.pendingCAS.Config.ISR)
+		eff |= m.replicaBits(m.pendingCAS.Config.ISR)
 	}
 	for _, p := range m.peers {
-		if p.mode == counted {
+		if p.mode == joining {
 			eff |= p.bit
 		}
 		if p.mode == away && mutation.Off(mutation.ReplicaDropsFirst) {
 			eff &^= p.bit
 		}
 	}
-	tm.eff = eff | self
-	m.measure()
-	m.recheck()
+	tm.effective = eff | self
+	m.updateLease()
+	m.recheckWaiting()
 }
 
-// adopt continues the term under a newer record, which this primary or an operator has written.
-func (m *Member) adopt() {
+// continueTerm continues the term under a newer record, which this primary or an operator has written.
+func (m *Member) continueTerm() {
 	tm := m.term
 	if tm.phase == promising {
 		m.pendingPromise = &promise{cfg: m.record.Clone()} // restart the promise with the new record
 		m.promotion.lastEpochLed = m.record.Epoch
-		m.relate()
+		m.updateEffectiveSet()
 		return
 	}
 	m.promotion.lastEpochLed = m.record.Epoch
 	tm.installed = 0
 	for _, p := range m.peers {
 		switch in := m.record.InSync(p.node); {
-		case in && p.mode == counted:
-			p.mode, p.sync = inSync, nil
-			m.settled(p)
+		case in && p.mode == joining:
+			p.mode, p.resync = inSync, nil
+			m.dropUntrackedAge(p)
 		case in && tm.phase >= serving && p.mode != inSync:
 			// The replica was added by a CAS whose response was delayed, and has been dropped
 			// since.
-			m.lose(p, "it was lost while it was counted in", 0)
+			m.dropPeer(p, "it was lost while it was counted in", 0)
 			p.failed = true
 		case !in && p.mode == inSync:
-			m.lose(p, "it was taken out of the in-sync set", 0)
+			m.dropPeer(p, "it was taken out of the in-sync set", 0)
 		case !in && m.record.Other(p.node) == nil:
-			m.lose(p, "it is no member", 0)
-		case !in && p.sync != nil && p.sync.work.since != m.record.Other(p.node).Since:
-			m.lose(p, "it was removed and is a new copy", 0) // the old replica's resync progress does not apply
+			m.dropPeer(p, "it is no member", 0)
+		case !in && p.resync != nil && p.resync.work.since != m.record.Other(p.node).Since:
+			m.dropPeer(p, "it was removed and is a new copy", 0) // the old replica's resync progress does not apply
 		}
 		if !m.record.InSync(p.node) {
 			p.failed = false
@@ -214,7 +214,7 @@ func (m *Member) adopt() {
 	per := &Persist{Promised: m.record.Epoch, Sync: true}
 	c := m.record.Clone()
 	per.Config = &c
-	m.remaps(&c, false, per)
+	m.updateDirtyMaps(&c, false, per)
 	m.installedConfig, m.promised = m.record.Clone(), m.record.Epoch
 	epoch := m.record.Epoch
 	m.persist(per, func(r Result) {
@@ -223,16 +223,16 @@ func (m *Member) adopt() {
 		} else if m.term == tm && m.record.Epoch == epoch {
 			tm.installed |= self
 			m.needControl = true
-			m.recheck()
+			m.recheckWaiting()
 		}
 	})
 	for _, p := range m.peers {
 		switch p.mode {
 		case installing:
-			m.install(p, 0)
-		case following, counted, inSync:
-			m.install(p, flagContinue)
+			m.sendInstall(p, 0)
+		case following, joining, inSync:
+			m.sendInstall(p, flagContinue)
 		}
 	}
-	m.relate()
+	m.updateEffectiveSet()
 }

@@ -20,74 +20,74 @@ func refused(err error) bool { return noSpace(err) || partial(err) }
 
 // refusedBy records that a replica has refused a write.
 func (m *Member) refusedBy(member uint64, t *task, partial bool) {
-	if t.full |= member; partial {
+	if t.refusedBy |= member; partial {
 		t.partial |= member
 	}
-	m.progress(t)
+	m.maybeAcknowledge(t)
 }
 
 // leaveToResync records that a replica that is being resynced has refused a write. Its resync
 // continues, because only the resync can free its space or repair its block.
 func (m *Member) leaveToResync(p *peer, t *task) {
 	t.sent &^= p.bit
-	p.sync.work.mark(t.off, t.end)
+	p.resync.work.mark(t.off, t.end)
 	m.needControl = true
-	m.progress(t)
-	m.advance()
+	m.maybeAcknowledge(t)
+	m.advanceCommit()
 }
 
-// crowded handles writes that some replica has refused. A partial write is retried once. After
+// handleRefusedWrites handles writes that some replica has refused. A partial write is retried once. After
 // that, a replica that refused the write is dropped if other replicas have it. If no replica has
 // it, the write fails. No replica is then worse than the others, so dropping one would not help.
-func (m *Member) crowded() {
+func (m *Member) handleRefusedWrites() {
 	tm := m.term
-	tm.crowded = false
-	for i := tm.head; i < len(tm.win); i++ {
-		t := tm.win[i]
-		if t.full == 0 || (t.acks|t.full)&tm.eff != tm.eff {
+	tm.hasRefusedWrites = false
+	for i := tm.head; i < len(tm.window); i++ {
+		t := tm.window[i]
+		if t.refusedBy == 0 || (t.acks|t.refusedBy)&tm.effective != tm.effective {
 			continue
 		}
-		full := t.full
-		t.full = 0
-		tm.crowded, m.needControl = true, true // the window changes, so scan it again
+		full := t.refusedBy
+		t.refusedBy = 0
+		tm.hasRefusedWrites, m.needControl = true, true // the window changes, so scan it again
 		if t.partial&full != 0 && t.tries == 0 {
-			m.repeat(t)
+			m.repairAndRetry(t)
 			return
 		}
-		if t.acks&m.bits(m.record.ISR) == 0 {
-			m.tooFull(t) // a replica that is still joining could not take over
+		if t.acks&m.replicaBits(m.record.ISR) == 0 {
+			m.failRefusedWrite(t) // a replica that is still joining could not take over
 			return
 		}
 		if full&self != 0 {
 			if t.partial&self == 0 {
 				m.fail("its store failed a write", t.err)
 			} else if m.health.failure == "" {
-				m.standAside("its store failed a write: " + t.err.Error())
+				m.failTemporarily("its store failed a write: " + t.err.Error())
 			}
-			tm.yields = true
+			tm.mustStepDown = true
 			return // another replica has the write; see stepDown
 		}
 		for _, p := range m.peers {
 			switch {
 			case full&t.partial&p.bit != 0:
-				m.lose(p, "its store "+ErrPartialWrite.Error(), pause)
+				m.dropPeer(p, "its store "+ErrPartialWrite.Error(), failedPeerDelay)
 			case full&p.bit != 0:
-				m.lose(p, "there is no space left on its store", pause)
+				m.dropPeer(p, "there is no space left on its store", failedPeerDelay)
 			}
 		}
 		return
 	}
 }
 
-// tooFull fails a write that every replica has refused. Each replica may have applied a part of it,
+// failRefusedWrite fails a write that every replica has refused. Each replica may have applied a part of it,
 // so the range is first made equal on all of them.
-func (m *Member) tooFull(t *task) {
+func (m *Member) failRefusedWrite(t *task) {
 	t.at = m.now
 	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end) // including replicas that are being resynced
 	}
 	for _, p := range m.peers {
-		if p.mode == inSync || p.mode == counted {
+		if p.mode == inSync || p.mode == joining {
 			t.acks |= p.bit
 		}
 	}
@@ -98,21 +98,21 @@ func (m *Member) tooFull(t *task) {
 	}
 	left := len(parts)
 	for _, x := range parts {
-		m.levelAll(t, x, func(unequal []*peer, readable bool) {
-			if !readable && t.nowhere && x.Len <= SumSize {
+		m.syncRangeOnAll(t, x, func(unequal []*peer, readable bool) {
+			if !readable && t.unrepairable && x.Len <= SumSize {
 				unequal = nil // the block is damaged on every replica
 			}
 			for _, p := range unequal {
-				m.lose(p, "it could not be made equal", pause)
+				m.dropPeer(p, "it could not be made equal", failedPeerDelay)
 			}
-			if left--; left > 0 || t.dead {
+			if left--; left > 0 || t.canceled {
 				return
 			}
 			t.answered, t.acks = true, t.sent
 			m.unlock(t)
 			m.answer(t, t.err)
-			m.progress(t)
-			m.advance()
+			m.maybeAcknowledge(t)
+			m.advanceCommit()
 		})
 	}
 }
@@ -126,35 +126,35 @@ func endsOf(t *task) []Range {
 	return []Range{{t.off, second - t.off}, {last, t.end - last}}
 }
 
-// repeat repairs the first and last block of a write on every replica in the effective set, and
+// repairAndRetry repairs the first and last block of a write on every replica in the effective set, and
 // then retries the write (SAFETY §1.37). No operation that waits for the range runs in between,
 // because only some replicas have the write. t stays in the window, so that the range remains in
 // doubt until the second write has replaced it there.
-func (m *Member) repeat(t *task) {
+func (m *Member) repairAndRetry(t *task) {
 	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end)
 	}
-	t.repeated, t.acks = true, t.acks|t.sent&m.term.eff
-	blocks := m.handOn(t, t.off/SumSize*SumSize, min((t.end+SumSize-1)/SumSize*SumSize, m.record.Size))
+	t.repeated, t.acks = true, t.acks|t.sent&m.term.effective
+	blocks := m.replaceTask(t, t.off/SumSize*SumSize, min((t.end+SumSize-1)/SumSize*SumSize, m.record.Size))
 	blocks.run = func(m *Member, blocks *task) {
 		m.repairEnds(blocks, func() {
-			again := m.handOn(blocks, t.off, t.end)
+			again := m.replaceTask(blocks, t.off, t.end)
 			again.kind, again.flags, again.data, again.tries = t.kind, t.flags, t.data, 1
 			again.run = func(m *Member, again *task) {
 				if m.write(again); again.sent != 0 { // otherwise it is waiting for the activity log
 					t.repeated, t.answered = false, true
-					m.progress(t)
-					m.advance()
+					m.maybeAcknowledge(t)
+					m.advanceCommit()
 				}
 			}
 		})
 	}
 }
 
-// handOn returns a task that takes over the Op of t and locks the range [off, end) ahead of all
+// replaceTask returns a task that takes over the Op of t and locks the range [off, end) ahead of all
 // waiting tasks. The caller sets its run function.
-func (m *Member) handOn(t *task, off, end int64) *task {
-	next := m.task()
+func (m *Member) replaceTask(t *task, off, end int64) *task {
+	next := m.newTask()
 	next.off, next.end, next.excl, next.op, t.op = off, end, true, t.op, 0
 	m.tasks.locks.addAhead(next) // it waits at least for t
 	m.unlock(t)
@@ -167,7 +167,7 @@ func (m *Member) repairEnds(t *task, then func()) {
 	ends := endsOf(t)
 	left := len(ends)
 	for _, x := range ends {
-		m.levelAll(t, x, func([]*peer, bool) {
+		m.syncRangeOnAll(t, x, func([]*peer, bool) {
 			if left--; left == 0 {
 				then()
 			}

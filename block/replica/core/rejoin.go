@@ -16,21 +16,21 @@ import (
 // When nothing is left to copy, its acks become required, it receives the dirty maps of other
 // absent replicas, and it flushes. Only then is it added to the in-sync set in the record.
 
-// unit is the number of bytes compared at a time. Writes to that range wait, but reads do not.
-const unit = 4 * ChunkSize
+// resyncUnit is the number of bytes compared at a time. Writes to that range wait, but reads do not.
+const resyncUnit = 4 * ChunkSize
 
 // resyncState is the part of the resync state that outlives a single attempt.
 type resyncState struct {
 	// dirtyMaps holds, by node, the chunks that each replica outside the in-sync set is missing.
-	dirtyMaps map[string]*dirty
+	dirtyMaps map[string]*dirtyMap
 	// window limits the bytes that a resync has in flight; see SetResync.
 	window int64
 	// allCopied lists the ranges copied by any resync. Only mutation tests use it.
 	allCopied []Range
 }
 
-// rejoin resyncs the replicas outside the in-sync set, one at a time.
-func (m *Member) rejoin() {
+// advanceResync resyncs the replicas outside the in-sync set, one at a time.
+func (m *Member) advanceResync() {
 	busy := false
 	for _, p := range m.peers {
 		if m.record.Other(p.node) == nil {
@@ -39,54 +39,54 @@ func (m *Member) rejoin() {
 		switch p.mode {
 		case following:
 			busy = true
-			if !p.sync.over() {
-				m.copyOn(p, m.resync.window)
-			} else if m.now.Sub(env.Boot(p.granted)) < m.opts.TTL/2 && m.reached(p) {
-				p.mode, p.barrier = counted, m.term.n
-				m.relate()
-				m.admit(p)
+			if !p.resync.done() {
+				m.continueResync(p, m.resync.window)
+			} else if m.now.Sub(env.Boot(p.granted)) < m.opts.TTL/2 && m.sentAllPending(p) {
+				p.mode, p.barrier = joining, m.term.lastN
+				m.updateEffectiveSet()
+				m.finishResync(p)
 			}
-		case counted:
+		case joining:
 			busy = true
-			m.admit(p)
+			m.finishResync(p)
 		case installing:
 			busy = true
 		}
 	}
 	for _, p := range m.peers {
-		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hello && m.now >= p.retry && m.resync.dirtyMaps[p.node] != nil &&
+		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hasStatus && m.now >= p.retryAt && m.resync.dirtyMaps[p.node] != nil &&
 			// a pending CAS may make it in sync, and it must leave the set first
 			(m.pendingCAS == nil || !m.pendingCAS.Config.InSync(p.node)) {
 			busy = true
 			p.mode, p.since = installing, m.now
-			m.install(p, 0)
+			m.sendInstall(p, 0)
 		}
 	}
 }
 
-// follow starts the resync of p, which has promised the epoch and reported its ranges in doubt.
-func (m *Member) follow(p *peer, msg *Message) {
+// startResync starts the resync of p, which has promised the epoch and reported its ranges in doubt.
+func (m *Member) startResync(p *peer, msg *Message) {
 	d := m.resync.dirtyMaps[p.node]
 	if msg.Flags&flagBlank != 0 {
 		d.mark(0, m.record.Size)
 	}
 	d.markAll(msg.Ranges)
 	if mutation.Off(mutation.ReplicaCopiesBits) && len(msg.Ranges) == 0 {
-		*d = dirty{since: d.since}
+		*d = dirtyMap{since: d.since}
 	}
-	p.mode, p.since, p.granted, p.why = following, m.now, 0, "it is brought up to date"
-	p.sync, p.done, p.sent, p.handed, p.ready = &resync{work: d}, 0, 0, false, false
-	if p.old {
-		p.why = wasReverted + ": all of it is compared"
+	p.mode, p.since, p.granted, p.reason = following, m.now, 0, "it is brought up to date"
+	p.resync, p.done, p.sent, p.finishing, p.ready = &resyncAttempt{work: d}, 0, 0, false, false
+	if p.rolledBack {
+		p.reason = reasonRolledBack + ": all of it is compared"
 	}
 	m.sendBeacon()
 }
 
-// reached reports whether every unanswered write was sent to p. Otherwise the primary would wait
+// sentAllPending reports whether every unanswered write was sent to p. Otherwise the primary would wait
 // for an ack that can never arrive.
-func (m *Member) reached(p *peer) bool {
+func (m *Member) sentAllPending(p *peer) bool {
 	tm := m.term
-	for _, t := range tm.win[tm.head:] {
+	for _, t := range tm.window[tm.head:] {
 		if !t.answered && t.sent&p.bit == 0 {
 			return false
 		}
@@ -94,26 +94,26 @@ func (m *Member) reached(p *peer) bool {
 	return true
 }
 
-// barred reports whether a joining replica is waiting for the commit to advance.
-func (m *Member) barred() bool {
+// joinAwaitsCommit reports whether a joining replica is waiting for the commit to advance.
+func (m *Member) joinAwaitsCommit() bool {
 	for _, p := range m.peers {
-		if p.mode == counted && !p.handed {
+		if p.mode == joining && !p.finishing {
 			return true
 		}
 	}
 	return false
 }
 
-// admit performs the last steps before a replica in mode counted may be added to the in-sync set.
+// finishResync performs the last steps before a replica in mode joining may be added to the in-sync set.
 // First, the writes that were acknowledged without it must reach it. Then it receives the dirty
 // maps of the other absent replicas. Finally it flushes, because an acknowledged flush must hold
 // for every in-sync replica.
-func (m *Member) admit(p *peer) {
+func (m *Member) finishResync(p *peer) {
 	tm := m.term
-	if p.handed || tm.head < len(tm.win) && tm.first <= p.barrier {
+	if p.finishing || tm.head < len(tm.window) && tm.first <= p.barrier {
 		return
 	}
-	p.handed = true
+	p.finishing = true
 	left := 1
 	told := func(a *Message) {
 		if a == nil || m.term != tm {
@@ -122,11 +122,11 @@ func (m *Member) admit(p *peer) {
 		if left--; left > 0 {
 			return
 		}
-		whole := flagWhole
+		whole := flagComplete
 		if mutation.Off(mutation.ReplicaWholeFirst) {
 			whole = 0
 		}
-		m.question(p, Message{Type: MsgAsk, Kind: Flush, Flags: whole}, func(a *Message) {
+		m.sendRequest(p, Message{Type: MsgAsk, Kind: Flush, Flags: whole}, func(a *Message) {
 			if a != nil {
 				p.ready, m.needControl = true, true
 			}
@@ -141,50 +141,50 @@ func (m *Member) admit(p *peer) {
 		for first := true; first || len(rs) > 0; first = false {
 			n := min(len(rs), 4096)
 			left++
-			m.question(p, Message{Type: MsgMap, Peer: o.Node, LSN: LSN{Epoch: d.since}, Ranges: rs[:n:n]}, told)
+			m.sendRequest(p, Message{Type: MsgMap, Peer: o.Node, LSN: LSN{Epoch: d.since}, Ranges: rs[:n:n]}, told)
 			rs = rs[n:]
 		}
 	}
 	told(&Message{})
 }
 
-// resync is the state of one attempt to make a replica equal to the local one. The state is
+// resyncAttempt is the state of one attempt to make a replica equal to the local one. The state is
 // discarded with the attempt, and the next attempt starts from the dirty map.
-type resync struct {
-	work   *dirty // chunks to compare and copy
-	freed  bool   // the first pass, which sends the holes, is complete
-	cursor int64
-	units  int      // number of units being compared
-	copied []Range  // ranges cleared in memory but still set in the durable map
-	failed bool     // some chunk of this round could not be copied
-	lost   Range    // first range of this round that the local store could not read
-	unread Range    // value of lost in the previous round
-	again  env.Boot // when the next round begins
+type resyncAttempt struct {
+	work        *dirtyMap // chunks to compare and copy
+	holesSent   bool      // the first pass, which sends the holes, is complete
+	cursor      int64
+	units       int      // number of units being compared
+	copied      []Range  // ranges cleared in memory but still set in the durable map
+	failed      bool     // some chunk of this round could not be copied
+	lost        Range    // first range of this round that the local store could not read
+	unread      Range    // value of lost in the previous round
+	nextRoundAt env.Boot // when the next round begins
 }
 
-func (s *resync) over() bool { return s.work.n == 0 && s.units == 0 }
+func (s *resyncAttempt) done() bool { return s.work.n == 0 && s.units == 0 }
 
-// copyOn keeps comparisons of up to window bytes in progress.
-func (m *Member) copyOn(p *peer, window int64) {
-	tm, s := m.term, p.sync
-	if !s.freed {
+// continueResync keeps comparisons of up to window bytes in progress.
+func (m *Member) continueResync(p *peer, window int64) {
+	tm, s := m.term, p.resync
+	if !s.holesSent {
 		m.sendHoles(p, window)
 	}
-	for s.freed && int64(s.units)*unit < window && m.now >= s.again {
-		first, n := s.work.next(s.cursor, unit/ChunkSize)
+	for s.holesSent && int64(s.units)*resyncUnit < window && m.now >= s.nextRoundAt {
+		first, n := s.work.next(s.cursor, resyncUnit/ChunkSize)
 		if n == 0 {
 			if s.cursor == 0 || s.units > 0 {
 				return // any remaining dirty chunks are in progress
 			}
 			s.cursor, s.unread, s.lost = 0, s.lost, Range{}
 			if s.failed {
-				s.failed, s.again = false, m.now.Add(time.Second)
+				s.failed, s.nextRoundAt = false, m.now.Add(time.Second)
 			}
 			continue
 		}
 		s.cursor = first + n
 		s.units++
-		t := m.task()
+		t := m.newTask()
 		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
 		if t.off >= t.end {
 			s.work.clear(t.off, (first+n)*ChunkSize, 0)
@@ -192,12 +192,12 @@ func (m *Member) copyOn(p *peer, window int64) {
 			continue
 		}
 		t.run = func(m *Member, t *task) {
-			m.level(p, t, t.whole(), func(differ int64, ok bool) {
-				if t.dead || m.term != tm {
+			m.syncRange(p, t, t.whole(), func(differ int64, ok bool) {
+				if t.canceled || m.term != tm {
 					return
 				}
 				m.unlock(t)
-				if p.sync != s {
+				if p.resync != s {
 					return // p was dropped in the meantime
 				}
 				s.units--
@@ -215,18 +215,18 @@ func (m *Member) copyOn(p *peer, window int64) {
 				}
 				p.done, p.sent = p.done+t.end-t.off, p.sent+differ
 				s.work.clear(t.off, t.end, m.record.Size)
-				m.copied(p, r)
+				m.recordCopied(p, r)
 			})
 		}
 		m.lock(t)
 	}
 }
 
-// copied records that a range has been copied to p. The durable map is updated later, in batches.
+// recordCopied records that a range has been copied to p. The durable map is updated later, in batches.
 // By then p may have missed a newer write, so only the bits that are still clear in memory are
 // cleared on disk.
-func (m *Member) copied(p *peer, r Range) {
-	s := p.sync
+func (m *Member) recordCopied(p *peer, r Range) {
+	s := p.resync
 	d := m.resync.dirtyMaps[p.node]
 	if d != s.work {
 		return // reconciliation: p is in sync and has no dirty map
@@ -249,14 +249,14 @@ func (m *Member) copied(p *peer, r Range) {
 	}
 }
 
-// have reports whether the store of every replica in the effective set has grown to size.
-func (tm *term) have(size int64) bool { return tm.grown == size && tm.eff&^tm.sized == 0 }
+// allGrownTo reports whether the store of every replica in the effective set has grown to size.
+func (tm *term) allGrownTo(size int64) bool { return tm.grown == size && tm.effective&^tm.sized == 0 }
 
 // grow grows every backing store to the size requested in the record.
 func (m *Member) grow() {
 	tm := m.term
-	want, eff := m.record.Want, tm.eff
-	if want <= m.record.Size || tm.have(want) || tm.growing || m.now < tm.retryGrow {
+	want, eff := m.record.Want, tm.effective
+	if want <= m.record.Size || tm.allGrownTo(want) || tm.growing || m.now < tm.retryGrow {
 		return
 	}
 	tm.growing = true
@@ -274,10 +274,10 @@ func (m *Member) grow() {
 		}
 	}
 	for _, p := range m.peers {
-		if tm.eff&p.bit != 0 {
+		if tm.effective&p.bit != 0 {
 			left++
-			m.question(p, Message{Type: MsgAsk, Kind: Grow, Len: want}, func(a *Message) { done(a != nil) })
+			m.sendRequest(p, Message{Type: MsgAsk, Kind: Grow, Len: want}, func(a *Message) { done(a != nil) })
 		}
 	}
-	m.do(Action{Kind: Grow, Len: want}, func(r Result) { done(r.Err == nil) })
+	m.runAction(Action{Kind: Grow, Len: want}, func(r Result) { done(r.Err == nil) })
 }

@@ -15,7 +15,7 @@ const (
 	flagContinue                   // Install: the same term continues, so nothing is in doubt
 	flagBroken                     // the store is failing; in a Release, another replica must take over
 	flagFull                       // Ack: the store has no space for the write
-	flagWhole                      // Ask for a flush: the replica has received everything it was missing
+	flagComplete                   // Ask for a flush: the replica has received everything it was missing
 	flagPartial                    // Ack: ErrPartialWrite; since FormatWithHoles
 )
 
@@ -28,14 +28,14 @@ type secondaryState struct {
 
 // promise is an epoch that this replica is about to promise, after which it rejects older epochs.
 type promise struct {
-	from    *peer // nil if this replica is the primary
-	cfg     Config
-	goesOn  bool // flagContinue
-	running bool
+	from     *peer // nil if this replica is the primary
+	cfg      Config
+	sameTerm bool // flagContinue
+	running  bool
 }
 
-// obeys reports whether a message comes from the primary of the installed epoch.
-func (m *Member) obeys(p *peer, msg *Message) bool {
+// isFromPrimary reports whether a message comes from the primary of the installed epoch.
+func (m *Member) isFromPrimary(p *peer, msg *Message) bool {
 	return m.secondary.primary == p && m.term == nil && msg.Epoch == m.installedConfig.Epoch && msg.Epoch >= m.promised
 }
 
@@ -43,16 +43,16 @@ func (m *Member) refuse(p *peer) {
 	m.send(p, Message{Type: MsgRefuse, Epoch: max(m.promised, m.record.Epoch)})
 }
 
-// takeInstall starts rejecting requests from older epochs. keepPromise continues once the store has
+// handleInstall starts rejecting requests from older epochs. persistPromise continues once the store has
 // drained (SAFETY §1.9).
-func (m *Member) takeInstall(p *peer, msg *Message) {
+func (m *Member) handleInstall(p *peer, msg *Message) {
 	c := msg.Config
-	if c == nil || c.Primary != p.node || c.Incarnation != p.inc || c.Epoch < m.promised || c.Epoch < m.record.Epoch && (c.Primary != m.record.Primary || c.Incarnation != m.record.Incarnation) {
+	if c == nil || c.Primary != p.node || c.Incarnation != p.incarnation || c.Epoch < m.promised || c.Epoch < m.record.Epoch && (c.Primary != m.record.Primary || c.Incarnation != m.record.Incarnation) {
 		m.refuse(p)
 		return
 	}
-	m.learn(*c)
-	m.hear(c, msg.Ranges)
+	m.applyRecord(*c)
+	m.receiveAges(c, msg.Ranges)
 	goesOn := msg.Flags&flagContinue != 0
 	if m.term != nil || goesOn && m.secondary.primary != p {
 		m.refuse(p)
@@ -61,44 +61,44 @@ func (m *Member) takeInstall(p *peer, msg *Message) {
 	m.promised = c.Epoch
 	m.promotion.primarySeenAt = m.now
 	if !goesOn {
-		if m.drains(c) {
-			m.abandon()
+		if m.mustDrain(c) {
+			m.cancelTasks()
 		}
 		m.secondary.deferred = nil
 	}
 	m.secondary.primary = p
-	m.pendingPromise = &promise{from: p, cfg: c.Clone(), goesOn: goesOn}
+	m.pendingPromise = &promise{from: p, cfg: c.Clone(), sameTerm: goesOn}
 	m.needControl = true
 }
 
-// drains reports whether older I/O must complete before c is promised.
-func (m *Member) drains(c *Config) bool {
+// mustDrain reports whether older I/O must complete before c is promised.
+func (m *Member) mustDrain(c *Config) bool {
 	if c.InSync(m.opts.Node) {
 		return !mutation.Off(mutation.ReplicaDrains)
 	}
 	return !mutation.Off(mutation.ReplicaRejoinPromises)
 }
 
-// keepPromise persists the epoch once no older write is in progress in the store. Otherwise a slow
+// persistPromise persists the epoch once no older write is in progress in the store. Otherwise a slow
 // write from the old epoch could overwrite a write from the new one. The ranges in doubt are
 // reported only after that.
-func (m *Member) keepPromise() {
+func (m *Member) persistPromise() {
 	s := m.pendingPromise
-	if s == nil || s.running || m.health.failure != "" && s.from == nil && !m.term.asItIs && !m.alone() {
+	if s == nil || s.running || m.health.failure != "" && s.from == nil && !m.term.failingAtStart && !m.isOnlyInSync() {
 		return
 	}
 	if m.health.failure != "" && s.from != nil {
 		m.pendingPromise = nil
 		m.send(s.from, Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, Err: m.health.failure})
-		m.catchUp()
+		m.processDeferred()
 		return
 	}
-	if m.drains(&s.cfg) && (m.actions.writing > 0 || s.goesOn && m.tasks.locks.n > 0) {
+	if m.mustDrain(&s.cfg) && (m.actions.writing > 0 || s.sameTerm && m.tasks.locks.n > 0) {
 		return
 	}
 	s.running = true
 	if m.installedConfig.Size < s.cfg.Size { // also true for a new replica, which was created under an older record
-		m.do(Action{Kind: Grow, Len: s.cfg.Size}, func(r Result) {
+		m.runAction(Action{Kind: Grow, Len: s.cfg.Size}, func(r Result) {
 			if r.Err != nil {
 				m.fail("its store cannot grow", r.Err)
 			}
@@ -110,19 +110,19 @@ func (m *Member) keepPromise() {
 		})
 		return
 	}
-	flags := m.flags()
+	flags := m.statusFlags()
 	if m.lineage != "" && m.lineage != s.cfg.Lineage {
 		flags |= flagBlank // replicas of different lineages never mix (SAFETY §1.25)
 	}
-	if !s.goesOn {
-		m.doubt()
+	if !s.sameTerm {
+		m.moveRingToDoubts()
 	}
 	next := Holder{}
 	if s.from != nil {
-		next = Holder{s.from.node, s.from.inc}
+		next = Holder{s.from.node, s.from.incarnation}
 	}
-	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.holders(next), Sync: true}
-	m.remaps(&s.cfg, !s.goesOn, p)
+	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.leaseHolders(next), Sync: true}
+	m.updateDirtyMaps(&s.cfg, !s.sameTerm, p)
 	if s.from == nil && m.beginsLineage(&s.cfg) {
 		m.markOthers(&s.cfg, p)
 	}
@@ -143,16 +143,16 @@ func (m *Member) keepPromise() {
 			return
 		}
 		a := Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, LSN: m.writes.commit, Flags: flags, Err: m.health.failure, Seq: m.ages.own}
-		if !s.goesOn {
-			a.Ranges = m.open()
+		if !s.sameTerm {
+			a.Ranges = m.uncommittedRanges()
 		}
 		m.send(s.from, a)
-		m.catchUp()
+		m.processDeferred()
 	})
 }
 
-// catchUp processes the messages that the primary sent after its Install.
-func (m *Member) catchUp() {
+// processDeferred processes the messages that the primary sent after its Install.
+func (m *Member) processDeferred() {
 	held := m.secondary.deferred
 	m.secondary.deferred = nil
 	for i := range held {
@@ -167,24 +167,24 @@ func (m *Member) catchUp() {
 	}
 }
 
-// takeWrite queues a write for its range lock and then for the store.
-func (m *Member) takeWrite(p *peer, msg *Message) {
-	if !m.obeys(p, msg) {
+// handleWrite queues a write for its range lock and then for the store.
+func (m *Member) handleWrite(p *peer, msg *Message) {
+	if !m.isFromPrimary(p, msg) {
 		m.refuse(p)
 		return
 	}
-	t := m.task()
+	t := m.newTask()
 	t.kind, t.flags, t.data, t.from, t.lsn = msg.Kind, msg.Flags, msg.Data, p, msg.LSN
 	t.off, t.end, t.excl = msg.Off, msg.Off+msg.Len, true
-	m.takeCommit(msg)
-	m.note(t)
-	m.missed(t, 0)
-	t.run = (*Member).own
+	m.handleCommit(msg)
+	m.trackWrite(t)
+	m.markMissed(t, 0)
+	t.run = (*Member).writeLocked
 	m.lock(t)
 }
 
-// missed marks a write in the dirty maps of the replicas that are not in the bit set sent.
-func (m *Member) missed(t *task, sent uint64) {
+// markMissed marks a write in the dirty maps of the replicas that are not in the bit set sent.
+func (m *Member) markMissed(t *task, sent uint64) {
 	for peer, d := range m.resync.dirtyMaps {
 		if sent == 0 || sent&m.peer(peer).bit == 0 {
 			d.mark(t.off, t.end)
@@ -192,32 +192,32 @@ func (m *Member) missed(t *task, sent uint64) {
 	}
 }
 
-// own runs when t has acquired its range lock. It submits the write to the store, unless an extent
+// writeLocked runs when t has acquired its range lock. It submits the write to the store, unless an extent
 // is not yet in the durable activity log.
-func (m *Member) own(t *task) {
-	t.owned = true
-	if t.cold == 0 {
-		m.store(t)
+func (m *Member) writeLocked(t *task) {
+	t.locked = true
+	if t.pendingExtents == 0 {
+		m.submitWrite(t)
 	}
 }
 
-// store submits a write to the backing store if t holds its range lock.
-func (m *Member) store(t *task) {
-	if t.owned {
-		m.doTask(Action{Kind: t.kind, Off: t.off, Len: t.end - t.off, Flags: t.flags, Data: t.data}, t, (*Member).stored)
+// submitWrite submits a write to the backing store if t holds its range lock.
+func (m *Member) submitWrite(t *task) {
+	if t.locked {
+		m.runTaskAction(Action{Kind: t.kind, Off: t.off, Len: t.end - t.off, Flags: t.flags, Data: t.data}, t, (*Member).storeWriteDone)
 	}
 }
 
-// stored handles the local store's result for a write.
-func (m *Member) stored(t *task, r Result) {
+// storeWriteDone handles the local store's result for a write.
+func (m *Member) storeWriteDone(t *task, r Result) {
 	if t.from == nil {
-		m.wrote(t, r)
+		m.primaryWriteDone(t, r)
 		return
 	}
 	if r.Err != nil && !refused(r.Err) {
 		m.fail("its store failed a write", r.Err)
 	}
-	if t.dead {
+	if t.canceled {
 		return
 	}
 	m.unlock(t)
@@ -232,45 +232,45 @@ func (m *Member) stored(t *task, r Result) {
 		}
 	}
 	m.send(t.from, a)
-	m.free(t)
+	m.freeTask(t)
 	if m.pendingPromise != nil {
 		m.needControl = true
 	}
 }
 
-// takeCommit retires the writes that are on every in-sync replica.
-func (m *Member) takeCommit(msg *Message) {
+// handleCommit retires the writes that are on every in-sync replica.
+func (m *Member) handleCommit(msg *Message) {
 	if msg.Commit.Epoch == 0 {
 		return
 	}
-	m.hear(&m.installedConfig, msg.Ranges)
+	m.receiveAges(&m.installedConfig, msg.Ranges)
 	if m.installedConfig.InSync(m.opts.Node) {
-		m.certain()
+		m.clearDoubts()
 		// This must not happen earlier. While the primary is still being promoted, a continued
 		// epoch does not show that this replica is complete.
-		m.whole(func(Result) {})
+		m.markComplete(func(Result) {})
 	}
 	m.retire(msg.Commit)
 }
 
-// whole records that all data that this replica had lost or never had has been copied to it. This
+// markComplete records that all data that this replica had lost or never had has been copied to it. This
 // must be durable before the record lists the replica as in sync, because it may be the only
 // replica from then on.
-func (m *Member) whole(then func(Result)) {
+func (m *Member) markComplete(then func(Result)) {
 	if !m.health.suspect && !m.health.blank || m.health.failure != "" {
 		then(Result{})
 		return
 	}
 	if m.health.blank {
-		m.ages.least = max(m.ages.least, lifeAge(m.installedConfig.Epoch))
+		m.ages.floor = max(m.ages.floor, baseAge(m.installedConfig.Epoch))
 	}
 	m.health.suspect, m.health.blank = false, false
 	m.persist(&Persist{Boot: m.opts.Boot, Sync: true}, then)
 }
 
-// takeAsk handles a MsgAsk request from the primary.
-func (m *Member) takeAsk(p *peer, msg *Message) {
-	if !m.obeys(p, msg) {
+// handleAsk handles a MsgAsk request from the primary.
+func (m *Member) handleAsk(p *peer, msg *Message) {
+	if !m.isFromPrimary(p, msg) {
 		m.refuse(p)
 		return
 	}
@@ -284,12 +284,12 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 			m.send(p, a)
 		}
 	}
-	kind, whole := msg.Kind, msg.Flags&flagWhole != 0
+	kind, whole := msg.Kind, msg.Flags&flagComplete != 0
 	if kind == Flush || kind == Grow {
-		m.do(Action{Kind: msg.Kind, Len: msg.Len}, func(r Result) {
+		m.runAction(Action{Kind: msg.Kind, Len: msg.Len}, func(r Result) {
 			switch {
 			case r.Err == nil && whole && m.secondary.primary == p:
-				m.whole(tell)
+				m.markComplete(tell)
 				return
 			case r.Err == nil:
 			case kind == Flush:
@@ -302,11 +302,11 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 		return
 	}
 	// Lock the range, so that the request is ordered after earlier writes to it.
-	t := m.task()
+	t := m.newTask()
 	t.off, t.end = msg.Off, msg.Off+msg.Len
 	t.run = func(m *Member, t *task) {
-		m.doTask(Action{Kind: kind, Off: t.off, Len: t.end - t.off}, t, func(m *Member, t *task, r Result) {
-			if !t.dead {
+		m.runTaskAction(Action{Kind: kind, Off: t.off, Len: t.end - t.off}, t, func(m *Member, t *task, r Result) {
+			if !t.canceled {
 				m.unlock(t)
 				tell(r)
 			}
@@ -315,16 +315,16 @@ func (m *Member) takeAsk(p *peer, msg *Message) {
 	m.lock(t)
 }
 
-// takeMap stores the dirty map of another absent replica, because this replica may later be the
+// handleMap stores the dirty map of another absent replica, because this replica may later be the
 // primary that resyncs it.
-func (m *Member) takeMap(p *peer, msg *Message) {
-	if !m.obeys(p, msg) {
+func (m *Member) handleMap(p *peer, msg *Message) {
+	if !m.isFromPrimary(p, msg) {
 		m.refuse(p)
 		return
 	}
 	d := m.resync.dirtyMaps[msg.Peer]
 	if d == nil {
-		d = &dirty{}
+		d = &dirtyMap{}
 		m.resync.dirtyMaps[msg.Peer] = d
 	}
 	d.since = msg.LSN.Epoch

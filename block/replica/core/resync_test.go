@@ -55,7 +55,7 @@ func TestInterruptedResync(t *testing.T) {
 
 // A replica is removed and added again just before it joins the in-sync set. The new replica does
 // not have the data that the old one received.
-func TestReplacedWhileCountedIn(t *testing.T) {
+func TestReplacedWhileJoining(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	b := l.node("b")
 	l.cut(b)
@@ -111,7 +111,7 @@ func TestDamagedChunkIsNotCopied(t *testing.T) {
 
 // An acknowledged flush holds on every in-sync replica, so a resynced replica is flushed before it
 // is added to the in-sync set.
-func TestReturningCopyIsFlushed(t *testing.T) {
+func TestReturningReplicaIsFlushed(t *testing.T) {
 	l := newLab(t, 8<<20, core.Options{}, "a", "b")
 	b := l.node("b")
 	l.cut(b)

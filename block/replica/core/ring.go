@@ -23,11 +23,11 @@ type ring struct {
 	head int
 }
 
-// note records a write in the ring and the activity log before it goes to the store. t waits until
+// trackWrite records a write in the ring and the activity log before it goes to the store. t waits until
 // its extents are durable.
-func (m *Member) note(t *task) {
+func (m *Member) trackWrite(t *task) {
 	m.writes.log.hold(t.off, t.end, t, m.now)
-	if !m.writes.log.leaving && m.writes.log.loose() > 2*m.opts.Extents {
+	if !m.writes.log.evicting && m.writes.log.unpinned() > 2*m.opts.Extents {
 		m.needControl = true // some extents must be evicted
 	}
 	m.writes.ring.q = append(m.writes.ring.q, ringEntry{t.lsn, t.off, t.end})
@@ -47,7 +47,7 @@ func (m *Member) retire(commit LSN) {
 		m.writes.log.release(e.off, e.end)
 		r.head++
 	}
-	if len(m.writes.log.parked) > 0 && !m.writes.log.leaving {
+	if len(m.writes.log.delayed) > 0 && !m.writes.log.evicting {
 		m.needControl = true // some extents can be evicted now
 	}
 	if r.head == len(r.q) {
@@ -58,8 +58,8 @@ func (m *Member) retire(commit LSN) {
 	}
 }
 
-// doubt turns the ring into ranges in doubt.
-func (m *Member) doubt() {
+// moveRingToDoubts turns the ring into ranges in doubt.
+func (m *Member) moveRingToDoubts() {
 	for _, e := range m.writes.ring.q[m.writes.ring.head:] {
 		m.writes.log.release(e.off, e.end)
 		m.writes.doubts = append(m.writes.doubts, Range{e.off, e.end - e.off})
@@ -69,9 +69,9 @@ func (m *Member) doubt() {
 	m.writes.doubts = union(m.writes.doubts)
 }
 
-// doubtLog marks every extent of the activity log as in doubt.
-func (m *Member) doubtLog(size int64) {
-	for _, id := range slices.Sorted(maps.Keys(m.writes.log.at)) {
+// markLogInDoubt marks every extent of the activity log as in doubt.
+func (m *Member) markLogInDoubt(size int64) {
+	for _, id := range slices.Sorted(maps.Keys(m.writes.log.extents)) {
 		off := int64(id) * ExtentSize
 		end := off + ExtentSize
 		if size > off {
@@ -83,8 +83,8 @@ func (m *Member) doubtLog(size int64) {
 	m.writes.doubts = union(m.writes.doubts)
 }
 
-// certain clears all ranges in doubt.
-func (m *Member) certain() {
+// clearDoubts clears all ranges in doubt.
+func (m *Member) clearDoubts() {
 	if len(m.writes.doubts) == 0 {
 		return
 	}
@@ -94,8 +94,8 @@ func (m *Member) certain() {
 	m.writes.doubts = nil
 }
 
-// open returns the ranges that may not be on every replica.
-func (m *Member) open() []Range {
+// uncommittedRanges returns the ranges that may not be on every replica.
+func (m *Member) uncommittedRanges() []Range {
 	out := slices.Clone(m.writes.doubts)
 	for _, e := range m.writes.ring.q[m.writes.ring.head:] {
 		out = append(out, Range{e.off, e.end - e.off})

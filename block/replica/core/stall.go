@@ -20,13 +20,13 @@ func (m *Member) watchStore() {
 	if !others {
 		return
 	}
-	if m.stalls() {
-		m.standAside(fmt.Sprintf("%s for %v", Stalled, m.opts.FlushTimeout))
+	if m.storeIsStalled() {
+		m.failTemporarily(fmt.Sprintf("%s for %v", Stalled, m.opts.FlushTimeout))
 	}
 }
 
-// stalls reports whether an Action has been outstanding for too long.
-func (m *Member) stalls() bool {
+// storeIsStalled reports whether an Action has been outstanding for too long.
+func (m *Member) storeIsStalled() bool {
 	for i := range m.actions.jobs {
 		if j := &m.actions.jobs[i]; j.used && m.now.Sub(j.at) > m.opts.FlushTimeout {
 			return true

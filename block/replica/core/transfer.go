@@ -10,11 +10,11 @@ import (
 // holes calls then with the holes of the local store in x, which t has locked. It reports no holes
 // if the store cannot list them, and does not call then if the term has ended.
 func (m *Member) holes(t *task, x Range, then func([]Range)) {
-	m.do(Action{Kind: Holes, Off: x.Off, Len: x.Len}, func(r Result) {
+	m.runAction(Action{Kind: Holes, Off: x.Off, Len: x.Len}, func(r Result) {
 		if r.Err != nil || mutation.Off(mutation.ReplicaSendsHoles) {
 			r.Holes = nil
 		}
-		if !t.dead {
+		if !t.canceled {
 			then(r.Holes)
 		}
 	})
@@ -33,13 +33,13 @@ func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) 
 	}
 	m.holes(t, Range{rs[0].Off, rs[len(rs)-1].end() - rs[0].Off}, func(holes []Range) {
 		data := subtract(rs, holes)
-		m.ship(p, t, subtract(rs, data), data, func(ok bool) { then(n, ok) })
+		m.sendRanges(p, t, subtract(rs, data), data, func(ok bool) { then(n, ok) })
 	})
 }
 
-// ship sends holes and data to p. Each range is a write with its own LSN, so that p keeps it in
+// sendRanges sends holes and data to p. Each range is a write with its own LSN, so that p keeps it in
 // doubt until it is committed. If this primary is interrupted, the next one compares those ranges.
-func (m *Member) ship(p *peer, t *task, holes, data []Range, then func(ok bool)) {
+func (m *Member) sendRanges(p *peer, t *task, holes, data []Range, then func(ok bool)) {
 	left, all := len(holes)+len(data)+1, true
 	done := func(ok bool) {
 		all = all && ok
@@ -52,18 +52,18 @@ func (m *Member) ship(p *peer, t *task, holes, data []Range, then func(ok bool))
 			done(false)
 			return
 		}
-		c := m.task()
+		c := m.newTask()
 		c.kind, c.data, c.off, c.end = kind, from.Data, r.Off, r.end()
 		c.answered, c.sent, c.then = true, p.bit, done
-		m.number(c)
+		m.assignLSN(c)
 		m.sendWrite(p, c)
 	}
 	for _, r := range holes {
 		send(Unmap, r, Result{})
 	}
 	for _, r := range data {
-		m.do(Action{Kind: Read, Off: r.Off, Len: r.Len}, func(res Result) {
-			if !t.dead {
+		m.runAction(Action{Kind: Read, Off: r.Off, Len: r.Len}, func(res Result) {
+			if !t.canceled {
 				send(Write, r, res)
 			}
 		})
@@ -74,22 +74,22 @@ func (m *Member) ship(p *peer, t *task, holes, data []Range, then func(ok bool))
 // sendHoles runs the first pass of a resync, with as many ranges at a time as window allows. Dirty
 // chunks that are holes here become holes on p, and are not read on either side.
 func (m *Member) sendHoles(p *peer, window int64) {
-	s := p.sync
-	for int64(s.units)*unit < window {
+	s := p.resync
+	for int64(s.units)*resyncUnit < window {
 		first, n := s.work.next(s.cursor, MaxLen/ChunkSize)
 		if n == 0 || first*ChunkSize >= m.record.Size {
 			if s.units == 0 {
-				s.freed, s.cursor = true, 0
+				s.holesSent, s.cursor = true, 0
 			}
 			return
 		}
 		s.cursor = first + n
 		s.units++
-		t := m.task()
+		t := m.newTask()
 		t.off, t.end = first*ChunkSize, min((first+n)*ChunkSize, m.record.Size)
 		t.run = func(m *Member, t *task) {
-			m.punch(p, t, func(equal []Range) {
-				if m.unlock(t); p.sync != s {
+			m.punchHoles(p, t, func(equal []Range) {
+				if m.unlock(t); p.resync != s {
 					return // p was dropped in the meantime
 				}
 				s.units--
@@ -100,7 +100,7 @@ func (m *Member) sendHoles(p *peer, window int64) {
 				for _, r := range equal {
 					p.done += r.Len
 					s.work.clear(r.Off, r.end(), m.record.Size)
-					m.copied(p, r)
+					m.recordCopied(p, r)
 				}
 			})
 		}
@@ -108,15 +108,15 @@ func (m *Member) sendHoles(p *peer, window int64) {
 	}
 }
 
-// punch deallocates on p the chunks in the range of t that are holes here, and calls then with those
+// punchHoles deallocates on p the chunks in the range of t that are holes here, and calls then with those
 // that are now holes on both sides. It does not call then if the term has ended.
-func (m *Member) punch(p *peer, t *task, then func(equal []Range)) {
+func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
 	m.holes(t, t.whole(), func(holes []Range) {
 		holes = wholeChunks(holes, m.record.Size)
 		send := func(theirs []Range) {
-			m.ship(p, t, subtract(holes, theirs), nil, func(ok bool) {
+			m.sendRanges(p, t, subtract(holes, theirs), nil, func(ok bool) {
 				switch {
-				case t.dead:
+				case t.canceled:
 				case ok:
 					then(holes)
 				default:
@@ -128,9 +128,9 @@ func (m *Member) punch(p *peer, t *task, then func(equal []Range)) {
 			send(nil)
 			return
 		}
-		m.question(p, Message{Type: MsgAsk, Kind: Holes, Off: t.off, Len: t.end - t.off}, func(a *Message) {
+		m.sendRequest(p, Message{Type: MsgAsk, Kind: Holes, Off: t.off, Len: t.end - t.off}, func(a *Message) {
 			switch {
-			case t.dead:
+			case t.canceled:
 			case a == nil:
 				then(nil)
 			default:

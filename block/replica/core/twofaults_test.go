@@ -126,7 +126,7 @@ func TestTwoDisksFailTogether(t *testing.T) {
 
 // Of three replicas, one has a failing disk, one lost power, and one is absent. The others wait for
 // the absent one, because it may be healthy.
-func TestThirdCopyIsWaitedFor(t *testing.T) {
+func TestThirdReplicaIsAwaited(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b", "c")
 	a, b, c := l.node("a"), l.node("b"), l.node("c")
 	l.write(0, 1)
@@ -277,7 +277,7 @@ func TestDiskFailsThenPower(t *testing.T) {
 
 // The failing disk cannot even persist a promise. Its replica has all the data, so the other
 // replica, which lost power, waits until a new process starts on the repaired disk.
-func TestDiskTakesNoPromise(t *testing.T) {
+func TestPromiseWriteFails(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 2)
@@ -317,7 +317,7 @@ func TestDiskTakesNoPromise(t *testing.T) {
 // The primary's flush fails while the other replica is processing a write, which raises that
 // replica's age above the one it has reported. It is still the healthy replica, however long it
 // takes to reach the record.
-func TestCopyThatAgesIsWaitedFor(t *testing.T) {
+func TestReplicaWithRisingAgeIsAwaited(t *testing.T) {
 	l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 	a, b := l.node("a"), l.node("b")
 	l.write(0, 2)

@@ -7,16 +7,16 @@ import (
 
 // After a failed flush, any write that was not flushed before may be missing from the store.
 
-// unflushed replaces the boot ID in the metadata of a replica whose store failed a flush. The next
+// bootFlushFailed replaces the boot ID in the metadata of a replica whose store failed a flush. The next
 // process cannot learn about the failure from the store, so this value makes it recover as after a
 // power loss.
-const unflushed = "a flush failed"
+const bootFlushFailed = "a flush failed"
 
 // Unflushed reports the failure of a flush that core did not request.
 func (m *Member) Unflushed(err error, now env.Boot) {
-	m.at(now)
+	m.advanceClock(now)
 	m.failFlush(err)
-	m.settle()
+	m.runPending()
 }
 
 // SyncInterrupted returns the update that the runner applies to the metadata d before New if the
@@ -25,19 +25,19 @@ func SyncInterrupted(d *Durable) *Persist {
 	if d.Boot == "" || mutation.Off(mutation.ReplicaMarksSyncs) {
 		return &Persist{} // a replica without metadata stays blank
 	}
-	return &Persist{Boot: unflushed, Sync: true}
+	return &Persist{Boot: bootFlushFailed, Sync: true}
 }
 
 // MayHaveLostWrites reports whether the store was not flushed before a power loss, or failed a
 // flush. boot is the ID of the present boot.
 func (d *Durable) MayHaveLostWrites(boot string) bool {
-	return d.Boot != "" && d.Boot != boot && (!d.Clean || d.Boot == unflushed)
+	return d.Boot != "" && d.Boot != boot && (!d.Clean || d.Boot == bootFlushFailed)
 }
 
 // failFlush marks this replica as failed after a flush error.
 func (m *Member) failFlush(err error) {
 	if m.health.flushErr == nil {
-		m.persist(&Persist{Boot: unflushed, Sync: true}, nil)
+		m.persist(&Persist{Boot: bootFlushFailed, Sync: true}, nil)
 		m.compareLogAgain()
 	}
 	m.health.flushErr = err
@@ -51,8 +51,8 @@ func (m *Member) compareLogAgain() {
 	if mutation.Off(mutation.ReplicaStopsWhenLossy) {
 		return
 	}
-	m.doubtLog(m.record.Size) // for a replica whose removal from the in-sync set is not known here yet
-	for id := range m.writes.log.at {
+	m.markLogInDoubt(m.record.Size) // for a replica whose removal from the in-sync set is not known here yet
+	for id := range m.writes.log.extents {
 		off := int64(id) * ExtentSize
 		for _, d := range m.resync.dirtyMaps {
 			d.mark(off, min(off+ExtentSize, m.record.Size))
@@ -60,10 +60,10 @@ func (m *Member) compareLogAgain() {
 	}
 	for _, p := range m.peers {
 		if m.term != nil && m.pendingCAS != nil && m.pendingCAS.Config.InSync(p.node) {
-			m.term.yields = true
+			m.term.mustStepDown = true
 		}
-		if p.mode == counted {
-			m.lose(p, "the replica that it was made equal to failed a flush", 0)
+		if p.mode == joining {
+			m.dropPeer(p, "the replica that it was made equal to failed a flush", 0)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 // majority, the difference is reported and left in place until an operator chooses the correct
 // replica.
 
-// gap is the longest run of equal bytes that is copied anyway to avoid starting a new range.
-const gap = 16 << 10
+// maxCopyGap is the longest run of equal bytes that is copied anyway to avoid starting a new range.
+const maxCopyGap = 16 << 10
 
 // FUA is the flag for a Write that must be durable on completion. Its value equals block.FUA.
 const FUA uint8 = 1
@@ -43,19 +43,19 @@ func (m *Member) Compare(from string) {
 // could not determine which replica is correct.
 func (m *Member) Differing() int64 { return m.verification.unresolved }
 
-// opinion is one replica's contents in a range, as a digest for each SumSize block. It has no
+// replicaDigests is one replica's contents in a range, as a digest for each SumSize block. It has no
 // digests if the replica cannot read all of the blocks.
-type opinion struct {
+type replicaDigests struct {
 	p    *peer // nil for the local replica
 	sums []digest
 }
 
 // verify requests the checksums of a range from every in-sync replica. Writes to the range wait.
 func (m *Member) verify(t *task) {
-	copies := []opinion{{}}
+	copies := []replicaDigests{{}}
 	for _, p := range m.peers {
 		if p.mode == inSync {
-			copies = append(copies, opinion{p: p})
+			copies = append(copies, replicaDigests{p: p})
 		}
 	}
 
@@ -63,18 +63,18 @@ func (m *Member) verify(t *task) {
 	left, lost := len(copies), false
 	said := func(i int, sums []uint32) {
 		copies[i].sums = digests(sums, t.end-t.off)
-		if left--; left > 0 || t.dead {
+		if left--; left > 0 || t.canceled {
 			return
 		}
 		if lost {
-			m.verified(t, 0, ErrMedium)
+			m.finishVerify(t, 0, ErrMedium)
 			return
 		}
-		m.decide(t, copies, units)
+		m.repairDifferences(t, copies, units)
 	}
 
 	for i := 1; i < len(copies); i++ {
-		m.question(copies[i].p, Message{Type: MsgAsk, Kind: Sum, Off: t.off, Len: t.end - t.off}, func(a *Message) {
+		m.sendRequest(copies[i].p, Message{Type: MsgAsk, Kind: Sum, Off: t.off, Len: t.end - t.off}, func(a *Message) {
 			if a == nil {
 				lost = true
 				said(i, nil)
@@ -83,21 +83,21 @@ func (m *Member) verify(t *task) {
 			said(i, a.Sums)
 		})
 	}
-	m.do(Action{Kind: Sum, Off: t.off, Len: t.end - t.off}, func(r Result) { said(0, r.Sums) })
+	m.runAction(Action{Kind: Sum, Off: t.off, Len: t.end - t.off}, func(r Result) { said(0, r.Sums) })
 }
 
-// verified completes a Verify. After ErrMedium, the runner tries smaller ranges to locate the
+// finishVerify completes a Verify. After ErrMedium, the runner tries smaller ranges to locate the
 // damage, or retries in case a replica was dropped during the comparison.
-func (m *Member) verified(t *task, differ int64, err error) {
+func (m *Member) finishVerify(t *task, differ int64, err error) {
 	m.unlock(t)
 	m.ready().Answers = append(m.ready().Answers, Answer{ID: t.op, Err: err, Differ: differ})
 	t.op = 0
-	m.free(t)
+	m.freeTask(t)
 }
 
-// right returns the index of a replica that has the correct data for block i, or -1 if this cannot
+// correctReplica returns the index of a replica that has the correct data for block i, or -1 if this cannot
 // be determined. word is the index of the replica chosen by an operator, or -1.
-func right(copies []opinion, i, word int) int {
+func correctReplica(copies []replicaDigests, i, word int) int {
 	if word >= 0 && copies[word].sums != nil {
 		return word
 	}
@@ -126,26 +126,26 @@ func right(copies []opinion, i, word int) int {
 	return -1
 }
 
-// plan lists the transfers that make the replicas of a range equal.
-type plan struct {
-	take         [][]Range // by replica: ranges to copy from it to the local replica
-	give         [][]Range // by replica: ranges to copy to it from the local replica, after take
-	differ, open int64
+// repairPlan lists the transfers that make the replicas of a range equal.
+type repairPlan struct {
+	pull               [][]Range // by replica: ranges to copy from it to the local replica
+	push               [][]Range // by replica: ranges to copy to it from the local replica, after take
+	differ, unresolved int64
 }
 
-// takes reports whether the local replica has incorrect data.
-func (p *plan) takes() bool {
-	return slices.ContainsFunc(p.take, func(rs []Range) bool { return len(rs) > 0 })
+// needsPull reports whether the local replica has incorrect data.
+func (p *repairPlan) needsPull() bool {
+	return slices.ContainsFunc(p.pull, func(rs []Range) bool { return len(rs) > 0 })
 }
 
-func (m *Member) plan(t *task, copies []opinion, units, word int) plan {
-	p := plan{take: make([][]Range, len(copies)), give: make([][]Range, len(copies))}
+func (m *Member) planRepair(t *task, copies []replicaDigests, units, word int) repairPlan {
+	p := repairPlan{pull: make([][]Range, len(copies)), push: make([][]Range, len(copies))}
 	for i := range units {
 		off := t.off + int64(i)*SumSize
 		r := Range{off, min(SumSize, t.end-off)}
-		good := right(copies, i, word)
+		good := correctReplica(copies, i, word)
 		if good < 0 {
-			p.differ, p.open = p.differ+r.Len, p.open+r.Len
+			p.differ, p.unresolved = p.differ+r.Len, p.unresolved+r.Len
 			continue
 		}
 		wrong := false
@@ -155,9 +155,9 @@ func (m *Member) plan(t *task, copies []opinion, units, word int) plan {
 			}
 			wrong = true
 			if k == 0 {
-				p.take[good] = extend(p.take[good], r, 0)
+				p.pull[good] = extend(p.pull[good], r, 0)
 			} else {
-				p.give[k] = extend(p.give[k], r, 0)
+				p.push[k] = extend(p.push[k], r, 0)
 			}
 		}
 		if wrong {
@@ -167,8 +167,8 @@ func (m *Member) plan(t *task, copies []opinion, units, word int) plan {
 	return p
 }
 
-// decide repairs what can be repaired and counts the remaining differences.
-func (m *Member) decide(t *task, copies []opinion, units int) {
+// repairDifferences repairs what can be repaired and counts the remaining differences.
+func (m *Member) repairDifferences(t *task, copies []replicaDigests, units int) {
 	word, damaged, readable := -1, false, false
 	for k, c := range copies {
 		if m.verification.authority != "" && (k == 0 && m.verification.authority == m.opts.Node || k > 0 && m.verification.authority == c.p.node) {
@@ -178,26 +178,26 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 	}
 	switch {
 	case word < 0 && m.verification.authority != "":
-		m.verified(t, 0, fmt.Errorf("the copy of %s is not in sync any more", m.verification.authority))
+		m.finishVerify(t, 0, fmt.Errorf("the copy of %s is not in sync any more", m.verification.authority))
 		return
 	case damaged && units > 1:
-		m.verified(t, 0, ErrMedium)
+		m.finishVerify(t, 0, ErrMedium)
 		return
 	case !readable:
 		// The block may only be unverifiable on every replica after a crash, which sums handles.
-		m.sums(t, t.whole(), func(sums []digest, ok bool) {
+		m.localDigests(t, t.whole(), func(sums []digest, ok bool) {
 			if !ok {
-				m.verified(t, 0, ErrMedium)
+				m.finishVerify(t, 0, ErrMedium)
 				return
 			}
 			copies[0].sums = sums
-			m.decide(t, copies, units)
+			m.repairDifferences(t, copies, units)
 		})
 		return
 	}
 
-	p := m.plan(t, copies, units, word)
-	if p.takes() {
+	p := m.planRepair(t, copies, units, word)
+	if p.needsPull() {
 		if !t.excl {
 			// The local replica will change, so nothing may read the range in the meantime,
 			// especially not a resync. Repeat the comparison under an exclusive lock.
@@ -207,64 +207,64 @@ func (m *Member) decide(t *task, copies []opinion, units int) {
 			return
 		}
 		if m.pendingCAS != nil {
-			m.verified(t, 0, ErrMedium) // the pending CAS may add a replica that has the same bad data
+			m.finishVerify(t, 0, ErrMedium) // the pending CAS may add a replica that has the same bad data
 			return
 		}
 	}
 
-	m.takeAll(t, copies, &p, func(ok bool) {
+	m.pullRepairs(t, copies, &p, func(ok bool) {
 		if !ok {
-			m.verified(t, 0, ErrMedium)
+			m.finishVerify(t, 0, ErrMedium)
 			return
 		}
-		m.giveAll(t, copies, &p, func(ok bool) {
+		m.pushRepairs(t, copies, &p, func(ok bool) {
 			if !ok {
-				m.verified(t, 0, ErrMedium)
+				m.finishVerify(t, 0, ErrMedium)
 				return
 			}
-			m.verification.unresolved += p.open
-			m.verified(t, p.differ, nil)
+			m.verification.unresolved += p.unresolved
+			m.finishVerify(t, p.differ, nil)
 		})
 	})
 }
 
-// takeAll copies the correct data from other replicas to the local one, and checks the result
+// pullRepairs copies the correct data from other replicas to the local one, and checks the result
 // against their checksums. It handles the end of the term like fetch.
-func (m *Member) takeAll(t *task, copies []opinion, p *plan, then func(ok bool)) {
-	if !p.takes() {
+func (m *Member) pullRepairs(t *task, copies []replicaDigests, p *repairPlan, then func(ok bool)) {
+	if !p.needsPull() {
 		then(true)
 		return
 	}
 	left, all := 1, true
 	done := func(ok bool) {
 		all = all && ok
-		if left--; left > 0 || t.dead {
+		if left--; left > 0 || t.canceled {
 			return
 		}
 		if !all {
 			then(false)
 			return
 		}
-		m.do(Action{Kind: Sum, Off: t.off, Len: t.end - t.off}, func(r Result) {
-			if !t.dead {
-				then(r.Err == nil && p.took(t, copies, digests(r.Sums, t.end-t.off)))
+		m.runAction(Action{Kind: Sum, Off: t.off, Len: t.end - t.off}, func(r Result) {
+			if !t.canceled {
+				then(r.Err == nil && p.pullSucceeded(t, copies, digests(r.Sums, t.end-t.off)))
 			}
 		})
 	}
 
-	m.absentLack(slices.Concat(p.take...), func(ok bool) {
-		if t.dead {
+	m.markDirtyForAbsent(slices.Concat(p.pull...), func(ok bool) {
+		if t.canceled {
 			return
 		}
-		for k, rs := range p.take {
+		for k, rs := range p.pull {
 			for _, x := range rs {
 				if !ok {
 					break
 				}
 				left++
-				m.question(copies[k].p, Message{Type: MsgAsk, Kind: Read, Off: x.Off, Len: x.Len}, func(a *Message) {
+				m.sendRequest(copies[k].p, Message{Type: MsgAsk, Kind: Read, Off: x.Off, Len: x.Len}, func(a *Message) {
 					switch {
-					case t.dead:
+					case t.canceled:
 					case a == nil || a.Err != "":
 						done(false)
 					default:
@@ -277,9 +277,9 @@ func (m *Member) takeAll(t *task, copies []opinion, p *plan, then func(ok bool))
 	})
 }
 
-// took reports whether the local digests now match those of the replicas that were copied from.
-func (p *plan) took(t *task, copies []opinion, now []digest) bool {
-	for k, rs := range p.take {
+// pullSucceeded reports whether the local digests now match those of the replicas that were copied from.
+func (p *repairPlan) pullSucceeded(t *task, copies []replicaDigests, now []digest) bool {
+	for k, rs := range p.pull {
 		for _, x := range rs {
 			for i := (x.Off - t.off) / SumSize; i < (x.Off+x.Len-t.off+SumSize-1)/SumSize; i++ {
 				if i >= int64(len(now)) || !now[i].is(copies[k].sums[i]) {
@@ -291,13 +291,13 @@ func (p *plan) took(t *task, copies []opinion, now []digest) bool {
 	return true
 }
 
-// absentLack marks ranges that are about to change locally in the dirty maps of the absent
+// markDirtyForAbsent marks ranges that are about to change locally in the dirty maps of the absent
 // replicas, so that they are compared on return. A replica that was about to join the in-sync set
 // is dropped and treated the same way.
-func (m *Member) absentLack(rs []Range, then func(ok bool)) {
+func (m *Member) markDirtyForAbsent(rs []Range, then func(ok bool)) {
 	for _, p := range m.peers {
-		if p.mode == counted {
-			m.lose(p, "the copy that it was made equal to is mended", 0)
+		if p.mode == joining {
+			m.dropPeer(p, "the copy that it was made equal to is mended", 0)
 		}
 	}
 	p := &Persist{Sync: true}
@@ -313,16 +313,16 @@ func (m *Member) absentLack(rs []Range, then func(ok bool)) {
 	m.persist(p, func(r Result) { then(r.Err == nil) })
 }
 
-// giveAll overwrites the incorrect ranges of the other replicas with the local data.
-func (m *Member) giveAll(t *task, copies []opinion, p *plan, then func(ok bool)) {
+// pushRepairs overwrites the incorrect ranges of the other replicas with the local data.
+func (m *Member) pushRepairs(t *task, copies []replicaDigests, p *repairPlan, then func(ok bool)) {
 	left, all := 1, true
 	done := func(ok bool) {
 		all = all && ok
-		if left--; left == 0 && !t.dead {
+		if left--; left == 0 && !t.canceled {
 			then(all)
 		}
 	}
-	for k, rs := range p.give {
+	for k, rs := range p.push {
 		if len(rs) > 0 {
 			left++
 			m.transfer(copies[k].p, t, rs, func(n int64, ok bool) {
@@ -334,31 +334,31 @@ func (m *Member) giveAll(t *task, copies []opinion, p *plan, then func(ok bool))
 	done(true)
 }
 
-// level makes the range x of p equal to the local replica. t has locked the range, so no write
+// syncRange makes the range x of p equal to the local replica. t has locked the range, so no write
 // changes it in the meantime, and earlier writes reach p before the checksum request.
-func (m *Member) level(p *peer, t *task, x Range, then func(differ int64, ok bool)) {
-	m.levelBy(p, t, x, func(then func([]digest, bool)) { m.sums(t, x, then) }, then)
+func (m *Member) syncRange(p *peer, t *task, x Range, then func(differ int64, ok bool)) {
+	m.syncRangeWith(p, t, x, func(then func([]digest, bool)) { m.localDigests(t, x, then) }, then)
 }
 
-// levelAll makes the range x of every replica in the effective set equal to the local replica. It
+// syncRangeOnAll makes the range x of every replica in the effective set equal to the local replica. It
 // reads the local range only once, because reading may repair it. then receives the replicas that
 // could not be made equal, and whether the local replica was readable. It is not called if the term
 // has ended.
-func (m *Member) levelAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
-	m.sums(t, x, func(mine []digest, readable bool) {
+func (m *Member) syncRangeOnAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
+	m.localDigests(t, x, func(mine []digest, readable bool) {
 		var unequal []*peer
 		left := 1
 		done := func() {
-			if left--; left == 0 && !t.dead {
+			if left--; left == 0 && !t.canceled {
 				then(unequal, readable)
 			}
 		}
 		for _, p := range m.peers {
-			if p.mode != inSync && p.mode != counted {
+			if p.mode != inSync && p.mode != joining {
 				continue
 			}
 			left++
-			m.levelBy(p, t, x, func(then func([]digest, bool)) { then(mine, readable) }, func(_ int64, ok bool) {
+			m.syncRangeWith(p, t, x, func(then func([]digest, bool)) { then(mine, readable) }, func(_ int64, ok bool) {
 				if !ok {
 					unequal = append(unequal, p)
 				}
@@ -369,12 +369,12 @@ func (m *Member) levelAll(t *task, x Range, then func(unequal []*peer, readable 
 	})
 }
 
-// levelBy is like level, but obtains the local checksums from the function own.
-func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest, bool)), then func(differ int64, ok bool)) {
+// syncRangeWith is like syncRange, but obtains the local checksums from the function own.
+func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]digest, bool)), then func(differ int64, ok bool)) {
 	var mine, its []digest
 	left, failed := 2, false
 	compare := func() {
-		if left--; left > 0 || t.dead {
+		if left--; left > 0 || t.canceled {
 			return
 		}
 		if failed {
@@ -383,7 +383,7 @@ func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest,
 		}
 		m.transfer(p, t, differing(x.Off, x.Off+x.Len, mine, its), then)
 	}
-	m.question(p, Message{Type: MsgAsk, Kind: Sum, Off: x.Off, Len: x.Len}, func(a *Message) {
+	m.sendRequest(p, Message{Type: MsgAsk, Kind: Sum, Off: x.Off, Len: x.Len}, func(a *Message) {
 		if a == nil {
 			failed = true
 		} else {
@@ -397,14 +397,14 @@ func (m *Member) levelBy(p *peer, t *task, x Range, own func(then func([]digest,
 	})
 }
 
-// sums computes the local checksums of the range x, which t has locked. Damaged blocks are first
+// localDigests computes the local checksums of the range x, which t has locked. Damaged blocks are first
 // fetched from another replica, possibly the one that is being made equal. Blocks that the store
 // cannot verify after a crash also count as damaged, and are accepted unchanged only if no other
 // replica has them. It handles the end of the term like fetch.
-func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
+func (m *Member) localDigests(t *task, x Range, then func(sums []digest, ok bool)) {
 	a := Action{Kind: Sum, Off: x.Off, Len: x.Len}
-	m.do(a, func(r Result) {
-		if t.dead {
+	m.runAction(a, func(r Result) {
+		if t.canceled {
 			return
 		}
 		if r.Err == nil {
@@ -418,12 +418,12 @@ func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
 		left := len(bad)
 		for _, part := range bad {
 			m.fetch(t, part, 0, func(bool) {
-				if left--; left > 0 || t.dead {
+				if left--; left > 0 || t.canceled {
 					return
 				}
 				a.Flags = AsItIs
-				m.do(a, func(r Result) {
-					if !t.dead {
+				m.runAction(a, func(r Result) {
+					if !t.canceled {
 						then(digests(r.Sums, x.Len), r.Err == nil)
 					}
 				})
@@ -432,15 +432,15 @@ func (m *Member) sums(t *task, x Range, then func(sums []digest, ok bool)) {
 	})
 }
 
-// mistrust marks as in doubt the ranges that the store cannot verify. Like the extents of the
+// markInDoubt marks as in doubt the ranges that the store cannot verify. Like the extents of the
 // activity log, they are compared before this replica serves or joins the in-sync set. Their
 // extents may already have left the log.
-func (m *Member) mistrust(rs []Range) {
+func (m *Member) markInDoubt(rs []Range) {
 	for _, r := range rs {
 		m.writes.log.hold(r.Off, r.Off+r.Len, nil, m.now)
 		m.writes.ring.q = append(m.writes.ring.q, ringEntry{off: r.Off, end: r.Off + r.Len})
 	}
-	m.doubt()
+	m.moveRingToDoubts()
 }
 
 // differing returns the parts of a range whose digests differ.
@@ -451,7 +451,7 @@ func differing(off, end int64, a, b []digest) []Range {
 			continue
 		}
 		o := off + int64(i)*SumSize
-		out = extend(out, Range{o, min(SumSize, end-o)}, gap)
+		out = extend(out, Range{o, min(SumSize, end-o)}, maxCopyGap)
 	}
 	return out
 }

@@ -53,7 +53,7 @@ func (l *lab) countIn(n *node, back func()) {
 
 // A replica is complete and has just been added to the in-sync set. Regardless of its earlier
 // state, it must serve if the other replica stays away or returns rolled back.
-func TestWholeCopyServes(t *testing.T) {
+func TestResyncedReplicaServes(t *testing.T) {
 	for name, spoil := range map[string]func(l *lab, n *node, before image){
 		"it is new": func(l *lab, n *node, _ image) { l.replace(n) },
 		"its disk was put back": func(l *lab, n *node, before image) {
@@ -106,7 +106,7 @@ func TestWholeCopyServes(t *testing.T) {
 
 // A node gets a new replica on an empty disk. In the middle of the resync, the node is rolled back
 // to a time when it had its previous replica, so everything copied since then is missing.
-func TestFormerCopyReturns(t *testing.T) {
+func TestFormerReplicaReturns(t *testing.T) {
 	const last = 6 << 20
 	l := newLab(t, 2*core.ExtentSize, core.Options{Copied: 1}, "a", "b")
 	a, b := l.node("a"), l.node("b")

@@ -34,35 +34,35 @@ type healthState struct {
 	announced uint8
 }
 
-// worth ranks the condition of a replica. Lower is better.
-type worth uint8
+// condition ranks the condition of a replica. Lower is better.
+type condition uint8
 
 const (
-	sound   worth = iota // healthy, or only temporarily impaired
-	failing              // the store returns errors, but has every acknowledged write
-	cut                  // lost power or failed a flush, so unflushed writes may be missing
-	lossy                // both cut and failing
-	empty                // contents unknown
+	healthy              condition = iota // healthy, or only temporarily impaired
+	failing                               // the store returns errors, but has every acknowledged write
+	lostWrites                            // lost power or failed a flush, so unflushed writes may be missing
+	lostWritesAndFailing                  // both lostWrites and failing
+	empty                                 // contents unknown
 )
 
-// worthOf returns the rank for the status flags that a replica reports.
-func worthOf(flags uint8) worth {
+// conditionOf returns the rank for the status flags that a replica reports.
+func conditionOf(flags uint8) condition {
 	switch {
 	case flags&flagBlank != 0:
 		return empty
 	case flags&flagSuspect != 0 && flags&flagBroken != 0:
-		return lossy
+		return lostWritesAndFailing
 	case flags&flagSuspect != 0:
-		return cut
+		return lostWrites
 	case flags&flagBroken != 0:
 		return failing
 	}
-	return sound
+	return healthy
 }
 
-// flags returns the status flags that describe the impairments of this replica. A store that is
+// statusFlags returns the status flags that describe the impairments of this replica. A store that is
 // only full or slow is not flagged, because it recovers soon.
-func (m *Member) flags() uint8 {
+func (m *Member) statusFlags() uint8 {
 	var f uint8
 	if m.health.suspect || m.health.flushErr != nil {
 		f |= flagSuspect
@@ -76,67 +76,67 @@ func (m *Member) flags() uint8 {
 	return f
 }
 
-// greet sends this replica's status to a peer.
-func (m *Member) greet(p *peer) {
-	m.send(p, Message{Type: MsgStatus, Epoch: m.installedConfig.Epoch, LSN: m.writes.commit, Lineage: m.lineage, Flags: m.flags(),
+// sendStatus sends this replica's status to a peer.
+func (m *Member) sendStatus(p *peer) {
+	m.send(p, Message{Type: MsgStatus, Epoch: m.installedConfig.Epoch, LSN: m.writes.commit, Lineage: m.lineage, Flags: m.statusFlags(),
 		Seq: m.ages.own, Len: int64(m.ages.known[p.node])})
 }
 
-// announce sends the status to all peers when its flags have changed, because they may be waiting
+// announceStatus sends the status to all peers when its flags have changed, because they may be waiting
 // for this replica, or it for them. They respond with their current status.
-func (m *Member) announce() {
-	f := m.flags()
+func (m *Member) announceStatus() {
+	f := m.statusFlags()
 	if f == m.health.announced {
 		return
 	}
 	m.health.announced = f
 	for _, p := range m.peers {
 		if p.up {
-			p.fresh = false
-			m.greet(p)
+			p.statusCurrent = false
+			m.sendStatus(p)
 		}
 	}
 }
 
-// last reports whether the primary must continue regardless of errors from its store, because no
+// isLastResort reports whether the primary must continue regardless of errors from its store, because no
 // other replica is in sync or none has turned out to be better.
-func (m *Member) last() bool {
-	return m.alone() || m.term.asItIs && !slices.ContainsFunc(m.peers, func(p *peer) bool { return p.mode == inSync })
+func (m *Member) isLastResort() bool {
+	return m.isOnlyInSync() || m.term.failingAtStart && !slices.ContainsFunc(m.peers, func(p *peer) bool { return p.mode == inSync })
 }
 
-// best reports whether this replica should serve although it is impaired, because no other in-sync
+// isBestImpaired reports whether this replica should serve although it is impaired, because no other in-sync
 // replica is better.
-func (m *Member) best() bool {
-	mine := worthOf(m.flags())
-	if mine == sound || mine == empty || mine != cut && mutation.Off(mutation.ReplicaGoesOn) {
+func (m *Member) isBestImpaired() bool {
+	mine := conditionOf(m.statusFlags())
+	if mine == healthy || mine == empty || mine != lostWrites && mutation.Off(mutation.ReplicaGoesOn) {
 		return false
 	}
-	return !slices.ContainsFunc(m.record.ISR, m.precedes)
+	return !slices.ContainsFunc(m.record.ISR, m.hasPriority)
 }
 
-// precedes reports whether the in-sync replica on node has or may have priority over this one. A
+// hasPriority reports whether the in-sync replica on node has or may have priority over this one. A
 // replica whose current status is unknown has priority. Among replicas that lost power, the one
 // with the highest commit has the most unflushed data (SAFETY §1.20).
-func (m *Member) precedes(node string) bool {
+func (m *Member) hasPriority(node string) bool {
 	if node == m.opts.Node {
 		return false
 	}
 	p := m.peer(node)
-	if !p.hello || !p.fresh {
+	if !p.hasStatus || !p.statusCurrent {
 		return true
 	}
-	mine, its := worthOf(m.flags()), worthOf(p.status.Flags)
+	mine, its := conditionOf(m.statusFlags()), conditionOf(p.status.Flags)
 	switch {
-	case its == empty && p.status.Seq != 0 && m.reverted(p, p.status.Seq):
+	case its == empty && p.status.Seq != 0 && m.isRolledBack(p, p.status.Seq):
 		// A rolled-back replica reports itself blank after it has received this replica's status
-		// (see reckon). The age alone proves nothing, because the age of a healthy replica may also
+		// (see detectOwnRollback). The age alone proves nothing, because the age of a healthy replica may also
 		// have increased since its status.
 		return false
 	case its == empty && mine != failing:
 		return true // it may have lost only its metadata
 	case its != mine:
 		return its < mine
-	case mine != cut:
+	case mine != lostWrites:
 		return m.opts.Node > node
 	}
 	at, of := LSN{m.installedConfig.Epoch, 0}, LSN{p.status.Epoch, 0}
@@ -147,14 +147,14 @@ func (m *Member) precedes(node string) bool {
 	return c < 0 || c == 0 && m.opts.Node > node
 }
 
-// waits returns a message suffix that names the replicas for which this impaired replica waits.
-func (m *Member) waits() string {
+// waitingForSuffix returns a message suffix that names the replicas for which this impaired replica waits.
+func (m *Member) waitingForSuffix() string {
 	if !m.record.InSync(m.opts.Node) {
 		return ""
 	}
 	var out []string
 	for _, n := range m.record.ISR {
-		if m.precedes(n) {
+		if m.hasPriority(n) {
 			out = append(out, n)
 		}
 	}

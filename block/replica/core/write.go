@@ -15,35 +15,35 @@ import (
 // writeState tracks the writes that may not be on every replica. The primary and the secondaries
 // both keep it.
 type writeState struct {
-	commit LSN      // commit is the LSN up to which every in-sync replica has all writes
-	ring   ring     // ring lists the writes after commit, in order
-	doubts []Range  // doubts lists the ranges of writes for which no commit will arrive
-	log    activity // log is the activity log, which covers ring and doubts across a crash
+	commit LSN         // commit is the LSN up to which every in-sync replica has all writes
+	ring   ring        // ring lists the writes after commit, in order
+	doubts []Range     // doubts lists the ranges of writes for which no commit will arrive
+	log    activityLog // log is the activity log, which covers ring and doubts across a crash
 }
 
-// question is an outstanding request to a replica.
-type question struct {
-	p    *peer
-	seq  uint64
-	end  env.Boot
-	then func(*Message) // called with nil if the replica is dropped
+// peerRequest is an outstanding request to a replica.
+type peerRequest struct {
+	p        *peer
+	seq      uint64
+	deadline env.Boot
+	then     func(*Message) // called with nil if the replica is dropped
 }
 
-// pause is how long to wait before retrying a replica that has failed a request.
-const pause = 10 * time.Second
+// failedPeerDelay is how long to wait before retrying a replica that has failed a request.
+const failedPeerDelay = 10 * time.Second
 
-// alone reports whether no other replica is in sync according to the committed record. A joining
+// isOnlyInSync reports whether no other replica is in sync according to the committed record. A joining
 // replica does not count, because it may still be dropped, together with any data that only it has.
-func (m *Member) alone() bool { return m.bits(m.record.ISR) == self }
+func (m *Member) isOnlyInSync() bool { return m.replicaBits(m.record.ISR) == self }
 
 // write starts a write that has acquired its range lock.
 func (m *Member) write(t *task) {
-	if m.park(t) {
+	if m.delayIfLogFull(t) {
 		return
 	}
-	t.owned, t.sent = true, self
-	m.number(t)
-	m.note(t)
+	t.locked, t.sent = true, self
+	m.assignLSN(t)
+	m.trackWrite(t)
 	for _, p := range m.peers {
 		if p.mode >= following {
 			t.sent |= p.bit
@@ -51,35 +51,35 @@ func (m *Member) write(t *task) {
 		}
 	}
 	if len(m.resync.dirtyMaps) > 0 {
-		m.missed(t, t.sent)
+		m.markMissed(t, t.sent)
 	}
-	if t.cold == 0 {
-		m.store(t)
+	if t.pendingExtents == 0 {
+		m.submitWrite(t)
 	}
 }
 
-// number assigns a write its LSN and appends it to the window.
-func (m *Member) number(t *task) {
+// assignLSN assigns a write its LSN and appends it to the window.
+func (m *Member) assignLSN(t *task) {
 	tm := m.term
-	tm.n++
-	t.lsn, t.at = LSN{m.record.Epoch, tm.n}, m.now
-	if tm.head == len(tm.win) {
-		tm.first = tm.n
-		tm.win, tm.head = tm.win[:0], 0
+	tm.lastN++
+	t.lsn, t.at = LSN{m.record.Epoch, tm.lastN}, m.now
+	if tm.head == len(tm.window) {
+		tm.first = tm.lastN
+		tm.window, tm.head = tm.window[:0], 0
 	}
-	tm.win = append(tm.win, t)
+	tm.window = append(tm.window, t)
 }
 
 func (m *Member) sendWrite(p *peer, t *task) {
 	m.ready().Sends = append(m.ready().Sends, Send{To: p.node, Late: p.mode == following, Msg: Message{
-		Type: MsgWrite, Epoch: m.record.Epoch, LSN: t.lsn, Commit: m.visible(), Ranges: m.news(p),
+		Type: MsgWrite, Epoch: m.record.Epoch, LSN: t.lsn, Commit: m.visibleCommit(), Ranges: m.changedAges(p),
 		Kind: t.kind, Flags: t.flags, Off: t.off, Len: t.end - t.off, Data: t.data,
 	}})
 }
 
-// wrote handles the local store's result for a write on the primary.
-func (m *Member) wrote(t *task, r Result) {
-	if t.dead {
+// primaryWriteDone handles the local store's result for a write on the primary.
+func (m *Member) primaryWriteDone(t *task, r Result) {
+	if t.canceled {
 		if r.Err != nil && !refused(r.Err) {
 			m.fail("its store failed a write", r.Err)
 		}
@@ -87,100 +87,100 @@ func (m *Member) wrote(t *task, r Result) {
 		return
 	}
 	if r.Err != nil {
-		if !t.answered && (noSpace(r.Err) || partial(r.Err) && !m.last()) {
+		if !t.answered && (noSpace(r.Err) || partial(r.Err) && !m.isLastResort()) {
 			t.err = r.Err
 			m.refusedBy(self, t, !noSpace(r.Err))
 			return
 		}
-		if !m.last() {
+		if !m.isLastResort() {
 			// The other replicas have the write, so this replica is the one that must leave.
 			m.fail("its store failed a write", r.Err)
-			m.term.yields = true
+			m.term.mustStepDown = true
 			return
 		}
-		m.spoil(t, r.Err)
+		m.failOnLastReplica(t, r.Err)
 	}
 	t.acks |= self
-	m.progress(t)
-	m.advance()
+	m.maybeAcknowledge(t)
+	m.advanceCommit()
 }
 
-// spoil completes a write that failed on the only in-sync replica. The replica continues to serve,
+// failOnLastReplica completes a write that failed on the only in-sync replica. The replica continues to serve,
 // and the error shows the client that the range's contents are undefined. Other replicas that
 // received the write are resynced to match.
-func (m *Member) spoil(t *task, err error) {
+func (m *Member) failOnLastReplica(t *task, err error) {
 	m.answer(t, err)
 	for _, d := range m.resync.dirtyMaps {
 		d.mark(t.off, t.end)
 	}
 	for _, p := range m.peers {
-		if p.mode == counted {
-			m.lose(p, "the copy in sync failed a write", 0)
+		if p.mode == joining {
+			m.dropPeer(p, "the copy in sync failed a write", 0)
 		}
 	}
 }
 
-// unstored fails a write that could not be submitted to the store.
-func (m *Member) unstored(t *task, err error) {
+// failUnsubmitted fails a write that could not be submitted to the store.
+func (m *Member) failUnsubmitted(t *task, err error) {
 	if t.from == nil {
-		m.wrote(t, Result{Err: err})
+		m.primaryWriteDone(t, Result{Err: err})
 		return
 	}
 	// The primary closes the stream, which cancels the task.
 	m.send(t.from, Message{Type: MsgAck, Epoch: m.installedConfig.Epoch, LSN: t.lsn, Err: err.Error()})
 }
 
-// acked handles a replica's response to a write.
-func (m *Member) acked(p *peer, msg *Message) {
-	m.aged(p.node, msg.Seq)
+// handleAck handles a replica's response to a write.
+func (m *Member) handleAck(p *peer, msg *Message) {
+	m.recordPeerAge(p.node, msg.Seq)
 	tm := m.term
-	if tm == nil || p.mode < following || tm.head == len(tm.win) || msg.LSN.N < tm.first {
+	if tm == nil || p.mode < following || tm.head == len(tm.window) || msg.LSN.N < tm.first {
 		return
 	}
 	i := tm.head + int(msg.LSN.N-tm.first)
-	if i >= len(tm.win) || tm.win[i].lsn != msg.LSN || tm.win[i].sent&p.bit == 0 {
+	if i >= len(tm.window) || tm.window[i].lsn != msg.LSN || tm.window[i].sent&p.bit == 0 {
 		return
 	}
-	t := tm.win[i]
+	t := tm.window[i]
 	if msg.Err != "" {
 		switch {
-		case msg.Flags&(flagFull|flagPartial) != 0 && tm.eff&p.bit != 0 && !t.answered:
+		case msg.Flags&(flagFull|flagPartial) != 0 && tm.effective&p.bit != 0 && !t.answered:
 			m.refusedBy(p.bit, t, msg.Flags&flagPartial != 0)
-		case t.sent&self != 0 && p.mode == following && (msg.Flags&flagPartial != 0 || msg.Flags&flagFull != 0 && !p.sync.freed):
+		case t.sent&self != 0 && p.mode == following && (msg.Flags&flagPartial != 0 || msg.Flags&flagFull != 0 && !p.resync.holesSent):
 			m.leaveToResync(p, t)
 		default:
-			m.lose(p, msg.Err, pause)
+			m.dropPeer(p, msg.Err, failedPeerDelay)
 		}
 		return
 	}
 	t.acks |= p.bit
-	m.progress(t)
-	m.advance()
+	m.maybeAcknowledge(t)
+	m.advanceCommit()
 }
 
-// progress acknowledges a write once the whole effective set has it and has promised the current
+// maybeAcknowledge acknowledges a write once the whole effective set has it and has promised the current
 // epoch. Only then do all dirty maps record which replicas are missing it (SAFETY §1.5).
-func (m *Member) progress(t *task) {
+func (m *Member) maybeAcknowledge(t *task) {
 	tm := m.term
-	if tm == nil || t.dead || t.repeated {
+	if tm == nil || t.canceled || t.repeated {
 		return
 	}
-	if t.full != 0 {
-		if (t.acks|t.full)&tm.eff == tm.eff && tm.installed&tm.eff == tm.eff {
-			tm.crowded, m.needControl = true, true
+	if t.refusedBy != 0 {
+		if (t.acks|t.refusedBy)&tm.effective == tm.effective && tm.installed&tm.effective == tm.effective {
+			tm.hasRefusedWrites, m.needControl = true, true
 		}
 		return
 	}
-	if !t.answered && t.acks&tm.eff == tm.eff && tm.installed&tm.eff == tm.eff {
-		if !m.leased() {
+	if !t.answered && t.acks&tm.effective == tm.effective && tm.installed&tm.effective == tm.effective {
+		if !m.hasLease() {
 			return
 		}
 		t.answered = true
 		m.unlock(t)
 		m.answer(t, nil)
 	}
-	if t.answered && !t.over && t.acks&t.sent == t.sent {
-		t.over = true
+	if t.answered && !t.fullyAcked && t.acks&t.sent == t.sent {
+		t.fullyAcked = true
 		if t.then != nil {
 			t.then(true)
 			t.then = nil
@@ -188,45 +188,45 @@ func (m *Member) progress(t *task) {
 	}
 }
 
-// advance moves the commit past the writes that all replicas have.
-func (m *Member) advance() {
+// advanceCommit moves the commit past the writes that all replicas have.
+func (m *Member) advanceCommit() {
 	tm := m.term
 	if tm == nil {
 		return
 	}
 	var last LSN
-	for tm.head < len(tm.win) && tm.win[tm.head].over {
-		t := tm.win[tm.head]
-		tm.win[tm.head] = nil
+	for tm.head < len(tm.window) && tm.window[tm.head].fullyAcked {
+		t := tm.window[tm.head]
+		tm.window[tm.head] = nil
 		last = t.lsn
 		tm.head++
 		tm.first++
-		m.free(t)
+		m.freeTask(t)
 	}
 	if last.N == 0 {
 		return
 	}
 	m.retire(last)
-	if tm.head == len(tm.win) {
-		tm.win, tm.head = tm.win[:0], 0
-		m.needControl = m.needControl || tm.phase != serving || m.barred()
-	} else if tm.head > 1024 && tm.head > len(tm.win)/2 {
-		n := copy(tm.win, tm.win[tm.head:])
-		clear(tm.win[n:])
-		tm.win, tm.head = tm.win[:n], 0
+	if tm.head == len(tm.window) {
+		tm.window, tm.head = tm.window[:0], 0
+		m.needControl = m.needControl || tm.phase != serving || m.joinAwaitsCommit()
+	} else if tm.head > 1024 && tm.head > len(tm.window)/2 {
+		n := copy(tm.window, tm.window[tm.head:])
+		clear(tm.window[n:])
+		tm.window, tm.head = tm.window[:n], 0
 	}
 }
 
-// recheck reevaluates all waiting operations after the effective set has changed.
-func (m *Member) recheck() {
+// recheckWaiting reevaluates all waiting operations after the effective set has changed.
+func (m *Member) recheckWaiting() {
 	tm := m.term
-	for i := tm.head; i < len(tm.win) && m.term == tm; i++ {
-		m.progress(tm.win[i])
+	for i := tm.head; i < len(tm.window) && m.term == tm; i++ {
+		m.maybeAcknowledge(tm.window[i])
 	}
-	m.advance()
+	m.advanceCommit()
 	if m.term == tm {
-		m.flushed()
-		m.confirm()
+		m.advanceFlushes()
+		m.completeConfirmedReads()
 	}
 }
 
@@ -234,14 +234,14 @@ func (m *Member) recheck() {
 func (m *Member) flush(t *task) {
 	if m.health.flushErr != nil { // this is the last replica; see stepDown
 		m.answer(t, m.health.flushErr)
-		m.free(t)
+		m.freeTask(t)
 		return
 	}
 	m.term.flushes = append(m.term.flushes, t)
 	t.sent = self
-	m.doTask(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
+	m.runTaskAction(Action{Kind: Flush}, t, func(m *Member, t *task, r Result) {
 		switch {
-		case t.dead:
+		case t.canceled:
 			if r.Err != nil && !mutation.Off(mutation.ReplicaCountsLateFlush) {
 				m.failFlush(r.Err)
 			}
@@ -250,53 +250,53 @@ func (m *Member) flush(t *task) {
 			m.failFlush(r.Err)
 			if mutation.Off(mutation.ReplicaAnswersFailures) {
 				t.acks |= self
-				m.flushed()
+				m.advanceFlushes()
 				return
 			}
-			if m.last() {
-				t.dead = true // ignore later responses from a joining replica
+			if m.isLastResort() {
+				t.canceled = true // ignore later responses from a joining replica
 				m.answer(t, r.Err)
 				m.term.flushes = slices.DeleteFunc(m.term.flushes, func(o *task) bool { return o == t })
 				return
 			}
-			m.term.yields = true
+			m.term.mustStepDown = true
 		default:
 			t.acks |= self
-			m.flushed()
+			m.advanceFlushes()
 		}
 	})
-	m.flushed()
+	m.advanceFlushes()
 }
 
-// flushed sends pending flushes to the replicas that have not received them, and completes the
+// advanceFlushes sends pending flushes to the replicas that have not received them, and completes the
 // flushes that all replicas have acknowledged.
-func (m *Member) flushed() {
+func (m *Member) advanceFlushes() {
 	tm := m.term
 	if len(tm.flushes) == 0 {
 		return
 	}
 	for _, t := range tm.flushes {
 		for _, p := range m.peers {
-			if p.mode < following || tm.eff&^t.sent&p.bit == 0 {
+			if p.mode < following || tm.effective&^t.sent&p.bit == 0 {
 				continue
 			}
 			t.sent |= p.bit
-			m.question(p, Message{Type: MsgAsk, Kind: Flush}, func(a *Message) {
+			m.sendRequest(p, Message{Type: MsgAsk, Kind: Flush}, func(a *Message) {
 				switch {
-				case t.dead:
+				case t.canceled:
 				case a == nil:
 					t.sent &^= p.bit // resend if the replica returns before this flush completes
 				default:
 					t.acks |= p.bit
-					m.flushed()
+					m.advanceFlushes()
 				}
 			})
 		}
 	}
 	n := 0
 	for _, t := range tm.flushes {
-		if t.acks&tm.eff == tm.eff && tm.installed&tm.eff == tm.eff {
-			if !m.leased() {
+		if t.acks&tm.effective == tm.effective && tm.installed&tm.effective == tm.effective {
+			if !m.hasLease() {
 				return
 			}
 			m.answer(t, nil)
@@ -306,13 +306,13 @@ func (m *Member) flushed() {
 		}
 	}
 	clear(tm.flushes[n:])
-	if tm.flushes = tm.flushes[:n]; n == 0 && tm.phase == handing {
+	if tm.flushes = tm.flushes[:n]; n == 0 && tm.phase == handingOver {
 		m.needControl = true
 	}
 }
 
-// question sends a request to a replica. It calls then exactly once, with the response or with nil.
-func (m *Member) question(p *peer, msg Message, then func(*Message)) {
+// sendRequest sends a request to a replica. It calls then exactly once, with the response or with nil.
+func (m *Member) sendRequest(p *peer, msg Message, then func(*Message)) {
 	if p.mode == away {
 		then(nil) // p was dropped while the request waited for its range lock
 		return
@@ -320,23 +320,23 @@ func (m *Member) question(p *peer, msg Message, then func(*Message)) {
 	tm := m.term
 	m.lastRequestID++ // unique across terms, so that a late response is never mismatched
 	msg.Seq, msg.Epoch = m.lastRequestID, m.record.Epoch
-	tm.asks = append(tm.asks, question{p, m.lastRequestID, m.now.Add(m.opts.FlushTimeout), then})
+	tm.requests = append(tm.requests, peerRequest{p, m.lastRequestID, m.now.Add(m.opts.FlushTimeout), then})
 	m.send(p, msg)
 }
 
-func (m *Member) told(p *peer, msg *Message) {
+func (m *Member) handleTell(p *peer, msg *Message) {
 	tm := m.term
 	if tm == nil {
 		return
 	}
-	for i, q := range tm.asks {
+	for i, q := range tm.requests {
 		if q.seq != msg.Seq || q.p != p {
 			continue
 		}
-		tm.asks = append(tm.asks[:i], tm.asks[i+1:]...)
+		tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
 		if msg.Err != "" && msg.Kind != Read && msg.Kind != Sum && msg.Kind != Holes {
 			q.then(nil)
-			m.lose(p, msg.Err, pause)
+			m.dropPeer(p, msg.Err, failedPeerDelay)
 			return
 		}
 		q.then(msg)
@@ -344,23 +344,23 @@ func (m *Member) told(p *peer, msg *Message) {
 	}
 }
 
-// lose drops a replica until it reconnects. A replica in the record's in-sync set remains in the
+// dropPeer drops a replica until it reconnects. A replica in the record's in-sync set remains in the
 // effective set until propose has removed it from the record (SAFETY §1).
-func (m *Member) lose(p *peer, why string, pause time.Duration) {
+func (m *Member) dropPeer(p *peer, why string, pause time.Duration) {
 	tm := m.term
 	if tm == nil || p.mode == away {
 		return
 	}
-	p.mode, p.failed, p.why, p.retry, p.sync, p.handed, p.ready = away, true, why, m.now.Add(pause), nil, false, false
+	p.mode, p.failed, p.reason, p.retryAt, p.resync, p.finishing, p.ready = away, true, why, m.now.Add(pause), nil, false, false
 	if p.up {
 		// Close the stream, so that writes in flight cannot arrive after newer ones.
-		p.up, p.hello = false, false
+		p.up, p.hasStatus = false, false
 		m.ready().Drop = append(m.ready().Drop, p.node)
 	}
 	tm.installed &^= p.bit
-	for i := 0; i < len(tm.asks); {
-		if q := tm.asks[i]; q.p == p {
-			tm.asks = append(tm.asks[:i], tm.asks[i+1:]...)
+	for i := 0; i < len(tm.requests); {
+		if q := tm.requests[i]; q.p == p {
+			tm.requests = append(tm.requests[:i], tm.requests[i+1:]...)
 			q.then(nil)
 			i = 0
 		} else {
@@ -368,11 +368,11 @@ func (m *Member) lose(p *peer, why string, pause time.Duration) {
 		}
 	}
 	d := m.resync.dirtyMaps[p.node]
-	for _, t := range tm.win[tm.head:] {
+	for _, t := range tm.window[tm.head:] {
 		if t.sent&^t.acks&p.bit == 0 {
 			continue
 		}
-		t.sent, t.full = t.sent&^p.bit, t.full&^p.bit
+		t.sent, t.refusedBy = t.sent&^p.bit, t.refusedBy&^p.bit
 		if d != nil {
 			d.mark(t.off, t.end)
 		}
@@ -382,5 +382,5 @@ func (m *Member) lose(p *peer, why string, pause time.Duration) {
 		}
 	}
 	m.needControl = true
-	m.relate()
+	m.updateEffectiveSet()
 }

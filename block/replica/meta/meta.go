@@ -42,7 +42,7 @@ import (
 //	    28  0(4)                      32  JSON, then the extents(4 each, ascending)
 //
 // An entry with the highest bit set represents all extents from the previous entry up to its own
-// number. See list.
+// number. See encodeActivityLog.
 //
 // A sector of a map:
 //
@@ -347,7 +347,7 @@ func (f *File) Apply(ps ...*core.Persist) error {
 	if f.err != nil {
 		return f.err
 	}
-	if err := f.ages(ps); err != nil {
+	if err := f.persistAgesFirst(ps); err != nil {
 		f.err = fmt.Errorf("write replica state %s: %w", f.path, err)
 		return f.err
 	}
@@ -387,9 +387,9 @@ func (f *File) Apply(ps ...*core.Persist) error {
 	return f.err
 }
 
-// ages persists the peers' ages first if the same updates also clear map bits. Bits are changed in
+// persistAgesFirst persists the peers' ages first if the same updates also clear map bits. Bits are changed in
 // place, so a power loss could otherwise keep the cleared bits but lose the new state.
-func (f *File) ages(ps []*core.Persist) error {
+func (f *File) persistAgesFirst(ps []*core.Persist) error {
 	clears, known := false, f.st.Ages
 	for _, p := range ps {
 		clears = clears || len(p.Clear) > 0
@@ -485,7 +485,7 @@ func (f *File) mark(k core.Mark) (changed bool) {
 			f.st.Maps = slices.DeleteFunc(f.st.Maps, func(o *dirty) bool { return o == m })
 		}
 		f.st.MapID++
-		n.ID, n.Off = f.st.MapID, f.room(need*sector)
+		n.ID, n.Off = f.st.MapID, f.findFreeOffset(need*sector)
 		f.st.Length = max(f.st.Length, n.Off+need*sector)
 		f.st.Maps = append(f.st.Maps, n)
 		m, changed = n, true
@@ -497,9 +497,9 @@ func (f *File) mark(k core.Mark) (changed bool) {
 	return changed
 }
 
-// room returns the offset of n bytes that no map uses, including the deleted maps that a power loss
+// findFreeOffset returns the offset of n bytes that no map uses, including the deleted maps that a power loss
 // could bring back.
-func (f *File) room(n int64) int64 {
+func (f *File) findFreeOffset(n int64) int64 {
 	var used []dirty
 	for _, m := range f.st.Maps {
 		used = append(used, *m)
@@ -607,11 +607,11 @@ func (f *File) sync() error {
 	return nil
 }
 
-// list encodes the activity log in at most room entries. The log fits unchanged unless the store
+// encodeActivityLog encodes the activity log in at most room entries. The log fits unchanged unless the store
 // was very slow to evict extents. In that case, nearby extents are merged into runs that include
 // the gaps. This costs extra comparing, whereas a state that cannot be written would fail the
 // replica.
-func (f *File) list(room int) []uint32 {
+func (f *File) encodeActivityLog(room int) []uint32 {
 	ids := slices.Sorted(maps.Keys(f.active))
 	for gap := uint32(1); len(ids) > max(room, 2); gap *= 2 {
 		var runs []uint32
@@ -637,7 +637,7 @@ func (f *File) write(sync bool) error {
 	if err != nil {
 		return err
 	}
-	active := f.list((f.slot - slotHead - len(j)) / 4)
+	active := f.encodeActivityLog((f.slot - slotHead - len(j)) / 4)
 	b := make([]byte, slotHead, slotHead+len(j)+4*len(active))
 	copy(b, magic[:])
 	be.PutUint32(b[12:], uint32(len(j)))

@@ -97,14 +97,14 @@ var model = porcupine.Model{
 func (c *cluster) client(i int) {
 	c.after(c.between(time.Millisecond, c.o.Think), func() {
 		if c.now < c.stop {
-			c.issue(i, nil, wish{})
+			c.issue(i, nil, opConstraints{})
 			c.client(i)
 		}
 	})
 }
 
-// wish constrains an operation. Zero fields are chosen at random.
-type wish struct {
+// opConstraints constrains an operation. Zero fields are chosen at random.
+type opConstraints struct {
 	kind     core.Kind
 	off, end int64 // byte range that must contain it
 	fua      bool
@@ -112,7 +112,7 @@ type wish struct {
 }
 
 // issue sends an operation to p or, if p is nil, to any replica that considers itself the primary.
-func (c *cluster) issue(i int, p *proc, w wish) {
+func (c *cluster) issue(i int, p *proc, w opConstraints) {
 	h := &c.hist
 	var serving []*proc
 	for _, n := range c.nodes {
@@ -221,7 +221,7 @@ func (c *cluster) submit(o *op, p *proc) {
 func (p *proc) status(a core.Answer) {
 	o, c := p.ops[a.ID], p.n.c
 	if o == nil {
-		c.hold("one answer", false, "%s answers %d, which it does not have", p.inc, a.ID)
+		c.check("one answer", false, "%s answers %d, which it does not have", p.inc, a.ID)
 		return
 	}
 	delete(p.ops, a.ID)
@@ -287,12 +287,12 @@ func (h *history) ok(o *op, p *proc) {
 			serving = append(serving, n.name)
 		}
 	}
-	c.hold("I4 one lease at a time", c.o.Pauses || len(serving) < 2, "%v serve", serving)
+	c.check("I4 one lease at a time", c.o.Pauses || len(serving) < 2, "%v serve", serving)
 	switch o.kind {
 	case core.Read:
 		for i := range o.n {
-			if v := decode(o.data, i); c.rot(v) {
-				c.hold("damage is no data", !c.o.Sums, "%s answers a read of block %d with what came from damage", p.inc, o.off+i)
+			if v := decode(o.data, i); c.isCorrupt(v) {
+				c.check("damage is no data", !c.o.Sums, "%s answers a read of block %d with what came from damage", p.inc, o.off+i)
 				return // undetectable without checksums
 			}
 		}
@@ -300,7 +300,7 @@ func (h *history) ok(o *op, p *proc) {
 		h.add(o, c.now, func(i int64) uint64 { return decode(o.data, i) })
 	case core.Flush:
 		h.flushed = max(h.flushed, o.call)
-		c.durable(p, o, h.blocks)
+		c.checkDurable(p, o, h.blocks)
 	default:
 		h.acked++
 		h.add(o, c.now, nil)
@@ -311,12 +311,12 @@ func (h *history) ok(o *op, p *proc) {
 		for _, name := range c.log.rec.ISR {
 			n := c.find(name)
 			for i := range o.n {
-				c.hold("I1 acknowledged is on every in-sync member", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
+				c.check("I1 acknowledged is on every in-sync member", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
 					"write %d of block %d is acknowledged by %s, %s holds %d", o.val, o.off+i, p.inc, name, n.disk.now[o.off+i])
 			}
 		}
 		if o.fua {
-			c.durable(p, o, []int64{o.off})
+			c.checkDurable(p, o, []int64{o.off})
 		}
 	}
 }
@@ -343,7 +343,7 @@ func (h *history) begins(p *proc) {
 	}
 	for _, b := range h.blocks {
 		v := h.c.logical(b)
-		h.c.hold("who serves has what was acknowledged", fit[b] || latest[b] == 0 && v == 0 || h.c.rot(v) && !h.c.o.Sums,
+		h.c.check("who serves has what was acknowledged", fit[b] || latest[b] == 0 && v == 0 || h.c.isCorrupt(v) && !h.c.o.Sums,
 			"%s begins to serve, block %d holds %d; write %d was acknowledged", p.inc, b, v, last[b])
 	}
 }
@@ -352,11 +352,11 @@ func (h *history) begins(p *proc) {
 // and all flushed writes must be present.
 func (h *history) powerLost(p *proc) {
 	c := h.c
-	c.say("a new era begins with the copy of %s", p.n.name)
+	c.logf("a new era begins with the copy of %s", p.n.name)
 	for _, b := range h.blocks {
 		v := c.logical(b)
-		if c.rot(v) {
-			c.take(b, v)
+		if c.isCorrupt(v) {
+			c.acceptCorrupt(b, v)
 		}
 		found := c.taken[v]
 		var newer *op // the latest acknowledged write that a flush covers
@@ -371,7 +371,7 @@ func (h *history) powerLost(p *proc) {
 				found = found || !ok || newer == nil || end >= newer.call
 			}
 		}
-		c.hold("flushed outlives power", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
+		c.check("flushed outlives power", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
 	}
 	h.era++
 	// After a failed flush the process continues, so the writes that it has started may still be
@@ -427,14 +427,14 @@ func (c *cluster) explain() {
 			continue
 		}
 		r := part[0].Input.(reg)
-		c.say("block %d, era %d:", r.block, r.era)
+		c.logf("block %d, era %d:", r.block, r.era)
 		slices.SortStableFunc(part, func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) })
 		for _, o := range part {
 			end := "?"
 			if o.Return < int64(never) {
 				end = fmt.Sprintf("%.6f", time.Duration(o.Return).Seconds())
 			}
-			c.say("  %.6f to %s: %s", time.Duration(o.Call).Seconds(), end, model.DescribeOperation(o.Input, o.Output))
+			c.logf("  %.6f to %s: %s", time.Duration(o.Call).Seconds(), end, model.DescribeOperation(o.Input, o.Output))
 		}
 	}
 }

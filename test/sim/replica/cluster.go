@@ -19,7 +19,7 @@ type cluster struct {
 	nodes []*node
 	cut   map[[2]int]bool // links that are down, by direction
 	slow  time.Duration   // maximum extra delay per message
-	log   register
+	log   raftState
 	hist  history
 	stop  time.Duration // clients issue no operations after this time
 
@@ -37,7 +37,7 @@ type node struct {
 	on     bool
 	raft   bool // its control process can reach the Raft log
 	disk   *disk
-	part   part
+	part   metaFile
 	flight []*io
 	slow   time.Duration // maximum extra disk latency
 	proc   *proc
@@ -106,7 +106,7 @@ func (n *node) start() {
 	}
 	p.m = core.New(o, n.part.read(), n.clock.now())
 	p.m.UseFormat(c.o.Format)
-	c.say("%s starts", p.inc)
+	c.logf("%s starts", p.inc)
 	n.seen = 0
 	p.pump()
 	c.after(c.between(time.Millisecond, 50*time.Millisecond), func() {
@@ -114,7 +114,7 @@ func (n *node) start() {
 			c.log.worker(n.name, p.inc)
 		}
 	})
-	c.log.tell(n)
+	c.log.deliverState(n)
 	for _, o := range c.nodes {
 		c.dial(n, o)
 	}
@@ -128,7 +128,7 @@ func (n *node) kill() {
 		return
 	}
 	c := n.c
-	c.say("%s dies", p.inc)
+	c.logf("%s dies", p.inc)
 	p.dead, n.proc = true, nil
 	syncing := false
 	for _, f := range n.flight {
@@ -139,7 +139,7 @@ func (n *node) kill() {
 	}
 	n.flight, n.marked = nil, syncing || p.lossy != nil
 	if n.disk.late != nil && (p.lossy != nil || syncing && c.chance(0.5)) {
-		c.forgets(n) // the kernel has reported the failure to the dead process
+		c.dropUnflushed(n) // the kernel has reported the failure to the dead process
 	}
 	n.disk.adopt()
 	if len(p.persists) > 0 {
@@ -159,7 +159,7 @@ func (n *node) kill() {
 
 // powerOff cuts the node's power. Unflushed writes may be lost.
 func (n *node) powerOff() {
-	n.c.say("%s loses power", n.name)
+	n.c.logf("%s loses power", n.name)
 	n.kill()
 	n.on, n.lostPower, n.disk.late, n.marked = false, n.c.now, nil, false
 	n.disk.powerLost(n.c.r)
@@ -193,9 +193,9 @@ func (p *proc) handle(from any, f func()) {
 	}
 }
 
-// cont resumes the process. All events that arrived in the meantime are pending at once, and it
+// resume resumes the process. All events that arrived in the meantime are pending at once, and it
 // reads its sources in random order.
-func (p *proc) cont() {
+func (p *proc) resume() {
 	p.stopped = false
 	p.catchUp()
 }
@@ -229,7 +229,7 @@ func (p *proc) pump() {
 		}
 	}
 	if r.Reset {
-		c.say("%s resets its sessions: %s", p.inc, p.m.State().Role)
+		c.logf("%s resets its sessions: %s", p.inc, p.m.State().Role)
 		if r.PowerLost {
 			c.hist.powerLost(p)
 		}
@@ -255,7 +255,7 @@ func (p *proc) pump() {
 		c.log.cas(p, k)
 	}
 	if r.Ages != nil {
-		c.log.remember(p, *r.Ages)
+		c.log.storeAges(p, *r.Ages)
 	}
 	if r.Refresh {
 		c.log.read(p)
@@ -297,19 +297,19 @@ func (p *proc) act(a core.Action) {
 		}
 	}
 	write := func(i, b int64) {
-		c.hold("inside of the store", (b+1)*block <= n.disk.size, "%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
+		c.check("inside of the store", (b+1)*block <= n.disk.size, "%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
 		v := uint64(0)
 		if a.Kind == core.Write {
 			v = decode(a.Data, i)
 		}
 		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby && c.log.rec.Primary != n.name && !n.joins {
 			_, lost := c.find(c.log.rec.Primary).forgot[b] // the block may have become a hole while it was read
-			c.hold("holes travel as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
+			c.check("holes travel as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
 		}
-		c.spreads(p, b, v)
-		c.mends(n, b, v)
+		c.checkNoDamageSpread(p, b, v)
+		c.maybeCutPowerAfterRepair(n, b, v)
 		if b == c.o.Watch {
-			c.say("%s writes %d to block %d, which held %d", p.inc, v, b, n.disk.now[b])
+			c.logf("%s writes %d to block %d, which held %d", p.inc, v, b, n.disk.now[b])
 		}
 		n.disk.write(b, v, c.now)
 	}
@@ -391,7 +391,7 @@ func (p *proc) act(a core.Action) {
 			return
 		}
 		f.gone = true
-		if res.Err = p.refuses(&a); res.Err == nil {
+		if res.Err = p.flushError(&a); res.Err == nil {
 			f.land()
 		} else if a.Flags&core.FUA != 0 {
 			f.tear() // it may have reached the cache
@@ -399,7 +399,7 @@ func (p *proc) act(a core.Action) {
 		n.flight = slices.DeleteFunc(n.flight, func(o *io) bool { return o == f })
 		p.handle("kernel", func() {
 			p.m.Done(a.ID, res, p.now())
-			p.told(res.Err)
+			p.dropCacheAfterError(res.Err)
 		})
 	}
 	c.after(d, end)
@@ -415,11 +415,11 @@ func (p *proc) persist() {
 		if p.dead {
 			return
 		}
-		c.hold("I3 only what is committed is promised", a.Persist.Promised <= c.log.rec.Epoch, "%s promises epoch %d, the log is at %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
+		c.check("I3 only what is committed is promised", a.Persist.Promised <= c.log.rec.Epoch, "%s promises epoch %d, the log is at %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
 		p.n.part.write(a.Persist)
 		if p.m.State().Role == core.Serving && c.now-p.served > time.Second && !p.n.joins {
 			n := len(p.n.part.read().Active)
-			c.hold("the activity log is bounded", n <= c.o.Slot, "%s has %d extents in it", p.inc, n)
+			c.check("the activity log is bounded", n <= c.o.Slot, "%s has %d extents in it", p.inc, n)
 		}
 		if p.persists = p.persists[1:]; len(p.persists) > 0 {
 			p.persist()

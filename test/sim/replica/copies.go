@@ -11,7 +11,7 @@ import (
 func (c *cluster) logical(b int64) uint64 {
 	r := &c.log.rec
 	p := c.find(r.Primary)
-	bad := func(n *node) bool { return n.disk.damaged(b) || !c.o.Sums && c.rot(n.disk.now[b]) }
+	bad := func(n *node) bool { return n.disk.damaged(b) || !c.o.Sums && c.isCorrupt(n.disk.now[b]) }
 	for _, name := range r.ISR {
 		if n := c.find(name); bad(p) && !bad(n) {
 			return n.disk.now[b]
@@ -20,9 +20,9 @@ func (c *cluster) logical(b int64) uint64 {
 	return p.disk.now[b]
 }
 
-// standing returns the nodes whose replicas the primary considers equal. They are in the record's
+// equalReplicas returns the nodes whose replicas the primary considers equal. They are in the record's
 // in-sync set, and the primary has not dropped them since they joined it.
-func (c *cluster) standing(p *proc) []*node {
+func (c *cluster) equalReplicas(p *proc) []*node {
 	out := []*node{p.n}
 	for _, name := range c.log.rec.ISR {
 		n := c.find(name)
@@ -47,32 +47,32 @@ func (c *cluster) compare() {
 			busy[b] = true
 		}
 	}
-	all := c.standing(p)
+	all := c.equalReplicas(p)
 	for _, b := range c.hist.blocks {
 		var first *node
 		for _, n := range all {
 			switch {
-			case busy[b] || n.disk.damaged(b) || !c.o.Sums && (c.rot(n.disk.now[b]) || c.taken[n.disk.now[b]]):
-			case n != p.n && n.owns(b, max(p.served, c.log.since[n.name])):
+			case busy[b] || n.disk.damaged(b) || !c.o.Sums && (c.isCorrupt(n.disk.now[b]) || c.taken[n.disk.now[b]]):
+			case n != p.n && n.knowsBlockLost(b, max(p.served, c.log.since[n.name])):
 			case first == nil:
 				first = n
 			default:
-				c.hold("copies in sync are equal", n.disk.now[b] == first.disk.now[b], "block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
+				c.check("copies in sync are equal", n.disk.now[b] == first.disk.now[b], "block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
 			}
 		}
 	}
 }
 
-// look compares the replicas periodically.
-func (c *cluster) look() {
+// compareLoop compares the replicas periodically.
+func (c *cluster) compareLoop() {
 	c.after(c.between(50*time.Millisecond, 500*time.Millisecond), func() {
 		c.compare()
-		c.look()
+		c.compareLoop()
 	})
 }
 
-// durable checks the disk caches when a flush or a FUA write is acknowledged.
-func (c *cluster) durable(p *proc, o *op, blocks []int64) {
+// checkDurable checks the disk caches when a flush or a FUA write is acknowledged.
+func (c *cluster) checkDurable(p *proc, o *op, blocks []int64) {
 	r := &c.log.rec
 	if r.Primary != p.n.name || r.Incarnation != p.inc {
 		return
@@ -84,25 +84,25 @@ func (c *cluster) durable(p *proc, o *op, blocks []int64) {
 	for _, name := range r.ISR {
 		n := c.find(name)
 		for _, b := range blocks {
-			c.hold("flushed is durable on every in-sync member", n.lostPower > o.call || !n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, b, name)
+			c.check("flushed is durable on every in-sync member", n.lostPower > o.call || !n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, b, name)
 		}
 	}
 }
 
 var kinds = map[core.Kind]string{core.Write: "a write with FUA", core.Flush: "a flush"}
 
-// answered checks that no operation issued before since is still outstanding. It runs some time
+// checkAllAnswered checks that no operation issued before since is still outstanding. It runs some time
 // after the last fault.
-func (c *cluster) answered(since time.Duration) {
+func (c *cluster) checkAllAnswered(since time.Duration) {
 	for _, n := range c.nodes {
 		if n.proc == nil {
 			continue
 		}
 		for _, o := range n.proc.ops {
 			if o.call < since {
-				c.say("%s %s", n.name, n.proc.m.Debug())
+				c.logf("%s %s", n.name, n.proc.m.Debug())
 			}
-			c.hold("everything is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s", o.kind, o.call, o.off, n.proc.inc)
+			c.check("everything is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s", o.kind, o.call, o.off, n.proc.inc)
 		}
 	}
 }

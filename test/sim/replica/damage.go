@@ -11,8 +11,8 @@ import (
 // This file simulates disk faults: silent corruption of blocks, ranges that can no longer be read
 // or written, and the rollback of a whole node to an earlier time.
 
-// dying describes the operations that a disk fails.
-type dying struct {
+// diskFault describes the operations that a disk fails.
+type diskFault struct {
 	off, end               int64 // byte range in which reads and writes fail
 	reads, writes, flushes bool
 	first                  func() // if not nil, called at the first failure
@@ -57,20 +57,20 @@ func (n *node) readError(off, length int64) (err error) {
 	return err
 }
 
-// flakes makes the next few reads of a disk fail with an error that is unknown to core.
-func (c *cluster) flakes(n *node) {
+// injectReadErrors makes the next few reads of a disk fail with an error that is unknown to core.
+func (c *cluster) injectReadErrors(n *node) {
 	n.disk.flaky, n.joins = 1+c.r.IntN(6), true
-	c.say("the next %d reads of %s fail", n.disk.flaky, n.name)
+	c.logf("the next %d reads of %s fail", n.disk.flaky, n.name)
 	if p := c.find(c.log.rec.Primary).proc; p != nil && p.m.State().Role == core.Serving {
-		c.issue(extra, p, wish{kind: core.Read})
-		c.issue(extra+1, p, wish{kind: core.Write, part: true})
+		c.issue(extra, p, opConstraints{kind: core.Read})
+		c.issue(extra+1, p, opConstraints{kind: core.Write, part: true})
 	}
 }
 
 // inSyncWith returns the other replicas that a primary can fetch from.
 func (c *cluster) inSyncWith(p *proc) []*node {
 	peers := p.m.State().Peers
-	return slices.DeleteFunc(c.standing(p)[1:], func(n *node) bool {
+	return slices.DeleteFunc(c.equalReplicas(p)[1:], func(n *node) bool {
 		return !slices.ContainsFunc(peers, func(q core.PeerState) bool { return q.Node == n.name && q.InSync && q.Connected })
 	})
 }
@@ -79,7 +79,7 @@ func (c *cluster) inSyncWith(p *proc) []*node {
 func (c *cluster) readFailed(p *proc, o *op, err error) {
 	for _, n := range c.inSyncWith(p) {
 		able := slices.Contains(o.others, n) && p.conns[n.i].born < o.call && n.unread < o.call
-		c.hold("a read error is repaired", !able, "%s answers a read of block %d with %q, although %s is in sync", p.inc, o.off, err, n.name)
+		c.check("a read error is repaired", !able, "%s answers a read of block %d with %q, although %s is in sync", p.inc, o.off, err, n.name)
 	}
 }
 
@@ -91,13 +91,13 @@ func (d *disk) recover() {
 	clear(d.was)
 }
 
-// rot reports whether a value is the result of corruption.
-func (c *cluster) rot(v uint64) bool { return v>>63 == 1 && !c.taken[v] }
+// isCorrupt reports whether a value is the result of corruption.
+func (c *cluster) isCorrupt(v uint64) bool { return v>>63 == 1 && !c.taken[v] }
 
-// take accepts a corrupt value as data when every in-sync replica holds it, because the corruption
+// acceptCorrupt accepts a corrupt value as data when every in-sync replica holds it, because the corruption
 // is then undetectable. No disk may recover the original value afterwards, or it would differ from
 // the others.
-func (c *cluster) take(b int64, v uint64) {
+func (c *cluster) acceptCorrupt(b int64, v uint64) {
 	c.taken[v] = true
 	for _, n := range c.nodes {
 		if n.disk.now[b] == v {
@@ -106,8 +106,8 @@ func (c *cluster) take(b int64, v uint64) {
 	}
 }
 
-// rots corrupts a few blocks on a node's disk that are intact on the other replicas.
-func (c *cluster) rots(n *node) {
+// corruptBlocks corrupts a few blocks on a node's disk that are intact on the other replicas.
+func (c *cluster) corruptBlocks(n *node) {
 	r := &c.log.rec
 	if !r.InSync(n.name) || len(r.ISR) < 2 {
 		return
@@ -119,39 +119,39 @@ next:
 			continue // it is in the cache
 		}
 		for _, m := range c.nodes {
-			if m.disk.damaged(b) || c.rot(m.disk.now[b]) {
+			if m.disk.damaged(b) || c.isCorrupt(m.disk.now[b]) {
 				continue next
 			}
 		}
-		c.say("block %d rots on %s", b, n.name)
+		c.logf("block %d rots on %s", b, n.name)
 		c.rotten++
 		n.disk.was[b] = n.disk.now[b]
 		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // its checksum differs too
 		if p := n.proc; p != nil && p.m.State().Role == core.Serving && c.o.Sums && c.chance(0.5) {
-			c.issue(extra, p, wish{kind: core.Read, off: b * block, end: (b + 1) * block})
+			c.issue(extra, p, opConstraints{kind: core.Read, off: b * block, end: (b + 1) * block})
 		} else if p := c.find(r.Primary).proc; p != nil && p.m.State().Role == core.Serving && c.chance(0.5) {
 			for i, kind := range []core.Kind{core.Write, core.Read, core.Write} {
-				c.issue(extra+i, p, wish{kind: kind, off: b * block, end: (b + 1) * block, part: true})
+				c.issue(extra+i, p, opConstraints{kind: kind, off: b * block, end: (b + 1) * block, part: true})
 			}
 		}
 	}
 }
 
-// dies makes part of a disk fail for a while. A replica that has marked itself as failed stays so
+// failDisk makes part of a disk fail for a while. A replica that has marked itself as failed stays so
 // until its process is restarted.
-func (c *cluster) dies(n *node, for_ time.Duration) {
+func (c *cluster) failDisk(n *node, for_ time.Duration) {
 	if n.disk.dying != nil {
 		return
 	}
 	e := c.r.Int64N(c.size() / core.ExtentSize)
-	y := &dying{off: e * core.ExtentSize, end: (e + 1 + c.r.Int64N(2)) * core.ExtentSize, reads: c.chance(0.7), writes: c.chance(0.5)}
+	y := &diskFault{off: e * core.ExtentSize, end: (e + 1 + c.r.Int64N(2)) * core.ExtentSize, reads: c.chance(0.7), writes: c.chance(0.5)}
 	y.flushes = y.writes && c.chance(0.5) || !y.reads && !y.writes
-	c.say("the disk of %s fails for %v: %+v", n.name, for_, *y)
+	c.logf("the disk of %s fails for %v: %+v", n.name, for_, *y)
 	n.disk.dying, n.failed, n.joins = y, true, true
 	d := n.disk
 	if p := n.proc; p != nil && p.m.State().Role == core.Serving {
 		for i := range 8 {
-			c.issue(extra+i, p, wish{kind: core.Read, off: y.off, end: y.end}) // several reads hit the fault at once
+			c.issue(extra+i, p, opConstraints{kind: core.Read, off: y.off, end: y.end}) // several reads hit the fault at once
 		}
 	}
 	c.after(for_, func() {
@@ -166,40 +166,40 @@ func (c *cluster) dies(n *node, for_ time.Duration) {
 // extra is the first ID of the clients that issue operations at critical moments.
 const extra = 10
 
-// floods writes to every extent of the volume at once.
-func (c *cluster) floods(p *proc) {
-	c.say("every extent is written to")
+// writeAllExtents writes to every extent of the volume at once.
+func (c *cluster) writeAllExtents(p *proc) {
+	c.logf("every extent is written to")
 	for e := range c.o.Extents {
-		c.issue(flood+int(e), p, wish{kind: core.Write, off: e * core.ExtentSize, end: (e + 1) * core.ExtentSize})
+		c.issue(flood+int(e), p, opConstraints{kind: core.Write, off: e * core.ExtentSize, end: (e + 1) * core.ExtentSize})
 	}
 }
 
-// flood is the first ID of the clients used by floods, one per extent.
+// flood is the first ID of the clients used by writeAllExtents, one per extent.
 const flood = 1000
 
 // image is a snapshot of a node's disks.
 type image struct {
 	disk *disk
-	part part
+	part metaFile
 }
 
-// keep takes a snapshot of a running node.
-func (n *node) keep() {
+// takeSnapshot takes a snapshot of a running node.
+func (n *node) takeSnapshot() {
 	if !n.erased {
-		n.c.say("an image is taken of %s", n.name)
-		n.image = &image{n.disk.clone(), part{cloneDurable(n.part.durable), slices.Clone(n.part.tail)}}
+		n.c.logf("an image is taken of %s", n.name)
+		n.image = &image{n.disk.clone(), metaFile{cloneDurable(n.part.durable), slices.Clone(n.part.tail)}}
 	}
 }
 
-// goesBack rolls a node back to its snapshot, provided that another in-sync replica has not been
+// rollBackDisk rolls a node back to its snapshot, provided that another in-sync replica has not been
 // rolled back. That replica must stay in sync, because rolling back the last replica loses all
 // later writes. Changes of the record that are in flight are checked too, because they may make
 // this replica the last one.
-func (c *cluster) goesBack(n *node, for_ time.Duration) {
+func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
 	other := func(r *core.Config) bool {
 		return slices.ContainsFunc(r.ISR, func(m string) bool { return m != n.name && !c.find(m).back })
 	}
-	if n.image == nil || n.erased || !n.on || !other(&c.log.rec) || !c.log.coming(other) {
+	if n.image == nil || n.erased || !n.on || !other(&c.log.rec) || !c.log.holdsForPending(other) {
 		return
 	}
 	// If all replicas stopped before the record received the age of a replica that had just
@@ -208,7 +208,7 @@ func (c *cluster) goesBack(n *node, for_ time.Duration) {
 		return
 	}
 	n.powerOff()
-	c.say("%s is put back to its image", n.name)
+	c.logf("%s is put back to its image", n.name)
 	n.back = true
 	n.disk, n.part, n.image = n.image.disk, n.image.part, nil
 	n.disk.powerLost(c.r)
@@ -222,14 +222,14 @@ func (c *cluster) goesBack(n *node, for_ time.Duration) {
 // oldDisk rolls a random node back to a snapshot that is a few seconds old.
 func (c *cluster) oldDisk() {
 	n := c.nodes[c.r.IntN(len(c.nodes))]
-	c.after(c.between(0, 4*time.Second), n.keep)
-	c.after(c.between(5*time.Second, 9*time.Second), func() { c.goesBack(n, c.between(0, time.Second)) })
+	c.after(c.between(0, 4*time.Second), n.takeSnapshot)
+	c.after(c.between(5*time.Second, 9*time.Second), func() { c.rollBackDisk(n, c.between(0, time.Second)) })
 }
 
 // startsAlone keeps all other replicas down when a rolled-back replica restarts, for long enough
 // that it could continue without them.
 func (c *cluster) startsAlone(n *node, for_ time.Duration) {
-	c.say("no other copy is there when %s comes back", n.name)
+	c.logf("no other copy is there when %s comes back", n.name)
 	for _, m := range c.nodes {
 		if m != n {
 			m.kill()
@@ -247,10 +247,10 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 		return
 	}
 	if m.Kind == core.Flush && c.o.Dying && len(c.log.rec.ISR) == 1 && c.chance(c.o.Mean) {
-		c.say("the disk of %s fails while %s is counted in", p.n.name, n.name)
-		n.slow, p.n.failed, p.n.joins, p.n.disk.dying = time.Second, true, true, &dying{end: 1 << 50, writes: c.chance(0.5), flushes: true}
+		c.logf("the disk of %s fails while %s is counted in", p.n.name, n.name)
+		n.slow, p.n.failed, p.n.joins, p.n.disk.dying = time.Second, true, true, &diskFault{end: 1 << 50, writes: c.chance(0.5), flushes: true}
 		for i := range 4 {
-			c.issue(extra+i, p, wish{kind: []core.Kind{core.Write, core.Flush}[i%2]})
+			c.issue(extra+i, p, opConstraints{kind: []core.Kind{core.Write, core.Flush}[i%2]})
 		}
 		c.after(c.between(time.Millisecond, 2*time.Second), func() {
 			n.slow, p.n.disk.dying = 0, nil
@@ -265,7 +265,7 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 		if p.dead || !k.up[k.side(p)] {
 			return
 		}
-		c.say("the resync of %s by %s is broken off", n.name, p.inc)
+		c.logf("the resync of %s by %s is broken off", n.name, p.inc)
 		switch what {
 		case 0:
 			n.kill()
@@ -315,9 +315,9 @@ func (c *cluster) compared(p *proc, off, n int64, then func(error)) {
 	c.submit(&op{id: h.next, kind: core.Verify, client: verifier, call: c.now, era: h.era, lease: p.m.State().Lease, off: off, n: n, then: then}, p)
 }
 
-// mends may cut the node's power right after a damaged block has been overwritten with its original
+// maybeCutPowerAfterRepair may cut the node's power right after a damaged block has been overwritten with its original
 // contents.
-func (c *cluster) mends(n *node, b int64, v uint64) {
+func (c *cluster) maybeCutPowerAfterRepair(n *node, b int64, v uint64) {
 	if was, bad := n.disk.was[b]; !bad || was != v || !c.o.Power || c.now >= c.o.Faults || !c.chance(0.5) {
 		return
 	}
@@ -329,10 +329,10 @@ func (c *cluster) mends(n *node, b int64, v uint64) {
 	})
 }
 
-// spreads checks, for a write to the store, that a verification never overwrites good data with
+// checkNoDamageSpread checks, for a write to the store, that a verification never overwrites good data with
 // corrupt data.
-func (c *cluster) spreads(p *proc, b int64, v uint64) {
-	if !c.rot(v) || c.rot(p.n.disk.now[b]) || !c.log.rec.InSync(p.n.name) {
+func (c *cluster) checkNoDamageSpread(p *proc, b int64, v uint64) {
+	if !c.isCorrupt(v) || c.isCorrupt(p.n.disk.now[b]) || !c.log.rec.InSync(p.n.name) {
 		return
 	}
 	q := c.find(c.log.rec.Primary).proc
@@ -352,5 +352,5 @@ func (c *cluster) spreads(p *proc, b int64, v uint64) {
 	for _, o := range q.ops {
 		compared = compared || o.kind == core.Verify && o.has(b)
 	}
-	c.hold("comparing spreads no damage", !compared, "block %d of %s was good, and is overwritten with what came from damage", b, p.n.name)
+	c.check("comparing spreads no damage", !compared, "block %d of %s was good, and is overwritten with what came from damage", b, p.n.name)
 }

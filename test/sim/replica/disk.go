@@ -37,7 +37,7 @@ type disk struct {
 	sums  bool // has checksums, so damaged blocks cannot be read
 	takes bool // see adopt
 	full  bool // out of space, so writes to unallocated blocks fail
-	dying *dying
+	dying *diskFault
 	flaky int // number of further reads that fail with an arbitrary error
 	late  *lateFlush
 }
@@ -145,8 +145,8 @@ func (d *disk) clone() *disk {
 	return &n
 }
 
-// part is a replica's metadata, both as written and as it would survive a power loss.
-type part struct {
+// metaFile is a replica's metadata, both as written and as it would survive a power loss.
+type metaFile struct {
 	durable core.Durable
 	tail    []*core.Persist // written, not synced
 }
@@ -164,7 +164,7 @@ func cloneDurable(d core.Durable) core.Durable {
 }
 
 // read returns the metadata that a new process would find.
-func (p *part) read() core.Durable {
+func (p *metaFile) read() core.Durable {
 	d := cloneDurable(p.durable)
 	for _, t := range p.tail {
 		apply(&d, t)
@@ -172,7 +172,7 @@ func (p *part) read() core.Durable {
 	return d
 }
 
-func (p *part) write(t *core.Persist) {
+func (p *metaFile) write(t *core.Persist) {
 	p.tail = append(p.tail, t)
 	if t.Sync {
 		p.durable = p.read()
@@ -182,7 +182,7 @@ func (p *part) write(t *core.Persist) {
 
 // torn applies an arbitrary part of t, the update in progress when the process died. Map bits are
 // changed in place, in any order. The state is written after them, atomically.
-func (p *part) torn(t *core.Persist, r *rand.Rand) {
+func (p *metaFile) torn(t *core.Persist, r *rand.Rand) {
 	if r.IntN(2) == 0 {
 		h := *t
 		h.Sync = false
@@ -209,7 +209,7 @@ func (p *part) torn(t *core.Persist, r *rand.Rand) {
 }
 
 // powerLost keeps the synced updates and a random prefix of the rest.
-func (p *part) powerLost(r *rand.Rand) {
+func (p *metaFile) powerLost(r *rand.Rand) {
 	n := r.IntN(len(p.tail) + 1)
 	p.tail = p.tail[:n]
 	p.durable = p.read()

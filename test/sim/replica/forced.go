@@ -10,14 +10,14 @@ import (
 // force configures a run in which an operator abandons replicas.
 func (o *Options) force() { o.Forced, o.Power, o.Old, o.Nodes = true, true, false, max(o.Nodes, 3) }
 
-// forces repeatedly cuts the power of all nodes and keeps one of them down. An operator then
+// forceLoop repeatedly cuts the power of all nodes and keeps one of them down. An operator then
 // follows the advice of the status command, declares that node dead, and abandons its replica.
-func (c *cluster) forces() {
+func (c *cluster) forceLoop() {
 	c.after(c.between(time.Second, 4*time.Second), func() {
 		if c.now >= c.o.Faults-5*time.Second {
 			return
 		}
-		c.say("all lose power")
+		c.logf("all lose power")
 		away := c.nodes[c.r.IntN(len(c.nodes))]
 		for _, n := range c.nodes {
 			if n.on {
@@ -28,7 +28,7 @@ func (c *cluster) forces() {
 			}
 		}
 		c.after(c.between(time.Second, 3*time.Second), func() { c.giveUp(away) })
-		c.forces()
+		c.forceLoop()
 	})
 }
 
@@ -60,8 +60,8 @@ func (c *cluster) giveUp(away *node) {
 	primary := waiting[c.r.IntN(len(waiting))]
 	next := replica.GiveUp(&l.rec, primary, func(n string) bool { return l.alive[n] == "" })
 	for _, n := range waiting {
-		c.hold("who runs is not given up", next.InSync(n), "%s runs and is in sync; epoch %d has %v", n, next.Epoch, next.ISR)
+		c.check("who runs is not given up", next.InSync(n), "%s runs and is in sync; epoch %d has %v", n, next.Epoch, next.ISR)
 	}
-	c.say("the operator gives %s up: %+v", away.name, next)
+	c.logf("the operator gives %s up: %+v", away.name, next)
 	l.commit(next, "operator")
 }

@@ -61,26 +61,26 @@ func (c *cluster) failsLate(p *proc) {
 	if n.proc == nil {
 		return
 	}
-	hang, w := c.between(time.Second, 6*time.Second), wish{kind: core.Flush}
+	hang, w := c.between(time.Second, 6*time.Second), opConstraints{kind: core.Flush}
 	if c.chance(0.3) {
 		// fails before a flush can report it too
-		hang, w = c.between(0, 5*time.Millisecond), wish{kind: core.Write, fua: true}
+		hang, w = c.between(0, 5*time.Millisecond), opConstraints{kind: core.Write, fua: true}
 	}
 	hang = min(hang, c.o.Faults-time.Second-c.now)
 	l := &lateFlush{err: errUnflushed, until: c.now + hang, fua: w.fua || c.chance(0.2)}
 	if c.chance(0.2) {
 		l.err = errFullFlush
 	}
-	c.say("flushes of %s hang for %v, and then: %v", n.name, hang, l.err)
+	c.logf("flushes of %s hang for %v, and then: %v", n.name, hang, l.err)
 	n.disk.late, n.joins = l, true
-	c.issue(extra, p, wish{kind: core.Write}) // something to lose
+	c.issue(extra, p, opConstraints{kind: core.Write}) // something to lose
 	c.issue(extra+1, p, w)
 
 	// Add a second fault. Otherwise the replica is removed from the in-sync set immediately,
 	// regardless of what it knows about its own state.
 	switch k := c.r.IntN(8); {
 	case k == 0:
-		c.after(c.between(0, hang/4), func() { c.apart(n, hang+c.between(0, time.Second)) })
+		c.after(c.between(0, hang/4), func() { c.isolate(n, hang+c.between(0, time.Second)) })
 	case k == 1:
 		c.after(c.between(0, hang), func() { c.restart(n) })
 	case k == 2: // only the random faults
@@ -91,10 +91,10 @@ func (c *cluster) failsLate(p *proc) {
 	}
 }
 
-// apart disconnects all nodes from the Raft log, and n from all other nodes, so that terms end
+// isolate disconnects all nodes from the Raft log, and n from all other nodes, so that terms end
 // while the record stays unchanged. n is the first to reconnect.
-func (c *cluster) apart(n *node, for_ time.Duration) {
-	c.say("nobody reaches the log or %s for %v", n.name, for_)
+func (c *cluster) isolate(n *node, for_ time.Duration) {
+	c.logf("nobody reaches the log or %s for %v", n.name, for_)
 	for _, m := range c.nodes {
 		m.raft, c.cut[[2]int{n.i, m.i}], c.cut[[2]int{m.i, n.i}] = false, true, true
 		back := for_
@@ -110,10 +110,10 @@ func (c *cluster) apart(n *node, for_ time.Duration) {
 // shortly before or after for_ has passed, and the others later.
 func (c *cluster) allStill(n *node, for_ time.Duration) {
 	for_ = max(0, for_)
-	c.still(n, max(0, for_-c.between(-100*time.Millisecond, 400*time.Millisecond)), false)
+	c.pauseNode(n, max(0, for_-c.between(-100*time.Millisecond, 400*time.Millisecond)), false)
 	for _, m := range c.nodes {
 		if m != n {
-			c.still(m, for_+c.between(0, time.Second), false)
+			c.pauseNode(m, for_+c.between(0, time.Second), false)
 		}
 	}
 }
@@ -154,12 +154,12 @@ func (l *lateFlush) meets(a *core.Action) bool {
 	return l != nil && (a.Kind == core.Flush || l.fua && a.Flags&core.FUA != 0)
 }
 
-// refuses returns the error for an Action when a flush fails or has failed. As in block/file, the
+// flushError returns the error for an Action when a flush fails or has failed. As in block/file, the
 // error lasts for the life of the process and also applies to writes.
-func (p *proc) refuses(a *core.Action) error {
+func (p *proc) flushError(a *core.Action) error {
 	n, c := p.n, p.n.c
 	if l := n.disk.late; p.lossy == nil && l.meets(a) {
-		c.say("a flush of %s fails", p.inc)
+		c.logf("a flush of %s fails", p.inc)
 		p.lossy, n.failed = l.err, true
 		if l.then != nil {
 			c.after(0, l.then)
@@ -179,35 +179,35 @@ func (p *proc) refuses(a *core.Action) error {
 	return p.lossy
 }
 
-// told drops the cache once a replica has received the error. No replica could detect an earlier
+// dropCacheAfterError drops the cache once a replica has received the error. No replica could detect an earlier
 // loss.
-func (p *proc) told(err error) {
+func (p *proc) dropCacheAfterError(err error) {
 	if p.n.disk.late != nil && errors.Is(err, core.ErrUnflushed) {
-		p.n.c.forgets(p.n)
+		p.n.c.dropUnflushed(p.n)
 	}
 }
 
-// forgets discards the unflushed writes of a disk. If no other replica is in sync or about to be,
+// dropUnflushed discards the unflushed writes of a disk. If no other replica is in sync or about to be,
 // the failed flush is the client's only notification, and a new era begins.
-func (c *cluster) forgets(n *node) {
+func (c *cluster) dropUnflushed(n *node) {
 	n.disk.late = nil
 	only := func(r *core.Config) bool { return slices.Equal(r.ISR, []string{n.name}) }
-	if p := n.proc; p != nil && p.m.State().Role == core.Serving && only(&c.log.rec) && c.log.coming(only) {
+	if p := n.proc; p != nil && p.m.State().Role == core.Serving && only(&c.log.rec) && c.log.holdsForPending(only) {
 		defer c.hist.powerLost(p)
 	}
 	had := maps.Clone(n.disk.now)
 	n.disk.powerLost(c.r)
 	for _, b := range slices.Sorted(maps.Keys(had)) {
 		if n.disk.now[b] != had[b] {
-			c.say("block %d of %s goes back from %d to %d", b, n.name, had[b], n.disk.now[b])
+			c.logf("block %d of %s goes back from %d to %d", b, n.name, had[b], n.disk.now[b])
 			c.seen["a block that a failed flush lost"]++
 			n.forgot[b], n.lacks = c.now, true
 		}
 	}
 }
 
-// owns reports whether the replica has lost block b after the time since and knows that it is
+// knowsBlockLost reports whether the replica has lost block b after the time since and knows that it is
 // suspect. Its report is then on the way to the primary.
-func (n *node) owns(b int64, since time.Duration) bool {
+func (n *node) knowsBlockLost(b int64, since time.Duration) bool {
 	return n.forgot[b] > since && n.proc != nil && n.proc.m.State().Suspect
 }

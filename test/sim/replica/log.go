@@ -8,9 +8,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// register simulates the part of the Raft state that replicas see: the volume record and the live
+// raftState simulates the part of the Raft state that replicas see: the volume record and the live
 // workers. It is linearizable, but requests and responses may be delayed or lost.
-type register struct {
+type raftState struct {
 	c     *cluster
 	index uint64
 	rec   core.Config
@@ -29,19 +29,19 @@ type state struct {
 	alive map[string]string
 }
 
-func (l *register) state() state {
+func (l *raftState) state() state {
 	return state{l.index, l.rec.Clone(), maps.Clone(l.ages), maps.Clone(l.alive)}
 }
 
-func (l *register) changed() {
+func (l *raftState) changed() {
 	l.index++
 	for _, n := range l.c.nodes {
-		l.tell(n)
+		l.deliverState(n)
 	}
 }
 
-// tell delivers the current state to a node's worker after a delay.
-func (l *register) tell(n *node) {
+// deliverState delivers the current state to a node's worker after a delay.
+func (l *raftState) deliverState(n *node) {
 	c := l.c
 	lag := c.between(time.Millisecond, 30*time.Millisecond)
 	if c.chance(0.05) {
@@ -51,15 +51,15 @@ func (l *register) tell(n *node) {
 	c.after(lag, func() {
 		switch {
 		case n.clock.held: // the control process is paused too, and catches up afterwards
-			c.after(20*time.Millisecond, func() { l.tell(n) })
+			c.after(20*time.Millisecond, func() { l.deliverState(n) })
 		case n.raft && n.proc != nil:
-			l.hand(n.proc, s)
+			l.applyState(n.proc, s)
 		}
 	})
 }
 
-// hand passes a state to a process. It never delivers an older state, as node/ipc guarantees.
-func (l *register) hand(p *proc, s state) {
+// applyState passes a state to a process. It never delivers an older state, as node/ipc guarantees.
+func (l *raftState) applyState(p *proc, s state) {
 	p.handle("log", func() {
 		if s.index < p.n.seen {
 			return
@@ -71,7 +71,7 @@ func (l *register) hand(p *proc, s state) {
 	})
 }
 
-func (l *register) worker(node, inc string) {
+func (l *raftState) worker(node, inc string) {
 	n := l.c.find(node)
 	if !n.raft {
 		l.c.after(100*time.Millisecond, func() {
@@ -86,7 +86,7 @@ func (l *register) worker(node, inc string) {
 }
 
 // died records that the control process has seen its worker exit.
-func (l *register) died(n *node, inc string) {
+func (l *raftState) died(n *node, inc string) {
 	if !n.on {
 		return
 	}
@@ -100,17 +100,17 @@ func (l *register) died(n *node, inc string) {
 	}
 }
 
-func (l *register) read(p *proc) {
+func (l *raftState) read(p *proc) {
 	c := l.c
 	c.after(c.between(time.Millisecond, 20*time.Millisecond), func() {
 		if p.n.raft && !p.dead {
 			s := l.state()
-			c.after(c.between(time.Millisecond, 10*time.Millisecond), func() { l.hand(p, s) })
+			c.after(c.between(time.Millisecond, 10*time.Millisecond), func() { l.applyState(p, s) })
 		}
 	})
 }
 
-func (l *register) cas(p *proc, k core.CAS) {
+func (l *raftState) cas(p *proc, k core.CAS) {
 	c := l.c
 	answer := func(after time.Duration, o core.Outcome) {
 		c.after(after, func() {
@@ -122,7 +122,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 			}
 		})
 	}
-	c.say("%s asks for epoch %d (%s)", p.inc, k.Config.Epoch, k.Request)
+	c.logf("%s asks for epoch %d (%s)", p.inc, k.Config.Epoch, k.Request)
 	if _, again := l.asked[k.Request]; !again {
 		l.asked[k.Request] = c.now
 	}
@@ -140,7 +140,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 	lost := c.chance(c.o.LostAnswers)
 	if len(k.Config.ISR) > len(l.rec.ISR) && l.rec.Epoch == k.Epoch && c.now < c.o.Faults && c.chance(c.o.Mean) {
 		// The request is committed, but its sender never learns the outcome.
-		c.say("%s will not learn of epoch %d", p.inc, k.Config.Epoch)
+		c.logf("%s will not learn of epoch %d", p.inc, k.Config.Epoch)
 		l.apply(p, k)
 		p.n.raft = false
 		answer(c.between(10*time.Millisecond, 300*time.Millisecond), core.Unknown)
@@ -171,7 +171,7 @@ func (l *register) cas(p *proc, k core.CAS) {
 }
 
 // send delivers a request after a delay, even if its sender has died.
-func (l *register) send(after time.Duration, p *proc, k core.CAS, then func(ok bool)) {
+func (l *raftState) send(after time.Duration, p *proc, k core.CAS, then func(ok bool)) {
 	l.way = append(l.way, k)
 	l.c.after(after, func() {
 		i := slices.IndexFunc(l.way, func(o core.CAS) bool { return o.Request == k.Request })
@@ -180,27 +180,27 @@ func (l *register) send(after time.Duration, p *proc, k core.CAS, then func(ok b
 	})
 }
 
-// coming reports whether f holds for every record that a request in flight could commit next.
-func (l *register) coming(f func(*core.Config) bool) bool {
+// holdsForPending reports whether f holds for every record that a request in flight could commit next.
+func (l *raftState) holdsForPending(f func(*core.Config) bool) bool {
 	return !slices.ContainsFunc(l.way, func(k core.CAS) bool { return k.Epoch == l.rec.Epoch && !f(&k.Config) })
 }
 
 // apply performs the compare-and-set, and checks that every committed change is valid.
-func (l *register) apply(p *proc, k core.CAS) bool {
+func (l *raftState) apply(p *proc, k core.CAS) bool {
 	if l.rec.Epoch != k.Epoch {
 		return l.last == k.Request
 	}
 	c, n, o := l.c, k.Config, l.rec
-	c.say("%s commits epoch %d: primary %s (%s) in sync %v others %v", p.inc, n.Epoch, n.Primary, n.Incarnation, n.ISR, n.Others)
-	c.hold("I2 promoted from the in-sync set", o.InSync(n.Primary), "%s makes %s the primary of epoch %d; in sync were %v", p.inc, n.Primary, n.Epoch, o.ISR)
-	c.hold("I9 in-sync set never empty", len(n.ISR) > 0 && n.InSync(n.Primary) && n.Epoch == o.Epoch+1, "epoch %d: %v", n.Epoch, n.ISR)
+	c.logf("%s commits epoch %d: primary %s (%s) in sync %v others %v", p.inc, n.Epoch, n.Primary, n.Incarnation, n.ISR, n.Others)
+	c.check("I2 promoted from the in-sync set", o.InSync(n.Primary), "%s makes %s the primary of epoch %d; in sync were %v", p.inc, n.Primary, n.Epoch, o.ISR)
+	c.check("I9 in-sync set never empty", len(n.ISR) > 0 && n.InSync(n.Primary) && n.Epoch == o.Epoch+1, "epoch %d: %v", n.Epoch, n.ISR)
 	all, was := n.Members(), o.Members()
 	slices.Sort(all)
 	slices.Sort(was)
-	c.hold("members stay", slices.Equal(all, was), "%v were %v", all, was)
+	c.check("members stay", slices.Equal(all, was), "%v were %v", all, was)
 	if n.Size > o.Size {
 		for _, m := range n.ISR {
-			c.hold("in-sync copies have the size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
+			c.check("in-sync copies have the size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
 		}
 		c.hist.blocks = append(c.hist.blocks, o.Size/block, n.Size/block-1) // keeps the list sorted
 	}
@@ -220,7 +220,7 @@ func (l *register) apply(p *proc, k core.CAS) bool {
 
 // commit makes n the record. Because the last replica cannot be repaired, its damaged blocks are
 // restored.
-func (l *register) commit(n core.Config, request string) {
+func (l *raftState) commit(n core.Config, request string) {
 	maps.DeleteFunc(l.ages, func(m string, _ uint64) bool { return !l.rec.InSync(m) || !n.InSync(m) })
 	l.rec, l.last = n, request
 	if len(n.ISR) == 1 {
@@ -229,10 +229,10 @@ func (l *register) commit(n core.Config, request string) {
 	l.changed()
 }
 
-// remember stores the ages of the in-sync replicas, after a delay or never. Replicas receive them
+// storeAges stores the ages of the in-sync replicas, after a delay or never. Replicas receive them
 // only with the next state change. An extra update for each age would show paused replicas too
 // early what they have missed.
-func (l *register) remember(p *proc, a core.Ages) {
+func (l *raftState) storeAges(p *proc, a core.Ages) {
 	c := l.c
 	c.after(c.between(time.Millisecond, 300*time.Millisecond), func() {
 		if !p.n.raft || a.Epoch != l.rec.Epoch || l.rec.Primary != p.n.name {
@@ -240,7 +240,7 @@ func (l *register) remember(p *proc, a core.Ages) {
 		}
 		for _, m := range slices.Sorted(maps.Keys(a.Of)) {
 			n := c.find(m)
-			c.hold("the record is never ahead of a disk", n.back || a.Of[m] <= n.part.durable.Age,
+			c.check("the record is never ahead of a disk", n.back || a.Of[m] <= n.part.durable.Age,
 				"the copy of %s has age %d, the record remembers %d", m, n.part.durable.Age, a.Of[m])
 			l.ages[m] = max(l.ages[m], a.Of[m])
 		}
@@ -248,10 +248,10 @@ func (l *register) remember(p *proc, a core.Ages) {
 }
 
 // operator changes the record on behalf of an operator.
-func (l *register) operator(f func(*core.Config)) {
+func (l *raftState) operator(f func(*core.Config)) {
 	n := l.rec.Clone()
 	f(&n)
 	n.Epoch++
-	l.c.say("the operator commits epoch %d: %+v", n.Epoch, n)
+	l.c.logf("the operator commits epoch %d: %+v", n.Epoch, n)
 	l.commit(n, "operator")
 }

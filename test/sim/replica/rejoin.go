@@ -13,13 +13,13 @@ func (o *Options) rejoin() {
 // oldDisks takes a snapshot of every node and rolls one back, so that it has to rejoin.
 func (c *cluster) oldDisks() {
 	for _, n := range c.nodes {
-		c.after(c.between(0, 500*time.Millisecond), n.keep)
+		c.after(c.between(0, 500*time.Millisecond), n.takeSnapshot)
 	}
 	c.after(c.between(3*time.Second, 5*time.Second), func() {
 		// A rollback to just before the record's last update of the ages is undetectable
 		// (DESIGN.md).
 		if n := c.nodes[c.r.IntN(len(c.nodes))]; n.image != nil && c.log.ages[n.name] > n.image.part.durable.Age {
-			c.goesBack(n, 0)
+			c.rollBackDisk(n, 0)
 		}
 	})
 }
@@ -29,7 +29,7 @@ func (c *cluster) rejoined(n, primary *node) {
 	c.after(0, func() {
 		if c.now < c.o.Faults-time.Second {
 			c.restart(n)
-			c.goesBack(primary, c.between(0, time.Second))
+			c.rollBackDisk(primary, c.between(0, time.Second))
 		}
 	})
 }

@@ -47,9 +47,9 @@ func TestLateFlush(t *testing.T) {
 	})
 }
 
-// TestOldDiskAfterARejoin rolls the primary's disk back just after an empty replica has joined the
+// TestRolledBackDiskAfterARejoin rolls the primary's disk back just after an empty replica has joined the
 // in-sync set.
-func TestOldDiskAfterARejoin(t *testing.T) {
+func TestRolledBackDiskAfterARejoin(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n/6, func(seed uint64) Options {
 		o := Shape(seed)

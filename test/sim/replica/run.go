@@ -118,7 +118,7 @@ func Run(o Options) Result {
 		c.hist.blocks = append(c.hist.blocks, e*core.ExtentSize/block+c.r.Int64N(core.ExtentSize/block))
 	}
 	slices.Sort(c.hist.blocks)
-	c.log = register{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{}, since: map[string]time.Duration{}}
+	c.log = raftState{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{}, since: map[string]time.Duration{}}
 	cfg := core.Config{UUID: "v", Size: c.size(), BlockSize: 4096, Epoch: 1, Lineage: "l1"}
 	for i := range o.Nodes {
 		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1, forgot: map[int64]time.Duration{}}
@@ -134,7 +134,7 @@ func Run(o Options) Result {
 	for i := range 4 {
 		c.client(i)
 	}
-	c.look()
+	c.compareLoop()
 	c.faults()
 	if o.Rejoin {
 		c.oldDisks()
@@ -143,10 +143,10 @@ func Run(o Options) Result {
 		c.oldDisk()
 	}
 	if o.Forced {
-		c.forces()
+		c.forceLoop()
 	}
 	if o.Together {
-		c.together()
+		c.doubleFault()
 	}
 	if o.Late {
 		c.lateFlushes()
@@ -157,13 +157,13 @@ func Run(o Options) Result {
 		c.run(c.stop)
 	}
 	if c.broken == "" {
-		c.alive()
+		c.checkLiveness()
 		c.verify(0)
 		c.run(c.stop + 4*time.Second)
 	}
 	if c.broken == "" {
-		c.answered(c.now)
-		c.equal()
+		c.checkAllAnswered(c.now)
+		c.checkEqual()
 	}
 	if c.broken == "" {
 		c.linearizable()
@@ -185,7 +185,7 @@ func (c *cluster) faults() {
 		case c.now >= c.o.Faults:
 			return
 		case c.o.Calm:
-			c.harm()
+			c.injectTargetedFault()
 		default:
 			c.fault()
 		}
@@ -203,7 +203,7 @@ func (c *cluster) fault() {
 		for_ = c.between(10*time.Millisecond, 300*time.Millisecond)
 	}
 	if p := c.find(c.log.rec.Primary).proc; c.o.Extents > int64(c.o.Slot) && p != nil && p.m.State().Role == core.Serving && c.chance(0.1) {
-		c.floods(p)
+		c.writeAllExtents(p)
 	}
 	if c.chance(0.2) && c.damage(n, for_) {
 		return
@@ -214,7 +214,7 @@ func (c *cluster) fault() {
 		for _, m := range c.nodes {
 			if d := m.disk; (m == n || all) && !d.full {
 				lasts := []time.Duration{5 * time.Millisecond, for_, c.o.Faults}[c.r.IntN(3)]
-				c.say("the disk of %s is full for %v", m.name, lasts)
+				c.logf("the disk of %s is full for %v", m.name, lasts)
 				d.full = true
 				c.after(lasts, func() { d.full = false })
 			}
@@ -228,7 +228,7 @@ func (c *cluster) fault() {
 	case 12:
 		p := c.find(c.log.rec.Primary)
 		if p.proc != nil && p.proc.conns[n.i] != nil {
-			c.say("the stream of %s to %s ends", p.name, n.name)
+			c.logf("the stream of %s to %s ends", p.name, n.name)
 			p.proc.conns[n.i].close(p.proc)
 		}
 	case 0, 1:
@@ -251,14 +251,14 @@ func (c *cluster) fault() {
 	case 4, 5:
 		m := c.nodes[c.r.IntN(len(c.nodes))]
 		both := c.chance(0.6)
-		c.say("link %s to %s is cut for %v, both ways: %v", n.name, m.name, for_, both)
+		c.logf("link %s to %s is cut for %v, both ways: %v", n.name, m.name, for_, both)
 		c.cut[[2]int{n.i, m.i}] = true
 		if both {
 			c.cut[[2]int{m.i, n.i}] = true
 		}
 		c.after(for_, func() { delete(c.cut, [2]int{n.i, m.i}); delete(c.cut, [2]int{m.i, n.i}) })
 	case 6:
-		c.say("%s is alone for %v", n.name, for_)
+		c.logf("%s is alone for %v", n.name, for_)
 		raft := c.chance(0.5)
 		for _, m := range c.nodes {
 			c.cut[[2]int{n.i, m.i}], c.cut[[2]int{m.i, n.i}] = true, true
@@ -273,14 +273,14 @@ func (c *cluster) fault() {
 		})
 	case 7:
 		if p := c.find(c.log.rec.Primary); c.chance(0.5) && p != n {
-			c.lopsided(p, n, for_)
+			c.partialPartition(p, n, for_)
 			return
 		}
-		c.say("%s does not reach the log for %v", n.name, for_)
+		c.logf("%s does not reach the log for %v", n.name, for_)
 		n.raft = false
 		c.after(for_, func() { c.joinRaft(n) })
 	case 8, 9:
-		c.still(n, for_, c.o.Pauses && c.chance(0.7))
+		c.pauseNode(n, for_, c.o.Pauses && c.chance(0.7))
 	case 10:
 		c.hang(n, for_)
 	case 11:
@@ -298,18 +298,18 @@ func (c *cluster) fault() {
 func (c *cluster) damage(n *node, for_ time.Duration) bool {
 	switch k := c.r.IntN(7); {
 	case k == 6:
-		c.flakes(n)
+		c.injectReadErrors(n)
 	case k < 2 && c.o.Rot:
-		c.rots(n)
+		c.corruptBlocks(n)
 	case k == 2 && c.o.Rot:
-		c.say("the copies are compared")
+		c.logf("the copies are compared")
 		c.verify(0)
 	case k == 3 && c.o.Dying:
-		c.dies(n, for_)
+		c.failDisk(n, for_)
 	case k == 4 && c.o.Old:
-		n.keep()
+		n.takeSnapshot()
 	case k == 5 && c.o.Old:
-		c.goesBack(n, for_)
+		c.rollBackDisk(n, for_)
 	default:
 		return false
 	}
@@ -336,7 +336,7 @@ func (c *cluster) replace(n *node) {
 		n.kill()
 		n.erased = true
 		c.after(c.between(10*time.Millisecond, time.Second), func() {
-			n.erased, n.disk, n.part = false, newDisk(c.log.rec.Size, &c.o), part{}
+			n.erased, n.disk, n.part = false, newDisk(c.log.rec.Size, &c.o), metaFile{}
 			n.image = nil
 			c.log.operator(func(r *core.Config) {
 				r.Others = append(r.Others, core.Other{Node: n.name, State: core.NewCopy, Since: r.Epoch + 1})
@@ -346,19 +346,19 @@ func (c *cluster) replace(n *node) {
 	})
 }
 
-// harm injects a targeted fault that lasts long enough for other replicas to react. It finds bugs
+// injectTargetedFault injects a targeted fault that lasts long enough for other replicas to react. It finds bugs
 // that need several seconds of partial failure.
-func (c *cluster) harm() {
+func (c *cluster) injectTargetedFault() {
 	p := c.find(c.log.rec.Primary)
 	n := c.nodes[c.r.IntN(len(c.nodes))]
 	for_ := c.between(2500*time.Millisecond, 5*time.Second)
 	switch c.r.IntN(4) {
 	case 0:
 		if n != p {
-			c.lopsided(p, n, for_)
+			c.partialPartition(p, n, for_)
 		}
 	case 1:
-		c.still(p, for_, c.o.Pauses)
+		c.pauseNode(p, for_, c.o.Pauses)
 	case 2:
 		c.hang(n, for_)
 	case 3:
@@ -366,9 +366,9 @@ func (c *cluster) harm() {
 	}
 }
 
-// lopsided disconnects the primary from one replica and from the Raft log, but not from the others.
-func (c *cluster) lopsided(p, n *node, for_ time.Duration) {
-	c.say("%s reaches neither %s nor the log for %v", p.name, n.name, for_)
+// partialPartition disconnects the primary from one replica and from the Raft log, but not from the others.
+func (c *cluster) partialPartition(p, n *node, for_ time.Duration) {
+	c.logf("%s reaches neither %s nor the log for %v", p.name, n.name, for_)
 	c.cut[[2]int{n.i, p.i}], c.cut[[2]int{p.i, n.i}], p.raft = true, true, false
 	c.after(for_, func() {
 		delete(c.cut, [2]int{n.i, p.i})
@@ -385,13 +385,13 @@ func (c *cluster) lopsided(p, n *node, for_ time.Duration) {
 	}
 }
 
-// still pauses a worker or, if vm is set, its whole node including the clock.
-func (c *cluster) still(n *node, for_ time.Duration, vm bool) {
+// pauseNode pauses a worker or, if vm is set, its whole node including the clock.
+func (c *cluster) pauseNode(n *node, for_ time.Duration, vm bool) {
 	p := n.proc
 	if p == nil || p.stopped {
 		return
 	}
-	c.say("%s stands still for %v; its clock, too: %v", p.inc, for_, vm)
+	c.logf("%s stands still for %v; its clock, too: %v", p.inc, for_, vm)
 	p.stopped = true
 	if vm {
 		n.clock.hold(true)
@@ -401,11 +401,11 @@ func (c *cluster) still(n *node, for_ time.Duration, vm bool) {
 			n.clock.hold(false)
 		}
 		if !p.dead {
-			c.say("%s goes on", p.inc)
-			p.cont()
+			c.logf("%s goes on", p.inc)
+			p.resume()
 			if p.m.State().Role == core.Serving {
 				for i := range 4 {
-					c.issue(i, p, wish{}) // clients on this path are the first to notice that it is back
+					c.issue(i, p, opConstraints{}) // clients on this path are the first to notice that it is back
 				}
 			}
 		}
@@ -414,7 +414,7 @@ func (c *cluster) still(n *node, for_ time.Duration, vm bool) {
 
 // hang makes a disk slow, so that its pending I/O outlives the stream or the primary that sent it.
 func (c *cluster) hang(n *node, for_ time.Duration) {
-	c.say("the disk of %s is slow for %v", n.name, for_)
+	c.logf("the disk of %s is slow for %v", n.name, for_)
 	n.slow = c.between(10*time.Millisecond, 2*time.Second)
 	c.after(for_, func() { n.slow = 0 })
 	p := c.find(c.log.rec.Primary)
@@ -430,7 +430,7 @@ func (c *cluster) hang(n *node, for_ time.Duration) {
 			p.kill()
 			c.after(for_, p.start)
 		case k != nil:
-			c.say("the stream of %s to %s ends", p.name, n.name)
+			c.logf("the stream of %s to %s ends", p.name, n.name)
 			k.close(q)
 		}
 	})
@@ -439,13 +439,13 @@ func (c *cluster) hang(n *node, for_ time.Duration) {
 func (c *cluster) joinRaft(n *node) {
 	if !n.raft {
 		n.raft = true
-		c.log.tell(n)
+		c.log.deliverState(n)
 	}
 }
 
 // heal ends every fault.
 func (c *cluster) heal() {
-	c.say("everything heals")
+	c.logf("everything heals")
 	began := c.now
 	clear(c.cut)
 	c.slow = 0
@@ -456,18 +456,18 @@ func (c *cluster) heal() {
 			n.clock.hold(false)
 		}
 		if n.proc != nil && n.proc.stopped {
-			n.proc.cont()
+			n.proc.resume()
 		}
 		n.powerOn()
 		n.start()
 	}
-	c.after(8*time.Second, func() { c.answered(began) })
+	c.after(8*time.Second, func() { c.checkAllAnswered(began) })
 	if !c.o.Dying && !c.o.Late {
 		return
 	}
 	c.after(14*time.Second, func() {
 		serving, why := c.serving()
-		c.hold("no process has to start anew", serving == 1, "%d serve, 14 s after the last fault: %v", serving, why)
+		c.check("no process has to start anew", serving == 1, "%d serve, 14 s after the last fault: %v", serving, why)
 		for _, n := range c.nodes {
 			if n.failed { // it has marked its replica as failed
 				n.kill()
@@ -477,11 +477,11 @@ func (c *cluster) heal() {
 	})
 }
 
-// alive checks that, some time after the last fault, one replica serves and all are in sync.
-func (c *cluster) alive() {
+// checkLiveness checks that, some time after the last fault, one replica serves and all are in sync.
+func (c *cluster) checkLiveness() {
 	serving, why := c.serving()
-	c.hold("somebody serves", serving == 1, "%d do, 14 s after the last fault: %v", serving, why)
-	c.hold("everybody is in sync again", len(c.log.rec.ISR) == len(c.nodes), "%v are, 14 s after the last fault: %v", c.log.rec.ISR, why)
+	c.check("somebody serves", serving == 1, "%d do, 14 s after the last fault: %v", serving, why)
+	c.check("everybody is in sync again", len(c.log.rec.ISR) == len(c.nodes), "%v are, 14 s after the last fault: %v", c.log.rec.ISR, why)
 }
 
 // serving returns the number of serving replicas and the status of each replica.
@@ -492,19 +492,19 @@ func (c *cluster) serving() (n int, why []string) {
 			n++
 		}
 		why = append(why, fmt.Sprintf("%s: %s %s", x.name, s.Role, s.Why))
-		c.say("%s %s", x.name, x.proc.m.Debug())
+		c.logf("%s %s", x.name, x.proc.m.Debug())
 	}
 	return n, why
 }
 
-// equal checks that all in-sync replicas are identical after the writes have stopped and a
+// checkEqual checks that all in-sync replicas are identical after the writes have stopped and a
 // verification has run. All detectable damage must have been repaired.
-func (c *cluster) equal() {
+func (c *cluster) checkEqual() {
 	p := c.find(c.log.rec.Primary)
 	for _, b := range c.hist.blocks {
 		good := map[uint64]int{}
 		for _, n := range c.nodes {
-			if v := n.disk.now[b]; !c.rot(v) {
+			if v := n.disk.now[b]; !c.isCorrupt(v) {
 				good[v]++
 			}
 		}
@@ -512,8 +512,8 @@ func (c *cluster) equal() {
 			if !c.o.Sums && 2*good[n.disk.now[b]] <= len(c.nodes) {
 				continue // the correct value cannot be determined
 			}
-			c.hold("damage is mended", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
-			c.hold("copies are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])
+			c.check("damage is mended", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
+			c.check("copies are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])
 		}
 	}
 }
@@ -525,8 +525,8 @@ func (c *cluster) linearizable() {
 		}
 	}
 	r := porcupine.CheckOperationsTimeout(model, c.hist.relevant(), 20*time.Second)
-	c.hold("linearizable", r != porcupine.Illegal, "what clients saw has no order")
-	c.hold("linearizable: checked in time", r != porcupine.Unknown, "%d operations", len(c.hist.ops))
+	c.check("linearizable", r != porcupine.Illegal, "what clients saw has no order")
+	c.check("linearizable: checked in time", r != porcupine.Unknown, "%d operations", len(c.hist.ops))
 	if r == porcupine.Illegal {
 		c.explain()
 	}

@@ -11,21 +11,21 @@ func (o *Options) pair() {
 	o.Together, o.Dying, o.Power, o.Old, o.LostAnswers = true, true, true, false, 0.1
 }
 
-// together makes the disk of an in-sync replica fail, and cuts the power of the other nodes at its
+// doubleFault makes the disk of an in-sync replica fail, and cuts the power of the other nodes at its
 // first error. Everything recovers soon, but the process with the failed disk is not restarted.
-func (c *cluster) together() {
+func (c *cluster) doubleFault() {
 	c.after(c.between(time.Second, 4*time.Second), func() {
 		if c.now >= c.o.Faults-4*time.Second {
 			return
 		}
 		n := c.find(c.log.rec.ISR[c.r.IntN(len(c.log.rec.ISR))])
 		if p := c.find(c.log.rec.Primary).proc; n.on && n.disk.dying == nil && p != nil {
-			c.say("the disk of %s fails, and then the power of the others", n.name)
+			c.logf("the disk of %s fails, and then the power of the others", n.name)
 			n.failed, n.joins = true, true
-			n.disk.dying = &dying{end: c.size(), writes: true, flushes: c.chance(0.3), first: func() { c.powerBeside(n) }}
-			c.issue(extra, p, wish{kind: core.Write, end: c.size()})
+			n.disk.dying = &diskFault{end: c.size(), writes: true, flushes: c.chance(0.3), first: func() { c.powerBeside(n) }}
+			c.issue(extra, p, opConstraints{kind: core.Write, end: c.size()})
 		}
-		c.together()
+		c.doubleFault()
 	})
 }
 

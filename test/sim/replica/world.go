@@ -1,7 +1,7 @@
 // Package replica simulates the replicas of a volume in one process with a virtual clock. It runs
 // block/replica/core, the same package that clusterd uses. Stores, metadata, streams, clocks and
 // the Raft log are simulated, and a seed determines the whole run. Porcupine checks what the
-// clients observed, and the invariants passed to world.hold check the replicas' behavior.
+// clients observed, and the invariants passed to world.check check the replicas' behavior.
 package replica
 
 import (
@@ -45,16 +45,16 @@ func (w *world) between(lo, hi time.Duration) time.Duration {
 
 func (w *world) chance(p float64) bool { return w.r.Float64() < p }
 
-// hold checks one case of an invariant.
-func (w *world) hold(name string, ok bool, format string, a ...any) {
+// check checks one case of an invariant.
+func (w *world) check(name string, ok bool, format string, a ...any) {
 	w.seen[name]++
 	if !ok && w.broken == "" {
 		w.broken = name + ": " + fmt.Sprintf(format, a...)
-		w.say("VIOLATION %s", w.broken)
+		w.logf("VIOLATION %s", w.broken)
 	}
 }
 
-func (w *world) say(format string, a ...any) {
+func (w *world) logf(format string, a ...any) {
 	if !w.loud {
 		return
 	}
