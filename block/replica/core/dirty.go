@@ -140,7 +140,7 @@ func sortMarks(ms []Mark) {
 // the ranges in doubt. Otherwise a write that was held during the change would be in no map.
 //
 // If fresh is set, a replica outside the in-sync set starts with empty maps and records the writes
-// that it sees. The primary sends it the rest before it joins the set (rejoin.go).
+// that it sees. The primary sends it the rest before it joins the set (resync.go).
 func (m *Member) updateDirtyMaps(c *Config, fresh bool, p *Persist) {
 	fresh = fresh && !c.InSync(m.opts.Node)
 	for peer := range m.resync.dirtyMaps {

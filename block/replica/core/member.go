@@ -14,8 +14,8 @@ import (
 // go backwards.
 //
 // The implementation is divided as follows: record.go handles changes to the volume record,
-// promote.go promotion, write.go and read.go I/O on the primary, replica.go the secondaries,
-// lease.go leases, rejoin.go resync, and verify.go verification. Each part of the state is declared
+// promote.go promotion, write.go and read.go I/O on the primary, secondary.go the secondaries,
+// lease.go leases, resync.go resync, and verify.go verification. Each part of the state is declared
 // in the file that implements it.
 type Member struct {
 	opts   Options // opts has the defaults applied

@@ -10,7 +10,7 @@ import (
 // they are in the ring, which lists the uncommitted writes in order. When the primary, the stream
 // or this process changes, no commit will ever arrive for those writes, so they become ranges in
 // doubt. The next primary copies these ranges to all replicas (promote.go), or to this replica if
-// it has left the in-sync set (rejoin.go). They stay in doubt until a commit arrives from an epoch
+// it has left the in-sync set (resync.go). They stay in doubt until a commit arrives from an epoch
 // in which this replica is in sync.
 
 type ringEntry struct {
