@@ -98,14 +98,14 @@ var (
 	ErrChecksum    = fmt.Errorf("%w: checksum does not match", ErrMedium)     // 03/11/00
 	ErrFlushFailed = fmt.Errorf("%w: an earlier flush failed", ErrMedium)     // 03/0C/00, sticky
 	ErrClosed      = errors.New("device is closed")                           // 02/04/0C
-	ErrFenced      = errors.New("epoch of the writer is older than promised") // session reset
+	ErrFenced      = errors.New("write rejected because the writer's epoch is stale") // session reset
 	// ErrPartialWrite means that a write was refused because the store cannot read the rest of a 4
 	// KiB unit that the write only partly covers. The store has not failed, and a write of the
 	// whole unit repairs it. The cause is in the same error chain.
-	ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
+	ErrPartialWrite = errors.New("cannot read the rest of a partially written block")
 	// ErrUnreachable means that the backend is not responding but may recover. No acknowledged
 	// write is in doubt.
-	ErrUnreachable = errors.New("the backing store does not answer") // 02/04/0C
+	ErrUnreachable = errors.New("the backing store is not responding") // 02/04/0C
 )
 
 // Failer is a device that can fail permanently while it is open, either after a failed flush or
@@ -179,9 +179,9 @@ func (i Info) Check(off, n int64) error {
 	bs := int64(i.BlockSize)
 	switch {
 	case off < 0 || n < 0 || off > i.Size || n > i.Size-off:
-		return fmt.Errorf("%w: [%d,+%d) of %d", ErrOutOfRange, off, n, i.Size)
+		return fmt.Errorf("%w: range [%d,+%d), device size %d", ErrOutOfRange, off, n, i.Size)
 	case off%bs != 0 || n%bs != 0:
-		return fmt.Errorf("%w: [%d,+%d), block %d", ErrMisaligned, off, n, bs)
+		return fmt.Errorf("%w: range [%d,+%d), block size %d", ErrMisaligned, off, n, bs)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ const dying = 2 * time.Second
 type ServedError struct{ PID string }
 
 func (e *ServedError) Error() string {
-	return fmt.Sprintf("%v: process %s serves it already", ErrTaken, e.PID)
+	return fmt.Sprintf("%v: process %s is serving the volume", ErrTaken, e.PID)
 }
 
 func (e *ServedError) Unwrap() error { return ErrTaken }

@@ -62,7 +62,7 @@ const (
 const lookEvery = 5 * time.Second
 
 // ErrLost means that this process has permanently lost access to the volume.
-var ErrLost = errors.New("the volume was taken away")
+var ErrLost = errors.New("access to the volume was lost permanently")
 
 // Export is an exported volume.
 type Export struct {
@@ -86,7 +86,7 @@ func Open(ctx context.Context, o Options) (*Export, error) {
 		o.Logger = zap.NewNop()
 	}
 	if len(o.Disk.Paths) == 0 || o.Socket == "" && o.File == "" {
-		return nil, errors.New("export: neither without a path to the volume nor without a socket or a file")
+		return nil, errors.New("export: a path to the volume, and a socket or a file, are required")
 	}
 	e := &Export{o: o, done: make(chan struct{})}
 	e.life, e.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -162,14 +162,14 @@ func (e *Export) pollPaths(d *multipath.Device, every time.Duration) {
 			err = errors.Join(err, d.Add(p))
 		}
 		if err != nil && e.life.Err() == nil {
-			e.o.Logger.Warn("whether there are new paths to the volume is not known", zap.Error(err))
+			e.o.Logger.Warn("cannot check for new paths to the volume", zap.Error(err))
 		}
 	}
 }
 
 func (e *Export) serve(l net.Listener) {
 	if err := e.nbd.Serve(l); err != nil {
-		e.o.Logger.Error("the socket is lost", zap.Error(err))
+		e.o.Logger.Error("NBD socket stopped accepting connections", zap.Error(err))
 	}
 	e.end()
 }
@@ -216,7 +216,7 @@ func (e *Export) Close(ctx context.Context) error {
 		defer cancel()
 		if !e.disk.Info().Caps.ReadOnly && !e.o.ReadOnly {
 			if err := e.disk.Flush(ctx); err != nil {
-				unflushed = fmt.Errorf("what was written last may not be durable: %w", err)
+				unflushed = fmt.Errorf("the most recent writes may not be durable: %w", err)
 			}
 		}
 		if err := e.disk.Close(); unflushed == nil {

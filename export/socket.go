@@ -16,7 +16,7 @@ import (
 )
 
 // ErrTaken means that another process is using the requested volume or socket.
-var ErrTaken = errors.New("taken")
+var ErrTaken = errors.New("already in use")
 
 // maxSocket is sizeof(sun_path) less the final zero (unix(7)).
 const maxSocket = 107
@@ -38,7 +38,7 @@ func (e *Export) listen(path string) (net.Listener, error) {
 		return nil, err
 	}
 	if len(path) > maxSocket {
-		return nil, fmt.Errorf("the path %s is %d characters too long for a unix socket", path, len(path)-maxSocket)
+		return nil, fmt.Errorf("the path %s is %d characters too long for a Unix socket", path, len(path)-maxSocket)
 	}
 	c, err := claim("socket "+path, nil)
 	if err != nil {
@@ -51,13 +51,13 @@ func (e *Export) listen(path string) (net.Listener, error) {
 	case err != nil:
 		return nil, err
 	case st.Mode()&fs.ModeSocket == 0:
-		return nil, fmt.Errorf("%w: %s is no socket", ErrTaken, path)
+		return nil, fmt.Errorf("%w: %s is not a socket", ErrTaken, path)
 	default:
 		if c, err := net.Dial("unix", path); !errors.Is(err, syscall.ECONNREFUSED) {
 			if err == nil {
 				_ = c.Close()
 			}
-			return nil, fmt.Errorf("%w: process %s listens on %s", ErrTaken, listener(path), path)
+			return nil, fmt.Errorf("%w: process %s is listening on %s", ErrTaken, listener(path), path)
 		}
 		if err := os.Remove(path); err != nil {
 			return nil, err

@@ -108,7 +108,7 @@ func (s *Session) ReportLUNs(ctx context.Context) ([]scsi.LUN, error) {
 			return luns, nil
 		}
 		if total > 16384*8 {
-			return nil, fmt.Errorf("report luns of %s: %w: list of %d bytes", s.target, ErrProtocol, total)
+			return nil, fmt.Errorf("report luns of %s: %w: invalid LUN list length of %d bytes", s.target, ErrProtocol, total)
 		}
 		size = uint32(total + 8)
 	}
@@ -240,7 +240,7 @@ func (d *Device) capacity(ctx context.Context, do func(context.Context, *scsi.CD
 	}
 	now := d.Info()
 	if int(cp.BlockSize) != now.BlockSize || cp.LastLBA >= 1<<62/uint64(cp.BlockSize) {
-		return fmt.Errorf("%w: %d blocks of %d bytes now", ErrProtocol, cp.LastLBA+1, cp.BlockSize)
+		return fmt.Errorf("%w: the capacity changed to an unusable %d blocks of %d bytes", ErrProtocol, cp.LastLBA+1, cp.BlockSize)
 	}
 	now.Size = int64(cp.LastLBA+1) * int64(cp.BlockSize)
 	d.info.Store(&now)
@@ -314,10 +314,10 @@ func (d *Device) identify(ctx context.Context) error {
 		return fmt.Errorf("INQUIRY: %w", err)
 	}
 	if inq.Qualifier != 0 {
-		return fmt.Errorf("no logical unit under this number (peripheral qualifier %d): list them with ReportLUNs", inq.Qualifier)
+		return fmt.Errorf("no logical unit has this LUN (peripheral qualifier %d); REPORT LUNS lists the available ones", inq.Qualifier)
 	}
 	if inq.DeviceType != scsi.TypeDisk {
-		return fmt.Errorf("device type %#02x is no direct access device", inq.DeviceType)
+		return fmt.Errorf("device type %#02x is not a direct-access block device", inq.DeviceType)
 	}
 	if d.path == nil {
 		c = scsi.TestUnitReady()
@@ -339,7 +339,7 @@ func (d *Device) readCapacity(ctx context.Context, info *block.Info) (cp *scsi.C
 		return cp, fmt.Errorf("READ CAPACITY (16): %w", err)
 	}
 	if cp.BlockSize != 512 && cp.BlockSize != 4096 {
-		return cp, fmt.Errorf("logical block of %d bytes: want 512 or 4096", cp.BlockSize)
+		return cp, fmt.Errorf("unsupported logical block size %d: must be 512 or 4096", cp.BlockSize)
 	}
 	if cp.LastLBA >= 1<<62/uint64(cp.BlockSize) {
 		return cp, fmt.Errorf("capacity of %d blocks is out of range", cp.LastLBA)

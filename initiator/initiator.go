@@ -103,7 +103,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.QueueDepth = 128
 	}
 	if c.QueueDepth < 1 || c.QueueDepth > 4096 {
-		return c, fmt.Errorf("queue depth %d is not in 1-4096", c.QueueDepth)
+		return c, fmt.Errorf("invalid queue depth %d: must be 1 to 4096", c.QueueDepth)
 	}
 	if c.MaxRedirects == 0 {
 		c.MaxRedirects = 4
@@ -122,7 +122,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Connections = 1
 	}
 	if c.Connections < 1 || c.Connections > 65535 {
-		return c, fmt.Errorf("%d connections: want 1-65535", c.Connections)
+		return c, fmt.Errorf("invalid number of connections %d: must be 1 to 65535", c.Connections)
 	}
 	if c.Want.MaxConnections < c.Connections {
 		w := *c.Want
@@ -130,7 +130,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.Want = &w
 	}
 	if c.Want.ErrorRecoveryLevel > 1 || !c.Want.DataPDUInOrder || !c.Want.DataSequenceInOrder {
-		return c, errors.New("the initiator takes data in order and does error recovery level 0 and 1 only")
+		return c, errors.New("the initiator supports only in-order data and error recovery levels 0 and 1")
 	}
 	if c.CHAP != nil && (c.CHAP.User == "" || len(c.CHAP.Secret) == 0) {
 		return c, errors.New("CHAP needs a user and a secret")
@@ -163,10 +163,10 @@ var (
 	// ErrClosed means that the session was logged out, by the caller or at the target's request.
 	ErrClosed = errors.New("session is closed")
 	// ErrProtocol means that the target violated the standard, which ends the session.
-	ErrProtocol = errors.New("target broke the protocol")
+	ErrProtocol = errors.New("protocol violation by the target")
 	// ErrNoAnswer means that the target did not respond to a ping or a task management function,
 	// which ends the session.
-	ErrNoAnswer = errors.New("target does not answer")
+	ErrNoAnswer = errors.New("target is not responding")
 	// ErrDropped means that the connection or session was dropped, or that the target announced
 	// that it would drop it.
 	ErrDropped = errors.New("target dropped the connection")

@@ -111,7 +111,7 @@ func (l *link) removeFromSession() {
 	case alive && s.mu.leaving:
 		s.mu.links = slices.Delete(slices.Clone(s.mu.links), i, i+1)
 	case alive:
-		s.cfg.Logger.Warn("connection ended, the session goes on", fields...)
+		s.cfg.Logger.Warn("connection closed; the session continues on its other connections", fields...)
 		s.mu.links = slices.Delete(slices.Clone(s.mu.links), i, i+1)
 	case len(s.mu.links) == 1 || slices.Index(s.mu.links, l) == 0:
 		if !errors.Is(s.mu.err, ErrClosed) {
@@ -268,7 +268,7 @@ func (l *link) watch() {
 		silent := time.Since(s.start) - time.Duration(l.lastRecv.Load())
 		switch {
 		case silent >= s.cfg.NopInterval+s.cfg.NopTimeout:
-			l.fail(fmt.Errorf("%w: silent for %v", ErrNoAnswer, silent.Round(time.Millisecond)))
+			l.fail(fmt.Errorf("%w: nothing received for %v", ErrNoAnswer, silent.Round(time.Millisecond)))
 		case silent >= s.cfg.NopInterval:
 			s.mu.Lock()
 			if !l.mu.ping && l.mu.err == nil {

@@ -51,7 +51,7 @@ func TestOthersLogins(t *testing.T) {
 		{"IET, wrong secret", other{takes: "57", sha1: "7", answers: ietAnswers}, wrong, "authentication failure"},
 		{"IET, no account", other{takes: "57", sha1: "7", answers: ietAnswers}, nil, "authentication failure"},
 		{"LIO, open, with an account", other{free: true, eager: true, answers: ietAnswers}, right, ""},
-		{"LIO, no account", other{silent: true, answers: ietAnswers}, nil, "wants CHAP"},
+		{"LIO, no account", other{silent: true, answers: ietAnswers}, nil, "requires CHAP"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

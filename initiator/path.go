@@ -67,6 +67,6 @@ func (d *Device) Inquiry(ctx context.Context) (*scsi.Inquiry, error) {
 // fails with ErrDropped. Commands in flight may or may not have executed, and may still execute
 // later. Cut returns when all goroutines of the session have exited.
 func (s *Session) Cut() {
-	s.fail(fmt.Errorf("%w: the session was cut", ErrDropped))
+	s.fail(fmt.Errorf("%w: the session was closed without a logout", ErrDropped))
 	<-s.over
 }

@@ -93,7 +93,7 @@ func (s *Session) find(itt uint32) *task {
 // logStrayPDU logs a PDU for a task that is not in flight, usually because it was aborted.
 func (l *link) logStrayPDU(op iscsi.Opcode, itt uint32) {
 	s := l.s
-	s.cfg.Logger.Debug("pdu for no task", zap.String("iqn", s.target), zap.Stringer("pdu", op), zap.Uint32("itt", itt))
+	s.cfg.Logger.Debug("received a PDU for an unknown task", zap.String("iqn", s.target), zap.Stringer("pdu", op), zap.Uint32("itt", itt))
 }
 
 func (l *link) pdu(h *iscsi.BHS) error {
@@ -192,7 +192,7 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 	again, dup := false, false
 	switch {
 	case !t.cmd.Read:
-		return protocolError("Data-In for a command that reads nothing")
+		return protocolError("Data-In for a command that does not read")
 	case p.DataSN == t.dataSN:
 		if int64(p.Offset) != int64(t.next) {
 			return protocolError("Data-In is for offset %d, want %d", p.Offset, t.next)
@@ -208,7 +208,7 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 		dup = !again
 	}
 	if int64(p.Offset)+int64(n) > int64(len(t.in)) {
-		return protocolError("Data-In of %d bytes at offset %d of %d", n, p.Offset, len(t.in))
+		return protocolError("Data-In of %d bytes at offset %d does not fit the transfer length %d", n, p.Offset, len(t.in))
 	}
 	if dup {
 		return l.r.DiscardData()
@@ -324,7 +324,7 @@ func (l *link) complete(t *task, r Result) error {
 		}
 	case t.cmd.Write:
 		if r.Residual > int64(len(t.out)) {
-			return protocolError("residual %d of %d bytes", r.Residual, len(t.out))
+			return protocolError("invalid residual count %d for a transfer of %d bytes", r.Residual, len(t.out))
 		}
 		r.N = len(t.out) - int(max(r.Residual, 0))
 	}
@@ -351,11 +351,11 @@ func (l *link) r2t(h *iscsi.BHS) error {
 	}
 	switch {
 	case !t.cmd.Write:
-		return protocolError("R2T for a command that writes nothing")
+		return protocolError("R2T for a command that does not write")
 	case p.R2TSN != t.r2tSN:
 		return protocolError("R2T has R2TSN %d, want %d", p.R2TSN, t.r2tSN)
 	case int64(p.Offset)+int64(p.Length) > int64(len(t.out)):
-		return protocolError("R2T for [%d,+%d) of %d bytes", p.Offset, p.Length, len(t.out))
+		return protocolError("R2T for [%d,+%d) does not fit the transfer length %d", p.Offset, p.Length, len(t.out))
 	case int64(p.Length) > int64(s.p.MaxBurstLength):
 		return protocolError("R2T for %d bytes, MaxBurstLength is %d", p.Length, s.p.MaxBurstLength)
 	}
@@ -396,7 +396,7 @@ func (l *link) nopIn(h *iscsi.BHS) error {
 	defer s.mu.Unlock()
 	// Limit the queued replies, so that a target cannot exhaust our memory with pings.
 	if l.mu.urgent.len() > 4*len(s.slots)+1024 {
-		return protocolError("flood of NOP-Ins")
+		return protocolError("too many NOP-In pings")
 	}
 	l.mu.urgent.push(work{pdu: &iscsi.NopOut{Immediate: true, LUN: p.LUN, ITT: iscsi.ReservedTag, TTT: p.TTT}})
 	l.kick()
@@ -416,7 +416,7 @@ func (l *link) async(h *iscsi.BHS) error {
 	if fresh, err := l.handleSequenceNumbers(iscsi.OpAsync, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 		return err
 	}
-	s.cfg.Logger.Info("asynchronous message", zap.String("iqn", s.target), zap.Stringer("event", p.Event), zap.Uint16("p1", p.Param1),
+	s.cfg.Logger.Info("asynchronous message received", zap.String("iqn", s.target), zap.Stringer("event", p.Event), zap.Uint16("p1", p.Param1),
 		zap.Uint16("p2", p.Param2), zap.Uint16("p3", p.Param3))
 	var sense []byte
 	if p.Event == iscsi.AsyncSCSI {
@@ -474,11 +474,11 @@ func (l *link) reject(h *iscsi.BHS) error {
 		return err
 	}
 	if len(data) < iscsi.BHSLen {
-		return fmt.Errorf("%w: %s, of an unknown PDU", ErrRejected, p.Reason)
+		return fmt.Errorf("%w: %s (for an unknown PDU)", ErrRejected, p.Reason)
 	}
 	bad := (*iscsi.BHS)(data)
 	why := fmt.Errorf("%w: %s: %s", ErrRejected, bad.Opcode(), p.Reason)
-	s.cfg.Logger.Warn("target rejected a pdu", zap.String("iqn", s.target), zap.Stringer("pdu", bad.Opcode()), zap.Stringer("reason", p.Reason))
+	s.cfg.Logger.Warn("target rejected a PDU", zap.String("iqn", s.target), zap.Stringer("pdu", bad.Opcode()), zap.Stringer("reason", p.Reason))
 	if p.Reason == iscsi.RejectDataDigest && l.recovers() {
 		return l.sendAgain(bad)
 	}

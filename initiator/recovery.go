@@ -91,7 +91,7 @@ func (l *link) requestLostStatus(from, to iscsi.Serial) error {
 	st := &l.statuses
 	n := to.Diff(from)
 	if st.snacks++; st.snacks > maxSNACKs || n < 1 || n > 4096 {
-		return protocolError("StatSN %d to %d are missing, asked for something %d times", from, to, st.snacks)
+		return protocolError("StatSN %d to %d are missing after %d SNACK requests", from, to, st.snacks)
 	}
 	if st.lost == nil {
 		st.lost = map[iscsi.Serial]bool{}
@@ -99,7 +99,7 @@ func (l *link) requestLostStatus(from, to iscsi.Serial) error {
 	for sn := from; sn != to; sn++ {
 		st.lost[sn] = true
 	}
-	l.s.cfg.Logger.Debug("status is asked for again", zap.Uint32("stat_sn", uint32(from)), zap.Int32("n", n))
+	l.s.cfg.Logger.Debug("requesting status retransmission", zap.Uint32("stat_sn", uint32(from)), zap.Int32("n", n))
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag, BegRun: uint32(from), RunLength: uint32(n)}})
 	return nil
 }
@@ -176,9 +176,9 @@ func (l *link) askData(t *task, end uint32) error {
 
 func (l *link) snackData(t *task, from, n uint32) error {
 	if t.snacks++; t.snacks > maxSNACKs {
-		return protocolError("data of one command were asked for %d times", t.snacks)
+		return protocolError("data of one command is still missing after %d SNACK requests", t.snacks)
 	}
-	l.s.cfg.Logger.Debug("data are asked for again", zap.Uint32("itt", t.cmd.ITT), zap.Uint32("data_sn", from), zap.Uint32("n", n))
+	l.s.cfg.Logger.Debug("requesting data retransmission", zap.Uint32("itt", t.cmd.ITT), zap.Uint32("data_sn", from), zap.Uint32("n", n))
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, LUN: t.lun, ITT: t.cmd.ITT, TTT: iscsi.ReservedTag, BegRun: from, RunLength: n}})
 	return nil
 }

@@ -462,10 +462,10 @@ func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.D
 		return Result{}, context.Cause(ctx)
 	}
 	if lun > scsi.MaxLUN {
-		return Result{}, fmt.Errorf("LUN %d is not in 0-%d", lun, scsi.MaxLUN)
+		return Result{}, fmt.Errorf("invalid LUN %d: must be 0 to %d", lun, scsi.MaxLUN)
 	}
 	if int64(len(dataOut)) > 1<<32-1 || int64(len(dataIn)) > 1<<32-1 {
-		return Result{}, errors.New("transfer of 4 GiB or more in one command")
+		return Result{}, errors.New("one command must transfer less than 4 GiB")
 	}
 	var t *task
 	select {
@@ -539,7 +539,7 @@ func (t *task) prepare(lun scsi.LUN, cdb []byte, dir scsi.Direction, out, in []b
 		t.out, t.in, t.cmd.Read, t.cmd.Write, t.cmd.EDTL = out, in, true, true, uint32(len(out))
 		t.cmd.Bidi, t.cmd.BidiEDTL = true, uint32(len(in))
 	default:
-		return fmt.Errorf("direction %d", dir)
+		return fmt.Errorf("invalid data direction %d", dir)
 	}
 	t.ahs = t.cmd.AppendAHS(t.ahs)
 	t.cmd.ExtCDB = nil // the caller's bytes have been copied to ahs
@@ -642,7 +642,7 @@ func (s *Session) TaskManagement(ctx context.Context, fn iscsi.TaskFunc, lun scs
 	case iscsi.FuncTargetWarmReset, iscsi.FuncTargetColdReset:
 		all = true
 	default:
-		return fmt.Errorf("%w: %s is not for callers", ErrTaskManagement, fn)
+		return fmt.Errorf("%w: %s cannot be requested through this method", ErrTaskManagement, fn)
 	}
 	c := &control{}
 	c.apply = func() {
@@ -700,7 +700,7 @@ func (s *Session) SendTargets(ctx context.Context) ([]TargetInfo, error) {
 			return list.done()
 		}
 		if c.text.TTT == iscsi.ReservedTag || n == maxDiscovery {
-			return nil, fmt.Errorf("send targets: %w: text without an end", ErrProtocol)
+			return nil, fmt.Errorf("send targets: %w: the text response does not end", ErrProtocol)
 		}
 		// The same tag is kept during an exchange (§11.10.3); it is free again.
 		req = &iscsi.TextRequest{Immediate: true, Final: true, TTT: c.text.TTT, LUN: c.text.LUN}

@@ -43,7 +43,7 @@ func ParseURL(s string) (*URL, error) {
 	u := &URL{}
 	host, path, ok := strings.Cut(rest, "/")
 	if !ok {
-		return bad("no target")
+		return bad("missing target name")
 	}
 	// A password may contain '@', so split at the last one. '/' ends the host, as in libiscsi.
 	if i := strings.LastIndexByte(host, '@'); i >= 0 {
@@ -66,31 +66,31 @@ func ParseURL(s string) (*URL, error) {
 	}
 	i := strings.LastIndexByte(path, '/')
 	if i < 0 {
-		return bad("no LUN")
+		return bad("missing LUN")
 	}
 	if u.Target, err = url.PathUnescape(path[:i]); err != nil { // ':' is often written as %3A
-		return bad("target %q cannot be read", path[:i])
+		return bad("invalid target name %q", path[:i])
 	}
 	if err := iscsi.CheckName(u.Target); err != nil {
 		return nil, fmt.Errorf("iSCSI URL: %w", err)
 	}
 	n, err := strconv.ParseUint(path[i+1:], 10, 16)
 	if err != nil || scsi.LUN(n) > scsi.MaxLUN {
-		return bad("LUN %q is not 0-%d", path[i+1:], scsi.MaxLUN)
+		return bad("invalid LUN %q (must be 0 to %d)", path[i+1:], scsi.MaxLUN)
 	}
 	u.LUN = scsi.LUN(n)
 	q, err := url.ParseQuery(query)
 	if err != nil {
-		return bad("options cannot be read")
+		return bad("malformed options")
 	}
 	for k, v := range q {
 		if len(v) != 1 {
-			return bad("option %s came twice", k)
+			return bad("option %s is given twice", k)
 		}
 		switch k {
 		case "target_user", "target_password":
 			if u.CHAP == nil {
-				return bad("option %s without a user", k)
+				return bad("option %s requires a user", k)
 			}
 			if k == "target_user" {
 				u.CHAP.PeerUser = v[0]
@@ -123,11 +123,11 @@ func ParseURL(s string) (*URL, error) {
 				u.DataDigests = ds
 			}
 		default:
-			return bad("option %q is not known", k)
+			return bad("unknown option %q", k)
 		}
 	}
 	if u.CHAP != nil && u.CHAP.PeerUser != "" && len(u.CHAP.PeerSecret) == 0 {
-		return bad("target_user without target_password")
+		return bad("target_user requires target_password")
 	}
 	return u, nil
 }

@@ -92,7 +92,7 @@ var (
 	errOldCHAP = errors.New("the target chose CHAP algorithm 7")
 	// errNoAccount means that the target selected CHAP but refused the login without sending a
 	// challenge.
-	errNoAccount = errors.New("the target has no account to check us by")
+	errNoAccount = errors.New("the target has no CHAP account for this initiator")
 )
 
 // dialOne logs in one connection, and works around two target quirks. tgt, SCST and IET treat CHAP
@@ -156,7 +156,7 @@ func login(conn net.Conn, target string, cfg *Config, j *join) (*wire, error) {
 		}
 		h, in, err := w.next()
 		if first && cfg.CHAP == nil && errors.Is(err, io.EOF) {
-			err = fmt.Errorf("the target hung up without a word, as Linux's own does where it wants CHAP: %w", err)
+			err = fmt.Errorf("the target closed the connection without a login response; the Linux (LIO) target does this when it requires CHAP: %w", err)
 		}
 		if err != nil {
 			return nil, err
@@ -253,7 +253,7 @@ func (w *wire) discover(at iscsi.Portal) ([]TargetInfo, error) {
 	data := iscsi.AppendPair(nil, iscsi.KeySendTargets, "All")
 	for n := 0; ; n++ {
 		if n == maxDiscovery {
-			return nil, fmt.Errorf("%w: endless answer to SendTargets", ErrProtocol)
+			return nil, fmt.Errorf("%w: the SendTargets response is too long", ErrProtocol)
 		}
 		req.ExpStatSN = stat
 		if err := w.w.Append(&req, data); err != nil {
@@ -323,7 +323,7 @@ func (w *wire) text(stat *iscsi.Serial) (*iscsi.TextResponse, []byte, error) {
 			_ = rj.Decode(h)
 			return nil, nil, fmt.Errorf("%w: %s", ErrRejected, rj.Reason)
 		default:
-			return nil, nil, fmt.Errorf("%w: %s in answer to a text request", ErrProtocol, h.Opcode())
+			return nil, nil, fmt.Errorf("%w: %s in response to a text request", ErrProtocol, h.Opcode())
 		}
 	}
 }
@@ -348,7 +348,7 @@ func (l *targetList) add(seg []byte) error {
 	// The response may legally have more than iscsi.MaxPairs pairs, so parse each pair as soon as
 	// it is complete.
 	if len(l.text)+len(seg) > iscsi.MaxText {
-		return fmt.Errorf("%w: pair without an end", ErrProtocol)
+		return fmt.Errorf("%w: unterminated key=value pair", ErrProtocol)
 	}
 	l.text = append(l.text, seg...)
 	for {
@@ -390,14 +390,14 @@ func (l *targetList) pair(p iscsi.Pair) error {
 		t := &l.out[len(l.out)-1]
 		t.Portals = append(t.Portals, a)
 	case iscsi.KeySendTargets:
-		return fmt.Errorf("%w: SendTargets=%s", ErrRejected, p.Value)
+		return fmt.Errorf("%w: the target responded with SendTargets=%s", ErrRejected, p.Value)
 	}
 	return nil
 }
 
 func (l *targetList) done() ([]TargetInfo, error) {
 	if len(l.text) > 0 {
-		return nil, fmt.Errorf("%w: last pair has no NUL", ErrProtocol)
+		return nil, fmt.Errorf("%w: the last key=value pair is not NUL-terminated", ErrProtocol)
 	}
 	for i := range l.out {
 		if len(l.out[i].Portals) == 0 {

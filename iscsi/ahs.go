@@ -31,30 +31,30 @@ func (p *ScsiCommand) DecodeAHS(ahs []byte) error {
 	p.ExtCDB, p.Bidi, p.BidiEDTL = nil, false, 0
 	for len(ahs) > 0 {
 		if len(ahs) < 4 {
-			return invalid(OpScsiCommand, fmt.Sprintf("%d bytes left hold no additional header segment", len(ahs)))
+			return invalid(OpScsiCommand, fmt.Sprintf("%d trailing bytes are too short for an additional header segment", len(ahs)))
 		}
 		n := int(binary.BigEndian.Uint16(ahs))
 		typ := ahs[2] & 0x3f
 		size := (3 + n + 3) &^ 3
 		if n == 0 || size > len(ahs) {
-			return invalid(OpScsiCommand, fmt.Sprintf("AHSLength %d in %d bytes of additional header segments", n, len(ahs)))
+			return invalid(OpScsiCommand, fmt.Sprintf("AHSLength %d does not fit in %d bytes of additional header segments", n, len(ahs)))
 		}
 		body := ahs[4 : 3+n : 3+n]
 		switch typ {
 		case AHSExtendedCDB:
 			if p.ExtCDB != nil {
-				return invalid(OpScsiCommand, "two extended CDBs")
+				return invalid(OpScsiCommand, "duplicate extended CDB")
 			}
 			if len(body) == 0 || len(body) > MaxCDB-16 {
-				return invalid(OpScsiCommand, fmt.Sprintf("extended CDB of %d bytes", len(body)))
+				return invalid(OpScsiCommand, fmt.Sprintf("extended CDB has an invalid length of %d bytes", len(body)))
 			}
 			p.ExtCDB = body
 		case AHSBidiRead:
 			if p.Bidi {
-				return invalid(OpScsiCommand, "two bidirectional read lengths")
+				return invalid(OpScsiCommand, "duplicate bidirectional read length")
 			}
 			if len(body) != 4 {
-				return invalid(OpScsiCommand, fmt.Sprintf("bidirectional read length of %d bytes", len(body)))
+				return invalid(OpScsiCommand, fmt.Sprintf("bidirectional read length segment has an invalid length of %d bytes", len(body)))
 			}
 			p.Bidi, p.BidiEDTL = true, binary.BigEndian.Uint32(body)
 		}
@@ -84,7 +84,7 @@ func (p *ScsiCommand) AppendAHS(dst []byte) []byte {
 // SetCDB stores a CDB of 1 to MaxCDB bytes in CDB and ExtCDB. ExtCDB aliases cdb.
 func (p *ScsiCommand) SetCDB(cdb []byte) error {
 	if len(cdb) == 0 || len(cdb) > MaxCDB {
-		return fmt.Errorf("CDB of %d bytes: want 1 to %d", len(cdb), MaxCDB)
+		return fmt.Errorf("invalid CDB length %d: must be 1 to %d", len(cdb), MaxCDB)
 	}
 	p.CDB = [16]byte{}
 	n := copy(p.CDB[:], cdb)

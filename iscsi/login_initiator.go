@@ -189,7 +189,7 @@ func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginReques
 		switch {
 		case known && k.Security:
 			if _, dup := sec[p.Key]; dup {
-				return fail(negError("key %s came twice", p.Key))
+				return fail(negError("duplicate key %s", p.Key))
 			}
 			sec[p.Key] = p.Value
 		case p.Key == KeyTargetAlias:
@@ -215,17 +215,17 @@ func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginReques
 		return l.security(resp, sec)
 	}
 	if len(sec) > 0 {
-		return fail(negError("security key in %s", l.stage))
+		return fail(negError("security keys are not allowed in %s", l.stage))
 	}
 	if !resp.Transit {
 		r, seg := l.request(true)
 		return r, seg, false, nil
 	}
 	if len(answers) > 0 {
-		return fail(negError("target ends the login with an offer"))
+		return fail(negError("target offered new keys in its final login response"))
 	}
 	if resp.TSIH == 0 {
-		return fail(negError("target gave no session handle"))
+		return fail(negError("target did not assign a session handle (TSIH)"))
 	}
 	if l.p, err = l.neg.Finish(); err != nil {
 		return fail(err)
@@ -239,7 +239,7 @@ func (l *InitiatorLogin) Step(resp *LoginResponse, data []byte) (req LoginReques
 // login.
 func (l *InitiatorLogin) judge(resp *LoginResponse, data []byte) error {
 	if l.rounds++; l.rounds > MaxLoginPDUs {
-		return negError("target keeps the login going for %d responses", l.rounds)
+		return negError("login is not complete after %d responses", l.rounds)
 	}
 	if resp.Status != StatusSuccess {
 		e := &LoginError{Status: resp.Status}
@@ -258,17 +258,17 @@ func (l *InitiatorLogin) judge(resp *LoginResponse, data []byte) error {
 	case resp.ISID != l.cfg.ISID:
 		return negError("response has ISID %s, want %s", resp.ISID, l.cfg.ISID)
 	case resp.VersionActive != 0:
-		return negError("target chose version %d, we have 0", resp.VersionActive)
+		return negError("target chose version %d, but only version 0 is supported", resp.VersionActive)
 	case resp.CSG != l.stage:
-		return negError("response is in %s, login is in %s", resp.CSG, l.stage)
+		return negError("response is for %s, but the login is in %s", resp.CSG, l.stage)
 	case l.begun && resp.StatSN != l.stat:
 		return negError("response has StatSN %d, want %d", resp.StatSN, l.stat)
 	case resp.Transit && (!l.sent.Transit || resp.NSG != l.sent.NSG):
-		return negError("target moves to %s, which we did not ask for", resp.NSG)
+		return negError("target moved to %s, which was not requested", resp.NSG)
 	case resp.Transit && resp.Continue:
 		return negError("T and C bits are both set")
 	case l.sent.Continue && (len(data) > 0 || resp.Transit || resp.Continue):
-		return negError("text in a response that has to fetch the rest of a request")
+		return negError("a response to a continued request must not contain text")
 	}
 	return nil
 }
@@ -280,15 +280,15 @@ func (l *InitiatorLogin) security(resp *LoginResponse, in map[string]string) (Lo
 	c := l.cfg.CHAP
 	switch m, said := in[KeyAuthMethod]; {
 	case said && l.auth != authNone:
-		return fail(StatusAuthFailure, "target names an AuthMethod twice")
+		return fail(StatusAuthFailure, "target sent AuthMethod twice")
 	case c == nil && said && m != "None":
-		return fail(StatusAuthFailure, "target wants AuthMethod %.20q, we have no credentials", m)
+		return fail(StatusAuthFailure, "target requires AuthMethod %.20q, but no credentials are configured", m)
 	case c == nil:
 		l.auth = authDone
 	case said && m == "None" && !c.Mutual():
 		l.auth = authDone
 	case said && m != "CHAP":
-		return fail(StatusAuthFailure, "target answered AuthMethod=%.20q, we want CHAP", m)
+		return fail(StatusAuthFailure, "target answered AuthMethod=%.20q, but CHAP is required", m)
 	case said:
 		algs := c.Algorithms
 		if algs == nil {
@@ -341,7 +341,7 @@ func (l *InitiatorLogin) respond(in map[string]string) error {
 	}
 	alg, ok, _ := PickCHAPAlgorithm(strconv.Itoa(int(n)), allowed)
 	if !ok {
-		return bad("target chose CHAP algorithm %d, which we did not offer", n)
+		return bad("target chose CHAP algorithm %d, which was not offered", n)
 	}
 	id, err := ParseNumber(in[KeyCHAPI], 0, 255)
 	if err != nil {
@@ -357,15 +357,15 @@ func (l *InitiatorLogin) respond(in map[string]string) error {
 		return nil
 	}
 	if bytes.Equal(c.Secret, c.PeerSecret) {
-		return bad("the secrets of both directions are the same (§9.2.1)")
+		return bad("mutual CHAP uses the same secret in both directions (RFC 7143 §9.2.1)")
 	}
 	buf := make([]byte, 1+max(CHAPMinChallenge, alg.Size()))
 	if _, err := io.ReadFull(l.cfg.Rand, buf); err != nil {
-		return fmt.Errorf("login: no random numbers: %w", err)
+		return fmt.Errorf("login: generate CHAP challenge: %w", err)
 	}
 	l.chap.id, l.chap.challenge = buf[0], buf[1:]
 	if bytes.Equal(l.chap.challenge, ch) {
-		return bad("target reflects our challenge")
+		return bad("target reflected the initiator's CHAP challenge")
 	}
 	l.out.Put(Pair{KeyCHAPI, strconv.Itoa(int(l.chap.id))}, Pair{KeyCHAPC, FormatBinary(l.chap.challenge)})
 	return nil
@@ -379,7 +379,7 @@ func (l *InitiatorLogin) verify(in map[string]string) error {
 	}
 	r, err := ParseBinary(in[KeyCHAPR])
 	if err != nil {
-		return &LoginError{Status: StatusAuthFailure, Why: "target does not prove itself: CHAP_R: " + err.Error()}
+		return &LoginError{Status: StatusAuthFailure, Why: "target did not authenticate itself: CHAP_R: " + err.Error()}
 	}
 	if c.PeerUser != "" && in[KeyCHAPN] != c.PeerUser {
 		return &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("target's CHAP name is %.64q, want %q", in[KeyCHAPN], c.PeerUser)}

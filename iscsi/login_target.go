@@ -183,7 +183,7 @@ func fail(s LoginStatus, format string, a ...any) error {
 
 func (t *TargetLogin) step(req *LoginRequest, data []byte, resp *LoginResponse) ([]byte, error) {
 	if t.ended {
-		return nil, fail(StatusInvalidDuringLogin, "login is over")
+		return nil, fail(StatusInvalidDuringLogin, "the login has already ended")
 	}
 	if err := t.header(req); err != nil {
 		return nil, err
@@ -191,12 +191,12 @@ func (t *TargetLogin) step(req *LoginRequest, data []byte, resp *LoginResponse) 
 	t.pdus++
 	t.bytes += len(data)
 	if t.pdus > MaxLoginPDUs || t.bytes > MaxLoginText {
-		return nil, fail(StatusInitiatorError, "login of more than %d requests or %d bytes", MaxLoginPDUs, MaxLoginText)
+		return nil, fail(StatusInitiatorError, "login exceeds %d requests or %d bytes", MaxLoginPDUs, MaxLoginText)
 	}
 	if !t.out.Empty() {
 		// Our last response had the C bit: the request fetches the rest (§6.2).
 		if len(data) > 0 || req.Continue {
-			return nil, fail(StatusInitiatorError, "text in a request that has to fetch the rest of a response")
+			return nil, fail(StatusInitiatorError, "a request that continues a response must not contain text")
 		}
 		return t.send(req, resp)
 	}
@@ -255,10 +255,10 @@ func (t *TargetLogin) header(req *LoginRequest) error {
 		t.stage = req.CSG
 		t.id.ISID, t.id.TSIH, t.id.CID = req.ISID, req.TSIH, req.CID
 		if req.VersionMin > 0 {
-			return fail(StatusUnsupportedVersion, "initiator wants version %d to %d, we have 0", req.VersionMin, req.VersionMax)
+			return fail(StatusUnsupportedVersion, "initiator requires version %d to %d, but only version 0 is supported", req.VersionMin, req.VersionMax)
 		}
 		if req.CSG != StageSecurity && req.CSG != StageOperational {
-			return fail(StatusInitiatorError, "login begins in %s", req.CSG)
+			return fail(StatusInitiatorError, "login cannot begin in %s", req.CSG)
 		}
 	}
 	f := &t.first
@@ -268,9 +268,9 @@ func (t *TargetLogin) header(req *LoginRequest) error {
 	case req.Transit && req.Continue:
 		return fail(StatusInitiatorError, "T and C bits are both set")
 	case req.CSG != t.stage:
-		return fail(StatusInitiatorError, "request is in %s, login is in %s", req.CSG, t.stage)
+		return fail(StatusInitiatorError, "request is for %s, but the login is in %s", req.CSG, t.stage)
 	case req.Transit && (req.NSG <= req.CSG || req.NSG != StageOperational && req.NSG != StageFull):
-		return fail(StatusInitiatorError, "transition from %s to %s", req.CSG, req.NSG)
+		return fail(StatusInitiatorError, "invalid transition from %s to %s", req.CSG, req.NSG)
 	}
 	return nil
 }
@@ -288,7 +288,7 @@ func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 	}
 	ini, ok := get(KeyInitiatorName)
 	if !ok {
-		return nil, fail(StatusMissingParameter, "no InitiatorName")
+		return nil, fail(StatusMissingParameter, "missing InitiatorName")
 	}
 	ini = strings.TrimSpace(ini) // fencing must match a name that was typed with a trailing space
 	if err := CheckInitiator(ini); err != nil {
@@ -301,7 +301,7 @@ func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 	case typ == "Discovery":
 		t.id.Discovery = true
 	default:
-		return nil, fail(StatusSessionType, "SessionType %.20q", typ)
+		return nil, fail(StatusSessionType, "invalid SessionType %.20q", typ)
 	}
 	tgt, ok := get(KeyTargetName)
 	switch {
@@ -311,7 +311,7 @@ func (t *TargetLogin) name(req *LoginRequest, pairs []Pair) ([]Pair, error) {
 		}
 		t.id.TargetName = NormalizeName(tgt)
 	case !t.id.Discovery:
-		return nil, fail(StatusMissingParameter, "no TargetName")
+		return nil, fail(StatusMissingParameter, "missing TargetName")
 	}
 	t.adm = t.cfg.Admit(&t.id)
 	if t.adm.Status != StatusSuccess {
@@ -353,7 +353,7 @@ func (t *TargetLogin) negotiate(req *LoginRequest, pairs []Pair) (ready bool, re
 		}
 		said, before := t.seen[p.Key]
 		if now[p.Key] || before && (k.Security || said != p.Value) {
-			return false, nil, fail(StatusInitiatorError, "key %s came twice", p.Key)
+			return false, nil, fail(StatusInitiatorError, "duplicate key %s", p.Key)
 		}
 		if now[p.Key], t.seen[p.Key] = true, p.Value; before {
 			continue // libiscsi repeats its names after AuthMethod=None
@@ -373,7 +373,7 @@ func (t *TargetLogin) negotiate(req *LoginRequest, pairs []Pair) (ready bool, re
 		reply = append(reply, more...)
 	} else {
 		if len(sec) > 0 {
-			return false, nil, fail(StatusInitiatorError, "security key in %s", t.stage)
+			return false, nil, fail(StatusInitiatorError, "security keys are not allowed in %s", t.stage)
 		}
 		if t.auth != authDone && t.adm.Auth.Required {
 			return false, nil, fail(StatusAuthFailure, "login without the security stage, but CHAP is required")
@@ -413,13 +413,13 @@ func (t *TargetLogin) security(in map[string]string, req *LoginRequest) ([]Pair,
 			break
 		}
 		if t.auth == authNone {
-			return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("AuthMethod=%.60s: none is acceptable", m),
+			return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("AuthMethod=%.60s: none of the offered methods is acceptable", m),
 				reply: []Pair{{KeyAuthMethod, Rejected}}}
 		}
 		if t.auth == authDone || in[KeyCHAPA] == "" {
 			for k := range in {
 				if k != KeyAuthMethod {
-					return nil, fail(StatusInitiatorError, "%s together with AuthMethod", k)
+					return nil, fail(StatusInitiatorError, "%s is not allowed in the same request as AuthMethod", k)
 				}
 			}
 			return []Pair{{KeyAuthMethod, t.method}}, nil
@@ -462,12 +462,12 @@ func (t *TargetLogin) challenge(in map[string]string) ([]Pair, error) {
 		return nil, fail(StatusInitiatorError, "CHAP_A: %v", err)
 	}
 	if !ok {
-		return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("CHAP_A=%.60s: none is acceptable", offer),
+		return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("CHAP_A=%.60s: none of the offered algorithms is acceptable", offer),
 			reply: []Pair{{KeyCHAPA, Rejected}}}
 	}
 	buf := make([]byte, 1+max(CHAPMinChallenge, alg.Size()))
 	if _, err := io.ReadFull(t.cfg.Rand, buf); err != nil {
-		return nil, fail(StatusTargetError, "no random numbers: %v", err)
+		return nil, fail(StatusTargetError, "generate CHAP challenge: %v", err)
 	}
 	c := &t.chap
 	c.alg, c.id, c.challenge = alg, buf[0], buf[1:]
@@ -522,11 +522,11 @@ func (t *TargetLogin) answer(in map[string]string) ([]Pair, error) {
 		case len(ch) < CHAPMinChallenge:
 			return nil, fail(StatusAuthFailure, "challenge of %d bytes, want at least %d", len(ch), CHAPMinChallenge)
 		case bytes.Equal(ch, c.challenge), a.Outstanding != nil && a.Outstanding(ch):
-			return nil, fail(StatusAuthFailure, "initiator reflects our own challenge (§9.2.1)")
+			return nil, fail(StatusAuthFailure, "initiator reflected the target's CHAP challenge (RFC 7143 §9.2.1)")
 		case len(a.OutSecret) == 0:
-			return nil, fail(StatusAuthFailure, "initiator wants mutual CHAP, no outgoing account is bound")
+			return nil, fail(StatusAuthFailure, "initiator requests mutual CHAP, but no outgoing account is bound")
 		case bytes.Equal(a.OutSecret, secret):
-			return nil, fail(StatusAuthFailure, "the secrets of both directions are the same (§9.2.1)")
+			return nil, fail(StatusAuthFailure, "mutual CHAP uses the same secret in both directions (RFC 7143 §9.2.1)")
 		}
 		reply = []Pair{{KeyCHAPN, a.OutName}, {KeyCHAPR, FormatBinary(CHAPResponse(c.alg, uint8(id), a.OutSecret, ch))}}
 	}
@@ -550,7 +550,7 @@ func (t *TargetLogin) finish() error {
 		return &LoginError{Status: status, Why: "session was refused"}
 	}
 	if tsih == 0 {
-		return fail(StatusTargetError, "session without a handle")
+		return fail(StatusTargetError, "no session handle (TSIH) was assigned")
 	}
 	t.p, t.id.TSIH = p, tsih
 	return nil

@@ -498,7 +498,7 @@ func TestReflection(t *testing.T) {
 		}
 		st = l.Step(&stay, AppendText(nil, []Pair{{KeyCHAPN, "a"}, {KeyCHAPR, FormatBinary(CHAPResponse(CHAPSHA256, uint8(id), secret, ch))},
 			{KeyCHAPI, "1"}, {KeyCHAPC, FormatBinary(reflect)}}))
-		if st.Resp.Status != StatusAuthFailure || !strings.Contains(st.Err.Why, "reflects") || len(st.Data) != 0 {
+		if st.Resp.Status != StatusAuthFailure || !strings.Contains(st.Err.Why, "reflected") || len(st.Data) != 0 {
 			t.Fatalf("%v %v %q", st.Resp.Status, st.Err, st.Data)
 		}
 	}

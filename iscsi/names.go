@@ -51,10 +51,10 @@ func NormalizeName(s string) string {
 func CheckName(s string) error {
 	bad := func(why string) error { return fmt.Errorf("iSCSI name %q: %s", s, why) }
 	if len(s) > MaxName {
-		return fmt.Errorf("iSCSI name of %d bytes: longer than %d", len(s), MaxName)
+		return fmt.Errorf("iSCSI name of %d bytes is too long: the limit is %d", len(s), MaxName)
 	}
 	if len(s) < 4 {
-		return bad("want iqn.YYYY-MM.DOMAIN[:NAME], eui.16HEX or naa.16HEX|32HEX")
+		return bad("expected iqn.YYYY-MM.DOMAIN[:NAME], eui.16HEX or naa.16HEX|32HEX")
 	}
 	switch strings.ToLower(s[:4]) {
 	case "iqn.":
@@ -63,7 +63,7 @@ func CheckName(s string) error {
 			d = d[:5] + "0" + d[5:]
 		}
 		if len(d) < 8 || d[4] != '-' || d[7] != '.' || !digits(d[:4]) || !digits(d[5:7]) {
-			return bad("want iqn.YYYY-MM.DOMAIN[:NAME]")
+			return bad("expected iqn.YYYY-MM.DOMAIN[:NAME]")
 		}
 		if m := d[5:7]; m < "01" || m > "12" {
 			return bad("month " + m + " is not 01-12")
@@ -86,11 +86,11 @@ func CheckName(s string) error {
 		}
 	case "eui.":
 		if len(s) != 20 || !hexDigits(s[4:]) {
-			return bad("want eui. and 16 hexadecimal digits")
+			return bad("expected eui. and 16 hexadecimal digits")
 		}
 	case "naa.":
 		if len(s) != 20 && len(s) != 36 || !hexDigits(s[4:]) {
-			return bad("want naa. and 16 or 32 hexadecimal digits")
+			return bad("expected naa. and 16 or 32 hexadecimal digits")
 		}
 	default:
 		return bad("does not begin with iqn., eui. or naa.")
@@ -103,11 +103,11 @@ func CheckName(s string) error {
 func CheckInitiator(s string) error {
 	switch {
 	case s == "" || len(s) > MaxName:
-		return fmt.Errorf("initiator name of %d bytes: want 1 to %d", len(s), MaxName)
+		return fmt.Errorf("initiator name has %d bytes: must have 1 to %d", len(s), MaxName)
 	case !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl):
-		return fmt.Errorf("initiator name %q: not text", s)
+		return fmt.Errorf("initiator name %q: not valid text", s)
 	case strings.TrimSpace(s) != s:
-		return fmt.Errorf("initiator name %q: a blank at its end", s)
+		return fmt.Errorf("initiator name %q: leading or trailing whitespace", s)
 	}
 	return nil
 }
@@ -143,14 +143,14 @@ type Portal struct {
 // to DefaultPort.
 func ParsePortal(s string) (Portal, error) {
 	bad := func(why string) (Portal, error) {
-		return Portal{}, fmt.Errorf("portal %q: %s, want ADDRESS[:PORT][,TAG] with IPv6 in brackets", s, why)
+		return Portal{}, fmt.Errorf("portal %q: %s; expected ADDRESS[:PORT][,TAG] with IPv6 in brackets", s, why)
 	}
 	p := Portal{Port: DefaultPort}
 	rest := s
 	if a, tag, ok := strings.Cut(s, ","); ok {
 		n, err := strconv.ParseUint(tag, 10, 16)
 		if err != nil {
-			return bad("portal group tag is not 0-65535")
+			return bad("portal group tag must be 0 to 65535")
 		}
 		p.TPGT, p.HasTPGT, rest = uint16(n), true, a
 	}
@@ -184,7 +184,7 @@ func ParsePortal(s string) (Portal, error) {
 	if hasPort {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {
-			return bad("port is not 1-65535")
+			return bad("port must be 1 to 65535")
 		}
 		p.Port = uint16(n)
 	}
@@ -203,7 +203,7 @@ func checkHost(h string) string {
 		switch {
 		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '-', c == '.', c == '_':
 		default:
-			return fmt.Sprintf("character %q in the address", c)
+			return fmt.Sprintf("invalid character %q in the address", c)
 		}
 	}
 	return ""

@@ -229,16 +229,16 @@ func (w *Want) Validate() error {
 		switch {
 		case k.num != nil:
 			if v := *k.num(&w.Params); v < 0 || uint64(v) < k.Min || uint64(v) > k.Max {
-				return fmt.Errorf("%s %d is not in %d-%d", k.Name, v, k.Min, k.Max)
+				return fmt.Errorf("invalid %s %d: must be %d to %d", k.Name, v, k.Min, k.Max)
 			}
 		case k.list != nil:
 			if len(k.list(w)) == 0 {
-				return fmt.Errorf("%s accepts no value, want at least %s", k.Name, k.Default)
+				return fmt.Errorf("%s has no acceptable values: must include at least %s", k.Name, k.Default)
 			}
 		}
 	}
 	if w.MaxRecv < 512 || w.MaxRecv > maxSegNum {
-		return fmt.Errorf("%s %d is not in 512-%d", KeyMaxRecvDataSegmentLength, w.MaxRecv, maxSegNum)
+		return fmt.Errorf("invalid %s %d: must be 512 to %d", KeyMaxRecvDataSegmentLength, w.MaxRecv, maxSegNum)
 	}
 	if w.FirstBurstLength > w.MaxBurstLength {
 		return fmt.Errorf("%s %d exceeds %s %d", KeyFirstBurstLength, w.FirstBurstLength, KeyMaxBurstLength, w.MaxBurstLength)
@@ -370,7 +370,7 @@ func (n *Negotiator) receive(p Pair) (answer string, ok bool, err error) {
 		return "", false, n.answered(p, mine)
 	}
 	if n.seen[p.Key] {
-		return "", false, negError("key %s came twice", p.Key)
+		return "", false, negError("duplicate key %s", p.Key)
 	}
 	n.seen[p.Key] = true
 	k, known := LookupKey(p.Key)
@@ -382,9 +382,9 @@ func (n *Negotiator) receive(p Pair) (answer string, ok bool, err error) {
 	}
 	if reservedWord(p.Value) {
 		if k.Kind == KindDeclareNum && p.Value != Irrelevant {
-			return "", false, negError("peer answered our declaration with %s", p)
+			return "", false, negError("peer responded to a declarative key with %s", p)
 		}
-		return "", false, negError("%s: reserved word is no offer", p)
+		return "", false, negError("%s: a reserved value cannot be offered", p)
 	}
 	switch {
 	case k.Kind == KindDeclare, k.Sender != 0 && k.Sender == n.role:
@@ -453,11 +453,11 @@ func (n *Negotiator) answered(p Pair, mine string) error {
 	if reservedWord(p.Value) {
 		// The default stays in effect. If we did not offer the default, the negotiation has failed.
 		if k.Kind == KindList && !slices.Contains(k.list(&n.want), k.Default) {
-			return negError("peer answered our offer %s=%s with %s", p.Key, mine, p.Value)
+			return negError("peer answered the offer %s=%s with %s", p.Key, mine, p.Value)
 		}
 		return nil
 	}
-	bad := func() error { return negError("answer %s does not fit our offer %s", p, mine) }
+	bad := func() error { return negError("answer %s is not valid for the offer %s", p, mine) }
 	switch k.Kind {
 	case KindList:
 		if !slices.Contains(k.list(&n.want), p.Value) {
@@ -500,7 +500,7 @@ func (n *Negotiator) Finish() (Params, error) {
 		case k.Kind == KindAnd && mine == "No":
 			*k.flag(&n.p) = false
 		default:
-			return Params{}, negError("peer did not answer our offer %s=%s", name, mine)
+			return Params{}, negError("peer did not answer the offer %s=%s", name, mine)
 		}
 	}
 	clear(n.offered)

@@ -79,7 +79,7 @@ func (b *BHS) start(o Opcode, immediate bool) {
 // want checks that b is a PDU of opcode o.
 func (b *BHS) want(o Opcode) error {
 	if got := b.Opcode(); got != o {
-		return &ProtocolError{Reason: RejectProtocolError, Opcode: got, Why: "decoded as " + o.String()}
+		return &ProtocolError{Reason: RejectProtocolError, Opcode: got, Why: "cannot be decoded as " + o.String()}
 	}
 	return nil
 }
@@ -305,7 +305,7 @@ func ParseSense(d []byte) (sense, response []byte, err error) {
 		return nil, nil, nil
 	}
 	if len(d) < 2 {
-		return nil, nil, invalid(OpScsiResponse, "data segment of 1 byte holds no SenseLength")
+		return nil, nil, invalid(OpScsiResponse, "data segment of 1 byte is too short for SenseLength")
 	}
 	n := int(binary.BigEndian.Uint16(d))
 	d = d[2:]

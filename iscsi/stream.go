@@ -120,7 +120,7 @@ func (r *Reader) DataLen() int { return r.left }
 // error that wraps ErrDataDigest. The data in p must then not be used, but reading can continue.
 func (r *Reader) ReadData(p []byte) error {
 	if len(p) > r.left {
-		return fmt.Errorf("read %d bytes of a data segment with %d left", len(p), r.left)
+		return fmt.Errorf("cannot read %d bytes of a data segment: only %d remain", len(p), r.left)
 	}
 	if len(p) > 0 {
 		if _, err := io.ReadFull(r.src, p); err != nil {
@@ -288,7 +288,7 @@ func (w *Writer) End(ahs []byte, data ...[]byte) error {
 	case size > w.MaxData || size > MaxDataSegment:
 		return fmt.Errorf("write %s: data segment of %d bytes exceeds the peer's limit %d", h.Opcode(), size, w.MaxData)
 	case len(ahs)%4 != 0 || len(ahs) > MaxAHS:
-		return fmt.Errorf("write %s: additional header of %d bytes", h.Opcode(), len(ahs))
+		return fmt.Errorf("write %s: invalid additional header length of %d bytes", h.Opcode(), len(ahs))
 	}
 	start := w.begun
 	w.begun = -1

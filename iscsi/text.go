@@ -66,7 +66,7 @@ func ParseText(b []byte) ([]Pair, error) {
 	for len(b) > 0 {
 		i := bytes.IndexByte(b, 0)
 		if i < 0 {
-			return nil, &TextError{"last pair has no NUL"}
+			return nil, &TextError{"the last key=value pair is not NUL-terminated"}
 		}
 		s := b[:i]
 		b = b[i+1:]
@@ -78,7 +78,7 @@ func ParseText(b []byte) ([]Pair, error) {
 			return nil, &TextError{fmt.Sprintf("no '=' in %.40q", s)}
 		}
 		if !validKey(k) {
-			return nil, &TextError{fmt.Sprintf("key %.70q is no label of 1 to %d characters", k, MaxKeyLen)}
+			return nil, &TextError{fmt.Sprintf("invalid key %.70q: must be a standard label of 1 to %d characters", k, MaxKeyLen)}
 		}
 		p := Pair{string(k), string(v)}
 		if err := checkValue(p); err != nil {
@@ -135,7 +135,7 @@ func acts(r rune) bool {
 func CheckAlias(s string) error {
 	switch i := strings.IndexFunc(s, acts); {
 	case len(s) > MaxValueLen:
-		return fmt.Errorf("alias of %d bytes: longer than %d", len(s), MaxValueLen)
+		return fmt.Errorf("alias of %d bytes is too long: the limit is %d", len(s), MaxValueLen)
 	case !utf8.ValidString(s):
 		return fmt.Errorf("alias %+q is not UTF-8", s)
 	case i >= 0:
@@ -204,10 +204,10 @@ func ParseNumber(s string, lo, hi uint64) (uint64, error) {
 	case digits(s) && (s[0] != '0' || len(s) == 1):
 		n, err = strconv.ParseUint(s, 10, 64)
 	default:
-		return 0, &TextError{fmt.Sprintf("%.40q is no number", s)}
+		return 0, &TextError{fmt.Sprintf("%.40q is not a number", s)}
 	}
 	if err != nil || n < lo || n > hi {
-		return 0, &TextError{fmt.Sprintf("number %.40s is not in %d-%d", s, lo, hi)}
+		return 0, &TextError{fmt.Sprintf("number %.40s is out of range: must be %d to %d", s, lo, hi)}
 	}
 	return n, nil
 }
@@ -236,7 +236,7 @@ func FormatBool(b bool) string {
 // to MaxBinary bytes.
 func ParseBinary(s string) ([]byte, error) {
 	if len(s) > maxEncoded {
-		return nil, &TextError{fmt.Sprintf("binary value of %d characters", len(s))}
+		return nil, &TextError{fmt.Sprintf("binary value of %d characters is too long", len(s))}
 	}
 	var b []byte
 	var err error
@@ -259,7 +259,7 @@ func ParseBinary(s string) ([]byte, error) {
 		return nil, &TextError{"binary value: " + err.Error()}
 	}
 	if len(b) == 0 || len(b) > MaxBinary {
-		return nil, &TextError{fmt.Sprintf("binary value of %d bytes", len(b))}
+		return nil, &TextError{fmt.Sprintf("binary value has an invalid length of %d bytes", len(b))}
 	}
 	return b, nil
 }

@@ -68,7 +68,7 @@ func (c *Client) Do(ctx context.Context, m *wire.Message) (*wire.Message, error)
 		case !r.Response || r.Transaction != m.Transaction:
 			continue
 		case r.Function != m.Function:
-			return nil, fail(errors.New("the answer is to something else"))
+			return nil, fail(errors.New("the response does not match the request"))
 		case r.Status != wire.OK:
 			return nil, fail(r.Status)
 		}

@@ -141,7 +141,7 @@ func (d *Device) attempts(ctx context.Context, r *request, doubt **pathSession) 
 			limit.Stop()
 			if !ok {
 				*doubt = l
-				return fmt.Errorf("%w: the write may yet be done: %w", d.giveUpReason(ctx), err)
+				return fmt.Errorf("%w: the target may still execute the write: %w", d.giveUpReason(ctx), err)
 			}
 		}
 		switch {

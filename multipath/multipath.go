@@ -108,7 +108,7 @@ const (
 
 func (o *Options) defaults() error {
 	if len(o.Paths) == 0 {
-		return errors.New("multipath: no path")
+		return errors.New("multipath: no path is configured")
 	}
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
@@ -355,7 +355,7 @@ func (d *Device) Close() error {
 			err = d.flushed(ctx, time.Now())
 		}
 		if err != nil {
-			err = fmt.Errorf("multipath: close: what was written last may not be durable: %w", err)
+			err = fmt.Errorf("multipath: close: the most recent writes may not be durable: %w", err)
 		}
 		cancel()
 	}

@@ -688,7 +688,7 @@ func TestWrongLUN(t *testing.T) {
 	eventually(t, "one path is refused", func() bool {
 		var no int
 		for _, p := range d.Paths() {
-			if p.Err != nil && strings.Contains(p.Err.Error(), "another logical unit") {
+			if p.Err != nil && strings.Contains(p.Err.Error(), "a different logical unit") {
 				no++
 			}
 		}

@@ -83,7 +83,7 @@ func (p *path) whyLocked() error {
 	case p.leg == nil:
 		return errNotYet
 	}
-	return fmt.Errorf("the port is %s", p.state)
+	return fmt.Errorf("the target port's ALUA state is %s", p.state)
 }
 
 func (p *path) marginalLocked(now time.Time) bool {
@@ -245,7 +245,7 @@ func (p *path) reinstate() {
 			continue
 		}
 		p.recordSessionsEnded(s.TPGT())
-		d.o.Logger.Info("the lost session was ended through another portal", p.fields(zap.String("via", l.p.to.Portal))...)
+		d.o.Logger.Info("lost session terminated through another portal", p.fields(zap.String("via", l.p.to.Portal))...)
 		_ = s.Close()
 		return
 	}
@@ -283,7 +283,7 @@ func (l *pathSession) identify(ctx context.Context) error {
 	}
 	id := designator(ds)
 	if id == "" {
-		return errors.New("the logical unit has no designator in VPD page 83h: whether it is the same one cannot be known")
+		return errors.New("cannot verify the identity of the logical unit: VPD page 83h has no designator")
 	}
 	l.group = l.s.TPGT()
 	for _, x := range ds {
@@ -297,7 +297,7 @@ func (l *pathSession) identify(ctx context.Context) error {
 		d.mu.id = id
 	}
 	if d.mu.id != id {
-		return fmt.Errorf("another logical unit is there: %s, want %s", id, d.mu.id)
+		return fmt.Errorf("the path leads to a different logical unit: found %s, expected %s", id, d.mu.id)
 	}
 	return nil
 }
@@ -431,7 +431,7 @@ func (p *path) check(l *pathSession) {
 	}
 	d.mu.Unlock()
 	if changed {
-		d.o.Logger.Info("path changed", p.fields(zap.Stringer("state", state), zap.Error(why))...)
+		d.o.Logger.Info("path state changed", p.fields(zap.Stringer("state", state), zap.Error(why))...)
 	}
 }
 

@@ -59,7 +59,7 @@ func OpenURL(ctx context.Context, s string, o Options) (block.Device, error) {
 		d, err := initiator.OpenURL(ctx, s, o.Session)
 		var sense *scsi.Sense
 		if errors.As(err, &sense) && (sense.Code == scsi.ASCStandby || sense.Code == scsi.ASCUnavailable) {
-			err = fmt.Errorf("%w: another node serves it; name the addresses of all, as in iscsi://HOST1,HOST2/%s/%d", err, us[0].Target, us[0].LUN)
+			err = fmt.Errorf("%w: another node serves this LUN; list the addresses of all nodes, as in iscsi://HOST1,HOST2/%s/%d", err, us[0].Target, us[0].LUN)
 		}
 		return d, err
 	}
@@ -68,7 +68,7 @@ func OpenURL(ctx context.Context, s string, o Options) (block.Device, error) {
 	for _, u := range us {
 		p := u.Portal.HostPort()
 		if seen[p] {
-			return nil, fmt.Errorf("iSCSI URL: portal %s came twice", p)
+			return nil, fmt.Errorf("iSCSI URL: portal %s is listed twice", p)
 		}
 		seen[p] = true
 		o.Paths = append(o.Paths, Target{Portal: u.Portal.String(), IQN: u.Target, LUN: u.LUN})

@@ -8,12 +8,12 @@ import (
 // Errors of CDB decoding. The target reports them as INVALID COMMAND OPERATION CODE and INVALID
 // FIELD IN CDB.
 var (
-	ErrOpcode        = errors.New("operation code is not known")         // 05/20/00
-	ErrServiceAction = errors.New("service action is not known")         // 05/24/00, field pointer to byte 1
-	ErrShortCDB      = errors.New("cdb is shorter than its command")     // 05/24/00
-	ErrControl       = errors.New("NACA or LINK in the control byte")    // 05/24/00
+	ErrOpcode        = errors.New("unknown operation code")         // 05/20/00
+	ErrServiceAction = errors.New("unknown service action")         // 05/24/00, field pointer to byte 1
+	ErrShortCDB      = errors.New("CDB is too short for its command")     // 05/24/00
+	ErrControl       = errors.New("NACA or LINK is set in the control byte")    // 05/24/00
 	ErrNoField       = errors.New("the command has no such field")       // a programming error in a caller of Build
-	ErrFieldRange    = errors.New("value does not fit the field's bits") // likewise
+	ErrFieldRange    = errors.New("value is too large for the field") // likewise
 )
 
 // MaxCDB is the length of the longest CDB in the table.
@@ -46,7 +46,7 @@ func Decode(b []byte) (CDB, error) {
 		}
 	}
 	if len(b) < cmd.Len {
-		return c, fmt.Errorf("decode cdb %s: %w: %d bytes of %d", cmd.Name, ErrShortCDB, len(b), cmd.Len)
+		return c, fmt.Errorf("decode cdb %s: %w: got %d bytes, need %d", cmd.Name, ErrShortCDB, len(b), cmd.Len)
 	}
 	c.Cmd = cmd
 	copy(c.Raw[:cmd.Len], b)

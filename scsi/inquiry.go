@@ -13,7 +13,7 @@ import (
 var ErrParse = errors.New("malformed parameter data")
 
 func short(what string, have, want int) error {
-	return fmt.Errorf("parse %s: %w: %d bytes of %d", what, ErrParse, have, want)
+	return fmt.Errorf("parse %s: %w: got %d bytes, need %d", what, ErrParse, have, want)
 }
 
 // Version descriptors of standard INQUIRY data (SPC-4 table D.?, "version
@@ -148,7 +148,7 @@ func ParseVPD(page uint8, b []byte) ([]byte, error) {
 		return nil, short(fmt.Sprintf("vpd page %02xh", page), len(b), 4)
 	}
 	if b[1] != page {
-		return nil, fmt.Errorf("parse vpd page %02xh: %w: the answer is page %02xh", page, ErrParse, b[1])
+		return nil, fmt.Errorf("parse vpd page %02xh: %w: the response is page %02xh", page, ErrParse, b[1])
 	}
 	n := int(binary.BigEndian.Uint16(b[2:]))
 	return b[4:min(len(b), 4+n)], nil

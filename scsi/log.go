@@ -49,7 +49,7 @@ func ParseLogPage(page, sub uint8, b []byte) ([]byte, error) {
 		return nil, short(fmt.Sprintf("log page %02xh", page), len(b), 4)
 	}
 	if b[0]&0x3F != page || b[0]&0x40 != 0 && b[1] != sub || b[0]&0x40 == 0 && sub != 0 {
-		return nil, fmt.Errorf("parse log page %02xh/%02xh: %w: the answer is page %02xh", page, sub, ErrParse, b[0]&0x3F)
+		return nil, fmt.Errorf("parse log page %02xh/%02xh: %w: the response is page %02xh", page, sub, ErrParse, b[0]&0x3F)
 	}
 	return b[4:min(len(b), 4+int(binary.BigEndian.Uint16(b[2:])))], nil
 }

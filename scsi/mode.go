@@ -92,7 +92,7 @@ func (m *ModeData) Bytes6() ([]byte, error) {
 		b = p.Append(b)
 	}
 	if len(b)-1 > 255 {
-		return nil, fmt.Errorf("build mode parameter list (6): %d bytes exceed the header", len(b))
+		return nil, fmt.Errorf("build mode parameter list (6): %d bytes do not fit in the header's length field", len(b))
 	}
 	b[0], b[2], b[3] = byte(len(b)-1), m.specific(), byte(len(d))
 	return b, nil

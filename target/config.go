@@ -56,7 +56,7 @@ func (o *Options) defaults() error {
 		o.QueueDepth = 128
 	}
 	if o.QueueDepth < 1 || o.QueueDepth > maxQueueDepth {
-		return fmt.Errorf("queue depth %d: want 1 to %d", o.QueueDepth, maxQueueDepth)
+		return fmt.Errorf("invalid queue depth %d: must be 1 to %d", o.QueueDepth, maxQueueDepth)
 	}
 	if o.MaxBuffered == 0 {
 		o.MaxBuffered = 1 << 30
@@ -118,21 +118,21 @@ func (a *Auth) validate() error {
 	for _, c := range a.Accounts {
 		switch {
 		case c.Name == "" || len(c.Secret) == 0:
-			return errors.New("account without name or secret")
+			return errors.New("an account needs a name and a secret")
 		case seen[c.Name]:
 			return fmt.Errorf("account %s: configured twice", c.Name)
 		case a.Out.Name != "" && string(c.Secret) == string(a.Out.Secret):
-			return fmt.Errorf("account %s has the secret of the outgoing account: both directions need their own",
+			return fmt.Errorf("account %s has the same secret as the outgoing account: each direction of mutual CHAP needs its own secret",
 				c.Name)
 		}
 		seen[c.Name] = true
 	}
 	if a.Out.Name != "" && len(a.Out.Secret) == 0 {
-		return fmt.Errorf("outgoing account %s: no secret", a.Out.Name)
+		return fmt.Errorf("outgoing account %s has no secret", a.Out.Name)
 	}
 	if a.Out.Name != "" && len(a.Accounts) == 0 {
-		return fmt.Errorf("outgoing account %s without an incoming one: "+
-			"the target proves itself only to an initiator that did", a.Out.Name)
+		return fmt.Errorf("outgoing account %s requires an incoming account: "+
+			"mutual CHAP authenticates the initiator first", a.Out.Name)
 	}
 	return nil
 }
@@ -293,7 +293,7 @@ func (c *Config) validate(kept []*servedTarget) error {
 	}
 	for name, a := range c.Own {
 		if a.Name == "" || len(a.Secret) == 0 {
-			return fmt.Errorf("initiator %s: its own account lacks a name or a secret", name)
+			return fmt.Errorf("initiator %s: the initiator's CHAP account needs a name and a secret", name)
 		}
 	}
 
@@ -314,8 +314,8 @@ func (c *Config) validate(kept []*servedTarget) error {
 		for j := range t.LUNs {
 			l := &t.LUNs[j]
 			if v := vols[l.Volume]; v != nil && !v.sameUnit(l) {
-				return fmt.Errorf("target %s lun %d: volume %s is configured with another device, "+
-					"gate or identity elsewhere", t.IQN, l.Number, l.Volume)
+				return fmt.Errorf("target %s lun %d: volume %s is already configured in another LUN with a different "+
+					"device, gate or identity", t.IQN, l.Number, l.Volume)
 			}
 			vols[l.Volume] = l
 		}
@@ -329,11 +329,11 @@ func (t *Target) validate() error {
 		return fmt.Errorf("target: %w", err)
 	}
 	if t.TPGT == 0 || t.RelPort == 0 {
-		return fmt.Errorf("target %s: portal group tag %d, relative port %d: want 1 to 65535",
+		return fmt.Errorf("target %s: portal group tag %d and relative port %d must both be 1 to 65535",
 			t.IQN, t.TPGT, t.RelPort)
 	}
 	if len(t.Portals) == 0 {
-		return fmt.Errorf("target %s: no portal", t.IQN)
+		return fmt.Errorf("target %s: no portal is configured", t.IQN)
 	}
 	if t.Redirect != "" {
 		if _, err := iscsi.ParsePortal(t.Redirect); err != nil {
@@ -352,13 +352,13 @@ func (t *Target) validate() error {
 		l := &t.LUNs[j]
 		switch {
 		case l.Number > scsi.MaxLUN:
-			return fmt.Errorf("target %s lun %d: want 0 to %d", t.IQN, l.Number, scsi.MaxLUN)
+			return fmt.Errorf("target %s lun %d: the LUN must be 0 to %d", t.IQN, l.Number, scsi.MaxLUN)
 		case nums[l.Number]:
 			return fmt.Errorf("target %s lun %d: configured twice", t.IQN, l.Number)
 		case l.Device == nil:
-			return fmt.Errorf("target %s lun %d: no device", t.IQN, l.Number)
+			return fmt.Errorf("target %s lun %d: no device is configured", t.IQN, l.Number)
 		case l.Volume == "":
-			return fmt.Errorf("target %s lun %d: no volume", t.IQN, l.Number)
+			return fmt.Errorf("target %s lun %d: no volume is configured", t.IQN, l.Number)
 		}
 		nums[l.Number] = true
 	}
@@ -373,9 +373,9 @@ func (t *Target) validateLimits() error {
 	}
 	switch {
 	case t.MaxSend != 0 && (t.MaxSend < 512 || t.MaxSend > iscsi.MaxDataSegment):
-		return fmt.Errorf("segments of at most %d bytes are sent: want 512 to %d", t.MaxSend, iscsi.MaxDataSegment)
+		return fmt.Errorf("invalid maximum data segment length %d: must be 512 to %d", t.MaxSend, iscsi.MaxDataSegment)
 	case t.QueueDepth < 0 || t.QueueDepth > maxQueueDepth:
-		return fmt.Errorf("queue depth %d: want 1 to %d", t.QueueDepth, maxQueueDepth)
+		return fmt.Errorf("invalid queue depth %d: must be 1 to %d", t.QueueDepth, maxQueueDepth)
 	}
 	return nil
 }
@@ -405,9 +405,9 @@ func checkWant(w *iscsi.Want) error {
 	}
 	switch {
 	case w.ErrorRecoveryLevel > MaxRecoveryLevel:
-		return fmt.Errorf("error recovery level %d: want 0 to %d", w.ErrorRecoveryLevel, MaxRecoveryLevel)
+		return fmt.Errorf("invalid error recovery level %d: must be 0 to %d", w.ErrorRecoveryLevel, MaxRecoveryLevel)
 	case !w.DataPDUInOrder || !w.DataSequenceInOrder:
-		return errors.New("DataPDUInOrder and DataSequenceInOrder: only Yes is possible")
+		return errors.New("DataPDUInOrder and DataSequenceInOrder: only Yes is supported")
 	}
 	return nil
 }

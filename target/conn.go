@@ -476,6 +476,6 @@ func (c *conn) ping() {
 const pingTTT = 0xFFFFFFFE
 
 var (
-	errStalled = errors.New("the server stalled")
-	errSilent  = errors.New("the initiator does not answer a NOP-In")
+	errStalled = errors.New("the target process stalled")
+	errSilent  = errors.New("the initiator did not respond to a NOP-In ping")
 )

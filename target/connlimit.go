@@ -20,8 +20,8 @@ const (
 )
 
 var (
-	errTooManyConns = errors.New("too many connections of one source")
-	errIdle         = errors.New("the discovery session was idle")
+	errTooManyConns = errors.New("too many connections from one source address")
+	errIdle         = errors.New("the discovery session was idle for too long")
 )
 
 // evictPendingLogin decides whether to accept a new connection, and returns the connection to close for it

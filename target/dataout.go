@@ -194,10 +194,10 @@ func (t *task) checkDataOut(p *iscsi.DataOut, n int) (i int, code scsi.ASC, why 
 		case uint64(p.Offset) != uint64(t.next):
 			return wrong(scsi.ASCDataOffset, "buffer offset is out of order")
 		case uint64(p.Offset)+uint64(n) > uint64(end):
-			return wrong(scsi.ASCTooMuchWriteData, "unsolicited data exceed FirstBurstLength or the expected length")
+			return wrong(scsi.ASCTooMuchWriteData, "unsolicited data exceeds FirstBurstLength or the expected length")
 		case p.Final && t.next+n < end && t.next+n < t.want && t.verdict == nil:
 			// §11.3.1: with F=0 the initiator sends FirstBurstLength bytes or all.
-			return wrong(scsi.ASCNotEnoughUnsolicited, "unsolicited data end early")
+			return wrong(scsi.ASCNotEnoughUnsolicited, "unsolicited data ends early")
 		case !p.Final && t.next+n >= end:
 			return wrong(scsi.ASCDataPhase, "the final bit is missing at the end of the first burst")
 		}
@@ -220,7 +220,7 @@ func (t *task) checkDataOut(p *iscsi.DataOut, n int) (i int, code scsi.ASC, why 
 	case uint64(r.got)+uint64(n) > uint64(r.length):
 		return wrong(scsi.ASCTooMuchWriteData, "more data than the R2T asked for")
 	case p.Final != (r.got+uint32(n) == r.length):
-		return wrong(scsi.ASCDataPhase, "the final bit does not stand at the end of the sequence")
+		return wrong(scsi.ASCDataPhase, "the final bit does not coincide with the end of the sequence")
 	}
 	return i, 0, ""
 }

@@ -15,10 +15,10 @@ var handlers = map[*scsi.Command]*handler{}
 func handle(op scsi.Opcode, sa int, h handler) {
 	c := scsi.Find(op, sa)
 	if c == nil {
-		panic("handler for a command that the table does not hold")
+		panic("handler registered for a command that is not in the command table")
 	}
 	if c.SA == scsi.NoSA && sa != scsi.NoSA {
-		panic("service action of a command without any: " + c.Name)
+		panic("handler registered with a service action for a command that has none: " + c.Name)
 	}
 	handlers[c] = &h
 }

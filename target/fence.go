@@ -76,7 +76,7 @@ func (s *Server) Drain(ctx context.Context, match func(SessionInfo) bool, within
 }
 
 var (
-	errNotDrained = errors.New("the initiator did not log out when it was asked to")
+	errNotDrained = errors.New("the initiator did not log out after a logout request")
 	errReset      = errors.New("session was reset")
 	errCut        = errors.New("the initiator was fenced")
 )
@@ -92,7 +92,7 @@ type UndrainedError struct {
 }
 
 func (e *UndrainedError) Error() string {
-	return fmt.Sprintf("their I/O on volumes %s has not ended: %v", strings.Join(e.Volumes, ", "), e.Err)
+	return fmt.Sprintf("the initiators' I/O on volumes %s has not completed: %v", strings.Join(e.Volumes, ", "), e.Err)
 }
 
 func (e *UndrainedError) Unwrap() error { return e.Err }
@@ -159,7 +159,7 @@ func (s *Server) CutInitiator(ctx context.Context, names []string, epoch uint64)
 	}
 
 	if err := drain(ctx, victims); err != nil {
-		return fmt.Errorf("cut initiators %s at epoch %d: %w", strings.Join(norm, ", "), epoch, err)
+		return fmt.Errorf("fence initiators %s at epoch %d: %w", strings.Join(norm, ", "), epoch, err)
 	}
 	s.mu.Lock()
 	var us []*logicalUnit
@@ -170,12 +170,12 @@ func (s *Server) CutInitiator(ctx context.Context, names []string, epoch uint64)
 	s.mu.Unlock()
 	for _, u := range us {
 		if err := u.stopSanitize(ctx, func(name string) bool { return slices.Contains(norm, name) }); err != nil {
-			return fmt.Errorf("cut initiators %s at epoch %d: their SANITIZE of volume %s has not ended: %w",
+			return fmt.Errorf("fence initiators %s at epoch %d: their SANITIZE of volume %s has not completed: %w",
 				strings.Join(norm, ", "), epoch, u.volume, err)
 		}
 		r, err := u.res.Apply(ctx, pr.Request{Kind: pr.KindPurge, Names: norm})
 		if err != nil {
-			return fmt.Errorf("cut initiators %s at epoch %d: end their reservations on volume %s: %w",
+			return fmt.Errorf("fence initiators %s at epoch %d: release their reservations on volume %s: %w",
 				strings.Join(norm, ", "), epoch, u.volume, err)
 		}
 		s.notify(u, r.Notify)

@@ -51,11 +51,11 @@ type Boot = env.Boot
 
 // Errors returned by a gate.
 var (
-	ErrReset       = errors.New("lease ended: session is reset without status")
+	ErrReset       = errors.New("lease expired: the session is reset without a command status")
 	ErrNotReady    = errors.New("logical unit not ready, in transition")         // 02/04/0A
 	ErrStandby     = errors.New("target port is in standby state")               // 02/04/0B
 	ErrUnavailable = errors.New("target port is in unavailable state")           // 02/04/0C
-	ErrUnsure      = errors.New("no quorum: command is held until there is one") // no response is sent yet
+	ErrUnsure      = errors.New("no quorum: the command is held until quorum returns") // no response is sent yet
 )
 
 // Open is the gate of a standalone target. It admits everything.

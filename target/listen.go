@@ -56,7 +56,7 @@ func (s *Server) listen(c *Config) (map[netip.AddrPort]*listener, map[netip.Addr
 		l, err := listenAt(p, slices.Contains(c.Floating, p))
 		if err != nil {
 			if errors.Is(err, syscall.EADDRINUSE) {
-				err = fmt.Errorf("open portal %s: %w%s: stop that program or choose another port", p, ErrPortBusy,
+				err = fmt.Errorf("open portal %s: %w%s; stop that process or choose another port", p, ErrPortBusy,
 					portHolder(p))
 			} else {
 				err = fmt.Errorf("open portal %s: %w", p, err)
@@ -115,7 +115,7 @@ func (s *Server) accept(l *listener) {
 			// The error may be temporary, such as running out of file descriptors. Retry with
 			// backoff.
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
-			s.log.Warn("accept failed", zap.Stringer("portal", l.addr), zap.Error(err))
+			s.log.Warn("cannot accept an iSCSI connection", zap.Stringer("portal", l.addr), zap.Error(err))
 			select {
 			case <-time.After(wait):
 				continue

@@ -90,7 +90,7 @@ func (u *logicalUnit) used(ctx context.Context) (uint32, error) {
 	for at := int64(0); at < i.Size; at += span {
 		es, err := u.dev.Extents(ctx, at, min(span, i.Size-at))
 		if err != nil {
-			return 0, fmt.Errorf("count what is mapped: %w", err)
+			return 0, fmt.Errorf("count mapped blocks: %w", err)
 		}
 		for _, e := range es {
 			if e.Mapped {

@@ -143,7 +143,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 	}
 	if x.user != id.User { // a session belongs to one identity (RFC 7143 12.1)
 		s.mu.Unlock()
-		c.refusal = fmt.Sprintf("the session was opened with %s, this connection came with %s", accountText(x.user),
+		c.refusal = fmt.Sprintf("the session was opened with %s, but this connection used %s", accountText(x.user),
 			accountText(id.User))
 		return 0, iscsi.StatusAuthFailure
 	}
@@ -174,7 +174,7 @@ func (s *Server) join(c *conn, id *iscsi.LoginIdentity, p *iscsi.Params) (uint16
 	return x.tsih, iscsi.StatusSuccess
 }
 
-var errConnReinstated = errors.New("the initiator logged the connection in again")
+var errConnReinstated = errors.New("the initiator reinstated the connection with a new login")
 
 // start creates the session of a successful login, or joins an existing session.
 func (s *Server) start(c *conn, id *iscsi.LoginIdentity, p iscsi.Params) (uint16, iscsi.LoginStatus) {
@@ -312,4 +312,4 @@ func (s *Server) reinstate(x *session, olds []*session) {
 // release what it held.
 const reinstateWait = time.Second
 
-var errReinstated = errors.New("the initiator logged in again")
+var errReinstated = errors.New("the initiator reinstated the session with a new login")

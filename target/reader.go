@@ -41,7 +41,7 @@ func (c *conn) read() {
 	}
 }
 
-var errReaderReplaced = errors.New("another goroutine reads on")
+var errReaderReplaced = errors.New("another goroutine has taken over reading")
 
 // step handles one PDU.
 func (c *conn) step() error {
@@ -177,7 +177,7 @@ func (c *conn) dispatch(b *iscsi.BHS) error {
 		case iscsi.OpNopOut, iscsi.OpLogoutReq:
 		default:
 			return &iscsi.ProtocolError{Reason: iscsi.RejectProtocolError, Opcode: b.Opcode(),
-				Why: "not in a discovery session"}
+				Why: "not allowed in a discovery session"}
 		}
 	}
 
@@ -198,13 +198,13 @@ func (c *conn) dispatch(b *iscsi.BHS) error {
 		return c.onSNACK(b)
 	case iscsi.OpLoginReq:
 		return &iscsi.ProtocolError{Reason: iscsi.RejectProtocolError, Opcode: b.Opcode(),
-			Why: "login in full feature phase"}
+			Why: "login is not allowed in full feature phase"}
 	}
 	if b.Opcode().Known() {
 		return &iscsi.ProtocolError{Reason: iscsi.RejectProtocolError, Opcode: b.Opcode(),
-			Why: "sent by the wrong side"}
+			Why: "only a target may send this opcode"}
 	}
-	return &iscsi.ProtocolError{Reason: iscsi.RejectUnsupported, Opcode: b.Opcode(), Why: "not defined"}
+	return &iscsi.ProtocolError{Reason: iscsi.RejectUnsupported, Opcode: b.Opcode(), Why: "opcode is not defined"}
 }
 
 func (c *conn) onNop(b *iscsi.BHS) error {

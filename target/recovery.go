@@ -156,7 +156,7 @@ func (c *conn) encodeStatus(o *response, sn iscsi.Serial, dataSN, tag uint32, ex
 
 func (c *conn) onSNACK(b *iscsi.BHS) error {
 	if !c.keeps {
-		return &iscsi.ProtocolError{Reason: iscsi.RejectSNACK, Opcode: iscsi.OpSNACK, Why: "error recovery level is 0"}
+		return &iscsi.ProtocolError{Reason: iscsi.RejectSNACK, Opcode: iscsi.OpSNACK, Why: "not supported at error recovery level 0"}
 	}
 	p := &iscsi.SNACK{}
 	if err := p.Decode(b); err != nil {
@@ -215,7 +215,7 @@ func (r *r2t) pdu(t *task) *iscsi.R2T {
 	return &iscsi.R2T{LUN: t.wireLUN, ITT: t.itt, TTT: r.ttt, R2TSN: r.sn, Offset: r.off, Length: r.length}
 }
 
-var errSegment = errors.New("the initiator takes shorter segments now")
+var errSegment = errors.New("the initiator has reduced MaxRecvDataSegmentLength since the data was sent")
 
 // resend responds to a SNACK from the retained responses. flushing is held.
 func (c *conn) resend(o *response, exp, mx iscsi.Serial) error {

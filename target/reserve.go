@@ -112,7 +112,7 @@ func (x *exec) reserve(q pr.Request) error {
 		return errConflict
 	}
 	if r.Sense == nil {
-		return errors.New("reservation refused without a reason")
+		return errors.New("reservation request failed without sense data")
 	}
 	return r.Sense
 }
@@ -153,7 +153,7 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("volume %s: commands of initiators without the right to it have not ended: %w", volume, ctx.Err())
+		return fmt.Errorf("volume %s: commands that conflict with the reservation have not completed: %w", volume, ctx.Err())
 	}
 }
 

@@ -131,7 +131,7 @@ func (x *exec) start(j job) error {
 	u.medium.sanitizing.Store(0)
 	log := x.s.log.With(zap.String("volume", u.volume), zap.Stringer("command", x.cdb.Cmd))
 	in := x.s.incarnation(u)
-	log.Warn("operation begins: all data of the volume will be destroyed")
+	log.Warn("sanitize or format started; all data on the volume will be destroyed")
 	u.background(func(context.Context) {
 		// Previously accepted commands are waiting only for the medium, so this lock is granted
 		// after the last of them.
@@ -145,9 +145,9 @@ func (x *exec) start(j job) error {
 			u.pool.submit(ready...)
 		}
 		if err != nil {
-			log.Error("operation failed", zap.Error(err))
+			log.Error("sanitize or format failed", zap.Error(err))
 		} else {
-			log.Info("operation is complete")
+			log.Info("sanitize or format completed")
 		}
 		z.mu.Lock()
 		z.cancel, z.err = nil, err
@@ -276,7 +276,7 @@ func (u *logicalUnit) erase(ctx context.Context, pr *progress) error {
 func (u *logicalUnit) cryptoErase(ctx context.Context, pr *progress) error {
 	c, ok := u.dev.(block.CryptoEraser)
 	if !ok {
-		return errors.New("cryptographic erase: the store has no key")
+		return errors.New("cryptographic erase: the backing store is not encrypted")
 	}
 	return pr.step(1, 1, func() error { return c.CryptoErase(ctx) })
 }

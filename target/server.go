@@ -221,7 +221,7 @@ func (s *Server) watch() {
 			s.emitSuppressed()
 		}
 		if stall := time.Duration(now - last); s.opt.StallLimit > 0 && stall > s.opt.StallLimit {
-			s.log.Error("the server stalled: every connection is reset", zap.Duration("stall", stall))
+			s.log.Error("target process stalled; resetting all connections", zap.Duration("stall", stall))
 			for _, x := range s.list() {
 				x.end(errStalled)
 			}

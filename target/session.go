@@ -623,7 +623,7 @@ func (s *session) handleNexusLoss() {
 			u.medium.forget(s.nexus)
 			if _, err := u.res.Apply(context.Background(),
 				pr.Request{Kind: pr.KindNexusLoss, Nexus: s.nexus}); err != nil {
-				s.log.Warn("release reservation of a lost nexus", zap.String("volume", u.volume), zap.Error(err))
+				s.log.Warn("cannot release the reservation after I_T nexus loss", zap.String("volume", u.volume), zap.Error(err))
 			}
 		}
 	})

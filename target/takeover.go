@@ -27,8 +27,8 @@ func (x *session) blocksLogin(c *conn, user string) bool {
 // replaces that session.
 func (s *Server) checkTakeover(c *conn, id *iscsi.LoginIdentity, p iscsi.Params, old *session) (uint16, iscsi.LoginStatus) {
 	if old.respondsToPing() {
-		c.refusal = fmt.Sprintf("a session under this initiator name and ISID is open from %s, with %s; "+
-			"this login came with %s", old.remote.Addr(), accountText(old.user), accountText(id.User))
+		c.refusal = fmt.Sprintf("a session with this initiator name and ISID is already open from %s with %s; "+
+			"this login used %s", old.remote.Addr(), accountText(old.user), accountText(id.User))
 		return 0, iscsi.StatusForbidden
 	}
 	old.end(errSilent)

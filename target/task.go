@@ -128,13 +128,13 @@ func (c *conn) onCommand(b *iscsi.BHS) error {
 	case imm > 0 && !p.Write:
 		return perr("data segment in a command that does not write")
 	case uint32(imm) > p.EDTL:
-		return perr("immediate data exceed the expected data transfer length")
+		return perr("immediate data exceeds the expected data transfer length")
 	case imm > 0 && !s.params.ImmediateData:
-		return perr("immediate data were negotiated off")
+		return perr("immediate data is not allowed because ImmediateData=No")
 	case imm > s.params.FirstBurstLength:
-		return perr("immediate data exceed FirstBurstLength")
+		return perr("immediate data exceeds FirstBurstLength")
 	case !p.Final && s.params.InitialR2T:
-		return perr("unsolicited data were negotiated off")
+		return perr("unsolicited data is not allowed because InitialR2T=Yes")
 	}
 
 	t := c.newTask()
@@ -558,7 +558,7 @@ func withheldStatusError(err, e error) error {
 	case errors.Is(err, ErrNotReady), errors.Is(err, ErrStandby), errors.Is(err, ErrUnavailable):
 		return err
 	}
-	return fmt.Errorf("%w: its outcome may not be told: %w", ErrReset, e)
+	return fmt.Errorf("%w: the command's status is withheld: %w", ErrReset, e)
 }
 
 // finish removes the task from its session once, and queues its response if that may be sent. It

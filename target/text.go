@@ -40,7 +40,7 @@ func (c *conn) textStep(p *iscsi.TextRequest, data []byte) iscsi.RejectReason {
 		return why
 	}
 	if p.TTT != iscsi.ReservedTag && p.TTT != x.ttt {
-		return bad(iscsi.RejectInvalidField, "target transfer tag is not one of ours")
+		return bad(iscsi.RejectInvalidField, "unknown target transfer tag")
 	}
 	if p.TTT == iscsi.ReservedTag { // a new exchange resets what was open (§11.10.4)
 		reset()
@@ -73,7 +73,7 @@ func (c *conn) textStep(p *iscsi.TextRequest, data []byte) iscsi.RejectReason {
 		c.w.MaxData = c.s.limits.sendLimit(np.MaxSend)
 		c.flushing.Unlock()
 	} else if len(data) > 0 {
-		return bad(iscsi.RejectProtocolError, "text in a request that has to fetch the rest of a response")
+		return bad(iscsi.RejectProtocolError, "a request that continues a response must not contain text")
 	}
 
 	c.flushing.Lock()

@@ -94,7 +94,7 @@ func (u *logicalUnit) count(ctx context.Context) {
 	}
 	used, err := u.used(ctx)
 	if err != nil {
-		by.log.Warn("thin provisioning threshold", zap.String("volume", u.volume), zap.Error(err))
+		by.log.Warn("cannot check the thin provisioning threshold", zap.String("volume", u.volume), zap.Error(err))
 		return
 	}
 	if used < limit {
@@ -104,7 +104,7 @@ func (u *logicalUnit) count(ctx context.Context) {
 	if u.usage.reached.Swap(true) {
 		return
 	}
-	by.log.Info("thin provisioning threshold is reached", zap.String("volume", u.volume), zap.Uint32("used", used), zap.Uint32("threshold", limit))
+	by.log.Info("thin provisioning threshold reached", zap.String("volume", u.volume), zap.Uint32("used", used), zap.Uint32("threshold", limit))
 	for _, x := range by.srv.list() {
 		if x == by || !single && x.tgt != nil && x.tgt.has(u) {
 			x.queueAttention(u, scsi.ASCThinThreshold)

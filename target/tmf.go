@@ -33,7 +33,7 @@ func (c *conn) taskMgmt(p *iscsi.TaskMgmtRequest) {
 	}
 
 	complete := func() { s.afterAcks(c, func() { answer(iscsi.TaskComplete) }) }
-	c.log.Info("task management", zap.Stringer("function", p.Function), zap.Stringer("lun", p.LUN),
+	c.log.Info("task management request received", zap.Stringer("function", p.Function), zap.Stringer("lun", p.LUN),
 		zap.Uint32("ref", p.RefTag))
 	if s.readOnly && abortsOthers(p.Function) {
 		answer(iscsi.TaskRejected)
@@ -160,7 +160,7 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 				defer g.release()
 				if _, err := u.res.Apply(context.Background(),
 					pr.Request{Kind: pr.KindReset, Nexus: by.nexus}); err != nil {
-					s.log.Warn("release reservation at reset", zap.String("volume", u.volume), zap.Error(err))
+					s.log.Warn("cannot release the reservation during a reset", zap.String("volume", u.volume), zap.Error(err))
 				}
 			}()
 		}

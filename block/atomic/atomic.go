@@ -47,7 +47,7 @@ var (
 )
 
 // ErrForeign means that the journal holds a record for another store.
-var ErrForeign = errors.New("the journal belongs to another store")
+var ErrForeign = errors.New("the journal belongs to a different backing store")
 
 // records pools the record buffers, so that a volume without atomic writes allocates none.
 var records = sync.Pool{New: func() any {
@@ -76,7 +76,7 @@ type Device struct {
 // that a full disk cannot prevent a record from being cleared.
 func Format(ctx context.Context, journal block.Device) error {
 	if err := journal.WriteAt(ctx, none, 0, block.FUA); err != nil {
-		return fmt.Errorf("make a journal of atomic writes: %w", err)
+		return fmt.Errorf("create atomic-write journal: %w", err)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func Format(ctx context.Context, journal block.Device) error {
 // devices. If Open fails, the caller must close them.
 func Open(ctx context.Context, dev, journal block.Device, id [16]byte) (*Device, error) {
 	if n := journal.Info().Size; n < JournalSize {
-		return nil, fmt.Errorf("open journal of atomic writes: %d bytes, want %d", n, JournalSize)
+		return nil, fmt.Errorf("open atomic-write journal: size is %d bytes, expected at least %d", n, JournalSize)
 	}
 	d := &Device{Device: dev, journal: journal, id: id}
 	d.starter, _ = dev.(block.ReadStarter)
@@ -93,7 +93,7 @@ func Open(ctx context.Context, dev, journal block.Device, id [16]byte) (*Device,
 		return d, nil
 	}
 	if err := d.recover(ctx); err != nil {
-		return nil, fmt.Errorf("open journal of atomic writes: %w", err)
+		return nil, fmt.Errorf("open atomic-write journal: %w", err)
 	}
 	return d, nil
 }
@@ -122,7 +122,7 @@ func (d *Device) recover(ctx context.Context) error {
 		return ErrForeign
 	}
 	if err := d.restore(ctx, buf[header:], off); err != nil {
-		return fmt.Errorf("undo [%d,+%d): %w", off, n, err)
+		return fmt.Errorf("roll back range [%d,+%d): %w", off, n, err)
 	}
 	d.undoneOff, d.undoneLen = off, n
 	return d.clearRecord(ctx)
@@ -194,11 +194,11 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	case err != nil:
 		return fmt.Errorf("atomic write: %w", err)
 	case n > longest:
-		return fmt.Errorf("atomic write: %w: %d bytes, at most %d", block.ErrOutOfRange, n, longest)
+		return fmt.Errorf("atomic write: %w: %d bytes exceed the limit of %d", block.ErrOutOfRange, n, longest)
 	case unit == 0: // n is 0 here
 		return nil
 	case off%unit != 0 || n%unit != 0:
-		return fmt.Errorf("atomic write: %w: [%d,+%d), unit %d", block.ErrMisaligned, off, n, unit)
+		return fmt.Errorf("atomic write: %w: range [%d,+%d) is not aligned to %d bytes", block.ErrMisaligned, off, n, unit)
 	case n == 0:
 		return nil
 	}
@@ -212,7 +212,7 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	buf := *rec
 	old := buf[header : header+n]
 	if err := d.Device.ReadAt(ctx, old, off); err != nil {
-		return fmt.Errorf("atomic write: read what is there: %w", err)
+		return fmt.Errorf("atomic write: read the previous data: %w", err)
 	}
 	h, be := buf[:header], binary.BigEndian
 	clear(h)
@@ -248,8 +248,8 @@ func (d *Device) rollBack(off int64, old []byte, cause error) error {
 		err = d.clearRecord(ctx)
 	}
 	if err != nil {
-		cause = errors.Join(cause, fmt.Errorf("undo [%d,+%d): %w", off, len(old), err))
-		e := fmt.Errorf("%w: an atomic write could not be undone: %w", block.ErrMedium, err)
+		cause = errors.Join(cause, fmt.Errorf("roll back range [%d,+%d): %w", off, len(old), err))
+		e := fmt.Errorf("%w: an atomic write could not be rolled back: %w", block.ErrMedium, err)
 		d.broken.CompareAndSwap(nil, &e)
 	}
 	return cause
@@ -326,7 +326,7 @@ func (d *Device) Close() error {
 func (d *Device) Resize(size int64) error {
 	r, ok := d.Device.(block.Resizer)
 	if !ok {
-		return errors.New("resize: the store cannot grow")
+		return errors.New("resize: the backing store cannot be resized")
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -61,7 +61,7 @@ func (e *End) Told() { e.told <- struct{}{} }
 func (e *End) Wait() error {
 	<-e.told
 	if e.ended != 1 {
-		return fmt.Errorf("told %d times, %w", e.ended, e.err)
+		return fmt.Errorf("completion reported %d times: %w", e.ended, e.err)
 	}
 	return e.err
 }

@@ -50,7 +50,7 @@ func (s Store) info(t *testing.T) {
 		t.Errorf("physical block %d", i.PhysBlock)
 	}
 	if i.Caps.ReadOnly {
-		t.Fatal("the suite needs a writable store")
+		t.Fatal("the suite needs a writable device")
 	}
 }
 
@@ -272,7 +272,7 @@ func (s Store) context(t *testing.T) {
 	p := make([]byte, d.Info().BlockSize)
 	for op, err := range map[string]error{"read": d.ReadAt(ctx, p, 0), "write": d.WriteAt(ctx, p, 0, 0), "flush": d.Flush(ctx)} {
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("%s with an ended context: %v", op, err)
+			t.Errorf("%s with a canceled context: %v", op, err)
 		}
 	}
 }
@@ -338,7 +338,7 @@ func (s Store) memory(t *testing.T) {
 		}
 		got := block.Alloc(n + 1)[1:]
 		if err := d.ReadAt(ctx, got, 0); err != nil || !bytes.Equal(got, p) {
-			t.Errorf("shift %d: data differ, %v", shift, err)
+			t.Errorf("shift %d: data differs, %v", shift, err)
 		}
 	}
 }
@@ -361,6 +361,6 @@ func (s Store) reopens(t *testing.T) {
 	}
 	got := make([]byte, len(p))
 	if err := d.ReadAt(ctx, got, int64(i.BlockSize)); err != nil || !bytes.Equal(got, p) {
-		t.Errorf("data are gone after close and open: %v", err)
+		t.Errorf("data was lost after close and open: %v", err)
 	}
 }

@@ -39,7 +39,7 @@ func around(i block.Info, off, n int64) (from, to int64) {
 // check rejects a range outside the device, and reports whether [off, off+n) is block-aligned.
 func check(i block.Info, off, n int64) (whole bool, err error) {
 	if off < 0 || n < 0 || off > i.Size || n > i.Size-off {
-		return false, fmt.Errorf("%w: [%d,+%d) of %d", block.ErrOutOfRange, off, n, i.Size)
+		return false, fmt.Errorf("%w: range [%d,+%d), device size %d", block.ErrOutOfRange, off, n, i.Size)
 	}
 	bs := int64(i.BlockSize)
 	return off%bs == 0 && n%bs == 0, nil

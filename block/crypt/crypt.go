@@ -61,7 +61,7 @@ func Open(inner block.Device, keys Keys) (*Device, error) {
 
 func newCipher(key []byte) (*xts.Cipher, error) {
 	if len(key) != KeySize {
-		return nil, fmt.Errorf("a key of %d bytes, want %d", len(key), KeySize)
+		return nil, fmt.Errorf("invalid key length %d: must be %d bytes", len(key), KeySize)
 	}
 	return xts.NewCipher(func(k []byte) (cipher.Block, error) { return aes.NewCipher(k) }, key)
 }
@@ -70,7 +70,7 @@ func newCipher(key []byte) (*xts.Cipher, error) {
 func NewKey() ([]byte, error) {
 	k := make([]byte, KeySize)
 	if _, err := rand.Read(k); err != nil {
-		return nil, fmt.Errorf("make a key: %w", err)
+		return nil, fmt.Errorf("generate key: %w", err)
 	}
 	return k, nil
 }
@@ -149,7 +149,7 @@ func (d *Device) AtomicLimits() (longest, unit int64) {
 func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	a, ok := d.inner.(block.AtomicWriter)
 	if !ok {
-		return errors.New("atomic write: the store has none")
+		return errors.New("atomic write: the backing store does not support atomic writes")
 	}
 	if err := d.inner.Info().Check(off, int64(len(p))); err != nil {
 		return err

@@ -38,7 +38,7 @@ var (
 )
 
 // ErrNoKey means that a key file contains no valid key.
-var ErrNoKey = errors.New("no key in the key file: what was written under it is lost")
+var ErrNoKey = errors.New("the key file contains no valid key, so the encrypted data cannot be read")
 
 // KeyFile returns the key store for the file at path.
 func KeyFile(path string) *Files { return &Files{path: path} }
@@ -131,7 +131,7 @@ func newest(ss [2]slot) (int, error) {
 func (f *Files) open() (*os.File, error) {
 	h, err := os.OpenFile(f.path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("open key file: %w; bring it back from where it went: without it the store is noise", err)
+		return nil, fmt.Errorf("open key file: %w; restore the file, because the data cannot be decrypted without it", err)
 	}
 	return h, err
 }
@@ -155,7 +155,7 @@ func (f *Files) Load() (key []byte, err error) {
 	}
 	if ss[1-i].raw {
 		if err := put(h, 1-i, 0, nil); err != nil {
-			return nil, fmt.Errorf("destroy the former key: %w", err)
+			return nil, fmt.Errorf("destroy the previous key: %w", err)
 		}
 	}
 	return ss[i].key, nil
@@ -183,7 +183,7 @@ func (f *Files) Replace(key []byte) (err error) {
 		return errors.Join(fmt.Errorf("write the new key: %w", err), put(h, 1-i, 0, nil))
 	}
 	if err := put(h, i, 0, nil); err != nil {
-		return fmt.Errorf("destroy the former key: %w", err)
+		return fmt.Errorf("destroy the previous key: %w", err)
 	}
 	return nil
 }

@@ -165,7 +165,7 @@ func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 func (d *Device) Resize(size int64) error {
 	r, ok := d.Device.(block.Resizer)
 	if !ok {
-		return errors.New("resize: the store cannot grow")
+		return errors.New("resize: the backing store cannot be resized")
 	}
 	return r.Resize(size)
 }

@@ -44,7 +44,7 @@ func (g *engine) get(log *zap.Logger) *aio.Engine {
 	if kernel.e == nil {
 		var err error
 		if kernel.e, err = aio.New(underWay); err != nil {
-			log.Warn("asynchronous I/O is not available, so threads do the I/O", zap.Error(err))
+			log.Warn("asynchronous I/O is not available; using blocking I/O instead", zap.Error(err))
 		}
 	}
 	if kernel.e != nil {

@@ -25,10 +25,10 @@ func (s *File) openDevice(info *block.Info, st *syscall.Stat_t) error {
 	}
 	lbs, err := unix.IoctlGetInt(s.fd, unix.BLKSSZGET)
 	if err != nil {
-		return fmt.Errorf("logical block size: %w", err)
+		return fmt.Errorf("get the logical block size: %w", err)
 	}
 	if lbs > info.BlockSize {
-		return fmt.Errorf("the device has blocks of %d bytes, larger than the block size %d", lbs, info.BlockSize)
+		return fmt.Errorf("the device's logical block size of %d bytes is larger than the volume's block size of %d", lbs, info.BlockSize)
 	}
 	if pbs, err := unix.IoctlGetInt(s.fd, unix.BLKPBSZGET); err == nil && pbs > info.PhysBlock && pbs&(pbs-1) == 0 && pbs <= 1<<20 {
 		info.PhysBlock = pbs
@@ -87,14 +87,14 @@ func inUse(path string) error {
 	why := users("/", path)
 	if f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_CLOEXEC, 0); err == nil {
 		if h := describeLockHolder(f); h != "" {
-			why = append(why, "as a store"+h)
+			why = append(why, "opened as a backing store"+h)
 		}
 		_ = f.Close()
 	}
 	if len(why) == 0 {
-		return fmt.Errorf("%w, by whom the kernel does not tell: look at lsblk %s", ErrInUse, path)
+		return fmt.Errorf("%w, but the kernel does not report the user; check lsblk %s", ErrInUse, path)
 	}
-	return fmt.Errorf("%w: %s; free it first", ErrInUse, strings.Join(why, ", "))
+	return fmt.Errorf("%w: %s; release the device first", ErrInUse, strings.Join(why, ", "))
 }
 
 // users lists the users of a block device, based on /proc and /sys under root.
@@ -129,7 +129,7 @@ func users(root, path string) []string {
 			w := strings.Fields(line)
 			var sw unix.Stat_t
 			if len(w) > 1 && w[1] == "partition" && unix.Stat(w[0], &sw) == nil && names[id(sw.Rdev)] != "" {
-				out = append(out, names[id(sw.Rdev)]+" is swap")
+				out = append(out, names[id(sw.Rdev)]+" is used as swap")
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func users(root, path string) []string {
 			if b, err := os.ReadFile(h + "/dm/name"); err == nil {
 				n = "dm device " + strings.TrimSpace(string(b))
 			}
-			out = append(out, n+" lies on it")
+			out = append(out, n+" is stacked on top of the device")
 		}
 	}
 	slices.Sort(out)

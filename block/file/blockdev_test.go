@@ -140,7 +140,7 @@ func TestDeviceInUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(dev, Options{}); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "as a store by pid") {
+	if _, err := Open(dev, Options{}); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "as a backing store by pid") {
 		t.Errorf("opened twice: %v", err)
 	}
 	if err := d.Close(); err != nil {

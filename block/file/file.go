@@ -38,7 +38,7 @@ const (
 func (c Cache) String() string { return [...]string{"direct", "sync", "buffered"}[c%3] }
 
 // ErrInUse means that the store is already open, in another process or in this one.
-var ErrInUse = errors.New("store is in use")
+var ErrInUse = errors.New("backing store is in use")
 
 // Options configures Create and Open. The zero value selects direct I/O and 512-byte blocks.
 type Options struct {
@@ -88,7 +88,7 @@ func (o *Options) defaults() error {
 		o.BlockSize = 512
 	}
 	if o.BlockSize != 512 && o.BlockSize != 4096 {
-		return fmt.Errorf("block size %d: want 512 or 4096", o.BlockSize)
+		return fmt.Errorf("invalid block size %d: must be 512 or 4096", o.BlockSize)
 	}
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
@@ -101,20 +101,20 @@ func (o *Options) defaults() error {
 // path exists.
 func Create(path string, size int64, o Options) (*File, error) {
 	if err := o.defaults(); err != nil {
-		return nil, fmt.Errorf("create store %s: %w", path, err)
+		return nil, fmt.Errorf("create backing store %s: %w", path, err)
 	}
 	if size <= 0 || size%int64(o.BlockSize) != 0 {
-		return nil, fmt.Errorf("create store %s: size %d is not a positive multiple of the block size %d", path, size, o.BlockSize)
+		return nil, fmt.Errorf("create backing store %s: size %d is not a positive multiple of the block size %d", path, size, o.BlockSize)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("create store: %w", err)
+		return nil, fmt.Errorf("create backing store: %w", err)
 	}
 	// Remove an incomplete file, so that a later Create can succeed.
 	undo := func(err error) (*File, error) {
 		_ = f.Close()
 		_ = os.Remove(path)
-		return nil, fmt.Errorf("create store %s: %w", path, wrap(err))
+		return nil, fmt.Errorf("create backing store %s: %w", path, wrap(err))
 	}
 	if err := f.Truncate(size); err != nil {
 		return undo(err)
@@ -148,7 +148,7 @@ func SyncDir(dir string) error {
 // serving the store.
 func Open(path string, o Options) (*File, error) {
 	if err := o.defaults(); err != nil {
-		return nil, fmt.Errorf("open store %s: %w", path, err)
+		return nil, fmt.Errorf("open backing store %s: %w", path, err)
 	}
 	mode := os.O_RDWR
 	if o.ReadOnly {
@@ -160,15 +160,15 @@ func Open(path string, o Options) (*File, error) {
 	}
 	f, err := os.OpenFile(path, mode|syscall.O_CLOEXEC, 0)
 	if errors.Is(err, unix.EBUSY) {
-		return nil, fmt.Errorf("open store %s: %w", path, inUse(path))
+		return nil, fmt.Errorf("open backing store %s: %w", path, inUse(path))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open store: %w", err)
+		return nil, fmt.Errorf("open backing store: %w", err)
 	}
 	s, err := open(f, path, o)
 	if err != nil {
 		_ = f.Close()
-		return nil, fmt.Errorf("open store %s: %w", path, err)
+		return nil, fmt.Errorf("open backing store %s: %w", path, err)
 	}
 	return s, nil
 }
@@ -184,7 +184,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	}
 	if err := unix.Flock(fd, how|unix.LOCK_NB); err != nil {
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%w%s: stop it first", ErrInUse, describeLockHolder(f))
+			return nil, fmt.Errorf("%w%s; stop that process first", ErrInUse, describeLockHolder(f))
 		}
 		return nil, fmt.Errorf("lock: %w", err)
 	}
@@ -204,7 +204,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	case isBlock(st.Mode()):
 		sys, ok := st.Sys().(*syscall.Stat_t)
 		if !ok {
-			return nil, fmt.Errorf("stat gives %T", st.Sys())
+			return nil, fmt.Errorf("unexpected stat result of type %T", st.Sys())
 		}
 		if err := s.openDevice(&info, sys); err != nil {
 			return nil, err
@@ -221,7 +221,7 @@ func open(f *os.File, path string, o Options) (*File, error) {
 	s.info.Store(&info)
 	if o.Cache != Buffered {
 		if s.whyCached = s.enableDirectIO(o.BlockSize); s.whyCached != nil {
-			s.log.Warn("direct I/O is not possible, the page cache is used", zap.Error(s.whyCached))
+			s.log.Warn("direct I/O is not available; using the page cache", zap.Error(s.whyCached))
 		}
 	}
 	if o.Cache != Sync { // with Sync, a failed sync cannot lose acknowledged writes
@@ -240,7 +240,7 @@ func isBlock(m fs.FileMode) bool { return m&fs.ModeDevice != 0 && m&fs.ModeCharD
 func deviceSize(fd int) (int64, error) {
 	n, err := unix.Seek(fd, 0, unix.SEEK_END)
 	if err != nil {
-		return 0, fmt.Errorf("size of the device: %w", err)
+		return 0, fmt.Errorf("get the device size: %w", err)
 	}
 	return n, nil
 }
@@ -279,7 +279,7 @@ func (s *File) canPunch(size int64, readOnly bool) bool {
 	}
 	err := unix.Fallocate(s.fd, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, (size+4095)&^4095, 4096)
 	if err != nil {
-		s.log.Info("the file system does not punch holes: the store is not thin", zap.Error(err))
+		s.log.Info("the filesystem cannot punch holes, so the backing store is not thin-provisioned", zap.Error(err))
 	}
 	return err == nil
 }
@@ -292,11 +292,11 @@ func (s *File) enableDirectIO(bs int) error {
 	if err == nil && stx.Mask&unix.STATX_DIOALIGN != 0 {
 		off, mem = int(stx.Dio_offset_align), int(stx.Dio_mem_align)
 		if off == 0 {
-			return errors.New("the file system does not support it for this file")
+			return errors.New("the filesystem does not support direct I/O for this file")
 		}
 	}
 	if off > bs {
-		return fmt.Errorf("it needs offsets of %d bytes, the block size is %d", off, bs)
+		return fmt.Errorf("direct I/O requires %d-byte alignment, but the block size is %d", off, bs)
 	}
 	fl, err := unix.FcntlInt(uintptr(s.fd), unix.F_GETFL, 0)
 	if err != nil {
@@ -556,7 +556,7 @@ func (s *File) Resize(size int64) error {
 	case i.Caps.ReadOnly:
 		return fmt.Errorf("resize %s: %w", s.path, block.ErrReadOnly)
 	case size < i.Size || size%int64(i.BlockSize) != 0:
-		return fmt.Errorf("resize %s: %w: from %d to %d", s.path, block.ErrMisaligned, i.Size, size)
+		return fmt.Errorf("resize %s: %w: from %d to %d bytes", s.path, block.ErrMisaligned, i.Size, size)
 	}
 	has, err := deviceSize(s.fd)
 	switch {
@@ -564,9 +564,9 @@ func (s *File) Resize(size int64) error {
 		return fmt.Errorf("resize %s: %w", s.path, err)
 	case has >= size: // already enlarged externally
 	case s.blockDev:
-		return fmt.Errorf("resize %s: it has %d bytes: a block device is resized by its own tools", s.path, has)
+		return fmt.Errorf("resize %s: the block device has only %d bytes; enlarge it first with the tool that manages it", s.path, has)
 	case s.given:
-		return fmt.Errorf("resize %s: it has %d bytes: its owner makes it larger", s.path, has)
+		return fmt.Errorf("resize %s: the file has only %d bytes and is managed externally; enlarge it first", s.path, has)
 	default:
 		if err := s.f.Truncate(size); err != nil {
 			return fmt.Errorf("resize: %w", wrap(err))
@@ -610,7 +610,7 @@ func (s *File) Close() error {
 		err = s.flush()
 	}
 	if e := s.f.Close(); err == nil && e != nil {
-		err = fmt.Errorf("close store: %w", wrap(e))
+		err = fmt.Errorf("close backing store: %w", wrap(e))
 	}
 	return err
 }

@@ -29,7 +29,7 @@ func (s *File) flushFailed(err error) error {
 	e := fmt.Errorf("%s: %w: %w", s.path, block.ErrFlushFailed, err)
 	if s.flushErr.CompareAndSwap(nil, &e) {
 		s.marker.begin() // never ended, so the marker stays set
-		s.log.Error("flush failed: the store accepts no more writes", zap.Error(err))
+		s.log.Error("flush failed; the backing store accepts no more writes", zap.Error(err))
 	}
 	return *s.flushErr.Load()
 }

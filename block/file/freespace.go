@@ -28,7 +28,7 @@ func Kept(size int64) int64 { return min(256<<20, size/16) }
 func NewRoom(dir string) (*Room, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
-		return nil, fmt.Errorf("keep room in %s: %w", dir, err)
+		return nil, fmt.Errorf("reserve free space in %s: %w", dir, err)
 	}
 	return &Room{dir: dir, dev: st.Dev}, nil
 }
@@ -68,7 +68,7 @@ func Space(dir string) (free, size int64, err error) {
 		}
 	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("ask for the space in %s: %w", dir, err)
+		return 0, 0, fmt.Errorf("get the free space in %s: %w", dir, err)
 	}
 	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize, nil
 }
@@ -78,5 +78,5 @@ func (s *File) checkReserve(off, n int64) error {
 	if s.room == nil || s.room.take(n) || s.hasSpace(off, n) {
 		return nil
 	}
-	return fmt.Errorf("%w: what is left of %s is kept for the cluster", block.ErrNoSpace, s.room.dir)
+	return fmt.Errorf("%w: the remaining space in %s is reserved for the cluster's own state", block.ErrNoSpace, s.room.dir)
 }

@@ -180,7 +180,7 @@ func (d *Device) recordDamage(u int64) {
 	if reported {
 		return
 	}
-	d.o.Logger.Error("data do not match their checksum", zap.Int64("offset", off))
+	d.o.Logger.Error("data does not match its checksum", zap.Int64("offset", off))
 	if d.o.OnBad != nil {
 		d.o.OnBad(off)
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // errDoubt is returned to a block.Vouched read for a mismatch that a crash could explain.
-var errDoubt = fmt.Errorf("%w, perhaps because it was being written at a crash", block.ErrChecksum)
+var errDoubt = fmt.Errorf("%w, possibly because the block was being written during a crash", block.ErrChecksum)
 
 // Doubts returns the ranges that were in doubt when the store was opened (block.Doubter). It
 // returns none if more is in doubt than a crash can explain, as with newly created checksums or
@@ -44,14 +44,14 @@ func (d *Device) resolveDoubts(ctx context.Context) {
 			}
 			left++
 			if errors.Is(err, errDoubt) {
-				d.o.Logger.Info("a region stays in doubt until it was compared with another copy", zap.Int64("offset", r*region))
+				d.o.Logger.Info("region remains unverified until it is compared with another replica", zap.Int64("offset", r*region))
 				continue
 			}
-			d.o.Logger.Warn("a region stays in doubt", zap.Int64("offset", r*region), zap.Error(err))
+			d.o.Logger.Warn("cannot verify a region that was being written during a crash", zap.Int64("offset", r*region), zap.Error(err))
 		}
 	}
 	if n := d.adopted.Load() - before; n > 0 || left == 0 {
-		d.o.Logger.Warn("regions in doubt have their checksums again", zap.Int("regions", len(rs)-left), zap.Uint64("taken_as_they_are", n))
+		d.o.Logger.Warn("checksums rebuilt for regions that were being written during a crash", zap.Int("regions", len(rs)-left), zap.Uint64("taken_as_they_are", n))
 	}
 }
 

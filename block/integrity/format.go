@@ -131,17 +131,17 @@ func parseHeader(b []byte, size int64, id uuid.UUID) (g geometry, err error) {
 	v, had := le.Uint32(b[8:]), le.Uint64(b[20:])
 	switch {
 	case [8]byte(b) != magic:
-		return g, errors.New("no file of checksums")
+		return g, errors.New("not a checksum file")
 	case le.Uint32(b[508:]) != crc32.Checksum(b[:508], castagnoli):
 		return g, errors.New("the header is damaged")
 	case v != version && v != segmented:
-		return g, fmt.Errorf("version %d, this program knows %d and %d", v, version, segmented)
+		return g, fmt.Errorf("unsupported format version %d: must be %d or %d", v, version, segmented)
 	case le.Uint32(b[12:]) != unit || le.Uint32(b[16:]) != region:
-		return g, fmt.Errorf("units of %d and regions of %d bytes", le.Uint32(b[12:]), le.Uint32(b[16:]))
+		return g, fmt.Errorf("unsupported unit size %d or region size %d", le.Uint32(b[12:]), le.Uint32(b[16:]))
 	case had == 0 || had > uint64(size):
-		return g, fmt.Errorf("it is for %d bytes, the store has %d", had, size)
+		return g, fmt.Errorf("the checksum file covers %d bytes, but the backing store has %d", had, size)
 	case uuid.UUID(b[28:44]) != id:
-		return g, fmt.Errorf("it is of volume %s", uuid.UUID(b[28:44]))
+		return g, fmt.Errorf("the checksum file belongs to volume %s", uuid.UUID(b[28:44]))
 	case v == segmented:
 		return geometryWith(int64(had), int64(le.Uint32(b[44:]))), nil
 	}

@@ -118,7 +118,7 @@ type Device struct {
 func Format(ctx context.Context, side block.Device, size int64, id uuid.UUID, adopt bool) error {
 	g := geometryOf(size)
 	if got := side.Info().Size; got != g.total {
-		return fmt.Errorf("format checksums: %d bytes, want %d", got, g.total)
+		return fmt.Errorf("format checksums: the checksum file has %d bytes, expected %d", got, g.total)
 	}
 	for n := range g.sectors {
 		s := newIntents(n)
@@ -183,7 +183,7 @@ func (d *Device) load(ctx context.Context) error {
 		}
 	}
 	if got := d.side.Info().Size; got < g.total { // a failed resize may leave it longer
-		return fmt.Errorf("%d bytes, want %d", got, g.total)
+		return fmt.Errorf("the checksum file has %d bytes, expected at least %d", got, g.total)
 	}
 	d.g.Store(&g)
 	d.loadDamaged(b[damagedAt:])
@@ -191,12 +191,12 @@ func (d *Device) load(ctx context.Context) error {
 		s := &intents{}
 		err := d.side.ReadAt(ctx, s[:], g.intentAt(n))
 		if err == nil && !s.valid(n) {
-			err = fmt.Errorf("%w: intents", block.ErrChecksum)
+			err = fmt.Errorf("%w: write-intent bitmap", block.ErrChecksum)
 		}
 		if err != nil {
 			// It is unknown which regions were being written, so assume that all were.
 			d.damaged = true
-			d.o.Logger.Error("intents are damaged: their part of the store is in doubt", zap.Int64("sector", n), zap.Error(err))
+			d.o.Logger.Error("write-intent bitmap is damaged; treating the regions that it covers as unverified", zap.Int64("sector", n), zap.Error(err))
 			s = newIntents(n)
 			for k := range int64(perSector) {
 				s.set(k, true)
@@ -222,7 +222,7 @@ func (d *Device) load(ctx context.Context) error {
 		return err
 	}
 	if n := len(d.st.doubt); n > 0 {
-		d.o.Logger.Warn("the store was not closed: what was being written is in doubt", zap.Int("regions", n))
+		d.o.Logger.Warn("backing store was not closed cleanly; regions that were being written must be verified", zap.Int("regions", n))
 	}
 	if d.vague = len(d.st.doubt) > 2*maxHot; !d.vague {
 		for r := range d.st.doubt {
@@ -257,7 +257,7 @@ func (d *Device) fail(err error) error {
 	}
 	err = fmt.Errorf("checksums: %w", err)
 	if d.failed.CompareAndSwap(nil, &err) {
-		d.o.Logger.Error("the checksums cannot be made durable: the store accepts no more writes", zap.Error(err))
+		d.o.Logger.Error("cannot flush the checksums; the backing store accepts no more writes", zap.Error(err))
 	}
 	return *d.failed.Load()
 }

@@ -381,7 +381,7 @@ func TestOpenRefuses(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, region)
 	try := func(o Options) error { _, err := Open(bg, p.data, p.side, o); return err }
-	if err := try(Options{UUID: uuid.New(), Tick: -1}); err == nil || !strings.Contains(err.Error(), "it is of volume "+id.String()) {
+	if err := try(Options{UUID: uuid.New(), Tick: -1}); err == nil || !strings.Contains(err.Error(), "belongs to volume "+id.String()) {
 		t.Errorf("another volume's: %v", err)
 	}
 	if err := p.data.Resize(region - 4096); err != nil {

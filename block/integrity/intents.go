@@ -71,7 +71,7 @@ func (d *Device) begin(off, n int64) error {
 	}
 	if err := d.persist(r0, r1); err != nil {
 		d.end(off, n)
-		return fmt.Errorf("write intent: %w", err)
+		return fmt.Errorf("set write-intent bit: %w", err)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags)
 	d.st.Unlock()
 	for n, s := range out {
 		if err := d.side.WriteAt(background, s[:], d.g.Load().intentAt(n), fl); err != nil {
-			return fmt.Errorf("write intents: %w", err)
+			return fmt.Errorf("update write-intent bitmap: %w", err)
 		}
 	}
 	return nil
@@ -204,7 +204,7 @@ func (d *Device) runMaintenance(ctx context.Context) {
 			seen++
 		}
 		if err := d.clearIdleIntents(func(h *activeRegion) bool { return full && h.tick < now || h.tick+2 <= now }, 0); err != nil && ctx.Err() == nil {
-			d.o.Logger.Warn("idle regions keep their intent", zap.Error(err))
+			d.o.Logger.Warn("cannot clear the write-intent bits of idle regions", zap.Error(err))
 		}
 	}
 }

@@ -21,9 +21,9 @@ func (d *Device) Resize(size int64) error {
 	case d.closed:
 		return fmt.Errorf("resize: %w", block.ErrClosed)
 	case !ok:
-		return errors.New("resize: the store cannot grow")
+		return errors.New("resize: the backing store cannot be resized")
 	case size < now.Size || size%int64(now.BlockSize) != 0:
-		return fmt.Errorf("resize: %w: from %d to %d", block.ErrMisaligned, now.Size, size)
+		return fmt.Errorf("resize: %w: from %d to %d bytes", block.ErrMisaligned, now.Size, size)
 	case size == now.Size:
 		return nil
 	}
@@ -40,7 +40,7 @@ func (d *Device) grow(ctx context.Context, size int64, growData func() error) er
 	g := geometryWith(size, old.pages())
 	if short := old.size % unit; short > 0 { // lastUnit will need it
 		if err := d.data.ReadAt(ctx, make([]byte, short), old.size-short); err != nil {
-			return fmt.Errorf("resize: the last block is unreadable; write it again first: %w", err)
+			return fmt.Errorf("resize: the last block is unreadable; overwrite it first: %w", err)
 		}
 	}
 	bits, err := d.prepare(ctx, old, &g)
@@ -99,7 +99,7 @@ func (d *Device) prepare(ctx context.Context, old, g *geometry) ([]*intents, err
 	if have < g.total {
 		side, ok := d.side.(block.Resizer)
 		if !ok {
-			return nil, errors.New("the file cannot grow")
+			return nil, errors.New("the checksum file cannot be resized")
 		}
 		if err := side.Resize(g.total); err != nil {
 			return nil, err

@@ -44,7 +44,7 @@ func (s *scrubber) end() {
 }
 
 // ErrScrubbing means that a scrub is already running.
-var ErrScrubbing = errors.New("a scrub is running")
+var ErrScrubbing = errors.New("a scrub is already running")
 
 // StartScrub verifies every unit in the background, at no more than rate bytes per second (0 = no
 // limit). Damage is counted and reported as for a read, and does not stop the scrub. If done is not
@@ -55,7 +55,7 @@ func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 	defer s.mu.Unlock()
 	switch {
 	case s.over:
-		return errors.New("the store is being closed")
+		return errors.New("the backing store is being closed")
 	case s.stop != nil:
 		return ErrScrubbing
 	}
@@ -78,7 +78,7 @@ func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 		}
 		r := s.now
 		s.mu.Unlock()
-		d.o.Logger.Info("scrub ended", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Uint64("bad", r.Bad), zap.Duration("took", r.Ended.Sub(r.Began)))
+		d.o.Logger.Info("scrub finished", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Uint64("bad", r.Bad), zap.Duration("took", r.Ended.Sub(r.Began)))
 		if done != nil {
 			done(r)
 		}

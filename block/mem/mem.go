@@ -24,7 +24,7 @@ type Mem struct {
 // New returns an empty store of size bytes with blocks of bs bytes (512 or 4096).
 func New(size int64, bs int) (*Mem, error) {
 	if bs != 512 && bs != 4096 {
-		return nil, fmt.Errorf("create memory store: block size %d: want 512 or 4096", bs)
+		return nil, fmt.Errorf("create memory store: invalid block size %d: must be 512 or 4096", bs)
 	}
 	if size <= 0 || size%int64(bs) != 0 {
 		return nil, fmt.Errorf("create memory store: size %d is not a positive multiple of the block size %d", size, bs)

@@ -100,7 +100,7 @@ type conn struct {
 	pend map[uint64]*call // nil once the connection is lost
 }
 
-var errLost = errors.New("the connection is lost")
+var errLost = errors.New("connection lost")
 
 // Open connects to an export. Its size must be a multiple of the block size.
 func Open(ctx context.Context, o Options) (*Client, error) {
@@ -115,7 +115,7 @@ func Open(ctx context.Context, o Options) (*Client, error) {
 		c.o.BlockSize = 512
 	}
 	if bs := c.o.BlockSize; bs != 512 && bs != 4096 {
-		return nil, c.opening(fmt.Errorf("block size %d: want 512 or 4096", bs))
+		return nil, c.opening(fmt.Errorf("invalid block size %d: must be 512 or 4096", bs))
 	}
 	nc, x, err := c.dial(ctx)
 	if err != nil {
@@ -145,13 +145,13 @@ func (c *Client) validateExport(x *export) error {
 	case x.size == 0 || x.size%int64(bs) != 0:
 		return fmt.Errorf("size %d is not a positive multiple of the block size %d", x.size, bs)
 	case x.minBlock > bs:
-		return fmt.Errorf("the export needs blocks of %d bytes, larger than the block size %d; make the volume with --block-size 4096", x.minBlock, bs)
+		return fmt.Errorf("the export's minimum block size of %d bytes is larger than the volume's block size of %d; create the volume with --block-size 4096", x.minBlock, bs)
 	case x.maxPayload < bs:
-		return fmt.Errorf("the export takes %d bytes at a time, less than a block of %d", x.maxPayload, bs)
+		return fmt.Errorf("the export's maximum request size of %d bytes is smaller than the block size of %d", x.maxPayload, bs)
 	case x.flags&xReadOnly != 0 && !c.o.ReadOnly:
-		return fmt.Errorf("the export: %w", block.ErrReadOnly)
+		return fmt.Errorf("cannot write to the export: %w", block.ErrReadOnly)
 	case x.flags&xFlush == 0 && !c.o.ReadOnly:
-		return errors.New("the server has no FLUSH: what it acknowledges cannot be made durable; start it with flush support")
+		return errors.New("the server does not support FLUSH, so writes cannot be made durable; start it with flush support")
 	}
 	return nil
 }
@@ -271,7 +271,7 @@ func (c *Client) fail(why error) error {
 func (c *Client) failLocked(why error) error {
 	if c.mu.dead == nil {
 		c.mu.dead = fmt.Errorf("nbd export %q at %s: %w: %w", c.o.Export, c.o.Addr, block.ErrFlushFailed, why)
-		c.log.Error("the store is failed and accepts nothing any more", zap.Error(why))
+		c.log.Error("NBD backing store failed and accepts no more I/O", zap.Error(why))
 		c.changed()
 	}
 	return c.mu.dead
@@ -300,7 +300,7 @@ func (c *Client) handleLostConn(k *conn, why error) {
 	select {
 	case <-c.closing:
 	default:
-		c.log.Warn("the connection to the NBD server is lost", zap.Error(why), zap.Int("in_flight", len(pend)), zap.Int("writes_in_flight", writes))
+		c.log.Warn("connection to the NBD server lost", zap.Error(why), zap.Int("in_flight", len(pend)), zap.Int("writes_in_flight", writes))
 	}
 	c.mu.Lock()
 	c.mu.conn = nil
@@ -309,7 +309,7 @@ func (c *Client) handleLostConn(k *conn, why error) {
 	switch {
 	case c.mu.dead != nil:
 	case writes > 0 || unflushed > 0:
-		_ = c.failLocked(fmt.Errorf("%w with %d writes in flight and %d acknowledged ones not flushed: %w", errLost, writes, unflushed, why))
+		_ = c.failLocked(fmt.Errorf("%w with %d writes in flight and %d acknowledged but unflushed writes: %w", errLost, writes, unflushed, why))
 	case errors.Is(why, errProtocol):
 		_ = c.failLocked(why)
 	case c.o.Reconnect == 0:
@@ -344,15 +344,15 @@ func (c *Client) reconnect() {
 		case err != nil:
 		case x.size < c.size.Load():
 			_ = nc.Close()
-			_ = c.fail(fmt.Errorf("after a reconnect the export has %d bytes, it had %d", x.size, c.size.Load()))
+			_ = c.fail(fmt.Errorf("the export has %d bytes after reconnecting, but had %d before", x.size, c.size.Load()))
 			return
 		default:
 			if err := c.validateExport(&x); err != nil {
 				_ = nc.Close()
-				c.log.Warn("the NBD server is back with an export that does not fit; it is asked again", zap.Error(err))
+				c.log.Warn("reconnected to the NBD server, but its export is not usable; retrying", zap.Error(err))
 				break
 			}
-			c.log.Info("connected to the NBD server again")
+			c.log.Info("reconnected to the NBD server")
 			c.install(nc, x)
 			return
 		}
@@ -386,7 +386,7 @@ func (c *Client) Resize(size int64) error {
 
 	if k.x.size < size {
 		if c.o.Reconnect == 0 {
-			return failed(errors.New("its server is asked for the size at the next start: the store says reconnect=0s"))
+			return failed(errors.New("the store URL sets reconnect=0s, so the export's new size is read only at the next start"))
 		}
 		if !c.info.Caps.ReadOnly {
 			if err := c.do(ctx, &call{cmd: cmdFlush}); err != nil {
@@ -402,7 +402,7 @@ func (c *Client) Resize(size int64) error {
 		}
 	}
 	if k.x.size < size {
-		return failed(fmt.Errorf("it has %d", k.x.size))
+		return failed(fmt.Errorf("the export has only %d bytes", k.x.size))
 	}
 	c.size.Store(size)
 	return nil
@@ -449,7 +449,7 @@ func (c *Client) do(ctx context.Context, x *call) error {
 			return err
 		}
 		if !first.IsZero() && time.Since(first) > c.o.Reconnect && c.Failed() == nil {
-			return fmt.Errorf("nbd export %q at %s: %w: each connection broke at this request", c.o.Export, c.o.Addr, block.ErrUnreachable)
+			return fmt.Errorf("nbd export %q at %s: %w: the connection broke on every attempt to send this request", c.o.Export, c.o.Addr, block.ErrUnreachable)
 		}
 		k, err := c.current(ctx)
 		if err != nil {

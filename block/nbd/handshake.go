@@ -46,16 +46,16 @@ func (s *handshaker) run(name string) error {
 		return fmt.Errorf("greeting: %w", err)
 	}
 	if m := binary.BigEndian.Uint64(b); m != magicServer {
-		return protocolError("the greeting begins with %016x: no NBD server", m)
+		return protocolError("not an NBD server: the greeting begins with %016x", m)
 	}
 	if m := binary.BigEndian.Uint64(b[8:]); m == magicOldstyle {
-		return errors.New("the server speaks the oldstyle handshake, which names no export; start it with newstyle")
+		return errors.New("the server uses the oldstyle handshake, which has no named exports; configure it to use newstyle")
 	} else if m != magicOption {
-		return protocolError("greeting %016x", m)
+		return protocolError("invalid magic %016x in the greeting", m)
 	}
 	flags := uint32(binary.BigEndian.Uint16(b[16:]))
 	if flags&flagFixedNewstyle == 0 {
-		return errors.New("the server's handshake is not the fixed newstyle one: a refused option would end it")
+		return errors.New("the server does not support the fixed newstyle handshake, which is required to negotiate options")
 	}
 	flags &= flagFixedNewstyle | flagNoZeroes
 	if _, err := s.rw.Write(binary.BigEndian.AppendUint32(nil, flags)); err != nil {
@@ -98,7 +98,7 @@ func (s *handshaker) ask(opt uint32, data []byte, each func(typ uint32, data []b
 		}
 		typ, n := binary.BigEndian.Uint32(b[12:]), binary.BigEndian.Uint32(b[16:])
 		if m, o := binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]); m != magicOptReply || o != opt || n > maxText {
-			return false, protocolError("a reply of %d bytes to option %d, %d was asked", n, o, opt)
+			return false, protocolError("invalid reply of %d bytes to option %d, expected a reply to option %d", n, o, opt)
 		}
 		text := make([]byte, n)
 		if _, err := io.ReadFull(s.rw, text); err != nil {
@@ -110,15 +110,15 @@ func (s *handshaker) ask(opt uint32, data []byte, each func(typ uint32, data []b
 		case typ == repErrUnsup, typ == repErrPolicy && opt != optGo:
 			return false, nil
 		case typ == repErrTLSReqd:
-			return false, errors.New("the server requires TLS, which this client does not speak; put the link into a tunnel, or use a unix socket")
+			return false, errors.New("the server requires TLS, which this client does not support; use a tunnel or a Unix socket")
 		case typ == repErrUnknown:
 			return false, fmt.Errorf("the server has no such export: %.200q", text)
 		case typ == repErrBlockSizeReqd:
-			return false, fmt.Errorf("the server refuses the block size: %.200q", text)
+			return false, fmt.Errorf("the server rejected the block size: %.200q", text)
 		case typ&repError != 0:
-			return false, fmt.Errorf("the server refuses option %d (error %d): %.200q", opt, typ&^repError, text)
+			return false, fmt.Errorf("the server rejected option %d (error %d): %.200q", opt, typ&^repError, text)
 		case each == nil:
-			return false, protocolError("reply %d to option %d", typ, opt)
+			return false, protocolError("unexpected reply type %d to option %d", typ, opt)
 		}
 		if err := each(typ, text); err != nil {
 			return false, err
@@ -136,7 +136,7 @@ func (s *handshaker) metaContext(name string) error {
 	b := binary.BigEndian.AppendUint32(named(name), 1)
 	_, err := s.ask(optSetMetaContext, append(b, named(query)...), func(typ uint32, p []byte) error {
 		if typ != repMetaContext || len(p) < 4 {
-			return protocolError("reply %d of %d bytes to set meta context", typ, len(p))
+			return protocolError("unexpected reply (type %d, %d bytes) to NBD_OPT_SET_META_CONTEXT", typ, len(p))
 		}
 		if string(p[4:]) == query {
 			s.x.meta, s.x.context = true, binary.BigEndian.Uint32(p)
@@ -152,7 +152,7 @@ func (s *handshaker) optionGo(name string) (bool, error) {
 	got := false
 	ok, err := s.ask(optGo, b, func(typ uint32, p []byte) error {
 		if typ != repInfo || len(p) < 2 {
-			return protocolError("reply %d of %d bytes to go", typ, len(p))
+			return protocolError("unexpected reply (type %d, %d bytes) to NBD_OPT_GO", typ, len(p))
 		}
 		switch info := binary.BigEndian.Uint16(p); {
 		case info == infoExport && len(p) == 12:
@@ -161,16 +161,16 @@ func (s *handshaker) optionGo(name string) (bool, error) {
 		case info == infoBlockSize && len(p) == 14:
 			s.x.minBlock, s.x.prefBlock, s.x.maxPayload = binary.BigEndian.Uint32(p[2:]), binary.BigEndian.Uint32(p[6:]), binary.BigEndian.Uint32(p[10:])
 			if m := s.x.minBlock; m == 0 || m&(m-1) != 0 || m > 64<<10 || s.x.maxPayload < m {
-				return protocolError("block sizes %d, %d, %d", m, s.x.prefBlock, s.x.maxPayload)
+				return protocolError("invalid block sizes: minimum %d, preferred %d, maximum %d", m, s.x.prefBlock, s.x.maxPayload)
 			}
 			s.x.maxPayload = min(s.x.maxPayload, maxPayload)
 		case info == infoExport, info == infoBlockSize:
-			return protocolError("information %d of %d bytes", info, len(p))
+			return protocolError("NBD_REP_INFO of type %d has an invalid length of %d bytes", info, len(p))
 		}
 		return nil
 	})
 	if ok && !got {
-		return false, protocolError("no information of the export")
+		return false, protocolError("the server did not send NBD_INFO_EXPORT")
 	}
 	return ok, err
 }
@@ -178,11 +178,11 @@ func (s *handshaker) optionGo(name string) (bool, error) {
 func (s *handshaker) export(b []byte) error {
 	n := binary.BigEndian.Uint64(b)
 	if n > 1<<62 {
-		return protocolError("an export of %d bytes", n)
+		return protocolError("export size of %d bytes is too large", n)
 	}
 	s.x.size, s.x.flags = int64(n), binary.BigEndian.Uint16(b[8:])
 	if s.x.flags&xHasFlags == 0 {
-		return protocolError("export flags %#x", s.x.flags)
+		return protocolError("invalid export flags %#x", s.x.flags)
 	}
 	return nil
 }
@@ -194,7 +194,7 @@ func (s *handshaker) exportName(name string, noZeroes bool) error {
 	}
 	b, err := s.read(10)
 	if err != nil {
-		return fmt.Errorf("the server hung up at export name %q: it has none such, or does not allow it: %w", name, err)
+		return fmt.Errorf("the server closed the connection: export %q does not exist or access is denied: %w", name, err)
 	}
 	if err := s.export(b); err != nil {
 		return err

@@ -110,7 +110,7 @@ func TestFeatures(t *testing.T) {
 	dir := t.TempDir()
 	sock := filepath.Join(dir, "s")
 	start(t, sock, "nbdkit", "-f", "-U", sock, "--filter=blocksize-policy", "memory", "64M", "blocksize-minimum=4096", "blocksize-maximum=64K", "blocksize-error-policy=error")
-	if _, err := Open(t.Context(), Options{Network: "unix", Addr: sock}); err == nil || !strings.Contains(err.Error(), "needs blocks of 4096") {
+	if _, err := Open(t.Context(), Options{Network: "unix", Addr: sock}); err == nil || !strings.Contains(err.Error(), "minimum block size of 4096") {
 		t.Fatalf("blocks of 512 on an export with blocks of 4096: %v", err)
 	}
 	c := open(t, Options{Addr: sock, BlockSize: 4096})
@@ -171,7 +171,7 @@ func TestOpenRefuses(t *testing.T) {
 		o     Options
 		want  string
 	}{
-		"no flush":   {xHasFlags, 1 << 20, Options{}, "no FLUSH"},
+		"no flush":   {xHasFlags, 1 << 20, Options{}, "does not support FLUSH"},
 		"read-only":  {xHasFlags | xFlush | xReadOnly, 1 << 20, Options{}, "read-only"},
 		"odd size":   {xHasFlags | xFlush, 1000, Options{}, "multiple of the block size"},
 		"block size": {xHasFlags | xFlush, 1 << 20, Options{BlockSize: 1000}, "512 or 4096"},

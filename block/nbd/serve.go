@@ -59,7 +59,7 @@ const (
 )
 
 // errClient means that the client violated the protocol, so the connection is out of sync.
-var errClient = errors.New("the client breaks the NBD protocol")
+var errClient = errors.New("NBD protocol violation by the client")
 
 func clientError(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", errClient, fmt.Sprintf(format, a...))
@@ -96,7 +96,7 @@ func (s *Server) Serve(l net.Listener) error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("nbd: accept: %w", err)
 		default: // for instance too many open files
-			s.log.Warn("a connection could not be taken", zap.Error(err))
+			s.log.Warn("cannot accept an NBD connection", zap.Error(err))
 			time.Sleep(wait)
 			wait = min(2*wait, time.Second)
 		}
@@ -116,7 +116,7 @@ func (s *Server) startConn(c net.Conn) {
 	defer s.mu.Unlock()
 	if s.mu.shut || len(s.mu.peers) >= maxPeers {
 		if !s.mu.shut {
-			s.log.Warn("a client is refused: there are too many", zap.Int("connections", maxPeers))
+			s.log.Warn("NBD connection rejected: too many clients", zap.Int("connections", maxPeers))
 		}
 		_ = c.Close()
 		return
@@ -127,9 +127,9 @@ func (s *Server) startConn(c net.Conn) {
 		switch {
 		case err == nil, s.isClosed():
 		case errors.Is(err, errClient):
-			s.log.Warn("a client is sent away", zap.Error(err))
+			s.log.Warn("closing NBD connection after a client error", zap.Error(err))
 		default:
-			s.log.Debug("a client is gone", zap.Error(err))
+			s.log.Debug("NBD client disconnected", zap.Error(err))
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -160,7 +160,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		err = fmt.Errorf("nbd: requests were given up: %w", context.Cause(ctx))
+		err = fmt.Errorf("nbd: shut down with requests still in flight: %w", context.Cause(ctx))
 		s.stop()
 		s.mu.Lock()
 		for p := range s.mu.peers {

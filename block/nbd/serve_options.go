@@ -31,7 +31,7 @@ func (p *peer) negotiate() (bool, error) {
 	}
 	flags := binary.BigEndian.Uint32(b[:])
 	if flags&^(flagFixedNewstyle|flagNoZeroes) != 0 {
-		return false, clientError("client flags %#x", flags)
+		return false, clientError("unknown client flags %#x", flags)
 	}
 	p.noZeroes = flags&flagNoZeroes != 0
 
@@ -40,7 +40,7 @@ func (p *peer) negotiate() (bool, error) {
 			return false, err
 		}
 		if m := binary.BigEndian.Uint64(b[:]); m != magicOption {
-			return false, clientError("an option begins with %016x", m)
+			return false, clientError("invalid option magic %016x", m)
 		}
 		opt, n := binary.BigEndian.Uint32(b[8:]), binary.BigEndian.Uint32(b[12:])
 		if n > maxOption {
@@ -48,9 +48,9 @@ func (p *peer) negotiate() (bool, error) {
 				return false, err
 			}
 			if opt == optExportName {
-				return false, clientError("an export name of %d bytes", n)
+				return false, clientError("export name of %d bytes is too long", n)
 			}
-			if err := p.send((&replies{opt: opt}).fail(repErrTooBig, "%d bytes are too many", n)); err != nil {
+			if err := p.send((&replies{opt: opt}).fail(repErrTooBig, "option data of %d bytes is too long", n)); err != nil {
 				return false, err
 			}
 			continue
@@ -104,7 +104,7 @@ func (p *peer) option(opt uint32, data []byte) *replies {
 		return r.add(repAck, nil)
 	case optList, optStructuredReply:
 		if len(data) > 0 {
-			return r.fail(repErrInvalid, "the option has no data")
+			return r.fail(repErrInvalid, "this option does not take data")
 		}
 		if opt == optList {
 			r.add(repServer, named(p.s.o.Name))
@@ -117,7 +117,7 @@ func (p *peer) option(opt uint32, data []byte) *replies {
 	case optListMetaContext, optSetMetaContext:
 		return p.contexts(r, data)
 	}
-	return r.fail(repErrUnsup, "option %d is not known here", opt)
+	return r.fail(repErrUnsup, "option %d is not supported", opt)
 }
 
 // optionParser parses the fields of an option's data.
@@ -155,7 +155,7 @@ func (w *optionParser) ended() bool { return !w.bad && len(w.b) == 0 }
 func (p *peer) matchesExport(name string) bool { return name == "" || name == p.s.o.Name }
 
 func (p *peer) noExport(r *replies, name string) *replies {
-	return r.fail(repErrUnknown, "there is no export %.100q; this one is %q", name, p.s.o.Name)
+	return r.fail(repErrUnknown, "export %.100q not found; the only export is %q", name, p.s.o.Name)
 }
 
 // info handles the options INFO and GO.
@@ -168,7 +168,7 @@ func (p *peer) info(r *replies, data []byte) *replies {
 	}
 	switch {
 	case !w.ended():
-		return r.fail(repErrInvalid, "the option's data are not a name and a list of requests")
+		return r.fail(repErrInvalid, "malformed option: expected an export name and a list of information requests")
 	case !p.matchesExport(name):
 		return p.noExport(r, name)
 	}
@@ -221,9 +221,9 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 	}
 	switch {
 	case !w.ended():
-		return r.fail(repErrInvalid, "the option's data are not a name and a list of queries")
+		return r.fail(repErrInvalid, "malformed option: expected an export name and a list of queries")
 	case !p.structured:
-		return r.fail(repErrInvalid, "structured replies come first")
+		return r.fail(repErrInvalid, "structured replies must be negotiated first")
 	case !p.matchesExport(name):
 		return p.noExport(r, name)
 	}
@@ -240,7 +240,7 @@ func (p *peer) contexts(r *replies, data []byte) *replies {
 // the connection.
 func (p *peer) exportName(name string) (bool, error) {
 	if !p.matchesExport(name) {
-		return false, clientError("there is no export %.100q", name)
+		return false, clientError("export %.100q not found", name)
 	}
 	p.allocation = p.chosen && p.context == name
 	b := binary.BigEndian.AppendUint64(nil, uint64(p.s.o.Device.Info().Size))

@@ -28,7 +28,7 @@ const (
 var errInvalid = errors.New("invalid request")
 
 // errSlow means that writing zeroes would take as long as writing data.
-var errSlow = errors.New("zeroes are not quicker than data here")
+var errSlow = errors.New("fast zeroing is not supported by this export")
 
 // errnoFor maps an error to an NBD error value.
 func errnoFor(r *request, err error) uint32 {
@@ -67,7 +67,7 @@ func (p *peer) transmission() error {
 			return err
 		}
 		if m := binary.BigEndian.Uint32(h[:]); m != magicRequest {
-			return clientError("a request begins with %08x", m)
+			return clientError("invalid request magic %08x", m)
 		}
 		r := &request{
 			flags: binary.BigEndian.Uint16(h[4:]), cmd: binary.BigEndian.Uint16(h[6:]), cookie: binary.BigEndian.Uint64(h[8:]),
@@ -156,13 +156,13 @@ func (p *peer) checkSupported(r *request) error {
 	flags, known := commands[r.cmd]
 	switch {
 	case !known:
-		return fmt.Errorf("%w: command %d is not known here", errInvalid, r.cmd)
+		return fmt.Errorf("%w: command %d is not supported", errInvalid, r.cmd)
 	case r.flags&^(flags|cmdFlagFUA) != 0:
-		return fmt.Errorf("%w: flags %#x of command %d", errInvalid, r.flags, r.cmd)
+		return fmt.Errorf("%w: unsupported flags %#x for command %d", errInvalid, r.flags, r.cmd)
 	case r.cmd == cmdBlockStatus && (!p.allocation || r.n == 0):
-		return fmt.Errorf("%w: block status without a context, or of nothing", errInvalid)
+		return fmt.Errorf("%w: block status needs a metadata context and a nonzero length", errInvalid)
 	case (r.cmd == cmdRead || r.cmd == cmdWrite) && r.n > maxPayload:
-		return fmt.Errorf("%w: %d bytes at once, at most %d are taken", errInvalid, r.n, maxPayload)
+		return fmt.Errorf("%w: request of %d bytes exceeds the limit of %d", errInvalid, r.n, maxPayload)
 	case (r.cmd == cmdWrite || r.cmd == cmdTrim || r.cmd == cmdWriteZeroes) && p.readOnly():
 		return block.ErrReadOnly
 	}
@@ -208,7 +208,7 @@ func (p *peer) status(r *request) ([]byte, error) {
 	d := p.s.o.Device
 	i := d.Info()
 	if r.off < 0 || r.off > i.Size || int64(r.n) > i.Size-r.off {
-		return nil, fmt.Errorf("%w: [%d,+%d) of %d", block.ErrOutOfRange, r.off, r.n, i.Size)
+		return nil, fmt.Errorf("%w: range [%d,+%d), export size %d", block.ErrOutOfRange, r.off, r.n, i.Size)
 	}
 	es, err := d.Extents(p.s.ctx, r.off, min(int64(r.n), statusMost))
 	if err != nil {
@@ -236,7 +236,7 @@ func (p *peer) status(r *request) ([]byte, error) {
 func (p *peer) fail(r *request, err error) {
 	errno := errnoFor(r, err)
 	if errno == errnoIO {
-		p.s.log.Error("a request failed", zap.Uint16("command", r.cmd), zap.Int64("offset", r.off), zap.Uint32("bytes", r.n), zap.Error(err))
+		p.s.log.Error("NBD request failed", zap.Uint16("command", r.cmd), zap.Int64("offset", r.off), zap.Uint32("bytes", r.n), zap.Error(err))
 	}
 	if !p.structured {
 		p.simple(r, errno, nil)

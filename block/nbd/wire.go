@@ -107,13 +107,13 @@ const (
 
 // errProtocol means that the server violated the protocol. The connection is out of sync and is
 // closed.
-var errProtocol = errors.New("the server breaks the NBD protocol")
+var errProtocol = errors.New("NBD protocol violation by the server")
 
 // errRefused means that the server rejected a request without effect, and that the export is
 // healthy. The server may accept the same operation in smaller pieces or as another command.
 var (
-	errRefused = errors.New("the server refuses the request")
-	errShape   = fmt.Errorf("%w, perhaps for its length", errRefused)
+	errRefused = errors.New("the server rejected the request")
+	errShape   = fmt.Errorf("%w, possibly because it is too long", errRefused)
 )
 
 func protocolError(format string, a ...any) error {
@@ -167,9 +167,9 @@ func errnoOf(e uint32) error {
 	case 95:
 		return fmt.Errorf("%w (ENOTSUP)", errRefused)
 	case 108:
-		return fmt.Errorf("%w: the server shuts down (ESHUTDOWN)", block.ErrUnreachable)
+		return fmt.Errorf("%w: the server is shutting down (ESHUTDOWN)", block.ErrUnreachable)
 	}
-	return fmt.Errorf("%w: error %d of the server", block.ErrMedium, e)
+	return fmt.Errorf("%w: server error %d", block.ErrMedium, e)
 }
 
 // decoder reads replies.
@@ -199,7 +199,7 @@ func (d *decoder) next() (cookie uint64, ended *call, err error) {
 	case m == magicChunk && d.structured:
 		return d.chunk()
 	default:
-		return 0, nil, protocolError("a reply begins with %08x", m)
+		return 0, nil, protocolError("invalid reply magic %08x", m)
 	}
 }
 
@@ -211,13 +211,13 @@ func (d *decoder) simple() (uint64, *call, error) {
 	c := d.find(cookie)
 	switch {
 	case c == nil:
-		return 0, nil, protocolError("reply to %#x, which was not asked", cookie)
+		return 0, nil, protocolError("reply to unknown request %#x", cookie)
 	case len(c.covered) > 0 || c.runs != nil || c.err != nil:
-		return 0, nil, protocolError("a simple reply after chunks")
+		return 0, nil, protocolError("simple reply after structured reply chunks")
 	case errno != 0:
 		c.err = errnoOf(errno)
 	case d.structured && c.cmd == cmdRead, c.cmd == cmdBlockStatus:
-		return 0, nil, protocolError("a simple reply to command %d", c.cmd)
+		return 0, nil, protocolError("unexpected simple reply to command %d", c.cmd)
 	case c.cmd == cmdRead:
 		if err := d.full(c.p); err != nil {
 			return 0, nil, err
@@ -234,14 +234,14 @@ func (d *decoder) chunk() (uint64, *call, error) {
 	cookie, n := binary.BigEndian.Uint64(d.head[4:]), binary.BigEndian.Uint32(d.head[12:])
 	c := d.find(cookie)
 	if c == nil {
-		return 0, nil, protocolError("chunk for %#x, which was not asked", cookie)
+		return 0, nil, protocolError("reply chunk for unknown request %#x", cookie)
 	}
 	done := flags&chunkDone != 0
 	var err error
 	switch {
 	case typ == chunkNone:
 		if n != 0 || !done {
-			return 0, nil, protocolError("an empty chunk of %d bytes", n)
+			return 0, nil, protocolError("NBD_REPLY_TYPE_NONE chunk with %d bytes of payload", n)
 		}
 	case typ == chunkOffsetData && c.cmd == cmdRead:
 		err = d.data(c, n)
@@ -252,13 +252,13 @@ func (d *decoder) chunk() (uint64, *call, error) {
 	case typ&chunkIsError != 0:
 		err = d.failure(c, typ, n)
 	default:
-		err = protocolError("chunk of type %d for command %d", typ, c.cmd)
+		err = protocolError("unexpected chunk type %d for command %d", typ, c.cmd)
 	}
 	if err != nil || !done {
 		return 0, nil, err
 	}
 	if c.err == nil && c.cmd == cmdRead && c.filled != uint64(c.n) {
-		return 0, nil, protocolError("a read of %d bytes was answered with %d", c.n, c.filled)
+		return 0, nil, protocolError("a read of %d bytes returned %d bytes", c.n, c.filled)
 	}
 	if c.err == nil && c.cmd == cmdBlockStatus && len(c.runs) == 0 {
 		return 0, nil, protocolError("block status without extents")
@@ -270,7 +270,7 @@ func (d *decoder) chunk() (uint64, *call, error) {
 // once n bytes have been received, none of the buffer's previous contents remain.
 func (c *call) cover(off, n uint64) ([]byte, error) {
 	if n == 0 || off < c.off || n > uint64(c.n) || off-c.off > uint64(c.n)-n {
-		return nil, protocolError("a chunk [%d,+%d) of a read [%d,+%d)", off, n, c.off, c.n)
+		return nil, protocolError("chunk [%d,+%d) is outside the requested range [%d,+%d)", off, n, c.off, c.n)
 	}
 	for _, x := range c.covered {
 		if off < x[1] && x[0] < off+n {
@@ -278,7 +278,7 @@ func (c *call) cover(off, n uint64) ([]byte, error) {
 		}
 	}
 	if len(c.covered) >= 1<<12 {
-		return nil, protocolError("a read in more than %d chunks", len(c.covered))
+		return nil, protocolError("read reply has more than %d chunks", len(c.covered))
 	}
 	c.covered = append(c.covered, [2]uint64{off, off + n})
 	c.filled += n
@@ -287,7 +287,7 @@ func (c *call) cover(off, n uint64) ([]byte, error) {
 
 func (d *decoder) data(c *call, n uint32) error {
 	if n <= 8 {
-		return protocolError("a data chunk of %d bytes", n)
+		return protocolError("data chunk has an invalid length of %d bytes", n)
 	}
 	if err := d.full(d.head[:8]); err != nil {
 		return err
@@ -301,7 +301,7 @@ func (d *decoder) data(c *call, n uint32) error {
 
 func (d *decoder) hole(c *call, n uint32) error {
 	if n != 12 {
-		return protocolError("a hole chunk of %d bytes", n)
+		return protocolError("hole chunk has an invalid length of %d bytes", n)
 	}
 	if err := d.full(d.head[:12]); err != nil {
 		return err
@@ -313,19 +313,19 @@ func (d *decoder) hole(c *call, n uint32) error {
 
 func (d *decoder) status(c *call, n uint32) error {
 	if n < 12 || n > maxText || (n-4)%8 != 0 {
-		return protocolError("a block status of %d bytes", n)
+		return protocolError("block status chunk has an invalid length of %d bytes", n)
 	}
 	b := make([]byte, n)
 	if err := d.full(b); err != nil {
 		return err
 	}
 	if id := binary.BigEndian.Uint32(b); id != d.context || c.runs != nil {
-		return protocolError("a block status of context %d", id)
+		return protocolError("block status for unknown metadata context %d", id)
 	}
 	for b = b[4:]; len(b) > 0; b = b[8:] {
 		r := run{binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])}
 		if r.n == 0 {
-			return protocolError("an empty extent")
+			return protocolError("block status contains an empty extent")
 		}
 		c.runs = append(c.runs, r)
 	}
@@ -334,7 +334,7 @@ func (d *decoder) status(c *call, n uint32) error {
 
 func (d *decoder) failure(c *call, typ uint16, n uint32) error {
 	if n < 6 || n > maxText {
-		return protocolError("an error chunk of %d bytes", n)
+		return protocolError("error chunk has an invalid length of %d bytes", n)
 	}
 	b := make([]byte, n)
 	if err := d.full(b); err != nil {
@@ -343,11 +343,11 @@ func (d *decoder) failure(c *call, typ uint16, n uint32) error {
 	text := b[6:]
 	k := int(binary.BigEndian.Uint16(b[4:]))
 	if k > len(text) || typ == chunkErrorOffset && len(text)-k != 8 {
-		return protocolError("an error text of %d bytes in %d", k, len(text))
+		return protocolError("error message of %d bytes does not fit in a chunk of %d bytes", k, len(text))
 	}
 	errno := binary.BigEndian.Uint32(b)
 	if errno == 0 {
-		return protocolError("an error chunk without an error")
+		return protocolError("error chunk has no error code")
 	}
 	if err := errnoOf(errno); c.err == nil {
 		if c.err = err; k > 0 {

@@ -205,7 +205,7 @@ func (d *device) AtomicLimits() (longest, unit int64) {
 func (d *device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	a, ok := d.store.(block.AtomicWriter)
 	if !ok {
-		return fmt.Errorf("atomic write: %w: the store has none", block.ErrOutOfRange)
+		return fmt.Errorf("atomic write: %w: the backing store does not support atomic writes", block.ErrOutOfRange)
 	}
 	direct, err := d.enter(ctx, off, int64(len(p)))
 	if direct {
@@ -213,7 +213,7 @@ func (d *device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 		return a.WriteAtomic(ctx, p, off)
 	}
 	if err == nil {
-		err = fmt.Errorf("atomic write: %w: a volume on several nodes has none", block.ErrOutOfRange)
+		err = fmt.Errorf("atomic write: %w: replicated volumes do not support atomic writes", block.ErrOutOfRange)
 	}
 	return err
 }

@@ -118,7 +118,7 @@ func (m *Mesh) add(v *Volume) error {
 		return net.ErrClosed
 	}
 	if m.mu.volumes[v.o.Config.UUID] != nil {
-		return errors.New("it is open already")
+		return errors.New("the volume is already open")
 	}
 	m.mu.volumes[v.o.Config.UUID] = v
 	return nil
@@ -142,7 +142,7 @@ func (m *Mesh) accept() {
 			return
 		}
 		if err != nil { // out of descriptors, most likely
-			m.o.Log.Warn("a stream of another storage worker was not accepted", zap.Error(err))
+			m.o.Log.Warn("cannot accept a replication connection", zap.Error(err))
 			if (env.Real{}).Sleep(m.run, redial) != nil {
 				return
 			}
@@ -161,12 +161,12 @@ func (m *Mesh) serveConn(raw net.Conn) {
 	v, h, c, err := m.acceptHello(raw)
 	if err != nil {
 		m.gate.Remove(raw)
-		m.o.Log.Debug("a stream of another storage worker was refused", zap.Stringer("from", raw.RemoteAddr()), zap.Error(err))
+		m.o.Log.Debug("incoming replication connection rejected", zap.Stringer("from", raw.RemoteAddr()), zap.Error(err))
 		return
 	}
 	if h.Ask != nil {
 		if err := m.answer(c, h); err != nil {
-			m.o.Log.Debug("another storage worker has no answer", zap.String("node", h.Node), zap.Error(err))
+			m.o.Log.Debug("cannot handle a request from another storage worker", zap.String("node", h.Node), zap.Error(err))
 		}
 		return
 	}
@@ -201,17 +201,17 @@ func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error
 	why := ""
 	switch {
 	case h.Version != wire.Version:
-		why = fmt.Sprintf("it speaks version %d, this node version %d", h.Version, wire.Version)
+		why = fmt.Sprintf("replication protocol mismatch: the connecting node uses version %d, the accepting node version %d", h.Version, wire.Version)
 	case h.Cluster != m.o.Cluster:
-		why = "it is of another cluster"
+		why = "the connecting node belongs to a different cluster"
 	case h.Node != node:
-		why = fmt.Sprintf("its certificate is that of %s", node)
+		why = fmt.Sprintf("the connecting node's name does not match its certificate, which was issued to %s", node)
 	case v == nil:
 		why = "the volume is not open on " + m.o.Node
 	case !v.isMember(node) && !(v.o.Shown && h.Ask != nil):
-		why = fmt.Sprintf("%s is no member of the volume", node)
+		why = fmt.Sprintf("node %s does not have a replica of the volume", node)
 	case h.Ask != nil && m.o.Answer == nil:
-		why = "it answers no questions"
+		why = "the storage worker does not accept requests from other nodes"
 	default:
 		return v, h, c, raw.SetDeadline(time.Time{})
 	}
@@ -237,7 +237,7 @@ func (m *Mesh) answer(c *tls.Conn, h *wire.Hello) error {
 }
 
 // ErrNotAsked is returned by Ask if the request did not reach the other node.
-var ErrNotAsked = errors.New("the other node was not reached")
+var ErrNotAsked = errors.New("cannot reach the other node")
 
 // Ask sends a JSON request about a volume to the storage worker of another node, on a separate
 // connection, and returns the response. After any error other than ErrNotAsked, the outcome of the
@@ -256,14 +256,14 @@ func (m *Mesh) Ask(ctx context.Context, node, volume string, ask []byte) ([]byte
 	quit := context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })
 	defer quit()
 	if err := wire.WriteHello(c, h); err != nil {
-		return nil, fmt.Errorf("ask %s: %w", node, err)
+		return nil, fmt.Errorf("send request to node %s: %w", node, err)
 	}
 	a, err := wire.ReadHello(c)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("ask %s: %w", node, err)
+		return nil, fmt.Errorf("send request to node %s: %w", node, err)
 	case a.Refused != "":
-		return nil, fmt.Errorf("ask %s: %s", node, a.Refused)
+		return nil, fmt.Errorf("send request to node %s: %s", node, a.Refused)
 	}
 	return a.Answer, nil
 }
@@ -277,7 +277,7 @@ func (m *Mesh) hello(volume string) *wire.Hello {
 func tuneTCP(c net.Conn) (*batchConn, error) {
 	t, ok := c.(*net.TCPConn)
 	if !ok {
-		return nil, fmt.Errorf("%T is no TCP connection", c)
+		return nil, fmt.Errorf("%T is not a TCP connection", c)
 	}
 	_ = t.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: time.Second, Interval: time.Second, Count: 2})
 	p, err := newBatchConn(t)
@@ -305,7 +305,7 @@ func (m *Mesh) route(node string) *route {
 func (m *Mesh) connect(ctx context.Context, node string) (*tls.Conn, error) {
 	addr, ok := m.o.Addr(node)
 	if !ok {
-		return nil, errors.New("its address is not known")
+		return nil, errors.New("the node's address is unknown")
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshake)
 	defer cancel()
@@ -342,7 +342,7 @@ func (m *Mesh) dial(ctx context.Context, node, volume string) (*tls.Conn, *wire.
 	case h.Refused != "":
 		err = errors.New(h.Refused)
 	case h.Node != node || h.Volume != volume || h.Cluster != m.o.Cluster || h.Version != wire.Version:
-		err = fmt.Errorf("%s answered for volume %s", h.Node, h.Volume)
+		err = fmt.Errorf("unexpected handshake response from node %s for volume %s", h.Node, h.Volume)
 	default:
 		err = raw.SetDeadline(time.Time{})
 	}
@@ -422,7 +422,7 @@ func (v *Volume) maintainStream(ctx context.Context, node string) {
 		if err != nil {
 			if said != err.Error() && ctx.Err() == nil {
 				said = err.Error()
-				v.log.Info("no stream to another copy", zap.String("node", node), zap.Error(err))
+				v.log.Info("cannot connect to replica", zap.String("node", node), zap.Error(err))
 			}
 			_ = v.o.Clock.Sleep(ctx, redial)
 		}
@@ -481,6 +481,6 @@ func (v *Volume) install(s *stream, incarnation string, answer *wire.Hello) bool
 	v.mu.m.Connected(s.peer, incarnation, now)
 	v.pump(nil)
 	v.updateState()
-	v.log.Info("stream to another copy", zap.String("node", s.peer), zap.String("incarnation", incarnation))
+	v.log.Info("replica connection established", zap.String("node", s.peer), zap.String("incarnation", incarnation))
 	return true
 }

@@ -18,7 +18,7 @@ func TestMeshRefusesOthers(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 
-	for name, why := range map[string]string{"c": "c is no member of the volume", "b": "its certificate is that of c"} {
+	for name, why := range map[string]string{"c": "node c does not have a replica", "b": "certificate, which was issued to c"} {
 		c.mesh.o.Node = name
 		if conn, _, err := c.mesh.dial(ctx, "a", l.cfg.UUID); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("c says that it is %s, and has a stream: %v, %v", name, conn != nil, err)

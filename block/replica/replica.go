@@ -29,10 +29,10 @@ type Other = core.Other
 // Errors that callers branch on.
 var (
 	// ErrConflict is returned by Options.CAS when the record had another epoch.
-	ErrConflict = errors.New("the volume's record has changed meanwhile")
+	ErrConflict = errors.New("the volume's configuration was changed concurrently")
 	// ErrReset is returned by Valid when the lease incarnation has ended. No status may be sent,
 	// and the session must be reset (SAFETY §1.2).
-	ErrReset = errors.New("the lease under which the command was read has ended")
+	ErrReset = errors.New("the primary's lease ended after the command was received")
 )
 
 // Options configures Open.

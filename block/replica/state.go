@@ -70,7 +70,7 @@ func (v *Volume) updateState() {
 		tell = a.Node != b.Node || a.InSync != b.InSync || a.Connected != b.Connected || a.Syncing != b.Syncing
 	}
 	if old.Role != st.Role || began {
-		v.log.Info("role in the volume", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch), zap.Uint64("incarnation", st.Incarnation), zap.String("why", st.Why))
+		v.log.Info("replica role changed", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch), zap.Uint64("incarnation", st.Incarnation), zap.String("why", st.Why))
 	}
 	v.mu.st = st
 	if tell {
@@ -106,7 +106,7 @@ func (v *Volume) leaveDirect() {
 	}
 	v.dev.setDirect(false) // waits for the calls in progress
 	if err := v.o.Store.Flush(v.run); err != nil && !errors.Is(err, block.ErrReadOnly) {
-		v.log.Error("the store cannot be flushed", zap.Error(err))
+		v.log.Error("cannot flush the backing store", zap.Error(err))
 		v.event(func(now env.Boot) { v.mu.m.Unflushed(err, now) })
 	}
 }

@@ -75,7 +75,7 @@ func (v *Volume) do(a *core.Action) (r core.Result) {
 	case core.Grow:
 		r.Err = grow(d, a.Len)
 	default:
-		r.Err = fmt.Errorf("no such action: %d", a.Kind)
+		r.Err = fmt.Errorf("unknown action kind %d", a.Kind)
 	}
 	r.Err = withCoreError(r.Err)
 	return r
@@ -177,7 +177,7 @@ func grow(d block.Device, size int64) error {
 	}
 	r, ok := d.(block.Resizer)
 	if !ok {
-		return fmt.Errorf("the store cannot grow from %d to %d bytes", d.Info().Size, size)
+		return fmt.Errorf("the backing store cannot grow from %d to %d bytes", d.Info().Size, size)
 	}
 	return r.Resize(size)
 }

@@ -86,7 +86,7 @@ func (s *stream) send(m *core.Send) {
 	over := s.mu.size > maxQueue
 	s.mu.Unlock()
 	if over {
-		s.v.log.Warn("a member does not follow, its stream ends", zap.String("node", s.peer))
+		s.v.log.Warn("closing replica connection because its send queue is full", zap.String("node", s.peer))
 		s.kill()
 	}
 }
@@ -196,7 +196,7 @@ func (s *stream) drain(patient bool) {
 func (s *stream) put(out []byte, m *core.Message) ([]byte, error) {
 	out, err := wire.Append(out, m)
 	if err != nil {
-		s.v.log.Error("a message cannot be sent", zap.String("node", s.peer), zap.Error(err))
+		s.v.log.Error("cannot send a replication message", zap.String("node", s.peer), zap.Error(err))
 		return out, err
 	}
 	if len(m.Data) <= joined {
@@ -301,7 +301,7 @@ func (s *stream) serve() {
 		if errors.Is(err, io.EOF) {
 			why = zap.Skip()
 		}
-		v.log.Info("the stream to another copy ended", zap.String("node", s.peer), why)
+		v.log.Info("replica connection closed", zap.String("node", s.peer), why)
 		v.event(func(now env.Boot) { v.mu.m.Disconnected(s.peer, now) })
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // errVerifying is returned because only one verification may run at a time.
-var errVerifying = errors.New("the copies are being compared already")
+var errVerifying = errors.New("a verification of this volume is already running")
 
 // Verify compares the in-sync replicas in the background, at no more than rate bytes per second (0
 // = no limit). It works only on the primary. A damaged replica is repaired from another one, and
@@ -36,9 +36,9 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 	case v.mu.stopping != nil:
 		return errVerifying
 	case v.mu.st.Role != core.Serving:
-		return errors.New("the copies are compared by the node that serves the volume")
+		return errors.New("verification must run on the volume's primary node")
 	case !known:
-		return fmt.Errorf("%s has no copy that is in sync", node)
+		return fmt.Errorf("node %s does not have an in-sync replica", node)
 	}
 	ctx, stop := context.WithCancel(v.run)
 	v.mu.stopping = stop
@@ -58,7 +58,7 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 		default:
 			r.State, r.Error = "failed", err.Error()
 		}
-		v.log.Info("copies compared", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Int64("differed", r.Differ), zap.Int64("still", r.Open), zap.Error(err))
+		v.log.Info("replica verification finished", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Int64("differed", r.Differ), zap.Int64("still", r.Open), zap.Error(err))
 		v.mu.Unlock()
 		notify(v.changed)
 	})
@@ -89,7 +89,7 @@ func (v *Volume) verifyRange(ctx context.Context, off, n int64) (differ int64, e
 	}
 	if n <= core.SumSize || !errors.Is(err, core.ErrMedium) {
 		if errors.Is(err, core.ErrMedium) {
-			err = fmt.Errorf("no copy of [%d,+%d) can be read: %w", off, n, err)
+			err = fmt.Errorf("range [%d,+%d) is unreadable on every replica: %w", off, n, err)
 		}
 		return differ, err
 	}

@@ -166,7 +166,7 @@ func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 	if errors.Is(err, meta.ErrDamaged) {
 		// Treat the replica as empty, so that it is resynced from the others. A volume with a
 		// single replica does not depend on the metadata.
-		v.log.Error("what this copy has to remember cannot be read: it counts as empty", zap.Error(err))
+		v.log.Error("cannot read the replica's metadata; treating the replica as empty", zap.Error(err))
 		if err := os.Rename(v.o.Path, v.o.Path+".damaged"); err != nil {
 			return known, false, err
 		}
@@ -174,10 +174,10 @@ func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 	}
 	if err == nil {
 		if n := v.meta.Unreadable; n > 0 {
-			v.log.Warn("parts of the maps of absent members cannot be read and count as dirty", zap.Int("sectors", n))
+			v.log.Warn("cannot read parts of the dirty bitmaps of absent replicas; treating those ranges as dirty", zap.Int("sectors", n))
 		}
 		if known = v.meta.Durable(); v.o.Marker.Found() {
-			v.log.Warn("the previous process ended during a flush, so the replica may lack unflushed writes")
+			v.log.Warn("the previous process ended during a flush, so the replica may have lost unflushed writes")
 			if err := v.meta.Apply(core.SyncInterrupted(&known)); err != nil {
 				return known, false, errors.Join(err, v.meta.Close(false))
 			}
@@ -638,7 +638,7 @@ func (v *Volume) persister() {
 			err = v.meta.Apply(ps...)
 		}
 		if err != nil {
-			v.log.Error("this copy can remember nothing more and is given up", zap.Error(err))
+			v.log.Error("cannot write the replica's metadata; marking the replica as failed", zap.Error(err))
 		}
 		v.event(func(now env.Boot) {
 			for _, a := range as {
@@ -664,7 +664,7 @@ func (v *Volume) cas(c core.CAS) {
 		return
 	}
 	if err != nil {
-		v.log.Info("the record was not changed", zap.String("request", c.Request), zap.Uint64("epoch", c.Epoch), zap.Error(err))
+		v.log.Info("request to change the volume's configuration failed", zap.String("request", c.Request), zap.Uint64("epoch", c.Epoch), zap.Error(err))
 	}
 	v.event(func(now env.Boot) { v.mu.m.Answered(c.Request, out, now) })
 }

@@ -43,7 +43,7 @@ type Volumes interface {
 }
 
 // ErrGone means that the data of a volatile store is lost.
-var ErrGone = errors.New("its bytes were in the memory of a process that has ended")
+var ErrGone = errors.New("the data was held in the memory of a process that has exited")
 
 // reconnect is the default for the reconnect option of NBD stores.
 const reconnect = 30 * time.Second
@@ -69,14 +69,14 @@ func Open(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error)
 	}
 	open := schemes[u.Scheme]
 	if open == nil {
-		return nil, fmt.Errorf("open store %s: no such kind of store", u)
+		return nil, fmt.Errorf("open backing store %s: unknown backing store type", u)
 	}
 	d, err := open(ctx, u, o)
 	if err != nil {
 		return nil, err
 	}
 	if got := d.Info().Size; got < o.Size {
-		err := fmt.Errorf("the store %s has %d bytes, the volume has %d: its end is gone, and nothing of it is served; make it as large again and bring back what lay there",
+		err := fmt.Errorf("backing store %s is truncated and will not be served: it has %d bytes, but the volume needs %d; restore its original size and the missing data",
 			u, got, o.Size)
 		return nil, errors.Join(err, d.Close())
 	}
@@ -88,11 +88,11 @@ func openFile(_ context.Context, u *storeurl.URL, o Options) (block.Device, erro
 	isDev := err == nil && st.Mode()&fs.ModeDevice != 0 && st.Mode()&fs.ModeCharDevice == 0
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("open store: %w", err)
+		return nil, fmt.Errorf("open backing store: %w", err)
 	case u.Scheme == storeurl.Block && !isDev:
-		return nil, fmt.Errorf("open store %s: it is no block device; for a file write %s", u.Path, storeurl.ForPath(storeurl.File, u.Path))
+		return nil, fmt.Errorf("open backing store %s: not a block device; for a file, use %s", u.Path, storeurl.ForPath(storeurl.File, u.Path))
 	case u.Scheme == storeurl.File && !st.Mode().IsRegular():
-		return nil, fmt.Errorf("open store %s: it is no regular file; for a device write %s", u.Path, storeurl.ForPath(storeurl.Block, u.Path))
+		return nil, fmt.Errorf("open backing store %s: not a regular file; for a block device, use %s", u.Path, storeurl.ForPath(storeurl.Block, u.Path))
 	}
 	switch u.Opts["cache"] {
 	case "direct":
@@ -107,7 +107,7 @@ func openFile(_ context.Context, u *storeurl.URL, o Options) (block.Device, erro
 
 func openMem(_ context.Context, _ *storeurl.URL, o Options) (block.Device, error) {
 	if !o.New {
-		return nil, fmt.Errorf("open store mem: %w; delete the volume", ErrGone)
+		return nil, fmt.Errorf("open backing store mem: %w; delete the volume", ErrGone)
 	}
 	bs := o.BlockSize
 	if bs == 0 {
@@ -118,7 +118,7 @@ func openMem(_ context.Context, _ *storeurl.URL, o Options) (block.Device, error
 
 func openLVM(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error) {
 	if o.LVM == nil {
-		return nil, fmt.Errorf("open store %s: logical volumes are not opened here", u)
+		return nil, fmt.Errorf("open backing store %s: this process cannot open LVM logical volumes", u)
 	}
 	return o.LVM.OpenVolume(ctx, u.Group, u.Volume, o.BlockSize)
 }
@@ -131,7 +131,7 @@ func openNBD(ctx context.Context, u *storeurl.URL, o Options) (block.Device, err
 	if v := u.Opts["reconnect"]; v != "" {
 		d, err := time.ParseDuration(v)
 		if err != nil {
-			return nil, fmt.Errorf("open store %s: %w", u, err)
+			return nil, fmt.Errorf("open backing store %s: %w", u, err)
 		}
 		n.Reconnect = d
 	}
@@ -143,7 +143,7 @@ func openFault(ctx context.Context, u *storeurl.URL, o Options) (block.Device, e
 	if len(u.Opts) > 0 {
 		r, err := rule(u)
 		if err != nil {
-			return nil, fmt.Errorf("open store %s: %w", u, err)
+			return nil, fmt.Errorf("open backing store %s: %w", u, err)
 		}
 		rules = append(rules, r)
 	}
@@ -151,7 +151,7 @@ func openFault(ctx context.Context, u *storeurl.URL, o Options) (block.Device, e
 	if err != nil {
 		return nil, err
 	}
-	o.Logger.Warn("this store has faults, it is for tests", zap.String("store", u.String()))
+	o.Logger.Warn("this backing store injects faults and is only for testing", zap.String("store", u.String()))
 	return fault.New(d, rules...), nil
 }
 
@@ -187,7 +187,7 @@ func rule(u *storeurl.URL) (r fault.Rule, err error) {
 		r.Ops |= names[w]
 	}
 	if err == nil && r.Err == nil && r.Delay == 0 && !r.Corrupt {
-		err = errors.New("a fault needs err=, delay= or corrupt=yes")
+		err = errors.New("a fault rule needs err=, delay= or corrupt=yes")
 	}
 	return r, err
 }
@@ -197,6 +197,6 @@ func openPowerCut(ctx context.Context, u *storeurl.URL, o Options) (block.Device
 	if err != nil {
 		return nil, err
 	}
-	o.Logger.Warn("this store loses unflushed writes with its process, it is for tests", zap.String("store", u.String()))
+	o.Logger.Warn("this backing store loses unflushed writes when the process exits and is only for testing", zap.String("store", u.String()))
 	return fault.NewPowerCut(d), nil
 }

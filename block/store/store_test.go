@@ -89,14 +89,14 @@ func TestOpen(t *testing.T) {
 	}
 	for s, want := range map[string]string{
 		"block:" + p:         "for a file write file:",
-		"file:" + dir:        "no regular file",
-		"fault:on=read@mem:": "a fault needs err=",
+		"file:" + dir:        "not a regular file",
+		"fault:on=read@mem:": "needs err=",
 	} {
 		if _, err := open(t, s, Options{Size: 1 << 20, New: true}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", s, err)
 		}
 	}
-	if _, err := open(t, "file:"+p, Options{Size: 1 << 30}); err == nil || !strings.Contains(err.Error(), "its end is gone") {
+	if _, err := open(t, "file:"+p, Options{Size: 1 << 30}); err == nil || !strings.Contains(err.Error(), "is truncated") {
 		t.Errorf("a store that is shorter than its volume: %v", err)
 	}
 	d, err := open(t, "file:"+p+"?cache=sync", Options{Cache: file.Buffered})

@@ -71,7 +71,7 @@ type option func(v string) error
 func oneOf(words ...string) option {
 	return func(v string) error {
 		if !slices.Contains(words, v) {
-			return fmt.Errorf("%q: one of %s", v, strings.Join(words, ", "))
+			return fmt.Errorf("invalid value %q: must be one of %s", v, strings.Join(words, ", "))
 		}
 		return nil
 	}
@@ -79,7 +79,7 @@ func oneOf(words ...string) option {
 
 func number(v string) error {
 	if n, err := strconv.ParseInt(v, 10, 64); err != nil || n < 0 {
-		return fmt.Errorf("%q: a number from 0 up", v)
+		return fmt.Errorf("invalid value %q: must be a non-negative integer", v)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func number(v string) error {
 func duration(limit time.Duration) option {
 	return func(v string) error {
 		if d, err := time.ParseDuration(v); err != nil || d < 0 || d > limit {
-			return fmt.Errorf("%q: a time from 0s to %v", v, limit)
+			return fmt.Errorf("invalid value %q: must be a duration from 0s to %v", v, limit)
 		}
 		return nil
 	}
@@ -131,14 +131,14 @@ func Schemes() []string {
 // Parse parses a store URL. The error names any unknown scheme or option.
 func Parse(s string) (*URL, error) {
 	if len(s) > maxLen {
-		return nil, fmt.Errorf("store of %d bytes: at most %d", len(s), maxLen)
+		return nil, fmt.Errorf("backing store URL of %d bytes is too long: the limit is %d", len(s), maxLen)
 	}
 	u, err := parse(s, 0)
 	if err != nil && len(redact.Passwords(s)) > 0 { // the error may quote a part of the password
-		return nil, fmt.Errorf("store %q: it is invalid; no kind of store takes a password", redact.Text(s))
+		return nil, fmt.Errorf("invalid backing store %q: a backing store URL cannot contain a password", redact.Text(s))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("store %q: %w", s, err)
+		return nil, fmt.Errorf("backing store %q: %w", s, err)
 	}
 	return u, nil
 }
@@ -148,18 +148,18 @@ func parse(s string, depth int) (*URL, error) {
 	sch := Scheme(word)
 	known := options[sch]
 	if !ok || known == nil {
-		return nil, fmt.Errorf("%q is no kind of store; write %s", word, "file:/path, block:/dev/name, nbd://host/export, nbd+unix:///export?socket=/path, lvm:group/volume or mem:")
+		return nil, fmt.Errorf("unknown type %q: use %s", word, "file:/path, block:/dev/name, nbd://host/export, nbd+unix:///export?socket=/path, lvm:group/volume or mem:")
 	}
 	u := &URL{Scheme: sch}
 	if sch == Fault || sch == PowerCut {
 		if depth == 4 {
-			return nil, errors.New("more than four wrappers")
+			return nil, errors.New("more than four nested wrappers")
 		}
 		w, _, _ := strings.Cut(rest, ":")
 		if options[Scheme(w)] == nil {
 			opts, inner, ok := strings.Cut(rest, "@")
 			if !ok {
-				return nil, fmt.Errorf("%s: wants a store behind it, as %s:file:/path", sch, sch)
+				return nil, fmt.Errorf("%s: must be followed by the backing store to wrap, as in %s:file:/path", sch, sch)
 			}
 			if err := u.options(opts); err != nil {
 				return nil, err
@@ -180,7 +180,7 @@ func parse(s string, depth int) (*URL, error) {
 		u.Path, err = absolute(rest)
 	case Mem:
 		if rest != "" {
-			err = errors.New("mem: takes no name; its size is the volume's")
+			err = errors.New("mem: does not take a name; its size is that of the volume")
 		}
 	case LVM:
 		err = u.lvm(rest)
@@ -204,7 +204,7 @@ func (u *URL) options(query string) error {
 		}
 		check, ok := options[u.Scheme][k]
 		if !ok {
-			return fmt.Errorf("%s: has no option %q; it has %s", u.Scheme, k, cmpOr(strings.Join(slices.Sorted(maps.Keys(options[u.Scheme])), ", "), "none"))
+			return fmt.Errorf("%s: unknown option %q; valid options: %s", u.Scheme, k, cmpOr(strings.Join(slices.Sorted(maps.Keys(options[u.Scheme])), ", "), "none"))
 		}
 		if check != nil {
 			if err := check(v); err != nil {
@@ -239,9 +239,9 @@ func absolute(s string) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("path: %w (write %% as %%25)", err)
 	case !strings.HasPrefix(p, "/") || len(p) < 2:
-		return "", errors.New("an absolute path is needed")
+		return "", errors.New("the path must be absolute")
 	case len(p) > 4095 || strings.ContainsRune(p, 0):
-		return "", errors.New("a path has at most 4095 bytes and no zero byte")
+		return "", errors.New("the path must be at most 4095 bytes long and must not contain a NUL byte")
 	}
 	return p, nil
 }
@@ -251,7 +251,7 @@ func (u *URL) lvm(rest string) error {
 	group, volume, _ := strings.Cut(rest, "/")
 	for _, s := range []string{group, volume} {
 		if s == "" || len(s) > 127 || strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-") != "" {
-			return errors.New("write lvm:group/volume")
+			return errors.New("expected lvm:group/volume")
 		}
 	}
 	u.Group, u.Volume = group, volume
@@ -262,17 +262,17 @@ func (u *URL) nbd(rest string) error {
 	x, ok := strings.CutPrefix(rest, "//")
 	host, export, _ := strings.Cut(x, "/")
 	if !ok || host == "" {
-		return errors.New("write nbd://host:port/export")
+		return errors.New("expected nbd://host:port/export")
 	}
 	h, p, err := net.SplitHostPort(host)
 	if err != nil {
 		h, p = strings.Trim(host, "[]"), DefaultNBDPort
 	}
 	if n, err := strconv.ParseUint(p, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("port %q: 1 to 65535", p)
+		return fmt.Errorf("invalid port %q: must be 1 to 65535", p)
 	}
 	if h == "" || strings.ContainsAny(h, "@ /[]") || strings.ContainsFunc(h, func(r rune) bool { return r <= ' ' }) {
-		return fmt.Errorf("host %q: a name or an address; an IPv6 address stands in brackets", h)
+		return fmt.Errorf("invalid host %q: must be a host name or an IP address, with IPv6 in brackets", h)
 	}
 	u.Addr = net.JoinHostPort(strings.ToLower(h), p)
 	return u.export(export)
@@ -281,7 +281,7 @@ func (u *URL) nbd(rest string) error {
 func (u *URL) nbdUnix(rest string) error {
 	x, ok := strings.CutPrefix(rest, "///")
 	if !ok {
-		return errors.New("write nbd+unix:///export?socket=/path")
+		return errors.New("expected nbd+unix:///export?socket=/path")
 	}
 	var err error
 	if u.Path, err = absolute(url.PathEscape(u.Opts["socket"])); err != nil {
@@ -297,7 +297,7 @@ func (u *URL) nbdUnix(rest string) error {
 func (u *URL) export(s string) error {
 	e, err := url.PathUnescape(s)
 	if err != nil || len(e) > 4096 || strings.ContainsRune(e, 0) {
-		return fmt.Errorf("export name %q: at most 4096 bytes and no zero byte, with %% as %%25", s)
+		return fmt.Errorf("invalid export name %q: must be at most 4096 bytes without a NUL byte (write %% as %%25)", s)
 	}
 	u.Export = e
 	return nil

@@ -45,7 +45,7 @@ func (k *disk) status(op string, off, n int64, err error) fuse.Status {
 	case errors.Is(err, block.ErrOutOfRange):
 		return fuse.EINVAL
 	}
-	k.log.Error("an operation on the file failed", zap.String("operation", op), zap.Int64("offset", off), zap.Int64("bytes", n), zap.Error(err))
+	k.log.Error("I/O on the exported file failed", zap.String("operation", op), zap.Int64("offset", off), zap.Int64("bytes", n), zap.Error(err))
 	return fuse.EIO
 }
 

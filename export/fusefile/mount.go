@@ -49,11 +49,11 @@ const (
 // Errors of Mount that callers may want to explain.
 var (
 	// ErrNoFUSE means that FUSE is not available on this machine or to this user.
-	ErrNoFUSE = errors.New("FUSE cannot be used")
+	ErrNoFUSE = errors.New("FUSE is not available")
 	// ErrTaken means that something else occupies the path.
-	ErrTaken = errors.New("the path is taken")
+	ErrTaken = errors.New("the path is already in use")
 
-	errHeld = fmt.Errorf("%w: another process begins or ends to use it", ErrTaken)
+	errHeld = fmt.Errorf("%w: another process is mounting or unmounting it", ErrTaken)
 )
 
 // Options of Mount.
@@ -106,7 +106,7 @@ func Mount(path string, o Options) (*File, error) {
 		return nil, errors.Join(err, f.under.remove())
 	}
 	if err := f.under.removePermissions(); err != nil {
-		f.log.Warn("the file below the mount stays as it is", zap.String("path", path), zap.Error(err))
+		f.log.Warn("cannot remove the permissions of the placeholder file under the mount", zap.String("path", path), zap.Error(err))
 	}
 
 	err = f.serve(fd, o)
@@ -230,11 +230,11 @@ func receive(sock int) (int, error) {
 		}
 		ms, err := unix.ParseSocketControlMessage(oob[:n])
 		if err != nil || len(ms) != 1 {
-			return -1, errors.New("fusermount3 gave no descriptor")
+			return -1, errors.New("fusermount3 did not return a file descriptor")
 		}
 		fds, err := unix.ParseUnixRights(&ms[0])
 		if err != nil || len(fds) != 1 {
-			return -1, errors.New("fusermount3 gave no descriptor")
+			return -1, errors.New("fusermount3 did not return a file descriptor")
 		}
 		return fds[0], nil
 	}
@@ -263,7 +263,7 @@ func (f *File) Close(ctx context.Context) (err error) {
 	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.isUnmounted() {
 		return fmt.Errorf("unmount %s: %w: %s", f.path, err, bytes.TrimSpace(out))
 	}
-	waits := time.AfterFunc(time.Second, func() { f.log.Warn("programs still have the file open", zap.String("path", f.path)) })
+	waits := time.AfterFunc(time.Second, func() { f.log.Warn("waiting for applications to close the exported file", zap.String("path", f.path)) })
 	defer waits.Stop()
 	select {
 	case <-f.done:
@@ -274,13 +274,13 @@ func (f *File) Close(ctx context.Context) (err error) {
 	f.stop()
 	name := fmt.Sprintf("/sys/fs/fuse/connections/%d/abort", f.minor)
 	if err := os.WriteFile(name, []byte("1"), 0); err != nil {
-		return fmt.Errorf("%s is still open; its programs get errors when this process ends: %w", f.path, err)
+		return fmt.Errorf("%s is still open; applications that use it will get I/O errors when this process exits: %w", f.path, err)
 	}
 	select {
 	case <-f.done:
-		return fmt.Errorf("%s was still open: its programs get errors now", f.path)
+		return fmt.Errorf("%s was still open; applications that use it now get I/O errors", f.path)
 	case <-time.After(ended):
-		return fmt.Errorf("unmount %s: the kernel does not end it", f.path)
+		return fmt.Errorf("unmount %s: timed out waiting for the kernel to close the FUSE connection", f.path)
 	}
 }
 
@@ -314,14 +314,14 @@ func openPlaceholder(bin, path string) (*placeholder, error) {
 	st, err := os.Lstat(path)
 	if errors.Is(err, syscall.ENOTCONN) { // left by a process that was killed along with its fusermount3
 		if out, err := exec.Command(bin, "-u", "-z", "--", path).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("%w: %s is a dead mount: %s", ErrTaken, path, bytes.TrimSpace(out))
+			return nil, fmt.Errorf("%w: %s is a stale FUSE mount that cannot be unmounted: %s", ErrTaken, path, bytes.TrimSpace(out))
 		}
 		st, err = os.Lstat(path)
 	}
 	p := &placeholder{path: path, made: true}
 	switch {
 	case err == nil && !st.Mode().IsRegular():
-		return nil, fmt.Errorf("%w: %s is no regular file", ErrTaken, path)
+		return nil, fmt.Errorf("%w: %s is not a regular file", ErrTaken, path)
 	case err == nil && st.Size() > 0:
 		return nil, fmt.Errorf("%w: %s is not empty", ErrTaken, path)
 	case err == nil:
@@ -373,7 +373,7 @@ func (p *placeholder) remove() error {
 	switch {
 	case p.written():
 		_ = p.f.Chmod(0o600)
-		return fmt.Errorf("%w: %s has what was written to it before the disk was there, and the disk does not", ErrTaken, p.path)
+		return fmt.Errorf("%w: %s contains data that was written before the volume was mounted there; that data is not on the volume", ErrTaken, p.path)
 	case !p.isIntact():
 	case p.made:
 		_ = os.Remove(p.path)

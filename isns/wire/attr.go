@@ -240,18 +240,18 @@ func (a Attr) Check() error {
 	want := map[Form]int{Number: 4, Long: 8, Address: 16}[s.Form]
 	if s.Form != Text {
 		if len(a.Value) != want {
-			return fmt.Errorf("%s has %d bytes, not %d", s.Name, len(a.Value), want)
+			return fmt.Errorf("%s has %d bytes, expected %d", s.Name, len(a.Value), want)
 		}
 		return nil
 	}
 	text, rest, _ := strings.Cut(string(a.Value), "\x00")
 	switch {
 	case len(text) >= s.Most:
-		return fmt.Errorf("%s has %d bytes: %d are the most", s.Name, len(text), s.Most-1)
+		return fmt.Errorf("%s has %d bytes: the limit is %d", s.Name, len(text), s.Most-1)
 	case strings.Trim(rest, "\x00") != "":
-		return fmt.Errorf("%s goes on behind its end", s.Name)
+		return fmt.Errorf("%s has data after its terminating NUL", s.Name)
 	case !utf8.ValidString(text), strings.ContainsFunc(text, unicode.IsControl):
-		return fmt.Errorf("%s is no text: %q", s.Name, text)
+		return fmt.Errorf("%s is not valid text: %q", s.Name, text)
 	}
 	return nil
 }

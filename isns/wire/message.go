@@ -225,19 +225,19 @@ func Read(r io.Reader, most int) (*Message, error) {
 			Replace: flags&flagReplace != 0, Transaction: u(8)}
 		switch {
 		case u(0) != version:
-			return nil, fmt.Errorf("iSNS: version %d, not %d", u(0), version)
+			return nil, fmt.Errorf("iSNS: unsupported version %d, expected %d", u(0), version)
 		case n%4 != 0:
 			return nil, fmt.Errorf("iSNS: a payload of %d bytes is not a multiple of 4", n)
 		case flags&flagSigned != 0:
-			return nil, errors.New("iSNS: signed messages are not understood")
+			return nil, errors.New("iSNS: signed messages are not supported")
 		case u(10) != seq || (flags&flagFirst != 0) != (seq == 0):
-			return nil, fmt.Errorf("iSNS: PDU %d came where %d is due", u(10), seq)
+			return nil, fmt.Errorf("iSNS: received PDU %d, expected PDU %d", u(10), seq)
 		case m != nil && (next.Function != m.Function || next.Response != m.Response || next.Transaction != m.Transaction):
-			return nil, errors.New("iSNS: two messages are mixed")
+			return nil, errors.New("iSNS: PDUs of two messages are interleaved")
 		case len(payload)+n > most:
 			return nil, fmt.Errorf("iSNS: a message has more than %d bytes", most)
 		case n == 0 && flags&flagLast == 0:
-			return nil, errors.New("iSNS: an empty PDU that is not the last")
+			return nil, errors.New("iSNS: only the last PDU of a message may be empty")
 		}
 		if m == nil {
 			m = next
@@ -271,17 +271,17 @@ func (m *Message) parse(p []byte) error {
 	}
 	if m.Response {
 		if len(p) < 4 {
-			return bad("no status")
+			return bad("the response has no status code")
 		}
 		m.Status, p = Status(binary.BigEndian.Uint32(p)), p[4:]
 	}
 	for len(p) > 0 {
 		if len(p) < 8 {
-			return bad("%d bytes are left over", len(p))
+			return bad("%d trailing bytes", len(p))
 		}
 		a, n := Attr{Tag: Tag(binary.BigEndian.Uint32(p))}, binary.BigEndian.Uint32(p[4:])
 		if p = p[8:]; uint64(n) > uint64(len(p)) || n%4 != 0 {
-			return bad("%v: %d bytes, there are %d", a.Tag, n, len(p))
+			return bad("%v: invalid length %d with %d bytes remaining", a.Tag, n, len(p))
 		}
 		if n > 0 {
 			a.Value = p[:n:n]

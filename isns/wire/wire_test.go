@@ -107,12 +107,12 @@ func TestBroken(t *testing.T) {
 		why    string
 	}{
 		"a longer value than there is":    {at(good, 16, 0, 1, 0, 0), true, "65536 bytes"},
-		"half an attribute":               {at(one(Ask(NodeName)), 5, 4)[:16], true, "left over"},
-		"a name with a C1 control":        {one(Str(NodeName, "iqn.\u009ba")), true, "is no text"},
-		"an identifier with a C1 control": {one(Str(EntityID, "a\u0085")), true, "is no text"},
-		"a name with a line feed":         {one(Str(NodeName, "iqn.\na")), true, "is no text"},
+		"half an attribute":               {at(one(Ask(NodeName)), 5, 4)[:16], true, "trailing bytes"},
+		"a name with a C1 control":        {one(Str(NodeName, "iqn.\u009ba")), true, "is not valid text"},
+		"an identifier with a C1 control": {one(Str(EntityID, "a\u0085")), true, "is not valid text"},
+		"a name with a line feed":         {one(Str(NodeName, "iqn.\na")), true, "is not valid text"},
 		"a name that is too long":         {one(Str(NodeName, strings.Repeat("a", 224))), true, "223 are the most"},
-		"a name behind the name":          {one(Attr{NodeName, []byte("a\x00b\x00")}), true, "behind its end"},
+		"a name behind the name":          {one(Attr{NodeName, []byte("a\x00b\x00")}), true, "after its terminating NUL"},
 		"a number of 8 bytes":             {one(Attr{NodeType, make([]byte, 8)}), true, "8 bytes, not 4"},
 		"another version":                 {at(good, 1, 2), false, "version 2"},
 		"a length that is not even":       {at(good, 5, 15), false, "multiple of 4"},

@@ -23,11 +23,11 @@ const (
 
 func validModes(ps []ModePage) error {
 	if len(ps) == 0 || len(ps) > maxModePages {
-		return fmt.Errorf("MODE SELECT of %d pages: want 1 to %d", len(ps), maxModePages)
+		return fmt.Errorf("MODE SELECT with %d pages: must have 1 to %d", len(ps), maxModePages)
 	}
 	for _, p := range ps {
 		if len(p.Body) == 0 || len(p.Body) > maxModeBody {
-			return fmt.Errorf("MODE SELECT of page %#02x with %d bytes: want 1 to %d", p.Page, len(p.Body), maxModeBody)
+			return fmt.Errorf("MODE SELECT of page %#02x with %d bytes: the length must be 1 to %d", p.Page, len(p.Body), maxModeBody)
 		}
 	}
 	return nil

@@ -81,25 +81,25 @@ func (q *Request) Validate() error {
 		return nil
 	case KindPurge:
 		if len(q.Names) == 0 {
-			return errors.New("purge of reservations: no initiator is named")
+			return errors.New("purge reservations: no initiator specified")
 		}
 		return nil
 	case KindModes:
 		return validModes(q.Modes)
 	case KindOut:
 	default:
-		return fmt.Errorf("reservation request of kind %d", q.Kind)
+		return fmt.Errorf("unknown reservation request kind %d", q.Kind)
 	}
 	p := q.Param
 	switch {
 	case p == nil:
 		return errors.New("PERSISTENT RESERVE OUT without a parameter list")
 	case q.SA == scsi.SARegisterAndMove && len(p.IDs) != 1:
-		return fmt.Errorf("REGISTER AND MOVE with %d transport ids", len(p.IDs))
+		return fmt.Errorf("REGISTER AND MOVE with %d transport IDs: must have exactly one", len(p.IDs))
 	case (q.SA == scsi.SAReserve || q.SA == scsi.SARelease) && !q.Type.Valid():
-		return fmt.Errorf("persistent reservation of type %d", q.Type)
+		return fmt.Errorf("invalid persistent reservation type %d", q.Type)
 	case len(p.IDs) > MaxRegistrations:
-		return fmt.Errorf("%d transport ids, at most %d", len(p.IDs), MaxRegistrations)
+		return fmt.Errorf("%d transport IDs exceed the limit of %d", len(p.IDs), MaxRegistrations)
 	}
 	return nil
 }

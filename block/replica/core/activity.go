@@ -182,7 +182,7 @@ func (m *Member) persistNewExtents() {
 	m.persist(&Persist{Add: ids, Sync: true}, func(r Result) {
 		if r.Err != nil {
 			m.health.logErr = r.Err
-			m.fail("its activity log cannot be written", r.Err)
+			m.fail("cannot write the activity log", r.Err)
 		}
 		for _, id := range ids {
 			e := a.extents[id]

@@ -58,7 +58,7 @@ type ages struct {
 const firstAge = 1
 
 // reasonRolledBack is the reason shown to operators for a rolled-back replica.
-const reasonRolledBack = "its disk was put back to an older state"
+const reasonRolledBack = "the replica's disk was rolled back to an older state"
 
 // baseAge returns a lower bound for the age of a replica that joined the in-sync set in the given
 // epoch. Any earlier replica on the same node has a lower age, even if no peer remembers it.

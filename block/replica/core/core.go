@@ -78,11 +78,11 @@ type Answer struct {
 
 // ErrNotServing is the result of an Op on a replica that is not serving or has stopped serving. The
 // outcome of a write is then unknown. The client's session is reset (Ready.Reset).
-var ErrNotServing = errors.New("this member does not serve the volume")
+var ErrNotServing = errors.New("this replica is not serving the volume")
 
 // ErrNoSpace must be wrapped by a Result's error when the backing store is full, because a full
 // replica is not treated as failed.
-var ErrNoSpace = errors.New("no space left on the store")
+var ErrNoSpace = errors.New("no space left on the backing store")
 
 // ErrMedium must be wrapped by a Result's error when a read found a damaged block (a bad checksum
 // or EIO). The range is then fetched from another replica.
@@ -91,12 +91,12 @@ var ErrMedium = errors.New("medium error")
 // ErrPartialWrite must be wrapped by a Result's error when the backing store refused a write
 // because it cannot read the rest of the first or last SumSize block, which the write only partly
 // covers.
-var ErrPartialWrite = errors.New("cannot read the rest of a partly written block")
+var ErrPartialWrite = errors.New("cannot read the rest of a partially written block")
 
 // ErrUnflushed must be wrapped by a Result's error when a flush of the backing store has failed,
 // whether it was the sync of this write or an earlier flush. Writes other than this Action may have
 // been lost too.
-var ErrUnflushed = errors.New("a flush of the store failed")
+var ErrUnflushed = errors.New("a flush of the backing store failed")
 
 // Action is an operation on the local backing store or, if Persist is not nil, on the replica's
 // metadata. The runner must report its completion with Member.Done, even if it failed or the

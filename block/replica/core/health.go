@@ -161,5 +161,5 @@ func (m *Member) waitingForSuffix() string {
 	if len(out) == 0 {
 		return ""
 	}
-	return "; it waits for " + strings.Join(out, " and ")
+	return "; waiting for " + strings.Join(out, " and ")
 }

@@ -140,15 +140,15 @@ func (m *Member) checkTimeouts() {
 	for _, p := range m.peers {
 		switch {
 		case p.mode == installing && p.since < late:
-			m.dropPeer(p, "it did not promise the epoch in time", time.Second)
+			m.dropPeer(p, "the replica did not accept the new epoch in time", time.Second)
 		case p.mode >= following && p.since < late && env.Boot(p.granted) < late:
-			m.dropPeer(p, "it does not answer", time.Second)
+			m.dropPeer(p, "the replica is not responding", time.Second)
 		}
 	}
 	for i := tm.head; i < len(tm.window) && tm.window[i].at < late; i++ {
 		for _, p := range m.peers {
 			if p.mode != away && tm.window[i].sent&^(tm.window[i].acks|tm.window[i].refusedBy)&p.bit != 0 {
-				m.dropPeer(p, "a write was not acknowledged in time", time.Second)
+				m.dropPeer(p, "the replica did not acknowledge a write in time", time.Second)
 				i = tm.head - 1 // the window has changed
 				break
 			}
@@ -156,7 +156,7 @@ func (m *Member) checkTimeouts() {
 	}
 	for i := 0; i < len(tm.requests); i++ {
 		if q := &tm.requests[i]; m.now >= q.deadline {
-			m.dropPeer(q.p, "a question was not answered in time", time.Second)
+			m.dropPeer(q.p, "the replica did not respond to a request in time", time.Second)
 			i = -1
 		}
 	}

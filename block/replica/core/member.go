@@ -224,7 +224,7 @@ func (m *Member) disconnected(p *peer) {
 		return
 	}
 	p.up, p.hasStatus = false, false
-	m.dropPeer(p, "its stream ended", 0)
+	m.dropPeer(p, "the replication connection was closed", 0)
 	if m.secondary.primary == p {
 		// Writes from this stream that have not yet reached the store must not be applied after
 		// newer writes from the next stream (SAFETY §1.10).
@@ -300,7 +300,7 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		return
 	}
 	if op.Len > MaxLen {
-		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes: at most %d", op.Len, MaxLen)})
+		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes is too large: the limit is %d", op.Len, MaxLen)})
 		return
 	}
 	t := m.newTask()

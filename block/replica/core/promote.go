@@ -278,7 +278,7 @@ func (m *Member) handleInstalled(p *peer, msg *Message) {
 		// A replica that is empty or has lost acknowledged writes is not in sync, regardless of the
 		// record. It is dropped and rejoins like an absent replica.
 		if msg.Flags&flagBlank != 0 || msg.Flags&flagSuspect != 0 && !tm.resumed {
-			why := "it lost power, or failed a flush, with writes that were not flushed"
+			why := "the replica may have lost unflushed writes in a power loss or a failed flush"
 			if p.rolledBack {
 				why = reasonRolledBack
 			}
@@ -391,14 +391,14 @@ func (m *Member) handover() {
 func (m *Member) role() (Role, string) {
 	switch tm := m.term; {
 	case m.record.UUID == "":
-		return Standby, "the record is not known yet"
+		return Standby, "the volume's configuration has not been received yet"
 	case !slices.Contains(m.record.Members(), m.opts.Node):
-		return Removed, "the record does not name this node"
+		return Removed, "this node is not one of the volume's replicas"
 	case m.health.failure != "":
 		switch {
 		case tm == nil || tm.phase != serving:
 		case m.health.flushErr != nil:
-			return Serving, m.health.failure + "; every further flush fails until clusterd's storage worker is started anew"
+			return Serving, m.health.failure + "; all further flushes fail until clusterd's storage worker is restarted"
 		default:
 			return Serving, m.health.failure
 		}
@@ -406,23 +406,23 @@ func (m *Member) role() (Role, string) {
 	case tm != nil && tm.phase == serving:
 		return Serving, ""
 	case tm != nil && tm.phase == handingOver:
-		return Handing, "hands over to " + m.record.Preferred
+		return Handing, "handing over to " + m.record.Preferred
 	case tm != nil:
-		return Promoting, [...]string{"waits for older I/O in the store", "waits for the other in-sync members", "makes the copies equal and waits for the former primary's lease"}[tm.phase]
+		return Promoting, [...]string{"waiting for earlier I/O on the backing store to complete", "waiting for the other in-sync replicas", "reconciling the replicas and waiting for the previous primary's lease to expire"}[tm.phase]
 	case m.health.blank && m.ages.rolledBack && m.record.InSync(m.opts.Node):
-		return Suspended, reasonRolledBack + "; another in-sync member has to serve, or clusteradm volume force-promote"
+		return Suspended, reasonRolledBack + "; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
 	case m.health.blank && m.record.InSync(m.opts.Node):
-		return Suspended, "the copy is empty; another in-sync member has to serve, or clusteradm volume force-promote"
+		return Suspended, "the replica is empty; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
 	case m.health.suspect && m.record.InSync(m.opts.Node):
-		return Suspended, "power was lost, or a flush failed, with writes that were not flushed" + m.waitingForSuffix()
+		return Suspended, "the replica may have lost unflushed writes in a power loss or a failed flush" + m.waitingForSuffix()
 	case m.record.Primary == m.opts.Node && !m.attested:
-		return Promoting, "waits until the cluster knows this worker process"
+		return Promoting, "waiting for the cluster to register this storage worker"
 	case m.record.Primary == m.opts.Node && m.promotion.handedOver && m.now < m.promotion.notBefore:
 		return Standby, "handed over to " + m.record.Preferred
 	case m.record.Primary == m.opts.Node && m.promotion.lastEpochLed < m.record.Epoch:
-		return Recovering, "asks for an epoch of its own, as every new process does"
+		return Recovering, "requesting a new epoch because the storage worker has just started"
 	case m.record.Primary == m.opts.Node:
-		return Recovering, "the lease ended; asks for a new epoch"
+		return Recovering, "requesting a new epoch because the lease ended"
 	}
 	return Standby, ""
 }
@@ -454,6 +454,7 @@ func (m *Member) State() State {
 	if s.Role == Serving && s.Why == "" {
 		for _, p := range m.peers {
 			if !m.record.InSync(p.node) && p.reason != "" && m.record.Other(p.node) != nil {
+				// The leader, which may run an older release, parses this prefix.
 				s.Why = fmt.Sprintf("%s is not in sync: %s", p.node, p.reason)
 			}
 		}

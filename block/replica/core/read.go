@@ -58,7 +58,7 @@ func (m *Member) readFailed(t *task, err error) {
 		m.repair(t)
 		return
 	case !m.isLastResort() && m.health.failure == "":
-		m.failTemporarily("its store keeps failing reads: " + err.Error())
+		m.failTemporarily("reads from the backing store keep failing: " + err.Error())
 		err = ErrNotServing
 	}
 	m.answer(t, err)
@@ -164,7 +164,7 @@ func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func
 	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
 		ended()
 		if r.Err != nil && !refused(r.Err) {
-			m.fail("its store failed a write", r.Err)
+			m.fail("the backing store failed a write", r.Err)
 		}
 		if t.canceled {
 			m.answer(t, ErrNotServing)

@@ -198,14 +198,14 @@ func (m *Member) continueTerm() {
 		case in && tm.phase >= serving && p.mode != inSync:
 			// The replica was added by a CAS whose response was delayed, and has been dropped
 			// since.
-			m.dropPeer(p, "it was lost while it was counted in", 0)
+			m.dropPeer(p, "contact with the replica was lost while it was joining the in-sync set", 0)
 			p.failed = true
 		case !in && p.mode == inSync:
-			m.dropPeer(p, "it was taken out of the in-sync set", 0)
+			m.dropPeer(p, "the replica was removed from the in-sync set", 0)
 		case !in && m.record.Other(p.node) == nil:
-			m.dropPeer(p, "it is no member", 0)
+			m.dropPeer(p, "the node is no longer one of the volume's replicas", 0)
 		case !in && p.resync != nil && p.resync.work.since != m.record.Other(p.node).Since:
-			m.dropPeer(p, "it was removed and is a new copy", 0) // the old replica's resync progress does not apply
+			m.dropPeer(p, "the replica was removed and recreated", 0) // the old replica's resync progress does not apply
 		}
 		if !m.record.InSync(p.node) {
 			p.failed = false
@@ -219,7 +219,7 @@ func (m *Member) continueTerm() {
 	epoch := m.record.Epoch
 	m.persist(per, func(r Result) {
 		if r.Err != nil {
-			m.fail("its configuration cannot be written", r.Err)
+			m.fail("cannot write the configuration to the replica's metadata", r.Err)
 		} else if m.term == tm && m.record.Epoch == epoch {
 			tm.installed |= self
 			m.needControl = true

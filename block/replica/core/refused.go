@@ -60,9 +60,9 @@ func (m *Member) handleRefusedWrites() {
 		}
 		if full&self != 0 {
 			if t.partial&self == 0 {
-				m.fail("its store failed a write", t.err)
+				m.fail("the backing store failed a write", t.err)
 			} else if m.health.failure == "" {
-				m.failTemporarily("its store failed a write: " + t.err.Error())
+				m.failTemporarily("the backing store failed a write: " + t.err.Error())
 			}
 			tm.mustStepDown = true
 			return // another replica has the write; see stepDown
@@ -70,9 +70,9 @@ func (m *Member) handleRefusedWrites() {
 		for _, p := range m.peers {
 			switch {
 			case full&t.partial&p.bit != 0:
-				m.dropPeer(p, "its store "+ErrPartialWrite.Error(), failedPeerDelay)
+				m.dropPeer(p, "the backing store "+ErrPartialWrite.Error(), failedPeerDelay)
 			case full&p.bit != 0:
-				m.dropPeer(p, "there is no space left on its store", failedPeerDelay)
+				m.dropPeer(p, "no space left on the backing store", failedPeerDelay)
 			}
 		}
 		return
@@ -103,7 +103,7 @@ func (m *Member) failRefusedWrite(t *task) {
 				unequal = nil // the block is damaged on every replica
 			}
 			for _, p := range unequal {
-				m.dropPeer(p, "it could not be made equal", failedPeerDelay)
+				m.dropPeer(p, "the replica could not be resynchronized after a failed write", failedPeerDelay)
 			}
 			if left--; left > 0 || t.canceled {
 				return

@@ -56,7 +56,7 @@ func (l *lab) countIn(n *node, back func()) {
 func TestResyncedReplicaServes(t *testing.T) {
 	for name, spoil := range map[string]func(l *lab, n *node, before image){
 		"it is new": func(l *lab, n *node, _ image) { l.replace(n) },
-		"its disk was put back": func(l *lab, n *node, before image) {
+		"its disk was rolled back": func(l *lab, n *node, before image) {
 			l.kill(n)
 			l.putBack(n, before)
 			l.restart(n)

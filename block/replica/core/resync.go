@@ -74,10 +74,10 @@ func (m *Member) startResync(p *peer, msg *Message) {
 	if mutation.Off(mutation.ReplicaCopiesBits) && len(msg.Ranges) == 0 {
 		*d = dirtyMap{since: d.since}
 	}
-	p.mode, p.since, p.granted, p.reason = following, m.now, 0, "it is brought up to date"
+	p.mode, p.since, p.granted, p.reason = following, m.now, 0, "resync in progress"
 	p.resync, p.done, p.sent, p.finishing, p.ready = &resyncAttempt{work: d}, 0, 0, false, false
 	if p.rolledBack {
-		p.reason = reasonRolledBack + ": all of it is compared"
+		p.reason = reasonRolledBack + "; a full resync is in progress"
 	}
 	m.sendBeacon()
 }

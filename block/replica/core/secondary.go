@@ -100,7 +100,7 @@ func (m *Member) persistPromise() {
 	if m.installedConfig.Size < s.cfg.Size { // also true for a new replica, which was created under an older record
 		m.runAction(Action{Kind: Grow, Len: s.cfg.Size}, func(r Result) {
 			if r.Err != nil {
-				m.fail("its store cannot grow", r.Err)
+				m.fail("cannot grow the backing store", r.Err)
 			}
 			s.running = r.Err != nil && s.from == nil // a primary has no peer to notify, so its promise stays pending
 			if m.pendingPromise == s && r.Err == nil {
@@ -129,7 +129,7 @@ func (m *Member) persistPromise() {
 	m.installedConfig, m.lineage, m.promised = s.cfg.Clone(), p.Lineage, s.cfg.Epoch
 	m.persist(p, func(r Result) {
 		if r.Err != nil {
-			m.fail("its promise cannot be written", r.Err)
+			m.fail("cannot write the new epoch to the replica's metadata", r.Err)
 		}
 		if m.pendingPromise != s {
 			return
@@ -215,7 +215,7 @@ func (m *Member) storeWriteDone(t *task, r Result) {
 		return
 	}
 	if r.Err != nil && !refused(r.Err) {
-		m.fail("its store failed a write", r.Err)
+		m.fail("the backing store failed a write", r.Err)
 	}
 	if t.canceled {
 		return
@@ -295,7 +295,7 @@ func (m *Member) handleAsk(p *peer, msg *Message) {
 			case kind == Flush:
 				m.failFlush(r.Err)
 			default:
-				m.fail("its store cannot grow", r.Err)
+				m.fail("cannot grow the backing store", r.Err)
 			}
 			tell(r)
 		})

@@ -2,7 +2,8 @@ package core
 
 import "fmt"
 
-// Stalled is the prefix of State.Why for a replica whose backing store hangs.
+// Stalled is the prefix of State.Why for a replica whose backing store hangs. Status reports match
+// it, and older releases send the same text, so it must not change.
 const Stalled = "its store has not answered"
 
 // watchStore gives the volume up to another replica when the local store or the metadata file

@@ -41,7 +41,7 @@ func (m *Member) failFlush(err error) {
 		m.compareLogAgain()
 	}
 	m.health.flushErr = err
-	m.fail("its store failed a flush", err)
+	m.fail("the backing store failed a flush", err)
 }
 
 // compareLogAgain records that the replicas that are not in sync may now differ from this one
@@ -63,7 +63,7 @@ func (m *Member) compareLogAgain() {
 			m.term.mustStepDown = true
 		}
 		if p.mode == joining {
-			m.dropPeer(p, "the replica that it was made equal to failed a flush", 0)
+			m.dropPeer(p, "the resync source failed a flush", 0)
 		}
 	}
 }

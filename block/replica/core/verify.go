@@ -178,7 +178,7 @@ func (m *Member) repairDifferences(t *task, copies []replicaDigests, units int) 
 	}
 	switch {
 	case word < 0 && m.verification.authority != "":
-		m.finishVerify(t, 0, fmt.Errorf("the copy of %s is not in sync any more", m.verification.authority))
+		m.finishVerify(t, 0, fmt.Errorf("the replica on %s is no longer in sync", m.verification.authority))
 		return
 	case damaged && units > 1:
 		m.finishVerify(t, 0, ErrMedium)
@@ -297,7 +297,7 @@ func (p *repairPlan) pullSucceeded(t *task, copies []replicaDigests, now []diges
 func (m *Member) markDirtyForAbsent(rs []Range, then func(ok bool)) {
 	for _, p := range m.peers {
 		if p.mode == joining {
-			m.dropPeer(p, "the copy that it was made equal to is mended", 0)
+			m.dropPeer(p, "the resync source is being repaired, so the resync must be repeated", 0)
 		}
 	}
 	p := &Persist{Sync: true}

@@ -81,7 +81,7 @@ func (m *Member) sendWrite(p *peer, t *task) {
 func (m *Member) primaryWriteDone(t *task, r Result) {
 	if t.canceled {
 		if r.Err != nil && !refused(r.Err) {
-			m.fail("its store failed a write", r.Err)
+			m.fail("the backing store failed a write", r.Err)
 		}
 		m.answer(t, ErrNotServing)
 		return
@@ -94,7 +94,7 @@ func (m *Member) primaryWriteDone(t *task, r Result) {
 		}
 		if !m.isLastResort() {
 			// The other replicas have the write, so this replica is the one that must leave.
-			m.fail("its store failed a write", r.Err)
+			m.fail("the backing store failed a write", r.Err)
 			m.term.mustStepDown = true
 			return
 		}
@@ -115,7 +115,7 @@ func (m *Member) failOnLastReplica(t *task, err error) {
 	}
 	for _, p := range m.peers {
 		if p.mode == joining {
-			m.dropPeer(p, "the copy in sync failed a write", 0)
+			m.dropPeer(p, "the only in-sync replica failed a write", 0)
 		}
 	}
 }

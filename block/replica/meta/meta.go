@@ -72,9 +72,9 @@ var (
 
 // Errors returned by Open.
 var (
-	ErrDamaged = errors.New("what this copy has to remember is damaged")
-	ErrInUse   = errors.New("another process has this copy open")
-	ErrForeign = errors.New("it belongs to another volume")
+	ErrDamaged = errors.New("the replica's metadata is corrupt")
+	ErrInUse   = errors.New("the replica is in use by another process")
+	ErrForeign = errors.New("the metadata belongs to a different volume")
 )
 
 // disk is the part of *os.File that File uses. Tests replace it to simulate a power loss.
@@ -140,13 +140,13 @@ type File struct {
 // Create creates an empty metadata file. It returns fs.ErrExist if the file exists.
 func Create(path, uuid string) (*File, error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("create replica state %s: %w", path, errors.Join(fs.ErrExist, err))
+		return nil, fmt.Errorf("create replica metadata %s: %w", path, errors.Join(fs.ErrExist, err))
 	}
 	// Build the file under a temporary name, because an incomplete file would look damaged.
 	tmp := path + ".new"
 	w, err := os.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("create replica state: %w", err)
+		return nil, fmt.Errorf("create replica metadata: %w", err)
 	}
 	var f *File
 	if err = lock(w); err == nil {
@@ -160,7 +160,7 @@ func Create(path, uuid string) (*File, error) {
 		err = durable.SyncDir(filepath.Dir(path))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("create replica state %s: %w", path, err), w.Close())
+		return nil, errors.Join(fmt.Errorf("create replica metadata %s: %w", path, err), w.Close())
 	}
 	return f, nil
 }
@@ -192,7 +192,7 @@ func lock(f *os.File) error {
 func Open(path, uuid string) (*File, error) {
 	w, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return nil, fmt.Errorf("open replica state: %w", err)
+		return nil, fmt.Errorf("open replica metadata: %w", err)
 	}
 	if err = lock(w); err == nil {
 		var st fs.FileInfo
@@ -204,13 +204,13 @@ func Open(path, uuid string) (*File, error) {
 			}
 		}
 	}
-	return nil, errors.Join(fmt.Errorf("open replica state %s: %w", path, err), w.Close())
+	return nil, errors.Join(fmt.Errorf("open replica metadata %s: %w", path, err), w.Close())
 }
 
 func open(w disk, path, uuid string, size int64) (*File, error) {
 	if size < mapsAt {
 		// The missing part may have contained a newer state.
-		return nil, fmt.Errorf("%w: it has %d bytes, at least %d are needed", ErrDamaged, size, mapsAt)
+		return nil, fmt.Errorf("%w: the file has %d bytes, expected at least %d", ErrDamaged, size, mapsAt)
 	}
 	f := &File{f: w, path: path, slot: slotSize, active: map[uint32]bool{}, length: size}
 	for k := range 2 * states {
@@ -229,7 +229,7 @@ func open(w disk, path, uuid string, size int64) (*File, error) {
 		}
 	}
 	if f.gen == 0 {
-		return nil, fmt.Errorf("%w: none of its states can be read", ErrDamaged)
+		return nil, fmt.Errorf("%w: the file has no valid state slot", ErrDamaged)
 	}
 	if f.st.UUID != uuid {
 		return nil, fmt.Errorf("%w: %s", ErrForeign, f.st.UUID)
@@ -348,7 +348,7 @@ func (f *File) Apply(ps ...*core.Persist) error {
 		return f.err
 	}
 	if err := f.persistAgesFirst(ps); err != nil {
-		f.err = fmt.Errorf("write replica state %s: %w", f.path, err)
+		f.err = fmt.Errorf("write replica metadata %s: %w", f.path, err)
 		return f.err
 	}
 	changed, forgets, sync := false, false, false
@@ -382,7 +382,7 @@ func (f *File) Apply(ps ...*core.Persist) error {
 		err = f.sync()
 	}
 	if err != nil {
-		f.err = fmt.Errorf("write replica state %s: %w", f.path, err)
+		f.err = fmt.Errorf("write replica metadata %s: %w", f.path, err)
 	}
 	return f.err
 }
@@ -648,7 +648,7 @@ func (f *File) write(sync bool) error {
 		b = be.AppendUint32(b, e)
 	}
 	if len(b) > f.slot {
-		return fmt.Errorf("%d bytes do not fit in a slot", len(b))
+		return fmt.Errorf("state of %d bytes does not fit in a metadata slot", len(b))
 	}
 	be.PutUint32(b[8:], crc32.Checksum(b[12:], castagnoli))
 	for c := range int64(2) {
@@ -676,7 +676,7 @@ func (f *File) Close(clean bool) error {
 		err = e
 	}
 	if err != nil {
-		return fmt.Errorf("close replica state %s: %w", f.path, err)
+		return fmt.Errorf("close replica metadata %s: %w", f.path, err)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func Peek(path, uuid string) (core.Config, error) {
 func Look(path, uuid string) (core.Durable, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return core.Durable{}, fmt.Errorf("look at replica state: %w", err)
+		return core.Durable{}, fmt.Errorf("read replica metadata: %w", err)
 	}
 	defer f.Close()
 
@@ -37,12 +37,12 @@ func Look(path, uuid string) (core.Durable, error) {
 
 	switch {
 	case newest == 0:
-		err = fmt.Errorf("%w: none of its states can be read", ErrDamaged)
+		err = fmt.Errorf("%w: the file has no valid state slot", ErrDamaged)
 	case best.UUID != uuid:
 		err = fmt.Errorf("%w: %s", ErrForeign, best.UUID)
 	}
 	if err != nil {
-		return core.Durable{}, fmt.Errorf("look at replica state %s: %w", path, err)
+		return core.Durable{}, fmt.Errorf("read replica metadata %s: %w", path, err)
 	}
 	return core.Durable{Lineage: best.Lineage, Promised: best.Promised, Config: best.Config.Clone(), Commit: best.Commit,
 		Active: active, Granted: best.Granted, Age: best.Age, Ages: best.Ages, Boot: best.Boot, Clean: best.Clean}, nil

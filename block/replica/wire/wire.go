@@ -37,7 +37,7 @@ const (
 
 // ErrFrame means that the peer sent an invalid or damaged frame. The stream is out of sync and must
 // be closed.
-var ErrFrame = errors.New("damaged frame")
+var ErrFrame = errors.New("corrupt replication frame")
 
 func damaged(format string, a ...any) error {
 	return fmt.Errorf("%w: %s", ErrFrame, fmt.Sprintf(format, a...))
@@ -92,13 +92,13 @@ var fields = [...]field{
 		},
 		func(b []byte, m *core.Message) error {
 			if len(b)%16 != 0 {
-				return damaged("ranges of %d bytes", len(b))
+				return damaged("range list of %d bytes is not a multiple of 16", len(b))
 			}
 			m.Ranges = make([]core.Range, len(b)/16)
 			for i := range m.Ranges {
 				r := core.Range{Off: int64(be.Uint64(b[16*i:])), Len: int64(be.Uint64(b[16*i+8:]))}
 				if r.Off < 0 || r.Len < 0 || r.Off+r.Len < 0 {
-					return damaged("range [%d,+%d)", r.Off, r.Len)
+					return damaged("invalid range [%d,+%d)", r.Off, r.Len)
 				}
 				m.Ranges[i] = r
 			}
@@ -115,7 +115,7 @@ var fields = [...]field{
 		},
 		func(b []byte, m *core.Message) error {
 			if len(b)%4 != 0 {
-				return damaged("sums of %d bytes", len(b))
+				return damaged("checksum list has an invalid length of %d bytes", len(b))
 			}
 			m.Sums = make([]uint32, len(b)/4)
 			for i := range m.Sums {
@@ -131,7 +131,7 @@ var fields = [...]field{
 		func(b []byte, m *core.Message) error {
 			m.Config = new(core.Config)
 			if err := json.Unmarshal(b, m.Config); err != nil {
-				return damaged("config: %v", err)
+				return damaged("invalid configuration: %v", err)
 			}
 			return nil
 		}},
@@ -150,10 +150,10 @@ func text(name string, of func(*core.Message) *string) field {
 // returns an error for a message that a peer would reject.
 func Append(b []byte, m *core.Message) ([]byte, error) {
 	if int(m.Type) >= len(types) || types[m.Type].name == "" || len(m.Data) > 0 && !types[m.Type].data {
-		return b, fmt.Errorf("encode %s with %d bytes of data: there is no such message", Name(m.Type), len(m.Data))
+		return b, fmt.Errorf("encode %s with %d bytes of data: unknown message type, or the type carries no data", Name(m.Type), len(m.Data))
 	}
 	if len(m.Data) > MaxData {
-		return b, fmt.Errorf("encode %s: %d bytes of data, at most %d", Name(m.Type), len(m.Data), MaxData)
+		return b, fmt.Errorf("encode %s: %d bytes of data exceed the limit of %d", Name(m.Type), len(m.Data), MaxData)
 	}
 	at := len(b)
 	var h [headerLen]byte
@@ -181,7 +181,7 @@ func Append(b []byte, m *core.Message) ([]byte, error) {
 	}
 	n := len(b) - at - headerLen
 	if n > MaxFields {
-		return b[:at], fmt.Errorf("encode %s: fields of %d bytes, at most %d", Name(m.Type), n, MaxFields)
+		return b[:at], fmt.Errorf("encode %s: %d bytes of fields exceed the limit of %d", Name(m.Type), n, MaxFields)
 	}
 	be.PutUint32(b[at+8:], uint32(n))
 	be.PutUint32(b[at:], crc32.Checksum(b[at+4:], castagnoli))
@@ -213,7 +213,7 @@ func (r *Reader) Next(m *core.Message) error {
 	h := r.h[:]
 	t, nf, nd := h[4], be.Uint32(h[8:]), be.Uint32(h[12:])
 	if nf > MaxFields || nd > MaxData {
-		return damaged("fields of %d and data of %d bytes", nf, nd)
+		return damaged("frame is too large: %d bytes of fields and %d bytes of data", nf, nd)
 	}
 	sum := crc32.Checksum(h[4:], castagnoli)
 	// The length has not been verified yet, so memory is allocated only as data arrives.
@@ -225,13 +225,13 @@ func (r *Reader) Next(m *core.Message) error {
 		return damaged("header has checksum %08x, want %08x", sum, be.Uint32(h))
 	}
 	if int(t) >= len(types) || types[t].name == "" || nd > 0 && !types[t].data {
-		return damaged("type %d with %d bytes of data", t, nd)
+		return damaged("invalid message type %d with %d bytes of data", t, nd)
 	}
 	u := func(at int) uint64 { return be.Uint64(h[at:]) }
 	*m = core.Message{Type: core.MessageType(t), Kind: core.Kind(h[5]), Flags: h[6], Epoch: u(24), LSN: core.LSN{Epoch: u(32), N: u(40)},
 		Commit: core.LSN{Epoch: u(48), N: u(56)}, Seq: u(64), Off: int64(u(72)), Len: int64(u(80))}
 	if m.Off < 0 || m.Len < 0 || m.Off+m.Len < 0 {
-		return damaged("range [%d,+%d)", m.Off, m.Len)
+		return damaged("invalid range [%d,+%d)", m.Off, m.Len)
 	}
 	if err := parse(h[7], fs, m); err != nil {
 		return err
@@ -248,7 +248,7 @@ func (r *Reader) Next(m *core.Message) error {
 		return fmt.Errorf("read data of %s: %w", Name(m.Type), unexpected(err))
 	}
 	if s := crc32.Checksum(m.Data, castagnoli); s != be.Uint32(h[16:]) {
-		return damaged("data of %s have checksum %08x, want %08x", Name(m.Type), s, be.Uint32(h[16:]))
+		return damaged("data of %s has checksum %08x, want %08x", Name(m.Type), s, be.Uint32(h[16:]))
 	}
 	return nil
 }
@@ -287,7 +287,7 @@ func parse(bits byte, b []byte, m *core.Message) error {
 			continue
 		}
 		if len(b) < 4 || uint64(be.Uint32(b)) > uint64(len(b)-4) {
-			return damaged("%s of %s is cut off", fields[i].name, Name(m.Type))
+			return damaged("field %s of %s is truncated", fields[i].name, Name(m.Type))
 		}
 		n := be.Uint32(b)
 		if err := fields[i].get(b[4:4+n], m); err != nil {
@@ -296,7 +296,7 @@ func parse(bits byte, b []byte, m *core.Message) error {
 		b = b[4+n:]
 	}
 	if bits>>len(fields) != 0 || len(b) != 0 {
-		return damaged("%d bytes behind the fields %08b of %s", len(b), bits, Name(m.Type))
+		return damaged("unknown fields or %d trailing bytes (field mask %08b) in %s", len(b), bits, Name(m.Type))
 	}
 	return nil
 }
@@ -344,7 +344,7 @@ func ReadHello(r io.Reader) (*Hello, error) {
 	}
 	n := be.Uint32(b[8:])
 	if [8]byte(b[:8]) != helloMagic || n > maxHello {
-		return nil, fmt.Errorf("read hello: %w", damaged("this is no storage worker"))
+		return nil, fmt.Errorf("read hello: %w", damaged("the peer is not a storage worker"))
 	}
 	j := make([]byte, n)
 	if _, err := io.ReadFull(r, j); err != nil {

@@ -221,7 +221,7 @@ func (c *cluster) submit(o *op, p *proc) {
 func (p *proc) status(a core.Answer) {
 	o, c := p.ops[a.ID], p.n.c
 	if o == nil {
-		c.check("one answer", false, "%s answers %d, which it does not have", p.inc, a.ID)
+		c.check("each operation is answered once", false, "%s answers operation %d, which is not outstanding", p.inc, a.ID)
 		return
 	}
 	delete(p.ops, a.ID)
@@ -287,12 +287,12 @@ func (h *history) ok(o *op, p *proc) {
 			serving = append(serving, n.name)
 		}
 	}
-	c.check("I4 one lease at a time", c.o.Pauses || len(serving) < 2, "%v serve", serving)
+	c.check("I4 one lease at a time", c.o.Pauses || len(serving) < 2, "%v are serving", serving)
 	switch o.kind {
 	case core.Read:
 		for i := range o.n {
 			if v := decode(o.data, i); c.isCorrupt(v) {
-				c.check("damage is no data", !c.o.Sums, "%s answers a read of block %d with what came from damage", p.inc, o.off+i)
+				c.check("corrupt data is never returned", !c.o.Sums, "%s answers a read of block %d with corrupt data", p.inc, o.off+i)
 				return // undetectable without checksums
 			}
 		}
@@ -311,7 +311,7 @@ func (h *history) ok(o *op, p *proc) {
 		for _, name := range c.log.rec.ISR {
 			n := c.find(name)
 			for i := range o.n {
-				c.check("I1 acknowledged is on every in-sync member", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
+				c.check("I1 an acknowledged write is on every in-sync replica", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
 					"write %d of block %d is acknowledged by %s, %s holds %d", o.val, o.off+i, p.inc, name, n.disk.now[o.off+i])
 			}
 		}
@@ -343,7 +343,7 @@ func (h *history) begins(p *proc) {
 	}
 	for _, b := range h.blocks {
 		v := h.c.logical(b)
-		h.c.check("who serves has what was acknowledged", fit[b] || latest[b] == 0 && v == 0 || h.c.isCorrupt(v) && !h.c.o.Sums,
+		h.c.check("the primary has every acknowledged write", fit[b] || latest[b] == 0 && v == 0 || h.c.isCorrupt(v) && !h.c.o.Sums,
 			"%s begins to serve, block %d holds %d; write %d was acknowledged", p.inc, b, v, last[b])
 	}
 }
@@ -352,7 +352,7 @@ func (h *history) begins(p *proc) {
 // and all flushed writes must be present.
 func (h *history) powerLost(p *proc) {
 	c := h.c
-	c.logf("a new era begins with the copy of %s", p.n.name)
+	c.logf("a new era begins with the replica on %s", p.n.name)
 	for _, b := range h.blocks {
 		v := c.logical(b)
 		if c.isCorrupt(v) {
@@ -371,7 +371,7 @@ func (h *history) powerLost(p *proc) {
 				found = found || !ok || newer == nil || end >= newer.call
 			}
 		}
-		c.check("flushed outlives power", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
+		c.check("flushed writes survive a power loss", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
 	}
 	h.era++
 	// After a failed flush the process continues, so the writes that it has started may still be

@@ -297,14 +297,14 @@ func (p *proc) act(a core.Action) {
 		}
 	}
 	write := func(i, b int64) {
-		c.check("inside of the store", (b+1)*block <= n.disk.size, "%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
+		c.check("writes stay inside the backing store", (b+1)*block <= n.disk.size, "%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
 		v := uint64(0)
 		if a.Kind == core.Write {
 			v = decode(a.Data, i)
 		}
 		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby && c.log.rec.Primary != n.name && !n.joins {
 			_, lost := c.find(c.log.rec.Primary).forgot[b] // the block may have become a hole while it was read
-			c.check("holes travel as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
+			c.check("holes are replicated as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
 		}
 		c.checkNoDamageSpread(p, b, v)
 		c.maybeCutPowerAfterRepair(n, b, v)
@@ -415,11 +415,11 @@ func (p *proc) persist() {
 		if p.dead {
 			return
 		}
-		c.check("I3 only what is committed is promised", a.Persist.Promised <= c.log.rec.Epoch, "%s promises epoch %d, the log is at %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
+		c.check("I3 only committed epochs are promised", a.Persist.Promised <= c.log.rec.Epoch, "%s promises epoch %d, the Raft log is at epoch %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
 		p.n.part.write(a.Persist)
 		if p.m.State().Role == core.Serving && c.now-p.served > time.Second && !p.n.joins {
 			n := len(p.n.part.read().Active)
-			c.check("the activity log is bounded", n <= c.o.Slot, "%s has %d extents in it", p.inc, n)
+			c.check("the activity log is bounded", n <= c.o.Slot, "%s has %d extents in its activity log", p.inc, n)
 		}
 		if p.persists = p.persists[1:]; len(p.persists) > 0 {
 			p.persist()

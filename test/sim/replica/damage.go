@@ -123,7 +123,7 @@ next:
 				continue next
 			}
 		}
-		c.logf("block %d rots on %s", b, n.name)
+		c.logf("block %d is corrupted on %s", b, n.name)
 		c.rotten++
 		n.disk.was[b] = n.disk.now[b]
 		n.disk.now[b] = 1<<63 | 1<<30 | c.rotten // its checksum differs too
@@ -186,7 +186,7 @@ type image struct {
 // takeSnapshot takes a snapshot of a running node.
 func (n *node) takeSnapshot() {
 	if !n.erased {
-		n.c.logf("an image is taken of %s", n.name)
+		n.c.logf("a disk snapshot of %s is taken", n.name)
 		n.image = &image{n.disk.clone(), metaFile{cloneDurable(n.part.durable), slices.Clone(n.part.tail)}}
 	}
 }
@@ -208,7 +208,7 @@ func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
 		return
 	}
 	n.powerOff()
-	c.logf("%s is put back to its image", n.name)
+	c.logf("%s is rolled back to its snapshot", n.name)
 	n.back = true
 	n.disk, n.part, n.image = n.image.disk, n.image.part, nil
 	n.disk.powerLost(c.r)
@@ -229,7 +229,7 @@ func (c *cluster) oldDisk() {
 // startsAlone keeps all other replicas down when a rolled-back replica restarts, for long enough
 // that it could continue without them.
 func (c *cluster) startsAlone(n *node, for_ time.Duration) {
-	c.logf("no other copy is there when %s comes back", n.name)
+	c.logf("no other replica is running when %s returns", n.name)
 	for _, m := range c.nodes {
 		if m != n {
 			m.kill()
@@ -247,7 +247,7 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 		return
 	}
 	if m.Kind == core.Flush && c.o.Dying && len(c.log.rec.ISR) == 1 && c.chance(c.o.Mean) {
-		c.logf("the disk of %s fails while %s is counted in", p.n.name, n.name)
+		c.logf("the disk of %s fails while %s joins the in-sync set", p.n.name, n.name)
 		n.slow, p.n.failed, p.n.joins, p.n.disk.dying = time.Second, true, true, &diskFault{end: 1 << 50, writes: c.chance(0.5), flushes: true}
 		for i := range 4 {
 			c.issue(extra+i, p, opConstraints{kind: []core.Kind{core.Write, core.Flush}[i%2]})
@@ -265,7 +265,7 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 		if p.dead || !k.up[k.side(p)] {
 			return
 		}
-		c.logf("the resync of %s by %s is broken off", n.name, p.inc)
+		c.logf("the resync of %s by %s is interrupted", n.name, p.inc)
 		switch what {
 		case 0:
 			n.kill()
@@ -352,5 +352,5 @@ func (c *cluster) checkNoDamageSpread(p *proc, b int64, v uint64) {
 	for _, o := range q.ops {
 		compared = compared || o.kind == core.Verify && o.has(b)
 	}
-	c.check("comparing spreads no damage", !compared, "block %d of %s was good, and is overwritten with what came from damage", b, p.n.name)
+	c.check("verification does not spread corruption", !compared, "block %d of %s was good, and is overwritten with corrupt data", b, p.n.name)
 }

@@ -20,7 +20,7 @@ func (c *cluster) doubleFault() {
 		}
 		n := c.find(c.log.rec.ISR[c.r.IntN(len(c.log.rec.ISR))])
 		if p := c.find(c.log.rec.Primary).proc; n.on && n.disk.dying == nil && p != nil {
-			c.logf("the disk of %s fails, and then the power of the others", n.name)
+			c.logf("the disk of %s fails, and then the other nodes lose power", n.name)
 			n.failed, n.joins = true, true
 			n.disk.dying = &diskFault{end: c.size(), writes: true, flushes: c.chance(0.3), first: func() { c.powerBeside(n) }}
 			c.issue(extra, p, opConstraints{kind: core.Write, end: c.size()})

@@ -17,7 +17,7 @@ func (c *cluster) forceLoop() {
 		if c.now >= c.o.Faults-5*time.Second {
 			return
 		}
-		c.logf("all lose power")
+		c.logf("all nodes lose power")
 		away := c.nodes[c.r.IntN(len(c.nodes))]
 		for _, n := range c.nodes {
 			if n.on {
@@ -60,8 +60,8 @@ func (c *cluster) giveUp(away *node) {
 	primary := waiting[c.r.IntN(len(waiting))]
 	next := replica.GiveUp(&l.rec, primary, func(n string) bool { return l.alive[n] == "" })
 	for _, n := range waiting {
-		c.check("who runs is not given up", next.InSync(n), "%s runs and is in sync; epoch %d has %v", n, next.Epoch, next.ISR)
+		c.check("a running replica is never abandoned", next.InSync(n), "%s runs and is in sync; epoch %d has %v", n, next.Epoch, next.ISR)
 	}
-	c.logf("the operator gives %s up: %+v", away.name, next)
+	c.logf("the operator abandons %s: %+v", away.name, next)
 	l.commit(next, "operator")
 }

@@ -57,7 +57,7 @@ func (c *cluster) compare() {
 			case first == nil:
 				first = n
 			default:
-				c.check("copies in sync are equal", n.disk.now[b] == first.disk.now[b], "block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
+				c.check("in-sync replicas are equal", n.disk.now[b] == first.disk.now[b], "block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
 			}
 		}
 	}
@@ -84,7 +84,7 @@ func (c *cluster) checkDurable(p *proc, o *op, blocks []int64) {
 	for _, name := range r.ISR {
 		n := c.find(name)
 		for _, b := range blocks {
-			c.check("flushed is durable on every in-sync member", n.lostPower > o.call || !n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, b, name)
+			c.check("flushed writes are durable on every in-sync replica", n.lostPower > o.call || !n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, b, name)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (c *cluster) checkAllAnswered(since time.Duration) {
 			if o.call < since {
 				c.logf("%s %s", n.name, n.proc.m.Debug())
 			}
-			c.check("everything is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s", o.kind, o.call, o.off, n.proc.inc)
+			c.check("every operation is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s", o.kind, o.call, o.off, n.proc.inc)
 		}
 	}
 }

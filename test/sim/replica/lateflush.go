@@ -94,7 +94,7 @@ func (c *cluster) failsLate(p *proc) {
 // isolate disconnects all nodes from the Raft log, and n from all other nodes, so that terms end
 // while the record stays unchanged. n is the first to reconnect.
 func (c *cluster) isolate(n *node, for_ time.Duration) {
-	c.logf("nobody reaches the log or %s for %v", n.name, for_)
+	c.logf("no node can reach the Raft log or %s for %v", n.name, for_)
 	for _, m := range c.nodes {
 		m.raft, c.cut[[2]int{n.i, m.i}], c.cut[[2]int{m.i, n.i}] = false, true, true
 		back := for_
@@ -199,7 +199,7 @@ func (c *cluster) dropUnflushed(n *node) {
 	n.disk.powerLost(c.r)
 	for _, b := range slices.Sorted(maps.Keys(had)) {
 		if n.disk.now[b] != had[b] {
-			c.logf("block %d of %s goes back from %d to %d", b, n.name, had[b], n.disk.now[b])
+			c.logf("block %d of %s reverts from %d to %d", b, n.name, had[b], n.disk.now[b])
 			c.seen["a block that a failed flush lost"]++
 			n.forgot[b], n.lacks = c.now, true
 		}

@@ -122,7 +122,7 @@ func (l *raftState) cas(p *proc, k core.CAS) {
 			}
 		})
 	}
-	c.logf("%s asks for epoch %d (%s)", p.inc, k.Config.Epoch, k.Request)
+	c.logf("%s requests epoch %d (%s)", p.inc, k.Config.Epoch, k.Request)
 	if _, again := l.asked[k.Request]; !again {
 		l.asked[k.Request] = c.now
 	}
@@ -197,10 +197,10 @@ func (l *raftState) apply(p *proc, k core.CAS) bool {
 	all, was := n.Members(), o.Members()
 	slices.Sort(all)
 	slices.Sort(was)
-	c.check("members stay", slices.Equal(all, was), "%v were %v", all, was)
+	c.check("the set of replicas is preserved", slices.Equal(all, was), "the replicas are %v, but were %v", all, was)
 	if n.Size > o.Size {
 		for _, m := range n.ISR {
-			c.check("in-sync copies have the size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
+			c.check("in-sync replicas have the volume's size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
 		}
 		c.hist.blocks = append(c.hist.blocks, o.Size/block, n.Size/block-1) // keeps the list sorted
 	}
@@ -241,7 +241,7 @@ func (l *raftState) storeAges(p *proc, a core.Ages) {
 		for _, m := range slices.Sorted(maps.Keys(a.Of)) {
 			n := c.find(m)
 			c.check("the record is never ahead of a disk", n.back || a.Of[m] <= n.part.durable.Age,
-				"the copy of %s has age %d, the record remembers %d", m, n.part.durable.Age, a.Of[m])
+				"the replica on %s has data generation %d, but the record has %d", m, n.part.durable.Age, a.Of[m])
 			l.ages[m] = max(l.ages[m], a.Of[m])
 		}
 	})

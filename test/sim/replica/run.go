@@ -228,7 +228,7 @@ func (c *cluster) fault() {
 	case 12:
 		p := c.find(c.log.rec.Primary)
 		if p.proc != nil && p.proc.conns[n.i] != nil {
-			c.logf("the stream of %s to %s ends", p.name, n.name)
+			c.logf("the connection from %s to %s is closed", p.name, n.name)
 			p.proc.conns[n.i].close(p.proc)
 		}
 	case 0, 1:
@@ -258,7 +258,7 @@ func (c *cluster) fault() {
 		}
 		c.after(for_, func() { delete(c.cut, [2]int{n.i, m.i}); delete(c.cut, [2]int{m.i, n.i}) })
 	case 6:
-		c.logf("%s is alone for %v", n.name, for_)
+		c.logf("%s is isolated for %v", n.name, for_)
 		raft := c.chance(0.5)
 		for _, m := range c.nodes {
 			c.cut[[2]int{n.i, m.i}], c.cut[[2]int{m.i, n.i}] = true, true
@@ -276,7 +276,7 @@ func (c *cluster) fault() {
 			c.partialPartition(p, n, for_)
 			return
 		}
-		c.logf("%s does not reach the log for %v", n.name, for_)
+		c.logf("%s cannot reach the Raft log for %v", n.name, for_)
 		n.raft = false
 		c.after(for_, func() { c.joinRaft(n) })
 	case 8, 9:
@@ -302,7 +302,7 @@ func (c *cluster) damage(n *node, for_ time.Duration) bool {
 	case k < 2 && c.o.Rot:
 		c.corruptBlocks(n)
 	case k == 2 && c.o.Rot:
-		c.logf("the copies are compared")
+		c.logf("the replicas are verified")
 		c.verify(0)
 	case k == 3 && c.o.Dying:
 		c.failDisk(n, for_)
@@ -368,7 +368,7 @@ func (c *cluster) injectTargetedFault() {
 
 // partialPartition disconnects the primary from one replica and from the Raft log, but not from the others.
 func (c *cluster) partialPartition(p, n *node, for_ time.Duration) {
-	c.logf("%s reaches neither %s nor the log for %v", p.name, n.name, for_)
+	c.logf("%s reaches neither %s nor the Raft log for %v", p.name, n.name, for_)
 	c.cut[[2]int{n.i, p.i}], c.cut[[2]int{p.i, n.i}], p.raft = true, true, false
 	c.after(for_, func() {
 		delete(c.cut, [2]int{n.i, p.i})
@@ -391,7 +391,7 @@ func (c *cluster) pauseNode(n *node, for_ time.Duration, vm bool) {
 	if p == nil || p.stopped {
 		return
 	}
-	c.logf("%s stands still for %v; its clock, too: %v", p.inc, for_, vm)
+	c.logf("%s is paused for %v; clock also paused: %v", p.inc, for_, vm)
 	p.stopped = true
 	if vm {
 		n.clock.hold(true)
@@ -401,7 +401,7 @@ func (c *cluster) pauseNode(n *node, for_ time.Duration, vm bool) {
 			n.clock.hold(false)
 		}
 		if !p.dead {
-			c.logf("%s goes on", p.inc)
+			c.logf("%s resumes", p.inc)
 			p.resume()
 			if p.m.State().Role == core.Serving {
 				for i := range 4 {
@@ -430,7 +430,7 @@ func (c *cluster) hang(n *node, for_ time.Duration) {
 			p.kill()
 			c.after(for_, p.start)
 		case k != nil:
-			c.logf("the stream of %s to %s ends", p.name, n.name)
+			c.logf("the connection from %s to %s is closed", p.name, n.name)
 			k.close(q)
 		}
 	})
@@ -445,7 +445,7 @@ func (c *cluster) joinRaft(n *node) {
 
 // heal ends every fault.
 func (c *cluster) heal() {
-	c.logf("everything heals")
+	c.logf("all faults end")
 	began := c.now
 	clear(c.cut)
 	c.slow = 0
@@ -467,7 +467,7 @@ func (c *cluster) heal() {
 	}
 	c.after(14*time.Second, func() {
 		serving, why := c.serving()
-		c.check("no process has to start anew", serving == 1, "%d serve, 14 s after the last fault: %v", serving, why)
+		c.check("no process needs a restart", serving == 1, "%d replicas are serving 14 s after the last fault: %v", serving, why)
 		for _, n := range c.nodes {
 			if n.failed { // it has marked its replica as failed
 				n.kill()
@@ -480,8 +480,8 @@ func (c *cluster) heal() {
 // checkLiveness checks that, some time after the last fault, one replica serves and all are in sync.
 func (c *cluster) checkLiveness() {
 	serving, why := c.serving()
-	c.check("somebody serves", serving == 1, "%d do, 14 s after the last fault: %v", serving, why)
-	c.check("everybody is in sync again", len(c.log.rec.ISR) == len(c.nodes), "%v are, 14 s after the last fault: %v", c.log.rec.ISR, why)
+	c.check("one replica serves", serving == 1, "%d replicas are serving 14 s after the last fault: %v", serving, why)
+	c.check("all replicas are in sync again", len(c.log.rec.ISR) == len(c.nodes), "only %v are in sync 14 s after the last fault: %v", c.log.rec.ISR, why)
 }
 
 // serving returns the number of serving replicas and the status of each replica.
@@ -512,8 +512,8 @@ func (c *cluster) checkEqual() {
 			if !c.o.Sums && 2*good[n.disk.now[b]] <= len(c.nodes) {
 				continue // the correct value cannot be determined
 			}
-			c.check("damage is mended", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
-			c.check("copies are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])
+			c.check("corruption is repaired", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
+			c.check("replicas are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])
 		}
 	}
 }
@@ -525,7 +525,7 @@ func (c *cluster) linearizable() {
 		}
 	}
 	r := porcupine.CheckOperationsTimeout(model, c.hist.relevant(), 20*time.Second)
-	c.check("linearizable", r != porcupine.Illegal, "what clients saw has no order")
+	c.check("linearizable", r != porcupine.Illegal, "the clients' history is not linearizable")
 	c.check("linearizable: checked in time", r != porcupine.Unknown, "%d operations", len(c.hist.ops))
 	if r == porcupine.Illegal {
 		c.explain()
