@@ -31,9 +31,18 @@ type Keys interface {
 	// Load returns the key.
 	Load() ([]byte, error)
 	// Replace sets a new key. When it returns nil, the previous key is unrecoverable, even after a
-	// power loss.
+	// power loss. After an error, Load still returns the previous key, unless the error matches
+	// ErrOldKeyRemains or ErrKeyUnknown.
 	Replace(key []byte) error
 }
+
+var (
+	// ErrOldKeyRemains means that Replace has stored the new key, which Load returns from now on,
+	// but could not destroy the previous key.
+	ErrOldKeyRemains = errors.New("the new key is stored, but the previous key could not be destroyed")
+	// ErrKeyUnknown means that Replace failed in such a way that Load may return either key.
+	ErrKeyUnknown = errors.New("cannot determine which key is stored")
+)
 
 // Device is an encrypted store. It implements block.CryptoEraser, and supports block.AtomicWriter
 // if the inner store does.
@@ -44,6 +53,9 @@ type Device struct {
 	// mu is read-locked by every call that uses the key.
 	mu  sync.RWMutex
 	xts *xts.Cipher
+	// keyErr is set while the next Open might load a key other than xts. Writes then fail with it,
+	// because their data could become unreadable.
+	keyErr error
 }
 
 // Open returns a Device that encrypts inner with the key loaded from keys.
@@ -118,6 +130,9 @@ func (d *Device) encrypt(dst, src []byte, off int64) {
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
+	if d.keyErr != nil {
+		return d.keyErr
+	}
 	if err := d.inner.Info().Check(off, int64(len(p))); err != nil {
 		return err
 	}
@@ -156,6 +171,9 @@ func (d *Device) WriteAtomic(ctx context.Context, p []byte, off int64) error {
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
+	if d.keyErr != nil {
+		return d.keyErr
+	}
 	b := block.Get(len(p))
 	defer b.Free()
 	d.encrypt(b.B, p, off)
@@ -182,7 +200,8 @@ func (d *Device) Extents(ctx context.Context, off, n int64) ([]block.Extent, err
 func (d *Device) CanCryptoErase() bool { return !d.inner.Info().Caps.ReadOnly }
 
 // CryptoErase waits for all calls in flight and replaces the key with a new one. After an error,
-// the previous key stays in use.
+// the previous key stays in use, with two exceptions. After ErrOldKeyRemains, the new key is in
+// use. After ErrKeyUnknown, writes fail until the device is reopened or another erase stores a key.
 func (d *Device) CryptoErase(context.Context) error {
 	key, err := NewKey()
 	if err != nil {
@@ -194,11 +213,17 @@ func (d *Device) CryptoErase(context.Context) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.keys.Replace(key); err != nil {
+	defer clear(key)
+	err = d.keys.Replace(key)
+	switch {
+	case err == nil, errors.Is(err, ErrOldKeyRemains):
+		d.xts, d.keyErr = c, nil
+	case errors.Is(err, ErrKeyUnknown):
+		d.keyErr = fmt.Errorf("write after a failed cryptographic erase: %w", err)
+	}
+	if err != nil {
 		return fmt.Errorf("cryptographic erase: %w", err)
 	}
-	d.xts = c
-	clear(key)
 	return nil
 }
 

@@ -22,6 +22,8 @@ import (
 type Files struct {
 	path string
 	mu   sync.Mutex
+	// put writes a slot. Tests replace it to inject errors.
+	put func(h *os.File, slot int, seq uint64, key []byte) error
 }
 
 // Layout of the slots at offsets 0 and 4096. This is format 1, which must not change.
@@ -41,7 +43,7 @@ var (
 var ErrNoKey = errors.New("the key file contains no valid key, so the encrypted data cannot be read")
 
 // KeyFile returns the key store for the file at path.
-func KeyFile(path string) *Files { return &Files{path: path} }
+func KeyFile(path string) *Files { return &Files{path: path, put: put} }
 
 // Create creates the file with a random key. It returns fs.ErrExist if the path exists.
 func (f *Files) Create() error {
@@ -62,7 +64,7 @@ func (f *Files) Create() error {
 	if err := h.Truncate(2 * slotSize); err != nil {
 		return undo(err)
 	}
-	if err := put(h, 0, 1, key); err != nil {
+	if err := f.put(h, 0, 1, key); err != nil {
 		return undo(err)
 	}
 	dir, err := os.Open(filepath.Dir(f.path))
@@ -154,7 +156,7 @@ func (f *Files) Load() (key []byte, err error) {
 		return nil, fmt.Errorf("%s: %w", f.path, err)
 	}
 	if ss[1-i].raw {
-		if err := put(h, 1-i, 0, nil); err != nil {
+		if err := f.put(h, 1-i, 0, nil); err != nil {
 			return nil, fmt.Errorf("destroy the previous key: %w", err)
 		}
 	}
@@ -162,14 +164,15 @@ func (f *Files) Load() (key []byte, err error) {
 }
 
 // Replace implements Keys.
-func (f *Files) Replace(key []byte) (err error) {
+func (f *Files) Replace(key []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	h, err := f.open()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, h.Close()) }()
+	// Every write is synced, so an error from Close cannot change which key is stored.
+	defer func() { _ = h.Close() }()
 	ss, err := slots(h)
 	if err != nil {
 		return fmt.Errorf("read key file: %w", err)
@@ -178,12 +181,16 @@ func (f *Files) Replace(key []byte) (err error) {
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.path, err)
 	}
-	if err := put(h, 1-i, ss[i].seq+1, key); err != nil {
+	if err := f.put(h, 1-i, ss[i].seq+1, key); err != nil {
 		// Wipe the slot, so that the next start loads the key that is still in use.
-		return errors.Join(fmt.Errorf("write the new key: %w", err), put(h, 1-i, 0, nil))
+		if wipeErr := f.put(h, 1-i, 0, nil); wipeErr != nil {
+			return fmt.Errorf("%w: write the new key: %w; remove it again: %w", ErrKeyUnknown, err, wipeErr)
+		}
+		return fmt.Errorf("write the new key: %w", err)
 	}
-	if err := put(h, i, 0, nil); err != nil {
-		return fmt.Errorf("destroy the previous key: %w", err)
+	if err := f.put(h, i, 0, nil); err != nil {
+		// There is no way back: the new key is durable, and the old slot may be partly wiped.
+		return fmt.Errorf("%w: %w", ErrOldKeyRemains, err)
 	}
 	return nil
 }
