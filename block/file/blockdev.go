@@ -1,6 +1,7 @@
 package file
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"syscall"
 	"unsafe"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
@@ -118,9 +120,10 @@ func users(root, path string) []string {
 	}
 	var out []string
 	if b, err := os.ReadFile(filepath.Join(root, "proc/self/mountinfo")); err == nil {
-		for line := range strings.Lines(string(b)) {
-			if w := strings.Fields(line); len(w) > 4 && names[w[2]] != "" {
-				out = append(out, fmt.Sprintf("%s is mounted on %s", names[w[2]], w[4]))
+		mounts, _ := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil) // the list is only a hint
+		for _, m := range mounts {
+			if name := names[fmt.Sprintf("%d:%d", m.Major, m.Minor)]; name != "" {
+				out = append(out, fmt.Sprintf("%s is mounted on %s", name, m.Mountpoint))
 			}
 		}
 	}

@@ -242,3 +242,24 @@ func TestMountChangesWithEachMount(t *testing.T) {
 		t.Errorf("two files on each of two mounts name these mounts: %v", seen)
 	}
 }
+
+// TestUsersListsMounts checks that only the mounts of the device itself are reported.
+func TestUsersListsMounts(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	if err := os.MkdirAll(filepath.Join(root, "proc/self"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	// /dev/null has the device number 1:3.
+	table := "21 1 8:1 / / rw shared:1 - ext4 /dev/sda1 rw\n" +
+		"22 21 1:3 / /srv/a rw shared:2 - ext4 /dev/null rw\n" +
+		"23 21 1:3 / /srv/b\\040c rw - ext4 /dev/null rw\n" +
+		"24 21 1:30 / /srv/d rw - ext4 /dev/other rw\n"
+	if err := os.WriteFile(filepath.Join(root, "proc/self/mountinfo"), []byte(table), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	want := "/dev/null is mounted on /srv/a, /dev/null is mounted on /srv/b c"
+	if got := strings.Join(users(root, "/dev/null"), ", "); got != want {
+		t.Errorf("users: got %q, want %q", got, want)
+	}
+}
