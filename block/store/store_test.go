@@ -88,7 +88,7 @@ func TestOpen(t *testing.T) {
 		}
 	}
 	for s, want := range map[string]string{
-		"block:" + p:         "for a file write file:",
+		"block:" + p:         "for a file, use file:",
 		"file:" + dir:        "not a regular file",
 		"fault:on=read@mem:": "needs err=",
 	} {

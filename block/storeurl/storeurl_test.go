@@ -56,13 +56,13 @@ func TestParseRefuses(t *testing.T) {
 	for in, want := range map[string]string{
 		"/srv/a":                             "unknown type",
 		"":                                   "unknown type",
-		"rbd://x":                            `"rbd" is no kind of store`,
+		"rbd://x":                            `unknown type "rbd"`,
 		"file:":                              "must be absolute",
 		"file:a":                             "must be absolute",
 		"file:/a\x00b":                       "NUL byte",
 		"file:/" + strings.Repeat("x", 4096): "4095",
 		"file:/a?cache=none":                 "one of direct, sync, buffered",
-		"file:/a?sync":                       `has no option "sync"; it has cache, integrity`,
+		"file:/a?sync":                       `unknown option "sync"; valid options: cache, integrity`,
 		"file:/a?cache=sync&cache=sync":      "given twice",
 		"file:/a?integrity=on&integrity=off": "given twice",
 		"file:/100%":                         "write % as %25",
@@ -80,7 +80,7 @@ func TestParseRefuses(t *testing.T) {
 		"fault:delay=2h@mem:":                "a duration from 0s",
 		"powercut:x=1@mem:":                  "valid options: none",
 		"fault:fault:fault:fault:fault:mem:": "wrappers",
-		strings.Repeat("x", maxLen+1):        "at most",
+		strings.Repeat("x", maxLen+1):        "too long",
 	} {
 		if _, err := Parse(in); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60q: %v, want %q", in, err, want)

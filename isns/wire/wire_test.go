@@ -103,27 +103,27 @@ func TestBroken(t *testing.T) {
 	good := one(Str(NodeName, "iqn.a"))
 	for name, c := range map[string]struct {
 		bytes  []byte
-		goesOn bool
+		recoverable bool
 		why    string
 	}{
-		"a longer value than there is":    {at(good, 16, 0, 1, 0, 0), true, "65536 bytes"},
+		"a longer value than there is":    {at(good, 16, 0, 1, 0, 0), true, "invalid length 65536"},
 		"half an attribute":               {at(one(Ask(NodeName)), 5, 4)[:16], true, "trailing bytes"},
 		"a name with a C1 control":        {one(Str(NodeName, "iqn.\u009ba")), true, "is not valid text"},
 		"an identifier with a C1 control": {one(Str(EntityID, "a\u0085")), true, "is not valid text"},
 		"a name with a line feed":         {one(Str(NodeName, "iqn.\na")), true, "is not valid text"},
-		"a name that is too long":         {one(Str(NodeName, strings.Repeat("a", 224))), true, "223 are the most"},
+		"a name that is too long":         {one(Str(NodeName, strings.Repeat("a", 224))), true, "the limit is 223"},
 		"a name behind the name":          {one(Attr{NodeName, []byte("a\x00b\x00")}), true, "after its terminating NUL"},
-		"a number of 8 bytes":             {one(Attr{NodeType, make([]byte, 8)}), true, "8 bytes, not 4"},
+		"a number of 8 bytes":             {one(Attr{NodeType, make([]byte, 8)}), true, "8 bytes, expected 4"},
 		"another version":                 {at(good, 1, 2), false, "version 2"},
 		"a length that is not even":       {at(good, 5, 15), false, "multiple of 4"},
 		"a signature":                     {at(good, 6, 0xac), false, "signed"},
-		"the second PDU alone":            {at(good, 11, 1), false, "PDU 1 came where 0"},
+		"the second PDU alone":            {at(good, 11, 1), false, "PDU 1, expected PDU 0"},
 		"half a message":                  {good[:20], false, "unexpected EOF"},
 		"too much":                        {one(make([]Attr, most/8+1)...), false, "more than"},
 	} {
 		_, err := Read(bytes.NewReader(c.bytes), most)
 		var fe *FormatError
-		if err == nil || !strings.Contains(err.Error(), c.why) || errors.As(err, &fe) != c.goesOn {
+		if err == nil || !strings.Contains(err.Error(), c.why) || errors.As(err, &fe) != c.recoverable {
 			t.Errorf("%s: %v", name, err)
 		}
 		if fe != nil && (fe.Status != Malformed || fe.Message.Transaction != 5 && name != "half an attribute") {
