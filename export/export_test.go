@@ -173,13 +173,13 @@ func TestSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Open(t.Context(), o); !errors.Is(err, ErrTaken) {
-		t.Errorf("somebody listens: %v", err)
+		t.Errorf("a listener remains: %v", err)
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = l.Close()
 	e, err := Open(t.Context(), o)
 	if err != nil {
-		t.Fatalf("nobody listens any more: %v", err)
+		t.Fatalf("the listener is gone: %v", err)
 	}
 	closed(t, e)
 
@@ -318,7 +318,7 @@ func TestUnmounted(t *testing.T) {
 	select {
 	case <-e.Done():
 	case <-time.After(20 * time.Second):
-		t.Error("nobody noticed")
+		t.Error("not detected")
 	}
 	closed(t, e)
 }

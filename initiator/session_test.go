@@ -128,7 +128,7 @@ func TestTargetProtocolViolations(t *testing.T) {
 		{"residual beyond the data", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.ScsiResponse{ITT: c.ITT, Underflow: true, Residual: 513})
 		}},
-		{"sense length that lies", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+		{"wrong sense length", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.ScsiResponse{ITT: c.ITT, Status: 2}, []byte{0, 40, 1})
 		}},
 		{"an initiator's opcode", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.NopOut{Immediate: true, ITT: 1}) }},
@@ -841,7 +841,7 @@ func TestLoginTimeout(t *testing.T) {
 	gone := l.Addr().String()
 	_ = l.Close()
 	if _, err := Login(t.Context(), gone, peerIQN, testConfig()); err == nil {
-		t.Error("login where nobody listens")
+		t.Error("login without a listener")
 	}
 }
 

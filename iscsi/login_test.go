@@ -310,7 +310,7 @@ func TestLoginMachines(t *testing.T) {
 		{"moved permanently", chap(), admit(Admission{Status: StatusMovedPermanently, Address: "10.0.0.2:3260,2"}), StatusMovedPermanently},
 		{"not found", nil, admit(Admission{Status: StatusNotFound}), StatusNotFound},
 		{"starting", nil, admit(Admission{Status: StatusServiceUnavailable}), StatusServiceUnavailable},
-		{"no room", nil, func(c *TargetLoginConfig) {
+		{"no free space", nil, func(c *TargetLoginConfig) {
 			c.Start = func(*LoginIdentity, Params) (uint16, LoginStatus) { return 0, StatusOutOfResources }
 		}, StatusOutOfResources},
 	} {
@@ -401,7 +401,7 @@ func TestTargetLoginRaw(t *testing.T) {
 		{"no InitiatorName", []msg{{op, "TargetName=" + testTgt + "\x00"}}, nil, StatusMissingParameter, "", false},
 		{"no TargetName", []msg{{op, "InitiatorName=" + testIni + "\x00"}}, nil, StatusMissingParameter, "", false},
 		{"InitiatorName without a form", []msg{{op, "InitiatorName=foo@site\x00TargetName=" + testTgt + "\x00"}}, nil, StatusSuccess, "", true},
-		{"InitiatorName that is no text", []msg{{op, "InitiatorName=fo\x1bo\x00TargetName=" + testTgt + "\x00"}}, nil, StatusInitiatorError, "", false},
+		{"InitiatorName that is not text", []msg{{op, "InitiatorName=fo\x1bo\x00TargetName=" + testTgt + "\x00"}}, nil, StatusInitiatorError, "", false},
 		{"session type", []msg{{op, names + "SessionType=Foo\x00"}}, nil, StatusSessionType, "", false},
 		{"version 5", []msg{{with(op, func(r *LoginRequest) { r.VersionMin, r.VersionMax = 5, 6 }), names}}, nil, StatusUnsupportedVersion, "", false},
 		{"CSG 3", []msg{{with(op, func(r *LoginRequest) { r.CSG = 3 }), names}}, nil, StatusInitiatorError, "", false},
@@ -463,7 +463,7 @@ func TestTargetLoginRaw(t *testing.T) {
 			return
 		}
 	}
-	t.Error("C bit for ever")
+	t.Error("endless C bit")
 }
 
 // The target must not respond to a reflected challenge (§9.2.1), whether it is from this login or

@@ -164,7 +164,7 @@ func TestSense(t *testing.T) {
 	}
 	for _, bad := range [][]byte{{0}, {0, 3, 1, 2}} {
 		if _, _, err := ParseSense(bad); err == nil {
-			t.Errorf("ParseSense(%x) accepts a length that lies", bad)
+			t.Errorf("ParseSense(%x) accepts a wrong length", bad)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func TestContinuation(t *testing.T) {
 	var err error
 	for i := 0; err == nil; i++ {
 		if i > MaxText {
-			t.Fatal("C bit for ever is taken")
+			t.Fatal("endless C bit is accepted")
 		}
 		_, err = b.Add([]byte("x"), true)
 	}
@@ -93,7 +93,7 @@ func TestContinuation(t *testing.T) {
 			return
 		}
 	}
-	t.Fatal("empty segments with the C bit for ever are taken")
+	t.Fatal("endless empty segments with the C bit are accepted")
 }
 
 func TestCheckAlias(t *testing.T) {

@@ -377,7 +377,7 @@ func TestPathLoss(t *testing.T) {
 	for range 20 {
 		before := done.Load()
 		time.Sleep(time.Duration(50+r.IntN(150)) * time.Millisecond)
-		eventually(t, "writes go on", func() bool { return done.Load() >= before+5 })
+		eventually(t, "writes continue", func() bool { return done.Load() >= before+5 })
 		rs[r.IntN(2)].cut()
 	}
 	cancel()

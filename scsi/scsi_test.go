@@ -566,7 +566,7 @@ func TestCopyList(t *testing.T) {
 		}
 	}
 	if got, s := ParseCopyList(nil, lim); s != nil || len(got.Segments) != 0 {
-		t.Error("an empty list is no error", s)
+		t.Error("an empty list returned no error", s)
 	}
 	cs := &CopyStatus{CopyDone, 3, 1 << 20}
 	if got, err := ParseCopyStatus(cs.Bytes12()); err != nil || *got != *cs {

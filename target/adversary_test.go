@@ -130,7 +130,7 @@ func attacks() []attack {
 		{name: "text without =", send: login(nil, who+"Nonsense\x00"), want: status(iscsi.StatusInitiatorError)},
 		{name: "key of 7000 bytes", send: login(nil, who+strings.Repeat("K", 7000)+"=1\x00"), want: status(iscsi.StatusInitiatorError)},
 		{name: "800 unknown keys", send: login(nil, who+strings.Repeat("X-q=1\x00", 800)), want: status(iscsi.StatusInitiatorError)},
-		{name: "C bit for ever", send: func(c *client) {
+		{name: "endless C bit", send: func(c *client) {
 			for i := range 300 {
 				p := &iscsi.LoginRequest{Continue: true, CSG: iscsi.StageOperational, ITT: 1}
 				if c.trySend(p, []byte("a")) != nil {
@@ -174,7 +174,7 @@ func attacks() []attack {
 				c.t.Error(r, err)
 			}
 		}},
-		{name: "AHS that lies", full: true, send: func(c *client) {
+		{name: "AHS with a wrong length", full: true, send: func(c *client) {
 			p := c.command(0, scsi.TestUnitReady(), nil, 0)
 			h := hdr(p, 0) // must not be resent, so its CmdSN is consumed
 			h.SetAHSLen(8)
@@ -296,7 +296,7 @@ func attacks() []attack {
 			p.LUN = 0x0000_0001_0000_0000
 			c.send(p)
 		}, want: check(scsi.IllegalRequest, scsi.ASCLUNotSupported)},
-		{name: "UNMAP list that lies", full: true, send: func(c *client) {
+		{name: "UNMAP list with a wrong length", full: true, send: func(c *client) {
 			d := []byte{0xFF, 0xFE, 0xFF, 0xF0, 0, 0, 0, 0}
 			c.send(c.command(0, scsi.UnmapCDB(8), d, 0), d)
 		}, want: check(scsi.IllegalRequest, scsi.ASCParamListLength)},
@@ -316,7 +316,7 @@ func attacks() []attack {
 			c.send(c.command(0, x, d, 0), d)
 		}, want: check(scsi.IllegalRequest, scsi.ASCInvalidFieldParam)},
 		{name: "SNACK at level 0", full: true, send: func(c *client) { c.send(&iscsi.SNACK{ITT: 5, RunLength: 1}) }, want: rejected(iscsi.RejectSNACK)},
-		{name: "text with a TTT of nobody", full: true, send: func(c *client) {
+		{name: "text with an unknown TTT", full: true, send: func(c *client) {
 			c.send(&iscsi.TextRequest{Final: true, ITT: 9, TTT: 0x4242, CmdSN: c.cmdSN}, []byte("SendTargets=\x00"))
 			c.cmdSN++
 		}, want: rejected(iscsi.RejectInvalidField)},

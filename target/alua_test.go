@@ -51,7 +51,7 @@ func TestAccessStates(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			g := &port{}
-			l := lunOn(0, able(t, 16<<10))
+			l := lunOn(0, capableStore(t, 16<<10))
 			l.Gate = g
 			b := newBench(t, Options{}, l)
 			g.state.Store(&state.err)
@@ -147,5 +147,5 @@ func TestPortGroups(t *testing.T) {
 	said("after the change", 2)
 	step("this node serves", scsi.ASCAsymmetricAccessChanged, func(l *LUN) { l.Serving.Lease = 1 })
 	step("after a loss of power", scsi.ASCPowerOn, func(l *LUN) { l.Serving = Serving{Lease: 2, PowerLost: true} })
-	step("it does not serve any more", 0, func(l *LUN) { l.Serving = Serving{} })
+	step("it no longer serves", 0, func(l *LUN) { l.Serving = Serving{} })
 }

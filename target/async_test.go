@@ -21,13 +21,13 @@ import (
 type starter struct {
 	block.Device
 	mu      sync.Mutex
-	how     how
+	how     starterHooks
 	started []func(error) block.Ender
 	direct  atomic.Int64 // number of times that Starts returns false
 }
 
-// how configures the behavior of a starter's writes. Nil functions do nothing.
-type how struct {
+// starterHooks configures the behavior of a starter's writes. Nil functions do nothing.
+type starterHooks struct {
 	err    error  // result of each write
 	begun  func() // called for each write that is started
 	local  func() // Push waits for it
@@ -35,7 +35,7 @@ type how struct {
 	told   func() // called after all completions were reported
 }
 
-func (s *starter) set(h how) {
+func (s *starter) set(h starterHooks) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.how = h
@@ -157,14 +157,14 @@ func TestStartedWritesArePushed(t *testing.T) {
 		conn.out.pending += n
 		conn.out.Unlock()
 	}
-	s.set(how{begun: func() { once.Do(func() { crowd(maxPending + 1) }) }, told: sync.OnceFunc(func() { close(told) })})
+	s.set(starterHooks{begun: func() { once.Do(func() { crowd(maxPending + 1) }) }, told: sync.OnceFunc(func() { close(told) })})
 	c.batch([]*iscsi.ScsiCommand{w(0, 1), w(0, 2)}, data)
 	select {
 	case <-told:
 	case <-time.After(time.Minute):
 		t.Error("a write waits for the initiator to take answers")
 	}
-	s.set(how{})
+	s.set(starterHooks{})
 	crowd(-maxPending - 1)
 	select {
 	case conn.out.room <- struct{}{}:
@@ -185,7 +185,7 @@ func TestStartedOneByOne(t *testing.T) {
 		var pushes atomic.Int64
 		var once sync.Once
 		first, sent := make(chan struct{}), make(chan struct{})
-		s.set(how{local: func() { pushes.Add(1) }, begun: func() {
+		s.set(starterHooks{local: func() { pushes.Add(1) }, begun: func() {
 			once.Do(func() {
 				close(first)
 				<-sent
@@ -201,7 +201,7 @@ func TestStartedOneByOne(t *testing.T) {
 		if n := pushes.Load(); int(n) != x.most {
 			t.Errorf("%d writes were pushed %d times, want %d", x.writes, n, x.most)
 		}
-		s.set(how{})
+		s.set(starterHooks{})
 	}
 }
 
@@ -280,7 +280,7 @@ func TestStartedWritesShareTheTime(t *testing.T) {
 	c := b.ready(loginOpt{})
 	b.keepReader()
 	g.clock.Store(1)
-	s1.set(how{local: func() { g.clock.Store(2) }})
+	s1.set(starterHooks{local: func() { g.clock.Store(2) }})
 	data := make([]byte, 512)
 	c.batch([]*iscsi.ScsiCommand{c.command(1, scsi.Write(0, 1, false), data, 0), c.command(0, scsi.Write(0, 1, false), data, 0)}, data)
 	c.statuses(2)
@@ -301,9 +301,9 @@ func TestStartedWritesFail(t *testing.T) {
 		err    error
 		answer bool
 	}{{block.ErrMedium, true}, {block.ErrNoSpace, true}, {block.ErrFenced, false}} {
-		s.set(how{})
+		s.set(starterHooks{})
 		c := b.ready(loginOpt{})
-		s.set(how{err: x.err})
+		s.set(starterHooks{err: x.err})
 		c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
 		var r iscsi.ScsiResponse
 		if !x.answer {
@@ -314,10 +314,10 @@ func TestStartedWritesFail(t *testing.T) {
 			t.Errorf("%v: status %s", x.err, scsi.Status(r.Status))
 		}
 	}
-	s.set(how{})
+	s.set(starterHooks{})
 	c := b.ready(loginOpt{})
 	hold := make(chan struct{})
-	s.set(how{remote: func() { <-hold }})
+	s.set(starterHooks{remote: func() { <-hold }})
 	c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
 	waitFor(t, func() bool { return g.inside.Load() == 1 })
 	g.set(nil, ErrReset)
@@ -334,7 +334,7 @@ func TestStartedWritesDoNotBlockOthers(t *testing.T) {
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
 	stall := make(chan struct{})
-	s.set(how{local: func() { <-stall }})
+	s.set(starterHooks{local: func() { <-stall }})
 	write := func() {
 		c.send(c.command(0, scsi.Write(0, 1, false), make([]byte, 512), 0), make([]byte, 512))
 	}
@@ -344,7 +344,7 @@ func TestStartedWritesDoNotBlockOthers(t *testing.T) {
 	c.statuses(1)
 
 	hold, told := make(chan struct{}), make(chan struct{})
-	s.set(how{remote: func() { <-hold }, told: func() { close(told) }})
+	s.set(starterHooks{remote: func() { <-hold }, told: func() { close(told) }})
 	write()
 	// Fill the sockets completely, as unread responses would.
 	conn := b.srv.list()[0].connections()[0]
@@ -378,7 +378,7 @@ func TestStartedWritesDrain(t *testing.T) {
 	c := b.ready(loginOpt{})
 	b.keepReader()
 	hold := make(chan struct{})
-	s.set(how{remote: func() { <-hold }})
+	s.set(starterHooks{remote: func() { <-hold }})
 	w := func(lba uint64) *iscsi.ScsiCommand {
 		return c.command(0, scsi.Write(lba, 1, false), make([]byte, 512), 0)
 	}

@@ -199,7 +199,7 @@ func TestLockOut(t *testing.T) {
 		t.Error("lock-out")
 	}
 	if g.locked(a, now.Add(authLockedFor)) {
-		t.Error("locked for ever")
+		t.Error("locked indefinitely")
 	}
 	g.succeeded(a)
 	if g.failed(a, now) != authDelay {

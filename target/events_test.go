@@ -96,7 +96,7 @@ func TestEventFlood(t *testing.T) {
 		}
 	}
 	if told != failuresPerSource || len(log.of(EventAuthFailure)) != told {
-		t.Errorf("told %d times of one address", told)
+		t.Errorf("%d events for one address", told)
 	}
 	later := time.Now().Add(2 * eventWindow)
 	if e := b.srv.limit.sweep(later); len(e) != 1 || e[0].Suppressed != 1000-failuresPerSource || e[0].Remote.Addr() != from(1).Addr() {
@@ -106,13 +106,13 @@ func TestEventFlood(t *testing.T) {
 		b.srv.emitEvent(Event{Kind: EventAuthFailure, Remote: from(100 + i)})
 	}
 	if n := len(log.of(EventAuthFailure)); n != failuresInAll {
-		t.Errorf("told %d times of many addresses", n)
+		t.Errorf("%d events for many addresses", n)
 	}
 	if n := len(b.srv.limit.src); n > eventSources+8 {
 		t.Errorf("%d sources are remembered", n)
 	}
 	if !b.srv.emitEvent(Event{Kind: EventLogin, Remote: from(2)}) {
-		t.Error("an honest login is not told")
+		t.Error("a valid login is not reported")
 	}
 	if s := b.srv.Stats(); s.AuthFailures != 1000+3*eventSources || s.Refused != s.AuthFailures {
 		t.Errorf("%d are counted", s.AuthFailures)
@@ -121,7 +121,7 @@ func TestEventFlood(t *testing.T) {
 		t.Errorf("%d series are closed", len(e))
 	}
 	if len(b.srv.limit.src) != 0 {
-		t.Error("sources are remembered for ever")
+		t.Error("sources are remembered indefinitely")
 	}
 }
 
@@ -170,7 +170,7 @@ func TestRedirectIsNoLoop(t *testing.T) {
 		}
 	}
 	if e := log.of(EventRefused); len(e) != 0 {
-		t.Errorf("a redirection is told as a failure: %+v", e)
+		t.Errorf("a redirection is reported as a failure: %+v", e)
 	}
 	b.conf.Targets[0].Redirect = b.addr()
 	b.apply()

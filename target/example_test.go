@@ -11,20 +11,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// office lets hosts write until it closes.
-type office struct{ closes target.Boot }
+// closingGate lets hosts write until it closes.
+type closingGate struct{ closes target.Boot }
 
-func (office) Incarnation() target.Incarnation { return 1 }
-func (office) Now() target.Boot                { return target.Boot(time.Hour) }
+func (closingGate) Incarnation() target.Incarnation { return 1 }
+func (closingGate) Now() target.Boot                { return target.Boot(time.Hour) }
 
-func (o office) Enter(_ target.Incarnation, op target.Op, now target.Boot) error {
+func (o closingGate) Enter(_ target.Incarnation, op target.Op, now target.Boot) error {
 	if op == target.OpWrite && now >= o.closes {
 		return target.ErrNotReady
 	}
 	return nil
 }
 
-func (office) Leave(target.Incarnation, target.Op, target.Boot) error { return nil }
+func (closingGate) Leave(target.Incarnation, target.Op, target.Boot) error { return nil }
 
 // This example serves an in-memory disk with a custom gate to any initiator that reaches 127.0.0.1,
 // and then uses the disk from an initiator.
@@ -45,7 +45,7 @@ func Example() {
 	portal := netip.MustParseAddrPort("127.0.0.1:0") // any free port
 	if err := srv.Apply(target.Config{Targets: []target.Target{{
 		IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
-		LUNs: []target.LUN{{Number: 1, Volume: "scratch", Generation: 1, Device: disk, Gate: office{closes: target.Boot(2 * time.Hour)},
+		LUNs: []target.LUN{{Number: 1, Volume: "scratch", Generation: 1, Device: disk, Gate: closingGate{closes: target.Boot(2 * time.Hour)},
 			Identity: target.Identity{Product: "scratch", Serial: "1"}}},
 	}}}); err != nil {
 		panic(err)

@@ -19,8 +19,8 @@ type oneKey struct{ key []byte }
 func (k *oneKey) Load() ([]byte, error)    { return k.key, nil }
 func (k *oneKey) Replace(key []byte) error { k.key = bytes.Clone(key); return nil }
 
-// able returns an in-memory backing store with every optional capability.
-func able(t testing.TB, size int64) block.Device {
+// capableStore returns an in-memory backing store with every optional capability.
+func capableStore(t testing.TB, size int64) block.Device {
 	t.Helper()
 	data, err := mem.New(size, 512)
 	if err != nil {
@@ -232,7 +232,7 @@ type fenced struct {
 }
 
 func newFenced(t *testing.T) *fenced {
-	l := lunOn(0, able(t, 16<<10))
+	l := lunOn(0, capableStore(t, 16<<10))
 	f := &fenced{dev: l.Device, res: NewLocal(), content: bytes.Repeat([]byte{0x11}, 16<<10)}
 	l.Reservations = f.res
 	f.bench = newBench(t, Options{}, l)

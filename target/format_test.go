@@ -51,7 +51,7 @@ func TestFormatUnit(t *testing.T) {
 	r := c.do(0, scsi.TestUnitReady(), nil, 0)
 	r.want(t, "while it runs", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCFormatInProgress)
 	if r.sense != nil && !r.sense.HasProgress {
-		t.Error("no progress is told")
+		t.Error("no progress is reported")
 	}
 	close(hold)
 	for end := time.Now().Add(time.Minute); c.do(0, scsi.TestUnitReady(), nil, 0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {

@@ -118,7 +118,7 @@ func TestLimitsOfWhatIsAborted(t *testing.T) {
 	r.next[1] -= crawl.costs(512)[1]
 	r.mu.Unlock()
 	if res := c.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusCheckCondition {
-		t.Errorf("the reset is not told: %+v", res)
+		t.Errorf("the reset is not reported: %+v", res)
 	}
 	if res := c.do(0, scsi.Read(0, 1), nil, 512); res.status != scsi.StatusGood {
 		t.Errorf("the read that is sent again: %+v", res)

@@ -123,7 +123,7 @@ func TestOrderProperty(t *testing.T) {
 						fallthrough
 					case iscsi.OpScsiResponse:
 						if st := bh[3]; s == nil || s.done || st != 0 {
-							r.Errorf("an answer that nobody waits for, or status %d: %+v", st, s)
+							r.Errorf("an unexpected response, or status %d: %+v", st, s)
 							break
 						}
 						s.done, s.read = true, got[bh.ITT()]

@@ -39,9 +39,9 @@ func (c *client) start(cdb scsi.CDB, list []byte) chan result {
 
 func fill(b byte, blocks int) []byte { return bytes.Repeat([]byte{b}, blocks*512) }
 
-// trespass sets up two initiators. a is registered, and c has one write held in the backend and a
+// setUpConflictingWrites sets up two initiators. a is registered, and c has one write held in the backend and a
 // second, overlapping write queued behind it.
-func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second uint32) {
+func setUpConflictingWrites(t *testing.T) (b *bench, a, c *client, free func(), first, second uint32) {
 	t.Helper()
 	l := lunOf(t, 0)
 	f := fault.New(l.Device)
@@ -68,7 +68,7 @@ func trespass(t *testing.T) (b *bench, a, c *client, free func(), first, second 
 // the range queue are checked again when they leave it (SAFETY §4).
 func TestReservationWaitsForConflictingCommands(t *testing.T) {
 	t.Parallel()
-	b, a, c, free, first, second := trespass(t)
+	b, a, c, free, first, second := setUpConflictingWrites(t)
 	cdb, _ := scsi.PersistentReserveOut(scsi.SAReserve, scsi.PRWriteExclusive, 24)
 	list := (&scsi.PROut{Key: 1}).Bytes(scsi.SAReserve)
 	got := a.start(cdb, list)
@@ -148,7 +148,7 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 // Enforce returns the error of ctx if conflicting commands have not ended.
 func TestEnforce(t *testing.T) {
 	t.Parallel()
-	b, a, c, free, _, _ := trespass(t)
+	b, a, c, free, _, _ := setUpConflictingWrites(t)
 	srv, vol := b.srv, b.conf.Targets[0].LUNs[0].Volume
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()

@@ -89,7 +89,7 @@ func TestSanitizeContinues(t *testing.T) {
 		r := c.do(0, scsi.TestUnitReady(), nil, 0)
 		r.want(t, "TUR", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCSanitizeInProgress)
 		if r.sense == nil || !r.sense.HasProgress {
-			t.Error("no progress is told")
+			t.Error("no progress is reported")
 		}
 		c.do(0, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "write", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCSanitizeInProgress)
 		c.do(0, scsi.InquiryCDB(36), nil, 36).want(t, "INQUIRY", scsi.StatusGood, 0, 0)

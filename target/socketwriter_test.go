@@ -41,8 +41,8 @@ func (c *client) dataIn(want []byte) {
 	}
 }
 
-// unlike returns n bytes in which adjacent pieces always differ.
-func unlike(n int) []byte {
+// distinctBytes returns n bytes in which adjacent pieces always differ.
+func distinctBytes(n int) []byte {
 	data := make([]byte, n)
 	for i := range data {
 		data[i] = byte(i % 251)
@@ -56,7 +56,7 @@ func TestSNACKDoesNotBlockDevice(t *testing.T) {
 	t.Parallel()
 	l0, s := startLUN(t, 0)
 	l1 := lunOf(t, 1)
-	data := unlike(1 << 20)
+	data := distinctBytes(1 << 20)
 	if err := l1.Device.WriteAt(t.Context(), data, 0, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestSNACKDoesNotBlockDevice(t *testing.T) {
 	conn := b.narrow(c, unix.SOL_SOCKET, unix.SO_SNDBUF, 64<<10)
 
 	hold, told := make(chan struct{}), make(chan struct{})
-	s.set(how{remote: func() { <-hold }, told: func() { close(told) }})
+	s.set(starterHooks{remote: func() { <-hold }, told: func() { close(told) }})
 	write := c.command(0, scsi.Write(0, 1, false), data[:512], 0)
 	c.send(write, data[:512])
 	read := c.command(1, scsi.Read(0, 2048), nil, 1<<20)
@@ -113,7 +113,7 @@ func TestSocketAcceptsLessThanEstimated(t *testing.T) {
 			b := newBench(t, Options{}, lunOf(t, 0))
 			c := b.ready(loginOpt{})
 			conn := b.narrow(c, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 16<<10)
-			data := unlike(512 << 10)
+			data := distinctBytes(512 << 10)
 			answer := func(o response) {
 				done := make(chan struct{})
 				go func() {
@@ -148,7 +148,7 @@ func TestSocketWriterWithManyBuffers(t *testing.T) {
 	b := newBench(t, Options{}, lunOf(t, 0))
 	c := b.ready(loginOpt{})
 	conn := b.srv.list()[0].connections()[0]
-	data := unlike(3*2*mostPieces + 1)
+	data := distinctBytes(3*2*mostPieces + 1)
 	pieces := net.Buffers(slices.Collect(slices.Chunk(data, 3)))
 	conn.flushing.Lock()
 	conn.outlet.hurried = true

@@ -883,7 +883,7 @@ func TestEndSessions(t *testing.T) {
 // TestReadOnly checks that every writing opcode fails with 07/27/00.
 func TestReadOnly(t *testing.T) {
 	t.Parallel()
-	l := lunOn(0, able(t, 1<<20))
+	l := lunOn(0, capableStore(t, 1<<20))
 	l.ReadOnly = true
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
@@ -1200,7 +1200,7 @@ func TestManySessions(t *testing.T) {
 func TestReaderRole(t *testing.T) {
 	t.Parallel()
 	m := lunOf(t, 0).Device
-	sometimes := &hiccup{Device: m}
+	sometimes := &jitteryStore{Device: m}
 	b := newBench(t, Options{}, lunOn(0, sometimes))
 	c := b.ready(loginOpt{})
 	p := make([]byte, 512)
@@ -1241,14 +1241,14 @@ func TestReaderRole(t *testing.T) {
 	}
 }
 
-// hiccup is a fast store that takes 5 ms for every 97th read.
-type hiccup struct {
+// jitteryStore is a fast store that takes 5 ms for every 97th read.
+type jitteryStore struct {
 	block.Device
 	on      atomic.Bool
 	n, slow atomic.Int64
 }
 
-func (h *hiccup) ReadAt(ctx context.Context, p []byte, off int64) error {
+func (h *jitteryStore) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if h.on.Load() && h.n.Add(1)%97 == 0 {
 		h.slow.Add(1)
 		time.Sleep(5 * time.Millisecond)
@@ -1286,7 +1286,7 @@ func TestRedirect(t *testing.T) {
 func TestEarlyCommandsKeepTheRole(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
-	h := &hiccup{Device: l.Device}
+	h := &jitteryStore{Device: l.Device}
 	l.Device = h
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})

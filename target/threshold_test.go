@@ -60,22 +60,22 @@ func TestThinThreshold(t *testing.T) {
 		write(0)
 		write(1)
 		if told(c, 1500*time.Millisecond) {
-			t.Error("told below the threshold")
+			t.Error("notified below the threshold")
 		}
 		write(2)
 		if !told(c, time.Minute) {
-			t.Error("not told")
+			t.Error("not reported")
 		}
 		within := time.Minute
 		if single {
 			within = 100 * time.Millisecond
 		}
 		if told(d, within) == single {
-			t.Errorf("SITUA %v: the other nexus was told: %v", single, !single)
+			t.Errorf("SITUA %v: the other nexus was notified: %v", single, !single)
 		}
 		write(3)
 		if told(c, 1500*time.Millisecond) {
-			t.Error("told twice")
+			t.Error("notified twice")
 		}
 	}
 	// A unit that is not thin has no such page.

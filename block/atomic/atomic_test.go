@@ -41,16 +41,16 @@ type keepOpen struct{ block.Device }
 
 func (keepOpen) Close() error { return nil }
 
-// dying loses power in the middle of the n-th modifying call to either store, so that only some of
+// crashingDevice loses power in the middle of the n-th modifying call to either store, so that only some of
 // the call's blocks are written.
-type dying struct {
+type crashingDevice struct {
 	*fault.PowerCut
 	left *int
 	dead *bool
 	keep func(blk int64, n int) int
 }
 
-func (d *dying) tick() bool {
+func (d *crashingDevice) tick() bool {
 	*d.left--
 	if *d.left == 0 {
 		*d.dead = true
@@ -58,7 +58,7 @@ func (d *dying) tick() bool {
 	return *d.dead
 }
 
-func (d *dying) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
+func (d *crashingDevice) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
 	if *d.dead {
 		return block.ErrClosed
 	}
@@ -69,14 +69,14 @@ func (d *dying) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags
 	return d.PowerCut.WriteAt(ctx, p, off, fl)
 }
 
-func (d *dying) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
+func (d *crashingDevice) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	if *d.dead || d.tick() {
 		return block.ErrClosed
 	}
 	return d.PowerCut.WriteZeroes(ctx, off, n, fl)
 }
 
-func (d *dying) Flush(ctx context.Context) error {
+func (d *crashingDevice) Flush(ctx context.Context) error {
 	if *d.dead || d.tick() {
 		return block.ErrClosed
 	}
@@ -104,8 +104,8 @@ func TestPowerCut(t *testing.T) {
 		}
 		left, dead := rapid.IntRange(1, 6).Draw(t, "calls"), false
 		keep := func(int64, int) int { return rapid.IntRange(0, 1).Draw(t, "kept") }
-		a := &dying{fault.NewPowerCut(keepOpen{under}), &left, &dead, keep}
-		b := &dying{fault.NewPowerCut(keepOpen{jr}), &left, &dead, keep}
+		a := &crashingDevice{fault.NewPowerCut(keepOpen{under}), &left, &dead, keep}
+		b := &crashingDevice{fault.NewPowerCut(keepOpen{jr}), &left, &dead, keep}
 		d := open(t, a, b)
 		neu := bytes.Repeat([]byte{0x55}, n)
 		acked := d.WriteAtomic(ctx, neu, off) == nil
@@ -148,8 +148,8 @@ func TestPowerCutTwice(t *testing.T) {
 			// life opens the stores, and cuts the power at the given call.
 			life := func(left int, keep func(int64, int) int, f func(*Device)) {
 				dead := false
-				a := &dying{fault.NewPowerCut(keepOpen{under}), &left, &dead, keep}
-				b := &dying{fault.NewPowerCut(keepOpen{jr}), &left, &dead, keep}
+				a := &crashingDevice{fault.NewPowerCut(keepOpen{under}), &left, &dead, keep}
+				b := &crashingDevice{fault.NewPowerCut(keepOpen{jr}), &left, &dead, keep}
 				if d, err := Open(t.Context(), a, b, [16]byte{7}); err == nil {
 					f(d)
 				}

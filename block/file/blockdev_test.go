@@ -118,7 +118,7 @@ func TestDiscard(t *testing.T) {
 		}
 		got := make([]byte, 2<<20)
 		if err := d.ReadAt(t.Context(), got, 0); err != nil || !bytes.Equal(got[:1<<20], p[:1<<20]) {
-			t.Error("what lies beside the range was touched", err)
+			t.Error("data outside the range was changed", err)
 		}
 		if zeroes && !bytes.Equal(got[1<<20:], make([]byte, 1<<20)) {
 			t.Error("an unmapped range does not read as zeroes")

@@ -65,7 +65,7 @@ func TestNoSpaceMayBeALostWrite(t *testing.T) {
 	d = fresh(t, t.TempDir(), Options{Cache: Buffered})
 	pwritev2 = func(int, [][]byte, int64, int) (int, error) { return 0, unix.ENOSPC }
 	if err := d.WriteAt(ctx, p, 0, block.FUA); !errors.Is(err, block.ErrNoSpace) || errors.Is(err, block.ErrFlushFailed) {
-		t.Errorf("a write without room: %v", err)
+		t.Errorf("a write without free space: %v", err)
 	}
 	if err := errors.Join(d.Flush(ctx), d.Close()); err != nil {
 		t.Errorf("after it: %v", err)
@@ -111,7 +111,7 @@ func TestLostWriteIsReportedToAnotherSync(t *testing.T) {
 			err := other(d)
 			close(back)
 			if e := <-errs; !errors.Is(e, block.ErrFlushFailed) || !errors.Is(err, block.ErrFlushFailed) {
-				t.Errorf("%s, which is told: %v; %s beside it: %v", first, e, second, err)
+				t.Errorf("%s, which is notified: %v; %s beside it: %v", first, e, second, err)
 			}
 			_ = d.Close()
 		}

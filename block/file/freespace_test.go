@@ -84,7 +84,7 @@ func TestRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := other.WriteAt(ctx, p, 48<<20, 0); err != nil {
-		t.Errorf("with room again: %v", err)
+		t.Errorf("with free space again: %v", err)
 	}
 }
 
@@ -97,6 +97,6 @@ func TestRoomElsewhere(t *testing.T) {
 	d := fresh(t, t.TempDir(), Options{Room: room})
 	defer d.Close()
 	if d.room != nil {
-		t.Error("a store takes from the room of another file system")
+		t.Error("a store uses the reserve of another filesystem")
 	}
 }

@@ -60,9 +60,9 @@ func filled(tb testing.TB) (ds []*File) {
 	return ds
 }
 
-// processor returns the CPU time of f, which is less affected by other processes than the elapsed
+// cpuTime returns the CPU time of f, which is less affected by other processes than the elapsed
 // time.
-func processor(tb testing.TB, f func()) time.Duration {
+func cpuTime(tb testing.TB, f func()) time.Duration {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	used := func() time.Duration {
@@ -80,7 +80,7 @@ func processor(tb testing.TB, f func()) time.Duration {
 // scatter writes n random blocks and returns the CPU time per write.
 func scatter(tb testing.TB, d *File, n int) time.Duration {
 	p := block.Alloc(4096)
-	return processor(tb, func() {
+	return cpuTime(tb, func() {
 		for range n {
 			if err := d.WriteAt(tb.Context(), p, rand.Int64N(historySize/4096)*4096, 0); err != nil {
 				tb.Fatal(err)
@@ -129,7 +129,7 @@ func BenchmarkHistory(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64(took[0]), "ns/write")
-	long := processor(b, func() { writeAll(b, ds[0], 1<<20) })
+	long := cpuTime(b, func() { writeAll(b, ds[0], 1<<20) })
 	b.ReportMetric(float64(long)/(historySize>>20), "ns/MiB")
 	for i, h := range histories[1:] {
 		b.ReportMetric(float64(took[0])/float64(took[i+1]), "after-"+h.name)

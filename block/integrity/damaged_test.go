@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/fault"
 )
 
-// rotten returns a device on p whose first unit is corrupt, and the disk that holds its data.
-func rotten(t *testing.T, p pair) (*Device, *fault.Device) {
+// corrupted returns a device on p whose first unit is corrupt, and the disk that holds its data.
+func corrupted(t *testing.T, p pair) (*Device, *fault.Device) {
 	t.Helper()
 	disk := fault.New(kept{p.data})
 	d := open(t, disk, kept{p.side}, -1)
@@ -38,7 +38,7 @@ func TestAFailedWriteHidesNoDamage(t *testing.T) {
 		"a discard":            func(d *Device) error { return d.Unmap(bg, 0, 2*unit) },
 	} {
 		p := newPair(t, region)
-		d, disk := rotten(t, p)
+		d, disk := corrupted(t, p)
 		disk.Set(fault.Rule{Ops: fault.Write | fault.Unmap, Err: block.ErrNoSpace})
 		if err := write(d); !errors.Is(err, block.ErrNoSpace) {
 			t.Fatalf("%s: %v", name, err)
@@ -58,7 +58,7 @@ func TestAFailedWriteHidesNoDamage(t *testing.T) {
 func TestKnownDamageSurvivesACrash(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, region)
-	d, _ := rotten(t, p)
+	d, _ := corrupted(t, p)
 	wantDamage(t, d, "at first")
 	d.stop() // the process dies while the region has its intent
 	flip(t, p.side, damagedAt/sector)

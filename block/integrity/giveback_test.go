@@ -14,26 +14,26 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// littered is a disk that returns garbage for deallocated ranges.
-type littered struct {
+// garbageDisk is a disk that returns garbage for deallocated ranges.
+type garbageDisk struct {
 	*mem.Mem
 	given, zeroed atomic.Int64 // bytes
 }
 
-func (d *littered) Info() block.Info {
+func (d *garbageDisk) Info() block.Info {
 	i := d.Mem.Info()
 	i.Caps.UnmapZeroes = false
 	return i
 }
 
-func (d *littered) Close() error { return nil }
+func (d *garbageDisk) Close() error { return nil }
 
-func (d *littered) Unmap(ctx context.Context, off, n int64) error {
+func (d *garbageDisk) Unmap(ctx context.Context, off, n int64) error {
 	d.given.Add(n)
 	return d.Mem.WriteAt(ctx, bytes.Repeat([]byte{0xdb}, int(n)), off, 0)
 }
 
-func (d *littered) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
+func (d *garbageDisk) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
 	d.zeroed.Add(n)
 	return d.Mem.WriteZeroes(ctx, off, n, fl)
 }
@@ -43,7 +43,7 @@ func TestStoreWithoutZeroingUnmap(t *testing.T) {
 	t.Parallel()
 	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
 		p := newPair(tb, 1<<20+512)
-		return open(tb, &littered{Mem: p.data}, p.side, -1)
+		return open(tb, &garbageDisk{Mem: p.data}, p.side, -1)
 	}})
 }
 
@@ -53,7 +53,7 @@ func TestGivenBack(t *testing.T) {
 	t.Parallel()
 	const size = 8<<20 + 1536 // the last unit is short
 	p := newPair(t, size)
-	disk := &littered{Mem: p.data}
+	disk := &garbageDisk{Mem: p.data}
 	start := func() *Device { return open(t, disk, grows{p.side, p.side}, -1) }
 	d := start()
 	full := bytes.Repeat([]byte{7}, size)

@@ -9,21 +9,21 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/mem"
 )
 
-// shows is a disk whose visible size is controlled externally.
-type shows struct {
+// resizableDisk is a disk whose visible size is controlled externally.
+type resizableDisk struct {
 	*mem.Mem
 	size int64
 }
 
-func (s *shows) Info() block.Info {
+func (s *resizableDisk) Info() block.Info {
 	i := s.Mem.Info()
 	i.Size = s.size
 	return i
 }
 
-func (s *shows) Close() error { return nil }
+func (s *resizableDisk) Close() error { return nil }
 
-func (s *shows) Resize(n int64) error {
+func (s *resizableDisk) Resize(n int64) error {
 	s.size = n
 	return nil
 }
@@ -42,7 +42,7 @@ func TestGrowthThatHoldsData(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			data, side := &shows{m, old}, newMem(t, SideSize(old))
+			data, side := &resizableDisk{m, old}, newMem(t, SideSize(old))
 			if err := Format(bg, side, old, id, false); err != nil {
 				t.Fatal(err)
 			}

@@ -217,7 +217,7 @@ func TestPowerCut(t *testing.T) {
 			}
 			for q := range int64(3) {
 				if _, doubt := d.st.doubt[q]; doubt && !touched[q] && !d.st.bits[0].get(q) {
-					r.Fatalf("region %d is in doubt and nobody wrote to it", q)
+					r.Fatalf("region %d is in doubt but was never written", q)
 				}
 			}
 			d.resolveDoubts(bg)

@@ -185,7 +185,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 	s.down()
 	if err := try(Options{}); !errors.Is(err, block.ErrUnreachable) {
-		t.Errorf("nobody listens: %v", err)
+		t.Errorf("no listener: %v", err)
 	}
 }
 

@@ -113,7 +113,7 @@ func TestServeLibnbd(t *testing.T) {
 		"block_size_minimum: 4096", "block_size_maximum: 33554432",
 	} {
 		if !strings.Contains(info, want) {
-			t.Errorf("nbdinfo does not tell %s:\n%s", want, info)
+			t.Errorf("nbdinfo does not report %s:\n%s", want, info)
 		}
 	}
 	if list := tool(t, "nbdinfo", "--list", "nbd+unix:///?socket="+sock); strings.Count(list, `export="vol"`) != 1 {

@@ -164,7 +164,7 @@ func TestServerUpgraded(t *testing.T) {
 	}{
 		"another context id":    {full, true},
 		"a new flag":            {full | more, true},
-		"no FUA any more":       {full &^ xFUA, true},
+		"FUA is no longer supported":       {full &^ xFUA, true},
 		"no zeroes, no TRIM":    {full &^ (xWriteZeroes | xTrim), true},
 		"no structured replies": {full, false},
 	} {

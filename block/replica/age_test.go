@@ -27,8 +27,8 @@ func (l *lab) image(node string) map[string][]byte {
 	return out
 }
 
-// putBack rolls a stopped node's disk back to a snapshot.
-func (l *lab) putBack(files map[string][]byte) {
+// rollBack rolls a stopped node's disk back to a snapshot.
+func (l *lab) rollBack(files map[string][]byte) {
 	l.t.Helper()
 	for path, b := range files {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
@@ -80,7 +80,7 @@ func TestRolledBackDisk(t *testing.T) {
 		a.put(3, 2)
 		l.nodes["c"].stop()
 		l.inSync(2)
-		l.putBack(old)
+		l.rollBack(old)
 		l.start("c", false)
 		l.inSync(3)
 		l.same("a", "b", "c")
@@ -92,9 +92,9 @@ func TestRolledBackDisk(t *testing.T) {
 		a.put(3, 2)
 		l.nodes["c"].stop()
 		l.inSync(2)
-		l.putBack(old)
+		l.rollBack(old)
 		l.start("c", false)
-		wait(t, "the reason is told", func() bool {
+		wait(t, "the reason is reported", func() bool {
 			return l.isInSync("c") || strings.Contains(a.v.State().Why, "older state")
 		})
 		l.inSync(3)
@@ -105,7 +105,7 @@ func TestRolledBackDisk(t *testing.T) {
 		l, a := begin(t)
 		old := l.image("a")
 		a.put(3, 2)
-		wait(t, "the others know that a went on", func() bool {
+		wait(t, "the others know that a continued", func() bool {
 			age := a.last().Age
 			return l.nodes["b"].last().Ages["a"] == age && l.nodes["c"].last().Ages["a"] == age
 		})
@@ -114,7 +114,7 @@ func TestRolledBackDisk(t *testing.T) {
 			l.nodes[n].stop()
 		}
 		l.reachable(true)
-		l.putBack(old)
+		l.rollBack(old)
 		for _, n := range []string{"a", "b", "c"} { // a is still the primary in the record
 			l.start(n, false)
 		}
@@ -123,7 +123,7 @@ func TestRolledBackDisk(t *testing.T) {
 		l.same("a", "b", "c")
 	})
 
-	t.Run("of the only good copy", func(t *testing.T) {
+	t.Run("of the only good replica", func(t *testing.T) {
 		l, a := begin(t)
 		old := l.image("a")
 		for _, n := range []string{"b", "c"} {
@@ -133,7 +133,7 @@ func TestRolledBackDisk(t *testing.T) {
 		}
 		a.put(3, 2)
 		a.stop()
-		l.putBack(old)
+		l.rollBack(old)
 		l.start("a", false)
 		l.serving().holds(0, 2) // this is the only data available
 		l.start("b", false)

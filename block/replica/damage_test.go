@@ -19,13 +19,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// leap is a clock that can be advanced, so that tests need not wait for idle timeouts.
-type leap struct {
+// skippingClock is a clock that can be advanced, so that tests need not wait for idle timeouts.
+type skippingClock struct {
 	env.Clock
 	ahead atomic.Int64
 }
 
-func (c *leap) Now() env.Boot { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
+func (c *skippingClock) Now() env.Boot { return c.Clock.Now().Add(time.Duration(c.ahead.Load())) }
 
 // fragile makes the lab's stores files with checksums whose power can be cut. The cut keeps either
 // none of the unflushed writes or all of them. In the latter case only their order is lost.
@@ -92,7 +92,7 @@ func TestRepairedBlockSurvivesPowerLoss(t *testing.T) {
 	ctx := context.Background()
 	const at = 5 << 20
 	l := newLab(t, 16<<20, "a", "b")
-	cut, clock, boot := l.fragile(), &leap{Clock: l.clock}, "boot1"
+	cut, clock, boot := l.fragile(), &skippingClock{Clock: l.clock}, "boot1"
 	l.opts = func(o *Options) { o.Boot, o.Clock = o.Node+boot, clock }
 	l.start("b", true)
 	l.start("a", true)
@@ -124,7 +124,7 @@ func TestRepairedBlockSurvivesPowerLoss(t *testing.T) {
 	l.start(a.name, false)
 	l.inSync(2)
 	l.change(func(c *Config) { c.Preferred = a.name })
-	wait(t, "the copy that was mended serves", func() bool { return l.serving().name == a.name })
+	wait(t, "the replica that was repaired serves", func() bool { return l.serving().name == a.name })
 	clear(got)
 	if err := l.serving().v.Device().ReadAt(ctx, got, at); err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("after the loss of power: %v, byte 100 is %d, want 7", err, got[100])
@@ -213,7 +213,7 @@ func TestReadsOfADyingDisk(t *testing.T) {
 		}()
 	}
 	wait(t, "every read has ended", func() bool { return back.Load() == n })
-	wait(t, "the other copy serves", func() bool { return l.serving().name != a.name })
+	wait(t, "the other replica serves", func() bool { return l.serving().name != a.name })
 	a.store.Set() // so that it can be closed without an error
 }
 
@@ -281,7 +281,7 @@ func TestDifferingReplicas(t *testing.T) {
 		if err := s.v.VerifyFrom(0, map[string]string{"good": good, "bad": bad}[tc.word]); err != nil {
 			t.Fatal(err)
 		}
-		wait(t, "the copies are compared", func() bool { return s.v.State().Verify.State != "running" })
+		wait(t, "the verification has finished", func() bool { return s.v.State().Verify.State != "running" })
 		if v := s.v.State().Verify; v.State != "done" || v.Differ != 4096 || v.Open != tc.open {
 			t.Errorf("%s: one block differs: %+v", tc.name, v)
 		}
@@ -292,7 +292,7 @@ func TestDifferingReplicas(t *testing.T) {
 			t.Errorf("%s: the block before it is right on %v only", tc.name, has)
 		}
 		if err := s.v.VerifyFrom(0, "x"); err == nil {
-			t.Error("a node without a copy has a say")
+			t.Error("a node without a replica was accepted")
 		}
 	}
 }

@@ -41,7 +41,7 @@ func TestAddReplicaWhileADiskIsDead(t *testing.T) {
 	select {
 	case <-told:
 	case <-time.After(time.Minute):
-		t.Error("what the volume is cannot be told while its disk stands still")
+		t.Error("the volume's Info blocks while its disk is stalled")
 	}
 	close(hold)
 	if err := <-read; err != nil {
@@ -138,7 +138,7 @@ func TestStoresThatStartWrites(t *testing.T) {
 	}
 	b.store.Set(fault.Rule{Ops: fault.Write, Skip: 50, Times: 3, Err: block.ErrMedium}) // it is dropped
 	if n := round(2); n > 0 {
-		t.Fatalf("%d of 200 writes failed because of the other copy", n)
+		t.Fatalf("%d of 200 writes failed because of the other replica", n)
 	}
 	b.stop()
 	l.start("b", false)
@@ -200,7 +200,7 @@ func TestStoreThatWasSlow(t *testing.T) {
 			return
 		}
 	}
-	t.Error("writes that come alone are started for ever")
+	t.Error("single writes never return to the synchronous path")
 }
 
 // doubted is a store that cannot verify any of its data.

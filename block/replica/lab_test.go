@@ -321,7 +321,7 @@ func wait(t testing.TB, what string, ok func() bool) {
 func (l *lab) serving() *labNode {
 	l.t.Helper()
 	var is *labNode
-	wait(l.t, "somebody serves", func() bool {
+	wait(l.t, "a replica serves", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, n := range l.nodes {
@@ -338,7 +338,7 @@ func (l *lab) serving() *labNode {
 // inSync waits until the record lists n replicas as in sync and the primary has seen that record.
 func (l *lab) inSync(n int) {
 	l.t.Helper()
-	wait(l.t, "members in sync", func() bool {
+	wait(l.t, "replicas in sync", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		primary := l.nodes[l.cfg.Primary]
@@ -376,7 +376,7 @@ func (l *lab) same(nodes ...string) {
 			for first[at] == b[at] {
 				at++
 			}
-			l.t.Fatalf("the copies of %s and %s differ at %d", nodes[0], name, at)
+			l.t.Fatalf("the replicas of %s and %s differ at %d", nodes[0], name, at)
 		}
 	}
 }

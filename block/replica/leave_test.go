@@ -25,8 +25,8 @@ func TestAddedReplicaFindsAllDurable(t *testing.T) {
 	a.v.updateState()
 	a.v.mu.Unlock()
 	l.change(func(c *Config) { c.Others = []Other{{Node: "b", State: "new", Since: c.Epoch + 1}} })
-	wait(t, "the member has the record", func() bool { return len(a.v.State().Peers) == 1 })
+	wait(t, "the replica has the record", func() bool { return len(a.v.State().Peers) == 1 })
 	if a.store.Hits() == 0 {
-		t.Error("there is a second copy, and what was written is not durable")
+		t.Error("there is a second replica, and what was written is not durable")
 	}
 }

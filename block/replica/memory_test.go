@@ -121,9 +121,9 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 		t.Error("the next flush succeeds")
 	}
 	l.change(func(c *Config) { c.Others = nil })
-	wait(t, "b is no member", func() bool { return len(a.v.State().Peers) == 0 })
+	wait(t, "b is not a replica", func() bool { return len(a.v.State().Peers) == 0 })
 	if err := a.v.Device().Flush(ctx); err == nil {
-		t.Error("a flush succeeds after the other copy was removed")
+		t.Error("a flush succeeds after the other replica was removed")
 	}
 	if s := a.v.State(); s.Role != core.Serving || s.Why == "" {
 		t.Errorf("a is %s: %q", s.Role, s.Why)

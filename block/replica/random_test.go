@@ -60,7 +60,7 @@ func (s *sparse) ReadAt(_ context.Context, p []byte, off int64) error {
 func (s *sparse) WriteAt(_ context.Context, p []byte, off int64, _ block.Flags) error {
 	e := off / core.ExtentSize
 	if off != place(e) || len(p) != piece {
-		return fmt.Errorf("%w: nobody wrote %d bytes at %d", block.ErrMedium, len(p), off)
+		return fmt.Errorf("%w: no client wrote %d bytes at %d", block.ErrMedium, len(p), off)
 	}
 	s.numbers[e].Store(binary.BigEndian.Uint32(p))
 	return nil
@@ -210,14 +210,14 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		}
 	}
 	if size > 1<<20 { // four state slots and no map, because no replica was absent
-		t.Errorf("what a copy remembers takes %d bytes, want 1 MiB at most", size)
+		t.Errorf("the replica's metadata takes %d bytes, want 1 MiB at most", size)
 	}
 	if memory > room {
 		t.Errorf("%d bytes of memory, want %d at most", memory, room)
 	}
 	l.mu.Lock()
 	if l.cfg.Epoch != epoch || len(l.cfg.ISR) != len(names) {
-		t.Errorf("a copy was out of sync: epoch %d after %d, in sync are %v", l.cfg.Epoch, epoch, l.cfg.ISR)
+		t.Errorf("a replica was out of sync: epoch %d after %d, in sync are %v", l.cfg.Epoch, epoch, l.cfg.ISR)
 	}
 	nodes := maps.Clone(l.nodes)
 	l.mu.Unlock()
@@ -272,7 +272,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		time.Sleep(10 * time.Millisecond) // a long log takes a while to compare
 	}
 	l.serving()
-	t.Logf("PROOF a copy serves %v after the restart", time.Since(began).Round(time.Millisecond))
+	t.Logf("PROOF a replica serves %v after the restart", time.Since(began).Round(time.Millisecond))
 	l.inSync(len(names))
 
 	read := map[string]int64{}
@@ -291,7 +291,7 @@ func TestRandomWritesOverALargeVolume(t *testing.T) {
 		}
 		t.Logf("PROOF %s compared %d MiB, the log allows %d; %d changes of the record", n, read[n]>>20, most>>20, changes)
 		if read[n] == 0 || read[n] > most {
-			t.Errorf("%s read %d bytes to compare the copies, want some, and %d at most", n, read[n], most)
+			t.Errorf("%s read %d bytes to compare the replicas, want some, and %d at most", n, read[n], most)
 		}
 		for e := range want {
 			if got := stores[n].numbers[e].Load(); got != want[e] {

@@ -107,12 +107,12 @@ func TestBitFlips(t *testing.T) {
 	if err := n.v.Verify(0); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, "the copies are compared", func() bool { return n.v.State().Verify.State != "running" })
+	wait(t, "the verification has finished", func() bool { return n.v.State().Verify.State != "running" })
 	if v := n.v.State().Verify; v.State != "done" || v.Done != size || v.Differ != 8*core.SumSize {
 		t.Fatalf("8 blocks are damaged: %+v", v)
 	}
 	if st := n.v.State(); st.Repaired-read != 8 || st.Mended-read != 4 || st.Peers[0].Mended != 4 {
-		t.Fatalf("4 blocks of each copy are mended: %d, of them %d here and %d there", st.Repaired-read, st.Mended-read, st.Peers[0].Mended)
+		t.Fatalf("4 blocks of each replica are repaired: %d, of them %d here and %d there", st.Repaired-read, st.Mended-read, st.Peers[0].Mended)
 	}
 	// Verify again under load. No differences may be reported.
 	stop := make(chan struct{})
@@ -133,11 +133,11 @@ func TestBitFlips(t *testing.T) {
 	if err := n.v.Verify(0); err != nil {
 		t.Fatal(err)
 	}
-	wait(t, "the copies are compared", func() bool { return n.v.State().Verify.State != "running" })
+	wait(t, "the verification has finished", func() bool { return n.v.State().Verify.State != "running" })
 	close(stop)
 	wg.Wait()
 	if v := n.v.State().Verify; v.State != "done" || v.Differ != 0 {
-		t.Fatalf("equal copies: %+v", v)
+		t.Fatalf("equal replicas: %+v", v)
 	}
 	l.same("a", "b")
 }
@@ -158,7 +158,7 @@ func TestStalledDisk(t *testing.T) {
 	}
 	l.inSync(1)
 	if took := time.Since(began); took < time.Second {
-		t.Fatalf("answered after %v, before the member was given up", took)
+		t.Fatalf("answered after %v, before the replica was dropped", took)
 	}
 	if err := d.WriteAt(ctx, fill(8, 4096), 0, 0); err != nil {
 		t.Fatal(err)
@@ -190,10 +190,10 @@ func TestNoControl(t *testing.T) {
 	l.mu.Unlock()
 	b.stop()
 	if err := n.v.Device().WriteAt(ctx, fill(7, 4096), 0, 0); !errors.Is(err, block.ErrFenced) {
-		t.Fatalf("a write that one of two copies has: %v", err)
+		t.Fatalf("a write that one of two replicas has: %v", err)
 	}
 	if err := n.v.Valid(lease, l.clock.Now()); !errors.Is(err, ErrReset) {
-		t.Fatalf("the lease outlived the other member: %v", err)
+		t.Fatalf("the lease outlived the other replica: %v", err)
 	}
 	l.mu.Lock()
 	l.cut = false
@@ -214,7 +214,7 @@ func TestAddReplica(t *testing.T) {
 	a := l.start("a", true)
 	d := l.serving().v.Device()
 	if !a.v.dev.direct.Load() {
-		t.Fatal("a lone copy goes through core")
+		t.Fatal("a lone replica goes through core")
 	}
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
@@ -248,7 +248,7 @@ func TestAddReplica(t *testing.T) {
 	}
 	b.stop()
 	l.change(func(c *Config) { c.ISR, c.Others = []string{"a"}, nil })
-	wait(t, "the lone copy is on its own again", func() bool { a.v.State(); a.v.mu.Lock(); defer a.v.mu.Unlock(); return a.v.mu.direct })
+	wait(t, "the lone replica is on its own again", func() bool { a.v.State(); a.v.mu.Lock(); defer a.v.mu.Unlock(); return a.v.mu.direct })
 	l.same("a", "b")
 }
 

@@ -29,7 +29,7 @@ func TestLastFlushFails(t *testing.T) {
 	b.stop()
 	a.store.Set(fault.Rule{Ops: fault.Flush, Err: block.ErrFlushFailed})
 	if err := a.v.Close(); err == nil {
-		t.Fatal("a failed flush is no error")
+		t.Fatal("a failed flush returned no error")
 	}
 	if err := a.mesh.Close(); err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestSyncOfAWriteFails(t *testing.T) {
 			cut(true) // so that no replica is removed from the in-sync set
 			n.store.Set(fault.Rule{Ops: fault.Write, Err: block.ErrFlushFailed})
 			if err := write(block.FUA); err == nil {
-				t.Fatal("a failed sync is no error")
+				t.Fatal("a failed sync returned no error")
 			}
 			l.nodes["a"].stop()
 			l.nodes["b"].stop()

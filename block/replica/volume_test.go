@@ -125,7 +125,7 @@ func TestStartedTogether(t *testing.T) {
 	l.inSync(2)
 	d := a.v.Device().(block.Starter)
 	if !d.Starts() {
-		t.Fatal("a volume with two copies does not start writes")
+		t.Fatal("a volume with two replicas does not start writes")
 	}
 	for _, size := range []int{4096, joined, joined + 4096} {
 		var es []*blocktest.End

@@ -33,7 +33,7 @@ func TestLogIsBounded(t *testing.T) {
 					t.Fatalf("%d extents are in the log of the primary, want at most 8", n)
 				}
 				if n := b.logged(); n > 16+4 {
-					t.Fatalf("%d extents are in the log of the other member, want at most twice as many", n)
+					t.Fatalf("%d extents are in the log of the other replica, want at most twice as many", n)
 				}
 				l.finish(l.node(slow))
 			}
@@ -44,7 +44,7 @@ func TestLogIsBounded(t *testing.T) {
 			l.finish(l.node(slow))
 			l.pass(15 * time.Second)
 			if n := a.logged() + b.logged(); n > 0 {
-				t.Errorf("%d extents are still in the logs of a volume that nobody writes to", n)
+				t.Errorf("%d extents are still in the logs of a volume that is idle", n)
 			}
 			l.equal()
 		})

@@ -21,8 +21,8 @@ func (l *lab) image(n *node) image {
 	return image{bytes.Clone(n.data), b}
 }
 
-// putBack rolls the disk of a stopped replica back to a snapshot.
-func (l *lab) putBack(n *node, i image) {
+// rollBack rolls the disk of a stopped replica back to a snapshot.
+func (l *lab) rollBack(n *node, i image) {
 	l.t.Helper()
 	copy(n.data, i.data)
 	if err := os.WriteFile(n.path, i.meta, 0o600); err != nil {
@@ -59,7 +59,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 			l.pass(time.Second)
 		},
 		"the same block was written all the time": func(l *lab) { l.busy(25*time.Second, 2) },
-		"the volume was opened anew": func(l *lab) {
+		"the volume was reopened": func(l *lab) {
 			for _, n := range l.nodes {
 				l.kill(n)
 			}
@@ -81,11 +81,11 @@ func TestOldDiskStartsAlone(t *testing.T) {
 				for _, o := range l.nodes {
 					l.kill(o)
 				}
-				l.putBack(n, before)
+				l.rollBack(n, before)
 				l.restart(n)
 				l.pass(20 * time.Second)
 				if s := n.m.State(); s.Role != core.Suspended || len(l.rec.ISR) != 2 {
-					t.Fatalf("a copy that was put back is %s: %s; in sync are %v", s.Role, s.Why, l.rec.ISR)
+					t.Fatalf("a replica that was rolled back is %s: %s; in sync are %v", s.Role, s.Why, l.rec.ISR)
 				}
 
 				for _, o := range l.nodes {
@@ -96,7 +96,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 				l.meet()
 				l.equal()
 				if bytes.Equal(n.data, before.data) {
-					t.Error("the newer copy was made like the old one")
+					t.Error("the newer replica was made like the old one")
 				}
 			})
 		}
@@ -115,7 +115,7 @@ func TestRolledBackDiskForcePromoted(t *testing.T) {
 		for _, n := range l.nodes {
 			l.kill(n)
 		}
-		l.putBack(b, before)
+		l.rollBack(b, before)
 		l.restart(b)
 		l.pass(10 * time.Second)
 		if again {
@@ -127,7 +127,7 @@ func TestRolledBackDiskForcePromoted(t *testing.T) {
 		if again {
 			l.restart(b)
 		}
-		l.tell()
+		l.deliverRecord()
 		l.pass(5 * time.Second)
 		l.serves("b")
 		l.restart(l.node("a"))
@@ -155,7 +155,7 @@ func TestRecordIsNeverAhead(t *testing.T) {
 		l.restart(alone)
 		l.pass(10 * time.Second)
 		if s := alone.m.State(); s.Role != core.Serving {
-			t.Fatalf("%d steps: the only copy is %s: %s; it is remembered as %v", n, s.Role, s.Why, l.ages)
+			t.Fatalf("%d steps: the only replica is %s: %s; it is remembered as %v", n, s.Role, s.Why, l.ages)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func TestForcePromoteWithoutMetadata(t *testing.T) {
 	l.restart(b)
 	l.pass(10 * time.Second)
 	if s := b.m.State(); s.Role != core.Suspended {
-		t.Fatalf("a copy that remembers nothing is %s", s.Role)
+		t.Fatalf("a replica without metadata is %s", s.Role)
 	}
 
 	next := l.rec.Clone()
@@ -185,7 +185,7 @@ func TestForcePromoteWithoutMetadata(t *testing.T) {
 	next.Others = []core.Other{{Node: "a", State: core.NewCopy, Since: next.Epoch}}
 	l.commit(next)
 	l.ages = nil
-	l.tell()
+	l.deliverRecord()
 	l.pass(5 * time.Second)
 	l.serves("b")
 	l.kill(b)

@@ -10,7 +10,7 @@ import (
 // A verification changes the primary's replica while a third replica is being resynced from it. The
 // ranges that the third replica has already received must be compared again.
 func TestVerifyDuringRejoin(t *testing.T) {
-	for name, k := range map[string]core.Kind{"while blocks are compared": core.Sum, "while it is counted in": core.Flush} {
+	for name, k := range map[string]core.Kind{"while blocks are compared": core.Sum, "while it joins": core.Flush} {
 		t.Run(name, func(t *testing.T) {
 			l := newLab(t, 8<<20, core.Options{}, "a", "b", "c")
 			a, b, c := l.node("a"), l.node("b"), l.node("c")

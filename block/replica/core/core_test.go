@@ -120,7 +120,7 @@ func TestWriteAllocatesNothing(t *testing.T) {
 		write()
 	}
 	if n := testing.AllocsPerRun(100, write) / 64; n > 0.1 {
-		t.Errorf("%.2f allocations for a write on both members, want none", n)
+		t.Errorf("%.2f allocations for a write on both replicas, want none", n)
 	}
 	if p.answers != int(id) {
 		t.Errorf("%d of %d writes were answered", p.answers, id)

@@ -61,11 +61,11 @@ func TestBestReplicaAfterPowerLoss(t *testing.T) {
 			a.Configure(rec, 1e9)
 			a.Attest(map[string]string{"a": "a2", "b": "b2"}, 1e9)
 			if r := a.Ready(); len(r.CAS) > 0 {
-				t.Fatal("it goes on before it knows how the other one came back")
+				t.Fatal("the replica serves before it knows the state of the other replica")
 			}
 			a.Receive("b", hello, 1e9)
 			if got := len(a.Ready().CAS) > 0; got != c.want {
-				t.Errorf("it goes on: %v, want %v", got, c.want)
+				t.Errorf("reading continues: %v, want %v", got, c.want)
 			}
 		})
 	}

@@ -24,7 +24,7 @@ func TestFailureWhileJoining(t *testing.T) {
 				l.join(b)
 				l.pass(200 * time.Millisecond)
 				if len(l.held) == 0 || l.rec.InSync("b") {
-					t.Fatal("b is not being counted in")
+					t.Fatal("b is not joining the in-sync set")
 				}
 				l.hold = nil
 				l.fails = func(n *node, act *core.Action) error {
@@ -81,7 +81,7 @@ func TestReplicaReportsItsFailure(t *testing.T) {
 	l.restart(b)
 	l.pass(5 * time.Second)
 	if l.rec.Primary == "b" {
-		t.Fatal("b serves a copy that lost a write")
+		t.Fatal("b serves a replica that lost a write")
 	}
 	l.restart(a)
 	l.pass(5 * time.Second)
@@ -107,7 +107,7 @@ func TestLastReplicaKeepsServing(t *testing.T) {
 	l.apart = nil
 	l.rec.Epoch++ // it was committed
 	l.rec.ISR, l.rec.Others = []string{"a"}, []core.Other{{Node: "b", State: "stale", Since: l.rec.Epoch}}
-	l.tell()
+	l.deliverRecord()
 	l.pass(5 * time.Second)
 	l.serves("a")
 	l.write(0, 3)
@@ -135,7 +135,7 @@ func TestPrimaryWithADeadDisk(t *testing.T) {
 			l.join(a)
 			l.pass(2 * time.Second)
 			if l.rec.InSync("a") {
-				t.Error("a counts as in sync while its disk stands still")
+				t.Error("a counts as in sync while its disk is stalled")
 			}
 			l.late = nil
 			l.finish(a)

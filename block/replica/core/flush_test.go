@@ -25,7 +25,7 @@ func TestFlushIncludesRejoinedReplica(t *testing.T) {
 	l.hold = func(from, _ string, m *core.Message) bool { return from == "b" && m.Type == core.MsgTell }
 	id := l.submit(a, core.Op{Kind: core.Flush})
 	if _, ended := l.ended[id]; ended || !slow || len(l.held) != 1 {
-		t.Fatal("the flush does not wait for both copies")
+		t.Fatal("the flush does not wait for both replicas")
 	}
 	l.hold = nil
 	l.cut(b)
@@ -42,7 +42,7 @@ func TestFlushIncludesRejoinedReplica(t *testing.T) {
 // A flush that fails after its term has ended counts like any other failed flush.
 func TestFlushFailsAfterItsTerm(t *testing.T) {
 	for _, anew := range []bool{false, true} {
-		t.Run(fmt.Sprint("its process starts anew: ", anew), func(t *testing.T) {
+		t.Run(fmt.Sprint("its process restarts: ", anew), func(t *testing.T) {
 			l := newLab(t, 8<<20, core.Options{}, "a", "b")
 			a, b := l.node("a"), l.node("b")
 			l.write(0, 2)
@@ -56,7 +56,7 @@ func TestFlushFailsAfterItsTerm(t *testing.T) {
 				if !flush(n, act) {
 					return nil
 				}
-				a.forget()
+				a.loseMetadata()
 				return errStore
 			}
 			l.finish(a)

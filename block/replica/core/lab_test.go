@@ -89,7 +89,7 @@ func newLab(t *testing.T, size int64, o core.Options, names ...string) *lab {
 			l.link(n, o)
 		}
 	}
-	l.tell()
+	l.deliverRecord()
 	l.pass(time.Second)
 	l.serves(names[0])
 	return l
@@ -101,7 +101,7 @@ func (l *lab) node(name string) *node {
 			return n
 		}
 	}
-	l.t.Fatalf("no member is named %q", name)
+	l.t.Fatalf("no replica is named %q", name)
 	return nil
 }
 
@@ -136,7 +136,7 @@ func (l *lab) kill(n *node) {
 		l.t.Fatal(err)
 	}
 	n.meta = nil
-	l.tell()
+	l.deliverRecord()
 }
 
 // restart starts a process for a stopped replica and connects it to all others.
@@ -145,7 +145,7 @@ func (l *lab) restart(n *node) {
 	for _, o := range l.nodes {
 		l.link(n, o)
 	}
-	l.tell()
+	l.deliverRecord()
 	l.settle()
 }
 
@@ -194,8 +194,8 @@ func (l *lab) commit(c core.Config) {
 	l.rec = c
 }
 
-// tell passes the record and the live workers to all replicas.
-func (l *lab) tell() {
+// deliverRecord passes the record and the live workers to all replicas.
+func (l *lab) deliverRecord() {
 	alive := map[string]string{}
 	for _, n := range l.nodes {
 		if alive[n.name] = ""; n.m != nil {
@@ -276,7 +276,7 @@ func (l *lab) step(n *node) (busy bool) {
 			n.m.Answered(c.Request, out, l.now)
 		}
 		if out != core.Unknown {
-			l.tell()
+			l.deliverRecord()
 		}
 	}
 	if r.Ages != nil && n != l.apart && r.Ages.Epoch == l.rec.Epoch {
@@ -285,11 +285,11 @@ func (l *lab) step(n *node) (busy bool) {
 			l.ages = map[string]uint64{}
 		}
 		maps.Copy(l.ages, r.Ages.Of)
-		l.tell()
+		l.deliverRecord()
 	}
 	if r.Refresh {
 		busy = true
-		l.tell()
+		l.deliverRecord()
 	}
 	return busy
 }

@@ -34,7 +34,7 @@ func TestFailedFlushIsRemembered(t *testing.T) {
 			l.restart(n)
 			l.pass(5 * time.Second)
 			if s := n.m.State(); s.Role == core.Serving {
-				t.Errorf("%s serves a copy that lost a write", who)
+				t.Errorf("%s serves a replica that lost a write", who)
 			}
 			l.restart(other)
 			l.pass(5 * time.Second)

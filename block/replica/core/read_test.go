@@ -9,9 +9,9 @@ import (
 // damaged is a pair whose primary cannot read [0, SumSize) until that range is rewritten.
 type damaged struct {
 	*pair
-	mended  *Action          // the repairing write
-	hold    func(any) bool   // selects primary Actions that hang and Messages to it that are lost
-	answers map[uint64]error // by Op
+	repaired *Action          // the repairing write
+	hold     func(any) bool   // selects primary Actions that hang and Messages to it that are lost
+	answers  map[uint64]error // by Op
 }
 
 func newDamaged(t testing.TB) *damaged {
@@ -49,8 +49,8 @@ func (d *damaged) act(i int, a *Action) (r Result) {
 	switch {
 	case a.Persist != nil:
 	case i == 0 && a.Kind == Write:
-		d.mended = a
-	case i == 0 && (a.Kind == Read || a.Kind == Sum) && d.mended == nil:
+		d.repaired = a
+	case i == 0 && (a.Kind == Read || a.Kind == Sum) && d.repaired == nil:
 		r.Err = ErrMedium
 	case a.Kind == Sum:
 		r.Sums = make([]uint32, (a.Len+SumSize-1)/SumSize)
@@ -67,12 +67,12 @@ func TestRepairedDataIsDurable(t *testing.T) {
 	d.m[0].Submit(Op{ID: 1, Kind: Read, Off: 512, Len: 512, Data: make([]byte, 512)}, d.now)
 	d.settle()
 	if err, ok := d.answers[1]; !ok || err != nil {
-		t.Fatalf("a read of a damaged block that the other member has: answered %v, error %v", ok, err)
+		t.Fatalf("a read of a damaged block that the other replica has: answered %v, error %v", ok, err)
 	}
-	if w := d.mended; w == nil {
-		t.Fatal("the block was not mended")
+	if w := d.repaired; w == nil {
+		t.Fatal("the block was not repaired")
 	} else if w.Off != 0 || w.Len != SumSize || w.Flags&FUA == 0 {
-		t.Fatalf("the block was mended by a write of [%d,+%d) with flags %d, want a durable one of all of it", w.Off, w.Len, w.Flags)
+		t.Fatalf("the block was repaired by a write of [%d,+%d) with flags %d, want a durable one of all of it", w.Off, w.Len, w.Flags)
 	}
 }
 
@@ -91,8 +91,8 @@ func TestRepairedExtentsAreLogged(t *testing.T) {
 
 		d.m[0].Submit(Op{ID: 1, Kind: kind, Len: SumSize, Data: make([]byte, SumSize)}, d.now)
 		held := d.settle()
-		if !logging || d.mended != nil {
-			t.Fatalf("kind %d: the extent is on its way into the activity log: %v; the block was written already: %v", kind, logging, d.mended != nil)
+		if !logging || d.repaired != nil {
+			t.Fatalf("kind %d: the extent is on its way into the activity log: %v; the block was written already: %v", kind, logging, d.repaired != nil)
 		}
 
 		d.hold = func(any) bool { return false }
@@ -100,8 +100,8 @@ func TestRepairedExtentsAreLogged(t *testing.T) {
 			d.m[0].Done(a.ID, Result{}, d.now)
 		}
 		d.settle()
-		if err, ok := d.answers[1]; !ok || err != nil || d.mended == nil {
-			t.Errorf("kind %d: with the extent in the log: answered %v, error %v, mended %v", kind, ok, err, d.mended != nil)
+		if err, ok := d.answers[1]; !ok || err != nil || d.repaired == nil {
+			t.Errorf("kind %d: with the extent in the log: answered %v, error %v, repaired %v", kind, ok, err, d.repaired != nil)
 		}
 	}
 }
@@ -109,9 +109,9 @@ func TestRepairedExtentsAreLogged(t *testing.T) {
 // A read is answered when the term ends, whichever stage it has reached.
 func TestReadsEndWithTheTerm(t *testing.T) {
 	for what, hold := range map[string]func(any) bool{
-		"the other member does not answer": func(x any) bool { m, ok := x.(*Message); return ok && m.Type == MsgTell },
-		"the data are being written":       func(x any) bool { a, ok := x.(*Action); return ok && a.Kind == Write },
-		"it is read":                       func(x any) bool { a, ok := x.(*Action); return ok && (a.Kind == Read || a.Kind == Sum) },
+		"the other replica does not answer": func(x any) bool { m, ok := x.(*Message); return ok && m.Type == MsgTell },
+		"the data are being written":        func(x any) bool { a, ok := x.(*Action); return ok && a.Kind == Write },
+		"it is read":                        func(x any) bool { a, ok := x.(*Action); return ok && (a.Kind == Read || a.Kind == Sum) },
 	} {
 		for _, kind := range []Kind{Read, Verify} {
 			d := newDamaged(t)

@@ -17,7 +17,7 @@ func (l *lab) replace(n *node) {
 	without.Epoch++
 	without.ISR = slices.DeleteFunc(without.ISR, func(m string) bool { return m == n.name })
 	l.commit(without)
-	l.tell()
+	l.deliverRecord()
 	l.pass(time.Second)
 
 	clear(n.data)
@@ -29,9 +29,9 @@ func (l *lab) replace(n *node) {
 	l.restart(n)
 }
 
-// countIn calls back, which makes the replica n rejoin, and waits until the record lists n as in
+// rejoinInSync calls back, which makes the replica n rejoin, and waits until the record lists n as in
 // sync. It then kills the primary, which has not learned of the change.
-func (l *lab) countIn(n *node, back func()) {
+func (l *lab) rejoinInSync(n *node, back func()) {
 	l.t.Helper()
 	p, in := l.node(l.rec.Primary), false
 	l.lost = func(_ *node, c *core.CAS) bool {
@@ -58,7 +58,7 @@ func TestResyncedReplicaServes(t *testing.T) {
 		"it is new": func(l *lab, n *node, _ image) { l.replace(n) },
 		"its disk was rolled back": func(l *lab, n *node, before image) {
 			l.kill(n)
-			l.putBack(n, before)
+			l.rollBack(n, before)
 			l.restart(n)
 		},
 		"it lost power": func(l *lab, n *node, _ image) {
@@ -68,7 +68,7 @@ func TestResyncedReplicaServes(t *testing.T) {
 		},
 	} {
 		for _, other := range []string{"gone", "older"} {
-			for _, again := range []string{"", ", and it starts anew"} {
+			for _, again := range []string{"", ", and it restarts"} {
 				t.Run(name+", the other one is "+other+again, func(t *testing.T) {
 					l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 					a, b := l.node("a"), l.node("b")
@@ -79,12 +79,12 @@ func TestResyncedReplicaServes(t *testing.T) {
 					l.pass(12 * time.Second)
 					l.write(0, 3)
 
-					l.countIn(b, func() { spoil(l, b, before) })
+					l.rejoinInSync(b, func() { spoil(l, b, before) })
 					if again != "" {
 						l.kill(b)
 					}
 					if other == "older" {
-						l.putBack(a, old)
+						l.rollBack(a, old)
 						l.restart(a)
 					}
 					if again != "" {
@@ -127,7 +127,7 @@ func TestFormerReplicaReturns(t *testing.T) {
 	}
 
 	l.kill(b)
-	l.putBack(b, former)
+	l.rollBack(b, former)
 	l.hold = nil
 	l.restart(b)
 	l.meet()

@@ -67,13 +67,13 @@ func TestReplacedWhileJoining(t *testing.T) {
 	l.join(b)
 	l.pass(200 * time.Millisecond)
 	if len(l.held) == 0 {
-		t.Fatal("b is not being counted in")
+		t.Fatal("b is not joining the in-sync set")
 	}
 	l.hold = nil
 	clear(b.data)
 	l.rec.Epoch++
 	l.rec.Others = []core.Other{{Node: "b", State: core.NewCopy, Since: l.rec.Epoch}}
-	l.tell()
+	l.deliverRecord()
 	l.flow("b", "a")
 	l.join(b)
 	l.pass(3 * time.Second)
@@ -164,7 +164,7 @@ func TestWriteUnderWayAtTheEndOfALease(t *testing.T) {
 	l.cut(b)
 	l.apart, l.hold = nil, nil
 	l.join(l.node("c"))
-	l.tell()
+	l.deliverRecord()
 	l.pass(time.Second)
 	l.serves("a")
 	a.m.SetResync(1<<20, l.now)

@@ -17,9 +17,9 @@ func TestDigests(t *testing.T) {
 		t.Errorf("the last two differ: %v", got)
 	}
 	if got := differing(0, n, a, old); len(got) != 0 {
-		t.Errorf("with an older copy nothing differs: %v", got)
+		t.Errorf("with an older replica nothing differs: %v", got)
 	}
 	if got := differing(0, n, a, nil); len(got) != 1 || got[0] != (Range{0, n}) {
-		t.Errorf("a copy that cannot be read differs everywhere: %v", got)
+		t.Errorf("a replica that cannot be read differs everywhere: %v", got)
 	}
 }

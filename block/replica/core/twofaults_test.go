@@ -12,12 +12,12 @@ import (
 func (l *lab) powerOff(n *node) {
 	l.t.Helper()
 	l.kill(n)
-	n.forget()
+	n.loseMetadata()
 	n.boot += "'"
 }
 
-// forget discards the unflushed writes of a store.
-func (n *node) forget() {
+// loseMetadata discards the unflushed writes of a store.
+func (n *node) loseMetadata() {
 	for i := len(n.undo) - 1; i >= 0; i-- {
 		copy(n.data[n.undo[i].off:], n.undo[i].old)
 	}
@@ -41,7 +41,7 @@ func TestDiskAndPowerFailTogether(t *testing.T) {
 	} {
 		for _, primary := range []bool{true, false} {
 			for _, anew := range []string{"", "before", "after"} {
-				t.Run(fmt.Sprintf("%s, of the primary %v, its process starts anew %s", name, primary, anew), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s, of the primary %v, its process restarts %s", name, primary, anew), func(t *testing.T) {
 					l := newLab(t, 2*core.ExtentSize, core.Options{}, "a", "b")
 					disk, power := l.node("a"), l.node("b")
 					if !primary {
@@ -56,14 +56,14 @@ func TestDiskAndPowerFailTogether(t *testing.T) {
 							return nil
 						}
 						if c.kind == core.Flush {
-							n.forget() // it was only in the cache
+							n.loseMetadata() // it was only in the cache
 						}
 						return c.err
 					}
 					l.hold = func(from, _ string, _ *core.Message) bool { return from == disk.name }
 					id := l.submit(l.node("a"), core.Op{Kind: c.kind, Off: 8192, Len: 4096, Data: fill(9)})
 					if err, ok := l.ended[id]; ok && err == nil {
-						t.Fatal("it is acknowledged, and one copy has not done it")
+						t.Fatal("it is acknowledged, and one replica has not done it")
 					}
 					l.powerOff(power)
 					l.fails, l.hold = nil, nil
@@ -301,7 +301,7 @@ func TestPromiseWriteFails(t *testing.T) {
 		}
 	}
 	if l.rec.Epoch != at {
-		t.Errorf("the record went from epoch %d to %d, and nobody can serve", at, l.rec.Epoch)
+		t.Errorf("the record went from epoch %d to %d, and no replica can serve", at, l.rec.Epoch)
 	}
 	l.fails = nil
 	l.kill(a)
@@ -325,7 +325,7 @@ func TestReplicaWithRisingAgeIsAwaited(t *testing.T) {
 	l.submit(a, put(core.ExtentSize, 3))
 	l.fails = func(n *node, act *core.Action) error {
 		if n == a && act.Persist == nil && act.Kind == core.Flush {
-			a.forget()
+			a.loseMetadata()
 			return errStore
 		}
 		return nil

@@ -22,8 +22,8 @@ import (
 
 const id = "4f9c2a1e-0000-4000-8000-000000000001"
 
-// platter is a disk that records the order of its writes.
-type platter struct {
+// recordingDisk is a disk that records the order of its writes.
+type recordingDisk struct {
 	now  []byte
 	log  []event
 	full int64 // writes at or past this offset fail; 0 = no limit
@@ -36,7 +36,7 @@ type event struct {
 	trim int64
 }
 
-func (p *platter) ReadAt(b []byte, off int64) (int, error) {
+func (p *recordingDisk) ReadAt(b []byte, off int64) (int, error) {
 	if off >= int64(len(p.now)) {
 		return 0, io.EOF
 	}
@@ -47,7 +47,7 @@ func (p *platter) ReadAt(b []byte, off int64) (int, error) {
 	return n, nil
 }
 
-func (p *platter) WriteAt(b []byte, off int64) (int, error) {
+func (p *recordingDisk) WriteAt(b []byte, off int64) (int, error) {
 	if p.full > 0 && off >= p.full {
 		return 0, unix.ENOSPC
 	}
@@ -64,14 +64,14 @@ func put(d, b []byte, off int64) []byte {
 	return d
 }
 
-func (p *platter) Truncate(n int64) error {
+func (p *recordingDisk) Truncate(n int64) error {
 	p.log = append(p.log, event{trim: n})
 	p.now = append(p.now, make([]byte, n-int64(len(p.now)))...)
 	return nil
 }
 
-func (p *platter) Sync() error  { p.log = append(p.log, event{}); return nil }
-func (p *platter) Close() error { return nil }
+func (p *recordingDisk) Sync() error  { p.log = append(p.log, event{}); return nil }
+func (p *recordingDisk) Close() error { return nil }
 
 const size = 1 << 30 // five sectors of a map
 
@@ -103,7 +103,7 @@ func change(r *rand.Rand, n uint64) *core.Persist {
 }
 
 type history struct {
-	disk  *platter
+	disk  *recordingDisk
 	done  []int          // length of the log when the n-th change was done
 	state []core.Durable // after the n-th change
 	ps    []*core.Persist
@@ -111,7 +111,7 @@ type history struct {
 
 func run(t *testing.T, seed uint64) *history {
 	r := rand.New(rand.NewPCG(seed, 7))
-	h := &history{disk: &platter{}}
+	h := &history{disk: &recordingDisk{}}
 	f, err := create(h.disk, "x", id)
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func run(t *testing.T, seed uint64) *history {
 		}
 		h.done, h.state, h.ps = append(h.done, len(h.disk.log)), append(h.state, f.Durable()), append(h.ps, p)
 	}
-	f, err = open(&platter{now: h.disk.now}, "x", id, int64(len(h.disk.now)))
+	f, err = open(&recordingDisk{now: h.disk.now}, "x", id, int64(len(h.disk.now)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func run(t *testing.T, seed uint64) *history {
 // update oldest, and no map may be missing a bit.
 func (h *history) check(t *testing.T, what string, disk []byte, oldest, newest int) {
 	t.Helper()
-	f, err := open(&platter{now: disk}, "x", id, int64(len(disk)))
+	f, err := open(&recordingDisk{now: disk}, "x", id, int64(len(disk)))
 	if err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
@@ -261,7 +261,7 @@ func TestPowerLoss(t *testing.T) {
 // TestDropWaitsForMarks checks that an extent leaves the on-disk activity log only after earlier
 // map bits are durable. Otherwise a power loss could lose both.
 func TestDropWaitsForMarks(t *testing.T) {
-	d := &platter{}
+	d := &recordingDisk{}
 	f, err := create(d, "x", id)
 	if err != nil {
 		t.Fatal(err)
@@ -295,7 +295,7 @@ func TestDamage(t *testing.T) {
 		h.check(t, "damaged sector", d, last, last)
 	}
 	for _, n := range []int{0, 1, slotHead, slotSize, 3*slotSize + 5, mapsAt - 1} {
-		if _, err := open(&platter{now: h.disk.now[:n]}, "x", id, int64(n)); !errors.Is(err, ErrDamaged) {
+		if _, err := open(&recordingDisk{now: h.disk.now[:n]}, "x", id, int64(n)); !errors.Is(err, ErrDamaged) {
 			t.Fatalf("cut to %d bytes: %v", n, err)
 		}
 	}
@@ -358,7 +358,7 @@ func TestFile(t *testing.T) {
 func TestLongLog(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for _, n := range []int{1, 400, 900, 5000} {
-		d := &platter{}
+		d := &recordingDisk{}
 		f, err := create(d, "x", id)
 		if err != nil {
 			t.Fatal(err)
@@ -404,7 +404,7 @@ func TestLongLog(t *testing.T) {
 
 // left returns the disk after a power loss. It has everything up to the last sync, and the parts of
 // later writes that keep returns.
-func (p *platter) left(keep func(e event) []byte) *platter {
+func (p *recordingDisk) left(keep func(e event) []byte) *recordingDisk {
 	synced := 0
 	for i, e := range p.log {
 		if e.data == nil && e.trim == 0 {
@@ -415,13 +415,13 @@ func (p *platter) left(keep func(e event) []byte) *platter {
 	for _, e := range p.log[synced:] {
 		d = replay(d, []event{{off: e.off, data: keep(e), trim: e.trim}})
 	}
-	return &platter{now: d}
+	return &recordingDisk{now: d}
 }
 
 // TestPowerLossAfterReopen lets a new process find a state that is only in the page cache. If the
 // power fails while that process writes its own state, one of the two must survive.
 func TestPowerLossAfterReopen(t *testing.T) {
-	d := &platter{}
+	d := &recordingDisk{}
 	f, err := create(d, "x", id)
 	if err != nil {
 		t.Fatal(err)
@@ -447,7 +447,7 @@ func TestPowerLossAfterReopen(t *testing.T) {
 // TestMapOutlivesItsSuccessor checks that the space of a deleted map is not reused until the
 // deletion is durable.
 func TestMapOutlivesItsSuccessor(t *testing.T) {
-	d := &platter{}
+	d := &recordingDisk{}
 	f, err := create(d, "x", id)
 	if err != nil {
 		t.Fatal(err)
@@ -476,7 +476,7 @@ func TestMapOutlivesItsSuccessor(t *testing.T) {
 // TestFullFilesystem checks that a replica continues when there is no space for the map of a
 // dropped peer. Until there is space, the whole volume is dirty for that peer.
 func TestFullFilesystem(t *testing.T) {
-	d := &platter{}
+	d := &recordingDisk{}
 	f, err := create(d, "x", id)
 	if err != nil {
 		t.Fatal(err)
@@ -486,7 +486,7 @@ func TestFullFilesystem(t *testing.T) {
 	}
 	want := func(when string, b, c int) {
 		t.Helper()
-		g, err := open(&platter{now: bytes.Clone(d.now)}, "x", id, int64(len(d.now)))
+		g, err := open(&recordingDisk{now: bytes.Clone(d.now)}, "x", id, int64(len(d.now)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -507,10 +507,10 @@ func TestFullFilesystem(t *testing.T) {
 	if err := errors.Join(mark("c", 5), mark("c", 6), mark("b", 4)); err != nil {
 		t.Fatal(err)
 	}
-	want("without room", 2, size/core.ChunkSize)
+	want("without free space", 2, size/core.ChunkSize)
 	d.full = 0
 	if err := mark("b", 5); err != nil {
 		t.Fatal(err)
 	}
-	want("with room again", 3, 2)
+	want("with free space again", 3, 2)
 }

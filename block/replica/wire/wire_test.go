@@ -78,7 +78,7 @@ func TestDamage(t *testing.T) {
 		b := bytes.Clone(good)
 		b[bit/8] ^= 1 << (bit % 8)
 		if err := NewReader(bytes.NewReader(b)).Next(new(core.Message)); err == nil {
-			t.Fatalf("bit %d changed and nobody noticed", bit)
+			t.Fatalf("bit %d changed without being detected", bit)
 		}
 	}
 	for n := 1; n < len(good); n++ {
@@ -113,7 +113,7 @@ func TestHello(t *testing.T) {
 		x := bytes.Clone(good)
 		x[i] ^= 0x20
 		if _, err := ReadHello(bytes.NewReader(x)); err == nil {
-			t.Fatalf("byte %d changed and nobody noticed", i)
+			t.Fatalf("byte %d changed without being detected", i)
 		}
 	}
 }
