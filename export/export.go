@@ -127,7 +127,8 @@ func (e *Export) open(ctx context.Context) error {
 		e.served.Go(func() { e.serve(l) })
 	}
 	if o.File != "" {
-		e.file, err = fusefile.Mount(o.File, fusefile.Options{Device: e.disk, Source: o.Name, ReadOnly: o.ReadOnly, Logger: o.Logger})
+		e.file, err = fusefile.Mount(o.File, fusefile.Options{Device: e.disk, Source: o.Name, ReadOnly: o.ReadOnly,
+			Logger: o.Logger})
 		if err != nil {
 			return err
 		}

@@ -50,8 +50,10 @@ func volume(t *testing.T, d block.Device) (dir string, o Options) {
 		}
 	})
 	portal := netip.MustParseAddrPort("127.0.0.1:0")
-	if err := s.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
-		LUNs: []target.LUN{{Number: 1, Volume: "v", Generation: 1, Device: d, Identity: target.Identity{Product: "test", Serial: "1"}}}}}}); err != nil {
+	if err := s.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
+		LUNs: []target.LUN{{Number: 1, Volume: "v", Generation: 1, Device: d,
+			Identity: target.Identity{Product: "test", Serial: "1"}}}}}}); err != nil {
 		t.Fatal(err)
 	}
 	at, _ := s.Addr(portal)
@@ -115,7 +117,8 @@ func TestExport(t *testing.T) {
 	one, two := bytes.Repeat([]byte{1}, 512), bytes.Repeat([]byte{2}, 100)
 	got := make([]byte, 1024)
 	_, werr := f.WriteAt(two, 512)
-	if err := errors.Join(werr, c.WriteAt(t.Context(), one, 0, 0), c.ReadAt(t.Context(), got, 0)); err != nil || !bytes.Equal(got[:612], append(one, two...)) {
+	if err := errors.Join(werr, c.WriteAt(t.Context(), one, 0, 0), c.ReadAt(t.Context(), got, 0)); err != nil ||
+		!bytes.Equal(got[:612], append(one, two...)) {
 		t.Errorf("the socket shows something else than the file: %v", err)
 	}
 	if err := f.Close(); err != nil {
@@ -148,7 +151,8 @@ func TestTaken(t *testing.T) {
 	defer closed(t, e)
 	again := o
 	again.Socket += "2"
-	if _, err := Open(t.Context(), again); !errors.Is(err, ErrTaken) || !strings.Contains(err.Error(), fmt.Sprint("process ", os.Getpid())) {
+	if _, err := Open(t.Context(), again); !errors.Is(err, ErrTaken) ||
+		!strings.Contains(err.Error(), fmt.Sprint("process ", os.Getpid())) {
 		t.Errorf("the same volume: %v", err)
 	}
 	_, other := volume(t, memory(t))

@@ -41,7 +41,8 @@ func newRecorder(t testing.TB) *recorder {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &recorder{t: t, f: f, w: pcapgo.NewWriter(f), at: time.Unix(1790000000, 0), conns: map[int]*[2]uint32{}, pdus: map[iscsi.Opcode]int{}}
+	r := &recorder{t: t, f: f, w: pcapgo.NewWriter(f), at: time.Unix(1790000000, 0), conns: map[int]*[2]uint32{},
+		pdus: map[iscsi.Opcode]int{}}
 	if err := r.w.WriteFileHeader(1<<18, layers.LinkTypeEthernet); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +75,8 @@ func (r *recorder) packet(conn int, toTarget bool, data []byte, set func(*layers
 		side, src, dst, sp, dp = 0, ini, tgt, dp, sp
 	}
 	seq := r.conns[conn]
-	eth := &layers.Ethernet{SrcMAC: net.HardwareAddr{2, 0, 0, 0, 0, 1}, DstMAC: net.HardwareAddr{2, 0, 0, 0, 0, 2}, EthernetType: layers.EthernetTypeIPv4}
+	eth := &layers.Ethernet{SrcMAC: net.HardwareAddr{2, 0, 0, 0, 0, 1}, DstMAC: net.HardwareAddr{2, 0, 0, 0, 0, 2},
+		EthernetType: layers.EthernetTypeIPv4}
 	ip := &layers.IPv4{Version: 4, TTL: 64, Protocol: layers.IPProtocolTCP, SrcIP: src, DstIP: dst}
 	tcp := &layers.TCP{SrcPort: sp, DstPort: dp, Seq: seq[side], Ack: seq[1-side], ACK: true, Window: 65535}
 	set(tcp)
@@ -89,7 +91,8 @@ func (r *recorder) packet(conn int, toTarget bool, data []byte, set func(*layers
 		r.t.Error(err)
 	}
 	buf := gopacket.NewSerializeBuffer()
-	if err := gopacket.SerializeLayers(buf, gopacket.SerializeOptions{FixLengths: true, ComputeChecksums: true}, eth, ip, tcp, gopacket.Payload(data)); err != nil {
+	if err := gopacket.SerializeLayers(buf, gopacket.SerializeOptions{FixLengths: true, ComputeChecksums: true}, eth,
+		ip, tcp, gopacket.Payload(data)); err != nil {
 		r.t.Error(err)
 	}
 	r.at = r.at.Add(50 * time.Microsecond)
@@ -149,7 +152,8 @@ func TestCapture(t *testing.T) {
 	defer p.close()
 
 	cfg := multiConfig(3, 1)
-	cfg.CHAP = &iscsi.CHAPCredentials{User: "u", Secret: []byte("secret of twelve"), PeerUser: "t", PeerSecret: []byte("another secret")}
+	cfg.CHAP = &iscsi.CHAPCredentials{User: "u", Secret: []byte("secret of twelve"), PeerUser: "t",
+		PeerSecret: []byte("another secret")}
 	asyncs := make(chan iscsi.Async, 16)
 	cfg.OnAsync = func(a iscsi.Async, _ []byte) { asyncs <- a }
 	s, d := openMulti(t, p.addr(), cfg)
@@ -183,7 +187,8 @@ func TestCapture(t *testing.T) {
 	l := s.first()
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag}})
 	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, ITT: 0x7fff, TTT: iscsi.ReservedTag, RunLength: 1}})
-	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag, BegRun: l.expStatSN.Load() - 2, RunLength: 1}})
+	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag,
+		BegRun: l.expStatSN.Load() - 2, RunLength: 1}})
 	waitUntil(t, func() bool { return len(s.Connections()) == 2 })
 	waitUntil(t, func() bool { return len(srv.Sessions()[0].Conns) == 2 })
 	if err := s.AddConnection(t.Context(), 0); err != nil {
@@ -193,7 +198,8 @@ func TestCapture(t *testing.T) {
 	// guesses correctly if that segment fits in one packet.
 	for range 6 {
 		c := scsi.Read(0, 1)
-		if r, err := s.Exec(t.Context(), 0, c.Bytes(), scsi.DirIn, nil, make([]byte, 512)); err != nil || r.Err() != nil && r.Status != scsi.StatusCheckCondition {
+		if r, err := s.Exec(t.Context(), 0, c.Bytes(), scsi.DirIn, nil, make([]byte, 512)); err != nil ||
+			r.Err() != nil && r.Status != scsi.StatusCheckCondition {
 			t.Fatalf("%+v, %v", r, err)
 		}
 	}
@@ -206,15 +212,19 @@ func TestCapture(t *testing.T) {
 		t.Fatal(err)
 	}
 	seen := map[iscsi.Opcode]int{}
-	for f := range strings.FieldsFuncSeq(rec.tshark("-Y", "iscsi", "-T", "fields", "-e", "iscsi.opcode"), func(r rune) bool { return r == ',' || r == '\n' }) {
+	for f := range strings.FieldsFuncSeq(rec.tshark("-Y", "iscsi", "-T", "fields", "-e", "iscsi.opcode"), func(r rune) bool {
+		return r == ',' || r == '\n'
+	}) {
 		n, err := strconv.ParseUint(f, 0, 8)
 		if err != nil {
 			t.Fatal(err)
 		}
 		seen[iscsi.Opcode(n)]++
 	}
-	for _, op := range []iscsi.Opcode{iscsi.OpLoginReq, iscsi.OpLoginResp, iscsi.OpScsiCommand, iscsi.OpScsiResponse, iscsi.OpDataOut, iscsi.OpDataIn, iscsi.OpR2T,
-		iscsi.OpNopOut, iscsi.OpNopIn, iscsi.OpTextReq, iscsi.OpTextResp, iscsi.OpTaskMgmtReq, iscsi.OpTaskMgmtResp, iscsi.OpLogoutReq, iscsi.OpLogoutResp,
+	for _, op := range []iscsi.Opcode{iscsi.OpLoginReq, iscsi.OpLoginResp, iscsi.OpScsiCommand, iscsi.OpScsiResponse,
+		iscsi.OpDataOut, iscsi.OpDataIn, iscsi.OpR2T,
+		iscsi.OpNopOut, iscsi.OpNopIn, iscsi.OpTextReq, iscsi.OpTextResp, iscsi.OpTaskMgmtReq, iscsi.OpTaskMgmtResp,
+		iscsi.OpLogoutReq, iscsi.OpLogoutResp,
 		iscsi.OpSNACK, iscsi.OpReject, iscsi.OpAsync} {
 		// tshark may count more, because a Reject also contains the rejected header.
 		if want := rec.pdus[op]; want == 0 || seen[op] < want {

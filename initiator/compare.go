@@ -17,7 +17,8 @@ var ErrMiscompare = errors.New("miscompare: the blocks do not contain the expect
 // own: read it to find out. After any other error the write may or may not have happened.
 func (d *Device) CompareAndWrite(ctx context.Context, off int64, old, now []byte) error {
 	if len(old) != len(now) {
-		return fmt.Errorf("compare and write %s lun %d: the expected data has %d bytes, but the new data has %d", d.s.target, d.lun, len(old), len(now))
+		return fmt.Errorf("compare and write %s lun %d: the expected data has %d bytes, but the new data has %d",
+			d.s.target, d.lun, len(old), len(now))
 	}
 	i, err := d.begin(ctx, "compare and write", off, int64(len(now)))
 	if err != nil {
@@ -26,7 +27,8 @@ func (d *Device) CompareAndWrite(ctx context.Context, off int64, old, now []byte
 	defer d.leave()
 	blocks := len(now) / i.BlockSize
 	if blocks < 1 || blocks > 255 {
-		return fmt.Errorf("compare and write %s lun %d: invalid length of %d blocks: must be 1 to 255", d.s.target, d.lun, blocks)
+		return fmt.Errorf("compare and write %s lun %d: invalid length of %d blocks: must be 1 to 255",
+			d.s.target, d.lun, blocks)
 	}
 	c := scsi.CompareAndWrite(uint64(off)/uint64(i.BlockSize), uint8(blocks))
 	buf := make([]byte, 0, 2*len(now))

@@ -108,7 +108,8 @@ func (s *Session) ReportLUNs(ctx context.Context) ([]scsi.LUN, error) {
 			return luns, nil
 		}
 		if total > 16384*8 {
-			return nil, fmt.Errorf("report luns of %s: %w: invalid LUN list length of %d bytes", s.target, ErrProtocol, total)
+			return nil, fmt.Errorf("report luns of %s: %w: invalid LUN list length of %d bytes",
+				s.target, ErrProtocol, total)
 		}
 		size = uint32(total + 8)
 	}
@@ -207,7 +208,8 @@ func (d *Device) do(ctx context.Context, c *scsi.CDB, out, in []byte) (int, erro
 
 // attention handles a unit attention. It rereads the capacity if that has changed.
 func (d *Device) attention(ctx context.Context, s *scsi.Sense) {
-	d.s.cfg.Logger.Info("unit attention", zap.String("iqn", d.s.target), zap.Uint16("lun", uint16(d.lun)), zap.Stringer("code", s.Code))
+	d.s.cfg.Logger.Info("unit attention", zap.String("iqn", d.s.target), zap.Uint16("lun", uint16(d.lun)),
+		zap.Stringer("code", s.Code))
 	if d.path != nil && d.path.OnAttention != nil {
 		d.path.OnAttention(s.Code)
 	}
@@ -240,7 +242,8 @@ func (d *Device) capacity(ctx context.Context, do func(context.Context, *scsi.CD
 	}
 	now := d.Info()
 	if int(cp.BlockSize) != now.BlockSize || cp.LastLBA >= 1<<62/uint64(cp.BlockSize) {
-		return fmt.Errorf("%w: the capacity changed to an unusable %d blocks of %d bytes", ErrProtocol, cp.LastLBA+1, cp.BlockSize)
+		return fmt.Errorf("%w: the capacity changed to an unusable %d blocks of %d bytes",
+			ErrProtocol, cp.LastLBA+1, cp.BlockSize)
 	}
 	now.Size = int64(cp.LastLBA+1) * int64(cp.BlockSize)
 	d.info.Store(&now)
@@ -271,7 +274,8 @@ func blockError(e *StatusError) error {
 // fields.
 func unsupported(err error) bool {
 	var s *scsi.Sense
-	return errors.As(err, &s) && s.Key == scsi.IllegalRequest && (s.Code == scsi.ASCInvalidOpcode || s.Code == scsi.ASCInvalidFieldCDB)
+	return errors.As(err, &s) && s.Key == scsi.IllegalRequest &&
+		(s.Code == scsi.ASCInvalidOpcode || s.Code == scsi.ASCInvalidFieldCDB)
 }
 
 func (d *Device) vpd(ctx context.Context, page uint8) ([]byte, error) {
@@ -314,7 +318,8 @@ func (d *Device) identify(ctx context.Context) error {
 		return fmt.Errorf("INQUIRY: %w", err)
 	}
 	if inq.Qualifier != 0 {
-		return fmt.Errorf("no logical unit has this LUN (peripheral qualifier %d); REPORT LUNS lists the available ones", inq.Qualifier)
+		return fmt.Errorf("no logical unit has this LUN (peripheral qualifier %d); "+
+			"REPORT LUNS lists the available ones", inq.Qualifier)
 	}
 	if inq.DeviceType != scsi.TypeDisk {
 		return fmt.Errorf("device type %#02x is not a direct-access block device", inq.DeviceType)

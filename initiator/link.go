@@ -47,7 +47,8 @@ type link struct {
 var errLinkLost = fmt.Errorf("%w: the connection was lost", ErrDropped)
 
 func newLink(s *Session, w *wire, cid uint16) *link {
-	l := &link{s: s, cid: cid, conn: w.conn, r: w.r, w: w.w, p: w.p, wake: make(chan struct{}, 1), dead: make(chan struct{})}
+	l := &link{s: s, cid: cid, conn: w.conn, r: w.r, w: w.w, p: w.p, wake: make(chan struct{}, 1),
+		dead: make(chan struct{})}
 	l.statuses.next = w.login.ExpStatSN()
 	l.expStatSN.Store(uint32(w.login.ExpStatSN()))
 	l.maxSend.Store(int32(w.p.MaxSend))
@@ -89,10 +90,10 @@ func (l *link) run() {
 	l.removeFromSession()
 }
 
-// removeFromSession removes a failed connection from the session. If it was the last one, the session ends.
-// Otherwise unsent commands move to another connection, and commands that were sent fail. The
-// target terminates them too, because below error recovery level 2 tasks do not outlive their
-// connection.
+// removeFromSession removes a failed connection from the session. If it was the last one, the
+// session ends. Otherwise unsent commands move to another connection, and commands that were sent
+// fail. The target terminates them too, because below error recovery level 2 tasks do not outlive
+// their connection.
 func (l *link) removeFromSession() {
 	s := l.s
 	s.mu.Lock()
@@ -106,7 +107,8 @@ func (l *link) removeFromSession() {
 	if !alive {
 		s.failLocked(err)
 	}
-	fields := []zap.Field{zap.String("iqn", s.target), zap.Stringer("portal", s.portal), zap.Uint16("cid", l.cid), zap.Error(err)}
+	fields := []zap.Field{zap.String("iqn", s.target), zap.Stringer("portal", s.portal), zap.Uint16("cid", l.cid),
+		zap.Error(err)}
 	switch {
 	case alive && s.mu.leaving:
 		s.mu.links = slices.Delete(slices.Clone(s.mu.links), i, i+1)
@@ -176,10 +178,10 @@ func (l *link) removeFromSession() {
 	}
 }
 
-// terminateConnTasks terminates the commands of a lost connection. It requests that the target close the
-// connection. It then sends ABORT TASK for each command that the target may never have received.
-// The target treats such a command as received and aborted, so no gap remains in CmdSN (RFC 7143
-// 11.5.1).
+// terminateConnTasks terminates the commands of a lost connection. It requests that the target
+// close the connection. It then sends ABORT TASK for each command that the target may never have
+// received. The target treats such a command as received and aborted, so no gap remains in CmdSN
+// (RFC 7143 11.5.1).
 func (s *Session) terminateConnTasks(l *link, replaced bool, lost []*task, gens []uint16) {
 	giveUp := func(err error) {
 		s.mu.Lock()
@@ -236,7 +238,8 @@ func (s *Session) terminateConnTasks(l *link, replaced bool, lost []*task, gens 
 			continue
 		}
 		c, err := ask(func() iscsi.PDU {
-			return &iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, LUN: lun, RefTag: itt, RefCmdSN: sn}
+			return &iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, LUN: lun, RefTag: itt,
+				RefCmdSN: sn}
 		}, func() *control { return &control{} })
 		if err == nil && c.resp != iscsi.TaskComplete && c.resp != iscsi.TaskNotFound {
 			err = fmt.Errorf("%w: ABORT TASK: %s", ErrTaskManagement, c.resp)
@@ -273,7 +276,8 @@ func (l *link) watch() {
 			s.mu.Lock()
 			if !l.mu.ping && l.mu.err == nil {
 				l.mu.ping = true
-				s.controlLocked(&iscsi.NopOut{Immediate: true, TTT: iscsi.ReservedTag}, nil, &control{link: l, apply: func() { l.mu.ping = false }})
+				s.controlLocked(&iscsi.NopOut{Immediate: true, TTT: iscsi.ReservedTag}, nil,
+					&control{link: l, apply: func() { l.mu.ping = false }})
 			}
 			s.mu.Unlock()
 		}
@@ -302,8 +306,8 @@ func (l *link) renegotiation() *control {
 	return c
 }
 
-// logoutWhenIdle logs out at the target's request, when the commands in flight have completed or at the
-// latest after limit.
+// logoutWhenIdle logs out at the target's request, when the commands in flight have completed or at
+// the latest after limit.
 func (s *Session) logoutWhenIdle(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()

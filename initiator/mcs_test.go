@@ -45,8 +45,11 @@ func served(t testing.TB, size int64) (*target.Server, string) {
 }
 
 func servedConfig(dev block.Device) target.Config {
-	return target.Config{Targets: []target.Target{{IQN: testIQN, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")},
-		ACL: target.ACL{Open: true}, LUNs: []target.LUN{{Number: 0, Volume: "v", Generation: 1, Device: dev, Identity: target.Identity{Product: "v", Serial: "s"}}}}}}
+	return target.Config{Targets: []target.Target{{IQN: testIQN, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")},
+		ACL:     target.ACL{Open: true},
+		LUNs: []target.LUN{{Number: 0, Volume: "v", Generation: 1, Device: dev,
+			Identity: target.Identity{Product: "v", Serial: "s"}}}}}}
 }
 
 func multiConfig(conns, level int) Config {

@@ -25,9 +25,12 @@ type other struct {
 }
 
 var (
-	scstAnswers = "HeaderDigest=None DataDigest=None MaxConnections=1 InitialR2T=No ImmediateData=Yes MaxBurstLength=1048576 FirstBurstLength=65536 " +
-		"MaxOutstandingR2T=8 DataPDUInOrder=Yes DataSequenceInOrder=Yes DefaultTime2Wait=0 DefaultTime2Retain=0 ErrorRecoveryLevel=0 MaxRecvDataSegmentLength=1048576"
-	ietAnswers = "HeaderDigest=None DataDigest=None MaxConnections=1 InitialR2T=Yes ImmediateData=Yes MaxBurstLength=262144 FirstBurstLength=65536 " +
+	scstAnswers = "HeaderDigest=None DataDigest=None MaxConnections=1 InitialR2T=No ImmediateData=Yes " +
+		"MaxBurstLength=1048576 FirstBurstLength=65536 " +
+		"MaxOutstandingR2T=8 DataPDUInOrder=Yes DataSequenceInOrder=Yes DefaultTime2Wait=0 DefaultTime2Retain=0 " +
+		"ErrorRecoveryLevel=0 MaxRecvDataSegmentLength=1048576"
+	ietAnswers = "HeaderDigest=None DataDigest=None MaxConnections=1 InitialR2T=Yes ImmediateData=Yes " +
+		"MaxBurstLength=262144 FirstBurstLength=65536 " +
 		"MaxOutstandingR2T=1 DataPDUInOrder=Yes DataSequenceInOrder=Yes DefaultTime2Wait=2 DefaultTime2Retain=20 ErrorRecoveryLevel=0"
 )
 
@@ -118,7 +121,8 @@ func (o other) serve(c net.Conn) error {
 		for _, p := range pairs {
 			in[p.Key] = p.Value
 		}
-		a := iscsi.LoginResponse{Transit: q.Transit, CSG: q.CSG, NSG: q.NSG, ISID: q.ISID, ITT: q.ITT, StatSN: stat, ExpCmdSN: q.CmdSN, MaxCmdSN: q.CmdSN + 1}
+		a := iscsi.LoginResponse{Transit: q.Transit, CSG: q.CSG, NSG: q.NSG, ISID: q.ISID, ITT: q.ITT, StatSN: stat,
+			ExpCmdSN: q.CmdSN, MaxCmdSN: q.CmdSN + 1}
 		var out string
 		methods := strings.Split(in["AuthMethod"], ",")
 		switch {

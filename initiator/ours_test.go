@@ -42,7 +42,8 @@ func ours(tb rapid.TB, dev block.Device) (portal string, close func() error) {
 		tb.Fatal(err)
 	}
 	any := netip.MustParseAddrPort("127.0.0.1:0")
-	err = s.Apply(target.Config{Targets: []target.Target{{IQN: ourIQN, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{any}, ACL: target.ACL{Open: true},
+	err = s.Apply(target.Config{Targets: []target.Target{{IQN: ourIQN, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{any}, ACL: target.ACL{Open: true},
 		LUNs: []target.LUN{{Volume: "v", Generation: 1, Device: dev, Identity: target.Identity{Product: "test", Serial: "1"}}}}}})
 	if err != nil {
 		tb.Fatal(err)
@@ -69,7 +70,8 @@ func (o owned) Close() error {
 }
 
 func config() initiator.Config {
-	return initiator.Config{InitiatorName: "iqn.2026-01.org.example:initiator", LoginTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Minute}
+	return initiator.Config{InitiatorName: "iqn.2026-01.org.example:initiator", LoginTimeout: time.Minute,
+		AbortTimeout: time.Minute, NopInterval: time.Minute}
 }
 
 // TestOursConformance runs the block.Device conformance suite through our initiator against our
@@ -109,7 +111,8 @@ func TestOursUnderLoad(t *testing.T) {
 			w.MaxRecv, w.MaxBurstLength, w.FirstBurstLength = 5000, 70000, 9000
 			cfg.Want = &w
 			ts, err := initiator.Discover(t.Context(), portal, cfg)
-			if err != nil || len(ts) != 1 || ts[0].Name != ourIQN || len(ts[0].Portals) != 1 || ts[0].Portals[0].String() != portal+",1" {
+			if err != nil || len(ts) != 1 || ts[0].Name != ourIQN || len(ts[0].Portals) != 1 ||
+				ts[0].Portals[0].String() != portal+",1" {
 				t.Fatalf("discovered %v, %v", ts, err)
 			}
 			s, err := initiator.Login(t.Context(), portal, ourIQN, cfg)
@@ -197,7 +200,8 @@ func TestCacheSwitchedOn(t *testing.T) {
 			p.Body[0] |= 4
 		}
 		list := (&scsi.ModeData{Pages: []scsi.ModePage{p}}).Bytes10()
-		c, err = scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1}, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
+		c, err = scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1},
+			scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -60,7 +60,8 @@ func servePeer(t *testing.T, o peerOptions, script func(*peer)) string {
 
 // playPeer runs script on c after the login, and closes c.
 func playPeer(t *testing.T, c net.Conn, o peerOptions, script func(*peer)) {
-	p := &peer{t: t, conn: c, r: iscsi.NewReader(bufio.NewReader(c), iscsi.DefaultMaxRecv), w: iscsi.NewWriter(c, iscsi.DefaultMaxRecv)}
+	p := &peer{t: t, conn: c, r: iscsi.NewReader(bufio.NewReader(c), iscsi.DefaultMaxRecv),
+		w: iscsi.NewWriter(c, iscsi.DefaultMaxRecv)}
 	// Set a deadline, so that a stuck script fails instead of hanging.
 	_ = c.SetDeadline(time.Now().Add(30 * time.Second))
 	if p.login(o) {
@@ -80,7 +81,8 @@ func (p *peer) login(o peerOptions) bool {
 	if o.window == 0 {
 		o.window, p.open = 64, 64
 	}
-	l := iscsi.NewTargetLogin(iscsi.TargetLoginConfig{Want: want, Rand: rand.Reader, StatSN: 0xfffffff0, Window: o.window, Admit: o.admit,
+	l := iscsi.NewTargetLogin(iscsi.TargetLoginConfig{Want: want, Rand: rand.Reader, StatSN: 0xfffffff0,
+		Window: o.window, Admit: o.admit,
 		Start: func(*iscsi.LoginIdentity, iscsi.Params) (uint16, iscsi.LoginStatus) { return 1, iscsi.StatusSuccess }})
 	for {
 		h, err := p.r.Next()

@@ -93,7 +93,8 @@ func (s *Session) find(itt uint32) *task {
 // logStrayPDU logs a PDU for a task that is not in flight, usually because it was aborted.
 func (l *link) logStrayPDU(op iscsi.Opcode, itt uint32) {
 	s := l.s
-	s.cfg.Logger.Debug("received a PDU for an unknown task", zap.String("iqn", s.target), zap.Stringer("pdu", op), zap.Uint32("itt", itt))
+	s.cfg.Logger.Debug("received a PDU for an unknown task", zap.String("iqn", s.target), zap.Stringer("pdu", op),
+		zap.Uint32("itt", itt))
 }
 
 func (l *link) pdu(h *iscsi.BHS) error {
@@ -246,7 +247,8 @@ func (l *link) dataIn(h *iscsi.BHS) error {
 	}
 	if len(t.missing) == 0 && t.wantAck {
 		t.wantAck = false
-		l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKDataACK, LUN: t.ackLUN, ITT: iscsi.ReservedTag, TTT: t.ackTTT, BegRun: t.dataSN}})
+		l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKDataACK, LUN: t.ackLUN, ITT: iscsi.ReservedTag, TTT: t.ackTTT,
+			BegRun: t.dataSN}})
 	}
 	if p.HasStatus && fresh {
 		return l.status(t, Result{Status: scsi.Status(p.Status), Residual: residual(p.Overflow, p.Underflow, p.Residual)})
@@ -290,7 +292,8 @@ func (l *link) response(h *iscsi.BHS) error {
 	if t != nil && len(t.missing) > 0 {
 		l.hold(t, p.StatSN)
 	}
-	if fresh, err := l.handleSequenceNumbers(iscsi.OpScsiResponse, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpScsiResponse, p.StatSN, p.ExpCmdSN, p.MaxCmdSN,
+		true); err != nil || !fresh {
 		return err
 	}
 	if t == nil {
@@ -304,7 +307,8 @@ func (l *link) response(h *iscsi.BHS) error {
 		s.mu.Unlock()
 		return nil
 	}
-	return l.status(t, Result{Status: scsi.Status(p.Status), Sense: sense, Residual: residual(p.Overflow, p.Underflow, p.Residual)})
+	return l.status(t, Result{Status: scsi.Status(p.Status), Sense: sense,
+		Residual: residual(p.Overflow, p.Underflow, p.Residual)})
 }
 
 // complete finishes a task with a status. It first checks that the amount of data transferred
@@ -380,7 +384,8 @@ func (l *link) nopIn(h *iscsi.BHS) error {
 	if err != nil {
 		return err
 	}
-	if fresh, err := l.handleSequenceNumbers(iscsi.OpNopIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, p.ITT != iscsi.ReservedTag); err != nil || !fresh {
+	if fresh, err := l.handleSequenceNumbers(iscsi.OpNopIn, p.StatSN, p.ExpCmdSN, p.MaxCmdSN,
+		p.ITT != iscsi.ReservedTag); err != nil || !fresh {
 		return err
 	}
 	if p.ITT != iscsi.ReservedTag {
@@ -416,7 +421,8 @@ func (l *link) async(h *iscsi.BHS) error {
 	if fresh, err := l.handleSequenceNumbers(iscsi.OpAsync, p.StatSN, p.ExpCmdSN, p.MaxCmdSN, true); err != nil || !fresh {
 		return err
 	}
-	s.cfg.Logger.Info("asynchronous message received", zap.String("iqn", s.target), zap.Stringer("event", p.Event), zap.Uint16("p1", p.Param1),
+	s.cfg.Logger.Info("asynchronous message received", zap.String("iqn", s.target), zap.Stringer("event", p.Event),
+		zap.Uint16("p1", p.Param1),
 		zap.Uint16("p2", p.Param2), zap.Uint16("p3", p.Param3))
 	var sense []byte
 	if p.Event == iscsi.AsyncSCSI {
@@ -478,7 +484,8 @@ func (l *link) reject(h *iscsi.BHS) error {
 	}
 	bad := (*iscsi.BHS)(data)
 	why := fmt.Errorf("%w: %s: %s", ErrRejected, bad.Opcode(), p.Reason)
-	s.cfg.Logger.Warn("target rejected a PDU", zap.String("iqn", s.target), zap.Stringer("pdu", bad.Opcode()), zap.Stringer("reason", p.Reason))
+	s.cfg.Logger.Warn("target rejected a PDU", zap.String("iqn", s.target), zap.Stringer("pdu", bad.Opcode()),
+		zap.Stringer("reason", p.Reason))
 	if p.Reason == iscsi.RejectDataDigest && l.recovers() {
 		return l.sendAgain(bad)
 	}

@@ -57,9 +57,9 @@ func (l *link) push(w work) {
 	l.kick()
 }
 
-// handleSequenceNumbers processes a PDU's StatSN and command window. advance means that the PDU consumes a
-// StatSN, which must be the next one. If error recovery is enabled, skipped StatSNs are requested
-// again instead, and fresh is false for a duplicate.
+// handleSequenceNumbers processes a PDU's StatSN and command window. advance means that the PDU
+// consumes a StatSN, which must be the next one. If error recovery is enabled, skipped StatSNs are
+// requested again instead, and fresh is false for a duplicate.
 func (l *link) handleSequenceNumbers(op iscsi.Opcode, stat, exp, mx iscsi.Serial, advance bool) (fresh bool, err error) {
 	fresh = true
 	if advance {
@@ -100,7 +100,8 @@ func (l *link) requestLostStatus(from, to iscsi.Serial) error {
 		st.lost[sn] = true
 	}
 	l.s.cfg.Logger.Debug("requesting status retransmission", zap.Uint32("stat_sn", uint32(from)), zap.Int32("n", n))
-	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag, BegRun: uint32(from), RunLength: uint32(n)}})
+	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKStatus, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag,
+		BegRun: uint32(from), RunLength: uint32(n)}})
 	return nil
 }
 
@@ -178,8 +179,10 @@ func (l *link) snackData(t *task, from, n uint32) error {
 	if t.snacks++; t.snacks > maxSNACKs {
 		return protocolError("data of one command is still missing after %d SNACK requests", t.snacks)
 	}
-	l.s.cfg.Logger.Debug("requesting data retransmission", zap.Uint32("itt", t.cmd.ITT), zap.Uint32("data_sn", from), zap.Uint32("n", n))
-	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, LUN: t.lun, ITT: t.cmd.ITT, TTT: iscsi.ReservedTag, BegRun: from, RunLength: n}})
+	l.s.cfg.Logger.Debug("requesting data retransmission", zap.Uint32("itt", t.cmd.ITT), zap.Uint32("data_sn", from),
+		zap.Uint32("n", n))
+	l.push(work{pdu: &iscsi.SNACK{Type: iscsi.SNACKData, LUN: t.lun, ITT: t.cmd.ITT, TTT: iscsi.ReservedTag,
+		BegRun: from, RunLength: n}})
 	return nil
 }
 

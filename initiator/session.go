@@ -457,7 +457,8 @@ func (s *Session) control(ctx context.Context, p iscsi.PDU, data []byte, c *cont
 // A status such as CHECK CONDITION is not an error; see Result.Err. An error means that the command
 // has no status, because the session ended or ctx is done. In the latter case the command was
 // aborted and may or may not have executed.
-func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.Direction, dataOut, dataIn []byte) (Result, error) {
+func (s *Session) Exec(ctx context.Context, lun scsi.LUN, cdb []byte, dir scsi.Direction, dataOut,
+	dataIn []byte) (Result, error) {
 	if err := ctx.Err(); err != nil {
 		return Result{}, context.Cause(ctx)
 	}
@@ -609,7 +610,8 @@ func (s *Session) abort(t *task, cause error) {
 			end()
 		}
 	}
-	req := &iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, LUN: t.lun, RefTag: t.cmd.ITT, RefCmdSN: cmdSN}
+	req := &iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, LUN: t.lun, RefTag: t.cmd.ITT,
+		RefCmdSN: cmdSN}
 	s.mu.Lock()
 	c.link = t.mu.link // the command's connection (RFC 7143 11.5)
 	s.mu.Unlock()
@@ -673,7 +675,8 @@ func (s *Session) LUReset(ctx context.Context, lun scsi.LUN) error {
 // Ping sends a NOP-Out with data, waits for the echo and verifies it.
 func (s *Session) Ping(ctx context.Context, data []byte) error {
 	c := &control{}
-	if err := s.control(ctx, &iscsi.NopOut{Immediate: true, TTT: iscsi.ReservedTag}, data, c, s.cfg.NopTimeout); err != nil {
+	if err := s.control(ctx, &iscsi.NopOut{Immediate: true, TTT: iscsi.ReservedTag}, data, c,
+		s.cfg.NopTimeout); err != nil {
 		return fmt.Errorf("ping: %w", err)
 	}
 	n := min(len(data), s.p.MaxRecv) // the target truncates the echo to our receive limit (§11.19)
@@ -751,7 +754,8 @@ func (s *Session) logout(ctx context.Context) error {
 		// The response ends the session for the reader too, so anything that follows on the
 		// connection is ignored.
 		c.apply = func() { s.failLocked(ErrClosed) }
-		err = s.control(ctx, &iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession}, nil, c, s.cfg.LogoutTimeout)
+		err = s.control(ctx, &iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession}, nil, c,
+			s.cfg.LogoutTimeout)
 		if !errors.Is(err, errLinkLost) || s.Err() != nil || len(s.Connections()) == 0 {
 			break
 		}

@@ -40,8 +40,9 @@ func mustLogin(t *testing.T, portal string, cfg Config) *Session {
 	return s
 }
 
-// TestTargetProtocolViolations has one misbehavior of a target per row. The command in flight, the session
-// and a later command must all report the cause, and no invalid bytes may be accepted as data.
+// TestTargetProtocolViolations has one misbehavior of a target per row. The command in flight, the
+// session and a later command must all report the cause, and no invalid bytes may be accepted as
+// data.
 func TestTargetProtocolViolations(t *testing.T) {
 	t.Parallel()
 	crc := iscsi.DefaultWant()
@@ -90,7 +91,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 		{"offset of 4 GiB", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.DataIn{Final: true, ITT: c.ITT, Offset: 0xffffff00}, make([]byte, 512))
 		}},
-		{"GOOD without the data", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.ScsiResponse{ITT: c.ITT}) }},
+		{"GOOD without the data", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.ScsiResponse{ITT: c.ITT})
+		}},
 		{"GOOD with half the data", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT}, make([]byte, 256))
 		}},
@@ -105,7 +108,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 			p.stat++
 			p.good(c)
 		}},
-		{"R2T for a read", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1, Length: 512}) }},
+		{"R2T for a read", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1, Length: 512})
+		}},
 		{"R2T beyond the data", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1, Offset: 256, Length: 512})
 		}},
@@ -120,7 +125,8 @@ func TestTargetProtocolViolations(t *testing.T) {
 			var all []byte
 			for i := range uint32(1000) { // faster than the writer can serve them
 				var b iscsi.BHS
-				(&iscsi.R2T{ITT: c.ITT, TTT: 1, R2TSN: i, Length: 1 << 20, StatSN: p.stat, ExpCmdSN: p.exp, MaxCmdSN: p.max}).Encode(&b)
+				(&iscsi.R2T{ITT: c.ITT, TTT: 1, R2TSN: i, Length: 1 << 20, StatSN: p.stat, ExpCmdSN: p.exp,
+					MaxCmdSN: p.max}).Encode(&b)
 				all = append(all, b[:]...)
 			}
 			_, _ = p.conn.Write(all)
@@ -131,7 +137,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 		{"wrong sense length", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.ScsiResponse{ITT: c.ITT, Status: 2}, []byte{0, 40, 1})
 		}},
-		{"an initiator's opcode", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.NopOut{Immediate: true, ITT: 1}) }},
+		{"an initiator's opcode", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.NopOut{Immediate: true, ITT: 1})
+		}},
 		{"second login response", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.LoginResponse{}) }},
 		{"connection cut", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) { _ = p.conn.Close() }},
 		{"connection cut in a header", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) {
@@ -145,7 +153,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 			_, _ = p.conn.Write(append(b[:], 1, 2, 3))
 			_ = p.conn.Close()
 		}},
-		{"asynchronous drop", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.Async{Event: iscsi.AsyncDropConnection}) }},
+		{"asynchronous drop", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.Async{Event: iscsi.AsyncDropConnection})
+		}},
 		{"bad header digest", false, ErrProtocol, true, func(p *peer, c iscsi.ScsiCommand) {
 			flip(p, 20, &iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT, StatSN: p.stat}, make([]byte, 512))
 		}},
@@ -384,7 +394,8 @@ func TestAbort(t *testing.T) {
 			return
 		}
 		var m iscsi.TaskMgmtRequest
-		if err := m.Decode(&p.h); err != nil || m.Function != iscsi.FuncAbortTask || m.RefTag != c.ITT || m.RefCmdSN != c.CmdSN || m.LUN != c.LUN || !m.Immediate {
+		if err := m.Decode(&p.h); err != nil || m.Function != iscsi.FuncAbortTask || m.RefTag != c.ITT ||
+			m.RefCmdSN != c.CmdSN || m.LUN != c.LUN || !m.Immediate {
 			t.Errorf("abort %+v of %+v: %v", m, c, err)
 		}
 		p.send(&iscsi.TaskMgmtResponse{ITT: m.ITT})
@@ -597,7 +608,8 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 			}
 			p.send(r, []byte(list[i:n]))
 		}
-		p.send(&iscsi.Async{Event: iscsi.AsyncSCSI}, iscsi.AppendSense(nil, scsi.Check(scsi.UnitAttention, scsi.ASCReportedLunsChanged).Fixed(), nil))
+		p.send(&iscsi.Async{Event: iscsi.AsyncSCSI},
+			iscsi.AppendSense(nil, scsi.Check(scsi.UnitAttention, scsi.ASCReportedLunsChanged).Fixed(), nil))
 		p.send(&iscsi.Async{Event: iscsi.AsyncRenegotiate, Param3: 10})
 		if !p.next() {
 			return
@@ -605,7 +617,8 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 		if got := string(p.data); p.h.Opcode() != iscsi.OpTextReq || got != "MaxRecvDataSegmentLength=262144\x00" {
 			t.Errorf("%s %q in answer to a request to negotiate", p.h.Opcode(), got)
 		}
-		p.send(&iscsi.TextResponse{Final: true, ITT: p.h.ITT(), TTT: iscsi.ReservedTag}, []byte(fmt.Sprintf("MaxRecvDataSegmentLength=%d\x00", smaller)))
+		p.send(&iscsi.TextResponse{Final: true, ITT: p.h.ITT(), TTT: iscsi.ReservedTag},
+			[]byte(fmt.Sprintf("MaxRecvDataSegmentLength=%d\x00", smaller)))
 		c, ok := p.command()
 		if !ok {
 			return
@@ -669,7 +682,8 @@ func TestCapacityChanged(t *testing.T) {
 				p.send(&iscsi.ScsiResponse{ITT: c.ITT, Status: uint8(scsi.StatusCheckCondition), Underflow: true, Residual: c.EDTL},
 					iscsi.AppendSense(nil, scsi.Check(scsi.UnitAttention, scsi.ASCCapacityChanged).Fixed(), nil))
 			case c.CDB[0] == byte(scsi.OpServiceActionIn16):
-				p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT}, (&scsi.Capacity{LastLBA: 8191, BlockSize: 512}).Bytes16())
+				p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT},
+					(&scsi.Capacity{LastLBA: 8191, BlockSize: 512}).Bytes16())
 			default:
 				p.good(c)
 			}
@@ -699,7 +713,8 @@ func TestCapacityChangedSilently(t *testing.T) {
 			case p.h.Opcode() != iscsi.OpScsiCommand || c.Decode(&p.h) != nil:
 				p.answer()
 			case c.CDB[0] == byte(scsi.OpServiceActionIn16):
-				p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT}, (&scsi.Capacity{LastLBA: 8191, BlockSize: 512}).Bytes16())
+				p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT},
+					(&scsi.Capacity{LastLBA: 8191, BlockSize: 512}).Bytes16())
 			default:
 				p.good(c)
 			}
@@ -720,7 +735,8 @@ func TestCapacityChangedSilently(t *testing.T) {
 // session must end.
 func FuzzSession(f *testing.F) {
 	var b iscsi.BHS
-	for _, p := range []iscsi.PDU{&iscsi.DataIn{Final: true, HasStatus: true, ITT: 1 << 16, TTT: iscsi.ReservedTag, StatSN: 0xfffffff2}, &iscsi.R2T{ITT: 1 << 16, TTT: 1, Length: 512},
+	for _, p := range []iscsi.PDU{&iscsi.DataIn{Final: true, HasStatus: true, ITT: 1 << 16, TTT: iscsi.ReservedTag,
+		StatSN: 0xfffffff2}, &iscsi.R2T{ITT: 1 << 16, TTT: 1, Length: 512},
 		&iscsi.NopIn{ITT: iscsi.ReservedTag, TTT: 5}, &iscsi.Reject{}, &iscsi.Async{}} {
 		p.Encode(&b)
 		b.SetDataLen(512)
@@ -782,7 +798,9 @@ func TestRedirect(t *testing.T) {
 	t.Parallel()
 	for _, st := range []iscsi.LoginStatus{iscsi.StatusMovedTemporarily, iscsi.StatusMovedPermanently} {
 		last := servePeer(t, peerOptions{admit: func(*iscsi.LoginIdentity) iscsi.Admission {
-			return iscsi.Admission{TPGT: 5, Auth: iscsi.LoginAuth{Required: true, Secret: func(string) []byte { return []byte("secret-12byte") }}}
+			return iscsi.Admission{TPGT: 5, Auth: iscsi.LoginAuth{Required: true, Secret: func(string) []byte {
+				return []byte("secret-12byte")
+			}}}
 		}}, (*peer).rest)
 		first := servePeer(t, peerOptions{admit: func(*iscsi.LoginIdentity) iscsi.Admission {
 			return iscsi.Admission{Status: st, Address: last + ",5"}
@@ -876,7 +894,8 @@ func TestDiscoverInParts(t *testing.T) {
 			if err := q.Decode(&p.h); err != nil {
 				t.Error(err)
 			}
-			if wantTTT := ttt - 1; ttt == 1 && (q.TTT != iscsi.ReservedTag || string(p.data) != "SendTargets=All\x00") || ttt > 1 && (q.TTT != wantTTT || len(p.data) != 0) {
+			if wantTTT := ttt - 1; ttt == 1 && (q.TTT != iscsi.ReservedTag ||
+				string(p.data) != "SendTargets=All\x00") || ttt > 1 && (q.TTT != wantTTT || len(p.data) != 0) {
 				t.Errorf("request %+v %q", q, p.data)
 			}
 			n := min(len(text), 777)
@@ -1005,9 +1024,13 @@ func TestURL(t *testing.T) {
 	if u, err = ParseURL("iscsi://san/iqn.2026-01.org.example:t/0"); err != nil || u.Portal.HostPort() != "san:3260" || u.CHAP != nil {
 		t.Errorf("%+v, %v", u, err)
 	}
-	for _, s := range []string{"", "iscsi:/x", "iscsi://h", "iscsi://h/iqn.2026-01.org.example:t", "iscsi://h/iqn.2026-01.org.example:t/x", "iscsi://h/foo/1",
-		"iscsi://h/iqn.2026-01.org.example:t/16384", "iscsi://joe@h/iqn.2026-01.org.example:t/1", "iscsi://%hunter2@h/iqn.2026-01.org.example:t/1",
-		"iscsi:///iqn.2026-01.org.example:t/1", "iscsi://h/iqn.2026-01.org.example:t/1?foo=1", "iscsi://a%b@h/iqn.2026-01.org.example:t/1?auth=md4", "iscsi://h/iqn.2026-01.org.example%3/1", "iscsi://h/iqn.2026-01.org.example:t/1?header_digest=md5",
+	for _, s := range []string{"", "iscsi:/x", "iscsi://h", "iscsi://h/iqn.2026-01.org.example:t",
+		"iscsi://h/iqn.2026-01.org.example:t/x", "iscsi://h/foo/1",
+		"iscsi://h/iqn.2026-01.org.example:t/16384", "iscsi://joe@h/iqn.2026-01.org.example:t/1",
+		"iscsi://%hunter2@h/iqn.2026-01.org.example:t/1",
+		"iscsi:///iqn.2026-01.org.example:t/1", "iscsi://h/iqn.2026-01.org.example:t/1?foo=1",
+		"iscsi://a%b@h/iqn.2026-01.org.example:t/1?auth=md4", "iscsi://h/iqn.2026-01.org.example%3/1",
+		"iscsi://h/iqn.2026-01.org.example:t/1?header_digest=md5",
 		"iscsi://joe%hunter2@h:0/iqn.2026-01.org.example:t/1", "iscsi://h/iqn.2026-01.org.example:t/1?target_password=hunter2"} {
 		if u, err := ParseURL(s); err == nil {
 			t.Errorf("ParseURL(%q) = %+v", s, u)
@@ -1023,12 +1046,14 @@ func TestISID(t *testing.T) {
 	if a != FixedISID("host", "IQN.2026-01.org.example:T", 0) || a[0] != 0x80 {
 		t.Errorf("%s is not fixed, or not of the random format", a)
 	}
-	for _, b := range []iscsi.ISID{FixedISID("host2", "iqn.2026-01.org.example:t", 0), FixedISID("host", "iqn.2026-01.org.example:u", 0), FixedISID("host", "iqn.2026-01.org.example:t", 1)} {
+	for _, b := range []iscsi.ISID{FixedISID("host2", "iqn.2026-01.org.example:t", 0),
+		FixedISID("host", "iqn.2026-01.org.example:u", 0), FixedISID("host", "iqn.2026-01.org.example:t", 1)} {
 		if a == b {
 			t.Error("same ISID for another host, target or path")
 		}
 	}
-	for _, c := range []Config{{}, {InitiatorName: "foo"}, {InitiatorName: testIQN, QueueDepth: 5000}, {InitiatorName: testIQN, CHAP: &iscsi.CHAPCredentials{User: "x"}},
+	for _, c := range []Config{{}, {InitiatorName: "foo"}, {InitiatorName: testIQN, QueueDepth: 5000},
+		{InitiatorName: testIQN, CHAP: &iscsi.CHAPCredentials{User: "x"}},
 		{InitiatorName: testIQN, Want: &iscsi.Want{}}} {
 		if _, err := c.withDefaults(); err == nil {
 			t.Errorf("%+v is taken", c)

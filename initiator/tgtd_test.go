@@ -75,7 +75,8 @@ func TestTgtdDevice(t *testing.T) {
 		t.Error("a LUN that does not exist was opened")
 	}
 	i := d.Info()
-	if i.Size != size || i.BlockSize != 512 || i.PhysBlock < 512 || !i.Caps.Thin || !i.Caps.UnmapZeroes || !i.Caps.WriteCache || i.Caps.ReadOnly {
+	if i.Size != size || i.BlockSize != 512 || i.PhysBlock < 512 || !i.Caps.Thin || !i.Caps.UnmapZeroes ||
+		!i.Caps.WriteCache || i.Caps.ReadOnly {
 		t.Errorf("info %+v", i)
 	}
 	if err := s.Ping(ctx, []byte("hello, tgtd")); err != nil {
@@ -153,7 +154,8 @@ func TestTgtdDevice(t *testing.T) {
 	// Check residuals by reading one block into a buffer that is too large, and into one that is
 	// too small.
 	c = scsi.Read(0, 1)
-	if r, err = s.Exec(ctx, 1, c.Bytes(), scsi.DirIn, nil, buf); err != nil || r.N != 512 || r.Residual != 512 || !bytes.Equal(buf[:512], model[:512]) {
+	if r, err = s.Exec(ctx, 1, c.Bytes(), scsi.DirIn, nil, buf); err != nil || r.N != 512 || r.Residual != 512 ||
+		!bytes.Equal(buf[:512], model[:512]) {
 		t.Errorf("underflow: %+v, %v", r, err)
 	}
 	if r, err = s.Exec(ctx, 1, c.Bytes(), scsi.DirIn, nil, buf[:256]); err != nil || r.Residual != -256 {
@@ -270,8 +272,12 @@ func TestTgtdCHAP(t *testing.T) {
 		{"wrong secret", oneway, with(func(c *iscsi.CHAPCredentials) { c.Secret = []byte("wrong-secret") }), iscsi.StatusAuthFailure},
 		{"unknown user", oneway, with(func(c *iscsi.CHAPCredentials) { c.User = "jim" }), iscsi.StatusAuthFailure},
 		{"mutual", mutual, with(func(c *iscsi.CHAPCredentials) { c.PeerUser, c.PeerSecret = "tgt", []byte("out-secret-12") }), 0},
-		{"mutual, target has another secret", mutual, with(func(c *iscsi.CHAPCredentials) { c.PeerSecret = []byte("other-secret") }), iscsi.StatusAuthFailure},
-		{"mutual, target has no account", oneway, with(func(c *iscsi.CHAPCredentials) { c.PeerSecret = []byte("out-secret-12") }), iscsi.StatusAuthFailure},
+		{"mutual, target has another secret", mutual, with(func(c *iscsi.CHAPCredentials) {
+			c.PeerSecret = []byte("other-secret")
+		}), iscsi.StatusAuthFailure},
+		{"mutual, target has no account", oneway, with(func(c *iscsi.CHAPCredentials) {
+			c.PeerSecret = []byte("out-secret-12")
+		}), iscsi.StatusAuthFailure},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cfg := testConfig()

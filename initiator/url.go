@@ -28,7 +28,8 @@ type URL struct {
 	HeaderDigests, DataDigests []string
 }
 
-var chapNames = map[string]iscsi.CHAPAlgorithm{"md5": iscsi.CHAPMD5, "sha1": iscsi.CHAPSHA1, "sha256": iscsi.CHAPSHA256, "sha3-256": iscsi.CHAPSHA3256}
+var chapNames = map[string]iscsi.CHAPAlgorithm{"md5": iscsi.CHAPMD5, "sha1": iscsi.CHAPSHA1, "sha256": iscsi.CHAPSHA256,
+	"sha3-256": iscsi.CHAPSHA3256}
 
 // ParseURL parses an iscsi:// URL. Its errors never include the password.
 func ParseURL(s string) (*URL, error) {

@@ -58,7 +58,8 @@ func dial(ctx context.Context, portal iscsi.Portal, target string, cfg *Config) 
 		if perr != nil {
 			return nil, portal, fmt.Errorf("log in to %s at %s: redirected: %w", what(target), portal, perr)
 		}
-		cfg.Logger.Info("login was redirected", zap.String("iqn", target), zap.Stringer("from", portal), zap.Stringer("to", next),
+		cfg.Logger.Info("login was redirected", zap.String("iqn", target), zap.Stringer("from", portal),
+			zap.Stringer("to", next),
 			zap.Stringer("status", le.Status))
 		portal = next
 	}
@@ -143,8 +144,10 @@ func dialOnce(ctx context.Context, portal iscsi.Portal, target string, cfg *Conf
 func login(conn net.Conn, target string, cfg *Config, j *join) (*wire, error) {
 	w := &wire{conn: conn, r: iscsi.NewReader(iscsi.NewBuffer(conn), iscsi.DefaultMaxRecv),
 		w: iscsi.NewWriter(conn, iscsi.DefaultMaxRecv), cmdSN: j.cmdSN}
-	w.login = iscsi.NewInitiatorLogin(iscsi.InitiatorLoginConfig{InitiatorName: cfg.InitiatorName, InitiatorAlias: cfg.InitiatorAlias,
-		TargetName: target, Discovery: target == "", ISID: cfg.isid(target), CmdSN: w.cmdSN, TSIH: j.tsih, CID: j.cid, Base: j.base,
+	w.login = iscsi.NewInitiatorLogin(iscsi.InitiatorLoginConfig{InitiatorName: cfg.InitiatorName,
+		InitiatorAlias: cfg.InitiatorAlias,
+		TargetName:     target, Discovery: target == "", ISID: cfg.isid(target), CmdSN: w.cmdSN, TSIH: j.tsih, CID: j.cid,
+		Base: j.base,
 		CHAP: cfg.CHAP, Want: *cfg.Want, Rand: rand.Reader})
 	req, data := w.login.Start()
 	for first := true; ; first = false {
@@ -156,7 +159,8 @@ func login(conn net.Conn, target string, cfg *Config, j *join) (*wire, error) {
 		}
 		h, in, err := w.next()
 		if first && cfg.CHAP == nil && errors.Is(err, io.EOF) {
-			err = fmt.Errorf("the target closed the connection without a login response; the Linux (LIO) target does this when it requires CHAP: %w", err)
+			err = fmt.Errorf("the target closed the connection without a login response; "+
+				"the Linux (LIO) target does this when it requires CHAP: %w", err)
 		}
 		if err != nil {
 			return nil, err
@@ -309,7 +313,8 @@ func (w *wire) text(stat *iscsi.Serial) (*iscsi.TextResponse, []byte, error) {
 			if ni.TTT == iscsi.ReservedTag {
 				continue
 			}
-			no := iscsi.NopOut{Immediate: true, LUN: ni.LUN, ITT: iscsi.ReservedTag, TTT: ni.TTT, CmdSN: w.cmdSN, ExpStatSN: *stat}
+			no := iscsi.NopOut{Immediate: true, LUN: ni.LUN, ITT: iscsi.ReservedTag, TTT: ni.TTT, CmdSN: w.cmdSN,
+				ExpStatSN: *stat}
 			if err := w.w.Append(&no); err != nil {
 				return nil, nil, err
 			}

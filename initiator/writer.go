@@ -155,7 +155,8 @@ func (l *link) sendData(t *task, lun iscsi.LUN, ttt uint32, off, n int, dataSN u
 	}
 	for n > 0 {
 		m := min(n, l.w.MaxData)
-		do := iscsi.DataOut{Final: m == n, LUN: lun, ITT: t.cmd.ITT, TTT: ttt, ExpStatSN: iscsi.Serial(l.expStatSN.Load()), DataSN: dataSN, Offset: uint32(off)}
+		do := iscsi.DataOut{Final: m == n, LUN: lun, ITT: t.cmd.ITT, TTT: ttt,
+			ExpStatSN: iscsi.Serial(l.expStatSN.Load()), DataSN: dataSN, Offset: uint32(off)}
 		do.Encode(l.w.Begin())
 		if err := l.w.End(nil, t.out[off:off+m]); err != nil {
 			return err

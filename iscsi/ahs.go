@@ -11,8 +11,8 @@ import (
 //	2   AHSType     bits 7-6 reserved
 //	3   specific    ... padded with zeroes to a multiple of 4
 //
-// Extended CDB (type 1, §11.2.2.3): byte 3 reserved, then CDB bytes 16.., AHSLength = CDB length - 15.
-// Bidirectional read length (type 2, §11.2.2.4): byte 3 reserved, then 4 bytes, AHSLength = 5.
+// Extended CDB (type 1, §11.2.2.3): byte 3 reserved, then CDB bytes 16.., AHSLength = CDB length -
+// 15. Bidirectional read length (type 2, §11.2.2.4): byte 3 reserved, then 4 bytes, AHSLength = 5.
 const (
 	AHSExtendedCDB uint8 = 1
 	AHSBidiRead    uint8 = 2
@@ -31,13 +31,15 @@ func (p *ScsiCommand) DecodeAHS(ahs []byte) error {
 	p.ExtCDB, p.Bidi, p.BidiEDTL = nil, false, 0
 	for len(ahs) > 0 {
 		if len(ahs) < 4 {
-			return invalid(OpScsiCommand, fmt.Sprintf("%d trailing bytes are too short for an additional header segment", len(ahs)))
+			return invalid(OpScsiCommand,
+				fmt.Sprintf("%d trailing bytes are too short for an additional header segment", len(ahs)))
 		}
 		n := int(binary.BigEndian.Uint16(ahs))
 		typ := ahs[2] & 0x3f
 		size := (3 + n + 3) &^ 3
 		if n == 0 || size > len(ahs) {
-			return invalid(OpScsiCommand, fmt.Sprintf("AHSLength %d does not fit in %d bytes of additional header segments", n, len(ahs)))
+			return invalid(OpScsiCommand,
+				fmt.Sprintf("AHSLength %d does not fit in %d bytes of additional header segments", n, len(ahs)))
 		}
 		body := ahs[4 : 3+n : 3+n]
 		switch typ {
@@ -54,7 +56,8 @@ func (p *ScsiCommand) DecodeAHS(ahs []byte) error {
 				return invalid(OpScsiCommand, "duplicate bidirectional read length")
 			}
 			if len(body) != 4 {
-				return invalid(OpScsiCommand, fmt.Sprintf("bidirectional read length segment has an invalid length of %d bytes", len(body)))
+				return invalid(OpScsiCommand,
+					fmt.Sprintf("bidirectional read length segment has an invalid length of %d bytes", len(body)))
 			}
 			p.Bidi, p.BidiEDTL = true, binary.BigEndian.Uint32(body)
 		}

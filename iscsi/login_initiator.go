@@ -382,7 +382,8 @@ func (l *InitiatorLogin) verify(in map[string]string) error {
 		return &LoginError{Status: StatusAuthFailure, Why: "target did not authenticate itself: CHAP_R: " + err.Error()}
 	}
 	if c.PeerUser != "" && in[KeyCHAPN] != c.PeerUser {
-		return &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("target's CHAP name is %.64q, want %q", in[KeyCHAPN], c.PeerUser)}
+		return &LoginError{Status: StatusAuthFailure,
+			Why: fmt.Sprintf("target's CHAP name is %.64q, want %q", in[KeyCHAPN], c.PeerUser)}
 	}
 	if !CHAPVerify(l.chap.alg, l.chap.id, c.PeerSecret, l.chap.challenge, r) {
 		return &LoginError{Status: StatusAuthFailure, Why: "target's CHAP response is wrong"}

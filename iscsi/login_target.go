@@ -255,7 +255,8 @@ func (t *TargetLogin) header(req *LoginRequest) error {
 		t.stage = req.CSG
 		t.id.ISID, t.id.TSIH, t.id.CID = req.ISID, req.TSIH, req.CID
 		if req.VersionMin > 0 {
-			return fail(StatusUnsupportedVersion, "initiator requires version %d to %d, but only version 0 is supported", req.VersionMin, req.VersionMax)
+			return fail(StatusUnsupportedVersion,
+				"initiator requires version %d to %d, but only version 0 is supported", req.VersionMin, req.VersionMax)
 		}
 		if req.CSG != StageSecurity && req.CSG != StageOperational {
 			return fail(StatusInitiatorError, "login cannot begin in %s", req.CSG)
@@ -413,7 +414,8 @@ func (t *TargetLogin) security(in map[string]string, req *LoginRequest) ([]Pair,
 			break
 		}
 		if t.auth == authNone {
-			return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("AuthMethod=%.60s: none of the offered methods is acceptable", m),
+			return nil, &LoginError{Status: StatusAuthFailure,
+				Why:   fmt.Sprintf("AuthMethod=%.60s: none of the offered methods is acceptable", m),
 				reply: []Pair{{KeyAuthMethod, Rejected}}}
 		}
 		if t.auth == authDone || in[KeyCHAPA] == "" {
@@ -462,7 +464,8 @@ func (t *TargetLogin) challenge(in map[string]string) ([]Pair, error) {
 		return nil, fail(StatusInitiatorError, "CHAP_A: %v", err)
 	}
 	if !ok {
-		return nil, &LoginError{Status: StatusAuthFailure, Why: fmt.Sprintf("CHAP_A=%.60s: none of the offered algorithms is acceptable", offer),
+		return nil, &LoginError{Status: StatusAuthFailure,
+			Why:   fmt.Sprintf("CHAP_A=%.60s: none of the offered algorithms is acceptable", offer),
 			reply: []Pair{{KeyCHAPA, Rejected}}}
 	}
 	buf := make([]byte, 1+max(CHAPMinChallenge, alg.Size()))
@@ -475,7 +478,8 @@ func (t *TargetLogin) challenge(in map[string]string) ([]Pair, error) {
 		t.adm.Auth.Issued(c.challenge)
 	}
 	t.auth = authAnswer
-	return []Pair{{KeyCHAPA, strconv.Itoa(int(alg))}, {KeyCHAPI, strconv.Itoa(int(c.id))}, {KeyCHAPC, FormatBinary(c.challenge)}}, nil
+	return []Pair{{KeyCHAPA, strconv.Itoa(int(alg))}, {KeyCHAPI, strconv.Itoa(int(c.id))},
+		{KeyCHAPC, FormatBinary(c.challenge)}}, nil
 }
 
 // answer verifies CHAP_N and CHAP_R and, for mutual CHAP, responds to the initiator's challenge.

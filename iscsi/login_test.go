@@ -53,8 +53,10 @@ func TestNegotiationAgrees(t *testing.T) {
 			t.Fatal(err)
 		}
 		back, err := in.Receive(append(answers, tn.Offers()...))
-		common := iw.HeaderDigests[0] == "None" || len(iw.HeaderDigests) == 2 || len(tw.HeaderDigests) == 2 || tw.HeaderDigests[0] == iw.HeaderDigests[0]
-		common = common && (iw.DataDigests[0] == "None" || len(iw.DataDigests) == 2 || len(tw.DataDigests) == 2 || tw.DataDigests[0] == iw.DataDigests[0])
+		common := iw.HeaderDigests[0] == "None" || len(iw.HeaderDigests) == 2 || len(tw.HeaderDigests) == 2 ||
+			tw.HeaderDigests[0] == iw.HeaderDigests[0]
+		common = common && (iw.DataDigests[0] == "None" || len(iw.DataDigests) == 2 || len(tw.DataDigests) == 2 ||
+			tw.DataDigests[0] == iw.DataDigests[0])
 		if !common {
 			if err == nil {
 				t.Fatal("no common digest, but agreement")
@@ -79,7 +81,8 @@ func TestNegotiationAgrees(t *testing.T) {
 		mb := min(iw.MaxBurstLength, tw.MaxBurstLength)
 		if ip.MaxBurstLength != mb || ip.FirstBurstLength != min(iw.FirstBurstLength, tw.FirstBurstLength, mb) ||
 			ip.InitialR2T != (iw.InitialR2T || tw.InitialR2T) || ip.ImmediateData != (iw.ImmediateData && tw.ImmediateData) ||
-			ip.DefaultTime2Wait != max(iw.DefaultTime2Wait, tw.DefaultTime2Wait) || ip.MaxRecv != iw.MaxRecv || ip.MaxSend != tw.MaxRecv {
+			ip.DefaultTime2Wait != max(iw.DefaultTime2Wait, tw.DefaultTime2Wait) || ip.MaxRecv != iw.MaxRecv ||
+			ip.MaxSend != tw.MaxRecv {
 			t.Fatalf("%+v of %+v and %+v", ip, iw, tw)
 		}
 	})
@@ -138,15 +141,18 @@ func TestTargetAnswers(t *testing.T) {
 	}
 	n := NewNegotiator(Target, true, DefaultParams(), DefaultWant())
 	n.SetDiscovery(true)
-	if got, err := n.Receive(pairsOf("MaxConnections=4 HeaderDigest=None")); err != nil || fmt.Sprint(got) != "[MaxConnections=Irrelevant HeaderDigest=None]" {
+	if got, err := n.Receive(pairsOf("MaxConnections=4 HeaderDigest=None")); err != nil ||
+		fmt.Sprint(got) != "[MaxConnections=Irrelevant HeaderDigest=None]" {
 		t.Errorf("discovery: %v, %v", got, err)
 	}
 	n = NewNegotiator(Target, false, DefaultParams(), DefaultWant())
-	if got, err := n.Receive(pairsOf("MaxBurstLength=4096 HeaderDigest=CRC32C")); err != nil || fmt.Sprint(got) != "[MaxBurstLength=Irrelevant HeaderDigest=CRC32C]" {
+	if got, err := n.Receive(pairsOf("MaxBurstLength=4096 HeaderDigest=CRC32C")); err != nil ||
+		fmt.Sprint(got) != "[MaxBurstLength=Irrelevant HeaderDigest=CRC32C]" {
 		t.Errorf("further connection: %v, %v", got, err)
 	}
 	n.EnterFull()
-	if got, err := n.Receive(pairsOf("MaxRecvDataSegmentLength=4096 HeaderDigest=None")); err != nil || fmt.Sprint(got) != "[HeaderDigest=Reject]" || n.Params().MaxSend != 4096 {
+	if got, err := n.Receive(pairsOf("MaxRecvDataSegmentLength=4096 HeaderDigest=None")); err != nil ||
+		fmt.Sprint(got) != "[HeaderDigest=Reject]" || n.Params().MaxSend != 4096 {
 		t.Errorf("full feature phase: %v, %v", got, err)
 	}
 }
@@ -161,7 +167,8 @@ func pairsOf(s string) (out []Pair) {
 
 // An initiator refuses answers that do not fit its offers.
 func TestInitiatorChecksAnswers(t *testing.T) {
-	base := "InitialR2T=No MaxConnections=1 ImmediateData=Yes MaxBurstLength=65536 FirstBurstLength=65536 MaxOutstandingR2T=1 DataPDUInOrder=Yes " +
+	base := "InitialR2T=No MaxConnections=1 ImmediateData=Yes MaxBurstLength=65536 FirstBurstLength=65536 " +
+		"MaxOutstandingR2T=1 DataPDUInOrder=Yes " +
 		"DataSequenceInOrder=Yes DefaultTime2Wait=2 DefaultTime2Retain=20 ErrorRecoveryLevel=0 HeaderDigest=None DataDigest=None"
 	for _, c := range []struct {
 		replace string
@@ -169,7 +176,8 @@ func TestInitiatorChecksAnswers(t *testing.T) {
 	}{
 		{"", true}, {"DataPDUInOrder", true}, {"InitialR2T", false}, {"HeaderDigest", false}, // left out
 		{"MaxBurstLength=2097152", false}, {"MaxBurstLength=100", false}, {"MaxBurstLength=x", false}, {"MaxBurstLength=Reject", true},
-		{"HeaderDigest=SHA1", false}, {"HeaderDigest=NotUnderstood", true}, {"DefaultTime2Wait=1", true}, {"DefaultTime2Wait=3600", true},
+		{"HeaderDigest=SHA1", false}, {"HeaderDigest=NotUnderstood", true}, {"DefaultTime2Wait=1", true},
+		{"DefaultTime2Wait=3600", true},
 		{"DataPDUInOrder=No", false}, {"InitialR2T=Yes", true}, {"InitialR2T=Maybe", false},
 	} {
 		n := NewNegotiator(Initiator, true, DefaultParams(), DefaultWant())
@@ -294,7 +302,10 @@ func TestLoginMachines(t *testing.T) {
 		{"CHAP SHA3-256", chap(CHAPSHA3256), auth(LoginAuth{}), StatusSuccess},
 		{"CHAP, target has MD5 only", chap(), auth(LoginAuth{Algorithms: []CHAPAlgorithm{CHAPMD5}}), StatusSuccess},
 		{"CHAP, nothing in common", chap(CHAPSHA1), auth(LoginAuth{Algorithms: []CHAPAlgorithm{CHAPMD5}}), StatusAuthFailure},
-		{"CHAP, wrong secret", func(c *InitiatorLoginConfig) { chap()(c); c.CHAP.Secret = []byte("wrong") }, auth(LoginAuth{}), StatusAuthFailure},
+		{"CHAP, wrong secret", func(c *InitiatorLoginConfig) {
+			chap()(c)
+			c.CHAP.Secret = []byte("wrong")
+		}, auth(LoginAuth{}), StatusAuthFailure},
 		{"CHAP, unknown user", func(c *InitiatorLoginConfig) { chap()(c); c.CHAP.User = "jim" }, auth(LoginAuth{}), StatusAuthFailure},
 		{"CHAP, empty secret of an account", func(c *InitiatorLoginConfig) { chap()(c); c.CHAP.Secret = nil },
 			auth(LoginAuth{Secret: func(string) []byte { return nil }}), StatusAuthFailure},
@@ -305,9 +316,14 @@ func TestLoginMachines(t *testing.T) {
 		{"mutual, other name", mutual, auth(LoginAuth{OutName: "tgt2", OutSecret: out}), StatusAuthFailure},
 		{"mutual, wrong secret of the target", mutual, auth(LoginAuth{OutName: "tgt", OutSecret: []byte("wrong")}), StatusAuthFailure},
 		{"mutual, no outgoing account", mutual, auth(LoginAuth{}), StatusAuthFailure},
-		{"mutual, same secrets", func(c *InitiatorLoginConfig) { mutual(c); c.CHAP.PeerSecret = secret }, auth(LoginAuth{OutName: "tgt", OutSecret: secret}), StatusAuthFailure},
-		{"moved temporarily", nil, admit(Admission{Status: StatusMovedTemporarily, Address: "10.0.0.2:3260,2"}), StatusMovedTemporarily},
-		{"moved permanently", chap(), admit(Admission{Status: StatusMovedPermanently, Address: "10.0.0.2:3260,2"}), StatusMovedPermanently},
+		{"mutual, same secrets", func(c *InitiatorLoginConfig) {
+			mutual(c)
+			c.CHAP.PeerSecret = secret
+		}, auth(LoginAuth{OutName: "tgt", OutSecret: secret}), StatusAuthFailure},
+		{"moved temporarily", nil, admit(Admission{Status: StatusMovedTemporarily, Address: "10.0.0.2:3260,2"}),
+			StatusMovedTemporarily},
+		{"moved permanently", chap(), admit(Admission{Status: StatusMovedPermanently, Address: "10.0.0.2:3260,2"}),
+			StatusMovedPermanently},
 		{"not found", nil, admit(Admission{Status: StatusNotFound}), StatusNotFound},
 		{"starting", nil, admit(Admission{Status: StatusServiceUnavailable}), StatusServiceUnavailable},
 		{"no free space", nil, func(c *TargetLoginConfig) {
@@ -349,7 +365,8 @@ func TestLoginMachines(t *testing.T) {
 			if exp, mx := il.Window(); exp != 100 || mx != 131 {
 				t.Errorf("window %d-%d", exp, mx)
 			}
-			if wanted := ic.CHAP != nil && tc.Admit(&LoginIdentity{}).Auth.Required; wanted && (id.User != "joe" || tl.AuthMethod() != "CHAP") || !wanted && (id.User != "" || tl.AuthMethod() != "None") {
+			if wanted := ic.CHAP != nil && tc.Admit(&LoginIdentity{}).Auth.Required; wanted && (id.User != "joe" ||
+				tl.AuthMethod() != "CHAP") || !wanted && (id.User != "" || tl.AuthMethod() != "None") {
 				t.Errorf("user %q, method %q", id.User, tl.AuthMethod())
 			}
 			if c.tgt == nil && !ic.Discovery && (il.TPGT() != 7 || il.TargetAlias() != "disk one") {
@@ -391,42 +408,61 @@ func TestTargetLoginRaw(t *testing.T) {
 	}{
 		{"operational stage at once", []msg{{op, names}}, nil, StatusSuccess, "TargetPortalGroupTag=7", true},
 		{"both stages, nothing said", []msg{{sec, names}, {op, ""}}, nil, StatusSuccess, "", true},
-		{"security stage straight to full feature phase", []msg{{with(sec, func(r *LoginRequest) { r.NSG = StageFull }), names + "AuthMethod=None\x00"}}, nil, StatusSuccess, "AuthMethod=None", true},
+		{"security stage straight to full feature phase",
+			[]msg{{with(sec, func(r *LoginRequest) { r.NSG = StageFull }), names + "AuthMethod=None\x00"}}, nil,
+			StatusSuccess, "AuthMethod=None", true},
 		{"no NUL", []msg{{op, strings.TrimSuffix(names, "\x00")}}, nil, StatusInitiatorError, "", false},
 		{"no equals", []msg{{op, names + "nonsense\x00"}}, nil, StatusInitiatorError, "", false},
 		{"7000-byte key", []msg{{op, names + strings.Repeat("k", 7000) + "=1\x00"}}, nil, StatusInitiatorError, "", false},
 		{"duplicate InitiatorName", []msg{{op, names + "InitiatorName=" + testIni + "\x00"}}, nil, StatusInitiatorError, "", false},
-		{"another TargetName in the next request", []msg{{sec, names}, {op, "TargetName=" + testTgt + "2\x00"}}, nil, StatusInitiatorError, "", false},
-		{"the same names in the next request", []msg{{sec, names + "AuthMethod=CHAP,None\x00"}, {op, names}}, nil, StatusSuccess, "", true},
+		{"another TargetName in the next request", []msg{{sec, names}, {op, "TargetName=" + testTgt + "2\x00"}}, nil,
+			StatusInitiatorError, "", false},
+		{"the same names in the next request", []msg{{sec, names + "AuthMethod=CHAP,None\x00"}, {op, names}}, nil,
+			StatusSuccess, "", true},
 		{"no InitiatorName", []msg{{op, "TargetName=" + testTgt + "\x00"}}, nil, StatusMissingParameter, "", false},
 		{"no TargetName", []msg{{op, "InitiatorName=" + testIni + "\x00"}}, nil, StatusMissingParameter, "", false},
-		{"InitiatorName without a form", []msg{{op, "InitiatorName=foo@site\x00TargetName=" + testTgt + "\x00"}}, nil, StatusSuccess, "", true},
-		{"InitiatorName that is not text", []msg{{op, "InitiatorName=fo\x1bo\x00TargetName=" + testTgt + "\x00"}}, nil, StatusInitiatorError, "", false},
+		{"InitiatorName without a form", []msg{{op, "InitiatorName=foo@site\x00TargetName=" + testTgt + "\x00"}}, nil,
+			StatusSuccess, "", true},
+		{"InitiatorName that is not text", []msg{{op, "InitiatorName=fo\x1bo\x00TargetName=" + testTgt + "\x00"}}, nil,
+			StatusInitiatorError, "", false},
 		{"session type", []msg{{op, names + "SessionType=Foo\x00"}}, nil, StatusSessionType, "", false},
-		{"version 5", []msg{{with(op, func(r *LoginRequest) { r.VersionMin, r.VersionMax = 5, 6 }), names}}, nil, StatusUnsupportedVersion, "", false},
+		{"version 5", []msg{{with(op, func(r *LoginRequest) {
+			r.VersionMin, r.VersionMax = 5, 6
+		}), names}}, nil, StatusUnsupportedVersion, "", false},
 		{"CSG 3", []msg{{with(op, func(r *LoginRequest) { r.CSG = 3 }), names}}, nil, StatusInitiatorError, "", false},
 		{"CSG 2", []msg{{with(op, func(r *LoginRequest) { r.CSG = 2 }), names}}, nil, StatusInitiatorError, "", false},
 		{"NSG below CSG", []msg{{with(op, func(r *LoginRequest) { r.NSG = 0 }), names}}, nil, StatusInitiatorError, "", false},
 		{"NSG 2", []msg{{with(op, func(r *LoginRequest) { r.NSG = 2 }), names}}, nil, StatusInitiatorError, "", false},
 		{"stage goes back", []msg{{sec, names}, {sec, ""}}, nil, StatusInitiatorError, "", false},
 		{"T and C", []msg{{with(op, func(r *LoginRequest) { r.Continue = true }), names}}, nil, StatusInitiatorError, "", false},
-		{"ISID changes", []msg{{sec, names}, {with(op, func(r *LoginRequest) { r.ISID[5] = 1 }), ""}}, nil, StatusInitiatorError, "", false},
+		{"ISID changes", []msg{{sec, names}, {with(op, func(r *LoginRequest) { r.ISID[5] = 1 }), ""}}, nil,
+			StatusInitiatorError, "", false},
 		{"key cut by the C bit", []msg{{cont, names[:20]}, {op, names[20:]}}, nil, StatusSuccess, "TargetPortalGroupTag=7", true},
-		{"MaxRecvDataSegmentLength 0", []msg{{op, names + "MaxRecvDataSegmentLength=0\x00"}}, nil, StatusSuccess, "MaxRecvDataSegmentLength=Reject", true},
+		{"MaxRecvDataSegmentLength 0", []msg{{op, names + "MaxRecvDataSegmentLength=0\x00"}}, nil, StatusSuccess,
+			"MaxRecvDataSegmentLength=Reject", true},
 		{"unknown keys are answered in parts", []msg{{op, names + many}, {op, ""}}, nil, StatusSuccess, "NotUnderstood", true},
 		{"text instead of fetching the rest", []msg{{op, names + many}, {op, "X-z=1\x00"}}, nil, StatusInitiatorError, "", false},
-		{"target's own key", []msg{{op, names + "TargetPortalGroupTag=1\x00"}}, nil, StatusSuccess, "TargetPortalGroupTag=Reject", true},
+		{"target's own key", []msg{{op, names + "TargetPortalGroupTag=1\x00"}}, nil, StatusSuccess,
+			"TargetPortalGroupTag=Reject", true},
 		{"CHAP required, operational stage at once", []msg{{op, names}}, required, StatusAuthFailure, "", false},
 		{"CHAP required, None", []msg{{sec, names + "AuthMethod=None\x00"}}, required, StatusAuthFailure, "AuthMethod=Reject", false},
 		{"CHAP required, no method", []msg{{sec, names}}, required, StatusAuthFailure, "", false},
-		{"CHAP required, no method, no T", []msg{{stay, names}, {with(sec, func(r *LoginRequest) { r.NSG = StageFull }), ""}}, required, StatusAuthFailure, "", false},
-		{"CHAP and T at once does not transit", []msg{{sec, names + "AuthMethod=CHAP\x00"}}, required, StatusSuccess, "AuthMethod=CHAP", false},
+		{"CHAP required, no method, no T", []msg{{stay, names},
+			{with(sec, func(r *LoginRequest) { r.NSG = StageFull }), ""}}, required, StatusAuthFailure, "", false},
+		{"CHAP and T at once does not transit", []msg{{sec, names + "AuthMethod=CHAP\x00"}}, required, StatusSuccess,
+			"AuthMethod=CHAP", false},
 		{"CHAP keys without a method", []msg{{stay, names + "CHAP_A=5\x00"}}, nil, StatusInitiatorError, "", false},
-		{"second AuthMethod", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "AuthMethod=None\x00"}}, required, StatusInitiatorError, "", false},
-		{"answer before the challenge", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_N=a\x00CHAP_R=0x00\x00"}}, required, StatusAuthFailure, "", false},
-		{"algorithm 4", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=4\x00"}}, required, StatusAuthFailure, "CHAP_A=Reject", false},
-		{"short response", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=5\x00"}, {stay, "CHAP_N=a\x00CHAP_R=0x00\x00"}}, required, StatusAuthFailure, "", false},
-		{"response of 4000 digits", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=5\x00"}, {stay, "CHAP_N=a\x00CHAP_R=0x" + strings.Repeat("0", 4000) + "\x00"}}, required, StatusInitiatorError, "", false},
+		{"second AuthMethod", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "AuthMethod=None\x00"}}, required,
+			StatusInitiatorError, "", false},
+		{"answer before the challenge", []msg{{stay, names + "AuthMethod=CHAP\x00"},
+			{stay, "CHAP_N=a\x00CHAP_R=0x00\x00"}}, required, StatusAuthFailure, "", false},
+		{"algorithm 4", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=4\x00"}}, required,
+			StatusAuthFailure, "CHAP_A=Reject", false},
+		{"short response", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=5\x00"},
+			{stay, "CHAP_N=a\x00CHAP_R=0x00\x00"}}, required, StatusAuthFailure, "", false},
+		{"response of 4000 digits", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=5\x00"},
+			{stay, "CHAP_N=a\x00CHAP_R=0x" + strings.Repeat("0", 4000) + "\x00"}}, required, StatusInitiatorError,
+			"", false},
 		{"security key in the operational stage", []msg{{op, names + "AuthMethod=None\x00"}}, nil, StatusInitiatorError, "", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -476,8 +512,10 @@ func TestReflection(t *testing.T) {
 		tc := targetCfg()
 		other := bytes.Repeat([]byte{9}, 20)
 		tc.Admit = func(*LoginIdentity) Admission {
-			return Admission{Auth: LoginAuth{Required: true, Secret: func(string) []byte { return secret }, OutName: "t", OutSecret: []byte("other"),
-				Issued: func(c []byte) { issued = append(issued, c) }, Outstanding: func(c []byte) bool { return bytes.Equal(c, other) }}}
+			return Admission{Auth: LoginAuth{Required: true, Secret: func(string) []byte { return secret },
+				OutName: "t", OutSecret: []byte("other"),
+				Issued:      func(c []byte) { issued = append(issued, c) },
+				Outstanding: func(c []byte) bool { return bytes.Equal(c, other) }}}
 		}
 		l := NewTargetLogin(tc)
 		l.Step(&stay, []byte("InitiatorName="+testIni+"\x00TargetName="+testTgt+"\x00AuthMethod=CHAP\x00"))
@@ -496,7 +534,8 @@ func TestReflection(t *testing.T) {
 		if outstanding {
 			reflect = other
 		}
-		st = l.Step(&stay, AppendText(nil, []Pair{{KeyCHAPN, "a"}, {KeyCHAPR, FormatBinary(CHAPResponse(CHAPSHA256, uint8(id), secret, ch))},
+		st = l.Step(&stay, AppendText(nil, []Pair{{KeyCHAPN, "a"},
+			{KeyCHAPR, FormatBinary(CHAPResponse(CHAPSHA256, uint8(id), secret, ch))},
 			{KeyCHAPI, "1"}, {KeyCHAPC, FormatBinary(reflect)}}))
 		if st.Resp.Status != StatusAuthFailure || !strings.Contains(st.Err.Why, "reflected") || len(st.Data) != 0 {
 			t.Fatalf("%v %v %q", st.Resp.Status, st.Err, st.Data)
@@ -509,12 +548,15 @@ func TestReflection(t *testing.T) {
 
 func FuzzLogin(f *testing.F) {
 	names := []byte("InitiatorName=" + testIni + "\x00TargetName=" + testTgt + "\x00")
-	f.Add(append(names, "AuthMethod=CHAP\x00"...), []byte("CHAP_A=5\x00"), []byte("CHAP_N=a\x00CHAP_R=0x00\x00"), byte(0x00), byte(0x00), byte(0x81), true)
+	f.Add(append(names, "AuthMethod=CHAP\x00"...), []byte("CHAP_A=5\x00"), []byte("CHAP_N=a\x00CHAP_R=0x00\x00"),
+		byte(0x00), byte(0x00), byte(0x81), true)
 	f.Add(names, []byte("HeaderDigest=CRC32C\x00"), []byte{}, byte(0x81), byte(0x87), byte(0x87), false)
 	f.Fuzz(func(t *testing.T, a, b, c []byte, fa, fb, fc byte, auth bool) {
 		tc := targetCfg()
 		tc.Admit = func(*LoginIdentity) Admission {
-			return Admission{Auth: LoginAuth{Required: auth, Secret: func(string) []byte { return []byte("a secret that nobody knows") }}}
+			return Admission{Auth: LoginAuth{Required: auth, Secret: func(string) []byte {
+				return []byte("a secret that nobody knows")
+			}}}
 		}
 		l := NewTargetLogin(tc)
 		il := NewInitiatorLogin(initiatorCfg())
@@ -537,12 +579,14 @@ func FuzzLogin(f *testing.F) {
 				}
 				checkParams(t, l.Params())
 			}
-			if len(st.Data) > DefaultMaxRecv || st.Err != nil && st.Resp.Status == StatusSuccess || st.Err == nil && st.Resp.Status != StatusSuccess {
+			if len(st.Data) > DefaultMaxRecv || st.Err != nil && st.Resp.Status == StatusSuccess ||
+				st.Err == nil && st.Resp.Status != StatusSuccess {
 				t.Fatalf("%+v", st)
 			}
 			if !idead {
 				// Feed the same bytes to an initiator as responses.
-				_, _, done, err := il.Step(&LoginResponse{Transit: rq.Transit, Continue: rq.Continue, CSG: rq.CSG, NSG: rq.NSG, ISID: initiatorCfg().ISID, ITT: 9,
+				_, _, done, err := il.Step(&LoginResponse{Transit: rq.Transit, Continue: rq.Continue, CSG: rq.CSG,
+					NSG: rq.NSG, ISID: initiatorCfg().ISID, ITT: 9,
 					StatSN: Serial(i), TSIH: 1}, m.d)
 				if done {
 					checkParams(t, il.Params())
@@ -585,7 +629,8 @@ func TestUnknownAccountWithGuess(t *testing.T) {
 	}
 	id, _ := ParseNumber(pairs[1].Value, 0, 255)
 	ch, _ := ParseBinary(pairs[2].Value)
-	st = l.Step(&stay, AppendText(nil, []Pair{{KeyCHAPN, "ghost"}, {KeyCHAPR, FormatBinary(CHAPResponse(CHAPMD5, uint8(id), ch, ch))}}))
+	st = l.Step(&stay, AppendText(nil, []Pair{{KeyCHAPN, "ghost"},
+		{KeyCHAPR, FormatBinary(CHAPResponse(CHAPMD5, uint8(id), ch, ch))}}))
 	if st.Resp.Status != StatusAuthFailure {
 		t.Fatalf("%v", st.Resp.Status)
 	}

@@ -98,22 +98,30 @@ const maxSegNum = MaxDataSegment
 // keys is §13 as a table.
 var keys = []KeyInfo{
 	{Name: KeyHeaderDigest, Kind: KindList, Default: "None", When: WhenInit,
-		list: func(w *Want) []string { return w.HeaderDigests }, set: func(p *Params, v string) { p.HeaderDigest = v == "CRC32C" }},
+		list: func(w *Want) []string { return w.HeaderDigests }, set: func(p *Params, v string) {
+			p.HeaderDigest = v == "CRC32C"
+		}},
 	{Name: KeyDataDigest, Kind: KindList, Default: "None", When: WhenInit,
-		list: func(w *Want) []string { return w.DataDigests }, set: func(p *Params, v string) { p.DataDigest = v == "CRC32C" }},
-	{Name: KeyMaxConnections, Kind: KindMin, Default: "1", When: WhenLeading, Session: true, Min: 1, Max: 65535, Normal: true,
-		num: func(p *Params) *int { return &p.MaxConnections }},
+		list: func(w *Want) []string { return w.DataDigests }, set: func(p *Params, v string) {
+			p.DataDigest = v == "CRC32C"
+		}},
+	{Name: KeyMaxConnections, Kind: KindMin, Default: "1", When: WhenLeading, Session: true, Min: 1, Max: 65535,
+		Normal: true,
+		num:    func(p *Params) *int { return &p.MaxConnections }},
 	{Name: KeyInitialR2T, Kind: KindOr, Default: "Yes", When: WhenLeading, Session: true, Normal: true,
 		flag: func(p *Params) *bool { return &p.InitialR2T }},
 	{Name: KeyImmediateData, Kind: KindAnd, Default: "Yes", When: WhenLeading, Session: true, Normal: true,
 		flag: func(p *Params) *bool { return &p.ImmediateData }},
 	{Name: KeyMaxRecvDataSegmentLength, Kind: KindDeclareNum, Default: "8192", When: WhenAll, Min: 512, Max: maxSegNum},
-	{Name: KeyMaxBurstLength, Kind: KindMin, Default: "262144", When: WhenLeading, Session: true, Min: 512, Max: maxSegNum, Normal: true,
+	{Name: KeyMaxBurstLength, Kind: KindMin, Default: "262144", When: WhenLeading, Session: true, Min: 512,
+		Max: maxSegNum, Normal: true,
 		num: func(p *Params) *int { return &p.MaxBurstLength }},
-	{Name: KeyFirstBurstLength, Kind: KindMin, Default: "65536", When: WhenLeading, Session: true, Min: 512, Max: maxSegNum, Normal: true,
+	{Name: KeyFirstBurstLength, Kind: KindMin, Default: "65536", When: WhenLeading, Session: true, Min: 512,
+		Max: maxSegNum, Normal: true,
 		num: func(p *Params) *int { return &p.FirstBurstLength }},
-	{Name: KeyMaxOutstandingR2T, Kind: KindMin, Default: "1", When: WhenLeading, Session: true, Min: 1, Max: 65535, Normal: true,
-		num: func(p *Params) *int { return &p.MaxOutstandingR2T }},
+	{Name: KeyMaxOutstandingR2T, Kind: KindMin, Default: "1", When: WhenLeading, Session: true, Min: 1, Max: 65535,
+		Normal: true,
+		num:    func(p *Params) *int { return &p.MaxOutstandingR2T }},
 	{Name: KeyDataPDUInOrder, Kind: KindOr, Default: "Yes", When: WhenLeading, Session: true, Normal: true,
 		flag: func(p *Params) *bool { return &p.DataPDUInOrder }},
 	{Name: KeyDataSequenceInOrder, Kind: KindOr, Default: "Yes", When: WhenLeading, Session: true, Normal: true,
@@ -192,9 +200,11 @@ type Params struct {
 
 // DefaultParams returns the values that apply if nothing is negotiated (§13).
 func DefaultParams() Params {
-	return Params{MaxConnections: 1, InitialR2T: true, ImmediateData: true, MaxRecv: DefaultMaxRecv, MaxSend: DefaultMaxRecv,
-		MaxBurstLength: 262144, FirstBurstLength: 65536, MaxOutstandingR2T: 1, DataPDUInOrder: true, DataSequenceInOrder: true,
-		DefaultTime2Wait: 2, DefaultTime2Retain: 20, TaskReporting: "RFC3720", ProtocolLevel: 1}
+	return Params{MaxConnections: 1, InitialR2T: true, ImmediateData: true, MaxRecv: DefaultMaxRecv,
+		MaxSend:        DefaultMaxRecv,
+		MaxBurstLength: 262144, FirstBurstLength: 65536, MaxOutstandingR2T: 1, DataPDUInOrder: true,
+		DataSequenceInOrder: true,
+		DefaultTime2Wait:    2, DefaultTime2Retain: 20, TaskReporting: "RFC3720", ProtocolLevel: 1}
 }
 
 // Want holds one side's preferences for a negotiation: an initiator's offers or a target's limits.
@@ -241,7 +251,8 @@ func (w *Want) Validate() error {
 		return fmt.Errorf("invalid %s %d: must be 512 to %d", KeyMaxRecvDataSegmentLength, w.MaxRecv, maxSegNum)
 	}
 	if w.FirstBurstLength > w.MaxBurstLength {
-		return fmt.Errorf("%s %d exceeds %s %d", KeyFirstBurstLength, w.FirstBurstLength, KeyMaxBurstLength, w.MaxBurstLength)
+		return fmt.Errorf("%s %d exceeds %s %d", KeyFirstBurstLength, w.FirstBurstLength, KeyMaxBurstLength,
+			w.MaxBurstLength)
 	}
 	return nil
 }
@@ -266,7 +277,8 @@ type Negotiator struct {
 // session's parameters.
 func NewNegotiator(role Role, leading bool, base Params, want Want) *Negotiator {
 	base.HeaderDigest, base.DataDigest, base.MaxRecv, base.MaxSend = false, false, DefaultMaxRecv, DefaultMaxRecv
-	return &Negotiator{role: role, leading: leading, want: want, p: base, offered: map[string]string{}, seen: map[string]bool{}}
+	return &Negotiator{role: role, leading: leading, want: want, p: base, offered: map[string]string{},
+		seen: map[string]bool{}}
 }
 
 // SetDiscovery sets whether the session is a discovery session.
@@ -284,7 +296,8 @@ func (n *Negotiator) Offers() []Pair {
 	if n.role == Initiator && !n.full {
 		for i := range keys {
 			k := &keys[i]
-			if k.list == nil && k.num == nil && k.flag == nil || k.Normal && n.discovery || k.When == WhenLeading && !n.leading {
+			if k.list == nil && k.num == nil && k.flag == nil || k.Normal && n.discovery ||
+				k.When == WhenLeading && !n.leading {
 				continue
 			}
 			if _, dup := n.offered[k.Name]; dup || n.seen[k.Name] {

@@ -310,7 +310,8 @@ func ParseSense(d []byte) (sense, response []byte, err error) {
 	n := int(binary.BigEndian.Uint16(d))
 	d = d[2:]
 	if n > len(d) {
-		return nil, nil, invalid(OpScsiResponse, fmt.Sprintf("SenseLength %d exceeds the data segment (%d left)", n, len(d)))
+		return nil, nil, invalid(OpScsiResponse, fmt.Sprintf("SenseLength %d exceeds the data segment (%d left)",
+			n, len(d)))
 	}
 	return d[:n:n], d[n:], nil
 }
@@ -412,7 +413,8 @@ func (r TaskResp) String() string {
 		return "function rejected"
 	}
 	return name(int(r), []string{"function complete", "task does not exist", "LUN does not exist", "task still allegiant",
-		"task allegiance reassignment not supported", "function not supported", "function authorization failed"}, "task management response")
+		"task allegiance reassignment not supported", "function not supported", "function authorization failed"},
+		"task management response")
 }
 
 // TaskMgmtResponse is a Task Management Function Response PDU (§11.6).
@@ -628,7 +630,8 @@ func (e AsyncEvent) String() string {
 	if e == AsyncVendor {
 		return "vendor event"
 	}
-	return name(int(e), []string{"SCSI event", "target requests logout", "connection will be dropped", "session will be dropped",
+	return name(int(e), []string{"SCSI event", "target requests logout", "connection will be dropped",
+		"session will be dropped",
 		"target requests negotiation", "tasks terminated"}, "asynchronous event")
 }
 
@@ -949,7 +952,8 @@ const (
 )
 
 func (r LogoutResult) String() string {
-	return name(int(r), []string{"closed successfully", "CID not found", "connection recovery not supported", "cleanup failed"}, "logout response")
+	return name(int(r), []string{"closed successfully", "CID not found", "connection recovery not supported",
+		"cleanup failed"}, "logout response")
 }
 
 // LogoutResponse is a Logout Response PDU (§11.15).

@@ -137,7 +137,8 @@ func TestCRC32C(t *testing.T) {
 	for i := range inc {
 		inc[i], dec[i] = byte(i), byte(31-i)
 	}
-	cmd, _ := hex.DecodeString("01c00000000000000000000000000000" + "14000000000004000000001400000018" + "28000000000000000200000000000000")
+	cmd, _ := hex.DecodeString("01c00000000000000000000000000000" + "14000000000004000000001400000018" +
+		"28000000000000000200000000000000")
 	for _, c := range []struct {
 		name string
 		in   []byte

@@ -78,7 +78,8 @@ func ParseText(b []byte) ([]Pair, error) {
 			return nil, &TextError{fmt.Sprintf("no '=' in %.40q", s)}
 		}
 		if !validKey(k) {
-			return nil, &TextError{fmt.Sprintf("invalid key %.70q: must be a standard label of 1 to %d characters", k, MaxKeyLen)}
+			return nil, &TextError{fmt.Sprintf("invalid key %.70q: must be a standard label of 1 to %d characters",
+				k, MaxKeyLen)}
 		}
 		p := Pair{string(k), string(v)}
 		if err := checkValue(p); err != nil {

@@ -116,7 +116,8 @@ func TestParseNumber(t *testing.T) {
 	}{
 		{"0", 0, true}, {"8192", 8192, true}, {"0x2000", 8192, true}, {"0X2a", 42, true}, {"16777215", 16777215, true},
 		{"", 0, false}, {"-1", 0, false}, {"+1", 0, false}, {"08", 0, false}, {"0x", 0, false}, {"0xg", 0, false}, {"1 ", 0, false},
-		{"16777216", 0, false}, {"18446744073709551616", 0, false}, {"0xffffffffffffffffff", 0, false}, {"1_000", 0, false}, {"0x1_0", 0, false},
+		{"16777216", 0, false}, {"18446744073709551616", 0, false}, {"0xffffffffffffffffff", 0, false},
+		{"1_000", 0, false}, {"0x1_0", 0, false},
 	} {
 		n, err := ParseNumber(c.in, 0, 16777215)
 		if (err == nil) != c.ok || n != c.want {
@@ -146,15 +147,19 @@ func TestNames(t *testing.T) {
 			t.Errorf("%s: %v", s, err)
 		}
 	}
-	for _, s := range []string{"", "iqn", "iqn.", "iqn.2013-05", "iqn.2013-05.", "iqn.2013-13.com.x", "iqn.2013-00.com.x", "iqn.2013-0.com.x", "iqn.2013-8.", "iqn.2013-.com.x", "iqn.2013-8com.x", "iqn.201305.com.x", "iqn.2013-05.com x",
-		"iqn.2013-05.com.x\x00", "iqn.2013-05.:x", "iqn.2013-05.com.x/y", "eui.02004567A425678", "eui.02004567A425678G", "naa.52004567BA64678", "xyz.2013",
+	for _, s := range []string{"", "iqn", "iqn.", "iqn.2013-05", "iqn.2013-05.", "iqn.2013-13.com.x",
+		"iqn.2013-00.com.x", "iqn.2013-0.com.x", "iqn.2013-8.", "iqn.2013-.com.x", "iqn.2013-8com.x",
+		"iqn.201305.com.x", "iqn.2013-05.com x",
+		"iqn.2013-05.com.x\x00", "iqn.2013-05.:x", "iqn.2013-05.com.x/y", "eui.02004567A425678", "eui.02004567A425678G",
+		"naa.52004567BA64678", "xyz.2013",
 		"iqn.2013-05.com.x:" + strings.Repeat("y", 223), "iqn.2013-05.com.\xff",
 		"iqn.2013-05.com.x:\u009b2J", "iqn.2013-05.com.x:\u202ey", "iqn.2013-05.com.x:\u200by"} {
 		if err := CheckName(s); err == nil {
 			t.Errorf("%q is taken", s)
 		}
 	}
-	for in, want := range map[string]string{"IQN.2001-04.COM.Example:X": "iqn.2001-04.com.example:x", "EUI.02004567a425678d": "eui.02004567A425678D",
+	for in, want := range map[string]string{"IQN.2001-04.COM.Example:X": "iqn.2001-04.com.example:x",
+		"EUI.02004567a425678d": "eui.02004567A425678D",
 		"naa.52004567ba64678d": "naa.52004567BA64678D"} {
 		if got := NormalizeName(in); got != want || NormalizeName(got) != got {
 			t.Errorf("NormalizeName(%s) = %s, want %s", in, got, want)
@@ -182,7 +187,8 @@ func TestPortal(t *testing.T) {
 			t.Errorf("%s does not parse again: %+v, %v", p, again, err)
 		}
 	}
-	for _, s := range []string{"", ":3260", "10.0.0.1:", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:3260,", "10.0.0.1,65536", "10.0.0.1,-1", "::1", "[::1", "[::1]x", "[10.0.0.1]:1", "a b", "a:b:c"} {
+	for _, s := range []string{"", ":3260", "10.0.0.1:", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:3260,",
+		"10.0.0.1,65536", "10.0.0.1,-1", "::1", "[::1", "[::1]x", "[10.0.0.1]:1", "a b", "a:b:c"} {
 		if p, err := ParsePortal(s); err == nil {
 			t.Errorf("ParsePortal(%q) = %+v", s, p)
 		}
@@ -202,8 +208,10 @@ func TestCHAPVectors(t *testing.T) {
 	}{
 		{CHAPMD5, 5, "ea86c8d458d6f7313e99133b373c3b48", "e10d8d89c74ede58a4e25091ec7b9bf8"},
 		{CHAPSHA1, 6, "575a7ec31742a92a22600aa8b6e5315fced0e79a", "28c57e31ded9e923c1791c1001af41b0ec3c950e"},
-		{CHAPSHA256, 7, "3d7c4f4bd195a99ea7c3566862f900d3dc0e8dfdca40c46e57e4e0923c335d0a", "40015d1070a659778538265e4f152e03e70595ff3f9b093d4a022c61a7dbddab"},
-		{CHAPSHA3256, 8, "25e30651288be613169a1278d97650634189fa62fbf80f4b4add533c6e8d0b7c", "5316725f0d81265660b31c9d15421e2ce1b0c494b5f5aa6c5e728ee908a8cd9f"},
+		{CHAPSHA256, 7, "3d7c4f4bd195a99ea7c3566862f900d3dc0e8dfdca40c46e57e4e0923c335d0a",
+			"40015d1070a659778538265e4f152e03e70595ff3f9b093d4a022c61a7dbddab"},
+		{CHAPSHA3256, 8, "25e30651288be613169a1278d97650634189fa62fbf80f4b4add533c6e8d0b7c",
+			"5316725f0d81265660b31c9d15421e2ce1b0c494b5f5aa6c5e728ee908a8cd9f"},
 	} {
 		if int(c.alg) != c.num {
 			t.Errorf("%v is number %d, IANA says %d", c.alg, c.alg, c.num)
@@ -217,7 +225,8 @@ func TestCHAPVectors(t *testing.T) {
 			if hex.EncodeToString(got) != v.want || len(got) != c.alg.Size() {
 				t.Errorf("%v: %x, want %s", c.alg, got, v.want)
 			}
-			if !CHAPVerify(c.alg, v.id, v.secret, v.chl, got) || CHAPVerify(c.alg, v.id+1, v.secret, v.chl, got) || CHAPVerify(c.alg, v.id, v.secret, v.chl, got[1:]) {
+			if !CHAPVerify(c.alg, v.id, v.secret, v.chl, got) || CHAPVerify(c.alg, v.id+1, v.secret, v.chl, got) ||
+				CHAPVerify(c.alg, v.id, v.secret, v.chl, got[1:]) {
 				t.Errorf("%v: CHAPVerify", c.alg)
 			}
 		}

@@ -14,7 +14,8 @@ func (e *Entity) Announcement(id string) *wire.Message {
 		return nil
 	}
 	key := wire.Str(wire.EntityID, id)
-	attrs := []wire.Attr{e.Nodes[0].Object.Get(wire.NodeName), key, wire.Ask(wire.Delimiter), key, wire.Num(wire.EntityProtocol, wire.ProtocolISCSI)}
+	attrs := []wire.Attr{e.Nodes[0].Object.Get(wire.NodeName), key, wire.Ask(wire.Delimiter), key,
+		wire.Num(wire.EntityProtocol, wire.ProtocolISCSI)}
 	for _, p := range e.Portals {
 		attrs = append(attrs, p.Object.Get(wire.PortalIP), p.Object.Get(wire.PortalPort))
 	}
@@ -38,7 +39,8 @@ func (e *Entity) Announcement(id string) *wire.Message {
 		list := func(tag wire.Attr, portals []Object) {
 			attrs = append(attrs, tag)
 			for _, p := range portals {
-				attrs = append(attrs, wire.Attr{Tag: wire.GroupIP, Value: p.Get(wire.PortalIP).Value}, wire.Attr{Tag: wire.GroupPort, Value: p.Get(wire.PortalPort).Value})
+				attrs = append(attrs, wire.Attr{Tag: wire.GroupIP, Value: p.Get(wire.PortalIP).Value},
+					wire.Attr{Tag: wire.GroupPort, Value: p.Get(wire.PortalPort).Value})
 			}
 		}
 		var sorted []uint32
@@ -58,5 +60,6 @@ func (e *Entity) Announcement(id string) *wire.Message {
 
 // Withdrawal returns the message that deregisters the entity that source announced.
 func Withdrawal(source, id string) *wire.Message {
-	return &wire.Message{Function: wire.DevDereg, Attrs: []wire.Attr{wire.Str(wire.NodeName, source), wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, id)}}
+	return &wire.Message{Function: wire.DevDereg, Attrs: []wire.Attr{wire.Str(wire.NodeName, source),
+		wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, id)}}
 }

@@ -54,7 +54,9 @@ func TestAnnouncement(t *testing.T) {
 		if _, err := Ask(t.Context(), addr, Withdrawal("iqn.x:one", "array1")); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		r, err := Ask(t.Context(), addr, &wire.Message{Function: wire.DevAttrQry, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:host"), wire.Num(wire.NodeType, 1), wire.Ask(wire.Delimiter)}})
+		r, err := Ask(t.Context(), addr, &wire.Message{Function: wire.DevAttrQry,
+			Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:host"), wire.Num(wire.NodeType, 1),
+				wire.Ask(wire.Delimiter)}})
 		if err != nil && !strings.Contains(err.Error(), "no such entry") || err == nil && len(r.Attrs) > 2 {
 			t.Errorf("%s, after it was withdrawn: %+v, %v", name, r, err)
 		}

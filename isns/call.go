@@ -62,7 +62,8 @@ func (db *DB) Explain(c Call) (response *wire.Message, after *DB, cause string) 
 		next = db.clone()
 	}
 	do := map[wire.Function]func(*DB, *caller) ([]wire.Attr, error){
-		wire.DevAttrReg: (*DB).register, wire.DevDereg: (*DB).deregister, wire.SCNReg: (*DB).listen, wire.SCNDereg: (*DB).listen,
+		wire.DevAttrReg: (*DB).register, wire.DevDereg: (*DB).deregister, wire.SCNReg: (*DB).listen,
+		wire.SCNDereg:   (*DB).listen,
 		wire.DevAttrQry: (*DB).query, wire.DevGetNext: (*DB).next,
 		wire.DDReg: (*DB).domain, wire.DDDereg: (*DB).domainGone, wire.DDSReg: (*DB).set, wire.DDSDereg: (*DB).setGone,
 	}[m.Function]
@@ -119,9 +120,10 @@ func (c *caller) owns(e *Entity) bool {
 	return false
 }
 
-// withIntendedAddresses returns the message with the portal addresses that the sender intended. Unless it is
-// configured with an address, tgtd listens on all addresses and registers the iSNS server's address
-// as its portal. withIntendedAddresses replaces that address, and an unspecified address, with the sender's.
+// withIntendedAddresses returns the message with the portal addresses that the sender intended.
+// Unless it is configured with an address, tgtd listens on all addresses and registers the iSNS
+// server's address as its portal. withIntendedAddresses replaces that address, and an unspecified
+// address, with the sender's.
 func (c *caller) withIntendedAddresses() *wire.Message {
 	m := c.Message
 	if m.Function != wire.DevAttrReg && m.Function != wire.DevDereg || !c.From.IsValid() {

@@ -123,6 +123,8 @@ func Targets(ctx context.Context, addr, initiator string) ([]Found, error) {
 			f.Tag = a.Num()
 		}
 	}
-	slices.SortFunc(out, func(a, b Found) int { return cmp.Or(cmp.Compare(a.Target, b.Target), a.Portal.Compare(b.Portal)) })
+	slices.SortFunc(out, func(a, b Found) int {
+		return cmp.Or(cmp.Compare(a.Target, b.Target), a.Portal.Compare(b.Portal))
+	})
 	return slices.Compact(out), nil
 }

@@ -138,7 +138,8 @@ func (e *Entity) group(node, portal Object) Object {
 		tag, index = e.Links[i].Tag, e.Links[i].Index
 	}
 	return Object{wire.Attr{Tag: wire.GroupNode, Value: node.Get(wire.NodeName).Value},
-		{Tag: wire.GroupIP, Value: portal.Get(wire.PortalIP).Value}, {Tag: wire.GroupPort, Value: portal.Get(wire.PortalPort).Value},
+		{Tag: wire.GroupIP, Value: portal.Get(wire.PortalIP).Value},
+		{Tag: wire.GroupPort, Value: portal.Get(wire.PortalPort).Value},
 		wire.Num(wire.GroupTag, tag), wire.Num(wire.GroupIndex, index)}
 }
 

@@ -85,8 +85,8 @@ func (db *DB) sees(c *caller, e *Entity, node Object) bool {
 	return !db.Hidden
 }
 
-// seesPortal reports whether the caller may discover a portal of a node that it can discover. A domain
-// that lists portals of an entity hides that entity's other portals.
+// seesPortal reports whether the caller may discover a portal of a node that it can discover. A
+// domain that lists portals of an entity hides that entity's other portals.
 func (db *DB) seesPortal(c *caller, e *Entity, node, portal Object) bool {
 	if c.may {
 		return true
@@ -131,7 +131,8 @@ func (d *Domain) object() Object {
 		if m.Node != "" {
 			o = append(o, wire.Num(wire.MemberIndex, m.Index), wire.Str(wire.MemberName, m.Node))
 		} else {
-			o = append(o, wire.Num(wire.MemberPortal, m.Index), wire.Addr(wire.MemberIP, m.IP), wire.Num(wire.MemberPort, m.Port))
+			o = append(o, wire.Num(wire.MemberPortal, m.Index), wire.Addr(wire.MemberIP, m.IP),
+				wire.Num(wire.MemberPort, m.Port))
 		}
 	}
 	return o
@@ -186,7 +187,8 @@ func (db *DB) members(attrs []wire.Attr) (out []Member, err error) {
 			if e, node, portal := db.find([]wire.Attr{key}); e != nil && node >= 0 {
 				m.Node = e.Nodes[node].Object.Get(wire.NodeName).Str()
 			} else if e != nil {
-				m.IP, m.Port = e.Portals[portal].Object.Get(wire.PortalIP).Addr(), e.Portals[portal].Object.Get(wire.PortalPort).Num()
+				m.IP, m.Port = e.Portals[portal].Object.Get(wire.PortalIP).Addr(),
+					e.Portals[portal].Object.Get(wire.PortalPort).Num()
 			}
 			out = append(out, m)
 		}
@@ -303,7 +305,9 @@ func (db *DB) domainGone(c *caller) ([]wire.Attr, error) {
 	}
 	d := *db.Domains[id]
 	d.Members = slices.DeleteFunc(slices.Clone(d.Members), func(m Member) bool {
-		return slices.ContainsFunc(less, func(x Member) bool { return m.is(x) || x.Node == "" && !x.IP.IsValid() && x.Index == m.Index })
+		return slices.ContainsFunc(less, func(x Member) bool {
+			return m.is(x) || x.Node == "" && !x.IP.IsValid() && x.Index == m.Index
+		})
 	})
 	db.Domains[id] = &d
 	return nil, nil

@@ -12,7 +12,8 @@ import (
 
 const lioTarget = "iqn.x:lio"
 
-// portalAttrs returns the portals first to first+n-1, each as an address with the given tag and a port.
+// portalAttrs returns the portals first to first+n-1, each as an address with the given tag and a
+// port.
 func portalAttrs(ip wire.Tag, first, n int) (out []wire.Attr) {
 	for i := first; i < first+n; i++ {
 		out = append(out, wire.Addr(ip, netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})), wire.Num(ip+1, 3260))
@@ -22,7 +23,8 @@ func portalAttrs(ip wire.Tag, first, n int) (out []wire.Attr) {
 
 // lioRegistration returns the request of target-isns for a target with n portals.
 func lioRegistration(n int, groups ...[]wire.Attr) Call {
-	head := []wire.Attr{wire.Str(wire.NodeName, lioTarget), wire.Str(wire.EntityID, "lio"), wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "lio")}
+	head := []wire.Attr{wire.Str(wire.NodeName, lioTarget), wire.Str(wire.EntityID, "lio"), wire.Ask(wire.Delimiter),
+		wire.Str(wire.EntityID, "lio")}
 	node := []wire.Attr{wire.Str(wire.NodeName, lioTarget), wire.Num(wire.NodeType, wire.TypeTarget)}
 	attrs := slices.Concat(head, portalAttrs(wire.PortalIP, 0, n), node, slices.Concat(groups...))
 	return Call{Message: &wire.Message{Function: wire.DevAttrReg, Attrs: attrs}, From: hostA, To: here, Now: now}
@@ -30,7 +32,8 @@ func lioRegistration(n int, groups ...[]wire.Attr) Call {
 
 // lioGroup returns a portal group as target-isns sends it: the name, all portals, and the tag once.
 func lioGroup(first, n int, tag uint32) []wire.Attr {
-	return slices.Concat([]wire.Attr{wire.Str(wire.GroupNode, lioTarget)}, portalAttrs(wire.GroupIP, first, n), []wire.Attr{wire.Num(wire.GroupTag, tag)})
+	return slices.Concat([]wire.Attr{wire.Str(wire.GroupNode, lioTarget)}, portalAttrs(wire.GroupIP, first, n),
+		[]wire.Attr{wire.Num(wire.GroupTag, tag)})
 }
 
 func TestPortalGroupWithSeveralPortals(t *testing.T) {
@@ -48,7 +51,8 @@ func TestPortalGroupWithSeveralPortals(t *testing.T) {
 		}
 		w := &world{t, db}
 		var got []uint32
-		for _, a := range w.do(hostA, lioTarget, wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, lioTarget), wire.Ask(wire.Delimiter), wire.Ask(wire.GroupTag)) {
+		for _, a := range w.do(hostA, lioTarget, wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, lioTarget),
+			wire.Ask(wire.Delimiter), wire.Ask(wire.GroupTag)) {
 			got = append(got, a.Num())
 		}
 		if !slices.Equal(got, want) {

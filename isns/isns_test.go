@@ -29,9 +29,12 @@ var (
 func own(db *DB) *DB {
 	e := &Entity{Object: Object{wire.Str(wire.EntityID, "isns:cluster"), wire.Num(wire.EntityIndex, 1<<30)}}
 	for i, n := range []string{"iqn.x:one", "iqn.x:two"} {
-		e.Nodes = append(e.Nodes, Part{Object: Object{wire.Str(wire.NodeName, n), wire.Num(wire.NodeType, wire.TypeTarget), wire.Num(wire.NodeIndex, 1<<30+uint32(i))}})
-		e.Portals = append(e.Portals, Part{Object: Object{wire.Addr(wire.PortalIP, netip.MustParseAddr(fmt.Sprintf("192.0.2.%d", 10+i))),
-			wire.Num(wire.PortalPort, 3260), wire.Num(wire.PortalIndex, 1<<30+uint32(i))}})
+		e.Nodes = append(e.Nodes,
+			Part{Object: Object{wire.Str(wire.NodeName, n), wire.Num(wire.NodeType, wire.TypeTarget),
+				wire.Num(wire.NodeIndex, 1<<30+uint32(i))}})
+		e.Portals = append(e.Portals,
+			Part{Object: Object{wire.Addr(wire.PortalIP, netip.MustParseAddr(fmt.Sprintf("192.0.2.%d", 10+i))),
+				wire.Num(wire.PortalPort, 3260), wire.Num(wire.PortalIndex, 1<<30+uint32(i))}})
 	}
 	e.Reach = func(node, portal Object) (uint32, bool) {
 		i := node.Get(wire.NodeIndex).Num()
@@ -84,7 +87,8 @@ func (w *world) register(from netip.Addr, node string, kind uint32, more ...wire
 func (w *world) sees(from netip.Addr, source string, kind uint32) string {
 	w.Helper()
 	var out []string
-	for _, a := range w.do(from, source, wire.DevAttrQry, wire.OK, wire.Num(wire.NodeType, kind), wire.Ask(wire.Delimiter), wire.Ask(wire.NodeName)) {
+	for _, a := range w.do(from, source, wire.DevAttrQry, wire.OK, wire.Num(wire.NodeType, kind),
+		wire.Ask(wire.Delimiter), wire.Ask(wire.NodeName)) {
 		out = append(out, strings.TrimPrefix(a.Str(), "iqn.x:"))
 	}
 	slices.Sort(out)
@@ -102,14 +106,16 @@ func TestOwnTargets(t *testing.T) {
 		t.Errorf("in capitals it sees %q", s)
 	}
 	got := fmt.Sprint(w.do(hostA, "iqn.x:friend", wire.DevAttrQry, wire.OK, wire.Num(wire.NodeType, 1), wire.Ask(wire.Delimiter),
-		wire.Ask(wire.NodeName), wire.Ask(wire.PortalIP), wire.Ask(wire.GroupNode), wire.Ask(wire.GroupIP), wire.Ask(wire.GroupPort), wire.Ask(wire.GroupTag)))
+		wire.Ask(wire.NodeName), wire.Ask(wire.PortalIP), wire.Ask(wire.GroupNode), wire.Ask(wire.GroupIP),
+		wire.Ask(wire.GroupPort), wire.Ask(wire.GroupTag)))
 	if want := `[iSCSI name "iqn.x:one" portal address 192.0.2.10 portal group's node "iqn.x:one" portal group's address 192.0.2.10 ` +
 		`portal group's port 3260 portal group tag 1]`; got != want {
 		t.Errorf("%s\nwant %s", got, want)
 	}
 	// A client must not learn of targets that it may not use.
 	w.do(hostA, "iqn.x:friend", wire.DevAttrQry, wire.NoSuchEntry, wire.Str(wire.NodeName, "iqn.x:two"), wire.Ask(wire.Delimiter))
-	w.do(hostA, "iqn.x:friend", wire.DevAttrReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:two"), wire.Num(wire.NodeType, 1))
+	w.do(hostA, "iqn.x:friend", wire.DevAttrReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter),
+		wire.Str(wire.NodeName, "iqn.x:two"), wire.Num(wire.NodeType, 1))
 	w.do(hostA, "iqn.x:one", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:one"))
 	w.do(hostA, "iqn.x:control", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "isns:cluster"))
 }
@@ -120,7 +126,8 @@ func TestOnlyTheOwnerChanges(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
 	w.register(hostA, "iqn.x:array", wire.TypeTarget)
-	id := w.do(hostA, "iqn.x:array", wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, "iqn.x:array"), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID))[0]
+	id := w.do(hostA, "iqn.x:array", wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, "iqn.x:array"),
+		wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID))[0]
 	before := w.db
 	for _, who := range []struct {
 		from netip.Addr
@@ -128,16 +135,19 @@ func TestOnlyTheOwnerChanges(t *testing.T) {
 	}{{hostB, "iqn.x:array"}, {hostA, "iqn.x:thief"}, {hostB, "iqn.x:control"}} {
 		w.do(who.from, who.name, wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), id)
 		w.do(who.from, who.name, wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:array"))
-		w.do(who.from, who.name, wire.DevAttrReg, wire.Unauthorized, id, wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, "iqn.x:array"))
+		w.do(who.from, who.name, wire.DevAttrReg, wire.Unauthorized, id, wire.Ask(wire.Delimiter), id,
+			wire.Str(wire.NodeName, "iqn.x:array"))
 		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"), wire.Ask(wire.Delimiter),
 			wire.Str(wire.EntityID, "mine"), wire.Str(wire.NodeName, "iqn.x:array"))
 		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"), wire.Ask(wire.Delimiter),
 			wire.Str(wire.EntityID, "mine"), wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 3260))
-		w.do(who.from, who.name, wire.SCNReg, wire.Unauthorized, wire.Str(wire.NodeName, "iqn.x:array"), wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, 0x1c))
+		w.do(who.from, who.name, wire.SCNReg, wire.Unauthorized, wire.Str(wire.NodeName, "iqn.x:array"),
+			wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, 0x1c))
 		w.do(who.from, who.name, wire.DDReg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.MemberName, "iqn.x:array"))
 		w.do(who.from, who.name, wire.DDSReg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.SetName, "all"))
 	}
-	w.do(hostA, "iqn.x:array", wire.DevAttrReg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:array"), wire.Num(wire.NodeType, wire.TypeControl))
+	w.do(hostA, "iqn.x:array", wire.DevAttrReg, wire.Unauthorized, wire.Ask(wire.Delimiter),
+		wire.Str(wire.NodeName, "iqn.x:array"), wire.Num(wire.NodeType, wire.TypeControl))
 	if w.db != before {
 		t.Error("a refused request has changed something")
 	}
@@ -155,14 +165,17 @@ func TestClientQuirks(t *testing.T) {
 	id := wire.Str(wire.EntityID, "orange.example.org")
 	portal := []wire.Attr{{Tag: wire.PortalIP, Value: append(make([]byte, 12), 192, 0, 2, 1)}, wire.Num(wire.PortalPort, 3229)} // ::192.0.2.1
 	// The identifier appears only in the attributes, and a tag without portal groups comes last.
-	w.do(hostA, a, wire.DevAttrReg, wire.OK, append([]wire.Attr{wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, a), wire.Num(wire.NodeType, 2)},
-		append(portal, wire.Ask(wire.GroupTag))...)...)
-	if got := fmt.Sprint(w.do(hostA, a, wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, a), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID), wire.Ask(wire.GroupIP), wire.Ask(wire.GroupTag))); got !=
+	w.do(hostA, a, wire.DevAttrReg, wire.OK,
+		append([]wire.Attr{wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, a), wire.Num(wire.NodeType, 2)},
+			append(portal, wire.Ask(wire.GroupTag))...)...)
+	if got := fmt.Sprint(w.do(hostA, a, wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, a), wire.Ask(wire.Delimiter),
+		wire.Ask(wire.EntityID), wire.Ask(wire.GroupIP), wire.Ask(wire.GroupTag))); got !=
 		`[entity identifier "orange.example.org" portal group's address 192.0.2.1 portal group tag 1]` {
 		t.Error(got)
 	}
 	// The deregistration includes extra attributes of the objects.
-	w.do(hostA, a, wire.DevDereg, wire.OK, wire.Ask(wire.Delimiter), id, wire.Num(wire.EntityProtocol, 2), portal[0], portal[1], wire.Str(wire.NodeName, a))
+	w.do(hostA, a, wire.DevDereg, wire.OK, wire.Ask(wire.Delimiter), id, wire.Num(wire.EntityProtocol, 2), portal[0],
+		portal[1], wire.Str(wire.NodeName, a))
 	w.do(hostA, b, wire.DevAttrQry, wire.NoSuchEntry, id, wire.Ask(wire.Delimiter))
 }
 
@@ -177,7 +190,8 @@ func TestTgtd(t *testing.T) {
 		wire.Addr(wire.PortalIP, here), wire.Num(wire.PortalPort, 3260), wire.Num(wire.SCNPort, 54271),
 		wire.Str(wire.NodeName, iqn), wire.Num(wire.NodeType, 1))
 	w.do(hostA, iqn, wire.SCNReg, wire.OK, wire.Str(wire.NodeName, iqn), wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, 0x9c))
-	if p := w.do(hostA, iqn, wire.DevAttrQry, wire.OK, id, wire.Ask(wire.Delimiter), wire.Ask(wire.Period)); len(p) != 1 || p[0].Num() != 600 {
+	if p := w.do(hostA, iqn, wire.DevAttrQry, wire.OK, id, wire.Ask(wire.Delimiter),
+		wire.Ask(wire.Period)); len(p) != 1 || p[0].Num() != 600 {
 		t.Errorf("its registration lasts %v", p)
 	}
 	w.register(hostB, "iqn.x:host", wire.TypeInitiator)
@@ -192,7 +206,8 @@ func TestTgtd(t *testing.T) {
 
 	// Repeating the registration changes nothing, so the Raft log does not grow.
 	before := w.db.Entities[hostA.String()]
-	w.do(hostA, iqn, wire.DevAttrReg, wire.OK, id, wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, iqn), wire.Num(wire.NodeType, 1))
+	w.do(hostA, iqn, wire.DevAttrReg, wire.OK, id, wire.Ask(wire.Delimiter), id, wire.Str(wire.NodeName, iqn),
+		wire.Num(wire.NodeType, 1))
 	if w.db.Entities[hostA.String()] != before {
 		t.Error("a registration that changes nothing makes a new record")
 	}
@@ -209,8 +224,10 @@ func TestDomains(t *testing.T) {
 	control := func(f wire.Function, attrs ...wire.Attr) []wire.Attr {
 		return w.do(hostA, "iqn.x:control", f, wire.OK, attrs...)
 	}
-	dd := control(wire.DDReg, wire.Ask(wire.Delimiter), wire.Str(wire.DomainName, "mysql"), wire.Str(wire.MemberName, "iqn.x:friend"), wire.Str(wire.MemberName, "iqn.x:two"))[0]
-	if a, b := w.sees(hostB, "iqn.x:friend", wire.TypeTarget), w.sees(hostB, "iqn.x:other", wire.TypeTarget); a != "two" || b != "array" {
+	dd := control(wire.DDReg, wire.Ask(wire.Delimiter), wire.Str(wire.DomainName, "mysql"),
+		wire.Str(wire.MemberName, "iqn.x:friend"), wire.Str(wire.MemberName, "iqn.x:two"))[0]
+	if a, b := w.sees(hostB, "iqn.x:friend", wire.TypeTarget), w.sees(hostB, "iqn.x:other",
+		wire.TypeTarget); a != "two" || b != "array" {
 		t.Errorf("in a domain: %q, and outside %q", a, b)
 	}
 	w.do(hostA, "iqn.x:control", wire.DDReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter), wire.Str(wire.DomainName, "mysql"))
@@ -225,7 +242,8 @@ func TestDomains(t *testing.T) {
 	if s := w.sees(hostB, "iqn.x:friend", wire.TypeTarget); s != "two" {
 		t.Errorf("its set is on: %q", s)
 	}
-	if got := fmt.Sprint(w.do(hostB, "iqn.x:friend", wire.DevAttrQry, wire.OK, dd, wire.Ask(wire.Delimiter), wire.Ask(wire.MemberName))); !strings.Contains(got, "iqn.x:two") {
+	if got := fmt.Sprint(w.do(hostB, "iqn.x:friend", wire.DevAttrQry, wire.OK, dd, wire.Ask(wire.Delimiter),
+		wire.Ask(wire.MemberName))); !strings.Contains(got, "iqn.x:two") {
 		t.Errorf("members of its domain: %s", got)
 	}
 	control(wire.DDSDereg, set, wire.Ask(wire.Delimiter))
@@ -247,14 +265,16 @@ func TestMembersKeepTheirNumbers(t *testing.T) {
 	dd := w.do(hostA, "iqn.x:control", wire.DDReg, wire.OK, wire.Ask(wire.Delimiter), wire.Str(wire.MemberName, "iqn.x:late"))
 	i := slices.IndexFunc(dd, func(a wire.Attr) bool { return a.Tag == wire.MemberIndex })
 	number := func() uint32 {
-		return w.do(hostB, "iqn.x:late", wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, "iqn.x:late"), wire.Ask(wire.Delimiter), wire.Ask(wire.NodeIndex))[0].Num()
+		return w.do(hostB, "iqn.x:late", wire.DevAttrQry, wire.OK, wire.Str(wire.NodeName, "iqn.x:late"),
+			wire.Ask(wire.Delimiter), wire.Ask(wire.NodeIndex))[0].Num()
 	}
 	for range 2 {
 		w.register(hostB, "iqn.x:late", wire.TypeInitiator)
 		if n := number(); n != dd[i].Num() {
 			t.Errorf("it has the number %d, and was promised %d", n, dd[i].Num())
 		}
-		w.do(hostB, "iqn.x:late", wire.DevDereg, wire.OK, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:late"), wire.Addr(wire.PortalIP, hostB), wire.Num(wire.PortalPort, 3260))
+		w.do(hostB, "iqn.x:late", wire.DevDereg, wire.OK, wire.Ask(wire.Delimiter),
+			wire.Str(wire.NodeName, "iqn.x:late"), wire.Addr(wire.PortalIP, hostB), wire.Num(wire.PortalPort, 3260))
 	}
 }
 
@@ -279,7 +299,9 @@ func TestGetNext(t *testing.T) {
 	}
 	at, seen := wire.Ask(wire.NodeName), ""
 	for {
-		m := &wire.Message{Function: wire.DevGetNext, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:control"), at, wire.Ask(wire.Delimiter), wire.Ask(wire.NodeType)}}
+		m := &wire.Message{Function: wire.DevGetNext,
+			Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:control"), at, wire.Ask(wire.Delimiter),
+				wire.Ask(wire.NodeType)}}
 		a, _ := w.db.Do(Call{Message: m, From: hostA, Now: now})
 		if a.Status == wire.NoSuchEntry {
 			break
@@ -302,7 +324,8 @@ func TestGetNext(t *testing.T) {
 func TestNotificationAddresses(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
-	w.register(hostA, "iqn.x:array", wire.TypeTarget, wire.Num(wire.ESIPort, 700), wire.Num(wire.ESIInterval, 1), wire.Num(wire.SCNPort, 701),
+	w.register(hostA, "iqn.x:array", wire.TypeTarget, wire.Num(wire.ESIPort, 700), wire.Num(wire.ESIInterval, 1),
+		wire.Num(wire.SCNPort, 701),
 		wire.Addr(wire.PortalIP, hostB), wire.Num(wire.PortalPort, 3260), wire.Num(wire.ESIPort, 22), wire.Num(wire.SCNPort, 22),
 		wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 3261), wire.Num(wire.ESIPort, wire.UDP|53))
 	var q []string
@@ -314,14 +337,17 @@ func TestNotificationAddresses(t *testing.T) {
 		"192.0.2.1:3261 at 192.0.2.1:53 udp=true here=true every 5s"}; !slices.Equal(q, want) {
 		t.Errorf("it asks\n%s\nwant\n%s", strings.Join(q, "\n"), strings.Join(want, "\n"))
 	}
-	w.do(hostA, "iqn.x:array", wire.SCNReg, wire.OK, wire.Str(wire.NodeName, "iqn.x:array"), wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, wire.ObjectAdded|wire.ObjectRemoved|wire.OnlyInitiators))
-	w.do(hostA, "iqn.x:array", wire.SCNReg, wire.SCNRejected, wire.Str(wire.NodeName, "iqn.x:array"), wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, wire.Management))
+	w.do(hostA, "iqn.x:array", wire.SCNReg, wire.OK, wire.Str(wire.NodeName, "iqn.x:array"), wire.Ask(wire.Delimiter),
+		wire.Num(wire.NodeSCNs, wire.ObjectAdded|wire.ObjectRemoved|wire.OnlyInitiators))
+	w.do(hostA, "iqn.x:array", wire.SCNReg, wire.SCNRejected, wire.Str(wire.NodeName, "iqn.x:array"),
+		wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, wire.Management))
 
 	old := w.db
 	w.register(hostB.Next(), "iqn.x:host", wire.TypeInitiator)
 	w.register(hostB.Next().Next(), "iqn.x:target", wire.TypeTarget)
 	n := w.db.Notices(old, now)
-	if len(n) != 1 || n[0].To.String() != "192.0.2.1:701" || !strings.HasSuffix(fmt.Sprint(n[0].Message.Attrs), `SCN bitmap 8 iSCSI name "iqn.x:host"]`) {
+	if len(n) != 1 || n[0].To.String() != "192.0.2.1:701" ||
+		!strings.HasSuffix(fmt.Sprint(n[0].Message.Attrs), `SCN bitmap 8 iSCSI name "iqn.x:host"]`) {
 		t.Errorf("of an initiator and a target that came it hears %+v", n)
 	}
 	if n = old.Notices(w.db, now); len(n) != 1 || !strings.Contains(fmt.Sprint(n[0].Message.Attrs), "SCN bitmap 16") {
@@ -391,7 +417,8 @@ func TestLimits(t *testing.T) {
 		if len(w.db.Entities) > maxEntities {
 			want = wire.Busy
 		}
-		w.do(a, fmt.Sprintf("iqn.y:%d", i), wire.DevAttrReg, want, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, fmt.Sprintf("iqn.y:%d", i)))
+		w.do(a, fmt.Sprintf("iqn.y:%d", i), wire.DevAttrReg, want, wire.Ask(wire.Delimiter),
+			wire.Str(wire.NodeName, fmt.Sprintf("iqn.y:%d", i)))
 	}
 	if len(w.db.Entities) != maxEntities+1 {
 		t.Errorf("%d entities", len(w.db.Entities))
@@ -399,15 +426,18 @@ func TestLimits(t *testing.T) {
 }
 
 func FuzzDo(f *testing.F) {
-	reg := &wire.Message{Function: wire.DevAttrReg, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID),
-		wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.GroupTag, 2), wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1),
-		wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 1), wire.Str(wire.GroupNode, "iqn.x:a"), wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1), wire.Num(wire.GroupTag, 3)}}
+	reg := &wire.Message{Function: wire.DevAttrReg,
+		Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID),
+			wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.GroupTag, 2), wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1),
+			wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 1), wire.Str(wire.GroupNode, "iqn.x:a"),
+			wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1), wire.Num(wire.GroupTag, 3)}}
 	for fn := wire.DevAttrReg; fn <= wire.DDSDereg; fn++ {
 		m := *reg
 		m.Function = fn
 		f.Add(m.Append(reg.Append(nil)), true)
 	}
-	f.Add((&wire.Message{Function: wire.DDReg, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Ask(wire.Delimiter), wire.Str(wire.MemberName, "iqn.x:a"),
+	f.Add((&wire.Message{Function: wire.DDReg, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"),
+		wire.Ask(wire.Delimiter), wire.Str(wire.MemberName, "iqn.x:a"),
 		wire.Addr(wire.MemberIP, hostA), wire.Num(wire.MemberPort, 1), wire.Num(wire.MemberIndex, 1)}}).Append(nil), true)
 	f.Fuzz(func(t *testing.T, b []byte, admin bool) {
 		db := newDB()

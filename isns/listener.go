@@ -59,9 +59,9 @@ func (e *Entity) esiPortals() (out []int) {
 	return out
 }
 
-// maxAttrBytes returns the maximum size in bytes of the attributes in one message. A UDP message must fit
-// in one frame. A TCP message must fit in one PDU, because tgtd cannot read a message that is
-// split.
+// maxAttrBytes returns the maximum size in bytes of the attributes in one message. A UDP message
+// must fit in one frame. A TCP message must fit in one PDU, because tgtd cannot read a message that
+// is split.
 func (l Listener) maxAttrBytes() int {
 	if l.UDP {
 		return 1400

@@ -128,7 +128,8 @@ func (db *DB) Questions(now time.Time) (out []Question) {
 				Here: e.isSourceAddress(&e.Portals[i]), To: to,
 				Every: time.Duration(max(o.Get(wire.ESIInterval).Num(), db.MinESI, 1)) * time.Second,
 				Message: &wire.Message{Function: wire.ESI, Server: true,
-					Attrs: []wire.Attr{wire.Time(wire.Timestamp, uint64(now.Unix())), e.Object.Get(wire.EntityID), ip, port}}})
+					Attrs: []wire.Attr{wire.Time(wire.Timestamp, uint64(now.Unix())), e.Object.Get(wire.EntityID), ip,
+						port}}})
 		}
 	}
 	return out

@@ -9,14 +9,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
 
-// requestedAttrs lists the attributes that a query requests for one kind of object. An empty list requests
-// all attributes.
+// requestedAttrs lists the attributes that a query requests for one kind of object. An empty list
+// requests all attributes.
 type requestedAttrs struct {
 	kind wire.Kind
 	tags []wire.Tag
 }
 
-// groupRequestedAttrs groups the requested attributes of a message by kind of object, in message order.
+// groupRequestedAttrs groups the requested attributes of a message by kind of object, in message
+// order.
 func groupRequestedAttrs(attrs []wire.Attr) (out []requestedAttrs) {
 	for _, a := range attrs {
 		s, ok := a.Tag.Spec()
@@ -105,7 +106,8 @@ type match struct {
 	sets           []*Set
 }
 
-// forEachMatch calls yield for every object of a kind that matches key and is visible to the caller.
+// forEachMatch calls yield for every object of a kind that matches key and is visible to the
+// caller.
 func (db *DB) forEachMatch(c *caller, kind wire.Kind, key []wire.Attr, yield func(Object, match)) {
 	switch kind {
 	case wire.Domain:
@@ -186,7 +188,8 @@ func (db *DB) member(c *caller, d *Domain) bool {
 // named lists the attributes whose value identifies a single object. A query for such an object
 // fails with NoSuchEntry if the object does not exist, whereas any other search returns an empty
 // result.
-var named = []wire.Tag{wire.EntityID, wire.EntityIndex, wire.PortalPort, wire.PortalIndex, wire.NodeName, wire.NodeIndex, wire.GroupIndex,
+var named = []wire.Tag{wire.EntityID, wire.EntityIndex, wire.PortalPort, wire.PortalIndex, wire.NodeName,
+	wire.NodeIndex, wire.GroupIndex,
 	wire.DomainID, wire.SetID}
 
 // query implements DevAttrQry (section 5.6.5.2).
@@ -211,7 +214,9 @@ func (db *DB) query(c *caller) ([]wire.Attr, error) {
 			out = db.add(out, c, &w, &f)
 		}
 	})
-	if n == 0 && slices.ContainsFunc(key, func(a wire.Attr) bool { return len(a.Value) > 0 && slices.Contains(named, a.Tag) }) {
+	if n == 0 && slices.ContainsFunc(key, func(a wire.Attr) bool {
+		return len(a.Value) > 0 && slices.Contains(named, a.Tag)
+	}) {
 		return nil, wire.NoSuchEntry
 	}
 	return out, nil

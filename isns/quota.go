@@ -93,7 +93,8 @@ func (q Quota) check(old, next *DB) error {
 		case exceeds(was.entities[source], is.entities[source], q.SourceEntities):
 			return refuse(wire.Busy, "source %v has reached its quota of %d entities", source, q.SourceEntities)
 		case exceeds(was.bytes[source], bytes, q.SourceBytes):
-			return refuse(wire.Busy, "the entities of source %v would exceed its quota of %d KiB", source, q.SourceBytes>>10)
+			return refuse(wire.Busy, "the entities of source %v would exceed its quota of %d KiB",
+				source, q.SourceBytes>>10)
 		case bytes > max(was.bytes[source], q.ReservedBytes) && exceeds(was.entityBytes, is.entityBytes, q.EntityBytes):
 			return refuse(wire.Busy, "the entities of all sources would exceed the limit of %d KiB", q.EntityBytes>>10)
 		}

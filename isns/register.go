@@ -68,7 +68,8 @@ func (db *DB) register(c *caller) ([]wire.Attr, error) {
 		}
 		if id == "" {
 			db.Last.Entity++
-			id = db.Prefix + strings.Repeat("0", max(0, 4-len(strconv.Itoa(int(db.Last.Entity))))) + strconv.Itoa(int(db.Last.Entity))
+			id = db.Prefix + strings.Repeat("0", max(0, 4-len(strconv.Itoa(int(db.Last.Entity))))) +
+				strconv.Itoa(int(db.Last.Entity))
 		}
 		r.e = &Entity{Object: Object{wire.Str(wire.EntityID, id)}, Source: c.name, From: c.From}
 		index = db.index()
@@ -112,7 +113,8 @@ func (db *DB) subject(c *caller, key, attrs []wire.Attr) (e *Entity, id string, 
 		}
 	default:
 		if e, _, _ = db.find(key); e == nil {
-			return nil, "", refuse(wire.InvalidRegistration, "the message key %v matches no registered node or portal", key[0])
+			return nil, "", refuse(wire.InvalidRegistration,
+				"the message key %v matches no registered node or portal", key[0])
 		}
 	}
 	if !c.owns(e) {
@@ -252,7 +254,8 @@ func (r *registration) portal(port wire.Attr) error {
 	}
 	if o, _, i := r.db.find([]wire.Attr{ip, port}); o != nil && o.ID() != r.e.ID() {
 		if !r.c.owns(o) {
-			return refuse(wire.InvalidRegistration, "portal %v port %d is already registered by entity %q", ip.Addr(), port.Num(), o.ID())
+			return refuse(wire.InvalidRegistration, "portal %v port %d is already registered by entity %q",
+				ip.Addr(), port.Num(), o.ID())
 		}
 		r.db.without(o, -1, i)
 	}
@@ -310,8 +313,10 @@ func (r *registration) group(a wire.Attr) error {
 
 // finish completes the entity and stores it in the database.
 func (r *registration) finish(index uint32) error {
-	if nodes, portals := len(r.e.Nodes), len(r.e.Portals); nodes > maxNodes || portals > maxPortals || nodes*portals > maxLinks {
-		return refuse(wire.Busy, "the entity has %d nodes and %d portals: the limits are %d nodes, %d portals and %d combinations",
+	if nodes, portals := len(r.e.Nodes), len(r.e.Portals); nodes > maxNodes || portals > maxPortals ||
+		nodes*portals > maxLinks {
+		return refuse(wire.Busy,
+			"the entity has %d nodes and %d portals: the limits are %d nodes, %d portals and %d combinations",
 			nodes, portals, maxNodes, maxPortals, maxLinks)
 	}
 	for _, g := range r.given {
@@ -378,7 +383,8 @@ func (r *registration) link() {
 }
 
 func (g *group) is(node, portal Object) bool {
-	return name(g.node) == node.Get(wire.NodeName).Str() && g.ip.Addr() == portal.Get(wire.PortalIP).Addr() && g.port.Num() == portal.Get(wire.PortalPort).Num()
+	return name(g.node) == node.Get(wire.NodeName).Str() && g.ip.Addr() == portal.Get(wire.PortalIP).Addr() &&
+		g.port.Num() == portal.Get(wire.PortalPort).Num()
 }
 
 // same reports whether two records of an entity are equal apart from their timestamps.

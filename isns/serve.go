@@ -111,8 +111,8 @@ func (h *deadlineReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// serveConn handles the requests of a connection in order. A client may send several requests before it
-// reads a response.
+// serveConn handles the requests of a connection in order. A client may send several requests
+// before it reads a response.
 func (s *Server) serveConn(ctx context.Context, c net.Conn, from netip.Addr) {
 	for {
 		if c.SetReadDeadline(time.Now().Add(idle)) != nil {
@@ -123,7 +123,8 @@ func (s *Server) serveConn(ctx context.Context, c net.Conn, from netip.Addr) {
 		var bad *wire.FormatError
 		switch {
 		case errors.As(err, &bad) && !bad.Message.Response:
-			answer = &wire.Message{Function: bad.Message.Function, Response: true, Server: true, Transaction: bad.Message.Transaction, Status: bad.Status}
+			answer = &wire.Message{Function: bad.Message.Function, Response: true, Server: true,
+				Transaction: bad.Message.Transaction, Status: bad.Status}
 			if s.Undecodable != nil {
 				s.Undecodable(from, bad)
 			}

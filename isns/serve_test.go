@@ -67,7 +67,8 @@ func TestClient(t *testing.T) {
 	}
 	defer c.Close()
 	ask := func(f wire.Function, attrs ...wire.Attr) error {
-		_, err := c.Do(t.Context(), &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, "iqn.x:a")}, attrs...)})
+		_, err := c.Do(t.Context(), &wire.Message{Function: f,
+			Attrs: append([]wire.Attr{wire.Str(wire.NodeName, "iqn.x:a")}, attrs...)})
 		return err
 	}
 	if err := ask(wire.DevAttrQry, wire.Str(wire.EntityID, "nobody")); !errors.Is(err, wire.NoSuchEntry) {
@@ -97,8 +98,10 @@ func TestUnauthenticatedClients(t *testing.T) {
 		return c
 	}
 	first := dial()
-	bad := (&wire.Message{Function: wire.DevAttrQry, Transaction: 3, Attrs: []wire.Attr{{Tag: wire.NodeName, Value: []byte("a\nb")}}}).Append(nil)
-	good := (&wire.Message{Function: wire.DevAttrQry, Transaction: 4, Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.NodeType, 1)}}).Append(nil)
+	bad := (&wire.Message{Function: wire.DevAttrQry, Transaction: 3,
+		Attrs: []wire.Attr{{Tag: wire.NodeName, Value: []byte("a\nb")}}}).Append(nil)
+	good := (&wire.Message{Function: wire.DevAttrQry, Transaction: 4,
+		Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.NodeType, 1)}}).Append(nil)
 	if _, err := first.Write(append(bad, good...)); err != nil { // send both before reading a response
 		t.Fatal(err)
 	}
@@ -114,7 +117,8 @@ func TestUnauthenticatedClients(t *testing.T) {
 		t.Errorf("the oldest connection: %v", err)
 	}
 	long := dial()
-	if _, err := long.Write((&wire.Message{Function: wire.DevAttrQry, Attrs: make([]wire.Attr, maxRequest/8+1)}).Append(nil)); err != nil {
+	if _, err := long.Write((&wire.Message{Function: wire.DevAttrQry,
+		Attrs: make([]wire.Attr, maxRequest/8+1)}).Append(nil)); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := long.Read(make([]byte, 1)); err == nil {
@@ -151,8 +155,10 @@ func TestIsnsadm(t *testing.T) {
 		}
 	}
 	const disk = "iqn.2026-01.x:disk1"
-	has(run(disk, "--register", "entity=node1.cl", "target="+disk+",alias=disk1", "portal=127.0.0.1:3260", "pg,pgt=3"), "Successfully registered", "0 <nil>")
-	has(run(disk, "--query", "iscsi-node-type=target"), disk, `Entity identifier = "node1.cl"`, "Portal IP address = 127.0.0.1", "Portal group tag = 3")
+	has(run(disk, "--register", "entity=node1.cl", "target="+disk+",alias=disk1", "portal=127.0.0.1:3260", "pg,pgt=3"),
+		"Successfully registered", "0 <nil>")
+	has(run(disk, "--query", "iscsi-node-type=target"), disk, `Entity identifier = "node1.cl"`,
+		"Portal IP address = 127.0.0.1", "Portal group tag = 3")
 	has(run("iqn.x:friend", "--query", "iscsi-node-type=target"), disk, "iqn.x:one")
 	has(run("iqn.x:friend", "--list", "nodes"), disk, "iqn.x:one")
 	has(run("iqn.x:friend", "--list", "portals"), "192.0.2.10", "127.0.0.1")

@@ -308,12 +308,13 @@ func (d *Device) sizeLocked(l *pathSession, i block.Info) {
 	}
 }
 
-// isFinalError reports whether err comes from the logical unit itself, so that another path would return
-// the same error.
+// isFinalError reports whether err comes from the logical unit itself, so that another path would
+// return the same error.
 func isFinalError(err error, lost bool) bool {
 	var se *initiator.StatusError
 	if !errors.As(err, &se) {
-		return !lost && (errors.Is(err, block.ErrOutOfRange) || errors.Is(err, block.ErrMisaligned) || errors.Is(err, block.ErrReadOnly) ||
+		return !lost && (errors.Is(err, block.ErrOutOfRange) || errors.Is(err, block.ErrMisaligned) ||
+			errors.Is(err, block.ErrReadOnly) ||
 			errors.Is(err, block.ErrMedium) || errors.Is(err, initiator.ErrProtocol))
 	}
 	switch {

@@ -228,8 +228,8 @@ func (d *Device) addLocked(t Target) {
 	d.wg.Go(p.run)
 }
 
-// waitFirstPath waits for the first usable path. It gives up when every path has failed once, because
-// retrying does not fix a wrong name or secret.
+// waitFirstPath waits for the first usable path. It gives up when every path has failed once,
+// because retrying does not fix a wrong name or secret.
 func (d *Device) waitFirstPath(ctx context.Context) error {
 	limit := time.NewTimer(d.o.Session.LoginTimeout * 3)
 	defer limit.Stop()
@@ -272,38 +272,43 @@ func (d *Device) Info() block.Info { return *d.info.Load() }
 
 // ReadAt implements block.Device.
 func (d *Device) ReadAt(ctx context.Context, p []byte, off int64) error {
-	return d.call(ctx, request{op: "read", off: off, n: int64(len(p)), do: func(ctx context.Context, dev *initiator.Device) error {
-		return dev.ReadAt(ctx, p, off)
-	}})
+	return d.call(ctx, request{op: "read", off: off, n: int64(len(p)),
+		do: func(ctx context.Context, dev *initiator.Device) error {
+			return dev.ReadAt(ctx, p, off)
+		}})
 }
 
 // WriteAt implements block.Device.
 func (d *Device) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags) error {
-	return d.call(ctx, request{op: "write", off: off, n: int64(len(p)), writes: true, durable: fl&block.FUA != 0, do: func(ctx context.Context, dev *initiator.Device) error {
-		return dev.WriteAt(ctx, p, off, fl)
-	}})
+	return d.call(ctx, request{op: "write", off: off, n: int64(len(p)), writes: true, durable: fl&block.FUA != 0,
+		do: func(ctx context.Context, dev *initiator.Device) error {
+			return dev.WriteAt(ctx, p, off, fl)
+		}})
 }
 
 // Unmap implements block.Device.
 func (d *Device) Unmap(ctx context.Context, off, n int64) error {
-	return d.call(ctx, request{op: "unmap", off: off, n: n, writes: true, do: func(ctx context.Context, dev *initiator.Device) error {
-		return dev.Unmap(ctx, off, n)
-	}})
+	return d.call(ctx, request{op: "unmap", off: off, n: n, writes: true,
+		do: func(ctx context.Context, dev *initiator.Device) error {
+			return dev.Unmap(ctx, off, n)
+		}})
 }
 
 // WriteZeroes implements block.Device.
 func (d *Device) WriteZeroes(ctx context.Context, off, n int64, fl block.Flags) error {
-	return d.call(ctx, request{op: "write zeroes", off: off, n: n, writes: true, durable: fl&block.FUA != 0, do: func(ctx context.Context, dev *initiator.Device) error {
-		return dev.WriteZeroes(ctx, off, n, fl)
-	}})
+	return d.call(ctx, request{op: "write zeroes", off: off, n: n, writes: true, durable: fl&block.FUA != 0,
+		do: func(ctx context.Context, dev *initiator.Device) error {
+			return dev.WriteZeroes(ctx, off, n, fl)
+		}})
 }
 
 // Extents implements block.Device.
 func (d *Device) Extents(ctx context.Context, off, n int64) (out []block.Extent, err error) {
-	err = d.call(ctx, request{op: "extents", off: off, n: n, do: func(ctx context.Context, dev *initiator.Device) (err error) {
-		out, err = dev.Extents(ctx, off, n)
-		return err
-	}})
+	err = d.call(ctx, request{op: "extents", off: off, n: n,
+		do: func(ctx context.Context, dev *initiator.Device) (err error) {
+			out, err = dev.Extents(ctx, off, n)
+			return err
+		}})
 	return out, err
 }
 
@@ -315,7 +320,10 @@ func (d *Device) Flush(ctx context.Context) error {
 	}
 	d.dirty.Store(false)
 	began := time.Now()
-	err := d.call(ctx, request{op: "flush", do: func(ctx context.Context, dev *initiator.Device) error { return dev.Flush(ctx) }})
+	err := d.call(ctx, request{op: "flush", do: func(ctx context.Context,
+		dev *initiator.Device) error {
+		return dev.Flush(ctx)
+	}})
 	if err == nil {
 		err = d.flushed(ctx, began)
 	}
@@ -350,7 +358,10 @@ func (d *Device) Close() error {
 	var err error
 	if d.dirty.Load() && !d.Info().Caps.ReadOnly {
 		ctx, cancel := context.WithTimeout(context.Background(), d.o.Session.LogoutTimeout)
-		r := request{op: "flush", last: true, do: func(ctx context.Context, dev *initiator.Device) error { return dev.Flush(ctx) }}
+		r := request{op: "flush", last: true, do: func(ctx context.Context,
+			dev *initiator.Device) error {
+			return dev.Flush(ctx)
+		}}
 		if err = d.attempts(ctx, &r, nil); err == nil {
 			err = d.flushed(ctx, time.Now())
 		}
@@ -382,7 +393,8 @@ func (d *Device) Paths() (out []PathState) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, p := range d.mu.paths {
-		s := PathState{Target: p.to, State: p.state, Up: p.leg != nil, Usable: p.usableLocked(), Marginal: p.marginalLocked(time.Now()),
+		s := PathState{Target: p.to, State: p.state, Up: p.leg != nil, Usable: p.usableLocked(),
+			Marginal: p.marginalLocked(time.Now()),
 			InFlight: p.inFlight, Losses: p.losses}
 		if s.Up {
 			s.Priority = priority(p.state, p.preferred)

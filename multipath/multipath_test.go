@@ -88,7 +88,8 @@ func newArray(tb rapid.TB, dev block.Device, states ...scsi.AccessState) *array 
 			// Both portals use port 0 (any free port), so they need different addresses.
 			ports = append(ports, netip.MustParseAddrPort(fmt.Sprintf("127.0.0.%d:0", k+1)))
 		}
-		n.conf = target.Config{Targets: []target.Target{{IQN: iqn, TPGT: uint16(i + 1), RelPort: uint16(i + 1), Portals: ports, ACL: target.ACL{Open: true},
+		n.conf = target.Config{Targets: []target.Target{{IQN: iqn, TPGT: uint16(i + 1), RelPort: uint16(i + 1),
+			Portals: ports, ACL: target.ACL{Open: true},
 			LUNs: []target.LUN{{Number: 3, Volume: "v", Generation: 1, Device: dev, Gate: n.gate, Groups: a.groups(),
 				Identity: target.Identity{Product: "test", Serial: "1", UUID: [16]byte{7}}}}}}}
 		var err error
@@ -164,7 +165,8 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 // options returns options whose timeouts a busy machine does not reach.
 func options(portals ...string) multipath.Options {
 	o := multipath.Options{Silence: time.Hour, Session: initiator.Config{InitiatorName: "iqn.2026-01.org.example:host", Dial: dial,
-		LoginTimeout: 30 * time.Second, LogoutTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Hour, NopTimeout: time.Hour}}
+		LoginTimeout: 30 * time.Second, LogoutTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Hour,
+		NopTimeout: time.Hour}}
 	for _, p := range portals {
 		o.Paths = append(o.Paths, multipath.Target{Portal: p, IQN: iqn, LUN: 3})
 	}
@@ -710,7 +712,8 @@ func TestURL(t *testing.T) {
 	t.Parallel()
 	a := newArray(t, disk(t, 1<<20), scsi.AccessOptimized)
 	defer a.end()
-	for _, hosts := range []string{a.nodes[0].at[0], a.nodes[0].at[0] + "," + a.nodes[0].at[1], a.nodes[0].at[0] + ",1," + a.nodes[0].at[1] + ",1"} {
+	for _, hosts := range []string{a.nodes[0].at[0], a.nodes[0].at[0] + "," + a.nodes[0].at[1],
+		a.nodes[0].at[0] + ",1," + a.nodes[0].at[1] + ",1"} {
 		d, err := multipath.OpenURL(t.Context(), "iscsi://"+hosts+"/"+iqn+"/3?data_digest=crc32c", options())
 		if err != nil {
 			t.Fatalf("%s: %v", hosts, err)
@@ -722,14 +725,16 @@ func TestURL(t *testing.T) {
 			t.Errorf("%s: %v", hosts, err)
 		}
 	}
-	for _, bad := range []string{"iscsi://a,b/" + iqn, "iscsi://a,,b/" + iqn + "/1", "iscsi://h:1,h:1/" + iqn + "/1", "http://a,b/" + iqn + "/1"} {
+	for _, bad := range []string{"iscsi://a,b/" + iqn, "iscsi://a,,b/" + iqn + "/1", "iscsi://h:1,h:1/" + iqn + "/1",
+		"http://a,b/" + iqn + "/1"} {
 		if d, err := multipath.OpenURL(t.Context(), bad, options()); err == nil {
 			_ = d.Close()
 			t.Errorf("%s was opened", bad)
 		}
 	}
 	a.move(scsi.AccessStandby)
-	if _, err := multipath.OpenURL(t.Context(), "iscsi://"+a.nodes[0].at[0]+"/"+iqn+"/3", options()); err == nil || !strings.Contains(err.Error(), "iscsi://HOST1,HOST2/"+iqn+"/3") {
+	if _, err := multipath.OpenURL(t.Context(), "iscsi://"+a.nodes[0].at[0]+"/"+iqn+"/3", options()); err == nil ||
+		!strings.Contains(err.Error(), "iscsi://HOST1,HOST2/"+iqn+"/3") {
 		t.Errorf("at a node that does not serve it: %v", err)
 	}
 }

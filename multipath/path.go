@@ -52,7 +52,8 @@ type path struct {
 	// shut records, by portal group tag, when the path's earlier sessions with that portal group
 	// were last known to be terminated at the target.
 	shut map[uint16]time.Time
-	// powerOn is when the target last reported 29/00 to any session of the path. Device.mu guards it.
+	// powerOn is when the target last reported 29/00 to any session of the path. Device.mu guards
+	// it.
 	powerOn time.Time
 }
 
@@ -121,7 +122,8 @@ func (p *path) run() {
 }
 
 func (p *path) fields(more ...zap.Field) []zap.Field {
-	return append([]zap.Field{zap.String("portal", p.to.Portal), zap.String("iqn", p.to.IQN), zap.Uint16("lun", uint16(p.to.LUN))}, more...)
+	return append([]zap.Field{zap.String("portal", p.to.Portal), zap.String("iqn", p.to.IQN),
+		zap.Uint16("lun", uint16(p.to.LUN))}, more...)
 }
 
 // sleep waits for t, or until the path is needed if that is sooner.
@@ -211,8 +213,8 @@ func (p *path) connect() (*pathSession, error) {
 	return l, nil
 }
 
-// recordSessionsEnded records that no command from an earlier session of this path with the portal group can still
-// execute.
+// recordSessionsEnded records that no command from an earlier session of this path with the portal
+// group can still execute.
 func (p *path) recordSessionsEnded(group uint16) {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
@@ -307,7 +309,8 @@ func designator(ds []scsi.Designator) string {
 	for _, k := range []struct {
 		typ  uint8
 		name string
-	}{{scsi.DesignatorNAA, "naa"}, {scsi.DesignatorEUI64, "eui"}, {scsi.DesignatorUUID, "uuid"}, {scsi.DesignatorSCSIName, "name"}, {scsi.DesignatorT10, "t10"}} {
+	}{{scsi.DesignatorNAA, "naa"}, {scsi.DesignatorEUI64, "eui"}, {scsi.DesignatorUUID, "uuid"},
+		{scsi.DesignatorSCSIName, "name"}, {scsi.DesignatorT10, "t10"}} {
 		best := ""
 		for _, d := range ds {
 			if v := hex.EncodeToString(d.Value); d.Assoc == scsi.AssocLU && d.Type == k.typ && len(v) > len(best) {
@@ -502,9 +505,9 @@ func (l *pathSession) demote(err error) bool {
 	return ok
 }
 
-// waitSessionGone waits until no command of the lost session l can execute at the target, and then returns
-// true. It returns false when the device's context is canceled. If limit is not nil, it also
-// returns false when limit fires or shortly after Close is called, because Close waits for the
+// waitSessionGone waits until no command of the lost session l can execute at the target, and then
+// returns true. It returns false when the device's context is canceled. If limit is not nil, it
+// also returns false when limit fires or shortly after Close is called, because Close waits for the
 // caller.
 func (d *Device) waitSessionGone(l *pathSession, limit <-chan time.Time) bool {
 	<-l.s.Done()

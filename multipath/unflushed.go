@@ -44,7 +44,8 @@ func (u *unflushed) served(l *pathSession, sent, done time.Time, volatile bool) 
 	u.writes[l] = a
 }
 
-var errPowerLost = fmt.Errorf("multipath: %w: the target lost power before it had flushed acknowledged writes", block.ErrFlushFailed)
+var errPowerLost = fmt.Errorf("multipath: %w: the target lost power before it had flushed acknowledged writes",
+	block.ErrFlushFailed)
 
 // flushed is called after a flush that began at the given time has succeeded. It returns an error
 // if the target had lost unflushed writes before.

@@ -23,7 +23,8 @@ func (v volatile) Info() block.Info {
 
 var addresses atomic.Uint32
 
-// ownAddress returns an address on which no other test listens, so that a port is still free at a restart.
+// ownAddress returns an address on which no other test listens, so that a port is still free at a
+// restart.
 func ownAddress() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 36, byte(1 + addresses.Add(1)%250)}), 0)
 }
@@ -91,7 +92,8 @@ func TestFlushAfterTheTargetRestarted(t *testing.T) {
 
 // The power loss was before this host's first login. A dropped connection later loses nothing.
 func TestEarlierPowerLossFailsNoFlush(t *testing.T) {
-	srv, at := serveAt(t, netip.MustParseAddrPort("127.0.0.1:0"), volatile{fault.New(disk(t, 1<<20))}, target.Serving{Lease: 2, PowerLost: true})
+	srv, at := serveAt(t, netip.MustParseAddrPort("127.0.0.1:0"), volatile{fault.New(disk(t, 1<<20))},
+		target.Serving{Lease: 2, PowerLost: true})
 	d := open(t, options(at.String()))
 	defer d.Close()
 	if err := d.WriteAt(t.Context(), same(1), 0, 0); err != nil {

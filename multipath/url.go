@@ -59,7 +59,8 @@ func OpenURL(ctx context.Context, s string, o Options) (block.Device, error) {
 		d, err := initiator.OpenURL(ctx, s, o.Session)
 		var sense *scsi.Sense
 		if errors.As(err, &sense) && (sense.Code == scsi.ASCStandby || sense.Code == scsi.ASCUnavailable) {
-			err = fmt.Errorf("%w: another node serves this LUN; list the addresses of all nodes, as in iscsi://HOST1,HOST2/%s/%d", err, us[0].Target, us[0].LUN)
+			err = fmt.Errorf("%w: another node serves this LUN; list the addresses of all nodes, "+
+				"as in iscsi://HOST1,HOST2/%s/%d", err, us[0].Target, us[0].LUN)
 		}
 		return d, err
 	}

@@ -8,12 +8,12 @@ import (
 // Errors of CDB decoding. The target reports them as INVALID COMMAND OPERATION CODE and INVALID
 // FIELD IN CDB.
 var (
-	ErrOpcode        = errors.New("unknown operation code")         // 05/20/00
-	ErrServiceAction = errors.New("unknown service action")         // 05/24/00, field pointer to byte 1
-	ErrShortCDB      = errors.New("CDB is too short for its command")     // 05/24/00
-	ErrControl       = errors.New("NACA or LINK is set in the control byte")    // 05/24/00
-	ErrNoField       = errors.New("the command has no such field")       // a programming error in a caller of Build
-	ErrFieldRange    = errors.New("value is too large for the field") // likewise
+	ErrOpcode        = errors.New("unknown operation code")                  // 05/20/00
+	ErrServiceAction = errors.New("unknown service action")                  // 05/24/00, field pointer to byte 1
+	ErrShortCDB      = errors.New("CDB is too short for its command")        // 05/24/00
+	ErrControl       = errors.New("NACA or LINK is set in the control byte") // 05/24/00
+	ErrNoField       = errors.New("the command has no such field")           // a programming error in a caller of Build
+	ErrFieldRange    = errors.New("value is too large for the field")        // likewise
 )
 
 // MaxCDB is the length of the longest CDB in the table.
@@ -282,7 +282,8 @@ func GetLBAStatus(lba uint64, alloc uint32) CDB {
 
 // ModeSense10 builds MODE SENSE (10) for current values.
 func ModeSense10(page, subpage uint8, alloc uint16) CDB {
-	return must(Build(OpModeSense10, NoSA, Arg{FPage, uint64(page & 0x3F)}, Arg{FSubpage, uint64(subpage)}, Arg{FAlloc, uint64(alloc)}))
+	return must(Build(OpModeSense10, NoSA, Arg{FPage, uint64(page & 0x3F)}, Arg{FSubpage, uint64(subpage)},
+		Arg{FAlloc, uint64(alloc)}))
 }
 
 // RequestSenseCDB builds REQUEST SENSE.

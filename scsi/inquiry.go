@@ -404,8 +404,9 @@ func ParseBlockLimits(page []byte) (*BlockLimits, error) {
 		WSNZ: b[0]&1 != 0, MaxCompareAndWrite: b[1], OptimalGranularity: be.Uint16(b[2:]),
 		MaxTransfer: be.Uint32(b[4:]), OptimalTransfer: be.Uint32(b[8:]), MaxPrefetch: be.Uint32(b[12:]),
 		MaxUnmapBlocks: be.Uint32(b[16:]), MaxUnmapDescriptors: be.Uint32(b[20:]), UnmapGranularity: be.Uint32(b[24:]),
-		UnmapAlignment: be.Uint32(b[28:]) & 0x7FFFFFFF, UnmapAlignmentValid: b[28]&0x80 != 0, MaxWriteSame: be.Uint64(b[32:]),
-		MaxAtomic: be.Uint32(b[40:]), AtomicAlignment: be.Uint32(b[44:]), AtomicGranularity: be.Uint32(b[48:]),
+		UnmapAlignment: be.Uint32(b[28:]) & 0x7FFFFFFF, UnmapAlignmentValid: b[28]&0x80 != 0,
+		MaxWriteSame: be.Uint64(b[32:]),
+		MaxAtomic:    be.Uint32(b[40:]), AtomicAlignment: be.Uint32(b[44:]), AtomicGranularity: be.Uint32(b[48:]),
 		MaxAtomicBoundary: be.Uint32(b[52:]), MaxAtomicBoundarySz: be.Uint32(b[56:]),
 	}, nil
 }

@@ -193,7 +193,8 @@ func PortGroups(gs []PortGroup, extended bool, transition uint8) []byte {
 		b = append(b, 0x10, transition, 0, 0)
 	}
 	for _, g := range gs {
-		d := [8]byte{byte(g.State) & 0xF, supportedStates, byte(g.Group >> 8), byte(g.Group), 0, g.Status, 0, byte(len(g.Ports))}
+		d := [8]byte{byte(g.State) & 0xF, supportedStates, byte(g.Group >> 8), byte(g.Group), 0, g.Status, 0,
+			byte(len(g.Ports))}
 		set(&d[0], g.Preferred, 7)
 		b = append(b, d[:]...)
 		for _, p := range g.Ports {

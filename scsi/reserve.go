@@ -20,7 +20,8 @@ const (
 )
 
 // PRTypes lists all persistent reservation types.
-var PRTypes = []PRType{PRWriteExclusive, PRExclusiveAccess, PRWriteExclusiveRegOnly, PRExclusiveAccessRO, PRWriteExclusiveAllReg, PRExclusiveAccessAR}
+var PRTypes = []PRType{PRWriteExclusive, PRExclusiveAccess, PRWriteExclusiveRegOnly, PRExclusiveAccessRO,
+	PRWriteExclusiveAllReg, PRExclusiveAccessAR}
 
 // Valid reports whether t is a defined type.
 func (t PRType) Valid() bool {
@@ -228,7 +229,8 @@ func ParsePRCapabilities(b []byte) (*PRCapabilities, error) {
 	if len(b) < 8 {
 		return nil, short("report capabilities data", len(b), 8)
 	}
-	return &PRCapabilities{b[2]&0x10 != 0, b[2]&8 != 0, b[2]&4 != 0, b[2]&1 != 0, b[3]&1 != 0, b[3] >> 4 & 7, binary.BigEndian.Uint16(b[4:]), b[2]&0x80 != 0}, nil
+	return &PRCapabilities{b[2]&0x10 != 0, b[2]&8 != 0, b[2]&4 != 0, b[2]&1 != 0, b[3]&1 != 0, b[3] >> 4 & 7,
+		binary.BigEndian.Uint16(b[4:]), b[2]&0x80 != 0}, nil
 }
 
 // PRFullStatus is one descriptor of READ FULL STATUS.
@@ -270,7 +272,8 @@ func ParseReadFullStatus(b []byte) (generation uint32, ds []PRFullStatus, err er
 	generation = binary.BigEndian.Uint32(b)
 	end := min(len(b), 8+int(binary.BigEndian.Uint32(b[4:])))
 	for p := 8; p+24 <= end; {
-		d := PRFullStatus{Key: binary.BigEndian.Uint64(b[p:]), AllPorts: b[p+12]&2 != 0, Holder: b[p+12]&1 != 0, Port: binary.BigEndian.Uint16(b[p+18:])}
+		d := PRFullStatus{Key: binary.BigEndian.Uint64(b[p:]), AllPorts: b[p+12]&2 != 0, Holder: b[p+12]&1 != 0,
+			Port: binary.BigEndian.Uint16(b[p+18:])}
 		if d.Holder {
 			d.Type = PRType(b[p+13] & 0xF)
 		}

@@ -60,7 +60,8 @@ func TestTable(t *testing.T) {
 		if c.Effect == EffectRead && c.Conflict != ConflictRead {
 			t.Errorf("%s: reads the medium, conflict class %d", c.Name, c.Conflict)
 		}
-		for _, need := range map[Xfer][]FieldID{XferAlloc: {FAlloc}, XferParam: {FParamLen}, XferBlocks: {FCount, FLBA}, XferTwice: {FCount, FLBA}, XferOneBlock: {FCount, FLBA}, XferByteCheck: {FByteCheck, FCount}}[c.Xfer] {
+		for _, need := range map[Xfer][]FieldID{XferAlloc: {FAlloc}, XferParam: {FParamLen}, XferBlocks: {FCount, FLBA},
+			XferTwice: {FCount, FLBA}, XferOneBlock: {FCount, FLBA}, XferByteCheck: {FByteCheck, FCount}}[c.Xfer] {
 			if !c.Has(need) {
 				t.Errorf("%s: no field %s", c.Name, need)
 			}
@@ -315,7 +316,10 @@ func TestVPDRoundTrip(t *testing.T) {
 	if _, err := ParseDeviceID(page[:len(page)-1]); !errors.Is(err, ErrParse) {
 		t.Error("cut designator accepted")
 	}
-	l := &BlockLimits{WSNZ: true, MaxCompareAndWrite: 255, OptimalGranularity: 8, MaxTransfer: 8192, OptimalTransfer: 2048, MaxUnmapBlocks: 1 << 20, MaxUnmapDescriptors: 256, UnmapGranularity: 8, UnmapAlignment: 3, UnmapAlignmentValid: true, MaxWriteSame: 1 << 33, MaxAtomic: 5, AtomicAlignment: 6, AtomicGranularity: 7, MaxAtomicBoundary: 8, MaxAtomicBoundarySz: 9, MaxPrefetch: 10}
+	l := &BlockLimits{WSNZ: true, MaxCompareAndWrite: 255, OptimalGranularity: 8, MaxTransfer: 8192,
+		OptimalTransfer: 2048, MaxUnmapBlocks: 1 << 20, MaxUnmapDescriptors: 256, UnmapGranularity: 8,
+		UnmapAlignment: 3, UnmapAlignmentValid: true, MaxWriteSame: 1 << 33, MaxAtomic: 5, AtomicAlignment: 6,
+		AtomicGranularity: 7, MaxAtomicBoundary: 8, MaxAtomicBoundarySz: 9, MaxPrefetch: 10}
 	if gl, err := ParseBlockLimits(l.Bytes()); err != nil || *gl != *l || len(l.Bytes()) != 64 {
 		t.Error(gl, err)
 	}
@@ -504,7 +508,8 @@ func TestReservationData(t *testing.T) {
 			t.Error(g, k, ty, err)
 		}
 	}
-	c := &PRCapabilities{SpecifyInitiator: true, AllTargetPorts: true, PersistThroughPower: true, TypeMask: PRTypeMask, PersistNowActive: true, CompatibleReserve: true, AllowCommands: 2, ReplaceLostSupported: true}
+	c := &PRCapabilities{SpecifyInitiator: true, AllTargetPorts: true, PersistThroughPower: true, TypeMask: PRTypeMask,
+		PersistNowActive: true, CompatibleReserve: true, AllowCommands: 2, ReplaceLostSupported: true}
 	if got, err := ParsePRCapabilities(c.Bytes()); err != nil || *got != *c {
 		t.Error(got, err)
 	}
@@ -534,8 +539,10 @@ func TestReservationData(t *testing.T) {
 }
 
 func TestCopyList(t *testing.T) {
-	lim := CopyLimits{CSCDs: 2, Segments: 3, DescriptorBytes: 2*cscdLen + 3*segmentLen, SegmentBytes: 1 << 20, Concurrent: 4, Granularity: 9}
-	c := CSCD{Type: CSCDIdentification, ID: Designator{Type: DesignatorNAA, CodeSet: CodeBinary, Value: bytes.Repeat([]byte{0x61}, 16)}, BlockSize: 512}
+	lim := CopyLimits{CSCDs: 2, Segments: 3, DescriptorBytes: 2*cscdLen + 3*segmentLen, SegmentBytes: 1 << 20,
+		Concurrent: 4, Granularity: 9}
+	c := CSCD{Type: CSCDIdentification, ID: Designator{Type: DesignatorNAA, CodeSet: CodeBinary,
+		Value: bytes.Repeat([]byte{0x61}, 16)}, BlockSize: 512}
 	g := CopySegment{Type: SegmentBlockBlock, DestCount: true, Source: 0, Dest: 1, Blocks: 7, SrcLBA: 1 << 40, DestLBA: 9}
 	l := &CopyList{ID: 5, IDUsage: 2, CSCDs: []CSCD{c, c}, Segments: []CopySegment{g, g, g}}
 	got, s := ParseCopyList(l.Bytes(), lim)
@@ -587,7 +594,8 @@ func FuzzDecode(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := Decode(b)
 		if err != nil {
-			if !errors.Is(err, ErrOpcode) && !errors.Is(err, ErrServiceAction) && !errors.Is(err, ErrShortCDB) && !errors.Is(err, ErrControl) {
+			if !errors.Is(err, ErrOpcode) && !errors.Is(err, ErrServiceAction) && !errors.Is(err, ErrShortCDB) &&
+				!errors.Is(err, ErrControl) {
 				t.Fatalf("unclassified: %v", err)
 			}
 			return
@@ -646,7 +654,8 @@ func FuzzParameterData(f *testing.F) {
 			_, _ = ParsePROut(sa, b)
 		}
 		if id, n, err := ParseTransportID(b); err == nil {
-			if again, _, err := ParseTransportID(id.Append(nil)); err != nil || !strings.EqualFold(again.String(), id.String()) || n > len(b) {
+			if again, _, err := ParseTransportID(id.Append(nil)); err != nil ||
+				!strings.EqualFold(again.String(), id.String()) || n > len(b) {
 				t.Fatal(id, again, err)
 			}
 		}

@@ -114,7 +114,8 @@ func ParseCopyList(b []byte, lim CopyLimits) (*CopyList, *Sense) {
 	for end := at + int(nc); at < end; at += cscdLen {
 		d := b[at:end]
 		if d[0] != CSCDIdentification {
-			return nil, &Sense{Key: IllegalRequest, Code: ASCUnsupportedTargetDesc, Pointer: &FieldPointer{Byte: uint16(at), Bit: 7}}
+			return nil, &Sense{Key: IllegalRequest, Code: ASCUnsupportedTargetDesc,
+				Pointer: &FieldPointer{Byte: uint16(at), Bit: 7}}
 		}
 		if len(d) < cscdLen {
 			return nil, short
@@ -127,14 +128,16 @@ func ParseCopyList(b []byte, lim CopyLimits) (*CopyList, *Sense) {
 		}
 		l.CSCDs = append(l.CSCDs, CSCD{
 			Type: d[0], LUIDType: d[1] >> 6, Null: d[1]&0x20 != 0,
-			ID:        Designator{Assoc: d[5] >> 4 & 3, Type: d[5] & 0xF, CodeSet: d[4] & 0xF, Value: slices.Clone(d[8 : 8+d[7]])},
+			ID: Designator{Assoc: d[5] >> 4 & 3, Type: d[5] & 0xF, CodeSet: d[4] & 0xF,
+				Value: slices.Clone(d[8 : 8+d[7]])},
 			BlockSize: uint32(d[29])<<16 | uint32(d[30])<<8 | uint32(d[31]),
 		})
 	}
 	for end := at + int(ns); at < end; {
 		d := b[at:end]
 		if d[0] != SegmentBlockBlock {
-			return nil, &Sense{Key: IllegalRequest, Code: ASCUnsupportedSegmentDesc, Pointer: &FieldPointer{Byte: uint16(at), Bit: 7}}
+			return nil, &Sense{Key: IllegalRequest, Code: ASCUnsupportedSegmentDesc,
+				Pointer: &FieldPointer{Byte: uint16(at), Bit: 7}}
 		}
 		if len(d) < segmentLen {
 			return nil, short
@@ -146,8 +149,10 @@ func ParseCopyList(b []byte, lim CopyLimits) (*CopyList, *Sense) {
 			return nil, Check(IllegalRequest, ASCTooManySegmentDesc)
 		}
 		l.Segments = append(l.Segments, CopySegment{
-			Type: d[0], DestCount: d[1]&2 != 0, Source: binary.BigEndian.Uint16(d[4:]), Dest: binary.BigEndian.Uint16(d[6:]),
-			Blocks: binary.BigEndian.Uint16(d[10:]), SrcLBA: binary.BigEndian.Uint64(d[12:]), DestLBA: binary.BigEndian.Uint64(d[20:]),
+			Type: d[0], DestCount: d[1]&2 != 0, Source: binary.BigEndian.Uint16(d[4:]),
+			Dest:   binary.BigEndian.Uint16(d[6:]),
+			Blocks: binary.BigEndian.Uint16(d[10:]), SrcLBA: binary.BigEndian.Uint64(d[12:]),
+			DestLBA: binary.BigEndian.Uint64(d[20:]),
 		})
 		at += segmentLen
 	}

@@ -121,14 +121,24 @@ func attacks() []attack {
 	}
 
 	return []attack{
-		{name: "garbage first", send: func(c *client) { _, _ = c.nc.Write(bytes.Repeat([]byte{0x5A, 0xC3, 0x11}, 1400)) }, want: closed},
-		{name: "command before login", send: func(c *client) { _ = c.trySend(c.command(0, scsi.TestUnitReady(), nil, 0)) }, want: closed},
-		{name: "login of 16 MB", send: func(c *client) { raw(c, hdr(&iscsi.LoginRequest{ITT: 1, CSG: 1}, 1<<24-1), evil) }, want: closed},
-		{name: "half header, then close", send: func(c *client) { _, _ = c.nc.Write(make([]byte, 20)); _ = c.nc.(*net.TCPConn).CloseWrite() }, want: closed},
+		{name: "garbage first", send: func(c *client) {
+			_, _ = c.nc.Write(bytes.Repeat([]byte{0x5A, 0xC3, 0x11}, 1400))
+		}, want: closed},
+		{name: "command before login", send: func(c *client) {
+			_ = c.trySend(c.command(0, scsi.TestUnitReady(), nil, 0))
+		}, want: closed},
+		{name: "login of 16 MB", send: func(c *client) {
+			raw(c, hdr(&iscsi.LoginRequest{ITT: 1, CSG: 1}, 1<<24-1), evil)
+		}, want: closed},
+		{name: "half header, then close", send: func(c *client) {
+			_, _ = c.nc.Write(make([]byte, 20))
+			_ = c.nc.(*net.TCPConn).CloseWrite()
+		}, want: closed},
 		{name: "one byte, then silence", waits: true, send: func(c *client) { _, _ = c.nc.Write([]byte{0x43}) }, want: closed},
 		{name: "text without NUL", send: login(nil, strings.TrimSuffix(who, "\x00")), want: status(iscsi.StatusInitiatorError)},
 		{name: "text without =", send: login(nil, who+"Nonsense\x00"), want: status(iscsi.StatusInitiatorError)},
-		{name: "key of 7000 bytes", send: login(nil, who+strings.Repeat("K", 7000)+"=1\x00"), want: status(iscsi.StatusInitiatorError)},
+		{name: "key of 7000 bytes", send: login(nil, who+strings.Repeat("K", 7000)+"=1\x00"),
+			want: status(iscsi.StatusInitiatorError)},
 		{name: "800 unknown keys", send: login(nil, who+strings.Repeat("X-q=1\x00", 800)), want: status(iscsi.StatusInitiatorError)},
 		{name: "endless C bit", send: func(c *client) {
 			for i := range 300 {
@@ -148,10 +158,13 @@ func attacks() []attack {
 		{name: "name twice", send: login(nil, who+me), want: status(iscsi.StatusInitiatorError)},
 		{name: "no InitiatorName", send: login(nil, "TargetName="+testIQN+"\x00"), want: status(iscsi.StatusMissingParameter)},
 		{name: "no TargetName", send: login(nil, me), want: status(iscsi.StatusMissingParameter)},
-		{name: "version 5", send: login(func(p *iscsi.LoginRequest) { p.VersionMin, p.VersionMax = 5, 5 }, who), want: status(iscsi.StatusUnsupportedVersion)},
+		{name: "version 5", send: login(func(p *iscsi.LoginRequest) {
+			p.VersionMin, p.VersionMax = 5, 5
+		}, who), want: status(iscsi.StatusUnsupportedVersion)},
 		{name: "CSG 3", send: login(func(p *iscsi.LoginRequest) { p.CSG = 3 }, who), want: status(iscsi.StatusInitiatorError)},
 		{name: "NSG < CSG", send: login(func(p *iscsi.LoginRequest) { p.NSG = 0 }, who), want: status(iscsi.StatusInitiatorError)},
-		{name: "T and C", send: login(func(p *iscsi.LoginRequest) { p.Continue = true }, who), want: status(iscsi.StatusInitiatorError)},
+		{name: "T and C", send: login(func(p *iscsi.LoginRequest) { p.Continue = true }, who),
+			want: status(iscsi.StatusInitiatorError)},
 		{name: "TSIH 7777h", send: login(func(p *iscsi.LoginRequest) { p.TSIH = 0x7777 }, who), want: status(iscsi.StatusNoSession)},
 
 		{name: "unknown opcode", full: true, send: func(c *client) {
@@ -159,7 +172,9 @@ func attacks() []attack {
 			h[0], h[1] = 0x1E|0x40, 0x80
 			raw(c, h, nil)
 		}, want: rejected(iscsi.RejectUnsupported)},
-		{name: "a target's opcode", full: true, send: func(c *client) { raw(c, hdr(&iscsi.DataIn{ITT: 5}, 0), nil) }, want: rejected(iscsi.RejectProtocolError)},
+		{name: "a target's opcode", full: true, send: func(c *client) {
+			raw(c, hdr(&iscsi.DataIn{ITT: 5}, 0), nil)
+		}, want: rejected(iscsi.RejectProtocolError)},
 		{name: "unknown AHS of 1020 bytes", full: true, send: func(c *client) {
 			p := c.command(0, scsi.TestUnitReady(), nil, 0)
 			h := hdr(p, 0)
@@ -180,16 +195,26 @@ func attacks() []attack {
 			h.SetAHSLen(8)
 			raw(c, h, []byte{0xFF, 0xFF, 1, 0, 0, 0, 0, 0})
 		}, want: rejected(iscsi.RejectInvalidField)},
-		{name: "16 MB announced", full: true, send: func(c *client) { raw(c, hdr(write(c, 1, 1<<30, true), 1<<24-1), evil) }, want: closed},
-		{name: "immediate data > EDTL", full: true, send: func(c *client) { raw(c, hdr(write(c, 2, 512, true), 1024), evil[:1024]) }, want: closed},
-		{name: "data with a read", full: true, send: func(c *client) { raw(c, hdr(c.command(0, scsi.Read(0, 1), nil, 512), 512), evil[:512]) }, want: closed},
-		{name: "immediate data negotiated off", full: true, login: solicited, send: func(c *client) { raw(c, hdr(write(c, 1, 512, true), 512), evil[:512]) }, want: closed},
+		{name: "16 MB announced", full: true, send: func(c *client) {
+			raw(c, hdr(write(c, 1, 1<<30, true), 1<<24-1), evil)
+		}, want: closed},
+		{name: "immediate data > EDTL", full: true, send: func(c *client) {
+			raw(c, hdr(write(c, 2, 512, true), 1024), evil[:1024])
+		}, want: closed},
+		{name: "data with a read", full: true, send: func(c *client) {
+			raw(c, hdr(c.command(0, scsi.Read(0, 1), nil, 512), 512), evil[:512])
+		}, want: closed},
+		{name: "immediate data negotiated off", full: true, login: solicited, send: func(c *client) {
+			raw(c, hdr(write(c, 1, 512, true), 512), evil[:512])
+		}, want: closed},
 		{name: "F and W both 0", full: true, send: func(c *client) {
 			p := c.command(0, scsi.TestUnitReady(), nil, 0)
 			p.Final = false
 			c.send(p)
 		}, want: rejected(iscsi.RejectInvalidField)},
-		{name: "Data-Out of nothing", full: true, send: func(c *client) { c.send(&iscsi.DataOut{Final: true, ITT: 0x9999, TTT: 0x1234}, evil[:512]) }, want: rejected(iscsi.RejectInvalidField)},
+		{name: "Data-Out of nothing", full: true, send: func(c *client) {
+			c.send(&iscsi.DataOut{Final: true, ITT: 0x9999, TTT: 0x1234}, evil[:512])
+		}, want: rejected(iscsi.RejectInvalidField)},
 		{name: "Data-Out beyond EDTL", full: true, login: solicited, send: func(c *client) {
 			p, r := ask(c, 2)
 			c.send(&iscsi.DataOut{Final: true, ITT: p.ITT, TTT: r.TTT, Offset: 0x7FFFFE00}, evil[:512])
@@ -228,14 +253,16 @@ func attacks() []attack {
 			p, _ := ask(c, 1)
 			c.send(&iscsi.DataOut{Final: true, ITT: p.ITT, TTT: iscsi.ReservedTag}, evil[:512])
 		}, want: check(scsi.AbortedCommand, scsi.ASCUnexpectedUnsolicited)},
-		{name: "unsolicited data beyond FirstBurstLength", full: true, login: kv("InitialR2T=No", "ImmediateData=No", "FirstBurstLength=512"), send: func(c *client) {
-			c.send(write(c, 4, 2048, false))
-			c.send(&iscsi.DataOut{Final: true, ITT: c.itt, TTT: iscsi.ReservedTag}, evil[:1024])
-		}, want: check(scsi.AbortedCommand, scsi.ASCTooMuchWriteData)},
-		{name: "final bit missing at FirstBurstLength", full: true, login: kv("InitialR2T=No", "ImmediateData=No", "FirstBurstLength=512"), send: func(c *client) {
-			c.send(write(c, 4, 2048, false))
-			c.send(&iscsi.DataOut{ITT: c.itt, TTT: iscsi.ReservedTag}, evil[:512])
-		}, want: check(scsi.AbortedCommand, scsi.ASCDataPhase)},
+		{name: "unsolicited data beyond FirstBurstLength", full: true,
+			login: kv("InitialR2T=No", "ImmediateData=No", "FirstBurstLength=512"), send: func(c *client) {
+				c.send(write(c, 4, 2048, false))
+				c.send(&iscsi.DataOut{Final: true, ITT: c.itt, TTT: iscsi.ReservedTag}, evil[:1024])
+			}, want: check(scsi.AbortedCommand, scsi.ASCTooMuchWriteData)},
+		{name: "final bit missing at FirstBurstLength", full: true,
+			login: kv("InitialR2T=No", "ImmediateData=No", "FirstBurstLength=512"), send: func(c *client) {
+				c.send(write(c, 4, 2048, false))
+				c.send(&iscsi.DataOut{ITT: c.itt, TTT: iscsi.ReservedTag}, evil[:512])
+			}, want: check(scsi.AbortedCommand, scsi.ASCDataPhase)},
 		{name: "task tag in use", full: true, login: solicited, send: func(c *client) {
 			p, _ := ask(c, 1)
 			q := write(c, 1, 512, true)
@@ -262,7 +289,9 @@ func attacks() []attack {
 			c.send(&iscsi.DataOut{Final: true, ITT: p.ITT, TTT: r.TTT}, evil[:512])
 		}, want: rejected(iscsi.RejectInvalidField)},
 
-		{name: "EDTL of 4 GiB reading", full: true, send: func(c *client) { c.send(c.command(0, scsi.Read(0, 1), nil, 0xFFFFFFFF)) }, want: func(c *client) {
+		{name: "EDTL of 4 GiB reading", full: true, send: func(c *client) {
+			c.send(c.command(0, scsi.Read(0, 1), nil, 0xFFFFFFFF))
+		}, want: func(c *client) {
 			r, err := c.finish(&iscsi.ScsiCommand{ITT: c.itt}, nil)
 			if err != nil || r.status != scsi.StatusGood || len(r.data) != 512 || !r.under || r.residual != 0xFFFFFFFF-512 {
 				c.t.Errorf("%v %d bytes, residual %d, %v", r.status, len(r.data), r.residual, err)
@@ -278,8 +307,12 @@ func attacks() []attack {
 			}
 			c.send(&iscsi.DataOut{Final: true, ITT: p.ITT, TTT: r.TTT, Offset: 1 << 31}, evil[:512])
 		}, want: check(scsi.AbortedCommand, scsi.ASCDataOffset)},
-		{name: "2^32-1 blocks", full: true, send: func(c *client) { c.send(c.command(0, scsi.Read(0, 0xFFFFFFFF), nil, 512)) }, want: check(scsi.IllegalRequest, scsi.ASCLBAOutOfRange)},
-		{name: "LBA that wraps", full: true, send: func(c *client) { c.send(c.command(0, scsi.Read(1<<64-2, 4), nil, 2048)) }, want: check(scsi.IllegalRequest, scsi.ASCLBAOutOfRange)},
+		{name: "2^32-1 blocks", full: true, send: func(c *client) {
+			c.send(c.command(0, scsi.Read(0, 0xFFFFFFFF), nil, 512))
+		}, want: check(scsi.IllegalRequest, scsi.ASCLBAOutOfRange)},
+		{name: "LBA that wraps", full: true, send: func(c *client) {
+			c.send(c.command(0, scsi.Read(1<<64-2, 4), nil, 2048))
+		}, want: check(scsi.IllegalRequest, scsi.ASCLBAOutOfRange)},
 		{name: "XDWRITEREAD", full: true, login: solicited, send: func(c *client) {
 			p := write(c, 1, 512, true)
 			p.Read = true
@@ -290,7 +323,9 @@ func attacks() []attack {
 			p := c.command(0, scsi.Write(0, 1, false), nil, 512)
 			c.send(p)
 		}, want: check(scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)},
-		{name: "LUN 16383", full: true, send: func(c *client) { c.send(c.command(16383, scsi.Read(0, 1), nil, 512)) }, want: check(scsi.IllegalRequest, scsi.ASCLUNotSupported)},
+		{name: "LUN 16383", full: true, send: func(c *client) {
+			c.send(c.command(16383, scsi.Read(0, 1), nil, 512))
+		}, want: check(scsi.IllegalRequest, scsi.ASCLUNotSupported)},
 		{name: "LUN of two levels", full: true, send: func(c *client) {
 			p := c.command(0, scsi.Read(0, 1), nil, 512)
 			p.LUN = 0x0000_0001_0000_0000
@@ -312,10 +347,13 @@ func attacks() []attack {
 		}, want: check(scsi.IllegalRequest, scsi.ASCParamListLength)},
 		{name: "MODE SELECT with a bad block descriptor length", full: true, send: func(c *client) {
 			d := []byte{0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0}
-			x, _ := scsi.Build(scsi.OpModeSelect6, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1}, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(d))})
+			x, _ := scsi.Build(scsi.OpModeSelect6, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1},
+				scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(d))})
 			c.send(c.command(0, x, d, 0), d)
 		}, want: check(scsi.IllegalRequest, scsi.ASCInvalidFieldParam)},
-		{name: "SNACK at level 0", full: true, send: func(c *client) { c.send(&iscsi.SNACK{ITT: 5, RunLength: 1}) }, want: rejected(iscsi.RejectSNACK)},
+		{name: "SNACK at level 0", full: true, send: func(c *client) {
+			c.send(&iscsi.SNACK{ITT: 5, RunLength: 1})
+		}, want: rejected(iscsi.RejectSNACK)},
 		{name: "text with an unknown TTT", full: true, send: func(c *client) {
 			c.send(&iscsi.TextRequest{Final: true, ITT: 9, TTT: 0x4242, CmdSN: c.cmdSN}, []byte("SendTargets=\x00"))
 			c.cmdSN++
@@ -323,7 +361,9 @@ func attacks() []attack {
 		{name: "second login", full: true, send: func(c *client) {
 			c.send(&iscsi.LoginRequest{Transit: true, CSG: 1, NSG: 3, ITT: 3, CmdSN: c.cmdSN}, []byte(who))
 		}, want: rejected(iscsi.RejectProtocolError)},
-		{name: "logout for no reason", full: true, send: func(c *client) { c.send(&iscsi.LogoutRequest{Immediate: true, Reason: 0x55, ITT: 9, CmdSN: c.cmdSN}) }, want: rejected(iscsi.RejectInvalidField)},
+		{name: "logout for no reason", full: true, send: func(c *client) {
+			c.send(&iscsi.LogoutRequest{Immediate: true, Reason: 0x55, ITT: 9, CmdSN: c.cmdSN})
+		}, want: rejected(iscsi.RejectInvalidField)},
 		{name: "ping of 8191 bytes", full: true, send: func(c *client) {}, want: func(c *client) {
 			if d := c.nop(evil[:8191]); !bytes.Equal(d, evil[:8191]) {
 				c.t.Errorf("%d bytes came back", len(d))
@@ -371,15 +411,19 @@ func attacks() []attack {
 			a[0], a[1], a[2] = 0xFF, 0xFF, 1
 			raw(c, h, a)
 		}, want: rejected(iscsi.RejectInvalidField)},
-		{name: "INQUIRY with an EDTL of 0", full: true, send: func(c *client) { c.send(c.command(0, scsi.InquiryCDB(36), nil, 0)) }, want: func(c *client) {
+		{name: "INQUIRY with an EDTL of 0", full: true, send: func(c *client) {
+			c.send(c.command(0, scsi.InquiryCDB(36), nil, 0))
+		}, want: func(c *client) {
 			r, err := c.finish(&iscsi.ScsiCommand{ITT: c.itt}, nil)
 			if err != nil || r.status != scsi.StatusGood || len(r.data) != 0 || !r.over || r.residual != 36 {
 				c.t.Errorf("%v %d bytes, over %v, residual %d, %v", r.status, len(r.data), r.over, r.residual, err)
 			}
 		}},
-		{name: "MaxRecvDataSegmentLength=0", send: login(nil, who+"MaxRecvDataSegmentLength=0\x00"), want: refusedKey("MaxRecvDataSegmentLength")},
+		{name: "MaxRecvDataSegmentLength=0", send: login(nil, who+"MaxRecvDataSegmentLength=0\x00"),
+			want: refusedKey("MaxRecvDataSegmentLength")},
 		{name: "MaxBurstLength=-1", send: login(nil, who+"MaxBurstLength=-1\x00"), want: refusedKey("MaxBurstLength")},
-		{name: "FirstBurstLength of 40 bits", send: login(nil, who+"FirstBurstLength=0xffffffffff\x00"), want: refusedKey("FirstBurstLength")},
+		{name: "FirstBurstLength of 40 bits", send: login(nil, who+"FirstBurstLength=0xffffffffff\x00"),
+			want: refusedKey("FirstBurstLength")},
 		{name: "login text in PDUs of one byte", want: func(c *client) {
 			for i := range len(who) {
 				c.send(&iscsi.LoginRequest{Continue: true, CSG: iscsi.StageOperational, ITT: 1}, []byte(who[i:i+1]))
@@ -509,7 +553,8 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = w.Close() })
-	p := testproc.Start(t, testproc.Spec{Name: "victim", Args: []string{bin, "-test.run=^TestAdversaryServer$"}, Env: []string{"BLOCKHOUSE_VICTIM=1"}, Stdin: r})
+	p := testproc.Start(t, testproc.Spec{Name: "victim", Args: []string{bin, "-test.run=^TestAdversaryServer$"},
+		Env: []string{"BLOCKHOUSE_VICTIM=1"}, Stdin: r})
 	_ = r.Close()
 	portals := p.MustWaitFor(t, `portals (\S+) (\S+)`, time.Minute)
 	held := func() (goroutines, kib int) {

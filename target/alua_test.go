@@ -65,9 +65,11 @@ func TestAccessStates(t *testing.T) {
 					r = c.do(0, x.cdb, x.out, x.in)
 				}
 				told := r.status == scsi.StatusCheckCondition && r.sense.Key == scsi.NotReady && r.sense.Code == state.code
-				anywhere := answersAnywhere[x.cmd.Name] || x.cmd.Op == scsi.OpPersistentReserveIn || x.cmd.Op == scsi.OpPersistentReserve
+				anywhere := answersAnywhere[x.cmd.Name] || x.cmd.Op == scsi.OpPersistentReserveIn ||
+					x.cmd.Op == scsi.OpPersistentReserve
 				if want := state.err != nil && !anywhere; told != want {
-					t.Errorf("%s: status %v, sense %v; refused for the state of the port %v, want %v", x.name, r.status, r.sense, told, want)
+					t.Errorf("%s: status %v, sense %v; refused for the state of the port %v, want %v",
+						x.name, r.status, r.sense, told, want)
 				}
 			}
 		})
@@ -117,7 +119,8 @@ func TestPortGroups(t *testing.T) {
 	b := newBench(t, Options{}, l)
 	c := b.ready(loginOpt{})
 	tur, err := scsi.Build(scsi.OpTestUnitReady, scsi.NoSA)
-	rtpg, err2 := scsi.Build(scsi.OpMaintenanceIn, scsi.SAReportTPG, scsi.Arg{ID: scsi.FAlloc, Value: 255}, scsi.Arg{ID: scsi.FDataFormat, Value: 1})
+	rtpg, err2 := scsi.Build(scsi.OpMaintenanceIn, scsi.SAReportTPG, scsi.Arg{ID: scsi.FAlloc, Value: 255},
+		scsi.Arg{ID: scsi.FDataFormat, Value: 1})
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}

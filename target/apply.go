@@ -174,7 +174,8 @@ func (ch *change) makeUnits() (told map[*logicalUnit]scsi.ASC) {
 	return told
 }
 
-// uncached returns the volumes that have NoCache in any of their LUNs, which share one logical unit.
+// uncached returns the volumes that have NoCache in any of their LUNs, which share one logical
+// unit.
 func (ch *change) uncached() map[string]bool {
 	volumes := map[string]bool{}
 	add := func(t *Target) {
@@ -203,7 +204,8 @@ func (s *Server) newUnit(l LUN) *logicalUnit {
 		l.Reservations = s.local[l.Volume]
 	}
 	u := newLogicalUnit(&l, &s.wg)
-	// A write that hangs in the disk must not land after a newer one of the next unit (SAFETY §4.4).
+	// A write that hangs in the disk must not land after a newer one of the next unit (SAFETY
+	// §4.4).
 	if old := s.lus[l.Volume]; old != nil {
 		u.ranges = old.ranges
 	} else if d := s.draining[l.Volume]; d != nil {

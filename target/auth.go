@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/iscsi"
 )
 
-// loginThrottle slows down attempts to guess secrets. It also tracks outstanding challenges to prevent
-// reflection attacks (RFC 7143 9.2.1).
+// loginThrottle slows down attempts to guess secrets. It also tracks outstanding challenges to
+// prevent reflection attacks (RFC 7143 9.2.1).
 type loginThrottle struct {
 	mu         sync.Mutex
 	addrs      map[netip.Addr]*failures // by source
@@ -127,7 +127,8 @@ func (t *Target) accountsOf(initiator string) []Account {
 	return []Account{{Name: name, Secret: t.Auth.secret(name)}}
 }
 
-// staysAuthorized reports whether a session may continue after a change of accounts. Server.mu is held.
+// staysAuthorized reports whether a session may continue after a change of accounts. Server.mu is
+// held.
 func (s *Server) staysAuthorized(x *session, t *Target) bool {
 	if x.proof != "" {
 		own, ok := s.own[x.name]

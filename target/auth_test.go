@@ -61,7 +61,8 @@ func loginStatus(err error) iscsi.LoginStatus {
 func TestCHAP(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
-	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"alice", Secret("alice's secret 1")}}, Out: Account{"target", Secret("the target's own")}}
+	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"alice", Secret("alice's secret 1")}},
+		Out: Account{"target", Secret("the target's own")}}
 	b.conf.Discovery = Auth{Accounts: []Account{{"disco", Secret("discovery secret")}}}
 	b.apply()
 	good := iscsi.CHAPCredentials{User: "alice", Secret: []byte("alice's secret 1")}
@@ -140,7 +141,8 @@ func TestCHAP(t *testing.T) {
 func TestReflection(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
-	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"alice", Secret("alice's secret 1")}}, Out: Account{"target", Secret("the target's own")}}
+	b.conf.Targets[0].Auth = Auth{Accounts: []Account{{"alice", Secret("alice's secret 1")}},
+		Out: Account{"target", Secret("the target's own")}}
 	b.apply()
 	challenge := func(c *client) map[string]string {
 		t.Helper()
@@ -229,7 +231,8 @@ func TestSecretsAreHidden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range []string{fmt.Sprint(a), fmt.Sprintf("%+v", a), fmt.Sprintf("%#v", a), a.Secret.String(), fmt.Sprintf("%x", a.Secret), string(j)} {
+	for _, s := range []string{fmt.Sprint(a), fmt.Sprintf("%+v", a), fmt.Sprintf("%#v", a), a.Secret.String(),
+		fmt.Sprintf("%x", a.Secret), string(j)} {
 		if strings.Contains(s, "hush") || strings.Contains(s, "68757368") {
 			t.Errorf("the secret shows: %s", s)
 		}
@@ -287,8 +290,10 @@ func TestOwnSecret(t *testing.T) {
 		name string
 		want iscsi.LoginStatus
 	}{
-		"the target's account": {alice, host, iscsi.StatusAuthFailure}, "none": {Account{}, host, iscsi.StatusAuthFailure}, "the next one": {two, host, iscsi.StatusAuthFailure},
-		"another host with it": {one, "iqn.2026-01.net.host:b", iscsi.StatusAuthFailure}, "another host": {alice, "iqn.2026-01.net.host:b", iscsi.StatusSuccess},
+		"the target's account": {alice, host, iscsi.StatusAuthFailure},
+		"none":                 {Account{}, host, iscsi.StatusAuthFailure}, "the next one": {two, host, iscsi.StatusAuthFailure},
+		"another host with it": {one, "iqn.2026-01.net.host:b", iscsi.StatusAuthFailure},
+		"another host":         {alice, "iqn.2026-01.net.host:b", iscsi.StatusSuccess},
 	} {
 		if _, st := login(x.a, x.name); st != x.want {
 			t.Errorf("%s: %s", what, st)

@@ -169,7 +169,8 @@ func (c *client) tryLogin(o loginOpt) iscsi.LoginStatus {
 		keys = append(keys, iscsi.Pair{Key: iscsi.KeyTargetName, Value: o.target})
 	}
 	keys = append(keys, o.keys...)
-	c.send(&iscsi.LoginRequest{Transit: true, CSG: iscsi.StageOperational, NSG: iscsi.StageFull, ISID: o.isid, TSIH: o.tsih, CID: o.cid, ITT: 1, CmdSN: c.cmdSN}, iscsi.AppendText(nil, keys))
+	c.send(&iscsi.LoginRequest{Transit: true, CSG: iscsi.StageOperational, NSG: iscsi.StageFull, ISID: o.isid,
+		TSIH: o.tsih, CID: o.cid, ITT: 1, CmdSN: c.cmdSN}, iscsi.AppendText(nil, keys))
 	b, data, err := c.recv()
 	if err != nil {
 		c.t.Fatalf("login: %v", err)
@@ -329,7 +330,8 @@ type result struct {
 // command builds the PDU for a CDB.
 func (c *client) command(l scsi.LUN, cdb scsi.CDB, out []byte, in uint32) *iscsi.ScsiCommand {
 	c.itt++
-	p := &iscsi.ScsiCommand{Final: true, Read: in > 0, Write: len(out) > 0, Attr: iscsi.AttrSimple, LUN: iscsi.LUNOf(uint16(l)), ITT: c.itt, EDTL: in, CmdSN: c.cmdSN, ExpStatSN: c.expSN}
+	p := &iscsi.ScsiCommand{Final: true, Read: in > 0, Write: len(out) > 0, Attr: iscsi.AttrSimple,
+		LUN: iscsi.LUNOf(uint16(l)), ITT: c.itt, EDTL: in, CmdSN: c.cmdSN, ExpStatSN: c.expSN}
 	if len(out) > 0 {
 		p.EDTL = uint32(len(out))
 	}
@@ -476,7 +478,8 @@ func (r result) want(t testing.TB, what string, st scsi.Status, key scsi.Key, co
 
 func (c *client) tmf(f iscsi.TaskFunc, l scsi.LUN, ref uint32, refSN iscsi.Serial) {
 	c.itt++
-	c.send(&iscsi.TaskMgmtRequest{Immediate: true, Function: f, LUN: iscsi.LUNOf(uint16(l)), ITT: c.itt, RefTag: ref, CmdSN: c.cmdSN, ExpStatSN: c.expSN, RefCmdSN: refSN})
+	c.send(&iscsi.TaskMgmtRequest{Immediate: true, Function: f, LUN: iscsi.LUNOf(uint16(l)), ITT: c.itt, RefTag: ref,
+		CmdSN: c.cmdSN, ExpStatSN: c.expSN, RefCmdSN: refSN})
 }
 
 func (c *client) nop(data []byte) []byte {

@@ -21,7 +21,8 @@ func init() {
 	}
 	handle(scsi.OpUnmap, none, handler{check: checkUnmap, run: runUnmap, slow: true})
 	handle(scsi.OpServiceActionIn16, scsi.SAGetLBAStatus, handler{check: checkLBAStatus, run: runLBAStatus, slow: true})
-	handle(scsi.OpCompareAndWrite, none, handler{check: checkCompareAndWrite, run: runCompareAndWrite, slow: true, exact: true})
+	handle(scsi.OpCompareAndWrite, none, handler{check: checkCompareAndWrite, run: runCompareAndWrite, slow: true,
+		exact: true})
 	handle(scsi.OpOrWrite16, none, handler{check: checkProtect, run: runOrWrite, slow: true})
 	handle(scsi.OpWriteAtomic16, none, handler{check: checkWriteAtomic, run: runWriteAtomic, slow: true, exact: true})
 	for _, op := range []scsi.Opcode{scsi.OpPrefetch10, scsi.OpPrefetch16} {

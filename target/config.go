@@ -122,7 +122,8 @@ func (a *Auth) validate() error {
 		case seen[c.Name]:
 			return fmt.Errorf("account %s: configured twice", c.Name)
 		case a.Out.Name != "" && string(c.Secret) == string(a.Out.Secret):
-			return fmt.Errorf("account %s has the same secret as the outgoing account: each direction of mutual CHAP needs its own secret",
+			return fmt.Errorf("account %s has the same secret as the outgoing account: "+
+				"each direction of mutual CHAP needs its own secret",
 				c.Name)
 		}
 		seen[c.Name] = true
@@ -199,9 +200,9 @@ type ACL struct {
 	// Accounts maps an initiator name to the only CHAP account that may log in under it. If the
 	// target does not have that account, the initiator cannot log in.
 	Accounts map[string]string
-	// ReadOnly are the initiator names for which every LUN is write-protected. Such an initiator also
-	// cannot change reservations or mode pages, or reset a logical unit. Adding or removing a name
-	// closes that initiator's sessions.
+	// ReadOnly are the initiator names for which every LUN is write-protected. Such an initiator
+	// also cannot change reservations or mode pages, or reset a logical unit. Adding or removing a
+	// name closes that initiator's sessions.
 	ReadOnly []string
 }
 

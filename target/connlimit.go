@@ -24,10 +24,11 @@ var (
 	errIdle         = errors.New("the discovery session was idle for too long")
 )
 
-// evictPendingLogin decides whether to accept a new connection, and returns the connection to close for it
-// if MaxLogins has been reached. The new connection displaces one from a source that has more
-// pending logins. If all sources have equally many, the earlier connections may finish. A source
-// that has logged in to a target before also displaces any source that has not. Server.mu is held.
+// evictPendingLogin decides whether to accept a new connection, and returns the connection to close
+// for it if MaxLogins has been reached. The new connection displaces one from a source that has
+// more pending logins. If all sources have equally many, the earlier connections may finish. A
+// source that has logged in to a target before also displaces any source that has not. Server.mu is
+// held.
 func (s *Server) evictPendingLogin(remote netip.Addr) (out *conn, ok bool) {
 	if s.logins.Len() < s.opt.MaxLogins {
 		return nil, true
@@ -45,8 +46,8 @@ func (s *Server) evictPendingLogin(remote netip.Addr) (out *conn, ok bool) {
 	return out, ok
 }
 
-// addDiscoverySession registers a discovery session and returns the connection of the session that it
-// displaces, or nil. Server.mu is held.
+// addDiscoverySession registers a discovery session and returns the connection of the session that
+// it displaces, or nil. Server.mu is held.
 func (s *Server) addDiscoverySession(c *conn) (out *conn) {
 	w := &s.discoveries
 	from := connlimit.Source(c.remote.Addr())

@@ -47,7 +47,8 @@ func TestDiscoveryStorm(t *testing.T) {
 	storm := func(from string, n int) {
 		for i := range n {
 			c := dialFrom(t, from, b.addr())
-			if st := c.tryLogin(loginOpt{discovery: true, name: fmt.Sprintf("iqn.2026-01.net.stranger:%d", i)}); st != iscsi.StatusSuccess {
+			if st := c.tryLogin(loginOpt{discovery: true,
+				name: fmt.Sprintf("iqn.2026-01.net.stranger:%d", i)}); st != iscsi.StatusSuccess {
 				t.Fatalf("session %d of %s: %s", i, from, st)
 			}
 		}

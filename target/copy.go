@@ -20,7 +20,8 @@ func init() {
 }
 
 // copyLimits are the limits of the copy manager.
-var copyLimits = scsi.CopyLimits{CSCDs: 8, Segments: 64, DescriptorBytes: 8*32 + 64*28, SegmentBytes: 0xFFFF * 4096, Concurrent: 64, Granularity: 9}
+var copyLimits = scsi.CopyLimits{CSCDs: 8, Segments: 64, DescriptorBytes: 8*32 + 64*28, SegmentBytes: 0xFFFF * 4096,
+	Concurrent: 64, Granularity: 9}
 
 // maxCopyResults bounds the results that a session keeps for RECEIVE COPY STATUS.
 const maxCopyResults = 32
@@ -108,8 +109,10 @@ func (x *exec) find(d scsi.Designator) *entry {
 	for _, e := range *x.s.tgt.luns.Load() {
 		naa := scsi.NAA6(e.lu.id.UUID)
 		serial := (&exec{task: &task{lu: e.lu}}).serial()
-		for _, own := range []scsi.Designator{scsi.DesignatorNAAValue(naa[:]), scsi.DesignatorUUIDValue(e.lu.id.UUID), scsi.DesignatorT10Value(Vendor, serial)} {
-			if own.Type == d.Type && (bytes.Equal(own.Value, d.Value) || own.Type == scsi.DesignatorT10 && len(d.Value) == 20 && bytes.HasPrefix(own.Value, d.Value)) {
+		for _, own := range []scsi.Designator{scsi.DesignatorNAAValue(naa[:]), scsi.DesignatorUUIDValue(e.lu.id.UUID),
+			scsi.DesignatorT10Value(Vendor, serial)} {
+			if own.Type == d.Type && (bytes.Equal(own.Value, d.Value) ||
+				own.Type == scsi.DesignatorT10 && len(d.Value) == 20 && bytes.HasPrefix(own.Value, d.Value)) {
 				return e
 			}
 		}

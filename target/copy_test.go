@@ -44,23 +44,28 @@ func TestExtendedCopy(t *testing.T) {
 		return scsi.CopySegment{Type: scsi.SegmentBlockBlock, Source: s, Dest: d, Blocks: n, SrcLBA: from, DestLBA: to}
 	}
 	two := []scsi.CSCD{naaOf(luns[0]), naaOf(luns[1])}
-	c.xcopy(0, &scsi.CopyList{ID: 4, CSCDs: two, Segments: []scsi.CopySegment{seg(0, 1, 128, 0, 256), seg(0, 1, 1, 5, 0)}}).want(t, "copy", scsi.StatusGood, 0, 0)
+	c.xcopy(0, &scsi.CopyList{ID: 4, CSCDs: two, Segments: []scsi.CopySegment{seg(0, 1, 128, 0, 256),
+		seg(0, 1, 1, 5, 0)}}).want(t, "copy", scsi.StatusGood, 0, 0)
 	if d := c.do(1, scsi.Read(256, 128), nil, 64<<10).data; !bytes.Equal(d, src) {
 		t.Error("the copy differs")
 	}
 	if d := c.do(1, scsi.Read(0, 1), nil, 512).data; d[0] != 6 {
 		t.Error("second segment", d[0])
 	}
-	st, _ := scsi.Build(scsi.OpReceiveCopyResults, scsi.SACopyStatusLID1, scsi.Arg{ID: scsi.FListID, Value: 4}, scsi.Arg{ID: scsi.FAlloc, Value: 64})
-	if s, err := scsi.ParseCopyStatus(c.do(0, st, nil, 64).data); err != nil || s.State != scsi.CopyDone || s.Segments != 2 || s.Bytes != 129*512 {
+	st, _ := scsi.Build(scsi.OpReceiveCopyResults, scsi.SACopyStatusLID1, scsi.Arg{ID: scsi.FListID, Value: 4},
+		scsi.Arg{ID: scsi.FAlloc, Value: 64})
+	if s, err := scsi.ParseCopyStatus(c.do(0, st, nil, 64).data); err != nil || s.State != scsi.CopyDone ||
+		s.Segments != 2 || s.Bytes != 129*512 {
 		t.Error(s, err)
 	}
 	// Overlapping, both ways.
-	c.xcopy(0, &scsi.CopyList{CSCDs: two[:1], Segments: []scsi.CopySegment{seg(0, 0, 100, 0, 3)}}).want(t, "forward", scsi.StatusGood, 0, 0)
+	c.xcopy(0, &scsi.CopyList{CSCDs: two[:1], Segments: []scsi.CopySegment{seg(0, 0, 100, 0, 3)}}).want(t, "forward",
+		scsi.StatusGood, 0, 0)
 	if d := c.do(0, scsi.Read(3, 100), nil, 100*512).data; !bytes.Equal(d, src[:100*512]) {
 		t.Error("an overlapping copy to higher blocks differs")
 	}
-	c.xcopy(0, &scsi.CopyList{CSCDs: two[:1], Segments: []scsi.CopySegment{seg(0, 0, 100, 3, 0)}}).want(t, "back", scsi.StatusGood, 0, 0)
+	c.xcopy(0, &scsi.CopyList{CSCDs: two[:1], Segments: []scsi.CopySegment{seg(0, 0, 100, 3, 0)}}).want(t, "back",
+		scsi.StatusGood, 0, 0)
 	if d := c.do(0, scsi.Read(0, 100), nil, 100*512).data; !bytes.Equal(d, src[:100*512]) {
 		t.Error("an overlapping copy to lower blocks differs")
 	}
@@ -84,7 +89,8 @@ func TestExtendedCopy(t *testing.T) {
 	o.do(1, cdb, (&scsi.PROut{NewKey: 1}).Bytes(scsi.SARegister), 0).want(t, "register", scsi.StatusGood, 0, 0)
 	cdb, _ = scsi.PersistentReserveOut(scsi.SAReserve, scsi.PRWriteExclusive, 24)
 	o.do(1, cdb, (&scsi.PROut{Key: 1}).Bytes(scsi.SAReserve), 0).want(t, "reserve", scsi.StatusGood, 0, 0)
-	c.xcopy(0, &scsi.CopyList{CSCDs: two, Segments: []scsi.CopySegment{seg(0, 1, 8, 0, 0)}}).want(t, "fenced", scsi.StatusReservationConflict, 0, 0)
+	c.xcopy(0, &scsi.CopyList{CSCDs: two, Segments: []scsi.CopySegment{seg(0, 1, 8, 0, 0)}}).want(t, "fenced",
+		scsi.StatusReservationConflict, 0, 0)
 }
 
 // TestCopiesDoNotDeadlock runs many copies between two units in both directions.

@@ -92,8 +92,8 @@ func (t *task) sendR2Ts() {
 	}
 }
 
-// discardDataOut makes the connection silently discard stray Data-Out for a task that ended early. s.mu is
-// held.
+// discardDataOut makes the connection silently discard stray Data-Out for a task that ended early.
+// s.mu is held.
 func (c *conn) discardDataOut(itt uint32) {
 	if len(c.tombs) >= maxTombs {
 		clear(c.tombs)

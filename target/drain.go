@@ -57,9 +57,9 @@ func (s *session) busyUnits() (out []*logicalUnit) {
 	return out
 }
 
-// Oldest returns, by volume, for how long its oldest command has been in the backend. The time counts
-// from the first call that finds the command there, so commands pay nothing for it; call it regularly.
-// A command that works in pieces counts from its latest piece.
+// Oldest returns, by volume, for how long its oldest command has been in the backend. The time
+// counts from the first call that finds the command there, so commands pay nothing for it; call it
+// regularly. A command that works in pieces counts from its latest piece.
 func (s *Server) Oldest() map[string]time.Duration {
 	now, ages := s.now(), map[string]time.Duration{}
 	for _, x := range s.list() {

@@ -141,8 +141,8 @@ func (l *eventLimit) sweep(now time.Time) (out []Event) {
 	return out
 }
 
-// emitEvent counts an event and emits it, subject to the rate limits. It reports whether the event was
-// emitted, because suppressed events are not logged either.
+// emitEvent counts an event and emits it, subject to the rate limits. It reports whether the event
+// was emitted, because suppressed events are not logged either.
 func (s *Server) emitEvent(e Event) bool {
 	switch t := &s.totals; e.Kind {
 	case EventLogin:

@@ -44,12 +44,14 @@ func TestEvents(t *testing.T) {
 	c := b.ready(loginOpt{name: "iqn.2026-01.net.host:a"})
 	c.clearUA(0)
 	in := log.of(EventLogin)
-	if len(in) != 1 || in[0].Initiator != "iqn.2026-01.net.host:a" || in[0].Target != testIQN || in[0].TSIH == 0 || in[0].Remote.String() != c.nc.LocalAddr().String() || in[0].Time.IsZero() {
+	if len(in) != 1 || in[0].Initiator != "iqn.2026-01.net.host:a" || in[0].Target != testIQN || in[0].TSIH == 0 ||
+		in[0].Remote.String() != c.nc.LocalAddr().String() || in[0].Time.IsZero() {
 		t.Fatalf("%+v", in)
 	}
 	f.Set(fault.Rule{Ops: fault.Write, Err: block.ErrMedium})
 	c.do(0, scsi.Write(0, 1, false), make([]byte, 512), 0)
-	if e := log.of(EventStoreError); len(e) != 1 || e[0].Volume != "vol-0" || e[0].Target != testIQN || !strings.Contains(e[0].Cause, block.ErrMedium.Error()) {
+	if e := log.of(EventStoreError); len(e) != 1 || e[0].Volume != "vol-0" || e[0].Target != testIQN ||
+		!strings.Contains(e[0].Cause, block.ErrMedium.Error()) {
 		t.Errorf("%+v", e)
 	}
 	c.do(0, scsi.Read(1<<20, 1), nil, 512) // the initiator's fault, not the store's
@@ -99,7 +101,8 @@ func TestEventFlood(t *testing.T) {
 		t.Errorf("%d events for one address", told)
 	}
 	later := time.Now().Add(2 * eventWindow)
-	if e := b.srv.limit.sweep(later); len(e) != 1 || e[0].Suppressed != 1000-failuresPerSource || e[0].Remote.Addr() != from(1).Addr() {
+	if e := b.srv.limit.sweep(later); len(e) != 1 || e[0].Suppressed != 1000-failuresPerSource ||
+		e[0].Remote.Addr() != from(1).Addr() {
 		t.Errorf("%+v", e)
 	}
 	for i := range 3 * eventSources {
@@ -134,8 +137,10 @@ func TestPortHolderAddress(t *testing.T) {
 		a, b string
 		want bool
 	}{
-		{"127.0.0.1", "127.0.0.1", true}, {"127.0.0.1", "127.0.0.2", false}, {"0.0.0.0", "127.0.0.2", true}, {"127.0.0.2", "0.0.0.0", true},
-		{"::", "127.0.0.1", true}, {"::", "::1", true}, {"0.0.0.0", "::1", false}, {"::1", "127.0.0.1", false}, {"::ffff:127.0.0.1", "127.0.0.1", true},
+		{"127.0.0.1", "127.0.0.1", true}, {"127.0.0.1", "127.0.0.2", false}, {"0.0.0.0", "127.0.0.2", true},
+		{"127.0.0.2", "0.0.0.0", true},
+		{"::", "127.0.0.1", true}, {"::", "::1", true}, {"0.0.0.0", "::1", false}, {"::1", "127.0.0.1", false},
+		{"::ffff:127.0.0.1", "127.0.0.1", true},
 	} {
 		if got := overlap(a(c.a), a(c.b)); got != c.want {
 			t.Errorf("%s and %s: %v", c.a, c.b, got)

@@ -45,14 +45,16 @@ func Example() {
 	portal := netip.MustParseAddrPort("127.0.0.1:0") // any free port
 	if err := srv.Apply(target.Config{Targets: []target.Target{{
 		IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
-		LUNs: []target.LUN{{Number: 1, Volume: "scratch", Generation: 1, Device: disk, Gate: closingGate{closes: target.Boot(2 * time.Hour)},
+		LUNs: []target.LUN{{Number: 1, Volume: "scratch", Generation: 1, Device: disk,
+			Gate:     closingGate{closes: target.Boot(2 * time.Hour)},
 			Identity: target.Identity{Product: "scratch", Serial: "1"}}},
 	}}}); err != nil {
 		panic(err)
 	}
 	at, _ := srv.Addr(portal)
 
-	d, err := initiator.OpenURL(ctx, fmt.Sprintf("iscsi://%s/%s/1", at, iqn), initiator.Config{InitiatorName: "iqn.2026-01.org.example:me"})
+	d, err := initiator.OpenURL(ctx, fmt.Sprintf("iscsi://%s/%s/1", at, iqn),
+		initiator.Config{InitiatorName: "iqn.2026-01.org.example:me"})
 	if err != nil {
 		panic(err)
 	}

@@ -250,7 +250,8 @@ func (f *fenced) set(t *testing.T, typ scsi.PRType, registered bool, holder bool
 	f.res.state = pr.State{}
 	f.res.mu.Unlock()
 	ask := func(n pr.Nexus, k pr.Kind, sa int, p *scsi.PROut) {
-		if r, err := f.res.Apply(t.Context(), pr.Request{Kind: k, Nexus: n, SA: sa, Type: typ, Param: p}); err != nil || r.Status != scsi.StatusGood {
+		if r, err := f.res.Apply(t.Context(), pr.Request{Kind: k, Nexus: n, SA: sa, Type: typ, Param: p}); err != nil ||
+			r.Status != scsi.StatusGood {
 			t.Fatal(r, err)
 		}
 	}

@@ -39,22 +39,26 @@ func TestFormatUnit(t *testing.T) {
 	c.do(0, cdb(), nil, 0).want(t, "format", scsi.StatusGood, 0, 0)
 	clean()
 	data := scsi.Arg{ID: scsi.FFmtData, Value: 1}
-	for name, list := range map[string][]byte{"pattern": {0, 0x08, 0, 0}, "defects": {0, 0, 0, 4}, "option without FOV": {0, 0x40, 0, 0}, "field": {1, 0, 0, 0}} {
+	for name, list := range map[string][]byte{"pattern": {0, 0x08, 0, 0}, "defects": {0, 0, 0, 4},
+		"option without FOV": {0, 0x40, 0, 0}, "field": {1, 0, 0, 0}} {
 		c.do(0, cdb(data), list, 0).want(t, name, scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldParam)
 	}
 	c.do(0, cdb(data), []byte{0, 0}, 0).want(t, "short list", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCParamListLength)
-	c.do(0, cdb(scsi.Arg{ID: scsi.FFmtPInfo, Value: 2}), nil, 0).want(t, "protection", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
+	c.do(0, cdb(scsi.Arg{ID: scsi.FFmtPInfo, Value: 2}), nil, 0).want(t, "protection", scsi.StatusCheckCondition,
+		scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
 	fill()
 	hold := make(chan struct{})
 	f.Set(fault.Rule{Ops: fault.Zeroes, Hold: hold})
-	c.do(0, cdb(data, scsi.Arg{ID: scsi.FLongList, Value: 1}), []byte{0, 0x02, 0, 0, 0, 0, 0, 0}, 0).want(t, "format, immed", scsi.StatusGood, 0, 0)
+	c.do(0, cdb(data, scsi.Arg{ID: scsi.FLongList, Value: 1}), []byte{0, 0x02, 0, 0, 0, 0, 0, 0}, 0).want(t,
+		"format, immed", scsi.StatusGood, 0, 0)
 	r := c.do(0, scsi.TestUnitReady(), nil, 0)
 	r.want(t, "while it runs", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCFormatInProgress)
 	if r.sense != nil && !r.sense.HasProgress {
 		t.Error("no progress is reported")
 	}
 	close(hold)
-	for end := time.Now().Add(time.Minute); c.do(0, scsi.TestUnitReady(), nil, 0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); c.do(0, scsi.TestUnitReady(), nil,
+		0).status != scsi.StatusGood; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the format does not end")
 		}

@@ -28,8 +28,8 @@ const (
 
 // Gate decides whether a command may run now. It checks role, lease and epoch in one place when a
 // command starts, and again before the status is sent. It also counts the commands inside, so that
-// fencing can drain them. The cluster implements it in node/worker/storage, and a standalone target uses
-// Open.
+// fencing can drain them. The cluster implements it in node/worker/storage, and a standalone target
+// uses Open.
 //
 // Enter returns nil or one of the errors below. After nil, the caller must call Leave exactly once
 // with the same Op, after the backend I/O has ended and before it sends the status. A nil result
@@ -52,9 +52,9 @@ type Boot = env.Boot
 // Errors returned by a gate.
 var (
 	ErrReset       = errors.New("lease expired: the session is reset without a command status")
-	ErrNotReady    = errors.New("logical unit not ready, in transition")         // 02/04/0A
-	ErrStandby     = errors.New("target port is in standby state")               // 02/04/0B
-	ErrUnavailable = errors.New("target port is in unavailable state")           // 02/04/0C
+	ErrNotReady    = errors.New("logical unit not ready, in transition")               // 02/04/0A
+	ErrStandby     = errors.New("target port is in standby state")                     // 02/04/0B
+	ErrUnavailable = errors.New("target port is in unavailable state")                 // 02/04/0C
 	ErrUnsure      = errors.New("no quorum: the command is held until quorum returns") // no response is sent yet
 )
 

@@ -62,8 +62,8 @@ func TestOldestCommand(t *testing.T) {
 	waitFor(t, func() bool { return b.srv.Oldest()[hung.Volume] == 0 })
 }
 
-// A LUN is removed and added again while its disk hangs. Other LUNs are served meanwhile, and a newer
-// write does not overtake the one in the disk.
+// A LUN is removed and added again while its disk hangs. Other LUNs are served meanwhile, and a
+// newer write does not overtake the one in the disk.
 func TestReconfigureWhileAVolumeDrains(t *testing.T) {
 	t.Parallel()
 	hung, disk, release := hungLUN(t, 0, fault.Write)

@@ -18,7 +18,8 @@ func TestTargetLimits(t *testing.T) {
 	other.Want, other.MaxSend, other.QueueDepth = w, 1024, 8
 	b.conf.Targets = append(b.conf.Targets, other)
 	b.apply()
-	offers := kv("MaxBurstLength=1048576", "FirstBurstLength=262144", "InitialR2T=No", "HeaderDigest=None,CRC32C", "MaxRecvDataSegmentLength=65536")
+	offers := kv("MaxBurstLength=1048576", "FirstBurstLength=262144", "InitialR2T=No", "HeaderDigest=None,CRC32C",
+		"MaxRecvDataSegmentLength=65536")
 	for _, x := range []struct {
 		iqn           string
 		burst, window int

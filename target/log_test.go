@@ -62,7 +62,8 @@ func TestLogSense(t *testing.T) {
 	}
 	for name, r := range map[string]result{
 		"temperature": c.logSense(t, 0x0D, 0), "a subpage": c.logSense(t, scsi.LogProvisioning, 1),
-		"save": c.logSense(t, 0, 0, scsi.Arg{ID: scsi.FSP, Value: 1}), "pointer": c.logSense(t, scsi.LogProvisioning, 0, scsi.Arg{ID: scsi.FParamPointer, Value: 3}),
+		"save":    c.logSense(t, 0, 0, scsi.Arg{ID: scsi.FSP, Value: 1}),
+		"pointer": c.logSense(t, scsi.LogProvisioning, 0, scsi.Arg{ID: scsi.FParamPointer, Value: 3}),
 	} {
 		r.want(t, name, scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
 	}
@@ -82,5 +83,6 @@ func TestSetTargetPortGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.do(0, x, make([]byte, 8), 0).want(t, "set target port groups", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidOpcode)
+	c.do(0, x, make([]byte, 8), 0).want(t, "set target port groups", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCInvalidOpcode)
 }

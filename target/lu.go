@@ -88,7 +88,8 @@ func (u *logicalUnit) access(l *LUN) (code scsi.ASC) {
 
 // loginAttention returns the first unit attention for a new nexus. Server.mu is held.
 func (u *logicalUnit) loginAttention(n pr.Nexus, knownNexus bool) scsi.ASC {
-	if _, told := u.knowsLoss.Load(n); told && u.serving.PowerLost || u.serving.Intact || knownNexus && !u.serving.PowerLost {
+	if _, told := u.knowsLoss.Load(n); told && u.serving.PowerLost || u.serving.Intact ||
+		knownNexus && !u.serving.PowerLost {
 		return scsi.ASCNexusLoss
 	}
 	return scsi.ASCPowerOn

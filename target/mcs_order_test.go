@@ -77,7 +77,9 @@ func TestOrderProperty(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer srv.Close()
-		b := &bench{t: t, srv: srv, conf: Config{Targets: []Target{{IQN: testIQN, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{anyPort}, ACL: ACL{Open: true}, LUNs: []LUN{l}}}}}
+		b := &bench{t: t, srv: srv,
+			conf: Config{Targets: []Target{{IQN: testIQN, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{anyPort},
+				ACL: ACL{Open: true}, LUNs: []LUN{l}}}}}
 		b.apply()
 		m := b.multi(conns, loginOpt{keys: kv(fmt.Sprintf("ErrorRecoveryLevel=%d", level))})
 		for _, s := range steps {
@@ -180,7 +182,8 @@ func TestOrderProperty(t *testing.T) {
 					if lost {
 						m.itt++
 						write[0].Lock()
-						m.c[0].send(&iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, ITT: m.itt, RefTag: x.p.ITT, CmdSN: m.cmdSN, RefCmdSN: x.p.CmdSN})
+						m.c[0].send(&iscsi.TaskMgmtRequest{Immediate: true, Function: iscsi.FuncAbortTask, ITT: m.itt,
+							RefTag: x.p.ITT, CmdSN: m.cmdSN, RefCmdSN: x.p.CmdSN})
 						write[0].Unlock()
 						<-aborted
 						mu.Lock()

@@ -418,7 +418,8 @@ func TestTaskManagementOverConnections(t *testing.T) {
 	_ = m.c[1].nc.Close()
 	waitFor(t, func() bool { i := b.srv.Sessions()[0]; return len(i.Conns) == 2 && i.Tasks == 0 })
 	m.tmf(0, iscsi.FuncAbortTask, p.ITT, p.CmdSN)
-	if bh, _, err := m.c[0].recv(); err != nil || bh.Opcode() != iscsi.OpTaskMgmtResp || r.Decode(bh) != nil || r.Response != iscsi.TaskNotFound {
+	if bh, _, err := m.c[0].recv(); err != nil || bh.Opcode() != iscsi.OpTaskMgmtResp || r.Decode(bh) != nil ||
+		r.Response != iscsi.TaskNotFound {
 		t.Errorf("%v %v %v", bh, err, r.Response)
 	}
 }
@@ -524,7 +525,8 @@ func TestJoinAsAnother(t *testing.T) {
 	w.MaxConnections = 4
 	login := func(user, secret string, cid, tsih uint16) (*client, error) {
 		c := dial(t, b.addr())
-		err := c.loginWith(iscsi.InitiatorLoginConfig{InitiatorName: "iqn.2026-01.net.host:a", TargetName: testIQN, CID: cid, TSIH: tsih, Want: w,
+		err := c.loginWith(iscsi.InitiatorLoginConfig{InitiatorName: "iqn.2026-01.net.host:a", TargetName: testIQN,
+			CID: cid, TSIH: tsih, Want: w,
 			CHAP: &iscsi.CHAPCredentials{User: user, Secret: []byte(secret)}})
 		return c, err
 	}
@@ -567,7 +569,8 @@ func TestDrain(t *testing.T) {
 			t.Errorf("%+v", a)
 		}
 	}
-	m.c[1].send(&iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession, ITT: 0x9999, CmdSN: m.cmdSN, ExpStatSN: m.c[1].expSN})
+	m.c[1].send(&iscsi.LogoutRequest{Immediate: true, Reason: iscsi.LogoutSession, ITT: 0x9999, CmdSN: m.cmdSN,
+		ExpStatSN: m.c[1].expSN})
 	var r iscsi.LogoutResponse
 	m.c[1].must(&r)
 	m.c[0].gone()

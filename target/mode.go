@@ -220,7 +220,8 @@ func (m *modeState) takeChanges() (by []pr.Nexus) {
 	return by
 }
 
-// notifyModeChanges queues a unit attention for every nexus whose mode pages another nexus has changed.
+// notifyModeChanges queues a unit attention for every nexus whose mode pages another nexus has
+// changed.
 func (s *Server) notifyModeChanges(u *logicalUnit) {
 	by := u.mode.takeChanges()
 	if len(by) == 0 {
@@ -384,8 +385,8 @@ func (u *logicalUnit) passWrites() {
 	}
 }
 
-// validatePages validates the pages of a MODE SELECT and returns those that change. On an error it returns
-// none.
+// validatePages validates the pages of a MODE SELECT and returns those that change. On an error it
+// returns none.
 func (m *modeState) validatePages(ps []scsi.ModePage, at []int) (next []pr.ModePage, err error) {
 	pages := m.view().pages
 	for k, p := range ps {

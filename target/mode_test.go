@@ -133,7 +133,8 @@ func TestModePagesOfAVolume(t *testing.T) {
 
 	cdb, list := a.selecting(scsi.ModeCaching, 0, cachingWCE, false, true)
 	a.do(0, cdb, list, 0).want(t, "mode select", scsi.StatusGood, 0, 0)
-	b.do(0, scsi.TestUnitReady(), nil, 0).want(t, "another initiator", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCModeChanged)
+	b.do(0, scsi.TestUnitReady(), nil, 0).want(t, "another initiator", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCModeChanged)
 	b.clearUA(0)
 	a.do(0, scsi.TestUnitReady(), nil, 0).want(t, "who selected", scsi.StatusGood, 0, 0)
 
@@ -143,7 +144,8 @@ func TestModePagesOfAVolume(t *testing.T) {
 	if err := two.srv.Enforce(t.Context(), l2.Volume, pr.Result{}); err != nil {
 		t.Fatal(err)
 	}
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "through another node", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCModeChanged)
+	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "through another node", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCModeChanged)
 
 	b.tmf(iscsi.FuncLUReset, 0, 0, 0)
 	b.must(&iscsi.TaskMgmtResponse{})
@@ -167,7 +169,8 @@ func TestModePagesWithoutKeeper(t *testing.T) {
 	if p, _ := c.page(scsi.ModeCaching, scsi.ModeChangeable); p.Body[0]&cachingWCE != 0 {
 		t.Error("WCE is said to be changeable")
 	}
-	c.selects(scsi.ModeCaching, 0, cachingWCE, false).want(t, "WCE=0", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldParam)
+	c.selects(scsi.ModeCaching, 0, cachingWCE, false).want(t, "WCE=0", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCInvalidFieldParam)
 	c.selects(scsi.ModeControl, 2, controlSWP, true).want(t, "SWP=1", scsi.StatusGood, 0, 0)
 	if _, protected := c.page(scsi.ModeControl, scsi.ModeCurrent); !protected || len(r.state.Modes) > 0 {
 		t.Errorf("write protected: %v, the log has %v", protected, r.state.Modes)
@@ -205,7 +208,8 @@ func TestModePagesDoNotOverrideConfiguration(t *testing.T) {
 	b.conf.Targets[0].LUNs[0].NoCache = true
 	b.apply()
 	c = b.ready(loginOpt{})
-	c.selects(scsi.ModeCaching, 0, cachingWCE, true).want(t, "WCE=1", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldParam)
+	c.selects(scsi.ModeCaching, 0, cachingWCE, true).want(t, "WCE=1", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCInvalidFieldParam)
 
 	b.conf.Targets[0].LUNs[0].ReadOnly = true
 	b.apply()
@@ -215,7 +219,8 @@ func TestModePagesDoNotOverrideConfiguration(t *testing.T) {
 		if _, protected := c.page(scsi.ModeControl, scsi.ModeCurrent); !protected {
 			t.Errorf("SWP %v: not write protected", on)
 		}
-		c.do(0, scsi.Write(1, 1, false), fill('y', 1), 0).want(t, "write", scsi.StatusCheckCondition, scsi.DataProtect, scsi.ASCWriteProtected)
+		c.do(0, scsi.Write(1, 1, false), fill('y', 1), 0).want(t, "write", scsi.StatusCheckCondition, scsi.DataProtect,
+			scsi.ASCWriteProtected)
 	}
 	c.selects(scsi.ModeControl, 2, controlSWP, false).want(t, "SWP=0", scsi.StatusGood, 0, 0)
 

@@ -95,7 +95,8 @@ func TestCacheIsTurnedOffInPlace(t *testing.T) {
 	if f.Hits() == before {
 		t.Error("WCE is 0 now, and the write from before was not flushed")
 	}
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "the next command", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCModeChanged)
+	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "the next command", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCModeChanged)
 }
 
 // A disk that hangs below an EXTENDED COPY must be visible.
@@ -104,7 +105,8 @@ func TestOldestOfACopy(t *testing.T) {
 	defer release()
 	b := newBench(t, Options{}, l)
 	a, c := b.ready(loginOpt{name: "iqn.2026-01.test:a"}), b.ready(loginOpt{name: "iqn.2026-01.test:c"})
-	p := (&scsi.CopyList{CSCDs: []scsi.CSCD{naaOf(l)}, Segments: []scsi.CopySegment{{Type: scsi.SegmentBlockBlock, Blocks: 8, DestLBA: 8}}}).Bytes()
+	p := (&scsi.CopyList{CSCDs: []scsi.CSCD{naaOf(l)},
+		Segments: []scsi.CopySegment{{Type: scsi.SegmentBlockBlock, Blocks: 8, DestLBA: 8}}}).Bytes()
 	cdb, _ := scsi.Build(scsi.OpExtendedCopy, scsi.SAExtendedCopyLID1, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(p))})
 	a.send(a.command(0, cdb, p, 0), p)
 	waitFor(t, func() bool { return disk.Hits() == 1 })
@@ -129,10 +131,12 @@ func TestSeveralHungVolumes(t *testing.T) {
 		}
 		waitFor(t, func() bool { return b.srv.Stats().LUNs[n].Commands > 70 })
 	}
-	b.ready(loginOpt{name: "iqn.2026-01.test:other"}).do(8, scsi.Read(0, each/512), nil, each).want(t, "the only command of a healthy volume", scsi.StatusGood, 0, 0)
+	b.ready(loginOpt{name: "iqn.2026-01.test:other"}).do(8, scsi.Read(0, each/512), nil, each).want(t,
+		"the only command of a healthy volume", scsi.StatusGood, 0, 0)
 }
 
-// WRITE SAME uses up the rate for every byte that it writes, not only for the block that it carries.
+// WRITE SAME uses up the rate for every byte that it writes, not only for the block that it
+// carries.
 func TestLimitCountsWriteSame(t *testing.T) {
 	l := lunOf(t, 0)
 	l.Limits = Limits{Bytes: 1024}

@@ -182,13 +182,15 @@ func TestQErr(t *testing.T) {
 		m.Pages[0].Body[1] = m.Pages[0].Body[1]&^controlQErr | x.qerr<<1
 		list := m.Bytes10()
 		list[0], list[1] = 0, 0
-		sel, err := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1}, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
+		sel, err := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1},
+			scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.do(0, sel, list, 0).want(t, "mode select", scsi.StatusGood, 0, 0)
 		if x.qerr != 0 {
-			d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "other nexus", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCModeChanged)
+			d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "other nexus", scsi.StatusCheckCondition, scsi.UnitAttention,
+				scsi.ASCModeChanged)
 		}
 		own := c.command(0, scsi.Read(1, 1), nil, 512)
 		c.send(own)
@@ -197,7 +199,8 @@ func TestQErr(t *testing.T) {
 		d.send(other)
 		d.nop(nil)
 		b.keepReader()
-		c.do(0, scsi.Read(1<<40, 1), nil, 512).want(t, "past the end", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLBAOutOfRange)
+		c.do(0, scsi.Read(1<<40, 1), nil, 512).want(t, "past the end", scsi.StatusCheckCondition, scsi.IllegalRequest,
+			scsi.ASCLBAOutOfRange)
 		c.nop(nil) // the reader aborts the tasks after it has queued the status
 		close(hold)
 		f.Set()
@@ -221,7 +224,8 @@ func TestQErr(t *testing.T) {
 			t.Errorf("QERR %d: other nexus's task aborted: %v, want %v", x.qerr, !x.both, x.both)
 		}
 		if x.both {
-			d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "cleared", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCCommandsCleared)
+			d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "cleared", scsi.StatusCheckCondition, scsi.UnitAttention,
+				scsi.ASCCommandsCleared)
 		}
 	}
 }

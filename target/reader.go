@@ -77,8 +77,8 @@ func (c *conn) step() error {
 // more CPU.
 const mostStarted = 8
 
-// nextPDUReady reports whether another PDU has arrived that can join the current batch. It polls the
-// socket for initiators that send each command separately, because starting commands one by one
+// nextPDUReady reports whether another PDU has arrived that can join the current batch. It polls
+// the socket for initiators that send each command separately, because starting commands one by one
 // costs more.
 func (c *conn) nextPDUReady() bool {
 	if c.inBatch >= mostStarted {
@@ -92,8 +92,8 @@ func (c *conn) nextPDUReady() bool {
 	return true
 }
 
-// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. It returns every
-// other error, which closes the connection.
+// rejectOrFail turns a protocol error into a Reject if the stream can still be parsed. It returns
+// every other error, which closes the connection.
 func (c *conn) rejectOrFail(b *iscsi.BHS, err error) error {
 	if err == nil {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// readOnly reports whether the access list restricts an initiator, by its normalized name, to reading.
+// readOnly reports whether the access list restricts an initiator, by its normalized name, to
+// reading.
 func (a *ACL) readOnly(initiator string) bool {
 	return slices.ContainsFunc(a.ReadOnly, func(n string) bool { return iscsi.NormalizeName(n) == initiator })
 }

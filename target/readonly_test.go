@@ -38,7 +38,8 @@ func TestReadOnlyInitiator(t *testing.T) {
 		}
 		r.want(t, cmd.Name, scsi.StatusCheckCondition, scsi.DataProtect, scsi.ASCWriteProtected)
 	}
-	for _, f := range []iscsi.TaskFunc{iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncTargetWarmReset, iscsi.FuncTargetColdReset} {
+	for _, f := range []iscsi.TaskFunc{iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncTargetWarmReset,
+		iscsi.FuncTargetColdReset} {
 		var r iscsi.TaskMgmtResponse
 		reader.tmf(f, 0, iscsi.ReservedTag, 0)
 		if reader.must(&r); r.Response != iscsi.TaskRejected {

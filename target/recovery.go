@@ -156,7 +156,8 @@ func (c *conn) encodeStatus(o *response, sn iscsi.Serial, dataSN, tag uint32, ex
 
 func (c *conn) onSNACK(b *iscsi.BHS) error {
 	if !c.keeps {
-		return &iscsi.ProtocolError{Reason: iscsi.RejectSNACK, Opcode: iscsi.OpSNACK, Why: "not supported at error recovery level 0"}
+		return &iscsi.ProtocolError{Reason: iscsi.RejectSNACK, Opcode: iscsi.OpSNACK,
+			Why: "not supported at error recovery level 0"}
 	}
 	p := &iscsi.SNACK{}
 	if err := p.Decode(b); err != nil {

@@ -78,7 +78,8 @@ func TestRecoveryLevel(t *testing.T) {
 func TestSNACK(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
-	c := b.ready(loginOpt{keys: kv("ErrorRecoveryLevel=1", "MaxRecvDataSegmentLength=8192", "MaxBurstLength=16384", "FirstBurstLength=8192")})
+	c := b.ready(loginOpt{keys: kv("ErrorRecoveryLevel=1", "MaxRecvDataSegmentLength=8192", "MaxBurstLength=16384",
+		"FirstBurstLength=8192")})
 	data := make([]byte, 64<<10)
 	for i := range data {
 		data[i] = byte(i >> 9)
@@ -197,7 +198,8 @@ func TestSNACK(t *testing.T) {
 func TestSNACKOfR2T(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
-	c := b.ready(loginOpt{keys: kv("ErrorRecoveryLevel=1", "ImmediateData=No", "MaxBurstLength=8192", "FirstBurstLength=8192", "MaxOutstandingR2T=2")})
+	c := b.ready(loginOpt{keys: kv("ErrorRecoveryLevel=1", "ImmediateData=No", "MaxBurstLength=8192",
+		"FirstBurstLength=8192", "MaxOutstandingR2T=2")})
 	data := bytes.Repeat([]byte{6}, 32<<10)
 	p := c.command(0, scsi.Write(0, 64, false), data, 0)
 	c.send(p)
@@ -205,7 +207,8 @@ func TestSNACKOfR2T(t *testing.T) {
 	c.must(&r[0])
 	c.must(&r[1])
 	snack := func(beg, run uint32) {
-		c.send(&iscsi.SNACK{Type: iscsi.SNACKData, LUN: p.LUN, ITT: p.ITT, TTT: iscsi.ReservedTag, ExpStatSN: c.expSN, BegRun: beg, RunLength: run})
+		c.send(&iscsi.SNACK{Type: iscsi.SNACKData, LUN: p.LUN, ITT: p.ITT, TTT: iscsi.ReservedTag, ExpStatSN: c.expSN,
+			BegRun: beg, RunLength: run})
 	}
 	snack(1, 1)
 	var x iscsi.R2T
@@ -272,7 +275,8 @@ func TestDataDigestRecovery(t *testing.T) {
 		}
 		for sn := uint32(0); off < end; sn++ {
 			n := min(2048, end-off)
-			d := &iscsi.DataOut{Final: off+n == end, LUN: p.LUN, ITT: p.ITT, TTT: r.TTT, DataSN: sn, Offset: uint32(off), ExpStatSN: c.expSN}
+			d := &iscsi.DataOut{Final: off+n == end, LUN: p.LUN, ITT: p.ITT, TTT: r.TTT, DataSN: sn,
+				Offset: uint32(off), ExpStatSN: c.expSN}
 			if hurt == 0 && off == 4096 || hurt > 0 && hurt < 3 && off == len(data)-2048 {
 				hurt++
 				c.sendCorrupt(d, data[off:off+n])

@@ -14,7 +14,8 @@ func init() {
 	for _, sa := range []int{scsi.SAReadKeys, scsi.SAReadReservation, scsi.SAReportCapabilities, scsi.SAReadFullStatus} {
 		handle(scsi.OpPersistentReserveIn, sa, handler{run: runReserveIn, memory: true})
 	}
-	for _, sa := range []int{scsi.SARegister, scsi.SAReserve, scsi.SARelease, scsi.SAClear, scsi.SAPreempt, scsi.SAPreemptAndAbort,
+	for _, sa := range []int{scsi.SARegister, scsi.SAReserve, scsi.SARelease, scsi.SAClear, scsi.SAPreempt,
+		scsi.SAPreemptAndAbort,
 		scsi.SARegisterAndIgnoreKey, scsi.SARegisterAndMove} {
 		handle(scsi.OpPersistentReserve, sa, handler{check: checkReserveOut, run: runReserveOut, slow: true})
 	}
@@ -49,7 +50,8 @@ func runReserveIn(x *exec) error {
 		x.reply(scsi.PRReadReservation(s.Generation, s.HolderKey(), s.Type))
 	case scsi.SAReportCapabilities:
 		p := persistent(x.lu.res)
-		x.reply((&scsi.PRCapabilities{SpecifyInitiator: true, AllTargetPorts: true, PersistThroughPower: p, PersistNowActive: p && s.APTPL, TypeMask: scsi.PRTypeMask}).Bytes())
+		x.reply((&scsi.PRCapabilities{SpecifyInitiator: true, AllTargetPorts: true, PersistThroughPower: p,
+			PersistNowActive: p && s.APTPL, TypeMask: scsi.PRTypeMask}).Bytes())
 	case scsi.SAReadFullStatus:
 		x.reply(scsi.PRReadFullStatus(s.Generation, s.FullStatus()))
 	}
@@ -88,7 +90,8 @@ func runReserveOut(x *exec) error {
 	if p.APTPL && !persistent(x.lu.res) {
 		return scsi.InvalidParam(20, 0)
 	}
-	return x.reserve(pr.Request{Kind: pr.KindOut, Nexus: x.s.nexus, SA: sa, Type: scsi.PRType(x.cdb.Get(scsi.FType)), Param: p})
+	return x.reserve(pr.Request{Kind: pr.KindOut, Nexus: x.s.nexus, SA: sa, Type: scsi.PRType(x.cdb.Get(scsi.FType)),
+		Param: p})
 }
 
 // reserve runs a request and acts on its result before the status is sent.
@@ -153,12 +156,13 @@ func (s *Server) enforce(ctx context.Context, volume string, r pr.Result) error 
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("volume %s: commands that conflict with the reservation have not completed: %w", volume, ctx.Err())
+		return fmt.Errorf("volume %s: commands that conflict with the reservation have not completed: %w",
+			volume, ctx.Err())
 	}
 }
 
-// conflictsInBackend reports whether a task that would now conflict is in the volume's backend, or may
-// reach it without another check. Its session's mu is held.
+// conflictsInBackend reports whether a task that would now conflict is in the volume's backend, or
+// may reach it without another check. Its session's mu is held.
 func (t *task) conflictsInBackend(volume string, u *logicalUnit) bool {
 	if t.state != stateRun || t.lu == nil {
 		return false
@@ -176,8 +180,8 @@ func (t *task) conflictsInBackend(volume string, u *logicalUnit) bool {
 	return false
 }
 
-// isReservationCommand reports whether the command is one that Reservations.Apply serializes. Such a command may
-// be waiting for the enforcer, so the enforcer must not wait for it.
+// isReservationCommand reports whether the command is one that Reservations.Apply serializes. Such
+// a command may be waiting for the enforcer, so the enforcer must not wait for it.
 func (t *task) isReservationCommand() bool {
 	cmd := t.cdb.Cmd
 	return cmd.Effect == scsi.EffectReserve || cmd.Op == scsi.OpModeSelect6 || cmd.Op == scsi.OpModeSelect10

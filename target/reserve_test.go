@@ -39,8 +39,8 @@ func (c *client) start(cdb scsi.CDB, list []byte) chan result {
 
 func fill(b byte, blocks int) []byte { return bytes.Repeat([]byte{b}, blocks*512) }
 
-// setUpConflictingWrites sets up two initiators. a is registered, and c has one write held in the backend and a
-// second, overlapping write queued behind it.
+// setUpConflictingWrites sets up two initiators. a is registered, and c has one write held in the
+// backend and a second, overlapping write queued behind it.
 func setUpConflictingWrites(t *testing.T) (b *bench, a, c *client, free func(), first, second uint32) {
 	t.Helper()
 	l := lunOf(t, 0)
@@ -141,7 +141,8 @@ func TestPreemptAndAbortDrains(t *testing.T) {
 	if n := f.Hits(); n > 1 {
 		t.Errorf("%d writes of the victim reached the backend", n)
 	}
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCRegistrationsPreempted)
+	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCRegistrationsPreempted)
 	c.do(0, scsi.Write(0, 1, false), fill(3, 1), 0).want(t, "preempted", scsi.StatusReservationConflict, 0, 0)
 }
 
@@ -156,7 +157,8 @@ func TestEnforce(t *testing.T) {
 	if !srv.Nexus(victim) || srv.Nexus(pr.Nexus{ID: victim.ID, Port: 2}) {
 		t.Error("Nexus does not find what is there")
 	}
-	res := pr.Result{Abort: []pr.Victim{{Nexus: victim}}, Notify: []pr.Attention{{Nexus: victim, Code: scsi.ASCRegistrationsPreempted}}}
+	res := pr.Result{Abort: []pr.Victim{{Nexus: victim}},
+		Notify: []pr.Attention{{Nexus: victim, Code: scsi.ASCRegistrationsPreempted}}}
 	if err := srv.Enforce(ctx, vol, res); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("with a victim's write in the backend: %v", err)
 	}
@@ -164,7 +166,8 @@ func TestEnforce(t *testing.T) {
 	if err := srv.Enforce(t.Context(), vol, pr.Result{}); err != nil {
 		t.Fatal(err)
 	}
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCRegistrationsPreempted)
+	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCRegistrationsPreempted)
 	if r := a.do(0, scsi.Read(0, 2), nil, 1024); bytes.Contains(r.data, []byte{'2'}) {
 		t.Error("an aborted write reached the medium")
 	}
@@ -183,7 +186,8 @@ func TestStatusWithheldByGate(t *testing.T) {
 		{nil, ErrReset, ErrReset},
 		{nil, ErrStandby, ErrStandby},
 	} {
-		if got := withheldStatusError(c.err, c.e); !errors.Is(got, c.want) || errors.Is(got, ErrReset) && !errors.Is(c.want, ErrReset) {
+		if got := withheldStatusError(c.err, c.e); !errors.Is(got, c.want) ||
+			errors.Is(got, ErrReset) && !errors.Is(c.want, ErrReset) {
 			t.Errorf("%v, gate %v: %v, want %v", c.err, c.e, got, c.want)
 		}
 	}

@@ -14,7 +14,8 @@ import (
 )
 
 func init() {
-	for _, sa := range []int{scsi.SASanitizeOverwrite, scsi.SASanitizeBlockErase, scsi.SASanitizeCryptoErase, scsi.SASanitizeExitFailure} {
+	for _, sa := range []int{scsi.SASanitizeOverwrite, scsi.SASanitizeBlockErase, scsi.SASanitizeCryptoErase,
+		scsi.SASanitizeExitFailure} {
 		handle(scsi.OpSanitize, sa, handler{check: checkSanitize, run: runSanitize, slow: true, unlocked: true})
 	}
 }
@@ -41,7 +42,8 @@ func checkSanitize(t *task) *scsi.Sense {
 	// Unlike other commands, SANITIZE validates the reserved bytes, because it cannot be undone.
 	for i, b := range raw[2:7] {
 		if b != 0 {
-			return &scsi.Sense{Key: scsi.IllegalRequest, Code: scsi.ASCInvalidFieldCDB, Pointer: &scsi.FieldPointer{InCDB: true, Byte: uint16(2 + i), Bit: 7}}
+			return &scsi.Sense{Key: scsi.IllegalRequest, Code: scsi.ASCInvalidFieldCDB,
+				Pointer: &scsi.FieldPointer{InCDB: true, Byte: uint16(2 + i), Bit: 7}}
 		}
 	}
 	switch {
@@ -119,7 +121,8 @@ func (x *exec) start(j job) error {
 	z.mu.Lock()
 	if z.cancel != nil {
 		z.mu.Unlock()
-		return &scsi.Sense{Key: scsi.NotReady, Code: scsi.ASC(u.medium.busy.Load()), HasProgress: true, Progress: uint16(max(0, u.medium.sanitizing.Load()))}
+		return &scsi.Sense{Key: scsi.NotReady, Code: scsi.ASC(u.medium.busy.Load()), HasProgress: true,
+			Progress: uint16(max(0, u.medium.sanitizing.Load()))}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	z.cancel, z.done, z.by, z.err = cancel, make(chan struct{}), x.s.name, nil
@@ -223,7 +226,9 @@ func (u *logicalUnit) overwrite(ctx context.Context, passes int, invert bool, pa
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			return pr.step(int64(pass)*size+off, int64(passes)*size, func() error { return u.dev.WriteAt(ctx, b.B[:n], off, 0) })
+			return pr.step(int64(pass)*size+off, int64(passes)*size, func() error {
+				return u.dev.WriteAt(ctx, b.B[:n], off, 0)
+			})
 		})
 		if err != nil {
 			return fmt.Errorf("overwrite pass %d: %w", pass+1, err)

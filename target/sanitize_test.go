@@ -65,13 +65,14 @@ func TestSanitize(t *testing.T) {
 		"pattern beyond list": {[]byte{1, 0, 0, 9, 9}, scsi.ASCInvalidFieldParam},
 		"no list":             {[]byte{1, 0, 0, 0}, scsi.ASCInvalidFieldCDB},
 	} {
-		c.do(0, sanitizeCDB(t, scsi.SASanitizeOverwrite, false, len(x.list)), x.list, 0).want(t, name, scsi.StatusCheckCondition, scsi.IllegalRequest, x.code)
+		c.do(0, sanitizeCDB(t, scsi.SASanitizeOverwrite, false, len(x.list)), x.list, 0).want(t, name,
+			scsi.StatusCheckCondition, scsi.IllegalRequest, x.code)
 	}
 	c.do(0, scsi.Read(0, 1), nil, 512).want(t, "afterwards", scsi.StatusGood, 0, 0)
 }
 
-// TestSanitizeContinues checks that other commands get 02/04/1B during a SANITIZE. Aborts and resets
-// end the command but not the operation, and fencing ends the operation.
+// TestSanitizeContinues checks that other commands get 02/04/1B during a SANITIZE. Aborts and
+// resets end the command but not the operation, and fencing ends the operation.
 func TestSanitizeContinues(t *testing.T) {
 	t.Parallel()
 	l := lunOf(t, 0)
@@ -91,7 +92,8 @@ func TestSanitizeContinues(t *testing.T) {
 		if r.sense == nil || !r.sense.HasProgress {
 			t.Error("no progress is reported")
 		}
-		c.do(0, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "write", scsi.StatusCheckCondition, scsi.NotReady, scsi.ASCSanitizeInProgress)
+		c.do(0, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "write", scsi.StatusCheckCondition,
+			scsi.NotReady, scsi.ASCSanitizeInProgress)
 		c.do(0, scsi.InquiryCDB(36), nil, 36).want(t, "INQUIRY", scsi.StatusGood, 0, 0)
 	}
 	running(c)

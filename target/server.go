@@ -115,7 +115,8 @@ func New(o Options) (*Server, error) {
 		targets: map[string]*servedTarget{}, listeners: map[netip.AddrPort]*listener{},
 		sessions: map[uint16]*session{}, conns: map[*conn]struct{}{},
 		lus: map[string]*logicalUnit{}, local: map[string]*Local{}, stats: map[lunKey]*lunStats{},
-		draining: map[string]*drainingVolume{}, cut: map[string]uint64{}, lost: map[pr.Nexus]bool{}, guard: newLoginThrottle(),
+		draining: map[string]*drainingVolume{}, cut: map[string]uint64{}, lost: map[pr.Nexus]bool{},
+		guard: newLoginThrottle(),
 	}
 	s.wg.Add(1)
 	go s.watch()

@@ -296,8 +296,8 @@ func (s *session) skipCmdSN(sn iscsi.Serial) bool {
 	return taken
 }
 
-// runAfterCmdSN runs a turn once every command with a number below sn has arrived on any connection. With
-// a single connection it runs the turn immediately (RFC 7143 4.2.3.3 c).
+// runAfterCmdSN runs a turn once every command with a number below sn has arrived on any
+// connection. With a single connection it runs the turn immediately (RFC 7143 4.2.3.3 c).
 func (s *session) runAfterCmdSN(u turn, sn iscsi.Serial) {
 	s.mu.Lock()
 	if len(s.conns) > 1 && s.expCmdSN.Less(sn) && !s.ended {
@@ -612,8 +612,8 @@ func (s *session) afterAcks(c *conn, done func()) {
 	g.release()
 }
 
-// handleNexusLoss handles I_T nexus loss once, by releasing RESERVE and PREVENT. A logout calls it before
-// responding, so that it is complete before the initiator's next login.
+// handleNexusLoss handles I_T nexus loss once, by releasing RESERVE and PREVENT. A logout calls it
+// before responding, so that it is complete before the initiator's next login.
 func (s *session) handleNexusLoss() {
 	s.lost.Do(func() {
 		if s.tgt == nil {
@@ -623,7 +623,8 @@ func (s *session) handleNexusLoss() {
 			u.medium.forget(s.nexus)
 			if _, err := u.res.Apply(context.Background(),
 				pr.Request{Kind: pr.KindNexusLoss, Nexus: s.nexus}); err != nil {
-				s.log.Warn("cannot release the reservation after I_T nexus loss", zap.String("volume", u.volume), zap.Error(err))
+				s.log.Warn("cannot release the reservation after I_T nexus loss", zap.String("volume", u.volume),
+					zap.Error(err))
 			}
 		}
 	})

@@ -10,9 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/blockingconn"
 )
 
-// socketWriter writes to a TCP connection, and supports callers that must not block on the initiator. The
-// kernel may accept less than conn.sendCapacity estimates: under tcp_notsent_lowat, under memory pressure,
-// or when a tiny window forces small segments. socketWriter is guarded by conn.flushing.
+// socketWriter writes to a TCP connection, and supports callers that must not block on the
+// initiator. The kernel may accept less than conn.sendCapacity estimates: under tcp_notsent_lowat,
+// under memory pressure, or when a tiny window forces small segments. socketWriter is guarded by
+// conn.flushing.
 type socketWriter struct {
 	tcp     *blockingconn.Conn
 	hurried bool   // writes must not block

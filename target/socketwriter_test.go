@@ -23,7 +23,9 @@ func (b *bench) narrow(c *client, level, option, value int) *conn {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	if gone := conn.tcp.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, value) }); gone != nil || err != nil {
+	if gone := conn.tcp.Control(func(fd uintptr) {
+		err = unix.SetsockoptInt(int(fd), level, option, value)
+	}); gone != nil || err != nil {
 		b.t.Fatal(gone, err)
 	}
 	return conn
@@ -77,7 +79,8 @@ func TestSNACKDoesNotBlockDevice(t *testing.T) {
 	var wire bytes.Buffer
 	w := iscsi.NewWriter(&wire, iscsi.MaxDataSegment)
 	_ = w.Append(&iscsi.SNACK{Type: iscsi.SNACKData, LUN: read.LUN, ITT: read.ITT, TTT: iscsi.ReservedTag, ExpStatSN: c.expSN})
-	_ = w.Append(&iscsi.NopOut{Immediate: true, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN}, data[:4])
+	_ = w.Append(&iscsi.NopOut{Immediate: true, ITT: iscsi.ReservedTag, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN,
+		ExpStatSN: c.expSN}, data[:4])
 	_ = w.Flush()
 	if _, err := c.nc.Write(wire.Next(wire.Len() - 1)); err != nil {
 		t.Fatal(err)

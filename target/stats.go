@@ -60,7 +60,8 @@ const (
 )
 
 // ErrorKinds names the indexes of IOStats.Errors, which are sense keys and statuses.
-var ErrorKinds = [errKinds]string{"not_ready", "medium_error", "hardware_error", "illegal_request", "unit_attention", "data_protect",
+var ErrorKinds = [errKinds]string{"not_ready", "medium_error", "hardware_error", "illegal_request", "unit_attention",
+	"data_protect",
 	"aborted_command", "miscompare", "reservation_conflict", "task_set_full", "other"}
 
 func kindOf(o *outcome) (errKind, bool) {
@@ -167,7 +168,8 @@ func (c *ioStats) snapshot() (out IOStats) {
 	for i := range c.errors {
 		out.Errors[i] = c.errors[i].Load()
 	}
-	out.ReadBytes, out.WriteBytes, out.Unmaps, out.Aborted = c.readBytes.Load(), c.writeBytes.Load(), c.unmaps.Load(), c.aborted.Load()
+	out.ReadBytes, out.WriteBytes, out.Unmaps, out.Aborted = c.readBytes.Load(), c.writeBytes.Load(), c.unmaps.Load(),
+		c.aborted.Load()
 	out.Commands = c.commands.Load()
 	return out
 }
@@ -363,9 +365,11 @@ type ServerStats struct {
 // copy a map.
 func (s *Server) Stats() ServerStats {
 	t := &s.totals
-	out := ServerStats{Sessions: s.Sessions(), Logins: t.logins.Load(), Discoveries: t.discoveries.Load(), Logouts: t.logouts.Load(), Drops: t.drops.Load(),
-		Refused: t.refused.Load(), AuthFailures: t.authKO.Load(), DigestErrors: t.digests.Load(), Retransmits: t.retransmits.Load(),
-		Rejects: t.rejects.Load(), PendingBytes: s.buffered.Load()}
+	out := ServerStats{Sessions: s.Sessions(), Logins: t.logins.Load(), Discoveries: t.discoveries.Load(),
+		Logouts: t.logouts.Load(), Drops: t.drops.Load(),
+		Refused: t.refused.Load(), AuthFailures: t.authKO.Load(), DigestErrors: t.digests.Load(),
+		Retransmits: t.retransmits.Load(),
+		Rejects:     t.rejects.Load(), PendingBytes: s.buffered.Load()}
 	for i := range out.Sessions {
 		x := &out.Sessions[i]
 		out.DigestErrors += x.DigestErrors
@@ -385,7 +389,8 @@ func (s *Server) Stats() ServerStats {
 		l.mu.Lock()
 		n := len(l.live)
 		l.mu.Unlock()
-		out.LUNs = append(out.LUNs, LUNStats{Target: l.target, Number: l.number, Volume: l.volume, Sessions: n, IOStats: l.snapshot()})
+		out.LUNs = append(out.LUNs, LUNStats{Target: l.target, Number: l.number, Volume: l.volume, Sessions: n,
+			IOStats: l.snapshot()})
 	}
 	return out
 }

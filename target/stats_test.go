@@ -30,29 +30,35 @@ func TestStats(t *testing.T) {
 	c.do(3, scsi.Read(0, 4), nil, 2048)
 	un := scsi.UnmapList([]scsi.UnmapRange{{LBA: 0, Blocks: 1}})
 	c.do(3, scsi.UnmapCDB(uint16(len(un))), un, 0).want(t, "unmap", scsi.StatusGood, 0, 0)
-	c.do(3, scsi.Read(1<<20, 1), nil, 512).want(t, "beyond the end", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLBAOutOfRange)
+	c.do(3, scsi.Read(1<<20, 1), nil, 512).want(t, "beyond the end", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCLBAOutOfRange)
 	f.Set(fault.Rule{Ops: fault.Read, Err: block.ErrMedium})
 	c.do(3, scsi.Read(0, 1), nil, 512).want(t, "bad disk", scsi.StatusCheckCondition, scsi.MediumError, scsi.ASCReadError)
 	a.do(3, build(t, scsi.OpReserve6), nil, 0).want(t, "reserve", scsi.StatusGood, 0, 0)
 	c.do(3, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "reserved", scsi.StatusReservationConflict, 0, 0)
-	c.do(9, scsi.TestUnitReady(), nil, 0).want(t, "no such LUN", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
+	c.do(9, scsi.TestUnitReady(), nil, 0).want(t, "no such LUN", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCLUNotSupported)
 
 	s := b.srv.Stats()
-	if len(s.LUNs) != 1 || s.LUNs[0].Target != testIQN || s.LUNs[0].Number != 3 || s.LUNs[0].Volume != "vol-3" || s.LUNs[0].Sessions != 2 {
+	if len(s.LUNs) != 1 || s.LUNs[0].Target != testIQN || s.LUNs[0].Number != 3 || s.LUNs[0].Volume != "vol-3" ||
+		s.LUNs[0].Sessions != 2 {
 		t.Fatalf("%+v", s.LUNs)
 	}
 	g := s.LUNs[0].IOStats
 	errs := func(i IOStats, k errKind) uint64 { return i.Errors[k] - zero.Errors[k] }
-	if n := g.Commands - zero.Commands; n != 8 || g.ReadBytes != 1024+2048 || g.WriteBytes != 4096 || g.Unmaps != 1 || g.InProgress != 0 || g.Aborted != 0 {
+	if n := g.Commands - zero.Commands; n != 8 || g.ReadBytes != 1024+2048 || g.WriteBytes != 4096 || g.Unmaps != 1 ||
+		g.InProgress != 0 || g.Aborted != 0 {
 		t.Errorf("%d commands, %+v", n, g)
 	}
 	if g.Reads() != 4 || g.Writes() != 2 || g.Latency[IOOther].Count()-zero.Latency[IOOther].Count() != 2 {
 		t.Errorf("%d reads, %d writes, %d others", g.Reads(), g.Writes(), g.Latency[IOOther].Count()-zero.Latency[IOOther].Count())
 	}
-	if errs(g, errIllegalRequest) != 1 || errs(g, errMedium) != 1 || errs(g, errReservationConflict) != 1 || g.Failed()-zero.Failed() != 3 {
+	if errs(g, errIllegalRequest) != 1 || errs(g, errMedium) != 1 || errs(g, errReservationConflict) != 1 ||
+		g.Failed()-zero.Failed() != 3 {
 		t.Errorf("errors %v before %v", g.Errors, zero.Errors)
 	}
-	if s.Sessions[0].ReadBytes != 1024 || s.Sessions[0].WriteBytes != 4096 || s.Sessions[1].ReadBytes != 2048 || s.Sessions[1].Errors[errIllegalRequest] < 2 {
+	if s.Sessions[0].ReadBytes != 1024 || s.Sessions[0].WriteBytes != 4096 || s.Sessions[1].ReadBytes != 2048 ||
+		s.Sessions[1].Errors[errIllegalRequest] < 2 {
 		t.Errorf("%+v", s.Sessions)
 	}
 	if s.Logins != 2 {
@@ -92,7 +98,8 @@ func TestStats(t *testing.T) {
 	close(hold)
 	waitFor(t, func() bool { return len(b.srv.Sessions()) == 1 })
 	e := b.srv.Stats().LUNs[0]
-	if e.Sessions != 1 || e.Aborted != 1 || e.InProgress != 0 || e.WriteBytes != 4096+512 || e.ReadBytes != g.ReadBytes || e.Commands != g.Commands+2 {
+	if e.Sessions != 1 || e.Aborted != 1 || e.InProgress != 0 || e.WriteBytes != 4096+512 ||
+		e.ReadBytes != g.ReadBytes || e.Commands != g.Commands+2 {
 		t.Errorf("after the session: %+v", e)
 	}
 	// A second query returns the same values, because a query does not modify the totals.

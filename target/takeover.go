@@ -42,8 +42,8 @@ func accountText(user string) string {
 	return fmt.Sprintf("CHAP account %q", user)
 }
 
-// respondsToPing pings a session's initiator and reports whether anything arrives within the session's
-// ping timeout.
+// respondsToPing pings a session's initiator and reports whether anything arrives within the
+// session's ping timeout.
 func (x *session) respondsToPing() bool {
 	asked := x.srv.now()
 	conns := x.connections()

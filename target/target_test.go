@@ -46,7 +46,8 @@ func TestDataPhases(t *testing.T) {
 		kv("InitialR2T=Yes", "ImmediateData=Yes", "FirstBurstLength=512"),
 		kv("InitialR2T=No", "ImmediateData=No", "FirstBurstLength=4096", "MaxBurstLength=8192"),
 		kv("InitialR2T=No", "ImmediateData=Yes", "FirstBurstLength=1024", "MaxBurstLength=1536", "MaxRecvDataSegmentLength=512"),
-		kv("HeaderDigest=CRC32C", "DataDigest=CRC32C", "InitialR2T=No", "ImmediateData=Yes", "FirstBurstLength=65536", "MaxBurstLength=262144", "MaxOutstandingR2T=4"),
+		kv("HeaderDigest=CRC32C", "DataDigest=CRC32C", "InitialR2T=No", "ImmediateData=Yes", "FirstBurstLength=65536",
+			"MaxBurstLength=262144", "MaxOutstandingR2T=4"),
 	} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
 			t.Parallel()
@@ -88,7 +89,8 @@ func TestLoginStatus(t *testing.T) {
 	closed := b.conf.Targets[0]
 	closed.IQN, closed.ACL = testIQN+"-closed", ACL{}
 	net10 := b.conf.Targets[0]
-	net10.IQN, net10.ACL = testIQN+"-net10", ACL{Names: []string{"iqn.2026-01.net.host:a"}, Nets: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
+	net10.IQN, net10.ACL = testIQN+"-net10", ACL{Names: []string{"iqn.2026-01.net.host:a"},
+		Nets: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
 	b.conf.Targets = append(b.conf.Targets, off, closed, net10)
 	b.apply()
 	for _, x := range []struct {
@@ -113,7 +115,8 @@ func TestLoginStatus(t *testing.T) {
 func (c *client) sendTargets(what string) string {
 	c.t.Helper()
 	c.itt++
-	c.send(&iscsi.TextRequest{Final: true, ITT: c.itt, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN}, iscsi.AppendPair(nil, "SendTargets", what))
+	c.send(&iscsi.TextRequest{Final: true, ITT: c.itt, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN},
+		iscsi.AppendPair(nil, "SendTargets", what))
 	c.cmdSN++
 	var all []byte
 	for {
@@ -237,7 +240,8 @@ func TestIdentity(t *testing.T) {
 	for _, d := range ds {
 		kinds[d.Type] = d
 	}
-	if !bytes.Equal(kinds[scsi.DesignatorNAA].Value, naa[:]) || kinds[scsi.DesignatorTPG].Value[3] != 1 || kinds[scsi.DesignatorPort].Value[3] != 1 {
+	if !bytes.Equal(kinds[scsi.DesignatorNAA].Value, naa[:]) || kinds[scsi.DesignatorTPG].Value[3] != 1 ||
+		kinds[scsi.DesignatorPort].Value[3] != 1 {
 		t.Errorf("%+v", ds)
 	}
 	luns, _, err := scsi.ParseReportLuns(c.do(0, scsi.ReportLunsCDB(0, 4096), nil, 4096).data)
@@ -250,7 +254,8 @@ func TestIdentity(t *testing.T) {
 		t.Error(q, err)
 	}
 	c.do(5, scsi.TestUnitReady(), nil, 0).want(t, "absent", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
-	c.do(5, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "absent", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
+	c.do(5, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "absent", scsi.StatusCheckCondition,
+		scsi.IllegalRequest, scsi.ASCLUNotSupported)
 }
 
 // TestUnitAttentions checks the order of unit attentions, that each is reported once, and which
@@ -429,7 +434,8 @@ func TestOptionalPortal(t *testing.T) {
 	if err := b.srv.Apply(b.conf); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.srv.Unopened()[p]; !errors.Is(err, ErrPortBusy) || !strings.Contains(err.Error(), "target.test") || len(b.srv.Unopened()) != 1 {
+	if err := b.srv.Unopened()[p]; !errors.Is(err, ErrPortBusy) || !strings.Contains(err.Error(), "target.test") ||
+		len(b.srv.Unopened()) != 1 {
 		t.Errorf("%v", b.srv.Unopened())
 	}
 	if _, ok := b.srv.Addr(first); !ok {
@@ -514,7 +520,8 @@ func TestGate(t *testing.T) {
 	if g.entered.Load() == before || g.inside.Load() != 0 {
 		t.Errorf("entered %d times, %d inside", g.entered.Load()-before, g.inside.Load())
 	}
-	for err, code := range map[error]scsi.ASC{ErrStandby: scsi.ASCStandby, ErrUnavailable: scsi.ASCUnavailable, ErrNotReady: scsi.ASCTransition, ErrUnsure: scsi.ASCTransition} {
+	for err, code := range map[error]scsi.ASC{ErrStandby: scsi.ASCStandby, ErrUnavailable: scsi.ASCUnavailable,
+		ErrNotReady: scsi.ASCTransition, ErrUnsure: scsi.ASCTransition} {
 		g.set(err, nil)
 		r := c.do(0, scsi.Read(0, 1), nil, 512)
 		r.want(t, err.Error(), scsi.StatusCheckCondition, scsi.NotReady, code)
@@ -614,7 +621,8 @@ func TestStalledDisk(t *testing.T) {
 // only when the task has left the backend.
 func TestTaskManagement(t *testing.T) {
 	t.Parallel()
-	for _, fn := range []iscsi.TaskFunc{iscsi.FuncAbortTask, iscsi.FuncAbortTaskSet, iscsi.FuncClearTaskSet, iscsi.FuncLUReset, iscsi.FuncTargetWarmReset} {
+	for _, fn := range []iscsi.TaskFunc{iscsi.FuncAbortTask, iscsi.FuncAbortTaskSet, iscsi.FuncClearTaskSet,
+		iscsi.FuncLUReset, iscsi.FuncTargetWarmReset} {
 		t.Run(fn.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lunOf(t, 0)
@@ -823,7 +831,8 @@ func TestCut(t *testing.T) {
 	if err := b.srv.CutInitiator(t.Context(), []string{"iqn.2026-01.net.host:v"}, 5); err != nil {
 		t.Fatal(err)
 	}
-	other.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCReservationsReleased)
+	other.do(0, scsi.TestUnitReady(), nil, 0).want(t, "told", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCReservationsReleased)
 	in, _ := scsi.PersistentReserveIn(scsi.SAReadKeys, 256)
 	if _, keys, err := scsi.ParseReadKeys(other.do(0, in, nil, 256).data); err != nil || len(keys) != 1 || keys[0] != 2 {
 		t.Error(keys, err)
@@ -845,7 +854,8 @@ func TestResetSessions(t *testing.T) {
 	c := b.ready(loginOpt{name: "iqn.2026-01.net.host:c"})
 	c.do(0, scsi.Read(0, 2), nil, 1024)
 	ss := b.srv.Sessions()
-	if len(ss) != 2 || ss[1].Initiator != "iqn.2026-01.net.host:c" || ss[1].ReadBytes != 1024 || ss[1].Reads() != 1 || ss[1].Target != testIQN {
+	if len(ss) != 2 || ss[1].Initiator != "iqn.2026-01.net.host:c" || ss[1].ReadBytes != 1024 || ss[1].Reads() != 1 ||
+		ss[1].Target != testIQN {
 		t.Errorf("%+v", ss)
 	}
 	if n := b.srv.ResetSessions(func(i SessionInfo) bool { return i.Initiator == "iqn.2026-01.net.host:a" }); n != 1 {
@@ -904,7 +914,8 @@ func TestReadOnly(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.do(0, x, make([]byte, x.TransferLength(512)), 0).want(t, cmd.Name, scsi.StatusCheckCondition, scsi.DataProtect, scsi.ASCWriteProtected)
+		c.do(0, x, make([]byte, x.TransferLength(512)), 0).want(t, cmd.Name, scsi.StatusCheckCondition,
+			scsi.DataProtect, scsi.ASCWriteProtected)
 	}
 	d := c.do(0, scsi.ModeSense10(scsi.ModeCaching, 0, 256), nil, 256)
 	if m, _, err := scsi.ParseMode(d.data, true); err != nil || !m.WriteProtect {
@@ -987,7 +998,8 @@ func TestFUA(t *testing.T) {
 	}
 	ms.Pages[0].Body[0] &^= cachingWCE
 	list := ms.Bytes10()
-	sel, _ := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1}, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
+	sel, _ := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1},
+		scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
 	c.do(0, sel, list, 0).want(t, "mode select", scsi.StatusGood, 0, 0)
 	w(4, false)
 	if err := pc.Cut(func(int64, int) int { return 0 }); err != nil {

@@ -484,12 +484,13 @@ func (t *task) starter() block.Starter {
 	return nil
 }
 
-// runsOnReader reports whether the reader should run the command synchronously. That is the case if the
-// command depends only on the backing store, no other command of the unit is running, and no
+// runsOnReader reports whether the reader should run the command synchronously. That is the case if
+// the command depends only on the backing store, no other command of the unit is running, and no
 // further PDU has arrived.
 func (t *task) runsOnReader() bool {
 	d, ok := t.lu.dev.(block.ReadStarter)
-	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil && t.lu.begun.Load() == 0 &&
+	return ok && d.StartsReads() && (t.cdb.Cmd.Effect == scsi.EffectRead || !d.Waits()) && t.c.started == nil &&
+		t.lu.begun.Load() == 0 &&
 		!t.c.src.Whole(t.c.r.HeaderDigest, t.c.r.DataDigest)
 }
 
@@ -546,9 +547,9 @@ func (t *task) conclude(err error) {
 	}
 }
 
-// withheldStatusError returns the result of a command that ended with err when the gate forbids its status with
-// e. A command that had no effect keeps its error, unless the session is reset anyway. A command
-// that may have had an effect is never reported as "not ready".
+// withheldStatusError returns the result of a command that ended with err when the gate forbids its
+// status with e. A command that had no effect keeps its error, unless the session is reset anyway.
+// A command that may have had an effect is never reported as "not ready".
 func withheldStatusError(err, e error) error {
 	switch {
 	case errors.Is(err, ErrReset):

@@ -41,7 +41,8 @@ func (m *modeState) threshold() (count uint32, single, ok bool) {
 	}
 	for i := range v.pages {
 		if p := &v.pages[i]; p.page == scsi.ModeInfoExceptions && p.sub == scsi.SubpageProvisioning {
-			return binary.BigEndian.Uint32(p.current[thresholdCountByte:]), p.current[0]&thresholdSITUA != 0, p.current[thresholdAt]&thresholdEnabled != 0
+			return binary.BigEndian.Uint32(p.current[thresholdCountByte:]), p.current[0]&thresholdSITUA != 0,
+				p.current[thresholdAt]&thresholdEnabled != 0
 		}
 	}
 	return 0, false, false
@@ -104,7 +105,8 @@ func (u *logicalUnit) count(ctx context.Context) {
 	if u.usage.reached.Swap(true) {
 		return
 	}
-	by.log.Info("thin provisioning threshold reached", zap.String("volume", u.volume), zap.Uint32("used", used), zap.Uint32("threshold", limit))
+	by.log.Info("thin provisioning threshold reached", zap.String("volume", u.volume), zap.Uint32("used", used),
+		zap.Uint32("threshold", limit))
 	for _, x := range by.srv.list() {
 		if x == by || !single && x.tgt != nil && x.tgt.has(u) {
 			x.queueAttention(u, scsi.ASCThinThreshold)

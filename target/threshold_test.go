@@ -34,7 +34,8 @@ func TestThinThreshold(t *testing.T) {
 		binary.BigEndian.PutUint32(body[thresholdCountByte:], 3) // units of 1 MiB
 		list := m.Bytes10()
 		list[0], list[1] = 0, 0
-		sel, err := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1}, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
+		sel, err := scsi.Build(scsi.OpModeSelect10, scsi.NoSA, scsi.Arg{ID: scsi.FPF, Value: 1},
+			scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(list))})
 		if err != nil {
 			t.Fatal(err)
 		}

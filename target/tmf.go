@@ -160,7 +160,8 @@ func (s *Server) clear(us []*logicalUnit, by *session, sn iscsi.Serial, code scs
 				defer g.release()
 				if _, err := u.res.Apply(context.Background(),
 					pr.Request{Kind: pr.KindReset, Nexus: by.nexus}); err != nil {
-					s.log.Warn("cannot release the reservation during a reset", zap.String("volume", u.volume), zap.Error(err))
+					s.log.Warn("cannot release the reservation during a reset", zap.String("volume", u.volume),
+						zap.Error(err))
 				}
 			}()
 		}

@@ -123,8 +123,8 @@ func (c *conn) flushNow() {
 	}
 }
 
-// sendCapacity estimates how many bytes the kernel will accept now without blocking. It returns half of
-// the reported free space, because the kernel also counts the overhead of each segment.
+// sendCapacity estimates how many bytes the kernel will accept now without blocking. It returns
+// half of the reported free space, because the kernel also counts the overhead of each segment.
 func (c *conn) sendCapacity() (n int) {
 	if c.tcp == nil {
 		return 0

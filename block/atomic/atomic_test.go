@@ -33,7 +33,9 @@ func open(tb rapid.TB, dev, journal block.Device) *Device {
 }
 
 func TestConformance(t *testing.T) {
-	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device { return open(tb, store(tb, 1<<20), store(tb, JournalSize)) }})
+	blocktest.Run(t, blocktest.Store{New: func(tb rapid.TB) block.Device {
+		return open(tb, store(tb, 1<<20), store(tb, JournalSize))
+	}})
 }
 
 // keepOpen ignores Close, so that a store survives a power loss of the layers above it.
@@ -41,8 +43,8 @@ type keepOpen struct{ block.Device }
 
 func (keepOpen) Close() error { return nil }
 
-// crashingDevice loses power in the middle of the n-th modifying call to either store, so that only some of
-// the call's blocks are written.
+// crashingDevice loses power in the middle of the n-th modifying call to either store, so that only
+// some of the call's blocks are written.
 type crashingDevice struct {
 	*fault.PowerCut
 	left *int

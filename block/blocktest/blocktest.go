@@ -204,7 +204,8 @@ func (s Store) ranges(t *testing.T) {
 		t.Errorf("a refused write changed the last block: %v", err)
 	}
 	for _, off := range []int64{0, i.Size} { // an empty range is valid, even at the end
-		if err := errors.Join(d.ReadAt(ctx, nil, off), d.WriteAt(ctx, nil, off, block.FUA), d.Unmap(ctx, off, 0), d.WriteZeroes(ctx, off, 0, 0)); err != nil {
+		if err := errors.Join(d.ReadAt(ctx, nil, off), d.WriteAt(ctx, nil, off, block.FUA), d.Unmap(ctx, off, 0),
+			d.WriteZeroes(ctx, off, 0, 0)); err != nil {
 			t.Errorf("empty range at %d: %v", off, err)
 		}
 	}
@@ -270,7 +271,8 @@ func (s Store) context(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	p := make([]byte, d.Info().BlockSize)
-	for op, err := range map[string]error{"read": d.ReadAt(ctx, p, 0), "write": d.WriteAt(ctx, p, 0, 0), "flush": d.Flush(ctx)} {
+	for op, err := range map[string]error{"read": d.ReadAt(ctx, p, 0), "write": d.WriteAt(ctx, p, 0, 0),
+		"flush": d.Flush(ctx)} {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("%s with a canceled context: %v", op, err)
 		}

@@ -69,8 +69,8 @@ func (g *engine) end() {
 	}
 }
 
-// pendingBatch holds the requests that were started but not yet pushed. They do not hold the store's
-// lock, because the caller may wait for a lock between two requests.
+// pendingBatch holds the requests that were started but not yet pushed. They do not hold the
+// store's lock, because the caller may wait for a lock between two requests.
 type pendingBatch struct {
 	sync.Mutex
 	fs []*asyncRequest

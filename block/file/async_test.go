@@ -125,7 +125,8 @@ func TestWithoutTheKernel(t *testing.T) {
 		}
 		return
 	}
-	// This test is not parallel, because a child holds the locks of other tests' stores until its exec.
+	// This test is not parallel, because a child holds the locks of other tests' stores until its
+	// exec.
 	testproc.Tier(t, testproc.System) // the child process needs direct I/O
 	c := exec.Command(os.Args[0], "-test.run=^TestWithoutTheKernel$", "-test.v")
 	c.Env = append(os.Environ(), forbidEnv+"=1")

@@ -30,9 +30,11 @@ func (s *File) openDevice(info *block.Info, st *syscall.Stat_t) error {
 		return fmt.Errorf("get the logical block size: %w", err)
 	}
 	if lbs > info.BlockSize {
-		return fmt.Errorf("the device's logical block size of %d bytes is larger than the volume's block size of %d", lbs, info.BlockSize)
+		return fmt.Errorf("the device's logical block size of %d bytes is larger than the volume's block size of %d",
+			lbs, info.BlockSize)
 	}
-	if pbs, err := unix.IoctlGetInt(s.fd, unix.BLKPBSZGET); err == nil && pbs > info.PhysBlock && pbs&(pbs-1) == 0 && pbs <= 1<<20 {
+	if pbs, err := unix.IoctlGetInt(s.fd, unix.BLKPBSZGET); err == nil && pbs > info.PhysBlock && pbs&(pbs-1) == 0 &&
+		pbs <= 1<<20 {
 		info.PhysBlock = pbs
 	}
 	discards, zeroes := discardsOf("/sys", st.Rdev)
@@ -45,7 +47,8 @@ func (s *File) openDevice(info *block.Info, st *syscall.Stat_t) error {
 
 // attr reads a sysfs attribute of a device. For a partition it falls back to the parent disk.
 func attr(sys string, rdev uint64, name string) string {
-	dir, err := filepath.EvalSymlinks(filepath.Join(sys, "dev/block", fmt.Sprintf("%d:%d", unix.Major(rdev), unix.Minor(rdev))))
+	dir, err := filepath.EvalSymlinks(filepath.Join(sys, "dev/block",
+		fmt.Sprintf("%d:%d", unix.Major(rdev), unix.Minor(rdev))))
 	if err != nil {
 		return ""
 	}

@@ -171,13 +171,16 @@ func TestDiscardsOf(t *testing.T) {
 		attrs            map[string]string
 		discards, zeroes bool
 	}{
-		"NVMe that writes zeroes": {map[string]string{"queue/write_zeroes_max_bytes": "131072", "queue/write_zeroes_unmap_max_hw_bytes": "0"}, true, false},
-		"NVMe, older kernel":      {map[string]string{"queue/write_zeroes_max_bytes": "131072"}, true, false},
-		"NVMe that deallocates":   {map[string]string{"queue/write_zeroes_unmap_max_hw_bytes": "131072"}, true, true},
-		"thin LUN, no LBPRZ":      {map[string]string{"queue/write_zeroes_max_bytes": "33553920", "device/scsi_disk/0:0:0:0/zeroing_mode": "writesame"}, true, false},
-		"thin LUN, LBPRZ":         {map[string]string{"device/scsi_disk/0:0:0:0/zeroing_mode": "writesame_16_unmap"}, true, true},
-		"disk that only writes":   {map[string]string{"queue/discard_max_bytes": "0", "device/scsi_disk/0:0:0:0/zeroing_mode": "write"}, false, false},
-		"no granule":              {map[string]string{"queue/discard_granularity": "0"}, false, false},
+		"NVMe that writes zeroes": {map[string]string{"queue/write_zeroes_max_bytes": "131072",
+			"queue/write_zeroes_unmap_max_hw_bytes": "0"}, true, false},
+		"NVMe, older kernel":    {map[string]string{"queue/write_zeroes_max_bytes": "131072"}, true, false},
+		"NVMe that deallocates": {map[string]string{"queue/write_zeroes_unmap_max_hw_bytes": "131072"}, true, true},
+		"thin LUN, no LBPRZ": {map[string]string{"queue/write_zeroes_max_bytes": "33553920",
+			"device/scsi_disk/0:0:0:0/zeroing_mode": "writesame"}, true, false},
+		"thin LUN, LBPRZ": {map[string]string{"device/scsi_disk/0:0:0:0/zeroing_mode": "writesame_16_unmap"}, true, true},
+		"disk that only writes": {map[string]string{"queue/discard_max_bytes": "0",
+			"device/scsi_disk/0:0:0:0/zeroing_mode": "write"}, false, false},
+		"no granule": {map[string]string{"queue/discard_granularity": "0"}, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -75,7 +75,9 @@ func (s *File) Extents(ctx context.Context, off, n int64) ([]block.Extent, error
 // endOfData returns an offset up to which the data at off continues. It tries FIEMAP first, which
 // stops at end, because SEEK_HOLE may walk the extents to the end of the file.
 func (s *File) endOfData(off, end int64) (int64, error) {
-	if to, err := s.allocatedUntil(off, end, func(flags uint32) bool { return flags&extentUnwritten == 0 }); err == nil && to > off {
+	if to, err := s.allocatedUntil(off, end, func(flags uint32) bool {
+		return flags&extentUnwritten == 0
+	}); err == nil && to > off {
 		return to, nil
 	}
 	return unix.Seek(s.fd, off, unix.SEEK_HOLE)

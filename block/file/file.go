@@ -104,7 +104,8 @@ func Create(path string, size int64, o Options) (*File, error) {
 		return nil, fmt.Errorf("create backing store %s: %w", path, err)
 	}
 	if size <= 0 || size%int64(o.BlockSize) != 0 {
-		return nil, fmt.Errorf("create backing store %s: size %d is not a positive multiple of the block size %d", path, size, o.BlockSize)
+		return nil, fmt.Errorf("create backing store %s: size %d is not a positive multiple of the block size %d",
+			path, size, o.BlockSize)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -174,8 +175,9 @@ func Open(path string, o Options) (*File, error) {
 }
 
 func open(f *os.File, path string, o Options) (*File, error) {
-	s := &File{f: f, path: path, cache: o.Cache, given: o.Least > 0, log: o.Logger.With(zap.String("store", path)), memAlign: 1,
-		writers: make(chan struct{}, cachedWriters), started: &pendingBatch{}, syncs: &syncs{}}
+	s := &File{f: f, path: path, cache: o.Cache, given: o.Least > 0, log: o.Logger.With(zap.String("store", path)),
+		memAlign: 1,
+		writers:  make(chan struct{}, cachedWriters), started: &pendingBatch{}, syncs: &syncs{}}
 	fd := int(f.Fd()) // blocking mode; regular files are never in the poller
 	s.fd = fd
 	how := unix.LOCK_EX
@@ -532,7 +534,8 @@ func (s *File) zero(ctx context.Context, op string, off, n int64, fl block.Flags
 }
 
 func unsupported(err error) bool {
-	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENODEV) || errors.Is(err, unix.EINVAL)
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.ENODEV) ||
+		errors.Is(err, unix.EINVAL)
 }
 
 func (s *File) fallocate(mode uint32, off, n int64) error {
@@ -564,7 +567,8 @@ func (s *File) Resize(size int64) error {
 		return fmt.Errorf("resize %s: %w", s.path, err)
 	case has >= size: // already enlarged externally
 	case s.blockDev:
-		return fmt.Errorf("resize %s: the block device has only %d bytes; enlarge it first with the tool that manages it", s.path, has)
+		return fmt.Errorf("resize %s: the block device has only %d bytes; "+
+			"enlarge it first with the tool that manages it", s.path, has)
 	case s.given:
 		return fmt.Errorf("resize %s: the file has only %d bytes and is managed externally; enlarge it first", s.path, has)
 	default:

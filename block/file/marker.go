@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// SyncMarker is a file of one byte that is set while a sync of a store is in progress, and stays set
-// when a sync fails. The kernel reports a failed sync only once, so a process that dies during a
-// sync would otherwise take the error with it. The file belongs on a tmpfs: it has to outlive the
+// SyncMarker is a file of one byte that is set while a sync of a store is in progress, and stays
+// set when a sync fails. The kernel reports a failed sync only once, so a process that dies during
+// a sync would otherwise take the error with it. The file belongs on a tmpfs: it has to outlive the
 // process but not the boot, and must not depend on the store's disk.
 type SyncMarker struct {
 	path  string
@@ -42,7 +42,8 @@ func OpenSyncMarker(path string) (*SyncMarker, error) {
 	return m, nil
 }
 
-// Found reports whether an earlier process left the marker set, so that unflushed writes may be lost.
+// Found reports whether an earlier process left the marker set, so that unflushed writes may be
+// lost.
 func (m *SyncMarker) Found() bool { return m != nil && m.found }
 
 // Acknowledge releases the mark that was found. Call it once, after the loss is recorded durably.

@@ -88,15 +88,16 @@ func (s *File) put(p []byte, off int64, flags int) error {
 }
 
 // A filesystem may report ENOSPC although it has free space: ext4 sometimes does for a direct write
-// into a sparse file. All pauses together stay well below the time after which a replica is dropped.
+// into a sparse file. All pauses together stay well below the time after which a replica is
+// dropped.
 const (
 	spaceRetries = 8
 	spacePause   = 2 * time.Millisecond // doubles with each retry
 	spaceMargin  = 16 << 20             // the filesystem needs space for its own blocks too
 )
 
-// shouldRetry reports whether to retry an operation that needs n bytes and failed with err. If so, it
-// pauses before returning. try counts the retries.
+// shouldRetry reports whether to retry an operation that needs n bytes and failed with err. If so,
+// it pauses before returning. try counts the retries.
 func (s *File) shouldRetry(err error, n int64, try *int) bool {
 	if !errors.Is(err, unix.ENOSPC) || s.blockDev || *try == spaceRetries {
 		return false

@@ -30,9 +30,9 @@ func (s *requestQueue) take() []*asyncRequest {
 // surely is the context for reads that accept only verified data.
 var surely = block.Vouched(background)
 
-// asyncRequest is an asynchronous read or write. Requests for whole units use the store's asynchronous
-// I/O, and one goroutine handles the checksums of all those that complete together. Other requests
-// take the same path as ReadAt and WriteAt.
+// asyncRequest is an asynchronous read or write. Requests for whole units use the store's
+// asynchronous I/O, and one goroutine handles the checksums of all those that complete together.
+// Other requests take the same path as ReadAt and WriteAt.
 type asyncRequest struct {
 	d     *Device
 	b     *block.Batch // holds life

@@ -56,8 +56,8 @@ func (d *Device) check(ctx context.Context, u int64, p []byte) (bad int, err err
 	return bad, err
 }
 
-// handleMismatch handles unit u, whose data p did not match its entry, and returns nil if p may be served.
-// If the unit was deallocated, p is zeroed. The caller holds d.judging.
+// handleMismatch handles unit u, whose data p did not match its entry, and returns nil if p may be
+// served. If the unit was deallocated, p is zeroed. The caller holds d.judging.
 func (d *Device) handleMismatch(ctx context.Context, u int64, p []byte) error {
 	// Read the state before the entry, because another reader may have corrected the entry and
 	// resolved the doubt since the caller's comparison.

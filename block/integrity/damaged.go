@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/block"
 )
 
-// The list of damaged units is durable, so that no crash turns known damage into doubt. It is stored
-// twice, in bytes that are zero in the files of earlier releases:
+// The list of damaged units is durable, so that no crash turns known damage into doubt. It is
+// stored twice, in bytes that are zero in the files of earlier releases:
 //
 //	"BHDM" | u32 runs | for each run: u64 first unit, u64 end with mergedBit | 0 … | crc of the 1532 bytes before
 const (
@@ -113,7 +113,8 @@ func (l damagedList) encode() []byte {
 func decodeDamaged(b []byte) (l damagedList, ok bool) {
 	le := binary.LittleEndian
 	n := le.Uint32(b[4:])
-	if [4]byte(b) != magicDamaged || n > maxRuns || le.Uint32(b[damagedLen-4:]) != crc32.Checksum(b[:damagedLen-4], castagnoli) {
+	if [4]byte(b) != magicDamaged || n > maxRuns ||
+		le.Uint32(b[damagedLen-4:]) != crc32.Checksum(b[:damagedLen-4], castagnoli) {
 		return nil, false
 	}
 	for i := range n {
@@ -149,7 +150,8 @@ func (d *Device) saveDamaged() error {
 	b := d.st.damaged.encode()
 	d.st.unsaved = false
 	d.st.Unlock()
-	err := errors.Join(d.side.WriteAt(background, b, damagedAt, block.FUA), d.side.WriteAt(background, b, damagedAt+damagedLen, block.FUA))
+	err := errors.Join(d.side.WriteAt(background, b, damagedAt, block.FUA),
+		d.side.WriteAt(background, b, damagedAt+damagedLen, block.FUA))
 	if err != nil {
 		d.st.Lock()
 		d.st.unsaved = true
@@ -186,7 +188,8 @@ func (d *Device) recordDamage(u int64) {
 	}
 }
 
-// recordRewritten records that the units [u, u+n) were completely rewritten. The caller holds their locks.
+// recordRewritten records that the units [u, u+n) were completely rewritten. The caller holds their
+// locks.
 func (d *Device) recordRewritten(u, n int64) error {
 	d.st.Lock()
 	d.forgetFailedLocked(u, n)

@@ -44,14 +44,17 @@ func (d *Device) resolveDoubts(ctx context.Context) {
 			}
 			left++
 			if errors.Is(err, errDoubt) {
-				d.o.Logger.Info("region remains unverified until it is compared with another replica", zap.Int64("offset", r*region))
+				d.o.Logger.Info("region remains unverified until it is compared with another replica",
+					zap.Int64("offset", r*region))
 				continue
 			}
-			d.o.Logger.Warn("cannot verify a region that was being written during a crash", zap.Int64("offset", r*region), zap.Error(err))
+			d.o.Logger.Warn("cannot verify a region that was being written during a crash",
+				zap.Int64("offset", r*region), zap.Error(err))
 		}
 	}
 	if n := d.adopted.Load() - before; n > 0 || left == 0 {
-		d.o.Logger.Warn("checksums rebuilt for regions that were being written during a crash", zap.Int("regions", len(rs)-left), zap.Uint64("taken_as_they_are", n))
+		d.o.Logger.Warn("checksums rebuilt for regions that were being written during a crash",
+			zap.Int("regions", len(rs)-left), zap.Uint64("taken_as_they_are", n))
 	}
 }
 

@@ -101,7 +101,8 @@ func (d *Device) adoptFailed(u int64, p []byte) {
 		err = d.recordRewritten(u, 1)
 	}
 	if err != nil {
-		d.o.Logger.Warn("cannot write the checksum of a block after a failed write", zap.Int64("offset", u*unit), zap.Error(err))
+		d.o.Logger.Warn("cannot write the checksum of a block after a failed write", zap.Int64("offset", u*unit),
+			zap.Error(err))
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 //	       "BHIN" | u32 sector | u64 sequence | 484 bytes of bits, r%8 of byte r/8 | 8 bytes 0 | crc of the 508 bytes before
 //	…      entries, on the next multiple of 4096: u32 a unit
 //
-// The intents fill whole pages. When a volume outgrows those pages, segments follow the entries, each
-// with one page of intents and the entries of its regions. Only such a file has version 2, and
+// The intents fill whole pages. When a volume outgrows those pages, segments follow the entries,
+// each with one page of intents and the entries of its regions. Only such a file has version 2, and
 // records how many pages of intents come first.
 const (
 	version    = 1

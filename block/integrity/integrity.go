@@ -155,7 +155,8 @@ func Open(ctx context.Context, data, side block.Device, o Options) (*Device, err
 	g, info := geometryOf(data.Info().Size), data.Info()
 	d.g.Store(&g)
 	d.info.Store(&info)
-	d.st.hot, d.st.pending, d.st.doubt, d.st.bad = map[int64]*activeRegion{}, map[int64]bool{}, map[int64]uint64{}, map[int64]bool{}
+	d.st.hot, d.st.pending, d.st.doubt, d.st.bad = map[int64]*activeRegion{}, map[int64]bool{}, map[int64]uint64{},
+		map[int64]bool{}
 	d.st.gen, d.st.doubts, d.st.failed = 1, 1, map[int64]map[int64]*outcome{}
 	if err := d.load(ctx); err != nil {
 		return nil, fmt.Errorf("open checksums: %w", err)
@@ -196,7 +197,8 @@ func (d *Device) load(ctx context.Context) error {
 		if err != nil {
 			// It is unknown which regions were being written, so assume that all were.
 			d.damaged = true
-			d.o.Logger.Error("write-intent bitmap is damaged; treating the regions that it covers as unverified", zap.Int64("sector", n), zap.Error(err))
+			d.o.Logger.Error("write-intent bitmap is damaged; treating the regions that it covers as unverified",
+				zap.Int64("sector", n), zap.Error(err))
 			s = newIntents(n)
 			for k := range int64(perSector) {
 				s.set(k, true)
@@ -222,7 +224,8 @@ func (d *Device) load(ctx context.Context) error {
 		return err
 	}
 	if n := len(d.st.doubt); n > 0 {
-		d.o.Logger.Warn("backing store was not closed cleanly; regions that were being written must be verified", zap.Int("regions", n))
+		d.o.Logger.Warn("backing store was not closed cleanly; regions that were being written must be verified",
+			zap.Int("regions", n))
 	}
 	if d.vague = len(d.st.doubt) > 2*maxHot; !d.vague {
 		for r := range d.st.doubt {
@@ -358,11 +361,15 @@ func (d *Device) entries(ctx context.Context, u, n int64, store bool, f func(e [
 		}
 	}
 	g := d.g.Load()
-	if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error { return d.side.ReadAt(ctx, p, off) }); err != nil {
+	if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error {
+		return d.side.ReadAt(ctx, p, off)
+	}); err != nil {
 		return fmt.Errorf("read checksums: %w", err)
 	}
 	if f(buf.B[(u-s0*perEntries)*4:][:n*4]) && store {
-		if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error { return d.side.WriteAt(ctx, p, off, 0) }); err != nil {
+		if err := g.eachEntryRun(buf.B, s0*perEntries, func(p []byte, off int64) error {
+			return d.side.WriteAt(ctx, p, off, 0)
+		}); err != nil {
 			return fmt.Errorf("write checksums: %w", err)
 		}
 	}
@@ -496,8 +503,8 @@ func (d *Device) finishWrite(err error, u int64, whole []byte, off, n int64) err
 	return d.recordRewritten(u, (int64(len(whole))+unit-1)/unit)
 }
 
-// readEdgeUnits reads and verifies the first and last unit of b, which starts at offset from, unless [off,
-// off+n) covers them completely.
+// readEdgeUnits reads and verifies the first and last unit of b, which starts at offset from,
+// unless [off, off+n) covers them completely.
 func (d *Device) readEdgeUnits(ctx context.Context, b []byte, u, from, off, n int64) error {
 	one := func(at int64) error { return d.readRest(ctx, unitOf(b, at/unit), u+at/unit) }
 	last := (int64(len(b)) - 1) / unit * unit
@@ -699,7 +706,8 @@ type Stats struct {
 
 // Stats returns the current statistics.
 func (d *Device) Stats() Stats {
-	s := Stats{Verified: d.verified.Load(), Mismatches: d.mismatches.Load(), Adopted: d.adopted.Load(), Damaged: d.damaged, Scrub: d.scrub.get()}
+	s := Stats{Verified: d.verified.Load(), Mismatches: d.mismatches.Load(), Adopted: d.adopted.Load(),
+		Damaged: d.damaged, Scrub: d.scrub.get()}
 	d.st.Lock()
 	defer d.st.Unlock()
 	s.Doubt, s.BadUnits = len(d.st.doubt), len(d.st.bad)

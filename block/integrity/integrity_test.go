@@ -271,7 +271,8 @@ func TestRotAndCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(d.Flush(bg), d.clearIdleIntents(func(*activeRegion) bool { return true }, 0), d.WriteAt(bg, w, 2*region+4096, 0)); err != nil {
+	if err := errors.Join(d.Flush(bg), d.clearIdleIntents(func(*activeRegion) bool { return true }, 0),
+		d.WriteAt(bg, w, 2*region+4096, 0)); err != nil {
 		t.Fatal(err)
 	}
 	d.stop() // simulates a crash, without Close
@@ -381,7 +382,8 @@ func TestOpenRefuses(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, region)
 	try := func(o Options) error { _, err := Open(bg, p.data, p.side, o); return err }
-	if err := try(Options{UUID: uuid.New(), Tick: -1}); err == nil || !strings.Contains(err.Error(), "belongs to volume "+id.String()) {
+	if err := try(Options{UUID: uuid.New(), Tick: -1}); err == nil ||
+		!strings.Contains(err.Error(), "belongs to volume "+id.String()) {
 		t.Errorf("another volume's: %v", err)
 	}
 	if err := p.data.Resize(region - 4096); err != nil {
@@ -458,7 +460,8 @@ func TestFailures(t *testing.T) {
 	if err := d.Flush(bg); !errors.Is(err, block.ErrFlushFailed) || !errors.Is(err, boom) {
 		t.Errorf("flush: %v", err)
 	}
-	for op, err := range map[string]error{"flush": d.Flush(bg), "write": d.WriteAt(bg, w, 0, 0), "unmap": d.Unmap(bg, 0, 4096), "state": d.Failed(), "outer": block.Failed(fault.New(d))} {
+	for op, err := range map[string]error{"flush": d.Flush(bg), "write": d.WriteAt(bg, w, 0, 0),
+		"unmap": d.Unmap(bg, 0, 4096), "state": d.Failed(), "outer": block.Failed(fault.New(d))} {
 		if !errors.Is(err, block.ErrFlushFailed) {
 			t.Errorf("%s afterwards: %v", op, err)
 		}

@@ -134,15 +134,17 @@ func sealSectors(secs map[int64]*intents) map[int64]intents {
 	return out
 }
 
-// clearIdleIntents clears the intent bits of the regions for which idle returns true and whose writes are all
-// durable. The change need not be durable, because a stale bit only leaves a region in doubt.
+// clearIdleIntents clears the intent bits of the regions for which idle returns true and whose
+// writes are all durable. The change need not be durable, because a stale bit only leaves a region
+// in doubt.
 func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags) error {
 	d.io.Lock()
 	defer d.io.Unlock()
 	d.st.Lock()
 	secs := map[int64]*intents{}
 	for r, h := range d.st.hot {
-		if _, doubt := d.st.doubt[r]; doubt || d.st.failed[r] != nil || h.inflight > 0 || h.gen > d.st.flushed || d.st.pending[r] || !idle(h) {
+		if _, doubt := d.st.doubt[r]; doubt || d.st.failed[r] != nil || h.inflight > 0 || h.gen > d.st.flushed ||
+			d.st.pending[r] || !idle(h) {
 			continue
 		}
 		delete(d.st.hot, r)
@@ -160,7 +162,8 @@ func (d *Device) clearIdleIntents(idle func(*activeRegion) bool, fl block.Flags)
 	return nil
 }
 
-// runMaintenance runs in the background to clear the intent bits of idle regions and to resolve doubts.
+// runMaintenance runs in the background to clear the intent bits of idle regions and to resolve
+// doubts.
 func (d *Device) runMaintenance(ctx context.Context) {
 	t := time.NewTicker(d.o.Tick)
 	defer t.Stop()
@@ -203,7 +206,9 @@ func (d *Device) runMaintenance(ctx context.Context) {
 			}
 			seen++
 		}
-		if err := d.clearIdleIntents(func(h *activeRegion) bool { return full && h.tick < now || h.tick+2 <= now }, 0); err != nil && ctx.Err() == nil {
+		if err := d.clearIdleIntents(func(h *activeRegion) bool {
+			return full && h.tick < now || h.tick+2 <= now
+		}, 0); err != nil && ctx.Err() == nil {
 			d.o.Logger.Warn("cannot clear the write-intent bits of idle regions", zap.Error(err))
 		}
 	}

@@ -27,7 +27,8 @@ func TestResize(t *testing.T) {
 	t.Parallel()
 	const far = 8 * perSector * region // intents fill their page: a segment follows
 	for _, x := range []struct{ from, to int64 }{
-		{1<<20 + 512, 3 << 20}, {1 << 20, 1<<20 + 512}, {5*region + 1024, 5*region + 2048}, {far - region, far + 3*region}, {far + 512, 2*far + 4096},
+		{1<<20 + 512, 3 << 20}, {1 << 20, 1<<20 + 512}, {5*region + 1024, 5*region + 2048},
+		{far - region, far + 3*region}, {far + 512, 2*far + 4096},
 	} {
 		for _, cut := range []int{-1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14} {
 			data, side := newMem(t, x.from), newMem(t, SideSize(x.from))
@@ -40,7 +41,8 @@ func TestResize(t *testing.T) {
 			last := bytes.Repeat([]byte{7}, int(min(x.from, 8<<10)))
 			at := x.from - int64(len(last))
 			rot := int64(16 << 10)
-			if err := errors.Join(v.WriteAt(bg, last, at, 0), v.WriteAt(bg, last[:4096], rot, 0), v.Flush(bg), v.clearIdleIntents(func(*activeRegion) bool { return true }, 0)); err != nil {
+			if err := errors.Join(v.WriteAt(bg, last, at, 0), v.WriteAt(bg, last[:4096], rot, 0), v.Flush(bg),
+				v.clearIdleIntents(func(*activeRegion) bool { return true }, 0)); err != nil {
 				t.Fatal(err)
 			}
 			if err := data.WriteAt(bg, append(bytes.Clone(last[:511]), 'x'), rot, 0); err != nil { // corrupts it

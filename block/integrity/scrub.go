@@ -78,7 +78,8 @@ func (d *Device) StartScrub(rate int64, done func(Scrub)) error {
 		}
 		r := s.now
 		s.mu.Unlock()
-		d.o.Logger.Info("scrub finished", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Uint64("bad", r.Bad), zap.Duration("took", r.Ended.Sub(r.Began)))
+		d.o.Logger.Info("scrub finished", zap.String("state", r.State), zap.Int64("bytes", r.Done),
+			zap.Uint64("bad", r.Bad), zap.Duration("took", r.Ended.Sub(r.Began)))
 		if done != nil {
 			done(r)
 		}

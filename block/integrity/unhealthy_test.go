@@ -175,7 +175,8 @@ func TestMergedScanWritesNothing(t *testing.T) {
 	}
 }
 
-// After a crash the disk fails two reads in a row. The block that was being written must stay readable.
+// After a crash the disk fails two reads in a row. The block that was being written must stay
+// readable.
 func TestTransientReadErrorInDoubt(t *testing.T) {
 	p := newPair(t, region)
 	side := fault.NewPowerCut(kept{p.side})

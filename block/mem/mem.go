@@ -30,7 +30,8 @@ func New(size int64, bs int) (*Mem, error) {
 		return nil, fmt.Errorf("create memory store: size %d is not a positive multiple of the block size %d", size, bs)
 	}
 	return &Mem{
-		info:   block.Info{Size: size, BlockSize: bs, PhysBlock: max(bs, 4096), Caps: block.Caps{Thin: true, UnmapZeroes: true}},
+		info: block.Info{Size: size, BlockSize: bs, PhysBlock: max(bs, 4096),
+			Caps: block.Caps{Thin: true, UnmapZeroes: true}},
 		chunks: map[int64][]byte{}, mapped: map[int64][]bool{},
 	}, nil
 }

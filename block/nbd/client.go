@@ -145,13 +145,16 @@ func (c *Client) validateExport(x *export) error {
 	case x.size == 0 || x.size%int64(bs) != 0:
 		return fmt.Errorf("size %d is not a positive multiple of the block size %d", x.size, bs)
 	case x.minBlock > bs:
-		return fmt.Errorf("the export's minimum block size of %d bytes is larger than the volume's block size of %d; create the volume with --block-size 4096", x.minBlock, bs)
+		return fmt.Errorf("the export's minimum block size of %d bytes is larger than the volume's block size of %d; "+
+			"create the volume with --block-size 4096", x.minBlock, bs)
 	case x.maxPayload < bs:
-		return fmt.Errorf("the export's maximum request size of %d bytes is smaller than the block size of %d", x.maxPayload, bs)
+		return fmt.Errorf("the export's maximum request size of %d bytes is smaller than the block size of %d",
+			x.maxPayload, bs)
 	case x.flags&xReadOnly != 0 && !c.o.ReadOnly:
 		return fmt.Errorf("cannot write to the export: %w", block.ErrReadOnly)
 	case x.flags&xFlush == 0 && !c.o.ReadOnly:
-		return errors.New("the server does not support FLUSH, so writes cannot be made durable; start it with flush support")
+		return errors.New("the server does not support FLUSH, so writes cannot be made durable; " +
+			"start it with flush support")
 	}
 	return nil
 }
@@ -224,11 +227,12 @@ func (c *Client) changed() {
 
 // reader dispatches replies until the connection closes.
 func (c *Client) reader(k *conn) {
-	d := &decoder{r: bufio.NewReaderSize(k.c, 64<<10), structured: k.x.structured, context: k.x.context, find: func(id uint64) *call {
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		return k.pend[id]
-	}}
+	d := &decoder{r: bufio.NewReaderSize(k.c, 64<<10), structured: k.x.structured, context: k.x.context,
+		find: func(id uint64) *call {
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			return k.pend[id]
+		}}
 	for {
 		id, ended, err := d.next()
 		if err != nil {
@@ -249,7 +253,8 @@ func (c *Client) reader(k *conn) {
 				c.mu.flushed = max(c.mu.flushed, ended.mark)
 			}
 			c.mu.Unlock()
-		} else if ended.cmd == cmdFlush || ended.fl&cmdFlagFUA != 0 && ended.changes() && errors.Is(ended.err, block.ErrMedium) {
+		} else if ended.cmd == cmdFlush || ended.fl&cmdFlagFUA != 0 && ended.changes() &&
+			errors.Is(ended.err, block.ErrMedium) {
 			// A failed FUA write counts as a failed flush, because the server may have accepted it
 			// and then failed to sync.
 			ended.err = c.fail(fmt.Errorf("flush: %w", ended.err))
@@ -300,7 +305,8 @@ func (c *Client) handleLostConn(k *conn, why error) {
 	select {
 	case <-c.closing:
 	default:
-		c.log.Warn("connection to the NBD server lost", zap.Error(why), zap.Int("in_flight", len(pend)), zap.Int("writes_in_flight", writes))
+		c.log.Warn("connection to the NBD server lost", zap.Error(why), zap.Int("in_flight", len(pend)),
+			zap.Int("writes_in_flight", writes))
 	}
 	c.mu.Lock()
 	c.mu.conn = nil
@@ -309,7 +315,8 @@ func (c *Client) handleLostConn(k *conn, why error) {
 	switch {
 	case c.mu.dead != nil:
 	case writes > 0 || unflushed > 0:
-		_ = c.failLocked(fmt.Errorf("%w with %d writes in flight and %d acknowledged but unflushed writes: %w", errLost, writes, unflushed, why))
+		_ = c.failLocked(fmt.Errorf("%w with %d writes in flight and %d acknowledged but unflushed writes: %w",
+			errLost, writes, unflushed, why))
 	case errors.Is(why, errProtocol):
 		_ = c.failLocked(why)
 	case c.o.Reconnect == 0:
@@ -386,7 +393,8 @@ func (c *Client) Resize(size int64) error {
 
 	if k.x.size < size {
 		if c.o.Reconnect == 0 {
-			return failed(errors.New("the store URL sets reconnect=0s, so the export's new size is read only at the next start"))
+			return failed(errors.New("the store URL sets reconnect=0s, so the export's new size is read only at " +
+				"the next start"))
 		}
 		if !c.info.Caps.ReadOnly {
 			if err := c.do(ctx, &call{cmd: cmdFlush}); err != nil {
@@ -429,7 +437,8 @@ func (c *Client) current(ctx context.Context) (*conn, error) {
 		select {
 		case <-change:
 		case <-timeout:
-			return nil, fmt.Errorf("nbd export %q at %s: %w for %v", c.o.Export, c.o.Addr, block.ErrUnreachable, c.o.Reconnect)
+			return nil, fmt.Errorf("nbd export %q at %s: %w for %v",
+				c.o.Export, c.o.Addr, block.ErrUnreachable, c.o.Reconnect)
 		case <-c.closing:
 			return nil, block.ErrClosed
 		case <-ctx.Done():
@@ -449,7 +458,8 @@ func (c *Client) do(ctx context.Context, x *call) error {
 			return err
 		}
 		if !first.IsZero() && time.Since(first) > c.o.Reconnect && c.Failed() == nil {
-			return fmt.Errorf("nbd export %q at %s: %w: the connection broke on every attempt to send this request", c.o.Export, c.o.Addr, block.ErrUnreachable)
+			return fmt.Errorf("nbd export %q at %s: %w: the connection broke on every attempt to send this request",
+				c.o.Export, c.o.Addr, block.ErrUnreachable)
 		}
 		k, err := c.current(ctx)
 		if err != nil {
@@ -467,8 +477,8 @@ func (c *Client) do(ctx context.Context, x *call) error {
 			x.fl &^= fua
 		}
 		if !k.send(x) {
-			// The connection was lost before the request was sent. Wait until handleLostConn has decided
-			// whether to reconnect.
+			// The connection was lost before the request was sent. Wait until handleLostConn has
+			// decided whether to reconnect.
 			if err := c.waitReplaced(ctx, k); err != nil {
 				return err
 			}

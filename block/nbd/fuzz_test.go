@@ -28,7 +28,8 @@ func FuzzReply(f *testing.F) {
 		b = binary.BigEndian.AppendUint32(b, e)
 		return append(binary.BigEndian.AppendUint64(b, cookie), p...)
 	}
-	f.Add(true, append(chunk(0, chunkOffsetData, 0, append(u64(512), make([]byte, 512)...)...), chunk(chunkDone, chunkOffsetHole, 0, append(u64(1024), 0, 0, 2, 0)...)...))
+	f.Add(true, append(chunk(0, chunkOffsetData, 0, append(u64(512), make([]byte, 512)...)...),
+		chunk(chunkDone, chunkOffsetHole, 0, append(u64(1024), 0, 0, 2, 0)...)...))
 	f.Add(true, chunk(chunkDone, chunkBlockStatus, 3, 0, 0, 0, 7, 0, 0, 2, 0, 0, 0, 0, 3))
 	f.Add(true, chunk(chunkDone, chunkErrorOffset, 0, append([]byte{0, 0, 0, 5, 0, 2, 'n', 'o'}, u64(512)...)...))
 	f.Add(true, chunk(chunkDone, chunkNone, 1))
@@ -110,11 +111,14 @@ func FuzzServe(f *testing.F) {
 		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, 1), off)
 		return string(binary.BigEndian.AppendUint32(b, n))
 	}
-	begin := "\x00\x00\x00\x03" + option(optStructuredReply, "") + option(optSetMetaContext, "\x00\x00\x00\x01v\x00\x00\x00\x01\x00\x00\x00\x0fbase:allocation") +
+	begin := "\x00\x00\x00\x03" + option(optStructuredReply, "") +
+		option(optSetMetaContext, "\x00\x00\x00\x01v\x00\x00\x00\x01\x00\x00\x00\x0fbase:allocation") +
 		option(optGo, "\x00\x00\x00\x01v\x00\x00")
 	f.Add([]byte(begin + request(0, cmdWrite, 1, 3) + "abc" + request(cmdFlagDF, cmdRead, 0, 9) + request(0, cmdDisc, 0, 0)))
-	f.Add([]byte(begin + request(cmdFlagReqOne, cmdBlockStatus, 0, 1<<20) + request(cmdFlagFUA, cmdTrim, 100, 9000) + request(0, cmdFlush, 0, 0)))
-	f.Add([]byte(begin + request(cmdFlagFastZero, cmdWriteZeroes, 4000, 5000) + request(0, cmdRead, 1<<63, 1<<31) + request(0, 99, 0, 0)))
+	f.Add([]byte(begin + request(cmdFlagReqOne, cmdBlockStatus, 0, 1<<20) + request(cmdFlagFUA, cmdTrim, 100, 9000) +
+		request(0, cmdFlush, 0, 0)))
+	f.Add([]byte(begin + request(cmdFlagFastZero, cmdWriteZeroes, 4000, 5000) + request(0, cmdRead, 1<<63, 1<<31) +
+		request(0, 99, 0, 0)))
 	f.Add([]byte("\x00\x00\x00\x01" + option(optList, "") + option(optExportName, "v") + request(0, cmdWrite, 0, 1<<31)))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m, err := mem.New(64<<10, 4096)

@@ -49,13 +49,15 @@ func (s *handshaker) run(name string) error {
 		return protocolError("not an NBD server: the greeting begins with %016x", m)
 	}
 	if m := binary.BigEndian.Uint64(b[8:]); m == magicOldstyle {
-		return errors.New("the server uses the oldstyle handshake, which has no named exports; configure it to use newstyle")
+		return errors.New("the server uses the oldstyle handshake, which has no named exports; " +
+			"configure it to use newstyle")
 	} else if m != magicOption {
 		return protocolError("invalid magic %016x in the greeting", m)
 	}
 	flags := uint32(binary.BigEndian.Uint16(b[16:]))
 	if flags&flagFixedNewstyle == 0 {
-		return errors.New("the server does not support the fixed newstyle handshake, which is required to negotiate options")
+		return errors.New("the server does not support the fixed newstyle handshake, " +
+			"which is required to negotiate options")
 	}
 	flags &= flagFixedNewstyle | flagNoZeroes
 	if _, err := s.rw.Write(binary.BigEndian.AppendUint32(nil, flags)); err != nil {
@@ -97,7 +99,8 @@ func (s *handshaker) ask(opt uint32, data []byte, each func(typ uint32, data []b
 			return false, fmt.Errorf("option %d: %w", opt, err)
 		}
 		typ, n := binary.BigEndian.Uint32(b[12:]), binary.BigEndian.Uint32(b[16:])
-		if m, o := binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]); m != magicOptReply || o != opt || n > maxText {
+		if m, o := binary.BigEndian.Uint64(b), binary.BigEndian.Uint32(b[8:]); m != magicOptReply || o != opt ||
+			n > maxText {
 			return false, protocolError("invalid reply of %d bytes to option %d, expected a reply to option %d", n, o, opt)
 		}
 		text := make([]byte, n)
@@ -110,7 +113,8 @@ func (s *handshaker) ask(opt uint32, data []byte, each func(typ uint32, data []b
 		case typ == repErrUnsup, typ == repErrPolicy && opt != optGo:
 			return false, nil
 		case typ == repErrTLSReqd:
-			return false, errors.New("the server requires TLS, which this client does not support; use a tunnel or a Unix socket")
+			return false, errors.New("the server requires TLS, which this client does not support; " +
+				"use a tunnel or a Unix socket")
 		case typ == repErrUnknown:
 			return false, fmt.Errorf("the server has no such export: %.200q", text)
 		case typ == repErrBlockSizeReqd:
@@ -159,9 +163,11 @@ func (s *handshaker) optionGo(name string) (bool, error) {
 			got = true
 			return s.export(p[2:])
 		case info == infoBlockSize && len(p) == 14:
-			s.x.minBlock, s.x.prefBlock, s.x.maxPayload = binary.BigEndian.Uint32(p[2:]), binary.BigEndian.Uint32(p[6:]), binary.BigEndian.Uint32(p[10:])
+			s.x.minBlock, s.x.prefBlock, s.x.maxPayload = binary.BigEndian.Uint32(p[2:]),
+				binary.BigEndian.Uint32(p[6:]), binary.BigEndian.Uint32(p[10:])
 			if m := s.x.minBlock; m == 0 || m&(m-1) != 0 || m > 64<<10 || s.x.maxPayload < m {
-				return protocolError("invalid block sizes: minimum %d, preferred %d, maximum %d", m, s.x.prefBlock, s.x.maxPayload)
+				return protocolError("invalid block sizes: minimum %d, preferred %d, maximum %d",
+					m, s.x.prefBlock, s.x.maxPayload)
 			}
 			s.x.maxPayload = min(s.x.maxPayload, maxPayload)
 		case info == infoExport, info == infoBlockSize:

@@ -63,10 +63,15 @@ func TestConformance(t *testing.T) {
 		bs      int
 		export  string
 	}{
-		"nbdkit":                {"nbdkit", func(_, sock string) []string { return []string{"-f", "-U", sock, "memory", "1M"} }, 512, ""},
-		"nbdkit simple replies": {"nbdkit", func(_, sock string) []string { return []string{"-f", "--no-sr", "-U", sock, "memory", "1M"} }, 512, ""},
+		"nbdkit": {"nbdkit", func(_, sock string) []string {
+			return []string{"-f", "-U", sock, "memory", "1M"}
+		}, 512, ""},
+		"nbdkit simple replies": {"nbdkit", func(_, sock string) []string {
+			return []string{"-f", "--no-sr", "-U", sock, "memory", "1M"}
+		}, 512, ""},
 		"nbdkit blocks of 4096": {"nbdkit", func(_, sock string) []string {
-			return []string{"-f", "-U", sock, "--filter=blocksize-policy", "memory", "1M", "blocksize-minimum=4096", "blocksize-maximum=65536", "blocksize-error-policy=error"}
+			return []string{"-f", "-U", sock, "--filter=blocksize-policy", "memory", "1M", "blocksize-minimum=4096",
+				"blocksize-maximum=65536", "blocksize-error-policy=error"}
 		}, 4096, ""},
 		"nbdkit no zeroes, no FUA": {"nbdkit", func(_, sock string) []string {
 			return []string{"-f", "-U", sock, "--filter=nozero", "--filter=fua", "memory", "1M"}
@@ -109,8 +114,10 @@ func TestFeatures(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	sock := filepath.Join(dir, "s")
-	start(t, sock, "nbdkit", "-f", "-U", sock, "--filter=blocksize-policy", "memory", "64M", "blocksize-minimum=4096", "blocksize-maximum=64K", "blocksize-error-policy=error")
-	if _, err := Open(t.Context(), Options{Network: "unix", Addr: sock}); err == nil || !strings.Contains(err.Error(), "minimum block size of 4096") {
+	start(t, sock, "nbdkit", "-f", "-U", sock, "--filter=blocksize-policy", "memory", "64M", "blocksize-minimum=4096",
+		"blocksize-maximum=64K", "blocksize-error-policy=error")
+	if _, err := Open(t.Context(), Options{Network: "unix", Addr: sock}); err == nil ||
+		!strings.Contains(err.Error(), "minimum block size of 4096") {
 		t.Fatalf("blocks of 512 on an export with blocks of 4096: %v", err)
 	}
 	c := open(t, Options{Addr: sock, BlockSize: 4096})
@@ -124,7 +131,8 @@ func TestFeatures(t *testing.T) {
 	// This is larger than the server's maximum payload.
 	p := bytes.Repeat([]byte{3}, 1<<20)
 	got := make([]byte, len(p))
-	if err := errors.Join(c.WriteAt(t.Context(), p, 4096, block.FUA), c.ReadAt(t.Context(), got, 4096)); err != nil || !bytes.Equal(got, p) {
+	if err := errors.Join(c.WriteAt(t.Context(), p, 4096, block.FUA), c.ReadAt(t.Context(), got, 4096)); err != nil ||
+		!bytes.Equal(got, p) {
 		t.Fatal("a large write", err)
 	}
 	// nbdkit's memory is allocated in pages of 32 KiB.
@@ -409,7 +417,8 @@ func TestErrors(t *testing.T) {
 	s := newServer(t, 1<<20)
 	c := open(t, Options{Addr: s.sock})
 	defer c.Close()
-	for errno, want := range map[uint32]error{28: block.ErrNoSpace, 5: block.ErrMedium, 1: block.ErrReadOnly, 108: block.ErrUnreachable, 77: block.ErrMedium} {
+	for errno, want := range map[uint32]error{28: block.ErrNoSpace, 5: block.ErrMedium, 1: block.ErrReadOnly,
+		108: block.ErrUnreachable, 77: block.ErrMedium} {
 		s.set(func(cmd uint16, _ uint64) (uint32, bool) {
 			if cmd == cmdWrite {
 				return errno, false

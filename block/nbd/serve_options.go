@@ -50,7 +50,8 @@ func (p *peer) negotiate() (bool, error) {
 			if opt == optExportName {
 				return false, clientError("export name of %d bytes is too long", n)
 			}
-			if err := p.send((&replies{opt: opt}).fail(repErrTooBig, "option data of %d bytes is too long", n)); err != nil {
+			if err := p.send((&replies{opt: opt}).fail(repErrTooBig, "option data of %d bytes is too long",
+				n)); err != nil {
 				return false, err
 			}
 			continue

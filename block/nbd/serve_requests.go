@@ -35,7 +35,8 @@ func errnoFor(r *request, err error) uint32 {
 	switch {
 	case errors.Is(err, block.ErrReadOnly):
 		return errnoPerm
-	case errors.Is(err, block.ErrOutOfRange) && (r.cmd == cmdWrite || r.cmd == cmdWriteZeroes), errors.Is(err, block.ErrNoSpace):
+	case errors.Is(err, block.ErrOutOfRange) && (r.cmd == cmdWrite || r.cmd == cmdWriteZeroes),
+		errors.Is(err, block.ErrNoSpace):
 		return errnoNoSpace
 	case errors.Is(err, block.ErrOutOfRange), errors.Is(err, block.ErrMisaligned), errors.Is(err, errInvalid):
 		return errnoInval
@@ -70,8 +71,9 @@ func (p *peer) transmission() error {
 			return clientError("invalid request magic %08x", m)
 		}
 		r := &request{
-			flags: binary.BigEndian.Uint16(h[4:]), cmd: binary.BigEndian.Uint16(h[6:]), cookie: binary.BigEndian.Uint64(h[8:]),
-			off: int64(binary.BigEndian.Uint64(h[16:])), n: binary.BigEndian.Uint32(h[24:]),
+			flags: binary.BigEndian.Uint16(h[4:]), cmd: binary.BigEndian.Uint16(h[6:]),
+			cookie: binary.BigEndian.Uint64(h[8:]),
+			off:    int64(binary.BigEndian.Uint64(h[16:])), n: binary.BigEndian.Uint32(h[24:]),
 		}
 		if r.cmd == cmdDisc {
 			return nil
@@ -148,7 +150,8 @@ func (p *peer) do(r *request) {
 // commands maps each supported command to the flags that it accepts. FUA is accepted on all of
 // them, and ignored on those that do not write.
 var commands = map[uint16]uint16{
-	cmdRead: cmdFlagDF, cmdWrite: 0, cmdFlush: 0, cmdTrim: 0, cmdWriteZeroes: cmdFlagNoHole | cmdFlagFastZero, cmdBlockStatus: cmdFlagReqOne,
+	cmdRead: cmdFlagDF, cmdWrite: 0, cmdFlush: 0, cmdTrim: 0, cmdWriteZeroes: cmdFlagNoHole | cmdFlagFastZero,
+	cmdBlockStatus: cmdFlagReqOne,
 }
 
 // checkSupported returns an error for a request that the export does not support.
@@ -236,7 +239,8 @@ func (p *peer) status(r *request) ([]byte, error) {
 func (p *peer) fail(r *request, err error) {
 	errno := errnoFor(r, err)
 	if errno == errnoIO {
-		p.s.log.Error("NBD request failed", zap.Uint16("command", r.cmd), zap.Int64("offset", r.off), zap.Uint32("bytes", r.n), zap.Error(err))
+		p.s.log.Error("NBD request failed", zap.Uint16("command", r.cmd), zap.Int64("offset", r.off),
+			zap.Uint32("bytes", r.n), zap.Error(err))
 	}
 	if !p.structured {
 		p.simple(r, errno, nil)

@@ -108,8 +108,10 @@ func TestServeLibnbd(t *testing.T) {
 
 	info := tool(t, "nbdinfo", uri)
 	for _, want := range []string{
-		"protocol: newstyle-fixed without TLS, using structured packets", `export="vol"`, "export-size: 8388608", "base:allocation", "is_read_only: false",
-		"can_df: true", "can_fast_zero: true", "can_flush: true", "can_fua: true", "can_multi_conn: true", "can_trim: true", "can_zero: true",
+		"protocol: newstyle-fixed without TLS, using structured packets", `export="vol"`, "export-size: 8388608",
+		"base:allocation", "is_read_only: false",
+		"can_df: true", "can_fast_zero: true", "can_flush: true", "can_fua: true", "can_multi_conn: true",
+		"can_trim: true", "can_zero: true",
 		"block_size_minimum: 4096", "block_size_maximum: 33554432",
 	} {
 		if !strings.Contains(info, want) {
@@ -198,7 +200,8 @@ func TestServeQEMU(t *testing.T) {
 		tool(t, "qemu-io", append(args, uri)...)
 	}
 	io("write -P 5 0 1M", "write -f -P 6 1M 64k", "write -z -u 64k 64k", "discard 128k 64k", "flush", "read -P 5 0 64k",
-		"read -P 0 64k 64k", "read -P 6 1M 64k", "aio_write -P 7 2M 1M", "aio_write -P 8 3M 1M", "aio_flush", "read -P 7 2M 1M", "read -P 8 3M 1M")
+		"read -P 0 64k 64k", "read -P 6 1M 64k", "aio_write -P 7 2M 1M", "aio_write -P 8 3M 1M", "aio_flush",
+		"read -P 7 2M 1M", "read -P 8 3M 1M")
 	img := filepath.Join(dir, "disk.qcow2")
 	tool(t, "qemu-img", "convert", "-f", "raw", "-O", "qcow2", uri, img)
 	tool(t, "qemu-img", "compare", "-f", "raw", "-F", "qcow2", uri, img)
@@ -258,7 +261,8 @@ func TestServeFlush(t *testing.T) {
 	ctx := t.Context()
 	a, b := open(t, Options{Addr: sock}), open(t, Options{Addr: sock})
 	one := func(n byte) []byte { return bytes.Repeat([]byte{n}, 512) }
-	if err := errors.Join(a.WriteAt(ctx, one(1), 0, 0), b.Flush(ctx), b.WriteAt(ctx, one(2), 512, block.FUA), a.WriteAt(ctx, one(3), 1024, 0)); err != nil {
+	if err := errors.Join(a.WriteAt(ctx, one(1), 0, 0), b.Flush(ctx), b.WriteAt(ctx, one(2), 512, block.FUA),
+		a.WriteAt(ctx, one(3), 1024, 0)); err != nil {
 		t.Fatal(err)
 	}
 	if err := cut.Cut(func(int64, int) int { return 0 }); err != nil {

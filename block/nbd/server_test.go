@@ -36,7 +36,8 @@ type server struct {
 }
 
 func newServer(t *testing.T, size int) *server {
-	s := &server{t: t, sock: filepath.Join(t.TempDir(), "s"), data: make([]byte, size), conns: map[net.Conn]bool{}, n: map[uint16]int{}, held: map[uint64]bool{},
+	s := &server{t: t, sock: filepath.Join(t.TempDir(), "s"), data: make([]byte, size), conns: map[net.Conn]bool{},
+		n: map[uint16]int{}, held: map[uint64]bool{},
 		flags: xHasFlags | xFlush | xFUA | xTrim | xWriteZeroes}
 	s.up()
 	t.Cleanup(func() { s.down(); s.wg.Wait() })
@@ -138,7 +139,8 @@ func (s *server) serve(c net.Conn) error {
 			}
 			continue
 		case opt == optSetMetaContext && holes:
-			if err := errors.Join(reply(repMetaContext, append(be.AppendUint32(nil, context), "base:allocation"...)), reply(repAck, nil)); err != nil {
+			if err := errors.Join(reply(repMetaContext, append(be.AppendUint32(nil, context), "base:allocation"...)),
+				reply(repAck, nil)); err != nil {
 				return err
 			}
 			continue

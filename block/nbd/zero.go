@@ -86,7 +86,8 @@ func (c *Client) writeZeroes(ctx context.Context, fl uint16, off, n int64) error
 	}
 	for n > 0 {
 		k := min(n, c.payload(), int64(len(zeroes)))
-		if err := c.do(ctx, &call{cmd: cmdWrite, fl: fl &^ cmdFlagNoHole, off: uint64(off), n: uint32(k), p: zeroes[:k]}); err != nil {
+		if err := c.do(ctx, &call{cmd: cmdWrite, fl: fl &^ cmdFlagNoHole, off: uint64(off), n: uint32(k),
+			p: zeroes[:k]}); err != nil {
 			return err
 		}
 		off, n = off+k, n-k

@@ -112,7 +112,8 @@ func TestUnmapFillsNoHoles(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := make([]byte, 1<<20)
-	if err := c.ReadAt(t.Context(), got, 0); err != nil || !bytes.Equal(got[:512], bytes.Repeat([]byte{7}, 512)) || len(bytes.Trim(got[512:], "\x00")) > 0 {
+	if err := c.ReadAt(t.Context(), got, 0); err != nil || !bytes.Equal(got[:512], bytes.Repeat([]byte{7}, 512)) ||
+		len(bytes.Trim(got[512:], "\x00")) > 0 {
 		t.Errorf("the part of a page: %v", err)
 	}
 	if n := s.pages(); n != 1 {
@@ -138,13 +139,15 @@ func TestLimits(t *testing.T) {
 	s.holes, s.most = true, 32<<20
 	c := open(t, Options{Addr: s.sock})
 	defer c.Close()
-	if err := errors.Join(c.WriteAt(t.Context(), []byte(strings.Repeat("x", 4096)), 70<<20, 0), c.Unmap(t.Context(), 0, size), c.WriteZeroes(t.Context(), 0, size, block.FUA)); err != nil {
+	if err := errors.Join(c.WriteAt(t.Context(), []byte(strings.Repeat("x", 4096)), 70<<20, 0),
+		c.Unmap(t.Context(), 0, size), c.WriteZeroes(t.Context(), 0, size, block.FUA)); err != nil {
 		t.Error(err)
 	}
 	s.set(func(cmd uint16, _ uint64) (uint32, bool) {
 		return map[uint16]uint32{cmdWriteZeroes: 95, cmdTrim: 95}[cmd], false
 	})
-	if err := errors.Join(c.WriteAt(t.Context(), []byte(strings.Repeat("x", 4096)), 4096, 0), c.Unmap(t.Context(), 0, 1<<20), c.WriteZeroes(t.Context(), 1<<20, 1<<20, block.FUA)); err != nil {
+	if err := errors.Join(c.WriteAt(t.Context(), []byte(strings.Repeat("x", 4096)), 4096, 0),
+		c.Unmap(t.Context(), 0, 1<<20), c.WriteZeroes(t.Context(), 1<<20, 1<<20, block.FUA)); err != nil {
 		t.Error(err)
 	}
 	got := make([]byte, 2<<20)
@@ -162,11 +165,11 @@ func TestServerUpgraded(t *testing.T) {
 		flags uint16
 		holes bool
 	}{
-		"another context id":    {full, true},
-		"a new flag":            {full | more, true},
-		"FUA is no longer supported":       {full &^ xFUA, true},
-		"no zeroes, no TRIM":    {full &^ (xWriteZeroes | xTrim), true},
-		"no structured replies": {full, false},
+		"another context id":         {full, true},
+		"a new flag":                 {full | more, true},
+		"FUA is no longer supported": {full &^ xFUA, true},
+		"no zeroes, no TRIM":         {full &^ (xWriteZeroes | xTrim), true},
+		"no structured replies":      {full, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -201,7 +204,8 @@ func TestServerUpgraded(t *testing.T) {
 				t.Errorf("%d flushes: a durable write needs one where there is no FUA", s.count(cmdFlush))
 			}
 			_, err := c.Extents(ctx, 0, 1<<20)
-			if err := errors.Join(err, c.Unmap(ctx, 0, 4096), c.WriteZeroes(ctx, 4096, 4096, 0), c.Flush(ctx), c.Failed()); err != nil {
+			if err := errors.Join(err, c.Unmap(ctx, 0, 4096), c.WriteZeroes(ctx, 4096, 4096, 0), c.Flush(ctx),
+				c.Failed()); err != nil {
 				t.Error(err)
 			}
 			if err := c.ReadAt(ctx, got, 0); err != nil || !bytes.Equal(got, make([]byte, 4096)) {

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-// completions collects the reads and writes that the backing store has completed but that have not been
-// reported to core. Requests that complete together are reported as one event.
+// completions collects the reads and writes that the backing store has completed but that have not
+// been reported to core. Requests that complete together are reported as one event.
 type completions struct {
 	under atomic.Int64 // requests in flight
 	sync.Mutex
@@ -27,10 +27,10 @@ type asyncAction struct {
 	begin time.Time // start time of a lone write, or zero if it is not timed
 }
 
-// startAsync starts reads and writes on a backing store that supports asynchronous I/O, and returns the
-// remaining actions. These are other kinds of action, reads with AsItIs or without a buffer, and a
-// lone write that is faster when done synchronously. A lone write that is started anyway is timed,
-// because otherwise a store that was slow once would be considered slow permanently.
+// startAsync starts reads and writes on a backing store that supports asynchronous I/O, and returns
+// the remaining actions. These are other kinds of action, reads with AsItIs or without a buffer,
+// and a lone write that is faster when done synchronously. A lone write that is started anyway is
+// timed, because otherwise a store that was slow once would be considered slow permanently.
 func (v *Volume) startAsync(as []core.Action, wait time.Duration) []core.Action {
 	var begin time.Time
 	if len(as) == 1 && as[0].Kind == core.Write && as[0].Len <= joined && v.landed.under.Load() == 0 {

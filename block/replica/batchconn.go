@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// batchConn is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of at
-// most 16 KiB at a time, and batchConn batches many records into one system call. It also offers a
-// nonblocking send, so that a sender need not hand its data to another goroutine, which would cost
-// more than sending it.
+// batchConn is the TCP connection beneath a stream's TLS layer. TLS reads and writes one record of
+// at most 16 KiB at a time, and batchConn batches many records into one system call. It also offers
+// a nonblocking send, so that a sender need not hand its data to another goroutine, which would
+// cost more than sending it.
 type batchConn struct {
 	*net.TCPConn
 	raw syscall.RawConn

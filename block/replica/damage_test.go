@@ -55,7 +55,8 @@ func (l *lab) fragile() (cut func(node string, all bool)) {
 				l.t.Fatal(err)
 			}
 		}
-		d, err := integrity.Open(context.Background(), data, side, integrity.Options{UUID: id, Tick: 50 * time.Millisecond, Elsewhere: func() bool { return true }})
+		d, err := integrity.Open(context.Background(), data, side,
+			integrity.Options{UUID: id, Tick: 50 * time.Millisecond, Elsewhere: func() bool { return true }})
 		if err != nil {
 			l.t.Fatal(err)
 		}

@@ -73,7 +73,8 @@ func newLab(t testing.TB, size int64, nodes ...string) *lab {
 	} else {
 		l.dir, l.clock = memoryDir(t), newAwakeClock(t)
 	}
-	l.cfg = Config{UUID: uuid.NewString(), Size: size, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: slices.Clone(nodes), Lineage: uuid.NewString()}
+	l.cfg = Config{UUID: uuid.NewString(), Size: size, BlockSize: 512, Epoch: 1, Primary: nodes[0],
+		ISR: slices.Clone(nodes), Lineage: uuid.NewString()}
 	l.key, _ = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	l.ca = l.sign("ca", &l.key.PublicKey, true)
 	t.Cleanup(func() {
@@ -146,8 +147,10 @@ func (c *awakeClock) Sleep(ctx context.Context, d time.Duration) error {
 }
 
 func (l *lab) sign(name string, pub *ecdsa.PublicKey, ca bool) *x509.Certificate {
-	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: ca, BasicConstraintsValid: true, DNSNames: []string{name}, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign}
+	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		IsCA: ca, BasicConstraintsValid: true, DNSNames: []string{name},
+		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign}
 	parent := l.ca
 	if ca {
 		parent = c
@@ -180,7 +183,8 @@ func (l *lab) start(name string, isNew bool) *labNode {
 	n := &labNode{l: l, name: name, inc: name + "-" + uuid.NewString()[:8]}
 	log := l.log.Named(name)
 	n.mesh = NewMesh(MeshOptions{Cluster: "c", Node: name, Incarnation: n.inc, Listen: ln, Log: log,
-		Server: &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool},
+		Server: &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert},
+			ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool},
 		Client: func(node string) *tls.Config {
 			return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: pool, ServerName: node}
 		},

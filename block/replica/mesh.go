@@ -201,7 +201,8 @@ func (m *Mesh) acceptHello(tcp net.Conn) (*Volume, *wire.Hello, *tls.Conn, error
 	why := ""
 	switch {
 	case h.Version != wire.Version:
-		why = fmt.Sprintf("replication protocol mismatch: the connecting node uses version %d, the accepting node version %d", h.Version, wire.Version)
+		why = fmt.Sprintf("replication protocol mismatch: the connecting node uses version %d, "+
+			"the accepting node version %d", h.Version, wire.Version)
 	case h.Cluster != m.o.Cluster:
 		why = "the connecting node belongs to a different cluster"
 	case h.Node != node:
@@ -269,7 +270,8 @@ func (m *Mesh) Ask(ctx context.Context, node, volume string, ask []byte) ([]byte
 }
 
 func (m *Mesh) hello(volume string) *wire.Hello {
-	return &wire.Hello{Version: wire.Version, Cluster: m.o.Cluster, Volume: volume, Node: m.o.Node, Incarnation: m.o.Incarnation}
+	return &wire.Hello{Version: wire.Version, Cluster: m.o.Cluster, Volume: volume, Node: m.o.Node,
+		Incarnation: m.o.Incarnation}
 }
 
 // tuneTCP configures TCP for a stream, so that the connection fails when the peer's kernel stops

@@ -112,7 +112,8 @@ func TestBitFlips(t *testing.T) {
 		t.Fatalf("8 blocks are damaged: %+v", v)
 	}
 	if st := n.v.State(); st.Repaired-read != 8 || st.Mended-read != 4 || st.Peers[0].Mended != 4 {
-		t.Fatalf("4 blocks of each replica are repaired: %d, of them %d here and %d there", st.Repaired-read, st.Mended-read, st.Peers[0].Mended)
+		t.Fatalf("4 blocks of each replica are repaired: %d, of them %d here and %d there",
+			st.Repaired-read, st.Mended-read, st.Peers[0].Mended)
 	}
 	// Verify again under load. No differences may be reported.
 	stop := make(chan struct{})
@@ -199,7 +200,8 @@ func TestNoControl(t *testing.T) {
 	l.cut = false
 	l.mu.Unlock()
 	n = l.serving()
-	if err := errors.Join(n.v.Valid(n.v.State().Incarnation, l.clock.Now()), n.v.Device().WriteAt(ctx, fill(9, 4096), 0, 0)); err != nil {
+	if err := errors.Join(n.v.Valid(n.v.State().Incarnation, l.clock.Now()),
+		n.v.Device().WriteAt(ctx, fill(9, 4096), 0, 0)); err != nil {
 		t.Fatal(err)
 	}
 	l.start("b", false)
@@ -248,7 +250,12 @@ func TestAddReplica(t *testing.T) {
 	}
 	b.stop()
 	l.change(func(c *Config) { c.ISR, c.Others = []string{"a"}, nil })
-	wait(t, "the lone replica is on its own again", func() bool { a.v.State(); a.v.mu.Lock(); defer a.v.mu.Unlock(); return a.v.mu.direct })
+	wait(t, "the lone replica is on its own again", func() bool {
+		a.v.State()
+		a.v.mu.Lock()
+		defer a.v.mu.Unlock()
+		return a.v.mu.direct
+	})
 	l.same("a", "b")
 }
 

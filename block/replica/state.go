@@ -29,16 +29,19 @@ func (v *Volume) State() State {
 	return st
 }
 
-// updateState updates the cached State from core and signals changes. The caller holds mu. It reads the
-// clock, which is a system call, only when something has changed.
+// updateState updates the cached State from core and signals changes. The caller holds mu. It reads
+// the clock, which is a system call, only when something has changed.
 func (v *Volume) updateState() {
 	c := v.mu.m.State()
 	old := &v.mu.st
-	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd, Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit, Mended: blocks(c.Repaired),
+	st := State{Role: c.Role, Why: c.Why, Epoch: c.Epoch, Incarnation: c.Lease, LeaseEnd: c.LeaseEnd,
+		Suspect: c.Suspect, Blank: c.Blank, Partial: c.Partial, Failed: c.Failed, Commit: c.Commit,
+		Mended:    blocks(c.Repaired),
 		PowerLost: old.PowerLost, LastFailover: old.LastFailover, Verify: v.mu.verify}
 	all := st.Mended
 	for _, p := range c.Peers {
-		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty, Done: p.Done, Sent: p.Sent, Mended: blocks(p.Repaired),
+		q := Peer{Node: p.Node, InSync: p.InSync, Connected: p.Connected, Syncing: p.Syncing, Dirty: p.Dirty,
+			Done: p.Done, Sent: p.Sent, Mended: blocks(p.Repaired),
 			Unread: p.Unread.Len, UnreadAt: p.Unread.Off}
 		all += q.Mended
 		if s := v.mu.peers[p.Node]; s != nil && p.Syncing && s.rate > 0 {
@@ -64,13 +67,15 @@ func (v *Volume) updateState() {
 	if size := v.mu.m.Size(); size > 0 { // 0 until core has received the record passed to Open
 		v.dev.size.Store(size)
 	}
-	tell := old.Role != st.Role || old.Why != st.Why || old.Epoch != st.Epoch || old.Incarnation != st.Incarnation || len(old.Peers) != len(st.Peers)
+	tell := old.Role != st.Role || old.Why != st.Why || old.Epoch != st.Epoch || old.Incarnation != st.Incarnation ||
+		len(old.Peers) != len(st.Peers)
 	for i := 0; !tell && i < len(st.Peers); i++ {
 		a, b := &old.Peers[i], &st.Peers[i]
 		tell = a.Node != b.Node || a.InSync != b.InSync || a.Connected != b.Connected || a.Syncing != b.Syncing
 	}
 	if old.Role != st.Role || began {
-		v.log.Info("replica role changed", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch), zap.Uint64("incarnation", st.Incarnation), zap.String("why", st.Why))
+		v.log.Info("replica role changed", zap.String("role", string(st.Role)), zap.Uint64("epoch", st.Epoch),
+			zap.Uint64("incarnation", st.Incarnation), zap.String("why", st.Why))
 	}
 	v.mu.st = st
 	if tell {

@@ -136,7 +136,8 @@ func sums(ctx context.Context, d block.Device, off, n int64) (out []uint32, bad 
 	return append(out, hashes...), nil, nil
 }
 
-// findBadBlocks appends the unreadable blocks of a range to bad. b is a buffer of the range's length.
+// findBadBlocks appends the unreadable blocks of a range to bad. b is a buffer of the range's
+// length.
 func findBadBlocks(ctx context.Context, d block.Device, b []byte, off int64, bad []core.Range) []core.Range {
 	for len(b) > 0 {
 		k := min(len(b), core.SumSize)

@@ -58,7 +58,8 @@ type item struct {
 }
 
 func newStream(v *Volume, peer string, conn *tls.Conn, r *bufio.Reader) *stream {
-	s := &stream{v: v, peer: peer, conn: conn, tcp: conn.NetConn().(*batchConn), r: r, done: make(chan struct{}), kick: make(chan struct{}, 1), end: make(chan struct{})}
+	s := &stream{v: v, peer: peer, conn: conn, tcp: conn.NetConn().(*batchConn), r: r, done: make(chan struct{}),
+		kick: make(chan struct{}, 1), end: make(chan struct{})}
 	s.mu.nobody = sync.NewCond(&s.mu.Mutex)
 	return s
 }

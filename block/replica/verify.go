@@ -58,7 +58,8 @@ func (v *Volume) VerifyFrom(rate int64, node string) error {
 		default:
 			r.State, r.Error = "failed", err.Error()
 		}
-		v.log.Info("replica verification finished", zap.String("state", r.State), zap.Int64("bytes", r.Done), zap.Int64("differed", r.Differ), zap.Int64("still", r.Open), zap.Error(err))
+		v.log.Info("replica verification finished", zap.String("state", r.State), zap.Int64("bytes", r.Done),
+			zap.Int64("differed", r.Differ), zap.Int64("still", r.Open), zap.Error(err))
 		v.mu.Unlock()
 		notify(v.changed)
 	})
@@ -76,8 +77,8 @@ func (v *Volume) StopVerify() bool {
 	return true
 }
 
-// verifyRange makes the replicas of a range equal. If several replicas are damaged in different places,
-// it splits the range, because each smaller range may still be intact on one of them.
+// verifyRange makes the replicas of a range equal. If several replicas are damaged in different
+// places, it splits the range, because each smaller range may still be intact on one of them.
 func (v *Volume) verifyRange(ctx context.Context, off, n int64) (differ int64, err error) {
 	differ, err = v.submit(core.Verify, nil, off, n, 0)
 	for try := 0; n <= core.SumSize && errors.Is(err, core.ErrMedium) && try < 3; try++ {

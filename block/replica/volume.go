@@ -135,7 +135,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	}
 	o.Marker.Acknowledge()
 	v.run, v.stop = context.WithCancel(context.WithoutCancel(ctx))
-	v.mu.streams, v.mu.leaving, v.mu.bufs, v.mu.peers = map[string]*stream{}, map[*stream]bool{}, map[*byte]buffer{}, map[string]*progress{}
+	v.mu.streams, v.mu.leaving, v.mu.bufs, v.mu.peers = map[string]*stream{}, map[*stream]bool{}, map[*byte]buffer{},
+		map[string]*progress{}
 	v.mu.quiet = sync.NewCond(&v.mu.Mutex)
 	v.inbox.dialers = map[string]context.CancelFunc{}
 	v.mu.timer = time.AfterFunc(time.Hour, v.tick)
@@ -158,8 +159,8 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 	return v, nil
 }
 
-// openMetadata opens the metadata file, or creates it. fresh means that there was no file and that none
-// is needed, because this is the only replica.
+// openMetadata opens the metadata file, or creates it. fresh means that there was no file and that
+// none is needed, because this is the only replica.
 func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 	id := v.o.Config.UUID
 	v.meta, err = meta.Open(v.o.Path, id)
@@ -174,7 +175,8 @@ func (v *Volume) openMetadata() (known core.Durable, fresh bool, err error) {
 	}
 	if err == nil {
 		if n := v.meta.Unreadable; n > 0 {
-			v.log.Warn("cannot read parts of the dirty bitmaps of absent replicas; treating those ranges as dirty", zap.Int("sectors", n))
+			v.log.Warn("cannot read parts of the dirty bitmaps of absent replicas; treating those ranges as dirty",
+				zap.Int("sectors", n))
 		}
 		if known = v.meta.Durable(); v.o.Marker.Found() {
 			v.log.Warn("the previous process ended during a flush, so the replica may have lost unflushed writes")
@@ -548,8 +550,8 @@ func (v *Volume) act(a core.Action) {
 	}
 }
 
-// runActionChain runs actions on the backing store, and any that their completion triggers. Short writes run
-// in this goroutine if that is fastest, and everything else runs asynchronously.
+// runActionChain runs actions on the backing store, and any that their completion triggers. Short
+// writes run in this goroutine if that is fastest, and everything else runs asynchronously.
 func (v *Volume) runActionChain(as []core.Action) {
 	wait := v.wait.Load()
 	if v.dev.starter != nil && v.dev.starter.StartsReads() {
@@ -598,8 +600,8 @@ func (v *Volume) perform(as []core.Action) {
 	}
 }
 
-// actionDone reports a completed action to core. The caller holds mu. As in begin, the time of the last
-// event is sufficient.
+// actionDone reports a completed action to core. The caller holds mu. As in begin, the time of the
+// last event is sufficient.
 func (v *Volume) actionDone(a *core.Action, r core.Result) {
 	if a.Kind == core.Write && len(v.mu.bufs) > 0 {
 		if b, ok := v.mu.bufs[&a.Data[0]]; ok {
@@ -664,7 +666,8 @@ func (v *Volume) cas(c core.CAS) {
 		return
 	}
 	if err != nil {
-		v.log.Info("request to change the volume's configuration failed", zap.String("request", c.Request), zap.Uint64("epoch", c.Epoch), zap.Error(err))
+		v.log.Info("request to change the volume's configuration failed", zap.String("request", c.Request),
+			zap.Uint64("epoch", c.Epoch), zap.Error(err))
 	}
 	v.event(func(now env.Boot) { v.mu.m.Answered(c.Request, out, now) })
 }

@@ -47,7 +47,8 @@ func solo(t *testing.T, dir string, store func(id string) (block.Device, error))
 			tb.Fatal(err)
 		}
 		ready := make(chan struct{}, 1)
-		v, err := Open(context.Background(), Options{Node: "a", Incarnation: "i", Boot: "boot", New: true, Store: s, Path: filepath.Join(dir, id+".rep"),
+		v, err := Open(context.Background(), Options{Node: "a", Incarnation: "i", Boot: "boot", New: true, Store: s,
+			Path:    filepath.Join(dir, id+".rep"),
 			Config:  Config{UUID: id, Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: "a", ISR: []string{"a"}, Lineage: "l"},
 			CAS:     func(context.Context, core.CAS) error { return nil },
 			Read:    func(context.Context) error { return errors.New("unreachable") },
@@ -176,7 +177,8 @@ func TestFailover(t *testing.T) {
 		t.Fatalf("%s serves", n.name)
 	}
 	d := n.v.Device()
-	if err := errors.Join(d.WriteAt(ctx, fill(1, 64<<10), 0, 0), d.WriteAt(ctx, fill(2, 4096), 4<<20, block.FUA), d.Flush(ctx)); err != nil {
+	if err := errors.Join(d.WriteAt(ctx, fill(1, 64<<10), 0, 0), d.WriteAt(ctx, fill(2, 4096), 4<<20, block.FUA),
+		d.Flush(ctx)); err != nil {
 		t.Fatal(err)
 	}
 

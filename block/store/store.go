@@ -76,7 +76,8 @@ func Open(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error)
 		return nil, err
 	}
 	if got := d.Info().Size; got < o.Size {
-		err := fmt.Errorf("backing store %s is truncated and will not be served: it has %d bytes, but the volume needs %d; restore its original size and the missing data",
+		err := fmt.Errorf("backing store %s is truncated and will not be served: it has %d bytes, "+
+			"but the volume needs %d; restore its original size and the missing data",
 			u, got, o.Size)
 		return nil, errors.Join(err, d.Close())
 	}
@@ -90,9 +91,11 @@ func openFile(_ context.Context, u *storeurl.URL, o Options) (block.Device, erro
 	case err != nil:
 		return nil, fmt.Errorf("open backing store: %w", err)
 	case u.Scheme == storeurl.Block && !isDev:
-		return nil, fmt.Errorf("open backing store %s: not a block device; for a file, use %s", u.Path, storeurl.ForPath(storeurl.File, u.Path))
+		return nil, fmt.Errorf("open backing store %s: not a block device; for a file, use %s",
+			u.Path, storeurl.ForPath(storeurl.File, u.Path))
 	case u.Scheme == storeurl.File && !st.Mode().IsRegular():
-		return nil, fmt.Errorf("open backing store %s: not a regular file; for a block device, use %s", u.Path, storeurl.ForPath(storeurl.Block, u.Path))
+		return nil, fmt.Errorf("open backing store %s: not a regular file; for a block device, use %s",
+			u.Path, storeurl.ForPath(storeurl.Block, u.Path))
 	}
 	switch u.Opts["cache"] {
 	case "direct":
@@ -102,7 +105,8 @@ func openFile(_ context.Context, u *storeurl.URL, o Options) (block.Device, erro
 	case "buffered":
 		o.Cache = file.Buffered
 	}
-	return file.Open(u.Path, file.Options{BlockSize: o.BlockSize, Cache: o.Cache, Logger: o.Logger, Room: o.Room, Least: o.Size})
+	return file.Open(u.Path, file.Options{BlockSize: o.BlockSize, Cache: o.Cache, Logger: o.Logger, Room: o.Room,
+		Least: o.Size})
 }
 
 func openMem(_ context.Context, _ *storeurl.URL, o Options) (block.Device, error) {
@@ -124,7 +128,8 @@ func openLVM(ctx context.Context, u *storeurl.URL, o Options) (block.Device, err
 }
 
 func openNBD(ctx context.Context, u *storeurl.URL, o Options) (block.Device, error) {
-	n := nbd.Options{Network: "tcp", Addr: u.Addr, Export: u.Export, BlockSize: o.BlockSize, Logger: o.Logger, Reconnect: reconnect, Least: o.Size}
+	n := nbd.Options{Network: "tcp", Addr: u.Addr, Export: u.Export, BlockSize: o.BlockSize, Logger: o.Logger,
+		Reconnect: reconnect, Least: o.Size}
 	if u.Scheme == storeurl.NBDUnix {
 		n.Network, n.Addr = "unix", u.Path
 	}
@@ -197,6 +202,7 @@ func openPowerCut(ctx context.Context, u *storeurl.URL, o Options) (block.Device
 	if err != nil {
 		return nil, err
 	}
-	o.Logger.Warn("this backing store loses unflushed writes when the process exits and is only for testing", zap.String("store", u.String()))
+	o.Logger.Warn("this backing store loses unflushed writes when the process exits and is only for testing",
+		zap.String("store", u.String()))
 	return fault.NewPowerCut(d), nil
 }

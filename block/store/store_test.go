@@ -62,7 +62,8 @@ func image(tb rapid.TB, dir string) string {
 // their own packages.
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	for _, pattern := range []string{"file:PATH", "file:PATH?cache=sync", "file:PATH?cache=buffered", "mem:", "fault:file:PATH?cache=buffered", "powercut:mem:",
+	for _, pattern := range []string{"file:PATH", "file:PATH?cache=sync", "file:PATH?cache=buffered", "mem:",
+		"fault:file:PATH?cache=buffered", "powercut:mem:",
 		"fault:on=read&delay=1us@powercut:file:PATH?cache=buffered"} {
 		t.Run(pattern, func(t *testing.T) {
 			t.Parallel()
@@ -82,7 +83,8 @@ func TestOpen(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := image(t, dir)
-	for s, want := range map[string]error{"file:" + p + "x": fs.ErrNotExist, "mem:": ErrGone, "nbd+unix:///x?socket=" + p + "x": block.ErrUnreachable} {
+	for s, want := range map[string]error{"file:" + p + "x": fs.ErrNotExist, "mem:": ErrGone,
+		"nbd+unix:///x?socket=" + p + "x": block.ErrUnreachable} {
 		if _, err := open(t, s, Options{}); !errors.Is(err, want) {
 			t.Errorf("%s: %v", s, err)
 		}

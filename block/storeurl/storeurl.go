@@ -113,7 +113,8 @@ var options = map[Scheme]map[string]option{
 	Mem:     {},
 	NBD:     {"integrity": oneOf("on", "off"), "reconnect": duration(10 * time.Minute)},
 	NBDUnix: {"integrity": oneOf("on", "off"), "reconnect": duration(10 * time.Minute), "socket": nil},
-	Fault: {"on": ops, "err": oneOf("io", "nospace", "checksum"), "off": number, "len": number, "skip": number, "times": number,
+	Fault: {"on": ops, "err": oneOf("io", "nospace", "checksum"), "off": number, "len": number, "skip": number,
+		"times": number,
 		"delay": duration(time.Minute), "corrupt": oneOf("yes")},
 	PowerCut: {},
 }
@@ -148,7 +149,8 @@ func parse(s string, depth int) (*URL, error) {
 	sch := Scheme(word)
 	known := options[sch]
 	if !ok || known == nil {
-		return nil, fmt.Errorf("unknown type %q: use %s", word, "file:/path, block:/dev/name, nbd://host/export, nbd+unix:///export?socket=/path, lvm:group/volume or mem:")
+		return nil, fmt.Errorf("unknown type %q: use %s", word,
+			"file:/path, block:/dev/name, nbd://host/export, nbd+unix:///export?socket=/path, lvm:group/volume or mem:")
 	}
 	u := &URL{Scheme: sch}
 	if sch == Fault || sch == PowerCut {
@@ -204,7 +206,8 @@ func (u *URL) options(query string) error {
 		}
 		check, ok := options[u.Scheme][k]
 		if !ok {
-			return fmt.Errorf("%s: unknown option %q; valid options: %s", u.Scheme, k, cmpOr(strings.Join(slices.Sorted(maps.Keys(options[u.Scheme])), ", "), "none"))
+			return fmt.Errorf("%s: unknown option %q; valid options: %s",
+				u.Scheme, k, cmpOr(strings.Join(slices.Sorted(maps.Keys(options[u.Scheme])), ", "), "none"))
 		}
 		if check != nil {
 			if err := check(v); err != nil {
@@ -250,7 +253,8 @@ func absolute(s string) (string, error) {
 func (u *URL) lvm(rest string) error {
 	group, volume, _ := strings.Cut(rest, "/")
 	for _, s := range []string{group, volume} {
-		if s == "" || len(s) > 127 || strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-") != "" {
+		if s == "" || len(s) > 127 ||
+			strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-") != "" {
 			return errors.New("expected lvm:group/volume")
 		}
 	}

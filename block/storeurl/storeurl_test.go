@@ -17,11 +17,13 @@ func TestParse(t *testing.T) {
 		{"file:/srv//b/../a.img?integrity=on&cache=sync", "file:/srv//b/../a.img?cache=sync", "/srv/a.img",
 			URL{Scheme: File, Path: "/srv//b/../a.img", Opts: map[string]string{"cache": "sync"}, Integrity: "on"}},
 		{"file:/a%3Fb%25c%23@&=", "", "/a?b%c#@&=", URL{Scheme: File, Path: "/a?b%c#@&="}},
-		{"block:/dev/sda?cache=buffered", "", "/dev/sda", URL{Scheme: Block, Path: "/dev/sda", Opts: map[string]string{"cache": "buffered"}}},
+		{"block:/dev/sda?cache=buffered", "", "/dev/sda",
+			URL{Scheme: Block, Path: "/dev/sda", Opts: map[string]string{"cache": "buffered"}}},
 		{"mem:", "", "", URL{Scheme: Mem}},
 		{"lvm:vg0/data?integrity=on", "lvm:vg0/data", "lvm vg0/data", URL{Scheme: LVM, Group: "vg0", Volume: "data", Integrity: "on"}},
 		{"nbd://Host/", "nbd://host:10809/", "nbd host:10809 ", URL{Scheme: NBD, Addr: "host:10809"}},
-		{"nbd://[::1]:99/a/b%3F?reconnect=5s", "", "nbd [::1]:99 a/b?", URL{Scheme: NBD, Addr: "[::1]:99", Export: "a/b?", Opts: map[string]string{"reconnect": "5s"}}},
+		{"nbd://[::1]:99/a/b%3F?reconnect=5s", "", "nbd [::1]:99 a/b?",
+			URL{Scheme: NBD, Addr: "[::1]:99", Export: "a/b?", Opts: map[string]string{"reconnect": "5s"}}},
 		{"nbd://[::1]/x", "nbd://[::1]:10809/x", "nbd [::1]:10809 x", URL{Scheme: NBD, Addr: "[::1]:10809", Export: "x"}},
 		{"nbd+unix:///x?socket=/run/n%26b.sock&reconnect=0s", "", "nbd /run/n&b.sock x",
 			URL{Scheme: NBDUnix, Path: "/run/n&b.sock", Export: "x", Opts: map[string]string{"reconnect": "0s"}}},
@@ -90,7 +92,8 @@ func TestParseRefuses(t *testing.T) {
 
 // FuzzParse checks that every accepted URL has a canonical form with the same meaning.
 func FuzzParse(f *testing.F) {
-	for _, s := range []string{"file:/a?cache=sync", "nbd://h/x", "nbd+unix:///x?socket=/a", "fault:on=read@mem:", "powercut:block:/dev/x"} {
+	for _, s := range []string{"file:/a?cache=sync", "nbd://h/x", "nbd+unix:///x?socket=/a", "fault:on=read@mem:",
+		"powercut:block:/dev/x"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

@@ -45,13 +45,15 @@ func (k *disk) status(op string, off, n int64, err error) fuse.Status {
 	case errors.Is(err, block.ErrOutOfRange):
 		return fuse.EINVAL
 	}
-	k.log.Error("I/O on the exported file failed", zap.String("operation", op), zap.Int64("offset", off), zap.Int64("bytes", n), zap.Error(err))
+	k.log.Error("I/O on the exported file failed", zap.String("operation", op), zap.Int64("offset", off),
+		zap.Int64("bytes", n), zap.Error(err))
 	return fuse.EIO
 }
 
 func (k *disk) attr(out *fuse.Attr) {
 	i := k.d.Info()
-	*out = fuse.Attr{Ino: fuse.FUSE_ROOT_ID, Size: uint64(i.Size), Blocks: uint64(i.Size / 512), Mode: syscall.S_IFREG | 0o600,
+	*out = fuse.Attr{Ino: fuse.FUSE_ROOT_ID, Size: uint64(i.Size), Blocks: uint64(i.Size / 512),
+		Mode:  syscall.S_IFREG | 0o600,
 		Nlink: 1, Owner: k.owner, Blksize: uint32(max(i.PhysBlock, 4096))}
 	if k.readOnly {
 		out.Mode = syscall.S_IFREG | 0o400

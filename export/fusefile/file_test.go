@@ -57,7 +57,8 @@ func memory(t *testing.T, size int64, bs int) *mem.Mem {
 func mounted(t *testing.T, d block.Device) *File {
 	t.Helper()
 	testproc.NeedFUSE(t)
-	f, err := Mount(filepath.Join(t.TempDir(), "disk"), Options{Device: bytewise.New(d), Source: `vol,1\`, Logger: zaptest.NewLogger(t)})
+	f, err := Mount(filepath.Join(t.TempDir(), "disk"),
+		Options{Device: bytewise.New(d), Source: `vol,1\`, Logger: zaptest.NewLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -252,7 +253,8 @@ func TestErrors(t *testing.T) {
 	d := fault.New(memory(t, 1<<20, 512))
 	f := mounted(t, d)
 	o := open(t, f, os.O_RDWR)
-	for err, want := range map[error]error{block.ErrNoSpace: unix.ENOSPC, block.ErrMedium: unix.EIO, block.ErrReadOnly: unix.EROFS, block.ErrUnreachable: unix.EIO} {
+	for err, want := range map[error]error{block.ErrNoSpace: unix.ENOSPC, block.ErrMedium: unix.EIO,
+		block.ErrReadOnly: unix.EROFS, block.ErrUnreachable: unix.EIO} {
 		d.Set(fault.Rule{Ops: fault.Any, Err: err})
 		_, werr := o.WriteAt([]byte{1}, 0)
 		_, rerr := o.ReadAt(make([]byte, 512), 0)
@@ -325,7 +327,8 @@ func TestTaken(t *testing.T) {
 	if b, err := os.ReadFile(data); string(b) != "precious" {
 		t.Errorf("%q, %v", b, err)
 	}
-	if _, err := Mount(filepath.Join(dir, "no", "disk"), Options{Device: bytewise.New(memory(t, 1<<20, 512))}); !errors.Is(err, os.ErrNotExist) {
+	if _, err := Mount(filepath.Join(dir, "no", "disk"),
+		Options{Device: bytewise.New(memory(t, 1<<20, 512))}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a folder that there is not: %v", err)
 	}
 
@@ -355,7 +358,8 @@ func TestHasty(t *testing.T) {
 	}
 	dir := t.TempDir()
 	path, seen := filepath.Join(dir, "disk"), filepath.Join(dir, "seen")
-	hasty := fmt.Sprintf("#!/bin/sh\ncase $* in *auto_unmount*) stat -c %%a %[1]s >%[2]s; printf precious >>%[1]s ;; esac\nexec %[3]s \"$@\"\n",
+	hasty := fmt.Sprintf("#!/bin/sh\ncase $* in *auto_unmount*) stat -c %%a %[1]s >%[2]s; printf precious >>%[1]s ;; "+
+		"esac\nexec %[3]s \"$@\"\n",
 		path, seen, fusermount)
 	if err := os.WriteFile(filepath.Join(dir, "fusermount3"), []byte(hasty), 0o755); err != nil {
 		t.Fatal(err)

@@ -106,7 +106,8 @@ func Mount(path string, o Options) (*File, error) {
 		return nil, errors.Join(err, f.under.remove())
 	}
 	if err := f.under.removePermissions(); err != nil {
-		f.log.Warn("cannot remove the permissions of the placeholder file under the mount", zap.String("path", path), zap.Error(err))
+		f.log.Warn("cannot remove the permissions of the placeholder file under the mount", zap.String("path", path),
+			zap.Error(err))
 	}
 
 	err = f.serve(fd, o)
@@ -128,7 +129,8 @@ func Mount(path string, o Options) (*File, error) {
 func (f *File) serve(fd int, o Options) error {
 	ctx, stop := context.WithCancel(context.Background())
 	f.stop = stop
-	k := &disk{RawFileSystem: fuse.NewDefaultRawFileSystem(), ctx: ctx, d: o.Device, owner: owner(), since: time.Now(), log: f.log,
+	k := &disk{RawFileSystem: fuse.NewDefaultRawFileSystem(), ctx: ctx, d: o.Device, owner: owner(), since: time.Now(),
+		log:      f.log,
 		readOnly: o.ReadOnly || o.Device.Info().Caps.ReadOnly}
 	said, err := zap.NewStdLogAt(f.log.Named("fuse"), zap.WarnLevel)
 	if err != nil {
@@ -150,9 +152,9 @@ func (f *File) serve(fd int, o Options) error {
 	return nil
 }
 
-// primePoll polls the file once so that the kernel learns that it does not support polling. Otherwise,
-// when this process opens the file, the Go runtime would poll it in a way that blocks the
-// goroutines that must handle the poll request.
+// primePoll polls the file once so that the kernel learns that it does not support polling.
+// Otherwise, when this process opens the file, the Go runtime would poll it in a way that blocks
+// the goroutines that must handle the poll request.
 func (f *File) primePoll() error {
 	fd, err := unix.Open(f.path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -191,7 +193,8 @@ func (f *File) mount(o Options) (int, error) {
 	defer theirs.Close()
 
 	opts := []string{"auto_unmount", "default_permissions", "nosuid", "nodev", "noexec", "noatime", "subtype=" + subtype,
-		"fsname=" + strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace(cmp.Or(o.Source, subtype)), fmt.Sprintf("max_read=%d", maxWrite)}
+		"fsname=" + strings.NewReplacer(`\`, `\\`, `,`, `\,`).Replace(cmp.Or(o.Source, subtype)),
+		fmt.Sprintf("max_read=%d", maxWrite)}
 	var said bytes.Buffer
 	cmd := exec.Command(f.bin, "-o", strings.Join(opts, ","), "--", f.path)
 	cmd.Env = append(os.Environ(), "_FUSE_COMMFD=3", "LC_ALL=C")
@@ -210,7 +213,8 @@ func (f *File) mount(o Options) (int, error) {
 	f.comm = ours
 	f.helper.Go(func() {
 		if err := cmd.Wait(); err != nil {
-			f.log.Warn("fusermount3 failed", zap.String("path", f.path), zap.Error(err), zap.ByteString("said", bytes.TrimSpace(said.Bytes())))
+			f.log.Warn("fusermount3 failed", zap.String("path", f.path), zap.Error(err),
+				zap.ByteString("said", bytes.TrimSpace(said.Bytes())))
 		}
 	})
 	return fd, nil
@@ -263,7 +267,9 @@ func (f *File) Close(ctx context.Context) (err error) {
 	if out, err := exec.Command(f.bin, "-u", "-z", "--", f.path).CombinedOutput(); err != nil && !f.isUnmounted() {
 		return fmt.Errorf("unmount %s: %w: %s", f.path, err, bytes.TrimSpace(out))
 	}
-	waits := time.AfterFunc(time.Second, func() { f.log.Warn("waiting for applications to close the exported file", zap.String("path", f.path)) })
+	waits := time.AfterFunc(time.Second, func() {
+		f.log.Warn("waiting for applications to close the exported file", zap.String("path", f.path))
+	})
 	defer waits.Stop()
 	select {
 	case <-f.done:
@@ -274,7 +280,8 @@ func (f *File) Close(ctx context.Context) (err error) {
 	f.stop()
 	name := fmt.Sprintf("/sys/fs/fuse/connections/%d/abort", f.minor)
 	if err := os.WriteFile(name, []byte("1"), 0); err != nil {
-		return fmt.Errorf("%s is still open; applications that use it will get I/O errors when this process exits: %w", f.path, err)
+		return fmt.Errorf("%s is still open; applications that use it will get I/O errors when this process exits: %w",
+			f.path, err)
 	}
 	select {
 	case <-f.done:
@@ -314,7 +321,8 @@ func openPlaceholder(bin, path string) (*placeholder, error) {
 	st, err := os.Lstat(path)
 	if errors.Is(err, syscall.ENOTCONN) { // left by a process that was killed along with its fusermount3
 		if out, err := exec.Command(bin, "-u", "-z", "--", path).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("%w: %s is a stale FUSE mount that cannot be unmounted: %s", ErrTaken, path, bytes.TrimSpace(out))
+			return nil, fmt.Errorf("%w: %s is a stale FUSE mount that cannot be unmounted: %s",
+				ErrTaken, path, bytes.TrimSpace(out))
 		}
 		st, err = os.Lstat(path)
 	}
@@ -373,7 +381,8 @@ func (p *placeholder) remove() error {
 	switch {
 	case p.written():
 		_ = p.f.Chmod(0o600)
-		return fmt.Errorf("%w: %s contains data that was written before the volume was mounted there; that data is not on the volume", ErrTaken, p.path)
+		return fmt.Errorf("%w: %s contains data that was written before the volume was mounted there; "+
+			"that data is not on the volume", ErrTaken, p.path)
 	case !p.isIntact():
 	case p.made:
 		_ = os.Remove(p.path)

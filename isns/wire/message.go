@@ -221,7 +221,8 @@ func Read(r io.Reader, most int) (*Message, error) {
 		}
 		u := func(i int) uint16 { return binary.BigEndian.Uint16(h[i:]) }
 		function, n, flags := u(2), int(u(4)), u(6)
-		next := &Message{Function: Function(function &^ response), Response: function&response != 0, Server: flags&flagServer != 0,
+		next := &Message{Function: Function(function &^ response), Response: function&response != 0,
+			Server:  flags&flagServer != 0,
 			Replace: flags&flagReplace != 0, Transaction: u(8)}
 		switch {
 		case u(0) != version:

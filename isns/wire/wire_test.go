@@ -102,9 +102,9 @@ func TestBroken(t *testing.T) {
 	}
 	good := one(Str(NodeName, "iqn.a"))
 	for name, c := range map[string]struct {
-		bytes  []byte
+		bytes       []byte
 		recoverable bool
-		why    string
+		why         string
 	}{
 		"a longer value than there is":    {at(good, 16, 0, 1, 0, 0), true, "invalid length 65536"},
 		"half an attribute":               {at(one(Ask(NodeName)), 5, 4)[:16], true, "trailing bytes"},
@@ -141,9 +141,11 @@ func TestTshark(t *testing.T) {
 		{Function: DevAttrQry, Response: true, Server: true, Status: NoSuchEntry, Transaction: 8},
 	}
 	for f := DevAttrQry; f <= ESI; f++ {
-		m := &Message{Function: f, Transaction: uint16(f) + 100, Server: f == ESI || f == SCN, Attrs: []Attr{Str(NodeName, "iqn.2026-01.x:a"), Ask(Delimiter)}}
+		m := &Message{Function: f, Transaction: uint16(f) + 100, Server: f == ESI || f == SCN,
+			Attrs: []Attr{Str(NodeName, "iqn.2026-01.x:a"), Ask(Delimiter)}}
 		for _, s := range specs {
-			a := map[Form]Attr{Number: Num(s.Tag, 1), Long: Time(s.Tag, 1790000000), Text: Str(s.Tag, "text"), Address: Addr(s.Tag, netip.MustParseAddr("2001:db8::1"))}[s.Form]
+			a := map[Form]Attr{Number: Num(s.Tag, 1), Long: Time(s.Tag, 1790000000), Text: Str(s.Tag, "text"),
+				Address: Addr(s.Tag, netip.MustParseAddr("2001:db8::1"))}[s.Form]
 			m.Attrs = append(m.Attrs, a)
 		}
 		all = append(all, m)
@@ -191,7 +193,8 @@ func TestTshark(t *testing.T) {
 			tags = append(tags, fmt.Sprint(uint32(a.Tag)))
 		}
 		f := strings.Split(lines[i], "\t")
-		if n, err := strconv.ParseUint(f[0], 0, 16); err != nil || n != function || f[1] != fmt.Sprint(m.Transaction) || f[2] != strings.Join(tags, ",") {
+		if n, err := strconv.ParseUint(f[0], 0, 16); err != nil || n != function || f[1] != fmt.Sprint(m.Transaction) ||
+			f[2] != strings.Join(tags, ",") {
 			t.Errorf("%v, transaction %d, of %v: tshark sees %q", m.Function, m.Transaction, tags, lines[i])
 		}
 	}

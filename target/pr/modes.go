@@ -27,7 +27,8 @@ func validModes(ps []ModePage) error {
 	}
 	for _, p := range ps {
 		if len(p.Body) == 0 || len(p.Body) > maxModeBody {
-			return fmt.Errorf("MODE SELECT of page %#02x with %d bytes: the length must be 1 to %d", p.Page, len(p.Body), maxModeBody)
+			return fmt.Errorf("MODE SELECT of page %#02x with %d bytes: the length must be 1 to %d",
+				p.Page, len(p.Body), maxModeBody)
 		}
 	}
 	return nil

@@ -156,7 +156,8 @@ func (s *State) Clone() *State {
 // Equal reports whether two states are equal.
 func (s *State) Equal(o *State) bool {
 	same := func(a, b *Nexus) bool { return a == b || a != nil && b != nil && *a == *b }
-	return s.Generation == o.Generation && slices.Equal(s.Registrations, o.Registrations) && s.Type == o.Type && same(s.Holder, o.Holder) &&
+	return s.Generation == o.Generation && slices.Equal(s.Registrations, o.Registrations) && s.Type == o.Type &&
+		same(s.Holder, o.Holder) &&
 		s.APTPL == o.APTPL && same(s.Legacy, o.Legacy) && slices.EqualFunc(s.Modes, o.Modes, ModePage.equal)
 }
 

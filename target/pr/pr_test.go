@@ -99,13 +99,15 @@ func TestRegister(t *testing.T) {
 	if r := out(s, a, scsi.SARegister, 0, 9, 2); r.Status != scsi.StatusReservationConflict || s.Generation != 1 {
 		t.Error("wrong key", s.Generation)
 	}
-	if r := out(s, a, scsi.SARegisterAndIgnoreKey, 0, 9, 2); r.Status != scsi.StatusGood || s.Registrations[0].Key != 2 || s.Generation != 2 {
+	if r := out(s, a, scsi.SARegisterAndIgnoreKey, 0, 9, 2); r.Status != scsi.StatusGood ||
+		s.Registrations[0].Key != 2 || s.Generation != 2 {
 		t.Error(r, s)
 	}
 	if r := out(s, b, scsi.SARegister, 0, 0, 0); r.Status != scsi.StatusGood || s.Generation != 2 {
 		t.Error("key 0 of an unregistered nexus", r, s.Generation)
 	}
-	s.Apply(Request{Kind: KindOut, Nexus: b, SA: scsi.SARegister, Param: &scsi.PROut{NewKey: 7, SpecIPT: true, AllTGPT: true, IDs: []scsi.TransportID{c.ID}}})
+	s.Apply(Request{Kind: KindOut, Nexus: b, SA: scsi.SARegister,
+		Param: &scsi.PROut{NewKey: 7, SpecIPT: true, AllTGPT: true, IDs: []scsi.TransportID{c.ID}}})
 	if len(s.Registrations) != 3 || !s.Registrations[2].AllPorts || s.Registrations[2].ID != c.ID {
 		t.Errorf("%+v", s.Registrations)
 	}
@@ -164,7 +166,8 @@ func TestReserveRelease(t *testing.T) {
 		if r := out(s, a, scsi.SAReserve, other, 1, 0); r.Status != scsi.StatusReservationConflict {
 			t.Error("another type")
 		}
-		if r := out(s, a, scsi.SARelease, other, 1, 0); r.Status != scsi.StatusCheckCondition || r.Sense.Code != scsi.ASCInvalidRelease {
+		if r := out(s, a, scsi.SARelease, other, 1, 0); r.Status != scsi.StatusCheckCondition ||
+			r.Sense.Code != scsi.ASCInvalidRelease {
 			t.Error("release of another type", r)
 		}
 		r := out(s, b, scsi.SARelease, typ, 2, 0)
@@ -192,7 +195,8 @@ func TestPreempt(t *testing.T) {
 			if r := out(s, b, sa, typ, 2, 99); r.Status != scsi.StatusReservationConflict {
 				t.Error("unknown key", r)
 			}
-			if r := out(s, b, sa, typ, 2, 0); !typ.AllRegistrants() && (r.Status != scsi.StatusCheckCondition || r.Sense.Code != scsi.ASCInvalidFieldParam) {
+			if r := out(s, b, sa, typ, 2, 0); !typ.AllRegistrants() &&
+				(r.Status != scsi.StatusCheckCondition || r.Sense.Code != scsi.ASCInvalidFieldParam) {
 				t.Error("key 0", r)
 			} else if typ.AllRegistrants() {
 				if len(r.Notify) != 2 || len(s.Registrations) != 1 || s.Type != typ {
@@ -223,7 +227,9 @@ func TestMoveAndClear(t *testing.T) {
 	out(s, a, scsi.SARegister, 0, 0, 1)
 	out(s, b, scsi.SARegister, 0, 0, 2)
 	mv := func(n Nexus, key, newKey uint64, to Nexus, unreg bool) Result {
-		return s.Apply(Request{Kind: KindOut, Nexus: n, SA: scsi.SARegisterAndMove, Param: &scsi.PROut{Key: key, NewKey: newKey, Unregister: unreg, Port: to.Port, IDs: []scsi.TransportID{to.ID}}})
+		return s.Apply(Request{Kind: KindOut, Nexus: n, SA: scsi.SARegisterAndMove,
+			Param: &scsi.PROut{Key: key, NewKey: newKey, Unregister: unreg, Port: to.Port,
+				IDs: []scsi.TransportID{to.ID}}})
 	}
 	if r := mv(a, 1, 3, c, false); r.Status != scsi.StatusCheckCondition {
 		t.Error("move of nothing", r)
@@ -259,12 +265,15 @@ func TestInvariants(t *testing.T) {
 		s, twin := &State{}, &State{}
 		for range rapid.IntRange(1, 40).Draw(r, "n") {
 			q := Request{
-				Kind: rapid.SampledFrom([]Kind{KindOut, KindOut, KindOut, KindOut, KindReserve, KindRelease, KindNexusLoss, KindReset, KindPurge}).Draw(r, "kind"),
-				SA:   rapid.IntRange(0, 7).Draw(r, "sa"), Type: rapid.SampledFrom(scsi.PRTypes).Draw(r, "type"),
+				Kind: rapid.SampledFrom([]Kind{KindOut, KindOut, KindOut, KindOut, KindReserve, KindRelease,
+					KindNexusLoss, KindReset, KindPurge}).Draw(r, "kind"),
+				SA: rapid.IntRange(0, 7).Draw(r, "sa"), Type: rapid.SampledFrom(scsi.PRTypes).Draw(r, "type"),
 				Nexus: nexus(rapid.IntRange(1, 3).Draw(r, "who")),
 				Param: &scsi.PROut{
-					Key: rapid.Uint64Range(0, 3).Draw(r, "key"), NewKey: rapid.Uint64Range(0, 3).Draw(r, "new"), Unregister: rapid.Bool().Draw(r, "unreg"),
-					AllTGPT: rapid.Bool().Draw(r, "all"), Port: 1, IDs: []scsi.TransportID{nexus(rapid.IntRange(1, 3).Draw(r, "to")).ID},
+					Key: rapid.Uint64Range(0, 3).Draw(r, "key"), NewKey: rapid.Uint64Range(0, 3).Draw(r, "new"),
+					Unregister: rapid.Bool().Draw(r, "unreg"),
+					AllTGPT:    rapid.Bool().Draw(r, "all"), Port: 1,
+					IDs: []scsi.TransportID{nexus(rapid.IntRange(1, 3).Draw(r, "to")).ID},
 				},
 				Names: []string{"iqn.h1"},
 			}

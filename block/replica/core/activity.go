@@ -18,8 +18,8 @@ import (
 // needed, and a write that would exceed MaxExtents waits for an eviction. The primary delays such a
 // write before assigning its LSN, because no replica's timeout is running yet.
 
-// extentIdleTime is how long an extent stays in the log without a write. An idle volume therefore has an
-// empty log and recovers immediately from any failure.
+// extentIdleTime is how long an extent stays in the log without a write. An idle volume therefore
+// has an empty log and recovers immediately from any failure.
 const extentIdleTime = 10 * time.Second
 
 type extent struct {
@@ -139,8 +139,8 @@ func (a *activityLog) release(off, end int64) {
 	}
 }
 
-// delayIfLogFull delays a write on the primary if the log has no space for its extents, and reports whether
-// it did so.
+// delayIfLogFull delays a write on the primary if the log has no space for its extents, and reports
+// whether it did so.
 func (m *Member) delayIfLogFull(t *task) bool {
 	a := &m.writes.log
 	if a.unpinned() < m.opts.MaxExtents || m.health.failure != "" || mutation.Off(mutation.ReplicaBoundsLog) {
@@ -209,9 +209,9 @@ func (m *Member) persistNewExtents() {
 	})
 }
 
-// evictExtents evicts idle extents, and the least recently used ones if the log is too large. It evicts
-// them in a batch with one flush and one Persist, because nearly every random write to a large
-// volume needs a new extent.
+// evictExtents evicts idle extents, and the least recently used ones if the log is too large. It
+// evicts them in a batch with one flush and one Persist, because nearly every random write to a
+// large volume needs a new extent.
 func (m *Member) evictExtents() {
 	a := &m.writes.log
 	if m.health.failure != "" {

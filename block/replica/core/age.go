@@ -141,8 +141,9 @@ func (m *Member) addAges(p *Persist, then func(Result)) func(Result) {
 	}
 }
 
-// persistAges persists the ages of the other replicas if no other metadata update has done so recently. If
-// all replicas stop now and one returns rolled back, another replica must be able to detect it.
+// persistAges persists the ages of the other replicas if no other metadata update has done so
+// recently. If all replicas stop now and one returns rolled back, another replica must be able to
+// detect it.
 func (m *Member) persistAges() {
 	const lull = time.Second
 	if a := &m.ages; m.now.Sub(a.checkedAt) >= lull {
@@ -156,7 +157,8 @@ func (m *Member) persistAges() {
 // already in its activity log.
 func (m *Member) increaseAge() {
 	a := &m.ages
-	if !a.inSync || m.health.blank || m.writes.log.touches == a.touches || a.raisedAt != 0 && m.now.Sub(a.raisedAt) < m.opts.AgeEvery {
+	if !a.inSync || m.health.blank || m.writes.log.touches == a.touches ||
+		a.raisedAt != 0 && m.now.Sub(a.raisedAt) < m.opts.AgeEvery {
 		return
 	}
 	a.floor = max(a.floor, a.next)
@@ -224,7 +226,8 @@ func (m *Member) Last() *Persist {
 	return p
 }
 
-// changedAges returns the ages if they have changed since they were last sent to p, and otherwise nil.
+// changedAges returns the ages if they have changed since they were last sent to p, and otherwise
+// nil.
 func (m *Member) changedAges(p *peer) []Range {
 	a := &m.ages
 	if p.agesRev == a.rev {
@@ -244,8 +247,8 @@ func (m *Member) changedAges(p *peer) []Range {
 	return a.cached
 }
 
-// receiveAges records the ages sent by the primary of c. They may reveal that this replica was rolled
-// back.
+// receiveAges records the ages sent by the primary of c. They may reveal that this replica was
+// rolled back.
 func (m *Member) receiveAges(c *Config, told []Range) {
 	if len(told) == 0 {
 		return
@@ -267,10 +270,12 @@ func (m *Member) markRolledBack(from uint64) {
 	m.health.blank, m.ages.floor = true, max(m.ages.floor, from)
 }
 
-// acceptForcedPromotion marks this replica as valid if an operator has force-promoted it, regardless of its age
-// and its metadata. The new lineage of a forced quorum does not select a replica.
+// acceptForcedPromotion marks this replica as valid if an operator has force-promoted it,
+// regardless of its age and its metadata. The new lineage of a forced quorum does not select a
+// replica.
 func (m *Member) acceptForcedPromotion(old *Config) {
-	if m.health.blank && old.UUID != "" && m.record.Lineage != old.Lineage && m.record.Primary == m.opts.Node && !m.record.RolledBack() {
+	if m.health.blank && old.UUID != "" && m.record.Lineage != old.Lineage && m.record.Primary == m.opts.Node &&
+		!m.record.RolledBack() {
 		m.health.blank, m.ages.rolledBack = false, false
 		m.persist(&Persist{Boot: m.opts.Boot, Sync: true}, nil)
 	}
@@ -281,7 +286,8 @@ func (m *Member) isRolledBack(p *peer, age uint64) bool {
 	return age < m.ages.known[p.node] && !mutation.Off(mutation.ReplicaAges)
 }
 
-// checkReturningAge checks the age of a returning replica. A rolled-back replica is treated as blank.
+// checkReturningAge checks the age of a returning replica. A rolled-back replica is treated as
+// blank.
 func (m *Member) checkReturningAge(p *peer, msg *Message) {
 	p.rolledBack = m.isRolledBack(p, msg.Seq) && (msg.Flags&flagBlank == 0 || msg.Seq > firstAge)
 	if p.rolledBack {
@@ -300,9 +306,9 @@ func (m *Member) dropUntrackedAge(p *peer) {
 	}
 }
 
-// detectOwnRollback checks the ages that the peers remember for this replica. If another in-sync replica knows
-// a higher age, this replica must not serve. If no such replica is left, the older state is the
-// only data available, and the peer is marked entirely dirty.
+// detectOwnRollback checks the ages that the peers remember for this replica. If another in-sync
+// replica knows a higher age, this replica must not serve. If no such replica is left, the older
+// state is the only data available, and the peer is marked entirely dirty.
 func (m *Member) detectOwnRollback() {
 	for _, p := range m.peers {
 		knows := uint64(p.status.Len)
@@ -319,7 +325,8 @@ func (m *Member) detectOwnRollback() {
 			all := []Range{{0, m.record.Size}}
 			m.resync.dirtyMaps[p.node].markAll(all)
 			m.ages.floor = max(m.ages.floor, knows)
-			m.persist(&Persist{Mark: []Mark{{Peer: p.node, Since: m.resync.dirtyMaps[p.node].since, Ranges: all}}, Sync: true}, nil)
+			m.persist(&Persist{Mark: []Mark{{Peer: p.node, Since: m.resync.dirtyMaps[p.node].since, Ranges: all}},
+				Sync: true}, nil)
 		}
 	}
 }

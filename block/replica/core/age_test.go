@@ -121,7 +121,8 @@ func TestRolledBackDiskForcePromoted(t *testing.T) {
 		if again {
 			l.kill(b)
 		}
-		l.rec = core.Config{UUID: "v", Size: l.size, BlockSize: 4096, Epoch: l.rec.Epoch + 1, Primary: "b", ISR: []string{"b"}, Lineage: "forced",
+		l.rec = core.Config{UUID: "v", Size: l.size, BlockSize: 4096, Epoch: l.rec.Epoch + 1, Primary: "b",
+			ISR: []string{"b"}, Lineage: "forced",
 			Others: []core.Other{{Node: "a", State: core.NewCopy, Since: l.rec.Epoch + 1}}}
 		l.ages = nil
 		if again {

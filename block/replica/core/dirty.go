@@ -134,10 +134,10 @@ func sortMarks(ms []Mark) {
 	slices.SortFunc(ms, func(a, b Mark) int { return strings.Compare(a.Peer, b.Peer) })
 }
 
-// updateDirtyMaps adapts the dirty maps to a configuration that is being installed, and adds to p the
-// changes that must become durable with it (SAFETY §1.5). A replica that leaves the in-sync set is
-// marked as missing everything that is not known to be on all replicas: the uncommitted writes and
-// the ranges in doubt. Otherwise a write that was held during the change would be in no map.
+// updateDirtyMaps adapts the dirty maps to a configuration that is being installed, and adds to p
+// the changes that must become durable with it (SAFETY §1.5). A replica that leaves the in-sync set
+// is marked as missing everything that is not known to be on all replicas: the uncommitted writes
+// and the ranges in doubt. Otherwise a write that was held during the change would be in no map.
 //
 // If fresh is set, a replica outside the in-sync set starts with empty maps and records the writes
 // that it sees. The primary sends it the rest before it joins the set (resync.go).
@@ -157,7 +157,8 @@ func (m *Member) updateDirtyMaps(c *Config, fresh bool, p *Persist) {
 			continue
 		}
 		// A new replica is empty, regardless of what is known about the node's previous replica.
-		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) && (d != nil || m.installedConfig.InSync(o.Node) || m.installedConfig.UUID == "" && !m.health.blank)
+		known := (o.State != NewCopy || mutation.Off(mutation.ReplicaFillsNew)) &&
+			(d != nil || m.installedConfig.InSync(o.Node) || m.installedConfig.UUID == "" && !m.health.blank)
 		if d == nil {
 			d = &dirtyMap{}
 			m.resync.dirtyMaps[o.Node] = d

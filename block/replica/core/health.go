@@ -60,8 +60,8 @@ func conditionOf(flags uint8) condition {
 	return healthy
 }
 
-// statusFlags returns the status flags that describe the impairments of this replica. A store that is
-// only full or slow is not flagged, because it recovers soon.
+// statusFlags returns the status flags that describe the impairments of this replica. A store that
+// is only full or slow is not flagged, because it recovers soon.
 func (m *Member) statusFlags() uint8 {
 	var f uint8
 	if m.health.suspect || m.health.flushErr != nil {
@@ -78,12 +78,13 @@ func (m *Member) statusFlags() uint8 {
 
 // sendStatus sends this replica's status to a peer.
 func (m *Member) sendStatus(p *peer) {
-	m.send(p, Message{Type: MsgStatus, Epoch: m.installedConfig.Epoch, LSN: m.writes.commit, Lineage: m.lineage, Flags: m.statusFlags(),
-		Seq: m.ages.own, Len: int64(m.ages.known[p.node])})
+	m.send(p, Message{Type: MsgStatus, Epoch: m.installedConfig.Epoch, LSN: m.writes.commit, Lineage: m.lineage,
+		Flags: m.statusFlags(),
+		Seq:   m.ages.own, Len: int64(m.ages.known[p.node])})
 }
 
-// announceStatus sends the status to all peers when its flags have changed, because they may be waiting
-// for this replica, or it for them. They respond with their current status.
+// announceStatus sends the status to all peers when its flags have changed, because they may be
+// waiting for this replica, or it for them. They respond with their current status.
 func (m *Member) announceStatus() {
 	f := m.statusFlags()
 	if f == m.health.announced {
@@ -98,14 +99,15 @@ func (m *Member) announceStatus() {
 	}
 }
 
-// isLastResort reports whether the primary must continue regardless of errors from its store, because no
-// other replica is in sync or none has turned out to be better.
+// isLastResort reports whether the primary must continue regardless of errors from its store,
+// because no other replica is in sync or none has turned out to be better.
 func (m *Member) isLastResort() bool {
-	return m.isOnlyInSync() || m.term.failingAtStart && !slices.ContainsFunc(m.peers, func(p *peer) bool { return p.mode == inSync })
+	return m.isOnlyInSync() || m.term.failingAtStart &&
+		!slices.ContainsFunc(m.peers, func(p *peer) bool { return p.mode == inSync })
 }
 
-// isBestImpaired reports whether this replica should serve although it is impaired, because no other in-sync
-// replica is better.
+// isBestImpaired reports whether this replica should serve although it is impaired, because no
+// other in-sync replica is better.
 func (m *Member) isBestImpaired() bool {
 	mine := conditionOf(m.statusFlags())
 	if mine == healthy || mine == empty || mine != lostWrites && mutation.Off(mutation.ReplicaGoesOn) {
@@ -129,8 +131,8 @@ func (m *Member) hasPriority(node string) bool {
 	switch {
 	case its == empty && p.status.Seq != 0 && m.isRolledBack(p, p.status.Seq):
 		// A rolled-back replica reports itself blank after it has received this replica's status
-		// (see detectOwnRollback). The age alone proves nothing, because the age of a healthy replica may also
-		// have increased since its status.
+		// (see detectOwnRollback). The age alone proves nothing, because the age of a healthy
+		// replica may also have increased since its status.
 		return false
 	case its == empty && mine != failing:
 		return true // it may have lost only its metadata
@@ -147,7 +149,8 @@ func (m *Member) hasPriority(node string) bool {
 	return c < 0 || c == 0 && m.opts.Node > node
 }
 
-// waitingForSuffix returns a message suffix that names the replicas for which this impaired replica waits.
+// waitingForSuffix returns a message suffix that names the replicas for which this impaired replica
+// waits.
 func (m *Member) waitingForSuffix() string {
 	if !m.record.InSync(m.opts.Node) {
 		return ""

@@ -25,8 +25,8 @@ type grant struct {
 // grantTimeout returns how long after a grant it has certainly expired.
 func (m *Member) grantTimeout() time.Duration { return m.opts.TTL*21/20 + 200*time.Millisecond }
 
-// visibleCommit returns the commit that other replicas may act on. It is zero until this term serves,
-// because the previous term's ranges in doubt have not been reconciled yet.
+// visibleCommit returns the commit that other replicas may act on. It is zero until this term
+// serves, because the previous term's ranges in doubt have not been reconciled yet.
 func (m *Member) visibleCommit() LSN {
 	if m.term.phase < serving {
 		return LSN{}
@@ -41,7 +41,8 @@ func (m *Member) sendBeacon() {
 	tm.beacon, tm.beaconSentAt = max(tm.beacon+1, uint64(m.now)), m.now
 	for _, p := range m.peers {
 		if p.mode >= following {
-			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visibleCommit(), Lineage: m.record.Lineage})
+			m.send(p, Message{Type: MsgBeacon, Epoch: m.record.Epoch, Seq: tm.beacon, Commit: m.visibleCommit(),
+				Lineage: m.record.Lineage})
 		}
 	}
 	m.updateLease()
@@ -55,7 +56,8 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 		return
 	}
 	m.handleCommit(msg)
-	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch && (m.record.Primary != p.node || m.record.Incarnation != p.incarnation) {
+	if m.pendingCAS != nil || m.record.Epoch > m.installedConfig.Epoch &&
+		(m.record.Primary != p.node || m.record.Incarnation != p.incarnation) {
 		return
 	}
 	m.promotion.primarySeenAt = m.now
@@ -71,7 +73,8 @@ func (m *Member) handleBeacon(p *peer, msg *Message) {
 }
 
 func (m *Member) handleGrant(p *peer, msg *Message) {
-	if m.term == nil || msg.Epoch < m.term.firstEpoch || p.mode < following || msg.Seq <= p.granted || msg.Seq > m.term.beacon {
+	if m.term == nil || msg.Epoch < m.term.firstEpoch || p.mode < following || msg.Seq <= p.granted ||
+		msg.Seq > m.term.beacon {
 		return
 	}
 	p.granted, p.age = msg.Seq, uint64(msg.Len)
@@ -108,8 +111,8 @@ func (m *Member) updateLease() {
 }
 
 // hasLease reports whether the lease is valid. It is checked before every completion (SAFETY §1.2).
-// When the lease has expired, advanceTerm ends the term, the sessions are reset, and this replica promotes
-// itself again.
+// When the lease has expired, advanceTerm ends the term, the sessions are reset, and this replica
+// promotes itself again.
 func (m *Member) hasLease() bool {
 	if m.now < m.term.leaseEnd {
 		return true
@@ -182,7 +185,8 @@ func (m *Member) attest(alive map[string]string) {
 			m.secondary.grants[i].dead = true
 		}
 	}
-	if m.record.Incarnation != "" && m.record.Primary != m.opts.Node && !m.promotion.primaryDead && dead(Holder{m.record.Primary, m.record.Incarnation}) {
+	if m.record.Incarnation != "" && m.record.Primary != m.opts.Node && !m.promotion.primaryDead &&
+		dead(Holder{m.record.Primary, m.record.Incarnation}) {
 		m.promotion.primaryDead, m.promotion.primarySeenAt = true, m.now
 	}
 }

@@ -45,7 +45,8 @@ func (m *Member) beginsLineage(c *Config) bool {
 
 // withoutOthers returns the next configuration, in which only this replica is in sync.
 func (m *Member) withoutOthers() Config {
-	return m.record.without(slices.DeleteFunc(slices.Clone(m.record.ISR), func(node string) bool { return node == m.opts.Node })...)
+	return m.record.without(slices.DeleteFunc(slices.Clone(m.record.ISR),
+		func(node string) bool { return node == m.opts.Node })...)
 }
 
 // markOthers marks the whole volume dirty for every replica that is not in sync in c. The marks are

@@ -10,8 +10,8 @@ type taskQueue struct {
 }
 
 // task is an operation in progress: an Op on the primary, a write received by a secondary, or a
-// range being copied. All of them share one struct so that tasks can be pooled (Member.freeTask) and
-// the write path does not allocate.
+// range being copied. All of them share one struct so that tasks can be pooled (Member.freeTask)
+// and the write path does not allocate.
 type task struct {
 	span
 	run func(*Member, *task) // called when the range lock is acquired
@@ -56,7 +56,8 @@ type span struct {
 	after       []*task // tasks that wait for this one
 }
 
-// rangeLocks is the range lock of a volume. An operation costs O(log n) plus the number of overlaps.
+// rangeLocks is the range lock of a volume. An operation costs O(log n) plus the number of
+// overlaps.
 type rangeLocks struct {
 	root *task
 	rnd  uint32

@@ -164,7 +164,8 @@ func New(o Options, d Durable, now env.Boot) *Member {
 	}
 	// If the node may have lost power, or a flush failed, unflushed writes may be missing from this
 	// replica alone. An empty activity log shows that there were no such writes (SAFETY §1.20).
-	m.health.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 && !mutation.Off(mutation.ReplicaSuspects)
+	m.health.suspect = d.MayHaveLostWrites(o.Boot) && !o.Sync && len(d.Active) > 0 &&
+		!mutation.Off(mutation.ReplicaSuspects)
 	if !m.health.suspect && !m.health.blank {
 		m.persist(&Persist{Boot: o.Boot, Sync: true}, nil)
 	}
@@ -300,7 +301,8 @@ func (m *Member) Submit(op Op, now env.Boot) {
 		return
 	}
 	if op.Len > MaxLen {
-		m.ready().Answers = append(m.ready().Answers, Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes is too large: the limit is %d", op.Len, MaxLen)})
+		m.ready().Answers = append(m.ready().Answers,
+			Answer{ID: op.ID, Err: fmt.Errorf("operation of %d bytes is too large: the limit is %d", op.Len, MaxLen)})
 		return
 	}
 	t := m.newTask()
@@ -332,7 +334,8 @@ func (m *Member) Done(id uint64, r Result, now env.Boot) {
 	if i < 0 || i >= len(m.actions.jobs) || m.actions.jobs[i].gen != uint32(id>>32) || !m.actions.jobs[i].used {
 		return
 	}
-	if r.Err != nil && !m.actions.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) && !mutation.Off(mutation.ReplicaCountsSyncs) {
+	if r.Err != nil && !m.actions.jobs[i].flush && errors.Is(r.Err, ErrUnflushed) &&
+		!mutation.Off(mutation.ReplicaCountsSyncs) {
 		m.Unflushed(r.Err, now) // the callback would assume that only this Action failed
 	}
 	j := m.actions.jobs[i]
@@ -391,7 +394,8 @@ func (m *Member) runPending() {
 
 // control runs all work that is not on the I/O path.
 func (m *Member) control() {
-	if m.health.temporary && m.term == nil && !m.storeIsStalled() && (!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(failedPeerDelay)) {
+	if m.health.temporary && m.term == nil && !m.storeIsStalled() &&
+		(!m.record.InSync(m.opts.Node) || m.health.flushErr == nil && m.now >= m.health.failedAt.Add(failedPeerDelay)) {
 		// Any write that this replica is missing is in the peers' dirty maps, was never
 		// acknowledged, or is in its own activity log.
 		if m.health.flushErr != nil {
@@ -541,8 +545,8 @@ func (m *Member) cancelTasks() {
 	}
 }
 
-// failTemporarily gives the volume up to another replica. This replica becomes usable again once the
-// others have continued without it.
+// failTemporarily gives the volume up to another replica. This replica becomes usable again once
+// the others have continued without it.
 func (m *Member) failTemporarily(why string) {
 	m.health.failure, m.health.temporary, m.health.failedAt, m.needControl = why, true, m.now, true
 }

@@ -19,8 +19,8 @@ import (
 // process never acts under an epoch in which another process has acted, or in which it has already
 // stopped once (SAFETY §1.12).
 
-// promotionStagger staggers the promotion requests of successive in-sync replicas. The first replica has
-// usually won before the next one tries.
+// promotionStagger staggers the promotion requests of successive in-sync replicas. The first
+// replica has usually won before the next one tries.
 const promotionStagger = 300 * time.Millisecond
 
 // promotionState determines when this replica requests promotion, and when it hands over.
@@ -65,8 +65,8 @@ type term struct {
 	installed      uint64 // replicas that have promised the record's epoch
 	doubts         []Range
 
-	// window holds the writes that some replica may be missing, in LSN order. The LSN.N of window[head]
-	// is first.
+	// window holds the writes that some replica may be missing, in LSN order. The LSN.N of
+	// window[head] is first.
 	window []*task
 	head   int
 	first  uint64
@@ -92,7 +92,8 @@ type term struct {
 
 // maybeRequestPromotion requests promotion if this replica may and should become the primary.
 func (m *Member) maybeRequestPromotion() {
-	if m.term != nil || m.pendingCAS != nil || m.pendingPromise != nil || !m.attested || m.health.blank || !m.record.InSync(m.opts.Node) {
+	if m.term != nil || m.pendingCAS != nil || m.pendingPromise != nil || !m.attested || m.health.blank ||
+		!m.record.InSync(m.opts.Node) {
 		return
 	}
 	// The only in-sync replica continues regardless of its condition.
@@ -101,7 +102,8 @@ func (m *Member) maybeRequestPromotion() {
 		return
 	}
 	mine := m.record.Primary == m.opts.Node
-	if mine && m.record.Epoch > m.promotion.lastEpochLed && (m.record.Incarnation == m.opts.Incarnation || mutation.Off(mutation.ReplicaNewEpoch) && m.record.Incarnation != "") {
+	if mine && m.record.Epoch > m.promotion.lastEpochLed && (m.record.Incarnation == m.opts.Incarnation ||
+		mutation.Off(mutation.ReplicaNewEpoch) && m.record.Incarnation != "") {
 		m.startTerm()
 		return
 	}
@@ -137,8 +139,8 @@ func (m *Member) maybeRequestPromotion() {
 	m.requestCAS(c, true)
 }
 
-// takeoverTime returns when this replica may request to replace an unresponsive primary. There is no grace
-// period if the primary's process is dead, but the candidates are still staggered.
+// takeoverTime returns when this replica may request to replace an unresponsive primary. There is
+// no grace period if the primary's process is dead, but the candidates are still staggered.
 func (m *Member) takeoverTime() env.Boot {
 	rank := 0
 	for _, n := range m.record.ISR {
@@ -164,7 +166,8 @@ func (m *Member) startTerm() {
 	m.cancelTasks()
 	m.secondary.primary, m.secondary.deferred, m.promotion.handedOver = nil, nil, false
 	m.promotion.lastEpochLed = m.record.Epoch
-	m.term = &term{began: m.now, firstEpoch: m.record.Epoch, resumed: m.health.suspect, failingAtStart: m.health.failure != ""}
+	m.term = &term{began: m.now, firstEpoch: m.record.Epoch, resumed: m.health.suspect,
+		failingAtStart: m.health.failure != ""}
 	for _, p := range m.peers {
 		p.mode, p.failed, p.retryAt, p.resync, p.granted = away, false, 0, nil, 0
 	}
@@ -305,7 +308,8 @@ func (m *Member) reconcile() {
 	}
 }
 
-// maybeStartServing starts serving once reconciliation is complete and there is nothing left to wait for.
+// maybeStartServing starts serving once reconciliation is complete and there is nothing left to
+// wait for.
 func (m *Member) maybeStartServing() {
 	tm := m.term
 	equal := true
@@ -371,7 +375,8 @@ func (m *Member) handover() {
 	tm := m.term
 	to := m.record.Preferred
 	if tm.phase == serving {
-		if to == "" || to == m.opts.Node || !m.record.InSync(to) || m.peer(to).mode != inSync || m.pendingCAS != nil || m.now < m.promotion.retryHandoverAt {
+		if to == "" || to == m.opts.Node || !m.record.InSync(to) || m.peer(to).mode != inSync || m.pendingCAS != nil ||
+			m.now < m.promotion.retryHandoverAt {
 			return
 		}
 		// Do not retry a declined handover immediately, because each attempt resets the sessions.
@@ -379,7 +384,8 @@ func (m *Member) handover() {
 		tm.handoverAt = m.now
 		m.sendBeacon()
 	}
-	if p := m.peer(to); tm.head == len(tm.window) && len(tm.flushes) == 0 && len(tm.reads) == 0 && m.tasks.locks.n == 0 && p.mode == inSync {
+	if p := m.peer(to); tm.head == len(tm.window) && len(tm.flushes) == 0 && len(tm.reads) == 0 &&
+		m.tasks.locks.n == 0 && p.mode == inSync {
 		m.send(p, Message{Type: MsgRelease, Epoch: m.record.Epoch, Commit: m.visibleCommit()})
 		m.endTerm()
 		m.promotion.handedOver, m.promotion.notBefore = true, m.now.Add(m.opts.TTL)
@@ -408,13 +414,20 @@ func (m *Member) role() (Role, string) {
 	case tm != nil && tm.phase == handingOver:
 		return Handing, "handing over to " + m.record.Preferred
 	case tm != nil:
-		return Promoting, [...]string{"waiting for earlier I/O on the backing store to complete", "waiting for the other in-sync replicas", "reconciling the replicas and waiting for the previous primary's lease to expire"}[tm.phase]
+		return Promoting, [...]string{
+			promising:   "waiting for earlier I/O on the backing store to complete",
+			connecting:  "waiting for the other in-sync replicas",
+			reconciling: "reconciling the replicas and waiting for the previous primary's lease to expire",
+		}[tm.phase]
 	case m.health.blank && m.ages.rolledBack && m.record.InSync(m.opts.Node):
-		return Suspended, reasonRolledBack + "; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
+		return Suspended, reasonRolledBack +
+			"; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
 	case m.health.blank && m.record.InSync(m.opts.Node):
-		return Suspended, "the replica is empty; another in-sync replica must become the primary, or you can run clusteradm volume force-promote"
+		return Suspended, "the replica is empty; another in-sync replica must become the primary, " +
+			"or you can run clusteradm volume force-promote"
 	case m.health.suspect && m.record.InSync(m.opts.Node):
-		return Suspended, "the replica may have lost unflushed writes in a power loss or a failed flush" + m.waitingForSuffix()
+		return Suspended, "the replica may have lost unflushed writes in a power loss or a failed flush" +
+			m.waitingForSuffix()
 	case m.record.Primary == m.opts.Node && !m.attested:
 		return Promoting, "waiting for the cluster to register this storage worker"
 	case m.record.Primary == m.opts.Node && m.promotion.handedOver && m.now < m.promotion.notBefore:
@@ -429,8 +442,15 @@ func (m *Member) role() (Role, string) {
 
 // State returns the status of the replica.
 func (m *Member) State() State {
-	s := State{Epoch: m.record.Epoch, Lease: m.leaseIncarnation, Suspect: m.health.suspect || m.health.flushErr != nil, Blank: m.health.blank,
-		Partial: m.installedConfig.UUID != "" && !m.installedConfig.InSync(m.opts.Node), Failed: m.health.failure != "" && !m.health.temporary, Repaired: m.verification.repaired}
+	s := State{
+		Epoch:    m.record.Epoch,
+		Lease:    m.leaseIncarnation,
+		Suspect:  m.health.suspect || m.health.flushErr != nil,
+		Blank:    m.health.blank,
+		Partial:  m.installedConfig.UUID != "" && !m.installedConfig.InSync(m.opts.Node),
+		Failed:   m.health.failure != "" && !m.health.temporary,
+		Repaired: m.verification.repaired,
+	}
 	if s.Role, s.Why = m.role(); s.Role == Suspended {
 		s.Commit = m.writes.commit
 	}
@@ -442,7 +462,8 @@ func (m *Member) State() State {
 			continue
 		}
 		p := m.peer(n)
-		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up, Syncing: p.mode == following || p.mode == joining, Done: p.done, Sent: p.sent, Repaired: p.repaired}
+		ps := PeerState{Node: n, InSync: m.record.InSync(n), Connected: p.up,
+			Syncing: p.mode == following || p.mode == joining, Done: p.done, Sent: p.sent, Repaired: p.repaired}
 		if p.resync != nil {
 			ps.Unread = p.resync.unread
 		}

@@ -89,9 +89,10 @@ func (m *Member) completeConfirmedReads() {
 	}
 }
 
-// repair fetches the unreadable data from another in-sync replica, rewrites it (see localDigests), and
-// retries the read. The repair is a write, so the read's own task locks the range exclusively. The
-// task stays in the range lock throughout, where cancelTasks finds and answers it if the term ends.
+// repair fetches the unreadable data from another in-sync replica, rewrites it (see localDigests),
+// and retries the read. The repair is a write, so the read's own task locks the range exclusively.
+// The task stays in the range lock throughout, where cancelTasks finds and answers it if the term
+// ends.
 func (m *Member) repair(t *task) {
 	off, end := t.off, t.end
 	t.off, t.end, t.excl = off/SumSize*SumSize, min((end+SumSize-1)/SumSize*SumSize, m.record.Size), true
@@ -161,21 +162,22 @@ func (m *Member) restore(t *task, x Range, data []byte, then func(ok bool)) {
 // overwrite performs the write for restore. It calls ended when the store has finished, even if t
 // is dead by then.
 func (m *Member) overwrite(t *task, x Range, data []byte, flags uint8, then func(ok bool), ended func()) {
-	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t, func(m *Member, t *task, r Result) {
-		ended()
-		if r.Err != nil && !refused(r.Err) {
-			m.fail("the backing store failed a write", r.Err)
-		}
-		if t.canceled {
-			m.answer(t, ErrNotServing)
-			return
-		}
-		if r.Err == nil {
-			m.verification.repaired += x.Len
-		}
-		m.recheckRestored(t, x)
-		then(r.Err == nil)
-	})
+	m.runTaskAction(Action{Kind: Write, Off: x.Off, Len: x.Len, Flags: flags, Data: data}, t,
+		func(m *Member, t *task, r Result) {
+			ended()
+			if r.Err != nil && !refused(r.Err) {
+				m.fail("the backing store failed a write", r.Err)
+			}
+			if t.canceled {
+				m.answer(t, ErrNotServing)
+				return
+			}
+			if r.Err == nil {
+				m.verification.repaired += x.Len
+			}
+			m.recheckRestored(t, x)
+			then(r.Err == nil)
+		})
 }
 
 // recheckRestored schedules another comparison of a range that t fetched during reconciliation. The

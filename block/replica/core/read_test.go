@@ -92,7 +92,8 @@ func TestRepairedExtentsAreLogged(t *testing.T) {
 		d.m[0].Submit(Op{ID: 1, Kind: kind, Len: SumSize, Data: make([]byte, SumSize)}, d.now)
 		held := d.settle()
 		if !logging || d.repaired != nil {
-			t.Fatalf("kind %d: the extent is on its way into the activity log: %v; the block was written already: %v", kind, logging, d.repaired != nil)
+			t.Fatalf("kind %d: the extent is on its way into the activity log: %v; the block was written already: %v",
+				kind, logging, d.repaired != nil)
 		}
 
 		d.hold = func(any) bool { return false }

@@ -61,7 +61,8 @@ func (m *Member) applyRecord(c Config) {
 	m.promotion.release = nil
 	switch {
 	case m.term == nil:
-	case c.Primary == m.opts.Node && c.Incarnation == m.opts.Incarnation && c.Lineage == old.Lineage && c.InSync(m.opts.Node):
+	case c.Primary == m.opts.Node && c.Incarnation == m.opts.Incarnation && c.Lineage == old.Lineage &&
+		c.InSync(m.opts.Node):
 		m.continueTerm()
 	default:
 		m.endTerm()
@@ -70,7 +71,8 @@ func (m *Member) applyRecord(c Config) {
 
 func (m *Member) requestCAS(c Config, bid bool) {
 	m.lastRequestID++
-	m.pendingCAS = &casRequest{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10), Epoch: m.record.Epoch, Config: c}, promotion: bid, sentAt: m.now}
+	m.pendingCAS = &casRequest{CAS: CAS{Request: m.opts.Incarnation + "-" + strconv.FormatUint(m.lastRequestID, 10),
+		Epoch: m.record.Epoch, Config: c}, promotion: bid, sentAt: m.now}
 	m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, c.Clone()})
 	if m.term != nil {
 		m.updateEffectiveSet()
@@ -118,7 +120,8 @@ func (m *Member) propose() {
 	if m.pendingCAS != nil {
 		if m.pendingCAS.unknown && m.now >= m.pendingCAS.sentAt.Add(retryCAS) {
 			m.pendingCAS.sentAt = m.now
-			m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch, m.pendingCAS.Config.Clone()})
+			m.ready().CAS = append(m.ready().CAS, CAS{m.pendingCAS.Request, m.pendingCAS.Epoch,
+				m.pendingCAS.Config.Clone()})
 		}
 		return
 	}
@@ -156,10 +159,10 @@ func (m *Member) propose() {
 	}
 }
 
-// updateEffectiveSet computes the effective set, whose acks are required. It is the union of the in-sync set,
-// the in-sync set of a pending CAS, and the replicas that are joining (SAFETY §1.8). It then
-// updates the lease and resumes the operations that were waiting for a replica that has left the
-// set.
+// updateEffectiveSet computes the effective set, whose acks are required. It is the union of the
+// in-sync set, the in-sync set of a pending CAS, and the replicas that are joining (SAFETY §1.8).
+// It then updates the lease and resumes the operations that were waiting for a replica that has
+// left the set.
 func (m *Member) updateEffectiveSet() {
 	tm := m.term
 	eff := m.replicaBits(m.record.ISR)
@@ -179,7 +182,8 @@ func (m *Member) updateEffectiveSet() {
 	m.recheckWaiting()
 }
 
-// continueTerm continues the term under a newer record, which this primary or an operator has written.
+// continueTerm continues the term under a newer record, which this primary or an operator has
+// written.
 func (m *Member) continueTerm() {
 	tm := m.term
 	if tm.phase == promising {

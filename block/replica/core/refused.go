@@ -36,9 +36,10 @@ func (m *Member) leaveToResync(p *peer, t *task) {
 	m.advanceCommit()
 }
 
-// handleRefusedWrites handles writes that some replica has refused. A partial write is retried once. After
-// that, a replica that refused the write is dropped if other replicas have it. If no replica has
-// it, the write fails. No replica is then worse than the others, so dropping one would not help.
+// handleRefusedWrites handles writes that some replica has refused. A partial write is retried
+// once. After that, a replica that refused the write is dropped if other replicas have it. If no
+// replica has it, the write fails. No replica is then worse than the others, so dropping one would
+// not help.
 func (m *Member) handleRefusedWrites() {
 	tm := m.term
 	tm.hasRefusedWrites = false
@@ -79,8 +80,8 @@ func (m *Member) handleRefusedWrites() {
 	}
 }
 
-// failRefusedWrite fails a write that every replica has refused. Each replica may have applied a part of it,
-// so the range is first made equal on all of them.
+// failRefusedWrite fails a write that every replica has refused. Each replica may have applied a
+// part of it, so the range is first made equal on all of them.
 func (m *Member) failRefusedWrite(t *task) {
 	t.at = m.now
 	for _, d := range m.resync.dirtyMaps {
@@ -126,8 +127,8 @@ func endsOf(t *task) []Range {
 	return []Range{{t.off, second - t.off}, {last, t.end - last}}
 }
 
-// repairAndRetry repairs the first and last block of a write on every replica in the effective set, and
-// then retries the write (SAFETY §1.37). No operation that waits for the range runs in between,
+// repairAndRetry repairs the first and last block of a write on every replica in the effective set,
+// and then retries the write (SAFETY §1.37). No operation that waits for the range runs in between,
 // because only some replicas have the write. t stays in the window, so that the range remains in
 // doubt until the second write has replaced it there.
 func (m *Member) repairAndRetry(t *task) {
@@ -151,8 +152,8 @@ func (m *Member) repairAndRetry(t *task) {
 	}
 }
 
-// replaceTask returns a task that takes over the Op of t and locks the range [off, end) ahead of all
-// waiting tasks. The caller sets its run function.
+// replaceTask returns a task that takes over the Op of t and locks the range [off, end) ahead of
+// all waiting tasks. The caller sets its run function.
 func (m *Member) replaceTask(t *task, off, end int64) *task {
 	next := m.newTask()
 	next.off, next.end, next.excl, next.op, t.op = off, end, true, t.op, 0

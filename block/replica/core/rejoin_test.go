@@ -29,8 +29,8 @@ func (l *lab) replace(n *node) {
 	l.restart(n)
 }
 
-// rejoinInSync calls back, which makes the replica n rejoin, and waits until the record lists n as in
-// sync. It then kills the primary, which has not learned of the change.
+// rejoinInSync calls back, which makes the replica n rejoin, and waits until the record lists n as
+// in sync. It then kills the primary, which has not learned of the change.
 func (l *lab) rejoinInSync(n *node, back func()) {
 	l.t.Helper()
 	p, in := l.node(l.rec.Primary), false

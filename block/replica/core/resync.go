@@ -16,7 +16,8 @@ import (
 // When nothing is left to copy, its acks become required, it receives the dirty maps of other
 // absent replicas, and it flushes. Only then is it added to the in-sync set in the record.
 
-// resyncUnit is the number of bytes compared at a time. Writes to that range wait, but reads do not.
+// resyncUnit is the number of bytes compared at a time. Writes to that range wait, but reads do
+// not.
 const resyncUnit = 4 * ChunkSize
 
 // resyncState is the part of the resync state that outlives a single attempt.
@@ -54,7 +55,8 @@ func (m *Member) advanceResync() {
 		}
 	}
 	for _, p := range m.peers {
-		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hasStatus && m.now >= p.retryAt && m.resync.dirtyMaps[p.node] != nil &&
+		if !busy && m.record.Other(p.node) != nil && p.mode == away && p.up && p.hasStatus && m.now >= p.retryAt &&
+			m.resync.dirtyMaps[p.node] != nil &&
 			// a pending CAS may make it in sync, and it must leave the set first
 			(m.pendingCAS == nil || !m.pendingCAS.Config.InSync(p.node)) {
 			busy = true
@@ -64,7 +66,8 @@ func (m *Member) advanceResync() {
 	}
 }
 
-// startResync starts the resync of p, which has promised the epoch and reported its ranges in doubt.
+// startResync starts the resync of p, which has promised the epoch and reported its ranges in
+// doubt.
 func (m *Member) startResync(p *peer, msg *Message) {
 	d := m.resync.dirtyMaps[p.node]
 	if msg.Flags&flagBlank != 0 {
@@ -82,8 +85,8 @@ func (m *Member) startResync(p *peer, msg *Message) {
 	m.sendBeacon()
 }
 
-// sentAllPending reports whether every unanswered write was sent to p. Otherwise the primary would wait
-// for an ack that can never arrive.
+// sentAllPending reports whether every unanswered write was sent to p. Otherwise the primary would
+// wait for an ack that can never arrive.
 func (m *Member) sentAllPending(p *peer) bool {
 	tm := m.term
 	for _, t := range tm.window[tm.head:] {
@@ -104,10 +107,10 @@ func (m *Member) joinAwaitsCommit() bool {
 	return false
 }
 
-// finishResync performs the last steps before a replica in mode joining may be added to the in-sync set.
-// First, the writes that were acknowledged without it must reach it. Then it receives the dirty
-// maps of the other absent replicas. Finally it flushes, because an acknowledged flush must hold
-// for every in-sync replica.
+// finishResync performs the last steps before a replica that is joining may be added to the in-sync
+// set. First, the writes that were acknowledged without it must reach it. Then it receives the
+// dirty maps of the other absent replicas. Finally it flushes, because an acknowledged flush must
+// hold for every in-sync replica.
 func (m *Member) finishResync(p *peer) {
 	tm := m.term
 	if p.finishing || tm.head < len(tm.window) && tm.first <= p.barrier {
@@ -222,9 +225,9 @@ func (m *Member) continueResync(p *peer, window int64) {
 	}
 }
 
-// recordCopied records that a range has been copied to p. The durable map is updated later, in batches.
-// By then p may have missed a newer write, so only the bits that are still clear in memory are
-// cleared on disk.
+// recordCopied records that a range has been copied to p. The durable map is updated later, in
+// batches. By then p may have missed a newer write, so only the bits that are still clear in memory
+// are cleared on disk.
 func (m *Member) recordCopied(p *peer, r Range) {
 	s := p.resync
 	d := m.resync.dirtyMaps[p.node]

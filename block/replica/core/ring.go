@@ -23,8 +23,8 @@ type ring struct {
 	head int
 }
 
-// trackWrite records a write in the ring and the activity log before it goes to the store. t waits until
-// its extents are durable.
+// trackWrite records a write in the ring and the activity log before it goes to the store. t waits
+// until its extents are durable.
 func (m *Member) trackWrite(t *task) {
 	m.writes.log.hold(t.off, t.end, t, m.now)
 	if !m.writes.log.evicting && m.writes.log.unpinned() > 2*m.opts.Extents {

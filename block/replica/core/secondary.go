@@ -43,11 +43,12 @@ func (m *Member) refuse(p *peer) {
 	m.send(p, Message{Type: MsgRefuse, Epoch: max(m.promised, m.record.Epoch)})
 }
 
-// handleInstall starts rejecting requests from older epochs. persistPromise continues once the store has
-// drained (SAFETY §1.9).
+// handleInstall starts rejecting requests from older epochs. persistPromise continues once the
+// store has drained (SAFETY §1.9).
 func (m *Member) handleInstall(p *peer, msg *Message) {
 	c := msg.Config
-	if c == nil || c.Primary != p.node || c.Incarnation != p.incarnation || c.Epoch < m.promised || c.Epoch < m.record.Epoch && (c.Primary != m.record.Primary || c.Incarnation != m.record.Incarnation) {
+	if c == nil || c.Primary != p.node || c.Incarnation != p.incarnation || c.Epoch < m.promised ||
+		c.Epoch < m.record.Epoch && (c.Primary != m.record.Primary || c.Incarnation != m.record.Incarnation) {
 		m.refuse(p)
 		return
 	}
@@ -79,8 +80,8 @@ func (m *Member) mustDrain(c *Config) bool {
 	return !mutation.Off(mutation.ReplicaRejoinPromises)
 }
 
-// persistPromise persists the epoch once no older write is in progress in the store. Otherwise a slow
-// write from the old epoch could overwrite a write from the new one. The ranges in doubt are
+// persistPromise persists the epoch once no older write is in progress in the store. Otherwise a
+// slow write from the old epoch could overwrite a write from the new one. The ranges in doubt are
 // reported only after that.
 func (m *Member) persistPromise() {
 	s := m.pendingPromise
@@ -121,7 +122,8 @@ func (m *Member) persistPromise() {
 	if s.from != nil {
 		next = Holder{s.from.node, s.from.incarnation}
 	}
-	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.leaseHolders(next), Sync: true}
+	p := &Persist{Promised: s.cfg.Epoch, Lineage: m.lineageAfter(s), Config: &s.cfg, Granted: m.leaseHolders(next),
+		Sync: true}
 	m.updateDirtyMaps(&s.cfg, !s.sameTerm, p)
 	if s.from == nil && m.beginsLineage(&s.cfg) {
 		m.markOthers(&s.cfg, p)
@@ -142,7 +144,8 @@ func (m *Member) persistPromise() {
 			}
 			return
 		}
-		a := Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, LSN: m.writes.commit, Flags: flags, Err: m.health.failure, Seq: m.ages.own}
+		a := Message{Type: MsgInstalled, Epoch: s.cfg.Epoch, LSN: m.writes.commit, Flags: flags, Err: m.health.failure,
+			Seq: m.ages.own}
 		if !s.sameTerm {
 			a.Ranges = m.uncommittedRanges()
 		}
@@ -192,8 +195,8 @@ func (m *Member) markMissed(t *task, sent uint64) {
 	}
 }
 
-// writeLocked runs when t has acquired its range lock. It submits the write to the store, unless an extent
-// is not yet in the durable activity log.
+// writeLocked runs when t has acquired its range lock. It submits the write to the store, unless an
+// extent is not yet in the durable activity log.
 func (m *Member) writeLocked(t *task) {
 	t.locked = true
 	if t.pendingExtents == 0 {
@@ -204,7 +207,8 @@ func (m *Member) writeLocked(t *task) {
 // submitWrite submits a write to the backing store if t holds its range lock.
 func (m *Member) submitWrite(t *task) {
 	if t.locked {
-		m.runTaskAction(Action{Kind: t.kind, Off: t.off, Len: t.end - t.off, Flags: t.flags, Data: t.data}, t, (*Member).storeWriteDone)
+		m.runTaskAction(Action{Kind: t.kind, Off: t.off, Len: t.end - t.off, Flags: t.flags, Data: t.data}, t,
+			(*Member).storeWriteDone)
 	}
 }
 
@@ -253,8 +257,8 @@ func (m *Member) handleCommit(msg *Message) {
 	m.retire(msg.Commit)
 }
 
-// markComplete records that all data that this replica had lost or never had has been copied to it. This
-// must be durable before the record lists the replica as in sync, because it may be the only
+// markComplete records that all data that this replica had lost or never had has been copied to it.
+// This must be durable before the record lists the replica as in sync, because it may be the only
 // replica from then on.
 func (m *Member) markComplete(then func(Result)) {
 	if !m.health.suspect && !m.health.blank || m.health.failure != "" {

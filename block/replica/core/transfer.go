@@ -37,8 +37,9 @@ func (m *Member) transfer(p *peer, t *task, rs []Range, then func(int64, bool)) 
 	})
 }
 
-// sendRanges sends holes and data to p. Each range is a write with its own LSN, so that p keeps it in
-// doubt until it is committed. If this primary is interrupted, the next one compares those ranges.
+// sendRanges sends holes and data to p. Each range is a write with its own LSN, so that p keeps it
+// in doubt until it is committed. If this primary is interrupted, the next one compares those
+// ranges.
 func (m *Member) sendRanges(p *peer, t *task, holes, data []Range, then func(ok bool)) {
 	left, all := len(holes)+len(data)+1, true
 	done := func(ok bool) {
@@ -108,8 +109,8 @@ func (m *Member) sendHoles(p *peer, window int64) {
 	}
 }
 
-// punchHoles deallocates on p the chunks in the range of t that are holes here, and calls then with those
-// that are now holes on both sides. It does not call then if the term has ended.
+// punchHoles deallocates on p the chunks in the range of t that are holes here, and calls then with
+// those that are now holes on both sides. It does not call then if the term has ended.
 func (m *Member) punchHoles(p *peer, t *task, then func(equal []Range)) {
 	m.holes(t, t.whole(), func(holes []Range) {
 		holes = wholeChunks(holes, m.record.Size)

@@ -7,9 +7,9 @@ import (
 
 // After a failed flush, any write that was not flushed before may be missing from the store.
 
-// bootFlushFailed replaces the boot ID in the metadata of a replica whose store failed a flush. The next
-// process cannot learn about the failure from the store, so this value makes it recover as after a
-// power loss.
+// bootFlushFailed replaces the boot ID in the metadata of a replica whose store failed a flush. The
+// next process cannot learn about the failure from the store, so this value makes it recover as
+// after a power loss.
 const bootFlushFailed = "a flush failed"
 
 // Unflushed reports the failure of a flush that core did not request.

@@ -43,8 +43,8 @@ func (m *Member) Compare(from string) {
 // could not determine which replica is correct.
 func (m *Member) Differing() int64 { return m.verification.unresolved }
 
-// replicaDigests is one replica's contents in a range, as a digest for each SumSize block. It has no
-// digests if the replica cannot read all of the blocks.
+// replicaDigests is one replica's contents in a range, as a digest for each SumSize block. It has
+// no digests if the replica cannot read all of the blocks.
 type replicaDigests struct {
 	p    *peer // nil for the local replica
 	sums []digest
@@ -95,8 +95,8 @@ func (m *Member) finishVerify(t *task, differ int64, err error) {
 	m.freeTask(t)
 }
 
-// correctReplica returns the index of a replica that has the correct data for block i, or -1 if this cannot
-// be determined. word is the index of the replica chosen by an operator, or -1.
+// correctReplica returns the index of a replica that has the correct data for block i, or -1 if
+// this cannot be determined. word is the index of the replica chosen by an operator, or -1.
 func correctReplica(copies []replicaDigests, i, word int) int {
 	if word >= 0 && copies[word].sums != nil {
 		return word
@@ -171,7 +171,8 @@ func (m *Member) planRepair(t *task, copies []replicaDigests, units, word int) r
 func (m *Member) repairDifferences(t *task, copies []replicaDigests, units int) {
 	word, damaged, readable := -1, false, false
 	for k, c := range copies {
-		if m.verification.authority != "" && (k == 0 && m.verification.authority == m.opts.Node || k > 0 && m.verification.authority == c.p.node) {
+		if m.verification.authority != "" && (k == 0 && m.verification.authority == m.opts.Node ||
+			k > 0 && m.verification.authority == c.p.node) {
 			word = k
 		}
 		damaged, readable = damaged || c.sums == nil, readable || c.sums != nil
@@ -277,7 +278,8 @@ func (m *Member) pullRepairs(t *task, copies []replicaDigests, p *repairPlan, th
 	})
 }
 
-// pullSucceeded reports whether the local digests now match those of the replicas that were copied from.
+// pullSucceeded reports whether the local digests now match those of the replicas that were copied
+// from.
 func (p *repairPlan) pullSucceeded(t *task, copies []replicaDigests, now []digest) bool {
 	for k, rs := range p.pull {
 		for _, x := range rs {
@@ -340,10 +342,10 @@ func (m *Member) syncRange(p *peer, t *task, x Range, then func(differ int64, ok
 	m.syncRangeWith(p, t, x, func(then func([]digest, bool)) { m.localDigests(t, x, then) }, then)
 }
 
-// syncRangeOnAll makes the range x of every replica in the effective set equal to the local replica. It
-// reads the local range only once, because reading may repair it. then receives the replicas that
-// could not be made equal, and whether the local replica was readable. It is not called if the term
-// has ended.
+// syncRangeOnAll makes the range x of every replica in the effective set equal to the local
+// replica. It reads the local range only once, because reading may repair it. then receives the
+// replicas that could not be made equal, and whether the local replica was readable. It is not
+// called if the term has ended.
 func (m *Member) syncRangeOnAll(t *task, x Range, then func(unequal []*peer, readable bool)) {
 	m.localDigests(t, x, func(mine []digest, readable bool) {
 		var unequal []*peer
@@ -370,7 +372,8 @@ func (m *Member) syncRangeOnAll(t *task, x Range, then func(unequal []*peer, rea
 }
 
 // syncRangeWith is like syncRange, but obtains the local checksums from the function own.
-func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]digest, bool)), then func(differ int64, ok bool)) {
+func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]digest, bool)),
+	then func(differ int64, ok bool)) {
 	var mine, its []digest
 	left, failed := 2, false
 	compare := func() {
@@ -397,10 +400,10 @@ func (m *Member) syncRangeWith(p *peer, t *task, x Range, own func(then func([]d
 	})
 }
 
-// localDigests computes the local checksums of the range x, which t has locked. Damaged blocks are first
-// fetched from another replica, possibly the one that is being made equal. Blocks that the store
-// cannot verify after a crash also count as damaged, and are accepted unchanged only if no other
-// replica has them. It handles the end of the term like fetch.
+// localDigests computes the local checksums of the range x, which t has locked. Damaged blocks are
+// first fetched from another replica, possibly the one that is being made equal. Blocks that the
+// store cannot verify after a crash also count as damaged, and are accepted unchanged only if no
+// other replica has them. It handles the end of the term like fetch.
 func (m *Member) localDigests(t *task, x Range, then func(sums []digest, ok bool)) {
 	a := Action{Kind: Sum, Off: x.Off, Len: x.Len}
 	m.runAction(a, func(r Result) {

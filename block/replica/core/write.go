@@ -32,8 +32,9 @@ type peerRequest struct {
 // failedPeerDelay is how long to wait before retrying a replica that has failed a request.
 const failedPeerDelay = 10 * time.Second
 
-// isOnlyInSync reports whether no other replica is in sync according to the committed record. A joining
-// replica does not count, because it may still be dropped, together with any data that only it has.
+// isOnlyInSync reports whether no other replica is in sync according to the committed record. A
+// joining replica does not count, because it may still be dropped, together with any data that only
+// it has.
 func (m *Member) isOnlyInSync() bool { return m.replicaBits(m.record.ISR) == self }
 
 // write starts a write that has acquired its range lock.
@@ -105,9 +106,9 @@ func (m *Member) primaryWriteDone(t *task, r Result) {
 	m.advanceCommit()
 }
 
-// failOnLastReplica completes a write that failed on the only in-sync replica. The replica continues to serve,
-// and the error shows the client that the range's contents are undefined. Other replicas that
-// received the write are resynced to match.
+// failOnLastReplica completes a write that failed on the only in-sync replica. The replica
+// continues to serve, and the error shows the client that the range's contents are undefined. Other
+// replicas that received the write are resynced to match.
 func (m *Member) failOnLastReplica(t *task, err error) {
 	m.answer(t, err)
 	for _, d := range m.resync.dirtyMaps {
@@ -146,7 +147,8 @@ func (m *Member) handleAck(p *peer, msg *Message) {
 		switch {
 		case msg.Flags&(flagFull|flagPartial) != 0 && tm.effective&p.bit != 0 && !t.answered:
 			m.refusedBy(p.bit, t, msg.Flags&flagPartial != 0)
-		case t.sent&self != 0 && p.mode == following && (msg.Flags&flagPartial != 0 || msg.Flags&flagFull != 0 && !p.resync.holesSent):
+		case t.sent&self != 0 && p.mode == following &&
+			(msg.Flags&flagPartial != 0 || msg.Flags&flagFull != 0 && !p.resync.holesSent):
 			m.leaveToResync(p, t)
 		default:
 			m.dropPeer(p, msg.Err, failedPeerDelay)
@@ -158,8 +160,8 @@ func (m *Member) handleAck(p *peer, msg *Message) {
 	m.advanceCommit()
 }
 
-// maybeAcknowledge acknowledges a write once the whole effective set has it and has promised the current
-// epoch. Only then do all dirty maps record which replicas are missing it (SAFETY §1.5).
+// maybeAcknowledge acknowledges a write once the whole effective set has it and has promised the
+// current epoch. Only then do all dirty maps record which replicas are missing it (SAFETY §1.5).
 func (m *Member) maybeAcknowledge(t *task) {
 	tm := m.term
 	if tm == nil || t.canceled || t.repeated {
@@ -268,8 +270,8 @@ func (m *Member) flush(t *task) {
 	m.advanceFlushes()
 }
 
-// advanceFlushes sends pending flushes to the replicas that have not received them, and completes the
-// flushes that all replicas have acknowledged.
+// advanceFlushes sends pending flushes to the replicas that have not received them, and completes
+// the flushes that all replicas have acknowledged.
 func (m *Member) advanceFlushes() {
 	tm := m.term
 	if len(tm.flushes) == 0 {
@@ -311,7 +313,8 @@ func (m *Member) advanceFlushes() {
 	}
 }
 
-// sendRequest sends a request to a replica. It calls then exactly once, with the response or with nil.
+// sendRequest sends a request to a replica. It calls then exactly once, with the response or with
+// nil.
 func (m *Member) sendRequest(p *peer, msg Message, then func(*Message)) {
 	if p.mode == away {
 		then(nil) // p was dropped while the request waited for its range lock
@@ -344,14 +347,15 @@ func (m *Member) handleTell(p *peer, msg *Message) {
 	}
 }
 
-// dropPeer drops a replica until it reconnects. A replica in the record's in-sync set remains in the
-// effective set until propose has removed it from the record (SAFETY §1).
+// dropPeer drops a replica until it reconnects. A replica in the record's in-sync set remains in
+// the effective set until propose has removed it from the record (SAFETY §1).
 func (m *Member) dropPeer(p *peer, why string, pause time.Duration) {
 	tm := m.term
 	if tm == nil || p.mode == away {
 		return
 	}
-	p.mode, p.failed, p.reason, p.retryAt, p.resync, p.finishing, p.ready = away, true, why, m.now.Add(pause), nil, false, false
+	p.mode, p.failed, p.reason, p.retryAt = away, true, why, m.now.Add(pause)
+	p.resync, p.finishing, p.ready = nil, false, false
 	if p.up {
 		// Close the stream, so that writes in flight cannot arrive after newer ones.
 		p.up, p.hasStatus = false, false

@@ -326,8 +326,9 @@ func (f *File) load(m *dirty) {
 // Durable returns a copy of the file's contents.
 func (f *File) Durable() core.Durable {
 	s := &f.st
-	d := core.Durable{Lineage: s.Lineage, Promised: s.Promised, Config: s.Config.Clone(), Commit: s.Commit, Granted: slices.Clone(s.Granted),
-		Age: s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean, Active: slices.Sorted(maps.Keys(f.active))}
+	d := core.Durable{Lineage: s.Lineage, Promised: s.Promised, Config: s.Config.Clone(), Commit: s.Commit,
+		Granted: slices.Clone(s.Granted),
+		Age:     s.Age, Ages: maps.Clone(s.Ages), Boot: s.Boot, Clean: s.Clean, Active: slices.Sorted(maps.Keys(f.active))}
 	words := (s.Config.Size + 64*core.ChunkSize - 1) / (64 * core.ChunkSize)
 	for _, m := range s.Maps {
 		bits := make([]uint64, words)
@@ -387,8 +388,8 @@ func (f *File) Apply(ps ...*core.Persist) error {
 	return f.err
 }
 
-// persistAgesFirst persists the peers' ages first if the same updates also clear map bits. Bits are changed in
-// place, so a power loss could otherwise keep the cleared bits but lose the new state.
+// persistAgesFirst persists the peers' ages first if the same updates also clear map bits. Bits are
+// changed in place, so a power loss could otherwise keep the cleared bits but lose the new state.
 func (f *File) persistAgesFirst(ps []*core.Persist) error {
 	clears, known := false, f.st.Ages
 	for _, p := range ps {
@@ -497,8 +498,8 @@ func (f *File) mark(k core.Mark) (changed bool) {
 	return changed
 }
 
-// findFreeOffset returns the offset of n bytes that no map uses, including the deleted maps that a power loss
-// could bring back.
+// findFreeOffset returns the offset of n bytes that no map uses, including the deleted maps that a
+// power loss could bring back.
 func (f *File) findFreeOffset(n int64) int64 {
 	var used []dirty
 	for _, m := range f.st.Maps {
@@ -607,10 +608,10 @@ func (f *File) sync() error {
 	return nil
 }
 
-// encodeActivityLog encodes the activity log in at most room entries. The log fits unchanged unless the store
-// was very slow to evict extents. In that case, nearby extents are merged into runs that include
-// the gaps. This costs extra comparing, whereas a state that cannot be written would fail the
-// replica.
+// encodeActivityLog encodes the activity log in at most room entries. The log fits unchanged unless
+// the store was very slow to evict extents. In that case, nearby extents are merged into runs that
+// include the gaps. This costs extra comparing, whereas a state that cannot be written would fail
+// the replica.
 func (f *File) encodeActivityLog(room int) []uint32 {
 	ids := slices.Sorted(maps.Keys(f.active))
 	for gap := uint32(1); len(ids) > max(room, 2); gap *= 2 {

@@ -267,7 +267,8 @@ func TestDropWaitsForMarks(t *testing.T) {
 		t.Fatal(err)
 	}
 	mark := &core.Persist{Mark: []core.Mark{{Peer: "b", Since: 1, Ranges: []core.Range{{Len: core.ChunkSize}}}}}
-	if err := errors.Join(f.Apply(&core.Persist{Config: &core.Config{Size: size}, Add: []uint32{0}, Sync: true}), f.Apply(mark)); err != nil {
+	if err := errors.Join(f.Apply(&core.Persist{Config: &core.Config{Size: size}, Add: []uint32{0}, Sync: true}),
+		f.Apply(mark)); err != nil {
 		t.Fatal(err)
 	}
 	from := len(d.log)
@@ -320,11 +321,13 @@ func TestFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	all := []core.Range{{Len: size}}
-	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: size}, Boot: "boot"}, &core.Persist{Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: all}}}); err != nil {
+	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: size}, Boot: "boot"},
+		&core.Persist{Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: all}}}); err != nil {
 		t.Fatal(err)
 	}
 	// When the volume grows, the map moves and keeps its bits.
-	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: 64 * size}, Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: []core.Range{{Off: 63 * size, Len: 1}}}}}); err != nil {
+	if err := f.Apply(&core.Persist{Config: &core.Config{UUID: id, Size: 64 * size},
+		Mark: []core.Mark{{Peer: "b", Since: 3, Ranges: []core.Range{{Off: 63 * size, Len: 1}}}}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := f.Close(true); err != nil {
@@ -482,7 +485,9 @@ func TestFullFilesystem(t *testing.T) {
 		t.Fatal(err)
 	}
 	mark := func(peer string, chunk int64) error {
-		return f.Apply(&core.Persist{Sync: true, Mark: []core.Mark{{Peer: peer, Since: 1, Ranges: []core.Range{{Off: chunk * core.ChunkSize, Len: core.ChunkSize}}}}})
+		return f.Apply(&core.Persist{Sync: true,
+			Mark: []core.Mark{{Peer: peer, Since: 1,
+				Ranges: []core.Range{{Off: chunk * core.ChunkSize, Len: core.ChunkSize}}}}})
 	}
 	want := func(when string, b, c int) {
 		t.Helper()

@@ -150,7 +150,8 @@ func text(name string, of func(*core.Message) *string) field {
 // returns an error for a message that a peer would reject.
 func Append(b []byte, m *core.Message) ([]byte, error) {
 	if int(m.Type) >= len(types) || types[m.Type].name == "" || len(m.Data) > 0 && !types[m.Type].data {
-		return b, fmt.Errorf("encode %s with %d bytes of data: unknown message type, or the type carries no data", Name(m.Type), len(m.Data))
+		return b, fmt.Errorf("encode %s with %d bytes of data: unknown message type, or the type carries no data",
+			Name(m.Type), len(m.Data))
 	}
 	if len(m.Data) > MaxData {
 		return b, fmt.Errorf("encode %s: %d bytes of data exceed the limit of %d", Name(m.Type), len(m.Data), MaxData)
@@ -162,7 +163,8 @@ func Append(b []byte, m *core.Message) ([]byte, error) {
 	if len(m.Data) > 0 {
 		be.PutUint32(h[16:], crc32.Checksum(m.Data, castagnoli))
 	}
-	for i, v := range [...]uint64{m.Epoch, m.LSN.Epoch, m.LSN.N, m.Commit.Epoch, m.Commit.N, m.Seq, uint64(m.Off), uint64(m.Len)} {
+	for i, v := range [...]uint64{m.Epoch, m.LSN.Epoch, m.LSN.N, m.Commit.Epoch, m.Commit.N, m.Seq, uint64(m.Off),
+		uint64(m.Len)} {
 		be.PutUint64(h[24+8*i:], v)
 	}
 	b = append(b, h[:]...)
@@ -228,7 +230,8 @@ func (r *Reader) Next(m *core.Message) error {
 		return damaged("invalid message type %d with %d bytes of data", t, nd)
 	}
 	u := func(at int) uint64 { return be.Uint64(h[at:]) }
-	*m = core.Message{Type: core.MessageType(t), Kind: core.Kind(h[5]), Flags: h[6], Epoch: u(24), LSN: core.LSN{Epoch: u(32), N: u(40)},
+	*m = core.Message{Type: core.MessageType(t), Kind: core.Kind(h[5]), Flags: h[6], Epoch: u(24),
+		LSN:    core.LSN{Epoch: u(32), N: u(40)},
 		Commit: core.LSN{Epoch: u(48), N: u(56)}, Seq: u(64), Off: int64(u(72)), Len: int64(u(80))}
 	if m.Off < 0 || m.Len < 0 || m.Off+m.Len < 0 {
 		return damaged("invalid range [%d,+%d)", m.Off, m.Len)

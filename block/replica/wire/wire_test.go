@@ -26,8 +26,10 @@ func message(r *rapid.T) *core.Message {
 	pos := rapid.Int64Range(0, 1<<50)
 	str := rapid.StringN(0, 20, 40)
 	m := &core.Message{
-		Type: core.MessageType(rapid.IntRange(1, len(types)-1).Draw(r, "type")), Kind: core.Kind(rapid.Byte().Draw(r, "kind")), Flags: rapid.Byte().Draw(r, "flags"),
-		Epoch: u.Draw(r, "epoch"), LSN: lsn("lsn"), Commit: lsn("commit"), Seq: u.Draw(r, "seq"), Off: pos.Draw(r, "off"), Len: pos.Draw(r, "len"),
+		Type: core.MessageType(rapid.IntRange(1, len(types)-1).Draw(r, "type")),
+		Kind: core.Kind(rapid.Byte().Draw(r, "kind")), Flags: rapid.Byte().Draw(r, "flags"),
+		Epoch: u.Draw(r, "epoch"), LSN: lsn("lsn"), Commit: lsn("commit"), Seq: u.Draw(r, "seq"),
+		Off: pos.Draw(r, "off"), Len: pos.Draw(r, "len"),
 		Peer: str.Draw(r, "peer"), Lineage: str.Draw(r, "lineage"), Err: str.Draw(r, "err"),
 	}
 	for range rapid.IntRange(0, 4).Draw(r, "ranges") {
@@ -37,7 +39,8 @@ func message(r *rapid.T) *core.Message {
 		m.Sums = rapid.SliceOfN(rapid.Uint32(), n, n).Draw(r, "sums")
 	}
 	if rapid.Bool().Draw(r, "config") {
-		m.Config = &core.Config{UUID: "u", Size: 1 << 40, BlockSize: 512, Epoch: 7, Primary: "a", ISR: []string{"a", "b"}, Others: []core.Other{{Node: "c", State: "stale", Since: 6}}, Lineage: "l"}
+		m.Config = &core.Config{UUID: "u", Size: 1 << 40, BlockSize: 512, Epoch: 7, Primary: "a",
+			ISR: []string{"a", "b"}, Others: []core.Other{{Node: "c", State: "stale", Since: 6}}, Lineage: "l"}
 	}
 	if n := rapid.IntRange(0, 4096).Draw(r, "data"); n > 0 && types[m.Type].data {
 		m.Data = rapid.SliceOfN(rapid.Byte(), n, n).Draw(r, "data")
@@ -72,7 +75,8 @@ func TestRoundTrip(t *testing.T) {
 
 // TestDamage checks that every bit flip and every truncation of a frame is detected.
 func TestDamage(t *testing.T) {
-	m := &core.Message{Type: core.MsgWrite, Kind: core.Write, Epoch: 3, LSN: core.LSN{Epoch: 3, N: 9}, Off: 4096, Len: 8, Data: []byte("12345678"), Err: "x"}
+	m := &core.Message{Type: core.MsgWrite, Kind: core.Write, Epoch: 3, LSN: core.LSN{Epoch: 3, N: 9}, Off: 4096,
+		Len: 8, Data: []byte("12345678"), Err: "x"}
 	good := frame(t, m)
 	for bit := range 8 * len(good) {
 		b := bytes.Clone(good)
@@ -145,7 +149,8 @@ func FuzzFrame(f *testing.F) {
 }
 
 func BenchmarkWrite4k(b *testing.B) {
-	m := &core.Message{Type: core.MsgWrite, Kind: core.Write, Epoch: 3, LSN: core.LSN{Epoch: 3, N: 9}, Off: 4096, Len: 4096, Data: make([]byte, 4096)}
+	m := &core.Message{Type: core.MsgWrite, Kind: core.Write, Epoch: 3, LSN: core.LSN{Epoch: 3, N: 9}, Off: 4096,
+		Len: 4096, Data: make([]byte, 4096)}
 	buf := make([]byte, 0, 8192)
 	src := bytes.NewReader(nil)
 	r := NewReader(src)

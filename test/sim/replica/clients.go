@@ -266,7 +266,8 @@ func (h *history) add(o *op, end time.Duration, read func(i int64) uint64) {
 		if read != nil {
 			out = read(i)
 		}
-		h.ops = append(h.ops, porcupine.Operation{ClientId: len(h.ops), Input: r, Call: int64(o.call), Output: out, Return: int64(end)})
+		h.ops = append(h.ops, porcupine.Operation{ClientId: len(h.ops), Input: r, Call: int64(o.call), Output: out,
+			Return: int64(end)})
 	}
 }
 
@@ -283,7 +284,8 @@ func (h *history) ok(o *op, p *proc) {
 	}
 	var serving []string
 	for _, n := range c.nodes {
-		if n.proc != nil && !n.proc.stopped && n.proc.m.State().Role == core.Serving && n.proc.now() < n.proc.m.State().LeaseEnd {
+		if n.proc != nil && !n.proc.stopped && n.proc.m.State().Role == core.Serving &&
+			n.proc.now() < n.proc.m.State().LeaseEnd {
 			serving = append(serving, n.name)
 		}
 	}
@@ -292,7 +294,8 @@ func (h *history) ok(o *op, p *proc) {
 	case core.Read:
 		for i := range o.n {
 			if v := decode(o.data, i); c.isCorrupt(v) {
-				c.check("corrupt data is never returned", !c.o.Sums, "%s answers a read of block %d with corrupt data", p.inc, o.off+i)
+				c.check("corrupt data is never returned", !c.o.Sums, "%s answers a read of block %d with corrupt data",
+					p.inc, o.off+i)
 				return // undetectable without checksums
 			}
 		}
@@ -311,8 +314,10 @@ func (h *history) ok(o *op, p *proc) {
 		for _, name := range c.log.rec.ISR {
 			n := c.find(name)
 			for i := range o.n {
-				c.check("I1 an acknowledged write is on every in-sync replica", n.lostPower > o.call || n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
-					"write %d of block %d is acknowledged by %s, %s holds %d", o.val, o.off+i, p.inc, name, n.disk.now[o.off+i])
+				c.check("I1 an acknowledged write is on every in-sync replica", n.lostPower > o.call ||
+					n.forgot[o.off+i] > o.call || n.disk.damaged(o.off+i) || n.disk.now[o.off+i] == o.val,
+					"write %d of block %d is acknowledged by %s, %s holds %d",
+					o.val, o.off+i, p.inc, name, n.disk.now[o.off+i])
 			}
 		}
 		if o.fua {
@@ -343,7 +348,8 @@ func (h *history) begins(p *proc) {
 	}
 	for _, b := range h.blocks {
 		v := h.c.logical(b)
-		h.c.check("the primary has every acknowledged write", fit[b] || latest[b] == 0 && v == 0 || h.c.isCorrupt(v) && !h.c.o.Sums,
+		h.c.check("the primary has every acknowledged write", fit[b] || latest[b] == 0 && v == 0 ||
+			h.c.isCorrupt(v) && !h.c.o.Sums,
 			"%s begins to serve, block %d holds %d; write %d was acknowledged", p.inc, b, v, last[b])
 	}
 }
@@ -371,7 +377,8 @@ func (h *history) powerLost(p *proc) {
 				found = found || !ok || newer == nil || end >= newer.call
 			}
 		}
-		c.check("flushed writes survive a power loss", found || newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
+		c.check("flushed writes survive a power loss", found ||
+			newer == nil, "block %d holds %d; write %d was flushed", b, v, valOf(newer))
 	}
 	h.era++
 	// After a failed flush the process continues, so the writes that it has started may still be

@@ -99,7 +99,9 @@ func (n *node) start() {
 	n.procs++
 	p := &proc{n: n, inc: fmt.Sprintf("%s.%d", n.name, n.procs), conns: map[int]*conn{}, ops: map[uint64]*op{}}
 	n.proc, n.failed = p, n.disk.dying != nil
-	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots), New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied, AgeEvery: time.Second}
+	o := core.Options{Node: n.name, Incarnation: p.inc, Boot: fmt.Sprintf("%s-boot%d", n.name, n.boots),
+		New: n.part.durable.Boot == "", ConfirmReads: c.o.Confirm, Extents: c.o.Active, Copied: c.o.Copied,
+		AgeEvery: time.Second}
 	if d := n.part.read(); n.marked {
 		n.part.write(core.SyncInterrupted(&d))
 		n.marked = false
@@ -297,12 +299,14 @@ func (p *proc) act(a core.Action) {
 		}
 	}
 	write := func(i, b int64) {
-		c.check("writes stay inside the backing store", (b+1)*block <= n.disk.size, "%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
+		c.check("writes stay inside the backing store", (b+1)*block <= n.disk.size,
+			"%s writes block %d of a store of %d bytes", p.inc, b, n.disk.size)
 		v := uint64(0)
 		if a.Kind == core.Write {
 			v = decode(a.Data, i)
 		}
-		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby && c.log.rec.Primary != n.name && !n.joins {
+		if a.Kind == core.Write && a.Len >= block && !c.o.Rot && p.m.State().Role == core.Standby &&
+			c.log.rec.Primary != n.name && !n.joins {
 			_, lost := c.find(c.log.rec.Primary).forgot[b] // the block may have become a hole while it was read
 			c.check("holes are replicated as holes", v != 0 || lost, "%s writes zeroes to block %d", p.inc, b)
 		}
@@ -415,7 +419,8 @@ func (p *proc) persist() {
 		if p.dead {
 			return
 		}
-		c.check("I3 only committed epochs are promised", a.Persist.Promised <= c.log.rec.Epoch, "%s promises epoch %d, the Raft log is at epoch %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
+		c.check("I3 only committed epochs are promised", a.Persist.Promised <= c.log.rec.Epoch,
+			"%s promises epoch %d, the Raft log is at epoch %d", p.inc, a.Persist.Promised, c.log.rec.Epoch)
 		p.n.part.write(a.Persist)
 		if p.m.State().Role == core.Serving && c.now-p.served > time.Second && !p.n.joins {
 			n := len(p.n.part.read().Active)

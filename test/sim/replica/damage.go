@@ -71,7 +71,9 @@ func (c *cluster) injectReadErrors(n *node) {
 func (c *cluster) inSyncWith(p *proc) []*node {
 	peers := p.m.State().Peers
 	return slices.DeleteFunc(c.equalReplicas(p)[1:], func(n *node) bool {
-		return !slices.ContainsFunc(peers, func(q core.PeerState) bool { return q.Node == n.name && q.InSync && q.Connected })
+		return !slices.ContainsFunc(peers, func(q core.PeerState) bool {
+			return q.Node == n.name && q.InSync && q.Connected
+		})
 	})
 }
 
@@ -79,7 +81,8 @@ func (c *cluster) inSyncWith(p *proc) []*node {
 func (c *cluster) readFailed(p *proc, o *op, err error) {
 	for _, n := range c.inSyncWith(p) {
 		able := slices.Contains(o.others, n) && p.conns[n.i].born < o.call && n.unread < o.call
-		c.check("a read error is repaired", !able, "%s answers a read of block %d with %q, although %s is in sync", p.inc, o.off, err, n.name)
+		c.check("a read error is repaired", !able, "%s answers a read of block %d with %q, although %s is in sync",
+			p.inc, o.off, err, n.name)
 	}
 }
 
@@ -94,9 +97,9 @@ func (d *disk) recover() {
 // isCorrupt reports whether a value is the result of corruption.
 func (c *cluster) isCorrupt(v uint64) bool { return v>>63 == 1 && !c.taken[v] }
 
-// acceptCorrupt accepts a corrupt value as data when every in-sync replica holds it, because the corruption
-// is then undetectable. No disk may recover the original value afterwards, or it would differ from
-// the others.
+// acceptCorrupt accepts a corrupt value as data when every in-sync replica holds it, because the
+// corruption is then undetectable. No disk may recover the original value afterwards, or it would
+// differ from the others.
 func (c *cluster) acceptCorrupt(b int64, v uint64) {
 	c.taken[v] = true
 	for _, n := range c.nodes {
@@ -137,14 +140,15 @@ next:
 	}
 }
 
-// failDisk makes part of a disk fail for a while. A replica that has marked itself as failed stays so
-// until its process is restarted.
+// failDisk makes part of a disk fail for a while. A replica that has marked itself as failed stays
+// so until its process is restarted.
 func (c *cluster) failDisk(n *node, for_ time.Duration) {
 	if n.disk.dying != nil {
 		return
 	}
 	e := c.r.Int64N(c.size() / core.ExtentSize)
-	y := &diskFault{off: e * core.ExtentSize, end: (e + 1 + c.r.Int64N(2)) * core.ExtentSize, reads: c.chance(0.7), writes: c.chance(0.5)}
+	y := &diskFault{off: e * core.ExtentSize, end: (e + 1 + c.r.Int64N(2)) * core.ExtentSize, reads: c.chance(0.7),
+		writes: c.chance(0.5)}
 	y.flushes = y.writes && c.chance(0.5) || !y.reads && !y.writes
 	c.logf("the disk of %s fails for %v: %+v", n.name, for_, *y)
 	n.disk.dying, n.failed, n.joins = y, true, true
@@ -191,8 +195,8 @@ func (n *node) takeSnapshot() {
 	}
 }
 
-// rollBackDisk rolls a node back to its snapshot, provided that another in-sync replica has not been
-// rolled back. That replica must stay in sync, because rolling back the last replica loses all
+// rollBackDisk rolls a node back to its snapshot, provided that another in-sync replica has not
+// been rolled back. That replica must stay in sync, because rolling back the last replica loses all
 // later writes. Changes of the record that are in flight are checked too, because they may make
 // this replica the last one.
 func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
@@ -204,7 +208,8 @@ func (c *cluster) rollBackDisk(n *node, for_ time.Duration) {
 	}
 	// If all replicas stopped before the record received the age of a replica that had just
 	// rejoined, a rollback of that replica is undetectable. DESIGN.md states this limit.
-	if p := c.find(c.log.rec.Primary).proc; c.log.rec.InSync(n.name) && c.log.ages[n.name] == 0 && (p == nil || p.m.State().Role != core.Serving) {
+	if p := c.find(c.log.rec.Primary).proc; c.log.rec.InSync(n.name) && c.log.ages[n.name] == 0 &&
+		(p == nil || p.m.State().Role != core.Serving) {
 		return
 	}
 	n.powerOff()
@@ -248,7 +253,8 @@ func (c *cluster) breakOff(p *proc, k *conn, m *core.Message) {
 	}
 	if m.Kind == core.Flush && c.o.Dying && len(c.log.rec.ISR) == 1 && c.chance(c.o.Mean) {
 		c.logf("the disk of %s fails while %s joins the in-sync set", p.n.name, n.name)
-		n.slow, p.n.failed, p.n.joins, p.n.disk.dying = time.Second, true, true, &diskFault{end: 1 << 50, writes: c.chance(0.5), flushes: true}
+		n.slow, p.n.failed, p.n.joins, p.n.disk.dying = time.Second, true, true,
+			&diskFault{end: 1 << 50, writes: c.chance(0.5), flushes: true}
 		for i := range 4 {
 			c.issue(extra+i, p, opConstraints{kind: []core.Kind{core.Write, core.Flush}[i%2]})
 		}
@@ -312,11 +318,12 @@ func (c *cluster) verify(from int64) {
 func (c *cluster) compared(p *proc, off, n int64, then func(error)) {
 	h := &c.hist
 	h.next++
-	c.submit(&op{id: h.next, kind: core.Verify, client: verifier, call: c.now, era: h.era, lease: p.m.State().Lease, off: off, n: n, then: then}, p)
+	c.submit(&op{id: h.next, kind: core.Verify, client: verifier, call: c.now, era: h.era, lease: p.m.State().Lease,
+		off: off, n: n, then: then}, p)
 }
 
-// maybeCutPowerAfterRepair may cut the node's power right after a damaged block has been overwritten with its original
-// contents.
+// maybeCutPowerAfterRepair may cut the node's power right after a damaged block has been
+// overwritten with its original contents.
 func (c *cluster) maybeCutPowerAfterRepair(n *node, b int64, v uint64) {
 	if was, bad := n.disk.was[b]; !bad || was != v || !c.o.Power || c.now >= c.o.Faults || !c.chance(0.5) {
 		return
@@ -329,8 +336,8 @@ func (c *cluster) maybeCutPowerAfterRepair(n *node, b int64, v uint64) {
 	})
 }
 
-// checkNoDamageSpread checks, for a write to the store, that a verification never overwrites good data with
-// corrupt data.
+// checkNoDamageSpread checks, for a write to the store, that a verification never overwrites good
+// data with corrupt data.
 func (c *cluster) checkNoDamageSpread(p *proc, b int64, v uint64) {
 	if !c.isCorrupt(v) || c.isCorrupt(p.n.disk.now[b]) || !c.log.rec.InSync(p.n.name) {
 		return
@@ -352,5 +359,6 @@ func (c *cluster) checkNoDamageSpread(p *proc, b int64, v uint64) {
 	for _, o := range q.ops {
 		compared = compared || o.kind == core.Verify && o.has(b)
 	}
-	c.check("verification does not spread corruption", !compared, "block %d of %s was good, and is overwritten with corrupt data", b, p.n.name)
+	c.check("verification does not spread corruption", !compared,
+		"block %d of %s was good, and is overwritten with corrupt data", b, p.n.name)
 }

@@ -50,7 +50,8 @@ type past struct {
 }
 
 func newDisk(size int64, o *Options) *disk {
-	return &disk{now: map[int64]uint64{}, was: map[int64]uint64{}, since: map[int64][]past{}, size: size, sums: o.Sums, takes: o.Sums && o.Adopt}
+	return &disk{now: map[int64]uint64{}, was: map[int64]uint64{}, since: map[int64][]past{}, size: size, sums: o.Sums,
+		takes: o.Sums && o.Adopt}
 }
 
 func (d *disk) damaged(b int64) bool {
@@ -194,7 +195,8 @@ func (p *metaFile) torn(t *core.Persist, r *rand.Rand) {
 	some := func(ms []core.Mark) (out []core.Mark) {
 		for _, m := range ms {
 			// A map that the state does not list yet has no location in the file.
-			if i := slices.IndexFunc(now.Dirty, func(x core.Dirty) bool { return x.Peer == m.Peer }); i >= 0 && r.IntN(2) == 0 {
+			if i := slices.IndexFunc(now.Dirty, func(x core.Dirty) bool { return x.Peer == m.Peer }); i >= 0 &&
+				r.IntN(2) == 0 {
 				m.Since, m.Ranges = now.Dirty[i].Since, m.Ranges[:r.IntN(len(m.Ranges)+1)]
 				out = append(out, m)
 			}

@@ -11,8 +11,8 @@ func (o *Options) pair() {
 	o.Together, o.Dying, o.Power, o.Old, o.LostAnswers = true, true, true, false, 0.1
 }
 
-// doubleFault makes the disk of an in-sync replica fail, and cuts the power of the other nodes at its
-// first error. Everything recovers soon, but the process with the failed disk is not restarted.
+// doubleFault makes the disk of an in-sync replica fail, and cuts the power of the other nodes at
+// its first error. Everything recovers soon, but the process with the failed disk is not restarted.
 func (c *cluster) doubleFault() {
 	c.after(c.between(time.Second, 4*time.Second), func() {
 		if c.now >= c.o.Faults-4*time.Second {
@@ -22,7 +22,8 @@ func (c *cluster) doubleFault() {
 		if p := c.find(c.log.rec.Primary).proc; n.on && n.disk.dying == nil && p != nil {
 			c.logf("the disk of %s fails, and then the other nodes lose power", n.name)
 			n.failed, n.joins = true, true
-			n.disk.dying = &diskFault{end: c.size(), writes: true, flushes: c.chance(0.3), first: func() { c.powerBeside(n) }}
+			n.disk.dying = &diskFault{end: c.size(), writes: true, flushes: c.chance(0.3),
+				first: func() { c.powerBeside(n) }}
 			c.issue(extra, p, opConstraints{kind: core.Write, end: c.size()})
 		}
 		c.doubleFault()

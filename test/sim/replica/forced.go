@@ -32,8 +32,8 @@ func (c *cluster) forceLoop() {
 	})
 }
 
-// giveUp simulates the leader's handling of the operator's command (node/feature/volumes). It does nothing
-// unless every running in-sync replica is suspended.
+// giveUp simulates the leader's handling of the operator's command (node/feature/volumes). It does
+// nothing unless every running in-sync replica is suspended.
 func (c *cluster) giveUp(away *node) {
 	l := &c.log
 	if away.on || !l.rec.InSync(away.name) {
@@ -60,7 +60,8 @@ func (c *cluster) giveUp(away *node) {
 	primary := waiting[c.r.IntN(len(waiting))]
 	next := replica.GiveUp(&l.rec, primary, func(n string) bool { return l.alive[n] == "" })
 	for _, n := range waiting {
-		c.check("a running replica is never abandoned", next.InSync(n), "%s runs and is in sync; epoch %d has %v", n, next.Epoch, next.ISR)
+		c.check("a running replica is never abandoned", next.InSync(n), "%s runs and is in sync; epoch %d has %v",
+			n, next.Epoch, next.ISR)
 	}
 	c.logf("the operator abandons %s: %+v", away.name, next)
 	l.commit(next, "operator")

@@ -20,8 +20,8 @@ func (c *cluster) logical(b int64) uint64 {
 	return p.disk.now[b]
 }
 
-// equalReplicas returns the nodes whose replicas the primary considers equal. They are in the record's
-// in-sync set, and the primary has not dropped them since they joined it.
+// equalReplicas returns the nodes whose replicas the primary considers equal. They are in the
+// record's in-sync set, and the primary has not dropped them since they joined it.
 func (c *cluster) equalReplicas(p *proc) []*node {
 	out := []*node{p.n}
 	for _, name := range c.log.rec.ISR {
@@ -57,7 +57,8 @@ func (c *cluster) compare() {
 			case first == nil:
 				first = n
 			default:
-				c.check("in-sync replicas are equal", n.disk.now[b] == first.disk.now[b], "block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
+				c.check("in-sync replicas are equal", n.disk.now[b] == first.disk.now[b],
+					"block %d: %s holds %d, %s %d", b, first.name, first.disk.now[b], n.name, n.disk.now[b])
 			}
 		}
 	}
@@ -84,15 +85,17 @@ func (c *cluster) checkDurable(p *proc, o *op, blocks []int64) {
 	for _, name := range r.ISR {
 		n := c.find(name)
 		for _, b := range blocks {
-			c.check("flushed writes are durable on every in-sync replica", n.lostPower > o.call || !n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache", p.inc, kinds[o.kind], o.call, b, name)
+			c.check("flushed writes are durable on every in-sync replica", n.lostPower > o.call ||
+				!n.disk.loose(b, before), "%s answers %s of %v; block %d of %s is still in a cache",
+				p.inc, kinds[o.kind], o.call, b, name)
 		}
 	}
 }
 
 var kinds = map[core.Kind]string{core.Write: "a write with FUA", core.Flush: "a flush"}
 
-// checkAllAnswered checks that no operation issued before since is still outstanding. It runs some time
-// after the last fault.
+// checkAllAnswered checks that no operation issued before since is still outstanding. It runs some
+// time after the last fault.
 func (c *cluster) checkAllAnswered(since time.Duration) {
 	for _, n := range c.nodes {
 		if n.proc == nil {
@@ -102,7 +105,8 @@ func (c *cluster) checkAllAnswered(since time.Duration) {
 			if o.call < since {
 				c.logf("%s %s", n.name, n.proc.m.Debug())
 			}
-			c.check("every operation is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s", o.kind, o.call, o.off, n.proc.inc)
+			c.check("every operation is answered", o.call >= since, "an operation (%d) of %v on block %d hangs at %s",
+				o.kind, o.call, o.off, n.proc.inc)
 		}
 	}
 }

@@ -154,8 +154,8 @@ func (l *lateFlush) meets(a *core.Action) bool {
 	return l != nil && (a.Kind == core.Flush || l.fua && a.Flags&core.FUA != 0)
 }
 
-// flushError returns the error for an Action when a flush fails or has failed. As in block/file, the
-// error lasts for the life of the process and also applies to writes.
+// flushError returns the error for an Action when a flush fails or has failed. As in block/file,
+// the error lasts for the life of the process and also applies to writes.
 func (p *proc) flushError(a *core.Action) error {
 	n, c := p.n, p.n.c
 	if l := n.disk.late; p.lossy == nil && l.meets(a) {
@@ -179,16 +179,16 @@ func (p *proc) flushError(a *core.Action) error {
 	return p.lossy
 }
 
-// dropCacheAfterError drops the cache once a replica has received the error. No replica could detect an earlier
-// loss.
+// dropCacheAfterError drops the cache once a replica has received the error. No replica could
+// detect an earlier loss.
 func (p *proc) dropCacheAfterError(err error) {
 	if p.n.disk.late != nil && errors.Is(err, core.ErrUnflushed) {
 		p.n.c.dropUnflushed(p.n)
 	}
 }
 
-// dropUnflushed discards the unflushed writes of a disk. If no other replica is in sync or about to be,
-// the failed flush is the client's only notification, and a new era begins.
+// dropUnflushed discards the unflushed writes of a disk. If no other replica is in sync or about to
+// be, the failed flush is the client's only notification, and a new era begins.
 func (c *cluster) dropUnflushed(n *node) {
 	n.disk.late = nil
 	only := func(r *core.Config) bool { return slices.Equal(r.ISR, []string{n.name}) }
@@ -206,8 +206,8 @@ func (c *cluster) dropUnflushed(n *node) {
 	}
 }
 
-// knowsBlockLost reports whether the replica has lost block b after the time since and knows that it is
-// suspect. Its report is then on the way to the primary.
+// knowsBlockLost reports whether the replica has lost block b after the time since and knows that
+// it is suspect. Its report is then on the way to the primary.
 func (n *node) knowsBlockLost(b int64, since time.Duration) bool {
 	return n.forgot[b] > since && n.proc != nil && n.proc.m.State().Suspect
 }

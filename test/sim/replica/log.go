@@ -180,7 +180,8 @@ func (l *raftState) send(after time.Duration, p *proc, k core.CAS, then func(ok 
 	})
 }
 
-// holdsForPending reports whether f holds for every record that a request in flight could commit next.
+// holdsForPending reports whether f holds for every record that a request in flight could commit
+// next.
 func (l *raftState) holdsForPending(f func(*core.Config) bool) bool {
 	return !slices.ContainsFunc(l.way, func(k core.CAS) bool { return k.Epoch == l.rec.Epoch && !f(&k.Config) })
 }
@@ -191,16 +192,20 @@ func (l *raftState) apply(p *proc, k core.CAS) bool {
 		return l.last == k.Request
 	}
 	c, n, o := l.c, k.Config, l.rec
-	c.logf("%s commits epoch %d: primary %s (%s) in sync %v others %v", p.inc, n.Epoch, n.Primary, n.Incarnation, n.ISR, n.Others)
-	c.check("I2 promoted from the in-sync set", o.InSync(n.Primary), "%s makes %s the primary of epoch %d; in sync were %v", p.inc, n.Primary, n.Epoch, o.ISR)
-	c.check("I9 in-sync set never empty", len(n.ISR) > 0 && n.InSync(n.Primary) && n.Epoch == o.Epoch+1, "epoch %d: %v", n.Epoch, n.ISR)
+	c.logf("%s commits epoch %d: primary %s (%s) in sync %v others %v",
+		p.inc, n.Epoch, n.Primary, n.Incarnation, n.ISR, n.Others)
+	c.check("I2 promoted from the in-sync set", o.InSync(n.Primary),
+		"%s makes %s the primary of epoch %d; in sync were %v", p.inc, n.Primary, n.Epoch, o.ISR)
+	c.check("I9 in-sync set never empty", len(n.ISR) > 0 && n.InSync(n.Primary) && n.Epoch == o.Epoch+1, "epoch %d: %v",
+		n.Epoch, n.ISR)
 	all, was := n.Members(), o.Members()
 	slices.Sort(all)
 	slices.Sort(was)
 	c.check("the set of replicas is preserved", slices.Equal(all, was), "the replicas are %v, but were %v", all, was)
 	if n.Size > o.Size {
 		for _, m := range n.ISR {
-			c.check("in-sync replicas have the volume's size", c.find(m).back || c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
+			c.check("in-sync replicas have the volume's size", c.find(m).back ||
+				c.find(m).disk.size >= n.Size, "epoch %d: %d bytes, %s has %d", n.Epoch, n.Size, m, c.find(m).disk.size)
 		}
 		c.hist.blocks = append(c.hist.blocks, o.Size/block, n.Size/block-1) // keeps the list sorted
 	}

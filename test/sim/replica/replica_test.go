@@ -47,8 +47,8 @@ func TestLateFlush(t *testing.T) {
 	})
 }
 
-// TestRolledBackDiskAfterARejoin rolls the primary's disk back just after an empty replica has joined the
-// in-sync set.
+// TestRolledBackDiskAfterARejoin rolls the primary's disk back just after an empty replica has
+// joined the in-sync set.
 func TestRolledBackDiskAfterARejoin(t *testing.T) {
 	from, n := testproc.Number(t, "SIM_FROM", 0), testproc.Number(t, "SIM_SEEDS", 60)
 	runs(t, from, n/6, func(seed uint64) Options {
@@ -81,7 +81,8 @@ func runs(t *testing.T, from, n int, shape func(uint64) Options) {
 				for k, v := range r.Seen {
 					sum.Seen[k] += v
 				}
-				sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras = sum.Acked+r.Acked, sum.Reads+r.Reads, sum.Lost+r.Lost, sum.Epochs+r.Epochs, sum.Eras+r.Eras
+				sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras = sum.Acked+r.Acked, sum.Reads+r.Reads,
+					sum.Lost+r.Lost, sum.Epochs+r.Epochs, sum.Eras+r.Eras
 				if r.Broken != "" && (failed == nil || r.Seed < failed.Seed) {
 					failed = &r
 				}
@@ -96,7 +97,8 @@ func runs(t *testing.T, from, n int, shape func(uint64) Options) {
 		r := Run(o)
 		t.Fatalf("seed %d: %s\n%s", r.Seed, r.Broken, strings.Join(r.Trace[max(0, len(r.Trace)-150):], "\n"))
 	}
-	t.Logf("PROOF %d seeds: %d writes and %d reads answered, %d without an answer, %d epochs, %d times power was lost everywhere", n, sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras)
+	t.Logf("PROOF %d seeds: %d writes and %d reads answered, %d without an answer, %d epochs, "+
+		"%d times power was lost everywhere", n, sum.Acked, sum.Reads, sum.Lost, sum.Epochs, sum.Eras)
 	for _, k := range slices.Sorted(maps.Keys(sum.Seen)) {
 		t.Logf("PROOF %10d cases of %s", sum.Seen[k], k)
 	}

@@ -59,7 +59,8 @@ type Result struct {
 // Shape returns the options for a seed. SIM_WITH=adopt adds a fault whose safety rule is not yet
 // complete.
 func Shape(seed uint64) Options {
-	o := Options{Seed: seed, Nodes: 3, Confirm: seed%2 == 0, Pauses: seed%4 == 0, Power: seed%3 != 0, LostAnswers: 0.1, Mean: 0.1, Think: 150 * time.Millisecond, Faults: 12 * time.Second}
+	o := Options{Seed: seed, Nodes: 3, Confirm: seed%2 == 0, Pauses: seed%4 == 0, Power: seed%3 != 0, LostAnswers: 0.1,
+		Mean: 0.1, Think: 150 * time.Millisecond, Faults: 12 * time.Second}
 	switch seed % 8 {
 	case 3:
 		o.Nodes = 2
@@ -118,10 +119,12 @@ func Run(o Options) Result {
 		c.hist.blocks = append(c.hist.blocks, e*core.ExtentSize/block+c.r.Int64N(core.ExtentSize/block))
 	}
 	slices.Sort(c.hist.blocks)
-	c.log = raftState{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{}, since: map[string]time.Duration{}}
+	c.log = raftState{c: c, ages: map[string]uint64{}, alive: map[string]string{}, asked: map[string]time.Duration{},
+		since: map[string]time.Duration{}}
 	cfg := core.Config{UUID: "v", Size: c.size(), BlockSize: 4096, Epoch: 1, Lineage: "l1"}
 	for i := range o.Nodes {
-		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1, forgot: map[int64]time.Duration{}}
+		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i), disk: newDisk(c.size(), &o), on: true, raft: true, boots: 1,
+			forgot: map[int64]time.Duration{}}
 		n.clock = clock{w: &c.world, rate: 1 + 0.02*(2*c.r.Float64()-1), base: env.Boot(time.Hour)}
 		c.nodes = append(c.nodes, n)
 		cfg.ISR = append(cfg.ISR, n.name)
@@ -168,7 +171,8 @@ func Run(o Options) Result {
 	if c.broken == "" {
 		c.linearizable()
 	}
-	return Result{Seed: o.Seed, Broken: c.broken, Trace: c.trace, Seen: c.seen, Acked: c.hist.acked, Reads: c.hist.reads, Lost: c.hist.lost, Epochs: c.log.rec.Epoch, Eras: c.hist.era}
+	return Result{Seed: o.Seed, Broken: c.broken, Trace: c.trace, Seen: c.seen, Acked: c.hist.acked,
+		Reads: c.hist.reads, Lost: c.hist.lost, Epochs: c.log.rec.Epoch, Eras: c.hist.era}
 }
 
 // size returns the initial size of the volume.
@@ -202,7 +206,8 @@ func (c *cluster) fault() {
 	if c.chance(0.3) {
 		for_ = c.between(10*time.Millisecond, 300*time.Millisecond)
 	}
-	if p := c.find(c.log.rec.Primary).proc; c.o.Extents > int64(c.o.Slot) && p != nil && p.m.State().Role == core.Serving && c.chance(0.1) {
+	if p := c.find(c.log.rec.Primary).proc; c.o.Extents > int64(c.o.Slot) && p != nil &&
+		p.m.State().Role == core.Serving && c.chance(0.1) {
 		c.writeAllExtents(p)
 	}
 	if c.chance(0.2) && c.damage(n, for_) {
@@ -346,8 +351,8 @@ func (c *cluster) replace(n *node) {
 	})
 }
 
-// injectTargetedFault injects a targeted fault that lasts long enough for other replicas to react. It finds bugs
-// that need several seconds of partial failure.
+// injectTargetedFault injects a targeted fault that lasts long enough for other replicas to react.
+// It finds bugs that need several seconds of partial failure.
 func (c *cluster) injectTargetedFault() {
 	p := c.find(c.log.rec.Primary)
 	n := c.nodes[c.r.IntN(len(c.nodes))]
@@ -366,7 +371,8 @@ func (c *cluster) injectTargetedFault() {
 	}
 }
 
-// partialPartition disconnects the primary from one replica and from the Raft log, but not from the others.
+// partialPartition disconnects the primary from one replica and from the Raft log, but not from the
+// others.
 func (c *cluster) partialPartition(p, n *node, for_ time.Duration) {
 	c.logf("%s reaches neither %s nor the Raft log for %v", p.name, n.name, for_)
 	c.cut[[2]int{n.i, p.i}], c.cut[[2]int{p.i, n.i}], p.raft = true, true, false
@@ -467,7 +473,8 @@ func (c *cluster) heal() {
 	}
 	c.after(14*time.Second, func() {
 		serving, why := c.serving()
-		c.check("no process needs a restart", serving == 1, "%d replicas are serving 14 s after the last fault: %v", serving, why)
+		c.check("no process needs a restart", serving == 1, "%d replicas are serving 14 s after the last fault: %v",
+			serving, why)
 		for _, n := range c.nodes {
 			if n.failed { // it has marked its replica as failed
 				n.kill()
@@ -477,11 +484,13 @@ func (c *cluster) heal() {
 	})
 }
 
-// checkLiveness checks that, some time after the last fault, one replica serves and all are in sync.
+// checkLiveness checks that, some time after the last fault, one replica serves and all are in
+// sync.
 func (c *cluster) checkLiveness() {
 	serving, why := c.serving()
 	c.check("one replica serves", serving == 1, "%d replicas are serving 14 s after the last fault: %v", serving, why)
-	c.check("all replicas are in sync again", len(c.log.rec.ISR) == len(c.nodes), "only %v are in sync 14 s after the last fault: %v", c.log.rec.ISR, why)
+	c.check("all replicas are in sync again", len(c.log.rec.ISR) == len(c.nodes),
+		"only %v are in sync 14 s after the last fault: %v", c.log.rec.ISR, why)
 }
 
 // serving returns the number of serving replicas and the status of each replica.
@@ -513,7 +522,8 @@ func (c *cluster) checkEqual() {
 				continue // the correct value cannot be determined
 			}
 			c.check("corruption is repaired", !n.disk.damaged(b), "block %d of %s is still damaged", b, n.name)
-			c.check("replicas are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d", b, n.name, n.disk.now[b], p.name, p.disk.now[b])
+			c.check("replicas are equal", n.disk.now[b] == p.disk.now[b], "block %d: %s holds %d, the primary %s %d",
+				b, n.name, n.disk.now[b], p.name, p.disk.now[b])
 		}
 	}
 }
