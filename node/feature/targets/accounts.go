@@ -1,5 +1,3 @@
-// Package targets manages how initiators log in and what they have open: the CHAP accounts of
-// targets, the secret of each node, the sessions, and the statistics of storage workers.
 package targets
 
 import (

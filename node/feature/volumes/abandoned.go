@@ -2,23 +2,13 @@ package volumes
 
 import (
 	"context"
-	"time"
 
 	"go.uber.org/zap"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
-	"github.com/blockhouse-san/blockhouse/node/feature"
 )
-
-func init() {
-	noun(func(m *Admin) feature.Feature {
-		return feature.Feature{LeaderTasks: []leader.Task{
-			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned}}}
-	})
-}
 
 // abandoned reports whether a volume is being removed and its primary cannot finish that. A fenced
 // node accepts no commands. A shared store could still receive its earlier writes, so there the node

@@ -1,11 +1,14 @@
-// Package volumes implements the API handlers of the storage features: volumes and their replicas,
-// targets, LUNs, portals and reservations. Each feature has its own file, which registers the
-// feature with the control process by calling noun. The handlers reach the control process through
-// feature.Needs.
+// Package volumes implements the API handlers and leader tasks for volumes and their replicas. It
+// also creates LUNs, because a LUN and its volume can be created in one step. The other handlers
+// for targets and LUNs are in node/feature/targets.
 package volumes
 
 import (
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // Admin holds the state that the storage handlers share.
@@ -17,16 +20,18 @@ type Admin struct {
 	naming nameLock
 }
 
-// nouns lists the storage features that the files of this package have registered.
-var nouns []func(m *Admin) feature.Feature
-
-// noun registers a feature. The feature's file calls it from init.
-func noun(plug func(m *Admin) feature.Feature) { nouns = append(nouns, plug) }
-
-// Parts returns the storage features.
-func (m *Admin) Parts() (out []feature.Feature) {
-	for _, plug := range nouns {
-		out = append(out, plug(m))
-	}
-	return out
+// Parts returns the features of this package.
+func (m *Admin) Parts() []feature.Feature {
+	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
+	lost := &mover{m: m, stuck: lostDisks, move: m.giveAway, turns: turns{after: lostFor, pause: lostAgain}}
+	return []feature.Feature{{
+		Routes: m.volumeRoutes,
+		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
+			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough),
+		LeaderTasks: []leader.Task{
+			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned},
+			{Name: "move shared volumes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
+			{Name: "move shared volumes from lost disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
+		},
+	}}
 }

@@ -40,7 +40,7 @@ func (m *Admin) lostRoutes(mux *httpapi.Router) {
 		p := m.View(r.Context())
 		return httpapi.List("LostVolumeList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 	})
-	m.change(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)
+	m.QueuedChange(mux, "POST "+api.PathLost+"/{name}/adopt", m.volumeAdopt)
 }
 
 // strays returns the replicas on this node's disk that the cluster state has no record of.

@@ -19,8 +19,8 @@ import (
 
 func (m *Admin) deletedRoutes(mux *httpapi.Router) {
 	feature.ReadList(m.View, mux, api.PathDeleted, "DeletedVolumeList", status.Deleted)
-	m.change(mux, "DELETE "+api.PathDeleted+"/{name}", m.volumePurge)
-	m.change(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
+	m.QueuedChange(mux, "DELETE "+api.PathDeleted+"/{name}", m.volumePurge)
+	m.QueuedChange(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
 }
 
 // backUntil returns the end of the response to a deletion, which explains how to undelete the

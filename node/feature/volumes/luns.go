@@ -3,7 +3,8 @@ package volumes
 import (
 	"fmt"
 	"net/http"
-	"strconv"
+	"slices"
+	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
@@ -13,7 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-func (m *Admin) lunCreate(r *http.Request) (any, error) {
+// CreateLUN handles a request for a LUN. It also creates the volume if the request has a size or a
+// backing store.
+func (m *Admin) CreateLUN(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.LUNCreate](r)
 	if err != nil {
 		return nil, err
@@ -129,37 +132,27 @@ func (m *Admin) refuseLUNOfService(id string) (err error) {
 	return err
 }
 
-func (m *Admin) lunDelete(r *http.Request) (any, error) {
-	iqn, err := m.TargetIQN(r.PathValue("iqn"))
-	if err != nil {
-		return nil, err
+// TargetIQN returns the IQN of the target that a user named. The name is either the full IQN or a
+// suffix that follows a dot or colon.
+func (m *Admin) TargetIQN(name string) (string, error) {
+	var hits []string
+	m.Cluster().Read(func(v machines.View) {
+		for iqn := range v.Storage.Shared().Targets {
+			if strings.EqualFold(iqn, name) {
+				hits = []string{iqn}
+				return
+			}
+			if strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name) {
+				hits = append(hits, iqn)
+			}
+		}
+	})
+	switch len(hits) {
+	case 1:
+		return hits[0], nil
+	case 0:
+		return "", api.Errorf(api.CodeNotFound, "clusteradm target list", "no target is called %s", name)
 	}
-	n, err := strconv.Atoi(r.PathValue("n"))
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
-	}
-	res, err := m.Apply(r.Context(), storage.LunDelete{Target: iqn, Number: n})
-	m.Settle(r.Context(), res.Index)
-	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of %s is deleted; its volume stays", n, iqn))
-}
-
-func (m *Admin) lunSet(r *http.Request) (any, error) {
-	q, err := httpapi.Decode[api.LUNSet](r)
-	if err != nil {
-		return nil, err
-	}
-	iqn, err := m.TargetIQN(r.PathValue("iqn"))
-	if err != nil {
-		return nil, err
-	}
-	n, err := strconv.Atoi(r.PathValue("n"))
-	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
-	}
-	res, err := m.Apply(r.Context(), storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
-	if err != nil {
-		return nil, err
-	}
-	m.Settle(r.Context(), res.Index)
-	return status.LUN(m.View(r.Context()), iqn, n)
+	slices.Sort(hits)
+	return "", api.Errorf(api.CodeConflict, "", "%s may be %s: write the whole name", name, strings.Join(hits, " or "))
 }

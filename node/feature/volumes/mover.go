@@ -12,24 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
-	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
-	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
 // The leader moves a shared volume to another node if its primary is dead or has lost access to the
 // disks.
-
-func init() {
-	noun(func(m *Admin) feature.Feature {
-		dead := &mover{m: m, stuck: deadOwner, move: m.takeOver, turns: turns{}}
-		lost := &mover{m: m, stuck: lostDisks, move: m.giveAway, turns: turns{after: lostFor, pause: lostAgain}}
-		return feature.Feature{LeaderTasks: []leader.Task{
-			{Name: "move shared volumes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
-			{Name: "move shared volumes from lost disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
-		}}
-	})
-}
 
 // mover moves the shared volumes that are stuck for one particular reason.
 type mover struct {

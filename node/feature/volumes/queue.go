@@ -45,10 +45,10 @@ func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 	}, nil
 }
 
-// change is like httpapi.Router.Change, but queues the requests. It is for objects that clients request
-// in bulk: volumes, targets and LUNs. Requests about nodes, fencing and workers never wait in this
-// queue.
-func (m *Admin) change(mux *httpapi.Router, pattern string, h httpapi.Handler) {
+// QueuedChange is like httpapi.Router.Change, but queues the requests. It is for objects that
+// clients request in bulk: volumes, targets and LUNs. Requests about nodes, fencing and workers
+// never wait in this queue.
+func (m *Admin) QueuedChange(mux *httpapi.Router, pattern string, h httpapi.Handler) {
 	mux.Change(pattern, func(r *http.Request) (any, error) {
 		leave, err := m.queue.enter(r.Context())
 		if err != nil {

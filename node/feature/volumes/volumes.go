@@ -16,7 +16,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
-	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -238,22 +237,14 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 	}
 }
 
-func init() {
-	noun(func(m *Admin) feature.Feature {
-		return feature.Feature{Routes: m.volumeRoutes, WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS,
-			ipc.VolumeRead, ipc.VolumeRemoved, ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven,
-			ipc.VolumeGrown, ipc.VolumeWriteThrough)}
-	})
-}
-
 // volumeRoutes registers the handlers for volumes and their replicas.
 func (m *Admin) volumeRoutes(mux *httpapi.Router) {
 	mux.Read(api.PathVolumes, m.listVolumes)
 	mux.Read(api.PathCapacity, m.capacity)
-	m.change(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
+	m.QueuedChange(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
 	mux.Read(api.PathVolumes+"/{name}", m.getVolume)
-	m.change(mux, "POST "+api.PathVolumes, m.volumeCreate)
-	m.change(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)
+	m.QueuedChange(mux, "POST "+api.PathVolumes, m.volumeCreate)
+	m.QueuedChange(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)
 	m.replicaRoutes(mux)
 	m.deletedRoutes(mux)
 	m.lostRoutes(mux)

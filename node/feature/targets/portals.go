@@ -1,4 +1,4 @@
-package volumes
+package targets
 
 import (
 	"maps"
@@ -14,21 +14,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 )
 
-func init() {
-	noun(func(m *Admin) feature.Feature {
-		return feature.Feature{Routes: m.portalRoutes, Problems: portalProblems}
-	})
-}
-
 // portalRoutes registers the handlers for portals.
-func (m *Admin) portalRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.View, mux, api.PathPortals, "PortalList", portals)
-	mux.Change("POST "+api.PathPortals, m.portalAdd)
-	mux.Change("POST "+api.PathPortals+"/{node}/{address}/takeover", m.portalTakeover)
-	mux.Change("DELETE "+api.PathPortals+"/{node}/{address}", m.portalRemove)
+func (ex *exports) portalRoutes(mux *httpapi.Router) {
+	feature.ReadList(ex.View, mux, api.PathPortals, "PortalList", portals)
+	mux.Change("POST "+api.PathPortals, ex.portalAdd)
+	mux.Change("POST "+api.PathPortals+"/{node}/{address}/takeover", ex.portalTakeover)
+	mux.Change("DELETE "+api.PathPortals+"/{node}/{address}", ex.portalRemove)
 }
 
-func (m *Admin) portalTakeover(r *http.Request) (any, error) {
+func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.PortalTakeover](r)
 	if err != nil {
 		return nil, err
@@ -42,19 +36,19 @@ func (m *Admin) portalTakeover(r *http.Request) (any, error) {
 	if mode == "none" {
 		mode = ""
 	}
-	res, err := m.Apply(r.Context(), members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
+	res, err := ex.Apply(r.Context(), members.PortalTakeover{Node: node, Address: a.Unmap().String(), Mode: mode})
 	if err == nil {
-		m.Settle(r.Context(), res.Index)
+		ex.Settle(r.Context(), res.Index)
 	}
 	return httpapi.Done(res, err, "address "+a.Unmap().String()+" of "+node+": takeover "+q.Mode)
 }
 
 // asked returns the node that first received a request.
-func (m *Admin) asked(r *http.Request) string {
+func (ex *exports) asked(r *http.Request) string {
 	if n := r.Header.Get(httpapi.Forwarded); n != "" {
 		return n
 	}
-	return m.Self().Node
+	return ex.Self().Node
 }
 
 func portalAddress(s string) (string, error) {
@@ -65,23 +59,23 @@ func portalAddress(s string) (string, error) {
 	return a, nil
 }
 
-func (m *Admin) portalAdd(r *http.Request) (any, error) {
+func (ex *exports) portalAdd(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.PortalAdd](r)
 	if err != nil {
 		return nil, err
 	}
 	if q.Node == "" {
-		q.Node = m.asked(r)
+		q.Node = ex.asked(r)
 	}
 	if q.Address, err = portalAddress(q.Address); err != nil {
 		return nil, err
 	}
-	res, err := m.Apply(r.Context(), members.PortalAdd{Node: q.Node, Address: q.Address})
+	res, err := ex.Apply(r.Context(), members.PortalAdd{Node: q.Node, Address: q.Address})
 	if err != nil {
 		return nil, err
 	}
-	m.Settle(r.Context(), res.Index)
-	for _, x := range portals(m.View(r.Context())) {
+	ex.Settle(r.Context(), res.Index)
+	for _, x := range portals(ex.View(r.Context())) {
 		if x.Node == q.Node && x.Address == q.Address {
 			return x, nil
 		}
@@ -89,18 +83,18 @@ func (m *Admin) portalAdd(r *http.Request) (any, error) {
 	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list", "portal %s of %s was taken away again", q.Address, q.Node)
 }
 
-func (m *Admin) portalRemove(r *http.Request) (any, error) {
+func (ex *exports) portalRemove(r *http.Request) (any, error) {
 	node := r.PathValue("node")
 	if node == "-" {
-		node = m.asked(r)
+		node = ex.asked(r)
 	}
 	a, err := portalAddress(r.PathValue("address"))
 	if err != nil {
 		return nil, err
 	}
-	res, err := m.Apply(r.Context(), members.PortalRemove{Node: node, Address: a})
+	res, err := ex.Apply(r.Context(), members.PortalRemove{Node: node, Address: a})
 	if err == nil {
-		m.Settle(r.Context(), res.Index)
+		ex.Settle(r.Context(), res.Index)
 	}
 	return httpapi.Done(res, err, "portal "+a+" of "+node+" is removed; sessions that came through it stay")
 }

@@ -1,4 +1,4 @@
-package volumes
+package targets
 
 import (
 	"context"
@@ -22,10 +22,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/target/pr"
 )
 
-// ApplyReserve commits a worker's request about the reservations of a volume to the Raft log. The
+// applyReserve commits a worker's request about the reservations of a volume to the Raft log. The
 // state machine decides whether the request takes effect. The worker reads the outcome from its own
 // copy of the state.
-func (m *Admin) ApplyReserve(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+func (ex *exports) applyReserve(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.ReserveRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
@@ -37,7 +37,7 @@ func (m *Admin) ApplyReserve(ctx context.Context, from string, q ipc.Request) (u
 		}
 		cmd = fsmpr.Change{Node: from, Worker: q.Worker, Seq: q.Seq, Volume: b.Volume, Epoch: b.Epoch, Request: *b.Request, LegacySeq: b.LegacySeq}
 	}
-	res, err := m.Apply(ctx, cmd)
+	res, err := ex.Apply(ctx, cmd)
 	d, err := httpapi.Value[fsmpr.Done](res, err)
 	if err != nil {
 		return 0, err
@@ -45,9 +45,9 @@ func (m *Admin) ApplyReserve(ctx context.Context, from string, q ipc.Request) (u
 	mutation.Crash(mutation.ReserveDecided)
 	if d.Changed && d.Index == res.Index { // not a retry of a request that was already applied
 		if b.Request.Kind == pr.KindModes {
-			m.modesEvent(b, d)
+			ex.modesEvent(b, d)
 		} else {
-			m.reservationEvent(b, d)
+			ex.reservationEvent(b, d)
 		}
 	}
 	return res.Index, nil
@@ -79,10 +79,10 @@ func reserveAction(q *pr.Request) string {
 	return fmt.Sprintf("kind %d", q.Kind)
 }
 
-func (m *Admin) reservationEvent(b ipc.ReserveRequest, d fsmpr.Done) {
+func (ex *exports) reservationEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 	var v storage.Volume
 	var r fsmpr.Volume
-	m.Cluster().Read(func(w machines.View) {
+	ex.Cluster().Read(func(w machines.View) {
 		v, _ = w.Storage.Volume(b.Volume)
 		r, _ = w.PR.Volume(b.Volume)
 	})
@@ -91,31 +91,25 @@ func (m *Admin) reservationEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 		who = strings.Join(b.Request.Names, ", ")
 	}
 	action := reserveAction(b.Request)
-	m.Event("reservation.changed", fmt.Sprintf("volume %s: %s by %s", v.Name, action, who), map[string]any{
+	ex.Event("reservation.changed", fmt.Sprintf("volume %s: %s by %s", v.Name, action, who), map[string]any{
 		"volume": v.Name, "uuid": b.Volume, "action": action, "initiator": who, "generation": r.Generation, "registrations": len(r.Registrations), "index": d.Index})
-	m.Log.Info("reservation changed", zap.String("volume", v.Name), zap.String("action", action), zap.String("initiator", who), zap.Uint64("index", d.Index))
+	ex.Log.Info("reservation changed", zap.String("volume", v.Name), zap.String("action", action), zap.String("initiator", who), zap.Uint64("index", d.Index))
 }
 
-func (m *Admin) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
+func (ex *exports) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 	var v storage.Volume
-	m.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(b.Volume) })
+	ex.Cluster().Read(func(w machines.View) { v, _ = w.Storage.Volume(b.Volume) })
 	who := b.Request.Nexus.ID.String()
 	pages := make([]string, len(b.Request.Modes))
 	for i, p := range b.Request.Modes {
 		pages[i] = fmt.Sprintf("%02x/%02x:%x", p.Page, p.Subpage, p.Body)
 	}
-	m.Event("modes.changed", fmt.Sprintf("volume %s: mode pages selected by %s", v.Name, who), map[string]any{
+	ex.Event("modes.changed", fmt.Sprintf("volume %s: mode pages selected by %s", v.Name, who), map[string]any{
 		"volume": v.Name, "uuid": b.Volume, "initiator": who, "pages": pages, "index": d.Index})
-	m.Log.Info("mode pages changed", zap.String("volume", v.Name), zap.String("initiator", who), zap.Strings("pages", pages), zap.Uint64("index", d.Index))
-}
-
-func init() {
-	noun(func(m *Admin) feature.Feature {
-		return feature.Feature{Routes: m.reservationRoutes, WorkerRequests: feature.All(m.ApplyReserve, ipc.ReserveChange, ipc.ReserveBarrier)}
-	})
+	ex.Log.Info("mode pages changed", zap.String("volume", v.Name), zap.String("initiator", who), zap.Strings("pages", pages), zap.Uint64("index", d.Index))
 }
 
 // reservationRoutes registers the handlers for SCSI reservations.
-func (m *Admin) reservationRoutes(mux *httpapi.Router) {
-	feature.ReadList(m.View, mux, api.PathReservations, "ReservationList", status.Reservations)
+func (ex *exports) reservationRoutes(mux *httpapi.Router) {
+	feature.ReadList(ex.View, mux, api.PathReservations, "ReservationList", status.Reservations)
 }

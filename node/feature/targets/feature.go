@@ -1,0 +1,34 @@
+// Package targets manages how volumes are exported over iSCSI: targets, their LUNs and access lists,
+// portals, SCSI reservations, CHAP accounts, the secret of each node, sessions, and the statistics
+// of storage workers.
+package targets
+
+import (
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// exports serves the API for targets, LUNs, access lists, portals and reservations.
+type exports struct {
+	feature.Deps
+	admin *volumes.Admin
+}
+
+// New returns the feature that manages targets, LUNs, access lists, portals and reservations.
+// Changes to targets and LUNs share the request queue of admin.
+func New(deps feature.Deps, admin *volumes.Admin) feature.Feature {
+	ex := &exports{Deps: deps, admin: admin}
+	return feature.Feature{
+		Routes:         ex.routes,
+		WorkerRequests: feature.All(ex.applyReserve, ipc.ReserveChange, ipc.ReserveBarrier),
+		Problems:       portalProblems,
+	}
+}
+
+func (ex *exports) routes(mux *httpapi.Router) {
+	ex.targetRoutes(mux)
+	ex.portalRoutes(mux)
+	ex.reservationRoutes(mux)
+}
