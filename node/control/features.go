@@ -84,6 +84,7 @@ func (m *member) makeFeatures() {
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
 	}, m.admin.Parts(), []feature.Feature{
+		targets.New(deps, m.admin),
 		upgrade.New(deps),
 		disks.New(deps),
 		lockspaces.New(deps),
