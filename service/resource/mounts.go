@@ -2,11 +2,14 @@ package resource
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // mount is a line of /proc/PID/mountinfo.
@@ -16,20 +19,23 @@ type mount struct {
 	kind   string
 }
 
-// octal decodes the characters that the kernel escapes in mountinfo.
-var octal = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-
 // mountsOf returns the mounts that a process sees. pid is a number or "self".
-func mountsOf(pid string) (out []mount, err error) {
+func mountsOf(pid string) ([]mount, error) {
 	b, err := os.ReadFile("/proc/" + pid + "/mountinfo")
-	for line := range strings.Lines(string(b)) {
-		// 36 35 98:0 /root /srv/db rw,noatime master:1 - ext4 /dev/sda rw
-		w := strings.Fields(line)
-		if i := slices.Index(w, "-"); i > 4 && i+1 < len(w) {
-			out = append(out, mount{device: w[2], dir: octal.Replace(w[4]), kind: w[i+1]})
+	return parseMounts(string(b)), err
+}
+
+// parseMounts parses the contents of a mountinfo file. It parses each line separately, because the
+// library rejects a line of more than 64 KiB, and any user can create one with a FUSE mount. Such a
+// line must not hide the mounts of services.
+func parseMounts(text string) (out []mount) {
+	for line := range strings.Lines(text) {
+		parsed, _ := mountinfo.GetMountsFromReader(strings.NewReader(line), nil) // a rejected line is skipped
+		for _, m := range parsed {
+			out = append(out, mount{device: fmt.Sprintf("%d:%d", m.Major, m.Minor), dir: m.Mountpoint, kind: m.FSType})
 		}
 	}
-	return out, err
+	return out
 }
 
 // mountsOn returns the filesystems that are stacked on a directory, the visible one last.

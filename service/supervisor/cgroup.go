@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -71,11 +72,12 @@ func delegated(proc string) string {
 			continue
 		}
 		for m := range strings.Lines(string(mounts)) {
-			f := strings.Fields(m) // 36 35 0:30 / /sys/fs/cgroup rw … - cgroup2 cgroup2 rw
-			if i := slices.Index(f, "-"); i < 5 || i+1 >= len(f) || f[i+1] != "cgroup2" || f[3] != "/" {
+			// Lines are parsed separately, so that one that is too long cannot hide the others.
+			parsed, _ := mountinfo.GetMountsFromReader(strings.NewReader(m), mountinfo.FSTypeFilter("cgroup2"))
+			if len(parsed) == 0 || parsed[0].Root != "/" {
 				continue
 			}
-			dir := filepath.Join(f[4], path)
+			dir := filepath.Join(parsed[0].Mountpoint, path)
 			for _, name := range []string{"trusted.delegate", "user.delegate"} {
 				value := make([]byte, 8)
 				if n, err := unix.Getxattr(dir, name, value); err == nil && string(value[:n]) == "1" {
