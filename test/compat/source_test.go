@@ -51,7 +51,10 @@ func (s surface) addSource(t *testing.T, root string, flags ...string) {
 	}
 	var packages []listed
 	exports := map[string]string{}
-	out := goCommand(t, root, slices.Concat([]string{"list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"}, flags, []string{"./cmd/..."})...)
+	// No binary imports the deprecated forwarding packages under service/, but a release recorded
+	// their documents, which are now aliases of the types in the renamed packages.
+	roots := []string{"./cmd/...", "./service/..."}
+	out := goCommand(t, root, slices.Concat([]string{"list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"}, flags, roots)...)
 	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
 		var p listed
 		if err := d.Decode(&p); err != nil {
@@ -108,7 +111,7 @@ func (s surface) addExported(pkg *types.Package) {
 	dir := strings.TrimPrefix(pkg.Path(), module)
 	for _, name := range pkg.Scope().Names() {
 		if obj, ok := pkg.Scope().Lookup(name).(*types.TypeName); ok && obj.Exported() {
-			s.addDocument(dir+"."+name, obj.Type())
+			s.addDocument(dir+"."+name, types.Unalias(obj.Type()))
 			if dir == "config" && name == "Config" {
 				s.addFields("key", "", "toml", obj.Type(), nil)
 			}
