@@ -22,7 +22,7 @@ func (p *picker) indexConstraints(s *service.Service) {
 func (p *picker) waitsForOther(s *service.Service) Wait {
 	for _, name := range s.Requires() {
 		other := p.c.Services.Services[name]
-		if other == nil || other.Owner == nil || other.Owner.Stop != "" || !p.here(other.Owner) ||
+		if other == nil || other.Owner == nil || other.Owner.Stop != "" || !p.ownerIsUp(other.Owner) ||
 			other.Owner.Phase != service.Started && (!other.Frozen || other.Owner.Phase != service.Failed) {
 			return Wait{name + " has to run first", ForOther, "clusteradm service show " + name}
 		}

@@ -20,21 +20,21 @@ const (
 // recover returns the step that applies the recovery policy to a service whose check has failed.
 func (p *picker) recover(s *service.Service) *Step {
 	o := s.Owner
-	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastWhy(s)}
-	over := p.worn(s, o.Node)
+	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastFailure(s)}
+	over := p.exceededRestarts(s, o.Node)
 	switch {
 	case s.Recovery == service.Disable, s.Recovery == service.RestartDisable && over:
 		out.Disable = true
 	case s.Recovery == service.Relocate, over:
 		// The next node is chosen after the service has stopped. The failures exclude this node.
 	default:
-		out.To = cmp.Or(p.refuge(s), o.Node)
+		out.To = cmp.Or(p.fallbackNode(s), o.Node)
 	}
 	return out
 }
 
-// worn reports whether a service has exceeded its restart limit on a node.
-func (p *picker) worn(s *service.Service, node string) bool {
+// exceededRestarts reports whether a service has exceeded its restart limit on a node.
+func (p *picker) exceededRestarts(s *service.Service, node string) bool {
 	n, most := 0, s.MaxRestarts
 	for i := range s.Failures {
 		f := &s.Failures[i]
@@ -59,14 +59,14 @@ func (p *picker) failed(s *service.Service, node string) bool {
 	})
 }
 
-// left reports whether a service recently moved off a node because it failed there.
-func (p *picker) left(s *service.Service, node string) bool {
+// recentlyLeft reports whether a service recently moved off a node because it failed there.
+func (p *picker) recentlyLeft(s *service.Service, node string) bool {
 	if s.Owner != nil && s.Owner.Node == node || len(s.Failures) == 0 {
 		return false
 	}
 	f := &s.Failures[len(s.Failures)-1]
 	return f.Node == node && f.During == service.Started && p.recent(f, Retry) &&
-		(s.Recovery == service.Relocate || p.worn(s, node))
+		(s.Recovery == service.Relocate || p.exceededRestarts(s, node))
 }
 
 // Retry is how long a failed start excludes a node before the node is tried again.
@@ -79,9 +79,9 @@ func RecentFailures(s *service.Service, now time.Time) []service.Failure {
 	})
 }
 
-// refuge returns the node to which a failed service without a restart limit moves, or "" if the
+// fallbackNode returns the node to which a failed service without a restart limit moves, or "" if the
 // service restarts where it is.
-func (p *picker) refuge(s *service.Service) string {
+func (p *picker) fallbackNode(s *service.Service) string {
 	failures := map[string]int{}
 	for _, f := range RecentFailures(s, p.c.Now) {
 		failures[f.Node]++
@@ -89,7 +89,7 @@ func (p *picker) refuge(s *service.Service) string {
 	if s.MaxRestarts > 0 || failures[s.Owner.Node] <= DefaultRestarts {
 		return ""
 	}
-	nodes, _ := p.takers(s)
+	nodes, _ := p.candidates(s)
 	for _, n := range nodes {
 		if failures[n] <= DefaultRestarts {
 			return n

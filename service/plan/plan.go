@@ -101,18 +101,20 @@ const (
 	ForVolume  For = "volume"   // no running node has an in-sync replica of its volume
 )
 
-func soon(format string, v ...any) Wait { return Wait{Why: fmt.Sprintf(format, v...), For: ForNothing} }
+func inProgress(format string, v ...any) Wait {
+	return Wait{Why: fmt.Sprintf(format, v...), For: ForNothing}
+}
 
-// word returns the command with which an operator confirms that a node has been reset.
-func word(node string) string { return "clusteradm fence_manual " + node }
+// manualFenceCommand returns the command with which an operator confirms that a node has been reset.
+func manualFenceCommand(node string) string { return "clusteradm fence_manual " + node }
 
 // picker chooses nodes.
 type picker struct {
-	c     Cluster
-	all   []*service.Service // in placement order
-	nodes map[string]Node
-	load  map[string]int    // by node: services that run there or are moving there
-	alone map[string]string // by node: the exclusive service among those
+	c         Cluster
+	all       []*service.Service // in placement order
+	nodes     map[string]Node
+	load      map[string]int    // by node: services that run there or are moving there
+	exclusive map[string]string // by node: the exclusive service among those
 
 	claims map[string][]service.Claim          // by service
 	has    map[string]map[service.Claim]string // by node and claim: the service that holds the claim
@@ -126,7 +128,7 @@ type picker struct {
 
 // newPicker returns a picker that is initialized with the current placement of all services.
 func newPicker(c Cluster) *picker {
-	p := &picker{c: c, all: c.Services.List(), nodes: map[string]Node{}, load: map[string]int{}, alone: map[string]string{},
+	p := &picker{c: c, all: c.Services.List(), nodes: map[string]Node{}, load: map[string]int{}, exclusive: map[string]string{},
 		claims: map[string][]service.Claim{}, has: map[string]map[service.Claim]string{},
 		at: map[string]string{}, apart: map[string][]string{}, followers: map[string][]*service.Service{}}
 	for _, n := range c.Nodes {
@@ -149,7 +151,7 @@ func newPicker(c Cluster) *picker {
 // A stop that waits for an operator or a fence reserves no node.
 func (p *picker) moving(s *service.Service) bool {
 	o := s.Owner
-	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.here(o) && !s.Disabled && !s.Frozen
+	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.ownerIsUp(o) && !s.Disabled && !s.Frozen
 }
 
 // Next returns the plan for the current state of the cluster.
@@ -161,7 +163,7 @@ func Next(c Cluster) Plan {
 		if s.Owner != nil {
 			step, wait = p.owned(s)
 		} else {
-			step, wait = p.free(s)
+			step, wait = p.unowned(s)
 		}
 		if step != nil {
 			step.Service = s.Name
@@ -184,13 +186,13 @@ func (p *picker) take(s *service.Service, node string) {
 		p.has[node][c] = s.Name
 	}
 	if s.Exclusive {
-		p.alone[node] = s.Name
+		p.exclusive[node] = s.Name
 	}
 }
 
-// here reports whether the owner's node is up and still in the incarnation in which it became the
+// ownerIsUp reports whether the owner's node is up and still in the incarnation in which it became the
 // owner.
-func (p *picker) here(o *service.Owner) bool {
+func (p *picker) ownerIsUp(o *service.Owner) bool {
 	n := p.nodes[o.Node]
 	return n.Up && n.Incarnation == o.Incarnation
 }
@@ -202,16 +204,16 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case o.Phase == service.Stuck:
 		return p.stuck(s)
 	case o.Fenced && s.InUse().ForeignDisk() != "":
-		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off, and may still write to %s: reset it, and say so", o.Node, s.InUse().ForeignDisk()), ForPerson, word(o.Node)}
+		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off, and may still write to %s: reset it, and say so", o.Node, s.InUse().ForeignDisk()), ForPerson, manualFenceCommand(o.Node)}
 	case o.Fenced:
 		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off: its lease has to end first", o.Node), ForFence, ""}
-	case !p.here(o):
+	case !p.ownerIsUp(o):
 		return nil, Wait{o.Node + " ran it, and is not fenced yet", ForFence, "clusteradm fence list"}
 	case o.Stop != "":
-		return nil, soon("it is being stopped on %s: %s", o.Node, o.Stop)
+		return nil, inProgress("it is being stopped on %s: %s", o.Node, o.Stop)
 	case p.nodes[o.Node].Leaving:
 		why := o.Node + " is shutting down"
-		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: why}, soon("%s", why)
+		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: why}, inProgress("%s", why)
 	case s.Frozen:
 		return nil, p.frozen(s)
 	}
@@ -223,7 +225,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 		return &Step{Do: Stop, Seq: o.Seq, Node: o.Node, To: to, Why: why}
 	}
 	if s.Disabled {
-		return stop("it is disabled", ""), soon("it is being disabled")
+		return stop("it is disabled", ""), inProgress("it is being disabled")
 	}
 	if p.c.Locked && !p.requiredIsStopping(s) {
 		return nil, p.lockedOn(o, s) // a service that is stopped now could not start again
@@ -233,21 +235,21 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	}
 	switch o.Phase {
 	case service.Starting:
-		return nil, soon("it is starting on %s", o.Node)
+		return nil, inProgress("it is starting on %s", o.Node)
 	case service.Failed:
 		if w := p.waitsForVolume(s); w.Why != "" {
 			return nil, w // the stop would hang, and no node could start the service
 		}
-		return p.recover(s), soon("it has failed on %s: %s", o.Node, lastWhy(s))
+		return p.recover(s), inProgress("it has failed on %s: %s", o.Node, lastFailure(s))
 	}
 	if o.Previous != nil {
-		return nil, soon("%s is applying an edit", o.Node)
+		return nil, inProgress("%s is applying an edit", o.Node)
 	}
-	return p.better(s, stop)
+	return p.planMove(s, stop)
 }
 
-// better decides whether a healthy service moves to another node.
-func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*Step, Wait) {
+// planMove decides whether a healthy service moves to another node.
+func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (*Step, Wait) {
 	o := s.Owner
 	var wait Wait
 	if to := s.To; to != "" && to != o.Node {
@@ -277,7 +279,7 @@ func (p *picker) better(s *service.Service, stop func(why, to string) *Step) (*S
 		}
 	}
 	if d := &s.Domain; d.Failback {
-		all, _ := p.takers(s)
+		all, _ := p.candidates(s)
 		all = slices.DeleteFunc(all, func(n string) bool {
 			return p.passed(s, n) || p.strandedFollowers(s, n) > p.strandedFollowers(s, o.Node)
 		})
@@ -303,9 +305,9 @@ const unlock = "clusteradm service unlock"
 func (p *picker) lockedOn(o *service.Owner, s *service.Service) Wait {
 	switch o.Phase {
 	case service.Starting:
-		return soon("it is starting on %s", o.Node)
+		return inProgress("it is starting on %s", o.Node)
 	case service.Failed:
-		return Wait{fmt.Sprintf("it has failed on %s, and services are locked: %s", o.Node, lastWhy(s)), ForUnlock, unlock}
+		return Wait{fmt.Sprintf("it has failed on %s, and services are locked: %s", o.Node, lastFailure(s)), ForUnlock, unlock}
 	}
 	return Wait{}
 }
@@ -318,7 +320,7 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	switch member := n.Member && n.Incarnation == o.Incarnation; {
 	case member && n.Power:
 		if loss := p.lossByFence(s, o.Node); loss != "" {
-			return nil, Wait{fmt.Sprintf("%s could not stop it, and is not fenced because %s; its last failure: %s", o.Node, loss, lastWhy(s)),
+			return nil, Wait{fmt.Sprintf("%s could not stop it, and is not fenced because %s; its last failure: %s", o.Node, loss, lastFailure(s)),
 				ForPerson, "remove the cause on " + o.Node + ", which retries the stop every second"}
 		}
 		p.fencing = append(p.fencing, o.Node)
@@ -327,26 +329,26 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	case member:
 		why := fmt.Sprintf("%s could not stop it, and no fence device can switch %s off: reset it", o.Node, o.Node)
 		if len(s.Failures) > 0 { // the message already has all that "service show" would print
-			return nil, Wait{why + "; its last failure: " + lastWhy(s), ForPerson, "reboot, on " + o.Node}
+			return nil, Wait{why + "; its last failure: " + lastFailure(s), ForPerson, "reboot, on " + o.Node}
 		}
 		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
 	}
-	return nil, Wait{fmt.Sprintf("%s could not stop it, and has not been switched off since: reset it, and say so", o.Node), ForPerson, word(o.Node)}
+	return nil, Wait{fmt.Sprintf("%s could not stop it, and has not been switched off since: reset it, and say so", o.Node), ForPerson, manualFenceCommand(o.Node)}
 }
 
-func lastWhy(s *service.Service) string {
+func lastFailure(s *service.Service) string {
 	if len(s.Failures) == 0 {
 		return "no reason is known"
 	}
 	return s.Failures[len(s.Failures)-1].Text()
 }
 
-// free returns the next step and the wait for a service that has no owner.
-func (p *picker) free(s *service.Service) (*Step, Wait) {
+// unowned returns the next step and the wait for a service that has no owner.
+func (p *picker) unowned(s *service.Service) (*Step, Wait) {
 	start := "clusteradm service start " + s.Name
 	switch {
 	case s.Disabled && len(s.Failures) > 0:
-		return nil, Wait{"it is disabled; its last failure: " + lastWhy(s), ForStart, start}
+		return nil, Wait{"it is disabled; its last failure: " + lastFailure(s), ForStart, start}
 	case s.Disabled:
 		return nil, Wait{"it is disabled", ForStart, start}
 	case s.Frozen:
@@ -372,14 +374,14 @@ func (p *picker) free(s *service.Service) (*Step, Wait) {
 		to = p.retryNode(s)
 	}
 	if to == "" {
-		return nil, p.nowhere(s, why)
+		return nil, p.waitForNode(s, why)
 	}
 	p.take(s, to)
-	return &Step{Do: Start, Seq: s.Seq, Node: to}, soon("it is about to start on %s", to)
+	return &Step{Do: Start, Seq: s.Seq, Node: to}, inProgress("it is about to start on %s", to)
 }
 
-// nowhere returns the wait for a service that no node can take.
-func (p *picker) nowhere(s *service.Service, why string) Wait {
+// waitForNode returns the wait for a service that no node can take.
+func (p *picker) waitForNode(s *service.Service, why string) Wait {
 	w := Wait{cmp.Or(why, "no node with the role host is there"), ForNode, "clusteradm node list"}
 	if len(s.Failures) > 0 {
 		w.Next = "clusteradm service start " + s.Name // this command clears the failures
@@ -394,7 +396,7 @@ func (p *picker) nowhere(s *service.Service, why string) Wait {
 }
 
 func (p *picker) frozen(s *service.Service) Wait {
-	if s.Owner != nil && p.here(s.Owner) {
+	if s.Owner != nil && p.ownerIsUp(s.Owner) {
 		return Wait{}
 	}
 	return Wait{"it is frozen", ForThaw, "clusteradm service freeze --off " + s.Name}
@@ -436,7 +438,7 @@ func (p *picker) cannot(s *service.Service, node string) string {
 	if own {
 		others--
 	}
-	alone := p.alone[node]
+	alone := p.exclusive[node]
 	switch {
 	case !known:
 		return node + " has not the role host"
@@ -460,18 +462,18 @@ func (p *picker) cannot(s *service.Service, node string) string {
 	if f := p.ban(s, node); f != nil {
 		return f.Text()
 	}
-	if p.left(s, node) {
+	if p.recentlyLeft(s, node) {
 		return "it has failed too often on " + node
 	}
 	return ""
 }
 
-// whys collects the reasons why nodes refuse a service, without duplicates.
-type whys []struct{ nodes, why string }
+// refusals collects the reasons why nodes refuse a service, without duplicates.
+type refusals []struct{ nodes, why string }
 
 // add records a reason. It splits the node off a reason such as "n1: no such file", so that nodes
 // with the same reason are listed together.
-func (w *whys) add(node, why string) {
+func (w *refusals) add(node, why string) {
 	rest, own := strings.CutPrefix(why, node+": ")
 	if !own {
 		node = ""
@@ -485,7 +487,7 @@ func (w *whys) add(node, why string) {
 	*w = append(*w, struct{ nodes, why string }{node, rest})
 }
 
-func (w whys) String() string {
+func (w refusals) String() string {
 	var out []string
 	for _, x := range w {
 		if x.nodes != "" {
@@ -498,16 +500,16 @@ func (w whys) String() string {
 
 // pick returns the best node for a service other than its owner, or the reason why there is none.
 func (p *picker) pick(s *service.Service) (node, why string) {
-	ok, why := p.takers(s)
+	ok, why := p.candidates(s)
 	if len(ok) == 0 {
 		return "", why
 	}
 	return ok[0], ""
 }
 
-// takers returns all nodes from which pick chooses, best first, or the reason why there are none.
-func (p *picker) takers(s *service.Service) (ok []string, why string) {
-	not := whys{}
+// candidates returns all nodes from which pick chooses, best first, or the reason why there are none.
+func (p *picker) candidates(s *service.Service) (ok []string, why string) {
+	not := refusals{}
 	for _, n := range slices.Sorted(maps.Keys(p.nodes)) {
 		if s.Owner != nil && s.Owner.Node == n {
 			continue

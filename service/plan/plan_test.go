@@ -281,7 +281,7 @@ func TestLocked(t *testing.T) {
 
 // The wait of a service that is not running names the command that helps, unless the cluster
 // resolves the wait automatically.
-func TestWhatHelps(t *testing.T) {
+func TestNextCommandOfAWait(t *testing.T) {
 	t.Parallel()
 	weak := nodes("n1")
 	weak[0].Power = false
@@ -313,7 +313,7 @@ func TestWhatHelps(t *testing.T) {
 }
 
 // A prediction covers all consequences of losing a node, including those for dependent services.
-func TestWhatWouldBe(t *testing.T) {
+func TestPrediction(t *testing.T) {
 	t.Parallel()
 	st := &service.State{Services: map[string]*service.Service{
 		"a": one("a", on("n1")), "b": one("b", on("n1"), after("a")),
@@ -362,7 +362,7 @@ func TestWhatWouldBe(t *testing.T) {
 }
 
 // The wait of a stuck service has the reason and the remedy.
-func TestWhatIsSaidOfAStuckService(t *testing.T) {
+func TestWaitOfAStuckService(t *testing.T) {
 	t.Parallel()
 	s := one("a", on("n1", phase(service.Stuck)), fails("n1", service.Stuck, 0, false))
 	w := Next(Cluster{Nodes: []Node{{Name: "n1", Incarnation: 1, Member: true, Up: true}},

@@ -38,16 +38,16 @@ func outcome(what string, r supervisor.Result, err error) error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
 	case r.TimedOut:
-		return fmt.Errorf("%s took too long, and was ended%s", what, because(r.Output))
+		return fmt.Errorf("%s took too long, and was ended%s", what, reasonSuffix(r.Output))
 	case r.Exit != 0:
-		return fmt.Errorf("%s failed (exit %d)%s", what, r.Exit, because(r.Output))
+		return fmt.Errorf("%s failed (exit %d)%s", what, r.Exit, reasonSuffix(r.Output))
 	}
 	return nil
 }
 
-// because returns a suffix for an error message with the exit reason in a program's output, or else
+// reasonSuffix returns a suffix for an error message with the exit reason in a program's output, or else
 // with its last line.
-func because(output string) string {
+func reasonSuffix(output string) string {
 	lines := strings.Split(strings.TrimSpace(output), "\n")
 	for _, l := range slices.Backward(lines) {
 		if _, why, ok := strings.Cut(l, reason); ok {
@@ -66,12 +66,12 @@ type script struct{}
 func (script) check(r placed) error { return absolute(r, "path") }
 
 func (script) run(ctx context.Context, j job, action string) (supervisor.Result, error) {
-	return j.holder.Run(ctx, j.timeout(action, actionTime), []string{"PATH=" + path, "LC_ALL=C"}, j.Params["path"], action)
+	return j.supervisor.Run(ctx, j.timeout(action, actionTime), []string{"PATH=" + path, "LC_ALL=C"}, j.Params["path"], action)
 }
 
 func (s script) start(ctx context.Context, _ *Machine, j job) error {
 	if err := runnable(j.Params["path"]); err != nil {
-		return unrunError{err}
+		return notRunError{err}
 	}
 	r, err := s.run(ctx, j, "start")
 	return outcome("start", r, err)
@@ -170,18 +170,18 @@ func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
 	if action == probe {
 		action = "monitor"
 	}
-	r, err := j.holder.Run(ctx, limit, env, a.file(m), action)
+	r, err := j.supervisor.Run(ctx, limit, env, a.file(m), action)
 	if err == nil && !r.TimedOut {
 		switch {
 		case r.Exit == 190 || r.Exit == 191: // OCF_DEGRADED: the resource works, but may fail soon
 			if j.degraded != nil {
-				*j.degraded = append(*j.degraded, label(j.placed)+" reports that it is degraded"+because(r.Output))
+				*j.degraded = append(*j.degraded, label(j.placed)+" reports that it is degraded"+reasonSuffix(r.Output))
 			}
 			return nil
 		case action == "monitor" && r.Exit == 7:
 			return errStopped
 		case exits[r.Exit] != "":
-			return hardError{errors.New(strings.TrimPrefix(cmp.Or(because(r.Output), exits[r.Exit]), ": "))}
+			return hardError{errors.New(strings.TrimPrefix(cmp.Or(reasonSuffix(r.Output), exits[r.Exit]), ": "))}
 		}
 	}
 	return outcome(action, r, err)
@@ -189,10 +189,10 @@ func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
 
 func (a agent) start(ctx context.Context, m *Machine, j job) error {
 	if _, err := os.Stat(a.file(m)); err != nil {
-		return unrunError{fmt.Errorf("there is no such agent here: %w", err)}
+		return notRunError{fmt.Errorf("there is no such agent here: %w", err)}
 	}
 	if err := runnable(a.file(m)); err != nil {
-		return unrunError{err}
+		return notRunError{err}
 	}
 	return a.do(ctx, m, j, "start")
 }
@@ -203,9 +203,9 @@ func (a agent) monitor(ctx context.Context, m *Machine, j job) error {
 
 func (a agent) stop(ctx context.Context, m *Machine, j job) error { return a.do(ctx, m, j, "stop") }
 
-// asked is implemented by third-party resource types. Only the agent or script itself can report
+// external is implemented by third-party resource types. Only the agent or script itself can report
 // what it has set up in the kernel.
-type asked interface {
+type external interface {
 	// remains runs the stop action after all processes of the service are gone. It returns an error
 	// if part of the resource may be left. ran is true if the start had succeeded.
 	remains(ctx context.Context, m *Machine, j job, ran bool) error
@@ -243,8 +243,8 @@ func (m *Machine) remains(ctx context.Context, h Holder, s *service.Spec, ran, k
 		if err != nil || slices.Contains(unrun, r.Name) {
 			continue // the resource never ran
 		}
-		a, ok := k.(asked)
-		j := job{placed: r, service: s.Name, holder: h}
+		a, ok := k.(external)
+		j := job{placed: r, service: s.Name, supervisor: h}
 		if !ok || killed && a.gone(ctx, m, j) {
 			continue
 		}
@@ -334,7 +334,7 @@ func (a agent) limit(ctx context.Context, m *Machine, j job, action string) time
 	}
 	doc, known := m.metadata.Load(a)
 	if !known {
-		r, err := j.holder.Run(ctx, actionTime, a.env(m, j, "meta-data", actionTime), a.file(m), "meta-data")
+		r, err := j.supervisor.Run(ctx, actionTime, a.env(m, j, "meta-data", actionTime), a.file(m), "meta-data")
 		if err != nil || r.Exit != 0 {
 			return actionTime
 		}

@@ -20,8 +20,8 @@ func claims(r placed) []service.Claim {
 	return out
 }
 
-// folderOf returns the mount point of a resource, or "" if it mounts nothing.
-func folderOf(r placed) string {
+// mountPointOf returns the mount point of a resource, or "" if it mounts nothing.
+func mountPointOf(r placed) string {
 	if r.Mounts() {
 		return r.Params["directory"]
 	}
@@ -49,7 +49,7 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r), unitTaken(r, here)); err != nil {
 			return failure(service.Starting, r, err)
 		}
-		dir := folderOf(r)
+		dir := mountPointOf(r)
 		if dir == "" {
 			continue
 		}

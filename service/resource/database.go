@@ -53,11 +53,11 @@ const (
 	// commitTime limits a health check. It outlasts a failover of the volume and a backup that
 	// freezes the filesystem for a moment, because a restart would not help then.
 	commitTime = 2 * time.Minute
-	// greetTime limits a login, and the check before a shutdown.
-	greetTime = 20 * time.Second
-	// holderSlack is the time that the supervisor gets beyond a limit to kill a process and to
+	// loginTime limits a login, and the check before a shutdown.
+	loginTime = 20 * time.Second
+	// supervisorSlack is the time that the supervisor gets beyond a limit to kill a process and to
 	// reply. The supervisor may never reply if the process is blocked in the kernel.
-	holderSlack = 30 * time.Second
+	supervisorSlack = 30 * time.Second
 )
 
 func (database) socket(j job) string {
@@ -107,13 +107,13 @@ type launch struct {
 func (x database) start(ctx context.Context, m *Machine, j job) error {
 	err := x.begin(ctx, m, j, j.mounts)
 	if x == mysql {
-		return confined(err, "/etc/apparmor.d/usr.sbin.mysqld", filepath.Dir(j.Params["datadir"]))
+		return withAppArmorHint(err, "/etc/apparmor.d/usr.sbin.mysqld", filepath.Dir(j.Params["datadir"]))
 	}
 	return err
 }
 
-// confined adds advice to an error that the AppArmor profile of MySQL's package may have caused.
-func confined(err error, profile, dir string) error {
+// withAppArmorHint adds advice to an error that the AppArmor profile of MySQL's package may have caused.
+func withAppArmorHint(err error, profile, dir string) error {
 	if err == nil || !strings.Contains(err.Error(), "ermission denied") {
 		return err
 	}
@@ -195,9 +195,9 @@ func (l *launch) command() []string {
 // run runs a program under the supervisor and returns its output. It returns soon after limit even
 // if the program cannot be killed.
 func (l *launch) run(ctx context.Context, what string, limit time.Duration, args ...string) (string, error) {
-	bounded, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	bounded, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
 	defer cancel()
-	r, err := l.holder.Run(bounded, limit, l.env, args...)
+	r, err := l.supervisor.Run(bounded, limit, l.env, args...)
 	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
 		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang", what, limit)
 	}
@@ -224,9 +224,9 @@ func (l *launch) serve(ctx context.Context, args []string) error {
 	defer notify.c.Close()
 	log := l.kind.log(l.job)
 	before := sizeOf(log)
-	bounded, cancel := context.WithTimeout(ctx, holderSlack)
+	bounded, cancel := context.WithTimeout(ctx, supervisorSlack)
 	defer cancel()
-	err = l.holder.Serve(bounded, supervisor.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
+	err = l.supervisor.Serve(bounded, supervisor.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 	defer wg.Wait()
 	defer l.c.Close()
 	defer cancel()
-	words, ended, answers := make(chan word), make(chan error, 1), make(chan struct{})
+	words, ended, answers := make(chan notification), make(chan error, 1), make(chan struct{})
 	wg.Go(func() {
 		for {
 			w, err := l.next()
@@ -309,13 +309,13 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 // gone waits up to limit for the server to exit, and returns nil if it is still running. Otherwise the error
 // contains the reason from the server's log, which is read from offset logged.
 func (x database) gone(ctx context.Context, j job, limit time.Duration, logged int64) error {
-	ctx, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	ctx, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
 	defer cancel()
-	r, err := j.holder.Await(ctx, j.Name, limit)
+	r, err := j.supervisor.Await(ctx, j.Name, limit)
 	if err != nil || r.TimedOut {
 		return err
 	}
-	return fmt.Errorf("it has ended (exit %d): %s", r.Exit, cmp.Or(fault(x.log(j), logged), "see "+x.log(j)))
+	return fmt.Errorf("it has ended (exit %d): %s", r.Exit, cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j)))
 }
 
 func (x database) monitor(ctx context.Context, _ *Machine, j job) error {
@@ -326,7 +326,7 @@ func (x database) monitor(ctx context.Context, _ *Machine, j job) error {
 }
 
 func (x database) stop(ctx context.Context, _ *Machine, j job) error {
-	return x.quit(ctx, j, greetTime, j.timeout("stop", quitTime), hungQuitTime)
+	return x.quit(ctx, j, loginTime, j.timeout("stop", quitTime), hungQuitTime)
 }
 
 // quit shuts the server down and waits up to limit. If the server does not complete a health check within
@@ -336,9 +336,9 @@ func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit 
 	if err := x.commit(ctx, j, checkLimit); errors.Is(err, errHung) || errorNumber(err) == tooManyConnections {
 		limit = min(limit, hungLimit)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit+holderSlack)
+	ctx, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
 	defer cancel()
-	r, err := j.holder.Quit(ctx, j.Name, limit)
+	r, err := j.supervisor.Quit(ctx, j.Name, limit)
 	if err == nil && r.TimedOut {
 		err = fmt.Errorf("the server did not shut down within %v and will be killed", limit)
 	}

@@ -97,7 +97,7 @@ func unsupportedLogin(err error) bool {
 
 // answers reports whether the server handles a login.
 func (x database) answers(ctx context.Context, j job) bool {
-	ctx, cancel := context.WithTimeout(ctx, greetTime)
+	ctx, cancel := context.WithTimeout(ctx, loginTime)
 	defer cancel()
 	err := x.session(ctx, j, func(*sql.Conn) error { return nil })
 	return err == nil || errorNumber(err) == tooManyConnections

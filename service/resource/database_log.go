@@ -33,9 +33,9 @@ func sizeOf(file string) int64 {
 	return s.Size()
 }
 
-// fault returns the error that made a server exit, from the part of its log that begins at offset from.
+// exitReason returns the error that made a server exit, from the part of its log that begins at offset from.
 // It returns "" if the log has no such error.
-func fault(file string, from int64) string {
+func exitReason(file string, from int64) string {
 	f, err := os.Open(file)
 	if err != nil {
 		return ""
@@ -45,12 +45,12 @@ func fault(file string, from int64) string {
 	if err != nil {
 		return ""
 	}
-	return faultIn(string(b))
+	return exitReasonIn(string(b))
 }
 
-// faultIn returns the decisive error in a server's output. For a failed start that is the first error, because
+// exitReasonIn returns the decisive error in a server's output. For a failed start that is the first error, because
 // the others follow from it. For a server that was running it is the last error.
-func faultIn(output string) (why string) {
+func exitReasonIn(output string) (why string) {
 	up, over := false, false
 	for l := range strings.Lines(output) {
 		l = strings.TrimSpace(l)

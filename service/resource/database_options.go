@@ -161,7 +161,7 @@ func (x database) given(r placed) map[string]string {
 // mountPoints returns the directories on which a service mounts filesystems.
 func mountPoints(s *service.Spec) (dirs []string) {
 	for _, r := range ordered(s.Resources, "") {
-		if dir := folderOf(r); dir != "" {
+		if dir := mountPointOf(r); dir != "" {
 			dirs = append(dirs, dir)
 		}
 	}

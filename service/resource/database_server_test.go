@@ -52,7 +52,7 @@ func serves(t *testing.T, x database, programs string) {
 		"loose-innodb-log-file-size": "8M", "performance-schema": "OFF", "report-password": ` a"b'c\n#d `}
 	s.spec = spec(service.Resource{Type: strings.ToLower(x.name), Name: "sql", Params: s.params})
 	s.spec.Name = filepath.Base(s.dir) // The name of the service is also that of its log.
-	s.job = job{placed: placed{Resource: &s.spec.Resources[0]}, service: s.spec.Name, holder: s.rig}
+	s.job = job{placed: placed{Resource: &s.spec.Resources[0]}, service: s.spec.Name, supervisor: s.rig}
 	t.Cleanup(func() { _, _ = os.Remove(x.log(s.job)), os.Remove(x.log(s.job)+".1") })
 
 	s.failedInitialization()
@@ -353,7 +353,7 @@ echo "INSERT INTO d.t VALUES (43);" >../init.sql`
 	}
 
 	s.sql("ALTER TABLE " + checkTable + " ADD COLUMN surplus INT")
-	if err := s.kind.probe(s.t.Context(), s.job, greetTime); errorNumber(err) != 1136 {
+	if err := s.kind.probe(s.t.Context(), s.job, loginTime); errorNumber(err) != 1136 {
 		s.t.Errorf("a failed commit is reported as %v", err)
 	}
 	s.stop()

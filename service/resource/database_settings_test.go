@@ -86,7 +86,7 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		if c.kind != mysql {
 			c.kind = mariadb
 		}
-		l := &launch{job: job{placed: placed{Resource: &service.Resource{Params: params}}, holder: r}, kind: c.kind,
+		l := &launch{job: job{placed: placed{Resource: &service.Resource{Params: params}}, supervisor: r}, kind: c.kind,
 			env: []string{"PATH=" + dir + "/bin:" + path}, mounts: strings.Fields(expand(c.mounts))}
 		fixes, err := l.corrections(t.Context(), settings{values: values})
 		got := strings.Join(argumentsOf(fixes), " ")

@@ -73,7 +73,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 }
 
 // Only notifications from the server's user or root are accepted.
-func TestWhatAServerSays(t *testing.T) {
+func TestServerNotifications(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		uid   uint32
@@ -98,18 +98,18 @@ func TestWhatAServerSays(t *testing.T) {
 		if err := l.c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			t.Fatal(err)
 		}
-		if w, err := l.next(); (err == nil) != c.heard || c.heard && w != (word{extend: 30 * time.Second, status: "To recover: 1568 pages"}) {
+		if w, err := l.next(); (err == nil) != c.heard || c.heard && w != (notification{extend: 30 * time.Second, status: "To recover: 1568 pages"}) {
 			t.Errorf("heard by %d: %+v %v", c.uid, w, err)
 		}
 		_, _ = to.Close(), l.c.Close()
 	}
-	if w := parseWord("READY=1\n"); !w.ready {
+	if w := parseNotification("READY=1\n"); !w.ready {
 		t.Error("it is not ready")
 	}
 }
 
 // MariaDB's server is also installed as mysqld, and must not be mistaken for MySQL's.
-func TestWhoseServerItIs(t *testing.T) {
+func TestServerBinaryMatchesTheType(t *testing.T) {
 	t.Parallel()
 	for have, want := range map[string][2]string{
 		"touch mariadbd; ln -s mariadbd mysqld": {"mariadbd", ""},
@@ -137,24 +137,24 @@ func TestWhoseServerItIs(t *testing.T) {
 
 // If an AppArmor profile keeps MySQL from the service's directory, the failure explains what to add
 // to the profile.
-func TestAServerThatIsConfined(t *testing.T) {
+func TestAppArmorHint(t *testing.T) {
 	t.Parallel()
 	profile := filepath.Join(t.TempDir(), "usr.sbin.mysqld")
 	denied := errors.New("mkdir: Permission denied")
-	if err := confined(denied, profile, "/srv/db"); !errors.Is(err, denied) || err.Error() != denied.Error() {
+	if err := withAppArmorHint(denied, profile, "/srv/db"); !errors.Is(err, denied) || err.Error() != denied.Error() {
 		t.Errorf("no profile is there: %v", err)
 	}
 	if err := os.WriteFile(profile, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	err := confined(denied, profile, "/srv/db")
+	err := withAppArmorHint(denied, profile, "/srv/db")
 	if !errors.Is(err, denied) || !strings.Contains(err.Error(), "/srv/db/** rwk") ||
 		!strings.Contains(err.Error(), "local/usr.sbin.mysqld") {
 		t.Error(err)
 	}
 }
 
-func TestWhyAServerHasEnded(t *testing.T) {
+func TestExitReasonFromTheLog(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "log")
 	for text, want := range map[string]string{
@@ -166,7 +166,7 @@ func TestWhyAServerHasEnded(t *testing.T) {
 		if err := os.WriteFile(log, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := fault(log, 0); got != want {
+		if got := exitReason(log, 0); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
@@ -182,7 +182,7 @@ func TestShutdownOfAHungServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, holder: stubborn{}}
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, supervisor: stubborn{}}
 	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil || !strings.Contains(err.Error(), "within 1m0s") {
 		t.Errorf("hung server: %v", err)
 	}
@@ -212,7 +212,7 @@ func TestServerWithoutAFreeConnection(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, holder: stubborn{}}
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, supervisor: stubborn{}}
 	if err := mariadb.probe(t.Context(), j, commitTime); err != nil || !mariadb.answers(t.Context(), j) {
 		t.Errorf("the server counts as failed: %v", err)
 	}
@@ -258,7 +258,7 @@ func (stubborn) Run(ctx context.Context, _ time.Duration, _ []string, _ ...strin
 func TestStepThatCannotBeKilled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := &launch{job: job{holder: stubborn{}}}
+		l := &launch{job: job{supervisor: stubborn{}}}
 		if _, err := l.locate(t.Context(), "/srv/db", ""); err == nil || !strings.Contains(err.Error(), "cannot be killed") {
 			t.Error(err)
 		}

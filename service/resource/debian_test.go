@@ -108,7 +108,7 @@ func TestDebiansAgents(t *testing.T) {
 				k, v, _ := strings.Cut(here.Replace(kv), "=")
 				x.Params[k] = v
 			}
-			a, j := agent{"heartbeat", c.agent}, job{placed: placed{Resource: &x}, service: "db", holder: r}
+			a, j := agent{"heartbeat", c.agent}, job{placed: placed{Resource: &x}, service: "db", supervisor: r}
 			do := func(action string, want string) {
 				t.Helper()
 				if err := a.do(t.Context(), r.Machine, j, action); want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {

@@ -67,7 +67,7 @@ func filesystemType(ctx context.Context, j job) (string, error) {
 	if kind := j.Params["fstype"]; kind != "" && kind != "auto" {
 		return kind, nil
 	}
-	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, typeQuery(ctx, j.Device())...)
+	r, err := j.supervisor.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, typeQuery(ctx, j.Device())...)
 	switch {
 	case err != nil || r.TimedOut:
 		return "", outcome("blkid", r, err)

@@ -95,7 +95,7 @@ func checkWrite(ctx context.Context, j job) error {
 	if readOnly(j.placed) {
 		return nil
 	}
-	r, err := j.holder.Run(ctx, j.timeout("check", writeTime), []string{"PATH=" + path, "LC_ALL=C"},
+	r, err := j.supervisor.Run(ctx, j.timeout("check", writeTime), []string{"PATH=" + path, "LC_ALL=C"},
 		"/bin/sh", "-c", checkScript, filepath.Join(dir, ".blockhouse-check-"+j.service))
 	reports := func(text string) bool { return !r.TimedOut && strings.Contains(r.Output, text) }
 	// A share or the source of a bind mount may be read-only although the options do not say so.

@@ -26,12 +26,12 @@ func (fs) check(r placed) error {
 	if (p["device"] == "") == (r.volume == "" && p["volume"] == "") {
 		return fmt.Errorf("%s needs either device or volume, or a volume above it", label(r))
 	}
-	return errors.Join(absolute(r, "directory"), mayMake(r))
+	return errors.Join(absolute(r, "directory"), checkMkfs(r))
 }
 
-// mayMake returns an error if `mkfs` names an unsupported filesystem type, so that this is detected
+// checkMkfs returns an error if `mkfs` names an unsupported filesystem type, so that this is detected
 // before anything is attached.
-func mayMake(r placed) error {
+func checkMkfs(r placed) error {
 	if k := r.Params["mkfs"]; k != "" && k != "ext4" && k != "xfs" {
 		return fmt.Errorf("%s: filesystem %q: ext4 and xfs can be made", label(r), k)
 	}
@@ -85,7 +85,7 @@ func (fs) start(ctx context.Context, m *Machine, j job) error {
 	if options != "" {
 		args = append(args, "-o", options)
 	}
-	r, err := j.holder.Run(ctx, j.timeout("start", mountTime), env, append(args, "--", device, dir)...)
+	r, err := j.supervisor.Run(ctx, j.timeout("start", mountTime), env, append(args, "--", device, dir)...)
 	return outcome("mount", r, err)
 }
 
@@ -137,7 +137,7 @@ type volume struct{}
 
 var errNoDisks = errors.New("this node cannot attach volumes")
 
-func (volume) check(r placed) error { return errors.Join(need(r, "volume"), mayMake(r)) }
+func (volume) check(r placed) error { return errors.Join(need(r, "volume"), checkMkfs(r)) }
 
 func (volume) start(ctx context.Context, m *Machine, j job) error { return attach(ctx, m, j.placed) }
 

@@ -19,8 +19,8 @@ type listener struct {
 	uid uint32 // the server's user; messages from root are accepted too
 }
 
-// word is one notification from a server.
-type word struct {
+// notification is one notification from a server.
+type notification struct {
 	ready  bool
 	extend time.Duration // minimum time that the server still needs, from now
 	status string
@@ -51,15 +51,15 @@ func listen(uid uint32) (*listener, error) {
 func (l *listener) env() string { return "NOTIFY_SOCKET=" + l.c.LocalAddr().String() }
 
 // next waits for a notification. It returns an error when the listener is closed.
-func (l *listener) next() (word, error) {
+func (l *listener) next() (notification, error) {
 	text, who := make([]byte, 4096), make([]byte, unix.CmsgSpace(unix.SizeofUcred))
 	for {
 		n, in, _, _, err := l.c.ReadMsgUnix(text, who)
 		if err != nil {
-			return word{}, err
+			return notification{}, err
 		}
 		if l.trusts(who[:in]) {
-			return parseWord(string(text[:n])), nil
+			return parseNotification(string(text[:n])), nil
 		}
 	}
 }
@@ -73,7 +73,7 @@ func (l *listener) trusts(control []byte) bool {
 	return err == nil && (c.Uid == 0 || c.Uid == l.uid)
 }
 
-func parseWord(text string) (w word) {
+func parseNotification(text string) (w notification) {
 	for l := range strings.Lines(text) {
 		k, v, _ := strings.Cut(strings.TrimSpace(l), "=")
 		switch k {

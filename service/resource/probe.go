@@ -76,7 +76,7 @@ func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.
 		accounted = append(accounted, ordered(other.Resources, "")...)
 	}
 	for _, r := range ordered(s.Resources, "") {
-		if !slices.ContainsFunc(accounted, r.resembles) && m.runs(ctx, job{placed: r, service: s.Name, holder: Direct{}}) {
+		if !slices.ContainsFunc(accounted, r.resembles) && m.runs(ctx, job{placed: r, service: s.Name, supervisor: Direct{}}) {
 			labels = append(labels, label(r))
 		}
 	}
@@ -129,7 +129,7 @@ func (m *Machine) runs(ctx context.Context, j job) bool {
 func (m *Machine) Stopped(ctx context.Context, h Holder, s *service.Spec) error {
 	for _, r := range ordered(s.Resources, "") {
 		k, _ := kindOf(r) // a resource of an unknown type never started
-		if a, ok := k.(asked); ok && !a.gone(ctx, m, job{placed: r, service: s.Name, holder: h}) {
+		if a, ok := k.(external); ok && !a.gone(ctx, m, job{placed: r, service: s.Name, supervisor: h}) {
 			return fmt.Errorf("%s does not report that it has stopped", label(r))
 		}
 	}

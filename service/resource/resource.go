@@ -117,8 +117,8 @@ type native interface {
 	clear(ctx context.Context, m *Machine, r placed, late bool) error
 }
 
-// needy is a kind that requires distribution packages.
-type needy interface {
+// packaged is a kind that requires distribution packages.
+type packaged interface {
 	lacks(m *Machine, r placed) (packages []string)
 }
 
@@ -126,7 +126,7 @@ type needy interface {
 func (m *Machine) Lacks(s *service.Spec) (packages []string) {
 	for _, r := range ordered(s.Resources, "") {
 		if k, err := kindOf(r); err == nil {
-			if n, ok := k.(needy); ok {
+			if n, ok := k.(packaged); ok {
 				packages = append(packages, n.lacks(m, r)...)
 			}
 		}
@@ -138,9 +138,9 @@ func (m *Machine) Lacks(s *service.Spec) (packages []string) {
 // job is a resource of a running service, with the context for its actions.
 type job struct {
 	placed
-	service string
-	holder  Holder
-	mounts  []string // for a start: the mount points of the whole service
+	service    string
+	supervisor Holder
+	mounts     []string // for a start: the mount points of the whole service
 	// degraded collects, during a check, the agents' reports of conditions that are not failures.
 	degraded *[]string
 }
@@ -235,14 +235,14 @@ func (m *Machine) TryPart(ctx context.Context, h Holder, s, part *service.Spec) 
 	for i, r := range all {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.start(ctx, m, job{placed: r, service: s.Name, holder: h, mounts: mountPoints(s)})
+			err = k.start(ctx, m, job{placed: r, service: s.Name, supervisor: h, mounts: mountPoints(s)})
 		} else {
 			err = hardError{err}
 		}
 		if err == nil {
 			continue
 		}
-		if errors.As(err, new(unrunError)) {
+		if errors.As(err, new(notRunError)) {
 			unrun = append(unrun, r.Name)
 		}
 		for _, later := range all[i+1:] {
@@ -267,7 +267,7 @@ func (m *Machine) Health(ctx context.Context, h Holder, s *service.Spec) (degrad
 	for _, r := range ordered(s.Resources, "") {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.monitor(ctx, m, job{placed: r, service: s.Name, holder: h, degraded: &degraded})
+			err = k.monitor(ctx, m, job{placed: r, service: s.Name, supervisor: h, degraded: &degraded})
 		}
 		if err != nil {
 			return nil, failure(service.Started, r, err)
@@ -283,7 +283,7 @@ func (m *Machine) Stop(ctx context.Context, h Holder, s *service.Spec) error {
 	for _, r := range slices.Backward(ordered(s.Resources, "")) {
 		k, err := kindOf(r)
 		if err == nil {
-			err = k.stop(ctx, m, job{placed: r, service: s.Name, holder: h})
+			err = k.stop(ctx, m, job{placed: r, service: s.Name, supervisor: h})
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("stop %s: %w", label(r), err))

@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	questionTime = time.Minute // the machine may be busy
+	validationTime = time.Minute // the machine may be busy
 	goleak.VerifyTestMain(m)
 }
 
@@ -176,7 +176,7 @@ func TestAServiceStartsAndStopsInOrder(t *testing.T) {
 }
 
 // A daemon is killed even if its agent falsely reports a successful stop.
-func TestAgentsAreNotBelieved(t *testing.T) {
+func TestAgentResultsAreVerified(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	s := spec(one("ocf:test:liar", "x"))
@@ -196,7 +196,7 @@ func TestAgentsAreNotBelieved(t *testing.T) {
 	}
 }
 
-func TestWhatAgentsAnswer(t *testing.T) {
+func TestAgentExitCodes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	for _, c := range []struct {
@@ -224,7 +224,7 @@ func TestWhatAgentsAnswer(t *testing.T) {
 
 // A service without processes has stopped only if its agents confirm that. An agent that cannot
 // determine its state may have left something in the kernel.
-func TestWhatRemains(t *testing.T) {
+func TestRemainsAfterAFailedStop(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	lsb := filepath.Join(r.dir, "lsb")
@@ -263,7 +263,7 @@ func TestWhatRemains(t *testing.T) {
 }
 
 // Two services with conflicting claims do not run on the same node.
-func TestWhatAnotherServiceHas(t *testing.T) {
+func TestConflictsWithOtherServices(t *testing.T) {
 	t.Parallel()
 	m := &Machine{}
 	dir := t.TempDir()
@@ -295,7 +295,7 @@ func TestWhatAnotherServiceHas(t *testing.T) {
 	}
 }
 
-func TestAFilesystemIsMountedAndGone(t *testing.T) {
+func TestFilesystemIsMountedAndUnmounted(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to mount a filesystem")
 	r := newRig(t)
@@ -331,7 +331,7 @@ func TestAFilesystemIsMountedAndGone(t *testing.T) {
 
 // Mounts and addresses that agents set up outlive their processes. They must be removed, or two
 // nodes would have them.
-func TestWhatAgentsLeaveInTheKernel(t *testing.T) {
+func TestKernelStateOfAgentsIsCleared(t *testing.T) {
 	t.Parallel()
 	c := &card{map[netip.Addr]bool{netip.MustParseAddr("192.0.2.50"): true}}
 	m := &Machine{Addresses: c}
@@ -385,7 +385,7 @@ func (d *shelf) Detach(_ context.Context, v string, force bool) error {
 
 // A volume is attached with its filesystem, and a service that cannot detach the volume has not
 // stopped.
-func TestAVolumeIsAttachedAndGone(t *testing.T) {
+func TestVolumeIsAttachedAndDetached(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	disks := &shelf{}

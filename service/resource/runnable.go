@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unrunError is the failure of a start that never ran.
-type unrunError struct{ error }
+// notRunError is the failure of a start that never ran.
+type notRunError struct{ error }
 
-func (e unrunError) Unwrap() error { return hardError(e) }
+func (e notRunError) Unwrap() error { return hardError(e) }
 
 // runnable returns an error if a script or agent is known not to be executable. Exit code 126 or
 // 127 does not prove this, because a script can also exit with these codes after doing half of its

@@ -14,9 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
 )
 
-// questionTime limits a program that validates a new configuration. The node's whole report on a
+// validationTime limits a program that validates a new configuration. The node's whole report on a
 // service is lost if it arrives late.
-var questionTime = 5 * time.Second
+var validationTime = 5 * time.Second
 
 // Startable returns an error if a resource of part, which an edit adds to s, cannot start on this
 // node. It cannot check a program that is stored on a filesystem of the service.
@@ -40,7 +40,7 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 // ask runs a program that validates a new configuration. If the program cannot be run or times out,
 // ask reports no problem.
 func (m *Machine) ask(ctx context.Context, args ...string) (output string, exit int) {
-	r, _ := Direct{}.Run(ctx, questionTime, []string{"PATH=" + m.path(), "LC_ALL=C"}, args...)
+	r, _ := Direct{}.Run(ctx, validationTime, []string{"PATH=" + m.path(), "LC_ALL=C"}, args...)
 	if r.TimedOut {
 		return "", 0
 	}

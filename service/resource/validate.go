@@ -75,8 +75,8 @@ func checkParams(r placed) error {
 func checkOverlap(r placed, earlier []placed) error {
 	address, err := addressOf(r)
 	for _, e := range earlier {
-		if dir := folderOf(r); dir != "" && isUnder(folderOf(e), dir) {
-			return fmt.Errorf("its mount on %s would hide %s, which is mounted first", dir, folderOf(e))
+		if dir := mountPointOf(r); dir != "" && isUnder(mountPointOf(e), dir) {
+			return fmt.Errorf("its mount on %s would hide %s, which is mounted first", dir, mountPointOf(e))
 		}
 		if other, _ := addressOf(e); r.Type == "ip" && e.Type == "ip" && err == nil && other == address {
 			return fmt.Errorf("%s has the same address", label(e))
@@ -114,8 +114,8 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 		if !ok {
 			continue
 		}
-		j := job{placed: r, service: s.Name, holder: Direct{}}
-		out, err := j.holder.Run(ctx, actionTime, a.env(m, j, "meta-data", actionTime), a.file(m), "meta-data")
+		j := job{placed: r, service: s.Name, supervisor: Direct{}}
+		out, err := j.supervisor.Run(ctx, actionTime, a.env(m, j, "meta-data", actionTime), a.file(m), "meta-data")
 		start := strings.Index(out.Output, "<resource-agent") // skips the XML encoding declaration
 		var doc metadata
 		if err != nil || start < 0 || xml.Unmarshal([]byte(out.Output[start:]), &doc) != nil || len(doc.Parameters) == 0 {
@@ -135,7 +135,7 @@ func (m *Machine) CheckAgents(ctx context.Context, s *service.Spec) error {
 // describe the node, and are left to the start.
 func (a agent) validate(ctx context.Context, m *Machine, j job) error {
 	const invalidArguments, notConfigured = 2, 6
-	r, err := j.holder.Run(ctx, questionTime, a.env(m, j, "validate-all", questionTime), a.file(m), "validate-all")
+	r, err := j.supervisor.Run(ctx, validationTime, a.env(m, j, "validate-all", validationTime), a.file(m), "validate-all")
 	if r.Exit != invalidArguments && r.Exit != notConfigured {
 		return nil
 	}

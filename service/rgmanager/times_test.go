@@ -16,7 +16,7 @@ func withServices(t *testing.T, rm string) *clusterconf.Config {
 	return parse(t, "x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>`+rm+`</rm></cluster>`))
 }
 
-func TestSettingsAreTakenOverOrReported(t *testing.T) {
+func TestSettingsAreImportedOrReported(t *testing.T) {
 	t.Parallel()
 	list, notes := Read(withServices(t, `<resources><script name="s" file="/opt/s"><action name="stop" timeout="10M"/></script></resources>
 		<service name="a" recovery="Relocate" max_restarts="2" restart_expire_time="1h 30m" hardrecovery="1">

@@ -31,7 +31,7 @@ type cgroup struct {
 // newCgroup creates the cgroup of a service and records its path in the supervisor's directory
 // before any process runs in it. It returns nil if no cgroup is delegated to this process. The
 // supervisor then relies on the process tree alone.
-func newCgroup(holder *os.Root, service string) (*cgroup, error) {
+func newCgroup(root *os.Root, service string) (*cgroup, error) {
 	parent := delegated("/proc/self")
 	if parent == "" {
 		return nil, nil
@@ -39,7 +39,7 @@ func newCgroup(holder *os.Root, service string) (*cgroup, error) {
 	dir := filepath.Join(parent, fmt.Sprintf("service-%s-%d", service, os.Getpid()))
 	err := os.Mkdir(dir, 0o755)
 	if err == nil {
-		err = holder.WriteFile(cgroupName, []byte(dir), 0o600)
+		err = root.WriteFile(cgroupName, []byte(dir), 0o600)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("make the cgroup of a service: %w", err)

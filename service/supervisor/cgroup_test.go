@@ -52,7 +52,7 @@ func unit(t *testing.T) (dir string, fd int) {
 
 // With a cgroup, the processes of a service can still be found and killed after their supervisor
 // was killed.
-func TestACgroupOutlivesItsHolder(t *testing.T) {
+func TestCgroupOutlivesItsSupervisor(t *testing.T) {
 	t.Parallel()
 	dir, fd := unit(t)
 	s := begin(t, func(c *exec.Cmd) { c.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: fd} })

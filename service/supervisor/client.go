@@ -41,7 +41,7 @@ func (h Holder) Begin(ctx context.Context, cmd *exec.Cmd, addresses []netip.Addr
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }() // runs until the service stops, possibly long after Begin
 	for {
-		_, err := h.ask(ctx, request{Do: "hello", Addresses: addresses})
+		_, err := h.send(ctx, request{Do: "hello", Addresses: addresses})
 		if err == nil {
 			return nil
 		}
@@ -69,14 +69,14 @@ func (h Holder) removeSocket() error {
 
 // SetAddresses replaces the addresses that the supervisor removes when the lease expires.
 func (h Holder) SetAddresses(ctx context.Context, addresses []netip.Addr) error {
-	_, err := h.ask(ctx, request{Do: "hello", Addresses: addresses})
+	_, err := h.send(ctx, request{Do: "hello", Addresses: addresses})
 	return err
 }
 
 // Holds returns nil if the supervisor responds. Without a supervisor, nothing stops the service
 // when the lease expires.
 func (h Holder) Holds(ctx context.Context) error {
-	_, err := h.ask(ctx, request{Do: "answer"})
+	_, err := h.send(ctx, request{Do: "answer"})
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		return ErrLost
 	}
@@ -86,7 +86,7 @@ func (h Holder) Holds(ctx context.Context) error {
 // Run makes the supervisor execute an action. args is the program with its arguments, and env is
 // its complete environment. The action is terminated when the timeout expires or ctx is done.
 func (h Holder) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (Result, error) {
-	r, err := h.ask(ctx, request{Do: "run", Args: args, Env: env, Timeout: timeout})
+	r, err := h.send(ctx, request{Do: "run", Args: args, Env: env, Timeout: timeout})
 	if errors.Is(err, errNoReply) { // for example, the program waits in the kernel and ignores SIGKILL
 		return Result{Exit: 128 + int(syscall.SIGKILL), TimedOut: true}, nil
 	}
@@ -105,20 +105,20 @@ type Server struct {
 
 // Serve starts a server. The supervisor does not restart the server when it exits.
 func (h Holder) Serve(ctx context.Context, s Server) error {
-	_, err := h.ask(ctx, request{Do: "serve", Name: s.Name, Args: s.Args, Env: s.Env, Log: s.Log})
+	_, err := h.send(ctx, request{Do: "serve", Name: s.Name, Args: s.Args, Env: s.Env, Log: s.Log})
 	return err
 }
 
 // Await waits up to limit for a server to exit and returns its exit status. Result.TimedOut means
 // that the server is still running.
 func (h Holder) Await(ctx context.Context, name string, limit time.Duration) (Result, error) {
-	r, err := h.ask(ctx, request{Do: "await", Name: name, Timeout: limit})
+	r, err := h.send(ctx, request{Do: "await", Name: name, Timeout: limit})
 	return r.Result, err
 }
 
 // Quit is like Await, but first sends SIGTERM to the server.
 func (h Holder) Quit(ctx context.Context, name string, limit time.Duration) (Result, error) {
-	r, err := h.ask(ctx, request{Do: "quit", Name: name, Timeout: limit})
+	r, err := h.send(ctx, request{Do: "quit", Name: name, Timeout: limit})
 	return r.Result, err
 }
 
@@ -129,7 +129,7 @@ func (h Holder) End(ctx context.Context) (left []int, err error) {
 	if h.Ended() {
 		return nil, nil
 	}
-	r, err := h.ask(ctx, request{Do: "end"})
+	r, err := h.send(ctx, request{Do: "end"})
 	switch {
 	case err == nil:
 		return r.Left, nil
@@ -173,7 +173,7 @@ var replyTime = grace + 30*time.Second
 // errNoReply is the error of a request that has exceeded its timeout and replyTime.
 var errNoReply = errors.New("it did not reply in time")
 
-func (h Holder) ask(ctx context.Context, q request) (r reply, err error) {
+func (h Holder) send(ctx context.Context, q request) (r reply, err error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(h.Dir, socketName))
 	if err != nil {
 		return r, fmt.Errorf("ask the holder of a service: %w", err)

@@ -11,7 +11,7 @@ import (
 
 // A supervisor that is killed after it has created its socket, but before it has responded, does
 // not count as lost.
-func TestInterruptedBeginLeavesNoLostHolder(t *testing.T) {
+func TestInterruptedBeginLeavesNoLostSupervisor(t *testing.T) {
 	t.Parallel()
 	h := Holder{Dir: filepath.Join(t.TempDir(), "s")}
 	ctx, cancel := context.WithCancel(t.Context())

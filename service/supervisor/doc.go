@@ -1,4 +1,4 @@
-// Package supervisor implements the service supervisor (the "holder" in identifiers), a separate process
+// Package supervisor implements the service supervisor (Holder in the API), a separate process
 // that tracks all processes of one service on a node. Any process that an agent or init script
 // starts becomes a child of the supervisor when its own parent exits (PR_SET_CHILD_SUBREAPER), no
 // matter how it daemonizes. The supervisor can therefore tell when no process is left, and needs

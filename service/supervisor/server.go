@@ -9,14 +9,14 @@ import (
 
 // server is a process that keeps running for as long as the service runs.
 type server struct {
-	pid   int
-	ended chan struct{}
-	how   Result // valid once ended is closed
+	pid    int
+	ended  chan struct{}
+	result Result // valid once ended is closed
 }
 
-// begin starts a server. The server is a child of the supervisor, so its PID cannot be reused until
+// startServer starts a server. The server is a child of the supervisor, so its PID cannot be reused until
 // the supervisor has reaped it.
-func (h *holder) begin(q request) error {
+func (h *supervisor) startServer(q request) error {
 	if len(q.Args) == 0 || q.Name == "" {
 		return fmt.Errorf("serve %q: no name, or nothing to run", q.Name)
 	}
@@ -30,7 +30,7 @@ func (h *holder) begin(q request) error {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s := h.servers[q.Name]; s != nil && !s.over() {
+	if s := h.servers[q.Name]; s != nil && !s.exited() {
 		return fmt.Errorf("serve %s: it runs already", q.Name)
 	}
 	pid, ended, err := h.start(q, out)
@@ -40,13 +40,13 @@ func (h *holder) begin(q request) error {
 	s := &server{pid: pid, ended: make(chan struct{})}
 	h.servers[q.Name] = s
 	go func() { // does not leak, because the supervisor kills all servers before it exits
-		s.how = resultOf(<-ended)
+		s.result = resultOf(<-ended)
 		close(s.ended)
 	}()
 	return nil
 }
 
-func (s *server) over() bool {
+func (s *server) exited() bool {
 	select {
 	case <-s.ended:
 		return true
@@ -57,26 +57,26 @@ func (s *server) over() bool {
 
 // await waits until a server exits, the timeout expires, or the client disconnects. For a quit
 // request it first sends SIGTERM. Result.TimedOut means that the server is still running.
-func (h *holder) await(q request, left <-chan struct{}) (Result, error) {
+func (h *supervisor) await(q request, left <-chan struct{}) (Result, error) {
 	h.mu.Lock()
 	s := h.servers[q.Name]
 	h.mu.Unlock()
 	if s == nil {
 		return Result{}, fmt.Errorf("nothing was started that is called %s", q.Name)
 	}
-	if q.Do == "quit" && !s.over() {
+	if q.Do == "quit" && !s.exited() {
 		_ = syscall.Kill(s.pid, syscall.SIGTERM) // fails if the server has just exited
 	}
 	t := time.NewTimer(q.Timeout)
 	defer t.Stop()
 	select {
 	case <-s.ended:
-		return s.how, nil
+		return s.result, nil
 	case <-t.C:
 	case <-left:
 	}
-	if s.over() {
-		return s.how, nil
+	if s.exited() {
+		return s.result, nil
 	}
 	return Result{TimedOut: true}, nil
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // A server runs until it receives a quit request, and later requests still return its exit status.
-func TestAServerStays(t *testing.T) {
+func TestServerKeepsRunning(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	log := filepath.Join(s.Dir, "log")
@@ -64,7 +64,7 @@ func TestAServerStays(t *testing.T) {
 
 // An action is terminated when its client disconnects, because it would otherwise run concurrently
 // with the next action.
-func TestAnActionEndsWithWhoAsked(t *testing.T) {
+func TestActionIsKilledWhenTheClientDisconnects(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	ctx, cancel := context.WithCancel(t.Context())

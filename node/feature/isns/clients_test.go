@@ -21,7 +21,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // A client receives ESIs at the interval that it requested, and is deregistered only after several
 // of them go unanswered. A client without ESIs that sends nothing is deregistered when it expires.
-func TestSilentClientsGo(t *testing.T) {
+func TestUnresponsiveClientsAreDeregistered(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", testproc.FreeAddr(t))
 	if err != nil {
@@ -57,7 +57,7 @@ func TestSilentClientsGo(t *testing.T) {
 	c := newClients(1, db)
 	round := func(step time.Duration) (silent, expired int) {
 		clock.Step(step)
-		silent = len(c.ask(t.Context(), clock, db))
+		silent = len(c.sendInquiries(t.Context(), clock, db))
 		return silent, len(c.expired(clock.Now(), db))
 	}
 	for range 20 {
@@ -145,10 +145,10 @@ func TestClientsByUDP(t *testing.T) {
 	c := newClients(1, r.db)
 	round := func() int {
 		clock.Step(61 * time.Second)
-		return len(c.ask(t.Context(), clock, r.db))
+		return len(c.sendInquiries(t.Context(), clock, r.db))
 	}
 	mute.Store(true)
-	for range 2 * tries {
+	for range 2 * maxMissedInquiries {
 		if n := round(); n != 0 {
 			t.Error("a portal goes that may listen at its own address alone")
 		}
@@ -168,7 +168,7 @@ func TestClientsByUDP(t *testing.T) {
 
 	mute.Store(true)
 	gone := 0
-	for range tries {
+	for range maxMissedInquiries {
 		gone += round()
 	}
 	if gone != 1 {
@@ -178,7 +178,7 @@ func TestClientsByUDP(t *testing.T) {
 
 // Undelivered notifications are sent in order, over one connection, once the subscriber listens.
 // They are dropped if it never does.
-func TestSubscribersAreToldLater(t *testing.T) {
+func TestNotificationsAreRetried(t *testing.T) {
 	t.Parallel()
 	at := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(testproc.FreeAddr(t)))
 	clock := env.NewManual(env.Boot(time.Hour))
@@ -213,20 +213,20 @@ func TestSubscribersAreToldLater(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	if told != "abcd" || len(from) != 1 || len(lost)+len(c.mail) != 0 {
-		t.Errorf("it was told %q over %d connections; %v is lost, %v left", told, len(from), lost, c.mail)
+	if told != "abcd" || len(from) != 1 || len(lost)+len(c.outboxes) != 0 {
+		t.Errorf("it was told %q over %d connections; %v is lost, %v left", told, len(from), lost, c.outboxes)
 	}
 
 	lost = c.deliver(t.Context(), clock, news("e"))
-	for i := 1; i < mostFailed; i++ {
+	for i := 1; i < maxDeliveryFailures; i++ {
 		if len(lost) != 0 {
 			t.Fatalf("given up after %d times", i)
 		}
 		clock.Step(time.Minute)
 		lost = c.deliver(t.Context(), clock, nil)
 	}
-	if len(lost) != 1 || len(c.mail) != 0 {
-		t.Errorf("%v is lost, %v left", lost, c.mail)
+	if len(lost) != 1 || len(c.outboxes) != 0 {
+		t.Errorf("%v is lost, %v left", lost, c.outboxes)
 	}
 }
 

@@ -14,12 +14,12 @@ import (
 func TestAnIPv6NetworkSharesTheRateLimitAndTheLog(t *testing.T) {
 	t.Parallel()
 	s, _, logs := observedServer()
-	s.mu.pace = map[netip.Addr]*pace{}
+	s.mu.pace = map[netip.Addr]*tokenBucket{}
 	canceled, cancel := context.WithCancel(t.Context()) // A delayed change fails instead of waiting.
 	cancel()
-	for i := range atOnce + 1 {
+	for i := range changeBurst + 1 {
 		from := netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", i))
-		if err := s.wait(canceled, from); (err != nil) != (i == atOnce) {
+		if err := s.wait(canceled, from); (err != nil) != (i == changeBurst) {
 			t.Errorf("change %d: %v", i, err)
 		}
 		s.logRefusal(from, &wire.Message{Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.\u009b")}}, "\u009b")

@@ -29,7 +29,7 @@ func (s *server) serve(ctx context.Context) {
 	for ctx.Err() == nil {
 		_, _, next := s.Cluster().Changed()
 		if !s.CaughtUp() || !s.settings().On {
-			s.tell(word{})
+			s.setPortState(nodeReport{})
 			select {
 			case <-next:
 			case <-time.After(time.Second): // catching up does not signal a change
@@ -38,13 +38,13 @@ func (s *server) serve(ctx context.Context) {
 			continue
 		}
 		if err := s.open(ctx); err != nil && ctx.Err() == nil {
-			s.tell(word{Error: err.Error()})
+			s.setPortState(nodeReport{Error: err.Error()})
 			_ = s.Clock.Sleep(ctx, time.Second)
 		}
 	}
 }
 
-func (s *server) tell(w word) {
+func (s *server) setPortState(w nodeReport) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.port = w
@@ -60,15 +60,15 @@ func (s *server) open(ctx context.Context) error {
 			_ = l.Close()
 		}
 	}()
-	at := s.places()
+	at := s.listenAddresses()
 	for _, a := range at {
-		l, err := (&net.ListenConfig{Control: early}).Listen(ctx, "tcp", a)
+		l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp", a)
 		if err != nil {
 			return fmt.Errorf("open port %d: %w", wire.Port, err)
 		}
 		all = append(all, l)
 	}
-	s.tell(word{Open: true})
+	s.setPortState(nodeReport{Open: true})
 	s.Log.Info("the name service is open", zap.Int("port", wire.Port))
 
 	var wg sync.WaitGroup
@@ -83,7 +83,7 @@ func (s *server) open(ctx context.Context) error {
 	}
 	for ctx.Err() == nil {
 		_, _, next := s.Cluster().Changed()
-		if !s.settings().On || !slices.Equal(s.places(), at) {
+		if !s.settings().On || !slices.Equal(s.listenAddresses(), at) {
 			break
 		}
 		select {
@@ -96,18 +96,18 @@ func (s *server) open(ctx context.Context) error {
 	return nil
 }
 
-// early allows a socket to bind to an address that the node does not have yet. The address may move
+// freeBind allows a socket to bind to an address that the node does not have yet. The address may move
 // here from another node, or belong to a network that starts later.
-func early(_, _ string, c syscall.RawConn) error {
+func freeBind(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1)
 	}), err)
 }
 
-// places returns the addresses on which this node serves iSNS. They are the addresses of its iSCSI
+// listenAddresses returns the addresses on which this node serves iSNS. They are the addresses of its iSCSI
 // portals and the takeover addresses that follow volumes from node to node.
-func (s *server) places() []string {
+func (s *server) listenAddresses() []string {
 	at := slices.Clone(s.Config.Listen.ISCSI)
 	s.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {

@@ -47,8 +47,8 @@ func entityKey(id string) string {
 	return keyEntity + fmt.Sprintf("%x", sha256.Sum256([]byte(strings.ToLower(id))))[:32]
 }
 
-// picture returns the iSNS database. It rebuilds the database when the cluster state has changed.
-func (s *server) picture() *isns.DB {
+// database returns the iSNS database. It rebuilds the database when the cluster state has changed.
+func (s *server) database() *isns.DB {
 	at := s.changed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +124,7 @@ func allows(st *storage.State) func(target, initiator string, from netip.Addr) b
 // ownEntity returns the cluster as an iSNS entity, with its targets and the portals of its nodes.
 func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.Entity {
 	e := &isns.Entity{Object: isns.Object{wire.Str(wire.EntityID, "isns:"+cluster), wire.Num(wire.EntityProtocol, wire.ProtocolISCSI),
-		wire.Num(wire.EntityIndex, number("", nil))}}
+		wire.Num(wire.EntityIndex, objectIndex("", nil))}}
 	of := map[string]members.Record{} // by portal
 	taken := map[uint32]bool{}
 	for _, r := range nodes {
@@ -138,7 +138,7 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 			}
 			of[a] = r
 			e.Portals = append(e.Portals, isns.Part{Object: isns.Object{wire.Addr(wire.PortalIP, ap.Addr()), wire.Num(wire.PortalPort, uint32(ap.Port())),
-				wire.Str(wire.PortalName, r.Name), wire.Num(wire.PortalIndex, number(a, taken))}})
+				wire.Str(wire.PortalName, r.Name), wire.Num(wire.PortalIndex, objectIndex(a, taken))}})
 		}
 	}
 	for _, iqn := range slices.Sorted(maps.Keys(st.Targets)) {
@@ -154,7 +154,7 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 		if len(t.Auth.Incoming) > 0 {
 			auth = "CHAP"
 		}
-		e.Nodes = append(e.Nodes, isns.Part{Object: append(o, wire.Num(wire.NodeIndex, number(t.IQN, taken)), wire.Str(wire.NodeAuth, auth))})
+		e.Nodes = append(e.Nodes, isns.Part{Object: append(o, wire.Num(wire.NodeIndex, objectIndex(t.IQN, taken)), wire.Str(wire.NodeAuth, auth))})
 	}
 
 	// A target is reachable through the nodes that have a replica of one of its volumes.
@@ -169,9 +169,9 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 	return e
 }
 
-// number returns the iSNS index of one of the cluster's own objects. The index is derived from the
+// objectIndex returns the iSNS index of one of the cluster's own objects. The index is derived from the
 // name, so it is stable, and it is above the range that is assigned to clients.
-func number(name string, taken map[uint32]bool) uint32 {
+func objectIndex(name string, taken map[uint32]bool) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
 	n := h.Sum32()&(1<<30-1) | 1<<30
@@ -183,8 +183,8 @@ func number(name string, taken map[uint32]bool) uint32 {
 	return n
 }
 
-// keep commits the differences between old and db to the cluster state.
-func (s *server) keep(ctx context.Context, old, db *isns.DB) error {
+// commit commits the differences between old and db to the cluster state.
+func (s *server) commit(ctx context.Context, old, db *isns.DB) error {
 	type write struct {
 		key   string
 		value any // nil deletes the record

@@ -26,7 +26,7 @@ import (
 )
 
 func (s *server) routes(mux *httpapi.Router) {
-	mux.Handle("POST "+pathCall, httpapi.Handler(s.called)) // other nodes call the leader directly
+	mux.Handle("POST "+pathCall, httpapi.Handler(s.handleCall)) // other nodes call the leader directly
 	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
 		return list("ISNSServerList", servers(s.View(r.Context()), s.settings().On)), nil
 	})
@@ -37,8 +37,8 @@ func (s *server) routes(mux *httpapi.Router) {
 	mux.Read(api.PathISNSDomains, func(*http.Request) (any, error) { return list("ISNSDomainList", s.domains()), nil })
 	mux.Change("POST "+api.PathISNSDomains, s.domainSet)
 	mux.Change("DELETE "+api.PathISNSDomains+"/{name}", s.domainRemove)
-	mux.Read(api.PathISNSRegistration, s.elsewhereShow)
-	mux.Change("POST "+api.PathISNSRegistration, s.elsewhereSet)
+	mux.Read(api.PathISNSRegistration, s.externalShow)
+	mux.Change("POST "+api.PathISNSRegistration, s.externalSet)
 }
 
 func list[T any](kind string, items []T) api.List[T] { return httpapi.List(kind, api.Status{}, items) }
@@ -52,7 +52,7 @@ func servers(p status.View, on bool) []api.ISNSServer {
 		}
 		for _, a := range addresses(r.LoginAddresses()) {
 			x := api.ISNSServer{Node: r.Name, Address: a, State: "off"}
-			w, _ := lease.Said[word](p.Leases[r.Name], noun)
+			w, _ := lease.Said[nodeReport](p.Leases[r.Name], reportKey)
 			switch {
 			case !on:
 			case p.Stale || p.Leases[r.Name].Left <= 0:
@@ -72,10 +72,10 @@ func servers(p status.View, on bool) []api.ISNSServer {
 
 func (s *server) problems(p status.View) (out []api.Problem) {
 	if !p.Stale && s.settings().On {
-		out = conflictProblems(s.picture())
+		out = conflictProblems(s.database())
 	}
 	for _, r := range p.Members.List() {
-		w, _ := lease.Said[word](p.Leases[r.Name], noun)
+		w, _ := lease.Said[nodeReport](p.Leases[r.Name], reportKey)
 		if p.Stale || p.Leases[r.Name].Left <= 0 {
 			continue
 		}
@@ -121,7 +121,7 @@ func (s *server) set(r *http.Request) (any, error) {
 		if x == nil {
 			continue
 		}
-		if err := tidy(x); err != nil {
+		if err := normalizeControl(x); err != nil {
 			return nil, err
 		}
 		c.Control = slices.DeleteFunc(c.Control, func(y api.ISNSControl) bool { return y == *x })
@@ -159,8 +159,8 @@ func (s *server) settle(ctx context.Context, on bool) {
 	}
 }
 
-// tidy validates and normalizes a control node. It converts a single address to a network prefix.
-func tidy(x *api.ISNSControl) error {
+// normalizeControl validates and normalizes a control node. It converts a single address to a network prefix.
+func normalizeControl(x *api.ISNSControl) error {
 	const next = "clusteradm isns control --help"
 	if err := iscsi.CheckName(x.Name); err != nil {
 		return api.Errorf(api.CodeUsage, next, "control node: %v", err)
@@ -180,7 +180,7 @@ func tidy(x *api.ISNSControl) error {
 
 // registered returns the registered clients, sorted by identifier.
 func (s *server) registered() []api.ISNSClient {
-	db := s.picture()
+	db := s.database()
 	out := []api.ISNSClient{}
 	for _, id := range slices.Sorted(maps.Keys(db.Entities)) {
 		e := db.Entities[id]
@@ -227,7 +227,7 @@ func (s *server) done(text string) (any, error) {
 
 func (s *server) clientRemove(r *http.Request) (any, error) {
 	id := r.PathValue("id")
-	e := findClient(s.picture(), id)
+	e := findClient(s.database(), id)
 	if e == nil {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "no client %s has registered at the name service", id)
 	}
@@ -238,7 +238,7 @@ func (s *server) clientRemove(r *http.Request) (any, error) {
 }
 
 func (s *server) domains() []api.ISNSDomain {
-	db := s.picture()
+	db := s.database()
 	out := []api.ISNSDomain{}
 	for _, d := range db.Domains {
 		x := api.ISNSDomain{Name: d.Name, Members: []string{}}
@@ -258,7 +258,7 @@ func (s *server) domains() []api.ISNSDomain {
 
 // domain returns the message key for the named domain, and whether the domain exists.
 func (s *server) domain(name string) (key []wire.Attr, there bool) {
-	for _, d := range s.picture().Domains {
+	for _, d := range s.database().Domains {
 		if strings.EqualFold(d.Name, name) {
 			return []wire.Attr{wire.Num(wire.DomainID, d.ID), wire.Ask(wire.Delimiter)}, true
 		}
@@ -290,12 +290,12 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 
 // own returns the cluster's own iSNS entity.
 func (s *server) own() *isns.Entity {
-	for _, e := range s.picture().Entities {
+	for _, e := range s.database().Entities {
 		if e.Own() {
 			return e
 		}
 	}
-	return &isns.Entity{} // not reached, because picture always adds the entity
+	return &isns.Entity{} // not reached, because database always adds the entity
 }
 
 func (s *server) domainSet(r *http.Request) (any, error) {

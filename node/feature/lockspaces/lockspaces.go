@@ -30,11 +30,11 @@ type lockspaces struct{ feature.Deps }
 // New returns the lockspace feature for the control process.
 func New(n feature.Deps) feature.Feature {
 	lo := &lockspaces{n}
-	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.asked, kinds()...)}
+	return feature.Feature{Routes: lo.routes, WorkerRequests: feature.All(lo.handleRequest, kinds()...)}
 }
 
-// asked handles a request from a locks worker by committing it to the Raft log.
-func (lo *lockspaces) asked(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+// handleRequest handles a request from a locks worker by committing it to the Raft log.
+func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.LockspaceRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
@@ -45,7 +45,7 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q ipc.Request) (ui
 	case kind == dlm.Stopped:
 		// The lockspace starts again once all members have stopped, so reject the report while a
 		// former member may still use its locks.
-		if node := lo.lingers(b.Space); node != "" {
+		if node := lo.blockingNode(b.Space); node != "" {
 			return 0, api.Errorf(api.CodeTimeout, "", "%s may still go on under its locks: its lease is not over, or it is to be reset", node)
 		}
 	case kind == dlm.Join:
@@ -62,7 +62,7 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q ipc.Request) (ui
 	case q.Kind == ipc.LocksLost:
 		return lo.evictLockless(ctx, from, b)
 	case q.Kind == ipc.LocksBeyond:
-		return lo.beyond(ctx, from, b)
+		return lo.recordForeignDisks(ctx, from, b)
 	case q.Kind == ipc.LocksFenceAck:
 		return lo.Cluster().Index(), lo.ackFence(ctx, from, b.Why)
 	default:
@@ -79,9 +79,9 @@ func (lo *lockspaces) asked(ctx context.Context, from string, q ipc.Request) (ui
 	return res.Index, nil
 }
 
-// lingers returns a failed node that blocks the lockspace's change, because its lease has not
+// blockingNode returns a failed node that blocks the lockspace's change, because its lease has not
 // expired or because it may still write to the disks. It returns "" if there is none.
-func (lo *lockspaces) lingers(space string) (node string) {
+func (lo *lockspaces) blockingNode(space string) (node string) {
 	lo.Cluster().Read(func(v machines.View) {
 		if sp := v.Locks.State().Spaces[space]; sp != nil {
 			node = lo.Lead.Lingers(v, sp)
@@ -123,7 +123,7 @@ func (lo *lockspaces) list(p status.View) []api.Lockspace {
 		if x.Started != 0 || p.Stale || p.Leases == nil || len(p.Fences) > 0 {
 			continue
 		}
-		node := lo.lingers(x.Name)
+		node := lo.blockingNode(x.Name)
 		if node == "" {
 			continue
 		}

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/secret"
 )
 
-// named returns an error for an invalid service name. The error suggests a valid name.
-func named(name string) error {
+// checkName returns an error for an invalid service name. The error suggests a valid name.
+func checkName(name string) error {
 	if name != "" && fsm.PlainName(name) == name {
 		return nil
 	}
@@ -33,7 +33,7 @@ func (s *services) add(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := named(q.Name); err != nil {
+	if err := checkName(q.Name); err != nil {
 		return nil, err
 	}
 	if len(q.Nodes) > 0 {
@@ -99,7 +99,7 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if old != nil && reflect.DeepEqual(c.Spec, old.Spec) {
 		return s.show(old.Name)
 	}
-	if err := s.knowsNames(q); err != nil {
+	if err := s.checkReferences(q); err != nil {
 		return nil, err
 	}
 	// An edit that leaves the resources alone must work on whatever an earlier release has stored.
@@ -114,11 +114,11 @@ func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceE
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, help, "%v", err)
 	}
-	if err := s.hasFormatFor(&c); err != nil {
+	if err := s.checkFormat(&c); err != nil {
 		return nil, err
 	}
 	if changed {
-		if err := cmp.Or(s.volumes(&c.Spec), s.unique(&c.Spec)); err != nil {
+		if err := cmp.Or(s.checkVolumes(&c.Spec), s.checkUnique(&c.Spec)); err != nil {
 			return nil, err
 		}
 	}
@@ -141,8 +141,8 @@ func (s *services) commit(ctx context.Context, c service.Define) (any, error) {
 	return s.show(c.Spec.Name)
 }
 
-// knowsNames returns an error if an edit names a node or a service that does not exist.
-func (s *services) knowsNames(q *api.ServiceEdit) error {
+// checkReferences returns an error if an edit names a node or a service that does not exist.
+func (s *services) checkReferences(q *api.ServiceEdit) error {
 	var nodes, apart []string
 	set(&nodes, cmp.Or(q.Nodes, q.Policy.Prefer))
 	for _, n := range nodes {
@@ -158,8 +158,8 @@ func (s *services) knowsNames(q *api.ServiceEdit) error {
 	return nil
 }
 
-// hasFormatFor returns an error if the command needs a newer cluster format.
-func (s *services) hasFormatFor(c *service.Define) error {
+// checkFormat returns an error if the command needs a newer cluster format.
+func (s *services) checkFormat(c *service.Define) error {
 	const upgrade = "upgrade every node, then run clusteradm upgrade run"
 	switch {
 	case s.Format() >= service.FormatWithEdits:

@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// volumes returns an error if a volume of the service does not exist, because no node could start
+// checkVolumes returns an error if a volume of the service does not exist, because no node could start
 // the service.
-func (s *services) volumes(spec *service.Spec) (err error) {
+func (s *services) checkVolumes(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		have := v.Storage.Shared()
 		for _, name := range spec.Volumes() {
@@ -27,9 +27,9 @@ func (s *services) volumes(spec *service.Spec) (err error) {
 	return err
 }
 
-// unique refuses a service with an address or an unshared volume that another service has, or whose
+// checkUnique refuses a service with an address or an unshared volume that another service has, or whose
 // mounts are nested with those of another service.
-func (s *services) unique(spec *service.Spec) (err error) {
+func (s *services) checkUnique(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		volumes := v.Storage.Shared()
 		owners := resource.Owners{Volume: func(name string) string {

@@ -57,7 +57,7 @@ func TestEditsOfResources(t *testing.T) {
 // The nodes may know one disk under different names, and no node need know both.
 func TestReportsOfDifferentNodesAreCompared(t *testing.T) {
 	t.Parallel()
-	err := judge("new", map[string]needs{
+	err := firstPreflightError("new", map[string]preflightReport{
 		"n1": {Disks: map[string][]resource.DiskUse{"old": {{Device: "/dev/sdb", ID: "naa.1"}}}},
 		"n2": {Disks: map[string][]resource.DiskUse{"new": {{Device: "/dev/sdc1", ID: "naa.1#1"}}}},
 	})

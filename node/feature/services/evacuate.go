@@ -42,7 +42,7 @@ func (s *services) evacuate(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for len(waiting) > 0 {
-		if s.Clock.Sleep(ctx, often/2) != nil {
+		if s.Clock.Sleep(ctx, planInterval/2) != nil {
 			s.Log.Warn("services did not stop within their timeouts", zap.String("services", strings.Join(waiting, ", ")))
 			return
 		}

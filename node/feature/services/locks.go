@@ -15,17 +15,17 @@ import (
 )
 
 // lockSetting is the key of the setting that exists while all services are locked. Its value is a
-// locked in JSON.
+// lockRecord in JSON.
 const lockSetting = "services.lock"
 
-type locked struct {
+type lockRecord struct {
 	By    string    `json:"by,omitempty"`
 	Since time.Time `json:"since"`
 }
 
-// orders registers the routes with which operators lock all services, put a node in standby, and
+// operatorRoutes registers the routes with which operators lock all services, put a node in standby, and
 // release a service.
-func (s *services) orders(mux *httpapi.Router) {
+func (s *services) operatorRoutes(mux *httpapi.Router) {
 	mux.Read(api.PathServiceLock, func(*http.Request) (any, error) { return s.locked(), nil })
 	mux.Change("POST "+api.PathServiceLock, s.lock)
 	mux.Change("POST "+api.PathNodes+"/{name}/standby", s.standby)
@@ -42,7 +42,7 @@ func (s *services) locked() api.ServiceLock {
 	if x.Value == "" {
 		return api.ServiceLock{APIVersion: api.Version}
 	}
-	var l locked
+	var l lockRecord
 	_ = json.Unmarshal([]byte(x.Value), &l) // the lock applies even if its value is malformed
 	return api.ServiceLock{APIVersion: api.Version, Locked: true, By: l.By, Since: l.Since}
 }
@@ -62,7 +62,7 @@ func (s *services) lock(r *http.Request) (any, error) {
 	}
 	c := settings.Set{Key: lockSetting, Version: have.Version}
 	if q.Locked {
-		b, err := json.Marshal(locked{By: q.By, Since: s.Clock.Wall().UTC()})
+		b, err := json.Marshal(lockRecord{By: q.By, Since: s.Clock.Wall().UTC()})
 		if err != nil {
 			return nil, err
 		}

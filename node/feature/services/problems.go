@@ -25,7 +25,7 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthFaulted, What: "service " + n + " has failed on " + o.Node, Cause: w.Why,
 				Action: "wait until the cluster has recovered it", Command: "clusteradm service show " + n})
 		}
-		if !waits || w.For == plan.ForNothing || w.For == plan.ForStart && !givenUp(x) {
+		if !waits || w.For == plan.ForNothing || w.For == plan.ForStart && !disabledByPolicy(x) {
 			continue
 		}
 		p := api.Problem{Severity: api.HealthFaulted, What: "service " + n + " does not run", Cause: w.Why, Command: w.Next}
@@ -58,8 +58,8 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	return out
 }
 
-// givenUp reports whether a service was disabled by its recovery policy and not by an operator.
-func givenUp(x *service.Service) bool {
+// disabledByPolicy reports whether a service was disabled by its recovery policy and not by an operator.
+func disabledByPolicy(x *service.Service) bool {
 	n := len(x.Failures)
 	return n > 0 && x.Failures[n-1].During == service.Started &&
 		(x.Recovery == service.Disable || x.Recovery == service.RestartDisable)

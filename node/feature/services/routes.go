@@ -20,13 +20,13 @@ func (s *services) routes(mux *httpapi.Router) {
 	mux.Read(api.PathServices+"/{name}", func(r *http.Request) (any, error) { return s.show(r.PathValue("name")) })
 	mux.Read(api.PathServicePlan, s.plan)
 	mux.Change("POST "+api.PathServices, s.add)
-	mux.Handle("POST "+pathNeeds, s.needsRoute(false))
-	mux.Handle("POST "+pathProbe, s.needsRoute(true))
+	mux.Handle("POST "+pathNeeds, s.preflightRoute(false))
+	mux.Handle("POST "+pathProbe, s.preflightRoute(true))
 	mux.Change("POST "+api.PathServices+"/{name}/edit", s.edit)
 	mux.Change("POST "+api.PathServices+"/{name}", s.change)
 	mux.Change("DELETE "+api.PathServices+"/{name}", s.remove)
 	mux.Handle("POST "+api.PathServiceEvacuation, httpapi.Handler(s.evacuateRoute))
-	s.orders(mux)
+	s.operatorRoutes(mux)
 }
 
 func (s *services) list(r *http.Request) (any, error) {
@@ -35,7 +35,7 @@ func (s *services) list(r *http.Request) (any, error) {
 	left, warnings := plan.Next(c), s.warnings(c)
 	out := []api.Service{}
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Services)) {
-		out = append(out, shown(c.Services.Services[n], left, c.Nodes, warnings[n]))
+		out = append(out, toAPI(c.Services.Services[n], left, c.Nodes, warnings[n]))
 	}
 	return httpapi.List("ServiceList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 }
@@ -46,7 +46,7 @@ func (s *services) show(name string) (any, error) {
 	if x == nil {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "no service is called %s", name)
 	}
-	return shown(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
+	return toAPI(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
 }
 
 // remove deletes a service. The state machine ignores an unknown name, but remove reports an error
@@ -88,8 +88,8 @@ func (s *services) plan(r *http.Request) (any, error) {
 	return httpapi.List("ServicePlanList", api.Status{Stale: p.Stale, Index: p.Index}, out), nil
 }
 
-// shown converts a service for the API.
-func shown(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
+// toAPI converts a service for the API.
+func toAPI(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warning) api.Service {
 	w := p.Waits[x.Name]
 	out := api.Service{Name: x.Name, State: api.ServiceStopped, Last: x.Last, Why: w.Why, For: string(w.For), Next: w.Next,
 		Frozen: x.Frozen, Failback: x.Domain.Failback, Run: x.Seq, Since: sinceOf(x), Policy: policyOf(&x.Spec)}
@@ -132,9 +132,9 @@ func sinceOf(x *service.Service) (t time.Time) {
 	return t
 }
 
-// idle returns an error for a request that would have no effect now, or that would stop a service
+// refuseIneffective returns an error for a request that would have no effect now, or that would stop a service
 // without starting it again.
-func idle(c plan.Cluster, name string, q api.ServiceChange) error {
+func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 	starts := q.To != "" || q.Restart || q.Disabled != nil && !*q.Disabled
 	switch x := c.Services.Services[name]; {
 	case x == nil || q.Frozen != nil:
@@ -173,7 +173,7 @@ func (s *services) change(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := idle(s.cluster(), name, q); err != nil {
+	if err := refuseIneffective(s.cluster(), name, q); err != nil {
 		return nil, err
 	}
 	w := service.Wish{Name: name, Disabled: q.Disabled, Frozen: q.Frozen}

@@ -10,19 +10,19 @@ import (
 )
 
 // A restart of a frozen service would leave it stopped, and a move would never complete.
-func TestNothingIsDoneAboutAFrozenService(t *testing.T) {
+func TestFrozenServiceRefusesChanges(t *testing.T) {
 	t.Parallel()
 	yes, no := true, false
 	x := &service.Service{Spec: service.Spec{Name: "web"}, Frozen: true}
 	for _, q := range []api.ServiceChange{{Restart: true}, {To: "n2"}, {Disabled: &yes}, {Disabled: &no}} {
-		if idle(of(x), "web", q) == nil {
+		if refuseIneffective(of(x), "web", q) == nil {
 			t.Errorf("%+v is done", q)
 		}
-		if err := idle(of(&service.Service{}), "web", q); err != nil {
+		if err := refuseIneffective(of(&service.Service{}), "web", q); err != nil {
 			t.Errorf("%+v of one that is not frozen: %v", q, err)
 		}
 	}
-	if err := idle(of(x), "web", api.ServiceChange{Frozen: &no}); err != nil {
+	if err := refuseIneffective(of(x), "web", api.ServiceChange{Frozen: &no}); err != nil {
 		t.Errorf("it stays frozen: %v", err)
 	}
 }
@@ -44,24 +44,24 @@ func TestNothingStartsWhileServicesAreLocked(t *testing.T) {
 		{api.ServiceChange{Restart: true}, false}, {api.ServiceChange{To: "n2"}, false}, {api.ServiceChange{Disabled: &no}, false},
 		{api.ServiceChange{Disabled: &yes}, true}, {api.ServiceChange{Frozen: &yes}, true},
 	} {
-		if err := idle(all, "web", c.q); (err == nil) != c.done {
+		if err := refuseIneffective(all, "web", c.q); (err == nil) != c.done {
 			t.Errorf("%+v: %v", c.q, err)
 		}
 	}
 }
 
 // The error for an invalid name suggests a valid one.
-func TestNamesThatCannotBe(t *testing.T) {
+func TestInvalidNames(t *testing.T) {
 	t.Parallel()
 	for name, next := range map[string]string{"my db": "my-db", " db": "db", "my db!": "my-db", "_x": "x", "../etc": "etc"} {
-		if err := named(name); err == nil || !strings.HasPrefix(api.AsError(err).Next, "clusteradm service add "+next+",") {
+		if err := checkName(name); err == nil || !strings.HasPrefix(api.AsError(err).Next, "clusteradm service add "+next+",") {
 			t.Errorf("%q: %v", name, api.AsError(err))
 		}
 	}
-	if err := named("My_db-1.2"); err != nil {
+	if err := checkName("My_db-1.2"); err != nil {
 		t.Error(err)
 	}
-	if named("") == nil {
+	if checkName("") == nil {
 		t.Error("none is a name")
 	}
 }
@@ -83,7 +83,7 @@ func TestDisksAreNamedByTheirPath(t *testing.T) {
 }
 
 // A request that cannot be carried out now leaves no desired state that would take effect later.
-func TestNoWishIsLeftBehind(t *testing.T) {
+func TestRefusedRequestDoesNotStayPending(t *testing.T) {
 	t.Parallel()
 	yes, no := true, false
 	stuck := &service.Owner{Node: "n1", Phase: service.Stuck}
@@ -101,7 +101,7 @@ func TestNoWishIsLeftBehind(t *testing.T) {
 		{&service.Owner{Node: "n1", Phase: service.Started}, api.ServiceChange{Disabled: &no}, true},
 	} {
 		x := &service.Service{Spec: service.Spec{Name: "web"}, Disabled: true, Owner: c.owner}
-		if err := idle(of(x), "web", c.q); (err == nil) != c.done {
+		if err := refuseIneffective(of(x), "web", c.q); (err == nil) != c.done {
 			t.Errorf("%+v of %+v: %v", c.q, c.owner, err)
 		}
 	}
@@ -109,28 +109,28 @@ func TestNoWishIsLeftBehind(t *testing.T) {
 
 // A restart of a stuck service is refused, and so is a move to a node that does not accept the
 // service.
-func TestRestartsAndMovesThatCannotBe(t *testing.T) {
+func TestImpossibleRestartsAndMoves(t *testing.T) {
 	t.Parallel()
 	x := &service.Service{Spec: service.Spec{Name: "web"}, Owner: &service.Owner{Node: "n1", Phase: service.Stuck}}
 	c := of(x)
 	c.Nodes = []plan.Node{{Name: "n1", Member: true, Up: true}, {Name: "n2", Member: true, Up: true}}
-	if err := idle(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 could not stop it") {
+	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 could not stop it") {
 		t.Errorf("restart of a stuck one: %v", err)
 	}
 	x.Owner.Phase = service.Started
-	if err := idle(c, "web", api.ServiceChange{Restart: true}); err != nil {
+	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err != nil {
 		t.Errorf("restart of one that runs: %v", err)
 	}
 
 	x.Owner, c.Services.Standby = nil, map[string]bool{"n1": true, "n2": true}
-	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
+	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
 		t.Errorf("move to a node in standby: %v", err)
 	}
-	if err := idle(c, "web", api.ServiceChange{To: "n1"}); err == nil || api.AsError(err).Next != "clusteradm node standby --off n1" {
+	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n1"}); err == nil || api.AsError(err).Next != "clusteradm node standby --off n1" {
 		t.Errorf("what helps a move to n1: %+v", api.AsError(err))
 	}
 	delete(c.Services.Standby, "n2")
-	if err := idle(c, "web", api.ServiceChange{To: "n2"}); err != nil {
+	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n2"}); err != nil {
 		t.Errorf("move to a node that takes it: %v", err)
 	}
 }

@@ -47,20 +47,20 @@ type owner struct {
 	incarnation uint64
 }
 
-// noun is the key of this feature's report (word) in a lease renewal.
-const noun = "services"
+// reportKey is the key of this feature's nodeReport in a lease renewal.
+const reportKey = "services"
 
-// word is the report on its services that a node sends with each lease renewal.
-type word struct {
+// nodeReport is the report on its services that a node sends with each lease renewal.
+type nodeReport struct {
 	Leaves bool `json:"leaves,omitempty"` // the node is shutting down and accepts no services
 	// Strays has, by service, the resources that run on the node outside the cluster.
 	Strays map[string]string `json:"strays,omitempty"`
 	ipc.ServiceWarnings
 }
 
-// often is the interval at which the leader plans. It adds to the recovery time of a failed
+// planInterval is the interval at which the leader plans. It adds to the recovery time of a failed
 // service.
-const often = 100 * time.Millisecond
+const planInterval = 100 * time.Millisecond
 
 // New returns the services feature of the control process.
 func New(n feature.Deps) feature.Feature {
@@ -68,10 +68,10 @@ func New(n feature.Deps) feature.Feature {
 	return feature.Feature{
 		Routes:         s.routes,
 		NodeRoutes:     nodeRoutes,
-		WorkerRequests: feature.All(s.said, ipc.ServiceReport),
-		Name:           noun,
+		WorkerRequests: feature.All(s.commitReport, ipc.ServiceReport),
+		Name:           reportKey,
 		Stopping:       s.evacuate,
-		NodeReport:     s.says,
+		NodeReport:     s.report,
 		Loops:          []func(context.Context){s.findStrays},
 		Problems: func(p status.View) []api.Problem {
 			if p.Stale {
@@ -81,14 +81,14 @@ func New(n feature.Deps) feature.Feature {
 			return append(problemsOf(c, s.locked()), warningProblems(c.Services, s.warnings(c))...)
 		},
 		LeaderTasks: []leader.Task{
-			{Name: "place services", Every: often, Limit: 5 * n.Config.Times().TTL, Run: s.tend},
+			{Name: "place services", Every: planInterval, Limit: 5 * n.Config.Times().TTL, Run: s.advance},
 			{Name: "seal the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
 		},
 	}
 }
 
-// said commits a node's report on the phase of a service.
-func (s *services) said(ctx context.Context, from string, q ipc.Request) (uint64, error) {
+// commitReport commits a node's report on the phase of a service.
+func (s *services) commitReport(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.ServiceSaid
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
@@ -112,13 +112,13 @@ func (s *services) said(ctx context.Context, from string, q ipc.Request) (uint64
 	return res.Index, nil
 }
 
-// tend advances all services by one step. Its decisions take effect only when they are committed.
-func (s *services) tend(ctx context.Context) {
+// advance advances all services by one step. Its decisions take effect only when they are committed.
+func (s *services) advance(ctx context.Context) {
 	c := s.cluster()
 	if len(c.Services.Services) == 0 {
 		return
 	}
-	for _, o := range s.lapsed(c.Services) {
+	for _, o := range s.expiredOwners(c.Services) {
 		for _, command := range releases(c.Services, o) {
 			s.apply(ctx, "the lease of an owner is over", command)
 		}
@@ -176,16 +176,16 @@ func releases(st *service.State, o owner) (out []fsm.Command) {
 	return []fsm.Command{service.Lapse{Node: o.node, Incarnation: o.incarnation}}
 }
 
-// lapsed returns the fenced owners whose lease and the following kill time have certainly expired.
+// expiredOwners returns the fenced owners whose lease and the following kill time have certainly expired.
 // The wait begins when this leader first sees the owner as fenced. That is safe because no lease is
 // granted after the eviction is committed.
-func (s *services) lapsed(st *service.State) (out []owner) {
+func (s *services) expiredOwners(st *service.State) (out []owner) {
 	if t := s.Raft.Term(); t != s.term {
 		s.term = t
 		clear(s.waits)
 	}
 	lease := s.LongestLease()
-	limit := lease + lease/20 + often + service.KillTime
+	limit := lease + lease/20 + planInterval + service.KillTime
 	seen := map[owner]bool{}
 	for _, x := range st.List() {
 		if !x.Lapses() || x.InUse().ForeignDisk() != "" {

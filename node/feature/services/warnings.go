@@ -53,7 +53,7 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 func (s *services) warnings(c plan.Cluster) map[string][]warning {
 	out, leases := warningsOf(c), s.Table.Leases()
 	for _, n := range c.Nodes {
-		w, _ := lease.Said[word](leases[n.Name], noun)
+		w, _ := lease.Said[nodeReport](leases[n.Name], reportKey)
 		if !c.Site.Up[n.Name] {
 			continue
 		}
@@ -80,9 +80,9 @@ func warningProblems(st *service.State, warnings map[string][]warning) (out []ap
 	return out
 }
 
-// says returns what this node reports with each renewal of its lease, or nil.
-func (s *services) says() any {
-	w := word{Leaves: s.Workers.Leaving() || s.evacuating.Load()}
+// report returns what this node reports with each renewal of its lease, or nil.
+func (s *services) report() any {
+	w := nodeReport{Leaves: s.Workers.Leaving() || s.evacuating.Load()}
 	if r, _ := s.Workers.Report(ipc.Services); r.Connected {
 		_ = json.Unmarshal(r.Detail, &w.ServiceWarnings) // a worker that has reported nothing has no warnings
 	}
@@ -93,7 +93,7 @@ func (s *services) says() any {
 		return w
 	}
 	if w.Leaves {
-		return word{Leaves: true}
+		return nodeReport{Leaves: true}
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (s *services) findStrays(ctx context.Context) {
 	}
 	var settled map[string]uint64 // the last seen version of each service, or 0 to probe it again
 	m := resource.Here()
-	for pause := often; s.Clock.Sleep(ctx, pause) == nil; {
+	for pause := planInterval; s.Clock.Sleep(ctx, pause) == nil; {
 		if !s.CaughtUp() {
 			continue
 		}

@@ -43,8 +43,8 @@ func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	return httpapi.Done(res, err, "address "+a.Unmap().String()+" of "+node+": takeover "+q.Mode)
 }
 
-// asked returns the node that first received a request.
-func (ex *exports) asked(r *http.Request) string {
+// receivingNode returns the node that first received a request.
+func (ex *exports) receivingNode(r *http.Request) string {
 	if n := r.Header.Get(httpapi.Forwarded); n != "" {
 		return n
 	}
@@ -65,7 +65,7 @@ func (ex *exports) portalAdd(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if q.Node == "" {
-		q.Node = ex.asked(r)
+		q.Node = ex.receivingNode(r)
 	}
 	if q.Address, err = portalAddress(q.Address); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (ex *exports) portalAdd(r *http.Request) (any, error) {
 func (ex *exports) portalRemove(r *http.Request) (any, error) {
 	node := r.PathValue("node")
 	if node == "-" {
-		node = ex.asked(r)
+		node = ex.receivingNode(r)
 	}
 	a, err := portalAddress(r.PathValue("address"))
 	if err != nil {

@@ -45,7 +45,7 @@ func TestPortalsOf(t *testing.T) {
 
 // If no node has a floating address, its portal must not appear healthy. This also applies to a
 // manually added portal, which is open on every node.
-func TestAddressOnNoMachine(t *testing.T) {
+func TestFloatingAddressOnNoNode(t *testing.T) {
 	t.Parallel()
 	n1 := &members.Record{Name: "n1", Index: 1, Roles: members.Roles{Storage: true},
 		Takeover: map[string]string{"10.0.0.9": members.TakeoverServe}, Portals: []string{"10.0.0.9:3260"}}

@@ -125,7 +125,7 @@ func (m *Admin) explainInUse(who api.Principal, v *storage.Volume, err error) er
 // guardLastData requires an administrator to erase the replica on node while no other in-sync
 // replica is available. Even an outdated replica may then be the last one that has the data.
 func (m *Admin) guardLastData(r *http.Request, v *storage.Volume, node string) error {
-	if !v.Made(node) || slices.ContainsFunc(m.plightOf(v).Able, func(n string) bool { return n != node }) {
+	if !v.Made(node) || slices.ContainsFunc(m.replicaStatesOf(v).Able, func(n string) bool { return n != node }) {
 		return nil
 	}
 	return requireAdmin(principalOf(r), "erase a replica of volume "+v.Name+" while no other in-sync replica is available")

@@ -23,7 +23,7 @@ type Admin struct {
 // Parts returns the features of this package.
 func (m *Admin) Parts() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
-	lost := &mover{m: m, stuck: lostDisks, move: m.giveAway, turns: turns{after: lostFor, pause: lostAgain}}
+	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks, schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
 	return []feature.Feature{{
 		Routes: m.volumeRoutes,
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,

@@ -32,7 +32,7 @@ func TestVoteWarning(t *testing.T) {
 	}
 }
 
-func TestCopyBar(t *testing.T) {
+func TestCheckReplicaAdd(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", Config: replica.Config{ISR: []string{"n1", "n2", "n3"}}}
 	for q, want := range map[api.ReplicaAdd]api.Code{
@@ -40,7 +40,7 @@ func TestCopyBar(t *testing.T) {
 		{Node: "n4"}:                 api.CodeRefused,
 		{Node: "n4", Replaces: "n3"}: "",
 	} {
-		if err := copyBar(v, q); (err != nil) != (want != "") || err != nil && api.AsError(err).Code != want {
+		if err := checkReplicaAdd(v, q); (err != nil) != (want != "") || err != nil && api.AsError(err).Code != want {
 			t.Errorf("%+v: %v, want %q", q, err, want)
 		}
 	}

@@ -32,7 +32,7 @@ func (m *Admin) lostRoutes(mux *httpapi.Router) {
 	mux.Handle("GET "+PathStrays, httpapi.Handler(func(*http.Request) (any, error) { return m.strays() }))
 	mux.Read(api.PathLost, func(r *http.Request) (any, error) {
 		strays, _ := m.allStrays(r.Context()) // the list shows what is known, and the adoption checks again
-		lost := lost(strays)
+		lost := lostVolumes(strays)
 		out := make([]api.LostVolume, len(lost))
 		for i, l := range lost {
 			out[i] = l.LostVolume
@@ -102,9 +102,9 @@ type lostVolume struct {
 	newest backup.Stray
 }
 
-// lost returns the volumes that have files on some node but no record in the cluster state, sorted
+// lostVolumes returns the volumes that have files on some node but no record in the cluster state, sorted
 // by name.
-func lost(found map[string]map[string]backup.Stray) (out []lostVolume) {
+func lostVolumes(found map[string]map[string]backup.Stray) (out []lostVolume) {
 	by := map[string]*lostVolume{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
 		for id, s := range found[node] {
@@ -143,10 +143,10 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.madeBy(q.RequestID); id != "" {
-		return m.back(r.Context(), id)
+	if id := m.volumeOfRequest(q.RequestID); id != "" {
+		return m.recoveredVolume(r.Context(), id)
 	}
-	l, err := m.lostOne(r.Context(), r.PathValue("name"), q.As)
+	l, err := m.findLost(r.Context(), r.PathValue("name"), q.As)
 	if err != nil {
 		return nil, err
 	}
@@ -182,22 +182,22 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	}
 	m.Event("volume.adopted", fmt.Sprintf("volume %s is made again of the files on %v", nv.Name, nodes),
 		map[string]any{"volume": nv.Name, "uuid": l.UUID})
-	a, err := m.back(r.Context(), l.UUID)
+	a, err := m.recoveredVolume(r.Context(), l.UUID)
 	if nv.Owner != label.Owner {
 		a.Warning = warnings(a.Warning, "the volume belongs to the cluster now, because its tenant "+label.Owner+" does not exist")
 	}
 	return a, err
 }
 
-// lostOne returns the lost volume with the given name or UUID. The argument as is the new name of
+// findLost returns the lost volume with the given name or UUID. The argument as is the new name of
 // the volume, or empty to keep the old name.
-func (m *Admin) lostOne(ctx context.Context, name, as string) (*lostVolume, error) {
+func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, error) {
 	strays, silent := m.allStrays(ctx)
 	if len(silent) > 0 {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node list; repeat the command when that node responds or has been fenced",
 			"adopt %s: %s did not respond, and may have the newest replica", name, strings.Join(silent, " and "))
 	}
-	found := slices.DeleteFunc(lost(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
+	found := slices.DeleteFunc(lostVolumes(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
 	const list = "clusteradm volume adopt"
 	switch {
 	case len(found) == 0:

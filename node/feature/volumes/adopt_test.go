@@ -11,7 +11,7 @@ import (
 func TestAdoptionWaitsForEveryActiveNode(t *testing.T) {
 	t.Parallel()
 	m, _, _ := threeCopies(t) // no request reaches n2 or n3
-	_, err := m.lostOne(t.Context(), "old", "")
+	_, err := m.findLost(t.Context(), "old", "")
 	if err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "n2 and n3 did not respond") {
 		t.Errorf("got %v", err)
 	}

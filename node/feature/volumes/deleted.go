@@ -23,9 +23,9 @@ func (m *Admin) deletedRoutes(mux *httpapi.Router) {
 	m.QueuedChange(mux, "POST "+api.PathDeleted+"/{name}/undelete", m.volumeUndelete)
 }
 
-// backUntil returns the end of the response to a deletion, which explains how to undelete the
+// undeleteHint returns the end of the response to a deletion, which explains how to undelete the
 // volume. It returns "" if the volume cannot be undeleted.
-func (m *Admin) backUntil(who api.Principal, id string) (text string) {
+func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 	m.Cluster().Read(func(v machines.View) {
 		if d := v.Storage.Shared().Deleted[id]; d != nil {
 			how := "it can be taken back"
@@ -38,9 +38,9 @@ func (m *Admin) backUntil(who api.Principal, id string) (text string) {
 	return text
 }
 
-// deleted returns the deleted volume with the given name or UUID. It returns an error if several
+// findDeleted returns the deleted volume with the given name or UUID. It returns an error if several
 // deleted volumes had that name.
-func (m *Admin) deleted(name, verb string) (found storage.Volume, err error) {
+func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error) {
 	var all []storage.Volume
 	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
 	if i := slices.IndexFunc(all, func(v storage.Volume) bool { return v.Config.UUID == name }); i >= 0 {
@@ -60,7 +60,7 @@ func (m *Admin) deleted(name, verb string) (found storage.Volume, err error) {
 }
 
 func (m *Admin) volumePurge(r *http.Request) (any, error) {
-	d, err := m.deleted(r.PathValue("name"), "delete --now")
+	d, err := m.findDeleted(r.PathValue("name"), "delete --now")
 	if err != nil {
 		return nil, err
 	}
@@ -79,10 +79,10 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
 	}
-	if id := m.madeBy(q.RequestID); id != "" {
-		return m.back(r.Context(), id)
+	if id := m.volumeOfRequest(q.RequestID); id != "" {
+		return m.recoveredVolume(r.Context(), id)
 	}
-	d, err := m.deleted(r.PathValue("name"), "undelete")
+	d, err := m.findDeleted(r.PathValue("name"), "undelete")
 	if err != nil {
 		return nil, err
 	}
@@ -98,12 +98,12 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 	}); err != nil {
 		return nil, err
 	}
-	return m.back(r.Context(), d.Config.UUID)
+	return m.recoveredVolume(r.Context(), d.Config.UUID)
 }
 
-// madeBy returns the UUID of the volume that a request created or undeleted, or "" if there is
+// volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if there is
 // none.
-func (m *Admin) madeBy(request string) (id string) {
+func (m *Admin) volumeOfRequest(request string) (id string) {
 	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
 	return id
 }
@@ -119,10 +119,10 @@ func (m *Admin) awaitServed(ctx context.Context, id string) {
 	}
 }
 
-// back returns the response for an undeleted or adopted volume, once the volume is served or the
+// recoveredVolume returns the response for an undeleted or adopted volume, once the volume is served or the
 // wait has timed out. If the replicas are unavailable, the request still succeeds, with a warning
 // that explains what the volume is waiting for.
-func (m *Admin) back(ctx context.Context, id string) (api.Volume, error) {
+func (m *Admin) recoveredVolume(ctx context.Context, id string) (api.Volume, error) {
 	m.awaitServed(ctx, id)
 	a, err := status.Volume(m.View(ctx), id)
 	if err == nil && a.Health == api.HealthFaulted {

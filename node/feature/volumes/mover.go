@@ -20,16 +20,16 @@ import (
 
 // mover moves the shared volumes that are stuck for one particular reason.
 type mover struct {
-	m     *Admin
-	stuck func(machines.View, map[string]lease.Seen, *storage.Volume) bool
-	move  func(context.Context, *storage.Volume) error
-	turns turns
+	m        *Admin
+	stuck    func(machines.View, map[string]lease.Seen, *storage.Volume) bool
+	move     func(context.Context, *storage.Volume) error
+	schedule moveSchedule
 }
 
 func (r *mover) run(ctx context.Context) {
 	for _, v := range r.due() {
 		err := r.move(ctx, &v)
-		if first := r.turns.moved(v.Config.UUID, r.m.Clock.Now(), err); first && ctx.Err() == nil {
+		if first := r.schedule.moved(v.Config.UUID, r.m.Clock.Now(), err); first && ctx.Err() == nil {
 			r.m.Log.Warn("nobody takes a shared volume over yet", zap.String("volume", v.Name),
 				zap.String("from", v.Config.Primary), zap.Error(err))
 		}
@@ -41,7 +41,7 @@ func (r *mover) due() (out []storage.Volume) {
 	now, leases := r.m.Clock.Now(), r.m.Table.Leases()
 	r.m.Cluster().Read(func(v machines.View) {
 		for id, x := range v.Storage.Shared().Volumes {
-			if x.Reaches() && r.turns.due(id, now, r.stuck(v, leases, x)) {
+			if x.Reaches() && r.schedule.due(id, now, r.stuck(v, leases, x)) {
 				out = append(out, x.Clone())
 			}
 		}
@@ -80,11 +80,11 @@ func lostDisks(_ machines.View, leases map[string]lease.Seen, x *storage.Volume)
 	return x.State == storage.Ready && x.Config.Preferred == "" && l.Left > 0 && r != nil && r.Lost
 }
 
-// giveAway requests a handover from a volume's primary to a node that can access the disks. As in
+// handOverFromLostDisks requests a handover from a volume's primary to a node that can access the disks. As in
 // every handover, the new node gets the volume only after the primary has closed the disks and
 // released the lock. If a disk hangs, the volume therefore does not move.
-func (m *Admin) giveAway(ctx context.Context, v *storage.Volume) error {
-	if err := m.locksGoOn(ctx, v, 0); err != nil {
+func (m *Admin) handOverFromLostDisks(ctx context.Context, v *storage.Volume) error {
+	if err := m.awaitLockspace(ctx, v, 0); err != nil {
 		return err
 	}
 	to, err := m.successor(ctx, v, "")
@@ -102,46 +102,46 @@ func (m *Admin) giveAway(ctx context.Context, v *storage.Volume) error {
 // The timing of moves. A brief loss of the disks does not cause a move. If the disks fail on every
 // node, the interval between moves keeps growing.
 const (
-	// moveAgain is the delay before a failed move is retried. Each attempt makes the candidate
+	// moveRetryDelay is the delay before a failed move is retried. Each attempt makes the candidate
 	// nodes scan all disks.
-	moveAgain = 10 * time.Second
-	lostFor   = 6 * time.Second
-	lostAgain = 15 * time.Second
-	lostLast  = time.Hour
+	moveRetryDelay = 10 * time.Second
+	diskLossGrace  = 6 * time.Second
+	firstMovePause = 15 * time.Second
+	maxMovePause   = time.Hour
 )
 
-// turns schedules the moves of volumes.
-type turns struct {
-	after time.Duration // how long a volume must be stuck before it moves
-	pause time.Duration // delay between the first two moves; later delays are longer
-	of    map[string]*turn
+// moveSchedule schedules the moves of volumes.
+type moveSchedule struct {
+	after    time.Duration // how long a volume must be stuck before it moves
+	pause    time.Duration // delay between the first two moves; later delays are longer
+	byVolume map[string]*moveState
 }
 
-// turn is the scheduling state of a volume that is or was stuck.
-type turn struct {
-	stuck bool
-	next  env.Boot // earliest time of the next move
-	pause time.Duration
-	told  bool // a failed move has been logged
+// moveState is the scheduling state of a volume that is or was stuck.
+type moveState struct {
+	stuck  bool
+	next   env.Boot // earliest time of the next move
+	pause  time.Duration
+	logged bool // a failed move has been logged
 }
 
 // due reports whether a volume should move now.
-func (t *turns) due(id string, now env.Boot, stuck bool) bool {
-	x := t.of[id]
+func (t *moveSchedule) due(id string, now env.Boot, stuck bool) bool {
+	x := t.byVolume[id]
 	switch {
 	case !stuck:
 		if x != nil && now >= x.next {
-			delete(t.of, id)
+			delete(t.byVolume, id)
 		} else if x != nil {
-			x.stuck, x.told = false, false
+			x.stuck, x.logged = false, false
 		}
 		return false
 	case x == nil:
-		x = &turn{pause: t.pause}
-		if t.of == nil {
-			t.of = map[string]*turn{}
+		x = &moveState{pause: t.pause}
+		if t.byVolume == nil {
+			t.byVolume = map[string]*moveState{}
 		}
-		t.of[id] = x
+		t.byVolume[id] = x
 	}
 	if !x.stuck {
 		x.stuck, x.next = true, max(x.next, now.Add(t.after))
@@ -150,12 +150,12 @@ func (t *turns) due(id string, now env.Boot, stuck bool) bool {
 }
 
 // moved records the result of a move, and reports whether this was the first failure.
-func (t *turns) moved(id string, now env.Boot, err error) (first bool) {
-	x := t.of[id]
+func (t *moveSchedule) moved(id string, now env.Boot, err error) (first bool) {
+	x := t.byVolume[id]
 	if err != nil {
-		first, x.told, x.next = !x.told, true, now.Add(moveAgain)
+		first, x.logged, x.next = !x.logged, true, now.Add(moveRetryDelay)
 		return first
 	}
-	x.next, x.pause = now.Add(x.pause), min(2*x.pause, lostLast)
+	x.next, x.pause = now.Add(x.pause), min(2*x.pause, maxMovePause)
 	return false
 }

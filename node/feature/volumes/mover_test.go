@@ -19,7 +19,7 @@ func at(s int) env.Boot { return env.Boot(0).Add(time.Duration(s) * time.Second)
 // increasing intervals.
 func TestWhenVolumesMove(t *testing.T) {
 	t.Parallel()
-	x := turns{after: 6 * time.Second, pause: 15 * time.Second}
+	x := moveSchedule{after: 6 * time.Second, pause: 15 * time.Second}
 	var moves []int
 	for s := range 200 {
 		if x.due("v", at(s), s != 3) {
@@ -40,15 +40,15 @@ func TestWhenVolumesMove(t *testing.T) {
 	// If the volume is healthy when the pause ends, its history is reset.
 	x.due("v", at(236), false)
 	if x.due("v", at(237), true) || !x.due("v", at(243), true) {
-		t.Errorf("a new loss is no old one: %+v", x.of["v"])
+		t.Errorf("a new loss is no old one: %+v", x.byVolume["v"])
 	}
 }
 
 // If no node can take the volume over, the move is retried soon, and the failure is logged only
 // once.
-func TestNobodyTakesAVolume(t *testing.T) {
+func TestFailedMoveIsRetriedAndLoggedOnce(t *testing.T) {
 	t.Parallel()
-	var x turns
+	var x moveSchedule
 	told := 0
 	for s := range 30 {
 		if x.due("v", at(s), true) && x.moved("v", at(s), errors.New("no")) {
@@ -56,7 +56,7 @@ func TestNobodyTakesAVolume(t *testing.T) {
 		}
 	}
 	if told != 1 || x.due("v", at(29), true) || !x.due("v", at(30), true) {
-		t.Errorf("told %d times, then %+v", told, x.of["v"])
+		t.Errorf("told %d times, then %+v", told, x.byVolume["v"])
 	}
 	if x.moved("v", at(30), nil); !x.due("v", at(30), true) {
 		t.Error("whose next node dies at once, it waits")
@@ -64,7 +64,7 @@ func TestNobodyTakesAVolume(t *testing.T) {
 }
 
 // A handover is requested only from a healthy node that reports lost disks, and only once.
-func TestWhoHasLostItsDisks(t *testing.T) {
+func TestLostDisks(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string

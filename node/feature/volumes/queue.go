@@ -14,33 +14,33 @@ import (
 // a script may request a hundred volumes at once. Running them all concurrently starved the control
 // process of CPU time, and leases expired. Queued changes finish just as quickly.
 type queue struct {
-	once   sync.Once
-	places chan struct{} // blocked senders proceed in FIFO order
+	once  sync.Once
+	slots chan struct{} // blocked senders proceed in FIFO order
 }
 
 const (
-	// queuePlaces is how many changes run at a time.
-	queuePlaces = 4
-	// queuePatience is how long a change may hold its slot. It is longer than the actual work of
+	// queueSlots is how many changes run at a time.
+	queueSlots = 4
+	// maxSlotTime is how long a change may hold its slot. It is longer than the actual work of
 	// any change. A change that is still running by then is waiting for a slow or lost node, and
 	// should not delay other changes.
-	queuePatience = 2 * time.Second
+	maxSlotTime = 2 * time.Second
 )
 
 // enter waits for a free slot or until ctx is done. The slot is released when leave is called, or
-// after queuePatience.
+// after maxSlotTime.
 func (q *queue) enter(ctx context.Context) (leave func(), err error) {
-	q.once.Do(func() { q.places = make(chan struct{}, queuePlaces) })
+	q.once.Do(func() { q.slots = make(chan struct{}, queueSlots) })
 	select {
-	case q.places <- struct{}{}:
+	case q.slots <- struct{}{}:
 	case <-ctx.Done():
 		return nil, api.Errorf(api.CodeTimeout, "", "too many changes were asked for at once: this one did not begin in time; repeat it")
 	}
 
-	t := time.AfterFunc(queuePatience, func() { <-q.places })
+	t := time.AfterFunc(maxSlotTime, func() { <-q.slots })
 	return func() {
 		if t.Stop() {
-			<-q.places
+			<-q.slots
 		}
 	}, nil
 }

@@ -43,11 +43,11 @@ func TestQueue(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if most != queuePlaces || !slices.IsSorted(order) || len(order) != 100 {
+		if most != queueSlots || !slices.IsSorted(order) || len(order) != 100 {
 			t.Errorf("%d at a time, in the order %v", most, order)
 		}
 
-		for range queuePlaces {
+		for range queueSlots {
 			go func() {
 				leave, err := q.enter(t.Context())
 				if err != nil {
@@ -67,13 +67,13 @@ func TestQueue(t *testing.T) {
 		}
 		began := time.Now()
 		leave, err := q.enter(t.Context())
-		if err != nil || time.Since(began) > queuePatience {
+		if err != nil || time.Since(began) > maxSlotTime {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 		leave()
 		time.Sleep(time.Hour)
-		if len(q.places) != 0 {
-			t.Errorf("%d places are lost", len(q.places))
+		if len(q.slots) != 0 {
+			t.Errorf("%d places are lost", len(q.slots))
 		}
 	})
 }

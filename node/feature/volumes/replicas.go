@@ -105,12 +105,12 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		return nil, err
 	}
 	if v.Reaches() {
-		err := m.refuseUnsure(v)
+		err := m.refuseUnfencedPrimary(v)
 		if err != nil {
 			return nil, err
 		}
 		if q.To != v.Config.Primary {
-			if err = m.locksGoOn(r.Context(), v, 5*time.Second); err == nil {
+			if err = m.awaitLockspace(r.Context(), v, 5*time.Second); err == nil {
 				q.To, err = m.successor(r.Context(), v, q.To)
 			}
 			if err != nil {
@@ -139,7 +139,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		back := storage.VolumePrefer{UUID: v.Config.UUID}
 		why := ""
 		if v.Reaches() {
-			if why = m.unopened(v.Config.UUID, q.To); why != "" {
+			if why = m.handoverFailure(v.Config.UUID, q.To); why != "" {
 				back.Node = from
 			}
 		}
@@ -179,8 +179,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces, "%s has no copy of volume %s", q.Replaces, v.Name)
 	}
-	if q.Node != "" && q.Node == q.Replaces && m.useless(v, q.Node) {
-		return m.remake(r, v, spots, q.Node)
+	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
+		return m.recreateReplica(r, v, spots, q.Node)
 	}
 	if q.Node == "" {
 		free := slices.DeleteFunc(slices.Clone(spots), func(s placement.Spot) bool {
@@ -188,8 +188,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		})
 		ns, err := placement.Choose(free, nil, 1, v.Config.Size)
 		switch {
-		case err != nil && q.Replaces != "" && m.useless(v, q.Replaces):
-			return m.remake(r, v, spots, q.Replaces)
+		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
+			return m.recreateReplica(r, v, spots, q.Replaces)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return nil, err // the online nodes have no space for the replica
 		case err != nil:
@@ -201,7 +201,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if err := placement.TooLarge(spots, []string{q.Node}, v.Config.Size); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(copyBar(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
+	if err := cmp.Or(checkReplicaAdd(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
 		return nil, err
 	}
 	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
@@ -219,8 +219,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	return httpapi.Done(res, nil, text)
 }
 
-// copyBar returns an error if the volume cannot get another replica on the requested node.
-func copyBar(v *storage.Volume, q api.ReplicaAdd) error {
+// checkReplicaAdd returns an error if the volume cannot get another replica on the requested node.
+func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
 	switch n := len(has); {
 	case slices.Contains(has, q.Node):
@@ -281,7 +281,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}
-		nv, done, err := m.goOn(r.Context(), v, q.Node, giveUp)
+		nv, done, err := m.resumeWithSurvivors(r.Context(), v, q.Node, giveUp)
 		if err != nil {
 			return nil, err
 		}
@@ -362,7 +362,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 		}
 		to := placement.Heir(v, spots)
 		if v.Reaches() {
-			err := m.locksGoOn(ctx, v, time.Second)
+			err := m.awaitLockspace(ctx, v, time.Second)
 			if err == nil {
 				to, err = m.successor(ctx, v, "")
 			}
@@ -406,8 +406,8 @@ func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
 	return nil
 }
 
-// tellConfig emits the events for a change that a member made to a volume's replica configuration.
-func (m *Admin) tellConfig(name string, was, is *replica.Config) {
+// emitConfigEvents emits the events for a change that a member made to a volume's replica configuration.
+func (m *Admin) emitConfigEvents(name string, was, is *replica.Config) {
 	data := func(node string) map[string]any {
 		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}
 	}

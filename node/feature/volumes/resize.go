@@ -106,9 +106,9 @@ func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int6
 	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
 }
 
-// lookAt returns the size of a backing store that may be in use. It takes no lock and writes
+// storeSize returns the size of a backing store that may be in use. It takes no lock and writes
 // nothing.
-func lookAt(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) {
+func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, error) {
 	switch u.Scheme {
 	case storeurl.File, storeurl.Block:
 		f, err := os.Open(u.Path)

@@ -30,7 +30,7 @@ func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScru
 	case len(v.Config.ISR) > 1:
 		return m.volumeVerify(r, v, q)
 	}
-	return m.pass(r.Context(), v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
+	return m.controlScrub(r.Context(), v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop}, "scrub", "clusteradm volume show "+v.Name)
 }
 
 // volumeVerify starts or stops a comparison of a volume's in-sync replicas. If q.From is set, the
@@ -51,7 +51,7 @@ func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScr
 		return nil, api.Errorf(api.CodeConflict, show, "%s has no copy of volume %s that is in sync; those of %s are", q.From, v.Name, strings.Join(v.Config.ISR, ", "))
 	}
 	s := ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: q.From == "", From: q.From}
-	return m.pass(r.Context(), v, s, "comparison of the copies", show)
+	return m.controlScrub(r.Context(), v, s, "comparison of the copies", show)
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.
@@ -64,10 +64,10 @@ func comparedText(name string, v *replica.Verify) string {
 	return out
 }
 
-// pass requests that the primary's worker start or stop a scrub or comparison, and returns once the
+// controlScrub requests that the primary's worker start or stop a scrub or comparison, and returns once the
 // worker has done so. In messages, what is the name of the operation, and show is the command that
 // displays its progress.
-func (m *Admin) pass(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (any, error) {
+func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (any, error) {
 	s.UUID = v.Config.UUID
 	node := v.Config.Primary
 	last := func() *api.Scrub {
@@ -95,7 +95,7 @@ func (m *Admin) pass(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, 
 			return nil, err
 		}
 	}
-	if err := m.tellWorker(ctx, node, s); err != nil {
+	if err := m.sendScrub(ctx, node, s); err != nil {
 		return nil, err
 	}
 	for {
@@ -114,8 +114,8 @@ func (m *Admin) pass(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, 
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
 }
 
-// tellWorker sends a scrub request to the storage worker of a node.
-func (m *Admin) tellWorker(ctx context.Context, node string, s ipc.Scrub) error {
+// sendScrub sends a scrub request to the storage worker of a node.
+func (m *Admin) sendScrub(ctx context.Context, node string, s ipc.Scrub) error {
 	if node == m.Self().Node {
 		return m.scrub(s)
 	}

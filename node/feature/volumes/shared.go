@@ -22,16 +22,16 @@ import (
 // This file decides which nodes can serve a volume on a shared logical volume, and when such a
 // volume may move (see storage.VolumeMove).
 
-// logical returns the means by which this node briefly opens shared logical volumes.
-func (m *Admin) logical() lvmap.Here {
+// lvOpener returns the means by which this node briefly opens shared logical volumes.
+func (m *Admin) lvOpener() lvmap.Here {
 	x := lvmap.Here{DLM: filepath.Join(m.Config.RunDir, dlm.SocketName), Note: "clusterd"}
 	m.Cluster().Read(func(v machines.View) { x.Cluster = v.Members.State().Name })
 	return x
 }
 
-// lookLV returns the UUID of the backing store if it is a shared logical volume, and "" otherwise.
+// sharedLVOf returns the UUID of the backing store if it is a shared logical volume, and "" otherwise.
 // It ignores a failed lookup, because opening the store reports that error later.
-func lookLV(ctx context.Context, u *storeurl.URL) string {
+func sharedLVOf(ctx context.Context, u *storeurl.URL) string {
 	if u = u.Base(); u.Scheme != storeurl.LVM {
 		return ""
 	}
@@ -42,9 +42,9 @@ func lookLV(ctx context.Context, u *storeurl.URL) string {
 	return s.Shared
 }
 
-// refuseUnsure returns an error without waiting if a shared volume cannot move because its primary
+// refuseUnfencedPrimary returns an error without waiting if a shared volume cannot move because its primary
 // is lost and may still write to it.
-func (m *Admin) refuseUnsure(v *storage.Volume) error {
+func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 	var w storage.Worker
 	var known, active bool
 	m.Cluster().Read(func(x machines.View) {
@@ -59,20 +59,20 @@ func (m *Admin) refuseUnsure(v *storage.Volume) error {
 		"volume %s stays with %s, which is lost and may still write to it: reset it, and say so", v.Name, v.Config.Primary)
 }
 
-// locksGoOn waits up to patience until the lockspace needed to open a shared volume grants locks.
+// awaitLockspace waits up to patience until the lockspace needed to open a shared volume grants locks.
 // If it does not, the error gives the reason. The current primary keeps serving while the lockspace
 // is stopped, but once it has closed the volume, no node could open the volume again.
-func (m *Admin) locksGoOn(ctx context.Context, v *storage.Volume, patience time.Duration) error {
+func (m *Admin) awaitLockspace(ctx context.Context, v *storage.Volume, patience time.Duration) error {
 	for end := m.Clock.Now().Add(patience); ; {
 		var err error
-		m.Cluster().Read(func(w machines.View) { err = standStill(v, w.Locks.State()) })
+		m.Cluster().Read(func(w machines.View) { err = checkLockspace(v, w.Locks.State()) })
 		if err == nil || m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return err
 		}
 	}
 }
 
-func standStill(v *storage.Volume, locks *lockspace.State) error {
+func checkLockspace(v *storage.Volume, locks *lockspace.State) error {
 	u, err := storeurl.Parse(v.Store)
 	if err != nil {
 		return nil // opening the store reports the error
@@ -86,9 +86,9 @@ func standStill(v *storage.Volume, locks *lockspace.State) error {
 		"the locks of group %s stand still (%s): volume %s stays where it is served", group, sp.Why, v.Name)
 }
 
-// unopened returns the reason why node does not serve a shared volume that was handed over to it.
+// handoverFailure returns the reason why node does not serve a shared volume that was handed over to it.
 // It returns "" if node has not become the primary.
-func (m *Admin) unopened(id, node string) string {
+func (m *Admin) handoverFailure(id, node string) string {
 	var now storage.Volume
 	m.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(id) })
 	if now.Config.Primary != node {

@@ -11,7 +11,7 @@ import (
 
 // No locks are granted until a lost node is fenced. During that time, a shared volume that is being
 // served does not move.
-func TestASharedVolumeStaysWhileLocksStandStill(t *testing.T) {
+func TestSharedVolumeStaysWhileItsLockspaceIsStopped(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", Store: "lvm:vg0/data", LV: "lv-1"}
 	name := lockspace.Own(lockd.Space("vg0"))
@@ -24,7 +24,7 @@ func TestASharedVolumeStaysWhileLocksStandStill(t *testing.T) {
 		{map[string]*lockspace.Space{name: {Name: name, Seq: 5, Why: "n3 was lost"}}, "(n3 was lost): volume db stays"},
 		{map[string]*lockspace.Space{lockspace.Own(lockd.Space("vg1")): {Seq: 5}}, ""},
 	} {
-		err := standStill(v, &lockspace.State{Spaces: tc.spaces})
+		err := checkLockspace(v, &lockspace.State{Spaces: tc.spaces})
 		if (err == nil) != (tc.why == "") || err != nil && !strings.Contains(err.Error(), tc.why) {
 			t.Errorf("%v; want %q", err, tc.why)
 		}

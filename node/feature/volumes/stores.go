@@ -45,14 +45,14 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 	if err != nil {
 		return StoreProbed{}, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
-	lv := lookLV(ctx, u)
+	lv := sharedLVOf(ctx, u)
 	if q.Look {
-		size, err := lookAt(ctx, u.Base(), q.BlockSize)
+		size, err := storeSize(ctx, u.Base(), q.BlockSize)
 		return StoreProbed{size, lv}, err
 	}
 	o := store.Options{BlockSize: q.BlockSize, Cache: file.Buffered, LVM: lvmap.Here{}}
 	if lv != "" {
-		o.LVM = m.logical()
+		o.LVM = m.lvOpener()
 	}
 	d, err := store.Open(ctx, u.Base(), o)
 	if err != nil {
@@ -203,9 +203,9 @@ func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
 	return "", ""
 }
 
-// takeBack removes a volume whose creation failed, along with its LUNs. This is safe because no
-// host has written to it. takeBack reports whether the volume was removed completely.
-func (m *Admin) takeBack(v *storage.Volume) bool {
+// undoCreation removes a volume whose creation failed, along with its LUNs. This is safe because no
+// host has written to it. undoCreation reports whether the volume was removed completely.
+func (m *Admin) undoCreation(v *storage.Volume) bool {
 	ctx, cancel := context.WithTimeout(m.Context, m.Config.Times().TTL)
 	defer cancel()
 	var luns []storage.LUN

@@ -91,7 +91,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 	}
 	res, err := m.Apply(ctx, c)
 	if now, ok := res.Value.(storage.Volume); ok && err == nil && now.Config.Epoch == v.Config.Epoch+1 {
-		m.tellConfig(v.Name, &v.Config, &now.Config)
+		m.emitConfigEvents(v.Name, &v.Config, &now.Config)
 	}
 	return res.Index, err
 }
@@ -163,7 +163,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		}
 		if node, why := m.storeFailed(&v); why != "" {
 			next := "clusteradm node show " + node
-			if !m.takeBack(&v) {
+			if !m.undoCreation(&v) {
 				next = "clusteradm volume delete " + v.Name
 			}
 			return api.Errorf(api.CodeConflict, next, "%s cannot serve volume %s: %s", node, v.Name, why)
@@ -178,9 +178,9 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 	}
 }
 
-// refuseServed refuses the deletion of a volume that a service uses, even if the service is
+// refuseUsedByService refuses the deletion of a volume that a service uses, even if the service is
 // stopped.
-func (m *Admin) refuseServed(id string) (err error) {
+func (m *Admin) refuseUsedByService(id string) (err error) {
 	m.Cluster().Read(func(v machines.View) {
 		x, _ := v.Storage.Volume(id)
 		if user := v.Services.State().UserOf(id, x.Name); user != "" {
@@ -208,7 +208,7 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 	if !now {
 		cmd.Keep = m.keepFor(who)
 	}
-	if err = m.refuseServed(id); err == nil {
+	if err = m.refuseUsedByService(id); err == nil {
 		_, err = m.Apply(r.Context(), cmd)
 	}
 	if err != nil {
@@ -222,7 +222,7 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(id) })
 		if !there {
 			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
-				Message: "volume " + v.Name + " is removed" + m.backUntil(who, id)}, nil
+				Message: "volume " + v.Name + " is removed" + m.undeleteHint(who, id)}, nil
 		}
 		select {
 		case <-next:

@@ -30,7 +30,7 @@ import (
 
 // A node's use of foreign disks is recorded in the Raft log, for the incarnation that reported it,
 // before the node gets a lock.
-func TestWhoWritesBeyondTheTargets(t *testing.T) {
+func TestForeignDisksAreRecorded(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft, "n2")
@@ -40,7 +40,7 @@ func TestWhoWritesBeyondTheTargets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = lo.asked(t.Context(), "n2", ipc.Request{Kind: ipc.LocksBeyond, Body: body})
+		_, err = lo.handleRequest(t.Context(), "n2", ipc.Request{Kind: ipc.LocksBeyond, Body: body})
 		return err
 	}
 	known := func(incarnation uint64) (group string) {
@@ -107,7 +107,7 @@ func format2(t *testing.T, h *localnodetest.Host) {
 // Node n2 served a volume of a group and was the only member of its lockspace. After target-level
 // fencing it may still write to the group's disks, so no node gets locks for that group until n2 is
 // known to be dead.
-func TestNobodyBeginsBesideAWriter(t *testing.T) {
+func TestJoinWaitsForALostWriter(t *testing.T) {
 	t.Parallel()
 	h := localnodetest.Lead(t, t.TempDir(), env.Real{})
 	localnodetest.Populate(t, h.Raft, "n2")
@@ -128,7 +128,7 @@ func TestNobodyBeginsBesideAWriter(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = lo.asked(t.Context(), "n1", ipc.Request{Kind: ipc.Lockspace + "join", Body: body})
+		_, err = lo.handleRequest(t.Context(), "n1", ipc.Request{Kind: ipc.Lockspace + "join", Body: body})
 		return err
 	}
 

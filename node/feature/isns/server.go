@@ -1,12 +1,12 @@
 // Package isns runs an iSNS server on the storage nodes. The server lets hosts discover the
 // cluster's targets, and stores the registrations of clients in the cluster's settings.
 //
-//	nameserver.go  request handling and forwarding to the leader
+//	server.go      request handling and forwarding to the leader
 //	port.go        the addresses on which nodes listen
 //	refusals.go    the logging of refused requests
 //	records.go     loading the database from the cluster state, and storing changes
 //	clients.go     the leader's expiry, status inquiries and change notifications
-//	elsewhere.go   the leader's registration with an external server
+//	external.go    the leader's registration with an external server
 //	conflicts.go   clients that registered the cluster's own names or portals
 //	routes.go      the API for operators
 //
@@ -46,54 +46,54 @@ type server struct {
 		sync.Mutex
 		db    *isns.DB
 		at    [3]uint64           // the result of changed when db was built
-		port  word                // state of the local port, for lease renewals
+		port  nodeReport          // state of the local port, for lease renewals
 		heard map[string]env.Boot // when each entity last contacted this node
-		pace  map[netip.Addr]*pace
-		past  []moment // databases of the last 30 seconds, oldest first
+		pace  map[netip.Addr]*tokenBucket
+		past  []snapshot // databases of the last 30 seconds, oldest first
 	}
 	changing sync.Mutex // serializes changes on the leader
 	refusals refusalLog
 
-	clients   clients   // state of the leader task tend
-	elsewhere elsewhere // state of the leader task announce
+	clients  clients       // state of the leader task maintainClients
+	external externalState // state of the leader task announce
 }
 
-// noun is the key under which nodes report their iSNS state.
-const noun = "isns"
+// reportKey is the key under which nodes report their iSNS state.
+const reportKey = "isns"
 
-// word is the iSNS state that a node reports with each lease renewal.
-type word struct {
+// nodeReport is the iSNS state that a node reports with each lease renewal.
+type nodeReport struct {
 	Open      bool     `json:"open,omitempty"`
 	Error     string   `json:"error,omitempty"`
 	Elsewhere string   `json:"elsewhere,omitempty"` // why registration with the external server fails
-	Heard     []string `json:"heard,omitempty"`     // recently active entities, as returned by short
+	Heard     []string `json:"heard,omitempty"`     // recently active entities, as returned by shortKey
 }
 
-// lately is how long a node keeps reporting an entity's last contact to the leader.
-const lately = 3 * time.Second
+// contactReportTime is how long a node keeps reporting an entity's last contact to the leader.
+const contactReportTime = 3 * time.Second
 
-// short returns an abbreviated key for an entity, to keep the frequent lease renewals small.
-func short(id string) string { return entityKey(id)[len(keyEntity):][:12] }
+// shortKey returns an abbreviated key for an entity, to keep the frequent lease renewals small.
+func shortKey(id string) string { return entityKey(id)[len(keyEntity):][:12] }
 
 // New returns the iSNS feature of the control process.
 func New(n feature.Deps) feature.Feature {
 	s := &server{Deps: n}
-	s.mu.heard, s.mu.pace = map[string]env.Boot{}, map[netip.Addr]*pace{}
+	s.mu.heard, s.mu.pace = map[string]env.Boot{}, map[netip.Addr]*tokenBucket{}
 	return feature.Feature{
 		Routes:     s.routes,
-		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: called{}}},
-		Loops:      []func(context.Context){s.serve, s.remember},
-		LeaderTasks: []leader.Task{{Name: "look after clients of the name service", Every: time.Second, Run: s.aside(20*time.Second, s.tend)},
-			{Name: "register at another name server", Every: time.Second, Run: s.aside(5*time.Second, s.announce)}},
-		Name:       noun,
-		NodeReport: s.says,
+		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: callResult{}}},
+		Loops:      []func(context.Context){s.serve, s.recordSnapshots},
+		LeaderTasks: []leader.Task{{Name: "look after clients of the name service", Every: time.Second, Run: s.inBackground(20*time.Second, s.maintainClients)},
+			{Name: "register at another name server", Every: time.Second, Run: s.inBackground(5*time.Second, s.announce)}},
+		Name:       reportKey,
+		NodeReport: s.report,
 		Problems:   s.problems,
 	}
 }
 
-// aside wraps a leader task that waits for external machines so that it runs in the background, one
+// inBackground wraps a leader task that waits for external machines so that it runs in the background, one
 // run at a time. Such a task may take long without indicating a problem on this node.
-func (s *server) aside(limit time.Duration, run func(context.Context)) func(context.Context) {
+func (s *server) inBackground(limit time.Duration, run func(context.Context)) func(context.Context) {
 	var busy atomic.Bool
 	return func(context.Context) {
 		if !busy.CompareAndSwap(false, true) {
@@ -108,19 +108,19 @@ func (s *server) aside(limit time.Duration, run func(context.Context)) func(cont
 	}
 }
 
-func (s *server) says() any {
+func (s *server) report() any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := s.mu.port
 	if _, us := s.Leader(); us {
-		if err := s.elsewhere.failed(); err != nil {
+		if err := s.external.failed(); err != nil {
 			w.Elsewhere = err.Error()
 		}
 	}
 	now := s.Clock.Now()
 	for id, at := range s.mu.heard {
-		if now.Sub(at) < lately {
-			w.Heard = append(w.Heard, short(id))
+		if now.Sub(at) < contactReportTime {
+			w.Heard = append(w.Heard, shortKey(id))
 		} else {
 			delete(s.mu.heard, id)
 		}
@@ -134,7 +134,7 @@ func (s *server) says() any {
 
 // answer handles a request that this node received.
 func (s *server) answer(ctx context.Context, m *wire.Message, from, to netip.Addr) *wire.Message {
-	db := s.picture()
+	db := s.database()
 	if id := db.Registrant(m, from); id != "" {
 		s.mu.Lock()
 		s.mu.heard[id] = s.Clock.Now()
@@ -172,7 +172,7 @@ type call struct {
 	To      netip.Addr `json:"to,omitzero"`
 }
 
-type called struct {
+type callResult struct {
 	Message []byte `json:"message"`
 	Cause   string `json:"cause,omitempty"` // Cause explains a refusal.
 }
@@ -186,7 +186,7 @@ func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.A
 	if p.API == "" {
 		return nil, "", errors.New("no leader is known")
 	}
-	r, err := api.Post[called](ctx, s.Client(p), pathCall, call{Message: m.Append(nil), From: from, To: to})
+	r, err := api.Post[callResult](ctx, s.Client(p), pathCall, call{Message: m.Append(nil), From: from, To: to})
 	if err != nil {
 		return nil, "", err
 	}
@@ -194,7 +194,7 @@ func (s *server) onLeader(ctx context.Context, m *wire.Message, from, to netip.A
 	return a, r.Cause, err
 }
 
-func (s *server) called(r *http.Request) (any, error) {
+func (s *server) handleCall(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[call](r)
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (s *server) called(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return called{Message: a.Append(nil), Cause: cause}, nil
+	return callResult{Message: a.Append(nil), Cause: cause}, nil
 }
 
 // change processes a call and commits its changes. It returns the response and the cause of a refusal.
@@ -220,27 +220,27 @@ func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, string
 	if err := s.Current(ctx); err != nil {
 		return nil, "", err
 	}
-	db := s.picture()
+	db := s.database()
 	a, next, cause := db.Explain(c)
 	if a.Status == wire.OK {
-		if err := s.keep(ctx, db, next); err != nil {
+		if err := s.commit(ctx, db, next); err != nil {
 			return nil, "", err
 		}
 	}
 	return a, cause, nil
 }
 
-// pace is the token bucket that limits a host's rate of changes, because each change is written to
+// tokenBucket is the token bucket that limits a host's rate of changes, because each change is written to
 // the Raft log.
-type pace struct {
+type tokenBucket struct {
 	left float64
 	at   env.Boot
 }
 
 const (
-	perSecond = 5
-	atOnce    = 100
-	mostDelay = 10 // seconds
+	changeRate      = 5
+	changeBurst     = 100
+	maxDelaySeconds = 10 // seconds
 )
 
 // wait delays a change until the rate limit of its source allows it.
@@ -255,17 +255,17 @@ func (s *server) wait(ctx context.Context, from netip.Addr) error {
 				delete(s.mu.pace, a)
 			}
 		}
-		p = &pace{left: atOnce, at: now}
+		p = &tokenBucket{left: changeBurst, at: now}
 		s.mu.pace[from] = p
 	}
-	p.left = min(atOnce, p.left+now.Sub(p.at).Seconds()*perSecond)
+	p.left = min(changeBurst, p.left+now.Sub(p.at).Seconds()*changeRate)
 	p.at = now
-	if p.left < -perSecond*mostDelay {
+	if p.left < -changeRate*maxDelaySeconds {
 		s.mu.Unlock()
 		return errors.New("too many changes")
 	}
 	p.left--
-	late := time.Duration(-p.left / perSecond * float64(time.Second))
+	late := time.Duration(-p.left / changeRate * float64(time.Second))
 	s.mu.Unlock()
 	if late <= 0 {
 		return nil

@@ -23,8 +23,8 @@ const (
 	pathProbe = "/v1/cluster/service-probe" // since service.FormatWithEdits
 )
 
-// needs is what one node reports about a service. Only a probe fills in more than Packages.
-type needs struct {
+// preflightReport is what one node reports about a service. Only a probe fills in more than Packages.
+type preflightReport struct {
 	// Packages are the Debian packages that are missing.
 	Packages []string `json:"packages"`
 	// Invalid explains why a resource would not start on the node with its parameters.
@@ -37,13 +37,13 @@ type needs struct {
 
 // nodeRoutes are the routes that nodes call on each other for services.
 var nodeRoutes = []api.Route{
-	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
 		Text: "the packages that a service needs and the node does not have"},
-	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: needs{},
+	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
 		Text: "the same, and what the agents and disks of the service look like on the node"},
 }
 
-func (s *services) needsRoute(probe bool) httpapi.Handler {
+func (s *services) preflightRoute(probe bool) httpapi.Handler {
 	return func(r *http.Request) (any, error) {
 		// A probe runs the programs that the request names. The leader could do that anyway, by
 		// defining a service.
@@ -56,11 +56,11 @@ func (s *services) needsRoute(probe bool) httpapi.Handler {
 		if err != nil {
 			return nil, err
 		}
-		return s.needsHere(r.Context(), &spec, probe), nil
+		return s.localPreflight(r.Context(), &spec, probe), nil
 	}
 }
 
-func (s *services) needsHere(ctx context.Context, spec *service.Spec, probe bool) (n needs) {
+func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe bool) (n preflightReport) {
 	m, node := resource.Here(), s.Self().Node
 	m.DiskLacks = hostdisk.Lacks
 	eligible := spec.Domain.Allows(node)
@@ -114,14 +114,14 @@ func ownedBy(st *service.State, node string) (out []*service.Spec) {
 	return out
 }
 
-// askTime is how long a node may take to report. A node that does not respond counts as ready,
+// preflightTimeout is how long a node may take to report. A node that does not respond counts as ready,
 // because the start of the service repeats every check that protects data.
-const askTime = 20 * time.Second
+const preflightTimeout = 20 * time.Second
 
 // inspect queries the nodes about a service, and returns an error for a problem that would
 // otherwise appear only in a failover. With probe, the nodes also run the service's agents.
 func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) error {
-	ctx, cancel := context.WithTimeout(ctx, askTime)
+	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
 	defer cancel()
 	path := pathNeeds
 	if probe = probe && s.Format() >= service.FormatWithEdits; probe {
@@ -132,16 +132,16 @@ func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) 
 		rec, known := s.Record(p.Name)
 		return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
 	})
-	return judge(spec.Name, localnode.AskAll(nodes, func(p localnode.Peer) (needs, error) {
+	return firstPreflightError(spec.Name, localnode.AskAll(nodes, func(p localnode.Peer) (preflightReport, error) {
 		if p.Name == self {
-			return s.needsHere(ctx, spec, probe), nil
+			return s.localPreflight(ctx, spec, probe), nil
 		}
-		return api.Post[needs](ctx, s.Client(p), path, spec)
+		return api.Post[preflightReport](ctx, s.Client(p), path, spec)
 	}))
 }
 
-// judge returns the first problem in the reports of the nodes, or nil.
-func judge(name string, reports map[string]needs) error {
+// firstPreflightError returns the first problem in the reports of the nodes, or nil.
+func firstPreflightError(name string, reports map[string]preflightReport) error {
 	missing, disks := map[string][]string{}, map[string][]resource.DiskUse{}
 	var running []string
 	for _, node := range slices.Sorted(maps.Keys(reports)) {
@@ -171,12 +171,12 @@ func judge(name string, reports map[string]needs) error {
 		return api.Errorf(api.CodeRefused, "stop it there and keep it from starting at boot; if its status action is wrong, add --no-probe",
 			"service %s already runs outside the cluster: %s", name, strings.Join(running, ", "))
 	}
-	return incomplete(name, missing)
+	return missingPackagesError(name, missing)
 }
 
-// incomplete returns an error that lists the missing packages of each node, or nil if none are
+// missingPackagesError returns an error that lists the missing packages of each node, or nil if none are
 // missing.
-func incomplete(name string, missing map[string][]string) error {
+func missingPackagesError(name string, missing map[string][]string) error {
 	if len(missing) == 0 {
 		return nil
 	}

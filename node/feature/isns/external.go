@@ -28,9 +28,9 @@ import (
 // If an external iSNS server is configured, the leader registers the cluster's targets with it. No
 // cluster operation waits for that server.
 
-// keyElsewhere is the key of the setting that names the external server. Its value is a
+// keyExternal is the key of the setting that names the external server. Its value is a
 // registration.
-const keyElsewhere = "isns.elsewhere"
+const keyExternal = "isns.elsewhere"
 
 // registration configures the external server with which the cluster registers.
 type registration struct {
@@ -46,10 +46,10 @@ func (r registration) server() string {
 	return net.JoinHostPort(r.Address, strconv.Itoa(r.Port))
 }
 
-// elsewhere is the leader's state of the registration with the external server.
-type elsewhere struct {
+// externalState is the leader's state of the registration with the external server.
+type externalState struct {
 	server, source, id string // server, source name and entity ID last registered
-	said               []byte
+	lastSent           []byte
 	next               env.Boot
 
 	mu  sync.Mutex
@@ -58,7 +58,7 @@ type elsewhere struct {
 
 func (s *server) registration() (r registration, version uint64) {
 	s.Cluster().Read(func(v machines.View) {
-		x, _ := v.Settings.Get(keyElsewhere)
+		x, _ := v.Settings.Get(keyExternal)
 		_ = json.Unmarshal([]byte(x.Value), &r) // a missing value means disabled
 		version = x.Version
 	})
@@ -71,7 +71,7 @@ func (s *server) registration() (r registration, version uint64) {
 // announce keeps the registration with the external server up to date. That server sets the
 // registration period, so the registration expires automatically if the cluster is gone.
 func (s *server) announce(ctx context.Context) {
-	x := &s.elsewhere
+	x := &s.external
 	r, _ := s.registration()
 	if r.server() == "" && x.server == "" {
 		return
@@ -83,7 +83,7 @@ func (s *server) announce(ctx context.Context) {
 		if _, err := isns.Ask(ctx, x.server, isns.Withdrawal(x.source, x.id)); err != nil {
 			s.Log.Info("a name server still lists the cluster, until it forgets it", zap.String("server", x.server), zap.Error(err))
 		}
-		x.server, x.said = "", nil
+		x.server, x.lastSent = "", nil
 		x.fail(nil)
 	}
 	if to == "" || m == nil {
@@ -93,7 +93,7 @@ func (s *server) announce(ctx context.Context) {
 
 	now := s.Clock.Now()
 	said := m.Append(nil)
-	if now < x.next && (bytes.Equal(said, x.said) || x.failed() != nil) {
+	if now < x.next && (bytes.Equal(said, x.lastSent) || x.failed() != nil) {
 		return
 	}
 	lasts := time.Duration(period) * time.Second
@@ -111,7 +111,7 @@ func (s *server) announce(ctx context.Context) {
 	if x.server == "" {
 		s.Log.Info("the cluster's targets are registered at a name server", zap.String("server", to))
 	}
-	x.server, x.source, x.id, x.said, x.next = to, m.Source(), id, said, now+env.Boot(lasts/3)
+	x.server, x.source, x.id, x.lastSent, x.next = to, m.Source(), id, said, now+env.Boot(lasts/3)
 }
 
 // entityID returns the cluster's entity identifier for external servers. It includes part of the
@@ -135,34 +135,34 @@ func explain(err error) error {
 	return err
 }
 
-func (x *elsewhere) fail(err error) {
+func (x *externalState) fail(err error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.err = err
 }
 
-func (x *elsewhere) failed() error {
+func (x *externalState) failed() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.err
 }
 
-// ours reports whether addr is the address of one of the cluster's portals.
-func (s *server) ours(addr string) bool {
+// isOwnPortal reports whether addr is the address of one of the cluster's portals.
+func (s *server) isOwnPortal(addr string) bool {
 	return slices.ContainsFunc(s.own().Portals,
 		func(p isns.Part) bool { return p.Object.Get(wire.PortalIP).Addr().String() == addr })
 }
 
-func (s *server) elsewhereShow(*http.Request) (any, error) {
+func (s *server) externalShow(*http.Request) (any, error) {
 	r, _ := s.registration()
 	out := api.ISNSRegistration{Enabled: r.On, Address: r.Address, Port: r.Port}
-	if err := s.elsewhere.failed(); err != nil {
+	if err := s.external.failed(); err != nil {
 		out.Error = err.Error()
 	}
 	return out, nil
 }
 
-func (s *server) elsewhereSet(req *http.Request) (any, error) {
+func (s *server) externalSet(req *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.ISNSRegister](req)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (s *server) elsewhereSet(req *http.Request) (any, error) {
 	if q.Enabled != nil {
 		r.On = *q.Enabled
 	}
-	if r.On && r.Port == wire.Port && s.settings().On && s.ours(r.Address) {
+	if r.On && r.Port == wire.Port && s.settings().On && s.isOwnPortal(r.Address) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm isns show",
 			"name server %s: it is a node of this cluster, which names its targets by itself", r.Address)
 	}
@@ -196,7 +196,7 @@ func (s *server) elsewhereSet(req *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := s.Apply(req.Context(), settings.Set{Key: keyElsewhere, Value: string(b), Version: version})
+	res, err := s.Apply(req.Context(), settings.Set{Key: keyExternal, Value: string(b), Version: version})
 	if err == nil {
 		err = res.Err
 	}

@@ -7,12 +7,12 @@ import (
 )
 
 // Missing packages are detected when a service is added, not when its node is lost.
-func TestWhatNodesLack(t *testing.T) {
+func TestMissingPackages(t *testing.T) {
 	t.Parallel()
-	if err := incomplete("db", nil); err != nil {
+	if err := missingPackagesError("db", nil); err != nil {
 		t.Errorf("nothing is missing: %v", err)
 	}
-	e := api.AsError(incomplete("db", map[string][]string{"n3": {"mariadb-server", "open-iscsi"}, "n1": {"mariadb-server"}}))
+	e := api.AsError(missingPackagesError("db", map[string][]string{"n3": {"mariadb-server", "open-iscsi"}, "n1": {"mariadb-server"}}))
 	if e.Message != "service db: n1 lacks mariadb-server, n3 lacks mariadb-server and open-iscsi" ||
 		e.Next != "apt install mariadb-server open-iscsi, on n1 and n3; or say which nodes run it with --nodes" {
 		t.Errorf("%s\nnext: %s", e.Message, e.Next)

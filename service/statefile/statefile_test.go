@@ -9,7 +9,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 )
 
-func TestWhatIsLeft(t *testing.T) {
+func TestLeftListsActiveServices(t *testing.T) {
 	t.Parallel()
 	run := t.TempDir()
 	left := func(boot, want string) {

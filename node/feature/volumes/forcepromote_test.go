@@ -58,7 +58,7 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 
 // The replica on the unresponsive node n3 may be removed only while the volume is known not to need
 // it.
-func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
+func TestAwaitedReplicaIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	waits := ipc.VolumeReport{State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: true}}
 	serves := ipc.VolumeReport{State: "serving", Replica: &replica.State{Role: core.Serving}}
@@ -89,7 +89,7 @@ func TestACopyStaysUnlessNobodyWaitsForIt(t *testing.T) {
 // The primary is dead, and the replica on n2 may be missing writes. While n3 could take over or its
 // state is unknown, its replica stays in the in-sync set. Otherwise a forced promotion of n2 would
 // lose the writes that n3 has.
-func TestNobodyStandsAloneBesideAGoodCopy(t *testing.T) {
+func TestStandAloneKeepsAHealthyReplica(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name  string

@@ -40,26 +40,26 @@ type Local struct {
 func (l *Local) Lives() bool { return l != nil && l.Phase != service.Stopped }
 
 // Started returns the state that follows l after a successful start.
-func (l Local) Started() *Local { return l.now(service.Started, nil) }
+func (l Local) Started() *Local { return l.withPhase(service.Started, nil) }
 
 // Ended returns the state that follows l when nothing of the service is left. f is the failure of
 // the start, or nil after a normal stop.
-func (l Local) Ended(f *service.Failure) *Local { return l.now(service.Stopped, f) }
+func (l Local) Ended(f *service.Failure) *Local { return l.withPhase(service.Stopped, f) }
 
 // Left returns the state that follows l when part of the service could not be stopped.
-func (l Local) Left(f *service.Failure) *Local { return l.now(service.Stuck, f) }
+func (l Local) Left(f *service.Failure) *Local { return l.withPhase(service.Stuck, f) }
 
 // Unwell returns the state that follows l when a check of the running service fails.
-func (l Local) Unwell(f *service.Failure) *Local { return l.now(service.Failed, f) }
+func (l Local) Unwell(f *service.Failure) *Local { return l.withPhase(service.Failed, f) }
 
 // Reloading returns the state that follows l when the changed resources have stopped and those of
 // spec are about to start.
 func (l Local) Reloading(spec *service.Spec) *Local {
 	l.Spec = *spec
-	return l.now(service.Starting, nil)
+	return l.withPhase(service.Starting, nil)
 }
 
-func (l Local) now(p service.Phase, f *service.Failure) *Local {
+func (l Local) withPhase(p service.Phase, f *service.Failure) *Local {
 	l.Phase, l.Failure = p, f
 	return &l
 }
@@ -113,7 +113,7 @@ func next(v View, name string, l *Local) Step {
 		o = s.Owner
 	}
 	if l.Lives() {
-		out.Do, out.Why = living(v, l, o)
+		out.Do, out.Why = stepForActive(v, l, o)
 	}
 	if o == nil || v.Incarnation == 0 {
 		return out
@@ -176,9 +176,9 @@ func begin(o *service.Owner, s *service.Service) *Local {
 	return &Local{Seq: o.Seq, Incarnation: o.Incarnation, Spec: s.Spec, Phase: service.Starting}
 }
 
-// living returns the next action, and its reason, for a service that is active on the node. o is
+// stepForActive returns the next action, and its reason, for a service that is active on the node. o is
 // nil if the cluster state shows another owner or no owner.
-func living(v View, l *Local, o *service.Owner) (Do, string) {
+func stepForActive(v View, l *Local, o *service.Owner) (Do, string) {
 	const leaves = "the node is being stopped"
 	switch {
 	case v.Leaves && v.Node == "": // the worker has not received the cluster state yet

@@ -86,7 +86,7 @@ func TestShapes(t *testing.T) {
 
 // A service that cannot be imported completely is not imported at all. The note has the line and
 // advice. It is a refusal, unless lenient mode leaves the service out.
-func TestWhatCannotBeTakenOver(t *testing.T) {
+func TestUnsupportedResources(t *testing.T) {
 	t.Parallel()
 	for inside, want := range map[string]string{
 		`<ip address="db.example.org"/>`:                          "needs an IPv4 or IPv6 address",
@@ -124,7 +124,7 @@ func TestAnEmptyService(t *testing.T) {
 
 // Services with circular dependencies, and their dependents, are refused before anything is
 // changed.
-func TestServicesInACircle(t *testing.T) {
+func TestCircularDependencies(t *testing.T) {
 	t.Parallel()
 	one := func(name, on string) string {
 		return fmt.Sprintf("<service name=%q depend=%q><ip address=\"192.0.2.1\"/></service>\n", name, on)
@@ -147,7 +147,7 @@ func TestServicesInACircle(t *testing.T) {
 
 // A service comes after the services that it depends on, regardless of the order in the file. Names
 // that collide after normalization are refused.
-func TestServicesAmongEachOther(t *testing.T) {
+func TestConstraintsBetweenServices(t *testing.T) {
 	t.Parallel()
 	one := func(name, more string) string {
 		return fmt.Sprintf("<service name=%q %s><ip address=\"192.0.2.1\"/></service>\n", name, more)

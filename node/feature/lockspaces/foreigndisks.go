@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// beyond records that a node writes to shared data on foreign disks, which this cluster's targets
+// recordForeignDisks records that a node writes to shared data on foreign disks, which this cluster's targets
 // do not serve. The node gets the locks for that data only afterwards, so the record exists by the
 // time the node must be fenced. Data on this cluster's LUNs needs no Raft log entry.
-func (lo *lockspaces) beyond(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
+func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
 	active := func() error {
 		rec, known := lo.Record(node)
 		if !known || !rec.Active() || rec.Incarnation != b.Incarnation {

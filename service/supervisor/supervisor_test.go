@@ -129,7 +129,7 @@ func lives(pid int) bool { _, ok := proctree.Read(pid); return ok }
 // daemon keeps the action's output open and ignores SIGTERM.
 const stray = `setsid env -i /bin/sh -c 'trap "" TERM; echo $$ >'$DIR'/stray; while :; do /bin/sleep 0.1; done' & exit 3`
 
-func TestWhatAnActionLeavesBehindIsHeld(t *testing.T) {
+func TestDaemonsOfAnActionAreTracked(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	if r := s.sh(patience, "echo hello; "+stray); r.Exit != 3 || r.Output != "hello\n" || r.TimedOut {
@@ -151,7 +151,7 @@ func TestWhatAnActionLeavesBehindIsHeld(t *testing.T) {
 	}
 }
 
-func TestAnActionHasItsTime(t *testing.T) {
+func TestActionTimeout(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	if r := s.sh(50*time.Millisecond, "/bin/sleep 1000"); !r.TimedOut || r.Exit != 128+int(syscall.SIGTERM) {
@@ -192,7 +192,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 		_, err := s.Run(t.Context(), patience, nil, "/bin/sleep", "1000")
 		running <- err
 	}()
-	time.Sleep(5 * look)
+	time.Sleep(5 * leasePollInterval)
 	if !lives(pid) {
 		t.Fatal("it ended within the lease")
 	}
@@ -209,7 +209,7 @@ func TestAServiceEndsWithTheLease(t *testing.T) {
 
 // After its supervisor was killed, a service is never reported as stopped, because that cannot be
 // verified.
-func TestAHolderThatWasKilled(t *testing.T) {
+func TestKilledSupervisor(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	s.sh(patience, stray)
@@ -237,7 +237,7 @@ func TestAHolderThatWasKilled(t *testing.T) {
 
 // A supervisor whose directory was removed exits when the lease expires, instead of retrying
 // indefinitely.
-func TestTheFolderIsGone(t *testing.T) {
+func TestServiceDirectoryIsRemoved(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	if err := os.RemoveAll(s.Dir); err != nil {
@@ -272,7 +272,7 @@ func TestAProcessWithoutItsFirstThread(t *testing.T) {
 
 // An old supervisor does not write its end marker into a directory that was recreated for a new
 // supervisor.
-func TestAHolderOfBefore(t *testing.T) {
+func TestSupervisorOfAnEarlierIncarnation(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	if err := errors.Join(os.RemoveAll(s.Dir), os.Mkdir(s.Dir, 0o700)); err != nil {
@@ -287,7 +287,7 @@ func TestAHolderOfBefore(t *testing.T) {
 
 // A supervisor that exits late does not remove the socket of its successor. Without its socket, the
 // successor would count as never having run anything.
-func TestAHolderThatEndsAfterTheNextHasBegun(t *testing.T) {
+func TestSupervisorExitsAfterItsSuccessorStarted(t *testing.T) {
 	t.Parallel()
 	s := begin(t)
 	next := &service{s.Holder, t, s.lease, exec.Command(os.Args[0])}

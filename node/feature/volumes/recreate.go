@@ -18,20 +18,20 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 )
 
-// eraseTime is how long remake waits for a node to erase the remains of a replica.
+// eraseTime is how long recreateReplica waits for a node to erase the remains of a replica.
 const eraseTime = 20 * time.Second
 
-// useless reports whether the replica on node is out of sync and, according to the node, cannot be
+// replicaIsBroken reports whether the replica on node is out of sync and, according to the node, cannot be
 // opened or has a failing disk.
-func (m *Admin) useless(v *storage.Volume, node string) bool {
+func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
 	r := m.Table.Leases()[node].Report(v.Config.UUID)
 	return v.Config.Other(node) != nil && r != nil && (r.State == "error" || r.State == "failed")
 }
 
-// remake replaces an unusable replica with a new one on the same node, for example after a disk
+// recreateReplica replaces an unusable replica with a new one on the same node, for example after a disk
 // replacement. It removes the old replica first, because a missing backing store is never recreated
 // while the record shows that it holds data.
-func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
+func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
 	if err := m.guardLastData(r, v, node); err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spo
 	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
 		return nil, err
 	}
-	if err := m.diskTakes(r.Context(), node); err != nil {
+	if err := m.probeDisk(r.Context(), node); err != nil {
 		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat this",
 			"no other storage node can take the copy of volume %s, and the disk of %s takes no writes: %s", v.Name, node, api.AsError(err).Message)
 	}
@@ -63,11 +63,11 @@ func (m *Admin) remake(r *http.Request, v *storage.Volume, spots []placement.Spo
 	return httpapi.Done(res, nil, fmt.Sprintf("the copy of volume %s on %s is made anew; its progress: clusteradm volume status %s", v.Name, node, v.Name))
 }
 
-// diskTakes makes a node perform a test write in its volume directory. A node whose version does
+// probeDisk makes a node perform a test write in its volume directory. A node whose version does
 // not support the test is assumed to be healthy.
-func (m *Admin) diskTakes(ctx context.Context, node string) error {
+func (m *Admin) probeDisk(ctx context.Context, node string) error {
 	if node == m.Self().Node {
-		return tryDisk(m.Config.VolumeDir())
+		return testWrite(m.Config.VolumeDir())
 	}
 	p, err := m.Peer(node)
 	if err != nil {
@@ -81,14 +81,14 @@ func (m *Admin) diskTakes(ctx context.Context, node string) error {
 }
 
 func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
-	if err := tryDisk(m.Config.VolumeDir()); err != nil {
+	if err := testWrite(m.Config.VolumeDir()); err != nil {
 		return nil, api.Errorf(api.CodeRefused, "", "%v", err)
 	}
 	return api.Done{APIVersion: api.Version, Message: "the disk takes writes"}, nil
 }
 
-// tryDisk writes a block to an unnamed temporary file in dir and syncs it.
-func tryDisk(dir string) error {
+// testWrite writes a block to an unnamed temporary file in dir and syncs it.
+func testWrite(dir string) error {
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_RDWR|unix.O_CLOEXEC, 0o600)
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EISDIR) {
 		return nil // skip the test on a filesystem without O_TMPFILE

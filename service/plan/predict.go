@@ -20,14 +20,14 @@ func If(c Cluster, what string) (Cluster, error) {
 	out := c
 	out.Services, out.Nodes, out.Site.Up = c.Services.Clone(), slices.Clone(c.Nodes), maps.Clone(c.Site.Up)
 	for x := range strings.SplitSeq(what, ",") {
-		if err := out.happens(strings.Fields(x)); err != nil {
+		if err := out.applyEvent(strings.Fields(x)); err != nil {
 			return c, err
 		}
 	}
 	return out, nil
 }
 
-func (c *Cluster) happens(w []string) error {
+func (c *Cluster) applyEvent(w []string) error {
 	if len(w) == 1 && (w[0] == "locked" || w[0] == "unlocked") {
 		c.Locked = w[0] == "locked"
 		return nil
@@ -120,9 +120,9 @@ func interrupted(c Cluster) Plan {
 		}
 		if w := p.waitsForVolume(s); w.Why != "" {
 			left.Waits[s.Name], s.Owner = w, nil
-		} else if !p.here(o) {
+		} else if !p.ownerIsUp(o) {
 			if left.Waits[s.Name].For == ForFence && !c.takesOver(s, c.node(o.Node)) {
-				left.Waits[s.Name] = Wait{"no fence device can switch " + o.Node + " off, so an operator must confirm that it is off", ForPerson, word(o.Node)}
+				left.Waits[s.Name] = Wait{"no fence device can switch " + o.Node + " off, so an operator must confirm that it is off", ForPerson, manualFenceCommand(o.Node)}
 			}
 			s.Owner = nil
 		}

@@ -30,8 +30,8 @@ const (
 )
 
 const (
-	// look is the interval at which the supervisor polls the lease.
-	look = 50 * time.Millisecond
+	// leasePollInterval is the interval at which the supervisor polls the lease.
+	leasePollInterval = 50 * time.Millisecond
 	// grace is the time between SIGTERM and SIGKILL for an action that has timed out.
 	grace = 5 * time.Second
 	// killTime is how long the supervisor waits for killed processes to exit.
@@ -65,18 +65,18 @@ type Result struct {
 	Output   string `json:"output,omitempty"` // tail of stdout and stderr
 }
 
-type holder struct {
-	dir  string
-	root *os.Root // the original dir; another supervisor may have recreated that path
-	tree *tree
-	in   *cgroup // the service's cgroup, or nil
-	drop func(netip.Addr) error
+type supervisor struct {
+	dir    string
+	root   *os.Root // the original dir; another supervisor may have recreated that path
+	tree   *tree
+	cgroup *cgroup // the service's cgroup, or nil
+	drop   func(netip.Addr) error
 
 	journal *journal
 
 	mu        sync.Mutex // guards the fields below and the start of each action
 	addresses []netip.Addr
-	over      bool // the service is being killed, so no process may start
+	stopping  bool // the service is being killed, so no process may start
 	servers   map[string]*server
 }
 
@@ -115,7 +115,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	ln.SetUnlinkOnClose(false) // by then the path may belong to the next supervisor
 
-	h := &holder{dir: dir, root: root, tree: t, in: in, drop: floatingip.Drop, journal: newJournal(filepath.Base(dir), os.Stderr),
+	h := &supervisor{dir: dir, root: root, tree: t, cgroup: in, drop: floatingip.Drop, journal: newJournal(filepath.Base(dir), os.Stderr),
 		servers: map[string]*server{}}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -134,8 +134,8 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 
 // watch kills the service when the lease expires. It returns when the service has been killed,
 // either for that reason or on request.
-func (h *holder) watch(ctx context.Context, lease *leasefile.Lease, incarnation uint64, ended <-chan struct{}) error {
-	tick := time.NewTicker(look)
+func (h *supervisor) watch(ctx context.Context, lease *leasefile.Lease, incarnation uint64, ended <-chan struct{}) error {
+	tick := time.NewTicker(leasePollInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -156,9 +156,9 @@ func (h *holder) watch(ctx context.Context, lease *leasefile.Lease, incarnation 
 
 // end removes the service's addresses, kills all its processes, and records that none is left. It
 // returns the PIDs of any survivors.
-func (h *holder) end() ([]int, error) {
+func (h *supervisor) end() ([]int, error) {
 	h.mu.Lock()
-	h.over = true
+	h.stopping = true
 	addresses := h.addresses
 	h.mu.Unlock()
 	var errs []error
@@ -167,8 +167,8 @@ func (h *holder) end() ([]int, error) {
 	}
 
 	left, err := h.tree.end(killTime)
-	if err == nil && len(left) == 0 && h.in != nil { // processes that left the tree but not the cgroup
-		left, err = endCgroup(context.Background(), h.in.dir, killTime)
+	if err == nil && len(left) == 0 && h.cgroup != nil { // processes that left the tree but not the cgroup
+		left, err = endCgroup(context.Background(), h.cgroup.dir, killTime)
 	}
 	if err := errors.Join(append(errs, err)...); err != nil || len(left) > 0 {
 		return left, err
@@ -180,7 +180,7 @@ func (h *holder) end() ([]int, error) {
 	return nil, nil
 }
 
-func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
+func (h *supervisor) serve(ln *net.UnixListener, ended chan<- struct{}) {
 	var once sync.Once
 	for {
 		c, err := ln.Accept()
@@ -209,7 +209,7 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 			case "run":
 				r.Result, err = h.run(q, left)
 			case "serve":
-				err = h.begin(q)
+				err = h.startServer(q)
 			case "await", "quit":
 				r.Result, err = h.await(q, left)
 			case "end":
@@ -228,12 +228,12 @@ func (h *holder) serve(ln *net.UnixListener, ended chan<- struct{}) {
 	}
 }
 
-// plain is a shell wrapper that resets the process attributes which a service must not inherit from
+// resetWrapper is a shell wrapper that resets the process attributes which a service must not inherit from
 // the cluster's daemons.
-const plain = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"`
+const resetWrapper = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"`
 
 // run executes one action, for as long as the client waits for it.
-func (h *holder) run(q request, left <-chan struct{}) (Result, error) {
+func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 	if len(q.Args) == 0 {
 		return Result{}, errors.New("nothing to run")
 	}
@@ -257,8 +257,8 @@ func (h *holder) run(q request, left <-chan struct{}) (Result, error) {
 }
 
 // start starts a process of the service. The caller holds h.mu.
-func (h *holder) start(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
-	if h.over {
+func (h *supervisor) start(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
+	if h.stopping {
 		return 0, nil, errors.New("the service has ended")
 	}
 	null, err := os.Open(os.DevNull)
@@ -268,10 +268,10 @@ func (h *holder) start(q request, out *os.File) (int, <-chan syscall.WaitStatus,
 	defer null.Close()
 
 	sys := &syscall.SysProcAttr{Setsid: true}
-	if h.in != nil {
-		sys.UseCgroupFD, sys.CgroupFD = true, int(h.in.f.Fd())
+	if h.cgroup != nil {
+		sys.UseCgroupFD, sys.CgroupFD = true, int(h.cgroup.f.Fd())
 	}
-	argv := append([]string{"/bin/sh", "-c", plain, "sh"}, q.Args...)
+	argv := append([]string{"/bin/sh", "-c", resetWrapper, "sh"}, q.Args...)
 	return h.tree.start(argv, &syscall.ProcAttr{Dir: "/", Env: q.Env,
 		Files: []uintptr{null.Fd(), out.Fd(), out.Fd()}, Sys: sys})
 }

@@ -85,7 +85,7 @@ func (m *Admin) RecordSize(ctx context.Context, v *storage.Volume, size int64) (
 // because a forced quorum discarded the history in which it was created or completed. It returns nil
 // if node has no such replica, or if a recorded replica may still serve.
 func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
-	p := m.plightOf(v)
+	p := m.replicaStatesOf(v)
 	other := v.Config.Other(node)
 	if v.Config.InSync(node) || other != nil && !v.Config.RolledBack() || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
 		return nil, nil

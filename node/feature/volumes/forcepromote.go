@@ -18,11 +18,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// resumes is how long goOn waits for the remaining replicas to serve the volume. Earlier leases
+// resumeTimeout is how long resumeWithSurvivors waits for the remaining replicas to serve the volume. Earlier leases
 // have to expire first.
-const resumes = 8 * time.Second
+const resumeTimeout = 8 * time.Second
 
-func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
+func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.Plight) {
 	p := status.View{Leases: m.Table.Leases()}
 	m.Cluster().Read(func(view machines.View) {
 		p.Storage = view.Storage.Shared()
@@ -31,16 +31,16 @@ func (m *Admin) plightOf(v *storage.Volume) (x status.Plight) {
 	return x
 }
 
-// goOn makes the running replicas serve a volume again, on an operator's request. The operator
+// resumeWithSurvivors makes the running replicas serve a volume again, on an operator's request. The operator
 // gives up the dead replicas, and must name in givenUp any replica that cannot be opened. The
 // typical case is a power failure of all nodes, after which the nodes that returned wait for one
 // that did not. No running replica is overruled, because the replicas determine among themselves
 // which has the newest data.
 //
-// goOn returns the current record and a description of the outcome, which is "" if the replicas are
+// resumeWithSurvivors returns the current record and a description of the outcome, which is "" if the replicas are
 // still waiting.
-func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenUp []string) (*storage.Volume, string, error) {
-	p := m.plightOf(v)
+func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string, givenUp []string) (*storage.Volume, string, error) {
+	p := m.replicaStatesOf(v)
 	unnamed := slices.ContainsFunc(p.Shut, func(n string) bool { return !slices.Contains(givenUp, n) })
 	switch {
 	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
@@ -59,14 +59,14 @@ func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenU
 			primary = v.Config.Primary
 		}
 		var err error
-		nv, err = m.narrow(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool { return slices.Contains(lost, n) }))
+		nv, err = m.shrinkInSyncSet(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool { return slices.Contains(lost, n) }))
 		if err != nil {
 			return v, "", err
 		}
 		done = fmt.Sprintf("volume %s goes on with the copies on %s; what only %s had is lost",
 			v.Name, strings.Join(p.Waiting, " and "), strings.Join(lost, " and "))
 	}
-	ctx, cancel := context.WithTimeout(ctx, resumes)
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
 	defer cancel()
 	if m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool {
 		nv = x.Clone()
@@ -86,38 +86,38 @@ func (m *Admin) goOn(ctx context.Context, v *storage.Volume, node string, givenU
 // every acknowledged write. A restored volume that is still unproven is not served by any node, so
 // it qualifies.
 func (m *Admin) StandAlone(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
-	p := m.plightOf(v)
+	p := m.replicaStatesOf(v)
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
 	if !stuck && !v.Unproven() || len(v.Config.ISR) == 1 || !v.Config.InSync(node) {
 		return v
 	}
-	if nv, err := m.narrow(ctx, v, replica.Narrow(&v.Config, node, []string{node})); err == nil {
+	if nv, err := m.shrinkInSyncSet(ctx, v, replica.Narrow(&v.Config, node, []string{node})); err == nil {
 		return &nv
 	}
 	return v // VolumeForce will report the obstacle
 }
 
-// narrow commits a configuration with fewer in-sync members.
-func (m *Admin) narrow(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
+// shrinkInSyncSet commits a configuration with fewer in-sync members.
+func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replica.Config) (storage.Volume, error) {
 	res, err := m.Apply(ctx, storage.VolumeCAS{Request: uuid.NewString(), Epoch: v.Config.Epoch, Config: n, By: n.Primary})
 	return httpapi.Value[storage.Volume](res, err)
 }
 
-// heardTime is how long refuseAwaited waits for the replicas of an unserved volume to report their
+// reportTimeout is how long refuseAwaited waits for the replicas of an unserved volume to report their
 // state.
-const heardTime = 5 * time.Second
+const reportTimeout = 5 * time.Second
 
 // refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
 // for. That replica may hold writes that the others are missing, so only an operator who knows this
 // may give it up. It is not enough that no replica is known to be waiting, because a node that was
 // just admitted has not yet reported the state of its replica.
 func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node string) error {
-	heard, cancel := context.WithTimeout(ctx, heardTime)
+	heard, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	var spare bool
 	var stuck error
 	m.awaitVolume(heard, v.Config.UUID, func(now *storage.Volume) bool {
-		if spare = m.spare(now, node); !spare {
+		if spare = m.isDispensable(now, node); !spare {
 			stuck = m.refuseStuck(ctx, now)
 		}
 		return spare || stuck != nil
@@ -129,13 +129,13 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 		"volume %s is not served, and its copy on %s may have writes that the others lack: it stays", v.Name, node)
 }
 
-// spare reports whether it is certain that no replica is waiting for the replica on node to return.
-func (m *Admin) spare(v *storage.Volume, node string) bool {
+// isDispensable reports whether it is certain that no replica is waiting for the replica on node to return.
+func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	c := &v.Config
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
 		return true // the state machine protects the last in-sync replica
 	}
-	x := m.plightOf(v)
+	x := m.replicaStatesOf(v)
 	if x.Stuck() {
 		return slices.Contains(x.Waiting, node)
 	}
@@ -146,7 +146,7 @@ func (m *Admin) spare(v *storage.Volume, node string) bool {
 // in-sync replicas are waiting for each other or for unavailable replicas. The error explains how
 // to recover.
 func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
-	if x := m.plightOf(v); !x.Stuck() {
+	if x := m.replicaStatesOf(v); !x.Stuck() {
 		return nil
 	}
 	p := m.View(ctx)
