@@ -24,7 +24,7 @@ func (p *picker) waitsForOther(s *service.Service) Wait {
 		other := p.c.Services.Services[name]
 		if other == nil || other.Owner == nil || other.Owner.Stop != "" || !p.ownerIsUp(other.Owner) ||
 			other.Owner.Phase != service.Started && (!other.Frozen || other.Owner.Phase != service.Failed) {
-			return Wait{name + " has to run first", ForOther, "clusteradm service show " + name}
+			return Wait{name + " must be running first", ForOther, "clusteradm service show " + name}
 		}
 	}
 	return Wait{}
@@ -41,12 +41,12 @@ func (p *picker) requiredIsStopping(s *service.Service) bool {
 // violation returns the colocation constraint that forbids the service on the node, or "".
 func (p *picker) violation(s *service.Service, node string) string {
 	if s.With != "" && p.at[s.With] != node {
-		return fmt.Sprintf("%s does not run %s, with which it must share a node", node, s.With)
+		return fmt.Sprintf("%s does not run service %s, which must be on the same node", node, s.With)
 	}
 	for _, name := range p.apart[s.Name] {
 		other := p.c.Services.Services[name]
 		if p.at[name] == node || other != nil && other.Owner != nil && other.Owner.Node == node {
-			return fmt.Sprintf("%s runs %s, from which it must stay apart", node, name)
+			return fmt.Sprintf("%s runs service %s, which must be on a different node", node, name)
 		}
 	}
 	return ""
@@ -62,14 +62,14 @@ func (p *picker) misplaced(s *service.Service) string {
 	}
 	switch {
 	case !s.Domain.Allows(node):
-		return node + " may no longer run it"
+		return node + " is no longer one of the service's allowed nodes"
 	case s.With != "" && p.c.Services.Services[s.With].Owner.Node != node:
-		return "it must share a node with " + s.With
+		return "it must run on the same node as " + s.With
 	case s.Exclusive && slices.ContainsFunc(p.all, func(other *service.Service) bool { return stays(other.Name) }):
-		return node + " runs other services"
+		return node + " runs other services, and this service is exclusive"
 	}
 	if i := slices.IndexFunc(p.apart[s.Name], stays); i >= 0 {
-		return "it must stay apart from " + p.apart[s.Name][i]
+		return "it must not run on the same node as " + p.apart[s.Name][i]
 	}
 	return ""
 }

@@ -20,7 +20,7 @@ const (
 // recover returns the step that applies the recovery policy to a service whose check has failed.
 func (p *picker) recover(s *service.Service) *Step {
 	o := s.Owner
-	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "it has failed: " + lastFailure(s)}
+	out := &Step{Do: Stop, Seq: o.Seq, Node: o.Node, Why: "a health check failed on " + lastFailure(s)}
 	over := p.exceededRestarts(s, o.Node)
 	switch {
 	case s.Recovery == service.Disable, s.Recovery == service.RestartDisable && over:

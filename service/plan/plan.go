@@ -204,11 +204,11 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case o.Phase == service.Stuck:
 		return p.stuck(s)
 	case o.Fenced && s.InUse().ForeignDisk() != "":
-		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off, and may still write to %s: reset it, and say so", o.Node, s.InUse().ForeignDisk()), ForPerson, manualFenceCommand(o.Node)}
+		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, and may still write to %s: reset the node, then confirm that with fence_manual", o.Node, s.InUse().ForeignDisk()), ForPerson, manualFenceCommand(o.Node)}
 	case o.Fenced:
-		return nil, Wait{fmt.Sprintf("%s is fenced, but not switched off: its lease has to end first", o.Node), ForFence, ""}
+		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, so the service must wait until the node's lease expires", o.Node), ForFence, ""}
 	case !p.ownerIsUp(o):
-		return nil, Wait{o.Node + " ran it, and is not fenced yet", ForFence, "clusteradm fence list"}
+		return nil, Wait{o.Node + " was running the service and has not been fenced yet", ForFence, "clusteradm fence list"}
 	case o.Stop != "":
 		return nil, inProgress("it is being stopped on %s: %s", o.Node, o.Stop)
 	case p.nodes[o.Node].Leaving:
@@ -240,7 +240,7 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 		if w := p.waitsForVolume(s); w.Why != "" {
 			return nil, w // the stop would hang, and no node could start the service
 		}
-		return p.recover(s), inProgress("it has failed on %s: %s", o.Node, lastFailure(s))
+		return p.recover(s), inProgress("it has failed on %s; last failure: %s", o.Node, lastFailure(s))
 	}
 	if o.Previous != nil {
 		return nil, inProgress("%s is applying an edit", o.Node)
@@ -255,24 +255,24 @@ func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (
 	if to := s.To; to != "" && to != o.Node {
 		no := p.refuses(s, to)
 		if no == "" {
-			return stop("it moves to "+to, to), Wait{}
+			return stop("it is moving to "+to, to), Wait{}
 		}
-		wait = Wait{fmt.Sprintf("it is to move to %s, and cannot: %s", to, no), ForNode, ""}
+		wait = Wait{fmt.Sprintf("it cannot move to %s as requested: %s", to, no), ForNode, ""}
 	}
 	if why := p.misplaced(s); why != "" {
 		to, others := p.pick(s)
 		if to != "" {
 			return stop(why, to), Wait{}
 		}
-		wait = Wait{why + ", but no other node can take it: " + cmp.Or(others, "there is none"), ForNode, "clusteradm service edit " + s.Name + " --help"}
+		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode, "clusteradm service edit " + s.Name + " --help"}
 	}
 	if p.c.Services.Standby[o.Node] {
 		to, why := p.pick(s)
 		if to != "" {
-			return stop(fmt.Sprintf("%s is in standby, it goes to %s", o.Node, to), to), Wait{}
+			return stop(fmt.Sprintf("%s is in standby, so the service is moving to %s", o.Node, to), to), Wait{}
 		}
 		if wait.Why == "" {
-			wait = Wait{o.Node + " is in standby, and no other node can take it", ForNode, ""}
+			wait = Wait{o.Node + " is in standby, and no other node can run the service", ForNode, ""}
 			if why != "" {
 				wait.Why += ": " + why
 			}
@@ -307,7 +307,7 @@ func (p *picker) lockedOn(o *service.Owner, s *service.Service) Wait {
 	case service.Starting:
 		return inProgress("it is starting on %s", o.Node)
 	case service.Failed:
-		return Wait{fmt.Sprintf("it has failed on %s, and services are locked: %s", o.Node, lastFailure(s)), ForUnlock, unlock}
+		return Wait{fmt.Sprintf("it has failed on %s, and services are locked; last failure: %s", o.Node, lastFailure(s)), ForUnlock, unlock}
 	}
 	return Wait{}
 }
@@ -320,25 +320,25 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	switch member := n.Member && n.Incarnation == o.Incarnation; {
 	case member && n.Power:
 		if loss := p.lossByFence(s, o.Node); loss != "" {
-			return nil, Wait{fmt.Sprintf("%s could not stop it, and is not fenced because %s; its last failure: %s", o.Node, loss, lastFailure(s)),
-				ForPerson, "remove the cause on " + o.Node + ", which retries the stop every second"}
+			return nil, Wait{fmt.Sprintf("%s failed to stop the service, but is not being fenced because %s; last failure: %s", o.Node, loss, lastFailure(s)),
+				ForPerson, "fix the cause on " + o.Node + ", which retries the stop every second"}
 		}
 		p.fencing = append(p.fencing, o.Node)
-		return &Step{Do: Fence, Seq: o.Seq, Node: o.Node, Why: "it could not stop " + s.Name},
-			Wait{o.Node + " could not stop it, and is being fenced", ForFence, ""}
+		return &Step{Do: Fence, Seq: o.Seq, Node: o.Node, Why: "the node failed to stop service " + s.Name},
+			Wait{o.Node + " failed to stop the service and is being fenced", ForFence, ""}
 	case member:
-		why := fmt.Sprintf("%s could not stop it, and no fence device can switch %s off: reset it", o.Node, o.Node)
+		why := fmt.Sprintf("%s failed to stop the service, and no fence device can power off %s: reset that node", o.Node, o.Node)
 		if len(s.Failures) > 0 { // the message already has all that "service show" would print
-			return nil, Wait{why + "; its last failure: " + lastFailure(s), ForPerson, "reboot, on " + o.Node}
+			return nil, Wait{why + "; last failure: " + lastFailure(s), ForPerson, "reboot, on " + o.Node}
 		}
 		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
 	}
-	return nil, Wait{fmt.Sprintf("%s could not stop it, and has not been switched off since: reset it, and say so", o.Node), ForPerson, manualFenceCommand(o.Node)}
+	return nil, Wait{fmt.Sprintf("%s failed to stop the service: make sure that the node is off or has been reset, then confirm that with fence_manual", o.Node), ForPerson, manualFenceCommand(o.Node)}
 }
 
 func lastFailure(s *service.Service) string {
 	if len(s.Failures) == 0 {
-		return "no reason is known"
+		return "the cause is unknown"
 	}
 	return s.Failures[len(s.Failures)-1].Text()
 }
@@ -348,7 +348,7 @@ func (p *picker) unowned(s *service.Service) (*Step, Wait) {
 	start := "clusteradm service start " + s.Name
 	switch {
 	case s.Disabled && len(s.Failures) > 0:
-		return nil, Wait{"it is disabled; its last failure: " + lastFailure(s), ForStart, start}
+		return nil, Wait{"it is disabled; last failure: " + lastFailure(s), ForStart, start}
 	case s.Disabled:
 		return nil, Wait{"it is disabled", ForStart, start}
 	case s.Frozen:
@@ -382,7 +382,7 @@ func (p *picker) unowned(s *service.Service) (*Step, Wait) {
 
 // waitForNode returns the wait for a service that no node can take.
 func (p *picker) waitForNode(s *service.Service, why string) Wait {
-	w := Wait{cmp.Or(why, "no node with the role host is there"), ForNode, "clusteradm node list"}
+	w := Wait{cmp.Or(why, "the cluster has no node with the host role"), ForNode, "clusteradm node list"}
 	if len(s.Failures) > 0 {
 		w.Next = "clusteradm service start " + s.Name // this command clears the failures
 		return w
@@ -441,22 +441,22 @@ func (p *picker) cannot(s *service.Service, node string) string {
 	alone := p.exclusive[node]
 	switch {
 	case !known:
-		return node + " has not the role host"
+		return node + " does not have the host role"
 	case !n.Up, n.Down != "":
 		return cmp.Or(n.Down, node+" is down")
 	case !s.Domain.Allows(node):
-		return node + " may not run it"
+		return node + " is not one of the service's allowed nodes"
 	case s.Exclusive && others > 0:
-		return node + " runs other services"
+		return node + " runs other services, and this service is exclusive"
 	case alone != "" && alone != s.Name:
-		return node + " is " + alone + "'s alone"
+		return node + " is reserved for the exclusive service " + alone
 	}
 	if why := p.violation(s, node); why != "" {
 		return why
 	}
 	for _, c := range p.claims[s.Name] {
 		if by := p.has[node][c]; by != "" && by != s.Name {
-			return fmt.Sprintf("%s has %s for %s", node, c, by)
+			return fmt.Sprintf("%s already uses %s for service %s", node, c, by)
 		}
 	}
 	if f := p.ban(s, node); f != nil {

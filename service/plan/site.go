@@ -59,7 +59,7 @@ func (p *picker) lossByFence(s *service.Service, node string) string {
 	}
 	for _, v := range site.Volumes {
 		if slices.Contains(v.InSync, node) && site.running(v.InSync, lost) == 0 {
-			return "it has the last in-sync replica of volume " + v.Name
+			return "the node has the last in-sync replica of volume " + v.Name
 		}
 	}
 	return p.waitsForVolume(s).Why

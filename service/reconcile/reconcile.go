@@ -179,22 +179,22 @@ func begin(o *service.Owner, s *service.Service) *Local {
 // stepForActive returns the next action, and its reason, for a service that is active on the node. o is
 // nil if the cluster state shows another owner or no owner.
 func stepForActive(v View, l *Local, o *service.Owner) (Do, string) {
-	const leaves = "the node is being stopped"
+	const leaves = "the node is shutting down"
 	switch {
 	case v.Leaves && v.Node == "": // the worker has not received the cluster state yet
 		return Stop, leaves
 	case !v.Leased && !mutation.Off(mutation.ServiceEndsWithLease):
-		return Kill, "the node lease is over"
+		return Kill, "the node's lease has expired"
 	case !v.Leased:
 		return Nothing, ""
 	case l.Incarnation != v.Incarnation, o == nil, o.Seq != l.Seq:
-		return Kill, "it is not this node's any more"
+		return Kill, "the service is no longer assigned to this node"
 	case o.Stop != "":
 		return Stop, o.Stop
 	case v.Leaves:
 		return Stop, leaves
 	case l.Phase == service.Stuck:
-		return Stop, "the last stop has failed"
+		return Stop, "the previous stop failed"
 	case l.Phase == service.Starting:
 		return Start, ""
 	}

@@ -134,5 +134,5 @@ func (ip) clear(_ context.Context, m *Machine, r placed, _ bool) error {
 	if has, err := m.Addresses.Has(a); err != nil || !has {
 		return err
 	}
-	return fmt.Errorf("this machine still has %s, which was not put there by the cluster", a)
+	return fmt.Errorf("address %s is still configured on this node, and the cluster did not add it", a)
 }

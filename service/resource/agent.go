@@ -38,7 +38,7 @@ func outcome(what string, r supervisor.Result, err error) error {
 	case err != nil:
 		return fmt.Errorf("%s: %w", what, err)
 	case r.TimedOut:
-		return fmt.Errorf("%s took too long, and was ended%s", what, reasonSuffix(r.Output))
+		return fmt.Errorf("%s timed out and was killed%s", what, reasonSuffix(r.Output))
 	case r.Exit != 0:
 		return fmt.Errorf("%s failed (exit %d)%s", what, r.Exit, reasonSuffix(r.Output))
 	}
@@ -109,7 +109,7 @@ func agentOf(kind string) (a agent, ok bool) {
 func (agent) check(r placed) error {
 	for k := range r.Params {
 		if !variable.MatchString(k) {
-			return fmt.Errorf("%s: no agent can be given %q: a parameter has letters, digits, '_', '-' and '.'", label(r), k)
+			return fmt.Errorf("%s: invalid parameter name %q: must consist of letters, digits, '_', '-' and '.'", label(r), k)
 		}
 	}
 	return nil
@@ -157,7 +157,7 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 
 // exits describes the OCF exit codes for hard errors, which a retry on the same node cannot fix.
 var exits = map[int]string{
-	2: "a parameter is wrong", 3: "the agent cannot do that", 4: "it lacks a right", 5: "a program is not installed", 6: "its configuration is wrong",
+	2: "the agent reports an invalid parameter", 3: "the agent does not implement the action", 4: "the agent has insufficient privileges", 5: "software that the agent needs is not installed", 6: "the agent reports an invalid configuration",
 }
 
 // probe is a monitor action on a resource that may not be running. Agents recognize a probe by its
@@ -189,7 +189,7 @@ func (a agent) do(ctx context.Context, m *Machine, j job, action string) error {
 
 func (a agent) start(ctx context.Context, m *Machine, j job) error {
 	if _, err := os.Stat(a.file(m)); err != nil {
-		return notRunError{fmt.Errorf("there is no such agent here: %w", err)}
+		return notRunError{fmt.Errorf("the resource agent is not installed on this node: %w", err)}
 	}
 	if err := runnable(a.file(m)); err != nil {
 		return notRunError{err}
@@ -284,9 +284,9 @@ func (a agent) remains(ctx context.Context, m *Machine, j job, ran bool) error {
 	case errors.Is(says, errStopped), !ran && errors.As(says, &cannot): // such as a program that is not installed
 		return nil
 	case says == nil:
-		return fmt.Errorf("none of its processes lives, and it says that it runs: %w", failed)
+		return fmt.Errorf("the resource reports that it is still running, although all its processes have exited: %w", failed)
 	default:
-		return fmt.Errorf("nobody knows what is left of it: %w; %w", failed, says)
+		return fmt.Errorf("cannot determine whether the resource has stopped: %w; %w", failed, says)
 	}
 }
 
@@ -304,9 +304,9 @@ func (s script) remains(ctx context.Context, _ *Machine, j job, ran bool) error 
 	case err == nil && dead(r):
 		return nil
 	case says == nil:
-		return fmt.Errorf("none of its processes lives, and it says that it runs: %w", failed)
+		return fmt.Errorf("the resource reports that it is still running, although all its processes have exited: %w", failed)
 	default:
-		return fmt.Errorf("nobody knows what is left of it: %w; %w", failed, says)
+		return fmt.Errorf("cannot determine whether the resource has stopped: %w; %w", failed, says)
 	}
 }
 

@@ -44,7 +44,7 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 	for _, r := range ordered(s.Resources, "") {
 		all := claims(r)
 		if i := slices.IndexFunc(all, func(c service.Claim) bool { return theirs[c] != "" }); i >= 0 {
-			return failure(service.Starting, r, fmt.Errorf("service %s has %s on this node: give each its own, or other nodes", theirs[all[i]], all[i]))
+			return failure(service.Starting, r, fmt.Errorf("service %s already uses %s on this node: give each service its own, or run them on different nodes", theirs[all[i]], all[i]))
 		}
 		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r), unitTaken(r, here)); err != nil {
 			return failure(service.Starting, r, err)
@@ -60,7 +60,7 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		}
 		on, err := mounted(dir)
 		if err == nil && on > 0 {
-			err = fmt.Errorf("something else is mounted on %s: findmnt %s says what; unmount it, or give the service another folder", dir, dir)
+			err = fmt.Errorf("another filesystem is already mounted on %s (see findmnt %s): unmount it, or give the service a different directory", dir, dir)
 		}
 		if err != nil {
 			return failure(service.Starting, r, err)
@@ -74,7 +74,7 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 func unitTaken(r placed, here []*service.Spec) error {
 	for _, other := range here {
 		if unitOf(r) != "" && slices.ContainsFunc(ordered(other.Resources, ""), r.resembles) {
-			return fmt.Errorf("service %s runs the unit %s on this node: give each service its own unit, or other nodes", other.Name, unitOf(r))
+			return fmt.Errorf("service %s already runs the unit %s on this node: give each service its own unit, or run them on different nodes", other.Name, unitOf(r))
 		}
 	}
 	return nil
@@ -89,7 +89,7 @@ func (m *Machine) configuredByHand(r placed) error {
 	}
 	has, err := m.Addresses.Has(a)
 	if has {
-		return fmt.Errorf("this node already has the address %s, so the service could not take it away again: remove it from the node's network configuration", a)
+		return fmt.Errorf("address %s is already configured on this node, so the service could not remove it when it stops: remove the address from the node's network configuration", a)
 	}
 	return err
 }
@@ -106,7 +106,7 @@ func (m *Machine) attachedByHand(all []service.Claim) error {
 			return err
 		}
 		if on {
-			return fmt.Errorf("%s was attached here by hand: run clusteradm disk detach %s", c, c.Name)
+			return fmt.Errorf("%s was attached to this node manually: run clusteradm disk detach %s", c, c.Name)
 		}
 	}
 	return nil

@@ -82,7 +82,7 @@ func (x database) program(m *Machine) (string, error) {
 			return filepath.Join(dir, "mysqld"), nil
 		}
 	}
-	return "", fmt.Errorf("there is no %s here: apt install %s", x.name, x.needs)
+	return "", fmt.Errorf("%s is not installed on this node: run apt install %s", x.name, x.needs)
 }
 
 func (x database) lacks(m *Machine, _ placed) []string {
@@ -121,7 +121,7 @@ func withAppArmorHint(err error, profile, dir string) error {
 		return err
 	}
 	own := filepath.Join(filepath.Dir(profile), "local", filepath.Base(profile))
-	return fmt.Errorf("AppArmor may keep it from its files: write %q into %s, on every node, and run apparmor_parser -r %s: %w",
+	return fmt.Errorf("AppArmor may be denying the server access to its files: add %q to %s on every node, then run apparmor_parser -r %s: %w",
 		dir+"/** rwk, /run/mysqld/** rwk,", own, profile, err)
 }
 
@@ -298,7 +298,7 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 				extend(silence)
 			}
 			if time.Now().After(end) {
-				return fmt.Errorf("the server does not accept clients after %v: %s", silence, cmp.Or(status, "see "+x.log(j)))
+				return fmt.Errorf("the server is still not accepting clients after %v: %s", silence, cmp.Or(status, "see "+x.log(j)))
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -315,7 +315,7 @@ func (x database) gone(ctx context.Context, j job, limit time.Duration, logged i
 	if err != nil || r.TimedOut {
 		return err
 	}
-	return fmt.Errorf("it has ended (exit %d): %s", r.Exit, cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j)))
+	return fmt.Errorf("the server exited with status %d: %s", r.Exit, cmp.Or(exitReason(x.log(j), logged), "see "+x.log(j)))
 }
 
 func (x database) monitor(ctx context.Context, _ *Machine, j job) error {

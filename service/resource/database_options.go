@@ -21,7 +21,7 @@ var option = regexp.MustCompile(`^[a-z][a-z0-9_-]*$`)
 func (database) check(r placed) error {
 	for k := range r.Params {
 		if !option.MatchString(k) {
-			return fmt.Errorf("%s: %q is no option of a server", label(r), k)
+			return fmt.Errorf("%s: %q is not a valid server option name", label(r), k)
 		}
 	}
 	return cmp.Or(need(r, "datadir"), absolute(r, "datadir"))

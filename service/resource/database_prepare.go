@@ -41,14 +41,14 @@ if [ -n "$(ls -A "$data/" 2>/dev/null)" ]; then # The slash follows a link.
 			fail "$data holds the data of MariaDB, which MySQL cannot read: add the service with --mariadb" ;;
 	esac
 	[ -d "$data/mysql" ] || [ -e "$data/ibdata1" ] ||
-		fail "$data holds no data of a server, and is not empty: name another folder with datadir, such as $data/mysql"
+		fail "$data is not empty and contains no database: set datadir to another directory, such as $data/mysql"
 	if [ "$(stat -c %u "$data/")" != "$(id -u "$user")" ]; then
 		find "$data/" -mindepth 1 -exec chown -h "$user:" {} +
 		chown "$user:" "$data"
 	fi
 	exit 0
 fi
-[ ! -L "$data" ] || fail "$data is a link to a folder that is empty or missing: mount that, or name the folder itself with datadir"
+[ ! -L "$data" ] || fail "$data is a link to an empty or missing directory: mount it, or set datadir to the link's target"
 new=$data.blockhouse-new
 rm -rf "$new"
 mkdir -p "$new"

@@ -325,7 +325,7 @@ func (s *realServer) hungServer() {
 	}
 	s.eventually("the check detects the exit", func() bool {
 		f := s.Monitor(s.t.Context(), s.rig, s.spec)
-		return f != nil && strings.Contains(f.Why, "it has ended")
+		return f != nil && strings.Contains(f.Why, "the server exited")
 	})
 }
 
@@ -377,7 +377,7 @@ func (s *realServer) withoutAccount() {
 
 func (s *realServer) failedStarts() {
 	s.params["innodb-page-size"] = "7k"
-	s.refused("it has ended (exit", "page")
+	s.refused("the server exited with status", "page")
 	s.params["max-connections"] = "x"
 	s.refused("read the server's settings failed", "max_connections")
 	delete(s.params, "max-connections")

@@ -52,7 +52,7 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	r := newRig(t)
 	s := fake(t, r, `echo "$@" >$D/args; echo "1 [ERROR] Bind on TCP/IP port: Address already in use"; echo "1 [ERROR] Aborting"; exit 1`)
 	f := r.Start(t.Context(), r, s)
-	if f == nil || f.Why != "it has ended (exit 1): Bind on TCP/IP port: Address already in use" {
+	if f == nil || f.Why != "the server exited with status 1: Bind on TCP/IP port: Address already in use" {
 		t.Errorf("%+v", f)
 	}
 	if b, err := os.ReadFile(r.dir + "/args"); err != nil || !strings.Contains(string(b), "--sync-binlog=1 --skip-name-resolve --max_connections=7 ") {

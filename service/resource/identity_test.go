@@ -105,7 +105,7 @@ func TestGFS2OnADiskGoesThroughTheAdmission(t *testing.T) {
 	}{
 		{"/dev/sdx", "gfs2", supervisor.Result{}, "refused: /dev/sdx g noatime"},
 		{"/dev/sdx", "", supervisor.Result{Output: "gfs2\n"}, "refused: /dev/sdx g noatime"},
-		{"/dev/sdx", "auto", supervisor.Result{TimedOut: true}, "blkid took too long, and was ended"},
+		{"/dev/sdx", "auto", supervisor.Result{TimedOut: true}, "blkid timed out and was killed"},
 		{"/dev/sdx", "", supervisor.Result{Exit: 2}, "mount failed (exit 32): -t nogfs2"},
 		{os.Args[0], "gfs2", supervisor.Result{}, "mount failed (exit 32): -t gfs2"}, // an image file
 	} {

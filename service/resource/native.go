@@ -24,7 +24,7 @@ type fs struct{}
 func (fs) check(r placed) error {
 	p := r.Params
 	if (p["device"] == "") == (r.volume == "" && p["volume"] == "") {
-		return fmt.Errorf("%s needs either device or volume, or a volume above it", label(r))
+		return fmt.Errorf("%s needs exactly one of device and volume, unless it is nested in a volume resource", label(r))
 	}
 	return errors.Join(absolute(r, "directory"), checkMkfs(r))
 }
@@ -33,7 +33,7 @@ func (fs) check(r placed) error {
 // before anything is attached.
 func checkMkfs(r placed) error {
 	if k := r.Params["mkfs"]; k != "" && k != "ext4" && k != "xfs" {
-		return fmt.Errorf("%s: filesystem %q: ext4 and xfs can be made", label(r), k)
+		return fmt.Errorf("%s: invalid mkfs type %q: must be ext4 or xfs", label(r), k)
 	}
 	return nil
 }
@@ -56,7 +56,7 @@ func diskOf(r placed) Disk {
 func (fs) start(ctx context.Context, m *Machine, j job) error {
 	dir, device := j.Params["directory"], j.Params["device"]
 	if on, err := mounted(dir); err != nil || on > 0 {
-		return errors.Join(err, fmt.Errorf("something is mounted on %s already", dir))
+		return errors.Join(err, fmt.Errorf("a filesystem is already mounted on %s", dir))
 	}
 	if device == "" {
 		return attach(ctx, m, j.placed)

@@ -29,7 +29,7 @@ type notification struct {
 func listen(uid uint32) (*listener, error) {
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: "@blockhouse-notify-" + rand.Text(), Net: "unixgram"})
 	if err != nil {
-		return nil, fmt.Errorf("hear how a server starts: %w", err)
+		return nil, fmt.Errorf("listen for the server's startup notifications: %w", err)
 	}
 	l := &listener{c, uid}
 	raw, err := c.SyscallConn()
@@ -42,7 +42,7 @@ func listen(uid uint32) (*listener, error) {
 	}
 	if err != nil {
 		_ = c.Close()
-		return nil, fmt.Errorf("hear how a server starts: %w", err)
+		return nil, fmt.Errorf("listen for the server's startup notifications: %w", err)
 	}
 	return l, nil
 }

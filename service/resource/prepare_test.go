@@ -39,7 +39,7 @@ func TestDataOfANewServer(t *testing.T) {
 		{"mkdir data.new; echo 42 >data.new/copy", "", "test -e data/mysql/db && grep 42 data.new/copy"},
 		{"mkdir -p data/lost+found", "such as", "test ! -e data/mysql"},
 		{"mkdir data; touch data/mysql.ibd data/ibdata1", "add the service with --mysql", ":"},
-		{"mkdir data; echo 42 >data/letter", "holds no data of a server", "grep 42 data/letter"},
+		{"mkdir data; echo 42 >data/letter", "contains no database", "grep 42 data/letter"},
 		{"ln -s disk/mysql data", "is a link", "test -L data"},
 		{"mkdir disk; ln -s disk data", "is a link", "test -L data"},
 	} {

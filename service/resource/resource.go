@@ -91,7 +91,7 @@ func (m *Machine) log(event string, fields ...zap.Field) {
 }
 
 // errStopped is the result of checking a resource that is not running.
-var errStopped = errors.New("it does not run")
+var errStopped = errors.New("the resource is not running")
 
 // hardError is a failure that persists until the node is repaired, such as a missing program.
 type hardError struct{ error }
@@ -163,8 +163,7 @@ func kindOf(r placed) (kind, error) {
 	if a, ok := agentOf(r.Type); ok {
 		return a, nil
 	}
-	return nil, fmt.Errorf("resource %s: type %q is not known: ip, fs, volume, mariadb, mysql, script and "+
-		"ocf:PROVIDER:AGENT are", r.Name, r.Type)
+	return nil, fmt.Errorf("resource %s: unknown type %q: must be ip, fs, volume, mariadb, mysql, script or ocf:PROVIDER:AGENT", r.Name, r.Type)
 }
 
 // Check validates the parts of a configuration that do not depend on the node.
@@ -314,7 +313,7 @@ func (m *Machine) Clear(ctx context.Context, s *service.Spec, late bool) *servic
 func need(r placed, names ...string) error {
 	for _, n := range names {
 		if r.Params[n] == "" {
-			return fmt.Errorf("%s needs %s", label(r), n)
+			return fmt.Errorf("%s needs the parameter %s", label(r), n)
 		}
 	}
 	return nil
@@ -322,7 +321,7 @@ func need(r placed, names ...string) error {
 
 func absolute(r placed, name string) error {
 	if p := r.Params[name]; !filepath.IsAbs(p) || filepath.Clean(p) != p {
-		return fmt.Errorf("%s: %s %q is not a plain path from /", label(r), name, p)
+		return fmt.Errorf("%s: invalid %s %q: must be an absolute path without '.', '..' or extra slashes", label(r), name, p)
 	}
 	return nil
 }

@@ -206,7 +206,7 @@ func TestAgentExitCodes(t *testing.T) {
 		{"poor", "mariadbd is missing", "", true},
 		{"weak", "", "", false},
 		{"sick", "", "monitor failed (exit 1): no answer", false},
-		{"none", "there is no such agent here", "", true},
+		{"none", "agent is not installed", "", true},
 	} {
 		s := spec(one("ocf:test:"+c.agent, "x"))
 		f := r.Start(t.Context(), r, s)
@@ -237,15 +237,15 @@ func TestRemainsAfterAFailedStop(t *testing.T) {
 		ocf     string // "": nothing remains
 		ofAnLSB string
 	}{
-		{"7", true, "", "nobody knows"},
-		{"0", true, "it says that it runs", "it says that it runs"},
-		{"190", true, "it says that it runs", "nobody knows"},
-		{"1", true, "nobody knows", ""}, // LSB: dead, but the PID file exists
-		{"1", false, "nobody knows", ""},
-		{"3", true, "nobody knows", ""},
-		{"4", true, "nobody knows", "nobody knows"},
-		{"5", true, "nobody knows", "nobody knows"},
-		{"5", false, "", "nobody knows"}, // its program is not installed, so it has never run
+		{"7", true, "", "cannot determine"},
+		{"0", true, "still running", "still running"},
+		{"190", true, "still running", "cannot determine"},
+		{"1", true, "cannot determine", ""}, // LSB: dead, but the PID file exists
+		{"1", false, "cannot determine", ""},
+		{"3", true, "cannot determine", ""},
+		{"4", true, "cannot determine", "cannot determine"},
+		{"5", true, "cannot determine", "cannot determine"},
+		{"5", false, "", "cannot determine"}, // its program is not installed, so it has never run
 	} {
 		if err := os.WriteFile(filepath.Join(r.dir, "says"), []byte(c.says), 0o600); err != nil {
 			t.Fatal(err)
@@ -279,8 +279,8 @@ func TestConflictsWithOtherServices(t *testing.T) {
 		theirs, ours service.Resource
 		want         string
 	}{
-		{with("ocf:heartbeat:Filesystem", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", link), "the folder " + dir},
-		{with("fs", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", dir), "the folder " + dir},
+		{with("ocf:heartbeat:Filesystem", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", link), service.Claim{Kind: "folder", Name: dir}.String()},
+		{with("fs", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", dir), service.Claim{Kind: "folder", Name: dir}.String()},
 		{with("ip", "address", "192.0.2.50/24"), with("ocf:heartbeat:IPaddr2", "ip", "192.0.2.50"), "the address 192.0.2.50"},
 		{with("volume", "volume", "db"), with("fs", "volume", "db"), "the volume db"},
 		{with("volume", "volume", "db"), with("volume", "volume", "log"), ""},
@@ -289,7 +289,7 @@ func TestConflictsWithOtherServices(t *testing.T) {
 		other := spec(c.theirs)
 		other.Name = "other"
 		f := m.Taken(spec(own, c.ours), []*service.Spec{other})
-		if c.want == "" && f != nil || c.want != "" && (f == nil || !strings.Contains(f.Why, "service other has "+c.want)) {
+		if c.want == "" && f != nil || c.want != "" && (f == nil || !strings.Contains(f.Why, "service other already uses "+c.want)) {
 			t.Errorf("%s beside %s: %+v, want %q", c.ours.Type, c.theirs.Type, f, c.want)
 		}
 	}
@@ -305,7 +305,7 @@ func TestFilesystemIsMountedAndUnmounted(t *testing.T) {
 	if f := r.Start(t.Context(), r, s); f != nil {
 		t.Fatal(f.Text())
 	}
-	if f := r.Start(t.Context(), r, s); f == nil || !strings.Contains(f.Why, "mounted on "+dir+" already") {
+	if f := r.Start(t.Context(), r, s); f == nil || !strings.Contains(f.Why, "already mounted on "+dir) {
 		t.Errorf("a second mount: %+v", f)
 	}
 	if f := r.Monitor(t.Context(), r, s); f != nil {
@@ -429,17 +429,17 @@ func TestWrongConfigurations(t *testing.T) {
 	vol.Children = []service.Resource{{Type: "fs", Name: "y", Params: map[string]string{"directory": "/srv/db"}}}
 	for want, r := range map[string]service.Resource{
 		"": vol,
-		`type "nfs" is not known: ip, fs, volume, mariadb, mysql, script and ocf:PROVIDER:AGENT are`: with("nfs"),
-		`type "ocf:../x:y" is not known`:                      with("ocf:../x:y"),
-		`"fe80::1" is not an IPv4 address or a global IPv6`:   with("ip", "address", "fe80::1"),
-		`needs either device or volume, or a volume above it`: with("fs", "directory", "/srv"),
-		`directory "srv" is not a plain path`:                 with("fs", "device", "/dev/sda", "directory", "srv"),
-		`needs volume`:                                        with("volume"),
-		`needs either device or volume`:                       with("fs", "device", "/dev/sda", "volume", "db", "directory", "/srv"),
-		`filesystem "gfs2": ext4 and xfs can be made`:         with("fs", "volume", "db", "mkfs", "gfs2", "directory", "/srv"),
-		`needs datadir`:                                       with("mariadb"),
-		`"Max connections" is no option`:                      with("mariadb", "datadir", "/srv/db/mysql", "Max connections", "7"),
-		`path "/etc/../x" is not a plain path`:                with("script", "path", "/etc/../x"),
+		`unknown type "nfs": must be ip, fs, volume, mariadb, mysql, script or ocf:PROVIDER:AGENT`: with("nfs"),
+		`unknown type "ocf:../x:y"`:                                   with("ocf:../x:y"),
+		`"fe80::1" is not an IPv4 address or a global IPv6`:           with("ip", "address", "fe80::1"),
+		`needs exactly one of device and volume, unless it is nested`: with("fs", "directory", "/srv"),
+		`invalid directory "srv"`:                                     with("fs", "device", "/dev/sda", "directory", "srv"),
+		`needs the parameter volume`:                                  with("volume"),
+		`needs exactly one of device and volume`:                      with("fs", "device", "/dev/sda", "volume", "db", "directory", "/srv"),
+		`invalid mkfs type "gfs2": must be ext4 or xfs`:               with("fs", "volume", "db", "mkfs", "gfs2", "directory", "/srv"),
+		`needs the parameter datadir`:                                 with("mariadb"),
+		`"Max connections" is not a valid server option`:              with("mariadb", "datadir", "/srv/db/mysql", "Max connections", "7"),
+		`invalid path "/etc/../x"`:                                    with("script", "path", "/etc/../x"),
 	} {
 		if err := Check(spec(r)); want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v, want %q", err, want)

@@ -50,10 +50,10 @@ func executable(file string) error {
 	case st.IsDir():
 		return unix.EISDIR
 	case !st.Mode().IsRegular():
-		return fmt.Errorf("it is no plain file (%v)", st.Mode())
+		return fmt.Errorf("not a regular file (%v)", st.Mode())
 	}
 	if err := unix.Access(file, unix.X_OK); err != nil {
-		return fmt.Errorf("%w (mode %o): it needs chmod +x, and a mount without noexec", err, st.Mode().Perm())
+		return fmt.Errorf("%w (mode %o): the file must be executable (chmod +x) and on a filesystem that is not mounted noexec", err, st.Mode().Perm())
 	}
 	return nil
 }

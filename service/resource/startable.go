@@ -115,5 +115,5 @@ func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) 
 		out = message
 	}
 	why, _, _ = strings.Cut(j.mask(out), "\n")
-	return cmp.Or(why, fmt.Sprint("the server exits with status ", exit)), exit, nil
+	return cmp.Or(why, fmt.Sprint("the server exited with status ", exit)), exit, nil
 }

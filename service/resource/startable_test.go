@@ -59,7 +59,7 @@ func TestAnEditIsRefusedForAnOptionThatMariaDBRejects(t *testing.T) {
 func TestTwoServicesDoNotShareAUnitOnOneNode(t *testing.T) {
 	t.Parallel()
 	m, here := new(Machine), []*service.Spec{unit("nginx.service")}
-	if f := m.Taken(unit("nginx"), here); f == nil || !strings.Contains(f.Why, "service db runs the unit nginx.service") {
+	if f := m.Taken(unit("nginx"), here); f == nil || !strings.Contains(f.Why, "service db already runs the unit nginx.service") {
 		t.Errorf("the same unit: %+v", f)
 	}
 	if f := m.Taken(unit("smbd"), here); f != nil {

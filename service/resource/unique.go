@@ -41,7 +41,7 @@ func (o *Owners) Add(s *service.Spec) (err error) {
 			if !taken {
 				o.by[c] = claimant{s.Name, shared[c.Name]}
 			} else if first.service != s.Name && (!first.shared || !shared[c.Name]) && err == nil {
-				err = fmt.Errorf("service %s already has %s", first.service, c)
+				err = fmt.Errorf("service %s already uses %s", first.service, c)
 			}
 		}
 	}

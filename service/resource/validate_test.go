@@ -103,7 +103,7 @@ func TestAProbeFindsWhatAlreadyRuns(t *testing.T) {
 	if found := r.Running(t.Context(), s, []*service.Spec{s}); found != nil {
 		t.Errorf("when the cluster has started it: %v", found)
 	}
-	if f := r.Taken(s, nil); f == nil || !strings.Contains(f.Why, "already has the address") || !r.card.has[netip.MustParseAddr("192.0.2.50")] {
+	if f := r.Taken(s, nil); f == nil || !strings.Contains(f.Why, "is already configured on this node") || !r.card.has[netip.MustParseAddr("192.0.2.50")] {
 		t.Errorf("an address that a stop could not remove is not refused: %+v", f)
 	}
 }

@@ -40,7 +40,7 @@ var kinds = map[string]kind{
 		fixed: map[string]string{"options": "bind"}},
 	"script": {to: "script", params: map[string]string{"file": "path"}},
 	"lvm": {to: "ocf:heartbeat:LVM-activate", params: map[string]string{"vg_name": "vgname", "lv_name": "lvname"}, silent: "self_fence",
-		fixed: map[string]string{"vg_access_mode": "tagging"}, text: "volume_list in lvm.conf must leave the group out on every node"},
+		fixed: map[string]string{"vg_access_mode": "tagging"}, text: "volume_list in lvm.conf must exclude the volume group on every node"},
 	"nfsserver": {to: "ocf:heartbeat:nfsserver", silent: "path nfspath statdport krbhost", more: nfsState},
 	"nfsexport": {to: "-", silent: "device path fsid"}, // its children define the exports
 	"nfsclient": {to: "ocf:heartbeat:exportfs", params: map[string]string{"target": "clientspec", "path": "directory", "fsid": "fsid", "options": "options"},
@@ -55,8 +55,8 @@ var kinds = map[string]kind{
 	"vm":       {to: "ocf:heartbeat:VirtualDomain", silent: "use_virsh path xmlfile hypervisor hypervisor_uri " + placement, more: guest},
 
 	"checkquorum": {to: "-"},
-	"drbd":        {text: "volumes of this cluster have copies themselves: make one (clusteradm volume create), copy the data to it, and let the filesystem name its disk"},
-	"service":     {text: "a service inside of another one is not possible: write its resources here, or use depend"},
+	"drbd":        {text: "DRBD is not supported, because the cluster replicates its own volumes: create a volume (clusteradm volume create), copy the data to it, and use its disk as the filesystem's device"},
+	"service":     {text: "nested services are not supported: move the inner service's resources into this service, or use depend"},
 }
 
 var mount = map[string]string{"mountpoint": "directory", "device": "device", "fstype": "fstype", "options": "options"}
@@ -64,8 +64,8 @@ var mount = map[string]string{"mountpoint": "directory", "device": "device", "fs
 const (
 	// unit is Blockhouse's agent for systemd units (packaging/ocf/systemd).
 	unit    = "ocf:blockhouse:systemd"
-	samba   = "Debian's smbd is started, with /etc/samba/smb.conf"
-	tomcats = "Debian's Tomcat 10 is started, with /var/lib/tomcat10"
+	samba   = "runs Debian's smbd with /etc/samba/smb.conf"
+	tomcats = "runs Debian's Tomcat 10 with /var/lib/tomcat10"
 	// placement lists the attributes of a virtual machine that apply to it as a service.
 	placement = "domain autostart exclusive recovery depend depend_mode max_restarts restart_expire_time priority"
 )
@@ -82,21 +82,21 @@ func Becomes(kind string) string {
 	case kind == "service":
 		return "service"
 	case known && k.to == "-":
-		return "nothing: it is not needed"
+		return "nothing, because it is not needed"
 	case known && k.to != "":
 		return k.to
 	}
-	return "not possible: " + cannotText(kind)
+	return "not supported: " + cannotText(kind)
 }
 
 func cannotText(kind string) string {
 	if a := agents[kind]; a != "" {
-		return "its settings are others in Debian's agent: add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
+		return "Debian's agent has different parameters: add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
 	}
 	if text := kinds[kind].text; text != "" {
 		return text
 	}
-	return "nothing here runs it: write an init script, and a <script> in its place"
+	return "no equivalent resource agent is available: write an init script, and use a <script> resource instead"
 }
 
 // resource converts an rgmanager resource. It returns at most one resource.
@@ -144,40 +144,40 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 		// Debian's scripts in that directory delegate to systemd, and only the unit agent can
 		// supervise what systemd starts.
 		out.Type, out.Params = unit, map[string]string{"unit": name + ".service"}
-		m.say(r.Line, clusterconf.Changed, r.ID(), "is the systemd unit "+name+".service here, which must not start at boot: systemctl disable "+name)
+		m.say(r.Line, clusterconf.Changed, r.ID(), "becomes the systemd unit "+name+".service, which must not start at boot: run systemctl disable "+name)
 	}
 	return []service.Resource{out}
 }
 
 // leftOut adds a note about an attribute that has no effect in Blockhouse.
 func (m *maker) leftOut(r *clusterconf.Resource, a clusterconf.Attr) {
-	text := "has no meaning here"
+	text := "has no effect in Blockhouse"
 	off := slices.Contains([]string{"", "0", "no", "off", "false"}, strings.ToLower(a.Value))
 	switch a.Name {
 	case "monitor_link", "force_unmount":
 		if !off || a.Value == "" || r.Type == "clusterfs" {
 			return
 		}
-		text = "it is always on here"
+		text = "this option is always on in Blockhouse"
 	case "no_unmount", "quick_status", "nfsrestart", "nfslock", "hardrecovery", "nfs_client_cache":
 		if off {
 			return
 		}
-		text = "it is always off here"
+		text = "this option is always off in Blockhouse"
 	case "shutdown_wait", "startup_wait":
 		if off {
 			return
 		}
-		text = "the agent's timeout applies; clusteradm service edit --start-timeout and --stop-timeout change it"
+		text = "the agent's timeout applies; change it with clusteradm service edit --start-timeout or --stop-timeout"
 	case "prefer_interface":
-		text = "the address goes to the interface that is on its network"
+		text = "the address is added to the interface that is in the same subnet"
 	case "force_fsck":
 		if !on(a.Value) {
 			return
 		}
-		text = "no filesystem is checked before it is mounted: its journal is replayed"
+		text = "fsck is not run before a mount; the filesystem replays its journal instead"
 	case "migrate", "migration_mapping", "migration_uri", "migrate_options", "tunnelled":
-		text = "a virtual machine that moves is shut down and started again"
+		text = "live migration is not supported: a virtual machine is shut down and restarted when it moves"
 	}
 	if secret.Evident(r.Type, a.Name, a.Value) {
 		a.Value = secret.Mask
@@ -204,7 +204,7 @@ func filesystem(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	}
 	if p["fstype"] == "gfs" {
 		p["fstype"] = "gfs2"
-		m.say(r.Line, clusterconf.Changed, r.ID()+": fstype=gfs", "no kernel mounts GFS1 any more: it has to be a gfs2 filesystem")
+		m.say(r.Line, clusterconf.Changed, r.ID()+": fstype=gfs", "current kernels cannot mount GFS1: the filesystem must be converted to GFS2")
 	}
 	if r.Type == "clusterfs" && !on(r.Get("force_unmount")) {
 		m.say(r.Line, clusterconf.Changed, r.ID(), "is unmounted when the service stops, and must not be mounted by /etc/fstab")
@@ -229,7 +229,7 @@ func exported(_ *maker, _ *clusterconf.Resource, p map[string]string) bool {
 func nfsState(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	dir, below := r.Get("path"), r.Get("nfspath")
 	if dir == "" {
-		m.cannot(r.Line, r.ID(), "it has to stand inside of the filesystem that it exports, which keeps its state")
+		m.cannot(r.Line, r.ID(), "must be nested in the filesystem that it exports, because the NFS state is stored there")
 		return false
 	}
 	if below == "" {
@@ -290,7 +290,7 @@ func guest(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 			dir = "/etc/libvirt/qemu"
 		}
 		file = path.Join(dir, r.Name+".xml")
-		m.say(r.Line, clusterconf.Changed, r.ID(), "is defined by "+file+", on every node")
+		m.say(r.Line, clusterconf.Changed, r.ID(), "uses the domain definition "+file+", which must exist on every node")
 	}
 	p["config"] = file
 	if h := r.Get("hypervisor_uri"); h != "" && h != "auto" {

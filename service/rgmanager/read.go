@@ -30,8 +30,7 @@ type Service struct {
 // Taken returns the note for an imported service, which explains that an operator has to start it.
 func (s *Service) Taken() clusterconf.Note {
 	return clusterconf.Note{Line: s.Line, Weight: clusterconf.Kept, What: s.Called,
-		Text: "is taken over, and does not start yet: run clusteradm service start " + s.Spec.Name +
-			" when rgmanager has stopped it everywhere"}
+		Text: "is imported but not started: after rgmanager has stopped it on all nodes, run clusteradm service start " + s.Spec.Name}
 }
 
 // Read returns the services of a file, and unordered notes on the differences from rgmanager. A
@@ -44,17 +43,17 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	for _, a := range c.RM.Attrs {
 		switch a.Name {
 		case "status_poll_interval":
-			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "services are checked every 10 seconds; clusteradm service edit --check-interval changes that")
+			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "services are checked every 10 seconds; change that with clusteradm service edit --check-interval")
 		case "log_level", "log_facility":
 			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "logging is set in clusterd's configuration file")
 		case "disabled":
-			m.say(c.RM.Line, clusterconf.Kept, a.Name+"="+a.Value, "no service starts before somebody says so")
+			m.say(c.RM.Line, clusterconf.Kept, a.Name+"="+a.Value, "imported services do not start until an operator starts them")
 		default:
-			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "has no meaning here")
+			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "has no effect in Blockhouse")
 		}
 	}
 	for _, line := range c.RM.Events {
-		m.say(line, clusterconf.Ignored, "<event>", "no event scripts are run: clusteradm events tells programs what happens")
+		m.say(line, clusterconf.Ignored, "<event>", "event scripts are not supported: use clusteradm events to follow cluster events")
 	}
 
 	var out []Service
@@ -67,7 +66,7 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 		s := c.RM.Services[i]
 		x, ok := m.service(s, tree)
 		if line, twice := taken[x.Spec.Name]; ok && twice {
-			m.cannot(s.Line, s.Tree.Name+" "+s.Name, fmt.Sprintf("is called as the one in line %d: give it another name", line))
+			m.cannot(s.Line, s.Tree.Name+" "+s.Name, fmt.Sprintf("has the same name as the service in line %d: rename one of them", line))
 			continue
 		}
 		if ok {
@@ -91,8 +90,8 @@ func (m *maker) apart(in []Service) {
 				continue
 			}
 			if by := first[dir]; by != "" {
-				m.say(s.Line, clusterconf.Changed, "service "+s.Spec.Name, "mounts "+dir+", as "+by+
-					" does: they never run on the same node; make one service of them, or mount it at boot and leave it out of both")
+				m.say(s.Line, clusterconf.Changed, "service "+s.Spec.Name, "mounts "+dir+", which service "+by+
+					" also mounts, so the two never run on the same node; merge them into one service, or mount the filesystem at boot and remove it from both")
 				continue
 			}
 			first[dir] = s.Spec.Name
@@ -127,11 +126,11 @@ func (m *maker) sorted(in []Service) (out []Service) {
 		state[name] = visiting
 		for _, required := range s.Spec.Requires() {
 			if result := visit(required); result != taken {
-				text := "depends on " + required + ", which is not taken over"
+				text := "depends on " + required + ", which is not imported"
 				if result == circular {
-					text = "would never start, for it depends on " + required + " in a circle"
+					text = "would never start, because it has a circular dependency on " + required
 				}
-				m.cannot(s.Line, "service "+name, text+": take depend away")
+				m.cannot(s.Line, "service "+name, text+": remove the depend attribute")
 				state[name] = result
 				return result
 			}
@@ -162,10 +161,10 @@ func (m *maker) say(line int, w clusterconf.Weight, what, text string) {
 func (m *maker) cannot(line int, what, text string) {
 	m.ok = false
 	if m.lenient {
-		m.say(line, clusterconf.Ignored, what, text+". The service is left out")
+		m.say(line, clusterconf.Ignored, what, text+". The service is skipped")
 		return
 	}
-	m.say(line, clusterconf.Refused, what, text+". --lenient leaves the service out")
+	m.say(line, clusterconf.Refused, what, text+". Use --lenient to skip the service")
 }
 
 func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Service, bool) {
@@ -175,7 +174,7 @@ func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Serv
 	if out.Spec.Name == "" {
 		m.cannot(s.Line, what, "needs a name with ASCII letters or digits: rename it")
 	} else if out.Spec.Name != s.Name {
-		m.say(s.Line, clusterconf.Changed, what, "is called "+out.Spec.Name+" here: a name has only ASCII letters, digits, '-', '_' and '.'")
+		m.say(s.Line, clusterconf.Changed, what, "is renamed to "+out.Spec.Name+": a name may contain only ASCII letters, digits, '-', '_' and '.'")
 	}
 	m.policy(&out.Spec, what)
 
@@ -191,14 +190,14 @@ func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Serv
 		}
 	}
 	if len(out.Spec.Resources) == 0 && m.ok {
-		m.say(s.Line, clusterconf.Ignored, what, "has no resources: there is nothing to run")
+		m.say(s.Line, clusterconf.Ignored, what, "has no resources, so there is nothing to run")
 		m.ok = false
 	}
 	if !m.ok {
 		return out, false
 	}
 	if disk := out.Spec.ForeignDisk(); disk != "" {
-		m.say(s.Line, clusterconf.Changed, what, "goes on elsewhere only when a fence device has switched its lost node off, or a person has reset it: "+
+		m.say(s.Line, clusterconf.Changed, what, "fails over only after a fence device has powered off its lost node or an operator has reset that node, because "+
 			disk+" is not served by this cluster")
 	}
 	return out, true
@@ -211,7 +210,7 @@ func (m *maker) domain(s clusterconf.Service, what string) (out service.Domain) 
 	}
 	d := m.domains[strings.ToLower(s.Domain)]
 	if d == nil {
-		m.say(s.Line, clusterconf.Changed, what, "may run on every node: there is no failover domain "+s.Domain)
+		m.say(s.Line, clusterconf.Changed, what, "may run on every node, because its failover domain is not defined: "+s.Domain)
 		return out
 	}
 	out = service.Domain{Ordered: d.Ordered, Restricted: d.Restricted, Failback: !d.NoFailback}
@@ -241,7 +240,7 @@ func (m *maker) policy(out *service.Spec, what string) {
 		v := strings.TrimSpace(r.Get(name))
 		n, err := strconv.Atoi(v)
 		if v != "" && (err != nil || n < 0) {
-			m.cannot(r.Line, what+": "+name+"="+v, "a whole number is needed")
+			m.cannot(r.Line, what+": "+name+"="+v, "must be a non-negative integer")
 		}
 		return n
 	}
@@ -259,11 +258,11 @@ func (m *maker) policy(out *service.Spec, what string) {
 		_, name, _ := strings.Cut(d, ":")
 		out.Depend = fsm.PlainName(name)
 		if r.Get("depend_mode") == "soft" {
-			m.say(r.Line, clusterconf.Changed, what+": depend_mode=soft", "it is also stopped when "+out.Depend+" stops")
+			m.say(r.Line, clusterconf.Changed, what+": depend_mode=soft", "soft dependencies are not supported: the service is also stopped when "+out.Depend+" stops")
 		}
 	}
 	if !on(r.Get("autostart")) && r.Get("autostart") != "" {
-		m.say(r.Line, clusterconf.Changed, what+": autostart=0", "once started, it starts again after the cluster was off; clusteradm service stop "+out.Name+" keeps it off")
+		m.say(r.Line, clusterconf.Changed, what+": autostart=0", "once started, the service also starts after a restart of the cluster; clusteradm service stop "+out.Name+" keeps it stopped")
 	}
 	for _, a := range r.Policy {
 		m.subtree(r, a)
@@ -275,9 +274,9 @@ func (m *maker) subtree(r *clusterconf.Resource, a clusterconf.Attr) {
 	switch {
 	case a.Name == enforce: // handled by maker.timeout
 	case a.Name == "__independent_subtree" && a.Value != "0":
-		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value, "when it fails, the whole service is restarted")
+		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value, "the whole service is restarted when this resource fails")
 	case a.Name != "__independent_subtree":
-		m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, "every check that fails counts")
+		m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, "every failed check triggers a recovery of the service")
 	}
 }
 

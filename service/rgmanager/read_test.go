@@ -15,7 +15,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/config/clusterconf"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+var rewrite = flag.Bool("rewrite", false, "rewrite the golden files")
 
 func parse(t *testing.T, file string, b []byte) *clusterconf.Config {
 	t.Helper()
@@ -93,7 +93,7 @@ func TestUnsupportedResources(t *testing.T) {
 		`<oracledb name="x" user="o" home="/o"/>`:                 "--ocf heartbeat:oracle,",
 		`<db2 name="x" instance="i"/>`:                            "write an init script",
 		`<service name="inner"><ip address="1.2.3.4"/></service>`: "use depend",
-		`<nfsserver name="x"/>`:                                   "inside of the filesystem",
+		`<nfsserver name="x"/>`:                                   "nested in the filesystem",
 	} {
 		file := `<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes>
 <rm><service name="good"><ip address="192.0.2.1"/></service>
@@ -135,7 +135,7 @@ func TestCircularDependencies(t *testing.T) {
 		list, notes := Read(parse(t, "x", []byte(file)), lenient)
 		lines := 0
 		for _, n := range notes {
-			if strings.Contains(n.Text, "in a circle") && (n.Weight == clusterconf.Refused) != lenient {
+			if strings.Contains(n.Text, "circular dependency") && (n.Weight == clusterconf.Refused) != lenient {
 				lines++
 			}
 		}
@@ -183,7 +183,7 @@ func TestServicesThatShareAMount(t *testing.T) {
 			said = append(said, n.What+" "+n.Text)
 		}
 	}
-	if len(list) != 3 || len(said) != 1 || !strings.HasPrefix(said[0], "service c mounts /srv/d, as a does: ") {
+	if len(list) != 3 || len(said) != 1 || !strings.HasPrefix(said[0], "service c mounts /srv/d, which service a also mounts") {
 		t.Errorf("%d services, %q", len(list), said)
 	}
 }

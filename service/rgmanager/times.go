@@ -24,7 +24,7 @@ func (m *maker) duration(line int, what, attribute, text string) (sum time.Durat
 	for rest := strings.ToLower(strings.TrimSpace(text)); rest != ""; {
 		match := term.FindStringSubmatch(rest)
 		if match == nil {
-			m.cannot(line, what+": "+attribute+"="+text, "a time such as 90, 90s, 10m or 1h is needed")
+			m.cannot(line, what+": "+attribute+"="+text, "must be a duration such as 90, 90s, 10m or 1h")
 			return 0
 		}
 		n, _ := strconv.Atoi(match[1]) // it has at most nine digits
@@ -43,7 +43,7 @@ func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out servic
 		what := r.ID() + ": action " + name
 		timeout := map[string]*time.Duration{"start": &out.Start, "stop": &out.Stop, "status": &out.Check, "monitor": &out.Check}[name]
 		if timeout == nil || r.Type == "service" {
-			m.say(e.Line, clusterconf.Ignored, what, "only the start, stop and status actions of a resource have settings here")
+			m.say(e.Line, clusterconf.Ignored, what, "only the start, stop and status actions of a resource can be configured")
 			continue
 		}
 		for _, a := range e.Attrs {
@@ -57,7 +57,7 @@ func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out servic
 					m.say(e.Line, clusterconf.Changed, what+": interval="+a.Value, "the shortest interval applies to all resources of the service")
 				}
 			default:
-				m.say(e.Line, clusterconf.Ignored, what+": "+a.Name+"="+a.Value, "has no meaning here")
+				m.say(e.Line, clusterconf.Ignored, what+": "+a.Name+"="+a.Value, "has no effect in Blockhouse")
 			}
 		}
 	}
@@ -85,12 +85,12 @@ func (m *maker) timeout(r *clusterconf.Resource, line int, what string, a cluste
 func (m *maker) limit(line int, what string, a clusterconf.Attr) time.Duration {
 	d := m.duration(line, what, a.Name, a.Value)
 	if d == 0 {
-		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value, "the default applies")
+		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value, "0 is not supported, so the default applies")
 		return 0
 	}
 	limited := min(max(d, service.MinTimeout), service.MaxTimeout)
 	if limited != d {
-		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value, "is "+limited.String()+" here")
+		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value, "is outside the supported range and becomes "+limited.String())
 	}
 	return limited
 }

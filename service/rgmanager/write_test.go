@@ -58,7 +58,7 @@ func TestWrittenAndRead(t *testing.T) {
 		t.Errorf("-want +got:\n%s\n%s", diff, file)
 	}
 	for _, n := range notes {
-		if n.Weight == clusterconf.Refused || strings.Contains(n.Text, "no meaning") {
+		if n.Weight == clusterconf.Refused || strings.Contains(n.Text, "no effect") {
 			t.Error(n)
 		}
 	}

@@ -27,7 +27,7 @@ func Seal(spec, old *service.Spec, key seal.Key) (service.Spec, error) {
 		out.Sealed.ID = old.Sealed.ID
 	}
 	if out.Sealed.Data, err = key.Seal(service.SealOwner(spec.Name), text, rand.Reader); err != nil {
-		return out, fmt.Errorf("seal the secret parameters of service %s: %w", spec.Name, err)
+		return out, fmt.Errorf("encrypt the secret parameters of service %s: %w", spec.Name, err)
 	}
 	return out, nil
 }
@@ -40,11 +40,11 @@ func Open(spec *service.Spec, key seal.Key) (service.Spec, error) {
 	}
 	text, err := key.Open(service.SealOwner(spec.Name), spec.Sealed.Data)
 	if err != nil {
-		return *spec, fmt.Errorf("open the secret parameters of service %s: %w", spec.Name, err)
+		return *spec, fmt.Errorf("decrypt the secret parameters of service %s: %w", spec.Name, err)
 	}
 	var values map[string]string
 	if json.Unmarshal(text, &values) != nil { // the error could quote a secret
-		return *spec, fmt.Errorf("open the secret parameters of service %s: they are not a JSON object", spec.Name)
+		return *spec, fmt.Errorf("decrypt the secret parameters of service %s: the result is not a JSON object", spec.Name)
 	}
 	return rewritten(spec, func(r *service.Resource) {
 		for _, key := range r.Secret {

@@ -39,7 +39,7 @@ func Read(dir, boot string) (map[string]*reconcile.Local, error) {
 		err = json.Unmarshal(b, &f)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("read what runs here: %w", err)
+		return nil, fmt.Errorf("read the state file of this node's services: %w", err)
 	}
 	if f.Boot != boot || f.Services == nil {
 		return map[string]*reconcile.Local{}, nil
@@ -54,7 +54,7 @@ func Write(dir, boot string, services map[string]*reconcile.Local) error {
 		err = durable.WriteFile(path(dir), b, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("write what runs here: %w", err)
+		return fmt.Errorf("write the state file of this node's services: %w", err)
 	}
 	return nil
 }
@@ -67,7 +67,7 @@ func Left(runDir, boot string) (out []string, err error) {
 		if !l.Lives() {
 			continue
 		}
-		text := "service " + n + " may still run"
+		text := "service " + n + " may still be running"
 		if l.Failure != nil {
 			text += ": " + l.Failure.Why
 		}

@@ -30,7 +30,7 @@ func TestLeftListsActiveServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	left("b1", "[service db may still run: it does not end service web may still run]")
+	left("b1", "[service db may still be running: it does not end service web may still be running]")
 	left("b2", "[]") // nothing survives a reboot
 	if err := os.WriteFile(path(Dir(run)), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)

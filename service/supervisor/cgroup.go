@@ -42,7 +42,7 @@ func newCgroup(root *os.Root, service string) (*cgroup, error) {
 		err = root.WriteFile(cgroupName, []byte(dir), 0o600)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("make the cgroup of a service: %w", err)
+		return nil, fmt.Errorf("create the cgroup of a service: %w", err)
 	}
 	f, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_PATH, 0)
 	if err != nil {
@@ -97,7 +97,7 @@ func killCgroup(dir string) (empty bool, err error) {
 		return true, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("look into the cgroup of a service: %w", err)
+		return false, fmt.Errorf("read the state of the cgroup of a service: %w", err)
 	}
 	if strings.Contains(string(events), "populated 0") {
 		return true, nil
@@ -105,7 +105,7 @@ func killCgroup(dir string) (empty bool, err error) {
 	// The kernel kills the processes one by one. Frozen, none can react to the death of another.
 	_ = os.WriteFile(filepath.Join(dir, "cgroup.freeze"), []byte("1"), 0)                   // the kill works without it
 	if err := os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0); err != nil { // since Linux 5.14
-		return false, fmt.Errorf("end the cgroup of a service: %w", err)
+		return false, fmt.Errorf("kill the processes in the cgroup of a service: %w", err)
 	}
 	return false, nil
 }

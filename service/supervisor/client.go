@@ -20,7 +20,7 @@ type Holder struct{ Dir string }
 
 // ErrLost means that a supervisor is gone without having recorded that no process is left. The
 // supervisor was killed, and the processes of its service may still run untracked.
-var ErrLost = errors.New("the process that held the service was killed: nobody knows what still runs")
+var ErrLost = errors.New("the service supervisor was killed, so processes of the service may still be running")
 
 // LeasePath returns the path of the node's lease file for the supervisors in subdirectories of dir.
 func LeasePath(dir string) string { return filepath.Join(dir, leaseName) }
@@ -29,14 +29,14 @@ func LeasePath(dir string) string { return filepath.Join(dir, leaseName) }
 // the previous contents of the directory, which belong to a service that has stopped.
 func (h Holder) Begin(ctx context.Context, cmd *exec.Cmd, addresses []netip.Addr) error {
 	if err := errors.Join(os.RemoveAll(h.Dir), os.MkdirAll(h.Dir, 0o700)); err != nil {
-		return fmt.Errorf("begin to hold a service: %w", err)
+		return fmt.Errorf("start the service supervisor: %w", err)
 	}
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Setsid = true // the supervisor outlives its parent
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("begin to hold a service: %w", err)
+		return fmt.Errorf("start the service supervisor: %w", err)
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }() // runs until the service stops, possibly long after Begin
@@ -47,11 +47,11 @@ func (h Holder) Begin(ctx context.Context, cmd *exec.Cmd, addresses []netip.Addr
 		}
 		select {
 		case err := <-ended:
-			return fmt.Errorf("begin to hold a service: it ended at once: %w", errors.Join(err, ctx.Err(), h.removeSocket()))
+			return fmt.Errorf("start the service supervisor: it exited immediately: %w", errors.Join(err, ctx.Err(), h.removeSocket()))
 		case <-ctx.Done():
 			_ = cmd.Process.Kill() // it supervises nothing yet
 			killed := <-ended
-			return fmt.Errorf("begin to hold a service: %w", errors.Join(err, ctx.Err(), killed, h.removeSocket()))
+			return fmt.Errorf("start the service supervisor: %w", errors.Join(err, ctx.Err(), killed, h.removeSocket()))
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
@@ -171,12 +171,12 @@ func (h Holder) Ended() bool {
 var replyTime = grace + 30*time.Second
 
 // errNoReply is the error of a request that has exceeded its timeout and replyTime.
-var errNoReply = errors.New("it did not reply in time")
+var errNoReply = errors.New("timed out waiting for a reply")
 
 func (h Holder) send(ctx context.Context, q request) (r reply, err error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(h.Dir, socketName))
 	if err != nil {
-		return r, fmt.Errorf("ask the holder of a service: %w", err)
+		return r, fmt.Errorf("send a request to the service supervisor: %w", err)
 	}
 	defer c.Close()
 	ctx, cancel := context.WithTimeoutCause(ctx, q.Timeout+replyTime, errNoReply)
@@ -187,7 +187,7 @@ func (h Holder) send(ctx context.Context, q request) (r reply, err error) {
 		err = json.NewDecoder(c).Decode(&r)
 	}
 	if err != nil {
-		return r, fmt.Errorf("ask the holder of a service: %w", errors.Join(err, context.Cause(ctx)))
+		return r, fmt.Errorf("send a request to the service supervisor: %w", errors.Join(err, context.Cause(ctx)))
 	}
 	if r.Error != "" {
 		return r, errors.New(r.Error)

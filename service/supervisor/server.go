@@ -18,20 +18,20 @@ type server struct {
 // the supervisor has reaped it.
 func (h *supervisor) startServer(q request) error {
 	if len(q.Args) == 0 || q.Name == "" {
-		return fmt.Errorf("serve %q: no name, or nothing to run", q.Name)
+		return fmt.Errorf("start server %q: the name or the command is empty", q.Name)
 	}
 	// The directory may belong to the server's user, who must not be able to redirect the output to
 	// another file through a symbolic link.
 	out, err := os.OpenFile(q.Log, os.O_WRONLY|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o640)
 	if err != nil {
-		return fmt.Errorf("serve %s: %w", q.Name, err)
+		return fmt.Errorf("start server %s: %w", q.Name, err)
 	}
 	defer out.Close()
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if s := h.servers[q.Name]; s != nil && !s.exited() {
-		return fmt.Errorf("serve %s: it runs already", q.Name)
+		return fmt.Errorf("start server %s: it is already running", q.Name)
 	}
 	pid, ended, err := h.start(q, out)
 	if err != nil {
@@ -62,7 +62,7 @@ func (h *supervisor) await(q request, left <-chan struct{}) (Result, error) {
 	s := h.servers[q.Name]
 	h.mu.Unlock()
 	if s == nil {
-		return Result{}, fmt.Errorf("nothing was started that is called %s", q.Name)
+		return Result{}, fmt.Errorf("server %s is not running: it was never started", q.Name)
 	}
 	if q.Do == "quit" && !s.exited() {
 		_ = syscall.Kill(s.pid, syscall.SIGTERM) // fails if the server has just exited

@@ -94,7 +94,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
-		return fmt.Errorf("hold %s: %w", dir, err)
+		return fmt.Errorf("start the service supervisor in %s: %w", dir, err)
 	}
 	defer root.Close()
 	lease, err := leasefile.Open(filepath.Join(filepath.Dir(dir), leaseName))
@@ -111,7 +111,7 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(dir, socketName), Net: "unix"})
 	if err != nil {
-		return fmt.Errorf("hold %s: %w", dir, err)
+		return fmt.Errorf("start the service supervisor in %s: %w", dir, err)
 	}
 	ln.SetUnlinkOnClose(false) // by then the path may belong to the next supervisor
 
@@ -175,7 +175,7 @@ func (h *supervisor) end() ([]int, error) {
 	}
 	err = h.root.WriteFile(endedName, nil, 0o600)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a removed directory needs no marker
-		return nil, fmt.Errorf("note that nothing is left: %w", err)
+		return nil, fmt.Errorf("record that all processes of the service have exited: %w", err)
 	}
 	return nil, nil
 }
@@ -235,7 +235,7 @@ const resetWrapper = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score
 // run executes one action, for as long as the client waits for it.
 func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 	if len(q.Args) == 0 {
-		return Result{}, errors.New("nothing to run")
+		return Result{}, errors.New("run action: the command is empty")
 	}
 	var masker Masker
 	q.Env, masker = SplitSecrets(q.Env)
@@ -259,7 +259,7 @@ func (h *supervisor) run(q request, left <-chan struct{}) (Result, error) {
 // start starts a process of the service. The caller holds h.mu.
 func (h *supervisor) start(q request, out *os.File) (int, <-chan syscall.WaitStatus, error) {
 	if h.stopping {
-		return 0, nil, errors.New("the service has ended")
+		return 0, nil, errors.New("cannot start a process: the service is being stopped")
 	}
 	null, err := os.Open(os.DevNull)
 	if err != nil {

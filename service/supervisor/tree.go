@@ -23,7 +23,7 @@ type tree struct {
 
 func newTree() (*tree, error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return nil, fmt.Errorf("become the parent of orphans: %w", err)
+		return nil, fmt.Errorf("become a child subreaper: %w", err)
 	}
 	return &tree{waits: map[int]chan syscall.WaitStatus{}}, nil
 }
@@ -86,7 +86,7 @@ func childless() (bool, error) {
 	case errors.Is(err, unix.ECHILD):
 		return true, nil
 	case err != nil && !errors.Is(err, unix.EINTR):
-		return false, fmt.Errorf("look for children: %w", err)
+		return false, fmt.Errorf("check for child processes: %w", err)
 	}
 	return false, nil
 }
@@ -103,7 +103,7 @@ func (t *tree) end(limit time.Duration) ([]int, error) {
 		}
 		if time.Now().After(until) {
 			if len(all) == 0 {
-				return nil, errors.New("there is a process that /proc does not show")
+				return nil, errors.New("a child process is still running, but is not visible in /proc")
 			}
 			return proctree.PIDs(all), nil
 		}

@@ -71,7 +71,7 @@ func (a *Access) require(what string) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-		"cluster format %d is in force, but format %d is required for %s", a.Format(), records.Format, what)
+		"the cluster uses format %d, but format %d is required for %s", a.Format(), records.Format, what)
 }
 
 // apply replicates a command and returns its value.

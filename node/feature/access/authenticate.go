@@ -53,7 +53,7 @@ func resolve(v machines.View, c httpapi.Certificate, now time.Time) verdict {
 	case pki.Host:
 		return resolveHost(v, c, now)
 	}
-	return deny(api.ReasonRole, "", "a certificate with the role %q identifies no principal", c.Role)
+	return deny(api.ReasonRole, "", "a certificate with the role %q does not identify a user, tenant or host", c.Role)
 }
 
 // resolveUser requires the signature of the present authority, so a key rotation ends all
@@ -169,7 +169,7 @@ func (a *Access) reportFirstUse(ctx context.Context, c httpapi.Certificate) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if err := a.ToLeader(ctx, pathFirstUse, c, func() error { return a.recordFirstUse(ctx, c) }); err != nil {
-		a.Log.Info("cannot record a credential yet", zap.String("name", c.Name), zap.Error(err))
+		a.Log.Info("cannot record the first use of an older credential; retrying on a later request", zap.String("name", c.Name), zap.Error(err))
 	}
 }
 

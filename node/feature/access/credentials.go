@@ -102,7 +102,7 @@ func (a *Access) revokeHost(ctx context.Context, s *storage.State, name string) 
 	if !a.enabled() {
 		return nil, api.Errorf(api.CodeRefused,
 			"clusteradm disk detach VOLUME --host "+name+" for each of its disks, then clusteradm host remove "+name,
-			"cluster format %d is in force, but format %d is required for revoking a token", a.Format(), records.Format)
+			"the cluster uses format %d, but format %d is required for revoking a token", a.Format(), records.Format)
 	}
 	var disks []string
 	for _, v := range s.DisksOfHost(name) {

@@ -77,7 +77,7 @@ func volumeIDs(s *storage.State, volumes api.Words) (ids []string, err error) {
 func (a *Access) refuseNode(name string) error {
 	if _, known := a.Record(strings.ToLower(name)); known {
 		return api.Errorf(api.CodeExists, "clusteradm disk attach VOLUME, on "+name,
-			"%s is a node of the cluster, and needs no token", name)
+			"%s is a cluster node and does not need a token", name)
 	}
 	return nil
 }
@@ -89,12 +89,12 @@ func (a *Access) hostCreate(r *http.Request) (any, error) {
 	}
 	if a.Format() < storage.FormatWithDisks {
 		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"disks are attached since cluster format %d, which is not in force yet", storage.FormatWithDisks)
+			"attaching disks requires cluster format %d, which is not active yet", storage.FormatWithDisks)
 	}
 	var volumes api.Words
 	if q.Volumes != nil {
 		if volumes = *q.Volumes; volumes == "" {
-			return nil, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; leave it out to allow any free volume")
+			return nil, api.Errorf(api.CodeUsage, "", "the list of volumes is empty; omit it to allow any free volume")
 		}
 	}
 	if volumes != "" || q.ValidFor != 0 {
@@ -142,7 +142,7 @@ func (a *Access) hostSet(r *http.Request) (any, error) {
 	case err != nil:
 		return nil, err
 	case h.Tenant != "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host list", "tenant %s decides which volumes host %s gets", h.Tenant, h.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm host list", "only tenant %s can change which volumes its host %s may attach", h.Tenant, h.Name)
 	case q.AddVolumes != "" && h.Volumes == "":
 		return nil, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
 			"host %s is not restricted, so it may already attach any free volume", h.Name)
@@ -165,7 +165,7 @@ func (a *Access) hostRemove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	res, err := a.Apply(r.Context(), storage.HostRemove{Name: h.Name})
-	return httpapi.Done(res, err, "host "+h.Name+" may no longer attach disks")
+	return httpapi.Done(res, err, "host "+h.Name+" was removed and can no longer attach disks")
 }
 
 func (a *Access) managedHost(r *http.Request) (any, error) {

@@ -29,9 +29,10 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 	}
 	for _, c := range all {
 		holder := api.Principal{Kind: c.Kind, Name: c.Name}
-		p := api.Problem{Severity: api.HealthDegraded, Command: "clusteradm credential renew " + c.ID,
-			Action: "renew the credential, which needs no new file, or revoke it if it is no longer in use",
-			Cause:  "the cluster refuses requests with an expired credential"}
+		p := api.Problem{Severity: api.HealthDegraded, Kind: "credential", Name: c.ID,
+			Command: "clusteradm credential renew " + c.ID,
+			Action:  "renew the credential (its file stays the same), or revoke it if it is no longer in use",
+			Cause:   "the cluster refuses requests with an expired credential"}
 		switch {
 		case c.Kind == api.KindHost:
 			p.Cause = "without a valid token, the host cannot attach its disks when it boots"
@@ -41,15 +42,19 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 		day := c.Expires.UTC().Format(time.DateTime) + " UTC"
 		switch {
 		case c.State == api.CredentialExpiring:
+			p.Code = api.ProblemCredentialExpiring
 			p.What = fmt.Sprintf("credential %s of %v expires on %s", c.ID, holder, day)
 		case c.State == api.CredentialExpired && !replaced[holder]:
+			p.Code = api.ProblemCredentialExpired
 			p.What = fmt.Sprintf("credential %s of %v expired on %s", c.ID, holder, day)
 		case c.State == api.CredentialRotated && c.Kind == api.KindHost:
+			p.Code, p.Kind, p.Name = api.ProblemHostTokenRotated, "host", c.Name
 			p.What = fmt.Sprintf("a key rotation has invalidated the token of %v", holder)
 			p.Action, p.Command = "create a new token, and attach the host's disks with it", replacement(c)
 		case c.State == api.CredentialRotated && !replaced[holder]:
 			replaced[holder] = true // one entry for each user
-			p.What = fmt.Sprintf("%v has no valid certificate since a key rotation", holder)
+			p.Code, p.Kind, p.Name = api.ProblemUserCertificateRotated, "user", c.Name
+			p.What = fmt.Sprintf("%v has had no valid certificate since a key rotation", holder)
 			p.Cause = "a key rotation invalidates the certificates of all users"
 			p.Action, p.Command = "create a new certificate, or remove the user", replacement(c)
 		default:
@@ -75,12 +80,14 @@ func (in *inventory) unrestrictedHosts() []api.Problem {
 	if len(names) == 0 {
 		return nil
 	}
-	p := api.Problem{Severity: api.HealthOK, What: "the token of host " + names[0] + " may attach any free volume",
-		Cause: "it was created without --volume", Action: "restrict the token to the host's volumes",
+	p := api.Problem{Severity: api.HealthOK, Code: api.ProblemHostUnrestricted, Kind: "host", Name: names[0],
+		What:  "the token of host " + names[0] + " may attach any free volume",
+		Cause: "the token was created without --volume", Action: "restrict the token to the host's volumes",
 		Command: "clusteradm host set " + names[0] + " --volume VOLUME"}
 	if n := len(names); n > 1 {
+		p.Name = ""
 		p.What = fmt.Sprintf("the tokens of %d hosts may attach any free volume: %s", n, strings.Join(names[:min(n, 3)], ", "))
-		p.Cause = "they were created without --volume"
+		p.Cause = "the tokens were created without --volume"
 		p.Action = "restrict each token to its host's volumes; clusteradm host list shows them all"
 	}
 	if disks := in.storage.DisksOfHost(names[0]); len(disks) > 0 {

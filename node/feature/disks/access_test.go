@@ -70,14 +70,15 @@ func (l *lab) list(c httpapi.Caller) []api.Disk {
 	return all.Items
 }
 
-// advice returns the number of status entries that contain text. They must all be advice.
-func (l *lab) advice(text string) (n int) {
+// advice returns the number of status entries with the code that are about the named disk. All
+// entries must be advice.
+func (l *lab) advice(code api.ProblemCode, disk string) (n int) {
 	l.t.Helper()
 	for _, p := range l.part.Problems(l.picture(l.t.Context())) {
 		if p.Severity != api.HealthOK {
 			l.t.Errorf("%+v changes the health", p)
 		}
-		if strings.Contains(p.What, text) {
+		if p.Code == code && p.Kind == "disk" && p.Name == disk {
 			n++
 		}
 	}
@@ -170,8 +171,9 @@ func TestEarlierAttachmentSurvivesTheUpgrade(t *testing.T) {
 	l.attach(web1, api.DiskAttach{Volume: "db", Held: true, InUse: true, Grant: l.cluster.Index()})
 
 	l.attach(root, api.DiskAttach{Volume: "db", Host: "web2", Shared: true})
-	if a, b := l.advice("host web1 has the disk db"), l.advice("host web2"); a != 1 || b != 0 {
-		t.Errorf("status has %d entries for web1, and %d for the approved web2", a, b)
+	if got := l.part.Problems(l.picture(t.Context())); len(got) != 1 || l.advice(api.ProblemDiskUnapproved, "db") != 1 ||
+		got[0].Command != "clusteradm disk detach db --host web1" {
+		t.Errorf("want one entry for web1 and none for the approved web2, got %+v", got)
 	}
 	l.must(storage.HostSet{Name: "web2", Key: keyOf("new")})
 	if g := l.attach(hostCaller("web2", "new", ""), q); g.Secret == "secret-of-format2" {
@@ -333,7 +335,7 @@ func TestNewOptionsNeedFormat3(t *testing.T) {
 	}
 	g := l.attach(web1, api.DiskAttach{Volume: "db"})
 	l.must(storage.HostSet{Name: "web1", Key: keyOf("new")})
-	if got := l.attach(hostCaller("web1", "new", ""), api.DiskAttach{Volume: "db"}); got.Secret != g.Secret || l.advice("CHAP secret") != 1 {
+	if got := l.attach(hostCaller("web1", "new", ""), api.DiskAttach{Volume: "db"}); got.Secret != g.Secret || l.advice(api.ProblemDiskSecretNeedsUpgrade, "db") != 1 {
 		t.Errorf("format 2 must keep the secret and report it: %+v", got)
 	}
 }
@@ -344,7 +346,7 @@ func TestNewTokenReplacesTheSecret(t *testing.T) {
 		l, renewed := newLab(t), hostCaller("web1", "new", "")
 		old := l.attach(web1, api.DiskAttach{Volume: "db"})
 		l.attach(web1, api.DiskAttach{Volume: "logs"})
-		if n := l.advice("CHAP secret"); n != 0 {
+		if n := len(l.part.Problems(l.picture(t.Context()))); n != 0 {
 			t.Errorf("%d secrets are reported before the token is replaced", n)
 		}
 		l.must(storage.HostSet{Name: "web1", Key: keyOf("new")})
@@ -362,7 +364,7 @@ func TestNewTokenReplacesTheSecret(t *testing.T) {
 		if again := l.attach(renewed, q); again.Secret != g.Secret {
 			t.Error("the secret was replaced twice")
 		}
-		if a, b := l.advice("CHAP secret of disk db"), l.advice("CHAP secret of disk logs"); a != 0 || b != 1 {
+		if a, b := l.advice(api.ProblemDiskSecretOutdated, "db"), l.advice(api.ProblemDiskSecretOutdated, "logs"); a != 0 || b != 1 {
 			t.Errorf("status has %d entries for db and %d for logs", a, b)
 		}
 	}

@@ -25,7 +25,8 @@ func TestAdviceForTheOldSecretOfAServedDisk(t *testing.T) {
 	l.attach(web1, api.DiskAttach{Volume: "db", Process: "a1"})
 	l.must(storage.HostSet{Name: "web1", Key: keyOf("new")})
 	got := l.part.Problems(l.picture(t.Context()))
-	if len(got) != 1 || got[0].Command != "clusteradm disk serve db --token FILE --nbd SOCKET" {
+	if len(got) != 1 || got[0].Code != api.ProblemDiskServedSecretOutdated ||
+		got[0].Command != "clusteradm disk serve db --token FILE --nbd SOCKET" {
 		t.Errorf("%+v", got)
 	}
 }

@@ -29,7 +29,7 @@ func (d *disks) attach(ctx context.Context, by storage.DiskCaller, host string, 
 	legacy := d.Format() < storage.FormatWithTenants
 	if legacy && (q.ReadOnly || q.MaxHosts != 0 || q.Join != "") {
 		return nil, api.Errorf(api.CodeRefused, upgradeAdvice,
-			"read-only disks, max_hosts and join need cluster format %d, which is not in force yet", storage.FormatWithTenants)
+			"read-only disks, max_hosts and join require cluster format %d, which is not active yet", storage.FormatWithTenants)
 	}
 	c, err := d.command(ctx, by, host, q)
 	if err != nil {
@@ -98,12 +98,13 @@ func (d *disks) proposeAttach(ctx context.Context, c storage.DiskAttach, legacy 
 
 const upgradeAdvice = "upgrade clusterd on every node, then run clusteradm upgrade run"
 
-// needsFormat rewords the error that results if the cluster format is too old for disks.
+// needsFormat rewords the error that results if the cluster format is too old for disks. It matches
+// the text, because fsm.Error has no reason for this refusal.
 func needsFormat(err error) error {
 	var e *fsm.Error
 	if errors.As(err, &e) && strings.Contains(e.Why, "needs cluster format") {
 		return api.Errorf(api.CodeRefused, upgradeAdvice,
-			"disks are attached since cluster format %d, which is not in force yet", storage.FormatWithDisks)
+			"attaching disks requires cluster format %d, which is not active yet", storage.FormatWithDisks)
 	}
 	return err
 }
@@ -142,7 +143,7 @@ func (d *disks) command(ctx context.Context, by storage.DiskCaller, host string,
 	}
 	secret := make([]byte, 12) // 16 characters, which every initiator accepts (RFC 7143 9.2.1)
 	if _, err := rand.Read(secret); err != nil {
-		return c, fmt.Errorf("generate the secret of %s: %w", host, err)
+		return c, fmt.Errorf("generate the CHAP secret of %s: %w", host, err)
 	}
 	c.Key = key.ID()
 	c.Sealed, err = key.Seal(c.Account, []byte(base64.RawURLEncoding.EncodeToString(secret)), rand.Reader)
@@ -155,10 +156,10 @@ func (d *disks) initiator(by storage.DiskCaller, host, volume string) (string, e
 	switch rec, isNode := d.Record(host); {
 	case by.Kind == storage.ByOperator && isNode:
 		return "", api.Errorf(api.CodeUsage, "clusteradm disk attach "+volume+", on "+host,
-			"%s is a node of the cluster: it attaches its disks itself", host)
+			"%s is a cluster node, so the disk must be attached on that node", host)
 	case by.Kind == storage.ByNode && rec.InitiatorName == "":
 		return "", api.Errorf(api.CodeRefused, "clusteradm node show "+host,
-			"attach %s: node %s does not have the role host, so it has no initiator name", volume, host)
+			"attach %s: node %s does not have the host role, so it has no initiator name", volume, host)
 	case by.Kind == storage.ByNode:
 		name = rec.InitiatorName
 	}
@@ -225,7 +226,7 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	}
 	secret, err := key.Open(account.Name, account.Sealed)
 	if err != nil {
-		return nil, fmt.Errorf("open the secret of %s: %w", g.User, err)
+		return nil, fmt.Errorf("decrypt the CHAP secret of %s: %w", g.User, err)
 	}
 	g.Secret = string(secret)
 	return g, nil

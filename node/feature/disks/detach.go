@@ -52,7 +52,7 @@ func (d *disks) detach(ctx context.Context, volume string, c storage.DiskDetach)
 		}
 	}
 	d.Settle(ctx, res.Index)
-	return httpapi.Done(res, nil, c.Host+" no longer has the disk "+volume)
+	return httpapi.Done(res, nil, "disk "+volume+" was detached from "+c.Host)
 }
 
 // awaitDrain waits until no command of a host that lost its access at index can reach the volume

@@ -98,7 +98,7 @@ func (d *disks) forwardedForHost(r *http.Request) (any, error) {
 	}
 	if d.Format() >= storage.FormatWithTenants {
 		return nil, api.Errorf(api.CodeNoQuorum, "repeat the command",
-			"the node that received the request has not caught up with the cluster format")
+			"the node that received the request has not applied the new cluster format yet")
 	}
 	p := api.Principal{Kind: api.KindHost, Name: q.Host}
 	if h := d.hostRecord(q.Host); h != nil {

@@ -347,7 +347,7 @@ func TestOlderClusters(t *testing.T) {
 	t.Parallel()
 	l := newLabIn(t, 1)
 	_, code, text := ask[api.DiskGrant](t, l.here, root, "POST", api.PathDisks, api.DiskAttach{Volume: "db"})
-	if code != api.CodeRefused || !strings.Contains(text, "since cluster format 2") {
+	if code != api.CodeRefused || !strings.Contains(text, "requires cluster format 2") {
 		t.Errorf("%s %s", code, text)
 	}
 	if _, code, _ = ask[api.DiskGrant](t, l.here, root, "POST", api.PathDisks,

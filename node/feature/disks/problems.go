@@ -35,6 +35,7 @@ func OutdatedSecrets(p status.View) (out []api.Disk) {
 func outdatedSecretAdvice(p status.View) (out []api.Problem) {
 	for _, x := range OutdatedSecrets(p) {
 		advice := api.Problem{Severity: api.HealthOK,
+			Code: api.ProblemDiskSecretOutdated, Kind: "disk", Name: x.Volume,
 			What:    fmt.Sprintf("the CHAP secret of disk %s on host %s is older than the host's token", x.Volume, x.Host),
 			Cause:   "the holder of an earlier token can log in until the host uses its new token for this disk",
 			Action:  "attach the disk again on " + x.Host + " with the new token",
@@ -42,11 +43,14 @@ func outdatedSecretAdvice(p status.View) (out []api.Problem) {
 		switch tenant := p.Storage.Hosts[x.Host].Tenant; {
 		case p.Format < storage.FormatWithTenants:
 			advice.Cause = "the holder of an earlier token can log in, and this cluster format cannot replace the secret"
+			advice.Code = api.ProblemDiskSecretNeedsUpgrade
 			advice.Action = "finish the upgrade, then " + advice.Action
 		case tenant != "":
+			advice.Code = api.ProblemDiskTenantSecretOutdated
 			advice.Action = "have tenant " + tenant + " stage or unpublish the volume, or detach the disk if it is unused"
 			advice.Command = "clusteradm disk detach " + x.Volume + " --host " + x.Host
 		case x.Served:
+			advice.Code = api.ProblemDiskServedSecretOutdated
 			advice.Action = "restart disk serve on " + x.Host + " with the new token and its previous options"
 			advice.Command = "clusteradm disk serve " + x.Volume + " --token FILE --nbd SOCKET"
 		}
@@ -67,8 +71,9 @@ func protectedVolumeAdvice(p status.View, services *service.State) (out []api.Pr
 			return
 		}
 		advice := api.Problem{Severity: api.HealthOK,
-			What:    fmt.Sprintf("host %s has the disk %s, which a service or another target also uses", h.Name, v.Name),
-			Cause:   "the host attached the volume earlier, and its token could not attach it today",
+			Code: api.ProblemDiskUnapproved, Kind: "disk", Name: v.Name,
+			What:    fmt.Sprintf("host %s has attached volume %s, which a service or another target also uses", h.Name, v.Name),
+			Cause:   "an earlier release allowed the host's token to attach such a volume, and the attachment was kept",
 			Action:  "detach the disk if the host should not have it",
 			Command: "clusteradm disk detach " + v.Name + " --host " + h.Name}
 		if v.Disk.Shared && h.Process == "" && p.Format >= storage.FormatWithTenants {
@@ -95,9 +100,10 @@ func blockedReplacements(p status.View) (out []api.Problem) {
 		for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
 			for _, host := range placement.BlockingHosts(v, spots, old) {
 				out = append(out, api.Problem{Severity: api.HealthDegraded,
+					Code: api.ProblemDiskBlocksReplacement, Kind: "disk", Name: v.Name,
 					What:    fmt.Sprintf("the replacement of the replica of volume %s on %s is waiting for host %s", v.Name, old, host),
-					Cause:   fmt.Sprintf("%s is not logged in at %s, so its I/O would hang", host, v.Replacing[old]),
-					Action:  "if this lasts, attach the disk again on " + host + ", or run a new script from disk attach --print there",
+					Cause:   fmt.Sprintf("host %s is not logged in to the new node %s, so its I/O would hang if the old replica were removed", host, v.Replacing[old]),
+					Action:  "if this persists, attach the disk again on " + host + ", or run a newly generated script from disk attach --print on that host",
 					Command: "clusteradm disk attach " + v.Name})
 			}
 		}

@@ -30,13 +30,13 @@ func (q *request) validate(p api.Principal) error {
 func mayActFor(p api.Principal, host string) error {
 	switch {
 	case p.Kind == api.KindHost && host != "":
-		return api.Errorf(api.CodeDenied, "the same command, on a node",
+		return api.Errorf(api.CodeDenied, "run the same command on a cluster node",
 			"host %s may attach and detach only its own disks", p.Name).WithReason(api.ReasonRole)
 	case p.Kind == api.KindTenant && host == "":
 		return api.Errorf(api.CodeUsage, "clusteradm host list", "a tenant must name one of its hosts")
 	case p.Kind != api.KindHost && p.Kind != api.KindRoot && host == "":
-		return api.Errorf(api.CodeUsage, "the same command as root, on the host that uses the disk",
-			"%v is not a host, so the request must name one", p)
+		return api.Errorf(api.CodeUsage, "run the same command as root on the host that uses the disk",
+			"%v is not a host, so the request must specify a host", p)
 	}
 	return nil
 }
@@ -46,7 +46,7 @@ func refuseManaged(p api.Principal) error {
 	if p.Kind != api.KindHost || p.Tenant == "" {
 		return nil
 	}
-	return api.Errorf(api.CodeDenied, "", "only tenant %s attaches and detaches the disks of host %s",
+	return api.Errorf(api.CodeDenied, "", "only tenant %s may attach and detach the disks of host %s",
 		p.Tenant, p.Name).WithReason(api.ReasonRole)
 }
 
@@ -57,7 +57,7 @@ func mayRequest(p api.Principal, q *api.DiskAttach) error {
 		return api.Errorf(api.CodeDenied, "", "host %s may not join another host's disk; only an operator or "+
 			"a tenant may request that", p.Name).WithReason(api.ReasonRole)
 	case p.Kind == api.KindTenant && (q.Process != "" || q.GFS2):
-		return api.Errorf(api.CodeUsage, "", "process and gfs2 are set by a host, not by a tenant")
+		return api.Errorf(api.CodeUsage, "", "the fields process and gfs2 may be set only by a host, not by a tenant")
 	case !q.Held:
 		return refuseManaged(p)
 	}
@@ -76,7 +76,7 @@ func validateAttach(q *api.DiskAttach) error {
 	case q.Join != "" && (q.Shared || q.GFS2):
 		return invalid("join applies only to an exclusive disk")
 	case q.Held && (q.Join != "" || q.MaxHosts != 0):
-		return invalid("held attaches nothing, so it cannot be combined with join or max_hosts")
+		return invalid("the field held only queries an existing attachment, so it cannot be combined with join or max_hosts")
 	}
 	return cmp.Or(checkName("volume", q.Volume), checkHost("host", q.Host), checkHost("join", q.Join),
 		checkProcess("process", q.Process), checkProcess("after", q.After))

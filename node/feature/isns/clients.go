@@ -118,10 +118,10 @@ func (s *server) maintainClients(ctx context.Context) {
 	}
 
 	for _, q := range c.sendInquiries(ctx, s.Clock, db) {
-		s.drop(ctx, q.Entity, q.IP, q.Port, "a portal does not answer")
+		s.drop(ctx, q.Entity, q.IP, q.Port, "a portal did not respond to status inquiries")
 	}
 	for _, e := range c.expired(now, db) {
-		s.drop(ctx, e.ID(), netip.Addr{}, 0, "nothing was heard of it")
+		s.drop(ctx, e.ID(), netip.Addr{}, 0, "the registration expired")
 	}
 
 	var news []isns.Notice
@@ -133,7 +133,7 @@ func (s *server) maintainClients(ctx context.Context) {
 		news, c.notified, c.next = c.next.Notices(c.notified, s.Clock.Wall()), c.next, nil
 	}
 	for _, l := range c.deliver(ctx, s.Clock, news) {
-		s.Log.Info("a client of the name service cannot be told of changes", zap.Stringer("at", l))
+		s.Log.Info("cannot send change notifications to an iSNS client; discarding them", zap.Stringer("at", l))
 	}
 }
 
@@ -176,11 +176,11 @@ func (s *server) drop(ctx context.Context, id string, ip netip.Addr, port uint32
 	db := s.database()
 	if err := s.commit(ctx, db, db.Drop(id, ip, port)); err != nil {
 		if ctx.Err() == nil {
-			s.Log.Warn("cannot take a client out of the name service", connlimit.Text("client", id), zap.Error(err))
+			s.Log.Warn("cannot deregister an iSNS client", connlimit.Text("client", id), zap.Error(err))
 		}
 		return
 	}
-	s.Log.Info("a client is out of the name service", connlimit.Text("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
+	s.Log.Info("iSNS client deregistered", connlimit.Text("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
 }
 
 // sendInquiries sends the ESIs that are due, and returns those of the portals that have failed to respond too

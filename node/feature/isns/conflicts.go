@@ -54,6 +54,7 @@ func conflictProblems(db *isns.DB) (out []api.Problem) {
 			argument = handle(id)
 		}
 		out = append(out, api.Problem{Severity: api.HealthDegraded,
+			Code: api.ProblemISNSClientConflict, Kind: "isns-client", Name: id,
 			What: fmt.Sprintf("iSNS client %q at %s has registered a target name or portal of the cluster", id, c.Entity.From),
 			Cause: "the client registered " + strings.Join(parts, ", ") +
 				" before the cluster used it; hosts receive only the cluster's entries",

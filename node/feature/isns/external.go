@@ -81,7 +81,7 @@ func (s *server) announce(ctx context.Context) {
 	m := own.Announcement(id)
 	if x.server != "" && (to != x.server || m == nil) {
 		if _, err := isns.Ask(ctx, x.server, isns.Withdrawal(x.source, x.id)); err != nil {
-			s.Log.Info("a name server still lists the cluster, until it forgets it", zap.String("server", x.server), zap.Error(err))
+			s.Log.Info("cannot deregister from the external iSNS server; it lists the cluster until the registration expires", zap.String("server", x.server), zap.Error(err))
 		}
 		x.server, x.lastSent = "", nil
 		x.fail(nil)
@@ -109,7 +109,7 @@ func (s *server) announce(ctx context.Context) {
 		}
 	}
 	if x.server == "" {
-		s.Log.Info("the cluster's targets are registered at a name server", zap.String("server", to))
+		s.Log.Info("targets registered with the external iSNS server", zap.String("server", to))
 	}
 	x.server, x.source, x.id, x.lastSent, x.next = to, m.Source(), id, said, now+env.Boot(lasts/3)
 }
@@ -128,9 +128,9 @@ func (s *server) entityID() (id string) {
 func explain(err error) error {
 	switch {
 	case errors.Is(err, wire.InvalidRegistration):
-		return fmt.Errorf("%w: somebody else has registered a target or portal of the same name there", err)
+		return fmt.Errorf("%w: another client has registered a target or portal with the same name on that server", err)
 	case errors.Is(err, wire.Unauthorized):
-		return fmt.Errorf("%w: it does not let this node change what it has of the cluster, until it has forgotten that", err)
+		return fmt.Errorf("%w: the server does not allow this node to change the cluster's registration until the old registration expires", err)
 	}
 	return err
 }
@@ -173,13 +173,13 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 	if q.Address != nil {
 		a, err := netip.ParseAddr(*q.Address)
 		if err != nil || a.IsUnspecified() || a.IsMulticast() {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "name server %q: an IP address is needed", *q.Address)
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "invalid iSNS server %q: must be an IP address", *q.Address)
 		}
 		r.Address = a.Unmap().String()
 	}
 	if q.Port != nil {
 		if r.Port = *q.Port; r.Port < 1 || r.Port > 65535 {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "name server: port %d: 1 to 65535 are possible", *q.Port)
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "invalid iSNS server port %d: must be 1 to 65535", *q.Port)
 		}
 	}
 	if q.Enabled != nil {
@@ -187,10 +187,10 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 	}
 	if r.On && r.Port == wire.Port && s.settings().On && s.isOwnPortal(r.Address) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm isns show",
-			"name server %s: it is a node of this cluster, which names its targets by itself", r.Address)
+			"cannot register with iSNS server %s: it is a node of this cluster, whose built-in iSNS server already lists the targets", r.Address)
 	}
 	if r.On && r.Address == "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER", "it is not known at which name server to register")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER", "no external iSNS server is configured: specify its address")
 	}
 	b, err := json.Marshal(r)
 	if err != nil {
@@ -200,9 +200,9 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 	if err == nil {
 		err = res.Err
 	}
-	text := "the cluster registers nowhere"
+	text := "the cluster does not register with an external iSNS server"
 	if to := r.server(); to != "" {
-		text = "the cluster registers its targets at " + to
+		text = "the cluster registers its targets with the iSNS server " + to
 	}
 	return httpapi.Done(res, err, text)
 }

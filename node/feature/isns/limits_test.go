@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 )
@@ -61,6 +62,7 @@ func TestStatusListsAFewConflicts(t *testing.T) {
 	}
 	got := conflictProblems(db)
 	if len(got) != maxConflicts || got[0].Command != "clusteradm isns remove client0" ||
+		got[0].Code != api.ProblemISNSClientConflict || got[0].Name != "client0" ||
 		!strings.Contains(got[maxConflicts-1].Action, "2 more clients") {
 		t.Errorf("problems: %+v", got)
 	}

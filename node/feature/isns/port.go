@@ -64,12 +64,12 @@ func (s *server) open(ctx context.Context) error {
 	for _, a := range at {
 		l, err := (&net.ListenConfig{Control: freeBind}).Listen(ctx, "tcp", a)
 		if err != nil {
-			return fmt.Errorf("open port %d: %w", wire.Port, err)
+			return fmt.Errorf("listen on iSNS port %d: %w", wire.Port, err)
 		}
 		all = append(all, l)
 	}
 	s.setPortState(nodeReport{Open: true})
-	s.Log.Info("the name service is open", zap.Int("port", wire.Port))
+	s.Log.Info("iSNS server listening", zap.Int("port", wire.Port))
 
 	var wg sync.WaitGroup
 	srv := &isns.Server{Answer: s.answer, Undecodable: s.logUndecodable}
@@ -77,7 +77,7 @@ func (s *server) open(ctx context.Context) error {
 		wg.Go(func() {
 			defer cancel()
 			if err := srv.Serve(ctx, l); err != nil {
-				s.Log.Warn("the name service has lost a port", zap.Error(err))
+				s.Log.Warn("iSNS listener failed", zap.Error(err))
 			}
 		})
 	}

@@ -68,7 +68,7 @@ func (s *server) database() *isns.DB {
 		Reserved: slices.Collect(maps.Keys(st.Targets))})
 	for _, k := range values.Keys() {
 		if err := load(db, k, values.Values[k].Value); err != nil {
-			s.Log.Warn("a record of the name service cannot be read and is passed over", zap.String("key", k), zap.Error(err))
+			s.Log.Warn("skipping an unreadable iSNS record", zap.String("key", k), zap.Error(err))
 		}
 	}
 	e := ownEntity(name, nodes, st)

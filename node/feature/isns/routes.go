@@ -81,14 +81,18 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 		}
 		if w.Elsewhere != "" {
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
-				What:    "the cluster's targets are not registered at the other name server",
+				Code: api.ProblemClusterISNSRegistrationFailed, Kind: "cluster",
+				What:    "the cluster's targets are not registered with the external iSNS server",
 				Cause:   w.Elsewhere,
-				Action:  "it is tried again every ten seconds; see where, or end it with --off",
+				Action:  "the leader retries every ten seconds; check the server's address, or stop registering with --off",
 				Command: "clusteradm isns register"})
 		}
 		if w.Error != "" {
-			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "the name service of " + r.Name + " is not open", Cause: w.Error,
-				Action: "end what has the port on " + r.Name + ", it is tried again every second; or switch the name service off", Command: "clusteradm isns disable"})
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				Code: api.ProblemNodeISNSListenFailed, Kind: "node", Name: r.Name,
+				What: "the iSNS server on " + r.Name + " is not listening", Cause: w.Error,
+				Action:  "stop the process that uses the iSNS port on " + r.Name + " (the node retries every second), or disable iSNS",
+				Command: "clusteradm isns disable"})
 		}
 	}
 	return out
@@ -109,12 +113,12 @@ func (s *server) set(r *http.Request) (any, error) {
 		x, _ := v.Settings.Get(keyConfig)
 		version = x.Version
 	})
-	did := "nothing has changed"
+	did := "nothing was changed"
 	if q.Enabled != nil {
 		if c.On = *q.Enabled; c.On {
-			did = "every storage node answers iSNS"
+			did = "the iSNS server is enabled on every storage node"
 		} else {
-			did = "no node answers iSNS"
+			did = "the iSNS server is disabled"
 		}
 	}
 	for _, x := range []*api.ISNSControl{q.Allow, q.Deny} {
@@ -127,11 +131,11 @@ func (s *server) set(r *http.Request) (any, error) {
 		c.Control = slices.DeleteFunc(c.Control, func(y api.ISNSControl) bool { return y == *x })
 	}
 	if q.Deny != nil {
-		did = q.Deny.Name + " is no control node"
+		did = q.Deny.Name + " is not an iSNS control node"
 	}
 	if q.Allow != nil {
 		c.Control = append(c.Control, *q.Allow)
-		did = q.Allow.Name + " from " + q.Allow.From + " is a control node"
+		did = q.Allow.Name + " from " + q.Allow.From + " is now an iSNS control node"
 	}
 	b, err := json.Marshal(c)
 	if err != nil {
@@ -172,7 +176,7 @@ func normalizeControl(x *api.ISNSControl) error {
 	}
 	p, err := netip.ParsePrefix(x.From)
 	if err != nil {
-		return api.Errorf(api.CodeUsage, next, "control node %s: %q is neither an address nor a network: anybody can claim a name, so it counts only from there", x.Name, x.From)
+		return api.Errorf(api.CodeUsage, next, "control node %s: invalid source %q: must be an IP address or a network; a source is required because any client can claim a name", x.Name, x.From)
 	}
 	x.From = p.Masked().String()
 	return nil
@@ -229,12 +233,12 @@ func (s *server) clientRemove(r *http.Request) (any, error) {
 	id := r.PathValue("id")
 	e := findClient(s.database(), id)
 	if e == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "no client %s has registered at the name service", id)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns clients", "iSNS client %q not found", id)
 	}
 	if err := s.admin(r.Context(), wire.DevDereg, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, e.ID())); err != nil {
 		return nil, err
 	}
-	return s.done("client " + id + " is out of the name service until it registers again")
+	return s.done("client " + id + " was removed from the iSNS database; it can register again")
 }
 
 func (s *server) domains() []api.ISNSDomain {
@@ -279,7 +283,7 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 				}
 			}
 			if len(hits) != 1 {
-				return nil, api.Errorf(api.CodeUsage, "clusteradm target list", "member %q: neither an iSCSI name nor the end of that of one target", n)
+				return nil, api.Errorf(api.CodeUsage, "clusteradm target list", "invalid member %q: must be an iSCSI name, or a suffix that matches the name of exactly one target", n)
 			}
 			n = hits[0]
 		}
@@ -305,7 +309,7 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 	}
 	name := wire.Str(wire.DomainName, q.Name)
 	if q.Name == "" || name.Check() != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "domain %q: a name of 1 to 255 bytes without control characters is needed", q.Name)
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "invalid discovery domain name %q: must be 1 to 255 bytes without control characters", q.Name)
 	}
 	add, err := s.memberAttrs(q.Add)
 	if err != nil {
@@ -318,7 +322,7 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 
 	key, there := s.domain(q.Name)
 	if !there && len(q.Remove) > 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "there is no domain %s", q.Name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", q.Name)
 	}
 	if !there || len(add) > 0 {
 		err = s.admin(r.Context(), wire.DDReg, append(append(key, name), add...)...)
@@ -328,7 +332,7 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 	}
 	if errors.Is(err, wire.Busy) || errors.Is(err, wire.InvalidRegistration) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
-			"domain %s: the limit of domains, of members in a domain or of their total size (%d MiB) is reached",
+			"discovery domain %s: the limit on the number of domains, the members of a domain, or their total size (%d MiB) has been reached",
 			q.Name, quota.DomainBytes>>20)
 	}
 	if err != nil {
@@ -339,17 +343,17 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 			return d, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list", "domain %s was taken away again", q.Name)
+	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list", "discovery domain %s was deleted by a concurrent request", q.Name)
 }
 
 func (s *server) domainRemove(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	key, there := s.domain(name)
 	if !there {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "there is no domain %s", name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm isns domain list", "discovery domain %q not found", name)
 	}
 	if err := s.admin(r.Context(), wire.DDDereg, key...); err != nil {
 		return nil, err
 	}
-	return s.done("domain " + name + " is deleted; its members are as any others")
+	return s.done("discovery domain " + name + " was deleted; its members stay registered")
 }

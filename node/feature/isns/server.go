@@ -83,8 +83,8 @@ func New(n feature.Deps) feature.Feature {
 		Routes:     s.routes,
 		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: callResult{}}},
 		Loops:      []func(context.Context){s.serve, s.recordSnapshots},
-		LeaderTasks: []leader.Task{{Name: "look after clients of the name service", Every: time.Second, Run: s.inBackground(20*time.Second, s.maintainClients)},
-			{Name: "register at another name server", Every: time.Second, Run: s.inBackground(5*time.Second, s.announce)}},
+		LeaderTasks: []leader.Task{{Name: "maintain iSNS clients", Every: time.Second, Run: s.inBackground(20*time.Second, s.maintainClients)},
+			{Name: "register with the external iSNS server", Every: time.Second, Run: s.inBackground(5*time.Second, s.announce)}},
 		Name:       reportKey,
 		NodeReport: s.report,
 		Problems:   s.problems,
@@ -204,7 +204,7 @@ func (s *server) handleCall(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeUsage, "", "%v", err)
 	}
 	if _, us := s.Leader(); !us {
-		return nil, api.Errorf(api.CodeNoQuorum, "", "%s does not lead", s.Self().Node)
+		return nil, api.Errorf(api.CodeNoQuorum, "", "node %s is not the leader", s.Self().Node)
 	}
 	a, cause, err := s.change(r.Context(), isns.Call{Message: m, From: q.From, To: q.To, Now: s.Clock.Wall()})
 	if err != nil {
@@ -262,7 +262,7 @@ func (s *server) wait(ctx context.Context, from netip.Addr) error {
 	p.at = now
 	if p.left < -changeRate*maxDelaySeconds {
 		s.mu.Unlock()
-		return errors.New("too many changes")
+		return errors.New("the host has exceeded the rate limit for changes")
 	}
 	p.left--
 	late := time.Duration(-p.left / changeRate * float64(time.Second))

@@ -21,7 +21,7 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 	active := func() error {
 		rec, known := lo.Record(node)
 		if !known || !rec.Active() || rec.Incarnation != b.Incarnation {
-			return api.Errorf(api.CodeConflict, "clusteradm status", "%s is no member in incarnation %d",
+			return api.Errorf(api.CodeConflict, "clusteradm status", "node %s is not a cluster member in incarnation %d",
 				node, b.Incarnation)
 		}
 		return nil
@@ -45,7 +45,7 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 	}
 	if format < fencing.FormatWithBeyond { // an older leader would accept target-level fencing
 		return 0, api.Errorf(api.CodeRefused, "",
-			"%s is on disks that this cluster does not serve: upgrade all nodes, then clusteradm upgrade run", b.Why)
+			"%s is on disks that this cluster does not serve, which requires a newer cluster format: upgrade all nodes, then run clusteradm upgrade run", b.Why)
 	}
 	value := fencing.BeyondValue(b.Incarnation, b.Why)
 	res, err := lo.Apply(ctx, settings.Set{Key: key, Value: value, Version: was.Version})
@@ -55,7 +55,7 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 		}
 		return 0, err
 	}
-	lo.Log.Info("the cut at the targets is no fence of a node any more", zap.String("peer", node), zap.String("why", b.Why))
+	lo.Log.Info("node uses external shared disks; target-level fencing is no longer sufficient for it", zap.String("peer", node), zap.String("why", b.Why))
 	return res.Index, active() // the node's fence may have been closed concurrently
 }
 

@@ -24,7 +24,7 @@ func checkName(name string) error {
 	if name != "" && fsm.PlainName(name) == name {
 		return nil
 	}
-	return httpapi.Error(fsm.BadName(fmt.Sprintf("service %.80q: a name has 1 to 64 letters, digits, '-', '_' and '.', and begins with a letter or a digit", name),
+	return httpapi.Error(fsm.BadName(fmt.Sprintf("invalid service name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', and begin with a letter or a digit", name),
 		"clusteradm service add", name))
 }
 
@@ -147,7 +147,7 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	set(&nodes, cmp.Or(q.Nodes, q.Policy.Prefer))
 	for _, n := range nodes {
 		if rec, known := s.Record(n); !known || !rec.Roles.Host {
-			return api.Errorf(api.CodeNotFound, "clusteradm node list", "no node with the role host is called %s: only those run services", n)
+			return api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found, or it does not have the host role, which is required to run services", n)
 		}
 	}
 	set(&apart, q.Policy.ApartFrom)
@@ -169,7 +169,7 @@ func (s *services) checkFormat(c *service.Define) error {
 			c.Spec.Name, service.FormatWithEdits)
 	case c.Live:
 		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,
-			"service %s is running, and editing it then needs cluster format %d", c.Spec.Name, service.FormatWithEdits)
+			"service %s is running, and editing a running service requires cluster format %d", c.Spec.Name, service.FormatWithEdits)
 	}
 	return nil
 }

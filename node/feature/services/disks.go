@@ -19,7 +19,7 @@ func (s *services) checkVolumes(spec *service.Spec) (err error) {
 		for _, name := range spec.Volumes() {
 			if have.VolumeByName(name) == nil && have.Volumes[name] == nil {
 				err = api.Errorf(api.CodeNotFound, "clusteradm volume list; or clusteradm volume create "+name+" --size SIZE",
-					"service %s: no volume is called %s", spec.Name, name)
+					"service %s: volume %q not found", spec.Name, name)
 				return
 			}
 		}

@@ -25,7 +25,7 @@ func edited(spec service.Spec, q *api.ServiceEdit) (service.Spec, error) {
 		spec.Resources = resource.Nested(list)
 	}
 	if q.Nodes != nil && q.Policy.Prefer != nil {
-		return spec, fmt.Errorf("give either the only nodes or the preferred nodes, not both")
+		return spec, fmt.Errorf("specify either the allowed nodes (--nodes) or the preferred nodes (--prefer), not both")
 	}
 	if nodes := cmp.Or(q.Nodes, q.Policy.Prefer); nodes != nil {
 		spec.Domain = domainOf(*nodes, q.Nodes != nil, spec.Domain.Failback)

@@ -61,7 +61,7 @@ func TestReportsOfDifferentNodesAreCompared(t *testing.T) {
 		"n1": {Disks: map[string][]resource.DiskUse{"old": {{Device: "/dev/sdb", ID: "naa.1"}}}},
 		"n2": {Disks: map[string][]resource.DiskUse{"new": {{Device: "/dev/sdc1", ID: "naa.1#1"}}}},
 	})
-	if e := api.AsError(err); err == nil || e.Code != api.CodeRefused || !strings.Contains(e.Message, "service old already has the disk /dev/sdc1") {
+	if e := api.AsError(err); err == nil || e.Code != api.CodeRefused || !strings.Contains(e.Message, "service old already uses the disk /dev/sdc1") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -73,14 +73,14 @@ func TestWarningsAboutServicesThatRun(t *testing.T) {
 	old := service.Failure{Node: "n1", During: service.Started, At: now.Add(-time.Hour)}
 	for want, failures := range map[string][]service.Failure{
 		"": {old, old, failed},
-		"it has failed 2 times in the last 10 minutes, last on n1: no": {failed, failed},
-		"no other node could take it over: n2: no":                     {{Node: "n2", During: service.Starting, At: now, Why: "no"}},
+		"service.flapping: the service has failed 2 times in the last 10 minutes, most recently on n1: no": {failed, failed},
+		"service.no-failover: the service cannot fail over to any other node: n2: no":                      {{Node: "n2", During: service.Starting, At: now, Why: "no"}},
 	} {
 		s := &service.Service{Spec: service.Spec{Name: "a"}, Owner: &service.Owner{Node: "n1", Phase: service.Started}, Failures: failures}
 		got := ""
 		for _, w := range warningsOf(plan.Cluster{Now: now, Nodes: []plan.Node{{Name: "n1", Up: true}, {Name: "n2", Up: true}},
 			Services: &service.State{Services: map[string]*service.Service{"a": s}}})["a"] {
-			got += w.text
+			got += string(w.code) + ": " + w.text
 		}
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)

@@ -91,11 +91,11 @@ func (s *services) standby(r *http.Request) (any, error) {
 	}
 	node := r.PathValue("name")
 	if rec, known := s.Record(node); q.On && known && !rec.Roles.Host {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s has not the role host: it runs no services", node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s does not have the host role, so it runs no services", node)
 	}
-	text := "node " + node + " takes services again"
+	text := "node " + node + " has left standby and can run services again"
 	if q.On {
-		text = "node " + node + " takes no services"
+		text = "node " + node + " is in standby and will not run services"
 	}
 	res, err := s.Apply(r.Context(), service.Standby{Node: node, On: q.On})
 	return httpapi.Done(res, err, text)
@@ -114,16 +114,16 @@ func (s *services) release(r *http.Request) (any, error) {
 	case x == nil || x.Owner == nil:
 		return s.show(name)
 	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+		return nil, api.Errorf(api.CodeUsage, "", "release service: operator is missing; the cluster records who gave the confirmation")
 	case q.Confirm != x.Owner.Node:
 		return nil, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
-			"%s had service %s last: name that node, and only when you have made sure that nothing of it runs there", x.Owner.Node, name)
+			"node %s last ran service %s: make sure that no part of the service still runs there, then confirm with the name of that node", x.Owner.Node, name)
 	}
-	why := cmp.Or(q.Reason, "nothing of it runs there")
+	why := cmp.Or(q.Reason, "no part of the service runs on the node")
 	if _, err := s.Apply(r.Context(), service.Release{Name: name, Seq: x.Owner.Seq, By: q.Operator, Reason: why}); err != nil {
 		return nil, err
 	}
-	s.Event("service.released", "service "+name+" does not run on "+q.Confirm+": "+q.Operator+" says so",
+	s.Event("service.released", q.Operator+" confirmed that service "+name+" is not running on "+q.Confirm,
 		map[string]any{"service": name, "node": q.Confirm, "operator": q.Operator})
 	return s.show(name)
 }

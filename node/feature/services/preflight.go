@@ -38,9 +38,9 @@ type preflightReport struct {
 // nodeRoutes are the routes that nodes call on each other for services.
 var nodeRoutes = []api.Route{
 	{Method: "POST", Path: pathNeeds, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
-		Text: "the packages that a service needs and the node does not have"},
+		Text: "lists the packages that a service needs and that are not installed on the node"},
 	{Method: "POST", Path: pathProbe, Who: api.ForMembers, In: service.Spec{}, Out: preflightReport{},
-		Text: "the same, and what the agents and disks of the service look like on the node"},
+		Text: "lists the missing packages, and probes the agents and disks of a service on the node"},
 }
 
 func (s *services) preflightRoute(probe bool) httpapi.Handler {
@@ -163,13 +163,13 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 		for _, own := range disks[name] {
 			if other != name && slices.ContainsFunc(disks[other], own.Conflicts) {
 				return api.Errorf(api.CodeRefused, "clusteradm service edit "+other+" --help",
-					"service %s: service %s already has the disk %s, and a second mount would corrupt it", name, other, own.Device)
+					"service %s: service %s already uses the disk %s, and a second mount would corrupt it", name, other, own.Device)
 			}
 		}
 	}
 	if len(running) > 0 {
-		return api.Errorf(api.CodeRefused, "stop it there and keep it from starting at boot; if its status action is wrong, add --no-probe",
-			"service %s already runs outside the cluster: %s", name, strings.Join(running, ", "))
+		return api.Errorf(api.CodeRefused, "stop it on those nodes and disable its start at boot; if its status action gives a wrong result, add --no-probe",
+			"service %s is already running outside the cluster's control: %s", name, strings.Join(running, ", "))
 	}
 	return missingPackagesError(name, missing)
 }
@@ -183,12 +183,12 @@ func missingPackagesError(name string, missing map[string][]string) error {
 	var where []string
 	all := map[string]bool{}
 	for _, n := range slices.Sorted(maps.Keys(missing)) {
-		where = append(where, fmt.Sprintf("%s lacks %s", n, strings.Join(missing[n], " and ")))
+		where = append(where, fmt.Sprintf("%s is missing %s", n, strings.Join(missing[n], " and ")))
 		for _, p := range missing[n] {
 			all[p] = true
 		}
 	}
-	return api.Errorf(api.CodeRefused, fmt.Sprintf("apt install %s, on %s; or say which nodes run it with --nodes",
+	return api.Errorf(api.CodeRefused, fmt.Sprintf("apt install %s, on %s; or restrict the service to other nodes with --nodes",
 		strings.Join(slices.Sorted(maps.Keys(all)), " "), strings.Join(slices.Sorted(maps.Keys(missing)), " and ")),
 		"service %s: %s", name, strings.Join(where, ", "))
 }

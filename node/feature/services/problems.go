@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,36 +23,40 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 		x := c.Services.Services[n]
 		w, waits := left.Waits[n]
 		if o := x.Owner; o != nil && o.Phase == service.Failed && w.For == plan.ForNothing { // its stop may take minutes
-			out = append(out, api.Problem{Severity: api.HealthFaulted, What: "service " + n + " has failed on " + o.Node, Cause: w.Why,
-				Action: "wait until the cluster has recovered it", Command: "clusteradm service show " + n})
+			out = append(out, api.Problem{Severity: api.HealthFaulted,
+				Code: api.ProblemServiceFailed, Kind: "service", Name: n,
+				What: "service " + n + " has failed on " + o.Node, Cause: w.Why,
+				Action: "wait until the cluster has recovered the service", Command: "clusteradm service show " + n})
 		}
 		if !waits || w.For == plan.ForNothing || w.For == plan.ForStart && !disabledByPolicy(x) {
 			continue
 		}
-		p := api.Problem{Severity: api.HealthFaulted, What: "service " + n + " does not run", Cause: w.Why, Command: w.Next}
+		p := api.Problem{Severity: api.HealthFaulted, Code: remedies[w.For].code, Kind: "service", Name: n,
+			What: "service " + n + " is not running", Cause: w.Why, Action: remedies[w.For].action, Command: w.Next}
 		if o := x.Owner; o != nil && (o.Phase == service.Started || o.Phase == service.Failed) && w.For != plan.ForFence && w.For != plan.ForPerson {
-			p.Severity, p.What = api.HealthDegraded, fmt.Sprintf("service %s stays on %s", n, o.Node)
+			p.Severity, p.What = api.HealthDegraded, fmt.Sprintf("service %s remains on %s", n, o.Node)
 		}
-		p.Action = actions[w.For]
 		out = append(out, p)
 	}
 
 	if l.Locked {
-		cause := "since " + l.Since.Format("2006-01-02 15:04")
-		if l.By != "" {
-			cause = "by " + l.By + " " + cause
-		}
-		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "services are locked: none starts, nor moves when its node is lost",
-			Cause: cause, Action: "unlock them when the work is done", Command: "clusteradm service unlock"})
+		cause := cmp.Or(l.By, "an operator") + " locked them on " + l.Since.Format("2006-01-02 15:04")
+		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemClusterServicesLocked, Kind: "cluster",
+			What:  "services are locked, so no service will start or fail over",
+			Cause: cause, Action: "unlock services when the maintenance is finished", Command: "clusteradm service unlock"})
 	}
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Standby)) {
-		out = append(out, api.Problem{Severity: api.HealthDegraded, What: "node " + n + " is in standby: it takes no services",
-			Cause: "an operator said so", Action: "end it when the work is done", Command: "clusteradm node standby --off " + n})
+		out = append(out, api.Problem{Severity: api.HealthDegraded,
+			Code: api.ProblemNodeStandby, Kind: "node", Name: n,
+			What:  "node " + n + " is in standby and will not run services",
+			Cause: "an operator put the node in standby", Action: "take the node out of standby when the maintenance is finished", Command: "clusteradm node standby --off " + n})
 	}
 	for _, n := range c.Nodes {
 		if n.Leaving && c.Site.Up[n.Name] {
-			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "node " + n.Name + " is evacuated: it takes no services",
-				Cause:  "it is shutting down, or clusterd-services.service was stopped there",
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				Code: api.ProblemNodeEvacuated, Kind: "node", Name: n.Name,
+				What:   "node " + n.Name + " is evacuated and will not run services",
+				Cause:  "the node is shutting down, or its unit clusterd-services.service was stopped",
 				Action: "if the node is meant to keep running, end the evacuation", Command: "clusteradm service evacuate --off, on " + n.Name})
 		}
 	}
@@ -65,14 +70,17 @@ func disabledByPolicy(x *service.Service) bool {
 		(x.Recovery == service.Disable || x.Recovery == service.RestartDisable)
 }
 
-// actions maps each wait condition to the advice for the operator.
-var actions = map[plan.For]string{
-	plan.ForFence:  "wait until the node is fenced, or fence it",
-	plan.ForPerson: "make sure that the machine is off, or reset it",
-	plan.ForStart:  "find out why it failed, then start it again",
-	plan.ForThaw:   "unfreeze it when the work is done",
-	plan.ForUnlock: "unlock services when the work is done",
-	plan.ForOther:  "start the service on which it depends",
-	plan.ForVolume: "start a node that has an in-sync replica",
-	plan.ForNode:   "mend what keeps the nodes from it",
+// remedies maps each wait condition to the code of its problem and the advice for the operator.
+var remedies = map[plan.For]struct {
+	code   api.ProblemCode
+	action string
+}{
+	plan.ForFence:  {api.ProblemServiceAwaitingFence, "wait until the node is fenced, or fence it yourself"},
+	plan.ForPerson: {api.ProblemServiceAwaitingOperator, "make sure that the node is off, or reset it"},
+	plan.ForStart:  {api.ProblemServiceDisabledByPolicy, "find out why the service failed, then start it again"},
+	plan.ForThaw:   {api.ProblemServiceFrozen, "unfreeze the service when the maintenance is finished"},
+	plan.ForUnlock: {api.ProblemServiceLocked, "unlock services when the maintenance is finished"},
+	plan.ForOther:  {api.ProblemServiceAwaitingDependency, "start the service on which it depends"},
+	plan.ForVolume: {api.ProblemServiceAwaitingVolume, "start a node that has an in-sync replica"},
+	plan.ForNode:   {api.ProblemServiceBlocked, "fix the error that prevents the nodes from running the service"},
 }

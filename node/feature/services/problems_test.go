@@ -23,23 +23,23 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		s    service.Service
-		want string // problem, cause and command; "" if nothing is reported
+		want string // severity, code, cause and command; "" if nothing is reported
 	}{
 		{"it runs", service.Service{Owner: on("n1", service.Started)}, ""},
 		{"it starts", service.Service{}, ""},
 		{"a person stopped it", service.Service{Disabled: true}, ""},
 		{"it was given up", service.Service{Spec: service.Spec{Recovery: service.Disable}, Disabled: true, Failures: []service.Failure{{Node: "n1", During: service.Started, Why: "no"}}},
-			"service a does not run; it is disabled; its last failure: n1: no; clusteradm service start a"},
-		{"its node is lost", service.Service{Owner: on("n2", service.Started)}, "service a does not run; n2 ran it, and is not fenced yet; clusteradm fence list"},
-		{"no node may take it", service.Service{Spec: service.Spec{Domain: only}}, "service a does not run; n2 is down; clusteradm node list"},
-		{"it cannot move", service.Service{Owner: on("n1", service.Started), To: "n2"}, "service a stays on n1; it is to move to n2, and cannot: n2 is down; "},
+			"faulted service.disabled-by-policy; it is disabled; last failure: n1: no; clusteradm service start a"},
+		{"its node is lost", service.Service{Owner: on("n2", service.Started)}, "faulted service.awaiting-fence; n2 was running the service and has not been fenced yet; clusteradm fence list"},
+		{"no node may take it", service.Service{Spec: service.Spec{Domain: only}}, "faulted service.blocked; n2 is down; clusteradm node list"},
+		{"it cannot move", service.Service{Owner: on("n1", service.Started), To: "n2"}, "degraded service.blocked; it cannot move to n2 as requested: n2 is down; "},
 	} {
 		c.s.Name = "a"
 		st := &service.State{Services: map[string]*service.Service{"a": &c.s}}
 		var got []string
 		for _, p := range problemsOf(plan.Cluster{Nodes: nodes, Services: st, Now: now}, api.ServiceLock{}) {
-			got = append(got, p.What+"; "+p.Cause+"; "+p.Command)
-			if p.Severity == "" || p.Action == "" {
+			got = append(got, string(p.Severity)+" "+string(p.Code)+"; "+p.Cause+"; "+p.Command)
+			if p.Kind != "service" || p.Name != "a" || p.Action == "" {
 				t.Errorf("%s: %+v", c.name, p)
 			}
 		}
@@ -50,8 +50,9 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 
 	st := &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}}, Standby: map[string]bool{"n1": true}}
 	ps := problemsOf(plan.Cluster{Nodes: nodes, Services: st, Now: now}, api.ServiceLock{Locked: true, By: "root@n1", Since: now})
-	if len(ps) != 2 || ps[0].Command != "clusteradm service unlock" || !strings.Contains(ps[0].Cause, "root@n1") || ps[1].Command != "clusteradm node standby --off n1" {
-		t.Errorf("what is easily forgotten: %+v", ps)
+	if len(ps) != 2 || ps[0].Code != api.ProblemClusterServicesLocked || ps[1].Code != api.ProblemNodeStandby ||
+		ps[1].Name != "n1" || ps[0].Command != "clusteradm service unlock" || !strings.Contains(ps[0].Cause, "root@n1") || ps[1].Command != "clusteradm node standby --off n1" {
+		t.Errorf("the lock and the standby: %+v", ps)
 	}
 }
 
@@ -62,7 +63,21 @@ func TestStatusNamesAnEvacuatedNode(t *testing.T) {
 		Site:     plan.Site{Up: map[string]bool{"n1": true, "n3": true}}, // n2 has finished its shutdown
 		Services: &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}}},
 	}
-	if ps := problemsOf(c, api.ServiceLock{}); len(ps) != 1 || ps[0].Command != "clusteradm service evacuate --off, on n1" {
+	if ps := problemsOf(c, api.ServiceLock{}); len(ps) != 1 || ps[0].Code != api.ProblemNodeEvacuated || ps[0].Name != "n1" ||
+		ps[0].Command != "clusteradm service evacuate --off, on n1" {
 		t.Errorf("problems: %+v", ps)
+	}
+}
+
+func TestEveryWaitHasACodeAndAnAction(t *testing.T) {
+	t.Parallel()
+	seen := map[api.ProblemCode]bool{"": true}
+	for _, wait := range []plan.For{plan.ForFence, plan.ForPerson, plan.ForStart, plan.ForThaw, plan.ForUnlock,
+		plan.ForOther, plan.ForNode, plan.ForVolume} {
+		r := remedies[wait]
+		if seen[r.code] || r.action == "" {
+			t.Errorf("%s: the code is missing or repeated, or the action is missing: %+v", wait, r)
+		}
+		seen[r.code] = true
 	}
 }

@@ -44,7 +44,7 @@ func (s *services) show(name string) (any, error) {
 	c := s.cluster()
 	x := c.Services.Services[name]
 	if x == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "no service is called %s", name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm service list", "service %q not found", name)
 	}
 	return toAPI(x, plan.Next(c), c.Nodes, s.warnings(c)[name]), nil
 }
@@ -57,7 +57,7 @@ func (s *services) remove(r *http.Request) (any, error) {
 		return nil, err
 	}
 	res, err := s.Apply(r.Context(), service.Remove{Name: name})
-	return httpapi.Done(res, err, "service "+name+" is removed")
+	return httpapi.Done(res, err, "service "+name+" was removed")
 }
 
 // plan returns where services run now and where they would run, optionally after hypothetical
@@ -139,12 +139,12 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 	switch x := c.Services.Services[name]; {
 	case x == nil || q.Frozen != nil:
 	case x.Frozen:
-		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name, "service %s is frozen: nothing is done about it", x.Name)
+		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name, "service %s is frozen, so the cluster does not start, stop or move it", x.Name)
 	case c.Locked && starts:
-		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "services are locked: %s would not start", x.Name)
+		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "cannot start service %s while services are locked", x.Name)
 	case x.Disabled && q.To != "" && q.Disabled == nil:
-		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", and move it then",
-			"service %s is disabled: only one that may run can move", x.Name)
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", then move it",
+			"cannot move service %s: it is disabled", x.Name)
 	case x.Owner == nil && q.To != "" && q.Disabled == nil:
 		// If the node refuses the service, the move would stay pending. The state machine rejects
 		// unknown node names.
@@ -157,7 +157,7 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 			return api.Errorf(api.CodeRefused, next, "service %s cannot move to %s: %s", name, q.To, why)
 		}
 	case x.Disabled && q.Restart && q.Disabled == nil:
-		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run: it is disabled", name)
+		return api.Errorf(api.CodeRefused, "clusteradm service start "+name, "cannot restart service %s: it is disabled", name)
 	case x.Owner != nil && starts: // otherwise it would start unexpectedly when its node is reset
 		if w := plan.Next(c).Waits[name]; w.For == plan.ForPerson || x.Owner.Phase == service.Stuck {
 			return api.Errorf(api.CodeRefused, cmp.Or(w.Next, "clusteradm fence list"),
@@ -187,9 +187,9 @@ func (s *services) change(r *http.Request) (any, error) {
 	}
 	if q.Restart {
 		if x.Owner == nil {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name, "service %s does not run", name)
+			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name, "cannot restart service %s: it is not running", name)
 		}
-		res, err := s.Apply(r.Context(), service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator restarts it", To: x.Owner.Node})
+		res, err := s.Apply(r.Context(), service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator requested a restart", To: x.Owner.Node})
 		if err == nil {
 			err = res.Err
 		}

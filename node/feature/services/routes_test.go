@@ -114,7 +114,7 @@ func TestImpossibleRestartsAndMoves(t *testing.T) {
 	x := &service.Service{Spec: service.Spec{Name: "web"}, Owner: &service.Owner{Node: "n1", Phase: service.Stuck}}
 	c := of(x)
 	c.Nodes = []plan.Node{{Name: "n1", Member: true, Up: true}, {Name: "n2", Member: true, Up: true}}
-	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 could not stop it") {
+	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 failed to stop the service") {
 		t.Errorf("restart of a stuck one: %v", err)
 	}
 	x.Owner.Phase = service.Started

@@ -25,10 +25,10 @@ func (s *services) sealStored(ctx context.Context) {
 		spec, err := s.Keys.SealService(ctx, &x.Spec, nil)
 		if err == nil {
 			maskFailures(x)
-			s.apply(ctx, "seal the secret parameters of "+x.Name,
+			s.apply(ctx, "encrypt the secret parameters of "+x.Name,
 				service.Seal{Name: x.Name, Version: x.Version, Resources: spec.Resources, Sealed: *spec.Sealed, Failures: x.Failures})
 		} else if ctx.Err() == nil {
-			s.Log.Warn("cannot seal the secret parameters of a service", zap.String("service", x.Name), zap.Error(err))
+			s.Log.Warn("cannot encrypt the secret parameters of a service", zap.String("service", x.Name), zap.Error(err))
 		}
 		s.defining.Unlock()
 	}

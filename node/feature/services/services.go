@@ -82,7 +82,7 @@ func New(n feature.Deps) feature.Feature {
 		},
 		LeaderTasks: []leader.Task{
 			{Name: "place services", Every: planInterval, Limit: 5 * n.Config.Times().TTL, Run: s.advance},
-			{Name: "seal the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
+			{Name: "encrypt the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
 		},
 	}
 }
@@ -91,7 +91,7 @@ func New(n feature.Deps) feature.Feature {
 func (s *services) commitReport(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.ServiceSaid
 	if err := json.Unmarshal(q.Body, &b); err != nil {
-		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
 	c := b.Report
 	c.Node, c.Now = from, s.Clock.Wall()
@@ -120,7 +120,7 @@ func (s *services) advance(ctx context.Context) {
 	}
 	for _, o := range s.expiredOwners(c.Services) {
 		for _, command := range releases(c.Services, o) {
-			s.apply(ctx, "the lease of an owner is over", command)
+			s.apply(ctx, "release the services of a fenced node whose lease has expired", command)
 		}
 	}
 	var starts sync.WaitGroup // commit the placements of a lost node's services together
@@ -136,7 +136,7 @@ func (s *services) advance(ctx context.Context) {
 		case plan.Fence:
 			if rec, known := s.Record(x.Node); known && rec.Active() {
 				if _, err := s.Lead.Evict(ctx, localnode.MemberOf(&rec), x.Why); err != nil && ctx.Err() == nil {
-					s.Log.Warn("cannot evict", zap.String("victim", x.Node), zap.Error(err))
+					s.Log.Warn("cannot evict a node that failed to stop a service", zap.String("victim", x.Node), zap.Error(err))
 				}
 			}
 		}
@@ -150,9 +150,9 @@ func (s *services) apply(ctx context.Context, what string, c fsm.Command) {
 	}
 	switch {
 	case err == nil:
-		s.Log.Info("services", zap.String("step", what))
+		s.Log.Info("service action committed", zap.String("step", what))
 	case ctx.Err() == nil && !errors.Is(err, fsm.ErrConflict): // a conflict means that the plan was outdated
-		s.Log.Warn("services", zap.String("step", what), zap.Error(err))
+		s.Log.Warn("service action failed", zap.String("step", what), zap.Error(err))
 	}
 }
 

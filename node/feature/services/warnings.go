@@ -18,6 +18,7 @@ import (
 
 // warning is a condition of a service that needs attention although the service may run.
 type warning struct {
+	code                  api.ProblemCode
 	text, action, command string
 }
 
@@ -26,23 +27,25 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 	out, lostStandby := map[string][]warning{}, plan.LostStandby(c)
 	var owners resource.Owners
 	for _, x := range c.Services.List() {
-		add := func(text, action, command string) { out[x.Name] = append(out[x.Name], warning{text, action, command}) }
+		add := func(code api.ProblemCode, text, action, command string) {
+			out[x.Name] = append(out[x.Name], warning{code, text, action, command})
+		}
 		if x.Disabled {
 			continue
 		}
 		forget, edit := "clusteradm service start "+x.Name, "clusteradm service edit "+x.Name+" --help"
 		if recent := plan.RecentFailures(x, c.Now); len(recent) > 1 {
-			add(fmt.Sprintf("it has failed %d times in the last %.0f minutes, last on %s", len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
+			add(api.ProblemServiceFlapping, fmt.Sprintf("the service has failed %d times in the last %.0f minutes, most recently on %s", len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
 				"find the cause, then clear the failures", forget)
 		}
 		if why := lostStandby[x.Name]; why != "" {
-			add("no other node could take it over: "+why, "fix the other nodes, then clear the failures", forget)
+			add(api.ProblemServiceNoFailover, "the service cannot fail over to any other node: "+why, "fix the other nodes, then clear the failures", forget)
 		}
 		for _, text := range resource.Warnings(&x.Spec) {
-			add(text, "change the option, unless you accept that", edit)
+			add(api.ProblemServiceUnsafeOption, text, "change the option, unless you accept the risk", edit)
 		}
 		if err := owners.Add(&x.Spec); err != nil {
-			add(err.Error()+", so only one of them can run", "give each service its own", edit)
+			add(api.ProblemServiceResourceConflict, err.Error()+", so only one of the two services can run", "give each service its own address and volume", edit)
 		}
 	}
 	return out
@@ -58,11 +61,12 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 			continue
 		}
 		for name, text := range w.Warnings {
-			out[name] = append(out[name], warning{"on " + n.Name + ", " + text, "look at that node", "journalctl -u clusterd, on " + n.Name})
+			out[name] = append(out[name], warning{api.ProblemServiceDegraded, "on " + n.Name + ", " + text, "check the log of that node", "journalctl -u clusterd, on " + n.Name})
 		}
 		for name, resources := range w.Strays {
-			out[name] = append(out[name], warning{resources + " runs on " + n.Name + " outside the cluster",
-				"stop it on " + n.Name + ", and keep it from starting at boot; if its status action is wrong, turn the probes off",
+			out[name] = append(out[name], warning{api.ProblemServiceUnmanaged,
+				resources + " is running on " + n.Name + " outside the cluster's control",
+				"stop it on " + n.Name + " and disable its start at boot; if its status action gives a wrong result, turn off the probes",
 				"clusteradm service edit " + name + " --no-probe"})
 		}
 	}
@@ -73,7 +77,8 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 func warningProblems(st *service.State, warnings map[string][]warning) (out []api.Problem) {
 	for _, name := range slices.Sorted(maps.Keys(st.Services)) {
 		for _, w := range warnings[name] {
-			out = append(out, api.Problem{Severity: api.HealthDegraded, What: "service " + name + " needs attention",
+			out = append(out, api.Problem{Severity: api.HealthDegraded, Code: w.code, Kind: "service", Name: name,
+				What:  "service " + name + " needs attention",
 				Cause: w.text, Action: w.action, Command: w.command})
 		}
 	}

@@ -79,7 +79,7 @@ func (ac *Accounts) findAccount(name, warning string) (any, error) {
 		}
 	})
 	if out == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm account list", "no account is called %s", name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm account list", "account %q not found", name)
 	}
 	out.Warning = warning
 	return *out, nil
@@ -95,7 +95,7 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if n := len(q.Secret); n < 1 || n > 255 {
-		return nil, api.Errorf(api.CodeUsage, "", "create account %s: a secret has 1 to 255 bytes, 12 to 16 are recommended; this one has %d", q.Name, n)
+		return nil, api.Errorf(api.CodeUsage, "", "create account %s: the secret must be 1 to 255 bytes long (12 to 16 are recommended), but has %d bytes", q.Name, n)
 	}
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
@@ -123,7 +123,7 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 	ac.Admin.Settle(r.Context(), res.Index)
 	warning := ""
 	if len(q.Secret) < recommendedSecret {
-		warning = fmt.Sprintf("the secret of %s has %d bytes: 12 to 16 are recommended, because a short one can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
+		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
 	}
 	return ac.findAccount(q.Name, warning)
 }
@@ -156,7 +156,7 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err err
 	for _, b := range shown.Bindings {
 		if !slices.ContainsFunc(*q.Replace, func(p string) bool { return strings.EqualFold(p, b.Target) }) {
 			return nil, false, api.Errorf(api.CodeConflict, "clusteradm account list",
-				"account %s has another secret, with which hosts log in to %s: give one of the two accounts another name", q.Name, b.Target)
+				"account %s already exists with a different secret, which hosts use to log in to %s: use a different name for one of the two accounts", q.Name, b.Target)
 		}
 	}
 	return shown, false, nil
@@ -169,7 +169,7 @@ func (ac *Accounts) accountDelete(r *http.Request) (any, error) {
 		return nil, err
 	}
 	ac.Admin.Settle(r.Context(), res.Index)
-	return httpapi.Done(res, err, "account "+name+" is deleted")
+	return httpapi.Done(res, err, "account "+name+" was deleted")
 }
 
 func (ac *Accounts) accountBind(r *http.Request) (any, error) {
@@ -179,7 +179,7 @@ func (ac *Accounts) accountBind(r *http.Request) (any, error) {
 	}
 	iqn := ""
 	if q.Target == "" {
-		return nil, api.Errorf(api.CodeUsage, "", "bind account %s: name a target, or discovery", q.Account)
+		return nil, api.Errorf(api.CodeUsage, "", "bind account %s: specify a target, or \"discovery\"", q.Account)
 	}
 	if q.Target != "discovery" {
 		if iqn, err = ac.Admin.TargetIQN(q.Target); err != nil {
@@ -229,7 +229,7 @@ func (ac *Accounts) authWarning(iqn string) string {
 	out := open(auth.Outgoing)
 	for _, in := range auth.Incoming {
 		if out != "" && open(in) == out {
-			return fmt.Sprintf("%s and %s have one secret: with it a challenge can be reflected (RFC 7143 9.2.1), so mutual CHAP is refused until one of them changes", in, auth.Outgoing)
+			return fmt.Sprintf("accounts %s and %s have the same secret, which allows a reflection attack (RFC 7143 9.2.1); mutual CHAP is refused until you change one of the secrets", in, auth.Outgoing)
 		}
 	}
 	return ""

@@ -18,11 +18,11 @@ func (ex *exports) lunDelete(r *http.Request) (any, error) {
 	}
 	n, err := strconv.Atoi(r.PathValue("n"))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
+		return nil, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", r.PathValue("n"))
 	}
 	res, err := ex.Apply(r.Context(), storage.LunDelete{Target: iqn, Number: n})
 	ex.Settle(r.Context(), res.Index)
-	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of %s is deleted; its volume stays", n, iqn))
+	return httpapi.Done(res, err, fmt.Sprintf("LUN %d of target %s was deleted; its volume was kept", n, iqn))
 }
 
 func (ex *exports) lunSet(r *http.Request) (any, error) {
@@ -36,7 +36,7 @@ func (ex *exports) lunSet(r *http.Request) (any, error) {
 	}
 	n, err := strconv.Atoi(r.PathValue("n"))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "", "%q is no LUN number", r.PathValue("n"))
+		return nil, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", r.PathValue("n"))
 	}
 	res, err := ex.Apply(r.Context(), storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
 	if err != nil {

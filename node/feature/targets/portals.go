@@ -30,7 +30,7 @@ func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	node := r.PathValue("node")
 	a, err := netip.ParseAddr(r.PathValue("address"))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help", "%q is no address; it is given without a port", r.PathValue("address"))
+		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help", "invalid address %q: must be an IP address without a port", r.PathValue("address"))
 	}
 	mode := q.Mode
 	if mode == "none" {
@@ -40,7 +40,7 @@ func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	if err == nil {
 		ex.Settle(r.Context(), res.Index)
 	}
-	return httpapi.Done(res, err, "address "+a.Unmap().String()+" of "+node+": takeover "+q.Mode)
+	return httpapi.Done(res, err, "the takeover mode of address "+a.Unmap().String()+" of node "+node+" is now "+q.Mode)
 }
 
 // receivingNode returns the node that first received a request.
@@ -80,7 +80,7 @@ func (ex *exports) portalAdd(r *http.Request) (any, error) {
 			return x, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list", "portal %s of %s was taken away again", q.Address, q.Node)
+	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list", "portal %s of node %s was added, but a concurrent request removed it", q.Address, q.Node)
 }
 
 func (ex *exports) portalRemove(r *http.Request) (any, error) {
@@ -96,7 +96,7 @@ func (ex *exports) portalRemove(r *http.Request) (any, error) {
 	if err == nil {
 		ex.Settle(r.Context(), res.Index)
 	}
-	return httpapi.Done(res, err, "portal "+a+" of "+node+" is removed; sessions that came through it stay")
+	return httpapi.Done(res, err, "portal "+a+" of "+node+" was removed; its open sessions continue")
 }
 
 // portalProblems returns a problem for each portal that is not open, and for each floating address
@@ -104,9 +104,6 @@ func (ex *exports) portalRemove(r *http.Request) (any, error) {
 func portalProblems(p status.View) (out []api.Problem) {
 	if p.Stale {
 		return nil
-	}
-	add := func(what, cause, action, command string) {
-		out = append(out, api.Problem{Severity: api.HealthDegraded, What: what, Cause: cause, Action: action, Command: command})
 	}
 	for _, x := range portals(p) {
 		host := x.Address
@@ -116,14 +113,20 @@ func portalProblems(p status.View) (out []api.Problem) {
 		switch {
 		case x.State != "failed":
 		case x.Takeover == members.TakeoverServe && x.Holder != "":
-			add("no node has the address "+host, x.Holder+" cannot take it: "+x.Error,
-				"mend that on "+x.Holder+", it is tried again every second; or give the address up",
-				"clusteradm portal takeover "+x.Node+" "+host+" none")
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				Code: api.ProblemPortalTakeoverFailed, Kind: "portal", Name: x.Address,
+				What:    "the floating address " + host + " is not active on any node",
+				Cause:   x.Holder + " cannot take over the address: " + x.Error,
+				Action:  "fix the error on " + x.Holder + ", which retries every second, or turn off takeover for the address",
+				Command: "clusteradm portal takeover " + x.Node + " " + host + " none"})
 		// a portal from the config file is reported as a worker error
 		case x.From == "cluster" && p.Leases[x.Node].Left > 0:
-			add("portal "+x.Address+" of "+x.Node+" is not open", x.Error,
-				"mend that on "+x.Node+", it is tried again every second; or take the portal away",
-				"clusteradm portal rm "+x.Node+" "+x.Address)
+			out = append(out, api.Problem{Severity: api.HealthDegraded,
+				Code: api.ProblemPortalListenFailed, Kind: "portal", Name: x.Address,
+				What:    "node " + x.Node + " cannot listen on portal " + x.Address,
+				Cause:   x.Error,
+				Action:  "fix the error on " + x.Node + ", which retries every second, or remove the portal",
+				Command: "clusteradm portal rm " + x.Node + " " + x.Address})
 		}
 	}
 	return out

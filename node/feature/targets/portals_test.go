@@ -38,7 +38,7 @@ func TestPortalsOf(t *testing.T) {
 	p.Stale = true
 	for _, x := range portals(p) {
 		if x.State != "unknown" || x.Error != "" {
-			t.Errorf("of a stale picture: %+v", x)
+			t.Errorf("in a stale view: %+v", x)
 		}
 	}
 }
@@ -65,8 +65,22 @@ func TestFloatingAddressOnNoNode(t *testing.T) {
 		t.Error(diff)
 	}
 	l := portalProblems(p)
-	if len(l) != 1 || l[0].What != "no node has the address 10.0.0.9" || l[0].Cause != "n2 cannot take it: not permitted" ||
+	if len(l) != 1 || l[0].Code != api.ProblemPortalTakeoverFailed || l[0].Kind != "portal" || l[0].Name != "10.0.0.9:3260" ||
+		l[0].Cause != "n2 cannot take over the address: not permitted" ||
 		l[0].Command != "clusteradm portal takeover n1 10.0.0.9 none" {
 		t.Errorf("%+v", l)
+	}
+}
+
+func TestPortalThatCannotListenIsAProblem(t *testing.T) {
+	t.Parallel()
+	n1 := &members.Record{Name: "n1", Roles: members.Roles{Storage: true}, Portals: []string{"10.0.0.2:3260"}}
+	worker := api.Worker{State: "serving", Portals: []api.Portal{
+		{Node: "n1", Address: "10.0.0.2:3260", From: "cluster", State: "failed", Error: "address in use"}}}
+	got := portalProblems(status.View{Members: &members.State{Members: map[string]*members.Record{"n1": n1}},
+		Leases: map[string]lease.Seen{
+			"n1": {Left: 1, Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": worker}}}}})
+	if len(got) != 1 || got[0].Code != api.ProblemPortalListenFailed || got[0].Name != "10.0.0.2:3260" {
+		t.Errorf("problems: %+v", got)
 	}
 }

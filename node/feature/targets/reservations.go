@@ -28,12 +28,12 @@ import (
 func (ex *exports) applyReserve(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.ReserveRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
-		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
 	var cmd fsm.Command = fsmpr.Barrier{Node: from, Worker: q.Worker, Seq: q.Seq, Volume: b.Volume, Epoch: b.Epoch}
 	if q.Kind == ipc.ReserveChange {
 		if b.Request == nil {
-			return 0, api.Errorf(api.CodeUsage, "", "read %s: no request", q.Kind)
+			return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: the reservation request is missing", q.Kind)
 		}
 		cmd = fsmpr.Change{Node: from, Worker: q.Worker, Seq: q.Seq, Volume: b.Volume, Epoch: b.Epoch, Request: *b.Request, LegacySeq: b.LegacySeq}
 	}
@@ -91,7 +91,7 @@ func (ex *exports) reservationEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 		who = strings.Join(b.Request.Names, ", ")
 	}
 	action := reserveAction(b.Request)
-	ex.Event("reservation.changed", fmt.Sprintf("volume %s: %s by %s", v.Name, action, who), map[string]any{
+	ex.Event("reservation.changed", fmt.Sprintf("SCSI reservation of volume %s changed: %s by %s", v.Name, action, who), map[string]any{
 		"volume": v.Name, "uuid": b.Volume, "action": action, "initiator": who, "generation": r.Generation, "registrations": len(r.Registrations), "index": d.Index})
 	ex.Log.Info("reservation changed", zap.String("volume", v.Name), zap.String("action", action), zap.String("initiator", who), zap.Uint64("index", d.Index))
 }
@@ -104,7 +104,7 @@ func (ex *exports) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 	for i, p := range b.Request.Modes {
 		pages[i] = fmt.Sprintf("%02x/%02x:%x", p.Page, p.Subpage, p.Body)
 	}
-	ex.Event("modes.changed", fmt.Sprintf("volume %s: mode pages selected by %s", v.Name, who), map[string]any{
+	ex.Event("modes.changed", fmt.Sprintf("SCSI mode pages of volume %s were changed by %s", v.Name, who), map[string]any{
 		"volume": v.Name, "uuid": b.Volume, "initiator": who, "pages": pages, "index": d.Index})
 	ex.Log.Info("mode pages changed", zap.String("volume", v.Name), zap.String("initiator", who), zap.Strings("pages", pages), zap.Uint64("index", d.Index))
 }

@@ -26,7 +26,7 @@ func (ac *Accounts) newSecret(ctx context.Context, node string, inc uint64) (*me
 	}
 	b := make([]byte, 12)
 	if _, err := rand.Read(b); err != nil {
-		return nil, fmt.Errorf("make the secret of %s: %w", node, err)
+		return nil, fmt.Errorf("generate the CHAP secret of node %s: %w", node, err)
 	}
 	s := &members.Secret{Incarnation: inc, Key: key.ID()}
 	if s.Sealed, err = key.Seal(members.SecretOwner(node, inc), []byte(base64.RawURLEncoding.EncodeToString(b)), rand.Reader); err != nil {
@@ -57,7 +57,7 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if q.All == (len(q.Nodes) > 0) {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm node chap --help", "name nodes, or all of them")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm node chap --help", "specify either node names or --all")
 	}
 	ctx := r.Context()
 	var todo []members.Record
@@ -70,7 +70,7 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 	})
 	for _, n := range q.Nodes {
 		if !slices.ContainsFunc(todo, func(x members.Record) bool { return x.Name == n }) {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", n)
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
 		}
 	}
 	var last fsm.Result
@@ -97,11 +97,11 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 		changed = append(changed, x.Name)
 	}
 	ac.Admin.Settle(ctx, last.Index)
-	msg := "nothing changes: it is so already"
+	msg := "nothing was changed: the nodes already have this setting"
 	if names := strings.Join(changed, ", "); names != "" {
-		msg = "the initiator of " + names + " logs in by its name alone, and with the accounts of the targets"
+		msg = "per-node CHAP is off for " + names + "; logins now use only the initiator name and the CHAP accounts of the targets"
 		if q.On {
-			msg = "the initiator of " + names + " needs its own secret at the next login; sessions that are open stay. On each node, before a session breaks: clusteradm node secret --write, then log out and in"
+			msg = "per-node CHAP is on for " + names + "; open sessions continue, but the next login needs the node's secret. Before a session is interrupted, run clusteradm node secret --write on each node, then log out and log in again"
 		}
 	}
 	return httpapi.Done(fsm.Result{Index: max(last.Index, ac.Cluster().Index())}, nil, msg)
@@ -126,7 +126,7 @@ func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 		})
 		if err == nil && rec.Active() && rec.BootID == ac.BootID {
 			if rec.Secret == nil {
-				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me, "the initiator of %s needs no secret of its own", me)
+				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me, "node %s has no CHAP secret, because per-node CHAP is off for it", me)
 			}
 			key, err := ac.Keys.SealingKey(ctx, rec.Secret.Key)
 			if err != nil {
@@ -134,15 +134,15 @@ func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 			}
 			s, err := key.Open(members.SecretOwner(me, rec.Secret.Incarnation), rec.Secret.Sealed)
 			if err != nil {
-				return nil, fmt.Errorf("open the secret of %s: %w", me, err)
+				return nil, fmt.Errorf("decrypt the CHAP secret of node %s: %w", me, err)
 			}
 			return api.NodeSecret{APIVersion: api.Version, Node: me, Incarnation: rec.Incarnation, Initiator: rec.InitiatorName, User: rec.InitiatorName, Secret: string(s), Targets: targets}, nil
 		}
 		if ac.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
 			if err != nil {
-				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "no leader says which secret of %s counts: %v", me, err)
+				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot determine the current CHAP secret of node %s without a leader: %v", me, err)
 			}
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me, "%s is not admitted yet (%s); its secret is made with its admission", me, rec.Status)
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me, "node %s has not been admitted to the cluster yet (status: %s); its CHAP secret is generated at admission", me, rec.Status)
 		}
 	}
 }

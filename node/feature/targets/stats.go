@@ -32,7 +32,7 @@ func (se *Sessions) Own(ctx context.Context) (api.NodeStats, error) {
 	defer cancel()
 	err := ipc.Ask(ctx, ipc.Socket(se.Config.RunDir, ipc.Storage), ipc.TStats, struct{}{}, &s)
 	if err != nil {
-		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "the storage worker of %s: %v", se.Self().Node, err)
+		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "query the storage worker of %s: %v", se.Self().Node, err)
 	}
 	s.Node = se.Self().Node // the worker may not know the node name yet
 	return s, nil
@@ -80,7 +80,7 @@ func (se *Sessions) getStats(r *http.Request) (any, error) {
 	only := r.URL.Query().Get("node")
 	ns := se.all(r.Context(), only)
 	if only != "" && len(ns) == 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no storage node is called %s", only)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "storage node %q not found", only)
 	}
 	return api.Stats{APIVersion: api.Version, Nodes: ns}, nil
 }

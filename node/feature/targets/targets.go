@@ -20,7 +20,7 @@ import (
 // targetName expands a short name to an IQN.
 func (ex *exports) targetName(name string) (string, error) {
 	if name == "" {
-		return "", api.Errorf(api.CodeUsage, "clusteradm target create NAME", "a target needs a name")
+		return "", api.Errorf(api.CodeUsage, "clusteradm target create NAME", "create target: the name is missing")
 	}
 	if !strings.Contains(name, ":") && !strings.HasPrefix(name, "iqn.") && !strings.HasPrefix(name, "eui.") && !strings.HasPrefix(name, "naa.") {
 		name = ex.Config.ISCSI.IQNPrefix + ":" + ex.clusterName() + "." + name
@@ -62,7 +62,7 @@ func (ex *exports) targetDelete(r *http.Request) (any, error) {
 	}
 	res, err := ex.Apply(r.Context(), storage.TargetDelete{IQN: iqn, Force: r.URL.Query().Get("force") == "1"})
 	ex.Settle(r.Context(), res.Index)
-	return httpapi.Done(res, err, "target "+iqn+" is deleted; its volumes stay")
+	return httpapi.Done(res, err, "target "+iqn+" was deleted; its volumes were kept")
 }
 
 func (ex *exports) aclChange(r *http.Request) (any, error) {

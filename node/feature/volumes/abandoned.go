@@ -33,7 +33,7 @@ func (m *Admin) removeAbandoned(ctx context.Context) {
 	})
 	for _, c := range due {
 		if _, err := m.Apply(ctx, c); err != nil && ctx.Err() == nil {
-			m.Log.Warn("cannot finish the removal of a volume", zap.String("volume", c.UUID), zap.Error(err))
+			m.Log.Warn("cannot finish deleting a volume whose primary is fenced", zap.String("volume", c.UUID), zap.Error(err))
 		}
 	}
 }

@@ -23,7 +23,7 @@ func requireAdmin(who api.Principal, action string) error {
 	if who.Role.Includes(api.RoleAdmin) {
 		return nil
 	}
-	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not %s: that needs the role admin", who, action).
+	return api.Errorf(api.CodeDenied, "ask an administrator", "%v may not %s: the admin role is required", who, action).
 		WithReason(api.ReasonRole)
 }
 
@@ -72,7 +72,7 @@ func tenantFor(who api.Principal, named string) (string, error) {
 		return who.Tenant, nil
 	}
 	if !who.Sees(named) {
-		return "", api.Errorf(api.CodeDenied, "leave out the tenant", "%v may not act for another tenant", who).
+		return "", api.Errorf(api.CodeDenied, "omit the tenant", "%v may not act for another tenant", who).
 			WithReason(api.ReasonRole)
 	}
 	return named, nil

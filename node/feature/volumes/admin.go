@@ -30,8 +30,8 @@ func (m *Admin) Parts() []feature.Feature {
 			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough),
 		LeaderTasks: []leader.Task{
 			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned},
-			{Name: "move shared volumes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
-			{Name: "move shared volumes from lost disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
+			{Name: "move shared volumes from dead nodes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
+			{Name: "move shared volumes from nodes that lost their disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
 		},
 	}}
 }

@@ -84,7 +84,7 @@ func (m *Admin) allStrays(ctx context.Context) (out map[string]map[string]backup
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				m.Log.Warn("a node does not say which lost volumes it has", zap.String("peer", p.Name), zap.Error(err))
+				m.Log.Warn("cannot query a node for lost volumes", zap.String("peer", p.Name), zap.Error(err))
 				silent = append(silent, p.Name)
 				return
 			}
@@ -180,11 +180,11 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 	}); err != nil {
 		return nil, err
 	}
-	m.Event("volume.adopted", fmt.Sprintf("volume %s is made again of the files on %v", nv.Name, nodes),
+	m.Event("volume.adopted", fmt.Sprintf("volume %s was adopted from its replica files on %v", nv.Name, nodes),
 		map[string]any{"volume": nv.Name, "uuid": l.UUID})
 	a, err := m.recoveredVolume(r.Context(), l.UUID)
 	if nv.Owner != label.Owner {
-		a.Warning = warnings(a.Warning, "the volume belongs to the cluster now, because its tenant "+label.Owner+" does not exist")
+		a.Warning = warnings(a.Warning, "the volume now has no tenant, because its tenant "+label.Owner+" does not exist")
 	}
 	return a, err
 }
@@ -201,14 +201,14 @@ func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, err
 	const list = "clusteradm volume adopt"
 	switch {
 	case len(found) == 0:
-		return nil, api.Errorf(api.CodeNotFound, list, "no node that answers has files of a lost volume %s", name)
+		return nil, api.Errorf(api.CodeNotFound, list, "lost volume %q not found on any node that responded", name)
 	case len(found) > 1:
 		return nil, api.Errorf(api.CodeConflict, list+" "+found[0].UUID,
-			"%d lost volumes were called %s: give the uuid of one", len(found), name)
+			"%d lost volumes are named %s: specify one by its UUID", len(found), name)
 	case len(found[0].Replicas) == 0:
-		return nil, api.Errorf(api.CodeRefused, list, "no copy of it can be read: %s", found[0].Cause)
+		return nil, api.Errorf(api.CodeRefused, list, "adopt volume: none of its replicas can be read: %s", found[0].Cause)
 	case as == "" && found[0].Name == "":
-		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME", "its files do not say what it was called")
+		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME", "adopt volume: its replica files do not record a name, so you must specify one")
 	}
 	return &found[0], nil
 }

@@ -79,8 +79,8 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	c.who = principalOf(r)
 	switch {
 	case c.who.Tenant != "" && c.Node != "":
-		return api.Errorf(api.CodeDenied, "leave out --node",
-			"%v may not choose the nodes of a volume: that needs the role operator", c.who).WithReason(api.ReasonRole)
+		return api.Errorf(api.CodeDenied, "omit --node",
+			"%v may not choose the nodes of a volume: the operator role is required", c.who).WithReason(api.ReasonRole)
 	case c.who.Tenant == "" && c.Tenant != "":
 		if err := requireAdmin(c.who, "create a volume for a tenant"); err != nil {
 			return err
@@ -104,9 +104,9 @@ func (m *Admin) prepare(r *http.Request, c *creation) (err error) {
 	c.BlockSize = cmp.Or(c.BlockSize, 512)
 	switch replicas := max(c.Replicas, 1); {
 	case c.BlockSize != 512 && c.BlockSize != 4096:
-		return api.Errorf(api.CodeUsage, "", "block size %d: must be 512 or 4096", c.BlockSize)
+		return api.Errorf(api.CodeUsage, "", "invalid block size %d: must be 512 or 4096", c.BlockSize)
 	case replicas > maxReplicas:
-		return api.Errorf(api.CodeUsage, "", "%d copies: 1 to %d are possible", replicas, maxReplicas)
+		return api.Errorf(api.CodeUsage, "", "invalid number of replicas %d: must be 1 to %d", replicas, maxReplicas)
 	case c.MinReplicas < 0 || c.MinReplicas > replicas:
 		return api.Errorf(api.CodeUsage, "", "invalid min_replicas %d: must be between 1 and the number of replicas, %d",
 			c.MinReplicas, replicas)
@@ -159,12 +159,12 @@ func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
 		return nil, api.Errorf(api.CodeConflict, show, "create volume %s: the same request ID created volume %s", c.Name, v.Name).
 			WithReason(api.ReasonMismatch)
 	case !byRequest && !c.IfNotExists:
-		return nil, api.Errorf(api.CodeExists, show, "create volume %s: a volume of this name is %s", c.Name, v.State)
+		return nil, api.Errorf(api.CodeExists, show, "create volume %s: a volume with this name already exists (state: %s)", c.Name, v.State)
 	case v.State == storage.Removing:
 		return nil, api.Errorf(api.CodeConflict, show, "volume %s is being deleted; repeat the request when it is gone", c.Name)
 	}
 	if d := c.differences(v); len(d) > 0 {
-		return nil, api.Errorf(api.CodeConflict, show, "volume %s exists with other parameters: %s", c.Name, strings.Join(d, "; ")).
+		return nil, api.Errorf(api.CodeConflict, show, "volume %s already exists with different parameters: %s", c.Name, strings.Join(d, "; ")).
 			WithReason(api.ReasonMismatch)
 	}
 	return v, nil
@@ -230,7 +230,7 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 		}
 	}
 	if err == nil || errors.Is(err, errRepeated) {
-		err = api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was removed meanwhile")
+		err = api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted while it was being created")
 	}
 	return nil, err
 }
@@ -266,7 +266,7 @@ func (c *creation) explainNoNodes(err error) error {
 	}
 	refusal := *api.AsError(err)
 	if c.who.Tenant != "" {
-		refusal.Next = "clusteradm capacity, which counts the nodes that are online"
+		refusal.Next = "clusteradm capacity, which shows how many nodes are online"
 	}
 	if c.Replicas > 1 && c.MinReplicas == 0 && c.Store == "" {
 		refusal.Next += "; while a node is down, add --min-replicas"
@@ -292,10 +292,9 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	var state string
 	switch {
 	case v.Health == api.HealthFaulted:
-		state = "the volume is not served: " + v.Cause
+		state = "the volume is not available: " + v.Cause
 	case len(v.ISR) < len(v.Replicas):
-		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, and the others are filled when "+
-			"their nodes are online", len(v.ISR), len(v.Replicas))
+		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, and the others will be synchronized when their nodes are online", len(v.ISR), len(v.Replicas))
 	}
 	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
 }

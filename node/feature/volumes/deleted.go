@@ -28,7 +28,7 @@ func (m *Admin) deletedRoutes(mux *httpapi.Router) {
 func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 	m.Cluster().Read(func(v machines.View) {
 		if d := v.Storage.Shared().Deleted[id]; d != nil {
-			how := "it can be taken back"
+			how := "you can undelete it"
 			if who.Tenant != "" {
 				how = "an operator can undelete it"
 			}
@@ -49,13 +49,13 @@ func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error)
 	all = slices.DeleteFunc(all, func(v storage.Volume) bool { return v.Name != name })
 	switch len(all) {
 	case 0:
-		return found, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted", "no deleted volume is called %s", name)
+		return found, api.Errorf(api.CodeNotFound, "clusteradm volume list --deleted", "deleted volume %q not found", name)
 	case 1:
 		return all[0], nil
 	}
 	last := all[len(all)-1]
 	return found, api.Errorf(api.CodeConflict, "clusteradm volume "+verb+" "+last.Config.UUID,
-		"%d deleted volumes were called %s; give the uuid of one (clusteradm volume list --deleted): the last went at %s",
+		"%d deleted volumes are named %s: specify one by its UUID (clusteradm volume list --deleted); the most recent one was deleted at %s",
 		len(all), name, last.Kept.At.Format(time.RFC3339))
 }
 
@@ -68,7 +68,7 @@ func (m *Admin) volumePurge(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "deleted volume " + d.Name + " is erased"}, nil
+	return api.Done{APIVersion: api.Version, Index: res.Index, Message: "deleted volume " + d.Name + " was erased"}, nil
 }
 
 func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
@@ -126,7 +126,7 @@ func (m *Admin) recoveredVolume(ctx context.Context, id string) (api.Volume, err
 	m.awaitServed(ctx, id)
 	a, err := status.Volume(m.View(ctx), id)
 	if err == nil && a.Health == api.HealthFaulted {
-		a.Warning = "it is not served yet: " + a.Cause
+		a.Warning = "the volume is not available yet: " + a.Cause
 	}
 	return a, err
 }

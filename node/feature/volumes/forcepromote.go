@@ -47,12 +47,12 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 		return v, "", nil
 	case len(p.Silent) > 0:
 		return v, "", api.Errorf(api.CodeRefused, storage.NextReset(p.Silent[0]),
-			"%s is in sync and not known to be dead: it may still serve volume %s", p.Silent[0], v.Name)
+			"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s", p.Silent[0], v.Name)
 	case len(p.Waiting) == 1:
 		return v, "", nil
 	}
 
-	nv, done := *v, "volume "+v.Name+" is served again, and nothing had to be given up"
+	nv, done := *v, "volume "+v.Name+" is available again, and no replica had to be discarded"
 	if lost := slices.Concat(p.Dead, p.Shut); len(lost) > 0 {
 		primary := node
 		if slices.Contains(p.Waiting, v.Config.Primary) {
@@ -63,7 +63,7 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 		if err != nil {
 			return v, "", err
 		}
-		done = fmt.Sprintf("volume %s goes on with the copies on %s; what only %s had is lost",
+		done = fmt.Sprintf("volume %s continues with the replicas on %s; writes that reached only %s are lost",
 			v.Name, strings.Join(p.Waiting, " and "), strings.Join(lost, " and "))
 	}
 	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
@@ -126,7 +126,7 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 		return err
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
-		"volume %s is not served, and its copy on %s may have writes that the others lack: it stays", v.Name, node)
+		"cannot remove the replica: volume %s is not available, and its replica on %s may have writes that the other replicas are missing", v.Name, node)
 }
 
 // isDispensable reports whether it is certain that no replica is waiting for the replica on node to return.
@@ -155,5 +155,5 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 		return nil // a node has become able to take over
 	}
 	return api.Errorf(api.CodeRefused, cmd,
-		"volume %s is not served: its copies wait for each other, or for one that may have more. What helps: %s", v.Name, act)
+		"volume %s is not available: its replicas are waiting for each other, or for a replica that may have newer data. To recover: %s", v.Name, act)
 }

@@ -15,7 +15,7 @@ import (
 func (m *Admin) recordAges(ctx context.Context, from string, q ipc.Request) (uint64, error) {
 	var b ipc.AgesRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
-		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
 	known := false
 	m.Cluster().Read(func(v machines.View) { known = v.Settings.Format() >= storage.FormatWithAges })

@@ -79,7 +79,7 @@ func (m *Admin) lunOfNewVolume(r *http.Request, iqn string, q api.LUNCreate) (an
 	}
 	if found == nil {
 		return nil, api.Errorf(api.CodeConflict, "clusteradm lun create "+q.Volume+" --target "+iqn,
-			"volume %s exists, without a LUN under %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
+			"volume %s already exists, but has no LUN in target %s", q.Volume, iqn).WithReason(api.ReasonMismatch)
 	}
 	l, err := status.LUN(p, iqn, found.Number)
 	if err != nil {
@@ -110,7 +110,7 @@ func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreat
 		// A request for a free number adds a second LUN to an existing volume.
 		if repeated || q.LUN == storage.NextFree || q.LUN == n || q.Size > 0 || q.Store != "" {
 			differs = api.Errorf(api.CodeConflict, fmt.Sprintf("clusteradm lun show %s/%d", iqn, n),
-				"LUN %d of %s exists, but its number, volume or read-only setting differs from the request", n, iqn).
+				"LUN %d of target %s already exists, but its number, volume or read-only setting differs from the request", n, iqn).
 				WithReason(api.ReasonMismatch)
 		}
 	}
@@ -126,7 +126,7 @@ func (m *Admin) refuseLUNOfService(id string) (err error) {
 		user := st.UserOf(id, x.Name)
 		if user != "" && !st.Services[user].Shares(id, x.Name) && (x.Disk == nil || !x.Disk.GFS2) {
 			err = api.Errorf(api.CodeRefused, "clusteradm service show "+user,
-				"create a LUN for volume %s: service %s needs that volume for itself", x.Name, user)
+				"create a LUN for volume %s: service %s needs exclusive access to the volume", x.Name, user)
 		}
 	})
 	return err
@@ -151,8 +151,8 @@ func (m *Admin) TargetIQN(name string) (string, error) {
 	case 1:
 		return hits[0], nil
 	case 0:
-		return "", api.Errorf(api.CodeNotFound, "clusteradm target list", "no target is called %s", name)
+		return "", api.Errorf(api.CodeNotFound, "clusteradm target list", "target %q not found", name)
 	}
 	slices.Sort(hits)
-	return "", api.Errorf(api.CodeConflict, "", "%s may be %s: write the whole name", name, strings.Join(hits, " or "))
+	return "", api.Errorf(api.CodeConflict, "", "target name %s is ambiguous (%s): specify the full name", name, strings.Join(hits, " or "))
 }

@@ -30,7 +30,7 @@ func (r *mover) run(ctx context.Context) {
 	for _, v := range r.due() {
 		err := r.move(ctx, &v)
 		if first := r.schedule.moved(v.Config.UUID, r.m.Clock.Now(), err); first && ctx.Err() == nil {
-			r.m.Log.Warn("nobody takes a shared volume over yet", zap.String("volume", v.Name),
+			r.m.Log.Warn("cannot move a shared volume to another node yet; retrying", zap.String("volume", v.Name),
 				zap.String("from", v.Config.Primary), zap.Error(err))
 		}
 	}
@@ -68,7 +68,7 @@ func (m *Admin) takeOver(ctx context.Context, v *storage.Volume) error {
 	if err != nil {
 		return err
 	}
-	m.Event("volume.promoted", fmt.Sprintf("%s takes volume %s over from %s, which is lost", to, v.Name,
+	m.Event("volume.promoted", fmt.Sprintf("node %s took over volume %s from the lost node %s", to, v.Name,
 		v.Config.Primary), map[string]any{"volume": v.Name, "node": to})
 	return nil
 }
@@ -94,7 +94,7 @@ func (m *Admin) handOverFromLostDisks(ctx context.Context, v *storage.Volume) er
 	if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: v.Config.UUID, Node: to}); err != nil {
 		return err
 	}
-	m.Event("volume.handover", fmt.Sprintf("%s does not reach the disks of volume %s: %s is to serve it",
+	m.Event("volume.handover", fmt.Sprintf("node %s cannot access the disks of volume %s; handing the volume over to %s",
 		v.Config.Primary, v.Name, to), map[string]any{"volume": v.Name, "node": to})
 	return nil
 }

@@ -36,14 +36,14 @@ func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []plac
 		return nil, err
 	}
 	if !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Node == node && s.Online }) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%s is not online, and no other storage node can take its copy of volume %s", node, v.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)
 	}
 	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
 		return nil, err
 	}
 	if err := m.probeDisk(r.Context(), node); err != nil {
-		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat this",
-			"no other storage node can take the copy of volume %s, and the disk of %s takes no writes: %s", v.Name, node, api.AsError(err).Message)
+		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat the command",
+			"no other storage node can take the replica of volume %s, and a test write to the disk of %s failed: %s", v.Name, node, api.AsError(err).Message)
 	}
 
 	if _, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node}); err != nil {
@@ -53,14 +53,14 @@ func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []plac
 	defer cancel()
 	again := "clusteradm volume replica add " + v.Name + " " + node
 	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
-		return nil, api.Errorf(api.CodeTimeout, again, "%s has not erased its old copy of volume %s yet", node, v.Name)
+		return nil, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
 	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node})
 	if err != nil {
 		return nil, err
 	}
-	m.Event("replica.remade", fmt.Sprintf("the copy of volume %s on %s is made anew", v.Name, node), map[string]any{"volume": v.Name, "node": node})
-	return httpapi.Done(res, nil, fmt.Sprintf("the copy of volume %s on %s is made anew; its progress: clusteradm volume status %s", v.Name, node, v.Name))
+	m.Event("replica.remade", fmt.Sprintf("the replica of volume %s on %s is being recreated", v.Name, node), map[string]any{"volume": v.Name, "node": node})
+	return httpapi.Done(res, nil, fmt.Sprintf("the replica of volume %s on %s is being recreated; to follow the progress, run clusteradm volume status %s", v.Name, node, v.Name))
 }
 
 // probeDisk makes a node perform a test write in its volume directory. A node whose version does
@@ -84,7 +84,7 @@ func (m *Admin) diskProbeHandler(*http.Request) (any, error) {
 	if err := testWrite(m.Config.VolumeDir()); err != nil {
 		return nil, api.Errorf(api.CodeRefused, "", "%v", err)
 	}
-	return api.Done{APIVersion: api.Version, Message: "the disk takes writes"}, nil
+	return api.Done{APIVersion: api.Version, Message: "the disk is writable"}, nil
 }
 
 // testWrite writes a block to an unnamed temporary file in dir and syncs it.

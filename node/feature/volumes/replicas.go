@@ -122,7 +122,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	if q.To == "" {
 		spots, _ := m.Lead.Spots()
 		if q.To = placement.Heir(v, spots); q.To == "" {
-			return nil, api.Errorf(api.CodeRefused, show, "no other copy of volume %s is in sync on a node that is online", v.Name)
+			return nil, api.Errorf(api.CodeRefused, show, "no other online node has an in-sync replica of volume %s", v.Name)
 		}
 	}
 	from, began := v.Config.Primary, m.Clock.Now()
@@ -131,7 +131,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		return nil, err
 	}
 	if from == q.To {
-		return httpapi.Done(res, nil, fmt.Sprintf("%s serves volume %s already", q.To, v.Name))
+		return httpapi.Done(res, nil, fmt.Sprintf("%s already serves volume %s", q.To, v.Name))
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
 	defer cancel()
@@ -145,19 +145,19 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		}
 		if !q.Stay { // with Stay, the volume moves as soon as it can
 			if _, err := m.Apply(r.Context(), back); err != nil {
-				m.Log.Warn("cannot take a handover back", zap.String("volume", v.Name), zap.Error(err))
+				m.Log.Warn("cannot cancel a failed handover", zap.String("volume", v.Name), zap.Error(err))
 			}
 		}
 		if why != "" {
-			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, which goes back to %s: %s", q.To, v.Name, from, why)
+			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, so the volume returns to %s: %s", q.To, v.Name, from, why)
 		}
-		return nil, api.Errorf(api.CodeTimeout, show, "%s has not taken volume %s over from %s in time; it stays where it is served", q.To, v.Name, from)
+		return nil, api.Errorf(api.CodeTimeout, show, "%s did not take over volume %s from %s in time; the volume stays on its current node", q.To, v.Name, from)
 	}
 	took := m.Clock.Now().Sub(began).Round(time.Millisecond)
 	if !q.Stay {
 		m.forgetHandover(r.Context(), v.Config.UUID, q.To)
 	}
-	return httpapi.Done(res, nil, fmt.Sprintf("%s serves volume %s now, in place of %s, after %v", q.To, v.Name, from, took))
+	return httpapi.Done(res, nil, fmt.Sprintf("%s now serves volume %s instead of %s; the handover took %v", q.To, v.Name, from, took))
 }
 
 // forgetHandover removes the request for a completed handover from the cluster state, so that
@@ -177,7 +177,7 @@ func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
 func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
 	spots, _ := m.Lead.Spots()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces, "%s has no copy of volume %s", q.Replaces, v.Name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces, "node %s has no replica of volume %s", q.Replaces, v.Name)
 	}
 	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
 		return m.recreateReplica(r, v, spots, q.Node)
@@ -193,7 +193,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return nil, err // the online nodes have no space for the replica
 		case err != nil:
-			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no storage node without a copy of volume %s is online", v.Name).
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no node is available for another replica of volume %s: every online storage node already has one or is still erasing one", v.Name).
 				WithReason(api.ReasonNoNodes)
 		}
 		q.Node = ns[0]
@@ -208,14 +208,14 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if err != nil {
 		return nil, err
 	}
-	text := fmt.Sprintf("%s gets a copy of volume %s; its progress: clusteradm volume status %s", q.Node, v.Name, v.Name)
+	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run clusteradm volume status %s", q.Node, v.Name, v.Name)
 	if q.Replaces != "" {
-		text += "; that on " + q.Replaces + " goes when it is in sync"
+		text += "; the replica on " + q.Replaces + " will be removed when the new replica is in sync"
 		if v.Disk != nil && len(v.Disk.Hosts) > 0 {
 			text += " and every attached host has another path"
 		}
 	}
-	m.Event("replica.added", fmt.Sprintf("volume %s gets a copy on %s", v.Name, q.Node), map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
+	m.Event("replica.added", fmt.Sprintf("adding a replica of volume %s on %s", v.Name, q.Node), map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
 	return httpapi.Done(res, nil, text)
 }
 
@@ -224,9 +224,9 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
 	switch n := len(has); {
 	case slices.Contains(has, q.Node):
-		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name, "%s has a copy of volume %s already", q.Node, v.Name)
+		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name, "node %s already has a replica of volume %s", q.Node, v.Name)
 	case n > maxReplicas, n == maxReplicas && q.Replaces == "":
-		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "volume %s has %d copies: no more than %d", v.Name, n, maxReplicas)
+		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "volume %s already has %d replicas; the limit is %d", v.Name, n, maxReplicas)
 	}
 	return nil
 }
@@ -248,22 +248,22 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	}
 	res, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: r.PathValue("node")})
 	if err == nil {
-		m.Event("replica.removed", fmt.Sprintf("the copy of volume %s on %s is removed", v.Name, r.PathValue("node")), map[string]any{"volume": v.Name, "node": r.PathValue("node")})
+		m.Event("replica.removed", fmt.Sprintf("the replica of volume %s on %s was removed", v.Name, r.PathValue("node")), map[string]any{"volume": v.Name, "node": r.PathValue("node")})
 	}
-	return httpapi.Done(res, err, fmt.Sprintf("the copy of volume %s on %s is removed and will be erased", v.Name, r.PathValue("node")))
+	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased", v.Name, r.PathValue("node")))
 }
 
 func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForce) (any, error) {
 	switch {
 	case q.Node == "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name, "whose copy shall be the truth? node is missing")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name, "force-promote: node is missing; specify the node whose replica to promote")
 	case q.Confirm != v.Name:
 		return nil, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
-			"the name of the volume must be typed again: what the copy on %s lacks is lost for good", q.Node)
+			"force-promote: confirm by typing the name of the volume; writes that the replica on %s is missing will be lost permanently", q.Node)
 	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "", "who says so must be recorded: operator is missing")
+		return nil, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
 	case q.Reason == "":
-		q.Reason = "no other copy comes back"
+		q.Reason = "no other replica will return"
 	}
 	asSeen := q.Epoch == 0 || q.Epoch == v.Config.Epoch // otherwise VolumeForce below refuses the request
 	if asSeen {
@@ -286,8 +286,8 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 			return nil, err
 		}
 		if done != "" {
-			m.Log.Warn("copies were given up by force", zap.String("volume", v.Name), zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-			m.Event("volume.forced", done+": "+q.Operator+" says so: "+q.Reason, map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
+			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name), zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+			m.Event("volume.forced", done+" (requested by "+q.Operator+": "+q.Reason+")", map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
 		p = m.View(r.Context())
@@ -301,10 +301,10 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 	if err != nil {
 		return nil, err
 	}
-	m.Log.Warn("a copy was made the truth by force", zap.String("volume", v.Name), zap.String("copy", q.Node), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-	m.Event("volume.forced", fmt.Sprintf("the copy of volume %s on %s is the truth from now on: %s says so: %s", v.Name, q.Node, q.Operator, q.Reason),
+	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+	m.Event("volume.forced", fmt.Sprintf("the replica of volume %s on %s was force-promoted by %s: %s", v.Name, q.Node, q.Operator, q.Reason),
 		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
-	return httpapi.Done(res, nil, fmt.Sprintf("the copy on %s is volume %s from now on; what it lacked is lost", q.Node, v.Name))
+	return httpapi.Done(res, nil, fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; any writes that it was missing are lost", q.Node, v.Name))
 }
 
 // DrainRequest names the node that is about to stop.
@@ -336,7 +336,7 @@ func (m *Admin) Drain(ctx context.Context) {
 		_, err = api.Post[api.Done](ctx, m.Client(p), PathDrain, q)
 	}
 	if err != nil {
-		m.Log.Warn("not every volume could be handed over: the others fail over", zap.Error(err))
+		m.Log.Warn("cannot hand over all volumes before the shutdown; the remaining volumes will fail over", zap.Error(err))
 	}
 }
 
@@ -367,7 +367,7 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 				to, err = m.successor(ctx, v, "")
 			}
 			if err != nil {
-				m.Log.Warn("a shared volume stays with a node that stops", zap.String("volume", v.Name), zap.Error(err))
+				m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name), zap.Error(err))
 			}
 		}
 		if to == "" {
@@ -385,10 +385,10 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 	}
 	for id, to := range moved {
 		if !m.awaitVolume(ctx, id, func(v *storage.Volume) bool { return v.Config.Primary != node }) {
-			return nil, api.Errorf(api.CodeTimeout, "", "%s has not taken volume %s over", to, vols[id].Name)
+			return nil, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
 		}
 	}
-	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: fmt.Sprintf("%d volumes are handed over", len(moved))}, nil
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: fmt.Sprintf("handed over %d volumes", len(moved))}, nil
 }
 
 // RemoveCopies removes the replicas of a node that is leaving the cluster. Each affected volume
@@ -412,17 +412,17 @@ func (m *Admin) emitConfigEvents(name string, was, is *replica.Config) {
 		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}
 	}
 	if was.Primary != is.Primary {
-		text := fmt.Sprintf("%s takes volume %s over from %s, in epoch %d", is.Primary, name, was.Primary, is.Epoch)
+		text := fmt.Sprintf("node %s took over volume %s from %s in epoch %d", is.Primary, name, was.Primary, is.Epoch)
 		m.Event("volume.promoted", text, data(is.Primary))
 	}
 	for _, n := range was.ISR {
 		if !is.InSync(n) {
-			m.Event("replica.dropped", fmt.Sprintf("the copy of volume %s on %s is out of sync; in sync are %s", name, n, strings.Join(is.ISR, ", ")), data(n))
+			m.Event("replica.dropped", fmt.Sprintf("the replica of volume %s on %s is out of sync; in-sync replicas: %s", name, n, strings.Join(is.ISR, ", ")), data(n))
 		}
 	}
 	for _, n := range is.ISR {
 		if !was.InSync(n) {
-			m.Event("replica.joined", fmt.Sprintf("the copy of volume %s on %s is in sync", name, n), data(n))
+			m.Event("replica.joined", fmt.Sprintf("the replica of volume %s on %s is in sync", name, n), data(n))
 		}
 	}
 }

@@ -33,14 +33,14 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	})
 	switch {
 	case !there:
-		return nil, api.Errorf(api.CodeTimeout, fmt.Sprintf("clusteradm volume status %s; to take it back: clusteradm volume resize %s --size %d", v.Name, v.Name, v.Config.Size),
-			"volume %s is to have %s, and not every in-sync copy has them yet", v.Name, status.Bytes(q.Size))
+		return nil, api.Errorf(api.CodeTimeout, fmt.Sprintf("clusteradm volume status %s; to cancel the resize, run clusteradm volume resize %s --size %d", v.Name, v.Name, v.Config.Size),
+			"volume %s is being resized to %s, but not all in-sync replicas have grown yet", v.Name, status.Bytes(q.Size))
 	case now.Config.Size < q.Size:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "another size was asked for volume %s meanwhile", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "resize volume %s: a concurrent request set a different size", v.Name)
 	}
 	m.Settle(r.Context(), now.Changed) // the new size must be visible when the client gets the response
 	if now.Config.Size != v.Config.Size {
-		m.Event("volume.resized", fmt.Sprintf("volume %s has %d bytes now, it had %d", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
+		m.Event("volume.resized", fmt.Sprintf("volume %s was resized to %d bytes from %d bytes", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
 	a, err := showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
 	a.Warning = m.thinWarning(&a, v.Config.Size)
@@ -61,8 +61,8 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	if v.Store == "" {
 		switch {
 		case *size < v.Config.Size:
-			return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm volume create %s-new --size %d, and copy what is needed", v.Name, *size),
-				"volume %s has %s, which hosts may already use: a volume only grows. Room on disk is taken only by what was written", v.Name, status.Bytes(v.Config.Size)).
+			return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm volume create %s-new --size %d, then copy the data that you need", v.Name, *size),
+				"cannot shrink volume %s, because hosts may already use all of its %s. The volume is thin-provisioned, so only written data takes up disk space", v.Name, status.Bytes(v.Config.Size)).
 				WithReason(api.ReasonMismatch)
 		case *size == v.Config.Size:
 			return nil
@@ -87,8 +87,8 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	case *size == 0:
 		*size = has
 	case *size > has:
-		return api.Errorf(api.CodeRefused, "make the store larger first, then repeat this",
-			"%s has %s (%d bytes), less than the %s that volume %s is to have", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name).
+		return api.Errorf(api.CodeRefused, "grow the backing store, then repeat the command",
+			"backing store %s has only %s (%d bytes), which is less than the %s requested for volume %s", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name).
 			WithReason(api.ReasonTooLarge)
 	}
 	return m.refuseSegments(r.Context(), v, *size)
@@ -113,18 +113,18 @@ func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, erro
 	case storeurl.File, storeurl.Block:
 		f, err := os.Open(u.Path)
 		if err != nil {
-			return 0, api.Errorf(api.CodeRefused, "bring the store back", "look at %s: %v", u, err)
+			return 0, api.Errorf(api.CodeRefused, "make the backing store available again", "read the size of %s: %v", u, err)
 		}
 		defer f.Close()
 		size, err := f.Seek(0, io.SeekEnd)
 		if err != nil {
-			return 0, api.Errorf(api.CodeRefused, "", "look at %s: %v", u, err)
+			return 0, api.Errorf(api.CodeRefused, "", "read the size of %s: %v", u, err)
 		}
 		return size, nil
 	case storeurl.LVM:
 		s, err := lvmap.Here{}.Look(ctx, u.Group, u.Volume)
 		if err = cmp.Or(err, s.Lacks); err != nil {
-			return 0, api.Errorf(api.CodeRefused, "clusteradm lv list", "look at %s: %v", u, err)
+			return 0, api.Errorf(api.CodeRefused, "clusteradm lv list", "read the size of %s: %v", u, err)
 		}
 		if blockSize < 4096 && s.SmallSectors > 0 {
 			return s.SmallSectors, nil
@@ -137,9 +137,9 @@ func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, erro
 		}
 		d, err := nbd.Open(ctx, o)
 		if err != nil {
-			return 0, api.Errorf(api.CodeUnreachable, "let the server take two connections (qemu-nbd --shared=2)", "look at %s: %v", u, err)
+			return 0, api.Errorf(api.CodeUnreachable, "configure the NBD server to accept two connections (qemu-nbd --shared=2)", "read the size of %s: %v", u, err)
 		}
 		return d.Info().Size, d.Close()
 	}
-	return 0, api.Errorf(api.CodeRefused, "", "%s cannot grow", u)
+	return 0, api.Errorf(api.CodeRefused, "", "backing store %s cannot be resized", u)
 }

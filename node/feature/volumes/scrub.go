@@ -22,11 +22,11 @@ import (
 func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
 	switch {
 	case q.From != "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From, "checksums tell which copy is damaged: a scrub takes nobody's word (from)")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From, "a scrub does not accept --from, because the checksums identify the damaged replica")
 	case !v.Integrity && len(v.Config.ISR) > 1:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name, "volume %s keeps no checksums (--integrity): its copies can only be compared with each other", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name, "cannot scrub volume %s: it was created without checksums (--integrity), so its replicas can only be compared with each other", v.Name)
 	case !v.Integrity:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "volume %s keeps no checksums: there is nothing to verify; they are chosen when a volume is made (--integrity)", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "cannot scrub volume %s: it has no checksums, which can be enabled only when a volume is created (--integrity)", v.Name)
 	case len(v.Config.ISR) > 1:
 		return m.volumeVerify(r, v, q)
 	}
@@ -44,22 +44,25 @@ func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScr
 	show := "clusteradm volume status " + v.Name
 	switch {
 	case len(v.Config.ISR) < 2:
-		return nil, api.Errorf(api.CodeConflict, show, "volume %s has one copy that is in sync: there is nothing to compare it with", v.Name)
+		return nil, api.Errorf(api.CodeConflict, show, "cannot compare the replicas of volume %s: only one replica is in sync", v.Name)
 	case q.From != "" && q.Stop:
-		return nil, api.Errorf(api.CodeUsage, "", "stop and from: what ends needs no copy to go by")
+		return nil, api.Errorf(api.CodeUsage, "", "--stop and --from cannot be combined")
 	case q.From != "" && !v.Config.InSync(q.From):
-		return nil, api.Errorf(api.CodeConflict, show, "%s has no copy of volume %s that is in sync; those of %s are", q.From, v.Name, strings.Join(v.Config.ISR, ", "))
+		return nil, api.Errorf(api.CodeConflict, show, "node %s has no in-sync replica of volume %s; in-sync replicas: %s", q.From, v.Name, strings.Join(v.Config.ISR, ", "))
 	}
 	s := ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: q.From == "", From: q.From}
-	return m.controlScrub(r.Context(), v, s, "comparison of the copies", show)
+	return m.controlScrub(r.Context(), v, s, "replica comparison", show)
 }
 
 // comparedText returns the message of the event that is emitted when a comparison ends.
 func comparedText(name string, v *replica.Verify) string {
-	out := fmt.Sprintf("the comparison of the copies of volume %s is %s after %d of %d bytes: %d bytes were damaged or differed, and were replaced",
-		name, v.State, v.Done, v.Size, v.Differ-v.Open)
+	out := fmt.Sprintf("the replica comparison of volume %s is %s after %d of %d bytes: ", name, v.State, v.Done, v.Size)
+	if v.Differ == 0 {
+		return out + "no differences were found"
+	}
+	out += fmt.Sprintf("%d damaged or differing bytes were repaired", v.Differ-v.Open)
 	if v.Open > 0 {
-		out += fmt.Sprintf("; %d bytes still differ, and nothing tells which copy is right: clusteradm volume verify %s --from NODE", v.Open, name)
+		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; choose one with clusteradm volume verify %s --from NODE", v.Open, name)
 	}
 	return out
 }
@@ -84,11 +87,11 @@ func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub
 	was := last()
 	switch {
 	case s.Rate < 0:
-		return nil, api.Errorf(api.CodeUsage, "", "rate %d: bytes a second, 0 for no limit", s.Rate)
+		return nil, api.Errorf(api.CodeUsage, "", "invalid rate %d: must be a number of bytes per second, or 0 for no limit", s.Rate)
 	case s.Stop && was.State != "running":
 		return nil, api.Errorf(api.CodeConflict, show, "no %s of volume %s is running", what, v.Name)
 	case !s.Stop && was.State == "running":
-		return nil, api.Errorf(api.CodeConflict, show, "a %s of volume %s is running", what, v.Name)
+		return nil, api.Errorf(api.CodeConflict, show, "a %s of volume %s is already running", what, v.Name)
 	}
 	if s.Compares() && !s.Stop {
 		if err := m.refuseOldWorkers(ctx, v, "compare the replicas of", formatWithSafeVerify); err != nil {
@@ -104,12 +107,12 @@ func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub
 			break
 		}
 		if m.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, show, "%s was told, and has not answered", node)
+			return nil, api.Errorf(api.CodeTimeout, show, "node %s received the request, but did not confirm it in time", node)
 		}
 	}
-	text := fmt.Sprintf("the %s of volume %s has begun; its progress: %s", what, v.Name, show)
+	text := fmt.Sprintf("the %s of volume %s has started; to follow the progress, run %s", what, v.Name, show)
 	if s.Stop {
-		text = fmt.Sprintf("the %s of volume %s is stopped", what, v.Name)
+		text = fmt.Sprintf("the %s of volume %s was stopped", what, v.Name)
 	}
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
 }

@@ -56,7 +56,7 @@ func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm fence_manual "+v.Config.Primary,
-		"volume %s stays with %s, which is lost and may still write to it: reset it, and say so", v.Name, v.Config.Primary)
+		"cannot move volume %s: its primary %s is lost and may still be writing to it; reset that node, then confirm the fence manually", v.Name, v.Config.Primary)
 }
 
 // awaitLockspace waits up to patience until the lockspace needed to open a shared volume grants locks.
@@ -83,7 +83,7 @@ func checkLockspace(v *storage.Volume, locks *lockspace.State) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm lock spaces",
-		"the locks of group %s stand still (%s): volume %s stays where it is served", group, sp.Why, v.Name)
+		"the lockspace of volume group %s is stopped (%s), so volume %s cannot move to another node", group, sp.Why, v.Name)
 }
 
 // handoverFailure returns the reason why node does not serve a shared volume that was handed over to it.
@@ -95,7 +95,7 @@ func (m *Admin) handoverFailure(id, node string) string {
 		return ""
 	}
 	_, why := m.storeFailed(&now)
-	return cmp.Or(why, "it has not opened it in time")
+	return cmp.Or(why, "the node did not open the volume in time")
 }
 
 // successor returns the next primary of a shared volume. This is the node to or, if to is empty,
@@ -107,9 +107,9 @@ func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (st
 		return !s.Online || !r.Roles.Host || s.Node == v.Config.Primary || to != "" && s.Node != to
 	})
 	slices.SortStableFunc(spots, func(a, b placement.Spot) int { return cmp.Compare(a.Primaries, b.Primaries) })
-	why := "no other node with the roles storage and host is online"
+	why := "no other node with both the storage role and the host role is online"
 	if to != "" {
-		why = to + " is not online, or lacks one of the roles storage and host"
+		why = to + " is not online, or does not have both the storage role and the host role"
 	}
 	for _, s := range spots {
 		pctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -119,12 +119,12 @@ func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (st
 		case err != nil:
 			why = s.Node + ": " + err.Error()
 		case got.LV != v.LV:
-			why = s.Node + " has another volume of this name"
+			why = s.Node + " sees a different logical volume with the same name"
 		case got.Size < v.Config.Size:
-			why = fmt.Sprintf("%s sees %d bytes of it", s.Node, got.Size)
+			why = fmt.Sprintf("%s sees only %d bytes of the logical volume", s.Node, got.Size)
 		default:
 			return s.Node, nil
 		}
 	}
-	return "", api.Errorf(api.CodeRefused, "clusteradm node list", "nobody else can serve volume %s: %s", v.Name, why)
+	return "", api.Errorf(api.CodeRefused, "clusteradm node list", "no other node can serve volume %s: %s", v.Name, why)
 }

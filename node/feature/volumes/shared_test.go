@@ -21,7 +21,7 @@ func TestSharedVolumeStaysWhileItsLockspaceIsStopped(t *testing.T) {
 	}{
 		{nil, ""},
 		{map[string]*lockspace.Space{name: {Name: name, Seq: 4, Started: 9}}, ""},
-		{map[string]*lockspace.Space{name: {Name: name, Seq: 5, Why: "n3 was lost"}}, "(n3 was lost): volume db stays"},
+		{map[string]*lockspace.Space{name: {Name: name, Seq: 5, Why: "n3 was lost"}}, "(n3 was lost), so volume db cannot move"},
 		{map[string]*lockspace.Space{lockspace.Own(lockd.Space("vg1")): {Seq: 5}}, ""},
 	} {
 		err := checkLockspace(v, &lockspace.State{Spaces: tc.spaces})

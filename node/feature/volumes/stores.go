@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -61,10 +60,10 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 		case errors.Is(err, file.ErrInUse):
 			code = api.CodeConflict
 			if v := m.sameFile(u.Base().Path); v != "" {
-				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v, "%s is the store of volume %s, under another name", q.Store, v)
+				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v, "%s is already the backing store of volume %s, under a different path", q.Store, v)
 			}
 		case errors.Is(err, block.ErrUnreachable):
-			code, next = api.CodeUnreachable, "start the server, then repeat this"
+			code, next = api.CodeUnreachable, "start the server of the backing store, then repeat the command"
 		}
 		return StoreProbed{}, api.Errorf(code, next, "%v", err)
 	}
@@ -137,16 +136,16 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 		q.Integrity = true
 	case "off":
 		if q.Integrity {
-			return "", api.Errorf(api.CodeUsage, "", "the store says integrity=off, the request asks for it")
+			return "", api.Errorf(api.CodeUsage, "", "the request enables checksums (--integrity), but the URL of the backing store has integrity=off")
 		}
 	}
 	q.Store = u.String()
 	if !u.OwnSize() {
 		switch {
 		case q.Size == 0:
-			return "", api.Errorf(api.CodeUsage, "", "%s has no size of its own: give one", q.Store)
+			return "", api.Errorf(api.CodeUsage, "", "backing store %s has no fixed size: specify one with --size", q.Store)
 		case q.Integrity:
-			return "", api.Errorf(api.CodeUsage, "", "checksums of a store in memory protect nothing")
+			return "", api.Errorf(api.CodeUsage, "", "checksums (--integrity) are not supported on an in-memory backing store")
 		}
 		return lv, nil
 	}
@@ -171,7 +170,7 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 	})
 	if other != nil {
 		if other.Name != q.Name {
-			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is the store of volume %s", q.Store, other.Config.Primary, other.Name)
+			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is already the backing store of volume %s", q.Store, other.Config.Primary, other.Name)
 		}
 		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request
 		return lv, nil
@@ -181,11 +180,11 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 		return "", err
 	}
 	if lv = got.LV; lv != "" && q.Integrity {
-		return "", api.Errorf(api.CodeUsage, "leave out --integrity",
-			"%s can be served by every node, and its checksums would lie on one", q.Store)
+		return "", api.Errorf(api.CodeUsage, "omit --integrity",
+			"cannot enable checksums: any node can serve the shared logical volume %s, but the checksums would be stored on only one node", q.Store)
 	}
 	if q.Size != 0 && q.Size != got.Size {
-		return "", api.Errorf(api.CodeUsage, "leave the size out: it is the store's", "%s has %d bytes, not %d", q.Store, got.Size, q.Size)
+		return "", api.Errorf(api.CodeUsage, "omit --size to use the size of the backing store", "backing store %s has %d bytes, but the request specifies %d", q.Store, got.Size, q.Size)
 	}
 	q.Size = got.Size
 	return lv, nil
@@ -197,7 +196,7 @@ func (m *Admin) storeFailed(v *storage.Volume) (node, why string) {
 	leases := m.Table.Leases()
 	for _, n := range v.Config.ISR {
 		if r := leases[n].Report(v.Config.UUID); r != nil && (r.State == "error" || r.State == "failed") {
-			return n, strings.TrimPrefix(strings.TrimPrefix(r.Error, "open this node's copy: "), "open store ")
+			return n, r.Error
 		}
 	}
 	return "", ""
@@ -286,10 +285,10 @@ func (m *Admin) TellChecks(node string, before, now []ipc.VolumeReport) {
 		})
 		data := map[string]any{"volume": name, "node": node}
 		if c.BadUnits > was.BadUnits {
-			m.Event("volume.damaged", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB do not match their checksums, at %v", name, node, c.BadUnits, c.Bad), data)
+			m.Event("volume.damaged", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB do not match their checksums, at offsets %v", name, node, c.BadUnits, c.Bad), data)
 		}
 		if c.Adopted > was.Adopted {
-			m.Event("volume.doubt", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB that were being written at a crash were taken as they are", name, node, c.Adopted), data)
+			m.Event("volume.doubt", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB were being written during a crash; their contents could not be verified and were accepted", name, node, c.Adopted), data)
 		}
 		if s := c.Scrub; scrubbed {
 			m.Event("volume.scrubbed", fmt.Sprintf("the scrub of volume %s on %s is %s after %d of %d bytes: %d damaged blocks", name, node, s.State, s.Done, s.Size, s.Bad), data)

@@ -27,7 +27,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 	}
 	var b ipc.VolumeRequest
 	if err := json.Unmarshal(q.Body, &b); err != nil {
-		return 0, api.Errorf(api.CodeUsage, "", "read %s: %v", q.Kind, err)
+		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}
 	if q.Kind == ipc.VolumeErased { // accepted even if the volume no longer exists
 		res, err := m.Apply(ctx, storage.ReplicaErased{UUID: b.UUID, Node: from, Epoch: b.Epoch})
@@ -54,11 +54,11 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 	case gone && q.Kind == ipc.VolumeRemoved:
 		return m.Cluster().Index(), nil
 	case !ok:
-		return 0, api.Errorf(api.CodeNotFound, "", "no volume %s", b.UUID)
+		return 0, api.Errorf(api.CodeNotFound, "", "volume %q not found", b.UUID)
 	case !slices.Contains(v.Config.Members(), from):
-		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, of which it has no copy", from, v.Name)
+		return 0, api.Errorf(api.CodeConflict, "", "node %s sent a request for volume %s, but has no replica of that volume", from, v.Name)
 	case v.Config.Primary != from && (q.Kind == ipc.VolumeRemoved || q.Kind == ipc.VolumeGrown || q.Kind == ipc.VolumeWriteThrough):
-		return 0, api.Errorf(api.CodeConflict, "", "%s speaks for volume %s, whose primary is %s", from, v.Name, v.Config.Primary)
+		return 0, api.Errorf(api.CodeConflict, "", "node %s sent a request that only the primary of volume %s may send; the primary is %s", from, v.Name, v.Config.Primary)
 	}
 	var c fsm.Command
 	switch q.Kind {
@@ -66,7 +66,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		c = storage.VolumeReady{UUID: b.UUID, Epoch: b.Epoch, Node: from}
 	case ipc.VolumeCAS:
 		if b.Config == nil || b.Config.UUID != b.UUID {
-			return 0, api.Errorf(api.CodeUsage, "", "read %s: no configuration of %s", q.Kind, b.UUID)
+			return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: the replica configuration of volume %s is missing", q.Kind, b.UUID)
 		}
 		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
 	case ipc.VolumeRemoved:
@@ -84,10 +84,10 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 			return 0, err
 		}
 		c = storage.VolumeResize{UUID: b.UUID, Size: b.Size}
-		m.Event("volume.resized", fmt.Sprintf("volume %s gets the %d bytes that %s has now, it had %d", v.Name, b.Size,
+		m.Event("volume.resized", fmt.Sprintf("volume %s is being resized to %d bytes, because its backing store %s has grown from %d bytes", v.Name, b.Size,
 			v.Store, v.Config.Size), map[string]any{"volume": v.Name, "size": b.Size})
 	default:
-		return 0, api.Errorf(api.CodeUsage, "", "unknown request %q of a worker", q.Kind)
+		return 0, api.Errorf(api.CodeUsage, "", "unknown worker request %q", q.Kind)
 	}
 	res, err := m.Apply(ctx, c)
 	if now, ok := res.Value.(storage.Volume); ok && err == nil && now.Config.Epoch == v.Config.Epoch+1 {
@@ -108,7 +108,7 @@ func checkSize(size int64) error {
 	if size > 0 && size <= MaxSize {
 		return nil
 	}
-	err := api.Errorf(api.CodeUsage, "", "size %d: must be 1 byte to 8 PiB", size)
+	err := api.Errorf(api.CodeUsage, "", "invalid size %d: must be between 1 byte and 8 PiB", size)
 	if size > MaxSize {
 		err.Reason = api.ReasonTooLarge
 	}
@@ -133,7 +133,7 @@ func voteWarning(s *api.Status, replicas int) string {
 	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.SoonVoters(s)) > 2 {
 		return ""
 	}
-	return fmt.Sprintf("%d copies do not survive the loss of a node yet: the cluster has %d votes and needs a third one to decide who takes over; join a third node, a witness is enough (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
+	return fmt.Sprintf("the volume has %d replicas, but cannot fail over yet: the cluster has %d votes and needs three to keep quorum when a node fails; add a third node, which may be a witness (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
 }
 
 // served reports whether the primary has reported that it is serving the volume.
@@ -152,7 +152,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		m.Cluster().Read(func(w machines.View) { v, ok = w.Storage.Volume(id) })
 		switch {
 		case !ok:
-			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was removed meanwhile")
+			return api.Errorf(api.CodeNotFound, "clusteradm volume list", "the volume was deleted while it was being created")
 		case v.State == storage.Ready && m.served(v.Config.UUID, v.Config.Primary):
 			return nil
 		case atLeast > 0 && v.ReadyWith(atLeast):
@@ -173,7 +173,7 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		case <-time.After(20 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
 		case <-ctx.Done():
 			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
-				"volume %s is recorded, but %s has not made its store yet", v.Name, v.Config.Primary)
+				"volume %s was added to the cluster state, but node %s has not created its backing store yet", v.Name, v.Config.Primary)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func (m *Admin) refuseUsedByService(id string) (err error) {
 		x, _ := v.Storage.Volume(id)
 		if user := v.Services.State().UserOf(id, x.Name); user != "" {
 			err = api.Errorf(api.CodeRefused, "clusteradm service stop "+user+"; clusteradm service remove "+user,
-				"remove volume %s: it has the data of service %s", x.Name, user)
+				"remove volume %s: service %s uses it", x.Name, user)
 		}
 	})
 	return err
@@ -222,7 +222,7 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 		m.Cluster().Read(func(w machines.View) { _, there = w.Storage.Volume(id) })
 		if !there {
 			return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
-				Message: "volume " + v.Name + " is removed" + m.undeleteHint(who, id)}, nil
+				Message: "volume " + v.Name + " was deleted" + m.undeleteHint(who, id)}, nil
 		}
 		select {
 		case <-next:
@@ -232,7 +232,7 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 				next = storage.NextReset(v.Config.Primary)
 			}
 			return nil, api.Errorf(api.CodeTimeout, next,
-				"volume %s is marked for removal; %s has not drained it yet", v.Name, v.Config.Primary)
+				"volume %s is marked for deletion, but cannot be deleted until its primary %s confirms that all I/O has stopped", v.Name, v.Config.Primary)
 		}
 	}
 }

@@ -1,0 +1,120 @@
+package api
+
+// These codes identify problems with portals.
+const (
+	// ProblemPortalListenFailed means that a node cannot listen on a portal that was added with
+	// `clusteradm portal add`.
+	ProblemPortalListenFailed ProblemCode = "portal.listen-failed"
+	// ProblemPortalTakeoverFailed means that a floating address is not active on any node, because
+	// the responsible node cannot take it over.
+	ProblemPortalTakeoverFailed ProblemCode = "portal.takeover-failed"
+)
+
+// These codes identify problems with credentials.
+const (
+	// ProblemCredentialExpiring means that a certificate or token expires soon and should be
+	// renewed or revoked.
+	ProblemCredentialExpiring ProblemCode = "credential.expiring"
+	// ProblemCredentialExpired means that a certificate or token has expired, and its holder has
+	// no other valid credential.
+	ProblemCredentialExpired ProblemCode = "credential.expired"
+	// ProblemHostTokenRotated means that a key rotation has invalidated the token of a host, which
+	// needs a new token.
+	ProblemHostTokenRotated ProblemCode = "host.token-rotated"
+	// ProblemHostUnrestricted means that the token of a host may attach any free volume and should
+	// be restricted to the host's volumes.
+	ProblemHostUnrestricted ProblemCode = "host.unrestricted"
+	// ProblemUserCertificateRotated means that a key rotation has invalidated all certificates of
+	// a user, who needs a new certificate.
+	ProblemUserCertificateRotated ProblemCode = "user.certificate-rotated"
+)
+
+// These codes identify problems with disks.
+const (
+	// ProblemDiskBlocksReplacement means that a replica cannot be replaced until a host that has
+	// attached the volume logs in to the new node.
+	ProblemDiskBlocksReplacement ProblemCode = "disk.blocks-replacement"
+	// ProblemDiskSecretOutdated means that the CHAP secret of a disk is older than its host's
+	// token, so the host must attach the disk again.
+	ProblemDiskSecretOutdated ProblemCode = "disk.secret-outdated"
+	// ProblemDiskSecretNeedsUpgrade means that the CHAP secret of a disk is older than its host's
+	// token, and cannot be replaced until the cluster upgrade is finished.
+	ProblemDiskSecretNeedsUpgrade ProblemCode = "disk.secret-needs-upgrade"
+	// ProblemDiskTenantSecretOutdated means that the CHAP secret of a disk is older than the key
+	// of a tenant's host, so the tenant must stage or unpublish the volume.
+	ProblemDiskTenantSecretOutdated ProblemCode = "disk.tenant-secret-outdated"
+	// ProblemDiskServedSecretOutdated means that the CHAP secret of a disk is older than its
+	// host's token, so `clusteradm disk serve` must be restarted with the new token.
+	ProblemDiskServedSecretOutdated ProblemCode = "disk.served-secret-outdated"
+	// ProblemDiskUnapproved means that a host has attached a volume that a service or another
+	// target also uses, without the approval of an operator.
+	ProblemDiskUnapproved ProblemCode = "disk.unapproved"
+)
+
+// These codes identify problems with services.
+const (
+	// ProblemServiceFailed means that a health check of a service has failed, and the cluster is
+	// recovering the service.
+	ProblemServiceFailed ProblemCode = "service.failed"
+	// ProblemServiceAwaitingFence means that a service cannot start elsewhere until its last node
+	// is fenced.
+	ProblemServiceAwaitingFence ProblemCode = "service.awaiting-fence"
+	// ProblemServiceAwaitingOperator means that a service cannot start elsewhere until an operator
+	// makes sure that it no longer runs on its last node.
+	ProblemServiceAwaitingOperator ProblemCode = "service.awaiting-operator"
+	// ProblemServiceAwaitingDependency means that a service cannot run until a service on which it
+	// depends is running.
+	ProblemServiceAwaitingDependency ProblemCode = "service.awaiting-dependency"
+	// ProblemServiceAwaitingVolume means that no running node has an in-sync replica of a volume
+	// that a service needs.
+	ProblemServiceAwaitingVolume ProblemCode = "service.awaiting-volume"
+	// ProblemServiceBlocked means that a service cannot start or move, because no suitable node
+	// can run it.
+	ProblemServiceBlocked ProblemCode = "service.blocked"
+	// ProblemServiceDisabledByPolicy means that a service has failed and its recovery policy has
+	// disabled it.
+	ProblemServiceDisabledByPolicy ProblemCode = "service.disabled-by-policy"
+	// ProblemServiceFrozen means that a service is not running and will not start until it is
+	// unfrozen.
+	ProblemServiceFrozen ProblemCode = "service.frozen"
+	// ProblemServiceLocked means that a service cannot start or recover until services are
+	// unlocked.
+	ProblemServiceLocked ProblemCode = "service.locked"
+	// ProblemServiceFlapping means that a service has failed several times recently.
+	ProblemServiceFlapping ProblemCode = "service.flapping"
+	// ProblemServiceNoFailover means that a service is running, but cannot fail over because its
+	// start has recently failed on the other nodes.
+	ProblemServiceNoFailover ProblemCode = "service.no-failover"
+	// ProblemServiceUnsafeOption means that an option of a database service can lose acknowledged
+	// transactions in a failover.
+	ProblemServiceUnsafeOption ProblemCode = "service.unsafe-option"
+	// ProblemServiceResourceConflict means that two services use the same address or volume, so
+	// only one of them can run.
+	ProblemServiceResourceConflict ProblemCode = "service.resource-conflict"
+	// ProblemServiceDegraded means that a node reports a condition of a service that is not a
+	// failure but needs attention.
+	ProblemServiceDegraded ProblemCode = "service.degraded"
+	// ProblemServiceUnmanaged means that a resource of a service is running on a node outside the
+	// cluster's control.
+	ProblemServiceUnmanaged ProblemCode = "service.unmanaged"
+	// ProblemClusterServicesLocked means that an operator has locked all services, so none will
+	// start or fail over.
+	ProblemClusterServicesLocked ProblemCode = "cluster.services-locked"
+	// ProblemNodeStandby means that an operator has put a node in standby, so it runs no services.
+	ProblemNodeStandby ProblemCode = "node.standby"
+	// ProblemNodeEvacuated means that a running node accepts no services, because it is shutting
+	// down or was evacuated.
+	ProblemNodeEvacuated ProblemCode = "node.evacuated"
+)
+
+// These codes identify problems with iSNS.
+const (
+	// ProblemISNSClientConflict means that an iSNS client has registered a target name or a portal
+	// that belongs to the cluster.
+	ProblemISNSClientConflict ProblemCode = "isns-client.conflict"
+	// ProblemNodeISNSListenFailed means that a storage node cannot listen on the iSNS port.
+	ProblemNodeISNSListenFailed ProblemCode = "node.isns-listen-failed"
+	// ProblemClusterISNSRegistrationFailed means that the cluster cannot register its targets with
+	// the external iSNS server.
+	ProblemClusterISNSRegistrationFailed ProblemCode = "cluster.isns-registration-failed"
+)
