@@ -79,8 +79,8 @@ func RecentFailures(s *service.Service, now time.Time) []service.Failure {
 	})
 }
 
-// fallbackNode returns the node to which a failed service without a restart limit moves, or "" if the
-// service restarts where it is.
+// fallbackNode returns the node to which a failed service without a restart limit moves, or "" if
+// the service restarts where it is.
 func (p *picker) fallbackNode(s *service.Service) string {
 	failures := map[string]int{}
 	for _, f := range RecentFailures(s, p.c.Now) {

@@ -105,7 +105,8 @@ func inProgress(format string, v ...any) Wait {
 	return Wait{Why: fmt.Sprintf(format, v...), For: ForNothing}
 }
 
-// manualFenceCommand returns the command with which an operator confirms that a node has been reset.
+// manualFenceCommand returns the command with which an operator confirms that a node has been
+// reset.
 func manualFenceCommand(node string) string { return "clusteradm fence_manual " + node }
 
 // picker chooses nodes.
@@ -151,7 +152,8 @@ func newPicker(c Cluster) *picker {
 // A stop that waits for an operator or a fence reserves no node.
 func (p *picker) moving(s *service.Service) bool {
 	o := s.Owner
-	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.ownerIsUp(o) && !s.Disabled && !s.Frozen
+	return o.Stop != "" && s.To != "" && s.To != o.Node && o.Phase != service.Stuck && p.ownerIsUp(o) && !s.Disabled &&
+		!s.Frozen
 }
 
 // Next returns the plan for the current state of the cluster.
@@ -190,8 +192,8 @@ func (p *picker) take(s *service.Service, node string) {
 	}
 }
 
-// ownerIsUp reports whether the owner's node is up and still in the incarnation in which it became the
-// owner.
+// ownerIsUp reports whether the owner's node is up and still in the incarnation in which it became
+// the owner.
 func (p *picker) ownerIsUp(o *service.Owner) bool {
 	n := p.nodes[o.Node]
 	return n.Up && n.Incarnation == o.Incarnation
@@ -204,9 +206,11 @@ func (p *picker) owned(s *service.Service) (*Step, Wait) {
 	case o.Phase == service.Stuck:
 		return p.stuck(s)
 	case o.Fenced && s.InUse().ForeignDisk() != "":
-		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, and may still write to %s: reset the node, then confirm that with fence_manual", o.Node, s.InUse().ForeignDisk()), ForPerson, manualFenceCommand(o.Node)}
+		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, and may still write to %s: reset the node, "+
+			"then confirm that with fence_manual", o.Node, s.InUse().ForeignDisk()), ForPerson, manualFenceCommand(o.Node)}
 	case o.Fenced:
-		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, so the service must wait until the node's lease expires", o.Node), ForFence, ""}
+		return nil, Wait{fmt.Sprintf("%s is fenced but not powered off, "+
+			"so the service must wait until the node's lease expires", o.Node), ForFence, ""}
 	case !p.ownerIsUp(o):
 		return nil, Wait{o.Node + " was running the service and has not been fenced yet", ForFence, "clusteradm fence list"}
 	case o.Stop != "":
@@ -264,7 +268,8 @@ func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (
 		if to != "" {
 			return stop(why, to), Wait{}
 		}
-		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode, "clusteradm service edit " + s.Name + " --help"}
+		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode,
+			"clusteradm service edit " + s.Name + " --help"}
 	}
 	if p.c.Services.Standby[o.Node] {
 		to, why := p.pick(s)
@@ -307,7 +312,8 @@ func (p *picker) lockedOn(o *service.Owner, s *service.Service) Wait {
 	case service.Starting:
 		return inProgress("it is starting on %s", o.Node)
 	case service.Failed:
-		return Wait{fmt.Sprintf("it has failed on %s, and services are locked; last failure: %s", o.Node, lastFailure(s)), ForUnlock, unlock}
+		return Wait{fmt.Sprintf("it has failed on %s, and services are locked; last failure: %s", o.Node,
+			lastFailure(s)), ForUnlock, unlock}
 	}
 	return Wait{}
 }
@@ -320,20 +326,23 @@ func (p *picker) stuck(s *service.Service) (*Step, Wait) {
 	switch member := n.Member && n.Incarnation == o.Incarnation; {
 	case member && n.Power:
 		if loss := p.lossByFence(s, o.Node); loss != "" {
-			return nil, Wait{fmt.Sprintf("%s failed to stop the service, but is not being fenced because %s; last failure: %s", o.Node, loss, lastFailure(s)),
+			return nil, Wait{fmt.Sprintf("%s failed to stop the service, but is not being fenced because %s; "+
+				"last failure: %s", o.Node, loss, lastFailure(s)),
 				ForPerson, "fix the cause on " + o.Node + ", which retries the stop every second"}
 		}
 		p.fencing = append(p.fencing, o.Node)
 		return &Step{Do: Fence, Seq: o.Seq, Node: o.Node, Why: "the node failed to stop service " + s.Name},
 			Wait{o.Node + " failed to stop the service and is being fenced", ForFence, ""}
 	case member:
-		why := fmt.Sprintf("%s failed to stop the service, and no fence device can power off %s: reset that node", o.Node, o.Node)
+		why := fmt.Sprintf("%s failed to stop the service, and no fence device can power off %s: reset that node",
+			o.Node, o.Node)
 		if len(s.Failures) > 0 { // the message already has all that "service show" would print
 			return nil, Wait{why + "; last failure: " + lastFailure(s), ForPerson, "reboot, on " + o.Node}
 		}
 		return nil, Wait{why, ForPerson, "clusteradm service show " + s.Name}
 	}
-	return nil, Wait{fmt.Sprintf("%s failed to stop the service: make sure that the node is off or has been reset, then confirm that with fence_manual", o.Node), ForPerson, manualFenceCommand(o.Node)}
+	return nil, Wait{fmt.Sprintf("%s failed to stop the service: make sure that the node is off or has been reset, "+
+		"then confirm that with fence_manual", o.Node), ForPerson, manualFenceCommand(o.Node)}
 }
 
 func lastFailure(s *service.Service) string {
@@ -507,7 +516,8 @@ func (p *picker) pick(s *service.Service) (node, why string) {
 	return ok[0], ""
 }
 
-// candidates returns all nodes from which pick chooses, best first, or the reason why there are none.
+// candidates returns all nodes from which pick chooses, best first, or the reason why there are
+// none.
 func (p *picker) candidates(s *service.Service) (ok []string, why string) {
 	not := refusals{}
 	for _, n := range slices.Sorted(maps.Keys(p.nodes)) {
@@ -524,7 +534,8 @@ func (p *picker) candidates(s *service.Service) (ok []string, why string) {
 		return nil, not.String()
 	}
 	slices.SortStableFunc(ok, func(a, b string) int {
-		return cmp.Or(p.strandedFollowers(s, a)-p.strandedFollowers(s, b), rank(&s.Domain, a)-rank(&s.Domain, b), p.load[a]-p.load[b])
+		return cmp.Or(p.strandedFollowers(s, a)-p.strandedFollowers(s, b), rank(&s.Domain, a)-rank(&s.Domain, b),
+			p.load[a]-p.load[b])
 	})
 	return ok, ""
 }

@@ -33,7 +33,8 @@ func (c *Cluster) applyEvent(w []string) error {
 		return nil
 	}
 	if len(w) != 2 || !slices.Contains([]string{"down", "standby", "up"}, w[1]) {
-		return fmt.Errorf(`invalid event %q: must be "NODE down", "NODE standby", "NODE up", "locked" or "unlocked"`, strings.Join(w, " "))
+		return fmt.Errorf(`invalid event %q: must be "NODE down", "NODE standby", "NODE up", "locked" or "unlocked"`,
+			strings.Join(w, " "))
 	}
 	i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.Name == w[0] })
 	if _, member := c.Site.Up[w[0]]; member && w[1] != "standby" {
@@ -122,7 +123,8 @@ func interrupted(c Cluster) Plan {
 			left.Waits[s.Name], s.Owner = w, nil
 		} else if !p.ownerIsUp(o) {
 			if left.Waits[s.Name].For == ForFence && !c.takesOver(s, c.node(o.Node)) {
-				left.Waits[s.Name] = Wait{"no fence device can power off " + o.Node + ", so an operator must confirm that it is off", ForPerson, manualFenceCommand(o.Node)}
+				left.Waits[s.Name] = Wait{"no fence device can power off " + o.Node +
+					", so an operator must confirm that it is off", ForPerson, manualFenceCommand(o.Node)}
 			}
 			s.Owner = nil
 		}

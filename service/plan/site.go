@@ -70,7 +70,8 @@ func (p *picker) waitsForVolume(s *service.Service) Wait {
 	for _, name := range s.Volumes() {
 		for _, v := range p.c.Site.Volumes {
 			if (v.Name == name || v.UUID == name) && len(v.InSync) > 0 && p.c.Site.running(v.InSync, nil) == 0 {
-				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " + strings.Join(v.InSync, ", "),
+				return Wait{"every node with an in-sync replica of volume " + v.Name + " is down: " +
+					strings.Join(v.InSync, ", "),
 					ForVolume, "clusteradm volume show " + v.Name}
 			}
 		}

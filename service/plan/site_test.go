@@ -11,7 +11,8 @@ import (
 // threeVoters returns a cluster of n1, n2 and n3 with the volume db on the given nodes.
 func threeVoters(n []Node, inSync string, all ...*service.Service) Cluster {
 	c := Cluster{Nodes: n, Now: now, Services: &service.State{Services: map[string]*service.Service{}},
-		Site: Site{Up: map[string]bool{}, Voters: []string{"n1", "n2", "n3"}, Volumes: []Volume{{Name: "db", InSync: strings.Fields(inSync)}}}}
+		Site: Site{Up: map[string]bool{}, Voters: []string{"n1", "n2", "n3"},
+			Volumes: []Volume{{Name: "db", InSync: strings.Fields(inSync)}}}}
 	for _, x := range n {
 		c.Site.Up[x.Name] = x.Up
 	}
@@ -39,10 +40,11 @@ func TestAStuckServiceGetsNoVitalNodeFenced(t *testing.T) {
 		fenced  []string
 		why     string
 	}{
-		"all is well":            {threeVoters(nodes("n1", "n2", "n3"), "n1 n2", stuck("a", "n1")), []string{"n1"}, "is being fenced"},
-		"another voter is down":  {threeVoters(nodes("n1", "n2", "-n3"), "n1 n2", stuck("a", "n1")), nil, "would lose its quorum"},
-		"the last replica":       {threeVoters(nodes("n1", "n2", "n3"), "n1", stuck("a", "n1")), nil, "last in-sync replica of volume db"},
-		"two nodes are stuck":    {threeVoters(nodes("n1", "n2", "n3"), "n3", stuck("0", "n2"), stuck("a", "n1")), []string{"n2"}, "would lose its quorum"},
+		"all is well":           {threeVoters(nodes("n1", "n2", "n3"), "n1 n2", stuck("a", "n1")), []string{"n1"}, "is being fenced"},
+		"another voter is down": {threeVoters(nodes("n1", "n2", "-n3"), "n1 n2", stuck("a", "n1")), nil, "would lose its quorum"},
+		"the last replica":      {threeVoters(nodes("n1", "n2", "n3"), "n1", stuck("a", "n1")), nil, "last in-sync replica of volume db"},
+		"two nodes are stuck": {threeVoters(nodes("n1", "n2", "n3"), "n3", stuck("0", "n2"), stuck("a", "n1")),
+			[]string{"n2"}, "would lose its quorum"},
 		"a voter shuts down":     {reboot, nil, "would lose its quorum"},
 		"two voters":             {pair, nil, "would lose its quorum"},
 		"two voters and arbiter": {withArbiter, []string{"n1"}, "is being fenced"},

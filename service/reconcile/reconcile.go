@@ -2,8 +2,8 @@
 // reports about them to the Raft log. It reconciles the cluster state with the node's local state,
 // so lost, late or repeated messages are harmless.
 //
-// The package is pure. The services worker (node/worker/services) executes the steps and stores the local
-// state.
+// The package is pure. The services worker (node/worker/services) executes the steps and stores the
+// local state.
 package reconcile
 
 import (
@@ -176,8 +176,8 @@ func begin(o *service.Owner, s *service.Service) *Local {
 	return &Local{Seq: o.Seq, Incarnation: o.Incarnation, Spec: s.Spec, Phase: service.Starting}
 }
 
-// stepForActive returns the next action, and its reason, for a service that is active on the node. o is
-// nil if the cluster state shows another owner or no owner.
+// stepForActive returns the next action, and its reason, for a service that is active on the node.
+// o is nil if the cluster state shows another owner or no owner.
 func stepForActive(v View, l *Local, o *service.Owner) (Do, string) {
 	const leaves = "the node is shutting down"
 	switch {

@@ -41,7 +41,8 @@ func TestNext(t *testing.T) {
 		{"an ownership of before lives", former, local(3, 1, service.Started), "kill"},
 		{"it is nobody's", nil, local(3, 2, service.Started), "kill"},
 		{"nobody's, and does not end", nil, local(3, 2, service.Stuck), "kill"},
-		{"what does not end is in the way of the next one", owner(5, service.Starting, ""), local(3, 1, service.Stuck), "kill 5 stuck: it does not end"},
+		{"what does not end is in the way of the next one", owner(5, service.Starting, ""), local(3, 1, service.Stuck),
+			"kill 5 stuck: it does not end"},
 		{"and the log knows it", owner(5, service.Stuck, ""), local(3, 1, service.Stuck), "kill"},
 		{"until it has ended", owner(5, service.Stuck, ""), local(3, 1, service.Stopped), "start"},
 	} {

@@ -95,7 +95,8 @@ func awaitCarrier(ctx context.Context, on Addresses, a netip.Addr, limit time.Du
 	defer cancel()
 	for {
 		err := network.Carrier(a)
-		if err == nil || !up && errors.Is(err, floatingip.ErrNoNetwork) || (env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
+		if err == nil || !up && errors.Is(err, floatingip.ErrNoNetwork) ||
+			(env.Real{}).Sleep(ctx, 200*time.Millisecond) != nil {
 			return err
 		}
 	}

@@ -45,8 +45,8 @@ func outcome(what string, r supervisor.Result, err error) error {
 	return nil
 }
 
-// reasonSuffix returns a suffix for an error message with the exit reason in a program's output, or else
-// with its last line.
+// reasonSuffix returns a suffix for an error message with the exit reason in a program's output, or
+// else with its last line.
 func reasonSuffix(output string) string {
 	lines := strings.Split(strings.TrimSpace(output), "\n")
 	for _, l := range slices.Backward(lines) {
@@ -129,7 +129,8 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 	out := []string{
 		"PATH=" + path, "LC_ALL=C", "HA_LOGFACILITY=none",
 		"OCF_ROOT=" + m.OCF, "OCF_RA_VERSION_MAJOR=1", "OCF_RA_VERSION_MINOR=1", "OCF_EXIT_REASON_PREFIX=" + reason,
-		"OCF_RESOURCE_INSTANCE=" + j.service + "_" + j.Name, "OCF_RESOURCE_TYPE=" + a.name, "OCF_RESOURCE_PROVIDER=" + a.provider,
+		"OCF_RESOURCE_INSTANCE=" + j.service + "_" + j.Name, "OCF_RESOURCE_TYPE=" + a.name,
+		"OCF_RESOURCE_PROVIDER=" + a.provider,
 		"OCF_RESKEY_CRM_meta_timeout=" + strconv.FormatInt(limit.Milliseconds(), 10),
 	}
 	switch action {
@@ -157,7 +158,9 @@ func (a agent) env(m *Machine, j job, action string, limit time.Duration) []stri
 
 // exits describes the OCF exit codes for hard errors, which a retry on the same node cannot fix.
 var exits = map[int]string{
-	2: "the agent reports an invalid parameter", 3: "the agent does not implement the action", 4: "the agent has insufficient privileges", 5: "software that the agent needs is not installed", 6: "the agent reports an invalid configuration",
+	2: "the agent reports an invalid parameter", 3: "the agent does not implement the action",
+	4: "the agent has insufficient privileges", 5: "software that the agent needs is not installed",
+	6: "the agent reports an invalid configuration",
 }
 
 // probe is a monitor action on a resource that may not be running. Agents recognize a probe by its

@@ -44,7 +44,9 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 	for _, r := range ordered(s.Resources, "") {
 		all := claims(r)
 		if i := slices.IndexFunc(all, func(c service.Claim) bool { return theirs[c] != "" }); i >= 0 {
-			return failure(service.Starting, r, fmt.Errorf("service %s already uses %s on this node: give each service its own, or run them on different nodes", theirs[all[i]], all[i]))
+			return failure(service.Starting, r,
+				fmt.Errorf("service %s already uses %s on this node: give each service its own, "+
+					"or run them on different nodes", theirs[all[i]], all[i]))
 		}
 		if err := cmp.Or(m.attachedByHand(all), m.configuredByHand(r), unitTaken(r, here)); err != nil {
 			return failure(service.Starting, r, err)
@@ -55,12 +57,14 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 		}
 		for c, other := range theirs {
 			if c.Kind == "folder" && isUnder(c.Name, resolved(dir)) {
-				return failure(service.Starting, r, fmt.Errorf("its mount on %s would hide %s of service %s on this node", dir, c.Name, other))
+				return failure(service.Starting, r,
+					fmt.Errorf("its mount on %s would hide %s of service %s on this node", dir, c.Name, other))
 			}
 		}
 		on, err := mounted(dir)
 		if err == nil && on > 0 {
-			err = fmt.Errorf("another filesystem is already mounted on %s (see findmnt %s): unmount it, or give the service a different directory", dir, dir)
+			err = fmt.Errorf("another filesystem is already mounted on %s (see findmnt %s): unmount it, "+
+				"or give the service a different directory", dir, dir)
 		}
 		if err != nil {
 			return failure(service.Starting, r, err)
@@ -74,7 +78,8 @@ func (m *Machine) Taken(s *service.Spec, here []*service.Spec) *service.Failure 
 func unitTaken(r placed, here []*service.Spec) error {
 	for _, other := range here {
 		if unitOf(r) != "" && slices.ContainsFunc(ordered(other.Resources, ""), r.resembles) {
-			return fmt.Errorf("service %s already runs the unit %s on this node: give each service its own unit, or run them on different nodes", other.Name, unitOf(r))
+			return fmt.Errorf("service %s already runs the unit %s on this node: give each service its own unit, "+
+				"or run them on different nodes", other.Name, unitOf(r))
 		}
 	}
 	return nil
@@ -89,7 +94,8 @@ func (m *Machine) configuredByHand(r placed) error {
 	}
 	has, err := m.Addresses.Has(a)
 	if has {
-		return fmt.Errorf("address %s is already configured on this node, so the service could not remove it when it stops: remove the address from the node's network configuration", a)
+		return fmt.Errorf("address %s is already configured on this node, so the service could not remove it when it "+
+			"stops: remove the address from the node's network configuration", a)
 	}
 	return err
 }

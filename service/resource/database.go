@@ -45,7 +45,8 @@ const (
 	silence = 15 * time.Minute
 	// upgradeTime limits mariadb-upgrade. The server accepts clients meanwhile.
 	upgradeTime = time.Hour
-	// quitTime limits a shutdown, as in Debian's unit. A server that is killed recovers at its next start.
+	// quitTime limits a shutdown, as in Debian's unit. A server that is killed recovers at its next
+	// start.
 	quitTime = 900 * time.Second
 	// hungQuitTime limits the shutdown of a server that has stopped responding, so that it fails
 	// over soon.
@@ -100,7 +101,8 @@ type launch struct {
 	uid, gid int
 	env      []string
 	mounts   []string // mounts are the mount points of the service, as far as they are known.
-	// optionFile has the secret options and includes the parameter config. It is empty without secret options.
+	// optionFile has the secret options and includes the parameter config. It is empty without secret
+	// options.
 	optionFile string
 }
 
@@ -112,7 +114,8 @@ func (x database) start(ctx context.Context, m *Machine, j job) error {
 	return err
 }
 
-// withAppArmorHint adds advice to an error that the AppArmor profile of MySQL's package may have caused.
+// withAppArmorHint adds advice to an error that the AppArmor profile of MySQL's package may have
+// caused.
 func withAppArmorHint(err error, profile, dir string) error {
 	if err == nil || !strings.Contains(err.Error(), "ermission denied") {
 		return err
@@ -121,11 +124,13 @@ func withAppArmorHint(err error, profile, dir string) error {
 		return err
 	}
 	own := filepath.Join(filepath.Dir(profile), "local", filepath.Base(profile))
-	return fmt.Errorf("AppArmor may be denying the server access to its files: add %q to %s on every node, then run apparmor_parser -r %s: %w",
+	return fmt.Errorf("AppArmor may be denying the server access to its files: add %q to %s on every node, "+
+		"then run apparmor_parser -r %s: %w",
 		dir+"/** rwk, /run/mysqld/** rwk,", own, profile, err)
 }
 
-// begin starts the server. The filesystem of the data directory and those in mounts count as the service's.
+// begin starts the server. The filesystem of the data directory and those in mounts count as the
+// service's.
 func (x database) begin(ctx context.Context, m *Machine, j job, mounts []string) error {
 	l, err := x.newLaunch(m, j, mounts)
 	if err != nil {
@@ -199,15 +204,16 @@ func (l *launch) run(ctx context.Context, what string, limit time.Duration, args
 	defer cancel()
 	r, err := l.supervisor.Run(bounded, limit, l.env, args...)
 	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
-		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang", what, limit)
+		return "", fmt.Errorf("%s: the process did not exit within %v and cannot be killed; the filesystem may hang",
+			what, limit)
 	}
 	output := r.Output // The caller parses it, so only the error is masked.
 	r.Output = l.mask(output)
 	return output, outcome(what, r, err)
 }
 
-// runAsUser runs a shell script as the server's user. Scripts that follow paths which that user controls must not
-// run as root.
+// runAsUser runs a shell script as the server's user. Scripts that follow paths which that user
+// controls must not run as root.
 func (l *launch) runAsUser(ctx context.Context, what, script string, args ...string) error {
 	command := []string{"setpriv", "--reuid=" + strconv.Itoa(l.uid), "--regid=" + strconv.Itoa(l.gid), "--init-groups",
 		"/bin/sh", "-c", script, "sh"}
@@ -226,15 +232,16 @@ func (l *launch) serve(ctx context.Context, args []string) error {
 	before := sizeOf(log)
 	bounded, cancel := context.WithTimeout(ctx, supervisorSlack)
 	defer cancel()
-	err = l.supervisor.Serve(bounded, supervisor.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
+	err = l.supervisor.Serve(bounded,
+		supervisor.Server{Name: l.Name, Env: append(slices.Clone(l.env), notify.env()), Log: log, Args: args})
 	if err != nil {
 		return err
 	}
 	return l.kind.ready(ctx, l.job, notify, before)
 }
 
-// ready waits until a server accepts clients, for as long as the server reports progress. logged is the size that
-// its log had before the start.
+// ready waits until a server accepts clients, for as long as the server reports progress. logged is
+// the size that its log had before the start.
 func (x database) ready(ctx context.Context, j job, l *listener, logged int64) error {
 	waiting, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -263,7 +270,8 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 			case <-waiting.Done():
 				return
 			}
-			// A login in progress outlasts the wait, because the server would log it as an aborted connection.
+			// A login in progress outlasts the wait, because the server would log it as an aborted
+			// connection.
 			if x.answers(ctx, j) {
 				close(answers)
 				return
@@ -298,7 +306,8 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 				extend(silence)
 			}
 			if time.Now().After(end) {
-				return fmt.Errorf("the server is still not accepting clients after %v: %s", silence, cmp.Or(status, "see "+x.log(j)))
+				return fmt.Errorf("the server is still not accepting clients after %v: %s", silence,
+					cmp.Or(status, "see "+x.log(j)))
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -306,8 +315,8 @@ func (x database) ready(ctx context.Context, j job, l *listener, logged int64) e
 	}
 }
 
-// gone waits up to limit for the server to exit, and returns nil if it is still running. Otherwise the error
-// contains the reason from the server's log, which is read from offset logged.
+// gone waits up to limit for the server to exit, and returns nil if it is still running. Otherwise
+// the error contains the reason from the server's log, which is read from offset logged.
 func (x database) gone(ctx context.Context, j job, limit time.Duration, logged int64) error {
 	ctx, cancel := context.WithTimeout(ctx, limit+supervisorSlack)
 	defer cancel()
@@ -329,9 +338,9 @@ func (x database) stop(ctx context.Context, _ *Machine, j job) error {
 	return x.quit(ctx, j, loginTime, j.timeout("stop", quitTime), hungQuitTime)
 }
 
-// quit shuts the server down and waits up to limit. If the server does not complete a health check within
-// checkLimit, quit waits no longer than hungLimit. That includes a server without a free connection, because the
-// clients of a hung server use up its connections.
+// quit shuts the server down and waits up to limit. If the server does not complete a health check
+// within checkLimit, quit waits no longer than hungLimit. That includes a server without a free
+// connection, because the clients of a hung server use up its connections.
 func (x database) quit(ctx context.Context, j job, checkLimit, limit, hungLimit time.Duration) error {
 	if err := x.commit(ctx, j, checkLimit); errors.Is(err, errHung) || errorNumber(err) == tooManyConnections {
 		limit = min(limit, hungLimit)

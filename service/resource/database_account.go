@@ -13,9 +13,10 @@ import (
 	"syscall"
 )
 
-// checkAccount is the account with which the node checks and upgrades a server. The server creates it from an init
-// file at every start, so it works with any data directory and does not depend on the password of root. It can log in
-// only through the socket. It has all privileges, because mariadb-upgrade needs them.
+// checkAccount is the account with which the node checks and upgrades a server. The server creates
+// it from an init file at every start, so it works with any data directory and does not depend on
+// the password of root. It can log in only through the socket. It has all privileges, because
+// mariadb-upgrade needs them.
 const checkAccount = "blockhouse_check"
 
 // The extensions of the files next to the server's socket.
@@ -24,15 +25,17 @@ const (
 	initFile     = ".init"
 )
 
-// accountBlockers are the settings with which a server may be unable to create an account. It must not try then,
-// because it skips the rest of an init file after an error.
-var accountBlockers = []string{"innodb-force-recovery", "innodb-read-only", "skip-grant-tables", "super-read-only", "transaction-read-only"}
+// accountBlockers are the settings with which a server may be unable to create an account. It must
+// not try then, because it skips the rest of an init file after an error.
+var accountBlockers = []string{"innodb-force-recovery", "innodb-read-only", "skip-grant-tables", "super-read-only",
+	"transaction-read-only"}
 
 // account is a login to a server.
 type account struct{ name, password string }
 
-// accounts returns the logins to try, in order. The root account is the fallback for a server that release 0.2.0
-// started, and for one whose check account was dropped or overwritten by a restored dump.
+// accounts returns the logins to try, in order. The root account is the fallback for a server that
+// release 0.2.0 started, and for one whose check account was dropped or overwritten by a restored
+// dump.
 func (x database) accounts(j job) []account {
 	root := account{name: "root"}
 	f, err := os.OpenFile(x.runFile(j, passwordFile), os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
@@ -47,7 +50,8 @@ func (x database) accounts(j job) []account {
 	return []account{{checkAccount, string(password)}, root}
 }
 
-// createPrivate replaces a file with one that only the user uid can read. It does not follow a link.
+// createPrivate replaces a file with one that only the user uid can read. It does not follow a
+// link.
 func createPrivate(name, text string, uid int) error {
 	if err := os.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -60,8 +64,8 @@ func createPrivate(name, text string, uid int) error {
 	return errors.Join(err, f.Chown(uid, -1), f.Close())
 }
 
-// initStatements returns the first part of the init file. It creates the check account without writing to the
-// binary log, unless password is empty.
+// initStatements returns the first part of the init file. It creates the check account without
+// writing to the binary log, unless password is empty.
 func (l *launch) initStatements(password string) string {
 	var b strings.Builder
 	if l.kind == mysql { // Values from SET PERSIST take precedence over the command line.
@@ -82,8 +86,8 @@ SET SESSION sql_log_bin = 1;
 	return b.String()
 }
 
-// serveWithAccount starts the server with an init file that creates the check account and then runs the
-// administrator's own init file, if there is one.
+// serveWithAccount starts the server with an init file that creates the check account and then runs
+// the administrator's own init file, if there is one.
 func (l *launch) serveWithAccount(ctx context.Context, s settings, args []string) error {
 	password := ""
 	if !slices.ContainsFunc(accountBlockers, s.enabled) {

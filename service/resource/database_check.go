@@ -19,8 +19,8 @@ const checkTable = checkAccount + ".health"
 // errHung is the result of a health check that ran out of time.
 var errHung = errors.New("the server did not complete a test transaction")
 
-// tooManyConnections is the error of a server that has no connection left, not even the one that it reserves for
-// privileged accounts.
+// tooManyConnections is the error of a server that has no connection left, not even the one that it
+// reserves for privileged accounts.
 const tooManyConnections = 1040
 
 // The numbers of the server's errors that the check handles.
@@ -29,8 +29,8 @@ var (
 	deniedErrors = []uint16{1045, 1698}
 	// missingErrors report that the check's database or table does not exist.
 	missingErrors = []uint16{1049, 1146}
-	// harmlessErrors come from a working server that an administrator, a backup or the load keeps from committing.
-	// A restart would only interrupt its work.
+	// harmlessErrors come from a working server that an administrator, a backup or the load keeps from
+	// committing. A restart would only interrupt its work.
 	harmlessErrors = []uint16{
 		1036, 1290, 1792, 1836, 1874, 1881, // The server is read-only.
 		1205, 1213, 1223, 1637, // A lock is held, or too many transactions are open.
@@ -46,7 +46,8 @@ var (
 // noSpace matches ENOSPC in the text of one of systemErrors.
 var noSpace = regexp.MustCompile(`(?i)\b(errno|error):? 28\b`)
 
-// harmless reports whether err is an error of the server that neither a restart nor a move would cure.
+// harmless reports whether err is an error of the server that neither a restart nor a move would
+// cure.
 func harmless(err error) bool {
 	n := errorNumber(err)
 	return slices.Contains(harmlessErrors, n) || slices.Contains(systemErrors, n) && noSpace.MatchString(err.Error())
@@ -60,9 +61,10 @@ func errorNumber(err error) uint16 {
 	return 0
 }
 
-// session logs in to the server, calls use, and logs out in a way that the server does not count as an aborted
-// connection. If the server refuses the login with an error other than tooManyConnections, session returns nil
-// without calling use, because a server that rejects our accounts is working.
+// session logs in to the server, calls use, and logs out in a way that the server does not count as
+// an aborted connection. If the server refuses the login with an error other than
+// tooManyConnections, session returns nil without calling use, because a server that rejects our
+// accounts is working.
 func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error) error {
 	for _, a := range x.accounts(j) {
 		config := client.NewConfig()
@@ -90,9 +92,11 @@ func (x database) session(ctx context.Context, j job, use func(*sql.Conn) error)
 	return nil
 }
 
-// unsupportedLogin reports whether the server asked for an authentication method that the client does not offer.
+// unsupportedLogin reports whether the server asked for an authentication method that the client
+// does not offer.
 func unsupportedLogin(err error) bool {
-	return errors.Is(err, client.ErrUnknownPlugin) || errors.Is(err, client.ErrCleartextPassword) || errors.Is(err, client.ErrOldPassword)
+	return errors.Is(err, client.ErrUnknownPlugin) || errors.Is(err, client.ErrCleartextPassword) ||
+		errors.Is(err, client.ErrOldPassword)
 }
 
 // answers reports whether the server handles a login.
@@ -103,7 +107,8 @@ func (x database) answers(ctx context.Context, j job) bool {
 	return err == nil || errorNumber(err) == tooManyConnections
 }
 
-// probe returns an error unless the server commits a transaction within limit, or has a harmless reason not to.
+// probe returns an error unless the server commits a transaction within limit, or has a harmless
+// reason not to.
 func (x database) probe(ctx context.Context, j job, limit time.Duration) error {
 	if err := x.commit(ctx, j, limit); errorNumber(err) != tooManyConnections {
 		return err
@@ -131,7 +136,8 @@ func (x database) commit(ctx context.Context, j job, limit time.Duration) error 
 	return fmt.Errorf("the test transaction failed: %w", err)
 }
 
-// exercise makes the server reopen rotated logs, and commits one row durably unless the server is read-only.
+// exercise makes the server reopen rotated logs, and commits one row durably unless the server is
+// read-only.
 func exercise(ctx context.Context, c *sql.Conn) error {
 	execute := func(statements ...string) error {
 		for _, s := range statements {
@@ -141,23 +147,26 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 		}
 		return nil
 	}
-	// The short lock timeouts turn the wait for a backup's lock into an error that differs from a hang.
+	// The short lock timeouts turn the wait for a backup's lock into an error that differs from a
+	// hang.
 	err := execute("SET SESSION sql_log_bin = 0, autocommit = 1, lock_wait_timeout = 1, innodb_lock_wait_timeout = 1")
 	if err != nil {
 		return err
 	}
 	var readOnly, flushes bool
 	var errorLog, slowLog, generalLog string
-	err = c.QueryRowContext(ctx, "SELECT CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only OR @@innodb_force_recovery > 0, "+
-		"@@innodb_flush_log_at_trx_commit IN (1, 3), IFNULL(@@log_error, '-'), "+
-		"IF(@@slow_query_log, @@slow_query_log_file, '-'), IF(@@general_log, @@general_log_file, '-') LIMIT 1").
+	err = c.QueryRowContext(ctx,
+		"SELECT CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only OR @@innodb_force_recovery > 0, "+
+			"@@innodb_flush_log_at_trx_commit IN (1, 3), IFNULL(@@log_error, '-'), "+
+			"IF(@@slow_query_log, @@slow_query_log_file, '-'), IF(@@general_log, @@general_log_file, '-') LIMIT 1").
 		Scan(&readOnly, &flushes, &errorLog, &slowLog, &generalLog)
 	if err != nil {
 		return err
 	}
 
-	// Debian's logrotate rules rename the logs, but notify only the server on the default socket. A rotated log is
-	// missing or empty. Logs outside /var/log are not examined, because their filesystem may hang.
+	// Debian's logrotate rules rename the logs, but notify only the server on the default socket. A
+	// rotated log is missing or empty. Logs outside /var/log are not examined, because their
+	// filesystem may hang.
 	for kind, file := range map[string]string{"ERROR": errorLog, "SLOW": slowLog, "GENERAL": generalLog} {
 		if strings.HasPrefix(file, "/var/log/") && sizeOf(file) == 0 {
 			// A log that the server cannot reopen is not a reason for a restart.
@@ -170,7 +179,8 @@ func exercise(ctx context.Context, c *sql.Conn) error {
 		return nil
 	}
 
-	// Consecutive checks use different rows, so that the row lock of a hanging check cannot pass for a backup's lock.
+	// Consecutive checks use different rows, so that the row lock of a hanging check cannot pass for a
+	// backup's lock.
 	const write = "REPLACE INTO " + checkTable + " VALUES (CONNECTION_ID() % 64, UUID())"
 	if err = execute(write); slices.Contains(missingErrors, errorNumber(err)) {
 		err = execute("CREATE DATABASE IF NOT EXISTS "+checkAccount,

@@ -30,8 +30,9 @@ func (database) check(r placed) error {
 // options returns the options of the service that are not secret, as arguments of the server.
 func (database) options(r placed) []string { return optionsOf(r, false) }
 
-// optionsOf returns either the secret options or the others. An empty parameter is a flag without a value.
-// A parameter that ends with a newline is a list with one value per line, and each value may be empty.
+// optionsOf returns either the secret options or the others. An empty parameter is a flag without a
+// value. A parameter that ends with a newline is a list with one value per line, and each value may
+// be empty.
 func optionsOf(r placed, secrets bool) (out []string) {
 	hidden := slices.DeleteFunc(secret.Names(r.Resource), interpreted)
 	for _, k := range slices.Sorted(maps.Keys(r.Params)) {
@@ -51,7 +52,8 @@ func optionsOf(r placed, secrets bool) (out []string) {
 	return out
 }
 
-// flushSetting is a setting that decides whether an acknowledged transaction survives the loss of the node.
+// flushSetting is a setting that decides whether an acknowledged transaction survives the loss of
+// the node.
 type flushSetting struct {
 	name string
 	safe []string // safe lists the harmless values. A correction uses the first. "" is the flag without a value.
@@ -119,8 +121,9 @@ func pathsIn(values map[string]string, name, datadir string) []string {
 	return paths
 }
 
-// settingOf returns the setting that an argument changes and its new value. The servers accept several spellings:
-// underscores, prefixes such as "loose-" and "skip-", and in MariaDB unique abbreviations.
+// settingOf returns the setting that an argument changes and its new value. The servers accept
+// several spellings: underscores, prefixes such as "loose-" and "skip-", and in MariaDB unique
+// abbreviations.
 func settingOf(argument string) (name, value string) {
 	name, value, _ = strings.Cut(strings.TrimPrefix(argument, "--"), "=")
 	name = strings.TrimPrefix(strings.ReplaceAll(name, "_", "-"), "loose-")
@@ -148,7 +151,8 @@ func settingOf(argument string) (name, value string) {
 	return name, value
 }
 
-// given returns the settings that the service's options change, each with the value that takes effect.
+// given returns the settings that the service's options change, each with the value that takes
+// effect.
 func (x database) given(r placed) map[string]string {
 	values := map[string]string{}
 	for _, argument := range x.options(r) {
@@ -176,14 +180,16 @@ func within(path string, dirs []string) bool {
 	})
 }
 
-// misplaced describes each parameter that puts durable files outside the filesystems in mounts. It returns nothing
-// if mounts is empty, because then a script or the node provides storage that the configuration does not describe.
+// misplaced describes each parameter that puts durable files outside the filesystems in mounts. It
+// returns nothing if mounts is empty, because then a script or the node provides storage that the
+// configuration does not describe.
 func (x database) misplaced(r placed, mounts []string) (out []string) {
 	if len(mounts) == 0 {
 		return nil
 	}
 	report := func(name, value, contents string) {
-		out = append(out, fmt.Sprintf("%s: %s=%s puts %s outside the service's filesystems, where a failover would leave the files behind; "+
+		out = append(out, fmt.Sprintf("%s: %s=%s puts %s outside the service's filesystems, "+
+			"where a failover would leave the files behind; "+
 			"use a path below %s", label(r), name, value, contents, strings.Join(mounts, " or ")))
 	}
 	values := x.given(r)
@@ -200,7 +206,8 @@ func (x database) misplaced(r placed, mounts []string) (out []string) {
 	return out
 }
 
-// weakened returns the flush settings that the service's options set to an unsafe value, with those values.
+// weakened returns the flush settings that the service's options set to an unsafe value, with those
+// values.
 func (x database) weakened(r placed) map[string]string {
 	values, out := x.given(r), map[string]string{}
 	for _, f := range flushSettings {
@@ -211,15 +218,17 @@ func (x database) weakened(r placed) map[string]string {
 	return out
 }
 
-// databaseOf returns the server that a resource runs, and reports whether the resource is a database.
+// databaseOf returns the server that a resource runs, and reports whether the resource is a
+// database.
 func databaseOf(r placed) (database, bool) {
 	k, _ := kindOf(r) // A resource of an unknown type is not a database.
 	x, ok := k.(database)
 	return x, ok
 }
 
-// Warnings returns one sentence for each option of a service that can lose acknowledged transactions in a failover.
-// These options stay in force. The result depends only on s, and includes the paths that Unsafe refuses.
+// Warnings returns one sentence for each option of a service that can lose acknowledged
+// transactions in a failover. These options stay in force. The result depends only on s, and
+// includes the paths that Unsafe refuses.
 func Warnings(s *service.Spec) (out []string) {
 	for _, r := range ordered(s.Resources, "") {
 		x, ok := databaseOf(r)
@@ -230,7 +239,8 @@ func Warnings(s *service.Spec) (out []string) {
 		weak := x.weakened(r)
 		for _, f := range flushSettings {
 			if v, ok := weak[f.name]; ok {
-				out = append(out, fmt.Sprintf("%s: %s can lose acknowledged transactions in a failover; remove the option or set it to %s",
+				out = append(out, fmt.Sprintf("%s: %s can lose acknowledged transactions in a failover; "+
+					"remove the option or set it to %s",
 					label(r), strings.TrimSuffix(f.name+"="+v, "="), f.safe[0]))
 			}
 		}
@@ -238,9 +248,10 @@ func Warnings(s *service.Spec) (out []string) {
 	return out
 }
 
-// Unsafe returns an error if a service must not be created or edited to have this configuration: a database would
-// keep durable files outside the service's filesystems, or has several values for a parameter that takes only one.
-// The result depends only on s. Unsafe does not apply to a service that is already stored.
+// Unsafe returns an error if a service must not be created or edited to have this configuration: a
+// database would keep durable files outside the service's filesystems, or has several values for a
+// parameter that takes only one. The result depends only on s. Unsafe does not apply to a service
+// that is already stored.
 func Unsafe(s *service.Spec) error {
 	for _, r := range ordered(s.Resources, "") {
 		x, ok := databaseOf(r)

@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// prepare is the script that readies the directories of a server. It initializes a new data directory under another
-// name and then renames it, so that a partial one is never used. Until then nothing has to be durable, which saves
-// a thousand flushes of the volume. It also corrects the owner, because the user's ID may differ between nodes.
+// prepare is the script that readies the directories of a server. It initializes a new data
+// directory under another name and then renames it, so that a partial one is never used. Until then
+// nothing has to be durable, which saves a thousand flushes of the volume. It also corrects the
+// owner, because the user's ID may differ between nodes.
 const prepare = `set -eu
 program=$1 user=$2 data=$3 run=$4 log=$5 config=${6:+--defaults-extra-file=$6}
 shift 6
@@ -72,7 +73,8 @@ sync -f "$new"
 mv "$new" "$data"
 sync -f "${data%/*}"`
 
-// shapesData reports whether an argument of the server can affect the files of a new data directory.
+// shapesData reports whether an argument of the server can affect the files of a new data
+// directory.
 func shapesData(argument string) bool {
 	name, _ := settingOf(argument)
 	return strings.HasPrefix(name, "innodb-") || strings.HasPrefix(name, "aria-") || strings.HasPrefix(name, "lower-") ||
@@ -82,15 +84,17 @@ func shapesData(argument string) bool {
 // prepare runs the script of the same name.
 func (l *launch) prepare(ctx context.Context, fixes []correction) error {
 	x := l.kind
-	options := slices.DeleteFunc(append(x.options(l.placed), argumentsOf(fixes)...), func(a string) bool { return !shapesData(a) })
+	options := slices.DeleteFunc(append(x.options(l.placed), argumentsOf(fixes)...), func(a string) bool {
+		return !shapesData(a)
+	})
 	args := []string{"/bin/sh", "-c", prepare, "sh", l.program, x.user(l.placed), l.Params["datadir"],
 		filepath.Dir(x.socket(l.job)), x.log(l.job), l.Params["config"]}
 	_, err := l.run(ctx, "prepare the data directory", prepareTime, append(args, options...)...)
 	return err
 }
 
-// series returns the release series of a MariaDB version, such as {10, 11}, or nil if the version is unknown.
-// The format of the data changes only between series.
+// series returns the release series of a MariaDB version, such as {10, 11}, or nil if the version
+// is unknown. The format of the data changes only between series.
 func series(version string) []int {
 	var major, minor int
 	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil {
@@ -99,19 +103,21 @@ func series(version string) []int {
 	return []int{major, minor}
 }
 
-// refuseDowngrade returns an error if a later release series of MariaDB has upgraded the data. That happens when a
-// service fails over to a node that still has the old packages.
+// refuseDowngrade returns an error if a later release series of MariaDB has upgraded the data. That
+// happens when a service fails over to a node that still has the old packages.
 func (s settings) refuseDowngrade() error {
 	if server := series(s.version); server != nil && slices.Compare(series(s.dataVersion), server) > 0 {
-		return fmt.Errorf("the data belongs to version %s, and the older server %s on this node could corrupt it: upgrade %s on this node",
+		return fmt.Errorf("the data belongs to version %s, and the older server %s on this node could corrupt it: "+
+			"upgrade %s on this node",
 			s.dataVersion, s.version, mariadb.needs)
 	}
 	return nil
 }
 
-// upgrade runs mariadb-upgrade if the data is from an earlier release series or an unknown one. Debian does that in
-// its own unit, which a service does not use. A failure is logged and does not stop the running server, because the
-// upgrade would fail on every other node too. The next start tries again.
+// upgrade runs mariadb-upgrade if the data is from an earlier release series or an unknown one.
+// Debian does that in its own unit, which a service does not use. A failure is logged and does not
+// stop the running server, because the upgrade would fail on every other node too. The next start
+// tries again.
 func (l *launch) upgrade(ctx context.Context, s settings) error {
 	if slices.Compare(series(s.dataVersion), series(s.version)) >= 0 {
 		return nil

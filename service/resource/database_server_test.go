@@ -68,7 +68,8 @@ func serves(t *testing.T, x database, programs string) {
 	s.failedStarts()
 }
 
-// configure writes the configuration file. It always has a setting that must already apply to the initialization.
+// configure writes the configuration file. It always has a setting that must already apply to the
+// initialization.
 func (s *realServer) configure(lines ...string) {
 	s.t.Helper()
 	text := strings.ReplaceAll("[mysqld]\nlower_case_table_names=1\n"+strings.Join(lines, "\n")+"\n", "LOCAL", s.local)
@@ -215,7 +216,8 @@ func (s *realServer) binlogStatus() string {
 	return s.sql("SHOW MASTER STATUS")
 }
 
-// quietCheck verifies that neither the check nor its account leaves traces in the binary log or the statistics.
+// quietCheck verifies that neither the check nor its account leaves traces in the binary log or the
+// statistics.
 func (s *realServer) quietCheck() {
 	s.expect("SHOW GLOBAL STATUS LIKE 'Aborted\\_c%s'", "Aborted_clients\t0\nAborted_connects\t0")
 	s.commits("new server")
@@ -329,8 +331,9 @@ func (s *realServer) hungServer() {
 	})
 }
 
-// takeOverOldService starts a data directory as release 0.2.0 or another installation leaves it after a crash. It has
-// no check account, root has a password, the binary log is on the node's own disk, and MariaDB's version is old.
+// takeOverOldService starts a data directory as release 0.2.0 or another installation leaves it
+// after a crash. It has no check account, root has a password, the binary log is on the node's own
+// disk, and MariaDB's version is old.
 func (s *realServer) takeOverOldService() {
 	const script = `sed "s|^\./|$1/|" bin.index >"$1/bin.index"; rm bin.index blockhouse-log-bin; mv bin.* "$1"
 [ ! -e mysql_upgrade_info ] || printf 10.5.29-MariaDB >mysql_upgrade_info
@@ -348,7 +351,8 @@ echo "INSERT INTO d.t VALUES (43);" >../init.sql`
 	if events := s.sql("SHOW BINLOG EVENTS"); !strings.Contains(events, "CREATE DATABASE d") {
 		s.t.Errorf("the old binary log is lost:\n%s", events)
 	}
-	if b, err := os.ReadFile(s.params["datadir"] + "/mysql_upgrade_info"); s.kind == mariadb && (err != nil || strings.HasPrefix(string(b), "10.5.")) {
+	if b, err := os.ReadFile(s.params["datadir"] + "/mysql_upgrade_info"); s.kind == mariadb &&
+		(err != nil || strings.HasPrefix(string(b), "10.5.")) {
 		s.t.Errorf("the data was not upgraded: %q, %v\n%s", b, err, s.logText())
 	}
 
@@ -359,7 +363,8 @@ echo "INSERT INTO d.t VALUES (43);" >../init.sql`
 	s.stop()
 }
 
-// withoutAccount verifies that a server which cannot create the check account starts and runs its own init file.
+// withoutAccount verifies that a server which cannot create the check account starts and runs its
+// own init file.
 func (s *realServer) withoutAccount() {
 	if err := os.WriteFile(s.dir+"/data/init.sql", []byte("SET GLOBAL max_connections = 77;\n"), 0o644); err != nil {
 		s.t.Fatal(err)

@@ -41,10 +41,12 @@ for file in "$data/mariadb_upgrade_info" "$data/mysql_upgrade_info"; do
 	[ ! -f "$file" ] || { echo "data-version $(head -c 40 "$file" | tr -cd '0-9A-Za-z.-')"; break; }
 done`
 
-// missingDataDir returns a directory that does not exist. MariaDB opens files in its data directory even to print its help.
+// missingDataDir returns a directory that does not exist. MariaDB opens files in its data directory
+// even to print its help.
 func (l *launch) missingDataDir() string { return l.Params["datadir"] + ".blockhouse-none" }
 
-// settings asks the server for the values that result from its configuration files and the service's options.
+// settings asks the server for the values that result from its configuration files and the
+// service's options.
 func (l *launch) settings(ctx context.Context) (settings, error) {
 	names := append([]string{"init-file"}, accountBlockers...)
 	for _, f := range flushSettings {
@@ -89,8 +91,9 @@ func argumentsOf(fixes []correction) (args []string) {
 	return args
 }
 
-// corrections returns the overrides that make acknowledged transactions survive a failover. It changes nothing, and
-// it leaves the service's own options alone. It returns an error if an override would hide existing data.
+// corrections returns the overrides that make acknowledged transactions survive a failover. It
+// changes nothing, and it leaves the service's own options alone. It returns an error if an
+// override would hide existing data.
 func (l *launch) corrections(ctx context.Context, s settings) (fixes []correction, err error) {
 	given := l.kind.given(l.placed)
 	for _, f := range flushSettings {
@@ -113,7 +116,8 @@ func (l *launch) corrections(ctx context.Context, s settings) (fixes []correctio
 		y.resolvedMounts = append(y.resolvedMounts, at.dir)
 	}
 	if y.isNew() && len(l.mounts) > 0 && !within(data.dir, y.resolvedMounts) {
-		return nil, fmt.Errorf("data directory %s is empty and outside the service's filesystems, so the data may be on another node: "+
+		return nil, fmt.Errorf("data directory %s is empty and outside the service's filesystems, "+
+			"so the data may be on another node: "+
 			"move the data below %s and set datadir", data.dir, l.mounts[0])
 	}
 	for _, p := range pathSettings {
@@ -130,7 +134,8 @@ func (l *launch) corrections(ctx context.Context, s settings) (fixes []correctio
 	return append(fixes, more...), err
 }
 
-// apply adapts the data directory to the corrections, and records each correction in the server's log.
+// apply adapts the data directory to the corrections, and records each correction in the server's
+// log.
 func (l *launch) apply(ctx context.Context, fixes []correction) error {
 	for _, c := range fixes {
 		if c.script != nil {
@@ -138,7 +143,8 @@ func (l *launch) apply(ctx context.Context, fixes []correction) error {
 				return err
 			}
 		}
-		text := fmt.Sprintf("using %s=%s instead of %s, which could lose acknowledged transactions in a failover", c.name, c.to, c.from)
+		text := fmt.Sprintf("using %s=%s instead of %s, which could lose acknowledged transactions in a failover",
+			c.name, c.to, c.from)
 		if err := l.kind.note(l.job, cmp.Or(c.warning, text)); err != nil {
 			return err
 		}
@@ -154,8 +160,8 @@ type location struct {
 	newest string // newest is the last modified file that matches the patterns, or "".
 }
 
-// printLocation prints the fields of a location for the directory $1 and the patterns $2. Relay logs are left out
-// because their names match the pattern for binary logs.
+// printLocation prints the fields of a location for the directory $1 and the patterns $2. Relay
+// logs are left out because their names match the pattern for binary logs.
 const printLocation = `set -eu
 dir=$(realpath -m -- "$1")
 existing=$dir
@@ -168,7 +174,8 @@ if [ -n "$2" ] && [ -d "$dir" ]; then
 	ls -dt -- $2 2>/dev/null | grep -v -e '-relay-bin\.index$' | head -n 1
 fi`
 
-// locate inspects a directory. It uses another process, because the directory's filesystem may hang.
+// locate inspects a directory. It uses another process, because the directory's filesystem may
+// hang.
 func (l *launch) locate(ctx context.Context, dir, patterns string) (location, error) {
 	out, err := l.run(ctx, "inspect "+dir, prepareTime, "/bin/sh", "-c", printLocation, "sh", dir, patterns)
 	lines := append(strings.Split(out, "\n"), "", "", "")
@@ -195,12 +202,14 @@ func (y layout) outside(ctx context.Context, dir, patterns string) (location, bo
 	return at, err == nil && at.device != y.data.device && !within(at.dir, y.resolvedMounts), err
 }
 
-// sharedFilesystems are the types of cluster and network filesystems. GlusterFS is one of the FUSE types.
-var sharedFilesystems = []string{"nfs", "gfs/gfs2", "ocfs2", "ceph", "cifs", "smb2", "lustre", "gpfs", "fhgfs", "vxfs", "fuse", "fuseblk"}
+// sharedFilesystems are the types of cluster and network filesystems. GlusterFS is one of the FUSE
+// types.
+var sharedFilesystems = []string{"nfs", "gfs/gfs2", "ocfs2", "ceph", "cifs", "smb2", "lustre", "gpfs", "fhgfs", "vxfs",
+	"fuse", "fuseblk"}
 
-// mayFollow reports whether the next node may see the same files at a location outside the service's filesystems.
-// That holds for a cluster or network filesystem. If the service has no filesystems, its script may mount any
-// filesystem except the root.
+// mayFollow reports whether the next node may see the same files at a location outside the
+// service's filesystems. That holds for a cluster or network filesystem. If the service has no
+// filesystems, its script may mount any filesystem except the root.
 func (y layout) mayFollow(ctx context.Context, at location) (bool, error) {
 	if shared := slices.Contains(sharedFilesystems, at.fsType); shared || len(y.mounts) > 0 {
 		return shared, nil
@@ -209,8 +218,8 @@ func (y layout) mayFollow(ctx context.Context, at location) (bool, error) {
 	return err == nil && at.device != root.device, err
 }
 
-// correctPath returns the correction that moves the files of a setting into the data directory, if they need one.
-// Existing files that may follow the service stay where they are, with a warning.
+// correctPath returns the correction that moves the files of a setting into the data directory, if
+// they need one. Existing files that may follow the service stay where they are, with a warning.
 func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, error) {
 	var warnings []correction
 	value, datadir := y.values[p.name], y.Params["datadir"]
@@ -230,11 +239,13 @@ func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, e
 		if !outside {
 			continue
 		}
-		problem := fmt.Sprintf("%s=%s in the configuration files puts %s outside the service's filesystems", p.name, value, p.contents)
-		// The marker records that the data directory has its own files. Any files outside then belong to another
-		// server, such as the one that the distribution's package initialized.
+		problem := fmt.Sprintf("%s=%s in the configuration files puts %s outside the service's filesystems", p.name,
+			value, p.contents)
+		// The marker records that the data directory has its own files. Any files outside then belong to
+		// another server, such as the one that the distribution's package initialized.
 		marker := "blockhouse-" + p.name
-		fix := []correction{{name: p.name, from: value, to: to, script: []string{`touch "$1" && sync "$1"`, datadir + "/" + marker}}}
+		fix := []correction{{name: p.name, from: value, to: to,
+			script: []string{`touch "$1" && sync "$1"`, datadir + "/" + marker}}}
 		marked, err := y.locate(ctx, datadir, marker)
 		if err != nil {
 			return nil, err
@@ -248,7 +259,8 @@ func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, e
 				warning: problem + "; a failover loses data unless every node sees the same files in " + there.dir}}
 			continue
 		case p.name == dataFilesSetting: // The files may be raw devices, and their sizes are part of the value.
-			return nil, fmt.Errorf("%s: move the files into %s, and give the service the option %s with their new names", problem, datadir, p.name)
+			return nil, fmt.Errorf("%s: move the files into %s, and give the service the option %s with their "+
+				"new names", problem, datadir, p.name)
 		case y.isNew() || marked.newest != "":
 			return fix, nil
 		}
@@ -258,7 +270,8 @@ func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, e
 		case err != nil:
 			return nil, err
 		case there.newest != "" && here.newest != "":
-			return nil, fmt.Errorf("%s, and both %s and %s contain %s: keep the current files in the data directory, and give the service "+
+			return nil, fmt.Errorf("%s, and both %s and %s contain %s: keep the current files in the data directory, "+
+				"and give the service "+
 				"the option %s=%s", problem, there.dir, datadir, there.newest, p.name, to)
 		case there.newest != "" || here.newest == "" && !optional:
 			return nil, fmt.Errorf("%s: move the files into %s from the node that last ran the service", problem, datadir)
@@ -268,9 +281,9 @@ func (y layout) correctPath(ctx context.Context, p pathSetting) ([]correction, e
 	return warnings, nil
 }
 
-// adoptBinlog copies the index $2 of a binary log into the data directory $1 under the name $3, unless that index
-// has entries. If $4 is not empty, it also copies the logs. The new index appears last, so an interrupted copy is
-// repeated. The marker has the same meaning as in correctPath.
+// adoptBinlog copies the index $2 of a binary log into the data directory $1 under the name $3,
+// unless that index has entries. If $4 is not empty, it also copies the logs. The new index appears
+// last, so an interrupted copy is repeated. The marker has the same meaning as in correctPath.
 const adoptBinlog = `set -eu
 cd "$1"
 old=$2 new=$3 logs=$4 marker=blockhouse-log-bin
@@ -295,8 +308,8 @@ sync -f .
 mv "$new.blockhouse-new" "$new"
 sync -f .`
 
-// printTooLarge prints a line if the logs that the index $2 lists exceed 10 GiB, which could outlast prepareTime, or
-// half of the free space in the directory $1.
+// printTooLarge prints a line if the logs that the index $2 lists exceed 10 GiB, which could
+// outlast prepareTime, or half of the free space in the directory $1.
 const printTooLarge = `cd "$1" || exit
 size=0 free=$(stat -f -c '%a * %S' .)
 while IFS= read -r file; do
@@ -304,7 +317,8 @@ while IFS= read -r file; do
 done <"$2"
 [ $size -le $((10 << 30)) ] && [ $((2 * size)) -le $(($free)) ] || echo yes`
 
-// binlogStays returns why the existing binary log with the given index is not copied into the data directory, or "".
+// binlogStays returns why the existing binary log with the given index is not copied into the data
+// directory, or "".
 func (y layout) binlogStays(ctx context.Context, index string) (why string, err error) {
 	marked, err := y.locate(ctx, y.Params["datadir"], "blockhouse-log-bin")
 	if err != nil || marked.newest != "" {
@@ -318,15 +332,16 @@ func (y layout) binlogStays(ctx context.Context, index string) (why string, err 
 	if follows, err := y.mayFollow(ctx, there); follows || err != nil {
 		return "a failover loses data unless every node sees the same files in " + there.dir, err
 	}
-	out, err := y.run(ctx, "measure the binary log", prepareTime, "/bin/sh", "-c", printTooLarge, "sh", y.Params["datadir"], index)
+	out, err := y.run(ctx, "measure the binary log", prepareTime, "/bin/sh", "-c", printTooLarge, "sh",
+		y.Params["datadir"], index)
 	if strings.TrimSpace(out) == "yes" {
 		why = "it is too large to be copied, and a failover may fail: run PURGE BINARY LOGS, then restart the service"
 	}
 	return why, err
 }
 
-// correctBinlog returns the corrections that let every node find the binary log. A crash recovery needs the binary
-// log to decide which prepared transactions were acknowledged.
+// correctBinlog returns the corrections that let every node find the binary log. A crash recovery
+// needs the binary log to decide which prepared transactions were acknowledged.
 func (y layout) correctBinlog(ctx context.Context, given map[string]string) (fixes []correction, err error) {
 	base, datadir := y.values[binlogSetting], y.Params["datadir"]
 	if base == "" || base == "0" { // MariaDB prints 0 after skip-log-bin.
@@ -343,7 +358,8 @@ func (y layout) correctBinlog(ctx context.Context, given map[string]string) (fix
 		indexPath += ".index"
 	}
 
-	// MySQL names the logs after the node if log-bin has no value. The name that was used last has to stay.
+	// MySQL names the logs after the node if log-bin has no value. The name that was used last has to
+	// stay.
 	host, _ := os.Hostname() // Without a name, MySQL uses the same default on every node.
 	short, _, _ := strings.Cut(host, ".")
 	if y.kind == mysql && given[binlogSetting] == "" && (base == short+"-bin" || base == host+"-bin") {

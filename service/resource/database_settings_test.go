@@ -61,7 +61,8 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		{setting: "log-tc=LOCAL/tc.log", corrections: "--log-tc=tc.log"},
 		{setting: "log-bin=LOCAL/bin", corrections: "--log-bin=bin.log --log-bin-index=bin.index"},
 		{setting: "log-bin=LOCAL/bin", explicit: true},
-		{setting: "log-bin=LOCAL/bin", before: oldLog + "touch LOCAL/bin.1", mounts: "DIR", corrections: "--log-bin=bin.log --log-bin-index=bin.index"},
+		{setting: "log-bin=LOCAL/bin", before: oldLog + "touch LOCAL/bin.1", mounts: "DIR",
+			corrections: "--log-bin=bin.log --log-bin-index=bin.index"},
 		{setting: "log-bin=LOCAL/bin", before: oldLog + "truncate -s 11G LOCAL/bin.1", mounts: "DIR", warns: true},
 		{setting: "log-bin=LOCAL/bin", before: onNFS + oldLog + "touch LOCAL/bin.1", mounts: "DIR", warns: true},
 		{setting: "log-bin=bin log-bin-index=LOCAL/list", corrections: "--log-bin-index=list.index"},
@@ -99,7 +100,8 @@ func TestCorrectionsOfPaths(t *testing.T) {
 	}
 }
 
-// A binary log in the data directory replaces the one on the node's disk only if it is known to be the current one.
+// A binary log in the data directory replaces the one on the node's disk only if it is known to be
+// the current one.
 func TestTwoBinaryLogs(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ before, after, refusal string }{

@@ -55,7 +55,8 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	if f == nil || f.Why != "the server exited with status 1: Bind on TCP/IP port: Address already in use" {
 		t.Errorf("%+v", f)
 	}
-	if b, err := os.ReadFile(r.dir + "/args"); err != nil || !strings.Contains(string(b), "--sync-binlog=1 --skip-name-resolve --max_connections=7 ") {
+	if b, err := os.ReadFile(r.dir + "/args"); err != nil ||
+		!strings.Contains(string(b), "--sync-binlog=1 --skip-name-resolve --max_connections=7 ") {
 		t.Errorf("its options: %s %v", b, err)
 	}
 
@@ -98,7 +99,8 @@ func TestServerNotifications(t *testing.T) {
 		if err := l.c.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			t.Fatal(err)
 		}
-		if w, err := l.next(); (err == nil) != c.heard || c.heard && w != (notification{extend: 30 * time.Second, status: "To recover: 1568 pages"}) {
+		if w, err := l.next(); (err == nil) != c.heard ||
+			c.heard && w != (notification{extend: 30 * time.Second, status: "To recover: 1568 pages"}) {
 			t.Errorf("heard by %d: %+v %v", c.uid, w, err)
 		}
 		_, _ = to.Close(), l.c.Close()
@@ -183,7 +185,8 @@ func TestShutdownOfAHungServer(t *testing.T) {
 	}
 	defer silent.Close()
 	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, supervisor: stubborn{}}
-	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil || !strings.Contains(err.Error(), "within 1m0s") {
+	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil ||
+		!strings.Contains(err.Error(), "within 1m0s") {
 		t.Errorf("hung server: %v", err)
 	}
 	_ = silent.Close() // A server in crash recovery has no socket yet.

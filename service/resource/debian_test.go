@@ -111,7 +111,8 @@ func TestDebiansAgents(t *testing.T) {
 			a, j := agent{"heartbeat", c.agent}, job{placed: placed{Resource: &x}, service: "db", supervisor: r}
 			do := func(action string, want string) {
 				t.Helper()
-				if err := a.do(t.Context(), r.Machine, j, action); want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+				if err := a.do(t.Context(), r.Machine, j, action); want == "" && err != nil ||
+					want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 					t.Errorf("%s: %v, want %q", action, err, want)
 				}
 			}

@@ -67,7 +67,8 @@ func filesystemType(ctx context.Context, j job) (string, error) {
 	if kind := j.Params["fstype"]; kind != "" && kind != "auto" {
 		return kind, nil
 	}
-	r, err := j.supervisor.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"}, typeQuery(ctx, j.Device())...)
+	r, err := j.supervisor.Run(ctx, j.timeout("start", mountTime), []string{"PATH=" + path, "LC_ALL=C"},
+		typeQuery(ctx, j.Device())...)
 	switch {
 	case err != nil || r.TimedOut:
 		return "", outcome("blkid", r, err)
@@ -85,11 +86,13 @@ func DiskInUse(ctx context.Context, s *service.Spec, rivals []*service.Spec) *se
 		for _, rival := range rivals {
 			if slices.ContainsFunc(DisksOf(ctx, rival), own.Conflicts) && !own.Shareable(ctx) {
 				return &service.Failure{During: service.Starting,
-					Why: fmt.Sprintf("service %s uses the disk %s, and a second mount would corrupt it", rival.Name, own.Device)}
+					Why: fmt.Sprintf("service %s uses the disk %s, and a second mount would corrupt it", rival.Name,
+						own.Device)}
 			}
 		}
 		if err := ctx.Err(); err != nil { // an interrupted query proves nothing
-			return &service.Failure{During: service.Starting, Why: "the disks of other services could not be identified: " + err.Error()}
+			return &service.Failure{During: service.Starting,
+				Why: "the disks of other services could not be identified: " + err.Error()}
 		}
 	}
 	return nil

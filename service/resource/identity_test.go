@@ -54,8 +54,9 @@ func TestPathsMapsAndPartitionsAreOneDisk(t *testing.T) {
 	t.Parallel()
 	sys := t.TempDir()
 	for file, text := range map[string]string{
-		"sda/device/wwid": "naa.1", "sdb/device/wwid": "naa.1", "sdc/device/wwid": "naa.10", "sda/sda1/partition": "1", "sda/sda2/partition": "2",
-		"dm-0/dm/uuid": "mpath-31", "dm-0/slaves/sdb": "->", "dm-1/dm/uuid": "part2-mpath-31", "dm-1/slaves/dm-0": "->",
+		"sda/device/wwid": "naa.1", "sdb/device/wwid": "naa.1", "sdc/device/wwid": "naa.10", "sda/sda1/partition": "1",
+		"sda/sda2/partition": "2",
+		"dm-0/dm/uuid":       "mpath-31", "dm-0/slaves/sdb": "->", "dm-1/dm/uuid": "part2-mpath-31", "dm-1/slaves/dm-0": "->",
 	} {
 		path := filepath.Join(sys, file)
 		err := os.MkdirAll(filepath.Dir(path), 0o700)

@@ -84,10 +84,12 @@ const writeTime = 5 * time.Minute
 
 // checkScript writes a new file through to the disk and removes it. It runs as a process, because
 // a thread that waits for a disk would keep the worker from exiting.
-const checkScript = `rm -f -- "$0"; dd if=/dev/zero of="$0" bs=512 count=1 conv=excl,fsync status=none; status=$?; rm -f -- "$0"; exit $status`
+const checkScript = `rm -f -- "$0"; dd if=/dev/zero of="$0" bs=512 count=1 conv=excl,fsync status=none; ` +
+	`status=$?; rm -f -- "$0"; exit $status`
 
 // harmlessWriteErrors do not indicate a broken filesystem, and would recur on any other node.
-var harmlessWriteErrors = []string{"No space left on device", "Disk quota exceeded", "Permission denied", "Operation not permitted"}
+var harmlessWriteErrors = []string{"No space left on device", "Disk quota exceeded", "Permission denied",
+	"Operation not permitted"}
 
 // checkWrite returns an error if the filesystem of a resource does not complete a write.
 func checkWrite(ctx context.Context, j job) error {
@@ -121,5 +123,6 @@ func readOnly(r placed) bool {
 		return false
 	}
 	top := on[len(on)-1]
-	return slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs"}, top.kind) || sysfs("/sys/dev/block", top.device, "ro") == "1"
+	return slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs"}, top.kind) ||
+		sysfs("/sys/dev/block", top.device, "ro") == "1"
 }

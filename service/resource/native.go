@@ -29,8 +29,8 @@ func (fs) check(r placed) error {
 	return errors.Join(absolute(r, "directory"), checkMkfs(r))
 }
 
-// checkMkfs returns an error if `mkfs` names an unsupported filesystem type, so that this is detected
-// before anything is attached.
+// checkMkfs returns an error if `mkfs` names an unsupported filesystem type, so that this is
+// detected before anything is attached.
 func checkMkfs(r placed) error {
 	if k := r.Params["mkfs"]; k != "" && k != "ext4" && k != "xfs" {
 		return fmt.Errorf("%s: invalid mkfs type %q: must be ext4 or xfs", label(r), k)
@@ -100,7 +100,8 @@ func (fs) stop(ctx context.Context, m *Machine, j job) error {
 	return fs{}.clear(ctx, m, j.placed, false)
 }
 
-// clear terminates the users of the filesystem, and unmounts it. If that fails, the error names them.
+// clear terminates the users of the filesystem, and unmounts it. If that fails, the error names
+// them.
 func (fs) clear(ctx context.Context, m *Machine, r placed, late bool) error {
 	users, err := m.vacate(ctx, r, late)
 	if r.onVolume() {

@@ -6,7 +6,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-// MariaDB starts with none of these values, so an edit that sets one would stop the database on every node.
+// MariaDB starts with none of these values, so an edit that sets one would stop the database on
+// every node.
 func TestAnEditIsRefusedForAValueThatMariaDBRejects(t *testing.T) {
 	t.Parallel()
 	testproc.Need(t, "mariadbd")

@@ -61,7 +61,8 @@ func label(r placed) string { return r.Type + ":" + r.Name }
 // its volume from an enclosing resource gets that volume as an explicit parameter.
 func Flat(s *service.Spec) (out []service.Resource) {
 	for _, r := range ordered(s.Resources, "") {
-		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts, Secret: slices.Clone(r.Secret)}
+		x := service.Resource{Type: r.Type, Name: r.Name, Params: maps.Clone(r.Params), Timeouts: r.Timeouts,
+			Secret: slices.Clone(r.Secret)}
 		if r.Type == "fs" && r.volume != "" && x.Params["volume"] == "" && x.Params["device"] == "" {
 			x.Params["volume"] = r.volume
 		}
@@ -93,7 +94,8 @@ func Nested(list []service.Resource) []service.Resource {
 	return out
 }
 
-// Insert adds a resource to a list in start order, before the first resource whose type starts later.
+// Insert adds a resource to a list in start order, before the first resource whose type starts
+// later.
 func Insert(list []service.Resource, r service.Resource) []service.Resource {
 	i := slices.IndexFunc(list, func(x service.Resource) bool { return rank(&x) > rank(&r) })
 	if i < 0 {

@@ -18,7 +18,8 @@ import (
 // action as a child of this process, and returns all of its output. It cannot run servers.
 type Direct struct{}
 
-// maxAnswer limits the output that Direct keeps. The largest metadata of Debian's agents has 30 KiB.
+// maxAnswer limits the output that Direct keeps. The largest metadata of Debian's agents has 30
+// KiB.
 const maxAnswer = 1 << 20
 
 // firstBytes keeps the first maxAnswer bytes that are written to it.
@@ -84,7 +85,8 @@ func (m *Machine) Running(ctx context.Context, s *service.Spec, here []*service.
 }
 
 // unitTypes are the suffixes of systemd units. systemctl appends .service to any other name.
-var unitTypes = []string{".service", ".socket", ".target", ".device", ".mount", ".automount", ".swap", ".timer", ".path", ".slice", ".scope"}
+var unitTypes = []string{".service", ".socket", ".target", ".device", ".mount", ".automount", ".swap", ".timer",
+	".path", ".slice", ".scope"}
 
 // unitOf returns the full name of the systemd unit that a resource runs, or "".
 func unitOf(r placed) string {
@@ -100,9 +102,10 @@ func unitOf(r placed) string {
 
 // resembles reports whether a probe for r might find the instance of other.
 func (r placed) resembles(other placed) bool {
-	return r.Type == other.Type && unitOf(r) == unitOf(other) && !slices.ContainsFunc([]string{"path", "address"}, func(key string) bool {
-		return r.Params[key] != other.Params[key]
-	})
+	return r.Type == other.Type && unitOf(r) == unitOf(other) &&
+		!slices.ContainsFunc([]string{"path", "address"}, func(key string) bool {
+			return r.Params[key] != other.Params[key]
+		})
 }
 
 // runs reports whether a resource is known to run on this node. Taken covers mounts and volumes.

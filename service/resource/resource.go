@@ -163,7 +163,8 @@ func kindOf(r placed) (kind, error) {
 	if a, ok := agentOf(r.Type); ok {
 		return a, nil
 	}
-	return nil, fmt.Errorf("resource %s: unknown type %q: must be ip, fs, volume, mariadb, mysql, script or ocf:PROVIDER:AGENT", r.Name, r.Type)
+	return nil, fmt.Errorf("resource %s: unknown type %q: must be ip, fs, volume, mariadb, mysql, "+
+		"script or ocf:PROVIDER:AGENT", r.Name, r.Type)
 }
 
 // Check validates the parts of a configuration that do not depend on the node.
@@ -210,7 +211,8 @@ func (m *Machine) Announce(s *service.Spec) error {
 
 func failure(during service.Phase, r placed, err error) *service.Failure {
 	var hard hardError
-	return &service.Failure{During: during, Resource: label(r), Why: service.Short(r.mask(err.Error())), Hard: errors.As(err, &hard)}
+	return &service.Failure{During: during, Resource: label(r), Why: service.Short(r.mask(err.Error())),
+		Hard: errors.As(err, &hard)}
 }
 
 // Start starts a service. After a failure, the caller must call Stop for the resources that have

@@ -38,8 +38,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// writeScript writes an executable file. No process is forked meanwhile, because a child that inherits the
-// open file makes its execution fail with ETXTBSY.
+// writeScript writes an executable file. No process is forked meanwhile, because a child that
+// inherits the open file makes its execution fail with ETXTBSY.
 func writeScript(path string, text []byte) error {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -86,10 +86,12 @@ func newRig(t *testing.T, wrap ...string) *rig {
 		t.Fatal(err)
 	}
 	c := &card{map[netip.Addr]bool{}}
-	r := &rig{Machine: &Machine{OCF: filepath.Join(dir, "ocf"), Addresses: c}, Holder: supervisor.Holder{Dir: filepath.Join(dir, "s")}, t: t, card: c, dir: dir}
+	r := &rig{Machine: &Machine{OCF: filepath.Join(dir, "ocf"), Addresses: c},
+		Holder: supervisor.Holder{Dir: filepath.Join(dir, "s")}, t: t, card: c, dir: dir}
 	for n, body := range agents {
 		f := agent{"test", n}.file(r.Machine)
-		head := "#!/bin/sh\nS=" + dir + "/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" + dir + "/asked\n"
+		head := "#!/bin/sh\nS=" + dir +
+			"/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" + dir + "/asked\n"
 		if err := errors.Join(os.MkdirAll(filepath.Dir(f), 0o755), writeScript(f, []byte(head+body+"\n"))); err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +212,8 @@ func TestAgentExitCodes(t *testing.T) {
 	} {
 		s := spec(one("ocf:test:"+c.agent, "x"))
 		f := r.Start(t.Context(), r, s)
-		if c.start == "" && f != nil || c.start != "" && (f == nil || !strings.Contains(f.Why, c.start) || f.Hard != c.hard || f.During != service.Starting) {
+		if c.start == "" && f != nil || c.start != "" &&
+			(f == nil || !strings.Contains(f.Why, c.start) || f.Hard != c.hard || f.During != service.Starting) {
 			t.Errorf("start of %s: %+v", c.agent, f)
 		}
 		if c.start != "" {
@@ -279,8 +282,10 @@ func TestConflictsWithOtherServices(t *testing.T) {
 		theirs, ours service.Resource
 		want         string
 	}{
-		{with("ocf:heartbeat:Filesystem", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", link), service.Claim{Kind: "folder", Name: dir}.String()},
-		{with("fs", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", dir), service.Claim{Kind: "folder", Name: dir}.String()},
+		{with("ocf:heartbeat:Filesystem", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", link),
+			service.Claim{Kind: "folder", Name: dir}.String()},
+		{with("fs", "directory", dir), with("ocf:heartbeat:Filesystem", "directory", dir),
+			service.Claim{Kind: "folder", Name: dir}.String()},
 		{with("ip", "address", "192.0.2.50/24"), with("ocf:heartbeat:IPaddr2", "ip", "192.0.2.50"), "the address 192.0.2.50"},
 		{with("volume", "volume", "db"), with("fs", "volume", "db"), "the volume db"},
 		{with("volume", "volume", "db"), with("volume", "volume", "log"), ""},
@@ -300,7 +305,8 @@ func TestFilesystemIsMountedAndUnmounted(t *testing.T) {
 	testproc.NeedRoot(t, "to mount a filesystem")
 	r := newRig(t)
 	dir := filepath.Join(r.dir, "srv db")
-	f := service.Resource{Type: "fs", Name: "data", Params: map[string]string{"device": "none", "fstype": "tmpfs", "directory": dir, "options": "size=1m"}}
+	f := service.Resource{Type: "fs", Name: "data",
+		Params: map[string]string{"device": "none", "fstype": "tmpfs", "directory": dir, "options": "size=1m"}}
 	s := spec(f)
 	if f := r.Start(t.Context(), r, s); f != nil {
 		t.Fatal(f.Text())
@@ -389,7 +395,8 @@ func TestVolumeIsAttachedAndDetached(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	disks := &shelf{}
-	s := spec(service.Resource{Type: "fs", Name: "data", Params: map[string]string{"volume": "db", "directory": "/srv/db", "mkfs": "ext4", "options": "noatime"}},
+	s := spec(service.Resource{Type: "fs", Name: "data",
+		Params: map[string]string{"volume": "db", "directory": "/srv/db", "mkfs": "ext4", "options": "noatime"}},
 		service.Resource{Type: "volume", Name: "raw", Params: map[string]string{"volume": "log"}})
 	if f := r.Start(t.Context(), r, s); f == nil || !f.Hard {
 		t.Errorf("a machine without disks starts it: %+v", f)
@@ -435,11 +442,12 @@ func TestWrongConfigurations(t *testing.T) {
 		`needs exactly one of device and volume, unless it is nested`: with("fs", "directory", "/srv"),
 		`invalid directory "srv"`:                                     with("fs", "device", "/dev/sda", "directory", "srv"),
 		`needs the parameter volume`:                                  with("volume"),
-		`needs exactly one of device and volume`:                      with("fs", "device", "/dev/sda", "volume", "db", "directory", "/srv"),
-		`invalid mkfs type "gfs2": must be ext4 or xfs`:               with("fs", "volume", "db", "mkfs", "gfs2", "directory", "/srv"),
-		`needs the parameter datadir`:                                 with("mariadb"),
-		`"Max connections" is not a valid server option`:              with("mariadb", "datadir", "/srv/db/mysql", "Max connections", "7"),
-		`invalid path "/etc/../x"`:                                    with("script", "path", "/etc/../x"),
+		`needs exactly one of device and volume`: with("fs", "device", "/dev/sda", "volume", "db",
+			"directory", "/srv"),
+		`invalid mkfs type "gfs2": must be ext4 or xfs`:  with("fs", "volume", "db", "mkfs", "gfs2", "directory", "/srv"),
+		`needs the parameter datadir`:                    with("mariadb"),
+		`"Max connections" is not a valid server option`: with("mariadb", "datadir", "/srv/db/mysql", "Max connections", "7"),
+		`invalid path "/etc/../x"`:                       with("script", "path", "/etc/../x"),
 	} {
 		if err := Check(spec(r)); want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v, want %q", err, want)

@@ -53,7 +53,8 @@ func executable(file string) error {
 		return fmt.Errorf("not a regular file (%v)", st.Mode())
 	}
 	if err := unix.Access(file, unix.X_OK); err != nil {
-		return fmt.Errorf("%w (mode %o): the file must be executable (chmod +x) and on a filesystem that is not mounted noexec", err, st.Mode().Perm())
+		return fmt.Errorf("%w (mode %o): the file must be executable (chmod +x) and on a filesystem that is not "+
+			"mounted noexec", err, st.Mode().Perm())
 	}
 	return nil
 }

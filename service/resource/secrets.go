@@ -40,7 +40,8 @@ func CheckSecrets(s *service.Spec) error {
 		_, isDatabase := databaseOf(r)
 		for _, key := range r.Secret {
 			if secret.Identifies(key) || key == "options" && r.Mounts() || !isAgent && (!isDatabase || interpreted(key)) {
-				return fmt.Errorf("service %s: %s: parameter %.64q cannot be secret, because the cluster itself uses its value: give it with --set",
+				return fmt.Errorf("service %s: %s: parameter %.64q cannot be secret, "+
+					"because the cluster itself uses its value: give it with --set",
 					s.Name, label(r), key)
 			}
 		}
@@ -51,7 +52,8 @@ func CheckSecrets(s *service.Spec) error {
 // interpreted reports whether the node reads a parameter of a database.
 func interpreted(key string) bool {
 	name, _ := settingOf(key)
-	return shapesData(key) || slices.Contains(slices.Concat(ownParameters, accountBlockers, []string{"init-file", "bind-address"}), name) ||
+	return shapesData(key) ||
+		slices.Contains(slices.Concat(ownParameters, accountBlockers, []string{"init-file", "bind-address"}), name) ||
 		slices.ContainsFunc(flushSettings, func(f flushSetting) bool { return f.name == name }) ||
 		slices.ContainsFunc(pathSettings, func(p pathSetting) bool { return p.name == name })
 }

@@ -32,7 +32,8 @@ func TestThePasswordOfAShareIsNoArgument(t *testing.T) {
 		"user=u,pass=a,,b,vers=3": {"user=u,vers=3", "PASSWD=a,b"},
 		"guest,password=":         {"guest,password=", "LC_ALL=C"},
 	} {
-		options, env := mountOptions(placed{Resource: &service.Resource{Type: "fs", Params: map[string]string{"device": "//nas/a", "options": given}}})
+		options, env := mountOptions(placed{Resource: &service.Resource{Type: "fs",
+			Params: map[string]string{"device": "//nas/a", "options": given}}})
 		if options != want[0] || !slices.Contains(env, want[1]) {
 			t.Errorf("%s: got %q and %q, want %q", given, options, env, want)
 		}

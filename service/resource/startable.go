@@ -25,7 +25,8 @@ func (m *Machine) Startable(ctx context.Context, s, part *service.Spec) error {
 		if m.cannotRun(r) && !within(r.Params["path"], mountPoints(s)) {
 			return fmt.Errorf("%s is missing or cannot be executed", label(r))
 		}
-		if err := cmp.Or(m.unitProblem(ctx, r), m.optionProblem(ctx, job{placed: r, service: s.Name}, mountPoints(s))); err != nil {
+		if err := cmp.Or(m.unitProblem(ctx, r),
+			m.optionProblem(ctx, job{placed: r, service: s.Name}, mountPoints(s))); err != nil {
 			return fmt.Errorf("%s: %w", label(r), err)
 		}
 	}
@@ -94,7 +95,8 @@ func (m *Machine) optionProblem(ctx context.Context, j job, mounts []string) err
 	return errors.New(why)
 }
 
-// rejection returns the first error and the exit status of MariaDB for the options that keep selects.
+// rejection returns the first error and the exit status of MariaDB for the options that keep
+// selects.
 func (m *Machine) rejection(ctx context.Context, j job, keep func(value string) bool) (why string, exit int, err error) {
 	r := *j.Resource
 	r.Params, j.Resource = maps.Clone(r.Params), &r

@@ -26,7 +26,8 @@ show*) echo LoadState=loaded ;;
 *) echo disabled ;;
 esac`
 	file := agent{"blockhouse", "systemd"}.file(m)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeScript(file, nil), writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeScript(file, nil),
+		writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{"good": "<nil>", "boot.service": "starts at boot", "ngnix": "unit ngnix.service not found"} {

@@ -10,7 +10,8 @@ import (
 // Owners records which service has each address and each volume. An address, and a volume that is
 // not shared, must belong to one service in the whole cluster.
 type Owners struct {
-	// Volume returns one name for all names of a volume. If it is nil, volumes are compared as spelled.
+	// Volume returns one name for all names of a volume. If it is nil, volumes are compared as
+	// spelled.
 	Volume func(name string) string
 
 	by map[service.Claim]claimant
@@ -59,7 +60,8 @@ func CheckNesting(a, b *service.Spec) error {
 		for _, dir := range mountPoints(inner) {
 			around := func(other string) bool { return dir != other && isUnder(dir, other) }
 			if inner.With != outer.Name && slices.ContainsFunc(mountPoints(outer), around) {
-				return fmt.Errorf("%s of service %s is inside a filesystem of service %s: use another directory, --with or --apart-from",
+				return fmt.Errorf("%s of service %s is inside a filesystem of service %s: use another directory, "+
+					"--with or --apart-from",
 					dir, inner.Name, outer.Name)
 			}
 		}

@@ -27,7 +27,8 @@ func TestAgentForUnits(t *testing.T) {
 		{what: "systemd is mute", mute: true, stop: 1},
 	} {
 		dir := t.TempDir()
-		agent := strings.NewReplacer("/run/systemd/system", dir+"/units", "/sys/fs/cgroup", dir+"/cgroup", "sleep 0.5", ":").Replace(string(b))
+		agent := strings.NewReplacer("/run/systemd/system", dir+"/units", "/sys/fs/cgroup", dir+"/cgroup", "sleep 0.5",
+			":").Replace(string(b))
 		mute := ""
 		if c.mute {
 			mute = "exit 1"

@@ -24,7 +24,8 @@ is-enabled) echo $enabled ;;
 show) echo LoadState=$load; echo UnitFileState=$file ;;
 esac`
 	file := agent{"blockhouse", "systemd"}.file(m)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeScript(file, nil), writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), writeScript(file, nil),
+		writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"sysv", "runtime", "broken"} {

@@ -35,8 +35,8 @@ func describe(users []process) string {
 	return strings.Join(out, ", ")
 }
 
-// vacate terminates the processes that use the mount of a resource, and unmounts what is mounted below
-// it. It returns the users that survive. With hurry, they get SIGKILL at once.
+// vacate terminates the processes that use the mount of a resource, and unmounts what is mounted
+// below it. It returns the users that survive. With hurry, they get SIGKILL at once.
 func (m *Machine) vacate(ctx context.Context, r placed, hurry bool) (users []process, err error) {
 	dir := r.Params["directory"]
 	on, err := mountsOn(dir)
@@ -49,7 +49,8 @@ func (m *Machine) vacate(ctx context.Context, r placed, hurry bool) (users []pro
 	}
 	users = usersOf(top)
 	if len(users) > 0 {
-		m.log("terminating the processes that use the mount of a service", zap.String("directory", dir), zap.String("processes", describe(users)))
+		m.log("terminating the processes that use the mount of a service", zap.String("directory", dir),
+			zap.String("processes", describe(users)))
 	}
 	// An interactive shell ignores SIGTERM, but exits on SIGHUP.
 	rounds := [][]unix.Signal{{unix.SIGTERM, unix.SIGHUP}, {unix.SIGKILL}}
@@ -88,7 +89,8 @@ func (m *Machine) unmountBelow(dir string) error {
 	return nil
 }
 
-// usersOf returns the processes that use a mount. It reads only /proc, because the filesystem may hang.
+// usersOf returns the processes that use a mount. It reads only /proc, because the filesystem may
+// hang.
 func usersOf(m mount) (users []process) {
 	entries, _ := os.ReadDir("/proc") // without a list, the unmount reports the problem
 	own, _ := os.Readlink("/proc/self/ns/mnt")
@@ -126,7 +128,8 @@ func (p process) uses(m mount) bool {
 	covered := func(device string) bool { return device != m.device && device == deviceOf(filepath.Dir(m.dir)) }
 	links, _ := filepath.Glob(proc + "/fd/*") // the pattern is valid
 	for _, link := range append(links, proc+"/cwd", proc+"/root", proc+"/exe") {
-		if target, err := os.Readlink(link); err == nil && isUnder(target, m.dir) && !covered(cmp.Or(deviceOf(link), m.device)) {
+		if target, err := os.Readlink(link); err == nil && isUnder(target, m.dir) &&
+			!covered(cmp.Or(deviceOf(link), m.device)) {
 			return true
 		}
 	}
@@ -152,8 +155,8 @@ func deviceOf(path string) string {
 	return fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor)
 }
 
-// signal sends signals to the process if it still uses the mount. It spares init and the cluster's own
-// processes, whose death would do more harm than a stuck service.
+// signal sends signals to the process if it still uses the mount. It spares init and the cluster's
+// own processes, whose death would do more harm than a stuck service.
 func (p process) signal(m mount, signals []unix.Signal) {
 	if p.pid == 1 || p.pid == os.Getpid() || p.name == "clusterd" {
 		return

@@ -20,7 +20,8 @@ import (
 func mountedService(t *testing.T, r *rig) (*service.Spec, string) {
 	t.Helper()
 	dir := filepath.Join(r.dir, "srv")
-	s := spec(service.Resource{Type: "fs", Name: "data", Params: map[string]string{"device": "none", "fstype": "tmpfs", "directory": dir, "options": "size=64k"}})
+	s := spec(service.Resource{Type: "fs", Name: "data",
+		Params: map[string]string{"device": "none", "fstype": "tmpfs", "directory": dir, "options": "size=64k"}})
 	if f := r.Start(t.Context(), r, s); f != nil {
 		t.Fatal(f.Text())
 	}

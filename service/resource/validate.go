@@ -151,7 +151,8 @@ func (doc *metadata) check(r placed) error {
 		// The shell library of the agents reads the parameters with these prefixes.
 		common := strings.HasPrefix(key, "CRM_meta_") || strings.HasPrefix(key, "trace_") || key == checkLevel
 		if !common && !slices.Contains(known, key) {
-			return fmt.Errorf("the agent has no parameter %q; it has %s. Give a value that contains a comma with --set %s:KEY=VALUE",
+			return fmt.Errorf("the agent has no parameter %q; it has %s. "+
+				"Give a value that contains a comma with --set %s:KEY=VALUE",
 				key, strings.Join(known, ", "), r.Name)
 		}
 	}

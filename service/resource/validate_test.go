@@ -29,12 +29,13 @@ func TestStricterRulesForNewServices(t *testing.T) {
 		large = append(large, fmt.Sprint("p", i), strings.Repeat("x", maxValue-10))
 	}
 	for want, s := range map[string]*service.Spec{
-		"invalid address":     spec(of("ip", "a", "address", "192.0.2.50/abc")),
-		"unknown parameter":   spec(of("script", "a", "path", "/a", "timeout", "9")),
-		"the same address":    spec(of("ip", "a", "address", "2001:db8::1"), of("ip", "b", "address", "2001:DB8:0::1/64")),
-		"would hide /srv/log": spec(of("fs", "a", "volume", "a", "directory", "/srv/log"), of("fs", "b", "volume", "b", "directory", "/srv")),
-		"bytes in total":      spec(of("ocf:a:b", "a", large...)),
-		"is longer than":      spec(of("ocf:a:b", "a", "x", strings.Repeat("x", maxValue))),
+		"invalid address":   spec(of("ip", "a", "address", "192.0.2.50/abc")),
+		"unknown parameter": spec(of("script", "a", "path", "/a", "timeout", "9")),
+		"the same address":  spec(of("ip", "a", "address", "2001:db8::1"), of("ip", "b", "address", "2001:DB8:0::1/64")),
+		"would hide /srv/log": spec(of("fs", "a", "volume", "a", "directory", "/srv/log"),
+			of("fs", "b", "volume", "b", "directory", "/srv")),
+		"bytes in total": spec(of("ocf:a:b", "a", large...)),
+		"is longer than": spec(of("ocf:a:b", "a", "x", strings.Repeat("x", maxValue))),
 	} {
 		if stored, added := Check(s), CheckNew(s); stored != nil || !strings.Contains(fmt.Sprint(added), want) {
 			t.Errorf("%s: as a stored service: %v; as a new one: %v", want, stored, added)
@@ -103,7 +104,8 @@ func TestAProbeFindsWhatAlreadyRuns(t *testing.T) {
 	if found := r.Running(t.Context(), s, []*service.Spec{s}); found != nil {
 		t.Errorf("when the cluster has started it: %v", found)
 	}
-	if f := r.Taken(s, nil); f == nil || !strings.Contains(f.Why, "is already configured on this node") || !r.card.has[netip.MustParseAddr("192.0.2.50")] {
+	if f := r.Taken(s, nil); f == nil || !strings.Contains(f.Why, "is already configured on this node") ||
+		!r.card.has[netip.MustParseAddr("192.0.2.50")] {
 		t.Errorf("an address that a stop could not remove is not refused: %+v", f)
 	}
 }
@@ -189,7 +191,8 @@ echo '<resource-agent><parameters><parameter name="exit"/></parameters>
 		"after a filesystem":    {spec(of("fs", "fs", "volume", "v", "directory", "/srv"), exits("6")), false},
 		"after another service": {follower, false},
 	} {
-		if err := r.CheckAgents(t.Context(), c.s); (err != nil) != c.refused || c.refused && !strings.Contains(err.Error(), "no such port") {
+		if err := r.CheckAgents(t.Context(), c.s); (err != nil) != c.refused ||
+			c.refused && !strings.Contains(err.Error(), "no such port") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

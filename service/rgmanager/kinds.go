@@ -32,31 +32,44 @@ const common = "name service_name "
 const mounts = "self_fence use_findmnt fsid "
 
 var kinds = map[string]kind{
-	"ip":        {to: "ip", params: map[string]string{"address": "address"}, silent: "family sleeptime disable_rdisc", more: address},
+	"ip": {to: "ip", params: map[string]string{"address": "address"}, silent: "family sleeptime disable_rdisc",
+		more: address},
 	"fs":        {to: "fs", params: mount, silent: mounts, more: filesystem},
 	"clusterfs": {to: "fs", params: mount, silent: mounts, more: filesystem},
 	"netfs":     {to: "fs", params: mount, silent: mounts + "host export", more: share},
 	"bind-mount": {to: "fs", params: map[string]string{"mountpoint": "directory", "source": "device"}, silent: mounts,
 		fixed: map[string]string{"options": "bind"}},
 	"script": {to: "script", params: map[string]string{"file": "path"}},
-	"lvm": {to: "ocf:heartbeat:LVM-activate", params: map[string]string{"vg_name": "vgname", "lv_name": "lvname"}, silent: "self_fence",
-		fixed: map[string]string{"vg_access_mode": "tagging"}, text: "volume_list in lvm.conf must exclude the volume group on every node"},
+	"lvm": {to: "ocf:heartbeat:LVM-activate", params: map[string]string{"vg_name": "vgname", "lv_name": "lvname"},
+		silent: "self_fence",
+		fixed:  map[string]string{"vg_access_mode": "tagging"},
+		text:   "volume_list in lvm.conf must exclude the volume group on every node"},
 	"nfsserver": {to: "ocf:heartbeat:nfsserver", silent: "path nfspath statdport krbhost", more: nfsState},
 	"nfsexport": {to: "-", silent: "device path fsid"}, // its children define the exports
-	"nfsclient": {to: "ocf:heartbeat:exportfs", params: map[string]string{"target": "clientspec", "path": "directory", "fsid": "fsid", "options": "options"},
+	"nfsclient": {to: "ocf:heartbeat:exportfs",
+		params: map[string]string{"target": "clientspec", "path": "directory", "fsid": "fsid", "options": "options"},
 		silent: "svcname allow_recover use_cache", more: exported},
-	"mysql":    {to: "ocf:heartbeat:mysql", params: map[string]string{"config_file": "config"}, silent: "listen_address mysqld_options", more: mysql},
-	"apache":   {to: "ocf:heartbeat:apache", params: map[string]string{"httpd": "httpd", "httpd_options": "options"}, silent: "server_root config_file", more: apache},
-	"samba":    {to: unit, silent: "config_file smbd_options nmbd_options", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
-	"smb":      {to: unit, silent: "workgroup", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
-	"tomcat-5": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
-	"tomcat-6": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base", fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
-	"named":    {to: "ocf:heartbeat:named", params: map[string]string{"config_file": "named_config", "named_options": "named_options"}, silent: "named_sdb named_working_dir"},
-	"vm":       {to: "ocf:heartbeat:VirtualDomain", silent: "use_virsh path xmlfile hypervisor hypervisor_uri " + placement, more: guest},
+	"mysql": {to: "ocf:heartbeat:mysql", params: map[string]string{"config_file": "config"},
+		silent: "listen_address mysqld_options", more: mysql},
+	"apache": {to: "ocf:heartbeat:apache", params: map[string]string{"httpd": "httpd", "httpd_options": "options"},
+		silent: "server_root config_file", more: apache},
+	"samba": {to: unit, silent: "config_file smbd_options nmbd_options",
+		fixed: map[string]string{"unit": "smbd.service"}, text: samba},
+	"smb": {to: unit, silent: "workgroup", fixed: map[string]string{"unit": "smbd.service"}, text: samba},
+	"tomcat-5": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base",
+		fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
+	"tomcat-6": {to: unit, silent: "config_file tomcat_user catalina_options catalina_base",
+		fixed: map[string]string{"unit": "tomcat10.service"}, text: tomcats},
+	"named": {to: "ocf:heartbeat:named", params: map[string]string{"config_file": "named_config",
+		"named_options": "named_options"}, silent: "named_sdb named_working_dir"},
+	"vm": {to: "ocf:heartbeat:VirtualDomain",
+		silent: "use_virsh path xmlfile hypervisor hypervisor_uri " + placement, more: guest},
 
 	"checkquorum": {to: "-"},
-	"drbd":        {text: "DRBD is not supported, because the cluster replicates its own volumes: create a volume (clusteradm volume create), copy the data to it, and use its disk as the filesystem's device"},
-	"service":     {text: "nested services are not supported: move the inner service's resources into this service, or use depend"},
+	"drbd": {text: "DRBD is not supported, because the cluster replicates its own volumes: " +
+		"create a volume (clusteradm volume create), copy the data to it, and use its disk as the filesystem's device"},
+	"service": {text: "nested services are not supported: move the inner service's resources into this service, " +
+		"or use depend"},
 }
 
 var mount = map[string]string{"mountpoint": "directory", "device": "device", "fstype": "fstype", "options": "options"}
@@ -72,8 +85,10 @@ const (
 
 // agents maps rgmanager types to Debian's equivalent agents, whose parameters differ from
 // rgmanager's.
-var agents = map[string]string{"openldap": "slapd", "postgres-8": "pgsql", "oracledb": "oracle", "orainstance": "oracle", "oralistener": "oralsnr",
-	"SAPInstance": "SAPInstance", "SAPDatabase": "SAPDatabase", "ASEHAagent": "sybaseASE", "lvm_by_lv": "LVM-activate", "lvm_by_vg": "LVM-activate"}
+var agents = map[string]string{"openldap": "slapd", "postgres-8": "pgsql", "oracledb": "oracle",
+	"orainstance": "oracle", "oralistener": "oralsnr",
+	"SAPInstance": "SAPInstance", "SAPDatabase": "SAPDatabase", "ASEHAagent": "sybaseASE", "lvm_by_lv": "LVM-activate",
+	"lvm_by_vg": "LVM-activate"}
 
 // Becomes describes what an rgmanager resource type is converted to.
 func Becomes(kind string) string {
@@ -91,7 +106,8 @@ func Becomes(kind string) string {
 
 func cannotText(kind string) string {
 	if a := agents[kind]; a != "" {
-		return "Debian's agent has different parameters: add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
+		return "Debian's agent has different parameters: " +
+			"add the service with clusteradm service add NAME --ocf heartbeat:" + a + ",KEY=VALUE"
 	}
 	if text := kinds[kind].text; text != "" {
 		return text
@@ -144,7 +160,8 @@ func (m *maker) resource(r *clusterconf.Resource) []service.Resource {
 		// Debian's scripts in that directory delegate to systemd, and only the unit agent can
 		// supervise what systemd starts.
 		out.Type, out.Params = unit, map[string]string{"unit": name + ".service"}
-		m.say(r.Line, clusterconf.Changed, r.ID(), "becomes the systemd unit "+name+".service, which must not start at boot: run systemctl disable "+name)
+		m.say(r.Line, clusterconf.Changed, r.ID(),
+			"becomes the systemd unit "+name+".service, which must not start at boot: run systemctl disable "+name)
 	}
 	return []service.Resource{out}
 }
@@ -204,7 +221,8 @@ func filesystem(m *maker, r *clusterconf.Resource, p map[string]string) bool {
 	}
 	if p["fstype"] == "gfs" {
 		p["fstype"] = "gfs2"
-		m.say(r.Line, clusterconf.Changed, r.ID()+": fstype=gfs", "current kernels cannot mount GFS1: the filesystem must be converted to GFS2")
+		m.say(r.Line, clusterconf.Changed, r.ID()+": fstype=gfs",
+			"current kernels cannot mount GFS1: the filesystem must be converted to GFS2")
 	}
 	if r.Type == "clusterfs" && !on(r.Get("force_unmount")) {
 		m.say(r.Line, clusterconf.Changed, r.ID(), "is unmounted when the service stops, and must not be mounted by /etc/fstab")

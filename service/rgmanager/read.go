@@ -43,17 +43,20 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 	for _, a := range c.RM.Attrs {
 		switch a.Name {
 		case "status_poll_interval":
-			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "services are checked every 10 seconds; change that with clusteradm service edit --check-interval")
+			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value,
+				"services are checked every 10 seconds; change that with clusteradm service edit --check-interval")
 		case "log_level", "log_facility":
 			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "logging is set in clusterd's configuration file")
 		case "disabled":
-			m.say(c.RM.Line, clusterconf.Kept, a.Name+"="+a.Value, "imported services do not start until an operator starts them")
+			m.say(c.RM.Line, clusterconf.Kept, a.Name+"="+a.Value,
+				"imported services do not start until an operator starts them")
 		default:
 			m.say(c.RM.Line, clusterconf.Ignored, a.Name+"="+a.Value, "has no effect in Blockhouse")
 		}
 	}
 	for _, line := range c.RM.Events {
-		m.say(line, clusterconf.Ignored, "<event>", "event scripts are not supported: use clusteradm events to follow cluster events")
+		m.say(line, clusterconf.Ignored, "<event>",
+			"event scripts are not supported: use clusteradm events to follow cluster events")
 	}
 
 	var out []Service
@@ -66,7 +69,8 @@ func Read(c *clusterconf.Config, lenient bool) ([]Service, []clusterconf.Note) {
 		s := c.RM.Services[i]
 		x, ok := m.service(s, tree)
 		if line, twice := taken[x.Spec.Name]; ok && twice {
-			m.cannot(s.Line, s.Tree.Name+" "+s.Name, fmt.Sprintf("has the same name as the service in line %d: rename one of them", line))
+			m.cannot(s.Line, s.Tree.Name+" "+s.Name,
+				fmt.Sprintf("has the same name as the service in line %d: rename one of them", line))
 			continue
 		}
 		if ok {
@@ -91,7 +95,8 @@ func (m *maker) apart(in []Service) {
 			}
 			if by := first[dir]; by != "" {
 				m.say(s.Line, clusterconf.Changed, "service "+s.Spec.Name, "mounts "+dir+", which service "+by+
-					" also mounts, so the two never run on the same node; merge them into one service, or mount the filesystem at boot and remove it from both")
+					" also mounts, so the two never run on the same node; merge them into one service, "+
+					"or mount the filesystem at boot and remove it from both")
 				continue
 			}
 			first[dir] = s.Spec.Name
@@ -174,7 +179,8 @@ func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Serv
 	if out.Spec.Name == "" {
 		m.cannot(s.Line, what, "needs a name with ASCII letters or digits: rename it")
 	} else if out.Spec.Name != s.Name {
-		m.say(s.Line, clusterconf.Changed, what, "is renamed to "+out.Spec.Name+": a name may contain only ASCII letters, digits, '-', '_' and '.'")
+		m.say(s.Line, clusterconf.Changed, what,
+			"is renamed to "+out.Spec.Name+": a name may contain only ASCII letters, digits, '-', '_' and '.'")
 	}
 	m.policy(&out.Spec, what)
 
@@ -197,8 +203,9 @@ func (m *maker) service(s clusterconf.Service, tree *clusterconf.Resource) (Serv
 		return out, false
 	}
 	if disk := out.Spec.ForeignDisk(); disk != "" {
-		m.say(s.Line, clusterconf.Changed, what, "fails over only after a fence device has powered off its lost node or an operator has reset that node, because "+
-			disk+" is not served by this cluster")
+		m.say(s.Line, clusterconf.Changed, what,
+			"fails over only after a fence device has powered off its lost node or an operator has reset that node, because "+
+				disk+" is not served by this cluster")
 	}
 	return out, true
 }
@@ -244,7 +251,8 @@ func (m *maker) policy(out *service.Spec, what string) {
 		}
 		return n
 	}
-	out.MaxRestarts, out.Window = number("max_restarts"), m.duration(r.Line, what, "restart_expire_time", r.Get("restart_expire_time"))
+	out.MaxRestarts, out.Window = number("max_restarts"),
+		m.duration(r.Line, what, "restart_expire_time", r.Get("restart_expire_time"))
 	out.Interval = m.duration(r.Line, what, "check_interval", r.Get("check_interval"))
 	out.With, out.After, out.Apart = r.Get("with"), names(r.Get("after")), names(r.Get("apart_from"))
 	for _, name := range []string{"hardrecovery", "nfslock", "nfs_client_cache"} {
@@ -258,11 +266,14 @@ func (m *maker) policy(out *service.Spec, what string) {
 		_, name, _ := strings.Cut(d, ":")
 		out.Depend = fsm.PlainName(name)
 		if r.Get("depend_mode") == "soft" {
-			m.say(r.Line, clusterconf.Changed, what+": depend_mode=soft", "soft dependencies are not supported: the service is also stopped when "+out.Depend+" stops")
+			m.say(r.Line, clusterconf.Changed, what+": depend_mode=soft",
+				"soft dependencies are not supported: the service is also stopped when "+out.Depend+" stops")
 		}
 	}
 	if !on(r.Get("autostart")) && r.Get("autostart") != "" {
-		m.say(r.Line, clusterconf.Changed, what+": autostart=0", "once started, the service also starts after a restart of the cluster; clusteradm service stop "+out.Name+" keeps it stopped")
+		m.say(r.Line, clusterconf.Changed, what+": autostart=0",
+			"once started, the service also starts after a restart of the cluster; clusteradm service stop "+out.Name+
+				" keeps it stopped")
 	}
 	for _, a := range r.Policy {
 		m.subtree(r, a)
@@ -274,9 +285,11 @@ func (m *maker) subtree(r *clusterconf.Resource, a clusterconf.Attr) {
 	switch {
 	case a.Name == enforce: // handled by maker.timeout
 	case a.Name == "__independent_subtree" && a.Value != "0":
-		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value, "the whole service is restarted when this resource fails")
+		m.say(r.Line, clusterconf.Changed, r.ID()+": "+a.Name+"="+a.Value,
+			"the whole service is restarted when this resource fails")
 	case a.Name != "__independent_subtree":
-		m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value, "every failed check triggers a recovery of the service")
+		m.say(r.Line, clusterconf.Ignored, r.ID()+": "+a.Name+"="+a.Value,
+			"every failed check triggers a recovery of the service")
 	}
 }
 

@@ -39,8 +39,10 @@ func text(c *clusterconf.Config, lenient bool) string {
 	var out strings.Builder
 	for _, s := range list {
 		x := s.Spec
-		fmt.Fprintf(&out, "service %s: recovery %q, restarts %d in %v, exclusive %v, depends on %q\n  nodes %v ordered %v restricted %v failback %v\n",
-			x.Name, x.Recovery, x.MaxRestarts, x.Window, x.Exclusive, x.Depend, x.Domain.Nodes, x.Domain.Ordered, x.Domain.Restricted, x.Domain.Failback)
+		fmt.Fprintf(&out, "service %s: recovery %q, restarts %d in %v, exclusive %v, "+
+			"depends on %q\n  nodes %v ordered %v restricted %v failback %v\n",
+			x.Name, x.Recovery, x.MaxRestarts, x.Window, x.Exclusive, x.Depend, x.Domain.Nodes, x.Domain.Ordered,
+			x.Domain.Restricted, x.Domain.Failback)
 		for _, r := range x.Resources {
 			fmt.Fprintf(&out, "  %s %s:", r.Type, r.Name)
 			for _, k := range slices.Sorted(maps.Keys(r.Params)) {
@@ -113,7 +115,8 @@ func TestUnsupportedResources(t *testing.T) {
 // A service without resources is not imported, and a service that depends on it is refused.
 func TestAnEmptyService(t *testing.T) {
 	t.Parallel()
-	list, notes := Read(parse(t, "x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes>
+	list, notes := Read(parse(t, "x",
+		[]byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes>
 <rm><service name="a" depend="service:b"><ip address="192.0.2.1"/></service><service name="b"/></rm></cluster>`)), false)
 	if len(list) > 0 || !slices.ContainsFunc(notes, func(n clusterconf.Note) bool {
 		return n.Weight == clusterconf.Refused && strings.Contains(n.Text, "depends on b")
@@ -173,10 +176,12 @@ func TestConstraintsBetweenServices(t *testing.T) {
 func TestServicesThatShareAMount(t *testing.T) {
 	t.Parallel()
 	one := func(name, dir string) string {
-		return fmt.Sprintf("<service name=%q><clusterfs name=\"d\" device=\"/dev/vg/d\" fstype=\"gfs2\" mountpoint=%q/></service>\n", name, dir)
+		return fmt.Sprintf("<service name=%q><clusterfs name=\"d\" device=\"/dev/vg/d\" fstype=\"gfs2\" "+
+			"mountpoint=%q/></service>\n", name, dir)
 	}
-	list, notes := Read(parse(t, "x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>`+
-		one("a", "/srv/d")+one("b", "/srv/e")+one("c", "/srv/d/")+`</rm></cluster>`)), false)
+	list, notes := Read(parse(t, "x",
+		[]byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>`+
+			one("a", "/srv/d")+one("b", "/srv/e")+one("c", "/srv/d/")+`</rm></cluster>`)), false)
 	var said []string
 	for _, n := range notes {
 		if strings.Contains(n.Text, "never run on the same node") {

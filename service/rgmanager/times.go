@@ -15,7 +15,8 @@ var term = regexp.MustCompile(`^(\d{1,9})\s*(ms|[smhdwy]?)\s*`)
 
 const day = 24 * time.Hour
 
-var units = map[string]time.Duration{"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour,
+var units = map[string]time.Duration{"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute,
+	"h": time.Hour,
 	"d": day, "w": 7 * day, "y": 365 * day}
 
 // duration parses a time in rgmanager's syntax. An empty text is zero.
@@ -41,7 +42,8 @@ func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out servic
 		name, _ := e.Attrs.Get("name")
 		name = strings.ToLower(name)
 		what := r.ID() + ": action " + name
-		timeout := map[string]*time.Duration{"start": &out.Start, "stop": &out.Stop, "status": &out.Check, "monitor": &out.Check}[name]
+		timeout := map[string]*time.Duration{"start": &out.Start, "stop": &out.Stop, "status": &out.Check,
+			"monitor": &out.Check}[name]
 		if timeout == nil || r.Type == "service" {
 			m.say(e.Line, clusterconf.Ignored, what, "only the start, stop and status actions of a resource can be configured")
 			continue
@@ -54,7 +56,8 @@ func (m *maker) actions(r *clusterconf.Resource, spec *service.Spec) (out servic
 			case a.Name == "interval" && timeout == &out.Check:
 				if d := m.limit(e.Line, what, a); d != 0 && (spec.Interval == 0 || d < spec.Interval) {
 					spec.Interval = d
-					m.say(e.Line, clusterconf.Changed, what+": interval="+a.Value, "the shortest interval applies to all resources of the service")
+					m.say(e.Line, clusterconf.Changed, what+": interval="+a.Value,
+						"the shortest interval applies to all resources of the service")
 				}
 			default:
 				m.say(e.Line, clusterconf.Ignored, what+": "+a.Name+"="+a.Value, "has no effect in Blockhouse")
@@ -75,7 +78,8 @@ func (m *maker) timeout(r *clusterconf.Resource, line int, what string, a cluste
 		least = 10 * time.Minute
 	}
 	if enforced, _ := r.Policy.Get(enforce); d != 0 && d < least && !on(enforced) {
-		m.say(line, clusterconf.Changed, what+": timeout="+a.Value, "the longer default applies, because "+enforce+" is not set")
+		m.say(line, clusterconf.Changed, what+": timeout="+a.Value,
+			"the longer default applies, because "+enforce+" is not set")
 		return 0
 	}
 	return d
@@ -90,7 +94,8 @@ func (m *maker) limit(line int, what string, a clusterconf.Attr) time.Duration {
 	}
 	limited := min(max(d, service.MinTimeout), service.MaxTimeout)
 	if limited != d {
-		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value, "is outside the supported range and becomes "+limited.String())
+		m.say(line, clusterconf.Changed, what+": "+a.Name+"="+a.Value,
+			"is outside the supported range and becomes "+limited.String())
 	}
 	return limited
 }

@@ -27,8 +27,10 @@ func TestSettingsAreImportedOrReported(t *testing.T) {
 		t.Fatal(list, notes)
 	}
 	s := list[0].Spec
-	if want := (service.Timeouts{Start: service.MaxTimeout, Stop: 10 * time.Minute, Check: 90 * time.Second}); s.Resources[1].Timeouts != want ||
-		s.Resources[0].Timeouts.Check != 0 || s.Interval != 30*time.Second || s.Window != 90*time.Minute || s.Recovery != service.Relocate || s.Resources[0].Params["device"] != "//nas/data" {
+	if want := (service.Timeouts{Start: service.MaxTimeout, Stop: 10 * time.Minute,
+		Check: 90 * time.Second}); s.Resources[1].Timeouts != want ||
+		s.Resources[0].Timeouts.Check != 0 || s.Interval != 30*time.Second || s.Window != 90*time.Minute ||
+		s.Recovery != service.Relocate || s.Resources[0].Params["device"] != "//nas/data" {
 		t.Errorf("got %+v", s)
 	}
 	for _, want := range []string{"hardrecovery=1", "no_unmount=1", "depth=*", "timeout=2d", "timeout=5", "needs a name with ASCII"} {

@@ -95,7 +95,8 @@ func serviceElement(s *service.Spec) *clusterconf.Element {
 	e := element("service", "name", s.Name, "domain", domain, "recovery", string(s.Recovery),
 		"max_restarts", number(s.MaxRestarts), "restart_expire_time", durationText(s.Window),
 		"exclusive", yes(s.Exclusive), "depend", depend, "priority", number(s.Priority),
-		"after", strings.Join(s.After, " "), "with", s.With, "apart_from", strings.Join(s.Apart, " "), "check_interval", durationText(s.Interval),
+		"after", strings.Join(s.After, " "), "with", s.With, "apart_from", strings.Join(s.Apart, " "), "check_interval",
+		durationText(s.Interval),
 		"no_probe", yes(s.NoProbe))
 	var list []*clusterconf.Element
 	for i := range s.Resources {
@@ -142,7 +143,8 @@ func resourceElement(r *service.Resource) *clusterconf.Element {
 	e := element(foreign, "name", r.Name, "type", r.Type, secretParams, strings.Join(r.Secret, " "))
 	for _, k := range slices.Sorted(maps.Keys(p)) {
 		name := k
-		if slices.Contains([]string{"name", "type", "ref", secretParams}, k) || strings.HasPrefix(k, prefix) || !plainAttr.MatchString(k) {
+		if slices.Contains([]string{"name", "type", "ref", secretParams}, k) || strings.HasPrefix(k, prefix) ||
+			!plainAttr.MatchString(k) {
 			name = prefix + k
 		}
 		if plainAttr.MatchString(name) { // no program could receive a parameter with any other name

@@ -35,7 +35,8 @@ func TestWrittenAndRead(t *testing.T) {
 			}},
 		{Name: "tied", NoProbe: true, Interval: 1500 * time.Millisecond, After: []string{"db", "web"}, With: "db", Apart: []string{"back"},
 			Resources: []service.Resource{
-				{Type: "script", Name: "slow", Params: params{"path": "/opt/slow"}, Timeouts: service.Timeouts{Start: time.Hour, Check: time.Second}},
+				{Type: "script", Name: "slow", Params: params{"path": "/opt/slow"},
+					Timeouts: service.Timeouts{Start: time.Hour, Check: time.Second}},
 				{Type: "ip", Name: "a", Params: params{"address": "2001:db8::50/64"}, Timeouts: service.Timeouts{Stop: time.Minute}},
 				{Type: "mariadb", Name: "sql", Params: params{"binlog-do-db": "shop\ncrm\n"}},
 			}},

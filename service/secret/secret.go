@@ -162,7 +162,8 @@ func Inherit(spec, old *service.Spec) (_ service.Spec, err error) {
 		}
 		for _, key := range Names(r) {
 			if r.Params[key] == Mask && !slices.Contains(known, key) {
-				err = fmt.Errorf("parameter %s is masked (%s), and the cluster does not have its value: give the real value", id(r, key), Mask)
+				err = fmt.Errorf("parameter %s is masked (%s), and the cluster does not have its value: "+
+					"give the real value", id(r, key), Mask)
 			}
 		}
 		tidy(r)

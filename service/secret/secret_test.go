@@ -35,7 +35,8 @@ func TestEvident(t *testing.T) {
 // example returns a service whose nested resource has an evident and a declared secret.
 func example(passwd, license string) *service.Spec {
 	return &service.Spec{Name: "db", Resources: []service.Resource{{Type: "ip", Name: "ip", Children: []service.Resource{
-		{Type: "ocf:a:b", Name: "b", Secret: []string{"license"}, Params: map[string]string{"passwd": passwd, "license": license, "user": "app"}}}}}}
+		{Type: "ocf:a:b", Name: "b", Secret: []string{"license"},
+			Params: map[string]string{"passwd": passwd, "license": license, "user": "app"}}}}}}
 }
 
 func TestSealAndOpen(t *testing.T) {

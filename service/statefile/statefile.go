@@ -1,6 +1,6 @@
-// Package statefile reads and writes the file in which a node stores the local state of its services
-// (service/reconcile). The file is read by the node's next worker, and by code that must verify that no
-// service is still active.
+// Package statefile reads and writes the file in which a node stores the local state of its
+// services (service/reconcile). The file is read by the node's next worker, and by code that must
+// verify that no service is still active.
 package statefile
 
 import (

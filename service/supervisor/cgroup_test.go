@@ -58,7 +58,8 @@ func TestCgroupOutlivesItsSupervisor(t *testing.T) {
 	s := begin(t, func(c *exec.Cmd) { c.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: fd} })
 	s.sh(patience, stray)
 	pid := s.pid("stray")
-	if in, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); err != nil || !strings.Contains(string(in), filepath.Base(dir)+"/service-db-") {
+	if in, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); err != nil ||
+		!strings.Contains(string(in), filepath.Base(dir)+"/service-db-") {
 		t.Errorf("it is in %s %v", in, err)
 	}
 	if err := s.cmd.Process.Kill(); err != nil {

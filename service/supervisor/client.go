@@ -47,7 +47,8 @@ func (h Holder) Begin(ctx context.Context, cmd *exec.Cmd, addresses []netip.Addr
 		}
 		select {
 		case err := <-ended:
-			return fmt.Errorf("start the service supervisor: it exited immediately: %w", errors.Join(err, ctx.Err(), h.removeSocket()))
+			return fmt.Errorf("start the service supervisor: it exited immediately: %w",
+				errors.Join(err, ctx.Err(), h.removeSocket()))
 		case <-ctx.Done():
 			_ = cmd.Process.Kill() // it supervises nothing yet
 			killed := <-ended

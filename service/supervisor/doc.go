@@ -12,5 +12,6 @@
 // lease expires, the supervisor removes the service's addresses and kills all its processes,
 // without depending on any other process (SAFETY §8.4).
 //
-// node/worker/services starts supervisors and sends them requests. They run as a subcommand of cmd/clusterd.
+// node/worker/services starts supervisors and sends them requests. They run as a subcommand of
+// cmd/clusterd.
 package supervisor

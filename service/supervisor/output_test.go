@@ -28,7 +28,8 @@ func TestOutputOfADaemonGoesToTheJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.pid("written")
-	if st, err := os.Stat("/proc/" + strings.TrimSpace(s.sh(patience, "cat $DIR/daemon").Output) + "/fd/1"); err != nil || st.Mode().Type() != os.ModeNamedPipe {
+	if st, err := os.Stat("/proc/" + strings.TrimSpace(s.sh(patience, "cat $DIR/daemon").Output) +
+		"/fd/1"); err != nil || st.Mode().Type() != os.ModeNamedPipe {
 		t.Errorf("the daemon's output is not a pipe: %v, %v", st, err)
 	}
 	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {

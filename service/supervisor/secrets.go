@@ -43,7 +43,8 @@ func NewMasker(secrets []string) (m Masker) {
 	return m
 }
 
-// SplitSecrets undoes Hiding. It returns the environment of the action, and a Masker for its output.
+// SplitSecrets undoes Hiding. It returns the environment of the action, and a Masker for its
+// output.
 func SplitSecrets(env []string) ([]string, Masker) {
 	i := slices.IndexFunc(env, func(entry string) bool { return strings.HasPrefix(entry, secretsEntry) })
 	if i < 0 {

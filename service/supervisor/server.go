@@ -14,8 +14,8 @@ type server struct {
 	result Result // valid once ended is closed
 }
 
-// startServer starts a server. The server is a child of the supervisor, so its PID cannot be reused until
-// the supervisor has reaped it.
+// startServer starts a server. The server is a child of the supervisor, so its PID cannot be reused
+// until the supervisor has reaped it.
 func (h *supervisor) startServer(q request) error {
 	if len(q.Args) == 0 || q.Name == "" {
 		return fmt.Errorf("start server %q: the name or the command is empty", q.Name)

@@ -70,7 +70,8 @@ func TestActionIsKilledWhenTheClientDisconnects(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		_, err := s.Run(ctx, patience, []string{"PATH=/usr/bin:/bin", "DIR=" + s.Dir}, "/bin/sh", "-c", "echo $$ >$DIR/slow; exec sleep 1000")
+		_, err := s.Run(ctx, patience, []string{"PATH=/usr/bin:/bin", "DIR=" + s.Dir}, "/bin/sh", "-c",
+			"echo $$ >$DIR/slow; exec sleep 1000")
 		ended <- err
 	}()
 	pid := s.pid("slow")

@@ -115,7 +115,8 @@ func Run(ctx context.Context, dir string, incarnation uint64) error {
 	}
 	ln.SetUnlinkOnClose(false) // by then the path may belong to the next supervisor
 
-	h := &supervisor{dir: dir, root: root, tree: t, cgroup: in, drop: floatingip.Drop, journal: newJournal(filepath.Base(dir), os.Stderr),
+	h := &supervisor{dir: dir, root: root, tree: t, cgroup: in, drop: floatingip.Drop,
+		journal: newJournal(filepath.Base(dir), os.Stderr),
 		servers: map[string]*server{}}
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -228,8 +229,8 @@ func (h *supervisor) serve(ln *net.UnixListener, ended chan<- struct{}) {
 	}
 }
 
-// resetWrapper is a shell wrapper that resets the process attributes which a service must not inherit from
-// the cluster's daemons.
+// resetWrapper is a shell wrapper that resets the process attributes which a service must not
+// inherit from the cluster's daemons.
 const resetWrapper = `umask 022; ulimit -Sn 1024; { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null; exec "$@"`
 
 // run executes one action, for as long as the client waits for it.

@@ -27,7 +27,8 @@ import (
 // maxQueued limits the entries that wait for a leader. The journal has every entry regardless.
 const maxQueued = 10000
 
-// AuditQueue has the audit entries of this node that are not replicated yet. The zero value is ready.
+// AuditQueue has the audit entries of this node that are not replicated yet. The zero value is
+// ready.
 type AuditQueue struct {
 	mu      sync.Mutex
 	waiting []queued
@@ -80,7 +81,8 @@ func (q *AuditQueue) add(r *http.Request, at Origin, doc document, failure *api.
 	return stored
 }
 
-// loginOf returns the account with which the local caller logged in. The kernel keeps it across sudo.
+// loginOf returns the account with which the local caller logged in. The kernel keeps it across
+// sudo.
 func loginOf(r *http.Request) string {
 	cred, ok := r.Context().Value(httpapi.KeyCred).(*unix.Ucred)
 	if !ok {
@@ -97,7 +99,8 @@ func loginOf(r *http.Request) string {
 	return uid
 }
 
-// next returns the oldest entries. If there are none, it returns a channel that the next add closes.
+// next returns the oldest entries. If there are none, it returns a channel that the next add
+// closes.
 func (q *AuditQueue) next() ([]queued, <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

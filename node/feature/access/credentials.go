@@ -40,7 +40,8 @@ func replacement(c api.Credential) string {
 	case api.KindJoin:
 		return "clusteradm token create"
 	}
-	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + c.Name + "-" + c.ID[:4] + ".token" // the old file may still exist
+	file := c.Name + "-" + c.ID[:4] + ".token" // the old file may still exist
+	return "clusteradm " + string(c.Kind) + " token create " + c.Name + " " + file
 }
 
 func (a *Access) renew(r *http.Request) (any, error) {
@@ -60,7 +61,8 @@ func (a *Access) renew(r *http.Request) (any, error) {
 	case c.Kind == api.KindJoin:
 		return nil, api.Errorf(api.CodeRefused, replacement(c), "a join token cannot be renewed")
 	case c.Tenant != "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host list", "the key of the managed host %s does not expire", c.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm host list",
+			"the key of the managed host %s does not expire", c.Name)
 	case !renewable(c):
 		return nil, api.Errorf(api.CodeRefused, replacement(c), "cannot renew credential %s: its state is %s", c.ID, c.State).
 			WithReason(api.ReasonRevoked)

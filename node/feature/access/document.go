@@ -21,8 +21,8 @@ const (
 // fieldLimits has the JSON names of the fields whose limit is not maxField.
 var fieldLimits = map[string]int{"params": maxParameter, "value": maxParameter, "text": httpapi.MaxBody}
 
-// publicFields has the JSON names of the string fields that the audit log shows. It masks all others,
-// so that a new field cannot leak a secret.
+// publicFields has the JSON names of the string fields that the audit log shows. It masks all
+// others, so that a new field cannot leak a secret.
 var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
@@ -67,9 +67,9 @@ func parseDocument(route api.Route, body []byte) (d document) {
 // userKeyed has the JSON names of the maps whose keys the user chooses.
 var userKeyed = setOf("params labels set accounts")
 
-// rewrite replaces every string in v with the result of f. The argument field is the JSON name of the
-// field that holds the string. For a map with keys of the user, it is the name of the map, and f also
-// sees the keys, under the field name "key".
+// rewrite replaces every string in v with the result of f. The argument field is the JSON name of
+// the field that holds the string. For a map with keys of the user, it is the name of the map, and
+// f also sees the keys, under the field name "key".
 func rewrite(v any, field string, f func(field, text string) string) any {
 	switch x := v.(type) {
 	case string:
@@ -155,8 +155,8 @@ func withoutCredentials(text string) string {
 // joinToken matches the text of a pki.Token. Its group is the part that is not secret.
 var joinToken = regexp.MustCompile(`(?i)(bh1-[a-z2-7]{8}-)[a-z2-7]{16,}[a-z2-7-]*`)
 
-// auditText returns a path or a document as the audit log stores it: within maxAudited, and without a
-// join token that the caller has given in the wrong place, for example as the ID of a token.
+// auditText returns a path or a document as the audit log stores it: within maxAudited, and without
+// a join token that the caller has given in the wrong place, for example as the ID of a token.
 func auditText(text string) string {
 	text = joinToken.ReplaceAllString(text, "${1}"+redact.Mask)
 	if len(text) <= maxAudited {

@@ -52,7 +52,8 @@ func TestRedaction(t *testing.T) {
 	}{
 		{api.AccountCreate{}, `{"NAME":"a","SeCrEt":"hush","secrt":"hush"}`, `{"name":"a","secret":"***"}`},
 		{api.FenceDeviceSet{}, `{"params":{"name":"hush","passwd":"hush"}}`, `"params":{"name":"***","passwd":"***"}`},
-		{api.VolumeCreate{}, `{"store":"nbd://ann:hush@h/x?key=hush","size":9007199254740993}`, `"size":9007199254740993,"store":"nbd://***@h/x?***"`},
+		{api.VolumeCreate{}, `{"store":"nbd://ann:hush@h/x?key=hush","size":9007199254740993}`,
+			`"size":9007199254740993,"store":"nbd://***@h/x?***"`},
 		{api.Join{}, `{"token":"hush","address":"bh1-hush@n1:7420"}`, `"address":"***@n1:7420"`},
 		{api.Join{}, `{"address":"bh1-hush"}`, `"address":"***"`},
 		{api.VolumeLabels{}, `{"set":{"app":"db"}}`, `{"set":{"app":"db"}}`},

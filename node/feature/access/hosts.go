@@ -142,7 +142,8 @@ func (a *Access) hostSet(r *http.Request) (any, error) {
 	case err != nil:
 		return nil, err
 	case h.Tenant != "":
-		return nil, api.Errorf(api.CodeRefused, "clusteradm host list", "only tenant %s can change which volumes its host %s may attach", h.Tenant, h.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm host list",
+			"only tenant %s can change which volumes its host %s may attach", h.Tenant, h.Name)
 	case q.AddVolumes != "" && h.Volumes == "":
 		return nil, api.Errorf(api.CodeRefused, "clusteradm host set "+h.Name+" --volume VOLUME, to restrict it",
 			"host %s is not restricted, so it may already attach any free volume", h.Name)

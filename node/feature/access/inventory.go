@@ -109,7 +109,8 @@ func (in *inventory) credentials() (out []api.Credential) {
 		}
 	}
 	slices.SortFunc(out, func(a, b api.Credential) int {
-		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name), a.Expires.Compare(b.Expires), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name), a.Expires.Compare(b.Expires),
+			cmp.Compare(a.ID, b.ID))
 	})
 	return out
 }

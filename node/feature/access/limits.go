@@ -42,7 +42,8 @@ func (a *Access) budgetOf(p api.Principal) *budget {
 	b := a.budgets[id]
 	if b == nil {
 		a.dropIdleBudgets()
-		b = &budget{changes: rate.NewLimiter(changeRate, changeBurst), denials: rate.NewLimiter(rate.Every(deniedEvery), deniedBurst)}
+		b = &budget{changes: rate.NewLimiter(changeRate, changeBurst),
+			denials: rate.NewLimiter(rate.Every(deniedEvery), deniedBurst)}
 		a.budgets[id] = b
 	}
 	return b
@@ -60,7 +61,8 @@ func (a *Access) dropIdleBudgets() {
 	}
 }
 
-// admit charges a request to the principal's budget. The caller calls release when the request ends.
+// admit charges a request to the principal's budget. The caller calls release when the request
+// ends.
 func (a *Access) admit(p api.Principal, change bool) (release func(), err error) {
 	if p.Role == api.RoleAdmin {
 		return func() {}, nil

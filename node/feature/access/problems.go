@@ -17,8 +17,9 @@ func (a *Access) problems(status.View) []api.Problem {
 	return append(in.credentialProblems(), in.unrestrictedHosts()...)
 }
 
-// credentialProblems reports the credentials that are about to fail or have failed. A token degrades
-// the cluster's health, because hosts would lose their disks. A user's certificate is only advice.
+// credentialProblems reports the credentials that are about to fail or have failed. A token
+// degrades the cluster's health, because hosts would lose their disks. A user's certificate is only
+// advice.
 func (in *inventory) credentialProblems() (out []api.Problem) {
 	all := in.credentials()
 	replaced := map[api.Principal]bool{} // the principals that have a credential with enough time left
@@ -65,8 +66,8 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 	return out
 }
 
-// unrestrictedHosts advises restricting the tokens that may attach any free volume. One entry covers
-// all of them, with the command for the first one.
+// unrestrictedHosts advises restricting the tokens that may attach any free volume. One entry
+// covers all of them, with the command for the first one.
 func (in *inventory) unrestrictedHosts() []api.Problem {
 	if in.format < records.Format {
 		return nil

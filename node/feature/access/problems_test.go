@@ -22,7 +22,8 @@ func TestCredentialProblems(t *testing.T) {
 	keys := func(kind string, left ...time.Duration) func(*inventory) {
 		return func(in *inventory) {
 			for _, d := range left {
-				c := records.Credential{Kind: kind, Name: "p", Key: d.String(), Authority: "ca", Issued: now.Add(-365 * day), Expires: now.Add(d)}
+				c := records.Credential{Kind: kind, Name: "p", Key: d.String(), Authority: "ca",
+					Issued: now.Add(-365 * day), Expires: now.Add(d)}
 				in.Credentials[c.ID()] = c
 			}
 		}
@@ -33,15 +34,17 @@ func TestCredentialProblems(t *testing.T) {
 		command  string
 		code     api.ProblemCode
 	}{
-		"host with 31 days":          {host(365*day, 31*day), "", "", ""},
-		"host with 29 days":          {host(365*day, 29*day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpiring},
-		"new short-lived host":       {host(day, 6*day), "", "", ""},
-		"old short-lived host":       {host(6*day, day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpiring},
-		"expired host":               {host(365*day, -day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpired},
-		"user with 29 days":          {keys(records.KindUser, 29*day), api.HealthOK, "credential renew", api.ProblemCredentialExpiring},
-		"tenant with 29 days":        {keys(records.KindTenant, 29*day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpiring},
-		"tenant with a second token": {keys(records.KindTenant, 29*day, 99*day), api.HealthOK, "credential renew", api.ProblemCredentialExpiring},
-		"replaced and expired":       {keys(records.KindTenant, -day, 99*day), "", "", ""},
+		"host with 31 days":    {host(365*day, 31*day), "", "", ""},
+		"host with 29 days":    {host(365*day, 29*day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpiring},
+		"new short-lived host": {host(day, 6*day), "", "", ""},
+		"old short-lived host": {host(6*day, day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpiring},
+		"expired host":         {host(365*day, -day), api.HealthDegraded, "credential renew", api.ProblemCredentialExpired},
+		"user with 29 days":    {keys(records.KindUser, 29*day), api.HealthOK, "credential renew", api.ProblemCredentialExpiring},
+		"tenant with 29 days": {keys(records.KindTenant, 29*day), api.HealthDegraded, "credential renew",
+			api.ProblemCredentialExpiring},
+		"tenant with a second token": {keys(records.KindTenant, 29*day, 99*day), api.HealthOK, "credential renew",
+			api.ProblemCredentialExpiring},
+		"replaced and expired": {keys(records.KindTenant, -day, 99*day), "", "", ""},
 		"user after a rotation": {func(in *inventory) {
 			keys(records.KindUser, 99*day, 98*day)(in)
 			in.authorities = []string{"new"}

@@ -37,8 +37,8 @@ func audited(r *http.Request, route api.Route) bool {
 	return route.Method != http.MethodGet
 }
 
-// polls reports whether a request is one that a host or a node repeats all the time. A request for the
-// grant of another host is not, because it hands that host's CHAP secret to a user or a tenant.
+// polls reports whether a request is one that a host or a node repeats all the time. A request for
+// the grant of another host is not, because it hands that host's CHAP secret to a user or a tenant.
 func polls(r *http.Request, route api.Route, doc document) bool {
 	own := httpapi.CallerOf(r).Principal.Kind == api.KindHost || doc.field("host") == nil || doc.field("host") == "" ||
 		doc.field("host") == "-"
@@ -89,7 +89,8 @@ func (a *Access) announced(route api.Route, h http.Handler) http.Handler {
 	})
 }
 
-// awaitAudit waits up to auditWait until stored is closed, unless stored is nil or no leader is known.
+// awaitAudit waits up to auditWait until stored is closed, unless stored is nil or no leader is
+// known.
 func (a *Access) awaitAudit(stored <-chan struct{}) {
 	if leader, us := a.Leader(); stored != nil && (us || leader.API != "") {
 		select {
@@ -121,7 +122,8 @@ func (a *Access) cancelWhenInvalid(ctx context.Context, c httpapi.Certificate, c
 	}
 }
 
-// Around returns h with the length limits and the audit entry, for the requests that create a member.
+// Around returns h with the length limits and the audit entry, for the requests that create a
+// member.
 func (q *AuditQueue) Around(route api.Route, h http.Handler, at Origin) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := httpapi.CallerOf(r)
@@ -130,8 +132,8 @@ func (q *AuditQueue) Around(route api.Route, h http.Handler, at Origin) http.Han
 	})
 }
 
-// serve checks the lengths in a request, runs its handler, and queues its audit entry. The result is
-// closed when the entry is replicated. It is nil if there is nothing to wait for.
+// serve checks the lengths in a request, runs its handler, and queues its audit entry. The result
+// is closed when the entry is replicated. It is nil if there is nothing to wait for.
 func (q *AuditQueue) serve(w http.ResponseWriter, r *http.Request, route api.Route, h http.Handler, at Origin) <-chan struct{} {
 	doc, err := readDocument(w, r, route)
 	out := &outcome{ResponseWriter: w}

@@ -42,7 +42,8 @@ func (a *Access) tenantCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	x, err := a.issue(r.Context(), pki.Tenant, q.Name, q.CredentialCreate, records.CredentialAdd{Mode: records.ToNew, Quota: q.Quota})
+	x, err := a.issue(r.Context(), pki.Tenant, q.Name, q.CredentialCreate,
+		records.CredentialAdd{Mode: records.ToNew, Quota: q.Quota})
 	if err != nil {
 		return nil, err
 	}

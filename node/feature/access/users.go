@@ -57,7 +57,8 @@ func (a *Access) userCertificate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.certificate(a.issue(r.Context(), pki.User, r.PathValue("name"), q, records.CredentialAdd{Mode: records.ToExisting}))
+	return a.certificate(a.issue(r.Context(), pki.User, r.PathValue("name"), q,
+		records.CredentialAdd{Mode: records.ToExisting}))
 }
 
 // adminCertificate issues a certificate that clients of earlier releases can read. A node that has
@@ -117,7 +118,8 @@ func (a *Access) userRemove(r *http.Request) (any, error) {
 	}
 	res, err := a.Apply(r.Context(), records.UserRemove{Name: name})
 	if existed, _ := res.Value.(bool); !existed {
-		return httpapi.Done(res, err, fmt.Sprintf("the cluster has no record of user %s, and now refuses any earlier certificate with that name", name))
+		return httpapi.Done(res, err,
+			fmt.Sprintf("the cluster has no record of user %s, and now refuses any earlier certificate with that name", name))
 	}
 	return httpapi.Done(res, err, fmt.Sprintf("user %s is removed, and all its certificates are revoked", name))
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 )
 
-// attach sends a request through the follower, or for root on n1 to the leader, and expects a grant.
+// attach sends a request through the follower, or for root on n1 to the leader, and expects a
+// grant.
 func (l *lab) attach(c httpapi.Caller, q api.DiskAttach) api.DiskGrant {
 	l.t.Helper()
 	g, e := call[api.DiskGrant](l.t.Context(), l.t, l.nodeOf(c), c, "POST", api.PathDisks, q)
@@ -191,11 +192,12 @@ func TestChangeBeforeTheCommandIsApplied(t *testing.T) {
 		change func(*lab)
 		want   api.Code
 	}{
-		"revocation":  {apply(storage.HostChange{Name: "web1", Key: keyOf("web1"), Revoke: true}), api.CodeDenied},
-		"new token":   {apply(storage.HostSet{Name: "web1", Key: keyOf("new")}), api.CodeDenied},
-		"restriction": {apply(storage.HostChange{Name: "web1", Key: keyOf("web1"), Restrict: true, Volumes: []string{idOf("logs")}}), api.CodeNotFound},
-		"LUN":         {func(l *lab) { l.exportAsLUN("db") }, api.CodeRefused},
-		"service":     {func(l *lab) { l.addService("db") }, api.CodeRefused},
+		"revocation": {apply(storage.HostChange{Name: "web1", Key: keyOf("web1"), Revoke: true}), api.CodeDenied},
+		"new token":  {apply(storage.HostSet{Name: "web1", Key: keyOf("new")}), api.CodeDenied},
+		"restriction": {apply(storage.HostChange{Name: "web1", Key: keyOf("web1"), Restrict: true,
+			Volumes: []string{idOf("logs")}}), api.CodeNotFound},
+		"LUN":     {func(l *lab) { l.exportAsLUN("db") }, api.CodeRefused},
+		"service": {func(l *lab) { l.addService("db") }, api.CodeRefused},
 	} {
 		l := newLab(t)
 		l.beforeApply = func() { tc.change(l) }
@@ -247,7 +249,8 @@ func TestTenantAndManagedHost(t *testing.T) {
 
 	q := api.DiskAttach{Volume: idOf("k8s.a"), Host: "k8s.1"}
 	published := l.attach(k8s, q)
-	for _, g := range []api.DiskGrant{published, l.attach(k8s, q), l.attach(k8s, api.DiskAttach{Volume: "k8s.a", Host: "k8s.1", Held: true})} {
+	for _, g := range []api.DiskGrant{published, l.attach(k8s, q),
+		l.attach(k8s, api.DiskAttach{Volume: "k8s.a", Host: "k8s.1", Held: true})} {
 		if g.Secret != "" || g.User != "" || g.Grant != published.Grant || g.UUID != q.Volume {
 			t.Errorf("the tenant got %+v", g)
 		}
@@ -330,12 +333,14 @@ func TestRequestsThatStayOutOfTheLog(t *testing.T) {
 func TestNewOptionsNeedFormat3(t *testing.T) {
 	t.Parallel()
 	l := newLabIn(t, storage.FormatWithDisks)
-	for _, q := range []api.DiskAttach{{Volume: "db", ReadOnly: true}, {Volume: "db", Shared: true, MaxHosts: 2}, {Volume: "db", Join: "web1"}} {
+	for _, q := range []api.DiskAttach{{Volume: "db", ReadOnly: true}, {Volume: "db", Shared: true, MaxHosts: 2},
+		{Volume: "db", Join: "web1"}} {
 		l.refused(root, q, api.CodeRefused, "")
 	}
 	g := l.attach(web1, api.DiskAttach{Volume: "db"})
 	l.must(storage.HostSet{Name: "web1", Key: keyOf("new")})
-	if got := l.attach(hostCaller("web1", "new", ""), api.DiskAttach{Volume: "db"}); got.Secret != g.Secret || l.advice(api.ProblemDiskSecretNeedsUpgrade, "db") != 1 {
+	if got := l.attach(hostCaller("web1", "new", ""), api.DiskAttach{Volume: "db"}); got.Secret != g.Secret ||
+		l.advice(api.ProblemDiskSecretNeedsUpgrade, "db") != 1 {
 		t.Errorf("format 2 must keep the secret and report it: %+v", got)
 	}
 }

@@ -67,7 +67,8 @@ func (d *disks) refuseOldWorkers(ctx context.Context, volume string) error {
 		"attach volume "+v.Name+" read-only")
 }
 
-// checkAttach returns the effect of c on the current state, and the index of the volume's last change.
+// checkAttach returns the effect of c on the current state, and the index of the volume's last
+// change.
 func (d *disks) checkAttach(c *storage.DiskAttach) (effect storage.AttachEffect, changed uint64, err error) {
 	d.Cluster().Read(func(v machines.View) {
 		if effect, err = v.Storage.CheckAttach(c); err == nil {
@@ -110,7 +111,8 @@ func needsFormat(err error) error {
 }
 
 // command returns the command for a request, with a new account in case the host needs one.
-func (d *disks) command(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (storage.DiskAttach, error) {
+func (d *disks) command(ctx context.Context, by storage.DiskCaller, host string, q *api.DiskAttach) (storage.DiskAttach,
+	error) {
 	c := storage.DiskAttach{Host: host, Member: by.Kind == storage.ByNode, Shared: q.Shared, GFS2: q.GFS2,
 		InUse: q.InUse, Grant: q.Grant, Process: q.Process, After: q.After,
 		By: by, Held: q.Held, ReadOnly: q.ReadOnly, MaxHosts: q.MaxHosts, Join: q.Join}
@@ -184,8 +186,8 @@ func accountName(s *storage.State, v *storage.Volume, by storage.DiskCaller, hos
 	return "disk:" + v.Config.UUID + suffix
 }
 
-// grant returns what the host of c needs to log in. It authorizes the caller in the same read of the
-// state that yields the secret, so a replaced token never gets the secret of its successor.
+// grant returns what the host of c needs to log in. It authorizes the caller in the same read of
+// the state that yields the secret, so a replaced token never gets the secret of its successor.
 func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	var g api.DiskGrant
 	var account storage.Account
@@ -232,8 +234,8 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 	return g, nil
 }
 
-// hasOwnGrant reports whether the grant in c can be compared with the record of its host. Records of
-// cluster format 2 have no grant.
+// hasOwnGrant reports whether the grant in c can be compared with the record of its host. Records
+// of cluster format 2 have no grant.
 func hasOwnGrant(s *storage.State, c *storage.DiskAttach) bool {
 	v := s.Volumes[c.Volume]
 	if v == nil || c.Grant == 0 {

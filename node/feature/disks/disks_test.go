@@ -97,9 +97,9 @@ func idOf(volume string) string { return uuid.NewSHA1(uuid.Nil, []byte(volume)).
 
 func newLab(t *testing.T) *lab { return newLabIn(t, machines.Format) }
 
-// newLabIn returns a cluster with the volumes db, logs, k8s.a and pve.a, and with the tenants k8s and
-// pve, which own the last two. From format 2 on, web1 and web2 have tokens. From format 3 on, the
-// tenants manage the hosts k8s.1, k8s.2 and pve.1.
+// newLabIn returns a cluster with the volumes db, logs, k8s.a and pve.a, and with the tenants k8s
+// and pve, which own the last two. From format 2 on, web1 and web2 have tokens. From format 3 on,
+// the tenants manage the hosts k8s.1, k8s.2 and pve.1.
 func newLabIn(t *testing.T, format uint32) *lab {
 	cluster, err := machines.New(zap.NewNop())
 	if err != nil {
@@ -215,7 +215,8 @@ func ask[T any](t *testing.T, at *httpapi.Router, c httpapi.Caller, method, path
 }
 
 // call sends a request and returns the response, or the error, which is zero after a success.
-func call[T any](ctx context.Context, t *testing.T, at *httpapi.Router, c httpapi.Caller, method, path string, in any) (out T, _ api.Error) {
+func call[T any](ctx context.Context, t *testing.T, at *httpapi.Router, c httpapi.Caller, method, path string,
+	in any) (out T, _ api.Error) {
 	t.Helper()
 	b, err := json.Marshal(in)
 	if err != nil {

@@ -43,8 +43,8 @@ func List(p status.View) []api.Disk {
 	return out
 }
 
-// listFor returns the disks that a host or a tenant may see. It fails without quorum, because a host
-// discards its unwritten data when its disk is missing from the list.
+// listFor returns the disks that a host or a tenant may see. It fails without quorum, because a
+// host discards its unwritten data when its disk is missing from the list.
 func (d *disks) listFor(r *http.Request, by storage.DiskCaller) (any, error) {
 	err := d.Current(r.Context())
 	if err != nil {

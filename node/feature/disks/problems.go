@@ -21,8 +21,8 @@ func (d *disks) problems(p status.View) []api.Problem {
 	return slices.Concat(blockedReplacements(p), outdatedSecretAdvice(p), protectedVolumeAdvice(p, services))
 }
 
-// OutdatedSecrets returns the disks whose CHAP secret is older than the token of their host, ordered
-// by volume and host. The holder of the replaced token can still log in to these disks.
+// OutdatedSecrets returns the disks whose CHAP secret is older than the token of their host,
+// ordered by volume and host. The holder of the replaced token can still log in to these disks.
 func OutdatedSecrets(p status.View) (out []api.Disk) {
 	eachDisk(p.Storage, func(v *storage.Volume, h *storage.DiskHost) {
 		if p.Storage.SecretOutdated(h) {
@@ -101,9 +101,12 @@ func blockedReplacements(p status.View) (out []api.Problem) {
 			for _, host := range placement.BlockingHosts(v, spots, old) {
 				out = append(out, api.Problem{Severity: api.HealthDegraded,
 					Code: api.ProblemDiskBlocksReplacement, Kind: "disk", Name: v.Name,
-					What:    fmt.Sprintf("the replacement of the replica of volume %s on %s is waiting for host %s", v.Name, old, host),
-					Cause:   fmt.Sprintf("host %s is not logged in to the new node %s, so its I/O would hang if the old replica were removed", host, v.Replacing[old]),
-					Action:  "if this persists, attach the disk again on " + host + ", or run a newly generated script from disk attach --print on that host",
+					What: fmt.Sprintf("the replacement of the replica of volume %s on %s is waiting for host %s",
+						v.Name, old, host),
+					Cause: fmt.Sprintf("host %s is not logged in to the new node %s, "+
+						"so its I/O would hang if the old replica were removed", host, v.Replacing[old]),
+					Action: "if this persists, attach the disk again on " + host +
+						", or run a newly generated script from disk attach --print on that host",
 					Command: "clusteradm disk attach " + v.Name})
 			}
 		}

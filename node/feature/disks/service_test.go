@@ -7,7 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// An unshared volume belongs to its service on every host, and a shared one only where the service runs.
+// An unshared volume belongs to its service on every host, and a shared one only where the service
+// runs.
 func TestServiceOfADisk(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

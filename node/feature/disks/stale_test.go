@@ -80,8 +80,8 @@ func TestRemovedNodeOfASharedDisk(t *testing.T) {
 	l.refused(n2, open, api.CodeRefused, api.ReasonStaleGrant)
 }
 
-// An attach waits for the targets between its check and its read of the secret. If the host is detached
-// and attached again meanwhile, it must not get the secret of the new attachment.
+// An attach waits for the targets between its check and its read of the secret. If the host is
+// detached and attached again meanwhile, it must not get the secret of the new attachment.
 func TestHostTurnsStaleDuringItsRequest(t *testing.T) {
 	t.Parallel()
 	l, q := newLab(t), api.DiskAttach{Volume: "db", Shared: true}
@@ -98,8 +98,8 @@ func TestHostTurnsStaleDuringItsRequest(t *testing.T) {
 	}
 }
 
-// The initiators of an ordinary LUN can write while a host has lost its disk, so that host is stale,
-// whether the LUN was created before or after the loss.
+// The initiators of an ordinary LUN can write while a host has lost its disk, so that host is
+// stale, whether the LUN was created before or after the loss.
 func TestHostIsStaleAfterAnOrdinaryLUN(t *testing.T) {
 	t.Parallel()
 	const iqn = "iqn.2026-01.org.example:other"

@@ -26,7 +26,8 @@ func (q *request) validate(p api.Principal) error {
 		checkProcess("process", q.Process))
 }
 
-// mayActFor checks whether the principal may act for the named host, or for itself if host is empty.
+// mayActFor checks whether the principal may act for the named host, or for itself if host is
+// empty.
 func mayActFor(p api.Principal, host string) error {
 	switch {
 	case p.Kind == api.KindHost && host != "":

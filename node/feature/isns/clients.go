@@ -55,13 +55,13 @@ type snapshot struct {
 	db *isns.DB
 }
 
-// replayWindow is how far before its election a new leader starts when it notifies clients of changes,
-// because the previous leader may not have sent those notifications. A duplicate notification is
-// harmless.
+// replayWindow is how far before its election a new leader starts when it notifies clients of
+// changes, because the previous leader may not have sent those notifications. A duplicate
+// notification is harmless.
 const replayWindow = 30 * time.Second
 
-// recordSnapshots keeps recent versions of the database. It runs on every node, because any node may
-// become the next leader.
+// recordSnapshots keeps recent versions of the database. It runs on every node, because any node
+// may become the next leader.
 func (s *server) recordSnapshots(ctx context.Context) {
 	for s.Clock.Sleep(ctx, replayWindow/6) == nil {
 		if !s.CaughtUp() || !s.settings().On {
@@ -137,9 +137,9 @@ func (s *server) maintainClients(ctx context.Context) {
 	}
 }
 
-// appliedOnAllNodes reports whether all nodes that serve iSNS have applied the Raft log up to index. A
-// notified client immediately queries any of these nodes, and tgtd would keep using a stale
-// response.
+// appliedOnAllNodes reports whether all nodes that serve iSNS have applied the Raft log up to
+// index. A notified client immediately queries any of these nodes, and tgtd would keep using a
+// stale response.
 func (s *server) appliedOnAllNodes(index uint64) bool {
 	for _, seen := range s.Table.Leases() {
 		if w, _ := lease.Said[nodeReport](seen, reportKey); w.Open && seen.Left > 0 && seen.Applied < index {
@@ -180,11 +180,12 @@ func (s *server) drop(ctx context.Context, id string, ip netip.Addr, port uint32
 		}
 		return
 	}
-	s.Log.Info("iSNS client deregistered", connlimit.Text("client", id), zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
+	s.Log.Info("iSNS client deregistered", connlimit.Text("client", id),
+		zap.Stringer("portal", netip.AddrPortFrom(ip, uint16(port))), zap.String("why", why))
 }
 
-// sendInquiries sends the ESIs that are due, and returns those of the portals that have failed to respond too
-// often.
+// sendInquiries sends the ESIs that are due, and returns those of the portals that have failed to
+// respond too often.
 func (c *clients) sendInquiries(round context.Context, clock env.Clock, db *isns.DB) (silent []isns.Question) {
 	now, all, due := clock.Now(), map[portalKey]bool{}, map[isns.Listener][]isns.Question{}
 	for _, q := range db.Questions(clock.Wall()) {
@@ -303,9 +304,9 @@ func (l *clientConn) send(m *wire.Message) error {
 	return l.err
 }
 
-// forEachClient calls f for all clients, a limited number at a time, and returns when all calls have
-// finished. All messages to a client share one connection, because tgtd confuses two connections
-// and hangs.
+// forEachClient calls f for all clients, a limited number at a time, and returns when all calls
+// have finished. All messages to a client share one connection, because tgtd confuses two
+// connections and hangs.
 func forEachClient[T any](ctx context.Context, all map[isns.Listener]T, f func(*clientConn, T)) {
 	var wg sync.WaitGroup
 	room := make(chan struct{}, maxConcurrentClients)

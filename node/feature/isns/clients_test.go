@@ -43,7 +43,8 @@ func TestUnresponsiveClientsAreDeregistered(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		more []wire.Attr
-	}{{"iqn.x:asked", []wire.Attr{wire.Num(wire.ESIPort, uint32(ln.Addr().(*net.TCPAddr).Port)), wire.Num(wire.ESIInterval, 60)}}, {"iqn.x:quiet", nil}} {
+	}{{"iqn.x:asked", []wire.Attr{wire.Num(wire.ESIPort, uint32(ln.Addr().(*net.TCPAddr).Port)),
+		wire.Num(wire.ESIInterval, 60)}}, {"iqn.x:quiet", nil}} {
 		port := uint32(3260 + len(db.Entities))
 		m := &wire.Message{Function: wire.DevAttrReg, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, c.name), wire.Ask(wire.Delimiter),
 			wire.Str(wire.NodeName, c.name), wire.Addr(wire.PortalIP, here), wire.Num(wire.PortalPort, port)}, c.more...)}

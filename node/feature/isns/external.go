@@ -81,7 +81,8 @@ func (s *server) announce(ctx context.Context) {
 	m := own.Announcement(id)
 	if x.server != "" && (to != x.server || m == nil) {
 		if _, err := isns.Ask(ctx, x.server, isns.Withdrawal(x.source, x.id)); err != nil {
-			s.Log.Info("cannot deregister from the external iSNS server; it lists the cluster until the registration expires", zap.String("server", x.server), zap.Error(err))
+			s.Log.Info("cannot deregister from the external iSNS server; "+
+				"it lists the cluster until the registration expires", zap.String("server", x.server), zap.Error(err))
 		}
 		x.server, x.lastSent = "", nil
 		x.fail(nil)
@@ -130,7 +131,8 @@ func explain(err error) error {
 	case errors.Is(err, wire.InvalidRegistration):
 		return fmt.Errorf("%w: another client has registered a target or portal with the same name on that server", err)
 	case errors.Is(err, wire.Unauthorized):
-		return fmt.Errorf("%w: the server does not allow this node to change the cluster's registration until the old registration expires", err)
+		return fmt.Errorf("%w: the server does not allow this node to change the cluster's registration until the "+
+			"old registration expires", err)
 	}
 	return err
 }
@@ -173,13 +175,15 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 	if q.Address != nil {
 		a, err := netip.ParseAddr(*q.Address)
 		if err != nil || a.IsUnspecified() || a.IsMulticast() {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "invalid iSNS server %q: must be an IP address", *q.Address)
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
+				"invalid iSNS server %q: must be an IP address", *q.Address)
 		}
 		r.Address = a.Unmap().String()
 	}
 	if q.Port != nil {
 		if r.Port = *q.Port; r.Port < 1 || r.Port > 65535 {
-			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help", "invalid iSNS server port %d: must be 1 to 65535", *q.Port)
+			return nil, api.Errorf(api.CodeUsage, "clusteradm isns register --help",
+				"invalid iSNS server port %d: must be 1 to 65535", *q.Port)
 		}
 	}
 	if q.Enabled != nil {
@@ -187,10 +191,12 @@ func (s *server) externalSet(req *http.Request) (any, error) {
 	}
 	if r.On && r.Port == wire.Port && s.settings().On && s.isOwnPortal(r.Address) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm isns show",
-			"cannot register with iSNS server %s: it is a node of this cluster, whose built-in iSNS server already lists the targets", r.Address)
+			"cannot register with iSNS server %s: it is a node of this cluster, "+
+				"whose built-in iSNS server already lists the targets", r.Address)
 	}
 	if r.On && r.Address == "" {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER", "no external iSNS server is configured: specify its address")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns register SERVER",
+			"no external iSNS server is configured: specify its address")
 	}
 	b, err := json.Marshal(r)
 	if err != nil {

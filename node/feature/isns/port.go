@@ -96,8 +96,8 @@ func (s *server) open(ctx context.Context) error {
 	return nil
 }
 
-// freeBind allows a socket to bind to an address that the node does not have yet. The address may move
-// here from another node, or belong to a network that starts later.
+// freeBind allows a socket to bind to an address that the node does not have yet. The address may
+// move here from another node, or belong to a network that starts later.
 func freeBind(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
@@ -105,8 +105,8 @@ func freeBind(_, _ string, c syscall.RawConn) error {
 	}), err)
 }
 
-// listenAddresses returns the addresses on which this node serves iSNS. They are the addresses of its iSCSI
-// portals and the takeover addresses that follow volumes from node to node.
+// listenAddresses returns the addresses on which this node serves iSNS. They are the addresses of
+// its iSCSI portals and the takeover addresses that follow volumes from node to node.
 func (s *server) listenAddresses() []string {
 	at := slices.Clone(s.Config.Listen.ISCSI)
 	s.Cluster().Read(func(v machines.View) {

@@ -123,7 +123,8 @@ func allows(st *storage.State) func(target, initiator string, from netip.Addr) b
 
 // ownEntity returns the cluster as an iSNS entity, with its targets and the portals of its nodes.
 func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.Entity {
-	e := &isns.Entity{Object: isns.Object{wire.Str(wire.EntityID, "isns:"+cluster), wire.Num(wire.EntityProtocol, wire.ProtocolISCSI),
+	e := &isns.Entity{Object: isns.Object{wire.Str(wire.EntityID, "isns:"+cluster),
+		wire.Num(wire.EntityProtocol, wire.ProtocolISCSI),
 		wire.Num(wire.EntityIndex, objectIndex("", nil))}}
 	of := map[string]members.Record{} // by portal
 	taken := map[uint32]bool{}
@@ -137,7 +138,8 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 				continue
 			}
 			of[a] = r
-			e.Portals = append(e.Portals, isns.Part{Object: isns.Object{wire.Addr(wire.PortalIP, ap.Addr()), wire.Num(wire.PortalPort, uint32(ap.Port())),
+			e.Portals = append(e.Portals, isns.Part{Object: isns.Object{wire.Addr(wire.PortalIP, ap.Addr()),
+				wire.Num(wire.PortalPort, uint32(ap.Port())),
 				wire.Str(wire.PortalName, r.Name), wire.Num(wire.PortalIndex, objectIndex(a, taken))}})
 		}
 	}
@@ -154,7 +156,8 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 		if len(t.Auth.Incoming) > 0 {
 			auth = "CHAP"
 		}
-		e.Nodes = append(e.Nodes, isns.Part{Object: append(o, wire.Num(wire.NodeIndex, objectIndex(t.IQN, taken)), wire.Str(wire.NodeAuth, auth))})
+		e.Nodes = append(e.Nodes, isns.Part{Object: append(o, wire.Num(wire.NodeIndex, objectIndex(t.IQN, taken)),
+			wire.Str(wire.NodeAuth, auth))})
 	}
 
 	// A target is reachable through the nodes that have a replica of one of its volumes.
@@ -169,8 +172,8 @@ func ownEntity(cluster string, nodes []members.Record, st *storage.State) *isns.
 	return e
 }
 
-// objectIndex returns the iSNS index of one of the cluster's own objects. The index is derived from the
-// name, so it is stable, and it is above the range that is assigned to clients.
+// objectIndex returns the iSNS index of one of the cluster's own objects. The index is derived from
+// the name, so it is stable, and it is above the range that is assigned to clients.
 func objectIndex(name string, taken map[uint32]bool) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))

@@ -30,7 +30,9 @@ func (s *server) routes(mux *httpapi.Router) {
 	mux.Read(api.PathISNS, func(r *http.Request) (any, error) {
 		return list("ISNSServerList", servers(s.View(r.Context()), s.settings().On)), nil
 	})
-	mux.Read(api.PathISNSControl, func(*http.Request) (any, error) { return list("ISNSControlList", s.settings().Control), nil })
+	mux.Read(api.PathISNSControl, func(*http.Request) (any, error) {
+		return list("ISNSControlList", s.settings().Control), nil
+	})
 	mux.Change("POST "+api.PathISNS, s.set)
 	mux.Read(api.PathISNSClients, func(*http.Request) (any, error) { return list("ISNSClientList", s.registered()), nil })
 	mux.Change("DELETE "+api.PathISNSClients+"/{id}", s.clientRemove)
@@ -91,7 +93,8 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemNodeISNSListenFailed, Kind: "node", Name: r.Name,
 				What: "the iSNS server on " + r.Name + " is not listening", Cause: w.Error,
-				Action:  "stop the process that uses the iSNS port on " + r.Name + " (the node retries every second), or disable iSNS",
+				Action: "stop the process that uses the iSNS port on " + r.Name +
+					" (the node retries every second), or disable iSNS",
 				Command: "clusteradm isns disable"})
 		}
 	}
@@ -163,7 +166,8 @@ func (s *server) settle(ctx context.Context, on bool) {
 	}
 }
 
-// normalizeControl validates and normalizes a control node. It converts a single address to a network prefix.
+// normalizeControl validates and normalizes a control node. It converts a single address to a
+// network prefix.
 func normalizeControl(x *api.ISNSControl) error {
 	const next = "clusteradm isns control --help"
 	if err := iscsi.CheckName(x.Name); err != nil {
@@ -176,7 +180,9 @@ func normalizeControl(x *api.ISNSControl) error {
 	}
 	p, err := netip.ParsePrefix(x.From)
 	if err != nil {
-		return api.Errorf(api.CodeUsage, next, "control node %s: invalid source %q: must be an IP address or a network; a source is required because any client can claim a name", x.Name, x.From)
+		return api.Errorf(api.CodeUsage, next,
+			"control node %s: invalid source %q: must be an IP address or a network; "+
+				"a source is required because any client can claim a name", x.Name, x.From)
 	}
 	x.From = p.Masked().String()
 	return nil
@@ -197,7 +203,8 @@ func (s *server) registered() []api.ISNSClient {
 				continue
 			}
 			var kinds []string
-			for bit, name := range map[uint32]string{wire.TypeTarget: "target", wire.TypeInitiator: "initiator", wire.TypeControl: "control"} {
+			for bit, name := range map[uint32]string{wire.TypeTarget: "target", wire.TypeInitiator: "initiator",
+				wire.TypeControl: "control"} {
 				if n.Object.Get(wire.NodeType).Num()&bit != 0 {
 					kinds = append(kinds, name)
 				}
@@ -207,7 +214,8 @@ func (s *server) registered() []api.ISNSClient {
 		}
 		for _, p := range e.Portals {
 			if !p.Gone {
-				c.Portals = append(c.Portals, net.JoinHostPort(p.Object.Get(wire.PortalIP).Addr().String(), strconv.Itoa(int(p.Object.Get(wire.PortalPort).Num()&0xffff))))
+				c.Portals = append(c.Portals, net.JoinHostPort(p.Object.Get(wire.PortalIP).Addr().String(),
+					strconv.Itoa(int(p.Object.Get(wire.PortalPort).Num()&0xffff))))
 			}
 		}
 		out = append(out, c)
@@ -283,7 +291,8 @@ func (s *server) memberAttrs(names []string) (out []wire.Attr, err error) {
 				}
 			}
 			if len(hits) != 1 {
-				return nil, api.Errorf(api.CodeUsage, "clusteradm target list", "invalid member %q: must be an iSCSI name, or a suffix that matches the name of exactly one target", n)
+				return nil, api.Errorf(api.CodeUsage, "clusteradm target list",
+					"invalid member %q: must be an iSCSI name, or a suffix that matches the name of exactly one target", n)
 			}
 			n = hits[0]
 		}
@@ -309,7 +318,8 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 	}
 	name := wire.Str(wire.DomainName, q.Name)
 	if q.Name == "" || name.Check() != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help", "invalid discovery domain name %q: must be 1 to 255 bytes without control characters", q.Name)
+		return nil, api.Errorf(api.CodeUsage, "clusteradm isns domain --help",
+			"invalid discovery domain name %q: must be 1 to 255 bytes without control characters", q.Name)
 	}
 	add, err := s.memberAttrs(q.Add)
 	if err != nil {
@@ -332,7 +342,8 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 	}
 	if errors.Is(err, wire.Busy) || errors.Is(err, wire.InvalidRegistration) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm isns domain list",
-			"discovery domain %s: the limit on the number of domains, the members of a domain, or their total size (%d MiB) has been reached",
+			"discovery domain %s: the limit on the number of domains, the members of a domain, "+
+				"or their total size (%d MiB) has been reached",
 			q.Name, quota.DomainBytes>>20)
 	}
 	if err != nil {
@@ -343,7 +354,8 @@ func (s *server) domainSet(r *http.Request) (any, error) {
 			return d, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list", "discovery domain %s was deleted by a concurrent request", q.Name)
+	return nil, api.Errorf(api.CodeConflict, "clusteradm isns domain list",
+		"discovery domain %s was deleted by a concurrent request", q.Name)
 }
 
 func (s *server) domainRemove(r *http.Request) (any, error) {

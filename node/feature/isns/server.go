@@ -83,16 +83,19 @@ func New(n feature.Deps) feature.Feature {
 		Routes:     s.routes,
 		NodeRoutes: []api.Route{{Method: "POST", Path: pathCall, Who: api.ForMembers, In: call{}, Out: callResult{}}},
 		Loops:      []func(context.Context){s.serve, s.recordSnapshots},
-		LeaderTasks: []leader.Task{{Name: "maintain iSNS clients", Every: time.Second, Run: s.inBackground(20*time.Second, s.maintainClients)},
-			{Name: "register with the external iSNS server", Every: time.Second, Run: s.inBackground(5*time.Second, s.announce)}},
+		LeaderTasks: []leader.Task{{Name: "maintain iSNS clients", Every: time.Second,
+			Run: s.inBackground(20*time.Second, s.maintainClients)},
+			{Name: "register with the external iSNS server", Every: time.Second,
+				Run: s.inBackground(5*time.Second, s.announce)}},
 		Name:       reportKey,
 		NodeReport: s.report,
 		Problems:   s.problems,
 	}
 }
 
-// inBackground wraps a leader task that waits for external machines so that it runs in the background, one
-// run at a time. Such a task may take long without indicating a problem on this node.
+// inBackground wraps a leader task that waits for external machines so that it runs in the
+// background, one run at a time. Such a task may take long without indicating a problem on this
+// node.
 func (s *server) inBackground(limit time.Duration, run func(context.Context)) func(context.Context) {
 	var busy atomic.Bool
 	return func(context.Context) {
@@ -213,7 +216,8 @@ func (s *server) handleCall(r *http.Request) (any, error) {
 	return callResult{Message: a.Append(nil), Cause: cause}, nil
 }
 
-// change processes a call and commits its changes. It returns the response and the cause of a refusal.
+// change processes a call and commits its changes. It returns the response and the cause of a
+// refusal.
 func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, string, error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
@@ -230,8 +234,8 @@ func (s *server) change(ctx context.Context, c isns.Call) (*wire.Message, string
 	return a, cause, nil
 }
 
-// tokenBucket is the token bucket that limits a host's rate of changes, because each change is written to
-// the Raft log.
+// tokenBucket is the token bucket that limits a host's rate of changes, because each change is
+// written to the Raft log.
 type tokenBucket struct {
 	left float64
 	at   env.Boot

@@ -14,9 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// recordForeignDisks records that a node writes to shared data on foreign disks, which this cluster's targets
-// do not serve. The node gets the locks for that data only afterwards, so the record exists by the
-// time the node must be fenced. Data on this cluster's LUNs needs no Raft log entry.
+// recordForeignDisks records that a node writes to shared data on foreign disks, which this
+// cluster's targets do not serve. The node gets the locks for that data only afterwards, so the
+// record exists by the time the node must be fenced. Data on this cluster's LUNs needs no Raft log
+// entry.
 func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc.LockspaceRequest) (uint64, error) {
 	active := func() error {
 		rec, known := lo.Record(node)
@@ -45,7 +46,8 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 	}
 	if format < fencing.FormatWithBeyond { // an older leader would accept target-level fencing
 		return 0, api.Errorf(api.CodeRefused, "",
-			"%s is on disks that this cluster does not serve, which requires a newer cluster format: upgrade all nodes, then run clusteradm upgrade run", b.Why)
+			"%s is on disks that this cluster does not serve, which requires a newer cluster format: "+
+				"upgrade all nodes, then run clusteradm upgrade run", b.Why)
 	}
 	value := fencing.BeyondValue(b.Incarnation, b.Why)
 	res, err := lo.Apply(ctx, settings.Set{Key: key, Value: value, Version: was.Version})
@@ -55,7 +57,8 @@ func (lo *lockspaces) recordForeignDisks(ctx context.Context, node string, b ipc
 		}
 		return 0, err
 	}
-	lo.Log.Info("node uses external shared disks; target-level fencing is no longer sufficient for it", zap.String("peer", node), zap.String("why", b.Why))
+	lo.Log.Info("node uses external shared disks; target-level fencing is no longer sufficient for it",
+		zap.String("peer", node), zap.String("why", b.Why))
 	return res.Index, active() // the node's fence may have been closed concurrently
 }
 

@@ -46,19 +46,24 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 		// The lockspace starts again once all members have stopped, so reject the report while a
 		// former member may still use its locks.
 		if node := lo.blockingNode(b.Space); node != "" {
-			return 0, api.Errorf(api.CodeTimeout, "", "node %s may still be using its locks: its lease has not expired, or it must be reset first", node)
+			return 0, api.Errorf(api.CodeTimeout, "",
+				"node %s may still be using its locks: its lease has not expired, or it must be reset first", node)
 		}
 	case kind == dlm.Join:
 		var node string
 		lo.Cluster().Read(func(v machines.View) { node = lo.Lead.Writes(v, b.Space) })
 		if node != "" {
-			return 0, api.Errorf(api.CodeTimeout, "", "node %s is lost and may still be writing to the disks of lockspace %s: reset the node, then confirm that with clusteradm fence_manual %s",
+			return 0, api.Errorf(api.CodeTimeout, "",
+				"node %s is lost and may still be writing to the disks of lockspace %s: reset the node, "+
+					"then confirm that with clusteradm fence_manual %s",
 				node, b.Space, node)
 		}
 	case cmd != nil:
 	case q.Kind == ipc.LocksReplayed:
-		cmd = lockspace.Replayed{Member: lockspace.Member{Node: from, Incarnation: b.Incarnation, Space: b.Space}, Journal: b.Journal, Now: lo.Clock.Wall(), Done: b.Done}
-		lo.Event("gfs.replayed", fmt.Sprintf("node %s replayed journal %d of filesystem %s", from, b.Journal, b.Space), map[string]any{"node": from, "journal": b.Journal, "lockspace": b.Space, "done": b.Done})
+		cmd = lockspace.Replayed{Member: lockspace.Member{Node: from, Incarnation: b.Incarnation, Space: b.Space},
+			Journal: b.Journal, Now: lo.Clock.Wall(), Done: b.Done}
+		lo.Event("gfs.replayed", fmt.Sprintf("node %s replayed journal %d of filesystem %s", from, b.Journal, b.Space),
+			map[string]any{"node": from, "journal": b.Journal, "lockspace": b.Space, "done": b.Done})
 	case q.Kind == ipc.LocksLost:
 		return lo.evictLockless(ctx, from, b)
 	case q.Kind == ipc.LocksBeyond:
@@ -75,7 +80,8 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 	if err != nil {
 		return 0, err
 	}
-	lo.Log.Info("lockspace request committed", zap.String("lockspace", b.Space), zap.String("peer", from), zap.String("what", q.Kind), zap.Uint64("change", b.Seq), zap.Uint64("index", res.Index))
+	lo.Log.Info("lockspace request committed", zap.String("lockspace", b.Space), zap.String("peer", from),
+		zap.String("what", q.Kind), zap.Uint64("change", b.Seq), zap.Uint64("index", res.Index))
 	return res.Index, nil
 }
 
@@ -111,7 +117,8 @@ func (lo *lockspaces) ackFence(ctx context.Context, from, node string) error {
 			}
 		}
 	})
-	return lo.Lead.Fenced(ctx, node, fencing.Evidence{Method: fencing.Manual, Operator: "root@" + from, Reason: "dlm_tool fence_ack"})
+	return lo.Lead.Fenced(ctx, node,
+		fencing.Evidence{Method: fencing.Manual, Operator: "root@" + from, Reason: "dlm_tool fence_ack"})
 }
 
 // list returns the lockspaces for the API. Only the leader knows on which nodes applications may

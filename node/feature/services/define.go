@@ -24,7 +24,8 @@ func checkName(name string) error {
 	if name != "" && fsm.PlainName(name) == name {
 		return nil
 	}
-	return httpapi.Error(fsm.BadName(fmt.Sprintf("invalid service name %.80q: must be 1 to 64 letters, digits, '-', '_' and '.', and begin with a letter or a digit", name),
+	return httpapi.Error(fsm.BadName(fmt.Sprintf("invalid service name %.80q: must be 1 to 64 letters, digits, '-', "+
+		"'_' and '.', and begin with a letter or a digit", name),
 		"clusteradm service add", name))
 }
 
@@ -77,12 +78,14 @@ func (s *services) edit(r *http.Request) (any, error) {
 	if old.Spec, err = s.Keys.OpenService(r.Context(), &old.Spec); err != nil {
 		return nil, err
 	}
-	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version, Live: old.Owner != nil}
+	c := service.Define{Request: cmp.Or(q.RequestID, uuid.NewString()), Spec: old.Spec, Version: old.Version,
+		Live: old.Owner != nil}
 	return s.define(r.Context(), c, &q, old)
 }
 
 // define applies an edit to the command's configuration, validates the result and commits it. old
-// is nil for a new service. Both configurations have their secrets open. The caller holds s.defining.
+// is nil for a new service. Both configurations have their secrets open. The caller holds
+// s.defining.
 func (s *services) define(ctx context.Context, c service.Define, q *api.ServiceEdit, old *service.Service) (any, error) {
 	help := "clusteradm service add --help"
 	var before *service.Spec
@@ -147,7 +150,8 @@ func (s *services) checkReferences(q *api.ServiceEdit) error {
 	set(&nodes, cmp.Or(q.Nodes, q.Policy.Prefer))
 	for _, n := range nodes {
 		if rec, known := s.Record(n); !known || !rec.Roles.Host {
-			return api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found, or it does not have the host role, which is required to run services", n)
+			return api.Errorf(api.CodeNotFound, "clusteradm node list",
+				"node %q not found, or it does not have the host role, which is required to run services", n)
 		}
 	}
 	set(&apart, q.Policy.ApartFrom)
@@ -164,12 +168,14 @@ func (s *services) checkFormat(c *service.Define) error {
 	switch {
 	case s.Format() >= service.FormatWithEdits:
 	case c.Spec.NeedsEditFormat() || resource.NeedsEditFormat(&c.Spec):
-		return api.Errorf(api.CodeRefused, upgrade, "service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options, "+
-			"--secret-file and --no-probe need cluster format %d",
+		return api.Errorf(api.CodeRefused, upgrade,
+			"service %s: timeouts, intervals, colocation, IPv6, --interface, repeated options, "+
+				"--secret-file and --no-probe need cluster format %d",
 			c.Spec.Name, service.FormatWithEdits)
 	case c.Live:
 		return api.Errorf(api.CodeRefused, "clusteradm service stop "+c.Spec.Name+"; or "+upgrade,
-			"service %s is running, and editing a running service requires cluster format %d", c.Spec.Name, service.FormatWithEdits)
+			"service %s is running, and editing a running service requires cluster format %d", c.Spec.Name,
+			service.FormatWithEdits)
 	}
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/resource"
 )
 
-// checkVolumes returns an error if a volume of the service does not exist, because no node could start
-// the service.
+// checkVolumes returns an error if a volume of the service does not exist, because no node could
+// start the service.
 func (s *services) checkVolumes(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		have := v.Storage.Shared()
@@ -27,8 +27,8 @@ func (s *services) checkVolumes(spec *service.Spec) (err error) {
 	return err
 }
 
-// checkUnique refuses a service with an address or an unshared volume that another service has, or whose
-// mounts are nested with those of another service.
+// checkUnique refuses a service with an address or an unshared volume that another service has, or
+// whose mounts are nested with those of another service.
 func (s *services) checkUnique(spec *service.Spec) (err error) {
 	s.Cluster().Read(func(v machines.View) {
 		volumes := v.Storage.Shared()
@@ -56,7 +56,8 @@ func (s *services) checkUnique(spec *service.Spec) (err error) {
 // which mount(8) also accepts, do not show whether the cluster's targets serve the disk, and
 // therefore whether target-level fencing keeps a lost node from writing to it (SAFETY §8.3).
 func byPath(r api.ServiceResource) map[string]string {
-	for label, dir := range map[string]string{"LABEL=": "by-label/", "UUID=": "by-uuid/", "PARTLABEL=": "by-partlabel/", "PARTUUID=": "by-partuuid/"} {
+	for label, dir := range map[string]string{"LABEL=": "by-label/", "UUID=": "by-uuid/", "PARTLABEL=": "by-partlabel/",
+		"PARTUUID=": "by-partuuid/"} {
 		if name, ok := strings.CutPrefix(r.Params["device"], label); ok {
 			out := maps.Clone(r.Params)
 			out["device"] = "/dev/disk/" + dir + strings.Trim(name, `"`)

@@ -74,9 +74,12 @@ func domainOf(nodes []string, restricted, failback bool) service.Domain {
 
 // policyOf returns the settings of a service that differ from the defaults.
 func policyOf(s *service.Spec) api.ServicePolicy {
-	p := api.ServicePolicy{Recovery: nonZero(string(s.Recovery)), MaxRestarts: nonZero(s.MaxRestarts), RestartWindow: nonZero(s.Window),
-		Interval: nonZero(s.Interval), Exclusive: nonZero(s.Exclusive), Priority: nonZero(s.Priority), With: nonZero(s.With),
-		After: nonEmpty((&service.Spec{Depend: s.Depend, After: s.After}).Requires()), ApartFrom: nonEmpty(s.Apart), NoProbe: nonZero(s.NoProbe)}
+	p := api.ServicePolicy{Recovery: nonZero(string(s.Recovery)), MaxRestarts: nonZero(s.MaxRestarts),
+		RestartWindow: nonZero(s.Window),
+		Interval:      nonZero(s.Interval), Exclusive: nonZero(s.Exclusive), Priority: nonZero(s.Priority),
+		With:  nonZero(s.With),
+		After: nonEmpty((&service.Spec{Depend: s.Depend, After: s.After}).Requires()), ApartFrom: nonEmpty(s.Apart),
+		NoProbe: nonZero(s.NoProbe)}
 	if !s.Domain.Restricted {
 		p.Prefer = nonEmpty(nodesOf(&s.Domain))
 	}
@@ -85,7 +88,9 @@ func policyOf(s *service.Spec) api.ServicePolicy {
 
 // nodesOf returns the members of a domain, best first.
 func nodesOf(d *service.Domain) []string {
-	return slices.SortedFunc(maps.Keys(d.Nodes), func(a, b string) int { return cmp.Or(d.Nodes[a]-d.Nodes[b], cmp.Compare(a, b)) })
+	return slices.SortedFunc(maps.Keys(d.Nodes), func(a, b string) int {
+		return cmp.Or(d.Nodes[a]-d.Nodes[b], cmp.Compare(a, b))
+	})
 }
 
 func nonZero[T comparable](v T) *T {
@@ -104,8 +109,9 @@ func nonEmpty(v []string) *[]string {
 
 // resourceOf converts a resource of a request.
 func resourceOf(x api.ServiceResource) service.Resource {
-	return service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: maps.Clone(byPath(x)), Timeouts: service.Timeouts(x.Timeouts),
-		Secret: slices.Clone(x.Secret)}
+	return service.Resource{Type: x.Type, Name: fsm.PlainName(x.Name), Params: maps.Clone(byPath(x)),
+		Timeouts: service.Timeouts(x.Timeouts),
+		Secret:   slices.Clone(x.Secret)}
 }
 
 func isDatabase(r *service.Resource) bool { return r.Type == "mariadb" || r.Type == "mysql" }

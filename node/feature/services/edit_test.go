@@ -61,7 +61,8 @@ func TestReportsOfDifferentNodesAreCompared(t *testing.T) {
 		"n1": {Disks: map[string][]resource.DiskUse{"old": {{Device: "/dev/sdb", ID: "naa.1"}}}},
 		"n2": {Disks: map[string][]resource.DiskUse{"new": {{Device: "/dev/sdc1", ID: "naa.1#1"}}}},
 	})
-	if e := api.AsError(err); err == nil || e.Code != api.CodeRefused || !strings.Contains(e.Message, "service old already uses the disk /dev/sdc1") {
+	if e := api.AsError(err); err == nil || e.Code != api.CodeRefused ||
+		!strings.Contains(e.Message, "service old already uses the disk /dev/sdc1") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -21,11 +21,13 @@ func checkRequestSize(id string, resources []api.ServiceResource, q *api.Service
 	}
 	for _, r := range slices.Concat(resources, q.Add) {
 		if len(r.Secret) > maxListed {
-			return api.Errorf(api.CodeUsage, "", "resource %.64q lists %d secret parameters; the limit is %d", r.Name, len(r.Secret), maxListed)
+			return api.Errorf(api.CodeUsage, "", "resource %.64q lists %d secret parameters; the limit is %d", r.Name,
+				len(r.Secret), maxListed)
 		}
 		for _, key := range r.Secret { // a misspelled name would leave the intended parameter in cleartext
 			if _, has := r.Params[key]; !has {
-				return api.Errorf(api.CodeUsage, "", "resource %.64q lists %.64q as secret, but has no such parameter", r.Name, key)
+				return api.Errorf(api.CodeUsage, "", "resource %.64q lists %.64q as secret, but has no such parameter",
+					r.Name, key)
 			}
 		}
 	}

@@ -23,8 +23,8 @@ type lockRecord struct {
 	Since time.Time `json:"since"`
 }
 
-// operatorRoutes registers the routes with which operators lock all services, put a node in standby, and
-// release a service.
+// operatorRoutes registers the routes with which operators lock all services, put a node in
+// standby, and release a service.
 func (s *services) operatorRoutes(mux *httpapi.Router) {
 	mux.Read(api.PathServiceLock, func(*http.Request) (any, error) { return s.locked(), nil })
 	mux.Change("POST "+api.PathServiceLock, s.lock)
@@ -91,7 +91,8 @@ func (s *services) standby(r *http.Request) (any, error) {
 	}
 	node := r.PathValue("name")
 	if rec, known := s.Record(node); q.On && known && !rec.Roles.Host {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s does not have the host role, so it runs no services", node)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+			"node %s does not have the host role, so it runs no services", node)
 	}
 	text := "node " + node + " has left standby and can run services again"
 	if q.On {
@@ -114,10 +115,12 @@ func (s *services) release(r *http.Request) (any, error) {
 	case x == nil || x.Owner == nil:
 		return s.show(name)
 	case q.Operator == "":
-		return nil, api.Errorf(api.CodeUsage, "", "release service: operator is missing; the cluster records who gave the confirmation")
+		return nil, api.Errorf(api.CodeUsage, "",
+			"release service: operator is missing; the cluster records who gave the confirmation")
 	case q.Confirm != x.Owner.Node:
 		return nil, api.Errorf(api.CodeRefused, "clusteradm service release "+name+" --confirm "+x.Owner.Node,
-			"node %s last ran service %s: make sure that no part of the service still runs there, then confirm with the name of that node", x.Owner.Node, name)
+			"node %s last ran service %s: make sure that no part of the service still runs there, "+
+				"then confirm with the name of that node", x.Owner.Node, name)
 	}
 	why := cmp.Or(q.Reason, "no part of the service runs on the node")
 	if _, err := s.Apply(r.Context(), service.Release{Name: name, Seq: x.Owner.Seq, By: q.Operator, Reason: why}); err != nil {

@@ -23,7 +23,8 @@ const (
 	pathProbe = "/v1/cluster/service-probe" // since service.FormatWithEdits
 )
 
-// preflightReport is what one node reports about a service. Only a probe fills in more than Packages.
+// preflightReport is what one node reports about a service. Only a probe fills in more than
+// Packages.
 type preflightReport struct {
 	// Packages are the Debian packages that are missing.
 	Packages []string `json:"packages"`
@@ -80,7 +81,9 @@ func (s *services) localPreflight(ctx context.Context, spec *service.Spec, probe
 	if !eligible {
 		return n
 	}
-	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool { return d.Shareable(ctx) })
+	n.Disks[spec.Name] = slices.DeleteFunc(resource.DisksOf(ctx, spec), func(d resource.DiskUse) bool {
+		return d.Shareable(ctx)
+	})
 	var err error
 	old := st.Services[spec.Name]
 	if old != nil { // without the key, the secrets count as changed and more is checked
@@ -114,8 +117,8 @@ func ownedBy(st *service.State, node string) (out []*service.Spec) {
 	return out
 }
 
-// preflightTimeout is how long a node may take to report. A node that does not respond counts as ready,
-// because the start of the service repeats every check that protects data.
+// preflightTimeout is how long a node may take to report. A node that does not respond counts as
+// ready, because the start of the service repeats every check that protects data.
 const preflightTimeout = 20 * time.Second
 
 // inspect queries the nodes about a service, and returns an error for a problem that would
@@ -128,10 +131,11 @@ func (s *services) inspect(ctx context.Context, spec *service.Spec, probe bool) 
 		path = pathProbe
 	}
 	self := s.Self().Node
-	nodes := slices.DeleteFunc(append(s.Peers(), localnode.Peer{Name: self, API: s.Config.Listen.API}), func(p localnode.Peer) bool {
-		rec, known := s.Record(p.Name)
-		return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
-	})
+	nodes := slices.DeleteFunc(append(s.Peers(), localnode.Peer{Name: self, API: s.Config.Listen.API}),
+		func(p localnode.Peer) bool {
+			rec, known := s.Record(p.Name)
+			return !known || !rec.Active() || !rec.Roles.Host || !probe && !spec.Domain.Allows(p.Name)
+		})
 	return firstPreflightError(spec.Name, localnode.AskAll(nodes, func(p localnode.Peer) (preflightReport, error) {
 		if p.Name == self {
 			return s.localPreflight(ctx, spec, probe), nil
@@ -147,7 +151,8 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 	for _, node := range slices.Sorted(maps.Keys(reports)) {
 		n := reports[node]
 		if n.Invalid != "" {
-			return api.Errorf(api.CodeUsage, "correct the parameters, or skip this check with --no-probe", "service %s: on %s: %s", name, node, n.Invalid)
+			return api.Errorf(api.CodeUsage, "correct the parameters, or skip this check with --no-probe",
+				"service %s: on %s: %s", name, node, n.Invalid)
 		}
 		if len(n.Packages) > 0 {
 			missing[node] = n.Packages
@@ -163,19 +168,21 @@ func firstPreflightError(name string, reports map[string]preflightReport) error 
 		for _, own := range disks[name] {
 			if other != name && slices.ContainsFunc(disks[other], own.Conflicts) {
 				return api.Errorf(api.CodeRefused, "clusteradm service edit "+other+" --help",
-					"service %s: service %s already uses the disk %s, and a second mount would corrupt it", name, other, own.Device)
+					"service %s: service %s already uses the disk %s, and a second mount would corrupt it", name, other,
+					own.Device)
 			}
 		}
 	}
 	if len(running) > 0 {
-		return api.Errorf(api.CodeRefused, "stop it on those nodes and disable its start at boot; if its status action gives a wrong result, add --no-probe",
+		return api.Errorf(api.CodeRefused,
+			"stop it on those nodes and disable its start at boot; if its status action gives a wrong result, add --no-probe",
 			"service %s is already running outside the cluster's control: %s", name, strings.Join(running, ", "))
 	}
 	return missingPackagesError(name, missing)
 }
 
-// missingPackagesError returns an error that lists the missing packages of each node, or nil if none are
-// missing.
+// missingPackagesError returns an error that lists the missing packages of each node, or nil if
+// none are missing.
 func missingPackagesError(name string, missing map[string][]string) error {
 	if len(missing) == 0 {
 		return nil

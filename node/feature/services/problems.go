@@ -33,7 +33,8 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 		}
 		p := api.Problem{Severity: api.HealthFaulted, Code: remedies[w.For].code, Kind: "service", Name: n,
 			What: "service " + n + " is not running", Cause: w.Why, Action: remedies[w.For].action, Command: w.Next}
-		if o := x.Owner; o != nil && (o.Phase == service.Started || o.Phase == service.Failed) && w.For != plan.ForFence && w.For != plan.ForPerson {
+		if o := x.Owner; o != nil && (o.Phase == service.Started || o.Phase == service.Failed) &&
+			w.For != plan.ForFence && w.For != plan.ForPerson {
 			p.Severity, p.What = api.HealthDegraded, fmt.Sprintf("service %s remains on %s", n, o.Node)
 		}
 		out = append(out, p)
@@ -48,22 +49,26 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	for _, n := range slices.Sorted(maps.Keys(c.Services.Standby)) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded,
 			Code: api.ProblemNodeStandby, Kind: "node", Name: n,
-			What:  "node " + n + " is in standby and will not run services",
-			Cause: "an operator put the node in standby", Action: "take the node out of standby when the maintenance is finished", Command: "clusteradm node standby --off " + n})
+			What:    "node " + n + " is in standby and will not run services",
+			Cause:   "an operator put the node in standby",
+			Action:  "take the node out of standby when the maintenance is finished",
+			Command: "clusteradm node standby --off " + n})
 	}
 	for _, n := range c.Nodes {
 		if n.Leaving && c.Site.Up[n.Name] {
 			out = append(out, api.Problem{Severity: api.HealthDegraded,
 				Code: api.ProblemNodeEvacuated, Kind: "node", Name: n.Name,
-				What:   "node " + n.Name + " is evacuated and will not run services",
-				Cause:  "the node is shutting down, or its unit clusterd-services.service was stopped",
-				Action: "if the node is meant to keep running, end the evacuation", Command: "clusteradm service evacuate --off, on " + n.Name})
+				What:    "node " + n.Name + " is evacuated and will not run services",
+				Cause:   "the node is shutting down, or its unit clusterd-services.service was stopped",
+				Action:  "if the node is meant to keep running, end the evacuation",
+				Command: "clusteradm service evacuate --off, on " + n.Name})
 		}
 	}
 	return out
 }
 
-// disabledByPolicy reports whether a service was disabled by its recovery policy and not by an operator.
+// disabledByPolicy reports whether a service was disabled by its recovery policy and not by an
+// operator.
 func disabledByPolicy(x *service.Service) bool {
 	n := len(x.Failures)
 	return n > 0 && x.Failures[n-1].During == service.Started &&

@@ -28,11 +28,15 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 		{"it runs", service.Service{Owner: on("n1", service.Started)}, ""},
 		{"it starts", service.Service{}, ""},
 		{"a person stopped it", service.Service{Disabled: true}, ""},
-		{"it was given up", service.Service{Spec: service.Spec{Recovery: service.Disable}, Disabled: true, Failures: []service.Failure{{Node: "n1", During: service.Started, Why: "no"}}},
+		{"it was given up", service.Service{Spec: service.Spec{Recovery: service.Disable}, Disabled: true,
+			Failures: []service.Failure{{Node: "n1", During: service.Started, Why: "no"}}},
 			"faulted service.disabled-by-policy; it is disabled; last failure: n1: no; clusteradm service start a"},
-		{"its node is lost", service.Service{Owner: on("n2", service.Started)}, "faulted service.awaiting-fence; n2 was running the service and has not been fenced yet; clusteradm fence list"},
-		{"no node may take it", service.Service{Spec: service.Spec{Domain: only}}, "faulted service.blocked; n2 is down; clusteradm node list"},
-		{"it cannot move", service.Service{Owner: on("n1", service.Started), To: "n2"}, "degraded service.blocked; it cannot move to n2 as requested: n2 is down; "},
+		{"its node is lost", service.Service{Owner: on("n2", service.Started)},
+			"faulted service.awaiting-fence; n2 was running the service and has not been fenced yet; clusteradm fence list"},
+		{"no node may take it", service.Service{Spec: service.Spec{Domain: only}},
+			"faulted service.blocked; n2 is down; clusteradm node list"},
+		{"it cannot move", service.Service{Owner: on("n1", service.Started), To: "n2"},
+			"degraded service.blocked; it cannot move to n2 as requested: n2 is down; "},
 	} {
 		c.s.Name = "a"
 		st := &service.State{Services: map[string]*service.Service{"a": &c.s}}
@@ -48,10 +52,12 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 		}
 	}
 
-	st := &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}}, Standby: map[string]bool{"n1": true}}
+	st := &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}},
+		Standby: map[string]bool{"n1": true}}
 	ps := problemsOf(plan.Cluster{Nodes: nodes, Services: st, Now: now}, api.ServiceLock{Locked: true, By: "root@n1", Since: now})
 	if len(ps) != 2 || ps[0].Code != api.ProblemClusterServicesLocked || ps[1].Code != api.ProblemNodeStandby ||
-		ps[1].Name != "n1" || ps[0].Command != "clusteradm service unlock" || !strings.Contains(ps[0].Cause, "root@n1") || ps[1].Command != "clusteradm node standby --off n1" {
+		ps[1].Name != "n1" || ps[0].Command != "clusteradm service unlock" ||
+		!strings.Contains(ps[0].Cause, "root@n1") || ps[1].Command != "clusteradm node standby --off n1" {
 		t.Errorf("the lock and the standby: %+v", ps)
 	}
 }

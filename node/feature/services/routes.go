@@ -108,8 +108,9 @@ func toAPI(x *service.Service, p plan.Plan, nodes []plan.Node, warnings []warnin
 		}
 	}
 	for _, r := range resource.Ordered(new(secret.Masked(&x.Spec))) {
-		out.Resources = append(out.Resources, api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Secret: r.Secret,
-			Timeouts: api.ServiceTimeouts(r.Timeouts)})
+		out.Resources = append(out.Resources,
+			api.ServiceResource{Type: r.Type, Name: r.Name, Params: r.Params, Secret: r.Secret,
+				Timeouts: api.ServiceTimeouts(r.Timeouts)})
 	}
 	for i := range x.Failures {
 		out.Failures = append(out.Failures, x.Failures[i].Text())
@@ -132,16 +133,18 @@ func sinceOf(x *service.Service) (t time.Time) {
 	return t
 }
 
-// refuseIneffective returns an error for a request that would have no effect now, or that would stop a service
-// without starting it again.
+// refuseIneffective returns an error for a request that would have no effect now, or that would
+// stop a service without starting it again.
 func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 	starts := q.To != "" || q.Restart || q.Disabled != nil && !*q.Disabled
 	switch x := c.Services.Services[name]; {
 	case x == nil || q.Frozen != nil:
 	case x.Frozen:
-		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name, "service %s is frozen, so the cluster does not start, stop or move it", x.Name)
+		return api.Errorf(api.CodeRefused, "clusteradm service freeze --off "+x.Name,
+			"service %s is frozen, so the cluster does not start, stop or move it", x.Name)
 	case c.Locked && starts:
-		return api.Errorf(api.CodeRefused, "clusteradm service unlock", "cannot start service %s while services are locked", x.Name)
+		return api.Errorf(api.CodeRefused, "clusteradm service unlock",
+			"cannot start service %s while services are locked", x.Name)
 	case x.Disabled && q.To != "" && q.Disabled == nil:
 		return api.Errorf(api.CodeRefused, "clusteradm service start "+x.Name+", then move it",
 			"cannot move service %s: it is disabled", x.Name)
@@ -187,9 +190,11 @@ func (s *services) change(r *http.Request) (any, error) {
 	}
 	if q.Restart {
 		if x.Owner == nil {
-			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name, "cannot restart service %s: it is not running", name)
+			return nil, api.Errorf(api.CodeRefused, "clusteradm service start "+name,
+				"cannot restart service %s: it is not running", name)
 		}
-		res, err := s.Apply(r.Context(), service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator requested a restart", To: x.Owner.Node})
+		res, err := s.Apply(r.Context(),
+			service.Stop{Name: name, Seq: x.Owner.Seq, Why: "an operator requested a restart", To: x.Owner.Node})
 		if err == nil {
 			err = res.Err
 		}

@@ -69,7 +69,8 @@ func TestInvalidNames(t *testing.T) {
 // A foreign disk is recognized under any name, so target-level fencing does not free its service.
 func TestDisksAreNamedByTheirPath(t *testing.T) {
 	t.Parallel()
-	for device, want := range map[string]string{"LABEL=db": "/dev/disk/by-label/db", `UUID="1-2"`: "/dev/disk/by-uuid/1-2", "/dev/sdb": "/dev/sdb", "": ""} {
+	for device, want := range map[string]string{"LABEL=db": "/dev/disk/by-label/db",
+		`UUID="1-2"`: "/dev/disk/by-uuid/1-2", "/dev/sdb": "/dev/sdb", "": ""} {
 		r := api.ServiceResource{Type: "fs", Name: "fs", Params: map[string]string{"device": device, "directory": "/srv"}}
 		got := byPath(r)
 		if got["device"] != want || got["directory"] != "/srv" || r.Params["device"] != device {
@@ -114,7 +115,8 @@ func TestImpossibleRestartsAndMoves(t *testing.T) {
 	x := &service.Service{Spec: service.Spec{Name: "web"}, Owner: &service.Owner{Node: "n1", Phase: service.Stuck}}
 	c := of(x)
 	c.Nodes = []plan.Node{{Name: "n1", Member: true, Up: true}, {Name: "n2", Member: true, Up: true}}
-	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err == nil || !strings.Contains(err.Error(), "n1 failed to stop the service") {
+	if err := refuseIneffective(c, "web", api.ServiceChange{Restart: true}); err == nil ||
+		!strings.Contains(err.Error(), "n1 failed to stop the service") {
 		t.Errorf("restart of a stuck one: %v", err)
 	}
 	x.Owner.Phase = service.Started
@@ -126,7 +128,8 @@ func TestImpossibleRestartsAndMoves(t *testing.T) {
 	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
 		t.Errorf("move to a node in standby: %v", err)
 	}
-	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n1"}); err == nil || api.AsError(err).Next != "clusteradm node standby --off n1" {
+	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n1"}); err == nil ||
+		api.AsError(err).Next != "clusteradm node standby --off n1" {
 		t.Errorf("what helps a move to n1: %+v", api.AsError(err))
 	}
 	delete(c.Services.Standby, "n2")

@@ -26,7 +26,8 @@ func (s *services) sealStored(ctx context.Context) {
 		if err == nil {
 			maskFailures(x)
 			s.apply(ctx, "encrypt the secret parameters of "+x.Name,
-				service.Seal{Name: x.Name, Version: x.Version, Resources: spec.Resources, Sealed: *spec.Sealed, Failures: x.Failures})
+				service.Seal{Name: x.Name, Version: x.Version, Resources: spec.Resources, Sealed: *spec.Sealed,
+					Failures: x.Failures})
 		} else if ctx.Err() == nil {
 			s.Log.Warn("cannot encrypt the secret parameters of a service", zap.String("service", x.Name), zap.Error(err))
 		}

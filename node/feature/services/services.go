@@ -82,7 +82,8 @@ func New(n feature.Deps) feature.Feature {
 		},
 		LeaderTasks: []leader.Task{
 			{Name: "place services", Every: planInterval, Limit: 5 * n.Config.Times().TTL, Run: s.advance},
-			{Name: "encrypt the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL, Run: s.sealStored},
+			{Name: "encrypt the secret parameters of services", Every: 2 * time.Second, Limit: 5 * n.Config.Times().TTL,
+				Run: s.sealStored},
 		},
 	}
 }
@@ -112,7 +113,8 @@ func (s *services) commitReport(ctx context.Context, from string, q ipc.Request)
 	return res.Index, nil
 }
 
-// advance advances all services by one step. Its decisions take effect only when they are committed.
+// advance advances all services by one step. Its decisions take effect only when they are
+// committed.
 func (s *services) advance(ctx context.Context) {
 	c := s.cluster()
 	if len(c.Services.Services) == 0 {
@@ -132,11 +134,13 @@ func (s *services) advance(ctx context.Context) {
 			p := service.Place{Name: x.Service, Seq: x.Seq, Node: x.Node, Incarnation: c.Nodes[i].Incarnation, Now: c.Now}
 			starts.Go(func() { s.place(ctx, x.String(), p) })
 		case plan.Stop:
-			s.apply(ctx, x.String(), service.Stop{Name: x.Service, Seq: x.Seq, Why: service.Short(x.Why), To: x.To, Disable: x.Disable})
+			s.apply(ctx, x.String(),
+				service.Stop{Name: x.Service, Seq: x.Seq, Why: service.Short(x.Why), To: x.To, Disable: x.Disable})
 		case plan.Fence:
 			if rec, known := s.Record(x.Node); known && rec.Active() {
 				if _, err := s.Lead.Evict(ctx, localnode.MemberOf(&rec), x.Why); err != nil && ctx.Err() == nil {
-					s.Log.Warn("cannot evict a node that failed to stop a service", zap.String("victim", x.Node), zap.Error(err))
+					s.Log.Warn("cannot evict a node that failed to stop a service", zap.String("victim", x.Node),
+						zap.Error(err))
 				}
 			}
 		}
@@ -167,7 +171,8 @@ func releases(st *service.State, o owner) (out []fsm.Command) {
 		case x.InUse().ForeignDisk() != "":
 			foreign = true
 		default:
-			out = append(out, service.Release{Name: x.Name, Seq: x.Owner.Seq, By: "the leader", Reason: "the lease of the fenced node has expired"})
+			out = append(out, service.Release{Name: x.Name, Seq: x.Owner.Seq, By: "the leader",
+				Reason: "the lease of the fenced node has expired"})
 		}
 	}
 	if foreign {
@@ -176,9 +181,9 @@ func releases(st *service.State, o owner) (out []fsm.Command) {
 	return []fsm.Command{service.Lapse{Node: o.node, Incarnation: o.incarnation}}
 }
 
-// expiredOwners returns the fenced owners whose lease and the following kill time have certainly expired.
-// The wait begins when this leader first sees the owner as fenced. That is safe because no lease is
-// granted after the eviction is committed.
+// expiredOwners returns the fenced owners whose lease and the following kill time have certainly
+// expired. The wait begins when this leader first sees the owner as fenced. That is safe because no
+// lease is granted after the eviction is committed.
 func (s *services) expiredOwners(st *service.State) (out []owner) {
 	if t := s.Raft.Term(); t != s.term {
 		s.term = t

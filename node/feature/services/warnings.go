@@ -35,17 +35,21 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 		}
 		forget, edit := "clusteradm service start "+x.Name, "clusteradm service edit "+x.Name+" --help"
 		if recent := plan.RecentFailures(x, c.Now); len(recent) > 1 {
-			add(api.ProblemServiceFlapping, fmt.Sprintf("the service has failed %d times in the last %.0f minutes, most recently on %s", len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
+			add(api.ProblemServiceFlapping,
+				fmt.Sprintf("the service has failed %d times in the last %.0f minutes, most recently on %s",
+					len(recent), plan.Retry.Minutes(), recent[len(recent)-1].Text()),
 				"find the cause, then clear the failures", forget)
 		}
 		if why := lostStandby[x.Name]; why != "" {
-			add(api.ProblemServiceNoFailover, "the service cannot fail over to any other node: "+why, "fix the other nodes, then clear the failures", forget)
+			add(api.ProblemServiceNoFailover, "the service cannot fail over to any other node: "+why,
+				"fix the other nodes, then clear the failures", forget)
 		}
 		for _, text := range resource.Warnings(&x.Spec) {
 			add(api.ProblemServiceUnsafeOption, text, "change the option, unless you accept the risk", edit)
 		}
 		if err := owners.Add(&x.Spec); err != nil {
-			add(api.ProblemServiceResourceConflict, err.Error()+", so only one of the two services can run", "give each service its own address and volume", edit)
+			add(api.ProblemServiceResourceConflict, err.Error()+", so only one of the two services can run",
+				"give each service its own address and volume", edit)
 		}
 	}
 	return out
@@ -61,12 +65,14 @@ func (s *services) warnings(c plan.Cluster) map[string][]warning {
 			continue
 		}
 		for name, text := range w.Warnings {
-			out[name] = append(out[name], warning{api.ProblemServiceDegraded, "on " + n.Name + ", " + text, "check the log of that node", "journalctl -u clusterd, on " + n.Name})
+			out[name] = append(out[name], warning{api.ProblemServiceDegraded, "on " + n.Name + ", " + text,
+				"check the log of that node", "journalctl -u clusterd, on " + n.Name})
 		}
 		for name, resources := range w.Strays {
 			out[name] = append(out[name], warning{api.ProblemServiceUnmanaged,
 				resources + " is running on " + n.Name + " outside the cluster's control",
-				"stop it on " + n.Name + " and disable its start at boot; if its status action gives a wrong result, turn off the probes",
+				"stop it on " + n.Name +
+					" and disable its start at boot; if its status action gives a wrong result, turn off the probes",
 				"clusteradm service edit " + name + " --no-probe"})
 		}
 	}
@@ -104,8 +110,9 @@ func (s *services) report() any {
 }
 
 // findStrays looks for services that run on this node outside the cluster, for example because
-// they start at boot. It probes the services that exist when the node has caught up, and later those
-// that are added without a start, such as imported ones. It repeats a probe that finds something.
+// they start at boot. It probes the services that exist when the node has caught up, and later
+// those that are added without a start, such as imported ones. It repeats a probe that finds
+// something.
 func (s *services) findStrays(ctx context.Context) {
 	if !s.Config.Roles.Host {
 		return
@@ -121,7 +128,8 @@ func (s *services) findStrays(ctx context.Context) {
 		for name, x := range st.Services {
 			next[name] = x.Version
 			version, known := settled[name]
-			if due := settled == nil || known && version == 0 || version != x.Version && x.Disabled; !due || x.NoProbe || !x.Domain.Allows(node) {
+			due := settled == nil || known && version == 0 || version != x.Version && x.Disabled
+			if !due || x.NoProbe || !x.Domain.Allows(node) {
 				continue
 			}
 			spec, err := s.Keys.OpenService(ctx, &x.Spec)

@@ -66,7 +66,8 @@ func accountsOf(s *storage.State) []api.Account {
 
 func (ac *Accounts) getAccounts(r *http.Request) (any, error) {
 	p := ac.Picture(r.Context())
-	return api.List[api.Account]{APIVersion: api.Version, Kind: "AccountList", Stale: p.Stale, Index: p.Index, Items: accountsOf(p.Storage)}, nil
+	return api.List[api.Account]{APIVersion: api.Version, Kind: "AccountList", Stale: p.Stale, Index: p.Index,
+		Items: accountsOf(p.Storage)}, nil
 }
 
 func (ac *Accounts) findAccount(name, warning string) (any, error) {
@@ -95,7 +96,8 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if n := len(q.Secret); n < 1 || n > 255 {
-		return nil, api.Errorf(api.CodeUsage, "", "create account %s: the secret must be 1 to 255 bytes long (12 to 16 are recommended), but has %d bytes", q.Name, n)
+		return nil, api.Errorf(api.CodeUsage, "",
+			"create account %s: the secret must be 1 to 255 bytes long (12 to 16 are recommended), but has %d bytes", q.Name, n)
 	}
 	if q.RequestID == "" {
 		q.RequestID = uuid.NewString()
@@ -116,14 +118,16 @@ func (ac *Accounts) accountCreate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := ac.Apply(r.Context(), storage.AccountCreate{Request: q.RequestID, Name: q.Name, Sealed: sealed, Key: key.ID(), Replace: replace})
+	res, err := ac.Apply(r.Context(),
+		storage.AccountCreate{Request: q.RequestID, Name: q.Name, Sealed: sealed, Key: key.ID(), Replace: replace})
 	if err != nil {
 		return nil, err
 	}
 	ac.Admin.Settle(r.Context(), res.Index)
 	warning := ""
 	if len(q.Secret) < recommendedSecret {
-		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
+		warning = fmt.Sprintf("the secret of account %s has only %d bytes; 12 to 16 are recommended, "+
+			"because a short secret can be guessed from one captured login (RFC 7143 9.2.1)", q.Name, len(q.Secret))
 	}
 	return ac.findAccount(q.Name, warning)
 }
@@ -156,7 +160,8 @@ func (ac *Accounts) toReplace(q *api.AccountCreate) (old any, same bool, err err
 	for _, b := range shown.Bindings {
 		if !slices.ContainsFunc(*q.Replace, func(p string) bool { return strings.EqualFold(p, b.Target) }) {
 			return nil, false, api.Errorf(api.CodeConflict, "clusteradm account list",
-				"account %s already exists with a different secret, which hosts use to log in to %s: use a different name for one of the two accounts", q.Name, b.Target)
+				"account %s already exists with a different secret, which hosts use to log in to %s: "+
+					"use a different name for one of the two accounts", q.Name, b.Target)
 		}
 	}
 	return shown, false, nil
@@ -229,7 +234,8 @@ func (ac *Accounts) authWarning(iqn string) string {
 	out := open(auth.Outgoing)
 	for _, in := range auth.Incoming {
 		if out != "" && open(in) == out {
-			return fmt.Sprintf("accounts %s and %s have the same secret, which allows a reflection attack (RFC 7143 9.2.1); mutual CHAP is refused until you change one of the secrets", in, auth.Outgoing)
+			return fmt.Sprintf("accounts %s and %s have the same secret, which allows a reflection attack (RFC 7143 "+
+				"9.2.1); mutual CHAP is refused until you change one of the secrets", in, auth.Outgoing)
 		}
 	}
 	return ""

@@ -1,6 +1,6 @@
-// Package targets manages how volumes are exported over iSCSI: targets, their LUNs and access lists,
-// portals, SCSI reservations, CHAP accounts, the secret of each node, sessions, and the statistics
-// of storage workers.
+// Package targets manages how volumes are exported over iSCSI: targets, their LUNs and access
+// lists, portals, SCSI reservations, CHAP accounts, the secret of each node, sessions, and the
+// statistics of storage workers.
 package targets
 
 import (

@@ -25,7 +25,8 @@ func (se *Sessions) sessionKill(r *http.Request) (any, error) {
 	node := r.PathValue("node")
 	n, err := strconv.ParseUint(r.PathValue("tsih"), 10, 16)
 	if err != nil || n == 0 {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm session list -o wide", "invalid session handle (TSIH) %q: must be 1 to 65535", r.PathValue("tsih"))
+		return nil, api.Errorf(api.CodeUsage, "clusteradm session list -o wide",
+			"invalid session handle (TSIH) %q: must be 1 to 65535", r.PathValue("tsih"))
 	}
 	var who api.Session
 	find := func() bool {
@@ -38,7 +39,8 @@ func (se *Sessions) sessionKill(r *http.Request) (any, error) {
 		return false
 	}
 	if !find() {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm session list -o wide", "node %s has no session with TSIH %d", node, n)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm session list -o wide",
+			"node %s has no session with TSIH %d", node, n)
 	}
 	q := killRequest{TSIH: uint16(n)}
 	if node == se.Self().Node {
@@ -54,13 +56,16 @@ func (se *Sessions) sessionKill(r *http.Request) (any, error) {
 	}
 	for find() {
 		if se.Clock.Sleep(r.Context(), 20*time.Millisecond) != nil {
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm session list", "the session of %s on %s did not close in time", who.Initiator, node)
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm session list",
+				"the session of %s on %s did not close in time", who.Initiator, node)
 		}
 	}
-	se.Event("session.killed", fmt.Sprintf("the session of initiator %s with target %s on %s was closed by an operator", who.Initiator, who.Target, node),
+	se.Event("session.killed", fmt.Sprintf("the session of initiator %s with target %s on %s was closed by an operator",
+		who.Initiator, who.Target, node),
 		map[string]any{"node": node, "initiator": who.Initiator, "target": who.Target, "tsih": n})
 	return api.Done{APIVersion: api.Version, Index: se.Cluster().Index(),
-		Message: fmt.Sprintf("the session of %s on %s was closed; to keep the initiator from logging in again, run clusteradm acl remove %s %s", who.Initiator, node, who.Target, who.Initiator)}, nil
+		Message: fmt.Sprintf("the session of %s on %s was closed; to keep the initiator from logging in again, "+
+			"run clusteradm acl remove %s %s", who.Initiator, node, who.Target, who.Initiator)}, nil
 }
 
 func (se *Sessions) killHandler(r *http.Request) (any, error) {

@@ -38,7 +38,8 @@ func (ex *exports) lunSet(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, api.Errorf(api.CodeUsage, "", "invalid LUN number %q: must be an integer", r.PathValue("n"))
 	}
-	res, err := ex.Apply(r.Context(), storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
+	res, err := ex.Apply(r.Context(),
+		storage.LunSet{Target: iqn, Number: n, ReadOnly: q.ReadOnly, Removable: q.Removable, NoCache: q.NoCache})
 	if err != nil {
 		return nil, err
 	}

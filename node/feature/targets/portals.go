@@ -30,7 +30,8 @@ func (ex *exports) portalTakeover(r *http.Request) (any, error) {
 	node := r.PathValue("node")
 	a, err := netip.ParseAddr(r.PathValue("address"))
 	if err != nil {
-		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help", "invalid address %q: must be an IP address without a port", r.PathValue("address"))
+		return nil, api.Errorf(api.CodeUsage, "clusteradm portal takeover --help",
+			"invalid address %q: must be an IP address without a port", r.PathValue("address"))
 	}
 	mode := q.Mode
 	if mode == "none" {
@@ -80,7 +81,8 @@ func (ex *exports) portalAdd(r *http.Request) (any, error) {
 			return x, nil
 		}
 	}
-	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list", "portal %s of node %s was added, but a concurrent request removed it", q.Address, q.Node)
+	return nil, api.Errorf(api.CodeConflict, "clusteradm portal list",
+		"portal %s of node %s was added, but a concurrent request removed it", q.Address, q.Node)
 }
 
 func (ex *exports) portalRemove(r *http.Request) (any, error) {

@@ -16,10 +16,13 @@ import (
 func TestPortalsOf(t *testing.T) {
 	t.Parallel()
 	rec := func(name string, index int, added ...string) *members.Record {
-		return &members.Record{Name: name, Index: index, Roles: members.Roles{Storage: true}, Addresses: members.Addresses{ISCSI: []string{"10.0.0.1:3260"}}, Portals: added}
+		return &members.Record{Name: name, Index: index, Roles: members.Roles{Storage: true},
+			Addresses: members.Addresses{ISCSI: []string{"10.0.0.1:3260"}}, Portals: added}
 	}
-	w := &members.Record{Name: "w", Index: 3, Roles: members.Roles{Witness: true}, Addresses: members.Addresses{ISCSI: []string{"10.0.0.3:3260"}}}
-	p := status.View{Members: &members.State{Members: map[string]*members.Record{"n1": rec("n1", 1, "10.0.0.2:3260", "10.0.0.4:3260"), "n2": rec("n2", 2, "10.0.0.5:3260"), "w": w}},
+	w := &members.Record{Name: "w", Index: 3, Roles: members.Roles{Witness: true},
+		Addresses: members.Addresses{ISCSI: []string{"10.0.0.3:3260"}}}
+	p := status.View{Members: &members.State{Members: map[string]*members.Record{"n1": rec("n1", 1, "10.0.0.2:3260",
+		"10.0.0.4:3260"), "n2": rec("n2", 2, "10.0.0.5:3260"), "w": w}},
 		Leases: map[string]lease.Seen{"n1": {Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": {State: "serving", Portals: []api.Portal{
 			{Node: "n1", Address: "0.0.0.0:3260", From: "file", State: "open"},
 			{Node: "n1", Address: "10.0.0.2:3260", From: "cluster", State: "failed", Error: "held"},

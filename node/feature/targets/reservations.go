@@ -35,7 +35,8 @@ func (ex *exports) applyReserve(ctx context.Context, from string, q ipc.Request)
 		if b.Request == nil {
 			return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: the reservation request is missing", q.Kind)
 		}
-		cmd = fsmpr.Change{Node: from, Worker: q.Worker, Seq: q.Seq, Volume: b.Volume, Epoch: b.Epoch, Request: *b.Request, LegacySeq: b.LegacySeq}
+		cmd = fsmpr.Change{Node: from, Worker: q.Worker, Seq: q.Seq, Volume: b.Volume, Epoch: b.Epoch,
+			Request: *b.Request, LegacySeq: b.LegacySeq}
 	}
 	res, err := ex.Apply(ctx, cmd)
 	d, err := httpapi.Value[fsmpr.Done](res, err)
@@ -54,7 +55,8 @@ func (ex *exports) applyReserve(ctx context.Context, from string, q ipc.Request)
 }
 
 var reserveActions = map[int]string{
-	scsi.SARegister: "register", scsi.SARegisterAndIgnoreKey: "register", scsi.SAReserve: "reserve", scsi.SARelease: "release", scsi.SAClear: "clear",
+	scsi.SARegister: "register", scsi.SARegisterAndIgnoreKey: "register", scsi.SAReserve: "reserve",
+	scsi.SARelease: "release", scsi.SAClear: "clear",
 	scsi.SAPreempt: "preempt", scsi.SAPreemptAndAbort: "preempt-and-abort", scsi.SARegisterAndMove: "register-and-move",
 }
 
@@ -91,9 +93,12 @@ func (ex *exports) reservationEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 		who = strings.Join(b.Request.Names, ", ")
 	}
 	action := reserveAction(b.Request)
-	ex.Event("reservation.changed", fmt.Sprintf("SCSI reservation of volume %s changed: %s by %s", v.Name, action, who), map[string]any{
-		"volume": v.Name, "uuid": b.Volume, "action": action, "initiator": who, "generation": r.Generation, "registrations": len(r.Registrations), "index": d.Index})
-	ex.Log.Info("reservation changed", zap.String("volume", v.Name), zap.String("action", action), zap.String("initiator", who), zap.Uint64("index", d.Index))
+	ex.Event("reservation.changed", fmt.Sprintf("SCSI reservation of volume %s changed: %s by %s", v.Name, action, who),
+		map[string]any{
+			"volume": v.Name, "uuid": b.Volume, "action": action, "initiator": who, "generation": r.Generation,
+			"registrations": len(r.Registrations), "index": d.Index})
+	ex.Log.Info("reservation changed", zap.String("volume", v.Name), zap.String("action", action),
+		zap.String("initiator", who), zap.Uint64("index", d.Index))
 }
 
 func (ex *exports) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
@@ -106,7 +111,8 @@ func (ex *exports) modesEvent(b ipc.ReserveRequest, d fsmpr.Done) {
 	}
 	ex.Event("modes.changed", fmt.Sprintf("SCSI mode pages of volume %s were changed by %s", v.Name, who), map[string]any{
 		"volume": v.Name, "uuid": b.Volume, "initiator": who, "pages": pages, "index": d.Index})
-	ex.Log.Info("mode pages changed", zap.String("volume", v.Name), zap.String("initiator", who), zap.Strings("pages", pages), zap.Uint64("index", d.Index))
+	ex.Log.Info("mode pages changed", zap.String("volume", v.Name), zap.String("initiator", who),
+		zap.Strings("pages", pages), zap.Uint64("index", d.Index))
 }
 
 // reservationRoutes registers the handlers for SCSI reservations.

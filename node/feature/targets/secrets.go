@@ -29,7 +29,8 @@ func (ac *Accounts) newSecret(ctx context.Context, node string, inc uint64) (*me
 		return nil, fmt.Errorf("generate the CHAP secret of node %s: %w", node, err)
 	}
 	s := &members.Secret{Incarnation: inc, Key: key.ID()}
-	if s.Sealed, err = key.Seal(members.SecretOwner(node, inc), []byte(base64.RawURLEncoding.EncodeToString(b)), rand.Reader); err != nil {
+	if s.Sealed, err = key.Seal(members.SecretOwner(node, inc), []byte(base64.RawURLEncoding.EncodeToString(b)),
+		rand.Reader); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -99,9 +100,12 @@ func (ac *Accounts) nodeSecretSet(r *http.Request) (any, error) {
 	ac.Admin.Settle(ctx, last.Index)
 	msg := "nothing was changed: the nodes already have this setting"
 	if names := strings.Join(changed, ", "); names != "" {
-		msg = "per-node CHAP is off for " + names + "; logins now use only the initiator name and the CHAP accounts of the targets"
+		msg = "per-node CHAP is off for " + names +
+			"; logins now use only the initiator name and the CHAP accounts of the targets"
 		if q.On {
-			msg = "per-node CHAP is on for " + names + "; open sessions continue, but the next login needs the node's secret. Before a session is interrupted, run clusteradm node secret --write on each node, then log out and log in again"
+			msg = "per-node CHAP is on for " + names +
+				"; open sessions continue, but the next login needs the node's secret. Before a session is " +
+				"interrupted, run clusteradm node secret --write on each node, then log out and log in again"
 		}
 	}
 	return httpapi.Done(fsm.Result{Index: max(last.Index, ac.Cluster().Index())}, nil, msg)
@@ -126,7 +130,8 @@ func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 		})
 		if err == nil && rec.Active() && rec.BootID == ac.BootID {
 			if rec.Secret == nil {
-				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me, "node %s has no CHAP secret, because per-node CHAP is off for it", me)
+				return nil, api.Errorf(api.CodeNotFound, "clusteradm node chap on "+me,
+					"node %s has no CHAP secret, because per-node CHAP is off for it", me)
 			}
 			key, err := ac.Keys.SealingKey(ctx, rec.Secret.Key)
 			if err != nil {
@@ -136,13 +141,17 @@ func (ac *Accounts) nodeSecret(r *http.Request) (any, error) {
 			if err != nil {
 				return nil, fmt.Errorf("decrypt the CHAP secret of node %s: %w", me, err)
 			}
-			return api.NodeSecret{APIVersion: api.Version, Node: me, Incarnation: rec.Incarnation, Initiator: rec.InitiatorName, User: rec.InitiatorName, Secret: string(s), Targets: targets}, nil
+			return api.NodeSecret{APIVersion: api.Version, Node: me, Incarnation: rec.Incarnation,
+				Initiator: rec.InitiatorName, User: rec.InitiatorName, Secret: string(s), Targets: targets}, nil
 		}
 		if ac.Clock.Sleep(ctx, 100*time.Millisecond) != nil {
 			if err != nil {
-				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot determine the current CHAP secret of node %s without a leader: %v", me, err)
+				return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+					"cannot determine the current CHAP secret of node %s without a leader: %v", me, err)
 			}
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me, "node %s has not been admitted to the cluster yet (status: %s); its CHAP secret is generated at admission", me, rec.Status)
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm node show "+me,
+				"node %s has not been admitted to the cluster yet (status: %s); "+
+					"its CHAP secret is generated at admission", me, rec.Status)
 		}
 	}
 }

@@ -32,7 +32,8 @@ func (se *Sessions) Own(ctx context.Context) (api.NodeStats, error) {
 	defer cancel()
 	err := ipc.Ask(ctx, ipc.Socket(se.Config.RunDir, ipc.Storage), ipc.TStats, struct{}{}, &s)
 	if err != nil {
-		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "query the storage worker of %s: %v", se.Self().Node, err)
+		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "query the storage worker of %s: %v",
+			se.Self().Node, err)
 	}
 	s.Node = se.Self().Node // the worker may not know the node name yet
 	return s, nil
@@ -66,7 +67,8 @@ func (se *Sessions) all(ctx context.Context, only string) []api.NodeStats {
 				out[i], err = api.Get[api.NodeStats](ctx, se.Client(n.p), pathNodeStats)
 			}
 			if err != nil {
-				out[i] = api.NodeStats{Error: err.Error(), Time: se.Clock.Wall(), LUNs: []api.LUNStats{}, Sessions: []api.Session{}}
+				out[i] = api.NodeStats{Error: err.Error(), Time: se.Clock.Wall(), LUNs: []api.LUNStats{},
+					Sessions: []api.Session{}}
 			}
 			out[i].Node = n.p.Name
 		})

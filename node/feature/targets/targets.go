@@ -22,7 +22,8 @@ func (ex *exports) targetName(name string) (string, error) {
 	if name == "" {
 		return "", api.Errorf(api.CodeUsage, "clusteradm target create NAME", "create target: the name is missing")
 	}
-	if !strings.Contains(name, ":") && !strings.HasPrefix(name, "iqn.") && !strings.HasPrefix(name, "eui.") && !strings.HasPrefix(name, "naa.") {
+	if !strings.Contains(name, ":") && !strings.HasPrefix(name, "iqn.") && !strings.HasPrefix(name, "eui.") &&
+		!strings.HasPrefix(name, "naa.") {
 		name = ex.Config.ISCSI.IQNPrefix + ":" + ex.clusterName() + "." + name
 	}
 	c, err := storage.CanonicalName(name)

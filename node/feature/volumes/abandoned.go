@@ -11,8 +11,8 @@ import (
 )
 
 // abandoned reports whether a volume is being removed and its primary cannot finish that. A fenced
-// node accepts no commands. A shared store could still receive its earlier writes, so there the node
-// must also be known to be dead.
+// node accepts no commands. A shared store could still receive its earlier writes, so there the
+// node must also be known to be dead.
 func abandoned(v machines.View, x *storage.Volume) bool {
 	if x.State != storage.Removing {
 		return false
@@ -21,7 +21,8 @@ func abandoned(v machines.View, x *storage.Volume) bool {
 	return (!known || r.Status == members.Fenced || r.Status == members.Left) && (!x.OnSharedStore() || deadOwner(v, nil, x))
 }
 
-// removeAbandoned finishes the removal of abandoned volumes. A node that returns erases its replicas then.
+// removeAbandoned finishes the removal of abandoned volumes. A node that returns erases its
+// replicas then.
 func (m *Admin) removeAbandoned(ctx context.Context) {
 	var due []storage.VolumeRemoved
 	m.Cluster().Read(func(v machines.View) {

@@ -23,7 +23,8 @@ type Admin struct {
 // Parts returns the features of this package.
 func (m *Admin) Parts() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
-	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks, schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
+	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks,
+		schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
 	return []feature.Feature{{
 		Routes: m.volumeRoutes,
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
@@ -31,7 +32,8 @@ func (m *Admin) Parts() []feature.Feature {
 		LeaderTasks: []leader.Task{
 			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned},
 			{Name: "move shared volumes from dead nodes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
-			{Name: "move shared volumes from nodes that lost their disks", Every: leader.Seldom, Limit: time.Minute, Run: lost.run},
+			{Name: "move shared volumes from nodes that lost their disks", Every: leader.Seldom, Limit: time.Minute,
+				Run: lost.run},
 		},
 	}}
 }

@@ -102,8 +102,8 @@ type lostVolume struct {
 	newest backup.Stray
 }
 
-// lostVolumes returns the volumes that have files on some node but no record in the cluster state, sorted
-// by name.
+// lostVolumes returns the volumes that have files on some node but no record in the cluster state,
+// sorted by name.
 func lostVolumes(found map[string]map[string]backup.Stray) (out []lostVolume) {
 	by := map[string]*lostVolume{}
 	for _, node := range slices.Sorted(maps.Keys(found)) {
@@ -194,7 +194,8 @@ func (m *Admin) volumeAdopt(r *http.Request) (any, error) {
 func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, error) {
 	strays, silent := m.allStrays(ctx)
 	if len(silent) > 0 {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list; repeat the command when that node responds or has been fenced",
+		return nil, api.Errorf(api.CodeRefused,
+			"clusteradm node list; repeat the command when that node responds or has been fenced",
 			"adopt %s: %s did not respond, and may have the newest replica", name, strings.Join(silent, " and "))
 	}
 	found := slices.DeleteFunc(lostVolumes(strays), func(l lostVolume) bool { return l.UUID != name && l.Name != name })
@@ -208,7 +209,8 @@ func (m *Admin) findLost(ctx context.Context, name, as string) (*lostVolume, err
 	case len(found[0].Replicas) == 0:
 		return nil, api.Errorf(api.CodeRefused, list, "adopt volume: none of its replicas can be read: %s", found[0].Cause)
 	case as == "" && found[0].Name == "":
-		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME", "adopt volume: its replica files do not record a name, so you must specify one")
+		return nil, api.Errorf(api.CodeUsage, list+" "+name+" --as NAME",
+			"adopt volume: its replica files do not record a name, so you must specify one")
 	}
 	return &found[0], nil
 }

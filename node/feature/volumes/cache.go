@@ -51,7 +51,8 @@ func (m *Admin) refuseLoggedIn(r *http.Request, v *storage.Volume) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm session list",
-		"cannot enable the write cache of volume %s while %s is logged in to its target: that host would send no flushes until it logs in again", v.Name, host)
+		"cannot enable the write cache of volume %s while %s is logged in to its target: "+
+			"that host would send no flushes until it logs in again", v.Name, host)
 }
 
 // cacheWarning returns a warning if a new volume uses the page cache although direct I/O is

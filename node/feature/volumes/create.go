@@ -156,15 +156,18 @@ func (c *creation) repeats(s *storage.State) (*storage.Volume, error) {
 	case !c.who.Sees(v.Owner):
 		return nil, api.Errorf(api.CodeExists, "choose another name", "volume name %s is not available", c.Name)
 	case v.Name != c.Name:
-		return nil, api.Errorf(api.CodeConflict, show, "create volume %s: the same request ID created volume %s", c.Name, v.Name).
+		return nil, api.Errorf(api.CodeConflict, show, "create volume %s: the same request ID created volume %s",
+			c.Name, v.Name).
 			WithReason(api.ReasonMismatch)
 	case !byRequest && !c.IfNotExists:
-		return nil, api.Errorf(api.CodeExists, show, "create volume %s: a volume with this name already exists (state: %s)", c.Name, v.State)
+		return nil, api.Errorf(api.CodeExists, show,
+			"create volume %s: a volume with this name already exists (state: %s)", c.Name, v.State)
 	case v.State == storage.Removing:
 		return nil, api.Errorf(api.CodeConflict, show, "volume %s is being deleted; repeat the request when it is gone", c.Name)
 	}
 	if d := c.differences(v); len(d) > 0 {
-		return nil, api.Errorf(api.CodeConflict, show, "volume %s already exists with different parameters: %s", c.Name, strings.Join(d, "; ")).
+		return nil, api.Errorf(api.CodeConflict, show, "volume %s already exists with different parameters: %s", c.Name,
+			strings.Join(d, "; ")).
 			WithReason(api.ReasonMismatch)
 	}
 	return v, nil
@@ -235,9 +238,9 @@ func (m *Admin) record(ctx context.Context, c *creation, command func(storage.Ne
 	return nil, err
 }
 
-// place returns the nodes that create a replica now, the primary first, and the nodes that get their
-// replica when they return. It waits for nodes that are starting, so that a volume can be created
-// immediately after the cluster.
+// place returns the nodes that create a replica now, the primary first, and the nodes that get
+// their replica when they return. It waits for nodes that are starting, so that a volume can be
+// created immediately after the cluster.
 func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string, err error) {
 	n, size := max(c.Replicas, 1), c.Size
 	if c.Store != "" {
@@ -258,8 +261,8 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 	}
 }
 
-// explainNoNodes gives an error about too few nodes the advice that the caller can follow. It returns
-// any other error unchanged.
+// explainNoNodes gives an error about too few nodes the advice that the caller can follow. It
+// returns any other error unchanged.
 func (c *creation) explainNoNodes(err error) error {
 	if err == nil || api.AsError(err).Reason != api.ReasonNoNodes {
 		return err
@@ -294,7 +297,8 @@ func (m *Admin) creationWarning(p status.View, v *api.Volume) string {
 	case v.Health == api.HealthFaulted:
 		state = "the volume is not available: " + v.Cause
 	case len(v.ISR) < len(v.Replicas):
-		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, and the others will be synchronized when their nodes are online", len(v.ISR), len(v.Replicas))
+		state = fmt.Sprintf("the volume is degraded: %d of its %d replicas are in sync, "+
+			"and the others will be synchronized when their nodes are online", len(v.ISR), len(v.Replicas))
 	}
 	return warnings(state, m.thinWarning(v, 0), cacheWarning(v), voteWarning(VotersIn(p), len(v.Replicas)))
 }

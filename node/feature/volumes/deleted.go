@@ -38,8 +38,8 @@ func (m *Admin) undeleteHint(who api.Principal, id string) (text string) {
 	return text
 }
 
-// findDeleted returns the deleted volume with the given name or UUID. It returns an error if several
-// deleted volumes had that name.
+// findDeleted returns the deleted volume with the given name or UUID. It returns an error if
+// several deleted volumes had that name.
 func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error) {
 	var all []storage.Volume
 	m.Cluster().Read(func(v machines.View) { all = v.Storage.Shared().ListDeleted() })
@@ -55,7 +55,8 @@ func (m *Admin) findDeleted(name, verb string) (found storage.Volume, err error)
 	}
 	last := all[len(all)-1]
 	return found, api.Errorf(api.CodeConflict, "clusteradm volume "+verb+" "+last.Config.UUID,
-		"%d deleted volumes are named %s: specify one by its UUID (clusteradm volume list --deleted); the most recent one was deleted at %s",
+		"%d deleted volumes are named %s: specify one by its UUID (clusteradm volume list --deleted); "+
+			"the most recent one was deleted at %s",
 		len(all), name, last.Kept.At.Format(time.RFC3339))
 }
 
@@ -101,8 +102,8 @@ func (m *Admin) volumeUndelete(r *http.Request) (any, error) {
 	return m.recoveredVolume(r.Context(), d.Config.UUID)
 }
 
-// volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if there is
-// none.
+// volumeOfRequest returns the UUID of the volume that a request created or undeleted, or "" if
+// there is none.
 func (m *Admin) volumeOfRequest(request string) (id string) {
 	m.Cluster().Read(func(v machines.View) { id = v.Storage.Shared().MadeBy(request) })
 	return id
@@ -119,9 +120,9 @@ func (m *Admin) awaitServed(ctx context.Context, id string) {
 	}
 }
 
-// recoveredVolume returns the response for an undeleted or adopted volume, once the volume is served or the
-// wait has timed out. If the replicas are unavailable, the request still succeeds, with a warning
-// that explains what the volume is waiting for.
+// recoveredVolume returns the response for an undeleted or adopted volume, once the volume is
+// served or the wait has timed out. If the replicas are unavailable, the request still succeeds,
+// with a warning that explains what the volume is waiting for.
 func (m *Admin) recoveredVolume(ctx context.Context, id string) (api.Volume, error) {
 	m.awaitServed(ctx, id)
 	a, err := status.Volume(m.View(ctx), id)

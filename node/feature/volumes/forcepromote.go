@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// resumeTimeout is how long resumeWithSurvivors waits for the remaining replicas to serve the volume. Earlier leases
-// have to expire first.
+// resumeTimeout is how long resumeWithSurvivors waits for the remaining replicas to serve the
+// volume. Earlier leases have to expire first.
 const resumeTimeout = 8 * time.Second
 
 func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.Plight) {
@@ -31,15 +31,16 @@ func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.Plight) {
 	return x
 }
 
-// resumeWithSurvivors makes the running replicas serve a volume again, on an operator's request. The operator
-// gives up the dead replicas, and must name in givenUp any replica that cannot be opened. The
-// typical case is a power failure of all nodes, after which the nodes that returned wait for one
-// that did not. No running replica is overruled, because the replicas determine among themselves
-// which has the newest data.
+// resumeWithSurvivors makes the running replicas serve a volume again, on an operator's request.
+// The operator gives up the dead replicas, and must name in givenUp any replica that cannot be
+// opened. The typical case is a power failure of all nodes, after which the nodes that returned
+// wait for one that did not. No running replica is overruled, because the replicas determine among
+// themselves which has the newest data.
 //
-// resumeWithSurvivors returns the current record and a description of the outcome, which is "" if the replicas are
-// still waiting.
-func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string, givenUp []string) (*storage.Volume, string, error) {
+// resumeWithSurvivors returns the current record and a description of the outcome, which is "" if
+// the replicas are still waiting.
+func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
+	givenUp []string) (*storage.Volume, string, error) {
 	p := m.replicaStatesOf(v)
 	unnamed := slices.ContainsFunc(p.Shut, func(n string) bool { return !slices.Contains(givenUp, n) })
 	switch {
@@ -47,7 +48,8 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 		return v, "", nil
 	case len(p.Silent) > 0:
 		return v, "", api.Errorf(api.CodeRefused, storage.NextReset(p.Silent[0]),
-			"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s", p.Silent[0], v.Name)
+			"node %s has an in-sync replica and is not confirmed to be off, so it may still be serving volume %s",
+			p.Silent[0], v.Name)
 	case len(p.Waiting) == 1:
 		return v, "", nil
 	}
@@ -59,7 +61,9 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 			primary = v.Config.Primary
 		}
 		var err error
-		nv, err = m.shrinkInSyncSet(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool { return slices.Contains(lost, n) }))
+		nv, err = m.shrinkInSyncSet(ctx, v, replica.GiveUp(&v.Config, primary, func(n string) bool {
+			return slices.Contains(lost, n)
+		}))
 		if err != nil {
 			return v, "", err
 		}
@@ -103,8 +107,8 @@ func (m *Admin) shrinkInSyncSet(ctx context.Context, v *storage.Volume, n replic
 	return httpapi.Value[storage.Volume](res, err)
 }
 
-// reportTimeout is how long refuseAwaited waits for the replicas of an unserved volume to report their
-// state.
+// reportTimeout is how long refuseAwaited waits for the replicas of an unserved volume to report
+// their state.
 const reportTimeout = 5 * time.Second
 
 // refuseAwaited refuses the removal of an in-sync replica that the other replicas may be waiting
@@ -126,10 +130,12 @@ func (m *Admin) refuseAwaited(ctx context.Context, v *storage.Volume, node strin
 		return err
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
-		"cannot remove the replica: volume %s is not available, and its replica on %s may have writes that the other replicas are missing", v.Name, node)
+		"cannot remove the replica: volume %s is not available, "+
+			"and its replica on %s may have writes that the other replicas are missing", v.Name, node)
 }
 
-// isDispensable reports whether it is certain that no replica is waiting for the replica on node to return.
+// isDispensable reports whether it is certain that no replica is waiting for the replica on node to
+// return.
 func (m *Admin) isDispensable(v *storage.Volume, node string) bool {
 	c := &v.Config
 	if v.State != storage.Ready || !c.InSync(node) || len(c.ISR) == 1 {
@@ -155,5 +161,6 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 		return nil // a node has become able to take over
 	}
 	return api.Errorf(api.CodeRefused, cmd,
-		"volume %s is not available: its replicas are waiting for each other, or for a replica that may have newer data. To recover: %s", v.Name, act)
+		"volume %s is not available: its replicas are waiting for each other, "+
+			"or for a replica that may have newer data. To recover: %s", v.Name, act)
 }

@@ -17,7 +17,8 @@ func (m *Admin) getVolume(r *http.Request) (any, error) {
 	return showVolume(m.View(r.Context()), principalOf(r), r.PathValue("name"))
 }
 
-// listVolumes lists the caller's volumes by name. It computes the health of the requested page only.
+// listVolumes lists the caller's volumes by name. It computes the health of the requested page
+// only.
 func (m *Admin) listVolumes(r *http.Request) (any, error) {
 	q, err := parseQuery(r, "selector", "tenant", "limit")
 	if err != nil {

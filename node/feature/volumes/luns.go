@@ -110,7 +110,8 @@ func existingLUN(s *storage.State, iqn string, v *storage.Volume, q api.LUNCreat
 		// A request for a free number adds a second LUN to an existing volume.
 		if repeated || q.LUN == storage.NextFree || q.LUN == n || q.Size > 0 || q.Store != "" {
 			differs = api.Errorf(api.CodeConflict, fmt.Sprintf("clusteradm lun show %s/%d", iqn, n),
-				"LUN %d of target %s already exists, but its number, volume or read-only setting differs from the request", n, iqn).
+				"LUN %d of target %s already exists, but its number, "+
+					"volume or read-only setting differs from the request", n, iqn).
 				WithReason(api.ReasonMismatch)
 		}
 	}
@@ -154,5 +155,6 @@ func (m *Admin) TargetIQN(name string) (string, error) {
 		return "", api.Errorf(api.CodeNotFound, "clusteradm target list", "target %q not found", name)
 	}
 	slices.Sort(hits)
-	return "", api.Errorf(api.CodeConflict, "", "target name %s is ambiguous (%s): specify the full name", name, strings.Join(hits, " or "))
+	return "", api.Errorf(api.CodeConflict, "", "target name %s is ambiguous (%s): specify the full name", name,
+		strings.Join(hits, " or "))
 }

@@ -80,9 +80,9 @@ func lostDisks(_ machines.View, leases map[string]lease.Seen, x *storage.Volume)
 	return x.State == storage.Ready && x.Config.Preferred == "" && l.Left > 0 && r != nil && r.Lost
 }
 
-// handOverFromLostDisks requests a handover from a volume's primary to a node that can access the disks. As in
-// every handover, the new node gets the volume only after the primary has closed the disks and
-// released the lock. If a disk hangs, the volume therefore does not move.
+// handOverFromLostDisks requests a handover from a volume's primary to a node that can access the
+// disks. As in every handover, the new node gets the volume only after the primary has closed the
+// disks and released the lock. If a disk hangs, the volume therefore does not move.
 func (m *Admin) handOverFromLostDisks(ctx context.Context, v *storage.Volume) error {
 	if err := m.awaitLockspace(ctx, v, 0); err != nil {
 		return err

@@ -34,7 +34,8 @@ func (q *queue) enter(ctx context.Context) (leave func(), err error) {
 	select {
 	case q.slots <- struct{}{}:
 	case <-ctx.Done():
-		return nil, api.Errorf(api.CodeTimeout, "", "timed out waiting behind other changes, so this change was not started; repeat the request")
+		return nil, api.Errorf(api.CodeTimeout, "",
+			"timed out waiting behind other changes, so this change was not started; repeat the request")
 	}
 
 	t := time.AfterFunc(maxSlotTime, func() { <-q.slots })

@@ -21,32 +21,35 @@ import (
 // eraseTime is how long recreateReplica waits for a node to erase the remains of a replica.
 const eraseTime = 20 * time.Second
 
-// replicaIsBroken reports whether the replica on node is out of sync and, according to the node, cannot be
-// opened or has a failing disk.
+// replicaIsBroken reports whether the replica on node is out of sync and, according to the node,
+// cannot be opened or has a failing disk.
 func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
 	r := m.Table.Leases()[node].Report(v.Config.UUID)
 	return v.Config.Other(node) != nil && r != nil && (r.State == "error" || r.State == "failed")
 }
 
-// recreateReplica replaces an unusable replica with a new one on the same node, for example after a disk
-// replacement. It removes the old replica first, because a missing backing store is never recreated
-// while the record shows that it holds data.
+// recreateReplica replaces an unusable replica with a new one on the same node, for example after a
+// disk replacement. It removes the old replica first, because a missing backing store is never
+// recreated while the record shows that it holds data.
 func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
 	if err := m.guardLastData(r, v, node); err != nil {
 		return nil, err
 	}
 	if !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Node == node && s.Online }) {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+			"node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)
 	}
 	if err := placement.TooLarge(spots, []string{node}, v.Config.Size); err != nil {
 		return nil, err
 	}
 	if err := m.probeDisk(r.Context(), node); err != nil {
 		return nil, api.Errorf(api.CodeRefused, "replace that disk, then repeat the command",
-			"no other storage node can take the replica of volume %s, and a test write to the disk of %s failed: %s", v.Name, node, api.AsError(err).Message)
+			"no other storage node can take the replica of volume %s, and a test write to the disk of %s failed: %s",
+			v.Name, node, api.AsError(err).Message)
 	}
 
-	if _, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node}); err != nil {
+	if _, err := m.Apply(r.Context(),
+		storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node}); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), eraseTime)
@@ -59,8 +62,11 @@ func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []plac
 	if err != nil {
 		return nil, err
 	}
-	m.Event("replica.remade", fmt.Sprintf("the replica of volume %s on %s is being recreated", v.Name, node), map[string]any{"volume": v.Name, "node": node})
-	return httpapi.Done(res, nil, fmt.Sprintf("the replica of volume %s on %s is being recreated; to follow the progress, run clusteradm volume status %s", v.Name, node, v.Name))
+	m.Event("replica.remade", fmt.Sprintf("the replica of volume %s on %s is being recreated", v.Name, node),
+		map[string]any{"volume": v.Name, "node": node})
+	return httpapi.Done(res, nil,
+		fmt.Sprintf("the replica of volume %s on %s is being recreated; to follow the progress, "+
+			"run clusteradm volume status %s", v.Name, node, v.Name))
 }
 
 // probeDisk makes a node perform a test write in its volume directory. A node whose version does

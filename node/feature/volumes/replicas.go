@@ -135,7 +135,8 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
 	defer cancel()
-	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }) {
+	if !m.awaitVolume(ctx, v.Config.UUID,
+		func(x *storage.Volume) bool { return x.Config.Primary == q.To && m.served(x.Config.UUID, q.To) }) {
 		back := storage.VolumePrefer{UUID: v.Config.UUID}
 		why := ""
 		if v.Reaches() {
@@ -149,15 +150,18 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 			}
 		}
 		if why != "" {
-			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, so the volume returns to %s: %s", q.To, v.Name, from, why)
+			return nil, api.Errorf(api.CodeRefused, show, "%s cannot serve volume %s, so the volume returns to %s: %s",
+				q.To, v.Name, from, why)
 		}
-		return nil, api.Errorf(api.CodeTimeout, show, "%s did not take over volume %s from %s in time; the volume stays on its current node", q.To, v.Name, from)
+		return nil, api.Errorf(api.CodeTimeout, show,
+			"%s did not take over volume %s from %s in time; the volume stays on its current node", q.To, v.Name, from)
 	}
 	took := m.Clock.Now().Sub(began).Round(time.Millisecond)
 	if !q.Stay {
 		m.forgetHandover(r.Context(), v.Config.UUID, q.To)
 	}
-	return httpapi.Done(res, nil, fmt.Sprintf("%s now serves volume %s instead of %s; the handover took %v", q.To, v.Name, from, took))
+	return httpapi.Done(res, nil,
+		fmt.Sprintf("%s now serves volume %s instead of %s; the handover took %v", q.To, v.Name, from, took))
 }
 
 // forgetHandover removes the request for a completed handover from the cluster state, so that
@@ -177,7 +181,8 @@ func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
 func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
 	spots, _ := m.Lead.Spots()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces, "node %s has no replica of volume %s", q.Replaces, v.Name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
+			"node %s has no replica of volume %s", q.Replaces, v.Name)
 	}
 	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
 		return m.recreateReplica(r, v, spots, q.Node)
@@ -193,7 +198,9 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		case err != nil && api.AsError(err).Code == api.CodeRefused:
 			return nil, err // the online nodes have no space for the replica
 		case err != nil:
-			return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "no node is available for another replica of volume %s: every online storage node already has one or is still erasing one", v.Name).
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+				"no node is available for another replica of volume %s: "+
+					"every online storage node already has one or is still erasing one", v.Name).
 				WithReason(api.ReasonNoNodes)
 		}
 		q.Node = ns[0]
@@ -204,18 +211,21 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if err := cmp.Or(checkReplicaAdd(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
 		return nil, err
 	}
-	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
+	res, err := m.Apply(r.Context(),
+		storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
 	if err != nil {
 		return nil, err
 	}
-	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run clusteradm volume status %s", q.Node, v.Name, v.Name)
+	text := fmt.Sprintf("adding a replica on %s to volume %s; to follow the progress, run clusteradm volume status %s",
+		q.Node, v.Name, v.Name)
 	if q.Replaces != "" {
 		text += "; the replica on " + q.Replaces + " will be removed when the new replica is in sync"
 		if v.Disk != nil && len(v.Disk.Hosts) > 0 {
 			text += " and every attached host has another path"
 		}
 	}
-	m.Event("replica.added", fmt.Sprintf("adding a replica of volume %s on %s", v.Name, q.Node), map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
+	m.Event("replica.added", fmt.Sprintf("adding a replica of volume %s on %s", v.Name, q.Node),
+		map[string]any{"volume": v.Name, "node": q.Node, "replaces": q.Replaces})
 	return httpapi.Done(res, nil, text)
 }
 
@@ -224,9 +234,11 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
 	switch n := len(has); {
 	case slices.Contains(has, q.Node):
-		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name, "node %s already has a replica of volume %s", q.Node, v.Name)
+		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name,
+			"node %s already has a replica of volume %s", q.Node, v.Name)
 	case n > maxReplicas, n == maxReplicas && q.Replaces == "":
-		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name, "volume %s already has %d replicas; the limit is %d", v.Name, n, maxReplicas)
+		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
+			"volume %s already has %d replicas; the limit is %d", v.Name, n, maxReplicas)
 	}
 	return nil
 }
@@ -246,20 +258,25 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	if err := placement.RefuseLastPath(&v, spots, r.PathValue("node")); err != nil {
 		return nil, err
 	}
-	res, err := m.Apply(r.Context(), storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: r.PathValue("node")})
+	res, err := m.Apply(r.Context(),
+		storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: r.PathValue("node")})
 	if err == nil {
-		m.Event("replica.removed", fmt.Sprintf("the replica of volume %s on %s was removed", v.Name, r.PathValue("node")), map[string]any{"volume": v.Name, "node": r.PathValue("node")})
+		m.Event("replica.removed", fmt.Sprintf("the replica of volume %s on %s was removed", v.Name,
+			r.PathValue("node")), map[string]any{"volume": v.Name, "node": r.PathValue("node")})
 	}
-	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased", v.Name, r.PathValue("node")))
+	return httpapi.Done(res, err, fmt.Sprintf("the replica of volume %s on %s was removed, and its data will be erased",
+		v.Name, r.PathValue("node")))
 }
 
 func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForce) (any, error) {
 	switch {
 	case q.Node == "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name, "force-promote: node is missing; specify the node whose replica to promote")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume status "+v.Name,
+			"force-promote: node is missing; specify the node whose replica to promote")
 	case q.Confirm != v.Name:
 		return nil, api.Errorf(api.CodeRefused, "clusteradm volume force-promote "+v.Name+" --node "+q.Node,
-			"force-promote: confirm by typing the name of the volume; writes that the replica on %s is missing will be lost permanently", q.Node)
+			"force-promote: confirm by typing the name of the volume; "+
+				"writes that the replica on %s is missing will be lost permanently", q.Node)
 	case q.Operator == "":
 		return nil, api.Errorf(api.CodeUsage, "", "force-promote: operator is missing; the cluster records who requested this")
 	case q.Reason == "":
@@ -286,8 +303,10 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 			return nil, err
 		}
 		if done != "" {
-			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name), zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-			m.Event("volume.forced", done+" (requested by "+q.Operator+": "+q.Reason+")", map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
+			m.Log.Warn("replicas discarded by force-promote", zap.String("volume", v.Name),
+				zap.Strings("left", nv.Config.ISR), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+			m.Event("volume.forced", done+" (requested by "+q.Operator+": "+q.Reason+")",
+				map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": nv.Changed})
 			return api.Done{APIVersion: api.Version, Index: nv.Changed, Message: done}, nil
 		}
 		p = m.View(r.Context())
@@ -296,15 +315,20 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 		}
 		q.Epoch = m.StandAlone(r.Context(), nv, q.Node).Config.Epoch
 	}
-	res, err := m.Apply(r.Context(), storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch, Node: q.Node, Lineage: uuid.NewString(),
+	res, err := m.Apply(r.Context(), storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch,
+		Node: q.Node, Lineage: uuid.NewString(),
 		Operator: q.Operator, Reason: q.Reason, Now: m.Clock.Wall()})
 	if err != nil {
 		return nil, err
 	}
-	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node), zap.String("operator", q.Operator), zap.String("reason", q.Reason))
-	m.Event("volume.forced", fmt.Sprintf("the replica of volume %s on %s was force-promoted by %s: %s", v.Name, q.Node, q.Operator, q.Reason),
+	m.Log.Warn("replica force-promoted", zap.String("volume", v.Name), zap.String("copy", q.Node),
+		zap.String("operator", q.Operator), zap.String("reason", q.Reason))
+	m.Event("volume.forced", fmt.Sprintf("the replica of volume %s on %s was force-promoted by %s: %s", v.Name, q.Node,
+		q.Operator, q.Reason),
 		map[string]any{"volume": v.Name, "node": q.Node, "operator": q.Operator, "index": res.Index})
-	return httpapi.Done(res, nil, fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; any writes that it was missing are lost", q.Node, v.Name))
+	return httpapi.Done(res, nil,
+		fmt.Sprintf("the replica on %s is now the authoritative replica of volume %s; "+
+			"any writes that it was missing are lost", q.Node, v.Name))
 }
 
 // DrainRequest names the node that is about to stop.
@@ -367,7 +391,8 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 				to, err = m.successor(ctx, v, "")
 			}
 			if err != nil {
-				m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name), zap.Error(err))
+				m.Log.Warn("cannot hand over a shared volume before its node shuts down", zap.String("volume", v.Name),
+					zap.Error(err))
 			}
 		}
 		if to == "" {
@@ -388,7 +413,8 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 			return nil, api.Errorf(api.CodeTimeout, "", "%s did not take over volume %s in time", to, vols[id].Name)
 		}
 	}
-	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: fmt.Sprintf("handed over %d volumes", len(moved))}, nil
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(),
+		Message: fmt.Sprintf("handed over %d volumes", len(moved))}, nil
 }
 
 // RemoveCopies removes the replicas of a node that is leaving the cluster. Each affected volume
@@ -406,7 +432,8 @@ func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
 	return nil
 }
 
-// emitConfigEvents emits the events for a change that a member made to a volume's replica configuration.
+// emitConfigEvents emits the events for a change that a member made to a volume's replica
+// configuration.
 func (m *Admin) emitConfigEvents(name string, was, is *replica.Config) {
 	data := func(node string) map[string]any {
 		return map[string]any{"volume": name, "node": node, "epoch": is.Epoch, "isr": is.ISR}
@@ -417,7 +444,9 @@ func (m *Admin) emitConfigEvents(name string, was, is *replica.Config) {
 	}
 	for _, n := range was.ISR {
 		if !is.InSync(n) {
-			m.Event("replica.dropped", fmt.Sprintf("the replica of volume %s on %s is out of sync; in-sync replicas: %s", name, n, strings.Join(is.ISR, ", ")), data(n))
+			m.Event("replica.dropped",
+				fmt.Sprintf("the replica of volume %s on %s is out of sync; in-sync replicas: %s", name, n,
+					strings.Join(is.ISR, ", ")), data(n))
 		}
 	}
 	for _, n := range is.ISR {

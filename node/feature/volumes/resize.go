@@ -33,14 +33,18 @@ func (m *Admin) volumeResize(r *http.Request, v *storage.Volume, q api.VolumeRes
 	})
 	switch {
 	case !there:
-		return nil, api.Errorf(api.CodeTimeout, fmt.Sprintf("clusteradm volume status %s; to cancel the resize, run clusteradm volume resize %s --size %d", v.Name, v.Name, v.Config.Size),
+		return nil, api.Errorf(api.CodeTimeout,
+			fmt.Sprintf("clusteradm volume status %s; to cancel the resize, run clusteradm volume resize %s --size %d",
+				v.Name, v.Name, v.Config.Size),
 			"volume %s is being resized to %s, but not all in-sync replicas have grown yet", v.Name, status.Bytes(q.Size))
 	case now.Config.Size < q.Size:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name, "resize volume %s: a concurrent request set a different size", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume status "+v.Name,
+			"resize volume %s: a concurrent request set a different size", v.Name)
 	}
 	m.Settle(r.Context(), now.Changed) // the new size must be visible when the client gets the response
 	if now.Config.Size != v.Config.Size {
-		m.Event("volume.resized", fmt.Sprintf("volume %s was resized to %d bytes from %d bytes", v.Name, q.Size, v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
+		m.Event("volume.resized", fmt.Sprintf("volume %s was resized to %d bytes from %d bytes", v.Name, q.Size,
+			v.Config.Size), map[string]any{"volume": v.Name, "size": q.Size})
 	}
 	a, err := showVolume(m.View(r.Context()), principalOf(r), v.Config.UUID)
 	a.Warning = m.thinWarning(&a, v.Config.Size)
@@ -61,8 +65,10 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 	if v.Store == "" {
 		switch {
 		case *size < v.Config.Size:
-			return api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm volume create %s-new --size %d, then copy the data that you need", v.Name, *size),
-				"cannot shrink volume %s, because hosts may already use all of its %s. The volume is thin-provisioned, so only written data takes up disk space", v.Name, status.Bytes(v.Config.Size)).
+			return api.Errorf(api.CodeRefused,
+				fmt.Sprintf("clusteradm volume create %s-new --size %d, then copy the data that you need", v.Name, *size),
+				"cannot shrink volume %s, because hosts may already use all of its %s. The volume is "+
+					"thin-provisioned, so only written data takes up disk space", v.Name, status.Bytes(v.Config.Size)).
 				WithReason(api.ReasonMismatch)
 		case *size == v.Config.Size:
 			return nil
@@ -88,20 +94,23 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		*size = has
 	case *size > has:
 		return api.Errorf(api.CodeRefused, "grow the backing store, then repeat the command",
-			"backing store %s has only %s (%d bytes), which is less than the %s requested for volume %s", v.Store, status.Bytes(has), has, status.Bytes(*size), v.Name).
+			"backing store %s has only %s (%d bytes), which is less than the %s requested for volume %s", v.Store,
+			status.Bytes(has), has, status.Bytes(*size), v.Name).
 			WithReason(api.ReasonTooLarge)
 	}
 	return m.refuseSegments(r.Context(), v, *size)
 }
 
-// refuseSegments refuses to extend a checksum file by segments while an older version may have to open it.
+// refuseSegments refuses to extend a checksum file by segments while an older version may have to
+// open it.
 func (m *Admin) refuseSegments(ctx context.Context, v *storage.Volume, size int64) error {
 	if !v.Integrity || !integrity.AddsSegment(v.Config.Size, size) {
 		return nil
 	}
 	if active, _ := m.Cluster().Formats(nil); active < formatWithSegments {
 		return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-			"volume %s has checksums, and needs cluster format %d to grow to %s", v.Name, formatWithSegments, status.Bytes(size))
+			"volume %s has checksums, and needs cluster format %d to grow to %s", v.Name, formatWithSegments,
+			status.Bytes(size))
 	}
 	return m.refuseOldWorkers(ctx, v, "grow the checksums of", formatWithSegments)
 }
@@ -137,7 +146,8 @@ func storeSize(ctx context.Context, u *storeurl.URL, blockSize int) (int64, erro
 		}
 		d, err := nbd.Open(ctx, o)
 		if err != nil {
-			return 0, api.Errorf(api.CodeUnreachable, "configure the NBD server to accept two connections (qemu-nbd --shared=2)", "read the size of %s: %v", u, err)
+			return 0, api.Errorf(api.CodeUnreachable,
+				"configure the NBD server to accept two connections (qemu-nbd --shared=2)", "read the size of %s: %v", u, err)
 		}
 		return d.Info().Size, d.Close()
 	}

@@ -22,11 +22,16 @@ import (
 func (m *Admin) volumeScrub(r *http.Request, v *storage.Volume, q api.VolumeScrub) (any, error) {
 	switch {
 	case q.From != "":
-		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From, "a scrub does not accept --from, because the checksums identify the damaged replica")
+		return nil, api.Errorf(api.CodeUsage, "clusteradm volume verify "+v.Name+" --from "+q.From,
+			"a scrub does not accept --from, because the checksums identify the damaged replica")
 	case !v.Integrity && len(v.Config.ISR) > 1:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name, "cannot scrub volume %s: it was created without checksums (--integrity), so its replicas can only be compared with each other", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume verify "+v.Name,
+			"cannot scrub volume %s: it was created without checksums (--integrity), "+
+				"so its replicas can only be compared with each other", v.Name)
 	case !v.Integrity:
-		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name, "cannot scrub volume %s: it has no checksums, which can be enabled only when a volume is created (--integrity)", v.Name)
+		return nil, api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+			"cannot scrub volume %s: it has no checksums, "+
+				"which can be enabled only when a volume is created (--integrity)", v.Name)
 	case len(v.Config.ISR) > 1:
 		return m.volumeVerify(r, v, q)
 	}
@@ -44,11 +49,14 @@ func (m *Admin) volumeVerify(r *http.Request, v *storage.Volume, q api.VolumeScr
 	show := "clusteradm volume status " + v.Name
 	switch {
 	case len(v.Config.ISR) < 2:
-		return nil, api.Errorf(api.CodeConflict, show, "cannot compare the replicas of volume %s: only one replica is in sync", v.Name)
+		return nil, api.Errorf(api.CodeConflict, show,
+			"cannot compare the replicas of volume %s: only one replica is in sync", v.Name)
 	case q.From != "" && q.Stop:
 		return nil, api.Errorf(api.CodeUsage, "", "--stop and --from cannot be combined")
 	case q.From != "" && !v.Config.InSync(q.From):
-		return nil, api.Errorf(api.CodeConflict, show, "node %s has no in-sync replica of volume %s; in-sync replicas: %s", q.From, v.Name, strings.Join(v.Config.ISR, ", "))
+		return nil, api.Errorf(api.CodeConflict, show,
+			"node %s has no in-sync replica of volume %s; in-sync replicas: %s", q.From, v.Name,
+			strings.Join(v.Config.ISR, ", "))
 	}
 	s := ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: q.From == "", From: q.From}
 	return m.controlScrub(r.Context(), v, s, "replica comparison", show)
@@ -62,14 +70,15 @@ func comparedText(name string, v *replica.Verify) string {
 	}
 	out += fmt.Sprintf("%d damaged or differing bytes were repaired", v.Differ-v.Open)
 	if v.Open > 0 {
-		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; choose one with clusteradm volume verify %s --from NODE", v.Open, name)
+		out += fmt.Sprintf("; %d bytes still differ, and the cluster cannot determine which replica is correct; "+
+			"choose one with clusteradm volume verify %s --from NODE", v.Open, name)
 	}
 	return out
 }
 
-// controlScrub requests that the primary's worker start or stop a scrub or comparison, and returns once the
-// worker has done so. In messages, what is the name of the operation, and show is the command that
-// displays its progress.
+// controlScrub requests that the primary's worker start or stop a scrub or comparison, and returns
+// once the worker has done so. In messages, what is the name of the operation, and show is the
+// command that displays its progress.
 func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub, what, show string) (any, error) {
 	s.UUID = v.Config.UUID
 	node := v.Config.Primary
@@ -87,7 +96,8 @@ func (m *Admin) controlScrub(ctx context.Context, v *storage.Volume, s ipc.Scrub
 	was := last()
 	switch {
 	case s.Rate < 0:
-		return nil, api.Errorf(api.CodeUsage, "", "invalid rate %d: must be a number of bytes per second, or 0 for no limit", s.Rate)
+		return nil, api.Errorf(api.CodeUsage, "",
+			"invalid rate %d: must be a number of bytes per second, or 0 for no limit", s.Rate)
 	case s.Stop && was.State != "running":
 		return nil, api.Errorf(api.CodeConflict, show, "no %s of volume %s is running", what, v.Name)
 	case !s.Stop && was.State == "running":

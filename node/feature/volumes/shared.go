@@ -29,8 +29,8 @@ func (m *Admin) lvOpener() lvmap.Here {
 	return x
 }
 
-// sharedLVOf returns the UUID of the backing store if it is a shared logical volume, and "" otherwise.
-// It ignores a failed lookup, because opening the store reports that error later.
+// sharedLVOf returns the UUID of the backing store if it is a shared logical volume, and ""
+// otherwise. It ignores a failed lookup, because opening the store reports that error later.
 func sharedLVOf(ctx context.Context, u *storeurl.URL) string {
 	if u = u.Base(); u.Scheme != storeurl.LVM {
 		return ""
@@ -42,8 +42,8 @@ func sharedLVOf(ctx context.Context, u *storeurl.URL) string {
 	return s.Shared
 }
 
-// refuseUnfencedPrimary returns an error without waiting if a shared volume cannot move because its primary
-// is lost and may still write to it.
+// refuseUnfencedPrimary returns an error without waiting if a shared volume cannot move because its
+// primary is lost and may still write to it.
 func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 	var w storage.Worker
 	var known, active bool
@@ -56,12 +56,13 @@ func (m *Admin) refuseUnfencedPrimary(v *storage.Volume) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm fence_manual "+v.Config.Primary,
-		"cannot move volume %s: its primary %s is lost and may still be writing to it; reset that node, then confirm the fence manually", v.Name, v.Config.Primary)
+		"cannot move volume %s: its primary %s is lost and may still be writing to it; reset that node, "+
+			"then confirm the fence manually", v.Name, v.Config.Primary)
 }
 
-// awaitLockspace waits up to patience until the lockspace needed to open a shared volume grants locks.
-// If it does not, the error gives the reason. The current primary keeps serving while the lockspace
-// is stopped, but once it has closed the volume, no node could open the volume again.
+// awaitLockspace waits up to patience until the lockspace needed to open a shared volume grants
+// locks. If it does not, the error gives the reason. The current primary keeps serving while the
+// lockspace is stopped, but once it has closed the volume, no node could open the volume again.
 func (m *Admin) awaitLockspace(ctx context.Context, v *storage.Volume, patience time.Duration) error {
 	for end := m.Clock.Now().Add(patience); ; {
 		var err error
@@ -86,8 +87,8 @@ func checkLockspace(v *storage.Volume, locks *lockspace.State) error {
 		"the lockspace of volume group %s is stopped (%s), so volume %s cannot move to another node", group, sp.Why, v.Name)
 }
 
-// handoverFailure returns the reason why node does not serve a shared volume that was handed over to it.
-// It returns "" if node has not become the primary.
+// handoverFailure returns the reason why node does not serve a shared volume that was handed over
+// to it. It returns "" if node has not become the primary.
 func (m *Admin) handoverFailure(id, node string) string {
 	var now storage.Volume
 	m.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(id) })

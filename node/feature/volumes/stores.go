@@ -60,7 +60,8 @@ func (m *Admin) probe(ctx context.Context, q StoreProbe) (StoreProbed, error) {
 		case errors.Is(err, file.ErrInUse):
 			code = api.CodeConflict
 			if v := m.sameFile(u.Base().Path); v != "" {
-				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v, "%s is already the backing store of volume %s, under a different path", q.Store, v)
+				return StoreProbed{}, api.Errorf(code, "clusteradm volume show "+v,
+					"%s is already the backing store of volume %s, under a different path", q.Store, v)
 			}
 		case errors.Is(err, block.ErrUnreachable):
 			code, next = api.CodeUnreachable, "start the server of the backing store, then repeat the command"
@@ -136,7 +137,8 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 		q.Integrity = true
 	case "off":
 		if q.Integrity {
-			return "", api.Errorf(api.CodeUsage, "", "the request enables checksums (--integrity), but the URL of the backing store has integrity=off")
+			return "", api.Errorf(api.CodeUsage, "",
+				"the request enables checksums (--integrity), but the URL of the backing store has integrity=off")
 		}
 	}
 	q.Store = u.String()
@@ -170,7 +172,8 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 	})
 	if other != nil {
 		if other.Name != q.Name {
-			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name, "%s on %s is already the backing store of volume %s", q.Store, other.Config.Primary, other.Name)
+			return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+other.Name,
+				"%s on %s is already the backing store of volume %s", q.Store, other.Config.Primary, other.Name)
 		}
 		q.Size = cmp.Or(q.Size, other.Config.Size) // a repeated request
 		return lv, nil
@@ -181,10 +184,12 @@ func (m *Admin) probeStore(r *http.Request, q *api.VolumeCreate) (lv string, err
 	}
 	if lv = got.LV; lv != "" && q.Integrity {
 		return "", api.Errorf(api.CodeUsage, "omit --integrity",
-			"cannot enable checksums: any node can serve the shared logical volume %s, but the checksums would be stored on only one node", q.Store)
+			"cannot enable checksums: any node can serve the shared logical volume %s, "+
+				"but the checksums would be stored on only one node", q.Store)
 	}
 	if q.Size != 0 && q.Size != got.Size {
-		return "", api.Errorf(api.CodeUsage, "omit --size to use the size of the backing store", "backing store %s has %d bytes, but the request specifies %d", q.Store, got.Size, q.Size)
+		return "", api.Errorf(api.CodeUsage, "omit --size to use the size of the backing store",
+			"backing store %s has %d bytes, but the request specifies %d", q.Store, got.Size, q.Size)
 	}
 	q.Size = got.Size
 	return lv, nil
@@ -285,13 +290,19 @@ func (m *Admin) TellChecks(node string, before, now []ipc.VolumeReport) {
 		})
 		data := map[string]any{"volume": name, "node": node}
 		if c.BadUnits > was.BadUnits {
-			m.Event("volume.damaged", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB do not match their checksums, at offsets %v", name, node, c.BadUnits, c.Bad), data)
+			m.Event("volume.damaged",
+				fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB do not match their checksums, at offsets %v", name,
+					node, c.BadUnits, c.Bad), data)
 		}
 		if c.Adopted > was.Adopted {
-			m.Event("volume.doubt", fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB were being written during a crash; their contents could not be verified and were accepted", name, node, c.Adopted), data)
+			m.Event("volume.doubt",
+				fmt.Sprintf("volume %s on %s: %d blocks of 4 KiB were being written during a crash; "+
+					"their contents could not be verified and were accepted", name, node, c.Adopted), data)
 		}
 		if s := c.Scrub; scrubbed {
-			m.Event("volume.scrubbed", fmt.Sprintf("the scrub of volume %s on %s is %s after %d of %d bytes: %d damaged blocks", name, node, s.State, s.Done, s.Size, s.Bad), data)
+			m.Event("volume.scrubbed",
+				fmt.Sprintf("the scrub of volume %s on %s is %s after %d of %d bytes: %d damaged blocks", name, node,
+					s.State, s.Done, s.Size, s.Bad), data)
 		}
 		if compared {
 			m.Event("volume.compared", comparedText(name, &r.Replica.Verify), data)

@@ -82,8 +82,8 @@ func (m *Admin) RecordSize(ctx context.Context, v *storage.Volume, size int64) (
 }
 
 // recordUnrecorded prepares force-promote for a replica on node that the record does not know,
-// because a forced quorum discarded the history in which it was created or completed. It returns nil
-// if node has no such replica, or if a recorded replica may still serve.
+// because a forced quorum discarded the history in which it was created or completed. It returns
+// nil if node has no such replica, or if a recorded replica may still serve.
 func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node string) (*storage.Volume, error) {
 	p := m.replicaStatesOf(v)
 	other := v.Config.Other(node)
@@ -97,7 +97,8 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	}
 	if m.Format() < fsm.FormatWithRollbacks {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name, node, fsm.FormatWithRollbacks)
+			"the replica of %s on %s is not in the cluster state, and recording it needs cluster format %d", v.Name,
+			node, fsm.FormatWithRollbacks)
 	}
 	v, err := m.RecordSize(ctx, v, found.Config.Size)
 	if err != nil {
@@ -105,6 +106,8 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	}
 	// A recorded replica that is not in the metadata of the found replica was removed in the
 	// discarded history.
-	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool { return n == node || !slices.Contains(found.Config.Members(), n) })
+	nodes := slices.DeleteFunc(v.Config.Members(), func(n string) bool {
+		return n == node || !slices.Contains(found.Config.Members(), n)
+	})
 	return m.RecordReplicas(ctx, v, append(nodes, node), found.Config.Epoch)
 }

@@ -56,9 +56,13 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 	case !ok:
 		return 0, api.Errorf(api.CodeNotFound, "", "volume %q not found", b.UUID)
 	case !slices.Contains(v.Config.Members(), from):
-		return 0, api.Errorf(api.CodeConflict, "", "node %s sent a request for volume %s, but has no replica of that volume", from, v.Name)
-	case v.Config.Primary != from && (q.Kind == ipc.VolumeRemoved || q.Kind == ipc.VolumeGrown || q.Kind == ipc.VolumeWriteThrough):
-		return 0, api.Errorf(api.CodeConflict, "", "node %s sent a request that only the primary of volume %s may send; the primary is %s", from, v.Name, v.Config.Primary)
+		return 0, api.Errorf(api.CodeConflict, "",
+			"node %s sent a request for volume %s, but has no replica of that volume", from, v.Name)
+	case v.Config.Primary != from &&
+		(q.Kind == ipc.VolumeRemoved || q.Kind == ipc.VolumeGrown || q.Kind == ipc.VolumeWriteThrough):
+		return 0, api.Errorf(api.CodeConflict, "",
+			"node %s sent a request that only the primary of volume %s may send; the primary is %s", from, v.Name,
+			v.Config.Primary)
 	}
 	var c fsm.Command
 	switch q.Kind {
@@ -66,7 +70,8 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 		c = storage.VolumeReady{UUID: b.UUID, Epoch: b.Epoch, Node: from}
 	case ipc.VolumeCAS:
 		if b.Config == nil || b.Config.UUID != b.UUID {
-			return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: the replica configuration of volume %s is missing", q.Kind, b.UUID)
+			return 0, api.Errorf(api.CodeUsage, "",
+				"decode worker request %s: the replica configuration of volume %s is missing", q.Kind, b.UUID)
 		}
 		c = storage.VolumeCAS{Request: b.Request, Epoch: b.Epoch, Config: *b.Config, By: from}
 	case ipc.VolumeRemoved:
@@ -84,8 +89,10 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 			return 0, err
 		}
 		c = storage.VolumeResize{UUID: b.UUID, Size: b.Size}
-		m.Event("volume.resized", fmt.Sprintf("volume %s is being resized to %d bytes, because its backing store %s has grown from %d bytes", v.Name, b.Size,
-			v.Store, v.Config.Size), map[string]any{"volume": v.Name, "size": b.Size})
+		m.Event("volume.resized",
+			fmt.Sprintf("volume %s is being resized to %d bytes, because its backing store %s has grown from %d bytes",
+				v.Name, b.Size, v.Store, v.Config.Size),
+			map[string]any{"volume": v.Name, "size": b.Size})
 	default:
 		return 0, api.Errorf(api.CodeUsage, "", "unknown worker request %q", q.Kind)
 	}
@@ -133,7 +140,9 @@ func voteWarning(s *api.Status, replicas int) string {
 	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.SoonVoters(s)) > 2 {
 		return ""
 	}
-	return fmt.Sprintf("the volume has %d replicas, but cannot fail over yet: the cluster has %d votes and needs three to keep quorum when a node fails; add a third node, which may be a witness (clusteradm token create), or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
+	return fmt.Sprintf("the volume has %d replicas, but cannot fail over yet: the cluster has %d votes and needs "+
+		"three to keep quorum when a node fails; add a third node, which may be a witness (clusteradm token create), "+
+		"or set up an arbiter (clusteradm quorum two-node)", replicas, len(q.Voters))
 }
 
 // served reports whether the primary has reported that it is serving the volume.
@@ -142,8 +151,8 @@ func (m *Admin) served(id, primary string) bool {
 	return r != nil && r.State == "serving"
 }
 
-// waitVolume returns when the replicas of a new volume exist and the volume is served. If atLeast is
-// not 0, it stops waiting for a node that has failed, as long as that many replicas remain.
+// waitVolume returns when the replicas of a new volume exist and the volume is served. If atLeast
+// is not 0, it stops waiting for a node that has failed, as long as that many replicas remain.
 func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 	for {
 		_, _, next := m.Cluster().Changed()
@@ -173,7 +182,8 @@ func (m *Admin) waitVolume(ctx context.Context, id string, atLeast int) error {
 		case <-time.After(20 * time.Millisecond): // reports arrive with lease renewals, not through the Raft log
 		case <-ctx.Done():
 			return api.Errorf(api.CodeTimeout, "clusteradm volume show "+v.Name,
-				"volume %s was added to the cluster state, but node %s has not created its backing store yet", v.Name, v.Config.Primary)
+				"volume %s was added to the cluster state, but node %s has not created its backing store yet", v.Name,
+				v.Config.Primary)
 		}
 	}
 }
@@ -232,7 +242,8 @@ func (m *Admin) volumeDelete(r *http.Request) (any, error) {
 				next = storage.NextReset(v.Config.Primary)
 			}
 			return nil, api.Errorf(api.CodeTimeout, next,
-				"volume %s is marked for deletion, but cannot be deleted until its primary %s confirms that all I/O has stopped", v.Name, v.Config.Primary)
+				"volume %s is marked for deletion, but cannot be deleted until its primary %s confirms that all I/O "+
+					"has stopped", v.Name, v.Config.Primary)
 		}
 	}
 }
