@@ -13,31 +13,34 @@ import (
 // nodes report being a few seconds old.
 const clockLimit = time.Minute
 
-const setClock = "set it, and have it kept by a time service; timedatectl shows whether one runs"
+const setClock = "correct the clock and enable time synchronization (check it with timedatectl)"
 
 // ownClockProblem reports that the local clock is set to the past, as after a boot without a clock
 // battery. Such a node accepts no peer and cannot reach a leader.
 func ownClockProblem(p View) (out problems) {
 	if k := p.Keys; !k.Early.IsZero() {
-		out.add(api.HealthFaulted, "the clock of node "+p.Node+" says "+k.Clock.UTC().Format(time.DateOnly),
-			"its own certificate begins on "+k.Early.UTC().Format(time.DateOnly)+": until then it trusts no other node", setClock, "")
+		out.add(api.ProblemNodeClockBeforeCertificate, p.Node, api.Problem{Severity: api.HealthFaulted,
+			What: "the clock of node " + p.Node + " is set to " + k.Clock.UTC().Format(time.DateOnly),
+			Cause: "the node's certificate is not valid before " + k.Early.UTC().Format(time.DateOnly) +
+				", so the node cannot connect to other nodes",
+			Action: setClock})
 	}
 	return out
 }
 
 // clockProblems reports the nodes whose clocks differ from those of the majority.
 func clockProblems(p View, nodes []api.Node) (out problems) {
-	says := map[string]time.Time{}
+	clocks := map[string]time.Time{}
 	var names []string
 	for _, n := range nodes {
 		if l := p.Leases[n.Name]; n.State == api.NodeOnline && l.Clock != 0 {
-			says[n.Name] = time.Unix(l.Clock, 0).UTC()
+			clocks[n.Name] = time.Unix(l.Clock, 0).UTC()
 			names = append(names, n.Name)
 		}
 	}
 	agree := func(with string) (who []string) {
 		for _, n := range names {
-			if says[n].Sub(says[with]).Abs() <= clockLimit {
+			if clocks[n].Sub(clocks[with]).Abs() <= clockLimit {
 				who = append(who, n)
 			}
 		}
@@ -50,25 +53,30 @@ func clockProblems(p View, nodes []api.Node) (out problems) {
 			most = who
 		}
 	}
-	const harm = "certificates, the history and what is kept for a time go by it"
+	const harm = "certificate validity, history timestamps and retention periods depend on the clock"
 	if 2*len(most) <= len(names) && len(names) > 0 {
 		var each []string
 		for _, n := range names {
-			each = append(each, n+" says "+says[n].Format(time.DateTime)+"Z")
+			each = append(each, n+" reports "+clocks[n].Format(time.DateTime)+"Z")
 		}
-		out.add(api.HealthDegraded, "the clocks of the nodes differ", strings.Join(each, ", ")+"; "+harm, "find out which one is wrong; "+setClock, "")
+		out.add(api.ProblemClusterClocksDiffer, wholeCluster, api.Problem{Severity: api.HealthDegraded,
+			What:   "the clocks of the nodes differ",
+			Cause:  strings.Join(each, ", ") + "; " + harm,
+			Action: "find the node with the wrong time, then " + setClock})
 		return out
 	}
 	for _, n := range names {
 		if slices.Contains(most, n) {
 			continue
 		}
-		by, word := says[n].Sub(says[most[0]]), "ahead"
+		by, word := clocks[n].Sub(clocks[most[0]]), "ahead"
 		if by < 0 {
 			by, word = -by, "behind"
 		}
-		out.add(api.HealthDegraded, fmt.Sprintf("the clock of node %s is %s %s", n, longTime(by), word),
-			"it says "+says[n].Format(time.DateTime)+"Z, unlike those of most nodes; "+harm, setClock, "")
+		out.add(api.ProblemNodeClockSkew, n, api.Problem{Severity: api.HealthDegraded,
+			What:   fmt.Sprintf("the clock of node %s is %s %s", n, longTime(by), word),
+			Cause:  n + " reports " + clocks[n].Format(time.DateTime) + "Z, which differs from most other nodes; " + harm,
+			Action: setClock})
 	}
 	return out
 }

@@ -2,7 +2,6 @@ package status
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,19 +16,21 @@ import (
 func TestStatusOfClocks(t *testing.T) {
 	t.Parallel()
 	const hour, no = 3600, -1 << 40
+	skewed := func(node string) []wantProblem { return []wantProblem{degraded(api.ProblemNodeClockSkew, node, "")} }
+	differ := []wantProblem{degraded(api.ProblemClusterClocksDiffer, wholeCluster, "")}
 	for _, c := range []struct {
 		ahead []int64 // seconds, by node; no means an older binary that omits it
-		want  string
+		want  []wantProblem
 	}{
-		{[]int64{0, 1, -40}, ""},
-		{[]int64{0, hour, 2}, "the clock of node n2 is 1h0m0s ahead"},
-		{[]int64{-hour, 0, 2}, "the clock of node n1 is 1h0m0s behind"},
-		{[]int64{0, 0, -40 * 24 * hour}, "the clock of node n3 is 40 days behind"},
-		{[]int64{0, hour}, "the clocks of the nodes differ"},
-		{[]int64{0, 0, hour, hour}, "the clocks of the nodes differ"},
-		{[]int64{0, no, no}, ""},
-		{[]int64{no, no, no}, ""},
-		{[]int64{hour}, ""},
+		{[]int64{0, 1, -40}, nil},
+		{[]int64{0, hour, 2}, skewed("n2")},
+		{[]int64{-hour, 0, 2}, skewed("n1")},
+		{[]int64{0, 0, -40 * 24 * hour}, skewed("n3")},
+		{[]int64{0, hour}, differ},
+		{[]int64{0, 0, hour, hour}, differ},
+		{[]int64{0, no, no}, nil},
+		{[]int64{no, no, no}, nil},
+		{[]int64{hour}, nil},
 	} {
 		p := View{Leases: map[string]lease.Seen{}}
 		var nodes []api.Node
@@ -42,13 +43,7 @@ func TestStatusOfClocks(t *testing.T) {
 			}
 			p.Leases[n] = lease.Seen{Left: time.Second, Renewal: lease.Renewal{Clock: clock}}
 		}
-		var got []string
-		for _, x := range clockProblems(p, nodes) {
-			got = append(got, x.What)
-		}
-		if s := strings.Join(got, "; "); s != c.want {
-			t.Errorf("%v: %q, want %q", c.ahead, s, c.want)
-		}
+		checkProblems(t, fmt.Sprint(c.ahead), clockProblems(p, nodes), c.want...)
 	}
 }
 
@@ -57,11 +52,9 @@ func TestStatusOfClocks(t *testing.T) {
 func TestStatusOfAClockWithoutBattery(t *testing.T) {
 	t.Parallel()
 	p := View{Node: "n1", Members: &members.State{}, Storage: &storage.State{}, Stale: true}
-	if s := Of(p); strings.Contains(s.Problems[0].What, "clock") {
+	if s := Of(p); s.Problems[0].Code == api.ProblemNodeClockBeforeCertificate {
 		t.Errorf("the clock is right: %+v", s.Problems)
 	}
 	p.Keys.Early, p.Keys.Clock = time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC), time.Unix(60, 0)
-	if s := Of(p); s.Problems[0].What != "the clock of node n1 says 1970-01-01" {
-		t.Errorf("%+v", s.Problems)
-	}
+	checkProblems(t, "", Of(p).Problems[:1], faulted(api.ProblemNodeClockBeforeCertificate, "n1", ""))
 }

@@ -115,7 +115,8 @@ func Compared(v replica.Verify) *api.Scrub {
 	if v.State == "" {
 		return nil
 	}
-	return &api.Scrub{State: v.State, Began: v.Began, Ended: v.Ended, Done: v.Done, Size: v.Size, Damaged: uint64(v.Differ), Differ: uint64(v.Open), Rate: v.Rate, Error: v.Error}
+	return &api.Scrub{State: v.State, Began: v.Began, Ended: v.Ended, Done: v.Done, Size: v.Size,
+		Damaged: uint64(v.Differ), Differ: uint64(v.Open), Rate: v.Rate, Error: v.Error}
 }
 
 // takingOver returns the health and its cause for a volume whose primary cannot serve it. It
@@ -127,7 +128,7 @@ func takingOver(p View, v *storage.Volume, why string) (api.Health, string) {
 	}
 	why += p.barred(v, x.Waiting) + p.barred(v, x.Shut)
 	if len(next) > 0 {
-		why += "; " + strings.Join(next, " or ") + " takes over"
+		why += "; " + strings.Join(next, " or ") + " will take over"
 	}
 	return api.HealthFaulted, "its primary " + v.Config.Primary + " " + why
 }
@@ -150,7 +151,7 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 	c := &v.Config
 	var out []string
 	for _, o := range c.Others {
-		s := o.Node + " is out of sync"
+		s := "the replica on " + o.Node + " is out of sync"
 		if why := p.outOfSync(c, o.Node); why != "" {
 			s += ": " + why
 		}
@@ -159,9 +160,9 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 				if x.Node == o.Node && x.Unread > 0 {
 					s = unreadable(c.Primary, &x)
 				} else if x.Node == o.Node && x.Syncing && x.ETA > 0 {
-					s = fmt.Sprintf("%s is being brought up to date, %v left", o.Node, x.ETA.Round(time.Second))
+					s = fmt.Sprintf("the replica on %s is resyncing (%v left)", o.Node, x.ETA.Round(time.Second))
 				} else if x.Node == o.Node && x.Syncing {
-					s = o.Node + " is being brought up to date"
+					s = "the replica on " + o.Node + " is resyncing"
 				}
 			}
 		}
@@ -169,21 +170,21 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 	}
 	for _, n := range c.ISR {
 		if n != c.Primary && p.Leases[n].Left <= 0 {
-			out = append(out, n+" does not answer")
+			out = append(out, n+" is not responding")
 		}
 	}
 	if short(&p, v) {
-		out = append(out, "it has fewer copies than before a node was lost")
+		out = append(out, "a replica was lost with its node and has not been replaced")
 	}
 	switch {
 	case v.Reaches():
 		return api.HealthOK, "" // the redundancy of the shared disks is not known here
 	case len(c.Members()) == 1:
-		return api.HealthDegraded, "not redundant: one copy"
+		return api.HealthDegraded, "not redundant: the volume has only one replica"
 	case len(c.ISR) == 1:
-		return api.HealthDegraded, "not redundant now: " + strings.Join(out, ", ")
+		return api.HealthDegraded, "only one replica is in sync: " + strings.Join(out, "; ")
 	case len(out) > 0:
-		return api.HealthDegraded, strings.Join(out, ", ")
+		return api.HealthDegraded, strings.Join(out, "; ")
 	}
 	return api.HealthOK, ""
 }
@@ -191,7 +192,8 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 // unreadable explains that a replica cannot be resynchronized because the in-sync replica has a
 // damaged range.
 func unreadable(primary string, x *replica.Peer) string {
-	return fmt.Sprintf("%s cannot be brought up to date: %s does not read all of the %s at %d", x.Node, primary, Bytes(x.Unread), x.UnreadAt)
+	return fmt.Sprintf("the replica on %s cannot be resynced: %s has unreadable blocks in the %s at byte offset %d",
+		x.Node, primary, Bytes(x.Unread), x.UnreadAt)
 }
 
 // troubleWith returns the error that a node reports for its unusable replica of a volume, or "" if
@@ -210,6 +212,7 @@ func (p *View) outOfSync(c *replica.Config, node string) string {
 		return why
 	}
 	if r := p.reportOf(c.Primary, c.UUID); r != nil && r.Replica != nil && p.Leases[node].Left > 0 {
+		// The report of a primary has no field for this reason. Every release uses this prefix.
 		if why, ok := strings.CutPrefix(r.Replica.Why, node+" is not in sync: "); ok {
 			return why
 		}
@@ -221,39 +224,50 @@ func (p *View) outOfSync(c *replica.Config, node string) string {
 func (p *View) making(v *storage.Volume) string {
 	for _, n := range v.Config.ISR {
 		if why := p.troubleWith(n, v.Config.UUID); why != "" {
-			return n + " cannot make the store: " + why
+			return n + " cannot create the backing store: " + why
 		}
 	}
-	return "the store is being made on " + v.Config.Primary
+	return "the backing store is being created on " + v.Config.Primary
 }
 
-// redundancyAdvice returns the advice for a replicated volume that has lost some of its redundancy.
-func redundancyAdvice(p View, v *api.Volume) (act, cmd string) {
-	cmd = "clusteradm volume status " + v.Name
+// redundancyAdvice returns the problem code and the advice for a replicated volume that has lost
+// some of its redundancy.
+func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
+	show := "clusteradm volume status " + v.Name
 	if r := p.reportOf(v.Primary, v.UUID); r != nil && r.Replica != nil &&
 		slices.ContainsFunc(r.Replica.Peers, func(x replica.Peer) bool { return x.Unread > 0 }) {
-		return "write there anew, from a backup if need be; the copy comes up to date by itself then. Replace the disk of " + v.Primary + " after that", cmd
+		return api.ProblemVolumeResyncBlocked, "overwrite the unreadable range, from a backup if necessary, " +
+			"so that the resync can finish; then replace the disk on " + v.Primary, show
 	}
 	for _, r := range v.Members {
 		if r.State == "primary" || r.State == "in-sync" {
 			continue
 		}
+		replace := "clusteradm volume replica replace " + v.Name + " " + r.Node
 		if p.troubleWith(r.Node, v.UUID) != "" {
-			return "mend the disk of " + r.Node + "; if the copy there is lost, have it made anew",
-				"clusteradm volume replica replace " + v.Name + " " + r.Node
+			return api.ProblemVolumeReplicaFailed,
+				"repair the disk on " + r.Node + "; if its data is lost, replace the replica", replace
 		}
-		if said := p.reportOf(r.Node, v.UUID); said != nil && said.Replica != nil && strings.Contains(said.Replica.Why, core.Stalled) {
-			return "check the disk and the kernel log on " + r.Node + "; the replica returns when the disk answers", cmd
+		if report := p.reportOf(r.Node, v.UUID); report != nil && report.Replica != nil && stalled(report.Replica) {
+			return api.ProblemVolumeReplicaFailed, "check the disk and the kernel log on " + r.Node +
+				"; the replica resyncs when the disk responds again", show
 		}
 		if l := p.Leases[r.Node]; l.Left > 0 && len(roomProblems(l.Room, r.Node)) > 0 {
-			return "make room on " + r.Node + ", then its copy comes up to date by itself; or move it to another node",
-				"clusteradm volume replica replace " + v.Name + " " + r.Node
+			return api.ProblemVolumeReplicaFailed,
+				"free up space on " + r.Node + " so that its replica can resync, or move the replica to another node", replace
 		}
 	}
 	for _, r := range v.Members {
 		if p.Leases[r.Node].Left <= 0 {
-			return "bring the nodes that are missing back; copies come up to date by themselves", ""
+			return api.ProblemVolumeDegraded, "bring the missing nodes back online; their replicas resync automatically", ""
 		}
 	}
-	return "wait: copies come up to date by themselves", cmd
+	return api.ProblemVolumeDegraded, "wait for the replicas to resync automatically", show
+}
+
+// stalled reports whether a replica has stepped down because its backing store hangs. The report
+// has no field for that, only a fixed phrase.
+func stalled(s *replica.State) bool {
+	const oldPhrase = "its store has not answered" // from a storage worker of release 0.2.0 or older
+	return strings.Contains(s.Why, core.Stalled) || strings.Contains(s.Why, oldPhrase)
 }

@@ -24,5 +24,5 @@ func lastLeft(v *storage.Volume) string {
 	if v.Kept.Left == "" {
 		return ""
 	}
-	return "its only copy in sync was on " + v.Kept.Left + ", which has left the cluster"
+	return "its only in-sync replica was on " + v.Kept.Left + ", which has left the cluster"
 }

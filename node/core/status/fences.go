@@ -18,7 +18,8 @@ func Fences(p View) []api.Fence {
 
 func fenceOf(f fencing.Open, why string) api.Fence {
 	if why == "" {
-		why = "an operator who has reset it: clusteradm fence_manual " + f.Node
+		// The fence_node of release 0.2.0 and older matches "an operator who has reset it".
+		why = "manual confirmation by an operator who has reset it: clusteradm fence_manual " + f.Node
 	}
 	return api.Fence{Node: f.Node, Incarnation: f.Incarnation, Epoch: f.Epoch, Since: f.Since, Reason: f.Reason,
 		Attempts: f.Attempts, Waiting: why}
@@ -35,8 +36,10 @@ func Evidence(e fencing.Evidence) string {
 
 // FenceEvent converts an entry of the fence history to its API form.
 func FenceEvent(r fencing.Record) api.FenceEvent {
-	ev := map[fencing.Event]string{fencing.EventEvicted: "evict", fencing.EventStart: "start", fencing.EventEnd: "end",
-		fencing.EventFenced: "fenced", fencing.EventAdmit: "admit", fencing.EventHeld: "keep-out", fencing.EventLetIn: "let-in"}[r.Event]
+	ev := map[fencing.Event]string{
+		fencing.EventEvicted: "evict", fencing.EventStart: "start", fencing.EventEnd: "end", fencing.EventFenced: "fenced",
+		fencing.EventAdmit: "admit", fencing.EventHeld: "keep-out", fencing.EventLetIn: "let-in",
+	}[r.Event]
 	out := api.FenceEvent{Index: r.Index, Time: r.At, Node: r.Node, Incarnation: r.Incarnation, Epoch: r.Epoch,
 		Event: ev, Method: string(r.Method), Reason: r.Text}
 	if r.Evidence != nil {

@@ -17,10 +17,15 @@ func Format(p View) api.Format {
 	return f
 }
 
-// tooOldFor describes the problem of a member that was downgraded to a binary that does not support
-// the active cluster format. Such a node stops at the first log entry that it does not know.
-func tooOldFor(n api.Node, format uint32) (sev api.Health, what, cause, action, cmd string) {
-	return api.HealthDegraded, "the program of node " + n.Name + " is too old for this cluster",
-		fmt.Sprintf("it knows cluster formats up to %d, %d is in force", n.Format, format),
-		"install the newer clusterd there again and restart it", "clusteradm upgrade status"
+// versionProblems reports a member that was downgraded to a binary that does not support the active
+// cluster format. Such a node stops at the first log entry that it does not know.
+func versionProblems(n *api.Node, format uint32) (out problems) {
+	if n.Format < format {
+		out.add(api.ProblemNodeVersionTooOld, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What:    "the clusterd version on node " + n.Name + " is too old for this cluster",
+			Cause:   fmt.Sprintf("that version supports cluster formats up to %d, but the active format is %d", n.Format, format),
+			Action:  "install the newer version on " + n.Name + " again and restart clusterd",
+			Command: "clusteradm upgrade status"})
+	}
+	return out
 }

@@ -24,30 +24,35 @@ func WithoutNode(p *View, v *storage.Volume, node string) (action, command strin
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
-		return "continue with the replica of " + v.Name + " on " + waits.Best + ", which may lack writes", forced(v.Name, waits.Best)
+		return "force-promote the replica of " + v.Name + " on " + waits.Best + ", which may be missing writes",
+			forced(v.Name, waits.Best)
 	}
 	if w := p.Storage.Workers[node]; v.OnSharedStore() && (w == nil || w.Incarnation != "") {
-		return "make sure that it is off, because it could still write to " + v.Store, "clusteradm fence_manual " + node
+		return "confirm that " + node + " is powered off, because it could still write to " + v.Store,
+			"clusteradm fence_manual " + node
 	}
 	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node })
 	switch other := left(p, c); {
 	case v.State == storage.Removing:
-		return "wait until the volume is removed", show
+		return "wait until the volume has been removed", show
 	case v.State == storage.Creating:
 		return giveUp(p, v)
 	case c.Primary != node && (len(c.ISR) > 1 || !c.InSync(node)):
 		return "remove its replica of " + v.Name, "clusteradm volume replica remove " + v.Name + " " + node
 	case v.Reaches():
-		return "wait until another node has taken the volume over, or, if none reaches its disks, give it up with " + giveUpCommand(p, v), show
+		return "wait until another node has taken over the volume, or, if no node can access its disks, " +
+			"delete it, starting with " + giveUpCommand(p, v), show
 	case len(inSync) > 0 && !c.InSync(other):
-		return "bring " + strings.Join(inSync, " or ") + " back, whose replica has all data" + lastResort(p, c, v.Name), show
+		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
+			lastResort(p, c, v.Name), show
 	case other == "":
 		if anotherHasData(c, node) {
-			return "bring another replica of " + v.Name + " back, or give the volume up with " + giveUpCommand(p, v), show
+			return "bring another node with a replica of " + v.Name + " back online, " +
+				"or delete the volume, starting with " + giveUpCommand(p, v), show
 		}
 		return giveUp(p, v)
 	case !c.InSync(other):
-		return "continue with the replica of " + v.Name + " on " + other + ", which lacks writes", forced(v.Name, other)
+		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes", forced(v.Name, other)
 	}
 	if action, command = WayOut(p, c, v.Name); action == "" {
 		return "wait until another replica has taken over", show
@@ -64,9 +69,9 @@ func anotherHasData(c *replica.Config, node string) bool {
 
 // giveUp returns the next step in deleting a volume whose data is lost.
 func giveUp(p *View, v *storage.Volume) (action, command string) {
-	action = "give up the data of volume " + v.Name
+	action = "delete volume " + v.Name + " and accept the loss of its data"
 	if v.Store != "" {
-		action = "delete volume " + v.Name + ", which leaves its store " + v.Store + " as it is"
+		action = "delete volume " + v.Name + ", which leaves its backing store " + v.Store + " untouched"
 	}
 	return action, giveUpCommand(p, v)
 }
@@ -81,5 +86,6 @@ func giveUpCommand(p *View, v *storage.Volume) string {
 // ifGoneForGood returns the last part of the advice for a volume whose data exists only on a node
 // that is down.
 func ifGoneForGood(node string) string {
-	return "; if it is gone for good, run clusteradm node remove " + node + ", which names the commands that delete the volume"
+	return "; if the node is permanently lost, run clusteradm node remove " + node +
+		", which prints the commands that delete the volume"
 }

@@ -22,21 +22,21 @@ func TestWithoutNode(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		config   replica.Config
-		said     map[string]replica.State
+		reports  map[string]replica.State
 		state    storage.VolumeState
 		restored string // the node with the best replica after a restore
 		want     string
 	}{
 		"the only replica":              {config: alone, want: giveUp},
 		"the volume is being removed":   {config: alone, state: storage.Removing, want: show},
-		"a secondary":                   {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, said: runs, want: remove},
-		"an outdated replica runs":      {config: with("stale"), said: runs, want: force},
+		"a secondary":                   {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, reports: runs, want: remove},
+		"an outdated replica runs":      {config: with("stale"), reports: runs, want: force},
 		"an outdated replica is away":   {config: with("stale"), want: show},
-		"a replica was never complete":  {config: with(core.NewCopy), said: runs, want: giveUp},
+		"a replica was never complete":  {config: with(core.NewCopy), reports: runs, want: giveUp},
 		"an in-sync replica is away":    {config: replica.Config{Primary: "x", ISR: []string{"x", "a"}}, want: show},
 		"a restore has found a replica": {config: alone, restored: "a", want: force},
 	} {
-		p := waiting(c.config, c.said)
+		p := waiting(c.config, c.reports)
 		p.Members.Members["x"].Status = members.Fenced
 		v := p.Storage.Volumes["u"]
 		if c.state != "" {
@@ -45,9 +45,11 @@ func TestWithoutNode(t *testing.T) {
 		if c.restored != "" {
 			p.Restored = map[string]backup.Verdict{"u": {Best: c.restored}}
 		}
-		if action, command := WithoutNode(&p, v, "x"); command != "clusteradm volume "+c.want {
+		action, command := WithoutNode(&p, v, "x")
+		if command != "clusteradm volume "+c.want {
 			t.Errorf("%s: %s: %s; want %s", name, action, command, c.want)
 		}
+		checkWording(t, name, action)
 	}
 }
 

@@ -23,7 +23,7 @@ type Keys struct {
 
 // certificateProblems reports the nodes whose certificates are expiring and have not been renewed.
 // The leader has this information for all nodes, and any other node only for itself.
-func certificateProblems(p View, nodes []api.Node) (out []api.Problem) {
+func certificateProblems(p View, nodes []api.Node) (out problems) {
 	for _, n := range nodes {
 		k := p.Leases[n.Name].Keys
 		if n.Name == p.Node {
@@ -32,19 +32,20 @@ func certificateProblems(p View, nodes []api.Node) (out []api.Problem) {
 		if k.Trouble == "" {
 			continue
 		}
-		out = append(out, api.Problem{Severity: api.HealthDegraded,
-			What: fmt.Sprintf("the certificate of node %s ends on %s and is not renewed", n.Name,
+		out.add(api.ProblemNodeCertificateExpiring, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What: fmt.Sprintf("the certificate of node %s expires on %s and could not be renewed", n.Name,
 				k.Ends.Format(time.DateOnly)),
 			Cause: k.Trouble,
-			Action: "see that " + n.Name + " reaches a node with the authority's key, which every voter but a witness has, " +
-				"and that the clocks are right; it tries again by itself. Without a certificate nobody lets the node in"})
+			Action: "check that the clocks are correct and that " + n.Name + " can reach a node with the CA key " +
+				"(any voter except a witness); the renewal is retried automatically. " +
+				"Other nodes refuse a node whose certificate has expired"})
 	}
 	return out
 }
 
 // keyProblems reports a key rotation that is waiting for absent nodes, and the nodes that were
 // excluded from a rotation.
-func keyProblems(p View) (out []api.Problem) {
+func keyProblems(p View) (out problems) {
 	c := p.Keys.Change
 	if p.Stale || p.Leases == nil || c.Number == 0 {
 		return nil
@@ -54,10 +55,10 @@ func keyProblems(p View) (out []api.Problem) {
 		l := p.Leases[r.Name]
 		there := l.Renewed && l.Left > 0
 		if index, left := c.Without[r.Name]; left && index == r.Index && !there {
-			out = append(out, api.Problem{Severity: api.HealthDegraded,
-				What:    "node " + r.Name + " does not have the cluster's present keys",
-				Cause:   "it was away when they were changed, and left out",
-				Action:  "remove it, and let it join anew: clusteradm leave --force on it, then clusteradm join",
+			out.add(api.ProblemNodeKeysOutdated, r.Name, api.Problem{Severity: api.HealthDegraded,
+				What:    "node " + r.Name + " does not have the cluster's current keys",
+				Cause:   "the node was down during a key rotation and was excluded from it",
+				Action:  "remove the node; then run clusteradm leave --force and clusteradm join on it",
 				Command: "clusteradm node remove " + r.Name})
 		} else if c.Open() && c.TakesPart(&r) && !there {
 			away = append(away, r.Name)
@@ -65,26 +66,27 @@ func keyProblems(p View) (out []api.Problem) {
 	}
 	if len(away) > 0 {
 		names := strings.Join(away, ", ")
-		out = append(out, api.Problem{Severity: api.HealthDegraded,
-			What:    "the change of the cluster's keys waits for " + names,
-			Cause:   "who is away has only the old keys, which are worth something until then",
-			Action:  "start clusterd there; or leave it out, and it has to join anew",
+		out.add(api.ProblemClusterKeyRotationWaiting, wholeCluster, api.Problem{Severity: api.HealthDegraded,
+			What:    "the key rotation is waiting for " + names,
+			Cause:   "a node that is down cannot receive the new keys; the old keys remain valid until the rotation is complete",
+			Action:  "start clusterd on " + names + "; alternatively, exclude a node from the rotation and join it again later",
 			Command: "clusteradm cluster rotate-keys --without " + strings.Join(away, " --without ")})
 	}
 	return out
 }
 
 // leftOutProblem reports that this node was excluded from a key rotation.
-func leftOutProblem(p View) []api.Problem {
+func leftOutProblem(p View) (out problems) {
 	// A node without a Raft log cannot determine whose keys are newer. withoutLog covers that case.
 	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil
 	}
-	return []api.Problem{{Severity: api.HealthFaulted,
-		What: "node " + p.Node + " does not have the cluster's present keys",
-		Cause: p.Keys.Stranger + " presents a certificate that another authority has signed: " +
-			"the keys were changed while this node was away, and it was left out",
-		Action: "remove it on a member (clusteradm node remove " + p.Node + "), " +
-			"and here let it forget its cluster; then it can join anew",
-		Command: "clusteradm leave --force"}}
+	out.add(api.ProblemNodeKeysOutdated, p.Node, api.Problem{Severity: api.HealthFaulted,
+		What: "node " + p.Node + " does not have the cluster's current keys",
+		Cause: p.Keys.Stranger + " presents a certificate from a different CA, " +
+			"so this node was excluded from a key rotation while it was down",
+		Action: "run clusteradm node remove " + p.Node + " on another node; " +
+			"then make this node leave the cluster and join it again",
+		Command: "clusteradm leave --force"})
+	return out
 }

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -18,15 +17,11 @@ func TestCertificateProblems(t *testing.T) {
 	nodes := []api.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}
 	p := View{Node: "n1", Keys: Keys{Own: lease.Keys{Ends: ends}}, Leases: map[string]lease.Seen{
 		"n2": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends}}},
-		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, Trouble: "n1: it says no"}}}}}
-	got := certificateProblems(p, nodes)
-	if len(got) != 1 || !strings.Contains(got[0].What, "n3 ends on 2031-12-22") || got[0].Cause != "n1: it says no" {
-		t.Errorf("%+v", got)
-	}
-	p.Leases, p.Keys.Own.Trouble = nil, "nobody answers"
-	if got := certificateProblems(p, nodes); len(got) != 1 || !strings.Contains(got[0].What, "node n1 ") {
-		t.Errorf("a node that hears nobody: %+v", got)
-	}
+		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, Trouble: "n1: request refused"}}}}}
+	checkProblems(t, "on the leader", certificateProblems(p, nodes), degraded(api.ProblemNodeCertificateExpiring, "n3", ""))
+	p.Leases, p.Keys.Own.Trouble = nil, "no node responds"
+	checkProblems(t, "on an isolated node", certificateProblems(p, nodes),
+		degraded(api.ProblemNodeCertificateExpiring, "n1", ""))
 }
 
 // Status reports the nodes that hold up a key rotation, and an excluded node until it has rejoined.
@@ -39,14 +34,13 @@ func TestKeyProblems(t *testing.T) {
 		"n3": {Name: "n3", Index: 3, Status: members.Fenced}}},
 		Leases: map[string]lease.Seen{"n1": there},
 		Keys:   Keys{Change: identity.Change{Number: 1, Phase: identity.Spread, Without: map[string]int{"n3": 3}}}}
-	got := keyProblems(p)
-	if len(got) != 2 || !strings.Contains(got[0].What, "n3 does not have") ||
-		!strings.Contains(got[1].What, "waits for n2") ||
-		got[1].Command != "clusteradm cluster rotate-keys --without n2" {
-		t.Errorf("%+v", got)
-	}
+	checkProblems(t, "during the rotation", keyProblems(p),
+		degraded(api.ProblemNodeKeysOutdated, "n3", "clusteradm node remove n3"),
+		degraded(api.ProblemClusterKeyRotationWaiting, wholeCluster, "clusteradm cluster rotate-keys --without n2"))
 	p.Keys.Change.Phase, p.Members.Members["n3"].Index = identity.Done, 4
-	if got := keyProblems(p); len(got) != 0 {
-		t.Errorf("n3 has joined again and is only away: %+v", got)
-	}
+	checkProblems(t, "n3 has rejoined and is merely down", keyProblems(p))
+
+	excluded := View{Node: "n3", Stale: true, Keys: Keys{Stranger: "n1"}, Raft: Raft{Voters: []string{"n1", "n2", "n3"}}}
+	checkProblems(t, "on the excluded node", leftOutProblem(excluded),
+		faulted(api.ProblemNodeKeysOutdated, "n3", "clusteradm leave --force"))
 }

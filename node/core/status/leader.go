@@ -8,12 +8,13 @@ import (
 )
 
 // hangProblems reports the leader tasks that make no progress.
-func hangProblems(p View) (out []api.Problem) {
+func hangProblems(p View) (out problems) {
+	leader := p.Raft.Leader
 	for _, h := range p.Hangs {
-		out = append(out, api.Problem{Severity: api.HealthDegraded,
-			What:   fmt.Sprintf("leader %s has tried for %v to %s", p.Raft.Leader, h.For.Round(time.Second), h.Name),
-			Cause:  "its disk, another node or the arbiter does not respond in time",
-			Action: "read the log of clusterd on " + p.Raft.Leader + "; its other duties are not affected"})
+		out.add(api.ProblemNodeLeaderTaskStuck, leader, api.Problem{Severity: api.HealthDegraded,
+			What:   fmt.Sprintf("task %q on leader %s has made no progress for %v", h.Name, leader, h.For.Round(time.Second)),
+			Cause:  "the leader's disk, another node or the arbiter is not responding in time",
+			Action: "check the clusterd log on " + leader + "; the leader's other tasks are not affected"})
 	}
 	return out
 }

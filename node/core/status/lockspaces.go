@@ -13,7 +13,8 @@ func Lockspaces(p View) []api.Lockspace {
 	s, out := p.Locks, []api.Lockspace{}
 	for _, name := range s.Names() {
 		sp := s.Spaces[name]
-		x := api.Lockspace{Name: name, ID: sp.ID, Change: sp.Seq, Why: sp.Why, Index: sp.Index, Started: sp.Started, State: api.LockspaceRunning, Members: []api.LockspaceMember{}}
+		x := api.Lockspace{Name: name, ID: sp.ID, Change: sp.Seq, Why: sp.Why, Index: sp.Index, Started: sp.Started,
+			State: api.LockspaceRunning, Members: []api.LockspaceMember{}}
 		for _, n := range sp.Members() {
 			m := sp.Nodes[n]
 			st := api.LockspaceRunning
@@ -28,7 +29,7 @@ func Lockspaces(p View) []api.Lockspace {
 			x.Members = append(x.Members, api.LockspaceMember{Node: n, ID: m.ID, State: st})
 			switch {
 			case st == api.LockspaceStopping:
-				x.State, x.Waits = api.LockspaceStopping, append(x.Waits, n+" stops")
+				x.State, x.Waits = api.LockspaceStopping, append(x.Waits, n+" to stop")
 			case st == api.LockspaceStarting && x.State == api.LockspaceRunning:
 				x.State = api.LockspaceStarting
 			}
@@ -36,9 +37,11 @@ func Lockspaces(p View) []api.Lockspace {
 		if sp.Started == 0 {
 			x.State = api.LockspaceStopping
 			for _, f := range p.Fences {
-				x.Waits = append(x.Waits, "fence of "+f.Node)
-				if tell := "clusteradm fence_manual " + f.Node; strings.Contains(fenceOf(f, p.FenceWhy[f.Node]).Waiting, tell) {
-					x.Next = tell
+				x.Waits = append(x.Waits, "fencing of "+f.Node)
+				// A fence that needs manual confirmation names this command, whatever its wording.
+				confirm := "clusteradm fence_manual " + f.Node
+				if strings.Contains(fenceOf(f, p.FenceWhy[f.Node]).Waiting, confirm) {
+					x.Next = confirm
 				}
 			}
 		}

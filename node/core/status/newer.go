@@ -58,9 +58,9 @@ func (p *View) had(c *replica.Config, node string) (h had) {
 // mend returns the advice that lets a replica on a failing disk serve again.
 func (h had) mend(node string) string {
 	if h.shut {
-		return "mount or mend the disk of " + node
+		return "mount or repair the disk on " + node
 	}
-	return "mend the disk of " + node + " and restart clusterd there"
+	return "repair the disk on " + node + " and restart clusterd there"
 }
 
 // newer reports whether h is known to have more recent data than o.
@@ -78,17 +78,19 @@ func (h had) newer(o had) bool {
 	return h.grade != whole && h.upTo.Compare(o.upTo) > 0
 }
 
-// String describes the data that the replica is missing, or returns "" if it is complete.
+// String describes the data that the replica is missing, or returns "" if it is complete. Clients
+// of all releases print the text after "lacks" or "is missing".
 func (h had) String() string {
 	switch {
 	case h.mixed:
-		return fmt.Sprintf("all since epoch %d in parts: it was being brought up to date, and is a mixture of old and new blocks", h.since)
+		return fmt.Sprintf("some of the writes since epoch %d (an interrupted resync left a mixture of old and new blocks)",
+			h.since)
 	case h.grade == behind:
-		return fmt.Sprintf("what was written since epoch %d", h.since)
+		return fmt.Sprintf("the writes since epoch %d", h.since)
 	case h.grade == unknown:
-		return "nobody knows what: its disk was put back, or what it had to remember is lost"
+		return "an unknown amount of data (its disk was rolled back or its metadata is lost)"
 	case h.grade == cut:
-		return "perhaps writes that were not flushed: it lost power, or a flush"
+		return "any unflushed writes that were lost in a power failure or a failed flush"
 	}
 	return ""
 }
@@ -157,8 +159,9 @@ func RefuseUnheard(p *View, name string, c *replica.Config, node string, givenUp
 			continue
 		}
 		return api.Errorf(api.CodeRefused, "clusteradm volume status "+name,
-			"%s runs, and has not said yet what its copy of volume %s has, which may be newer. Wait for it; to lose what only it has, add --give-up %s",
-			n, name, n)
+			"force-promote volume %s: %s is running but has not reported the state of its replica yet, which may be newer. "+
+				"Wait for the report, or add --give-up %s to discard any writes that only that replica has",
+			name, n, n)
 	}
 	return nil
 }
@@ -175,7 +178,8 @@ func RefuseOlder(p *View, name string, c *replica.Config, node string, givenUp [
 	look := "clusteradm volume status " + name
 	if h := p.had(c, node); h.fails {
 		return api.Errorf(api.CodeRefused, look,
-			"the disk with the copy of volume %s on %s fails. First %s: a copy that has everything then serves by itself",
+			"force-promote volume %s: the disk of the replica on %s is failing. First %s; "+
+				"a complete replica then resumes service automatically",
 			name, node, h.mend(node))
 	}
 	_, running := Newer(p, c, node)
@@ -188,6 +192,7 @@ func RefuseOlder(p *View, name string, c *replica.Config, node string, givenUp [
 		next = look // status shows what to repair
 	}
 	return api.Errorf(api.CodeRefused, next,
-		"the copy of volume %s on %s is newer than that on %s, which lacks %s. To lose what only the newer one has, add --give-up %s",
+		"force-promote volume %s: the replica on %s is newer than the replica on %s, which is missing %s. "+
+			"Add --give-up %s to discard the writes that only the newer replica has",
 		name, better, node, p.had(c, node), strings.Join(running, ","))
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// waiting returns a cluster with one volume, v1. The replicas in said are running, and are
+// waiting returns a cluster with one volume, v1. The replicas in reports are running, and are
 // suspended unless they have another role.
-func waiting(c replica.Config, said map[string]replica.State) View {
+func waiting(c replica.Config, reports map[string]replica.State) View {
 	c.UUID, c.Size = "u", 1
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
 	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{}}}
 	for _, n := range c.Members() {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
-		if st, ok := said[n]; ok {
+		if st, ok := reports[n]; ok {
 			if st.Role == "" {
 				st.Role = core.Suspended
 			}
@@ -44,10 +44,11 @@ func TestNewerCopies(t *testing.T) {
 		return replica.State{Suspect: true, Commit: core.LSN{Epoch: epoch, N: n}}
 	}
 	two := replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b"}}
-	gone := replica.Config{Epoch: 9, Primary: "x", ISR: []string{"x"}, Others: []replica.Other{{Node: "a", Since: 4}, {Node: "b", Since: 7}}}
+	gone := replica.Config{Epoch: 9, Primary: "x", ISR: []string{"x"},
+		Others: []replica.Other{{Node: "a", Since: 4}, {Node: "b", Since: 7}}}
 	for name, c := range map[string]struct {
 		cfg        replica.Config
-		said       map[string]replica.State
+		reports    map[string]replica.State
 		node       string
 		all, heard string
 	}{
@@ -56,21 +57,19 @@ func TestNewerCopies(t *testing.T) {
 		"the other one is away":         {two, map[string]replica.State{"b": lost}, "b", "[a]", "[]"},
 		"both lost power":               {two, map[string]replica.State{"a": at(5, 9), "b": at(5, 7)}, "b", "[a]", "[a]"},
 		"both have the same":            {two, map[string]replica.State{"a": at(5, 9), "b": at(5, 9)}, "b", "[]", "[]"},
-		"who knows":                     {two, map[string]replica.State{"a": {Blank: true}, "b": lost}, "b", "[]", "[]"},
+		"the order is unknown":          {two, map[string]replica.State{"a": {Blank: true}, "b": lost}, "b", "[]", "[]"},
 		"left earlier":                  {gone, map[string]replica.State{"a": {}, "b": {}}, "a", "[x b]", "[b]"},
 		"left last":                     {gone, map[string]replica.State{"a": {}, "b": {}}, "b", "[x]", "[]"},
 	} {
-		p := waiting(c.cfg, c.said)
+		p := waiting(c.cfg, c.reports)
 		rec := &p.Storage.Volumes["u"].Config
 		all, heard := Newer(&p, rec, c.node)
 		if fmt.Sprint(all) != c.all || fmt.Sprint(heard) != c.heard {
 			t.Errorf("%s: newer than that on %s are %v, of which run %v; want %s, %s", name, c.node, all, heard, c.all, c.heard)
 		}
 		err := RefuseOlder(&p, "v1", rec, c.node, nil)
-		if c.said[c.node].Failed {
-			if err == nil || !strings.Contains(err.Error(), "mend the disk of "+c.node+" and restart clusterd there") {
-				t.Errorf("%s: a disk that fails becomes the truth: %v", name, err)
-			}
+		if c.reports[c.node].Failed {
+			checkRefusal(t, name, err, "clusteradm volume status v1")
 			continue
 		}
 		if (err != nil) != (len(heard) > 0) {
@@ -78,11 +77,12 @@ func TestNewerCopies(t *testing.T) {
 		}
 		if err != nil {
 			next := "clusteradm volume force-promote v1 --node " + heard[0]
-			if c.said[heard[0]].Failed {
+			if c.reports[heard[0]].Failed {
 				next = "clusteradm volume status v1"
 			}
-			if !strings.Contains(err.Error(), "--give-up "+heard[0]) || api.AsError(err).Next != next {
-				t.Errorf("%s: what next? %v, %s", name, err, api.AsError(err).Next)
+			checkRefusal(t, name, err, next)
+			if !strings.Contains(err.Error(), "--give-up "+heard[0]) {
+				t.Errorf("%s: the refusal does not name the flag: %v", name, err)
 			}
 		}
 		if err := RefuseOlder(&p, "v1", rec, c.node, heard); err != nil {
@@ -106,21 +106,22 @@ func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
 	c := &p.Storage.Volumes["u"].Config
 	refused := func(givenUp ...string) bool { return RefuseUnheard(&p, "v1", c, "a", givenUp) != nil }
 	if refused() {
-		t.Error("c was heard, and d is away")
+		t.Error("refused although c has reported and d is down")
 	}
-	for what, said := range map[string][]ipc.VolumeReport{"it says nothing": nil, "it opens its copy": {{UUID: "u", State: "standby"}}} {
+	for what, reports := range map[string][]ipc.VolumeReport{"no report": nil, "opening": {{UUID: "u", State: "standby"}}} {
 		l := p.Leases["c"]
-		l.Volumes = said
+		l.Volumes = reports
 		p.Leases["c"] = l
 		if !refused() || !refused("b") || refused("c") {
 			t.Errorf("%s: %v", what, RefuseUnheard(&p, "v1", c, "a", nil))
 		}
+		checkRefusal(t, what, RefuseUnheard(&p, "v1", c, "a", nil), "clusteradm volume status v1")
 	}
 	if p.shut("c"); refused() {
-		t.Error("that it cannot be opened is known")
+		t.Error("refused although c has reported that it cannot open its replica")
 	}
 	if p.Storage.Workers["c"] = (&storage.Worker{}); !refused() {
-		t.Error("that was said by a process that has ended: the next one may open it")
+		t.Error("accepted although the report is from a worker that has exited; the next worker may open the replica")
 	}
 }
 
@@ -130,20 +131,19 @@ func TestStatusOfTheBetterCopy(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
 		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
-			map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}, "b": {Suspect: true, Why: "power was lost"}})
+			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": {Suspect: true, Why: "power was lost"}})
 		vs := Volumes(p)
-		out := volumeProblems(p, &api.Status{Volumes: vs})
-		if len(out) != 1 || out[0].Command != "clusteradm volume status v1" ||
-			!strings.Contains(out[0].Action, "force-promote v1 --node b --give-up a") {
-			t.Errorf("the primary is %s: %+v", primary, out)
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		if !strings.Contains(x.Action, "force-promote v1 --node b --give-up a") {
+			t.Errorf("the primary is %s: %+v", primary, x)
 		}
 		for _, m := range vs[0].Members {
 			if (m.Lacks != "") != (m.Node == "b") || m.Newer != map[string]string{"b": "a"}[m.Node] {
 				t.Errorf("%+v", m)
 			}
 		}
-		if vs[0].Command == "" || !strings.Contains(vs[0].Cause, "does not serve: ") {
-			t.Errorf("the volume says %q, next %q", vs[0].Cause, vs[0].Command)
+		if vs[0].Command != x.Command || vs[0].Cause != x.Cause {
+			t.Errorf("the volume has cause %q and command %q", vs[0].Cause, vs[0].Command)
 		}
 	}
 }
@@ -156,13 +156,13 @@ func TestStatusOfTheSecondBestCopy(t *testing.T) {
 		return replica.State{Suspect: true, Commit: core.LSN{Epoch: 5, N: n}, Why: "power was lost"}
 	}
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
-		map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}, "b": at(7), "c": at(9)})
-	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-	if len(out) != 1 || !strings.Contains(out[0].Action, "force-promote v1 --node c --give-up a") {
-		t.Errorf("%+v", out)
+		map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": at(7), "c": at(9)})
+	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+	if !strings.Contains(x.Action, "force-promote v1 --node c --give-up a") {
+		t.Errorf("%+v", x)
 	}
 	if err := RefuseOlder(&p, "v1", &p.Storage.Volumes["u"].Config, "c", []string{"a"}); err != nil {
-		t.Errorf("what status says is refused: %v", err)
+		t.Errorf("the command that status suggests is refused: %v", err)
 	}
 }
 
@@ -173,11 +173,10 @@ func TestStatusOfAFailingDiskAlone(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
 		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
-			map[string]replica.State{"a": {Failed: true, Why: "its store failed a write"}})
-		out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-		if len(out) != 1 || out[0].Command != "clusteradm volume status v1" ||
-			!strings.Contains(out[0].Action, "bring b back; if that is impossible, mend the disk of a and restart clusterd there") {
-			t.Errorf("the primary is %s: %+v", primary, out)
+			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}})
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		if strings.Contains(x.Action, "force-promote") {
+			t.Errorf("the primary is %s: %+v", primary, x)
 		}
 	}
 }
@@ -188,10 +187,8 @@ func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"b": {Role: core.Standby},
-			"a": {Role: core.Serving, Peers: []replica.Peer{{Node: "b", Connected: true, Syncing: true, Dirty: 65536, Unread: 65536, UnreadAt: 1 << 20}}}})
+			"a": {Role: core.Serving, Peers: []replica.Peer{{Node: "b", Connected: true, Syncing: true, Dirty: 65536,
+				Unread: 65536, UnreadAt: 1 << 20}}}})
 	p.Leases["a"].Volumes[0].State = "serving"
-	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-	if len(out) != 1 || !strings.Contains(out[0].Cause, "a does not read all of the 64 KiB at 1048576") || !strings.HasPrefix(out[0].Action, "write there anew") {
-		t.Errorf("%+v", out)
-	}
+	checkVolumeProblem(t, "", p, degraded(api.ProblemVolumeResyncBlocked, "v1", "clusteradm volume status v1"))
 }

@@ -33,7 +33,8 @@ func Nodes(p View) []api.Node {
 	for _, r := range p.Members.List() {
 		n := api.Node{Name: r.Name, Index: r.Index, Incarnation: r.Incarnation, BootID: r.BootID,
 			Roles: roleNames(r.Roles), Raft: r.Addresses.Raft, API: r.Addresses.API, Gossip: r.Addresses.Gossip,
-			Portals: r.LoginAddresses(), Initiator: r.InitiatorName, CHAP: r.Secret != nil, Control: "unknown", Format: r.Format, QuorumDisk: p.Disks[r.Name]}
+			Portals: r.LoginAddresses(), Initiator: r.InitiatorName, CHAP: r.Secret != nil, Control: "unknown",
+			Format: r.Format, QuorumDisk: p.Disks[r.Name]}
 		switch {
 		case p.Raft.Leader == r.Name:
 			n.Vote = "leader"
@@ -115,10 +116,7 @@ func (p *View) votes() []string {
 const noRoom = 1 << 20
 
 // illProblems reports the problems of the nodes that are online.
-func illProblems(p View, nodes []api.Node) (out []api.Problem) {
-	add := func(sev api.Health, what, cause, action string) {
-		out = append(out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action})
-	}
+func illProblems(p View, nodes []api.Node) (out problems) {
 	for _, n := range nodes {
 		if n.State != api.NodeOnline {
 			continue
@@ -126,22 +124,27 @@ func illProblems(p View, nodes []api.Node) (out []api.Problem) {
 		x := p.Ills[n.Name]
 		switch {
 		case x.Behind > 0:
-			add(api.HealthDegraded,
-				fmt.Sprintf("node %s has been behind the cluster's log for %v", n.Name, x.Behind.Round(time.Second)),
-				"it does not receive the log, or its disk is slow, full or broken; until it catches up its vote does not count",
-				"check the disk of data_dir on "+n.Name+", and the log of clusterd there")
+			out.add(api.ProblemNodeRaftLagging, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What: fmt.Sprintf("node %s has been lagging behind the Raft log for %v", n.Name, x.Behind.Round(time.Second)),
+				Cause: "the node is not receiving the Raft log, or its disk is slow, full or failing; " +
+					"its vote does not count until it catches up",
+				Action: "check the disk that holds data_dir and the clusterd log on " + n.Name})
 		case p.Hears != nil && slices.Contains(p.Raft.Voters, n.Name) && !slices.Contains(p.Hears, n.Name):
-			add(api.HealthDegraded, fmt.Sprintf("voter %s receives no heartbeats from leader %s", n.Name, p.Raft.Leader),
-				fmt.Sprintf("%s sends them to %s; until they arrive the vote of %s does not count", p.Raft.Leader, n.Raft, n.Name),
-				"open that port in the firewalls between them, or correct the address")
+			out.add(api.ProblemNodeNoHeartbeats, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What: fmt.Sprintf("voter %s receives no heartbeats from leader %s", n.Name, p.Raft.Leader),
+				Cause: fmt.Sprintf("%s sends its heartbeats to %s; the vote of %s does not count until they arrive",
+					p.Raft.Leader, n.Raft, n.Name),
+				Action: "open that port in the firewalls between the two nodes, or correct the address"})
 		}
 		for _, w := range x.Workers {
 			if n.Workers[w.Name].Error != "" {
 				continue // nodeProblems reports the worker's error instead
 			}
-			add(api.HealthFaulted,
-				fmt.Sprintf("the %s worker of %s has been %s for %v", w.Name, n.Name, w.Why, w.For.Round(time.Second)),
-				"it has no lease yet, or its state is older than the lease asks for", "read the log of clusterd on "+n.Name)
+			out.add(api.ProblemNodeWorkerNotServing, n.Name, api.Problem{Severity: api.HealthFaulted,
+				What: fmt.Sprintf("the %s worker on %s has been out of service for %v (state %q)",
+					w.Name, n.Name, w.For.Round(time.Second), w.Why),
+				Cause:  "the worker has no lease yet, or its cluster state is older than the lease requires",
+				Action: "check the clusterd log on " + n.Name})
 		}
 	}
 	return out
@@ -152,85 +155,122 @@ func unfenceCause(u lease.Unfence) string {
 	if u.Error != "" {
 		return u.Error
 	}
-	return "the device was set up after the node had started"
+	return "the fence device was configured after the node had started"
 }
 
 // resetProblems reports that the watchdog is about to reset this node.
 func resetProblems(p View) (out problems) {
 	if p.Resets > 0 {
-		out.add(api.HealthFaulted, fmt.Sprintf("%s resets itself within %v", p.Node, p.Resets.Round(time.Second)), "its node lease is over and the watchdog is not petted any more",
-			"nothing: it comes back by itself", "")
+		out.add(api.ProblemNodeResetPending, p.Node, api.Problem{Severity: api.HealthFaulted,
+			What:   fmt.Sprintf("the watchdog will reset node %s within %v", p.Node, p.Resets.Round(time.Second)),
+			Cause:  "the node's lease has expired, so clusterd has stopped feeding the watchdog",
+			Action: "no action is needed; the node rejoins the cluster automatically"})
 	}
 	return out
 }
 
 // moved returns the advice for a node that may be running at an address that the other nodes do not
 // know, for example after all nodes have moved.
-func moved(n api.Node) string {
+func moved(n *api.Node) string {
 	host, _, err := net.SplitHostPort(n.Raft)
 	if err != nil {
 		return ""
 	}
-	return "; if it has moved from " + host + ": clusteradm node address " + n.Name + " HOST"
+	return "; if its address is no longer " + host + ", run clusteradm node address " + n.Name + " HOST"
 }
 
 // nodeProblems reports the problems of each node.
 func nodeProblems(p View, s *api.Status) (out problems) {
-	for _, n := range s.Nodes {
-		if n.Format < p.Format {
-			out.add(tooOldFor(n, p.Format))
-		}
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		out = append(out, versionProblems(n, p.Format)...)
 		if n.SelfFence != nil && n.SelfFence.Error != "" {
-			out.add(api.HealthDegraded, "node "+n.Name+" cannot end itself as configured", n.SelfFence.Error, "mend that on "+n.Name, "")
+			out.add(api.ProblemNodeSelfFencingFailed, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What:   "self-fencing on node " + n.Name + " does not work as configured",
+				Cause:  n.SelfFence.Error,
+				Action: "fix the watchdog or SBD setup on " + n.Name})
 		}
 		switch n.State {
 		case api.NodeLost:
 			cause := n.Reason
 			for _, f := range s.Fences {
 				if f.Node == n.Name && f.Waiting != "" {
-					cause += "; the fence waits for: " + f.Waiting
+					cause += "; fencing is waiting for: " + f.Waiting
 				}
 			}
-			out.add(api.HealthDegraded, "node "+n.Name+" is lost; its fence is pending", cause,
-				"start it again, or reset it by hand and then say so"+moved(n), "clusteradm fence_manual "+n.Name)
+			out.add(api.ProblemNodeLost, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What:    "node " + n.Name + " is lost and has not been fenced yet",
+				Cause:   cause,
+				Action:  "start the node again, or reset it manually and then confirm the reset" + moved(n),
+				Command: "clusteradm fence_manual " + n.Name})
 		case api.NodeFenced:
-			if pr, waits := p.Admission.HeldOut[n.Name]; waits {
-				out = append(out, pr)
-				continue
-			}
-			if h, held := p.Held[n.Name]; held {
-				out.add(api.HealthDegraded, "node "+n.Name+" is fenced and kept out", "by "+h.By+" since "+h.Since.UTC().Format(time.DateTime)+"Z",
-					"let it in again when that is over", "clusteradm fence unfence "+n.Name)
-				continue
-			}
-			what := " is fenced and not back"
-			if fencing.StoppedInOrder(n.Reason) {
-				what = " was stopped in order and is not back"
-			}
-			out.add(api.HealthDegraded, "node "+n.Name+what, n.Reason,
-				"start clusterd on it, or remove it from the cluster"+moved(n), "clusteradm node remove "+n.Name)
+			out = append(out, fencedNodeProblems(&p, n)...)
 		case api.NodeSuspect:
-			out.add(api.HealthDegraded, "node "+n.Name+" does not renew its lease", strings.TrimSuffix(cmp.Or(n.Reason, "its control process or its network is down")+"; "+DiskText(n.QuorumDisk, 0), "; "),
-				"nothing yet: it comes back or is evicted within seconds", "")
+			cause := cmp.Or(n.Reason, "clusterd or the network is down on that node")
+			out.add(api.ProblemNodeSuspect, n.Name, api.Problem{Severity: api.HealthDegraded,
+				What:   "node " + n.Name + " is not renewing its lease",
+				Cause:  strings.TrimSuffix(cause+"; "+DiskText(n.QuorumDisk, 0), "; "),
+				Action: "wait a few seconds; the node will either recover or be evicted"})
 		case api.NodeOnline:
-			out = append(out, roomProblems(p.Leases[n.Name].Room, n.Name)...)
-			if d := n.QuorumDisk; d != nil && d.State == api.QDiskAlive && d.Score < d.MinScore {
-				out.add(api.HealthDegraded, "node "+n.Name+" says that it is not fit", fmt.Sprintf("its heuristics score %d, %d are needed", d.Score, d.MinScore),
-					"read the log of clusterd on "+n.Name+" for the one that fails; it does not lead meanwhile", "")
-			}
-			if u := p.Leases[n.Name].Unfence; len(u.Pending) > 0 {
-				out.add(api.HealthDegraded, "node "+n.Name+" has not unfenced itself on "+strings.Join(u.Pending, ", "), unfenceCause(u),
-					"have it done before the node uses the storage", "clusteradm fence unfence "+n.Name)
-			}
-			for _, k := range []string{"storage", "locks", "services"} {
-				if w, ok := n.Workers[k]; ok && w.State == "down" {
-					out.add(api.HealthFaulted, "the "+k+" worker of "+n.Name+" is down", "it ended or cannot start",
-						"read the log of clusterd on "+n.Name+"; it is started again by itself", "")
-				} else if ok && w.Error != "" {
-					out.add(api.HealthFaulted, "the "+k+" worker of "+n.Name+" cannot do what the cluster wants", w.Error,
-						"mend that on "+n.Name+"; it is tried again every second", "")
-				}
-			}
+			out = append(out, onlineNodeProblems(&p, n)...)
+		}
+	}
+	return out
+}
+
+// fencedNodeProblems reports why a fenced node has not rejoined.
+func fencedNodeProblems(p *View, n *api.Node) (out problems) {
+	if x, waits := p.Admission.HeldOut[n.Name]; waits {
+		return problems{x}
+	}
+	if h, held := p.Held[n.Name]; held {
+		out.add(api.ProblemNodeKeptOut, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What:    "node " + n.Name + " is fenced and may not rejoin",
+			Cause:   h.By + " has kept the node out of the cluster since " + h.Since.UTC().Format(time.DateTime) + "Z",
+			Action:  "unfence the node when it is safe for it to rejoin",
+			Command: "clusteradm fence unfence " + n.Name})
+		return out
+	}
+	code, state := api.ProblemNodeFenced, " is fenced and has not rejoined"
+	if fencing.StoppedInOrder(n.Reason) {
+		code, state = api.ProblemNodeStopped, " was shut down cleanly and has not rejoined"
+	}
+	out.add(code, n.Name, api.Problem{Severity: api.HealthDegraded,
+		What:    "node " + n.Name + state,
+		Cause:   n.Reason,
+		Action:  "start clusterd on the node, or remove the node from the cluster" + moved(n),
+		Command: "clusteradm node remove " + n.Name})
+	return out
+}
+
+// onlineNodeProblems reports the problems that a node lists in its own lease renewals.
+func onlineNodeProblems(p *View, n *api.Node) problems {
+	out := roomProblems(p.Leases[n.Name].Room, n.Name)
+	if d := n.QuorumDisk; d != nil && d.State == api.QDiskAlive && d.Score < d.MinScore {
+		out.add(api.ProblemNodeHeuristicsFailing, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What:  "node " + n.Name + " is failing its quorum disk heuristics",
+			Cause: fmt.Sprintf("its score is %d, and the minimum is %d", d.Score, d.MinScore),
+			Action: "find the failing heuristic in the clusterd log on " + n.Name +
+				"; the node cannot be the leader until it passes"})
+	}
+	if u := p.Leases[n.Name].Unfence; len(u.Pending) > 0 {
+		out.add(api.ProblemNodeUnfencePending, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What:    "node " + n.Name + " has not been unfenced on " + strings.Join(u.Pending, ", "),
+			Cause:   unfenceCause(u),
+			Action:  "unfence the node before it uses the storage",
+			Command: "clusteradm fence unfence " + n.Name})
+	}
+	for _, k := range []string{"storage", "locks", "services"} {
+		if w, ok := n.Workers[k]; ok && w.State == "down" {
+			out.add(api.ProblemNodeWorkerDown, n.Name, api.Problem{Severity: api.HealthFaulted,
+				What:   "the " + k + " worker on " + n.Name + " is down",
+				Cause:  "the worker process has exited or cannot start",
+				Action: "check the clusterd log on " + n.Name + "; the worker is restarted automatically"})
+		} else if ok && w.Error != "" {
+			out.add(api.ProblemNodeWorkerError, n.Name, api.Problem{Severity: api.HealthFaulted,
+				What:   "the " + k + " worker on " + n.Name + " cannot apply the cluster's configuration",
+				Cause:  w.Error,
+				Action: "fix this error on " + n.Name + "; the worker retries every second"})
 		}
 	}
 	return out

@@ -16,13 +16,13 @@ import (
 const KernelLocks = "dlm"
 
 // portProblems reports each port of an online node that other nodes cannot reach.
-func portProblems(p View, nodes []api.Node) (out []api.Problem) {
-	type said struct{ who, why string }
-	seen := map[lease.Port]said{}
+func portProblems(p View, nodes []api.Node) (out problems) {
+	type report struct{ from, why string }
+	seen := map[lease.Port]report{}
 	for _, node := range slices.Sorted(maps.Keys(p.Leases)) {
 		for _, u := range p.Leases[node].Unreached {
 			if _, ok := seen[u.Port]; !ok {
-				seen[u.Port] = said{node, u.Why}
+				seen[u.Port] = report{node, u.Why}
 			}
 		}
 	}
@@ -35,15 +35,18 @@ func portProblems(p View, nodes []api.Node) (out []api.Problem) {
 			if at.Node != n.Name || !opened(n, at) {
 				continue
 			}
-			p := api.Problem{Severity: api.HealthDegraded,
-				What:   fmt.Sprintf("%s cannot reach port %s of %s", s.who, portNumber(at.Address), n.Name),
-				Cause:  fmt.Sprintf("%s (listen.%s): %s", at.Address, at.What, s.why),
-				Action: "open it in the firewalls between them, or correct the address in clusterd.toml of " + n.Name}
+			code, x := api.ProblemNodePortUnreachable, api.Problem{Severity: api.HealthDegraded,
+				What:  fmt.Sprintf("%s cannot reach port %s on %s", s.from, portNumber(at.Address), n.Name),
+				Cause: fmt.Sprintf("%s (listen.%s): %s", at.Address, at.What, s.why),
+				Action: "open the port in the firewalls between the two nodes, or correct the address in clusterd.toml on " +
+					n.Name}
 			if at.What == KernelLocks {
-				p.Cause = fmt.Sprintf("%s (the kernel's lock manager): %s", at.Address, s.why)
-				p.Action = "open it in the firewalls between them, both ways: shared filesystems hang without it"
+				code = api.ProblemNodeDLMUnreachable
+				x.Cause = fmt.Sprintf("%s (kernel lock manager, DLM): %s", at.Address, s.why)
+				x.Action = "open the port in both directions in the firewalls between the two nodes; " +
+					"otherwise shared filesystems hang"
 			}
-			out = append(out, p)
+			out.add(code, n.Name, x)
 		}
 	}
 	slices.SortFunc(out, func(a, b api.Problem) int { return strings.Compare(a.What, b.What) })

@@ -53,6 +53,7 @@ func RequireWorkers(p *View, nodes []string, format uint32, operation string) er
 
 // OldWorkerError returns the refusal of an operation that the storage worker of a node is too old for.
 func OldWorkerError(operation, node string) error {
-	return api.Errorf(api.CodeRefused, "upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
-		"cannot %s: the storage worker of %s still runs an old version, which would not do that correctly", operation, node)
+	return api.Errorf(api.CodeRefused,
+		"upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
+		"cannot %s: the storage worker on %s still runs an old version that does not support this", operation, node)
 }

@@ -12,11 +12,12 @@ import (
 // goes silent on the network and on the disk at once. A node that kept writing for a third of the
 // silent time has lost only its network, even if it is too busy to write often.
 func DiskText(s *api.QuorumDisk, silent time.Duration) string {
-	switch {
-	case s == nil || s.State == api.QDiskUnknown:
+	if s == nil || s.State == api.QDiskUnknown {
 		return ""
-	case s.State == api.QDiskAlive || silent-s.AgeNS > silent/3:
-		return fmt.Sprintf("it wrote on the quorum disk %v ago: it lives, and its network is lost", s.AgeNS.Round(100*time.Millisecond))
 	}
-	return fmt.Sprintf("it is silent on the quorum disk too, for %v", s.AgeNS.Round(100*time.Millisecond))
+	age := s.AgeNS.Round(100 * time.Millisecond)
+	if s.State == api.QDiskAlive || silent-s.AgeNS > silent/3 {
+		return fmt.Sprintf("the node wrote to the quorum disk %v ago, so it is running but has lost its network", age)
+	}
+	return fmt.Sprintf("the node has not written to the quorum disk for %v either", age)
 }

@@ -11,8 +11,9 @@ import (
 
 // Quorum returns the voters and whether they provide a quorum.
 func Quorum(p View, nodes []api.Node) api.Quorum {
-	q := api.Quorum{Quorate: !p.Stale && p.Raft.Leader != "", Leader: p.Raft.Leader, Voters: append([]string{}, p.Raft.Voters...),
-		Online: []string{}, Needed: len(p.Raft.Voters)/2 + 1, Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
+	q := api.Quorum{Quorate: !p.Stale && p.Raft.Leader != "", Leader: p.Raft.Leader,
+		Voters: append([]string{}, p.Raft.Voters...), Online: []string{}, Needed: len(p.Raft.Voters)/2 + 1,
+		Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
 		Incarnation: p.Life, Wanted: p.Wanted, Arbiter: p.Arbiter, Race: p.Race}
 	sort.Strings(q.Voters)
 	votes := p.votes()
@@ -45,26 +46,31 @@ func SoonVoters(s *api.Status) []string {
 // noQuorumProblems reports why there is no leader and how to restore quorum.
 func noQuorumProblems(p View, s *api.Status) (out problems) {
 	q := s.Quorum
-	if !q.Quorate {
-		cause := fmt.Sprintf("%s cannot reach a leader; %d of %d voters must be up", p.Node, q.Needed, len(q.Voters))
-		if q.Race != "" {
-			cause += ", or the arbiter must name " + p.Node + ": " + q.Race
-		}
-		others := slices.DeleteFunc(slices.Clone(q.Voters), func(v string) bool { return v == p.Node })
-		act, cmd := "start clusterd on the other voters ("+strings.Join(others, ", ")+") or repair the network between them", ""
-		if p.Tried != "" {
-			cause += "; " + p.Tried
-			act, cmd = act+"; if one has moved, say where it is", "clusteradm node address NODE HOST"
-		}
-		act += "; only if no majority can ever come back, see clusteradm cluster force-quorum --help"
-		if len(q.Voters) == 0 {
-			cause, act, cmd = withoutLog(p)
-		}
-		if p.Admission.Refused {
-			act, cmd = "none until this node is let in", ""
-		}
-		out.add(api.HealthNoQuorum, "there is no quorum", cause, act, cmd)
+	if q.Quorate {
+		return nil
 	}
+	code, name := api.ProblemClusterNoQuorum, wholeCluster
+	x := api.Problem{Severity: api.HealthNoQuorum, What: "there is no quorum"}
+	x.Cause = fmt.Sprintf("%s cannot reach a leader; %d of %d voters must be online", p.Node, q.Needed, len(q.Voters))
+	if q.Race != "" {
+		x.Cause += ", or " + p.Node + " must win the tiebreak at the arbiter: " + q.Race
+	}
+	others := slices.DeleteFunc(slices.Clone(q.Voters), func(v string) bool { return v == p.Node })
+	x.Action = "start clusterd on the other voters (" + strings.Join(others, ", ") + ") or repair the network between them"
+	if p.Tried != "" {
+		x.Cause += "; " + p.Tried
+		x.Action += "; if the address of a voter has changed, set the new address"
+		x.Command = "clusteradm node address NODE HOST"
+	}
+	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster force-quorum --help"
+	if len(q.Voters) == 0 {
+		code, name = api.ProblemNodeRaftLogMissing, p.Node
+		x.Cause, x.Action, x.Command = withoutLog(p)
+	}
+	if p.Admission.Refused {
+		x.Action, x.Command = "first resolve why the cluster refuses to admit this node", ""
+	}
+	out.add(code, name, x)
 	return out
 }
 
@@ -72,22 +78,23 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 // voters. If another member has the log, it is replicated automatically. If no node has it, the
 // cluster never holds another election.
 func withoutLog(p View) (cause, action, command string) {
-	cause = p.Node + " has no log of the cluster: it is new, data_dir/raft was lost, " +
-		"or it has moved its log to data_dir/raft-aside to follow a forced quorum or a restore"
+	const restore = "clusteradm init --restore FILE"
+	cause = p.Node + " has no Raft log: the node is new, data_dir/raft was lost, " +
+		"or the log was moved to data_dir/raft-aside after a forced quorum or a restore"
 	if p.Keys.Stranger != "" {
-		return cause + "; " + p.Keys.Stranger + " has other keys than this node",
-			"if the cluster was restored, run the same restore here, which gives this node the restored keys; " +
-				"otherwise remove this node on a member, run clusteradm leave --force here, and join again",
-			"clusteradm init --restore FILE"
+		return cause + "; " + p.Keys.Stranger + " has different keys than this node",
+			"if the cluster was restored, run the same restore on this node to install the restored keys; " +
+				"otherwise remove this node on another member, run clusteradm leave --force here, and join again",
+			restore
 	}
-	action = "start the other members: one that has the log sends it when it has a quorum. " +
-		"If it cannot get one, run clusteradm cluster force-quorum there"
 	if p.Tried != "" {
 		cause += "; " + p.Tried
 	}
-	return cause, action + ". If no node has it, bring back what clusteradm cluster save wrote. If nothing was saved, on every node: " +
-			"stop clusterd, move everything but the volumes out of data_dir, start it; then clusteradm init NAME, and clusteradm volume adopt for each volume",
-		"clusteradm init --restore FILE"
+	return cause, "start the other nodes; a node that has the Raft log replicates it as soon as it has quorum. " +
+		"If that node cannot reach quorum, run clusteradm cluster force-quorum on it. " +
+		"If no node has the Raft log, restore a backup from clusteradm cluster save. " +
+		"If there is no backup, on every node stop clusterd, move everything except the volumes out of data_dir, " +
+		"and start clusterd; then run clusteradm init NAME, and clusteradm volume adopt for each volume", restore
 }
 
 // voteProblems reports the losses of voters that the cluster would not survive.
@@ -96,42 +103,56 @@ func voteProblems(s *api.Status) (out problems) {
 	if !q.Quorate {
 		return nil
 	}
+	add := func(code api.ProblemCode, what, cause, action, command string) {
+		out.add(code, wholeCluster,
+			api.Problem{Severity: api.HealthDegraded, What: what, Cause: cause, Action: action, Command: command})
+	}
+	const (
+		oneVoter   = "there is only one voter; its loss stops the cluster"
+		thirdVote  = "join a third node, which may be a witness, or set up an arbiter"
+		setArbiter = "clusteradm quorum two-node --arbiter HOST --token-file FILE"
+	)
 	switch nv := len(q.Voters); {
 	case nv == 1 && q.Arbiter != nil:
-		cause := "the other node is away, or does not vote yet"
+		cause, action := "the other node is down or is not a voter yet", "bring the other node back online"
 		if q.Arbiter.State == api.ArbiterSilent {
-			cause = "no second node votes while the arbiter is silent: " + q.Arbiter.Text
+			cause = "the second node cannot become a voter while the arbiter is not responding: " + q.Arbiter.Text
+			action = "bring the arbiter back online"
 		}
-		out.add(api.HealthDegraded, q.Leader+" goes on alone: its loss stops the cluster", cause,
-			"bring it back; it votes again by itself", "clusteradm node list")
+		add(api.ProblemClusterRunningAlone, q.Leader+" is running as the only voter; its loss stops the cluster", cause,
+			action+"; the second vote is restored automatically", "clusteradm node list")
 	case nv == 1 && len(SoonVoters(s)) == 1 && len(s.Nodes) == 2:
-		out.add(api.HealthDegraded, "one voter: its loss stops the cluster", "the second of two nodes votes only with an arbiter, and there is none",
-			"join a third node, which may be a witness, or set up an arbiter", "clusteradm quorum two-node --arbiter HOST --token-file FILE")
+		add(api.ProblemClusterNoArbiter, oneVoter,
+			"in a two-node cluster, the second node votes only if an arbiter is configured", thirdVote, setArbiter)
 	case nv == 1 && len(SoonVoters(s)) > 1:
-		out.add(api.HealthDegraded, "one voter: its loss stops the cluster", strings.Join(SoonVoters(s), ", ")+" came a moment ago, and a node votes when it has been up for some seconds",
-			"wait", "clusteradm node list")
+		add(api.ProblemClusterVotersPending, oneVoter,
+			strings.Join(SoonVoters(s), ", ")+" joined recently, and a node becomes a voter after a few seconds online",
+			"wait a few seconds", "clusteradm node list")
 	case nv == 1:
-		out.add(api.HealthDegraded, "one voter: its loss stops the cluster", "fewer than three nodes may vote",
-			"join nodes until there are three", "clusteradm token create")
+		add(api.ProblemClusterSingleVoter, oneVoter, "fewer than three nodes are eligible to vote",
+			"join more nodes until there are three", "clusteradm token create")
 	case nv == 2 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady:
 		if q.Survives == 0 {
-			out.add(api.HealthDegraded, "one of the two voters is down", "the other goes on alone once the arbiter says so", "bring it back", "")
+			add(api.ProblemClusterQuorumAtRisk, "one of the two voters is down",
+				"the remaining voter continues alone once it has won the tiebreak at the arbiter",
+				"bring the missing voter back online", "")
 		}
 	case nv == 2 && q.Arbiter != nil:
-		cause := "arbiter " + q.Arbiter.Address + " is " + q.Arbiter.State
+		cause := fmt.Sprintf("arbiter %s is in state %q", q.Arbiter.Address, q.Arbiter.State)
 		if q.Arbiter.Text != "" {
 			cause += ": " + q.Arbiter.Text
 		}
-		out.add(api.HealthDegraded, "the loss of either voter stops the cluster now", cause, "start the arbiter, or use another", "clusteradm quorum two-node --arbiter HOST --token-file FILE")
+		add(api.ProblemClusterArbiterUnavailable, "the arbiter is unavailable; the loss of either voter stops the cluster",
+			cause, "start the arbiter, or configure a different one", setArbiter)
 	case nv == 2:
-		out.add(api.HealthDegraded, "the loss of either voter stops the cluster", "two nodes vote, both are needed, and there is no arbiter between them",
-			"join a third node, which may be a witness, or set up an arbiter", "clusteradm quorum two-node --arbiter HOST --token-file FILE")
+		add(api.ProblemClusterNoArbiter, "the loss of either voter stops the cluster",
+			"quorum needs both voters, because no arbiter is configured", thirdVote, setArbiter)
 	case nv%2 == 0:
-		out.add(api.HealthDegraded, fmt.Sprintf("%d voters survive no more than %d would", nv, nv-1), "the number of voters is even",
-			"join another node, or let one leave", "clusteradm token create")
+		add(api.ProblemClusterEvenVoters, fmt.Sprintf("%d voters tolerate no more failures than %d voters", nv, nv-1),
+			"the number of voters is even", "join another node, or remove one", "clusteradm token create")
 	case q.Survives == 0:
-		out.add(api.HealthDegraded, "no further voter may fail", fmt.Sprintf("%d of %d voters are up", len(q.Online), nv),
-			"bring the others back", "")
+		add(api.ProblemClusterQuorumAtRisk, "the loss of another voter stops the cluster",
+			fmt.Sprintf("only %d of %d voters are online", len(q.Online), nv), "bring the missing voters back online", "")
 	}
 	return out
 }

@@ -16,7 +16,8 @@ func Reservations(p View) []api.Reservation {
 		if v == nil || r.Empty() {
 			continue
 		}
-		x := api.Reservation{Volume: v.Name, UUID: id, Generation: r.Generation, APTPL: r.APTPL, Registrations: []api.Registration{}}
+		x := api.Reservation{Volume: v.Name, UUID: id, Generation: r.Generation, APTPL: r.APTPL,
+			Registrations: []api.Registration{}}
 		if r.Type != 0 {
 			x.Type = r.Type.String()
 		}
@@ -24,8 +25,8 @@ func Reservations(p View) []api.Reservation {
 			x.ReservedBy = r.Legacy.ID.String()
 		}
 		for _, g := range r.Registrations {
-			x.Registrations = append(x.Registrations, api.Registration{Initiator: g.ID.Name, Port: g.ID.String(), TargetPort: int(g.Port), AllPorts: g.AllPorts,
-				Key: fmt.Sprintf("0x%016x", g.Key), Holder: r.Holds(g.Nexus)})
+			x.Registrations = append(x.Registrations, api.Registration{Initiator: g.ID.Name, Port: g.ID.String(),
+				TargetPort: int(g.Port), AllPorts: g.AllPorts, Key: fmt.Sprintf("0x%016x", g.Key), Holder: r.Holds(g.Nexus)})
 			if r.Holder != nil && r.Holds(g.Nexus) {
 				x.Holder = g.ID.String()
 			}

@@ -11,15 +11,15 @@ func sharedAdvice(p View, v *api.Volume) (action, command string) {
 	}
 	if p.Leases[v.Primary].Left > 0 {
 		if r := p.reportOf(v.Primary, v.UUID); r != nil && r.Lost {
-			return "wait: another node that reaches the disks takes over; if none does, the command says why",
+			return "wait for another node with access to the disks to take over; if none does, a handover reports the reason",
 				"clusteradm volume handover " + v.Name
 		}
-		return "have another node serve it", "clusteradm volume handover " + v.Name
+		return "hand the volume over to another node", "clusteradm volume handover " + v.Name
 	}
 	if w := p.Storage.Workers[v.Primary]; w != nil && w.Incarnation == "" {
-		return "wait: another node that reaches the disks takes over; if none does, bring " + v.Primary + " back",
-			"clusteradm volume status " + v.Name
+		return "wait for another node with access to the disks to take over; if none does, bring " + v.Primary +
+			" back online", "clusteradm volume status " + v.Name
 	}
-	return "wait until " + v.Primary + " is fenced by power; or reset it, and say so",
+	return "wait until " + v.Primary + " has been power-fenced, or reset it manually and then confirm the reset",
 		"clusteradm fence_manual " + v.Primary
 }

@@ -32,5 +32,5 @@ func shortAdvice(p *View, v *api.Volume) (action, command string) {
 			return "", "" // the existing replicas must recover first
 		}
 	}
-	return "give it another copy", "clusteradm volume replica add " + v.Name
+	return "add a replica to the volume", "clusteradm volume replica add " + v.Name
 }

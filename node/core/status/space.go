@@ -27,7 +27,8 @@ func fullDisk(r lease.Room) string {
 	if d.Size == 0 || d.Free >= file.Kept(d.Size)*5/4 {
 		return ""
 	}
-	return fmt.Sprintf("%s has %s left of %s: the cluster's log needs them, and volumes there take no new blocks", d.Path, Bytes(d.Free), Bytes(d.Size))
+	return fmt.Sprintf("%s has %s free of %s; the remaining space is reserved for the Raft log, "+
+		"so volumes on this filesystem cannot allocate new blocks", d.Path, Bytes(d.Free), Bytes(d.Size))
 }
 
 // spaces returns a node's disk space as status shows it. An unknown value is nil.
@@ -44,15 +45,19 @@ func spaces(r lease.Room) (volumes, data *api.Space) {
 }
 
 // roomProblems reports a node whose disks are full.
-func roomProblems(r lease.Room, node string) []api.Problem {
+func roomProblems(r lease.Room, node string) (out problems) {
 	if why := fullDisk(r); why != "" {
-		return []api.Problem{{Severity: api.HealthDegraded, What: node + ": data_dir is full", Cause: why,
-			Action: "make room there: delete a volume or files that nobody needs, or make the file system larger", Command: "clusteradm volume list"}}
+		out.add(api.ProblemNodeDataDirFull, node, api.Problem{Severity: api.HealthDegraded,
+			What:    "data_dir on node " + node + " is full",
+			Cause:   why,
+			Action:  "free up space on " + node + " by deleting unused volumes or files, or grow the filesystem",
+			Command: "clusteradm volume list"})
+	} else if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
+		out.add(api.ProblemNodeVolumeDiskFull, node, api.Problem{Severity: api.HealthDegraded,
+			What:    "the filesystem for volumes on node " + node + " is full",
+			Cause:   fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
+			Action:  "delete a volume that has a replica on " + node + ", or grow the filesystem",
+			Command: "clusteradm volume list"})
 	}
-	if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
-		return []api.Problem{{Severity: api.HealthDegraded, What: node + ": the disk of its volumes is full",
-			Cause:  fmt.Sprintf("%s has %s left of %s; writes that need more fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
-			Action: "delete a volume there, or make the file system larger", Command: "clusteradm volume list"}}
-	}
-	return nil
+	return out
 }

@@ -1,11 +1,12 @@
-// Package status computes the cluster's status from a Picture, a point-in-time view that the
+// Package status computes the cluster's status from a View, a point-in-time view that the
 // control process collects. All computations are pure, and the package queries nothing itself.
 //
 // Each kind of object has one file, which computes its API document and its problems. A feature
-// that is a feature.Part keeps both next to its handlers instead.
+// that is a feature.Feature keeps both next to its handlers instead.
 package status
 
 import (
+	"strings"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -72,7 +73,7 @@ type Raft struct {
 }
 
 // Of computes the status document. The functions in more supply the problems of features that have
-// their own feature.Part.
+// their own feature.Feature.
 func Of(p View, more ...func(View) []api.Problem) api.Status {
 	s := api.Status{APIVersion: api.Version, Stale: p.Stale, Cluster: p.Members.Name, UUID: p.Members.UUID,
 		Node: p.Node, Version: p.Version, Epoch: p.Members.Epoch, View: p.Members.View, Index: p.Index,
@@ -117,8 +118,16 @@ type Admission struct {
 // problems is a list of problems to show to the operator.
 type problems []api.Problem
 
-func (out *problems) add(sev api.Health, what, cause, action, cmd string) {
-	*out = append(*out, api.Problem{Severity: sev, What: what, Cause: cause, Action: action, Command: cmd})
+// wholeCluster is the object name of a problem that affects the whole cluster.
+const wholeCluster = ""
+
+// add appends x as a problem with the given code. The code determines the kind of the affected
+// object, and name is the name of that object, or wholeCluster. Every problem of this package is
+// built here, so that none is without a code.
+func (out *problems) add(code api.ProblemCode, name string, x api.Problem) {
+	x.Code, x.Name = code, name
+	x.Kind, _, _ = strings.Cut(string(code), ".")
+	*out = append(*out, x)
 }
 
 // problemsOf collects the problems of all kinds of object. Root causes come before the problems

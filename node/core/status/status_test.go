@@ -22,49 +22,58 @@ func TestStatusOfSickNodes(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(p *View)
-		what   string // text of the only problem, or "" for none
+		want   wantProblem // the only problem, or the zero value for none
 		votes  int
 	}{
-		{"all is well", func(*View) {}, "", 3},
-		{"a port is shut", func(p *View) {
+		{"all is well", func(*View) {}, wantProblem{}, 3},
+		{"a port is blocked", func(p *View) {
 			for _, n := range []string{"n1", "n3"} {
 				l := p.Leases[n]
 				l.Unreached = []lease.Unreached{at}
 				p.Leases[n] = l
 			}
-		}, "n1 cannot reach port 7421 of n2", 3},
-		{"a portal that is closed is not missed", func(p *View) {
+		}, degraded(api.ProblemNodePortUnreachable, "n2", ""), 3},
+		{"the DLM is not connected", func(p *View) {
 			l := p.Leases["n1"]
-			l.Unreached = []lease.Unreached{{Port: lease.Port{Node: "n2", What: "iscsi", Address: "10.0.0.2:3260"}, Why: "connection refused"}}
+			l.Unreached = []lease.Unreached{{Port: lease.Port{Node: "n2", What: KernelLocks, Address: "10.0.0.2:21064"},
+				Why: "no connection"}}
 			p.Leases["n1"] = l
-		}, "", 3},
-		{"a voter does not hear the leader", func(p *View) { p.Hears = []string{"n1", "n3"} }, "voter n2 receives no heartbeats from leader n1", 2},
-		{"nobody can say yet who hears the leader", func(p *View) { p.Hears = nil }, "", 3},
-		{"a voter writes nothing down", func(p *View) { p.Ills["n2"] = Ill{Behind: 12 * time.Second} }, "node n2 has been behind the cluster's log for 12s", 2},
-		{"the disk of a voter is full, which is said elsewhere", func(p *View) {
+		}, degraded(api.ProblemNodeDLMUnreachable, "n2", ""), 3},
+		{"a closed portal is not reported", func(p *View) {
+			l := p.Leases["n1"]
+			l.Unreached = []lease.Unreached{{Port: lease.Port{Node: "n2", What: "iscsi", Address: "10.0.0.2:3260"},
+				Why: "connection refused"}}
+			p.Leases["n1"] = l
+		}, wantProblem{}, 3},
+		{"a voter gets no heartbeats", func(p *View) { p.Hears = []string{"n1", "n3"} },
+			degraded(api.ProblemNodeNoHeartbeats, "n2", ""), 2},
+		{"heartbeats are not known yet", func(p *View) { p.Hears = nil }, wantProblem{}, 3},
+		{"a voter lags", func(p *View) { p.Ills["n2"] = Ill{Behind: 12 * time.Second} },
+			degraded(api.ProblemNodeRaftLagging, "n2", ""), 2},
+		{"a full disk is reported elsewhere", func(p *View) {
 			l := p.Leases["n2"]
 			l.Room.Data = api.Space{Path: "/var/lib/blockhouse", Free: 4096, Size: 1 << 30}
 			p.Leases["n2"] = l
-		}, "", 2},
-		{"a worker is shut", func(p *View) { p.Ills["n3"] = Ill{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
-			"the storage worker of n3 has been shut for 7s", 3},
+		}, wantProblem{}, 2},
+		{"a worker is out of service", func(p *View) { p.Ills["n3"] = Ill{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
+			faulted(api.ProblemNodeWorkerNotServing, "n3", ""), 3},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
-				Raft: Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]Ill{}}
+			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{},
+				Leases: map[string]lease.Seen{},
+				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]Ill{}}
 			for i, n := range p.Raft.Voters {
 				p.Members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member}
-				p.Leases[n] = lease.Seen{Renewed: true, Left: time.Second, Renewal: lease.Renewal{Workers: map[string]api.Worker{"storage": {State: "serving", Portals: []api.Portal{{Address: "10.0.0.2:3260", State: "closed"}}}}}}
+				p.Leases[n] = lease.Seen{Renewed: true, Left: time.Second, Renewal: lease.Renewal{Workers: map[string]api.Worker{
+					"storage": {State: "serving", Portals: []api.Portal{{Address: "10.0.0.2:3260", State: "closed"}}}}}}
 			}
 			tc.change(&p)
 			nodes := Nodes(p)
-			var got []string
-			for _, x := range slices.Concat(portProblems(p, nodes), illProblems(p, nodes)) {
-				got = append(got, x.What)
+			var want []wantProblem
+			if tc.want.code != "" {
+				want = append(want, tc.want)
 			}
-			if strings.Join(got, "\n") != tc.what {
-				t.Errorf("problems: %q, want %q", got, tc.what)
-			}
+			checkProblems(t, "", slices.Concat(portProblems(p, nodes), illProblems(p, nodes)), want...)
 			if q := Quorum(p, nodes); len(q.Online) != tc.votes {
 				t.Errorf("votes that count: %v, want %d", q.Online, tc.votes)
 			}
@@ -77,29 +86,31 @@ func TestStatusOfSickNodes(t *testing.T) {
 func TestStatusWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	p := View{Node: "n3", Stale: true, Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
-		Raft: Raft{Voters: []string{"n1", "n2", "n3"}}, Tried: "n1 is tried at h"}
-	if ps := Of(p).Problems; len(ps) != 1 || !strings.Contains(ps[0].Action, "(n1, n2)") || !strings.Contains(ps[0].Action, "force-quorum") || ps[0].Command == "" {
-		t.Errorf("%+v", ps)
-	}
+		Raft: Raft{Voters: []string{"n1", "n2", "n3"}}, Tried: "trying n1 at h"}
+	checkProblems(t, "with a Raft log", Of(p).Problems,
+		wantProblem{api.ProblemClusterNoQuorum, wholeCluster, api.HealthNoQuorum, "clusteradm node address NODE HOST"})
 
 	p.Raft.Voters = nil // the Raft log is lost, and with it the list of voters
-	if ps := Of(p).Problems; len(ps) != 1 || !strings.Contains(ps[0].Cause, "n3 has no log of the cluster") || !strings.Contains(ps[0].Cause, "n1 is tried at h") ||
-		!strings.Contains(ps[0].Action, "volume adopt") || strings.Contains(ps[0].Action, "()") || ps[0].Command != "clusteradm init --restore FILE" {
-		t.Errorf("without a log: %+v", ps)
-	}
+	want := wantProblem{api.ProblemNodeRaftLogMissing, "n3", api.HealthNoQuorum, "clusteradm init --restore FILE"}
+	checkProblems(t, "without a Raft log", Of(p).Problems, want)
 
-	p.Admission.Refused, p.Admission.Problems = true, []api.Problem{{What: "n3 is not let in"}}
-	if ps := Of(p).Problems; len(ps) != 2 || ps[1].Command != "" || strings.Contains(ps[1].Action, "start clusterd") {
-		t.Errorf("a copy: %+v", ps)
+	refusal := api.Problem{What: "n3 is refused"}
+	p.Admission.Refused, p.Admission.Problems = true, []api.Problem{refusal}
+	got := Of(p).Problems
+	if got[0] != refusal {
+		t.Errorf("the refusal is not the first problem: %+v", got)
 	}
+	want.command = ""
+	checkProblems(t, "on a clone", got[1:], want)
 }
 
 // TestStatusOfATwin checks that a cloned node that still renews its lease is not reported as silent
 // just because its clone is.
 func TestStatusOfATwin(t *testing.T) {
 	t.Parallel()
-	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}}, Storage: &storage.State{},
-		Leases: map[string]lease.Seen{"n3": {Left: time.Second, Renewed: true, Suspect: true}}}
+	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}},
+		Storage: &storage.State{},
+		Leases:  map[string]lease.Seen{"n3": {Left: time.Second, Renewed: true, Suspect: true}}}
 	if n := Nodes(p); n[0].State != api.NodeSuspect {
 		t.Errorf("suspected: %+v", n[0])
 	}
@@ -117,17 +128,21 @@ func TestFullDisk(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
 		room lease.Room
-		what string
+		code api.ProblemCode
 	}{
-		"room":              {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}}, ""},
-		"nothing is known":  {lease.Room{}, ""},
-		"full":              {lease.Room{Data: api.Space{Path: "/d", Free: 257 << 20, Size: 100 * gib}}, "n2: data_dir is full"},
-		"a small disk":      {lease.Room{Data: api.Space{Path: "/d", Free: 100 << 20, Size: gib}}, ""},
-		"a full small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 60 << 20, Size: gib}}, "n2: data_dir is full"},
-		"volumes elsewhere": {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}, Volumes: api.Space{Path: "/v", Size: 50 * gib}}, "n2: the disk of its volumes is full"},
+		"enough space":     {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}}, ""},
+		"nothing is known": {lease.Room{}, ""},
+		"full": {lease.Room{Data: api.Space{Path: "/d", Free: 257 << 20, Size: 100 * gib}},
+			api.ProblemNodeDataDirFull},
+		"a small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 100 << 20, Size: gib}}, ""},
+		"a full small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 60 << 20, Size: gib}},
+			api.ProblemNodeDataDirFull},
+		"volumes elsewhere": {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib},
+			Volumes: api.Space{Path: "/v", Size: 50 * gib}}, api.ProblemNodeVolumeDiskFull},
 	} {
-		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{}, Leases: map[string]lease.Seen{},
-			Raft: Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}}
+		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
+			Leases: map[string]lease.Seen{},
+			Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}}
 		for _, n := range p.Raft.Voters {
 			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
 			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true}
@@ -137,14 +152,14 @@ func TestFullDisk(t *testing.T) {
 		p.Leases["n2"] = l
 
 		s := Of(p)
-		switch {
-		case c.what == "":
-			if s.Health != api.HealthOK {
-				t.Errorf("%s: %s, %+v", name, s.Health, s.Problems)
-			}
-		case s.Health != api.HealthDegraded || len(s.Problems) != 1 || s.Problems[0].What != c.what || s.Problems[0].Command == "":
-			t.Errorf("%s: %s, %+v", name, s.Health, s.Problems)
+		health, want := api.HealthOK, []wantProblem(nil)
+		if c.code != "" {
+			health, want = api.HealthDegraded, []wantProblem{degraded(c.code, "n2", "clusteradm volume list")}
 		}
+		if s.Health != health {
+			t.Errorf("%s: health %s, want %s", name, s.Health, health)
+		}
+		checkProblems(t, name, s.Problems, want...)
 	}
 }
 
@@ -152,20 +167,30 @@ func TestFullDisk(t *testing.T) {
 func TestRedundancyAdvice(t *testing.T) {
 	t.Parallel()
 	v := &api.Volume{Name: "db", UUID: "u", Members: []api.Replica{{Node: "n1", State: "primary"}, {Node: "n2", State: "stale"}}}
-	for want, l := range map[string]lease.Seen{
-		"bring the nodes":     {},
-		"wait":                {Left: time.Second, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", State: "standby", Replica: &replica.State{}}}}},
-		"make room on n2":     {Left: time.Second, Renewal: lease.Renewal{Room: lease.Room{Data: api.Space{Path: "/d", Free: 6 << 20, Size: 96 << 20}}}},
-		"mend the disk of n2": {Left: time.Second, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", State: "error", Error: "input/output error"}}}},
+	const show, replace = "clusteradm volume status db", "clusteradm volume replica replace db n2"
+	online := func(r lease.Renewal) lease.Seen { return lease.Seen{Left: time.Second, Renewal: r} }
+	reporting := func(r ipc.VolumeReport) lease.Seen {
+		r.UUID = "u"
+		return online(lease.Renewal{Volumes: []ipc.VolumeReport{r}})
+	}
+	for name, c := range map[string]struct {
+		n2      lease.Seen
+		code    api.ProblemCode
+		command string
+	}{
+		"down":    {lease.Seen{}, api.ProblemVolumeDegraded, ""},
+		"standby": {reporting(ipc.VolumeReport{State: "standby", Replica: &replica.State{}}), api.ProblemVolumeDegraded, show},
+		"full": {online(lease.Renewal{Room: lease.Room{Data: api.Space{Path: "/d", Free: 6 << 20, Size: 96 << 20}}}),
+			api.ProblemVolumeReplicaFailed, replace},
+		"failed": {reporting(ipc.VolumeReport{State: "error", Error: "input/output error"}),
+			api.ProblemVolumeReplicaFailed, replace},
 	} {
-		act, cmd := redundancyAdvice(View{Storage: &storage.State{},
-			Leases: map[string]lease.Seen{"n1": {Left: time.Second}, "n2": l}}, v)
-		if !strings.HasPrefix(act, want) {
-			t.Errorf("%q, want %q", act, want)
+		code, action, command := redundancyAdvice(View{Storage: &storage.State{},
+			Leases: map[string]lease.Seen{"n1": {Left: time.Second}, "n2": c.n2}}, v)
+		if code != c.code || command != c.command {
+			t.Errorf("%s: got %s and %q, want %s and %q", name, code, command, c.code, c.command)
 		}
-		if strings.Contains(cmd, "remove") {
-			t.Errorf("%s: who types %q has a copy less", act, cmd)
-		}
+		checkWording(t, name, action)
 	}
 }
 
@@ -174,19 +199,16 @@ func TestRedundancyAdvice(t *testing.T) {
 func TestStatusOfCopiesThatDiffer(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
-	for open, want := range map[int64]int{0: 0, 12288: 1} {
+	for open, want := range map[int64][]wantProblem{
+		0:     nil,
+		12288: {degraded(api.ProblemVolumeReplicasDiffer, "db", "clusteradm volume verify db --from NODE")},
+	} {
 		r := ipc.VolumeReport{UUID: "u", State: "serving", Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}
-		p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
-			Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{r}}}}}
-		n := 0
-		for _, x := range Of(p).Problems {
-			if x.What == "the copies of volume db differ" && x.Command == "clusteradm volume verify db --from NODE" {
-				n++
-			}
-		}
-		if n != want {
-			t.Errorf("%d bytes differ: %+v", open, Of(p).Problems)
-		}
+		p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}},
+			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
+			Leases:  map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{r}}}}}
+		got := slices.DeleteFunc(Of(p).Problems, func(x api.Problem) bool { return x.Code != api.ProblemVolumeReplicasDiffer })
+		checkProblems(t, "", got, want...)
 	}
 }
 
@@ -194,10 +216,8 @@ func TestStatusOfCopiesThatDiffer(t *testing.T) {
 // long.
 func TestStatusOfADutyThatHangs(t *testing.T) {
 	t.Parallel()
-	p := View{Hangs: []Lasting{{Name: "ask the arbiter", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
-	if l := hangProblems(p); len(l) != 1 || l[0].What != "leader n1 has tried for 10s to ask the arbiter" {
-		t.Errorf("%+v", l)
-	}
+	p := View{Hangs: []Lasting{{Name: "update the voters", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
+	checkProblems(t, "", hangProblems(p), degraded(api.ProblemNodeLeaderTaskStuck, "n1", ""))
 }
 
 // TestStatusOfMounts checks that a node's document lists its mounts, because mkfs-gfs and fsck-gfs
@@ -219,9 +239,10 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 	t.Parallel()
 	for _, state := range []api.NodeState{api.NodeLost, api.NodeFenced} {
 		l := nodeProblems(View{}, &api.Status{Nodes: []api.Node{{Name: "n3", State: state, Raft: "10.0.0.3:7421"}}})
-		if len(l) != 1 || !strings.HasSuffix(l[0].Action, "; if it has moved from 10.0.0.3: clusteradm node address n3 HOST") {
-			t.Errorf("%s: %+v", state, l)
+		if len(l) != 1 || !strings.HasSuffix(l[0].Action, "clusteradm node address n3 HOST") {
+			t.Fatalf("%s: %+v", state, l)
 		}
+		checkWording(t, string(state), l[0].Action)
 	}
 }
 
@@ -229,18 +250,18 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 // was removed and another joined.
 func TestStatusOfALostCopy(t *testing.T) {
 	t.Parallel()
-	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
-	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
-		Leases: map[string]lease.Seen{}}
+	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1,
+		Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
+	p := View{Members: &members.State{Members: map[string]*members.Record{}},
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
+		Leases:  map[string]lease.Seen{}}
 	for _, n := range []string{"n1", "n2"} {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member, Roles: members.Roles{Storage: true}}
-		p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", State: "serving", Replica: &replica.State{}}}}}
+		p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{
+			Volumes: []ipc.VolumeReport{{UUID: "u", State: "serving", Replica: &replica.State{}}}}}
 	}
-	if out := volumeProblems(p, &api.Status{Volumes: Volumes(p)}); len(out) > 0 {
-		t.Errorf("no node can take another copy, and a person is asked for one: %+v", out)
-	}
-	p.Members.Members["n4"], p.Leases["n4"] = &members.Record{Name: "n4", Status: members.Member, Roles: members.Roles{Storage: true}}, p.Leases["n2"]
-	if out := volumeProblems(p, &api.Status{Volumes: Volumes(p)}); len(out) != 1 || out[0].Command != "clusteradm volume replica add db" {
-		t.Errorf("%+v", out)
-	}
+	checkProblems(t, "no node can take another replica", volumeProblems(p, &api.Status{Volumes: Volumes(p)}))
+	p.Members.Members["n4"] = &members.Record{Name: "n4", Status: members.Member, Roles: members.Roles{Storage: true}}
+	p.Leases["n4"] = p.Leases["n2"]
+	checkVolumeProblem(t, "", p, degraded(api.ProblemVolumeReplicaMissing, "db", "clusteradm volume replica add db"))
 }

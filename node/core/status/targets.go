@@ -36,7 +36,7 @@ func LUN(p View, target string, number int) (api.LUN, error) {
 	}
 	l := t.LUNs[number]
 	if l == nil {
-		return api.LUN{}, api.Errorf(api.CodeNotFound, "clusteradm lun list", "LUN %d was removed meanwhile", number)
+		return api.LUN{}, api.Errorf(api.CodeNotFound, "clusteradm lun list", "LUN %d not found: it was deleted during the request", number)
 	}
 	var a api.Volume
 	if v := p.Storage.Volumes[l.Volume]; v != nil {
@@ -67,7 +67,7 @@ func findTarget(p View, name string) (*storage.Target, error) {
 		}
 	}
 	if hit == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm target list", "no target is called %s", name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm target list", "target %q not found", name)
 	}
 	return hit, nil
 }
@@ -117,7 +117,8 @@ func newTargets(p View) *targets {
 // target returns the document of one target. The function volume returns the document of a volume,
 // or the zero value if the volume does not exist.
 func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume) api.Target {
-	a := api.Target{IQN: t.IQN, TID: t.TID, Alias: t.Alias, LUNs: []api.LUN{}, Portals: slices.Clone(x.portals), Sessions: x.sessions[t.IQN],
+	a := api.Target{IQN: t.IQN, TID: t.TID, Alias: t.Alias, LUNs: []api.LUN{}, Portals: slices.Clone(x.portals),
+		Sessions: x.sessions[t.IQN],
 		ACL: api.ACL{Open: t.ACL.Open, Initiators: append([]string{}, t.ACL.Initiators...),
 			Addresses: append([]string{}, t.ACL.CIDRs...), Accounts: maps.Clone(t.ACL.Accounts)},
 		Incoming: t.Auth.Incoming, Outgoing: t.Auth.Outgoing, Params: t.Params, Offline: t.Offline}
@@ -128,7 +129,8 @@ func (x *targets) target(t *storage.Target, volume func(uuid string) api.Volume)
 }
 
 func lunOf(p View, l *storage.LUN, v api.Volume) api.LUN {
-	x := api.LUN{Target: l.Target, LUN: l.Number, Volume: v.Name, Generation: l.Generation, ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache, State: v.Health, URLs: []string{}}
+	x := api.LUN{Target: l.Target, LUN: l.Number, Volume: v.Name, Generation: l.Generation, ReadOnly: l.ReadOnly,
+		Removable: l.Removable, NoCache: l.NoCache, State: v.Health, URLs: []string{}}
 	sv := p.Storage.Volumes[l.Volume]
 	if sv == nil {
 		return x

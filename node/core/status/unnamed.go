@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net"
@@ -16,7 +17,7 @@ import (
 // unnamedSessions reports the nodes that have a session under an initiator name other than the
 // node's own. Target-level fencing revokes only the node's own name, so such a session could
 // continue to write after the node was declared fenced.
-func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) []api.Problem {
+func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) (out problems) {
 	at := map[string]*api.Node{}
 	for i, n := range nodes {
 		for _, a := range append([]string{n.Raft, n.API}, n.Portals...) {
@@ -30,7 +31,8 @@ func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) []api.Probl
 		for _, s := range l.Sessions {
 			ip := net.ParseIP(localnode.WithoutPort(s.Address))
 			n := at[ip.String()]
-			if ip == nil || n == nil || n.State != api.NodeOnline || iscsi.NormalizeName(s.Initiator) == iscsi.NormalizeName(n.Initiator) {
+			if ip == nil || n == nil || n.State != api.NodeOnline ||
+				iscsi.NormalizeName(s.Initiator) == iscsi.NormalizeName(n.Initiator) {
 				continue
 			}
 			if names[n.Name] == nil {
@@ -40,19 +42,20 @@ func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) []api.Probl
 		}
 	}
 
-	var out []api.Problem
 	for _, n := range nodes {
 		if len(names[n.Name]) == 0 {
 			continue
 		}
-		own := n.Initiator
-		if own == "" {
-			own = "nobody"
+		blocks := "fencing blocks only " + n.Initiator
+		if n.Initiator == "" {
+			blocks = "the cluster has no initiator name on record for the node"
 		}
-		out = append(out, api.Problem{Severity: api.HealthDegraded,
-			What:   "the targets could not cut " + n.Name + " off",
-			Cause:  fmt.Sprintf("from it %s is logged in, and a fence cuts off %s", strings.Join(slices.Sorted(maps.Keys(names[n.Name])), ", "), own),
-			Action: "write InitiatorName=" + own + " into /etc/iscsi/initiatorname.iscsi on " + n.Name + ", restart iscsid there and log in again"})
+		out.add(api.ProblemNodeUnknownInitiator, n.Name, api.Problem{Severity: api.HealthDegraded,
+			What: "target-level fencing would not block all iSCSI sessions of node " + n.Name,
+			Cause: fmt.Sprintf("%s is logged in as %s, but %s",
+				n.Name, strings.Join(slices.Sorted(maps.Keys(names[n.Name])), ", "), blocks),
+			Action: "set InitiatorName=" + cmp.Or(n.Initiator, "IQN") + " in /etc/iscsi/initiatorname.iscsi on " + n.Name +
+				", restart iscsid and log in again"})
 	}
 	return out
 }

@@ -23,11 +23,17 @@ func TestUnnamedSessions(t *testing.T) {
 		{"its own name", "192.0.2.2:50000", strings.ToUpper(own), false},
 		{"open-iscsi's first name", "192.0.2.2:50000", "iqn.1993-08.org.debian:01:abc", true},
 		{"over the storage network", "198.51.100.2:50000", "iqn.1993-08.org.debian:01:abc", true},
-		{"a host that is no node", "192.0.2.9:50000", "iqn.1993-08.org.debian:01:abc", false},
+		{"a host that is not a node", "192.0.2.9:50000", "iqn.1993-08.org.debian:01:abc", false},
 		{"several nodes on one machine", "127.0.0.3:50000", "iqn.1993-08.org.debian:01:abc", false},
 	} {
-		got := unnamedSessions(nodes, map[string]lease.Seen{"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}})
-		if (len(got) == 1) != c.want || len(got) > 0 && (!strings.Contains(got[0].Cause, c.initiator) || !strings.Contains(got[0].Action, own)) {
+		got := unnamedSessions(nodes, map[string]lease.Seen{
+			"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}})
+		var want []wantProblem
+		if c.want {
+			want = append(want, degraded(api.ProblemNodeUnknownInitiator, "n2", ""))
+		}
+		checkProblems(t, c.what, got, want...)
+		if len(got) > 0 && (!strings.Contains(got[0].Cause, c.initiator) || !strings.Contains(got[0].Action, own)) {
 			t.Errorf("%s: %+v", c.what, got)
 		}
 	}

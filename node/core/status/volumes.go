@@ -36,7 +36,7 @@ func Volume(p View, name string) (api.Volume, error) {
 
 // VolumeNotFound returns the error for a volume that does not exist or that the caller may not see.
 func VolumeNotFound(name string) error {
-	return api.Errorf(api.CodeNotFound, "clusteradm volume list", "no volume is called %s", name)
+	return api.Errorf(api.CodeNotFound, "clusteradm volume list", "volume %q not found", name)
 }
 
 // VolumesOf returns the API documents of the given volumes, in order, limited to what the principal
@@ -61,7 +61,8 @@ func VolumesOf(p View, who api.Principal, volumes ...*storage.Volume) []api.Volu
 func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	a := api.Volume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, BlockSize: v.Config.BlockSize,
 		State: string(v.State), Epoch: v.Config.Epoch, Primary: v.Config.Primary,
-		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{}, Store: v.Store, LV: v.LV, Integrity: v.Integrity,
+		ISR: append([]string{}, v.Config.ISR...), Replicas: v.Config.Members(), LUNs: []string{},
+		Store: v.Store, LV: v.LV, Integrity: v.Integrity,
 		Limits: api.VolumeLimits(v.Limits), WriteThrough: v.WriteThrough, Tenant: v.Owner, Labels: v.Labels}
 	for _, l := range luns {
 		a.LUNs = append(a.LUNs, fmt.Sprintf("%s/%d", l.Target, l.Number))
@@ -88,55 +89,58 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	only := "its primary is "
 	switch {
 	case v.Reaches():
-		only = "it is served by "
+		only = "it was last served by "
 	case len(v.Config.ISR) == 1 && len(v.Config.Others) > 0:
-		only = "its only copy in sync is on "
+		only = "its only in-sync replica is on "
 	case len(v.Config.ISR) == 1:
-		only = "its only copy is on "
+		only = "its only replica is on "
 	}
 	switch {
 	case prim == nil:
-		return api.HealthFaulted, only + v.Config.Primary + ", which is no member any more"
+		return api.HealthFaulted, only + v.Config.Primary + ", which is no longer a member of the cluster"
 	case !prim.Active() && !p.Stale && p.Leases != nil:
 		if h, why := takingOver(p, v, "is lost"); h != "" {
 			return h, why
 		}
 		fallthrough
 	case !prim.Active():
-		word := map[members.Status]string{members.Evicted: "lost", members.Fenced: "fenced", members.Left: "gone"}[prim.Status]
+		word := map[members.Status]string{members.Evicted: "lost", members.Fenced: "fenced",
+			members.Left: "no longer a member of the cluster"}[prim.Status]
 		if word == "" {
 			word = string(prim.Status)
 		}
 		return api.HealthFaulted, only + v.Config.Primary + ", which is " + word
 	case p.Stale || p.Leases == nil:
-		return api.HealthNoQuorum, "nobody may say without a quorum"
+		return api.HealthNoQuorum, "the state is unknown because the cluster has no quorum"
 	}
 	l := p.Leases[v.Config.Primary]
 	if !l.Renewed || l.Left <= 0 {
-		if h, why := takingOver(p, v, "does not answer"); h != "" {
+		if h, why := takingOver(p, v, "is not responding"); h != "" {
 			return h, why
 		}
-		return api.HealthFaulted, only + v.Config.Primary + ", which does not answer"
+		return api.HealthFaulted, only + v.Config.Primary + ", which is not responding"
 	}
 	if why := p.hung(v.Config.Primary, v.Config.UUID); why != "" {
-		return api.HealthFaulted, "its disk on " + v.Config.Primary + " hangs: " + why
+		return api.HealthFaulted, "I/O to its disk on " + v.Config.Primary + " hangs: " + why
 	}
 	if v.State == storage.Creating {
 		return api.HealthDegraded, p.making(v)
 	}
 	if v.State == storage.Removing {
-		return api.HealthDegraded, "it is being removed"
+		return api.HealthDegraded, "the volume is being removed"
 	}
 	if r := l.Report(v.Config.UUID); r != nil {
 		if r.Replica != nil && r.Replica.Role == core.Suspended {
-			return api.HealthFaulted, "the copy on " + v.Config.Primary + " does not serve: " + r.Replica.Why +
+			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + r.Replica.Why +
 				p.barred(v, PlightOf(&p, &v.Config).Shut)
 		}
 		if r.State != "serving" {
-			return api.HealthFaulted, v.Config.Primary + " says: " + strings.TrimSuffix(r.State+": "+r.Error, ": ")
+			return api.HealthFaulted, strings.TrimSuffix(
+				fmt.Sprintf("the replica on %s is in state %q: %s", v.Config.Primary, r.State, r.Error), ": ")
 		}
 		if c := r.Checks; c != nil && c.BadUnits > 0 {
-			cause := fmt.Sprintf("%d blocks of 4 KiB do not match their checksums; run clusteradm volume show %s", c.BadUnits, v.Name)
+			cause := fmt.Sprintf("checksum mismatch in %d blocks of 4 KiB; for details, run clusteradm volume show %s",
+				c.BadUnits, v.Name)
 			if h, why := redundancy(p, v); h != api.HealthOK && len(v.Config.Members()) > 1 {
 				cause = why + "; " + cause
 			}
@@ -145,9 +149,9 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 		return redundancy(p, v)
 	}
 	if w, ok := l.Workers["storage"]; ok && w.State != "down" {
-		return api.HealthFaulted, "the storage worker of " + v.Config.Primary + " does not serve it yet"
+		return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is not serving the volume yet"
 	}
-	return api.HealthFaulted, "the storage worker of " + v.Config.Primary + " is down"
+	return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is down"
 }
 
 // hung returns the error that a node reports for a volume whose commands do not complete, or "".
@@ -165,86 +169,122 @@ func Checksums(c *integrity.Stats) *api.Checksums {
 	}
 	a := &api.Checksums{Mismatches: c.Mismatches, Adopted: c.Adopted, Doubt: c.Doubt, Damaged: c.BadUnits, Offsets: c.Bad}
 	if s := c.Scrub; s.State != "" {
-		a.Scrub = &api.Scrub{State: s.State, Began: s.Began, Ended: s.Ended, Done: s.Done, Size: s.Size, Damaged: s.Bad, Rate: s.Rate, Error: s.Error}
+		a.Scrub = &api.Scrub{State: s.State, Began: s.Began, Ended: s.Ended, Done: s.Done, Size: s.Size,
+			Damaged: s.Bad, Rate: s.Rate, Error: s.Error}
 	}
 	return a
 }
 
-// volumeProblems reports the volumes that are not served or whose redundancy is reduced.
+// volumeProblems reports the volumes that are not served or whose redundancy is reduced. Each What
+// has the form "volume NAME ... is STATE", by which the CLI of release 0.2.0 merges problems.
 func volumeProblems(p View, s *api.Status) (out problems) {
 	for _, v := range s.Volumes {
-		name := "volume " + v.Name
+		is := "volume " + v.Name
 		if len(v.LUNs) > 0 {
-			name += " (" + strings.Join(v.LUNs, ", ") + ")"
+			is += " (" + strings.Join(v.LUNs, ", ") + ")"
 		}
+		is += " is "
 		if c := v.Compared; c != nil && c.Differ > 0 {
-			out.add(api.HealthDegraded, "the copies of "+name+" differ",
-				Bytes(int64(c.Differ))+" are not alike, and nothing tells which copy is right; hosts see that of "+v.Primary,
-				"find out which one is right, and have the others overwritten with it", "clusteradm volume verify "+v.Name+" --from NODE")
+			out.add(api.ProblemVolumeReplicasDiffer, v.Name, api.Problem{Severity: api.HealthDegraded,
+				What: is + "inconsistent across replicas",
+				Cause: "the replicas differ in " + Bytes(int64(c.Differ)) + ", and it is not known which one is correct; " +
+					"hosts currently read the replica on " + v.Primary,
+				Action:  "determine which replica is correct, and overwrite the others from it",
+				Command: "clusteradm volume verify " + v.Name + " --from NODE"})
 		}
 		if waits, ok := p.Restored[v.UUID]; ok {
-			act, cmd := restoredAdvice(&v, waits)
-			what := " was restored, and is not served yet"
+			action, command := restoredAdvice(&v, waits)
+			state := "not served yet after a restore or forced quorum"
 			if waits.Unrecorded {
-				what = " is down"
+				state = "down"
 			}
-			out.add(api.HealthFaulted, name+what, restoredCause(waits), act, cmd)
+			out.add(api.ProblemVolumeRollbackPending, v.Name, api.Problem{Severity: api.HealthFaulted,
+				What: is + state, Cause: restoredCause(waits), Action: action, Command: command})
 			continue
 		}
 		switch v.Health {
 		case api.HealthFaulted:
-			down, act, cmd := downAdvice(p, &v)
-			out.add(api.HealthFaulted, name+" is "+down, v.Cause, act, cmd)
+			code, action, command := downAdvice(p, &v)
+			out.add(code, v.Name, api.Problem{Severity: api.HealthFaulted,
+				What: is + downState(code), Cause: v.Cause, Action: action, Command: command})
 		case api.HealthDegraded:
-			act, cmd := "wait", ""
-			if a, c := shortAdvice(&p, &v); a != "" {
-				act, cmd = a, c
-			} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {
-				act, cmd = "write each damaged block of 4 KiB again as a whole, or restore the volume from a backup", "clusteradm volume show "+v.Name
-			} else if len(v.Replicas) > 1 {
-				act, cmd = redundancyAdvice(p, &v)
-			} else if v.State == string(storage.Ready) {
-				act = "keep a backup: the loss of " + v.Primary + " is the loss of the data"
-			}
-			out.add(api.HealthDegraded, name+" is degraded", v.Cause, act, cmd)
+			code, action, command := degradedAdvice(p, &v)
+			out.add(code, v.Name, api.Problem{Severity: api.HealthDegraded,
+				What: is + "degraded", Cause: v.Cause, Action: action, Command: command})
 		}
 	}
 	return out
 }
 
-// downAdvice returns the advice for a volume that no node serves.
-func downAdvice(p View, v *api.Volume) (down, action, command string) {
-	const unserved = "not served"
+// downState returns the state that status shows for a code from downAdvice.
+func downState(code api.ProblemCode) string {
+	switch code {
+	case api.ProblemVolumeHung:
+		return "hung"
+	case api.ProblemVolumeFailingOver, api.ProblemVolumeSharedNotServed:
+		return "not served"
+	}
+	return "down"
+}
+
+// degradedAdvice returns the problem code and the advice for a degraded volume.
+func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
+	code, action = api.ProblemVolumeDegraded, "wait for the operation to finish"
+	if a, c := shortAdvice(&p, v); a != "" {
+		code, action, command = api.ProblemVolumeReplicaMissing, a, c
+	} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {
+		code, command = api.ProblemVolumeChecksumErrors, "clusteradm volume show "+v.Name
+		action = "overwrite each damaged 4 KiB block completely, or restore the volume from a backup"
+	} else if len(v.Replicas) > 1 {
+		code, action, command = redundancyAdvice(p, v)
+	} else if v.State == string(storage.Ready) {
+		code = api.ProblemVolumeSingleReplica
+		action = "keep a backup, because the data is lost if " + v.Primary + " is lost"
+	}
+	switch storage.VolumeState(v.State) {
+	case storage.Creating:
+		code = api.ProblemVolumeCreating
+	case storage.Removing:
+		code = api.ProblemVolumeRemoving
+	}
+	return code, action, command
+}
+
+// downAdvice returns the problem code and the advice for a volume that no node serves.
+func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
 	if p.hung(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
-		return "hung", "check the disk below the volume and the kernel log on " + v.Primary + "; the commands continue when the disk answers", ""
+		return api.ProblemVolumeHung, "check the volume's backing disk and the kernel log on " + v.Primary +
+			"; I/O resumes when the disk responds", ""
 	}
 	if a, c := sharedAdvice(p, v); a != "" {
-		return unserved, a, c
+		return api.ProblemVolumeSharedNotServed, a, c
 	}
 	if len(v.Replicas) > 1 {
 		command = "clusteradm volume status " + v.Name
 	}
 	if v.Next != "" {
-		return unserved, "wait: " + v.Next + " takes over within seconds", command
+		return api.ProblemVolumeFailingOver, "wait a few seconds for " + v.Next + " to take over", command
 	}
 	var c *replica.Config
 	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
 		c = &rec.Config
 		if a, cmd := WayOut(&p, c, v.Name); a != "" {
-			return "down", a, cmd
+			return api.ProblemVolumeSuspended, a, cmd
 		}
 	}
 	switch r := p.Members.Members[v.Primary]; {
 	case r != nil && r.Active():
-		action = "read the log of clusterd on " + v.Primary
+		action = "check the clusterd log on " + v.Primary
 	case c != nil && len(c.ISR) > 1:
-		action = "bring back one of " + strings.Join(c.ISR, ", ") + ": their replicas are in sync" + lastResort(&p, c, v.Name)
+		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" +
+			lastResort(&p, c, v.Name)
 	case c != nil && len(v.Replicas) > 1:
-		action = "bring " + v.Primary + " back: only its copy has all of the data" + cmp.Or(lastResort(&p, c, v.Name), ifGoneForGood(v.Primary))
+		action = "bring " + v.Primary + " back online, because only its replica has all the data" +
+			cmp.Or(lastResort(&p, c, v.Name), ifGoneForGood(v.Primary))
 	default:
-		action = "bring " + v.Primary + " back: nothing else has the data" + ifGoneForGood(v.Primary)
+		action = "bring " + v.Primary + " back online, because no other node has the data" + ifGoneForGood(v.Primary)
 	}
-	return "down", action, command
+	return api.ProblemVolumeDown, action, command
 }
 
 // restoredAdvice returns the advice for establishing the authoritative replica of a restored
@@ -253,29 +293,30 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 	away, unreadable := waits.Waiting()
 	switch {
 	case waits.Discarded && len(away) > 0:
-		return "bring " + strings.Join(away, " and ") + " back, because the current replica may be there; " +
-			"only if they are gone for good, force-promote the replica on " + waits.Best, "clusteradm node list"
+		return "bring " + strings.Join(away, " and ") + " back online, because the newest replica may be there; " +
+			"only if that is permanently impossible, force-promote the replica on " + waits.Best, "clusteradm node list"
 	case waits.NeedsUpgrade:
 		return "raise the cluster format, so that the cluster can record that replica", "clusteradm upgrade run"
 	case waits.Unrecorded, waits.Discarded:
-		return "if the other replicas are gone for good, continue with the replica on " + waits.Best,
+		return "if the other replicas are permanently lost, force-promote the replica on " + waits.Best,
 			"clusteradm volume force-promote " + v.Name + " --node " + waits.Best
 	}
 	var steps []string
 	if len(away) > 0 {
-		steps = append(steps, "bring "+strings.Join(away, " and ")+" back")
+		steps = append(steps, "bring "+strings.Join(away, " and ")+" back online")
 	}
 	if len(unreadable) > 0 {
-		steps = append(steps, "check that the disk with the replica is mounted and current on "+strings.Join(unreadable, " and "))
+		steps = append(steps, "check that the disk with the replica is mounted and has not been rolled back on "+
+			strings.Join(unreadable, " and "))
 	}
 	action = strings.Join(steps, ", and ")
 	switch {
 	case waits.Best != "":
-		return action + "; if that is impossible, go on with the copy on " + waits.Best +
-			", which may lack writes", "clusteradm volume force-promote " + v.Name + " --node " + waits.Best
+		return action + "; if that is impossible, force-promote the replica on " + waits.Best +
+			", which may be missing writes", "clusteradm volume force-promote " + v.Name + " --node " + waits.Best
 	case len(away) == 0:
-		return action + "; if the volume was deleted after the save, delete it again, and look for volumes that were created since",
-			"clusteradm volume adopt"
+		return action + "; if the volume was deleted after the backup was taken, delete it again " +
+			"and look for volumes that were created since then", "clusteradm volume adopt"
 	}
 	return action + ifGoneForGood(away[0]), "clusteradm volume status " + v.Name
 }
@@ -283,10 +324,11 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 // restoredCause returns why a volume is not served after a rollback.
 func restoredCause(waits backup.Verdict) string {
 	if waits.Discarded {
-		return "only the replica on " + waits.Best + " was found, and it lacks every write since an earlier forced quorum or restore"
+		return "only the replica on " + waits.Best +
+			" was found, and it is missing all writes since an earlier forced quorum or restore"
 	}
 	if waits.Unrecorded || waits.NeedsUpgrade {
-		return waits.Best + " has a replica that the cluster state does not know, because the state was rolled back"
+		return waits.Best + " has a replica that is not recorded in the cluster state, because the state was rolled back"
 	}
-	return "its newest copy may be one that was not seen: " + waits.String()
+	return "the newest replica may be on a node that could not be checked: " + waits.String()
 }

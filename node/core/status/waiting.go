@@ -28,32 +28,34 @@ func WayOut(p *View, c *replica.Config, name string) (action, command string) {
 
 	switch {
 	case len(away) > 0:
-		action = "bring " + strings.Join(away, " or ") + " back; if that is impossible, "
+		action = "bring " + strings.Join(away, " or ") + " back online; if that is impossible, "
 	case h.fails && h.grade == whole:
 		// The replica resumes within seconds, unless its disk hangs or cannot even store the epoch
 		// promise.
 	case h.grade != unknown:
-		action = "wait: the copies find out which of them has the most"
+		action = "wait while the replicas determine which of them has the newest data"
 		if slices.ContainsFunc(here, func(n string) bool { return p.had(c, n).grade == unknown }) {
-			action += "; if that lasts, go on with the one on " + best + ": " + force
+			action += "; if the volume stays down, force-promote the replica on " + best + ": " + force
 		}
 		return action, show
 	default:
-		return "no copy may serve by itself; go on with the one on " + best + ", or name another that is newer", force
+		return "no replica can be promoted automatically; force-promote the replica on " + best +
+			", or another one if you know that it is newer", force
 	}
 	if h.fails {
 		return action + h.mend(best) + instead(p, c, name), show
 	}
 
-	action += "go on with the copy on " + best
+	promote := "force-promote the replica on " + best
 	if h.grade != whole {
-		action += ", which may lack writes"
+		promote += ", which may be missing writes"
 	}
 	if len(x.Silent) == 0 {
-		return action, force
+		return action + promote, force
 	}
-	action += ": say that " + strings.Join(x.Silent, " and ") + " is off, then run " + force
-	return action, "clusteradm fence_manual " + x.Silent[0]
+	confirm := "clusteradm fence_manual " + x.Silent[0]
+	return action + "power off " + strings.Join(x.Silent, " and ") + ", confirm that with clusteradm fence_manual, and " +
+		promote + ": " + force, confirm
 }
 
 // forced returns the command that force-promotes the replica on node.
@@ -69,11 +71,11 @@ func instead(p *View, c *replica.Config, name string) string {
 	}
 	if !c.InSync(best) { // allowed only if no running node could serve an in-sync replica
 		off := strings.Join(c.ISR, " and ")
-		return "; if that is impossible, switch " + off + " off, say so with clusteradm fence_manual " + c.ISR[0] +
-			", and go on with the copy on " + best + ", which lacks writes: " + forced(name, best)
+		return "; if that is impossible, power off " + off + ", confirm that with clusteradm fence_manual " + c.ISR[0] +
+			", and force-promote the replica on " + best + ", which is missing writes: " + forced(name, best)
 	}
 	_, lost := Newer(p, c, best)
-	return "; if that is impossible, lose what only " + strings.Join(lost, " and ") + " has: " +
+	return "; if that is impossible, discard the writes that exist only on " + strings.Join(lost, " and ") + ": " +
 		forced(name, best) + " --give-up " + strings.Join(lost, ",")
 }
 
@@ -99,5 +101,6 @@ func lastResort(p *View, c *replica.Config, name string) string {
 	if best == "" {
 		return ""
 	}
-	return "; if it never comes, go on with the copy on " + best + ", which lacks writes: " + forced(name, best)
+	return "; if that is impossible, force-promote the replica on " + best + ", which is missing writes: " +
+		forced(name, best)
 }

@@ -14,7 +14,7 @@ import (
 // shut makes a node report that it cannot open its replica.
 func (p *View) shut(node string) {
 	l := p.Leases[node]
-	l.Volumes = []ipc.VolumeReport{{UUID: "u", State: "error", Error: "the store u.img is missing"}}
+	l.Volumes = []ipc.VolumeReport{{UUID: "u", State: "error", Error: "the backing store u.img is missing"}}
 	p.Leases[node] = l
 }
 
@@ -28,22 +28,20 @@ func TestStatusOfACopyThatCannotBeOpened(t *testing.T) {
 			map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
 		p.Storage.Workers["a"] = &storage.Worker{Incarnation: "w"}
 		p.shut("a")
-		out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-		const want = "mount or mend the disk of a; if that is impossible, lose what only a has: clusteradm volume force-promote v1 --node b --give-up a"
-		if len(out) != 1 || out[0].Action != want || out[0].Command != "clusteradm volume status v1" || !strings.Contains(out[0].Cause, "u.img is missing") {
-			t.Errorf("the primary is %s: %+v", primary, out)
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") ||
+			!strings.Contains(x.Cause, "u.img is missing") {
+			t.Errorf("the primary is %s: %+v", primary, x)
 		}
 
 		c := &p.Storage.Volumes["u"].Config
 		if err := RefuseOlder(&p, "v1", c, "b", nil); err == nil || !strings.Contains(err.Error(), "--give-up a") {
-			t.Errorf("the writes of a are lost, and nobody named it: %v", err)
+			t.Errorf("the writes of a would be lost without --give-up a: %v", err)
 		}
 		if err := RefuseOlder(&p, "v1", c, "b", []string{"a"}); err != nil {
-			t.Errorf("what status says is refused: %v", err)
+			t.Errorf("the command that status suggests is refused: %v", err)
 		}
-		if err := RefuseOlder(&p, "v1", c, "a", nil); err == nil || !strings.Contains(err.Error(), "mount or mend the disk of a") {
-			t.Errorf("a disk that is not there becomes the truth: %v", err)
-		}
+		checkRefusal(t, "promoting the missing disk", RefuseOlder(&p, "v1", c, "a", nil), "clusteradm volume status v1")
 	}
 }
 
@@ -54,10 +52,10 @@ func TestStatusOfTheOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"a": {}, "b": {Role: core.Standby}})
 	p.shut("a")
-	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-	if len(out) != 1 || out[0].Command != "clusteradm volume status v1" || !strings.HasPrefix(out[0].Action, "mount or mend the disk of a; ") ||
-		!strings.Contains(out[0].Action, "switch a off, say so with clusteradm fence_manual a, and go on with the copy on b, which lacks writes: clusteradm volume force-promote v1 --node b") {
-		t.Errorf("%+v", out)
+	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+	if !strings.Contains(x.Action, "clusteradm fence_manual a") ||
+		!strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b") {
+		t.Errorf("%+v", x)
 	}
 }
 
@@ -67,10 +65,9 @@ func TestStatusOfThreeFaults(t *testing.T) {
 	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
 		map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
 	p.shut("a")
-	out := volumeProblems(p, &api.Status{Volumes: Volumes(p)})
-	if len(out) != 1 || !strings.HasPrefix(out[0].Action, "bring c back; if that is impossible, mount or mend the disk of a; ") ||
-		!strings.HasSuffix(out[0].Action, "clusteradm volume force-promote v1 --node b --give-up a") {
-		t.Errorf("%+v", out)
+	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+	if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") {
+		t.Errorf("%+v", x)
 	}
 }
 
@@ -78,10 +75,11 @@ func TestStatusOfThreeFaults(t *testing.T) {
 // dead.
 func TestStatusNamesWhoTakesOver(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}}, map[string]replica.State{"b": {}, "c": {Role: core.Standby}})
+	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
+		map[string]replica.State{"b": {}, "c": {Role: core.Standby}})
 	p.shut("b")
-	vs := Volumes(p)
-	if out := volumeProblems(p, &api.Status{Volumes: vs}); vs[0].Next != "c" || len(out) != 1 || !strings.HasPrefix(out[0].Action, "wait: c takes over") {
-		t.Errorf("next is %q: %+v", vs[0].Next, out)
+	if next := Volumes(p)[0].Next; next != "c" {
+		t.Errorf("the next primary is %q, want c", next)
 	}
+	checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
 }

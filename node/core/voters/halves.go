@@ -30,9 +30,9 @@ func (h Half) String() string {
 	if who == "" {
 		who = h.Node
 	}
-	s := fmt.Sprintf("%s: incarnation %d", who, h.Life)
+	s := fmt.Sprintf("%s: cluster incarnation %d", who, h.Life)
 	if h.Index > 0 {
-		s += fmt.Sprintf(", entry %d/%d", h.Term, h.Index)
+		s += fmt.Sprintf(", Raft term %d, index %d", h.Term, h.Index)
 	}
 	if !h.Changed.IsZero() {
 		s += ", configuration last changed " + h.Changed.UTC().Format(time.DateTime) + "Z"
@@ -63,26 +63,30 @@ func (s Log) Race() race.Half {
 
 // Apart returns the problem that status reports in both partitions of a split brain.
 func Apart(other, own *Half) api.Problem {
+	x := api.Problem{Severity: api.HealthNoQuorum, Code: api.ProblemClusterSplitBrain, Kind: "cluster"}
+	x.Cause = fmt.Sprintf("the other partition is (%s), and this partition is (%s). ", other, own)
 	if other.NewKeys {
-		return api.Problem{Severity: api.HealthNoQuorum, What: "the cluster continues in another history with newer keys: this node has stopped",
-			Cause: fmt.Sprintf("the other history is %s; this one is %s. This node cannot rejoin with its old keys", other, own),
-			Action: "let this node forget the cluster, remove it on " + other.Node + " if it is listed there, and join it again; " +
-				"to keep this history instead, switch off all nodes of the other one and run clusteradm cluster force-quorum here",
-			Command: "clusteradm leave --force"}
+		x.Code = api.ProblemClusterSuperseded
+		x.What = "another partition of the cluster has continued with newer keys; this node has stopped"
+		x.Cause += "This node cannot rejoin with its old keys"
+		x.Action = "make this node leave the cluster, remove it on " + other.Node + " if it is listed there, " +
+			"and join it again; to keep this partition instead, power off all nodes of the other partition " +
+			"and run clusteradm cluster force-quorum here"
+		x.Command = "clusteradm leave --force"
+		return x
 	}
-	const halves = "this cluster is in two halves, and both went on after a quorum by force: "
-	what := halves + "neither serves anything now"
-	cause := fmt.Sprintf("the other half is %s; this one is %s. What was written or changed on one side since they "+
-		"parted is missing on the other", other, own)
-	action := "choose the half whose data and settings stay, and run this on a node of it; the other half then gives up " +
-		"what is only there"
+	const splitBrain = "split brain: two partitions kept running after a forced quorum; "
+	x.What = splitBrain + "I/O is suspended in both"
+	x.Cause += "Each partition is missing the writes and configuration changes that the other has made since the split"
+	x.Action = "choose the partition whose data and configuration you want to keep, and force quorum on one of its " +
+		"nodes; changes that exist only in the other partition are discarded"
+	x.Command = "clusteradm cluster force-quorum"
 	if other.Index > 0 && len(other.Members) == 0 { // a release without split-brain detection reports no members
-		what = halves + "this one has stopped"
-		action = "the program of " + other.Node + " is older and does not stop: switch that half off, and upgrade it " +
-			"before it starts again; then " + action
+		x.What = splitBrain + "I/O is suspended in this partition"
+		x.Action = other.Node + " runs an older version that does not stop after a split brain, so power off its " +
+			"partition and upgrade it before it starts again; then " + x.Action
 	}
-	return api.Problem{Severity: api.HealthNoQuorum, What: what, Cause: cause, Action: action,
-		Command: "clusteradm cluster force-quorum"}
+	return x
 }
 
 // Log is a node's report of its history: the position of its Raft log and the cluster incarnation

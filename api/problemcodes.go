@@ -1,0 +1,162 @@
+package api
+
+// These are the codes of the problems of the whole cluster.
+const (
+	// ProblemClusterNoQuorum means that the responding node cannot reach a Raft leader.
+	ProblemClusterNoQuorum ProblemCode = "cluster.no-quorum"
+	// ProblemClusterSplitBrain means that two partitions of the cluster kept running after a forced
+	// quorum, and I/O is suspended until an operator chooses one.
+	ProblemClusterSplitBrain ProblemCode = "cluster.split-brain"
+	// ProblemClusterSuperseded means that another partition of the cluster has continued with newer
+	// keys, so the responding node has stopped.
+	ProblemClusterSuperseded ProblemCode = "cluster.superseded"
+	// ProblemClusterSingleVoter means that only one node votes because fewer than three nodes are
+	// eligible.
+	ProblemClusterSingleVoter ProblemCode = "cluster.single-voter"
+	// ProblemClusterVotersPending means that only one node votes, and the nodes that have just
+	// joined will become voters automatically.
+	ProblemClusterVotersPending ProblemCode = "cluster.voters-pending"
+	// ProblemClusterNoArbiter means that a two-node cluster has no arbiter, so the loss of a voter
+	// stops it.
+	ProblemClusterNoArbiter ProblemCode = "cluster.no-arbiter"
+	// ProblemClusterArbiterUnavailable means that the arbiter cannot break a tie now, so the loss
+	// of either voter stops the cluster.
+	ProblemClusterArbiterUnavailable ProblemCode = "cluster.arbiter-unavailable"
+	// ProblemClusterRunningAlone means that one node of a two-node cluster with an arbiter is
+	// running as the only voter.
+	ProblemClusterRunningAlone ProblemCode = "cluster.running-alone"
+	// ProblemClusterEvenVoters means that the number of voters is even, which tolerates no more
+	// failures than one voter fewer.
+	ProblemClusterEvenVoters ProblemCode = "cluster.even-voters"
+	// ProblemClusterQuorumAtRisk means that voters are down, and the loss of another voter stops
+	// the cluster.
+	ProblemClusterQuorumAtRisk ProblemCode = "cluster.quorum-at-risk"
+	// ProblemClusterClocksDiffer means that the clocks of the nodes differ by more than a minute
+	// and no majority of them agrees.
+	ProblemClusterClocksDiffer ProblemCode = "cluster.clocks-differ"
+	// ProblemClusterKeyRotationWaiting means that a key rotation cannot finish because nodes are
+	// down.
+	ProblemClusterKeyRotationWaiting ProblemCode = "cluster.key-rotation-waiting"
+)
+
+// These are the codes of the problems of one node.
+const (
+	// ProblemNodeSuspect means that the node has stopped renewing its lease but has not been
+	// evicted yet.
+	ProblemNodeSuspect ProblemCode = "node.suspect"
+	// ProblemNodeLost means that the node was evicted and has not been fenced yet.
+	ProblemNodeLost ProblemCode = "node.lost"
+	// ProblemNodeFenced means that the node was fenced and has not rejoined the cluster.
+	ProblemNodeFenced ProblemCode = "node.fenced"
+	// ProblemNodeStopped means that the node was shut down cleanly and has not rejoined the
+	// cluster.
+	ProblemNodeStopped ProblemCode = "node.stopped"
+	// ProblemNodeKeptOut means that the node was fenced and may not rejoin until an operator
+	// unfences it.
+	ProblemNodeKeptOut ProblemCode = "node.kept-out"
+	// ProblemNodeUnfencePending means that the node has not been unfenced on all of its fence
+	// devices.
+	ProblemNodeUnfencePending ProblemCode = "node.unfence-pending"
+	// ProblemNodeResetPending means that the lease of the node has expired and its watchdog is
+	// about to reset it.
+	ProblemNodeResetPending ProblemCode = "node.reset-pending"
+	// ProblemNodeSelfFencingFailed means that the watchdog or SBD does not work on the node as
+	// configured.
+	ProblemNodeSelfFencingFailed ProblemCode = "node.self-fencing-failed"
+	// ProblemNodeUnknownInitiator means that the node has an iSCSI session under an initiator name
+	// that target-level fencing would not block.
+	ProblemNodeUnknownInitiator ProblemCode = "node.unknown-initiator"
+	// ProblemNodeHeuristicsFailing means that the quorum disk heuristics of the node score less
+	// than the required minimum.
+	ProblemNodeHeuristicsFailing ProblemCode = "node.heuristics-failing"
+	// ProblemNodeRaftLogMissing means that the responding node has no Raft log, so it has no quorum
+	// and does not know the voters.
+	ProblemNodeRaftLogMissing ProblemCode = "node.raft-log-missing"
+	// ProblemNodeRaftLagging means that the node is not keeping up with the Raft log.
+	ProblemNodeRaftLagging ProblemCode = "node.raft-lagging"
+	// ProblemNodeNoHeartbeats means that the Raft heartbeats of the leader do not reach the node,
+	// which is a voter.
+	ProblemNodeNoHeartbeats ProblemCode = "node.no-heartbeats"
+	// ProblemNodeLeaderTaskStuck means that a periodic task of the node, which is the leader, makes
+	// no progress.
+	ProblemNodeLeaderTaskStuck ProblemCode = "node.leader-task-stuck"
+	// ProblemNodePortUnreachable means that another node cannot connect to a port on which clusterd
+	// listens on this node.
+	ProblemNodePortUnreachable ProblemCode = "node.port-unreachable"
+	// ProblemNodeDLMUnreachable means that the kernel lock manager (DLM) of another node has no
+	// connection to this node.
+	ProblemNodeDLMUnreachable ProblemCode = "node.dlm-unreachable"
+	// ProblemNodeWorkerDown means that a worker process of the node has exited or cannot start.
+	ProblemNodeWorkerDown ProblemCode = "node.worker-down"
+	// ProblemNodeWorkerNotServing means that a worker process of the node is running but has been
+	// out of service for several seconds.
+	ProblemNodeWorkerNotServing ProblemCode = "node.worker-not-serving"
+	// ProblemNodeWorkerError means that a worker process of the node cannot apply the cluster's
+	// configuration.
+	ProblemNodeWorkerError ProblemCode = "node.worker-error"
+	// ProblemNodeDataDirFull means that the filesystem that holds the node's data_dir and Raft log
+	// is almost full.
+	ProblemNodeDataDirFull ProblemCode = "node.data-dir-full"
+	// ProblemNodeVolumeDiskFull means that the filesystem that holds the node's replicas is full.
+	ProblemNodeVolumeDiskFull ProblemCode = "node.volume-disk-full"
+	// ProblemNodeClockSkew means that the clock of the node differs by more than a minute from the
+	// clocks of the majority.
+	ProblemNodeClockSkew ProblemCode = "node.clock-skew"
+	// ProblemNodeClockBeforeCertificate means that the clock of the node is set to a time before
+	// its certificate became valid.
+	ProblemNodeClockBeforeCertificate ProblemCode = "node.clock-before-certificate"
+	// ProblemNodeCertificateExpiring means that the certificate of the node is due for renewal and
+	// could not be renewed.
+	ProblemNodeCertificateExpiring ProblemCode = "node.certificate-expiring"
+	// ProblemNodeKeysOutdated means that the node was excluded from a key rotation and must be
+	// removed and joined again.
+	ProblemNodeKeysOutdated ProblemCode = "node.keys-outdated"
+	// ProblemNodeVersionTooOld means that the version of clusterd on the node does not support the
+	// active cluster format.
+	ProblemNodeVersionTooOld ProblemCode = "node.version-too-old"
+)
+
+// These are the codes of the problems of one volume.
+const (
+	// ProblemVolumeDown means that no node can serve the volume until a node returns or an operator
+	// acts.
+	ProblemVolumeDown ProblemCode = "volume.down"
+	// ProblemVolumeFailingOver means that the primary cannot serve the volume and another in-sync
+	// replica is about to take over.
+	ProblemVolumeFailingOver ProblemCode = "volume.failing-over"
+	// ProblemVolumeSuspended means that in-sync replicas of the volume are on running nodes, but
+	// none of them may serve it.
+	ProblemVolumeSuspended ProblemCode = "volume.suspended"
+	// ProblemVolumeHung means that the disk of the volume's primary does not complete I/O.
+	ProblemVolumeHung ProblemCode = "volume.hung"
+	// ProblemVolumeSharedNotServed means that a volume on shared disks is not served until another
+	// node takes it over.
+	ProblemVolumeSharedNotServed ProblemCode = "volume.shared-not-served"
+	// ProblemVolumeRollbackPending means that the volume is not served after a restore or a forced
+	// quorum, because its authoritative replica has not been determined.
+	ProblemVolumeRollbackPending ProblemCode = "volume.rollback-pending"
+	// ProblemVolumeDegraded means that the volume is served, but a replica is out of sync or
+	// unreachable and will be resynchronized automatically.
+	ProblemVolumeDegraded ProblemCode = "volume.degraded"
+	// ProblemVolumeReplicaFailed means that a replica of the volume is out of sync because its disk
+	// has failed, hangs or is full.
+	ProblemVolumeReplicaFailed ProblemCode = "volume.replica-failed"
+	// ProblemVolumeResyncBlocked means that a replica cannot be resynchronized because the primary
+	// cannot read a part of the volume.
+	ProblemVolumeResyncBlocked ProblemCode = "volume.resync-blocked"
+	// ProblemVolumeReplicaMissing means that the volume has fewer replicas than before a node was
+	// lost, and a node is available for a new replica.
+	ProblemVolumeReplicaMissing ProblemCode = "volume.replica-missing"
+	// ProblemVolumeSingleReplica means that the volume has only one replica, so the loss of that
+	// node loses its data.
+	ProblemVolumeSingleReplica ProblemCode = "volume.single-replica"
+	// ProblemVolumeChecksumErrors means that blocks of the volume do not match their checksums.
+	ProblemVolumeChecksumErrors ProblemCode = "volume.checksum-errors"
+	// ProblemVolumeReplicasDiffer means that a verification found differences between the replicas
+	// and cannot determine which replica is correct.
+	ProblemVolumeReplicasDiffer ProblemCode = "volume.replicas-differ"
+	// ProblemVolumeCreating means that the volume has not been created on all of its nodes yet.
+	ProblemVolumeCreating ProblemCode = "volume.creating"
+	// ProblemVolumeRemoving means that the volume has not been removed from all of its nodes yet.
+	ProblemVolumeRemoving ProblemCode = "volume.removing"
+)
