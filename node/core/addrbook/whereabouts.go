@@ -127,10 +127,11 @@ func (wh *Whereabouts) hear(at localnode.Peer) {
 		return true
 	})
 	if err != nil {
-		wh.Log.Error("cannot note where a node is", zap.String("peer", at.Name), zap.Error(err))
+		wh.Log.Error("cannot save the new address of a node", zap.String("peer", at.Name), zap.Error(err))
 		return
 	}
-	wh.Log.Info("a node is at another address", zap.String("peer", at.Name), zap.String("address", at.Raft), zap.String("was", known[i].Raft))
+	wh.Log.Info("learned a new address for a node", zap.String("peer", at.Name), zap.String("address", at.Raft),
+		zap.String("was", known[i].Raft))
 }
 
 // Heard takes a hint from a lease request while this node has no lease, and so no known leader. If
@@ -165,14 +166,16 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 		wh.hear(p)
 	}
 	for _, r := range moved {
-		if _, err := wh.Apply(ctx, members.SetAddresses{Node: r.Name, Addresses: r.Addresses, InitiatorName: r.InitiatorName}); err != nil {
+		update := members.SetAddresses{Node: r.Name, Addresses: r.Addresses, InitiatorName: r.InitiatorName}
+		if _, err := wh.Apply(ctx, update); err != nil {
 			if ctx.Err() == nil {
-				wh.Log.Warn("cannot record where a node is", zap.String("peer", r.Name), zap.Error(err))
+				wh.Log.Warn("cannot record a node's new addresses in the cluster state", zap.String("peer", r.Name), zap.Error(err))
 			}
 			return
 		}
-		wh.Log.Info("a node has other addresses", zap.String("peer", r.Name), zap.String("address", r.Addresses.Raft))
-		wh.Event("node.moved", "node "+r.Name+" is at "+localnode.WithoutPort(r.Addresses.Raft)+" now", map[string]any{"node": r.Name, "address": r.Addresses.API})
+		wh.Log.Info("node addresses updated", zap.String("peer", r.Name), zap.String("address", r.Addresses.Raft))
+		wh.Event("node.moved", "node "+r.Name+" is now at "+localnode.WithoutPort(r.Addresses.Raft),
+			map[string]any{"node": r.Name, "address": r.Addresses.API})
 	}
 	wh.clearAddresses(ctx)
 }
@@ -253,12 +256,12 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	if name == wh.Self().Node {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
-			"this is %s itself: its address stands in %s, and the others must be told", name, wh.ConfigPath)
+			"set the address of %s: this is the local node; change its address in %s, and run this command on the other nodes", name, wh.ConfigPath)
 	}
 	known := wh.recorded()
 	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == name })
 	if i < 0 {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", name)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", name)
 	}
 	at, err := movedTo(known[i], q.Address)
 	if err != nil {
@@ -271,10 +274,11 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 	if err != nil {
 		e := api.AsError(err)
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
-			return nil, api.Errorf(e.Code, "start clusterd there first, and see that its port "+portOf(at.API)+" is open", "%s does not answer at %s: %s", name, at.API, e.Message)
+			return nil, api.Errorf(e.Code, "start clusterd on "+name+", and check that its port "+portOf(at.API)+" is open",
+				"%s is not responding at %s: %s", name, at.API, e.Message)
 		}
 		// The peer runs an earlier release. Assume that its ports are unchanged.
-		wh.Log.Info("a node does not say where others are", zap.String("peer", name), zap.Error(err))
+		wh.Log.Info("peer did not return its list of node addresses", zap.String("peer", name), zap.Error(err))
 	}
 	wh.hear(at)
 	for _, p := range others {
@@ -283,7 +287,8 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 		}
 	}
 	wh.Renew()
-	return api.Done{APIVersion: api.Version, Index: wh.Cluster().Index(), Message: "node " + name + " answers at " + at.API + " and is looked for there"}, nil
+	return api.Done{APIVersion: api.Version, Index: wh.Cluster().Index(),
+		Message: "node " + name + " responded at " + at.API + "; this node now uses that address"}, nil
 }
 
 // movedTo returns p with the host from at. If at includes a port, that becomes the API port.
@@ -293,7 +298,8 @@ func movedTo(p localnode.Peer, at string) (localnode.Peer, error) {
 		h, port = strings.Trim(at, "[]"), portOf(p.API)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); h == "" || err != nil || n == 0 || strings.ContainsAny(h, " /@") {
-		return p, api.Errorf(api.CodeUsage, "clusteradm node address "+p.Name+" 10.0.0.2", "address %q: a host is needed, with the port of its API if that has changed", at)
+		return p, api.Errorf(api.CodeUsage, "clusteradm node address "+p.Name+" 10.0.0.2",
+			"invalid address %q: must be HOST, or HOST:PORT if the API port has changed", at)
 	}
 	return localnode.Peer{Name: p.Name, API: net.JoinHostPort(h, port), Raft: net.JoinHostPort(h, portOf(p.Raft))}, nil
 }
@@ -311,7 +317,7 @@ func portOf(addr string) string {
 func Tried(ps []localnode.Peer) string {
 	var out []string
 	for _, p := range ps {
-		out = append(out, p.Name+" is tried at "+localnode.WithoutPort(p.Raft))
+		out = append(out, "trying "+p.Name+" at "+localnode.WithoutPort(p.Raft))
 	}
 	return strings.Join(out, ", ")
 }
@@ -339,7 +345,7 @@ func OwnHost(has []net.Addr, known string) string {
 func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
 	rec, known := wh.Record(node)
 	if !known {
-		return errors.New("no such member")
+		return errors.New("the node is not a member of the cluster")
 	}
 	_, c, err := wh.Mux.Dial(ctx, rec.Addresses.Raft, raftlog.ALPNProbe, node)
 	if err != nil {

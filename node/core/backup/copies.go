@@ -36,7 +36,7 @@ type Copy struct {
 
 // errDiscarded is the Error of a replica that belongs to a history that an earlier rollback
 // discarded. The other fields stay valid. It is sent as an error so that a leader of any release
-// skips the replica.
+// skips the replica. Nodes compare the text, so it must not change.
 const errDiscarded = "an earlier forced quorum or restore continued without its replica"
 
 // Discarded reports whether the replica belongs to a history that an earlier rollback discarded.
@@ -72,9 +72,10 @@ func look(dir, boot, id string, own bool) (Copy, error) {
 		return Copy{}, missing(rep, err)
 	}
 	if d.Config.UUID == "" || d.Boot == "" {
-		return Copy{}, errors.New("its copy was never in sync")
+		return Copy{}, errors.New("its replica was never in sync")
 	}
-	c := Copy{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages, Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}
+	c := Copy{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
+		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}
 	if mark, err := os.Stat(filepath.Join(dir, id+ipc.DiscardedSuffix)); err == nil && mark.Size() > 0 {
 		c.Error = errDiscarded
 	}
@@ -119,7 +120,7 @@ func (v Verdict) String() string {
 	return strings.Join(s, ", ")
 }
 
-const notHeard = "it is away"
+const notHeard = "the node is down"
 
 // Waiting returns the nodes in Waits that did not respond, and those that responded without a
 // usable replica. Both are sorted.
@@ -208,7 +209,7 @@ func choose(members []string, seen map[string]Copy) Verdict {
 		case c.Error != "":
 			v.Waits[n] = c.Error
 		case reverted(n, c, seen):
-			v.Waits[n] = "its disk was put back to an older state"
+			v.Waits[n] = "its disk was rolled back to an older state"
 		default:
 			good = append(good, n)
 		}

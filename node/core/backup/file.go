@@ -37,14 +37,14 @@ const (
 
 // Decode returns these errors.
 var (
-	ErrNotSaved   = errors.New("it is no saved cluster")
-	ErrNewer      = errors.New("a newer release has written it")
-	ErrDamaged    = errors.New("it is damaged")
+	ErrNotSaved   = errors.New("the file is not a cluster backup")
+	ErrNewer      = errors.New("the backup was written by a newer release")
+	ErrDamaged    = errors.New("the backup is damaged")
 	ErrPassphrase = errors.New("the passphrase is wrong")
 )
 
 // ErrTooLarge is the error of Encode for a state that a restore could not read.
-var ErrTooLarge = errors.New("it is too large to be restored")
+var ErrTooLarge = errors.New("the backup would be too large to restore")
 
 // Head describes a saved cluster.
 type Head struct {
@@ -78,7 +78,7 @@ type Keys struct {
 func newStretch() (Stretch, error) {
 	s := Stretch{Salt: make([]byte, 16), Time: 3, Memory: 64 << 10, Threads: 4}
 	if _, err := rand.Read(s.Salt); err != nil {
-		return s, fmt.Errorf("make a salt: %w", err)
+		return s, fmt.Errorf("generate a salt: %w", err)
 	}
 	return s, nil
 }
@@ -173,10 +173,10 @@ func damaged(format string, a ...any) error {
 // split verifies the version, the lengths and the checksums of a file.
 func split(b []byte) (s sections, err error) {
 	if !bytes.HasPrefix(b, []byte(magic)) {
-		return s, fmt.Errorf("%w: it does not begin as one", ErrNotSaved)
+		return s, fmt.Errorf("%w: the file signature is missing", ErrNotSaved)
 	}
 	if len(b) < frontLen || crc32.Checksum(b[:28], castagnoli) != binary.BigEndian.Uint32(b[28:]) {
-		return s, damaged("its first %d bytes are not as they were written", frontLen)
+		return s, damaged("the %d-byte header is truncated or has a wrong checksum", frontLen)
 	}
 	if s.format = binary.BigEndian.Uint32(b[8:]); s.format < 1 || s.format > Format {
 		return s, fmt.Errorf("%w: it has format %d, and this release reads formats 1 to %d", ErrNewer, s.format, Format)
@@ -184,11 +184,11 @@ func split(b []byte) (s sections, err error) {
 	nh, ns, nk := uint64(binary.BigEndian.Uint32(b[12:])), binary.BigEndian.Uint64(b[16:]),
 		uint64(binary.BigEndian.Uint32(b[24:]))
 	if ns > math.MaxInt64 || frontLen+nh+ns+nk+sha256.Size != uint64(len(b)) {
-		return s, damaged("it has %d bytes and should have %d", len(b), frontLen+nh+ns+nk+sha256.Size)
+		return s, damaged("the file has %d bytes, expected %d", len(b), frontLen+nh+ns+nk+sha256.Size)
 	}
 	end := len(b) - sha256.Size
 	if sum := sha256.Sum256(b[:end]); !bytes.Equal(sum[:], b[end:]) {
-		return s, damaged("its checksum is wrong")
+		return s, damaged("checksum mismatch")
 	}
 	s.head, s.clearState = b[frontLen:frontLen+nh], b[frontLen+nh:frontLen+nh+ns]
 	s.before, s.sealed = b[:frontLen+nh+ns], b[frontLen+nh+ns:end]
@@ -207,10 +207,10 @@ func Decode(b []byte, passphrase string) (h Head, k Keys, state []byte, err erro
 		clearHead
 	}
 	if err := json.Unmarshal(s.head, &head); err != nil {
-		return h, k, nil, damaged("its head: %v", err)
+		return h, k, nil, damaged("invalid header: %v", err)
 	}
 	if !head.Stretch.sane() {
-		return h, k, nil, damaged("it asks for a key that no release makes")
+		return h, k, nil, damaged("the key derivation parameters are out of range")
 	}
 	plain, err := head.Stretch.key(passphrase).Open(owner(s.before), s.sealed)
 	if err != nil {
@@ -229,9 +229,9 @@ func Decode(b []byte, passphrase string) (h Head, k Keys, state []byte, err erro
 	}
 	switch {
 	case err != nil:
-		return h, k, nil, damaged("its state cannot be unpacked: %v", err)
+		return h, k, nil, damaged("cannot decompress the cluster state: %v", err)
 	case keysErr != nil: // the error text could quote a key
-		return h, k, nil, damaged("its keys cannot be read")
+		return h, k, nil, damaged("cannot decode the keys")
 	}
 	return c.Head, c.Keys, state, nil
 }
@@ -244,7 +244,7 @@ func unpack(packed []byte) ([]byte, error) {
 	}
 	b, err := io.ReadAll(io.LimitReader(z, maxState+1))
 	if len(b) > maxState {
-		return nil, fmt.Errorf("it has more than %d bytes", maxState)
+		return nil, fmt.Errorf("the data exceeds %d bytes", maxState)
 	}
 	return b, err
 }

@@ -135,9 +135,10 @@ func (d *Guard) Handler(h http.Handler) http.Handler {
 		w.Header().Set("Connection", "close")
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxAnonymousBody))
 		if err != nil {
-			d.Log.Warn("refused a request without certificate", zap.String("peer", r.RemoteAddr),
+			d.Log.Warn("unauthenticated request refused", zap.String("peer", r.RemoteAddr),
 				Text("path", r.URL.Path), zap.Error(err))
-			d.refuse(w, fmt.Errorf("read the request: %w (without a certificate %d KiB are the most)", err, MaxAnonymousBody>>10))
+			d.refuse(w, fmt.Errorf("read the request: %w (the limit without a client certificate is %d KiB)",
+				err, MaxAnonymousBody>>10))
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))

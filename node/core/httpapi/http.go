@@ -67,7 +67,7 @@ func (c Caller) String() string {
 		return "local"
 	}
 	if c.ID.Name == "" {
-		return "without certificate"
+		return "unauthenticated client"
 	}
 	return string(c.ID.Role) + " " + c.ID.Name
 }
@@ -160,7 +160,7 @@ func Error(err error) *api.Error {
 	}
 	var fe *fsm.Error
 	if errors.As(err, &fe) {
-		next := strings.TrimPrefix(fe.Next, "run ")
+		next := bareCommand(fe.Next)
 		short := *fe
 		short.Next = ""
 		return &api.Error{Code: codeOf(fe.Kind), Message: short.Error(), Next: next, Reason: api.Reason(fe.Reason)}
@@ -169,6 +169,16 @@ func Error(err error) *api.Error {
 		return &api.Error{Code: api.CodeTimeout, Message: err.Error()}
 	}
 	return api.AsError(err)
+}
+
+// bareCommand drops the verb from a hint of the form "run clusteradm ...". A state machine words
+// its hint as the last clause of an error, whereas api.Error.Next starts with the command to type.
+// Only the presentation depends on this, and any other hint is passed on unchanged.
+func bareCommand(hint string) string {
+	if args, ok := strings.CutPrefix(hint, "run clusteradm "); ok {
+		return "clusteradm " + args
+	}
+	return hint
 }
 
 func codeOf(k fsm.ErrKind) api.Code {
@@ -250,7 +260,7 @@ func Value[T any](res fsm.Result, err error) (T, error) {
 // another.
 func AsItself(r *http.Request, node string) error {
 	if c := CallerOf(r); c.ID.Role != pki.Node || c.ID.Name != node {
-		return api.Errorf(api.CodeDenied, "", "%v speaks for %s: each node speaks for itself alone", c, node)
+		return api.Errorf(api.CodeDenied, "", "request from %v on behalf of node %s: a node may act only for itself", c, node)
 	}
 	return nil
 }

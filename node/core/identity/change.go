@@ -73,7 +73,7 @@ func ParseChange(text string) (Change, error) {
 		return c, nil
 	}
 	if err := json.Unmarshal([]byte(text), &c); err != nil {
-		return c, fmt.Errorf("read how far the change of the keys is: %w", err)
+		return c, fmt.Errorf("decode the key rotation state: %w", err)
 	}
 	return c, nil
 }
@@ -82,7 +82,7 @@ func ParseChange(text string) (Change, error) {
 func (c Change) Text() (string, error) {
 	b, err := json.Marshal(c)
 	if err != nil {
-		return "", fmt.Errorf("write how far the change of the keys is: %w", err)
+		return "", fmt.Errorf("encode the key rotation state: %w", err)
 	}
 	return string(b), nil
 }
@@ -125,7 +125,7 @@ func Begin(last Change, ca *x509.Certificate, now time.Time) (Change, Set, error
 	c := Change{Number: last.Number + 1, Phase: Spread, Began: now.UTC()}
 	s := Set{Number: c.Number, Gossip: make([]byte, 32)}
 	if _, err := rand.Read(s.Gossip); err != nil {
-		return c, s, fmt.Errorf("make the gossip key: %w", err)
+		return c, s, fmt.Errorf("generate the gossip key: %w", err)
 	}
 	var err error
 	if s.Sealing, err = seal.New(rand.Reader); err != nil {
@@ -148,16 +148,16 @@ func Begin(last Change, ca *x509.Certificate, now time.Time) (Change, Set, error
 // A node that signs also requires the CA key.
 func (c Change) Check(s *Set, signs bool) error {
 	if s.Number != c.Number || ID(s.Gossip) != c.Gossip || s.Sealing.ID() != c.Sealing {
-		return errors.New("these are not the keys that the log names")
+		return errors.New("the keys do not match the key rotation in the cluster state")
 	}
 	if len(s.Authority) == 0 {
 		if signs {
-			return errors.New("the authority's key is missing")
+			return errors.New("the CA key is missing")
 		}
 		return nil
 	}
 	if _, err := pki.ParseCA([]byte(c.CA), s.Authority); err != nil {
-		return fmt.Errorf("the key of the new authority: %w", err)
+		return fmt.Errorf("parse the key of the new CA: %w", err)
 	}
 	return nil
 }

@@ -26,8 +26,8 @@ func Install(dir string, cert []byte, cas []*x509.Certificate, now time.Time) (*
 		return nil, fmt.Errorf("renew the certificate: %w", err)
 	}
 	if !f.Cert.Leaf.NotAfter.After(now) {
-		return nil, fmt.Errorf("renew the certificate: the new one ended on %s: "+
-			"the clock of who signed it is behind, or this one is ahead",
+		return nil, fmt.Errorf("renew the certificate: the new certificate already expired on %s; "+
+			"the clock of the signing node is behind, or the clock of this node is ahead",
 			f.Cert.Leaf.NotAfter.UTC().Format(time.DateOnly))
 	}
 
@@ -82,7 +82,7 @@ func Known(cas, trusted []*x509.Certificate) (out []*x509.Certificate, err error
 		}
 	}
 	if len(out) == 0 {
-		return nil, errors.New("it names an authority that is not this cluster's")
+		return nil, errors.New("the response contains no CA certificate of this cluster")
 	}
 	return out, nil
 }
@@ -106,16 +106,16 @@ func DestroyAuthority(dataDir string) error { return wipe(authorityPath(dataDir)
 func Trust(dir string, cas []*x509.Certificate) (*pki.Files, error) {
 	cert, err := os.ReadFile(filepath.Join(dir, pki.CertFile))
 	if err != nil {
-		return nil, fmt.Errorf("change whom this node trusts: %w", err)
+		return nil, fmt.Errorf("update the trusted CAs: %w", err)
 	}
 	key, err := os.ReadFile(filepath.Join(dir, pki.KeyFile))
 	if err != nil {
-		return nil, fmt.Errorf("change whom this node trusts: %w", err)
+		return nil, fmt.Errorf("update the trusted CAs: %w", err)
 	}
 	text := pki.EncodeCAs(cas...)
 	f, err := assemble(dir, cert, key, text)
 	if err != nil {
-		return nil, fmt.Errorf("change whom this node trusts: %w", err)
+		return nil, fmt.Errorf("update the trusted CAs: %w", err)
 	}
 	return f, pki.WriteFile(filepath.Join(dir, pki.CAFile), text, 0o644)
 }

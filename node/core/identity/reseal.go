@@ -22,7 +22,7 @@ func Reseal(all []members.Sealed, keyOf func(id string) seal.Key, to seal.Key) (
 	for i, s := range all {
 		next, err := SealAgain(s.Owner, s.Was, keyOf(s.Key), to)
 		if err != nil {
-			return members.Reseal{}, fmt.Errorf("seal the secret of %s %s with the new key: %w", s.Kind, s.Name, err)
+			return members.Reseal{}, fmt.Errorf("encrypt the secret of %s %s with the new key: %w", s.Kind, s.Name, err)
 		}
 		all[i].Next = next
 	}

@@ -20,8 +20,7 @@ func (kr *Ring) Authority() (*pki.CA, error) {
 	ca, err := pki.LoadCA(kr.dir())
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
-			"the leader %s does not have the authority's key, which voters have that are no witnesses: "+
-				"one of these has to lead", kr.Self().Node)
+			"the leader %s does not have the CA key: a voter that is not a witness must be the leader", kr.Self().Node)
 	}
 	return ca, err
 }
@@ -32,12 +31,12 @@ func Signs(r members.Roles) bool { return r.Voter && !r.Witness }
 
 // Kept returns a warning about what the keys on the disk of a removed node still allow.
 func Kept(r members.Record) string {
-	can := "open the CHAP secrets in a copy of the log"
+	can := "decrypt the CHAP secrets in a copy of the Raft log"
 	if Signs(r.Roles) {
-		can = "make certificates for themselves and do everything that root on a node can"
+		can = "issue certificates and do everything that root on a node can do"
 	}
-	return "Its disk still has the cluster's keys: unless it is destroyed, whoever reads it can " + can +
-		"; clusteradm cluster rotate-keys ends that"
+	return "Its disk still holds the cluster's keys, so anyone who reads that disk can " + can +
+		". Destroy the disk, or invalidate the keys with clusteradm cluster rotate-keys"
 }
 
 // Bar returns an error if node is the last one with the CA key and other members would remain after
@@ -60,9 +59,9 @@ func Bar(s *members.State, node string) error {
 	if others == 0 {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "clusteradm token create, and join a voter that is no witness",
-		"%s is the last node with the authority's key: without it nobody can join any more, "+
-			"and no certificate is renewed", node)
+	return api.Errorf(api.CodeRefused, "clusteradm token create, and join a voter that is not a witness",
+		"%s is the last node with the CA key: without it, no node could join "+
+			"and no certificate could be renewed", node)
 }
 
 // dropAuthority destroys the CA key on a node that does not need to sign, because earlier releases
@@ -77,11 +76,11 @@ func (kr *Ring) dropAuthority() {
 		return
 	}
 	if err := identity.DestroyAuthority(kr.Config.DataDir); err != nil {
-		kr.Log.Error("cannot destroy the authority's key, which this node does not need", zap.Error(err))
+		kr.Log.Error("cannot destroy the CA key, which this node does not need", zap.Error(err))
 		return
 	}
-	const text = "the authority's key is destroyed here, because this node does not need it; " +
-		"if somebody may have read it: clusteradm cluster rotate-keys"
+	const text = "CA key destroyed on this node, which does not need it; " +
+		"if the key may have been exposed, run clusteradm cluster rotate-keys"
 	kr.Log.Info(text)
 	kr.Event("keys", text, nil)
 }

@@ -38,7 +38,7 @@ func (kr *Ring) KeepCertificate(ctx context.Context) {
 		pause := time.Second
 		if err != nil && ctx.Err() == nil {
 			if kr.note(err) {
-				kr.Log.Warn("the certificate of this node is not renewed yet", zap.Time("ends", kr.Files.Leaf().NotAfter),
+				kr.Log.Warn("cannot renew this node's certificate; retrying", zap.Time("ends", kr.Files.Leaf().NotAfter),
 					zap.Error(err))
 			}
 			if kr.Clock.Wall().Before(kr.Files.Leaf().NotAfter) {
@@ -90,8 +90,8 @@ func (kr *Ring) Begins() time.Time { return kr.Files.Leaf().NotBefore }
 func (kr *Ring) Said() lease.Keys {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
-	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Ends: kr.Files.Leaf().NotAfter.UTC(), Trouble: kr.trouble,
-		Change: kr.change, Phase: string(kr.phase)}
+	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Ends: kr.Files.Leaf().NotAfter.UTC(),
+		Trouble: kr.trouble, Change: kr.change, Phase: string(kr.phase)}
 }
 
 // RenewCertificate renews this node's certificate, and the CA certificate, if they are due. A node
@@ -147,7 +147,7 @@ func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error 
 		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
 	}
 	if len(errs) == 0 {
-		return errors.New("no other node is known that could sign it")
+		return errors.New("no other node is known that could sign the certificate")
 	}
 	return errors.Join(errs...)
 }
@@ -162,7 +162,7 @@ func (kr *Ring) take(got certified, by *x509.Certificate) error {
 		return err
 	}
 	if by != nil && !identity.Signed([]byte(got.Cert), by) {
-		return errors.New("it signs with the old authority still")
+		return errors.New("the node still signs with the old CA")
 	}
 	return kr.install([]byte(got.Cert), cas)
 }
@@ -174,7 +174,7 @@ func (kr *Ring) install(cert []byte, cas []*x509.Certificate) error {
 		return err
 	}
 	kr.useFiles(f)
-	kr.Log.Info("the certificate of this node is renewed", zap.Time("ends", f.Cert.Leaf.NotAfter))
+	kr.Log.Info("node certificate renewed", zap.Time("ends", f.Cert.Leaf.NotAfter))
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (kr *Ring) certify(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeDenied, "", "%s has left the cluster", rec.Name)
 	}
 	if !identity.HasAuthority(kr.Config.DataDir) {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the authority's key", kr.Self().Node)
+		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the CA key", kr.Self().Node)
 	}
 	if err := kr.RenewCertificate(r.Context()); err != nil { // renews the CA certificate if it is due
 		return nil, err
@@ -208,6 +208,6 @@ func (kr *Ring) certify(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	kr.Log.Info("renewed a certificate", zap.String("peer", httpapi.CallerOf(r).ID.Name))
+	kr.Log.Info("renewed the certificate of another node", zap.String("peer", httpapi.CallerOf(r).ID.Name))
 	return certified{Cert: string(cert), CAs: string(pki.EncodeCAs(kr.Files.CAs()...))}, nil
 }

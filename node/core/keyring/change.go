@@ -41,7 +41,7 @@ func (kr *Ring) Change() (identity.Change, settings.Value) {
 	x := kr.setting(identity.Setting)
 	c, err := identity.ParseChange(x.Value)
 	if err != nil {
-		kr.Log.Error("the log holds a change of the keys that this program cannot read", zap.Error(err))
+		kr.Log.Error("this version cannot read the key rotation in the cluster state", zap.Error(err))
 	}
 	return c, x
 }
@@ -62,7 +62,7 @@ func (kr *Ring) Follow(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
-			kr.Log.Warn("the change of the cluster's keys waits for this node", zap.Error(err))
+			kr.Log.Warn("key rotation step failed on this node", zap.Error(err))
 		}
 
 		again := (<-chan time.Time)(nil)
@@ -99,7 +99,7 @@ func (kr *Ring) step(ctx context.Context, c identity.Change) error {
 	certified, got := identity.SignedBy(kr.Files.Leaf(), ca), id.Next != nil && id.Next.Number == c.Number
 	switch {
 	case c.Phase == identity.Done && !certified:
-		return errors.New("it was left out of the last change of the cluster's keys: it has to join anew")
+		return errors.New("this node was excluded from the last key rotation and must join the cluster again")
 	case c.Phase != identity.Done && !got:
 		return nil // wait for the leader to send the keys
 	}
@@ -138,7 +138,7 @@ func (kr *Ring) step(ctx context.Context, c identity.Change) error {
 	}
 	kr.NewGossip()
 	kr.reach(c)
-	kr.Log.Info("the change of the cluster's keys goes on", zap.Uint64("change", c.Number),
+	kr.Log.Info("key rotation phase completed on this node", zap.Uint64("change", c.Number),
 		zap.String("phase", string(c.Phase)))
 	kr.Renew() // the leader is waiting for this node's report
 	return nil
@@ -184,7 +184,7 @@ func (kr *Ring) accept(r *http.Request) (any, error) {
 	c, _ := kr.Change()
 	rec, _ := kr.Record(kr.Self().Node)
 	if err := c.Check(&s, Signs(rec.Roles)); err != nil || !c.Open() {
-		return nil, api.Errorf(api.CodeConflict, "", "%s does not expect these keys (yet): %v", kr.Self().Node, err)
+		return nil, api.Errorf(api.CodeConflict, "", "%s is not ready for these keys: %v", kr.Self().Node, err)
 	}
 	err = kr.ID.Amend(func(id *identity.Identity) bool {
 		if id.Next != nil && id.Next.Number == s.Number {
@@ -205,7 +205,7 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	format := kr.Format()
 	if format < keysFormat {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"new keys need cluster format %d, %d is in force", keysFormat, format)
+			"rotate keys: requires cluster format %d, but the active format is %d", keysFormat, format)
 	}
 	kr.Admitting.Lock() // no node may join with the old keys meanwhile
 	defer kr.Admitting.Unlock()
@@ -220,11 +220,11 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	for _, n := range q.Without {
 		rec, known := kr.Record(n)
 		if !known {
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", n)
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", n)
 		}
 		if left, _ := kr.Table.Left(localnode.MemberOf(&rec)); left > 0 {
 			return nil, api.Errorf(api.CodeRefused, "clusteradm cluster rotate-keys",
-				"%s is there and gets the new keys: only a node that is away can be left out", n)
+				"cannot exclude %s from the key rotation: the node is online, and only a node that is down can be excluded", n)
 		}
 		without[n] = rec.Index
 	}
@@ -233,8 +233,8 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	}
 	if format < fsm.FormatWithRollbacks && !c.Open() && kr.Life() != 0 && (len(without) > 0 || kr.hasRemovedSigner()) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
-			"this cluster has continued without some of its nodes. In cluster format %d they cannot recognize it after a key rotation, "+
-				"and would form a second cluster", format)
+			"rotate keys: this cluster has continued without some of its nodes; in cluster format %d, "+
+				"those nodes would not recognize the cluster after a key rotation and would form a second cluster", format)
 	}
 	ended := kr.Ended()
 	switch {
@@ -273,7 +273,8 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 	kr.Cluster().Read(func(v machines.View) {
 		for _, x := range v.Storage.Shared().ListVolumes() {
 			isr := x.Config.ISR
-			if x.State == storage.Ready && !x.Reaches() && !slices.ContainsFunc(isr, stays) && slices.ContainsFunc(q.Without, x.Config.InSync) {
+			if x.State == storage.Ready && !x.Reaches() && !slices.ContainsFunc(isr, stays) &&
+				slices.ContainsFunc(q.Without, x.Config.InSync) {
 				volumes, nodes = append(volumes, x.Name), append(nodes, isr...)
 			}
 		}
@@ -281,7 +282,8 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 	givenUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
 	for _, name := range givenUp {
 		if !slices.Contains(volumes, name) {
-			return api.Errorf(api.CodeUsage, "the same command without it in --give-up", "cannot give up %q: the rotation strands no such volume", name)
+			return api.Errorf(api.CodeUsage, "repeat the command without that volume in --give-up",
+				"invalid volume %q in --give-up: no such volume would lose its last in-sync replica in this rotation", name)
 		}
 	}
 	if !slices.ContainsFunc(volumes, func(name string) bool { return !slices.Contains(givenUp, name) }) {
@@ -290,8 +292,10 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 	slices.Sort(nodes)
 	names := strings.Join(slices.Compact(nodes), ", ")
 	return api.Errorf(api.CodeRefused,
-		"start "+names+", then clusteradm cluster rotate-keys; if the data is lost for good, add --give-up "+strings.Join(volumes, ","),
-		"cannot leave out %s: no other node has an in-sync replica of %s, and a node that is left out cannot return with its replicas",
+		"start "+names+", then clusteradm cluster rotate-keys; if the data is permanently lost, add --give-up "+
+			strings.Join(volumes, ","),
+		"cannot exclude %s from the key rotation: no other node has an in-sync replica of %s, "+
+			"and an excluded node cannot return with its replicas",
 		names, strings.Join(volumes, ", "))
 }
 
@@ -316,6 +320,6 @@ func (kr *Ring) Busy() error {
 	if !c.Open() {
 		return nil
 	}
-	return api.Errorf(api.CodeConflict, "clusteradm cluster rotate-keys, which says whom it waits for",
-		"the cluster's keys are being changed: nobody can join until that is done")
+	return api.Errorf(api.CodeConflict, "clusteradm cluster rotate-keys, which shows the nodes that it is waiting for",
+		"a key rotation is in progress: no node can join until it is complete")
 }

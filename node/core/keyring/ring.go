@@ -50,10 +50,10 @@ type Ring struct {
 // NodeRoutes lists this package's routes between nodes.
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathCertificate, Who: api.ForItself, Out: certified{},
-		Text: "also with a certificate that has ended"},
+		Text: "accepts an expired certificate"},
 	{Method: "POST", Path: pathSealingKey, Who: api.ForMembers, In: sealingKeyRequest{}, Out: sealingKeyReply{}},
 	{Method: "POST", Path: pathNewKeys, Who: api.ForMembers, In: identity.Set{}, Out: api.Done{},
-		Text: "those that the log names"},
+		Text: "accepts only the keys of the rotation in the cluster state"},
 }
 
 // Routes registers the handlers for the cluster's keys.

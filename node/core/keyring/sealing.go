@@ -64,12 +64,12 @@ func (kr *Ring) sealingKeyHandler(r *http.Request) (any, error) {
 	}
 	if c, _ := kr.Change(); c.Open() && q.ID == c.Sealing {
 		// A holder of the old CA key could send this request under the name of any node.
-		return nil, api.Errorf(api.CodeNotFound, "", "the new sealing key comes from the leader alone")
+		return nil, api.Errorf(api.CodeNotFound, "", "only the leader distributes the new encryption key during a key rotation")
 	}
 	id := kr.ID.Get()
 	k := id.Sealing(q.ID)
 	if q.ID == "" || len(k) == 0 {
-		return nil, api.Errorf(api.CodeNotFound, "", "%s has no sealing key %s", kr.Self().Node, q.ID)
+		return nil, api.Errorf(api.CodeNotFound, "", "%s does not have the encryption key %s", kr.Self().Node, q.ID)
 	}
 	return sealingKeyReply{k}, nil
 }
@@ -100,14 +100,15 @@ func (kr *Ring) SealingKey(ctx context.Context, want string) (seal.Key, error) {
 		}
 		rep, err := api.Post[sealingKeyReply](ctx, kr.Client(p), pathSealingKey, sealingKeyRequest{want})
 		if err == nil && rep.Key.ID() != want {
-			err = errors.New("it sent another key")
+			err = errors.New("the node sent a different key")
 		}
 		if err == nil {
 			return rep.Key, kr.setSealingKey(rep.Key)
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", p.Name, err))
 	}
-	return nil, api.Errorf(api.CodeUnreachable, "start clusterd on the other nodes", "no node can give the key %s that opens the accounts: %v", want, errors.Join(errs...))
+	return nil, api.Errorf(api.CodeUnreachable, "start clusterd on the other nodes",
+		"fetch the encryption key %s for the cluster's secrets: no node provided it: %v", want, errors.Join(errs...))
 }
 
 // setSealingKey saves the key to disk before it is used.
@@ -136,11 +137,11 @@ func (kr *Ring) KeepSealingKey(ctx context.Context) {
 			_, err := kr.SealingKey(fctx, want)
 			cancel()
 			if err == nil {
-				kr.Log.Info("got the sealing key", zap.String("id", want))
+				kr.Log.Info("received the encryption key for the cluster's secrets", zap.String("id", want))
 				continue
 			}
 			if ctx.Err() == nil {
-				kr.Log.Warn("the accounts cannot be opened yet", zap.Error(err))
+				kr.Log.Warn("cannot decrypt the cluster's secrets yet: the encryption key is missing", zap.Error(err))
 			}
 			if kr.Clock.Sleep(ctx, time.Second) != nil {
 				return

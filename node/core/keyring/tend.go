@@ -30,7 +30,7 @@ func (kr *Ring) Tend(ctx context.Context) {
 	}
 	err := kr.advance(ctx, c, x)
 	if err != nil && ctx.Err() == nil {
-		kr.Log.Warn("the change of the cluster's keys does not go on", zap.String("phase", string(c.Phase)),
+		kr.Log.Warn("cannot advance the key rotation", zap.String("phase", string(c.Phase)),
 			zap.Error(err))
 	}
 }
@@ -54,7 +54,7 @@ func (kr *Ring) advance(ctx context.Context, c identity.Change, x settings.Value
 			continue
 		}
 		if err := kr.send(ctx, *mine, w.rec); err != nil {
-			kr.Log.Info("a node does not have the new keys yet", zap.String("peer", w.Node), zap.Error(err))
+			kr.Log.Info("cannot send the new keys to a node; retrying", zap.String("peer", w.Node), zap.Error(err))
 		}
 	}
 	if len(late) > 0 {
@@ -74,7 +74,7 @@ func (kr *Ring) advance(ctx context.Context, c identity.Change, x settings.Value
 		return err
 	}
 	if c.Phase == identity.Done {
-		kr.Event("keys", "the cluster has new keys; the old ones are worth nothing any more",
+		kr.Event("keys", "key rotation complete; the old keys are no longer valid",
 			map[string]any{"change": c.Number})
 	}
 	return nil
@@ -143,7 +143,7 @@ func (kr *Ring) begin(ctx context.Context, last identity.Change, x settings.Valu
 	rec, _ := kr.Record(kr.Self().Node)
 	if !Signs(rec.Roles) {
 		return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
-			"the leader %s is a witness and keeps no authority's key: another node has to lead", rec.Name)
+			"rotate keys: the leader %s is a witness and has no CA key; another node must be the leader", rec.Name)
 	}
 	c, s, err := identity.Begin(last, kr.Files.CAs()[0], kr.Clock.Wall())
 	if err != nil {
@@ -163,7 +163,7 @@ func (kr *Ring) begin(ctx context.Context, last identity.Change, x settings.Valu
 	if err := kr.setChange(ctx, c, x); err != nil {
 		return err
 	}
-	kr.Event("keys", "the cluster gets new keys", map[string]any{"change": c.Number})
+	kr.Event("keys", "key rotation started", map[string]any{"change": c.Number})
 
 	var tokens []members.Token
 	kr.Cluster().Read(func(v machines.View) { tokens = v.Members.State().ListTokens() })
@@ -214,7 +214,7 @@ func (kr *Ring) reseal(ctx context.Context, c identity.Change) (bool, error) {
 	}
 	next, err := identity.SealAgain(voters.ArbiterSetting, a.Sealed, id.Sealing(a.Key), sealing)
 	if err != nil {
-		return true, fmt.Errorf("seal the secret of the arbiter anew: %w", err)
+		return true, fmt.Errorf("encrypt the arbiter's secret with the new key: %w", err)
 	}
 	a.Key, a.Sealed = c.Sealing, next
 	b, err := json.Marshal(a)

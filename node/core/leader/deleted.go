@@ -76,8 +76,8 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
 			}
 			continue
 		}
-		text := fmt.Sprintf("deleted volume %s is erased: %s", e.name, e.why)
-		ld.Log.Info(text)
+		text := fmt.Sprintf("deleted volume %s was erased because %s", e.name, e.why)
+		ld.Log.Info("deleted volume erased", zap.String("volume", e.name), zap.String("why", e.why))
 		ld.Event("volume.erased", text, map[string]any{"volume": e.name, "uuid": e.UUID})
 	}
 }
@@ -136,7 +136,7 @@ func (k *keeper) next(
 			k.due[id] = due
 		}
 		if ok && now >= due {
-			out = append(out, erasure{id, v.Name, "its time is over"})
+			out = append(out, erasure{id, v.Name, "its retention period has expired"})
 		}
 	}
 	maps.DeleteFunc(k.due, func(id storage.VolumePurge, _ env.Boot) bool { return !there[id] })
@@ -167,7 +167,7 @@ func (k *keeper) makeRoom(
 			if v.Kept.Until.IsZero() {
 				continue // only an operator purges this volume
 			}
-			out = append(out, erasure{id, v.Name, node + " needs the room"})
+			out = append(out, erasure{id, v.Name, node + " is low on free space"})
 		}
 		free += takes
 		k.made[node] = now

@@ -38,21 +38,22 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 	for _, d := range todo {
 		why[d.Open.Node] = d.Act.Why
 		if d.New {
-			ld.Log.Info("fence", zap.String("victim", d.Open.Node), zap.Uint64("epoch", d.Open.Epoch), zap.String("waits_for", d.Act.Why))
+			ld.Log.Info("fencing in progress", zap.String("victim", d.Open.Node), zap.Uint64("epoch", d.Open.Epoch),
+				zap.String("waits_for", d.Act.Why))
 			if d.Err != nil {
-				ld.Log.Error("the fence methods of a node cannot be used", zap.String("victim", d.Open.Node), zap.Error(d.Err))
+				ld.Log.Error("cannot use the fence methods of a node", zap.String("victim", d.Open.Node), zap.Error(d.Err))
 			}
 		}
 		if (d.Act.Start != nil || d.Act.Close != nil) && ld.awaitsProof(&d.Open) {
-			why[d.Open.Node] = "its own proof that nothing is left on it"
+			why[d.Open.Node] = "the node's own confirmation that it has shut down cleanly"
 			continue
 		}
 		if d.Act.Start != nil && d.Act.Start.Executor == seen.Leader && !ld.CanFence() {
-			why[d.Open.Node] = "a lease for " + seen.Leader + ", which executes the fence"
+			why[d.Open.Node] = "a lease for " + seen.Leader + ", which will run the fence agent"
 			continue
 		}
 		if err := ld.carryOut(ctx, d.Open, d.Act); err != nil && ctx.Err() == nil {
-			ld.Log.Warn("cannot take the fence further", zap.String("victim", d.Open.Node), zap.Error(err))
+			ld.Log.Warn("cannot record the next fencing step", zap.String("victim", d.Open.Node), zap.Error(err))
 		}
 	}
 	ld.mu.Lock()
@@ -67,7 +68,7 @@ func (ld *Leader) carryOut(ctx context.Context, o fencing.Open, act drive.Act) e
 	case act.Start != nil:
 		_, err := ld.Apply(ctx, *act.Start)
 		if err == nil {
-			ld.Event("fence.start", fmt.Sprintf("fence of %s: %s on %s", o.Node, act.Start.Device, act.Start.Executor),
+			ld.Event("fence.start", fmt.Sprintf("fencing %s with device %s from node %s", o.Node, act.Start.Device, act.Start.Executor),
 				map[string]any{"node": o.Node, "epoch": o.Epoch, "executor": act.Start.Executor})
 		}
 		return err
@@ -81,8 +82,9 @@ func (ld *Leader) carryOut(ctx context.Context, o fencing.Open, act drive.Act) e
 		}
 		if err == nil {
 			ev := act.Close.Evidence
-			ld.Log.Warn("fenced", zap.String("victim", o.Node), zap.Uint64("epoch", o.Epoch), zap.String("method", string(ev.Method)),
-				zap.Strings("acks", ev.Acks), zap.Strings("pending", ev.Pending), zap.Duration("after", act.Close.Now.Sub(o.Since)))
+			ld.Log.Warn("node fenced", zap.String("victim", o.Node), zap.Uint64("epoch", o.Epoch),
+				zap.String("method", string(ev.Method)), zap.Strings("acks", ev.Acks), zap.Strings("pending", ev.Pending),
+				zap.Duration("after", act.Close.Now.Sub(o.Since)))
 		}
 		return err
 	}

@@ -1,8 +1,8 @@
 // Package leader runs the tasks that only the Raft leader performs. The leader detects lost nodes,
 // has them fenced, and reconciles voters, volumes and lockspaces with their desired state.
 //
-// Each task is a Duty. A feature that needs work done on the leader adds a Duty to Needs.Duties.
-// Status reports the duties that make no progress.
+// A feature that needs work done on the leader adds a Task to the dependencies that New receives.
+// Status reports the tasks that make no progress.
 package leader
 
 import (
@@ -25,7 +25,7 @@ import (
 type Leader struct {
 	Needs
 	ctx    context.Context // canceled when the control process stops
-	hangs  status.Spells   // duties that are slow or blocked
+	hangs  status.Spells   // tasks that are slow or blocked
 	health health
 
 	mu struct {
@@ -119,8 +119,8 @@ func (ld *Leader) reign(ctx context.Context) {
 	for _, begin := range ld.Begin {
 		begin(ctx)
 	}
-	ld.Log.Info("this node leads", zap.Uint64("term", term))
-	ld.Event("leader", "node "+ld.Self().Node+" leads", nil)
+	ld.Log.Info("this node is now the leader", zap.Uint64("term", term))
+	ld.Event("leader", "node "+ld.Self().Node+" is now the leader", nil)
 	for _, loop := range ld.Beside {
 		kept.Go(func() { loop(ctx) })
 	}

@@ -58,7 +58,7 @@ func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
 		err = ld.Raft.Barrier(ctx)
 	}
 	if err != nil {
-		ld.Log.Debug("cannot know yet who has not stopped a lockspace", zap.Error(err))
+		ld.Log.Debug("cannot confirm leadership before evicting nodes that block a lockspace", zap.Error(err))
 		return
 	}
 
@@ -67,9 +67,10 @@ func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
 		if !known || !rec.Active() || !slices.ContainsFunc(waits, func(w string) bool { return slices.Contains(late, w) }) {
 			continue
 		}
-		why := fmt.Sprintf("it has not stopped a lockspace for %v: nobody can go on there", stopTime)
+		why := fmt.Sprintf("the node did not stop a lockspace for a membership change within %v, "+
+			"which blocks the other members", stopTime)
 		if _, err := ld.Evict(ctx, localnode.MemberOf(&rec), why); err != nil && ctx.Err() == nil {
-			ld.Log.Warn("cannot evict", zap.String("victim", n), zap.Error(err))
+			ld.Log.Warn("cannot evict a node", zap.String("victim", n), zap.Error(err))
 		}
 	}
 }

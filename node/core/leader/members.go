@@ -31,7 +31,8 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
 	if voters := ld.Raft.Configuration().Voters(); ld.Table.Deaf(lost, voters) {
 		if ld.Rules.MayHandOn(ld.Table.Led()) {
-			ld.HandOn("", "the log goes on, but too few renewals get here in time: the fault is near this node")
+			ld.HandOn("", "Raft replication works, but too few lease renewals reach the leader in time, "+
+				"so the leader's network is probably at fault")
 		}
 		return
 	}
@@ -39,8 +40,8 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 		words := ld.Table.Words(l.Node)
 		v := ld.Rules.Judge(l, me, len(active), words, ld.Raft.Configuration().Voters(), ld.Table.Led())
 		if v.Yield != "" {
-			ld.HandOn(v.Yield, fmt.Sprintf("%s renews no lease here, but is %s: the fault is near this node",
-				l.Node, detect.Words(words)))
+			ld.HandOn(v.Yield, fmt.Sprintf("the lease renewals of %s do not reach the leader although the node is up (%s), "+
+				"so the leader's network is probably at fault", l.Node, detect.Words(words)))
 			return
 		}
 		if !v.Evict {
@@ -53,7 +54,7 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 			l.Reason += "; " + t
 		}
 		if err := ld.evictSilent(ctx, term, l); err != nil && ctx.Err() == nil {
-			ld.Log.Warn("cannot evict", zap.String("victim", l.Node), zap.Error(err))
+			ld.Log.Warn("cannot evict a node", zap.String("victim", l.Node), zap.Error(err))
 		}
 	}
 }
@@ -90,18 +91,18 @@ func (ld *Leader) HandOn(to, why string) {
 	ctx, cancel := context.WithTimeout(ld.ctx, ld.Config.Times().TTL)
 	defer cancel()
 	if err := ld.Raft.LeadershipTransfer(ctx, to); err != nil {
-		ld.Log.Warn("cannot hand leadership on", zap.String("to", to), zap.String("why", why), zap.Error(err))
+		ld.Log.Warn("cannot transfer leadership", zap.String("to", to), zap.String("why", why), zap.Error(err))
 		return
 	}
-	ld.Log.Warn("leadership handed on", zap.String("to", to), zap.String("why", why))
-	ld.Event("leader", "leadership goes to "+cmp.Or(to, "another voter")+": "+why, map[string]any{"node": to})
+	ld.Log.Warn("leadership transferred", zap.String("to", to), zap.String("why", why))
+	ld.Event("leader", "leadership transferred to "+cmp.Or(to, "another voter")+": "+why, map[string]any{"node": to})
 }
 
 // Evict ends the membership of the node incarnation v.
 func (ld *Leader) Evict(ctx context.Context, v detect.Member, reason string) (fsm.Result, error) {
 	res, err := ld.evict(ctx, v, reason)
 	if err == nil {
-		ld.Log.Warn("evicted", zap.String("victim", v.Node), zap.Uint64("incarnation", v.Incarnation),
+		ld.Log.Warn("node evicted", zap.String("victim", v.Node), zap.Uint64("incarnation", v.Incarnation),
 			zap.String("reason", reason), zap.Uint64("index", res.Index))
 		ld.Event("node.lost", fmt.Sprintf("node %s is lost: %s", v.Node, reason),
 			map[string]any{"node": v.Node, "incarnation": v.Incarnation, "index": res.Index})

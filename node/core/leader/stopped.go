@@ -19,7 +19,8 @@ import (
 // a failure.
 const proofTime = 5 * time.Second
 
-// stoppedReason is the eviction reason for a node that has reported its own stop.
+// stoppedReason is the eviction reason for a node that has reported its own stop. It is stored in
+// the cluster state, where leaders of all releases compare it, so it must not change.
 const stoppedReason = "it was stopped in order"
 
 // proofWait is the deadline for one incarnation of a node to prove that it stopped cleanly.
@@ -40,9 +41,9 @@ func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result
 
 	res, err := ld.evict(ctx, v, stoppedReason)
 	if err == nil {
-		ld.Log.Info("stopped in order", zap.String("peer", v.Node), zap.Uint64("incarnation", v.Incarnation),
+		ld.Log.Info("node shut down cleanly", zap.String("peer", v.Node), zap.Uint64("incarnation", v.Incarnation),
 			zap.Uint64("index", res.Index))
-		ld.Event("node.stopped", fmt.Sprintf("node %s was stopped in order", v.Node),
+		ld.Event("node.stopped", fmt.Sprintf("node %s was shut down cleanly", v.Node),
 			map[string]any{"node": v.Node, "incarnation": v.Incarnation, "index": res.Index})
 	}
 	return res, err

@@ -36,7 +36,8 @@ func (ld *Leader) storageNodes() map[string]placement.Spot {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(ipc.Storage)]
 				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
-				s := placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest, Online: here && w.State != "down", Starting: here && w.State == "down"}
+				s := placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
+					Online: here && w.State != "down", Starting: here && w.State == "down"}
 				if leases[r.Name].Left > 0 {
 					s.Sessions = leases[r.Name].Sessions
 				}
@@ -75,7 +76,7 @@ func (ld *Leader) tendVolumes(ctx context.Context, t *tending) {
 		_, err := ld.Apply(cctx, c)
 		cancel()
 		if err != nil && ctx.Err() == nil {
-			ld.Log.Warn("cannot tend a volume", zap.Any("command", c), zap.Error(err))
+			ld.Log.Warn("automatic volume maintenance failed", zap.Any("command", c), zap.Error(err))
 		}
 	}
 }

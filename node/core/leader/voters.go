@@ -58,11 +58,13 @@ func (ld *Leader) changeVoter(ctx context.Context, c raftlog.Change) bool {
 	defer cancel()
 	if err := ld.Votes.Change(cctx, c); err != nil {
 		if ctx.Err() == nil {
-			ld.Log.Warn("cannot change who votes", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.Error(err))
+			ld.Log.Warn("cannot change the Raft voters", zap.String("op", string(c.Op)), zap.String("peer", c.ID),
+				zap.Error(err))
 		}
 		return false
 	}
-	ld.Log.Info("changed who votes", zap.String("op", string(c.Op)), zap.String("peer", c.ID), zap.String("why", c.Why))
+	ld.Log.Info("Raft voters changed", zap.String("op", string(c.Op)), zap.String("peer", c.ID),
+		zap.String("why", c.Why))
 	ld.Event("voters", fmt.Sprintf("%s %s: %s", c.Op, c.ID, c.Why), map[string]any{"node": c.ID})
 	return true
 }

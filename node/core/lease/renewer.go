@@ -74,7 +74,7 @@ func (r *Renewer) whom(try int) (localnode.Peer, bool) {
 	return ps[try%len(ps)], true
 }
 
-var errDenied = errors.New("denied")
+var errDenied = errors.New("lease denied")
 
 // streams is the maximum number of streams that a member opens to one leader.
 const streams = 3
@@ -106,7 +106,7 @@ func (r *Renewer) attend(ctx context.Context, p localnode.Peer) {
 		case s := <-ended:
 			open = slices.DeleteFunc(open, func(o *session) bool { return o == s })
 			if s.err != nil && ctx.Err() == nil {
-				r.Log.Debug("lease stream ended", zap.String("peer", p.Name), zap.Error(s.err))
+				r.Log.Debug("lease stream closed", zap.String("peer", p.Name), zap.Error(s.err))
 			}
 			if errors.Is(s.err, errDenied) {
 				cancel() // the other streams would get the same denial

@@ -19,7 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// These are the frame types of the lease stream, which uses the framing of package link over mTLS.
+// These are the frame types of the lease stream, which uses the framing of package ipc over mTLS.
 // A member sends renew, and the leader responds with grant or deny. A lease expires TTL after the
 // renewal was sent, measured on the member's own clock. So the protocol makes no assumption about
 // two clocks except for their rates.
@@ -72,7 +72,7 @@ type Renewal struct {
 	Arbiter uint64 `json:"arbiter,omitempty"`
 	Keys    Keys   `json:"keys,omitzero"`
 	Clock   int64  `json:"clock,omitempty"` // the node's wall clock, in Unix seconds
-	// Said holds the node's reports for other features, by feature name (feature.Part).
+	// Said holds the node's reports for other features, by feature name (feature.Feature).
 	Said ipc.Said `json:"said,omitempty"`
 }
 
@@ -213,13 +213,13 @@ func (g *Granter) Decide(r Renewal) (ipc.Stamp, time.Duration, *Denial) {
 	}
 	switch {
 	case !known:
-		return no(Unknown, "no member is called %s", r.Node)
+		return no(Unknown, "node %q is not a member of the cluster", r.Node)
 	case !rec.Active():
-		return no(Admit, "%s is %s in incarnation %d", r.Node, rec.Status, rec.Incarnation)
+		return no(Admit, "node %s has the status %q (incarnation %d) and must be readmitted", r.Node, rec.Status, rec.Incarnation)
 	case rec.Incarnation != r.Incarnation:
-		return no(Admit, "old incarnation %d, the member is incarnation %d", r.Incarnation, rec.Incarnation)
+		return no(Admit, "the renewal is for node incarnation %d, but the current incarnation is %d", r.Incarnation, rec.Incarnation)
 	case rec.BootID != r.BootID:
-		return no(Admit, "another kernel boot than was admitted")
+		return no(Admit, "the node has rebooted since it was admitted (its boot ID has changed)")
 	}
 	if r.Stay && rec.Lease > g.TTL {
 		return stamp, rec.Lease, nil
@@ -237,7 +237,7 @@ func (g *Granter) answer(w waiting, verr error) {
 	if verr != nil || !us {
 		why := "not the leader"
 		if verr != nil {
-			why = "cannot prove leadership: " + verr.Error()
+			why = "cannot confirm leadership: " + verr.Error()
 		}
 		_ = w.conn.Send(tDeny, Denial{Seq: w.r.Seq, Code: NotLeader, Leader: lead, Why: why})
 		return
@@ -250,7 +250,8 @@ func (g *Granter) answer(w waiting, verr error) {
 	if !g.Heard(w.r) || crowded(w.on) {
 		return // its eviction is being committed, or earlier grants are still in flight
 	}
-	_ = w.conn.Send(tGrant, Grant{Seq: w.r.Seq, TTL: ttl, Stamp: stamp, Leader: lead.Name, Protocol: ipc.Protocol, Ask: g.Ask(w.r.Node), Logs: g.Logs()})
+	_ = w.conn.Send(tGrant, Grant{Seq: w.r.Seq, TTL: ttl, Stamp: stamp, Leader: lead.Name,
+		Protocol: ipc.Protocol, Ask: g.Ask(w.r.Node), Logs: g.Logs()})
 }
 
 func (g *Granter) screen(r Renewal) (pass bool, no *Denial) {
@@ -287,7 +288,7 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 			return err
 		}
 		if r.Node != from {
-			return fmt.Errorf("lease stream of %s: renews for %s", from, r.Node)
+			return fmt.Errorf("lease stream of %s: received a renewal for a different node, %s", from, r.Node)
 		}
 		if err := r.whole(heard); err != nil {
 			return fmt.Errorf("lease stream of %s: %w", from, err)

@@ -50,8 +50,9 @@ func lifeOf(m detect.Member) Life { return Life{m.Node, m.Incarnation, m.BootID}
 
 // NewTable returns the table of a node that is not yet the leader.
 func NewTable(cfg detect.Config, clock env.Clock) *Table {
-	return &Table{clock: clock, cfg: cfg, t: detect.New(cfg), last: map[string]Renewal{}, reports: map[string]*reports{}, hints: map[string]bool{},
-		stays: map[string]env.Boot{}, asked: map[Life]env.Boot{}, doomed: map[Life]bool{}, resigned: map[string]env.Boot{}}
+	return &Table{clock: clock, cfg: cfg, t: detect.New(cfg), last: map[string]Renewal{}, reports: map[string]*reports{},
+		hints: map[string]bool{}, stays: map[string]env.Boot{}, asked: map[Life]env.Boot{},
+		doomed: map[Life]bool{}, resigned: map[string]env.Boot{}}
 }
 
 // Heard records a renewal that the leader of term is about to grant. It returns the node's previous
@@ -365,7 +366,8 @@ func (t *Table) Leases() map[string]Seen {
 	out := map[string]Seen{}
 	now := t.clock.Now()
 	for n, r := range t.last {
-		out[n] = Seen{Renewal: r, Left: t.t.Left(detect.Member{Node: n, Incarnation: r.Incarnation}, now), Renewed: true, reports: t.reports[n]}
+		out[n] = Seen{Renewal: r, Left: t.t.Left(detect.Member{Node: n, Incarnation: r.Incarnation}, now),
+			Renewed: true, reports: t.reports[n]}
 	}
 	return out
 }

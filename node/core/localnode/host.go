@@ -1,5 +1,5 @@
-// Package localnode defines what the parts of a node's control process share, and the interface through
-// which they use that process. It imports none of the parts.
+// Package localnode defines what the parts of a node's control process share, and the interface
+// through which they use that process. It imports none of the parts.
 package localnode
 
 import (
@@ -86,7 +86,7 @@ func (b *Base) Peer(node string) (Peer, error) {
 			return p, nil
 		}
 	}
-	return Peer{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "no node is called %s", node)
+	return Peer{}, api.Errorf(api.CodeNotFound, "clusteradm node list", "node %q not found", node)
 }
 
 // Records identifies a version of the member and volume records. A caller that took the version and
@@ -132,7 +132,7 @@ func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() 
 		return here()
 	}
 	if p.API == "" {
-		return api.Errorf(api.CodeNoQuorum, "", "no leader is known")
+		return api.Errorf(api.CodeNoQuorum, "", "this node does not know of a leader")
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.Config.Times().TTL)
 	defer cancel()

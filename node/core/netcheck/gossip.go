@@ -20,20 +20,20 @@ func (re *Reach) Gossip(ctx context.Context) {
 	var g *gossip.Gossip
 	for {
 		var err error
-		g, err = gossip.Start(gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bindAddr(re.Config.Listen.Gossip), Advertise: a.Gossip,
-			Keys: id.Ring(), Log: re.Log.Named("gossip"),
+		g, err = gossip.Start(gossip.Config{Name: id.Node, Cluster: id.UUID, Bind: bindAddr(re.Config.Listen.Gossip),
+			Advertise: a.Gossip, Keys: id.Ring(), Log: re.Log.Named("gossip"),
 			Meta: gossip.Meta{Incarnation: id.Incarnation, Raft: a.Raft, API: a.API, ISCSI: a.ISCSI}})
 		if err == nil {
 			break
 		}
-		re.Log.Warn("gossip does not start; only hints are missing", zap.Error(err))
+		re.Log.Warn("cannot start gossip; failure detection by leases is not affected", zap.Error(err))
 		if re.Clock.Sleep(ctx, 5*time.Second) != nil {
 			return
 		}
 	}
 	defer func() {
 		if err := g.Close(100 * time.Millisecond); err != nil {
-			re.Log.Debug("close gossip", zap.Error(err))
+			re.Log.Debug("cannot stop gossip", zap.Error(err))
 		}
 	}()
 	join := time.NewTicker(10 * time.Second)
@@ -42,7 +42,7 @@ func (re *Reach) Gossip(ctx context.Context) {
 		addrs := re.gossipPeers()
 		if len(addrs) > 0 && len(g.Alive()) < len(addrs)+1 {
 			if _, err := g.Join(ctx, addrs...); err != nil {
-				re.Log.Debug("gossip join", zap.Error(err))
+				re.Log.Debug("cannot join gossip peers", zap.Error(err))
 			}
 		}
 		re.heardGossip(g.Alive())
@@ -53,12 +53,13 @@ func (re *Reach) Gossip(ctx context.Context) {
 		case ev := <-g.Events():
 			if ev.Node != id.Node {
 				re.Log.Info("gossip hint", zap.String("kind", string(ev.Kind)), zap.String("peer", ev.Node))
-				re.Event("hint", fmt.Sprintf("gossip: %s %s", ev.Node, ev.Kind), map[string]any{"node": ev.Node, "hint": string(ev.Kind)})
+				re.Event("hint", fmt.Sprintf("gossip: %s %s", ev.Node, ev.Kind),
+					map[string]any{"node": ev.Node, "hint": string(ev.Kind)})
 			}
 		case <-re.NewKeys:
 			id := re.ID.Get()
 			if err := g.SetKeys(id.Ring()); err != nil {
-				re.Log.Warn("gossip keeps its old keys; only hints are missing", zap.Error(err))
+				re.Log.Warn("cannot update the gossip keys; failure detection by leases is not affected", zap.Error(err))
 			}
 		case <-join.C:
 			meet()

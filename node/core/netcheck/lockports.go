@@ -41,13 +41,15 @@ func lockPorts(v machines.View, me string) (out []lease.Port) {
 				continue
 			}
 			if n == next {
-				out = append(out, lease.Port{Node: n, What: "locks", Address: cmp.Or(r.Addresses.Locks, config.LocksOf(r.Addresses.Raft))})
+				out = append(out, lease.Port{Node: n, What: "locks",
+					Address: cmp.Or(r.Addresses.Locks, config.LocksOf(r.Addresses.Raft))})
 			}
 			if _, ours := lockspace.OwnName(name); ours {
 				continue // this lockspace does not use the kernel's lock manager
 			}
 			if host, _, err := net.SplitHostPort(r.Addresses.Raft); err == nil {
-				out = append(out, lease.Port{Node: n, What: status.KernelLocks, Address: net.JoinHostPort(host, strconv.Itoa(dlmPort))})
+				out = append(out, lease.Port{Node: n, What: status.KernelLocks,
+					Address: net.JoinHostPort(host, strconv.Itoa(dlmPort))})
 			}
 		}
 	}
@@ -83,7 +85,7 @@ var errNoDLM = noDLM{}
 
 type noDLM struct{}
 
-func (noDLM) Error() string { return "the lock managers of the two kernels have no connection" }
+func (noDLM) Error() string { return "the two nodes have no DLM connection" }
 
 // linked reports whether a /proc/net/tcp table shows an established lock manager connection to
 // peer.

@@ -131,7 +131,7 @@ func reason(err error) string {
 	var op *net.OpError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("no answer within %v", portsWait)
+		return fmt.Sprintf("no response within %v", portsWait)
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}
@@ -146,7 +146,7 @@ func (re *Reach) heardGossip(alive []gossip.Peer) {
 		if slices.ContainsFunc(alive, func(a gossip.Peer) bool { return a.Node == p.Node }) {
 			re.ports.Good(k)
 		} else {
-			re.ports.Bad(k, "no answer", now)
+			re.ports.Bad(k, "no response", now)
 		}
 	}
 }

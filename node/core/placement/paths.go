@@ -47,7 +47,8 @@ func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
 		return nil
 	}
 	return api.Errorf(api.CodeRefused, "clusteradm disk attach "+v.Name+", on "+hosts[0],
-		"remove the replica of volume %s on %s: it is the last path of %s", v.Name, node, strings.Join(hosts, ", "))
+		"remove the replica of volume %s on %s: this would remove the last path to the volume from %s",
+		v.Name, node, strings.Join(hosts, ", "))
 }
 
 // BlockingHosts returns the attached hosts that hold up the replacement of the replica on old. It

@@ -56,13 +56,13 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 		k := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == g })
 		switch {
 		case k < 0:
-			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "%s is no member with the storage role", g)
+			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "storage node %q not found", g)
 		case slices.Contains(given[:i], g):
-			return nil, api.Errorf(api.CodeUsage, "", "%s is named twice: copies are on different nodes", g)
+			return nil, api.Errorf(api.CodeUsage, "", "node %s is listed twice: each replica needs a different node", g)
 		}
 	}
 	if len(given) > n {
-		return nil, api.Errorf(api.CodeUsage, "", "%d nodes for %d copies", len(given), n)
+		return nil, api.Errorf(api.CodeUsage, "", "too many nodes: %d were given, but the number of replicas is %d", len(given), n)
 	}
 	if err := TooLarge(spots, given, size); err != nil {
 		return nil, err
@@ -78,7 +78,8 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "no storage node is online").
 				WithReason(api.ReasonNoNodes)
 		}
-		return nil, api.Errorf(api.CodeRefused, "clusteradm node list", "%d copies need %d storage nodes that are online, there are %d", n, n, len(given)+len(rest)).
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+			"cannot place %d replicas: %d online storage nodes are required, but the cluster has %d", n, n, len(given)+len(rest)).
 			WithReason(api.ReasonNoNodes)
 	}
 	full := func(s Spot) int {
@@ -217,7 +218,8 @@ func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command
 		}
 	}
 	gone := !slices.ContainsFunc(spots, func(s Spot) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
-	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay && (c.Preferred == c.Primary && still >= wishTime || gone && still >= Settle) {
+	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
+		(c.Preferred == c.Primary && still >= wishTime || gone && still >= Settle) {
 		return storage.VolumePrefer{UUID: c.UUID}
 	}
 	return nil
@@ -260,8 +262,11 @@ func TooLarge(spots []Spot, nodes []string, size int64) error {
 	if least == nil {
 		return nil
 	}
-	return api.Errorf(api.CodeRefused, "ask for less, put the volume on a disk with --store block:/dev/NAME, or set storage.dir on "+least.Node+" to an xfs file system",
-		"%s is too large for %s: the file system of its volumes holds files of up to %s", status.Bytes(size), least.Node, status.Bytes(least.Largest)).
+	return api.Errorf(api.CodeRefused,
+		"choose a smaller size, put the volume on a block device with --store block:/dev/NAME, "+
+			"or set storage.dir on "+least.Node+" to an XFS filesystem",
+		"%s is too large for %s: its filesystem for volumes supports files of up to %s",
+		status.Bytes(size), least.Node, status.Bytes(least.Largest)).
 		WithReason(api.ReasonTooLarge)
 }
 
@@ -278,7 +283,8 @@ func ThinWarning(spots []Spot, nodes []string, from, to int64) string {
 	if least == nil {
 		return ""
 	}
-	return fmt.Sprintf("%s has %s left, and its copy may come to need %s: room is taken as it is written, and a full disk takes no more",
+	return fmt.Sprintf("%s has only %s free, but its replica can grow to %s; "+
+		"the volume is thin-provisioned, and writes will fail when the disk is full",
 		least.Node, status.Bytes(least.Space), status.Bytes(to))
 }
 

@@ -174,7 +174,7 @@ func TestThinWarning(t *testing.T) {
 	if got := ThinWarning(spots, nodes, 3<<30, 4<<30); got != "" {
 		t.Errorf("there is room, and yet: %s", got)
 	}
-	if got := ThinWarning(spots, nodes, 0, 3<<40); !strings.HasPrefix(got, "n2 has 1 GiB left, and its copy may come to need 3 TiB") {
+	if got := ThinWarning(spots, nodes, 0, 3<<40); !strings.HasPrefix(got, "n2 has only 1 GiB free, but its replica can grow to 3 TiB") {
 		t.Errorf("%q", got)
 	}
 }

@@ -36,7 +36,7 @@ func NewSBDAgent(cfg config.Config, node string, clock env.Clock) *SBDAgent {
 const sbdMetadata = `<resource-agent name="sbd" shortdesc="Fence through a mailbox on a shared disk (built in)"><parameters>
 <parameter name="action" required="1"><content type="string" default="reboot"/></parameter>
 <parameter name="plug" obsoletes="port"><content type="string"/><shortdesc>Name of the node's slot</shortdesc></parameter>
-<parameter name="devices"><content type="string"/><shortdesc>1 to 3 devices, by commas; default: those of [sbd] on the node that runs it</shortdesc></parameter>
+<parameter name="devices"><content type="string"/><shortdesc>1 to 3 devices, separated by commas (default: sbd.devices of the node that runs the agent)</shortdesc></parameter>
 </parameters><actions><action name="reboot"/><action name="off"/><action name="status"/><action name="monitor"/></actions></resource-agent>`
 
 // Metadata implements agent.Builtin.
@@ -54,7 +54,8 @@ func (s *SBDAgent) devices(params map[string]string) ([]*sbd.Disk, error) {
 		paths = strings.FieldsFunc(v, func(r rune) bool { return r == ',' || r == ' ' })
 	}
 	if len(paths) == 0 {
-		return nil, fmt.Errorf("%s knows no sbd device: give the fence device devices=PATH, or the node [sbd] devices", s.node)
+		return nil, fmt.Errorf("no SBD device is configured for %s: set devices=PATH on the fence device, "+
+			"or set devices in the [sbd] section of clusterd.toml", s.node)
 	}
 	return openSBD(paths)
 }
@@ -80,7 +81,8 @@ func (s *SBDAgent) Do(ctx context.Context, a agent.Action, params map[string]str
 		if err := sbd.Fence(ctx, s.clock, disks, victim, s.node, m); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "sbd: %s was told to %s, and msgwait is over (%v)\n", victim, m, s.clock.Now().Sub(began).Round(time.Millisecond))
+		fmt.Fprintf(out, "sbd: sent %s to %s and waited for msgwait (%v)\n",
+			m, victim, s.clock.Now().Sub(began).Round(time.Millisecond))
 		return nil
 	case agent.Status, agent.Monitor:
 		for _, d := range disks {
@@ -92,15 +94,15 @@ func (s *SBDAgent) Do(ctx context.Context, a agent.Action, params map[string]str
 			}
 			n, err := d.Lookup(victim)
 			if err != nil {
-				return fmt.Errorf("%w: it does not watch a mailbox there", err)
+				return fmt.Errorf("%w: the node is not watching an SBD slot on this device", err)
 			}
 			if m, from, err := d.Mailbox(n); err != nil || m.Kills() {
-				return errors.Join(err, fmt.Errorf("%w: %s from %s is in its mailbox", agent.ErrOff, m, from))
+				return errors.Join(err, fmt.Errorf("%w: the node's SBD slot contains the message %q from %s", agent.ErrOff, m, from))
 			}
 		}
 		return nil
 	}
-	return fmt.Errorf("sbd has no action %s", a)
+	return fmt.Errorf("the sbd agent does not support the action %q", a)
 }
 
 // Limit returns the minimum time that fencing takes, plus a margin for slow writes. It returns 0 if

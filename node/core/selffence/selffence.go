@@ -99,7 +99,8 @@ type Fence struct {
 
 // New returns the Fence of a node whose kernel boot ID is boot.
 func New(cfg config.Config, node, boot string, clock env.Clock, log *zap.Logger) *Fence {
-	s := &Fence{cfg: cfg, node: node, boot: boot, clock: clock, log: log, leased: make(chan struct{}), ended: make(chan struct{}),
+	s := &Fence{cfg: cfg, node: node, boot: boot, clock: clock, log: log,
+		leased: make(chan struct{}), ended: make(chan struct{}),
 		open: func(path string, timeout time.Duration) (dog, error) {
 			g, err := watchdog.Open(path, timeout)
 			if err != nil {
@@ -155,11 +156,12 @@ func (s *Fence) pet() {
 	case s.mu.leash.pet(now):
 		s.mu.said = false
 		if err := s.mu.dog.Pet(); err != nil {
-			s.log.Error("cannot pet the watchdog", zap.Error(err))
+			s.log.Error("cannot feed the watchdog", zap.Error(err))
 		}
 	case !s.mu.said:
 		s.mu.said = true
-		s.log.Error("the node lease is over and no other came: this machine is being reset", zap.Duration("within", s.mu.leash.reset().Sub(now)))
+		s.log.Error("node lease expired and was not renewed; the watchdog will reset this node",
+			zap.Duration("within", s.mu.leash.reset().Sub(now)))
 	}
 }
 
@@ -284,7 +286,8 @@ func (s *Fence) endMailbox() {
 	case m.Kills():
 		s.obey(m, from)
 	case err != nil:
-		s.log.Error("cannot give the sbd slot up: from now on only a lease keeps this machine from being reset", zap.Error(err))
+		s.log.Error("cannot release the sbd slot; from now on the watchdog resets this node as soon as it has no lease",
+			zap.Error(err))
 	default:
 		s.mailbox.Store(false)
 	}
@@ -311,16 +314,17 @@ func (s *Fence) arm(ctx context.Context, failed func()) bool {
 			s.mu.dog = g
 			s.mu.state.Watchdog, s.mu.state.TimeoutNS, s.mu.state.Error = api.WatchdogArmed, timeout, ""
 			if g.NoWayOut() {
-				s.mu.state.Error = "the driver of " + dev + " has nowayout: a planned stop of clusterd resets the machine too"
+				s.mu.state.Error = "the driver of " + dev + " has nowayout set, so even a planned stop of clusterd resets the node"
 			}
 			s.mu.Unlock()
-			s.log.Info("the watchdog runs", zap.String("device", dev), zap.String("driver", g.Identity()), zap.Duration("timeout", timeout), zap.Bool("nowayout", g.NoWayOut()))
+			s.log.Info("watchdog armed", zap.String("device", dev), zap.String("driver", g.Identity()),
+				zap.Duration("timeout", timeout), zap.Bool("nowayout", g.NoWayOut()))
 			return true
 		}
 		failed()
 		if said != err.Error() {
 			said = err.Error()
-			s.log.Error("no watchdog: this machine will not be reset when it is lost", zap.Error(err))
+			s.log.Error("cannot arm the watchdog; this node will not reset itself if it loses its lease", zap.Error(err))
 			s.set(func(st *api.SelfFence) { st.Watchdog, st.Error = api.WatchdogFailed, err.Error() })
 		}
 		if s.clock.Sleep(ctx, 5*time.Second) != nil {
@@ -366,7 +370,9 @@ func (s *Fence) tryJoin(ctx context.Context) (err error) {
 		}
 		loop = min(loop, h.Timeouts.Loop)
 		if h.Timeouts.Watchdog < s.cfg.Watchdog.Timeout.D() {
-			return fmt.Errorf("%s was made for a watchdog timeout of %v, that of this machine is %v: msgwait would be over before the watchdog fires; make one longer or the other shorter",
+			return fmt.Errorf("SBD device %s was created for a watchdog timeout of %v, but this node uses %v, "+
+				"so msgwait would expire before the watchdog fires; "+
+				"recreate the device with a longer timeout, or lower watchdog.timeout",
 				d.Path(), h.Timeouts.Watchdog, s.cfg.Watchdog.Timeout.D())
 		}
 	}
@@ -389,7 +395,8 @@ func (s *Fence) tryJoin(ctx context.Context) (err error) {
 	}
 	s.disks, s.slots, s.loop = disks, slots, loop
 	s.set(func(st *api.SelfFence) { st.SBD, st.Error = api.SBDJoining, "" })
-	s.log.Info("this node has its sbd mailbox", zap.Strings("devices", s.cfg.SBD.Devices), zap.Ints("slots", slots), zap.Stringers("found", found))
+	s.log.Info("sbd slots allocated", zap.Strings("devices", s.cfg.SBD.Devices), zap.Ints("slots", slots),
+		zap.Stringers("found", found))
 	return nil
 }
 
@@ -424,7 +431,7 @@ func (s *Fence) watch(ctx context.Context) error {
 		Pet: s.pet,
 		Do:  s.obey,
 		Test: func(from string) {
-			s.log.Info("an sbd test message has arrived", zap.String("from", from))
+			s.log.Info("sbd test message received", zap.String("from", from))
 		},
 		Vouched: s.vouched,
 		Failed: func(device string, err error) {
@@ -434,7 +441,7 @@ func (s *Fence) watch(ctx context.Context) error {
 			}
 		},
 		Silent: func(why string) {
-			s.log.Error("the watchdog is not petted: this machine is being reset", zap.String("why", why))
+			s.log.Error("stopped feeding the watchdog; it will reset this node", zap.String("why", why))
 		},
 	})
 	s.mu.Lock()
@@ -449,21 +456,21 @@ func (s *Fence) watch(ctx context.Context) error {
 	return err
 }
 
-var errTold = errors.New("told to end this machine")
+var errTold = errors.New("received an sbd fence message")
 
 // obey executes a message from the mailbox.
 func (s *Fence) obey(m sbd.Message, from string) {
 	way, deadly := map[sbd.Message]watchdog.Way{sbd.Reset: watchdog.Reset, sbd.Off: watchdog.Off, sbd.CrashDump: watchdog.Crash}[m]
 	if !deadly {
-		s.log.Warn("told by sbd to watch no more", zap.String("from", from))
+		s.log.Warn("sbd exit message received; no longer watching the mailbox", zap.String("from", from))
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.told = true
-	s.log.Error("told by sbd to end this machine", zap.Stringer("message", m), zap.String("from", from))
+	s.log.Error("sbd fence message received; fencing this node", zap.Stringer("message", m), zap.String("from", from))
 	if err := s.mu.dog.End(way); err != nil {
-		s.log.Error("the watchdog will do it", zap.Error(err))
+		s.log.Error("cannot execute the sbd fence message; the watchdog will reset this node", zap.Error(err))
 	}
 }
 
@@ -514,7 +521,7 @@ func (s *Fence) Wait() { <-s.ended }
 // the machine.
 func (s *Fence) Planned(workers error) {
 	if workers != nil && s.cfg.Watchdog.Device != "" {
-		s.log.Error("workers do not end, so the watchdog stays on and resets this machine", zap.Error(workers))
+		s.log.Error("workers did not exit; the watchdog stays armed and will reset this node", zap.Error(workers))
 		return
 	}
 	s.cancel()
@@ -531,20 +538,20 @@ func (s *Fence) Planned(workers error) {
 		return
 	}
 	if err != nil {
-		s.log.Error("the sbd slot cannot be given up, so the watchdog stays on and resets this machine", zap.Error(err))
+		s.log.Error("cannot release the sbd slot; the watchdog stays armed and will reset this node", zap.Error(err))
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.dog = nil
 	if err := g.Stop(); err != nil {
-		s.log.Error("the watchdog cannot be stopped and resets this machine", zap.Error(err))
+		s.log.Error("cannot disarm the watchdog; it will reset this node", zap.Error(err))
 		return
 	}
 	if err := os.Remove(s.marker()); err != nil {
-		s.log.Warn("cannot remove the watchdog's marker", zap.Error(err))
+		s.log.Warn("cannot remove the watchdog marker file", zap.Error(err))
 	}
-	s.log.Info("the watchdog is stopped")
+	s.log.Info("watchdog disarmed")
 }
 
 // Leave releases the watchdog and the mailbox, without disarming them, before this process reopens
@@ -558,7 +565,7 @@ func (s *Fence) Leave() {
 		s.mu.dog = nil
 	}
 	if err = errors.Join(err, closeSBD(s.disks)); err != nil {
-		s.log.Warn("hand the watchdog over", zap.Error(err))
+		s.log.Warn("cannot close the watchdog or the sbd devices before reopening them", zap.Error(err))
 	}
 	s.disks = nil
 }

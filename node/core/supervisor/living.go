@@ -66,7 +66,8 @@ func (t *living) born(ctx context.Context, h ipc.WorkerHello) {
 	if err != nil {
 		// The worker is dead, or the kernel is older than 5.10 and cannot watch it. Failover then
 		// waits for the leases to expire.
-		t.log.Warn("a worker cannot be watched", zap.String("worker", string(h.Kind)), zap.Int("pid", h.PID), zap.Error(err))
+		t.log.Warn("cannot monitor the worker process", zap.String("worker", string(h.Kind)),
+			zap.Int("pid", h.PID), zap.Error(err))
 		return
 	}
 	t.set(h.Incarnation)
@@ -77,7 +78,8 @@ func (t *living) born(ctx context.Context, h ipc.WorkerHello) {
 			return // ctx is done; the next control process watches the worker
 		}
 		_ = f.Close()
-		t.log.Warn("a worker is dead", zap.String("worker", string(h.Kind)), zap.Int("pid", h.PID), zap.String("incarnation", h.Incarnation))
+		t.log.Warn("worker exited", zap.String("worker", string(h.Kind)), zap.Int("pid", h.PID),
+			zap.String("incarnation", h.Incarnation))
 		if now, _, _ := t.get(); now == h.Incarnation {
 			t.set("")
 		}
@@ -94,7 +96,7 @@ func pidfd(h ipc.WorkerHello) (*os.File, error) {
 	f := os.NewFile(uintptr(fd), "pidfd")
 	if st, err := ipc.StartTime(h.PID); err != nil || st != h.Start {
 		_ = f.Close()
-		return nil, fmt.Errorf("open pid %d: it is not the worker any more: %w", h.PID, os.ErrProcessDone)
+		return nil, fmt.Errorf("open pid %d: the PID no longer belongs to the worker: %w", h.PID, os.ErrProcessDone)
 	}
 	return f, nil
 }

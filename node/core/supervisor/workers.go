@@ -72,7 +72,8 @@ type detail struct {
 // New returns the supervisor of a node's workers. Run starts or adopts them.
 func New(c Config) *Workers {
 	return &Workers{Config: c, living: newLiving(c.Log),
-		state: newCell[ipc.State](), lease: newCell[ipc.Lease](), reports: map[ipc.Kind]Report{}, conns: map[ipc.Kind]*ipc.Control{}}
+		state: newCell[ipc.State](), lease: newCell[ipc.Lease](),
+		reports: map[ipc.Kind]Report{}, conns: map[ipc.Kind]*ipc.Control{}}
 }
 
 // Run supervises the workers until ctx is done. The workers keep running afterwards.
@@ -119,7 +120,7 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 		if errors.Is(err, ipc.ErrRefused) {
 			// A newer control process exists. Its lock file should have prevented this process from
 			// starting. In any case, this process must not control the worker.
-			log.Error("worker obeys another control; this one is out", zap.Error(err))
+			log.Error("worker refused the connection because it belongs to a newer control process", zap.Error(err))
 			_ = w.Clock.Sleep(ctx, 5*time.Second)
 			continue
 		}
@@ -145,7 +146,7 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 		delete(w.conns, k)
 		w.mu.Unlock()
 		if ctx.Err() == nil {
-			log.Warn("connection to worker ended", zap.Error(err))
+			log.Warn("connection to worker closed", zap.Error(err))
 		}
 		if w.Clock.Now().Sub(began) > 10*time.Second {
 			backoff = 50 * time.Millisecond
@@ -191,15 +192,15 @@ func (w *Workers) reach(ctx context.Context, k ipc.Kind, log *zap.Logger) (*ipc.
 		}
 		select {
 		case err := <-dead:
-			return nil, fmt.Errorf("worker %s ended at once: %w", k, errOrExit(err))
+			return nil, fmt.Errorf("worker %s exited during startup: %w", k, errOrExit(err))
 		case <-late:
-			log.Warn("the worker lives and does not answer yet", zap.Error(err))
+			log.Warn("worker is running but not accepting connections yet", zap.Error(err))
 		case <-ctx.Done():
 			// Before its hello, the worker serves nothing and a shutdown would not find it, so kill
 			// it.
 			if began != nil {
 				_ = began.Kill() // it may already have exited
-				log.Debug("a worker that had just begun has ended", zap.Error(<-dead))
+				log.Debug("killed a worker that was still starting", zap.Error(<-dead))
 			}
 			return nil, ctx.Err()
 		case <-time.After(10 * time.Millisecond):
@@ -242,9 +243,9 @@ func (w *Workers) replace(ctx context.Context, k ipc.Kind, log *zap.Logger) {
 	if !other(p) {
 		return
 	}
-	log.Info("replaces a worker of another program", zap.Int("pid", p.PID))
+	log.Info("replacing a worker that runs a different binary", zap.Int("pid", p.PID))
 	if err := syscall.Kill(p.PID, syscall.SIGTERM); err != nil {
-		log.Warn("cannot end a worker of another program", zap.Error(err))
+		log.Warn("cannot stop a worker that runs a different binary", zap.Error(err))
 		return
 	}
 	for end := w.Clock.Now().Add(replaceTime); p.Alive() && w.Clock.Now() < end; {
@@ -309,7 +310,8 @@ func (w *Workers) talk(ctx context.Context, kind Kind, c *ipc.Control) error {
 		}
 		w.reports[k] = now
 		w.mu.Unlock()
-		if old.Gate != r.Gate || !bytes.Equal(old.Detail, r.Detail) || r.VolumeChanges != nil && len(r.VolumeChanges.Other)+len(r.VolumeChanges.Gone) > 0 {
+		if old.Gate != r.Gate || !bytes.Equal(old.Detail, r.Detail) ||
+			r.VolumeChanges != nil && len(r.VolumeChanges.Other)+len(r.VolumeChanges.Gone) > 0 {
 			w.Changed()
 		}
 	}, func(r ipc.Request) {
@@ -415,7 +417,7 @@ func (w *Workers) Shutdown(ctx context.Context) error {
 		}
 		c, err := ipc.Connect(ctx, ipc.Socket(w.RunDir, k), w.Hello)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("shut worker %s down: %w", k, err))
+			errs = append(errs, fmt.Errorf("shut down worker %s: %w", k, err))
 			continue
 		}
 		var wg sync.WaitGroup
@@ -424,11 +426,11 @@ func (w *Workers) Shutdown(ctx context.Context) error {
 			wg.Go(func() { _ = w.talk(tctx, kind, c) }) // until the worker has exited
 		}
 		if err := c.Shutdown(); err != nil {
-			errs = append(errs, fmt.Errorf("shut worker %s down: %w", k, err))
+			errs = append(errs, fmt.Errorf("shut down worker %s: %w", k, err))
 		}
 		for p.Alive() {
 			if err := w.Clock.Sleep(ctx, 10*time.Millisecond); err != nil {
-				errs = append(errs, fmt.Errorf("worker %s (pid %d) does not end: %w", k, p.PID, err))
+				errs = append(errs, fmt.Errorf("worker %s (pid %d) did not exit: %w", k, p.PID, err))
 				break
 			}
 		}

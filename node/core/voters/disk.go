@@ -40,7 +40,8 @@ type Disk struct {
 // NewDisk returns the Disk of a node whose kernel boot ID is boot.
 func NewDisk(b localnode.Base, boot string) *Disk {
 	id, _ := uuid.Parse(boot) // informational only
-	q := &Disk{cfg: b.Config.QDisk, clock: b.Clock, log: b.Log, entry: func() (qdisk.Entry, int) { return quorumEntry(&b, id) }}
+	q := &Disk{cfg: b.Config.QDisk, clock: b.Clock, log: b.Log,
+		entry: func() (qdisk.Entry, int) { return quorumEntry(&b, id) }}
 	var rules []qdisk.Heuristic
 	for _, h := range q.cfg.Heuristics {
 		rules = append(rules, qdisk.Heuristic{Score: cmp.Or(h.Score, 1), TKO: cmp.Or(h.TKO, 1)})
@@ -77,13 +78,13 @@ func (q *Disk) Run(ctx context.Context, cluster string) {
 	}
 	id, err := uuid.Parse(cluster)
 	if err != nil {
-		q.log.Error("no quorum disk: the cluster has no usable id", zap.Error(err))
+		q.log.Error("quorum disk disabled: invalid cluster UUID", zap.Error(err))
 		return
 	}
 	for said := ""; ctx.Err() == nil; _ = q.clock.Sleep(ctx, time.Second) {
 		if err := q.use(ctx, id); err != nil && ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
-			q.log.Error("the quorum disk cannot be used", zap.Error(err))
+			q.log.Error("cannot use the quorum disk", zap.Error(err))
 		}
 	}
 }
@@ -95,7 +96,7 @@ func (q *Disk) use(ctx context.Context, cluster uuid.UUID) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
-	q.log.Info("writing on the quorum disk", zap.String("device", q.cfg.Device))
+	q.log.Info("writing heartbeats to the quorum disk", zap.String("device", q.cfg.Device))
 	for seq := uint64(q.clock.Now()); ; seq++ { // never repeats a number of an earlier process
 		e, last := q.entry()
 		score, need, _ := q.Fit()
@@ -148,9 +149,10 @@ func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 		q.mu.Unlock()
 		switch {
 		case was && !is:
-			q.log.Warn("this node is not fit: its heuristics score too little", zap.Int("score", score), zap.Int("needed", need), zap.String("failed", h.Program), zap.Error(err))
+			q.log.Warn("quorum disk heuristics failing: score is below the minimum", zap.Int("score", score),
+				zap.Int("needed", need), zap.String("failed", h.Program), zap.Error(err))
 		case !was && is:
-			q.log.Info("this node is fit again", zap.Int("score", score))
+			q.log.Info("quorum disk heuristics passing again", zap.Int("score", score))
 		}
 		if q.clock.Sleep(ctx, every-q.clock.Now().Sub(began)) != nil {
 			return
@@ -166,5 +168,6 @@ func (q *Disk) Sight(node string, incarnation uint64) *api.QuorumDisk {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.mu.w.Node(node, incarnation, q.clock.Now())
-	return &api.QuorumDisk{State: string(s.State), Score: int(s.Score), MinScore: int(s.MinScore), SeesLeader: s.Leased, AgeNS: s.Age}
+	return &api.QuorumDisk{State: string(s.State), Score: int(s.Score), MinScore: int(s.MinScore),
+		SeesLeader: s.Leased, AgeNS: s.Age}
 }

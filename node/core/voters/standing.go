@@ -76,11 +76,11 @@ func Load(dataDir string) (*File, error) {
 		return f, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the standing of this node: %w", err)
+		return nil, fmt.Errorf("read the quorum state of this node: %w", err)
 	}
 	var stored storedStanding
 	if err := json.Unmarshal(b, &stored); err != nil {
-		return nil, fmt.Errorf("read the standing of this node: %s: %w", f.path, err)
+		return nil, fmt.Errorf("read the quorum state of this node: %s: %w", f.path, err)
 	}
 	f.decode(&stored)
 	return f, nil
@@ -96,7 +96,7 @@ func (f *File) Get() Standing {
 }
 
 // ErrDecided is returned by Decide if another decision has changed the state in the meantime.
-var ErrDecided = errors.New("this node's part in the cluster was decided otherwise meanwhile")
+var ErrDecided = errors.New("the quorum state of this node was changed by a concurrent operation")
 
 // Decide is like Update, but returns ErrDecided unless the state still equals was. Tiebreaks,
 // forced quorum and reports from other nodes are processed concurrently and take seconds. None of
@@ -128,14 +128,14 @@ func (f *File) Update(fn func(*Standing)) error {
 func (f *File) write(s Standing) error {
 	stored, err := f.encode(s)
 	if err != nil {
-		return fmt.Errorf("save the standing of this node: %w", err)
+		return fmt.Errorf("save the quorum state of this node: %w", err)
 	}
 	b, err := json.MarshalIndent(stored, "", "  ")
 	if err != nil {
-		return fmt.Errorf("save the standing of this node: %w", err)
+		return fmt.Errorf("save the quorum state of this node: %w", err)
 	}
 	if err := durable.WriteFile(f.path, append(b, '\n'), 0o600); err != nil {
-		return fmt.Errorf("save the standing of this node: %w", err)
+		return fmt.Errorf("save the quorum state of this node: %w", err)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -43,7 +43,7 @@ func (f *File) encode(s Standing) (out storedStanding, err error) {
 			err = durable.WriteFile(f.keyPath(), key, 0o600)
 		}
 		if err != nil {
-			return out, fmt.Errorf("create the key of the arbiter's secret: %w", err)
+			return out, fmt.Errorf("create the encryption key for the arbiter's secret: %w", err)
 		}
 	}
 	out.Arbiter.Secret = ""

@@ -113,7 +113,7 @@ func (vo *Votes) Follow(ctx context.Context) {
 	for {
 		_, _, next := vo.Cluster().Changed()
 		if err := vo.noteArbiter(ctx); err != nil {
-			vo.Log.Error("cannot note the arbiter", zap.Error(err))
+			vo.Log.Error("cannot save the arbiter setting to disk", zap.Error(err))
 			if vo.Clock.Sleep(ctx, time.Second) != nil {
 				return
 			}
@@ -156,7 +156,7 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 		return arbiter.Spec{}, nil
 	}
 	if err := json.Unmarshal([]byte(text), &s); err != nil {
-		return arbiter.Spec{}, fmt.Errorf("read the arbiter's setting: %w", err)
+		return arbiter.Spec{}, fmt.Errorf("decode the arbiter setting: %w", err)
 	}
 	spec := arbiter.Spec{Address: s.Address}
 	if len(s.Sealed) == 0 {
@@ -168,7 +168,7 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 	}
 	b, err := key.Open(ArbiterSetting, s.Sealed)
 	if err != nil {
-		return spec, fmt.Errorf("open the arbiter's secret: %w", err)
+		return spec, fmt.Errorf("decrypt the arbiter's secret: %w", err)
 	}
 	spec.Secret = string(b)
 	return spec, nil
@@ -239,7 +239,7 @@ func (vo *Votes) Keep(ctx context.Context) {
 		if err == nil {
 			last = want
 		} else if ctx.Err() == nil {
-			vo.Log.Warn("the arbiter is not up to date", zap.String("arbiter", st.Arbiter.Address), zap.Error(err))
+			vo.Log.Warn("cannot update the record at the arbiter", zap.String("arbiter", st.Arbiter.Address), zap.Error(err))
 		}
 	}
 }
@@ -296,7 +296,7 @@ func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) 
 		}
 		rec = *got
 		if rec.Incarnation > want.Incarnation {
-			return fmt.Errorf("it has %s, and this cluster is in incarnation %d", rec, want.Incarnation)
+			return fmt.Errorf("the arbiter's record (%s) is newer than this cluster's incarnation %d", rec, want.Incarnation)
 		}
 		next, change := rec.Change(want)
 		if !change {
@@ -304,12 +304,12 @@ func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) 
 		}
 		if got, aerr = vo.Ask(ctx, spec, &race.Swap{Old: rec, New: next}); aerr == nil && *got == next {
 			rec = next
-			vo.Log.Info("the arbiter has a new record", zap.Stringer("record", rec))
+			vo.Log.Info("arbiter record updated", zap.Stringer("record", rec))
 			return nil
 		}
 		err = aerr // the swap was lost or conflicted, so read the record again
 	}
-	return errors.Join(errors.New("its record does not hold still"), err)
+	return errors.Join(errors.New("cannot update the arbiter's record after three attempts"), err)
 }
 
 // Change applies one step of PlanVoters. When a cluster of two voters changes size, the voter that
@@ -318,7 +318,7 @@ func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) 
 func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	end, err := vo.keeper.change.take(ctx)
 	if err != nil {
-		return fmt.Errorf("another change of voters waits for the arbiter: %w", err)
+		return fmt.Errorf("change the voters: an earlier change is still waiting for the arbiter: %w", err)
 	}
 	defer end()
 	now := vo.Raft.Configuration().Voters()
@@ -331,7 +331,7 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 	if len(now) == 2 && len(next) != 2 {
 		x, st, id := vo.Setting(ArbiterSetting), vo.Standing.Get(), vo.Self()
 		if !vo.haveArbiter(now, x.Version) {
-			return errors.New("not every voter has noted yet who the arbiter is")
+			return errors.New("change the voters: not all voters have saved the current arbiter setting yet")
 		}
 		if st.Arbiter.Address != "" {
 			want := race.Standing(id.Cluster, id.Node, st.Incarnation, len(next), false)
@@ -339,7 +339,8 @@ func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
 				want = race.Standing(id.Cluster, id.Node, st.Incarnation, 3, false)
 			}
 			if err := vo.Sync(ctx, st.Arbiter, want); err != nil {
-				return fmt.Errorf("the arbiter must know before the voters change; clusteradm quorum two-node --off does without it: %w", err)
+				return fmt.Errorf("update the arbiter before changing the voters "+
+					"(to stop using the arbiter, run clusteradm quorum two-node --off): %w", err)
 			}
 		}
 	}
@@ -357,7 +358,7 @@ func (vo *Votes) Resign(ctx context.Context) error {
 	defer cancel()
 	for {
 		// Retry, because leadership has only just been transferred to the other voter.
-		err := vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node still leads") })
+		err := vo.ToLeader(ctx, PathResign, struct{}{}, func() error { return errors.New("this node is still the leader") })
 		if err == nil || vo.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return err
 		}
@@ -404,26 +405,29 @@ func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	me := vo.Self().Node
 	h, err := a.Home(ctx)
 	if err != nil {
-		return api.Errorf(api.CodeRefused, "start it there, and look at the network between", "%s cannot use the arbiter: %v", me, err)
+		return api.Errorf(api.CodeRefused, "check that the arbiter is running and reachable from this node",
+			"%s cannot use the arbiter: %v", me, err)
 	}
 	// The winner of a tiebreak has no lease until it has won, and its watchdog must not reset it
 	// during that time.
 	t := vo.Config.Times()
 	if need := t.TTL/2 + vo.Rules.Patience(detect.Member{}) + 3*time.Second; vo.Config.Watchdog.Device != "" && t.TOrphan < need {
-		return api.Errorf(api.CodeRefused, fmt.Sprintf("lease.t_orphan = %q in the file of both nodes", need.Round(time.Second)),
-			"the watchdog of %s resets it %v after the end of its lease, and a race may take %v", me, t.TOrphan, need)
+		return api.Errorf(api.CodeRefused,
+			fmt.Sprintf("set lease.t_orphan = %q in clusterd.toml on both nodes", need.Round(time.Second)),
+			"the watchdog resets %s %v after its lease expires, but a tiebreak can take up to %v", me, t.TOrphan, need)
 	}
 	const third = "use a third machine, or a LUN of another storage system"
+	const sameNode = "the arbiter %s is on cluster node %s and would fail together with that node"
 	here, err := arbiter.Machine()
 	if err != nil {
 		return err
 	}
 	if h.Machine == here {
-		return api.Errorf(api.CodeRefused, third, "the arbiter %s runs on %s, one of the nodes that it is to decide about: it would fail with it", spec.Address, me)
+		return api.Errorf(api.CodeRefused, third, sameNode, spec.Address, me)
 	}
 	ips, err := net.DefaultResolver.LookupHost(ctx, h.Host)
 	if err != nil {
-		return api.Errorf(api.CodeRefused, "", "%s cannot find the arbiter: %v", me, err)
+		return api.Errorf(api.CodeRefused, "", "%s cannot resolve the arbiter's host name: %v", me, err)
 	}
 	var on, disk string
 	vo.Cluster().Read(func(v machines.View) {
@@ -442,9 +446,10 @@ func (vo *Votes) Check(ctx context.Context, spec arbiter.Spec) error {
 	})
 	switch {
 	case disk != "":
-		return api.Errorf(api.CodeRefused, third, "the LUN is volume %s of this cluster, which it is to decide about", disk)
+		return api.Errorf(api.CodeRefused, third,
+			"the arbiter LUN is volume %s of this cluster and would be unavailable without quorum", disk)
 	case on != "":
-		return api.Errorf(api.CodeRefused, third, "the arbiter %s is on %s, one of the nodes that it is to decide about: it would fail with it", spec.Address, on)
+		return api.Errorf(api.CodeRefused, third, sameNode, spec.Address, on)
 	}
 	if _, err := a.Read(ctx); err != nil {
 		return api.Errorf(api.CodeRefused, third, "%s cannot use the arbiter: %v", me, err)
@@ -465,7 +470,7 @@ func (vo *Votes) step(ctx context.Context, c raftlog.Change) error {
 	case raftlog.OpTransfer:
 		return vo.Raft.LeadershipTransfer(ctx, c.ID)
 	}
-	return fmt.Errorf("unknown step %q", c.Op)
+	return fmt.Errorf("unknown voter change %q", c.Op)
 }
 
 // arbiterOf opens the arbiter that s specifies.
