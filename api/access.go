@@ -12,13 +12,14 @@ const (
 
 func init() {
 	serve(
-		Route{"GET", PathSelf, ForReadersAndTokens, nil, Self{}, "the caller, and how to reach the cluster"},
+		Route{"GET", PathSelf, ForReadersAndTokens, nil, Self{},
+			"returns the caller's identity and how to reach the cluster"},
 
 		Route{"GET", PathUsers, ForReaders, nil, List[User]{}, ""},
 		Route{"POST", PathUsers, ForAdmins, UserCreate{}, Certificate{}, "creates the user and its first certificate"},
 		Route{"POST", PathUsers + "/{name}", ForAdmins, UserSet{}, User{}, ""},
 		Route{"DELETE", PathUsers + "/{name}", ForAdmins, nil, Done{},
-			"revokes all its certificates; ?unrecorded=1 accepts a name that the cluster has no record of"},
+			"revokes all of the user's certificates; ?unrecorded=1 accepts a name that the cluster has no record of"},
 		Route{"POST", PathUsers + "/{name}/certificates", ForAdmins, CredentialCreate{}, Certificate{}, ""},
 
 		Route{"GET", PathTenants, ForReadersAndTenants, nil, List[Tenant]{}, ""},
@@ -30,9 +31,9 @@ func init() {
 		Route{"POST", PathTenants + "/{name}/hosts", ForAdminsAndTenants, ManagedHost{}, Host{},
 			"registers a managed host, or replaces its key"},
 
-		Route{"GET", PathCredentials, ForReaders, nil, List[Credential]{}, "without secrets"},
+		Route{"GET", PathCredentials, ForReaders, nil, List[Credential]{}, "omits the secrets"},
 		Route{"POST", PathCredentials + "/{id}/renew", ForAdmins, CredentialRenew{}, Credential{},
-			"the holder needs no new file"},
+			"extends the validity; the existing credential file keeps working"},
 		Route{"DELETE", PathCredentials + "/{id}", ForAdmins, nil, Done{},
 			"revokes the credential; for a host, it also detaches the host's disks"},
 	)

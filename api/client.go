@@ -130,7 +130,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		if ctx.Err() != nil { // the deadline passed while reading the body
 			return c.transportError(ctx, err)
 		}
-		return Errorf(CodeInternal, "", "decode the answer to %s %s: %v", method, path, err)
+		return Errorf(CodeInternal, "", "decode the response to %s %s: %v", method, path, err)
 	}
 	return nil
 }
@@ -142,12 +142,12 @@ func (c *Client) answerError(resp *http.Response) error {
 	if json.Unmarshal(b, &eb) == nil && eb.Error != nil {
 		return eb.Error
 	}
-	return Errorf(CodeInternal, "", "%s answered %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
+	return Errorf(CodeInternal, "", "unexpected response from %s: %s: %s", c.name, resp.Status, strings.TrimSpace(string(b)))
 }
 
 func (c *Client) transportError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return Errorf(CodeTimeout, "", "no answer from clusterd at %s: %v", c.name, ctx.Err())
+		return Errorf(CodeTimeout, "", "no response from clusterd at %s: %v", c.name, ctx.Err())
 	}
 	var ue *url.Error
 	if errors.As(err, &ue) {
@@ -161,15 +161,16 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	}
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) || strings.Contains(err.Error(), "malformed HTTP") { // net/http has no type for it
-		return Errorf(CodeUnreachable, "use the port of listen.api in that node's clusterd.toml, 7420 unless it says otherwise",
-			"what answers at %s is not the API of clusterd", c.name)
+		return Errorf(CodeUnreachable, "use the port of listen.api in that node's clusterd.toml (default 7420)",
+			"the service at %s is not the clusterd API", c.name)
 	}
 	next := "systemctl status clusterd"
 	if host, _, err := net.SplitHostPort(c.name); err == nil && !strings.HasPrefix(c.name, "/") {
 		next += ", on " + host
 	}
 	if errors.Is(err, os.ErrPermission) {
-		return Errorf(CodeDenied, "run it as root or as the user that runs clusterd", "connect to clusterd at %s: %v", c.name, err)
+		return Errorf(CodeDenied, "run the command as root or as the user that runs clusterd",
+			"connect to clusterd at %s: %v", c.name, err)
 	}
 	return Errorf(CodeUnreachable, next, "connect to clusterd at %s: %v", c.name, err)
 }
@@ -208,7 +209,7 @@ func (c *Client) RecentEvents(ctx context.Context, fn func(Event) error) error {
 func (c *Client) events(ctx context.Context, path string, fn func(Event) error) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
-		return Errorf(CodeUsage, "", "events: %v", err)
+		return Errorf(CodeUsage, "", "request events: %v", err)
 	}
 	resp, err := c.http.Do(req)
 	if err != nil {

@@ -6,11 +6,11 @@ const PathDisks = "/v1/disks"
 func init() {
 	serve(
 		Route{"GET", PathDisks, ForReadersAndTokens, nil, List[Disk]{},
-			"a host gets its own disks, and a tenant those of its volumes"},
+			"a host sees only its own disks, and a tenant only the disks of its volumes"},
 		Route{"POST", PathDisks, ForHosts, DiskAttach{}, DiskGrant{},
-			"for the calling node or host, or for the host that an operator or a tenant names"},
+			"attaches a volume to the calling node or host, or to the host that an operator or a tenant names"},
 		Route{"DELETE", PathDisks + "/{volume}/{host}", ForHosts, nil, Done{},
-			`host "-" is the caller; with ?process=NAME, only if that process has the disk`},
+			`host "-" is the caller; ?process=NAME detaches the disk only if that process holds it`},
 	)
 }
 

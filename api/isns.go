@@ -15,16 +15,21 @@ const (
 
 func init() {
 	serve(
-		Route{"GET", PathISNS, ForReaders, nil, List[ISNSServer]{}, "the storage nodes, which answer when it is enabled"},
+		Route{"GET", PathISNS, ForReaders, nil, List[ISNSServer]{},
+			"lists the storage nodes, which run the iSNS server when it is enabled"},
 		Route{"POST", PathISNS, ForAdmins, ISNSSet{}, Done{}, ""},
-		Route{"GET", PathISNSControl, ForReaders, nil, List[ISNSControl]{}, "who may see and change everything there"},
-		Route{"GET", PathISNSClients, ForReaders, nil, List[ISNSClient]{}, "who has registered at the name service"},
-		Route{"DELETE", PathISNSClients + "/{id}", ForOperators, nil, Done{}, "it may register again"},
+		Route{"GET", PathISNSControl, ForReaders, nil, List[ISNSControl]{},
+			"lists the iSNS control nodes, which may read and change all iSNS objects"},
+		Route{"GET", PathISNSClients, ForReaders, nil, List[ISNSClient]{}, "lists the registered iSNS clients"},
+		Route{"DELETE", PathISNSClients + "/{id}", ForOperators, nil, Done{}, "the client may register again"},
 		Route{"GET", PathISNSDomains, ForReaders, nil, List[ISNSDomain]{}, ""},
-		Route{"POST", PathISNSDomains, ForOperators, ISNSDomainSet{}, ISNSDomain{}, "a domain is made when it is not there"},
+		Route{"POST", PathISNSDomains, ForOperators, ISNSDomainSet{}, ISNSDomain{},
+			"creates the discovery domain if it does not exist"},
 		Route{"DELETE", PathISNSDomains + "/{name}", ForOperators, nil, Done{}, ""},
-		Route{"GET", PathISNSRegistration, ForReaders, nil, ISNSRegistration{}, "at somebody else's name server"},
-		Route{"POST", PathISNSRegistration, ForAdmins, ISNSRegister{}, Done{}, "no request waits for that server"},
+		Route{"GET", PathISNSRegistration, ForReaders, nil, ISNSRegistration{},
+			"returns the cluster's registration with an external iSNS server"},
+		Route{"POST", PathISNSRegistration, ForAdmins, ISNSRegister{}, Done{},
+			"returns without waiting for the external iSNS server"},
 	)
 }
 

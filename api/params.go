@@ -61,7 +61,8 @@ func TargetParamNote(name, value string) string {
 	if name != "nop_interval" && name != "nop_count" || value == "" || value == "1" {
 		return ""
 	}
-	return fmt.Sprintf("%s=%s is kept, but counts as 1: a silent connection is pinged every second and reset when no answer comes within another. "+
+	return fmt.Sprintf("%s=%s is stored, but the value 1 is used: an idle connection is pinged every second "+
+		"and reset if it does not respond within another second. "+
 		"Otherwise a write stuck on one path could land after newer ones from another path", name, value)
 }
 
@@ -96,18 +97,19 @@ func checkRedirect(name, value string) (ok bool, err error) {
 		return false, nil
 	case value == "":
 	case name == RedirectReason && value != "Temporary" && value != "Permanent":
-		return true, fmt.Errorf("%s=%s: Temporary or Permanent is possible", name, value)
+		return true, fmt.Errorf("invalid parameter %s=%s: must be Temporary or Permanent", name, value)
 	case name == RedirectPort:
 		if n, err := strconv.ParseUint(value, 10, 16); err != nil || n == 0 {
-			return true, fmt.Errorf("%s=%s: 1 to 65535 are possible", name, value)
+			return true, fmt.Errorf("invalid parameter %s=%s: must be between 1 and 65535", name, value)
 		}
 	case name == RedirectAddress:
 		ip, err := netip.ParseAddr(value)
 		switch {
 		case err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip.Zone() != ""):
-			return true, fmt.Errorf("%s=%s: no initiator can connect to that", name, value)
+			return true, fmt.Errorf("invalid parameter %s=%s: must be a unicast address without a zone", name, value)
 		case err != nil && !dnsName.MatchString(value):
-			return true, fmt.Errorf("%s=%s: an address, or a host name that initiators can resolve; the port is %s", name, value, RedirectPort)
+			return true, fmt.Errorf("invalid parameter %s=%s: must be an IP address or a host name that initiators can "+
+				"resolve; set the port with %s", name, value, RedirectPort)
 		}
 	}
 	return true, nil
@@ -134,13 +136,13 @@ func CheckTargetParam(name, value string) error {
 	case len(p.Values) == 0:
 		n, err := strconv.ParseUint(value, 10, 64)
 		if err != nil || n < p.Min || n > p.Max {
-			return fmt.Errorf("%s=%s: %d to %d are possible", name, value, p.Min, p.Max)
+			return fmt.Errorf("invalid parameter %s=%s: must be between %d and %d", name, value, p.Min, p.Max)
 		}
 	default:
 		seen := map[string]bool{}
 		for v := range strings.SplitSeq(value, ",") {
 			if !slices.Contains(p.Values, v) || seen[v] || len(seen) > 0 && !strings.Contains(p.Default, ",") {
-				return fmt.Errorf("%s=%s: %s is possible", name, value, strings.Join(p.Values, " or "))
+				return fmt.Errorf("invalid parameter %s=%s: must be %s", name, value, strings.Join(p.Values, " or "))
 			}
 			seen[v] = true
 		}

@@ -13,7 +13,8 @@ func init() {
 		Route{"GET", PathPortals, ForReaders, nil, List[Portal]{}, ""},
 		Route{"POST", PathPortals, ForOperators, PortalAdd{}, Portal{}, ""},
 		Route{"POST", PathPortals + "/{node}/{address}/takeover", ForOperators, PortalTakeover{}, Done{}, ""},
-		Route{"DELETE", PathPortals + "/{node}/{address}", ForOperators, nil, Done{}, `node "-": the one that is asked`},
+		Route{"DELETE", PathPortals + "/{node}/{address}", ForOperators, nil, Done{},
+			`node "-" is the node that receives the request`},
 	)
 }
 

@@ -82,7 +82,7 @@ func (o RollbackOptions) Validate() error {
 	case "", ReservationsKeep, ReservationsRevoke:
 		return nil
 	}
-	return Errorf(CodeUsage, "the same command with --reservations keep or --reservations revoke",
+	return Errorf(CodeUsage, "repeat the command with --reservations keep or --reservations revoke",
 		"invalid value %q for reservations: must be keep or revoke", o.Reservations)
 }
 

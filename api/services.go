@@ -20,18 +20,22 @@ func init() {
 		Route{"GET", PathServices, ForReaders, nil, List[Service]{}, ""},
 		Route{"GET", PathServices + "/{name}", ForReaders, nil, Service{}, ""},
 		Route{"POST", PathServices, ForAdmins, ServiceAdd{}, Service{}, ""},
-		Route{"POST", PathServices + "/{name}", ForOperators, ServiceChange{}, Service{}, "answered when it is recorded; GET says how far it is"},
+		Route{"POST", PathServices + "/{name}", ForOperators, ServiceChange{}, Service{},
+			"returns when the change is recorded; GET reports the progress"},
 		Route{"POST", PathServices + "/{name}/edit", ForAdmins, ServiceEdit{}, Service{},
 			"returns when the edit is recorded; the service has `editing` until its node has applied it"},
-		Route{"DELETE", PathServices + "/{name}", ForAdmins, nil, Done{}, "one that is disabled and has stopped"},
+		Route{"DELETE", PathServices + "/{name}", ForAdmins, nil, Done{}, "the service must be disabled and stopped"},
 		Route{"POST", PathServices + "/{name}/release", ForAdmins, ServiceRelease{}, Service{},
-			"an operator's word that nothing of it runs on the node that is lost"},
+			"confirms manually that no part of the service is running on the lost node"},
 		Route{"GET", PathServiceLock, ForReaders, nil, ServiceLock{}, ""},
 		Route{"POST", PathServiceLock, ForOperators, ServiceLock{}, ServiceLock{}, ""},
-		Route{"POST", PathNodes + "/{name}/standby", ForOperators, NodeStandby{}, Done{}, "its services go elsewhere, and none comes"},
-		Route{"POST", PathServiceEvacuation, ForRoot, ServiceEvacuation{}, ServiceEvacuation{}, "repeat it until no service is waiting"},
+		Route{"POST", PathNodes + "/{name}/standby", ForOperators, NodeStandby{}, Done{},
+			"a node in standby moves its services to other nodes and accepts no new ones"},
+		Route{"POST", PathServiceEvacuation, ForRoot, ServiceEvacuation{}, ServiceEvacuation{},
+			"repeat the request until no service is waiting"},
 		Route{"GET", PathServicePlan, ForReaders, nil, List[ServicePlan]{},
-			`?if=n1+down, "n1 standby", "n1 up", "locked", or several with commas; without it: as things are`},
+			`?if= simulates conditions, separated by commas: "n1 down", "n1 standby", "n1 up" or "locked"; ` +
+				"the default is the current state"},
 	)
 }
 

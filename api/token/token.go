@@ -27,7 +27,7 @@ func Read(file string) (t api.HostToken, err error) {
 	}
 	if err := json.Unmarshal([]byte(text), &t); err != nil || len(t.Addresses) == 0 {
 		return t, api.Errorf(api.CodeUsage, "copy the file again, or create a new token on a node",
-			"%s is not the token of a host or a tenant", file)
+			"%s is not a valid host or tenant token", file)
 	}
 	return t, nil
 }
