@@ -57,11 +57,11 @@ type Whereabouts struct {
 // Routes registers the handlers for node addresses.
 func (wh *Whereabouts) Routes(mux *httpapi.Router) {
 	mux.Handle("POST "+api.PathNodes+"/{name}/address", httpapi.Handler(wh.nodeAddress))
-	mux.Handle("POST "+PathWhere, httpapi.Handler(wh.where))
+	mux.Handle("POST "+PathWhere, httpapi.Handler(wh.exchangeAddresses))
 }
 
-// located returns p with the addresses from its hint, if it has a valid one.
-func (wh *Whereabouts) located(p localnode.Peer) localnode.Peer {
+// withHint returns p with the addresses from its hint, if it has a valid one.
+func (wh *Whereabouts) withHint(p localnode.Peer) localnode.Peer {
 	if h, ok := wh.ID.Get().Moved[p.Name]; ok && h.Was == p.Raft {
 		p.API, p.Raft = h.API, h.Raft
 	}
@@ -80,7 +80,7 @@ func (wh *Whereabouts) Locate(node string) string {
 			p.Raft = known[i].Raft
 		}
 	}
-	return wh.located(p).Raft
+	return wh.withHint(p).Raft
 }
 
 // recorded returns the other nodes with their addresses from the cluster state. Until this node has
@@ -105,14 +105,14 @@ func (wh *Whereabouts) recorded() []localnode.Peer {
 	return out
 }
 
-// hear saves a reported address of another node as a hint.
-func (wh *Whereabouts) hear(at localnode.Peer) {
+// saveHint saves a reported address of another node as a hint.
+func (wh *Whereabouts) saveHint(at localnode.Peer) {
 	if at.Name == wh.Self().Node || at.Raft == "" || at.API == "" {
 		return
 	}
 	known := wh.recorded()
 	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == at.Name })
-	if i < 0 || wh.located(known[i]) == at {
+	if i < 0 || wh.withHint(known[i]) == at {
 		return
 	}
 	err := wh.ID.Amend(func(id *identity.Identity) bool {
@@ -139,7 +139,7 @@ func (wh *Whereabouts) hear(at localnode.Peer) {
 // clone of a node also sends requests under that node's name.
 func (wh *Whereabouts) Heard(r lease.Renewal) {
 	if wh.LeaseLeft() <= 0 && !wh.Doubled(r.Node) {
-		wh.hear(localnode.Peer{Name: r.Node, API: r.Addresses.API, Raft: r.Addresses.Raft})
+		wh.saveHint(localnode.Peer{Name: r.Node, API: r.Addresses.API, Raft: r.Addresses.Raft})
 	}
 }
 
@@ -151,9 +151,9 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 	var back []localnode.Peer // nodes that have a hint but are back at their recorded address
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
-			a, ok := said[lease.Life{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
+			a, ok := said[lease.NodeIncarnation{Node: r.Name, Incarnation: r.Incarnation, BootID: r.BootID}]
 			at := localnode.PeerOf(r.Name, r.Addresses)
-			if ok && a.Raft == at.Raft && a.API == at.API && wh.located(at) != at {
+			if ok && a.Raft == at.Raft && a.API == at.API && wh.withHint(at) != at {
 				back = append(back, at)
 			}
 			if ok && r.Active() && !reflect.DeepEqual(a, r.Addresses) && a.Validate() == nil {
@@ -163,7 +163,7 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 		}
 	})
 	for _, p := range back {
-		wh.hear(p)
+		wh.saveHint(p)
 	}
 	for _, r := range moved {
 		update := members.SetAddresses{Node: r.Name, Addresses: r.Addresses, InitiatorName: r.InitiatorName}
@@ -177,20 +177,20 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 		wh.Event("node.moved", "node "+r.Name+" is now at "+localnode.WithoutPort(r.Addresses.Raft),
 			map[string]any{"node": r.Name, "address": r.Addresses.API})
 	}
-	wh.clearAddresses(ctx)
+	wh.freeAddresses(ctx)
 }
 
-// clearAddresses frees addresses in the Raft configuration, which does not allow duplicates.
+// freeAddresses frees addresses in the Raft configuration, which does not allow duplicates.
 // Otherwise nodes that swapped addresses would wait for each other. The temporary entries are never
 // dialed (see Locate).
-func (wh *Whereabouts) clearAddresses(ctx context.Context) {
+func (wh *Whereabouts) freeAddresses(ctx context.Context) {
 	want := map[string]string{}
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			want[r.Name] = r.Addresses.Raft
 		}
 	})
-	s, to, ok := clearing(wh.Raft.Configuration().Servers, want, wh.Self().Node)
+	s, to, ok := nextAddressToFree(wh.Raft.Configuration().Servers, want, wh.Self().Node)
 	if !ok {
 		return
 	}
@@ -203,11 +203,11 @@ func (wh *Whereabouts) clearAddresses(ctx context.Context) {
 	}
 }
 
-// clearing returns the next server whose address another server needs, and the address to assign
+// nextAddressToFree returns the next server whose address another server needs, and the address to assign
 // instead: its new address, or a placeholder if that is taken too. It also corrects the leader's
 // own address, because the task that maintains the voters skips it. The map want has the desired
 // addresses by node. clearing is a pure function.
-func clearing(servers []raftlog.Server, want map[string]string, leader string) (s raftlog.Server, to string, ok bool) {
+func nextAddressToFree(servers []raftlog.Server, want map[string]string, leader string) (s raftlog.Server, to string, ok bool) {
 	for _, s := range servers {
 		to := want[s.ID]
 		if to == "" || to == s.Address {
@@ -225,23 +225,23 @@ func clearing(servers []raftlog.Server, want map[string]string, leader string) (
 	return raftlog.Server{}, "", false
 }
 
-// where handles the request of a node that is searching for the members. Both sides exchange the
+// exchangeAddresses handles the request of a node that is searching for the members. Both sides exchange the
 // addresses that they know.
-func (wh *Whereabouts) where(r *http.Request) (any, error) {
+func (wh *Whereabouts) exchangeAddresses(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[[]localnode.Peer](r)
 	if err != nil {
 		return nil, err
 	}
 	if wh.LeaseLeft() <= 0 {
 		for _, p := range q {
-			wh.hear(p)
+			wh.saveHint(p)
 		}
 	}
-	return wh.everybody(), nil
+	return wh.allAddresses(), nil
 }
 
-// everybody returns the best known addresses of this node and of all others.
-func (wh *Whereabouts) everybody() []localnode.Peer {
+// allAddresses returns the best known addresses of this node and of all others.
+func (wh *Whereabouts) allAddresses() []localnode.Peer {
 	a := wh.Advertised()
 	return append([]localnode.Peer{{Name: wh.Self().Node, API: a.API, Raft: a.Raft}}, wh.Peers()...)
 }
@@ -270,7 +270,7 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 
 	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Second)
 	defer cancel()
-	others, err := api.Post[[]localnode.Peer](ctx, wh.Client(at), PathWhere, wh.everybody())
+	others, err := api.Post[[]localnode.Peer](ctx, wh.Client(at), PathWhere, wh.allAddresses())
 	if err != nil {
 		e := api.AsError(err)
 		if e.Code == api.CodeUnreachable || e.Code == api.CodeTimeout || e.Code == api.CodeDenied {
@@ -280,10 +280,10 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 		// The peer runs an earlier release. Assume that its ports are unchanged.
 		wh.Log.Info("peer did not return its list of node addresses", zap.String("peer", name), zap.Error(err))
 	}
-	wh.hear(at)
+	wh.saveHint(at)
 	for _, p := range others {
 		if p.Name == name || wh.LeaseLeft() <= 0 {
-			wh.hear(p)
+			wh.saveHint(p)
 		}
 	}
 	wh.Renew()
@@ -359,7 +359,7 @@ func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
 func (wh *Whereabouts) Peers() []localnode.Peer {
 	out := wh.recorded()
 	for i, p := range out {
-		out[i] = wh.located(p)
+		out[i] = wh.withHint(p)
 	}
 	return out
 }

@@ -82,7 +82,7 @@ func TestNodesSwapAddresses(t *testing.T) {
 			}
 		}
 		for range 10 {
-			if s, to, ok := clearing(servers, want, "n1"); ok {
+			if s, to, ok := nextAddressToFree(servers, want, "n1"); ok {
 				set(s.ID, to)
 			}
 			for _, s := range servers { // what raftlog.PlanVoters does
@@ -100,10 +100,10 @@ func TestNodesSwapAddresses(t *testing.T) {
 	}
 }
 
-// TestAHintEndsWithWhatTheNodeSays covers a node n2 that moved while there was no leader, and moved
+// TestRenewalClearsAHint covers a node n2 that moved while there was no leader, and moved
 // back before the Raft log recorded it. The recorded address never changes, and a leader that kept
 // using the hint could not replicate to n2.
-func TestAHintEndsWithWhatTheNodeSays(t *testing.T) {
+func TestRenewalClearsAHint(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)

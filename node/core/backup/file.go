@@ -57,8 +57,8 @@ type Head struct {
 	Life    uint64    `json:"life"`  // incarnation of the cluster
 }
 
-// Stretch holds the Argon2id parameters that derive a key from the passphrase (RFC 9106).
-type Stretch struct {
+// KDFParams holds the Argon2id parameters that derive a key from the passphrase (RFC 9106).
+type KDFParams struct {
 	Salt    []byte `json:"salt"`
 	Time    uint32 `json:"time"`
 	Memory  uint32 `json:"memory_kib"`
@@ -74,9 +74,9 @@ type Keys struct {
 	Sealing      seal.Key `json:"sealing"`
 }
 
-// newStretch returns parameters that cost an attacker 64 MiB and about 100 ms per guess.
-func newStretch() (Stretch, error) {
-	s := Stretch{Salt: make([]byte, 16), Time: 3, Memory: 64 << 10, Threads: 4}
+// newKDFParams returns parameters that cost an attacker 64 MiB and about 100 ms per guess.
+func newKDFParams() (KDFParams, error) {
+	s := KDFParams{Salt: make([]byte, 16), Time: 3, Memory: 64 << 10, Threads: 4}
 	if _, err := rand.Read(s.Salt); err != nil {
 		return s, fmt.Errorf("generate a salt: %w", err)
 	}
@@ -85,11 +85,11 @@ func newStretch() (Stretch, error) {
 
 // sane reports whether the parameters are in the range that a release would write. Those of a
 // tampered file could exhaust the memory.
-func (s Stretch) sane() bool {
+func (s KDFParams) sane() bool {
 	return len(s.Salt) >= 16 && s.Time >= 1 && s.Time <= 64 && s.Memory >= 8<<10 && s.Memory <= 1<<20 && s.Threads >= 1
 }
 
-func (s Stretch) key(passphrase string) seal.Key {
+func (s KDFParams) key(passphrase string) seal.Key {
 	return argon2.IDKey([]byte(passphrase), s.Salt, s.Time, s.Memory, s.Threads, seal.KeySize)
 }
 
@@ -107,13 +107,13 @@ type contents struct {
 
 // clearHead is the only part of a file that is not encrypted.
 type clearHead struct {
-	Stretch Stretch `json:"stretch"`
+	Stretch KDFParams `json:"stretch"`
 }
 
 // Encode returns a file that is encrypted with the passphrase. state is a snapshot
 // (docs/formats/fsm.md). Encode returns ErrTooLarge instead of a file that could not be restored.
 func Encode(h Head, k Keys, state []byte, passphrase string) ([]byte, error) {
-	stretch, err := newStretch()
+	stretch, err := newKDFParams()
 	if err != nil {
 		return nil, err
 	}

@@ -54,8 +54,8 @@ func TestSavedClusterReadsBack(t *testing.T) {
 	}
 }
 
-// again recomputes the checksum of a modified file.
-func again(b []byte) []byte {
+// withNewChecksum recomputes the checksum of a modified file.
+func withNewChecksum(b []byte) []byte {
 	n := len(b) - sha256.Size
 	sum := sha256.Sum256(b[:n])
 	return append(bytes.Clone(b[:n]), sum[:]...)
@@ -68,7 +68,7 @@ func TestSavedClusterIsRefused(t *testing.T) {
 		c := bytes.Clone(b)
 		change(c)
 		binary.BigEndian.PutUint32(c[28:], crc32.Checksum(c[:28], castagnoli))
-		return again(c)
+		return withNewChecksum(c)
 	}
 	flip := func(at int) []byte {
 		c := bytes.Clone(b)
@@ -93,7 +93,7 @@ func TestSavedClusterIsRefused(t *testing.T) {
 		"lengths past its end": {front(func(c []byte) { c[16] = 0xff }), phrase, ErrDamaged},
 		"a wrong passphrase":   {b, phrase + "r", ErrPassphrase},
 		// An attacker who can write to the file but lacks the passphrase cannot insert an ACL.
-		"a state that somebody changed": {again(flip(len(b) / 2)), phrase, ErrPassphrase},
+		"a state that somebody changed": {withNewChecksum(flip(len(b) / 2)), phrase, ErrPassphrase},
 	} {
 		if _, _, _, err := Decode(c.file, c.phrase); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)

@@ -51,7 +51,7 @@ func (c Copy) Readable() bool { return c.Error == "" || c.Discarded() }
 func Look(dir, boot string, volumes map[string]bool) map[string]Copy {
 	out := map[string]Copy{}
 	for id, own := range volumes {
-		c, err := look(dir, boot, id, own)
+		c, err := readReplica(dir, boot, id, own)
 		if err != nil {
 			c = Copy{Error: err.Error()}
 		}
@@ -60,7 +60,7 @@ func Look(dir, boot string, volumes map[string]bool) map[string]Copy {
 	return out
 }
 
-func look(dir, boot, id string, own bool) (Copy, error) {
+func readReplica(dir, boot, id string, own bool) (Copy, error) {
 	if img := filepath.Join(dir, id+".img"); own {
 		if _, err := os.Stat(img); err != nil {
 			return Copy{}, missing(img, err)
@@ -120,13 +120,13 @@ func (v Verdict) String() string {
 	return strings.Join(s, ", ")
 }
 
-const notHeard = "the node is down"
+const nodeDown = "the node is down"
 
 // Waiting returns the nodes in Waits that did not respond, and those that responded without a
 // usable replica. Both are sorted.
 func (v Verdict) Waiting() (away, unreadable []string) {
 	for _, node := range slices.Sorted(maps.Keys(v.Waits)) {
-		if v.Waits[node] == notHeard {
+		if v.Waits[node] == nodeDown {
 			away = append(away, node)
 		} else {
 			unreadable = append(unreadable, node)
@@ -183,7 +183,7 @@ func (v *Verdict) WaitFor(nodes []string) {
 		return
 	}
 	for _, node := range nodes {
-		v.Node, v.Waits[node] = "", notHeard
+		v.Node, v.Waits[node] = "", nodeDown
 	}
 }
 
@@ -205,7 +205,7 @@ func choose(members []string, seen map[string]Copy) Verdict {
 	for _, n := range need {
 		switch c, ok := seen[n]; {
 		case !ok:
-			v.Waits[n] = notHeard
+			v.Waits[n] = nodeDown
 		case c.Error != "":
 			v.Waits[n] = c.Error
 		case reverted(n, c, seen):

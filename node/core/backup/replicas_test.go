@@ -14,7 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-func copyOf(epoch uint64, primary string, isr ...string) Copy {
+func replicaOf(epoch uint64, primary string, isr ...string) Copy {
 	return Copy{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
 }
 
@@ -31,34 +31,34 @@ func TestChoose(t *testing.T) {
 		waits string
 		best  string
 	}{
-		"all were in sync": {map[string]Copy{"n1": copyOf(5, "n2", all...), "n2": copyOf(5, "n2", all...),
-			"n3": copyOf(5, "n2", all...)}, "n2", "", "n2"},
+		"all were in sync": {map[string]Copy{"n1": replicaOf(5, "n2", all...), "n2": replicaOf(5, "n2", all...),
+			"n3": replicaOf(5, "n2", all...)}, "n2", "", "n2"},
 		// The other replicas may have continued without it.
-		"one is there": {map[string]Copy{"n1": copyOf(5, "n1", all...)}, "", "n2,n3", "n1"},
+		"one is there": {map[string]Copy{"n1": replicaOf(5, "n1", all...)}, "", "n2,n3", "n1"},
 		// The metadata on disk is newer than the saved record.
-		"n1 fell behind since": {map[string]Copy{"n1": copyOf(5, "n1", all...), "n2": copyOf(6, "n2", "n2")}, "n2", "", "n2"},
-		"who fell behind knows who did not": {map[string]Copy{"n1": copyOf(6, "n2", "n2", "n3")}, "",
+		"n1 fell behind since": {map[string]Copy{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")}, "n2", "", "n2"},
+		"who fell behind knows who did not": {map[string]Copy{"n1": replicaOf(6, "n2", "n2", "n3")}, "",
 			"n2,n3", ""},
 		"nobody":      {nil, "", "n1,n2,n3", ""},
-		"a lost disk": {map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
-		"put back to an older state": {map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2"),
-			"n2": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
+		"a lost disk": {map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
+		"put back to an older state": {map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2"),
+			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
 		"one lost its power": {map[string]Copy{
-			"n1": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 }),
-			"n2": copyOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
+			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 }),
+			"n2": replicaOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
 		"all lost their power": {map[string]Copy{
-			"n1": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 8 }),
-			"n2": with(copyOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
-		"a copy that the record does not know": {map[string]Copy{"n1": copyOf(5, "n1", "n1"), "n4": copyOf(7, "n4", "n4")},
+			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 8 }),
+			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
+		"a copy that the record does not know": {map[string]Copy{"n1": replicaOf(5, "n1", "n1"), "n4": replicaOf(7, "n4", "n4")},
 			"n4", "", "n4"},
-		"a copy of a discarded history": {map[string]Copy{"n1": copyOf(5, "n1", "n1"),
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "n1", "", "n1"},
+		"a copy of a discarded history": {map[string]Copy{"n1": replicaOf(5, "n1", "n1"),
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "n1", "", "n1"},
 		"the only member is of a discarded history": {map[string]Copy{"n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n1": with(copyOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
+			"n1": with(replicaOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
 		"a copy of a discarded history is seen first": {map[string]Copy{
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
 		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n4": with(copyOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
 	} {
 		v := Choose(all, c.seen)
 		var waits []string
@@ -76,7 +76,7 @@ func TestChoose(t *testing.T) {
 func TestMutation(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {
-		if v := Choose([]string{"n1", "n2"}, map[string]Copy{"n1": copyOf(5, "n1", "n1", "n2")}); v.Node != "" {
+		if v := Choose([]string{"n1", "n2"}, map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2")}); v.Node != "" {
 			fmt.Println("MISSED", v.Node, "is served, and n2 may be newer")
 		}
 		return
@@ -87,7 +87,7 @@ func TestMutation(t *testing.T) {
 	}
 }
 
-func TestLook(t *testing.T) {
+func TestReadReplicas(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	cfg := core.Config{UUID: "a", Size: 1 << 20, BlockSize: 512, Epoch: 4, Primary: "n1", ISR: []string{"n1"}}

@@ -35,7 +35,7 @@ func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, err
 		if err == nil && json.Unmarshal(b, &s.Label) != nil {
 			s.Label = storage.Label{} // truncated by a crash
 		}
-		if s.Copy, err = look(dir, boot, id, s.Label.Store == ""); err != nil {
+		if s.Copy, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
 			s.Copy = Copy{Error: err.Error()}
 		}
 		out[id] = s

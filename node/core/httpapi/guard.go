@@ -20,7 +20,7 @@ import (
 const (
 	Patience         = 10 * time.Second // for the whole request to arrive
 	MaxAnonymousBody = 64 << 10
-	waiting          = 70 * time.Second // for the response; API requests time out sooner
+	responseTimeout  = 70 * time.Second // for the response; API requests time out sooner
 )
 
 // Guard counts and limits the connections of a port that have not presented a valid certificate. It
@@ -28,13 +28,13 @@ const (
 type Guard struct {
 	Log *connlimit.Log // Log summarizes the events that unauthenticated clients cause.
 
-	patience time.Duration
-	knows    func(*tls.ConnectionState) bool
-	refuse   func(http.ResponseWriter, error)
+	requestTimeout time.Duration
+	hasValidCert   func(*tls.ConnectionState) bool
+	refuse         func(http.ResponseWriter, error)
 
-	arriving *connlimit.Gate // arriving counts the connections that have not sent a request.
-	asking   *connlimit.Gate // asking counts the requests without a certificate.
-	mu       sync.Mutex      // mu guards guest.done.
+	arriving  *connlimit.Gate // arriving counts the connections that have not sent a request.
+	anonymous *connlimit.Gate // asking counts the requests without a certificate.
+	mu        sync.Mutex      // mu guards guest.done.
 }
 
 // requests limits the concurrent requests without a certificate.
@@ -47,36 +47,36 @@ func Text(key, text string) zap.Field { return connlimit.Text(key, text) }
 // and refuse responds to a request that is too large.
 func New(log *zap.Logger, knows func(*tls.ConnectionState) bool, refuse func(http.ResponseWriter, error)) *Guard {
 	l := connlimit.NewLog(log)
-	return &Guard{Log: l, patience: Patience, knows: knows, refuse: refuse,
-		arriving: connlimit.NewGate(connlimit.Handshakes, l), asking: connlimit.NewGate(requests, l)}
+	return &Guard{Log: l, requestTimeout: Patience, hasValidCert: knows, refuse: refuse,
+		arriving: connlimit.NewGate(connlimit.Handshakes, l), anonymous: connlimit.NewGate(requests, l)}
 }
 
-// guest is a connection that the Guard tracks.
-type guest struct {
+// trackedConn is a connection that the Guard tracks.
+type trackedConn struct {
 	net.Conn
-	guard *Guard
-	done  bool        // done is set once the connection has authenticated or was closed.
-	end   *time.Timer // end closes the connection.
+	guard   *Guard
+	done    bool        // done is set once the connection has authenticated or was closed.
+	timeout *time.Timer // end closes the connection.
 }
 
 // Close implements net.Conn.
-func (g *guest) Close() error {
+func (g *trackedConn) Close() error {
 	g.guard.release(g)
 	return g.Conn.Close()
 }
 
 // release stops counting a connection and cancels its timeout.
-func (d *Guard) release(g *guest) {
+func (d *Guard) release(g *trackedConn) {
 	d.mu.Lock()
 	g.done = true
-	g.end.Stop()
+	g.timeout.Stop()
 	d.mu.Unlock()
 	d.arriving.Remove(g)
-	d.asking.Remove(g)
+	d.anonymous.Remove(g)
 }
 
 // authenticated lifts the limits of a connection and remembers its source.
-func (d *Guard) authenticated(g *guest) {
+func (d *Guard) authenticated(g *trackedConn) {
 	d.release(g)
 	d.arriving.Authenticated(g)
 }
@@ -95,9 +95,9 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &guest{Conn: c, guard: l.d}
+	g := &trackedConn{Conn: c, guard: l.d}
 	l.d.mu.Lock() // The timer must not fire before g.end is set.
-	g.end = time.AfterFunc(l.d.patience, func() { _ = g.Close() })
+	g.timeout = time.AfterFunc(l.d.requestTimeout, func() { _ = g.Close() })
 	l.d.mu.Unlock()
 	l.d.arriving.Add(g)
 	return g, nil
@@ -108,7 +108,7 @@ type key struct{}
 // Context implements http.Server.ConnContext. It lets Handler find the connection of a request.
 func (*Guard) Context(ctx context.Context, c net.Conn) context.Context {
 	if t, ok := c.(*tls.Conn); ok {
-		if g, ok := t.NetConn().(*guest); ok {
+		if g, ok := t.NetConn().(*trackedConn); ok {
 			return context.WithValue(ctx, key{}, g)
 		}
 	}
@@ -119,18 +119,18 @@ func (*Guard) Context(ctx context.Context, c net.Conn) context.Context {
 // the size and time limits, and is the only request on its connection.
 func (d *Guard) Handler(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		g, ok := r.Context().Value(key{}).(*guest)
+		g, ok := r.Context().Value(key{}).(*trackedConn)
 		if !ok || d.known(g) {
 			h.ServeHTTP(w, r)
 			return
 		}
-		if d.knows(r.TLS) {
+		if d.hasValidCert(r.TLS) {
 			d.authenticated(g)
 			h.ServeHTTP(w, r)
 			return
 		}
 
-		d.asking.Add(g)
+		d.anonymous.Add(g)
 		d.arriving.Remove(g)
 		w.Header().Set("Connection", "close")
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, MaxAnonymousBody))
@@ -142,31 +142,31 @@ func (d *Guard) Handler(h http.Handler) http.Handler {
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		d.heard(g)
+		d.requestArrived(g)
 		h.ServeHTTP(w, r)
 	})
 }
 
-func (d *Guard) known(g *guest) bool {
+func (d *Guard) known(g *trackedConn) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return g.done
 }
 
-// heard extends the timeout of an unauthenticated connection whose request has arrived, to allow
+// requestArrived extends the timeout of an unauthenticated connection whose request has arrived, to allow
 // for the response.
-func (d *Guard) heard(g *guest) {
+func (d *Guard) requestArrived(g *trackedConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !g.done {
-		g.end.Reset(waiting)
+		g.timeout.Reset(responseTimeout)
 	}
 }
 
 // Welcome lifts the limits of the connection on which r arrived, because its client has
 // authenticated.
 func (d *Guard) Welcome(r *http.Request) {
-	if g, ok := r.Context().Value(key{}).(*guest); ok {
+	if g, ok := r.Context().Value(key{}).(*trackedConn); ok {
 		d.authenticated(g)
 	}
 }

@@ -86,7 +86,7 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 		_, err := p.files.Verify(cs.PeerCertificates, time.Now(), pki.Want{})
 		return err == nil
 	}, func(w http.ResponseWriter, err error) { http.Error(w, err.Error(), http.StatusBadRequest) })
-	p.patience = patience
+	p.requestTimeout = patience
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
@@ -179,7 +179,7 @@ const (
 	long = 30 * time.Second // far more than anything here takes
 )
 
-func TestHalfRequestsEnd(t *testing.T) {
+func TestIncompleteRequestsTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ln := pipes{make(chan net.Conn), make(chan struct{})}
@@ -223,7 +223,7 @@ func TestHalfRequestsEnd(t *testing.T) {
 	})
 }
 
-func TestStrangersAskOnceAndBriefly(t *testing.T) {
+func TestUnauthenticatedRequestLimits(t *testing.T) {
 	t.Parallel()
 	p := serve(t, long)
 	c := p.dial(t, false, full)
@@ -240,15 +240,15 @@ func TestStrangersAskOnceAndBriefly(t *testing.T) {
 }
 
 // A flood of connections displaces neither members nor clients that have presented a valid token.
-func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
+func TestFloodDisplacesOnlyUnauthenticatedClients(t *testing.T) {
 	t.Parallel()
 	p := serve(t, long)
 	keep := []net.Conn{p.dial(t, true, slow), p.dial(t, false, "GET /welcome HTTP/1.1\r\nHost: x\r\n\r\n")}
-	for p.arriving.Len()+p.asking.Len() > 0 { // until the second one has been welcomed
+	for p.arriving.Len()+p.anonymous.Len() > 0 { // until the second one has been welcomed
 		time.Sleep(time.Millisecond)
 	}
 	first := p.dial(t, false, half)
-	for p.asking.Len() == 0 { // until it is counted, which makes it the oldest
+	for p.anonymous.Len() == 0 { // until it is counted, which makes it the oldest
 		time.Sleep(time.Millisecond)
 	}
 	for range requests.PerSource + 10 {
@@ -260,7 +260,7 @@ func TestACrowdPushesOnlyStrangersAside(t *testing.T) {
 	if a := answer(t, p.dial(t, false, full), long); a != "200" {
 		t.Errorf("the next stranger: %q", a)
 	}
-	if n := p.asking.Len(); n > requests.PerSource {
+	if n := p.anonymous.Len(); n > requests.PerSource {
 		t.Errorf("%d are counted, %d may be", n, requests.PerSource)
 	}
 	close(p.slow)

@@ -9,10 +9,10 @@ import (
 // Router serves the routes in its tables, each only to the callers that the route allows. A handler
 // without a route is never called.
 type Router struct {
-	letIn    func(r *http.Request, who api.Who) (*http.Request, error) // called before the body is read
-	Handlers map[string]http.Handler                                   // by pattern
-	Routes   map[string]api.Route                                      // the routes that are served, by pattern
-	mux      *http.ServeMux
+	authorize func(r *http.Request, who api.Who) (*http.Request, error) // called before the body is read
+	Handlers  map[string]http.Handler                                   // by pattern
+	Routes    map[string]api.Route                                      // the routes that are served, by pattern
+	mux       *http.ServeMux
 
 	// OnLeader wraps a handler so that it runs on the leader. A read that no leader can serve is
 	// served locally.
@@ -31,10 +31,10 @@ type RequestGuard interface {
 	Denied(r *http.Request, route api.Route, err error)
 }
 
-// NewRouter returns a router that calls letIn for each request. If letIn authenticates the caller
+// NewRouter returns a router that calls authorize for each request. If authorize authenticates the caller
 // but refuses the request, it returns the request together with the error.
 func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Router {
-	return &Router{letIn: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
+	return &Router{authorize: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
 		mux: http.NewServeMux()}
 }
 
@@ -63,7 +63,7 @@ func (t *Router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if route.Path == api.PathClusterConf && AsksForSecrets(r) {
 		route.Who = api.ForAdmins
 	}
-	r, err := t.letIn(r, route.Who)
+	r, err := t.authorize(r, route.Who)
 	switch {
 	case err != nil:
 		if r != nil && t.Guard != nil {

@@ -14,8 +14,8 @@ const cluster = "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10"
 
 var t0 = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// folder returns a new PKI directory of a node.
-func folder(t *testing.T, ca *pki.CA) string {
+// pkiDir returns a new PKI directory of a node.
+func pkiDir(t *testing.T, ca *pki.CA) string {
 	t.Helper()
 	dir := t.TempDir()
 	cert, key, err := ca.Issue(pki.Node, "n1", t0)
@@ -40,7 +40,7 @@ func newCA(t *testing.T) *pki.CA {
 func TestInstall(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t)
-	dir := folder(t, ca)
+	dir := pkiDir(t, ca)
 	old, err := pki.LoadFiles(dir)
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 
 // No key remains in the state that was set aside from a cluster, even by an older release.
 // Everything else is kept.
-func TestNothingIsLeftOfTheKeys(t *testing.T) {
+func TestDestroyRemovesAllKeys(t *testing.T) {
 	t.Parallel()
 	data := t.TempDir()
 	secrets := []string{"GOSSIPKEY", "SEALINGKEY", "AUTHORITY", "NODEKEY", "ARBITERTOKEN"}

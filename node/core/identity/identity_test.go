@@ -43,7 +43,7 @@ func TestBothKeysDuringAChange(t *testing.T) {
 
 // A hint is valid until the recorded address differs from the one at the time of the hint. The hint
 // does not come back if the node later returns to its old address.
-func TestAHintEndsWithTheNextRecord(t *testing.T) {
+func TestNewRecordInvalidatesAHint(t *testing.T) {
 	at := func(h string) localnode.Peer { return localnode.Peer{Name: "n2", API: h + ":7420", Raft: h + ":7421"} }
 	own := members.Record{Name: "n1", Addresses: members.Addresses{API: "10.0.0.1:7420"}}
 	id := Identity{Node: "n1", Peers: []localnode.Peer{at("10.0.0.2")}, Host: "10.0.0.1",

@@ -14,7 +14,7 @@ import (
 
 // During a rotation every node is in the current phase or the previous one, and such nodes can
 // communicate. Nodes that are two phases apart cannot, so no phase can be omitted.
-func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
+func TestAdjacentPhasesAreCompatible(t *testing.T) {
 	t.Parallel()
 	old := newCA(t)
 	c, s, err := Begin(Change{}, old.Cert, t0)
@@ -73,7 +73,7 @@ func TestNeighbouringPhasesUnderstandEachOther(t *testing.T) {
 
 	// The files are consistent at each step, for readers that load the directory for each
 	// connection.
-	dir := folder(t, old)
+	dir := pkiDir(t, old)
 	for _, p := range []Phase{Spread, Use} {
 		c.Phase = p
 		f, err := pki.LoadFiles(dir)

@@ -37,7 +37,7 @@ func (kr *Ring) KeepCertificate(ctx context.Context) {
 		err := kr.RenewCertificate(ctx)
 		pause := time.Second
 		if err != nil && ctx.Err() == nil {
-			if kr.note(err) {
+			if kr.recordRenewalError(err) {
 				kr.Log.Warn("cannot renew this node's certificate; retrying", zap.Time("ends", kr.Files.Leaf().NotAfter),
 					zap.Error(err))
 			}
@@ -45,21 +45,21 @@ func (kr *Ring) KeepCertificate(ctx context.Context) {
 				pause = time.Minute
 			}
 		} else {
-			kr.note(nil)
+			kr.recordRenewalError(nil)
 		}
 		_ = kr.Clock.Sleep(ctx, pause)
 	}
 }
 
-// note records why a renewal failed and reports whether the reason has changed.
-func (kr *Ring) note(err error) bool {
+// recordRenewalError records why a renewal failed and reports whether the reason has changed.
+func (kr *Ring) recordRenewalError(err error) bool {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
-	was := kr.trouble
-	if kr.trouble = ""; err != nil {
-		kr.trouble = err.Error()
+	was := kr.renewalError
+	if kr.renewalError = ""; err != nil {
+		kr.renewalError = err.Error()
 	}
-	return kr.trouble != was
+	return kr.renewalError != was
 }
 
 // Heard records the result of opening a stream to a member, for LeftOut.
@@ -69,9 +69,9 @@ func (kr *Ring) Heard(node string, err error) {
 	defer kr.mu.Unlock()
 	switch {
 	case err == nil:
-		kr.stranger = ""
+		kr.untrustedPeer = ""
 	case errors.As(err, &r) && !r.Remote && r.Reason == raftlog.Reason(pki.Untrusted):
-		kr.stranger = node
+		kr.untrustedPeer = node
 	}
 }
 
@@ -80,7 +80,7 @@ func (kr *Ring) Heard(node string, err error) {
 func (kr *Ring) LeftOut() string {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
-	return kr.stranger
+	return kr.untrustedPeer
 }
 
 // Begins returns the start of the validity period of this node's certificate.
@@ -91,7 +91,7 @@ func (kr *Ring) Said() lease.Keys {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
 	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Ends: kr.Files.Leaf().NotAfter.UTC(),
-		Trouble: kr.trouble, Change: kr.change, Phase: string(kr.phase)}
+		RenewalError: kr.renewalError, Change: kr.change, Phase: string(kr.phase)}
 }
 
 // RenewCertificate renews this node's certificate, and the CA certificate, if they are due. A node
@@ -106,7 +106,7 @@ func (kr *Ring) RenewCertificate(ctx context.Context) error {
 	}
 	ca, err := pki.LoadCA(kr.dir())
 	if errors.Is(err, os.ErrNotExist) {
-		return kr.askCertificate(ctx, nil)
+		return kr.requestCertificate(ctx, nil)
 	}
 	if err != nil {
 		return err
@@ -126,10 +126,10 @@ func (kr *Ring) RenewCertificate(ctx context.Context) error {
 	return kr.install(cert, cas)
 }
 
-// askCertificate has another node renew this node's certificate through the authenticated API,
+// requestCertificate has another node renew this node's certificate through the authenticated API,
 // which renews only the caller's own certificate. The argument by is the CA that must sign it, or
 // nil for any trusted CA.
-func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error {
+func (kr *Ring) requestCertificate(ctx context.Context, by *x509.Certificate) error {
 	var errs []error
 	for _, p := range kr.Peers() {
 		if p.API == "" {
@@ -139,7 +139,7 @@ func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error 
 		got, err := api.Post[certified](cctx, kr.Client(p), PathCertificate, struct{}{})
 		cancel()
 		if err == nil {
-			err = kr.take(got, by)
+			err = kr.installSigned(got, by)
 		}
 		if err == nil {
 			return nil
@@ -152,8 +152,8 @@ func (kr *Ring) askCertificate(ctx context.Context, by *x509.Certificate) error 
 	return errors.Join(errs...)
 }
 
-// take validates a certificate that another node has signed, and installs it.
-func (kr *Ring) take(got certified, by *x509.Certificate) error {
+// installSigned validates a certificate that another node has signed, and installs it.
+func (kr *Ring) installSigned(got certified, by *x509.Certificate) error {
 	cas, err := pki.ParseCAs([]byte(got.CAs))
 	if err != nil {
 		return err

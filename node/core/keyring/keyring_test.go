@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-func TestWhoNeedsTheAuthoritysKey(t *testing.T) {
+func TestNeedsAuthority(t *testing.T) {
 	t.Parallel()
 	full := members.Roles{Storage: true, Host: true, Voter: true}
 	witness, store := members.Roles{Witness: true, Voter: true}, members.Roles{Storage: true}
@@ -49,7 +49,7 @@ func TestWhoNeedsTheAuthoritysKey(t *testing.T) {
 	}
 }
 
-func TestWhoAChangeWaitsFor(t *testing.T) {
+func TestRotationWaitsForNodes(t *testing.T) {
 	t.Parallel()
 	c := identity.Change{Number: 2, Phase: identity.Use}
 	r := members.Record{Name: "n2", Index: 2}

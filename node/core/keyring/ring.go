@@ -36,15 +36,15 @@ type Ring struct {
 	// Ended returns the credentials that a rotation invalidates.
 	Ended func() []api.Credential
 
-	renewing sync.Mutex // serializes certificate changes
-	mu       sync.Mutex
-	trouble  string // why the certificate could not be renewed
+	renewing     sync.Mutex // serializes certificate changes
+	mu           sync.Mutex
+	renewalError string // why the certificate could not be renewed
 	// change and phase are this node's progress in a key rotation.
 	change uint64
 	phase  identity.Phase
-	// stranger is a member that presented a certificate for this cluster signed by an unknown CA.
+	// untrustedPeer is a member that presented a certificate for this cluster signed by an unknown CA.
 	// That means that this node was excluded from a rotation.
-	stranger string
+	untrustedPeer string
 }
 
 // NodeRoutes lists this package's routes between nodes.

@@ -117,7 +117,7 @@ func (kr *Ring) step(ctx context.Context, c identity.Change) error {
 	switch c.Phase {
 	case identity.Use:
 		if !certified {
-			if err := kr.certifyAnew(ctx, c, ca, id.Next); err != nil {
+			if err := kr.certifyWithNewCA(ctx, c, ca, id.Next); err != nil {
 				return err
 			}
 		}
@@ -137,18 +137,18 @@ func (kr *Ring) step(ctx context.Context, c identity.Change) error {
 		return err
 	}
 	kr.NewGossip()
-	kr.reach(c)
+	kr.markReached(c)
 	kr.Log.Info("key rotation phase completed on this node", zap.Uint64("change", c.Number),
 		zap.String("phase", string(c.Phase)))
 	kr.Renew() // the leader is waiting for this node's report
 	return nil
 }
 
-// certifyAnew obtains a certificate from the new CA. If this node does not have the CA key, it
+// certifyWithNewCA obtains a certificate from the new CA. If this node does not have the CA key, it
 // requests the certificate from a node that does.
-func (kr *Ring) certifyAnew(ctx context.Context, c identity.Change, by *x509.Certificate, s *identity.Set) error {
+func (kr *Ring) certifyWithNewCA(ctx context.Context, c identity.Change, by *x509.Certificate, s *identity.Set) error {
 	if len(s.Authority) == 0 {
-		return kr.askCertificate(ctx, by)
+		return kr.requestCertificate(ctx, by)
 	}
 	ca, err := identity.TakeAuthority(kr.dir(), c, s)
 	if err != nil {
@@ -168,7 +168,7 @@ func (kr *Ring) reached(x identity.Change) bool {
 	return kr.change == x.Number && kr.phase == x.Phase
 }
 
-func (kr *Ring) reach(x identity.Change) {
+func (kr *Ring) markReached(x identity.Change) {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
 	kr.change, kr.phase = x.Number, x.Phase
@@ -247,7 +247,7 @@ func (kr *Ring) rotate(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := kr.changePicture()
+	out := kr.rotationStatus()
 	out.Ends = ended
 	return out, nil
 }
@@ -299,9 +299,9 @@ func (kr *Ring) refuseStranding(without map[string]int, q *api.RotateKeys) error
 		names, strings.Join(volumes, ", "))
 }
 
-func (kr *Ring) getChange(*http.Request) (any, error) { return kr.changePicture(), nil }
+func (kr *Ring) getChange(*http.Request) (any, error) { return kr.rotationStatus(), nil }
 
-func (kr *Ring) changePicture() api.KeyChange {
+func (kr *Ring) rotationStatus() api.KeyChange {
 	c, _ := kr.Change()
 	out := api.KeyChange{APIVersion: api.Version, Number: c.Number, Phase: string(c.Phase), Began: c.Began,
 		Waiting: []api.KeyWait{}, Without: slices.Sorted(maps.Keys(c.Without))}

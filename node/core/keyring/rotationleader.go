@@ -120,7 +120,7 @@ func (kr *Ring) awaited(c identity.Change) (out []waiter) {
 // awaits reports whether the rotation c is waiting for a node whose reported key status is k.
 func awaits(c identity.Change, r *members.Record, k lease.Keys, there bool) (waiter, bool) {
 	has := there && k.Change == c.Number
-	w := waiter{KeyWait: api.KeyWait{Node: r.Name, Away: !there, Why: k.Trouble}, rec: *r, has: has}
+	w := waiter{KeyWait: api.KeyWait{Node: r.Name, Away: !there, Why: k.RenewalError}, rec: *r, has: has}
 	return w, !has || k.Phase != string(c.Phase)
 }
 

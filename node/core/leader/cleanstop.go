@@ -13,18 +13,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
 )
 
-// proofTime is how long a node that is stopping cleanly has to prove that it no longer uses any
+// cleanStopTime is how long a node that is stopping cleanly has to prove that it no longer uses any
 // cluster resource. After that it is fenced like any other evicted node. Without this delay, an
 // agent would reset a node that is shutting down, and target-level fencing would record the stop as
 // a failure.
-const proofTime = 5 * time.Second
+const cleanStopTime = 5 * time.Second
 
 // stoppedReason is the eviction reason for a node that has reported its own stop. It is stored in
 // the cluster state, where leaders of all releases compare it, so it must not change.
 const stoppedReason = "it was stopped in order"
 
-// proofWait is the deadline for one incarnation of a node to prove that it stopped cleanly.
-type proofWait struct {
+// cleanStopDeadline is the deadline for one incarnation of a node to prove that it stopped cleanly.
+type cleanStopDeadline struct {
 	incarnation uint64
 	end         env.Boot
 }
@@ -34,9 +34,9 @@ type proofWait struct {
 func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result, error) {
 	ld.mu.Lock()
 	if ld.mu.proving == nil {
-		ld.mu.proving = map[string]proofWait{}
+		ld.mu.proving = map[string]cleanStopDeadline{}
 	}
-	ld.mu.proving[v.Node] = proofWait{v.Incarnation, ld.Clock.Now().Add(proofTime)}
+	ld.mu.proving[v.Node] = cleanStopDeadline{v.Incarnation, ld.Clock.Now().Add(cleanStopTime)}
 	ld.mu.Unlock()
 
 	res, err := ld.evict(ctx, v, stoppedReason)
@@ -49,8 +49,8 @@ func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result
 	return res, err
 }
 
-// proves reports whether a node is still within the proofTime that EvictStopped gave it.
-func (ld *Leader) proves(node string, incarnation uint64) bool {
+// isStoppingCleanly reports whether a node is still within the cleanStopTime that EvictStopped gave it.
+func (ld *Leader) isStoppingCleanly(node string, incarnation uint64) bool {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	wait, ok := ld.mu.proving[node]
@@ -61,8 +61,8 @@ func (ld *Leader) proves(node string, incarnation uint64) bool {
 	return ok
 }
 
-// awaitsProof reports whether a fence must wait for its node to prove a clean stop. A new leader
+// awaitsCleanStop reports whether a fence must wait for its node to prove a clean stop. A new leader
 // does not know when the wait began, so it counts from its election.
-func (ld *Leader) awaitsProof(o *fencing.Open) bool {
-	return ld.proves(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.Led() < proofTime
+func (ld *Leader) awaitsCleanStop(o *fencing.Open) bool {
+	return ld.isStoppingCleanly(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.Led() < cleanStopTime
 }

@@ -16,7 +16,7 @@ import (
 
 // A node that is stopping cleanly is not power-cycled while it proves that it holds no resources. A
 // node that provides no proof is power-cycled.
-func TestAStopIsNotAnsweredByAReset(t *testing.T) {
+func TestCleanStopIsNotPowerFenced(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
@@ -36,11 +36,11 @@ func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 	}
 	var open drive.Leader
 	attempts := func() (n int) {
-		m.pursue(t.Context(), &open)
+		m.advanceFences(t.Context(), &open)
 		h.Cluster().Read(func(v machines.View) { n = len(v.Fencing.Running()) })
 		return n
 	}
-	for began := clock.Now(); clock.Now().Sub(began) < proofTime; clock.Step(50 * time.Millisecond) {
+	for began := clock.Now(); clock.Now().Sub(began) < cleanStopTime; clock.Step(50 * time.Millisecond) {
 		if attempts() > 0 {
 			t.Fatalf("a fence agent was sent to it after %v", clock.Now().Sub(began))
 		}
@@ -56,7 +56,7 @@ func TestAStopIsNotAnsweredByAReset(t *testing.T) {
 // A node that was stopped cleanly counts as off immediately, including for a request to give up the
 // replicas that only this node had. Its lease has not expired yet, and no other node gets its locks
 // before it does.
-func TestWhoWasStoppedDoesNotRun(t *testing.T) {
+func TestStoppedNodeIsNotReportedAsRunning(t *testing.T) {
 	t.Parallel()
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)

@@ -49,11 +49,11 @@ func (ld *Leader) clocks() (out []time.Time) {
 
 // eraseDeleted purges the deleted volumes whose retention period has expired or whose space is
 // needed.
-func (ld *Leader) eraseDeleted(ctx context.Context, k *keeper) {
+func (ld *Leader) eraseDeleted(ctx context.Context, k *purgePlanner) {
 	var deleted []storage.Volume
 	ld.Cluster().Read(func(v machines.View) { deleted = v.Storage.Shared().ListDeleted() })
 	if len(deleted) == 0 {
-		*k = keeper{}
+		*k = purgePlanner{}
 		return
 	}
 
@@ -88,36 +88,36 @@ type erasure struct {
 	name, why string
 }
 
-// keeper decides when deleted volumes are purged. It has no side effects. Each leadership term
+// purgePlanner decides when deleted volumes are purged. It has no side effects. Each leadership term
 // starts with a new keeper.
-type keeper struct {
-	due  map[storage.VolumePurge]env.Boot // when each retention period expires
-	made map[string]env.Boot              // when space was last freed, by node
-	// doubted holds the volumes that had expired, or nearly expired, when they were first seen.
-	doubted map[storage.VolumePurge]bool
+type purgePlanner struct {
+	due     map[storage.VolumePurge]env.Boot // when each retention period expires
+	freedAt map[string]env.Boot              // when space was last freed, by node
+	// expiredEarly holds the volumes that had expired, or nearly expired, when they were first seen.
+	expiredEarly map[storage.VolumePurge]bool
 }
 
-// spare returns how much space is kept free for writes on a filesystem of size bytes while it holds
+// spaceReserve returns how much space is kept free for writes on a filesystem of size bytes while it holds
 // deleted volumes. The amount exceeds what hosts can write before the next volumes are purged.
-func spare(size int64) int64 { return file.Kept(size) + min(size/20, 16<<30) }
+func spaceReserve(size int64) int64 { return file.Kept(size) + min(size/20, 16<<30) }
 
-// roomTime is how long it takes until the space of purged files shows up in the node's reports.
-const roomTime = 3 * time.Second
+// spaceReportDelay is how long it takes until the space of purged files shows up in the node's reports.
+const spaceReportDelay = 3 * time.Second
 
-// doubt is the minimum time for which a volume is retained after a leader first sees it. The leader
+// minRetention is the minimum time for which a volume is retained after a leader first sees it. The leader
 // then checks the wall clock once more. A node may boot alone with its clock far ahead, and this
 // delay leaves time to correct the clock.
-const doubt = time.Hour
+const minRetention = time.Hour
 
 // next returns the deleted volumes to purge now, oldest deletion first. wall is the wall-clock
 // time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
 // doubted volume. The remaining time is measured on the boot clock, which cannot be set.
-func (k *keeper) next(
+func (k *purgePlanner) next(
 	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.Room,
 ) (out []erasure) {
 	if k.due == nil {
-		k.due, k.made = map[storage.VolumePurge]env.Boot{}, map[string]env.Boot{}
-		k.doubted = map[storage.VolumePurge]bool{}
+		k.due, k.freedAt = map[storage.VolumePurge]env.Boot{}, map[string]env.Boot{}
+		k.expiredEarly = map[storage.VolumePurge]bool{}
 	}
 	there := map[storage.VolumePurge]bool{}
 	for _, v := range deleted {
@@ -127,9 +127,9 @@ func (k *keeper) next(
 			continue
 		}
 		due, ok := k.due[id]
-		if !wall.IsZero() && (!ok || k.doubted[id] && now >= due) {
-			left, least := v.Kept.Until.Sub(wall), min(doubt, v.Kept.Until.Sub(v.Kept.At))
-			if k.doubted[id] = !ok && left < least; k.doubted[id] {
+		if !wall.IsZero() && (!ok || k.expiredEarly[id] && now >= due) {
+			left, least := v.Kept.Until.Sub(wall), min(minRetention, v.Kept.Until.Sub(v.Kept.At))
+			if k.expiredEarly[id] = !ok && left < least; k.expiredEarly[id] {
 				left = least
 			}
 			due, ok = now.Add(left), true
@@ -140,21 +140,21 @@ func (k *keeper) next(
 		}
 	}
 	maps.DeleteFunc(k.due, func(id storage.VolumePurge, _ env.Boot) bool { return !there[id] })
-	maps.DeleteFunc(k.doubted, func(id storage.VolumePurge, _ bool) bool { return !there[id] })
+	maps.DeleteFunc(k.expiredEarly, func(id storage.VolumePurge, _ bool) bool { return !there[id] })
 
 	for _, node := range slices.Sorted(maps.Keys(rooms)) {
-		out = append(out, k.makeRoom(now, node, rooms[node], deleted, out)...)
+		out = append(out, k.freeSpace(now, node, rooms[node], deleted, out)...)
 	}
 	return out
 }
 
-// makeRoom returns the volumes to purge, in addition to those in going, because node is low on
+// freeSpace returns the volumes to purge, in addition to those in going, because node is low on
 // space.
-func (k *keeper) makeRoom(
+func (k *purgePlanner) freeSpace(
 	now env.Boot, node string, r lease.Room, deleted []storage.Volume, going []erasure,
 ) (out []erasure) {
-	free, least := r.Volumes.Free+erasing(r, deleted), spare(r.Volumes.Size)
-	if r.Volumes.Size == 0 || free >= least || k.made[node] != 0 && now.Sub(k.made[node]) < roomTime {
+	free, least := r.Volumes.Free+pendingErasure(r, deleted), spaceReserve(r.Volumes.Size)
+	if r.Volumes.Size == 0 || free >= least || k.freedAt[node] != 0 && now.Sub(k.freedAt[node]) < spaceReportDelay {
 		return nil
 	}
 	for _, v := range deleted {
@@ -170,15 +170,15 @@ func (k *keeper) makeRoom(
 			out = append(out, erasure{id, v.Name, node + " is low on free space"})
 		}
 		free += takes
-		k.made[node] = now
+		k.freedAt[node] = now
 	}
 	return out
 }
 
-// erasing returns how many bytes a node has yet to free from volumes that were purged earlier. The
+// pendingErasure returns how many bytes a node has yet to free from volumes that were purged earlier. The
 // node or its disk may be too busy to free them. Purging more volumes would then destroy them
 // without freeing any space.
-func erasing(r lease.Room, deleted []storage.Volume) (n int64) {
+func pendingErasure(r lease.Room, deleted []storage.Volume) (n int64) {
 	for id, takes := range r.Deleted {
 		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {
 			n += takes

@@ -18,8 +18,8 @@ import (
 
 var noon = time.Date(2026, 7, 1, 12, 0, 0, 0, time.UTC)
 
-// aDeleted returns a volume that was deleted at noon by the log entry with the given index.
-func aDeleted(name string, index uint64, keep time.Duration) storage.Volume {
+// deletedVolume returns a volume that was deleted at noon by the log entry with the given index.
+func deletedVolume(name string, index uint64, keep time.Duration) storage.Volume {
 	k := &storage.Kept{Keep: storage.Keep{At: noon}, Index: index}
 	if keep > 0 {
 		k.Until = noon.Add(keep)
@@ -35,12 +35,12 @@ func names(es []erasure) string {
 	return strings.Join(out, " ")
 }
 
-// TestTimeOfDeletedVolumes checks that once a leader has seen a deleted volume, its retention
+// TestRetentionOfDeletedVolumes checks that once a leader has seen a deleted volume, its retention
 // period is measured only on the boot clock.
-func TestTimeOfDeletedVolumes(t *testing.T) {
+func TestRetentionOfDeletedVolumes(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	a, b, restored := aDeleted("a", 1, day), aDeleted("b", 2, 2*day), aDeleted("restored", 3, 0)
+	a, b, restored := deletedVolume("a", 1, day), deletedVolume("b", 2, 2*day), deletedVolume("restored", 3, 0)
 	start := env.Boot(time.Hour)
 	type look struct {
 		after time.Duration // since the leader's election
@@ -52,13 +52,13 @@ func TestTimeOfDeletedVolumes(t *testing.T) {
 		"clocks that are set forward":  {{0, noon, ""}, {time.Second, noon.Add(365 * day), ""}, {day, noon.Add(365 * day), "a"}},
 		"clocks that are set back":     {{0, noon, ""}, {day, noon.Add(-365 * day), "a"}},
 		"a new leader":                 {{0, noon.Add(day - 2*time.Hour), ""}, {2 * time.Hour, noon, "a"}},
-		"one after two days":           {{0, noon.Add(2 * day), ""}, {doubt, noon.Add(2*day + doubt), "a b"}},
+		"one after two days":           {{0, noon.Add(2 * day), ""}, {minRetention, noon.Add(2*day + minRetention), "a b"}},
 		"too few nodes that say it":    {{0, time.Time{}, ""}, {3 * day, time.Time{}, ""}, {3 * day, noon, ""}, {4 * day, noon, "a"}},
-		"one that runs since long ago": {{100 * day, noon.Add(100 * day), ""}, {100*day + doubt, noon.Add(100*day + doubt), "a b"}},
-		"a clock that was far ahead": {{0, noon.Add(365 * day), ""}, {doubt, noon, ""},
-			{doubt + day - 1, noon.Add(day), ""}, {doubt + day, noon.Add(day), "a"}},
+		"one that runs since long ago": {{100 * day, noon.Add(100 * day), ""}, {100*day + minRetention, noon.Add(100*day + minRetention), "a b"}},
+		"a clock that was far ahead": {{0, noon.Add(365 * day), ""}, {minRetention, noon, ""},
+			{minRetention + day - 1, noon.Add(day), ""}, {minRetention + day, noon.Add(day), "a"}},
 	} {
-		var k keeper
+		var k purgePlanner
 		for _, l := range looks {
 			if got := names(k.next(start.Add(l.after), l.wall, []storage.Volume{a, b, restored}, nil)); got != l.want {
 				t.Errorf("%s: %v later, at %v: %q goes, not %q", name, l.after, l.wall, got, l.want)
@@ -67,21 +67,21 @@ func TestTimeOfDeletedVolumes(t *testing.T) {
 	}
 
 	// The volume was undeleted and then deleted again.
-	var k keeper
+	var k purgePlanner
 	k.next(start, noon, []storage.Volume{a}, nil)
-	again := aDeleted("a", 9, 3*day)
+	again := deletedVolume("a", 9, 3*day)
 	if got := k.next(start.Add(2*day), noon.Add(2*day), []storage.Volume{again}, nil); len(got) != 0 || len(k.due) != 1 {
 		t.Errorf("%v goes for its first deletion; remembered: %v", names(got), k.due)
 	}
 }
 
-// TestRoomOfDeletedVolumes checks that a node that is low on space has its oldest deleted volumes
+// TestPurgeForFreeSpace checks that a node that is low on space has its oldest deleted volumes
 // purged, and no more of them than necessary.
-func TestRoomOfDeletedVolumes(t *testing.T) {
+func TestPurgeForFreeSpace(t *testing.T) {
 	t.Parallel()
 	const gib = 1 << 30
 	all := []storage.Volume{
-		aDeleted("a", 1, time.Hour), aDeleted("b", 2, time.Hour), aDeleted("r", 3, 0), aDeleted("c", 4, time.Hour),
+		deletedVolume("a", 1, time.Hour), deletedVolume("b", 2, time.Hour), deletedVolume("r", 3, 0), deletedVolume("c", 4, time.Hour),
 	}
 	room := func(free int64, takes map[string]int64) lease.Room {
 		for id := range takes {
@@ -103,14 +103,14 @@ func TestRoomOfDeletedVolumes(t *testing.T) {
 		"two nodes, one volume for each": {map[string]lease.Room{"n1": room(5, of{"b": 9}), "n2": room(5, of{"c": 9})}, "b c"},
 		"nothing is known of the room":   {map[string]lease.Room{"n1": {Deleted: of{"a": 1}}}, ""},
 	} {
-		var k keeper
+		var k purgePlanner
 		if got := names(k.next(env.Boot(time.Hour), noon, all, c.rooms)); got != c.want {
 			t.Errorf("%s: %q goes, not %q", name, got, c.want)
 		}
 	}
 
 	// Nothing else is purged until the node has reported its new free space.
-	var k keeper
+	var k purgePlanner
 	now := env.Boot(time.Hour)
 	for _, c := range []struct {
 		after time.Duration
@@ -119,7 +119,7 @@ func TestRoomOfDeletedVolumes(t *testing.T) {
 		want  string
 	}{
 		{0, all, of{"a": 9, "b": 9}, "a"},
-		{roomTime - 1, all[1:], of{"b": 9}, ""},
+		{spaceReportDelay - 1, all[1:], of{"b": 9}, ""},
 		{time.Minute, all[1:], of{"a": 9, "b": 9}, ""}, // the files of a still exist
 		{time.Minute, all[1:], of{"b": 9}, "b"},
 	} {

@@ -25,11 +25,11 @@ import (
 // leads in the same term, because a leader that was deposed and reelected has not seen the leases
 // that another leader granted in between.
 func (ld *Leader) evictLost(ctx context.Context, term uint64) {
-	lost, active, me := ld.Table.Accused(), ld.Active(), ld.Self().Node
+	lost, active, me := ld.Table.Lost(), ld.Active(), ld.Self().Node
 	// Skip this node: its renewals use the same kind of stream, and other nodes will notice if they
 	// fail. Also skip the nodes that were evicted since the leases were checked.
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
-	if voters := ld.Raft.Configuration().Voters(); ld.Table.Deaf(lost, voters) {
+	if voters := ld.Raft.Configuration().Voters(); ld.Table.LeaderIsolated(lost, voters) {
 		if ld.Rules.MayHandOn(ld.Table.Led()) {
 			ld.HandOn("", "Raft replication works, but too few lease renewals reach the leader in time, "+
 				"so the leader's network is probably at fault")
@@ -50,7 +50,7 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 		if len(words) > 0 {
 			l.Reason += "; " + detect.Words(words)
 		}
-		if t := status.DiskText(ld.Sight(l.Node, l.Incarnation), l.For); t != "" {
+		if t := status.QuorumDiskText(ld.Sight(l.Node, l.Incarnation), l.For); t != "" {
 			l.Reason += "; " + t
 		}
 		if err := ld.evictSilent(ctx, term, l); err != nil && ctx.Err() == nil {
@@ -69,7 +69,7 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 			return err
 		}
 	}
-	if !ld.Table.Condemn(l.Member) {
+	if !ld.Table.BeginEviction(l.Member) {
 		return nil // the member has renewed in the meantime
 	}
 
@@ -81,7 +81,7 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 			return err
 		}
 	}
-	ld.Table.Pardon(l.Member)
+	ld.Table.EndEviction(l.Member)
 	return err
 }
 

@@ -20,9 +20,9 @@ import (
 // rates, and a worker checks its clock only every few milliseconds.
 const silenceMargin = time.Second
 
-// pursue advances each open fence by one step. Only the leader calls it, and its decisions take
+// advanceFences advances each open fence by one step. Only the leader calls it, and its decisions take
 // effect only when they are committed.
-func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
+func (ld *Leader) advanceFences(ctx context.Context, l *drive.Leader) {
 	t := ld.Config.Times()
 	lease := ld.LongestLease()
 	seen := drive.Seen{Leader: ld.Self().Node, NoPause: ld.Config.Fence.AssumeNoPause, TTL: lease, Lease: t.TTL,
@@ -44,7 +44,7 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 				ld.Log.Error("cannot use the fence methods of a node", zap.String("victim", d.Open.Node), zap.Error(d.Err))
 			}
 		}
-		if (d.Act.Start != nil || d.Act.Close != nil) && ld.awaitsProof(&d.Open) {
+		if (d.Act.Start != nil || d.Act.Close != nil) && ld.awaitsCleanStop(&d.Open) {
 			why[d.Open.Node] = "the node's own confirmation that it has shut down cleanly"
 			continue
 		}
@@ -52,7 +52,7 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 			why[d.Open.Node] = "a lease for " + seen.Leader + ", which will run the fence agent"
 			continue
 		}
-		if err := ld.carryOut(ctx, d.Open, d.Act); err != nil && ctx.Err() == nil {
+		if err := ld.applyFenceAction(ctx, d.Open, d.Act); err != nil && ctx.Err() == nil {
 			ld.Log.Warn("cannot record the next fencing step", zap.String("victim", d.Open.Node), zap.Error(err))
 		}
 	}
@@ -61,7 +61,7 @@ func (ld *Leader) pursue(ctx context.Context, l *drive.Leader) {
 	ld.mu.Unlock()
 }
 
-func (ld *Leader) carryOut(ctx context.Context, o fencing.Open, act drive.Act) error {
+func (ld *Leader) applyFenceAction(ctx context.Context, o fencing.Open, act drive.Act) error {
 	ctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
 	defer cancel()
 	switch {

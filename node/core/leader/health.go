@@ -14,28 +14,28 @@ import (
 // log, or whether its workers are serving. This file tracks those conditions.
 
 const (
-	// shutLast is how long a worker may be out of service before status reports it. A worker is
+	// outOfServiceAfter is how long a worker may be out of service before status reports it. A worker is
 	// briefly out of service whenever it or its control process starts.
-	shutLast = 5 * time.Second
-	// behindLast is how long a node may lag behind the Raft log before status reports it.
-	behindLast = 10 * time.Second
+	outOfServiceAfter = 5 * time.Second
+	// laggingAfter is how long a node may lag behind the Raft log before status reports it.
+	laggingAfter = 10 * time.Second
 )
 
 // health tracks the condition of the nodes that hold a lease. The zero value is ready to use.
 type health struct {
-	ills status.Spells
-	pace pace
+	failures status.Spells
+	progress logProgress
 }
 
-// pace tracks whether nodes keep up with the Raft log.
-type pace struct {
+// logProgress tracks whether nodes keep up with the Raft log.
+type logProgress struct {
 	mu   sync.Mutex
 	want map[string]uint64 // the index that each node is expected to reach next
 }
 
 // behind reports whether a node has not yet applied the entries that were committed at the time of
 // an earlier renewal.
-func (p *pace) behind(node string, applied, committed uint64) bool {
+func (p *logProgress) behind(node string, applied, committed uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if applied < p.want[node] {
@@ -53,12 +53,12 @@ func (ld *Leader) Watch(r lease.Renewal) {
 	now := ld.Clock.Now()
 	note := func(what string, wrong bool, why string) {
 		if name := r.Node + " " + what; wrong {
-			ld.health.ills.Bad(name, why, now)
+			ld.health.failures.Bad(name, why, now)
 		} else {
-			ld.health.ills.Good(name)
+			ld.health.failures.Good(name)
 		}
 	}
-	note("log", ld.health.pace.behind(r.Node, r.Applied, ld.Cluster().Index()), "")
+	note("log", ld.health.progress.behind(r.Node, r.Applied, ld.Cluster().Index()), "")
 	for kind, w := range r.Workers {
 		// A worker that is down is already reported through its state.
 		note(kind, w.State != "serving" && w.State != "down", w.State)
@@ -66,15 +66,15 @@ func (ld *Leader) Watch(r lease.Renewal) {
 }
 
 // Ills returns the persistent problems of nodes, by node name.
-func (ld *Leader) Ills() map[string]status.Ill {
-	out := map[string]status.Ill{}
-	for _, l := range ld.health.ills.List(ld.Clock.Now(), shutLast) {
+func (ld *Leader) Ills() map[string]status.NodeHealth {
+	out := map[string]status.NodeHealth{}
+	for _, l := range ld.health.failures.List(ld.Clock.Now(), outOfServiceAfter) {
 		node, what, _ := strings.Cut(l.Name, " ")
 		x := out[node]
 		switch {
 		case what != "log":
 			x.Workers = append(x.Workers, status.Lasting{Name: what, Why: l.Why, For: l.For})
-		case l.For >= behindLast:
+		case l.For >= laggingAfter:
 			x.Behind = l.For
 		}
 		out[node] = x
@@ -82,11 +82,11 @@ func (ld *Leader) Ills() map[string]status.Ill {
 	return out
 }
 
-// forgetIlls discards the observations of an earlier term. It is called when this node becomes the
+// resetHealth discards the observations of an earlier term. It is called when this node becomes the
 // leader.
-func (ld *Leader) forgetIlls() {
-	ld.health.ills.Only(nil)
-	ld.health.pace.mu.Lock()
-	defer ld.health.pace.mu.Unlock()
-	clear(ld.health.pace.want)
+func (ld *Leader) resetHealth() {
+	ld.health.failures.Only(nil)
+	ld.health.progress.mu.Lock()
+	defer ld.health.progress.mu.Unlock()
+	clear(ld.health.progress.want)
 }

@@ -13,7 +13,7 @@ import (
 
 // A node that applies entries, however late, is never behind for long. A node that cannot persist
 // entries is behind. In an idle cluster no node is behind.
-func TestWhoIsBehind(t *testing.T) {
+func TestLaggingNodes(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3", "n4")
@@ -33,7 +33,7 @@ func TestWhoIsBehind(t *testing.T) {
 	if w := ills["n2"].Workers; len(w) != 1 || w[0].Name != "locks" || w[0].Why != "shut" {
 		t.Errorf("workers: %+v", w)
 	}
-	ld.forgetIlls()
+	ld.resetHealth()
 	for range 100 {
 		clock.Step(200 * time.Millisecond)
 		ld.Watch(lease.Renewal{Node: "n3", Applied: start})

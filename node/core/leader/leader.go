@@ -24,9 +24,9 @@ import (
 // Leader runs the leader's tasks whenever this node leads.
 type Leader struct {
 	Needs
-	ctx    context.Context // canceled when the control process stops
-	hangs  status.Spells   // tasks that are slow or blocked
-	health health
+	ctx        context.Context // canceled when the control process stops
+	stuckTasks status.Spells   // tasks that are slow or blocked
+	health     health
 
 	mu struct {
 		sync.Mutex
@@ -34,7 +34,7 @@ type Leader struct {
 		draining map[string]env.Boot // when each stopping node began to drain
 		// proving holds the nodes that were stopped cleanly, each with its deadline for proving
 		// that.
-		proving map[string]proofWait
+		proving map[string]cleanStopDeadline
 	}
 }
 
@@ -78,7 +78,7 @@ func (ld *Leader) Run(ctx context.Context) {
 		if l.Self {
 			lctx, cancel := context.WithCancel(ctx)
 			done := make(chan struct{})
-			go func() { defer close(done); ld.reign(lctx) }()
+			go func() { defer close(done); ld.runAsLeader(lctx) }()
 			select {
 			case <-next:
 			case <-ctx.Done():
@@ -97,8 +97,8 @@ func (ld *Leader) Run(ctx context.Context) {
 	}
 }
 
-// reign runs the leader's tasks for one period of leadership.
-func (ld *Leader) reign(ctx context.Context) {
+// runAsLeader runs the leader's tasks for one period of leadership.
+func (ld *Leader) runAsLeader(ctx context.Context) {
 	// Until the barrier completes, the local state may lag behind acknowledged entries.
 	var term uint64
 	for {
@@ -113,9 +113,9 @@ func (ld *Leader) reign(ctx context.Context) {
 	ld.Table.Lead()
 	var kept sync.WaitGroup
 	defer kept.Wait()
-	kept.Go(func() { ld.judge(ctx) })
+	kept.Go(func() { ld.checkLeases(ctx) })
 
-	ld.forgetIlls()
+	ld.resetHealth()
 	for _, begin := range ld.Begin {
 		begin(ctx)
 	}
@@ -124,8 +124,8 @@ func (ld *Leader) reign(ctx context.Context) {
 	for _, loop := range ld.Beside {
 		kept.Go(func() { loop(ctx) })
 	}
-	for _, d := range ld.duties(ctx, term) {
-		kept.Go(func() { ld.perform(ctx, d) })
+	for _, d := range ld.tasks(ctx, term) {
+		kept.Go(func() { ld.runTask(ctx, d) })
 	}
 	<-ctx.Done()
 }

@@ -71,7 +71,7 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 	for lingers(own) == "n2" {
 		clock.Step(50 * time.Millisecond)
 		m.Table.Tick()
-		m.tendLockspaces(t.Context(), h.Raft.Term())
+		m.evictLockspaceBlockers(t.Context(), h.Raft.Term())
 		if clock.Now().Sub(began) > 2*ttl {
 			t.Fatal("the locks wait for ever")
 		}
@@ -86,7 +86,7 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 
 // A node that served a volume of a shared volume group is fenced only at the targets. It may still
 // write to the group's disks, so no other node gets its locks until it is dead or has rejoined.
-func TestWhoServedASharedVolumeKeepsItsLock(t *testing.T) {
+func TestPrimaryOfASharedVolumeKeepsItsLock(t *testing.T) {
 	t.Parallel()
 	st := &storage.State{Volumes: map[string]*storage.Volume{"v": {Name: "db", Store: "lvm:vg0/data", LV: "lv-1",
 		Config: replica.Config{Primary: "n2"}}}, Workers: map[string]*storage.Worker{}}

@@ -18,10 +18,10 @@ import (
 // members of the lockspace are blocked in the meantime (SAFETY §5).
 const stopTime = 10 * time.Second
 
-// unstopped returns the nodes that must stop a lockspace and have not reported doing so. It maps
+// pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing so. It maps
 // each node name to one key per pending stop. A lockspace is skipped while Lingers returns a node
 // for it, because no node can report its stop during that time.
-func (ld *Leader) unstopped() map[string][]string {
+func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
 		for _, sp := range v.Locks.State().Spaces {
@@ -44,10 +44,10 @@ func (ld *Leader) unstopped() map[string][]string {
 	return out
 }
 
-// tendLockspaces evicts the nodes that do not stop a lockspace in time. It evicts only in the term
+// evictLockspaceBlockers evicts the nodes that do not stop a lockspace in time. It evicts only in the term
 // in which it waited for them.
-func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
-	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.unstopped()))...), stopTime)
+func (ld *Leader) evictLockspaceBlockers(ctx context.Context, term uint64) {
+	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.pendingLockspaceStops()))...), stopTime)
 	if len(late) == 0 {
 		return
 	}
@@ -62,7 +62,7 @@ func (ld *Leader) tendLockspaces(ctx context.Context, term uint64) {
 		return
 	}
 
-	for n, waits := range ld.unstopped() {
+	for n, waits := range ld.pendingLockspaceStops() {
 		rec, known := ld.Record(n)
 		if !known || !rec.Active() || !slices.ContainsFunc(waits, func(w string) bool { return slices.Contains(late, w) }) {
 			continue

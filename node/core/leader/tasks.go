@@ -20,33 +20,33 @@ type Task struct {
 	Run   func(ctx context.Context)
 }
 
-// duties returns the leader's tasks for one term. The context termCtx is canceled when the term ends.
+// tasks returns the leader's tasks for one term. The context termCtx is canceled when the term ends.
 // Checking the leases is not a Task, because that loop must never block (see judge).
-func (ld *Leader) duties(termCtx context.Context, term uint64) []Task {
+func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 	const often = 50 * time.Millisecond
 	ttl := ld.Config.Times().TTL
 	var open drive.Leader
 	var plan voterPlan
-	var vols tending
-	var kept keeper
+	var vols volumeMaintenance
+	var kept purgePlanner
 
 	return append([]Task{
 		{"evict lost nodes", often, 0, func(context.Context) { ld.evictLost(termCtx, term) }},
-		{"fence evicted nodes", often, 5 * ttl, func(ctx context.Context) { ld.pursue(ctx, &open) }},
-		{"update the voters", Seldom, 15 * time.Second, func(ctx context.Context) { ld.voters(ctx, &plan) }},
-		{"place volumes", Seldom, 5 * ttl, func(ctx context.Context) { ld.tendVolumes(ctx, &vols) }},
+		{"fence evicted nodes", often, 5 * ttl, func(ctx context.Context) { ld.advanceFences(ctx, &open) }},
+		{"update the voters", Seldom, 15 * time.Second, func(ctx context.Context) { ld.updateVoters(ctx, &plan) }},
+		{"place volumes", Seldom, 5 * ttl, func(ctx context.Context) { ld.maintainVolumes(ctx, &vols) }},
 		{"erase deleted volumes", Seldom, 5 * ttl, func(ctx context.Context) { ld.eraseDeleted(ctx, &kept) }},
 		{"evict nodes that block a lockspace", Seldom, 5 * ttl,
-			func(ctx context.Context) { ld.tendLockspaces(ctx, term) }},
+			func(ctx context.Context) { ld.evictLockspaceBlockers(ctx, term) }},
 	}, ld.Duties...)
 }
 
-// perform runs a task periodically until ctx is canceled.
-func (ld *Leader) perform(ctx context.Context, d Task) {
-	defer ld.hangs.Good(d.Name)
-	again(ctx, d.Every, func() {
+// runTask runs a task periodically until ctx is canceled.
+func (ld *Leader) runTask(ctx context.Context, d Task) {
+	defer ld.stuckTasks.Good(d.Name)
+	runEvery(ctx, d.Every, func() {
 		began := ld.Clock.Now()
-		first := ld.hangs.Bad(d.Name, "", began) // cleared when a round finishes in time
+		first := ld.stuckTasks.Bad(d.Name, "", began) // cleared when a round finishes in time
 		rctx, cancel := ctx, context.CancelFunc(func() {})
 		if d.Limit > 0 {
 			rctx, cancel = context.WithTimeout(ctx, d.Limit)
@@ -55,17 +55,17 @@ func (ld *Leader) perform(ctx context.Context, d Task) {
 		cancel()
 		switch took := ld.Clock.Now().Sub(began); {
 		case took < slowRound:
-			ld.hangs.Good(d.Name)
+			ld.stuckTasks.Good(d.Name)
 		case first: // log once, not on every retry
 			ld.Log.Warn("leader task is slow", zap.String("duty", d.Name), zap.Duration("took", took))
 		}
 	})
 }
 
-// judge periodically checks the leases and determines which nodes are lost. It sends no requests
+// checkLeases periodically checks the leases and determines which nodes are lost. It sends no requests
 // and writes nothing, so it is late only if the whole process is.
-func (ld *Leader) judge(ctx context.Context) {
-	again(ctx, ld.Rules.Tick, func() {
+func (ld *Leader) checkLeases(ctx context.Context) {
+	runEvery(ctx, ld.Rules.Tick, func() {
 		if late := ld.Table.Tick(); late > 0 {
 			ld.Log.Warn("leader process stalled; lease renewals missed during the stall will not cause evictions",
 				zap.Duration("late", late))
@@ -74,8 +74,8 @@ func (ld *Leader) judge(ctx context.Context) {
 	})
 }
 
-// again calls f at intervals of d until ctx is canceled.
-func again(ctx context.Context, d time.Duration, f func()) {
+// runEvery calls f at intervals of d until ctx is canceled.
+func runEvery(ctx context.Context, d time.Duration, f func()) {
 	tick := time.NewTicker(d)
 	defer tick.Stop()
 	for {
@@ -96,9 +96,9 @@ const (
 	// slowRound is the duration from which a round counts as slow. A round takes less unless
 	// something unusual blocks it.
 	slowRound = 500 * time.Millisecond
-	// hangTime is how long a task may make no progress before status reports it.
-	hangTime = 10 * time.Second
+	// stuckAfter is how long a task may make no progress before status reports it.
+	stuckAfter = 10 * time.Second
 )
 
-// Hanging returns the tasks that have made no progress for hangTime.
-func (ld *Leader) Hanging() []status.Lasting { return ld.hangs.List(ld.Clock.Now(), hangTime) }
+// Hanging returns the tasks that have made no progress for stuckAfter.
+func (ld *Leader) Hanging() []status.Lasting { return ld.stuckTasks.List(ld.Clock.Now(), stuckAfter) }

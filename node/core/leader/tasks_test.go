@@ -20,7 +20,7 @@ import (
 
 // A duty that never returns blocks neither the other duties nor the end of the term. It is reported
 // after it has hung for long enough.
-func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
+func TestStuckTaskDoesNotBlockOthers(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	m := New(t.Context(), Needs{Base: localnode.Base{Clock: clock, Log: zap.NewNop()}})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -30,13 +30,13 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 
 	hung, rounds := make(chan struct{}), make(chan struct{})
 	wg.Go(func() {
-		m.perform(ctx, Task{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
+		m.runTask(ctx, Task{"ask the arbiter", time.Millisecond, time.Hour, func(ctx context.Context) {
 			close(hung) // a concurrent second round would panic here
 			<-ctx.Done()
 		}})
 	})
 	wg.Go(func() {
-		m.perform(ctx, Task{"fence", time.Millisecond, time.Hour, func(context.Context) {
+		m.runTask(ctx, Task{"fence", time.Millisecond, time.Hour, func(context.Context) {
 			select {
 			case rounds <- struct{}{}:
 			case <-ctx.Done():
@@ -47,19 +47,19 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 	for range 10 {
 		<-rounds
 	}
-	if l := m.hangs.List(clock.Now(), hangTime); len(l) != 0 {
+	if l := m.stuckTasks.List(clock.Now(), stuckAfter); len(l) != 0 {
 		t.Errorf("said at once: %v", l)
 	}
-	clock.Step(hangTime)
+	clock.Step(stuckAfter)
 	<-rounds // a round that was in progress also took the 10 s
 	<-rounds
 	<-rounds
-	if l := m.hangs.List(clock.Now(), hangTime); len(l) != 1 || l[0].Name != "ask the arbiter" || l[0].For != hangTime {
+	if l := m.stuckTasks.List(clock.Now(), stuckAfter); len(l) != 1 || l[0].Name != "ask the arbiter" || l[0].For != stuckAfter {
 		t.Errorf("what hangs: %v", l)
 	}
 	cancel()
 	wg.Wait()
-	if l := m.hangs.List(clock.Now().Add(time.Hour), 0); len(l) != 0 {
+	if l := m.stuckTasks.List(clock.Now().Add(time.Hour), 0); len(l) != 0 {
 		t.Errorf("who leads no more still hangs: %v", l)
 	}
 }
@@ -67,7 +67,7 @@ func TestADutyThatHangsHoldsUpNoOther(t *testing.T) {
 // The leader is paused, as in a virtual machine migration, for longer than a node may take to stop
 // a lockspace. n3 has reported its stop in time, but the leader sees the report only after it
 // resumes.
-func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
+func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
@@ -81,7 +81,7 @@ func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
 	round := func(d time.Duration) {
 		clock.Step(d)
 		m.Table.Tick()
-		m.tendLockspaces(t.Context(), h.Raft.Term())
+		m.evictLockspaceBlockers(t.Context(), h.Raft.Term())
 	}
 	status := func(n string) members.Status { rec, _ := m.Record(n); return rec.Status }
 	for _, n := range []string{"n1", "n3"} {
@@ -93,7 +93,7 @@ func TestALeaderThatStoodStillEvictsNobodyOverALockspace(t *testing.T) {
 
 	round(50 * time.Millisecond)
 	clock.Step(stopTime + time.Second)
-	m.tendLockspaces(t.Context(), h.Raft.Term()) // before the leader has noticed its stall
+	m.evictLockspaceBlockers(t.Context(), h.Raft.Term()) // before the leader has noticed its stall
 	round(0)
 	round(50 * time.Millisecond)
 	if s := status("n3"); s != members.Member {

@@ -17,14 +17,14 @@ import (
 
 // Spots returns the leader's view of the storage nodes and the volumes.
 func (ld *Leader) Spots() ([]placement.Spot, map[string]*storage.Volume) {
-	nodes := ld.storageNodes()
+	nodes := ld.nodesWithoutLoad()
 	var vols map[string]*storage.Volume
 	ld.Cluster().Read(func(v machines.View) { vols = v.Storage.Shared().Volumes })
 	return placement.Spots(nodes, vols), vols
 }
 
-// storageNodes returns the storage nodes without accounting for the volumes on them.
-func (ld *Leader) storageNodes() map[string]placement.Spot {
+// nodesWithoutLoad returns the storage nodes without accounting for the volumes on them.
+func (ld *Leader) nodesWithoutLoad() map[string]placement.Spot {
 	leases := ld.Table.Leases()
 	nodes := map[string]placement.Spot{}
 	now := ld.Clock.Now()
@@ -48,27 +48,27 @@ func (ld *Leader) storageNodes() map[string]placement.Spot {
 	return nodes
 }
 
-// tending is the state that tendVolumes keeps between rounds.
-type tending struct {
-	placement.Tender
+// volumeMaintenance is the state that maintainVolumes keeps between rounds.
+type volumeMaintenance struct {
+	placement.Planner
 	records localnode.Records // as of the last check
 	online  map[string]bool
 	again   env.Boot
 }
 
-// tendAgain is the interval at which the volumes are checked if nothing has changed.
-const tendAgain = 5 * time.Second
+// maintenanceInterval is the interval at which the volumes are checked if nothing has changed.
+const maintenanceInterval = 5 * time.Second
 
-// tendVolumes runs one round of automatic volume maintenance on the leader.
-func (ld *Leader) tendVolumes(ctx context.Context, t *tending) {
+// maintainVolumes runs one round of automatic volume maintenance on the leader.
+func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	now, records, online := ld.Clock.Now(), ld.Records(), map[string]bool{}
-	for name, s := range ld.storageNodes() {
+	for name, s := range ld.nodesWithoutLoad() {
 		online[name] = s.Online
 	}
 	if records == t.records && maps.Equal(online, t.online) && !t.Waits && now < t.again {
 		return
 	}
-	t.records, t.online, t.again = records, online, now.Add(tendAgain)
+	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
 	spots, vols := ld.Spots()
 	for _, c := range t.Next(now, vols, spots) {

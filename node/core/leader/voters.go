@@ -18,8 +18,8 @@ type voterPlan struct {
 	since map[string]env.Boot
 }
 
-// voters moves the Raft configuration one step closer to the current membership.
-func (ld *Leader) voters(ctx context.Context, plan *voterPlan) {
+// updateVoters moves the Raft configuration one step closer to the current membership.
+func (ld *Leader) updateVoters(ctx context.Context, plan *voterPlan) {
 	if plan.since == nil {
 		plan.since = map[string]env.Boot{}
 	}

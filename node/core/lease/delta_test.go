@@ -51,7 +51,7 @@ func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 				if got.Volumes == nil && len(got.VolumeChanges.Other) == 0 {
 					left++
 				}
-				if err := got.whole(heard); err != nil {
+				if err := got.fromDelta(heard); err != nil {
 					t.Fatal(err)
 				}
 				if !reflect.DeepEqual(got.Volumes, vols) || !reflect.DeepEqual(got.Sessions, sessions) {
@@ -71,7 +71,7 @@ func TestRenewalsLeaveOutWhatTheLeaderKnows(t *testing.T) {
 // TestARenewalThatMissedOneEndsTheStream checks that a gap in the changes closes the stream. The
 // member then opens a new stream and sends the full lists.
 func TestARenewalThatMissedOneEndsTheStream(t *testing.T) {
-	s := newStand(t, 1)
+	s := newTestLeader(t, 1)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
 	go func() { done <- s.g.Serve(t.Context(), "n1", b) }()
@@ -86,7 +86,7 @@ func TestARenewalThatMissedOneEndsTheStream(t *testing.T) {
 	}()
 	for i := range 3 {
 		r := Renewal{Seq: uint64(i), Node: "n1", Incarnation: 1, BootID: "b1", Volumes: []ipc.VolumeReport{{UUID: fmt.Sprint(i)}}}
-		if r.brief(told); i == 1 {
+		if r.toDelta(told); i == 1 {
 			continue // lost
 		}
 		if err := c.Send(tRenew, r); err != nil {

@@ -38,8 +38,8 @@ func newBubbleClock() env.Clock { return bubbleClock{began: time.Now()} }
 
 func (c bubbleClock) Now() env.Boot { return env.Boot(time.Hour + time.Since(c.began)) }
 
-// stand is a test fixture with a leader and one member, connected by a pipe.
-type stand struct {
+// testLeader is a test fixture with a leader and one member, connected by a pipe.
+type testLeader struct {
 	g         *Granter
 	r         *Renewer
 	verifyErr atomic.Pointer[error]
@@ -54,8 +54,8 @@ type stand struct {
 	dialed []string
 }
 
-func newStand(t *testing.T, inc uint64) *stand {
-	s := &stand{rec: members.Record{Name: "n1", Incarnation: 1, BootID: "b1", Status: members.Member}}
+func newTestLeader(t *testing.T, inc uint64) *testLeader {
+	s := &testLeader{rec: members.Record{Name: "n1", Incarnation: 1, BootID: "b1", Status: members.Member}}
 	s.leads.Store(true)
 	log, clock := zaptest.NewLogger(t), newBubbleClock()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -102,7 +102,7 @@ func newStand(t *testing.T, inc uint64) *stand {
 	return s
 }
 
-func (s *stand) wait(t *testing.T, what string, ok func() bool) {
+func (s *testLeader) wait(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for range 6000 {
 		s.mu.Lock()
@@ -117,7 +117,7 @@ func (s *stand) wait(t *testing.T, what string, ok func() bool) {
 }
 
 func TestALeaseCountsFromTheSendOfItsRequest(t *testing.T) {
-	s := newStand(t, 1)
+	s := newTestLeader(t, 1)
 	s.wait(t, "five grants", func() bool { return len(s.ends) >= 5 })
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -131,9 +131,9 @@ func TestALeaseCountsFromTheSendOfItsRequest(t *testing.T) {
 	}
 }
 
-func TestNoProofNoGrant(t *testing.T) {
+func TestNoGrantWithoutVerifiedLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStand(t, 1)
+		s := newTestLeader(t, 1)
 		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 		err := errors.New("deposed")
 		s.verifyErr.Store(&err)
@@ -152,8 +152,8 @@ func TestNoProofNoGrant(t *testing.T) {
 	})
 }
 
-func TestARefusalNamesWhomToAsk(t *testing.T) {
-	s := newStand(t, 1)
+func TestDenialNamesTheLeader(t *testing.T) {
+	s := newTestLeader(t, 1)
 	s.leads.Store(false)
 	s.wait(t, "the hint is followed", func() bool {
 		for _, d := range s.dialed {
@@ -167,7 +167,7 @@ func TestARefusalNamesWhomToAsk(t *testing.T) {
 	s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 }
 
-func TestWhoMustBeAdmittedIsTold(t *testing.T) {
+func TestDenialRequestsAdmission(t *testing.T) {
 	for name, c := range map[string]struct {
 		inc  uint64
 		rec  members.Record
@@ -179,7 +179,7 @@ func TestWhoMustBeAdmittedIsTold(t *testing.T) {
 		"removed":         {1, members.Record{Name: "other"}, Unknown},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newStand(t, c.inc)
+			s := newTestLeader(t, c.inc)
 			s.mu.Lock()
 			s.rec = c.rec
 			s.ends = nil
@@ -189,8 +189,8 @@ func TestWhoMustBeAdmittedIsTold(t *testing.T) {
 	}
 }
 
-func TestNobodyRenewsForAnother(t *testing.T) {
-	s := newStand(t, 1)
+func TestNodeCannotRenewForAnother(t *testing.T) {
+	s := newTestLeader(t, 1)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
 	go func() { done <- s.g.Serve(t.Context(), "n2", b) }()
@@ -260,8 +260,8 @@ func TestADeadLeadersStreamIsLeft(t *testing.T) {
 	}
 }
 
-// TestASecondStreamBesideASilentOne simulates a first connection whose packets are lost repeatedly.
-func TestASecondStreamBesideASilentOne(t *testing.T) {
+// TestSilentStreamTriggersASecondOne simulates a first connection whose packets are lost repeatedly.
+func TestSilentStreamTriggersASecondOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 4 * time.Second
 		ctx, cancel := context.WithCancel(t.Context())
@@ -315,9 +315,9 @@ func TestASecondStreamBesideASilentOne(t *testing.T) {
 	})
 }
 
-// TestALateRenewalSaysNothing checks that a renewal is ignored if a newer one has already arrived
+// TestLateRenewalIsIgnored checks that a renewal is ignored if a newer one has already arrived
 // on another stream.
-func TestALateRenewalSaysNothing(t *testing.T) {
+func TestLateRenewalIsIgnored(t *testing.T) {
 	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
 	tb.Lead()
 	say := func(sent env.Boot, state string) bool {
@@ -335,11 +335,11 @@ func TestALateRenewalSaysNothing(t *testing.T) {
 	}
 }
 
-// TestASlowProofEndsNoStream checks that a slow verification of leadership keeps the stream open.
+// TestSlowVerificationKeepsTheStream checks that a slow verification of leadership keeps the stream open.
 // On a lossy network, a new stream would take longer than the rest of the lease.
-func TestASlowProofEndsNoStream(t *testing.T) {
+func TestSlowVerificationKeepsTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStand(t, 1)
+		s := newTestLeader(t, 1)
 		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 		slow := fmt.Errorf("verify leader: %w", context.DeadlineExceeded)
 		s.verifyErr.Store(&slow)
@@ -357,11 +357,11 @@ func TestASlowProofEndsNoStream(t *testing.T) {
 	})
 }
 
-// TestProofsAreShared checks that many renewals share one verification of leadership, which costs a
+// TestVerificationsAreBatched checks that many renewals share one verification of leadership, which costs a
 // request to every node. An isolated renewal does not wait.
-func TestProofsAreShared(t *testing.T) {
+func TestVerificationsAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStand(t, 1)
+		s := newTestLeader(t, 1)
 		s.wait(t, "a grant", func() bool { return len(s.ends) > 0 })
 		a, b := net.Pipe()
 		go func() { _, _ = io.Copy(io.Discard, a) }()
@@ -369,7 +369,7 @@ func TestProofsAreShared(t *testing.T) {
 		proofs, began := s.verified.Load(), time.Now()
 		const n = 500
 		for range n {
-			s.g.queue <- waiting{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, ipc.NewConn(b), b}
+			s.g.queue <- pendingRenewal{Renewal{Node: "n1", Incarnation: 1, BootID: "b1"}, ipc.NewConn(b), b}
 		}
 		took := time.Since(began)
 		if got, most := s.verified.Load()-proofs, int64(took/(s.g.TTL/40))+2; got > most || got >= n/5 {
@@ -378,9 +378,9 @@ func TestProofsAreShared(t *testing.T) {
 	})
 }
 
-// TestWhoAsksIsNotSilent checks that a leader that temporarily cannot verify its leadership does
+// TestPendingRenewalPreventsEviction checks that a leader that temporarily cannot verify its leadership does
 // not declare a node lost whose renewals are waiting for that verification.
-func TestWhoAsksIsNotSilent(t *testing.T) {
+func TestPendingRenewalPreventsEviction(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)
 	tb := NewTable(cfg, clock)
@@ -410,10 +410,10 @@ func TestWhoAsksIsNotSilent(t *testing.T) {
 	}
 }
 
-// TestOnlyTheAdmittedKernelSpeaksForAMember simulates a reset of n2. Its new kernel requests leases
+// TestOnlyTheAdmittedBootRenews simulates a reset of n2. Its new kernel requests leases
 // and is denied, and its request for admission does not get through. The admitted kernel must be
 // detected as dead.
-func TestOnlyTheAdmittedKernelSpeaksForAMember(t *testing.T) {
+func TestOnlyTheAdmittedBootRenews(t *testing.T) {
 	for _, next := range []Renewal{
 		{Node: "n2", Incarnation: 1, BootID: "new"},
 		{Node: "n2", Incarnation: 0, BootID: "old"}, // its disk was rolled back
@@ -441,10 +441,10 @@ func TestOnlyTheAdmittedKernelSpeaksForAMember(t *testing.T) {
 	}
 }
 
-// TestALeaderHearsWhoWasRebooted simulates a reset of all nodes. Their new kernels are denied
+// TestRebootedNodesDoNotIsolateTheLeader simulates a reset of all nodes. Their new kernels are denied
 // leases until the old leases have expired. The leader must not consider itself deaf, because a
 // leadership transfer would restart that wait.
-func TestALeaderHearsWhoWasRebooted(t *testing.T) {
+func TestRebootedNodesDoNotIsolateTheLeader(t *testing.T) {
 	voters := []string{"n1", "n2", "n3"}
 	for _, asks := range []bool{true, false} {
 		clock := env.NewManual(env.Boot(time.Hour))
@@ -465,8 +465,8 @@ func TestALeaderHearsWhoWasRebooted(t *testing.T) {
 				break
 			}
 		}
-		if len(lost) != 2 || tb.Deaf(lost, voters) == asks {
-			t.Errorf("they ask: %v; lost are %v, and the leader hears badly: %v", asks, lost, tb.Deaf(lost, voters))
+		if len(lost) != 2 || tb.LeaderIsolated(lost, voters) == asks {
+			t.Errorf("they ask: %v; lost are %v, and the leader hears badly: %v", asks, lost, tb.LeaderIsolated(lost, voters))
 		}
 	}
 }

@@ -23,10 +23,10 @@ type Witness struct {
 
 	wg    sync.WaitGroup
 	mu    sync.Mutex
-	found map[string]finding // by node
+	found map[string]probeResult // by node
 }
 
-type finding struct {
+type probeResult struct {
 	busy  bool
 	reach detect.Reach // empty until the first result
 	at    env.Boot
@@ -43,7 +43,7 @@ func (w *Witness) Look(nodes []string) {
 		}
 		f.busy = true
 		if w.found == nil {
-			w.found = map[string]finding{}
+			w.found = map[string]probeResult{}
 		}
 		w.found[n] = f
 		w.wg.Go(func() {
@@ -51,7 +51,7 @@ func (w *Witness) Look(nodes []string) {
 			defer cancel()
 			r := reachOf(w.Dial(ctx, n))
 			w.mu.Lock()
-			w.found[n] = finding{reach: r, at: w.Clock.Now()}
+			w.found[n] = probeResult{reach: r, at: w.Clock.Now()}
 			w.mu.Unlock()
 			w.Kick()
 		})

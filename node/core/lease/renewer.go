@@ -46,17 +46,17 @@ func (r *Renewer) Run(ctx context.Context) {
 		if l, _ := r.Leader(); l.Name != last {
 			last, try = l.Name, 0
 		}
-		p, ok := r.whom(try)
+		p, ok := r.nextPeer(try)
 		if ok {
-			r.attend(ctx, p)
+			r.renewWith(ctx, p)
 		}
 		_ = r.Clock.Sleep(ctx, r.Interval/2)
 	}
 }
 
-// whom returns the next node to try. It prefers the leader according to Raft, then the node named
+// nextPeer returns the next node to try. It prefers the leader according to Raft, then the node named
 // in a denial, then any peer.
-func (r *Renewer) whom(try int) (localnode.Peer, bool) {
+func (r *Renewer) nextPeer(try int) (localnode.Peer, bool) {
 	if p, ok := r.Leader(); ok && try%3 != 2 {
 		return p, true
 	}
@@ -79,11 +79,11 @@ var errDenied = errors.New("lease denied")
 // streams is the maximum number of streams that a member opens to one leader.
 const streams = 3
 
-// attend renews the lease with p until all streams to p have closed. Under heavy packet loss, TCP
+// renewWith renews the lease with p until all streams to p have closed. Under heavy packet loss, TCP
 // assumes congestion and backs off, so a stream can be silent for longer than a lease lasts. A new
 // stream needs several round trips. So attend opens another stream in parallel with a silent one,
 // and keeps the stream that delivers the next grant.
-func (r *Renewer) attend(ctx context.Context, p localnode.Peer) {
+func (r *Renewer) renewWith(ctx context.Context, p localnode.Peer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	was, _ := r.Leader()
@@ -92,7 +92,7 @@ func (r *Renewer) attend(ctx context.Context, p localnode.Peer) {
 	ended := make(chan *session, streams)
 	begin := func() {
 		s := r.newSession(ctx, p)
-		began, open = s.heard, append(open, s)
+		began, open = s.lastGrant, append(open, s)
 		go func() {
 			s.err = s.run()
 			ended <- s
@@ -138,16 +138,16 @@ type session struct {
 	to  localnode.Peer
 	err error // result of run
 
-	mu       sync.Mutex
-	conn     net.Conn // nil until the dial has succeeded
-	heard    env.Boot // time of the newest grant; initially the start of the session
-	grants   int
-	sent     map[uint64]env.Boot
-	protocol int // the leader's protocol version; 0 until the first grant
+	mu        sync.Mutex
+	conn      net.Conn // nil until the dial has succeeded
+	lastGrant env.Boot // time of the newest grant; initially the start of the session
+	grants    int
+	sent      map[uint64]env.Boot
+	protocol  int // the leader's protocol version; 0 until the first grant
 }
 
 func (r *Renewer) newSession(ctx context.Context, p localnode.Peer) *session {
-	s := &session{Renewer: r, to: p, heard: r.Clock.Now(), sent: map[uint64]env.Boot{}}
+	s := &session{Renewer: r, to: p, lastGrant: r.Clock.Now(), sent: map[uint64]env.Boot{}}
 	s.ctx, s.end = context.WithCancel(ctx)
 	return s
 }
@@ -158,8 +158,8 @@ func (r *Renewer) newSession(ctx context.Context, p localnode.Peer) *session {
 func (s *session) silent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	quiet := s.Clock.Now().Sub(s.heard)
-	return quiet > s.TTL*3/5 || quiet > s.TTL/4 && (s.conn == nil || crowded(s.conn))
+	quiet := s.Clock.Now().Sub(s.lastGrant)
+	return quiet > s.TTL*3/5 || quiet > s.TTL/4 && (s.conn == nil || congested(s.conn))
 }
 
 // newest reports whether no renewal sent after at has been granted yet, and if so records at. With
@@ -178,7 +178,7 @@ func (r *Renewer) newest(at env.Boot) bool {
 func (s *session) works() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.grants > 0 && s.Clock.Now().Sub(s.heard) <= s.TTL/4
+	return s.grants > 0 && s.Clock.Now().Sub(s.lastGrant) <= s.TTL/4
 }
 
 func (s *session) run() error {
@@ -206,14 +206,14 @@ func (s *session) run() error {
 	}()
 	var seq uint64
 	for s.ctx.Err() == nil {
-		if !crowded(c) {
+		if !congested(c) {
 			seq++
 			now := s.Clock.Now() // read the clock first, so that delays only shorten the lease
 			m := s.Fill()
 			m.Seq, m.Sent = seq, now
 			s.mu.Lock()
 			if s.protocol >= 1 {
-				m.brief(told)
+				m.toDelta(told)
 			}
 			s.sent[seq] = now
 			delete(s.sent, seq-1000)
@@ -254,7 +254,7 @@ func (s *session) read(conn *ipc.Conn) error {
 			s.mu.Lock()
 			at, ok := s.sent[g.Seq]
 			delete(s.sent, g.Seq)
-			s.protocol, s.heard = g.Protocol, s.Clock.Now()
+			s.protocol, s.lastGrant = g.Protocol, s.Clock.Now()
 			s.grants++
 			s.mu.Unlock()
 			if mutation.Off(mutation.LeaseCountsFromSend) {

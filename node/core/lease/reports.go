@@ -34,9 +34,9 @@ type Unreached struct {
 
 // Keys is a node's report about the cluster keys that it holds.
 type Keys struct {
-	Own     string    `json:"own,omitempty"`     // ID of its certificate's key (members.Record.Key)
-	Ends    time.Time `json:"ends,omitzero"`     // expiry of its certificate
-	Trouble string    `json:"trouble,omitempty"` // why the certificate is not being renewed
+	Own          string    `json:"own,omitempty"`     // ID of its certificate's key (members.Record.Key)
+	Ends         time.Time `json:"ends,omitzero"`     // expiry of its certificate
+	RenewalError string    `json:"trouble,omitempty"` // why the certificate is not being renewed
 	// Change and Phase show the node's progress in a key rotation (identity.Change).
 	Change uint64 `json:"change,omitempty"`
 	Phase  string `json:"phase,omitempty"`

@@ -7,7 +7,7 @@ import (
 
 // A node's report for a feature reaches the leader unchanged, together with its worker's reports. A
 // report from another version that the leader cannot decode counts as absent.
-func TestSaidOfNouns(t *testing.T) {
+func TestFeatureReports(t *testing.T) {
 	t.Parallel()
 	type disk struct{ Attached []string }
 	r := Renewal{Said: map[string]json.RawMessage{"portals": json.RawMessage(`3`)}}

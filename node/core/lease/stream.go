@@ -76,14 +76,14 @@ type Renewal struct {
 	Said ipc.Said `json:"said,omitempty"`
 }
 
-// brief replaces Volumes and Sessions with the changes that the leader has not received yet.
-func (r *Renewal) brief(told *ipc.Lists) {
+// toDelta replaces Volumes and Sessions with the changes that the leader has not received yet.
+func (r *Renewal) toDelta(told *ipc.Lists) {
 	r.VolumeChanges, r.SessionChanges = told.Tell(r.Volumes, r.Sessions)
 	r.Volumes, r.Sessions = nil, nil
 }
 
-// whole reverses brief. It rebuilds Volumes and Sessions from the changes.
-func (r *Renewal) whole(heard *ipc.Lists) (err error) {
+// fromDelta reverses brief. It rebuilds Volumes and Sessions from the changes.
+func (r *Renewal) fromDelta(heard *ipc.Lists) (err error) {
 	if r.VolumeChanges != nil && r.SessionChanges != nil {
 		r.Volumes, r.Sessions, err = heard.Hear(r.VolumeChanges, r.SessionChanges)
 		r.VolumeChanges, r.SessionChanges = nil, nil
@@ -150,16 +150,16 @@ type Granter struct {
 	Logs   func() map[string]raftlog.Position
 	Lost   func(node string) // called when a member's stream closes, which is only a hint
 
-	queue chan waiting
+	queue chan pendingRenewal
 }
 
 // NewGranter returns a Granter with the configuration in g.
 func NewGranter(g Granter) *Granter {
-	g.queue = make(chan waiting, 256)
+	g.queue = make(chan pendingRenewal, 256)
 	return &g
 }
 
-type waiting struct {
+type pendingRenewal struct {
 	r    Renewal
 	conn *ipc.Conn
 	on   net.Conn // the connection underlying conn
@@ -169,7 +169,7 @@ type waiting struct {
 func (g *Granter) Run(ctx context.Context) {
 	var proof env.Boot
 	for {
-		var batch []waiting
+		var batch []pendingRenewal
 		select {
 		case w := <-g.queue:
 			batch = append(batch, w)
@@ -199,7 +199,7 @@ func (g *Granter) Run(ctx context.Context) {
 		}
 		cancel()
 		for _, w := range batch {
-			g.answer(w, err)
+			g.respond(w, err)
 		}
 	}
 }
@@ -227,7 +227,7 @@ func (g *Granter) Decide(r Renewal) (ipc.Stamp, time.Duration, *Denial) {
 	return stamp, g.TTL, nil
 }
 
-func (g *Granter) answer(w waiting, verr error) {
+func (g *Granter) respond(w pendingRenewal, verr error) {
 	lead, us := g.Leader()
 	if us && errors.Is(verr, context.DeadlineExceeded) {
 		// A slow verification does not mean that this node was deposed, so send no denial. The next
@@ -247,7 +247,7 @@ func (g *Granter) answer(w waiting, verr error) {
 		_ = w.conn.Send(tDeny, no)
 		return
 	}
-	if !g.Heard(w.r) || crowded(w.on) {
+	if !g.Heard(w.r) || congested(w.on) {
 		return // its eviction is being committed, or earlier grants are still in flight
 	}
 	_ = w.conn.Send(tGrant, Grant{Seq: w.r.Seq, TTL: ttl, Stamp: stamp, Leader: lead.Name,
@@ -290,7 +290,7 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 		if r.Node != from {
 			return fmt.Errorf("lease stream of %s: received a renewal for a different node, %s", from, r.Node)
 		}
-		if err := r.whole(heard); err != nil {
+		if err := r.fromDelta(heard); err != nil {
 			return fmt.Errorf("lease stream of %s: %w", from, err)
 		}
 		g.Spoke(r)
@@ -310,7 +310,7 @@ func (g *Granter) Serve(ctx context.Context, from string, c net.Conn) error {
 		member = true
 		g.Came(r)
 		select {
-		case g.queue <- waiting{r, conn, c}:
+		case g.queue <- pendingRenewal{r, conn, c}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

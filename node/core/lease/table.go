@@ -24,35 +24,37 @@ type Table struct {
 	reports map[string]*reports
 	since   env.Boot            // when this node became the leader
 	hints   map[string]bool     // nodes suspected for a reason other than a missing renewal
-	ask     map[string][]string // maps each suspect to the nodes that should probe it
+	probers map[string][]string // maps each suspect to the nodes that should probe it
 	// stays records when a node whose control process was stopping last requested a lease or a
 	// lease extension.
 	stays map[string]env.Boot
-	// asked records when the newest renewal of each node incarnation arrived, whether or not it was
+	// arrivedAt records when the newest renewal of each node incarnation arrived, whether or not it was
 	// granted.
-	asked map[Life]env.Boot
-	gone  []detect.Lost // result of the last Judge
-	// doomed holds the members whose eviction is being committed.
-	doomed map[Life]bool
+	arrivedAt   map[NodeIncarnation]env.Boot
+	lostMembers []detect.Lost // result of the last Judge
+	// evicting holds the members whose eviction is being committed.
+	evicting map[NodeIncarnation]bool
 	// resigned records when a voter gave up its vote because it was stopping.
 	resigned map[string]env.Boot
 }
 
-// Life identifies an admitted incarnation of a node. Renewals from the next boot of the same
+// NodeIncarnation identifies an admitted incarnation of a node. Renewals from the next boot of the same
 // machine do not count for it.
-type Life struct {
+type NodeIncarnation struct {
 	Node        string
 	Incarnation uint64
 	BootID      string
 }
 
-func lifeOf(m detect.Member) Life { return Life{m.Node, m.Incarnation, m.BootID} }
+func incarnationOf(m detect.Member) NodeIncarnation {
+	return NodeIncarnation{m.Node, m.Incarnation, m.BootID}
+}
 
 // NewTable returns the table of a node that is not yet the leader.
 func NewTable(cfg detect.Config, clock env.Clock) *Table {
 	return &Table{clock: clock, cfg: cfg, t: detect.New(cfg), last: map[string]Renewal{}, reports: map[string]*reports{},
-		hints: map[string]bool{}, stays: map[string]env.Boot{}, asked: map[Life]env.Boot{},
-		doomed: map[Life]bool{}, resigned: map[string]env.Boot{}}
+		hints: map[string]bool{}, stays: map[string]env.Boot{}, arrivedAt: map[NodeIncarnation]env.Boot{},
+		evicting: map[NodeIncarnation]bool{}, resigned: map[string]env.Boot{}}
 }
 
 // Heard records a renewal that the leader of term is about to grant. It returns the node's previous
@@ -61,7 +63,7 @@ func (t *Table) Heard(r Renewal, term uint64, voters []string) (before []ipc.Vol
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.clock.Now()
-	if t.doomed[Life{r.Node, r.Incarnation, r.BootID}] {
+	if t.evicting[NodeIncarnation{r.Node, r.Incarnation, r.BootID}] {
 		return nil, false
 	}
 	if l := t.last[r.Node]; r.Sent != 0 && r.Sent < l.Sent && l.Incarnation == r.Incarnation && l.BootID == r.BootID {
@@ -96,19 +98,19 @@ func (t *Table) Lead() {
 	defer t.mu.Unlock()
 	t.since = t.clock.Now()
 	t.t.Lead(t.since)
-	t.ask, t.gone = nil, nil
+	t.probers, t.lostMembers = nil, nil
 	clear(t.last)
 	clear(t.hints)
 	clear(t.stays)
-	clear(t.asked)
-	clear(t.doomed)
+	clear(t.arrivedAt)
+	clear(t.evicting)
 }
 
 // Asks records a renewal that is waiting for this node to verify its leadership.
 func (t *Table) Asks(r Renewal) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.asked[Life{r.Node, r.Incarnation, r.BootID}] = t.clock.Now()
+	t.arrivedAt[NodeIncarnation{r.Node, r.Incarnation, r.BootID}] = t.clock.Now()
 }
 
 // Hint marks a node as suspect. A hint never causes an eviction. It makes the other nodes probe the
@@ -123,7 +125,7 @@ func (t *Table) Hint(node string) {
 func (t *Table) Suspect(node string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_, ok := t.ask[node]
+	_, ok := t.probers[node]
 	return ok
 }
 
@@ -131,7 +133,7 @@ func (t *Table) Suspect(node string) bool {
 func (t *Table) LooksFor(node string) (out []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for s, who := range t.ask {
+	for s, who := range t.probers {
 		if slices.Contains(who, node) {
 			out = append(out, s)
 		}
@@ -171,34 +173,34 @@ func (t *Table) Tick() time.Duration {
 func (t *Table) Judge(leader string, ms []detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.gone = t.lost(leader, ms)
+	t.lostMembers = t.lost(leader, ms)
 }
 
-// Accused returns the members that were lost at the last call of Judge.
-func (t *Table) Accused() []detect.Lost {
+// Lost returns the members that were lost at the last call of Judge.
+func (t *Table) Lost() []detect.Lost {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return slices.Clone(t.gone)
+	return slices.Clone(t.lostMembers)
 }
 
-// Condemn starts the eviction of a lost member, which is granted no lease from then on. It returns
+// BeginEviction starts the eviction of a lost member, which is granted no lease from then on. It returns
 // false if the member has renewed in the meantime, or if the leader cannot know whether it has.
-func (t *Table) Condemn(m detect.Member) bool {
+func (t *Table) BeginEviction(m detect.Member) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.clock.Now()
-	if t.t.Stalled(now) || t.t.Left(m, now) > 0 || t.came(m, now, t.cfg.TTL) {
+	if t.t.Stalled(now) || t.t.Left(m, now) > 0 || t.renewalArrived(m, now, t.cfg.TTL) {
 		return false
 	}
-	t.doomed[lifeOf(m)] = true
+	t.evicting[incarnationOf(m)] = true
 	return true
 }
 
-// Pardon reverses Condemn. Call it once the eviction is committed or can no longer be committed.
-func (t *Table) Pardon(m detect.Member) {
+// EndEviction reverses Condemn. Call it once the eviction is committed or can no longer be committed.
+func (t *Table) EndEviction(m detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.doomed, lifeOf(m))
+	delete(t.evicting, incarnationOf(m))
 }
 
 // Evicted discards the reports of an evicted node incarnation. The node may have stopped since it
@@ -218,37 +220,37 @@ func (t *Table) lost(leader string, ms []detect.Member) []detect.Lost {
 	if t.t.Stalled(now) {
 		return nil
 	}
-	maps.DeleteFunc(t.asked, func(_ Life, at env.Boot) bool { return now.Sub(at) >= t.cfg.TTL })
+	maps.DeleteFunc(t.arrivedAt, func(_ NodeIncarnation, at env.Boot) bool { return now.Sub(at) >= t.cfg.TTL })
 	var suspects []string
 	for _, m := range ms {
-		if t.hints[m.Node] || t.t.Left(m, now) < t.cfg.TTL/2 && !t.came(m, now, t.cfg.TTL/2) {
+		if t.hints[m.Node] || t.t.Left(m, now) < t.cfg.TTL/2 && !t.renewalArrived(m, now, t.cfg.TTL/2) {
 			suspects = append(suspects, m.Node)
 		}
 	}
-	t.ask = make(map[string][]string, len(suspects))
+	t.probers = make(map[string][]string, len(suspects))
 	for _, s := range suspects {
-		t.ask[s] = detect.Witnesses(s, leader, ms, suspects)
+		t.probers[s] = detect.Witnesses(s, leader, ms, suspects)
 	}
-	return slices.DeleteFunc(t.t.Lost(ms, now), func(l detect.Lost) bool { return t.came(l.Member, now, t.cfg.TTL) })
+	return slices.DeleteFunc(t.t.Lost(ms, now), func(l detect.Lost) bool { return t.renewalArrived(l.Member, now, t.cfg.TTL) })
 }
 
-// came reports whether a renewal from m arrived within the last d. If so, the member is not silent;
+// renewalArrived reports whether a renewal from m arrived within the last d. If so, the member is not silent;
 // the leader is slow to verify its leadership. Only the admitted incarnation counts, because a node
 // that was reset also sends renewals, which are denied. The caller holds the lock.
-func (t *Table) came(m detect.Member, now env.Boot, d time.Duration) bool {
-	at, ok := t.asked[lifeOf(m)]
+func (t *Table) renewalArrived(m detect.Member, now env.Boot, d time.Duration) bool {
+	at, ok := t.arrivedAt[incarnationOf(m)]
 	return ok && now.Sub(at) < d
 }
 
-// Deaf wraps detect.Deaf. A node whose renewals arrive but are denied because another boot was
+// LeaderIsolated wraps detect.Deaf. A node whose renewals arrive but are denied because another boot was
 // admitted does not count as silent. After a reboot of the whole cluster, that applies to every
 // node.
-func (t *Table) Deaf(lost []detect.Lost, voters []string) bool {
+func (t *Table) LeaderIsolated(lost []detect.Lost, voters []string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.clock.Now()
 	silent := slices.DeleteFunc(slices.Clone(lost), func(l detect.Lost) bool {
-		for life, at := range t.asked {
+		for life, at := range t.arrivedAt {
 			if life.Node == l.Node && now.Sub(at) < t.cfg.TTL {
 				return true
 			}
@@ -405,13 +407,13 @@ func (t *Table) Key(r *members.Record) string {
 
 // Addresses returns the addresses that the members reported in their granted renewals, by node
 // incarnation.
-func (t *Table) Addresses() map[Life]members.Addresses {
+func (t *Table) Addresses() map[NodeIncarnation]members.Addresses {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	out := map[Life]members.Addresses{}
+	out := map[NodeIncarnation]members.Addresses{}
 	for n, r := range t.last {
 		if r.Addresses.Raft != "" {
-			out[Life{n, r.Incarnation, r.BootID}] = r.Addresses
+			out[NodeIncarnation{n, r.Incarnation, r.BootID}] = r.Addresses
 		}
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 
 // Once an eviction is decided, its victim gets no lease. A node that has renewed since the last
 // check of the leases is not condemned.
-func TestWhoIsBeingEvictedGetsNoLease(t *testing.T) {
+func TestNoLeaseDuringEviction(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)
 	tb := NewTable(cfg, clock)
@@ -24,31 +24,31 @@ func TestWhoIsBeingEvictedGetsNoLease(t *testing.T) {
 			tb.Tick()
 			tb.Judge("n0", []detect.Member{n1})
 		}
-		if l := tb.Accused(); len(l) != 1 || l[0].Node != "n1" {
+		if l := tb.Lost(); len(l) != 1 || l[0].Node != "n1" {
 			t.Fatalf("accused: %v", l)
 		}
 	}
 	granted := func() bool { _, ok := tb.Heard(r, 1, nil); return ok }
 
 	silence()
-	if !granted() || tb.Condemn(n1) {
+	if !granted() || tb.BeginEviction(n1) {
 		t.Fatal("condemned although it has renewed")
 	}
 	silence()
-	if tb.Asks(r); tb.Condemn(n1) {
+	if tb.Asks(r); tb.BeginEviction(n1) {
 		t.Fatal("condemned while its request waits for us")
 	}
 	silence()
 	clock.Step(time.Minute)
-	if tb.Condemn(n1) {
+	if tb.BeginEviction(n1) {
 		t.Fatal("condemned by a leader that stood still just now")
 	}
 	tb.Tick()
 	silence()
-	if !tb.Condemn(n1) || granted() {
+	if !tb.BeginEviction(n1) || granted() {
 		t.Fatal("it gets a lease while it is evicted")
 	}
-	if tb.Pardon(n1); !granted() {
+	if tb.EndEviction(n1); !granted() {
 		t.Fatal("the eviction failed, and it gets no lease any more")
 	}
 }

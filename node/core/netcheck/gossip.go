@@ -45,7 +45,7 @@ func (re *Reach) Gossip(ctx context.Context) {
 				re.Log.Debug("cannot join gossip peers", zap.Error(err))
 			}
 		}
-		re.heardGossip(g.Alive())
+		re.recordGossip(g.Alive())
 	}
 	meet()
 	for {

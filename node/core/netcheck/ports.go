@@ -29,13 +29,13 @@ import (
 // probes the ports of the other nodes, and they probe the leader's.
 
 const (
-	portsEvery = 5 * time.Second
-	// portsLast is how long a port must be unreachable before it is reported. It spans more than
+	probeInterval = 5 * time.Second
+	// unreachableAfter is how long a port must be unreachable before it is reported. It spans more than
 	// one probe.
-	portsLast = portsEvery + time.Second
-	portsWait = 2 * time.Second // timeout of a probe
-	// gossipLast is like portsLast for gossip, which finds a new node within twenty seconds.
-	gossipLast = 25 * time.Second
+	unreachableAfter = probeInterval + time.Second
+	probeTimeout     = 2 * time.Second // timeout of a probe
+	// gossipUnreachableAfter is like unreachableAfter for gossip, which finds a new node within twenty seconds.
+	gossipUnreachableAfter = 25 * time.Second
 )
 
 // portsOf returns the ports on which other nodes currently need to reach the node r. It is a pure
@@ -66,7 +66,7 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 // TryPorts probes ports periodically. The leader probes those of every other member, and a follower
 // probes the leader's.
 func (re *Reach) TryPorts(ctx context.Context) {
-	for re.Clock.Sleep(ctx, portsEvery) == nil {
+	for re.Clock.Sleep(ctx, probeInterval) == nil {
 		lead, us := re.Leader()
 		var ports []lease.Port
 		re.Cluster().Read(func(v machines.View) {
@@ -83,10 +83,10 @@ func (re *Reach) TryPorts(ctx context.Context) {
 		for i, p := range ports {
 			names[i] = portKey(p)
 			wg.Go(func() {
-				tctx, cancel := context.WithTimeout(ctx, portsWait)
+				tctx, cancel := context.WithTimeout(ctx, probeTimeout)
 				defer cancel()
 				began := re.Clock.Now()
-				if err := re.try(tctx, p); err != nil && ctx.Err() == nil {
+				if err := re.probe(tctx, p); err != nil && ctx.Err() == nil {
 					re.ports.Bad(portKey(p), reason(err), began)
 				} else {
 					re.ports.Good(portKey(p))
@@ -98,9 +98,9 @@ func (re *Reach) TryPorts(ctx context.Context) {
 	}
 }
 
-// try connects to a port as a real client would, and closes the connection before it causes work
+// probe connects to a port as a real client would, and closes the connection before it causes work
 // for the peer.
-func (re *Reach) try(ctx context.Context, p lease.Port) error {
+func (re *Reach) probe(ctx context.Context, p lease.Port) error {
 	switch p.What {
 	case "raft":
 		_, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, p.Node)
@@ -131,15 +131,15 @@ func reason(err error) string {
 	var op *net.OpError
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("no response within %v", portsWait)
+		return fmt.Sprintf("no response within %v", probeTimeout)
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}
 	return err.Error()
 }
 
-// heardGossip records which nodes respond to gossip. Memberlist already probes every node.
-func (re *Reach) heardGossip(alive []gossip.Peer) {
+// recordGossip records which nodes respond to gossip. Memberlist already probes every node.
+func (re *Reach) recordGossip(alive []gossip.Peer) {
 	now := re.Clock.Now()
 	for _, k := range re.gossipKeys() {
 		p := portFrom(k)
@@ -173,8 +173,8 @@ func portFrom(key string) (p lease.Port) {
 
 // Unreached returns the ports that this node has been unable to reach for some time.
 func (re *Reach) Unreached() (out []lease.Unreached) {
-	for _, l := range re.ports.List(re.Clock.Now(), portsLast) {
-		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipLast {
+	for _, l := range re.ports.List(re.Clock.Now(), unreachableAfter) {
+		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipUnreachableAfter {
 			out = append(out, lease.Unreached{Port: p, Why: l.Why})
 		}
 	}

@@ -16,7 +16,7 @@ func attach(v *storage.Volume) *storage.Volume {
 }
 
 // login adds a session of an initiator to nodes.
-func (w *tendWorld) login(v *storage.Volume, initiator string, nodes ...string) {
+func (w *plannerWorld) login(v *storage.Volume, initiator string, nodes ...string) {
 	for _, n := range nodes {
 		s := w.online[n]
 		s.Sessions = append(s.Sessions, api.Session{Target: v.Disk.Target, Initiator: initiator})
@@ -28,7 +28,7 @@ func (w *tendWorld) login(v *storage.Volume, initiator string, nodes ...string) 
 func TestReplacementKeepsTheLastPath(t *testing.T) {
 	t.Parallel()
 	for _, isr := range [][]string{{"n1", "n2"}, {"n2", "n1"}} { // the old replica is the primary, or it is not
-		w := newTendWorld()
+		w := newPlannerWorld()
 		v := attach(w.add("db", isr...))
 		v.Replacing = map[string]string{"n1": "n2"}
 		w.login(v, "iqn.web1", "n1")
@@ -54,7 +54,7 @@ func TestReplacementKeepsTheLastPath(t *testing.T) {
 // A host that is not logged in anywhere, for example because it is off, does not delay a replacement.
 func TestReplacementIgnoresAbsentHosts(t *testing.T) {
 	t.Parallel()
-	w := newTendWorld()
+	w := newPlannerWorld()
 	v := attach(w.add("db", "n1", "n2"))
 	v.Replacing = map[string]string{"n1": "n2"}
 	if w.run(time.Minute); v.Config.InSync("n1") {
@@ -65,7 +65,7 @@ func TestReplacementIgnoresAbsentHosts(t *testing.T) {
 // The leader does not move a primary to a node that an attached host cannot use, unless the primary has to go.
 func TestPrimariesStayReachable(t *testing.T) {
 	t.Parallel()
-	w := newTendWorld()
+	w := newPlannerWorld()
 	for _, id := range []string{"a", "b", "c"} {
 		w.login(attach(w.add(id, "n1", "n2", "n3")), "iqn.web1", "n1")
 	}

@@ -111,18 +111,18 @@ func roughly(n int64) int64 {
 // the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
 // which every attached host has a path.
 func Heir(v *storage.Volume, spots []Spot) string {
-	if to := reachableHeir(v, spots); to != "" {
+	if to := reachableNextPrimary(v, spots); to != "" {
 		return to
 	}
-	return heirAmong(v, spots, func(string) bool { return true })
+	return nextPrimaryAmong(v, spots, func(string) bool { return true })
 }
 
-// reachableHeir is like Heir, but returns "" rather than a node to which an attached host has no path.
-func reachableHeir(v *storage.Volume, spots []Spot) string {
-	return heirAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
+// reachableNextPrimary is like Heir, but returns "" rather than a node to which an attached host has no path.
+func reachableNextPrimary(v *storage.Volume, spots []Spot) string {
+	return nextPrimaryAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
 }
 
-func heirAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool) string {
+func nextPrimaryAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool) string {
 	var best *Spot
 	for i, s := range spots {
 		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) &&
@@ -138,9 +138,9 @@ func heirAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool)
 
 // These durations control the automatic maintenance of volumes.
 const (
-	// wishTime is how long a preferred primary serves before the preference is cleared. If a
+	// preferenceTime is how long a preferred primary serves before the preference is cleared. If a
 	// failover happens within that time, the volume moves back afterwards.
-	wishTime = time.Second
+	preferenceTime = time.Second
 	// Settle is how long a volume must stay unchanged before it is moved. It is also how long a
 	// preferred primary may be absent before the preference is cleared.
 	Settle = 5 * time.Second
@@ -149,9 +149,9 @@ const (
 	balanceAfter = 2 * time.Minute
 )
 
-// Tender plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
+// Planner plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
 // been unchanged. A new leader starts with an empty Tender.
-type Tender struct {
+type Planner struct {
 	epochs map[string]uint64
 	since  map[string]env.Boot // when that epoch was first seen, by volume
 	quiet  env.Boot            // time of the last change to any volume or node
@@ -165,9 +165,9 @@ type Tender struct {
 // Next returns the maintenance commands that are due, at most one per volume. They remove replicas
 // that have been replaced, clear primary preferences that are fulfilled or cannot be fulfilled, and
 // balance the primaries across the nodes.
-func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spot) (out []fsm.Command) {
+func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spot) (out []fsm.Command) {
 	if t.epochs == nil {
-		*t = Tender{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
+		*t = Planner{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
 	}
 	online := ""
 	for _, s := range spots {
@@ -186,7 +186,7 @@ func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spo
 		if v.State != storage.Ready {
 			continue
 		}
-		if c := t.tend(now, v, spots); c != nil {
+		if c := t.planVolume(now, v, spots); c != nil {
 			out = append(out, c)
 		}
 	}
@@ -204,7 +204,7 @@ func (t *Tender) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spo
 	return out
 }
 
-func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command {
+func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command {
 	c := &v.Config
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
 		if by := v.Replacing[old]; !c.InSync(by) || len(LastPathOf(v, spots, old)) > 0 {
@@ -213,13 +213,13 @@ func (t *Tender) tend(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command
 		if old != c.Primary {
 			return storage.ReplicaRemove{Request: fmt.Sprintf("replaced/%s/%d", old, c.Epoch), UUID: c.UUID, Node: old}
 		}
-		if to := reachableHeir(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
+		if to := reachableNextPrimary(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}
 		}
 	}
 	gone := !slices.ContainsFunc(spots, func(s Spot) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
 	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
-		(c.Preferred == c.Primary && still >= wishTime || gone && still >= Settle) {
+		(c.Preferred == c.Primary && still >= preferenceTime || gone && still >= Settle) {
 		return storage.VolumePrefer{UUID: c.UUID}
 	}
 	return nil
@@ -236,7 +236,7 @@ func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 	most := 1
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
-		to := reachableHeir(v, spots)
+		to := reachableNextPrimary(v, spots)
 		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
 			continue // do not disturb a resync
 		}

@@ -46,23 +46,23 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// tendWorld is a set of volumes and nodes to which the Tender's commands are applied.
-type tendWorld struct {
+// plannerWorld is a set of volumes and nodes to which the Tender's commands are applied.
+type plannerWorld struct {
 	now    env.Boot
 	vols   map[string]*storage.Volume
 	online map[string]Spot
-	t      Tender
+	t      Planner
 	log    []string
 }
 
-func (w *tendWorld) add(id string, isr ...string) *storage.Volume {
+func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
 	v := &storage.Volume{Name: id, State: storage.Ready, Config: replica.Config{UUID: id, Size: 1, Epoch: 1, Primary: isr[0], ISR: isr}}
 	w.vols[id] = v
 	return v
 }
 
 // run advances the time. A change of the preferred primary takes effect immediately.
-func (w *tendWorld) run(d time.Duration) {
+func (w *plannerWorld) run(d time.Duration) {
 	for end := w.now.Add(d); w.now < end; w.now = w.now.Add(500 * time.Millisecond) {
 		for _, c := range w.t.Next(w.now, w.vols, Spots(w.online, w.vols)) {
 			switch c := c.(type) {
@@ -86,15 +86,15 @@ func (w *tendWorld) run(d time.Duration) {
 	}
 }
 
-func newTendWorld() *tendWorld {
-	return &tendWorld{vols: map[string]*storage.Volume{}, online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
+func newPlannerWorld() *plannerWorld {
+	return &plannerWorld{vols: map[string]*storage.Volume{}, online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
 }
 
 // TestBalance checks that primaries move one at a time until no move improves the balance, and then
 // stay in place.
 func TestBalance(t *testing.T) {
 	t.Parallel()
-	w := newTendWorld()
+	w := newPlannerWorld()
 	for _, id := range []string{"a", "b", "c", "d", "e"} {
 		w.add(id, "n1", "n2")
 	}
@@ -115,11 +115,11 @@ func TestBalance(t *testing.T) {
 	}
 }
 
-// TestTend checks that a replaced replica is removed even if it is the primary, and that a
+// TestPlanner checks that a replaced replica is removed even if it is the primary, and that a
 // preference that cannot be fulfilled is cleared unless Stay is set.
-func TestTend(t *testing.T) {
+func TestPlanner(t *testing.T) {
 	t.Parallel()
-	w := newTendWorld()
+	w := newPlannerWorld()
 	w.add("a", "n1", "n2", "n3").Replacing = map[string]string{"n1": "n3"}
 	w.add("b", "n2", "n1").Config.Preferred = "n9"
 	s := w.add("c", "n3", "n1")
@@ -133,9 +133,9 @@ func TestTend(t *testing.T) {
 	}
 }
 
-// TestTooLargeForTheFolder checks that a volume that exceeds a node's maximum file size is placed
+// TestTooLargeForTheFilesystem checks that a volume that exceeds a node's maximum file size is placed
 // on other nodes, or refused with an error that names the limit.
-func TestTooLargeForTheFolder(t *testing.T) {
+func TestTooLargeForTheFilesystem(t *testing.T) {
 	t.Parallel()
 	spots := []Spot{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40}, {Node: "n3", Online: true}}
 	for _, c := range []struct {

@@ -23,7 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// leash decides whether the watchdog may be petted. It is pure and depends only on the node lease.
+// watchdogSchedule decides whether the watchdog may be petted. It is pure and depends only on the node lease.
 // So anything that keeps this process from getting a lease also stops the petting, such as a broken
 // cable, a deadlock or an overloaded machine.
 //
@@ -34,27 +34,27 @@ import (
 // The workers have stopped by the time of the reset: locks and services when the lease expires, and
 // storage after t_orphan (SAFETY §2). The machine is not reset earlier, because an election or a
 // restart of the control process can leave all healthy nodes without a lease for a while.
-type leash struct {
+type watchdogSchedule struct {
 	timeout time.Duration // watchdog timeout
 	orphan  time.Duration // T_orphan
 	every   time.Duration // interval between pets
 	end     env.Boot      // expiry of the node lease
 }
 
-func (l leash) spare() time.Duration {
+func (l watchdogSchedule) grace() time.Duration {
 	if l.orphan <= l.timeout {
 		return 0
 	}
 	return l.orphan - l.timeout + l.every // the last pet may be one interval old
 }
 
-func (l leash) pet(now env.Boot) bool { return now < l.end.Add(l.spare()) }
+func (l watchdogSchedule) mayPet(now env.Boot) bool { return now < l.end.Add(l.grace()) }
 
-// reset returns the latest time at which the machine is reset if no new lease is granted.
-func (l leash) reset() env.Boot { return l.end.Add(l.spare() + l.timeout) }
+// resetTime returns the latest time at which the machine is reset if no new lease is granted.
+func (l watchdogSchedule) resetTime() env.Boot { return l.end.Add(l.grace() + l.timeout) }
 
-// dog is a running watchdog.Dog.
-type dog interface {
+// watchdogDevice is a running watchdog.Dog.
+type watchdogDevice interface {
 	Identity() string
 	NoWayOut() bool
 	Pet() error
@@ -73,17 +73,17 @@ type Fence struct {
 	boot  string // kernel boot ID
 	clock env.Clock
 	log   *zap.Logger
-	open  func(path string, timeout time.Duration) (dog, error)
+	open  func(path string, timeout time.Duration) (watchdogDevice, error)
 
 	leased chan struct{} // closed when the first lease is granted
 	cancel context.CancelFunc
-	ended  chan struct{} // closed when run has returned and petting has stopped
+	done   chan struct{} // closed when run has returned and petting has stopped
 
 	mu struct {
 		sync.Mutex
-		leash leash
+		leash watchdogSchedule
 		first bool // a lease was granted
-		dog   dog
+		dog   watchdogDevice
 		said  bool // the imminent reset has been logged
 		told  bool // a fatal sbd message has arrived, so petting has stopped
 		state api.SelfFence
@@ -100,8 +100,8 @@ type Fence struct {
 // New returns the Fence of a node whose kernel boot ID is boot.
 func New(cfg config.Config, node, boot string, clock env.Clock, log *zap.Logger) *Fence {
 	s := &Fence{cfg: cfg, node: node, boot: boot, clock: clock, log: log,
-		leased: make(chan struct{}), ended: make(chan struct{}),
-		open: func(path string, timeout time.Duration) (dog, error) {
+		leased: make(chan struct{}), done: make(chan struct{}),
+		open: func(path string, timeout time.Duration) (watchdogDevice, error) {
 			g, err := watchdog.Open(path, timeout)
 			if err != nil {
 				return nil, err // avoid a nil *Dog in a non-nil interface
@@ -109,7 +109,7 @@ func New(cfg config.Config, node, boot string, clock env.Clock, log *zap.Logger)
 			return g, nil
 		}}
 	timeout := cfg.Watchdog.Timeout.D()
-	s.mu.leash = leash{timeout: timeout, orphan: cfg.Times().TOrphan, every: min(timeout/5, time.Second)}
+	s.mu.leash = watchdogSchedule{timeout: timeout, orphan: cfg.Times().TOrphan, every: min(timeout/5, time.Second)}
 	s.mailbox.Store(len(cfg.SBD.Devices) > 0)
 	s.mu.state.Watchdog = api.WatchdogOff
 	if cfg.Watchdog.Device != "" {
@@ -134,8 +134,8 @@ func (s *Fence) Granted(end env.Boot) {
 func (s *Fence) State() (st api.SelfFence, in time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if now := s.clock.Now(); s.mu.dog != nil && !s.mu.leash.pet(now) {
-		in = max(s.mu.leash.reset().Sub(now), time.Millisecond)
+	if now := s.clock.Now(); s.mu.dog != nil && !s.mu.leash.mayPet(now) {
+		in = max(s.mu.leash.resetTime().Sub(now), time.Millisecond)
 	}
 	return s.mu.state, in
 }
@@ -153,7 +153,7 @@ func (s *Fence) pet() {
 	now := s.clock.Now()
 	switch {
 	case s.mu.told || s.mu.dog == nil:
-	case s.mu.leash.pet(now):
+	case s.mu.leash.mayPet(now):
 		s.mu.said = false
 		if err := s.mu.dog.Pet(); err != nil {
 			s.log.Error("cannot feed the watchdog", zap.Error(err))
@@ -161,7 +161,7 @@ func (s *Fence) pet() {
 	case !s.mu.said:
 		s.mu.said = true
 		s.log.Error("node lease expired and was not renewed; the watchdog will reset this node",
-			zap.Duration("within", s.mu.leash.reset().Sub(now)))
+			zap.Duration("within", s.mu.leash.resetTime().Sub(now)))
 	}
 }
 
@@ -172,7 +172,7 @@ func (s *Fence) marker() string { return filepath.Join(s.cfg.DataDir, "watchdog"
 func (s *Fence) Start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	go func() {
-		defer close(s.ended)
+		defer close(s.done)
 		if s.cfg.Watchdog.Device != "" {
 			s.run(ctx)
 		}
@@ -228,13 +228,13 @@ func (s *Fence) run(ctx context.Context) {
 			if s.watch(ctx) != nil {
 				return
 			}
-			joined = nil        // an sbd message has ended the watching
-			wg.Go(s.endMailbox) // concurrently, so that a hung disk cannot stop the petting
+			joined = nil            // an sbd message has ended the watching
+			wg.Go(s.releaseMailbox) // concurrently, so that a hung disk cannot stop the petting
 		default:
 		}
 		// The machine must not survive an unread fence message. So while the mailbox is not being
 		// watched, the watchdog is petted only under a valid lease.
-		if !s.mailbox.Load() || s.vouched() {
+		if !s.mailbox.Load() || s.hasLease() {
 			s.pet()
 		}
 		if s.clock.Sleep(ctx, every) != nil {
@@ -269,7 +269,7 @@ func (s *Fence) withdraw() {
 		return
 	}
 	s.slotted.Store(true) // an earlier process may have left a slot
-	switch m, from, err := s.giveUpSlots(); {
+	switch m, from, err := s.releaseSlots(); {
 	case m.Kills():
 		s.log.Error("this node was fenced through sbd, but has no watchdog; reset it now", zap.String("from", from))
 	case err != nil:
@@ -278,13 +278,13 @@ func (s *Fence) withdraw() {
 	s.set(func(st *api.SelfFence) { st.SBD = api.SBDFailed })
 }
 
-// endMailbox releases this node's sbd slots while the node keeps running, so that it can no longer
+// releaseMailbox releases this node's sbd slots while the node keeps running, so that it can no longer
 // be fenced through sbd.
-func (s *Fence) endMailbox() {
-	m, from, err := s.giveUpSlots()
+func (s *Fence) releaseMailbox() {
+	m, from, err := s.releaseSlots()
 	switch {
 	case m.Kills():
-		s.obey(m, from)
+		s.handleMessage(m, from)
 	case err != nil:
 		s.log.Error("cannot release the sbd slot; from now on the watchdog resets this node as soon as it has no lease",
 			zap.Error(err))
@@ -293,7 +293,7 @@ func (s *Fence) endMailbox() {
 	}
 }
 
-func (s *Fence) vouched() bool {
+func (s *Fence) hasLease() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.clock.Now() < s.mu.leash.end
@@ -305,7 +305,7 @@ func (s *Fence) arm(ctx context.Context, failed func()) bool {
 	for said := ""; ; {
 		// Write the marker first, so that the next process always knows about a running watchdog.
 		err := durable.WriteFile(s.marker(), []byte(s.boot+"\n"), 0o600)
-		var g dog
+		var g watchdogDevice
 		if err == nil {
 			g, err = s.open(dev, timeout)
 		}
@@ -429,11 +429,11 @@ func (s *Fence) watch(ctx context.Context) error {
 	failed := map[string]string{}
 	err := sbd.Watch(ctx, s.clock, t, s.disks, s.slots, sbd.Hooks{
 		Pet: s.pet,
-		Do:  s.obey,
+		Do:  s.handleMessage,
 		Test: func(from string) {
 			s.log.Info("sbd test message received", zap.String("from", from))
 		},
-		Vouched: s.vouched,
+		Vouched: s.hasLease,
 		Failed: func(device string, err error) {
 			if failed[device] != err.Error() {
 				failed[device] = err.Error()
@@ -449,17 +449,17 @@ func (s *Fence) watch(ctx context.Context) error {
 	s.mu.Unlock()
 	switch {
 	case told:
-		return errTold
+		return errFenced
 	case err == nil:
 		s.set(func(st *api.SelfFence) { st.SBD = "" })
 	}
 	return err
 }
 
-var errTold = errors.New("received an sbd fence message")
+var errFenced = errors.New("received an sbd fence message")
 
-// obey executes a message from the mailbox.
-func (s *Fence) obey(m sbd.Message, from string) {
+// handleMessage executes a message from the mailbox.
+func (s *Fence) handleMessage(m sbd.Message, from string) {
 	way, deadly := map[sbd.Message]watchdog.Way{sbd.Reset: watchdog.Reset, sbd.Off: watchdog.Off, sbd.CrashDump: watchdog.Crash}[m]
 	if !deadly {
 		s.log.Warn("sbd exit message received; no longer watching the mailbox", zap.String("from", from))
@@ -474,9 +474,9 @@ func (s *Fence) obey(m sbd.Message, from string) {
 	}
 }
 
-// giveUpSlots releases this node's slots, so that it can no longer be fenced through sbd. If a
+// releaseSlots releases this node's slots, so that it can no longer be fenced through sbd. If a
 // fatal message has already arrived, it returns that message and its sender.
-func (s *Fence) giveUpSlots() (sbd.Message, string, error) {
+func (s *Fence) releaseSlots() (sbd.Message, string, error) {
 	if s.disks == nil && s.slotted.Load() { // the join was interrupted
 		d, err := openSBD(s.cfg.SBD.Devices)
 		if err != nil {
@@ -513,7 +513,7 @@ func (s *Fence) giveUpSlots() (sbd.Message, string, error) {
 }
 
 // Wait returns when the context passed to Start has been canceled and petting has stopped.
-func (s *Fence) Wait() { <-s.ended }
+func (s *Fence) Wait() { <-s.done }
 
 // Planned disarms self-fencing for a planned stop, after which the machine keeps running. It
 // requires that the workers have exited and that no cluster resource is still in use; workers is
@@ -525,16 +525,16 @@ func (s *Fence) Planned(workers error) {
 		return
 	}
 	s.cancel()
-	<-s.ended
+	<-s.done
 	s.mu.Lock()
 	g, told := s.mu.dog, s.mu.told
 	s.mu.Unlock()
 	if g == nil || told {
 		return
 	}
-	m, from, err := s.giveUpSlots()
+	m, from, err := s.releaseSlots()
 	if m.Kills() {
-		s.obey(m, from)
+		s.handleMessage(m, from)
 		return
 	}
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-func TestLeash(t *testing.T) {
+func TestWatchdogSchedule(t *testing.T) {
 	t.Parallel()
 	const s = time.Second
 	for _, c := range []struct {
@@ -32,10 +32,10 @@ func TestLeash(t *testing.T) {
 		{5 * s, 5 * s, 0, 5 * s},
 		{5 * s, 0, 0, 5 * s},
 	} {
-		l := leash{timeout: c.timeout, orphan: c.orphan, every: s / 2, end: env.Boot(100 * s)}
+		l := watchdogSchedule{timeout: c.timeout, orphan: c.orphan, every: s / 2, end: env.Boot(100 * s)}
 		last := l.end.Add(c.lastPet)
-		if !l.pet(last-1) || l.pet(last) || l.reset() != l.end.Add(c.reset) {
-			t.Errorf("%+v: pets to the end %v, after it %v, reset %v after the lease", c, l.pet(last-1), l.pet(last), l.reset().Sub(l.end))
+		if !l.mayPet(last-1) || l.mayPet(last) || l.resetTime() != l.end.Add(c.reset) {
+			t.Errorf("%+v: pets to the end %v, after it %v, reset %v after the lease", c, l.mayPet(last-1), l.mayPet(last), l.resetTime().Sub(l.end))
 		}
 	}
 }
@@ -74,7 +74,7 @@ func machine(t *testing.T, dir, boot string, devices ...string) *fencedMachine {
 	cfg.SBD.Devices = devices
 	m := &fencedMachine{t: t, clock: env.NewManual(env.Boot(time.Hour))}
 	m.Fence = New(cfg, "n1", boot, m.clock, zap.NewNop())
-	m.open = func(_ string, timeout time.Duration) (dog, error) {
+	m.open = func(_ string, timeout time.Duration) (watchdogDevice, error) {
 		m.dog = &fakeDog{clock: m.clock, timeout: timeout, pet: m.clock.Now()}
 		return m.dog, nil
 	}
@@ -125,7 +125,7 @@ func TestSurvivorIsNotReset(t *testing.T) {
 			t.Error("status does not say that the machine resets itself")
 		}
 		m.cancel()
-		<-m.ended
+		<-m.done
 	})
 }
 
@@ -139,7 +139,7 @@ func TestPlannedEndAndTakeover(t *testing.T) {
 		m.Start(t.Context())
 		m.run(time.Second, true)
 		m.cancel() // simulate a crash
-		<-m.ended
+		<-m.done
 		if m.dog.stopped {
 			t.Error("a control that dies stops the watchdog")
 		}
@@ -208,7 +208,7 @@ func TestMailbox(t *testing.T) {
 		}
 		// A message that arrives during a restart of the control process is not missed.
 		m.cancel()
-		<-m.ended
+		<-m.done
 		send(sbd.Off)
 		m = machine(t, dir, "boot-1", p)
 		m.Start(t.Context())
@@ -270,7 +270,7 @@ func TestReopenedMemberKeepsTheWatchdog(t *testing.T) {
 		m.Start(ctx)
 		m.run(5*time.Second, true)
 		cancel()
-		<-m.ended
+		<-m.done
 		m.Leave()
 		if m.dog.stopped || m.Fence.mu.dog != nil {
 			t.Fatalf("stopped %v; the device is still held: %v", m.dog.stopped, m.Fence.mu.dog != nil)
@@ -292,14 +292,14 @@ func TestNoSlotWithoutAWatchdog(t *testing.T) {
 		m := machine(t, t.TempDir(), "boot-1", p)
 		var repaired atomic.Bool
 		open := m.open
-		m.open = func(path string, timeout time.Duration) (dog, error) {
+		m.open = func(path string, timeout time.Duration) (watchdogDevice, error) {
 			if !repaired.Load() {
 				return nil, os.ErrNotExist
 			}
 			return open(path, timeout)
 		}
 		m.Start(t.Context())
-		defer func() { m.cancel(); <-m.ended }()
+		defer func() { m.cancel(); <-m.done }()
 		m.run(3*time.Second, false)
 		if _, err := d.Lookup("n1"); err != nil {
 			t.Fatalf("the node has no slot before its first lease: %v", err)

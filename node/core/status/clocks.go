@@ -74,15 +74,15 @@ func clockProblems(p View, nodes []api.Node) (out problems) {
 			by, word = -by, "behind"
 		}
 		out.add(api.ProblemNodeClockSkew, n, api.Problem{Severity: api.HealthDegraded,
-			What:   fmt.Sprintf("the clock of node %s is %s %s", n, longTime(by), word),
+			What:   fmt.Sprintf("the clock of node %s is %s %s", n, formatLongDuration(by), word),
 			Cause:  n + " reports " + clocks[n].Format(time.DateTime) + "Z, which differs from most other nodes; " + harm,
 			Action: setClock})
 	}
 	return out
 }
 
-// longTime formats a duration that may be as long as years.
-func longTime(d time.Duration) string {
+// formatLongDuration formats a duration that may be as long as years.
+func formatLongDuration(d time.Duration) string {
 	if days := d.Round(24*time.Hour) / (24 * time.Hour); days >= 2 {
 		return fmt.Sprintf("%d days", days)
 	}

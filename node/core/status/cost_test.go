@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// beside returns the view of a node that serves n volumes, each under its own target.
-func beside(n int) View {
+// viewWithVolumes returns the view of a node that serves n volumes, each under its own target.
+func viewWithVolumes(n int) View {
 	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{}}}
 	said := lease.Renewal{Node: "n1"}
@@ -38,10 +38,10 @@ func beside(n int) View {
 	return p
 }
 
-// TestOneRecordIsReadFromOneRecord checks that the status of one volume, target or LUN is computed
+// TestSingleObjectCostIsConstant checks that the status of one volume, target or LUN is computed
 // without computing the status of all of them.
-func TestOneRecordIsReadFromOneRecord(t *testing.T) {
-	few, many := beside(10), beside(1000)
+func TestSingleObjectCostIsConstant(t *testing.T) {
+	few, many := viewWithVolumes(10), viewWithVolumes(1000)
 	for _, c := range []struct {
 		name string
 		read func(p View) (string, error)
@@ -65,11 +65,11 @@ func TestOneRecordIsReadFromOneRecord(t *testing.T) {
 	}
 }
 
-// TestStatusGrowsWithTheVolumes checks that the cost of status grows linearly with the number of
+// TestStatusCostIsLinear checks that the cost of status grows linearly with the number of
 // volumes, not quadratically.
-func TestStatusGrowsWithTheVolumes(t *testing.T) {
+func TestStatusCostIsLinear(t *testing.T) {
 	cost := func(n int) time.Duration {
-		p := beside(n)
+		p := viewWithVolumes(n)
 		return testproc.Cost(t, func() {
 			if s := Of(p); len(s.LUNs) != n || s.LUNs[n/2].State != api.HealthDegraded {
 				t.Errorf("%d LUNs of %d", len(s.LUNs), n)

@@ -10,7 +10,7 @@ func Deleted(p View) []api.DeletedVolume {
 	out := []api.DeletedVolume{}
 	for _, v := range p.Storage.ListDeleted() {
 		d := api.DeletedVolume{Name: v.Name, UUID: v.Config.UUID, Size: v.Config.Size, Replicas: v.Config.Members(),
-			Deleted: v.Kept.At, Until: v.Kept.Until, Cause: lastLeft(&v), Store: v.Store, LV: v.LV,
+			Deleted: v.Kept.At, Until: v.Kept.Until, Cause: deletionCause(&v), Store: v.Store, LV: v.LV,
 			Tenant: v.Owner, Labels: v.Labels}
 		for _, l := range p.Leases {
 			d.Takes += l.Room.Deleted[d.UUID]
@@ -20,7 +20,7 @@ func Deleted(p View) []api.DeletedVolume {
 	return out
 }
 
-func lastLeft(v *storage.Volume) string {
+func deletionCause(v *storage.Volume) string {
 	if v.Kept.Left == "" {
 		return ""
 	}

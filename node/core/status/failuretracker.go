@@ -13,10 +13,10 @@ import (
 // status reports persistent failures but not transient ones. The zero value is an empty tracker.
 type Spells struct {
 	mu sync.Mutex
-	m  map[string]spell
+	m  map[string]failureStart
 }
 
-type spell struct {
+type failureStart struct {
 	since env.Boot
 	why   string
 }
@@ -33,13 +33,13 @@ func (s *Spells) Bad(name, why string, now env.Boot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.m == nil {
-		s.m = map[string]spell{}
+		s.m = map[string]failureStart{}
 	}
 	old, known := s.m[name]
 	if !known {
 		old.since = now
 	}
-	s.m[name] = spell{old.since, why}
+	s.m[name] = failureStart{old.since, why}
 	return !known
 }
 

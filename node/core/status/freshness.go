@@ -13,98 +13,98 @@ import (
 // An operator who force-promotes a replica needs to know which replica is the newest. This file
 // derives that from the volume's record and from the reports of the replicas that are running.
 
-// grade classifies a replica by the data that it may be missing. A lower grade is better.
-type grade int
+// freshness classifies a replica by the data that it may be missing. A lower grade is better.
+type freshness int
 
 const (
-	whole   grade = iota // in sync, with no sign of data loss
-	cut                  // in sync, but may have lost unflushed writes
-	unknown              // its disk was rolled back, or its metadata is lost
-	behind               // it left the in-sync set
+	complete  freshness = iota // in sync, with no sign of data loss
+	unflushed                  // in sync, but may have lost unflushed writes
+	unknown                    // its disk was rolled back, or its metadata is lost
+	behind                     // it left the in-sync set
 )
 
-// had holds what is known about the data of one replica.
-type had struct {
-	grade grade
-	heard bool     // its node is running and has reported on it
-	upTo  core.LSN // for cut and unknown: it has all writes up to here
-	since uint64   // for behind: the epoch in which it left the in-sync set
-	mixed bool     // a resync was interrupted, so it mixes old and new blocks
-	fails bool     // its disk is failing, so it cannot serve until repaired
-	shut  bool     // its disk is missing or failed before it was opened
+// replicaData holds what is known about the data of one replica.
+type replicaData struct {
+	freshness   freshness
+	reported    bool     // its node is running and has reported on it
+	upTo        core.LSN // for cut and unknown: it has all writes up to here
+	since       uint64   // for behind: the epoch in which it left the in-sync set
+	mixed       bool     // a resync was interrupted, so it mixes old and new blocks
+	diskFailing bool     // its disk is failing, so it cannot serve until repaired
+	unopened    bool     // its disk is missing or failed before it was opened
 }
 
-func (p *View) had(c *replica.Config, node string) (h had) {
+func (p *View) replicaData(c *replica.Config, node string) (h replicaData) {
 	r := p.reportOf(node, c.UUID)
-	h.shut = r.Shut()
+	h.unopened = r.Shut()
 	st := &replica.State{}
 	if r != nil && r.Replica != nil {
 		st = r.Replica
 	}
-	h.heard = h.shut || r != nil && r.Replica != nil
-	h.fails, h.upTo = h.shut || st.Failed, st.Commit
+	h.reported = h.unopened || r != nil && r.Replica != nil
+	h.diskFailing, h.upTo = h.unopened || st.Failed, st.Commit
 	o := c.Other(node)
 	switch {
 	case o != nil:
-		h.grade, h.since, h.mixed = behind, o.Since, st.Partial
+		h.freshness, h.since, h.mixed = behind, o.Since, st.Partial
 	case st.Blank:
-		h.grade = unknown
+		h.freshness = unknown
 	case st.Suspect:
-		h.grade = cut
+		h.freshness = unflushed
 	}
 	return h
 }
 
-// mend returns the advice that lets a replica on a failing disk serve again.
-func (h had) mend(node string) string {
-	if h.shut {
+// repairAdvice returns the advice that lets a replica on a failing disk serve again.
+func (h replicaData) repairAdvice(node string) string {
+	if h.unopened {
 		return "mount or repair the disk on " + node
 	}
 	return "repair the disk on " + node + " and restart clusterd there"
 }
 
 // newer reports whether h is known to have more recent data than o.
-func (h had) newer(o had) bool {
+func (h replicaData) newer(o replicaData) bool {
 	switch {
-	case h.grade == unknown && o.grade != unknown, h.grade == behind && o.grade == unknown:
+	case h.freshness == unknown && o.freshness != unknown, h.freshness == behind && o.freshness == unknown:
 		return false // the order cannot be determined
-	case h.grade != o.grade:
-		return h.grade < o.grade
-	case h.grade == behind:
+	case h.freshness != o.freshness:
+		return h.freshness < o.freshness
+	case h.freshness == behind:
 		return h.since > o.since
-	case h.grade == cut && h.fails != o.fails:
-		return o.fails
+	case h.freshness == unflushed && h.diskFailing != o.diskFailing:
+		return o.diskFailing
 	}
-	return h.grade != whole && h.upTo.Compare(o.upTo) > 0
+	return h.freshness != complete && h.upTo.Compare(o.upTo) > 0
 }
 
 // String describes the data that the replica is missing, or returns "" if it is complete. Clients
 // of all releases print the text after "lacks" or "is missing".
-func (h had) String() string {
+func (h replicaData) String() string {
 	switch {
 	case h.mixed:
 		return fmt.Sprintf("some of the writes since epoch %d (an interrupted resync left a mixture of old and new blocks)",
 			h.since)
-	case h.grade == behind:
+	case h.freshness == behind:
 		return fmt.Sprintf("the writes since epoch %d", h.since)
-	case h.grade == unknown:
+	case h.freshness == unknown:
 		return "an unknown amount of data (its disk was rolled back or its metadata is lost)"
-	case h.grade == cut:
+	case h.freshness == unflushed:
 		return "any unflushed writes that were lost in a power failure or a failed flush"
 	}
 	return ""
 }
 
-// Newer returns the nodes whose replicas are known to be newer than the replica on node, best
+// NewerReplicas returns the nodes whose replicas are known to be newer than the replica on node, best
 // first. running is the subset of those nodes that are running.
-func Newer(p *View, c *replica.Config, node string) (all, running []string) {
-	mine := p.had(c, node)
-	known := map[string]had{}
+func NewerReplicas(p *View, c *replica.Config, node string) (all, running []string) {
+	mine := p.replicaData(c, node)
+	known := map[string]replicaData{}
 	for _, n := range c.Members() {
 		if o := c.Other(n); n == node || o != nil && o.State == core.NewCopy {
 			continue
 		}
-		if h := p.had(c, n); h.newer(mine) {
+		if h := p.replicaData(c, n); h.newer(mine) {
 			known[n] = h
 			all = append(all, n)
 		}
@@ -119,30 +119,30 @@ func Newer(p *View, c *replica.Config, node string) (all, running []string) {
 		return 0
 	})
 	for _, n := range all {
-		if known[n].heard {
+		if known[n].reported {
 			running = append(running, n)
 		}
 	}
 	return all, running
 }
 
-// lacks fills in the data that each replica of an unserved volume is missing, so that the operator
+// fillMissingData fills in the data that each replica of an unserved volume is missing, so that the operator
 // can choose between them.
-func lacks(p *View, c *replica.Config, a *api.Volume) {
+func fillMissingData(p *View, c *replica.Config, a *api.Volume) {
 	if len(a.Members) < 2 {
 		return
 	}
 	for i := range a.Members {
 		m := &a.Members[i]
-		newer, _ := Newer(p, c, m.Node)
-		m.Lacks, m.Newer = p.had(c, m.Node).String(), strings.Join(newer, ",")
+		newer, _ := NewerReplicas(p, c, m.Node)
+		m.Lacks, m.Newer = p.replicaData(c, m.Node).String(), strings.Join(newer, ",")
 	}
 }
 
-// Newest returns the node whose replica should be promoted if the others do not return. That is
+// NewestReplica returns the node whose replica should be promoted if the others do not return. That is
 // node itself, unless a running replica is known to be newer.
-func Newest(p *View, c *replica.Config, node string) string {
-	if _, running := Newer(p, c, node); len(running) > 0 {
+func NewestReplica(p *View, c *replica.Config, node string) string {
+	if _, running := NewerReplicas(p, c, node); len(running) > 0 {
 		return running[0]
 	}
 	return node
@@ -176,23 +176,23 @@ func RefuseOlder(p *View, name string, c *replica.Config, node string, givenUp [
 		}
 	}
 	look := "clusteradm volume status " + name
-	if h := p.had(c, node); h.fails {
+	if h := p.replicaData(c, node); h.diskFailing {
 		return api.Errorf(api.CodeRefused, look,
 			"force-promote volume %s: the disk of the replica on %s is failing. First %s; "+
 				"a complete replica then resumes service automatically",
-			name, node, h.mend(node))
+			name, node, h.repairAdvice(node))
 	}
-	_, running := Newer(p, c, node)
+	_, running := NewerReplicas(p, c, node)
 	running = slices.DeleteFunc(running, func(n string) bool { return slices.Contains(givenUp, n) })
 	if len(running) == 0 {
 		return nil
 	}
-	better, next := strings.Join(running, " and "), forced(name, running[0])
-	if p.had(c, running[0]).fails {
+	better, next := strings.Join(running, " and "), forcePromoteCommand(name, running[0])
+	if p.replicaData(c, running[0]).diskFailing {
 		next = look // status shows what to repair
 	}
 	return api.Errorf(api.CodeRefused, next,
 		"force-promote volume %s: the replica on %s is newer than the replica on %s, which is missing %s. "+
 			"Add --give-up %s to discard the writes that only the newer replica has",
-		name, better, node, p.had(c, node), strings.Join(running, ","))
+		name, better, node, p.replicaData(c, node), strings.Join(running, ","))
 }

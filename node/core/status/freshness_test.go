@@ -15,9 +15,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// waiting returns a cluster with one volume, v1. The replicas in reports are running, and are
+// viewWithReplicas returns a cluster with one volume, v1. The replicas in reports are running, and are
 // suspended unless they have another role.
-func waiting(c replica.Config, reports map[string]replica.State) View {
+func viewWithReplicas(c replica.Config, reports map[string]replica.State) View {
 	c.UUID, c.Size = "u", 1
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
 	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
@@ -37,7 +37,7 @@ func waiting(c replica.Config, reports map[string]replica.State) View {
 
 // An operator who promotes an older replica is shown which replica is newer and must name it. No
 // replica is reported as newer if the order is unknown.
-func TestNewerCopies(t *testing.T) {
+func TestNewerReplicas(t *testing.T) {
 	t.Parallel()
 	fails, lost := replica.State{Failed: true}, replica.State{Suspect: true}
 	at := func(epoch, n uint64) replica.State {
@@ -61,9 +61,9 @@ func TestNewerCopies(t *testing.T) {
 		"left earlier":                  {gone, map[string]replica.State{"a": {}, "b": {}}, "a", "[x b]", "[b]"},
 		"left last":                     {gone, map[string]replica.State{"a": {}, "b": {}}, "b", "[x]", "[]"},
 	} {
-		p := waiting(c.cfg, c.reports)
+		p := viewWithReplicas(c.cfg, c.reports)
 		rec := &p.Storage.Volumes["u"].Config
-		all, heard := Newer(&p, rec, c.node)
+		all, heard := NewerReplicas(&p, rec, c.node)
 		if fmt.Sprint(all) != c.all || fmt.Sprint(heard) != c.heard {
 			t.Errorf("%s: newer than that on %s are %v, of which run %v; want %s, %s", name, c.node, all, heard, c.all, c.heard)
 		}
@@ -90,18 +90,18 @@ func TestNewerCopies(t *testing.T) {
 		}
 	}
 
-	p := waiting(two, map[string]replica.State{"a": fails, "b": lost})
+	p := viewWithReplicas(two, map[string]replica.State{"a": fails, "b": lost})
 	p.Storage.Workers["a"] = &storage.Worker{} // its node has been stopped since
-	if all, heard := Newer(&p, &p.Storage.Volumes["u"].Config, "b"); fmt.Sprint(all, heard) != "[a] []" {
+	if all, heard := NewerReplicas(&p, &p.Storage.Volumes["u"].Config, "b"); fmt.Sprint(all, heard) != "[a] []" {
 		t.Errorf("a was stopped: newer are %v, of which run %v", all, heard)
 	}
 }
 
 // The node with the third replica is back and is still opening it. That replica may be newer than
 // the two that are waiting.
-func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
+func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
 		map[string]replica.State{"a": {Suspect: true}, "b": {Suspect: true}, "c": {}})
 	c := &p.Storage.Volumes["u"].Config
 	refused := func(givenUp ...string) bool { return RefuseUnheard(&p, "v1", c, "a", givenUp) != nil }
@@ -117,7 +117,7 @@ func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
 		}
 		checkRefusal(t, what, RefuseUnheard(&p, "v1", c, "a", nil), "clusteradm volume status v1")
 	}
-	if p.shut("c"); refused() {
+	if p.failToOpen("c"); refused() {
 		t.Error("refused although c has reported that it cannot open its replica")
 	}
 	if p.Storage.Workers["c"] = (&storage.Worker{}); !refused() {
@@ -127,10 +127,10 @@ func TestACopyThatWasNotHeardIsNotGivenUp(t *testing.T) {
 
 // The complete replica cannot serve, and the other one is missing writes. The suggested command
 // loses no writes, but the advice also explains how to discard them.
-func TestStatusOfTheBetterCopy(t *testing.T) {
+func TestStatusOfAFailingNewestReplica(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
-		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
+		p := viewWithReplicas(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
 			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": {Suspect: true, Why: "power was lost"}})
 		vs := Volumes(p)
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
@@ -150,12 +150,12 @@ func TestStatusOfTheBetterCopy(t *testing.T) {
 
 // Of three replicas, the complete one has a failing disk. The advice for giving it up must name the
 // better of the other two, because any other command would be refused.
-func TestStatusOfTheSecondBestCopy(t *testing.T) {
+func TestAdviceNamesTheSecondBestReplica(t *testing.T) {
 	t.Parallel()
 	at := func(n uint64) replica.State {
 		return replica.State{Suspect: true, Commit: core.LSN{Epoch: 5, N: n}, Why: "power was lost"}
 	}
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
 		map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": at(7), "c": at(9)})
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 	if !strings.Contains(x.Action, "force-promote v1 --node c --give-up a") {
@@ -172,7 +172,7 @@ func TestStatusOfTheSecondBestCopy(t *testing.T) {
 func TestStatusOfAFailingDiskAlone(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
-		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
+		p := viewWithReplicas(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
 			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}})
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 		if strings.Contains(x.Action, "force-promote") {
@@ -185,7 +185,7 @@ func TestStatusOfAFailingDiskAlone(t *testing.T) {
 // location.
 func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"b": {Role: core.Standby},
 			"a": {Role: core.Serving, Peers: []replica.Peer{{Node: "b", Connected: true, Syncing: true, Dirty: 65536,
 				Unread: 65536, UnreadAt: 1 << 20}}}})

@@ -14,10 +14,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// unnamedSessions reports the nodes that have a session under an initiator name other than the
+// unknownInitiatorProblems reports the nodes that have a session under an initiator name other than the
 // node's own. Target-level fencing revokes only the node's own name, so such a session could
 // continue to write after the node was declared fenced.
-func unnamedSessions(nodes []api.Node, leases map[string]lease.Seen) (out problems) {
+func unknownInitiatorProblems(nodes []api.Node, leases map[string]lease.Seen) (out problems) {
 	at := map[string]*api.Node{}
 	for i, n := range nodes {
 		for _, a := range append([]string{n.Raft, n.API}, n.Portals...) {

@@ -8,7 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-func TestUnnamedSessions(t *testing.T) {
+func TestUnknownInitiators(t *testing.T) {
 	t.Parallel()
 	const own = "iqn.2026-11.io.blockhouse:node.n2"
 	nodes := []api.Node{
@@ -26,7 +26,7 @@ func TestUnnamedSessions(t *testing.T) {
 		{"a host that is not a node", "192.0.2.9:50000", "iqn.1993-08.org.debian:01:abc", false},
 		{"several nodes on one machine", "127.0.0.3:50000", "iqn.1993-08.org.debian:01:abc", false},
 	} {
-		got := unnamedSessions(nodes, map[string]lease.Seen{
+		got := unknownInitiatorProblems(nodes, map[string]lease.Seen{
 			"n1": {Renewal: lease.Renewal{Sessions: []api.Session{{Address: c.address, Initiator: c.initiator}}}}})
 		var want []wantProblem
 		if c.want {

@@ -29,13 +29,13 @@ func certificateProblems(p View, nodes []api.Node) (out problems) {
 		if n.Name == p.Node {
 			k = p.Keys.Own
 		}
-		if k.Trouble == "" {
+		if k.RenewalError == "" {
 			continue
 		}
 		out.add(api.ProblemNodeCertificateExpiring, n.Name, api.Problem{Severity: api.HealthDegraded,
 			What: fmt.Sprintf("the certificate of node %s expires on %s and could not be renewed", n.Name,
 				k.Ends.Format(time.DateOnly)),
-			Cause: k.Trouble,
+			Cause: k.RenewalError,
 			Action: "check that the clocks are correct and that " + n.Name + " can reach a node with the CA key " +
 				"(any voter except a witness); the renewal is retried automatically. " +
 				"Other nodes refuse a node whose certificate has expired"})
@@ -75,9 +75,9 @@ func keyProblems(p View) (out problems) {
 	return out
 }
 
-// leftOutProblem reports that this node was excluded from a key rotation.
-func leftOutProblem(p View) (out problems) {
-	// A node without a Raft log cannot determine whose keys are newer. withoutLog covers that case.
+// excludedFromRotationProblem reports that this node was excluded from a key rotation.
+func excludedFromRotationProblem(p View) (out problems) {
+	// A node without a Raft log cannot determine whose keys are newer. missingLogAdvice covers that case.
 	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil
 	}

@@ -17,9 +17,9 @@ func TestCertificateProblems(t *testing.T) {
 	nodes := []api.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}
 	p := View{Node: "n1", Keys: Keys{Own: lease.Keys{Ends: ends}}, Leases: map[string]lease.Seen{
 		"n2": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends}}},
-		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, Trouble: "n1: request refused"}}}}}
+		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, RenewalError: "n1: request refused"}}}}}
 	checkProblems(t, "on the leader", certificateProblems(p, nodes), degraded(api.ProblemNodeCertificateExpiring, "n3", ""))
-	p.Leases, p.Keys.Own.Trouble = nil, "no node responds"
+	p.Leases, p.Keys.Own.RenewalError = nil, "no node responds"
 	checkProblems(t, "on an isolated node", certificateProblems(p, nodes),
 		degraded(api.ProblemNodeCertificateExpiring, "n1", ""))
 }
@@ -41,6 +41,6 @@ func TestKeyProblems(t *testing.T) {
 	checkProblems(t, "n3 has rejoined and is merely down", keyProblems(p))
 
 	excluded := View{Node: "n3", Stale: true, Keys: Keys{Stranger: "n1"}, Raft: Raft{Voters: []string{"n1", "n2", "n3"}}}
-	checkProblems(t, "on the excluded node", leftOutProblem(excluded),
+	checkProblems(t, "on the excluded node", excludedFromRotationProblem(excluded),
 		faulted(api.ProblemNodeKeysOutdated, "n3", "clusteradm leave --force"))
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// hangProblems reports the leader tasks that make no progress.
-func hangProblems(p View) (out problems) {
+// stuckTaskProblems reports the leader tasks that make no progress.
+func stuckTaskProblems(p View) (out problems) {
 	leader := p.Raft.Leader
 	for _, h := range p.Hangs {
 		out.add(api.ProblemNodeLeaderTaskStuck, leader, api.Problem{Severity: api.HealthDegraded,

@@ -10,49 +10,49 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// NextWithoutNode calls WithoutNode for the first volume that can be saved, or for the first volume
+// NextWithoutNode calls LostNodeAdvice for the first volume that can be saved, or for the first volume
 // if none can. That way no volume is given up before the operator knows what else the removal
 // requires.
 func NextWithoutNode(p *View, volumes []storage.Volume, node string) (action, command string) {
 	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
-	return WithoutNode(p, &volumes[max(i, 0)], node)
+	return LostNodeAdvice(p, &volumes[max(i, 0)], node)
 }
 
-// WithoutNode returns the next step that makes a volume independent of a permanently lost node, as
+// LostNodeAdvice returns the next step that makes a volume independent of a permanently lost node, as
 // a description and a command. Every step that loses data asks for confirmation.
-func WithoutNode(p *View, v *storage.Volume, node string) (action, command string) {
+func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
 	if waits, restored := p.Restored[c.UUID]; restored && waits.Best != "" && waits.Best != node {
 		return "force-promote the replica of " + v.Name + " on " + waits.Best + ", which may be missing writes",
-			forced(v.Name, waits.Best)
+			forcePromoteCommand(v.Name, waits.Best)
 	}
 	if w := p.Storage.Workers[node]; v.OnSharedStore() && (w == nil || w.Incarnation != "") {
 		return "confirm that " + node + " is powered off, because it could still write to " + v.Store,
 			"clusteradm fence_manual " + node
 	}
 	inSync := slices.DeleteFunc(slices.Clone(c.ISR), func(n string) bool { return n == node })
-	switch other := left(p, c); {
+	switch other := bestRunningReplica(p, c); {
 	case v.State == storage.Removing:
 		return "wait until the volume has been removed", show
 	case v.State == storage.Creating:
-		return giveUp(p, v)
+		return deleteVolumeAdvice(p, v)
 	case c.Primary != node && (len(c.ISR) > 1 || !c.InSync(node)):
 		return "remove its replica of " + v.Name, "clusteradm volume replica remove " + v.Name + " " + node
 	case v.Reaches():
 		return "wait until another node has taken over the volume, or, if no node can access its disks, " +
-			"delete it, starting with " + giveUpCommand(p, v), show
+			"delete it, starting with " + deleteVolumeCommand(p, v), show
 	case len(inSync) > 0 && !c.InSync(other):
 		return "bring " + strings.Join(inSync, " or ") + " back online, because its replica has all the data" +
-			lastResort(p, c, v.Name), show
+			lastResortAdvice(p, c, v.Name), show
 	case other == "":
 		if anotherHasData(c, node) {
 			return "bring another node with a replica of " + v.Name + " back online, " +
-				"or delete the volume, starting with " + giveUpCommand(p, v), show
+				"or delete the volume, starting with " + deleteVolumeCommand(p, v), show
 		}
-		return giveUp(p, v)
+		return deleteVolumeAdvice(p, v)
 	case !c.InSync(other):
-		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes", forced(v.Name, other)
+		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes", forcePromoteCommand(v.Name, other)
 	}
 	if action, command = WayOut(p, c, v.Name); action == "" {
 		return "wait until another replica has taken over", show
@@ -67,25 +67,25 @@ func anotherHasData(c *replica.Config, node string) bool {
 	})
 }
 
-// giveUp returns the next step in deleting a volume whose data is lost.
-func giveUp(p *View, v *storage.Volume) (action, command string) {
+// deleteVolumeAdvice returns the next step in deleting a volume whose data is lost.
+func deleteVolumeAdvice(p *View, v *storage.Volume) (action, command string) {
 	action = "delete volume " + v.Name + " and accept the loss of its data"
 	if v.Store != "" {
 		action = "delete volume " + v.Name + ", which leaves its backing store " + v.Store + " untouched"
 	}
-	return action, giveUpCommand(p, v)
+	return action, deleteVolumeCommand(p, v)
 }
 
-func giveUpCommand(p *View, v *storage.Volume) string {
+func deleteVolumeCommand(p *View, v *storage.Volume) string {
 	if luns := p.Storage.LUNsOf(v.Config.UUID); len(luns) > 0 {
 		return fmt.Sprintf("clusteradm lun delete %s/%d", luns[0].Target, luns[0].Number)
 	}
 	return "clusteradm volume delete " + v.Name
 }
 
-// ifGoneForGood returns the last part of the advice for a volume whose data exists only on a node
+// permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a node
 // that is down.
-func ifGoneForGood(node string) string {
+func permanentLossAdvice(node string) string {
 	return "; if the node is permanently lost, run clusteradm node remove " + node +
 		", which prints the commands that delete the volume"
 }

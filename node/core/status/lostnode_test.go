@@ -12,7 +12,7 @@ import (
 )
 
 // The advice for removing node x gives a volume up only if no other node may have its data.
-func TestWithoutNode(t *testing.T) {
+func TestLostNodeAdvice(t *testing.T) {
 	t.Parallel()
 	const show, remove, force, giveUp = "status v1", "replica remove v1 x", "force-promote v1 --node a", "delete v1"
 	runs := map[string]replica.State{"a": {}}
@@ -36,7 +36,7 @@ func TestWithoutNode(t *testing.T) {
 		"an in-sync replica is away":    {config: replica.Config{Primary: "x", ISR: []string{"x", "a"}}, want: show},
 		"a restore has found a replica": {config: alone, restored: "a", want: force},
 	} {
-		p := waiting(c.config, c.reports)
+		p := viewWithReplicas(c.config, c.reports)
 		p.Members.Members["x"].Status = members.Fenced
 		v := p.Storage.Volumes["u"]
 		if c.state != "" {
@@ -45,7 +45,7 @@ func TestWithoutNode(t *testing.T) {
 		if c.restored != "" {
 			p.Restored = map[string]backup.Verdict{"u": {Best: c.restored}}
 		}
-		action, command := WithoutNode(&p, v, "x")
+		action, command := LostNodeAdvice(&p, v, "x")
 		if command != "clusteradm volume "+c.want {
 			t.Errorf("%s: %s: %s; want %s", name, action, command, c.want)
 		}
@@ -55,32 +55,32 @@ func TestWithoutNode(t *testing.T) {
 
 // Another node can serve a shared logical volume, so the advice must not be to delete it.
 func TestSharedVolumeIsNotGivenUp(t *testing.T) {
-	p := waiting(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
+	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
 	p.Members.Members["x"].Status = members.Fenced
 	v := p.Storage.Volumes["u"]
 	v.LV, v.Store = "lv-uuid", "lv://vg/lv"
 	p.Storage.Workers["x"] = &storage.Worker{} // it is known to be dead
-	if action, command := WithoutNode(&p, v, "x"); strings.Contains(command, "delete") {
+	if action, command := LostNodeAdvice(&p, v, "x"); strings.Contains(command, "delete") {
 		t.Errorf("%s: %s", action, command)
 	}
 }
 
 // An in-sync replica on a node that reboots has all the data.
 func TestInSyncReplicaIsNamedFirst(t *testing.T) {
-	p := waiting(replica.Config{Primary: "x", ISR: []string{"x", "a"}, Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
+	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x", "a"}, Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
 		map[string]replica.State{"b": {}})
 	p.Members.Members["x"].Status = members.Fenced
-	if action, command := WithoutNode(&p, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {
+	if action, command := LostNodeAdvice(&p, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {
 		t.Errorf("a is in sync and not mentioned: %s: %s", action, command)
 	}
 }
 
 // A fenced node may still run, and its writes could reach the next volume on the same NBD export.
 func TestSharedStoreNeedsADeadNode(t *testing.T) {
-	p := waiting(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
+	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x"}}, nil)
 	v := p.Storage.Volumes["u"]
 	v.Store = "nbd://server/export"
-	if action, command := WithoutNode(&p, v, "x"); command != "clusteradm fence_manual x" {
+	if action, command := LostNodeAdvice(&p, v, "x"); command != "clusteradm fence_manual x" {
 		t.Errorf("%s: %s", action, command)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// short reports whether a volume has fewer replicas than before nodes were lost, and a node is
+// missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node is
 // available for another replica.
-func short(p *View, v *storage.Volume) bool {
+func missesReplica(p *View, v *storage.Volume) bool {
 	if v == nil || v.Short == 0 {
 		return false
 	}
@@ -21,10 +21,10 @@ func short(p *View, v *storage.Volume) bool {
 	return false
 }
 
-// shortAdvice returns the advice that restores a volume's former number of replicas, or "" if a
+// missingReplicaAdvice returns the advice that restores a volume's former number of replicas, or "" if a
 // missing replica is not its problem.
-func shortAdvice(p *View, v *api.Volume) (action, command string) {
-	if !short(p, p.Storage.Volumes[v.UUID]) {
+func missingReplicaAdvice(p *View, v *api.Volume) (action, command string) {
+	if !missesReplica(p, p.Storage.Volumes[v.UUID]) {
 		return "", ""
 	}
 	for _, r := range v.Members {

@@ -63,7 +63,7 @@ func Nodes(p View) []api.Node {
 					n.State, n.Control = api.NodeSuspect, "down"
 				}
 				n.LeaseLeft = l.Left
-				n.Workers, n.Mounts, n.OldWorkers = l.Workers, l.Mounts, programsOf(l).OldWorkers
+				n.Workers, n.Mounts, n.OldWorkers = l.Workers, l.Mounts, oldWorkersOf(l).OldWorkers
 				n.Space, n.DataSpace = spaces(l.Room)
 				if l.SelfFence.Watchdog != "" && l.SelfFence.Watchdog != api.WatchdogOff {
 					n.SelfFence = &l.SelfFence
@@ -93,30 +93,30 @@ func Nodes(p View) []api.Node {
 	return out
 }
 
-// Ill describes the problems of a node that still renews its lease.
-type Ill struct {
+// NodeHealth describes the problems of a node that still renews its lease.
+type NodeHealth struct {
 	Behind  time.Duration // how long it has lagged behind the Raft log
 	Workers []Lasting     // workers that are not serving, with their states
 }
 
-// votes returns the voters that can contribute to the leader's majority, because they receive its
+// effectiveVoters returns the voters that can contribute to the leader's majority, because they receive its
 // heartbeats and can persist its entries. It returns nil if that is not known.
-func (p *View) votes() []string {
+func (p *View) effectiveVoters() []string {
 	if p.Hears == nil {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(p.Hears), func(v string) bool {
 		disk := p.Leases[v].Room.Data
-		return p.Ills[v].Behind > 0 || disk.Size > 0 && disk.Free < noRoom
+		return p.Ills[v].Behind > 0 || disk.Size > 0 && disk.Free < minRaftLogSpace
 	})
 }
 
-// noRoom is the free space below which the disk of the Raft log counts as full. Status warns long
+// minRaftLogSpace is the free space below which the disk of the Raft log counts as full. Status warns long
 // before that.
-const noRoom = 1 << 20
+const minRaftLogSpace = 1 << 20
 
-// illProblems reports the problems of the nodes that are online.
-func illProblems(p View, nodes []api.Node) (out problems) {
+// nodeHealthProblems reports the problems of the nodes that are online.
+func nodeHealthProblems(p View, nodes []api.Node) (out problems) {
 	for _, n := range nodes {
 		if n.State != api.NodeOnline {
 			continue
@@ -169,9 +169,9 @@ func resetProblems(p View) (out problems) {
 	return out
 }
 
-// moved returns the advice for a node that may be running at an address that the other nodes do not
+// newAddressAdvice returns the advice for a node that may be running at an address that the other nodes do not
 // know, for example after all nodes have moved.
-func moved(n *api.Node) string {
+func newAddressAdvice(n *api.Node) string {
 	host, _, err := net.SplitHostPort(n.Raft)
 	if err != nil {
 		return ""
@@ -201,7 +201,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 			out.add(api.ProblemNodeLost, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What:    "node " + n.Name + " is lost and has not been fenced yet",
 				Cause:   cause,
-				Action:  "start the node again, or reset it manually and then confirm the reset" + moved(n),
+				Action:  "start the node again, or reset it manually and then confirm the reset" + newAddressAdvice(n),
 				Command: "clusteradm fence_manual " + n.Name})
 		case api.NodeFenced:
 			out = append(out, fencedNodeProblems(&p, n)...)
@@ -209,7 +209,7 @@ func nodeProblems(p View, s *api.Status) (out problems) {
 			cause := cmp.Or(n.Reason, "clusterd or the network is down on that node")
 			out.add(api.ProblemNodeSuspect, n.Name, api.Problem{Severity: api.HealthDegraded,
 				What:   "node " + n.Name + " is not renewing its lease",
-				Cause:  strings.TrimSuffix(cause+"; "+DiskText(n.QuorumDisk, 0), "; "),
+				Cause:  strings.TrimSuffix(cause+"; "+QuorumDiskText(n.QuorumDisk, 0), "; "),
 				Action: "wait a few seconds; the node will either recover or be evicted"})
 		case api.NodeOnline:
 			out = append(out, onlineNodeProblems(&p, n)...)
@@ -238,14 +238,14 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 	out.add(code, n.Name, api.Problem{Severity: api.HealthDegraded,
 		What:    "node " + n.Name + state,
 		Cause:   n.Reason,
-		Action:  "start clusterd on the node, or remove the node from the cluster" + moved(n),
+		Action:  "start clusterd on the node, or remove the node from the cluster" + newAddressAdvice(n),
 		Command: "clusteradm node remove " + n.Name})
 	return out
 }
 
 // onlineNodeProblems reports the problems that a node lists in its own lease renewals.
 func onlineNodeProblems(p *View, n *api.Node) problems {
-	out := roomProblems(p.Leases[n.Name].Room, n.Name)
+	out := diskSpaceProblems(p.Leases[n.Name].Room, n.Name)
 	if d := n.QuorumDisk; d != nil && d.State == api.QDiskAlive && d.Score < d.MinScore {
 		out.add(api.ProblemNodeHeuristicsFailing, n.Name, api.Problem{Severity: api.HealthDegraded,
 			What:  "node " + n.Name + " is failing its quorum disk heuristics",

@@ -18,7 +18,7 @@ type Programs struct {
 	StorageFormat uint32 `json:"storage_format,omitempty"`
 }
 
-func programsOf(l lease.Seen) Programs {
+func oldWorkersOf(l lease.Seen) Programs {
 	said, _ := lease.Said[Programs](l, ProgramsNoun)
 	return said
 }
@@ -27,7 +27,7 @@ func programsOf(l lease.Seen) Programs {
 // cluster format, or "".
 func TooOldWorker(p *View, nodes []string, format uint32) string {
 	for _, n := range nodes {
-		known := programsOf(p.Leases[n]).StorageFormat
+		known := oldWorkersOf(p.Leases[n]).StorageFormat
 		if r := p.Members.Members[n]; known != 0 && known < format || r != nil && r.Active() && r.Format != 0 && r.Format < format {
 			return n
 		}

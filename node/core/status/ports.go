@@ -32,7 +32,7 @@ func portProblems(p View, nodes []api.Node) (out problems) {
 			continue // the loss of the node is already reported
 		}
 		for at, s := range seen {
-			if at.Node != n.Name || !opened(n, at) {
+			if at.Node != n.Name || !isListening(n, at) {
 				continue
 			}
 			code, x := api.ProblemNodePortUnreachable, api.Problem{Severity: api.HealthDegraded,
@@ -53,9 +53,9 @@ func portProblems(p View, nodes []api.Node) (out problems) {
 	return out
 }
 
-// opened reports whether a node claims to be listening on a port. A portal is closed while there is
+// isListening reports whether a node claims to be listening on a port. A portal is closed while there is
 // no target. It can also have failed, which is reported as a separate problem.
-func opened(n api.Node, at lease.Port) bool {
+func isListening(n api.Node, at lease.Port) bool {
 	return at.What != "iscsi" || slices.ContainsFunc(n.Workers["storage"].Portals, func(x api.Portal) bool {
 		return x.Address == at.Address && x.State == "open"
 	})

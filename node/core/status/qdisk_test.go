@@ -24,18 +24,18 @@ func TestDiskText(t *testing.T) {
 		{"suspect", api.QDiskSilent, 900 * ms, 0, dead},
 		{"never seen", api.QDiskUnknown, 0, 2100 * ms, ""},
 	} {
-		got := DiskText(&api.QuorumDisk{State: c.state, AgeNS: c.age}, c.silent)
+		got := QuorumDiskText(&api.QuorumDisk{State: c.state, AgeNS: c.age}, c.silent)
 		// Compare with the text for a node whose state is beyond doubt.
 		var want string
 		if c.want != "" {
-			want = DiskText(&api.QuorumDisk{State: c.want, AgeNS: c.age}, 0)
+			want = QuorumDiskText(&api.QuorumDisk{State: c.want, AgeNS: c.age}, 0)
 		}
 		if got != want {
 			t.Errorf("%s: %q, want %q", c.what, got, want)
 		}
 		checkWording(t, c.what, got)
 	}
-	if got := DiskText(nil, time.Second); got != "" {
+	if got := QuorumDiskText(nil, time.Second); got != "" {
 		t.Errorf("without a disk: %q", got)
 	}
 }

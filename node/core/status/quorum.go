@@ -16,7 +16,7 @@ func Quorum(p View, nodes []api.Node) api.Quorum {
 		Term: p.Raft.Term, Commit: p.Raft.Commit, Profile: p.Profile,
 		Incarnation: p.Life, Wanted: p.Wanted, Arbiter: p.Arbiter, Race: p.Race}
 	sort.Strings(q.Voters)
-	votes := p.votes()
+	votes := p.effectiveVoters()
 	for _, n := range nodes {
 		if slices.Contains(q.Voters, n.Name) && n.State == api.NodeOnline && (votes == nil || slices.Contains(votes, n.Name)) {
 			q.Online = append(q.Online, n.Name)
@@ -65,7 +65,7 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster force-quorum --help"
 	if len(q.Voters) == 0 {
 		code, name = api.ProblemNodeRaftLogMissing, p.Node
-		x.Cause, x.Action, x.Command = withoutLog(p)
+		x.Cause, x.Action, x.Command = missingLogAdvice(p)
 	}
 	if p.Admission.Refused {
 		x.Action, x.Command = "first resolve why the cluster refuses to admit this node", ""
@@ -74,10 +74,10 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 	return out
 }
 
-// withoutLog returns the advice for a member that has no Raft log and therefore does not know the
+// missingLogAdvice returns the advice for a member that has no Raft log and therefore does not know the
 // voters. If another member has the log, it is replicated automatically. If no node has it, the
 // cluster never holds another election.
-func withoutLog(p View) (cause, action, command string) {
+func missingLogAdvice(p View) (cause, action, command string) {
 	const restore = "clusteradm init --restore FILE"
 	cause = p.Node + " has no Raft log: the node is new, data_dir/raft was lost, " +
 		"or the log was moved to data_dir/raft-aside after a forced quorum or a restore"

@@ -24,8 +24,8 @@ func (p *View) reportOf(node, id string) *ipc.VolumeReport {
 	return nil
 }
 
-// copiesOf fills in a with what is known about the replicas of a volume.
-func copiesOf(p View, v *storage.Volume, a *api.Volume) {
+// fillReplicas fills in a with what is known about the replicas of a volume.
+func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 	c := &v.Config
 	a.Want, a.Lineage = c.Want, c.Lineage
 	if c.Preferred != c.Primary {
@@ -78,15 +78,15 @@ func copiesOf(p View, v *storage.Volume, a *api.Volume) {
 		a.Members = append(a.Members, x)
 	}
 	// The preferred node takes over if it can, and otherwise the first in-sync replica that can.
-	if heirs := p.heirs(c); slices.Contains(heirs, c.Preferred) {
+	if heirs := p.failoverCandidates(c); slices.Contains(heirs, c.Preferred) {
 		a.Next = c.Preferred
 	} else if len(heirs) > 0 {
 		a.Next = heirs[0]
 	}
 }
 
-// heirs returns the nodes that could take a volume over from its primary.
-func (p *View) heirs(c *replica.Config) []string {
+// failoverCandidates returns the nodes that could take a volume over from its primary.
+func (p *View) failoverCandidates(c *replica.Config) []string {
 	return slices.DeleteFunc(PlightOf(p, c).Able, func(n string) bool { return n == c.Primary })
 }
 
@@ -119,22 +119,22 @@ func Compared(v replica.Verify) *api.Scrub {
 		Damaged: uint64(v.Differ), Differ: uint64(v.Open), Rate: v.Rate, Error: v.Error}
 }
 
-// takingOver returns the health and its cause for a volume whose primary cannot serve it. It
+// failoverHealth returns the health and its cause for a volume whose primary cannot serve it. It
 // returns empty strings if no other in-sync replica is on a running node.
-func takingOver(p View, v *storage.Volume, why string) (api.Health, string) {
-	x, next := PlightOf(&p, &v.Config), p.heirs(&v.Config)
+func failoverHealth(p View, v *storage.Volume, why string) (api.Health, string) {
+	x, next := PlightOf(&p, &v.Config), p.failoverCandidates(&v.Config)
 	if len(next)+len(x.Waiting)+len(x.Shut) == 0 {
 		return "", ""
 	}
-	why += p.barred(v, x.Waiting) + p.barred(v, x.Shut)
+	why += p.whyNotServing(v, x.Waiting) + p.whyNotServing(v, x.Shut)
 	if len(next) > 0 {
 		why += "; " + strings.Join(next, " or ") + " will take over"
 	}
 	return api.HealthFaulted, "its primary " + v.Config.Primary + " " + why
 }
 
-// barred explains why the replicas on the given running nodes do not serve.
-func (p *View) barred(v *storage.Volume, nodes []string) (why string) {
+// whyNotServing explains why the replicas on the given running nodes do not serve.
+func (p *View) whyNotServing(v *storage.Volume, nodes []string) (why string) {
 	for _, n := range nodes {
 		r := p.reportOf(n, v.Config.UUID)
 		if r.Replica != nil {
@@ -173,7 +173,7 @@ func redundancy(p View, v *storage.Volume) (api.Health, string) {
 			out = append(out, n+" is not responding")
 		}
 	}
-	if short(&p, v) {
+	if missesReplica(&p, v) {
 		out = append(out, "a replica was lost with its node and has not been replaced")
 	}
 	switch {
@@ -196,9 +196,9 @@ func unreadable(primary string, x *replica.Peer) string {
 		x.Node, primary, Bytes(x.Unread), x.UnreadAt)
 }
 
-// troubleWith returns the error that a node reports for its unusable replica of a volume, or "" if
+// replicaError returns the error that a node reports for its unusable replica of a volume, or "" if
 // there is none.
-func (p *View) troubleWith(node, id string) string {
+func (p *View) replicaError(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && (r.State == "error" || r.State == "failed") {
 		return r.Error
 	}
@@ -208,7 +208,7 @@ func (p *View) troubleWith(node, id string) string {
 // outOfSync returns why a replica is out of sync, or "" if nothing is known except that its node
 // was away.
 func (p *View) outOfSync(c *replica.Config, node string) string {
-	if why := p.troubleWith(node, c.UUID); why != "" {
+	if why := p.replicaError(node, c.UUID); why != "" {
 		return why
 	}
 	if r := p.reportOf(c.Primary, c.UUID); r != nil && r.Replica != nil && p.Leases[node].Left > 0 {
@@ -220,10 +220,10 @@ func (p *View) outOfSync(c *replica.Config, node string) string {
 	return ""
 }
 
-// making describes the progress of a volume that is being created.
-func (p *View) making(v *storage.Volume) string {
+// creationProgress describes the progress of a volume that is being created.
+func (p *View) creationProgress(v *storage.Volume) string {
 	for _, n := range v.Config.ISR {
-		if why := p.troubleWith(n, v.Config.UUID); why != "" {
+		if why := p.replicaError(n, v.Config.UUID); why != "" {
 			return n + " cannot create the backing store: " + why
 		}
 	}
@@ -244,7 +244,7 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 			continue
 		}
 		replace := "clusteradm volume replica replace " + v.Name + " " + r.Node
-		if p.troubleWith(r.Node, v.UUID) != "" {
+		if p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed,
 				"repair the disk on " + r.Node + "; if its data is lost, replace the replica", replace
 		}
@@ -252,7 +252,7 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 			return api.ProblemVolumeReplicaFailed, "check the disk and the kernel log on " + r.Node +
 				"; the replica resyncs when the disk responds again", show
 		}
-		if l := p.Leases[r.Node]; l.Left > 0 && len(roomProblems(l.Room, r.Node)) > 0 {
+		if l := p.Leases[r.Node]; l.Left > 0 && len(diskSpaceProblems(l.Room, r.Node)) > 0 {
 			return api.ProblemVolumeReplicaFailed,
 				"free up space on " + r.Node + " so that its replica can resync, or move the replica to another node", replace
 		}

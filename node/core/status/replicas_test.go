@@ -105,7 +105,7 @@ func TestVolumeStatus(t *testing.T) {
 }
 
 // Repaired blocks are counted on the damaged replica, regardless of which node found them.
-func TestRepairsOfCopies(t *testing.T) {
+func TestRepairedBlocks(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
@@ -127,9 +127,9 @@ func TestRepairsOfCopies(t *testing.T) {
 
 // After a power cut, the returning replicas may wait for one that never returns. An operator who
 // follows the advice in status gets the volume back.
-func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
+func TestAdviceAfterAPowerCut(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}, map[string]replica.State{"n2": {Role: core.Standby}})
+	p := viewWithReplicas(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}, map[string]replica.State{"n2": {Role: core.Standby}})
 	p.Storage.Workers["n1"] = &storage.Worker{Incarnation: "w"}
 	const force = "clusteradm volume force-promote v1 --node n2"
 	checkVolumeProblem(t, "n2 takes over", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
@@ -144,7 +144,7 @@ func TestStatusLeadsOutOfAPowerCut(t *testing.T) {
 
 // A replica that was rolled back has started alone. Status names the replica that it waits for, and
 // what to do if that replica never returns.
-func TestStatusOfAnOldCopy(t *testing.T) {
+func TestStatusOfARolledBackReplica(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
@@ -183,7 +183,7 @@ func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 
 // Replicas may wait for each other even if all are present. After a power loss that resolves
 // automatically. If all disks were rolled back, an operator must choose the right replica.
-func TestStatusOfCopiesThatAllWait(t *testing.T) {
+func TestStatusOfSuspendedReplicas(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}

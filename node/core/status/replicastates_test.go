@@ -13,7 +13,7 @@ import (
 )
 
 // A replica is classified as waiting or dead only if that is known.
-func TestPlight(t *testing.T) {
+func TestReplicaStates(t *testing.T) {
 	t.Parallel()
 	c := &replica.Config{UUID: "u", Primary: "waits", ISR: []string{"waits", "dead", "silent", "serves", "starts", "shut", "new"},
 		Others: []replica.Other{{Node: "behind"}}}

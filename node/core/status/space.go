@@ -44,8 +44,8 @@ func spaces(r lease.Room) (volumes, data *api.Space) {
 	return volumes, data
 }
 
-// roomProblems reports a node whose disks are full.
-func roomProblems(r lease.Room, node string) (out problems) {
+// diskSpaceProblems reports a node whose disks are full.
+func diskSpaceProblems(r lease.Room, node string) (out problems) {
 	if why := fullDisk(r); why != "" {
 		out.add(api.ProblemNodeDataDirFull, node, api.Problem{Severity: api.HealthDegraded,
 			What:    "data_dir on node " + node + " is full",

@@ -56,7 +56,7 @@ type View struct {
 	// Leases holds the lease of each node. It is nil except on the leader.
 	Leases map[string]lease.Seen
 	Hangs  []Lasting // leader tasks that are stuck
-	Ills   map[string]Ill
+	Ills   map[string]NodeHealth
 	// Hears lists the voters that the leader's heartbeats reach.
 	Hears []string
 	// Resets is the time left until this node resets itself, or 0 if no reset is pending.
@@ -140,16 +140,16 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 	for _, l := range [][]api.Problem{
 		ownClockProblem(p),
 		p.Admission.Problems,
-		unnamedSessions(s.Nodes, p.Leases),
+		unknownInitiatorProblems(s.Nodes, p.Leases),
 		noQuorumProblems(p, s),
 		resetProblems(p),
-		hangProblems(p),
+		stuckTaskProblems(p),
 		portProblems(p, s.Nodes),
-		illProblems(p, s.Nodes),
+		nodeHealthProblems(p, s.Nodes),
 		clockProblems(p, s.Nodes),
 		certificateProblems(p, s.Nodes),
 		keyProblems(p),
-		leftOutProblem(p),
+		excludedFromRotationProblem(p),
 		nodeProblems(p, s),
 		voteProblems(s),
 		volumeProblems(p, s),

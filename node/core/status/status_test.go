@@ -14,9 +14,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// TestStatusOfSickNodes checks that status reports an unusable node even though all three nodes
+// TestStatusOfUnhealthyNodes checks that status reports an unusable node even though all three nodes
 // renew their leases.
-func TestStatusOfSickNodes(t *testing.T) {
+func TestStatusOfUnhealthyNodes(t *testing.T) {
 	t.Parallel()
 	at := lease.Unreached{Port: lease.Port{Node: "n2", What: "raft", Address: "10.0.0.2:7421"}, Why: "connection refused"}
 	for _, tc := range []struct {
@@ -48,20 +48,20 @@ func TestStatusOfSickNodes(t *testing.T) {
 		{"a voter gets no heartbeats", func(p *View) { p.Hears = []string{"n1", "n3"} },
 			degraded(api.ProblemNodeNoHeartbeats, "n2", ""), 2},
 		{"heartbeats are not known yet", func(p *View) { p.Hears = nil }, wantProblem{}, 3},
-		{"a voter lags", func(p *View) { p.Ills["n2"] = Ill{Behind: 12 * time.Second} },
+		{"a voter lags", func(p *View) { p.Ills["n2"] = NodeHealth{Behind: 12 * time.Second} },
 			degraded(api.ProblemNodeRaftLagging, "n2", ""), 2},
 		{"a full disk is reported elsewhere", func(p *View) {
 			l := p.Leases["n2"]
 			l.Room.Data = api.Space{Path: "/var/lib/blockhouse", Free: 4096, Size: 1 << 30}
 			p.Leases["n2"] = l
 		}, wantProblem{}, 2},
-		{"a worker is out of service", func(p *View) { p.Ills["n3"] = Ill{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
+		{"a worker is out of service", func(p *View) { p.Ills["n3"] = NodeHealth{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
 			faulted(api.ProblemNodeWorkerNotServing, "n3", ""), 3},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{},
 				Leases: map[string]lease.Seen{},
-				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]Ill{}}
+				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]NodeHealth{}}
 			for i, n := range p.Raft.Voters {
 				p.Members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member}
 				p.Leases[n] = lease.Seen{Renewed: true, Left: time.Second, Renewal: lease.Renewal{Workers: map[string]api.Worker{
@@ -73,7 +73,7 @@ func TestStatusOfSickNodes(t *testing.T) {
 			if tc.want.code != "" {
 				want = append(want, tc.want)
 			}
-			checkProblems(t, "", slices.Concat(portProblems(p, nodes), illProblems(p, nodes)), want...)
+			checkProblems(t, "", slices.Concat(portProblems(p, nodes), nodeHealthProblems(p, nodes)), want...)
 			if q := Quorum(p, nodes); len(q.Online) != tc.votes {
 				t.Errorf("votes that count: %v, want %d", q.Online, tc.votes)
 			}
@@ -104,9 +104,9 @@ func TestStatusWithoutQuorum(t *testing.T) {
 	checkProblems(t, "on a clone", got[1:], want)
 }
 
-// TestStatusOfATwin checks that a cloned node that still renews its lease is not reported as silent
+// TestStatusOfAClonedNode checks that a cloned node that still renews its lease is not reported as silent
 // just because its clone is.
-func TestStatusOfATwin(t *testing.T) {
+func TestStatusOfAClonedNode(t *testing.T) {
 	t.Parallel()
 	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}},
 		Storage: &storage.State{},
@@ -194,9 +194,9 @@ func TestRedundancyAdvice(t *testing.T) {
 	}
 }
 
-// TestStatusOfCopiesThatDiffer checks that status reports replicas that differ, because a failover
+// TestStatusOfDifferingReplicas checks that status reports replicas that differ, because a failover
 // would change what hosts read.
-func TestStatusOfCopiesThatDiffer(t *testing.T) {
+func TestStatusOfDifferingReplicas(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
 	for open, want := range map[int64][]wantProblem{
@@ -212,12 +212,12 @@ func TestStatusOfCopiesThatDiffer(t *testing.T) {
 	}
 }
 
-// TestStatusOfADutyThatHangs checks that status reports which leader task is stuck and for how
+// TestStatusOfAStuckLeaderTask checks that status reports which leader task is stuck and for how
 // long.
-func TestStatusOfADutyThatHangs(t *testing.T) {
+func TestStatusOfAStuckLeaderTask(t *testing.T) {
 	t.Parallel()
 	p := View{Hangs: []Lasting{{Name: "update the voters", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
-	checkProblems(t, "", hangProblems(p), degraded(api.ProblemNodeLeaderTaskStuck, "n1", ""))
+	checkProblems(t, "", stuckTaskProblems(p), degraded(api.ProblemNodeLeaderTaskStuck, "n1", ""))
 }
 
 // TestStatusOfMounts checks that a node's document lists its mounts, because mkfs-gfs and fsck-gfs
@@ -246,9 +246,9 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 	}
 }
 
-// TestStatusOfALostCopy checks that status advises adding the volume's third replica after a node
+// TestStatusOfAMissingReplica checks that status advises adding the volume's third replica after a node
 // was removed and another joined.
-func TestStatusOfALostCopy(t *testing.T) {
+func TestStatusOfAMissingReplica(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1,
 		Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}

@@ -22,19 +22,19 @@ func WayOut(p *View, c *replica.Config, name string) (action, command string) {
 	if slices.Contains(here, c.Primary) {
 		from = c.Primary
 	}
-	best := Newest(p, c, from)
-	show, force := "clusteradm volume status "+name, forced(name, best)
-	h := p.had(c, best)
+	best := NewestReplica(p, c, from)
+	show, force := "clusteradm volume status "+name, forcePromoteCommand(name, best)
+	h := p.replicaData(c, best)
 
 	switch {
 	case len(away) > 0:
 		action = "bring " + strings.Join(away, " or ") + " back online; if that is impossible, "
-	case h.fails && h.grade == whole:
+	case h.diskFailing && h.freshness == complete:
 		// The replica resumes within seconds, unless its disk hangs or cannot even store the epoch
 		// promise.
-	case h.grade != unknown:
+	case h.freshness != unknown:
 		action = "wait while the replicas determine which of them has the newest data"
-		if slices.ContainsFunc(here, func(n string) bool { return p.had(c, n).grade == unknown }) {
+		if slices.ContainsFunc(here, func(n string) bool { return p.replicaData(c, n).freshness == unknown }) {
 			action += "; if the volume stays down, force-promote the replica on " + best + ": " + force
 		}
 		return action, show
@@ -42,12 +42,12 @@ func WayOut(p *View, c *replica.Config, name string) (action, command string) {
 		return "no replica can be promoted automatically; force-promote the replica on " + best +
 			", or another one if you know that it is newer", force
 	}
-	if h.fails {
-		return action + h.mend(best) + instead(p, c, name), show
+	if h.diskFailing {
+		return action + h.repairAdvice(best) + failingDiskAlternative(p, c, name), show
 	}
 
 	promote := "force-promote the replica on " + best
-	if h.grade != whole {
+	if h.freshness != complete {
 		promote += ", which may be missing writes"
 	}
 	if len(x.Silent) == 0 {
@@ -58,49 +58,49 @@ func WayOut(p *View, c *replica.Config, name string) (action, command string) {
 		promote + ": " + force, confirm
 }
 
-// forced returns the command that force-promotes the replica on node.
-func forced(name, node string) string {
+// forcePromoteCommand returns the command that force-promotes the replica on node.
+func forcePromoteCommand(name, node string) string {
 	return "clusteradm volume force-promote " + name + " --node " + node
 }
 
-// instead returns the advice for continuing without the newer replicas whose disks are failing.
-func instead(p *View, c *replica.Config, name string) string {
-	best := left(p, c)
+// failingDiskAlternative returns the advice for continuing without the newer replicas whose disks are failing.
+func failingDiskAlternative(p *View, c *replica.Config, name string) string {
+	best := bestRunningReplica(p, c)
 	if best == "" {
 		return ""
 	}
 	if !c.InSync(best) { // allowed only if no running node could serve an in-sync replica
 		off := strings.Join(c.ISR, " and ")
 		return "; if that is impossible, power off " + off + ", confirm that with clusteradm fence_manual " + c.ISR[0] +
-			", and force-promote the replica on " + best + ", which is missing writes: " + forced(name, best)
+			", and force-promote the replica on " + best + ", which is missing writes: " + forcePromoteCommand(name, best)
 	}
-	_, lost := Newer(p, c, best)
+	_, lost := NewerReplicas(p, c, best)
 	return "; if that is impossible, discard the writes that exist only on " + strings.Join(lost, " and ") + ": " +
-		forced(name, best) + " --give-up " + strings.Join(lost, ",")
+		forcePromoteCommand(name, best) + " --give-up " + strings.Join(lost, ",")
 }
 
-// left returns the running node that has the newest replica on a healthy disk, or "" if there is
+// bestRunningReplica returns the running node that has the newest replica on a healthy disk, or "" if there is
 // none.
-func left(p *View, c *replica.Config) (best string) {
+func bestRunningReplica(p *View, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
-		h, o := p.had(c, n), c.Other(n)
-		if !h.heard || h.fails || o != nil && o.State == core.NewCopy {
+		h, o := p.replicaData(c, n), c.Other(n)
+		if !h.reported || h.diskFailing || o != nil && o.State == core.NewCopy {
 			continue
 		}
-		if best == "" || h.newer(p.had(c, best)) {
+		if best == "" || h.newer(p.replicaData(c, best)) {
 			best = n
 		}
 	}
 	return best
 }
 
-// lastResort returns the advice on which replica to promote if the only in-sync replica never
+// lastResortAdvice returns the advice on which replica to promote if the only in-sync replica never
 // returns, or "" if there is no candidate.
-func lastResort(p *View, c *replica.Config, name string) string {
-	best := left(p, c)
+func lastResortAdvice(p *View, c *replica.Config, name string) string {
+	best := bestRunningReplica(p, c)
 	if best == "" {
 		return ""
 	}
 	return "; if that is impossible, force-promote the replica on " + best + ", which is missing writes: " +
-		forced(name, best)
+		forcePromoteCommand(name, best)
 }

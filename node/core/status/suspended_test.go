@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// shut makes a node report that it cannot open its replica.
-func (p *View) shut(node string) {
+// failToOpen makes a node report that it cannot open its replica.
+func (p *View) failToOpen(node string) {
 	l := p.Leases[node]
 	l.Volumes = []ipc.VolumeReport{{UUID: "u", State: "error", Error: "the backing store u.img is missing"}}
 	p.Leases[node] = l
@@ -21,13 +21,13 @@ func (p *View) shut(node string) {
 // One replica cannot be opened although its node is running, because its disk is dead or not
 // mounted. The other replica lost power and waits for it. Status must not advise bringing back the
 // running node or confirming that it is off. An operator who continues without it must name it.
-func TestStatusOfACopyThatCannotBeOpened(t *testing.T) {
+func TestStatusOfAnUnopenedReplica(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
-		p := waiting(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
+		p := viewWithReplicas(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
 			map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
 		p.Storage.Workers["a"] = &storage.Worker{Incarnation: "w"}
-		p.shut("a")
+		p.failToOpen("a")
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 		if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") ||
 			!strings.Contains(x.Cause, "u.img is missing") {
@@ -47,11 +47,11 @@ func TestStatusOfACopyThatCannotBeOpened(t *testing.T) {
 
 // The only in-sync replica cannot be opened, and the other one is outdated. The state machine lets
 // the outdated replica serve only when no process on the first node can.
-func TestStatusOfTheOnlyGoodCopyOnADeadDisk(t *testing.T) {
+func TestStatusOfTheLastInSyncReplicaOnADeadDisk(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"a": {}, "b": {Role: core.Standby}})
-	p.shut("a")
+	p.failToOpen("a")
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 	if !strings.Contains(x.Action, "clusteradm fence_manual a") ||
 		!strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b") {
@@ -62,9 +62,9 @@ func TestStatusOfTheOnlyGoodCopyOnADeadDisk(t *testing.T) {
 // One replica's disk is dead, another replica's node is away, and the third waits for both.
 func TestStatusOfThreeFaults(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
 		map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
-	p.shut("a")
+	p.failToOpen("a")
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 	if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") {
 		t.Errorf("%+v", x)
@@ -73,11 +73,11 @@ func TestStatusOfThreeFaults(t *testing.T) {
 
 // A replica that can serve takes over, even if the disk of the replica before it in the list is
 // dead.
-func TestStatusNamesWhoTakesOver(t *testing.T) {
+func TestStatusNamesTheNextPrimary(t *testing.T) {
 	t.Parallel()
-	p := waiting(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c"}},
 		map[string]replica.State{"b": {}, "c": {Role: core.Standby}})
-	p.shut("b")
+	p.failToOpen("b")
 	if next := Volumes(p)[0].Next; next != "c" {
 		t.Errorf("the next primary is %q, want c", next)
 	}

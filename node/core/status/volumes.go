@@ -71,13 +71,13 @@ func volumeOf(p View, v *storage.Volume, luns []storage.LUN) api.Volume {
 	if r := p.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil {
 		a.Checksums, a.Engine, a.PageCache = Checksums(r.Checks), r.Engine, r.PageCache
 	}
-	copiesOf(p, v, &a)
+	fillReplicas(p, v, &a)
 	if a.Health == api.HealthFaulted {
 		if waits, ok := p.Restored[a.UUID]; ok { // its replicas' data generations mean nothing yet
 			a.Cause = restoredCause(waits)
 			_, a.Command = restoredAdvice(&a, waits)
 		} else {
-			lacks(&p, &v.Config, &a)
+			fillMissingData(&p, &v.Config, &a)
 			_, _, a.Command = downAdvice(p, &a)
 		}
 	}
@@ -99,7 +99,7 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	case prim == nil:
 		return api.HealthFaulted, only + v.Config.Primary + ", which is no longer a member of the cluster"
 	case !prim.Active() && !p.Stale && p.Leases != nil:
-		if h, why := takingOver(p, v, "is lost"); h != "" {
+		if h, why := failoverHealth(p, v, "is lost"); h != "" {
 			return h, why
 		}
 		fallthrough
@@ -115,16 +115,16 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	}
 	l := p.Leases[v.Config.Primary]
 	if !l.Renewed || l.Left <= 0 {
-		if h, why := takingOver(p, v, "is not responding"); h != "" {
+		if h, why := failoverHealth(p, v, "is not responding"); h != "" {
 			return h, why
 		}
 		return api.HealthFaulted, only + v.Config.Primary + ", which is not responding"
 	}
-	if why := p.hung(v.Config.Primary, v.Config.UUID); why != "" {
+	if why := p.hangError(v.Config.Primary, v.Config.UUID); why != "" {
 		return api.HealthFaulted, "I/O to its disk on " + v.Config.Primary + " hangs: " + why
 	}
 	if v.State == storage.Creating {
-		return api.HealthDegraded, p.making(v)
+		return api.HealthDegraded, p.creationProgress(v)
 	}
 	if v.State == storage.Removing {
 		return api.HealthDegraded, "the volume is being removed"
@@ -132,7 +132,7 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	if r := l.Report(v.Config.UUID); r != nil {
 		if r.Replica != nil && r.Replica.Role == core.Suspended {
 			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + r.Replica.Why +
-				p.barred(v, PlightOf(&p, &v.Config).Shut)
+				p.whyNotServing(v, PlightOf(&p, &v.Config).Shut)
 		}
 		if r.State != "serving" {
 			return api.HealthFaulted, strings.TrimSuffix(
@@ -154,8 +154,8 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is down"
 }
 
-// hung returns the error that a node reports for a volume whose commands do not complete, or "".
-func (p *View) hung(node, id string) string {
+// hangError returns the error that a node reports for a volume whose commands do not complete, or "".
+func (p *View) hangError(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
 		return r.Error
 	}
@@ -230,7 +230,7 @@ func downState(code api.ProblemCode) string {
 // degradedAdvice returns the problem code and the advice for a degraded volume.
 func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
 	code, action = api.ProblemVolumeDegraded, "wait for the operation to finish"
-	if a, c := shortAdvice(&p, v); a != "" {
+	if a, c := missingReplicaAdvice(&p, v); a != "" {
 		code, action, command = api.ProblemVolumeReplicaMissing, a, c
 	} else if c := v.Checksums; c != nil && c.Damaged > 0 && len(v.ISR) == len(v.Replicas) {
 		code, command = api.ProblemVolumeChecksumErrors, "clusteradm volume show "+v.Name
@@ -252,7 +252,7 @@ func degradedAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comman
 
 // downAdvice returns the problem code and the advice for a volume that no node serves.
 func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command string) {
-	if p.hung(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
+	if p.hangError(v.Primary, v.UUID) != "" && p.Leases[v.Primary].Left > 0 {
 		return api.ProblemVolumeHung, "check the volume's backing disk and the kernel log on " + v.Primary +
 			"; I/O resumes when the disk responds", ""
 	}
@@ -277,12 +277,12 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 		action = "check the clusterd log on " + v.Primary
 	case c != nil && len(c.ISR) > 1:
 		action = "bring one of the nodes with an in-sync replica back online (" + strings.Join(c.ISR, ", ") + ")" +
-			lastResort(&p, c, v.Name)
+			lastResortAdvice(&p, c, v.Name)
 	case c != nil && len(v.Replicas) > 1:
 		action = "bring " + v.Primary + " back online, because only its replica has all the data" +
-			cmp.Or(lastResort(&p, c, v.Name), ifGoneForGood(v.Primary))
+			cmp.Or(lastResortAdvice(&p, c, v.Name), permanentLossAdvice(v.Primary))
 	default:
-		action = "bring " + v.Primary + " back online, because no other node has the data" + ifGoneForGood(v.Primary)
+		action = "bring " + v.Primary + " back online, because no other node has the data" + permanentLossAdvice(v.Primary)
 	}
 	return api.ProblemVolumeDown, action, command
 }
@@ -318,7 +318,7 @@ func restoredAdvice(v *api.Volume, waits backup.Verdict) (action, command string
 		return action + "; if the volume was deleted after the backup was taken, delete it again " +
 			"and look for volumes that were created since then", "clusteradm volume adopt"
 	}
-	return action + ifGoneForGood(away[0]), "clusteradm volume status " + v.Name
+	return action + permanentLossAdvice(away[0]), "clusteradm volume status " + v.Name
 }
 
 // restoredCause returns why a volume is not served after a rollback.

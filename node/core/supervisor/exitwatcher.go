@@ -13,11 +13,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// living watches the worker process whose exit is reported to the cluster (Kind.Mourned). That
+// exitWatcher watches the worker process whose exit is reported to the cluster (Kind.Mourned). That
 // report allows another node to take over the worker's volumes before the lease expires (SAFETY
 // §1.15). To detect the exit within milliseconds, living relies on a pidfd instead of waiting for
 // the socket to go silent.
-type living struct {
+type exitWatcher struct {
 	log  *zap.Logger
 	kick chan struct{} // signaled when worker changes
 
@@ -28,27 +28,27 @@ type living struct {
 	wg     sync.WaitGroup
 }
 
-// livingSeq numbers the observations of all living instances in this process. The cluster orders
+// observationSeq numbers the observations of all living instances in this process. The cluster orders
 // observations by control process and this number. The counter is global because the same process
 // reopens its cluster member after a rollback.
-var livingSeq atomic.Uint64
+var observationSeq atomic.Uint64
 
-func newLiving(log *zap.Logger) *living {
-	return &living{log: log, kick: make(chan struct{}, 1)}
+func newExitWatcher(log *zap.Logger) *exitWatcher {
+	return &exitWatcher{log: log, kick: make(chan struct{}, 1)}
 }
 
 // get returns the incarnation of the running worker and the sequence number of that observation.
 // The result known is false until a worker has been seen.
-func (t *living) get() (worker string, seq uint64, known bool) {
+func (t *exitWatcher) get() (worker string, seq uint64, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.worker, t.seq, t.known
 }
 
-func (t *living) set(worker string) {
+func (t *exitWatcher) set(worker string) {
 	t.mu.Lock()
 	t.worker, t.known = worker, true
-	t.seq = livingSeq.Add(1)
+	t.seq = observationSeq.Add(1)
 	t.mu.Unlock()
 	select {
 	case t.kick <- struct{}{}:
@@ -56,9 +56,9 @@ func (t *living) set(worker string) {
 	}
 }
 
-// born records the worker that responded on the node's socket. That worker holds the exclusive lock
+// watch records the worker that responded on the node's socket. That worker holds the exclusive lock
 // file, so all earlier workers are dead. The worker is watched until it exits or ctx is done.
-func (t *living) born(ctx context.Context, h ipc.WorkerHello) {
+func (t *exitWatcher) watch(ctx context.Context, h ipc.WorkerHello) {
 	if now, _, _ := t.get(); now == h.Incarnation {
 		return // a reconnect; the worker is already being watched
 	}
@@ -74,7 +74,7 @@ func (t *living) born(ctx context.Context, h ipc.WorkerHello) {
 	t.wg.Go(func() {
 		stop := context.AfterFunc(ctx, func() { _ = f.Close() })
 		defer stop()
-		if err := ended(f); err != nil {
+		if err := waitExit(f); err != nil {
 			return // ctx is done; the next control process watches the worker
 		}
 		_ = f.Close()
@@ -101,9 +101,9 @@ func pidfd(h ipc.WorkerHello) (*os.File, error) {
 	return f, nil
 }
 
-// ended waits until all threads of the process have exited. It returns an error if f is closed
+// waitExit waits until all threads of the process have exited. It returns an error if f is closed
 // first.
-func ended(f *os.File) error {
+func waitExit(f *os.File) error {
 	c, err := f.SyscallConn()
 	if err != nil {
 		return err

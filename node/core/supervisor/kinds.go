@@ -18,11 +18,11 @@ type Kind struct {
 	// Needed reports whether a state contains work for the worker, which is started only then. If
 	// Needed is nil, the worker always runs.
 	Needed func(ipc.State) bool
-	// Mourned makes the supervisor report this worker's exit to the cluster immediately. At most
+	// ReportDeath makes the supervisor report this worker's exit to the cluster immediately. At most
 	// one kind may set it.
-	Mourned bool
-	// Tells is true if the worker sends requests to the Raft log while it shuts down.
-	Tells bool
+	ReportDeath bool
+	// RequestsAtShutdown is true if the worker sends requests to the Raft log while it shuts down.
+	RequestsAtShutdown bool
 	// Replaced is true if restarting the worker interrupts nothing. A worker that runs a different
 	// binary than the control process is then replaced.
 	Replaced bool
@@ -35,13 +35,13 @@ type Kind struct {
 // workers. To add a worker, add an entry here and its main function in cmd/clusterd.
 var Kinds = []Kind{
 	{Name: ipc.Services, Has: func(r config.Roles) bool { return r.Host },
-		Sections: ipc.SectionServices, Needed: func(s ipc.State) bool { return len(s.Services) > 0 }, Tells: true,
+		Sections: ipc.SectionServices, Needed: func(s ipc.State) bool { return len(s.Services) > 0 }, RequestsAtShutdown: true,
 		Replaced: true, Busy: startsAService},
 	{Name: ipc.Storage, Has: func(r config.Roles) bool { return r.Storage },
-		Sections: ipc.SectionMembers | ipc.SectionStorage | ipc.SectionReservations | ipc.SectionNouns, Mourned: true},
+		Sections: ipc.SectionMembers | ipc.SectionStorage | ipc.SectionReservations | ipc.SectionNouns, ReportDeath: true},
 	// The state of hundreds of volumes is large, and the locks worker does not need it.
 	{Name: ipc.Locks, Has: func(r config.Roles) bool { return r.Host },
-		Sections: ipc.SectionMembers | ipc.SectionLockspaces, Tells: true},
+		Sections: ipc.SectionMembers | ipc.SectionLockspaces, RequestsAtShutdown: true},
 }
 
 // Of returns the kinds of workers that a node with the given roles runs.

@@ -40,7 +40,7 @@ type Config struct {
 // binary (Kind.Replaced), so a restart of the control process does not affect I/O or locks.
 type Workers struct {
 	Config
-	living  *living
+	exits   *exitWatcher
 	leaving atomic.Bool // Shutdown has begun
 
 	state *cell[ipc.State] // set only after the control process has caught up
@@ -71,7 +71,7 @@ type detail struct {
 
 // New returns the supervisor of a node's workers. Run starts or adopts them.
 func New(c Config) *Workers {
-	return &Workers{Config: c, living: newLiving(c.Log),
+	return &Workers{Config: c, exits: newExitWatcher(c.Log),
 		state: newCell[ipc.State](), lease: newCell[ipc.Lease](),
 		reports: map[ipc.Kind]Report{}, conns: map[ipc.Kind]*ipc.Control{}}
 }
@@ -91,10 +91,10 @@ func (w *Workers) Run(ctx context.Context) {
 	w.mu.Unlock()
 	var wg sync.WaitGroup
 	for _, k := range w.Kinds {
-		wg.Go(func() { w.keep(ctx, k) })
+		wg.Go(func() { w.supervise(ctx, k) })
 	}
 	wg.Wait()
-	w.living.wg.Wait()
+	w.exits.wg.Wait()
 }
 
 // Report returns the latest report of a worker.
@@ -105,7 +105,7 @@ func (w *Workers) Report(k ipc.Kind) (Report, bool) {
 	return r, ok
 }
 
-func (w *Workers) keep(ctx context.Context, kind Kind) {
+func (w *Workers) supervise(ctx context.Context, kind Kind) {
 	k := kind.Name
 	log := w.Log.With(zap.String("worker", string(k)))
 	if !w.needed(ctx, kind) {
@@ -116,7 +116,7 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 		w.replace(ctx, k, log)
 	}
 	for backoff := 50 * time.Millisecond; ctx.Err() == nil; {
-		c, err := w.reach(ctx, k, log)
+		c, err := w.connect(ctx, k, log)
 		if errors.Is(err, ipc.ErrRefused) {
 			// A newer control process exists. Its lock file should have prevented this process from
 			// starting. In any case, this process must not control the worker.
@@ -135,10 +135,10 @@ func (w *Workers) keep(ctx context.Context, kind Kind) {
 		began := w.Clock.Now()
 		log.Info("connected to worker", zap.Int("pid", c.Hello.PID), zap.String("incarnation", c.Hello.Incarnation),
 			zap.Bool("adopted", c.Hello.Highest != ipc.Stamp{}))
-		if kind.Mourned {
-			w.living.born(ctx, c.Hello)
+		if kind.ReportDeath {
+			w.exits.watch(ctx, c.Hello)
 		}
-		err = w.talk(ctx, kind, c)
+		err = w.serveConn(ctx, kind, c)
 		w.mu.Lock()
 		r := w.reports[k]
 		r.Connected = false
@@ -174,9 +174,9 @@ func (w *Workers) needed(ctx context.Context, kind Kind) bool {
 	return true
 }
 
-// reach connects to the worker. It starts a worker only if none is running, because additional
+// connect connects to the worker. It starts a worker only if none is running, because additional
 // processes would only delay a worker that is slow to start listening.
-func (w *Workers) reach(ctx context.Context, k ipc.Kind, log *zap.Logger) (*ipc.Control, error) {
+func (w *Workers) connect(ctx context.Context, k ipc.Kind, log *zap.Logger) (*ipc.Control, error) {
 	var began *os.Process // the process that this call started
 	var dead chan error   // receives its exit status
 	late := time.After(5 * time.Second)
@@ -219,15 +219,15 @@ func (w *Workers) process(k ipc.Kind) ipc.Proc {
 // running, so that I/O and locks are not interrupted.
 func (w *Workers) Old() (out []string) {
 	for _, kind := range w.Kinds {
-		if other(w.process(kind.Name)) {
+		if runsOtherBinary(w.process(kind.Name)) {
 			out = append(out, string(kind.Name))
 		}
 	}
 	return out
 }
 
-// other reports whether p is alive and runs a different binary than this process.
-func other(p ipc.Proc) bool {
+// runsOtherBinary reports whether p is alive and runs a different binary than this process.
+func runsOtherBinary(p ipc.Proc) bool {
 	own, err := os.Stat("/proc/self/exe")
 	if err != nil {
 		return false
@@ -240,7 +240,7 @@ func other(p ipc.Proc) bool {
 // started.
 func (w *Workers) replace(ctx context.Context, k ipc.Kind, log *zap.Logger) {
 	p := w.process(k)
-	if !other(p) {
+	if !runsOtherBinary(p) {
 		return
 	}
 	log.Info("replacing a worker that runs a different binary", zap.Int("pid", p.PID))
@@ -281,10 +281,10 @@ func errOrExit(err error) error {
 	return err
 }
 
-// talk sends states and leases to a worker and handles its requests until the connection is closed.
+// serveConn sends states and leases to a worker and handles its requests until the connection is closed.
 // It sends nothing before the state cell is set, because a newly started control process may send
 // only hello until it has caught up with a leader (SAFETY §2).
-func (w *Workers) talk(ctx context.Context, kind Kind, c *ipc.Control) error {
+func (w *Workers) serveConn(ctx context.Context, kind Kind, c *ipc.Control) error {
 	k := kind.Name
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -361,10 +361,10 @@ func (w *Workers) SetLease(l ipc.Lease) { w.lease.set(l) }
 // Living returns the incarnation of the worker whose exit is reported to the cluster, or "" if it
 // is dead, and the sequence number of that observation. The result known is false until a worker
 // has been seen.
-func (w *Workers) Living() (worker string, seq uint64, known bool) { return w.living.get() }
+func (w *Workers) Living() (worker string, seq uint64, known bool) { return w.exits.get() }
 
 // Deaths returns a channel that is signaled when the result of Living changes.
-func (w *Workers) Deaths() <-chan struct{} { return w.living.kick }
+func (w *Workers) Deaths() <-chan struct{} { return w.exits.kick }
 
 // Storage returns the storage worker's latest report, which the caller must not modify. It is
 // called for every lease renewal, so each report is decoded only once and shared.
@@ -422,8 +422,8 @@ func (w *Workers) Shutdown(ctx context.Context) error {
 		}
 		var wg sync.WaitGroup
 		tctx, cancel := context.WithCancel(ctx)
-		if kind.Tells {
-			wg.Go(func() { _ = w.talk(tctx, kind, c) }) // until the worker has exited
+		if kind.RequestsAtShutdown {
+			wg.Go(func() { _ = w.serveConn(tctx, kind, c) }) // until the worker has exited
 		}
 		if err := c.Shutdown(); err != nil {
 			errs = append(errs, fmt.Errorf("shut down worker %s: %w", k, err))

@@ -31,9 +31,9 @@ func (idle) OnLease(ipc.Lease, bool) {}
 func (idle) OnShutdown()             {}
 func (idle) Report(*ipc.Report)      {}
 
-// otherProgram starts a process that counts as an old worker of kind k. The function ended waits
+// startOtherBinary starts a process that counts as an old worker of kind k. The function ended waits
 // for its exit.
-func otherProgram(t *testing.T, dir string, k ipc.Kind) (p ipc.Proc, ended func() error) {
+func startOtherBinary(t *testing.T, dir string, k ipc.Kind) (p ipc.Proc, ended func() error) {
 	t.Helper()
 	other := exec.CommandContext(t.Context(), "sleep", "600")
 	err := other.Start()
@@ -69,14 +69,14 @@ func TestOldWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer same.Close()
-	otherProgram(t, dir, ipc.Locks)
+	startOtherBinary(t, dir, ipc.Locks)
 	if got := w.Old(); !slices.Equal(got, []string{"locks"}) {
 		t.Errorf("old are %v, want the locks worker", got)
 	}
 }
 
 // Replacing the services worker interrupts nothing, so an upgrade replaces it.
-func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
+func TestWorkerOfAnotherBinaryIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir, log := t.TempDir(), zaptest.NewLogger(t)
 	w := New(Config{RunDir: dir, Kinds: Kinds, Clock: env.Real{}, Log: log})
@@ -87,7 +87,7 @@ func TestAWorkerOfAnotherProgramMakesWay(t *testing.T) {
 	defer same.Close()
 	w.replace(t.Context(), ipc.Locks, log)
 
-	p, ended := otherProgram(t, dir, ipc.Services)
+	p, ended := startOtherBinary(t, dir, ipc.Services)
 	w.replace(t.Context(), ipc.Services, log)
 	if p.Alive() {
 		t.Fatal("it runs on")
@@ -108,7 +108,7 @@ func TestAnUpgradeKeepsTheWorkerOfAServiceThatStarts(t *testing.T) {
 	if err := errors.Join(err, os.MkdirAll(statefile.Dir(dir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	p, _ := otherProgram(t, dir, ipc.Services)
+	p, _ := startOtherBinary(t, dir, ipc.Services)
 	for _, phase := range []service.Phase{service.Starting, service.Started} {
 		if err := statefile.Write(statefile.Dir(dir), boot, map[string]*reconcile.Local{"db": {Phase: phase}}); err != nil {
 			t.Fatal(err)
@@ -116,7 +116,7 @@ func TestAnUpgradeKeepsTheWorkerOfAServiceThatStarts(t *testing.T) {
 		core, logs := observer.New(zap.InfoLevel)
 		over, cancel := context.WithCancel(t.Context())
 		cancel() // keep decides on the replacement, and then returns
-		New(Config{RunDir: dir, Clock: env.Real{}, Log: zap.New(core)}).keep(over, Kinds[0])
+		New(Config{RunDir: dir, Clock: env.Real{}, Log: zap.New(core)}).supervise(over, Kinds[0])
 		replaced := logs.FilterField(zap.Int("pid", p.PID)).Len() > 0
 		if replaced != (phase == service.Started) {
 			t.Errorf("with a service that is %s, the worker is replaced: %v", phase, replaced)
@@ -162,7 +162,7 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 		}
 		return exec.CommandContext(ctx, "sleep", "60")
 	}
-	wg.Go(func() { w.keep(ctx, Kind{Name: ipc.Locks}) })
+	wg.Go(func() { w.supervise(ctx, Kind{Name: ipc.Locks}) })
 	for range 6000 {
 		if r, _ := w.Report(ipc.Locks); r.Connected {
 			break

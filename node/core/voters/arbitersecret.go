@@ -11,13 +11,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/seal"
 )
 
-// formatWithSealedStanding is the first cluster format in which the arbiter's secret is sealed in
+// formatWithSealedArbiter is the first cluster format in which the arbiter's secret is sealed in
 // standing.json. Before that format, the node may be downgraded to a release that can read the
 // secret only in plaintext.
-const formatWithSealedStanding = 3
+const formatWithSealedArbiter = 3
 
-// storedStanding is the content of standing.json.
-type storedStanding struct {
+// storedQuorumState is the content of standing.json.
+type storedQuorumState struct {
 	Standing
 	Arbiter struct {
 		arbiter.Spec
@@ -32,7 +32,7 @@ type storedStanding struct {
 func (f *File) keyPath() string { return filepath.Join(filepath.Dir(f.path), "pki", "standing.key") }
 
 // encode returns the stored form of s. The caller holds f.writing.
-func (f *File) encode(s Standing) (out storedStanding, err error) {
+func (f *File) encode(s Standing) (out storedQuorumState, err error) {
 	out.Standing, out.Arbiter.Spec = s, s.Arbiter
 	if !f.sealing || s.Arbiter.Secret == "" {
 		return out, nil
@@ -53,7 +53,7 @@ func (f *File) encode(s Standing) (out storedStanding, err error) {
 
 // decode loads the stored form into f. If the key is lost, the arbiter has no secret until
 // Votes.Follow has read it from the cluster state again.
-func (f *File) decode(stored *storedStanding) {
+func (f *File) decode(stored *storedQuorumState) {
 	f.s, f.sealing = stored.Standing, stored.Arbiter.Sealed != nil
 	if f.s.Arbiter = stored.Arbiter.Spec; f.sealing {
 		key, _ := os.ReadFile(f.keyPath())

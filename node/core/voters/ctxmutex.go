@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// turn is a mutex whose wait can be canceled through a context. It is meant to be held across
+// ctxMutex is a mutex whose wait can be canceled through a context. It is meant to be held across
 // network requests. The zero value is unlocked.
-type turn struct {
+type ctxMutex struct {
 	once sync.Once
 	free chan struct{}
 }
 
-// take waits for the lock, or returns the error of ctx. Calling end releases the lock.
-func (t *turn) take(ctx context.Context) (end func(), err error) {
+// lock waits for the lock, or returns the error of ctx. Calling end releases the lock.
+func (t *ctxMutex) lock(ctx context.Context) (end func(), err error) {
 	t.once.Do(func() { t.free = make(chan struct{}, 1) })
 	select {
 	case t.free <- struct{}{}:

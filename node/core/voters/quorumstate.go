@@ -66,11 +66,11 @@ type File struct {
 	later *Later
 }
 
-func standingPath(dataDir string) string { return filepath.Join(dataDir, "standing.json") }
+func quorumStatePath(dataDir string) string { return filepath.Join(dataDir, "standing.json") }
 
 // Load reads the quorum state of the node whose data directory is dataDir.
 func Load(dataDir string) (*File, error) {
-	f := &File{path: standingPath(dataDir)}
+	f := &File{path: quorumStatePath(dataDir)}
 	b, err := os.ReadFile(f.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return f, nil
@@ -78,7 +78,7 @@ func Load(dataDir string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the quorum state of this node: %w", err)
 	}
-	var stored storedStanding
+	var stored storedQuorumState
 	if err := json.Unmarshal(b, &stored); err != nil {
 		return nil, fmt.Errorf("read the quorum state of this node: %s: %w", f.path, err)
 	}

@@ -43,7 +43,7 @@ type Votes struct {
 	SealingKey func(ctx context.Context, id string) (seal.Key, error)
 	Renew      func() // sends a lease renewal, with this node's report, immediately
 
-	keeper keeper
+	cache arbiterCache
 }
 
 // Keys of the cluster settings (state machine 8) that control voting.
@@ -59,7 +59,7 @@ const PathResign = "/v1/cluster/resign"
 // node could win at this arbiter while the other node still uses a different one.
 func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
 	id, st := vo.Self(), vo.Standing.Get()
-	end, err := vo.keeper.change.take(ctx)
+	end, err := vo.cache.change.lock(ctx)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (vo *Votes) Close(ctx context.Context, spec arbiter.Spec) error {
 }
 
 // Pair reports whether two voters are allowed, which is the case while the arbiter responds.
-func (vo *Votes) Pair() bool { return vo.keeper.ready() }
+func (vo *Votes) Pair() bool { return vo.cache.ready() }
 
 // Arbiter is the arbiter setting as stored in the Raft log. Its secret is sealed.
 type Arbiter struct {
@@ -112,7 +112,7 @@ func (vo *Votes) Wanted() int {
 func (vo *Votes) Follow(ctx context.Context) {
 	for {
 		_, _, next := vo.Cluster().Changed()
-		if err := vo.noteArbiter(ctx); err != nil {
+		if err := vo.saveArbiter(ctx); err != nil {
 			vo.Log.Error("cannot save the arbiter setting to disk", zap.Error(err))
 			if vo.Clock.Sleep(ctx, time.Second) != nil {
 				return
@@ -127,10 +127,10 @@ func (vo *Votes) Follow(ctx context.Context) {
 	}
 }
 
-// noteArbiter copies the arbiter from the cluster state to the disk if the disk has an older one,
+// saveArbiter copies the arbiter from the cluster state to the disk if the disk has an older one,
 // or has lost its secret.
-func (vo *Votes) noteArbiter(ctx context.Context) error {
-	if vo.Format() >= formatWithSealedStanding {
+func (vo *Votes) saveArbiter(ctx context.Context) error {
+	if vo.Format() >= formatWithSealedArbiter {
 		if err := vo.Standing.sealSecret(); err != nil {
 			return err
 		}
@@ -174,19 +174,19 @@ func (vo *Votes) openArbiterSetting(ctx context.Context, text string) (arbiter.S
 	return spec, nil
 }
 
-// keeper is the leader's cached view of the record at the arbiter.
-type keeper struct {
+// arbiterCache is the leader's cached view of the record at the arbiter.
+type arbiterCache struct {
 	// change is held while the voters or the record are changed, because the record at the arbiter
 	// must be consistent with the voters at all times.
-	change turn
-	mu     sync.Mutex
-	known  bool // the last request to the arbiter succeeded
-	rec    race.Record
-	err    string
-	solid  uint64 // index of the Raft configuration that a barrier has confirmed
+	change         ctxMutex
+	mu             sync.Mutex
+	known          bool // the last request to the arbiter succeeded
+	rec            race.Record
+	err            string
+	confirmedIndex uint64 // index of the Raft configuration that a barrier has confirmed
 }
 
-func (k *keeper) note(rec race.Record, err error) {
+func (k *arbiterCache) note(rec race.Record, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.known, k.err = err == nil, ""
@@ -198,13 +198,13 @@ func (k *keeper) note(rec race.Record, err error) {
 }
 
 // ready reports whether the arbiter is available, so that a second voter can be added.
-func (k *keeper) ready() bool {
+func (k *arbiterCache) ready() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.known
 }
 
-func (k *keeper) forget() {
+func (k *arbiterCache) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.known, k.rec, k.err = false, race.Record{}, ""
@@ -212,28 +212,28 @@ func (k *keeper) forget() {
 
 // Keep keeps the record at the arbiter consistent with the voters for as long as this node leads.
 func (vo *Votes) Keep(ctx context.Context) {
-	vo.keeper.forget()
+	vo.cache.forget()
 	var last race.Record
 	var asked time.Duration
 	pause := vo.Config.Times().TTL / 8
 	for ; ctx.Err() == nil; _ = vo.Clock.Sleep(ctx, pause) {
 		st := vo.Standing.Get()
 		if st.Arbiter.Address == "" || vo.Setting(ArbiterSetting).Version != st.Version {
-			vo.keeper.forget()
+			vo.cache.forget()
 			last = race.Record{}
 			continue
 		}
 		// Contact the arbiter after a change, and periodically to check that it is reachable.
-		want := vo.standingRecord(ctx, st)
-		if asked += pause; want == last && vo.keeper.ready() && asked < 4*time.Second {
+		want := vo.desiredRecord(ctx, st)
+		if asked += pause; want == last && vo.cache.ready() && asked < 4*time.Second {
 			continue
 		}
 		asked = 0
-		end, err := vo.keeper.change.take(ctx)
+		end, err := vo.cache.change.lock(ctx)
 		if err != nil {
 			return
 		}
-		want = vo.standingRecord(ctx, st)
+		want = vo.desiredRecord(ctx, st)
 		err = vo.Sync(ctx, st.Arbiter, want)
 		end()
 		if err == nil {
@@ -244,22 +244,22 @@ func (vo *Votes) Keep(ctx context.Context) {
 	}
 }
 
-// standingRecord returns the record that the arbiter should currently have.
-func (vo *Votes) standingRecord(ctx context.Context, st Standing) race.Record {
+// desiredRecord returns the record that the arbiter should currently have.
+func (vo *Votes) desiredRecord(ctx context.Context, st Standing) race.Record {
 	cfg := vo.Raft.Configuration()
 	voters := cfg.Voters()
-	settled := len(voters) == 2 && vo.haveArbiter(voters, st.Version) && vo.solid(ctx, cfg.Index)
+	settled := len(voters) == 2 && vo.haveArbiter(voters, st.Version) && vo.configReplicated(ctx, cfg.Index)
 	id := vo.Self()
 	return race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)
 }
 
-// solid reports whether every voter of the configuration at index has the Raft log up to that
+// configReplicated reports whether every voter of the configuration at index has the Raft log up to that
 // index. Raft commits a change of voters with the previous voters, so a second voter may not yet
 // have the entry that added it. A later entry, such as the barrier, needs both voters.
-func (vo *Votes) solid(ctx context.Context, index uint64) bool {
-	vo.keeper.mu.Lock()
-	done := vo.keeper.solid == index
-	vo.keeper.mu.Unlock()
+func (vo *Votes) configReplicated(ctx context.Context, index uint64) bool {
+	vo.cache.mu.Lock()
+	done := vo.cache.confirmedIndex == index
+	vo.cache.mu.Unlock()
 	if done {
 		return true
 	}
@@ -268,9 +268,9 @@ func (vo *Votes) solid(ctx context.Context, index uint64) bool {
 	if vo.Raft.Barrier(ctx) != nil || vo.Raft.Configuration().Index != index {
 		return false
 	}
-	vo.keeper.mu.Lock()
-	defer vo.keeper.mu.Unlock()
-	vo.keeper.solid = index
+	vo.cache.mu.Lock()
+	defer vo.cache.mu.Unlock()
+	vo.cache.confirmedIndex = index
 	return true
 }
 
@@ -288,7 +288,7 @@ func (vo *Votes) haveArbiter(voters []string, version uint64) bool {
 // Sync updates the record at the arbiter to match want.
 func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) (err error) {
 	var rec race.Record
-	defer func() { vo.keeper.note(rec, err) }()
+	defer func() { vo.cache.note(rec, err) }()
 	for range 3 {
 		got, aerr := vo.Ask(ctx, spec, nil)
 		if aerr != nil {
@@ -316,7 +316,7 @@ func (vo *Votes) Sync(ctx context.Context, spec arbiter.Spec, want race.Record) 
 // has not seen the change could win a tiebreak and continue alone. So Change first updates the
 // arbiter to rule that out.
 func (vo *Votes) Change(ctx context.Context, c raftlog.Change) error {
-	end, err := vo.keeper.change.take(ctx)
+	end, err := vo.cache.change.lock(ctx)
 	if err != nil {
 		return fmt.Errorf("change the voters: an earlier change is still waiting for the arbiter: %w", err)
 	}
@@ -375,17 +375,17 @@ func (vo *Votes) Status(leads bool) *api.Arbiter {
 	if !leads {
 		return a
 	}
-	vo.keeper.mu.Lock()
-	defer vo.keeper.mu.Unlock()
-	a.Text = vo.keeper.rec.String()
+	vo.cache.mu.Lock()
+	defer vo.cache.mu.Unlock()
+	a.Text = vo.cache.rec.String()
 	switch {
-	case vo.keeper.err != "":
-		a.State, a.Text = api.ArbiterSilent, vo.keeper.err
-	case !vo.keeper.known:
+	case vo.cache.err != "":
+		a.State, a.Text = api.ArbiterSilent, vo.cache.err
+	case !vo.cache.known:
 		a.Text = ""
-	case vo.keeper.rec.Closed:
+	case vo.cache.rec.Closed:
 		a.State = api.ArbiterClosed
-	case vo.keeper.rec.Alone != "":
+	case vo.cache.rec.Alone != "":
 		a.State = api.ArbiterAlone
 	default:
 		a.State = api.ArbiterReady
