@@ -57,7 +57,8 @@ type User struct {
 	Credentials int `json:"credentials" yaml:"credentials"`
 }
 
-// CredentialCreate requests a certificate for the key in CSR. The private key stays with the caller.
+// CredentialCreate requests a certificate for the key in CSR. The private key stays with the
+// caller.
 type CredentialCreate struct {
 	CSR string `json:"csr"` // PEM
 	// ValidFor is the lifetime of the credential. 0 means five years, which is also the maximum.
@@ -103,8 +104,9 @@ type TenantSet struct {
 // TenantToken is the credential of a tenant. It has the format of a host's token.
 type TenantToken HostToken
 
-// ManagedHost registers a host of a tenant. The host presents a self-signed certificate for its key.
-// It may only list its disks and fetch the grants of those that the tenant has attached for it.
+// ManagedHost registers a host of a tenant. The host presents a self-signed certificate for its
+// key. It may only list its disks and fetch the grants of those that the tenant has attached for
+// it.
 type ManagedHost struct {
 	Name string `json:"name"` // TENANT.HOST
 	// Key is the SHA-256 of the host's public key (SubjectPublicKeyInfo), in hex.
@@ -135,8 +137,8 @@ type Credential struct {
 	// Tenant is the tenant that manages a host.
 	Tenant string          `json:"tenant,omitempty" yaml:"tenant,omitempty"`
 	State  CredentialState `json:"state" yaml:"state"`
-	// Expires is zero for a managed host, whose key does not expire, and for a host token of cluster
-	// format 2 until the host uses it.
+	// Expires is zero for a managed host, whose key does not expire, and for a host token of
+	// cluster format 2 until the host uses it.
 	Expires time.Time `json:"expires,omitzero" yaml:"expires,omitempty"`
 	// EndsWithRotation reports that the next key rotation will invalidate the credential.
 	EndsWithRotation bool `json:"ends_with_rotation" yaml:"ends_with_rotation"`

@@ -13,8 +13,9 @@ func init() {
 // AuditOK is the Result of a request that succeeded.
 const AuditOK = "ok"
 
-// AuditStarted is the Result of an entry that is written before a request to leave runs, because the
-// node cannot write to the cluster afterwards. If the request fails, a second entry has the error.
+// AuditStarted is the Result of an entry that is written before a request to leave runs, because
+// the node cannot write to the cluster afterwards. If the request fails, a second entry has the
+// error.
 const AuditStarted = "started"
 
 // AuditEntry records a request that changes something or returns a secret.

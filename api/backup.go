@@ -46,8 +46,9 @@ type RestorePlan struct {
 	// Lives names a member that still has quorum. If it is set, this node rejoins that member's
 	// cluster and nothing is restored.
 	Lives string `json:"lives,omitempty"`
-	// Blank reports that this node has lost its identity. It then knows neither the nodes that joined
-	// after the save nor a later key rotation, and the machine that it replaces may still run.
+	// Blank reports that this node has lost its identity. It then knows neither the nodes that
+	// joined after the save nor a later key rotation, and the machine that it replaces may still
+	// run.
 	Blank bool `json:"blank,omitempty"`
 	// OwnKeys reports that the keys were rotated after the save, and that the newer ones stay.
 	OwnKeys bool `json:"own_keys,omitempty"`

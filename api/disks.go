@@ -56,8 +56,8 @@ type DiskAttach struct {
 	// continue only if the disk has not been given to anything else since then.
 	InUse bool   `json:"in_use,omitempty"`
 	Grant uint64 `json:"grant,omitempty"`
-	// Held requests the grant of a disk that the host has already, and attaches nothing. With InUse,
-	// it is refused with ReasonStaleGrant unless the host has had the disk ever since Grant.
+	// Held requests the grant of a disk that the host has already, and attaches nothing. With
+	// InUse, it is refused with ReasonStaleGrant unless the host has had the disk ever since Grant.
 	Held bool `json:"held,omitempty"`
 	// Process names a process on the host that gets the disk instead of the kernel. The name is
 	// unique to the process and has up to 64 characters from 0-9 and a-z. A second process on the
@@ -70,12 +70,12 @@ type DiskAttach struct {
 	Host string `json:"host,omitempty"`
 	// ReadOnly makes the disk write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty"`
-	// MaxHosts limits how many hosts may have a shared disk, and needs Shared. The first host sets the
-	// limit. Later hosts must give the same value or 0.
+	// MaxHosts limits how many hosts may have a shared disk, and needs Shared. The first host sets
+	// the limit. Later hosts must give the same value or 0.
 	MaxHosts int `json:"max_hosts,omitempty"`
 	// Join names the host that has the disk exclusively, for a live migration. Both hosts then have
-	// the disk, and it is exclusive again when either one detaches. If no host has the disk, Join has
-	// no effect. A host with a token may not use it.
+	// the disk, and it is exclusive again when either one detaches. If no host has the disk, Join
+	// has no effect. A host with a token may not use it.
 	Join string `json:"join,omitempty"`
 }
 
@@ -96,15 +96,15 @@ type DiskGrant struct {
 	User       string       `json:"user" yaml:"user"`           // CHAP
 	Secret     string       `json:"secret" yaml:"secret"`
 	Portals    []DiskPortal `json:"portals" yaml:"portals"` // of every node with a replica
-	// Service is the HA service that the volume belongs to, if any. For a shared disk it is set only on
-	// the node that runs the service.
+	// Service is the HA service that the volume belongs to, if any. For a shared disk it is set
+	// only on the node that runs the service.
 	Service string `json:"service,omitempty" yaml:"service,omitempty"`
 	// UUID is the UUID of the volume.
 	UUID string `json:"uuid,omitempty" yaml:"uuid,omitempty"`
 	// ReadOnly is set if the disk is write-protected for this host.
 	ReadOnly bool `json:"read_only,omitempty" yaml:"read_only,omitempty"`
-	// SecretReplaced is set if a new token of the host has replaced User and Secret during this grant.
-	// The host has not lost the disk, so it may log in again under a mounted filesystem.
+	// SecretReplaced is set if a new token of the host has replaced User and Secret during this
+	// grant. The host has not lost the disk, so it may log in again under a mounted filesystem.
 	SecretReplaced bool `json:"secret_replaced,omitempty" yaml:"secret_replaced,omitempty"`
 }
 

@@ -18,7 +18,8 @@ func init() {
 type Host struct {
 	Name    string `json:"name" yaml:"name"`
 	Created uint64 `json:"created" yaml:"created"` // log index
-	// Restricted reports that the host may attach only Volumes. Otherwise it may attach any free volume.
+	// Restricted reports that the host may attach only Volumes. Otherwise it may attach any free
+	// volume.
 	Restricted bool  `json:"restricted,omitempty" yaml:"restricted,omitempty"`
 	Volumes    Words `json:"volumes,omitempty" yaml:"volumes,omitempty"`
 	// Tenant is the tenant that manages the host, if any.
@@ -32,7 +33,8 @@ type HostCreate struct {
 	Name string `json:"name"`
 	CSR  string `json:"csr"` // PEM; the private key stays with the caller
 	// Volumes restricts the token to these volumes, given by name or UUID. If it is nil, a new host
-	// may attach any free volume and an existing host keeps its restriction. An empty list is refused.
+	// may attach any free volume and an existing host keeps its restriction. An empty list is
+	// refused.
 	Volumes *Words `json:"volumes,omitempty"`
 	// ValidFor is the lifetime of the token. 0 means five years, which is also the maximum.
 	ValidFor time.Duration `json:"valid_for_ns,omitempty"`

@@ -26,8 +26,8 @@ type KeyChange struct {
 	Began      time.Time `json:"began,omitzero"`
 	Waiting    []KeyWait `json:"waiting"`
 	Without    []string  `json:"without,omitempty"`
-	// Ends lists the credentials that the rotation invalidates. It is set in the answer to the request
-	// that starts or continues the rotation.
+	// Ends lists the credentials that the rotation invalidates. It is set in the answer to the
+	// request that starts or continues the rotation.
 	Ends []Credential `json:"ends,omitempty"`
 }
 

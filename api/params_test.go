@@ -17,13 +17,16 @@ func TestTargetParams(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, bad := range [][2]string{{"bogus", "1"}, {"bogus", ""}, {"MaxBurstLength", "4"}, {"MaxBurstLength", "16777216"}, {"MaxBurstLength", "-1"}, {"MaxBurstLength", "1k"},
-		{"HeaderDigest", "MD5"}, {"HeaderDigest", "None,None"}, {"InitialR2T", "Yes,No"}, {"InitialR2T", "yes"}, {"MaxConnections", "0"}, {"IFMarker", "Yes"}} {
+	for _, bad := range [][2]string{{"bogus", "1"}, {"bogus", ""}, {"MaxBurstLength", "4"}, {"MaxBurstLength", "16777216"},
+		{"MaxBurstLength", "-1"}, {"MaxBurstLength", "1k"},
+		{"HeaderDigest", "MD5"}, {"HeaderDigest", "None,None"}, {"InitialR2T", "Yes,No"}, {"InitialR2T",
+			"yes"}, {"MaxConnections", "0"}, {"IFMarker", "Yes"}} {
 		if CheckTargetParam(bad[0], bad[1]) == nil {
 			t.Errorf("%s=%s: accepted", bad[0], bad[1])
 		}
 	}
-	for _, ok := range [][2]string{{"HeaderDigest", "CRC32C"}, {"HeaderDigest", "CRC32C,None"}, {"nop_interval", "0"}, {"MaxBurstLength", "512"}} {
+	for _, ok := range [][2]string{{"HeaderDigest", "CRC32C"}, {"HeaderDigest", "CRC32C,None"}, {"nop_interval", "0"},
+		{"MaxBurstLength", "512"}} {
 		if err := CheckTargetParam(ok[0], ok[1]); err != nil {
 			t.Error(err)
 		}

@@ -51,8 +51,9 @@ type ForcePlan struct {
 	// Silent are nodes that do not answer and are not active members in the state that stays. The
 	// discarded history may have admitted them again, so they must be off too.
 	Silent []string `json:"silent,omitempty" yaml:"silent,omitempty"`
-	// Outdated are the volumes that have a replica on a node that does not answer, as far as the state
-	// that stays knows. That replica may be newer than the one that will serve, and is overwritten.
+	// Outdated are the volumes that have a replica on a node that does not answer, as far as the
+	// state that stays knows. That replica may be newer than the one that will serve, and is
+	// overwritten.
 	Outdated []string `json:"outdated,omitempty" yaml:"outdated,omitempty"`
 	// Reserved are the volumes that have persistent registrations in the state that stays.
 	Reserved []string `json:"reserved,omitempty" yaml:"reserved,omitempty"`

@@ -18,15 +18,15 @@ const (
 	ForOperators Who = "operators"
 	// ForOperatorsAndTenants are operators, administrators, and tenants for their own objects.
 	ForOperatorsAndTenants Who = "operators+tenants"
-	// ForHosts are operators, administrators, hosts for their own disks, and tenants for the disks of
-	// their own hosts.
+	// ForHosts are operators, administrators, hosts for their own disks, and tenants for the disks
+	// of their own hosts.
 	ForHosts Who = "hosts"
 	// ForAdmins are administrators.
 	ForAdmins Who = "admins"
 	// ForAdminsAndTenants are administrators, and tenants for their own objects.
 	ForAdminsAndTenants Who = "admins+tenants"
-	// ForOwner are administrators with a certificate, and root on the node that receives the request.
-	// The request is about that node.
+	// ForOwner are administrators with a certificate, and root on the node that receives the
+	// request. The request is about that node.
 	ForOwner Who = "owner"
 	// ForRoot is root on the node that receives the request, on its socket.
 	ForRoot Who = "root"

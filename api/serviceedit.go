@@ -48,7 +48,8 @@ type ServiceEdit struct {
 	// Order names all resources in the order in which they must start.
 	Order []string `json:"order,omitempty"`
 
-	// Nodes lists the only nodes that may run the service, the best one first. An empty list allows all.
+	// Nodes lists the only nodes that may run the service, the best one first. An empty list allows
+	// all.
 	Nodes    *[]string     `json:"nodes,omitempty"`
 	Failback *bool         `json:"failback,omitempty"`
 	Policy   ServicePolicy `json:"policy,omitzero"`

@@ -21,7 +21,8 @@ type Status struct {
 	Health     Health    `json:"health" yaml:"health"`
 	Stale      bool      `json:"stale" yaml:"stale"` // read without a quorum, as of Index
 	Problems   []Problem `json:"problems" yaml:"problems"`
-	// Advice lists optional improvements. It affects neither Health nor the exit code of status --check.
+	// Advice lists optional improvements. It affects neither Health nor the exit code of status
+	// --check.
 	Advice  []Problem `json:"advice,omitempty" yaml:"advice,omitempty"`
 	Cluster string    `json:"cluster" yaml:"cluster"`
 	UUID    string    `json:"uuid" yaml:"uuid"`
@@ -628,8 +629,8 @@ type FenceDeviceSet struct {
 	Executors []string          `json:"executors,omitempty"`
 	TimeoutNS time.Duration     `json:"timeout_ns,omitempty"`
 	Replace   bool              `json:"replace,omitempty"`
-	// Secret names the options in Params that are secret although neither their name nor their value
-	// shows it. A leader of release 0.2.0 refuses this field.
+	// Secret names the options in Params that are secret although neither their name nor their
+	// value shows it. A leader of release 0.2.0 refuses this field.
 	Secret []string `json:"secret,omitempty"`
 }
 

@@ -15,8 +15,10 @@ func TestWordsAreAListInDocuments(t *testing.T) {
 		json, yaml string
 	}{
 		{"", `{"ttl_ns":0,"uses":0}`, "id: \"\"\nexpires: 0001-01-01T00:00:00Z\nuses: 0\n"},
-		{WordsOf("voter"), `{"ttl_ns":0,"uses":0,"roles":["voter"]}`, "id: \"\"\nexpires: 0001-01-01T00:00:00Z\nuses: 0\nroles:\n    - voter\n"},
-		{WordsOf("voter", "host"), `{"ttl_ns":0,"uses":0,"roles":["voter","host"]}`, "id: \"\"\nexpires: 0001-01-01T00:00:00Z\nuses: 0\nroles:\n    - voter\n    - host\n"},
+		{WordsOf("voter"), `{"ttl_ns":0,"uses":0,"roles":["voter"]}`,
+			"id: \"\"\nexpires: 0001-01-01T00:00:00Z\nuses: 0\nroles:\n    - voter\n"},
+		{WordsOf("voter", "host"), `{"ttl_ns":0,"uses":0,"roles":["voter","host"]}`,
+			"id: \"\"\nexpires: 0001-01-01T00:00:00Z\nuses: 0\nroles:\n    - voter\n    - host\n"},
 	} {
 		q := TokenCreate{Roles: c.roles}
 		b, err := json.Marshal(q)

@@ -44,8 +44,8 @@ func Write(file string, t api.HostToken) error {
 	return durable.WriteFile(file, append(b, '\n'), 0o600)
 }
 
-// Client is an API client that follows the cluster: it tries all nodes, and learns new addresses and
-// the new authority after a key rotation.
+// Client is an API client that follows the cluster: it tries all nodes, and learns new addresses
+// and the new authority after a key rotation.
 type Client struct {
 	*api.Client
 	files   *pki.Files

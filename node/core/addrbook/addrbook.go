@@ -203,10 +203,10 @@ func (wh *Whereabouts) freeAddresses(ctx context.Context) {
 	}
 }
 
-// nextAddressToFree returns the next server whose address another server needs, and the address to assign
-// instead: its new address, or a placeholder if that is taken too. It also corrects the leader's
-// own address, because the task that maintains the voters skips it. The map want has the desired
-// addresses by node. clearing is a pure function.
+// nextAddressToFree returns the next server whose address another server needs, and the address to
+// assign instead: its new address, or a placeholder if that is taken too. It also corrects the
+// leader's own address, because the task that maintains the voters skips it. The map want has the
+// desired addresses by node. It is a pure function.
 func nextAddressToFree(servers []raftlog.Server, want map[string]string, leader string) (s raftlog.Server, to string, ok bool) {
 	for _, s := range servers {
 		to := want[s.ID]
@@ -225,8 +225,8 @@ func nextAddressToFree(servers []raftlog.Server, want map[string]string, leader 
 	return raftlog.Server{}, "", false
 }
 
-// exchangeAddresses handles the request of a node that is searching for the members. Both sides exchange the
-// addresses that they know.
+// exchangeAddresses handles the request of a node that is searching for the members. Both sides
+// exchange the addresses that they know.
 func (wh *Whereabouts) exchangeAddresses(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[[]localnode.Peer](r)
 	if err != nil {

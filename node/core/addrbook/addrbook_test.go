@@ -86,7 +86,8 @@ func TestNodesSwapAddresses(t *testing.T) {
 				set(s.ID, to)
 			}
 			for _, s := range servers { // what raftlog.PlanVoters does
-				if s.ID != "n1" && s.Address != want[s.ID] && !slices.ContainsFunc(servers, func(o raftlog.Server) bool { return o.Address == want[s.ID] }) {
+				if s.ID != "n1" && s.Address != want[s.ID] &&
+					!slices.ContainsFunc(servers, func(o raftlog.Server) bool { return o.Address == want[s.ID] }) {
 					set(s.ID, want[s.ID])
 					break
 				}
@@ -111,7 +112,8 @@ func TestRenewalClearsAHint(t *testing.T) {
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
 	moved := map[string]identity.Hint{"n2": {Was: "n2:1", API: "elsewhere:2", Raft: "elsewhere:1"}}
-	m := &Whereabouts{Base: h.Base(), ID: identity.Keep(identity.Identity{Node: "n1", Moved: moved}, t.TempDir()), Table: table, Raft: h.Raft}
+	m := &Whereabouts{Base: h.Base(), ID: identity.Keep(identity.Identity{Node: "n1", Moved: moved}, t.TempDir()),
+		Table: table, Raft: h.Raft}
 	said := members.Addresses{API: "n2:2", Raft: "n2:1"}
 	localnodetest.Must(t, h.Raft, members.SetAddresses{Node: "n2", Addresses: said})
 	if at := m.Locate("n2"); at != "elsewhere:1" {

@@ -101,7 +101,8 @@ func TestSavedClusterIsRefused(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 wrote testdata/format1.bh. The later files have the same contents. Never regenerate one.
+// Release 0.2.0 wrote testdata/format1.bh. The later files have the same contents. Never regenerate
+// one.
 func TestEveryFormatOpens(t *testing.T) {
 	t.Parallel()
 	passphrase, err := os.ReadFile("testdata/passphrase")

@@ -103,8 +103,8 @@ type Verdict struct {
 	// NeedsUpgrade reports that Best is missing from the volume's record and cannot be added in the
 	// active cluster format.
 	NeedsUpgrade bool
-	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a discarded
-	// history.
+	// Unrecorded reports that the recorded replicas are missing, and that Best has one of a
+	// discarded history.
 	Unrecorded bool
 	// Discarded reports that Best has a replica that an earlier rollback discarded.
 	Discarded bool
@@ -142,8 +142,8 @@ func Unrecorded(members []string, seen map[string]Copy) (Verdict, bool) {
 	return Verdict{Best: best, Unrecorded: true}, best != "" && !slices.Contains(members, best)
 }
 
-// Recorded returns the members of c whose replicas are as c describes them. It omits a member that c
-// has out of sync, and whose replica a discarded history has brought in sync since.
+// Recorded returns the members of c whose replicas are as c describes them. It omits a member that
+// c has out of sync, and whose replica a discarded history has brought in sync since.
 func Recorded(c *core.Config, seen map[string]Copy) []string {
 	return slices.DeleteFunc(c.Members(), func(node string) bool {
 		known := seen[node].Config

@@ -57,7 +57,8 @@ func TestChoose(t *testing.T) {
 			"n1": with(replicaOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
 		"a copy of a discarded history is seen first": {map[string]Copy{
 			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
-		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"}, "n3": {Error: "gone"},
+		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"},
+			"n3": {Error: "gone"},
 			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
 	} {
 		v := Choose(all, c.seen)

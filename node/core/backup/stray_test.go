@@ -50,7 +50,8 @@ func TestStrays(t *testing.T) {
 	if err != nil || len(got) != 3 {
 		t.Fatalf("%v %+v", err, got)
 	}
-	if s := got[whole]; s.Error != "" || s.Config.Epoch != 4 || s.Label.Name != "v1" || s.Label.Identity.NAA != "6" || !s.Label.Integrity {
+	if s := got[whole]; s.Error != "" || s.Config.Epoch != 4 || s.Label.Name != "v1" || s.Label.Identity.NAA != "6" ||
+		!s.Label.Integrity {
 		t.Errorf("%+v", s)
 	}
 	if s := got[cutOff]; s.Error != "" || s.Label.Name != "" {

@@ -34,7 +34,7 @@ type Guard struct {
 
 	arriving  *connlimit.Gate // arriving counts the connections that have not sent a request.
 	anonymous *connlimit.Gate // asking counts the requests without a certificate.
-	mu        sync.Mutex      // mu guards guest.done.
+	mu        sync.Mutex      // mu guards trackedConn.done.
 }
 
 // requests limits the concurrent requests without a certificate.
@@ -153,8 +153,8 @@ func (d *Guard) known(g *trackedConn) bool {
 	return g.done
 }
 
-// requestArrived extends the timeout of an unauthenticated connection whose request has arrived, to allow
-// for the response.
+// requestArrived extends the timeout of an unauthenticated connection whose request has arrived, to
+// allow for the response.
 func (d *Guard) requestArrived(g *trackedConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

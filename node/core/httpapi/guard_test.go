@@ -105,7 +105,8 @@ func serveOn(t *testing.T, patience time.Duration, ln net.Listener, connect func
 	})
 	srv := &http.Server{Handler: p.Handler(mux), ConnContext: p.Context, TLSConfig: p.files.ServerTLS("http/1.1")}
 	srv.TLSConfig.SessionTicketsDisabled = true // a pipe has no buffer for a ticket that the client does not read
-	// After it refuses a large request, net/http keeps the connection's goroutine for half a second.
+	// After it refuses a large request, net/http keeps the connection's goroutine for half a
+	// second.
 	var open sync.WaitGroup
 	srv.ConnState = func(_ net.Conn, state http.ConnState) {
 		switch state {
@@ -231,7 +232,8 @@ func TestUnauthenticatedRequestLimits(t *testing.T) {
 		t.Errorf("%q, then %q", a, b)
 	}
 	big := func(known bool) string {
-		text := fmt.Sprintf("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", MaxAnonymousBody+1, strings.Repeat("x", MaxBody+1))
+		text := fmt.Sprintf("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", MaxAnonymousBody+1,
+			strings.Repeat("x", MaxBody+1))
 		return answer(t, p.dial(t, known, text), long)
 	}
 	if a, b := big(false), big(true); a != "400" || b != "200" {

@@ -31,8 +31,8 @@ type RequestGuard interface {
 	Denied(r *http.Request, route api.Route, err error)
 }
 
-// NewRouter returns a router that calls authorize for each request. If authorize authenticates the caller
-// but refuses the request, it returns the request together with the error.
+// NewRouter returns a router that calls authorize for each request. If authorize authenticates the
+// caller but refuses the request, it returns the request together with the error.
 func NewRouter(letIn func(*http.Request, api.Who) (*http.Request, error)) *Router {
 	return &Router{authorize: letIn, Handlers: map[string]http.Handler{}, Routes: map[string]api.Route{},
 		mux: http.NewServeMux()}

@@ -42,8 +42,8 @@ type Ring struct {
 	// change and phase are this node's progress in a key rotation.
 	change uint64
 	phase  identity.Phase
-	// untrustedPeer is a member that presented a certificate for this cluster signed by an unknown CA.
-	// That means that this node was excluded from a rotation.
+	// untrustedPeer is a member that presented a certificate for this cluster signed by an unknown
+	// CA. That means that this node was excluded from a rotation.
 	untrustedPeer string
 }
 

@@ -24,8 +24,8 @@ import (
 )
 
 // This file implements key rotation in a running cluster. The cluster state records the progress
-// (identity.Change). The leader sends the new keys to each node at its recorded address and waits for
-// all of them, and each node performs its own steps. A new leader can therefore continue the
+// (identity.Change). The leader sends the new keys to each node at its recorded address and waits
+// for all of them, and each node performs its own steps. A new leader can therefore continue the
 // rotation.
 
 // pathNewKeys is the route on which a node receives the new keys from the leader. It is not for

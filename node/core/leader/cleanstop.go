@@ -49,7 +49,8 @@ func (ld *Leader) EvictStopped(ctx context.Context, v detect.Member) (fsm.Result
 	return res, err
 }
 
-// isStoppingCleanly reports whether a node is still within the cleanStopTime that EvictStopped gave it.
+// isStoppingCleanly reports whether a node is still within the cleanStopTime that EvictStopped gave
+// it.
 func (ld *Leader) isStoppingCleanly(node string, incarnation uint64) bool {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -61,8 +62,8 @@ func (ld *Leader) isStoppingCleanly(node string, incarnation uint64) bool {
 	return ok
 }
 
-// awaitsCleanStop reports whether a fence must wait for its node to prove a clean stop. A new leader
-// does not know when the wait began, so it counts from its election.
+// awaitsCleanStop reports whether a fence must wait for its node to prove a clean stop. A new
+// leader does not know when the wait began, so it counts from its election.
 func (ld *Leader) awaitsCleanStop(o *fencing.Open) bool {
 	return ld.isStoppingCleanly(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.Led() < cleanStopTime
 }

@@ -88,30 +88,33 @@ type erasure struct {
 	name, why string
 }
 
-// purgePlanner decides when deleted volumes are purged. It has no side effects. Each leadership term
-// starts with a new keeper.
+// purgePlanner decides when deleted volumes are purged. It has no side effects. Each leadership
+// term starts with a new purgePlanner.
 type purgePlanner struct {
 	due     map[storage.VolumePurge]env.Boot // when each retention period expires
 	freedAt map[string]env.Boot              // when space was last freed, by node
-	// expiredEarly holds the volumes that had expired, or nearly expired, when they were first seen.
+	// expiredEarly holds the volumes that had expired, or nearly expired, when they were first
+	// seen.
 	expiredEarly map[storage.VolumePurge]bool
 }
 
-// spaceReserve returns how much space is kept free for writes on a filesystem of size bytes while it holds
-// deleted volumes. The amount exceeds what hosts can write before the next volumes are purged.
+// spaceReserve returns how much space is kept free for writes on a filesystem of size bytes while
+// it holds deleted volumes. The amount exceeds what hosts can write before the next volumes are
+// purged.
 func spaceReserve(size int64) int64 { return file.Kept(size) + min(size/20, 16<<30) }
 
-// spaceReportDelay is how long it takes until the space of purged files shows up in the node's reports.
+// spaceReportDelay is how long it takes until the space of purged files shows up in the node's
+// reports.
 const spaceReportDelay = 3 * time.Second
 
-// minRetention is the minimum time for which a volume is retained after a leader first sees it. The leader
-// then checks the wall clock once more. A node may boot alone with its clock far ahead, and this
-// delay leaves time to correct the clock.
+// minRetention is the minimum time for which a volume is retained after a leader first sees it. The
+// leader then checks the wall clock once more. A node may boot alone with its clock far ahead, and
+// this delay leaves time to correct the clock.
 const minRetention = time.Hour
 
 // next returns the deleted volumes to purge now, oldest deletion first. wall is the wall-clock
 // time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
-// doubted volume. The remaining time is measured on the boot clock, which cannot be set.
+// volume in expiredEarly. The remaining time is measured on the boot clock, which cannot be set.
 func (k *purgePlanner) next(
 	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.Room,
 ) (out []erasure) {
@@ -175,9 +178,9 @@ func (k *purgePlanner) freeSpace(
 	return out
 }
 
-// pendingErasure returns how many bytes a node has yet to free from volumes that were purged earlier. The
-// node or its disk may be too busy to free them. Purging more volumes would then destroy them
-// without freeing any space.
+// pendingErasure returns how many bytes a node has yet to free from volumes that were purged
+// earlier. The node or its disk may be too busy to free them. Purging more volumes would then
+// destroy them without freeing any space.
 func pendingErasure(r lease.Room, deleted []storage.Volume) (n int64) {
 	for id, takes := range r.Deleted {
 		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {

@@ -48,13 +48,14 @@ func TestRetentionOfDeletedVolumes(t *testing.T) {
 		want  string
 	}
 	for name, looks := range map[string][]look{
-		"a day":                        {{0, noon, ""}, {day - 1, noon.Add(day), ""}, {day, noon, "a"}, {2 * day, noon, "a b"}},
-		"clocks that are set forward":  {{0, noon, ""}, {time.Second, noon.Add(365 * day), ""}, {day, noon.Add(365 * day), "a"}},
-		"clocks that are set back":     {{0, noon, ""}, {day, noon.Add(-365 * day), "a"}},
-		"a new leader":                 {{0, noon.Add(day - 2*time.Hour), ""}, {2 * time.Hour, noon, "a"}},
-		"one after two days":           {{0, noon.Add(2 * day), ""}, {minRetention, noon.Add(2*day + minRetention), "a b"}},
-		"too few nodes that say it":    {{0, time.Time{}, ""}, {3 * day, time.Time{}, ""}, {3 * day, noon, ""}, {4 * day, noon, "a"}},
-		"one that runs since long ago": {{100 * day, noon.Add(100 * day), ""}, {100*day + minRetention, noon.Add(100*day + minRetention), "a b"}},
+		"a day":                       {{0, noon, ""}, {day - 1, noon.Add(day), ""}, {day, noon, "a"}, {2 * day, noon, "a b"}},
+		"clocks that are set forward": {{0, noon, ""}, {time.Second, noon.Add(365 * day), ""}, {day, noon.Add(365 * day), "a"}},
+		"clocks that are set back":    {{0, noon, ""}, {day, noon.Add(-365 * day), "a"}},
+		"a new leader":                {{0, noon.Add(day - 2*time.Hour), ""}, {2 * time.Hour, noon, "a"}},
+		"one after two days":          {{0, noon.Add(2 * day), ""}, {minRetention, noon.Add(2*day + minRetention), "a b"}},
+		"too few nodes that say it":   {{0, time.Time{}, ""}, {3 * day, time.Time{}, ""}, {3 * day, noon, ""}, {4 * day, noon, "a"}},
+		"one that runs since long ago": {{100 * day, noon.Add(100 * day), ""},
+			{100*day + minRetention, noon.Add(100*day + minRetention), "a b"}},
 		"a clock that was far ahead": {{0, noon.Add(365 * day), ""}, {minRetention, noon, ""},
 			{minRetention + day - 1, noon.Add(day), ""}, {minRetention + day, noon.Add(day), "a"}},
 	} {
@@ -94,12 +95,13 @@ func TestPurgeForFreeSpace(t *testing.T) {
 		rooms map[string]lease.Room
 		want  string
 	}{
-		"enough is left":                 {map[string]lease.Room{"n1": room(6, of{"a": 1, "b": 1, "c": 1})}, ""},
-		"the oldest":                     {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9, "c": 9})}, "a"},
-		"as many as it takes":            {map[string]lease.Room{"n1": room(0, of{"a": 6, "b": 6, "c": 9})}, "a b"},
-		"not those that lie elsewhere":   {map[string]lease.Room{"n1": room(5, of{"c": 9}), "n2": room(50, of{"a": 9})}, "c"},
-		"never one of a restored state":  {map[string]lease.Room{"n1": room(0, of{"r": 50})}, ""},
-		"two nodes, and one helps both":  {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9}), "n2": room(5, of{"a": 9, "c": 9})}, "a"},
+		"enough is left":                {map[string]lease.Room{"n1": room(6, of{"a": 1, "b": 1, "c": 1})}, ""},
+		"the oldest":                    {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9, "c": 9})}, "a"},
+		"as many as it takes":           {map[string]lease.Room{"n1": room(0, of{"a": 6, "b": 6, "c": 9})}, "a b"},
+		"not those that lie elsewhere":  {map[string]lease.Room{"n1": room(5, of{"c": 9}), "n2": room(50, of{"a": 9})}, "c"},
+		"never one of a restored state": {map[string]lease.Room{"n1": room(0, of{"r": 50})}, ""},
+		"two nodes, and one helps both": {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9}),
+			"n2": room(5, of{"a": 9, "c": 9})}, "a"},
 		"two nodes, one volume for each": {map[string]lease.Room{"n1": room(5, of{"b": 9}), "n2": room(5, of{"c": 9})}, "b c"},
 		"nothing is known of the room":   {map[string]lease.Room{"n1": {Deleted: of{"a": 1}}}, ""},
 	} {

@@ -75,7 +75,7 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 
 	_, err := ld.Evict(vctx, l.Member, l.Reason)
 	// After a barrier, an entry either has been applied or never will be. If leadership ends first,
-	// Pardon is unnecessary, because the next term resets the table.
+	// EndEviction is unnecessary, because the next term resets the table.
 	for errors.Is(err, raftlog.ErrInDoubt) && ld.Raft.Barrier(ctx) != nil {
 		if ld.Clock.Sleep(ctx, 20*time.Millisecond) != nil {
 			return err

@@ -20,8 +20,8 @@ import (
 // rates, and a worker checks its clock only every few milliseconds.
 const silenceMargin = time.Second
 
-// advanceFences advances each open fence by one step. Only the leader calls it, and its decisions take
-// effect only when they are committed.
+// advanceFences advances each open fence by one step. Only the leader calls it, and its decisions
+// take effect only when they are committed.
 func (ld *Leader) advanceFences(ctx context.Context, l *drive.Leader) {
 	t := ld.Config.Times()
 	lease := ld.LongestLease()
@@ -68,7 +68,8 @@ func (ld *Leader) applyFenceAction(ctx context.Context, o fencing.Open, act driv
 	case act.Start != nil:
 		_, err := ld.Apply(ctx, *act.Start)
 		if err == nil {
-			ld.Event("fence.start", fmt.Sprintf("fencing %s with device %s from node %s", o.Node, act.Start.Device, act.Start.Executor),
+			ld.Event("fence.start", fmt.Sprintf("fencing %s with device %s from node %s", o.Node, act.Start.Device,
+				act.Start.Executor),
 				map[string]any{"node": o.Node, "epoch": o.Epoch, "executor": act.Start.Executor})
 		}
 		return err

@@ -14,8 +14,8 @@ import (
 // log, or whether its workers are serving. This file tracks those conditions.
 
 const (
-	// outOfServiceAfter is how long a worker may be out of service before status reports it. A worker is
-	// briefly out of service whenever it or its control process starts.
+	// outOfServiceAfter is how long a worker may be out of service before status reports it. A
+	// worker is briefly out of service whenever it or its control process starts.
 	outOfServiceAfter = 5 * time.Second
 	// laggingAfter is how long a node may lag behind the Raft log before status reports it.
 	laggingAfter = 10 * time.Second

@@ -38,9 +38,9 @@ func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
 }
 
 // Writes returns an inactive node that may still write to the volume group whose locks are in the
-// given lockspace, because the node served a volume from that group (see Lingers). It returns "" if
-// there is none. If the node was the only member of the lockspace, the lockspace disappeared with
-// it, and no node may create it again yet.
+// given lockspace, because the node served a volume from that group (see UnexpiredLockHolder). It
+// returns "" if there is none. If the node was the only member of the lockspace, the lockspace
+// disappeared with it, and no node may create it again yet.
 func (ld *Leader) Writes(v machines.View, space string) string {
 	name, own := lockspace.OwnName(space)
 	if !own {

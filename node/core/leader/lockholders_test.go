@@ -59,7 +59,8 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 	}
 	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: 1}, h.Raft.Term(), nil)
 	rec, _ := m.Record("n2")
-	localnodetest.Must(t, h.Raft, members.Evict{Now: time.Unix(1, 0), Node: "n2", Incarnation: 1, BootID: rec.BootID, Reason: "an operator wants it fenced"})
+	localnodetest.Must(t, h.Raft, members.Evict{Now: time.Unix(1, 0), Node: "n2", Incarnation: 1, BootID: rec.BootID,
+		Reason: "an operator wants it fenced"})
 	var fs uint64
 	h.Cluster().Read(func(v machines.View) { fs = v.Locks.State().Spaces["fs"].Seq })
 	localnodetest.Must(t, h.Raft, lockspace.Stopped{Member: lockspace.Member{Node: "n3", Incarnation: 1, Space: "fs"}, Seq: fs})

@@ -18,9 +18,9 @@ import (
 // members of the lockspace are blocked in the meantime (SAFETY §5).
 const stopTime = 10 * time.Second
 
-// pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing so. It maps
-// each node name to one key per pending stop. A lockspace is skipped while Lingers returns a node
-// for it, because no node can report its stop during that time.
+// pendingLockspaceStops returns the nodes that must stop a lockspace and have not reported doing
+// so. It maps each node name to one key per pending stop. A lockspace is skipped while
+// UnexpiredLockHolder returns a node for it, because no node can report its stop during that time.
 func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
@@ -44,8 +44,8 @@ func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	return out
 }
 
-// evictLockspaceBlockers evicts the nodes that do not stop a lockspace in time. It evicts only in the term
-// in which it waited for them.
+// evictLockspaceBlockers evicts the nodes that do not stop a lockspace in time. It evicts only in
+// the term in which it waited for them.
 func (ld *Leader) evictLockspaceBlockers(ctx context.Context, term uint64) {
 	late := ld.Table.Overdue(slices.Concat(slices.Collect(maps.Values(ld.pendingLockspaceStops()))...), stopTime)
 	if len(late) == 0 {

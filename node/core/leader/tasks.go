@@ -20,8 +20,8 @@ type Task struct {
 	Run   func(ctx context.Context)
 }
 
-// tasks returns the leader's tasks for one term. The context termCtx is canceled when the term ends.
-// Checking the leases is not a Task, because that loop must never block (see judge).
+// tasks returns the leader's tasks for one term. The context termCtx is canceled when the term
+// ends. Checking the leases is not a Task, because that loop must never block (see checkLeases).
 func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 	const often = 50 * time.Millisecond
 	ttl := ld.Config.Times().TTL
@@ -62,8 +62,8 @@ func (ld *Leader) runTask(ctx context.Context, d Task) {
 	})
 }
 
-// checkLeases periodically checks the leases and determines which nodes are lost. It sends no requests
-// and writes nothing, so it is late only if the whole process is.
+// checkLeases periodically checks the leases and determines which nodes are lost. It sends no
+// requests and writes nothing, so it is late only if the whole process is.
 func (ld *Leader) checkLeases(ctx context.Context) {
 	runEvery(ctx, ld.Rules.Tick, func() {
 		if late := ld.Table.Tick(); late > 0 {

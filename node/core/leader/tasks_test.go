@@ -18,7 +18,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode/localnodetest"
 )
 
-// A duty that never returns blocks neither the other duties nor the end of the term. It is reported
+// A task that never returns blocks neither the other tasks nor the end of the term. It is reported
 // after it has hung for long enough.
 func TestStuckTaskDoesNotBlockOthers(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))

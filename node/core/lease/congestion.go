@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// congested reports whether at least two packets on c are unacknowledged. TCP retransmits at constant
-// intervals while fewer than four packets are in flight (thin streams in tcp(7), which raftlog
-// enables), and backs off exponentially with more. So sending more data would not get it there
-// sooner, and would delay everything.
+// congested reports whether at least two packets on c are unacknowledged. TCP retransmits at
+// constant intervals while fewer than four packets are in flight (thin streams in tcp(7), which
+// raftlog enables), and backs off exponentially with more. So sending more data would not get it
+// there sooner, and would delay everything.
 func congested(c net.Conn) bool {
 	for {
 		in, ok := c.(interface{ NetConn() net.Conn }) // unwrap TLS

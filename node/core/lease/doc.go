@@ -6,7 +6,7 @@
 //   - Granter is the leader side. It grants a lease only after it has verified its leadership.
 //   - Table is the leader's record of renewals. It determines which nodes are lost and which nodes
 //     the others should probe.
-//   - Witness probes a node when the leader needs to know whether other nodes can reach it.
+//   - Prober probes a node when the leader needs to know whether other nodes can reach it.
 //
 // To report something new with each renewal, add a field to Renewal. Status reads the field through
 // Seen, so no code has to copy it.

@@ -61,7 +61,8 @@ func newTestLeader(t *testing.T, inc uint64) *testLeader {
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	s.g = NewGranter(Granter{Logs: func() map[string]raftlog.Position { return nil }, TTL: 400 * time.Millisecond, Clock: clock, Log: log,
+	s.g = NewGranter(Granter{Logs: func() map[string]raftlog.Position { return nil }, TTL: 400 * time.Millisecond,
+		Clock: clock, Log: log,
 		Verify: func(context.Context) error {
 			s.verified.Add(1)
 			if e := s.verifyErr.Load(); e != nil {
@@ -75,7 +76,8 @@ func newTestLeader(t *testing.T, inc uint64) *testLeader {
 			defer s.mu.Unlock()
 			return s.rec, ipc.Stamp{Index: 7, View: 2, Epoch: 3}, n == s.rec.Name
 		},
-		Heard: func(Renewal) bool { return true }, Spoke: func(Renewal) {}, Came: func(Renewal) {}, Ask: func(string) []string { return nil }, Lost: func(string) {},
+		Heard: func(Renewal) bool { return true }, Spoke: func(Renewal) {}, Came: func(Renewal) {},
+		Ask: func(string) []string { return nil }, Lost: func(string) {},
 	})
 	wg.Go(func() { s.g.Run(ctx) })
 	s.r = &Renewer{Interval: 20 * time.Millisecond, TTL: 400 * time.Millisecond, Clock: clock, Log: log,
@@ -218,8 +220,9 @@ func TestADeadLeadersStreamIsLeft(t *testing.T) {
 				var tries atomic.Int32
 				var ends []net.Conn
 				r := &Renewer{Interval: 20 * time.Millisecond, TTL: ttl, Clock: newBubbleClock(), Log: zap.NewNop(),
-					Leader: func() (localnode.Peer, bool) { return *leads.Load(), true }, Peers: func() []localnode.Peer { return []localnode.Peer{{Name: "old", Raft: "old:1"}} },
-					Fill: func() Renewal { return Renewal{} },
+					Leader: func() (localnode.Peer, bool) { return *leads.Load(), true },
+					Peers:  func() []localnode.Peer { return []localnode.Peer{{Name: "old", Raft: "old:1"}} },
+					Fill:   func() Renewal { return Renewal{} },
 					Dial: func(ctx context.Context, p localnode.Peer) (net.Conn, error) {
 						dialed <- p.Name
 						if at == "refusals" && p.Name == "old" {
@@ -260,7 +263,8 @@ func TestADeadLeadersStreamIsLeft(t *testing.T) {
 	}
 }
 
-// TestSilentStreamTriggersASecondOne simulates a first connection whose packets are lost repeatedly.
+// TestSilentStreamTriggersASecondOne simulates a first connection whose packets are lost
+// repeatedly.
 func TestSilentStreamTriggersASecondOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ttl = 4 * time.Second
@@ -321,7 +325,8 @@ func TestLateRenewalIsIgnored(t *testing.T) {
 	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
 	tb.Lead()
 	say := func(sent env.Boot, state string) bool {
-		_, ok := tb.Heard(Renewal{Node: "n1", Incarnation: 1, Sent: sent, Volumes: []ipc.VolumeReport{{UUID: "a", State: state}}}, 1, nil)
+		_, ok := tb.Heard(Renewal{Node: "n1", Incarnation: 1, Sent: sent,
+			Volumes: []ipc.VolumeReport{{UUID: "a", State: state}}}, 1, nil)
 		return ok
 	}
 	if !say(20, "standby") || say(10, "serving") {
@@ -335,8 +340,8 @@ func TestLateRenewalIsIgnored(t *testing.T) {
 	}
 }
 
-// TestSlowVerificationKeepsTheStream checks that a slow verification of leadership keeps the stream open.
-// On a lossy network, a new stream would take longer than the rest of the lease.
+// TestSlowVerificationKeepsTheStream checks that a slow verification of leadership keeps the stream
+// open. On a lossy network, a new stream would take longer than the rest of the lease.
 func TestSlowVerificationKeepsTheStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestLeader(t, 1)
@@ -357,8 +362,8 @@ func TestSlowVerificationKeepsTheStream(t *testing.T) {
 	})
 }
 
-// TestVerificationsAreBatched checks that many renewals share one verification of leadership, which costs a
-// request to every node. An isolated renewal does not wait.
+// TestVerificationsAreBatched checks that many renewals share one verification of leadership, which
+// costs a request to every node. An isolated renewal does not wait.
 func TestVerificationsAreBatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTestLeader(t, 1)
@@ -378,8 +383,8 @@ func TestVerificationsAreBatched(t *testing.T) {
 	})
 }
 
-// TestPendingRenewalPreventsEviction checks that a leader that temporarily cannot verify its leadership does
-// not declare a node lost whose renewals are waiting for that verification.
+// TestPendingRenewalPreventsEviction checks that a leader that temporarily cannot verify its
+// leadership does not declare a node lost whose renewals are waiting for that verification.
 func TestPendingRenewalPreventsEviction(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	cfg := detect.Default(time.Second)
@@ -441,9 +446,9 @@ func TestOnlyTheAdmittedBootRenews(t *testing.T) {
 	}
 }
 
-// TestRebootedNodesDoNotIsolateTheLeader simulates a reset of all nodes. Their new kernels are denied
-// leases until the old leases have expired. The leader must not consider itself deaf, because a
-// leadership transfer would restart that wait.
+// TestRebootedNodesDoNotIsolateTheLeader simulates a reset of all nodes. Their new kernels are
+// denied leases until the old leases have expired. The leader must not consider itself deaf,
+// because a leadership transfer would restart that wait.
 func TestRebootedNodesDoNotIsolateTheLeader(t *testing.T) {
 	voters := []string{"n1", "n2", "n3"}
 	for _, asks := range []bool{true, false} {
@@ -451,7 +456,8 @@ func TestRebootedNodesDoNotIsolateTheLeader(t *testing.T) {
 		cfg := detect.Default(time.Second)
 		tb := NewTable(cfg, clock)
 		tb.Lead()
-		ms := []detect.Member{{Node: "n2", Incarnation: 1, BootID: "old", Lease: 10 * time.Second}, {Node: "n3", Incarnation: 1, BootID: "old", Lease: 10 * time.Second}}
+		ms := []detect.Member{{Node: "n2", Incarnation: 1, BootID: "old", Lease: 10 * time.Second},
+			{Node: "n3", Incarnation: 1, BootID: "old", Lease: 10 * time.Second}}
 		var lost []detect.Lost
 		for range 20 * cfg.TTL / cfg.Tick {
 			clock.Step(cfg.Tick)

@@ -54,8 +54,8 @@ func (r *Renewer) Run(ctx context.Context) {
 	}
 }
 
-// nextPeer returns the next node to try. It prefers the leader according to Raft, then the node named
-// in a denial, then any peer.
+// nextPeer returns the next node to try. It prefers the leader according to Raft, then the node
+// named in a denial, then any peer.
 func (r *Renewer) nextPeer(try int) (localnode.Peer, bool) {
 	if p, ok := r.Leader(); ok && try%3 != 2 {
 		return p, true
@@ -79,10 +79,10 @@ var errDenied = errors.New("lease denied")
 // streams is the maximum number of streams that a member opens to one leader.
 const streams = 3
 
-// renewWith renews the lease with p until all streams to p have closed. Under heavy packet loss, TCP
-// assumes congestion and backs off, so a stream can be silent for longer than a lease lasts. A new
-// stream needs several round trips. So attend opens another stream in parallel with a silent one,
-// and keeps the stream that delivers the next grant.
+// renewWith renews the lease with p until all streams to p have closed. Under heavy packet loss,
+// TCP assumes congestion and backs off, so a stream can be silent for longer than a lease lasts. A
+// new stream needs several round trips. So renewWith opens another stream in parallel with a silent
+// one, and keeps the stream that delivers the next grant.
 func (r *Renewer) renewWith(ctx context.Context, p localnode.Peer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

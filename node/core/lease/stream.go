@@ -82,7 +82,7 @@ func (r *Renewal) toDelta(told *ipc.Lists) {
 	r.Volumes, r.Sessions = nil, nil
 }
 
-// fromDelta reverses brief. It rebuilds Volumes and Sessions from the changes.
+// fromDelta reverses toDelta. It rebuilds Volumes and Sessions from the changes.
 func (r *Renewal) fromDelta(heard *ipc.Lists) (err error) {
 	if r.VolumeChanges != nil && r.SessionChanges != nil {
 		r.Volumes, r.Sessions, err = heard.Hear(r.VolumeChanges, r.SessionChanges)

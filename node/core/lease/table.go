@@ -28,18 +28,18 @@ type Table struct {
 	// stays records when a node whose control process was stopping last requested a lease or a
 	// lease extension.
 	stays map[string]env.Boot
-	// arrivedAt records when the newest renewal of each node incarnation arrived, whether or not it was
-	// granted.
+	// arrivedAt records when the newest renewal of each node incarnation arrived, whether or not it
+	// was granted.
 	arrivedAt   map[NodeIncarnation]env.Boot
-	lostMembers []detect.Lost // result of the last Judge
+	lostMembers []detect.Lost // result of the last CheckLeases
 	// evicting holds the members whose eviction is being committed.
 	evicting map[NodeIncarnation]bool
 	// resigned records when a voter gave up its vote because it was stopping.
 	resigned map[string]env.Boot
 }
 
-// NodeIncarnation identifies an admitted incarnation of a node. Renewals from the next boot of the same
-// machine do not count for it.
+// NodeIncarnation identifies an admitted incarnation of a node. Renewals from the next boot of the
+// same machine do not count for it.
 type NodeIncarnation struct {
 	Node        string
 	Incarnation uint64
@@ -121,7 +121,7 @@ func (t *Table) Hint(node string) {
 	t.hints[node] = true
 }
 
-// Suspect reports whether a node was a suspect at the last call of Judge.
+// Suspect reports whether a node was a suspect at the last call of CheckLeases.
 func (t *Table) Suspect(node string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -176,15 +176,16 @@ func (t *Table) Judge(leader string, ms []detect.Member) {
 	t.lostMembers = t.lost(leader, ms)
 }
 
-// Lost returns the members that were lost at the last call of Judge.
+// Lost returns the members that were lost at the last call of CheckLeases.
 func (t *Table) Lost() []detect.Lost {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Clone(t.lostMembers)
 }
 
-// BeginEviction starts the eviction of a lost member, which is granted no lease from then on. It returns
-// false if the member has renewed in the meantime, or if the leader cannot know whether it has.
+// BeginEviction starts the eviction of a lost member, which is granted no lease from then on. It
+// returns false if the member has renewed in the meantime, or if the leader cannot know whether it
+// has.
 func (t *Table) BeginEviction(m detect.Member) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -196,7 +197,8 @@ func (t *Table) BeginEviction(m detect.Member) bool {
 	return true
 }
 
-// EndEviction reverses Condemn. Call it once the eviction is committed or can no longer be committed.
+// EndEviction reverses BeginEviction. Call it once the eviction is committed or can no longer be
+// committed.
 func (t *Table) EndEviction(m detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,7 +216,7 @@ func (t *Table) Evicted(m detect.Member) {
 	}
 }
 
-// lost implements Judge. The caller holds the lock.
+// lost implements CheckLeases. The caller holds the lock.
 func (t *Table) lost(leader string, ms []detect.Member) []detect.Lost {
 	now := t.clock.Now()
 	if t.t.Stalled(now) {
@@ -234,17 +236,17 @@ func (t *Table) lost(leader string, ms []detect.Member) []detect.Lost {
 	return slices.DeleteFunc(t.t.Lost(ms, now), func(l detect.Lost) bool { return t.renewalArrived(l.Member, now, t.cfg.TTL) })
 }
 
-// renewalArrived reports whether a renewal from m arrived within the last d. If so, the member is not silent;
-// the leader is slow to verify its leadership. Only the admitted incarnation counts, because a node
-// that was reset also sends renewals, which are denied. The caller holds the lock.
+// renewalArrived reports whether a renewal from m arrived within the last d. If so, the member is
+// not silent; the leader is slow to verify its leadership. Only the admitted incarnation counts,
+// because a node that was reset also sends renewals, which are denied. The caller holds the lock.
 func (t *Table) renewalArrived(m detect.Member, now env.Boot, d time.Duration) bool {
 	at, ok := t.arrivedAt[incarnationOf(m)]
 	return ok && now.Sub(at) < d
 }
 
-// LeaderIsolated wraps detect.Deaf. A node whose renewals arrive but are denied because another boot was
-// admitted does not count as silent. After a reboot of the whole cluster, that applies to every
-// node.
+// LeaderIsolated wraps detect.Deaf. A node whose renewals arrive but are denied because another
+// boot was admitted does not count as silent. After a reboot of the whole cluster, that applies to
+// every node.
 func (t *Table) LeaderIsolated(lost []detect.Lost, voters []string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

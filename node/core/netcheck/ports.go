@@ -30,11 +30,12 @@ import (
 
 const (
 	probeInterval = 5 * time.Second
-	// unreachableAfter is how long a port must be unreachable before it is reported. It spans more than
-	// one probe.
+	// unreachableAfter is how long a port must be unreachable before it is reported. It spans more
+	// than one probe.
 	unreachableAfter = probeInterval + time.Second
 	probeTimeout     = 2 * time.Second // timeout of a probe
-	// gossipUnreachableAfter is like unreachableAfter for gossip, which finds a new node within twenty seconds.
+	// gossipUnreachableAfter is like unreachableAfter for gossip, which finds a new node within
+	// twenty seconds.
 	gossipUnreachableAfter = 25 * time.Second
 )
 
@@ -163,7 +164,7 @@ func (re *Reach) gossipKeys() (out []string) {
 	return out
 }
 
-// portKey returns the key of a port in Reach.ports. portFrom is its inverse.
+// portKey returns the key of a port in Checker.ports. portFrom is its inverse.
 func portKey(p lease.Port) string { return p.Node + " " + p.What + " " + p.Address }
 
 func portFrom(key string) (p lease.Port) {

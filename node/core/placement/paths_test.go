@@ -51,7 +51,8 @@ func TestReplacementKeepsTheLastPath(t *testing.T) {
 	}
 }
 
-// A host that is not logged in anywhere, for example because it is off, does not delay a replacement.
+// A host that is not logged in anywhere, for example because it is off, does not delay a
+// replacement.
 func TestReplacementIgnoresAbsentHosts(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()
@@ -62,7 +63,8 @@ func TestReplacementIgnoresAbsentHosts(t *testing.T) {
 	}
 }
 
-// The leader does not move a primary to a node that an attached host cannot use, unless the primary has to go.
+// The leader does not move a primary to a node that an attached host cannot use, unless the primary
+// has to go.
 func TestPrimariesStayReachable(t *testing.T) {
 	t.Parallel()
 	w := newPlannerWorld()

@@ -117,7 +117,8 @@ func Heir(v *storage.Volume, spots []Spot) string {
 	return nextPrimaryAmong(v, spots, func(string) bool { return true })
 }
 
-// reachableNextPrimary is like Heir, but returns "" rather than a node to which an attached host has no path.
+// reachableNextPrimary is like NextPrimary, but returns "" rather than a node to which an attached
+// host has no path.
 func reachableNextPrimary(v *storage.Volume, spots []Spot) string {
 	return nextPrimaryAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
 }
@@ -150,7 +151,7 @@ const (
 )
 
 // Planner plans the automatic maintenance of volumes, and tracks how long volumes and nodes have
-// been unchanged. A new leader starts with an empty Tender.
+// been unchanged. A new leader starts with an empty Planner.
 type Planner struct {
 	epochs map[string]uint64
 	since  map[string]env.Boot // when that epoch was first seen, by volume

@@ -24,12 +24,18 @@ func TestChoose(t *testing.T) {
 		code  api.Code
 	}{
 		{"any", three, "", 2, "n1 n2", ""},
-		{"fewest bytes", []Spot{{Node: "n1", Online: true, Bytes: 9}, {Node: "n2", Online: true, Bytes: 5}, {Node: "n3", Online: true}}, "", 1, "n3", ""},
-		{"room before bytes", []Spot{{Node: "n1", Online: true, Bytes: 9, Space: 200}, {Node: "n2", Online: true, Space: 50}}, "", 1, "n1", ""},
-		{"most room among equals", []Spot{{Node: "n1", Online: true, Space: 200}, {Node: "n2", Online: true, Space: 300}}, "", 1, "n2", ""},
-		{"about as much room is no reason", []Spot{{Node: "n1", Online: true, Space: 200 << 20}, {Node: "n2", Online: true, Space: 201 << 20}}, "", 2, "n1 n2", ""},
-		{"no room anywhere is no refusal: stores are thin", []Spot{{Node: "n1", Online: true, Space: 20}, {Node: "n2", Online: true, Space: 30}}, "", 2, "n2 n1", ""},
-		{"primaries spread", []Spot{{Node: "n1", Online: true, Primaries: 2}, {Node: "n2", Online: true, Primaries: 1}}, "", 2, "n2 n1", ""},
+		{"fewest bytes", []Spot{{Node: "n1", Online: true, Bytes: 9}, {Node: "n2", Online: true, Bytes: 5},
+			{Node: "n3", Online: true}}, "", 1, "n3", ""},
+		{"room before bytes", []Spot{{Node: "n1", Online: true, Bytes: 9, Space: 200},
+			{Node: "n2", Online: true, Space: 50}}, "", 1, "n1", ""},
+		{"most room among equals", []Spot{{Node: "n1", Online: true, Space: 200}, {Node: "n2", Online: true, Space: 300}},
+			"", 1, "n2", ""},
+		{"about as much room is no reason", []Spot{{Node: "n1", Online: true, Space: 200 << 20},
+			{Node: "n2", Online: true, Space: 201 << 20}}, "", 2, "n1 n2", ""},
+		{"no room anywhere is no refusal: stores are thin",
+			[]Spot{{Node: "n1", Online: true, Space: 20}, {Node: "n2", Online: true, Space: 30}}, "", 2, "n2 n1", ""},
+		{"primaries spread", []Spot{{Node: "n1", Online: true, Primaries: 2}, {Node: "n2", Online: true, Primaries: 1}},
+			"", 2, "n2 n1", ""},
 		{"given first", three, "n3", 2, "n3 n1", ""},
 		{"all given, in their order", three, "n3,n1", 2, "n3 n1", ""},
 		{"an offline one only when asked for", []Spot{{Node: "n1"}, {Node: "n2", Online: true}}, "n1", 2, "n1 n2", ""},
@@ -46,7 +52,7 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// plannerWorld is a set of volumes and nodes to which the Tender's commands are applied.
+// plannerWorld is a set of volumes and nodes to which the Planner's commands are applied.
 type plannerWorld struct {
 	now    env.Boot
 	vols   map[string]*storage.Volume
@@ -56,7 +62,8 @@ type plannerWorld struct {
 }
 
 func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
-	v := &storage.Volume{Name: id, State: storage.Ready, Config: replica.Config{UUID: id, Size: 1, Epoch: 1, Primary: isr[0], ISR: isr}}
+	v := &storage.Volume{Name: id, State: storage.Ready,
+		Config: replica.Config{UUID: id, Size: 1, Epoch: 1, Primary: isr[0], ISR: isr}}
 	w.vols[id] = v
 	return v
 }
@@ -87,7 +94,8 @@ func (w *plannerWorld) run(d time.Duration) {
 }
 
 func newPlannerWorld() *plannerWorld {
-	return &plannerWorld{vols: map[string]*storage.Volume{}, online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
+	return &plannerWorld{vols: map[string]*storage.Volume{},
+		online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
 }
 
 // TestBalance checks that primaries move one at a time until no move improves the balance, and then
@@ -133,11 +141,12 @@ func TestPlanner(t *testing.T) {
 	}
 }
 
-// TestTooLargeForTheFilesystem checks that a volume that exceeds a node's maximum file size is placed
-// on other nodes, or refused with an error that names the limit.
+// TestTooLargeForTheFilesystem checks that a volume that exceeds a node's maximum file size is
+// placed on other nodes, or refused with an error that names the limit.
 func TestTooLargeForTheFilesystem(t *testing.T) {
 	t.Parallel()
-	spots := []Spot{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40}, {Node: "n3", Online: true}}
+	spots := []Spot{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40},
+		{Node: "n3", Online: true}}
 	for _, c := range []struct {
 		given string
 		n     int
@@ -146,7 +155,7 @@ func TestTooLargeForTheFilesystem(t *testing.T) {
 	}{
 		{"", 3, 16 << 40, "n1 n2 n3"},
 		{"", 2, 17 << 40, "n2 n3"},
-		{"", 3, 17 << 40, "17 TiB is too large for n1: the file system of its volumes holds files of up to 16 TiB"},
+		{"", 3, 17 << 40, "17 TiB is too large for n1: its filesystem for volumes supports files of up to 16 TiB"},
 		{"n1", 1, 17 << 40, "too large for n1"},
 		{"n2", 1, 33 << 40, "files of up to 32 TiB"},
 		{"n3", 1, 1 << 50, "n3"}, // n3 has not reported a limit
@@ -174,7 +183,8 @@ func TestThinWarning(t *testing.T) {
 	if got := ThinWarning(spots, nodes, 3<<30, 4<<30); got != "" {
 		t.Errorf("there is room, and yet: %s", got)
 	}
-	if got := ThinWarning(spots, nodes, 0, 3<<40); !strings.HasPrefix(got, "n2 has only 1 GiB free, but its replica can grow to 3 TiB") {
+	if got := ThinWarning(spots, nodes, 0, 3<<40); !strings.HasPrefix(got,
+		"n2 has only 1 GiB free, but its replica can grow to 3 TiB") {
 		t.Errorf("%q", got)
 	}
 }

@@ -23,9 +23,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// watchdogSchedule decides whether the watchdog may be petted. It is pure and depends only on the node lease.
-// So anything that keeps this process from getting a lease also stops the petting, such as a broken
-// cable, a deadlock or an overloaded machine.
+// watchdogSchedule decides whether the watchdog may be petted. It is pure and depends only on the
+// node lease. So anything that keeps this process from getting a lease also stops the petting, such
+// as a broken cable, a deadlock or an overloaded machine.
 //
 //	lease end          last pet                       reset
 //	----|------------------|----------------------------|
@@ -90,7 +90,7 @@ type Fence struct {
 	}
 	slotted atomic.Bool // this node may have a slot
 	mailbox atomic.Bool // another node may write to this node's mailbox
-	// The following fields belong to the goroutine of run, and to Planned after run has returned.
+	// The following fields belong to the goroutine of run, and to Disarm after run has returned.
 	resumed bool // an earlier process left the watchdog running
 	disks   []*sbd.Disk
 	slots   []int
@@ -167,7 +167,7 @@ func (s *Fence) pet() {
 
 func (s *Fence) marker() string { return filepath.Join(s.cfg.DataDir, "watchdog") }
 
-// Start runs self-fencing in the background until Planned is called or ctx is canceled. Canceling
+// Start runs self-fencing in the background until Disarm is called or ctx is canceled. Canceling
 // ctx leaves the watchdog running.
 func (s *Fence) Start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
@@ -278,8 +278,8 @@ func (s *Fence) withdraw() {
 	s.set(func(st *api.SelfFence) { st.SBD = api.SBDFailed })
 }
 
-// releaseMailbox releases this node's sbd slots while the node keeps running, so that it can no longer
-// be fenced through sbd.
+// releaseMailbox releases this node's sbd slots while the node keeps running, so that it can no
+// longer be fenced through sbd.
 func (s *Fence) releaseMailbox() {
 	m, from, err := s.releaseSlots()
 	switch {
@@ -299,7 +299,8 @@ func (s *Fence) hasLease() bool {
 	return s.clock.Now() < s.mu.leash.end
 }
 
-// arm starts the watchdog, or takes over a running one. It calls failed after each attempt that fails.
+// arm starts the watchdog, or takes over a running one. It calls failed after each attempt that
+// fails.
 func (s *Fence) arm(ctx context.Context, failed func()) bool {
 	dev, timeout := s.cfg.Watchdog.Device, s.cfg.Watchdog.Timeout.D()
 	for said := ""; ; {

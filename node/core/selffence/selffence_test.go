@@ -35,7 +35,8 @@ func TestWatchdogSchedule(t *testing.T) {
 		l := watchdogSchedule{timeout: c.timeout, orphan: c.orphan, every: s / 2, end: env.Boot(100 * s)}
 		last := l.end.Add(c.lastPet)
 		if !l.mayPet(last-1) || l.mayPet(last) || l.resetTime() != l.end.Add(c.reset) {
-			t.Errorf("%+v: pets to the end %v, after it %v, reset %v after the lease", c, l.mayPet(last-1), l.mayPet(last), l.resetTime().Sub(l.end))
+			t.Errorf("%+v: pets to the end %v, after it %v, reset %v after the lease", c, l.mayPet(last-1), l.mayPet(last),
+				l.resetTime().Sub(l.end))
 		}
 	}
 }
@@ -179,7 +180,8 @@ func sbdFile(t *testing.T) (string, *sbd.Disk) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { d.Close() })
-	if _, err := d.Create(sbd.Timeouts{Watchdog: 5 * time.Second, Loop: time.Second, MsgWait: 10 * time.Second}, uuid.New(), false); err != nil {
+	if _, err := d.Create(sbd.Timeouts{Watchdog: 5 * time.Second, Loop: time.Second, MsgWait: 10 * time.Second},
+		uuid.New(), false); err != nil {
 		t.Fatal(err)
 	}
 	return p, d

@@ -18,7 +18,8 @@ import (
 
 // viewWithVolumes returns the view of a node that serves n volumes, each under its own target.
 func viewWithVolumes(n int) View {
-	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1, Status: members.Member}}},
+	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Index: 1,
+		Status: members.Member}}},
 		Storage: &storage.State{Volumes: map[string]*storage.Volume{}, Targets: map[string]*storage.Target{}}}
 	said := lease.Renewal{Node: "n1"}
 	for i := range n {

@@ -13,7 +13,7 @@ import (
 // An operator who force-promotes a replica needs to know which replica is the newest. This file
 // derives that from the volume's record and from the reports of the replicas that are running.
 
-// freshness classifies a replica by the data that it may be missing. A lower grade is better.
+// freshness classifies a replica by the data that it may be missing. A lower value is better.
 type freshness int
 
 const (
@@ -27,7 +27,7 @@ const (
 type replicaData struct {
 	freshness   freshness
 	reported    bool     // its node is running and has reported on it
-	upTo        core.LSN // for cut and unknown: it has all writes up to here
+	upTo        core.LSN // for unflushed and unknown: it has all writes up to here
 	since       uint64   // for behind: the epoch in which it left the in-sync set
 	mixed       bool     // a resync was interrupted, so it mixes old and new blocks
 	diskFailing bool     // its disk is failing, so it cannot serve until repaired
@@ -95,8 +95,8 @@ func (h replicaData) String() string {
 	return ""
 }
 
-// NewerReplicas returns the nodes whose replicas are known to be newer than the replica on node, best
-// first. running is the subset of those nodes that are running.
+// NewerReplicas returns the nodes whose replicas are known to be newer than the replica on node,
+// best first. running is the subset of those nodes that are running.
 func NewerReplicas(p *View, c *replica.Config, node string) (all, running []string) {
 	mine := p.replicaData(c, node)
 	known := map[string]replicaData{}
@@ -126,8 +126,8 @@ func NewerReplicas(p *View, c *replica.Config, node string) (all, running []stri
 	return all, running
 }
 
-// fillMissingData fills in the data that each replica of an unserved volume is missing, so that the operator
-// can choose between them.
+// fillMissingData fills in the data that each replica of an unserved volume is missing, so that the
+// operator can choose between them.
 func fillMissingData(p *View, c *replica.Config, a *api.Volume) {
 	if len(a.Members) < 2 {
 		return
@@ -139,8 +139,8 @@ func fillMissingData(p *View, c *replica.Config, a *api.Volume) {
 	}
 }
 
-// NewestReplica returns the node whose replica should be promoted if the others do not return. That is
-// node itself, unless a running replica is known to be newer.
+// NewestReplica returns the node whose replica should be promoted if the others do not return. That
+// is node itself, unless a running replica is known to be newer.
 func NewestReplica(p *View, c *replica.Config, node string) string {
 	if _, running := NewerReplicas(p, c, node); len(running) > 0 {
 		return running[0]

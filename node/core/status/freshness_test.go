@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// viewWithReplicas returns a cluster with one volume, v1. The replicas in reports are running, and are
-// suspended unless they have another role.
+// viewWithReplicas returns a cluster with one volume, v1. The replicas in reports are running, and
+// are suspended unless they have another role.
 func viewWithReplicas(c replica.Config, reports map[string]replica.State) View {
 	c.UUID, c.Size = "u", 1
 	v := &storage.Volume{Name: "v1", State: storage.Ready, Config: c}
@@ -131,7 +131,8 @@ func TestStatusOfAFailingNewestReplica(t *testing.T) {
 	t.Parallel()
 	for _, primary := range []string{"a", "b"} {
 		p := viewWithReplicas(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
-			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}, "b": {Suspect: true, Why: "power was lost"}})
+			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"},
+				"b": {Suspect: true, Why: "power was lost"}})
 		vs := Volumes(p)
 		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
 		if !strings.Contains(x.Action, "force-promote v1 --node b --give-up a") {

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// unknownInitiatorProblems reports the nodes that have a session under an initiator name other than the
-// node's own. Target-level fencing revokes only the node's own name, so such a session could
+// unknownInitiatorProblems reports the nodes that have a session under an initiator name other than
+// the node's own. Target-level fencing revokes only the node's own name, so such a session could
 // continue to write after the node was declared fenced.
 func unknownInitiatorProblems(nodes []api.Node, leases map[string]lease.Seen) (out problems) {
 	at := map[string]*api.Node{}

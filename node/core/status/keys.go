@@ -77,7 +77,8 @@ func keyProblems(p View) (out problems) {
 
 // excludedFromRotationProblem reports that this node was excluded from a key rotation.
 func excludedFromRotationProblem(p View) (out problems) {
-	// A node without a Raft log cannot determine whose keys are newer. missingLogAdvice covers that case.
+	// A node without a Raft log cannot determine whose keys are newer. missingLogAdvice covers that
+	// case.
 	if !p.Stale || p.Keys.Stranger == "" || len(p.Raft.Voters) == 0 {
 		return nil
 	}

@@ -10,16 +10,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// NextWithoutNode calls LostNodeAdvice for the first volume that can be saved, or for the first volume
-// if none can. That way no volume is given up before the operator knows what else the removal
-// requires.
+// NextWithoutNode calls LostNodeAdvice for the first volume that can be saved, or for the first
+// volume if none can. That way no volume is given up before the operator knows what else the
+// removal requires.
 func NextWithoutNode(p *View, volumes []storage.Volume, node string) (action, command string) {
 	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
 	return LostNodeAdvice(p, &volumes[max(i, 0)], node)
 }
 
-// LostNodeAdvice returns the next step that makes a volume independent of a permanently lost node, as
-// a description and a command. Every step that loses data asks for confirmation.
+// LostNodeAdvice returns the next step that makes a volume independent of a permanently lost node,
+// as a description and a command. Every step that loses data asks for confirmation.
 func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command string) {
 	c := &v.Config
 	show := "clusteradm volume status " + v.Name
@@ -52,7 +52,8 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		}
 		return deleteVolumeAdvice(p, v)
 	case !c.InSync(other):
-		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes", forcePromoteCommand(v.Name, other)
+		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
+			forcePromoteCommand(v.Name, other)
 	}
 	if action, command = WayOut(p, c, v.Name); action == "" {
 		return "wait until another replica has taken over", show
@@ -60,7 +61,8 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 	return action, command
 }
 
-// anotherHasData reports whether a node other than the given one has, or once had, a complete replica.
+// anotherHasData reports whether a node other than the given one has, or once had, a complete
+// replica.
 func anotherHasData(c *replica.Config, node string) bool {
 	return slices.ContainsFunc(c.Members(), func(n string) bool {
 		return n != node && (c.InSync(n) || c.Other(n).State != core.NewCopy)
@@ -83,8 +85,8 @@ func deleteVolumeCommand(p *View, v *storage.Volume) string {
 	return "clusteradm volume delete " + v.Name
 }
 
-// permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a node
-// that is down.
+// permanentLossAdvice returns the last part of the advice for a volume whose data exists only on a
+// node that is down.
 func permanentLossAdvice(node string) string {
 	return "; if the node is permanently lost, run clusteradm node remove " + node +
 		", which prints the commands that delete the volume"

@@ -67,7 +67,8 @@ func TestSharedVolumeIsNotGivenUp(t *testing.T) {
 
 // An in-sync replica on a node that reboots has all the data.
 func TestInSyncReplicaIsNamedFirst(t *testing.T) {
-	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x", "a"}, Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
+	p := viewWithReplicas(replica.Config{Primary: "x", ISR: []string{"x", "a"},
+		Others: []replica.Other{{Node: "b", State: "stale", Since: 3}}},
 		map[string]replica.State{"b": {}})
 	p.Members.Members["x"].Status = members.Fenced
 	if action, command := LostNodeAdvice(&p, p.Storage.Volumes["u"], "x"); strings.Contains(command, "--node b") {

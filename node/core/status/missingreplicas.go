@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node is
-// available for another replica.
+// missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node
+// is available for another replica.
 func missesReplica(p *View, v *storage.Volume) bool {
 	if v == nil || v.Short == 0 {
 		return false
@@ -21,8 +21,8 @@ func missesReplica(p *View, v *storage.Volume) bool {
 	return false
 }
 
-// missingReplicaAdvice returns the advice that restores a volume's former number of replicas, or "" if a
-// missing replica is not its problem.
+// missingReplicaAdvice returns the advice that restores a volume's former number of replicas, or ""
+// if a missing replica is not its problem.
 func missingReplicaAdvice(p *View, v *api.Volume) (action, command string) {
 	if !missesReplica(p, p.Storage.Volumes[v.UUID]) {
 		return "", ""

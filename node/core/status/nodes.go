@@ -99,8 +99,8 @@ type NodeHealth struct {
 	Workers []Lasting     // workers that are not serving, with their states
 }
 
-// effectiveVoters returns the voters that can contribute to the leader's majority, because they receive its
-// heartbeats and can persist its entries. It returns nil if that is not known.
+// effectiveVoters returns the voters that can contribute to the leader's majority, because they
+// receive its heartbeats and can persist its entries. It returns nil if that is not known.
 func (p *View) effectiveVoters() []string {
 	if p.Hears == nil {
 		return nil
@@ -111,8 +111,8 @@ func (p *View) effectiveVoters() []string {
 	})
 }
 
-// minRaftLogSpace is the free space below which the disk of the Raft log counts as full. Status warns long
-// before that.
+// minRaftLogSpace is the free space below which the disk of the Raft log counts as full. Status
+// warns long before that.
 const minRaftLogSpace = 1 << 20
 
 // nodeHealthProblems reports the problems of the nodes that are online.
@@ -169,8 +169,8 @@ func resetProblems(p View) (out problems) {
 	return out
 }
 
-// newAddressAdvice returns the advice for a node that may be running at an address that the other nodes do not
-// know, for example after all nodes have moved.
+// newAddressAdvice returns the advice for a node that may be running at an address that the other
+// nodes do not know, for example after all nodes have moved.
 func newAddressAdvice(n *api.Node) string {
 	host, _, err := net.SplitHostPort(n.Raft)
 	if err != nil {

@@ -5,13 +5,14 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// ProgramsNoun is the name under which nodes report Programs.
+// ProgramsNoun is the name under which nodes send an OldWorkersReport.
 const ProgramsNoun = "programs"
 
-// FormatWithPrograms is the first cluster format in which nodes report Programs.
+// FormatWithPrograms is the first cluster format in which nodes send an OldWorkersReport.
 const FormatWithPrograms = 3
 
-// Programs is what a node reports while an upgrade has left workers of the old version running on it.
+// Programs is what a node reports while an upgrade has left workers of the old version running on
+// it.
 type Programs struct {
 	OldWorkers []string `json:"old_workers"`
 	// StorageFormat is the highest cluster format that an old storage worker knows.
@@ -35,8 +36,8 @@ func TooOldWorker(p *View, nodes []string, format uint32) string {
 	return ""
 }
 
-// RequireWorkers refuses an operation unless the storage workers of the nodes are known to support a
-// cluster format. It also refuses while an active node has not reported to this leader.
+// RequireWorkers refuses an operation unless the storage workers of the nodes are known to support
+// a cluster format. It also refuses while an active node has not reported to this leader.
 func RequireWorkers(p *View, nodes []string, format uint32, operation string) error {
 	if node := TooOldWorker(p, nodes, format); node != "" {
 		return OldWorkerError(operation, node)
@@ -51,7 +52,8 @@ func RequireWorkers(p *View, nodes []string, format uint32, operation string) er
 	return nil
 }
 
-// OldWorkerError returns the refusal of an operation that the storage worker of a node is too old for.
+// OldWorkerError returns the refusal of an operation that the storage worker of a node is too old
+// for.
 func OldWorkerError(operation, node string) error {
 	return api.Errorf(api.CodeRefused,
 		"upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",

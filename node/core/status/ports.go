@@ -53,8 +53,8 @@ func portProblems(p View, nodes []api.Node) (out problems) {
 	return out
 }
 
-// isListening reports whether a node claims to be listening on a port. A portal is closed while there is
-// no target. It can also have failed, which is reported as a separate problem.
+// isListening reports whether a node claims to be listening on a port. A portal is closed while
+// there is no target. It can also have failed, which is reported as a separate problem.
 func isListening(n api.Node, at lease.Port) bool {
 	return at.What != "iscsi" || slices.ContainsFunc(n.Workers["storage"].Portals, func(x api.Portal) bool {
 		return x.Address == at.Address && x.State == "open"

@@ -74,8 +74,8 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 	return out
 }
 
-// missingLogAdvice returns the advice for a member that has no Raft log and therefore does not know the
-// voters. If another member has the log, it is replicated automatically. If no node has it, the
+// missingLogAdvice returns the advice for a member that has no Raft log and therefore does not know
+// the voters. If another member has the log, it is replicated automatically. If no node has it, the
 // cluster never holds another election.
 func missingLogAdvice(p View) (cause, action, command string) {
 	const restore = "clusteradm init --restore FILE"

@@ -37,7 +37,8 @@ func TestVolumeStatus(t *testing.T) {
 			p.Leases["n1"].Volumes[0].Replica.Peers = []replica.Peer{{Node: "n2", Syncing: true, Dirty: 5, ETA: time.Minute}}
 		}, api.HealthDegraded, api.ProblemVolumeDegraded, show, "n3", "n1 primary, n3 in-sync, n2 resyncing"},
 		{"one replica is left", func(p *View, v *storage.Volume) {
-			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: core.NewCopy}}
+			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"},
+				{Node: "n3", State: core.NewCopy}}
 		}, api.HealthDegraded, api.ProblemVolumeDegraded, show, "", "n1 primary, n2 stale, n3 new"},
 		{"a disk is broken", func(p *View, v *storage.Volume) {
 			v.Config.ISR, v.Config.Others = []string{"n1", "n3"}, []replica.Other{{Node: "n2", State: "stale"}}
@@ -129,7 +130,8 @@ func TestRepairedBlocks(t *testing.T) {
 // follows the advice in status gets the volume back.
 func TestAdviceAfterAPowerCut(t *testing.T) {
 	t.Parallel()
-	p := viewWithReplicas(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}, map[string]replica.State{"n2": {Role: core.Standby}})
+	p := viewWithReplicas(replica.Config{Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}},
+		map[string]replica.State{"n2": {Role: core.Standby}})
 	p.Storage.Workers["n1"] = &storage.Worker{Incarnation: "w"}
 	const force = "clusteradm volume force-promote v1 --node n2"
 	checkVolumeProblem(t, "n2 takes over", p, faulted(api.ProblemVolumeFailingOver, "v1", "clusteradm volume status v1"))
@@ -150,7 +152,8 @@ func TestStatusOfARolledBackReplica(t *testing.T) {
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
 	p := View{Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member},
 		"n2": {Name: "n2", Status: members.Evicted}}},
-		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n2": {Incarnation: "w"}}},
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v},
+			Workers: map[string]*storage.Worker{"n2": {Incarnation: "w"}}},
 		Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
 			{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Why: "its disk was rolled back"}}}}}}}
 	const force = "clusteradm volume force-promote v1 --node n1"
@@ -169,7 +172,8 @@ func TestStatusOfAPrimaryThatWaits(t *testing.T) {
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2", "n3"}}}
 	p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
-		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}, Workers: map[string]*storage.Worker{"n3": {Incarnation: "w"}}}}
+		Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v},
+			Workers: map[string]*storage.Worker{"n3": {Incarnation: "w"}}}}
 	for _, n := range []string{"n1", "n2"} {
 		p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
 		p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
@@ -187,13 +191,15 @@ func TestStatusOfSuspendedReplicas(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "v1", State: storage.Ready,
 		Config: replica.Config{UUID: "u", Size: 1, Epoch: 3, Primary: "n1", ISR: []string{"n1", "n2"}}}
-	for suspect, want := range map[bool]string{true: "clusteradm volume status v1", false: "clusteradm volume force-promote v1 --node n1"} {
+	for suspect, want := range map[bool]string{true: "clusteradm volume status v1",
+		false: "clusteradm volume force-promote v1 --node n1"} {
 		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Leases: map[string]lease.Seen{},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}}}
 		for _, n := range v.Config.ISR {
 			p.Members.Members[n] = &members.Record{Name: n, Status: members.Member}
 			p.Leases[n] = lease.Seen{Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{
-				{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: suspect, Blank: !suspect, Why: "waiting for the other replica"}}}}}
+				{UUID: "u", State: "opening", Replica: &replica.State{Role: core.Suspended, Suspect: suspect,
+					Blank: !suspect, Why: "waiting for the other replica"}}}}}
 		}
 		checkVolumeProblem(t, fmt.Sprint("power loss ", suspect), p, faulted(api.ProblemVolumeSuspended, "v1", want))
 	}

@@ -18,7 +18,8 @@ func TestReplicaStates(t *testing.T) {
 	c := &replica.Config{UUID: "u", Primary: "waits", ISR: []string{"waits", "dead", "silent", "serves", "starts", "shut", "new"},
 		Others: []replica.Other{{Node: "behind"}}}
 	seen := func(left time.Duration, role core.Role) lease.Seen {
-		return lease.Seen{Left: left, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", Replica: &replica.State{Role: role}}}}}
+		return lease.Seen{Left: left, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u",
+			Replica: &replica.State{Role: role}}}}}
 	}
 	p := View{Leases: map[string]lease.Seen{
 		"waits":  seen(time.Second, core.Suspended),

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// TestStatusOfUnhealthyNodes checks that status reports an unusable node even though all three nodes
-// renew their leases.
+// TestStatusOfUnhealthyNodes checks that status reports an unusable node even though all three
+// nodes renew their leases.
 func TestStatusOfUnhealthyNodes(t *testing.T) {
 	t.Parallel()
 	at := lease.Unreached{Port: lease.Port{Node: "n2", What: "raft", Address: "10.0.0.2:7421"}, Why: "connection refused"}
@@ -55,13 +55,17 @@ func TestStatusOfUnhealthyNodes(t *testing.T) {
 			l.Room.Data = api.Space{Path: "/var/lib/blockhouse", Free: 4096, Size: 1 << 30}
 			p.Leases["n2"] = l
 		}, wantProblem{}, 2},
-		{"a worker is out of service", func(p *View) { p.Ills["n3"] = NodeHealth{Workers: []Lasting{{"storage", "shut", 7 * time.Second}}} },
+		{"a worker is out of service", func(p *View) {
+			p.Ills["n3"] = NodeHealth{Workers: []Lasting{{"storage", "shut",
+				7 * time.Second}}}
+		},
 			faulted(api.ProblemNodeWorkerNotServing, "n3", ""), 3},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{},
 				Leases: map[string]lease.Seen{},
-				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2", "n3"}, Ills: map[string]NodeHealth{}}
+				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2",
+					"n3"}, Ills: map[string]NodeHealth{}}
 			for i, n := range p.Raft.Voters {
 				p.Members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member}
 				p.Leases[n] = lease.Seen{Renewed: true, Left: time.Second, Renewal: lease.Renewal{Workers: map[string]api.Worker{
@@ -104,8 +108,8 @@ func TestStatusWithoutQuorum(t *testing.T) {
 	checkProblems(t, "on a clone", got[1:], want)
 }
 
-// TestStatusOfAClonedNode checks that a cloned node that still renews its lease is not reported as silent
-// just because its clone is.
+// TestStatusOfAClonedNode checks that a cloned node that still renews its lease is not reported as
+// silent just because its clone is.
 func TestStatusOfAClonedNode(t *testing.T) {
 	t.Parallel()
 	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}},
@@ -206,7 +210,8 @@ func TestStatusOfDifferingReplicas(t *testing.T) {
 		r := ipc.VolumeReport{UUID: "u", State: "serving", Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}
 		p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
-			Leases:  map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{r}}}}}
+			Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true,
+				Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{r}}}}}
 		got := slices.DeleteFunc(Of(p).Problems, func(x api.Problem) bool { return x.Code != api.ProblemVolumeReplicasDiffer })
 		checkProblems(t, "", got, want...)
 	}
@@ -246,8 +251,8 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 	}
 }
 
-// TestStatusOfAMissingReplica checks that status advises adding the volume's third replica after a node
-// was removed and another joined.
+// TestStatusOfAMissingReplica checks that status advises adding the volume's third replica after a
+// node was removed and another joined.
 func TestStatusOfAMissingReplica(t *testing.T) {
 	t.Parallel()
 	v := &storage.Volume{Name: "db", State: storage.Ready, Short: 1,

@@ -63,7 +63,8 @@ func forcePromoteCommand(name, node string) string {
 	return "clusteradm volume force-promote " + name + " --node " + node
 }
 
-// failingDiskAlternative returns the advice for continuing without the newer replicas whose disks are failing.
+// failingDiskAlternative returns the advice for continuing without the newer replicas whose disks
+// are failing.
 func failingDiskAlternative(p *View, c *replica.Config, name string) string {
 	best := bestRunningReplica(p, c)
 	if best == "" {
@@ -79,8 +80,8 @@ func failingDiskAlternative(p *View, c *replica.Config, name string) string {
 		forcePromoteCommand(name, best) + " --give-up " + strings.Join(lost, ",")
 }
 
-// bestRunningReplica returns the running node that has the newest replica on a healthy disk, or "" if there is
-// none.
+// bestRunningReplica returns the running node that has the newest replica on a healthy disk, or ""
+// if there is none.
 func bestRunningReplica(p *View, c *replica.Config) (best string) {
 	for _, n := range c.Members() {
 		h, o := p.replicaData(c, n), c.Other(n)

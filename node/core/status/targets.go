@@ -36,7 +36,8 @@ func LUN(p View, target string, number int) (api.LUN, error) {
 	}
 	l := t.LUNs[number]
 	if l == nil {
-		return api.LUN{}, api.Errorf(api.CodeNotFound, "clusteradm lun list", "LUN %d not found: it was deleted during the request", number)
+		return api.LUN{}, api.Errorf(api.CodeNotFound, "clusteradm lun list",
+			"LUN %d not found: it was deleted during the request", number)
 	}
 	var a api.Volume
 	if v := p.Storage.Volumes[l.Volume]; v != nil {

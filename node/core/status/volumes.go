@@ -154,7 +154,8 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	return api.HealthFaulted, "the storage worker on " + v.Config.Primary + " is down"
 }
 
-// hangError returns the error that a node reports for a volume whose commands do not complete, or "".
+// hangError returns the error that a node reports for a volume whose commands do not complete, or
+// "".
 func (p *View) hangError(node, id string) string {
 	if r := p.reportOf(node, id); r != nil && r.State == "serving" && (r.Replica == nil || r.Replica.Role != core.Suspended) {
 		return r.Error

@@ -16,8 +16,8 @@ import (
 )
 
 // The tests of this package assert codes and fields. The wording is kept in wordingFile, with one
-// section for each call of checkWording. After changing a text, run "go test -update" and review the
-// changes to that file.
+// section for each call of checkWording. After changing a text, run "go test -update" and review
+// the changes to that file.
 const wordingFile = "testdata/wording.golden"
 
 var update = flag.Bool("update", false, "rewrite "+wordingFile)

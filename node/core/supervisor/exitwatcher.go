@@ -13,10 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// exitWatcher watches the worker process whose exit is reported to the cluster (Kind.Mourned). That
-// report allows another node to take over the worker's volumes before the lease expires (SAFETY
-// §1.15). To detect the exit within milliseconds, living relies on a pidfd instead of waiting for
-// the socket to go silent.
+// exitWatcher watches the worker process whose exit is reported to the cluster (Kind.ReportDeath).
+// That report allows another node to take over the worker's volumes before the lease expires
+// (SAFETY §1.15). To detect the exit within milliseconds, it relies on a pidfd instead of waiting
+// for the socket to go silent.
 type exitWatcher struct {
 	log  *zap.Logger
 	kick chan struct{} // signaled when worker changes
@@ -28,7 +28,7 @@ type exitWatcher struct {
 	wg     sync.WaitGroup
 }
 
-// observationSeq numbers the observations of all living instances in this process. The cluster orders
+// observationSeq numbers the observations of all exitWatchers in this process. The cluster orders
 // observations by control process and this number. The counter is global because the same process
 // reopens its cluster member after a rollback.
 var observationSeq atomic.Uint64
@@ -56,8 +56,8 @@ func (t *exitWatcher) set(worker string) {
 	}
 }
 
-// watch records the worker that responded on the node's socket. That worker holds the exclusive lock
-// file, so all earlier workers are dead. The worker is watched until it exits or ctx is done.
+// watch records the worker that responded on the node's socket. That worker holds the exclusive
+// lock file, so all earlier workers are dead. The worker is watched until it exits or ctx is done.
 func (t *exitWatcher) watch(ctx context.Context, h ipc.WorkerHello) {
 	if now, _, _ := t.get(); now == h.Incarnation {
 		return // a reconnect; the worker is already being watched

@@ -18,8 +18,8 @@ type Kind struct {
 	// Needed reports whether a state contains work for the worker, which is started only then. If
 	// Needed is nil, the worker always runs.
 	Needed func(ipc.State) bool
-	// ReportDeath makes the supervisor report this worker's exit to the cluster immediately. At most
-	// one kind may set it.
+	// ReportDeath makes the supervisor report this worker's exit to the cluster immediately. At
+	// most one kind may set it.
 	ReportDeath bool
 	// RequestsAtShutdown is true if the worker sends requests to the Raft log while it shuts down.
 	RequestsAtShutdown bool

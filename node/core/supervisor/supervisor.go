@@ -281,9 +281,9 @@ func errOrExit(err error) error {
 	return err
 }
 
-// serveConn sends states and leases to a worker and handles its requests until the connection is closed.
-// It sends nothing before the state cell is set, because a newly started control process may send
-// only hello until it has caught up with a leader (SAFETY §2).
+// serveConn sends states and leases to a worker and handles its requests until the connection is
+// closed. It sends nothing before the state cell is set, because a newly started control process
+// may send only hello until it has caught up with a leader (SAFETY §2).
 func (w *Workers) serveConn(ctx context.Context, kind Kind, c *ipc.Control) error {
 	k := kind.Name
 	ctx, cancel := context.WithCancel(ctx)
@@ -363,7 +363,7 @@ func (w *Workers) SetLease(l ipc.Lease) { w.lease.set(l) }
 // has been seen.
 func (w *Workers) Living() (worker string, seq uint64, known bool) { return w.exits.get() }
 
-// Deaths returns a channel that is signaled when the result of Living changes.
+// Deaths returns a channel that is signaled when the result of RunningWorker changes.
 func (w *Workers) Deaths() <-chan struct{} { return w.exits.kick }
 
 // Storage returns the storage worker's latest report, which the caller must not modify. It is

@@ -31,8 +31,8 @@ func (idle) OnLease(ipc.Lease, bool) {}
 func (idle) OnShutdown()             {}
 func (idle) Report(*ipc.Report)      {}
 
-// startOtherBinary starts a process that counts as an old worker of kind k. The function ended waits
-// for its exit.
+// startOtherBinary starts a process that counts as an old worker of kind k. The function ended
+// waits for its exit.
 func startOtherBinary(t *testing.T, dir string, k ipc.Kind) (p ipc.Proc, ended func() error) {
 	t.Helper()
 	other := exec.CommandContext(t.Context(), "sleep", "600")
@@ -177,7 +177,8 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 // A node that learns at startup that it was removed shuts down its workers before they listen.
 func TestShutdownOfAWorkerThatJustBegan(t *testing.T) {
 	t.Parallel()
-	w := New(Config{RunDir: t.TempDir(), Kinds: []Kind{{Name: ipc.Locks}}, Clock: env.Real{}, Log: zaptest.NewLogger(t), Changed: func() {}})
+	w := New(Config{RunDir: t.TempDir(), Kinds: []Kind{{Name: ipc.Locks}}, Clock: env.Real{}, Log: zaptest.NewLogger(t),
+		Changed: func() {}})
 	began := make(chan *exec.Cmd, 1)
 	w.Command = func(ipc.Kind) *exec.Cmd {
 		cmd := exec.Command("sleep", "60")

@@ -18,7 +18,7 @@ type Half struct {
 	Changed time.Time `json:"changed,omitzero"` // when its Raft log was last written
 	Members []string  `json:"members,omitempty"`
 	Met     time.Time `json:"met"`
-	Since   time.Time `json:"since,omitzero"` // see Standing.Since
+	Since   time.Time `json:"since,omitzero"` // see QuorumState.Since
 	// NewKeys reports that the other partition has replaced the keys of this one. Such a partition
 	// does not stop.
 	NewKeys bool `json:"new_keys,omitempty"`
@@ -101,7 +101,7 @@ type Log struct {
 	Changed time.Time `json:"changed,omitzero"`  // when the last entry was written
 	Members []string  `json:"members,omitempty"` // the active members
 	Other   *Half     `json:"other,omitempty"`   // set if a split brain has stopped both partitions
-	Since   time.Time `json:"since,omitzero"`    // see Standing.Since
+	Since   time.Time `json:"since,omitzero"`    // see QuorumState.Since
 }
 
 // Newer reports whether s is further ahead than o, by cluster incarnation, then term, then index.

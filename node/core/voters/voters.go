@@ -253,9 +253,9 @@ func (vo *Votes) desiredRecord(ctx context.Context, st Standing) race.Record {
 	return race.Standing(id.Cluster, id.Node, st.Incarnation, len(voters), settled)
 }
 
-// configReplicated reports whether every voter of the configuration at index has the Raft log up to that
-// index. Raft commits a change of voters with the previous voters, so a second voter may not yet
-// have the entry that added it. A later entry, such as the barrier, needs both voters.
+// configReplicated reports whether every voter of the configuration at index has the Raft log up to
+// that index. Raft commits a change of voters with the previous voters, so a second voter may not
+// yet have the entry that added it. A later entry, such as the barrier, needs both voters.
 func (vo *Votes) configReplicated(ctx context.Context, index uint64) bool {
 	vo.cache.mu.Lock()
 	done := vo.cache.confirmedIndex == index

@@ -1,5 +1,5 @@
-// Package localnodetest provides a fake control process for testing its parts. The node n1 is the leader
-// and only voter of a real Raft log.
+// Package localnodetest provides a fake control process for testing its parts. The node n1 is the
+// leader and only voter of a real Raft log.
 package localnodetest
 
 import (
@@ -52,7 +52,8 @@ func Lead(t testing.TB, dir string, clock env.Clock) *Host {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := raftlog.Open(raftlog.Config{Dir: dir, Name: "n1", Address: "n1:1", Profile: raftlog.Fast, Mux: noPort{}, Cluster: cl, Log: zap.NewNop()})
+	r, err := raftlog.Open(raftlog.Config{Dir: dir, Name: "n1", Address: "n1:1", Profile: raftlog.Fast, Mux: noPort{},
+		Cluster: cl, Log: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,11 +75,13 @@ func Lead(t testing.TB, dir string, clock env.Clock) *Host {
 func Populate(t testing.TB, r *raftlog.Node, others ...string) {
 	t.Helper()
 	node := func(n string) members.NewNode {
-		return members.NewNode{Name: n, BootID: "b", Format: 1, Roles: members.Roles{Host: true, Storage: true}, Addresses: members.Addresses{Raft: n + ":1"}}
+		return members.NewNode{Name: n, BootID: "b", Format: 1, Roles: members.Roles{Host: true, Storage: true},
+			Addresses: members.Addresses{Raft: n + ":1"}}
 	}
 	now, sum := time.Unix(1e9, 0), strings.Repeat("ab", 32)
 	Must(t, r, members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: node("n1")})
-	Must(t, r, members.TokenCreate{Now: now, ID: "t", SHA256: sum, Expires: now.Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true, Storage: true}})
+	Must(t, r, members.TokenCreate{Now: now, ID: "t", SHA256: sum, Expires: now.Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Host: true, Storage: true}})
 	for _, n := range others {
 		Must(t, r, members.AddNode{Request: n, Now: now, Token: "t", Proof: sum, Node: node(n)})
 		Must(t, r, members.Admit{Now: now, Node: n, BootID: "b"})
