@@ -256,7 +256,8 @@ func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	if name == wh.Self().Node {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node address "+name+" HOST, on another node",
-			"set the address of %s: this is the local node; change its address in %s, and run this command on the other nodes", name, wh.ConfigPath)
+			"set the address of %s: this is the local node; change its address in %s, "+
+				"and run this command on the other nodes", name, wh.ConfigPath)
 	}
 	known := wh.recorded()
 	i := slices.IndexFunc(known, func(p localnode.Peer) bool { return p.Name == name })

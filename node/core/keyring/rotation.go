@@ -183,7 +183,10 @@ func (kr *Ring) accept(r *http.Request) (any, error) {
 	}
 	c, _ := kr.Change()
 	rec, _ := kr.Record(kr.Self().Node)
-	if err := c.Check(&s, Signs(rec.Roles)); err != nil || !c.Open() {
+	if err = c.Check(&s, Signs(rec.Roles)); err == nil && !c.Open() {
+		err = errors.New("no key rotation is in progress")
+	}
+	if err != nil {
 		return nil, api.Errorf(api.CodeConflict, "", "%s is not ready for these keys: %v", kr.Self().Node, err)
 	}
 	err = kr.ID.Amend(func(id *identity.Identity) bool {
