@@ -233,7 +233,7 @@ func TestUnauthenticatedRequestLimits(t *testing.T) {
 	}
 	big := func(known bool) string {
 		text := fmt.Sprintf("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", MaxAnonymousBody+1,
-			strings.Repeat("x", MaxBody+1))
+			strings.Repeat("x", MaxAnonymousBody+1))
 		return answer(t, p.dial(t, known, text), long)
 	}
 	if a, b := big(false), big(true); a != "400" || b != "200" {
