@@ -34,7 +34,7 @@ var elsewhere = map[string]string{
 	// This is a pure core, whose own test simulates two voters and an arbiter.
 	"RaceWaitsForLeases": "../../fence/race/race_test.go",
 	// This is a pure function of the replicas' metadata.
-	"RestoredHearsCopies": "../../node/core/backup/copies_test.go",
+	"RestoredHearsCopies": "../../node/core/backup/replicas_test.go",
 	// The simulated targets have no reservations. These tests use a real worker.
 	"ReserveAppliedFirst": "../../node/worker/storage/reservations_test.go",
 	"ReserveLeased":       "../../node/worker/storage/reservations_test.go",
@@ -52,7 +52,7 @@ var elsewhere = map[string]string{
 	"HistoriesNeedTrust":     "../../node/feature/quorum/contacts_test.go",
 	"RollbackForgetsArbiter": "../../node/core/voters/rollback_test.go",
 	// This test checks the leader's response with a manual clock.
-	"LockWaitsForLease": "../../node/core/leader/lingers_test.go",
+	"LockWaitsForLease": "../../node/core/leader/lockholders_test.go",
 }
 
 // Every rule must be disabled in some simulation, which must then fail.
