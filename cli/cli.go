@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/blockhouse-san/blockhouse/cli/cman"
 	"github.com/blockhouse-san/blockhouse/cli/fenceagent"
@@ -129,11 +130,7 @@ func fenceManual(argv0 string, args []string, stdin io.Reader, stdout, stderr io
 
 func isTerminal(r io.Reader) bool {
 	f, ok := r.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 func fenceClusterd(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -117,21 +118,21 @@ func pidFiles(run string) map[int]uint64 {
 	return m
 }
 
-// startTime returns field 22 of /proc/PID/stat. For a zombie it returns os.ErrProcessDone.
+// startTime returns the start time of a process in clock ticks since boot. For a zombie it returns
+// os.ErrProcessDone.
 func startTime(pid int) (uint64, error) {
-	b, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	p, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0, err
 	}
-	i := bytes.LastIndexByte(b, ')') // comm may contain spaces and parentheses
-	f := bytes.Fields(b[i+1:])
-	if i < 0 || len(f) < 20 {
-		return 0, fmt.Errorf("/proc/%d/stat is too short", pid)
+	stat, err := p.Stat()
+	if err != nil {
+		return 0, err
 	}
-	if f[0][0] == 'Z' || f[0][0] == 'X' {
+	if stat.State == "Z" || stat.State == "X" {
 		return 0, os.ErrProcessDone
 	}
-	return strconv.ParseUint(string(f[19]), 10, 64)
+	return stat.Starttime, nil
 }
 
 func (p proc) alive() bool {

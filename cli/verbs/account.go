@@ -75,7 +75,8 @@ func oneLine(cmd string, b []byte) (string, error) {
 	return string(b), nil
 }
 
-// hidden reads a line from a terminal with echo turned off.
+// hidden reads a line from a terminal with echo turned off. It does not use term.ReadPassword,
+// which cannot be canceled and would leave echo off after an interrupt.
 func (a *app) hidden(ctx context.Context, f *os.File, prompt string) (string, error) {
 	old, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	if err != nil {
