@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"strings"
 	"syscall"
 	"time"
@@ -93,18 +94,21 @@ func CheckName(name string) error {
 
 // Explain converts a lock manager error to an error for the user.
 func Explain(err error) *api.Error {
-	text, next, _ := strings.Cut(err.Error(), "\nnext: ")
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
-		return api.Errorf(api.CodeUnreachable, next, "%s", text)
+		if dial, ok := errors.AsType[*net.OpError](err); ok {
+			err = dial // the error of package dlm has its own hint
+		}
+		return api.Errorf(api.CodeUnreachable, "systemctl status clusterd",
+			"no lock manager is running on this node: %v", err)
 	case errors.Is(err, fs.ErrPermission):
-		return api.Errorf(api.CodeDenied, next, "%s", text)
+		return api.Errorf(api.CodeDenied, "", "%v", err)
 	case errors.Is(err, dlm.ErrNoLease):
-		return api.Errorf(api.CodeNoQuorum, "clusteradm status", "the cluster gives no locks here: %s", text)
+		return api.Errorf(api.CodeNoQuorum, "clusteradm status", "the cluster gives no locks here: %v", err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return api.Errorf(api.CodeTimeout, "clusteradm status", "the cluster gives no locks here at the moment: %s", text)
+		return api.Errorf(api.CodeTimeout, "clusteradm status", "the cluster gives no locks here at the moment: %v", err)
 	}
-	return api.Errorf(api.CodeInternal, next, "%s", text)
+	return api.Errorf(api.CodeInternal, "", "%v", err)
 }
 
 // NotOpen returns the message that explains why a lock in a lockspace cannot be requested yet.

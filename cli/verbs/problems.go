@@ -9,55 +9,76 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// namedOf is how many objects are listed by name when they share a problem.
-const namedOf = 3
+// maxListedNames is how many objects are listed by name when they share a problem.
+const maxListedNames = 3
 
-// common merges the problems that several volumes have for the same cause. A thousand
+// mergeProblems merges the problems that several objects have for the same cause. A thousand
 // single-replica volumes thus become one problem, and a volume that is down stands out next to it.
-// Other problems are unchanged. A merged problem takes the position of its first occurrence.
-func common(ps []api.Problem) []api.Problem {
-	type kind struct {
-		at    int // index in out
-		state string
-		names []string
-		each  bool // the remedy must be applied to each volume
+// Other problems are unchanged. A merged problem takes the position and the code of its first
+// occurrence.
+func mergeProblems(problems []api.Problem) []api.Problem {
+	type group struct {
+		at        int // at is the index of the merged problem in out.
+		names     []string
+		perObject bool // perObject means that the remedy must be applied to each object.
 	}
 	var out []api.Problem
-	var kinds []*kind
-	byText := map[api.Problem]*kind{}
-	for _, p := range ps {
-		name, state := volumeState(p.What)
+	groups := map[api.Problem]*group{}
+	for _, p := range problems {
+		key, name := mergeKey(p)
 		if name == "" {
 			out = append(out, p)
 			continue
 		}
-		key := api.Problem{Severity: p.Severity, What: state, Cause: withoutName(p.Cause, name),
-			Action: withoutName(p.Action, name), Command: withoutName(p.Command, name)}
-		k := byText[key]
-		if k == nil {
-			k = &kind{at: len(out), state: state, each: key.Action != p.Action || key.Command != p.Command}
-			byText[key], kinds, out = k, append(kinds, k), append(out, p)
+		g := groups[key]
+		if g == nil {
+			g = &group{at: len(out), perObject: key.Action != p.Action || key.Command != p.Command}
+			groups[key], out = g, append(out, p)
 		}
-		k.names = append(k.names, name)
+		g.names = append(g.names, name)
 	}
-
-	for _, k := range kinds {
-		n := len(k.names)
+	for key, g := range groups {
+		n, p := len(g.names), &out[g.at]
 		if n == 1 {
 			continue
 		}
-		p := &out[k.at]
-		p.What = fmt.Sprintf("%d volumes are %s: %s", n, k.state, few(k.names))
-		if k.each {
-			p.Action += " (the command is for " + k.names[0] + "; each of the others needs its own)"
+		if p.Code == "" {
+			p.What = fmt.Sprintf("%d volumes are %s: %s", n, key.What, listNames(g.names))
+		} else {
+			p.What = fmt.Sprintf("%s; %d other %s the same problem: %s", p.What, n-1,
+				either(n == 2, p.Kind+" has", p.Kind+"s have"), listNames(g.names[1:]))
+		}
+		if p.Name = ""; g.perObject {
+			p.Action += " (the command is for " + g.names[0] + "; repeat it for each of the others)"
 		}
 	}
 	return out
 }
 
-// volumeState splits a text such as "volume v1 (LUNs) is degraded" into name and state. The name is
-// "" for other texts.
-func volumeState(what string) (name, state string) {
+// mergeKey returns a value that is equal for problems that differ only in their object, and the
+// name of that object. The name is "" for a problem that must not be merged.
+func mergeKey(p api.Problem) (key api.Problem, name string) {
+	key = api.Problem{Severity: p.Severity, Code: p.Code, Kind: p.Kind}
+	switch {
+	case p.Code == "": // release 0.2.0 sends only text
+		key.Kind = "volume"
+		name, key.What = parseVolumeProblem(p.What)
+	case p.Kind == "node": // there are few nodes, and the operator must see the command for each
+		return key, ""
+	case p.Kind == "volume": // the text differs, because it lists the volume's LUNs
+		name = p.Name
+	default: // the text may have details that merging would hide
+		name, key.What = p.Name, maskName(p.What, p.Kind, p.Name)
+	}
+	key.Cause = maskName(p.Cause, key.Kind, name)
+	key.Action = maskName(p.Action, key.Kind, name)
+	key.Command = maskName(p.Command, key.Kind, name)
+	return key, name
+}
+
+// parseVolumeProblem splits a text such as "volume v1 (LUNs) is degraded" into name and state. The
+// name is "" for other texts.
+func parseVolumeProblem(what string) (name, state string) {
 	rest, ok := strings.CutPrefix(what, "volume ")
 	subject, state, is := strings.Cut(rest, " is ")
 	if !ok || !is {
@@ -67,27 +88,34 @@ func volumeState(what string) (name, state string) {
 	return name, state
 }
 
-// withoutName replaces a volume's name in text with a placeholder, but only inside a command or
-// after the word "volume". Elsewhere the name may be an ordinary word, because a volume can be
-// named "a".
-func withoutName(text, name string) string {
+// maskName replaces an object's name in text with a placeholder, but only inside a command or after
+// the object's kind. Elsewhere the name may be an ordinary word, because a volume can be named "a".
+func maskName(text, kind, name string) string {
 	words := strings.Split(text, " ")
 	command := false
 	for i, w := range words {
 		command = command || w == "clusteradm"
-		if w == name && (command || i > 0 && words[i-1] == "volume") {
+		if w == name && (command || i > 0 && words[i-1] == kind) {
 			words[i] = "\x00"
 		}
 	}
 	return strings.Join(words, " ")
 }
 
-// few lists the first few names and counts the rest.
-func few(names []string) string {
-	if n := len(names) - namedOf; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedOf], ", "), n)
+// listNames lists the first few names and counts the rest.
+func listNames(names []string) string {
+	if n := len(names) - maxListedNames; n > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListedNames], ", "), n)
 	}
 	return strings.Join(names, ", ")
+}
+
+// codeSuffix returns the text that status appends to a problem, so that a user can look up its code.
+func codeSuffix(p api.Problem) string {
+	if p.Code == "" {
+		return ""
+	}
+	return " [" + clean(string(p.Code)) + "]"
 }
 
 // statusRows is the number of volumes, and of LUNs, that status lists. The list commands show all

@@ -8,10 +8,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestStatusTellsACommonCauseOnce checks that status merges the single-replica volumes into one
+// TestStatusMergesProblemsWithoutCodes checks that status merges the single-replica volumes into one
 // problem, so that the volume that is down stands out among a thousand. Scripts get each problem
 // separately.
-func TestStatusTellsACommonCauseOnce(t *testing.T) {
+func TestStatusMergesProblemsWithoutCodes(t *testing.T) {
 	t.Parallel()
 	st := sampleStatus
 	st.Problems, st.Volumes, st.LUNs = nil, nil, nil
@@ -63,7 +63,49 @@ func TestVolumesNamedLikeWords(t *testing.T) {
 		ps = append(ps, api.Problem{What: "volume " + name + " is degraded", Cause: "not redundant: one copy",
 			Action: "keep a backup: the loss of n1 is the loss of the data"})
 	}
-	if got := common(ps); len(got) != 1 || got[0].What != "4 volumes are degraded: a, b, one and 1 more" || got[0].Action != ps[0].Action {
+	if got := mergeProblems(ps); len(got) != 1 || got[0].What != "4 volumes are degraded: a, b, one and 1 more" || got[0].Action != ps[0].Action {
 		t.Errorf("%+v", got)
+	}
+}
+
+// TestStatusMergesProblemsByCode checks that merging depends on the code and the object, whatever
+// the wording is, and that it hides neither a different cause nor a node.
+func TestStatusMergesProblemsByCode(t *testing.T) {
+	t.Parallel()
+	st := sampleStatus
+	st.Problems = nil
+	add := func(code api.ProblemCode, kind, name, what, cause string) {
+		st.Problems = append(st.Problems, api.Problem{Severity: api.HealthDegraded, Code: code, Kind: kind, Name: name,
+			What: what, Cause: cause, Action: "check it", Command: "clusteradm " + kind + " show " + name})
+	}
+	for _, name := range []string{"a", "b", "c", "d", "e"} {
+		add("first", "volume", name, "no redundancy for "+name, "n2 is down")
+	}
+	add("second", "volume", "f", "no redundancy for f", "n2 is down")
+	add("first", "volume", "g", "no redundancy for g", "n3 is down")
+	for _, name := range []string{"n2", "n3"} {
+		add("third", "node", name, "node "+name+" is lost", "")
+	}
+	add("fourth", "service", "web", "service web failed twice", "")
+	add("fourth", "service", "mail", "service mail failed twice", "")
+	add("fourth", "service", "db", "service db failed 9 times", "")
+	st.Advice = []api.Problem{{Code: "fifth", Kind: "cluster", What: "there is no backup"}}
+
+	got := newFake(t, map[string]any{"GET /v1/status": st}).run(t, "", "status").out
+	for _, want := range []string{
+		"status: no redundancy for a; 4 other volumes have the same problem: b, c, d and 1 more [first]\n",
+		"action: check it (the command is for a; repeat it for each of the others)\n",
+		"status: no redundancy for f [second]\n",
+		"status: no redundancy for g [first]\n",
+		"status: node n2 is lost [third]\n",
+		"status: node n3 is lost [third]\n",
+		"status: service web failed twice; 1 other service has the same problem: mail [fourth]\n",
+		"status: service db failed 9 times [fourth]\n",
+		"advice: there is no backup [fifth]\n",
+		"errors: 7 known problems",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("status is missing %q:\n%s", want, got)
+		}
 	}
 }

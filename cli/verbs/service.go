@@ -68,8 +68,9 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		}
 		if idles(s) {
 			next := cmp.Or(s.Next, "clusteradm service show "+name)
-			if s.For == api.ForNode && next == "clusteradm service start "+name {
-				next += ", when that is mended" // the user may have just run this very command
+			if s.For == api.ForNode && len(s.Failures) > 0 {
+				// The hint is "service start", which the user may have just run.
+				next += ", after you have fixed the cause"
 			}
 			if s.State == api.ServiceDisabled { // the reason already mentions the state
 				return s, api.Errorf(api.CodeInternal, next, "service %s does not run: %s", name, s.Why)

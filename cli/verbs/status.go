@@ -163,10 +163,10 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	if old := oldWorkers(st.Nodes); len(old) > 0 {
 		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+"\n  clusteradm upgrade status")
 	}
-	problems := common(st.Problems)
+	problems := mergeProblems(st.Problems)
 	for _, p := range problems {
 		fmt.Fprintln(w)
-		line("status", c.paint(toneOf(string(p.Severity)), clean(p.What)))
+		line("status", c.paint(toneOf(string(p.Severity)), clean(p.What))+codeSuffix(p))
 		if p.Cause != "" {
 			line("cause", clean(p.Cause))
 		}
@@ -176,7 +176,7 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	}
 	for _, p := range st.Advice {
 		fmt.Fprintln(w)
-		line("advice", clean(p.What))
+		line("advice", clean(p.What)+codeSuffix(p))
 		line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
 	}
 	if len(st.Nodes) > 0 {
