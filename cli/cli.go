@@ -58,16 +58,16 @@ var faces = allFaces()
 
 func allFaces() []verbs.Face {
 	l := []verbs.Face{
-		{Name: "fence_ack_manual", Of: "clusteradm", Short: "cman's: tell the cluster that you have reset a lost node", Main: fenceAck},
-		{Name: "fence_manual", Of: "clusteradm", Short: "the same; without arguments a fence agent that waits for it", Main: fenceManual},
-		{Name: "fence_clusterd", Of: "clusteradm", Short: "fence agent for Pacemaker and others: the targets cut a node off", Main: fenceClusterd},
+		{Name: "fence_ack_manual", Of: "clusteradm", Short: "Confirm that you have reset a lost node (from cman)", Main: fenceAck},
+		{Name: "fence_manual", Of: "clusteradm", Short: "Confirm that you have reset a lost node; without arguments, run as a fence agent that waits for this confirmation", Main: fenceManual},
+		{Name: "fence_clusterd", Of: "clusteradm", Short: "Revoke a node's access to the cluster's targets (fence agent for Pacemaker and others)", Main: fenceClusterd},
 	}
-	l = append(l, verbs.Face{Name: "sbd", Of: "clusteradm", Short: "sbd's: create, list, dump, message, allocate", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	l = append(l, verbs.Face{Name: "sbd", Of: "clusteradm", Short: "Manage SBD devices: create, list, dump, message and allocate (from sbd)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		ctx, stop := signals()
 		defer stop()
 		return verbs.SBDFace(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
 	}})
-	l = append(l, verbs.Face{Name: "lvmconf", Of: "clusteradm", Short: "lvm2's: --enable-cluster, --disable-cluster", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	l = append(l, verbs.Face{Name: "lvmconf", Of: "clusteradm", Short: "Enable or disable cluster locking with --enable-cluster or --disable-cluster (from lvm2)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		ctx, stop := signals()
 		defer stop()
 		return verbs.LVMConfFace(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
@@ -83,7 +83,7 @@ func allFaces() []verbs.Face {
 		}})
 	}
 	for _, f := range lvm.Faces() {
-		l = append(l, verbs.Face{Name: f.Name, Of: "clusteradm", Short: "lvm2's: " + f.Short, Leaves: true, Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+		l = append(l, verbs.Face{Name: f.Name, Of: "clusteradm", Short: verbs.Capitalize(f.Short) + " (from lvm2)", Leaves: true, Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 			ctx, stop := signals()
 			defer stop()
 			return (&lvm.App{In: stdin, Out: stdout, Err: stderr}).Run(ctx, name, args)
@@ -93,8 +93,8 @@ func allFaces() []verbs.Face {
 		name, short string
 		main        func(context.Context, []string, iscsiadm.IO) int
 	}{
-		{"iscsiadm", "open-iscsi's, for hosts without an initiator in the kernel", iscsiadm.Main},
-		{"iscsi-iname", "open-iscsi's: a new initiator name", func(_ context.Context, args []string, o iscsiadm.IO) int { return iscsiadm.Iname(args, o) }},
+		{"iscsiadm", "Manage iSCSI sessions on a host without a kernel initiator (from open-iscsi)", iscsiadm.Main},
+		{"iscsi-iname", "Generate an initiator name (from open-iscsi)", func(_ context.Context, args []string, o iscsiadm.IO) int { return iscsiadm.Iname(args, o) }},
 	} {
 		l = append(l, verbs.Face{Name: f.name, Of: "clusteradm", Short: f.short, Yields: true, Main: func(_ string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
 			ctx, stop := signals()

@@ -1,6 +1,6 @@
-# The Debian package; packaging/build-deb fills dist/root and calls nfpm.
-# Legacy names (tgtadm, gfs_mkfs, …) are not in it: other packages own them.
-# `clusteradm compat install DIR` makes the links where the user wants them.
+# The definition of the Debian package. packaging/build-deb fills dist/root and calls nfpm.
+# The package omits the compatibility commands (tgtadm, gfs_mkfs, …), because other packages own
+# those names. `clusteradm compat install DIR` creates the links in a directory of the user's choice.
 name: blockhouse
 arch: ${ARCH}
 platform: linux
@@ -11,9 +11,11 @@ maintainer: Blockhouse developers <maintainers@blockhouse.example>
 license: Apache-2.0
 description: |-
   clustered shared block storage
-  Shared block storage for 2 to 16 hosts on an IP network: an iSCSI target whose
-  volumes, reservations and members are agreed by Raft, fencing, and tools for
-  cluster filesystems (GFS2). One daemon a node, one command for all of it.
+  Blockhouse provides shared block storage for 2 to 16 hosts on an IP network.
+  It includes an iSCSI target with replicated volumes, fencing, and tools for
+  the GFS2 cluster filesystem. Volume definitions, reservations and membership
+  are replicated with Raft. Each node runs one daemon, and the clusteradm
+  command manages the whole cluster.
 recommends:
   - open-iscsi
 suggests:
@@ -26,7 +28,7 @@ contents:
   - {src: bin/clusteradm, dst: /usr/sbin/clusteradm, file_info: {mode: 0755}}
   - {src: bin/mkfs-gfs,   dst: /usr/sbin/mkfs-gfs,   file_info: {mode: 0755}}
   - {src: clusteradm,     dst: /usr/sbin/fsck-gfs,   type: symlink}
-  # cron and ordinary users do not look into /usr/sbin.
+  # cron and ordinary users do not have /usr/sbin in their PATH.
   - {src: ../sbin/clusteradm, dst: /usr/bin/clusteradm, type: symlink}
   - {src: packaging/clusterd.service, dst: /lib/systemd/system/clusterd.service, file_info: {mode: 0644}}
   - {src: packaging/clusterd-services.service, dst: /lib/systemd/system/clusterd-services.service, file_info: {mode: 0644}}

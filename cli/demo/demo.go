@@ -39,7 +39,7 @@ func DefaultDir(env func(string) string) (string, error) {
 	}
 	home := env("HOME")
 	if home == "" {
-		return "", api.Errorf(api.CodeUsage, "clusteradm demo up --dir DIR", "demo: neither XDG_DATA_HOME nor HOME says where the demo may lie")
+		return "", api.Errorf(api.CodeUsage, "clusteradm demo up --dir DIR", "demo: cannot choose a directory because neither XDG_DATA_HOME nor HOME is set")
 	}
 	return filepath.Join(home, ".local", "share", "blockhouse-demo"), nil
 }
@@ -51,7 +51,7 @@ const maxSocket = 107
 func (d *Demo) check() error {
 	// The longest socket path is that of a worker, run/clusterd-storage.sock.
 	if n := len(filepath.Join(d.Dir, "n1", "run", "clusterd-storage.sock")); n > maxSocket {
-		return api.Errorf(api.CodeUsage, "clusteradm demo up --dir /tmp/blockhouse-demo", "demo: the folder %s is %d characters too long for unix sockets", d.Dir, n-maxSocket)
+		return api.Errorf(api.CodeUsage, "clusteradm demo up --dir /tmp/blockhouse-demo", "demo: the path of directory %s is %d characters too long for Unix sockets", d.Dir, n-maxSocket)
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func (d *Demo) Up(ctx context.Context) error {
 	}
 	for name, path := range map[string]string{"clusterd": d.Clusterd, "mkfs-gfs": d.Mkfs} {
 		if path == "" {
-			return api.Errorf(api.CodeNotFound, "make build", "demo up: the program %s lies neither beside clusteradm nor in PATH", name)
+			return api.Errorf(api.CodeNotFound, "make build", "demo up: binary %s not found next to clusteradm or in PATH", name)
 		}
 	}
 	if err := d.mayUse(); err != nil {
@@ -93,7 +93,7 @@ func (d *Demo) Up(ctx context.Context) error {
 		return d.again(ctx, st)
 	}
 	if st != nil {
-		d.say("an earlier \"demo up\" did not end; its rest is removed first")
+		d.say("an earlier \"demo up\" did not complete; removing its files first")
 		if err := d.killAll(); err != nil {
 			return err
 		}
@@ -133,7 +133,7 @@ func (d *Demo) mayUse() error {
 	}
 	for _, e := range ents {
 		if e.Name() != lockFile {
-			return api.Errorf(api.CodeConflict, "clusteradm demo up --dir OTHER", "demo: %s is not a demo's folder: it holds %s", d.Dir, e.Name())
+			return api.Errorf(api.CodeConflict, "clusteradm demo up --dir OTHER", "demo: %s is not a demo directory: it contains %s", d.Dir, e.Name())
 		}
 	}
 	return nil
@@ -148,7 +148,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err := d.save(st); err != nil {
 		return err
 	}
-	d.say("three nodes on %s, %s and %s; their data lies in %s", st.Place.addr(0), st.Place.addr(1), st.Place.addr(2), d.Dir)
+	d.say("starting three nodes on %s, %s and %s, with their data in %s", st.Place.addr(0), st.Place.addr(1), st.Place.addr(2), d.Dir)
 	for i, n := range nodeNames {
 		if err := d.configure(st.Place, i); err != nil {
 			return err
@@ -158,7 +158,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 		}
 	}
 	for _, n := range nodeNames {
-		if err := d.waitStatus(ctx, n, "clusterd to answer", func(api.Status) bool { return true }); err != nil {
+		if err := d.waitStatus(ctx, n, "clusterd to respond", func(api.Status) bool { return true }); err != nil {
 			return err
 		}
 	}
@@ -188,7 +188,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err := os.Remove(file); err != nil {
 		return fmt.Errorf("demo up: %w", err)
 	}
-	if err := d.waitStatus(ctx, "n1", "three votes", func(s api.Status) bool { return s.Quorum.Quorate && len(s.Quorum.Online) == 3 }); err != nil {
+	if err := d.waitStatus(ctx, "n1", "three voters to be online", func(s api.Status) bool { return s.Quorum.Quorate && len(s.Quorum.Online) == 3 }); err != nil {
 		return err
 	}
 	iqn, err := adm("n1", "target", "create", "disks", "-o", "name")
@@ -215,7 +215,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 			return err
 		}
 		*l.url = "iscsi://" + strings.Join(portals, ",") + "/" + lun
-		if err := d.waitStatus(ctx, "n1", l.name+" to be served, with three copies", func(s api.Status) bool { return served(s, lun) }); err != nil {
+		if err := d.waitStatus(ctx, "n1", l.name+" to be served with three replicas", func(s api.Status) bool { return served(s, lun) }); err != nil {
 			return err
 		}
 	}
@@ -276,10 +276,10 @@ func (d *Demo) again(ctx context.Context, st *state) error {
 	if len(restarted) == 0 {
 		d.say("the demo is already up")
 	} else {
-		d.say("the demo is already up; started again: %s", strings.Join(restarted, ", "))
+		d.say("the demo is already up; restarted %s", strings.Join(restarted, ", "))
 	}
 	for _, n := range restarted {
-		if err := d.waitStatus(ctx, n, "clusterd to answer", func(api.Status) bool { return true }); err != nil {
+		if err := d.waitStatus(ctx, n, "clusterd to respond", func(api.Status) bool { return true }); err != nil {
 			return d.withLogs(err)
 		}
 	}
@@ -290,7 +290,7 @@ func (d *Demo) again(ctx context.Context, st *state) error {
 	// The status output shows which.
 	if len(restarted) > 0 {
 		octx, cancel := context.WithTimeout(ctx, admitTimeout)
-		err := d.waitStatus(octx, "n1", "the nodes to be admitted, and their copies to be in sync", whole)
+		err := d.waitStatus(octx, "n1", "the nodes to be admitted and their replicas to be in sync", whole)
 		cancel()
 		if err != nil && ctx.Err() != nil {
 			return err
@@ -333,7 +333,7 @@ func (d *Demo) configure(p place, i int) error {
 		}
 	}
 	var b bytes.Buffer
-	b.WriteString("# Made by \"clusteradm demo up\"; \"clusteradm demo down\" removes it.\n")
+	b.WriteString("# Created by \"clusteradm demo up\". \"clusteradm demo down\" removes this file.\n")
 	e := toml.NewEncoder(&b)
 	e.Indent = ""
 	if err := e.Encode(c); err != nil {
@@ -398,11 +398,11 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 		// Allow a grace period, because between fork and exec the process does not look like
 		// clusterd yet.
 		if time.Since(began) > time.Second && (len(ps) == 0 || !ps[0].control) {
-			return api.Errorf(api.CodeInternal, "", "%s: clusterd ended while the demo waited for %s", n, what)
+			return api.Errorf(api.CodeInternal, "", "%s: clusterd exited while the demo was waiting for %s", n, what)
 		}
 		select {
 		case <-ctx.Done():
-			why := "its answers did not change"
+			why := "the node responds, but has not reached that state"
 			if err != nil {
 				why = err.Error()
 			}
@@ -479,7 +479,7 @@ func quote(s string) string {
 // which shows why Up failed.
 func (d *Demo) undo(cause error) error {
 	cause = d.withLogs(cause)
-	d.say("the demo did not come up; everything is undone")
+	d.say("the demo failed to start; stopping its processes and removing its files")
 	if err := d.killAll(); err != nil {
 		return errors.Join(cause, err)
 	}
@@ -497,7 +497,7 @@ func (d *Demo) withLogs(cause error) error {
 			continue
 		}
 		lines := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
-		d.say("--- the end of %s", d.logFile(n))
+		d.say("--- last lines of %s", d.logFile(n))
 		for _, l := range lines[max(0, len(lines)-15):] {
 			d.say("    %s", l)
 		}
@@ -522,7 +522,7 @@ func (d *Demo) open() (*state, error) {
 		return nil, err
 	}
 	if st == nil {
-		return nil, api.Errorf(api.CodeNotFound, "clusteradm demo up", "demo: there is none in %s", d.Dir)
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm demo up", "demo: no demo found in %s", d.Dir)
 	}
 	return st, nil
 }
@@ -564,7 +564,7 @@ func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead
 		}
 	}
 	if socket == "" {
-		return "", said, dead, api.Errorf(api.CodeUnreachable, "clusteradm demo up", "demo: no node answers (not running: %s)", strings.Join(dead, ", "))
+		return "", said, dead, api.Errorf(api.CodeUnreachable, "clusteradm demo up", "demo: no node responds (not running: %s)", strings.Join(dead, ", "))
 	}
 	return socket, said, dead, nil
 }
@@ -604,14 +604,14 @@ func (d *Demo) next(st *state, said api.Status) {
 		}
 	}
 	adm, at := d.typed()
-	d.say("\nThe filesystem demo:fs lies on %s\nEach node has a copy of it.", st.URL)
-	d.say("A service writes down where it runs, and moves when you kill its node: tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
+	d.say("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
+	d.say("A sample service logs the node that it runs on, and moves when you kill that node: tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
 	for _, l := range [][2]string{
-		{"demo write", "in another terminal: write to a disk while you break it"},
-		{"demo kill " + serving, "lose the node that serves that disk: in seconds another one does"},
-		{"demo status", "what is wrong and what to do"},
-		{"demo up", "start again what was killed: it catches up"},
-		{"demo down", "end everything and remove it"},
+		{"demo write", "write to a disk continuously (run this in another terminal)"},
+		{"demo kill " + serving, "kill the node that serves the disk; another node takes over in seconds"},
+		{"demo status", "show the problems and how to fix them"},
+		{"demo up", "restart the killed nodes, which then resynchronize"},
+		{"demo down", "stop the demo and remove its files"},
 	} {
 		d.say("  %-*s  # %s", len(adm)+len(at)+13, adm+" "+l[0]+at, l[1])
 	}
@@ -632,7 +632,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 		return err
 	}
 	if !slices.Contains(nodeNames, n) {
-		return api.Errorf(api.CodeNotFound, "clusteradm demo status", "demo kill: no node %q: the nodes are %s", n, strings.Join(nodeNames, ", "))
+		return api.Errorf(api.CodeNotFound, "clusteradm demo status", "demo kill: node %q not found: the nodes are %s", n, strings.Join(nodeNames, ", "))
 	}
 	release, err := d.lock(ctx)
 	if err != nil {
@@ -652,7 +652,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 		return fmt.Errorf("demo kill %s: %w", n, err)
 	}
 	if len(killed) == 0 {
-		d.say("nothing of %s runs", n)
+		d.say("node %s is not running", n)
 	}
 	return nil
 }
@@ -681,6 +681,6 @@ func (d *Demo) Down(ctx context.Context) error {
 	if err := d.remove(); err != nil {
 		return err
 	}
-	d.say("the demo is down; %s is removed", d.Dir)
+	d.say("the demo is down; removed %s", d.Dir)
 	return nil
 }

@@ -176,7 +176,7 @@ func TestKillTakesTheNodeAndNothingElse(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := d.Kill(t.Context(), "n1"); err != nil || !strings.Contains(out.String(), "nothing of n1 runs") {
+	if err := d.Kill(t.Context(), "n1"); err != nil || !strings.Contains(out.String(), "node n1 is not running") {
 		t.Errorf("a second kill: %v: %s", err, out)
 	}
 	if err := d.Kill(t.Context(), "n9"); code(err) != api.CodeNotFound {
@@ -365,7 +365,7 @@ func TestUpUndoesItself(t *testing.T) {
 	t.Setenv("DEMO_PLAY", "fail")
 	d, out := newDemo(t)
 	err := d.Up(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "clusterd ended") || !strings.Contains(out.String(), "address already in use") {
+	if err == nil || !strings.Contains(err.Error(), "clusterd exited") || !strings.Contains(out.String(), "address already in use") {
 		t.Errorf("%v: %s", err, out)
 	}
 	if _, err := os.Stat(d.Dir); !errors.Is(err, fs.ErrNotExist) {

@@ -36,7 +36,7 @@ type proc struct {
 func procs(dir string) ([]proc, error) {
 	ents, err := os.ReadDir("/proc")
 	if err != nil {
-		return nil, fmt.Errorf("look for processes: %w", err)
+		return nil, fmt.Errorf("list processes: %w", err)
 	}
 	hint := pidFiles(filepath.Join(dir, "run"))
 	var found []proc
@@ -198,7 +198,7 @@ func killNode(dir string) ([]proc, error) {
 		for _, p := range ps {
 			for p.alive() {
 				if time.Now().After(deadline) {
-					return killed, fmt.Errorf("%s, pid %d, does not die: it waits for the kernel (see /proc/%d/stack)", p.what, p.pid, p.pid)
+					return killed, fmt.Errorf("%s (pid %d) did not exit after SIGKILL: it is blocked in the kernel (see /proc/%d/stack)", p.what, p.pid, p.pid)
 				}
 				time.Sleep(5 * time.Millisecond)
 			}

@@ -22,13 +22,13 @@ const envService = "BLOCKHOUSE_DEMO_SERVICE"
 
 // service is an init script. It finds its node from the marker in its parent's environment.
 const service = `#!/bin/sh
-# The service of "clusteradm demo": once a second it writes down where it runs.
+# The service of "clusteradm demo": it logs the name of its node once per second.
 node=$(tr '\0' '\n' </proc/$PPID/environ | sed -n 's/^` + envNode + `=//p')
 log=$(dirname "$0")/` + serviceLog + `
 case $1 in
 start)
 	export ` + envNode + `="$node" ` + envService + `=1
-	setsid sh -c 'while :; do echo "$(date +%T) it runs on ${1##*/}" >>"$2"; sleep 1; done' service "$node" "$log" &
+	setsid sh -c 'while :; do echo "$(date +%T) running on ${1##*/}" >>"$2"; sleep 1; done' service "$node" "$log" &
 	echo $! >"$node/service.pid" ;;
 stop) kill "$(cat "$node/service.pid")" ;;
 status) kill -0 "$(cat "$node/service.pid")" || exit 3 ;;
@@ -57,7 +57,7 @@ func (d *Demo) settle(ctx context.Context) {
 	defer c.Close()
 	l, err := api.Get[api.List[api.Service]](ctx, c, api.PathServices)
 	if err != nil {
-		d.say("what services of the demo have on this machine may be left: %v", err)
+		d.say("cannot list the demo's services, so their addresses, mounts and processes may remain on this machine: %v", err)
 	}
 	for i := range l.Items {
 		s := &l.Items[i]
@@ -65,7 +65,7 @@ func (d *Demo) settle(ctx context.Context) {
 			continue
 		}
 		if _, err := d.run(ctx, d.Clusteradm, "--socket", socket, "service", "stop", s.Name); err != nil {
-			d.say("what service %s has on this machine may be left", s.Name)
+			d.say("cannot stop service %s, so its addresses, mounts and processes may remain on this machine", s.Name)
 		}
 	}
 }

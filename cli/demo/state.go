@@ -105,18 +105,18 @@ func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 			return nil, fmt.Errorf("lock the demo: %w", err)
 		}
 		if !told {
-			fmt.Fprintln(d.Err, "another clusteradm demo is at work; waiting for it")
+			fmt.Fprintln(d.Err, "waiting for another demo command to finish")
 			told = true
 		}
 		select {
 		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "the same command again", "lock the demo in %s: another command holds it", d.Dir)
+			return nil, api.Errorf(api.CodeTimeout, "repeat the command", "lock the demo in %s: another demo command holds the lock", d.Dir)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
 }
 
-var errGone = errors.New("the demo's folder is gone")
+var errGone = errors.New("the demo directory was removed")
 
 // remove deletes the files that the demo created, and nothing else.
 func (d *Demo) remove() error {
@@ -132,7 +132,7 @@ func (d *Demo) remove() error {
 		}
 	}
 	if err := os.Remove(d.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.CodeConflict, "ls -A "+d.Dir, "remove the demo: %s holds files that are not the demo's; they stay", d.Dir)
+		return api.Errorf(api.CodeConflict, "ls -A "+d.Dir, "remove the demo: %s was kept because it contains files that the demo did not create", d.Dir)
 	}
 	return nil
 }

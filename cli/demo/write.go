@@ -44,7 +44,7 @@ func (d *Demo) Write(ctx context.Context) (*Written, error) {
 		return nil, err
 	}
 	if st.Scratch == "" {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down", "demo write: this demo was made by an older version, without a disk for it")
+		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down", "demo write: this demo was created by an older version and has no disk for the write test")
 	}
 	dev, err := multipath.OpenURL(ctx, st.Scratch, multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:demo-writer", LogoutTimeout: time.Second}})
 	if err != nil {
@@ -53,11 +53,11 @@ func (d *Demo) Write(ctx context.Context) (*Written, error) {
 	defer dev.Close()
 	w := &writer{d: d, dev: dev, run: rand.Uint64(), acked: make([]uint64, blocks), place: st.Place}
 	adm, at := d.typed()
-	d.say("Writing to one disk over all three nodes. Break it from another terminal:\n  %s demo kill %s%s\n^C ends this and reads everything back.", adm, w.node(), at)
+	d.say("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  %s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
 	if err := w.write(ctx); err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
-	d.say("reading back what was acknowledged")
+	d.say("verifying the acknowledged writes")
 	// a second ^C interrupts the check
 	rctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -79,7 +79,7 @@ func (w *writer) node() string {
 			}
 		}
 	}
-	return "nobody"
+	return "no node"
 }
 
 type writer struct {
@@ -129,7 +129,7 @@ func (w *writer) write(ctx context.Context) error {
 		w.n, w.last, w.most = seq, now, max(w.most, pause)
 		w.mu.Unlock()
 		if pause >= long {
-			w.say("%s serves the disk; it stood still for %s", w.node(), pause.Round(10*time.Millisecond))
+			w.say("%s serves the disk; I/O paused for %s", w.node(), pause.Round(10*time.Millisecond))
 		}
 		time.Sleep(between)
 	}
@@ -154,9 +154,9 @@ func (w *writer) tell(quit <-chan struct{}) {
 		n, idle := w.n, time.Since(w.last)
 		w.mu.Unlock()
 		if idle < long {
-			w.say("%d writes acknowledged, by %s", n, w.node())
+			w.say("%d writes acknowledged; %s serves the disk", n, w.node())
 		} else {
-			w.say("%d writes acknowledged; the next one has waited for %s", n, idle.Round(100*time.Millisecond))
+			w.say("%d writes acknowledged; the next write has been waiting for %s", n, idle.Round(100*time.Millisecond))
 		}
 	}
 }

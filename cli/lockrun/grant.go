@@ -32,7 +32,7 @@ type grant struct {
 func (g *grant) warning() string {
 	switch {
 	case g.unregistered != nil:
-		return fmt.Sprintf("cannot register the job, so a restart of clusterd kills it, and it loses the lock if lock-keeper is killed: %v", g.unregistered)
+		return fmt.Sprintf("cannot register the job, so it is killed if clusterd restarts, and loses the lock if the lock-keeper process is killed: %v", g.unregistered)
 	case g.lock.Unsaved() != "":
 		return "the lock could not be saved, so a restart of clusterd kills the job: " + g.lock.Unsaved()
 	}
@@ -88,7 +88,7 @@ func (g *grant) release() {
 	}
 }
 
-var errLeaseExpired = errors.New("the node lease expired: this node is no member of the cluster now, or clusterd is not running")
+var errLeaseExpired = errors.New("the node lease expired: this node is no longer a cluster member, or clusterd is not running")
 
 // expired returns the reason why the job must be killed now, or nil.
 func (g *grant) expired() error {
@@ -105,7 +105,7 @@ func (g *grant) expired() error {
 func (g *grant) usable() error {
 	select {
 	case <-g.lock.Lost():
-		return errors.New("the connection to clusterd has ended")
+		return errors.New("the connection to clusterd was closed")
 	default:
 		return g.expired()
 	}

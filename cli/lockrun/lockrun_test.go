@@ -152,22 +152,22 @@ func TestWhatIsRefused(t *testing.T) {
 	}{
 		{nil, 125, "missing NAME"},
 		{[]string{"a"}, 125, "missing -- COMMAND"},
-		{[]string{"a", "true"}, 125, "write -- between the lock and the command\nnext: clusteradm lock run a -- true"},
+		{[]string{"a", "true"}, 125, "missing -- between the lock name and the command\nnext: clusteradm lock run a -- true"},
 		{[]string{"a", "b", "--", "true"}, 125, `too many arguments before --: "b"`},
 		{[]string{"--", "true"}, 125, "missing NAME"},
-		{[]string{"", "--", "true"}, 125, "the name of the lock is empty"},
-		{[]string{"a b", "--", "true"}, 125, "without blanks"},
-		{[]string{"Ger\xe4t", "--", "true"}, 125, "other bytes on the next host"},
-		{[]string{"Gerät", "--", "true"}, 125, "'ä' may be other bytes on the next host"},
-		{[]string{strings.Repeat("n", 65), "--", "true"}, 125, "has 65 characters: at most 64"},
+		{[]string{"", "--", "true"}, 125, "the lock name is empty"},
+		{[]string{"a b", "--", "true"}, 125, "without spaces"},
+		{[]string{"Ger\xe4t", "--", "true"}, 125, "another host may encode"},
+		{[]string{"Gerät", "--", "true"}, 125, "another host may encode 'ä' differently"},
+		{[]string{strings.Repeat("n", 65), "--", "true"}, 125, "has 65 characters: the maximum is 64"},
 		{[]string{"a", "--", ""}, 125, "COMMAND is empty"},
-		{[]string{"a", "--mode", "EXX", "--", "true"}, 125, `--mode "EXX": use EX, PW, PR, CW, CR, NL`},
+		{[]string{"a", "--mode", "EXX", "--", "true"}, 125, `--mode "EXX": must be one of EX, PW, PR, CW, CR, NL`},
 		{[]string{"a", "--wait", "10", "--", "true"}, 125, "missing unit"},
-		{[]string{"a", "--wait", "-1s", "--", "true"}, 125, "--wait -1s: 0 (do not wait) or more"},
+		{[]string{"a", "--wait", "-1s", "--", "true"}, 125, "--wait -1s: must not be negative"},
 		{[]string{"a", "--weight", "1s", "--", "true"}, 125, "unknown flag: --weight"},
 		{[]string{"a", "-o", "xml", "--", "true"}, 125, "unknown output format"},
-		{[]string{"a", "--", "/nonexistent/program"}, 127, "there is no such program"},
-		{[]string{"a", "--", "/etc/passwd"}, 126, "no program that you may run"},
+		{[]string{"a", "--", "/nonexistent/program"}, 127, "command not found"},
+		{[]string{"a", "--", "/etc/passwd"}, 126, "not executable"},
 	} {
 		var out, errs bytes.Buffer
 		status := verbs.Run(t.Context(), "clusteradm", append([]string{"lock", "run"}, c.args...), verbs.IO{Out: &out, Err: &errs})
@@ -178,8 +178,8 @@ func TestWhatIsRefused(t *testing.T) {
 
 	h := newHosts(t, 1)
 	for says, args := range map[string][]string{
-		"lockspace name \"a/b\"":                                     {"a", "--space", "a/b", "--", "true"},
-		"no lock manager runs here\nnext: systemctl status clusterd": {"a", "--socket", "/nonexistent/sock", "--", "true"},
+		"lockspace name \"a/b\"": {"a", "--space", "a/b", "--", "true"},
+		"connect: no such file or directory\nnext: systemctl status clusterd": {"a", "--socket", "/nonexistent/sock", "--", "true"},
 	} {
 		if out, errs, status := h.ends(h.run(1, args...)); status != 125 || !strings.Contains(errs, says) || out != "" {
 			t.Errorf("lock run %q: status %d, %q, %q", args, status, errs, out)
@@ -207,7 +207,7 @@ func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
 	h.await("the quorum is named", func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--timeout", "2s", "--", "true"))
 		return status == 125 && strings.HasPrefix(errs, "waiting for lock a: "+why) &&
-			strings.HasSuffix(errs, "gives no locks here: "+why)
+			strings.HasSuffix(errs, "cannot take locks on this node: "+why)
 	})
 }
 
@@ -235,12 +235,12 @@ func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, errs, status := h.ends(h.run(1, "a", "--timeout", "10m", "--wait", "0", "--", "true"))
-	if status != 125 || errs != "clusteradm: lock a was not given in time: "+why {
+	if status != 125 || errs != "clusteradm: timed out waiting for lock a: "+why {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
 	h.await("a wait ends with the reason", func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--wait", "200ms", "--", "true"))
-		return status == 124 && strings.HasSuffix(errs, "in time: "+why)
+		return status == 124 && strings.HasSuffix(errs, "timed out waiting for lock a: "+why)
 	})
 	h.await("who waits is told", func() bool {
 		b, _ := os.ReadFile(said.Name())
@@ -262,15 +262,15 @@ func TestWhoWaitsIsTold(t *testing.T) {
 	}
 	h.pid("first")
 
-	const has = "n1 has had it for "
+	const has = "n1 has held it for "
 	if _, errs, status := h.ends(h.run(2, "nightly", "--wait", "0", "--", "true")); status != 124 ||
-		!strings.HasPrefix(errs, "clusteradm: lock nightly was not given in time: "+has) || !strings.HasSuffix(errs, ": sh -c echo $$ >first; exec sleep 600\nnext: clusteradm lock show nightly\n") {
+		!strings.HasPrefix(errs, "clusteradm: timed out waiting for lock nightly: "+has) || !strings.HasSuffix(errs, ": sh -c echo $$ >first; exec sleep 600\nnext: clusteradm lock show nightly\n") {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
 	// --wait also limits the time to connect and to open the lockspace. Only a run that gets past both counts.
 	h.await("a run asks for the lock", func() bool {
 		_, errs, status := h.ends(h.run(2, "nightly", "--wait", "200ms", "--", "true"))
-		if strings.Contains(errs, "gives no locks here at the moment") || strings.Contains(errs, lockrun.NotOpen("jobs")) {
+		if strings.Contains(errs, "did not respond in time") || strings.Contains(errs, lockrun.NotOpen("jobs")) {
 			return false
 		}
 		if status != 124 || !strings.HasPrefix(errs, "waiting for lock nightly: "+has) {
@@ -295,7 +295,7 @@ func TestWhoWaitsIsTold(t *testing.T) {
 	}
 	h.await("the writer is named", func() bool {
 		_, errs, _ := h.ends(h.run(2, "shared", "--mode", "PR", "--wait", "300ms", "--", "true"))
-		return strings.HasPrefix(errs, "waiting for lock shared: n1 has asked for it ")
+		return strings.HasPrefix(errs, "waiting for lock shared: n1 requested it ")
 	})
 	if err := errors.Join(os.WriteFile(filepath.Join(h.dir, "enough"), nil, 0o600), reader.Wait(), writer.Wait()); err != nil {
 		t.Error(err)
@@ -393,7 +393,7 @@ func TestWhatIsLeftKeepsTheLock(t *testing.T) {
 	}
 	h.await("lock run reports that it keeps the lock", func() bool {
 		printed, _ := os.ReadFile(errs.Name())
-		return bytes.Contains(printed, []byte("lock a stays until then (pid "))
+		return bytes.Contains(printed, []byte("lock a is held until the processes that it started exit (pid "))
 	})
 	if _, _, status := h.ends(h.run(1, "a", "--wait", "0", "--", "true")); status != 124 {
 		t.Errorf("somebody else has the lock: status %d", status)

@@ -52,7 +52,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 	defer signal.Stop(signals)
 	keeper, channel, err := startKeeper()
 	if err != nil {
-		return End{ExitFailed, api.Errorf(api.CodeInternal, "", "start the process that keeps the lock: %v", err)}
+		return End{ExitFailed, api.Errorf(api.CodeInternal, "", "start the lock-keeper process: %v", err)}
 	}
 	defer keeper.Close()
 	defer channel.Close()
@@ -96,9 +96,9 @@ func find(command string) (string, *End) {
 	case err == nil, errors.Is(err, exec.ErrDot):
 		return path, nil
 	case errors.Is(err, fs.ErrPermission):
-		return "", &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "run %s: it is no program that you may run", command)}
+		return "", &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "run %s: the file is not executable, or permission is denied", command)}
 	}
-	return "", &End{ExitNotFound, api.Errorf(api.CodeUsage, "", "run %s: there is no such program", command)}
+	return "", &End{ExitNotFound, api.Errorf(api.CodeUsage, "", "run %s: command not found", command)}
 }
 
 // startKeeper starts this binary again as the keeper. Its arguments name neither the lock nor the
@@ -129,7 +129,7 @@ func startKeeper() (*supervisor.Family, *os.File, error) {
 // lostKeeper kills the job of a keeper that has died.
 func lostKeeper(keeper *supervisor.Family, name string) End {
 	end(keeper)
-	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the process that kept lock %s was killed, and the command with it", name)}
+	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the lock-keeper process for lock %s was killed, so the command was killed too", name)}
 }
 
 // notify subscribes c to the forwarded signals, except those that were ignored at startup, for

@@ -54,7 +54,7 @@ func (a *asking) again(err error) bool {
 }
 
 // errTaken means that others held the lock for longer than the user is willing to wait.
-var errTaken = errors.New("others have the lock")
+var errTaken = errors.New("another process holds the lock")
 
 // try makes one attempt to get the lock, and fills in g as far as it gets.
 func (a *asking) try(ctx context.Context, g *grant) (err error) {

@@ -82,12 +82,12 @@ func CheckName(name string) error {
 	bad := strings.IndexFunc(name, func(r rune) bool { return r <= ' ' || r > '~' })
 	switch {
 	case name == "":
-		return errors.New("the name of the lock is empty")
+		return errors.New("the lock name is empty")
 	case len(name) > MaxName:
-		return fmt.Errorf("lock name %q has %d characters: at most %d are possible", name, len(name), MaxName)
+		return fmt.Errorf("lock name %q has %d characters: the maximum is %d", name, len(name), MaxName)
 	case bad >= 0:
 		r := []rune(name[bad:])[0]
-		return fmt.Errorf("lock name %q: use letters of ASCII, digits and signs without blanks; %q may be other bytes on the next host, and so another lock", name, r)
+		return fmt.Errorf("invalid lock name %q: must consist of printable ASCII characters without spaces, because another host may encode %q differently and take a different lock", name, r)
 	}
 	return nil
 }
@@ -104,9 +104,9 @@ func Explain(err error) *api.Error {
 	case errors.Is(err, fs.ErrPermission):
 		return api.Errorf(api.CodeDenied, "", "%v", err)
 	case errors.Is(err, dlm.ErrNoLease):
-		return api.Errorf(api.CodeNoQuorum, "clusteradm status", "the cluster gives no locks here: %v", err)
+		return api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot take locks on this node: %v", err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return api.Errorf(api.CodeTimeout, "clusteradm status", "the cluster gives no locks here at the moment: %v", err)
+		return api.Errorf(api.CodeTimeout, "clusteradm status", "the lock manager on this node did not respond in time: %v", err)
 	}
 	return api.Errorf(api.CodeInternal, "", "%v", err)
 }
@@ -125,10 +125,10 @@ func refused(l Lock, err error) *End {
 			status = ExitFailed
 		}
 		return &End{status, api.Errorf(api.CodeTimeout, "clusteradm lock spaces",
-			"lock %s was not given in time: %s", name, NotOpen(l.Space))}
+			"timed out waiting for lock %s: %s", name, NotOpen(l.Space))}
 	}
 	if errors.Is(err, errTaken) {
-		return &End{ExitTimeout, api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "lock %s was not given in time", name)}
+		return &End{ExitTimeout, api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "timed out waiting for lock %s", name)}
 	}
 	return &End{ExitFailed, Explain(err)}
 }

@@ -13,12 +13,12 @@ import (
 )
 
 // Help describes the size syntax in flag help.
-const Help = "64M, 1GiB, 1.5G or bytes; units are binary (K=1024)"
+const Help = "64M, 1GiB, 1.5G or a number of bytes; units are binary (K=1024)"
 
 // Errors.
 var (
-	ErrSyntax = errors.New("not a size")          // wrapped by every error of Parse
-	ErrZero   = errors.New("must be more than 0") // for callers that need a positive size
+	ErrSyntax = errors.New("invalid size")           // wrapped by every error of Parse
+	ErrZero   = errors.New("must be greater than 0") // for callers that need a positive size
 )
 
 const prefixes = "KMGTPE"
@@ -34,24 +34,24 @@ func Parse(s string) (int64, error) {
 		num, unit = t[:i], strings.TrimSpace(t[i:])
 	}
 	if num == "" {
-		return 0, fmt.Errorf("%w: %q: write a number and a unit, such as 64M or 1.5GiB", ErrSyntax, s)
+		return 0, fmt.Errorf("%w %q: must be a number with an optional unit, such as 64M or 1.5GiB", ErrSyntax, s)
 	}
 	shift, err := exponent(unit)
 	if err != nil {
-		return 0, fmt.Errorf("%w: %q: %w", ErrSyntax, s, err)
+		return 0, fmt.Errorf("%w %q: %w", ErrSyntax, s, err)
 	}
 	// SetString also accepts fractions, exponents and signs, but the scan above allows only digits
 	// and dots.
 	r, ok := new(big.Rat).SetString(num)
 	if strings.HasSuffix(num, ".") || strings.HasPrefix(num, ".") || !ok {
-		return 0, fmt.Errorf("%w: %q: write a number and a unit, such as 64M or 1.5GiB", ErrSyntax, s)
+		return 0, fmt.Errorf("%w %q: must be a number with an optional unit, such as 64M or 1.5GiB", ErrSyntax, s)
 	}
 	r.Mul(r, new(big.Rat).SetInt(new(big.Int).Lsh(big.NewInt(1), shift)))
 	if !r.IsInt() {
-		return 0, fmt.Errorf("%w: %q: not a whole number of bytes", ErrSyntax, s)
+		return 0, fmt.Errorf("%w %q: must be a whole number of bytes", ErrSyntax, s)
 	}
 	if !r.Num().IsInt64() {
-		return 0, fmt.Errorf("%w: %q: more than %s", ErrSyntax, s, Format(math.MaxInt64))
+		return 0, fmt.Errorf("%w %q: the maximum is %s", ErrSyntax, s, Format(math.MaxInt64))
 	}
 	return r.Num().Int64(), nil
 }
@@ -69,7 +69,7 @@ func exponent(unit string) (uint, error) {
 	case "", "i", "iB":
 		return uint(10 * (i + 1)), nil
 	case "B", "b":
-		return 0, fmt.Errorf("decimal unit %q is not accepted: write %c or %ciB, which are binary", unit, prefixes[i], prefixes[i])
+		return 0, fmt.Errorf("decimal unit %q is not supported: use the binary unit %c or %ciB", unit, prefixes[i], prefixes[i])
 	}
 	return 0, fmt.Errorf("unknown unit %q: use K, M, G, T, P or E (binary)", unit)
 }

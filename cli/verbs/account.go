@@ -51,12 +51,12 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 		if err != nil {
 			return "", err
 		}
-		again, err := a.hidden(ctx, f, "again: ")
+		again, err := a.hidden(ctx, f, "repeat the secret: ")
 		if err != nil {
 			return "", err
 		}
 		if first != again {
-			return "", usagef("", "%s: the two differ", cmd)
+			return "", usagef("", "%s: the two entries do not match", cmd)
 		}
 		return first, nil
 	}
@@ -70,7 +70,7 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 func oneLine(cmd string, b []byte) (string, error) {
 	b, err := textfile.Line(b)
 	if err != nil || len(b) == 0 {
-		return "", usagef("clusteradm "+cmd+" --help", "%s: the secret must be one line that is not empty", cmd)
+		return "", usagef("clusteradm "+cmd+" --help", "%s: no valid secret or passphrase was given: it must be a single non-empty line", cmd)
 	}
 	return string(b), nil
 }
@@ -97,7 +97,7 @@ func (a *app) hidden(ctx context.Context, f *os.File, prompt string) (string, er
 		return "", ctx.Err()
 	}
 	if err != nil && line == "" {
-		return "", usagef("", "no secret was typed")
+		return "", usagef("", "no secret was entered")
 	}
 	return strings.TrimSuffix(line, "\r"), nil
 }
@@ -109,7 +109,7 @@ func (a *app) accountCmd() *cobra.Command {
 		force    bool
 	)
 	accounts := complete(a, api.PathAccounts, func(c api.Account) string { return c.Name })
-	create := a.verb("create NAME", "make a CHAP account", func(ctx context.Context, args []string) error {
+	create := a.verb("create NAME", "Create a CHAP account", func(ctx context.Context, args []string) error {
 		s, err := a.readSecret(ctx, "account create", file)
 		if err != nil {
 			return err
@@ -121,10 +121,11 @@ func (a *app) accountCmd() *cobra.Command {
 		a.warn(c.Warning)
 		return printOne(a, c, accountView())
 	})
-	create.Long = `Make a CHAP account (RFC 7143 12.1.3). The secret is read from --secret-file, from
-standard input, or typed twice on a terminal; it is never taken from the command
-line and never shown again. 12 to 16 bytes are recommended.`
-	create.Flags().StringVar(&file, "secret-file", "", "file with the secret; - is standard input")
+	create.Long = `Create a CHAP account (RFC 7143, section 12.1.3). The secret is read from
+--secret-file or from standard input. On a terminal, the command prompts for it
+twice. The secret cannot be given on the command line, and no command shows it
+again. A length of 12 to 16 bytes is recommended.`
+	create.Flags().StringVar(&file, "secret-file", "", "read the secret from this file (- is standard input)")
 
 	change := func(use, short string, remove bool) *cobra.Command {
 		c := a.verb(use, short, func(ctx context.Context, args []string) error {
@@ -135,7 +136,7 @@ line and never shown again. 12 to 16 bytes are recommended.`
 			a.warn(c.Warning)
 			return printOne(a, c, accountView())
 		})
-		c.Flags().BoolVar(&outgoing, "outgoing", false, "with which the target proves itself (mutual CHAP)")
+		c.Flags().BoolVar(&outgoing, "outgoing", false, "select the outgoing binding, with which the target authenticates to initiators (mutual CHAP)")
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 0 {
 				return accounts(c, args, word)
@@ -144,13 +145,16 @@ line and never shown again. 12 to 16 bytes are recommended.`
 		}
 		return c
 	}
-	bind := change("bind NAME TARGET", "let an account log in to a target", false)
-	bind.Long = `Let an account log in to TARGET, or with --outgoing let the target prove itself
-with it. With one incoming account CHAP is required. TARGET "discovery" is the
-discovery of all targets.`
-	unbind := change("unbind NAME TARGET", "take an account off a target", true)
+	bind := change("bind NAME TARGET", "Allow a CHAP account to log in to a target", false)
+	bind.Long = `Allow a CHAP account to log in to TARGET. Once an incoming account is bound to a
+target, the target requires CHAP.
 
-	del := a.verb("delete NAME", "delete an account and its bindings", func(ctx context.Context, args []string) error {
+With --outgoing, the target uses the account to authenticate itself to
+initiators (mutual CHAP). Use "discovery" as TARGET to bind the account to
+discovery sessions.`
+	unbind := change("unbind NAME TARGET", "Remove a CHAP account from a target", true)
+
+	del := a.verb("delete NAME", "Delete a CHAP account and its bindings", func(ctx context.Context, args []string) error {
 		if err := a.confirm(ctx, "delete account "+args[0]); err != nil {
 			return err
 		}
@@ -164,14 +168,14 @@ discovery of all targets.`
 		}
 		return a.printDone(d, "account "+args[0]+" is deleted")
 	})
-	del.Flags().BoolVar(&force, "force", false, "although a target then asks nobody for a secret")
+	del.Flags().BoolVar(&force, "force", false, "delete the account even if this leaves a target without CHAP authentication")
 	del.ValidArgsFunction = accounts
-	list := a.verb("list", "list the CHAP accounts", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the CHAP accounts", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Account]](ctx, a, api.PathAccounts)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, accountView())
 	})
-	return a.group(&cobra.Command{Use: "account", Short: "CHAP accounts"}, create, bind, unbind, alias(del, "rm"), alias(list, "ls"))
+	return a.group(&cobra.Command{Use: "account", Short: "Manage CHAP accounts"}, create, bind, unbind, alias(del, "rm"), alias(list, "ls"))
 }

@@ -38,7 +38,7 @@ func TestAccountCreate(t *testing.T) {
 		}
 	}
 	f := newFake(t, nil)
-	for stdin, want := range map[string]string{"": "one line", "a\nb\n": "one line", "\n": "one line"} {
+	for stdin, want := range map[string]string{"": "single non-empty line", "a\nb\n": "single non-empty line", "\n": "single non-empty line"} {
 		if got := f.run(t, stdin, "account", "create", "clyde"); got.code != 2 || !strings.Contains(got.err, want) {
 			t.Errorf("%q: %+v", stdin, got)
 		}

@@ -27,7 +27,7 @@ func aclText(l api.ACL) string {
 	}
 	s = append(s, l.Addresses...)
 	if len(s) == 0 {
-		return "nobody"
+		return "none"
 	}
 	return strings.Join(s, ",")
 }
@@ -64,7 +64,7 @@ func aclView() view[aclRow] {
 		cols: []col[aclRow]{
 			{head: "TARGET", cell: func(r aclRow) string { return r.Target }},
 			{head: "KIND", cell: func(r aclRow) string { return r.Kind }},
-			{head: "WHO", cell: func(r aclRow) string { return r.Value }},
+			{head: "ALLOWED", cell: func(r aclRow) string { return r.Value }},
 			{head: "ACCOUNT", wide: true, cell: func(r aclRow) string { return cmp.Or(r.Account, "any") }},
 		},
 	}
@@ -80,7 +80,7 @@ func parseACL(cmd string, entries []string) (api.ACL, error) {
 			continue
 		}
 		if e == "ALL" && cmd != aclRemove { // tgt's keyword for all initiators
-			return l, usagef("clusteradm acl open TARGET", "%s: %q is no address; acl open lets everybody in", cmd, e)
+			return l, usagef("clusteradm acl open TARGET", "%s: %q is not an address; use acl open to allow all initiators", cmd, e)
 		}
 		plain := e
 		if in, rest, ok := strings.Cut(e, "]"); ok && strings.HasPrefix(in, "[") { // IPv6 brackets, as in URLs
@@ -96,7 +96,7 @@ func parseACL(cmd string, entries []string) (api.ACL, error) {
 			continue
 		}
 		if err != nil || ip.Zone() != "" {
-			return l, usagef("clusteradm acl add --help", "%s: %q is neither an initiator name (iqn. eui. naa.) nor an address or CIDR", cmd, e)
+			return l, usagef("clusteradm acl add --help", "%s: invalid entry %q: must be an initiator name (iqn., eui. or naa.), an IP address or a CIDR network", cmd, e)
 		}
 		l.Addresses = append(l.Addresses, netip.PrefixFrom(ip, ip.BitLen()).String())
 	}
@@ -114,13 +114,13 @@ func (a *app) aclCmd() *cobra.Command {
 		if a.format != "table" && a.format != "wide" {
 			return printOne(a, t, targetView())
 		}
-		fmt.Fprintf(a.Err, "target %s may be used by: %s\n", t.IQN, clean(aclText(t.ACL)))
+		fmt.Fprintf(a.Err, "the ACL of target %s is now: %s\n", t.IQN, clean(aclText(t.ACL)))
 		return nil
 	}
 	several := func(c *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usagef(c.CommandPath()+" --help", "%s: write IQN and at least one initiator name, address or CIDR", what(c))
+				return usagef(c.CommandPath()+" --help", "%s: specify the target and at least one initiator name, IP address or CIDR network", what(c))
 			}
 			return nil
 		}
@@ -133,7 +133,7 @@ func (a *app) aclCmd() *cobra.Command {
 		return c
 	}
 
-	list := a.verb("list [IQN]", "list who may use the targets", func(ctx context.Context, args []string) error {
+	list := a.verb("list [IQN]", "List the initiators that may log in to each target", func(ctx context.Context, args []string) error {
 		l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
 		if err != nil {
 			return err
@@ -153,12 +153,14 @@ func (a *app) aclCmd() *cobra.Command {
 
 	var account string
 	add := several(&cobra.Command{
-		Use: "add IQN WHO...", Short: "let initiators use a target",
-		Long: `Let initiators use a target. WHO is an initiator name (iqn. eui. naa.), an address
-or a CIDR. Where a target has both names and addresses, both must match.
+		Use: "add IQN INITIATOR...", Short: "Allow initiators to log in to a target",
+		Long: `Allow initiators to log in to a target. INITIATOR is an initiator name (iqn.,
+eui. or naa.), an IP address or a CIDR network. If the ACL contains both names
+and addresses, an initiator must match a name and an address.
 
-Any host can claim any name. With --account only that CHAP account may log in under the
-names that are given; it must be bound to the target.`,
+Initiator names are not authenticated, so any host can claim any name. With
+--account, the given names can log in only with that CHAP account. The account
+must be bound to the target.`,
 		Example: `  clusteradm acl add iqn.2026-11.example:disks iqn.1993-08.org.debian:01:abc 192.0.2.0/24
   clusteradm acl add iqn.2026-11.example:disks iqn.1993-08.org.debian:01:abc --account alice`,
 	}, func(ctx context.Context, args []string) error {
@@ -180,8 +182,8 @@ names that are given; it must be bound to the target.`,
 		}
 		return change(ctx, api.ACLChange{Target: args[0], Add: l})
 	})
-	add.Flags().StringVar(&account, "account", "", "the only CHAP account that may log in under these names")
-	remove := several(&cobra.Command{Use: "remove IQN WHO...", Short: "take initiators off a target's list"}, func(ctx context.Context, args []string) error {
+	add.Flags().StringVar(&account, "account", "", "require this CHAP account for the given initiator names")
+	remove := several(&cobra.Command{Use: "remove IQN INITIATOR...", Short: "Remove initiators from the ACL of a target"}, func(ctx context.Context, args []string) error {
 		l, err := parseACL(aclRemove, args[1:])
 		if err != nil {
 			return err
@@ -189,11 +191,11 @@ names that are given; it must be bound to the target.`,
 		return change(ctx, api.ACLChange{Target: args[0], Remove: l})
 	})
 	var off bool
-	open := a.verb("open IQN", "let everybody use a target", func(ctx context.Context, args []string) error {
+	open := a.verb("open IQN", "Allow any initiator to log in to a target", func(ctx context.Context, args []string) error {
 		v := !off
 		return change(ctx, api.ACLChange{Target: args[0], Open: &v})
 	})
-	open.Flags().BoolVar(&off, "off", false, "only the entries of the list again")
+	open.Flags().BoolVar(&off, "off", false, "allow only the initiators in the ACL again")
 	open.ValidArgsFunction = a.targets()
-	return a.group(&cobra.Command{Use: "acl", Short: "who may use a target"}, alias(list, "ls"), add, alias(remove, "rm"), open)
+	return a.group(&cobra.Command{Use: "acl", Short: "Manage the access control lists (ACLs) of targets"}, alias(list, "ls"), add, alias(remove, "rm"), open)
 }

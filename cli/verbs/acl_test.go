@@ -33,7 +33,7 @@ func TestACLListOfAShortName(t *testing.T) {
 func TestTargetThatIsOffline(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, map[string]any{"GET /v1/targets/disks": api.Target{IQN: "iqn.2026-11.example:disks", Offline: true}})
-	if got := f.run(t, "", "target", "show", "disks"); !strings.Contains(got.out, "offline: takes no login") {
+	if got := f.run(t, "", "target", "show", "disks"); !strings.Contains(got.out, "offline: refuses logins") {
 		t.Errorf("%+v", got)
 	}
 }

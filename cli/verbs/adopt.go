@@ -19,12 +19,12 @@ func (a *app) volumeAdoptCmd() *cobra.Command {
 		cols: []col[api.LostVolume]{
 			{head: "NAME", cell: func(v api.LostVolume) string { return dash(v.Name) }},
 			{head: "SIZE", right: true, cell: func(v api.LostVolume) string { return size.Format(v.Size) }},
-			{head: "COPIES", cell: func(v api.LostVolume) string { return join(v.Replicas) }},
+			{head: "REPLICAS", cell: func(v api.LostVolume) string { return join(v.Replicas) }},
 			{head: "UUID", cell: func(v api.LostVolume) string { return v.UUID }},
 			{head: "CAUSE", cell: func(v api.LostVolume) string { return dash(v.Cause) }},
 		},
 	}
-	const short = "make a volume again of files whose record was lost"
+	const short = "Recover a volume from replica files that the cluster has no record of"
 	c := a.verb("adopt [NAME]", short, func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			l, err := get[api.List[api.LostVolume]](ctx, a, api.PathLost)
@@ -41,11 +41,13 @@ func (a *app) volumeAdoptCmd() *cobra.Command {
 		a.warn(v.Warning)
 		return printOne(a, v, volumeView(v))
 	})
-	c.Long = `Make a volume again of the files that nodes still have of it, with its data and its WWID,
-after every copy of the cluster's log was lost and no "cluster save" is there. Without
-NAME the volumes are listed of which there are such files. NAME may also be the uuid.
+	c.Long = `Recover a volume, with its data and its WWID, from the replica files that remain
+on the nodes. Use this command if the cluster state was lost on every node and
+no file from "cluster save" contains the volume.
 
-It is served when its newest copy is found: start every node that had one first.`
-	c.Flags().StringVar(&req.As, "as", "", "its name from now on")
+Without NAME, the command lists the volumes that can be recovered. NAME may also
+be the volume's UUID. The volume is served only after its newest replica is
+found, so first start every node that had a replica.`
+	c.Flags().StringVar(&req.As, "as", "", "recover the volume under this name")
 	return c
 }

@@ -221,12 +221,13 @@ func usagef(next, format string, v ...any) error {
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "clusteradm",
-		Short: "administer a Blockhouse cluster",
-		Long: `Administers a Blockhouse cluster: shared block storage, its fencing and its
-quorum. It talks to the clusterd of this host.
+		Short: "Manage a Blockhouse cluster",
+		Long: `Manage a Blockhouse cluster, including its shared block storage, fencing and
+quorum. By default, it connects to the clusterd on this host.
 
-Start with "clusteradm demo up" (three nodes on this machine, no root) or
-"clusteradm init NAME" (a new cluster on this host).`,
+To try Blockhouse, run "clusteradm demo up", which starts three nodes on this
+machine without root. To create a cluster on this host, run "clusteradm init
+NAME".`,
 		SilenceErrors: true, SilenceUsage: true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
@@ -239,17 +240,17 @@ Start with "clusteradm demo up" (three nodes on this machine, no root) or
 		}
 		text := err.Error()
 		if before, why, ok := strings.Cut(text, "strconv."); ok {
-			text = before + "not a number that it takes"
+			text = before + "must be a number within the flag's range"
 			if strings.HasPrefix(why, "ParseBool") {
-				text = before + "write true or false"
+				text = before + "must be true or false"
 			}
 		}
 		return usagef(c.CommandPath()+" --help", "%s: %s", what(c), text)
 	})
-	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]", Short: "help about a command", RunE: func(c *cobra.Command, args []string) error {
+	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]", Short: "Show the help of a command", RunE: func(c *cobra.Command, args []string) error {
 		sub, rest, err := c.Root().Find(args)
 		if err != nil || len(rest) > 0 {
-			return usagef("clusteradm --help", "help: no command %q", strings.Join(args, " "))
+			return usagef("clusteradm --help", "help: unknown command %q", strings.Join(args, " "))
 		}
 		sub.InitDefaultHelpFlag()
 		return sub.Help()
@@ -260,13 +261,13 @@ Start with "clusteradm demo up" (three nodes on this machine, no root) or
 	if def == "" {
 		def = DefaultSocket
 	}
-	f.StringVar(&a.socket, "socket", def, "unix socket of clusterd (or $"+EnvSocket+")")
-	f.StringVar(&a.addr, "addr", "", "HOST:PORT of a clusterd's API instead of the socket; needs --certs")
-	f.StringVar(&a.certs, "certs", "", "directory of a user's certificate for --addr, or a token file, which needs no --addr")
-	f.StringVarP(&a.format, "output", "o", "table", "output: table, wide, json, yaml or name")
-	f.BoolVar(&a.noColor, "no-color", false, "no colour (also: NO_COLOR)")
-	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "deadline of the command")
-	f.BoolVarP(&a.yes, "yes", "y", false, "do not ask before a change that loses something")
+	f.StringVar(&a.socket, "socket", def, "connect to clusterd through this Unix socket (or set $"+EnvSocket+")")
+	f.StringVar(&a.addr, "addr", "", "connect to the API at HOST:PORT instead of the local socket; requires --certs")
+	f.StringVar(&a.certs, "certs", "", "authenticate with a user's certificate directory (requires --addr) or with a token file")
+	f.StringVarP(&a.format, "output", "o", "table", "output format: table, wide, json, yaml or name")
+	f.BoolVar(&a.noColor, "no-color", false, "disable colors (or set $NO_COLOR)")
+	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "time limit for the command")
+	f.BoolVarP(&a.yes, "yes", "y", false, "skip the confirmation prompt of destructive commands")
 	_ = root.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(formats, cobra.ShellCompDirectiveNoFileComp))
 
 	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return a.checkFlags(c) }
@@ -298,16 +299,16 @@ func (a *app) checkFlags(c *cobra.Command) error {
 		return usagef("", "unknown output format %q: use %s", bad, strings.Join(formats, ", "))
 	}
 	if a.timeout <= 0 {
-		return usagef("", "--timeout %s: must be more than 0", a.timeout)
+		return usagef("", "invalid --timeout %s: must be greater than 0", a.timeout)
 	}
 	if err := a.checkRemote(c); err != nil {
 		return err
 	}
 	if (a.addr == "") != (a.certs == "") {
-		return usagef("", "--addr and --certs go together: the API on TCP takes only clients with a certificate of the cluster")
+		return usagef("", "--addr and --certs must be used together, because the network API requires a client certificate")
 	}
 	if a.addr != "" && c.Flags().Changed("socket") {
-		return usagef("", "--addr and --socket name two daemons: give one")
+		return usagef("", "--addr and --socket cannot be used together")
 	}
 	return nil
 }
@@ -375,6 +376,12 @@ func of(c *cobra.Command) string {
 		return ""
 	}
 	return what(c) + ": "
+}
+
+// Capitalize returns text with its first letter in upper case. The text must be ASCII.
+func Capitalize(text string) string {
+	n := min(len(text), 1)
+	return strings.ToUpper(text[:n]) + text[n:]
 }
 
 // verb returns a command that takes exactly the arguments named in use.
@@ -473,7 +480,7 @@ func (a *app) confirm(ctx context.Context, what string) error {
 		return nil
 	}
 	if !isTerminal(a.In) {
-		return api.Errorf(api.CodeRefused, "the same command with --yes", "%s: not confirmed, and there is no terminal to ask on", what)
+		return api.Errorf(api.CodeRefused, "repeat the command with --yes", "%s: confirmation is required, but standard input is not a terminal", what)
 	}
 	fmt.Fprintf(a.Err, "%s? [y/N] ", what)
 	line, err := readLine(ctx, a.In)

@@ -22,7 +22,7 @@ func auditView() view[api.AuditEntry] {
 		cols: []col[api.AuditEntry]{
 			{head: "SEQ", wide: true, right: true, cell: func(e api.AuditEntry) string { return strconv.FormatUint(e.Seq, 10) }},
 			{head: "TIME", cell: func(e api.AuditEntry) string { return when(e.Time) }},
-			{head: "WHO", cell: auditWho},
+			{head: "CALLER", cell: auditWho},
 			{head: "CREDENTIAL", wide: true, cell: func(e api.AuditEntry) string { return dash(e.Credential) }},
 			{head: "FROM", cell: func(e api.AuditEntry) string { return e.Address }},
 			{head: "NODE", wide: true, cell: func(e api.AuditEntry) string { return e.Node }},
@@ -46,7 +46,7 @@ func (a *app) auditCmd() *cobra.Command {
 		limit            int
 		since, principal string
 	)
-	c = a.verb("audit", "show who changed what, from where, and the result", func(ctx context.Context, _ []string) error {
+	c = a.verb("audit", "Show the audit log of changes to the cluster", func(ctx context.Context, _ []string) error {
 		if limit < 1 {
 			return usagef("", "audit: --limit must be at least 1")
 		}
@@ -73,10 +73,13 @@ func (a *app) auditCmd() *cobra.Command {
 		}
 		return printList(a, l, auditView())
 	})
-	c.Long = `Show the newest entries of the audit log, oldest first. The log has every request that changes
-something or returns a secret, including failed and denied ones. Secrets in a request are masked.
+	c.Long = `Show the newest entries of the audit log, oldest first. The log contains every
+request that changes something or returns a secret, including failed and denied
+requests. Each entry has the caller, the caller's address and the result.
+Secrets in a request are masked.
 
-Each node also writes the requests that it receives to its journal, with the message "audit".`
+Each node also writes the requests that it receives to its journal, with the
+message "audit".`
 	c.Example = "  clusteradm audit --since 2d\n  clusteradm audit --who ann -o json"
 	c.Flags().IntVarP(&limit, "limit", "n", 100, "show at most this many entries")
 	c.Flags().StringVar(&since, "since", "", "show only entries after this time, such as 2h, 7d or 2027-01-31 (UTC)")

@@ -17,7 +17,7 @@ const (
 
 func (a *app) volumeCacheCmd() *cobra.Command {
 	var mode string
-	c := a.verb("cache NAME", "set whether hosts must flush their writes to a volume", func(ctx context.Context, args []string) error {
+	c := a.verb("cache NAME", "Set the write cache mode of a volume", func(ctx context.Context, args []string) error {
 		if mode = strings.ToLower(strings.TrimSpace(mode)); mode != writeBack && mode != writeThrough {
 			return usagef("clusteradm volume cache --help", "volume cache: --mode must be %s or %s", writeBack, writeThrough)
 		}
@@ -27,11 +27,14 @@ func (a *app) volumeCacheCmd() *cobra.Command {
 		}
 		return printOne(a, v, volumeView(v))
 	})
-	c.Long = `A write-back volume acknowledges a write before it is durable, and hosts flush when they
-need durability. A write-through volume makes every write durable first, on whichever
-node serves it. Returning to write-back is refused while a host is logged in.`
+	c.Long = `Set the write cache mode of a volume. A write-back volume acknowledges a write
+before it is durable, and hosts flush when they need durability. A write-through
+volume makes every write durable before it acknowledges the write, on whichever
+node serves the volume.
+
+You cannot return to write-back while a host is logged in.`
 	c.Example = "  clusteradm volume cache v1 --mode write-through"
-	c.Flags().StringVar(&mode, "mode", "", writeBack+" or "+writeThrough)
+	c.Flags().StringVar(&mode, "mode", "", "cache mode: "+writeBack+" or "+writeThrough+" (required)")
 	return c
 }
 

@@ -19,7 +19,7 @@ func (a *app) capacityCmd() *cobra.Command {
 		tenant   string
 		c        *cobra.Command
 	)
-	c = a.verb("capacity", "show how much space is available for volumes", func(ctx context.Context, _ []string) error {
+	c = a.verb("capacity", "Show how much space is available for volumes", func(ctx context.Context, _ []string) error {
 		if err := refuseEmptyFlags(c, "tenant"); err != nil {
 			return err
 		}
@@ -33,11 +33,14 @@ func (a *app) capacityCmd() *cobra.Command {
 		}
 		return a.printCapacity(got)
 	})
-	c.Long = `Show the space for volumes with a given number of replicas, on the nodes that are online.
+	c.Long = `Show the space that the online nodes have for volumes with a given number of
+replicas.
 
-"free" is how much data the disks can still take, and "provisioned" is the total size of
-the volumes. "largest" is the largest size that a new volume can have. Volumes take space
-only as they are written, so "provisioned" and "largest" can exceed "free".`
+  free         how much more data the disks can store
+  provisioned  the total size of the existing volumes
+  largest      the maximum size of a new volume
+
+Volumes are thin-provisioned, so "provisioned" and "largest" can exceed "free".`
 	c.Example = "  clusteradm capacity --replicas 3\n  clusteradm capacity --replicas 3 --tenant k8s"
 	c.Flags().IntVar(&replicas, "replicas", 1, "calculate for volumes with this many replicas: 1 to 3")
 	c.Flags().StringVar(&tenant, "tenant", "", "show this tenant's volumes and quota")

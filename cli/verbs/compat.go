@@ -16,26 +16,29 @@ import (
 )
 
 func (a *app) compatCmd() *cobra.Command {
-	install := a.verb("install DIR", "link the legacy names into DIR", func(_ context.Context, args []string) error {
+	install := a.verb("install DIR", "Create links for the compatibility commands in a directory", func(_ context.Context, args []string) error {
 		return a.installLinks(args[0])
 	})
-	install.Long = `Link the legacy names (fence_ack_manual, gfs_mkfs, ...) into DIR, for users to put
-on their PATH. Names that other packages own are never overwritten: choose a
-directory of its own, such as /usr/lib/clusterd/compat. The names of open-iscsi and lvm2 are
-linked only where this host has no such programs: "compat NAME" runs ours in any case.`
+	install.Long = `Create a symbolic link in DIR for each compatibility command, such as
+fence_ack_manual and gfs_mkfs. Add DIR to your PATH to use the links. Existing
+files are never overwritten, so choose a dedicated directory such as
+/usr/lib/clusterd/compat.
+
+The commands of open-iscsi and lvm2 are linked only if they are not installed on
+this host. "clusteradm compat NAME" always runs the Blockhouse version.`
 	install.ValidArgsFunction = nil
-	list := a.verb("list", "list the legacy names", func(context.Context, []string) error {
+	list := a.verb("list", "List the compatibility commands", func(context.Context, []string) error {
 		return printList(a, api.List[Face]{Items: a.Faces}, view[Face]{
 			kind: "Face",
 			name: func(f Face) string { return f.Name },
 			cols: []col[Face]{
 				{head: "NAME", cell: func(f Face) string { return f.Name }},
 				{head: "BINARY", cell: func(f Face) string { return f.Of }},
-				{head: "WHAT", cell: func(f Face) string { return f.Short }},
+				{head: "DESCRIPTION", cell: func(f Face) string { return f.Short }},
 			},
 		})
 	})
-	c := a.group(&cobra.Command{Use: "compat", Short: "the commands that old tutorials use"}, alias(list, "ls"), install)
+	c := a.group(&cobra.Command{Use: "compat", Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, alias(list, "ls"), install)
 	for _, f := range a.Faces {
 		if f.Main == nil {
 			continue
@@ -61,7 +64,7 @@ linked only where this host has no such programs: "compat NAME" runs ours in any
 func (a *app) installLinks(dir string) error {
 	self, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("compat install: find this program: %w", err)
+		return fmt.Errorf("compat install: locate the clusteradm binary: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("compat install: %w", err)
@@ -87,7 +90,7 @@ func (a *app) installLinks(dir string) error {
 		case errors.Is(err, fs.ErrNotExist):
 			missing = append(missing, link{path, to})
 		default:
-			return api.Errorf(api.CodeExists, "clusteradm compat install /usr/lib/clusterd/compat", "compat install: %s is there already and is not a link to %s", path, to)
+			return api.Errorf(api.CodeExists, "clusteradm compat install /usr/lib/clusterd/compat", "compat install: %s already exists and is not a link to %s", path, to)
 		}
 	}
 	for _, l := range missing {
@@ -96,10 +99,10 @@ func (a *app) installLinks(dir string) error {
 		}
 	}
 	if len(left) > 0 {
-		fmt.Fprintf(a.Err, "not linked, because this host has programs of these names: %s\nto run ours: clusteradm compat %s\n",
+		fmt.Fprintf(a.Err, "skipped these commands because other packages provide them: %s\nto run the Blockhouse version: clusteradm compat %s\n",
 			strings.Join(left, ", "), left[0])
 	}
-	fmt.Fprintf(a.Err, "%d names linked in %s (%d were there); use them: PATH=%s:$PATH\n", len(missing), dir, there, dir)
+	fmt.Fprintf(a.Err, "created %d links in %s (%d already existed); to use them, set PATH=%s:$PATH\n", len(missing), dir, there, dir)
 	return nil
 }
 

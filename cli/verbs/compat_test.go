@@ -23,7 +23,7 @@ func TestLinksYield(t *testing.T) {
 	if err := a.installLinks(dir); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(said.String(), "these names: sh, cat\nto run ours: clusteradm compat sh\n") {
+	if !strings.Contains(said.String(), "provide them: sh, cat\nto run the Blockhouse version: clusteradm compat sh\n") {
 		t.Errorf("it says %s", said.String())
 	}
 	for name, want := range map[string]bool{"sh": false, "no-such-program": true, "ls": true, "cat": false} {

@@ -53,8 +53,9 @@ func alias(c *cobra.Command, names ...string) *cobra.Command {
 
 func (a *app) completionCmd() *cobra.Command {
 	shells := []string{"bash", "zsh", "fish"}
-	c := a.verb("completion SHELL", "print the completion script of a shell: bash, zsh or fish", nil)
-	c.Long = `Print the completion script of a shell: bash, zsh or fish. For bash:
+	c := a.verb("completion SHELL", "Print the completion script for bash, zsh or fish", nil)
+	c.Long = `Print the completion script for SHELL, which is bash, zsh or fish. To install
+the script for bash:
 
   clusteradm completion bash > /etc/bash_completion.d/clusteradm`
 	c.ValidArgs = shells
@@ -66,7 +67,7 @@ func (a *app) completionCmd() *cobra.Command {
 			"fish": func(w io.Writer) error { return c.Root().GenFishCompletion(w, true) },
 		}[args[0]]
 		if gen == nil {
-			return usagef("clusteradm completion bash", "completion: unknown shell %q: bash, zsh or fish", args[0])
+			return usagef("clusteradm completion bash", "completion: unknown shell %q: must be bash, zsh or fish", args[0])
 		}
 		return gen(a.Out)
 	}

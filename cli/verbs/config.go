@@ -71,7 +71,7 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 		fmt.Fprintf(a.Err, "%d %s; nothing was changed\n", changes, plural(changes, "change"))
 	}
 	if len(d.Missing) > 0 {
-		fmt.Fprintf(a.Err, "no members yet: %s. Let them join, then import again for their fence methods:\n  clusteradm token create --uses %d\n  clusteradm join HOST:PORT     on each of them\n",
+		fmt.Fprintf(a.Err, "these nodes are not members yet: %s. Join them, then repeat the import to add their fence methods:\n  clusteradm token create --uses %d\n  clusteradm join HOST:PORT     on each of these nodes\n",
 			clean(strings.Join(d.Missing, ", ")), len(d.Missing))
 	}
 	return nil
@@ -80,9 +80,9 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 func (a *app) configCmd() *cobra.Command {
 	var lenient, dry, secrets bool
 	refused := func(file string) error {
-		return api.Errorf(api.CodeRefused, "", "%s is not imported: see the lines that say refused", file)
+		return api.Errorf(api.CodeRefused, "", "%s cannot be imported: see the lines marked \"refused\"", file)
 	}
-	imp := a.verb("import FILE", "take over what a cluster.conf of cman says", func(ctx context.Context, args []string) error {
+	imp := a.verb("import FILE", "Import a cman cluster.conf", func(ctx context.Context, args []string) error {
 		b, err := a.readConf("config import", args[0])
 		if err != nil {
 			return err
@@ -99,23 +99,24 @@ func (a *app) configCmd() *cobra.Command {
 		}
 		return nil
 	})
-	imp.Long = `Take over what a cluster.conf of cman says: its fence devices, the fence methods of its
-nodes and rgmanager's services, which do not start by that. For every option that means
-something else here, or nothing, a line says so.
+	imp.Long = `Import the fence devices, fence methods and rgmanager services from a cman
+cluster.conf. Imported services are not started. The command prints a note for
+every option that Blockhouse ignores or interprets differently.
 
-All of it can be taken over, or nothing is changed. What the cluster has and the file does
-not name stays. It may be repeated: after more nodes have joined, or with a newer file.
+If any part of the file is refused, nothing is changed. Objects that exist in
+the cluster but not in the file are kept. You can repeat the import after more
+nodes have joined, or with a newer file.
 
   clusteradm config import /etc/cluster/cluster.conf --dry-run`
-	imp.Flags().BoolVar(&dry, "dry-run", false, "show what would change, and change nothing")
-	check := a.verb("check FILE", "check a cluster.conf; needs no cluster", func(_ context.Context, args []string) error {
+	imp.Flags().BoolVar(&dry, "dry-run", false, "show the changes without applying them")
+	check := a.verb("check FILE", "Validate a cluster.conf without connecting to a cluster", func(_ context.Context, args []string) error {
 		return a.checkConf(args[0], lenient, refused)
 	})
 	for _, c := range []*cobra.Command{imp, check} {
-		c.Flags().BoolVar(&lenient, "lenient", false, "pass over unknown elements and attributes")
+		c.Flags().BoolVar(&lenient, "lenient", false, "ignore unknown elements and attributes")
 		c.ValidArgsFunction = nil
 	}
-	export := a.verb("export", "write what the cluster is as a cluster.conf", func(ctx context.Context, _ []string) error {
+	export := a.verb("export", "Print the cluster configuration as a cluster.conf", func(ctx context.Context, _ []string) error {
 		path := api.PathClusterConf
 		if secrets {
 			path += "?secrets=1"
@@ -128,25 +129,27 @@ not name stays. It may be repeated: after more nodes have joined, or with a newe
 			return a.writeDoc(a.Out, d)
 		}
 		if d.Stale {
-			fmt.Fprintf(a.Err, "note: no quorum; read from this node's own copy, as of index %d\n", d.Index)
+			fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), and it may be out of date\n", d.Index)
 		}
 		for _, s := range d.LeftOut {
 			if !strings.HasPrefix(s, "service ") {
 				s = "fence device " + s
 			}
-			fmt.Fprintf(a.Err, "note: left out: the secrets of %s\n", clean(s))
+			fmt.Fprintf(a.Err, "note: omitted the secrets of %s\n", clean(s))
 		}
 		_, err = io.WriteString(a.Out, d.Text)
 		return err
 	})
-	export.Long = `Write the nodes, their votes, fence devices and fence methods as a cluster.conf, for tools
-that read one. Imported again it changes nothing.
+	export.Long = `Print the nodes, their votes, the fence devices, the fence methods and the
+services as a cluster.conf, for tools that read this format. Importing the
+output into the same cluster changes nothing.
 
-The passwords of fence devices are left out, and the secret parameters of services are
-written as ***. An import of such a file keeps the secrets that the cluster has. With
---secrets, the file has all of them in clear, so keep it private.`
-	export.Flags().BoolVar(&secrets, "secrets", false, "include the secrets of fence devices and services in clear")
-	return a.group(&cobra.Command{Use: "config", Short: "cluster.conf, the configuration of cman"}, imp, export, check)
+The passwords of fence devices are omitted, and the secret parameters of
+services are written as ***. Importing such a file keeps the secrets that the
+cluster has. With --secrets, the output contains all secrets in plain text, so
+keep it private.`
+	export.Flags().BoolVar(&secrets, "secrets", false, "include the secrets of fence devices and services in plain text")
+	return a.group(&cobra.Command{Use: "config", Short: "Import, export and validate cman cluster.conf files"}, imp, export, check)
 }
 
 func (a *app) checkConf(file string, lenient bool, refused func(string) error) error {
@@ -184,7 +187,7 @@ func (a *app) checkConf(file string, lenient bool, refused func(string) error) e
 		}
 	} else {
 		a.confNotes(file, d.Notes)
-		fmt.Fprintf(a.Err, "%s is a cluster.conf: cluster %s, version %d, %d %s\n", clean(file), c.Name, c.Version, len(c.Nodes), plural(len(c.Nodes), "node"))
+		fmt.Fprintf(a.Err, "parsed %s: cluster %s, version %d, %d %s\n", clean(file), c.Name, c.Version, len(c.Nodes), plural(len(c.Nodes), "node"))
 	}
 	if d.Refused {
 		return refused(file)

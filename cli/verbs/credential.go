@@ -99,19 +99,21 @@ func credentialView() view[api.Credential] {
 }
 
 func (a *app) credentialCmd() *cobra.Command {
-	list := a.verb("list", "list the certificates of users and all tokens", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List user certificates and all tokens", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Credential]](ctx, a, api.PathCredentials)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, credentialView())
 	})
-	list.Long = `List the certificates of users, and the tokens of hosts, tenants and joining nodes.
+	list.Long = `List the certificates of users, and the tokens of hosts, tenants and joining
+nodes.
 
-An administrator's certificate from before cluster format 3 appears after its next use.`
+An administrator's certificate from before cluster format 3 appears after its
+next use.`
 
 	var valid lifetimeFlag
-	renew := a.verb("renew ID", "extend the validity of a credential", func(ctx context.Context, args []string) error {
+	renew := a.verb("renew ID", "Extend the validity of a credential", func(ctx context.Context, args []string) error {
 		c, err := post[api.Credential](ctx, a, api.PathCredentials+"/"+url.PathEscape(args[0])+"/renew",
 			api.CredentialRenew{ValidFor: valid.Duration})
 		if err != nil {
@@ -119,12 +121,13 @@ An administrator's certificate from before cluster format 3 appears after its ne
 		}
 		return printOne(a, c, credentialView())
 	})
-	renew.Long = `Make a credential valid for the given time from now, even if it has expired. The cluster records
-the new expiry, so the holder keeps its file.`
+	renew.Long = `Extend a credential so that it is valid for the given time from now, even if it
+has already expired. The cluster records the new expiration time, so the holder
+can keep using the same file.`
 	renew.Example = "  clusteradm credential renew 3f9a61c20b7d48e5 --valid 1y"
 	valid.addTo(renew)
 
-	revoke := a.verb("revoke ID", "invalidate one credential permanently", nil)
+	revoke := a.verb("revoke ID", "Revoke a credential permanently", nil)
 	revoke.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
@@ -140,15 +143,15 @@ the new expiry, so the holder keeps its file.`
 		}
 		return a.revokeCredential(c.Context(), found)
 	}
-	revoke.Long = `Invalidate one credential at once and permanently. The holder's other credentials stay valid.
-
-Revoking the token of a host also detaches its disks, which invalidates their CHAP secrets.`
+	revoke.Long = `Revoke one credential immediately and permanently. The holder's other
+credentials stay valid. Revoking the token of a host also detaches its disks,
+which invalidates their CHAP secrets.`
 	revoke.Example = "  clusteradm credential revoke 3f9a61c20b7d48e5"
 
 	for _, c := range []*cobra.Command{renew, revoke} {
 		c.ValidArgsFunction = complete(a, api.PathCredentials, func(c api.Credential) string { return c.ID })
 	}
-	return a.group(&cobra.Command{Use: "credential", Short: "manage certificates and tokens"}, alias(list, "ls"), renew, revoke)
+	return a.group(&cobra.Command{Use: "credential", Short: "Manage certificates and tokens"}, alias(list, "ls"), renew, revoke)
 }
 
 // revokeCredential revokes c. It prompts for confirmation first if the revocation detaches a host's

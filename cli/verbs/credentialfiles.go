@@ -22,7 +22,7 @@ func (a *app) checkRemote(c *cobra.Command) error {
 	if a.certs == "" && c.Flags().Changed("certs") && !c.Flags().Changed("addr") {
 		// An unset variable in a script must not make a request run as root instead of with a
 		// token.
-		return usagef("", "--certs is empty: give a token file, or leave the flag out to use the local socket")
+		return usagef("", "--certs is empty: specify a token file, or omit the flag to use the local socket")
 	}
 	if _, _, err := net.SplitHostPort(a.addr); a.addr != "" && err != nil {
 		a.addr = net.JoinHostPort(strings.Trim(a.addr, "[]"), apiPort)
@@ -83,7 +83,7 @@ func (a *app) tokenClient(file string) (*token.Client, error) {
 			return // another command has stored a new token meanwhile
 		}
 		if err := token.Write(file, next); err != nil {
-			a.warn("cannot store the cluster's new addresses or authority in " + file + ": " + err.Error())
+			a.warn("cannot save the cluster's new addresses or CA certificate in " + file + ": " + err.Error())
 		}
 	})
 	if err != nil {
@@ -96,7 +96,7 @@ func (a *app) tokenClient(file string) (*token.Client, error) {
 // first, because the request may invalidate the previous token.
 func createToken(command, name, file string, request func(csr string) (api.HostToken, error)) (t api.HostToken, err error) {
 	if file == "-" {
-		return t, usagef("", "%s: a token is not printed; give the name of a file", command)
+		return t, usagef("", "%s: a token cannot be written to standard output; specify a file name", command)
 	}
 	csr, key, err := pki.NewCSR(name)
 	if err != nil {

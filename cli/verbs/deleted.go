@@ -21,10 +21,10 @@ func deletedView() view[api.DeletedVolume] {
 		cols: []col[api.DeletedVolume]{
 			{head: "NAME", cell: func(v api.DeletedVolume) string { return v.Name }},
 			{head: "SIZE", right: true, cell: func(v api.DeletedVolume) string { return size.Format(v.Size) }},
-			{head: "TAKES", right: true, cell: func(v api.DeletedVolume) string { return bytesOr(v.Takes) }},
+			{head: "USED", right: true, cell: func(v api.DeletedVolume) string { return bytesOr(v.Takes) }},
 			{head: "DELETED", cell: func(v api.DeletedVolume) string { return when(v.Deleted) }},
-			{head: "UNTIL", cell: func(v api.DeletedVolume) string { return when(v.Until) }},
-			{head: "COPIES", cell: func(v api.DeletedVolume) string { return join(v.Replicas) }},
+			{head: "KEPT-UNTIL", cell: func(v api.DeletedVolume) string { return when(v.Until) }},
+			{head: "REPLICAS", cell: func(v api.DeletedVolume) string { return join(v.Replicas) }},
 			{head: "UUID", cell: func(v api.DeletedVolume) string { return v.UUID }},
 			{head: "CAUSE", wide: true, cell: func(v api.DeletedVolume) string { return dash(v.Cause) }},
 		},
@@ -33,10 +33,10 @@ func deletedView() view[api.DeletedVolume] {
 
 func (a *app) volumeDeleteCmd() *cobra.Command {
 	var now bool
-	c := a.verb("delete NAME", "delete a volume and its data", func(ctx context.Context, args []string) error {
+	c := a.verb("delete NAME", "Delete a volume and its data", func(ctx context.Context, args []string) error {
 		ask := "delete volume " + args[0] + " and all of its data"
 		if now {
-			ask = "erase volume " + args[0] + " and all of its data, so that nothing brings it back"
+			ask = "erase volume " + args[0] + " and all of its data permanently"
 		}
 		if err := a.confirm(ctx, ask); err != nil {
 			return err
@@ -54,17 +54,19 @@ func (a *app) volumeDeleteCmd() *cobra.Command {
 		}
 		return a.printDone(d, "volume "+args[0]+" is deleted")
 	})
-	c.Long = `Delete a volume that has no LUN. For a day "volume undelete" takes it back
-(keep_deleted in clusterd.toml), unless its nodes need the room earlier.
+	c.Long = `Delete a volume that has no LUN. You can restore the volume with "volume
+undelete" for one day (keep_deleted in clusterd.toml), unless its nodes need the
+space sooner.
 
-With --now its copies are erased at once, also those of a volume that was deleted before.`
-	c.Flags().BoolVar(&now, "now", false, "erase its copies at once")
+With --now, the replicas are erased immediately. This also works for a volume
+that is already deleted.`
+	c.Flags().BoolVar(&now, "now", false, "erase the replicas immediately, so that the volume cannot be undeleted")
 	return c
 }
 
 func (a *app) volumeUndeleteCmd() *cobra.Command {
 	var req api.VolumeUndelete
-	c := a.verb("undelete NAME", "take a deleted volume back", func(ctx context.Context, args []string) error {
+	c := a.verb("undelete NAME", "Restore a deleted volume", func(ctx context.Context, args []string) error {
 		req.RequestID = uuid.NewString()
 		v, err := post[api.Volume](ctx, a, deletedPath(args[0])+"/undelete", req)
 		if err != nil {
@@ -74,13 +76,15 @@ func (a *app) volumeUndeleteCmd() *cobra.Command {
 		if err := printOne(a, v, volumeView(v)); err != nil || len(v.LUNs) > 0 || a.format != "table" && a.format != "wide" {
 			return err
 		}
-		fmt.Fprintf(a.Err, "no LUN points to it yet; next: clusteradm lun create %s --target TARGET\n", clean(v.Name))
+		fmt.Fprintf(a.Err, "the volume has no LUN yet; next: clusteradm lun create %s --target TARGET\n", clean(v.Name))
 		return nil
 	})
-	c.Long = `Take back a volume that was deleted, with its data and its WWID. No LUN points to
-it: "clusteradm lun create NAME --target TARGET" makes one. If several deleted volumes
-had the name, give the uuid that "clusteradm volume list --deleted" shows.`
-	c.Flags().StringVar(&req.As, "as", "", "its name from now on")
+	c.Long = `Restore a deleted volume with its data and its WWID. The restored volume has no
+LUN. To create one, run "clusteradm lun create NAME --target TARGET".
+
+If several deleted volumes have the same name, specify the UUID that "clusteradm
+volume list --deleted" shows.`
+	c.Flags().StringVar(&req.As, "as", "", "restore the volume under this name")
 	c.ValidArgsFunction = complete(a, api.PathDeleted, func(v api.DeletedVolume) string { return v.Name })
 	return c
 }

@@ -40,7 +40,7 @@ func TestDeleteNowAsksForMore(t *testing.T) {
 	f := newFake(t, sample())
 	for args, want := range map[string]bool{"volume delete v0": false, "volume delete v0 --now": true} {
 		got := f.run(t, "", strings.Fields(args)...)
-		if got.code != 9 || strings.Contains(got.err, "nothing brings it back") != want {
+		if got.code != 9 || strings.Contains(got.err, "its data permanently") != want {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}

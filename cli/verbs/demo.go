@@ -33,7 +33,7 @@ func (a *app) demoCmd() *cobra.Command {
 			return nil, err
 		}
 		if d.Clusteradm, err = os.Executable(); err != nil {
-			return nil, fmt.Errorf("demo: find this program: %w", err)
+			return nil, fmt.Errorf("demo: locate the clusteradm binary: %w", err)
 		}
 		d.Clusterd, d.Mkfs = program(d.Clusteradm, "clusterd"), program(d.Clusteradm, "mkfs-gfs")
 		return d, nil
@@ -55,20 +55,22 @@ func (a *app) demoCmd() *cobra.Command {
 		return c
 	}
 
-	up := long(a.verb("up", "bring up three nodes, a LUN and a filesystem on this machine", nil),
+	up := long(a.verb("up", "Start three nodes with a LUN and a filesystem on this machine", nil),
 		func(ctx context.Context, d *demo.Demo, _ []string) error { return d.Up(ctx) })
-	up.Long = `Bring up a cluster on this machine, as an ordinary user: three nodes on loopback
-addresses, a LUN with a copy on each and a gfs2 filesystem on it. Each real command is
-printed before it runs. Run again it starts what was killed. If it fails, everything is
-undone.`
-	kill := long(a.verb("kill NODE", "kill all processes of a node, as a power cut would", nil),
+	up.Long = `Start a cluster on this machine as an ordinary user. The demo has three nodes on
+loopback addresses, and a LUN with a replica on each node and a GFS2 filesystem.
+Each command is printed before it runs. If the setup fails, the demo is removed
+again.
+
+If the demo already exists, the command restarts the nodes that were killed.`
+	kill := long(a.verb("kill NODE", "Kill all processes of a node to simulate a power failure", nil),
 		func(ctx context.Context, d *demo.Demo, args []string) error { return d.Kill(ctx, args[0]) })
 	kill.ValidArgsFunction = cobra.FixedCompletions([]cobra.Completion{"n1", "n2", "n3"}, cobra.ShellCompDirectiveNoFileComp)
-	down := long(a.verb("down", "end the demo and remove all of it", nil),
+	down := long(a.verb("down", "Stop the demo and remove its files", nil),
 		func(ctx context.Context, d *demo.Demo, _ []string) error { return d.Down(ctx) })
 
 	status := a.statusCmd()
-	status.Short = "show the status of the demo's cluster, from a node that lives"
+	status.Short = "Show the status of the demo cluster, as seen by a running node"
 	plain := status.RunE
 	status.RunE = func(c *cobra.Command, args []string) error {
 		d, err := open()
@@ -88,8 +90,8 @@ undone.`
 		return plain(c, args)
 	}
 
-	c := a.group(&cobra.Command{Use: "demo", Short: "a whole cluster on this machine, without root"}, up, a.demoWrite(open), status, kill, down)
-	c.PersistentFlags().StringVar(&dir, "dir", "", "the demo's folder (default ${XDG_DATA_HOME:-~/.local/share}/blockhouse-demo)")
+	c := a.group(&cobra.Command{Use: "demo", Short: "Run a demo cluster on this machine without root"}, up, a.demoWrite(open), status, kill, down)
+	c.PersistentFlags().StringVar(&dir, "dir", "", "directory of the demo (default ${XDG_DATA_HOME:-~/.local/share}/blockhouse-demo)")
 	return c
 }
 
@@ -97,7 +99,7 @@ undone.`
 // the demo.
 func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 	var span time.Duration
-	c := a.verb("write", "write to a disk of the demo while you break it, and read everything back", nil)
+	c := a.verb("write", "Write to a demo disk during failures, then verify the data", nil)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		d, err := open()
 		if err != nil {
@@ -119,14 +121,17 @@ func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 			_, err = fmt.Fprintf(a.Out, "%d writes acknowledged, %d lost; longest pause %s\n", w.Writes, w.Lost, w.Pause.Round(time.Millisecond))
 		}
 		if err == nil && w.Lost > 0 {
-			err = api.Errorf(api.CodeInternal, "clusteradm demo status", "demo write: of %d blocks that were read back, %d lack their last acknowledged write", w.Checked, w.Lost)
+			err = api.Errorf(api.CodeInternal, "clusteradm demo status", "demo write: verified %d blocks, and %d of them are missing their last acknowledged write", w.Checked, w.Lost)
 		}
 		return err
 	}
-	c.Long = `Write numbered blocks to the demo's second disk over the portals of all nodes, as a host
-with multipath would, and tell every pause. ^C ends it: then every block is read back and
-compared with what was acknowledged. "demo kill" in another terminal is what it is for.`
-	c.Flags().DurationVar(&span, "for", 0, "end after this time (default: at ^C)")
+	c.Long = `Write numbered blocks to the demo's second disk through the portals of all
+nodes, like a host with multipath, and report every I/O pause. Run "demo kill"
+in another terminal to watch a failover.
+
+Press Ctrl-C to stop. The command then reads every block back and compares it
+with the last acknowledged write.`
+	c.Flags().DurationVar(&span, "for", 0, "stop after this time (default: run until interrupted)")
 	return c
 }
 

@@ -27,9 +27,9 @@ func diskView() view[api.Disk] {
 			{head: "SIZE", right: true, cell: func(d api.Disk) string { return size.Format(d.Size) }},
 			{head: "HOST", cell: func(d api.Disk) string { return d.Host }},
 			{head: "SHARED", cell: func(d api.Disk) string { return either(d.Shared, "yes", "no") }},
-			{head: "HOST IS", cell: func(d api.Disk) string { return either(d.Lost, "fenced", "-") }},
+			{head: "HOST-STATE", cell: func(d api.Disk) string { return either(d.Lost, "fenced", "-") }},
 			{head: "READ-ONLY", wide: true, cell: func(d api.Disk) string { return either(d.ReadOnly, "yes", "no") }},
-			{head: "FOR", wide: true, cell: func(d api.Disk) string { return either(d.Served, "disk serve", "its kernel") }},
+			{head: "USED-BY", wide: true, cell: func(d api.Disk) string { return either(d.Served, "disk serve", "kernel") }},
 			{head: "INITIATOR", wide: true, cell: func(d api.Disk) string { return d.Initiator }},
 			{head: "TARGET", wide: true, cell: func(d api.Disk) string { return d.Target }},
 		},
@@ -44,14 +44,14 @@ func either(b bool, yes, no string) string {
 }
 
 func (a *app) diskCmd() *cobra.Command {
-	list := a.verb("list", "list which host has which volume as a disk", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the volumes that are attached to each host", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Disk]](ctx, a, api.PathDisks)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, diskView())
 	})
-	return a.group(&cobra.Command{Use: "disk", Short: "volumes as disks of this host"}, a.patient(a.diskAttachCmd()),
+	return a.group(&cobra.Command{Use: "disk", Short: "Manage the volumes that are attached to hosts as disks"}, a.patient(a.diskAttachCmd()),
 		list, a.diskCheckCmd(), a.patient(a.diskDetachCmd()), a.diskServeCmd(), a.diskFollowCmd(),
 		a.patient(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
 }
@@ -84,7 +84,7 @@ func (a *app) diskAttachCmd() *cobra.Command {
 	w := hostdisk.Wish{Boot: true}
 	var all bool
 	var token, other string
-	c := a.verb("attach [VOLUME]", "give this host a volume as a disk", func(ctx context.Context, args []string) error {
+	c := a.verb("attach [VOLUME]", "Attach a volume to this host as a block device", func(ctx context.Context, args []string) error {
 		if other != "" {
 			return a.printScript(ctx, other, args[0], &w)
 		}
@@ -109,7 +109,7 @@ func (a *app) diskAttachCmd() *cobra.Command {
 	}
 	c.Args = func(_ *cobra.Command, args []string) error {
 		if len(args) > 1 || all == (len(args) == 1) {
-			return usagef("clusteradm disk attach --help", "disk attach: name one volume, or give --all")
+			return usagef("clusteradm disk attach --help", "disk attach: specify either one volume or --all")
 		}
 		if all && other != "" {
 			return usagef("clusteradm disk attach VOLUME --print "+other, "disk attach: --print applies to one volume, not to --all")
@@ -119,32 +119,38 @@ func (a *app) diskAttachCmd() *cobra.Command {
 		}
 		return nil
 	}
-	c.Long = `Give this host a volume as a disk, by iSCSI over every node that has a copy. It sets up
-open-iscsi and multipath-tools in files of its own, and prints the name of the device. The
-disk is there again after a reboot, unless the volume belongs to a service.
+	c.Long = `Attach a volume to this host as a block device, with an iSCSI path to every node
+that has a replica. The command configures open-iscsi and multipath-tools in
+separate files, and prints the path of the device. The disk is attached again
+after a reboot, unless the volume belongs to a service.
 
-One host has a volume at a time, because two that mount one ext4 destroy it. Another one gets
-it when this one has detached it or is fenced. --shared is for filesystems that several hosts
-may mount; for gfs2 it is not needed.
+A volume is attached to one host at a time, because a filesystem such as ext4 is
+corrupted if two hosts mount it. Another host can attach the volume after this
+host has detached it or has been fenced. Use --shared for a filesystem that
+several hosts can mount. GFS2 is detected and does not need the flag.
 
-A host that is no node gives the file of clusteradm host token create with --token, once.
-A token cannot attach a volume that a service uses or that is a LUN of another target.
---print HOST attaches the volume for another host, and prints a script that sets the disk up
-there without Blockhouse. If HOST has a token, it can then also run disk attach for the volume.
+On a host that is not a cluster node, pass the file from "clusteradm host token
+create" with --token the first time. A token cannot attach a volume that a
+service uses or that is a LUN of another target.
 
-With --read-only the targets refuse every write of this host until the disk is detached.
+--print HOST attaches the volume to another host, and prints a script that sets
+up the disk there without Blockhouse. If HOST has a token, it can then also run
+"disk attach" for the volume.
 
-Run again, it repairs what is broken and changes nothing else. --mkfs refuses a disk that
-holds anything.`
+With --read-only, the targets refuse all writes from this host until the disk is
+detached. --mkfs refuses a disk that is not empty.
+
+It is safe to repeat the command. It repairs a broken setup and changes nothing
+else.`
 	c.Example = "  clusteradm disk attach db --mount /srv/db --mkfs ext4"
 	f := c.Flags()
-	f.StringVar(&w.Mount, "mount", "", "mount its filesystem on this folder")
-	f.StringVar(&w.Mkfs, "mkfs", "", "make this filesystem if the disk is empty: ext4 or xfs")
-	f.BoolVar(&w.Shared, "shared", false, "other hosts may attach it, too")
+	f.StringVar(&w.Mount, "mount", "", "mount the disk's filesystem on this directory")
+	f.StringVar(&w.Mkfs, "mkfs", "", "create a filesystem of this type if the disk is empty: ext4 or xfs")
+	f.BoolVar(&w.Shared, "shared", false, "allow other hosts to attach the volume at the same time")
 	f.BoolVar(&w.ReadOnly, "read-only", false, "write-protect the disk for this host")
-	f.StringVar(&token, "token", "", "file of clusteradm host token create, on a host that is no node")
-	f.StringVar(&other, "print", "", "give it to this host instead, and print what to run there")
-	f.BoolVar(&all, "all", false, "every disk that this host had before its reboot")
+	f.StringVar(&token, "token", "", "authenticate with this file from \"host token create\", on a host that is not a node")
+	f.StringVar(&other, "print", "", "attach the volume to the named host instead, and print a setup script for that host")
+	f.BoolVar(&all, "all", false, "reattach all disks that this host had before it rebooted")
 	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }
@@ -210,7 +216,7 @@ func (a *app) printAttached(d hostdisk.Disk) error {
 	}
 	for _, p := range d.Paths {
 		if !p.Up {
-			fmt.Fprintf(a.Err, "warning: no path over %s (%s): %s\n", clean(p.Node), clean(p.Address), clean(p.Why))
+			fmt.Fprintf(a.Err, "warning: no path through %s (%s): %s\n", clean(p.Node), clean(p.Address), clean(p.Why))
 		}
 	}
 	return nil
@@ -237,7 +243,7 @@ func (a *app) attachAll(ctx context.Context, c hostdisk.Cluster) error {
 		}
 	}
 	if len(failed) > 0 {
-		return api.Errorf(code, "clusteradm disk check", "some disks of this host are not there")
+		return api.Errorf(code, "clusteradm disk check", "some disks of this host could not be attached")
 	}
 	return nil
 }
@@ -287,10 +293,10 @@ func wait(ctx context.Context, d time.Duration) bool {
 func (a *app) diskDetachCmd() *cobra.Command {
 	var force bool
 	var from, token string
-	c := a.verb("detach VOLUME", "take a disk from this host, and leave nothing of it behind",
+	c := a.verb("detach VOLUME", "Detach a disk from this host and remove its configuration",
 		func(ctx context.Context, args []string) error {
 			if from != "" {
-				if err := a.confirm(ctx, "Take "+args[0]+" from "+from+"? What it has not written is lost"); err != nil {
+				if err := a.confirm(ctx, "detach "+args[0]+" from "+from+" and lose the data that the host has not written yet"); err != nil {
 					return err
 				}
 				d, err := a.delete(ctx, api.PathDisks+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(from))
@@ -314,16 +320,18 @@ func (a *app) diskDetachCmd() *cobra.Command {
 					return err
 				}
 			}
-			return a.printDone(api.Done{Message: "this host no longer has the disk " + args[0]}, "")
+			return a.printDone(api.Done{Message: "disk " + args[0] + " is detached from this host"}, "")
 		})
-	c.Long = `Unmount a disk, log out, remove what attach has set up, and give the volume back. Its data
-stays.
+	c.Long = `Unmount a disk, log out of its targets, remove the configuration that "disk
+attach" created, and release the volume for other hosts. The volume keeps its
+data.
 
---host takes it from another host that is gone: the targets shut that one out first.`
+Use --host to detach the volume from another host that is down. The targets
+revoke that host's access first.`
 	c.Flags().BoolVar(&force, "force", false,
-		"also while programs use it or no path is left: what they have not written is lost")
-	c.Flags().StringVar(&token, "token", "", "file of clusteradm host token create, if this user has one")
-	c.Flags().StringVar(&from, "host", "", "take it from this host instead, which is gone")
+		"detach the disk even if it is in use or has no path left; unwritten data is lost")
+	c.Flags().StringVar(&token, "token", "", "authenticate with this file from \"host token create\"")
+	c.Flags().StringVar(&from, "host", "", "detach the volume from the named host, which is down, instead of from this host")
 	c.ValidArgsFunction = complete(a, api.PathDisks, func(d api.Disk) string { return d.Volume })
 	return c
 }
@@ -354,7 +362,7 @@ func (a *app) checkDisk(ctx context.Context, cl *api.Client, volume string) (x c
 }
 
 func (a *app) diskCheckCmd() *cobra.Command {
-	c := a.verb("check [VOLUME]", "say what is wrong with the disks of this host",
+	c := a.verb("check [VOLUME]", "Check the disks of this host for problems",
 		func(ctx context.Context, args []string) error {
 			cl, err := a.hostClient("")
 			if err != nil {
@@ -389,15 +397,18 @@ func (a *app) diskCheckCmd() *cobra.Command {
 			}
 			return err
 		})
-	c.Long = `Say what is wrong with the disks of this host, for each path why it is missing, and what to do
-about it. Exit status 1 means that something is wrong. The command changes nothing, except that it
-logs in again if a new token of this host replaces the CHAP secret of a disk.`
+	c.Long = `Check the disks of this host. The command prints each problem, including the
+reason for each missing path, and how to fix it. The exit status is 1 if there
+is a problem.
+
+The command changes nothing, except that it logs in again if a new token of this
+host has replaced the CHAP secret of a disk.`
 	return c
 }
 
 func (a *app) printChecked(all []checkedDisk) {
 	if len(all) == 0 {
-		fmt.Fprintln(a.Out, "No disk is attached to this host. For one of disk serve: clusteradm disk check VOLUME")
+		fmt.Fprintln(a.Out, "No disk is attached to this host. To check a disk that \"disk serve\" exports, run: clusteradm disk check VOLUME")
 	}
 	for _, d := range all {
 		var said strings.Builder
@@ -410,7 +421,7 @@ func (a *app) printChecked(all []checkedDisk) {
 				up++
 				continue
 			}
-			tell("no path over "+p.Node+" ("+p.Address+"): "+p.Why, p.Next)
+			tell("no path through "+p.Node+" ("+p.Address+"): "+p.Why, p.Next)
 		}
 		for _, f := range d.Faults {
 			tell(f.What, f.Next)
@@ -422,7 +433,7 @@ func (a *app) printChecked(all []checkedDisk) {
 		case len(d.Paths) == 0:
 			state = "not attached"
 		case said.Len() == 0:
-			state = "well, " + state
+			state = "ok, " + state
 		}
 		if d.Service != "" {
 			state += " (service " + clean(d.Service) + ")"

@@ -17,19 +17,20 @@ import (
 const followInterval = 5 * time.Second
 
 func (a *app) diskFollowCmd() *cobra.Command {
-	c := a.verb("follow", "keep the paths and sizes of this host's disks up to date", nil)
+	c := a.verb("follow", "Keep the paths and sizes of this host's disks up to date", nil)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		a.followDisks(ctx)
 		return nil
 	}
-	c.Long = `Keep the attached disks of this host up to date until the command is stopped. It logs in
-at a node that has received a replica, logs out of a node that no longer has one, and grows
-the device after "volume resize". When the host has a new token, it logs in again with the
-disk's new CHAP secret.
+	c.Long = `Keep the attached disks of this host up to date until the command is stopped.
+The command logs in to a node that has received a replica, logs out of a node
+that no longer has one, and grows the device after "volume resize". When the
+host has a new token, the command logs in again with the disk's new CHAP secret.
 
-On a host with systemd, "disk attach" starts this command as blockhouse-disks-follow.service.`
+On a host with systemd, "disk attach" starts this command as
+blockhouse-disks-follow.service.`
 	return c
 }
 
@@ -57,18 +58,20 @@ func (a *app) followDisks(ctx context.Context) {
 }
 
 func (a *app) diskLogoutCmd() *cobra.Command {
-	c := a.verb("logout", "unmount and log out of this host's disks before a shutdown",
+	c := a.verb("logout", "Unmount and log out of this host's disks before a shutdown",
 		func(ctx context.Context, _ []string) error { return a.host().LogoutAll(ctx) })
-	c.Long = `Unmount the disks that were attached with "disk attach", and close their iSCSI sessions. The
-host keeps the volumes, and "disk attach --all" brings the disks back.
+	c.Long = `Unmount the disks that were attached with "disk attach", and close their iSCSI
+sessions. The volumes stay assigned to this host, and "disk attach --all"
+reconnects them.
 
-On a host with systemd, blockhouse-disks-logout.service runs this command at shutdown.`
+On a host with systemd, blockhouse-disks-logout.service runs this command at
+shutdown.`
 	return c
 }
 
 // diskUpdateUnitsCmd is run by the package after an upgrade.
 func (a *app) diskUpdateUnitsCmd() *cobra.Command {
-	c := a.verb("update-units", "rewrite the systemd units of this host's disks",
+	c := a.verb("update-units", "Rewrite the systemd units of this host's disks",
 		func(ctx context.Context, _ []string) error { return a.host().UpdateUnits(ctx) })
 	c.Hidden = true
 	return c

@@ -90,9 +90,9 @@ func claimDisk(g *api.DiskGrant) (io.Closer, error) {
 	c, err := export.ClaimWithSecret(g.WWID, g.Initiator, g.Secret)
 	var served *export.ServedError
 	if errors.As(err, &served) {
-		next := "kill " + served.PID + ", which flushes and gives " + g.Volume + " back"
+		next := "kill " + served.PID + ", which flushes and detaches " + g.Volume
 		if served.PID == "?" {
-			next = "end clusteradm disk serve " + g.Volume
+			next = "stop the process that runs clusteradm disk serve " + g.Volume
 		}
 		return nil, api.Errorf(api.CodeConflict, next, "disk %s: %v", g.Volume, err)
 	}
@@ -108,10 +108,10 @@ func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
 	case errors.As(err, &served):
 		x.ServedBy = served.PID
 	case err != nil:
-		return x, fmt.Errorf("look who serves disk %s: %w", g.Volume, err)
+		return x, fmt.Errorf("find the process that serves disk %s: %w", g.Volume, err)
 	default:
 		_ = c.Close()
-		x.Faults = []hostdisk.Fault{{What: "a program of this host had it (clusteradm disk serve), and is dead",
+		x.Faults = []hostdisk.Fault{{What: "the \"disk serve\" process that attached this disk has exited without detaching it",
 			Next: "clusteradm disk detach " + g.Volume}}
 	}
 	return x, nil
@@ -149,14 +149,14 @@ func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 		api.DiskAttach{Volume: h.ask.Volume, Held: true, Process: h.ask.Process})
 	switch {
 	case gone(err):
-		return nil, fmt.Errorf("%w: %s; what was not flushed may be lost", export.ErrLost, api.AsError(err).Message)
+		return nil, fmt.Errorf("%w: %s; unflushed writes may be lost", export.ErrLost, api.AsError(err).Message)
 	case err != nil && api.AsError(err).Reason == api.ReasonRevoked && h.lockedOut(ctx):
-		return nil, fmt.Errorf("%w: %s, and the targets refuse the disk's secret; what was not flushed may be lost",
+		return nil, fmt.Errorf("%w: %s, and the targets reject the disk's CHAP secret; unflushed writes may be lost",
 			export.ErrLost, api.AsError(err).Message)
 	case err != nil:
 		return nil, err
 	case g.Secret != h.grant.Secret:
-		return nil, fmt.Errorf("%w: this host was shut out, and has another secret since", export.ErrLost)
+		return nil, fmt.Errorf("%w: this host's access was revoked, and the disk now has a different CHAP secret", export.ErrLost)
 	}
 	return pathsTo(&g), nil
 }
@@ -187,7 +187,7 @@ func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	}
 	b := make([]byte, 4096)
 	if err := disk.ReadAt(ctx, b, ondisk.SBOffset); err != nil {
-		return fmt.Errorf("look at what is on %s: %w", h.grant.Volume, err)
+		return fmt.Errorf("detect the filesystem on %s: %w", h.grant.Volume, err)
 	}
 	if !takesLocks(b) {
 		return nil
@@ -227,12 +227,12 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 	if back == nil {
 		return err
 	}
-	text := fmt.Sprintf("this host still has %s, because it could not give it back: %v", h.ask.Volume, back)
+	text := fmt.Sprintf("volume %s is still attached to this host because detaching it failed: %v", h.ask.Volume, back)
 	next := "clusteradm disk detach " + h.ask.Volume
 	if api.AsError(back).Reason == api.ReasonRevoked {
-		text = fmt.Sprintf("cannot detach %s, because this token is no longer valid; a revocation has already "+
-			"detached the disk, but a replacement of the token has not", h.ask.Volume)
-		next = "after a replacement, repeat this command with the new token, or run " + next + " --host " +
+		text = fmt.Sprintf("cannot detach %s, because this token is no longer valid: if it was revoked, the disk is already "+
+			"detached; if it was replaced, the disk is still attached", h.ask.Volume)
+		next = "if the token was replaced, repeat this command with the new token, or run " + next + " --host " +
 			h.grant.Host + " on a node"
 	}
 	if err != nil {

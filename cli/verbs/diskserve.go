@@ -53,10 +53,10 @@ func (a *app) diskServeCmd() *cobra.Command {
 		shared bool
 		token  string
 	)
-	c := a.verb("serve VOLUME|URL", "offer a volume as an NBD socket or a file, without iSCSI in the kernel", nil)
+	c := a.verb("serve VOLUME|URL", "Export a volume as an NBD socket or a file, without the kernel's iSCSI initiator", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if o.Socket == "" && o.File == "" {
-			return usagef(c.CommandPath()+" "+args[0]+" --nbd SOCKET", "disk serve: --nbd or --file is missing")
+			return usagef(c.CommandPath()+" "+args[0]+" --nbd SOCKET", "disk serve: --nbd or --file is required")
 		}
 		var err error
 		for _, p := range []*string{&o.Socket, &o.File} {
@@ -91,27 +91,34 @@ func (a *app) diskServeCmd() *cobra.Command {
 		h.offer(&o)
 		return a.serveDisk(ctx, c.Context(), &o, h)
 	}
-	c.Long = `Offer a volume to programs of this host until ^C or SIGTERM, over our own initiator and all portals:
-as an NBD export on a unix socket for QEMU, qemu-img and nbd-client, or as a file. It needs neither root nor iSCSI
-or device-mapper in the kernel; the file needs FUSE. Only you can open them. While no node serves the volume,
-I/O waits.
+	c.Long = `Export a volume to applications on this host until Ctrl-C or SIGTERM. The volume
+appears as an NBD export on a Unix socket (for QEMU, qemu-img and nbd-client) or
+as a file, and only your user can open it. The command uses a built-in iSCSI
+initiator with all portals, so it needs neither root nor kernel support for
+iSCSI or device-mapper. --file requires FUSE. I/O blocks while no node serves
+the volume.
 
-No other host has the volume meanwhile, as with disk attach; --shared and gfs2 are the exceptions. If it is taken
-from this host, programs get errors and the command ends with one.
+As with "disk attach", no other host can attach the volume at the same time,
+unless you use --shared or the volume contains GFS2. If the volume is detached
+from this host by force, applications get I/O errors and the command fails.
 
-When it can be used, it is told on standard output, and to systemd (Type=notify). At the end everything that was
-written is made durable, and the volume is given back.
+When the export is ready, the command prints its details and notifies systemd
+(Type=notify). Before it exits, it flushes all writes and detaches the volume.
 
-A host that is no node gives the file of clusteradm host token create with --token. For a LUN of any target give
-its URL, with the portals of all nodes: iscsi://192.0.2.1,192.0.2.2/IQN/LUN. Nobody keeps others from that one.`
+On a host that is not a cluster node, pass the file from "clusteradm host token
+create" with --token.
+
+To export a LUN of any iSCSI target, specify its URL with the portals of all
+nodes: iscsi://192.0.2.1,192.0.2.2/IQN/LUN. In this case, nothing prevents other
+hosts from using the LUN at the same time.`
 	c.Example = `  clusteradm disk serve v1 --nbd /tmp/v1.sock
   qemu-img info 'nbd+unix:///v1?socket=/tmp/v1.sock'`
 	f := c.Flags()
-	f.StringVar(&o.Socket, "nbd", "", "unix socket for NBD clients")
-	f.StringVar(&o.File, "file", "", "path at which the volume is a file")
-	f.BoolVar(&o.ReadOnly, "read-only", false, "nobody may write")
-	f.BoolVar(&shared, "shared", false, "other hosts may have it, too")
-	f.StringVar(&token, "token", "", "file of clusteradm host token create, on a host that is no node")
+	f.StringVar(&o.Socket, "nbd", "", "export the volume over NBD on this Unix socket")
+	f.StringVar(&o.File, "file", "", "export the volume as a file at this path")
+	f.BoolVar(&o.ReadOnly, "read-only", false, "export the volume read-only")
+	f.BoolVar(&shared, "shared", false, "allow other hosts to attach the volume at the same time")
+	f.StringVar(&token, "token", "", "authenticate with this file from \"host token create\", on a host that is not a node")
 	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	return c
 }
@@ -177,16 +184,16 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	_, _ = daemon.SdNotify(false, daemon.SdNotifyStopping)
 	hurry, stop := signal.NotifyContext(context.WithoutCancel(life), syscall.SIGINT, syscall.SIGTERM) // a second ^C
 	defer stop()
-	over := a.ifSlow(hurry, fmt.Sprintf("disk serve: waits up to %v for programs to leave %s, and for a node to "+
-		"flush it; another ^C or SIGTERM gives up, and what was not flushed may be lost",
+	over := a.ifSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for applications to close %s and for a node to "+
+		"flush it; a second Ctrl-C or SIGTERM stops waiting, but unflushed writes may be lost",
 		export.LeaveTime+export.FlushTime, o.Name))
 	err = errors.Join(err, x.Close(hurry))
 	if over(); err == nil && ended {
 		fmt.Fprintf(a.Err, "%s was unmounted\n", o.File)
 	}
 	if h != nil {
-		over = a.ifSlow(hurry, fmt.Sprintf("disk serve: waits up to %v for the cluster to take %s back; "+
-			"another ^C or SIGTERM gives up", backTime, o.Name))
+		over = a.ifSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for the cluster to detach %s; "+
+			"a second Ctrl-C or SIGTERM stops waiting", backTime, o.Name))
 		err = h.endOrHurry(hurry, err)
 		over()
 	}

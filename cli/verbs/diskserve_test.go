@@ -86,7 +86,7 @@ func TestDiskServe(t *testing.T) {
 	// get an error.
 	c.set("killed")
 	if r := f.run(t, "", "disk", "check", "v1"); r.code != 1 ||
-		!strings.Contains(r.out, "is dead\n    next: clusteradm disk detach v1\n") {
+		!strings.Contains(r.out, "has exited without detaching it\n    next: clusteradm disk detach v1\n") {
 		t.Errorf("checked after its process was killed: exit %d\n%s%s", r.code, r.out, r.err)
 	}
 	go func() { done <- f.run(t, "", "disk", "serve", "v1", "--nbd", sock) }()
@@ -109,7 +109,7 @@ func TestDiskServe(t *testing.T) {
 		code int
 		want string
 	}{
-		{[]string{"v1"}, 2, "--nbd or --file is missing"},
+		{[]string{"v1"}, 2, "--nbd or --file is required"},
 		{[]string{"v9", "--nbd", sock}, 3, "no volume is called v9"},
 		{[]string{"wrong", "--nbd", sock}, 1, "disk serve: "},
 		{[]string{"iscsi://", "--nbd", sock}, 2, "disk serve: "},
@@ -248,7 +248,7 @@ func TestDiskServeEndsWithoutItsCluster(t *testing.T) {
 	}
 	_ = srv.Close()
 	end()
-	if said := <-errs; !strings.Contains(said, "waits up to 1m0s") {
+	if said := <-errs; !strings.Contains(said, "waiting up to 1m0s") {
 		t.Fatalf("it says %q", said)
 	}
 	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {

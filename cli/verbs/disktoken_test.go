@@ -16,7 +16,7 @@ func TestServedDiskOfARevokedToken(t *testing.T) {
 	defer cl.Close()
 	h := &heldDisk{cl: cl, ask: api.DiskAttach{Volume: "db", Process: "a1"}, grant: api.DiskGrant{Host: "web1"}}
 	e := api.AsError(h.end(t.Context(), nil))
-	if e.Code != api.CodeDenied || strings.Contains(e.Message, "this host still has") ||
+	if e.Code != api.CodeDenied || strings.Contains(e.Message, "is still attached to this host") ||
 		!strings.Contains(e.Next, "clusteradm disk detach db --host web1") {
 		t.Errorf("got %q, next: %q", e.Message, e.Next)
 	}

@@ -13,7 +13,7 @@ import (
 
 func (a *app) docsCmd() *cobra.Command {
 	gen := func(kind string, f func(root *cobra.Command, dir string) error) *cobra.Command {
-		c := a.verb(kind+" DIR", "write the reference as "+kind+" pages into DIR", nil)
+		c := a.verb(kind+" DIR", "Write the reference as "+kind+" pages to DIR", nil)
 		c.RunE = func(c *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
 				return fmt.Errorf("docs %s: %w", kind, err)
@@ -50,7 +50,7 @@ func (a *app) docsCmd() *cobra.Command {
 		}
 		return errors.Join(writeAPI(f), f.Close())
 	})
-	return a.group(&cobra.Command{Use: "docs", Short: "write the reference pages", Hidden: true}, man, md, web)
+	return a.group(&cobra.Command{Use: "docs", Short: "Generate the reference pages", Hidden: true}, man, md, web)
 }
 
 // completeMan adds the sections that apply to all commands to the main man page.
@@ -61,7 +61,7 @@ func completeMan(root *cobra.Command, path string) error {
 	}
 	before, see, ok := strings.Cut(string(page), ".SH SEE ALSO\n")
 	if !ok {
-		return fmt.Errorf("%s has no section SEE ALSO", path)
+		return fmt.Errorf("%s has no SEE ALSO section", path)
 	}
 	var b strings.Builder
 	b.WriteString(before)
@@ -82,54 +82,54 @@ func roff(s string) string { return strings.ReplaceAll(s, "-", `\-`) }
 const manTail = `.SH EXIT STATUS
 .TP
 .B 0
-Done.
+The command succeeded.
 .TP
 .B 1
-Any other error; also "no" to a question.
+Any other error occurred, or you answered "no" at a prompt.
 .TP
 .B 2
-The command line is wrong; nothing was done.
+The command line is invalid. Nothing was changed.
 .TP
 .B 3
-There is no such thing.
+The object does not exist.
 .TP
 .B 4
-It exists already, or something is in the way.
+The object already exists, or the request conflicts with the current state.
 .TP
 .B 5
 The cluster has no quorum.
 .TP
 .B 6
-No answer in time; the change may still have been made.
+The request timed out. The change may still have been made.
 .TP
 .B 7
-Not allowed.
+Permission was denied.
 .TP
 .B 8
-No daemon answers.
+The daemon cannot be reached.
 .TP
 .B 9
-Refused because data could be lost.
+The operation was refused because data could be lost.
 .TP
 .B 130
-Interrupted.
+The command was interrupted.
 .SH ENVIRONMENT
 .TP
 .B BLOCKHOUSE_SOCKET
-The socket of clusterd, in the place of \fI/run/blockhouse/clusterd.sock\fR.
+The socket of clusterd. The default is \fI/run/blockhouse/clusterd.sock\fR.
 .TP
 .B BLOCKHOUSE_CHAP_SECRET_FILE
 A file with the CHAP secret for \fBiscsi://\fIUSER\fB@\fIHOST\fB/\fIIQN\fB/\fILUN\fR.
 .TP
 .B NO_COLOR
-No colour.
+If set, disables colored output.
 .SH FILES
 .TP
 .I /run/blockhouse/clusterd.sock
-The API of this host's clusterd.
+The API socket of the local clusterd.
 .TP
 .I /usr/share/doc/blockhouse
-The manual, a page for each task.
+The manual, with one page for each task.
 .SH SEE ALSO
 \fBclusterd\fP(8), \fBclusterd.toml\fP(5), \fBmkfs\-gfs\fP(8),
 `

@@ -30,20 +30,20 @@ var callers = []struct {
 // writeAPI generates the HTTP API reference from the route table that the server uses.
 func writeAPI(w io.Writer) error {
 	var b strings.Builder
-	b.WriteString("# The HTTP API\n\nIt speaks JSON, on the socket of each node and with mutual TLS on port 7420:\n\n")
+	b.WriteString("# The HTTP API\n\nThe API uses JSON. Each node serves it on a Unix socket, and with mutual TLS on port 7420:\n\n")
 	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.PathStatus)
-	b.WriteString("The documents are those of package `api`, and what `clusteradm -o json` prints.\n\n")
+	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n\n")
 	for _, c := range callers {
 		fmt.Fprintf(&b, "- **%s**: %s\n", c.who, c.text)
 	}
 
-	b.WriteString("\n| request | for | takes | gives | |\n|---|---|---|---|---|\n")
+	b.WriteString("\n| request | allowed callers | request body | response | description |\n|---|---|---|---|---|\n")
 	for _, r := range api.Routes {
 		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s |\n", r.Method, r.Path, r.Who,
 			document(r.In), document(r.Out), r.Text)
 	}
 	if _, err := io.WriteString(w, b.String()); err != nil {
-		return fmt.Errorf("write the reference of the API: %w", err)
+		return fmt.Errorf("write the API reference: %w", err)
 	}
 	return nil
 }

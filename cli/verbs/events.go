@@ -12,11 +12,12 @@ import (
 
 func (a *app) eventsCmd() *cobra.Command {
 	var follow bool
-	c := a.verb("events", "print what happened lately", nil)
-	c.Long = "Print the events that this node still remembers; with -f go on with new ones until\ninterrupted. -o json prints one document a line."
+	c := a.verb("events", "Show recent cluster events", nil)
+	c.Long = `Show the recent events that this node has kept. With -f, the command also prints
+new events until it is interrupted. -o json prints one document per line.`
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.format == "name" {
-			return usagef("", "events: -o name is for lists")
+			return usagef("", "events: -o name is not supported by this command")
 		}
 		cl, err := a.client()
 		if err != nil {
@@ -29,7 +30,7 @@ func (a *app) eventsCmd() *cobra.Command {
 				return nil
 			}
 			if err == nil {
-				return api.Errorf(api.CodeUnreachable, "the same command again", "events: clusterd ended the stream")
+				return api.Errorf(api.CodeUnreachable, "repeat the command", "events: clusterd closed the event stream")
 			}
 			return err
 		}
@@ -37,11 +38,11 @@ func (a *app) eventsCmd() *cobra.Command {
 		defer cancel()
 		err = cl.RecentEvents(ctx, a.printEvent)
 		if err == nil && ctx.Err() != nil {
-			return api.Errorf(api.CodeTimeout, "", "events: the list did not end within %s", a.timeout)
+			return api.Errorf(api.CodeTimeout, "", "events: the list was not complete after %s", a.timeout)
 		}
 		return err
 	}
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "go on with new events")
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep running and print new events")
 	return c
 }
 

@@ -49,20 +49,20 @@ func fenceEventView() view[api.FenceEvent] {
 }
 
 func (a *app) fenceCmd() *cobra.Command {
-	list := a.verb("list", "list the open fences: nodes whose death is not proven", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the nodes whose fencing is not confirmed yet", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Fence]](ctx, a, api.PathFence)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.fenceView())
 	})
-	history := a.verb("history", "list every fence decision that was ever made", func(ctx context.Context, _ []string) error {
+	history := a.verb("history", "List all past fencing events", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.FenceEvent]](ctx, a, api.PathFenceHistory)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, fenceEventView())
 	})
-	return a.group(&cobra.Command{Use: "fence", Short: "nodes that must be stopped, and the proof that they were"},
+	return a.group(&cobra.Command{Use: "fence", Short: "Manage fencing"},
 		alias(list, "ls"), history, a.ackCmd("ack"), a.fenceRunCmd(), a.fenceTestCmd(), a.fenceUnfenceCmd(), a.fenceDeviceCmd(), a.fenceMethodCmd())
 }

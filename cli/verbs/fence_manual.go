@@ -44,16 +44,18 @@ func (a *app) fenceManualCmd() *cobra.Command {
 // ackCmd builds the commands fence ack, fence_manual and fence_ack_manual.
 func (a *app) ackCmd(name string) *cobra.Command {
 	var k ack
-	c := a.verb(name+" [NODE]", "tell the cluster that you have reset a lost node", nil)
-	c.Long = `Tell the cluster that you have reset a lost node, or cut its power.
+	c := a.verb(name+" [NODE]", "Confirm manually that you have reset a lost node", nil)
+	c.Long = `Confirm that you have reset a lost node or turned off its power. The cluster
+waits for this confirmation if no fence device could confirm that the node is
+down.
 
-The cluster waits for this where no fence device could prove the node's death. Do
-it only after you have seen the node dead: a node that still runs and is told to be
-dead will destroy filesystems.
+Run this command only after you have verified that the node is down. Confirming
+a node that is still running will corrupt shared filesystems.
 
-It shows a warning and takes only the word "absolutely", on a terminal. A script
-must name the node twice: fence_manual NODE --yes-i-reset-it NODE. Who said it, and
-why (--reason), is kept for ever: clusteradm fence history.`
+On a terminal, the command shows a warning and requires you to type
+"absolutely". A script must name the node twice: fence_manual NODE
+--yes-i-reset-it NODE. Your user name and --reason are recorded permanently in
+"clusteradm fence history".`
 	c.RunE = func(c *cobra.Command, args []string) error {
 		k.prefix = what(c) + ": "
 		if err := k.setNode(args); err != nil {
@@ -62,9 +64,9 @@ why (--reason), is kept for ever: clusteradm fence history.`
 		return a.runAck(c.Context(), k)
 	}
 	f := c.Flags()
-	f.StringVarP(&k.node, "node", "n", "", "the node, as in fence_ack_manual -n NODE")
-	f.StringVar(&k.reset, "yes-i-reset-it", "", "NODE again: confirm without a terminal")
-	f.StringVar(&k.reason, "reason", "", "what you did, for the history")
+	f.StringVarP(&k.node, "node", "n", "", "node to confirm, as in fence_ack_manual -n NODE")
+	f.StringVar(&k.reset, "yes-i-reset-it", "", "confirm without a prompt; the value must be the node's name")
+	f.StringVar(&k.reason, "reason", "", "describe how you reset the node, for the fence history")
 	c.ValidArgsFunction = complete(a, api.PathFence, func(f api.Fence) string { return f.Node })
 	return c
 }
@@ -135,7 +137,7 @@ func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 	}
 	if l.Stale {
 		return api.Fence{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
-			"%sthere is no quorum, so nobody can be fenced, and your word would not help yet", k.prefix)
+			"%sthere is no quorum, so no node can be fenced and a manual confirmation has no effect yet", k.prefix)
 	}
 	return api.Fence{}, a.noFence(ctx, k, l.Items)
 }
@@ -160,7 +162,7 @@ func (a *app) fencedNode(ctx context.Context, node string) (api.Fence, bool) {
 func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 	why, next := "", "clusteradm status"
 	if nl, err := get[api.List[api.Node]](ctx, a, api.PathNodes); err == nil {
-		why, next = "; there is no node of that name", "clusteradm node list"
+		why, next = "; the node does not exist", "clusteradm node list"
 		for _, n := range nl.Items {
 			if n.Name == k.node {
 				why, next = fmt.Sprintf("; the node is %s", n.State), "clusteradm fence history"
@@ -175,7 +177,7 @@ func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 		why += "; open fences: " + strings.Join(s, ", ")
 		next = "clusteradm fence list"
 	}
-	return api.Errorf(api.CodeRefused, next, "%sno open fence for %s%s: nothing waits for you", k.prefix, k.node, why)
+	return api.Errorf(api.CodeRefused, next, "%sno open fence for %s%s: there is nothing to confirm", k.prefix, k.node, why)
 }
 
 // askAck obtains the operator's confirmation and returns the value for FenceAck.Confirm.
@@ -183,16 +185,16 @@ func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 	if k.reset != "" {
 		if k.reset != k.node {
 			return "", api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
-				"%s--yes-i-reset-it %s is not the node %s", k.prefix, k.reset, k.node)
+				"%s--yes-i-reset-it %s does not match the node %s", k.prefix, k.reset, k.node)
 		}
 		return k.node, nil
 	}
 	if !k.script && !isTerminal(a.In) {
 		return "", api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
-			"%sthere is no terminal to ask on, so nobody says that %s was reset", k.prefix, k.node)
+			"%scannot confirm that %s was reset, because standard input is not a terminal", k.prefix, k.node)
 	}
 	if !k.script {
-		fmt.Fprintf(a.Err, "node %s is out of the cluster since %s: %s\n\n", clean(f.Node), when(f.Since), clean(dash(f.Reason)))
+		fmt.Fprintf(a.Err, "node %s has been out of the cluster since %s: %s\n\n", clean(f.Node), when(f.Since), clean(dash(f.Reason)))
 	}
 	out := a.Out
 	if a.format == "json" || a.format == "yaml" {
@@ -265,7 +267,7 @@ func fenceAckFace(ctx context.Context, argv0 string, args []string, o IO) int {
 	defer a.close()
 	k := ack{script: true}
 	var override bool
-	c := a.verb(argv0+" [NODE]", "tell the cluster that you have reset a lost node", nil)
+	c := a.verb(argv0+" [NODE]", "Confirm manually that you have reset a lost node", nil)
 	c.SilenceErrors, c.SilenceUsage = true, true
 	c.Use = argv0 + " [-O] [-n NODE | -s IP | NODE]"
 	c.Args = argsOf("x [NODE]")
@@ -277,18 +279,18 @@ func fenceAckFace(ctx context.Context, argv0 string, args []string, o IO) int {
 	c.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef(argv0+" -h", "%v", err) })
 	c.CompletionOptions.DisableDefaultCmd = true
 	f := c.Flags()
-	f.StringVarP(&k.node, "node", "n", "", "the node")
-	f.StringVarP(&k.addr, "address", "s", "", "the node by its IP address (RHEL 3)")
-	f.BoolVarP(&override, "override", "O", false, "accepted and ignored: the open fence decides")
-	f.StringVar(&k.reset, "yes-i-reset-it", "", "NODE again: confirm without the word")
-	f.StringVar(&k.reason, "reason", "", "what you did, for the history")
+	f.StringVarP(&k.node, "node", "n", "", "node to confirm")
+	f.StringVarP(&k.addr, "address", "s", "", "select the node by its IP address (RHEL 3)")
+	f.BoolVarP(&override, "override", "O", false, "ignored; accepted for compatibility")
+	f.StringVar(&k.reset, "yes-i-reset-it", "", "confirm without a prompt; the value must be the node's name")
+	f.StringVar(&k.reason, "reason", "", "describe how you reset the node, for the fence history")
 	f.BoolP("version", "V", false, "print the version")
 	def := a.Env(EnvSocket)
 	if def == "" {
 		def = DefaultSocket
 	}
-	f.StringVar(&a.socket, "socket", def, "unix socket of clusterd")
-	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "deadline of each request")
+	f.StringVar(&a.socket, "socket", def, "connect to clusterd through this Unix socket")
+	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "time limit for each request")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if err := k.setNode(args); err != nil {
 			return err

@@ -143,8 +143,8 @@ func TestFenceManualWithoutTerminal(t *testing.T) {
 		text string
 	}{
 		"fence_manual n1":                            {9, "next: clusteradm fence_manual n1 --yes-i-reset-it n1"},
-		"fence_manual n1 --yes":                      {9, "no terminal"},
-		"fence_manual n1 --yes-i-reset-it n2":        {9, "is not the node n1"},
+		"fence_manual n1 --yes":                      {9, "not a terminal"},
+		"fence_manual n1 --yes-i-reset-it n2":        {9, "does not match the node n1"},
 		"fence_manual n1 --yes-i-reset-it n1":        {0, ""},
 		"fence ack n1 --yes-i-reset-it n1":           {0, ""},
 		"fence_ack_manual -n n1 --yes-i-reset-it n1": {0, ""},
@@ -173,9 +173,9 @@ func TestFenceManualWithoutFence(t *testing.T) {
 		ans        map[string]any
 		node, text string
 	}{
-		{none, "n2", "no open fence for n2; the node is online: nothing waits for you\nnext: clusteradm fence history\n"},
-		{none, "n9", "no open fence for n9; there is no node of that name: nothing waits for you\nnext: clusteradm node list\n"},
-		{sample(), "n2", "no open fence for n2; the node is online; open fences: n1: nothing waits for you\nnext: clusteradm fence list\n"},
+		{none, "n2", "no open fence for n2; the node is online: there is nothing to confirm\nnext: clusteradm fence history\n"},
+		{none, "n9", "no open fence for n9; the node does not exist: there is nothing to confirm\nnext: clusteradm node list\n"},
+		{sample(), "n2", "no open fence for n2; the node is online; open fences: n1: there is nothing to confirm\nnext: clusteradm fence list\n"},
 	} {
 		f := newFake(t, c.ans)
 		code, seen := f.onTerminal(t, nil, "absolutely\n", "fence_manual", c.node)
@@ -321,7 +321,7 @@ func TestCompat(t *testing.T) {
 		t.Errorf("exit %d, ran %q: %s", code, ran, out.String())
 	}
 	dir := filepath.Join(t.TempDir(), "compat")
-	for _, want := range []string{"2 names linked", "0 names linked"} {
+	for _, want := range []string{"created 2 links", "created 0 links"} {
 		out.Reset()
 		if code := Run(t.Context(), "clusteradm", []string{"compat", "install", dir}, o(&out)); code != 0 || !strings.Contains(out.String(), want) {
 			t.Errorf("exit %d: %s", code, out.String())

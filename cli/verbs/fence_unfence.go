@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) fenceUnfenceCmd() *cobra.Command {
-	c := a.verb("unfence [NODE]", "let a node use the storage again", func(ctx context.Context, args []string) error {
+	c := a.verb("unfence [NODE]", "Restore a fenced node's access to the storage", func(ctx context.Context, args []string) error {
 		q := api.Unfence{Operator: operator(a.Env)}
 		if len(args) == 1 {
 			q.Node = args[0]
@@ -19,24 +19,28 @@ func (a *app) fenceUnfenceCmd() *cobra.Command {
 			return err
 		}
 		if len(t.Results) == 0 && t.OK && (a.format == "table" || a.format == "wide") {
-			return a.printDone(api.Done{}, clean(t.Node)+" may use the storage; none of its fence devices has to be told")
+			return a.printDone(api.Done{}, clean(t.Node)+" may use the storage; none of its fence devices requires unfencing")
 		}
 		l := api.List[api.FenceTestResult]{APIVersion: t.APIVersion, Kind: "FenceTestResultList", Items: t.Results}
 		if err := printList(a, l, fenceTestView(t)); err != nil {
 			return err
 		}
 		if !t.OK {
-			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "%s has not unfenced itself on every device", t.Node)
+			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "unfencing %s failed on at least one device", t.Node)
 		}
 		return nil
 	})
-	c.Long = `Let a node use the storage again; without NODE the one that is asked.
+	c.Long = `Restore a node's access to the storage. Without NODE, the command applies to the
+node that receives the request.
 
-A node that is kept out (fence run --keep-out, fence_clusterd) may come back. A member
-runs "on" of those of its fence devices that ask for it, as persistent reservations do.
-Nodes do that by themselves when they start; do it by hand after such a device was set
-up or changed, on every node and before any of them uses the disks: the first node that
-is let in shuts the others out until they have followed.`
+A node that was kept out by "fence run --keep-out" or fence_clusterd is allowed
+to rejoin. A node that is a member runs the "on" action of each of its fence
+devices that requires unfencing, such as devices that use persistent
+reservations.
+
+Nodes unfence themselves when they start. After you add or change such a device,
+run this command on every node before any node uses the disks. The first node
+that is unfenced locks the other nodes out until they are unfenced too.`
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return c
 }

@@ -28,7 +28,7 @@ func fenceDeviceView() view[api.FenceDevice] {
 				}
 				return join(s)
 			}},
-			{head: "REACHED FROM", cell: func(d api.FenceDevice) string {
+			{head: "REACHABLE FROM", cell: func(d api.FenceDevice) string {
 				if len(d.Executors) == 0 {
 					return "all nodes"
 				}
@@ -61,12 +61,12 @@ func fenceMethodsView() view[api.FenceMethods] {
 		name: func(m api.FenceMethods) string { return m.Node },
 		cols: []col[api.FenceMethods]{
 			{head: "NODE", cell: func(m api.FenceMethods) string { return m.Node }},
-			{head: "IN THIS ORDER", cell: api.FenceMethods.Order},
-			{head: "THEN", cell: func(m api.FenceMethods) string {
+			{head: "METHODS", cell: api.FenceMethods.Order},
+			{head: "AFTER FENCING", cell: func(m api.FenceMethods) string {
 				if m.Off {
-					return "left off"
+					return "stays off"
 				}
-				return "brought back"
+				return "restarts"
 			}},
 		},
 	}
@@ -81,7 +81,7 @@ func fenceTestView(t api.FenceTested) view[api.FenceTestResult] {
 			{head: "METHOD", cell: func(r api.FenceTestResult) string { return r.Method }},
 			{head: "DEVICE", cell: func(r api.FenceTestResult) string { return dash(r.Device) }},
 			{head: "OK", cell: func(r api.FenceTestResult) string { return strconv.FormatBool(r.OK) }},
-			{head: "ANSWER", cell: func(r api.FenceTestResult) string { return dash(strings.SplitN(r.Text, "\n", 2)[0]) }},
+			{head: "RESULT", cell: func(r api.FenceTestResult) string { return dash(strings.SplitN(r.Text, "\n", 2)[0]) }},
 		},
 	}
 }
@@ -90,7 +90,7 @@ func fenceTestView(t api.FenceTested) view[api.FenceTestResult] {
 func keyValue(cmd, s string) (string, string, error) {
 	k, v, ok := strings.Cut(s, "=")
 	if !ok || k == "" {
-		return "", "", usagef("", "%s: %q is not NAME=VALUE", cmd, s)
+		return "", "", usagef("", "%s: invalid argument %q: must be NAME=VALUE", cmd, s)
 	}
 	return k, v, nil
 }
@@ -102,7 +102,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		replace           bool
 	)
 	devices := complete(a, api.PathFenceDevices, func(d api.FenceDevice) string { return d.Name })
-	add := a.verb("add NAME AGENT", "set a fence device up", func(ctx context.Context, args []string) error {
+	add := a.verb("add NAME AGENT", "Add a fence device", func(ctx context.Context, args []string) error {
 		const cmd = "fence device add"
 		q := api.FenceDeviceSet{Name: args[0], Agent: args[1], Params: map[string]string{}, Executors: from, TimeoutNS: timeout, Replace: replace}
 		for _, s := range set {
@@ -112,7 +112,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 			}
 			if agent.Secret(k) {
 				return usagef("clusteradm fence device add "+args[0]+" "+args[1]+" --secret-file "+k+"=FILE",
-					"%s: %s is a secret: on the command line every user of this host can read it", cmd, k)
+					"%s: %s is a secret and must be read from a file, because every user of this host can read the command line", cmd, k)
 			}
 			q.Params[k] = v
 		}
@@ -131,7 +131,7 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
 		if err != nil && len(q.Secret) > 0 && strings.Contains(err.Error(), `unknown field "secret"`) {
 			// The leader runs release 0.2.0, which accepted this command before the upgrade began.
-			a.warn("the leader's version stores and shows these options in clear: " + strings.Join(q.Secret, ", ") +
+			a.warn("the leader runs an older version that stores and shows these options in plain text: " + strings.Join(q.Secret, ", ") +
 				"; repeat the command with --replace after the upgrade")
 			q.Secret = nil
 			d, err = post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
@@ -141,26 +141,27 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		}
 		return printOne(a, d, fenceDeviceView())
 	})
-	add.Long = `Set a fence device up: AGENT is a fence agent of ClusterLabs (fence_ipmilan, …), and
---set its options by the names that its man page gives. Secrets come from files. The
-cluster asks the agent what it can do, so it must be installed on the node that leads,
-and on every node that is to run it.
+	add.Long = `Add a fence device. AGENT is a ClusterLabs fence agent, such as fence_ipmilan.
+Set its options with --set, using the names in its man page, and pass secrets
+with --secret-file. The cluster reads the agent's metadata, so the agent must be
+installed on the leader and on every node that will run it.
 
-A device fences nobody until a node's methods use it: clusteradm fence method set.`
+A device is not used until you add it to a node's fence methods with "clusteradm
+fence method set".`
 	f := add.Flags()
-	f.StringArrayVar(&set, "set", nil, "option of the agent, NAME=VALUE; may be repeated")
-	f.StringArrayVar(&secret, "secret-file", nil, "secret option, NAME=FILE (- is standard input); may be repeated")
-	f.StringSliceVar(&from, "from", nil, "the only nodes that reach the device; may be repeated")
-	f.DurationVar(&timeout, "timeout", 0, "of one action; 0 is 60s")
-	f.BoolVar(&replace, "replace", false, "change the device of that name")
-	list := a.verb("list", "list the fence devices", func(ctx context.Context, _ []string) error {
+	f.StringArrayVar(&set, "set", nil, "set an option of the agent, as NAME=VALUE; may be repeated")
+	f.StringArrayVar(&secret, "secret-file", nil, "read a secret option from a file, as NAME=FILE (- is standard input); may be repeated")
+	f.StringSliceVar(&from, "from", nil, "run the agent only on these nodes, which can reach the device; may be repeated")
+	f.DurationVar(&timeout, "timeout", 0, "time limit for one action of the agent (default 60s)")
+	f.BoolVar(&replace, "replace", false, "replace an existing device with the same name")
+	list := a.verb("list", "List the fence devices", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.FenceDevice]](ctx, a, api.PathFenceDevices)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, fenceDeviceView())
 	})
-	rm := a.verb("rm NAME", "forget a fence device", func(ctx context.Context, args []string) error {
+	rm := a.verb("rm NAME", "Remove a fence device", func(ctx context.Context, args []string) error {
 		d, err := a.delete(ctx, api.PathFenceDevices+"/"+url.PathEscape(args[0]))
 		if err != nil {
 			return err
@@ -168,13 +169,13 @@ A device fences nobody until a node's methods use it: clusteradm fence method se
 		return a.printDone(d, "fence device "+args[0]+" is deleted")
 	})
 	rm.ValidArgsFunction = devices
-	return a.group(&cobra.Command{Use: "device", Short: "what switches nodes off"}, add, alias(list, "ls"), alias(rm, "delete", "remove"))
+	return a.group(&cobra.Command{Use: "device", Short: "Manage fence devices"}, add, alias(list, "ls"), alias(rm, "delete", "remove"))
 }
 
 func (a *app) fenceMethodCmd() *cobra.Command {
 	var off bool
 	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
-	set := a.verb("set NODE METHOD...", "say how a node is fenced", func(ctx context.Context, args []string) error {
+	set := a.verb("set NODE METHOD...", "Set the fence methods of a node", func(ctx context.Context, args []string) error {
 		q := api.FenceMethods{Node: args[0], Off: off}
 		for _, s := range args[1:] {
 			m, err := parseMethod(s)
@@ -189,25 +190,27 @@ func (a *app) fenceMethodCmd() *cobra.Command {
 		}
 		return printOne(a, m, fenceMethodsView())
 	})
-	set.Long = `Say how a node is fenced: the methods are tried in this order, again and again, until one
-succeeds. The cut at the targets is always the first, an operator's word always counts.
+	set.Long = `Set the fence methods of a node. The methods are tried in the given order, and
+the list is repeated until one method succeeds. Target-level fencing is always
+tried first. Manual confirmation is always accepted. Each METHOD has this form:
 
   NAME=DEVICE[:PLUG][,DEVICE[:PLUG]...]
 
-All devices of a method must succeed: two power supplies are pdu=pdu1:4,pdu2:4, and both
-are off before either is on again. PLUG is what the device calls the node.
+PLUG identifies the node on the device, for example by its outlet number. All
+devices of a method must succeed. For a node with two power supplies, use
+pdu=pdu1:4,pdu2:4. Both outlets are turned off before either is turned on again.
 
   clusteradm fence method set n2 ipmi=bmc2 pdu=pdu1:4,pdu2:4`
 	set.Args = cobra.MinimumNArgs(2)
-	set.Flags().BoolVar(&off, "off", false, "leave the node off; otherwise it is brought back")
-	list := a.verb("list", "list how each node is fenced", func(ctx context.Context, _ []string) error {
+	set.Flags().BoolVar(&off, "off", false, "leave the node powered off after fencing instead of restarting it")
+	list := a.verb("list", "List the fence methods of each node", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.FenceMethods]](ctx, a, api.PathFenceMethods)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, fenceMethodsView())
 	})
-	wipe := a.verb("clear NODE", "forget the methods of a node", func(ctx context.Context, args []string) error {
+	wipe := a.verb("clear NODE", "Remove all fence methods of a node", func(ctx context.Context, args []string) error {
 		m, err := post[api.FenceMethods](ctx, a, api.PathFenceMethods, api.FenceMethods{Node: args[0]})
 		if err != nil {
 			return err
@@ -215,7 +218,7 @@ are off before either is on again. PLUG is what the device calls the node.
 		return printOne(a, m, fenceMethodsView())
 	})
 	set.ValidArgsFunction, wipe.ValidArgsFunction = nodes, nodes
-	return a.group(&cobra.Command{Use: "method", Short: "how nodes are fenced"}, set, alias(list, "ls"), wipe)
+	return a.group(&cobra.Command{Use: "method", Short: "Manage the fence methods of nodes"}, set, alias(list, "ls"), wipe)
 }
 
 // parseMethod parses NAME=DEVICE[:PLUG],….
@@ -228,7 +231,7 @@ func parseMethod(s string) (api.FenceMethod, error) {
 	for _, u := range strings.Split(uses, ",") {
 		dev, plug, _ := strings.Cut(u, ":")
 		if dev == "" {
-			return m, usagef("clusteradm fence method set --help", "fence method set: %q names no device", s)
+			return m, usagef("clusteradm fence method set --help", "fence method set: method %q has an empty device name", s)
 		}
 		m.Uses = append(m.Uses, api.FenceUse{Device: dev, Plug: plug})
 	}
@@ -238,27 +241,29 @@ func parseMethod(s string) (api.FenceMethod, error) {
 func (a *app) fenceRunCmd() *cobra.Command {
 	var confirm, reason string
 	var keep bool
-	c := a.verb("run NODE", "fence a node that is a member", func(ctx context.Context, args []string) error {
+	c := a.verb("run NODE", "Evict a running node and fence it", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathFenceRun, api.FenceRun{Node: args[0], Reason: reason, Confirm: confirm, KeepOut: keep, Operator: operator(a.Env)})
 		if err != nil {
 			return err
 		}
 		return a.printDone(d, "node "+args[0]+" is evicted and being fenced")
 	})
-	c.Long = `Fence a node that is a member: it is evicted, and then stopped as a dead one would be.
-What runs on it ends. --confirm repeats the node's name.
+	c.Long = `Evict a member from the cluster, and fence it like a failed node. Everything
+that runs on the node is stopped. You must repeat the node's name with
+--confirm.
 
-A node whose clusterd still runs comes back by itself once it has proved that nothing of
-its storage is left; with --keep-out only after clusteradm fence unfence NODE.`
-	c.Flags().StringVar(&confirm, "confirm", "", "NODE again")
-	c.Flags().StringVar(&reason, "reason", "", "why, for the history")
-	c.Flags().BoolVar(&keep, "keep-out", false, "do not let it come back by itself")
+If clusterd is still running on the node, the node rejoins automatically after
+it has verified that it no longer uses any cluster storage. With --keep-out, the
+node can rejoin only after "clusteradm fence unfence NODE".`
+	c.Flags().StringVar(&confirm, "confirm", "", "confirm the action; the value must be the node's name")
+	c.Flags().StringVar(&reason, "reason", "", "record this reason in the fence history")
+	c.Flags().BoolVar(&keep, "keep-out", false, "prevent the node from rejoining until \"fence unfence\"")
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return c
 }
 
 func (a *app) fenceTestCmd() *cobra.Command {
-	c := a.verb("test NODE", "ask the fence devices of a node how they are; changes nothing", func(ctx context.Context, args []string) error {
+	c := a.verb("test NODE", "Test the fence devices of a node without fencing it", func(ctx context.Context, args []string) error {
 		t, err := post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: args[0]})
 		if err != nil {
 			return err
@@ -268,7 +273,7 @@ func (a *app) fenceTestCmd() *cobra.Command {
 			return err
 		}
 		if !t.OK {
-			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "%s could not be fenced by every method that is configured", t.Node)
+			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "at least one fence method of %s failed the test", t.Node)
 		}
 		return nil
 	})

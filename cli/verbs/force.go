@@ -12,35 +12,40 @@ import (
 )
 
 func (a *app) clusterCmd() *cobra.Command {
-	return a.group(&cobra.Command{Use: "cluster", Short: "the cluster as a whole"}, a.saveCmd(), a.rotateKeysCmd(), a.certificateCmd(), a.forceCmd())
+	return a.group(&cobra.Command{Use: "cluster", Short: "Manage cluster backups, keys and disaster recovery"}, a.saveCmd(), a.rotateKeysCmd(), a.certificateCmd(), a.forceCmd())
 }
 
 func (a *app) forceCmd() *cobra.Command {
 	const name = "cluster force-quorum"
 	var reset, reason string
 	var options api.RollbackOptions
-	c := a.verb("force-quorum", "go on after the majority of the voters is lost for good", nil)
-	c.Long = `Make the state of this node that of the whole cluster, because so many voters are lost
-for good that the others can never be a majority again. Run it on one of the nodes that
-are left; if another one knows more, it says which.
+	c := a.verb("force-quorum", "Force quorum after a majority of the voters is permanently lost", nil)
+	c.Long = `Force quorum after so many voters are permanently lost that the remaining voters
+can never form a majority. The state of this node becomes the state of the whole
+cluster, and changes that only the lost nodes had are discarded. Run the command
+on one of the remaining nodes. If another remaining node has a newer state, the
+command names that node.
 
-Every member that does not answer must be off, and stay off until it reaches this node:
-from then on it counts as fenced, on your word. To reset it is not enough. Several that
-start again where they do not reach this node go on as a second cluster with the same
-disks. What only the lost ones knew is lost. The others that live come along by
-themselves, and so does a lost one that is started where it reaches this node.
+Every member that does not respond must be powered off, and must stay off until
+it can reach this node. Resetting it is not enough. Your confirmation marks
+these members as fenced. If several of them start where they cannot reach this
+node, they form a second cluster that uses the same disks (split brain). The
+remaining nodes rejoin automatically, and so does a lost node that is started
+where it can reach this node.
 
-Two clusters that hear of each other both stop. Choose the one that stays with this very
-command, on a node of it; clusteradm status on either side tells how the two differ.
+When the two partitions of a split brain detect each other, both stop serving.
+"clusteradm status" on either side shows how they differ. To choose the
+partition to keep, run this command on one of its nodes.
 
-It shows a warning and takes only the word "absolutely", on a terminal. A script must
-name the lost nodes: --yes-i-reset-them n2,n3 (none, if all answer and cannot go on). Who said it, and why (--reason), is kept
-for ever: clusteradm fence history.`
-	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 --reason 'the other room burnt'"
+On a terminal, the command shows a warning and requires you to type
+"absolutely". A script must name the lost nodes, as in --yes-i-reset-them n2,n3.
+Use the value "none" if all nodes respond but the cluster cannot continue. Your
+user name and --reason are recorded permanently in "clusteradm fence history".`
+	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 --reason 'fire in the other server room'"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		ctx := c.Context() // no deadline, because the operator may need to walk to the machines
 		if a.addr != "" {
-			return usagef("", "%s: it is asked on the node itself, not with --addr", name)
+			return usagef("", "%s: --addr is not supported; run the command on the node itself", name)
 		}
 		pctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
@@ -67,8 +72,8 @@ for ever: clusteradm fence history.`
 		d.Warning = warning
 		return a.printDone(d, d.Message)
 	}
-	c.Flags().StringVar(&reset, "yes-i-reset-them", "", "the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")
-	c.Flags().StringVar(&reason, "reason", "", "what happened, for the history")
+	c.Flags().StringVar(&reset, "yes-i-reset-them", "", "confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
+	c.Flags().StringVar(&reason, "reason", "", "record this reason in the fence history")
 	addRollbackFlags(c, &options, api.ReservationsKeep)
 	return c
 }
@@ -79,16 +84,16 @@ func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.Forc
 	again := fmt.Sprintf("clusteradm %s --yes-i-reset-them %s", name, lost)
 	if reset != "" {
 		if reset != lost {
-			return "", api.Errorf(api.CodeRefused, again, "%s: --yes-i-reset-them %s: the members that do not answer are %s", name, reset, lost)
+			return "", api.Errorf(api.CodeRefused, again, "%s: --yes-i-reset-them %s does not match the members that do not respond: %s", name, reset, lost)
 		}
 		return lost, nil
 	}
 	if !isTerminal(a.In) {
-		return "", api.Errorf(api.CodeRefused, again, "%s: there is no terminal on which to confirm that these nodes are off until they can reach this node: %s", name, lost)
+		return "", api.Errorf(api.CodeRefused, again, "%s: standard input is not a terminal, so you must confirm with a flag that these nodes are off until they can reach this node: %s", name, lost)
 	}
-	fmt.Fprintf(a.Err, "the state of %s becomes that of the cluster\nlost:      %s\ncome along: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
+	fmt.Fprintf(a.Err, "The state of %s becomes the state of the whole cluster.\nlost nodes:      %s\nsurviving nodes: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
 	if len(p.Lost) > 0 {
-		fmt.Fprintln(a.Err, "The lost ones must be off, and stay off until they reach this node.")
+		fmt.Fprintln(a.Err, "The lost nodes must be powered off, and must stay off until they can reach this node.")
 	}
 	fmt.Fprint(a.Err, "\n"+manual.Warning(clean(lost))+manual.Prompt)
 	word, err := readLine(ctx, a.In)

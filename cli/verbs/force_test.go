@@ -33,7 +33,7 @@ func TestForceQuorumOnTerminal(t *testing.T) {
 		f := newFake(t, forced())
 		got, seen := f.onTerminal(t, nil, typed, "cluster", "force-quorum", "--reason", "fire")
 		if got != code || !strings.Contains(seen, "About to override fencing for n2,n3.\n") || !strings.Contains(seen, prompt) ||
-			!strings.Contains(seen, "warning: the arbiter does not answer") || !strings.Contains(seen, "come along: n4") {
+			!strings.Contains(seen, "warning: the arbiter does not answer") || !strings.Contains(seen, "surviving nodes: n4") {
 			t.Errorf("%q: exit %d, want %d; seen %q", typed, got, code, seen)
 		}
 		r := sent(f, "POST /v1/quorum/force")
@@ -55,15 +55,15 @@ func TestQuorumCommands(t *testing.T) {
 		body string // a value in the request body
 	}{
 		{"cluster force-quorum", 9, "next: clusteradm cluster force-quorum --yes-i-reset-them n2,n3", ""},
-		{"cluster force-quorum --yes", 9, "no terminal", ""},
-		{"cluster force-quorum --yes-i-reset-them n2", 9, "do not answer are n2,n3", ""},
+		{"cluster force-quorum --yes", 9, "not a terminal", ""},
+		{"cluster force-quorum --yes-i-reset-them n2", 9, "do not respond: n2,n3", ""},
 		{"cluster force-quorum --yes-i-reset-them n2,n3", 0, "this node's state is the cluster's now", "n2,n3"},
-		{"quorum two-node", 2, "give --arbiter or --off", ""},
-		{"quorum two-node --off --arbiter h", 2, "give --arbiter or --off", ""},
+		{"quorum two-node", 2, "specify either --arbiter or --off", ""},
+		{"quorum two-node --off --arbiter h", 2, "specify either --arbiter or --off", ""},
 		{"quorum two-node --arbiter h --token-file -", 0, "set", "secret"},
-		{"quorum two-node --arbiter h", 2, "--token-file is missing", ""},
+		{"quorum two-node --arbiter h", 2, "--token-file is required", ""},
 		{"quorum two-node --off", 0, "set", ""},
-		{"quorum expected-votes x", 2, "is no number", ""},
+		{"quorum expected-votes x", 2, "invalid number", ""},
 		{"quorum expected-votes 4", 9, "next: clusteradm quorum expected-votes 3", ""},
 	} {
 		f := newFake(t, forced())

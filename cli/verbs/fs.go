@@ -21,7 +21,7 @@ import (
 // fsCmd returns the fs commands. They work directly on a device, and only status and mount need the
 // daemon.
 func (a *app) fsCmd() *cobra.Command {
-	return a.group(&cobra.Command{Use: "fs", Short: "GFS2 filesystems: mounted, and their structures on a device"},
+	return a.group(&cobra.Command{Use: "fs", Short: "Manage and inspect GFS2 filesystems"},
 		a.fsStatusCmd(), a.fsMountCmd(), a.fsUmountCmd(), a.fsDfCmd(), a.fsJournalsCmd(), a.fsDumpCmd(), a.fsEditCmd(), a.fsSaveCmd(), a.fsRestoreCmd())
 }
 
@@ -48,7 +48,7 @@ func fsError(cmd string, err error) error {
 }
 
 func (a *app) fsDumpCmd() *cobra.Command {
-	c := a.verb("dump DEVICE [VIEW]", "show a structure: superblock, inode, resource groups, journals, any block", func(ctx context.Context, args []string) error {
+	c := a.verb("dump DEVICE [VIEW]", "Show an on-disk structure, such as the superblock, an inode or a journal", func(ctx context.Context, args []string) error {
 		view := "sb"
 		if len(args) > 1 {
 			view = args[1]
@@ -83,12 +83,12 @@ func (a *app) fsDumpCmd() *cobra.Command {
 		}
 		return fsError("fs dump", err)
 	})
-	c.Long = `Show a structure of a GFS2 filesystem as it lies on the device. DEVICE is a block
-device, a file, or iscsi://HOST/IQN/LUN; it may be mounted, and then the newest changes
-may still be in a node's memory.
+	c.Long = `Show an on-disk structure of a GFS2 filesystem. DEVICE is a block device, a file
+or iscsi://HOST/IQN/LUN. If the filesystem is mounted, the newest changes may
+still be in a node's memory and are not shown.
 
 VIEW is one of ` + edit.Views + `.
-It prints what gfs2_edit -p prints; -o json gives every field with its name.
+The output matches that of gfs2_edit -p. -o json prints every field by name.
 
   clusteradm fs dump /dev/vg/lv rindex
   clusteradm fs dump /dev/vg/lv /home/file -o json`
@@ -98,16 +98,17 @@ It prints what gfs2_edit -p prints; -o json gives every field with its name.
 
 func (a *app) fsEditCmd() *cobra.Command {
 	var force bool
-	c := a.verb("edit DEVICE BLOCK FIELD=VALUE...", "change fields of a structure", nil)
+	c := a.verb("edit DEVICE BLOCK FIELD=VALUE...", "Change fields of an on-disk structure", nil)
 	c.Args = func(c *cobra.Command, args []string) error {
 		return argsOf("edit DEVICE BLOCK FIELD=VALUE")(c, args[:min(len(args), 3)])
 	}
-	c.Long = `Change fields of the structure in a block, and say what they were. All of them are
-changed or none. The checksums of resource groups and log headers are made right,
-unless you set them yourself.
+	c.Long = `Change fields of the structure in a block, and print their old values. Either
+all fields are changed or none. The checksums of resource groups and log headers
+are updated, unless you set them yourself.
 
-BLOCK is a number or a view of "fs dump"; FIELD a name that "fs dump DEVICE BLOCK -o json" shows.
-This repairs nothing else that depends on the field: that is what fsck-gfs does.
+BLOCK is a block number or a view of "fs dump". FIELD is a name that "fs dump
+DEVICE BLOCK -o json" shows. The command does not update other structures that
+depend on the field. Use fsck-gfs to repair those.
 
   clusteradm fs edit /dev/vg/lv 4657 di_nlink=1
   clusteradm fs edit /dev/vg/lv sb sb_locktable=cluster:fs`
@@ -118,7 +119,7 @@ This repairs nothing else that depends on the field: that is what fsck-gfs does.
 		for _, s := range args[2:] {
 			k, v, ok := strings.Cut(s, "=")
 			if !ok || k == "" {
-				return usagef(c.CommandPath()+" --help", "fs edit: %q is not FIELD=VALUE", s)
+				return usagef(c.CommandPath()+" --help", "fs edit: invalid argument %q: must be FIELD=VALUE", s)
 			}
 			sets = append(sets, edit.Set{Field: k, Value: v})
 		}
@@ -144,7 +145,7 @@ This repairs nothing else that depends on the field: that is what fsck-gfs does.
 		}
 		return nil
 	}
-	c.Flags().BoolVar(&force, "force", false, "although a journal is dirty or damaged: you know that no node has the filesystem mounted")
+	c.Flags().BoolVar(&force, "force", false, "edit even if a journal is dirty or damaged; make sure that no node has the filesystem mounted")
 	c.ValidArgsFunction = nil
 	return c
 }
@@ -165,13 +166,14 @@ func editBlock(d disk.Device, f *gfsfs.FS, block string, sets []edit.Set) ([]edi
 
 func (a *app) fsSaveCmd() *cobra.Command {
 	var o savemeta.Options
-	c := a.verb("savemeta DEVICE FILE", "save the metadata of a filesystem, without any user's data", nil)
-	c.Long = `Save the metadata of a GFS2 filesystem into a small new FILE, to look at damage elsewhere
-or to ask others about it. "fs restoremeta" makes a filesystem of it on which fsck-gfs finds
-the same.
+	c := a.verb("savemeta DEVICE FILE", "Save the metadata of a filesystem without the file contents", nil)
+	c.Long = `Save the metadata of a GFS2 filesystem to the new file FILE, so that you can
+analyze damage on another machine or send it to support. "fs restoremeta"
+recreates a filesystem from FILE, in which fsck-gfs finds the same errors.
 
-The file holds no content of files, links and extended attributes, wherever it lies: in
-dinodes and in journals neither. It holds names; --no-names replaces them.
+FILE does not include the contents of files, symbolic links or extended
+attributes, even those stored in dinodes or journals. It does include their
+names, unless you use --no-names.
 
   clusteradm fs savemeta /dev/vg/lv /tmp/lv.meta --no-names`
 	c.RunE = func(c *cobra.Command, args []string) error { // no deadline, because reading can take a long time
@@ -190,11 +192,11 @@ dinodes and in journals neither. It holds names; --no-names replaces them.
 		}
 		text := fmt.Sprintf("%d blocks of %d inodes saved in %s", st.Blocks, st.Inodes, args[1])
 		if st.Damaged > 0 {
-			text += fmt.Sprintf("; %d places are damaged and could not be followed", st.Damaged)
+			text += fmt.Sprintf("; skipped %d damaged structures", st.Damaged)
 		}
 		return a.printMeta(st, text)
 	}
-	c.Flags().BoolVar(&o.NoNames, "no-names", false, "replace the names of files and of their attributes")
+	c.Flags().BoolVar(&o.NoNames, "no-names", false, "obfuscate the names of files and extended attributes")
 	c.ValidArgsFunction = nil
 	return c
 }
@@ -225,13 +227,15 @@ func (a *app) printMeta(st savemeta.Stats, text string) error {
 }
 
 func (a *app) fsRestoreCmd() *cobra.Command {
-	c := a.verb("restoremeta FILE DEVICE", "make a filesystem without data of saved metadata", nil)
-	c.Long = `Make a filesystem of the metadata that "fs savemeta" saved in FILE, to run fsck-gfs on it or
-look around with "fs dump". Its files have their sizes and no content. DEVICE is a file, new
-or empty, that becomes as large as the filesystem was and takes little space; or a block
-device, on which everything is lost.
+	c := a.verb("restoremeta FILE DEVICE", "Recreate a filesystem from saved metadata, without the file contents", nil)
+	c.Long = `Recreate a filesystem from the metadata that "fs savemeta" saved in FILE, so
+that you can run fsck-gfs on it or inspect it with "fs dump". Its files have
+their original sizes but no contents.
 
-FILE is verified to its end before anything is written, and what was written is read back.
+If DEVICE is a new or empty file, it becomes a sparse image as large as the
+original filesystem. If DEVICE is a block device, all data on it is lost.
+
+The command verifies all of FILE before it writes, and reads back what it wrote.
 
   clusteradm fs restoremeta /tmp/lv.meta /tmp/lv.img`
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -269,7 +273,7 @@ func (a *app) restoreMeta(ctx context.Context, file, target string) (savemeta.St
 	if isFile && fi == nil || isFile && fi.Size() == 0 {
 		err = makeSparse(target, h.Size)
 	} else if err = gfs.RefuseMounted(target); err == nil {
-		if err = a.confirm(ctx, fmt.Sprintf("fs restoremeta: everything on %s is lost", target)); err == nil && isFile {
+		if err = a.confirm(ctx, fmt.Sprintf("overwrite all data on %s", target)); err == nil && isFile {
 			err = makeSparse(target, h.Size)
 		}
 	}

@@ -28,7 +28,7 @@ func (a *app) fsStatusCmd() *cobra.Command {
 			{head: "FILESYSTEM", cell: func(f api.Filesystem) string { return f.Table }},
 			{head: "STATE", cell: func(f api.Filesystem) string { return f.State }},
 			{head: "HOSTS", cell: func(f api.Filesystem) string { return dash(join(f.Hosts)) }},
-			{head: "WAITS FOR", cell: func(f api.Filesystem) string { return dash(join(f.Waits)) }},
+			{head: "WAITING FOR", cell: func(f api.Filesystem) string { return dash(join(f.Waits)) }},
 			{head: "LAST REPLAY", cell: func(f api.Filesystem) string {
 				if len(f.Replays) == 0 {
 					return "-"
@@ -42,22 +42,25 @@ func (a *app) fsStatusCmd() *cobra.Command {
 			}},
 		},
 	}
-	c := a.verb("status", "list the GFS2 filesystems that hosts share now", func(ctx context.Context, _ []string) error {
+	c := a.verb("status", "List the shared GFS2 filesystems that are mounted", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Filesystem]](ctx, a, api.PathFilesystems)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, v)
 	})
-	c.Long = `List the GFS2 filesystems that hosts of the cluster have mounted together: who has each, whether
-its locks are given out, and what they wait for if not. After a host died another one replays its
-journal; the last replay is shown, and all of them with -o json.`
+	c.Long = `List the GFS2 filesystems that are mounted in the cluster. For each filesystem,
+the command shows which hosts have it mounted, whether locks are being granted
+and, if not, what locking is waiting for.
+
+After a host fails, another host replays its journal. The table shows the last
+replay, and -o json shows all replays.`
 	return c
 }
 
 func (a *app) fsMountCmd() *cobra.Command {
 	var opts string
-	c := a.verb("mount DEVICE DIRECTORY", "mount a GFS2 filesystem on this host", func(_ context.Context, args []string) error {
+	c := a.verb("mount DEVICE DIRECTORY", "Mount a GFS2 filesystem on this host", func(_ context.Context, args []string) error {
 		face := []string{args[0], args[1]}
 		if opts != "" {
 			face = append(face, "-o", opts)
@@ -67,15 +70,16 @@ func (a *app) fsMountCmd() *cobra.Command {
 		}
 		return a.printDone(api.Done{}, fmt.Sprintf("%s is mounted on %s", args[0], args[1]))
 	})
-	c.Long = `Mount a GFS2 filesystem as "mount -t gfs2" does where our helper is installed: it is refused, with
-the reason, where this host is no member in good standing of the filesystem's cluster.`
-	c.Flags().StringVar(&opts, "options", "", "mount options, as after mount -o")
+	c.Long = `Mount a GFS2 filesystem, like "mount -t gfs2" with the Blockhouse mount helper
+installed. The command refuses to mount, and prints the reason, unless this host
+is an active member of the filesystem's cluster.`
+	c.Flags().StringVar(&opts, "options", "", "mount options, as for mount -o")
 	c.ValidArgsFunction = nil
 	return c
 }
 
 func (a *app) fsUmountCmd() *cobra.Command {
-	c := a.verb("umount DIRECTORY", "unmount a GFS2 filesystem on this host", func(_ context.Context, args []string) error {
+	c := a.verb("umount DIRECTORY", "Unmount a GFS2 filesystem on this host", func(_ context.Context, args []string) error {
 		switch err := unix.Unmount(args[0], 0); {
 		case errors.Is(err, unix.EBUSY):
 			return api.Errorf(api.CodeConflict, "fuser -vm "+args[0], "%s is in use", args[0])
@@ -120,7 +124,7 @@ type FSUsage struct {
 }
 
 func (a *app) fsDfCmd() *cobra.Command {
-	c := a.verb("df TARGET", "show how full a GFS2 filesystem is", func(ctx context.Context, args []string) error {
+	c := a.verb("df TARGET", "Show the size and free space of a GFS2 filesystem", func(ctx context.Context, args []string) error {
 		var u tool.Usage
 		err := look(ctx, args[0], func(f *gfsfs.FS) (err error) {
 			u, err = tool.ReadUsage(f)
@@ -143,8 +147,9 @@ func (a *app) fsDfCmd() *cobra.Command {
 			},
 		})
 	})
-	c.Long = `Show how full a GFS2 filesystem is, by its resource groups. TARGET is a mount point or a device;
-of a mounted one it is what has reached the disk.`
+	c.Long = `Show the size and free space of a GFS2 filesystem, calculated from its resource
+groups. TARGET is a mount point or a device. For a mounted filesystem, the
+numbers include only changes that have been written to disk.`
 	c.ValidArgsFunction = nil
 	return c
 }
@@ -172,7 +177,7 @@ func journalState(f *gfsfs.FS, n int) string {
 }
 
 func (a *app) fsJournalsCmd() *cobra.Command {
-	c := a.verb("journals TARGET", "list the journals of a GFS2 filesystem, and whether one must be replayed", func(ctx context.Context, args []string) error {
+	c := a.verb("journals TARGET", "List the journals of a GFS2 filesystem and show which need to be replayed", func(ctx context.Context, args []string) error {
 		l := api.List[FSJournal]{}
 		err := look(ctx, args[0], func(f *gfsfs.FS) error {
 			n, err := f.Journals()
@@ -198,8 +203,9 @@ func (a *app) fsJournalsCmd() *cobra.Command {
 			},
 		})
 	})
-	c.Long = `List the journals of a GFS2 filesystem. Each host that has it mounted uses one; "gfs2_jadd -j 1
-DIRECTORY" adds one. TARGET is a mount point or a device.`
+	c.Long = `List the journals of a GFS2 filesystem. TARGET is a mount point or a device.
+Each host that mounts the filesystem needs its own journal. To add a journal,
+run "gfs2_jadd -j 1 DIRECTORY".`
 	c.ValidArgsFunction = nil
 	return c
 }

@@ -59,7 +59,7 @@ func volumeWords(c *cobra.Command, flag string, names []string) (api.Words, erro
 }
 
 func (a *app) hostCmd() *cobra.Command {
-	list := a.verb("list", "list the hosts outside the cluster that may attach disks",
+	list := a.verb("list", "List the hosts outside the cluster that may attach disks",
 		func(ctx context.Context, _ []string) error {
 			l, err := get[api.List[api.Host]](ctx, a, api.PathHosts)
 			if err != nil {
@@ -67,7 +67,7 @@ func (a *app) hostCmd() *cobra.Command {
 			}
 			return printList(a, l, hostView())
 		})
-	remove := a.verb("remove NAME", "remove a host that has no disks, and its token",
+	remove := a.verb("remove NAME", "Remove a host that has no disks, and revoke its token",
 		func(ctx context.Context, args []string) error {
 			d, err := a.delete(ctx, api.PathHosts+"/"+url.PathEscape(args[0]))
 			if err != nil {
@@ -79,8 +79,8 @@ func (a *app) hostCmd() *cobra.Command {
 	for _, c := range []*cobra.Command{remove, set, revoke} {
 		c.ValidArgsFunction = complete(a, api.PathHosts, func(h api.Host) string { return h.Name })
 	}
-	tokens := a.group(&cobra.Command{Use: "token", Short: "manage the tokens of hosts"}, a.hostTokenCreateCmd(), revoke)
-	return a.group(&cobra.Command{Use: "host", Short: "manage the hosts outside the cluster that attach disks"},
+	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of hosts"}, a.hostTokenCreateCmd(), revoke)
+	return a.group(&cobra.Command{Use: "host", Short: "Manage the hosts outside the cluster that attach disks"},
 		tokens, list, set, remove)
 }
 
@@ -104,7 +104,7 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 		volumes []string
 		valid   lifetimeFlag
 	)
-	c = a.verb("create NAME FILE", "create the token with which a host attaches disks",
+	c = a.verb("create NAME FILE", "Create a token that allows a host to attach disks",
 		func(ctx context.Context, args []string) error {
 			name, file := args[0], args[1]
 			words, err := volumeWords(c, "volume", volumes)
@@ -122,7 +122,7 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 				}
 				t, err := post[api.HostToken](ctx, a, api.PathHosts, q)
 				if err != nil && api.AsError(err).Code == api.CodeTimeout {
-					return t, api.Errorf(api.CodeTimeout, "the same command again", "%v; the host's previous token may already be invalid", err)
+					return t, api.Errorf(api.CodeTimeout, "repeat the command", "%v; the host's previous token may already be invalid", err)
 				}
 				return t, err
 			})
@@ -136,19 +136,21 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			case err == nil && h.Volumes != "":
 				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
 			}
-			text := fmt.Sprintf("%s lets %s attach %s. There: clusteradm disk attach %s --token %s",
+			text := fmt.Sprintf("%s allows %s to attach %s. Copy the file to that host, and run there: clusteradm disk attach %s --token %s",
 				file, name, allowed, first, filepath.Base(file))
 			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name)}, "")
 		})
-	c.Long = `Create the token with which a host that is not a node attaches disks. The token allows nothing
-else. The host needs clusteradm, open-iscsi and multipath-tools, and must reach the nodes on
-port 7420. Keep FILE secret.
+	c.Long = `Create a token that allows a host outside the cluster to attach disks, and write
+it to FILE. The token allows nothing else. Keep FILE secret. The host needs
+clusteradm, open-iscsi and multipath-tools, and must be able to reach the nodes
+on port 7420.
 
-Restrict the token to the host's volumes with --volume. Without that flag, a new host may attach
-any free volume, and an existing host keeps its restriction.
+Use --volume to restrict the token to specific volumes. Without that flag, a new
+host may attach any free volume, and an existing host keeps its restriction.
 
-A new token replaces the host's previous token at once. The disks stay attached, and each gets a
-new CHAP secret when the host attaches it with the new token.`
+A new token immediately replaces the host's previous token. The disks stay
+attached, and each disk gets a new CHAP secret when the host attaches it with
+the new token.`
 	c.Example = "  clusteradm host token create web1 web1.token --volume www"
 	c.ValidArgsFunction = nil
 	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
@@ -169,12 +171,12 @@ func (a *app) oldSecretsNote(ctx context.Context, host string) string {
 	if err != nil || len(volumes) == 0 {
 		return ""
 	}
-	return "\nThe present CHAP secrets of " + strings.Join(volumes, ", ") + " stay valid until the host attaches each disk " +
-		"with the new token. To end one now, run: clusteradm disk detach " + volumes[0] + " --host " + host
+	return "\nThe current CHAP secrets of " + strings.Join(volumes, ", ") + " stay valid until the host attaches each disk " +
+		"with the new token. To revoke a secret now, run: clusteradm disk detach " + volumes[0] + " --host " + host
 }
 
 func (a *app) hostTokenRevokeCmd() *cobra.Command {
-	c := a.verb("revoke NAME", "revoke a host's token, and detach its disks", nil)
+	c := a.verb("revoke NAME", "Revoke a host's token, and detach its disks", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
 		defer cancel()
@@ -184,14 +186,16 @@ func (a *app) hostTokenRevokeCmd() *cobra.Command {
 		}
 		if h.Credential.ID == "" {
 			return api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
-				"the leader's version cannot revoke a token")
+				"the leader runs an older version that cannot revoke tokens")
 		}
 		return a.revokeCredential(c.Context(), h.Credential)
 	}
-	c.Long = `Revoke the token of a host, and detach all its disks at once. This also invalidates their CHAP
-secrets and closes their sessions, so I/O on the host stops.
+	c.Long = `Revoke the token of a host, and detach all its disks at once. This also
+invalidates their CHAP secrets and closes their sessions, so I/O on the host
+stops.
 
-To replace the token of a host that must keep running, use "host token create" instead.`
+To replace the token of a host that must keep running, use "host token create"
+instead.`
 	c.Example = "  clusteradm host token revoke web1"
 	return c
 }
@@ -202,7 +206,7 @@ func (a *app) hostSetCmd() *cobra.Command {
 		volumes, add []string
 		q            api.HostSet
 	)
-	c = a.verb("set NAME", "change which volumes a host may attach", func(ctx context.Context, args []string) (err error) {
+	c = a.verb("set NAME", "Change which volumes a host may attach", func(ctx context.Context, args []string) (err error) {
 		if q.Volumes, err = volumeWords(c, "volume", volumes); err != nil {
 			return err
 		}
@@ -221,7 +225,7 @@ func (a *app) hostSetCmd() *cobra.Command {
 	c.Long = "Change which volumes a host may attach. The host keeps its token and its disks."
 	c.Example = "  clusteradm host set web1 --volume www --volume logs\n  clusteradm host set web1 --add-volume cache"
 	c.Flags().StringSliceVar(&volumes, "volume", nil, "allow only this volume; repeat the flag for several")
-	c.Flags().StringSliceVar(&add, "add-volume", nil, "allow this volume in addition to the present ones")
+	c.Flags().StringSliceVar(&add, "add-volume", nil, "allow this volume in addition to the current ones")
 	c.Flags().BoolVar(&q.AnyVolume, "any-volume", false, "allow any free volume")
 	return c
 }

@@ -10,7 +10,7 @@ import (
 
 func (a *app) initCmd() *cobra.Command {
 	var r restoring
-	c := a.verb("init NAME", "create a cluster on this host", func(ctx context.Context, args []string) error {
+	c := a.verb("init NAME", "Create a cluster on this host", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathInit, api.Init{Cluster: args[0]})
 		if err != nil {
 			return err
@@ -19,16 +19,18 @@ func (a *app) initCmd() *cobra.Command {
 	})
 	c.Long = `Create a cluster on this host, which becomes its first voter.
 
-NAME is 1 to 32 of A-Z a-z 0-9 _ - and becomes the cluster part of every lock
-table (mkfs-gfs -t NAME:FS). It cannot be changed later.
+NAME has 1 to 32 characters from A-Z, a-z, 0-9, _ and -. It is the cluster part
+of every GFS2 lock table (mkfs-gfs -t NAME:FS), and cannot be changed later.
 
-With --restore FILE the cluster that clusteradm cluster save wrote begins anew, because
-every node has lost its log. Nodes that do not answer count as lost, on your word: they
-must be off, and stay off until they reach this node. If the cluster lives, nothing is
-restored, and this node comes back to it.
+If every node has lost the cluster state, use --restore to recreate the cluster
+from a file that "clusteradm cluster save" wrote. You must confirm that the
+nodes that do not respond are lost. They must be powered off, and must stay off
+until they can reach this node. If the cluster is still running, nothing is
+restored and this node rejoins it.
 
-A node that has lost all of data_dir cannot tell which nodes joined after the save, so it
-always asks for the confirmation. If no other node is lost, name this node itself.`
+A node that has lost all of data_dir cannot know which nodes joined after the
+save, so it always requires the confirmation. If no other node is lost, name
+this node itself.`
 	c.Example = "  clusteradm init demo\n  clusteradm init --restore /backup/cluster.bh"
 
 	found, need := c.RunE, c.Args
@@ -40,7 +42,7 @@ always asks for the confirmation. If no other node is lost, name this node itsel
 			return need(c, args)
 		}
 		if len(args) > 0 {
-			return usagef(c.CommandPath()+" --help", "init: a restored cluster has its name: --restore FILE alone")
+			return usagef(c.CommandPath()+" --help", "init: NAME cannot be used with --restore, because a restored cluster keeps its name")
 		}
 		return nil
 	}
@@ -53,7 +55,7 @@ always asks for the confirmation. If no other node is lost, name this node itsel
 	c.Flags().StringVar(&r.file, "restore", "", "restore the cluster that was saved in `FILE`")
 	c.Flags().StringVar(&r.passphrase, "passphrase-file", "", passphraseUsage)
 	c.Flags().StringVar(&r.reset, "yes-i-reset-them", "",
-		"the lost nodes, with commas: they are off, and stay off until they reach this node; confirms without a terminal")
+		"confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
 	addRollbackFlags(c, &r.options, api.ReservationsRevoke)
 	return c
 }

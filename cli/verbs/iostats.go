@@ -19,17 +19,17 @@ import (
 // writeIO prints the I/O counters and latencies on separate lines.
 func writeIO(w io.Writer, i *api.IOStats, indent string) {
 	fmt.Fprintf(w, "%scommands %d, in progress %d, aborted %d, unmaps %d\n", indent, i.Commands, i.InProgress, i.Aborted, i.Unmaps)
-	fmt.Fprintf(w, "%sread %s in %d, written %s in %d\n", indent, size.Format(clamp(i.ReadBytes)), i.Reads, size.Format(clamp(i.WriteBytes)), i.Writes)
+	fmt.Fprintf(w, "%sread %s in %d commands, wrote %s in %d commands\n", indent, size.Format(clamp(i.ReadBytes)), i.Reads, size.Format(clamp(i.WriteBytes)), i.Writes)
 	var errs []string
 	for _, k := range slices.Sorted(maps.Keys(i.Errors)) {
 		errs = append(errs, fmt.Sprintf("%s %d", clean(k), i.Errors[k]))
 	}
 	if len(errs) > 0 {
-		fmt.Fprintf(w, "%snot GOOD: %s\n", indent, strings.Join(errs, ", "))
+		fmt.Fprintf(w, "%sfailed commands: %s\n", indent, strings.Join(errs, ", "))
 	}
 	for _, op := range []string{"read", "write", "other"} {
 		if h := i.Latency[op]; h.Count() > 0 {
-			fmt.Fprintf(w, "%slatency of %s: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, lat(h.Mean()), lat(h.Quantile(0.5)), lat(h.Quantile(0.99)), lat(h.Quantile(1)))
+			fmt.Fprintf(w, "%s%s latency: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, lat(h.Mean()), lat(h.Quantile(0.5)), lat(h.Quantile(0.99)), lat(h.Quantile(1)))
 		}
 	}
 }
@@ -43,7 +43,7 @@ type lunShown struct {
 
 func (a *app) lunShowCmd() *cobra.Command {
 	var under string
-	show := a.verb("show VOLUME|IQN/LUN [LUN]", "show a LUN, who reserves it, and what was done to it", func(ctx context.Context, args []string) error {
+	show := a.verb("show VOLUME|IQN/LUN [LUN]", "Show a LUN with its reservations and I/O statistics", func(ctx context.Context, args []string) error {
 		l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (a *app) lunShowCmd() *cobra.Command {
 		}
 		for _, node := range st.Nodes {
 			if node.Error != "" {
-				fmt.Fprintf(a.Err, "note: %s does not answer: %s\n", clean(node.Node), clean(node.Error))
+				fmt.Fprintf(a.Err, "note: %s does not respond: %s\n", clean(node.Node), clean(node.Error))
 			}
 			for _, x := range node.LUNs {
 				if x.Target == shown.Target && x.LUN == shown.LUN {
@@ -84,20 +84,20 @@ func (a *app) lunShowCmd() *cobra.Command {
 			}
 			for i := range s.Stats {
 				x := &s.Stats[i]
-				fmt.Fprintf(w, "\non %s, since its storage worker started, %d sessions:\n", clean(x.Node), x.Sessions)
+				fmt.Fprintf(w, "\nI/O on %s since its storage worker started (%d sessions):\n", clean(x.Node), x.Sessions)
 				writeIO(w, &x.IOStats, "  ")
 			}
 		}
 		return printOne(a, s.LUN, v)
 	})
-	show.Flags().StringVar(&under, "target", "", "of a volume with several LUNs: the one under this target")
+	show.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = show.RegisterFlagCompletionFunc("target", a.targets())
 	show.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
 	return show
 }
 
 func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
-	show := a.verb("show NODE TSIH", "show a session: what was negotiated, and what it did", func(ctx context.Context, args []string) error {
+	show := a.verb("show NODE TSIH", "Show the negotiated parameters and I/O statistics of a session", func(ctx context.Context, args []string) error {
 		tsih, err := parseTSIH("session show", args[1])
 		if err != nil {
 			return err
@@ -112,15 +112,15 @@ func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
 		}
 		v.more = func(w io.Writer, _ *app, s api.Session) {
 			if len(s.Params) > 0 {
-				fmt.Fprintln(w, "\nnegotiated:")
+				fmt.Fprintln(w, "\nnegotiated parameters:")
 				for _, k := range slices.Sorted(maps.Keys(s.Params)) {
 					fmt.Fprintf(w, "  %s=%s\n", clean(k), clean(s.Params[k]))
 				}
 			}
 			if s.IO != nil {
-				fmt.Fprintln(w, "\ndone:")
+				fmt.Fprintln(w, "\nI/O statistics:")
 				writeIO(w, s.IO, "  ")
-				fmt.Fprintf(w, "  PDUs with a wrong digest %d, sent again %d, rejected %d\n", s.DigestErrors, s.Retransmits, s.Rejects)
+				fmt.Fprintf(w, "  PDUs: %d with digest errors, %d retransmitted, %d rejected\n", s.DigestErrors, s.Retransmits, s.Rejects)
 			}
 		}
 		return printOne(a, l.Items[i], v)
@@ -132,7 +132,7 @@ func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
 func parseTSIH(verb, s string) (uint16, error) {
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil || n == 0 {
-		return 0, usagef("clusteradm session list -o wide", "%s: %q is no TSIH: 1 to 65535", verb, s)
+		return 0, usagef("clusteradm session list -o wide", "%s: invalid TSIH %q: must be between 1 and 65535", verb, s)
 	}
 	return uint16(n), nil
 }

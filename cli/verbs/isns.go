@@ -23,7 +23,7 @@ func isnsServerView() view[api.ISNSServer] {
 			{head: "NODE", cell: func(s api.ISNSServer) string { return s.Node }},
 			{head: "ADDRESS", cell: func(s api.ISNSServer) string { return s.Address }},
 			{head: "STATE", state: true, cell: func(s api.ISNSServer) string { return s.State }},
-			{head: "WHY", cell: func(s api.ISNSServer) string { return dash(s.Error) }},
+			{head: "REASON", cell: func(s api.ISNSServer) string { return dash(s.Error) }},
 		},
 	}
 }
@@ -88,7 +88,7 @@ func isnsRegistrationView() view[api.ISNSRegistration] {
 				}
 				return "on"
 			}},
-			{head: "WHY", cell: func(r api.ISNSRegistration) string { return dash(r.Error) }},
+			{head: "REASON", cell: func(r api.ISNSRegistration) string { return dash(r.Error) }},
 		},
 	}
 }
@@ -103,43 +103,48 @@ func (a *app) isnsSet(ctx context.Context, q api.ISNSSet, done string) error {
 
 func (a *app) isnsCmd() *cobra.Command {
 	yes, no := true, false
-	show := a.verb("show", "show which nodes answer iSNS", func(ctx context.Context, _ []string) error {
+	show := a.verb("show", "Show the state of the iSNS server on each node", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.ISNSServer]](ctx, a, api.PathISNS)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, isnsServerView())
 	})
-	enable := a.verb("enable", "have every storage node answer iSNS", func(ctx context.Context, _ []string) error {
-		return a.isnsSet(ctx, api.ISNSSet{Enabled: &yes}, "every storage node answers iSNS")
+	enable := a.verb("enable", "Start an iSNS server on every storage node", func(ctx context.Context, _ []string) error {
+		return a.isnsSet(ctx, api.ISNSSet{Enabled: &yes}, "the iSNS server is enabled on every storage node")
 	})
-	enable.Long = `Have every storage node answer iSNS, on port 3205 beside its portals. Hosts then find
-the targets that they may log in to, with all portals, by asking one node:
-iscsiadm -m discovery -t isns -p NODE. What other targets and hosts register is the
-same on every node. iSNS proves nobody's name; only who may log in decides about data.`
-	disable := a.verb("disable", "answer iSNS no more", func(ctx context.Context, _ []string) error {
-		return a.isnsSet(ctx, api.ISNSSet{Enabled: &no}, "no node answers iSNS")
+	enable.Long = `Start an iSNS server on every storage node, on port 3205 of its portal
+addresses. A host can then query any one node to discover the targets that it
+may log in to, with all of their portals:
+
+  iscsiadm -m discovery -t isns -p NODE
+
+Registrations from other targets and hosts are replicated to every node. iSNS
+does not authenticate names, so only the ACLs and CHAP accounts of a target
+control access to its data.`
+	disable := a.verb("disable", "Stop the iSNS server on all nodes", func(ctx context.Context, _ []string) error {
+		return a.isnsSet(ctx, api.ISNSSet{Enabled: &no}, "the iSNS server is disabled on all nodes")
 	})
-	clients := a.verb("clients", "list who has registered", func(ctx context.Context, _ []string) error {
+	clients := a.verb("clients", "List the registered iSNS clients", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.ISNSClient]](ctx, a, api.PathISNSClients)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, isnsClientView())
 	})
-	remove := a.verb("remove CLIENT", "take a client out until it registers again", func(ctx context.Context, args []string) error {
+	remove := a.verb("remove CLIENT", "Remove the registration of an iSNS client", func(ctx context.Context, args []string) error {
 		d, err := a.delete(ctx, api.PathISNSClients+"/"+url.PathEscape(args[0]))
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "client "+args[0]+" is out of the name service until it registers again")
+		return a.printDone(d, "client "+args[0]+" is removed from iSNS until it registers again")
 	})
-	remove.Long = `Remove the registration of an iSNS client. The client can register again. CLIENT is an
-identifier from "clusteradm isns clients", or the @HASH that "clusteradm status" prints
-for an identifier with special characters.`
+	remove.Long = `Remove the registration of an iSNS client. The client can register again. CLIENT
+is an identifier from "clusteradm isns clients", or the @HASH that "clusteradm
+status" prints for an identifier with special characters.`
 	remove.ValidArgsFunction = complete(a, api.PathISNSClients, func(c api.ISNSClient) string { return c.ID })
 	var off bool
-	register := a.verb("register [SERVER[:PORT]]", "register the cluster's targets at another name server", func(ctx context.Context, args []string) error {
+	register := a.verb("register [SERVER[:PORT]]", "Register the cluster's targets with an external iSNS server", func(ctx context.Context, args []string) error {
 		if len(args) == 0 && !off {
 			r, err := get[api.ISNSRegistration](ctx, a, api.PathISNSRegistration)
 			if err != nil {
@@ -154,7 +159,7 @@ for an identifier with special characters.`
 			if h, p, err := net.SplitHostPort(args[0]); err == nil {
 				host = h
 				if port, err = strconv.Atoi(p); err != nil {
-					return usagef("clusteradm isns register --help", "isns register: %q is no port", p)
+					return usagef("clusteradm isns register --help", "isns register: invalid port %q: must be a number", p)
 				}
 			}
 			q.Address, q.Port = &host, &port
@@ -163,39 +168,43 @@ for an identifier with special characters.`
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "recorded")
+		return a.printDone(d, "the iSNS registration setting is saved")
 	})
-	register.Long = `Register the cluster's targets at a name server of somebody else, and keep them up to
-date there. Without SERVER it says how that goes. Nothing in the cluster waits for that
-server, and it does not say who may log in.`
+	register.Long = `Register the cluster's targets with an external iSNS server, and keep the
+registration up to date. Without SERVER, the command shows the state of the
+registration.
+
+The cluster does not depend on the external server, and that server does not
+control which initiators may log in.`
 	register.Example = "  clusteradm isns register 192.0.2.5"
-	register.Flags().BoolVar(&off, "off", false, "take them out there")
-	return a.group(&cobra.Command{Use: "isns", Short: "the name service that tells hosts where targets are"},
+	register.Flags().BoolVar(&off, "off", false, "deregister the targets from the external server")
+	return a.group(&cobra.Command{Use: "isns", Short: "Manage target discovery through iSNS"},
 		show, enable, disable, alias(clients, "list", "ls"), remove, register, a.isnsControlCmd(), a.isnsDomainCmd())
 }
 
 func (a *app) isnsControlCmd() *cobra.Command {
-	list := a.verb("list", "list the control nodes", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the iSNS control nodes", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.ISNSControl]](ctx, a, api.PathISNSControl)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, isnsControlView())
 	})
-	add := a.verb("add NAME ADDRESS", "let a host see and change everything by iSNS", func(ctx context.Context, args []string) error {
+	add := a.verb("add NAME ADDRESS", "Allow a host to read and change all iSNS objects", func(ctx context.Context, args []string) error {
 		return a.isnsSet(ctx, api.ISNSSet{Allow: &api.ISNSControl{Name: args[0], From: args[1]}}, args[0]+" is a control node")
 	})
-	add.Long = `Let a host see and change everything by iSNS, discovery domains too. It is known by its
-iSCSI name and the address, or network, that it comes from: anybody can claim a name.`
+	add.Long = `Add an iSNS control node, which may read and change all iSNS objects, including
+discovery domains. Any host can claim any iSCSI name, so a control node is
+identified by both its NAME and the ADDRESS or network that it connects from.`
 	add.Example = "  clusteradm isns control add iqn.1993-08.org.debian:01:abc 192.0.2.9"
-	remove := a.verb("remove NAME ADDRESS", "end that", func(ctx context.Context, args []string) error {
-		return a.isnsSet(ctx, api.ISNSSet{Deny: &api.ISNSControl{Name: args[0], From: args[1]}}, args[0]+" is no control node")
+	remove := a.verb("remove NAME ADDRESS", "Remove an iSNS control node", func(ctx context.Context, args []string) error {
+		return a.isnsSet(ctx, api.ISNSSet{Deny: &api.ISNSControl{Name: args[0], From: args[1]}}, args[0]+" is no longer a control node")
 	})
-	return a.group(&cobra.Command{Use: "control", Short: "hosts that administer by iSNS"}, alias(list, "ls"), add, remove)
+	return a.group(&cobra.Command{Use: "control", Short: "Manage iSNS control nodes"}, alias(list, "ls"), add, remove)
 }
 
 func (a *app) isnsDomainCmd() *cobra.Command {
-	list := a.verb("list", "list the discovery domains", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the discovery domains", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.ISNSDomain]](ctx, a, api.PathISNSDomains)
 		if err != nil {
 			return err
@@ -209,14 +218,17 @@ func (a *app) isnsDomainCmd() *cobra.Command {
 		}
 		return printOne(a, d, isnsDomainView())
 	}
-	add := a.verb("add DOMAIN MEMBER...", "put targets and hosts into a domain", func(ctx context.Context, args []string) error {
+	add := a.verb("add DOMAIN MEMBER...", "Add targets and hosts to a discovery domain", func(ctx context.Context, args []string) error {
 		return set(ctx, api.ISNSDomainSet{Name: args[0], Add: args[1:]})
 	})
-	add.Long = `Put targets and hosts into a domain, which is made if it is not there. A member sees
-those that share a domain with it, and nobody else. Whoever is in no domain sees the
-targets that it may log in to. MEMBER is an iSCSI name, or the end of a target's.`
+	add.Long = `Add targets and hosts to a discovery domain. The domain is created if it does
+not exist. MEMBER is an iSCSI name, or the last part of a target's name.
+
+A member of a domain discovers only the targets and hosts that share a domain
+with it. A host that is not in any domain discovers the targets that it may log
+in to.`
 	add.Example = "  clusteradm isns domain add mysql disks iqn.1993-08.org.debian:01:abc"
-	remove := a.verb("remove DOMAIN [MEMBER...]", "take members out of a domain, or all of it away", func(ctx context.Context, args []string) error {
+	remove := a.verb("remove DOMAIN [MEMBER...]", "Remove members from a discovery domain, or delete the domain", func(ctx context.Context, args []string) error {
 		if len(args) > 1 {
 			return set(ctx, api.ISNSDomainSet{Name: args[0], Remove: args[1:]})
 		}
@@ -224,12 +236,12 @@ targets that it may log in to. MEMBER is an iSCSI name, or the end of a target's
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "domain "+args[0]+" is deleted; its members are as any others")
+		return a.printDone(d, "domain "+args[0]+" is deleted, and no longer limits what its members discover")
 	})
 	add.Args, remove.Args = atLeast("DOMAIN", "MEMBER"), atLeast("DOMAIN")
 	names := complete(a, api.PathISNSDomains, func(d api.ISNSDomain) string { return d.Name })
 	add.ValidArgsFunction, remove.ValidArgsFunction = names, names
-	return a.group(&cobra.Command{Use: "domain", Short: "who sees whom by iSNS", Aliases: []string{"domains"}}, alias(list, "ls"), add, remove)
+	return a.group(&cobra.Command{Use: "domain", Short: "Manage iSNS discovery domains", Aliases: []string{"domains"}}, alias(list, "ls"), add, remove)
 }
 
 // atLeast returns a validator that requires one argument for each word and allows more.

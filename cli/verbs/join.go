@@ -15,27 +15,29 @@ import (
 func (a *app) joinCmd() *cobra.Command {
 	var file string
 	var q api.Join
-	c := a.verb("join HOST:PORT", "make this host a member of a cluster", func(ctx context.Context, _ []string) error {
+	c := a.verb("join HOST:PORT", "Join this host to an existing cluster", func(ctx context.Context, _ []string) error {
 		d, err := post[api.Done](ctx, a, api.PathJoin, q)
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "this host is a member; see clusteradm status")
+		return a.printDone(d, "this host has joined the cluster; see clusteradm status")
 	})
 	// Read the token before the verb runs, so that typing does not count against the timeout.
 	c.PreRunE = func(c *cobra.Command, args []string) (err error) {
 		q.Token, q.Address, err = a.joinInput(c.Context(), args[0], file)
 		return err
 	}
-	c.Long = `Make this host a member of a cluster. HOST:PORT is the API of any member; its port is
-7420 unless given. The token is what "clusteradm token create" prints there. It is asked
-for on a terminal, or read with --token-file ("-" is stdin).
+	c.Long = `Join this host to an existing cluster. HOST:PORT is the API address of any
+member, and the default port is 7420.
 
-TOKEN@HOST:PORT works, too, but shows the token in the list of processes and leaves it in
-the history of the shell: whoever has it can join.`
+To get a token, run "clusteradm token create" on a member. The command prompts
+for the token on a terminal, or reads it from --token-file.
+
+TOKEN@HOST:PORT is also accepted, but it exposes the token in the process list
+and the shell history. Anyone who has the token can join the cluster.`
 	c.Example = `  clusteradm join n1
   ssh n1 clusteradm token create -q | clusteradm join n1 --token-file -`
-	c.Flags().StringVar(&file, "token-file", "", "read the token from FILE, \"-\" is stdin")
+	c.Flags().StringVar(&file, "token-file", "", "read the token from this file (- is standard input)")
 	return c
 }
 
@@ -47,15 +49,15 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 	terminal, _ := a.In.(*os.File)
 	switch {
 	case file != "" && token != "":
-		return "", "", usagef("", "join: the token is given twice: write HOST:PORT alone with --token-file")
+		return "", "", usagef("", "join: the token is given twice: use HOST:PORT without a token if you use --token-file")
 	case file != "":
 		token, err = a.readToken(file)
 	case token != "":
 	case terminal != nil && isTerminal(a.In):
-		token, err = a.hidden(ctx, terminal, "token (clusteradm token create on a member prints it): ")
+		token, err = a.hidden(ctx, terminal, "token (from \"clusteradm token create\" on a member): ")
 		token = strings.TrimSpace(token)
 	default:
-		err = usagef("clusteradm join "+addr+" --token-file FILE", "join: no token, and no terminal to ask for it")
+		err = usagef("clusteradm join "+addr+" --token-file FILE", "join: no token was given, and standard input is not a terminal")
 	}
 	return token, addr, err
 }
@@ -72,7 +74,7 @@ func splitJoin(s string) (token, addr string, err error) {
 		token, addr = "", s
 	}
 	if strings.HasPrefix(addr, "bh1-") {
-		return "", "", usagef("clusteradm join --help", "join: a token alone does not say where the cluster is: write HOST:PORT, with the address of any member, and the token when you are asked for it")
+		return "", "", usagef("clusteradm join --help", "join: the argument is a token, not an address: specify HOST:PORT of any member, and enter the token at the prompt")
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -82,7 +84,7 @@ func splitJoin(s string) (token, addr string, err error) {
 		}
 	}
 	if host == "" || port == "" {
-		return "", "", usagef("clusteradm join --help", "join: %q is not HOST:PORT", addr)
+		return "", "", usagef("clusteradm join --help", "join: invalid address %q: must be HOST or HOST:PORT", addr)
 	}
 	return token, net.JoinHostPort(host, port), nil
 }

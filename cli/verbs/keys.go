@@ -15,30 +15,37 @@ import (
 func (a *app) rotateKeysCmd() *cobra.Command {
 	const name = "cluster rotate-keys"
 	var without, giveUp []string
-	c := a.verb("rotate-keys", "give the cluster new keys, so that those of lost machines are worth nothing", nil)
-	c.Long = `Give the cluster new keys while everything runs: another authority that signs
-certificates, another key for gossip, and another one that seals the CHAP secrets in the
-log. Do so when a machine was stolen or sold, or a backup of a data folder was lost: who
-has one can otherwise make certificates, and with them do everything that root on a node
-can. Keep such a machine off the cluster's network until the command is done.
+	c := a.verb("rotate-keys", "Replace the cluster's keys, for example after a node was stolen", nil)
+	c.Long = `Replace the cluster's keys without downtime. The command replaces the
+certificate authority (CA), the gossip key, and the key that encrypts the CHAP
+secrets in the cluster state.
 
-Every node takes part, and both the old and the new keys count until the last one has its
-new certificate. The command says for whom it waits. A node that is away gets the new keys
-when it is back; one that does not come back is left out with --without NODE, and has to
-join anew: clusteradm node remove NODE on a member, clusteradm leave --force on the node,
-then clusteradm join. Broken off, the change goes on by itself; run the command again to
-watch it.
+Rotate the keys if a node was stolen or sold, or if a backup of a data directory
+was lost. Anyone who has the old keys can issue certificates, and can then do
+everything that root on a node can do. Keep such a node off the cluster's
+network until the rotation is complete.
 
-Open iSCSI sessions, CHAP secrets, volumes, and the tokens of hosts and tenants stay valid.
-The rotation invalidates all join tokens and the certificates of all users, and the command
-lists them first. Before cluster format 3, it also invalidates the tokens of hosts.`
+Both the old and the new keys are valid until every node has its new
+certificate. The command shows which nodes it is waiting for. A node that is
+offline gets the new keys when it returns. Use --without NODE to exclude a node
+that will not return. To add an excluded node again, run "clusteradm node remove
+NODE" on a member, and then "clusteradm leave --force" and "clusteradm join" on
+the node.
+
+If you interrupt the command, the rotation continues in the background. Run the
+command again to watch its progress.
+
+Open iSCSI sessions, CHAP secrets, volumes, and the tokens of hosts and tenants
+stay valid. The rotation invalidates all join tokens and the certificates of all
+users, and the command lists them first. Before cluster format 3, it also
+invalidates the tokens of hosts.`
 	c.Example = "  clusteradm cluster rotate-keys\n  clusteradm cluster rotate-keys --without n3"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.addr != "" {
-			return usagef("", "%s: run it on a node, not with --addr: the certificate in --certs ends with it", name)
+			return usagef("", "%s: --addr is not supported, because the rotation invalidates the certificate in --certs; run the command on a node", name)
 		}
 		a.listEnded(c.Context())
-		const what = "end all join tokens and all users' and administrators' certificates, and give the cluster new keys"
+		const what = "replace the cluster's keys, and invalidate all join tokens and all user and administrator certificates"
 		if err := a.confirm(c.Context(), what); err != nil {
 			return err
 		}
@@ -57,15 +64,15 @@ lists them first. Before cluster format 3, it also invalidates the tokens of hos
 			k.APIVersion = api.Version
 			return a.writeDoc(a.Out, k)
 		}
-		fmt.Fprintln(a.Out, "the cluster has new keys; the old ones are worth nothing any more")
+		fmt.Fprintln(a.Out, "the cluster has new keys; the old keys are no longer valid")
 		fmt.Fprintln(a.Err, "Run clusteradm cluster save again: files that were saved before contain the old keys.")
 		a.printReplacements(ended)
 		return nil
 	}
 	c.Flags().StringSliceVar(&without, "without", nil,
-		"a node that is away and does not come back; it has to join anew")
+		"exclude this offline node from the rotation; it must then be removed and joined again")
 	c.Flags().StringSliceVar(&giveUp, "give-up", nil,
-		"accept the loss of this volume, whose in-sync replicas are all on nodes that are left out")
+		"accept the loss of this volume, whose in-sync replicas are all on excluded nodes")
 	return c
 }
 
@@ -82,17 +89,17 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 		}
 		if s := strings.Join(away, ", "); s != "" && s != said {
 			said = s
-			fmt.Fprintf(a.Err, "waiting for %s: away\n", s)
+			fmt.Fprintf(a.Err, "waiting for offline nodes: %s\n", s)
 		}
 		select {
 		case <-time.After(300 * time.Millisecond):
 		case <-ctx.Done():
-			next := "clusteradm " + name + ", to watch it"
+			next := "clusteradm " + name + ", to watch the progress"
 			if len(away) > 0 {
-				next = "start clusterd there; or clusteradm " + name + " --without " + strings.Join(away, " --without ")
+				next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " + strings.Join(away, " --without ")
 			}
 			return k, api.Errorf(api.CodeTimeout, next,
-				"the change of the keys is not done yet%s; it goes on by itself, and the old keys count until then",
+				"the key rotation is not complete yet%s; it continues in the background, and the old keys stay valid until it completes",
 				waitsFor(k))
 		}
 		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil { // a leader election may be in progress
@@ -107,7 +114,7 @@ func waitsFor(k api.KeyChange) string {
 	for _, w := range k.Waiting {
 		t := clean(w.Node)
 		if w.Away {
-			t += " (away)"
+			t += " (offline)"
 		} else if w.Why != "" {
 			t += " (" + clean(w.Why) + ")"
 		}
@@ -116,7 +123,7 @@ func waitsFor(k api.KeyChange) string {
 	if len(s) == 0 {
 		return ""
 	}
-	return ": it waits for " + strings.Join(s, ", ")
+	return ": it is waiting for " + strings.Join(s, ", ")
 }
 
 // listEnded prints the credentials that a rotation will invalidate.
@@ -133,7 +140,7 @@ func (a *app) listEnded(ctx context.Context) {
 	}
 	if slices.ContainsFunc(l.Items, func(c api.Credential) bool { return c.Kind == api.KindHost && !c.EndsWithRotation }) {
 		a.warn("the tokens of hosts stay valid, but clusteradm 0.2.0 cannot use them after a rotation; " +
-			"upgrade it on every host in clusteradm host list")
+			"upgrade clusteradm on every host that \"clusteradm host list\" shows")
 	}
 	if ended := slices.DeleteFunc(l.Items, func(c api.Credential) bool { return !c.EndsWithRotation }); len(ended) > 0 {
 		fmt.Fprintln(a.Err, "The rotation invalidates these credentials:")

@@ -35,11 +35,11 @@ func TestRotateKeys(t *testing.T) {
 		})})
 	if r := f.run(t, "", "cluster", "rotate-keys"); r.code != 9 || len(f.requests()) != 1 ||
 		f.requests()[0].Line != "GET /v1/credentials" || !strings.Contains(r.err, "ann") || strings.Contains(r.err, "k8s") ||
-		!strings.Contains(r.err, "administrators' certificates") {
+		!strings.Contains(r.err, "administrator certificates") {
 		t.Errorf("nobody confirmed it: exit %d, %s", r.code, r.err)
 	}
 	r := f.run(t, "", "cluster", "rotate-keys", "--yes", "--without", "n4,n5")
-	if r.code != 0 || !strings.Contains(r.out, "has new keys") || strings.Count(r.err, "waiting for n3: away") != 1 ||
+	if r.code != 0 || !strings.Contains(r.out, "has new keys") || strings.Count(r.err, "waiting for offline nodes: n3") != 1 ||
 		!strings.Contains(r.err, "clusteradm user certificate ann DIR") {
 		t.Errorf("exit %d, printed\n%s%s", r.code, r.out, r.err)
 	}
@@ -49,7 +49,7 @@ func TestRotateKeys(t *testing.T) {
 
 	f = newFake(t, map[string]any{"POST /v1/cluster/keys": waits, "GET /v1/cluster/keys": waits})
 	r = f.run(t, "", "cluster", "rotate-keys", "--yes", "--timeout", "700ms")
-	if r.code != 6 || !strings.Contains(r.err, "it waits for n2, n3 (away)") ||
+	if r.code != 6 || !strings.Contains(r.err, "it is waiting for n2, n3 (offline)") ||
 		!strings.Contains(r.err, "rotate-keys --without n3\n") {
 		t.Errorf("exit %d: %s", r.code, r.err)
 	}

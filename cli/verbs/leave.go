@@ -10,8 +10,8 @@ import (
 
 func (a *app) leaveCmd() *cobra.Command {
 	var force bool
-	c := a.verb("leave", "take this host out of the cluster", func(ctx context.Context, _ []string) error {
-		if err := a.confirm(ctx, "take this host out of its cluster"); err != nil {
+	c := a.verb("leave", "Remove this node from its cluster", func(ctx context.Context, _ []string) error {
+		if err := a.confirm(ctx, "remove this node from its cluster"); err != nil {
 			return err
 		}
 		d, err := post[api.Done](ctx, a, api.PathLeave, api.Leave{Force: force})
@@ -20,12 +20,13 @@ func (a *app) leaveCmd() *cobra.Command {
 		}
 		return a.printDone(d, "this host has left the cluster")
 	})
-	c.Long = `Take this host out of the cluster in an orderly way: it hands over, gives its vote
-back and is no longer waited for. Refused while volumes or the quorum would be
-lost, unless --force.
+	c.Long = `Remove this node from its cluster gracefully. The node hands over its work and
+gives up its vote, and the cluster no longer waits for it. The command refuses
+if volumes or quorum would be lost, unless you use --force.
 
-When it has left, the keys of the cluster are destroyed on this host, also those of clusters
-that it left before. The files of volumes and the log stay in the data folder.`
-	c.Flags().BoolVar(&force, "force", false, "although volumes or votes are lost")
+After the node has left, it erases its copy of the cluster's keys, and the keys
+of any cluster that it left earlier. The replica files and the Raft log remain
+in the data directory.`
+	c.Flags().BoolVar(&force, "force", false, "leave even if volumes or quorum would be lost")
 	return c
 }

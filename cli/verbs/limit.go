@@ -15,9 +15,9 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 	var req api.VolumeLimits
 	var rate sizeFlag
 	var none bool
-	c := a.verb("limit NAME", "limit what hosts do with a volume", func(ctx context.Context, args []string) error {
+	c := a.verb("limit NAME", "Limit the IOPS and throughput of a volume", func(ctx context.Context, args []string) error {
 		if req.Bytes = int64(rate); none == (req != api.VolumeLimits{}) {
-			return usagef("clusteradm volume limit --help", "volume limit: give --iops, --rate or both, above 0, or --none alone")
+			return usagef("clusteradm volume limit --help", "volume limit: specify either --none, or a value above 0 for --iops, --rate or both")
 		}
 		v, err := post[api.Volume](ctx, a, volumePath(args[0])+"/limit", req)
 		if err != nil {
@@ -25,15 +25,19 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 		}
 		return printOne(a, v, volumeView(v))
 	})
-	c.Long = `Limit the reads and writes that all hosts together do with a volume, by number, by
-bytes or both. What is too much waits; nothing fails. What is not given has no limit.
-With --burst a volume that was idle may make up for so much time at once.`
+	c.Long = `Limit the IOPS, the throughput or both for a volume. The limits apply to the
+total reads and writes of all hosts. I/O above a limit is delayed and does not
+fail. The command replaces all previous limits, so a limit that you omit is
+removed.
+
+With --burst, an idle volume saves its unused allowance for up to that duration,
+and can then exceed the limits until the allowance is used.`
 	c.Example = "  clusteradm volume limit v1 --iops 2000 --rate 50M --burst 10s\n  clusteradm volume limit v1 --none"
 	f := c.Flags()
-	f.Int64Var(&req.IOPS, "iops", 0, "reads and writes a second")
-	f.Var(&rate, "rate", "bytes a second: "+size.Help)
-	f.DurationVar(&req.Burst, "burst", 0, "time that can be made up for, as 10s")
-	f.BoolVar(&none, "none", false, "no limit any more")
+	f.Int64Var(&req.IOPS, "iops", 0, "maximum number of reads and writes per second")
+	f.Var(&rate, "rate", "maximum bytes per second: "+size.Help)
+	f.DurationVar(&req.Burst, "burst", 0, "how much idle time a volume can save for a burst, such as 10s")
+	f.BoolVar(&none, "none", false, "remove all limits")
 	return c
 }
 

@@ -29,24 +29,27 @@ func (a *app) lockCmd() *cobra.Command {
 				return join(out)
 			}},
 			{head: "LAST CHANGE", cell: func(l api.Lockspace) string { return fmt.Sprintf("%d: %s", l.Change, l.Why) }},
-			{head: "WAITS FOR", cell: func(l api.Lockspace) string { return dash(join(l.Waits)) }},
+			{head: "WAITING FOR", cell: func(l api.Lockspace) string { return dash(join(l.Waits)) }},
 			{head: "ID", wide: true, cell: func(l api.Lockspace) string { return fmt.Sprintf("0x%08x", l.ID) }},
 			{head: "CHANGED AT", wide: true, right: true, cell: func(l api.Lockspace) string { return strconv.FormatUint(l.Index, 10) }},
 			{head: "STARTED AT", wide: true, right: true, cell: func(l api.Lockspace) string { return strconv.FormatUint(l.Started, 10) }},
 			{head: "NEXT", cell: func(l api.Lockspace) string { return dash(l.Next) }},
 		},
 	}
-	list := a.verb("spaces", "list the lockspaces and the nodes that share them", func(ctx context.Context, _ []string) error {
+	list := a.verb("spaces", "List the lockspaces and their member nodes", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Lockspace]](ctx, a, api.PathLockspaces)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, v)
 	})
-	list.Long = `List the DLM lockspaces of the cluster: those of mounted gfs2 filesystems, and with the prefix
-clusterd: those of shared volume groups and of programs. While the nodes of a lockspace change,
-no lock is granted in it. WAITS FOR says why that takes long, and NEXT what to type once you
-have reset the machine that it names. "-o wide" shows the log index of the change, and from
-which it may run again.`
-	return a.group(&cobra.Command{Use: "lock", Short: "distributed locks"}, append(a.lockReads(), alias(list, "ls"), a.lockRunCmd())...)
+	list.Long = `List the DLM lockspaces of the cluster. Each mounted GFS2 filesystem has a
+lockspace. The lockspaces of shared volume groups and applications have the
+prefix "clusterd:".
+
+A lockspace grants no locks while its membership is changing. If a change takes
+long, WAITING FOR shows the reason, and NEXT shows the command to run after you
+have reset the node that it names. "-o wide" also shows the Raft indexes at
+which the membership changed and at which the lockspace resumed.`
+	return a.group(&cobra.Command{Use: "lock", Short: "Inspect cluster-wide locks and run commands under them"}, append(a.lockReads(), alias(list, "ls"), a.lockRunCmd())...)
 }

@@ -66,7 +66,7 @@ func TestLocksAreShown(t *testing.T) {
 		t.Errorf("without locks there are %q, %q", out, errs)
 	}
 
-	if out, errs := lock("who", "a"); out != "" || errs != "nobody has lock a\n" {
+	if out, errs := lock("who", "a"); out != "" || errs != "lock a is not held\n" {
 		t.Errorf("who has a lock that nobody has: %q, %q", out, errs)
 	}
 
@@ -81,15 +81,15 @@ func TestLocksAreShown(t *testing.T) {
 	wg.Go(func() { _ = one("b", dlm.EX, "first") })
 	for out := ""; !strings.Contains(out, "n1"); out, _ = lock("waiters", "-o", "json") {
 	}
-	shows("LOCK NODE PID WANTS FOR BEHIND COMMAND\nb n1 PID EX TIME n2 pid PID first\n", "waiters")
-	shows("LOCK MODE HELD BY FOR WAITING COMMAND\na EX n1 pid PID TIME 0 first\nb EX n2 pid PID TIME 1 second\nshared PR n1 pid PID,n2 pid PID TIME 0 reader\n", "list")
+	shows("LOCK NODE PID REQUESTED DURATION BLOCKED BY COMMAND\nb n1 PID EX TIME n2 pid PID first\n", "waiters")
+	shows("LOCK MODE HELD BY DURATION WAITING COMMAND\na EX n1 pid PID TIME 0 first\nb EX n2 pid PID TIME 1 second\nshared PR n1 pid PID,n2 pid PID TIME 0 reader\n", "list")
 	shows("a\nb\nshared\n", "list", "-o", "name")
-	shows("NODE PID MODE FOR COMMAND\nn2 PID EX TIME second\n", "who", "b")
+	shows("NODE PID MODE DURATION COMMAND\nn2 PID EX TIME second\n", "who", "b")
 	shows("n2\n", "who", "b", "-o", "name")
-	if out, _ := lock("show", "b"); !strings.Contains(out, "held by: n2 pid PID\n") || !strings.Contains(out, "\nwaiters, the next one first:\n NODE PID WANTS FOR BEHIND COMMAND\n n1 PID EX") {
+	if out, _ := lock("show", "b"); !strings.Contains(out, "held by: n2 pid PID\n") || !strings.Contains(out, "\nwaiters, in queue order:\n NODE PID REQUESTED DURATION BLOCKED BY COMMAND\n n1 PID EX") {
 		t.Errorf("lock show b writes\n%s", out)
 	}
-	if out, _ := lock("top", "-n", "1"); !strings.Contains(out, "3 locks\nLOCK MODE HELD BY FOR WAITING COMMAND\nb EX") {
+	if out, _ := lock("top", "-n", "1"); !strings.Contains(out, "3 locks\nLOCK MODE HELD BY DURATION WAITING COMMAND\nb EX") {
 		t.Errorf("lock top writes\n%s", out)
 	}
 	if _, errs := lock("waiters"); errs != "" {
@@ -102,7 +102,7 @@ func TestLocksAreShown(t *testing.T) {
 		_, errs = lock("waiters")
 	}
 	pid := " pid " + strconv.Itoa(os.Getpid())
-	if errs != "warning: these wait for each other, until one of them is ended: n2"+pid+" waits for a, n1"+pid+" waits for b\n" {
+	if errs != "warning: deadlock detected; stop one of these processes to resolve it: n2"+pid+" waits for a, n1"+pid+" waits for b\n" {
 		t.Errorf("of a circle it says %q", errs)
 	}
 	out, _ := lock("waiters", "-o", "json")

@@ -26,25 +26,29 @@ func (a *app) lockRunCmd() *cobra.Command {
 	var quiet bool
 	c := &cobra.Command{
 		Use:   "run NAME [flags] -- COMMAND [ARGUMENT...]",
-		Short: "run a command that only one host may run at a time",
-		Long: `Take a lock of the whole cluster, run COMMAND, and give the lock back when COMMAND and
-all that it has started have ended. Who has to wait is told who has the lock.
+		Short: "Run a command while holding a cluster-wide lock",
+		Long: `Acquire a cluster-wide lock and run COMMAND. The lock is released when COMMAND
+and all processes that it started have exited. If the lock is held, clusteradm
+prints the current holder and waits.
 
-COMMAND has this terminal, standard input and output, gets the signals that this
-command gets, and its exit status is passed on. These are not its own:
+COMMAND inherits the terminal, standard input and standard output, and receives
+the signals that are sent to clusteradm. The exit status is that of COMMAND,
+except in these cases:
 
-  123  the lock was lost, because this node lost contact with the cluster or clusterd was
-       stopped, and COMMAND was killed. No other node gets the lock before that
-  124  others have had the lock for longer than --wait
-  125  the lock could not be asked for
-  126  COMMAND cannot be run
-  127  there is no COMMAND
+  123  The lock was lost and COMMAND was killed, because this node lost contact
+       with the cluster or clusterd was stopped. No other node gets the lock
+       before COMMAND is killed.
+  124  The lock was not granted within --wait.
+  125  The lock could not be requested.
+  126  COMMAND is not executable.
+  127  COMMAND was not found.
 
-$BLOCKHOUSE_LOCK_TOKEN is a number that is higher each time the lock is given. What must
-not go wrong even on a machine that stood still for a while compares it where it writes.
+$BLOCKHOUSE_LOCK_TOKEN is a fencing token, which increases each time the lock is
+granted. To stay safe even if a machine is paused and later resumes, send the
+token with each write, and have the receiver reject older tokens.
 
---mode EX is alone. PR shares the lock with others in PR, and excludes EX; PW, CW, CR
-and NL are as in the DLM of the Linux kernel.`,
+The default mode EX is exclusive. A PR lock can be shared with other PR holders,
+and excludes EX. The modes PW, CW, CR and NL work as in the Linux kernel's DLM.`,
 		Example: `  clusteradm lock run nightly --wait 0 -- /usr/local/bin/report --all
   clusteradm lock run schema --wait 10m -- ./migrate.sh`,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -59,10 +63,10 @@ and NL are as in the DLM of the Linux kernel.`,
 			l.Mode, err = lockMode(mode)
 		}
 		if err == nil && wait < 0 {
-			err = usagef("", "lock run: --wait %s: 0 (do not wait) or more", wait)
+			err = usagef("", "lock run: invalid --wait %s: must not be negative; use 0 to fail without waiting", wait)
 		}
 		if err == nil && a.addr != "" {
-			err = usagef("", "lock run: --addr: the lock is for a command on this host, which must be a node")
+			err = usagef("", "lock run: --addr is not supported; run the command on a cluster node")
 		}
 		if err != nil {
 			return a.lockFailed(err)
@@ -72,9 +76,9 @@ and NL are as in the DLM of the Linux kernel.`,
 	c.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return a.lockFailed(a.checkFlags(c)) }
 	c.SetFlagErrorFunc(func(c *cobra.Command, err error) error { return a.lockFailed(c.Root().FlagErrorFunc()(c, err)) })
 	f := c.Flags()
-	f.StringVar(&mode, "mode", "EX", "how to hold the lock: "+modeNames())
-	f.DurationVar(&wait, "wait", 0, "how long to wait while others have it; 0: not at all (default: as long as it takes)")
-	f.BoolVarP(&quiet, "quiet", "q", false, "do not say who has the lock")
+	f.StringVar(&mode, "mode", "EX", "lock mode: "+modeNames())
+	f.DurationVar(&wait, "wait", 0, "maximum time to wait for the lock; 0 does not wait (default: no limit)")
+	f.BoolVarP(&quiet, "quiet", "q", false, "do not print messages about waiting for the lock")
 	f.StringVar(&space, "space", lockSpace, "lockspace of the lock")
 	_ = c.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(strings.Split(modeNames(), ", "), cobra.ShellCompDirectiveNoFileComp))
 	return c
@@ -107,7 +111,7 @@ func lockMode(s string) (dlm.Mode, error) {
 			return m, nil
 		}
 	}
-	return dlm.None, usagef("", "lock run: --mode %q: use %s", s, modeNames())
+	return dlm.None, usagef("", "lock run: invalid --mode %q: must be one of %s", s, modeNames())
 }
 
 // lockRunName checks that the arguments are NAME -- COMMAND, and returns the lock's name.
@@ -118,7 +122,7 @@ func lockRunName(c *cobra.Command, args []string) (string, error) {
 	case len(args) == 0 || dash == 0:
 		return "", usagef(next, "lock run: missing NAME")
 	case dash < 0 && len(args) > 1:
-		return "", usagef("clusteradm lock run "+args[0]+" -- "+strings.Join(args[1:], " "), "lock run: write -- between the lock and the command")
+		return "", usagef("clusteradm lock run "+args[0]+" -- "+strings.Join(args[1:], " "), "lock run: missing -- between the lock name and the command")
 	case len(args) == 1:
 		return "", usagef(next, "lock run: missing -- COMMAND")
 	case dash > 1:
@@ -142,7 +146,7 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 				fmt.Fprintf(a.Err, "waiting for lock %s: %s\n", l.Name, a.hasIt(waits))
 			}
 		case e.Stuck && !quiet:
-			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster gives no locks at the moment, and clusteradm status says why\n", l.Name)
+			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster is not granting locks at the moment; see clusteradm status for the reason\n", l.Name)
 		case e.NoQuorum && !quiet:
 			fmt.Fprintf(a.Err, "waiting for lock %s: %v\nnext: clusteradm status\n", l.Name, dlm.ErrNoLease)
 		case e.NoSpace && !quiet:
@@ -151,7 +155,7 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 		case e.Warning != "":
 			fmt.Fprintf(a.Err, "warning: lock %s: %s\n", l.Name, e.Warning)
 		case len(e.Left) > 0:
-			fmt.Fprintf(a.Err, "note: the command has ended, and what it started has not: lock %s stays until then (pid %s)\n", l.Name, pids(e.Left))
+			fmt.Fprintf(a.Err, "note: the command has exited, but lock %s is held until the processes that it started exit (pid %s)\n", l.Name, pids(e.Left))
 		}
 	})
 	if e := end.Error; e != nil && !(quiet && end.Status == lockrun.ExitTimeout) {
@@ -166,9 +170,9 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 // hasIt describes the client that holds a lock or requested it earlier.
 func (a *app) hasIt(all []dlm.Holder) string {
 	h := all[0]
-	s := fmt.Sprintf("%s has had it for %s", h.Node, a.ago(h.Since))
+	s := fmt.Sprintf("%s has held it for %s", h.Node, a.ago(h.Since))
 	if h.Held == dlm.None {
-		s = fmt.Sprintf("%s has asked for it %s ago", h.Node, a.ago(h.Since))
+		s = fmt.Sprintf("%s requested it %s ago", h.Node, a.ago(h.Since))
 	}
 	if h.PID != 0 {
 		s += fmt.Sprintf(", pid %d", h.PID)

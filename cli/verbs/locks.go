@@ -66,7 +66,7 @@ func modeName(m dlm.Mode) string {
 // selects all lockspaces, and an empty name selects all locks.
 func (a *app) lockUses(ctx context.Context, space, name string) ([]lockUse, error) {
 	if a.addr != "" {
-		return nil, usagef("", "--addr: locks are asked for on a node itself")
+		return nil, usagef("", "--addr is not supported for locks; run the command on a cluster node")
 	}
 	spaces, err := a.lockSpaces(ctx, space)
 	if err != nil || len(spaces) == 0 {
@@ -146,7 +146,7 @@ func (a *app) lockView() view[lockInfo] {
 			{head: "LOCK", cell: func(l lockInfo) string { return l.Name }},
 			{head: "MODE", cell: func(l lockInfo) string { return each(l.Holders, func(u *lockUse) string { return u.Mode }) }},
 			{head: "HELD BY", cell: func(l lockInfo) string { return each(l.Holders, (*lockUse).who) }},
-			{head: "FOR", right: true, cell: func(l lockInfo) string {
+			{head: "DURATION", right: true, cell: func(l lockInfo) string {
 				return each(l.Holders, func(u *lockUse) string { return a.ago(u.Since) })
 			}},
 			{head: "WAITING", right: true, cell: func(l lockInfo) string { return strconv.Itoa(len(l.Waiters)) }},
@@ -158,7 +158,7 @@ func (a *app) lockView() view[lockInfo] {
 		},
 		more: func(w io.Writer, a *app, l lockInfo) {
 			if len(l.Waiters) > 0 {
-				fmt.Fprintln(w, "\nwaiters, the next one first:")
+				fmt.Fprintln(w, "\nwaiters, in queue order:")
 				tableOf(a, l.Waiters, a.lockUseView("LockWaiter", false)).write(w, "  ")
 			}
 		},
@@ -178,13 +178,13 @@ func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 	add(col[lockUse]{head: "NODE", cell: func(u lockUse) string { return u.Node }})
 	add(col[lockUse]{head: "PID", right: true, cell: func(u lockUse) string { return dash(strings.TrimPrefix(strconv.Itoa(u.PID), "0")) }})
 	if waits {
-		add(col[lockUse]{head: "WANTS", cell: func(u lockUse) string { return u.Wants }})
+		add(col[lockUse]{head: "REQUESTED", cell: func(u lockUse) string { return u.Wants }})
 	} else {
 		add(col[lockUse]{head: "MODE", cell: func(u lockUse) string { return u.Mode }})
 	}
-	add(col[lockUse]{head: "FOR", right: true, cell: func(u lockUse) string { return a.ago(u.Since) }})
+	add(col[lockUse]{head: "DURATION", right: true, cell: func(u lockUse) string { return a.ago(u.Since) }})
 	if waits {
-		add(col[lockUse]{head: "BEHIND", cell: func(u lockUse) string { return join(u.Behind) }})
+		add(col[lockUse]{head: "BLOCKED BY", cell: func(u lockUse) string { return join(u.Behind) }})
 	}
 	add(col[lockUse]{head: "COMMAND", cell: func(u lockUse) string { return dash(u.What) }})
 	if !waits {
@@ -198,37 +198,37 @@ func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 // lockReads returns the verbs that show locks.
 func (a *app) lockReads() []*cobra.Command {
 	var space string
-	list := a.verb("list", "list the locks that programs have, and who waits", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the locks that applications hold or wait for", func(ctx context.Context, _ []string) error {
 		all, err := a.lockUses(ctx, space, "")
 		if err != nil {
 			return err
 		}
 		return printList(a, api.List[lockInfo]{Items: lockInfos(all)}, a.lockView())
 	})
-	show := a.verb("show NAME", "show a lock, who has it, and who waits", func(ctx context.Context, args []string) error {
+	show := a.verb("show NAME", "Show the holders and waiters of a lock", func(ctx context.Context, args []string) error {
 		all, err := a.lockUses(ctx, cmp.Or(space, lockSpace), args[0])
 		if err != nil {
 			return err
 		}
 		if len(all) == 0 {
-			return api.Errorf(api.CodeNotFound, "clusteradm lock list", "nobody has lock %s, or waits for it", args[0])
+			return api.Errorf(api.CodeNotFound, "clusteradm lock list", "no process holds or waits for lock %s", args[0])
 		}
 		return printOne(a, lockInfos(all)[0], a.lockView())
 	})
-	who := a.verb("who NAME", "say who has a lock", func(ctx context.Context, args []string) error {
+	who := a.verb("who NAME", "Show the holders of a lock", func(ctx context.Context, args []string) error {
 		all, err := a.lockUses(ctx, cmp.Or(space, lockSpace), args[0])
 		if err != nil {
 			return err
 		}
 		all = slices.DeleteFunc(all, func(u lockUse) bool { return u.Mode == "" })
 		if len(all) == 0 && a.format != "json" && a.format != "yaml" {
-			fmt.Fprintf(a.Err, "nobody has lock %s\n", clean(args[0]))
+			fmt.Fprintf(a.Err, "lock %s is not held\n", clean(args[0]))
 			return nil
 		}
 		return printList(a, api.List[lockUse]{Items: all}, a.lockUseView("LockHolder", false))
 	})
 	who.Example = "  clusteradm lock who nightly -o name"
-	waiters := a.verb("waiters", "list who waits for a lock, and for whom", func(ctx context.Context, _ []string) error {
+	waiters := a.verb("waiters", "List the processes that are waiting for locks", func(ctx context.Context, _ []string) error {
 		all, err := a.lockUses(ctx, space, "")
 		if err != nil {
 			return err
@@ -240,12 +240,13 @@ func (a *app) lockReads() []*cobra.Command {
 		a.warnDeadlocks(all)
 		return nil
 	})
-	waiters.Long = `List who waits for a lock, and for whom. Programs that wait for each other in a circle are
-named. They wait until one of them ends: which one is for a person to say.`
+	waiters.Long = `List the processes that are waiting for locks, and the processes that block
+them. The command also reports deadlocks. A deadlock is not resolved
+automatically, so you must stop one of its processes.`
 
 	out := []*cobra.Command{list, show, who, waiters, a.lockTopCmd(&space)}
 	for _, c := range out {
-		usage := "only locks of this lockspace"
+		usage := "show only the locks in this lockspace"
 		if c == show || c == who {
 			usage = "lockspace of the lock (default: " + lockSpace + ")"
 		}
@@ -259,7 +260,7 @@ func (a *app) warnDeadlocks(all []lockUse) {
 	for _, u := range all {
 		if u.Deadlock != "" && !slices.Contains(said, u.Deadlock) {
 			said = append(said, u.Deadlock)
-			a.warn("these wait for each other, until one of them is ended: " + u.Deadlock)
+			a.warn("deadlock detected; stop one of these processes to resolve it: " + u.Deadlock)
 		}
 	}
 }

@@ -25,23 +25,24 @@ type lockSample struct {
 func (a *app) lockTopCmd(space *string) *cobra.Command {
 	var count int
 	var interval time.Duration
-	c := a.verb("top", "show the locks that most wait for, again and again", nil)
-	c.Long = `Show the locks that programs have, those first for which most wait, until interrupted or
---count samples were shown. On a terminal each sample replaces the last one. -o json
-prints one object a sample.`
+	c := a.verb("top", "Monitor the most contended locks", nil)
+	c.Long = `Show the locks that applications hold, sorted by the number of waiters. The
+command runs until it is interrupted or has shown --count samples. On a
+terminal, each sample replaces the previous one. -o json prints one object per
+sample.`
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		switch {
 		case a.format == "name" || a.format == "yaml":
-			return usagef("", "lock top: -o %s is not for samples: use table, wide or json", a.format)
+			return usagef("", "lock top: -o %s is not supported: use table, wide or json", a.format)
 		case interval < 100*time.Millisecond:
-			return usagef("", "lock top: --interval %s: at least 100ms", interval)
+			return usagef("", "lock top: invalid --interval %s: must be at least 100ms", interval)
 		case count < 0:
-			return usagef("", "lock top: --count %d: 0 (until interrupted) or more", count)
+			return usagef("", "lock top: invalid --count %d: must not be negative", count)
 		}
 		return a.lockTop(c.Context(), *space, count, interval)
 	}
 	f := c.Flags()
-	f.IntVarP(&count, "count", "n", 0, "end after so many samples (0: until interrupted)")
+	f.IntVarP(&count, "count", "n", 0, "stop after this many samples (default: run until interrupted)")
 	f.DurationVar(&interval, "interval", 2*time.Second, "time between samples")
 	return c
 }

@@ -50,7 +50,7 @@ func splitLUN(s string) (iqn string, n int, err error) {
 		n, err = strconv.Atoi(s[i+1:])
 	}
 	if i <= 0 || err != nil || n < 0 || n > 16383 {
-		return "", 0, usagef("clusteradm lun list -o name", "%q is not IQN/NUMBER with a number from 0 to 16383", s)
+		return "", 0, usagef("clusteradm lun list -o name", "invalid LUN %q: must be IQN/NUMBER, with a number from 0 to 16383", s)
 	}
 	return s[:i], n, nil
 }
@@ -91,12 +91,12 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	case len(hits) == 1:
 		return hits[0], nil
 	case len(hits) > 1:
-		return api.LUN{}, usagef("clusteradm lun "+verb+" "+names[0], "lun %s: volume %s has %d LUNs: %s; name one",
+		return api.LUN{}, usagef("clusteradm lun "+verb+" "+names[0], "lun %s: volume %s has %d LUNs: %s; specify one of them",
 			verb, name, len(hits), strings.Join(names, ", "))
 	case target != "":
-		return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: volume %s has no LUN under %s", verb, name, target)
+		return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: volume %s has no LUN in target %s", verb, name, target)
 	}
-	return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: no volume called %s has a LUN; a LUN is a volume's name, or IQN/NUMBER", verb, name)
+	return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: no LUN found for volume %s; specify a LUN by its volume's name or as IQN/NUMBER", verb, name)
 }
 
 func (a *app) lunCmd() *cobra.Command {
@@ -105,14 +105,14 @@ func (a *app) lunCmd() *cobra.Command {
 		req    api.LUNCreate
 		create *cobra.Command
 	)
-	create = a.verb("create VOLUME", "give a volume a number under a target; with --size or --store make the volume too", func(ctx context.Context, args []string) error {
+	create = a.verb("create VOLUME", "Export a volume as a LUN, and optionally create the volume", func(ctx context.Context, args []string) error {
 		switch {
 		case req.Target == "":
-			return usagef("clusteradm target list", "lun create: --target is missing")
+			return usagef("clusteradm target list", "lun create: --target is required")
 		case req.LUN < -1 || req.LUN > 16383:
-			return usagef("", "lun create: --lun %d: a LUN is 0 to 16383", req.LUN)
+			return usagef("", "lun create: invalid --lun %d: must be between 0 and 16383", req.LUN)
 		case sz == 0 && req.Store == "" && (req.Node != "" || req.Integrity):
-			return usagef("", "lun create: --node and --integrity are of a new volume; without --size or --store none is made")
+			return usagef("", "lun create: --node and --integrity apply only to a new volume, which requires --size or --store")
 		}
 		if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
 			return err
@@ -131,27 +131,28 @@ func (a *app) lunCmd() *cobra.Command {
 		a.warn(l.Warning)
 		return printOne(a, l, lunView())
 	})
-	create.Long = `Give a volume a LUN under a target. With --size or --store the volume is made in the same step.
+	create.Long = `Export a volume as a LUN of a target. With --size or --store, the command also
+creates the volume.
 
-Sizes: ` + size.Help + `.`
+Specify a size as ` + size.Help + `.`
 	create.Example = "  clusteradm lun create v1 --target iqn.2026-11.example:disks --size 64M"
 	f := create.Flags()
-	f.StringVar(&req.Target, "target", "", "the target (required)")
-	f.Var(&sz, "size", "also make the volume: "+size.Help)
-	f.IntVar(&req.BlockSize, "block-size", 512, "logical block of a new volume: 512 or 4096")
-	f.IntVar(&req.Replicas, "replicas", 1, "copies of a new volume, on different nodes: 1 to 3")
+	f.StringVar(&req.Target, "target", "", "add the LUN to this target (required)")
+	f.Var(&sz, "size", "create the volume with this size: "+size.Help)
+	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size of a new volume in bytes: 512 or 4096")
+	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas of a new volume, each on a different node: 1 to 3")
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
-	f.StringVar(&req.Node, "node", "", "node of a new volume's first copy, or the nodes of several with commas (default: chosen)")
-	f.StringVar(&req.Store, "store", "", "of a new volume: "+storeHelp)
-	f.BoolVar(&req.Integrity, "integrity", false, "of a new volume: keep a checksum of every 4 KiB and verify it on read")
-	f.IntVar(&req.LUN, "lun", -1, "the number (default: next free)")
-	f.BoolVar(&req.ReadOnly, "read-only", false, "initiators may not write")
-	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the same LUN is there already")
+	f.StringVar(&req.Node, "node", "", "place the replicas of a new volume on these nodes, comma-separated (default: automatic)")
+	f.StringVar(&req.Store, "store", "", "for a new volume, "+storeHelp)
+	f.BoolVar(&req.Integrity, "integrity", false, "for a new volume, store a checksum for every 4 KiB and verify it on each read")
+	f.IntVar(&req.LUN, "lun", -1, "LUN number; -1 selects the next free number")
+	f.BoolVar(&req.ReadOnly, "read-only", false, "export the volume read-only")
+	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if an identical LUN already exists")
 	a.completeNodes(create, "node")
 	_ = create.RegisterFlagCompletionFunc("target", a.targets())
 	create.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 
-	list := a.verb("list", "list the LUNs", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the LUNs", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
 		if err != nil {
 			return err
@@ -159,7 +160,7 @@ Sizes: ` + size.Help + `.`
 		return printList(a, l, lunView())
 	})
 	var under string
-	del := a.verb("delete VOLUME|IQN/LUN [LUN]", "take a LUN away from a target; the volume stays", func(ctx context.Context, args []string) error {
+	del := a.verb("delete VOLUME|IQN/LUN [LUN]", "Remove a LUN from its target, and keep the volume", func(ctx context.Context, args []string) error {
 		name := strings.Join(args, "/") // "IQN 1" means "IQN/1"
 		if !strings.Contains(name, "/") {
 			all, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
@@ -176,18 +177,18 @@ Sizes: ` + size.Help + `.`
 		if err != nil {
 			return err
 		}
-		if err := a.confirm(ctx, "take LUN "+name+" away from its initiators"); err != nil {
+		if err := a.confirm(ctx, "delete LUN "+name+", so that its initiators lose access to the volume"); err != nil {
 			return err
 		}
 		d, err := a.delete(ctx, fmt.Sprintf("%s/%s/%d", api.PathLUNs, url.PathEscape(iqn), n))
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "LUN "+name+" is deleted; its volume stays")
+		return a.printDone(d, "LUN "+name+" is deleted; its volume is kept")
 	})
 	del.Example = "  clusteradm lun delete v1\n  clusteradm lun delete iqn.2026-11.example:disks/1"
-	del.Flags().StringVar(&under, "target", "", "of a volume with several LUNs: the one under this target")
+	del.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = del.RegisterFlagCompletionFunc("target", a.targets())
 	del.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
-	return a.group(&cobra.Command{Use: "lun", Short: "LUNs: numbers under a target"}, create, alias(list, "ls"), a.lunShowCmd(), a.lunTopCmd(), alias(del, "rm"))
+	return a.group(&cobra.Command{Use: "lun", Short: "Manage the LUNs that export volumes over iSCSI"}, create, alias(list, "ls"), a.lunShowCmd(), a.lunTopCmd(), alias(del, "rm"))
 }

@@ -122,33 +122,33 @@ func (a *app) lunTopCmd() *cobra.Command {
 		by       string
 		busy     bool
 	)
-	c := a.verb("top", "show what the LUNs do, again and again", nil)
-	c.Long = `Show what every LUN does on every node that serves it: commands and bytes a second,
-the latency of half and of 99 of 100 commands, and the queue depth, until
-interrupted or --count samples were shown. On a terminal each sample replaces the
-last one. Elsewhere each LUN is a line that begins with the time. -o json prints one
-object a sample.
+	c := a.verb("top", "Monitor the I/O of all LUNs", nil)
+	c.Long = `Show the IOPS, throughput, latency (median and 99th percentile) and queue depth
+of every LUN on every node that serves it. The command runs until it is
+interrupted or has shown --count samples. Each sample covers one --interval, so
+the first sample appears after that time.
 
-A sample compares two answers of each node: the first one comes after --interval.`
+On a terminal, each sample replaces the previous one. Otherwise the command
+prints one timestamped line per LUN. -o json prints one object per sample.`
 	c.Example = "  clusteradm lun top --sort p99\n  clusteradm lun top --count 1 --interval 10s -o json"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		switch {
 		case a.format == "name" || a.format == "yaml":
-			return usagef("", "lun top: -o %s is not for samples: use table, wide or json", a.format)
+			return usagef("", "lun top: -o %s is not supported: use table, wide or json", a.format)
 		case interval < 100*time.Millisecond:
-			return usagef("", "lun top: --interval %s: at least 100ms", interval)
+			return usagef("", "lun top: invalid --interval %s: must be at least 100ms", interval)
 		case count < 0:
-			return usagef("", "lun top: --count %d: 0 (until interrupted) or more", count)
+			return usagef("", "lun top: invalid --count %d: must not be negative", count)
 		case lunSorts[by] == nil:
-			return usagef("", "lun top: --sort %q: use %s", by, strings.Join(lunSortNames, ", "))
+			return usagef("", "lun top: invalid --sort %q: must be one of %s", by, strings.Join(lunSortNames, ", "))
 		}
 		return a.lunTop(c.Context(), count, interval, by, busy)
 	}
 	f := c.Flags()
-	f.IntVarP(&count, "count", "n", 0, "end after so many samples (0: until interrupted)")
-	f.DurationVar(&interval, "interval", 2*time.Second, "time of a sample")
-	f.StringVar(&by, "sort", "iops", "order: "+strings.Join(lunSortNames, ", "))
-	f.BoolVar(&busy, "busy", false, "leave out LUNs that do nothing")
+	f.IntVarP(&count, "count", "n", 0, "stop after this many samples (default: run until interrupted)")
+	f.DurationVar(&interval, "interval", 2*time.Second, "time between samples")
+	f.StringVar(&by, "sort", "iops", "sort by this column: "+strings.Join(lunSortNames, ", "))
+	f.BoolVar(&busy, "busy", false, "hide idle LUNs")
 	_ = c.RegisterFlagCompletionFunc("sort", cobra.FixedCompletions(lunSortNames, cobra.ShellCompDirectiveNoFileComp))
 	return c
 }
@@ -245,7 +245,7 @@ func (a *app) printSample(s lunSample, first bool) error {
 		return err
 	}
 	for n, why := range s.Missing {
-		fmt.Fprintf(a.Err, "note: %s does not answer: %s\n", clean(n), clean(why))
+		fmt.Fprintf(a.Err, "note: %s does not respond: %s\n", clean(n), clean(why))
 	}
 	return nil
 }

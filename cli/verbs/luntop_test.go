@@ -85,7 +85,7 @@ func TestLUNTop(t *testing.T) {
 	f := newFake(t, answers)
 	got := f.run(t, "", "lun", "top", "--count", "2", "--interval", "100ms")
 	lines := strings.Split(strings.TrimRight(got.out, "\n"), "\n")
-	if got.code != 0 || len(lines) != 5 || !strings.HasPrefix(lines[0], "TIME") || !strings.Contains(got.err, "n2 does not answer: it is asleep") || strings.Contains(got.out, "\x1b") {
+	if got.code != 0 || len(lines) != 5 || !strings.HasPrefix(lines[0], "TIME") || !strings.Contains(got.err, "n2 does not respond: it is asleep") || strings.Contains(got.out, "\x1b") {
 		t.Fatalf("%+v", got)
 	}
 	if w := strings.Fields(lines[1]); w[3] != "1" || w[5] != "10.0" || w[8] != "1.00" || !strings.HasSuffix(w[11], "µs") || w[12] != "3" {

@@ -11,9 +11,9 @@ import (
 
 func init() {
 	for _, n := range []struct{ noun, short, long string }{
-		{"pv", "physical volumes of LVM2: disks and files that volume groups are made of", "pvcreate is \"pv create\", pvs is \"pv list\""},
-		{"vg", "volume groups of LVM2, without lvm2 and device-mapper", "vgcreate is \"vg create\", vgs is \"vg list\""},
-		{"lv", "logical volumes of LVM2", "lvcreate is \"lv create\", lvs is \"lv list\""},
+		{"pv", "Manage LVM2 physical volumes on disks and files", "\"pv create\" is pvcreate, and \"pv list\" is pvs"},
+		{"vg", "Manage LVM2 volume groups without lvm2 or device-mapper", "\"vg create\" is vgcreate, and \"vg list\" is vgs"},
+		{"lv", "Manage LVM2 logical volumes", "\"lv create\" is lvcreate, and \"lv list\" is lvs"},
 	} {
 		noun(func(a *app) *cobra.Command {
 			var commands []*cobra.Command
@@ -23,8 +23,11 @@ func init() {
 				}
 			}
 			c := a.group(&cobra.Command{Use: n.noun, Short: n.short}, commands...)
-			c.Long = "Commands of LVM2 with its options: " + n.long + `. They work on the disks that
---devices names, or on all that lvm.conf allows, and write only those of the group.`
+			c.Long = n.short + ".\n\nThese commands take the options of the corresponding LVM2 commands. For example,\n" +
+				n.long + `.
+
+They scan the disks that --devices names, or all disks that lvm.conf allows.
+They write only to the disks of the volume group.`
 			return c
 		})
 	}
@@ -34,7 +37,7 @@ func init() {
 // json" works as it does elsewhere in clusteradm.
 func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 	c := &cobra.Command{
-		Use: f.Verb, Short: f.Short + " (" + f.Name + ")", DisableFlagParsing: true,
+		Use: f.Verb, Short: Capitalize(f.Short) + " (" + f.Name + ")", DisableFlagParsing: true,
 		PersistentPreRunE: func(*cobra.Command, []string) error { return nil },
 		RunE: func(c *cobra.Command, args []string) error {
 			args, env := a.ownSocket(args)
@@ -47,9 +50,9 @@ func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 	}
 	for _, o := range f.Flags() { // declared for completion only; the command parses them itself
 		if o.Value {
-			c.Flags().String(o.Name, "", "as in "+f.Name)
+			c.Flags().String(o.Name, "", "same as the option of "+f.Name)
 		} else {
-			c.Flags().Bool(o.Name, false, "as in "+f.Name)
+			c.Flags().Bool(o.Name, false, "same as the option of "+f.Name)
 		}
 	}
 	return c

@@ -46,7 +46,7 @@ func (a *app) lvmConf() string { return filepath.Join(lockd.Dir(a.Env), lockd.Co
 // lvmListing queries the clusterd of this host for its LVM2 groups and locks.
 func (a *app) lvmListing(ctx context.Context) (lockd.Listing, error) {
 	if a.addr != "" {
-		return lockd.Listing{}, usagef("", "--addr: LVM2 and its locks are asked for on a host itself")
+		return lockd.Listing{}, usagef("", "--addr is not supported for LVM2 locks; run the command on the host itself")
 	}
 	l, err := lockd.List(ctx, lockd.SocketPath(a.Env))
 	switch {
@@ -59,7 +59,7 @@ func (a *app) lvmListing(ctx context.Context) (lockd.Listing, error) {
 		if b, _ := textfile.ReadFile(a.lvmConf(), textfile.MaxConfig); !lockd.On(string(b)) {
 			next = "clusteradm lvm enable"
 		}
-		return l, api.Errorf(api.CodeUnreachable, next, "clusterd gives LVM2 no locks on this host")
+		return l, api.Errorf(api.CodeUnreachable, next, "clusterd is not providing LVM2 locks on this host")
 	}
 	return l, err
 }
@@ -92,10 +92,10 @@ func (a *app) lvmChange(path string, f func(string) string, try bool) (changed b
 func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.CodeNotFound, "apt install lvm2", "lvm enable: there is no %s: LVM2 is not installed", dir)
+		return api.Errorf(api.CodeNotFound, "apt install lvm2", "lvm enable: %s does not exist, so LVM2 is not installed", dir)
 	}
 	if was := lockd.Local(dir); was != "" {
-		return api.Errorf(api.CodeRefused, "remove that line", "lvm enable: %s says %q, which counts more than lvm.conf", filepath.Join(dir, "lvmlocal.conf"), was)
+		return api.Errorf(api.CodeRefused, "remove that line", "lvm enable: %s contains %q, which overrides lvm.conf", filepath.Join(dir, "lvmlocal.conf"), was)
 	}
 	l, err := a.lvmListing(ctx)
 	if err != nil && api.AsError(err).Code != api.CodeUnreachable {
@@ -112,11 +112,11 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 		l, _ = a.lvmListing(ctx)
 	}
 	if l.Cluster == "" {
-		a.warn("clusterd gives no locks yet: this host must be a member of a cluster (clusteradm status)")
+		a.warn("clusterd is not providing locks yet: this host must be a member of a cluster (see clusteradm status)")
 	}
-	text := "LVM2 uses the cluster's locks: vgcreate --shared makes a group for all hosts, and vgchange --lockstart starts it on the others"
+	text := "LVM2 now uses the cluster's locks; create a shared volume group with vgcreate --shared, and start it on the other hosts with vgchange --lockstart"
 	if !changed {
-		text = "LVM2 uses the cluster's locks already"
+		text = "LVM2 already uses the cluster's locks"
 	}
 	return a.printDone(api.Done{}, text)
 }
@@ -157,7 +157,7 @@ func (a *app) lvmStatus(ctx context.Context) lvmStatus {
 		st.Problem = err.Error()
 	}
 	if was := lockd.Local(filepath.Dir(st.Config)); st.Enabled && was != "" {
-		st.Problem = fmt.Sprintf("lvmlocal.conf says %q, which counts more", was)
+		st.Problem = fmt.Sprintf("lvmlocal.conf contains %q, which overrides lvm.conf", was)
 	}
 	return st
 }
@@ -184,19 +184,20 @@ func init() { noun((*app).lvmHostCmd) }
 
 func (a *app) lvmHostCmd() *cobra.Command {
 	var try bool
-	enable := a.verb("enable", "have this host's LVM2 use the cluster's locks", func(ctx context.Context, _ []string) error {
+	enable := a.verb("enable", "Configure LVM2 on this host to use the cluster's locks", func(ctx context.Context, _ []string) error {
 		return a.lvmEnable(ctx, a.lvmConf(), try)
 	})
-	enable.Long = `Have the lvm2 of this host use the cluster's locks, for volume groups on shared disks. It
-needs neither lvmlockd nor corosync. One line of lvm.conf is changed, and shown.`
-	disable := a.verb("disable", "undo lvm enable", func(ctx context.Context, _ []string) error {
+	enable.Long = `Configure LVM2 on this host to use the cluster's locks for volume groups on
+shared disks. Neither lvmlockd nor corosync is needed. The command changes one
+line of lvm.conf and prints the change.`
+	disable := a.verb("disable", "Configure LVM2 on this host to stop using the cluster's locks", func(ctx context.Context, _ []string) error {
 		return a.lvmDisable(ctx, a.lvmConf(), try)
 	})
 	for _, c := range []*cobra.Command{enable, disable} {
-		c.Flags().BoolVar(&try, "dry-run", false, "only show what would change")
+		c.Flags().BoolVar(&try, "dry-run", false, "show the changes without applying them")
 	}
 
-	status := a.verb("status", "say whether this host's LVM2 has cluster locks", func(ctx context.Context, _ []string) error {
+	status := a.verb("status", "Show whether LVM2 on this host uses the cluster's locks", func(ctx context.Context, _ []string) error {
 		return printOne(a, a.lvmStatus(ctx), view[lvmStatus]{
 			kind: "LVMStatus",
 			name: func(s lvmStatus) string { return s.Config },
@@ -208,7 +209,7 @@ needs neither lvmlockd nor corosync. One line of lvm.conf is changed, and shown.
 			},
 		})
 	})
-	locks := a.verb("locks", "list which hosts have which shared volumes", func(ctx context.Context, _ []string) error {
+	locks := a.verb("locks", "List the locks on shared volume groups and logical volumes", func(ctx context.Context, _ []string) error {
 		l, err := a.lvmListing(ctx)
 		if err != nil {
 			return err
@@ -220,18 +221,20 @@ needs neither lvmlockd nor corosync. One line of lvm.conf is changed, and shown.
 				{head: "GROUP", cell: func(l lvmLock) string { return dash(l.Group) }},
 				{head: "VOLUME", cell: func(l lvmLock) string { return dash(l.Volume) }},
 				{head: "MODE", cell: func(l lvmLock) string { return dash(l.Mode) }},
-				{head: "WANTS", cell: func(l lvmLock) string { return dash(l.Wants) }},
+				{head: "REQUESTED", cell: func(l lvmLock) string { return dash(l.Wants) }},
 				{head: "NODE", cell: func(l lvmLock) string { return l.Node }},
-				{head: "FOR", right: true, cell: func(l lvmLock) string { return a.ago(l.Since) }},
+				{head: "DURATION", right: true, cell: func(l lvmLock) string { return a.ago(l.Since) }},
 				{head: "COMMAND", cell: func(l lvmLock) string { return dash(l.What) }},
 				{head: "UUID", wide: true, cell: func(l lvmLock) string { return dash(l.UUID) }},
 			},
 		})
 	})
-	locks.Long = `List the locks of the shared volume groups that are started on this host. EX: the volume is
-active on that node alone. PR: others may activate it, too. Without a volume: a command that
-reads (PR) or changes (EX) the group.`
-	return a.group(&cobra.Command{Use: "lvm", Short: "shared volume groups with this host's LVM2"}, enable, disable, status, locks)
+	locks.Long = `List the locks of the shared volume groups that are started on this host.
+
+For a logical volume, EX means that it is active exclusively on that node, and
+PR means that other nodes may activate it too. A lock without a volume belongs
+to a command that is reading (PR) or changing (EX) the volume group.`
+	return a.group(&cobra.Command{Use: "lvm", Short: "Manage cluster locking for LVM2 on this host"}, enable, disable, status, locks)
 }
 
 // LVMConfFace implements the compatibility command lvmconf, which was used to prepare hosts for
@@ -256,11 +259,11 @@ func LVMConfFace(ctx context.Context, args []string, o IO) int {
 			}
 			path, args = args[0], args[1:]
 		default:
-			return a.finish(ctx, usagef("lvmconf --enable-cluster", "unknown option %s: there are --enable-cluster, --disable-cluster and --file PATH", arg), given)
+			return a.finish(ctx, usagef("lvmconf --enable-cluster", "unknown option %s: the supported options are --enable-cluster, --disable-cluster and --file PATH", arg), given)
 		}
 	}
 	if do == nil {
-		return a.finish(ctx, usagef("lvmconf --enable-cluster", "nothing to do: --enable-cluster or --disable-cluster is missing"), given)
+		return a.finish(ctx, usagef("lvmconf --enable-cluster", "--enable-cluster or --disable-cluster is required"), given)
 	}
 	return a.finish(ctx, do(ctx, path, false), given)
 }

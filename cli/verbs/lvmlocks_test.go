@@ -119,7 +119,7 @@ func TestLVM(t *testing.T) {
 	end()
 
 	h.wants(8, "next: systemctl status clusterd", "locks")
-	h.wants(0, "clusterd gives LVM2 no locks on this host", "status")
+	h.wants(0, "clusterd is not providing LVM2 locks on this host", "status")
 	h.wants(0, "- global/use_lvmlockd = 1 # locks by clusterd", "disable")
 	h.wants(0, "LVM2 does not use", "disable")
 	h.has(mine)
@@ -127,7 +127,7 @@ func TestLVM(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(filepath.Dir(h.conf), "lvmlocal.conf"), []byte("global { use_lvmlockd = 0 }"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.wants(9, "lvmlocal.conf says \"use_lvmlockd = 0\"", "enable")
+	h.wants(9, "lvmlocal.conf contains \"use_lvmlockd = 0\"", "enable")
 }
 
 // lvmconf still works as tutorials describe it.
@@ -140,11 +140,11 @@ func TestLVMConf(t *testing.T) {
 		code int
 		says string
 	}{
-		{"--enable-cluster", 0, "LVM2 uses the cluster's locks"},
+		{"--enable-cluster", 0, "LVM2 now uses the cluster's locks"},
 		{"--enale-cluster", 2, "next: lvmconf --enable-cluster"},
 		{"--disable-cluster --services", 0, "no longer"},
 		{"--file", 2, "--file needs"},
-		{"", 2, "nothing to do"},
+		{"", 2, "--disable-cluster is required"},
 	} {
 		var out bytes.Buffer
 		env := h.env()

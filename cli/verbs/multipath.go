@@ -13,8 +13,8 @@ import (
 // use disk attach.
 const multipathConf = `# Blockhouse, for /etc/multipath/conf.d/blockhouse.conf
 defaults {
-	# A LUN with a second path becomes a multipath disk. Some distributions wait until it
-	# is told by hand (strict).
+	# Create a multipath device for every LUN with more than one path. Some distributions
+	# default to "strict", which requires adding each LUN manually.
 	find_multipaths yes
 }
 ` + hostdisk.MultipathDevices
@@ -22,8 +22,8 @@ defaults {
 // iscsidConf makes a dead path fail within seconds. The target drops an unresponsive connection
 // after 2 s, and a write may be retried on another path only after that. Therefore
 // replacement_timeout must be at least 3 (docs/design/safety.md §4).
-const iscsidConf = `# Blockhouse, for /etc/iscsi/iscsid.conf, with dm-multipath. Nodes that are known
-# already keep what they had: iscsiadm -m node -o update -n NAME -v VALUE
+const iscsidConf = `# Blockhouse, for /etc/iscsi/iscsid.conf, with dm-multipath. Existing node records keep
+# their settings. To update them, run: iscsiadm -m node -o update -n NAME -v VALUE
 node.startup = automatic
 node.session.timeo.replacement_timeout = 3
 node.conn[0].timeo.noop_out_interval = 2
@@ -37,7 +37,7 @@ type multipathText struct {
 }
 
 func (a *app) multipathCmd() *cobra.Command {
-	conf := a.verb("conf [multipath|iscsid]", "print what initiators need in multipath.conf and iscsid.conf", func(_ context.Context, args []string) error {
+	conf := a.verb("conf [multipath|iscsid]", "Print the recommended settings for multipath.conf and iscsid.conf", func(_ context.Context, args []string) error {
 		t := multipathText{multipathConf, iscsidConf}
 		if len(args) > 0 {
 			switch args[0] {
@@ -46,14 +46,14 @@ func (a *app) multipathCmd() *cobra.Command {
 			case "iscsid":
 				t.Multipath = ""
 			default:
-				return usagef("clusteradm multipath conf", "multipath conf: %q is neither multipath nor iscsid", args[0])
+				return usagef("clusteradm multipath conf", "multipath conf: invalid argument %q: must be multipath or iscsid", args[0])
 			}
 		}
 		switch a.format {
 		case "json", "yaml":
 			return a.writeObject(a.Out, "MultipathConf", t)
 		case "name":
-			return usagef("", "multipath conf: -o name: it has no name")
+			return usagef("", "multipath conf: -o name is not supported by this command")
 		}
 		gap := ""
 		if t.Multipath != "" && t.ISCSID != "" {
@@ -62,8 +62,10 @@ func (a *app) multipathCmd() *cobra.Command {
 		fmt.Fprint(a.Out, t.Multipath+gap+t.ISCSID)
 		return nil
 	})
-	conf.Long = "Print the stanza for dm-multipath and the timeouts for open-iscsi with which a host\nsurvives the loss of a storage node without an error. It asks no daemon."
+	conf.Long = `Print the dm-multipath settings and the open-iscsi timeouts that allow a host to
+survive the loss of a storage node without I/O errors. The command does not
+connect to clusterd.`
 	conf.Example = "  clusteradm multipath conf multipath > /etc/multipath/conf.d/blockhouse.conf"
 	conf.ValidArgs = []string{"multipath", "iscsid"}
-	return a.group(&cobra.Command{Use: "multipath", Short: "several paths to a LUN"}, conf)
+	return a.group(&cobra.Command{Use: "multipath", Short: "Print the multipath configuration for hosts"}, conf)
 }

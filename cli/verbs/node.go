@@ -41,7 +41,7 @@ func (a *app) nodeView() view[api.Node] {
 				case n.Initiator == "":
 					return "-"
 				case n.CHAP:
-					return "own secret"
+					return "CHAP"
 				}
 				return "name only"
 			}},
@@ -91,21 +91,21 @@ func lease(n api.Node) string {
 }
 
 func (a *app) nodeCmd() *cobra.Command {
-	list := a.verb("list", "list the members", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the nodes of the cluster", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Node]](ctx, a, api.PathNodes)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.nodeView())
 	})
-	show := a.verb("show NAME", "show everything known of a member", func(ctx context.Context, args []string) error {
+	show := a.verb("show NAME", "Show the details of a node", func(ctx context.Context, args []string) error {
 		n, err := get[api.Node](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0]))
 		if err != nil {
 			return err
 		}
 		return printOne(a, n, a.nodeView())
 	})
-	remove := a.verb("remove NAME", "remove a node that has left or is fenced", func(ctx context.Context, args []string) error {
+	remove := a.verb("remove NAME", "Remove a node that has left the cluster or is fenced", func(ctx context.Context, args []string) error {
 		if err := a.confirm(ctx, "remove node "+args[0]+" from the cluster"); err != nil {
 			return err
 		}
@@ -115,31 +115,34 @@ func (a *app) nodeCmd() *cobra.Command {
 		}
 		return a.printDone(d, "node "+args[0]+" is removed")
 	})
-	remove.Long = `Strike a node from the cluster that has left or is fenced.
+	remove.Long = `Remove a node that has left the cluster or is fenced. The cluster no longer
+admits the node.
 
-From then on nobody lets it in. But a machine that was stolen, sold or just switched off
-still has the cluster's keys on its disk. Who reads them can open the CHAP secrets in a copy
-of the log, and with the authority's key, which every node but a witness has, make
-certificates for themselves and so do everything that root on a node can. Unless its disk is
-destroyed, end that with clusteradm cluster rotate-keys. A machine that leaves by itself
-(clusteradm leave) destroys its keys.`
-	address := a.verb("address NAME HOST[:PORT]", "say where a member that has moved is reached now", func(ctx context.Context, args []string) error {
+A node that was stolen, sold or simply turned off still has the cluster's keys
+on its disk. Anyone who reads these keys can decrypt the CHAP secrets in a copy
+of the Raft log. Every node except a witness also has the CA key, which allows
+issuing certificates and therefore doing everything that root on a node can do.
+Unless the disk has been destroyed, run "clusteradm cluster rotate-keys". A node
+that leaves with "clusteradm leave" erases its keys.`
+	address := a.verb("address NAME HOST[:PORT]", "Set the new address of a node that has moved", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/address", api.NodeAddress{Address: args[1]})
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "node "+args[0]+" is looked for at "+args[1])
+		return a.printDone(d, "node "+args[0]+" will be contacted at "+args[1])
 	})
-	address.Long = `Tell this node where another member is reached now.
+	address.Long = `Set the address at which this node contacts another member. PORT is the API
+port, and is needed only if it has changed (the default is 7420).
 
-A node that moves tells the others by itself, as long as they can be reached where they
-were. When a whole cluster moves to other addresses, nobody finds anybody: start clusterd
-everywhere, and then say on one node where each of the others is. They tell each other the
-rest. PORT is that of the API (7420), if it has changed.`
+A node that moves announces its new address automatically, as long as the other
+nodes are still reachable at their old addresses. If the whole cluster moves,
+the nodes cannot find each other. In that case, start clusterd on all nodes, and
+run this command on one node for each of the other nodes. The nodes then
+exchange the remaining addresses automatically.`
 	address.Example = "  clusteradm node address n2 10.1.0.2"
 	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	show.ValidArgsFunction, remove.ValidArgsFunction, address.ValidArgsFunction = names, names, names
-	return a.group(&cobra.Command{Use: "node", Short: "the members of the cluster"}, alias(list, "ls"), show, alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
+	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, alias(list, "ls"), show, alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
 }
 
 // space formats the free space of a filesystem.
@@ -149,7 +152,7 @@ func space(s *api.Space) string {
 	}
 	text := size.Format(s.Free) + " of " + size.Format(s.Size)
 	if s.Deleted > 0 {
-		text += ", and " + size.Format(s.Deleted) + " of deleted volumes"
+		text += ", plus " + size.Format(s.Deleted) + " used by deleted volumes"
 	}
 	return text
 }

@@ -32,27 +32,29 @@ func (a *app) nodeChapCmd() *cobra.Command {
 		})
 		c.Args = func(_ *cobra.Command, args []string) error {
 			if all == (len(args) > 0) {
-				return usagef("clusteradm node chap "+word+" --help", "node chap %s: name nodes, or give --all", word)
+				return usagef("clusteradm node chap "+word+" --help", "node chap %s: specify either node names or --all", word)
 			}
 			return nil
 		}
-		c.Flags().BoolVar(&all, "all", false, "every member, and whoever joins later")
+		c.Flags().BoolVar(&all, "all", false, "apply to all members, including nodes that join later")
 		c.ValidArgsFunction = nodes
 		return c
 	}
-	on := set(true, "on", "have the initiator of a node log in with a secret of its own")
-	on.Long = `Have the initiator of a node log in with a secret of its own (CHAP). The node gets a new
-one each time that it is admitted, so that a machine which was fenced and comes back to life
-cannot log in with what it knew. No other account opens a target for that initiator then.
+	on := set(true, "on", "Require CHAP for the iSCSI initiator of a node")
+	on.Long = `Require the iSCSI initiator of a node to log in with its own CHAP secret. The
+node gets a new secret each time it is admitted to the cluster, so a fenced node
+that resumes cannot log in with its old secret. The initiator can then no longer
+log in with any other account.
 
-On the node, clusteradm node secret says it, or writes it for open-iscsi.`
-	return a.group(&cobra.Command{Use: "chap", Short: "secrets with which the nodes' own initiators log in"}, on, set(false, "off", "let the initiator of a node log in by its name again"))
+On the node, "clusteradm node secret" shows the secret or writes it to the
+open-iscsi configuration.`
+	return a.group(&cobra.Command{Use: "chap", Short: "Manage CHAP authentication for the nodes' own initiators"}, on, set(false, "off", "Allow the iSCSI initiator of a node to log in without CHAP"))
 }
 
 func (a *app) nodeSecretCmd() *cobra.Command {
 	var write bool
 	var dir string
-	c := a.verb("secret", "show the secret with which this node logs in, or write it for open-iscsi", func(ctx context.Context, _ []string) error {
+	c := a.verb("secret", "Show this node's CHAP secret, or write it to the open-iscsi configuration", func(ctx context.Context, _ []string) error {
 		s, err := get[api.NodeSecret](ctx, a, api.PathNodeSecret)
 		if err != nil {
 			return err
@@ -62,7 +64,7 @@ func (a *app) nodeSecretCmd() *cobra.Command {
 			named = openiscsi.Dir
 		}
 		if name, err := openiscsi.InitiatorName(named); err == nil && iscsi.NormalizeName(name) != iscsi.NormalizeName(s.Initiator) {
-			fmt.Fprintf(a.Err, "warning: open-iscsi calls this host %s, and the cluster %s: then its fence cannot cut it off. Write InitiatorName=%s into %s\n",
+			fmt.Fprintf(a.Err, "warning: open-iscsi uses the initiator name %s, but the cluster expects %s, so target-level fencing cannot block this host. Set InitiatorName=%s in %s\n",
 				clean(name), s.Initiator, s.Initiator, filepath.Join(named, "initiatorname.iscsi"))
 		}
 		if !write {
@@ -83,19 +85,20 @@ func (a *app) nodeSecretCmd() *cobra.Command {
 			return fmt.Errorf("node secret: %w", err)
 		}
 		if n == 0 {
-			return api.Errorf(api.CodeNotFound, "iscsiadm -m discovery -t sendtargets -p ADDRESS", "node secret: open-iscsi has no record of a target of this cluster below %s", strings.Join(dirs, " and "))
+			return api.Errorf(api.CodeNotFound, "iscsiadm -m discovery -t sendtargets -p ADDRESS", "node secret: open-iscsi has no node record for a target of this cluster in %s", strings.Join(dirs, " and "))
 		}
-		return a.printDone(api.Done{Message: fmt.Sprintf("the secret of incarnation %d is in %d %s of open-iscsi; a session that is open takes it up when it logs in anew", s.Incarnation, n, plural(n, "record"))}, "")
+		return a.printDone(api.Done{Message: fmt.Sprintf("wrote the secret of node incarnation %d to %d open-iscsi %s; open sessions use it at their next login", s.Incarnation, n, plural(n, "record"))}, "")
 	})
-	c.Long = `Show the secret with which the initiator of this node logs in, as lines of iscsid.conf. It
-changes each time that the node is admitted to the cluster; the command waits for that.
+	c.Long = `Show the CHAP secret of this node's initiator, in the format of iscsid.conf. The
+secret changes each time the node is admitted to the cluster. The command waits
+until the node is admitted.
 
-With --write it is put into open-iscsi's records of the targets of this cluster, and of no
-other. After a reboot:
+With --write, the command stores the secret in the open-iscsi node records of
+this cluster's targets, and leaves other records unchanged. After a reboot, run:
 
   clusteradm node secret --write --timeout 2m && iscsiadm -m node --loginall=automatic`
-	c.Flags().BoolVar(&write, "write", false, "write it into the records of open-iscsi")
-	c.Flags().StringVar(&dir, "iscsi-dir", openiscsi.Dir, "folder of open-iscsi; its records may also be in "+openiscsi.RecordDir)
+	c.Flags().BoolVar(&write, "write", false, "write the secret to the open-iscsi node records")
+	c.Flags().StringVar(&dir, "iscsi-dir", openiscsi.Dir, "configuration directory of open-iscsi; node records may also be in "+openiscsi.RecordDir)
 	return c
 }
 
@@ -108,10 +111,10 @@ func authLines(s api.NodeSecret) [][2]string {
 func lockRecords(ctx context.Context, lock string) (func(), error) {
 	unlock, err := openiscsi.Lock(ctx, lock)
 	if err != nil && ctx.Err() != nil {
-		return nil, api.Errorf(api.CodeTimeout, "ls -l "+lock+".write", "another program holds the records of open-iscsi (%s.write)", lock)
+		return nil, api.Errorf(api.CodeTimeout, "ls -l "+lock+".write", "another process holds the lock on the open-iscsi records (%s.write)", lock)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("lock the records of open-iscsi: %w", err)
+		return nil, fmt.Errorf("lock the open-iscsi records: %w", err)
 	}
 	return unlock, nil
 }

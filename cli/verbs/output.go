@@ -51,11 +51,11 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 		return nil
 	}
 	if l.Stale {
-		fmt.Fprintf(a.Err, "note: no quorum; read from this node's own copy, as of index %d\n", l.Index)
+		fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), and it may be out of date\n", l.Index)
 	}
 	if len(l.Items) == 0 {
 		if l.Stale {
-			fmt.Fprintf(a.Err, "it has no %s; the cluster may have some\n", several(v.kind))
+			fmt.Fprintf(a.Err, "this node knows of no %s, but the cluster may have some\n", several(v.kind))
 			return nil
 		}
 		fmt.Fprintf(a.Err, "no %s\n", several(v.kind))

@@ -17,9 +17,9 @@ func TestPortal(t *testing.T) {
 		{[]string{"portal", "add", "n2", "[fd00::12]:3261", "-o", "name"}, 0, "n2 [fd00::12]:3261", "in use by pid 7 (tgtd)"},
 		{[]string{"portal", "rm", "n2", "[fd00::12]:3261"}, 0, "", "removed"},
 		{[]string{"portal", "ls", "n1", "-o", "name"}, 0, "n1 127.0.0.11:3260\n", ""},
-		{[]string{"portal", "list", "n9"}, 3, "", "no storage node n9"},
+		{[]string{"portal", "list", "n9"}, 3, "", `storage node "n9" not found`},
 		{[]string{"portal", "add", "n2"}, 2, "", "portal add"},
-		{[]string{"portal", "takeover", "n2", "192.0.2.11", "rst"}, 0, "", "takeover rst"},
+		{[]string{"portal", "takeover", "n2", "192.0.2.11", "rst"}, 0, "", "takeover mode is now rst"},
 		{[]string{"portal", "takeover", "n2", "192.0.2.11", "always"}, 2, "", "none, rst or serve"},
 	} {
 		got := f.run(t, "", tc.args...)

@@ -18,18 +18,18 @@ func qdiskError(err error) error {
 }
 
 func (a *app) qdiskCmd() *cobra.Command {
-	create := a.verb("create DEVICE", "make the cluster's quorum disk; what was on the device is lost", func(ctx context.Context, args []string) error {
+	create := a.verb("create DEVICE", "Format a device as the cluster's quorum disk, erasing its contents", func(ctx context.Context, args []string) error {
 		s, err := get[api.Status](ctx, a, api.PathStatus)
 		if err != nil {
 			return err
 		}
 		id, err := uuid.Parse(s.UUID)
 		if err != nil {
-			return api.Errorf(api.CodeNoQuorum, "clusteradm init NAME", "qdisk create: this node belongs to no cluster")
+			return api.Errorf(api.CodeNoQuorum, "clusteradm init NAME", "qdisk create: this node is not a member of a cluster")
 		}
 		err = qdisk.Create(args[0], id, false)
 		if errors.Is(err, qdisk.ErrInUse) {
-			if err := a.confirm(ctx, "erase what is on "+args[0]); err != nil {
+			if err := a.confirm(ctx, "erase all data on "+args[0]); err != nil {
 				return err
 			}
 			err = qdisk.Create(args[0], id, true)
@@ -37,9 +37,9 @@ func (a *app) qdiskCmd() *cobra.Command {
 		if err != nil {
 			return qdiskError(err)
 		}
-		return a.printDone(api.Done{}, args[0]+" is the quorum disk of "+s.Cluster+"; name it in [qdisk] device of every node")
+		return a.printDone(api.Done{}, args[0]+" is the quorum disk of "+s.Cluster+"; set it as device in the [qdisk] section of clusterd.toml on every node")
 	})
-	list := a.verb("list DEVICE", "show what the nodes last wrote; works without clusterd", func(_ context.Context, args []string) error {
+	list := a.verb("list DEVICE", "Show the last heartbeat of each node; works without clusterd", func(_ context.Context, args []string) error {
 		d, err := qdisk.Open(args[0], uuid.Nil, false)
 		if err != nil {
 			return qdiskError(err)
@@ -64,5 +64,5 @@ func (a *app) qdiskCmd() *cobra.Command {
 			},
 		})
 	})
-	return a.group(&cobra.Command{Use: "qdisk", Short: "the quorum disk: who lives, although the network is silent"}, create, alias(list, "ls", "dump"))
+	return a.group(&cobra.Command{Use: "qdisk", Short: "Manage the quorum disk, which shows which nodes are alive during a network failure"}, create, alias(list, "ls", "dump"))
 }

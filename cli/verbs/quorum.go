@@ -27,13 +27,13 @@ func (a *app) quorumCmd() *cobra.Command {
 			{head: "COMMIT", cell: func(q api.Quorum) string { return strconv.FormatUint(q.Commit, 10) }},
 			{head: "PROFILE", cell: func(q api.Quorum) string { return dash(q.Profile) }},
 			{head: "ARBITER", cell: arbiterText},
-			{head: "RACE", wide: true, cell: func(q api.Quorum) string { return dash(clean(q.Race)) }},
+			{head: "TIEBREAK", wide: true, cell: func(q api.Quorum) string { return dash(clean(q.Race)) }},
 			{head: "INCARNATION", wide: true, cell: func(q api.Quorum) string { return strconv.FormatUint(q.Incarnation, 10) }},
 		},
 	}
-	show := a.verb("show", "show the votes", func(ctx context.Context, _ []string) error {
+	show := a.verb("show", "Show the voters and the quorum state", func(ctx context.Context, _ []string) error {
 		if a.format == "name" {
-			return usagef("", "quorum show: -o name is for lists")
+			return usagef("", "quorum show: -o name is not supported by this command")
 		}
 		q, err := get[api.Quorum](ctx, a, api.PathQuorum)
 		if err != nil {
@@ -41,7 +41,7 @@ func (a *app) quorumCmd() *cobra.Command {
 		}
 		return printOne(a, q, v)
 	})
-	return a.group(&cobra.Command{Use: "quorum", Short: "the vote"}, show, a.twoNodeCmd(), a.expectedCmd())
+	return a.group(&cobra.Command{Use: "quorum", Short: "Show and configure quorum"}, show, a.twoNodeCmd(), a.expectedCmd())
 }
 
 func arbiterText(q api.Quorum) string {
@@ -58,16 +58,16 @@ func arbiterText(q api.Quorum) string {
 func (a *app) twoNodeCmd() *cobra.Command {
 	var q api.ArbiterSet
 	var file string
-	c := a.verb("two-node", "let an arbiter decide which of two voters goes on", func(ctx context.Context, _ []string) error {
+	c := a.verb("two-node", "Configure the arbiter that breaks ties in a two-node cluster", func(ctx context.Context, _ []string) error {
 		if (q.Address == "") == !q.Off {
-			return usagef("clusteradm quorum two-node --help", "quorum two-node: give --arbiter or --off")
+			return usagef("clusteradm quorum two-node --help", "quorum two-node: specify either --arbiter or --off")
 		}
 		if q.Off && file != "" {
-			return usagef("", "quorum two-node: --token-file goes with --arbiter")
+			return usagef("", "quorum two-node: --token-file requires --arbiter")
 		}
 		if file == "" && !q.Off && !strings.Contains(q.Address, "://") {
 			return usagef("clusteradm quorum two-node --arbiter "+q.Address+" --token-file FILE",
-				"quorum two-node: --token-file is missing: copy /var/lib/blockhouse/arbiter/token from the arbiter's machine")
+				"quorum two-node: --token-file is required: copy /var/lib/blockhouse/arbiter/token from the arbiter's machine")
 		}
 		if file != "" {
 			b, err := a.readSecret(ctx, "quorum two-node", file)
@@ -82,28 +82,31 @@ func (a *app) twoNodeCmd() *cobra.Command {
 		}
 		return a.printDone(d, d.Message)
 	})
-	c.Long = `Let two nodes vote, with an arbiter that decides which of them goes on when they lose
-each other. A third vote is better where there is any third machine: clusterd --witness.
+	c.Long = `Configure an arbiter for a cluster with two voters. If the two nodes lose
+contact, the arbiter decides which node keeps running. If you have a third
+machine, a third voter (clusterd --witness) is the better choice.
 
-The arbiter is a third machine that runs clusterd --arbiter, whose token lies there in
-/var/lib/blockhouse/arbiter/token; or a LUN of another storage system that the cluster
-uses for nothing else. One on either of the two nodes, or on a LUN of the cluster itself,
-is refused: it would fail with what it is to decide about.`
+The arbiter is either a third machine that runs "clusterd --arbiter", or a
+dedicated LUN on another storage system. An arbiter machine stores its token in
+/var/lib/blockhouse/arbiter/token.
+
+An arbiter on one of the two nodes, or on a LUN of this cluster, is refused
+because it would fail together with a node.`
 	c.Example = `  clusteradm quorum two-node --arbiter switch1 --token-file token
   clusteradm quorum two-node --arbiter iscsi://192.0.2.9/iqn.2001-05.com.example:array/0
   clusteradm quorum two-node --off`
 	f := c.Flags()
-	f.StringVar(&q.Address, "arbiter", "", "HOST[:PORT] of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN")
-	f.StringVar(&file, "token-file", "", "file with the arbiter's token, or with USER%PASSWORD of the LUN's target; - is standard input")
-	f.BoolVar(&q.Off, "off", false, "no arbiter any more: of two voters neither goes on alone")
+	f.StringVar(&q.Address, "arbiter", "", "address of the arbiter: HOST[:PORT] of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN")
+	f.StringVar(&file, "token-file", "", "read the arbiter's token, or USER%PASSWORD for the LUN's target, from this file (- is standard input)")
+	f.BoolVar(&q.Off, "off", false, "remove the arbiter; neither of two voters can then continue alone")
 	return c
 }
 
 func (a *app) expectedCmd() *cobra.Command {
-	c := a.verb("expected-votes N", "say how many voters are wanted: 1, 3 or 5", func(ctx context.Context, args []string) error {
+	c := a.verb("expected-votes N", "Set the number of voters: 1, 3 or 5", func(ctx context.Context, args []string) error {
 		n, err := strconv.Atoi(args[0])
 		if err != nil {
-			return usagef("clusteradm quorum expected-votes 3", "quorum expected-votes: %q is no number", args[0])
+			return usagef("clusteradm quorum expected-votes 3", "quorum expected-votes: invalid number %q: must be 1, 3 or 5", args[0])
 		}
 		d, err := post[api.Done](ctx, a, api.PathExpected, api.ExpectedVotes{Votes: n})
 		if err != nil {
@@ -111,9 +114,11 @@ func (a *app) expectedCmd() *cobra.Command {
 		}
 		return a.printDone(d, d.Message)
 	})
-	c.Long = `Say how many nodes shall vote: 1, 3 or 5, as cman_tool expected -e did. Without it up to
-five do, always an odd number. A number that could not be a majority of the nodes that
-may vote is refused.`
+	c.Long = `Set the number of voting nodes to 1, 3 or 5, like "cman_tool expected -e". By
+default, the cluster uses an odd number of up to five voters.
+
+The command refuses a number that is too small to be a majority of the nodes
+that are eligible to vote.`
 	c.Example = "  clusteradm quorum expected-votes 3"
 	return c
 }

@@ -34,7 +34,7 @@ func statusView() view[api.Volume] {
 			{head: "NAME", cell: func(v api.Volume) string { return v.Name }},
 			{head: "HEALTH", state: true, cell: func(v api.Volume) string { return dash(string(v.Health)) }},
 			{head: "PRIMARY", cell: func(v api.Volume) string { return dash(v.Primary) }},
-			{head: "NEXT", cell: func(v api.Volume) string { return dash(v.Next) }},
+			{head: "NEXT-PRIMARY", cell: func(v api.Volume) string { return dash(v.Next) }},
 			{head: "IN-SYNC", cell: func(v api.Volume) string { return join(v.ISR) }},
 			{head: "BEHIND", right: true, cell: behind},
 			{head: "READY-IN", right: true, cell: eta},
@@ -44,7 +44,7 @@ func statusView() view[api.Volume] {
 			{head: "CAUSE", cell: causeOf},
 			{head: "HANDOVER", wide: true, cell: func(v api.Volume) string { return dash(v.Handover) }},
 			{head: "GROWS-TO", wide: true, right: true, cell: func(v api.Volume) string { return bytesOr(v.Want) }},
-			{head: "COMPARED", wide: true, cell: compared},
+			{head: "VERIFIED", wide: true, cell: compared},
 			{head: "LINEAGE", wide: true, cell: func(v api.Volume) string { return dash(v.Lineage) }},
 		},
 		more: func(w io.Writer, a *app, v api.Volume) {
@@ -62,9 +62,9 @@ func writeLacks(w io.Writer, copies []api.Replica) {
 		if m.Lacks == "" {
 			continue
 		}
-		fmt.Fprintf(w, "\nThe copy on %s lacks %s.", clean(m.Node), clean(m.Lacks))
+		fmt.Fprintf(w, "\nThe replica on %s is missing %s.", clean(m.Node), clean(m.Lacks))
 		if m.Newer != "" {
-			fmt.Fprintf(w, " Newer: %s.", clean(strings.ReplaceAll(m.Newer, ",", ", then ")))
+			fmt.Fprintf(w, " Newer replicas: %s.", clean(strings.ReplaceAll(m.Newer, ",", ", then ")))
 		}
 	}
 	if slices.ContainsFunc(copies, func(m api.Replica) bool { return m.Lacks != "" }) {
@@ -117,9 +117,9 @@ func compared(v api.Volume) string {
 		out += fmt.Sprintf(" at %d %%", s.Done*100/s.Size)
 	}
 	if n := s.Damaged - s.Differ; n > 0 {
-		out += ", " + size.Format(int64(n)) + " replaced"
+		out += ", " + size.Format(int64(n)) + " repaired"
 	} else if s.State == "done" && s.Differ == 0 {
-		out += ", all alike"
+		out += ", replicas identical"
 	}
 	if s.Differ > 0 {
 		out += ", " + size.Format(int64(s.Differ)) + " still differ (volume verify " + v.Name + " --from NODE)"
@@ -133,7 +133,7 @@ func compared(v api.Volume) string {
 func replicaView() view[api.Replica] {
 	return view[api.Replica]{cols: []col[api.Replica]{
 		{head: "NODE", cell: func(r api.Replica) string { return r.Node }},
-		{head: "COPY", cell: func(r api.Replica) string { return r.State }},
+		{head: "STATE", cell: func(r api.Replica) string { return r.State }},
 		{head: "ROLE", cell: func(r api.Replica) string { return dash(r.Role) }},
 		{head: "BEHIND", right: true, cell: func(r api.Replica) string { return bytesOr(r.Dirty) }},
 		{head: "RESYNC", right: true, cell: func(r api.Replica) string {
@@ -144,7 +144,7 @@ func replicaView() view[api.Replica] {
 		}},
 		{head: "READY-IN", right: true, cell: func(r api.Replica) string { return spanOr(r.ETA) }},
 		{head: "REPAIRED", right: true, cell: func(r api.Replica) string { return strconv.FormatInt(r.Repaired, 10) }},
-		{head: "WAITS-FOR", cell: func(r api.Replica) string {
+		{head: "WAITING-FOR", cell: func(r api.Replica) string {
 			if r.Replaces != "" {
 				return strings.TrimPrefix(r.Why+"; replaces "+r.Replaces, "; ")
 			}
@@ -155,7 +155,7 @@ func replicaView() view[api.Replica] {
 
 // replicaCmds returns the verbs for replicated volumes.
 func (a *app) replicaCmds() []*cobra.Command {
-	status := a.verb("status [NAME]", "how redundant volumes are, and who takes over", func(ctx context.Context, args []string) error {
+	status := a.verb("status [NAME]", "Show the replication state of volumes", func(ctx context.Context, args []string) error {
 		if len(args) == 0 {
 			l, err := get[api.List[api.Volume]](ctx, a, api.PathVolumes)
 			if err != nil {
@@ -169,14 +169,20 @@ func (a *app) replicaCmds() []*cobra.Command {
 		}
 		return printOne(a, v, statusView())
 	})
-	status.Long = `Show which copies of a volume are in sync, who serves it and who would be next, how much
-the others lack and when they are up to date, what is left of the primary's lease, and
-for how long the volume stood still when the primary last changed.`
+	status.Long = `Show the replication state of all volumes, or of one volume and its replicas.
+
+  PRIMARY       the node that serves the volume
+  NEXT-PRIMARY  the node that would take over
+  IN-SYNC       the nodes whose replicas are in sync
+  BEHIND        how much data the other replicas are missing
+  READY-IN      the estimated time until all replicas are in sync
+  LEASE         the remaining time of the primary's lease
+  FAILOVER      how long I/O paused when the primary last changed`
 
 	var to api.VolumeHandover
-	handover := a.verb("handover NAME", "move the primary of a volume to another in-sync node", func(ctx context.Context, args []string) error {
+	handover := a.verb("handover NAME", "Move the primary of a volume to another in-sync node", func(ctx context.Context, args []string) error {
 		if to.Stay && to.To == "" {
-			return usagef("clusteradm volume handover "+args[0]+" --to NODE --stay", "volume handover: --stay is for a node: --to is missing")
+			return usagef("clusteradm volume handover "+args[0]+" --to NODE --stay", "volume handover: --stay requires --to")
 		}
 		d, err := post[api.Done](ctx, a, volumePath(args[0], "handover"), to)
 		if err != nil {
@@ -184,13 +190,15 @@ for how long the volume stood still when the primary last changed.`
 		}
 		return a.printDone(d, "volume "+args[0]+" is handed over")
 	})
-	handover.Long = "Move the primary: what runs is ended, the other node takes over, and initiators with\nmultipath see a pause of less than a second."
-	handover.Flags().StringVar(&to.To, "to", "", "the node (default: the in-sync one that serves the fewest volumes)")
-	handover.Flags().BoolVar(&to.Stay, "stay", false, "the volume comes back to that node after a failover, and is not moved for balance")
+	handover.Long = `Move the primary of a volume to another node with an in-sync replica. The
+current primary completes the I/O in progress, and the other node takes over.
+Initiators with multipath see a pause of less than a second.`
+	handover.Flags().StringVar(&to.To, "to", "", "move the primary to this node (default: the in-sync node that serves the fewest volumes)")
+	handover.Flags().BoolVar(&to.Stay, "stay", false, "prefer this node: move the primary back after a failover, and do not move it for load balancing")
 	a.completeNodes(handover, "to")
 
 	var sz sizeFlag
-	resize := a.verb("resize NAME", "make a volume larger while it is used", func(ctx context.Context, args []string) error {
+	resize := a.verb("resize NAME", "Grow a volume while it is in use", func(ctx context.Context, args []string) error {
 		if err := needsUnit("volume resize", int64(sz)); err != nil {
 			return err
 		}
@@ -201,31 +209,46 @@ for how long the volume stood still when the primary last changed.`
 		a.warn(v.Warning)
 		return printOne(a, v, volumeView(v))
 	})
-	resize.Long = "Make a volume larger. Every in-sync copy grows first; then initiators are told that the\ncapacity has changed. A volume never shrinks, but a size that the in-sync copies have\nnot all reached yet can be replaced by a smaller one.\n\nA volume on a store of your own (--store) grows after the store: without --size it gets\nall of it.\n\nSizes: " + size.Help + "."
-	resize.Flags().Var(&sz, "size", "the new size: "+size.Help)
+	resize.Long = `Grow a volume while it is in use. All in-sync replicas grow first, and then
+initiators are notified of the new capacity. A volume cannot shrink. However,
+you can reduce a requested size as long as not all in-sync replicas have reached
+it.
+
+For a volume on your own backing store (--store), grow the backing store first.
+Without --size, the volume then grows to the size of the backing store.
+
+Specify a size as ` + size.Help + "."
+	resize.Flags().Var(&sz, "size", "new size of the volume: "+size.Help)
 
 	var (
 		rate sizeFlag
 		stop bool
 		from string
 	)
-	verify := a.verb("verify NAME", "compare the copies of a volume with each other in the background", func(ctx context.Context, args []string) error {
+	verify := a.verb("verify NAME", "Compare the replicas of a volume in the background", func(ctx context.Context, args []string) error {
 		if stop && rate != 0 {
-			return usagef("", "volume verify: --stop and --rate: what ends has no rate")
+			return usagef("", "volume verify: --stop and --rate cannot be used together")
 		}
 		if stop && from != "" {
-			return usagef("", "volume verify: --stop and --from: what ends needs no copy to go by")
+			return usagef("", "volume verify: --stop and --from cannot be used together")
 		}
 		d, err := post[api.Done](ctx, a, volumePath(args[0], "verify"), api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from})
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "the copies of volume "+args[0]+" are being compared")
+		return a.printDone(d, "the replicas of volume "+args[0]+" are being compared")
 	})
-	verify.Long = "Compare the in-sync copies with each other while the volume is used. What its checksum\ncalls damaged is mended from another copy. Where copies differ and more than half of them\nagree, the others get what they have. Otherwise nothing is changed: \"volume status\" tells\nhow much differs, and --from NODE says whose copy is right. It overwrites the others there."
-	verify.Flags().Var(&rate, "rate", "bytes a second at most (default: no limit): "+size.Help)
-	verify.Flags().BoolVar(&stop, "stop", false, "end it")
-	verify.Flags().StringVar(&from, "from", "", "where copies differ, that of this node is right")
+	verify.Long = `Compare the in-sync replicas of a volume while it is in use. Blocks with a bad
+checksum are repaired from another replica. If the replicas differ and a
+majority of them agree, the other replicas are overwritten with the majority's
+data.
+
+Without a majority, nothing is changed, and "volume status" shows how much data
+differs. Use --from NODE to choose the correct replica. Its data then overwrites
+the blocks that differ on the other replicas.`
+	verify.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
+	verify.Flags().BoolVar(&stop, "stop", false, "stop a running verification")
+	verify.Flags().StringVar(&from, "from", "", "where replicas differ, use the data of the replica on this node")
 	a.completeNodes(verify, "from")
 
 	volumes := complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
@@ -239,7 +262,7 @@ for how long the volume stood still when the primary last changed.`
 }
 
 func (a *app) replicaCmd() *cobra.Command {
-	add := a.verb("add NAME [NODE]", "give a volume one more copy", func(ctx context.Context, args []string) error {
+	add := a.verb("add NAME [NODE]", "Add a replica to a volume", func(ctx context.Context, args []string) error {
 		var q api.ReplicaAdd
 		if len(args) > 1 {
 			q.Node = args[1]
@@ -248,20 +271,22 @@ func (a *app) replicaCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "volume "+args[0]+" gets one more copy")
+		return a.printDone(d, "adding a replica to volume "+args[0])
 	})
-	add.Long = "Give a volume one more copy, on NODE or on the storage node with the most room. It is\nused meanwhile; \"volume status\" tells when the copy is in sync."
-	remove := a.verb("remove NAME NODE", "take the copy on a node away", func(ctx context.Context, args []string) error {
-		if err := a.confirm(ctx, "erase the copy of volume "+args[0]+" on "+args[1]); err != nil {
+	add.Long = `Add a replica to a volume, on NODE or on the storage node with the most free
+space. The volume stays available. "volume status" shows when the new replica is
+in sync.`
+	remove := a.verb("remove NAME NODE", "Remove the replica of a volume from a node", func(ctx context.Context, args []string) error {
+		if err := a.confirm(ctx, "erase the replica of volume "+args[0]+" on "+args[1]); err != nil {
 			return err
 		}
 		d, err := a.delete(ctx, volumePath(args[0], "replicas", args[1]))
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "the copy on "+args[1]+" is removed")
+		return a.printDone(d, "the replica on "+args[1]+" is removed")
 	})
-	replace := a.verb("replace NAME OLD [NEW]", "move a copy to another node", func(ctx context.Context, args []string) error {
+	replace := a.verb("replace NAME OLD [NEW]", "Move a replica to another node", func(ctx context.Context, args []string) error {
 		q := api.ReplicaAdd{Replaces: args[1]}
 		if len(args) > 2 {
 			q.Node = args[2]
@@ -270,10 +295,15 @@ func (a *app) replicaCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "the copy on "+args[1]+" is being replaced")
+		return a.printDone(d, "the replica on "+args[1]+" is being replaced")
 	})
-	replace.Long = "Move the copy on OLD to NEW, or to the storage node with the most room. The old copy\ngoes when the new one is in sync, so there are never fewer than before.\n\nWhere the disk below a copy died and was replaced, and no other node can take it, the copy\nis made anew on OLD."
-	return a.group(&cobra.Command{Use: "replica", Short: "the copies of a volume"}, add, alias(remove, "rm"), replace)
+	replace.Long = `Move the replica on node OLD to node NEW, or to the storage node with the most
+free space. The old replica is removed only after the new one is in sync, so
+redundancy is never reduced.
+
+If the disk of a replica has failed and was replaced, and no other node is
+available, the replica is rebuilt on OLD.`
+	return a.group(&cobra.Command{Use: "replica", Short: "Manage the replicas of a volume"}, add, alias(remove, "rm"), replace)
 }
 
 func (a *app) forcePromoteCmd() *cobra.Command {
@@ -281,24 +311,30 @@ func (a *app) forcePromoteCmd() *cobra.Command {
 	var (
 		q api.VolumeForce
 	)
-	c := a.verb("force-promote NAME", "go on with a copy that is not in sync, after the others are lost for good", nil)
-	c.Long = `Make the copy on a node the truth, whatever it lacks. This is for the day on which no
-in-sync copy comes back: writes that were acknowledged since this copy fell behind are lost.
+	c := a.verb("force-promote NAME", "Promote an out-of-sync replica after all in-sync replicas are permanently lost", nil)
+	c.Long = `Make the replica on a node the primary, even though it may be missing data. Use
+this command only if no in-sync replica will return. All writes that were
+acknowledged after this replica fell behind are lost.
 
-It is refused while an in-sync node is not known to be dead. Afterwards the other copies
-are compared with this one and overwritten, also one that returns and has more. Only where
-in-sync copies wait for one that is dead, as after a power cut, all of them go on together.
+The command is refused while a node with an in-sync replica is not confirmed to
+be down. It is also refused while a node with a newer replica is running, unless
+you name that node with --give-up.
 
-It shows what the copy lacks, and which one is newer, and takes only the volume's name, on a
-terminal. A script says --confirm NAME. While the node of a newer copy runs, it is refused, unless
---give-up names that node. Who said it, and why (--reason), is kept in the record.`
-	c.Example = "  clusteradm volume force-promote v1 --node n3\n  clusteradm volume force-promote v1 --node n3 --confirm v1 --reason 'the other room burnt'"
+Afterward, the other replicas are resynchronized from this one. This also
+overwrites a replica that returns later with newer data. As an exception, if
+several in-sync replicas are only waiting for a dead one, as after a power
+failure, they all continue together.
+
+On a terminal, the command shows which writes the replica is missing and which
+replicas are newer, and requires you to type the volume's name. A script must
+pass --confirm NAME. The cluster records your user name and --reason.`
+	c.Example = "  clusteradm volume force-promote v1 --node n3\n  clusteradm volume force-promote v1 --node n3 --confirm v1 --reason 'fire in the other server room'"
 	var giveUp []string
 	c.RunE = func(c *cobra.Command, args []string) error {
 		q.GiveUp = strings.Join(giveUp, ",")
 		ctx := c.Context() // the prompt has no deadline
 		if q.Node == "" {
-			return usagef("clusteradm volume status "+args[0], "%s: --node is missing: whose copy shall be the truth?", name)
+			return usagef("clusteradm volume status "+args[0], "%s: --node is required: specify the node whose replica to promote", name)
 		}
 		gctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
@@ -316,13 +352,13 @@ terminal. A script says --confirm NAME. While the node of a newer copy runs, it 
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "the copy on "+q.Node+" is volume "+v.Name+" from now on")
+		return a.printDone(d, "the replica on "+q.Node+" is promoted to primary of volume "+v.Name)
 	}
 	f := c.Flags()
-	f.StringVar(&q.Node, "node", "", "the node whose copy is kept (required)")
-	f.StringVar(&q.Confirm, "confirm", "", "the volume's name: confirm without a terminal")
-	f.StringSliceVar(&giveUp, "give-up", nil, "nodes that run and have a newer copy, with commas: what only they have is lost")
-	f.StringVar(&q.Reason, "reason", "", "what happened, for the record")
+	f.StringVar(&q.Node, "node", "", "promote the replica on this node (required)")
+	f.StringVar(&q.Confirm, "confirm", "", "confirm without a prompt; the value must be the volume's name")
+	f.StringSliceVar(&giveUp, "give-up", nil, "discard the newer replicas on these running nodes (comma-separated); writes that only they have are lost")
+	f.StringVar(&q.Reason, "reason", "", "record this reason with the promotion")
 	a.completeNodes(c, "node")
 	return c
 }
@@ -335,17 +371,17 @@ func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v
 	}
 	if q.Confirm != "" {
 		if q.Confirm != v.Name {
-			return api.Errorf(api.CodeRefused, again, "%s: --confirm %s: the volume is called %s", name, q.Confirm, v.Name)
+			return api.Errorf(api.CodeRefused, again, "%s: --confirm %s does not match the volume name %s", name, q.Confirm, v.Name)
 		}
 		return nil
 	}
 	if !isTerminal(a.In) {
-		return api.Errorf(api.CodeRefused, again, "%s: there is no terminal to ask on, so nobody says that the other copies of %s are lost", name, v.Name)
+		return api.Errorf(api.CodeRefused, again, "%s: cannot confirm that the other replicas of %s are lost, because standard input is not a terminal", name, v.Name)
 	}
 	fmt.Fprintf(a.Err, "volume %s, epoch %d; in sync: %s\n\n", clean(v.Name), v.Epoch, clean(join(v.ISR)))
 	tableOf(a, v.Members, replicaView()).write(a.Err, "")
 	writeLacks(a.Err, v.Members)
-	fmt.Fprintf(a.Err, "\nEverything that was written since the copy on %s fell behind is lost for good, and so is\nwhat only the other copies have. Type the name of the volume to go on: ", clean(q.Node))
+	fmt.Fprintf(a.Err, "\nAll writes since the replica on %s fell behind will be lost permanently, including all data\nthat only the other replicas have. Type the name of the volume to continue: ", clean(q.Node))
 	word, err := readLine(ctx, a.In)
 	if err != nil && word == "" {
 		fmt.Fprintln(a.Err)
@@ -354,7 +390,7 @@ func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v
 		return ctx.Err()
 	}
 	if word != v.Name {
-		fmt.Fprintln(a.Err, "that is not its name; nothing was done")
+		fmt.Fprintln(a.Err, "the name does not match; nothing was changed")
 		return exitStatus(1)
 	}
 	q.Confirm = word

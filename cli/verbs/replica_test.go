@@ -75,7 +75,7 @@ func TestForcePromote(t *testing.T) {
 		t.Errorf("the command to repeat lacks what was given up: %+v", got)
 	}
 	code, seen := f.onTerminal(t, nil, "yes\n", "volume", "force-promote", "v2", "--node", "n2")
-	if code != 1 || forced() != 0 || !strings.Contains(seen, "is lost for good") || !strings.Contains(seen, "3 GiB") {
+	if code != 1 || forced() != 0 || !strings.Contains(seen, "will be lost permanently") || !strings.Contains(seen, "3 GiB") {
 		t.Errorf("a word that is not its name: exit %d, %q", code, seen)
 	}
 	if code, seen := f.onTerminal(t, nil, "v2\n", "volume", "force-promote", "v2", "--node", "n2"); code != 0 || forced() != 1 {
@@ -120,7 +120,7 @@ func TestVoteWarning(t *testing.T) {
 func TestForgottenUnit(t *testing.T) {
 	for n, ok := range map[int64]bool{10: false, 160: false, 1000: false, 512: true, 4096: true, 1000000: true, 1<<20 + 1: true} {
 		err := needsUnit("volume create", n)
-		if (err == nil) != ok || !ok && !strings.Contains(err.Error(), "write a unit") {
+		if (err == nil) != ok || !ok && !strings.Contains(err.Error(), "add a unit") {
 			t.Errorf("%d: %v", n, err)
 		}
 	}

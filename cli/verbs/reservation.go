@@ -63,15 +63,16 @@ func (a *app) reservationCmd() *cobra.Command {
 			{head: "GENERATION", wide: true, right: true, cell: func(r api.Reservation) string { return strconv.FormatUint(uint64(r.Generation), 10) }},
 		},
 	}
-	list := a.verb("list", "list who is registered on a volume and who reserves it", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the SCSI registrations and reservations of each volume", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, v)
 	})
-	list.Long = `List the reservations of volumes: who is registered (PERSISTENT RESERVE), who holds
-which type, and who holds a RESERVE. The cluster keeps them: they survive restarts
+	list.Long = `List the SCSI reservations of each volume. The command shows the registered
+initiators, the holder and type of a persistent reservation, and the holder of a
+RESERVE. Reservations are stored in the cluster state, so they survive restarts
 and are the same on every node.`
-	return a.group(&cobra.Command{Use: "reservation", Short: "SCSI reservations of volumes"}, alias(list, "ls"))
+	return a.group(&cobra.Command{Use: "reservation", Short: "Show the SCSI reservations of volumes"}, alias(list, "ls"))
 }

@@ -31,7 +31,7 @@ func addRollbackFlags(c *cobra.Command, o *api.RollbackOptions, byDefault string
 	c.Flags().Var((*reservationsFlag)(o), "reservations",
 		"keep or revoke the persistent registrations of hosts; after revoke, hosts must register again (default "+byDefault+")")
 	c.Flags().BoolVar(&o.DetachDisks, "detach-disks", false,
-		"detach the disks of all hosts that are not nodes; they must attach them again")
+		"detach the disks of all hosts that are not nodes; the hosts must then attach them again")
 }
 
 // rollbackFlags returns the flags that repeat o in a suggested command.
@@ -62,22 +62,22 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 		risks = append(risks, p.Warning)
 	}
 	if len(p.Silent) > 0 {
-		risks = append(risks, "these nodes must be off too, because the lost nodes may have admitted them again: "+strings.Join(p.Silent, ", "))
+		risks = append(risks, "these nodes must also be powered off, because the lost nodes may have readmitted them: "+strings.Join(p.Silent, ", "))
 	}
 	which := "a replicated volume"
 	if len(p.Outdated) > 0 {
 		which += " (" + strings.Join(p.Outdated, ", ") + ")"
 	}
 	risks = append(risks, "if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
-		"an older replica, and the newer ones are overwritten when their nodes return. To keep those writes, force the quorum on such a node instead")
-	risks = append(risks, "changes that only the lost nodes knew are undone. Nodes that they added must be off too, "+
+		"an older replica, and the newer replicas are overwritten when their nodes return. To keep those writes, force quorum on a node with a newer replica instead")
+	risks = append(risks, "changes that only the lost nodes had are discarded. Nodes that the lost nodes added must also be powered off, "+
 		"and nodes, accounts, access rules, users and credentials that they removed are valid again")
 	return append(risks, accessRisks(p, o, false)...)
 }
 
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations, users and credentials " +
-		"are as they were then, even those that were removed since. Stop all tenants until their volumes are adopted. clusteradm volume adopt lists the volumes that were created since"}
+		"return to their saved state, even those that were removed since. Stop all tenants until their volumes are adopted. clusteradm volume adopt lists the volumes that were created after the save"}
 	if p.Warning != "" {
 		risks = append(risks, p.Warning)
 	}
@@ -86,7 +86,7 @@ func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again, "+
 			"and hosts and tenants then need new tokens; a restore on "+p.NewerKeys[0]+" keeps the new ones")
 	case p.OwnKeys:
-		risks = append(risks, "the keys were rotated after the save. The new keys of this node stay, so the certificates of users "+
+		risks = append(risks, "the keys were rotated after the save. This node keeps its new keys, so the certificates of users "+
 			"must be created again. Before cluster format 3, hosts also need new tokens")
 	case p.Blank:
 		risks = append(risks, "if the keys were rotated after the save, the old keys and certificates become valid again: "+
@@ -94,8 +94,8 @@ func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 			"trust the cluster, although it lists their tokens as valid: create new tokens for them before a host reboots")
 	}
 	if p.Blank {
-		risks = append(risks, "this node cannot tell whether the cluster still runs elsewhere. The machine that was "+p.Node+
-			", and every node that joined after the save, must be off")
+		risks = append(risks, "this node cannot determine whether the cluster is still running elsewhere. The machine that was "+p.Node+
+			", and every node that joined after the save, must be powered off")
 	}
 	return append(risks, accessRisks(p.ForcePlan, o, true)...)
 }
@@ -112,7 +112,7 @@ func accessRisks(p api.ForcePlan, o api.RollbackOptions, restore bool) (risks []
 			"--reservations revoke prevents that")
 	}
 	if len(p.HostDisks) > 0 && !o.DetachDisks {
-		risks = append(risks, "these hosts get their disks back, even if a disk was given to another host since: "+
+		risks = append(risks, "these hosts regain their disks, even if a disk has since been attached to another host: "+
 			strings.Join(p.HostDisks, ", ")+"; --detach-disks prevents that")
 	}
 	return risks

@@ -13,27 +13,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 )
 
-const passphraseUsage = "file with the passphrase, one line; - is standard input"
+const passphraseUsage = "read the passphrase from this file, which must have one line (- is standard input)"
 
 func (a *app) saveCmd() *cobra.Command {
 	const name = "cluster save"
 	var file string
-	c := a.verb("save FILE", "save the configuration of the whole cluster in a file", nil)
-	c.Long = `Save what the cluster knows in FILE: nodes, volumes with their WWIDs, targets, LUNs, access
-lists, accounts, portals and fence devices. The data of volumes is not in it. If every node
-loses its log, clusteradm init --restore FILE brings the cluster back.
+	c := a.verb("save FILE", "Back up the cluster configuration to a file", nil)
+	c.Long = `Back up the cluster configuration to FILE. The backup contains the nodes, the
+volumes with their WWIDs, and the targets, LUNs, ACLs, accounts, portals and
+fence devices. It does not contain the data of volumes. If every node loses the
+cluster state, restore it with "clusteradm init --restore FILE".
 
-The whole file is encrypted with a passphrase of at least 8 bytes, which is read from
---passphrase-file, from standard input, or typed twice on a terminal. The file contains the
-cluster's keys, so anyone who has both the file and the passphrase controls the cluster.
-The command refuses to write a file of more than 64 MiB, which could not be restored.
+The file is encrypted with a passphrase of at least 8 bytes, which is read from
+--passphrase-file or from standard input. On a terminal, the command prompts for
+it twice. The file contains the cluster's keys, so anyone who has both the file
+and the passphrase controls the cluster.
 
-FILE is replaced as a whole, or stays as it is. Save again after each change that you do
-not want to repeat.`
+FILE is replaced atomically. The command refuses to write more than 64 MiB,
+because such a file could not be restored. Changes made after a backup are lost
+in a restore, so save again after you change the configuration.`
 	c.Example = "  clusteradm cluster save /backup/cluster.bh --passphrase-file /root/passphrase"
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if sameFile(args[0], file) {
-			return usagef("", "%s: %s is the passphrase file: name another file for the saved cluster", name, args[0])
+			return usagef("", "%s: %s is the passphrase file: choose another file for the backup", name, args[0])
 		}
 		phrase, err := a.readSecret(c.Context(), name, file) // the prompt has no deadline
 		if err != nil {
@@ -52,7 +54,7 @@ not want to repeat.`
 			s.File = nil
 			return a.writeDoc(a.Out, s)
 		}
-		fmt.Fprintf(a.Out, "%s has the configuration of cluster %s\n", args[0], clean(s.Cluster))
+		fmt.Fprintf(a.Out, "saved the configuration of cluster %s to %s\n", clean(s.Cluster), args[0])
 		return nil
 	}
 	c.ValidArgsFunction = nil // complete file names
@@ -76,7 +78,7 @@ const restoreName = "init --restore"
 
 func (a *app) restore(ctx context.Context, r restoring) error {
 	if a.addr != "" {
-		return usagef("", "%s: it is asked on the node itself, not with --addr", restoreName)
+		return usagef("", "%s: --addr is not supported; run the command on the node itself", restoreName)
 	}
 	b, err := textfile.ReadFile(r.file, api.MaxSaved)
 	if err != nil {

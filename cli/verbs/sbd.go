@@ -59,7 +59,7 @@ func diskError(err error, next string, codes map[error]api.Code) error {
 		return err
 	}
 	if errors.Is(err, syscall.EBUSY) {
-		return api.Errorf(api.CodeConflict, cmp.Or(next, "clusteradm volume list"), "%v: it is mounted, or a volume's", err)
+		return api.Errorf(api.CodeConflict, cmp.Or(next, "clusteradm volume list"), "%v: the device is mounted or is the backing store of a volume", err)
 	}
 	for e, c := range codes {
 		if errors.Is(err, e) {
@@ -80,7 +80,7 @@ type sbdDevices []string
 // each runs f on every device, in order.
 func (l sbdDevices) each(write bool, f func(*sbd.Disk) error) error {
 	if len(l) == 0 {
-		return usagef("clusteradm sbd -d /dev/disk/by-id/… list", "sbd: no device is given")
+		return usagef("clusteradm sbd -d /dev/disk/by-id/… list", "sbd: --device is required")
 	}
 	for _, p := range l {
 		d, err := sbd.Open(p, write)
@@ -99,7 +99,7 @@ func (a *app) plain() bool { return a.format == "table" || a.format == "wide" }
 
 func (a *app) sbdCmd() *cobra.Command {
 	var devices sbdDevices
-	list := a.verb("list", "list the nodes' slots and what their mailboxes hold", func(context.Context, []string) error {
+	list := a.verb("list", "List the slots of the nodes and their messages", func(context.Context, []string) error {
 		l := api.List[sbdSlot]{Items: []sbdSlot{}}
 		err := devices.each(false, func(d *sbd.Disk) error {
 			slots, err := d.List()
@@ -116,7 +116,7 @@ func (a *app) sbdCmd() *cobra.Command {
 		}
 		return printList(a, l, view[sbdSlot]{kind: "SBDSlot", name: func(s sbdSlot) string { return s.Node }})
 	})
-	dump := a.verb("dump", "show the header", func(context.Context, []string) error {
+	dump := a.verb("dump", "Show the header of an SBD device", func(context.Context, []string) error {
 		return devices.each(false, func(d *sbd.Disk) error {
 			h, err := d.Header()
 			if err != nil {
@@ -129,28 +129,30 @@ func (a *app) sbdCmd() *cobra.Command {
 			return a.writeObject(a.Out, "SBDDevice", sbdHeaderOf(d.Path(), h))
 		})
 	})
-	alloc := a.verb("allocate NODE", "give a node a slot; whoever watches it does that by itself", func(ctx context.Context, args []string) error {
+	alloc := a.verb("allocate NODE", "Allocate a slot for a node; a node that monitors the device does this automatically", func(ctx context.Context, args []string) error {
 		return devices.each(true, func(d *sbd.Disk) error {
 			_, err := d.Allocate(ctx, env.Real{}, args[0])
 			return err
 		})
 	})
-	c := a.group(&cobra.Command{Use: "sbd", Short: "fencing through a mailbox on a shared disk, in sbd's format"}, a.sbdCreate(&devices), list, dump, alloc, a.sbdMessage(&devices))
-	c.Long = `Work on the shared disks of sbd. Options and output are those of sbd(8), and either
-program reads what the other wrote. A node watches its mailbox when its clusterd has
-[watchdog] and [sbd]; the fence agent sbd writes into it:
+	c := a.group(&cobra.Command{Use: "sbd", Short: "Manage SBD devices for fencing through a shared disk"}, a.sbdCreate(&devices), list, dump, alloc, a.sbdMessage(&devices))
+	c.Long = `Manage SBD (storage-based death) devices. The options, the output and the disk
+format are those of sbd(8), so both tools can use the same device.
+
+A node monitors its slot if its clusterd.toml has the sections [watchdog] and
+[sbd]. The fence agent "sbd" fences a node by writing a message to its slot:
 
     clusteradm sbd -d /dev/disk/by-id/wwn-0x5000c500a0b1c2d3 create
     clusteradm fence device add pill sbd
     clusteradm fence method set n3 disk=pill`
-	c.PersistentFlags().StringArrayVarP((*[]string)(&devices), "device", "d", nil, "the device; may be given up to three times")
+	c.PersistentFlags().StringArrayVarP((*[]string)(&devices), "device", "d", nil, "path of the SBD device; may be given up to three times")
 	return c
 }
 
 func (a *app) sbdCreate(devices *sbdDevices) *cobra.Command {
 	t := sbd.DefaultTimeouts
 	var watchdog, allocate, loop, msgwait int
-	c := a.verb("create", "make sbd devices; what was on them is lost", func(ctx context.Context, _ []string) error {
+	c := a.verb("create", "Format SBD devices, erasing their contents", func(ctx context.Context, _ []string) error {
 		for _, x := range []struct {
 			to *time.Duration
 			s  int
@@ -160,7 +162,7 @@ func (a *app) sbdCreate(devices *sbdDevices) *cobra.Command {
 		return devices.each(true, func(d *sbd.Disk) error {
 			h, err := d.Create(t, uuid.New(), false)
 			if errors.Is(err, sbd.ErrInUse) {
-				if err := a.confirm(ctx, "erase what is on "+d.Path()); err != nil {
+				if err := a.confirm(ctx, "erase all data on "+d.Path()); err != nil {
 					return err
 				}
 				h, err = d.Create(t, uuid.New(), true)
@@ -169,28 +171,31 @@ func (a *app) sbdCreate(devices *sbdDevices) *cobra.Command {
 				return err
 			}
 			if a.plain() {
-				fmt.Fprintf(a.Err, "%s is an sbd device: watchdog %v, msgwait %v\n", d.Path(), h.Timeouts.Watchdog, h.Timeouts.MsgWait)
+				fmt.Fprintf(a.Err, "formatted %s as an SBD device: watchdog %v, msgwait %v\n", d.Path(), h.Timeouts.Watchdog, h.Timeouts.MsgWait)
 				return nil
 			}
 			return a.writeObject(a.Out, "SBDDevice", sbdHeaderOf(d.Path(), h))
 		})
 	})
 	f := c.Flags()
-	f.IntVarP(&watchdog, "watchdog", "1", int(t.Watchdog/time.Second), "seconds after which an unpetted node is reset; watchdog.timeout of clusterd may not be longer")
-	f.IntVarP(&allocate, "allocate", "2", int(t.Allocate/time.Second), "seconds until a fresh slot counts")
-	f.IntVarP(&loop, "loop", "3", int(t.Loop/time.Second), "seconds between two looks into the mailbox")
-	f.IntVarP(&msgwait, "msgwait", "4", int(t.MsgWait/time.Second), "seconds after which a message is proof; at least twice --watchdog")
+	f.IntVarP(&watchdog, "watchdog", "1", int(t.Watchdog/time.Second), "watchdog timeout in seconds; watchdog.timeout in clusterd.toml must not be longer")
+	f.IntVarP(&allocate, "allocate", "2", int(t.Allocate/time.Second), "seconds to wait before a newly allocated slot counts as owned")
+	f.IntVarP(&loop, "loop", "3", int(t.Loop/time.Second), "seconds between two checks of the slot for messages")
+	f.IntVarP(&msgwait, "msgwait", "4", int(t.MsgWait/time.Second), "seconds to wait after sending a message before the node counts as fenced; at least twice --watchdog")
 	return c
 }
 
 func (a *app) sbdMessage(devices *sbdDevices) *cobra.Command {
 	var node string
 	c := &cobra.Command{
-		Use: "message NODE MESSAGE", Short: "write into a node's mailbox: test, reset, off, crashdump, exit or clear", Args: argsOf("message NODE MESSAGE"),
+		Use: "message NODE MESSAGE", Short: "Send a message to a node: test, reset, off, crashdump, exit or clear", Args: argsOf("message NODE MESSAGE"),
 		ValidArgsFunction: cobra.NoFileCompletions,
-		Long: `Write into a node's mailbox: test, reset, off, crashdump, exit or clear. reset, off
-and crashdump end the node at once; the command returns when that is proven, after
-msgwait, whatever --timeout says.`,
+		Long: `Write a message to the slot of a node. MESSAGE is test, reset, off, crashdump,
+exit or clear.
+
+The messages reset, off and crashdump stop the node immediately. For these, the
+command waits until msgwait has elapsed and the node counts as fenced,
+regardless of --timeout.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			m, err := sbd.ParseMessage(args[1])
 			if err != nil {
@@ -215,13 +220,13 @@ msgwait, whatever --timeout says.`,
 			if err := sbd.Fence(c.Context(), env.Real{}, disks, args[0], node, m); err != nil {
 				return sbdError(err)
 			}
-			return a.printDone(api.Done{}, args[0]+" was told to "+m.String()+", and msgwait is over")
+			return a.printDone(api.Done{}, "sent "+m.String()+" to "+args[0]+", and msgwait has elapsed")
 		},
 	}
 	host, err := os.Hostname()
 	if err != nil {
 		host = "clusteradm"
 	}
-	c.Flags().StringVarP(&node, "node", "n", strings.ToLower(host), "sender")
+	c.Flags().StringVarP(&node, "node", "n", strings.ToLower(host), "name to record as the sender of the message")
 	return c
 }

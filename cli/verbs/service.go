@@ -35,7 +35,7 @@ func serviceView() view[api.Service] {
 				}
 				return dash(join(out))
 			}},
-			{head: "WHY", cell: func(s api.Service) string { return dash(s.Why) }},
+			{head: "REASON", cell: func(s api.Service) string { return dash(s.Why) }},
 			{head: "NODES", wide: true, cell: func(s api.Service) string { return dash(join(s.Nodes)) }},
 			{head: "LAST FAILURE", wide: true, cell: func(s api.Service) string {
 				if len(s.Failures) == 0 {
@@ -68,12 +68,12 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		}
 		if idles(s) {
 			next := cmp.Or(s.Next, "clusteradm service show "+name)
-			if s.For == api.ForNode && len(s.Failures) > 0 {
+			if s.For == api.ForNode && s.Node == "" && len(s.Failures) > 0 {
 				// The hint is "service start", which the user may have just run.
 				next += ", after you have fixed the cause"
 			}
 			if s.State == api.ServiceDisabled { // the reason already mentions the state
-				return s, api.Errorf(api.CodeInternal, next, "service %s does not run: %s", name, s.Why)
+				return s, api.Errorf(api.CodeInternal, next, "service %s is not running: %s", name, s.Why)
 			}
 			return s, api.Errorf(api.CodeInternal, next, "service %s is %s: %s", name, s.State, s.Why)
 		}
@@ -133,33 +133,37 @@ func runs(s api.Service) bool { return s.State == api.ServiceStarted }
 
 func (a *app) serviceCmd() *cobra.Command {
 	yes, no := true, false
-	list := a.verb("list", "list the services, and why one does not run", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the services and their states", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, serviceView())
 	})
-	show := a.verb("show NAME", "show a service", func(ctx context.Context, args []string) error {
+	show := a.verb("show NAME", "Show the state, resources and settings of a service", func(ctx context.Context, args []string) error {
 		s, err := get[api.Service](ctx, a, servicePath(args[0]))
 		if err != nil {
 			return err
 		}
 		return printOne(a, s, serviceView())
 	})
-	start := a.verb("start NAME", "let a service run", func(ctx context.Context, args []string) error {
+	start := a.verb("start NAME", "Start a stopped service", func(ctx context.Context, args []string) error {
 		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &no}, runs)
 	})
-	start.Long = "Let a service run that was stopped. It forgets where the service has failed."
-	stop := a.verb("stop NAME", "stop a service, until it is started again", func(ctx context.Context, args []string) error {
+	start.Long = `Start a stopped service. This also clears the record of the nodes on which the
+service has failed.`
+	stop := a.verb("stop NAME", "Stop a service and keep it stopped", func(ctx context.Context, args []string) error {
 		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
 	})
-	move := a.verb("move NAME NODE", "move a service to another node", func(ctx context.Context, args []string) error {
+	move := a.verb("move NAME NODE", "Move a service to another node", func(ctx context.Context, args []string) error {
 		return a.serviceMove(ctx, args[0], args[1])
 	})
-	move.Long = "Move a service to another node, once: it may leave it again as it might have without.\n" +
-		"With --failback it returns when a better node has been away and is back."
-	restart := a.verb("restart NAME", "stop a service and start it on the same node", func(ctx context.Context, args []string) error {
+	move.Long = `Move a service to another node once. The move does not create a placement
+constraint, so the cluster may move the service again later.
+
+A service with --failback moves to a more preferred node the next time that such
+a node returns after being offline.`
+	restart := a.verb("restart NAME", "Restart a service on the same node", func(ctx context.Context, args []string) error {
 		was, err := get[api.Service](ctx, a, servicePath(args[0]))
 		if err != nil {
 			return err
@@ -169,7 +173,7 @@ func (a *app) serviceCmd() *cobra.Command {
 		})
 	})
 	var off bool
-	freeze := a.verb("freeze NAME", "leave a service alone, whatever happens", func(ctx context.Context, args []string) error {
+	freeze := a.verb("freeze NAME", "Suspend the management of a service for maintenance", func(ctx context.Context, args []string) error {
 		on := !off
 		s, err := post[api.Service](ctx, a, servicePath(args[0]), api.ServiceChange{Frozen: &on})
 		if err != nil {
@@ -177,11 +181,13 @@ func (a *app) serviceCmd() *cobra.Command {
 		}
 		return printOne(a, s, serviceView())
 	})
-	freeze.Long = `Leave a service alone, for work on it by hand: a failed check is ignored, and it is not started,
-stopped or moved, even when its node is lost. It does stop when clusterd on its node stops.
---off ends that.`
-	freeze.Flags().BoolVar(&off, "off", false, "look after it again")
-	rm := a.verb("remove NAME", "forget a service that is stopped", func(ctx context.Context, args []string) error {
+	freeze.Long = `Freeze a service so that you can work on it manually. The cluster ignores failed
+checks, and does not start, stop or move the service, even if its node is lost.
+The service still stops when clusterd stops on its node.
+
+Use --off to unfreeze the service.`
+	freeze.Flags().BoolVar(&off, "off", false, "unfreeze the service, so that the cluster manages it again")
+	rm := a.verb("remove NAME", "Remove a stopped service", func(ctx context.Context, args []string) error {
 		d, err := a.delete(ctx, servicePath(args[0]))
 		if err != nil {
 			return err
@@ -195,12 +201,12 @@ stopped or moved, even when its node is lost. It does stop when clusterd on its 
 	}
 	all := []*cobra.Command{alias(list, "ls"), show, a.patient(a.serviceAddCmd()), edit, alias(start, "enable"), alias(stop, "disable"), move, restart, freeze,
 		alias(rm, "rm", "delete"), a.servicePlanCmd()}
-	return a.group(&cobra.Command{Use: "service", Short: "services that move between nodes", Aliases: []string{"services"}}, append(all, a.serviceOrders()...)...)
+	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services", Aliases: []string{"services"}}, append(all, a.serviceOrders()...)...)
 }
 
 func (a *app) servicePlanCmd() *cobra.Command {
 	var what []string
-	c := a.verb("plan", "say where services would run", func(ctx context.Context, _ []string) error {
+	c := a.verb("plan", "Simulate where services would run after a change", func(ctx context.Context, _ []string) error {
 		path := api.PathServicePlan
 		if len(what) > 0 {
 			path += "?if=" + url.QueryEscape(strings.Join(what, ","))
@@ -214,15 +220,16 @@ func (a *app) servicePlanCmd() *cobra.Command {
 			name: func(p api.ServicePlan) string { return p.Service },
 			cols: []col[api.ServicePlan]{
 				{head: "SERVICE", cell: func(p api.ServicePlan) string { return p.Service }},
-				{head: "NOW", cell: func(p api.ServicePlan) string { return dash(p.Now) }},
-				{head: "THEN", cell: func(p api.ServicePlan) string { return dash(p.Then) }},
-				{head: "WHY", cell: func(p api.ServicePlan) string { return dash(p.Why) }},
+				{head: "CURRENT", cell: func(p api.ServicePlan) string { return dash(p.Now) }},
+				{head: "PLANNED", cell: func(p api.ServicePlan) string { return dash(p.Then) }},
+				{head: "REASON", cell: func(p api.ServicePlan) string { return dash(p.Why) }},
 			},
 		})
 	})
-	c.Long = `Say where services would run if something happened: "NODE down", "NODE standby", "NODE up",
-"locked", "unlocked", or several of them with commas. Nothing is changed.`
+	c.Long = `Show where the services would run after the events in --if. An event is "NODE
+down", "NODE standby", "NODE up", "locked" or "unlocked". Separate several
+events with commas. The command changes nothing.`
 	c.Example = `  clusteradm service plan --if "n1 down"`
-	c.Flags().StringArrayVar(&what, "if", nil, `what happens, such as "n1 down, n2 standby"`)
+	c.Flags().StringArrayVar(&what, "if", nil, "events to simulate, such as \"n1 down, n2 standby\"")
 	return c
 }

@@ -23,7 +23,7 @@ func TestResourcesOfAService(t *testing.T) {
 		{dir: "/srv/db", why: "--fs needs --volume"},
 		{device: "/dev/sda", why: "--device needs --fs"},
 		{dir: "/srv/db", device: "/dev/sda", mkfs: "ext4", why: "--mkfs needs --volume"},
-		{dir: "/srv/db", device: "/dev/sda", volume: "db", why: "not both"},
+		{dir: "/srv/db", device: "/dev/sda", volume: "db", why: "cannot be used together"},
 	} {
 		got, err := resourcesOf(t, "--fs="+c.dir, "--device="+c.device, "--volume="+c.volume, "--mkfs="+c.mkfs)
 		if c.why != "" {

@@ -21,7 +21,7 @@ import (
 func (a *app) serviceAddCmd() *cobra.Command {
 	var flags serviceFlags
 	var disabled bool
-	c := a.verb("add NAME", "add a service, and start it", func(ctx context.Context, args []string) error {
+	c := a.verb("add NAME", "Add a service and start it", func(ctx context.Context, args []string) error {
 		edit, err := a.serviceEdit(ctx, "service add", &flags, nil)
 		if err != nil {
 			return err
@@ -29,7 +29,7 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		q := api.ServiceAdd{Name: args[0], RequestID: uuid.NewString(), Disabled: disabled, Failback: flags.failback, Nodes: flags.nodes}
 		if q.Resources = edit.Add; len(q.Resources) == 0 {
 			return usagef("clusteradm service add --help",
-				"service add: give at least one of --ip, --volume, --device, --mount, --script, --systemd and --ocf")
+				"service add: specify at least one of --ip, --volume, --device, --mount, --script, --systemd and --ocf")
 		}
 		// Release 0.2.0 understands the request as long as it has no settings.
 		edit.Add, edit.Nodes, edit.Failback = nil, nil, nil
@@ -40,21 +40,25 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || runs(s) })
 		return alsoSuggest(err, "clusteradm service remove "+q.Name+", or clusteradm service edit "+q.Name)
 	})
-	c.Long = `Add a service, and start it. It runs on one node of the cluster at a time, and on
-another one when that is lost. Its resources start in this order: volumes, filesystems,
-addresses, init scripts, databases and OCF agents. They stop in the reverse order.
+	c.Long = `Add a service and start it. A service runs on one node at a time, and fails over
+to another node if that node is lost. Its resources start in this order:
+volumes, filesystems, IP addresses, init scripts, databases and OCF agents. They
+stop in the reverse order.
 
-The command first asks every eligible node whether the service already runs there, and
-compares the parameters of OCF agents with their metadata.
+The command first checks on every eligible node whether the service is already
+running there, and validates the parameters of OCF agents against their
+metadata.
 
-Give passwords with --secret-file, because other users can read a command line. Such a
-parameter, and any other that is evidently a password, is sealed in the cluster state and
-shown as ***.
+Pass passwords with --secret-file, because other users can read a command line.
+These parameters, and any other parameter that looks like a password, are
+encrypted in the cluster state and shown as ***.
 
---mariadb and --mysql keep a server of that kind in the directory mysql of the filesystem, and
-create it if it is not there. It answers at the addresses of the service, and on its node at
-/run/mysqld/NAME.sock, where root needs no password. The distribution's own server has to be
-off: systemctl disable --now mariadb mariadb.socket, or mysql.`
+--mariadb and --mysql run a database server with its data in the subdirectory
+"mysql" of the service's filesystem. The database is initialized if it does not
+exist. The server listens on the service's IP addresses, and locally on
+/run/mysqld/NAME.sock, where root needs no password. First disable the
+distribution's own server with "systemctl disable --now mariadb mariadb.socket",
+or the same for mysql.`
 	c.Example = `  clusteradm service add db --volume db --mkfs ext4 --fs /srv/db --ip 192.0.2.50/24 --mariadb
   clusteradm service add web --ip 192.0.2.51/24 --ocf heartbeat:apache,configfile=/etc/apache2/apache2.conf --after db
   clusteradm service add app --mount data=/srv/app --mount logs=/srv/app/log --script /opt/app/init --stop-timeout 10m`
@@ -65,7 +69,7 @@ off: systemctl disable --now mariadb mariadb.socket, or mysql.`
 
 func (a *app) serviceEditCmd() *cobra.Command {
 	var flags serviceFlags
-	c := a.verb("edit NAME", "change the resources or the settings of a service", func(ctx context.Context, args []string) error {
+	c := a.verb("edit NAME", "Change the resources or the settings of a service", func(ctx context.Context, args []string) error {
 		was, err := get[api.Service](ctx, a, servicePath(args[0]))
 		if err != nil {
 			return err
@@ -75,7 +79,7 @@ func (a *app) serviceEditCmd() *cobra.Command {
 			return err
 		}
 		if reflect.ValueOf(q).IsZero() {
-			return usagef("clusteradm service edit --help", "service edit: no option says what to change")
+			return usagef("clusteradm service edit --help", "service edit: no change was specified")
 		}
 		q.RequestID = uuid.NewString()
 		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
@@ -88,15 +92,17 @@ func (a *app) serviceEditCmd() *cobra.Command {
 		err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return runs(s) && !s.Editing })
 		return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
 	})
-	c.Long = `Change a service. Settings that you do not name stay as they are.
+	c.Long = `Change a service. Settings that you do not specify are kept.
 
-The options for resources add a resource. --set, --unset and --remove change those that exist,
-under the names that "clusteradm service show" lists. --mariadb=KEY=VALUE and --mysql=KEY=VALUE
-set an option of the existing server.
+The resource flags, such as --ip, add a resource. --set, --unset and --remove
+change existing resources, using the names that "clusteradm service show" lists.
+--mariadb=KEY=VALUE and --mysql=KEY=VALUE set an option of the existing database
+server.
 
-A running service restarts the first resource that changes and all resources that start after
-it. New timeouts, restart limits and constraints restart nothing, but the service moves if its
-node no longer satisfies them.`
+If the service is running, the first changed resource and all resources that
+start after it are restarted. Changing timeouts, restart limits or constraints
+restarts nothing, but the service moves if its node no longer satisfies the
+constraints.`
 	c.Example = `  clusteradm service edit db --mariadb=innodb_buffer_pool_size=8G
   clusteradm service edit db --remove ip-192.0.2.50-24 --ip 192.0.2.60/24
   clusteradm service edit db --set fs:options=noatime --stop-timeout mariadb=30m --prefer n2,n3`

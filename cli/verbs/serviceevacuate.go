@@ -16,11 +16,13 @@ func (a *app) serviceEvacuateCmd() *cobra.Command {
 	c := a.verb("evacuate", "Stop the services of this node before a shutdown", func(ctx context.Context, _ []string) error {
 		return a.evacuate(context.WithoutCancel(ctx), !off) // the stop timeouts apply, not --timeout
 	})
-	c.Long = `Stop the services of this node, so that they start elsewhere, and wait for that as long as
-their stop timeouts allow. The node takes no service until clusterd restarts or you run the
-command with --off. To prepare a node for maintenance, use "clusteradm node standby" instead.`
+	c.Long = `Stop the services on this node so that they start on other nodes. The command
+waits as long as their stop timeouts allow. The node accepts no services until
+clusterd restarts or you run the command with --off.
+
+To prepare a node for maintenance, use "clusteradm node standby" instead.`
 	c.Hidden = true
-	c.Flags().BoolVar(&off, "off", false, "let this node take services again")
+	c.Flags().BoolVar(&off, "off", false, "allow this node to run services again")
 	return c
 }
 

@@ -45,41 +45,41 @@ type serviceFlags struct {
 
 func (s *serviceFlags) register(f *pflag.FlagSet) {
 	s.set = f
-	f.StringSliceVar(&s.ips, "ip", nil, "IPv4 or IPv6 `ADDRESS` that moves with the service")
-	f.StringArrayVar(&s.link, "interface", nil, "network `INTERFACE` for the addresses of this command (default: the one on their network)")
-	f.StringArrayVar(&s.volume, "volume", nil, "`VOLUME` that is attached where the service runs")
-	f.StringArrayVar(&s.device, "device", nil, "`DISK` that every node of the service sees")
-	f.StringArrayVar(&s.dir, "fs", nil, "`DIRECTORY` on which --volume or --device is mounted")
+	f.StringSliceVar(&s.ips, "ip", nil, "add a floating IPv4 or IPv6 `ADDRESS` that moves with the service")
+	f.StringArrayVar(&s.link, "interface", nil, "network `INTERFACE` for the addresses in --ip (default: the interface on their network)")
+	f.StringArrayVar(&s.volume, "volume", nil, "attach this `VOLUME` on the node that runs the service")
+	f.StringArrayVar(&s.device, "device", nil, "use this shared `DISK`, which every node of the service must be able to access")
+	f.StringArrayVar(&s.dir, "fs", nil, "mount --volume or --device on this `DIRECTORY`")
 	f.StringArrayVar(&s.mounts, "mount", nil, "mount a volume or a disk, given as `SOURCE=DIRECTORY`; may be repeated")
 	f.StringArrayVar(&s.mkfs, "mkfs", nil, "create a filesystem of this `TYPE` on each empty volume: ext4 or xfs")
 	f.StringArrayVar(&s.fstype, "fstype", nil, "filesystem `TYPE` of the disks, if mount cannot detect it")
-	f.StringArrayVar(&s.options, "mount-options", nil, "`OPTIONS` of mount(8) for the filesystems of this command")
-	f.StringArrayVar(&s.mariadb, "mariadb", nil, "a MariaDB server; --mariadb=KEY=VALUE gives it an option of mariadbd")
-	f.StringArrayVar(&s.mysql, "mysql", nil, "a MySQL server; --mysql=KEY=VALUE gives it an option of mysqld")
+	f.StringArrayVar(&s.options, "mount-options", nil, "mount(8) `OPTIONS` for the filesystems that this command adds")
+	f.StringArrayVar(&s.mariadb, "mariadb", nil, "run a MariaDB server; --mariadb=KEY=VALUE also sets an option of mariadbd")
+	f.StringArrayVar(&s.mysql, "mysql", nil, "run a MySQL server; --mysql=KEY=VALUE also sets an option of mysqld")
 	f.Lookup("mariadb").NoOptDefVal, f.Lookup("mysql").NoOptDefVal = noValue, noValue
-	f.StringArrayVar(&s.scripts, "script", nil, "`PATH` of an init script; use --systemd for one in /etc/init.d")
-	f.StringArrayVar(&s.units, "systemd", nil, "systemd `UNIT`, such as smbd; it must not start at boot")
-	f.StringArrayVar(&s.agents, "ocf", nil, "OCF agent, as `PROVIDER:AGENT[,KEY=VALUE...]`")
+	f.StringArrayVar(&s.scripts, "script", nil, "run the init script at this `PATH`; use --systemd for a script in /etc/init.d")
+	f.StringArrayVar(&s.units, "systemd", nil, "run this systemd `UNIT`, such as smbd; the unit must not be enabled at boot")
+	f.StringArrayVar(&s.agents, "ocf", nil, "run an OCF agent, given as `PROVIDER:AGENT[,KEY=VALUE...]`")
 	f.StringArrayVar(&s.params, "set", nil, "set a parameter, given as `RESOURCE:KEY=VALUE`; the value may contain commas")
 	f.StringArrayVar(&s.secrets, "secret-file", nil, "read a secret parameter from a file, given as `RESOURCE:KEY=FILE` (- is standard input)")
-	f.StringSliceVar(&s.order, "order", nil, "start the resources in this order; it must have all their `NAMES`")
+	f.StringSliceVar(&s.order, "order", nil, "start the resources in this order; `NAMES` must list all resources")
 	for i, action := range serviceActions {
 		f.StringArrayVar(&s.timeouts[i], action+"-timeout", nil,
-			"limit the "+action+" of one resource or of each, given as `[RESOURCE=]DURATION`; 0 restores the default")
+			"set the "+action+" timeout of one resource or of all resources, given as `[RESOURCE=]DURATION`; 0 restores the default")
 	}
-	f.DurationVar(&s.interval, "check-interval", 0, "time between two checks (default 10s)")
-	f.StringVar(&s.recovery, "recovery", "", "what follows a failed check: restart (default), relocate, disable or restart-disable")
-	f.IntVar(&s.maxRestarts, "max-restarts", 0, "restarts on one node before the service leaves it")
-	f.DurationVar(&s.window, "restart-window", 0, "time within which --max-restarts counts (default: until the next start command)")
-	f.StringSliceVar(&s.nodes, "nodes", nil, "the only `NODES` that may run the service, the best one first")
-	f.StringSliceVar(&s.prefer, "prefer", nil, "the preferred `NODES`, the best one first; other nodes may run the service too")
-	f.BoolVar(&s.failback, "failback", false, "move the service to a better node when that returns")
+	f.DurationVar(&s.interval, "check-interval", 0, "time between two health checks (default 10s)")
+	f.StringVar(&s.recovery, "recovery", "", "action after a failed health check: restart (default), relocate, disable or restart-disable")
+	f.IntVar(&s.maxRestarts, "max-restarts", 0, "maximum number of restarts on one node before the service moves to another node")
+	f.DurationVar(&s.window, "restart-window", 0, "period in which --max-restarts counts restarts (default: until the next \"service start\")")
+	f.StringSliceVar(&s.nodes, "nodes", nil, "run the service only on these `NODES`, in order of preference")
+	f.StringSliceVar(&s.prefer, "prefer", nil, "prefer these `NODES`, in this order; other nodes may also run the service")
+	f.BoolVar(&s.failback, "failback", false, "move the service back when a more preferred node returns")
 	f.StringSliceVar(&s.after, "after", nil, "start after these `SERVICES`, and stop before them")
 	f.StringArrayVar(&s.with, "with", nil, "run on the same node as this `SERVICE`, and start after it")
 	f.StringSliceVar(&s.apart, "apart-from", nil, "never share a node with these `SERVICES`")
 	f.BoolVar(&s.exclusive, "exclusive", false, "never share a node with any other service")
-	f.IntVar(&s.priority, "priority", 0, "place the service before those with a higher number")
-	f.BoolVar(&s.noProbe, "no-probe", false, "never ask the nodes about running instances, disks and agents' parameters")
+	f.IntVar(&s.priority, "priority", 0, "placement priority; services with a lower number are placed first")
+	f.BoolVar(&s.noProbe, "no-probe", false, "skip the checks for running instances, missing disks and invalid agent parameters on the nodes")
 }
 
 // given returns value if the flag is on the command line, and nil otherwise.
@@ -100,7 +100,7 @@ func (s *serviceFlags) edit(existing []api.ServiceResource) (api.ServiceEdit, er
 			Priority: given(s, "priority", &s.priority), After: given(s, "after", &s.after), With: given(s, "with", new(strings.Join(s.with, ""))),
 			ApartFrom: given(s, "apart-from", &s.apart), NoProbe: given(s, "no-probe", &s.noProbe)}}
 	if len(s.with) > 1 {
-		return q, fmt.Errorf("--with is given %d times: a service follows one other service, which can follow a third", len(s.with))
+		return q, fmt.Errorf("--with is given %d times: a service can be colocated with only one service, which can in turn use --with", len(s.with))
 	}
 	b := &editBuilder{q: &q, kept: slices.DeleteFunc(slices.Clone(existing), func(r api.ServiceResource) bool {
 		return slices.Contains(s.remove, r.Name) || slices.Contains(s.remove, r.Type+":"+r.Name)
@@ -134,7 +134,7 @@ func (b *editBuilder) add(kind, base string, params map[string]string) {
 // addAddresses adds the IP addresses.
 func (s *serviceFlags) addAddresses(b *editBuilder) error {
 	if len(s.link) > 1 || len(s.link) == 1 && len(s.ips) == 0 {
-		return errors.New("--interface is given once, together with --ip; for a single address, use --set RESOURCE:interface=NAME")
+		return errors.New("--interface requires --ip and may be given only once; to set it for a single address, use --set RESOURCE:interface=NAME")
 	}
 	for _, ip := range s.ips {
 		params := map[string]string{"address": ip}
@@ -158,11 +158,11 @@ func (s *serviceFlags) addData(b *editBuilder) error {
 	dir, device, volume := value["fs"], value["device"], value["volume"]
 	switch {
 	case device != "" && volume != "":
-		return errors.New("--device or --volume, not both")
+		return errors.New("--device and --volume cannot be used together")
 	case dir == "" && device != "":
 		return errors.New("--device needs --fs, the directory on which it is mounted")
 	case dir != "" && device == "" && volume == "":
-		return errors.New("--fs needs --volume, or --device")
+		return errors.New("--fs needs --volume or --device")
 	}
 	used := map[string]bool{}
 	add := func(kind, name, dir, device, volume string) {
@@ -212,7 +212,7 @@ func (s *serviceFlags) addDatabase(b *editBuilder) error {
 	kind, options := "mariadb", s.mariadb
 	switch {
 	case len(s.mariadb) > 0 && len(s.mysql) > 0:
-		return errors.New("--mariadb or --mysql, not both: a service for each")
+		return errors.New("--mariadb and --mysql cannot be used together: create a separate service for each")
 	case len(s.mysql) > 0:
 		kind, options = "mysql", s.mysql
 	case len(options) == 0:
@@ -232,7 +232,7 @@ func (s *serviceFlags) addDatabase(b *editBuilder) error {
 			}
 			return nil
 		case "mariadb", "mysql":
-			return fmt.Errorf("the service has a %s server: use --%s", r.Type, r.Type)
+			return fmt.Errorf("the service already has a %s server: use --%s", r.Type, r.Type)
 		case "fs":
 			dir = cmp.Or(dir, r.Params["directory"])
 		case "ip":
@@ -241,7 +241,7 @@ func (s *serviceFlags) addDatabase(b *editBuilder) error {
 		}
 	}
 	if dir == "" {
-		return fmt.Errorf("--%s needs --fs: its data move with the service", kind)
+		return fmt.Errorf("--%s needs --fs, because the database files must move with the service", kind)
 	}
 	params["datadir"] = cmp.Or(params["datadir"], strings.TrimSuffix(dir, "/")+"/mysql")
 	if len(addresses) > 0 {
@@ -261,7 +261,7 @@ func databaseOptions(kind string, options []string) (map[string]string, error) {
 		}
 		key, value, hasValue := strings.Cut(strings.TrimPrefix(option, "--"), "=")
 		if key = strings.ReplaceAll(key, "_", "-"); key == "" || strings.Contains(value, "\n") {
-			return nil, fmt.Errorf("--%s=%s: it is not KEY=VALUE on one line", kind, key)
+			return nil, fmt.Errorf("invalid --%s=%s: must be KEY=VALUE on one line", kind, key)
 		}
 		if _, seen := params[key]; seen && hasValue != (values[key] != nil) {
 			return nil, fmt.Errorf("--%s=%s is given both with and without a value", kind, key)
@@ -293,7 +293,7 @@ func (s *serviceFlags) addPrograms(b *editBuilder) error {
 			case !ok && last != "": // the comma belongs to the value, as in options=rw,noatime
 				params[last] += "," + word
 			case !ok:
-				return fmt.Errorf("--ocf %s: the text after the first comma is not KEY=VALUE", words[0])
+				return fmt.Errorf("invalid --ocf %s: the text after the first comma must be KEY=VALUE", words[0])
 			case repeated:
 				return fmt.Errorf("--ocf %s: %s is given twice", words[0], key)
 			default:
@@ -322,7 +322,7 @@ func (s *serviceFlags) setParams(b *editBuilder) error {
 		p := api.ServiceParam{Resource: name[:colon], Key: name[colon+1:], Secret: hasValue && i >= len(s.params)}
 		if p.Secret {
 			if value == "" {
-				return fmt.Errorf("--secret-file %s=: the file name is missing; give a file, or - for the standard input", name)
+				return fmt.Errorf("--secret-file %s=: the file name is missing; specify a file, or - for standard input", name)
 			}
 			var err error
 			if value, err = s.readSecret(value); err != nil {

@@ -31,7 +31,7 @@ func TestServiceFlagsLoseNothing(t *testing.T) {
 		"--ocf heartbeat:Dummy --ocf heartbeat:Dummy":                   `ocf:heartbeat:Dummy Dummy-2 map[]`,
 		"--ocf heartbeat:Dummy,state=a,state=b":                         "state is given twice",
 		"--with a --with b":                                             "--with is given 2 times",
-		"--interface eth1":                                              "together with --ip",
+		"--interface eth1":                                              "--interface requires --ip",
 		"--volume a --volume b":                                         "--volume is given 2 times",
 		"--ip 192.0.2.1 --mount-options ro":                             "--mount-options needs --fs or --mount",
 		"--mount LABEL=x=/srv/x --mount-options noatime,nodev":          `fs fs-x map["device":"LABEL=x" "directory":"/srv/x" "options":"noatime,nodev"]`,

@@ -14,17 +14,20 @@ import (
 // serviceOrders returns the verbs that affect all services, and the verb for a service whose node
 // is lost.
 func (a *app) serviceOrders() []*cobra.Command {
-	lock := a.verb("lock", "let no service start, anywhere", func(ctx context.Context, _ []string) error {
+	lock := a.verb("lock", "Prevent all services from starting", func(ctx context.Context, _ []string) error {
 		return a.lockServices(ctx, true)
 	})
-	lock.Long = `Let no service start, anywhere, until "clusteradm service unlock": for work on the whole
-cluster. Services that run stay where they are. One whose node is lost, or stopped, stays off.`
-	unlock := a.verb("unlock", "let services start again", func(ctx context.Context, _ []string) error {
+	lock.Long = `Prevent services from starting on any node until you run "clusteradm service
+unlock". Use this for maintenance of the whole cluster.
+
+Running services keep running. If the node of a service is lost or stopped, the
+service does not fail over and stays stopped.`
+	unlock := a.verb("unlock", "Allow services to start again", func(ctx context.Context, _ []string) error {
 		return a.lockServices(ctx, false)
 	})
 
 	var q api.ServiceRelease
-	release := a.verb("release NAME", "say that nothing of a service runs on its lost node", func(ctx context.Context, args []string) error {
+	release := a.verb("release NAME", "Confirm that a service is no longer running on its lost node", func(ctx context.Context, args []string) error {
 		q.Operator = operator(a.Env)
 		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/release", q)
 		if err != nil {
@@ -32,13 +35,15 @@ cluster. Services that run stay where they are. One whose node is lost, or stopp
 		}
 		return printOne(a, s, serviceView())
 	})
-	release.Long = `Say that nothing of a service runs on the node that had it last, so that it may start
-elsewhere. The cluster waits for this word where it cannot know. Look first: two that run
-at once destroy their data. --confirm names that node. To say it of a whole machine, use
-clusteradm fence_manual.`
+	release.Long = `Confirm that no part of a service is running on its last node, so that the
+service can start on another node. The cluster waits for this confirmation if it
+cannot verify this itself. You must name the node with --confirm.
+
+Check the node first, because two running instances of a service will corrupt
+its data. To confirm that the whole node is down, use "clusteradm fence_manual".`
 	release.Example = "  clusteradm service release db --confirm n1"
-	release.Flags().StringVar(&q.Confirm, "confirm", "", "the node on which you have made sure of it")
-	release.Flags().StringVar(&q.Reason, "reason", "", "how you made sure, for the record")
+	release.Flags().StringVar(&q.Confirm, "confirm", "", "name of the node on which you have verified that the service is not running")
+	release.Flags().StringVar(&q.Reason, "reason", "", "record how you verified that the service is not running")
 	release.ValidArgsFunction = complete(a, api.PathServices, func(s api.Service) string { return s.Name })
 	return []*cobra.Command{lock, unlock, release, a.serviceEvacuateCmd()}
 }
@@ -57,7 +62,7 @@ func (a *app) lockServices(ctx context.Context, on bool) error {
 	}
 	text := "services are unlocked"
 	if l.Locked {
-		text = "services are locked: none starts until clusteradm service unlock"
+		text = "services are locked: no service starts until you run clusteradm service unlock"
 	}
 	_, err = fmt.Fprintln(a.Err, text)
 	return err
@@ -66,13 +71,13 @@ func (a *app) lockServices(ctx context.Context, on bool) error {
 // nodeStandbyCmd returns the command clusteradm node standby.
 func (a *app) nodeStandbyCmd() *cobra.Command {
 	var off bool
-	c := a.verb("standby NAME", "have a node give its services away, and take none", func(ctx context.Context, args []string) error {
+	c := a.verb("standby NAME", "Move all services off a node for maintenance", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/standby", api.NodeStandby{On: !off})
 		if err != nil {
 			return err
 		}
 		if off {
-			return a.printDone(d, "node "+args[0]+" takes services again")
+			return a.printDone(d, "node "+args[0]+" can run services again")
 		}
 		stay, err := a.leftOn(ctx, args[0])
 		if err != nil {
@@ -80,18 +85,20 @@ func (a *app) nodeStandbyCmd() *cobra.Command {
 		}
 		for _, s := range stay {
 			if s.Frozen && s.Why == "" { // a healthy service has no reason set
-				s.Why = "it is frozen; clusteradm service freeze --off " + s.Name + " lets it go"
+				s.Why = "it is frozen; to let it move, run clusteradm service freeze --off " + s.Name
 			}
-			fmt.Fprintf(a.Err, "service %s stays: %s\n", clean(s.Name), clean(s.Why))
+			fmt.Fprintf(a.Err, "service %s remains on the node: %s\n", clean(s.Name), clean(s.Why))
 		}
 		return a.printDone(d, "node "+args[0]+" is in standby")
 	})
-	c.Long = `Have a node give its services to others, and take none: for work on that machine. It stays
-a member, with its volumes. A service that no other node can run stays where it is.
---off ends it; services do not come back by themselves, unless they were added with
+	c.Long = `Put a node in standby for maintenance. Its services move to other nodes, and it
+accepts no new services. The node remains a member and keeps serving its
+volumes. A service that no other node can run remains on the node.
+
+Use --off to end standby. Services move back automatically only if they have
 --failback.`
 	c.Example = "  clusteradm node standby n1\n  clusteradm node standby --off n1"
-	c.Flags().BoolVar(&off, "off", false, "the node takes services again")
+	c.Flags().BoolVar(&off, "off", false, "end standby, so that the node can run services again")
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return c
 }
@@ -121,7 +128,7 @@ func (a *app) leftOn(ctx context.Context, node string) (stay []api.Service, err 
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes, "node %s is in standby, and service %s is still on it", node, goes)
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes, "node %s is in standby, but service %s has not moved off it yet", node, goes)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func TestStandbyNamesWhatStays(t *testing.T) {
 		return []api.Service{s, stays}
 	})
 	r := newFake(t, answers).run(t, "", "node", "standby", "n2")
-	if n := asked.Load(); r.code != 0 || n != 3 || !strings.Contains(r.err, "service web stays: n1 is down") || strings.Contains(r.err, "service db") {
+	if n := asked.Load(); r.code != 0 || n != 3 || !strings.Contains(r.err, "service web remains on the node: n1 is down") || strings.Contains(r.err, "service db") {
 		t.Errorf("asked %d times: %+v", n, r)
 	}
 }
@@ -78,7 +78,7 @@ func TestStandbyOfAFrozenService(t *testing.T) {
 	answers := sample()
 	answers["GET /v1/services"] = listOf(api.Service{Name: "web", State: api.ServiceStarted, Node: "n2", Frozen: true})
 	r := newFake(t, answers).run(t, "", "node", "standby", "n2")
-	if r.code != 0 || !strings.Contains(r.err, "service web stays: it is frozen; clusteradm service freeze --off web") {
+	if r.code != 0 || !strings.Contains(r.err, "service web remains on the node: it is frozen; to let it move, run clusteradm service freeze --off web") {
 		t.Errorf("%+v", r)
 	}
 }

@@ -31,7 +31,7 @@ func (a *app) sessionCmd() *cobra.Command {
 			{head: "WRITTEN", right: true, cell: func(s api.Session) string { return size.Format(clamp(s.WriteBytes)) }},
 			{head: "COMMANDS", wide: true, right: true, cell: func(s api.Session) string { return strconv.FormatUint(s.Commands, 10) }},
 			{head: "QD", wide: true, right: true, cell: func(s api.Session) string { return ofIO(s, func(i *api.IOStats) uint64 { return i.InProgress }) }},
-			{head: "NOT GOOD", wide: true, right: true, cell: func(s api.Session) string { return ofIO(s, (*api.IOStats).Failed) }},
+			{head: "FAILED", wide: true, right: true, cell: func(s api.Session) string { return ofIO(s, (*api.IOStats).Failed) }},
 			{head: "CONNS", wide: true, right: true, cell: func(s api.Session) string { return strconv.Itoa(max(1, s.Connections)) }},
 			{head: "PORTAL", wide: true, cell: func(s api.Session) string { return dash(s.Local) }},
 			{head: "USER", wide: true, cell: func(s api.Session) string { return dash(s.User) }},
@@ -40,7 +40,7 @@ func (a *app) sessionCmd() *cobra.Command {
 			{head: "TSIH", wide: true, right: true, cell: func(s api.Session) string { return strconv.Itoa(int(s.TSIH)) }},
 		},
 	}
-	list := a.verb("list", "list the iSCSI sessions of every node", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the iSCSI sessions of every node", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Session]](ctx, a, api.PathSessions)
 		if err != nil {
 			return err
@@ -50,25 +50,27 @@ func (a *app) sessionCmd() *cobra.Command {
 		}
 		return printList(a, l, v)
 	})
-	kill := a.verb("kill NODE TSIH", "end a session; its initiator may log in again", func(ctx context.Context, args []string) error {
+	kill := a.verb("kill NODE TSIH", "Close a session; its initiator may log in again", func(ctx context.Context, args []string) error {
 		tsih, err := parseTSIH("session kill", args[1])
 		if err != nil {
 			return err
 		}
-		if err := a.confirm(ctx, "end session "+args[1]+" on "+args[0]+", whose commands are aborted"); err != nil {
+		if err := a.confirm(ctx, "close session "+args[1]+" on "+args[0]+" and abort its commands"); err != nil {
 			return err
 		}
 		d, err := a.delete(ctx, sessionPath(args[0], tsih))
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "session "+args[1]+" on "+args[0]+" is ended")
+		return a.printDone(d, "session "+args[1]+" on "+args[0]+" is closed")
 	})
-	kill.Long = `End a session; "session list -o wide" shows its TSIH. Its commands are aborted. An
-initiator logs in again by itself: to keep it out, take it off the target's list
-first (clusteradm acl remove).`
+	kill.Long = `Close an iSCSI session and abort its commands. "session list -o wide" shows the
+TSIH of each session.
+
+Initiators log in again automatically. To keep an initiator out, first remove it
+from the target's ACL with "clusteradm acl remove".`
 	kill.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
-	return a.group(&cobra.Command{Use: "session", Short: "iSCSI sessions"}, alias(list, "ls"), a.sessionShowCmd(v), kill)
+	return a.group(&cobra.Command{Use: "session", Short: "Manage iSCSI sessions"}, alias(list, "ls"), a.sessionShowCmd(v), kill)
 }
 
 // ofIO formats an I/O counter, which only the session's own node knows. It returns "-" if the
@@ -114,5 +116,5 @@ func lookingFor(all []api.Session) string {
 	if n < manyLook {
 		return ""
 	}
-	return fmt.Sprintf("%d sessions only look for targets, %d of them from %s", n, from[most], clean(most))
+	return fmt.Sprintf("%d discovery sessions are open, %d of them from %s", n, from[most], clean(most))
 }

@@ -20,7 +20,7 @@ func TestSessionListTellsOfACrowd(t *testing.T) {
 		list = append(list, api.Session{Node: "n1", Initiator: "iqn.x", Address: fmt.Sprintf("%s:%d", at, 1000+i), TSIH: uint16(i), Discovery: true})
 	}
 	f := newFake(t, map[string]any{"GET /v1/sessions": listOf(list...)})
-	const want = "note: 16 sessions only look for targets, 13 of them from 192.0.2.9\n"
+	const want = "note: 16 discovery sessions are open, 13 of them from 192.0.2.9\n"
 	if got := f.run(t, "", "session", "list"); got.err != want || strings.Count(got.out, "(discovery)") != manyLook {
 		t.Errorf("%+v", got)
 	}

@@ -21,17 +21,19 @@ func (a *app) statusCmd() *cobra.Command {
 		watch, check bool
 		interval     time.Duration
 	)
-	c := a.verb("status", "show what the state is, what is wrong and what to do", nil)
-	c.Long = `Show the whole cluster on one screen: its state, what is wrong, why, and what to do.
+	c := a.verb("status", "Show the health of the cluster, its problems and how to fix them", nil)
+	c.Long = `Show the state of the whole cluster. Each problem is listed with its cause and
+the action that fixes it. The code in brackets identifies the problem in the
+troubleshooting page of the manual.
 
-With --check the exit status tells the state: 0 ok, 1 something needs attention,
-5 no quorum.`
+With --check, the exit status is 0 if the cluster is healthy, 1 if something
+needs attention, and 5 if there is no quorum.`
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.format == "name" {
-			return usagef("", "status: -o name is for lists")
+			return usagef("", "status: -o name is not supported by this command")
 		}
 		if interval < 100*time.Millisecond {
-			return usagef("", "status: --interval %s: at least 100ms", interval)
+			return usagef("", "status: invalid --interval %s: must be at least 100ms", interval)
 		}
 		if watch {
 			return a.watchStatus(c.Context(), interval)
@@ -51,8 +53,8 @@ With --check the exit status tells the state: 0 ok, 1 something needs attention,
 		return nil
 	}
 	c.Flags().BoolVarP(&watch, "watch", "w", false, "refresh until interrupted")
-	c.Flags().DurationVar(&interval, "interval", time.Second, "time between two refreshes")
-	c.Flags().BoolVar(&check, "check", false, "tell the state by the exit status")
+	c.Flags().DurationVar(&interval, "interval", time.Second, "time between refreshes with --watch")
+	c.Flags().BoolVar(&check, "check", false, "report the cluster's health in the exit status")
 	return c
 }
 
@@ -152,13 +154,13 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		line("quorum", a.quorumLine(st))
 	case len(st.Problems) == 0:
 		line("status", "this host is not a member of a cluster")
-		line("action", "found one:  clusteradm init NAME\nor join:    clusteradm join HOST:PORT   (its token: clusteradm token create, on a member)")
+		line("action", "create a cluster:  clusteradm init NAME\nor join one:       clusteradm join HOST:PORT   (for a token, run clusteradm token create on a member)")
 	}
 	if st.Stale {
-		line("note", fmt.Sprintf("no quorum: this is node %s's own copy, as of index %d", clean(st.Node), st.Index))
+		line("note", fmt.Sprintf("there is no quorum; this is the last state that node %s knows (Raft index %d), and it may be out of date", clean(st.Node), st.Index))
 	}
 	if f := st.Format; f.Possible > f.InForce && !st.Stale {
-		line("upgrade", fmt.Sprintf("every node knows cluster format %d, in force is %d: clusteradm upgrade run", f.Possible, f.InForce))
+		line("upgrade", fmt.Sprintf("all nodes support cluster format %d, but format %d is still active; to switch, run: clusteradm upgrade run", f.Possible, f.InForce))
 	}
 	if old := oldWorkers(st.Nodes); len(old) > 0 {
 		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+"\n  clusteradm upgrade status")
@@ -183,10 +185,10 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		fmt.Fprint(w, "\nconfig:\n\n")
 		a.statusNodes(st.Nodes).write(w, "  ")
 		if l := byNameAlone(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  log in to targets without a secret: %s (clusteradm node chap)\n", clean(strings.Join(l, ", ")))
+			fmt.Fprintf(w, "\n  nodes that log in to targets without CHAP: %s (to enable it: clusteradm node chap on --all)\n", clean(strings.Join(l, ", ")))
 		}
 		if l := looseServices(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  run services without cgroups: %s (clusterd's unit has to have Delegate=yes)\n", clean(strings.Join(l, ", ")))
+			fmt.Fprintf(w, "\n  nodes that run services without cgroups: %s (set Delegate=yes in clusterd.service)\n", clean(strings.Join(l, ", ")))
 		}
 	}
 	if len(st.Volumes) > 0 {
@@ -196,7 +198,7 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		t.head("STATE", false, true)
 		t.head("SIZE", true, false)
 		t.head("PRIMARY", false, false)
-		t.head("COPIES", false, false)
+		t.head("REPLICAS", false, false)
 		t.head("NOTE", false, false)
 		vols, left := statusPart(a, st.Volumes, func(v api.Volume) api.Health { return v.Health })
 		for _, v := range vols {
@@ -259,11 +261,11 @@ func (a *app) quorumLine(st api.Status) string {
 	q := st.Quorum
 	s := fmt.Sprintf("%d of %d votes, %d needed", len(q.Online), len(q.Voters), q.Needed)
 	if !q.Quorate {
-		return s + ": no quorum, nothing can be changed"
+		return s + ": no quorum, so the cluster cannot make changes"
 	}
 	switch {
 	case q.Survives == 0:
-		s += "; the next lost vote stops the cluster"
+		s += "; losing one more voter stops the cluster"
 	case q.Survives > 0:
 		s += fmt.Sprintf("; survives the loss of %d more", q.Survives)
 	}

@@ -30,7 +30,7 @@ func targetView() view[api.Target] {
 			{head: "ALIAS", wide: true, cell: func(t api.Target) string { return dash(t.Alias) }},
 			{head: "STATE", wide: true, cell: func(t api.Target) string {
 				if t.Offline {
-					return "offline: takes no login"
+					return "offline: refuses logins"
 				}
 				return "ready"
 			}},
@@ -49,10 +49,10 @@ func (a *app) targetCmd() *cobra.Command {
 		req   api.TargetCreate
 		force bool
 	)
-	create := a.verb("create NAME", "make an iSCSI target", func(ctx context.Context, args []string) error {
+	create := a.verb("create NAME", "Create an iSCSI target", func(ctx context.Context, args []string) error {
 		req.Name = args[0]
 		if req.TID < 0 {
-			return usagef("", "target create: --tid %d: must not be negative", req.TID)
+			return usagef("", "target create: invalid --tid %d: must not be negative", req.TID)
 		}
 		t, err := post[api.Target](ctx, a, api.PathTargets, req)
 		if err != nil {
@@ -60,29 +60,32 @@ func (a *app) targetCmd() *cobra.Command {
 		}
 		return printOne(a, t, targetView())
 	})
-	create.Long = `Make an iSCSI target. NAME is an IQN, or a short name from which one is made.
-Nobody may log in until "clusteradm acl add" or "clusteradm acl open".`
-	f := create.Flags()
-	f.StringVar(&req.Alias, "alias", "", "TargetAlias that initiators show")
-	f.IntVar(&req.TID, "tid", 0, "tgtadm's number (default: next free)")
-	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the target is there already")
+	create.Long = `Create an iSCSI target. NAME is an IQN, or a short name from which an IQN is
+generated.
 
-	list := a.verb("list", "list the targets", func(ctx context.Context, _ []string) error {
+No initiator can log in to a new target until you run "clusteradm acl add" or
+"clusteradm acl open".`
+	f := create.Flags()
+	f.StringVar(&req.Alias, "alias", "", "set the TargetAlias, which initiators display")
+	f.IntVar(&req.TID, "tid", 0, "target ID for tgtadm (default: the next free ID)")
+	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the target already exists")
+
+	list := a.verb("list", "List the targets", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, targetView())
 	})
-	show := a.verb("show IQN", "show a target and its LUNs", func(ctx context.Context, args []string) error {
+	show := a.verb("show IQN", "Show a target and its LUNs", func(ctx context.Context, args []string) error {
 		t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
 		if err != nil {
 			return err
 		}
 		return printOne(a, t, targetView())
 	})
-	del := a.verb("delete IQN", "delete a target; its volumes stay", func(ctx context.Context, args []string) error {
-		if err := a.confirm(ctx, "delete target "+args[0]+" and end its sessions"); err != nil {
+	del := a.verb("delete IQN", "Delete a target, and keep its volumes", func(ctx context.Context, args []string) error {
+		if err := a.confirm(ctx, "delete target "+args[0]+" and close its sessions"); err != nil {
 			return err
 		}
 		path := api.PathTargets + "/" + url.PathEscape(args[0])
@@ -95,12 +98,12 @@ Nobody may log in until "clusteradm acl add" or "clusteradm acl open".`
 		}
 		return a.printDone(d, "target "+args[0]+" is deleted")
 	})
-	del.Flags().BoolVar(&force, "force", false, "although it has LUNs: they go with it, their volumes stay")
+	del.Flags().BoolVar(&force, "force", false, "delete the target even if it has LUNs; the LUNs are deleted, but their volumes are kept")
 	var permanent, off bool
-	redirect := a.verb("redirect IQN [PORTAL]", "send initiators to another portal when they log in", func(ctx context.Context, args []string) error {
+	redirect := a.verb("redirect IQN [PORTAL]", "Redirect the logins of a target to another portal", func(ctx context.Context, args []string) error {
 		q := api.TargetSet{Params: map[string]string{api.RedirectAddress: "", api.RedirectPort: "", api.RedirectReason: ""}}
 		if (len(args) == 2) == off {
-			return usagef("", "target redirect: give a portal, ADDRESS or ADDRESS:PORT, or --off")
+			return usagef("", "target redirect: specify either a portal (ADDRESS or ADDRESS:PORT) or --off")
 		}
 		if !off {
 			host, port, err := splitPortal(args[1])
@@ -123,15 +126,16 @@ Nobody may log in until "clusteradm acl add" or "clusteradm acl open".`
 		}
 		return printOne(a, t, targetView())
 	})
-	redirect.Long = `Send initiators to another portal (ADDRESS or ADDRESS:PORT) when they log in to a
-target, before they authenticate. The portal itself takes logins: name one of another
-node to have all new sessions there. Sessions that exist stay where they are.`
-	redirect.Flags().BoolVar(&permanent, "permanent", false, "tell initiators to remember it")
-	redirect.Flags().BoolVar(&off, "off", false, "take logins at every portal again")
+	redirect.Long = `Redirect initiators to another portal (ADDRESS or ADDRESS:PORT) when they log in
+to a target. The redirect happens before authentication. The given portal itself
+accepts logins, so you can name a portal of another node to send all new
+sessions to that node. Existing sessions are not affected.`
+	redirect.Flags().BoolVar(&permanent, "permanent", false, "send a permanent redirect, which initiators remember")
+	redirect.Flags().BoolVar(&off, "off", false, "remove the redirect, and accept logins on every portal again")
 	redirect.ValidArgsFunction = a.targets()
 	show.ValidArgsFunction = a.targets()
 	del.ValidArgsFunction = a.targets()
-	return a.group(&cobra.Command{Use: "target", Short: "iSCSI targets", Aliases: []string{"tgt"}}, create, alias(list, "ls"), show, redirect, alias(del, "rm"))
+	return a.group(&cobra.Command{Use: "target", Short: "Manage iSCSI targets", Aliases: []string{"tgt"}}, create, alias(list, "ls"), show, redirect, alias(del, "rm"))
 }
 
 func redirectText(t api.Target) string {
@@ -152,7 +156,7 @@ func splitPortal(s string) (host, port string, err error) {
 	}
 	host, port, err = net.SplitHostPort(s)
 	if err != nil {
-		return "", "", usagef("", "%q is no portal: write ADDRESS or ADDRESS:PORT, IPv6 in brackets", s)
+		return "", "", usagef("", "invalid portal %q: must be ADDRESS or ADDRESS:PORT, with an IPv6 address in brackets", s)
 	}
 	return host, port, nil
 }

@@ -61,7 +61,7 @@ func quotaFlag(c *cobra.Command) func() (int64, error) {
 func tenantPath(name string) string { return api.PathTenants + "/" + url.PathEscape(name) }
 
 func (a *app) tenantCmd() *cobra.Command {
-	list := a.verb("list", "list the tenants and what they use", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the tenants with their quotas and usage", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Tenant]](ctx, a, api.PathTenants)
 		if err != nil {
 			return err
@@ -70,7 +70,7 @@ func (a *app) tenantCmd() *cobra.Command {
 	})
 
 	var quota func() (int64, error)
-	set := a.verb("set NAME", "change the quota of a tenant", func(ctx context.Context, args []string) error {
+	set := a.verb("set NAME", "Change the quota of a tenant", func(ctx context.Context, args []string) error {
 		n, err := quota()
 		if err != nil {
 			return err
@@ -87,7 +87,7 @@ func (a *app) tenantCmd() *cobra.Command {
 	set.Example = "  clusteradm tenant set k8s --quota 20T"
 	quota = quotaFlag(set)
 
-	remove := a.verb("remove NAME", "remove a tenant that owns nothing, and revoke its tokens",
+	remove := a.verb("remove NAME", "Remove a tenant that owns nothing, and revoke its tokens",
 		func(ctx context.Context, args []string) error {
 			d, err := a.delete(ctx, tenantPath(args[0]))
 			if err != nil {
@@ -100,8 +100,8 @@ func (a *app) tenantCmd() *cobra.Command {
 	for _, c := range []*cobra.Command{set, remove, another} {
 		c.ValidArgsFunction = complete(a, api.PathTenants, func(t api.Tenant) string { return t.Name })
 	}
-	tokens := a.group(&cobra.Command{Use: "token", Short: "manage the tokens of tenants"}, another)
-	return a.group(&cobra.Command{Use: "tenant", Short: "manage the programs that own volumes and have a quota"},
+	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of tenants"}, another)
+	return a.group(&cobra.Command{Use: "tenant", Short: "Manage tenants, which are applications that own volumes within a quota"},
 		a.tenantCreateCmd(), tokens, alias(list, "ls"), set, remove)
 }
 
@@ -110,7 +110,7 @@ func (a *app) tenantCreateCmd() *cobra.Command {
 		quota func() (int64, error)
 		valid lifetimeFlag
 	)
-	c := a.verb("create NAME FILE", "create a tenant and its token", func(ctx context.Context, args []string) error {
+	c := a.verb("create NAME FILE", "Create a tenant and its token", func(ctx context.Context, args []string) error {
 		n, err := quota()
 		if err != nil {
 			return err
@@ -122,9 +122,10 @@ func (a *app) tenantCreateCmd() *cobra.Command {
 	})
 	c.Long = `Create a tenant, and write its token to the new file FILE. Keep FILE secret.
 
-A tenant is a program, such as a provisioning script, that creates, resizes and deletes its own
-volumes and attaches them to its own hosts. It sees nothing else of the cluster. The names of its
-volumes and hosts begin with NAME and a dot.`
+A tenant is an application, such as a provisioning script, that creates, resizes
+and deletes its own volumes and attaches them to its own hosts. It sees nothing
+else of the cluster. The names of its volumes and hosts begin with NAME and a
+dot.`
 	c.Example = "  clusteradm tenant create k8s k8s.token --quota 10T\n  clusteradm --certs k8s.token volume create k8s.data --size 10G"
 	c.ValidArgsFunction = nil
 	quota = quotaFlag(c)
@@ -134,13 +135,14 @@ volumes and hosts begin with NAME and a dot.`
 
 func (a *app) tenantTokenCreateCmd() *cobra.Command {
 	var valid lifetimeFlag
-	c := a.verb("create NAME FILE", "create another token for a tenant", func(ctx context.Context, args []string) error {
+	c := a.verb("create NAME FILE", "Create another token for a tenant", func(ctx context.Context, args []string) error {
 		return a.writeTenantToken("tenant token create", args[0], args[1], func(csr string) (api.HostToken, error) {
 			return post[api.HostToken](ctx, a, tenantPath(args[0])+"/tokens", api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
 		})
 	})
-	c.Long = `Create another token for a tenant, and write it to the new file FILE. The tenant's other tokens
-stay valid, so you can switch to the new one and then run "credential revoke" for the old one.`
+	c.Long = `Create another token for a tenant, and write it to the new file FILE. The
+tenant's other tokens stay valid, so you can switch to the new one and then run
+"credential revoke" for the old one.`
 	c.Example = "  clusteradm tenant token create k8s k8s-new.token --valid 1y"
 	valid.addTo(c)
 	return c
@@ -151,6 +153,6 @@ func (a *app) writeTenantToken(command, name, file string, request func(csr stri
 	if err != nil {
 		return err
 	}
-	return a.printDone(api.Done{Message: fmt.Sprintf("%s has the token of tenant %s, valid until %s",
+	return a.printDone(api.Done{Message: fmt.Sprintf("%s contains the token of tenant %s, valid until %s",
 		file, name, t.Ends.Format(time.DateOnly))}, "")
 }

@@ -21,7 +21,7 @@ func (a *app) tokenView() view[api.Token] {
 		cols: []col[api.Token]{
 			{head: "ID", cell: func(t api.Token) string { return t.ID }},
 			{head: "EXPIRES", cell: func(t api.Token) string { return when(t.Expires) }},
-			{head: "IN", cell: func(t api.Token) string { return span(t.Expires.Sub(a.Now())) }},
+			{head: "EXPIRES-IN", cell: func(t api.Token) string { return span(t.Expires.Sub(a.Now())) }},
 			{head: "USES", right: true, cell: func(t api.Token) string { return strconv.Itoa(t.Uses) }},
 			{head: "ROLES", wide: true, cell: func(t api.Token) string { return join(t.Roles.List()) }},
 		},
@@ -30,7 +30,7 @@ func (a *app) tokenView() view[api.Token] {
 				fmt.Fprintf(w, "token:   %s\n", t.Secret)
 			}
 			if t.Join != "" {
-				fmt.Fprintf(w, "\nOn the new host, which asks for the token:\n\n  %s\n", joinLine(t.Join))
+				fmt.Fprintf(w, "\nRun this command on the new host, and enter the token at the prompt:\n\n  %s\n", joinLine(t.Join))
 			}
 		},
 	}
@@ -53,9 +53,9 @@ func (a *app) tokenCmd() *cobra.Command {
 		roles []string
 		quiet bool
 	)
-	create := a.verb("create", "make a join token", func(ctx context.Context, _ []string) error {
+	create := a.verb("create", "Create a join token", func(ctx context.Context, _ []string) error {
 		if ttl <= 0 || uses < 1 {
-			return usagef("", "token create: --ttl and --uses must be more than 0")
+			return usagef("", "token create: --ttl and --uses must be greater than 0")
 		}
 		t, err := post[api.Token](ctx, a, api.PathTokens, api.TokenCreate{TTL: ttl, Uses: uses, Roles: api.WordsOf(roles...)})
 		if err != nil {
@@ -67,22 +67,25 @@ func (a *app) tokenCmd() *cobra.Command {
 		}
 		return printOne(a, t, a.tokenView())
 	})
-	create.Long = `Make a token with which a new host joins. The secret is shown once and never
-again. It holds the fingerprint of the cluster's CA, so the new host knows whom it
-talks to. Whoever has it can join until it is used or expires, as what --roles allows.`
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long it may be used")
-	create.Flags().IntVar(&uses, "uses", 1, "how many hosts may join with it")
-	create.Flags().StringSliceVar(&roles, "roles", nil, "what nodes that join with it may be: voter, storage, host, witness (default all)")
-	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "print the secret and nothing else")
+	create.Long = `Create a token that allows a new node to join the cluster. The token is shown
+only once. It contains the fingerprint of the cluster's CA, which the new node
+uses to verify the cluster.
 
-	list := a.verb("list", "list the tokens that may still be used", func(ctx context.Context, _ []string) error {
+Keep the token secret. Anyone who has it can join a node, with the roles in
+--roles, until the token is used up or expires.`
+	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long the token is valid")
+	create.Flags().IntVar(&uses, "uses", 1, "how many nodes may join with the token")
+	create.Flags().StringSliceVar(&roles, "roles", nil, "roles that the joining nodes may have: voter, storage, host, witness (default all)")
+	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the token")
+
+	list := a.verb("list", "List the valid join tokens", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.Token]](ctx, a, api.PathTokens)
 		if err != nil {
 			return err
 		}
 		return printList(a, l, a.tokenView())
 	})
-	revoke := a.verb("revoke ID", "make a token useless", func(ctx context.Context, args []string) error {
+	revoke := a.verb("revoke ID", "Revoke a join token", func(ctx context.Context, args []string) error {
 		d, err := a.delete(ctx, api.PathTokens+"/"+url.PathEscape(args[0]))
 		if err != nil {
 			return err
@@ -90,5 +93,5 @@ talks to. Whoever has it can join until it is used or expires, as what --roles a
 		return a.printDone(d, "token "+args[0]+" is revoked")
 	})
 	revoke.ValidArgsFunction = complete(a, api.PathTokens, func(t api.Token) string { return t.ID })
-	return a.group(&cobra.Command{Use: "token", Short: "join tokens"}, create, alias(list, "ls"), revoke)
+	return a.group(&cobra.Command{Use: "token", Short: "Manage the tokens that nodes use to join the cluster"}, create, alias(list, "ls"), revoke)
 }

@@ -12,10 +12,10 @@ import (
 )
 
 func (a *app) upgradeCmd() *cobra.Command {
-	status := a.verb("status", "show which program each node runs, and whether a newer cluster format is possible",
+	status := a.verb("status", "Show the version of each node and whether a newer cluster format is available",
 		func(ctx context.Context, _ []string) error {
 			if a.format == "name" {
-				return usagef("", "upgrade status: -o name is for lists")
+				return usagef("", "upgrade status: -o name is not supported by this command")
 			}
 			u, err := get[api.Upgrade](ctx, a, api.PathUpgrade)
 			if err != nil {
@@ -26,17 +26,17 @@ func (a *app) upgradeCmd() *cobra.Command {
 				return a.writeDoc(a.Out, u)
 			}
 			if u.Stale {
-				fmt.Fprintln(a.Err, "note: no quorum; read from this node's own copy")
+				fmt.Fprintln(a.Err, "note: there is no quorum; this is the last state that this node knows, and it may be out of date")
 			}
 			fmt.Fprintf(a.Out, "%s\n\n", upgradeText(u))
 			cols := []col[api.UpgradeNode]{
 				{head: "NODE", cell: func(n api.UpgradeNode) string { return n.Name }},
-				{head: "KNOWS FORMAT", right: true, cell: func(n api.UpgradeNode) string { return strconv.FormatUint(uint64(n.Format), 10) }},
-				{head: "PROGRAM", cell: func(n api.UpgradeNode) string { return dash(n.Version) }},
+				{head: "MAX FORMAT", right: true, cell: func(n api.UpgradeNode) string { return strconv.FormatUint(uint64(n.Format), 10) }},
+				{head: "VERSION", cell: func(n api.UpgradeNode) string { return dash(n.Version) }},
 			}
 			old := slices.ContainsFunc(u.Nodes, func(n api.UpgradeNode) bool { return len(n.OldWorkers) > 0 })
 			if old {
-				cols = append(cols, col[api.UpgradeNode]{head: "STILL OLD",
+				cols = append(cols, col[api.UpgradeNode]{head: "OLD WORKERS",
 					cell: func(n api.UpgradeNode) string { return dash(clean(join(n.OldWorkers))) }})
 			}
 			tableOf(a, u.Nodes, view[api.UpgradeNode]{cols: cols}).write(a.Out, "")
@@ -45,7 +45,7 @@ func (a *app) upgradeCmd() *cobra.Command {
 			}
 			return nil
 		})
-	run := a.verb("run", "end a rolling upgrade: use the newest cluster format that every node knows",
+	run := a.verb("run", "Complete a rolling upgrade by activating the newest cluster format",
 		func(ctx context.Context, _ []string) error {
 			d, err := post[api.Done](ctx, a, api.PathUpgrade, struct{}{})
 			if err != nil {
@@ -53,20 +53,24 @@ func (a *app) upgradeCmd() *cobra.Command {
 			}
 			return a.printDone(d, d.Message)
 		})
-	run.Long = `Put the newest cluster format in force that the program of every member knows. Until
-then nodes with a new program do without what an old one would not understand, so that
-either can be started on a node. There is no way back: a node with an older program is not
-let in any more.
+	run.Long = `Activate the newest cluster format that every member supports. Until then,
+upgraded nodes do not use features that older versions cannot handle, so any
+node can run either version.
 
-It is refused, with names, while a member is not upgraded, also one that is down.`
+This step cannot be undone. Afterward, the cluster no longer admits a node that
+runs an older version.
+
+The command is refused while any member is not upgraded, even a member that is
+down. The error names these members.`
 	run.Example = "  clusteradm upgrade status\n  clusteradm upgrade run"
-	return a.group(&cobra.Command{Use: "upgrade", Short: "the cluster format, after new programs were installed"},
+	return a.group(&cobra.Command{Use: "upgrade", Short: "Manage rolling upgrades"},
 		status, run)
 }
 
 // oldWorkersText explains how to restart the workers that an upgrade left running.
 const oldWorkersText = `
-These processes run the old program until their machine is rebooted, or until you run there:
+The old workers run the previous version until their node is rebooted. To restart them now,
+run this command on each affected node:
   systemctl stop clusterd && systemctl start clusterd
 `
 
@@ -81,14 +85,14 @@ func oldWorkers(nodes []api.Node) (out []string) {
 }
 
 func upgradeText(u api.Upgrade) string {
-	s := fmt.Sprintf("cluster format %d is in force", u.Format.InForce)
+	s := fmt.Sprintf("cluster format %d is active", u.Format.InForce)
 	switch {
 	case u.Format.Possible > u.Format.InForce:
-		s += fmt.Sprintf(", %d is possible: clusteradm upgrade run", u.Format.Possible)
+		s += fmt.Sprintf("; to activate format %d, run: clusteradm upgrade run", u.Format.Possible)
 	case len(u.Missing) > 0:
-		s += "; for a newer one, upgrade clusterd on " + clean(join(u.Missing))
+		s += "; to use a newer format, upgrade clusterd on " + clean(join(u.Missing))
 	default:
-		s += ", the newest that the nodes know"
+		s += ", and is the newest format that the nodes support"
 	}
 	return s
 }

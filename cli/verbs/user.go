@@ -15,9 +15,10 @@ import (
 
 func init() { noun((*app).userCmd) }
 
-const rolesHelp = `A viewer reads everything except secrets. An operator also does the daily work: it creates and
-resizes volumes, manages targets, accounts and replicas, and moves services. An admin may also
-delete data, fence nodes, define services, and manage nodes, users and tokens.`
+const rolesHelp = `A viewer can read everything except secrets. An operator can also create and
+resize volumes, manage targets, accounts and replicas, and move services. An
+admin can also delete data, fence nodes, define services, and manage nodes,
+users and tokens.`
 
 func userView() view[api.User] {
 	return view[api.User]{
@@ -49,7 +50,7 @@ func roleFlag(c *cobra.Command) func() (api.Role, error) {
 func userPath(name string) string { return api.PathUsers + "/" + url.PathEscape(name) }
 
 func (a *app) userCmd() *cobra.Command {
-	list := a.verb("list", "list the users and their roles", func(ctx context.Context, _ []string) error {
+	list := a.verb("list", "List the users and their roles", func(ctx context.Context, _ []string) error {
 		l, err := get[api.List[api.User]](ctx, a, api.PathUsers)
 		if err != nil {
 			return err
@@ -58,7 +59,7 @@ func (a *app) userCmd() *cobra.Command {
 	})
 
 	var role func() (api.Role, error)
-	set := a.verb("set NAME", "change the role of a user", func(ctx context.Context, args []string) error {
+	set := a.verb("set NAME", "Change the role of a user", func(ctx context.Context, args []string) error {
 		r, err := role()
 		if err != nil {
 			return err
@@ -69,12 +70,12 @@ func (a *app) userCmd() *cobra.Command {
 		}
 		return printOne(a, u, userView())
 	})
-	set.Long = "Change the role of a user. The change applies at once to all its certificates.\n\n" + rolesHelp
+	set.Long = "Change the role of a user. The change applies immediately to all of the user's\ncertificates.\n\n" + rolesHelp
 	set.Example = "  clusteradm user set ann --role operator"
 	role = roleFlag(set)
 
 	var unrecorded bool
-	remove := a.verb("remove NAME", "remove a user, and revoke all its certificates", func(ctx context.Context, args []string) error {
+	remove := a.verb("remove NAME", "Remove a user, and revoke all its certificates", func(ctx context.Context, args []string) error {
 		path := userPath(args[0])
 		if unrecorded {
 			path += "?unrecorded=1"
@@ -92,7 +93,7 @@ func (a *app) userCmd() *cobra.Command {
 	for _, c := range []*cobra.Command{set, remove, certificate} {
 		c.ValidArgsFunction = complete(a, api.PathUsers, func(u api.User) string { return u.Name })
 	}
-	return a.group(&cobra.Command{Use: "user", Short: "manage the people and programs that use the API"},
+	return a.group(&cobra.Command{Use: "user", Short: "Manage the users of the API"},
 		a.userCreateCmd(), certificate, alias(list, "ls"), set, remove)
 }
 
@@ -101,7 +102,7 @@ func (a *app) userCreateCmd() *cobra.Command {
 		role  func() (api.Role, error)
 		valid lifetimeFlag
 	)
-	c := a.verb("create NAME DIR", "create a user and its certificate", func(ctx context.Context, args []string) error {
+	c := a.verb("create NAME DIR", "Create a user and its certificate", func(ctx context.Context, args []string) error {
 		r, err := role()
 		if err != nil {
 			return err
@@ -111,8 +112,8 @@ func (a *app) userCreateCmd() *cobra.Command {
 				CredentialCreate: api.CredentialCreate{CSR: csr, ValidFor: valid.Duration}})
 		})
 	})
-	c.Long = `Create a user, and write its certificate and key to the new directory DIR. Move DIR to the user's
-machine, and keep node.key secret.
+	c.Long = `Create a user, and write its certificate and key to the new directory DIR. Move
+DIR to the user's machine, and keep node.key secret.
 
 ` + rolesHelp
 	c.Example = "  clusteradm user create prometheus ./prometheus --role viewer\n  clusteradm --addr n1:7420 --certs ./prometheus status"
@@ -124,14 +125,15 @@ machine, and keep node.key secret.
 
 func (a *app) userCertificateCmd() *cobra.Command {
 	var valid lifetimeFlag
-	c := a.verb("certificate NAME DIR", "create another certificate for a user", func(ctx context.Context, args []string) error {
+	c := a.verb("certificate NAME DIR", "Create another certificate for a user", func(ctx context.Context, args []string) error {
 		return a.writeCertificate("user certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
 			return post[api.Certificate](ctx, a, userPath(args[0])+"/certificates",
 				api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
 		})
 	})
-	c.Long = `Create another certificate for a user, and write it with its key to the new directory DIR. The
-user's other certificates stay valid until you revoke them with "credential revoke".`
+	c.Long = `Create another certificate for a user, and write it with its key to the new
+directory DIR. The user's other certificates stay valid until you revoke them
+with "credential revoke".`
 	c.Example = "  clusteradm user certificate ann ./ann-laptop --valid 1y"
 	valid.addTo(c)
 	return c
@@ -139,17 +141,19 @@ user's other certificates stay valid until you revoke them with "credential revo
 
 // certificateCmd returns the command "cluster certificate".
 func (a *app) certificateCmd() *cobra.Command {
-	c := a.verb("certificate NAME DIR", "create the certificate of an administrator",
+	c := a.verb("certificate NAME DIR", "Create the certificate of an administrator",
 		func(ctx context.Context, args []string) error {
 			return a.writeCertificate("cluster certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
 				return post[api.Certificate](ctx, a, api.PathCertificate, api.CertificateRequest{Name: args[0], CSR: csr})
 			})
 		})
-	c.Long = `Create an administrator's certificate, and write it with its key to the new directory DIR. Keep
-node.key secret, because its holder may do everything.
+	c.Long = `Create an administrator's certificate, and write it with its key to the new
+directory DIR. Keep node.key secret, because it grants full access to the
+cluster.
 
-This command also works before cluster format 3, and earlier versions of clusteradm can use its
-certificate. Otherwise prefer "user create", which offers roles and lifetimes.`
+This command also works before cluster format 3, and earlier versions of
+clusteradm can use its certificate. Otherwise prefer "user create", which offers
+roles and lifetimes.`
 	c.Example = "  clusteradm cluster certificate alice ./alice\n  clusteradm --addr n1:7420 --certs ./alice status"
 	return c
 }
@@ -168,6 +172,6 @@ func (a *app) writeCertificate(command, name, dir string, request func(csr strin
 	if got.Role == "" || got.Role == api.RoleAdmin {
 		holder = "administrator"
 	}
-	fmt.Fprintf(a.Out, "%s has the certificate and key of %s %s, valid until %s\n", dir, holder, name, got.Ends.Format(time.DateOnly))
+	fmt.Fprintf(a.Out, "%s contains the certificate and key of %s %s, valid until %s\n", dir, holder, name, got.Ends.Format(time.DateOnly))
 	return nil
 }

@@ -317,55 +317,55 @@ func TestUsage(t *testing.T) {
 		"volume lst":                  `unknown command "lst"`,
 		"volume creat v1 --size 1M":   "volume: unknown command \"creat\"\nnext: clusteradm volume create\n",
 		"volume cache v1":             "--mode must be",
-		"volume limit v1 --iops 0":    "above 0, or --none",
+		"volume limit v1 --iops 0":    "either --none, or a value above 0",
 		"frobnicate":                  `clusteradm: unknown command "frobnicate"`,
 		"volume list x":               `volume list: too many arguments: "x"`,
 		"volume show":                 "volume show: missing NAME",
 		"volume list --nope":          "unknown flag: --nope",
 		"volume list -o xml":          `unknown output format "xml"`,
-		"volume list --timeout 0s":    "must be more than 0",
-		"volume list --addr h:1":      "--addr and --certs go together",
-		"volume create v1":            "--size is missing",
+		"volume list --timeout 0s":    "must be greater than 0",
+		"volume list --addr h:1":      "--addr and --certs must be used together",
+		"volume create v1":            "--size is required",
 		"volume create v1 --size 1MB": "binary",
-		"volume create v1 --size 0":   "must be more than 0",
-		"volume create v1 --size 1M --store file:/x":         "the size is the store's",
+		"volume create v1 --size 0":   "must be greater than 0",
+		"volume create v1 --size 1M --store file:/x":         "the backing store determines the size",
 		"target redirect " + iqnPath:                         "--off",
 		"target redirect " + iqnPath + " a --off":            "--off",
 		"target redirect " + iqnPath + " 0.0.0.0":            "no initiator can connect",
 		"target redirect " + iqnPath + " h:0":                "1 to 65535",
 		"target redirect " + iqnPath + " a_b!":               "host name",
-		"session kill n1 0":                                  "no TSIH",
+		"session kill n1 0":                                  "invalid TSIH",
 		"session kill n1":                                    "missing TSIH",
-		"account create x":                                   "must be one line",
+		"account create x":                                   "must be a single non-empty line",
 		"volume create v1 --size 1M --block-size 1024":       "512 or 4096",
-		"volume create v1 --size 1M --replicas 0":            "at least one copy",
-		"lun create v1":                                      "--target is missing",
-		"lun create v1 --target t --lun 16384":               "0 to 16383",
-		"lun create v1 --target t --node n3":                 "without --size or --store none is made",
+		"volume create v1 --size 1M --replicas 0":            "must be at least 1",
+		"lun create v1":                                      "--target is required",
+		"lun create v1 --target t --lun 16384":               "between 0 and 16383",
+		"lun create v1 --target t --node n3":                 "requires --size or --store",
 		"lun create v1 --target t --store rbd:x":             "is no kind of store",
-		"lun create v1 --target t --store file:/a --size 1M": "the size is the store's",
-		"lun create v1 --target t --store mem:":              "--size is missing",
-		"lun create v1 --target t --integrity":               "are of a new volume",
+		"lun create v1 --target t --store file:/a --size 1M": "the backing store determines the size",
+		"lun create v1 --target t --store mem:":              "--size is required",
+		"lun create v1 --target t --integrity":               "apply only to a new volume",
 		"volume create v1 --store nbd://h/x?tls=on":          "has no option",
-		"volume scrub v1 --stop --rate 1M":                   "a scrub that ends has no rate",
-		"lun delete t/x --yes":                               "not IQN/NUMBER",
-		"acl add t":                                          "write IQN and at least one",
-		"acl add t nonsense":                                 "neither an initiator name",
-		"acl add t fe80::1%eth0":                             "neither an initiator name",
+		"volume scrub v1 --stop --rate 1M":                   "cannot be used together",
+		"lun delete t/x --yes":                               "must be IQN/NUMBER",
+		"acl add t":                                          "specify the target and at least one",
+		"acl add t nonsense":                                 "must be an initiator name",
+		"acl add t fe80::1%eth0":                             "must be an initiator name",
 		"acl add t ALL":                                      "clusteradm acl open TARGET",
-		"join a:b:c":                                         "not HOST:PORT",
+		"join a:b:c":                                         "must be HOST or HOST:PORT",
 		"join nonsense":                                      "no token",
-		"join bh1-a-b-c":                                     "with the address of any member",
+		"join bh1-a-b-c":                                     "specify HOST:PORT of any member",
 		"join h:1":                                           "no token",
 		"join tok@h:1 --token-file x":                        "given twice",
-		"status --check=maybe":                               "write true or false",
-		"token create --uses x":                              "flag: not a number",
-		"token create --uses 0":                              "more than 0",
+		"status --check=maybe":                               "must be true or false",
+		"token create --uses x":                              "flag: must be a number",
+		"token create --uses 0":                              "greater than 0",
 		"fence_manual":                                       "missing NODE",
 		"fence_manual n1 -n n1":                              "given twice",
 		"completion tcsh":                                    "unknown shell",
 		"status --interval 1ms":                              "at least 100ms",
-		"help no such":                                       "no command",
+		"help no such":                                       "unknown command",
 	} {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
@@ -487,7 +487,8 @@ func TestEmptyLists(t *testing.T) {
 
 	f := newFake(t, map[string]any{"GET /v1/volumes": api.List[api.Volume]{Stale: true, Index: 7}})
 	got := f.run(t, "", "volume", "list")
-	if got.code != 0 || got.out != "" || got.err != "note: no quorum; read from this node's own copy, as of index 7\nit has no volumes; the cluster may have some\n" {
+	if got.code != 0 || got.out != "" || got.err != "note: there is no quorum; this is the last state that this node knows (Raft index 7), and it may be out of date\n"+
+		"this node knows of no volumes, but the cluster may have some\n" {
 		t.Errorf("%+v", got)
 	}
 	golden(t, "volume_list_empty.json", f.run(t, "", "volume", "list", "-o", "json").out)
@@ -719,10 +720,10 @@ func TestUpgrade(t *testing.T) {
 		answer api.Upgrade
 		text   string
 	}{
-		{u, "cluster format 1 is in force, 2 is possible: clusteradm upgrade run\n\nNODE  KNOWS FORMAT  PROGRAM\nn1               2  1.1\nn2               2  -\n"},
-		{late, "cluster format 1 is in force; for a newer one, upgrade clusterd on n2\n"},
-		{half, "cluster format 2 is in force, the newest that the nodes know\n\n" +
-			"NODE  KNOWS FORMAT  PROGRAM  STILL OLD\nn1               2  1.1      storage,locks\nn2               2  1.1      -\n" +
+		{u, "cluster format 1 is active; to activate format 2, run: clusteradm upgrade run\n\nNODE  MAX FORMAT  VERSION\nn1             2  1.1\nn2             2  -\n"},
+		{late, "cluster format 1 is active; to use a newer format, upgrade clusterd on n2\n"},
+		{half, "cluster format 2 is active, and is the newest format that the nodes support\n\n" +
+			"NODE  MAX FORMAT  VERSION  OLD WORKERS\nn1             2  1.1      storage,locks\nn2             2  1.1      -\n" +
 			oldWorkersText},
 	} {
 		f := newFake(t, map[string]any{"GET /v1/upgrade": c.answer, "GET /v1/status": api.Status{Health: api.HealthOK, Format: c.answer.Format}})

@@ -22,7 +22,7 @@ type versions struct {
 
 func (a *app) versionCmd() *cobra.Command {
 	var client bool
-	c := a.verb("version", "print the versions of clusteradm and of the clusterd it talks to", func(ctx context.Context, _ []string) error {
+	c := a.verb("version", "Print the versions of clusteradm and clusterd", func(ctx context.Context, _ []string) error {
 		v := versions{Client: version.String(), Go: runtime.Version()}
 		why := ""
 		if !client {
@@ -49,6 +49,6 @@ func (a *app) versionCmd() *cobra.Command {
 		}
 		return nil
 	})
-	c.Flags().BoolVar(&client, "client", false, "do not ask clusterd")
+	c.Flags().BoolVar(&client, "client", false, "print only the version of clusteradm, without connecting to clusterd")
 	return c
 }

@@ -27,7 +27,7 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 			{head: "STATE", state: true, cell: func(v api.Volume) string { return dash(v.State) }},
 			{head: "HEALTH", state: true, cell: func(v api.Volume) string { return dash(string(v.Health)) }},
 			{head: "PRIMARY", cell: func(v api.Volume) string { return dash(v.Primary) }},
-			{head: "COPIES", cell: func(v api.Volume) string { return join(v.Replicas) }},
+			{head: "REPLICAS", cell: func(v api.Volume) string { return join(v.Replicas) }},
 			{head: "LUNS", cell: func(v api.Volume) string { return join(v.LUNs) }},
 			{head: "CAUSE", cell: causeOf},
 			{head: "BLOCK", wide: true, right: true, cell: func(v api.Volume) string { return strconv.Itoa(v.BlockSize) }},
@@ -77,10 +77,10 @@ func checksums(v api.Volume) string {
 		out = fmt.Sprintf("on, %d damaged blocks at %v", c.Damaged, c.Offsets)
 	}
 	if c.Doubt > 0 {
-		out += fmt.Sprintf(", %d MiB in doubt after a crash", 4*c.Doubt)
+		out += fmt.Sprintf(", %d MiB unverified after a crash", 4*c.Doubt)
 	}
 	if c.Adopted > 0 {
-		out += fmt.Sprintf(", %d blocks taken as they were", c.Adopted)
+		out += fmt.Sprintf(", %d blocks accepted without verification", c.Adopted)
 	}
 	if s := c.Scrub; s != nil && s.Size > 0 {
 		out += fmt.Sprintf("; scrub %s at %d %%", s.State, s.Done*100/s.Size)
@@ -95,7 +95,7 @@ func checksums(v api.Volume) string {
 }
 
 // storeHelp is the help of --store.
-const storeHelp = "put it on an existing file:/path, block:/dev/x, lvm:group/volume, nbd://host/export or nbd+unix:///export?socket=/path; its size is taken (mem: wants --size)"
+const storeHelp = "use an existing backing store and its size: file:/path, block:/dev/x, lvm:group/volume, nbd://host/export or nbd+unix:///export?socket=/path; mem: requires --size"
 
 // storeSize checks --size and --store together.
 func storeSize(cmd, name, store string, sz int64, needed bool) error {
@@ -107,9 +107,9 @@ func storeSize(cmd, name, store string, sz int64, needed bool) error {
 	}
 	switch {
 	case u != nil && u.OwnSize() && sz != 0:
-		return usagef("", "%s: --size and --store: the size is the store's", cmd)
+		return usagef("", "%s: --size cannot be used with this --store, because the backing store determines the size", cmd)
 	case u != nil && !u.OwnSize() && sz == 0, u == nil && sz == 0 && needed:
-		return usagef("clusteradm "+cmd+" "+name+" --size 1GiB", "%s: --size is missing", cmd)
+		return usagef("clusteradm "+cmd+" "+name+" --size 1GiB", "%s: --size is required", cmd)
 	}
 	return needsUnit(cmd, sz)
 }
@@ -118,7 +118,7 @@ func storeSize(cmd, name, store string, sz int64, needed bool) error {
 // probably forgot the unit.
 func needsUnit(cmd string, sz int64) error {
 	if sz < 1<<16 && sz%512 != 0 {
-		return usagef("", "%s: --size %d is %d bytes: write a unit, such as %dG", cmd, sz, sz, sz)
+		return usagef("", "%s: --size %d means %d bytes: add a unit, such as %dG", cmd, sz, sz, sz)
 	}
 	return nil
 }
@@ -149,20 +149,20 @@ func (s *sizeFlag) Type() string { return "SIZE" }
 
 func checkBlockSize(cmd string, n int) error {
 	if n != 512 && n != 4096 {
-		return usagef("", "%s: --block-size %d: a logical block has 512 or 4096 bytes", cmd, n)
+		return usagef("", "%s: invalid --block-size %d: must be 512 or 4096", cmd, n)
 	}
 	return nil
 }
 
-const minReplicasHelp = "create the volume even if only this many replicas have a node online; " +
-	"the others are filled when their nodes return (default: all)"
+const minReplicasHelp = "create the volume as long as this many of its nodes are online; " +
+	"the other replicas are synchronized when their nodes return (default: all)"
 
 // checkReplicas checks --replicas and --min-replicas. With --if-not-exists it clears a number of
 // replicas that the user did not give, so that a volume that has gained replicas still matches.
 func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool) error {
 	switch {
 	case *replicas < 1:
-		return usagef("", "%s: --replicas %d: at least one copy", what(c), *replicas)
+		return usagef("", "%s: invalid --replicas %d: must be at least 1", what(c), *replicas)
 	case c.Flags().Changed("min-replicas") && (least < 1 || least > *replicas):
 		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d", what(c), least, *replicas)
 	case ifNotExists && !c.Flags().Changed("replicas"):
@@ -190,7 +190,7 @@ func (a *app) volumeCmd() *cobra.Command {
 		create  *cobra.Command
 		volumes = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	)
-	create = a.verb("create NAME", "make a volume", func(ctx context.Context, args []string) error {
+	create = a.verb("create NAME", "Create a volume", func(ctx context.Context, args []string) error {
 		if err := storeSize("volume create", args[0], req.Store, int64(sz), true); err != nil {
 			return err
 		}
@@ -218,21 +218,30 @@ func (a *app) volumeCmd() *cobra.Command {
 		a.warn(v.Warning)
 		return printOne(a, v, volumeView(v))
 	})
-	create.Long = "Make a volume: bytes without a LUN number. \"clusteradm lun create\" makes volume and\nLUN in one step.\n\nSizes: " + size.Help + ".\n\nWith --store it lies on a file, device or export that exists, and which stays when\nthe volume is deleted (stores.md of the manual). With --integrity a crc32c of every 4 KiB is\nkept and verified on read."
+	create.Long = `Create a volume. The volume is not exported over iSCSI until you create a LUN
+for it or attach it to a host. "clusteradm lun create" can create a volume and
+its LUN in one step.
+
+Specify a size as ` + size.Help + `.
+
+With --store, the volume uses an existing file, block device or NBD export as
+its backing store. The backing store is kept when the volume is deleted (see
+stores.md in the manual). With --integrity, a CRC32C checksum is stored for
+every 4 KiB and verified on each read.`
 	f := create.Flags()
-	f.Var(&sz, "size", size.Help)
-	f.IntVar(&req.BlockSize, "block-size", 512, "logical block in bytes: 512 or 4096")
-	f.IntVar(&req.Replicas, "replicas", 1, "copies on different nodes: 1 to 3")
+	f.Var(&sz, "size", "size of the volume: "+size.Help)
+	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size in bytes: 512 or 4096")
+	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas, each on a different node: 1 to 3")
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
 	f.StringVar(&req.Tenant, "tenant", "", "create the volume for this tenant; its name must be TENANT.NAME")
 	f.StringArrayVar(&labels, "label", nil, "set the label `KEY=VALUE`; may be repeated")
-	f.StringVar(&req.Node, "node", "", "node of the first copy, or the nodes of several with commas (default: chosen)")
+	f.StringVar(&req.Node, "node", "", "place the replicas on these nodes, comma-separated (default: automatic)")
 	f.StringVar(&req.Store, "store", "", storeHelp)
-	f.BoolVar(&req.Integrity, "integrity", false, "keep a checksum of every 4 KiB and verify it on read")
+	f.BoolVar(&req.Integrity, "integrity", false, "store a checksum for every 4 KiB and verify it on each read")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if the volume exists with the same parameters")
 	a.completeNodes(create, "node")
 
-	show := a.verb("show NAME", "show everything known of a volume", func(ctx context.Context, args []string) error {
+	show := a.verb("show NAME", "Show the details of a volume", func(ctx context.Context, args []string) error {
 		v, err := get[api.Volume](ctx, a, volumePath(args[0]))
 		if err != nil {
 			return err
@@ -244,24 +253,29 @@ func (a *app) volumeCmd() *cobra.Command {
 		rate sizeFlag
 		stop bool
 	)
-	scrub := a.verb("scrub NAME", "verify all checksums of a volume in the background", func(ctx context.Context, args []string) error {
+	scrub := a.verb("scrub NAME", "Verify all checksums of a volume in the background", func(ctx context.Context, args []string) error {
 		if stop && rate != 0 {
-			return usagef("", "volume scrub: --stop and --rate: a scrub that ends has no rate")
+			return usagef("", "volume scrub: --stop and --rate cannot be used together")
 		}
 		d, err := post[api.Done](ctx, a, volumePath(args[0], "scrub"), api.VolumeScrub{Rate: int64(rate), Stop: stop})
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "the scrub of volume "+args[0]+" has begun")
+		return a.printDone(d, "the scrub of volume "+args[0]+" has started")
 	})
-	scrub.Long = "Read the whole volume and compare it with its checksums (--integrity), in the\nbackground. \"volume show\" tells progress and what was found, \"events\" the end.\nOf a volume with several copies all are read, and damage is mended from another one:\n\"volume status\" tells of that."
+	scrub.Long = `Read the whole volume in the background, and verify it against its checksums
+(see --integrity of "volume create"). "volume show" shows the progress and the
+errors found, and "events" reports when the scrub is complete.
+
+For a replicated volume, all replicas are read, and damaged blocks are repaired
+from another replica. "volume status" shows these repairs.`
 	scrub.Example = "  clusteradm volume scrub v1 --rate 50M"
-	scrub.Flags().Var(&rate, "rate", "bytes a second at most (default: no limit): "+size.Help)
-	scrub.Flags().BoolVar(&stop, "stop", false, "end a scrub that runs")
+	scrub.Flags().Var(&rate, "rate", "maximum bytes per second (default: no limit): "+size.Help)
+	scrub.Flags().BoolVar(&stop, "stop", false, "stop a running scrub")
 	limit, cache, label := a.volumeLimitCmd(), a.volumeCacheCmd(), a.volumeLabelCmd()
 	cache.ValidArgsFunction, label.ValidArgsFunction = volumes, volumes
 	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes, volumes, volumes
 	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache, label},
 		a.replicaCmds()...)
-	return a.group(&cobra.Command{Use: "volume", Short: "volumes: the bytes", Aliases: []string{"vol"}}, cmds...)
+	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }

@@ -18,7 +18,7 @@ func (a *app) volumeListCmd() *cobra.Command {
 		selectors []string
 		c         *cobra.Command
 	)
-	c = a.verb("list", "list the volumes", func(ctx context.Context, _ []string) (err error) {
+	c = a.verb("list", "List the volumes", func(ctx context.Context, _ []string) (err error) {
 		if err := refuseEmptyFlags(c, "tenant"); err != nil {
 			return err
 		}

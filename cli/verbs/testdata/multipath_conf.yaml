@@ -3,8 +3,8 @@ kind: MultipathConf
 multipath: |
   # Blockhouse, for /etc/multipath/conf.d/blockhouse.conf
   defaults {
-  	# A LUN with a second path becomes a multipath disk. Some distributions wait until it
-  	# is told by hand (strict).
+  	# Create a multipath device for every LUN with more than one path. Some distributions
+  	# default to "strict", which requires adding each LUN manually.
   	find_multipaths yes
   }
   devices {
@@ -23,8 +23,8 @@ multipath: |
   	}
   }
 iscsid: |
-  # Blockhouse, for /etc/iscsi/iscsid.conf, with dm-multipath. Nodes that are known
-  # already keep what they had: iscsiadm -m node -o update -n NAME -v VALUE
+  # Blockhouse, for /etc/iscsi/iscsid.conf, with dm-multipath. Existing node records keep
+  # their settings. To update them, run: iscsiadm -m node -o update -n NAME -v VALUE
   node.startup = automatic
   node.session.timeo.replacement_timeout = 3
   node.conn[0].timeo.noop_out_interval = 2
