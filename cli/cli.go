@@ -32,58 +32,58 @@ import (
 // gracefully.
 func Main(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	name := filepath.Base(argv0)
-	if i := slices.IndexFunc(faces, func(f verbs.Face) bool { return f.Name == name }); i >= 0 {
-		if other := verbs.Installed(name); faces[i].Yields && other != "" {
+	if i := slices.IndexFunc(compatCommands, func(f verbs.CompatCommand) bool { return f.Name == name }); i >= 0 {
+		if other := verbs.Installed(name); compatCommands[i].PreferInstalled && other != "" {
 			err := unix.Exec(other, append([]string{name}, args...), os.Environ())
 			fmt.Fprintf(stderr, "%s: run %s: %v\n", name, other, err)
 			return 1
 		}
-		return faces[i].Main(name, args, stdin, stdout, stderr)
+		return compatCommands[i].Main(name, args, stdin, stdout, stderr)
 	}
 	if lockrun.IsKeeper(args) {
 		return lockrun.Keep()
 	}
 	ctx, stop := signals()
 	defer stop()
-	return verbs.Run(ctx, "clusteradm", args, verbs.IO{In: stdin, Out: stdout, Err: stderr, Faces: faces})
+	return verbs.Run(ctx, "clusteradm", args, verbs.IO{In: stdin, Out: stdout, Err: stderr, CompatCommands: compatCommands})
 }
 
 func signals() (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 }
 
-// faces lists the compatibility commands, which are the names that a link to one of our binaries
+// compatCommands lists the compatibility commands, which are the names that a link to one of our binaries
 // may have.
-var faces = allFaces()
+var compatCommands = allCompatCommands()
 
-func allFaces() []verbs.Face {
-	l := []verbs.Face{
-		{Name: "fence_ack_manual", Of: "clusteradm", Short: "Confirm that you have reset a lost node (from cman)", Main: fenceAck},
-		{Name: "fence_manual", Of: "clusteradm", Short: "Confirm that you have reset a lost node; without arguments, run as a fence agent that waits for this confirmation", Main: fenceManual},
-		{Name: "fence_clusterd", Of: "clusteradm", Short: "Revoke a node's access to the cluster's targets (fence agent for Pacemaker and others)", Main: fenceClusterd},
+func allCompatCommands() []verbs.CompatCommand {
+	l := []verbs.CompatCommand{
+		{Name: "fence_ack_manual", Binary: "clusteradm", Short: "Confirm that you have reset a lost node (from cman)", Main: fenceAck},
+		{Name: "fence_manual", Binary: "clusteradm", Short: "Confirm that you have reset a lost node; without arguments, run as a fence agent that waits for this confirmation", Main: fenceManual},
+		{Name: "fence_clusterd", Binary: "clusteradm", Short: "Revoke a node's access to the cluster's targets (fence agent for Pacemaker and others)", Main: fenceClusterd},
 	}
-	l = append(l, verbs.Face{Name: "sbd", Of: "clusteradm", Short: "Manage SBD devices: create, list, dump, message and allocate (from sbd)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	l = append(l, verbs.CompatCommand{Name: "sbd", Binary: "clusteradm", Short: "Manage SBD devices: create, list, dump, message and allocate (from sbd)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		ctx, stop := signals()
 		defer stop()
-		return verbs.SBDFace(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
+		return verbs.SBDMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
 	}})
-	l = append(l, verbs.Face{Name: "lvmconf", Of: "clusteradm", Short: "Enable or disable cluster locking with --enable-cluster or --disable-cluster (from lvm2)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	l = append(l, verbs.CompatCommand{Name: "lvmconf", Binary: "clusteradm", Short: "Enable or disable cluster locking with --enable-cluster or --disable-cluster (from lvm2)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 		ctx, stop := signals()
 		defer stop()
-		return verbs.LVMConfFace(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
+		return verbs.LVMConfMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
 	}})
 	for _, f := range cman.Faces() {
-		l = append(l, verbs.Face{Name: f.Name, Of: "clusteradm", Short: f.Short, Main: cman.Main})
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short, Main: cman.Main})
 	}
 	for _, f := range tgt.Faces() {
-		l = append(l, verbs.Face{Name: f.Name, Of: "clusteradm", Short: f.Short, Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short, Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 			ctx, stop := signals()
 			defer stop()
 			return f.Main(ctx, args, tgt.IO{In: stdin, Out: stdout, Err: stderr})
 		}})
 	}
 	for _, f := range lvm.Faces() {
-		l = append(l, verbs.Face{Name: f.Name, Of: "clusteradm", Short: verbs.Capitalize(f.Short) + " (from lvm2)", Leaves: true, Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: verbs.Capitalize(f.Short) + " (from lvm2)", SkipLinkIfInstalled: true, Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 			ctx, stop := signals()
 			defer stop()
 			return (&lvm.App{In: stdin, Out: stdout, Err: stderr}).Run(ctx, name, args)
@@ -96,14 +96,14 @@ func allFaces() []verbs.Face {
 		{"iscsiadm", "Manage iSCSI sessions on a host without a kernel initiator (from open-iscsi)", iscsiadm.Main},
 		{"iscsi-iname", "Generate an initiator name (from open-iscsi)", func(_ context.Context, args []string, o iscsiadm.IO) int { return iscsiadm.Iname(args, o) }},
 	} {
-		l = append(l, verbs.Face{Name: f.name, Of: "clusteradm", Short: f.short, Yields: true, Main: func(_ string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
+		l = append(l, verbs.CompatCommand{Name: f.name, Binary: "clusteradm", Short: f.short, PreferInstalled: true, Main: func(_ string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
 			ctx, stop := signals()
 			defer stop()
 			return f.main(ctx, args, iscsiadm.IO{Out: stdout, Err: stderr})
 		}})
 	}
 	for _, f := range gfs.Faces() {
-		l = append(l, verbs.Face{Name: f.Name, Of: f.Of, Short: f.Short, Main: gfs.Main})
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: f.Of, Short: f.Short, Main: gfs.Main})
 	}
 	return l
 }
@@ -142,5 +142,5 @@ func fenceClusterd(_ string, args []string, stdin io.Reader, stdout, stderr io.W
 func fenceAck(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	ctx, stop := signals()
 	defer stop()
-	return verbs.FenceAckFace(ctx, argv0, args, stdin, stdout, stderr)
+	return verbs.FenceAckMain(ctx, argv0, args, stdin, stdout, stderr)
 }

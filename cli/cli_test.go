@@ -7,7 +7,7 @@ import (
 )
 
 // The base name of argv[0] selects the command. An unknown name runs clusteradm.
-func TestMainPicksTheFace(t *testing.T) {
+func TestMainSelectsCommandByName(t *testing.T) {
 	t.Setenv("BLOCKHOUSE_SOCKET", "/nonexistent/sock")
 	for _, c := range []struct {
 		argv0 string
@@ -30,10 +30,10 @@ func TestMainPicksTheFace(t *testing.T) {
 }
 
 // Every compatibility command has a unique name, a binary and a description for compat list.
-func TestFaces(t *testing.T) {
+func TestCompatCommands(t *testing.T) {
 	seen := map[string]bool{}
-	for _, f := range faces {
-		if f.Name == "" || f.Of == "" || f.Short == "" || f.Main == nil || seen[f.Name] {
+	for _, f := range compatCommands {
+		if f.Name == "" || f.Binary == "" || f.Short == "" || f.Main == nil || seen[f.Name] {
 			t.Errorf("%+v", f)
 		}
 		seen[f.Name] = true

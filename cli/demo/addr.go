@@ -19,17 +19,17 @@ type ports struct {
 
 var defaultPorts = ports{API: 7420, Raft: 7421, Gossip: 7422, ISCSI: 3260, Replica: 7424}
 
-// place describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so on.
-type place struct {
+// listenConfig describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so on.
+type listenConfig struct {
 	Prefix string `json:"prefix"` // "127.0.0"
 	Ports  ports  `json:"ports"`
 }
 
 // addr returns the address of node i, counting from 0.
-func (p place) addr(i int) string { return p.Prefix + "." + strconv.Itoa(11+i) }
+func (p listenConfig) addr(i int) string { return p.Prefix + "." + strconv.Itoa(11+i) }
 
 // free returns an error unless all addresses and ports can be bound now.
-func (p place) free() error {
+func (p listenConfig) free() error {
 	for i := range nodeNames {
 		for _, port := range []int{p.Ports.API, p.Ports.Raft, p.Ports.Gossip, p.Ports.ISCSI, p.Ports.Replica} {
 			l, err := net.Listen("tcp4", net.JoinHostPort(p.addr(i), strconv.Itoa(port)))
@@ -47,16 +47,16 @@ func (p place) free() error {
 	return nil
 }
 
-// choose finds free addresses and ports. It tries the documented addresses first, then other
+// chooseAddresses finds free addresses and ports. It tries the documented addresses first, then other
 // loopback networks in case another demo is running, and then other ports in case a process listens
 // on all addresses.
-func choose() (place, error) {
+func chooseAddresses() (listenConfig, error) {
 	var first error
 	for _, shift := range []int{0, 10000, 20000, 30000, 40000} {
 		p := defaultPorts
 		p.API, p.Raft, p.Gossip, p.ISCSI, p.Replica = p.API+shift, p.Raft+shift, p.Gossip+shift, p.ISCSI+shift, p.Replica+shift
 		for net := range 32 {
-			pl := place{Prefix: fmt.Sprintf("127.0.%d", net), Ports: p}
+			pl := listenConfig{Prefix: fmt.Sprintf("127.0.%d", net), Ports: p}
 			err := pl.free()
 			if err == nil {
 				return pl, nil
@@ -66,5 +66,5 @@ func choose() (place, error) {
 			}
 		}
 	}
-	return place{}, fmt.Errorf("find three free loopback addresses: %w", first)
+	return listenConfig{}, fmt.Errorf("find three free loopback addresses: %w", first)
 }

@@ -67,7 +67,7 @@ func (d *Demo) Up(ctx context.Context) error {
 			return api.Errorf(api.CodeNotFound, "make build", "demo up: binary %s not found next to clusteradm or in PATH", name)
 		}
 	}
-	if err := d.mayUse(); err != nil {
+	if err := d.checkIsDemoDir(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
@@ -90,10 +90,10 @@ func (d *Demo) Up(ctx context.Context) error {
 		return err
 	}
 	if st != nil && st.Phase == up {
-		return d.again(ctx, st)
+		return d.restartNodes(ctx, st)
 	}
 	if st != nil {
-		d.say("an earlier \"demo up\" did not complete; removing its files first")
+		d.printf("an earlier \"demo up\" did not complete; removing its files first")
 		if err := d.killAll(); err != nil {
 			return err
 		}
@@ -117,8 +117,8 @@ func (d *Demo) Up(ctx context.Context) error {
 	return d.show(ctx, st)
 }
 
-// mayUse returns an error if the directory contains files but is not a demo directory.
-func (d *Demo) mayUse() error {
+// checkIsDemoDir returns an error if the directory contains files but is not a demo directory.
+func (d *Demo) checkIsDemoDir() error {
 	ents, err := os.ReadDir(d.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -142,13 +142,13 @@ func (d *Demo) mayUse() error {
 // build creates the demo from scratch.
 func (d *Demo) build(ctx context.Context, st *state) error {
 	var err error
-	if st.Place, err = choose(); err != nil {
+	if st.Place, err = chooseAddresses(); err != nil {
 		return fmt.Errorf("demo up: %w", err)
 	}
 	if err := d.save(st); err != nil {
 		return err
 	}
-	d.say("starting three nodes on %s, %s and %s, with their data in %s", st.Place.addr(0), st.Place.addr(1), st.Place.addr(2), d.Dir)
+	d.printf("starting three nodes on %s, %s and %s, with their data in %s", st.Place.addr(0), st.Place.addr(1), st.Place.addr(2), d.Dir)
 	for i, n := range nodeNames {
 		if err := d.configure(st.Place, i); err != nil {
 			return err
@@ -222,7 +222,7 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if _, err = d.run(ctx, d.Mkfs, "-p", "lock_dlm", "-t", cluster+":fs", "-j", "3", "-O", st.URL); err != nil {
 		return err
 	}
-	return d.serve(ctx)
+	return d.addService(ctx)
 }
 
 // served reports whether the LUN, given as IQN/N, is up and redundant.
@@ -240,9 +240,9 @@ func served(s api.Status, lun string) bool {
 // status anyway.
 const admitTimeout = 30 * time.Second
 
-// whole reports whether all nodes are online and all volumes are healthy. A user's volume with a
+// allHealthy reports whether all nodes are online and all volumes are healthy. A user's volume with a
 // single replica is always degraded, so that state is accepted.
-func whole(s api.Status) bool {
+func allHealthy(s api.Status) bool {
 	return online(s) == len(nodeNames) && !slices.ContainsFunc(s.Volumes, func(v api.Volume) bool {
 		return v.Health != api.HealthOK && (v.Health != api.HealthDegraded || len(v.Replicas) > 1)
 	})
@@ -257,8 +257,8 @@ func online(s api.Status) (n int) {
 	return n
 }
 
-// again restarts the nodes that were killed.
-func (d *Demo) again(ctx context.Context, st *state) error {
+// restartNodes restarts the nodes that were killed.
+func (d *Demo) restartNodes(ctx context.Context, st *state) error {
 	var restarted []string
 	for _, n := range nodeNames {
 		ps, err := procs(d.node(n))
@@ -274,9 +274,9 @@ func (d *Demo) again(ctx context.Context, st *state) error {
 		restarted = append(restarted, n)
 	}
 	if len(restarted) == 0 {
-		d.say("the demo is already up")
+		d.printf("the demo is already up")
 	} else {
-		d.say("the demo is already up; restarted %s", strings.Join(restarted, ", "))
+		d.printf("the demo is already up; restarted %s", strings.Join(restarted, ", "))
 	}
 	for _, n := range restarted {
 		if err := d.waitStatus(ctx, n, "clusterd to respond", func(api.Status) bool { return true }); err != nil {
@@ -290,7 +290,7 @@ func (d *Demo) again(ctx context.Context, st *state) error {
 	// The status output shows which.
 	if len(restarted) > 0 {
 		octx, cancel := context.WithTimeout(ctx, admitTimeout)
-		err := d.waitStatus(octx, "n1", "the nodes to be admitted and their replicas to be in sync", whole)
+		err := d.waitStatus(octx, "n1", "the nodes to be admitted and their replicas to be in sync", allHealthy)
 		cancel()
 		if err != nil && ctx.Err() != nil {
 			return err
@@ -316,7 +316,7 @@ type fileListen struct {
 }
 
 // configure writes the configuration of node i.
-func (d *Demo) configure(p place, i int) error {
+func (d *Demo) configure(p listenConfig, i int) error {
 	n := nodeNames[i]
 	dir := d.node(n)
 	at := func(port int) string { return p.addr(i) + ":" + strconv.Itoa(port) }
@@ -368,7 +368,7 @@ func (d *Demo) start(n string) error {
 		return k == envNode || k == "NOTIFY_SOCKET" || strings.HasPrefix(k, "WATCHDOG_") || strings.HasPrefix(k, "LISTEN_")
 	}), envNode+"="+dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	d.print(d.Clusterd, args...)
+	d.printCommand(d.Clusterd, args...)
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", n, err)
 	}
@@ -415,7 +415,7 @@ func (d *Demo) waitStatus(ctx context.Context, n, what string, ok func(api.Statu
 // run prints a command and runs it. Its standard output is returned without the
 // last newline.
 func (d *Demo) run(ctx context.Context, prog string, args ...string) (string, error) {
-	d.print(prog, args...)
+	d.printCommand(prog, args...)
 	cmd := exec.CommandContext(ctx, prog, args...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
@@ -433,19 +433,19 @@ func (d *Demo) run(ctx context.Context, prog string, args ...string) (string, er
 	return strings.TrimSpace(out.String()), nil
 }
 
-func (d *Demo) say(format string, a ...any) { fmt.Fprintf(d.Err, format+"\n", a...) }
+func (d *Demo) printf(format string, a ...any) { fmt.Fprintf(d.Err, format+"\n", a...) }
 
-// print shows a command as the user would type it.
-func (d *Demo) print(prog string, args ...string) {
-	s := typed(prog)
+// printCommand shows a command as the user would type it.
+func (d *Demo) printCommand(prog string, args ...string) {
+	s := commandPath(prog)
 	for _, a := range args {
 		s += " " + quote(a)
 	}
 	fmt.Fprintln(d.Err, "$ "+s)
 }
 
-// typed returns the shortest way to invoke a binary from the current directory.
-func typed(prog string) string {
+// commandPath returns the shortest way to invoke a binary from the current directory.
+func commandPath(prog string) string {
 	name := filepath.Base(prog)
 	if p, err := exec.LookPath(name); err == nil && sameFile(p, prog) {
 		return name
@@ -479,7 +479,7 @@ func quote(s string) string {
 // which shows why Up failed.
 func (d *Demo) undo(cause error) error {
 	cause = d.withLogs(cause)
-	d.say("the demo failed to start; stopping its processes and removing its files")
+	d.printf("the demo failed to start; stopping its processes and removing its files")
 	if err := d.killAll(); err != nil {
 		return errors.Join(cause, err)
 	}
@@ -497,9 +497,9 @@ func (d *Demo) withLogs(cause error) error {
 			continue
 		}
 		lines := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
-		d.say("--- last lines of %s", d.logFile(n))
+		d.printf("--- last lines of %s", d.logFile(n))
 		for _, l := range lines[max(0, len(lines)-15):] {
-			d.say("    %s", l)
+			d.printf("    %s", l)
 		}
 	}
 	return cause
@@ -527,15 +527,15 @@ func (d *Demo) open() (*state, error) {
 	return st, nil
 }
 
-// Living returns the socket of a responding node, preferably one with quorum, and the names of the
+// RunningNode returns the socket of a responding node, preferably one with quorum, and the names of the
 // nodes that are not running.
-func (d *Demo) Living(ctx context.Context) (socket string, dead []string, err error) {
-	socket, _, dead, err = d.living(ctx)
+func (d *Demo) RunningNode(ctx context.Context) (socket string, dead []string, err error) {
+	socket, _, dead, err = d.runningNodeStatus(ctx)
 	return socket, dead, err
 }
 
-// living is like Living, but also returns that node's status.
-func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead []string, err error) {
+// runningNodeStatus is like RunningNode, but also returns that node's status.
+func (d *Demo) runningNodeStatus(ctx context.Context) (socket string, said api.Status, dead []string, err error) {
 	if _, err := d.open(); err != nil {
 		return "", said, nil, err
 	}
@@ -557,7 +557,7 @@ func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead
 			continue
 		}
 		if st.Quorum.Quorate {
-			return d.socket(n), st, d.rest(dead, n), nil
+			return d.socket(n), st, d.appendStoppedNodes(dead, n), nil
 		}
 		if socket == "" {
 			socket, said = d.socket(n), st
@@ -569,8 +569,8 @@ func (d *Demo) living(ctx context.Context) (socket string, said api.Status, dead
 	return socket, said, dead, nil
 }
 
-// rest appends to dead the nodes after n that are not running.
-func (d *Demo) rest(dead []string, n string) []string {
+// appendStoppedNodes appends to dead the nodes after n that are not running.
+func (d *Demo) appendStoppedNodes(dead []string, n string) []string {
 	for _, m := range nodeNames[slices.Index(nodeNames, n)+1:] {
 		if ps, err := procs(d.node(m)); err == nil && (len(ps) == 0 || !ps[0].control) {
 			dead = append(dead, m)
@@ -581,31 +581,31 @@ func (d *Demo) rest(dead []string, n string) []string {
 
 // show runs "clusteradm status" on a running node and suggests what to try next.
 func (d *Demo) show(ctx context.Context, st *state) error {
-	socket, said, _, err := d.living(ctx)
+	socket, said, _, err := d.runningNodeStatus(ctx)
 	if err != nil {
 		return err
 	}
-	d.say("")
-	d.print(d.Clusteradm, "--socket", socket, "status")
+	d.printf("")
+	d.printCommand(d.Clusteradm, "--socket", socket, "status")
 	cmd := exec.CommandContext(ctx, d.Clusteradm, "--socket", socket, "status")
 	cmd.Stdout, cmd.Stderr = d.Out, d.Err
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("show the demo's status: %w", err)
 	}
-	d.next(st, said)
+	d.printNextSteps(st, said)
 	return nil
 }
 
-func (d *Demo) next(st *state, said api.Status) {
+func (d *Demo) printNextSteps(st *state, said api.Status) {
 	serving := nodeNames[2]
 	for _, v := range said.Volumes {
 		if v.Name == scratchVolume {
 			serving = v.Primary
 		}
 	}
-	adm, at := d.typed()
-	d.say("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
-	d.say("A sample service logs the node that it runs on, and moves when you kill that node: tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
+	adm, at := d.invocation()
+	d.printf("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
+	d.printf("A sample service logs the node that it runs on, and moves when you kill that node: tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
 	for _, l := range [][2]string{
 		{"demo write", "write to a disk continuously (run this in another terminal)"},
 		{"demo kill " + serving, "kill the node that serves the disk; another node takes over in seconds"},
@@ -613,17 +613,17 @@ func (d *Demo) next(st *state, said api.Status) {
 		{"demo up", "restart the killed nodes, which then resynchronize"},
 		{"demo down", "stop the demo and remove its files"},
 	} {
-		d.say("  %-*s  # %s", len(adm)+len(at)+13, adm+" "+l[0]+at, l[1])
+		d.printf("  %-*s  # %s", len(adm)+len(at)+13, adm+" "+l[0]+at, l[1])
 	}
 }
 
-// typed returns the command that invokes clusteradm from the current directory, and the --dir flag
+// invocation returns the command that invokes clusteradm from the current directory, and the --dir flag
 // if one is needed.
-func (d *Demo) typed() (adm, dir string) {
+func (d *Demo) invocation() (adm, dir string) {
 	if def, err := DefaultDir(os.Getenv); err != nil || def != d.Dir {
 		dir = " --dir " + quote(d.Dir)
 	}
-	return typed(d.Clusteradm), dir
+	return commandPath(d.Clusteradm), dir
 }
 
 // Kill kills every process of a node with SIGKILL to simulate a power failure.
@@ -641,7 +641,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 	defer release()
 	killed, err := killNode(d.node(n))
 	for _, p := range killed {
-		d.say("killed %s of %s (pid %d)", p.what, n, p.pid)
+		d.printf("killed %s of %s (pid %d)", p.what, n, p.pid)
 	}
 	if err == nil {
 		// All processes of the node are gone, so delete its service state files. After a real power
@@ -652,7 +652,7 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 		return fmt.Errorf("demo kill %s: %w", n, err)
 	}
 	if len(killed) == 0 {
-		d.say("node %s is not running", n)
+		d.printf("node %s is not running", n)
 	}
 	return nil
 }
@@ -660,10 +660,10 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 // Down stops the demo and removes whatever remains of it.
 func (d *Demo) Down(ctx context.Context) error {
 	if _, err := os.Stat(d.Dir); errors.Is(err, fs.ErrNotExist) {
-		d.say("there is no demo in %s", d.Dir)
+		d.printf("there is no demo in %s", d.Dir)
 		return nil
 	}
-	if err := d.mayUse(); err != nil {
+	if err := d.checkIsDemoDir(); err != nil {
 		return err
 	}
 	release, err := d.lock(ctx)
@@ -674,13 +674,13 @@ func (d *Demo) Down(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	d.settle(ctx)
+	d.stopUserServices(ctx)
 	if err := d.killAll(); err != nil {
 		return fmt.Errorf("demo down: %w", err)
 	}
 	if err := d.remove(); err != nil {
 		return err
 	}
-	d.say("the demo is down; removed %s", d.Dir)
+	d.printf("the demo is down; removed %s", d.Dir)
 	return nil
 }

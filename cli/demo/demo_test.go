@@ -109,7 +109,7 @@ func running(t *testing.T, d *Demo) {
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	st := &state{Phase: up, Place: place{Prefix: "127.0.0", Ports: defaultPorts}}
+	st := &state{Phase: up, Place: listenConfig{Prefix: "127.0.0", Ports: defaultPorts}}
 	if err := d.save(st); err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestOrphanedWorkerIsFound(t *testing.T) {
 
 // Unrelated processes that resemble the node's in one respect are not killed: an editor of its
 // configuration file, another clusterd, and a process that has reused the pid in a pid file.
-func TestStrangersAreLeftAlone(t *testing.T) {
+func TestUnrelatedProcessesAreNotKilled(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
 	running(t, d)
@@ -274,7 +274,7 @@ func TestKillComparesTheStartTime(t *testing.T) {
 }
 
 // A volume that the user created with a single replica must not keep "demo up" waiting.
-func TestWhole(t *testing.T) {
+func TestAllHealthy(t *testing.T) {
 	t.Parallel()
 	s := api.Status{Nodes: []api.Node{{State: api.NodeOnline}, {State: api.NodeOnline}, {State: api.NodeOnline}}}
 	for _, c := range []struct {
@@ -288,13 +288,13 @@ func TestWhole(t *testing.T) {
 		{api.HealthFaulted, []string{"n1"}, false},
 	} {
 		s.Volumes = []api.Volume{{Health: c.health, Replicas: c.copies}}
-		if whole(s) != c.want {
+		if allHealthy(s) != c.want {
 			t.Errorf("%s with copies on %v: %t", c.health, c.copies, !c.want)
 		}
 	}
 }
 
-func TestDownWhateverIsLeft(t *testing.T) {
+func TestDownRemovesPartialDemo(t *testing.T) {
 	t.Parallel()
 	for name, hurt := range map[string]func(t *testing.T, d *Demo){
 		"whole":     func(*testing.T, *Demo) {},
@@ -392,7 +392,7 @@ func TestUpInterrupted(t *testing.T) {
 	}
 }
 
-func TestUpWithoutPrograms(t *testing.T) {
+func TestUpWithoutBinaries(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
 	d.Clusterd = ""
@@ -404,7 +404,7 @@ func TestUpWithoutPrograms(t *testing.T) {
 	}
 }
 
-func TestFolderTooLong(t *testing.T) {
+func TestDirectoryPathTooLong(t *testing.T) {
 	t.Parallel()
 	d := &Demo{Dir: "/" + strings.Repeat("x", 90), Clusterd: "x", Mkfs: "x", Err: io.Discard}
 	if err := d.Up(t.Context()); code(err) != api.CodeUsage {
@@ -415,7 +415,7 @@ func TestFolderTooLong(t *testing.T) {
 func TestNoDemo(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
-	if _, _, err := d.Living(t.Context()); code(err) != api.CodeNotFound {
+	if _, _, err := d.RunningNode(t.Context()); code(err) != api.CodeNotFound {
 		t.Error(err)
 	}
 	if err := d.Kill(t.Context(), "n1"); code(err) != api.CodeNotFound {
@@ -423,14 +423,14 @@ func TestNoDemo(t *testing.T) {
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestNoNodeResponds(t *testing.T) {
 	t.Parallel()
 	d, _ := newDemo(t)
 	running(t, d)
 	if err := d.killAll(); err != nil {
 		t.Fatal(err)
 	}
-	_, dead, err := d.Living(t.Context())
+	_, dead, err := d.RunningNode(t.Context())
 	if code(err) != api.CodeUnreachable || len(dead) != 3 {
 		t.Errorf("%v, %v", dead, err)
 	}
@@ -458,8 +458,8 @@ func TestLock(t *testing.T) {
 
 // Other addresses are chosen if the documented ones are in use. The test is not parallel, because a
 // child that another test forks would keep a closed port in use until its exec.
-func TestChoose(t *testing.T) {
-	used := place{Prefix: "127.0.77", Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
+func TestChooseAddresses(t *testing.T) {
+	used := listenConfig{Prefix: "127.0.77", Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
 	if err := used.free(); err != nil {
 		t.Fatalf("a free place is not free: %v", err)
 	}
@@ -480,7 +480,7 @@ func TestChoose(t *testing.T) {
 	if err := used.free(); err == nil {
 		t.Error("a place whose gossip port is taken is free")
 	}
-	if _, err := choose(); err != nil {
+	if _, err := chooseAddresses(); err != nil {
 		t.Error(err)
 	}
 }

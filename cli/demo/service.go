@@ -35,8 +35,8 @@ status) kill -0 "$(cat "$node/service.pid")" || exit 3 ;;
 esac
 `
 
-// serve adds the service, which starts immediately.
-func (d *Demo) serve(ctx context.Context) error {
+// addService adds the service, which starts immediately.
+func (d *Demo) addService(ctx context.Context) error {
 	file := filepath.Join(d.Dir, serviceFile)
 	if err := os.WriteFile(file, []byte(service), 0o700); err != nil {
 		return fmt.Errorf("demo up: %w", err)
@@ -45,11 +45,11 @@ func (d *Demo) serve(ctx context.Context) error {
 	return err
 }
 
-// settle stops the services that the user has added, because their addresses, mounts and servers
+// stopUserServices stops the services that the user has added, because their addresses, mounts and servers
 // would otherwise remain on this machine after the demo. It is best effort and reports what it
 // could not stop.
-func (d *Demo) settle(ctx context.Context) {
-	socket, said, _, err := d.living(ctx)
+func (d *Demo) stopUserServices(ctx context.Context) {
+	socket, said, _, err := d.runningNodeStatus(ctx)
 	if err != nil || !said.Quorum.Quorate {
 		return
 	}
@@ -57,7 +57,7 @@ func (d *Demo) settle(ctx context.Context) {
 	defer c.Close()
 	l, err := api.Get[api.List[api.Service]](ctx, c, api.PathServices)
 	if err != nil {
-		d.say("cannot list the demo's services, so their addresses, mounts and processes may remain on this machine: %v", err)
+		d.printf("cannot list the demo's services, so their addresses, mounts and processes may remain on this machine: %v", err)
 	}
 	for i := range l.Items {
 		s := &l.Items[i]
@@ -65,7 +65,7 @@ func (d *Demo) settle(ctx context.Context) {
 			continue
 		}
 		if _, err := d.run(ctx, d.Clusteradm, "--socket", socket, "service", "stop", s.Name); err != nil {
-			d.say("cannot stop service %s, so its addresses, mounts and processes may remain on this machine", s.Name)
+			d.printf("cannot stop service %s, so its addresses, mounts and processes may remain on this machine", s.Name)
 		}
 	}
 }

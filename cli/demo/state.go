@@ -28,12 +28,12 @@ var nodeNames = []string{"n1", "n2", "n3"}
 
 // state is the content of demo.json: the chosen settings and the progress of Up.
 type state struct {
-	Version int       `json:"version"` // 1
-	Phase   string    `json:"phase"`   // "starting", "up"
-	Place   place     `json:"place"`
-	Created time.Time `json:"created"`
-	URL     string    `json:"url,omitempty"`     // of the LUN with the filesystem
-	Scratch string    `json:"scratch,omitempty"` // URL of the LUN for Write
+	Version int          `json:"version"` // 1
+	Phase   string       `json:"phase"`   // "starting", "up"
+	Place   listenConfig `json:"place"`
+	Created time.Time    `json:"created"`
+	URL     string       `json:"url,omitempty"`     // of the LUN with the filesystem
+	Scratch string       `json:"scratch,omitempty"` // URL of the LUN for Write
 }
 
 const (

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 )
 
-// Written is the result of Write.
-type Written struct {
+// WriteResult is the result of Write.
+type WriteResult struct {
 	APIVersion string        `json:"apiVersion" yaml:"apiVersion"`
 	Writes     uint64        `json:"writes" yaml:"writes"`   // acknowledged writes
 	Checked    int           `json:"checked" yaml:"checked"` // blocks that were read back at the end
@@ -29,16 +29,16 @@ type Written struct {
 }
 
 const (
-	blockLen = 4096
-	blocks   = 1024 // written in rotation
-	between  = time.Millisecond
-	long     = 300 * time.Millisecond // shortest pause that is reported
-	readBack = 2 * time.Minute        // includes waiting for the disk to return
+	blockLen         = 4096
+	blocks           = 1024 // written in rotation
+	writeInterval    = time.Millisecond
+	minReportedPause = 300 * time.Millisecond // shortest pause that is reported
+	verifyTimeout    = 2 * time.Minute        // includes waiting for the disk to return
 )
 
 // Write writes numbered blocks to the demo's second disk, using the portals of all nodes, until ctx
 // is done. It then reads back and verifies the acknowledged writes.
-func (d *Demo) Write(ctx context.Context) (*Written, error) {
+func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 	st, err := d.open()
 	if err != nil {
 		return nil, err
@@ -52,16 +52,16 @@ func (d *Demo) Write(ctx context.Context) (*Written, error) {
 	}
 	defer dev.Close()
 	w := &writer{d: d, dev: dev, run: rand.Uint64(), acked: make([]uint64, blocks), place: st.Place}
-	adm, at := d.typed()
-	d.say("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  %s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
+	adm, at := d.invocation()
+	d.printf("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  %s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
 	if err := w.write(ctx); err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
-	d.say("verifying the acknowledged writes")
+	d.printf("verifying the acknowledged writes")
 	// a second ^C interrupts the check
 	rctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	rctx, cancel := context.WithTimeout(rctx, readBack)
+	rctx, cancel := context.WithTimeout(rctx, verifyTimeout)
 	defer cancel()
 	return w.check(rctx)
 }
@@ -87,12 +87,12 @@ type writer struct {
 	dev   block.Device
 	run   uint64   // distinguishes our blocks from those of an earlier run
 	acked []uint64 // number of the newest acknowledged write, by block
-	place place
+	place listenConfig
 
-	mu   sync.Mutex
-	n    uint64
-	last time.Time // time of the latest acknowledgment
-	most time.Duration
+	mu           sync.Mutex
+	n            uint64
+	last         time.Time // time of the latest acknowledgment
+	longestPause time.Duration
 }
 
 // fill fills a block with the run ID and sequence number in every 16 bytes, so that a torn write is
@@ -108,7 +108,7 @@ func (w *writer) write(ctx context.Context) error {
 	w.last = time.Now()
 	var telling sync.WaitGroup
 	quit := make(chan struct{})
-	telling.Go(func() { w.tell(quit) })
+	telling.Go(func() { w.reportProgress(quit) })
 	defer telling.Wait()
 	defer close(quit)
 	p := make([]byte, blockLen)
@@ -126,22 +126,22 @@ func (w *writer) write(ctx context.Context) error {
 		now := time.Now()
 		w.mu.Lock()
 		pause := now.Sub(w.last)
-		w.n, w.last, w.most = seq, now, max(w.most, pause)
+		w.n, w.last, w.longestPause = seq, now, max(w.longestPause, pause)
 		w.mu.Unlock()
-		if pause >= long {
-			w.say("%s serves the disk; I/O paused for %s", w.node(), pause.Round(10*time.Millisecond))
+		if pause >= minReportedPause {
+			w.printf("%s serves the disk; I/O paused for %s", w.node(), pause.Round(10*time.Millisecond))
 		}
-		time.Sleep(between)
+		time.Sleep(writeInterval)
 	}
 	return nil
 }
 
-func (w *writer) say(format string, a ...any) {
-	w.d.say(time.Now().Format(time.TimeOnly)+"  "+format, a...)
+func (w *writer) printf(format string, a ...any) {
+	w.d.printf(time.Now().Format(time.TimeOnly)+"  "+format, a...)
 }
 
-// tell prints the progress every two seconds.
-func (w *writer) tell(quit <-chan struct{}) {
+// reportProgress prints the progress every two seconds.
+func (w *writer) reportProgress(quit <-chan struct{}) {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
 	for {
@@ -153,17 +153,17 @@ func (w *writer) tell(quit <-chan struct{}) {
 		w.mu.Lock()
 		n, idle := w.n, time.Since(w.last)
 		w.mu.Unlock()
-		if idle < long {
-			w.say("%d writes acknowledged; %s serves the disk", n, w.node())
+		if idle < minReportedPause {
+			w.printf("%d writes acknowledged; %s serves the disk", n, w.node())
 		} else {
-			w.say("%d writes acknowledged; the next write has been waiting for %s", n, idle.Round(100*time.Millisecond))
+			w.printf("%d writes acknowledged; the next write has been waiting for %s", n, idle.Round(100*time.Millisecond))
 		}
 	}
 }
 
 // check reads back and verifies the acknowledged writes.
-func (w *writer) check(ctx context.Context) (*Written, error) {
-	out := &Written{APIVersion: api.Version, Writes: w.n, Pause: w.most}
+func (w *writer) check(ctx context.Context) (*WriteResult, error) {
+	out := &WriteResult{APIVersion: api.Version, Writes: w.n, Pause: w.longestPause}
 	got, want := make([]byte, blockLen), make([]byte, blockLen)
 	for b, seq := range w.acked {
 		if seq == 0 {

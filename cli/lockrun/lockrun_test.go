@@ -107,7 +107,7 @@ func lives(pid int) bool {
 }
 
 // The command behaves as if it had been started without a lock.
-func TestTheCommandIsItself(t *testing.T) {
+func TestCommandRunsTransparently(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
 	cmd := h.run(1, "a", "--", "sh", "-c", `cat; echo "$1 $BLOCKHOUSE_LOCK" >&2; exit 7`, "sh", "Ger\xe4t")
@@ -144,7 +144,7 @@ func TestTheCommandIsItself(t *testing.T) {
 
 // Errors are reported before anything runs, with an exit status that is distinct from the
 // command's.
-func TestWhatIsRefused(t *testing.T) {
+func TestInvalidInvocations(t *testing.T) {
 	for _, c := range []struct {
 		args   []string
 		status int
@@ -188,7 +188,7 @@ func TestWhatIsRefused(t *testing.T) {
 }
 
 // Without quorum, --wait 0 fails without waiting for --timeout.
-func TestWithoutQuorumNobodyWaits(t *testing.T) {
+func TestNoWaitFailsWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
@@ -199,7 +199,7 @@ func TestWithoutQuorumNobodyWaits(t *testing.T) {
 }
 
 // A run that waits for quorum reports the missing quorum immediately, and again when it times out.
-func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
+func TestWaitReportsMissingQuorum(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1, dlmtest.Lease(1, 300*time.Millisecond))
 	h.Cut(1)
@@ -213,7 +213,7 @@ func TestWithoutQuorumWhoWaitsIsTold(t *testing.T) {
 
 // A lockspace does not open while a fence is open. A waiting run prints the command that shows the
 // reason, and keeps waiting.
-func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
+func TestWaitReportsClosedLockspace(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)
 	if _, errs, status := h.ends(h.run(2, "other", "--", "true")); status != 0 { // n2 shares the lockspace
@@ -253,7 +253,7 @@ func TestWhoWaitsForTheLockspaceIsTold(t *testing.T) {
 }
 
 // A waiting run prints the current holder, unless -q is given.
-func TestWhoWaitsIsTold(t *testing.T) {
+func TestWaitReportsHolder(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 2)
 	first := h.run(1, "nightly", "--", "sh", "-c", "echo $$ >first; exec sleep 600")
@@ -335,7 +335,7 @@ func (h *hosts) holder(name string) (node string, pid int) {
 }
 
 // Whichever process is killed, no process of the job is alive when the next holder gets the lock.
-func TestNobodyRunsWithoutTheLock(t *testing.T) {
+func TestJobNeverRunsWithoutLock(t *testing.T) {
 	for what, kill := range map[string]struct {
 		kill   func(h *hosts, runner, keeper int) error
 		status int // of the runner
@@ -377,7 +377,7 @@ func TestNobodyRunsWithoutTheLock(t *testing.T) {
 }
 
 // The lock stays held for the processes that the command leaves behind.
-func TestWhatIsLeftKeepsTheLock(t *testing.T) {
+func TestBackgroundProcessesKeepLock(t *testing.T) {
 	t.Parallel()
 	h := newHosts(t, 1)
 	first := h.run(1, "a", "--", "sh", "-c", `(while ! test -e enough; do sleep 0.01; done; echo late) & exit 3`)

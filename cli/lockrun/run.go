@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
-// KeeperWords are the arguments of the keeper process, which calls Keep.
-var KeeperWords = []string{"lock", "keep"}
+// KeeperArgs are the arguments of the keeper process, which calls Keep.
+var KeeperArgs = []string{"lock", "keep"}
 
 // envChannel is the environment variable that holds the keeper's file descriptor for talking to its
 // runner.
@@ -29,9 +29,9 @@ const envChannel = "BLOCKHOUSE_LOCK_CHANNEL"
 // killTime is the time limit for one attempt to kill the job.
 const killTime = time.Second
 
-// handed lists the signals that are forwarded to the command. Signals from the terminal reach the
+// forwardedSignals lists the signals that are forwarded to the command. Signals from the terminal reach the
 // command's process group directly.
-var handed = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2}
+var forwardedSignals = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2}
 
 // Run runs a command under a lock, with this process's standard input and output. It returns the
 // command's exit status, which is 128 plus the signal number if the command was killed. The calling
@@ -83,7 +83,7 @@ func Run(l Lock, command []string, say func(Event)) End {
 			say(e)
 		case s := <-signals:
 			if !fromTerminal(s.(syscall.Signal)) {
-				_ = out.Encode(order{int(s.(syscall.Signal))})
+				_ = out.Encode(signalRequest{int(s.(syscall.Signal))})
 			}
 		}
 	}
@@ -114,7 +114,7 @@ func startKeeper() (*supervisor.Family, *os.File, error) {
 	if _, err := unix.FcntlInt(uintptr(pair[1]), unix.F_SETFD, 0); err != nil {
 		return nil, nil, errors.Join(err, unix.Close(pair[0]))
 	}
-	argv := append([]string{"clusteradm"}, KeeperWords...)
+	argv := append([]string{"clusteradm"}, KeeperArgs...)
 	f, err := supervisor.StartFamily("/proc/self/exe", argv, &syscall.ProcAttr{
 		Env:   append(os.Environ(), envChannel+"="+strconv.Itoa(pair[1])),
 		Files: []uintptr{0, 1, 2},
@@ -128,7 +128,7 @@ func startKeeper() (*supervisor.Family, *os.File, error) {
 
 // lostKeeper kills the job of a keeper that has died.
 func lostKeeper(keeper *supervisor.Family, name string) End {
-	end(keeper)
+	killTree(keeper)
 	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the lock-keeper process for lock %s was killed, so the command was killed too", name)}
 }
 
@@ -136,7 +136,7 @@ func lostKeeper(keeper *supervisor.Family, name string) End {
 // example by nohup(1).
 func notify(c chan<- os.Signal) {
 	mask := ignored()
-	for _, s := range handed {
+	for _, s := range forwardedSignals {
 		if mask&(1<<(s.(syscall.Signal)-1)) == 0 {
 			signal.Notify(c, s)
 		}

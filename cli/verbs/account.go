@@ -42,16 +42,16 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 	if file != "" && file != "-" {
 		b, err := textfile.ReadFile(file, textfile.MaxSecret)
 		if err != nil {
-			return "", unread(cmd, err)
+			return "", fileError(cmd, err)
 		}
 		return oneLine(cmd, b)
 	}
 	if f, ok := a.In.(*os.File); ok && file == "" && isTerminal(a.In) {
-		first, err := a.hidden(ctx, f, "secret: ")
+		first, err := a.readHidden(ctx, f, "secret: ")
 		if err != nil {
 			return "", err
 		}
-		again, err := a.hidden(ctx, f, "repeat the secret: ")
+		again, err := a.readHidden(ctx, f, "repeat the secret: ")
 		if err != nil {
 			return "", err
 		}
@@ -62,7 +62,7 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 	}
 	b, err := textfile.ReadAll(a.In, standardInput, textfile.MaxSecret)
 	if err != nil {
-		return "", unread(cmd, err)
+		return "", fileError(cmd, err)
 	}
 	return oneLine(cmd, b)
 }
@@ -75,9 +75,9 @@ func oneLine(cmd string, b []byte) (string, error) {
 	return string(b), nil
 }
 
-// hidden reads a line from a terminal with echo turned off. It does not use term.ReadPassword,
+// readHidden reads a line from a terminal with echo turned off. It does not use term.ReadPassword,
 // which cannot be canceled and would leave echo off after an interrupt.
-func (a *app) hidden(ctx context.Context, f *os.File, prompt string) (string, error) {
+func (a *app) readHidden(ctx context.Context, f *os.File, prompt string) (string, error) {
 	old, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	if err != nil {
 		return "", fmt.Errorf("read a secret: %w", err)

@@ -120,7 +120,7 @@ func (a *app) aclCmd() *cobra.Command {
 	several := func(c *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usagef(c.CommandPath()+" --help", "%s: specify the target and at least one initiator name, IP address or CIDR network", what(c))
+				return usagef(c.CommandPath()+" --help", "%s: specify the target and at least one initiator name, IP address or CIDR network", commandName(c))
 			}
 			return nil
 		}

@@ -33,29 +33,29 @@ const EnvSocket = "BLOCKHOUSE_SOCKET"
 // exitInterrupted is the shell's exit status for a process killed by SIGINT.
 const exitInterrupted = 130
 
-// Face is a compatibility command that the same binary provides under a legacy name.
-type Face struct {
+// CompatCommand is a compatibility command that the same binary provides under a legacy name.
+type CompatCommand struct {
 	Name  string `json:"name"` // argv[0]
 	Short string `json:"short"`
 	// the binary that a link with this name points to
-	Of   string                                                                           `json:"binary"`
-	Main func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
-	// Yields means that if another package has installed a command with this name, that command
+	Binary string                                                                           `json:"binary"`
+	Main   func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
+	// PreferInstalled means that if another package has installed a command with this name, that command
 	// runs instead.
-	Yields bool `json:"-"`
-	// Leaves means that "compat install" creates no link if another package has installed a command
+	PreferInstalled bool `json:"-"`
+	// SkipLinkIfInstalled means that "compat install" creates no link if another package has installed a command
 	// with this name.
-	Leaves bool `json:"-"`
+	SkipLinkIfInstalled bool `json:"-"`
 }
 
 // IO holds a command's streams and its access to the environment. A nil function selects the real
 // implementation.
 type IO struct {
-	In       io.Reader
-	Out, Err io.Writer
-	Env      func(string) string
-	Now      func() time.Time
-	Faces    []Face
+	In             io.Reader
+	Out, Err       io.Writer
+	Env            func(string) string
+	Now            func() time.Time
+	CompatCommands []CompatCommand
 }
 
 // app holds the state of one invocation of clusteradm.
@@ -98,12 +98,12 @@ func (a *app) finish(ctx context.Context, err error, args []string) int {
 	if a.format == "" { // flag parsing failed, but args may still contain -o
 		a.format = scanFormat(args)
 	}
-	return a.report(forRoot(err, os.Geteuid(), append([]string{a.name}, args...)))
+	return a.report(suggestSudo(err, os.Geteuid(), append([]string{a.name}, args...)))
 }
 
-// forRoot converts a file permission error into an API error with api.CodeDenied. Unless the user
+// suggestSudo converts a file permission error into an API error with api.CodeDenied. Unless the user
 // is root, the error suggests repeating the command with sudo.
-func forRoot(err error, uid int, command []string) error {
+func suggestSudo(err error, uid int, command []string) error {
 	var known *api.Error
 	if errors.As(err, &known) || !errors.Is(err, fs.ErrPermission) {
 		return err
@@ -112,7 +112,7 @@ func forRoot(err error, uid int, command []string) error {
 	if uid != 0 {
 		next = "sudo"
 		for _, w := range command {
-			if strings.ContainsFunc(w, special) || w == "" {
+			if strings.ContainsFunc(w, isShellSpecial) || w == "" {
 				w = shellQuoted(w)
 			}
 			next += " " + w
@@ -124,13 +124,13 @@ func forRoot(err error, uid int, command []string) error {
 // shellQuoted returns text as one word of a shell command.
 func shellQuoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
-// special reports whether r may have a special meaning to a shell.
-func special(r rune) bool {
+// isShellSpecial reports whether r may have a special meaning to a shell.
+func isShellSpecial(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:=,@%+", r)
 }
 
-// unread returns the error for a file that the user named for a command and that cannot be read.
-func unread(cmd string, err error) error {
+// fileError returns the error for a file that the user named for a command and that cannot be read.
+func fileError(cmd string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%s: %w", cmd, err)
 	}
@@ -182,7 +182,7 @@ func (a *app) report(err error) int {
 			return e.Code.Exit()
 		}
 	}
-	c := a.colours(a.Err)
+	c := a.colors(a.Err)
 	text := strings.ReplaceAll(printable.Text(strings.TrimSpace(e.Message)), "\n", "\n  ")
 	fmt.Fprintf(a.Err, "%s %s\n", c.paint(bad, a.name+":"), text)
 	if e.Next != "" {
@@ -245,7 +245,7 @@ NAME".`,
 				text = before + "must be true or false"
 			}
 		}
-		return usagef(c.CommandPath()+" --help", "%s: %s", what(c), text)
+		return usagef(c.CommandPath()+" --help", "%s: %s", commandName(c), text)
 	})
 	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]", Short: "Show the help of a command", RunE: func(c *cobra.Command, args []string) error {
 		sub, rest, err := c.Root().Find(args)
@@ -326,7 +326,7 @@ func contains(s []string, v string) bool {
 // unknown verb produces a suggestion.
 func (a *app) group(c *cobra.Command, verbs ...*cobra.Command) *cobra.Command {
 	for _, v := range verbs {
-		sameDeed(v)
+		addRemovalAliases(v)
 	}
 	c.AddCommand(verbs...)
 	c.Args = cobra.ArbitraryArgs
@@ -334,7 +334,7 @@ func (a *app) group(c *cobra.Command, verbs ...*cobra.Command) *cobra.Command {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			fmt.Fprintln(a.Err, strings.TrimRight(c.UsageString(), "\n"))
-			return usagef(c.CommandPath()+" --help", "%smissing command", of(c))
+			return usagef(c.CommandPath()+" --help", "%smissing command", groupPrefix(c))
 		}
 		return unknownVerb(c, args[0])
 	}
@@ -348,13 +348,13 @@ func unknownVerb(c *cobra.Command, word string) error {
 	if s := c.SuggestionsFor(word); len(s) > 0 {
 		next = c.CommandPath() + " " + s[0]
 	}
-	return usagef(next, "%sunknown command %q", of(c), word)
+	return usagef(next, "%sunknown command %q", groupPrefix(c), word)
 }
 
 // removals lists synonymous verbs. A noun that has one of them also accepts the others.
 var removals = []string{"remove", "delete", "rm"}
 
-func sameDeed(c *cobra.Command) {
+func addRemovalAliases(c *cobra.Command) {
 	if !slices.Contains(removals, c.Name()) {
 		return
 	}
@@ -365,17 +365,17 @@ func sameDeed(c *cobra.Command) {
 	}
 }
 
-// what returns the name of a command for a message that already begins with the binary's name.
-func what(c *cobra.Command) string {
+// commandName returns the name of a command for a message that already begins with the binary's name.
+func commandName(c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), c.Root().Name()+" ")
 }
 
-// of returns the message prefix for a command group, or "" for the root command.
-func of(c *cobra.Command) string {
+// groupPrefix returns the message prefix for a command group, or "" for the root command.
+func groupPrefix(c *cobra.Command) string {
 	if !c.HasParent() {
 		return ""
 	}
-	return what(c) + ": "
+	return commandName(c) + ": "
 }
 
 // Capitalize returns text with its first letter in upper case. The text must be ASCII.
@@ -410,14 +410,14 @@ func argsOf(use string) cobra.PositionalArgs {
 	}
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < len(need) {
-			return usagef(c.CommandPath()+" --help", "%s: missing %s", what(c), strings.Join(need[len(args):], " "))
+			return usagef(c.CommandPath()+" --help", "%s: missing %s", commandName(c), strings.Join(need[len(args):], " "))
 		}
 		if n := len(need) + len(may); len(args) > n {
-			return usagef(c.CommandPath()+" --help", "%s: too many arguments: %q", what(c), args[n])
+			return usagef(c.CommandPath()+" --help", "%s: too many arguments: %q", commandName(c), args[n])
 		}
 		for i, s := range args {
 			if s == "" && i < len(need) {
-				return usagef(c.CommandPath()+" --help", "%s: %s is empty", what(c), need[i])
+				return usagef(c.CommandPath()+" --help", "%s: %s is empty", commandName(c), need[i])
 			}
 		}
 		return nil

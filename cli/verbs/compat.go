@@ -28,18 +28,18 @@ The commands of open-iscsi and lvm2 are linked only if they are not installed on
 this host. "clusteradm compat NAME" always runs the Blockhouse version.`
 	install.ValidArgsFunction = nil
 	list := a.verb("list", "List the compatibility commands", func(context.Context, []string) error {
-		return printList(a, api.List[Face]{Items: a.Faces}, view[Face]{
+		return printList(a, api.List[CompatCommand]{Items: a.CompatCommands}, view[CompatCommand]{
 			kind: "Face",
-			name: func(f Face) string { return f.Name },
-			cols: []col[Face]{
-				{head: "NAME", cell: func(f Face) string { return f.Name }},
-				{head: "BINARY", cell: func(f Face) string { return f.Of }},
-				{head: "DESCRIPTION", cell: func(f Face) string { return f.Short }},
+			name: func(f CompatCommand) string { return f.Name },
+			cols: []col[CompatCommand]{
+				{head: "NAME", cell: func(f CompatCommand) string { return f.Name }},
+				{head: "BINARY", cell: func(f CompatCommand) string { return f.Binary }},
+				{head: "DESCRIPTION", cell: func(f CompatCommand) string { return f.Short }},
 			},
 		})
 	})
 	c := a.group(&cobra.Command{Use: "compat", Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, alias(list, "ls"), install)
-	for _, f := range a.Faces {
+	for _, f := range a.CompatCommands {
 		if f.Main == nil {
 			continue
 		}
@@ -73,12 +73,12 @@ func (a *app) installLinks(dir string) error {
 	var missing []link
 	var left []string
 	there := 0
-	for _, f := range a.Faces {
-		if (f.Yields || f.Leaves) && Installed(f.Name) != "" {
+	for _, f := range a.CompatCommands {
+		if (f.PreferInstalled || f.SkipLinkIfInstalled) && Installed(f.Name) != "" {
 			left = append(left, f.Name)
 			continue
 		}
-		to := filepath.Join(filepath.Dir(self), f.Of)
+		to := filepath.Join(filepath.Dir(self), f.Binary)
 		if _, err := os.Stat(to); err != nil {
 			to = self // each of our binaries provides every compatibility command
 		}

@@ -10,16 +10,16 @@ import (
 
 // No link is created for a command that another package has installed, so that its version keeps
 // running.
-func TestLinksYield(t *testing.T) {
+func TestCompatInstallSkipsInstalledCommands(t *testing.T) {
 	t.Parallel()
 	main := func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }
-	faces := []Face{
-		{Name: "sh", Of: "clusteradm", Main: main, Yields: true}, {Name: "no-such-program", Of: "clusteradm", Main: main, Yields: true},
-		{Name: "ls", Of: "clusteradm", Main: main}, {Name: "cat", Of: "clusteradm", Main: main, Leaves: true},
+	faces := []CompatCommand{
+		{Name: "sh", Binary: "clusteradm", Main: main, PreferInstalled: true}, {Name: "no-such-program", Binary: "clusteradm", Main: main, PreferInstalled: true},
+		{Name: "ls", Binary: "clusteradm", Main: main}, {Name: "cat", Binary: "clusteradm", Main: main, SkipLinkIfInstalled: true},
 	}
 	dir := t.TempDir()
 	var said strings.Builder
-	a := newApp("clusteradm", IO{Out: io.Discard, Err: &said, Faces: faces})
+	a := newApp("clusteradm", IO{Out: io.Discard, Err: &said, CompatCommands: faces})
 	if err := a.installLinks(dir); err != nil {
 		t.Fatal(err)
 	}

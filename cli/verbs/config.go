@@ -23,7 +23,7 @@ func (a *app) readConf(cmd, file string) ([]byte, error) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%s: %v", cmd, err)
 	}
 	if err != nil {
-		return nil, unread(cmd, err)
+		return nil, fileError(cmd, err)
 	}
 	text, err := clusterconf.Decode(file, b) // the text may be sent to the daemon in JSON, which requires UTF-8
 	if err != nil {
@@ -34,7 +34,7 @@ func (a *app) readConf(cmd, file string) ([]byte, error) {
 
 // confNotes prints notes in the format of compiler messages, so that editors can jump to the line.
 func (a *app) confNotes(file string, notes []api.ClusterConfNote) {
-	c := a.colours(a.Out)
+	c := a.colors(a.Out)
 	tones := map[string]tone{string(clusterconf.Refused): bad, string(clusterconf.Changed): warn}
 	for _, n := range notes {
 		fmt.Fprintf(a.Out, "%s:%d: %s: %s: %s\n", clean(file), n.Line, c.paint(tones[n.Weight], n.Weight), clean(n.What), clean(n.Text))

@@ -35,7 +35,7 @@ func (a *app) checkRemote(c *cobra.Command) error {
 	}
 	t, err := token.Read(a.certs)
 	if _, known := errors.AsType[*api.Error](err); err != nil && !known {
-		return unread("--certs", err)
+		return fileError("--certs", err)
 	}
 	if err == nil {
 		a.addr, a.anyNode = t.Addresses[0], true
@@ -103,14 +103,14 @@ func createToken(command, name, file string, request func(csr string) (api.HostT
 		return t, err
 	}
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
-		return t, unread(command, err)
+		return t, fileError(command, err)
 	}
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return t, api.Errorf(api.CodeExists, "rm "+file+", unless it is still needed", "%s: %s already exists", command, file)
 	}
 	if err != nil {
-		return t, unread(command, err)
+		return t, fileError(command, err)
 	}
 	if err = f.Close(); err == nil {
 		t, err = request(string(csr))
@@ -136,7 +136,7 @@ func createCertificate(command, name, dir string, request func(csr string) (api.
 	_, missing := os.Lstat(dir)
 	keyFile := filepath.Join(dir, pki.KeyFile)
 	if err := pki.WriteFile(keyFile, key, 0o600); err != nil {
-		return c, unread(command, err)
+		return c, fileError(command, err)
 	}
 	if c, err = request(string(csr)); err != nil {
 		if _ = os.Remove(keyFile); missing != nil {

@@ -33,9 +33,9 @@ func TestDeleteNow(t *testing.T) {
 	}
 }
 
-// TestDeleteNowAsksForMore checks that with --now, the confirmation states that the deletion cannot
+// TestDeleteNowWarnsOfPermanentLoss checks that with --now, the confirmation states that the deletion cannot
 // be undone.
-func TestDeleteNowAsksForMore(t *testing.T) {
+func TestDeleteNowWarnsOfPermanentLoss(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	for args, want := range map[string]bool{"volume delete v0": false, "volume delete v0 --now": true} {

@@ -35,7 +35,7 @@ func (a *app) demoCmd() *cobra.Command {
 		if d.Clusteradm, err = os.Executable(); err != nil {
 			return nil, fmt.Errorf("demo: locate the clusteradm binary: %w", err)
 		}
-		d.Clusterd, d.Mkfs = program(d.Clusteradm, "clusterd"), program(d.Clusteradm, "mkfs-gfs")
+		d.Clusterd, d.Mkfs = findBinary(d.Clusteradm, "clusterd"), findBinary(d.Clusteradm, "mkfs-gfs")
 		return d, nil
 	}
 	long := func(c *cobra.Command, run func(ctx context.Context, d *demo.Demo, args []string) error) *cobra.Command {
@@ -78,7 +78,7 @@ If the demo already exists, the command restarts the nodes that were killed.`
 			return err
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), a.timeout)
-		socket, dead, err := d.Living(ctx)
+		socket, dead, err := d.RunningNode(ctx)
 		cancel()
 		if err != nil {
 			return err
@@ -135,9 +135,9 @@ with the last acknowledged write.`
 	return c
 }
 
-// program returns the path of a Blockhouse binary next to this one or in PATH, or "" if there is
+// findBinary returns the path of a Blockhouse binary next to this one or in PATH, or "" if there is
 // none.
-func program(self, name string) string {
+func findBinary(self, name string) string {
 	// Resolve a compatibility link to find the directory that has the other binaries.
 	if real, err := filepath.EvalSymlinks(self); err == nil {
 		self = real

@@ -16,18 +16,18 @@ import (
 )
 
 // A permission error names the file and suggests the command to run instead.
-func TestForRoot(t *testing.T) {
+func TestSuggestSudo(t *testing.T) {
 	t.Parallel()
 	err := fmt.Errorf("node secret: %w", &os.PathError{Op: "open", Path: "/etc/iscsi/nodes", Err: syscall.EACCES})
 	command := []string{"clusteradm", "lun", "create", "it's 1", "$a", ""}
-	e := api.AsError(forRoot(err, 1000, command))
+	e := api.AsError(suggestSudo(err, 1000, command))
 	if e.Code != api.CodeDenied || e.Message != err.Error() || e.Next != `sudo clusteradm lun create 'it'\''s 1' '$a' ''` {
 		t.Errorf("%+v", e)
 	}
-	if e := api.AsError(forRoot(err, 0, command)); e.Code != api.CodeDenied || e.Next != "" {
+	if e := api.AsError(suggestSudo(err, 0, command)); e.Code != api.CodeDenied || e.Next != "" {
 		t.Errorf("root is sent to root: %+v", e)
 	}
-	if e := api.AsError(forRoot(api.Errorf(api.CodeRefused, "x", "y"), 1000, command)); e.Next != "x" {
+	if e := api.AsError(suggestSudo(api.Errorf(api.CodeRefused, "x", "y"), 1000, command)); e.Next != "x" {
 		t.Error("an error that has its next command gets another one")
 	}
 }
@@ -36,7 +36,7 @@ func TestForRoot(t *testing.T) {
 const asUser = "BLOCKHOUSE_TEST_ARGS"
 
 // Commands that need root's files report a permission error to other users.
-func TestFilesOfRoot(t *testing.T) {
+func TestPermissionErrorsSuggestSudo(t *testing.T) {
 	if line := os.Getenv(asUser); line != "" {
 		os.Exit(Run(context.Background(), "clusteradm", strings.Split(line, "\n"), IO{Out: io.Discard, Err: os.Stderr}))
 	}
@@ -76,7 +76,7 @@ func TestFilesOfRoot(t *testing.T) {
 		{"join", "127.0.0.1:7420", "--token-file", secret}, {"init", "--restore", secret}, {"qdisk", "list", secret},
 		{"sbd", "-d", secret, "list"}, {"fs", "dump", secret}, {"docs", "man", dir + "/man"}, {"lvm", "enable"},
 	} {
-		cmd := exec.Command(prog, "-test.run=^TestFilesOfRoot$")
+		cmd := exec.Command(prog, "-test.run=^TestPermissionErrorsSuggestSudo$")
 		cmd.Dir, cmd.Env = "/", []string{asUser + "=" + strings.Join(args, "\n"), "LVM_SYSTEM_DIR=" + dir, "LVM_LVMLOCKD_SOCKET=" + dir + "/lvm/socket"}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		out, err := cmd.CombinedOutput()

@@ -51,13 +51,13 @@ func (a *app) diskCmd() *cobra.Command {
 		}
 		return printList(a, l, diskView())
 	})
-	return a.group(&cobra.Command{Use: "disk", Short: "Manage the volumes that are attached to hosts as disks"}, a.patient(a.diskAttachCmd()),
-		list, a.diskCheckCmd(), a.patient(a.diskDetachCmd()), a.diskServeCmd(), a.diskFollowCmd(),
-		a.patient(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
+	return a.group(&cobra.Command{Use: "disk", Short: "Manage the volumes that are attached to hosts as disks"}, a.withLongTimeout(a.diskAttachCmd()),
+		list, a.diskCheckCmd(), a.withLongTimeout(a.diskDetachCmd()), a.diskServeCmd(), a.diskFollowCmd(),
+		a.withLongTimeout(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
 }
 
-// patient gives a command a longer default timeout. An explicit --timeout still applies.
-func (a *app) patient(c *cobra.Command) *cobra.Command {
+// withLongTimeout gives a command a longer default timeout. An explicit --timeout still applies.
+func (a *app) withLongTimeout(c *cobra.Command) *cobra.Command {
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if f := c.Flag("timeout"); f == nil || !f.Changed {
 			a.timeout = 10 * defaultTimeout
@@ -228,7 +228,7 @@ func (a *app) attachAll(ctx context.Context, c hostdisk.Cluster) error {
 	if err != nil {
 		return err
 	}
-	failed := eachUntilThere(ctx, wishes, time.Second, func(ctx context.Context, w hostdisk.Wish) error {
+	failed := attachWithRetry(ctx, wishes, time.Second, func(ctx context.Context, w hostdisk.Wish) error {
 		d, err := a.host().Attach(ctx, c, w)
 		if err == nil {
 			err = a.printAttached(d)
@@ -248,11 +248,11 @@ func (a *app) attachAll(ctx context.Context, c hostdisk.Cluster) error {
 	return nil
 }
 
-// eachUntilThere attaches disks, and retries each until it succeeds, fails permanently or ctx is
+// attachWithRetry attaches disks, and retries each until it succeeds, fails permanently or ctx is
 // done. It returns the last error of each disk that is not attached. The disks are tried in turn,
 // and each attempt gets a share of the remaining time, so that an unavailable disk does not block
 // the others.
-func eachUntilThere(ctx context.Context, left []hostdisk.Wish, pause time.Duration,
+func attachWithRetry(ctx context.Context, left []hostdisk.Wish, pause time.Duration,
 	attach func(context.Context, hostdisk.Wish) error) map[string]error {
 	failed := map[string]error{}
 	for {
@@ -349,7 +349,7 @@ type checkedDisk struct {
 // disk serve.
 func (a *app) checkDisk(ctx context.Context, cl *api.Client, volume string) (x checkedDisk, err error) {
 	if has, err := a.host().Has(volume); err == nil && !has {
-		g, err := heldNow(ctx, cl, volume)
+		g, err := currentGrant(ctx, cl, volume)
 		if err != nil {
 			return x, err
 		}

@@ -11,13 +11,13 @@ import (
 )
 
 // After a reboot, a disk that is unavailable or hangs does not block the other disks.
-func TestDisksTakeTurns(t *testing.T) {
+func TestUnavailableDiskDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		tries := map[string]int{}
-		failed := eachUntilThere(ctx, []hostdisk.Wish{{Volume: "hangs"}, {Volume: "unreachable"}, {Volume: "refused"},
+		failed := attachWithRetry(ctx, []hostdisk.Wish{{Volume: "hangs"}, {Volume: "unreachable"}, {Volume: "refused"},
 			{Volume: "late"}, {Volume: "well"}}, time.Millisecond, func(ctx context.Context, w hostdisk.Wish) error {
 			tries[w.Volume]++
 			switch {

@@ -26,17 +26,17 @@ import (
 // a name that is never given to another process. Once the disk is detached, the pending writes of
 // this process therefore cannot reach the volume.
 type heldDisk struct {
-	cl    *api.Client
-	ask   api.DiskAttach
-	grant api.DiskGrant
-	claim io.Closer // shows other local processes that the holder is alive
+	cl      *api.Client
+	request api.DiskAttach
+	grant   api.DiskGrant
+	claim   io.Closer // shows other local processes that the holder is alive
 }
 
 // Timeouts of the requests about a held disk.
 const (
-	lookTime = 10 * time.Second // for one check that this process still holds the disk
-	backTime = 15 * time.Second // for detaching the disk
-	lastTime = 2 * time.Second  // for detaching it after another interrupt
+	grantCheckTimeout        = 10 * time.Second // for one check that this process still holds the disk
+	detachTimeout            = 15 * time.Second // for detaching the disk
+	interruptedDetachTimeout = 2 * time.Second  // for detaching it after another interrupt
 )
 
 // holdDisk attaches a volume for this process. It takes the volume over from a killed process on
@@ -46,8 +46,8 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 	if _, err := rand.Read(name); err != nil {
 		return nil, fmt.Errorf("disk serve: %w", err)
 	}
-	h := &heldDisk{cl: cl, ask: api.DiskAttach{Volume: volume, Shared: shared, Process: hex.EncodeToString(name)}}
-	before, err := heldNow(ctx, cl, volume)
+	h := &heldDisk{cl: cl, request: api.DiskAttach{Volume: volume, Shared: shared, Process: hex.EncodeToString(name)}}
+	before, err := currentGrant(ctx, cl, volume)
 	if err != nil {
 		return nil, err
 	}
@@ -55,32 +55,32 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 		if h.claim, err = claimDisk(before); err != nil {
 			return nil, err
 		}
-		h.ask.After = before.Process
+		h.request.After = before.Process
 	}
-	if h.grant, err = api.Post[api.DiskGrant](ctx, cl, api.PathDisks, h.ask); err == nil && h.claim == nil {
+	if h.grant, err = api.Post[api.DiskGrant](ctx, cl, api.PathDisks, h.request); err == nil && h.claim == nil {
 		if h.claim, err = claimDisk(&h.grant); err != nil {
-			return nil, h.end(ctx, err)
+			return nil, h.detach(ctx, err)
 		}
 	}
 	if err != nil {
-		h.drop()
+		h.releaseClaim()
 		return nil, err
 	}
 	return h, nil
 }
 
-// heldNow returns the grant of the process on this host that holds a volume, or nil if there is
+// currentGrant returns the grant of the process on this host that holds a volume, or nil if there is
 // none. That process may be dead.
-func heldNow(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant, error) {
+func currentGrant(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant, error) {
 	g, err := api.Post[api.DiskGrant](ctx, cl, api.PathDisks, api.DiskAttach{Volume: volume, Held: true})
-	if gone(err) || err == nil && g.Process == "" {
+	if isNotAttached(err) || err == nil && g.Process == "" {
 		return nil, nil
 	}
 	return &g, err
 }
 
-// gone reports whether err means that the disk is not attached to the host.
-func gone(err error) bool {
+// isNotAttached reports whether err means that the disk is not attached to the host.
+func isNotAttached(err error) bool {
 	return err != nil && slices.Contains([]api.Code{api.CodeConflict, api.CodeNotFound}, api.AsError(err).Code)
 }
 
@@ -117,15 +117,15 @@ func checkServed(g *api.DiskGrant) (x checkedDisk, err error) {
 	return x, nil
 }
 
-func (h *heldDisk) drop() {
+func (h *heldDisk) releaseClaim() {
 	if h.claim != nil {
 		_ = h.claim.Close()
 	}
 }
 
-// offer sets the paths to the disk in o, and the callback that monitors the grant.
-func (h *heldDisk) offer(o *export.Options) {
-	o.Name, o.Look = h.grant.Volume, h.look
+// configureExport sets the paths to the disk in o, and the callback that monitors the grant.
+func (h *heldDisk) configureExport(o *export.Options) {
+	o.Name, o.Look = h.grant.Volume, h.checkGrant
 	o.Disk = multipath.Options{Paths: pathsTo(&h.grant), NoPathTimeout: -1, Session: h.session()}
 }
 
@@ -141,14 +141,14 @@ func pathsTo(g *api.DiskGrant) (out []multipath.Target) {
 	return out
 }
 
-// look implements export.Options.Look.
-func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+// checkGrant implements export.Options.Look.
+func (h *heldDisk) checkGrant(ctx context.Context) ([]multipath.Target, error) {
+	ctx, cancel := context.WithTimeout(ctx, grantCheckTimeout)
 	defer cancel()
 	g, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks,
-		api.DiskAttach{Volume: h.ask.Volume, Held: true, Process: h.ask.Process})
+		api.DiskAttach{Volume: h.request.Volume, Held: true, Process: h.request.Process})
 	switch {
-	case gone(err):
+	case isNotAttached(err):
 		return nil, fmt.Errorf("%w: %s; unflushed writes may be lost", export.ErrLost, api.AsError(err).Message)
 	case err != nil && api.AsError(err).Reason == api.ReasonRevoked && h.lockedOut(ctx):
 		return nil, fmt.Errorf("%w: %s, and the targets reject the disk's CHAP secret; unflushed writes may be lost",
@@ -166,7 +166,7 @@ func (h *heldDisk) look(ctx context.Context) ([]multipath.Target, error) {
 // used.
 func (h *heldDisk) lockedOut(ctx context.Context) (refused bool) {
 	for _, p := range h.grant.Portals {
-		probe, cancel := context.WithTimeout(ctx, lookTime/time.Duration(len(h.grant.Portals)))
+		probe, cancel := context.WithTimeout(ctx, grantCheckTimeout/time.Duration(len(h.grant.Portals)))
 		s, err := initiator.Login(probe, p.Address, h.grant.Target, h.session())
 		if cancel(); err == nil {
 			_ = s.Close()
@@ -177,9 +177,9 @@ func (h *heldDisk) lockedOut(ctx context.Context) (refused bool) {
 	return refused
 }
 
-// admitOthers allows other hosts to attach the disk too, if it contains a clustered GFS2
+// shareIfClustered allows other hosts to attach the disk too, if it contains a clustered GFS2
 // filesystem.
-func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
+func (h *heldDisk) shareIfClustered(ctx context.Context, disk interface {
 	ReadAt(ctx context.Context, p []byte, off int64) error
 }) error {
 	if h.grant.Shared || h.grant.Size < ondisk.SBOffset+4096 {
@@ -189,49 +189,49 @@ func (h *heldDisk) admitOthers(ctx context.Context, disk interface {
 	if err := disk.ReadAt(ctx, b, ondisk.SBOffset); err != nil {
 		return fmt.Errorf("detect the filesystem on %s: %w", h.grant.Volume, err)
 	}
-	if !takesLocks(b) {
+	if !isClusteredGFS2(b) {
 		return nil
 	}
-	h.ask.GFS2 = true
-	_, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks, h.ask)
+	h.request.GFS2 = true
+	_, err := api.Post[api.DiskGrant](ctx, h.cl, api.PathDisks, h.request)
 	return err
 }
 
-// takesLocks reports whether block is the superblock of a GFS2 filesystem that several hosts can
+// isClusteredGFS2 reports whether block is the superblock of a GFS2 filesystem that several hosts can
 // mount. Without cluster locks, several hosts would corrupt the filesystem.
-func takesLocks(block []byte) bool {
+func isClusteredGFS2(block []byte) bool {
 	var sb ondisk.Superblock
 	return binary.BigEndian.Uint32(block) == ondisk.Magic && sb.Decode(block) == nil &&
 		ondisk.CString(sb.LockProto[:]) != "lock_nolock"
 }
 
-// end detaches the disk if this process still holds it. It returns err, extended with an
+// detach detaches the disk if this process still holds it. It returns err, extended with an
 // explanation if detaching failed.
-func (h *heldDisk) end(ctx context.Context, err error) error {
-	return h.endOrHurry(context.WithoutCancel(ctx), err)
+func (h *heldDisk) detach(ctx context.Context, err error) error {
+	return h.detachInterruptibly(context.WithoutCancel(ctx), err)
 }
 
-// endOrHurry is like end, but continues only for lastTime once hurry is done.
-func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
-	defer h.drop()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(hurry), backTime)
+// detachInterruptibly is like detach, but continues only for interruptedDetachTimeout once hurry is done.
+func (h *heldDisk) detachInterruptibly(hurry context.Context, err error) error {
+	defer h.releaseClaim()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(hurry), detachTimeout)
 	defer cancel()
-	last := time.AfterFunc(backTime, cancel)
+	last := time.AfterFunc(detachTimeout, cancel)
 	defer last.Stop()
-	defer context.AfterFunc(hurry, func() { last.Reset(lastTime) })()
-	back := detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
+	defer context.AfterFunc(hurry, func() { last.Reset(interruptedDetachTimeout) })()
+	back := detachServed(ctx, h.cl, h.request.Volume, h.request.Process)
 	// the cluster may be electing a leader
 	for back != nil && api.AsError(back).Reason != api.ReasonRevoked && wait(ctx, time.Second) {
-		back = detachServed(ctx, h.cl, h.ask.Volume, h.ask.Process)
+		back = detachServed(ctx, h.cl, h.request.Volume, h.request.Process)
 	}
 	if back == nil {
 		return err
 	}
-	text := fmt.Sprintf("volume %s is still attached to this host because detaching it failed: %v", h.ask.Volume, back)
-	next := "clusteradm disk detach " + h.ask.Volume
+	text := fmt.Sprintf("volume %s is still attached to this host because detaching it failed: %v", h.request.Volume, back)
+	next := "clusteradm disk detach " + h.request.Volume
 	if api.AsError(back).Reason == api.ReasonRevoked {
 		text = fmt.Sprintf("cannot detach %s, because this token is no longer valid: if it was revoked, the disk is already "+
-			"detached; if it was replaced, the disk is still attached", h.ask.Volume)
+			"detached; if it was replaced, the disk is still attached", h.request.Volume)
 		next = "if the token was replaced, repeat this command with the new token, or run " + next + " --host " +
 			h.grant.Host + " on a node"
 	}
@@ -244,7 +244,7 @@ func (h *heldDisk) endOrHurry(hurry context.Context, err error) error {
 // detachServed detaches a volume that a process on this host holds.
 func detachServed(ctx context.Context, cl *api.Client, volume, process string) error {
 	_, err := api.Delete(ctx, cl, api.PathDisks+"/"+url.PathEscape(volume)+"/-?process="+process)
-	if gone(err) {
+	if isNotAttached(err) {
 		return nil
 	}
 	return err
@@ -253,9 +253,9 @@ func detachServed(ctx context.Context, cl *api.Client, volume, process string) e
 // detachDead detaches a volume that was held by a killed process on this host, and reports whether
 // there was such a process. Unless force is set, it fails while the process is running.
 func detachDead(ctx context.Context, cl *api.Client, volume string, force bool) (done bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, grantCheckTimeout)
 	defer cancel()
-	g, err := heldNow(ctx, cl, volume)
+	g, err := currentGrant(ctx, cl, volume)
 	if err != nil || g == nil {
 		return false, nil // the caller's next request reports any error
 	}

@@ -9,7 +9,7 @@ import (
 func TestOnlyGFS2WithLocksIsShared(t *testing.T) {
 	t.Parallel()
 	block := make([]byte, 4096)
-	if takesLocks(block) {
+	if isClusteredGFS2(block) {
 		t.Error("an empty disk is shared")
 	}
 	for proto, want := range map[string]bool{"lock_dlm": true, "lock_nolock": false} {
@@ -19,7 +19,7 @@ func TestOnlyGFS2WithLocksIsShared(t *testing.T) {
 		if err := sb.Encode(block); err != nil {
 			t.Fatal(err)
 		}
-		if got := takesLocks(block); got != want {
+		if got := isClusteredGFS2(block); got != want {
 			t.Errorf("%s: shared is %v", proto, got)
 		}
 	}

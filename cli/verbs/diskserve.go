@@ -88,7 +88,7 @@ func (a *app) diskServeCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		h.offer(&o)
+		h.configureExport(&o)
 		return a.serveDisk(ctx, c.Context(), &o, h)
 	}
 	c.Long = `Export a volume to applications on this host until Ctrl-C or SIGTERM. The volume
@@ -154,12 +154,12 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	}
 	if err != nil {
 		if err = serveError(o, err); h != nil {
-			err = h.end(life, err)
+			err = h.detach(life, err)
 		}
 		return err
 	}
 	if h != nil {
-		err = h.admitOthers(ctx, x)
+		err = h.shareIfClustered(ctx, x)
 	}
 	i := x.Info()
 	d := ServedDisk{Disk: o.Name, Size: i.Size, BlockSize: i.BlockSize,
@@ -184,7 +184,7 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	_, _ = daemon.SdNotify(false, daemon.SdNotifyStopping)
 	hurry, stop := signal.NotifyContext(context.WithoutCancel(life), syscall.SIGINT, syscall.SIGTERM) // a second ^C
 	defer stop()
-	over := a.ifSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for applications to close %s and for a node to "+
+	over := a.printIfSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for applications to close %s and for a node to "+
 		"flush it; a second Ctrl-C or SIGTERM stops waiting, but unflushed writes may be lost",
 		export.LeaveTime+export.FlushTime, o.Name))
 	err = errors.Join(err, x.Close(hurry))
@@ -192,9 +192,9 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 		fmt.Fprintf(a.Err, "%s was unmounted\n", o.File)
 	}
 	if h != nil {
-		over = a.ifSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for the cluster to detach %s; "+
-			"a second Ctrl-C or SIGTERM stops waiting", backTime, o.Name))
-		err = h.endOrHurry(hurry, err)
+		over = a.printIfSlow(hurry, fmt.Sprintf("disk serve: waiting up to %v for the cluster to detach %s; "+
+			"a second Ctrl-C or SIGTERM stops waiting", detachTimeout, o.Name))
+		err = h.detachInterruptibly(hurry, err)
 		over()
 	}
 	if err != nil {
@@ -203,9 +203,9 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	return nil
 }
 
-// ifSlow prints text, which describes what is being waited for, unless over is called or ctx is
+// printIfSlow prints text, which describes what is being waited for, unless over is called or ctx is
 // done within a second.
-func (a *app) ifSlow(ctx context.Context, text string) (over func()) {
+func (a *app) printIfSlow(ctx context.Context, text string) (over func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -14,8 +14,8 @@ func TestServedDiskOfARevokedToken(t *testing.T) {
 		"the token was revoked or replaced").WithReason(api.ReasonRevoked)})
 	cl := api.Dial(f.socket)
 	defer cl.Close()
-	h := &heldDisk{cl: cl, ask: api.DiskAttach{Volume: "db", Process: "a1"}, grant: api.DiskGrant{Host: "web1"}}
-	e := api.AsError(h.end(t.Context(), nil))
+	h := &heldDisk{cl: cl, request: api.DiskAttach{Volume: "db", Process: "a1"}, grant: api.DiskGrant{Host: "web1"}}
+	e := api.AsError(h.detach(t.Context(), nil))
 	if e.Code != api.CodeDenied || strings.Contains(e.Message, "is still attached to this host") ||
 		!strings.Contains(e.Next, "clusteradm disk detach db --host web1") {
 		t.Errorf("got %q, next: %q", e.Message, e.Next)

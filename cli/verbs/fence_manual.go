@@ -57,7 +57,7 @@ On a terminal, the command shows a warning and requires you to type
 --yes-i-reset-it NODE. Your user name and --reason are recorded permanently in
 "clusteradm fence history".`
 	c.RunE = func(c *cobra.Command, args []string) error {
-		k.prefix = what(c) + ": "
+		k.prefix = commandName(c) + ": "
 		if err := k.setNode(args); err != nil {
 			return err
 		}
@@ -255,14 +255,14 @@ func operator(env func(string) string) string {
 	return name + "@" + host
 }
 
-// FenceAckFace implements the compatibility commands fence_ack_manual and fence_manual. It accepts
+// FenceAckMain implements the compatibility commands fence_ack_manual and fence_manual. It accepts
 // the flags of the original script. It reads the confirmation from stdin even without a terminal,
 // because old scripts pipe it in.
-func FenceAckFace(ctx context.Context, argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	return fenceAckFace(ctx, argv0, args, IO{In: stdin, Out: stdout, Err: stderr})
+func FenceAckMain(ctx context.Context, argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return runFenceAckMain(ctx, argv0, args, IO{In: stdin, Out: stdout, Err: stderr})
 }
 
-func fenceAckFace(ctx context.Context, argv0 string, args []string, o IO) int {
+func runFenceAckMain(ctx context.Context, argv0 string, args []string, o IO) int {
 	a := newApp(argv0, o)
 	defer a.close()
 	k := ack{script: true}

@@ -194,7 +194,7 @@ func TestFenceManualWithoutFence(t *testing.T) {
 
 func (f *fake) face(stdin string, args ...string) result {
 	var out, errb bytes.Buffer
-	code := fenceAckFace(context.Background(), "fence_ack_manual", args, IO{In: strings.NewReader(stdin), Out: &out, Err: &errb, Env: func(k string) string {
+	code := runFenceAckMain(context.Background(), "fence_ack_manual", args, IO{In: strings.NewReader(stdin), Out: &out, Err: &errb, Env: func(k string) string {
 		if k == EnvSocket {
 			return f.socket
 		}
@@ -204,7 +204,7 @@ func (f *fake) face(stdin string, args ...string) result {
 }
 
 // Old scripts run "echo absolutely | fence_ack_manual n2".
-func TestFenceAckManualFace(t *testing.T) {
+func TestFenceAckManualCommand(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		stdin, args string
@@ -276,7 +276,7 @@ func TestConfirmOnTerminal(t *testing.T) {
 }
 
 // Color is used only on a terminal, and only if the user has not turned it off.
-func TestColour(t *testing.T) {
+func TestColor(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	for _, c := range []struct {
@@ -308,12 +308,12 @@ func TestCompat(t *testing.T) {
 	t.Parallel()
 	var ran []string
 	o := func(out *bytes.Buffer) IO {
-		return IO{In: strings.NewReader(""), Out: out, Err: out, Faces: []Face{
-			{Name: "old_a", Of: "clusteradm", Short: "a", Main: func(n string, args []string, _ io.Reader, _, _ io.Writer) int {
+		return IO{In: strings.NewReader(""), Out: out, Err: out, CompatCommands: []CompatCommand{
+			{Name: "old_a", Binary: "clusteradm", Short: "a", Main: func(n string, args []string, _ io.Reader, _, _ io.Writer) int {
 				ran = append([]string{n}, args...)
 				return 7
 			}},
-			{Name: "old_b", Of: "clusteradm", Short: "b"},
+			{Name: "old_b", Binary: "clusteradm", Short: "b"},
 		}}
 	}
 	var out bytes.Buffer

@@ -98,8 +98,8 @@ func (a *app) fsUmountCmd() *cobra.Command {
 	return c
 }
 
-// look opens the filesystem on a device or at a mount point read-only, and calls f with it.
-func look(ctx context.Context, target string, f func(*gfsfs.FS) error) error {
+// withFilesystem opens the filesystem on a device or at a mount point read-only, and calls f with it.
+func withFilesystem(ctx context.Context, target string, f func(*gfsfs.FS) error) error {
 	d, err := gfs.Open(ctx, target, false)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ type FSUsage struct {
 func (a *app) fsDfCmd() *cobra.Command {
 	c := a.verb("df TARGET", "Show the size and free space of a GFS2 filesystem", func(ctx context.Context, args []string) error {
 		var u tool.Usage
-		err := look(ctx, args[0], func(f *gfsfs.FS) (err error) {
+		err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) (err error) {
 			u, err = tool.ReadUsage(f)
 			return err
 		})
@@ -179,7 +179,7 @@ func journalState(f *gfsfs.FS, n int) string {
 func (a *app) fsJournalsCmd() *cobra.Command {
 	c := a.verb("journals TARGET", "List the journals of a GFS2 filesystem and show which need to be replayed", func(ctx context.Context, args []string) error {
 		l := api.List[FSJournal]{}
-		err := look(ctx, args[0], func(f *gfsfs.FS) error {
+		err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) error {
 			n, err := f.Journals()
 			for i := 0; i < n && err == nil; i++ {
 				var ip *gfsfs.Inode

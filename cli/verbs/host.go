@@ -53,7 +53,7 @@ func allowedVolumes(h api.Host) string {
 func volumeWords(c *cobra.Command, flag string, names []string) (api.Words, error) {
 	invalid := func(name string) bool { return name == "" || strings.ContainsAny(name, " \t") }
 	if c.Flags().Changed(flag) && (len(names) == 0 || slices.ContainsFunc(names, invalid)) {
-		return "", usagef("clusteradm volume list", "%s: --%s needs the name of a volume", what(c), flag)
+		return "", usagef("clusteradm volume list", "%s: --%s needs the name of a volume", commandName(c), flag)
 	}
 	return api.WordsOf(names...), nil
 }
@@ -115,7 +115,7 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			// response to be lost.
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.timeout)
 			defer cancel()
-			_, err = createToken(what(c), name, file, func(csr string) (api.HostToken, error) {
+			_, err = createToken(commandName(c), name, file, func(csr string) (api.HostToken, error) {
 				q := api.HostCreate{Name: name, CSR: csr, ValidFor: valid.Duration}
 				if words != "" {
 					q.Volumes = &words

@@ -9,7 +9,7 @@ import (
 )
 
 func (a *app) initCmd() *cobra.Command {
-	var r restoring
+	var r restoreArgs
 	c := a.verb("init NAME", "Create a cluster on this host", func(ctx context.Context, args []string) error {
 		d, err := post[api.Done](ctx, a, api.PathInit, api.Init{Cluster: args[0]})
 		if err != nil {

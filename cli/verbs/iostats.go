@@ -29,7 +29,7 @@ func writeIO(w io.Writer, i *api.IOStats, indent string) {
 	}
 	for _, op := range []string{"read", "write", "other"} {
 		if h := i.Latency[op]; h.Count() > 0 {
-			fmt.Fprintf(w, "%s%s latency: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, lat(h.Mean()), lat(h.Quantile(0.5)), lat(h.Quantile(0.99)), lat(h.Quantile(1)))
+			fmt.Fprintf(w, "%s%s latency: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, formatLatency(h.Mean()), formatLatency(h.Quantile(0.5)), formatLatency(h.Quantile(0.99)), formatLatency(h.Quantile(1)))
 		}
 	}
 }

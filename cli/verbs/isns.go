@@ -248,7 +248,7 @@ in to.`
 func atLeast(words ...string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		if len(args) < len(words) {
-			return usagef(c.CommandPath()+" --help", "%s: missing %s", what(c), strings.Join(words[len(args):], " "))
+			return usagef(c.CommandPath()+" --help", "%s: missing %s", commandName(c), strings.Join(words[len(args):], " "))
 		}
 		return nil
 	}

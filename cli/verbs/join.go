@@ -54,7 +54,7 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 		token, err = a.readToken(file)
 	case token != "":
 	case terminal != nil && isTerminal(a.In):
-		token, err = a.hidden(ctx, terminal, "token (from \"clusteradm token create\" on a member): ")
+		token, err = a.readHidden(ctx, terminal, "token (from \"clusteradm token create\" on a member): ")
 		token = strings.TrimSpace(token)
 	default:
 		err = usagef("clusteradm join "+addr+" --token-file FILE", "join: no token was given, and standard input is not a terminal")
@@ -92,7 +92,7 @@ func splitJoin(s string) (token, addr string, err error) {
 func (a *app) readToken(file string) (string, error) {
 	b, err := a.readInput(file, textfile.MaxSecret)
 	if err != nil {
-		return "", unread("join: read the token", err)
+		return "", fileError("join: read the token", err)
 	}
 	text, err := textfile.Decode(b)
 	if err != nil {

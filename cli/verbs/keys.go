@@ -44,7 +44,7 @@ invalidates the tokens of hosts.`
 		if a.addr != "" {
 			return usagef("", "%s: --addr is not supported, because the rotation invalidates the certificate in --certs; run the command on a node", name)
 		}
-		a.listEnded(c.Context())
+		a.listInvalidated(c.Context())
 		const what = "replace the cluster's keys, and invalidate all join tokens and all user and administrator certificates"
 		if err := a.confirm(c.Context(), what); err != nil {
 			return err
@@ -126,8 +126,8 @@ func waitsFor(k api.KeyChange) string {
 	return ": it is waiting for " + strings.Join(s, ", ")
 }
 
-// listEnded prints the credentials that a rotation will invalidate.
-func (a *app) listEnded(ctx context.Context) {
+// listInvalidated prints the credentials that a rotation will invalidate.
+func (a *app) listInvalidated(ctx context.Context) {
 	if a.format == "json" || a.format == "yaml" {
 		return
 	}

@@ -44,10 +44,10 @@ func parseLabels(c *cobra.Command, args []string) (api.Labels, error) {
 	for _, arg := range args {
 		key, value, ok := strings.Cut(arg, "=")
 		if !ok {
-			return nil, usagef(c.CommandPath()+" --help", "%s: invalid label %q: must be KEY=VALUE", what(c), arg)
+			return nil, usagef(c.CommandPath()+" --help", "%s: invalid label %q: must be KEY=VALUE", commandName(c), arg)
 		}
 		if _, twice := labels[key]; twice {
-			return nil, usagef(c.CommandPath()+" --help", "%s: label %q is given twice", what(c), key)
+			return nil, usagef(c.CommandPath()+" --help", "%s: label %q is given twice", commandName(c), key)
 		}
 		labels[key] = value
 	}

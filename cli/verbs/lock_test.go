@@ -116,7 +116,7 @@ func TestLocksAreShown(t *testing.T) {
 }
 
 // Nested commands can deadlock too, although each of them takes only one lock.
-func TestNestedCommandsInACircle(t *testing.T) {
+func TestDeadlockOfNestedCommands(t *testing.T) {
 	t.Parallel()
 	use := func(lock, node string, pid int, what string, held, wants dlm.Mode) lockUse {
 		return lockUse{Lock: lock, Node: node, PID: pid, What: what, Holder: dlm.Holder{Node: node, Client: uint32(pid), Held: held, Wants: wants}}

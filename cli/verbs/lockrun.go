@@ -54,7 +54,7 @@ and excludes EX. The modes PW, CW, CR and NL work as in the Linux kernel's DLM.`
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		l := lockrun.Lock{Socket: a.lockSocket(), Space: space, Wait: lockrun.Forever, Answer: a.timeout}
+		l := lockrun.Lock{Socket: a.lockSocket(), Space: space, Wait: lockrun.Forever, ResponseTimeout: a.timeout}
 		if c.Flags().Changed("wait") {
 			l.Wait = wait
 		}
@@ -143,7 +143,7 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 		case len(e.Waits) > 0:
 			waits = e.Waits
 			if !quiet && l.Wait != 0 {
-				fmt.Fprintf(a.Err, "waiting for lock %s: %s\n", l.Name, a.hasIt(waits))
+				fmt.Fprintf(a.Err, "waiting for lock %s: %s\n", l.Name, a.describeHolder(waits))
 			}
 		case e.Stuck && !quiet:
 			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster is not granting locks at the moment; see clusteradm status for the reason\n", l.Name)
@@ -160,15 +160,15 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 	})
 	if e := end.Error; e != nil && !(quiet && end.Status == lockrun.ExitTimeout) {
 		if end.Status == lockrun.ExitTimeout && len(waits) > 0 {
-			e = api.Errorf(e.Code, e.Next, "%s: %s", e.Message, a.hasIt(waits))
+			e = api.Errorf(e.Code, e.Next, "%s: %s", e.Message, a.describeHolder(waits))
 		}
 		a.report(e)
 	}
 	return exitStatus(end.Status)
 }
 
-// hasIt describes the client that holds a lock or requested it earlier.
-func (a *app) hasIt(all []dlm.Holder) string {
+// describeHolder describes the client that holds a lock or requested it earlier.
+func (a *app) describeHolder(all []dlm.Holder) string {
 	h := all[0]
 	s := fmt.Sprintf("%s has held it for %s", h.Node, a.ago(h.Since))
 	if h.Held == dlm.None {

@@ -33,7 +33,7 @@ func findWaits(all []lockUse) {
 	next := func(i int) (waits []int) {
 		for _, j := range behind[i] {
 			for k := range all {
-				if all[k].Holder.Wants != dlm.None && keeps(all, &all[j], &all[k]) {
+				if all[k].Holder.Wants != dlm.None && heldWhileWaiting(all, &all[j], &all[k]) {
 					waits = append(waits, k)
 				}
 			}
@@ -44,7 +44,7 @@ func findWaits(all []lockUse) {
 		if all[i].Deadlock != "" || all[i].Holder.Wants == dlm.None {
 			continue
 		}
-		circle := circleOf(i, next)
+		circle := shortestCycle(i, next)
 		var said []string
 		for _, k := range circle {
 			said = append(said, fmt.Sprintf("%s waits for %s", all[k].who(), all[k].Lock))
@@ -55,9 +55,9 @@ func findWaits(all []lockUse) {
 	}
 }
 
-// keeps reports whether the use has lasts as long as the use waits is blocked. That is the case if
+// heldWhileWaiting reports whether the use has lasts as long as the use waits is blocked. That is the case if
 // both belong to the same process, or if the process of has is running the waiting process.
-func keeps(all []lockUse, has, waits *lockUse) bool {
+func heldWhileWaiting(all []lockUse, has, waits *lockUse) bool {
 	if has.Node != waits.Node {
 		return false
 	}
@@ -77,8 +77,8 @@ func keeps(all []lockUse, has, waits *lockUse) bool {
 	return false
 }
 
-// circleOf returns the shortest cycle from i back to i, or nil if there is none.
-func circleOf(i int, next func(int) []int) []int {
+// shortestCycle returns the shortest cycle from i back to i, or nil if there is none.
+func shortestCycle(i int, next func(int) []int) []int {
 	from := map[int]int{}
 	for look := []int{i}; len(look) > 0; look = look[1:] {
 		for _, k := range next(look[0]) {

@@ -55,9 +55,9 @@ func splitLUN(s string) (iqn string, n int, err error) {
 	return s[:i], n, nil
 }
 
-// calls reports whether name refers to the target iqn, either in full or as a short name that the
+// matchesTarget reports whether name refers to the target iqn, either in full or as a short name that the
 // API accepts.
-func calls(name, iqn string) bool {
+func matchesTarget(name, iqn string) bool {
 	return iqn == name || strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)
 }
 
@@ -72,7 +72,7 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 		}
 		i := slices.IndexFunc(all, func(l api.LUN) bool { return l.Target == iqn && l.LUN == n })
 		if i < 0 {
-			i = slices.IndexFunc(all, func(l api.LUN) bool { return calls(iqn, l.Target) && l.LUN == n })
+			i = slices.IndexFunc(all, func(l api.LUN) bool { return matchesTarget(iqn, l.Target) && l.LUN == n })
 		}
 		if i < 0 {
 			return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: %s has no LUN %d", verb, iqn, n)
@@ -83,7 +83,7 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	var hits []api.LUN
 	var names []string
 	for _, l := range all {
-		if l.Volume == name && (target == "" || calls(target, l.Target)) {
+		if l.Volume == name && (target == "" || matchesTarget(target, l.Target)) {
 			hits, names = append(hits, l), append(names, lunName(l))
 		}
 	}

@@ -202,7 +202,7 @@ func (a *app) printSample(s lunSample, first bool) error {
 	}
 	tty := isTerminal(a.Out)
 	at := s.Time.UTC().Format("15:04:05Z")
-	t := &table{colours: a.colours(a.Out)}
+	t := &table{colors: a.colors(a.Out)}
 	if !tty {
 		t.head("TIME", false, false)
 	}
@@ -222,7 +222,7 @@ func (a *app) printSample(s lunSample, first bool) error {
 			row = append(row, at)
 		}
 		row = append(row, l.Node, l.Target, strconv.Itoa(l.LUN), l.Volume, rate(l.IOPS), rate(l.ReadIOPS), rate(l.WriteIOPS),
-			rate(l.ReadBytes/1e6), rate(l.WriteBytes/1e6), lat(l.P50NS), lat(l.P99NS), strconv.FormatUint(l.QueueDepth, 10), rate(l.Errors))
+			rate(l.ReadBytes/1e6), rate(l.WriteBytes/1e6), formatLatency(l.P50NS), formatLatency(l.P99NS), strconv.FormatUint(l.QueueDepth, 10), rate(l.Errors))
 		if a.format == "wide" {
 			row = append(row, strconv.Itoa(l.Sessions))
 		}
@@ -263,8 +263,8 @@ func rate(v float64) string {
 	return strconv.FormatFloat(v, 'f', 0, 64)
 }
 
-// lat formats a latency, or returns "-" for 0.
-func lat(d time.Duration) string {
+// formatLatency formats a latency, or returns "-" for 0.
+func formatLatency(d time.Duration) string {
 	switch {
 	case d == 0:
 		return "-"

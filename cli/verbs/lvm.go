@@ -42,7 +42,7 @@ func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			args, env := a.ownSocket(args)
 			x := lvm.App{In: a.In, Out: a.Out, Err: a.Err, Env: env, Now: a.Now}
-			if st := x.Run(c.Context(), f.Name, jsonAsEverywhere(args)); st != 0 {
+			if st := x.Run(c.Context(), f.Name, translateJSONFlag(args)); st != 0 {
 				return exitStatus(st)
 			}
 			return nil
@@ -79,7 +79,7 @@ func (a *app) ownSocket(args []string) (rest []string, env func(string) string) 
 	return args, a.Env
 }
 
-func jsonAsEverywhere(args []string) []string {
+func translateJSONFlag(args []string) []string {
 	args = slices.Clone(args)
 	for i, s := range args {
 		switch {

@@ -237,9 +237,9 @@ to a command that is reading (PR) or changing (EX) the volume group.`
 	return a.group(&cobra.Command{Use: "lvm", Short: "Manage cluster locking for LVM2 on this host"}, enable, disable, status, locks)
 }
 
-// LVMConfFace implements the compatibility command lvmconf, which was used to prepare hosts for
+// LVMConfMain implements the compatibility command lvmconf, which was used to prepare hosts for
 // clvmd.
-func LVMConfFace(ctx context.Context, args []string, o IO) int {
+func LVMConfMain(ctx context.Context, args []string, o IO) int {
 	a := newApp("lvmconf", o)
 	defer a.close()
 	given := args

@@ -148,7 +148,7 @@ func TestLVMConf(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		env := h.env()
-		code := LVMConfFace(t.Context(), strings.Fields(x.args), IO{Out: &out, Err: &out, Env: func(k string) string { return env[k] }, Now: time.Now})
+		code := LVMConfMain(t.Context(), strings.Fields(x.args), IO{Out: &out, Err: &out, Env: func(k string) string { return env[k] }, Now: time.Now})
 		if code != x.code || !strings.Contains(out.String(), x.says) {
 			t.Errorf("lvmconf %s: %d %s", x.args, code, out.String())
 		}

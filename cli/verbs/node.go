@@ -57,7 +57,7 @@ func (a *app) nodeView() view[api.Node] {
 			if len(n.Workers) == 0 {
 				return
 			}
-			t := &table{colours: a.colours(a.Out)}
+			t := &table{colors: a.colors(a.Out)}
 			t.head("WORKER", false, false)
 			t.head("STATE", false, true)
 			t.head("PID", true, false)

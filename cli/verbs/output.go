@@ -55,18 +55,18 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 	}
 	if len(l.Items) == 0 {
 		if l.Stale {
-			fmt.Fprintf(a.Err, "this node knows of no %s, but the cluster may have some\n", several(v.kind))
+			fmt.Fprintf(a.Err, "this node knows of no %s, but the cluster may have some\n", pluralKind(v.kind))
 			return nil
 		}
-		fmt.Fprintf(a.Err, "no %s\n", several(v.kind))
+		fmt.Fprintf(a.Err, "no %s\n", pluralKind(v.kind))
 		return nil
 	}
 	tableOf(a, l.Items, v).write(a.Out, "")
 	return nil
 }
 
-// several converts a document kind to plural words, for example "FenceDevice" to "fence devices".
-func several(kind string) string {
+// pluralKind converts a document kind to plural words, for example "FenceDevice" to "fence devices".
+func pluralKind(kind string) string {
 	var words []string
 	begin := 0
 	for i := 1; i <= len(kind); i++ {
@@ -84,7 +84,7 @@ func several(kind string) string {
 }
 
 func tableOf[T any](a *app, items []T, v view[T]) *table {
-	t := &table{colours: a.colours(a.Out)}
+	t := &table{colors: a.colors(a.Out)}
 	for _, c := range v.cols {
 		if !c.wide || a.format == "wide" {
 			t.head(c.head, c.right, c.state)
@@ -112,7 +112,7 @@ func printOne[T any](a *app, it T, v view[T]) error {
 		return nil
 	}
 	var f fields
-	f.colours = a.colours(a.Out)
+	f.colors = a.colors(a.Out)
 	for _, c := range v.cols {
 		f.add(strings.ToLower(c.head), c.cell(it), c.state)
 	}

@@ -131,20 +131,20 @@ func statusPart[T any](a *app, rows []T, health func(T) api.Health) (show []T, l
 	rank := []api.Health{api.HealthFaulted, api.HealthNoQuorum, api.HealthDegraded}
 	sorted := slices.Clone(rows)
 	slices.SortStableFunc(sorted, func(a, b T) int {
-		return place(rank, health(a)) - place(rank, health(b))
+		return rankOf(rank, health(a)) - rankOf(rank, health(b))
 	})
 	return sorted[:statusRows], len(rows) - statusRows
 }
 
-// more prints the number of omitted rows and the command that lists them.
-func more(w io.Writer, left int, command string) {
+// printOmitted prints the number of omitted rows and the command that lists them.
+func printOmitted(w io.Writer, left int, command string) {
 	if left > 0 {
 		fmt.Fprintf(w, "  and %d more: %s\n", left, command)
 	}
 }
 
-// place returns the index of h in rank, or len(rank) if h is not in it.
-func place(rank []api.Health, h api.Health) int {
+// rankOf returns the index of h in rank, or len(rank) if h is not in it.
+func rankOf(rank []api.Health, h api.Health) int {
 	if i := slices.Index(rank, h); i >= 0 {
 		return i
 	}

@@ -50,14 +50,14 @@ func statusView() view[api.Volume] {
 		more: func(w io.Writer, a *app, v api.Volume) {
 			fmt.Fprintln(w)
 			tableOf(a, v.Members, replicaView()).write(w, "")
-			writeLacks(w, v.Members)
+			writeMissingData(w, v.Members)
 		},
 	}
 }
 
-// writeLacks prints what each replica of a volume that is down is missing, and which replicas are
+// writeMissingData prints what each replica of a volume that is down is missing, and which replicas are
 // newer.
-func writeLacks(w io.Writer, copies []api.Replica) {
+func writeMissingData(w io.Writer, copies []api.Replica) {
 	for _, m := range copies {
 		if m.Lacks == "" {
 			continue
@@ -380,7 +380,7 @@ func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v
 	}
 	fmt.Fprintf(a.Err, "volume %s, epoch %d; in sync: %s\n\n", clean(v.Name), v.Epoch, clean(join(v.ISR)))
 	tableOf(a, v.Members, replicaView()).write(a.Err, "")
-	writeLacks(a.Err, v.Members)
+	writeMissingData(a.Err, v.Members)
 	fmt.Fprintf(a.Err, "\nAll writes since the replica on %s fell behind will be lost permanently, including all data\nthat only the other replicas have. Type the name of the volume to continue: ", clean(q.Node))
 	word, err := readLine(ctx, a.In)
 	if err != nil && word == "" {

@@ -45,10 +45,10 @@ func rollbackFlags(o api.RollbackOptions) (flags string) {
 	return flags
 }
 
-// warnOf prints the risks of a rollback before it begins, and returns them for api.Done.Warning. A
+// warnOfRisks prints the risks of a rollback before it begins, and returns them for api.Done.Warning. A
 // script that requests JSON or YAML gets them only in that field, because it may parse standard
 // error.
-func (a *app) warnOf(risks []string) string {
+func (a *app) warnOfRisks(risks []string) string {
 	for _, r := range risks {
 		if isTerminal(a.In) || a.format != "json" && a.format != "yaml" {
 			fmt.Fprintln(a.Err, "warning: "+clean(r))

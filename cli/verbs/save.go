@@ -68,21 +68,21 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-// restoring holds the arguments of clusteradm init --restore.
-type restoring struct {
+// restoreArgs holds the arguments of clusteradm init --restore.
+type restoreArgs struct {
 	file, passphrase, reset string
 	options                 api.RollbackOptions
 }
 
 const restoreName = "init --restore"
 
-func (a *app) restore(ctx context.Context, r restoring) error {
+func (a *app) restore(ctx context.Context, r restoreArgs) error {
 	if a.addr != "" {
 		return usagef("", "%s: --addr is not supported; run the command on the node itself", restoreName)
 	}
 	b, err := textfile.ReadFile(r.file, api.MaxSaved)
 	if err != nil {
-		return unread(restoreName, err)
+		return fileError(restoreName, err)
 	}
 	phrase, err := a.passphrase(ctx, r.passphrase)
 	if err != nil {
@@ -99,7 +99,7 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 	q.Lost = p.Lost
 	var warning string
 	if p.Lives == "" {
-		warning = a.warnOf(restoreRisks(p, r.options))
+		warning = a.warnOfRisks(restoreRisks(p, r.options))
 	}
 	if lost := p.Confirmation(); lost != "" {
 		fmt.Fprintf(a.Err, "cluster %s, saved on %s\n", clean(p.Cluster), p.Saved.UTC().Format(time.DateTime)+"Z")
@@ -124,7 +124,7 @@ func (a *app) restore(ctx context.Context, r restoring) error {
 // passphrase reads an existing passphrase, so it prompts only once.
 func (a *app) passphrase(ctx context.Context, file string) (string, error) {
 	if f, ok := a.In.(*os.File); ok && file == "" && isTerminal(a.In) {
-		return a.hidden(ctx, f, "passphrase: ")
+		return a.readHidden(ctx, f, "passphrase: ")
 	}
 	return a.readSecret(ctx, restoreName, file)
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// SBDFace implements the compatibility command sbd. It supports sbd's device operations, with the
+// SBDMain implements the compatibility command sbd. It supports sbd's device operations, with the
 // same options and output.
-func SBDFace(ctx context.Context, args []string, o IO) int {
+func SBDMain(ctx context.Context, args []string, o IO) int {
 	return Run(ctx, "sbd", append([]string{"sbd"}, args...), o)
 }
 

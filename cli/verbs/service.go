@@ -66,7 +66,7 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 		if err != nil || done(s) {
 			return s, err
 		}
-		if idles(s) {
+		if isBlocked(s) {
 			next := cmp.Or(s.Next, "clusteradm service show "+name)
 			if s.For == api.ForNode && s.Node == "" && len(s.Failures) > 0 {
 				// The hint is "service start", which the user may have just run.
@@ -86,8 +86,8 @@ func (a *app) serviceUntil(ctx context.Context, name string, done func(api.Servi
 	}
 }
 
-// idles reports whether a service makes no progress without outside intervention.
-func idles(s api.Service) bool {
+// isBlocked reports whether a service makes no progress without outside intervention.
+func isBlocked(s api.Service) bool {
 	switch s.For {
 	case api.ForPerson, api.ForStart, api.ForThaw, api.ForUnlock, api.ForNode, api.ForVolume:
 		return true
@@ -103,7 +103,7 @@ func (a *app) serviceMove(ctx context.Context, name, node string) error {
 		return err
 	}
 	s, err := a.serviceUntil(ctx, name, func(s api.Service) bool {
-		return runs(s) && (s.Node == node || s.For == api.ForNode || s.Run != was.Run && len(s.Failures) > 0)
+		return isRunning(s) && (s.Node == node || s.For == api.ForNode || s.Run != was.Run && len(s.Failures) > 0)
 	})
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (a *app) serviceChange(ctx context.Context, name string, c api.ServiceChang
 	return a.serviceWait(ctx, name, done)
 }
 
-func runs(s api.Service) bool { return s.State == api.ServiceStarted }
+func isRunning(s api.Service) bool { return s.State == api.ServiceStarted }
 
 func (a *app) serviceCmd() *cobra.Command {
 	yes, no := true, false
@@ -148,7 +148,7 @@ func (a *app) serviceCmd() *cobra.Command {
 		return printOne(a, s, serviceView())
 	})
 	start := a.verb("start NAME", "Start a stopped service", func(ctx context.Context, args []string) error {
-		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &no}, runs)
+		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &no}, isRunning)
 	})
 	start.Long = `Start a stopped service. This also clears the record of the nodes on which the
 service has failed.`
@@ -169,7 +169,7 @@ a node returns after being offline.`
 			return err
 		}
 		return a.serviceChange(ctx, args[0], api.ServiceChange{Restart: true}, func(s api.Service) bool {
-			return runs(s) && s.Run != was.Run
+			return isRunning(s) && s.Run != was.Run
 		})
 	})
 	var off bool
@@ -194,14 +194,14 @@ Use --off to unfreeze the service.`
 		}
 		return a.printDone(d, "service "+args[0]+" is removed")
 	})
-	edit := a.patient(a.serviceEditCmd())
+	edit := a.withLongTimeout(a.serviceEditCmd())
 	names := complete(a, api.PathServices, func(s api.Service) string { return s.Name })
 	for _, c := range []*cobra.Command{show, edit, start, stop, move, restart, freeze, rm} {
 		c.ValidArgsFunction = names
 	}
-	all := []*cobra.Command{alias(list, "ls"), show, a.patient(a.serviceAddCmd()), edit, alias(start, "enable"), alias(stop, "disable"), move, restart, freeze,
+	all := []*cobra.Command{alias(list, "ls"), show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"), alias(stop, "disable"), move, restart, freeze,
 		alias(rm, "rm", "delete"), a.servicePlanCmd()}
-	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services", Aliases: []string{"services"}}, append(all, a.serviceOrders()...)...)
+	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services", Aliases: []string{"services"}}, append(all, a.serviceControlCmds()...)...)
 }
 
 func (a *app) servicePlanCmd() *cobra.Command {

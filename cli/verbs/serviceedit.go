@@ -37,7 +37,7 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		if _, err := post[api.Service](ctx, a, api.PathServices, q); err != nil {
 			return err
 		}
-		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || runs(s) })
+		err = a.serviceWait(ctx, q.Name, func(s api.Service) bool { return disabled || isRunning(s) })
 		return alsoSuggest(err, "clusteradm service remove "+q.Name+", or clusteradm service edit "+q.Name)
 	})
 	c.Long = `Add a service and start it. A service runs on one node at a time, and fails over
@@ -89,7 +89,7 @@ func (a *app) serviceEditCmd() *cobra.Command {
 		if !s.Editing || s.State == api.ServiceLost {
 			return printOne(a, s, serviceView())
 		}
-		err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return runs(s) && !s.Editing })
+		err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return isRunning(s) && !s.Editing })
 		return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
 	})
 	c.Long = `Change a service. Settings that you do not specify are kept.

@@ -11,9 +11,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// serviceOrders returns the verbs that affect all services, and the verb for a service whose node
+// serviceControlCmds returns the verbs that affect all services, and the verb for a service whose node
 // is lost.
-func (a *app) serviceOrders() []*cobra.Command {
+func (a *app) serviceControlCmds() []*cobra.Command {
 	lock := a.verb("lock", "Prevent all services from starting", func(ctx context.Context, _ []string) error {
 		return a.lockServices(ctx, true)
 	})
@@ -79,7 +79,7 @@ func (a *app) nodeStandbyCmd() *cobra.Command {
 		if off {
 			return a.printDone(d, "node "+args[0]+" can run services again")
 		}
-		stay, err := a.leftOn(ctx, args[0])
+		stay, err := a.waitForStandby(ctx, args[0])
 		if err != nil {
 			return err
 		}
@@ -103,9 +103,9 @@ Use --off to end standby. Services move back automatically only if they have
 	return c
 }
 
-// leftOn waits until a node in standby has handed over every service that another node can run, and
+// waitForStandby waits until a node in standby has handed over every service that another node can run, and
 // returns the remaining services.
-func (a *app) leftOn(ctx context.Context, node string) (stay []api.Service, err error) {
+func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Service, err error) {
 	for {
 		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)
 		if err != nil {

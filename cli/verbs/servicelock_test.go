@@ -13,7 +13,7 @@ import (
 )
 
 // The requests of "service lock" and "service release" name the operator.
-func TestOrdersNameTheirOperator(t *testing.T) {
+func TestServiceCommandsRecordOperator(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	for _, args := range [][]string{{"service", "lock"}, {"service", "release", "db", "--confirm", "n1", "--reason", "I looked"}} {

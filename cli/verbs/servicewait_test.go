@@ -11,7 +11,7 @@ import (
 )
 
 // A command does not wait for a service that needs action from the operator.
-func TestWaitsThatNeedSomebodyEnd(t *testing.T) {
+func TestWaitFailsForBlockedService(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		line string
@@ -40,7 +40,7 @@ func TestWaitsThatNeedSomebodyEnd(t *testing.T) {
 
 // A service that cannot move stays where it is and does not move later. The command reports the
 // reason.
-func TestAMoveThatCannotBe(t *testing.T) {
+func TestImpossibleMove(t *testing.T) {
 	t.Parallel()
 	before := api.Service{Name: "web", State: api.ServiceStarted, Node: "n1", Run: 4}
 	refused, back := before, before
@@ -69,7 +69,7 @@ func TestAMoveThatCannotBe(t *testing.T) {
 }
 
 // Every --if flag is sent.
-func TestPlanOfSeveral(t *testing.T) {
+func TestPlanWithSeveralEvents(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
 	f.run(t, "", "service", "plan", "--if", "n1 down", "--if", "n2 down")
@@ -79,7 +79,7 @@ func TestPlanOfSeveral(t *testing.T) {
 }
 
 // The error mentions only once that the service is disabled.
-func TestDisabledIsSaidOnce(t *testing.T) {
+func TestDisabledIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	answers := sample()
 	s := api.Service{Name: "web", State: api.ServiceDisabled, For: api.ForStart, Why: "it is disabled"}

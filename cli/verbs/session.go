@@ -45,7 +45,7 @@ func (a *app) sessionCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if note := lookingFor(l.Items); note != "" && a.format != "json" && a.format != "yaml" {
+		if note := discoveryNote(l.Items); note != "" && a.format != "json" && a.format != "yaml" {
 			fmt.Fprintln(a.Err, "note: "+note)
 		}
 		return printList(a, l, v)
@@ -92,13 +92,13 @@ func digests(s api.Session) string {
 
 func clamp(n uint64) int64 { return int64(min(n, 1<<63-1)) }
 
-// manyLook is the number of discovery sessions at which a note is printed. An initiator normally
+// manyDiscoverySessions is the number of discovery sessions at which a note is printed. An initiator normally
 // sends one query and disconnects.
-const manyLook = 16
+const manyDiscoverySessions = 16
 
-// lookingFor returns a note if many discovery sessions are open. The note names the address that
+// discoveryNote returns a note if many discovery sessions are open. The note names the address that
 // has the most.
-func lookingFor(all []api.Session) string {
+func discoveryNote(all []api.Session) string {
 	from, n, most := map[string]int{}, 0, ""
 	for _, s := range all {
 		if !s.Discovery && s.Target != "" {
@@ -113,7 +113,7 @@ func lookingFor(all []api.Session) string {
 			most = host
 		}
 	}
-	if n < manyLook {
+	if n < manyDiscoverySessions {
 		return ""
 	}
 	return fmt.Sprintf("%d discovery sessions are open, %d of them from %s", n, from[most], clean(most))

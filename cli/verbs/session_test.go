@@ -9,10 +9,10 @@ import (
 )
 
 // If many discovery sessions stay open, a note above the list names their main source.
-func TestSessionListTellsOfACrowd(t *testing.T) {
+func TestSessionListReportsManyDiscoverySessions(t *testing.T) {
 	t.Parallel()
 	list := []api.Session{sampleSess}
-	for i := range manyLook {
+	for i := range manyDiscoverySessions {
 		at := "192.0.2.9"
 		if i < 3 {
 			at = fmt.Sprintf("192.0.2.%d", 20+i)
@@ -21,10 +21,10 @@ func TestSessionListTellsOfACrowd(t *testing.T) {
 	}
 	f := newFake(t, map[string]any{"GET /v1/sessions": listOf(list...)})
 	const want = "note: 16 discovery sessions are open, 13 of them from 192.0.2.9\n"
-	if got := f.run(t, "", "session", "list"); got.err != want || strings.Count(got.out, "(discovery)") != manyLook {
+	if got := f.run(t, "", "session", "list"); got.err != want || strings.Count(got.out, "(discovery)") != manyDiscoverySessions {
 		t.Errorf("%+v", got)
 	}
-	f = newFake(t, map[string]any{"GET /v1/sessions": listOf(list[:manyLook]...)})
+	f = newFake(t, map[string]any{"GET /v1/sessions": listOf(list[:manyDiscoverySessions]...)})
 	if got := f.run(t, "", "session", "list"); got.err != "" {
 		t.Errorf("of one less it says %q", got.err)
 	}

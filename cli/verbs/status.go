@@ -136,7 +136,7 @@ func (a *app) printStatus(w io.Writer, st api.Status) error {
 // statusText prints the status in the style of zpool status: each problem with its cause and
 // remedy, followed by the components.
 func (a *app) statusText(w io.Writer, st api.Status) {
-	c := a.colours(a.Out)
+	c := a.colors(a.Out)
 	line := func(label, text string) {
 		for i, l := range strings.Split(text, "\n") {
 			if i > 0 {
@@ -184,16 +184,16 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	if len(st.Nodes) > 0 {
 		fmt.Fprint(w, "\nconfig:\n\n")
 		a.statusNodes(st.Nodes).write(w, "  ")
-		if l := byNameAlone(st.Nodes); len(l) > 0 {
+		if l := nodesWithoutCHAP(st.Nodes); len(l) > 0 {
 			fmt.Fprintf(w, "\n  nodes that log in to targets without CHAP: %s (to enable it: clusteradm node chap on --all)\n", clean(strings.Join(l, ", ")))
 		}
-		if l := looseServices(st.Nodes); len(l) > 0 {
+		if l := nodesWithoutCgroups(st.Nodes); len(l) > 0 {
 			fmt.Fprintf(w, "\n  nodes that run services without cgroups: %s (set Delegate=yes in clusterd.service)\n", clean(strings.Join(l, ", ")))
 		}
 	}
 	if len(st.Volumes) > 0 {
 		fmt.Fprintln(w)
-		t := &table{colours: c}
+		t := &table{colors: c}
 		t.head("VOLUME", false, false)
 		t.head("STATE", false, true)
 		t.head("SIZE", true, false)
@@ -205,11 +205,11 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 			t.row(v.Name, string(v.Health), size.Format(v.Size), dash(v.Primary), join(v.Replicas), dash(v.Cause))
 		}
 		t.write(w, "  ")
-		more(w, left, "clusteradm volume list")
+		printOmitted(w, left, "clusteradm volume list")
 	}
 	if luns := statusLUNs(st); len(luns) > 0 {
 		fmt.Fprintln(w)
-		t := &table{colours: c}
+		t := &table{colors: c}
 		t.head("LUN", false, false)
 		t.head("STATE", false, true)
 		t.head("VOLUME", false, false)
@@ -219,11 +219,11 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 			t.row(lunName(l), dash(string(l.State)), l.Volume, join(l.URLs))
 		}
 		t.write(w, "  ")
-		more(w, left, "clusteradm lun list")
+		printOmitted(w, left, "clusteradm lun list")
 	}
 	if len(st.Fences) > 0 {
 		fmt.Fprintln(w)
-		t := &table{colours: c}
+		t := &table{colors: c}
 		t.head("OPEN FENCE", false, false)
 		t.head("SINCE", true, false)
 		t.head("WAITING FOR", false, false)
@@ -235,9 +235,9 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	fmt.Fprintf(w, "\nerrors: %s\n", problemCount(problems))
 }
 
-// byNameAlone returns the nodes whose initiators do not need their own CHAP secret. Only the
+// nodesWithoutCHAP returns the nodes whose initiators do not need their own CHAP secret. Only the
 // initiator name and fencing keep out a client that uses such a name, or an old kernel of the node.
-func byNameAlone(nodes []api.Node) (out []string) {
+func nodesWithoutCHAP(nodes []api.Node) (out []string) {
 	for _, n := range nodes {
 		if n.Initiator != "" && !n.CHAP && n.State != api.NodeLeft {
 			out = append(out, n.Name)
@@ -246,9 +246,9 @@ func byNameAlone(nodes []api.Node) (out []string) {
 	return out
 }
 
-// looseServices returns the nodes that cannot stop a service after its supervisor was killed,
+// nodesWithoutCgroups returns the nodes that cannot stop a service after its supervisor was killed,
 // because their worker has no cgroups. Such a node is fenced instead.
-func looseServices(nodes []api.Node) (out []string) {
+func nodesWithoutCgroups(nodes []api.Node) (out []string) {
 	for _, n := range nodes {
 		if w, runs := n.Workers["services"]; runs && w.PID != 0 && !w.Cgroups {
 			out = append(out, n.Name)

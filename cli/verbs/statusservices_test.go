@@ -14,7 +14,7 @@ func TestWhereServicesHaveNoCgroups(t *testing.T) {
 		{Name: "n3", Workers: map[string]api.Worker{"services": {State: "down"}}}, // cgroup support is unknown
 		{Name: "n4", Workers: map[string]api.Worker{"storage": {PID: 7}}},
 	}
-	if got := looseServices(nodes); !slices.Equal(got, []string{"n2"}) {
+	if got := nodesWithoutCgroups(nodes); !slices.Equal(got, []string{"n2"}) {
 		t.Errorf("services without cgroups on %v", got)
 	}
 }

@@ -15,11 +15,11 @@ import (
 // table aligns columns. It does not use text/tabwriter, which counts the bytes of color codes as
 // width.
 type table struct {
-	colours colours
-	heads   []string
-	right   []bool
-	state   []bool
-	rows    [][]string
+	colors colors
+	heads  []string
+	right  []bool
+	state  []bool
+	rows   [][]string
 }
 
 func (t *table) head(name string, right, state bool) {
@@ -54,9 +54,9 @@ func (t *table) write(w io.Writer, indent string) {
 			text := c
 			switch {
 			case head:
-				text = t.colours.paint(bold, c)
+				text = t.colors.paint(bold, c)
 			case t.state[i]:
-				text = t.colours.paint(toneOf(c), c)
+				text = t.colors.paint(toneOf(c), c)
 			}
 			if t.right[i] {
 				b.WriteString(pad + text)
@@ -84,10 +84,10 @@ func clean(s string) string { return printable.Line(s) }
 
 // fields prints "name: value" lines with the values aligned.
 type fields struct {
-	colours colours
-	names   []string
-	values  []string
-	state   []bool
+	colors colors
+	names  []string
+	values []string
+	state  []bool
 }
 
 func (f *fields) add(name, value string, state bool) {
@@ -104,7 +104,7 @@ func (f *fields) write(w io.Writer) {
 	for i, n := range f.names {
 		v := f.values[i]
 		if f.state[i] {
-			v = f.colours.paint(toneOf(v), v)
+			v = f.colors.paint(toneOf(v), v)
 		}
 		fmt.Fprintf(w, "%s:%s %s\n", n, strings.Repeat(" ", width-len(n)), v)
 	}
@@ -134,20 +134,20 @@ func toneOf(s string) tone {
 	return none
 }
 
-// colours is true if the output is colored.
-type colours bool
+// colors is true if the output is colored.
+type colors bool
 
-func (c colours) paint(t tone, s string) string {
+func (c colors) paint(t tone, s string) string {
 	if !c || t == none || s == "" {
 		return s
 	}
 	return "\x1b[" + string(t) + "m" + s + "\x1b[0m"
 }
 
-// colours reports whether output to w is colored. Colors are used only on a terminal
+// colors reports whether output to w is colored. Colors are used only on a terminal
 // (https://no-color.org/).
-func (a *app) colours(w io.Writer) colours {
-	return colours(!a.noColor && a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb" && isTerminal(w))
+func (a *app) colors(w io.Writer) colors {
+	return colors(!a.noColor && a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb" && isTerminal(w))
 }
 
 // isTerminal reports whether v is an open terminal.

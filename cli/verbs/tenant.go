@@ -45,14 +45,14 @@ func quotaFlag(c *cobra.Command) func() (int64, error) {
 		}
 		const want = "must be a size above 0 such as 10T, or none"
 		if *text == "" {
-			return 0, usagef(c.CommandPath()+" --help", "%s: --quota %s", what(c), want)
+			return 0, usagef(c.CommandPath()+" --help", "%s: --quota %s", commandName(c), want)
 		}
 		n, err := size.Parse(*text)
 		if err != nil {
-			return 0, usagef("", "%s: --quota: %v", what(c), err)
+			return 0, usagef("", "%s: --quota: %v", commandName(c), err)
 		}
 		if n <= 0 {
-			return 0, usagef("", "%s: --quota %s", what(c), want)
+			return 0, usagef("", "%s: --quota %s", commandName(c), want)
 		}
 		return n, nil
 	}

@@ -41,7 +41,7 @@ func roleFlag(c *cobra.Command) func() (api.Role, error) {
 	return func() (api.Role, error) {
 		role := api.Role(strings.ToLower(*text))
 		if !role.Includes(api.RoleViewer) {
-			return "", usagef(c.CommandPath()+" --help", "%s: --role must be viewer, operator or admin", what(c))
+			return "", usagef(c.CommandPath()+" --help", "%s: --role must be viewer, operator or admin", commandName(c))
 		}
 		return role, nil
 	}

@@ -480,7 +480,7 @@ func TestEmptyLists(t *testing.T) {
 	t.Parallel()
 	for kind, want := range map[string]string{"Volume": "volumes", "FenceDevice": "fence devices",
 		"FenceMethods": "fence methods", "LUN": "LUNs", "ISNSClient": "ISNS clients", "LVMStatus": "LVM status"} {
-		if got := several(kind); got != want {
+		if got := pluralKind(kind); got != want {
 			t.Errorf("%s: %q, want %q", kind, got, want)
 		}
 	}

@@ -162,9 +162,9 @@ const minReplicasHelp = "create the volume as long as this many of its nodes are
 func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool) error {
 	switch {
 	case *replicas < 1:
-		return usagef("", "%s: invalid --replicas %d: must be at least 1", what(c), *replicas)
+		return usagef("", "%s: invalid --replicas %d: must be at least 1", commandName(c), *replicas)
 	case c.Flags().Changed("min-replicas") && (least < 1 || least > *replicas):
-		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d", what(c), least, *replicas)
+		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d", commandName(c), least, *replicas)
 	case ifNotExists && !c.Flags().Changed("replicas"):
 		*replicas = 0
 	}
@@ -176,7 +176,7 @@ func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool)
 func refuseEmptyFlags(c *cobra.Command, names ...string) error {
 	for _, name := range names {
 		if f := c.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
-			return usagef(c.CommandPath()+" --help", "%s: --%s is empty", what(c), name)
+			return usagef(c.CommandPath()+" --help", "%s: --%s is empty", commandName(c), name)
 		}
 	}
 	return nil

@@ -21,14 +21,14 @@ import (
 type keeper struct {
 	lock    Lock
 	command []string
-	say     func(Event)
+	send    func(Event)
 	signals chan syscall.Signal // forwarded by the runner, or received directly
 	gone    chan struct{}       // closed when the runner has exited
 }
 
 // IsKeeper reports whether this process is a keeper, given its arguments without argv[0].
 func IsKeeper(args []string) bool {
-	return os.Getenv(envChannel) != "" && slices.Equal(args, KeeperWords)
+	return os.Getenv(envChannel) != "" && slices.Equal(args, KeeperArgs)
 }
 
 // Keep is the main function of the keeper process. It returns the exit status, which the runner
@@ -53,14 +53,14 @@ func Keep() int {
 	for _, word := range k.lock.Command {
 		k.command = append(k.command, string(word))
 	}
-	k.say = func(e Event) { _ = out.Encode(e) } // hear detects a runner that has exited
-	go k.hear(in)
-	k.say(Event{End: k.run()})
+	k.send = func(e Event) { _ = out.Encode(e) } // receiveSignals detects a runner that has exited
+	go k.receiveSignals(in)
+	k.send(Event{End: k.run()})
 	return 0
 }
 
-// hear collects signals until the runner exits.
-func (k *keeper) hear(in *json.Decoder) {
+// receiveSignals collects signals until the runner exits.
+func (k *keeper) receiveSignals(in *json.Decoder) {
 	c := make(chan os.Signal, 8)
 	notify(c)
 	go func() {
@@ -69,7 +69,7 @@ func (k *keeper) hear(in *json.Decoder) {
 		}
 	}()
 	for {
-		var o order
+		var o signalRequest
 		if in.Decode(&o) != nil {
 			close(k.gone)
 			return
@@ -81,9 +81,9 @@ func (k *keeper) hear(in *json.Decoder) {
 func (k *keeper) run() *End {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	got := make(chan taken)
-	go func() { got <- k.take(ctx) }()
-	var t taken
+	got := make(chan acquireResult)
+	go func() { got <- k.acquire(ctx) }()
+	var t acquireResult
 	var ended *End
 	for t.grant == nil && t.end == nil {
 		select {
@@ -115,7 +115,7 @@ const checkInterval = 50 * time.Millisecond
 // hold runs the command and returns when no process of the job is left.
 func (k *keeper) hold(g *grant) *End {
 	if text := g.warning(); text != "" {
-		k.say(Event{Warning: text})
+		k.send(Event{Warning: text})
 	}
 	// The keeper may have been paused since the grant, and a clusterd shutdown does not wait for a
 	// job that has not started.
@@ -149,11 +149,11 @@ func (k *keeper) hold(g *grant) *End {
 				return &End{Status: status}
 			}
 		case <-tell:
-			k.say(Event{Left: f.Left()})
+			k.send(Event{Left: f.Left()})
 		case s := <-k.signals:
 			f.Signal(s)
 		case <-k.gone:
-			end(f)
+			killTree(f)
 			return &End{Status: ExitFailed}
 		case <-check.C:
 			lost = g.expired()
@@ -168,13 +168,13 @@ func (k *keeper) hold(g *grant) *End {
 			}
 		}
 	}
-	end(f)
+	killTree(f)
 	return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was killed: %v", k.lock.Name, lost)}
 }
 
-// end kills the whole process tree. It retries indefinitely, because no other process would finish
+// killTree kills the whole process tree. It retries indefinitely, because no other process would finish
 // the work.
-func end(f *supervisor.Family) {
+func killTree(f *supervisor.Family) {
 	for {
 		if left, err := f.End(killTime); err == nil && len(left) == 0 {
 			return

@@ -36,20 +36,20 @@ const Forever = time.Duration(-1)
 
 // Lock specifies the lock to acquire and how long to wait for it.
 type Lock struct {
-	Socket string        `json:"socket"` // of the lock manager
-	Space  string        `json:"space"`
-	Name   string        `json:"name"`
-	Mode   dlm.Mode      `json:"mode"`
-	Wait   time.Duration `json:"wait_ns"`   // time to wait while others hold the lock, or Forever
-	Answer time.Duration `json:"answer_ns"` // time limit for the lock manager to respond
-	Path   string        `json:"path"`      // of the command
-	Group  int           `json:"group"`     // process group of the command
+	Socket          string        `json:"socket"` // of the lock manager
+	Space           string        `json:"space"`
+	Name            string        `json:"name"`
+	Mode            dlm.Mode      `json:"mode"`
+	Wait            time.Duration `json:"wait_ns"`   // time to wait while others hold the lock, or Forever
+	ResponseTimeout time.Duration `json:"answer_ns"` // time limit for the lock manager to respond
+	Path            string        `json:"path"`      // of the command
+	Group           int           `json:"group"`     // process group of the command
 
 	Command [][]byte `json:"command"` // Command holds the arguments as bytes, because they need not be UTF-8.
 }
 
-// order is a message that the runner sends to the keeper after the Lock.
-type order struct {
+// signalRequest is a message that the runner sends to the keeper after the Lock.
+type signalRequest struct {
 	Signal int `json:"signal"`
 }
 
@@ -127,7 +127,7 @@ func refused(l Lock, err error) *End {
 		return &End{status, api.Errorf(api.CodeTimeout, "clusteradm lock spaces",
 			"timed out waiting for lock %s: %s", name, NotOpen(l.Space))}
 	}
-	if errors.Is(err, errTaken) {
+	if errors.Is(err, errHeld) {
 		return &End{ExitTimeout, api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "timed out waiting for lock %s", name)}
 	}
 	return &End{ExitFailed, Explain(err)}

@@ -53,7 +53,7 @@ user name and --reason are recorded permanently in "clusteradm fence history".`
 		if err != nil {
 			return err
 		}
-		warning := a.warnOf(forceRisks(p, options))
+		warning := a.warnOfRisks(forceRisks(p, options))
 		again := name + rollbackFlags(options)
 		if reason != "" {
 			again += " --reason " + shellQuoted(reason)

@@ -10,7 +10,7 @@ import (
 
 // Control characters in untrusted names and texts never reach the terminal, in any command, format
 // or error.
-func TestForeignNamesStayText(t *testing.T) {
+func TestUntrustedNamesAreEscaped(t *testing.T) {
 	t.Parallel()
 	answers := sample()
 	for line, v := range answers {
