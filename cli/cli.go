@@ -52,55 +52,69 @@ func signals() (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 }
 
-// compatCommands lists the compatibility commands, which are the names that a link to one of our binaries
-// may have.
+// compatCommands lists the compatibility commands, which are the names that a link to one of our
+// binaries may have.
 var compatCommands = allCompatCommands()
 
 func allCompatCommands() []verbs.CompatCommand {
 	l := []verbs.CompatCommand{
-		{Name: "fence_ack_manual", Binary: "clusteradm", Short: "Confirm that you have reset a lost node (from cman)", Main: fenceAck},
-		{Name: "fence_manual", Binary: "clusteradm", Short: "Confirm that you have reset a lost node; without arguments, run as a fence agent that waits for this confirmation", Main: fenceManual},
-		{Name: "fence_clusterd", Binary: "clusteradm", Short: "Revoke a node's access to the cluster's targets (fence agent for Pacemaker and others)", Main: fenceClusterd},
+		{Name: "fence_ack_manual", Binary: "clusteradm", Short: "Confirm that you have reset a lost node (from cman)",
+			Main: fenceAck},
+		{Name: "fence_manual", Binary: "clusteradm",
+			Short: "Confirm that you have reset a lost node; without arguments, " +
+				"run as a fence agent that waits for this confirmation", Main: fenceManual},
+		{Name: "fence_clusterd", Binary: "clusteradm",
+			Short: "Revoke a node's access to the cluster's targets (fence agent for Pacemaker and others)",
+			Main:  fenceClusterd},
 	}
-	l = append(l, verbs.CompatCommand{Name: "sbd", Binary: "clusteradm", Short: "Manage SBD devices: create, list, dump, message and allocate (from sbd)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-		ctx, stop := signals()
-		defer stop()
-		return verbs.SBDMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
-	}})
-	l = append(l, verbs.CompatCommand{Name: "lvmconf", Binary: "clusteradm", Short: "Enable or disable cluster locking with --enable-cluster or --disable-cluster (from lvm2)", Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-		ctx, stop := signals()
-		defer stop()
-		return verbs.LVMConfMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
-	}})
+	l = append(l, verbs.CompatCommand{Name: "sbd", Binary: "clusteradm",
+		Short: "Manage SBD devices: create, list, dump, message and allocate (from sbd)",
+		Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+			ctx, stop := signals()
+			defer stop()
+			return verbs.SBDMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
+		}})
+	l = append(l, verbs.CompatCommand{Name: "lvmconf", Binary: "clusteradm",
+		Short: "Enable or disable cluster locking with --enable-cluster or --disable-cluster (from lvm2)",
+		Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+			ctx, stop := signals()
+			defer stop()
+			return verbs.LVMConfMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
+		}})
 	for _, f := range cman.Faces() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short, Main: cman.Main})
 	}
 	for _, f := range tgt.Faces() {
-		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short, Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-			ctx, stop := signals()
-			defer stop()
-			return f.Main(ctx, args, tgt.IO{In: stdin, Out: stdout, Err: stderr})
-		}})
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short,
+			Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+				ctx, stop := signals()
+				defer stop()
+				return f.Main(ctx, args, tgt.IO{In: stdin, Out: stdout, Err: stderr})
+			}})
 	}
 	for _, f := range lvm.Faces() {
-		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: verbs.Capitalize(f.Short) + " (from lvm2)", SkipLinkIfInstalled: true, Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-			ctx, stop := signals()
-			defer stop()
-			return (&lvm.App{In: stdin, Out: stdout, Err: stderr}).Run(ctx, name, args)
-		}})
+		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm",
+			Short: verbs.Capitalize(f.Short) + " (from lvm2)", SkipLinkIfInstalled: true,
+			Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+				ctx, stop := signals()
+				defer stop()
+				return (&lvm.App{In: stdin, Out: stdout, Err: stderr}).Run(ctx, name, args)
+			}})
 	}
 	for _, f := range []struct {
 		name, short string
 		main        func(context.Context, []string, iscsiadm.IO) int
 	}{
 		{"iscsiadm", "Manage iSCSI sessions on a host without a kernel initiator (from open-iscsi)", iscsiadm.Main},
-		{"iscsi-iname", "Generate an initiator name (from open-iscsi)", func(_ context.Context, args []string, o iscsiadm.IO) int { return iscsiadm.Iname(args, o) }},
+		{"iscsi-iname", "Generate an initiator name (from open-iscsi)",
+			func(_ context.Context, args []string, o iscsiadm.IO) int { return iscsiadm.Iname(args, o) }},
 	} {
-		l = append(l, verbs.CompatCommand{Name: f.name, Binary: "clusteradm", Short: f.short, PreferInstalled: true, Main: func(_ string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
-			ctx, stop := signals()
-			defer stop()
-			return f.main(ctx, args, iscsiadm.IO{Out: stdout, Err: stderr})
-		}})
+		l = append(l, verbs.CompatCommand{Name: f.name, Binary: "clusteradm", Short: f.short, PreferInstalled: true,
+			Main: func(_ string, args []string, _ io.Reader, stdout, stderr io.Writer) int {
+				ctx, stop := signals()
+				defer stop()
+				return f.main(ctx, args, iscsiadm.IO{Out: stdout, Err: stderr})
+			}})
 	}
 	for _, f := range gfs.Faces() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: f.Of, Short: f.Short, Main: gfs.Main})

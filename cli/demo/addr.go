@@ -19,7 +19,8 @@ type ports struct {
 
 var defaultPorts = ports{API: 7420, Raft: 7421, Gossip: 7422, ISCSI: 3260, Replica: 7424}
 
-// listenConfig describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so on.
+// listenConfig describes where the nodes listen. Their addresses are Prefix + ".11", ".12" and so
+// on.
 type listenConfig struct {
 	Prefix string `json:"prefix"` // "127.0.0"
 	Ports  ports  `json:"ports"`
@@ -47,9 +48,9 @@ func (p listenConfig) free() error {
 	return nil
 }
 
-// chooseAddresses finds free addresses and ports. It tries the documented addresses first, then other
-// loopback networks in case another demo is running, and then other ports in case a process listens
-// on all addresses.
+// chooseAddresses finds free addresses and ports. It tries the documented addresses first, then
+// other loopback networks in case another demo is running, and then other ports in case a process
+// listens on all addresses.
 func chooseAddresses() (listenConfig, error) {
 	var first error
 	for _, shift := range []int{0, 10000, 20000, 30000, 40000} {

@@ -39,7 +39,8 @@ func DefaultDir(env func(string) string) (string, error) {
 	}
 	home := env("HOME")
 	if home == "" {
-		return "", api.Errorf(api.CodeUsage, "clusteradm demo up --dir DIR", "demo: cannot choose a directory because neither XDG_DATA_HOME nor HOME is set")
+		return "", api.Errorf(api.CodeUsage, "clusteradm demo up --dir DIR",
+			"demo: cannot choose a directory because neither XDG_DATA_HOME nor HOME is set")
 	}
 	return filepath.Join(home, ".local", "share", "blockhouse-demo"), nil
 }
@@ -51,7 +52,8 @@ const maxSocket = 107
 func (d *Demo) check() error {
 	// The longest socket path is that of a worker, run/clusterd-storage.sock.
 	if n := len(filepath.Join(d.Dir, "n1", "run", "clusterd-storage.sock")); n > maxSocket {
-		return api.Errorf(api.CodeUsage, "clusteradm demo up --dir /tmp/blockhouse-demo", "demo: the path of directory %s is %d characters too long for Unix sockets", d.Dir, n-maxSocket)
+		return api.Errorf(api.CodeUsage, "clusteradm demo up --dir /tmp/blockhouse-demo",
+			"demo: the path of directory %s is %d characters too long for Unix sockets", d.Dir, n-maxSocket)
 	}
 	return nil
 }
@@ -64,7 +66,8 @@ func (d *Demo) Up(ctx context.Context) error {
 	}
 	for name, path := range map[string]string{"clusterd": d.Clusterd, "mkfs-gfs": d.Mkfs} {
 		if path == "" {
-			return api.Errorf(api.CodeNotFound, "make build", "demo up: binary %s not found next to clusteradm or in PATH", name)
+			return api.Errorf(api.CodeNotFound, "make build",
+				"demo up: binary %s not found next to clusteradm or in PATH", name)
 		}
 	}
 	if err := d.checkIsDemoDir(); err != nil {
@@ -133,7 +136,8 @@ func (d *Demo) checkIsDemoDir() error {
 	}
 	for _, e := range ents {
 		if e.Name() != lockFile {
-			return api.Errorf(api.CodeConflict, "clusteradm demo up --dir OTHER", "demo: %s is not a demo directory: it contains %s", d.Dir, e.Name())
+			return api.Errorf(api.CodeConflict, "clusteradm demo up --dir OTHER",
+				"demo: %s is not a demo directory: it contains %s", d.Dir, e.Name())
 		}
 	}
 	return nil
@@ -148,7 +152,8 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err := d.save(st); err != nil {
 		return err
 	}
-	d.printf("starting three nodes on %s, %s and %s, with their data in %s", st.Place.addr(0), st.Place.addr(1), st.Place.addr(2), d.Dir)
+	d.printf("starting three nodes on %s, %s and %s, with their data in %s", st.Place.addr(0), st.Place.addr(1),
+		st.Place.addr(2), d.Dir)
 	for i, n := range nodeNames {
 		if err := d.configure(st.Place, i); err != nil {
 			return err
@@ -188,7 +193,8 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 	if err := os.Remove(file); err != nil {
 		return fmt.Errorf("demo up: %w", err)
 	}
-	if err := d.waitStatus(ctx, "n1", "three voters to be online", func(s api.Status) bool { return s.Quorum.Quorate && len(s.Quorum.Online) == 3 }); err != nil {
+	if err := d.waitStatus(ctx, "n1", "three voters to be online",
+		func(s api.Status) bool { return s.Quorum.Quorate && len(s.Quorum.Online) == 3 }); err != nil {
 		return err
 	}
 	iqn, err := adm("n1", "target", "create", "disks", "-o", "name")
@@ -210,12 +216,14 @@ func (d *Demo) build(ctx context.Context, st *state) error {
 		name, size string
 		url        *string
 	}{{"disk1", "256M", &st.URL}, {scratchVolume, "16M", &st.Scratch}} {
-		lun, err := adm("n1", "lun", "create", l.name, "--target", iqn, "--size", l.size, "--replicas", "3", "--node", "n3", "-o", "name")
+		lun, err := adm("n1", "lun", "create", l.name, "--target", iqn, "--size", l.size, "--replicas", "3", "--node",
+			"n3", "-o", "name")
 		if err != nil {
 			return err
 		}
 		*l.url = "iscsi://" + strings.Join(portals, ",") + "/" + lun
-		if err := d.waitStatus(ctx, "n1", l.name+" to be served with three replicas", func(s api.Status) bool { return served(s, lun) }); err != nil {
+		if err := d.waitStatus(ctx, "n1", l.name+" to be served with three replicas",
+			func(s api.Status) bool { return served(s, lun) }); err != nil {
 			return err
 		}
 	}
@@ -240,8 +248,8 @@ func served(s api.Status, lun string) bool {
 // status anyway.
 const admitTimeout = 30 * time.Second
 
-// allHealthy reports whether all nodes are online and all volumes are healthy. A user's volume with a
-// single replica is always degraded, so that state is accepted.
+// allHealthy reports whether all nodes are online and all volumes are healthy. A user's volume with
+// a single replica is always degraded, so that state is accepted.
 func allHealthy(s api.Status) bool {
 	return online(s) == len(nodeNames) && !slices.ContainsFunc(s.Volumes, func(v api.Volume) bool {
 		return v.Health != api.HealthOK && (v.Health != api.HealthDegraded || len(v.Replicas) > 1)
@@ -322,7 +330,8 @@ func (d *Demo) configure(p listenConfig, i int) error {
 	at := func(port int) string { return p.addr(i) + ":" + strconv.Itoa(port) }
 	c := fileConfig{
 		Name: n, DataDir: filepath.Join(dir, "data"), RunDir: filepath.Join(dir, "run"),
-		Listen: fileListen{API: at(p.Ports.API), Raft: at(p.Ports.Raft), Gossip: at(p.Ports.Gossip), ISCSI: []string{at(p.Ports.ISCSI)}},
+		Listen: fileListen{API: at(p.Ports.API), Raft: at(p.Ports.Raft), Gossip: at(p.Ports.Gossip),
+			ISCSI: []string{at(p.Ports.ISCSI)}},
 	}
 	if p.Ports.Replica != 0 {
 		c.Listen.Replica = at(p.Ports.Replica)
@@ -527,8 +536,8 @@ func (d *Demo) open() (*state, error) {
 	return st, nil
 }
 
-// RunningNode returns the socket of a responding node, preferably one with quorum, and the names of the
-// nodes that are not running.
+// RunningNode returns the socket of a responding node, preferably one with quorum, and the names of
+// the nodes that are not running.
 func (d *Demo) RunningNode(ctx context.Context) (socket string, dead []string, err error) {
 	socket, _, dead, err = d.runningNodeStatus(ctx)
 	return socket, dead, err
@@ -564,7 +573,8 @@ func (d *Demo) runningNodeStatus(ctx context.Context) (socket string, said api.S
 		}
 	}
 	if socket == "" {
-		return "", said, dead, api.Errorf(api.CodeUnreachable, "clusteradm demo up", "demo: no node responds (not running: %s)", strings.Join(dead, ", "))
+		return "", said, dead, api.Errorf(api.CodeUnreachable, "clusteradm demo up",
+			"demo: no node responds (not running: %s)", strings.Join(dead, ", "))
 	}
 	return socket, said, dead, nil
 }
@@ -605,7 +615,8 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 	}
 	adm, at := d.invocation()
 	d.printf("\nThe filesystem demo:fs is on %s\nEach node has a replica of this volume.", st.URL)
-	d.printf("A sample service logs the node that it runs on, and moves when you kill that node: tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
+	d.printf("A sample service logs the node that it runs on, and moves when you kill that node: "+
+		"tail -f %s\n\nWhat to try next:", quote(filepath.Join(d.Dir, serviceLog)))
 	for _, l := range [][2]string{
 		{"demo write", "write to a disk continuously (run this in another terminal)"},
 		{"demo kill " + serving, "kill the node that serves the disk; another node takes over in seconds"},
@@ -617,8 +628,8 @@ func (d *Demo) printNextSteps(st *state, said api.Status) {
 	}
 }
 
-// invocation returns the command that invokes clusteradm from the current directory, and the --dir flag
-// if one is needed.
+// invocation returns the command that invokes clusteradm from the current directory, and the --dir
+// flag if one is needed.
 func (d *Demo) invocation() (adm, dir string) {
 	if def, err := DefaultDir(os.Getenv); err != nil || def != d.Dir {
 		dir = " --dir " + quote(d.Dir)
@@ -632,7 +643,8 @@ func (d *Demo) Kill(ctx context.Context, n string) error {
 		return err
 	}
 	if !slices.Contains(nodeNames, n) {
-		return api.Errorf(api.CodeNotFound, "clusteradm demo status", "demo kill: node %q not found: the nodes are %s", n, strings.Join(nodeNames, ", "))
+		return api.Errorf(api.CodeNotFound, "clusteradm demo status", "demo kill: node %q not found: the nodes are %s",
+			n, strings.Join(nodeNames, ", "))
 	}
 	release, err := d.lock(ctx)
 	if err != nil {

@@ -365,7 +365,8 @@ func TestUpUndoesItself(t *testing.T) {
 	t.Setenv("DEMO_PLAY", "fail")
 	d, out := newDemo(t)
 	err := d.Up(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "clusterd exited") || !strings.Contains(out.String(), "address already in use") {
+	if err == nil || !strings.Contains(err.Error(), "clusterd exited") ||
+		!strings.Contains(out.String(), "address already in use") {
 		t.Errorf("%v: %s", err, out)
 	}
 	if _, err := os.Stat(d.Dir); !errors.Is(err, fs.ErrNotExist) {
@@ -459,7 +460,8 @@ func TestLock(t *testing.T) {
 // Other addresses are chosen if the documented ones are in use. The test is not parallel, because a
 // child that another test forks would keep a closed port in use until its exec.
 func TestChooseAddresses(t *testing.T) {
-	used := listenConfig{Prefix: "127.0.77", Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
+	used := listenConfig{Prefix: "127.0.77",
+		Ports: ports{API: freePort(t), Raft: freePort(t), Gossip: freePort(t), ISCSI: freePort(t)}}
 	if err := used.free(); err != nil {
 		t.Fatalf("a free place is not free: %v", err)
 	}
@@ -515,7 +517,8 @@ func TestDefaultDir(t *testing.T) {
 
 func TestQuote(t *testing.T) {
 	t.Parallel()
-	for in, want := range map[string]string{"a-b_c.d/e:f@g=h": "a-b_c.d/e:f@g=h", "": "''", "a b": "'a b'", "it's": `'it'\''s'`, "$x": "'$x'"} {
+	for in, want := range map[string]string{"a-b_c.d/e:f@g=h": "a-b_c.d/e:f@g=h", "": "''", "a b": "'a b'",
+		"it's": `'it'\''s'`, "$x": "'$x'"} {
 		if got := quote(in); got != want {
 			t.Errorf("quote(%q) = %s, want %s", in, got, want)
 		}

@@ -76,7 +76,8 @@ func inspect(pid int, dir string, hint uint64) (proc, bool) {
 		return proc{}, false
 	}
 	environ, _ := os.ReadFile(base + "/environ")
-	if env := strings.Split(string(environ), "\x00"); slices.Contains(env, envService+"=1") && slices.Contains(env, envNode+"="+dir) {
+	if env := strings.Split(string(environ), "\x00"); slices.Contains(env, envService+"=1") &&
+		slices.Contains(env, envNode+"="+dir) {
 		return proc{pid: pid, start: start, what: "service"}, true
 	}
 	exe, err := os.Readlink(base + "/exe")
@@ -90,7 +91,8 @@ func inspect(pid int, dir string, hint uint64) (proc, bool) {
 	args := strings.Split(string(bytes.TrimRight(cmdline, "\x00")), "\x00")
 	config := filepath.Join(dir, configFile)
 	ours := slices.Contains(strings.Split(string(environ), "\x00"), envNode+"="+dir) ||
-		slices.Contains(args, config) || slices.Contains(args, "--config="+config) || slices.Contains(args, "-config="+config) ||
+		slices.Contains(args, config) || slices.Contains(args, "--config="+config) ||
+		slices.Contains(args, "-config="+config) ||
 		hint != 0 && hint == start
 	if !ours {
 		return proc{}, false
@@ -198,7 +200,8 @@ func killNode(dir string) ([]proc, error) {
 		for _, p := range ps {
 			for p.alive() {
 				if time.Now().After(deadline) {
-					return killed, fmt.Errorf("%s (pid %d) did not exit after SIGKILL: it is blocked in the kernel (see /proc/%d/stack)", p.what, p.pid, p.pid)
+					return killed, fmt.Errorf("%s (pid %d) did not exit after SIGKILL: "+
+						"it is blocked in the kernel (see /proc/%d/stack)", p.what, p.pid, p.pid)
 				}
 				time.Sleep(5 * time.Millisecond)
 			}

@@ -45,9 +45,9 @@ func (d *Demo) addService(ctx context.Context) error {
 	return err
 }
 
-// stopUserServices stops the services that the user has added, because their addresses, mounts and servers
-// would otherwise remain on this machine after the demo. It is best effort and reports what it
-// could not stop.
+// stopUserServices stops the services that the user has added, because their addresses, mounts and
+// servers would otherwise remain on this machine after the demo. It is best effort and reports what
+// it could not stop.
 func (d *Demo) stopUserServices(ctx context.Context) {
 	socket, said, _, err := d.runningNodeStatus(ctx)
 	if err != nil || !said.Quorum.Quorate {
@@ -57,7 +57,8 @@ func (d *Demo) stopUserServices(ctx context.Context) {
 	defer c.Close()
 	l, err := api.Get[api.List[api.Service]](ctx, c, api.PathServices)
 	if err != nil {
-		d.printf("cannot list the demo's services, so their addresses, mounts and processes may remain on this machine: %v", err)
+		d.printf("cannot list the demo's services, so their addresses, "+
+			"mounts and processes may remain on this machine: %v", err)
 	}
 	for i := range l.Items {
 		s := &l.Items[i]

@@ -110,7 +110,8 @@ func (d *Demo) lock(ctx context.Context) (release func(), err error) {
 		}
 		select {
 		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "repeat the command", "lock the demo in %s: another demo command holds the lock", d.Dir)
+			return nil, api.Errorf(api.CodeTimeout, "repeat the command",
+				"lock the demo in %s: another demo command holds the lock", d.Dir)
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
@@ -132,7 +133,8 @@ func (d *Demo) remove() error {
 		}
 	}
 	if err := os.Remove(d.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return api.Errorf(api.CodeConflict, "ls -A "+d.Dir, "remove the demo: %s was kept because it contains files that the demo did not create", d.Dir)
+		return api.Errorf(api.CodeConflict, "ls -A "+d.Dir,
+			"remove the demo: %s was kept because it contains files that the demo did not create", d.Dir)
 	}
 	return nil
 }

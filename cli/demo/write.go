@@ -44,16 +44,19 @@ func (d *Demo) Write(ctx context.Context) (*WriteResult, error) {
 		return nil, err
 	}
 	if st.Scratch == "" {
-		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down", "demo write: this demo was created by an older version and has no disk for the write test")
+		return nil, api.Errorf(api.CodeConflict, "clusteradm demo down",
+			"demo write: this demo was created by an older version and has no disk for the write test")
 	}
-	dev, err := multipath.OpenURL(ctx, st.Scratch, multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:demo-writer", LogoutTimeout: time.Second}})
+	dev, err := multipath.OpenURL(ctx, st.Scratch, multipath.Options{NoPathTimeout: -1,
+		Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:demo-writer", LogoutTimeout: time.Second}})
 	if err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}
 	defer dev.Close()
 	w := &writer{d: d, dev: dev, run: rand.Uint64(), acked: make([]uint64, blocks), place: st.Place}
 	adm, at := d.invocation()
-	d.printf("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  %s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
+	d.printf("Writing to one disk through the portals of all three nodes. Kill its node from another terminal:\n  "+
+		"%s demo kill %s%s\nPress Ctrl-C to stop writing and verify the data.", adm, w.node(), at)
 	if err := w.write(ctx); err != nil {
 		return nil, fmt.Errorf("demo write: %w", err)
 	}

@@ -50,7 +50,8 @@ func (a *acquisition) shouldRetry(err error) bool {
 	if lost && a.lastResponse.IsZero() {
 		a.lastResponse = time.Now()
 	}
-	return (lost || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)) && time.Since(a.lastResponse) < a.lock.ResponseTimeout
+	return (lost || errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)) &&
+		time.Since(a.lastResponse) < a.lock.ResponseTimeout
 }
 
 // errHeld means that others held the lock for longer than the user is willing to wait.

@@ -32,7 +32,8 @@ type grant struct {
 func (g *grant) warning() string {
 	switch {
 	case g.unregistered != nil:
-		return fmt.Sprintf("cannot register the job, so it is killed if clusterd restarts, and loses the lock if the lock-keeper process is killed: %v", g.unregistered)
+		return fmt.Sprintf("cannot register the job, so it is killed if clusterd restarts, "+
+			"and loses the lock if the lock-keeper process is killed: %v", g.unregistered)
 	case g.lock.Unsaved() != "":
 		return "the lock could not be saved, so a restart of clusterd kills the job: " + g.lock.Unsaved()
 	}

@@ -120,7 +120,8 @@ func (k *keeper) hold(g *grant) *End {
 	// The keeper may have been paused since the grant, and a clusterd shutdown does not wait for a
 	// job that has not started.
 	if err := g.usable(); err != nil {
-		return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was not run: %v", k.lock.Name, err)}
+		return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status",
+			"lock %s was lost, and the command was not run: %v", k.lock.Name, err)}
 	}
 	f, err := k.start(g)
 	if err != nil {
@@ -169,11 +170,12 @@ func (k *keeper) hold(g *grant) *End {
 		}
 	}
 	killTree(f)
-	return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status", "lock %s was lost, and the command was killed: %v", k.lock.Name, lost)}
+	return &End{ExitLost, api.Errorf(api.CodeInternal, "clusteradm status",
+		"lock %s was lost, and the command was killed: %v", k.lock.Name, lost)}
 }
 
-// killTree kills the whole process tree. It retries indefinitely, because no other process would finish
-// the work.
+// killTree kills the whole process tree. It retries indefinitely, because no other process would
+// finish the work.
 func killTree(f *supervisor.Family) {
 	for {
 		if left, err := f.End(killTime); err == nil && len(left) == 0 {

@@ -59,7 +59,8 @@ func (h *hosts) run(node int, args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	h.t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, os.Args[0], append([]string{"lock", "run"}, args...)...)
-	cmd.Env = append(os.Environ(), commandEnv+"=1", "BLOCKHOUSE_SOCKET="+filepath.Join(h.dir, strconv.Itoa(node), "clusterd.sock"))
+	cmd.Env = append(os.Environ(), commandEnv+"=1",
+		"BLOCKHOUSE_SOCKET="+filepath.Join(h.dir, strconv.Itoa(node), "clusterd.sock"))
 	// The race detector otherwise delays the exit of each process by a second.
 	cmd.Env = append(cmd.Env, "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	cmd.Dir = h.dir
@@ -170,7 +171,8 @@ func TestInvalidInvocations(t *testing.T) {
 		{[]string{"a", "--", "/etc/passwd"}, 126, "not executable"},
 	} {
 		var out, errs bytes.Buffer
-		status := verbs.Run(t.Context(), "clusteradm", append([]string{"lock", "run"}, c.args...), verbs.IO{Out: &out, Err: &errs})
+		status := verbs.Run(t.Context(), "clusteradm", append([]string{"lock", "run"}, c.args...),
+			verbs.IO{Out: &out, Err: &errs})
 		if status != c.status || !strings.Contains(errs.String(), c.says) || out.Len() > 0 {
 			t.Errorf("lock run %q: status %d, %q, %q", c.args, status, &errs, &out)
 		}
@@ -179,7 +181,8 @@ func TestInvalidInvocations(t *testing.T) {
 	h := newHosts(t, 1)
 	for says, args := range map[string][]string{
 		"lockspace name \"a/b\"": {"a", "--space", "a/b", "--", "true"},
-		"connect: no such file or directory\nnext: systemctl status clusterd": {"a", "--socket", "/nonexistent/sock", "--", "true"},
+		"connect: no such file or directory\nnext: systemctl status clusterd": {"a", "--socket", "/nonexistent/sock",
+			"--", "true"},
 	} {
 		if out, errs, status := h.ends(h.run(1, args...)); status != 125 || !strings.Contains(errs, says) || out != "" {
 			t.Errorf("lock run %q: status %d, %q, %q", args, status, errs, out)
@@ -264,7 +267,8 @@ func TestWaitReportsHolder(t *testing.T) {
 
 	const has = "n1 has held it for "
 	if _, errs, status := h.ends(h.run(2, "nightly", "--wait", "0", "--", "true")); status != 124 ||
-		!strings.HasPrefix(errs, "clusteradm: timed out waiting for lock nightly: "+has) || !strings.HasSuffix(errs, ": sh -c echo $$ >first; exec sleep 600\nnext: clusteradm lock show nightly\n") {
+		!strings.HasPrefix(errs, "clusteradm: timed out waiting for lock nightly: "+has) ||
+		!strings.HasSuffix(errs, ": sh -c echo $$ >first; exec sleep 600\nnext: clusteradm lock show nightly\n") {
 		t.Errorf("without a wait: status %d, %q", status, errs)
 	}
 	// --wait also limits the time to connect and to open the lockspace. Only a run that gets past both counts.
@@ -284,7 +288,8 @@ func TestWaitReportsHolder(t *testing.T) {
 
 	// A request that could share the lock, but is queued behind a conflicting request, reports that
 	// request.
-	reader := h.run(1, "shared", "--mode", "PR", "--", "sh", "-c", "echo $$ >reader; while ! test -e enough; do sleep 0.01; done")
+	reader := h.run(1, "shared", "--mode", "PR", "--", "sh", "-c",
+		"echo $$ >reader; while ! test -e enough; do sleep 0.01; done")
 	writer := h.run(1, "shared", "--", "true")
 	if err := reader.Start(); err != nil {
 		t.Fatal(err)
@@ -347,7 +352,8 @@ func TestJobNeverRunsWithoutLock(t *testing.T) {
 			t.Parallel()
 			h := newHosts(t, 2)
 			// Neither a separate session nor ignoring signals lets a process survive.
-			first := h.run(1, "a", "--", "sh", "-c", `setsid sh -c 'trap "" TERM HUP; echo $$ >deep; while :; do sleep 0.01; done' & echo $$ >first; wait`)
+			first := h.run(1, "a", "--", "sh", "-c",
+				`setsid sh -c 'trap "" TERM HUP; echo $$ >deep; while :; do sleep 0.01; done' & echo $$ >first; wait`)
 			if err := first.Start(); err != nil {
 				t.Fatal(err)
 			}

@@ -87,7 +87,8 @@ func CheckName(name string) error {
 		return fmt.Errorf("lock name %q has %d characters: the maximum is %d", name, len(name), MaxName)
 	case bad >= 0:
 		r := []rune(name[bad:])[0]
-		return fmt.Errorf("invalid lock name %q: must consist of printable ASCII characters without spaces, because another host may encode %q differently and take a different lock", name, r)
+		return fmt.Errorf("invalid lock name %q: must consist of printable ASCII characters without spaces, "+
+			"because another host may encode %q differently and take a different lock", name, r)
 	}
 	return nil
 }
@@ -106,7 +107,8 @@ func Explain(err error) *api.Error {
 	case errors.Is(err, dlm.ErrNoLease):
 		return api.Errorf(api.CodeNoQuorum, "clusteradm status", "cannot take locks on this node: %v", err)
 	case errors.Is(err, context.DeadlineExceeded):
-		return api.Errorf(api.CodeTimeout, "clusteradm status", "the lock manager on this node did not respond in time: %v", err)
+		return api.Errorf(api.CodeTimeout, "clusteradm status",
+			"the lock manager on this node did not respond in time: %v", err)
 	}
 	return api.Errorf(api.CodeInternal, "", "%v", err)
 }
@@ -128,7 +130,8 @@ func refused(l Lock, err error) *End {
 			"timed out waiting for lock %s: %s", name, NotOpen(l.Space))}
 	}
 	if errors.Is(err, errHeld) {
-		return &End{ExitTimeout, api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "timed out waiting for lock %s", name)}
+		return &End{ExitTimeout,
+			api.Errorf(api.CodeTimeout, "clusteradm lock show "+name, "timed out waiting for lock %s", name)}
 	}
 	return &End{ExitFailed, Explain(err)}
 }

@@ -29,9 +29,10 @@ const envChannel = "BLOCKHOUSE_LOCK_CHANNEL"
 // killTime is the time limit for one attempt to kill the job.
 const killTime = time.Second
 
-// forwardedSignals lists the signals that are forwarded to the command. Signals from the terminal reach the
-// command's process group directly.
-var forwardedSignals = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2}
+// forwardedSignals lists the signals that are forwarded to the command. Signals from the terminal
+// reach the command's process group directly.
+var forwardedSignals = []os.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1,
+	syscall.SIGUSR2}
 
 // Run runs a command under a lock, with this process's standard input and output. It returns the
 // command's exit status, which is 128 plus the signal number if the command was killed. The calling
@@ -96,7 +97,8 @@ func find(command string) (string, *End) {
 	case err == nil, errors.Is(err, exec.ErrDot):
 		return path, nil
 	case errors.Is(err, fs.ErrPermission):
-		return "", &End{ExitNotRunnable, api.Errorf(api.CodeUsage, "", "run %s: the file is not executable, or permission is denied", command)}
+		return "", &End{ExitNotRunnable,
+			api.Errorf(api.CodeUsage, "", "run %s: the file is not executable, or permission is denied", command)}
 	}
 	return "", &End{ExitNotFound, api.Errorf(api.CodeUsage, "", "run %s: command not found", command)}
 }
@@ -129,7 +131,8 @@ func startKeeper() (*supervisor.Family, *os.File, error) {
 // lostKeeper kills the job of a keeper that has died.
 func lostKeeper(keeper *supervisor.Family, name string) End {
 	killTree(keeper)
-	return End{ExitLost, api.Errorf(api.CodeInternal, "", "the lock-keeper process for lock %s was killed, so the command was killed too", name)}
+	return End{ExitLost, api.Errorf(api.CodeInternal, "",
+		"the lock-keeper process for lock %s was killed, so the command was killed too", name)}
 }
 
 // notify subscribes c to the forwarded signals, except those that were ignored at startup, for

@@ -29,7 +29,8 @@ type job struct {
 // the file "enough" and exits with status 7.
 func (h *hosts) startJob(prelude string) *job {
 	h.t.Helper()
-	j := &job{Cmd: h.run(1, "a", "--", "bash", "-c", prelude+"\necho $$ >script; while ! test -e enough; do sleep 0.05; done; exit 7")}
+	j := &job{Cmd: h.run(1, "a", "--", "bash", "-c",
+		prelude+"\necho $$ >script; while ! test -e enough; do sleep 0.05; done; exit 7")}
 	j.Stderr = &j.stderr
 	if err := j.Start(); err != nil {
 		h.t.Fatal(err)
@@ -237,7 +238,8 @@ func TestLocksThatCannotBeSaved(t *testing.T) {
 		if _, errs, status := h.ends(h.run(2, "a", "--", "true")); status != 0 {
 			t.Errorf("the lock was not released: status %d, %q", status, errs)
 		}
-		if b, err := os.ReadFile(filepath.Join(filepath.Dir(h.Socket(1)), "n1", "jobs.json")); err != nil || bytes.Contains(b, []byte(`"job":`)) {
+		if b, err := os.ReadFile(filepath.Join(filepath.Dir(h.Socket(1)), "n1", "jobs.json")); err != nil ||
+			bytes.Contains(b, []byte(`"job":`)) {
 			t.Errorf("the next manager would restore the lock from %s: %v", b, err)
 		}
 	})
@@ -258,7 +260,8 @@ func TestWarningIfJobCannotBeRegistered(t *testing.T) {
 	if err := errors.Join(os.Remove(path), os.Symlink(path, path)); err != nil {
 		t.Fatal(err)
 	}
-	if _, errs, status := h.ends(h.run(1, "a", "--", "true")); status != 0 || !strings.Contains(errs, "cannot register the job") {
+	if _, errs, status := h.ends(h.run(1, "a", "--", "true")); status != 0 ||
+		!strings.Contains(errs, "cannot register the job") {
 		t.Errorf("status %d, %q", status, errs)
 	}
 }

@@ -37,7 +37,8 @@ func terminal(t *testing.T) (user, program *os.File) {
 func TestOnATerminal(t *testing.T) {
 	h := newHosts(t, 1)
 	user, program := terminal(t)
-	cmd := h.run(1, "a", "--", "bash", "-c", `trap 'sleep 0.3; echo interrupted' INT; read x; echo "read $x"; while read x; do echo "$x again"; done; exit 5`)
+	cmd := h.run(1, "a", "--", "bash", "-c",
+		`trap 'sleep 0.3; echo interrupted' INT; read x; echo "read $x"; while read x; do echo "$x again"; done; exit 5`)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = program, program, program
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {

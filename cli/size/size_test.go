@@ -27,9 +27,12 @@ func TestParse(t *testing.T) {
 func TestParseRefuses(t *testing.T) {
 	t.Parallel()
 	for in, why := range map[string]string{
-		"": "must be a number", "M": "must be a number", "-1": "must be a number", "+1": "must be a number", "1.": "must be a number", ".5G": "must be a number",
-		"1.2.3M": "must be a number", "1MB": "binary unit M or MiB", "1Mb": "binary unit M or MiB", "1X": "unknown unit", "1MiBs": "unknown unit", "1e3": "unknown unit", "0x10": "unknown unit",
-		"0.3K": "whole number", "1.5": "whole number", "8E": "the maximum is", "99999999999999999999": "the maximum is", "1/2M": "unknown unit", "1é": "unknown unit",
+		"": "must be a number", "M": "must be a number", "-1": "must be a number", "+1": "must be a number",
+		"1.": "must be a number", ".5G": "must be a number",
+		"1.2.3M": "must be a number", "1MB": "binary unit M or MiB", "1Mb": "binary unit M or MiB",
+		"1X": "unknown unit", "1MiBs": "unknown unit", "1e3": "unknown unit", "0x10": "unknown unit",
+		"0.3K": "whole number", "1.5": "whole number", "8E": "the maximum is", "99999999999999999999": "the maximum is",
+		"1/2M": "unknown unit", "1é": "unknown unit",
 	} {
 		n, err := Parse(in)
 		if !errors.Is(err, ErrSyntax) || !strings.Contains(err.Error(), why) {

@@ -70,7 +70,8 @@ func (a *app) readSecret(ctx context.Context, cmd, file string) (string, error) 
 func oneLine(cmd string, b []byte) (string, error) {
 	b, err := textfile.Line(b)
 	if err != nil || len(b) == 0 {
-		return "", usagef("clusteradm "+cmd+" --help", "%s: no valid secret or passphrase was given: it must be a single non-empty line", cmd)
+		return "", usagef("clusteradm "+cmd+" --help",
+			"%s: no valid secret or passphrase was given: it must be a single non-empty line", cmd)
 	}
 	return string(b), nil
 }
@@ -114,7 +115,8 @@ func (a *app) accountCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		c, err := post[api.Account](ctx, a, api.PathAccounts, api.AccountCreate{Name: args[0], Secret: s, RequestID: uuid.NewString()})
+		c, err := post[api.Account](ctx, a, api.PathAccounts,
+			api.AccountCreate{Name: args[0], Secret: s, RequestID: uuid.NewString()})
 		if err != nil {
 			return err
 		}
@@ -129,14 +131,16 @@ again. A length of 12 to 16 bytes is recommended.`
 
 	change := func(use, short string, remove bool) *cobra.Command {
 		c := a.verb(use, short, func(ctx context.Context, args []string) error {
-			c, err := post[api.Account](ctx, a, api.PathBindings, api.AccountBind{Account: args[0], Target: args[1], Outgoing: outgoing, Remove: remove})
+			c, err := post[api.Account](ctx, a, api.PathBindings,
+				api.AccountBind{Account: args[0], Target: args[1], Outgoing: outgoing, Remove: remove})
 			if err != nil {
 				return err
 			}
 			a.warn(c.Warning)
 			return printOne(a, c, accountView())
 		})
-		c.Flags().BoolVar(&outgoing, "outgoing", false, "select the outgoing binding, with which the target authenticates to initiators (mutual CHAP)")
+		c.Flags().BoolVar(&outgoing, "outgoing", false,
+			"select the outgoing binding, with which the target authenticates to initiators (mutual CHAP)")
 		c.ValidArgsFunction = func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 			if len(args) == 0 {
 				return accounts(c, args, word)
@@ -177,5 +181,6 @@ discovery sessions.`
 		}
 		return printList(a, l, accountView())
 	})
-	return a.group(&cobra.Command{Use: "account", Short: "Manage CHAP accounts"}, create, bind, unbind, alias(del, "rm"), alias(list, "ls"))
+	return a.group(&cobra.Command{Use: "account", Short: "Manage CHAP accounts"}, create, bind, unbind,
+		alias(del, "rm"), alias(list, "ls"))
 }

@@ -80,7 +80,8 @@ func parseACL(cmd string, entries []string) (api.ACL, error) {
 			continue
 		}
 		if e == "ALL" && cmd != aclRemove { // tgt's keyword for all initiators
-			return l, usagef("clusteradm acl open TARGET", "%s: %q is not an address; use acl open to allow all initiators", cmd, e)
+			return l, usagef("clusteradm acl open TARGET",
+				"%s: %q is not an address; use acl open to allow all initiators", cmd, e)
 		}
 		plain := e
 		if in, rest, ok := strings.Cut(e, "]"); ok && strings.HasPrefix(in, "[") { // IPv6 brackets, as in URLs
@@ -96,7 +97,8 @@ func parseACL(cmd string, entries []string) (api.ACL, error) {
 			continue
 		}
 		if err != nil || ip.Zone() != "" {
-			return l, usagef("clusteradm acl add --help", "%s: invalid entry %q: must be an initiator name (iqn., eui. or naa.), an IP address or a CIDR network", cmd, e)
+			return l, usagef("clusteradm acl add --help",
+				"%s: invalid entry %q: must be an initiator name (iqn., eui. or naa.), an IP address or a CIDR network", cmd, e)
 		}
 		l.Addresses = append(l.Addresses, netip.PrefixFrom(ip, ip.BitLen()).String())
 	}
@@ -120,7 +122,8 @@ func (a *app) aclCmd() *cobra.Command {
 	several := func(c *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 		c.Args = func(c *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usagef(c.CommandPath()+" --help", "%s: specify the target and at least one initiator name, IP address or CIDR network", commandName(c))
+				return usagef(c.CommandPath()+" --help",
+					"%s: specify the target and at least one initiator name, IP address or CIDR network", commandName(c))
 			}
 			return nil
 		}
@@ -133,22 +136,23 @@ func (a *app) aclCmd() *cobra.Command {
 		return c
 	}
 
-	list := a.verb("list [IQN]", "List the initiators that may log in to each target", func(ctx context.Context, args []string) error {
-		l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
-		if err != nil {
-			return err
-		}
-		ts := l.Items
-		if len(args) == 1 {
-			// this route accepts short names
-			t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
+	list := a.verb("list [IQN]", "List the initiators that may log in to each target",
+		func(ctx context.Context, args []string) error {
+			l, err := get[api.List[api.Target]](ctx, a, api.PathTargets)
 			if err != nil {
 				return err
 			}
-			ts = []api.Target{t}
-		}
-		return printList(a, api.List[aclRow]{Stale: l.Stale, Index: l.Index, Items: aclRows(ts)}, aclView())
-	})
+			ts := l.Items
+			if len(args) == 1 {
+				// this route accepts short names
+				t, err := get[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]))
+				if err != nil {
+					return err
+				}
+				ts = []api.Target{t}
+			}
+			return printList(a, api.List[aclRow]{Stale: l.Stale, Index: l.Index, Items: aclRows(ts)}, aclView())
+		})
 	list.ValidArgsFunction = a.targets()
 
 	var account string
@@ -183,7 +187,8 @@ must be bound to the target.`,
 		return change(ctx, api.ACLChange{Target: args[0], Add: l})
 	})
 	add.Flags().StringVar(&account, "account", "", "require this CHAP account for the given initiator names")
-	remove := several(&cobra.Command{Use: "remove IQN INITIATOR...", Short: "Remove initiators from the ACL of a target"}, func(ctx context.Context, args []string) error {
+	remove := several(&cobra.Command{Use: "remove IQN INITIATOR...",
+		Short: "Remove initiators from the ACL of a target"}, func(ctx context.Context, args []string) error {
 		l, err := parseACL(aclRemove, args[1:])
 		if err != nil {
 			return err
@@ -197,5 +202,6 @@ must be bound to the target.`,
 	})
 	open.Flags().BoolVar(&off, "off", false, "allow only the initiators in the ACL again")
 	open.ValidArgsFunction = a.targets()
-	return a.group(&cobra.Command{Use: "acl", Short: "Manage the access control lists (ACLs) of targets"}, alias(list, "ls"), add, alias(remove, "rm"), open)
+	return a.group(&cobra.Command{Use: "acl", Short: "Manage the access control lists (ACLs) of targets"},
+		alias(list, "ls"), add, alias(remove, "rm"), open)
 }

@@ -42,7 +42,8 @@ func TestTargetThatIsOffline(t *testing.T) {
 func TestParseACL(t *testing.T) {
 	t.Parallel()
 	l, err := parseACL("acl add", []string{"[2001:db8::7]", "[2001:db8::]/64", "192.0.2.7", "192.0.2.7/24", "IQN.2001-04.x:A"})
-	if want := "[2001:db8::7/128 2001:db8::/64 192.0.2.7/32 192.0.2.0/24] [iqn.2001-04.x:a]"; err != nil || fmt.Sprint(l.Addresses, l.Initiators) != want {
+	if want := "[2001:db8::7/128 2001:db8::/64 192.0.2.7/32 192.0.2.0/24] [iqn.2001-04.x:a]"; err != nil ||
+		fmt.Sprint(l.Addresses, l.Initiators) != want {
 		t.Errorf("%v %v, %v, want %s", l.Addresses, l.Initiators, err, want)
 	}
 }

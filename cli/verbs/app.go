@@ -40,11 +40,11 @@ type CompatCommand struct {
 	// the binary that a link with this name points to
 	Binary string                                                                           `json:"binary"`
 	Main   func(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer) int `json:"-"`
-	// PreferInstalled means that if another package has installed a command with this name, that command
-	// runs instead.
+	// PreferInstalled means that if another package has installed a command with this name, that
+	// command runs instead.
 	PreferInstalled bool `json:"-"`
-	// SkipLinkIfInstalled means that "compat install" creates no link if another package has installed a command
-	// with this name.
+	// SkipLinkIfInstalled means that "compat install" creates no link if another package has
+	// installed a command with this name.
 	SkipLinkIfInstalled bool `json:"-"`
 }
 
@@ -101,8 +101,8 @@ func (a *app) finish(ctx context.Context, err error, args []string) int {
 	return a.report(suggestSudo(err, os.Geteuid(), append([]string{a.name}, args...)))
 }
 
-// suggestSudo converts a file permission error into an API error with api.CodeDenied. Unless the user
-// is root, the error suggests repeating the command with sudo.
+// suggestSudo converts a file permission error into an API error with api.CodeDenied. Unless the
+// user is root, the error suggests repeating the command with sudo.
 func suggestSudo(err error, uid int, command []string) error {
 	var known *api.Error
 	if errors.As(err, &known) || !errors.Is(err, fs.ErrPermission) {
@@ -140,7 +140,8 @@ func fileError(cmd string, err error) error {
 // standardInput names the standard input in errors.
 const standardInput = "standard input"
 
-// readInput reads at most limit bytes from a file that the user has named. "-" is the standard input.
+// readInput reads at most limit bytes from a file that the user has named. "-" is the standard
+// input.
 func (a *app) readInput(file string, limit int64) ([]byte, error) {
 	if file == "-" {
 		return textfile.ReadAll(a.In, standardInput, limit)
@@ -223,11 +224,12 @@ func (a *app) root() *cobra.Command {
 		Use:   "clusteradm",
 		Short: "Manage a Blockhouse cluster",
 		Long: `Manage a Blockhouse cluster, including its shared block storage, fencing and
-quorum. By default, it connects to the clusterd on this host.
+quorum. By default, commands go to the clusterd on this host.
 
-To try Blockhouse, run "clusteradm demo up", which starts three nodes on this
-machine without root. To create a cluster on this host, run "clusteradm init
-NAME".`,
+To try Blockhouse with three nodes on this machine, without root:
+  clusteradm demo up
+To create a cluster on this host:
+  clusteradm init NAME`,
 		SilenceErrors: true, SilenceUsage: true,
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
 	}
@@ -247,14 +249,15 @@ NAME".`,
 		}
 		return usagef(c.CommandPath()+" --help", "%s: %s", commandName(c), text)
 	})
-	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]", Short: "Show the help of a command", RunE: func(c *cobra.Command, args []string) error {
-		sub, rest, err := c.Root().Find(args)
-		if err != nil || len(rest) > 0 {
-			return usagef("clusteradm --help", "help: unknown command %q", strings.Join(args, " "))
-		}
-		sub.InitDefaultHelpFlag()
-		return sub.Help()
-	}})
+	root.SetHelpCommand(&cobra.Command{Use: "help [COMMAND]", Short: "Show the help of a command",
+		RunE: func(c *cobra.Command, args []string) error {
+			sub, rest, err := c.Root().Find(args)
+			if err != nil || len(rest) > 0 {
+				return usagef("clusteradm --help", "help: unknown command %q", strings.Join(args, " "))
+			}
+			sub.InitDefaultHelpFlag()
+			return sub.Help()
+		}})
 
 	f := root.PersistentFlags()
 	def := a.Env(EnvSocket)
@@ -263,7 +266,8 @@ NAME".`,
 	}
 	f.StringVar(&a.socket, "socket", def, "connect to clusterd through this Unix socket (or set $"+EnvSocket+")")
 	f.StringVar(&a.addr, "addr", "", "connect to the API at HOST:PORT instead of the local socket; requires --certs")
-	f.StringVar(&a.certs, "certs", "", "authenticate with a user's certificate directory (requires --addr) or with a token file")
+	f.StringVar(&a.certs, "certs", "",
+		"authenticate with a user's certificate directory (requires --addr) or with a token file")
 	f.StringVarP(&a.format, "output", "o", "table", "output format: table, wide, json, yaml or name")
 	f.BoolVar(&a.noColor, "no-color", false, "disable colors (or set $NO_COLOR)")
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "time limit for the command")
@@ -273,9 +277,11 @@ NAME".`,
 	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error { return a.checkFlags(c) }
 	a.group(root)
 	root.AddCommand(
-		a.statusCmd(), a.initCmd(), a.tokenCmd(), a.joinCmd(), a.leaveCmd(), a.nodeCmd(), a.quorumCmd(), a.clusterCmd(), a.upgradeCmd(),
+		a.statusCmd(), a.initCmd(), a.tokenCmd(), a.joinCmd(), a.leaveCmd(), a.nodeCmd(), a.quorumCmd(), a.clusterCmd(),
+		a.upgradeCmd(),
 		a.volumeCmd(), a.targetCmd(), a.lunCmd(), a.aclCmd(), a.accountCmd(), a.sessionCmd(), a.reservationCmd(), a.lockCmd(),
-		a.fenceCmd(), a.fenceManualCmd(), a.sbdCmd(), a.qdiskCmd(), a.multipathCmd(), a.fsCmd(), a.configCmd(), a.eventsCmd(), a.demoCmd(),
+		a.fenceCmd(), a.fenceManualCmd(), a.sbdCmd(), a.qdiskCmd(), a.multipathCmd(), a.fsCmd(), a.configCmd(),
+		a.eventsCmd(), a.demoCmd(),
 		a.versionCmd(), a.completionCmd(), a.docsCmd(), a.compatCmd(),
 	)
 	for _, command := range nouns {
@@ -365,7 +371,8 @@ func addRemovalAliases(c *cobra.Command) {
 	}
 }
 
-// commandName returns the name of a command for a message that already begins with the binary's name.
+// commandName returns the name of a command for a message that already begins with the binary's
+// name.
 func commandName(c *cobra.Command) string {
 	return strings.TrimPrefix(c.CommandPath(), c.Root().Name()+" ")
 }
@@ -480,7 +487,8 @@ func (a *app) confirm(ctx context.Context, what string) error {
 		return nil
 	}
 	if !isTerminal(a.In) {
-		return api.Errorf(api.CodeRefused, "repeat the command with --yes", "%s: confirmation is required, but standard input is not a terminal", what)
+		return api.Errorf(api.CodeRefused, "repeat the command with --yes",
+			"%s: confirmation is required, but standard input is not a terminal", what)
 	}
 	fmt.Fprintf(a.Err, "%s? [y/N] ", what)
 	line, err := readLine(ctx, a.In)

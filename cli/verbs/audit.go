@@ -20,7 +20,9 @@ func auditView() view[api.AuditEntry] {
 		kind: "AuditRecord",
 		name: func(e api.AuditEntry) string { return strconv.FormatUint(e.Seq, 10) },
 		cols: []col[api.AuditEntry]{
-			{head: "SEQ", wide: true, right: true, cell: func(e api.AuditEntry) string { return strconv.FormatUint(e.Seq, 10) }},
+			{head: "SEQ", wide: true, right: true, cell: func(e api.AuditEntry) string {
+				return strconv.FormatUint(e.Seq, 10)
+			}},
 			{head: "TIME", cell: func(e api.AuditEntry) string { return when(e.Time) }},
 			{head: "CALLER", cell: auditWho},
 			{head: "CREDENTIAL", wide: true, cell: func(e api.AuditEntry) string { return dash(e.Credential) }},
@@ -98,5 +100,6 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, usagef("", "audit: invalid --since %q: must be a duration such as 2h or 7d, or a time such as 2027-01-31 14:00", text)
+	return time.Time{}, usagef("",
+		"audit: invalid --since %q: must be a duration such as 2h or 7d, or a time such as 2027-01-31 14:00", text)
 }

@@ -16,9 +16,10 @@ import (
 )
 
 func (a *app) compatCmd() *cobra.Command {
-	install := a.verb("install DIR", "Create links for the compatibility commands in a directory", func(_ context.Context, args []string) error {
-		return a.installLinks(args[0])
-	})
+	install := a.verb("install DIR", "Create links for the compatibility commands in a directory",
+		func(_ context.Context, args []string) error {
+			return a.installLinks(args[0])
+		})
 	install.Long = `Create a symbolic link in DIR for each compatibility command, such as
 fence_ack_manual and gfs_mkfs. Add DIR to your PATH to use the links. Existing
 files are never overwritten, so choose a dedicated directory such as
@@ -38,7 +39,8 @@ this host. "clusteradm compat NAME" always runs the Blockhouse version.`
 			},
 		})
 	})
-	c := a.group(&cobra.Command{Use: "compat", Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, alias(list, "ls"), install)
+	c := a.group(&cobra.Command{Use: "compat",
+		Short: "Run or install the commands that are compatible with tgt, cman, lvm2 and others"}, alias(list, "ls"), install)
 	for _, f := range a.CompatCommands {
 		if f.Main == nil {
 			continue
@@ -90,7 +92,8 @@ func (a *app) installLinks(dir string) error {
 		case errors.Is(err, fs.ErrNotExist):
 			missing = append(missing, link{path, to})
 		default:
-			return api.Errorf(api.CodeExists, "clusteradm compat install /usr/lib/clusterd/compat", "compat install: %s already exists and is not a link to %s", path, to)
+			return api.Errorf(api.CodeExists, "clusteradm compat install /usr/lib/clusterd/compat",
+				"compat install: %s already exists and is not a link to %s", path, to)
 		}
 	}
 	for _, l := range missing {
@@ -99,10 +102,12 @@ func (a *app) installLinks(dir string) error {
 		}
 	}
 	if len(left) > 0 {
-		fmt.Fprintf(a.Err, "skipped these commands because other packages provide them: %s\nto run the Blockhouse version: clusteradm compat %s\n",
+		fmt.Fprintf(a.Err, "skipped these commands because other packages provide them: "+
+			"%s\nto run the Blockhouse version: clusteradm compat %s\n",
 			strings.Join(left, ", "), left[0])
 	}
-	fmt.Fprintf(a.Err, "created %d links in %s (%d already existed); to use them, set PATH=%s:$PATH\n", len(missing), dir, there, dir)
+	fmt.Fprintf(a.Err, "created %d links in %s (%d already existed); to use them, set PATH=%s:$PATH\n", len(missing),
+		dir, there, dir)
 	return nil
 }
 
@@ -115,7 +120,8 @@ func Installed(name string) string {
 	}
 	for _, d := range []string{"/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin", "/bin"} {
 		path, err := filepath.EvalSymlinks(filepath.Join(d, name))
-		if err != nil || filepath.Dir(path) == filepath.Dir(self) && slices.Contains([]string{"clusteradm", "clusterd", "mkfs-gfs"}, filepath.Base(path)) {
+		if err != nil || filepath.Dir(path) == filepath.Dir(self) &&
+			slices.Contains([]string{"clusteradm", "clusterd", "mkfs-gfs"}, filepath.Base(path)) {
 			continue
 		}
 		if st, err := os.Stat(path); err == nil && st.Mode().IsRegular() && st.Mode()&0o111 != 0 {

@@ -14,8 +14,10 @@ func TestCompatInstallSkipsInstalledCommands(t *testing.T) {
 	t.Parallel()
 	main := func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }
 	faces := []CompatCommand{
-		{Name: "sh", Binary: "clusteradm", Main: main, PreferInstalled: true}, {Name: "no-such-program", Binary: "clusteradm", Main: main, PreferInstalled: true},
-		{Name: "ls", Binary: "clusteradm", Main: main}, {Name: "cat", Binary: "clusteradm", Main: main, SkipLinkIfInstalled: true},
+		{Name: "sh", Binary: "clusteradm", Main: main, PreferInstalled: true},
+		{Name: "no-such-program", Binary: "clusteradm", Main: main, PreferInstalled: true},
+		{Name: "ls", Binary: "clusteradm", Main: main},
+		{Name: "cat", Binary: "clusteradm", Main: main, SkipLinkIfInstalled: true},
 	}
 	dir := t.TempDir()
 	var said strings.Builder

@@ -40,9 +40,10 @@ func complete[T any](a *app, path string, name func(T) string) completer {
 // completeNodes offers node names for a flag, regardless of the arguments.
 func (a *app) completeNodes(c *cobra.Command, flag string) {
 	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
-	_ = c.RegisterFlagCompletionFunc(flag, func(c *cobra.Command, _ []string, s string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		return names(c, nil, s)
-	})
+	_ = c.RegisterFlagCompletionFunc(flag,
+		func(c *cobra.Command, _ []string, s string) ([]cobra.Completion, cobra.ShellCompDirective) {
+			return names(c, nil, s)
+		})
 }
 
 // alias sets the aliases of c and returns c.

@@ -37,7 +37,8 @@ func (a *app) confNotes(file string, notes []api.ClusterConfNote) {
 	c := a.colors(a.Out)
 	tones := map[string]tone{string(clusterconf.Refused): bad, string(clusterconf.Changed): warn}
 	for _, n := range notes {
-		fmt.Fprintf(a.Out, "%s:%d: %s: %s: %s\n", clean(file), n.Line, c.paint(tones[n.Weight], n.Weight), clean(n.What), clean(n.Text))
+		fmt.Fprintf(a.Out, "%s:%d: %s: %s: %s\n", clean(file), n.Line, c.paint(tones[n.Weight], n.Weight),
+			clean(n.What), clean(n.Text))
 	}
 }
 
@@ -54,7 +55,8 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 		if i == 0 {
 			fmt.Fprintln(a.Out)
 		}
-		fmt.Fprintf(a.Out, "%s %s %s: %s\n", sign[ch.Action], strings.ReplaceAll(ch.Kind, "-", " "), clean(ch.Name), clean(ch.Becomes))
+		fmt.Fprintf(a.Out, "%s %s %s: %s\n", sign[ch.Action], strings.ReplaceAll(ch.Kind, "-", " "), clean(ch.Name),
+			clean(ch.Becomes))
 		if ch.Action == api.ActionChange {
 			fmt.Fprintf(a.Out, "  was: %s\n", clean(ch.Was))
 		}
@@ -71,7 +73,8 @@ func (a *app) printImport(d api.ClusterConfImported) error {
 		fmt.Fprintf(a.Err, "%d %s; nothing was changed\n", changes, plural(changes, "change"))
 	}
 	if len(d.Missing) > 0 {
-		fmt.Fprintf(a.Err, "these nodes are not members yet: %s. Join them, then repeat the import to add their fence methods:\n  clusteradm token create --uses %d\n  clusteradm join HOST:PORT     on each of these nodes\n",
+		fmt.Fprintf(a.Err, "these nodes are not members yet: %s. Join them, then repeat the import to add their "+
+			"fence methods:\n  clusteradm token create --uses %d\n  clusteradm join HOST:PORT     on each of these nodes\n",
 			clean(strings.Join(d.Missing, ", ")), len(d.Missing))
 	}
 	return nil
@@ -87,7 +90,8 @@ func (a *app) configCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		d, err := post[api.ClusterConfImported](ctx, a, api.PathClusterConf, api.ClusterConfImport{File: args[0], Text: string(b), Lenient: lenient, DryRun: dry})
+		d, err := post[api.ClusterConfImported](ctx, a, api.PathClusterConf,
+			api.ClusterConfImport{File: args[0], Text: string(b), Lenient: lenient, DryRun: dry})
 		if err != nil {
 			return err
 		}
@@ -109,37 +113,40 @@ nodes have joined, or with a newer file.
 
   clusteradm config import /etc/cluster/cluster.conf --dry-run`
 	imp.Flags().BoolVar(&dry, "dry-run", false, "show the changes without applying them")
-	check := a.verb("check FILE", "Validate a cluster.conf without connecting to a cluster", func(_ context.Context, args []string) error {
-		return a.checkConf(args[0], lenient, refused)
-	})
+	check := a.verb("check FILE", "Validate a cluster.conf without connecting to a cluster",
+		func(_ context.Context, args []string) error {
+			return a.checkConf(args[0], lenient, refused)
+		})
 	for _, c := range []*cobra.Command{imp, check} {
 		c.Flags().BoolVar(&lenient, "lenient", false, "ignore unknown elements and attributes")
 		c.ValidArgsFunction = nil
 	}
-	export := a.verb("export", "Print the cluster configuration as a cluster.conf", func(ctx context.Context, _ []string) error {
-		path := api.PathClusterConf
-		if secrets {
-			path += "?secrets=1"
-		}
-		d, err := get[api.ClusterConfExport](ctx, a, path)
-		if err != nil {
-			return err
-		}
-		if a.format == "json" || a.format == "yaml" {
-			return a.writeDoc(a.Out, d)
-		}
-		if d.Stale {
-			fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), and it may be out of date\n", d.Index)
-		}
-		for _, s := range d.LeftOut {
-			if !strings.HasPrefix(s, "service ") {
-				s = "fence device " + s
+	export := a.verb("export", "Print the cluster configuration as a cluster.conf",
+		func(ctx context.Context, _ []string) error {
+			path := api.PathClusterConf
+			if secrets {
+				path += "?secrets=1"
 			}
-			fmt.Fprintf(a.Err, "note: omitted the secrets of %s\n", clean(s))
-		}
-		_, err = io.WriteString(a.Out, d.Text)
-		return err
-	})
+			d, err := get[api.ClusterConfExport](ctx, a, path)
+			if err != nil {
+				return err
+			}
+			if a.format == "json" || a.format == "yaml" {
+				return a.writeDoc(a.Out, d)
+			}
+			if d.Stale {
+				fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index "+
+					"%d), and it may be out of date\n", d.Index)
+			}
+			for _, s := range d.LeftOut {
+				if !strings.HasPrefix(s, "service ") {
+					s = "fence device " + s
+				}
+				fmt.Fprintf(a.Err, "note: omitted the secrets of %s\n", clean(s))
+			}
+			_, err = io.WriteString(a.Out, d.Text)
+			return err
+		})
 	export.Long = `Print the nodes, their votes, the fence devices, the fence methods and the
 services as a cluster.conf, for tools that read this format. Importing the
 output into the same cluster changes nothing.
@@ -149,7 +156,8 @@ services are written as ***. Importing such a file keeps the secrets that the
 cluster has. With --secrets, the output contains all secrets in plain text, so
 keep it private.`
 	export.Flags().BoolVar(&secrets, "secrets", false, "include the secrets of fence devices and services in plain text")
-	return a.group(&cobra.Command{Use: "config", Short: "Import, export and validate cman cluster.conf files"}, imp, export, check)
+	return a.group(&cobra.Command{Use: "config", Short: "Import, export and validate cman cluster.conf files"}, imp,
+		export, check)
 }
 
 func (a *app) checkConf(file string, lenient bool, refused func(string) error) error {
@@ -167,7 +175,8 @@ func (a *app) checkConf(file string, lenient bool, refused func(string) error) e
 	d := api.ClusterConfImported{APIVersion: api.Version, File: file, Cluster: c.Name, Version: c.Version,
 		Notes: []api.ClusterConfNote{}, Changes: []api.ClusterConfChange{}, Missing: []string{}}
 	for _, w := range warnings {
-		d.Notes = append(d.Notes, api.ClusterConfNote{Line: w.Line, Weight: string(clusterconf.Ignored), What: "not known", Text: w.Text})
+		d.Notes = append(d.Notes,
+			api.ClusterConfNote{Line: w.Line, Weight: string(clusterconf.Ignored), What: "not known", Text: w.Text})
 	}
 	services, more := rgmanager.Read(c, lenient)
 	more = append(c.Notes(clusterconf.Cluster{}), more...)
@@ -187,7 +196,8 @@ func (a *app) checkConf(file string, lenient bool, refused func(string) error) e
 		}
 	} else {
 		a.confNotes(file, d.Notes)
-		fmt.Fprintf(a.Err, "parsed %s: cluster %s, version %d, %d %s\n", clean(file), c.Name, c.Version, len(c.Nodes), plural(len(c.Nodes), "node"))
+		fmt.Fprintf(a.Err, "parsed %s: cluster %s, version %d, %d %s\n", clean(file), c.Name, c.Version, len(c.Nodes),
+			plural(len(c.Nodes), "node"))
 	}
 	if d.Refused {
 		return refused(file)

@@ -158,7 +158,8 @@ which invalidates their CHAP secrets.`
 // disks.
 func (a *app) revokeCredential(ctx context.Context, c api.Credential) error {
 	if c.Kind == api.KindHost {
-		if err := a.confirm(ctx, fmt.Sprintf("revoke the token of host %s and detach all its disks", clean(c.Name))); err != nil {
+		if err := a.confirm(ctx,
+			fmt.Sprintf("revoke the token of host %s and detach all its disks", clean(c.Name))); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,8 @@ func isFile(path string) bool {
 	return err == nil && !fi.IsDir()
 }
 
-// tokenClient returns a client for the token in a file. It stores updates of the token in that file.
+// tokenClient returns a client for the token in a file. It stores updates of the token in that
+// file.
 func (a *app) tokenClient(file string) (*token.Client, error) {
 	t, err := token.Read(file)
 	if err != nil {
@@ -125,9 +126,11 @@ func createToken(command, name, file string, request func(csr string) (api.HostT
 }
 
 // createCertificate requests a certificate for a new key, and writes both to a new directory.
-func createCertificate(command, name, dir string, request func(csr string) (api.Certificate, error)) (c api.Certificate, err error) {
+func createCertificate(command, name, dir string, request func(csr string) (api.Certificate, error)) (c api.Certificate,
+	err error) {
 	if old, err := os.ReadDir(dir); err == nil && len(old) > 0 {
-		return c, api.Errorf(api.CodeExists, "clusteradm "+command+" "+name+" DIR, with a new directory", "%s is not empty", dir)
+		return c, api.Errorf(api.CodeExists, "clusteradm "+command+" "+name+" DIR, with a new directory",
+			"%s is not empty", dir)
 	}
 	csr, key, err := pki.NewCSR(name)
 	if err != nil {

@@ -33,8 +33,8 @@ func TestDeleteNow(t *testing.T) {
 	}
 }
 
-// TestDeleteNowWarnsOfPermanentLoss checks that with --now, the confirmation states that the deletion cannot
-// be undone.
+// TestDeleteNowWarnsOfPermanentLoss checks that with --now, the confirmation states that the
+// deletion cannot be undone.
 func TestDeleteNowWarnsOfPermanentLoss(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())

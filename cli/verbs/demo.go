@@ -90,8 +90,10 @@ If the demo already exists, the command restarts the nodes that were killed.`
 		return plain(c, args)
 	}
 
-	c := a.group(&cobra.Command{Use: "demo", Short: "Run a demo cluster on this machine without root"}, up, a.demoWrite(open), status, kill, down)
-	c.PersistentFlags().StringVar(&dir, "dir", "", "directory of the demo (default ${XDG_DATA_HOME:-~/.local/share}/blockhouse-demo)")
+	c := a.group(&cobra.Command{Use: "demo", Short: "Run a demo cluster on this machine without root"}, up,
+		a.demoWrite(open), status, kill, down)
+	c.PersistentFlags().StringVar(&dir, "dir", "",
+		"directory of the demo (default ${XDG_DATA_HOME:-~/.local/share}/blockhouse-demo)")
 	return c
 }
 
@@ -118,10 +120,12 @@ func (a *app) demoWrite(open func() (*demo.Demo, error)) *cobra.Command {
 		if a.format == "json" || a.format == "yaml" {
 			err = a.writeDoc(a.Out, w)
 		} else {
-			_, err = fmt.Fprintf(a.Out, "%d writes acknowledged, %d lost; longest pause %s\n", w.Writes, w.Lost, w.Pause.Round(time.Millisecond))
+			_, err = fmt.Fprintf(a.Out, "%d writes acknowledged, %d lost; longest pause %s\n", w.Writes, w.Lost,
+				w.Pause.Round(time.Millisecond))
 		}
 		if err == nil && w.Lost > 0 {
-			err = api.Errorf(api.CodeInternal, "clusteradm demo status", "demo write: verified %d blocks, and %d of them are missing their last acknowledged write", w.Checked, w.Lost)
+			err = api.Errorf(api.CodeInternal, "clusteradm demo status",
+				"demo write: verified %d blocks, and %d of them are missing their last acknowledged write", w.Checked, w.Lost)
 		}
 		return err
 	}

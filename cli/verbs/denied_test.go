@@ -77,11 +77,13 @@ func TestPermissionErrorsSuggestSudo(t *testing.T) {
 		{"sbd", "-d", secret, "list"}, {"fs", "dump", secret}, {"docs", "man", dir + "/man"}, {"lvm", "enable"},
 	} {
 		cmd := exec.Command(prog, "-test.run=^TestPermissionErrorsSuggestSudo$")
-		cmd.Dir, cmd.Env = "/", []string{asUser + "=" + strings.Join(args, "\n"), "LVM_SYSTEM_DIR=" + dir, "LVM_LVMLOCKD_SOCKET=" + dir + "/lvm/socket"}
+		cmd.Dir, cmd.Env = "/", []string{asUser + "=" + strings.Join(args, "\n"), "LVM_SYSTEM_DIR=" + dir,
+			"LVM_LVMLOCKD_SOCKET=" + dir + "/lvm/socket"}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		out, err := cmd.CombinedOutput()
 		want := "ermission denied\nnext: sudo clusteradm " + strings.Join(args, " ") + "\n"
-		if cmd.ProcessState.ExitCode() != api.CodeDenied.Exit() || !strings.HasSuffix(string(out), want) || !strings.Contains(string(out), dir) {
+		if cmd.ProcessState.ExitCode() != api.CodeDenied.Exit() || !strings.HasSuffix(string(out), want) ||
+			!strings.Contains(string(out), dir) {
 			t.Errorf("%q: %v\n%s", args, err, out)
 		}
 	}

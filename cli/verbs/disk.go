@@ -51,7 +51,8 @@ func (a *app) diskCmd() *cobra.Command {
 		}
 		return printList(a, l, diskView())
 	})
-	return a.group(&cobra.Command{Use: "disk", Short: "Manage the volumes that are attached to hosts as disks"}, a.withLongTimeout(a.diskAttachCmd()),
+	return a.group(&cobra.Command{Use: "disk", Short: "Manage the volumes that are attached to hosts as disks"},
+		a.withLongTimeout(a.diskAttachCmd()),
 		list, a.diskCheckCmd(), a.withLongTimeout(a.diskDetachCmd()), a.diskServeCmd(), a.diskFollowCmd(),
 		a.withLongTimeout(a.diskLogoutCmd()), a.diskUpdateUnitsCmd())
 }
@@ -84,24 +85,25 @@ func (a *app) diskAttachCmd() *cobra.Command {
 	w := hostdisk.Wish{Boot: true}
 	var all bool
 	var token, other string
-	c := a.verb("attach [VOLUME]", "Attach a volume to this host as a block device", func(ctx context.Context, args []string) error {
-		if other != "" {
-			return a.printScript(ctx, other, args[0], &w)
-		}
-		cluster, err := a.cluster(token)
-		if err != nil {
-			return err
-		}
-		if all {
-			return a.attachAll(ctx, cluster)
-		}
-		w.Volume = args[0]
-		d, err := a.host().Attach(ctx, cluster, w)
-		if err != nil {
-			return err
-		}
-		return a.printAttached(d)
-	})
+	c := a.verb("attach [VOLUME]", "Attach a volume to this host as a block device",
+		func(ctx context.Context, args []string) error {
+			if other != "" {
+				return a.printScript(ctx, other, args[0], &w)
+			}
+			cluster, err := a.cluster(token)
+			if err != nil {
+				return err
+			}
+			if all {
+				return a.attachAll(ctx, cluster)
+			}
+			w.Volume = args[0]
+			d, err := a.host().Attach(ctx, cluster, w)
+			if err != nil {
+				return err
+			}
+			return a.printAttached(d)
+		})
 	attach := c.RunE
 	c.RunE = func(c *cobra.Command, args []string) error {
 		c.SetContext(hostdisk.KeepCancellation(c.Context()))
@@ -112,10 +114,12 @@ func (a *app) diskAttachCmd() *cobra.Command {
 			return usagef("clusteradm disk attach --help", "disk attach: specify either one volume or --all")
 		}
 		if all && other != "" {
-			return usagef("clusteradm disk attach VOLUME --print "+other, "disk attach: --print applies to one volume, not to --all")
+			return usagef("clusteradm disk attach VOLUME --print "+other,
+				"disk attach: --print applies to one volume, not to --all")
 		}
 		if all && w.ReadOnly {
-			return usagef("clusteradm disk attach VOLUME --read-only", "disk attach: --read-only applies to one volume, not to --all")
+			return usagef("clusteradm disk attach VOLUME --read-only",
+				"disk attach: --read-only applies to one volume, not to --all")
 		}
 		return nil
 	}
@@ -160,7 +164,8 @@ else.`
 func (a *app) printScript(ctx context.Context, host, volume string, w *hostdisk.Wish) error {
 	document := a.format == "json" || a.format == "yaml"
 	if !document {
-		// Release 0.2.0 has neither this route nor tenants. The next request reports any other error.
+		// Release 0.2.0 has neither this route nor tenants. The next request reports any other
+		// error.
 		self, err := get[api.Self](ctx, a, api.PathSelf)
 		if err == nil && self.Principal.Kind == api.KindTenant {
 			return api.Errorf(api.CodeDenied, "ask an operator for the script, or add -o json to attach the volume without one",
@@ -296,7 +301,8 @@ func (a *app) diskDetachCmd() *cobra.Command {
 	c := a.verb("detach VOLUME", "Detach a disk from this host and remove its configuration",
 		func(ctx context.Context, args []string) error {
 			if from != "" {
-				if err := a.confirm(ctx, "detach "+args[0]+" from "+from+" and lose the data that the host has not written yet"); err != nil {
+				if err := a.confirm(ctx, "detach "+args[0]+" from "+from+
+					" and lose the data that the host has not written yet"); err != nil {
 					return err
 				}
 				d, err := a.delete(ctx, api.PathDisks+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(from))
@@ -408,7 +414,8 @@ host has replaced the CHAP secret of a disk.`
 
 func (a *app) printChecked(all []checkedDisk) {
 	if len(all) == 0 {
-		fmt.Fprintln(a.Out, "No disk is attached to this host. To check a disk that \"disk serve\" exports, run: clusteradm disk check VOLUME")
+		fmt.Fprintln(a.Out,
+			"No disk is attached to this host. To check a disk that \"disk serve\" exports, run: clusteradm disk check VOLUME")
 	}
 	for _, d := range all {
 		var said strings.Builder

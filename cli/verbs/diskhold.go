@@ -69,8 +69,8 @@ func holdDisk(ctx context.Context, cl *api.Client, volume string, shared bool) (
 	return h, nil
 }
 
-// currentGrant returns the grant of the process on this host that holds a volume, or nil if there is
-// none. That process may be dead.
+// currentGrant returns the grant of the process on this host that holds a volume, or nil if there
+// is none. That process may be dead.
 func currentGrant(ctx context.Context, cl *api.Client, volume string) (*api.DiskGrant, error) {
 	g, err := api.Post[api.DiskGrant](ctx, cl, api.PathDisks, api.DiskAttach{Volume: volume, Held: true})
 	if isNotAttached(err) || err == nil && g.Process == "" {
@@ -156,7 +156,8 @@ func (h *heldDisk) checkGrant(ctx context.Context) ([]multipath.Target, error) {
 	case err != nil:
 		return nil, err
 	case g.Secret != h.grant.Secret:
-		return nil, fmt.Errorf("%w: this host's access was revoked, and the disk now has a different CHAP secret", export.ErrLost)
+		return nil, fmt.Errorf("%w: this host's access was revoked, and the disk now has a different CHAP secret",
+			export.ErrLost)
 	}
 	return pathsTo(&g), nil
 }
@@ -197,8 +198,8 @@ func (h *heldDisk) shareIfClustered(ctx context.Context, disk interface {
 	return err
 }
 
-// isClusteredGFS2 reports whether block is the superblock of a GFS2 filesystem that several hosts can
-// mount. Without cluster locks, several hosts would corrupt the filesystem.
+// isClusteredGFS2 reports whether block is the superblock of a GFS2 filesystem that several hosts
+// can mount. Without cluster locks, several hosts would corrupt the filesystem.
 func isClusteredGFS2(block []byte) bool {
 	var sb ondisk.Superblock
 	return binary.BigEndian.Uint32(block) == ondisk.Magic && sb.Decode(block) == nil &&
@@ -211,7 +212,8 @@ func (h *heldDisk) detach(ctx context.Context, err error) error {
 	return h.detachInterruptibly(context.WithoutCancel(ctx), err)
 }
 
-// detachInterruptibly is like detach, but continues only for interruptedDetachTimeout once hurry is done.
+// detachInterruptibly is like detach, but continues only for interruptedDetachTimeout once hurry is
+// done.
 func (h *heldDisk) detachInterruptibly(hurry context.Context, err error) error {
 	defer h.releaseClaim()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(hurry), detachTimeout)

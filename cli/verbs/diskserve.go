@@ -203,8 +203,8 @@ func (a *app) serveDisk(ctx, life context.Context, o *export.Options, h *heldDis
 	return nil
 }
 
-// printIfSlow prints text, which describes what is being waited for, unless over is called or ctx is
-// done within a second.
+// printIfSlow prints text, which describes what is being waited for, unless over is called or ctx
+// is done within a second.
 func (a *app) printIfSlow(ctx context.Context, text string) (over func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

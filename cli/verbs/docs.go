@@ -35,7 +35,8 @@ func (a *app) docsCmd() *cobra.Command {
 	}
 	man := gen("man", func(root *cobra.Command, dir string) error {
 		// The pages carry the date in $SOURCE_DATE_EPOCH, or today's date.
-		if err := doc.GenManTree(root, &doc.GenManHeader{Section: "8", Source: "Blockhouse", Manual: "Blockhouse"}, dir); err != nil {
+		if err := doc.GenManTree(root, &doc.GenManHeader{Section: "8", Source: "Blockhouse", Manual: "Blockhouse"},
+			dir); err != nil {
 			return err
 		}
 		return completeMan(root, filepath.Join(dir, "clusteradm.8"))

@@ -30,7 +30,8 @@ var callers = []struct {
 // writeAPI generates the HTTP API reference from the route table that the server uses.
 func writeAPI(w io.Writer) error {
 	var b strings.Builder
-	b.WriteString("# The HTTP API\n\nThe API uses JSON. Each node serves it on a Unix socket, and with mutual TLS on port 7420:\n\n")
+	b.WriteString("# The HTTP API\n\nThe API uses JSON. Each node serves it on a Unix socket, " +
+		"and with mutual TLS on port 7420:\n\n")
 	fmt.Fprintf(&b, "```\ncurl --unix-socket %s http://clusterd%s\n```\n\n", DefaultSocket, api.PathStatus)
 	b.WriteString("Package `api` defines the request and response types. `clusteradm -o json` prints the same documents.\n\n")
 	for _, c := range callers {

@@ -21,7 +21,9 @@ func (a *app) fenceView() view[api.Fence] {
 			{head: "WAITING FOR", cell: func(f api.Fence) string { return dash(f.Waiting) }},
 			{head: "REASON", cell: func(f api.Fence) string { return dash(f.Reason) }},
 			{head: "EPOCH", wide: true, right: true, cell: func(f api.Fence) string { return strconv.FormatUint(f.Epoch, 10) }},
-			{head: "INCARNATION", wide: true, right: true, cell: func(f api.Fence) string { return strconv.FormatUint(f.Incarnation, 10) }},
+			{head: "INCARNATION", wide: true, right: true, cell: func(f api.Fence) string {
+				return strconv.FormatUint(f.Incarnation, 10)
+			}},
 			{head: "ATTEMPTS", wide: true, right: true, cell: func(f api.Fence) string { return strconv.Itoa(f.Attempts) }},
 		},
 	}
@@ -41,8 +43,12 @@ func fenceEventView() view[api.FenceEvent] {
 			{head: "REASON", cell: func(f api.FenceEvent) string { // an agent's output may have several lines
 				return dash(strings.ReplaceAll(strings.TrimSpace(f.Reason), "\n", "; "))
 			}},
-			{head: "EPOCH", wide: true, right: true, cell: func(f api.FenceEvent) string { return strconv.FormatUint(f.Epoch, 10) }},
-			{head: "INCARNATION", wide: true, right: true, cell: func(f api.FenceEvent) string { return strconv.FormatUint(f.Incarnation, 10) }},
+			{head: "EPOCH", wide: true, right: true, cell: func(f api.FenceEvent) string {
+				return strconv.FormatUint(f.Epoch, 10)
+			}},
+			{head: "INCARNATION", wide: true, right: true, cell: func(f api.FenceEvent) string {
+				return strconv.FormatUint(f.Incarnation, 10)
+			}},
 			{head: "EVIDENCE", wide: true, cell: func(f api.FenceEvent) string { return dash(f.Evidence) }},
 		},
 	}
@@ -64,5 +70,6 @@ func (a *app) fenceCmd() *cobra.Command {
 		return printList(a, l, fenceEventView())
 	})
 	return a.group(&cobra.Command{Use: "fence", Short: "Manage fencing"},
-		alias(list, "ls"), history, a.ackCmd("ack"), a.fenceRunCmd(), a.fenceTestCmd(), a.fenceUnfenceCmd(), a.fenceDeviceCmd(), a.fenceMethodCmd())
+		alias(list, "ls"), history, a.ackCmd("ack"), a.fenceRunCmd(), a.fenceTestCmd(), a.fenceUnfenceCmd(),
+		a.fenceDeviceCmd(), a.fenceMethodCmd())
 }

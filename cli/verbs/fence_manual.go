@@ -96,7 +96,8 @@ func (a *app) runAck(ctx context.Context, k ack) error {
 	}
 	cctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	d, err := post[api.Done](cctx, a, api.PathFenceAck, api.FenceAck{Node: k.node, Epoch: f.Epoch, Operator: operator(a.Env), Reason: k.reason, Confirm: confirm})
+	d, err := post[api.Done](cctx, a, api.PathFenceAck,
+		api.FenceAck{Node: k.node, Epoch: f.Epoch, Operator: operator(a.Env), Reason: k.reason, Confirm: confirm})
 	if err != nil {
 		return err
 	}
@@ -124,7 +125,8 @@ func (a *app) openFence(ctx context.Context, k *ack) (api.Fence, error) {
 		}
 		nodes = nl.Items
 		if k.node = nodeByAddress(nodes, k.addr); k.node == "" {
-			return api.Fence{}, api.Errorf(api.CodeRefused, "clusteradm node list -o wide", "%sno node has the address %s", k.prefix, k.addr)
+			return api.Fence{}, api.Errorf(api.CodeRefused, "clusteradm node list -o wide",
+				"%sno node has the address %s", k.prefix, k.addr)
 		}
 	}
 	for _, f := range l.Items {
@@ -184,7 +186,8 @@ func (a *app) noFence(ctx context.Context, k *ack, open []api.Fence) error {
 func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 	if k.reset != "" {
 		if k.reset != k.node {
-			return "", api.Errorf(api.CodeRefused, fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
+			return "", api.Errorf(api.CodeRefused,
+				fmt.Sprintf("clusteradm fence_manual %s --yes-i-reset-it %s", k.node, k.node),
 				"%s--yes-i-reset-it %s does not match the node %s", k.prefix, k.reset, k.node)
 		}
 		return k.node, nil
@@ -194,7 +197,8 @@ func (a *app) askAck(ctx context.Context, k ack, f api.Fence) (string, error) {
 			"%scannot confirm that %s was reset, because standard input is not a terminal", k.prefix, k.node)
 	}
 	if !k.script {
-		fmt.Fprintf(a.Err, "node %s has been out of the cluster since %s: %s\n\n", clean(f.Node), when(f.Since), clean(dash(f.Reason)))
+		fmt.Fprintf(a.Err, "node %s has been out of the cluster since %s: %s\n\n", clean(f.Node), when(f.Since),
+			clean(dash(f.Reason)))
 	}
 	out := a.Out
 	if a.format == "json" || a.format == "yaml" {

@@ -84,7 +84,8 @@ func TestFenceManualOnTerminal(t *testing.T) {
 	t.Parallel()
 	for typed, code := range map[string]int{
 		"absolutely\n": 0, " absolutely \n": 0,
-		"yes\n": 1, "y\n": 1, "\n": 1, "Absolutely\n": 1, "ABSOLUTELY\n": 1, "absolutely yes\n": 1, "NO\n": 1, "n1\n": 1, "\x04": 1,
+		"yes\n": 1, "y\n": 1, "\n": 1, "Absolutely\n": 1, "ABSOLUTELY\n": 1, "absolutely yes\n": 1, "NO\n": 1,
+		"n1\n": 1, "\x04": 1,
 	} {
 		for _, cmd := range []string{"fence_manual n1", "fence_ack_manual -n n1", "fence ack n1", "fence_manual n1 --yes"} {
 			t.Run(fmt.Sprintf("%s/%q", cmd, typed), func(t *testing.T) {
@@ -122,7 +123,8 @@ func TestFenceManualRecord(t *testing.T) {
 	if op, _ := r[0].Body["operator"].(string); !strings.HasSuffix(op, "@"+host) || strings.HasPrefix(op, "@") {
 		t.Errorf("operator %q", op)
 	}
-	if r[0].Body["node"] != "n1" || r[0].Body["reason"] != "pulled the plug" || r[0].Body["confirm"] != "absolutely" || r[1].Body["confirm"] != "n1" {
+	if r[0].Body["node"] != "n1" || r[0].Body["reason"] != "pulled the plug" || r[0].Body["confirm"] != "absolutely" ||
+		r[1].Body["confirm"] != "n1" {
 		t.Errorf("%+v", r)
 	}
 }
@@ -174,8 +176,10 @@ func TestFenceManualWithoutFence(t *testing.T) {
 		node, text string
 	}{
 		{none, "n2", "no open fence for n2; the node is online: there is nothing to confirm\nnext: clusteradm fence history\n"},
-		{none, "n9", "no open fence for n9; the node does not exist: there is nothing to confirm\nnext: clusteradm node list\n"},
-		{sample(), "n2", "no open fence for n2; the node is online; open fences: n1: there is nothing to confirm\nnext: clusteradm fence list\n"},
+		{none, "n9", "no open fence for n9; the node does not exist: there is nothing to confirm\nnext: " +
+			"clusteradm node list\n"},
+		{sample(), "n2", "no open fence for n2; the node is online; open fences: n1: " +
+			"there is nothing to confirm\nnext: clusteradm fence list\n"},
 	} {
 		f := newFake(t, c.ans)
 		code, seen := f.onTerminal(t, nil, "absolutely\n", "fence_manual", c.node)
@@ -194,12 +198,13 @@ func TestFenceManualWithoutFence(t *testing.T) {
 
 func (f *fake) face(stdin string, args ...string) result {
 	var out, errb bytes.Buffer
-	code := runFenceAckMain(context.Background(), "fence_ack_manual", args, IO{In: strings.NewReader(stdin), Out: &out, Err: &errb, Env: func(k string) string {
-		if k == EnvSocket {
-			return f.socket
-		}
-		return ""
-	}})
+	code := runFenceAckMain(context.Background(), "fence_ack_manual", args,
+		IO{In: strings.NewReader(stdin), Out: &out, Err: &errb, Env: func(k string) string {
+			if k == EnvSocket {
+				return f.socket
+			}
+			return ""
+		}})
 	return result{code, out.String(), errb.String()}
 }
 
@@ -218,9 +223,11 @@ func TestFenceAckManualCommand(t *testing.T) {
 		{"yes\n", "n1", result{1, warning + "Aborted.\n", ""}},
 		{"", "n1", result{1, warning + "Aborted.\n", ""}},
 		{"", "n1 --yes-i-reset-it n1", result{0, "Done\n", ""}},
-		{"absolutely\n", "-s 192.0.2.1", result{9, "", "fence_ack_manual: no node has the address 192.0.2.1\nnext: clusteradm node list -o wide\n"}},
+		{"absolutely\n", "-s 192.0.2.1",
+			result{9, "", "fence_ack_manual: no node has the address 192.0.2.1\nnext: clusteradm node list -o wide\n"}},
 		{"absolutely\n", "", result{1, "", "fence_ack_manual: missing NODE\nnext: clusteradm fence list\n"}},
-		{"absolutely\n", "-x", result{1, "", "fence_ack_manual: unknown shorthand flag: 'x' in -x\nnext: fence_ack_manual -h\n"}},
+		{"absolutely\n", "-x",
+			result{1, "", "fence_ack_manual: unknown shorthand flag: 'x' in -x\nnext: fence_ack_manual -h\n"}},
 	} {
 		t.Run(c.args+"/"+c.stdin, func(t *testing.T) {
 			t.Parallel()
@@ -265,7 +272,8 @@ func TestConfirmOnTerminal(t *testing.T) {
 	for typed, want := range map[string]int{"y\n": 0, "YES\n": 0, "n\n": 1, "\n": 1, "\x04": 1, "absolutely\n": 1} {
 		f := newFake(t, sample())
 		code, seen := f.onTerminal(t, nil, typed, "volume", "delete", "v1")
-		if code != want || !strings.Contains(seen, "delete volume v1 and all of its data? [y/N] ") || (len(f.requests()) == 1) != (want == 0) {
+		if code != want || !strings.Contains(seen, "delete volume v1 and all of its data? [y/N] ") ||
+			(len(f.requests()) == 1) != (want == 0) {
 			t.Errorf("%q: exit %d: %q", typed, code, seen)
 		}
 	}
@@ -309,21 +317,24 @@ func TestCompat(t *testing.T) {
 	var ran []string
 	o := func(out *bytes.Buffer) IO {
 		return IO{In: strings.NewReader(""), Out: out, Err: out, CompatCommands: []CompatCommand{
-			{Name: "old_a", Binary: "clusteradm", Short: "a", Main: func(n string, args []string, _ io.Reader, _, _ io.Writer) int {
-				ran = append([]string{n}, args...)
-				return 7
-			}},
+			{Name: "old_a", Binary: "clusteradm", Short: "a",
+				Main: func(n string, args []string, _ io.Reader, _, _ io.Writer) int {
+					ran = append([]string{n}, args...)
+					return 7
+				}},
 			{Name: "old_b", Binary: "clusteradm", Short: "b"},
 		}}
 	}
 	var out bytes.Buffer
-	if code := Run(t.Context(), "clusteradm", []string{"compat", "old_a", "-o", "bogus", "--help"}, o(&out)); code != 7 || strings.Join(ran, " ") != "old_a -o bogus --help" {
+	if code := Run(t.Context(), "clusteradm", []string{"compat", "old_a", "-o", "bogus", "--help"},
+		o(&out)); code != 7 || strings.Join(ran, " ") != "old_a -o bogus --help" {
 		t.Errorf("exit %d, ran %q: %s", code, ran, out.String())
 	}
 	dir := filepath.Join(t.TempDir(), "compat")
 	for _, want := range []string{"created 2 links", "created 0 links"} {
 		out.Reset()
-		if code := Run(t.Context(), "clusteradm", []string{"compat", "install", dir}, o(&out)); code != 0 || !strings.Contains(out.String(), want) {
+		if code := Run(t.Context(), "clusteradm", []string{"compat", "install", dir}, o(&out)); code != 0 ||
+			!strings.Contains(out.String(), want) {
 			t.Errorf("exit %d: %s", code, out.String())
 		}
 	}

@@ -9,27 +9,30 @@ import (
 )
 
 func (a *app) fenceUnfenceCmd() *cobra.Command {
-	c := a.verb("unfence [NODE]", "Restore a fenced node's access to the storage", func(ctx context.Context, args []string) error {
-		q := api.Unfence{Operator: operator(a.Env)}
-		if len(args) == 1 {
-			q.Node = args[0]
-		}
-		t, err := post[api.FenceTested](ctx, a, api.PathFenceUnfence, q)
-		if err != nil {
-			return err
-		}
-		if len(t.Results) == 0 && t.OK && (a.format == "table" || a.format == "wide") {
-			return a.printDone(api.Done{}, clean(t.Node)+" may use the storage; none of its fence devices requires unfencing")
-		}
-		l := api.List[api.FenceTestResult]{APIVersion: t.APIVersion, Kind: "FenceTestResultList", Items: t.Results}
-		if err := printList(a, l, fenceTestView(t)); err != nil {
-			return err
-		}
-		if !t.OK {
-			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "unfencing %s failed on at least one device", t.Node)
-		}
-		return nil
-	})
+	c := a.verb("unfence [NODE]", "Restore a fenced node's access to the storage",
+		func(ctx context.Context, args []string) error {
+			q := api.Unfence{Operator: operator(a.Env)}
+			if len(args) == 1 {
+				q.Node = args[0]
+			}
+			t, err := post[api.FenceTested](ctx, a, api.PathFenceUnfence, q)
+			if err != nil {
+				return err
+			}
+			if len(t.Results) == 0 && t.OK && (a.format == "table" || a.format == "wide") {
+				return a.printDone(api.Done{},
+					clean(t.Node)+" may use the storage; none of its fence devices requires unfencing")
+			}
+			l := api.List[api.FenceTestResult]{APIVersion: t.APIVersion, Kind: "FenceTestResultList", Items: t.Results}
+			if err := printList(a, l, fenceTestView(t)); err != nil {
+				return err
+			}
+			if !t.OK {
+				return api.Errorf(api.CodeInternal, "clusteradm fence device list",
+					"unfencing %s failed on at least one device", t.Node)
+			}
+			return nil
+		})
 	c.Long = `Restore a node's access to the storage. Without NODE, the command applies to the
 node that receives the request.
 

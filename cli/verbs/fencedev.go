@@ -104,7 +104,8 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 	devices := complete(a, api.PathFenceDevices, func(d api.FenceDevice) string { return d.Name })
 	add := a.verb("add NAME AGENT", "Add a fence device", func(ctx context.Context, args []string) error {
 		const cmd = "fence device add"
-		q := api.FenceDeviceSet{Name: args[0], Agent: args[1], Params: map[string]string{}, Executors: from, TimeoutNS: timeout, Replace: replace}
+		q := api.FenceDeviceSet{Name: args[0], Agent: args[1], Params: map[string]string{}, Executors: from,
+			TimeoutNS: timeout, Replace: replace}
 		for _, s := range set {
 			k, v, err := keyValue(cmd, s)
 			if err != nil {
@@ -112,7 +113,8 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 			}
 			if agent.Secret(k) {
 				return usagef("clusteradm fence device add "+args[0]+" "+args[1]+" --secret-file "+k+"=FILE",
-					"%s: %s is a secret and must be read from a file, because every user of this host can read the command line", cmd, k)
+					"%s: %s is a secret and must be read from a file, "+
+						"because every user of this host can read the command line", cmd, k)
 			}
 			q.Params[k] = v
 		}
@@ -131,7 +133,8 @@ func (a *app) fenceDeviceCmd() *cobra.Command {
 		d, err := post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
 		if err != nil && len(q.Secret) > 0 && strings.Contains(err.Error(), `unknown field "secret"`) {
 			// The leader runs release 0.2.0, which accepted this command before the upgrade began.
-			a.warn("the leader runs an older version that stores and shows these options in plain text: " + strings.Join(q.Secret, ", ") +
+			a.warn("the leader runs an older version that stores and shows these options in plain text: " +
+				strings.Join(q.Secret, ", ") +
 				"; repeat the command with --replace after the upgrade")
 			q.Secret = nil
 			d, err = post[api.FenceDevice](ctx, a, api.PathFenceDevices, q)
@@ -150,7 +153,8 @@ A device is not used until you add it to a node's fence methods with "clusteradm
 fence method set".`
 	f := add.Flags()
 	f.StringArrayVar(&set, "set", nil, "set an option of the agent, as NAME=VALUE; may be repeated")
-	f.StringArrayVar(&secret, "secret-file", nil, "read a secret option from a file, as NAME=FILE (- is standard input); may be repeated")
+	f.StringArrayVar(&secret, "secret-file", nil,
+		"read a secret option from a file, as NAME=FILE (- is standard input); may be repeated")
 	f.StringSliceVar(&from, "from", nil, "run the agent only on these nodes, which can reach the device; may be repeated")
 	f.DurationVar(&timeout, "timeout", 0, "time limit for one action of the agent (default 60s)")
 	f.BoolVar(&replace, "replace", false, "replace an existing device with the same name")
@@ -169,7 +173,8 @@ fence method set".`
 		return a.printDone(d, "fence device "+args[0]+" is deleted")
 	})
 	rm.ValidArgsFunction = devices
-	return a.group(&cobra.Command{Use: "device", Short: "Manage fence devices"}, add, alias(list, "ls"), alias(rm, "delete", "remove"))
+	return a.group(&cobra.Command{Use: "device", Short: "Manage fence devices"}, add, alias(list, "ls"),
+		alias(rm, "delete", "remove"))
 }
 
 func (a *app) fenceMethodCmd() *cobra.Command {
@@ -242,7 +247,8 @@ func (a *app) fenceRunCmd() *cobra.Command {
 	var confirm, reason string
 	var keep bool
 	c := a.verb("run NODE", "Evict a running node and fence it", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, api.PathFenceRun, api.FenceRun{Node: args[0], Reason: reason, Confirm: confirm, KeepOut: keep, Operator: operator(a.Env)})
+		d, err := post[api.Done](ctx, a, api.PathFenceRun,
+			api.FenceRun{Node: args[0], Reason: reason, Confirm: confirm, KeepOut: keep, Operator: operator(a.Env)})
 		if err != nil {
 			return err
 		}
@@ -263,20 +269,22 @@ node can rejoin only after "clusteradm fence unfence NODE".`
 }
 
 func (a *app) fenceTestCmd() *cobra.Command {
-	c := a.verb("test NODE", "Test the fence devices of a node without fencing it", func(ctx context.Context, args []string) error {
-		t, err := post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: args[0]})
-		if err != nil {
-			return err
-		}
-		l := api.List[api.FenceTestResult]{APIVersion: t.APIVersion, Kind: "FenceTestResultList", Items: t.Results}
-		if err := printList(a, l, fenceTestView(t)); err != nil {
-			return err
-		}
-		if !t.OK {
-			return api.Errorf(api.CodeInternal, "clusteradm fence device list", "at least one fence method of %s failed the test", t.Node)
-		}
-		return nil
-	})
+	c := a.verb("test NODE", "Test the fence devices of a node without fencing it",
+		func(ctx context.Context, args []string) error {
+			t, err := post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: args[0]})
+			if err != nil {
+				return err
+			}
+			l := api.List[api.FenceTestResult]{APIVersion: t.APIVersion, Kind: "FenceTestResultList", Items: t.Results}
+			if err := printList(a, l, fenceTestView(t)); err != nil {
+				return err
+			}
+			if !t.OK {
+				return api.Errorf(api.CodeInternal, "clusteradm fence device list",
+					"at least one fence method of %s failed the test", t.Node)
+			}
+			return nil
+		})
 	c.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return c
 }

@@ -12,7 +12,8 @@ import (
 )
 
 func (a *app) clusterCmd() *cobra.Command {
-	return a.group(&cobra.Command{Use: "cluster", Short: "Manage cluster backups, keys and disaster recovery"}, a.saveCmd(), a.rotateKeysCmd(), a.certificateCmd(), a.forceCmd())
+	return a.group(&cobra.Command{Use: "cluster", Short: "Manage cluster backups, keys and disaster recovery"},
+		a.saveCmd(), a.rotateKeysCmd(), a.certificateCmd(), a.forceCmd())
 }
 
 func (a *app) forceCmd() *cobra.Command {
@@ -41,7 +42,8 @@ On a terminal, the command shows a warning and requires you to type
 "absolutely". A script must name the lost nodes, as in --yes-i-reset-them n2,n3.
 Use the value "none" if all nodes respond but the cluster cannot continue. Your
 user name and --reason are recorded permanently in "clusteradm fence history".`
-	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 --reason 'fire in the other server room'"
+	c.Example = "  clusteradm cluster force-quorum\n  clusteradm cluster force-quorum --yes-i-reset-them n2,n3 " +
+		"--reason 'fire in the other server room'"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		ctx := c.Context() // no deadline, because the operator may need to walk to the machines
 		if a.addr != "" {
@@ -64,15 +66,17 @@ user name and --reason are recorded permanently in "clusteradm fence history".`
 		}
 		fctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		d, err := post[api.Done](fctx, a, api.PathForce, api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: reason,
-			RollbackOptions: options})
+		d, err := post[api.Done](fctx, a, api.PathForce,
+			api.Force{Lost: p.Lost, Confirm: confirm, Operator: operator(a.Env), Reason: reason,
+				RollbackOptions: options})
 		if err != nil {
 			return err
 		}
 		d.Warning = warning
 		return a.printDone(d, d.Message)
 	}
-	c.Flags().StringVar(&reset, "yes-i-reset-them", "", "confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
+	c.Flags().StringVar(&reset, "yes-i-reset-them", "",
+		"confirm without a prompt that these lost nodes (comma-separated) are off and stay off until they can reach this node")
 	c.Flags().StringVar(&reason, "reason", "", "record this reason in the fence history")
 	addRollbackFlags(c, &options, api.ReservationsKeep)
 	return c
@@ -84,14 +88,18 @@ func (a *app) askForce(ctx context.Context, name, reset, lost string, p api.Forc
 	again := fmt.Sprintf("clusteradm %s --yes-i-reset-them %s", name, lost)
 	if reset != "" {
 		if reset != lost {
-			return "", api.Errorf(api.CodeRefused, again, "%s: --yes-i-reset-them %s does not match the members that do not respond: %s", name, reset, lost)
+			return "", api.Errorf(api.CodeRefused, again,
+				"%s: --yes-i-reset-them %s does not match the members that do not respond: %s", name, reset, lost)
 		}
 		return lost, nil
 	}
 	if !isTerminal(a.In) {
-		return "", api.Errorf(api.CodeRefused, again, "%s: standard input is not a terminal, so you must confirm with a flag that these nodes are off until they can reach this node: %s", name, lost)
+		return "", api.Errorf(api.CodeRefused, again,
+			"%s: standard input is not a terminal, so you must confirm with a flag that these nodes are off until "+
+				"they can reach this node: %s", name, lost)
 	}
-	fmt.Fprintf(a.Err, "The state of %s becomes the state of the whole cluster.\nlost nodes:      %s\nsurviving nodes: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
+	fmt.Fprintf(a.Err, "The state of %s becomes the state of the whole cluster.\nlost nodes: "+
+		"     %s\nsurviving nodes: %s\n", clean(p.Node), clean(lost), dash(clean(strings.Join(p.Survivors, ", "))))
 	if len(p.Lost) > 0 {
 		fmt.Fprintln(a.Err, "The lost nodes must be powered off, and must stay off until they can reach this node.")
 	}

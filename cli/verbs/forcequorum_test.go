@@ -11,10 +11,12 @@ import (
 
 func forced() map[string]any {
 	return map[string]any{
-		"GET /v1/quorum/force":     api.ForcePlan{APIVersion: api.Version, Node: "n1", Lost: []string{"n2", "n3"}, Survivors: []string{"n4"}, Warning: "the arbiter does not answer"},
-		"POST /v1/quorum/force":    api.Done{APIVersion: api.Version, Message: "this node's state is the cluster's now"},
-		"POST /v1/quorum/arbiter":  api.Done{APIVersion: api.Version, Message: "set"},
-		"POST /v1/quorum/expected": api.Errorf(api.CodeRefused, "clusteradm quorum expected-votes 3", "4 votes would cause an incorrect quorum"),
+		"GET /v1/quorum/force": api.ForcePlan{APIVersion: api.Version, Node: "n1", Lost: []string{"n2", "n3"},
+			Survivors: []string{"n4"}, Warning: "the arbiter does not answer"},
+		"POST /v1/quorum/force":   api.Done{APIVersion: api.Version, Message: "this node's state is the cluster's now"},
+		"POST /v1/quorum/arbiter": api.Done{APIVersion: api.Version, Message: "set"},
+		"POST /v1/quorum/expected": api.Errorf(api.CodeRefused, "clusteradm quorum expected-votes 3",
+			"4 votes would cause an incorrect quorum"),
 	}
 }
 
@@ -32,7 +34,8 @@ func TestForceQuorumOnTerminal(t *testing.T) {
 	for typed, code := range map[string]int{"absolutely\n": 0, "yes\n": 1, "n2,n3\n": 1, "\x04": 1} {
 		f := newFake(t, forced())
 		got, seen := f.onTerminal(t, nil, typed, "cluster", "force-quorum", "--reason", "fire")
-		if got != code || !strings.Contains(seen, "About to override fencing for n2,n3.\n") || !strings.Contains(seen, prompt) ||
+		if got != code || !strings.Contains(seen, "About to override fencing for n2,n3.\n") ||
+			!strings.Contains(seen, prompt) ||
 			!strings.Contains(seen, "warning: the arbiter does not answer") || !strings.Contains(seen, "surviving nodes: n4") {
 			t.Errorf("%q: exit %d, want %d; seen %q", typed, got, code, seen)
 		}
@@ -40,7 +43,8 @@ func TestForceQuorumOnTerminal(t *testing.T) {
 		if (len(r) == 1) != (code == 0) {
 			t.Errorf("%q: sent %v", typed, r)
 		}
-		if len(r) == 1 && (r[0].Body["confirm"] != "absolutely" || r[0].Body["reason"] != "fire" || r[0].Body["operator"] == "") {
+		if len(r) == 1 && (r[0].Body["confirm"] != "absolutely" || r[0].Body["reason"] != "fire" ||
+			r[0].Body["operator"] == "") {
 			t.Errorf("%q: sent %v", typed, r[0].Body)
 		}
 	}

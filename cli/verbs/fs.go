@@ -22,7 +22,8 @@ import (
 // daemon.
 func (a *app) fsCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "fs", Short: "Manage and inspect GFS2 filesystems"},
-		a.fsStatusCmd(), a.fsMountCmd(), a.fsUmountCmd(), a.fsDfCmd(), a.fsJournalsCmd(), a.fsDumpCmd(), a.fsEditCmd(), a.fsSaveCmd(), a.fsRestoreCmd())
+		a.fsStatusCmd(), a.fsMountCmd(), a.fsUmountCmd(), a.fsDfCmd(), a.fsJournalsCmd(), a.fsDumpCmd(), a.fsEditCmd(),
+		a.fsSaveCmd(), a.fsRestoreCmd())
 }
 
 // fsError adds an exit status and a suggested command to an error from the gfs packages.
@@ -48,41 +49,43 @@ func fsError(cmd string, err error) error {
 }
 
 func (a *app) fsDumpCmd() *cobra.Command {
-	c := a.verb("dump DEVICE [VIEW]", "Show an on-disk structure, such as the superblock, an inode or a journal", func(ctx context.Context, args []string) error {
-		view := "sb"
-		if len(args) > 1 {
-			view = args[1]
-		}
-		d, err := gfs.Open(ctx, args[0], false)
-		if err != nil {
-			return fsError("fs dump", err)
-		}
-		defer d.Close()
-		var s edit.Dump
-		f, err := gfsfs.Open(d)
-		switch {
-		case err == nil:
-			s, err = edit.Show(f, view)
-		case view == "sb" && gfs.BadSuper(err):
-			why := err
-			if s, err = edit.Super(d); err == nil {
-				err = why
+	c := a.verb("dump DEVICE [VIEW]", "Show an on-disk structure, such as the superblock, an inode or a journal",
+		func(ctx context.Context, args []string) error {
+			view := "sb"
+			if len(args) > 1 {
+				view = args[1]
 			}
-		default:
-			return fsError("fs dump", fmt.Errorf("%s: %w", args[0], err))
-		}
-		if errors.Is(err, edit.ErrView) || errors.Is(err, gfsfs.ErrNotExist) || errors.Is(err, gfsfs.ErrRange) && s.Type == "" {
-			return fsError("fs dump", err)
-		}
-		if a.format == "json" || a.format == "yaml" {
-			if werr := a.writeObject(a.Out, "GFS2Dump", s); werr != nil {
-				return werr
+			d, err := gfs.Open(ctx, args[0], false)
+			if err != nil {
+				return fsError("fs dump", err)
 			}
-		} else {
-			gfs.PrintDump(a.Out, s)
-		}
-		return fsError("fs dump", err)
-	})
+			defer d.Close()
+			var s edit.Dump
+			f, err := gfsfs.Open(d)
+			switch {
+			case err == nil:
+				s, err = edit.Show(f, view)
+			case view == "sb" && gfs.BadSuper(err):
+				why := err
+				if s, err = edit.Super(d); err == nil {
+					err = why
+				}
+			default:
+				return fsError("fs dump", fmt.Errorf("%s: %w", args[0], err))
+			}
+			if errors.Is(err, edit.ErrView) || errors.Is(err, gfsfs.ErrNotExist) || errors.Is(err, gfsfs.ErrRange) &&
+				s.Type == "" {
+				return fsError("fs dump", err)
+			}
+			if a.format == "json" || a.format == "yaml" {
+				if werr := a.writeObject(a.Out, "GFS2Dump", s); werr != nil {
+					return werr
+				}
+			} else {
+				gfs.PrintDump(a.Out, s)
+			}
+			return fsError("fs dump", err)
+		})
 	c.Long = `Show an on-disk structure of a GFS2 filesystem. DEVICE is a block device, a file
 or iscsi://HOST/IQN/LUN. If the filesystem is mounted, the newest changes may
 still be in a node's memory and are not shown.
@@ -145,7 +148,8 @@ depend on the field. Use fsck-gfs to repair those.
 		}
 		return nil
 	}
-	c.Flags().BoolVar(&force, "force", false, "edit even if a journal is dirty or damaged; make sure that no node has the filesystem mounted")
+	c.Flags().BoolVar(&force, "force", false,
+		"edit even if a journal is dirty or damaged; make sure that no node has the filesystem mounted")
 	c.ValidArgsFunction = nil
 	return c
 }

@@ -57,8 +57,10 @@ func TestFS(t *testing.T) {
 	} {
 		names := strings.NewReplacer("IMG", img, "DIRTY", dirty, "OUT", img+".meta", "NEW", img+".new")
 		c.errs = names.Replace(c.errs)
-		r := runWith(t.Context(), "/nonexistent", strings.NewReader(""), nil, append([]string{"fs"}, strings.Fields(names.Replace(c.args))...)...)
-		if r.code != c.code || !strings.Contains(r.out, c.out) || !strings.Contains(r.err, c.errs) || r.code != 0 && r.err == "" {
+		r := runWith(t.Context(), "/nonexistent", strings.NewReader(""), nil,
+			append([]string{"fs"}, strings.Fields(names.Replace(c.args))...)...)
+		if r.code != c.code || !strings.Contains(r.out, c.out) || !strings.Contains(r.err, c.errs) || r.code != 0 &&
+			r.err == "" {
 			t.Errorf("fs %s: %+v", c.args, r)
 		}
 		if strings.HasSuffix(c.args, "json") && !json.Valid([]byte(r.out)) {

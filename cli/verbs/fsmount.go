@@ -98,7 +98,8 @@ func (a *app) fsUmountCmd() *cobra.Command {
 	return c
 }
 
-// withFilesystem opens the filesystem on a device or at a mount point read-only, and calls f with it.
+// withFilesystem opens the filesystem on a device or at a mount point read-only, and calls f with
+// it.
 func withFilesystem(ctx context.Context, target string, f func(*gfsfs.FS) error) error {
 	d, err := gfs.Open(ctx, target, false)
 	if err != nil {
@@ -124,29 +125,31 @@ type FSUsage struct {
 }
 
 func (a *app) fsDfCmd() *cobra.Command {
-	c := a.verb("df TARGET", "Show the size and free space of a GFS2 filesystem", func(ctx context.Context, args []string) error {
-		var u tool.Usage
-		err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) (err error) {
-			u, err = tool.ReadUsage(f)
-			return err
+	c := a.verb("df TARGET", "Show the size and free space of a GFS2 filesystem",
+		func(ctx context.Context, args []string) error {
+			var u tool.Usage
+			err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) (err error) {
+				u, err = tool.ReadUsage(f)
+				return err
+			})
+			if err != nil {
+				return fsError("fs df", err)
+			}
+			b := uint64(u.BlockSize)
+			return printOne(a, FSUsage{ondisk.CString(u.Super.LockTable[:]), u.BlockSize, u.Total * b, u.Free * b,
+				u.Dinodes, u.Journals}, view[FSUsage]{
+				kind: "FilesystemUsage",
+				name: func(u FSUsage) string { return u.Table },
+				cols: []col[FSUsage]{
+					{head: "TABLE", cell: func(u FSUsage) string { return dash(u.Table) }},
+					{head: "SIZE", cell: func(u FSUsage) string { return size.Format(int64(u.Size)) }},
+					{head: "FREE", cell: func(u FSUsage) string { return size.Format(int64(u.Free)) }},
+					{head: "INODES", cell: func(u FSUsage) string { return strconv.FormatUint(u.Inodes, 10) }},
+					{head: "JOURNALS", cell: func(u FSUsage) string { return strconv.Itoa(u.Journals) }},
+					{head: "BLOCK-SIZE", cell: func(u FSUsage) string { return strconv.Itoa(u.BlockSize) }},
+				},
+			})
 		})
-		if err != nil {
-			return fsError("fs df", err)
-		}
-		b := uint64(u.BlockSize)
-		return printOne(a, FSUsage{ondisk.CString(u.Super.LockTable[:]), u.BlockSize, u.Total * b, u.Free * b, u.Dinodes, u.Journals}, view[FSUsage]{
-			kind: "FilesystemUsage",
-			name: func(u FSUsage) string { return u.Table },
-			cols: []col[FSUsage]{
-				{head: "TABLE", cell: func(u FSUsage) string { return dash(u.Table) }},
-				{head: "SIZE", cell: func(u FSUsage) string { return size.Format(int64(u.Size)) }},
-				{head: "FREE", cell: func(u FSUsage) string { return size.Format(int64(u.Free)) }},
-				{head: "INODES", cell: func(u FSUsage) string { return strconv.FormatUint(u.Inodes, 10) }},
-				{head: "JOURNALS", cell: func(u FSUsage) string { return strconv.Itoa(u.Journals) }},
-				{head: "BLOCK-SIZE", cell: func(u FSUsage) string { return strconv.Itoa(u.BlockSize) }},
-			},
-		})
-	})
 	c.Long = `Show the size and free space of a GFS2 filesystem, calculated from its resource
 groups. TARGET is a mount point or a device. For a mounted filesystem, the
 numbers include only changes that have been written to disk.`
@@ -177,32 +180,33 @@ func journalState(f *gfsfs.FS, n int) string {
 }
 
 func (a *app) fsJournalsCmd() *cobra.Command {
-	c := a.verb("journals TARGET", "List the journals of a GFS2 filesystem and show which need to be replayed", func(ctx context.Context, args []string) error {
-		l := api.List[FSJournal]{}
-		err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) error {
-			n, err := f.Journals()
-			for i := 0; i < n && err == nil; i++ {
-				var ip *gfsfs.Inode
-				if ip, err = f.Journal(i); err != nil {
-					break
+	c := a.verb("journals TARGET", "List the journals of a GFS2 filesystem and show which need to be replayed",
+		func(ctx context.Context, args []string) error {
+			l := api.List[FSJournal]{}
+			err := withFilesystem(ctx, args[0], func(f *gfsfs.FS) error {
+				n, err := f.Journals()
+				for i := 0; i < n && err == nil; i++ {
+					var ip *gfsfs.Inode
+					if ip, err = f.Journal(i); err != nil {
+						break
+					}
+					l.Items = append(l.Items, FSJournal{i, ip.Size, journalState(f, i)})
 				}
-				l.Items = append(l.Items, FSJournal{i, ip.Size, journalState(f, i)})
+				return err
+			})
+			if err != nil {
+				return fsError("fs journals", err)
 			}
-			return err
+			return printList(a, l, view[FSJournal]{
+				kind: "FilesystemJournal",
+				name: func(j FSJournal) string { return strconv.Itoa(j.Journal) },
+				cols: []col[FSJournal]{
+					{head: "JOURNAL", right: true, cell: func(j FSJournal) string { return strconv.Itoa(j.Journal) }},
+					{head: "SIZE", right: true, cell: func(j FSJournal) string { return size.Format(int64(j.Size)) }},
+					{head: "STATE", cell: func(j FSJournal) string { return j.State }},
+				},
+			})
 		})
-		if err != nil {
-			return fsError("fs journals", err)
-		}
-		return printList(a, l, view[FSJournal]{
-			kind: "FilesystemJournal",
-			name: func(j FSJournal) string { return strconv.Itoa(j.Journal) },
-			cols: []col[FSJournal]{
-				{head: "JOURNAL", right: true, cell: func(j FSJournal) string { return strconv.Itoa(j.Journal) }},
-				{head: "SIZE", right: true, cell: func(j FSJournal) string { return size.Format(int64(j.Size)) }},
-				{head: "STATE", cell: func(j FSJournal) string { return j.State }},
-			},
-		})
-	})
 	c.Long = `List the journals of a GFS2 filesystem. TARGET is a mount point or a device.
 Each host that mounts the filesystem needs its own journal. To add a journal,
 run "gfs2_jadd -j 1 DIRECTORY".`

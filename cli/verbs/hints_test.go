@@ -60,7 +60,8 @@ func TestHintsAreCommands(t *testing.T) {
 	// normally supplied by package cli
 	faces := []CompatCommand{{Name: "iscsiadm", Main: func(string, []string, io.Reader, io.Writer, io.Writer) int { return 0 }}}
 	tree := newApp("clusteradm", IO{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard, CompatCommands: faces}).root()
-	if unknown(tree, "volume resize v1 --size 3G") != "" || unknown(tree, "upgrade walk") == "" || unknown(tree, "status --loud") == "" {
+	if unknown(tree, "volume resize v1 --size 3G") != "" || unknown(tree, "upgrade walk") == "" ||
+		unknown(tree, "status --loud") == "" {
 		t.Fatal("the test does not tell commands from others")
 	}
 	seen := 0

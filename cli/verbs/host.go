@@ -93,7 +93,8 @@ func (a *app) findHost(ctx context.Context, name string) (api.Host, error) {
 		return l.Items[i], nil
 	}
 	if l.Stale {
-		return api.Host{}, api.Errorf(api.CodeNoQuorum, "clusteradm status", "there is no quorum, and this node does not know host %q", name)
+		return api.Host{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+			"there is no quorum, and this node does not know host %q", name)
 	}
 	return api.Host{}, api.Errorf(api.CodeNotFound, "clusteradm host list", "host %q not found", name)
 }
@@ -122,7 +123,8 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 				}
 				t, err := post[api.HostToken](ctx, a, api.PathHosts, q)
 				if err != nil && api.AsError(err).Code == api.CodeTimeout {
-					return t, api.Errorf(api.CodeTimeout, "repeat the command", "%v; the host's previous token may already be invalid", err)
+					return t, api.Errorf(api.CodeTimeout, "repeat the command",
+						"%v; the host's previous token may already be invalid", err)
 				}
 				return t, err
 			})
@@ -136,7 +138,8 @@ func (a *app) hostTokenCreateCmd() *cobra.Command {
 			case err == nil && h.Volumes != "":
 				allowed, first = "only "+strings.Join(h.Volumes.List(), ", "), h.Volumes.List()[0]
 			}
-			text := fmt.Sprintf("%s allows %s to attach %s. Copy the file to that host, and run there: clusteradm disk attach %s --token %s",
+			text := fmt.Sprintf("%s allows %s to attach %s. Copy the file to that host, and run there: "+
+				"clusteradm disk attach %s --token %s",
 				file, name, allowed, first, filepath.Base(file))
 			return a.printDone(api.Done{Message: text + a.oldSecretsNote(ctx, name)}, "")
 		})
@@ -213,7 +216,8 @@ func (a *app) hostSetCmd() *cobra.Command {
 		if q.AddVolumes, err = volumeWords(c, "add-volume", add); err != nil {
 			return err
 		}
-		if given := []bool{q.Volumes != "", q.AddVolumes != "", q.AnyVolume}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
+		if given := []bool{q.Volumes != "", q.AddVolumes != "",
+			q.AnyVolume}; len(slices.DeleteFunc(given, func(b bool) bool { return !b })) != 1 {
 			return usagef("clusteradm host set --help", "host set: give exactly one of --volume, --add-volume and --any-volume")
 		}
 		h, err := post[api.Host](ctx, a, api.PathHosts+"/"+url.PathEscape(args[0]), q)

@@ -15,7 +15,8 @@ func (a *app) initCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printDone(d, "cluster "+args[0]+" is created; add nodes with the command that \"clusteradm token create\" prints")
+		return a.printDone(d,
+			"cluster "+args[0]+" is created; add nodes with the command that \"clusteradm token create\" prints")
 	})
 	c.Long = `Create a cluster on this host, which becomes its first voter.
 
@@ -42,7 +43,8 @@ this node itself.`
 			return need(c, args)
 		}
 		if len(args) > 0 {
-			return usagef(c.CommandPath()+" --help", "init: NAME cannot be used with --restore, because a restored cluster keeps its name")
+			return usagef(c.CommandPath()+" --help",
+				"init: NAME cannot be used with --restore, because a restored cluster keeps its name")
 		}
 		return nil
 	}

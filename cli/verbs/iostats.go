@@ -18,8 +18,10 @@ import (
 
 // writeIO prints the I/O counters and latencies on separate lines.
 func writeIO(w io.Writer, i *api.IOStats, indent string) {
-	fmt.Fprintf(w, "%scommands %d, in progress %d, aborted %d, unmaps %d\n", indent, i.Commands, i.InProgress, i.Aborted, i.Unmaps)
-	fmt.Fprintf(w, "%sread %s in %d commands, wrote %s in %d commands\n", indent, size.Format(clamp(i.ReadBytes)), i.Reads, size.Format(clamp(i.WriteBytes)), i.Writes)
+	fmt.Fprintf(w, "%scommands %d, in progress %d, aborted %d, unmaps %d\n", indent, i.Commands, i.InProgress,
+		i.Aborted, i.Unmaps)
+	fmt.Fprintf(w, "%sread %s in %d commands, wrote %s in %d commands\n", indent, size.Format(clamp(i.ReadBytes)),
+		i.Reads, size.Format(clamp(i.WriteBytes)), i.Writes)
 	var errs []string
 	for _, k := range slices.Sorted(maps.Keys(i.Errors)) {
 		errs = append(errs, fmt.Sprintf("%s %d", clean(k), i.Errors[k]))
@@ -29,7 +31,8 @@ func writeIO(w io.Writer, i *api.IOStats, indent string) {
 	}
 	for _, op := range []string{"read", "write", "other"} {
 		if h := i.Latency[op]; h.Count() > 0 {
-			fmt.Fprintf(w, "%s%s latency: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, formatLatency(h.Mean()), formatLatency(h.Quantile(0.5)), formatLatency(h.Quantile(0.99)), formatLatency(h.Quantile(1)))
+			fmt.Fprintf(w, "%s%s latency: mean %s, p50 %s, p99 %s, max below %s\n", indent, op, formatLatency(h.Mean()),
+				formatLatency(h.Quantile(0.5)), formatLatency(h.Quantile(0.99)), formatLatency(h.Quantile(1)))
 		}
 	}
 }
@@ -43,53 +46,54 @@ type lunShown struct {
 
 func (a *app) lunShowCmd() *cobra.Command {
 	var under string
-	show := a.verb("show VOLUME|IQN/LUN [LUN]", "Show a LUN with its reservations and I/O statistics", func(ctx context.Context, args []string) error {
-		l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
-		if err != nil {
-			return err
-		}
-		shown, err := pickLUN(l.Items, "show", strings.Join(args, "/"), under)
-		if err != nil {
-			return err
-		}
-		st, err := get[api.Stats](ctx, a, api.PathStats)
-		if err != nil {
-			return err
-		}
-		s := lunShown{LUN: shown, Stats: []api.LUNStats{}}
-		rs, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
-		if err != nil {
-			return err
-		}
-		if k := slices.IndexFunc(rs.Items, func(r api.Reservation) bool { return r.Volume == s.Volume }); k >= 0 {
-			s.Reservation = &rs.Items[k]
-		}
-		for _, node := range st.Nodes {
-			if node.Error != "" {
-				fmt.Fprintf(a.Err, "note: %s does not respond: %s\n", clean(node.Node), clean(node.Error))
+	show := a.verb("show VOLUME|IQN/LUN [LUN]", "Show a LUN with its reservations and I/O statistics",
+		func(ctx context.Context, args []string) error {
+			l, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+			if err != nil {
+				return err
 			}
-			for _, x := range node.LUNs {
-				if x.Target == shown.Target && x.LUN == shown.LUN {
-					s.Stats = append(s.Stats, x)
+			shown, err := pickLUN(l.Items, "show", strings.Join(args, "/"), under)
+			if err != nil {
+				return err
+			}
+			st, err := get[api.Stats](ctx, a, api.PathStats)
+			if err != nil {
+				return err
+			}
+			s := lunShown{LUN: shown, Stats: []api.LUNStats{}}
+			rs, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
+			if err != nil {
+				return err
+			}
+			if k := slices.IndexFunc(rs.Items, func(r api.Reservation) bool { return r.Volume == s.Volume }); k >= 0 {
+				s.Reservation = &rs.Items[k]
+			}
+			for _, node := range st.Nodes {
+				if node.Error != "" {
+					fmt.Fprintf(a.Err, "note: %s does not respond: %s\n", clean(node.Node), clean(node.Error))
+				}
+				for _, x := range node.LUNs {
+					if x.Target == shown.Target && x.LUN == shown.LUN {
+						s.Stats = append(s.Stats, x)
+					}
 				}
 			}
-		}
-		if a.format == "json" || a.format == "yaml" {
-			return a.writeObject(a.Out, "LUN", s)
-		}
-		v := lunView()
-		v.more = func(w io.Writer, _ *app, _ api.LUN) {
-			if s.Reservation != nil {
-				writeReservation(w, s.Reservation)
+			if a.format == "json" || a.format == "yaml" {
+				return a.writeObject(a.Out, "LUN", s)
 			}
-			for i := range s.Stats {
-				x := &s.Stats[i]
-				fmt.Fprintf(w, "\nI/O on %s since its storage worker started (%d sessions):\n", clean(x.Node), x.Sessions)
-				writeIO(w, &x.IOStats, "  ")
+			v := lunView()
+			v.more = func(w io.Writer, _ *app, _ api.LUN) {
+				if s.Reservation != nil {
+					writeReservation(w, s.Reservation)
+				}
+				for i := range s.Stats {
+					x := &s.Stats[i]
+					fmt.Fprintf(w, "\nI/O on %s since its storage worker started (%d sessions):\n", clean(x.Node), x.Sessions)
+					writeIO(w, &x.IOStats, "  ")
+				}
 			}
-		}
-		return printOne(a, s.LUN, v)
-	})
+			return printOne(a, s.LUN, v)
+		})
 	show.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = show.RegisterFlagCompletionFunc("target", a.targets())
 	show.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
@@ -97,34 +101,37 @@ func (a *app) lunShowCmd() *cobra.Command {
 }
 
 func (a *app) sessionShowCmd(v view[api.Session]) *cobra.Command {
-	show := a.verb("show NODE TSIH", "Show the negotiated parameters and I/O statistics of a session", func(ctx context.Context, args []string) error {
-		tsih, err := parseTSIH("session show", args[1])
-		if err != nil {
-			return err
-		}
-		l, err := get[api.List[api.Session]](ctx, a, api.PathSessions)
-		if err != nil {
-			return err
-		}
-		i := slices.IndexFunc(l.Items, func(s api.Session) bool { return s.Node == args[0] && s.TSIH == tsih })
-		if i < 0 {
-			return api.Errorf(api.CodeNotFound, "clusteradm session list -o wide", "session show: node %s has no session with TSIH %d", args[0], tsih)
-		}
-		v.more = func(w io.Writer, _ *app, s api.Session) {
-			if len(s.Params) > 0 {
-				fmt.Fprintln(w, "\nnegotiated parameters:")
-				for _, k := range slices.Sorted(maps.Keys(s.Params)) {
-					fmt.Fprintf(w, "  %s=%s\n", clean(k), clean(s.Params[k]))
+	show := a.verb("show NODE TSIH", "Show the negotiated parameters and I/O statistics of a session",
+		func(ctx context.Context, args []string) error {
+			tsih, err := parseTSIH("session show", args[1])
+			if err != nil {
+				return err
+			}
+			l, err := get[api.List[api.Session]](ctx, a, api.PathSessions)
+			if err != nil {
+				return err
+			}
+			i := slices.IndexFunc(l.Items, func(s api.Session) bool { return s.Node == args[0] && s.TSIH == tsih })
+			if i < 0 {
+				return api.Errorf(api.CodeNotFound, "clusteradm session list -o wide",
+					"session show: node %s has no session with TSIH %d", args[0], tsih)
+			}
+			v.more = func(w io.Writer, _ *app, s api.Session) {
+				if len(s.Params) > 0 {
+					fmt.Fprintln(w, "\nnegotiated parameters:")
+					for _, k := range slices.Sorted(maps.Keys(s.Params)) {
+						fmt.Fprintf(w, "  %s=%s\n", clean(k), clean(s.Params[k]))
+					}
+				}
+				if s.IO != nil {
+					fmt.Fprintln(w, "\nI/O statistics:")
+					writeIO(w, s.IO, "  ")
+					fmt.Fprintf(w, "  PDUs: %d with digest errors, %d retransmitted, %d rejected\n", s.DigestErrors,
+						s.Retransmits, s.Rejects)
 				}
 			}
-			if s.IO != nil {
-				fmt.Fprintln(w, "\nI/O statistics:")
-				writeIO(w, s.IO, "  ")
-				fmt.Fprintf(w, "  PDUs: %d with digest errors, %d retransmitted, %d rejected\n", s.DigestErrors, s.Retransmits, s.Rejects)
-			}
-		}
-		return printOne(a, l.Items[i], v)
-	})
+			return printOne(a, l.Items[i], v)
+		})
 	show.ValidArgsFunction = complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	return show
 }

@@ -132,44 +132,46 @@ control access to its data.`
 		}
 		return printList(a, l, isnsClientView())
 	})
-	remove := a.verb("remove CLIENT", "Remove the registration of an iSNS client", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, api.PathISNSClients+"/"+url.PathEscape(args[0]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "client "+args[0]+" is removed from iSNS until it registers again")
-	})
+	remove := a.verb("remove CLIENT", "Remove the registration of an iSNS client",
+		func(ctx context.Context, args []string) error {
+			d, err := a.delete(ctx, api.PathISNSClients+"/"+url.PathEscape(args[0]))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "client "+args[0]+" is removed from iSNS until it registers again")
+		})
 	remove.Long = `Remove the registration of an iSNS client. The client can register again. CLIENT
 is an identifier from "clusteradm isns clients", or the @HASH that "clusteradm
 status" prints for an identifier with special characters.`
 	remove.ValidArgsFunction = complete(a, api.PathISNSClients, func(c api.ISNSClient) string { return c.ID })
 	var off bool
-	register := a.verb("register [SERVER[:PORT]]", "Register the cluster's targets with an external iSNS server", func(ctx context.Context, args []string) error {
-		if len(args) == 0 && !off {
-			r, err := get[api.ISNSRegistration](ctx, a, api.PathISNSRegistration)
+	register := a.verb("register [SERVER[:PORT]]", "Register the cluster's targets with an external iSNS server",
+		func(ctx context.Context, args []string) error {
+			if len(args) == 0 && !off {
+				r, err := get[api.ISNSRegistration](ctx, a, api.PathISNSRegistration)
+				if err != nil {
+					return err
+				}
+				return printOne(a, r, isnsRegistrationView())
+			}
+			on := !off
+			q := api.ISNSRegister{Enabled: &on}
+			if len(args) == 1 {
+				host, port := args[0], wire.Port
+				if h, p, err := net.SplitHostPort(args[0]); err == nil {
+					host = h
+					if port, err = strconv.Atoi(p); err != nil {
+						return usagef("clusteradm isns register --help", "isns register: invalid port %q: must be a number", p)
+					}
+				}
+				q.Address, q.Port = &host, &port
+			}
+			d, err := post[api.Done](ctx, a, api.PathISNSRegistration, q)
 			if err != nil {
 				return err
 			}
-			return printOne(a, r, isnsRegistrationView())
-		}
-		on := !off
-		q := api.ISNSRegister{Enabled: &on}
-		if len(args) == 1 {
-			host, port := args[0], wire.Port
-			if h, p, err := net.SplitHostPort(args[0]); err == nil {
-				host = h
-				if port, err = strconv.Atoi(p); err != nil {
-					return usagef("clusteradm isns register --help", "isns register: invalid port %q: must be a number", p)
-				}
-			}
-			q.Address, q.Port = &host, &port
-		}
-		d, err := post[api.Done](ctx, a, api.PathISNSRegistration, q)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the iSNS registration setting is saved")
-	})
+			return a.printDone(d, "the iSNS registration setting is saved")
+		})
 	register.Long = `Register the cluster's targets with an external iSNS server, and keep the
 registration up to date. Without SERVER, the command shows the state of the
 registration.
@@ -190,15 +192,18 @@ func (a *app) isnsControlCmd() *cobra.Command {
 		}
 		return printList(a, l, isnsControlView())
 	})
-	add := a.verb("add NAME ADDRESS", "Allow a host to read and change all iSNS objects", func(ctx context.Context, args []string) error {
-		return a.isnsSet(ctx, api.ISNSSet{Allow: &api.ISNSControl{Name: args[0], From: args[1]}}, args[0]+" is a control node")
-	})
+	add := a.verb("add NAME ADDRESS", "Allow a host to read and change all iSNS objects",
+		func(ctx context.Context, args []string) error {
+			return a.isnsSet(ctx, api.ISNSSet{Allow: &api.ISNSControl{Name: args[0], From: args[1]}},
+				args[0]+" is a control node")
+		})
 	add.Long = `Add an iSNS control node, which may read and change all iSNS objects, including
 discovery domains. Any host can claim any iSCSI name, so a control node is
 identified by both its NAME and the ADDRESS or network that it connects from.`
 	add.Example = "  clusteradm isns control add iqn.1993-08.org.debian:01:abc 192.0.2.9"
 	remove := a.verb("remove NAME ADDRESS", "Remove an iSNS control node", func(ctx context.Context, args []string) error {
-		return a.isnsSet(ctx, api.ISNSSet{Deny: &api.ISNSControl{Name: args[0], From: args[1]}}, args[0]+" is no longer a control node")
+		return a.isnsSet(ctx, api.ISNSSet{Deny: &api.ISNSControl{Name: args[0], From: args[1]}},
+			args[0]+" is no longer a control node")
 	})
 	return a.group(&cobra.Command{Use: "control", Short: "Manage iSNS control nodes"}, alias(list, "ls"), add, remove)
 }
@@ -218,9 +223,10 @@ func (a *app) isnsDomainCmd() *cobra.Command {
 		}
 		return printOne(a, d, isnsDomainView())
 	}
-	add := a.verb("add DOMAIN MEMBER...", "Add targets and hosts to a discovery domain", func(ctx context.Context, args []string) error {
-		return set(ctx, api.ISNSDomainSet{Name: args[0], Add: args[1:]})
-	})
+	add := a.verb("add DOMAIN MEMBER...", "Add targets and hosts to a discovery domain",
+		func(ctx context.Context, args []string) error {
+			return set(ctx, api.ISNSDomainSet{Name: args[0], Add: args[1:]})
+		})
 	add.Long = `Add targets and hosts to a discovery domain. The domain is created if it does
 not exist. MEMBER is an iSCSI name, or the last part of a target's name.
 
@@ -228,20 +234,22 @@ A member of a domain discovers only the targets and hosts that share a domain
 with it. A host that is not in any domain discovers the targets that it may log
 in to.`
 	add.Example = "  clusteradm isns domain add mysql disks iqn.1993-08.org.debian:01:abc"
-	remove := a.verb("remove DOMAIN [MEMBER...]", "Remove members from a discovery domain, or delete the domain", func(ctx context.Context, args []string) error {
-		if len(args) > 1 {
-			return set(ctx, api.ISNSDomainSet{Name: args[0], Remove: args[1:]})
-		}
-		d, err := a.delete(ctx, api.PathISNSDomains+"/"+url.PathEscape(args[0]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "domain "+args[0]+" is deleted, and no longer limits what its members discover")
-	})
+	remove := a.verb("remove DOMAIN [MEMBER...]", "Remove members from a discovery domain, or delete the domain",
+		func(ctx context.Context, args []string) error {
+			if len(args) > 1 {
+				return set(ctx, api.ISNSDomainSet{Name: args[0], Remove: args[1:]})
+			}
+			d, err := a.delete(ctx, api.PathISNSDomains+"/"+url.PathEscape(args[0]))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "domain "+args[0]+" is deleted, and no longer limits what its members discover")
+		})
 	add.Args, remove.Args = atLeast("DOMAIN", "MEMBER"), atLeast("DOMAIN")
 	names := complete(a, api.PathISNSDomains, func(d api.ISNSDomain) string { return d.Name })
 	add.ValidArgsFunction, remove.ValidArgsFunction = names, names
-	return a.group(&cobra.Command{Use: "domain", Short: "Manage iSNS discovery domains", Aliases: []string{"domains"}}, alias(list, "ls"), add, remove)
+	return a.group(&cobra.Command{Use: "domain", Short: "Manage iSNS discovery domains", Aliases: []string{"domains"}},
+		alias(list, "ls"), add, remove)
 }
 
 // atLeast returns a validator that requires one argument for each word and allows more.

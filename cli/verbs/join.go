@@ -57,7 +57,8 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 		token, err = a.readHidden(ctx, terminal, "token (from \"clusteradm token create\" on a member): ")
 		token = strings.TrimSpace(token)
 	default:
-		err = usagef("clusteradm join "+addr+" --token-file FILE", "join: no token was given, and standard input is not a terminal")
+		err = usagef("clusteradm join "+addr+" --token-file FILE",
+			"join: no token was given, and standard input is not a terminal")
 	}
 	return token, addr, err
 }
@@ -74,7 +75,8 @@ func splitJoin(s string) (token, addr string, err error) {
 		token, addr = "", s
 	}
 	if strings.HasPrefix(addr, "bh1-") {
-		return "", "", usagef("clusteradm join --help", "join: the argument is a token, not an address: specify HOST:PORT of any member, and enter the token at the prompt")
+		return "", "", usagef("clusteradm join --help",
+			"join: the argument is a token, not an address: specify HOST:PORT of any member, and enter the token at the prompt")
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -42,7 +42,8 @@ invalidates the tokens of hosts.`
 	c.Example = "  clusteradm cluster rotate-keys\n  clusteradm cluster rotate-keys --without n3"
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if a.addr != "" {
-			return usagef("", "%s: --addr is not supported, because the rotation invalidates the certificate in --certs; run the command on a node", name)
+			return usagef("", "%s: --addr is not supported, "+
+				"because the rotation invalidates the certificate in --certs; run the command on a node", name)
 		}
 		a.listInvalidated(c.Context())
 		const what = "replace the cluster's keys, and invalidate all join tokens and all user and administrator certificates"
@@ -96,10 +97,12 @@ func (a *app) watchKeys(ctx context.Context, name string, k api.KeyChange) (api.
 		case <-ctx.Done():
 			next := "clusteradm " + name + ", to watch the progress"
 			if len(away) > 0 {
-				next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " + strings.Join(away, " --without ")
+				next = "start clusterd on the offline nodes, or run clusteradm " + name + " --without " +
+					strings.Join(away, " --without ")
 			}
 			return k, api.Errorf(api.CodeTimeout, next,
-				"the key rotation is not complete yet%s; it continues in the background, and the old keys stay valid until it completes",
+				"the key rotation is not complete yet%s; it continues in the background, "+
+					"and the old keys stay valid until it completes",
 				waitsFor(k))
 		}
 		if now, err := get[api.KeyChange](ctx, a, api.PathKeys); err == nil { // a leader election may be in progress
@@ -148,7 +151,8 @@ func (a *app) listInvalidated(ctx context.Context) {
 	}
 }
 
-// printReplacements prints the commands that replace the credentials which a rotation has invalidated.
+// printReplacements prints the commands that replace the credentials which a rotation has
+// invalidated.
 func (a *app) printReplacements(ended []api.Credential) {
 	var commands []string
 	for _, c := range ended {
@@ -162,5 +166,6 @@ func (a *app) printReplacements(ended []api.Credential) {
 	if len(commands) > 0 {
 		fmt.Fprintln(a.Err, "Replace the invalidated credentials:\n  "+strings.Join(slices.Compact(commands), "\n  "))
 	}
-	fmt.Fprintln(a.Err, "Administrators who were not listed also need new certificates: clusteradm cluster certificate NAME DIR")
+	fmt.Fprintln(a.Err,
+		"Administrators who were not listed also need new certificates: clusteradm cluster certificate NAME DIR")
 }

@@ -105,7 +105,8 @@ func TestInterruptedHostTokenIsWritten(t *testing.T) {
 	})})
 	file := filepath.Join(t.TempDir(), "web1.token")
 	var out strings.Builder
-	code := Run(ctx, "clusteradm", []string{"--socket", f.socket, "host", "token", "create", "web1", file}, IO{Out: &out, Err: &out})
+	code := Run(ctx, "clusteradm", []string{"--socket", f.socket, "host", "token", "create", "web1", file},
+		IO{Out: &out, Err: &out})
 	if got, err := token.Read(file); code != 0 || err != nil || got.Key == "" {
 		t.Errorf("exit %d, %v: %s", code, err, &out)
 	}

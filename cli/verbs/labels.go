@@ -16,19 +16,20 @@ func (a *app) volumeLabelCmd() *cobra.Command {
 		req api.VolumeLabels
 		c   *cobra.Command
 	)
-	c = a.verb("label NAME [KEY=VALUE...]", "Set or remove labels of a volume", func(ctx context.Context, args []string) (err error) {
-		if req.Set, err = parseLabels(c, args[1:]); err != nil {
-			return err
-		}
-		if len(req.Set)+len(req.Remove) == 0 {
-			return usagef("clusteradm volume label --help", "volume label: specify KEY=VALUE or --remove KEY")
-		}
-		v, err := post[api.Volume](ctx, a, volumePath(args[0], "labels"), req)
-		if err != nil {
-			return err
-		}
-		return printOne(a, v, volumeView(v))
-	})
+	c = a.verb("label NAME [KEY=VALUE...]", "Set or remove labels of a volume",
+		func(ctx context.Context, args []string) (err error) {
+			if req.Set, err = parseLabels(c, args[1:]); err != nil {
+				return err
+			}
+			if len(req.Set)+len(req.Remove) == 0 {
+				return usagef("clusteradm volume label --help", "volume label: specify KEY=VALUE or --remove KEY")
+			}
+			v, err := post[api.Volume](ctx, a, volumePath(args[0], "labels"), req)
+			if err != nil {
+				return err
+			}
+			return printOne(a, v, volumeView(v))
+		})
 	c.Args = func(c *cobra.Command, args []string) error { return argsOf("label NAME")(c, args[:min(len(args), 1)]) }
 	c.Long = `Set or remove labels of a volume, and keep its other labels. Labels have no
 effect on the volume. "clusteradm volume list" shows them and can filter by

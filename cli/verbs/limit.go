@@ -17,7 +17,8 @@ func (a *app) volumeLimitCmd() *cobra.Command {
 	var none bool
 	c := a.verb("limit NAME", "Limit the IOPS and throughput of a volume", func(ctx context.Context, args []string) error {
 		if req.Bytes = int64(rate); none == (req != api.VolumeLimits{}) {
-			return usagef("clusteradm volume limit --help", "volume limit: specify either --none, or a value above 0 for --iops, --rate or both")
+			return usagef("clusteradm volume limit --help",
+				"volume limit: specify either --none, or a value above 0 for --iops, --rate or both")
 		}
 		v, err := post[api.Volume](ctx, a, volumePath(args[0])+"/limit", req)
 		if err != nil {

@@ -31,8 +31,12 @@ func (a *app) lockCmd() *cobra.Command {
 			{head: "LAST CHANGE", cell: func(l api.Lockspace) string { return fmt.Sprintf("%d: %s", l.Change, l.Why) }},
 			{head: "WAITING FOR", cell: func(l api.Lockspace) string { return dash(join(l.Waits)) }},
 			{head: "ID", wide: true, cell: func(l api.Lockspace) string { return fmt.Sprintf("0x%08x", l.ID) }},
-			{head: "CHANGED AT", wide: true, right: true, cell: func(l api.Lockspace) string { return strconv.FormatUint(l.Index, 10) }},
-			{head: "STARTED AT", wide: true, right: true, cell: func(l api.Lockspace) string { return strconv.FormatUint(l.Started, 10) }},
+			{head: "CHANGED AT", wide: true, right: true, cell: func(l api.Lockspace) string {
+				return strconv.FormatUint(l.Index, 10)
+			}},
+			{head: "STARTED AT", wide: true, right: true, cell: func(l api.Lockspace) string {
+				return strconv.FormatUint(l.Started, 10)
+			}},
 			{head: "NEXT", cell: func(l api.Lockspace) string { return dash(l.Next) }},
 		},
 	}
@@ -51,5 +55,6 @@ A lockspace grants no locks while its membership is changing. If a change takes
 long, WAITING FOR shows the reason, and NEXT shows the command to run after you
 have reset the node that it names. "-o wide" also shows the Raft indexes at
 which the membership changed and at which the lockspace resumed.`
-	return a.group(&cobra.Command{Use: "lock", Short: "Inspect cluster-wide locks and run commands under them"}, append(a.lockReads(), alias(list, "ls"), a.lockRunCmd())...)
+	return a.group(&cobra.Command{Use: "lock", Short: "Inspect cluster-wide locks and run commands under them"},
+		append(a.lockReads(), alias(list, "ls"), a.lockRunCmd())...)
 }

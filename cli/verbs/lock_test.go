@@ -43,7 +43,8 @@ func lockProgram(t *testing.T, c *dlmtest.Cluster, node int) (lock func(name str
 func TestLocksAreShown(t *testing.T) {
 	t.Parallel()
 	c := dlmtest.New(t, 2)
-	f := newFake(t, map[string]any{"GET " + api.PathLockspaces: api.List[api.Lockspace]{Items: []api.Lockspace{{Name: "clusterd:jobs"}, {Name: "gfs"}}}})
+	f := newFake(t, map[string]any{"GET " +
+		api.PathLockspaces: api.List[api.Lockspace]{Items: []api.Lockspace{{Name: "clusterd:jobs"}, {Name: "gfs"}}}})
 	if err := os.Symlink(c.Socket(1), filepath.Join(filepath.Dir(f.socket), dlm.SocketName)); err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +72,8 @@ func TestLocksAreShown(t *testing.T) {
 	}
 
 	one, two := lockProgram(t, c, 1), lockProgram(t, c, 2)
-	readers := []error{one("shared", dlm.PR, "reader"), two("shared", dlm.PR, "reader"), one("a", dlm.EX, "first"), two("b", dlm.EX, "second")}
+	readers := []error{one("shared", dlm.PR, "reader"), two("shared", dlm.PR, "reader"), one("a", dlm.EX, "first"),
+		two("b", dlm.EX, "second")}
 	for _, err := range readers {
 		if err != nil {
 			t.Fatal(err)
@@ -82,11 +84,13 @@ func TestLocksAreShown(t *testing.T) {
 	for out := ""; !strings.Contains(out, "n1"); out, _ = lock("waiters", "-o", "json") {
 	}
 	shows("LOCK NODE PID REQUESTED DURATION BLOCKED BY COMMAND\nb n1 PID EX TIME n2 pid PID first\n", "waiters")
-	shows("LOCK MODE HELD BY DURATION WAITING COMMAND\na EX n1 pid PID TIME 0 first\nb EX n2 pid PID TIME 1 second\nshared PR n1 pid PID,n2 pid PID TIME 0 reader\n", "list")
+	shows("LOCK MODE HELD BY DURATION WAITING COMMAND\na EX n1 pid PID TIME 0 first\nb EX n2 pid PID TIME 1 "+
+		"second\nshared PR n1 pid PID,n2 pid PID TIME 0 reader\n", "list")
 	shows("a\nb\nshared\n", "list", "-o", "name")
 	shows("NODE PID MODE DURATION COMMAND\nn2 PID EX TIME second\n", "who", "b")
 	shows("n2\n", "who", "b", "-o", "name")
-	if out, _ := lock("show", "b"); !strings.Contains(out, "held by: n2 pid PID\n") || !strings.Contains(out, "\nwaiters, in queue order:\n NODE PID REQUESTED DURATION BLOCKED BY COMMAND\n n1 PID EX") {
+	if out, _ := lock("show", "b"); !strings.Contains(out, "held by: n2 pid PID\n") || !strings.Contains(out,
+		"\nwaiters, in queue order:\n NODE PID REQUESTED DURATION BLOCKED BY COMMAND\n n1 PID EX") {
 		t.Errorf("lock show b writes\n%s", out)
 	}
 	if out, _ := lock("top", "-n", "1"); !strings.Contains(out, "3 locks\nLOCK MODE HELD BY DURATION WAITING COMMAND\nb EX") {
@@ -102,12 +106,14 @@ func TestLocksAreShown(t *testing.T) {
 		_, errs = lock("waiters")
 	}
 	pid := " pid " + strconv.Itoa(os.Getpid())
-	if errs != "warning: deadlock detected; stop one of these processes to resolve it: n2"+pid+" waits for a, n1"+pid+" waits for b\n" {
+	if errs != "warning: deadlock detected; stop one of these processes to resolve it: n2"+pid+" waits for a, n1"+pid+
+		" waits for b\n" {
 		t.Errorf("of a circle it says %q", errs)
 	}
 	out, _ := lock("waiters", "-o", "json")
 	var l api.List[lockUse]
-	if err := json.Unmarshal([]byte(strings.ReplaceAll(out, "PID", "1")), &l); err != nil || l.Kind != "LockWaiterList" || len(l.Items) != 2 || l.Items[0].Deadlock == "" {
+	if err := json.Unmarshal([]byte(strings.ReplaceAll(out, "PID", "1")), &l); err != nil ||
+		l.Kind != "LockWaiterList" || len(l.Items) != 2 || l.Items[0].Deadlock == "" {
 		t.Errorf("as JSON: %s, %v", out, err)
 	}
 	c.Stop(1)
@@ -119,7 +125,8 @@ func TestLocksAreShown(t *testing.T) {
 func TestDeadlockOfNestedCommands(t *testing.T) {
 	t.Parallel()
 	use := func(lock, node string, pid int, what string, held, wants dlm.Mode) lockUse {
-		return lockUse{Lock: lock, Node: node, PID: pid, What: what, Holder: dlm.Holder{Node: node, Client: uint32(pid), Held: held, Wants: wants}}
+		return lockUse{Lock: lock, Node: node, PID: pid, What: what,
+			Holder: dlm.Holder{Node: node, Client: uint32(pid), Held: held, Wants: wants}}
 	}
 	all := func(last string) []lockUse {
 		return []lockUse{
@@ -134,7 +141,8 @@ func TestDeadlockOfNestedCommands(t *testing.T) {
 	findWaits(circle)
 	findWaits(chain)
 	for i, want := range []string{"", "x", "", "x", ""} {
-		if got := circle[i].Deadlock; (got == "") != (want == "") || want != "" && got != "n2 pid 13 waits for a, n1 pid 2 waits for b" {
+		if got := circle[i].Deadlock; (got == "") != (want == "") || want != "" &&
+			got != "n2 pid 13 waits for a, n1 pid 2 waits for b" {
 			t.Errorf("use %d is in circle %q", i, got)
 		}
 		if got := chain[i].Deadlock; got != "" {

@@ -28,7 +28,7 @@ func (a *app) lockRunCmd() *cobra.Command {
 		Use:   "run NAME [flags] -- COMMAND [ARGUMENT...]",
 		Short: "Run a command while holding a cluster-wide lock",
 		Long: `Acquire a cluster-wide lock and run COMMAND. The lock is released when COMMAND
-and all processes that it started have exited. If the lock is held, clusteradm
+and all processes that it started have exited. If the lock is held, "lock run"
 prints the current holder and waits.
 
 COMMAND inherits the terminal, standard input and standard output, and receives
@@ -80,7 +80,8 @@ and excludes EX. The modes PW, CW, CR and NL work as in the Linux kernel's DLM.`
 	f.DurationVar(&wait, "wait", 0, "maximum time to wait for the lock; 0 does not wait (default: no limit)")
 	f.BoolVarP(&quiet, "quiet", "q", false, "do not print messages about waiting for the lock")
 	f.StringVar(&space, "space", lockSpace, "lockspace of the lock")
-	_ = c.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(strings.Split(modeNames(), ", "), cobra.ShellCompDirectiveNoFileComp))
+	_ = c.RegisterFlagCompletionFunc("mode",
+		cobra.FixedCompletions(strings.Split(modeNames(), ", "), cobra.ShellCompDirectiveNoFileComp))
 	return c
 }
 
@@ -122,7 +123,8 @@ func lockRunName(c *cobra.Command, args []string) (string, error) {
 	case len(args) == 0 || dash == 0:
 		return "", usagef(next, "lock run: missing NAME")
 	case dash < 0 && len(args) > 1:
-		return "", usagef("clusteradm lock run "+args[0]+" -- "+strings.Join(args[1:], " "), "lock run: missing -- between the lock name and the command")
+		return "", usagef("clusteradm lock run "+args[0]+" -- "+strings.Join(args[1:], " "),
+			"lock run: missing -- between the lock name and the command")
 	case len(args) == 1:
 		return "", usagef(next, "lock run: missing -- COMMAND")
 	case dash > 1:
@@ -146,7 +148,8 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 				fmt.Fprintf(a.Err, "waiting for lock %s: %s\n", l.Name, a.describeHolder(waits))
 			}
 		case e.Stuck && !quiet:
-			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster is not granting locks at the moment; see clusteradm status for the reason\n", l.Name)
+			fmt.Fprintf(a.Err, "waiting for lock %s: the cluster is not granting locks at the moment; "+
+				"see clusteradm status for the reason\n", l.Name)
 		case e.NoQuorum && !quiet:
 			fmt.Fprintf(a.Err, "waiting for lock %s: %v\nnext: clusteradm status\n", l.Name, dlm.ErrNoLease)
 		case e.NoSpace && !quiet:
@@ -155,7 +158,8 @@ func (a *app) lockRun(l lockrun.Lock, command []string, quiet bool) error {
 		case e.Warning != "":
 			fmt.Fprintf(a.Err, "warning: lock %s: %s\n", l.Name, e.Warning)
 		case len(e.Left) > 0:
-			fmt.Fprintf(a.Err, "note: the command has exited, but lock %s is held until the processes that it started exit (pid %s)\n", l.Name, pids(e.Left))
+			fmt.Fprintf(a.Err, "note: the command has exited, "+
+				"but lock %s is held until the processes that it started exit (pid %s)\n", l.Name, pids(e.Left))
 		}
 	})
 	if e := end.Error; e != nil && !(quiet && end.Status == lockrun.ExitTimeout) {

@@ -150,7 +150,11 @@ func (a *app) lockView() view[lockInfo] {
 				return each(l.Holders, func(u *lockUse) string { return a.ago(u.Since) })
 			}},
 			{head: "WAITING", right: true, cell: func(l lockInfo) string { return strconv.Itoa(len(l.Waiters)) }},
-			{head: "COMMAND", cell: func(l lockInfo) string { return each(l.Holders, func(u *lockUse) string { return dash(u.What) }) }},
+			{head: "COMMAND", cell: func(l lockInfo) string {
+				return each(l.Holders, func(u *lockUse) string {
+					return dash(u.What)
+				})
+			}},
 			{head: "TOKEN", wide: true, right: true, cell: func(l lockInfo) string {
 				return each(l.Holders, func(u *lockUse) string { return strconv.FormatUint(u.Token, 10) })
 			}},
@@ -176,7 +180,9 @@ func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 		add(col[lockUse]{head: "LOCK", cell: func(u lockUse) string { return u.Lock }})
 	}
 	add(col[lockUse]{head: "NODE", cell: func(u lockUse) string { return u.Node }})
-	add(col[lockUse]{head: "PID", right: true, cell: func(u lockUse) string { return dash(strings.TrimPrefix(strconv.Itoa(u.PID), "0")) }})
+	add(col[lockUse]{head: "PID", right: true, cell: func(u lockUse) string {
+		return dash(strings.TrimPrefix(strconv.Itoa(u.PID), "0"))
+	}})
 	if waits {
 		add(col[lockUse]{head: "REQUESTED", cell: func(u lockUse) string { return u.Wants }})
 	} else {
@@ -188,7 +194,9 @@ func (a *app) lockUseView(kind string, locks bool) view[lockUse] {
 	}
 	add(col[lockUse]{head: "COMMAND", cell: func(u lockUse) string { return dash(u.What) }})
 	if !waits {
-		add(col[lockUse]{head: "TOKEN", wide: true, right: true, cell: func(u lockUse) string { return strconv.FormatUint(u.Token, 10) }})
+		add(col[lockUse]{head: "TOKEN", wide: true, right: true, cell: func(u lockUse) string {
+			return strconv.FormatUint(u.Token, 10)
+		}})
 	}
 	add(col[lockUse]{head: "OWNER", wide: true, cell: func(u lockUse) string { return dash(u.Owner) }})
 	add(col[lockUse]{head: "SPACE", wide: true, cell: func(u lockUse) string { return u.Space }})

@@ -83,7 +83,8 @@ func (a *app) printLocks(all []lockUse) error {
 	slices.SortStableFunc(locks, func(x, y lockInfo) int { return cmp.Compare(len(y.Waiters), len(x.Waiters)) })
 	at := a.Now().UTC()
 	if a.format == "json" {
-		return json.NewEncoder(a.Out).Encode(lockSample{APIVersion: api.Version, Kind: "LockSample", Time: at, Locks: append([]lockInfo{}, locks...)})
+		return json.NewEncoder(a.Out).Encode(lockSample{APIVersion: api.Version, Kind: "LockSample", Time: at,
+			Locks: append([]lockInfo{}, locks...)})
 	}
 	var b bytes.Buffer
 	if isTerminal(a.Out) {

@@ -55,8 +55,9 @@ func findWaits(all []lockUse) {
 	}
 }
 
-// heldWhileWaiting reports whether the use has lasts as long as the use waits is blocked. That is the case if
-// both belong to the same process, or if the process of has is running the waiting process.
+// heldWhileWaiting reports whether the use has lasts as long as the use waits is blocked. That is
+// the case if both belong to the same process, or if the process of has is running the waiting
+// process.
 func heldWhileWaiting(all []lockUse, has, waits *lockUse) bool {
 	if has.Node != waits.Node {
 		return false

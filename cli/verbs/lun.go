@@ -27,7 +27,9 @@ func lunView() view[api.LUN] {
 			{head: "RO", cell: func(l api.LUN) string { return readOnly(l.ReadOnly) }},
 			{head: "WWID", cell: func(l api.LUN) string { return dash(l.WWID) }},
 			{head: "URL", cell: func(l api.LUN) string { return join(l.URLs) }},
-			{head: "GENERATION", wide: true, right: true, cell: func(l api.LUN) string { return strconv.FormatUint(l.Generation, 10) }},
+			{head: "GENERATION", wide: true, right: true, cell: func(l api.LUN) string {
+				return strconv.FormatUint(l.Generation, 10)
+			}},
 		},
 	}
 }
@@ -50,13 +52,14 @@ func splitLUN(s string) (iqn string, n int, err error) {
 		n, err = strconv.Atoi(s[i+1:])
 	}
 	if i <= 0 || err != nil || n < 0 || n > 16383 {
-		return "", 0, usagef("clusteradm lun list -o name", "invalid LUN %q: must be IQN/NUMBER, with a number from 0 to 16383", s)
+		return "", 0, usagef("clusteradm lun list -o name",
+			"invalid LUN %q: must be IQN/NUMBER, with a number from 0 to 16383", s)
 	}
 	return s[:i], n, nil
 }
 
-// matchesTarget reports whether name refers to the target iqn, either in full or as a short name that the
-// API accepts.
+// matchesTarget reports whether name refers to the target iqn, either in full or as a short name
+// that the API accepts.
 func matchesTarget(name, iqn string) bool {
 	return iqn == name || strings.HasSuffix(iqn, ":"+name) || strings.HasSuffix(iqn, "."+name)
 }
@@ -96,7 +99,8 @@ func pickLUN(all []api.LUN, verb, name, target string) (api.LUN, error) {
 	case target != "":
 		return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: volume %s has no LUN in target %s", verb, name, target)
 	}
-	return api.LUN{}, api.Errorf(api.CodeNotFound, list, "lun %s: no LUN found for volume %s; specify a LUN by its volume's name or as IQN/NUMBER", verb, name)
+	return api.LUN{}, api.Errorf(api.CodeNotFound, list,
+		"lun %s: no LUN found for volume %s; specify a LUN by its volume's name or as IQN/NUMBER", verb, name)
 }
 
 func (a *app) lunCmd() *cobra.Command {
@@ -105,32 +109,34 @@ func (a *app) lunCmd() *cobra.Command {
 		req    api.LUNCreate
 		create *cobra.Command
 	)
-	create = a.verb("create VOLUME", "Export a volume as a LUN, and optionally create the volume", func(ctx context.Context, args []string) error {
-		switch {
-		case req.Target == "":
-			return usagef("clusteradm target list", "lun create: --target is required")
-		case req.LUN < -1 || req.LUN > 16383:
-			return usagef("", "lun create: invalid --lun %d: must be between 0 and 16383", req.LUN)
-		case sz == 0 && req.Store == "" && (req.Node != "" || req.Integrity):
-			return usagef("", "lun create: --node and --integrity apply only to a new volume, which requires --size or --store")
-		}
-		if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
-			return err
-		}
-		if err := storeSize("lun create", args[0], req.Store, int64(sz), false); err != nil {
-			return err
-		}
-		if err := checkBlockSize("lun create", req.BlockSize); err != nil {
-			return err
-		}
-		req.Volume, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
-		l, err := post[api.LUN](ctx, a, api.PathLUNs, req)
-		if err != nil {
-			return err
-		}
-		a.warn(l.Warning)
-		return printOne(a, l, lunView())
-	})
+	create = a.verb("create VOLUME", "Export a volume as a LUN, and optionally create the volume",
+		func(ctx context.Context, args []string) error {
+			switch {
+			case req.Target == "":
+				return usagef("clusteradm target list", "lun create: --target is required")
+			case req.LUN < -1 || req.LUN > 16383:
+				return usagef("", "lun create: invalid --lun %d: must be between 0 and 16383", req.LUN)
+			case sz == 0 && req.Store == "" && (req.Node != "" || req.Integrity):
+				return usagef("", "lun create: --node and --integrity apply only to a new volume, "+
+					"which requires --size or --store")
+			}
+			if err := checkReplicas(create, &req.Replicas, req.MinReplicas, req.IfNotExists); err != nil {
+				return err
+			}
+			if err := storeSize("lun create", args[0], req.Store, int64(sz), false); err != nil {
+				return err
+			}
+			if err := checkBlockSize("lun create", req.BlockSize); err != nil {
+				return err
+			}
+			req.Volume, req.Size, req.RequestID = args[0], int64(sz), uuid.NewString()
+			l, err := post[api.LUN](ctx, a, api.PathLUNs, req)
+			if err != nil {
+				return err
+			}
+			a.warn(l.Warning)
+			return printOne(a, l, lunView())
+		})
 	create.Long = `Export a volume as a LUN of a target. With --size or --store, the command also
 creates the volume.
 
@@ -142,9 +148,11 @@ Specify a size as ` + size.Help + `.`
 	f.IntVar(&req.BlockSize, "block-size", 512, "logical block size of a new volume in bytes: 512 or 4096")
 	f.IntVar(&req.Replicas, "replicas", 1, "number of replicas of a new volume, each on a different node: 1 to 3")
 	f.IntVar(&req.MinReplicas, "min-replicas", 0, minReplicasHelp)
-	f.StringVar(&req.Node, "node", "", "place the replicas of a new volume on these nodes, comma-separated (default: automatic)")
+	f.StringVar(&req.Node, "node", "",
+		"place the replicas of a new volume on these nodes, comma-separated (default: automatic)")
 	f.StringVar(&req.Store, "store", "", "for a new volume, "+storeHelp)
-	f.BoolVar(&req.Integrity, "integrity", false, "for a new volume, store a checksum for every 4 KiB and verify it on each read")
+	f.BoolVar(&req.Integrity, "integrity", false,
+		"for a new volume, store a checksum for every 4 KiB and verify it on each read")
 	f.IntVar(&req.LUN, "lun", -1, "LUN number; -1 selects the next free number")
 	f.BoolVar(&req.ReadOnly, "read-only", false, "export the volume read-only")
 	f.BoolVar(&req.IfNotExists, "if-not-exists", false, "succeed if an identical LUN already exists")
@@ -160,35 +168,37 @@ Specify a size as ` + size.Help + `.`
 		return printList(a, l, lunView())
 	})
 	var under string
-	del := a.verb("delete VOLUME|IQN/LUN [LUN]", "Remove a LUN from its target, and keep the volume", func(ctx context.Context, args []string) error {
-		name := strings.Join(args, "/") // "IQN 1" means "IQN/1"
-		if !strings.Contains(name, "/") {
-			all, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+	del := a.verb("delete VOLUME|IQN/LUN [LUN]", "Remove a LUN from its target, and keep the volume",
+		func(ctx context.Context, args []string) error {
+			name := strings.Join(args, "/") // "IQN 1" means "IQN/1"
+			if !strings.Contains(name, "/") {
+				all, err := get[api.List[api.LUN]](ctx, a, api.PathLUNs)
+				if err != nil {
+					return err
+				}
+				l, err := pickLUN(all.Items, "delete", name, under)
+				if err != nil {
+					return err
+				}
+				name = lunName(l)
+			}
+			iqn, n, err := splitLUN(name)
 			if err != nil {
 				return err
 			}
-			l, err := pickLUN(all.Items, "delete", name, under)
+			if err := a.confirm(ctx, "delete LUN "+name+", so that its initiators lose access to the volume"); err != nil {
+				return err
+			}
+			d, err := a.delete(ctx, fmt.Sprintf("%s/%s/%d", api.PathLUNs, url.PathEscape(iqn), n))
 			if err != nil {
 				return err
 			}
-			name = lunName(l)
-		}
-		iqn, n, err := splitLUN(name)
-		if err != nil {
-			return err
-		}
-		if err := a.confirm(ctx, "delete LUN "+name+", so that its initiators lose access to the volume"); err != nil {
-			return err
-		}
-		d, err := a.delete(ctx, fmt.Sprintf("%s/%s/%d", api.PathLUNs, url.PathEscape(iqn), n))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "LUN "+name+" is deleted; its volume is kept")
-	})
+			return a.printDone(d, "LUN "+name+" is deleted; its volume is kept")
+		})
 	del.Example = "  clusteradm lun delete v1\n  clusteradm lun delete iqn.2026-11.example:disks/1"
 	del.Flags().StringVar(&under, "target", "", "select the LUN in this target, if the volume has several LUNs")
 	_ = del.RegisterFlagCompletionFunc("target", a.targets())
 	del.ValidArgsFunction = complete(a, api.PathLUNs, lunName)
-	return a.group(&cobra.Command{Use: "lun", Short: "Manage the LUNs that export volumes over iSCSI"}, create, alias(list, "ls"), a.lunShowCmd(), a.lunTopCmd(), alias(del, "rm"))
+	return a.group(&cobra.Command{Use: "lun", Short: "Manage the LUNs that export volumes over iSCSI"}, create,
+		alias(list, "ls"), a.lunShowCmd(), a.lunTopCmd(), alias(del, "rm"))
 }

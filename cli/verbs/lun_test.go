@@ -11,7 +11,8 @@ import (
 func TestALUNIsNamedAsItWasCreated(t *testing.T) {
 	t.Parallel()
 	const disks, backup = "iqn.2026-11.example:disks", "iqn.2026-11.example:backup"
-	all := []api.LUN{{Target: disks, LUN: 1, Volume: "v1"}, {Target: disks, LUN: 2, Volume: "v2"}, {Target: backup, LUN: 1, Volume: "v2"}}
+	all := []api.LUN{{Target: disks, LUN: 1, Volume: "v1"}, {Target: disks, LUN: 2, Volume: "v2"},
+		{Target: backup, LUN: 1, Volume: "v2"}}
 	for _, c := range []struct{ name, under, want, err string }{
 		{"v1", "", disks + "/1", ""},
 		{"v1", "disks", disks + "/1", ""},

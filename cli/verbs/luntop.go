@@ -86,10 +86,12 @@ func ratesOf(old, now api.Stats) lunSample {
 			for k, h := range l.Latency {
 				all.Add(h.Sub(w.Latency[k]))
 			}
-			out.LUNs = append(out.LUNs, lunRate{Node: n.Node, Target: l.Target, LUN: l.LUN, Volume: l.Volume, Sessions: l.Sessions,
-				IOPS: float64(all.Count()) / dt, ReadIOPS: since(l.Reads, w.Reads), WriteIOPS: since(l.Writes, w.Writes),
-				ReadBytes: since(l.ReadBytes, w.ReadBytes), WriteBytes: since(l.WriteBytes, w.WriteBytes),
-				P50NS: all.Quantile(0.5), P99NS: all.Quantile(0.99), QueueDepth: l.InProgress, Errors: since(l.Failed(), w.Failed())})
+			out.LUNs = append(out.LUNs,
+				lunRate{Node: n.Node, Target: l.Target, LUN: l.LUN, Volume: l.Volume, Sessions: l.Sessions,
+					IOPS: float64(all.Count()) / dt, ReadIOPS: since(l.Reads, w.Reads), WriteIOPS: since(l.Writes, w.Writes),
+					ReadBytes: since(l.ReadBytes, w.ReadBytes), WriteBytes: since(l.WriteBytes, w.WriteBytes),
+					P50NS: all.Quantile(0.5), P99NS: all.Quantile(0.99), QueueDepth: l.InProgress,
+					Errors: since(l.Failed(), w.Failed())})
 		}
 	}
 	return out
@@ -111,7 +113,8 @@ var lunSortNames = []string{"iops", "mb", "p50", "p99", "qd", "errors", "name"}
 
 func sortLUNs(ls []lunRate, by string) {
 	slices.SortFunc(ls, func(a, b lunRate) int {
-		return cmp.Or(lunSorts[by](a, b), strings.Compare(a.Target, b.Target), cmp.Compare(a.LUN, b.LUN), strings.Compare(a.Node, b.Node))
+		return cmp.Or(lunSorts[by](a, b), strings.Compare(a.Target, b.Target), cmp.Compare(a.LUN, b.LUN),
+			strings.Compare(a.Node, b.Node))
 	})
 }
 
@@ -222,7 +225,8 @@ func (a *app) printSample(s lunSample, first bool) error {
 			row = append(row, at)
 		}
 		row = append(row, l.Node, l.Target, strconv.Itoa(l.LUN), l.Volume, rate(l.IOPS), rate(l.ReadIOPS), rate(l.WriteIOPS),
-			rate(l.ReadBytes/1e6), rate(l.WriteBytes/1e6), formatLatency(l.P50NS), formatLatency(l.P99NS), strconv.FormatUint(l.QueueDepth, 10), rate(l.Errors))
+			rate(l.ReadBytes/1e6), rate(l.WriteBytes/1e6), formatLatency(l.P50NS), formatLatency(l.P99NS),
+			strconv.FormatUint(l.QueueDepth, 10), rate(l.Errors))
 		if a.format == "wide" {
 			row = append(row, strconv.Itoa(l.Sessions))
 		}

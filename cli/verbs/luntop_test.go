@@ -20,14 +20,16 @@ func lunAt(n int, reads, bytes uint64, us ...int64) api.LUNStats {
 	}
 	var h latency.Histogram
 	r.AddTo(&h)
-	return api.LUNStats{Target: "iqn.t", LUN: n, Volume: "v", UUID: "u", IOStats: api.IOStats{Reads: reads, ReadBytes: bytes, InProgress: 3,
-		Errors: map[string]uint64{"medium_error": reads / 10}, Latency: map[string]latency.Histogram{"read": h}}}
+	return api.LUNStats{Target: "iqn.t", LUN: n, Volume: "v", UUID: "u",
+		IOStats: api.IOStats{Reads: reads, ReadBytes: bytes, InProgress: 3,
+			Errors: map[string]uint64{"medium_error": reads / 10}, Latency: map[string]latency.Histogram{"read": h}}}
 }
 
 func TestLUNRates(t *testing.T) {
 	t.Parallel()
 	at := func(s int, worker string, ls ...api.LUNStats) api.Stats {
-		return api.Stats{Nodes: []api.NodeStats{{Node: "n1", Time: now.Add(time.Duration(s) * time.Second), Worker: worker, LUNs: ls}}}
+		return api.Stats{Nodes: []api.NodeStats{{Node: "n1", Time: now.Add(time.Duration(s) * time.Second),
+			Worker: worker, LUNs: ls}}}
 	}
 	old := at(0, "w", lunAt(1, 100, 1<<20, 10, 10, 10))
 	s := ratesOf(old, at(2, "w", lunAt(1, 140, 5<<20, 10, 10, 10, 1000, 1000, 1000, 8000), lunAt(2, 10, 0, 5)))
@@ -38,7 +40,8 @@ func TestLUNRates(t *testing.T) {
 	if l.IOPS != 2 || l.ReadIOPS != 20 || l.ReadBytes != 2<<20 || l.Errors != 2 || l.QueueDepth != 3 {
 		t.Errorf("%+v", l)
 	}
-	if l.P50NS < 750*time.Microsecond || l.P50NS > 1250*time.Microsecond || l.P99NS < 6*time.Millisecond || l.P99NS > 10*time.Millisecond {
+	if l.P50NS < 750*time.Microsecond || l.P50NS > 1250*time.Microsecond || l.P99NS < 6*time.Millisecond ||
+		l.P99NS > 10*time.Millisecond {
 		t.Errorf("p50 %v, p99 %v: the old ones must not count", l.P50NS, l.P99NS)
 	}
 	if s.LUNs[1].IOPS != 0.5 || s.LUNs[1].ReadIOPS != 5 {
@@ -49,7 +52,8 @@ func TestLUNRates(t *testing.T) {
 		t.Errorf("%+v", l)
 	}
 	// The counters of a recreated LUN are lower.
-	if l := ratesOf(old, at(2, "w", lunAt(1, 50, 0, 7))).LUNs[0]; l.ReadIOPS != 25 || l.ReadBytes != 0 || math.IsInf(l.IOPS, 0) {
+	if l := ratesOf(old, at(2, "w", lunAt(1, 50, 0, 7))).LUNs[0]; l.ReadIOPS != 25 || l.ReadBytes != 0 ||
+		math.IsInf(l.IOPS, 0) {
 		t.Errorf("%+v", l)
 	}
 	down := api.Stats{Nodes: []api.NodeStats{{Node: "n1", Error: "down", Time: now}}}
@@ -78,17 +82,20 @@ func TestLUNTop(t *testing.T) {
 			us[k] = 100
 		}
 		st := api.Stats{Nodes: []api.NodeStats{
-			{Node: "n1", Time: now.Add(time.Duration(i) * time.Second), Worker: "w", LUNs: []api.LUNStats{lunAt(1, uint64(i)*10, uint64(i)*1e6, us...), {Target: "iqn.t", LUN: 2, Volume: "idle"}}},
+			{Node: "n1", Time: now.Add(time.Duration(i) * time.Second), Worker: "w", LUNs: []api.LUNStats{lunAt(1,
+				uint64(i)*10, uint64(i)*1e6, us...), {Target: "iqn.t", LUN: 2, Volume: "idle"}}},
 			{Node: "n2", Error: "it is asleep"}}}
 		_ = json.NewEncoder(w).Encode(st)
 	})
 	f := newFake(t, answers)
 	got := f.run(t, "", "lun", "top", "--count", "2", "--interval", "100ms")
 	lines := strings.Split(strings.TrimRight(got.out, "\n"), "\n")
-	if got.code != 0 || len(lines) != 5 || !strings.HasPrefix(lines[0], "TIME") || !strings.Contains(got.err, "n2 does not respond: it is asleep") || strings.Contains(got.out, "\x1b") {
+	if got.code != 0 || len(lines) != 5 || !strings.HasPrefix(lines[0], "TIME") ||
+		!strings.Contains(got.err, "n2 does not respond: it is asleep") || strings.Contains(got.out, "\x1b") {
 		t.Fatalf("%+v", got)
 	}
-	if w := strings.Fields(lines[1]); w[3] != "1" || w[5] != "10.0" || w[8] != "1.00" || !strings.HasSuffix(w[11], "µs") || w[12] != "3" {
+	if w := strings.Fields(lines[1]); w[3] != "1" || w[5] != "10.0" || w[8] != "1.00" ||
+		!strings.HasSuffix(w[11], "µs") || w[12] != "3" {
 		t.Errorf("%q", w)
 	}
 	got = f.run(t, "", "lun", "top", "-n", "2", "--interval", "100ms", "-o", "json", "--busy")
@@ -98,12 +105,14 @@ func TestLUNTop(t *testing.T) {
 	}
 	for _, d := range docs {
 		var s lunSample
-		if err := json.Unmarshal([]byte(d), &s); err != nil || len(s.LUNs) != 1 || s.Kind != "LUNSample" || s.APIVersion != api.Version || s.Missing["n2"] == "" {
+		if err := json.Unmarshal([]byte(d), &s); err != nil || len(s.LUNs) != 1 || s.Kind != "LUNSample" ||
+			s.APIVersion != api.Version || s.Missing["n2"] == "" {
 			t.Errorf("%v: %s", err, d)
 		}
 	}
 	for _, args := range [][]string{{"--sort", "size"}, {"--interval", "1ms"}, {"--count", "-1"}, {"-o", "yaml"}} {
-		if got := f.run(t, "", append([]string{"lun", "top"}, args...)...); got.code != 2 || !strings.Contains(got.err, "lun top") {
+		if got := f.run(t, "", append([]string{"lun", "top"}, args...)...); got.code != 2 ||
+			!strings.Contains(got.err, "lun top") {
 			t.Errorf("%v: %+v", args, got)
 		}
 	}

@@ -95,7 +95,8 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 		return api.Errorf(api.CodeNotFound, "apt install lvm2", "lvm enable: %s does not exist, so LVM2 is not installed", dir)
 	}
 	if was := lockd.Local(dir); was != "" {
-		return api.Errorf(api.CodeRefused, "remove that line", "lvm enable: %s contains %q, which overrides lvm.conf", filepath.Join(dir, "lvmlocal.conf"), was)
+		return api.Errorf(api.CodeRefused, "remove that line", "lvm enable: %s contains %q, which overrides lvm.conf",
+			filepath.Join(dir, "lvmlocal.conf"), was)
 	}
 	l, err := a.lvmListing(ctx)
 	if err != nil && api.AsError(err).Code != api.CodeUnreachable {
@@ -106,7 +107,8 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 		return err
 	}
 
-	// clusterd reads the file every second. The loop counts requests, so a slow host gets more time.
+	// clusterd reads the file every second. The loop counts requests, so a slow host gets more
+	// time.
 	for tries := 0; l.Cluster == "" && tries < 50 && ctx.Err() == nil; tries++ {
 		time.Sleep(100 * time.Millisecond)
 		l, _ = a.lvmListing(ctx)
@@ -114,7 +116,8 @@ func (a *app) lvmEnable(ctx context.Context, path string, try bool) error {
 	if l.Cluster == "" {
 		a.warn("clusterd is not providing locks yet: this host must be a member of a cluster (see clusteradm status)")
 	}
-	text := "LVM2 now uses the cluster's locks; create a shared volume group with vgcreate --shared, and start it on the other hosts with vgchange --lockstart"
+	text := "LVM2 now uses the cluster's locks; create a shared volume group with vgcreate --shared, " +
+		"and start it on the other hosts with vgchange --lockstart"
 	if !changed {
 		text = "LVM2 already uses the cluster's locks"
 	}
@@ -184,57 +187,62 @@ func init() { noun((*app).lvmHostCmd) }
 
 func (a *app) lvmHostCmd() *cobra.Command {
 	var try bool
-	enable := a.verb("enable", "Configure LVM2 on this host to use the cluster's locks", func(ctx context.Context, _ []string) error {
-		return a.lvmEnable(ctx, a.lvmConf(), try)
-	})
+	enable := a.verb("enable", "Configure LVM2 on this host to use the cluster's locks",
+		func(ctx context.Context, _ []string) error {
+			return a.lvmEnable(ctx, a.lvmConf(), try)
+		})
 	enable.Long = `Configure LVM2 on this host to use the cluster's locks for volume groups on
 shared disks. Neither lvmlockd nor corosync is needed. The command changes one
 line of lvm.conf and prints the change.`
-	disable := a.verb("disable", "Configure LVM2 on this host to stop using the cluster's locks", func(ctx context.Context, _ []string) error {
-		return a.lvmDisable(ctx, a.lvmConf(), try)
-	})
+	disable := a.verb("disable", "Configure LVM2 on this host to stop using the cluster's locks",
+		func(ctx context.Context, _ []string) error {
+			return a.lvmDisable(ctx, a.lvmConf(), try)
+		})
 	for _, c := range []*cobra.Command{enable, disable} {
 		c.Flags().BoolVar(&try, "dry-run", false, "show the changes without applying them")
 	}
 
-	status := a.verb("status", "Show whether LVM2 on this host uses the cluster's locks", func(ctx context.Context, _ []string) error {
-		return printOne(a, a.lvmStatus(ctx), view[lvmStatus]{
-			kind: "LVMStatus",
-			name: func(s lvmStatus) string { return s.Config },
-			cols: []col[lvmStatus]{
-				{head: "ENABLED", cell: func(s lvmStatus) string { return yesNo(s.Enabled) + " (" + s.Config + ")" }},
-				{head: "SERVING", cell: func(s lvmStatus) string { return yesNo(s.Serving) }},
-				{head: "GROUPS", cell: func(s lvmStatus) string { return join(s.Groups) }},
-				{head: "PROBLEM", cell: func(s lvmStatus) string { return dash(s.Problem) }},
-			},
+	status := a.verb("status", "Show whether LVM2 on this host uses the cluster's locks",
+		func(ctx context.Context, _ []string) error {
+			return printOne(a, a.lvmStatus(ctx), view[lvmStatus]{
+				kind: "LVMStatus",
+				name: func(s lvmStatus) string { return s.Config },
+				cols: []col[lvmStatus]{
+					{head: "ENABLED", cell: func(s lvmStatus) string { return yesNo(s.Enabled) + " (" + s.Config + ")" }},
+					{head: "SERVING", cell: func(s lvmStatus) string { return yesNo(s.Serving) }},
+					{head: "GROUPS", cell: func(s lvmStatus) string { return join(s.Groups) }},
+					{head: "PROBLEM", cell: func(s lvmStatus) string { return dash(s.Problem) }},
+				},
+			})
 		})
-	})
-	locks := a.verb("locks", "List the locks on shared volume groups and logical volumes", func(ctx context.Context, _ []string) error {
-		l, err := a.lvmListing(ctx)
-		if err != nil {
-			return err
-		}
-		return printList(a, api.List[lvmLock]{Items: lvmLocks(l)}, view[lvmLock]{
-			kind: "VolumeLock",
-			name: func(l lvmLock) string { return strings.TrimSuffix(l.Group+"/"+l.Volume, "/") },
-			cols: []col[lvmLock]{
-				{head: "GROUP", cell: func(l lvmLock) string { return dash(l.Group) }},
-				{head: "VOLUME", cell: func(l lvmLock) string { return dash(l.Volume) }},
-				{head: "MODE", cell: func(l lvmLock) string { return dash(l.Mode) }},
-				{head: "REQUESTED", cell: func(l lvmLock) string { return dash(l.Wants) }},
-				{head: "NODE", cell: func(l lvmLock) string { return l.Node }},
-				{head: "DURATION", right: true, cell: func(l lvmLock) string { return a.ago(l.Since) }},
-				{head: "COMMAND", cell: func(l lvmLock) string { return dash(l.What) }},
-				{head: "UUID", wide: true, cell: func(l lvmLock) string { return dash(l.UUID) }},
-			},
+	locks := a.verb("locks", "List the locks on shared volume groups and logical volumes",
+		func(ctx context.Context, _ []string) error {
+			l, err := a.lvmListing(ctx)
+			if err != nil {
+				return err
+			}
+			return printList(a, api.List[lvmLock]{Items: lvmLocks(l)}, view[lvmLock]{
+				kind: "VolumeLock",
+				name: func(l lvmLock) string { return strings.TrimSuffix(l.Group+"/"+l.Volume, "/") },
+				cols: []col[lvmLock]{
+					{head: "GROUP", cell: func(l lvmLock) string { return dash(l.Group) }},
+					{head: "VOLUME", cell: func(l lvmLock) string { return dash(l.Volume) }},
+					{head: "MODE", cell: func(l lvmLock) string { return dash(l.Mode) }},
+					{head: "REQUESTED", cell: func(l lvmLock) string { return dash(l.Wants) }},
+					{head: "NODE", cell: func(l lvmLock) string { return l.Node }},
+					{head: "DURATION", right: true, cell: func(l lvmLock) string { return a.ago(l.Since) }},
+					{head: "COMMAND", cell: func(l lvmLock) string { return dash(l.What) }},
+					{head: "UUID", wide: true, cell: func(l lvmLock) string { return dash(l.UUID) }},
+				},
+			})
 		})
-	})
 	locks.Long = `List the locks of the shared volume groups that are started on this host.
 
 For a logical volume, EX means that it is active exclusively on that node, and
 PR means that other nodes may activate it too. A lock without a volume belongs
 to a command that is reading (PR) or changing (EX) the volume group.`
-	return a.group(&cobra.Command{Use: "lvm", Short: "Manage cluster locking for LVM2 on this host"}, enable, disable, status, locks)
+	return a.group(&cobra.Command{Use: "lvm", Short: "Manage cluster locking for LVM2 on this host"}, enable, disable,
+		status, locks)
 }
 
 // LVMConfMain implements the compatibility command lvmconf, which was used to prepare hosts for
@@ -259,7 +267,10 @@ func LVMConfMain(ctx context.Context, args []string, o IO) int {
 			}
 			path, args = args[0], args[1:]
 		default:
-			return a.finish(ctx, usagef("lvmconf --enable-cluster", "unknown option %s: the supported options are --enable-cluster, --disable-cluster and --file PATH", arg), given)
+			return a.finish(ctx,
+				usagef("lvmconf --enable-cluster",
+					"unknown option %s: the supported options are --enable-cluster, --disable-cluster and --file PATH",
+					arg), given)
 		}
 	}
 	if do == nil {

@@ -33,7 +33,8 @@ func (h *lvmHost) serve() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- lockd.Run(ctx, lockd.Options{Socket: h.socket, PidFile: h.socket + ".pid", DLM: h.locks.Socket(1), Node: "n1", Cluster: "test"})
+		ended <- lockd.Run(ctx, lockd.Options{Socket: h.socket, PidFile: h.socket + ".pid", DLM: h.locks.Socket(1),
+			Node: "n1", Cluster: "test"})
 	}()
 	// "lvm enable" waits only a few seconds for the socket.
 	for end := time.Now().Add(time.Minute); len(ended) == 0 && time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -110,8 +111,10 @@ func TestLVM(t *testing.T) {
 	h.has(lockd.SwitchOn(mine))
 	h.wants(0, "no volume locks", "locks")
 
-	h.ask(`request="start_vg" vg_name="vg0" opts="wait"`, `request="lock_lv" cmd="lvchange" mode="ex" opts="persistent" vg_name="vg0" lv_name="data" lv_uuid="u-1"`)
-	h.wants(0, "\"volume\": \"data\",\n      \"uuid\": \"u-1\",\n      \"mode\": \"EX\",\n      \"node\": \"n1\",\n      \"command\": \"lvchange[", "locks", "-o", "json")
+	h.ask(`request="start_vg" vg_name="vg0" opts="wait"`,
+		`request="lock_lv" cmd="lvchange" mode="ex" opts="persistent" vg_name="vg0" lv_name="data" lv_uuid="u-1"`)
+	h.wants(0, "\"volume\": \"data\",\n      \"uuid\": \"u-1\",\n      \"mode\": \"EX\",\n      \"node\": "+
+		"\"n1\",\n      \"command\": \"lvchange[", "locks", "-o", "json")
 	h.wants(0, "vg0/data\n", "locks", "-o", "name")
 	h.wants(0, "groups:  vg0\n", "status")
 	h.wants(9, "next: vgchange -an vg0 && vgchange --lockstop vg0", "disable")
@@ -124,7 +127,8 @@ func TestLVM(t *testing.T) {
 	h.wants(0, "LVM2 does not use", "disable")
 	h.has(mine)
 
-	if err := os.WriteFile(filepath.Join(filepath.Dir(h.conf), "lvmlocal.conf"), []byte("global { use_lvmlockd = 0 }"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(filepath.Dir(h.conf), "lvmlocal.conf"), []byte("global { use_lvmlockd = 0 }"),
+		0o600); err != nil {
 		t.Fatal(err)
 	}
 	h.wants(9, "lvmlocal.conf contains \"use_lvmlockd = 0\"", "enable")
@@ -148,7 +152,8 @@ func TestLVMConf(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		env := h.env()
-		code := LVMConfMain(t.Context(), strings.Fields(x.args), IO{Out: &out, Err: &out, Env: func(k string) string { return env[k] }, Now: time.Now})
+		code := LVMConfMain(t.Context(), strings.Fields(x.args),
+			IO{Out: &out, Err: &out, Env: func(k string) string { return env[k] }, Now: time.Now})
 		if code != x.code || !strings.Contains(out.String(), x.says) {
 			t.Errorf("lvmconf %s: %d %s", x.args, code, out.String())
 		}

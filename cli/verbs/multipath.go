@@ -37,31 +37,33 @@ type multipathText struct {
 }
 
 func (a *app) multipathCmd() *cobra.Command {
-	conf := a.verb("conf [multipath|iscsid]", "Print the recommended settings for multipath.conf and iscsid.conf", func(_ context.Context, args []string) error {
-		t := multipathText{multipathConf, iscsidConf}
-		if len(args) > 0 {
-			switch args[0] {
-			case "multipath":
-				t.ISCSID = ""
-			case "iscsid":
-				t.Multipath = ""
-			default:
-				return usagef("clusteradm multipath conf", "multipath conf: invalid argument %q: must be multipath or iscsid", args[0])
+	conf := a.verb("conf [multipath|iscsid]", "Print the recommended settings for multipath.conf and iscsid.conf",
+		func(_ context.Context, args []string) error {
+			t := multipathText{multipathConf, iscsidConf}
+			if len(args) > 0 {
+				switch args[0] {
+				case "multipath":
+					t.ISCSID = ""
+				case "iscsid":
+					t.Multipath = ""
+				default:
+					return usagef("clusteradm multipath conf",
+						"multipath conf: invalid argument %q: must be multipath or iscsid", args[0])
+				}
 			}
-		}
-		switch a.format {
-		case "json", "yaml":
-			return a.writeObject(a.Out, "MultipathConf", t)
-		case "name":
-			return usagef("", "multipath conf: -o name is not supported by this command")
-		}
-		gap := ""
-		if t.Multipath != "" && t.ISCSID != "" {
-			gap = "\n"
-		}
-		fmt.Fprint(a.Out, t.Multipath+gap+t.ISCSID)
-		return nil
-	})
+			switch a.format {
+			case "json", "yaml":
+				return a.writeObject(a.Out, "MultipathConf", t)
+			case "name":
+				return usagef("", "multipath conf: -o name is not supported by this command")
+			}
+			gap := ""
+			if t.Multipath != "" && t.ISCSID != "" {
+				gap = "\n"
+			}
+			fmt.Fprint(a.Out, t.Multipath+gap+t.ISCSID)
+			return nil
+		})
 	conf.Long = `Print the dm-multipath settings and the open-iscsi timeouts that allow a host to
 survive the loss of a storage node without I/O errors. The command does not
 connect to clusterd.`

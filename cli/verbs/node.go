@@ -30,7 +30,9 @@ func (a *app) nodeView() view[api.Node] {
 			{head: "LEASE", right: true, cell: lease},
 			{head: "SINCE", cell: func(n api.Node) string { return a.ago(n.Since) }},
 			{head: "INDEX", wide: true, right: true, cell: func(n api.Node) string { return strconv.Itoa(n.Index) }},
-			{head: "INCARNATION", wide: true, right: true, cell: func(n api.Node) string { return strconv.FormatUint(n.Incarnation, 10) }},
+			{head: "INCARNATION", wide: true, right: true, cell: func(n api.Node) string {
+				return strconv.FormatUint(n.Incarnation, 10)
+			}},
 			{head: "API", wide: true, cell: func(n api.Node) string { return dash(n.API) }},
 			{head: "RAFT", wide: true, cell: func(n api.Node) string { return dash(n.Raft) }},
 			{head: "GOSSIP", wide: true, cell: func(n api.Node) string { return dash(n.Gossip) }},
@@ -46,7 +48,9 @@ func (a *app) nodeView() view[api.Node] {
 				return "name only"
 			}},
 			{head: "BOOT-ID", wide: true, cell: func(n api.Node) string { return dash(n.BootID) }},
-			{head: "FORMAT", wide: true, right: true, cell: func(n api.Node) string { return strconv.FormatUint(uint64(n.Format), 10) }},
+			{head: "FORMAT", wide: true, right: true, cell: func(n api.Node) string {
+				return strconv.FormatUint(uint64(n.Format), 10)
+			}},
 			{head: "WATCHDOG", wide: true, cell: selfFence},
 			{head: "QUORUM-DISK", wide: true, cell: quorumDisk},
 			{head: "REASON", wide: true, cell: func(n api.Node) string { return dash(n.Reason) }},
@@ -66,7 +70,8 @@ func (a *app) nodeView() view[api.Node] {
 			t.head("INCARNATION", false, false)
 			for _, k := range slices.Sorted(maps.Keys(n.Workers)) {
 				wk := n.Workers[k]
-				t.row(k, wk.State, strconv.Itoa(wk.PID), a.ago(wk.Started), strconv.FormatUint(wk.Index, 10), dash(wk.Incarnation))
+				t.row(k, wk.State, strconv.Itoa(wk.PID), a.ago(wk.Started), strconv.FormatUint(wk.Index, 10),
+					dash(wk.Incarnation))
 			}
 			fmt.Fprintln(w)
 			t.write(w, "")
@@ -105,16 +110,17 @@ func (a *app) nodeCmd() *cobra.Command {
 		}
 		return printOne(a, n, a.nodeView())
 	})
-	remove := a.verb("remove NAME", "Remove a node that has left the cluster or is fenced", func(ctx context.Context, args []string) error {
-		if err := a.confirm(ctx, "remove node "+args[0]+" from the cluster"); err != nil {
-			return err
-		}
-		d, err := a.delete(ctx, api.PathNodes+"/"+url.PathEscape(args[0]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "node "+args[0]+" is removed")
-	})
+	remove := a.verb("remove NAME", "Remove a node that has left the cluster or is fenced",
+		func(ctx context.Context, args []string) error {
+			if err := a.confirm(ctx, "remove node "+args[0]+" from the cluster"); err != nil {
+				return err
+			}
+			d, err := a.delete(ctx, api.PathNodes+"/"+url.PathEscape(args[0]))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "node "+args[0]+" is removed")
+		})
 	remove.Long = `Remove a node that has left the cluster or is fenced. The cluster no longer
 admits the node.
 
@@ -124,13 +130,15 @@ of the Raft log. Every node except a witness also has the CA key, which allows
 issuing certificates and therefore doing everything that root on a node can do.
 Unless the disk has been destroyed, run "clusteradm cluster rotate-keys". A node
 that leaves with "clusteradm leave" erases its keys.`
-	address := a.verb("address NAME HOST[:PORT]", "Set the new address of a node that has moved", func(ctx context.Context, args []string) error {
-		d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/address", api.NodeAddress{Address: args[1]})
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "node "+args[0]+" will be contacted at "+args[1])
-	})
+	address := a.verb("address NAME HOST[:PORT]", "Set the new address of a node that has moved",
+		func(ctx context.Context, args []string) error {
+			d, err := post[api.Done](ctx, a, api.PathNodes+"/"+url.PathEscape(args[0])+"/address",
+				api.NodeAddress{Address: args[1]})
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "node "+args[0]+" will be contacted at "+args[1])
+		})
 	address.Long = `Set the address at which this node contacts another member. PORT is the API
 port, and is needed only if it has changed (the default is 7420).
 
@@ -142,7 +150,8 @@ exchange the remaining addresses automatically.`
 	address.Example = "  clusteradm node address n2 10.1.0.2"
 	names := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	show.ValidArgsFunction, remove.ValidArgsFunction, address.ValidArgsFunction = names, names, names
-	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, alias(list, "ls"), show, alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
+	return a.group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"}, alias(list, "ls"), show,
+		alias(remove, "rm"), address, a.nodeStandbyCmd(), a.nodeChapCmd(), a.nodeSecretCmd())
 }
 
 // space formats the free space of a filesystem.

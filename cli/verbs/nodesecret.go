@@ -48,47 +48,54 @@ log in with any other account.
 
 On the node, "clusteradm node secret" shows the secret or writes it to the
 open-iscsi configuration.`
-	return a.group(&cobra.Command{Use: "chap", Short: "Manage CHAP authentication for the nodes' own initiators"}, on, set(false, "off", "Allow the iSCSI initiator of a node to log in without CHAP"))
+	return a.group(&cobra.Command{Use: "chap", Short: "Manage CHAP authentication for the nodes' own initiators"}, on,
+		set(false, "off", "Allow the iSCSI initiator of a node to log in without CHAP"))
 }
 
 func (a *app) nodeSecretCmd() *cobra.Command {
 	var write bool
 	var dir string
-	c := a.verb("secret", "Show this node's CHAP secret, or write it to the open-iscsi configuration", func(ctx context.Context, _ []string) error {
-		s, err := get[api.NodeSecret](ctx, a, api.PathNodeSecret)
-		if err != nil {
-			return err
-		}
-		named := dir
-		if dir == openiscsi.RecordDir { // the initiator name is never stored in that directory
-			named = openiscsi.Dir
-		}
-		if name, err := openiscsi.InitiatorName(named); err == nil && iscsi.NormalizeName(name) != iscsi.NormalizeName(s.Initiator) {
-			fmt.Fprintf(a.Err, "warning: open-iscsi uses the initiator name %s, but the cluster expects %s, so target-level fencing cannot block this host. Set InitiatorName=%s in %s\n",
-				clean(name), s.Initiator, s.Initiator, filepath.Join(named, "initiatorname.iscsi"))
-		}
-		if !write {
-			if a.format == "json" || a.format == "yaml" {
-				return a.writeDoc(a.Out, s)
+	c := a.verb("secret", "Show this node's CHAP secret, or write it to the open-iscsi configuration",
+		func(ctx context.Context, _ []string) error {
+			s, err := get[api.NodeSecret](ctx, a, api.PathNodeSecret)
+			if err != nil {
+				return err
 			}
-			for _, l := range authLines(s) {
-				fmt.Fprintln(a.Out, l[0]+" = "+l[1])
+			named := dir
+			if dir == openiscsi.RecordDir { // the initiator name is never stored in that directory
+				named = openiscsi.Dir
 			}
-			return nil
-		}
-		dirs := []string{dir}
-		if dir == openiscsi.Dir {
-			dirs = append(dirs, openiscsi.RecordDir)
-		}
-		n, err := writeRecords(ctx, openiscsi.RecordLock, dirs, s)
-		if err != nil {
-			return fmt.Errorf("node secret: %w", err)
-		}
-		if n == 0 {
-			return api.Errorf(api.CodeNotFound, "iscsiadm -m discovery -t sendtargets -p ADDRESS", "node secret: open-iscsi has no node record for a target of this cluster in %s", strings.Join(dirs, " and "))
-		}
-		return a.printDone(api.Done{Message: fmt.Sprintf("wrote the secret of node incarnation %d to %d open-iscsi %s; open sessions use it at their next login", s.Incarnation, n, plural(n, "record"))}, "")
-	})
+			if name, err := openiscsi.InitiatorName(named); err == nil &&
+				iscsi.NormalizeName(name) != iscsi.NormalizeName(s.Initiator) {
+				fmt.Fprintf(a.Err, "warning: open-iscsi uses the initiator name %s, but the cluster expects %s, "+
+					"so target-level fencing cannot block this host. Set InitiatorName=%s in %s\n",
+					clean(name), s.Initiator, s.Initiator, filepath.Join(named, "initiatorname.iscsi"))
+			}
+			if !write {
+				if a.format == "json" || a.format == "yaml" {
+					return a.writeDoc(a.Out, s)
+				}
+				for _, l := range authLines(s) {
+					fmt.Fprintln(a.Out, l[0]+" = "+l[1])
+				}
+				return nil
+			}
+			dirs := []string{dir}
+			if dir == openiscsi.Dir {
+				dirs = append(dirs, openiscsi.RecordDir)
+			}
+			n, err := writeRecords(ctx, openiscsi.RecordLock, dirs, s)
+			if err != nil {
+				return fmt.Errorf("node secret: %w", err)
+			}
+			if n == 0 {
+				return api.Errorf(api.CodeNotFound, "iscsiadm -m discovery -t sendtargets -p ADDRESS",
+					"node secret: open-iscsi has no node record for a target of this cluster in %s",
+					strings.Join(dirs, " and "))
+			}
+			return a.printDone(api.Done{Message: fmt.Sprintf("wrote the secret of node incarnation %d to %d open-iscsi "+
+				"%s; open sessions use it at their next login", s.Incarnation, n, plural(n, "record"))}, "")
+		})
 	c.Long = `Show the CHAP secret of this node's initiator, in the format of iscsid.conf. The
 secret changes each time the node is admitted to the cluster. The command waits
 until the node is admitted.
@@ -98,20 +105,23 @@ this cluster's targets, and leaves other records unchanged. After a reboot, run:
 
   clusteradm node secret --write --timeout 2m && iscsiadm -m node --loginall=automatic`
 	c.Flags().BoolVar(&write, "write", false, "write the secret to the open-iscsi node records")
-	c.Flags().StringVar(&dir, "iscsi-dir", openiscsi.Dir, "configuration directory of open-iscsi; node records may also be in "+openiscsi.RecordDir)
+	c.Flags().StringVar(&dir, "iscsi-dir", openiscsi.Dir,
+		"configuration directory of open-iscsi; node records may also be in "+openiscsi.RecordDir)
 	return c
 }
 
 // authLines returns the open-iscsi settings with which a session authenticates.
 func authLines(s api.NodeSecret) [][2]string {
-	return [][2]string{{"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", s.User}, {"node.session.auth.password", s.Secret}}
+	return [][2]string{{"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", s.User},
+		{"node.session.auth.password", s.Secret}}
 }
 
 // lockRecords takes open-iscsi's lock.
 func lockRecords(ctx context.Context, lock string) (func(), error) {
 	unlock, err := openiscsi.Lock(ctx, lock)
 	if err != nil && ctx.Err() != nil {
-		return nil, api.Errorf(api.CodeTimeout, "ls -l "+lock+".write", "another process holds the lock on the open-iscsi records (%s.write)", lock)
+		return nil, api.Errorf(api.CodeTimeout, "ls -l "+lock+".write",
+			"another process holds the lock on the open-iscsi records (%s.write)", lock)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock the open-iscsi records: %w", err)
@@ -142,7 +152,8 @@ func writeRecordsIn(dir string, s api.NodeSecret) (n int, err error) {
 		return 0, err
 	}
 	for _, t := range targets {
-		if !slices.ContainsFunc(s.Targets, func(iqn string) bool { return iscsi.NormalizeName(iqn) == iscsi.NormalizeName(t.Name()) }) {
+		if !slices.ContainsFunc(s.Targets,
+			func(iqn string) bool { return iscsi.NormalizeName(iqn) == iscsi.NormalizeName(t.Name()) }) {
 			continue
 		}
 		err := filepath.WalkDir(filepath.Join(dir, "nodes", t.Name()), func(path string, d fs.DirEntry, err error) error {

@@ -23,10 +23,12 @@ node.session.timeo.replacement_timeout = 120
 func TestNodeSecret(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to take the lock of open-iscsi in /run/lock")
-	sec := api.NodeSecret{APIVersion: api.Version, Node: "n2", Incarnation: 3, Initiator: "iqn.2026-11.x:node.n2", User: "iqn.2026-11.x:node.n2", Secret: "abcdefghijklmnop", Targets: []string{"iqn.2026-11.x:disks"}}
+	sec := api.NodeSecret{APIVersion: api.Version, Node: "n2", Incarnation: 3, Initiator: "iqn.2026-11.x:node.n2",
+		User: "iqn.2026-11.x:node.n2", Secret: "abcdefghijklmnop", Targets: []string{"iqn.2026-11.x:disks"}}
 	f := newFake(t, map[string]any{"GET /v1/node-secret": sec, "POST /v1/node-secrets": api.Done{Message: "ok"}})
 	dir := t.TempDir()
-	want := "node.session.auth.authmethod = CHAP\nnode.session.auth.username = iqn.2026-11.x:node.n2\nnode.session.auth.password = abcdefghijklmnop\n"
+	want := "node.session.auth.authmethod = CHAP\nnode.session.auth.username = " +
+		"iqn.2026-11.x:node.n2\nnode.session.auth.password = abcdefghijklmnop\n"
 	if r := f.run(t, "", "node", "secret", "--iscsi-dir", dir); r.code != 0 || r.out != want || r.err != "" {
 		t.Errorf("%+v", r)
 	}
@@ -44,13 +46,15 @@ func TestNodeSecret(t *testing.T) {
 		return p
 	}
 	put("initiatorname.iscsi", "## by hand\nInitiatorName=iqn.1993-08.org.debian:01:abc\n")
-	ours, old := put("nodes/iqn.2026-11.x:disks/192.0.2.1,3260,1/default", record), put("nodes/iqn.2026-11.x:disks/192.0.2.2,3260,2/default", record)
+	ours, old := put("nodes/iqn.2026-11.x:disks/192.0.2.1,3260,1/default", record),
+		put("nodes/iqn.2026-11.x:disks/192.0.2.2,3260,2/default", record)
 	other := put("nodes/iqn.2001-04.com.other:x/192.0.2.1,3260,1/default", record)
 	for _, secret := range []string{"abcdefghijklmnop", "0123456789abcdef"} { // the second replaces the first
 		sec.Secret = secret
 		f.answers["GET /v1/node-secret"] = sec
 		r := f.run(t, "", "node", "secret", "--iscsi-dir", dir, "--write")
-		if r.code != 0 || r.out != "" || strings.Contains(r.err, secret) || !strings.Contains(r.err, "in 2 records") || !strings.Contains(r.err, "open-iscsi uses the initiator name iqn.1993-08.org.debian:01:abc") {
+		if r.code != 0 || r.out != "" || strings.Contains(r.err, secret) || !strings.Contains(r.err, "in 2 records") ||
+			!strings.Contains(r.err, "open-iscsi uses the initiator name iqn.1993-08.org.debian:01:abc") {
 			t.Errorf("%+v", r)
 		}
 		for _, p := range []string{ours, old} {
@@ -58,7 +62,8 @@ func TestNodeSecret(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(strings.Replace(record, "node.session.auth.authmethod = None\n", strings.Replace(want, "abcdefghijklmnop", secret, 1), 1), string(b)); diff != "" {
+			if diff := cmp.Diff(strings.Replace(record, "node.session.auth.authmethod = None\n",
+				strings.Replace(want, "abcdefghijklmnop", secret, 1), 1), string(b)); diff != "" {
 				t.Error(diff)
 			}
 			if st, err := os.Stat(p); err != nil || st.Mode().Perm() != 0o600 {
@@ -76,7 +81,8 @@ func TestNodeSecret(t *testing.T) {
 		body map[string]any
 	}{
 		{[]string{"on"}, 2, nil}, {[]string{"on", "n1", "--all"}, 2, nil},
-		{[]string{"on", "n1", "n2"}, 0, map[string]any{"nodes": []any{"n1", "n2"}, "on": true}}, {[]string{"off", "--all"}, 0, map[string]any{"all": true, "on": false}},
+		{[]string{"on", "n1", "n2"}, 0, map[string]any{"nodes": []any{"n1", "n2"}, "on": true}},
+		{[]string{"off", "--all"}, 0, map[string]any{"all": true, "on": false}},
 	} {
 		before := len(f.requests())
 		if r := f.run(t, "", append([]string{"node", "chap"}, c.args...)...); r.code != c.code {

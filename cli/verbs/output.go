@@ -51,7 +51,8 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 		return nil
 	}
 	if l.Stale {
-		fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), and it may be out of date\n", l.Index)
+		fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), "+
+			"and it may be out of date\n", l.Index)
 	}
 	if len(l.Items) == 0 {
 		if l.Stale {
@@ -65,7 +66,8 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 	return nil
 }
 
-// pluralKind converts a document kind to plural words, for example "FenceDevice" to "fence devices".
+// pluralKind converts a document kind to plural words, for example "FenceDevice" to "fence
+// devices".
 func pluralKind(kind string) string {
 	var words []string
 	begin := 0

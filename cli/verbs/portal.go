@@ -29,25 +29,27 @@ func portalView() view[api.Portal] {
 }
 
 func (a *app) portalCmd() *cobra.Command {
-	list := a.verb("list [NODE]", "List the addresses on which nodes accept iSCSI logins", func(ctx context.Context, args []string) error {
-		l, err := get[api.List[api.Portal]](ctx, a, api.PathPortals)
-		if err != nil {
-			return err
-		}
-		if len(args) == 1 {
-			items := []api.Portal{}
-			for _, p := range l.Items {
-				if p.Node == args[0] {
-					items = append(items, p)
+	list := a.verb("list [NODE]", "List the addresses on which nodes accept iSCSI logins",
+		func(ctx context.Context, args []string) error {
+			l, err := get[api.List[api.Portal]](ctx, a, api.PathPortals)
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 {
+				items := []api.Portal{}
+				for _, p := range l.Items {
+					if p.Node == args[0] {
+						items = append(items, p)
+					}
 				}
+				if len(items) == 0 {
+					return api.Errorf(api.CodeNotFound, "clusteradm node list",
+						"portal list: storage node %q not found", args[0])
+				}
+				l.Items = items
 			}
-			if len(items) == 0 {
-				return api.Errorf(api.CodeNotFound, "clusteradm node list", "portal list: storage node %q not found", args[0])
-			}
-			l.Items = items
-		}
-		return printList(a, l, portalView())
-	})
+			return printList(a, l, portalView())
+		})
 	list.Long = `List the addresses on which nodes accept iSCSI logins. FROM is "file" for a
 portal from listen.iscsi in clusterd.toml, and "cluster" for a portal from
 "portal add". STATE is one of:
@@ -73,26 +75,29 @@ default port is 3260. Enclose an IPv6 address in brackets if you specify a port.
 If the portal cannot be opened, the node retries every second. Its other portals
 are not affected.`
 	add.Example = "  clusteradm portal add n1 192.0.2.11\n  clusteradm portal add n1 [2001:db8::11]:3261"
-	rm := a.verb("rm NODE ADDRESS[:PORT]", "Remove a portal that was added with \"portal add\"", func(ctx context.Context, args []string) error {
-		d, err := a.delete(ctx, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "portal "+args[1]+" of "+args[0]+" is removed")
-	})
+	rm := a.verb("rm NODE ADDRESS[:PORT]", "Remove a portal that was added with \"portal add\"",
+		func(ctx context.Context, args []string) error {
+			d, err := a.delete(ctx, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1]))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "portal "+args[1]+" of "+args[0]+" is removed")
+		})
 	rm.Long = `Remove a portal that was added with "portal add". The portal accepts no new
 logins. As with tgtd, existing sessions stay open. To close them, use
 "clusteradm session kill".`
-	over := a.verb("takeover NODE ADDRESS none|rst|serve", "Set how other nodes take over the address of a lost node", func(ctx context.Context, args []string) error {
-		if args[2] != "none" && args[2] != "rst" && args[2] != "serve" {
-			return usagef("", "portal takeover: invalid mode %q: must be none, rst or serve", args[2])
-		}
-		d, err := post[api.Done](ctx, a, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1])+"/takeover", api.PortalTakeover{Mode: args[2]})
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "address "+args[1]+" of "+args[0]+": takeover mode is now "+args[2])
-	})
+	over := a.verb("takeover NODE ADDRESS none|rst|serve", "Set how other nodes take over the address of a lost node",
+		func(ctx context.Context, args []string) error {
+			if args[2] != "none" && args[2] != "rst" && args[2] != "serve" {
+				return usagef("", "portal takeover: invalid mode %q: must be none, rst or serve", args[2])
+			}
+			d, err := post[api.Done](ctx, a, api.PathPortals+"/"+url.PathEscape(args[0])+"/"+url.PathEscape(args[1])+
+				"/takeover", api.PortalTakeover{Mode: args[2]})
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "address "+args[1]+" of "+args[0]+": takeover mode is now "+args[2])
+		})
 	over.Long = `Set what happens to a portal address when its node is lost. ADDRESS is an IPv4
 address without a port.
 
@@ -110,5 +115,6 @@ a period that grows each time.`
 	over.Example = "  clusteradm portal takeover n1 192.0.2.11 rst\n  clusteradm portal takeover n1 192.0.2.100 serve"
 	nodes := complete(a, api.PathNodes, func(n api.Node) string { return n.Name })
 	list.ValidArgsFunction, add.ValidArgsFunction, rm.ValidArgsFunction, over.ValidArgsFunction = nodes, nodes, nodes, nodes
-	return a.group(&cobra.Command{Use: "portal", Short: "Manage the iSCSI portals of the nodes", Aliases: []string{"portals"}}, alias(list, "ls"), add, alias(rm, "remove"), over)
+	return a.group(&cobra.Command{Use: "portal", Short: "Manage the iSCSI portals of the nodes",
+		Aliases: []string{"portals"}}, alias(list, "ls"), add, alias(rm, "remove"), over)
 }

@@ -110,7 +110,8 @@ func listNames(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// codeSuffix returns the text that status appends to a problem, so that a user can look up its code.
+// codeSuffix returns the text that status appends to a problem, so that a user can look up its
+// code.
 func codeSuffix(p api.Problem) string {
 	if p.Code == "" {
 		return ""

@@ -8,25 +8,29 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestStatusMergesProblemsWithoutCodes checks that status merges the single-replica volumes into one
-// problem, so that the volume that is down stands out among a thousand. Scripts get each problem
-// separately.
+// TestStatusMergesProblemsWithoutCodes checks that status merges the single-replica volumes into
+// one problem, so that the volume that is down stands out among a thousand. Scripts get each
+// problem separately.
 func TestStatusMergesProblemsWithoutCodes(t *testing.T) {
 	t.Parallel()
 	st := sampleStatus
 	st.Problems, st.Volumes, st.LUNs = nil, nil, nil
 	add := func(health api.Health, name, state, cause, action, command string) {
-		st.Problems = append(st.Problems, api.Problem{Severity: health, What: "volume " + name + " (iqn.2026-11.example:d/1) is " + state, Cause: cause, Action: action, Command: command})
+		st.Problems = append(st.Problems, api.Problem{Severity: health, What: "volume " + name +
+			" (iqn.2026-11.example:d/1) is " + state, Cause: cause, Action: action, Command: command})
 		st.Volumes = append(st.Volumes, api.Volume{Name: name, Health: health})
 	}
 	for i := range 1000 {
 		if i == 500 {
-			add(api.HealthFaulted, "db", "down", "its only copy is on n3, which is lost", "bring n3 back: nothing else has the data", "")
+			add(api.HealthFaulted, "db", "down", "its only copy is on n3, which is lost",
+				"bring n3 back: nothing else has the data", "")
 		}
-		add(api.HealthDegraded, fmt.Sprintf("v%d", i), "degraded", "not redundant: one copy", "keep a backup: the loss of n1 is the loss of the data", "")
+		add(api.HealthDegraded, fmt.Sprintf("v%d", i), "degraded", "not redundant: one copy",
+			"keep a backup: the loss of n1 is the loss of the data", "")
 	}
 	for _, name := range []string{"a", "b"} {
-		add(api.HealthDegraded, name, "degraded", "not redundant now: n2 is out of sync", "wait: copies come up to date by themselves", "clusteradm volume status "+name)
+		add(api.HealthDegraded, name, "degraded", "not redundant now: n2 is out of sync",
+			"wait: copies come up to date by themselves", "clusteradm volume status "+name)
 	}
 
 	f := newFake(t, map[string]any{"GET /v1/status": st})
@@ -63,7 +67,8 @@ func TestVolumesNamedLikeWords(t *testing.T) {
 		ps = append(ps, api.Problem{What: "volume " + name + " is degraded", Cause: "not redundant: one copy",
 			Action: "keep a backup: the loss of n1 is the loss of the data"})
 	}
-	if got := mergeProblems(ps); len(got) != 1 || got[0].What != "4 volumes are degraded: a, b, one and 1 more" || got[0].Action != ps[0].Action {
+	if got := mergeProblems(ps); len(got) != 1 || got[0].What != "4 volumes are degraded: a, b, one and 1 more" ||
+		got[0].Action != ps[0].Action {
 		t.Errorf("%+v", got)
 	}
 }

@@ -58,30 +58,32 @@ func arbiterText(q api.Quorum) string {
 func (a *app) twoNodeCmd() *cobra.Command {
 	var q api.ArbiterSet
 	var file string
-	c := a.verb("two-node", "Configure the arbiter that breaks ties in a two-node cluster", func(ctx context.Context, _ []string) error {
-		if (q.Address == "") == !q.Off {
-			return usagef("clusteradm quorum two-node --help", "quorum two-node: specify either --arbiter or --off")
-		}
-		if q.Off && file != "" {
-			return usagef("", "quorum two-node: --token-file requires --arbiter")
-		}
-		if file == "" && !q.Off && !strings.Contains(q.Address, "://") {
-			return usagef("clusteradm quorum two-node --arbiter "+q.Address+" --token-file FILE",
-				"quorum two-node: --token-file is required: copy /var/lib/blockhouse/arbiter/token from the arbiter's machine")
-		}
-		if file != "" {
-			b, err := a.readSecret(ctx, "quorum two-node", file)
+	c := a.verb("two-node", "Configure the arbiter that breaks ties in a two-node cluster",
+		func(ctx context.Context, _ []string) error {
+			if (q.Address == "") == !q.Off {
+				return usagef("clusteradm quorum two-node --help", "quorum two-node: specify either --arbiter or --off")
+			}
+			if q.Off && file != "" {
+				return usagef("", "quorum two-node: --token-file requires --arbiter")
+			}
+			if file == "" && !q.Off && !strings.Contains(q.Address, "://") {
+				return usagef("clusteradm quorum two-node --arbiter "+q.Address+" --token-file FILE",
+					"quorum two-node: --token-file is required: "+
+						"copy /var/lib/blockhouse/arbiter/token from the arbiter's machine")
+			}
+			if file != "" {
+				b, err := a.readSecret(ctx, "quorum two-node", file)
+				if err != nil {
+					return err
+				}
+				q.Secret = b
+			}
+			d, err := post[api.Done](ctx, a, api.PathArbiter, q)
 			if err != nil {
 				return err
 			}
-			q.Secret = b
-		}
-		d, err := post[api.Done](ctx, a, api.PathArbiter, q)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, d.Message)
-	})
+			return a.printDone(d, d.Message)
+		})
 	c.Long = `Configure an arbiter for a cluster with two voters. If the two nodes lose
 contact, the arbiter decides which node keeps running. If you have a third
 machine, a third voter (clusterd --witness) is the better choice.
@@ -96,8 +98,10 @@ because it would fail together with a node.`
   clusteradm quorum two-node --arbiter iscsi://192.0.2.9/iqn.2001-05.com.example:array/0
   clusteradm quorum two-node --off`
 	f := c.Flags()
-	f.StringVar(&q.Address, "arbiter", "", "address of the arbiter: HOST[:PORT] of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN")
-	f.StringVar(&file, "token-file", "", "read the arbiter's token, or USER%PASSWORD for the LUN's target, from this file (- is standard input)")
+	f.StringVar(&q.Address, "arbiter", "",
+		"address of the arbiter: HOST[:PORT] of clusterd --arbiter, or iscsi://HOST[:PORT]/IQN/LUN")
+	f.StringVar(&file, "token-file", "",
+		"read the arbiter's token, or USER%PASSWORD for the LUN's target, from this file (- is standard input)")
 	f.BoolVar(&q.Off, "off", false, "remove the arbiter; neither of two voters can then continue alone")
 	return c
 }
@@ -106,7 +110,8 @@ func (a *app) expectedCmd() *cobra.Command {
 	c := a.verb("expected-votes N", "Set the number of voters: 1, 3 or 5", func(ctx context.Context, args []string) error {
 		n, err := strconv.Atoi(args[0])
 		if err != nil {
-			return usagef("clusteradm quorum expected-votes 3", "quorum expected-votes: invalid number %q: must be 1, 3 or 5", args[0])
+			return usagef("clusteradm quorum expected-votes 3",
+				"quorum expected-votes: invalid number %q: must be 1, 3 or 5", args[0])
 		}
 		d, err := post[api.Done](ctx, a, api.PathExpected, api.ExpectedVotes{Votes: n})
 		if err != nil {

@@ -21,19 +21,22 @@ func TestRecordsOfEachRelease(t *testing.T) {
 			if err := os.MkdirAll(filepath.Dir(record(d, iqn)), 0o700); err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(record(d, iqn), []byte("# BEGIN RECORD 2.1.11\nnode.startup = automatic\n# END RECORD\n"), 0o600); err != nil {
+			if err := os.WriteFile(record(d, iqn),
+				[]byte("# BEGIN RECORD 2.1.11\nnode.startup = automatic\n# END RECORD\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 
-	n, err := writeRecords(t.Context(), filepath.Join(t.TempDir(), "lock"), dirs, api.NodeSecret{User: "me", Secret: "correct-horse", Targets: []string{ours}})
+	n, err := writeRecords(t.Context(), filepath.Join(t.TempDir(), "lock"), dirs,
+		api.NodeSecret{User: "me", Secret: "correct-horse", Targets: []string{ours}})
 	if err != nil || n != 2 {
 		t.Fatalf("%d records, %v", n, err)
 	}
 	for _, d := range []string{dirs[0], dirs[2]} {
 		for iqn, want := range map[string]bool{ours: true, theirs: false} {
-			if b, err := os.ReadFile(record(d, iqn)); err != nil || strings.Contains(string(b), "node.session.auth.password = correct-horse\n") != want {
+			if b, err := os.ReadFile(record(d, iqn)); err != nil ||
+				strings.Contains(string(b), "node.session.auth.password = correct-horse\n") != want {
 				t.Errorf("%s: %v\n%s", record(d, iqn), err, b)
 			}
 		}

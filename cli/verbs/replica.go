@@ -55,8 +55,8 @@ func statusView() view[api.Volume] {
 	}
 }
 
-// writeMissingData prints what each replica of a volume that is down is missing, and which replicas are
-// newer.
+// writeMissingData prints what each replica of a volume that is down is missing, and which replicas
+// are newer.
 func writeMissingData(w io.Writer, copies []api.Replica) {
 	for _, m := range copies {
 		if m.Lacks == "" {
@@ -180,21 +180,25 @@ func (a *app) replicaCmds() []*cobra.Command {
   FAILOVER      how long I/O paused when the primary last changed`
 
 	var to api.VolumeHandover
-	handover := a.verb("handover NAME", "Move the primary of a volume to another in-sync node", func(ctx context.Context, args []string) error {
-		if to.Stay && to.To == "" {
-			return usagef("clusteradm volume handover "+args[0]+" --to NODE --stay", "volume handover: --stay requires --to")
-		}
-		d, err := post[api.Done](ctx, a, volumePath(args[0], "handover"), to)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "volume "+args[0]+" is handed over")
-	})
+	handover := a.verb("handover NAME", "Move the primary of a volume to another in-sync node",
+		func(ctx context.Context, args []string) error {
+			if to.Stay && to.To == "" {
+				return usagef("clusteradm volume handover "+args[0]+" --to NODE --stay",
+					"volume handover: --stay requires --to")
+			}
+			d, err := post[api.Done](ctx, a, volumePath(args[0], "handover"), to)
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "volume "+args[0]+" is handed over")
+		})
 	handover.Long = `Move the primary of a volume to another node with an in-sync replica. The
 current primary completes the I/O in progress, and the other node takes over.
 Initiators with multipath see a pause of less than a second.`
-	handover.Flags().StringVar(&to.To, "to", "", "move the primary to this node (default: the in-sync node that serves the fewest volumes)")
-	handover.Flags().BoolVar(&to.Stay, "stay", false, "prefer this node: move the primary back after a failover, and do not move it for load balancing")
+	handover.Flags().StringVar(&to.To, "to", "",
+		"move the primary to this node (default: the in-sync node that serves the fewest volumes)")
+	handover.Flags().BoolVar(&to.Stay, "stay", false,
+		"prefer this node: move the primary back after a failover, and do not move it for load balancing")
 	a.completeNodes(handover, "to")
 
 	var sz sizeFlag
@@ -225,19 +229,21 @@ Specify a size as ` + size.Help + "."
 		stop bool
 		from string
 	)
-	verify := a.verb("verify NAME", "Compare the replicas of a volume in the background", func(ctx context.Context, args []string) error {
-		if stop && rate != 0 {
-			return usagef("", "volume verify: --stop and --rate cannot be used together")
-		}
-		if stop && from != "" {
-			return usagef("", "volume verify: --stop and --from cannot be used together")
-		}
-		d, err := post[api.Done](ctx, a, volumePath(args[0], "verify"), api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from})
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the replicas of volume "+args[0]+" are being compared")
-	})
+	verify := a.verb("verify NAME", "Compare the replicas of a volume in the background",
+		func(ctx context.Context, args []string) error {
+			if stop && rate != 0 {
+				return usagef("", "volume verify: --stop and --rate cannot be used together")
+			}
+			if stop && from != "" {
+				return usagef("", "volume verify: --stop and --from cannot be used together")
+			}
+			d, err := post[api.Done](ctx, a, volumePath(args[0], "verify"),
+				api.VolumeScrub{Rate: int64(rate), Stop: stop, From: from})
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "the replicas of volume "+args[0]+" are being compared")
+		})
 	verify.Long = `Compare the in-sync replicas of a volume while it is in use. Blocks with a bad
 checksum are repaired from another replica. If the replicas differ and a
 majority of them agree, the other replicas are overwritten with the majority's
@@ -276,27 +282,29 @@ func (a *app) replicaCmd() *cobra.Command {
 	add.Long = `Add a replica to a volume, on NODE or on the storage node with the most free
 space. The volume stays available. "volume status" shows when the new replica is
 in sync.`
-	remove := a.verb("remove NAME NODE", "Remove the replica of a volume from a node", func(ctx context.Context, args []string) error {
-		if err := a.confirm(ctx, "erase the replica of volume "+args[0]+" on "+args[1]); err != nil {
-			return err
-		}
-		d, err := a.delete(ctx, volumePath(args[0], "replicas", args[1]))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the replica on "+args[1]+" is removed")
-	})
-	replace := a.verb("replace NAME OLD [NEW]", "Move a replica to another node", func(ctx context.Context, args []string) error {
-		q := api.ReplicaAdd{Replaces: args[1]}
-		if len(args) > 2 {
-			q.Node = args[2]
-		}
-		d, err := post[api.Done](ctx, a, volumePath(args[0], "replicas"), q)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the replica on "+args[1]+" is being replaced")
-	})
+	remove := a.verb("remove NAME NODE", "Remove the replica of a volume from a node",
+		func(ctx context.Context, args []string) error {
+			if err := a.confirm(ctx, "erase the replica of volume "+args[0]+" on "+args[1]); err != nil {
+				return err
+			}
+			d, err := a.delete(ctx, volumePath(args[0], "replicas", args[1]))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "the replica on "+args[1]+" is removed")
+		})
+	replace := a.verb("replace NAME OLD [NEW]", "Move a replica to another node",
+		func(ctx context.Context, args []string) error {
+			q := api.ReplicaAdd{Replaces: args[1]}
+			if len(args) > 2 {
+				q.Node = args[2]
+			}
+			d, err := post[api.Done](ctx, a, volumePath(args[0], "replicas"), q)
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "the replica on "+args[1]+" is being replaced")
+		})
 	replace.Long = `Move the replica on node OLD to node NEW, or to the storage node with the most
 free space. The old replica is removed only after the new one is in sync, so
 redundancy is never reduced.
@@ -328,13 +336,15 @@ failure, they all continue together.
 On a terminal, the command shows which writes the replica is missing and which
 replicas are newer, and requires you to type the volume's name. A script must
 pass --confirm NAME. The cluster records your user name and --reason.`
-	c.Example = "  clusteradm volume force-promote v1 --node n3\n  clusteradm volume force-promote v1 --node n3 --confirm v1 --reason 'fire in the other server room'"
+	c.Example = "  clusteradm volume force-promote v1 --node n3\n  clusteradm volume force-promote v1 --node n3 " +
+		"--confirm v1 --reason 'fire in the other server room'"
 	var giveUp []string
 	c.RunE = func(c *cobra.Command, args []string) error {
 		q.GiveUp = strings.Join(giveUp, ",")
 		ctx := c.Context() // the prompt has no deadline
 		if q.Node == "" {
-			return usagef("clusteradm volume status "+args[0], "%s: --node is required: specify the node whose replica to promote", name)
+			return usagef("clusteradm volume status "+args[0],
+				"%s: --node is required: specify the node whose replica to promote", name)
 		}
 		gctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
@@ -357,7 +367,8 @@ pass --confirm NAME. The cluster records your user name and --reason.`
 	f := c.Flags()
 	f.StringVar(&q.Node, "node", "", "promote the replica on this node (required)")
 	f.StringVar(&q.Confirm, "confirm", "", "confirm without a prompt; the value must be the volume's name")
-	f.StringSliceVar(&giveUp, "give-up", nil, "discard the newer replicas on these running nodes (comma-separated); writes that only they have are lost")
+	f.StringSliceVar(&giveUp, "give-up", nil,
+		"discard the newer replicas on these running nodes (comma-separated); writes that only they have are lost")
 	f.StringVar(&q.Reason, "reason", "", "record this reason with the promotion")
 	a.completeNodes(c, "node")
 	return c
@@ -371,17 +382,20 @@ func (a *app) askPromote(ctx context.Context, name string, q *api.VolumeForce, v
 	}
 	if q.Confirm != "" {
 		if q.Confirm != v.Name {
-			return api.Errorf(api.CodeRefused, again, "%s: --confirm %s does not match the volume name %s", name, q.Confirm, v.Name)
+			return api.Errorf(api.CodeRefused, again, "%s: --confirm %s does not match the volume name %s", name,
+				q.Confirm, v.Name)
 		}
 		return nil
 	}
 	if !isTerminal(a.In) {
-		return api.Errorf(api.CodeRefused, again, "%s: cannot confirm that the other replicas of %s are lost, because standard input is not a terminal", name, v.Name)
+		return api.Errorf(api.CodeRefused, again,
+			"%s: cannot confirm that the other replicas of %s are lost, because standard input is not a terminal", name, v.Name)
 	}
 	fmt.Fprintf(a.Err, "volume %s, epoch %d; in sync: %s\n\n", clean(v.Name), v.Epoch, clean(join(v.ISR)))
 	tableOf(a, v.Members, replicaView()).write(a.Err, "")
 	writeMissingData(a.Err, v.Members)
-	fmt.Fprintf(a.Err, "\nAll writes since the replica on %s fell behind will be lost permanently, including all data\nthat only the other replicas have. Type the name of the volume to continue: ", clean(q.Node))
+	fmt.Fprintf(a.Err, "\nAll writes since the replica on %s fell behind will be lost permanently, including all "+
+		"data\nthat only the other replicas have. Type the name of the volume to continue: ", clean(q.Node))
 	word, err := readLine(ctx, a.In)
 	if err != nil && word == "" {
 		fmt.Fprintln(a.Err)

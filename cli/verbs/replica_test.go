@@ -42,7 +42,8 @@ func TestReplicaChanges(t *testing.T) {
 		if diff := cmp.Diff(c.body, reqs[0].Body); diff != "" {
 			t.Errorf("%s: body (-want +got):\n%s", c.args, diff)
 		}
-		if js := f.run(t, "", append(strings.Fields(c.args), "-o", "json")...); js.code != 0 || js.err != "" || !json.Valid([]byte(js.out)) {
+		if js := f.run(t, "", append(strings.Fields(c.args), "-o", "json")...); js.code != 0 || js.err != "" ||
+			!json.Valid([]byte(js.out)) {
 			t.Errorf("%s -o json: %+v", c.args, js)
 		}
 	}
@@ -71,7 +72,8 @@ func TestForcePromote(t *testing.T) {
 			t.Errorf("%s: %+v", args, got)
 		}
 	}
-	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--give-up", "n1,n3"); !strings.Contains(got.err, "--node n2 --confirm v2 --give-up n1,n3\n") {
+	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--give-up",
+		"n1,n3"); !strings.Contains(got.err, "--node n2 --confirm v2 --give-up n1,n3\n") {
 		t.Errorf("the command to repeat lacks what was given up: %+v", got)
 	}
 	code, seen := f.onTerminal(t, nil, "yes\n", "volume", "force-promote", "v2", "--node", "n2")
@@ -81,15 +83,18 @@ func TestForcePromote(t *testing.T) {
 	if code, seen := f.onTerminal(t, nil, "v2\n", "volume", "force-promote", "v2", "--node", "n2"); code != 0 || forced() != 1 {
 		t.Errorf("exit %d, %q", code, seen)
 	}
-	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--confirm", "v2", "--reason", "fire"); got.code != 0 || forced() != 2 {
+	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--confirm", "v2", "--reason",
+		"fire"); got.code != 0 || forced() != 2 {
 		t.Errorf("%+v", got)
 	}
-	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--confirm", "v2", "--reason", "fire", "--give-up", "n1,n3"); got.code != 0 {
+	if got := f.run(t, "", "volume", "force-promote", "v2", "--node", "n2", "--confirm", "v2", "--reason", "fire",
+		"--give-up", "n1,n3"); got.code != 0 {
 		t.Errorf("%+v", got)
 	}
 	reqs := f.requests()
 	b := reqs[len(reqs)-1].Body
-	if b["give_up"] != "n1,n3" || b["node"] != "n2" || b["confirm"] != "v2" || b["reason"] != "fire" || b["epoch"] != 7.0 || b["operator"] == "" {
+	if b["give_up"] != "n1,n3" || b["node"] != "n2" || b["confirm"] != "v2" || b["reason"] != "fire" ||
+		b["epoch"] != 7.0 || b["operator"] == "" {
 		t.Errorf("sent %v", b)
 	}
 }
@@ -103,13 +108,15 @@ func TestVoteWarning(t *testing.T) {
 	l := sampleLUN
 	l.Warning = v.Warning
 	f := newFake(t, map[string]any{"POST /v1/volumes": v, "POST /v1/luns": l})
-	for _, args := range []string{"volume create v2 --size 1T --replicas 2", "lun create v2 --target x --size 1T --replicas 2"} {
+	for _, args := range []string{"volume create v2 --size 1T --replicas 2",
+		"lun create v2 --target x --size 1T --replicas 2"} {
 		got := f.run(t, "", strings.Fields(args)...)
 		if got.code != 0 || got.err != "warning: "+v.Warning+"\n" {
 			t.Errorf("%s: %+v", args, got)
 		}
 		var doc struct{ Warning string }
-		if js := f.run(t, "", append(strings.Fields(args), "-o", "json")...); json.Unmarshal([]byte(js.out), &doc) != nil || js.err != "" || doc.Warning != v.Warning {
+		if js := f.run(t, "", append(strings.Fields(args), "-o", "json")...); json.Unmarshal([]byte(js.out),
+			&doc) != nil || js.err != "" || doc.Warning != v.Warning {
 			t.Errorf("%s -o json: %+v", args, js)
 		}
 	}
@@ -118,7 +125,8 @@ func TestVoteWarning(t *testing.T) {
 // TestForgottenUnit checks that "--size 10" does not create a volume of ten bytes. Byte counts that
 // a script computes are accepted unchanged.
 func TestForgottenUnit(t *testing.T) {
-	for n, ok := range map[int64]bool{10: false, 160: false, 1000: false, 512: true, 4096: true, 1000000: true, 1<<20 + 1: true} {
+	for n, ok := range map[int64]bool{10: false, 160: false, 1000: false, 512: true, 4096: true, 1000000: true,
+		1<<20 + 1: true} {
 		err := needsUnit("volume create", n)
 		if (err == nil) != ok || !ok && !strings.Contains(err.Error(), "add a unit") {
 			t.Errorf("%d: %v", n, err)

@@ -58,18 +58,29 @@ func (a *app) reservationCmd() *cobra.Command {
 				}
 				return dash(r.Holder)
 			}},
-			{head: "REGISTERED", cell: func(r api.Reservation) string { return each(r, func(g api.Registration) string { return g.Initiator }) }},
-			{head: "KEYS", wide: true, cell: func(r api.Reservation) string { return each(r, func(g api.Registration) string { return g.Key }) }},
-			{head: "GENERATION", wide: true, right: true, cell: func(r api.Reservation) string { return strconv.FormatUint(uint64(r.Generation), 10) }},
+			{head: "REGISTERED", cell: func(r api.Reservation) string {
+				return each(r, func(g api.Registration) string {
+					return g.Initiator
+				})
+			}},
+			{head: "KEYS", wide: true, cell: func(r api.Reservation) string {
+				return each(r, func(g api.Registration) string {
+					return g.Key
+				})
+			}},
+			{head: "GENERATION", wide: true, right: true, cell: func(r api.Reservation) string {
+				return strconv.FormatUint(uint64(r.Generation), 10)
+			}},
 		},
 	}
-	list := a.verb("list", "List the SCSI registrations and reservations of each volume", func(ctx context.Context, _ []string) error {
-		l, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
-		if err != nil {
-			return err
-		}
-		return printList(a, l, v)
-	})
+	list := a.verb("list", "List the SCSI registrations and reservations of each volume",
+		func(ctx context.Context, _ []string) error {
+			l, err := get[api.List[api.Reservation]](ctx, a, api.PathReservations)
+			if err != nil {
+				return err
+			}
+			return printList(a, l, v)
+		})
 	list.Long = `List the SCSI reservations of each volume. The command shows the registered
 initiators, the holder and type of a persistent reservation, and the holder of a
 RESERVE. Reservations are stored in the cluster state, so they survive restarts

@@ -45,9 +45,9 @@ func rollbackFlags(o api.RollbackOptions) (flags string) {
 	return flags
 }
 
-// warnOfRisks prints the risks of a rollback before it begins, and returns them for api.Done.Warning. A
-// script that requests JSON or YAML gets them only in that field, because it may parse standard
-// error.
+// warnOfRisks prints the risks of a rollback before it begins, and returns them for
+// api.Done.Warning. A script that requests JSON or YAML gets them only in that field, because it
+// may parse standard error.
 func (a *app) warnOfRisks(risks []string) string {
 	for _, r := range risks {
 		if isTerminal(a.In) || a.format != "json" && a.format != "yaml" {
@@ -62,40 +62,49 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 		risks = append(risks, p.Warning)
 	}
 	if len(p.Silent) > 0 {
-		risks = append(risks, "these nodes must also be powered off, because the lost nodes may have readmitted them: "+strings.Join(p.Silent, ", "))
+		risks = append(risks, "these nodes must also be powered off, because the lost nodes may have readmitted them: "+
+			strings.Join(p.Silent, ", "))
 	}
 	which := "a replicated volume"
 	if len(p.Outdated) > 0 {
 		which += " (" + strings.Join(p.Outdated, ", ") + ")"
 	}
-	risks = append(risks, "if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
-		"an older replica, and the newer replicas are overwritten when their nodes return. To keep those writes, force quorum on a node with a newer replica instead")
-	risks = append(risks, "changes that only the lost nodes had are discarded. Nodes that the lost nodes added must also be powered off, "+
-		"and nodes, accounts, access rules, users and credentials that they removed are valid again")
+	risks = append(risks,
+		"if the lost nodes continued without this one, "+which+" may lose acknowledged writes: it continues with "+
+			"an older replica, and the newer replicas are overwritten when their nodes return. To keep those writes, "+
+			"force quorum on a node with a newer replica instead")
+	risks = append(risks,
+		"changes that only the lost nodes had are discarded. Nodes that the lost nodes added must also be powered off, "+
+			"and nodes, accounts, access rules, users and credentials that they removed are valid again")
 	return append(risks, accessRisks(p, o, false)...)
 }
 
 func restoreRisks(p api.RestorePlan, o api.RollbackOptions) []string {
 	risks := []string{"changes since the save are undone: nodes, accounts, access rules, reservations, users and credentials " +
-		"return to their saved state, even those that were removed since. Stop all tenants until their volumes are adopted. clusteradm volume adopt lists the volumes that were created after the save"}
+		"return to their saved state, even those that were removed since. Stop all tenants until their volumes are " +
+		"adopted. clusteradm volume adopt lists the volumes that were created after the save"}
 	if p.Warning != "" {
 		risks = append(risks, p.Warning)
 	}
 	switch {
 	case len(p.NewerKeys) > 0:
-		risks = append(risks, "the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again, "+
-			"and hosts and tenants then need new tokens; a restore on "+p.NewerKeys[0]+" keeps the new ones")
+		risks = append(risks,
+			"the keys were rotated after the save. A restore on this node makes the old keys and certificates valid again, "+
+				"and hosts and tenants then need new tokens; a restore on "+p.NewerKeys[0]+" keeps the new ones")
 	case p.OwnKeys:
-		risks = append(risks, "the keys were rotated after the save. This node keeps its new keys, so the certificates of users "+
-			"must be created again. Before cluster format 3, hosts also need new tokens")
+		risks = append(risks,
+			"the keys were rotated after the save. This node keeps its new keys, so the certificates of users "+
+				"must be created again. Before cluster format 3, hosts also need new tokens")
 	case p.Blank:
 		risks = append(risks, "if the keys were rotated after the save, the old keys and certificates become valid again: "+
-			"run clusteradm cluster rotate-keys when all nodes are back. Hosts and tenants that have used the newer keys no longer "+
+			"run clusteradm cluster rotate-keys when all nodes are back. "+
+			"Hosts and tenants that have used the newer keys no longer "+
 			"trust the cluster, although it lists their tokens as valid: create new tokens for them before a host reboots")
 	}
 	if p.Blank {
-		risks = append(risks, "this node cannot determine whether the cluster is still running elsewhere. The machine that was "+p.Node+
-			", and every node that joined after the save, must be powered off")
+		risks = append(risks,
+			"this node cannot determine whether the cluster is still running elsewhere. The machine that was "+p.Node+
+				", and every node that joined after the save, must be powered off")
 	}
 	return append(risks, accessRisks(p.ForcePlan, o, true)...)
 }
@@ -105,10 +114,12 @@ func accessRisks(p api.ForcePlan, o api.RollbackOptions, restore bool) (risks []
 	switch reserved := strings.Join(p.Reserved, ", "); {
 	case reserved == "":
 	case o.Revokes(restore):
-		risks = append(risks, "the persistent registrations on "+reserved+" are revoked: hosts must register again before they can write; "+
+		risks = append(risks, "the persistent registrations on "+reserved+
+			" are revoked: hosts must register again before they can write; "+
 			"--reservations keep prevents that")
 	default:
-		risks = append(risks, "the persistent registrations on "+reserved+" may be outdated: a host that was fenced since can write again; "+
+		risks = append(risks, "the persistent registrations on "+reserved+
+			" may be outdated: a host that was fenced since can write again; "+
 			"--reservations revoke prevents that")
 	}
 	if len(p.HostDisks) > 0 && !o.DetachDisks {

@@ -55,11 +55,13 @@ func sbdHeaderOf(device string, h sbd.Header) sbdHeader {
 func diskError(err error, next string, codes map[error]api.Code) error {
 	var e *api.Error
 	var st exitStatus
-	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, os.ErrPermission) || errors.As(err, &e) || errors.As(err, &st) {
+	if err == nil || errors.Is(err, context.Canceled) || errors.Is(err, os.ErrPermission) || errors.As(err, &e) ||
+		errors.As(err, &st) {
 		return err
 	}
 	if errors.Is(err, syscall.EBUSY) {
-		return api.Errorf(api.CodeConflict, cmp.Or(next, "clusteradm volume list"), "%v: the device is mounted or is the backing store of a volume", err)
+		return api.Errorf(api.CodeConflict, cmp.Or(next, "clusteradm volume list"),
+			"%v: the device is mounted or is the backing store of a volume", err)
 	}
 	for e, c := range codes {
 		if errors.Is(err, e) {
@@ -70,8 +72,9 @@ func diskError(err error, next string, codes map[error]api.Code) error {
 }
 
 func sbdError(err error) error {
-	return diskError(err, "", map[error]api.Code{sbd.ErrNoSlot: api.CodeNotFound, os.ErrNotExist: api.CodeNotFound, sbd.ErrFormat: api.CodeNotFound,
-		sbd.ErrParam: api.CodeUsage, sbd.ErrMsgWait: api.CodeUsage, context.DeadlineExceeded: api.CodeTimeout})
+	return diskError(err, "", map[error]api.Code{sbd.ErrNoSlot: api.CodeNotFound, os.ErrNotExist: api.CodeNotFound,
+		sbd.ErrFormat: api.CodeNotFound,
+		sbd.ErrParam:  api.CodeUsage, sbd.ErrMsgWait: api.CodeUsage, context.DeadlineExceeded: api.CodeTimeout})
 }
 
 // sbdDevices lists the devices that a command works on.
@@ -129,13 +132,16 @@ func (a *app) sbdCmd() *cobra.Command {
 			return a.writeObject(a.Out, "SBDDevice", sbdHeaderOf(d.Path(), h))
 		})
 	})
-	alloc := a.verb("allocate NODE", "Allocate a slot for a node; a node that monitors the device does this automatically", func(ctx context.Context, args []string) error {
-		return devices.each(true, func(d *sbd.Disk) error {
-			_, err := d.Allocate(ctx, env.Real{}, args[0])
-			return err
+	alloc := a.verb("allocate NODE",
+		"Allocate a slot for a node; a node that monitors the device does this automatically",
+		func(ctx context.Context, args []string) error {
+			return devices.each(true, func(d *sbd.Disk) error {
+				_, err := d.Allocate(ctx, env.Real{}, args[0])
+				return err
+			})
 		})
-	})
-	c := a.group(&cobra.Command{Use: "sbd", Short: "Manage SBD devices for fencing through a shared disk"}, a.sbdCreate(&devices), list, dump, alloc, a.sbdMessage(&devices))
+	c := a.group(&cobra.Command{Use: "sbd", Short: "Manage SBD devices for fencing through a shared disk"},
+		a.sbdCreate(&devices), list, dump, alloc, a.sbdMessage(&devices))
 	c.Long = `Manage SBD (storage-based death) devices. The options, the output and the disk
 format are those of sbd(8), so both tools can use the same device.
 
@@ -145,7 +151,8 @@ A node monitors its slot if its clusterd.toml has the sections [watchdog] and
     clusteradm sbd -d /dev/disk/by-id/wwn-0x5000c500a0b1c2d3 create
     clusteradm fence device add pill sbd
     clusteradm fence method set n3 disk=pill`
-	c.PersistentFlags().StringArrayVarP((*[]string)(&devices), "device", "d", nil, "path of the SBD device; may be given up to three times")
+	c.PersistentFlags().StringArrayVarP((*[]string)(&devices), "device", "d", nil,
+		"path of the SBD device; may be given up to three times")
 	return c
 }
 
@@ -171,24 +178,29 @@ func (a *app) sbdCreate(devices *sbdDevices) *cobra.Command {
 				return err
 			}
 			if a.plain() {
-				fmt.Fprintf(a.Err, "formatted %s as an SBD device: watchdog %v, msgwait %v\n", d.Path(), h.Timeouts.Watchdog, h.Timeouts.MsgWait)
+				fmt.Fprintf(a.Err, "formatted %s as an SBD device: watchdog %v, msgwait %v\n", d.Path(),
+					h.Timeouts.Watchdog, h.Timeouts.MsgWait)
 				return nil
 			}
 			return a.writeObject(a.Out, "SBDDevice", sbdHeaderOf(d.Path(), h))
 		})
 	})
 	f := c.Flags()
-	f.IntVarP(&watchdog, "watchdog", "1", int(t.Watchdog/time.Second), "watchdog timeout in seconds; watchdog.timeout in clusterd.toml must not be longer")
-	f.IntVarP(&allocate, "allocate", "2", int(t.Allocate/time.Second), "seconds to wait before a newly allocated slot counts as owned")
+	f.IntVarP(&watchdog, "watchdog", "1", int(t.Watchdog/time.Second),
+		"watchdog timeout in seconds; watchdog.timeout in clusterd.toml must not be longer")
+	f.IntVarP(&allocate, "allocate", "2", int(t.Allocate/time.Second),
+		"seconds to wait before a newly allocated slot counts as owned")
 	f.IntVarP(&loop, "loop", "3", int(t.Loop/time.Second), "seconds between two checks of the slot for messages")
-	f.IntVarP(&msgwait, "msgwait", "4", int(t.MsgWait/time.Second), "seconds to wait after sending a message before the node counts as fenced; at least twice --watchdog")
+	f.IntVarP(&msgwait, "msgwait", "4", int(t.MsgWait/time.Second),
+		"seconds to wait after sending a message before the node counts as fenced; at least twice --watchdog")
 	return c
 }
 
 func (a *app) sbdMessage(devices *sbdDevices) *cobra.Command {
 	var node string
 	c := &cobra.Command{
-		Use: "message NODE MESSAGE", Short: "Send a message to a node: test, reset, off, crashdump, exit or clear", Args: argsOf("message NODE MESSAGE"),
+		Use: "message NODE MESSAGE", Short: "Send a message to a node: test, reset, off, crashdump, exit or clear",
+		Args:              argsOf("message NODE MESSAGE"),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		Long: `Write a message to the slot of a node. MESSAGE is test, reset, off, crashdump,
 exit or clear.

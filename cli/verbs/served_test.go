@@ -27,7 +27,8 @@ func TestServedFilesStay(t *testing.T) {
 	answers["GET /v1/status"] = api.Status{UUID: "7f69a8db-4373-41f5-a392-ac2b2b69f041", Cluster: "demo"}
 	f := newFake(t, answers)
 	for _, line := range []string{"qdisk create --yes " + img, "sbd create --yes -d " + img} {
-		if r := f.run(t, "", strings.Fields(line)...); r.code != 4 || !strings.Contains(r.err, "is mounted or is the backing store of a volume") {
+		if r := f.run(t, "", strings.Fields(line)...); r.code != 4 ||
+			!strings.Contains(r.err, "is mounted or is the backing store of a volume") {
 			t.Errorf("%s: %+v", line, r)
 		}
 	}

@@ -140,20 +140,22 @@ func (a *app) serviceCmd() *cobra.Command {
 		}
 		return printList(a, l, serviceView())
 	})
-	show := a.verb("show NAME", "Show the state, resources and settings of a service", func(ctx context.Context, args []string) error {
-		s, err := get[api.Service](ctx, a, servicePath(args[0]))
-		if err != nil {
-			return err
-		}
-		return printOne(a, s, serviceView())
-	})
+	show := a.verb("show NAME", "Show the state, resources and settings of a service",
+		func(ctx context.Context, args []string) error {
+			s, err := get[api.Service](ctx, a, servicePath(args[0]))
+			if err != nil {
+				return err
+			}
+			return printOne(a, s, serviceView())
+		})
 	start := a.verb("start NAME", "Start a stopped service", func(ctx context.Context, args []string) error {
 		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &no}, isRunning)
 	})
 	start.Long = `Start a stopped service. This also clears the record of the nodes on which the
 service has failed.`
 	stop := a.verb("stop NAME", "Stop a service and keep it stopped", func(ctx context.Context, args []string) error {
-		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &yes}, func(s api.Service) bool { return s.Node == "" })
+		return a.serviceChange(ctx, args[0], api.ServiceChange{Disabled: &yes},
+			func(s api.Service) bool { return s.Node == "" })
 	})
 	move := a.verb("move NAME NODE", "Move a service to another node", func(ctx context.Context, args []string) error {
 		return a.serviceMove(ctx, args[0], args[1])
@@ -173,14 +175,15 @@ a node returns after being offline.`
 		})
 	})
 	var off bool
-	freeze := a.verb("freeze NAME", "Suspend the management of a service for maintenance", func(ctx context.Context, args []string) error {
-		on := !off
-		s, err := post[api.Service](ctx, a, servicePath(args[0]), api.ServiceChange{Frozen: &on})
-		if err != nil {
-			return err
-		}
-		return printOne(a, s, serviceView())
-	})
+	freeze := a.verb("freeze NAME", "Suspend the management of a service for maintenance",
+		func(ctx context.Context, args []string) error {
+			on := !off
+			s, err := post[api.Service](ctx, a, servicePath(args[0]), api.ServiceChange{Frozen: &on})
+			if err != nil {
+				return err
+			}
+			return printOne(a, s, serviceView())
+		})
 	freeze.Long = `Freeze a service so that you can work on it manually. The cluster ignores failed
 checks, and does not start, stop or move the service, even if its node is lost.
 The service still stops when clusterd stops on its node.
@@ -199,9 +202,11 @@ Use --off to unfreeze the service.`
 	for _, c := range []*cobra.Command{show, edit, start, stop, move, restart, freeze, rm} {
 		c.ValidArgsFunction = names
 	}
-	all := []*cobra.Command{alias(list, "ls"), show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"), alias(stop, "disable"), move, restart, freeze,
+	all := []*cobra.Command{alias(list, "ls"), show, a.withLongTimeout(a.serviceAddCmd()), edit, alias(start, "enable"),
+		alias(stop, "disable"), move, restart, freeze,
 		alias(rm, "rm", "delete"), a.servicePlanCmd()}
-	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services", Aliases: []string{"services"}}, append(all, a.serviceControlCmds()...)...)
+	return a.group(&cobra.Command{Use: "service", Short: "Manage highly available services",
+		Aliases: []string{"services"}}, append(all, a.serviceControlCmds()...)...)
 }
 
 func (a *app) servicePlanCmd() *cobra.Command {

@@ -17,8 +17,10 @@ func TestResourcesOfAService(t *testing.T) {
 		why                       string
 	}{
 		{},
-		{dir: "/srv/db", volume: "db", mkfs: "ext4", kind: "fs", params: map[string]string{"directory": "/srv/db", "volume": "db", "mkfs": "ext4"}},
-		{dir: "/srv/db", device: "/dev/sda", kind: "fs", params: map[string]string{"directory": "/srv/db", "device": "/dev/sda"}},
+		{dir: "/srv/db", volume: "db", mkfs: "ext4", kind: "fs",
+			params: map[string]string{"directory": "/srv/db", "volume": "db", "mkfs": "ext4"}},
+		{dir: "/srv/db", device: "/dev/sda", kind: "fs",
+			params: map[string]string{"directory": "/srv/db", "device": "/dev/sda"}},
 		{volume: "db", kind: "volume", params: map[string]string{"volume": "db"}},
 		{dir: "/srv/db", why: "--fs needs --volume"},
 		{device: "/dev/sda", why: "--device needs --fs"},
@@ -32,7 +34,8 @@ func TestResourcesOfAService(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || len(got) != min(1, len(c.kind)) || len(got) > 0 && (got[0].Type != c.kind || !maps.Equal(got[0].Params, c.params)) {
+		if err != nil || len(got) != min(1, len(c.kind)) || len(got) > 0 &&
+			(got[0].Type != c.kind || !maps.Equal(got[0].Params, c.params)) {
 			t.Errorf("%+v: %+v %v", c, got, err)
 		}
 	}
@@ -43,7 +46,8 @@ func TestResourcesOfAService(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := all[len(all)-1]
-	want := map[string]string{"datadir": "/srv/db/mysql", "bind-address": "192.0.2.50,192.0.2.51", "innodb-buffer-pool-size": "4G", "sql-mode": "A,B", "skip-log-bin": ""}
+	want := map[string]string{"datadir": "/srv/db/mysql", "bind-address": "192.0.2.50,192.0.2.51",
+		"innodb-buffer-pool-size": "4G", "sql-mode": "A,B", "skip-log-bin": ""}
 	if r.Type != "mysql" || !maps.Equal(r.Params, want) {
 		t.Errorf("%v", r.Params)
 	}

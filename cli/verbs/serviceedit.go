@@ -26,7 +26,8 @@ func (a *app) serviceAddCmd() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		q := api.ServiceAdd{Name: args[0], RequestID: uuid.NewString(), Disabled: disabled, Failback: flags.failback, Nodes: flags.nodes}
+		q := api.ServiceAdd{Name: args[0], RequestID: uuid.NewString(), Disabled: disabled, Failback: flags.failback,
+			Nodes: flags.nodes}
 		if q.Resources = edit.Add; len(q.Resources) == 0 {
 			return usagef("clusteradm service add --help",
 				"service add: specify at least one of --ip, --volume, --device, --mount, --script, --systemd and --ocf")
@@ -69,29 +70,30 @@ or the same for mysql.`
 
 func (a *app) serviceEditCmd() *cobra.Command {
 	var flags serviceFlags
-	c := a.verb("edit NAME", "Change the resources or the settings of a service", func(ctx context.Context, args []string) error {
-		was, err := get[api.Service](ctx, a, servicePath(args[0]))
-		if err != nil {
-			return err
-		}
-		q, err := a.serviceEdit(ctx, "service edit", &flags, was.Resources)
-		if err != nil {
-			return err
-		}
-		if reflect.ValueOf(q).IsZero() {
-			return usagef("clusteradm service edit --help", "service edit: no change was specified")
-		}
-		q.RequestID = uuid.NewString()
-		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
-		if err != nil {
-			return err
-		}
-		if !s.Editing || s.State == api.ServiceLost {
-			return printOne(a, s, serviceView())
-		}
-		err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return isRunning(s) && !s.Editing })
-		return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
-	})
+	c := a.verb("edit NAME", "Change the resources or the settings of a service",
+		func(ctx context.Context, args []string) error {
+			was, err := get[api.Service](ctx, a, servicePath(args[0]))
+			if err != nil {
+				return err
+			}
+			q, err := a.serviceEdit(ctx, "service edit", &flags, was.Resources)
+			if err != nil {
+				return err
+			}
+			if reflect.ValueOf(q).IsZero() {
+				return usagef("clusteradm service edit --help", "service edit: no change was specified")
+			}
+			q.RequestID = uuid.NewString()
+			s, err := post[api.Service](ctx, a, servicePath(args[0])+"/edit", q)
+			if err != nil {
+				return err
+			}
+			if !s.Editing || s.State == api.ServiceLost {
+				return printOne(a, s, serviceView())
+			}
+			err = a.serviceWait(ctx, args[0], func(s api.Service) bool { return isRunning(s) && !s.Editing })
+			return alsoSuggest(err, "undo the change with clusteradm service edit "+args[0]+" and --remove, --set or --unset")
+		})
 	c.Long = `Change a service. Settings that you do not specify are kept.
 
 The resource flags, such as --ip, add a resource. --set, --unset and --remove
@@ -113,7 +115,8 @@ constraints.`
 }
 
 // serviceEdit returns the change that the flags of the command describe, and reads its secrets.
-func (a *app) serviceEdit(ctx context.Context, command string, flags *serviceFlags, existing []api.ServiceResource) (api.ServiceEdit, error) {
+func (a *app) serviceEdit(ctx context.Context, command string, flags *serviceFlags,
+	existing []api.ServiceResource) (api.ServiceEdit, error) {
 	var readErr error // it already names the command
 	flags.readSecret = func(file string) (value string, _ error) {
 		value, readErr = a.readSecret(ctx, command, file)

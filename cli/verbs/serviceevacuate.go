@@ -47,7 +47,8 @@ func (a *app) evacuate(ctx context.Context, on bool) error {
 			deadline = time.Now().Add(e.LimitNS)
 		}
 		if time.Now().After(deadline) {
-			return api.Errorf(api.CodeTimeout, "clusteradm service list", "these services did not stop within their timeouts: %s", join(e.Waiting))
+			return api.Errorf(api.CodeTimeout, "clusteradm service list",
+				"these services did not stop within their timeouts: %s", join(e.Waiting))
 		}
 		time.Sleep(200 * time.Millisecond)
 	}

@@ -46,7 +46,8 @@ type serviceFlags struct {
 func (s *serviceFlags) register(f *pflag.FlagSet) {
 	s.set = f
 	f.StringSliceVar(&s.ips, "ip", nil, "add a floating IPv4 or IPv6 `ADDRESS` that moves with the service")
-	f.StringArrayVar(&s.link, "interface", nil, "network `INTERFACE` for the addresses in --ip (default: the interface on their network)")
+	f.StringArrayVar(&s.link, "interface", nil,
+		"network `INTERFACE` for the addresses in --ip (default: the interface on their network)")
 	f.StringArrayVar(&s.volume, "volume", nil, "attach this `VOLUME` on the node that runs the service")
 	f.StringArrayVar(&s.device, "device", nil, "use this shared `DISK`, which every node of the service must be able to access")
 	f.StringArrayVar(&s.dir, "fs", nil, "mount --volume or --device on this `DIRECTORY`")
@@ -61,16 +62,21 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 	f.StringArrayVar(&s.units, "systemd", nil, "run this systemd `UNIT`, such as smbd; the unit must not be enabled at boot")
 	f.StringArrayVar(&s.agents, "ocf", nil, "run an OCF agent, given as `PROVIDER:AGENT[,KEY=VALUE...]`")
 	f.StringArrayVar(&s.params, "set", nil, "set a parameter, given as `RESOURCE:KEY=VALUE`; the value may contain commas")
-	f.StringArrayVar(&s.secrets, "secret-file", nil, "read a secret parameter from a file, given as `RESOURCE:KEY=FILE` (- is standard input)")
+	f.StringArrayVar(&s.secrets, "secret-file", nil,
+		"read a secret parameter from a file, given as `RESOURCE:KEY=FILE` (- is standard input)")
 	f.StringSliceVar(&s.order, "order", nil, "start the resources in this order; `NAMES` must list all resources")
 	for i, action := range serviceActions {
 		f.StringArrayVar(&s.timeouts[i], action+"-timeout", nil,
-			"set the "+action+" timeout of one resource or of all resources, given as `[RESOURCE=]DURATION`; 0 restores the default")
+			"set the "+action+" timeout of one resource or of all resources, given as `[RESOURCE=]DURATION`; "+
+				"0 restores the default")
 	}
 	f.DurationVar(&s.interval, "check-interval", 0, "time between two health checks (default 10s)")
-	f.StringVar(&s.recovery, "recovery", "", "action after a failed health check: restart (default), relocate, disable or restart-disable")
-	f.IntVar(&s.maxRestarts, "max-restarts", 0, "maximum number of restarts on one node before the service moves to another node")
-	f.DurationVar(&s.window, "restart-window", 0, "period in which --max-restarts counts restarts (default: until the next \"service start\")")
+	f.StringVar(&s.recovery, "recovery", "",
+		"action after a failed health check: restart (default), relocate, disable or restart-disable")
+	f.IntVar(&s.maxRestarts, "max-restarts", 0,
+		"maximum number of restarts on one node before the service moves to another node")
+	f.DurationVar(&s.window, "restart-window", 0,
+		"period in which --max-restarts counts restarts (default: until the next \"service start\")")
 	f.StringSliceVar(&s.nodes, "nodes", nil, "run the service only on these `NODES`, in order of preference")
 	f.StringSliceVar(&s.prefer, "prefer", nil, "prefer these `NODES`, in this order; other nodes may also run the service")
 	f.BoolVar(&s.failback, "failback", false, "move the service back when a more preferred node returns")
@@ -79,7 +85,8 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.apart, "apart-from", nil, "never share a node with these `SERVICES`")
 	f.BoolVar(&s.exclusive, "exclusive", false, "never share a node with any other service")
 	f.IntVar(&s.priority, "priority", 0, "placement priority; services with a lower number are placed first")
-	f.BoolVar(&s.noProbe, "no-probe", false, "skip the checks for running instances, missing disks and invalid agent parameters on the nodes")
+	f.BoolVar(&s.noProbe, "no-probe", false,
+		"skip the checks for running instances, missing disks and invalid agent parameters on the nodes")
 }
 
 // given returns value if the flag is on the command line, and nil otherwise.
@@ -97,15 +104,18 @@ func (s *serviceFlags) edit(existing []api.ServiceResource) (api.ServiceEdit, er
 		Policy: api.ServicePolicy{Prefer: given(s, "prefer", &s.prefer), Recovery: given(s, "recovery", &s.recovery),
 			MaxRestarts: given(s, "max-restarts", &s.maxRestarts), RestartWindow: given(s, "restart-window", &s.window),
 			Interval: given(s, "check-interval", &s.interval), Exclusive: given(s, "exclusive", &s.exclusive),
-			Priority: given(s, "priority", &s.priority), After: given(s, "after", &s.after), With: given(s, "with", new(strings.Join(s.with, ""))),
+			Priority: given(s, "priority", &s.priority), After: given(s, "after", &s.after),
+			With:      given(s, "with", new(strings.Join(s.with, ""))),
 			ApartFrom: given(s, "apart-from", &s.apart), NoProbe: given(s, "no-probe", &s.noProbe)}}
 	if len(s.with) > 1 {
-		return q, fmt.Errorf("--with is given %d times: a service can be colocated with only one service, which can in turn use --with", len(s.with))
+		return q, fmt.Errorf("--with is given %d times: a service can be colocated with only one service, "+
+			"which can in turn use --with", len(s.with))
 	}
 	b := &editBuilder{q: &q, kept: slices.DeleteFunc(slices.Clone(existing), func(r api.ServiceResource) bool {
 		return slices.Contains(s.remove, r.Name) || slices.Contains(s.remove, r.Type+":"+r.Name)
 	})}
-	for _, step := range []func(*editBuilder) error{s.addAddresses, s.addData, s.addDatabase, s.addPrograms, s.setParams, s.setTimeouts} {
+	for _, step := range []func(*editBuilder) error{s.addAddresses, s.addData, s.addDatabase, s.addPrograms,
+		s.setParams, s.setTimeouts} {
 		if err := step(b); err != nil {
 			return q, err
 		}
@@ -134,7 +144,8 @@ func (b *editBuilder) add(kind, base string, params map[string]string) {
 // addAddresses adds the IP addresses.
 func (s *serviceFlags) addAddresses(b *editBuilder) error {
 	if len(s.link) > 1 || len(s.link) == 1 && len(s.ips) == 0 {
-		return errors.New("--interface requires --ip and may be given only once; to set it for a single address, use --set RESOURCE:interface=NAME")
+		return errors.New("--interface requires --ip and may be given only once; to set it for a single address, " +
+			"use --set RESOURCE:interface=NAME")
 	}
 	for _, ip := range s.ips {
 		params := map[string]string{"address": ip}
@@ -149,9 +160,11 @@ func (s *serviceFlags) addAddresses(b *editBuilder) error {
 // addData adds the volumes and the filesystems.
 func (s *serviceFlags) addData(b *editBuilder) error {
 	value := map[string]string{}
-	for flag, values := range map[string][]string{"device": s.device, "fs": s.dir, "volume": s.volume, "mkfs": s.mkfs, "fstype": s.fstype, "mount-options": s.options} {
+	for flag, values := range map[string][]string{"device": s.device, "fs": s.dir, "volume": s.volume, "mkfs": s.mkfs,
+		"fstype": s.fstype, "mount-options": s.options} {
 		if len(values) > 1 {
-			return fmt.Errorf("--%s is given %d times: use --mount for more filesystems, and --set for their parameters", flag, len(values))
+			return fmt.Errorf("--%s is given %d times: use --mount for more filesystems, "+
+				"and --set for their parameters", flag, len(values))
 		}
 		value[flag] = strings.Join(values, "")
 	}
@@ -309,7 +322,8 @@ func (s *serviceFlags) addPrograms(b *editBuilder) error {
 	return nil
 }
 
-// setParams adds --set, --secret-file and --unset. Its errors do not quote a value, which may be secret.
+// setParams adds --set, --secret-file and --unset. Its errors do not quote a value, which may be
+// secret.
 func (s *serviceFlags) setParams(b *editBuilder) error {
 	assignments := len(s.params) + len(s.secrets)
 	for i, text := range slices.Concat(s.params, s.secrets, s.unset) {
@@ -336,7 +350,8 @@ func (s *serviceFlags) setParams(b *editBuilder) error {
 		if hasValue {
 			p.Value = &value
 		}
-		if slices.ContainsFunc(b.q.Params, func(o api.ServiceParam) bool { return o.Resource == p.Resource && o.Key == p.Key }) {
+		if slices.ContainsFunc(b.q.Params,
+			func(o api.ServiceParam) bool { return o.Resource == p.Resource && o.Key == p.Key }) {
 			return fmt.Errorf("the parameter %s is given twice", name)
 		}
 		b.q.Params = append(b.q.Params, p)
@@ -355,7 +370,8 @@ func (s *serviceFlags) setTimeouts(b *editBuilder) error {
 			}
 			var err error
 			if t.Limit, err = time.ParseDuration(limit); err != nil {
-				return fmt.Errorf("invalid --%s-timeout %q: must be a duration such as 90s or 10m, or RESOURCE=DURATION", action, text)
+				return fmt.Errorf("invalid --%s-timeout %q: must be a duration such as 90s or 10m, "+
+					"or RESOURCE=DURATION", action, text)
 			}
 			if t.Resource == "" {
 				b.q.Timeouts = slices.Insert(b.q.Timeouts, 0, t)

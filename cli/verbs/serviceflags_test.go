@@ -27,17 +27,20 @@ func resourcesOf(t *testing.T, args ...string) ([]api.ServiceResource, error) {
 func TestServiceFlagsLoseNothing(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"--ocf ocf:heartbeat:exportfs,options=rw,no_root_squash,fsid=1": `ocf:heartbeat:exportfs exportfs map["fsid":"1" "options":"rw,no_root_squash"]`,
-		"--ocf heartbeat:Dummy --ocf heartbeat:Dummy":                   `ocf:heartbeat:Dummy Dummy-2 map[]`,
-		"--ocf heartbeat:Dummy,state=a,state=b":                         "state is given twice",
-		"--with a --with b":                                             "--with is given 2 times",
-		"--interface eth1":                                              "--interface requires --ip",
-		"--volume a --volume b":                                         "--volume is given 2 times",
-		"--ip 192.0.2.1 --mount-options ro":                             "--mount-options needs --fs or --mount",
-		"--mount LABEL=x=/srv/x --mount-options noatime,nodev":          `fs fs-x map["device":"LABEL=x" "directory":"/srv/x" "options":"noatime,nodev"]`,
-		"--script /a --stop-timeout 10":                                 "invalid --stop-timeout",
-		"--script /a --set a:path":                                      "--set takes RESOURCE:KEY=VALUE",
-		"--mount db=/srv --mariadb=binlog_do_db=shop --mariadb=binlog-do-db=crm --mariadb=sql_mode= --mariadb=log-bin": `mariadb mariadb ` +
+		"--ocf " +
+			"ocf:heartbeat:exportfs,options=rw,no_root_squash,fsid=1": `ocf:heartbeat:exportfs exportfs map["fsid":"1" "options":"rw,no_root_squash"]`,
+		"--ocf heartbeat:Dummy --ocf heartbeat:Dummy": `ocf:heartbeat:Dummy Dummy-2 map[]`,
+		"--ocf heartbeat:Dummy,state=a,state=b":       "state is given twice",
+		"--with a --with b":                           "--with is given 2 times",
+		"--interface eth1":                            "--interface requires --ip",
+		"--volume a --volume b":                       "--volume is given 2 times",
+		"--ip 192.0.2.1 --mount-options ro":           "--mount-options needs --fs or --mount",
+		"--mount LABEL=x=/srv/x --mount-options " +
+			"noatime,nodev": `fs fs-x map["device":"LABEL=x" "directory":"/srv/x" "options":"noatime,nodev"]`,
+		"--script /a --stop-timeout 10": "invalid --stop-timeout",
+		"--script /a --set a:path":      "--set takes RESOURCE:KEY=VALUE",
+		"--mount db=/srv --mariadb=binlog_do_db=shop --mariadb=binlog-do-db=crm --mariadb=sql_mode= " +
+			"--mariadb=log-bin": `mariadb mariadb ` +
 			`map["binlog-do-db":"shop\ncrm\n" "datadir":"/srv/mysql" "log-bin":"" "sql-mode":"\n"]`,
 	} {
 		all, err := resourcesOf(t, strings.Fields(args)...)

@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// serviceControlCmds returns the verbs that affect all services, and the verb for a service whose node
-// is lost.
+// serviceControlCmds returns the verbs that affect all services, and the verb for a service whose
+// node is lost.
 func (a *app) serviceControlCmds() []*cobra.Command {
 	lock := a.verb("lock", "Prevent all services from starting", func(ctx context.Context, _ []string) error {
 		return a.lockServices(ctx, true)
@@ -27,14 +27,15 @@ service does not fail over and stays stopped.`
 	})
 
 	var q api.ServiceRelease
-	release := a.verb("release NAME", "Confirm that a service is no longer running on its lost node", func(ctx context.Context, args []string) error {
-		q.Operator = operator(a.Env)
-		s, err := post[api.Service](ctx, a, servicePath(args[0])+"/release", q)
-		if err != nil {
-			return err
-		}
-		return printOne(a, s, serviceView())
-	})
+	release := a.verb("release NAME", "Confirm that a service is no longer running on its lost node",
+		func(ctx context.Context, args []string) error {
+			q.Operator = operator(a.Env)
+			s, err := post[api.Service](ctx, a, servicePath(args[0])+"/release", q)
+			if err != nil {
+				return err
+			}
+			return printOne(a, s, serviceView())
+		})
 	release.Long = `Confirm that no part of a service is running on its last node, so that the
 service can start on another node. The cluster waits for this confirmation if it
 cannot verify this itself. You must name the node with --confirm.
@@ -42,7 +43,8 @@ cannot verify this itself. You must name the node with --confirm.
 Check the node first, because two running instances of a service will corrupt
 its data. To confirm that the whole node is down, use "clusteradm fence_manual".`
 	release.Example = "  clusteradm service release db --confirm n1"
-	release.Flags().StringVar(&q.Confirm, "confirm", "", "name of the node on which you have verified that the service is not running")
+	release.Flags().StringVar(&q.Confirm, "confirm", "",
+		"name of the node on which you have verified that the service is not running")
 	release.Flags().StringVar(&q.Reason, "reason", "", "record how you verified that the service is not running")
 	release.ValidArgsFunction = complete(a, api.PathServices, func(s api.Service) string { return s.Name })
 	return []*cobra.Command{lock, unlock, release, a.serviceEvacuateCmd()}
@@ -103,8 +105,8 @@ Use --off to end standby. Services move back automatically only if they have
 	return c
 }
 
-// waitForStandby waits until a node in standby has handed over every service that another node can run, and
-// returns the remaining services.
+// waitForStandby waits until a node in standby has handed over every service that another node can
+// run, and returns the remaining services.
 func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Service, err error) {
 	for {
 		l, err := get[api.List[api.Service]](ctx, a, api.PathServices)
@@ -128,7 +130,8 @@ func (a *app) waitForStandby(ctx context.Context, node string) (stay []api.Servi
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes, "node %s is in standby, but service %s has not moved off it yet", node, goes)
+			return nil, api.Errorf(api.CodeTimeout, "clusteradm service show "+goes,
+				"node %s is in standby, but service %s has not moved off it yet", node, goes)
 		}
 	}
 }

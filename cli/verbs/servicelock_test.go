@@ -16,7 +16,8 @@ import (
 func TestServiceCommandsRecordOperator(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
-	for _, args := range [][]string{{"service", "lock"}, {"service", "release", "db", "--confirm", "n1", "--reason", "I looked"}} {
+	for _, args := range [][]string{{"service", "lock"},
+		{"service", "release", "db", "--confirm", "n1", "--reason", "I looked"}} {
 		if r := f.run(t, "", args...); r.code != 0 {
 			t.Fatalf("%v: %+v", args, r)
 		}
@@ -51,7 +52,8 @@ func TestStandbyNamesWhatStays(t *testing.T) {
 		return []api.Service{s, stays}
 	})
 	r := newFake(t, answers).run(t, "", "node", "standby", "n2")
-	if n := asked.Load(); r.code != 0 || n != 3 || !strings.Contains(r.err, "service web remains on the node: n1 is down") || strings.Contains(r.err, "service db") {
+	if n := asked.Load(); r.code != 0 || n != 3 || !strings.Contains(r.err,
+		"service web remains on the node: n1 is down") || strings.Contains(r.err, "service db") {
 		t.Errorf("asked %d times: %+v", n, r)
 	}
 }
@@ -66,7 +68,8 @@ func TestServiceOfAUnit(t *testing.T) {
 	if r := f.run(t, "", "service", "add", "web", "--systemd", "apache2"); r.code != 0 {
 		t.Fatalf("%+v", r)
 	}
-	want := []any{map[string]any{"type": "ocf:blockhouse:systemd", "name": "apache2", "params": map[string]any{"unit": "apache2"}}}
+	want := []any{map[string]any{"type": "ocf:blockhouse:systemd", "name": "apache2",
+		"params": map[string]any{"unit": "apache2"}}}
 	if diff := cmp.Diff(want, f.requests()[0].Body["resources"]); diff != "" {
 		t.Error(diff)
 	}
@@ -78,7 +81,8 @@ func TestStandbyOfAFrozenService(t *testing.T) {
 	answers := sample()
 	answers["GET /v1/services"] = listOf(api.Service{Name: "web", State: api.ServiceStarted, Node: "n2", Frozen: true})
 	r := newFake(t, answers).run(t, "", "node", "standby", "n2")
-	if r.code != 0 || !strings.Contains(r.err, "service web remains on the node: it is frozen; to let it move, run clusteradm service freeze --off web") {
+	if r.code != 0 || !strings.Contains(r.err,
+		"service web remains on the node: it is frozen; to let it move, run clusteradm service freeze --off web") {
 		t.Errorf("%+v", r)
 	}
 }

@@ -29,10 +29,18 @@ func (a *app) sessionCmd() *cobra.Command {
 			{head: "UP", right: true, cell: func(s api.Session) string { return a.ago(s.Since) }},
 			{head: "READ", right: true, cell: func(s api.Session) string { return size.Format(clamp(s.ReadBytes)) }},
 			{head: "WRITTEN", right: true, cell: func(s api.Session) string { return size.Format(clamp(s.WriteBytes)) }},
-			{head: "COMMANDS", wide: true, right: true, cell: func(s api.Session) string { return strconv.FormatUint(s.Commands, 10) }},
-			{head: "QD", wide: true, right: true, cell: func(s api.Session) string { return ofIO(s, func(i *api.IOStats) uint64 { return i.InProgress }) }},
-			{head: "FAILED", wide: true, right: true, cell: func(s api.Session) string { return ofIO(s, (*api.IOStats).Failed) }},
-			{head: "CONNS", wide: true, right: true, cell: func(s api.Session) string { return strconv.Itoa(max(1, s.Connections)) }},
+			{head: "COMMANDS", wide: true, right: true, cell: func(s api.Session) string {
+				return strconv.FormatUint(s.Commands, 10)
+			}},
+			{head: "QD", wide: true, right: true, cell: func(s api.Session) string {
+				return ofIO(s, func(i *api.IOStats) uint64 { return i.InProgress })
+			}},
+			{head: "FAILED", wide: true, right: true, cell: func(s api.Session) string {
+				return ofIO(s, (*api.IOStats).Failed)
+			}},
+			{head: "CONNS", wide: true, right: true, cell: func(s api.Session) string {
+				return strconv.Itoa(max(1, s.Connections))
+			}},
 			{head: "PORTAL", wide: true, cell: func(s api.Session) string { return dash(s.Local) }},
 			{head: "USER", wide: true, cell: func(s api.Session) string { return dash(s.User) }},
 			{head: "DIGESTS", wide: true, cell: func(s api.Session) string { return digests(s) }},
@@ -50,20 +58,21 @@ func (a *app) sessionCmd() *cobra.Command {
 		}
 		return printList(a, l, v)
 	})
-	kill := a.verb("kill NODE TSIH", "Close a session; its initiator may log in again", func(ctx context.Context, args []string) error {
-		tsih, err := parseTSIH("session kill", args[1])
-		if err != nil {
-			return err
-		}
-		if err := a.confirm(ctx, "close session "+args[1]+" on "+args[0]+" and abort its commands"); err != nil {
-			return err
-		}
-		d, err := a.delete(ctx, sessionPath(args[0], tsih))
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "session "+args[1]+" on "+args[0]+" is closed")
-	})
+	kill := a.verb("kill NODE TSIH", "Close a session; its initiator may log in again",
+		func(ctx context.Context, args []string) error {
+			tsih, err := parseTSIH("session kill", args[1])
+			if err != nil {
+				return err
+			}
+			if err := a.confirm(ctx, "close session "+args[1]+" on "+args[0]+" and abort its commands"); err != nil {
+				return err
+			}
+			d, err := a.delete(ctx, sessionPath(args[0], tsih))
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "session "+args[1]+" on "+args[0]+" is closed")
+		})
 	kill.Long = `Close an iSCSI session and abort its commands. "session list -o wide" shows the
 TSIH of each session.
 
@@ -92,8 +101,8 @@ func digests(s api.Session) string {
 
 func clamp(n uint64) int64 { return int64(min(n, 1<<63-1)) }
 
-// manyDiscoverySessions is the number of discovery sessions at which a note is printed. An initiator normally
-// sends one query and disconnects.
+// manyDiscoverySessions is the number of discovery sessions at which a note is printed. An
+// initiator normally sends one query and disconnects.
 const manyDiscoverySessions = 16
 
 // discoveryNote returns a note if many discovery sessions are open. The note names the address that

@@ -17,11 +17,13 @@ func TestSessionListReportsManyDiscoverySessions(t *testing.T) {
 		if i < 3 {
 			at = fmt.Sprintf("192.0.2.%d", 20+i)
 		}
-		list = append(list, api.Session{Node: "n1", Initiator: "iqn.x", Address: fmt.Sprintf("%s:%d", at, 1000+i), TSIH: uint16(i), Discovery: true})
+		list = append(list, api.Session{Node: "n1", Initiator: "iqn.x", Address: fmt.Sprintf("%s:%d", at, 1000+i),
+			TSIH: uint16(i), Discovery: true})
 	}
 	f := newFake(t, map[string]any{"GET /v1/sessions": listOf(list...)})
 	const want = "note: 16 discovery sessions are open, 13 of them from 192.0.2.9\n"
-	if got := f.run(t, "", "session", "list"); got.err != want || strings.Count(got.out, "(discovery)") != manyDiscoverySessions {
+	if got := f.run(t, "", "session", "list"); got.err != want ||
+		strings.Count(got.out, "(discovery)") != manyDiscoverySessions {
 		t.Errorf("%+v", got)
 	}
 	f = newFake(t, map[string]any{"GET /v1/sessions": listOf(list[:manyDiscoverySessions]...)})

@@ -154,16 +154,20 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		line("quorum", a.quorumLine(st))
 	case len(st.Problems) == 0:
 		line("status", "this host is not a member of a cluster")
-		line("action", "create a cluster:  clusteradm init NAME\nor join one:       clusteradm join HOST:PORT   (for a token, run clusteradm token create on a member)")
+		line("action", "create a cluster:  clusteradm init NAME\n"+
+			"or join one:       clusteradm join HOST:PORT   (for a token, run clusteradm token create on a member)")
 	}
 	if st.Stale {
-		line("note", fmt.Sprintf("there is no quorum; this is the last state that node %s knows (Raft index %d), and it may be out of date", clean(st.Node), st.Index))
+		line("note", fmt.Sprintf("there is no quorum; this is the last state that node %s knows (Raft index %d), "+
+			"and it may be out of date", clean(st.Node), st.Index))
 	}
 	if f := st.Format; f.Possible > f.InForce && !st.Stale {
-		line("upgrade", fmt.Sprintf("all nodes support cluster format %d, but format %d is still active; to switch, run: clusteradm upgrade run", f.Possible, f.InForce))
+		line("upgrade", fmt.Sprintf("all nodes support cluster format %d, but format %d is still active; "+
+			"to switch, run: clusteradm upgrade run", f.Possible, f.InForce))
 	}
 	if old := oldWorkers(st.Nodes); len(old) > 0 {
-		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+"\n  clusteradm upgrade status")
+		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+
+			"\n  clusteradm upgrade status")
 	}
 	problems := mergeProblems(st.Problems)
 	for _, p := range problems {
@@ -185,10 +189,12 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		fmt.Fprint(w, "\nconfig:\n\n")
 		a.statusNodes(st.Nodes).write(w, "  ")
 		if l := nodesWithoutCHAP(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  nodes that log in to targets without CHAP: %s (to enable it: clusteradm node chap on --all)\n", clean(strings.Join(l, ", ")))
+			fmt.Fprintf(w, "\n  nodes that log in to targets without CHAP: %s (to enable it: "+
+				"clusteradm node chap on --all)\n", clean(strings.Join(l, ", ")))
 		}
 		if l := nodesWithoutCgroups(st.Nodes); len(l) > 0 {
-			fmt.Fprintf(w, "\n  nodes that run services without cgroups: %s (set Delegate=yes in clusterd.service)\n", clean(strings.Join(l, ", ")))
+			fmt.Fprintf(w, "\n  nodes that run services without cgroups: %s (set Delegate=yes in clusterd.service)\n",
+				clean(strings.Join(l, ", ")))
 		}
 	}
 	if len(st.Volumes) > 0 {

@@ -98,34 +98,36 @@ No initiator can log in to a new target until you run "clusteradm acl add" or
 		}
 		return a.printDone(d, "target "+args[0]+" is deleted")
 	})
-	del.Flags().BoolVar(&force, "force", false, "delete the target even if it has LUNs; the LUNs are deleted, but their volumes are kept")
+	del.Flags().BoolVar(&force, "force", false,
+		"delete the target even if it has LUNs; the LUNs are deleted, but their volumes are kept")
 	var permanent, off bool
-	redirect := a.verb("redirect IQN [PORTAL]", "Redirect the logins of a target to another portal", func(ctx context.Context, args []string) error {
-		q := api.TargetSet{Params: map[string]string{api.RedirectAddress: "", api.RedirectPort: "", api.RedirectReason: ""}}
-		if (len(args) == 2) == off {
-			return usagef("", "target redirect: specify either a portal (ADDRESS or ADDRESS:PORT) or --off")
-		}
-		if !off {
-			host, port, err := splitPortal(args[1])
+	redirect := a.verb("redirect IQN [PORTAL]", "Redirect the logins of a target to another portal",
+		func(ctx context.Context, args []string) error {
+			q := api.TargetSet{Params: map[string]string{api.RedirectAddress: "", api.RedirectPort: "", api.RedirectReason: ""}}
+			if (len(args) == 2) == off {
+				return usagef("", "target redirect: specify either a portal (ADDRESS or ADDRESS:PORT) or --off")
+			}
+			if !off {
+				host, port, err := splitPortal(args[1])
+				if err != nil {
+					return err
+				}
+				q.Params[api.RedirectAddress], q.Params[api.RedirectPort] = host, port
+				if permanent {
+					q.Params[api.RedirectReason] = "Permanent"
+				}
+				for k, v := range q.Params {
+					if err := api.CheckTargetParam(k, v); err != nil {
+						return usagef("", "target redirect: %v", err)
+					}
+				}
+			}
+			t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]), q)
 			if err != nil {
 				return err
 			}
-			q.Params[api.RedirectAddress], q.Params[api.RedirectPort] = host, port
-			if permanent {
-				q.Params[api.RedirectReason] = "Permanent"
-			}
-			for k, v := range q.Params {
-				if err := api.CheckTargetParam(k, v); err != nil {
-					return usagef("", "target redirect: %v", err)
-				}
-			}
-		}
-		t, err := post[api.Target](ctx, a, api.PathTargets+"/"+url.PathEscape(args[0]), q)
-		if err != nil {
-			return err
-		}
-		return printOne(a, t, targetView())
-	})
+			return printOne(a, t, targetView())
+		})
 	redirect.Long = `Redirect initiators to another portal (ADDRESS or ADDRESS:PORT) when they log in
 to a target. The redirect happens before authentication. The given portal itself
 accepts logins, so you can name a portal of another node to send all new
@@ -135,7 +137,8 @@ sessions to that node. Existing sessions are not affected.`
 	redirect.ValidArgsFunction = a.targets()
 	show.ValidArgsFunction = a.targets()
 	del.ValidArgsFunction = a.targets()
-	return a.group(&cobra.Command{Use: "target", Short: "Manage iSCSI targets", Aliases: []string{"tgt"}}, create, alias(list, "ls"), show, redirect, alias(del, "rm"))
+	return a.group(&cobra.Command{Use: "target", Short: "Manage iSCSI targets", Aliases: []string{"tgt"}}, create,
+		alias(list, "ls"), show, redirect, alias(del, "rm"))
 }
 
 func redirectText(t api.Target) string {

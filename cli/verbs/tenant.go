@@ -101,7 +101,8 @@ func (a *app) tenantCmd() *cobra.Command {
 		c.ValidArgsFunction = complete(a, api.PathTenants, func(t api.Tenant) string { return t.Name })
 	}
 	tokens := a.group(&cobra.Command{Use: "token", Short: "Manage the tokens of tenants"}, another)
-	return a.group(&cobra.Command{Use: "tenant", Short: "Manage tenants, which are applications that own volumes within a quota"},
+	return a.group(&cobra.Command{Use: "tenant",
+		Short: "Manage tenants, which are applications that own volumes within a quota"},
 		a.tenantCreateCmd(), tokens, alias(list, "ls"), set, remove)
 }
 
@@ -126,7 +127,8 @@ A tenant is an application, such as a provisioning script, that creates, resizes
 and deletes its own volumes and attaches them to its own hosts. It sees nothing
 else of the cluster. The names of its volumes and hosts begin with NAME and a
 dot.`
-	c.Example = "  clusteradm tenant create k8s k8s.token --quota 10T\n  clusteradm --certs k8s.token volume create k8s.data --size 10G"
+	c.Example = "  clusteradm tenant create k8s k8s.token --quota 10T\n  clusteradm --certs k8s.token volume " +
+		"create k8s.data --size 10G"
 	c.ValidArgsFunction = nil
 	quota = quotaFlag(c)
 	valid.addTo(c)
@@ -137,7 +139,8 @@ func (a *app) tenantTokenCreateCmd() *cobra.Command {
 	var valid lifetimeFlag
 	c := a.verb("create NAME FILE", "Create another token for a tenant", func(ctx context.Context, args []string) error {
 		return a.writeTenantToken("tenant token create", args[0], args[1], func(csr string) (api.HostToken, error) {
-			return post[api.HostToken](ctx, a, tenantPath(args[0])+"/tokens", api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+			return post[api.HostToken](ctx, a, tenantPath(args[0])+"/tokens",
+				api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
 		})
 	})
 	c.Long = `Create another token for a tenant, and write it to the new file FILE. The

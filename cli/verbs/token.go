@@ -30,7 +30,8 @@ func (a *app) tokenView() view[api.Token] {
 				fmt.Fprintf(w, "token:   %s\n", t.Secret)
 			}
 			if t.Join != "" {
-				fmt.Fprintf(w, "\nRun this command on the new host, and enter the token at the prompt:\n\n  %s\n", joinLine(t.Join))
+				fmt.Fprintf(w, "\nRun this command on the new host, and enter the token at the prompt:\n\n  %s\n",
+					joinLine(t.Join))
 			}
 		},
 	}
@@ -75,7 +76,8 @@ Keep the token secret. Anyone who has it can join a node, with the roles in
 --roles, until the token is used up or expires.`
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long the token is valid")
 	create.Flags().IntVar(&uses, "uses", 1, "how many nodes may join with the token")
-	create.Flags().StringSliceVar(&roles, "roles", nil, "roles that the joining nodes may have: voter, storage, host, witness (default all)")
+	create.Flags().StringSliceVar(&roles, "roles", nil,
+		"roles that the joining nodes may have: voter, storage, host, witness (default all)")
 	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "print only the token")
 
 	list := a.verb("list", "List the valid join tokens", func(ctx context.Context, _ []string) error {
@@ -93,5 +95,6 @@ Keep the token secret. Anyone who has it can join a node, with the roles in
 		return a.printDone(d, "token "+args[0]+" is revoked")
 	})
 	revoke.ValidArgsFunction = complete(a, api.PathTokens, func(t api.Token) string { return t.ID })
-	return a.group(&cobra.Command{Use: "token", Short: "Manage the tokens that nodes use to join the cluster"}, create, alias(list, "ls"), revoke)
+	return a.group(&cobra.Command{Use: "token", Short: "Manage the tokens that nodes use to join the cluster"}, create,
+		alias(list, "ls"), revoke)
 }

@@ -26,12 +26,15 @@ func (a *app) upgradeCmd() *cobra.Command {
 				return a.writeDoc(a.Out, u)
 			}
 			if u.Stale {
-				fmt.Fprintln(a.Err, "note: there is no quorum; this is the last state that this node knows, and it may be out of date")
+				fmt.Fprintln(a.Err,
+					"note: there is no quorum; this is the last state that this node knows, and it may be out of date")
 			}
 			fmt.Fprintf(a.Out, "%s\n\n", upgradeText(u))
 			cols := []col[api.UpgradeNode]{
 				{head: "NODE", cell: func(n api.UpgradeNode) string { return n.Name }},
-				{head: "MAX FORMAT", right: true, cell: func(n api.UpgradeNode) string { return strconv.FormatUint(uint64(n.Format), 10) }},
+				{head: "MAX FORMAT", right: true, cell: func(n api.UpgradeNode) string {
+					return strconv.FormatUint(uint64(n.Format), 10)
+				}},
 				{head: "VERSION", cell: func(n api.UpgradeNode) string { return dash(n.Version) }},
 			}
 			old := slices.ContainsFunc(u.Nodes, func(n api.UpgradeNode) bool { return len(n.OldWorkers) > 0 })

@@ -75,17 +75,18 @@ func (a *app) userCmd() *cobra.Command {
 	role = roleFlag(set)
 
 	var unrecorded bool
-	remove := a.verb("remove NAME", "Remove a user, and revoke all its certificates", func(ctx context.Context, args []string) error {
-		path := userPath(args[0])
-		if unrecorded {
-			path += "?unrecorded=1"
-		}
-		d, err := a.delete(ctx, path)
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "")
-	})
+	remove := a.verb("remove NAME", "Remove a user, and revoke all its certificates",
+		func(ctx context.Context, args []string) error {
+			path := userPath(args[0])
+			if unrecorded {
+				path += "?unrecorded=1"
+			}
+			d, err := a.delete(ctx, path)
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "")
+		})
 	remove.Flags().BoolVar(&unrecorded, "unrecorded", false,
 		"accept a name that is not listed, to revoke an administrator's certificate from before cluster format 3")
 
@@ -116,7 +117,8 @@ func (a *app) userCreateCmd() *cobra.Command {
 DIR to the user's machine, and keep node.key secret.
 
 ` + rolesHelp
-	c.Example = "  clusteradm user create prometheus ./prometheus --role viewer\n  clusteradm --addr n1:7420 --certs ./prometheus status"
+	c.Example = "  clusteradm user create prometheus ./prometheus --role viewer\n  clusteradm --addr n1:7420 " +
+		"--certs ./prometheus status"
 	c.ValidArgsFunction = nil
 	role = roleFlag(c)
 	valid.addTo(c)
@@ -125,12 +127,13 @@ DIR to the user's machine, and keep node.key secret.
 
 func (a *app) userCertificateCmd() *cobra.Command {
 	var valid lifetimeFlag
-	c := a.verb("certificate NAME DIR", "Create another certificate for a user", func(ctx context.Context, args []string) error {
-		return a.writeCertificate("user certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
-			return post[api.Certificate](ctx, a, userPath(args[0])+"/certificates",
-				api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+	c := a.verb("certificate NAME DIR", "Create another certificate for a user",
+		func(ctx context.Context, args []string) error {
+			return a.writeCertificate("user certificate", args[0], args[1], func(csr string) (api.Certificate, error) {
+				return post[api.Certificate](ctx, a, userPath(args[0])+"/certificates",
+					api.CredentialCreate{CSR: csr, ValidFor: valid.Duration})
+			})
 		})
-	})
 	c.Long = `Create another certificate for a user, and write it with its key to the new
 directory DIR. The user's other certificates stay valid until you revoke them
 with "credential revoke".`
@@ -172,6 +175,7 @@ func (a *app) writeCertificate(command, name, dir string, request func(csr strin
 	if got.Role == "" || got.Role == api.RoleAdmin {
 		holder = "administrator"
 	}
-	fmt.Fprintf(a.Out, "%s contains the certificate and key of %s %s, valid until %s\n", dir, holder, name, got.Ends.Format(time.DateOnly))
+	fmt.Fprintf(a.Out, "%s contains the certificate and key of %s %s, valid until %s\n", dir, holder, name,
+		got.Ends.Format(time.DateOnly))
 	return nil
 }

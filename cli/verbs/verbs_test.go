@@ -70,7 +70,8 @@ func TestReads(t *testing.T) {
 			t.Parallel()
 			for _, format := range []string{"table", "wide", "json", "yaml", "name"} {
 				got := f.run(t, "", append(r.args, "-o", format)...)
-				if format == "name" && (r.name == "status" || r.name == "quorum_show" || r.name == "events" || r.name == "multipath_conf") {
+				if format == "name" && (r.name == "status" || r.name == "quorum_show" || r.name == "events" ||
+					r.name == "multipath_conf") {
 					if got.code != 2 || got.out != "" {
 						t.Errorf("-o name of %s: %+v, want a usage error", r.name, got)
 					}
@@ -154,9 +155,18 @@ func TestJSONIsTheAPI(t *testing.T) {
 
 func path(name string) string {
 	return map[string]string{
-		"status": api.PathStatus, "token_list": api.PathTokens, "portal_list": api.PathPortals, "node_list": api.PathNodes, "node_show": api.PathNodes + "/n2", "quorum_show": api.PathQuorum,
-		"volume_list": api.PathVolumes, "volume_list_deleted": api.PathDeleted, "volume_adopt": api.PathLost, "volume_status": api.PathVolumes + "/v2", "volume_show": api.PathVolumes + "/v1", "target_list": api.PathTargets, "target_show": api.PathTargets + "/" + iqnPath,
-		"lun_list": api.PathLUNs, "session_list": api.PathSessions, "reservation_list": api.PathReservations, "lock_spaces": api.PathLockspaces, "isns_show": api.PathISNS, "isns_clients": api.PathISNSClients, "isns_control": api.PathISNSControl, "isns_register": api.PathISNSRegistration, "isns_domains": api.PathISNSDomains, "service_list": api.PathServices, "service_show": api.PathServices + "/db", "fs_status": api.PathFilesystems, "account_list": api.PathAccounts, "fence_list": api.PathFence, "fence_history": api.PathFenceHistory,
+		"status": api.PathStatus, "token_list": api.PathTokens, "portal_list": api.PathPortals,
+		"node_list": api.PathNodes, "node_show": api.PathNodes + "/n2", "quorum_show": api.PathQuorum,
+		"volume_list": api.PathVolumes, "volume_list_deleted": api.PathDeleted, "volume_adopt": api.PathLost,
+		"volume_status": api.PathVolumes + "/v2", "volume_show": api.PathVolumes + "/v1",
+		"target_list": api.PathTargets, "target_show": api.PathTargets + "/" + iqnPath,
+		"lun_list": api.PathLUNs, "session_list": api.PathSessions, "reservation_list": api.PathReservations,
+		"lock_spaces": api.PathLockspaces, "isns_show": api.PathISNS, "isns_clients": api.PathISNSClients,
+		"isns_control": api.PathISNSControl, "isns_register": api.PathISNSRegistration,
+		"isns_domains": api.PathISNSDomains, "service_list": api.PathServices,
+		"service_show": api.PathServices + "/db", "fs_status": api.PathFilesystems,
+		"account_list": api.PathAccounts, "fence_list": api.PathFence,
+		"fence_history": api.PathFenceHistory,
 	}[name]
 }
 
@@ -171,9 +181,12 @@ func TestChanges(t *testing.T) {
 		return m
 	}
 	empty := map[string]any{"open": false, "initiators": nil, "addresses": nil}
-	who := map[string]any{"open": false, "initiators": []any{"iqn.1993-08.org.debian:01:abc"}, "addresses": []any{"192.0.2.7/32", "10.0.0.0/8", "2001:db8::1/128"}}
-	lun := map[string]any{"target": iqnPath, "volume": "v1", "size": 64.0 * (1 << 20), "block_size": 4096.0, "replicas": 1.0, "node": "n3", "lun": -1.0, "read_only": false, "if_not_exists": false}
-	vol := map[string]any{"name": "v1", "size": 1.5 * (1 << 30), "block_size": 512.0, "replicas": 0.0, "node": "", "if_not_exists": true}
+	who := map[string]any{"open": false, "initiators": []any{"iqn.1993-08.org.debian:01:abc"},
+		"addresses": []any{"192.0.2.7/32", "10.0.0.0/8", "2001:db8::1/128"}}
+	lun := map[string]any{"target": iqnPath, "volume": "v1", "size": 64.0 * (1 << 20), "block_size": 4096.0,
+		"replicas": 1.0, "node": "n3", "lun": -1.0, "read_only": false, "if_not_exists": false}
+	vol := map[string]any{"name": "v1", "size": 1.5 * (1 << 30), "block_size": 512.0, "replicas": 0.0, "node": "",
+		"if_not_exists": true}
 	for _, c := range []struct {
 		args, line string
 		body       map[string]any
@@ -186,7 +199,8 @@ func TestChanges(t *testing.T) {
 		{"leave -y --force", "POST /v1/leave", map[string]any{"force": true}},
 		{"token create", "POST /v1/tokens", map[string]any{"ttl_ns": 3600e9, "uses": 1.0}},
 		{"token create --ttl 10m --uses 3", "POST /v1/tokens", map[string]any{"ttl_ns": 600e9, "uses": 3.0}},
-		{"token create --roles host,storage", "POST /v1/tokens", map[string]any{"ttl_ns": 3600e9, "uses": 1.0, "roles": []any{"host", "storage"}}},
+		{"token create --roles host,storage", "POST /v1/tokens",
+			map[string]any{"ttl_ns": 3600e9, "uses": 1.0, "roles": []any{"host", "storage"}}},
 		{"token revoke t1", "DELETE /v1/tokens/t1", nil},
 		{"node remove n1 --yes", "DELETE /v1/nodes/n1", nil},
 		{"volume create v1 --size 1.5G --if-not-exists", "POST /v1/volumes", vol},
@@ -197,27 +211,36 @@ func TestChanges(t *testing.T) {
 		{"volume adopt v0 --as v9", "POST /v1/lost-volumes/v0/adopt", map[string]any{"as": "v9"}},
 		{"volume undelete v0 --as v9", "POST /v1/deleted-volumes/v0/undelete", map[string]any{"as": "v9"}},
 		{"isns enable", "POST /v1/isns", map[string]any{"enabled": true}},
-		{"isns control add iqn.2026-01.x:a 192.0.2.8", "POST /v1/isns", map[string]any{"allow": map[string]any{"name": "iqn.2026-01.x:a", "from": "192.0.2.8"}}},
-		{"isns register 192.0.2.5", "POST /v1/isns/registration", map[string]any{"enabled": true, "address": "192.0.2.5", "port": 3205.0}},
+		{"isns control add iqn.2026-01.x:a 192.0.2.8", "POST /v1/isns",
+			map[string]any{"allow": map[string]any{"name": "iqn.2026-01.x:a", "from": "192.0.2.8"}}},
+		{"isns register 192.0.2.5", "POST /v1/isns/registration",
+			map[string]any{"enabled": true, "address": "192.0.2.5", "port": 3205.0}},
 		{"isns register --off", "POST /v1/isns/registration", map[string]any{"enabled": false}},
 		{"isns remove array1", "DELETE /v1/isns/clients/array1", nil},
 		{"isns domain add mysql a b", "POST /v1/isns/domains", map[string]any{"name": "mysql", "add": []any{"a", "b"}}},
 		{"isns domain remove mysql a", "POST /v1/isns/domains", map[string]any{"name": "mysql", "remove": []any{"a"}}},
 		{"isns domain delete mysql", "DELETE /v1/isns/domains/mysql", nil},
-		{"target create disks --alias A --tid 3", "POST /v1/targets", map[string]any{"name": "disks", "alias": "A", "tid": 3.0, "if_not_exists": false}},
+		{"target create disks --alias A --tid 3", "POST /v1/targets",
+			map[string]any{"name": "disks", "alias": "A", "tid": 3.0, "if_not_exists": false}},
 		{"target delete " + iqnPath + " --yes", "DELETE /v1/targets/" + iqnPath, nil},
 		{"target delete " + iqnPath + " --yes --force", "DELETE /v1/targets/" + iqnPath + "?force=1", nil},
-		{"target redirect " + iqnPath + " 192.0.2.9", "POST /v1/targets/" + iqnPath, map[string]any{"params": map[string]any{"RedirectAddress": "192.0.2.9", "RedirectPort": "", "RedirectReason": ""}}},
-		{"target redirect " + iqnPath + " [2001:db8::9]:3261 --permanent", "POST /v1/targets/" + iqnPath, map[string]any{"params": map[string]any{"RedirectAddress": "2001:db8::9", "RedirectPort": "3261", "RedirectReason": "Permanent"}}},
-		{"target redirect " + iqnPath + " --off", "POST /v1/targets/" + iqnPath, map[string]any{"params": map[string]any{"RedirectAddress": "", "RedirectPort": "", "RedirectReason": ""}}},
+		{"target redirect " + iqnPath + " 192.0.2.9", "POST /v1/targets/" + iqnPath,
+			map[string]any{"params": map[string]any{"RedirectAddress": "192.0.2.9", "RedirectPort": "", "RedirectReason": ""}}},
+		{"target redirect " + iqnPath + " [2001:db8::9]:3261 --permanent", "POST /v1/targets/" + iqnPath,
+			map[string]any{"params": map[string]any{"RedirectAddress": "2001:db8::9", "RedirectPort": "3261",
+				"RedirectReason": "Permanent"}}},
+		{"target redirect " + iqnPath + " --off", "POST /v1/targets/" + iqnPath,
+			map[string]any{"params": map[string]any{"RedirectAddress": "", "RedirectPort": "", "RedirectReason": ""}}},
 		{"lun create v1 --target " + iqnPath + " --size 64MiB --node n3 --block-size 4096", "POST /v1/luns", lun},
 		{"lun delete " + iqnPath + "/1 --yes", "DELETE /v1/luns/" + iqnPath + "/1", nil},
 		{"lun delete " + iqnPath + " 1 --yes", "DELETE /v1/luns/" + iqnPath + "/1", nil},
 		{"lun remove " + iqnPath + "/1 --yes", "DELETE /v1/luns/" + iqnPath + "/1", nil},
 		{"volume remove v1 --yes", "DELETE /v1/volumes/v1", nil},
 		{"node delete n1 --yes", "DELETE /v1/nodes/n1", nil},
-		{"acl add " + iqnPath + " IQN.1993-08.org.debian:01:abc 192.0.2.7 10.1.2.3/8 2001:db8::1", "POST /v1/acls", acl(nil, who, empty)},
-		{"acl remove " + iqnPath + " 192.0.2.7", "POST /v1/acls", acl(nil, empty, map[string]any{"open": false, "initiators": nil, "addresses": []any{"192.0.2.7/32"}})},
+		{"acl add " + iqnPath + " IQN.1993-08.org.debian:01:abc 192.0.2.7 10.1.2.3/8 2001:db8::1", "POST /v1/acls",
+			acl(nil, who, empty)},
+		{"acl remove " + iqnPath + " 192.0.2.7", "POST /v1/acls",
+			acl(nil, empty, map[string]any{"open": false, "initiators": nil, "addresses": []any{"192.0.2.7/32"}})},
 		{"acl open " + iqnPath, "POST /v1/acls", acl(true, empty, empty)},
 		{"service freeze db", "POST /v1/services/db", map[string]any{"frozen": true}},
 		{"service freeze db --off", "POST /v1/services/db", map[string]any{"frozen": false}},
@@ -226,11 +249,14 @@ func TestChanges(t *testing.T) {
 		{"node standby n2 --off", "POST /v1/nodes/n2/standby", map[string]any{"on": false}},
 		{"session kill n2 7 --yes", "DELETE /v1/sessions/n2/7", nil},
 		{"account bind christina " + iqnPath, "POST /v1/bindings", map[string]any{"account": "christina", "target": iqnPath}},
-		{"account bind clyde " + iqnPath + " --outgoing", "POST /v1/bindings", map[string]any{"account": "clyde", "target": iqnPath, "outgoing": true}},
-		{"account unbind clyde discovery", "POST /v1/bindings", map[string]any{"account": "clyde", "target": "discovery", "remove": true}},
+		{"account bind clyde " + iqnPath + " --outgoing", "POST /v1/bindings",
+			map[string]any{"account": "clyde", "target": iqnPath, "outgoing": true}},
+		{"account unbind clyde discovery", "POST /v1/bindings",
+			map[string]any{"account": "clyde", "target": "discovery", "remove": true}},
 		{"account delete clyde --yes", "DELETE /v1/accounts/clyde", nil},
 		{"account delete clyde --yes --force", "DELETE /v1/accounts/clyde?force=1", nil},
-		{"volume create v1 --store file:/srv/a.img", "POST /v1/volumes", map[string]any{"name": "v1", "size": 0.0, "block_size": 512.0, "replicas": 1.0, "node": "", "if_not_exists": false, "store": "file:/srv/a.img"}},
+		{"volume create v1 --store file:/srv/a.img", "POST /v1/volumes", map[string]any{"name": "v1", "size": 0.0,
+			"block_size": 512.0, "replicas": 1.0, "node": "", "if_not_exists": false, "store": "file:/srv/a.img"}},
 		{"acl open " + iqnPath + " --off", "POST /v1/acls", acl(false, empty, empty)},
 	} {
 		t.Run(c.args, func(t *testing.T) {
@@ -370,7 +396,8 @@ func TestUsage(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
 			got := f.run(t, "", strings.Fields(args)...)
-			if got.code != 2 || got.out != "" || !strings.Contains(got.err, want) || !strings.Contains(got.err, "clusteradm: ") || strings.Contains(got.err, "clusteradm: clusteradm:") {
+			if got.code != 2 || got.out != "" || !strings.Contains(got.err, want) ||
+				!strings.Contains(got.err, "clusteradm: ") || strings.Contains(got.err, "clusteradm: clusteradm:") {
 				t.Errorf("exit %d, stdout %q, stderr %q; want 2, nothing, %q", got.code, got.out, got.err, want)
 			}
 			js := f.run(t, "", append([]string{"-o", "json"}, strings.Fields(args)...)...)
@@ -397,7 +424,8 @@ func TestErrors(t *testing.T) {
 	} {
 		t.Run(string(code), func(t *testing.T) {
 			t.Parallel()
-			f := newFake(t, map[string]any{"GET /v1/volumes/v1": api.Errorf(code, "clusteradm volume list", "volume v1: because")})
+			f := newFake(t, map[string]any{"GET /v1/volumes/v1": api.Errorf(code, "clusteradm volume list",
+				"volume v1: because")})
 			got := f.run(t, "", "volume", "show", "v1")
 			if want := (result{exit, "", "clusteradm: volume v1: because\nnext: clusteradm volume list\n"}); got != want {
 				t.Errorf("got %+v, want %+v", got, want)
@@ -407,7 +435,8 @@ func TestErrors(t *testing.T) {
 			if err := json.Unmarshal([]byte(js.err), &eb); err != nil {
 				t.Fatalf("%q: %v", js.err, err)
 			}
-			want := api.ErrorBody{APIVersion: api.Version, Error: &api.Error{Code: code, Message: "volume v1: because", Next: "clusteradm volume list"}}
+			want := api.ErrorBody{APIVersion: api.Version,
+				Error: &api.Error{Code: code, Message: "volume v1: because", Next: "clusteradm volume list"}}
 			if diff := cmp.Diff(want, eb); diff != "" || js.code != exit || js.out != "" {
 				t.Errorf("exit %d, stdout %q, %s", js.code, js.out, diff)
 			}
@@ -465,7 +494,8 @@ func TestInterrupted(t *testing.T) {
 func TestConfirmWithoutTerminal(t *testing.T) {
 	t.Parallel()
 	f := newFake(t, sample())
-	for _, args := range []string{"volume delete v1", "target delete " + iqnPath, "lun delete " + iqnPath + "/1", "node remove n1", "leave"} {
+	for _, args := range []string{"volume delete v1", "target delete " + iqnPath, "lun delete " + iqnPath + "/1",
+		"node remove n1", "leave"} {
 		got := f.run(t, "y\n", strings.Fields(args)...)
 		if got.code != 9 || !strings.Contains(got.err, "--yes") {
 			t.Errorf("%s: %+v", args, got)
@@ -487,8 +517,10 @@ func TestEmptyLists(t *testing.T) {
 
 	f := newFake(t, map[string]any{"GET /v1/volumes": api.List[api.Volume]{Stale: true, Index: 7}})
 	got := f.run(t, "", "volume", "list")
-	if got.code != 0 || got.out != "" || got.err != "note: there is no quorum; this is the last state that this node knows (Raft index 7), and it may be out of date\n"+
-		"this node knows of no volumes, but the cluster may have some\n" {
+	if got.code != 0 || got.out != "" ||
+		got.err != "note: there is no quorum; this is the last state that this node knows (Raft index 7), "+
+			"and it may be out of date\n"+
+			"this node knows of no volumes, but the cluster may have some\n" {
 		t.Errorf("%+v", got)
 	}
 	golden(t, "volume_list_empty.json", f.run(t, "", "volume", "list", "-o", "json").out)
@@ -511,7 +543,8 @@ func TestStatusOtherStates(t *testing.T) {
 	noq := sampleStatus
 	noq.Health, noq.Stale = api.HealthNoQuorum, true
 	noq.Quorum.Quorate, noq.Quorum.Leader, noq.Quorum.Online = false, "", []string{"n2"}
-	noq.Problems = []api.Problem{{Severity: api.HealthNoQuorum, What: "no quorum", Cause: "1 of 3 votes", Action: "start clusterd on one more node"}}
+	noq.Problems = []api.Problem{{Severity: api.HealthNoQuorum, What: "no quorum", Cause: "1 of 3 votes",
+		Action: "start clusterd on one more node"}}
 	uninit := api.Status{Health: api.HealthUninit, Node: "n1"}
 	for name, c := range map[string]struct {
 		st   api.Status
@@ -575,7 +608,8 @@ func TestVersion(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	asked := len(f.requests())
-	if got := f.run(t, "", "version", "--client", "-o", "json"); got.code != 0 || strings.Contains(got.out, "clusterd") || len(f.requests()) != asked {
+	if got := f.run(t, "", "version", "--client", "-o", "json"); got.code != 0 ||
+		strings.Contains(got.out, "clusterd") || len(f.requests()) != asked {
 		t.Errorf("%+v", got)
 	}
 	got := runWith(t.Context(), "/nonexistent", strings.NewReader(""), nil, "version")
@@ -635,7 +669,8 @@ func TestDocs(t *testing.T) {
 			}
 			files[e.Name()] = string(b)
 		}
-		if files["clusteradm-volume-create.8"] == "" || files["clusteradm_volume_create.md"] == "" || !strings.Contains(files["clusteradm.8"], DefaultSocket) {
+		if files["clusteradm-volume-create.8"] == "" || files["clusteradm_volume_create.md"] == "" ||
+			!strings.Contains(files["clusteradm.8"], DefaultSocket) {
 			t.Fatalf("files: %d", len(files))
 		}
 		if first == nil {
@@ -688,7 +723,8 @@ func TestRemote(t *testing.T) {
 		return s.Listener.Addr().String()
 	}
 	run := func(addr, certs string) result {
-		return runWith(t.Context(), "", strings.NewReader(""), nil, "node", "list", "-o", "name", "--addr", addr, "--certs", certs)
+		return runWith(t.Context(), "", strings.NewReader(""), nil, "node", "list", "-o", "name", "--addr", addr,
+			"--certs", certs)
 	}
 	good := serve(issue(ours, pki.Node, "n1"))
 	if got := run(good, me); got.code != 0 || got.out != "n1\nn2\nn3\n" {
@@ -711,27 +747,32 @@ func TestRemote(t *testing.T) {
 // The operator completes an upgrade, and sees which nodes have not been upgraded yet.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	u := api.Upgrade{Format: api.Format{InForce: 1, Possible: 2, Known: 2}, Nodes: []api.UpgradeNode{{Name: "n1", Version: "1.1", Format: 2}, {Name: "n2", Format: 2}}}
+	u := api.Upgrade{Format: api.Format{InForce: 1, Possible: 2, Known: 2},
+		Nodes: []api.UpgradeNode{{Name: "n1", Version: "1.1", Format: 2}, {Name: "n2", Format: 2}}}
 	late := u
 	late.Format.Possible, late.Missing = 1, []string{"n2"}
 	half := api.Upgrade{Format: api.Format{InForce: 2, Possible: 2, Known: 2}, Nodes: []api.UpgradeNode{
-		{Name: "n1", Version: "1.1", Format: 2, OldWorkers: []string{"storage", "locks"}}, {Name: "n2", Version: "1.1", Format: 2}}}
+		{Name: "n1", Version: "1.1", Format: 2, OldWorkers: []string{"storage", "locks"}},
+		{Name: "n2", Version: "1.1", Format: 2}}}
 	for _, c := range []struct {
 		answer api.Upgrade
 		text   string
 	}{
-		{u, "cluster format 1 is active; to activate format 2, run: clusteradm upgrade run\n\nNODE  MAX FORMAT  VERSION\nn1             2  1.1\nn2             2  -\n"},
+		{u, "cluster format 1 is active; to activate format 2, run: " +
+			"clusteradm upgrade run\n\nNODE  MAX FORMAT  VERSION\nn1             2  1.1\nn2             2  -\n"},
 		{late, "cluster format 1 is active; to use a newer format, upgrade clusterd on n2\n"},
 		{half, "cluster format 2 is active, and is the newest format that the nodes support\n\n" +
 			"NODE  MAX FORMAT  VERSION  OLD WORKERS\nn1             2  1.1      storage,locks\nn2             2  1.1      -\n" +
 			oldWorkersText},
 	} {
-		f := newFake(t, map[string]any{"GET /v1/upgrade": c.answer, "GET /v1/status": api.Status{Health: api.HealthOK, Format: c.answer.Format}})
+		f := newFake(t, map[string]any{"GET /v1/upgrade": c.answer,
+			"GET /v1/status": api.Status{Health: api.HealthOK, Format: c.answer.Format}})
 		if r := f.run(t, "", "upgrade", "status"); r.code != 0 || !strings.HasPrefix(r.out, c.text) {
 			t.Errorf("exit %d, printed\n%s\nwant\n%s", r.code, r.out, c.text)
 		}
 		out := f.run(t, "", "status").out
-		if says := strings.Contains(out, "clusteradm upgrade run"); says != (c.answer.Format.Possible > c.answer.Format.InForce) {
+		if says := strings.Contains(out,
+			"clusteradm upgrade run"); says != (c.answer.Format.Possible > c.answer.Format.InForce) {
 			t.Errorf("status with %+v:\n%s", c.answer.Format, out)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/cli/size"
 )
 
-// volumeView returns the view of the given volumes. It has columns for the tenant and the labels only
-// if one of the volumes needs them.
+// volumeView returns the view of the given volumes. It has columns for the tenant and the labels
+// only if one of the volumes needs them.
 func volumeView(volumes ...api.Volume) view[api.Volume] {
 	out := view[api.Volume]{
 		kind: "Volume",
@@ -32,7 +32,9 @@ func volumeView(volumes ...api.Volume) view[api.Volume] {
 			{head: "CAUSE", cell: causeOf},
 			{head: "BLOCK", wide: true, right: true, cell: func(v api.Volume) string { return strconv.Itoa(v.BlockSize) }},
 			{head: "BYTES", wide: true, right: true, cell: func(v api.Volume) string { return strconv.FormatInt(v.Size, 10) }},
-			{head: "EPOCH", wide: true, right: true, cell: func(v api.Volume) string { return strconv.FormatUint(v.Epoch, 10) }},
+			{head: "EPOCH", wide: true, right: true, cell: func(v api.Volume) string {
+				return strconv.FormatUint(v.Epoch, 10)
+			}},
 			{head: "IN-SYNC", wide: true, cell: func(v api.Volume) string { return join(v.ISR) }},
 			{head: "UUID", wide: true, cell: func(v api.Volume) string { return v.UUID }},
 			{head: "STORE", wide: true, cell: func(v api.Volume) string { return dash(v.Store) }},
@@ -95,7 +97,8 @@ func checksums(v api.Volume) string {
 }
 
 // storeHelp is the help of --store.
-const storeHelp = "use an existing backing store and its size: file:/path, block:/dev/x, lvm:group/volume, nbd://host/export or nbd+unix:///export?socket=/path; mem: requires --size"
+const storeHelp = "use an existing backing store and its size: file:/path, block:/dev/x, lvm:group/volume, " +
+	"nbd://host/export or nbd+unix:///export?socket=/path; mem: requires --size"
 
 // storeSize checks --size and --store together.
 func storeSize(cmd, name, store string, sz int64, needed bool) error {
@@ -164,7 +167,8 @@ func checkReplicas(c *cobra.Command, replicas *int, least int, ifNotExists bool)
 	case *replicas < 1:
 		return usagef("", "%s: invalid --replicas %d: must be at least 1", commandName(c), *replicas)
 	case c.Flags().Changed("min-replicas") && (least < 1 || least > *replicas):
-		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d", commandName(c), least, *replicas)
+		return usagef("", "%s: invalid --min-replicas %d: must be between 1 and --replicas, which is %d",
+			commandName(c), least, *replicas)
 	case ifNotExists && !c.Flags().Changed("replicas"):
 		*replicas = 0
 	}
@@ -253,16 +257,17 @@ every 4 KiB and verified on each read.`
 		rate sizeFlag
 		stop bool
 	)
-	scrub := a.verb("scrub NAME", "Verify all checksums of a volume in the background", func(ctx context.Context, args []string) error {
-		if stop && rate != 0 {
-			return usagef("", "volume scrub: --stop and --rate cannot be used together")
-		}
-		d, err := post[api.Done](ctx, a, volumePath(args[0], "scrub"), api.VolumeScrub{Rate: int64(rate), Stop: stop})
-		if err != nil {
-			return err
-		}
-		return a.printDone(d, "the scrub of volume "+args[0]+" has started")
-	})
+	scrub := a.verb("scrub NAME", "Verify all checksums of a volume in the background",
+		func(ctx context.Context, args []string) error {
+			if stop && rate != 0 {
+				return usagef("", "volume scrub: --stop and --rate cannot be used together")
+			}
+			d, err := post[api.Done](ctx, a, volumePath(args[0], "scrub"), api.VolumeScrub{Rate: int64(rate), Stop: stop})
+			if err != nil {
+				return err
+			}
+			return a.printDone(d, "the scrub of volume "+args[0]+" has started")
+		})
 	scrub.Long = `Read the whole volume in the background, and verify it against its checksums
 (see --integrity of "volume create"). "volume show" shows the progress and the
 errors found, and "events" reports when the scrub is complete.
@@ -274,8 +279,10 @@ from another replica. "volume status" shows these repairs.`
 	scrub.Flags().BoolVar(&stop, "stop", false, "stop a running scrub")
 	limit, cache, label := a.volumeLimitCmd(), a.volumeCacheCmd(), a.volumeLabelCmd()
 	cache.ValidArgsFunction, label.ValidArgsFunction = volumes, volumes
-	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes, volumes, volumes
-	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"), a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache, label},
+	show.ValidArgsFunction, del.ValidArgsFunction, scrub.ValidArgsFunction, limit.ValidArgsFunction = volumes, volumes,
+		volumes, volumes
+	cmds := append([]*cobra.Command{create, alias(a.volumeListCmd(), "ls"), show, scrub, alias(del, "rm"),
+		a.volumeUndeleteCmd(), a.volumeAdoptCmd(), limit, cache, label},
 		a.replicaCmds()...)
 	return a.group(&cobra.Command{Use: "volume", Short: "Manage volumes and their replicas", Aliases: []string{"vol"}}, cmds...)
 }
