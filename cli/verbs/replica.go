@@ -44,7 +44,7 @@ func statusView() view[api.Volume] {
 			{head: "CAUSE", cell: causeOf},
 			{head: "HANDOVER", wide: true, cell: func(v api.Volume) string { return dash(v.Handover) }},
 			{head: "GROWS-TO", wide: true, right: true, cell: func(v api.Volume) string { return bytesOr(v.Want) }},
-			{head: "VERIFIED", wide: true, cell: compared},
+			{head: "COMPARED", wide: true, cell: compared},
 			{head: "LINEAGE", wide: true, cell: func(v api.Volume) string { return dash(v.Lineage) }},
 		},
 		more: func(w io.Writer, a *app, v api.Volume) {
