@@ -81,10 +81,10 @@ func allCompatCommands() []verbs.CompatCommand {
 			defer stop()
 			return verbs.LVMConfMain(ctx, args, verbs.IO{In: stdin, Out: stdout, Err: stderr})
 		}})
-	for _, f := range cman.Faces() {
+	for _, f := range cman.CompatCommands() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short, Main: cman.Main})
 	}
-	for _, f := range tgt.Faces() {
+	for _, f := range tgt.CompatCommands() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm", Short: f.Short,
 			Main: func(_ string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 				ctx, stop := signals()
@@ -92,7 +92,7 @@ func allCompatCommands() []verbs.CompatCommand {
 				return f.Main(ctx, args, tgt.IO{In: stdin, Out: stdout, Err: stderr})
 			}})
 	}
-	for _, f := range lvm.Faces() {
+	for _, f := range lvm.CompatCommands() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: "clusteradm",
 			Short: verbs.Capitalize(f.Short) + " (from lvm2)", SkipLinkIfInstalled: true,
 			Main: func(name string, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
@@ -116,7 +116,7 @@ func allCompatCommands() []verbs.CompatCommand {
 				return f.main(ctx, args, iscsiadm.IO{Out: stdout, Err: stderr})
 			}})
 	}
-	for _, f := range gfs.Faces() {
+	for _, f := range gfs.CompatCommands() {
 		l = append(l, verbs.CompatCommand{Name: f.Name, Binary: f.Of, Short: f.Short, Main: gfs.Main})
 	}
 	return l

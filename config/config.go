@@ -331,7 +331,7 @@ func Parse(file string, b []byte) (Config, error) {
 		var pe toml.ParseError
 		if errors.As(err, &pe) {
 			return Config{}, &Error{File: file, Line: pe.Position.Line, Key: pe.LastKey,
-				Msg: textfile.Because(pe.Message, text, pe.Position.Line)}
+				Msg: textfile.WithCause(pe.Message, text, pe.Position.Line)}
 		}
 		if m := typeRE.FindStringSubmatch(err.Error()); m != nil {
 			n, _ := strconv.Atoi(m[1])

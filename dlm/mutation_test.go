@@ -22,7 +22,7 @@ func TestMutations(t *testing.T) {
 	for i, r := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(r)}
 	}
-	testproc.Missed(t, ms)
+	testproc.RequireDetected(t, ms)
 }
 
 // TestOneMutation checks whether the disabled rule is detected.

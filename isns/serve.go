@@ -30,7 +30,7 @@ type Server struct {
 	Undecodable func(from netip.Addr, err *wire.FormatError)
 
 	mu    sync.Mutex
-	crowd connlimit.Crowd[net.Conn]
+	crowd connlimit.Set[net.Conn]
 	wg    sync.WaitGroup
 }
 

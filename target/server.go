@@ -69,8 +69,8 @@ type Server struct {
 	nextTSIH  uint16
 	seq       uint64
 
-	logins, discoveries connlimit.Crowd[*conn] // connections that are not logged in yet; discovery sessions
-	loggedIn            connlimit.Known        // loggedIn has the sources that have logged in to a target.
+	logins, discoveries connlimit.Set[*conn] // connections that are not logged in yet; discovery sessions
+	loggedIn            connlimit.Known      // loggedIn has the sources that have logged in to a target.
 }
 
 // servedTarget is a target's current configuration and LUN map, as its sessions see them.

@@ -45,16 +45,16 @@ type App struct {
 	cl   *api.Client
 }
 
-// Face is a command name under which the binary can be invoked through a link.
-type Face struct {
+// CompatCommand is a command name under which the binary can be invoked through a link.
+type CompatCommand struct {
 	Name, Short string
 	run         func(a *App, args []string) int
 }
 
-var commands []Face
+var commands []CompatCommand
 
 func init() {
-	commands = []Face{
+	commands = []CompatCommand{
 		{"cman_tool", "Show and manage cluster membership (from cman)", (*App).cmanTool},
 		{"fence_tool", "Show the fence domain and the fencing history (from fenced)", (*App).fenceTool},
 		{"fence_node", "Fence or unfence a node (from fenced)", (*App).fenceNode},
@@ -69,8 +69,8 @@ func init() {
 	}
 }
 
-// Faces returns the commands that Main implements.
-func Faces() []Face { return slices.Clone(commands) }
+// CompatCommands returns the commands that Main implements.
+func CompatCommands() []CompatCommand { return slices.Clone(commands) }
 
 // Main runs the command that argv0 names and returns its exit status.
 func Main(argv0 string, args []string, _ io.Reader, stdout, stderr io.Writer) int {

@@ -53,19 +53,19 @@ func Main(argv0 string, args []string, stdin io.Reader, stdout, stderr io.Writer
 	return a.Run(ctx, argv0, args)
 }
 
-// Face is a command name under which a binary can be invoked through a link.
-type Face struct {
+// CompatCommand is a command name under which a binary can be invoked through a link.
+type CompatCommand struct {
 	Name, Of, Short string
 	run             func(a *App, ctx context.Context, name string, args []string) int
 }
 
-// Faces returns the commands that Main implements.
-func Faces() []Face { return append([]Face(nil), commands...) }
+// CompatCommands returns the commands that Main implements.
+func CompatCommands() []CompatCommand { return append([]CompatCommand(nil), commands...) }
 
-var commands []Face
+var commands []CompatCommand
 
 func init() {
-	commands = []Face{
+	commands = []CompatCommand{
 		{"mkfs-gfs", "mkfs-gfs", "Create a GFS2 filesystem", (*App).mkfs},
 		{"mkfs.gfs2", "mkfs-gfs", "Create a GFS2 filesystem (gfs2-utils name for mkfs-gfs)", (*App).mkfs},
 		{"gfs2_mkfs", "mkfs-gfs", "Create a GFS2 filesystem (older gfs2-utils name for mkfs-gfs)", (*App).mkfs},

@@ -11,7 +11,7 @@ import (
 
 func TestMain(m *testing.M) {
 	cmds := map[string]func(){}
-	for _, f := range Faces() {
+	for _, f := range CompatCommands() {
 		name := f.Name
 		if name == "mkfs.gfs2" || name == "fsck.gfs2" || name == "tunegfs2" || name == "gfs2_edit" {
 			continue // in scripts, these names run the original tools

@@ -52,8 +52,8 @@ type App struct {
 	queryMapper func() (map[string]string, bool) // queries device-mapper; defaults to groups.Mapped
 }
 
-// Face is an LVM2 compatibility command.
-type Face struct {
+// CompatCommand is an LVM2 compatibility command.
+type CompatCommand struct {
 	Name string // the command's name in LVM2
 	// Noun and Verb form the command's name under clusteradm, such as "vg create".
 	Noun, Verb string
@@ -67,7 +67,7 @@ type Face struct {
 type run struct {
 	*App
 	ctx   context.Context
-	face  *Face
+	face  *CompatCommand
 	words []string // the command line as typed
 	opts  map[string][]string
 	order [][2]string // name and value of each option, in command-line order
@@ -144,7 +144,7 @@ func (a *App) multiplex(ctx context.Context, args []string) int {
 // compatibleVersion is the version of lvm2 whose behavior the commands follow. Programs parse it.
 const compatibleVersion = "2.03.16(2) (2022-05-18)"
 
-func (a *App) start(ctx context.Context, f *Face, args []string) int {
+func (a *App) start(ctx context.Context, f *CompatCommand, args []string) int {
 	b := *a
 	if b.Env == nil {
 		b.Env = os.Getenv

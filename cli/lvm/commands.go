@@ -2,7 +2,7 @@ package lvm
 
 // faces lists the commands. It is filled in by init to avoid an initialization cycle, because the
 // commands call code that refers to this list.
-var faces []Face
+var faces []CompatCommand
 
 // Options that several commands share.
 const (
@@ -16,7 +16,7 @@ const (
 )
 
 func init() {
-	faces = []Face{
+	faces = []CompatCommand{
 		{"pvcreate", "pv", "create", "Initialize disks or files as physical volumes", "DEVICE…",
 			newPV + "uuid|u= restorefile= norestorefile metadataignore= setphysicalvolumesize=", pvcreate},
 		{"pvs", "pv", "list", "List physical volumes", "[DEVICE…]", reports, pvs},
@@ -86,10 +86,10 @@ func init() {
 }
 
 // changes reports whether the command can change a disk.
-func (f *Face) changes() bool { return !among("list show scan report backup check", f.Verb) }
+func (f *CompatCommand) changes() bool { return !among("list show scan report backup check", f.Verb) }
 
-// Faces returns all commands.
-func Faces() []Face { return append([]Face(nil), faces...) }
+// CompatCommands returns all commands.
+func CompatCommands() []CompatCommand { return append([]CompatCommand(nil), faces...) }
 
 // Flag is an option of a command.
 type Flag struct {
@@ -98,7 +98,7 @@ type Flag struct {
 }
 
 // Flags returns the command's long options.
-func (f Face) Flags() (out []Flag) {
+func (f CompatCommand) Flags() (out []Flag) {
 	for _, o := range table(f.options + " " + common) {
 		out = append(out, Flag{o.name, o.value})
 	}

@@ -108,7 +108,7 @@ func (d *drawer) rarely() bool { return d.IntN(12) == 0 }
 // supported reports whether Blockhouse knows the options. Forms and options that it does not know
 // are generated less often.
 func supported(command string, options ...definedOption) bool {
-	flags := faces[slices.IndexFunc(faces, func(f Face) bool { return f.Name == command })].Flags()
+	flags := faces[slices.IndexFunc(faces, func(f CompatCommand) bool { return f.Name == command })].Flags()
 	return !slices.ContainsFunc(options, func(o definedOption) bool {
 		return o.name == "type" && o.value != "linear" && o.value != "striped" || o.name == "mirrors" ||
 			!slices.ContainsFunc(flags, func(f Flag) bool { return f.Name == o.name })

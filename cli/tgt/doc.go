@@ -199,15 +199,15 @@ func (s *session) warn(format string, a ...any) {
 	fmt.Fprintf(s.Err, "%s: warning: %s\n", s.name, printable.Line(fmt.Sprintf(format, a...)))
 }
 
-// Face is a compatibility command: a name under which clusteradm acts as one of the tools.
-type Face struct {
+// CompatCommand is a compatibility command: a name under which clusteradm acts as one of the tools.
+type CompatCommand struct {
 	Name, Short string
 	Main        func(ctx context.Context, args []string, o IO) int
 }
 
-// Faces returns the compatibility commands of this package.
-func Faces() []Face {
-	return []Face{
+// CompatCommands returns the compatibility commands of this package.
+func CompatCommands() []CompatCommand {
+	return []CompatCommand{
 		{"tgtadm", "Manage targets, LUNs and accounts by target ID (from tgt)", Tgtadm},
 		{"tgt-admin", "Apply targets.conf, or print the configuration in its format (from tgt)", Admin},
 		{"tgt-setup-lun", "Create a target with one LUN in a single command (from tgt)", SetupLUN},

@@ -68,7 +68,7 @@ func TestForeignNamesStayText(t *testing.T) {
 			{Name: "alice", Bindings: []api.Binding{{Target: "discovery", Direction: "incoming"}}}}}, "discovery", "incoming"),
 	})
 	tools := map[string]func(context.Context, []string, IO) int{}
-	for _, f := range Faces() {
+	for _, f := range CompatCommands() {
 		tools[f.Name] = f.Main
 	}
 	for _, line := range []string{

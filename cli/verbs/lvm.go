@@ -17,7 +17,7 @@ func init() {
 	} {
 		noun(func(a *app) *cobra.Command {
 			var commands []*cobra.Command
-			for _, f := range lvm.Faces() {
+			for _, f := range lvm.CompatCommands() {
 				if f.Noun == n.noun {
 					commands = append(commands, a.lvmCmd(f))
 				}
@@ -35,7 +35,7 @@ They write only to the disks of the volume group.`
 
 // lvmCmd returns a command that has LVM2's own options, exit codes and messages. In addition, "-o
 // json" works as it does elsewhere in clusteradm.
-func (a *app) lvmCmd(f lvm.Face) *cobra.Command {
+func (a *app) lvmCmd(f lvm.CompatCommand) *cobra.Command {
 	c := &cobra.Command{
 		Use: f.Verb, Short: Capitalize(f.Short) + " (" + f.Name + ")", DisableFlagParsing: true,
 		PersistentPreRunE: func(*cobra.Command, []string) error { return nil },

@@ -75,7 +75,7 @@ func Parse(name string, content []byte) (text.Section, error) {
 	tree, err := text.Parse(decoded)
 	var at *text.Error
 	if errors.As(err, &at) {
-		at.Why = textfile.Because(at.Why, decoded, at.Line)
+		at.Why = textfile.WithCause(at.Why, decoded, at.Line)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)

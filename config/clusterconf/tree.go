@@ -145,7 +145,7 @@ func parseTree(file string, b []byte) (*Element, error) {
 		if err != nil {
 			var se *xml.SyntaxError
 			if errors.As(err, &se) {
-				return nil, &Error{file, se.Line, textfile.Because(se.Msg, text, se.Line)}
+				return nil, &Error{file, se.Line, textfile.WithCause(se.Msg, text, se.Line)}
 			}
 			return nil, &Error{file, line, err.Error()}
 		}

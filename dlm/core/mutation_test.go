@@ -22,7 +22,7 @@ func TestMutations(t *testing.T) {
 	for i, r := range mutations {
 		ms[i] = testproc.Mutation{Rules: string(r)}
 	}
-	testproc.Missed(t, ms)
+	testproc.RequireDetected(t, ms)
 }
 
 // TestOneMutation searches for the first seed that detects the disabled rule.

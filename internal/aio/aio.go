@@ -20,8 +20,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Ender receives the completion of a request. Its methods must not block.
-type Ender interface {
+// Completer receives the completion of a request. Its methods must not block.
+type Completer interface {
 	// Done is called once, with the result that pread or pwrite would have returned. All requests
 	// that complete in one batch get the same timestamp now.
 	Done(n int, err error, now env.Boot)
@@ -37,7 +37,7 @@ type Request struct {
 	Off   int64
 	Write bool
 	Sync  bool // the write is durable when it completes
-	End   Ender
+	End   Completer
 
 	cb iocb
 }

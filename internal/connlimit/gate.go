@@ -26,7 +26,7 @@ type Gate struct {
 
 	mu             sync.Mutex
 	sources        Known
-	unknown, known Crowd[net.Conn]
+	unknown, known Set[net.Conn]
 }
 
 // NewGate returns a gate that reports evictions and failed handshakes to log.

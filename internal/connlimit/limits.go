@@ -19,7 +19,7 @@ type Limits struct{ Total, PerSource int }
 
 // Admit adds a connection. If that exceeds a limit, Admit removes the oldest connection of the
 // source that has the most and returns it for the caller to close.
-func (w *Crowd[T]) Admit(c T, from netip.Addr, l Limits) (evicted T, ok bool) {
+func (w *Set[T]) Admit(c T, from netip.Addr, l Limits) (evicted T, ok bool) {
 	w.Add(c, from)
 	if w.Of(from) <= l.PerSource {
 		if w.Len() <= l.Total {
@@ -36,7 +36,7 @@ func (w *Crowd[T]) Admit(c T, from netip.Addr, l Limits) (evicted T, ok bool) {
 }
 
 // OldestUnknown returns the oldest connection whose source is not in known.
-func (w *Crowd[T]) OldestUnknown(known *Known) (c T, ok bool) {
+func (w *Set[T]) OldestUnknown(known *Known) (c T, ok bool) {
 	for _, x := range w.list {
 		if !known.Has(x.from) {
 			return x.conn, true

@@ -19,9 +19,9 @@ func Source(a netip.Addr) netip.Addr {
 	return p.Addr()
 }
 
-// Crowd is a set of connections in order of arrival. The zero value is empty. It is not safe for
+// Set is a set of connections in order of arrival. The zero value is empty. It is not safe for
 // concurrent use.
-type Crowd[T comparable] struct {
+type Set[T comparable] struct {
 	list []member[T]
 	of   map[netip.Addr]int
 }
@@ -32,13 +32,13 @@ type member[T comparable] struct {
 }
 
 // Len returns the number of connections.
-func (w *Crowd[T]) Len() int { return len(w.list) }
+func (w *Set[T]) Len() int { return len(w.list) }
 
 // Of returns the number of connections from a source.
-func (w *Crowd[T]) Of(from netip.Addr) int { return w.of[from] }
+func (w *Set[T]) Of(from netip.Addr) int { return w.of[from] }
 
 // Add adds a connection from a source.
-func (w *Crowd[T]) Add(c T, from netip.Addr) {
+func (w *Set[T]) Add(c T, from netip.Addr) {
 	if w.of == nil {
 		w.of = map[netip.Addr]int{}
 	}
@@ -47,7 +47,7 @@ func (w *Crowd[T]) Add(c T, from netip.Addr) {
 }
 
 // Remove removes a connection if it is present.
-func (w *Crowd[T]) Remove(c T) {
+func (w *Set[T]) Remove(c T) {
 	for i, x := range w.list {
 		if x.conn != c {
 			continue
@@ -62,7 +62,7 @@ func (w *Crowd[T]) Remove(c T) {
 
 // Largest returns the source with the most connections, and their number. On a tie it returns the
 // source with the oldest connection.
-func (w *Crowd[T]) Largest() (from netip.Addr, n int) {
+func (w *Set[T]) Largest() (from netip.Addr, n int) {
 	for _, x := range w.list {
 		if w.of[x.from] > n {
 			from, n = x.from, w.of[x.from]
@@ -72,7 +72,7 @@ func (w *Crowd[T]) Largest() (from netip.Addr, n int) {
 }
 
 // Oldest returns the oldest connection of a source, or the zero value if there is none.
-func (w *Crowd[T]) Oldest(from netip.Addr) (c T) {
+func (w *Set[T]) Oldest(from netip.Addr) (c T) {
 	for _, x := range w.list {
 		if x.from == from {
 			return x.conn

@@ -8,7 +8,7 @@ import (
 func TestCrowd(t *testing.T) {
 	t.Parallel()
 	a, b := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
-	var w Crowd[int]
+	var w Set[int]
 	if _, n := w.Largest(); n != 0 || w.Oldest(a) != 0 {
 		t.Error("an empty set has a connection")
 	}

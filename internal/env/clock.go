@@ -52,11 +52,11 @@ func (Real) Now() Boot {
 // Wall reads the wall clock, in UTC.
 func (Real) Wall() time.Time { return time.Now().Add(skew()).UTC() }
 
-// Rest yields the CPU after one iteration of a loop that rescans everything on any change. It
+// Throttle yields the CPU after one iteration of a loop that rescans everything on any change. It
 // sleeps four times as long as the iteration took, but at most 50 ms, and not at all after a short
 // iteration. With hundreds of volumes, many changes arrive during one iteration, and the next
 // iteration handles them together.
-func Rest(ctx context.Context, c Clock, began Boot) {
+func Throttle(ctx context.Context, c Clock, began Boot) {
 	if took := c.Now().Sub(began); took > 2*time.Millisecond {
 		_ = c.Sleep(ctx, min(4*took, 50*time.Millisecond))
 	}

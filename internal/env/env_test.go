@@ -28,13 +28,13 @@ func TestRest(t *testing.T) {
 	for _, x := range []struct{ took, least time.Duration }{{3 * time.Millisecond, 12 * time.Millisecond},
 		{time.Second, 50 * time.Millisecond}} {
 		now := c.Now()
-		Rest(t.Context(), c, now.Add(-x.took))
+		Throttle(t.Context(), c, now.Add(-x.took))
 		if d := c.Now().Sub(now); d < x.least {
 			t.Errorf("a rest of %v after a turn of %v", d, x.took)
 		}
 	}
 	m := NewManual(5) // a sleep on this clock would never return
-	Rest(t.Context(), m, m.Now().Add(-time.Millisecond))
+	Throttle(t.Context(), m, m.Now().Add(-time.Millisecond))
 }
 
 func TestManualClockWakesAtItsTime(t *testing.T) {

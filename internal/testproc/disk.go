@@ -60,8 +60,8 @@ func FailingFS(t testing.TB, dir, below string) *Disk {
 // Die makes every call that reaches the disk fail with EIO.
 func (d *Disk) Die() { d.dead.Store(true) }
 
-// Mend makes a dead disk work again, with the same files.
-func (d *Disk) Mend() { d.dead.Store(false) }
+// Repair makes a dead disk work again, with the same files.
+func (d *Disk) Repair() { d.dead.Store(false) }
 
 // Slow delays every call that reaches the disk by each.
 func (d *Disk) Slow(each time.Duration) { d.slow.Store(int64(each)) }

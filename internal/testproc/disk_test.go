@@ -36,7 +36,7 @@ func TestFailingFS(t *testing.T) {
 		t.Errorf("create: %v", err)
 	}
 
-	d.Mend()
+	d.Repair()
 	if b, err := os.ReadFile(filepath.Join(dir, "f")); string(b) != "data" {
 		t.Errorf("%q, %v", b, err)
 	}

@@ -10,30 +10,30 @@ import (
 	"testing"
 )
 
-// ArtefactEnv is the environment variable that names the directory for test artifacts. The default
+// ArtifactEnv is the environment variable that names the directory for test artifacts. The default
 // is a directory under os.TempDir.
-const ArtefactEnv = "BLOCKHOUSE_ARTEFACTS"
+const ArtifactEnv = "BLOCKHOUSE_ARTEFACTS"
 
 var artifacts sync.Map // testing.TB → string
 
-// ArtefactDir returns the test's directory for logs and captures. The directory is removed if the
+// ArtifactDir returns the test's directory for logs and captures. The directory is removed if the
 // test passes. If the test fails, the directory is kept and its path is logged. Every call with the
 // same t returns the same directory.
-func ArtefactDir(t testing.TB) string {
+func ArtifactDir(t testing.TB) string {
 	t.Helper()
 	if d, ok := artifacts.Load(t); ok {
 		return d.(string)
 	}
-	root := os.Getenv(ArtefactEnv)
+	root := os.Getenv(ArtifactEnv)
 	if root == "" {
 		root = filepath.Join(os.TempDir(), fmt.Sprintf("blockhouse-artefacts-%d", os.Getuid()))
 	}
 	if err := os.MkdirAll(root, 0o755); err != nil {
-		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtefactEnv)
+		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtifactEnv)
 	}
 	dir, err := os.MkdirTemp(root, strings.Map(fileRune, t.Name())+"-")
 	if err != nil {
-		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtefactEnv)
+		t.Fatalf("create artifact directory: %v; set %s to a writable directory", err, ArtifactEnv)
 	}
 	// A guest's hostfs and child processes with another UID must be able to read the directory.
 	if err := os.Chmod(dir, 0o755); err != nil {

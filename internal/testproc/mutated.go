@@ -52,10 +52,10 @@ type Mutation struct {
 	Env   []string // environment for the test that searches for a failing run
 }
 
-// Missed applies each Mutation in turn and fails the test unless the simulation detects it. The
+// RequireDetected applies each Mutation in turn and fails the test unless the simulation detects it. The
 // package's TestOneMutation must search for a simulation run that fails, and print "MISSED", the
 // seed and the failure.
-func Missed(t *testing.T, ms []Mutation) {
+func RequireDetected(t *testing.T, ms []Mutation) {
 	t.Helper()
 	run := Mutated(t)
 	rows := make([]string, len(ms))

@@ -39,7 +39,7 @@ type Spec struct {
 	Dir        string        // working directory; default: the test's
 	Stdin      *os.File      // default: /dev/null
 	ExtraFiles []*os.File    // become descriptors 3, 4, ... of the child; Start leaves them open
-	LogDir     string        // directory of the log file; default: ArtefactDir
+	LogDir     string        // directory of the log file; default: ArtifactDir
 	Grace      time.Duration // time from SIGTERM to SIGKILL; default: 3 s
 }
 
@@ -111,7 +111,7 @@ func start(t testing.TB, s Spec) (*Proc, error) {
 	}
 	dir := s.LogDir
 	if dir == "" {
-		dir = ArtefactDir(t)
+		dir = ArtifactDir(t)
 	}
 	if s.Grace == 0 {
 		s.Grace = 3 * time.Second

@@ -183,7 +183,7 @@ func TestChildrenDieWithTheTestBinary(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			cmd := exec.Command(os.Args[0], "-test.run=^TestVictim$", "-test.v")
-			cmd.Env = append(os.Environ(), "TESTPROC_VICTIM="+how, "TMPDIR="+t.TempDir(), ArtefactEnv+"=")
+			cmd.Env = append(os.Environ(), "TESTPROC_VICTIM="+how, "TMPDIR="+t.TempDir(), ArtifactEnv+"=")
 			out, err := cmd.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
@@ -234,7 +234,7 @@ func (r *recorder) end() {
 
 func TestArtifactsStayOnFailureOnly(t *testing.T) {
 	root := t.TempDir()
-	t.Setenv(ArtefactEnv, root)
+	t.Setenv(ArtifactEnv, root)
 	for _, fail := range []bool{false, true} {
 		r := &recorder{TB: t}
 		p := Start(r, Spec{Name: "talker", Args: []string{"/bin/sh", "-c", "echo last words"}})

@@ -191,8 +191,8 @@ func Cause(text string, line int) string {
 	return ""
 }
 
-// Because appends to a parser's error message any problem that Cause finds in the rejected line.
-func Because(why, text string, line int) string {
+// WithCause appends to a parser's error message any problem that Cause finds in the rejected line.
+func WithCause(why, text string, line int) string {
 	if c := Cause(text, line); c != "" {
 		return why + "; " + c
 	}

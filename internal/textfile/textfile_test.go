@@ -51,7 +51,7 @@ func TestCause(t *testing.T) {
 			t.Errorf("line %d: %q, want %q", line, got, want)
 		}
 	}
-	if got := textfile.Because("no value", text, 2); !strings.HasPrefix(got, "no value; the line contains a non-ASCII space") {
+	if got := textfile.WithCause("no value", text, 2); !strings.HasPrefix(got, "no value; the line contains a non-ASCII space") {
 		t.Error(got)
 	}
 }

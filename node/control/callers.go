@@ -191,7 +191,7 @@ func (m *member) allows(c httpapi.Caller, who api.Who) *refusal {
 func (m *member) allowsNode(c httpapi.Caller, who api.Who, least rank) *refusal {
 	node := c.ID.Name
 	rec, _, known := m.leaseHolderRecord(node)
-	if !known && m.base.KnowsNobody() {
+	if !known && m.base.StateIsEmpty() {
 		if least < rankMember {
 			return nil
 		}

@@ -96,7 +96,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if err != nil {
 		return err
 	}
-	lock, err := ipc.Hold(cfg.RunDir, "clusterd", fmt.Sprint(inc))
+	lock, err := ipc.LockProcess(cfg.RunDir, "clusterd", fmt.Sprint(inc))
 	if err != nil {
 		return fmt.Errorf("clusterd is already running on this node: %w\nnext: systemctl status clusterd", err)
 	}
@@ -203,7 +203,7 @@ func (d *Daemon) metrics() error {
 		if m == nil || !d.cfg.Roles.Storage {
 			return api.NodeStats{}, false, nil
 		}
-		s, err := m.sessions.Own(ctx)
+		s, err := m.sessions.LocalStats(ctx)
 		return s, true, err
 	}}); err != nil {
 		return fmt.Errorf("register metrics of the storage worker: %w", err)
@@ -341,7 +341,7 @@ func (d *Daemon) closeMember() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	err := m.workers.Shutdown(ctx)
-	m.selfFence.Planned(err)
+	m.selfFence.Disarm(err)
 	d.m = nil
 	return errors.Join(err, m.close())
 }
@@ -403,7 +403,7 @@ func (d *Daemon) shutdown(restart bool) error {
 		}
 	} else {
 		deferred, err = d.stopWorkers(ctx)
-		d.m.selfFence.Planned(err)
+		d.m.selfFence.Disarm(err)
 	}
 	if rerr := d.m.votes.Resign(ctx); rerr != nil {
 		d.log.Warn("cannot give up this node's vote; the other voter has no quorum until the arbiter decides", zap.Error(rerr))
@@ -601,7 +601,7 @@ func (m *member) listenAPI() error {
 		func(w http.ResponseWriter, err error) {
 			httpapi.WriteError(w, api.Errorf(api.CodeUsage, "", "%v", err))
 		})
-	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: httpapi.Patience,
+	m.apiSrv = &http.Server{Handler: m.guard.Handler(m.handler), ReadHeaderTimeout: httpapi.RequestTimeout,
 		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		// TLS requests a certificate from every client, but the router validates it, so that a
 		// refusal can state the reason.

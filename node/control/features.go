@@ -39,7 +39,7 @@ type features struct {
 	backups    *backup.Backups
 	partitions *quorum.Partitions
 	joins      *join.Joins
-	netChecks  *netcheck.Reach
+	netChecks  *netcheck.Checker
 	restarts   *upgrade.Restarts
 	sessions   *targets.Sessions
 }
@@ -59,14 +59,14 @@ func (m *member) makeFeatures() {
 	m.access = access.New(deps, &m.d.audit)
 	m.keys.Ended = m.access.EndedByRotation
 	m.admin = &volumes.Admin{Deps: deps}
-	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, Picture: m.view, BootID: m.d.bootID}
-	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, Picture: m.view}
+	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
+	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	fences := fencing.New(deps, m.fencer)
 	m.joins = join.New(deps, self, accounts, fences, m.admin)
 	m.partitions = quorum.NewPartitions(deps, self, m.rules, m.laterIncarnations, m.readOnly)
 	m.restarts = upgrade.NewRestarts(deps, func() { m.kick() })
 	m.backups = backup.New(deps, m.d.restorer(), m.admin, m.d.bootID)
-	m.netChecks = &netcheck.Reach{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
+	m.netChecks = &netcheck.Checker{Base: m.base, ID: m.id, Mux: m.mux, Files: m.files, NewKeys: m.gossipKeysChanged,
 		Advertised: m.advertised}
 
 	// Add a new feature to this list.
@@ -79,11 +79,11 @@ func (m *member) makeFeatures() {
 		keyFeature(m.keys),
 		m.backups.Feature(),
 		fences.Feature(),
-		m.access.Part(),
+		m.access.Feature(),
 		cmanconf.New(deps, fences, m.mayCall).Feature(),
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},
-	}, m.admin.Parts(), []feature.Feature{
+	}, m.admin.Features(), []feature.Feature{
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
 		disks.New(deps),
@@ -100,12 +100,12 @@ func (m *member) makeFeatures() {
 
 // addressFeature returns the routes and background work of the address book and the network checks.
 // Those packages cannot build a Feature themselves, because node/core does not import node/feature.
-func addressFeature(deps feature.Deps, book *addrbook.Whereabouts, checks *netcheck.Reach) feature.Feature {
+func addressFeature(deps feature.Deps, book *addrbook.Book, checks *netcheck.Checker) feature.Feature {
 	return feature.Feature{
 		Routes:      book.Routes,
 		NodeRoutes:  addrbook.NodeRoutes,
-		Loops:       feature.Loops(checks.TryPorts, checks.Gossip),
-		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.Keep)},
+		Loops:       feature.Loops(checks.ProbePorts, checks.Gossip),
+		LeaderTasks: []leader.Task{deps.InfrequentTask("record node addresses", book.UpdateRecords)},
 	}
 }
 
@@ -116,7 +116,7 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 		NodeRoutes: keyring.NodeRoutes,
 		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.Follow),
 		LeaderTasks: []leader.Task{
-			{Name: "rotate the cluster's keys", Every: leader.Seldom, Limit: 15 * time.Second, Run: keys.Tend},
+			{Name: "rotate the cluster's keys", Every: leader.SlowInterval, Limit: 15 * time.Second, Run: keys.AdvanceRotation},
 		},
 	}
 }

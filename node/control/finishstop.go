@@ -52,7 +52,7 @@ func FinishStop(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		return fmt.Errorf("read %s: %w", f.Name(), err)
 	}
 	// The PID file lets the removal of the package find this process. The stop does not need it.
-	if lock, err := ipc.Hold(cfg.RunDir, FinishStopWorker, ""); err == nil {
+	if lock, err := ipc.LockProcess(cfg.RunDir, FinishStopWorker, ""); err == nil {
 		defer lock.Close()
 	}
 	s.report = func(ctx context.Context) error { return s.pending.Stop.Run(ctx, cfg) }

@@ -23,7 +23,7 @@ import (
 // cost the node its lease.
 func (m *member) measureSpace(ctx context.Context) {
 	volumes, data := m.d.cfg.VolumeDir(), m.d.cfg.DataDir
-	var r lease.Room
+	var r lease.DiskSpace
 	for {
 		r.Deleted = m.deletedHere() // measure before the free space, so that nothing counts twice
 		r.Volumes, r.Data = spaceOf(volumes), spaceOf(data)

@@ -39,7 +39,7 @@ func (d *Daemon) install(in backup.Installation) error {
 	}
 	// Save the quorum state before the Raft log, because a log with one voter must never be opened
 	// in the old cluster incarnation.
-	if err := d.standing.Update(func(x *voters.Standing) { *x = in.Standing }); err != nil {
+	if err := d.standing.Update(func(x *voters.QuorumState) { *x = in.Standing }); err != nil {
 		return err
 	}
 	if err := d.resetWorkers(); err != nil {

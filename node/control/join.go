@@ -123,7 +123,7 @@ func (d *Daemon) clearLeftovers() error {
 			return fmt.Errorf("remove the files of an unfinished init or join: %w", err)
 		}
 	}
-	return d.standing.Update(func(s *voters.Standing) { *s = voters.Standing{} })
+	return d.standing.Update(func(s *voters.QuorumState) { *s = voters.QuorumState{} })
 }
 
 // join makes this node a member of an existing cluster.
@@ -149,7 +149,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	req := join.Request{Request: uuid.NewString(), Token: tok.ID, Proof: tok.SecretSHA256(), CSR: string(csr),
 		Node: d.newNode()}
 	// The cluster's targets are not known yet, so they are recognized by their disks.
-	if req.Clean, err = kernelstate.ProveGone(d.cfg, d.bootID, nil); err != nil {
+	if req.Clean, err = kernelstate.VerifyNodeClean(d.cfg, d.bootID, nil); err != nil {
 		d.log.Info("cannot verify that no mounts, lockspaces or sessions of an earlier membership remain", zap.Error(err))
 		req.Clean = kernelstate.Proof{}
 	}
@@ -183,7 +183,7 @@ func (d *Daemon) join(r *http.Request) (any, error) {
 	if err := pki.SaveFiles(pkiDir(d.cfg), []byte(rep.Cert), key, caPEM); err != nil {
 		return nil, err
 	}
-	if err := d.standing.Update(func(s *voters.Standing) { s.Incarnation = rep.Life }); err != nil {
+	if err := d.standing.Update(func(s *voters.QuorumState) { s.Incarnation = rep.Life }); err != nil {
 		return nil, err
 	}
 	id := identity.Identity{Cluster: rep.Cluster, UUID: rep.UUID, Node: d.cfg.Name, Incarnation: rep.Incarnation,

@@ -118,7 +118,7 @@ func openAsLeader(t *testing.T, dir string, clock env.Clock) *member {
 	t.Cleanup(func() { _ = m.mux.Close() })
 	m.base = newBase(m)
 	m.keys, m.addresses = newKeys(m), newAddressBook(m)
-	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table})
+	m.leader = leader.New(m.ctx, leader.Deps{Base: m.base, Raft: m.raft, Table: m.table})
 	m.makeFeatures()
 	return m
 }

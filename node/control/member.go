@@ -64,7 +64,7 @@ type member struct {
 	mux        *raftlog.Mux
 	raft       *raftlog.Node
 	workers    *supervisor.Workers
-	space      atomic.Pointer[lease.Room]
+	space      atomic.Pointer[lease.DiskSpace]
 	granter    *lease.Granter
 	fencer     *fencing.Fencer
 	selfFence  *selffence.Fence // self-fencing of this node
@@ -72,10 +72,10 @@ type member struct {
 	table      *lease.Table
 	base       localnode.Base // for the features
 	leader     *leader.Leader
-	addresses  *addrbook.Whereabouts
+	addresses  *addrbook.Book
 	readChecks checkBatcher
 	evicted    evictedLeases
-	witness    *lease.Witness
+	witness    *lease.Prober
 	rules      detect.Config
 	apiSrv     *http.Server
 	guard      *httpapi.Guard // protects the API port
@@ -143,7 +143,7 @@ func (m *member) record(node string) (rec members.Record, stamp ipc.Stamp, known
 // without that node, holder reports it as evicted even before the eviction is committed.
 func (m *member) leaseHolderRecord(node string) (members.Record, ipc.Stamp, bool) {
 	rec, stamp, known := m.record(node)
-	if m.d.standing.Rival(node) {
+	if m.d.standing.MustEvict(node) {
 		rec.Status = members.Evicted
 	}
 	return rec, stamp, known
@@ -178,7 +178,7 @@ func (m *member) dialLease(ctx context.Context, p peer) (net.Conn, error) {
 	}
 	_, c, err := m.mux.Dial(ctx, p.Raft, raftlog.ALPNLease, p.Name)
 	var re *raftlog.RefusedError
-	m.keys.Heard(p.Name, err)
+	m.keys.RecordDial(p.Name, err)
 	if errors.As(err, &re) && re.Remote && re.Reason == raftlog.OldIncarnation {
 		m.joins.Denied(lease.Denial{Code: lease.Admit, Why: re.Text})
 	}
@@ -377,7 +377,7 @@ func (m *member) publish(ctx context.Context) {
 				m.sendWorkerState(s)
 				last, sent = mod, s
 			}
-			env.Rest(ctx, m.d.clock, began)
+			env.Throttle(ctx, m.d.clock, began)
 		}
 		select {
 		case <-next:
@@ -467,7 +467,7 @@ func (m *member) workerState(enc *fsmstorage.Encoder, storage, reserved *ipc.Sta
 // leader requires.
 func (m *member) onGrant(end env.Boot, g lease.Grant) {
 	m.d.suspended.cancel(m.log)
-	m.witness.Look(g.Ask)
+	m.witness.Probe(g.Ask)
 	m.raft.Learn(g.Logs)
 	if m.joins.HasStopped() || m.cluster.Index() < g.Stamp.Index && !mutation.Off(mutation.GateWaitsForState) {
 		return // by the next renewal, if any, the index will have been applied
@@ -600,7 +600,7 @@ func (m *member) hasHeldLease() bool {
 // leader.
 func (m *member) noteLeaseRequest(r lease.Renewal) {
 	m.joins.NoteLeaseRequest(r)
-	m.addresses.Heard(r)
+	m.addresses.HintFromRenewal(r)
 }
 
 func (m *member) isCaughtUp() bool {
@@ -625,7 +625,7 @@ func (m *member) renewal() lease.Renewal {
 	r.Log, _ = m.raft.Position()
 	r.SelfFence, _ = m.selfFence.State()
 	r.Clock = m.d.clock.Wall().Unix()
-	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Said()
+	r.Unreached, r.Keys = m.netChecks.Unreached(), m.keys.Report()
 	r.Mounts, r.Addresses = kernelstate.Mounts("/"), m.advertised()
 	for _, k := range m.workers.Kinds {
 		if _, began := m.workers.Report(k.Name); k.Needed != nil && !began {
@@ -634,11 +634,11 @@ func (m *member) renewal() lease.Renewal {
 		r.Workers[string(k.Name)] = m.workerStatus(k.Name)
 	}
 	if d, ok := m.workers.Storage(); ok {
-		r.Volumes, r.Sessions, r.Said = d.Volumes, d.Sessions, maps.Clone(d.Said)
+		r.Volumes, r.Sessions, r.Reports = d.Volumes, d.Sessions, maps.Clone(d.Said)
 	}
 	for _, p := range m.features.all {
 		if p.NodeReport != nil {
-			r.Said.Say(p.Name, p.NodeReport())
+			r.Reports.Add(p.Name, p.NodeReport())
 		}
 	}
 	return r
@@ -648,11 +648,11 @@ func (m *member) renewal() lease.Renewal {
 // lease must not be granted.
 func (m *member) acceptRenewal(r lease.Renewal) bool {
 	l, _ := m.raft.Leadership()
-	before, ok := m.table.Heard(r, l.Term, m.raft.Configuration().Voters())
+	before, ok := m.table.RecordRenewal(r, l.Term, m.raft.Configuration().Voters())
 	if ok {
 		m.raft.Learn(map[string]raftlog.Position{r.Node: r.Log})
 		m.leader.Watch(r)
-		m.admin.TellChecks(r.Node, before, r.Volumes)
+		m.admin.EmitCheckEvents(r.Node, before, r.Volumes)
 	}
 	return ok
 }

@@ -103,8 +103,8 @@ func newMember(d *Daemon, id identity.Identity) *member {
 	return m
 }
 
-func newAddressBook(m *member) *addrbook.Whereabouts {
-	return &addrbook.Whereabouts{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
+func newAddressBook(m *member) *addrbook.Book {
+	return &addrbook.Book{Base: m.base, ID: m.id, Table: m.table, ConfigPath: m.d.cfgPath, Advertised: m.advertised,
 		Doubled: func(n string) bool { return m.joins.HasClone(n) }, Renew: func() { m.kick() }}
 }
 
@@ -146,8 +146,8 @@ func (m *member) makeLeases() *lease.Renewer {
 	d, times := m.d, m.d.cfg.Times()
 	m.granter = lease.NewGranter(lease.Granter{TTL: times.TTL, Clock: d.clock, Log: m.log, Verify: m.awaitCurrentState,
 		Leader: m.leaderPeer,
-		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.Asks,
-		Ask: m.table.LooksFor, Logs: m.raft.Logs,
+		Member: m.leaseHolderRecord, Heard: m.acceptRenewal, Spoke: m.noteLeaseRequest, Came: m.table.RecordArrival,
+		Ask: m.table.SuspectsToProbe, Logs: m.raft.Logs,
 		Lost: m.table.Hint, Screen: func(r lease.Renewal) (bool, *lease.Denial) { return m.joins.Screen(r) }})
 	leader := func() (peer, bool) {
 		p, _ := m.leaderPeer()
@@ -158,7 +158,7 @@ func (m *member) makeLeases() *lease.Renewer {
 		Dial:  m.dialLease, Fill: m.renewal, Granted: m.onGrant, Denied: func(d lease.Denial) { m.joins.Denied(d) },
 		Kick: make(chan struct{}, 1)}
 	m.kick = func() { poke(renew.Kick) }
-	m.witness = &lease.Witness{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.addresses.Dial, Kick: m.kick}
+	m.witness = &lease.Prober{Clock: d.clock, Context: m.ctx, Patience: times.TTL / 2, Dial: m.addresses.Dial, Kick: m.kick}
 	return renew
 }
 
@@ -175,9 +175,9 @@ func (m *member) makeCore(agents *agent.Runner) {
 	m.disk = voters.NewDisk(m.base, d.bootID)
 	m.votes = &voters.Votes{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Standing: d.standing,
 		SealingKey: m.keys.SealingKey, Renew: m.workersChanged}
-	m.leader = leader.New(m.ctx, leader.Needs{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
-		Sight: m.disk.Sight, CanFence: m.fencer.Ready,
-		Begin: []func(context.Context){m.onBecomeLeader}, Beside: []func(context.Context){m.votes.Keep}})
+	m.leader = leader.New(m.ctx, leader.Deps{Base: m.base, Raft: m.raft, Table: m.table, Rules: m.rules, Votes: m.votes,
+		Sight: m.disk.NodeState, CanFence: m.fencer.Ready,
+		Begin: []func(context.Context){m.onBecomeLeader}, Beside: []func(context.Context){m.votes.MaintainArbiter}})
 }
 
 // listen starts accepting connections on the cluster port and the API port.

@@ -58,7 +58,7 @@ func (d *Daemon) applyLogDecision(id identity.Identity) error {
 	case race.Voting, race.Racing:
 		return nil
 	}
-	return d.standing.Update((*voters.Standing).Settle)
+	return d.standing.Update((*voters.QuorumState).Settle)
 }
 
 // mustOpenReadOnly reports whether the Raft log must stay read-only for now. That is the case while
@@ -67,7 +67,7 @@ func (d *Daemon) applyLogDecision(id identity.Identity) error {
 // may have been given the cluster while this node was down.
 func (d *Daemon) mustOpenReadOnly(id identity.Identity) (bool, error) {
 	st := d.standing.Get()
-	if st.Phase == race.Racing || st.Other != nil || d.standing.Heard() != nil {
+	if st.Phase == race.Racing || st.Other != nil || d.standing.Later() != nil {
 		return true, nil
 	}
 	if st.Arbiter.Address == "" || d.arbiterConfirmed {

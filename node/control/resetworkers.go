@@ -18,7 +18,7 @@ import (
 // indexes, epochs and views of that log, and would reject those of the cluster as stale until the
 // cluster reached the same values. The new workers start from the current cluster state.
 func (d *Daemon) resetWorkers() error {
-	if err := durable.WriteFile(ipc.AnewFile(d.cfg.DataDir), nil, 0o600); err != nil {
+	if err := durable.WriteFile(ipc.DiscardedLogMarker(d.cfg.DataDir), nil, 0o600); err != nil {
 		return fmt.Errorf("create the marker file that resets the workers: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)

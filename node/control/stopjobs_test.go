@@ -118,7 +118,7 @@ func TestReportFollowsTheExitOfControl(t *testing.T) {
 	if err := errors.Join(err, os.Mkdir(pkiDir(cfg), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	control, err := ipc.Hold(cfg.RunDir, "clusterd", "7")
+	control, err := ipc.LockProcess(cfg.RunDir, "clusterd", "7")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,18 +36,18 @@ func (m *member) view(ctx context.Context) status.View {
 		cancel()
 	}
 	_, p.Resets = m.selfFence.State()
-	p.Admission, p.Tried = m.joins.Status(), addrbook.Tried(m.addresses.Peers())
-	p.Keys = status.Keys{Own: m.keys.Said(), Stranger: m.keys.LeftOut()}
+	p.Admission, p.Tried = m.joins.Status(), addrbook.DescribeAttempts(m.addresses.Peers())
+	p.Keys = status.Keys{Own: m.keys.Report(), Stranger: m.keys.UntrustedPeer()}
 	p.Keys.Change, _ = m.keys.Change()
-	if begins, now := m.keys.Begins(), m.d.clock.Wall(); now.Before(begins) {
+	if begins, now := m.keys.NotBefore(), m.d.clock.Wall(); now.Before(begins) {
 		p.Keys.Early, p.Keys.Clock = begins, now
 	}
 	st := m.raft.Stats()
 	cfg := m.raft.Configuration()
 	if o := m.d.standing.Get().Other; o != nil {
 		own, _ := m.partitions.OwnLog()
-		h := own.Half(p.Node, m.d.clock.Wall())
-		x := voters.Apart(o, &h)
+		h := own.Partition(p.Node, m.d.clock.Wall())
+		x := voters.SplitBrainProblem(o, &h)
 		p.Apart = &x
 	}
 	p.Life, p.Wanted, p.Arbiter = m.mux.Life(), m.votes.Wanted(), m.votes.Status(!p.Stale)
@@ -58,11 +58,11 @@ func (m *member) view(ctx context.Context) status.View {
 		}
 	}
 	if !p.Stale {
-		p.FenceWhy = m.leader.Waits()
-		p.Leases, p.Hangs = m.table.Leases(), m.leader.Hanging()
+		p.FenceWhy = m.leader.FenceWaits()
+		p.Leases, p.Hangs = m.table.Leases(), m.leader.StuckTasks()
 		p.Restored = m.backups.Verdicts()
-		p.Ills = m.leader.Ills()
-		if patience := 2 * m.d.cfg.Times().TTL; m.table.Led() > patience {
+		p.Ills = m.leader.NodeHealth()
+		if patience := 2 * m.d.cfg.Times().TTL; m.table.TimeAsLeader() > patience {
 			p.Hears = m.raft.Hears(patience)
 		}
 	} else {
@@ -86,9 +86,9 @@ func (m *member) view(ctx context.Context) status.View {
 			if r.Active() {
 				l.Left, l.Renewed = m.table.Left(dm)
 			}
-			p.Disks[r.Name] = m.disk.Sight(r.Name, r.Incarnation)
+			p.Disks[r.Name] = m.disk.NodeState(r.Name, r.Incarnation)
 			if l.Suspect = m.table.Suspect(r.Name); l.Suspect {
-				l.Words = detect.Words(m.table.Words(r.Name))
+				l.Words = detect.Words(m.table.ProbeResults(r.Name))
 			}
 			p.Leases[r.Name] = l
 		}

@@ -30,7 +30,7 @@ func (m *member) fetchEvents(ctx context.Context) {
 		}
 		var got ipc.Events
 		actx, cancel := context.WithTimeout(ctx, 2*time.Second)
-		err := ipc.Ask(actx, ipc.Socket(m.d.cfg.RunDir, ipc.Storage), ipc.TEvents,
+		err := ipc.Query(actx, ipc.Socket(m.d.cfg.RunDir, ipc.Storage), ipc.TEvents,
 			ipc.EventsAfter{Worker: have.Worker, After: have.Last}, &got)
 		cancel()
 		if err != nil {

@@ -58,7 +58,7 @@ func (m *member) reportWorkerState(ctx context.Context) {
 // The caller must then poll, because no change of the cluster state may follow.
 func (m *member) workerReport() (q storage.WorkerSet, due, soon bool) {
 	id := m.identity()
-	living, seq, known := m.workers.Living()
+	living, seq, known := m.workers.RunningWorker()
 	q = storage.WorkerSet{Node: id.Node, Incarnation: id.Incarnation, Control: m.d.incarnation, Seq: seq, Worker: living}
 	m.cluster.Read(func(v machines.View) {
 		r, ok := v.Members.Get(id.Node)

@@ -85,7 +85,7 @@ type Deps struct {
 
 // InfrequentTask returns a leader task for work that nothing waits for.
 func (n *Deps) InfrequentTask(name string, run func(context.Context)) leader.Task {
-	return leader.Task{Name: name, Every: leader.Seldom, Limit: 5 * n.Config.Times().TTL, Run: run}
+	return leader.Task{Name: name, Every: leader.SlowInterval, Limit: 5 * n.Config.Times().TTL, Run: run}
 }
 
 // Loops returns its arguments as a value for Feature.Loops.

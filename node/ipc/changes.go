@@ -25,9 +25,9 @@ type VolumeChanges = Changes[string, VolumeReport]
 // SessionChanges is the delta of a node's iSCSI sessions.
 type SessionChanges = Changes[uint16, api.Session]
 
-// Listed is the state that each end of a connection keeps for a delta-encoded list. The list is
+// DeltaList is the state that each end of a connection keeps for a delta-encoded list. The list is
 // always replaced, never modified in place.
-type Listed[K cmp.Ordered, T any] struct {
+type DeltaList[K cmp.Ordered, T any] struct {
 	key    func(*T) K
 	same   func(a, b *T) bool
 	number uint64
@@ -35,21 +35,21 @@ type Listed[K cmp.Ordered, T any] struct {
 }
 
 // ListVolumes returns the initial state of the volume list for a new connection.
-func ListVolumes() Listed[string, VolumeReport] {
-	return Listed[string, VolumeReport]{key: func(r *VolumeReport) string { return r.UUID },
+func ListVolumes() DeltaList[string, VolumeReport] {
+	return DeltaList[string, VolumeReport]{key: func(r *VolumeReport) string { return r.UUID },
 		same: func(a, b *VolumeReport) bool { return *a == *b }}
 }
 
 // ListSessions returns the initial state of the session list, which is keyed by TSIH.
-func ListSessions() Listed[uint16, api.Session] {
-	return Listed[uint16, api.Session]{key: func(s *api.Session) uint16 { return s.TSIH }, same: func(a, b *api.Session) bool {
+func ListSessions() DeltaList[uint16, api.Session] {
+	return DeltaList[uint16, api.Session]{key: func(s *api.Session) uint16 { return s.TSIH }, same: func(a, b *api.Session) bool {
 		return a.Node == b.Node && a.Target == b.Target && a.Initiator == b.Initiator && a.Address == b.Address && a.ISID == b.ISID &&
 			a.Since.Equal(b.Since) && a.Commands == b.Commands && a.ReadBytes == b.ReadBytes && a.WriteBytes == b.WriteBytes
 	}}
 }
 
-// Tell returns the changes to send for the current list now, which must be sorted by key.
-func (l *Listed[K, T]) Tell(now []T) *Changes[K, T] {
+// Encode returns the changes to send for the current list now, which must be sorted by key.
+func (l *DeltaList[K, T]) Encode(now []T) *Changes[K, T] {
 	l.number++
 	c := &Changes[K, T]{Number: l.number}
 	if !Same(now, l.list) {
@@ -59,7 +59,7 @@ func (l *Listed[K, T]) Tell(now []T) *Changes[K, T] {
 	return c
 }
 
-func (l *Listed[K, T]) differ(now []T, c *Changes[K, T]) {
+func (l *DeltaList[K, T]) differ(now []T, c *Changes[K, T]) {
 	old := l.list
 	for i := range now {
 		k := l.key(&now[i])
@@ -80,9 +80,9 @@ func (l *Listed[K, T]) differ(now []T, c *Changes[K, T]) {
 	}
 }
 
-// Hear applies received changes and returns the full list. It returns the same slice for as long as
+// Decode applies received changes and returns the full list. It returns the same slice for as long as
 // the list does not change.
-func (l *Listed[K, T]) Hear(c *Changes[K, T]) ([]T, error) {
+func (l *DeltaList[K, T]) Decode(c *Changes[K, T]) ([]T, error) {
 	if c.Number != l.number+1 {
 		return nil, fmt.Errorf("received list update %d after update %d: the updates in between are missing", c.Number, l.number)
 	}

@@ -26,7 +26,7 @@ func TestListsTravelAsChanges(t *testing.T) {
 					now = append(now, VolumeReport{UUID: id, State: state.Draw(rt, "state")})
 				}
 			}
-			b, err := json.Marshal(told.Tell(now))
+			b, err := json.Marshal(told.Encode(now))
 			if err != nil {
 				rt.Fatal(err)
 			}
@@ -42,7 +42,7 @@ func TestListsTravelAsChanges(t *testing.T) {
 				}
 			}
 			last := got
-			if got, err = heard.Hear(c); err != nil {
+			if got, err = heard.Decode(c); err != nil {
 				rt.Fatal(err)
 			}
 			if len(got) != len(now) || len(now) > 0 && !reflect.DeepEqual(got, now) {
@@ -68,7 +68,7 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 	told := ListVolumes()
 	var sent []*VolumeChanges
 	for _, l := range [][]VolumeReport{list("serving"), list("serving", "error"), list("serving"), list("serving")} {
-		sent = append(sent, told.Tell(l))
+		sent = append(sent, told.Encode(l))
 	}
 	for name, c := range map[string]struct {
 		order []int
@@ -85,7 +85,7 @@ func TestMissingChangesAreNoticed(t *testing.T) {
 		heard := ListVolumes()
 		var err error
 		for _, i := range c.order {
-			if _, err = heard.Hear(sent[i]); err != nil {
+			if _, err = heard.Decode(sent[i]); err != nil {
 				break
 			}
 		}

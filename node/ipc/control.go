@@ -81,7 +81,7 @@ func (c *Control) report(body func(any) error, r *Report) error {
 	err := body(r)
 	if err == nil && r.VolumeChanges != nil && r.SessionChanges != nil {
 		LeasesLeft(r.VolumeChanges.Other, env.Real{}.Now())
-		r.Volumes, r.Sessions, err = c.heard.Hear(r.VolumeChanges, r.SessionChanges)
+		r.Volumes, r.Sessions, err = c.heard.Decode(r.VolumeChanges, r.SessionChanges)
 	}
 	return err
 }
@@ -180,10 +180,10 @@ func Status(ctx context.Context, path string) (Report, error) {
 	return r, body(&r)
 }
 
-// Ask queries a worker for statistics or events (TStats, TEvents) over a separate connection,
+// Query queries a worker for statistics or events (TStats, TEvents) over a separate connection,
 // without becoming its control process. A worker that is too old to know the query closes the
 // connection.
-func Ask(ctx context.Context, path string, t Type, in, out any) error {
+func Query(ctx context.Context, path string, t Type, in, out any) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	if err != nil {
 		return fmt.Errorf("query worker: %w", err)

@@ -259,11 +259,11 @@ func TestFramesBeforeHelloAndHugeFramesEndTheConnection(t *testing.T) {
 
 func TestHoldIsExclusiveAndNamesTheHolder(t *testing.T) {
 	dir := t.TempDir()
-	f, err := Hold(dir, "storage", "x")
+	f, err := LockProcess(dir, "storage", "x")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = Hold(dir, "storage", "y")
+	_, err = LockProcess(dir, "storage", "y")
 	if !errors.Is(err, os.ErrExist) || !strings.Contains(err.Error(), "locked by pid") {
 		t.Fatalf("second hold: %v", err)
 	}
@@ -276,7 +276,7 @@ func TestHoldIsExclusiveAndNamesTheHolder(t *testing.T) {
 		t.Fatal("another process with this pid counts as this one")
 	}
 	_ = f.Close()
-	f, err = Hold(dir, "storage", "y")
+	f, err = LockProcess(dir, "storage", "y")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,7 +311,7 @@ func TestAsk(t *testing.T) {
 	}
 	ended := run(t, ctl, nil)
 	var e Events
-	if err := Ask(t.Context(), path, TEvents, EventsAfter{After: 41}, &e); err != nil || e.Last != 42 || e.Worker != "events" {
+	if err := Query(t.Context(), path, TEvents, EventsAfter{After: 41}, &e); err != nil || e.Last != 42 || e.Worker != "events" {
 		t.Errorf("%+v, %v", e, err)
 	}
 	select {
@@ -320,12 +320,12 @@ func TestAsk(t *testing.T) {
 	default:
 	}
 	_, _, old := start(t)
-	if err := Ask(t.Context(), old, TStats, struct{}{}, &e); err == nil {
+	if err := Query(t.Context(), old, TStats, struct{}{}, &e); err == nil {
 		t.Error("a worker without answers gave one")
 	}
 	past, stop := context.WithCancel(t.Context())
 	stop()
-	if err := Ask(past, path, TStats, struct{}{}, &e); !errors.Is(err, context.Canceled) {
+	if err := Query(past, path, TStats, struct{}{}, &e); !errors.Is(err, context.Canceled) {
 		t.Errorf("%v", err)
 	}
 }

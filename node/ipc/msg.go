@@ -265,24 +265,24 @@ type Report struct {
 
 // Lists is the delta-encoding state that each end of a connection keeps for Volumes and Sessions.
 type Lists struct {
-	volumes  Listed[string, VolumeReport]
-	sessions Listed[uint16, api.Session]
+	volumes  DeltaList[string, VolumeReport]
+	sessions DeltaList[uint16, api.Session]
 }
 
 // NewLists returns the initial state for a new connection.
 func NewLists() *Lists { return &Lists{ListVolumes(), ListSessions()} }
 
-// Tell returns the changes to send for both lists.
-func (l *Lists) Tell(vols []VolumeReport, sessions []api.Session) (*VolumeChanges, *SessionChanges) {
-	return l.volumes.Tell(vols), l.sessions.Tell(sessions)
+// Encode returns the changes to send for both lists.
+func (l *Lists) Encode(vols []VolumeReport, sessions []api.Session) (*VolumeChanges, *SessionChanges) {
+	return l.volumes.Encode(vols), l.sessions.Encode(sessions)
 }
 
-// Hear applies received changes and returns both full lists.
-func (l *Lists) Hear(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, sessions []api.Session, err error) {
-	if vols, err = l.volumes.Hear(v); err != nil {
+// Decode applies received changes and returns both full lists.
+func (l *Lists) Decode(v *VolumeChanges, s *SessionChanges) (vols []VolumeReport, sessions []api.Session, err error) {
+	if vols, err = l.volumes.Decode(v); err != nil {
 		return nil, nil, fmt.Errorf("volumes: %w", err)
 	}
-	if sessions, err = l.sessions.Hear(s); err != nil {
+	if sessions, err = l.sessions.Decode(s); err != nil {
 		return nil, nil, fmt.Errorf("sessions: %w", err)
 	}
 	return vols, sessions, nil

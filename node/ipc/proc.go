@@ -69,10 +69,10 @@ func ReadPID(path string) (Proc, error) {
 	return p, nil
 }
 
-// Hold acquires the lock file that allows only one process with this name per node, and writes the
+// LockProcess acquires the lock file that allows only one process with this name per node, and writes the
 // pid file next to it. The lock is held until the returned file is closed. If another process holds
 // the lock, the error names that process.
-func Hold(runDir, name, incarnation string) (*os.File, error) {
+func LockProcess(runDir, name, incarnation string) (*os.File, error) {
 	if err := os.MkdirAll(runDir, 0o700); err != nil {
 		return nil, fmt.Errorf("lock process %s: %w", name, err)
 	}

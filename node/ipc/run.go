@@ -13,7 +13,7 @@ import (
 // function work is the worker's own loop, and uses the Server to send requests.
 func Run(ctx context.Context, runDir string, k Kind, h Handler, work func(context.Context, *Server) error, log *zap.Logger) error {
 	inc := uuid.NewString()
-	lock, err := Hold(runDir, string(k), inc)
+	lock, err := LockProcess(runDir, string(k), inc)
 	if err != nil {
 		return err
 	}

@@ -3,11 +3,11 @@ package ipc
 import "github.com/blockhouse-san/blockhouse/membership/fsm/service"
 
 // ServiceReport is the request with which the services worker reports the local state of a service.
-// The body is a ServiceSaid.
+// The body is a ServiceReportBody.
 const ServiceReport = "service.report"
 
-// ServiceSaid is the body of ServiceReport. The leader fills in the node and the time.
-type ServiceSaid struct {
+// ServiceReportBody is the body of ServiceReport. The leader fills in the node and the time.
+type ServiceReportBody struct {
 	Report service.Report `json:"report"`
 }
 

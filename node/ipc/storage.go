@@ -22,7 +22,7 @@ type StorageDetail struct {
 	Events   uint64         `json:"events"` // number of the latest event; control fetches events when it increases
 	// Said holds the worker's reports for other features, by name. The control process forwards it
 	// unchanged.
-	Said Said `json:"said,omitempty"`
+	Said FeatureReports `json:"said,omitempty"`
 }
 
 // VolumeReport is a node's report on its replica of a volume. The control process forwards it to

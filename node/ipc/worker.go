@@ -30,9 +30,9 @@ type Handler interface {
 // Killer is a Handler that can close sessions. OnKill must not block.
 type Killer interface{ OnKill(Kill) }
 
-// Answerer is a Handler that responds to informational queries for statistics and events. Answer is
+// QueryHandler is a Handler that responds to informational queries for statistics and events. Answer is
 // called concurrently, on separate connections, so that it delays neither states nor leases.
-type Answerer interface {
+type QueryHandler interface {
 	Answer(t Type, body func(any) error) (any, error)
 }
 
@@ -170,7 +170,7 @@ func (s *Server) serve(c *Conn) error {
 			}
 			continue
 		case TStats, TEvents:
-			a, ok := s.h.(Answerer)
+			a, ok := s.h.(QueryHandler)
 			if !ok {
 				return fmt.Errorf("this worker does not support the query %s", t)
 			}
@@ -403,7 +403,7 @@ func (c *Conn) sendReport(r Report, protocol int, told *Lists) error {
 		return c.Send(TReport, old)
 	}
 	if r.Volumes != nil {
-		r.VolumeChanges, r.SessionChanges = told.Tell(r.Volumes, r.Sessions)
+		r.VolumeChanges, r.SessionChanges = told.Encode(r.Volumes, r.Sessions)
 	}
 	return c.Send(TReport, r)
 }

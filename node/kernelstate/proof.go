@@ -31,10 +31,10 @@ func (p *Proof) Clean() string {
 // vendor is the INQUIRY vendor ID of Blockhouse LUNs, which the kernel pads to 8 bytes.
 const vendor = "BLKHOUSE"
 
-// ProveClean checks the kernel state under root, which is "/" except in tests. The set iqns
+// VerifyKernelClean checks the kernel state under root, which is "/" except in tests. The set iqns
 // contains the cluster's targets. An unreadable file is an error, because state that cannot be
 // inspected is not proved clean.
-func ProveClean(root string, iqns map[string]bool) (Proof, error) {
+func VerifyKernelClean(root string, iqns map[string]bool) (Proof, error) {
 	var p Proof
 	for _, c := range []struct {
 		name string

@@ -58,7 +58,7 @@ func TestProofFindsLeftovers(t *testing.T) {
 		{"lvm map", "", map[string]string{"sys/block/dm-0/slaves/vda": "", "sys/block/dm-0/dm/uuid": "LVM-xyz\n"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, err := ProveClean(tree(t, c.files), map[string]bool{iqn: true})
+			p, err := VerifyKernelClean(tree(t, c.files), map[string]bool{iqn: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -75,7 +75,7 @@ func TestUninspectableKernelIsNotClean(t *testing.T) {
 	if err := os.Remove(filepath.Join(root, "proc/self/mounts")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ProveClean(root, nil); err == nil {
+	if _, err := VerifyKernelClean(root, nil); err == nil {
 		t.Fatal("clean without having seen the mounts")
 	}
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/statefile"
 )
 
-// ProveGone runs ProveClean for this node. It also looks for services that the node has run since
+// VerifyNodeClean runs VerifyKernelClean for this node. It also looks for services that the node has run since
 // the kernel booted (SAFETY §8), for volumes of shared groups and for jobs of "lock run", because
 // other nodes may be about to take them over.
-func ProveGone(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
+func VerifyNodeClean(cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
 	return proveGone("/", cfg, boot, iqns)
 }
 
 func proveGone(root string, cfg config.Config, boot string, iqns map[string]bool) (Proof, error) {
-	p, err := ProveClean(root, iqns)
+	p, err := VerifyKernelClean(root, iqns)
 	if err != nil {
 		return p, err
 	}

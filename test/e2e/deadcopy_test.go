@@ -121,7 +121,7 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	}
 	x.kept("v2")
 
-	x.disk.Mend()
+	x.disk.Repair()
 	x.kept("v1")
 	x.served("v1", 2)
 	x.served("v2", 2)

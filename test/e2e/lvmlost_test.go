@@ -64,7 +64,7 @@ func TestTheWayToSharedDisksIsLost(t *testing.T) {
 	l.read()
 
 	// The volume does not fail back after the path is repaired.
-	disk.Mend()
+	disk.Repair()
 	time.Sleep(5 * time.Second)
 	s.served(0, by)
 }

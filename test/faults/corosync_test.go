@@ -36,7 +36,7 @@ func newCorosync(t *testing.T, n int) *corosync {
 		c.node = append(c.node, nd)
 		nodes = append(nodes, totem.Node{Name: fmt.Sprintf("c%d", i), IP: p.IP()})
 	}
-	c.conf = filepath.Join(testproc.ArtefactDir(t), "corosync.conf")
+	c.conf = filepath.Join(testproc.ArtifactDir(t), "corosync.conf")
 	if err := os.WriteFile(c.conf, []byte(totem.Config("beside", nodes)), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -70,7 +70,7 @@ func New(t testing.TB, opts ...testnet.Option) *Lab {
 	if _, err := os.Stat(modules); err != nil {
 		t.Fatal("the modules of user-mode-linux are not installed (make deps)")
 	}
-	l := &Lab{t: t, Share: t.TempDir(), Artefacts: testproc.ArtefactDir(t)}
+	l := &Lab{t: t, Share: t.TempDir(), Artefacts: testproc.ArtifactDir(t)}
 	var err error
 	tmp := os.TempDir()
 	if len(tmp) > 40 {

@@ -42,7 +42,7 @@ func TestNewerKernel(t *testing.T) {
 	restarts := testproc.Count(t, 3)
 	initrd := newerRoot(t, restarts)
 
-	console := filepath.Join(testproc.ArtefactDir(t), "console.log")
+	console := filepath.Join(testproc.ArtifactDir(t), "console.log")
 	out, err := os.Create(console)
 	if err != nil {
 		t.Fatal(err)

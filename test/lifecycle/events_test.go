@@ -128,7 +128,7 @@ var worse = []event{
 		w.disks[n.Name].Die()
 		return &hand{when: []string{"the disk of " + n.Name}, what: "replace the disk", do: func() {
 			n.Shutdown()
-			w.disks[n.Name].Mend()
+			w.disks[n.Name].Repair()
 			empty(w, disk(n))
 			n.Start()
 		}}

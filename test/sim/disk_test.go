@@ -18,7 +18,7 @@ func disk(seed uint64) string {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	holders := [][]string{nil, {"a"}, {"b"}, {"c"}}
 	var want, in []string
-	reach, writing := worker.Reach{}, map[string]int{}
+	reach, writing := worker.AccessList{}, map[string]int{}
 
 	for step := range 300 {
 		if rng.IntN(4) == 0 {
@@ -34,7 +34,7 @@ func disk(seed uint64) string {
 				}
 			}
 			clear(writing)
-			reach = worker.ReachOf(&target.Config{Targets: []target.Target{{IQN: iqn, ACL: target.ACL{Names: in},
+			reach = worker.AccessOf(&target.Config{Targets: []target.Target{{IQN: iqn, ACL: target.ACL{Names: in},
 				LUNs: []target.LUN{{Number: scsi.LUN(1), Volume: volume}}}}})
 		}
 		for _, host := range in {

@@ -71,7 +71,7 @@ func TestMutations(t *testing.T) {
 	for i, m := range mutations {
 		ms[i] = testproc.Mutation{Rules: m.rules(), Env: []string{fmt.Sprint("SIM_ROW=", i)}}
 	}
-	testproc.Missed(t, ms)
+	testproc.RequireDetected(t, ms)
 }
 
 // TestOneMutation looks for the first seed that detects the disabled rules.

@@ -40,8 +40,8 @@ var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathWhere, Who: api.ForItself, In: []localnode.Peer{}, Out: []localnode.Peer{}},
 }
 
-// Whereabouts finds the other members.
-type Whereabouts struct {
+// Book finds the other members.
+type Book struct {
 	localnode.Base
 	ID    *identity.Keeper
 	Table *lease.Table
@@ -55,13 +55,13 @@ type Whereabouts struct {
 }
 
 // Routes registers the handlers for node addresses.
-func (wh *Whereabouts) Routes(mux *httpapi.Router) {
+func (wh *Book) Routes(mux *httpapi.Router) {
 	mux.Handle("POST "+api.PathNodes+"/{name}/address", httpapi.Handler(wh.nodeAddress))
 	mux.Handle("POST "+PathWhere, httpapi.Handler(wh.exchangeAddresses))
 }
 
 // withHint returns p with the addresses from its hint, if it has a valid one.
-func (wh *Whereabouts) withHint(p localnode.Peer) localnode.Peer {
+func (wh *Book) withHint(p localnode.Peer) localnode.Peer {
 	if h, ok := wh.ID.Get().Moved[p.Name]; ok && h.Was == p.Raft {
 		p.API, p.Raft = h.API, h.Raft
 	}
@@ -70,7 +70,7 @@ func (wh *Whereabouts) withHint(p localnode.Peer) localnode.Peer {
 
 // Locate returns the Raft address at which to dial node. It implements raftlog.Config.Locate and is
 // called for every message.
-func (wh *Whereabouts) Locate(node string) string {
+func (wh *Book) Locate(node string) string {
 	p := localnode.Peer{Name: node}
 	if wh.CaughtUp() {
 		rec, _ := wh.Record(node)
@@ -86,7 +86,7 @@ func (wh *Whereabouts) Locate(node string) string {
 // recorded returns the other nodes with their addresses from the cluster state. Until this node has
 // caught up, it uses the addresses saved in the identity, because the state that Raft restores at
 // startup may be older.
-func (wh *Whereabouts) recorded() []localnode.Peer {
+func (wh *Book) recorded() []localnode.Peer {
 	id := wh.ID.Get()
 	if !wh.CaughtUp() && len(id.Peers) > 0 {
 		return slices.Clone(id.Peers)
@@ -106,7 +106,7 @@ func (wh *Whereabouts) recorded() []localnode.Peer {
 }
 
 // saveHint saves a reported address of another node as a hint.
-func (wh *Whereabouts) saveHint(at localnode.Peer) {
+func (wh *Book) saveHint(at localnode.Peer) {
 	if at.Name == wh.Self().Node || at.Raft == "" || at.API == "" {
 		return
 	}
@@ -134,18 +134,18 @@ func (wh *Whereabouts) saveHint(at localnode.Peer) {
 		zap.String("was", known[i].Raft))
 }
 
-// Heard takes a hint from a lease request while this node has no lease, and so no known leader. If
+// HintFromRenewal takes a hint from a lease request while this node has no lease, and so no known leader. If
 // there is a leader, it corrects the cluster state instead, and only for a lease holder, because a
 // clone of a node also sends requests under that node's name.
-func (wh *Whereabouts) Heard(r lease.Renewal) {
+func (wh *Book) HintFromRenewal(r lease.Renewal) {
 	if wh.LeaseLeft() <= 0 && !wh.Doubled(r.Node) {
 		wh.saveHint(localnode.Peer{Name: r.Node, API: r.Addresses.API, Raft: r.Addresses.Raft})
 	}
 }
 
-// Keep is the leader task that keeps the members' addresses in the cluster state up to date. The
+// UpdateRecords is the leader task that keeps the members' addresses in the cluster state up to date. The
 // separate task that maintains the voters compares them with the Raft configuration and updates it.
-func (wh *Whereabouts) Keep(ctx context.Context) {
+func (wh *Book) UpdateRecords(ctx context.Context) {
 	said := wh.Table.Addresses()
 	var moved []members.Record
 	var back []localnode.Peer // nodes that have a hint but are back at their recorded address
@@ -183,7 +183,7 @@ func (wh *Whereabouts) Keep(ctx context.Context) {
 // freeAddresses frees addresses in the Raft configuration, which does not allow duplicates.
 // Otherwise nodes that swapped addresses would wait for each other. The temporary entries are never
 // dialed (see Locate).
-func (wh *Whereabouts) freeAddresses(ctx context.Context) {
+func (wh *Book) freeAddresses(ctx context.Context) {
 	want := map[string]string{}
 	wh.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
@@ -227,7 +227,7 @@ func nextAddressToFree(servers []raftlog.Server, want map[string]string, leader 
 
 // exchangeAddresses handles the request of a node that is searching for the members. Both sides
 // exchange the addresses that they know.
-func (wh *Whereabouts) exchangeAddresses(r *http.Request) (any, error) {
+func (wh *Book) exchangeAddresses(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[[]localnode.Peer](r)
 	if err != nil {
 		return nil, err
@@ -241,14 +241,14 @@ func (wh *Whereabouts) exchangeAddresses(r *http.Request) (any, error) {
 }
 
 // allAddresses returns the best known addresses of this node and of all others.
-func (wh *Whereabouts) allAddresses() []localnode.Peer {
+func (wh *Book) allAddresses() []localnode.Peer {
 	a := wh.Advertised()
 	return append([]localnode.Peer{{Name: wh.Self().Node, API: a.API, Raft: a.Raft}}, wh.Peers()...)
 }
 
 // nodeAddress handles an operator's request that supplies the address of a node. It runs on the
 // node that is searching for the other one, and needs no leader.
-func (wh *Whereabouts) nodeAddress(r *http.Request) (any, error) {
+func (wh *Book) nodeAddress(r *http.Request) (any, error) {
 	q, err := httpapi.Decode[api.NodeAddress](r)
 	if err != nil {
 		return nil, err
@@ -313,9 +313,9 @@ func portOf(addr string) string {
 	return p
 }
 
-// Tried returns a description of the addresses at which the peers are being tried, for status while
+// DescribeAttempts returns a description of the addresses at which the peers are being tried, for status while
 // there is no quorum.
-func Tried(ps []localnode.Peer) string {
+func DescribeAttempts(ps []localnode.Peer) string {
 	var out []string
 	for _, p := range ps {
 		out = append(out, "trying "+p.Name+" at "+localnode.WithoutPort(p.Raft))
@@ -343,7 +343,7 @@ func OwnHost(has []net.Addr, known string) string {
 
 // Dial checks that another node's control process is reachable by opening a connection and closing
 // it.
-func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
+func (wh *Book) Dial(ctx context.Context, node string) error {
 	rec, known := wh.Record(node)
 	if !known {
 		return errors.New("the node is not a member of the cluster")
@@ -357,7 +357,7 @@ func (wh *Whereabouts) Dial(ctx context.Context, node string) error {
 
 // Peers returns the other members, from the cluster state or the saved identity, with hints
 // applied.
-func (wh *Whereabouts) Peers() []localnode.Peer {
+func (wh *Book) Peers() []localnode.Peer {
 	out := wh.recorded()
 	for i, p := range out {
 		out[i] = wh.withHint(p)

@@ -112,7 +112,7 @@ func TestRenewalClearsAHint(t *testing.T) {
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
 	moved := map[string]identity.Hint{"n2": {Was: "n2:1", API: "elsewhere:2", Raft: "elsewhere:1"}}
-	m := &Whereabouts{Base: h.Base(), ID: identity.Keep(identity.Identity{Node: "n1", Moved: moved}, t.TempDir()),
+	m := &Book{Base: h.Base(), ID: identity.Keep(identity.Identity{Node: "n1", Moved: moved}, t.TempDir()),
 		Table: table, Raft: h.Raft}
 	said := members.Addresses{API: "n2:2", Raft: "n2:1"}
 	localnodetest.Must(t, h.Raft, members.SetAddresses{Node: "n2", Addresses: said})
@@ -120,12 +120,12 @@ func TestRenewalClearsAHint(t *testing.T) {
 		t.Fatalf("the hint is not used: %s", at)
 	}
 
-	m.Keep(t.Context()) // n2 has not reported an address yet
+	m.UpdateRecords(t.Context()) // n2 has not reported an address yet
 	if at := m.Locate("n2"); at != "elsewhere:1" {
 		t.Errorf("n2 has not said where it is, and is looked for at %s", at)
 	}
-	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b", Addresses: said}, 1, nil)
-	m.Keep(t.Context())
+	m.Table.RecordRenewal(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b", Addresses: said}, 1, nil)
+	m.UpdateRecords(t.Context())
 	if at := m.Locate("n2"); at != "n2:1" {
 		t.Errorf("n2 renews its lease from n2:1, and is looked for at %s", at)
 	}

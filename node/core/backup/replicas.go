@@ -22,8 +22,8 @@ import (
 // newest known configuration has all acknowledged writes, unless one of those members knows a newer
 // configuration. All of those members must therefore be queried, and no others need to be.
 
-// Copy is the metadata of a node's replica of a volume.
-type Copy struct {
+// Replica is the metadata of a node's replica of a volume.
+type Replica struct {
 	Config core.Config       `json:"config"`
 	Commit core.LSN          `json:"commit"`
 	Age    uint64            `json:"age,omitempty"`
@@ -40,41 +40,41 @@ type Copy struct {
 const errDiscarded = "an earlier forced quorum or restore continued without its replica"
 
 // Discarded reports whether the replica belongs to a history that an earlier rollback discarded.
-func (c Copy) Discarded() bool { return c.Error == errDiscarded }
+func (c Replica) Discarded() bool { return c.Error == errDiscarded }
 
 // Readable reports whether the node has a replica, discarded or not.
-func (c Copy) Readable() bool { return c.Error == "" || c.Discarded() }
+func (c Replica) Readable() bool { return c.Error == "" || c.Discarded() }
 
-// Look reads the metadata of the replicas in dir, the volume directory of a node. The map volumes
+// ReadReplicas reads the metadata of the replicas in dir, the volume directory of a node. The map volumes
 // has the UUIDs of the expected volumes, and whether the data of each is stored in dir too. The
 // argument boot is the kernel's boot ID.
-func Look(dir, boot string, volumes map[string]bool) map[string]Copy {
-	out := map[string]Copy{}
+func ReadReplicas(dir, boot string, volumes map[string]bool) map[string]Replica {
+	out := map[string]Replica{}
 	for id, own := range volumes {
 		c, err := readReplica(dir, boot, id, own)
 		if err != nil {
-			c = Copy{Error: err.Error()}
+			c = Replica{Error: err.Error()}
 		}
 		out[id] = c
 	}
 	return out
 }
 
-func readReplica(dir, boot, id string, own bool) (Copy, error) {
+func readReplica(dir, boot, id string, own bool) (Replica, error) {
 	if img := filepath.Join(dir, id+".img"); own {
 		if _, err := os.Stat(img); err != nil {
-			return Copy{}, missing(img, err)
+			return Replica{}, missing(img, err)
 		}
 	}
 	rep := filepath.Join(dir, id+".rep")
 	d, err := meta.Look(rep, id)
 	if err != nil {
-		return Copy{}, missing(rep, err)
+		return Replica{}, missing(rep, err)
 	}
 	if d.Config.UUID == "" || d.Boot == "" {
-		return Copy{}, errors.New("its replica was never in sync")
+		return Replica{}, errors.New("its replica was never in sync")
 	}
-	c := Copy{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
+	c := Replica{Config: d.Config, Commit: d.Commit, Age: d.Age, Ages: d.Ages,
 		Suspect: d.Boot != boot && !d.Clean && len(d.Active) > 0}
 	if mark, err := os.Stat(filepath.Join(dir, id+ipc.DiscardedSuffix)); err == nil && mark.Size() > 0 {
 		c.Error = errDiscarded
@@ -137,14 +137,14 @@ func (v Verdict) Waiting() (away, unreadable []string) {
 
 // Unrecorded returns the verdict for a volume of which no recorded member has a replica. It names
 // the newest replica that another node has, if there is one, and leaves the choice to an operator.
-func Unrecorded(members []string, seen map[string]Copy) (Verdict, bool) {
+func Unrecorded(members []string, seen map[string]Replica) (Verdict, bool) {
 	best := chooseAny(members, seen)
 	return Verdict{Best: best, Unrecorded: true}, best != "" && !slices.Contains(members, best)
 }
 
 // Recorded returns the members of c whose replicas are as c describes them. It omits a member that
 // c has out of sync, and whose replica a discarded history has brought in sync since.
-func Recorded(c *core.Config, seen map[string]Copy) []string {
+func Recorded(c *core.Config, seen map[string]Replica) []string {
 	return slices.DeleteFunc(c.Members(), func(node string) bool {
 		known := seen[node].Config
 		return c.CompletedIn(&known, node)
@@ -152,7 +152,7 @@ func Recorded(c *core.Config, seen map[string]Copy) []string {
 }
 
 // chooseAny returns the node with the newest replica, even if that replica is discarded.
-func chooseAny(members []string, seen map[string]Copy) string {
+func chooseAny(members []string, seen map[string]Replica) string {
 	all := maps.Clone(seen)
 	for node, c := range all {
 		if c.Discarded() {
@@ -166,7 +166,7 @@ func chooseAny(members []string, seen map[string]Copy) string {
 // Choose selects the authoritative replica among those in seen. The argument members lists the
 // nodes in the volume's record, but a replica that the record does not list counts too. A replica
 // of a discarded history is only ever offered to an operator, as Best. Choose is a pure function.
-func Choose(members []string, seen map[string]Copy) Verdict {
+func Choose(members []string, seen map[string]Replica) Verdict {
 	v := choose(members, seen)
 	if away, _ := v.Waiting(); len(v.Members) > 0 || len(away) > 0 {
 		return v
@@ -187,7 +187,7 @@ func (v *Verdict) WaitFor(nodes []string) {
 	}
 }
 
-func choose(members []string, seen map[string]Copy) Verdict {
+func choose(members []string, seen map[string]Replica) Verdict {
 	v := Verdict{Waits: map[string]string{}}
 	var newest *core.Config
 	for _, c := range seen {
@@ -226,7 +226,7 @@ func choose(members []string, seen map[string]Copy) Verdict {
 
 // reverted reports whether another replica has recorded a newer data generation for node than its
 // replica c has.
-func reverted(node string, c Copy, seen map[string]Copy) bool {
+func reverted(node string, c Replica, seen map[string]Replica) bool {
 	for _, o := range seen {
 		if !o.Discarded() && o.Ages[node] > c.Age {
 			return true
@@ -238,7 +238,7 @@ func reverted(node string, c Copy, seen map[string]Copy) bool {
 // better compares two in-sync replicas. It prefers the one that cannot have lost writes in a power
 // failure, then the higher commit position (the writes known to be on all replicas), then the last
 // primary.
-func better(c *core.Config, a, b string, seen map[string]Copy) int {
+func better(c *core.Config, a, b string, seen map[string]Replica) int {
 	x, y := seen[a], seen[b]
 	switch {
 	case x.Suspect != y.Suspect && y.Suspect:

@@ -14,52 +14,52 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-func replicaOf(epoch uint64, primary string, isr ...string) Copy {
-	return Copy{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
+func replicaOf(epoch uint64, primary string, isr ...string) Replica {
+	return Replica{Config: core.Config{UUID: "u", Epoch: epoch, Primary: primary, ISR: isr, Size: int64(epoch)}, Age: 10}
 }
 
 func TestChoose(t *testing.T) {
 	t.Parallel()
 	all := []string{"n1", "n2", "n3"}
-	with := func(c Copy, change func(*Copy)) Copy {
+	with := func(c Replica, change func(*Replica)) Replica {
 		change(&c)
 		return c
 	}
 	for name, c := range map[string]struct {
-		seen  map[string]Copy
+		seen  map[string]Replica
 		node  string
 		waits string
 		best  string
 	}{
-		"all were in sync": {map[string]Copy{"n1": replicaOf(5, "n2", all...), "n2": replicaOf(5, "n2", all...),
+		"all were in sync": {map[string]Replica{"n1": replicaOf(5, "n2", all...), "n2": replicaOf(5, "n2", all...),
 			"n3": replicaOf(5, "n2", all...)}, "n2", "", "n2"},
 		// The other replicas may have continued without it.
-		"one is there": {map[string]Copy{"n1": replicaOf(5, "n1", all...)}, "", "n2,n3", "n1"},
+		"one is there": {map[string]Replica{"n1": replicaOf(5, "n1", all...)}, "", "n2,n3", "n1"},
 		// The metadata on disk is newer than the saved record.
-		"n1 fell behind since": {map[string]Copy{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")}, "n2", "", "n2"},
-		"who fell behind knows who did not": {map[string]Copy{"n1": replicaOf(6, "n2", "n2", "n3")}, "",
+		"n1 fell behind since": {map[string]Replica{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")}, "n2", "", "n2"},
+		"who fell behind knows who did not": {map[string]Replica{"n1": replicaOf(6, "n2", "n2", "n3")}, "",
 			"n2,n3", ""},
 		"nobody":      {nil, "", "n1,n2,n3", ""},
-		"a lost disk": {map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
-		"put back to an older state": {map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2"),
-			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
-		"one lost its power": {map[string]Copy{
-			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 }),
+		"a lost disk": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
+		"put back to an older state": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"),
+			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
+		"one lost its power": {map[string]Replica{
+			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 }),
 			"n2": replicaOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
-		"all lost their power": {map[string]Copy{
-			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 8 }),
-			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Copy) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
-		"a copy that the record does not know": {map[string]Copy{"n1": replicaOf(5, "n1", "n1"), "n4": replicaOf(7, "n4", "n4")},
+		"all lost their power": {map[string]Replica{
+			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 8 }),
+			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
+		"a copy that the record does not know": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"), "n4": replicaOf(7, "n4", "n4")},
 			"n4", "", "n4"},
-		"a copy of a discarded history": {map[string]Copy{"n1": replicaOf(5, "n1", "n1"),
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "n1", "", "n1"},
-		"the only member is of a discarded history": {map[string]Copy{"n2": {Error: "gone"}, "n3": {Error: "gone"},
-			"n1": with(replicaOf(7, "n1", "n1"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
-		"a copy of a discarded history is seen first": {map[string]Copy{
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
-		"a copy of a discarded history is the only one": {map[string]Copy{"n1": {Error: "gone"}, "n2": {Error: "gone"},
+		"a copy of a discarded history": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"),
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "n1", "", "n1"},
+		"the only member is of a discarded history": {map[string]Replica{"n2": {Error: "gone"}, "n3": {Error: "gone"},
+			"n1": with(replicaOf(7, "n1", "n1"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n1"},
+		"a copy of a discarded history is seen first": {map[string]Replica{
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", ""},
+		"a copy of a discarded history is the only one": {map[string]Replica{"n1": {Error: "gone"}, "n2": {Error: "gone"},
 			"n3": {Error: "gone"},
-			"n4": with(replicaOf(7, "n4", "n4"), func(c *Copy) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
+			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "", "n1,n2,n3", "n4"},
 	} {
 		v := Choose(all, c.seen)
 		var waits []string
@@ -77,7 +77,7 @@ func TestChoose(t *testing.T) {
 func TestMutation(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(testproc.MutationEnv) != "" {
-		if v := Choose([]string{"n1", "n2"}, map[string]Copy{"n1": replicaOf(5, "n1", "n1", "n2")}); v.Node != "" {
+		if v := Choose([]string{"n1", "n2"}, map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2")}); v.Node != "" {
 			fmt.Println("MISSED", v.Node, "is served, and n2 may be newer")
 		}
 		return
@@ -108,11 +108,11 @@ func TestReadReplicas(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "a.img"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got := Look(dir, "boot", map[string]bool{"a": true, "b": true, "c": false})
+	got := ReadReplicas(dir, "boot", map[string]bool{"a": true, "b": true, "c": false})
 	if c := got["a"]; c.Error != "" || c.Config.Epoch != 4 || c.Age != 3 || c.Suspect {
 		t.Errorf("a: %+v", c)
 	}
-	if c := Look(dir, "later", map[string]bool{"b": false})["b"]; c.Error != "" || !c.Suspect {
+	if c := ReadReplicas(dir, "later", map[string]bool{"b": false})["b"]; c.Error != "" || !c.Suspect {
 		t.Errorf("b, whose bytes lie elsewhere, after a loss of power: %+v", c)
 	}
 	if !strings.Contains(got["b"].Error, "b.img is missing") || !strings.Contains(got["c"].Error, "c.rep is missing") {

@@ -13,7 +13,7 @@ import (
 
 // Stray is a replica of a volume that is not in the cluster state.
 type Stray struct {
-	Copy
+	Replica
 	Label storage.Label `json:"label"` // zero if the replica has no label
 }
 
@@ -35,8 +35,8 @@ func Strays(dir, boot string, known func(id string) bool) (map[string]Stray, err
 		if err == nil && json.Unmarshal(b, &s.Label) != nil {
 			s.Label = storage.Label{} // truncated by a crash
 		}
-		if s.Copy, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
-			s.Copy = Copy{Error: err.Error()}
+		if s.Replica, err = readReplica(dir, boot, id, s.Label.Store == ""); err != nil {
+			s.Replica = Replica{Error: err.Error()}
 		}
 		out[id] = s
 	}

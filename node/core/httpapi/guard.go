@@ -18,7 +18,7 @@ import (
 
 // These limits apply to unauthenticated clients.
 const (
-	Patience         = 10 * time.Second // for the whole request to arrive
+	RequestTimeout   = 10 * time.Second // for the whole request to arrive
 	MaxAnonymousBody = 64 << 10
 	responseTimeout  = 70 * time.Second // for the response; API requests time out sooner
 )
@@ -47,7 +47,7 @@ func Text(key, text string) zap.Field { return connlimit.Text(key, text) }
 // and refuse responds to a request that is too large.
 func New(log *zap.Logger, knows func(*tls.ConnectionState) bool, refuse func(http.ResponseWriter, error)) *Guard {
 	l := connlimit.NewLog(log)
-	return &Guard{Log: l, requestTimeout: Patience, hasValidCert: knows, refuse: refuse,
+	return &Guard{Log: l, requestTimeout: RequestTimeout, hasValidCert: knows, refuse: refuse,
 		arriving: connlimit.NewGate(connlimit.Handshakes, l), anonymous: connlimit.NewGate(requests, l)}
 }
 
@@ -163,9 +163,9 @@ func (d *Guard) requestArrived(g *trackedConn) {
 	}
 }
 
-// Welcome lifts the limits of the connection on which r arrived, because its client has
+// MarkAuthenticated lifts the limits of the connection on which r arrived, because its client has
 // authenticated.
-func (d *Guard) Welcome(r *http.Request) {
+func (d *Guard) MarkAuthenticated(r *http.Request) {
 	if g, ok := r.Context().Value(key{}).(*trackedConn); ok {
 		d.authenticated(g)
 	}

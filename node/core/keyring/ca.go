@@ -29,8 +29,8 @@ func (kr *Ring) Authority() (*pki.CA, error) {
 // long holds it. A witness only votes.
 func Signs(r members.Roles) bool { return r.Voter && !r.Witness }
 
-// Kept returns a warning about what the keys on the disk of a removed node still allow.
-func Kept(r members.Record) string {
+// RemovedNodeWarning returns a warning about what the keys on the disk of a removed node still allow.
+func RemovedNodeWarning(r members.Record) string {
 	can := "decrypt the CHAP secrets in a copy of the Raft log"
 	if Signs(r.Roles) {
 		can = "issue certificates and do everything that root on a node can do"
@@ -39,9 +39,9 @@ func Kept(r members.Record) string {
 		". Destroy the disk, or invalidate the keys with clusteradm cluster rotate-keys"
 }
 
-// Bar returns an error if node is the last one with the CA key and other members would remain after
+// RefuseLastSigner returns an error if node is the last one with the CA key and other members would remain after
 // it leaves.
-func Bar(s *members.State, node string) error {
+func RefuseLastSigner(s *members.State, node string) error {
 	r := s.Members[node]
 	if r == nil || !Signs(r.Roles) {
 		return nil
@@ -104,9 +104,9 @@ func (kr *Ring) KeysInLog() (yes bool) {
 	return yes
 }
 
-// NoteKeys runs on the leader and records the keys of members that joined before the cluster state
+// RecordMemberKeys runs on the leader and records the keys of members that joined before the cluster state
 // stored keys.
-func (kr *Ring) NoteKeys(ctx context.Context) error {
+func (kr *Ring) RecordMemberKeys(ctx context.Context) error {
 	if !kr.KeysInLog() {
 		return nil
 	}

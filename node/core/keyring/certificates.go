@@ -62,8 +62,8 @@ func (kr *Ring) recordRenewalError(err error) bool {
 	return kr.renewalError != was
 }
 
-// Heard records the result of opening a stream to a member, for LeftOut.
-func (kr *Ring) Heard(node string, err error) {
+// RecordDial records the result of opening a stream to a member, for UntrustedPeer.
+func (kr *Ring) RecordDial(node string, err error) {
 	var r *raftlog.RefusedError
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
@@ -75,22 +75,22 @@ func (kr *Ring) Heard(node string, err error) {
 	}
 }
 
-// LeftOut returns the name of a member whose certificate is signed by a CA that this node does not
+// UntrustedPeer returns the name of a member whose certificate is signed by a CA that this node does not
 // know, or "" if there is none.
-func (kr *Ring) LeftOut() string {
+func (kr *Ring) UntrustedPeer() string {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
 	return kr.untrustedPeer
 }
 
-// Begins returns the start of the validity period of this node's certificate.
-func (kr *Ring) Begins() time.Time { return kr.Files.Leaf().NotBefore }
+// NotBefore returns the start of the validity period of this node's certificate.
+func (kr *Ring) NotBefore() time.Time { return kr.Files.Leaf().NotBefore }
 
-// Said returns the key status that this node reports with its lease renewals.
-func (kr *Ring) Said() lease.Keys {
+// Report returns the key status that this node reports with its lease renewals.
+func (kr *Ring) Report() lease.Keys {
 	kr.mu.Lock()
 	defer kr.mu.Unlock()
-	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Ends: kr.Files.Leaf().NotAfter.UTC(),
+	return lease.Keys{Own: pki.KeyID(kr.Files.Leaf().RawSubjectPublicKeyInfo), Expires: kr.Files.Leaf().NotAfter.UTC(),
 		RenewalError: kr.renewalError, Change: kr.change, Phase: string(kr.phase)}
 }
 

@@ -37,7 +37,7 @@ func TestNeedsAuthority(t *testing.T) {
 		if got := needsAuthority(c.state, c.of); got != c.keeps {
 			t.Errorf("%s: keeps it: %v", c.name, got)
 		}
-		if err := Bar(c.state, c.of); (err != nil) != c.bar {
+		if err := RefuseLastSigner(c.state, c.of); (err != nil) != c.bar {
 			t.Errorf("%s: leaves: %v", c.name, err)
 		}
 	}

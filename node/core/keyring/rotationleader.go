@@ -21,9 +21,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
 
-// Tend advances a key rotation on the leader. It sends out the new keys, and starts the next phase
+// AdvanceRotation advances a key rotation on the leader. It sends out the new keys, and starts the next phase
 // once every node has completed the current one.
-func (kr *Ring) Tend(ctx context.Context) {
+func (kr *Ring) AdvanceRotation(ctx context.Context) {
 	c, x := kr.Change()
 	if !c.Open() {
 		return
@@ -108,7 +108,7 @@ func (kr *Ring) awaited(c identity.Change) (out []waiter) {
 		left, _ := kr.Table.Left(localnode.MemberOf(&r))
 		k := seen[r.Name].Keys
 		if r.Name == kr.Self().Node {
-			k = kr.Said()
+			k = kr.Report()
 		}
 		if w, waits := awaits(c, &r, k, left > 0); waits {
 			out = append(out, w)

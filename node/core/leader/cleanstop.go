@@ -65,5 +65,5 @@ func (ld *Leader) isStoppingCleanly(node string, incarnation uint64) bool {
 // awaitsCleanStop reports whether a fence must wait for its node to prove a clean stop. A new
 // leader does not know when the wait began, so it counts from its election.
 func (ld *Leader) awaitsCleanStop(o *fencing.Open) bool {
-	return ld.isStoppingCleanly(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.Led() < cleanStopTime
+	return ld.isStoppingCleanly(o.Node, o.Incarnation) || o.Reason == stoppedReason && ld.Table.TimeAsLeader() < cleanStopTime
 }

@@ -26,7 +26,7 @@ func TestCleanStopIsNotPowerFenced(t *testing.T) {
 	localnodetest.Must(t, h.Raft, fencing.DeviceSet{Device: bmc})
 	localnodetest.Must(t, h.Raft, fencing.WaysSet{Ways: fencing.Ways{Node: "n2", Ways: []fencing.Way{power}}})
 	ready := true
-	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock),
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock),
 		CanFence: func() bool { return ready }})
 	m.Table.Lead()
 
@@ -61,10 +61,10 @@ func TestStoppedNodeIsNotReportedAsRunning(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(time.Second), clock)})
 	m.Table.Lead()
 	for _, n := range []string{"n2", "n3"} {
-		m.Table.Heard(lease.Renewal{Node: n, Incarnation: 1, BootID: "b"}, 1, nil)
+		m.Table.RecordRenewal(lease.Renewal{Node: n, Incarnation: 1, BootID: "b"}, 1, nil)
 	}
 	rec, _ := m.Record("n2")
 	if _, err := m.EvictStopped(t.Context(), localnode.MemberOf(&rec)); err != nil {

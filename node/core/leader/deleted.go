@@ -16,9 +16,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// Keep returns the period during which a volume that is deleted now can be undeleted. It returns
+// Retention returns the period during which a volume that is deleted now can be undeleted. It returns
 // nil if deleted volumes are not retained.
-func (ld *Leader) Keep() *storage.Keep {
+func (ld *Leader) Retention() *storage.Keep {
 	d := ld.Config.Storage.KeepDeleted.D()
 	known := false
 	ld.Cluster().Read(func(v machines.View) { known = v.Settings.Format() >= storage.FormatWithDeleted })
@@ -63,7 +63,7 @@ func (ld *Leader) eraseDeleted(ctx context.Context, k *purgePlanner) {
 	if c, n := ld.clocks(), len(ld.Active()); len(c) > n/2 {
 		wall = c[len(c)-n/2-1]
 	}
-	rooms := map[string]lease.Room{}
+	rooms := map[string]lease.DiskSpace{}
 	for n, l := range ld.Table.Leases() {
 		if l.Left > 0 {
 			rooms[n] = l.Room
@@ -116,7 +116,7 @@ const minRetention = time.Hour
 // time, or zero if it is unknown. It is used only when a volume is first seen, and once more for a
 // volume in expiredEarly. The remaining time is measured on the boot clock, which cannot be set.
 func (k *purgePlanner) next(
-	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.Room,
+	now env.Boot, wall time.Time, deleted []storage.Volume, rooms map[string]lease.DiskSpace,
 ) (out []erasure) {
 	if k.due == nil {
 		k.due, k.freedAt = map[storage.VolumePurge]env.Boot{}, map[string]env.Boot{}
@@ -154,7 +154,7 @@ func (k *purgePlanner) next(
 // freeSpace returns the volumes to purge, in addition to those in going, because node is low on
 // space.
 func (k *purgePlanner) freeSpace(
-	now env.Boot, node string, r lease.Room, deleted []storage.Volume, going []erasure,
+	now env.Boot, node string, r lease.DiskSpace, deleted []storage.Volume, going []erasure,
 ) (out []erasure) {
 	free, least := r.Volumes.Free+pendingErasure(r, deleted), spaceReserve(r.Volumes.Size)
 	if r.Volumes.Size == 0 || free >= least || k.freedAt[node] != 0 && now.Sub(k.freedAt[node]) < spaceReportDelay {
@@ -181,7 +181,7 @@ func (k *purgePlanner) freeSpace(
 // pendingErasure returns how many bytes a node has yet to free from volumes that were purged
 // earlier. The node or its disk may be too busy to free them. Purging more volumes would then
 // destroy them without freeing any space.
-func pendingErasure(r lease.Room, deleted []storage.Volume) (n int64) {
+func pendingErasure(r lease.DiskSpace, deleted []storage.Volume) (n int64) {
 	for id, takes := range r.Deleted {
 		if !slices.ContainsFunc(deleted, func(v storage.Volume) bool { return v.Config.UUID == id }) {
 			n += takes

@@ -84,26 +84,26 @@ func TestPurgeForFreeSpace(t *testing.T) {
 	all := []storage.Volume{
 		deletedVolume("a", 1, time.Hour), deletedVolume("b", 2, time.Hour), deletedVolume("r", 3, 0), deletedVolume("c", 4, time.Hour),
 	}
-	room := func(free int64, takes map[string]int64) lease.Room {
+	room := func(free int64, takes map[string]int64) lease.DiskSpace {
 		for id := range takes {
 			takes[id] *= gib
 		}
-		return lease.Room{Volumes: api.Space{Size: 100 * gib, Free: free * gib}, Deleted: takes} // 5.25 GiB are kept free
+		return lease.DiskSpace{Volumes: api.Space{Size: 100 * gib, Free: free * gib}, Deleted: takes} // 5.25 GiB are kept free
 	}
 	type of = map[string]int64
 	for name, c := range map[string]struct {
-		rooms map[string]lease.Room
+		rooms map[string]lease.DiskSpace
 		want  string
 	}{
-		"enough is left":                {map[string]lease.Room{"n1": room(6, of{"a": 1, "b": 1, "c": 1})}, ""},
-		"the oldest":                    {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9, "c": 9})}, "a"},
-		"as many as it takes":           {map[string]lease.Room{"n1": room(0, of{"a": 6, "b": 6, "c": 9})}, "a b"},
-		"not those that lie elsewhere":  {map[string]lease.Room{"n1": room(5, of{"c": 9}), "n2": room(50, of{"a": 9})}, "c"},
-		"never one of a restored state": {map[string]lease.Room{"n1": room(0, of{"r": 50})}, ""},
-		"two nodes, and one helps both": {map[string]lease.Room{"n1": room(5, of{"a": 9, "b": 9}),
+		"enough is left":                {map[string]lease.DiskSpace{"n1": room(6, of{"a": 1, "b": 1, "c": 1})}, ""},
+		"the oldest":                    {map[string]lease.DiskSpace{"n1": room(5, of{"a": 9, "b": 9, "c": 9})}, "a"},
+		"as many as it takes":           {map[string]lease.DiskSpace{"n1": room(0, of{"a": 6, "b": 6, "c": 9})}, "a b"},
+		"not those that lie elsewhere":  {map[string]lease.DiskSpace{"n1": room(5, of{"c": 9}), "n2": room(50, of{"a": 9})}, "c"},
+		"never one of a restored state": {map[string]lease.DiskSpace{"n1": room(0, of{"r": 50})}, ""},
+		"two nodes, and one helps both": {map[string]lease.DiskSpace{"n1": room(5, of{"a": 9, "b": 9}),
 			"n2": room(5, of{"a": 9, "c": 9})}, "a"},
-		"two nodes, one volume for each": {map[string]lease.Room{"n1": room(5, of{"b": 9}), "n2": room(5, of{"c": 9})}, "b c"},
-		"nothing is known of the room":   {map[string]lease.Room{"n1": {Deleted: of{"a": 1}}}, ""},
+		"two nodes, one volume for each": {map[string]lease.DiskSpace{"n1": room(5, of{"b": 9}), "n2": room(5, of{"c": 9})}, "b c"},
+		"nothing is known of the room":   {map[string]lease.DiskSpace{"n1": {Deleted: of{"a": 1}}}, ""},
 	} {
 		var k purgePlanner
 		if got := names(k.next(env.Boot(time.Hour), noon, all, c.rooms)); got != c.want {
@@ -125,7 +125,7 @@ func TestPurgeForFreeSpace(t *testing.T) {
 		{time.Minute, all[1:], of{"a": 9, "b": 9}, ""}, // the files of a still exist
 		{time.Minute, all[1:], of{"b": 9}, "b"},
 	} {
-		short := map[string]lease.Room{"n1": room(5, c.takes)}
+		short := map[string]lease.DiskSpace{"n1": room(5, c.takes)}
 		if got := names(k.next(now.Add(c.after), noon, c.left, short)); got != c.want {
 			t.Errorf("%v later %q goes, not %q", c.after, got, c.want)
 		}
@@ -139,17 +139,17 @@ func TestKeepByFormat(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft)
-	ld := New(t.Context(), Needs{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)})
-	if k := ld.Keep(); k != nil {
+	ld := New(t.Context(), Deps{Base: h.Base(), Table: lease.NewTable(detect.Default(time.Second), clock)})
+	if k := ld.Retention(); k != nil {
 		t.Errorf("format 1: %+v", k)
 	}
 	localnodetest.Must(t, h.Raft, members.ReportFormat{Node: "n1", Format: storage.FormatWithDeleted})
 	localnodetest.Must(t, h.Raft, settings.Activate{Format: storage.FormatWithDeleted})
-	if k := ld.Keep(); k == nil || k.Until.Sub(k.At) != 24*time.Hour {
+	if k := ld.Retention(); k == nil || k.Until.Sub(k.At) != 24*time.Hour {
 		t.Errorf("format 2: %+v", k)
 	}
 	ld.Config.Storage.KeepDeleted = 0
-	if k := ld.Keep(); k != nil {
+	if k := ld.Retention(); k != nil {
 		t.Errorf("not wanted: %+v", k)
 	}
 }

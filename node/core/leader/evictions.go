@@ -30,17 +30,17 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 	// fail. Also skip the nodes that were evicted since the leases were checked.
 	lost = slices.DeleteFunc(lost, func(l detect.Lost) bool { return l.Node == me || !slices.Contains(active, l.Member) })
 	if voters := ld.Raft.Configuration().Voters(); ld.Table.LeaderIsolated(lost, voters) {
-		if ld.Rules.MayHandOn(ld.Table.Led()) {
-			ld.HandOn("", "Raft replication works, but too few lease renewals reach the leader in time, "+
+		if ld.Rules.MayHandOn(ld.Table.TimeAsLeader()) {
+			ld.TransferLeadership("", "Raft replication works, but too few lease renewals reach the leader in time, "+
 				"so the leader's network is probably at fault")
 		}
 		return
 	}
 	for _, l := range lost {
-		words := ld.Table.Words(l.Node)
-		v := ld.Rules.Judge(l, me, len(active), words, ld.Raft.Configuration().Voters(), ld.Table.Led())
+		words := ld.Table.ProbeResults(l.Node)
+		v := ld.Rules.Judge(l, me, len(active), words, ld.Raft.Configuration().Voters(), ld.Table.TimeAsLeader())
 		if v.Yield != "" {
-			ld.HandOn(v.Yield, fmt.Sprintf("the lease renewals of %s do not reach the leader although the node is up (%s), "+
+			ld.TransferLeadership(v.Yield, fmt.Sprintf("the lease renewals of %s do not reach the leader although the node is up (%s), "+
 				"so the leader's network is probably at fault", l.Node, detect.Words(words)))
 			return
 		}
@@ -85,9 +85,9 @@ func (ld *Leader) evictSilent(ctx context.Context, term uint64, l detect.Lost) e
 	return err
 }
 
-// HandOn transfers leadership to the voter named by to, or to any suitable voter if to is "". It
+// TransferLeadership transfers leadership to the voter named by to, or to any suitable voter if to is "". It
 // does not use the context of the current term, because a successful transfer ends that term.
-func (ld *Leader) HandOn(to, why string) {
+func (ld *Leader) TransferLeadership(to, why string) {
 	ctx, cancel := context.WithTimeout(ld.ctx, ld.Config.Times().TTL)
 	defer cancel()
 	if err := ld.Raft.LeadershipTransfer(ctx, to); err != nil {

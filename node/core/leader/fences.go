@@ -92,8 +92,8 @@ func (ld *Leader) applyFenceAction(ctx context.Context, o fencing.Open, act driv
 	return nil
 }
 
-// Waits returns what each open fence is waiting for, by node.
-func (ld *Leader) Waits() map[string]string {
+// FenceWaits returns what each open fence is waiting for, by node.
+func (ld *Leader) FenceWaits() map[string]string {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
 	return maps.Clone(ld.mu.why)

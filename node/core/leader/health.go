@@ -23,7 +23,7 @@ const (
 
 // health tracks the condition of the nodes that hold a lease. The zero value is ready to use.
 type health struct {
-	failures status.Spells
+	failures status.FailureTracker
 	progress logProgress
 }
 
@@ -53,9 +53,9 @@ func (ld *Leader) Watch(r lease.Renewal) {
 	now := ld.Clock.Now()
 	note := func(what string, wrong bool, why string) {
 		if name := r.Node + " " + what; wrong {
-			ld.health.failures.Bad(name, why, now)
+			ld.health.failures.Fail(name, why, now)
 		} else {
-			ld.health.failures.Good(name)
+			ld.health.failures.Clear(name)
 		}
 	}
 	note("log", ld.health.progress.behind(r.Node, r.Applied, ld.Cluster().Index()), "")
@@ -65,15 +65,15 @@ func (ld *Leader) Watch(r lease.Renewal) {
 	}
 }
 
-// Ills returns the persistent problems of nodes, by node name.
-func (ld *Leader) Ills() map[string]status.NodeHealth {
+// NodeHealth returns the persistent problems of nodes, by node name.
+func (ld *Leader) NodeHealth() map[string]status.NodeHealth {
 	out := map[string]status.NodeHealth{}
 	for _, l := range ld.health.failures.List(ld.Clock.Now(), outOfServiceAfter) {
 		node, what, _ := strings.Cut(l.Name, " ")
 		x := out[node]
 		switch {
 		case what != "log":
-			x.Workers = append(x.Workers, status.Lasting{Name: what, Why: l.Why, For: l.For})
+			x.Workers = append(x.Workers, status.Failure{Name: what, Why: l.Why, For: l.For})
 		case l.For >= laggingAfter:
 			x.Behind = l.For
 		}
@@ -85,7 +85,7 @@ func (ld *Leader) Ills() map[string]status.NodeHealth {
 // resetHealth discards the observations of an earlier term. It is called when this node becomes the
 // leader.
 func (ld *Leader) resetHealth() {
-	ld.health.failures.Only(nil)
+	ld.health.failures.Retain(nil)
 	ld.health.progress.mu.Lock()
 	defer ld.health.progress.mu.Unlock()
 	clear(ld.health.progress.want)

@@ -17,7 +17,7 @@ func TestLaggingNodes(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3", "n4")
-	ld := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft})
+	ld := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft})
 	start := h.Cluster().Index()
 	for range 100 { // 20 s
 		clock.Step(200 * time.Millisecond)
@@ -26,7 +26,7 @@ func TestLaggingNodes(t *testing.T) {
 		ld.Watch(lease.Renewal{Node: "n2", Applied: h.Cluster().Index() - 1, Workers: workers})
 		ld.Watch(lease.Renewal{Node: "n3", Applied: start, Workers: workers})
 	}
-	ills := ld.Ills()
+	ills := ld.NodeHealth()
 	if ills["n2"].Behind != 0 || ills["n3"].Behind < 19*time.Second {
 		t.Errorf("behind: %+v", ills)
 	}
@@ -38,7 +38,7 @@ func TestLaggingNodes(t *testing.T) {
 		clock.Step(200 * time.Millisecond)
 		ld.Watch(lease.Renewal{Node: "n3", Applied: start})
 	}
-	if ills := ld.Ills(); ills["n3"].Behind < 19*time.Second {
+	if ills := ld.NodeHealth(); ills["n3"].Behind < 19*time.Second {
 		t.Errorf("behind, and nothing new is committed: %+v", ills)
 	}
 }

@@ -23,9 +23,9 @@ import (
 
 // Leader runs the leader's tasks whenever this node leads.
 type Leader struct {
-	Needs
-	ctx        context.Context // canceled when the control process stops
-	stuckTasks status.Spells   // tasks that are slow or blocked
+	Deps
+	ctx        context.Context       // canceled when the control process stops
+	stuckTasks status.FailureTracker // tasks that are slow or blocked
 	health     health
 
 	mu struct {
@@ -38,8 +38,8 @@ type Leader struct {
 	}
 }
 
-// Needs holds the dependencies of a Leader.
-type Needs struct {
+// Deps holds the dependencies of a Leader.
+type Deps struct {
 	localnode.Base
 	Raft  *raftlog.Node
 	Table *lease.Table // what the members report with each renewal
@@ -69,7 +69,7 @@ type Votes interface {
 
 // New returns the Leader of a node. It does nothing until Run is called, and then acts whenever the
 // node leads.
-func New(ctx context.Context, n Needs) *Leader { return &Leader{Needs: n, ctx: ctx} }
+func New(ctx context.Context, n Deps) *Leader { return &Leader{Deps: n, ctx: ctx} }
 
 // Run performs the leader's tasks whenever this node leads.
 func (ld *Leader) Run(ctx context.Context) {

@@ -12,11 +12,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// Lingers returns a node that has failed in a lockspace of our own lock manager and whose
+// UnexpiredLockHolder returns a node that has failed in a lockspace of our own lock manager and whose
 // applications may still be running under their locks, or "" if there is none. They may run until
 // the node's lease has expired and dlm.Grace has passed, regardless of how the node was fenced.
 // Kernel lockspaces protect only data on disks, so a fence is enough for them.
-func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
+func (ld *Leader) UnexpiredLockHolder(v machines.View, sp *lockspace.Space) string {
 	name, own := lockspace.OwnName(sp.Name)
 	if !own || mutation.Off(mutation.LockWaitsForLease) {
 		return ""
@@ -37,11 +37,11 @@ func (ld *Leader) Lingers(v machines.View, sp *lockspace.Space) string {
 	return ""
 }
 
-// Writes returns an inactive node that may still write to the volume group whose locks are in the
+// UnfencedWriter returns an inactive node that may still write to the volume group whose locks are in the
 // given lockspace, because the node served a volume from that group (see UnexpiredLockHolder). It
 // returns "" if there is none. If the node was the only member of the lockspace, the lockspace
 // disappeared with it, and no node may create it again yet.
-func (ld *Leader) Writes(v machines.View, space string) string {
+func (ld *Leader) UnfencedWriter(v machines.View, space string) string {
 	name, own := lockspace.OwnName(space)
 	if !own {
 		return ""

@@ -40,12 +40,12 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
 	base := h.Base()
 	base.Config.Lease.TTL = config.Duration(ttl)
-	m := New(t.Context(), Needs{Base: base, Raft: h.Raft, Table: lease.NewTable(detect.Default(ttl), clock)})
+	m := New(t.Context(), Deps{Base: base, Raft: h.Raft, Table: lease.NewTable(detect.Default(ttl), clock)})
 	m.Table.Lead()
 	lingers := func(space string) (node string) {
 		h.Cluster().Read(func(v machines.View) {
 			if sp := v.Locks.State().Spaces[space]; sp != nil {
-				node = m.Lingers(v, sp)
+				node = m.UnexpiredLockHolder(v, sp)
 			}
 		})
 		return node
@@ -57,7 +57,7 @@ func TestOwnLocksWaitForTheLease(t *testing.T) {
 			localnodetest.Must(t, h.Raft, lockspace.Join{Member: lockspace.Member{Node: n, Incarnation: 1, Space: space}})
 		}
 	}
-	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: 1}, h.Raft.Term(), nil)
+	m.Table.RecordRenewal(lease.Renewal{Node: "n2", Incarnation: 1}, h.Raft.Term(), nil)
 	rec, _ := m.Record("n2")
 	localnodetest.Must(t, h.Raft, members.Evict{Now: time.Unix(1, 0), Node: "n2", Incarnation: 1, BootID: rec.BootID,
 		Reason: "an operator wants it fenced"})

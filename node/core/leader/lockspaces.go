@@ -25,7 +25,7 @@ func (ld *Leader) pendingLockspaceStops() map[string][]string {
 	out, leases := map[string][]string{}, ld.Table.Leases()
 	ld.Cluster().Read(func(v machines.View) {
 		for _, sp := range v.Locks.State().Spaces {
-			if sp.Started != 0 || ld.Lingers(v, sp) != "" {
+			if sp.Started != 0 || ld.UnexpiredLockHolder(v, sp) != "" {
 				continue
 			}
 			_, own := lockspace.OwnName(sp.Name)

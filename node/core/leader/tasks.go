@@ -33,20 +33,20 @@ func (ld *Leader) tasks(termCtx context.Context, term uint64) []Task {
 	return append([]Task{
 		{"evict lost nodes", often, 0, func(context.Context) { ld.evictLost(termCtx, term) }},
 		{"fence evicted nodes", often, 5 * ttl, func(ctx context.Context) { ld.advanceFences(ctx, &open) }},
-		{"update the voters", Seldom, 15 * time.Second, func(ctx context.Context) { ld.updateVoters(ctx, &plan) }},
-		{"place volumes", Seldom, 5 * ttl, func(ctx context.Context) { ld.maintainVolumes(ctx, &vols) }},
-		{"erase deleted volumes", Seldom, 5 * ttl, func(ctx context.Context) { ld.eraseDeleted(ctx, &kept) }},
-		{"evict nodes that block a lockspace", Seldom, 5 * ttl,
+		{"update the voters", SlowInterval, 15 * time.Second, func(ctx context.Context) { ld.updateVoters(ctx, &plan) }},
+		{"place volumes", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.maintainVolumes(ctx, &vols) }},
+		{"erase deleted volumes", SlowInterval, 5 * ttl, func(ctx context.Context) { ld.eraseDeleted(ctx, &kept) }},
+		{"evict nodes that block a lockspace", SlowInterval, 5 * ttl,
 			func(ctx context.Context) { ld.evictLockspaceBlockers(ctx, term) }},
 	}, ld.Duties...)
 }
 
 // runTask runs a task periodically until ctx is canceled.
 func (ld *Leader) runTask(ctx context.Context, d Task) {
-	defer ld.stuckTasks.Good(d.Name)
+	defer ld.stuckTasks.Clear(d.Name)
 	runEvery(ctx, d.Every, func() {
 		began := ld.Clock.Now()
-		first := ld.stuckTasks.Bad(d.Name, "", began) // cleared when a round finishes in time
+		first := ld.stuckTasks.Fail(d.Name, "", began) // cleared when a round finishes in time
 		rctx, cancel := ctx, context.CancelFunc(func() {})
 		if d.Limit > 0 {
 			rctx, cancel = context.WithTimeout(ctx, d.Limit)
@@ -55,7 +55,7 @@ func (ld *Leader) runTask(ctx context.Context, d Task) {
 		cancel()
 		switch took := ld.Clock.Now().Sub(began); {
 		case took < slowRound:
-			ld.stuckTasks.Good(d.Name)
+			ld.stuckTasks.Clear(d.Name)
 		case first: // log once, not on every retry
 			ld.Log.Warn("leader task is slow", zap.String("duty", d.Name), zap.Duration("took", took))
 		}
@@ -70,7 +70,7 @@ func (ld *Leader) checkLeases(ctx context.Context) {
 			ld.Log.Warn("leader process stalled; lease renewals missed during the stall will not cause evictions",
 				zap.Duration("late", late))
 		}
-		ld.Table.Judge(ld.Self().Node, ld.Active())
+		ld.Table.CheckLeases(ld.Self().Node, ld.Active())
 	})
 }
 
@@ -91,8 +91,8 @@ func runEvery(ctx context.Context, d time.Duration, f func()) {
 }
 
 const (
-	// Seldom is the interval of tasks that are not urgent.
-	Seldom = 500 * time.Millisecond
+	// SlowInterval is the interval of tasks that are not urgent.
+	SlowInterval = 500 * time.Millisecond
 	// slowRound is the duration from which a round counts as slow. A round takes less unless
 	// something unusual blocks it.
 	slowRound = 500 * time.Millisecond
@@ -100,5 +100,7 @@ const (
 	stuckAfter = 10 * time.Second
 )
 
-// Hanging returns the tasks that have made no progress for stuckAfter.
-func (ld *Leader) Hanging() []status.Lasting { return ld.stuckTasks.List(ld.Clock.Now(), stuckAfter) }
+// StuckTasks returns the tasks that have made no progress for stuckAfter.
+func (ld *Leader) StuckTasks() []status.Failure {
+	return ld.stuckTasks.List(ld.Clock.Now(), stuckAfter)
+}

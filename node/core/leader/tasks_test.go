@@ -22,7 +22,7 @@ import (
 // after it has hung for long enough.
 func TestStuckTaskDoesNotBlockOthers(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
-	m := New(t.Context(), Needs{Base: localnode.Base{Clock: clock, Log: zap.NewNop()}})
+	m := New(t.Context(), Deps{Base: localnode.Base{Clock: clock, Log: zap.NewNop()}})
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -71,7 +71,7 @@ func TestStalledLeaderDoesNotEvictForALockspace(t *testing.T) {
 	clock := env.NewManual(env.Boot(time.Hour))
 	h := localnodetest.Lead(t, t.TempDir(), clock)
 	localnodetest.Populate(t, h.Raft, "n2", "n3")
-	m := New(t.Context(), Needs{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
+	m := New(t.Context(), Deps{Base: h.Base(), Raft: h.Raft, Table: lease.NewTable(detect.Default(3*time.Second), clock)})
 	m.Table.Lead()
 	in := func(n string) lockspace.Member { return lockspace.Member{Node: n, Incarnation: 1, Space: "fs"} }
 	seq := func() (s uint64) {

@@ -15,18 +15,18 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
-// Spots returns the leader's view of the storage nodes and the volumes.
-func (ld *Leader) Spots() ([]placement.Spot, map[string]*storage.Volume) {
+// StorageNodes returns the leader's view of the storage nodes and the volumes.
+func (ld *Leader) StorageNodes() ([]placement.StorageNode, map[string]*storage.Volume) {
 	nodes := ld.nodesWithoutLoad()
 	var vols map[string]*storage.Volume
 	ld.Cluster().Read(func(v machines.View) { vols = v.Storage.Shared().Volumes })
-	return placement.Spots(nodes, vols), vols
+	return placement.StorageNodes(nodes, vols), vols
 }
 
 // nodesWithoutLoad returns the storage nodes without accounting for the volumes on them.
-func (ld *Leader) nodesWithoutLoad() map[string]placement.Spot {
+func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 	leases := ld.Table.Leases()
-	nodes := map[string]placement.Spot{}
+	nodes := map[string]placement.StorageNode{}
 	now := ld.Clock.Now()
 	ld.mu.Lock()
 	draining := ld.mu.draining
@@ -36,7 +36,7 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.Spot {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(ipc.Storage)]
 				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
-				s := placement.Spot{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
+				s := placement.StorageNode{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
 				if leases[r.Name].Left > 0 {
 					s.Sessions = leases[r.Name].Sessions
@@ -70,7 +70,7 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	}
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
-	spots, vols := ld.Spots()
+	spots, vols := ld.StorageNodes()
 	for _, c := range t.Next(now, vols, spots) {
 		cctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
 		_, err := ld.Apply(cctx, c)

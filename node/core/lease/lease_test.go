@@ -325,7 +325,7 @@ func TestLateRenewalIsIgnored(t *testing.T) {
 	tb := NewTable(detect.Default(time.Second), env.NewManual(env.Boot(time.Hour)))
 	tb.Lead()
 	say := func(sent env.Boot, state string) bool {
-		_, ok := tb.Heard(Renewal{Node: "n1", Incarnation: 1, Sent: sent,
+		_, ok := tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 1, Sent: sent,
 			Volumes: []ipc.VolumeReport{{UUID: "a", State: state}}}, 1, nil)
 		return ok
 	}
@@ -394,7 +394,7 @@ func TestPendingRenewalPreventsEviction(t *testing.T) {
 	for range 100 { // 5 s
 		clock.Step(cfg.Tick)
 		tb.Tick()
-		tb.Asks(Renewal{Node: "n1", Incarnation: 1})
+		tb.RecordArrival(Renewal{Node: "n1", Incarnation: 1})
 		for _, l := range tb.lost("n0", ms) {
 			if l.Node != "n2" {
 				t.Fatalf("%s is accused while its renewals wait", l.Node)
@@ -428,14 +428,14 @@ func TestOnlyTheAdmittedBootRenews(t *testing.T) {
 		tb := NewTable(cfg, clock)
 		tb.Lead()
 		ms := []detect.Member{{Node: "n1", Incarnation: 1, BootID: "b"}, {Node: "n2", Incarnation: 1, BootID: "old"}}
-		tb.Heard(Renewal{Node: "n2", Incarnation: 1, BootID: "old"}, 1, []string{"n1"})
+		tb.RecordRenewal(Renewal{Node: "n2", Incarnation: 1, BootID: "old"}, 1, []string{"n1"})
 
 		var lost []detect.Lost
 		for range 5 * cfg.TTL / cfg.Tick {
 			clock.Step(cfg.Tick)
 			tb.Tick()
-			tb.Heard(Renewal{Node: "n1", Incarnation: 1, BootID: "b"}, 1, []string{"n1"})
-			tb.Asks(next)
+			tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 1, BootID: "b"}, 1, []string{"n1"})
+			tb.RecordArrival(next)
 			if lost = tb.lost("n1", ms); len(lost) > 0 {
 				break
 			}
@@ -464,7 +464,7 @@ func TestRebootedNodesDoNotIsolateTheLeader(t *testing.T) {
 			tb.Tick()
 			for _, m := range ms {
 				if asks {
-					tb.Asks(Renewal{Node: m.Node, Incarnation: 1, BootID: "new"})
+					tb.RecordArrival(Renewal{Node: m.Node, Incarnation: 1, BootID: "new"})
 				}
 			}
 			if lost = tb.lost("n1", ms); len(lost) > 0 {
@@ -487,7 +487,7 @@ func TestALongerLeaseIsGivenFirst(t *testing.T) {
 	m := detect.Member{Node: "n1", Incarnation: 1, Lease: 10 * time.Second}
 	after := func(d time.Duration) bool {
 		clock.Step(d)
-		tb.Heard(Renewal{Node: "n1", Incarnation: 1}, 1, nil)
+		tb.RecordRenewal(Renewal{Node: "n1", Incarnation: 1}, 1, nil)
 		return tb.Restarted(m)
 	}
 	if !after(time.Minute) {

@@ -12,9 +12,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
 )
 
-// Witness probes nodes whose leases are running out, when the leader requests that in a grant. The
+// Prober probes nodes whose leases are running out, when the leader requests that in a grant. The
 // next renewal reports the results.
-type Witness struct {
+type Prober struct {
 	Clock    env.Clock
 	Context  context.Context
 	Patience time.Duration // dial timeout, and how long a result is reused
@@ -32,8 +32,8 @@ type probeResult struct {
 	at    env.Boot
 }
 
-// Look dials each of the nodes, unless a dial is in progress or has finished recently.
-func (w *Witness) Look(nodes []string) {
+// Probe dials each of the nodes, unless a dial is in progress or has finished recently.
+func (w *Prober) Probe(nodes []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range nodes {
@@ -59,10 +59,10 @@ func (w *Witness) Look(nodes []string) {
 }
 
 // Wait returns when all dials have finished. Call it after Context is canceled.
-func (w *Witness) Wait() { w.wg.Wait() }
+func (w *Prober) Wait() { w.wg.Wait() }
 
 // Fresh returns the results that are recent enough to report.
-func (w *Witness) Fresh() map[string]detect.Reach {
+func (w *Prober) Fresh() map[string]detect.Reach {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var out map[string]detect.Reach

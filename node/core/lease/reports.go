@@ -7,8 +7,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// Room is a node's report of its disk space.
-type Room struct {
+// DiskSpace is a node's report of its disk space.
+type DiskSpace struct {
 	Volumes api.Space `json:"volumes,omitzero"` // where volume replicas are stored
 	Data    api.Space `json:"data,omitzero"`    // data_dir, which holds the Raft log
 	// Largest is the maximum size of a file in the volume directory, or 0 if it is unknown.
@@ -35,7 +35,7 @@ type Unreached struct {
 // Keys is a node's report about the cluster keys that it holds.
 type Keys struct {
 	Own          string    `json:"own,omitempty"`     // ID of its certificate's key (members.Record.Key)
-	Ends         time.Time `json:"ends,omitzero"`     // expiry of its certificate
+	Expires      time.Time `json:"ends,omitzero"`     // expiry of its certificate
 	RenewalError string    `json:"trouble,omitempty"` // why the certificate is not being renewed
 	// Change and Phase show the node's progress in a key rotation (identity.Change).
 	Change uint64 `json:"change,omitempty"`
@@ -48,11 +48,11 @@ type Unfence struct {
 	Error   string   `json:"error,omitempty"`
 }
 
-// Said returns a node's latest report for the feature named noun. It returns false if there is no
+// FeatureReport returns a node's latest report for the feature named noun. It returns false if there is no
 // report or the report cannot be decoded.
-func Said[T any](s Seen, noun string) (T, bool) {
+func FeatureReport[T any](s Seen, noun string) (T, bool) {
 	var v, none T
-	if json.Unmarshal(s.Renewal.Said[noun], &v) != nil {
+	if json.Unmarshal(s.Renewal.Reports[noun], &v) != nil {
 		return none, false
 	}
 	return v, true

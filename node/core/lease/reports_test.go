@@ -10,9 +10,9 @@ import (
 func TestFeatureReports(t *testing.T) {
 	t.Parallel()
 	type disk struct{ Attached []string }
-	r := Renewal{Said: map[string]json.RawMessage{"portals": json.RawMessage(`3`)}}
-	r.Said.Say("disks", disk{[]string{"a", "b"}})
-	r.Said.Say("services", nil)
+	r := Renewal{Reports: map[string]json.RawMessage{"portals": json.RawMessage(`3`)}}
+	r.Reports.Add("disks", disk{[]string{"a", "b"}})
+	r.Reports.Add("services", nil)
 
 	b, err := json.Marshal(r)
 	if err != nil {
@@ -22,16 +22,16 @@ func TestFeatureReports(t *testing.T) {
 	if err := json.Unmarshal(b, &s.Renewal); err != nil {
 		t.Fatal(err)
 	}
-	if d, ok := Said[disk](s, "disks"); !ok || len(d.Attached) != 2 || d.Attached[1] != "b" {
+	if d, ok := FeatureReport[disk](s, "disks"); !ok || len(d.Attached) != 2 || d.Attached[1] != "b" {
 		t.Errorf("of disks: %+v, %v", d, ok)
 	}
-	if n, ok := Said[int](s, "portals"); !ok || n != 3 {
+	if n, ok := FeatureReport[int](s, "portals"); !ok || n != 3 {
 		t.Errorf("of portals: %d, %v", n, ok)
 	}
-	if _, ok := Said[disk](s, "services"); ok {
+	if _, ok := FeatureReport[disk](s, "services"); ok {
 		t.Error("something was said of services")
 	}
-	if d, ok := Said[disk](s, "portals"); ok {
+	if d, ok := FeatureReport[disk](s, "portals"); ok {
 		t.Errorf("a number was understood as %+v", d)
 	}
 }

@@ -57,7 +57,7 @@ type Renewal struct {
 	// Addresses are the node's current addresses.
 	Addresses members.Addresses `json:"addresses,omitzero"`
 	Space     int64             `json:"space,omitempty"` // free bytes for volume replicas
-	Room      Room              `json:"room,omitzero"`
+	Room      DiskSpace         `json:"room,omitzero"`
 	Mounts    []string          `json:"mounts,omitempty"` // lock tables of the mounted shared GFS2 filesystems
 	// Stay announces that no control process will renew the lease for a while (members.Extend).
 	Stay bool `json:"stay,omitempty"`
@@ -72,20 +72,20 @@ type Renewal struct {
 	Arbiter uint64 `json:"arbiter,omitempty"`
 	Keys    Keys   `json:"keys,omitzero"`
 	Clock   int64  `json:"clock,omitempty"` // the node's wall clock, in Unix seconds
-	// Said holds the node's reports for other features, by feature name (feature.Feature).
-	Said ipc.Said `json:"said,omitempty"`
+	// Reports holds the node's reports for other features, by feature name (feature.Feature).
+	Reports ipc.FeatureReports `json:"said,omitempty"`
 }
 
 // toDelta replaces Volumes and Sessions with the changes that the leader has not received yet.
 func (r *Renewal) toDelta(told *ipc.Lists) {
-	r.VolumeChanges, r.SessionChanges = told.Tell(r.Volumes, r.Sessions)
+	r.VolumeChanges, r.SessionChanges = told.Encode(r.Volumes, r.Sessions)
 	r.Volumes, r.Sessions = nil, nil
 }
 
 // fromDelta reverses toDelta. It rebuilds Volumes and Sessions from the changes.
 func (r *Renewal) fromDelta(heard *ipc.Lists) (err error) {
 	if r.VolumeChanges != nil && r.SessionChanges != nil {
-		r.Volumes, r.Sessions, err = heard.Hear(r.VolumeChanges, r.SessionChanges)
+		r.Volumes, r.Sessions, err = heard.Decode(r.VolumeChanges, r.SessionChanges)
 		r.VolumeChanges, r.SessionChanges = nil, nil
 	}
 	return err

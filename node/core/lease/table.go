@@ -57,9 +57,9 @@ func NewTable(cfg detect.Config, clock env.Clock) *Table {
 		evicting: map[NodeIncarnation]bool{}, resigned: map[string]env.Boot{}}
 }
 
-// Heard records a renewal that the leader of term is about to grant. It returns the node's previous
+// RecordRenewal records a renewal that the leader of term is about to grant. It returns the node's previous
 // replica reports. If ok is false, the renewal must not be granted.
-func (t *Table) Heard(r Renewal, term uint64, voters []string) (before []ipc.VolumeReport, ok bool) {
+func (t *Table) RecordRenewal(r Renewal, term uint64, voters []string) (before []ipc.VolumeReport, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.clock.Now()
@@ -106,8 +106,8 @@ func (t *Table) Lead() {
 	clear(t.evicting)
 }
 
-// Asks records a renewal that is waiting for this node to verify its leadership.
-func (t *Table) Asks(r Renewal) {
+// RecordArrival records a renewal that is waiting for this node to verify its leadership.
+func (t *Table) RecordArrival(r Renewal) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.arrivedAt[NodeIncarnation{r.Node, r.Incarnation, r.BootID}] = t.clock.Now()
@@ -129,8 +129,8 @@ func (t *Table) Suspect(node string) bool {
 	return ok
 }
 
-// LooksFor returns the suspects that node should probe.
-func (t *Table) LooksFor(node string) (out []string) {
+// SuspectsToProbe returns the suspects that node should probe.
+func (t *Table) SuspectsToProbe(node string) (out []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for s, who := range t.probers {
@@ -141,8 +141,8 @@ func (t *Table) LooksFor(node string) (out []string) {
 	return out
 }
 
-// Words returns the latest results of probing node, keyed by the reporting node.
-func (t *Table) Words(node string) map[string]detect.Reach {
+// ProbeResults returns the latest results of probing node, keyed by the reporting node.
+func (t *Table) ProbeResults(node string) map[string]detect.Reach {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := map[string]detect.Reach{}
@@ -154,8 +154,8 @@ func (t *Table) Words(node string) map[string]detect.Reach {
 	return out
 }
 
-// Led returns how long this node has been the leader.
-func (t *Table) Led() time.Duration {
+// TimeAsLeader returns how long this node has been the leader.
+func (t *Table) TimeAsLeader() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.clock.Now().Sub(t.since)
@@ -168,9 +168,9 @@ func (t *Table) Tick() time.Duration {
 	return t.t.Tick(t.clock.Now())
 }
 
-// Judge checks the members' leases. It determines which members are lost and which members the
+// CheckLeases checks the members' leases. It determines which members are lost and which members the
 // others should probe.
-func (t *Table) Judge(leader string, ms []detect.Member) {
+func (t *Table) CheckLeases(leader string, ms []detect.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lostMembers = t.lost(leader, ms)

@@ -22,20 +22,20 @@ func TestNoLeaseDuringEviction(t *testing.T) {
 		for range 2 * cfg.TTL / cfg.Tick {
 			clock.Step(cfg.Tick)
 			tb.Tick()
-			tb.Judge("n0", []detect.Member{n1})
+			tb.CheckLeases("n0", []detect.Member{n1})
 		}
 		if l := tb.Lost(); len(l) != 1 || l[0].Node != "n1" {
 			t.Fatalf("accused: %v", l)
 		}
 	}
-	granted := func() bool { _, ok := tb.Heard(r, 1, nil); return ok }
+	granted := func() bool { _, ok := tb.RecordRenewal(r, 1, nil); return ok }
 
 	silence()
 	if !granted() || tb.BeginEviction(n1) {
 		t.Fatal("condemned although it has renewed")
 	}
 	silence()
-	if tb.Asks(r); tb.BeginEviction(n1) {
+	if tb.RecordArrival(r); tb.BeginEviction(n1) {
 		t.Fatal("condemned while its request waits for us")
 	}
 	silence()

@@ -140,8 +140,8 @@ func (b *Base) ToLeader(ctx context.Context, path string, body any, here func() 
 	return err
 }
 
-// KnowsNobody reports whether the local cluster state is still empty.
-func (b *Base) KnowsNobody() bool {
+// StateIsEmpty reports whether the local cluster state is still empty.
+func (b *Base) StateIsEmpty() bool {
 	var uuid string
 	b.Cluster().Read(func(v machines.View) { _, uuid, _, _ = v.Members.Cluster() })
 	return uuid == ""

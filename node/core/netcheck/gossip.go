@@ -15,7 +15,7 @@ import (
 // Gossip runs memberlist as a source of hints. Its findings are only logged and shown as events.
 // Leases decide whether a node is alive, because memberlist reported 188 false deaths for a busy
 // process. A failed start is retried indefinitely, since nothing depends on gossip.
-func (re *Reach) Gossip(ctx context.Context) {
+func (re *Checker) Gossip(ctx context.Context) {
 	id, a := re.ID.Get(), re.Advertised()
 	var g *gossip.Gossip
 	for {
@@ -70,7 +70,7 @@ func (re *Reach) Gossip(ctx context.Context) {
 }
 
 // gossipPeers returns the gossip addresses of the other members.
-func (re *Reach) gossipPeers() []string {
+func (re *Checker) gossipPeers() []string {
 	var out []string
 	re.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {

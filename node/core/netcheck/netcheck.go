@@ -11,8 +11,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// Reach probes the ports of the other members.
-type Reach struct {
+// Checker probes the ports of the other members.
+type Checker struct {
 	localnode.Base
 	ID    *identity.Keeper
 	Mux   *raftlog.Mux
@@ -21,5 +21,5 @@ type Reach struct {
 	NewKeys    <-chan struct{}
 	Advertised func() members.Addresses // this node's advertised addresses
 
-	ports status.Spells // unreachable ports of other nodes
+	ports status.FailureTracker // unreachable ports of other nodes
 }

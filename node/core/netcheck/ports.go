@@ -64,9 +64,9 @@ func portsOf(st *storage.State, r *members.Record) []lease.Port {
 	return slices.DeleteFunc(out, func(p lease.Port) bool { return p.Address == "" })
 }
 
-// TryPorts probes ports periodically. The leader probes those of every other member, and a follower
+// ProbePorts probes ports periodically. The leader probes those of every other member, and a follower
 // probes the leader's.
-func (re *Reach) TryPorts(ctx context.Context) {
+func (re *Checker) ProbePorts(ctx context.Context) {
 	for re.Clock.Sleep(ctx, probeInterval) == nil {
 		lead, us := re.Leader()
 		var ports []lease.Port
@@ -88,20 +88,20 @@ func (re *Reach) TryPorts(ctx context.Context) {
 				defer cancel()
 				began := re.Clock.Now()
 				if err := re.probe(tctx, p); err != nil && ctx.Err() == nil {
-					re.ports.Bad(portKey(p), reason(err), began)
+					re.ports.Fail(portKey(p), reason(err), began)
 				} else {
-					re.ports.Good(portKey(p))
+					re.ports.Clear(portKey(p))
 				}
 			})
 		}
 		wg.Wait()
-		re.ports.Only(append(names, re.gossipKeys()...))
+		re.ports.Retain(append(names, re.gossipKeys()...))
 	}
 }
 
 // probe connects to a port as a real client would, and closes the connection before it causes work
 // for the peer.
-func (re *Reach) probe(ctx context.Context, p lease.Port) error {
+func (re *Checker) probe(ctx context.Context, p lease.Port) error {
 	switch p.What {
 	case "raft":
 		_, c, err := re.Mux.Dial(ctx, p.Address, raftlog.ALPNProbe, p.Node)
@@ -140,20 +140,20 @@ func reason(err error) string {
 }
 
 // recordGossip records which nodes respond to gossip. Memberlist already probes every node.
-func (re *Reach) recordGossip(alive []gossip.Peer) {
+func (re *Checker) recordGossip(alive []gossip.Peer) {
 	now := re.Clock.Now()
 	for _, k := range re.gossipKeys() {
 		p := portFrom(k)
 		if slices.ContainsFunc(alive, func(a gossip.Peer) bool { return a.Node == p.Node }) {
-			re.ports.Good(k)
+			re.ports.Clear(k)
 		} else {
-			re.ports.Bad(k, "no response", now)
+			re.ports.Fail(k, "no response", now)
 		}
 	}
 }
 
 // gossipKeys returns the port keys of the other members' gossip ports.
-func (re *Reach) gossipKeys() (out []string) {
+func (re *Checker) gossipKeys() (out []string) {
 	re.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Name != re.Files.ID.Name && r.Addresses.Gossip != "" {
@@ -173,7 +173,7 @@ func portFrom(key string) (p lease.Port) {
 }
 
 // Unreached returns the ports that this node has been unable to reach for some time.
-func (re *Reach) Unreached() (out []lease.Unreached) {
+func (re *Checker) Unreached() (out []lease.Unreached) {
 	for _, l := range re.ports.List(re.Clock.Now(), unreachableAfter) {
 		if p := portFrom(l.Name); p.What != "gossip" || l.For >= gossipUnreachableAfter {
 			out = append(out, lease.Unreached{Port: p, Why: l.Why})

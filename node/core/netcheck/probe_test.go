@@ -14,7 +14,7 @@ func TestPortsAreProbed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &Reach{}
+	m := &Checker{}
 	p := lease.Port{Node: "n2", What: "replica", Address: l.Addr().String()}
 	if err := m.probe(t.Context(), p); err != nil {
 		t.Errorf("it listens: %v", err)

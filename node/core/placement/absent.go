@@ -11,8 +11,8 @@ import (
 // include the nodes that are down. It returns the nodes that create their replica now, primary
 // first, and the nodes that get their replica when they return. It uses a node that is down only if
 // the node is in given, or if no online node is left.
-func ChooseAtLeast(spots []Spot, given []string, n, least int, size int64) (now, absent []string, err error) {
-	var down []Spot
+func ChooseAtLeast(spots []StorageNode, given []string, n, least int, size int64) (now, absent []string, err error) {
+	var down []StorageNode
 	present := slices.Clone(given)
 	for _, s := range spots {
 		switch i := slices.Index(present, s.Node); {
@@ -27,7 +27,7 @@ func ChooseAtLeast(spots []Spot, given []string, n, least int, size int64) (now,
 	if _, err := Choose(spots, given, min(len(given), n), size); err != nil {
 		return nil, nil, err
 	}
-	slices.SortStableFunc(down, func(a, b Spot) int { return cmp.Compare(a.Bytes, b.Bytes) })
+	slices.SortStableFunc(down, func(a, b StorageNode) int { return cmp.Compare(a.Bytes, b.Bytes) })
 	for n-len(absent) >= least {
 		if now, err = Choose(spots, present, n-len(absent), size); err == nil {
 			return now, absent, nil

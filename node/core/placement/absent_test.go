@@ -29,12 +29,12 @@ func TestChooseAtLeast(t *testing.T) {
 		{"a b d", "c", "a b c d", 2, 1, "usage "},
 		{"a b", "c", "x", 2, 1, "not_found "},
 	} {
-		var spots []Spot
+		var spots []StorageNode
 		for _, node := range strings.Fields(c.online) {
-			spots = append(spots, Spot{Node: node, Online: true, Largest: 100})
+			spots = append(spots, StorageNode{Node: node, Online: true, Largest: 100})
 		}
 		for _, node := range strings.Fields(c.down) {
-			spots = append(spots, Spot{Node: node})
+			spots = append(spots, StorageNode{Node: node})
 		}
 		now, absent, err := ChooseAtLeast(spots, strings.Fields(c.given), 3, c.least, c.size)
 		got := fmt.Sprint(now, absent)

@@ -9,7 +9,7 @@ import (
 // Capacity returns the number of online nodes, how many bytes they can still store with n replicas,
 // and the largest file that n of them can hold. The largest file is math.MaxInt64 if no limit is
 // known.
-func Capacity(spots []Spot, n int) (online int, free, largest int64) {
+func Capacity(spots []StorageNode, n int) (online int, free, largest int64) {
 	var spaces, files []int64
 	var total int64
 	for _, s := range spots {

@@ -7,7 +7,7 @@ import (
 
 func TestCapacity(t *testing.T) {
 	t.Parallel()
-	spots := []Spot{
+	spots := []StorageNode{
 		{Node: "n1", Online: true, Space: 1000},
 		{Node: "n2", Online: true, Space: 100, Largest: 700},
 		{Node: "n3", Online: true, Space: 50, Largest: 500},

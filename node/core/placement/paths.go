@@ -10,13 +10,13 @@ import (
 
 // Stranded returns the hosts that have the volume attached and have a session with the node from,
 // but not with any of the nodes in to. Their I/O would hang if the volume moved to those nodes.
-func Stranded(v *storage.Volume, spots []Spot, from string, to ...string) (hosts []string) {
+func Stranded(v *storage.Volume, spots []StorageNode, from string, to ...string) (hosts []string) {
 	if v.Disk == nil {
 		return nil
 	}
 	for _, h := range v.Disk.Hosts {
 		loggedIn := func(node string) bool {
-			i := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == node })
+			i := slices.IndexFunc(spots, func(s StorageNode) bool { return s.Node == node })
 			return i >= 0 && slices.ContainsFunc(spots[i].Sessions, func(s api.Session) bool {
 				return s.Target == v.Disk.Target && strings.EqualFold(s.Initiator, h.Initiator)
 			})
@@ -30,7 +30,7 @@ func Stranded(v *storage.Volume, spots []Spot, from string, to ...string) (hosts
 
 // LastPathOf returns the attached hosts that have a session with node but not with any other node
 // that has an in-sync replica.
-func LastPathOf(v *storage.Volume, spots []Spot, node string) []string {
+func LastPathOf(v *storage.Volume, spots []StorageNode, node string) []string {
 	return Stranded(v, spots, node, othersInSync(v, node)...)
 }
 
@@ -41,7 +41,7 @@ func othersInSync(v *storage.Volume, node string) []string {
 // RefuseLastPath returns an error if removing the replica on node would leave an attached host
 // without a path. It returns nil for the last in-sync replica, because the state machine refuses
 // that removal with a more relevant error.
-func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
+func RefuseLastPath(v *storage.Volume, spots []StorageNode, node string) error {
 	hosts := LastPathOf(v, spots, node)
 	if len(hosts) == 0 || len(othersInSync(v, node)) == 0 {
 		return nil
@@ -53,7 +53,7 @@ func RefuseLastPath(v *storage.Volume, spots []Spot, node string) error {
 
 // BlockingHosts returns the attached hosts that hold up the replacement of the replica on old. It
 // returns nil until the new replica is in sync.
-func BlockingHosts(v *storage.Volume, spots []Spot, old string) []string {
+func BlockingHosts(v *storage.Volume, spots []StorageNode, old string) []string {
 	by := v.Replacing[old]
 	if !v.Config.InSync(by) {
 		return nil

@@ -34,7 +34,7 @@ func TestReplacementKeepsTheLastPath(t *testing.T) {
 		w.login(v, "iqn.web1", "n1")
 		w.login(v, "iqn.other", "n2")
 		w.run(time.Minute)
-		spots := Spots(w.online, w.vols)
+		spots := StorageNodes(w.online, w.vols)
 		if len(w.log) > 0 || !slices.Equal(BlockingHosts(v, spots, "n1"), []string{"web1"}) {
 			t.Errorf("%v: did %v, and waits for %v", isr, w.log, BlockingHosts(v, spots, "n1"))
 		}
@@ -42,7 +42,7 @@ func TestReplacementKeepsTheLastPath(t *testing.T) {
 			t.Errorf("%v: removing the last path: %v", isr, err)
 		}
 		w.login(v, "iqn.web1", "n2")
-		if err := RefuseLastPath(v, Spots(w.online, w.vols), "n1"); err != nil {
+		if err := RefuseLastPath(v, StorageNodes(w.online, w.vols), "n1"); err != nil {
 			t.Errorf("%v: removing one of two paths: %v", isr, err)
 		}
 		if w.run(time.Minute); v.Config.InSync("n1") {
@@ -75,11 +75,11 @@ func TestPrimariesStayReachable(t *testing.T) {
 		t.Errorf("balancing did %v", w.log)
 	}
 	a := w.vols["a"]
-	if to := Heir(a, Spots(w.online, w.vols)); to != "n2" {
+	if to := NextPrimary(a, StorageNodes(w.online, w.vols)); to != "n2" {
 		t.Errorf("without another path, the volume of a stopping node goes to %q", to)
 	}
 	w.login(a, "iqn.web1", "n3")
-	if to := Heir(a, Spots(w.online, w.vols)); to != "n3" {
+	if to := NextPrimary(a, StorageNodes(w.online, w.vols)); to != "n3" {
 		t.Errorf("with a path over n3, the volume goes to %q", to)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
-// Spot holds the properties of a storage node that placement needs.
-type Spot struct {
+// StorageNode holds the properties of a storage node that placement needs.
+type StorageNode struct {
 	Node      string
 	Online    bool  // holds its lease, serves storage and is not leaving
 	Starting  bool  // has a lease, but its storage worker is not running yet
@@ -30,8 +30,8 @@ type Spot struct {
 	Sessions  []api.Session // iSCSI sessions that the node has reported under its current lease
 }
 
-// Spots returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
-func Spots(nodes map[string]Spot, vols map[string]*storage.Volume) []Spot {
+// StorageNodes returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
+func StorageNodes(nodes map[string]StorageNode, vols map[string]*storage.Volume) []StorageNode {
 	out := maps.Clone(nodes)
 	for _, v := range vols {
 		for _, n := range v.Config.Members() {
@@ -44,16 +44,16 @@ func Spots(nodes map[string]Spot, vols map[string]*storage.Volume) []Spot {
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(out), func(a, b Spot) int { return strings.Compare(a.Node, b.Node) })
+	return slices.SortedFunc(maps.Values(out), func(a, b StorageNode) int { return strings.Compare(a.Node, b.Node) })
 }
 
 // Choose selects the nodes for n replicas of size bytes and returns them, primary first. The nodes
 // in given come first, in their order. The others are chosen from the online nodes, preferring
 // those with enough free space and then those that store the fewest bytes. If no node is given, the
 // primary is the chosen node that serves the fewest volumes.
-func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
+func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, error) {
 	for i, g := range given {
-		k := slices.IndexFunc(spots, func(s Spot) bool { return s.Node == g })
+		k := slices.IndexFunc(spots, func(s StorageNode) bool { return s.Node == g })
 		switch {
 		case k < 0:
 			return nil, api.Errorf(api.CodeNotFound, "clusteradm node list", "storage node %q not found", g)
@@ -67,8 +67,8 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 	if err := TooLarge(spots, given, size); err != nil {
 		return nil, err
 	}
-	rest := slices.DeleteFunc(slices.Clone(spots), func(s Spot) bool { return !s.Online || slices.Contains(given, s.Node) })
-	able := slices.DeleteFunc(slices.Clone(rest), func(s Spot) bool { return s.cannotHold(size) })
+	rest := slices.DeleteFunc(slices.Clone(spots), func(s StorageNode) bool { return !s.Online || slices.Contains(given, s.Node) })
+	able := slices.DeleteFunc(slices.Clone(rest), func(s StorageNode) bool { return s.cannotHold(size) })
 	if len(given)+len(able) < n && len(given)+len(rest) >= n {
 		return nil, TooLarge(rest, namesOf(rest), size)
 	}
@@ -82,17 +82,17 @@ func Choose(spots []Spot, given []string, n int, size int64) ([]string, error) {
 			"cannot place %d replicas: %d online storage nodes are required, but the cluster has %d", n, n, len(given)+len(rest)).
 			WithReason(api.ReasonNoNodes)
 	}
-	full := func(s Spot) int {
+	full := func(s StorageNode) int {
 		if s.Space != 0 && s.Space < size {
 			return 1
 		}
 		return 0
 	}
-	slices.SortStableFunc(rest, func(a, b Spot) int {
+	slices.SortStableFunc(rest, func(a, b StorageNode) int {
 		return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Bytes, b.Bytes), cmp.Compare(roughly(b.Space), roughly(a.Space)))
 	})
 	rest = rest[:n-len(given)]
-	slices.SortStableFunc(rest, func(a, b Spot) int { return cmp.Compare(a.Primaries, b.Primaries) })
+	slices.SortStableFunc(rest, func(a, b StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
 	out := slices.Clone(given)
 	for _, s := range rest {
 		out = append(out, s.Node)
@@ -107,10 +107,10 @@ func roughly(n int64) int64 {
 	return n >> low << low
 }
 
-// Heir returns the node that a volume's primary should move to, or "" if there is none. It chooses
+// NextPrimary returns the node that a volume's primary should move to, or "" if there is none. It chooses
 // the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
 // which every attached host has a path.
-func Heir(v *storage.Volume, spots []Spot) string {
+func NextPrimary(v *storage.Volume, spots []StorageNode) string {
 	if to := reachableNextPrimary(v, spots); to != "" {
 		return to
 	}
@@ -119,12 +119,12 @@ func Heir(v *storage.Volume, spots []Spot) string {
 
 // reachableNextPrimary is like NextPrimary, but returns "" rather than a node to which an attached
 // host has no path.
-func reachableNextPrimary(v *storage.Volume, spots []Spot) string {
+func reachableNextPrimary(v *storage.Volume, spots []StorageNode) string {
 	return nextPrimaryAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
 }
 
-func nextPrimaryAmong(v *storage.Volume, spots []Spot, eligible func(node string) bool) string {
-	var best *Spot
+func nextPrimaryAmong(v *storage.Volume, spots []StorageNode, eligible func(node string) bool) string {
+	var best *StorageNode
 	for i, s := range spots {
 		if s.Online && s.Node != v.Config.Primary && v.Config.InSync(s.Node) && (best == nil || s.Primaries < best.Primaries) &&
 			eligible(s.Node) {
@@ -166,7 +166,7 @@ type Planner struct {
 // Next returns the maintenance commands that are due, at most one per volume. They remove replicas
 // that have been replaced, clear primary preferences that are fulfilled or cannot be fulfilled, and
 // balance the primaries across the nodes.
-func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []Spot) (out []fsm.Command) {
+func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []StorageNode) (out []fsm.Command) {
 	if t.epochs == nil {
 		*t = Planner{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
 	}
@@ -205,7 +205,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []Sp
 	return out
 }
 
-func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []Spot) fsm.Command {
+func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNode) fsm.Command {
 	c := &v.Config
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
 		if by := v.Replacing[old]; !c.InSync(by) || len(LastPathOf(v, spots, old)) > 0 {
@@ -218,7 +218,7 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []Spot) fsm.
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}
 		}
 	}
-	gone := !slices.ContainsFunc(spots, func(s Spot) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
+	gone := !slices.ContainsFunc(spots, func(s StorageNode) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
 	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
 		(c.Preferred == c.Primary && still >= preferenceTime || gone && still >= Settle) {
 		return storage.VolumePrefer{UUID: c.UUID}
@@ -228,8 +228,8 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []Spot) fsm.
 
 // balance moves one primary from a busy node to a node that serves at least two fewer volumes,
 // choosing the largest difference. With a difference of one, the primary would move back and forth.
-func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
-	at := map[string]Spot{}
+func balance(vols map[string]*storage.Volume, spots []StorageNode) fsm.Command {
+	at := map[string]StorageNode{}
 	for _, s := range spots {
 		at[s.Node] = s
 	}
@@ -253,8 +253,8 @@ func balance(vols map[string]*storage.Volume, spots []Spot) fsm.Command {
 
 // TooLarge returns an error if a replica of size bytes exceeds the maximum file size on any of the
 // nodes.
-func TooLarge(spots []Spot, nodes []string, size int64) error {
-	var least *Spot
+func TooLarge(spots []StorageNode, nodes []string, size int64) error {
+	var least *StorageNode
 	for i, s := range spots {
 		if slices.Contains(nodes, s.Node) && s.cannotHold(size) && (least == nil || s.Largest < least.Largest) {
 			least = &spots[i]
@@ -274,8 +274,8 @@ func TooLarge(spots []Spot, nodes []string, size int64) error {
 // ThinWarning returns a warning if growing a volume between the given sizes may need more space
 // than one of its nodes has left, and "" otherwise. Such growth is allowed, because volumes are
 // thinly provisioned.
-func ThinWarning(spots []Spot, nodes []string, from, to int64) string {
-	var least *Spot
+func ThinWarning(spots []StorageNode, nodes []string, from, to int64) string {
+	var least *StorageNode
 	for i, s := range spots {
 		if slices.Contains(nodes, s.Node) && s.Space != 0 && s.Space < to-from && (least == nil || s.Space < least.Space) {
 			least = &spots[i]
@@ -289,11 +289,11 @@ func ThinWarning(spots []Spot, nodes []string, from, to int64) string {
 		least.Node, status.Bytes(least.Space), status.Bytes(to))
 }
 
-func namesOf(spots []Spot) (out []string) {
+func namesOf(spots []StorageNode) (out []string) {
 	for _, s := range spots {
 		out = append(out, s.Node)
 	}
 	return out
 }
 
-func (s *Spot) cannotHold(size int64) bool { return s.Largest != 0 && s.Largest < size }
+func (s *StorageNode) cannotHold(size int64) bool { return s.Largest != 0 && s.Largest < size }

@@ -14,35 +14,35 @@ import (
 
 func TestChoose(t *testing.T) {
 	t.Parallel()
-	three := []Spot{{Node: "n1", Online: true}, {Node: "n2", Online: true}, {Node: "n3", Online: true}}
+	three := []StorageNode{{Node: "n1", Online: true}, {Node: "n2", Online: true}, {Node: "n3", Online: true}}
 	for _, tc := range []struct {
 		name  string
-		spots []Spot
+		spots []StorageNode
 		given string
 		n     int
 		want  string
 		code  api.Code
 	}{
 		{"any", three, "", 2, "n1 n2", ""},
-		{"fewest bytes", []Spot{{Node: "n1", Online: true, Bytes: 9}, {Node: "n2", Online: true, Bytes: 5},
+		{"fewest bytes", []StorageNode{{Node: "n1", Online: true, Bytes: 9}, {Node: "n2", Online: true, Bytes: 5},
 			{Node: "n3", Online: true}}, "", 1, "n3", ""},
-		{"room before bytes", []Spot{{Node: "n1", Online: true, Bytes: 9, Space: 200},
+		{"room before bytes", []StorageNode{{Node: "n1", Online: true, Bytes: 9, Space: 200},
 			{Node: "n2", Online: true, Space: 50}}, "", 1, "n1", ""},
-		{"most room among equals", []Spot{{Node: "n1", Online: true, Space: 200}, {Node: "n2", Online: true, Space: 300}},
+		{"most room among equals", []StorageNode{{Node: "n1", Online: true, Space: 200}, {Node: "n2", Online: true, Space: 300}},
 			"", 1, "n2", ""},
-		{"about as much room is no reason", []Spot{{Node: "n1", Online: true, Space: 200 << 20},
+		{"about as much room is no reason", []StorageNode{{Node: "n1", Online: true, Space: 200 << 20},
 			{Node: "n2", Online: true, Space: 201 << 20}}, "", 2, "n1 n2", ""},
 		{"no room anywhere is no refusal: stores are thin",
-			[]Spot{{Node: "n1", Online: true, Space: 20}, {Node: "n2", Online: true, Space: 30}}, "", 2, "n2 n1", ""},
-		{"primaries spread", []Spot{{Node: "n1", Online: true, Primaries: 2}, {Node: "n2", Online: true, Primaries: 1}},
+			[]StorageNode{{Node: "n1", Online: true, Space: 20}, {Node: "n2", Online: true, Space: 30}}, "", 2, "n2 n1", ""},
+		{"primaries spread", []StorageNode{{Node: "n1", Online: true, Primaries: 2}, {Node: "n2", Online: true, Primaries: 1}},
 			"", 2, "n2 n1", ""},
 		{"given first", three, "n3", 2, "n3 n1", ""},
 		{"all given, in their order", three, "n3,n1", 2, "n3 n1", ""},
-		{"an offline one only when asked for", []Spot{{Node: "n1"}, {Node: "n2", Online: true}}, "n1", 2, "n1 n2", ""},
+		{"an offline one only when asked for", []StorageNode{{Node: "n1"}, {Node: "n2", Online: true}}, "n1", 2, "n1 n2", ""},
 		{"unknown", three, "n9", 1, "", api.CodeNotFound},
 		{"twice", three, "n1,n1", 2, "", api.CodeUsage},
 		{"more nodes than copies", three, "n1,n2", 1, "", api.CodeUsage},
-		{"too few", []Spot{{Node: "n1", Online: true}, {Node: "n2"}}, "", 2, "", api.CodeRefused},
+		{"too few", []StorageNode{{Node: "n1", Online: true}, {Node: "n2"}}, "", 2, "", api.CodeRefused},
 		{"none", nil, "", 1, "", api.CodeNotFound},
 	} {
 		got, err := Choose(tc.spots, strings.FieldsFunc(tc.given, func(r rune) bool { return r == ',' }), tc.n, 100)
@@ -56,7 +56,7 @@ func TestChoose(t *testing.T) {
 type plannerWorld struct {
 	now    env.Boot
 	vols   map[string]*storage.Volume
-	online map[string]Spot
+	online map[string]StorageNode
 	t      Planner
 	log    []string
 }
@@ -71,7 +71,7 @@ func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
 // run advances the time. A change of the preferred primary takes effect immediately.
 func (w *plannerWorld) run(d time.Duration) {
 	for end := w.now.Add(d); w.now < end; w.now = w.now.Add(500 * time.Millisecond) {
-		for _, c := range w.t.Next(w.now, w.vols, Spots(w.online, w.vols)) {
+		for _, c := range w.t.Next(w.now, w.vols, StorageNodes(w.online, w.vols)) {
 			switch c := c.(type) {
 			case storage.VolumePrefer:
 				v := w.vols[c.UUID]
@@ -95,7 +95,7 @@ func (w *plannerWorld) run(d time.Duration) {
 
 func newPlannerWorld() *plannerWorld {
 	return &plannerWorld{vols: map[string]*storage.Volume{},
-		online: map[string]Spot{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
+		online: map[string]StorageNode{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
 }
 
 // TestBalance checks that primaries move one at a time until no move improves the balance, and then
@@ -145,7 +145,7 @@ func TestPlanner(t *testing.T) {
 // placed on other nodes, or refused with an error that names the limit.
 func TestTooLargeForTheFilesystem(t *testing.T) {
 	t.Parallel()
-	spots := []Spot{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40},
+	spots := []StorageNode{{Node: "n1", Online: true, Largest: 16 << 40}, {Node: "n2", Online: true, Largest: 32 << 40},
 		{Node: "n3", Online: true}}
 	for _, c := range []struct {
 		given string
@@ -178,7 +178,7 @@ func TestTooLargeForTheFilesystem(t *testing.T) {
 // volumes cannot shrink.
 func TestThinWarning(t *testing.T) {
 	t.Parallel()
-	spots := []Spot{{Node: "n1", Space: 5 << 30}, {Node: "n2", Space: 1 << 30}, {Node: "n3"}, {Node: "n4", Space: 1}}
+	spots := []StorageNode{{Node: "n1", Space: 5 << 30}, {Node: "n2", Space: 1 << 30}, {Node: "n3"}, {Node: "n4", Space: 1}}
 	nodes := []string{"n1", "n2", "n3"}
 	if got := ThinWarning(spots, nodes, 3<<30, 4<<30); got != "" {
 		t.Errorf("there is room, and yet: %s", got)

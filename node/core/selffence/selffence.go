@@ -516,11 +516,11 @@ func (s *Fence) releaseSlots() (sbd.Message, string, error) {
 // Wait returns when the context passed to Start has been canceled and petting has stopped.
 func (s *Fence) Wait() { <-s.done }
 
-// Planned disarms self-fencing for a planned stop, after which the machine keeps running. It
+// Disarm disarms self-fencing for a planned stop, after which the machine keeps running. It
 // requires that the workers have exited and that no cluster resource is still in use; workers is
 // the error from stopping them. If a safe stop is not possible, the watchdog stays armed and resets
 // the machine.
-func (s *Fence) Planned(workers error) {
+func (s *Fence) Disarm(workers error) {
 	if workers != nil && s.cfg.Watchdog.Device != "" {
 		s.log.Error("workers did not exit; the watchdog stays armed and will reset this node", zap.Error(workers))
 		return

@@ -153,11 +153,11 @@ func TestPlannedEndAndTakeover(t *testing.T) {
 			t.Error("a control that was restarted has no time to get a lease")
 		}
 		m.run(time.Second, true)
-		m.Planned(errors.New("a worker hangs"))
+		m.Disarm(errors.New("a worker hangs"))
 		if m.dog.stopped {
 			t.Error("the watchdog is stopped although a worker hangs")
 		}
-		m.Planned(nil)
+		m.Disarm(nil)
 		if !m.dog.stopped {
 			t.Error("a planned end resets the machine")
 		}
@@ -166,7 +166,7 @@ func TestPlannedEndAndTakeover(t *testing.T) {
 		if m.run(time.Second, false); m.dog != nil {
 			t.Error("the watchdog runs although it was stopped")
 		}
-		m.Planned(nil)
+		m.Disarm(nil)
 	})
 }
 
@@ -222,7 +222,7 @@ func TestMailbox(t *testing.T) {
 		if m.run(4*time.Second, true); m.dog.pet != petted {
 			t.Error("the watchdog is petted after the end was ordered")
 		}
-		if m.Planned(nil); m.dog.stopped {
+		if m.Disarm(nil); m.dog.stopped {
 			t.Error("a planned stop undoes the end that was ordered")
 		}
 
@@ -231,7 +231,7 @@ func TestMailbox(t *testing.T) {
 		m = machine(t, dir, "boot-2", p)
 		m.Start(t.Context())
 		m.run(3*time.Second, true)
-		if m.Planned(nil); !m.dog.stopped {
+		if m.Disarm(nil); !m.dog.stopped {
 			t.Error("a planned end resets the machine")
 		}
 		if _, err := d.Lookup("n1"); !errors.Is(err, sbd.ErrNoSlot) {
@@ -249,13 +249,13 @@ func TestMailbox(t *testing.T) {
 		if _, fired := m.run(5*time.Second, true); fired {
 			t.Error("a node that watches no more is not petted")
 		}
-		m.Planned(nil)
+		m.Disarm(nil)
 		// A message that arrived just before the planned stop is executed.
 		m = machine(t, dir, "boot-2", p)
 		m.Start(t.Context())
 		m.run(3*time.Second, true)
 		send(sbd.Reset)
-		if m.Planned(nil); m.dog.stopped || m.dog.ended != watchdog.Reset {
+		if m.Disarm(nil); m.dog.stopped || m.dog.ended != watchdog.Reset {
 			t.Errorf("stopped %v, ended by %q", m.dog.stopped, m.dog.ended)
 		}
 	})

@@ -31,7 +31,7 @@ func viewWithVolumes(n int) View {
 		said.Volumes = append(said.Volumes, ipc.VolumeReport{UUID: id, State: "serving"})
 	}
 	table := lease.NewTable(detect.Config{TTL: time.Second}, env.Real{})
-	table.Heard(said, 1, nil)
+	table.RecordRenewal(said, 1, nil)
 	p.Leases = table.Leases()
 	l := p.Leases["n1"]
 	l.Left = time.Second

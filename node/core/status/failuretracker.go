@@ -9,9 +9,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 )
 
-// Spells tracks how long each of several named items has been failing without interruption, so that
+// FailureTracker tracks how long each of several named items has been failing without interruption, so that
 // status reports persistent failures but not transient ones. The zero value is an empty tracker.
-type Spells struct {
+type FailureTracker struct {
 	mu sync.Mutex
 	m  map[string]failureStart
 }
@@ -21,15 +21,15 @@ type failureStart struct {
 	why   string
 }
 
-// Lasting is a failure that has persisted for some time.
-type Lasting struct {
+// Failure is a failure that has persisted for some time.
+type Failure struct {
 	Name string
 	Why  string // the newest reason
 	For  time.Duration
 }
 
-// Bad records that an item is failing now. It reports whether the failure is new.
-func (s *Spells) Bad(name, why string, now env.Boot) bool {
+// Fail records that an item is failing now. It reports whether the failure is new.
+func (s *FailureTracker) Fail(name, why string, now env.Boot) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.m == nil {
@@ -43,15 +43,15 @@ func (s *Spells) Bad(name, why string, now env.Boot) bool {
 	return !known
 }
 
-// Good records that an item is no longer failing.
-func (s *Spells) Good(name string) {
+// Clear records that an item is no longer failing.
+func (s *FailureTracker) Clear(name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.m, name)
 }
 
-// Only forgets all items that are not in names.
-func (s *Spells) Only(names []string) {
+// Retain forgets all items that are not in names.
+func (s *FailureTracker) Retain(names []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n := range s.m {
@@ -62,14 +62,14 @@ func (s *Spells) Only(names []string) {
 }
 
 // List returns the items that have been failing for at least d, sorted by name.
-func (s *Spells) List(now env.Boot, d time.Duration) (out []Lasting) {
+func (s *FailureTracker) List(now env.Boot, d time.Duration) (out []Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for n, x := range s.m {
 		if is := now.Sub(x.since); is >= d {
-			out = append(out, Lasting{n, x.why, is})
+			out = append(out, Failure{n, x.why, is})
 		}
 	}
-	slices.SortFunc(out, func(a, b Lasting) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(out, func(a, b Failure) int { return strings.Compare(a.Name, b.Name) })
 	return out
 }

@@ -148,11 +148,11 @@ func NewestReplica(p *View, c *replica.Config, node string) string {
 	return node
 }
 
-// RefuseUnheard refuses to promote the replica on node while another in-sync replica is on a
+// RefuseUnreported refuses to promote the replica on node while another in-sync replica is on a
 // running node but has not reported its state yet. That happens while the storage worker is
 // starting or opening the replica. The operator can discard that replica's data only by naming its
 // node in givenUp.
-func RefuseUnheard(p *View, name string, c *replica.Config, node string, givenUp []string) error {
+func RefuseUnreported(p *View, name string, c *replica.Config, node string, givenUp []string) error {
 	for _, n := range c.ISR {
 		r := p.reportOf(n, c.UUID)
 		if n == node || p.Leases[n].Left <= 0 || r.Shut() || r != nil && r.Replica != nil || slices.Contains(givenUp, n) {

@@ -104,7 +104,7 @@ func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a", "b", "c", "d"}},
 		map[string]replica.State{"a": {Suspect: true}, "b": {Suspect: true}, "c": {}})
 	c := &p.Storage.Volumes["u"].Config
-	refused := func(givenUp ...string) bool { return RefuseUnheard(&p, "v1", c, "a", givenUp) != nil }
+	refused := func(givenUp ...string) bool { return RefuseUnreported(&p, "v1", c, "a", givenUp) != nil }
 	if refused() {
 		t.Error("refused although c has reported and d is down")
 	}
@@ -113,9 +113,9 @@ func TestUnreportedReplicaIsNotDiscarded(t *testing.T) {
 		l.Volumes = reports
 		p.Leases["c"] = l
 		if !refused() || !refused("b") || refused("c") {
-			t.Errorf("%s: %v", what, RefuseUnheard(&p, "v1", c, "a", nil))
+			t.Errorf("%s: %v", what, RefuseUnreported(&p, "v1", c, "a", nil))
 		}
-		checkRefusal(t, what, RefuseUnheard(&p, "v1", c, "a", nil), "clusteradm volume status v1")
+		checkRefusal(t, what, RefuseUnreported(&p, "v1", c, "a", nil), "clusteradm volume status v1")
 	}
 	if p.failToOpen("c"); refused() {
 		t.Error("refused although c has reported that it cannot open its replica")

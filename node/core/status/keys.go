@@ -34,7 +34,7 @@ func certificateProblems(p View, nodes []api.Node) (out problems) {
 		}
 		out.add(api.ProblemNodeCertificateExpiring, n.Name, api.Problem{Severity: api.HealthDegraded,
 			What: fmt.Sprintf("the certificate of node %s expires on %s and could not be renewed", n.Name,
-				k.Ends.Format(time.DateOnly)),
+				k.Expires.Format(time.DateOnly)),
 			Cause: k.RenewalError,
 			Action: "check that the clocks are correct and that " + n.Name + " can reach a node with the CA key " +
 				"(any voter except a witness); the renewal is retried automatically. " +

@@ -15,9 +15,9 @@ func TestCertificateProblems(t *testing.T) {
 	t.Parallel()
 	ends := time.Date(2031, 12, 22, 10, 0, 0, 0, time.UTC)
 	nodes := []api.Node{{Name: "n1"}, {Name: "n2"}, {Name: "n3"}}
-	p := View{Node: "n1", Keys: Keys{Own: lease.Keys{Ends: ends}}, Leases: map[string]lease.Seen{
-		"n2": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends}}},
-		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Ends: ends, RenewalError: "n1: request refused"}}}}}
+	p := View{Node: "n1", Keys: Keys{Own: lease.Keys{Expires: ends}}, Leases: map[string]lease.Seen{
+		"n2": {Renewal: lease.Renewal{Keys: lease.Keys{Expires: ends}}},
+		"n3": {Renewal: lease.Renewal{Keys: lease.Keys{Expires: ends, RenewalError: "n1: request refused"}}}}}
 	checkProblems(t, "on the leader", certificateProblems(p, nodes), degraded(api.ProblemNodeCertificateExpiring, "n3", ""))
 	p.Leases, p.Keys.Own.RenewalError = nil, "no node responds"
 	checkProblems(t, "on an isolated node", certificateProblems(p, nodes),

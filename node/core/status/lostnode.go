@@ -10,10 +10,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// NextWithoutNode calls LostNodeAdvice for the first volume that can be saved, or for the first
+// NextLostNodeAdvice calls LostNodeAdvice for the first volume that can be saved, or for the first
 // volume if none can. That way no volume is given up before the operator knows what else the
 // removal requires.
-func NextWithoutNode(p *View, volumes []storage.Volume, node string) (action, command string) {
+func NextLostNodeAdvice(p *View, volumes []storage.Volume, node string) (action, command string) {
 	i := slices.IndexFunc(volumes, func(v storage.Volume) bool { return anotherHasData(&v.Config, node) })
 	return LostNodeAdvice(p, &volumes[max(i, 0)], node)
 }
@@ -55,7 +55,7 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 		return "force-promote the replica of " + v.Name + " on " + other + ", which is missing writes",
 			forcePromoteCommand(v.Name, other)
 	}
-	if action, command = WayOut(p, c, v.Name); action == "" {
+	if action, command = SuspendedAdvice(p, c, v.Name); action == "" {
 		return "wait until another replica has taken over", show
 	}
 	return action, command

@@ -96,7 +96,7 @@ func Nodes(p View) []api.Node {
 // NodeHealth describes the problems of a node that still renews its lease.
 type NodeHealth struct {
 	Behind  time.Duration // how long it has lagged behind the Raft log
-	Workers []Lasting     // workers that are not serving, with their states
+	Workers []Failure     // workers that are not serving, with their states
 }
 
 // effectiveVoters returns the voters that can contribute to the leader's majority, because they

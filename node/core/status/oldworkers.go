@@ -5,22 +5,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 )
 
-// ProgramsNoun is the name under which nodes send an OldWorkersReport.
-const ProgramsNoun = "programs"
+// OldWorkersFeature is the name under which nodes send an OldWorkersReport.
+const OldWorkersFeature = "programs"
 
-// FormatWithPrograms is the first cluster format in which nodes send an OldWorkersReport.
-const FormatWithPrograms = 3
+// FormatWithOldWorkers is the first cluster format in which nodes send an OldWorkersReport.
+const FormatWithOldWorkers = 3
 
-// Programs is what a node reports while an upgrade has left workers of the old version running on
+// OldWorkersReport is what a node reports while an upgrade has left workers of the old version running on
 // it.
-type Programs struct {
+type OldWorkersReport struct {
 	OldWorkers []string `json:"old_workers"`
 	// StorageFormat is the highest cluster format that an old storage worker knows.
 	StorageFormat uint32 `json:"storage_format,omitempty"`
 }
 
-func oldWorkersOf(l lease.Seen) Programs {
-	said, _ := lease.Said[Programs](l, ProgramsNoun)
+func oldWorkersOf(l lease.Seen) OldWorkersReport {
+	said, _ := lease.FeatureReport[OldWorkersReport](l, OldWorkersFeature)
 	return said
 }
 

@@ -29,8 +29,8 @@ func Quorum(p View, nodes []api.Node) api.Quorum {
 	return q
 }
 
-// SoonVoters returns the online nodes that have the voter role but have not been promoted yet.
-func SoonVoters(s *api.Status) []string {
+// PendingVoters returns the online nodes that have the voter role but have not been promoted yet.
+func PendingVoters(s *api.Status) []string {
 	var out []string
 	if s.Quorum.Wanted == 1 {
 		return nil
@@ -121,12 +121,12 @@ func voteProblems(s *api.Status) (out problems) {
 		}
 		add(api.ProblemClusterRunningAlone, q.Leader+" is running as the only voter; its loss stops the cluster", cause,
 			action+"; the second vote is restored automatically", "clusteradm node list")
-	case nv == 1 && len(SoonVoters(s)) == 1 && len(s.Nodes) == 2:
+	case nv == 1 && len(PendingVoters(s)) == 1 && len(s.Nodes) == 2:
 		add(api.ProblemClusterNoArbiter, oneVoter,
 			"in a two-node cluster, the second node votes only if an arbiter is configured", thirdVote, setArbiter)
-	case nv == 1 && len(SoonVoters(s)) > 1:
+	case nv == 1 && len(PendingVoters(s)) > 1:
 		add(api.ProblemClusterVotersPending, oneVoter,
-			strings.Join(SoonVoters(s), ", ")+" joined recently, and a node becomes a voter after a few seconds online",
+			strings.Join(PendingVoters(s), ", ")+" joined recently, and a node becomes a voter after a few seconds online",
 			"wait a few seconds", "clusteradm node list")
 	case nv == 1:
 		add(api.ProblemClusterSingleVoter, oneVoter, "fewer than three nodes are eligible to vote",

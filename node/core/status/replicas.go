@@ -87,7 +87,7 @@ func fillReplicas(p View, v *storage.Volume, a *api.Volume) {
 
 // failoverCandidates returns the nodes that could take a volume over from its primary.
 func (p *View) failoverCandidates(c *replica.Config) []string {
-	return slices.DeleteFunc(PlightOf(p, c).Able, func(n string) bool { return n == c.Primary })
+	return slices.DeleteFunc(ReplicaStatesOf(p, c).Able, func(n string) bool { return n == c.Primary })
 }
 
 // repaired returns how many blocks of a node's replica were repaired from other replicas. It counts
@@ -122,11 +122,11 @@ func Compared(v replica.Verify) *api.Scrub {
 // failoverHealth returns the health and its cause for a volume whose primary cannot serve it. It
 // returns empty strings if no other in-sync replica is on a running node.
 func failoverHealth(p View, v *storage.Volume, why string) (api.Health, string) {
-	x, next := PlightOf(&p, &v.Config), p.failoverCandidates(&v.Config)
-	if len(next)+len(x.Waiting)+len(x.Shut) == 0 {
+	x, next := ReplicaStatesOf(&p, &v.Config), p.failoverCandidates(&v.Config)
+	if len(next)+len(x.Waiting)+len(x.Unopened) == 0 {
 		return "", ""
 	}
-	why += p.whyNotServing(v, x.Waiting) + p.whyNotServing(v, x.Shut)
+	why += p.whyNotServing(v, x.Waiting) + p.whyNotServing(v, x.Unopened)
 	if len(next) > 0 {
 		why += "; " + strings.Join(next, " or ") + " will take over"
 	}

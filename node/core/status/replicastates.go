@@ -5,19 +5,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// Plight groups the in-sync replicas of a volume by state. Both the advice in status and the checks
+// ReplicaStates groups the in-sync replicas of a volume by state. Both the advice in status and the checks
 // of a forced promotion are derived from it, so that status never suggests a command that would be
 // refused.
-type Plight struct {
-	Dead    []string // no process that could serve is running on the node
-	Silent  []string // the node has no lease, so its state is unknown
-	Shut    []string // the node is running but cannot open the replica
-	Waiting []string // the replica is running but suspended
-	Able    []string // the replica is running and may serve
+type ReplicaStates struct {
+	Dead     []string // no process that could serve is running on the node
+	Silent   []string // the node has no lease, so its state is unknown
+	Unopened []string // the node is running but cannot open the replica
+	Waiting  []string // the replica is running but suspended
+	Able     []string // the replica is running and may serve
 }
 
-// PlightOf classifies the in-sync replicas of a volume. It uses only p.Storage and p.Leases.
-func PlightOf(p *View, c *replica.Config) (x Plight) {
+// ReplicaStatesOf classifies the in-sync replicas of a volume. It uses only p.Storage and p.Leases.
+func ReplicaStatesOf(p *View, c *replica.Config) (x ReplicaStates) {
 	for _, n := range c.ISR {
 		w, r := p.Storage.Workers[n], p.reportOf(n, c.UUID)
 		in := &x.Able
@@ -27,7 +27,7 @@ func PlightOf(p *View, c *replica.Config) (x Plight) {
 		case p.Leases[n].Left <= 0:
 			in = &x.Silent
 		case r.Shut():
-			in = &x.Shut
+			in = &x.Unopened
 		case r != nil && r.Replica != nil && r.Replica.Role == core.Suspended:
 			in = &x.Waiting
 		}
@@ -37,4 +37,4 @@ func PlightOf(p *View, c *replica.Config) (x Plight) {
 }
 
 // Stuck reports whether some in-sync replicas are on running nodes but none of them may serve.
-func (x *Plight) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.Shut) > 0 }
+func (x *ReplicaStates) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.Unopened) > 0 }

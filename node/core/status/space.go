@@ -22,7 +22,7 @@ func Bytes(n int64) string {
 // fullDisk returns a message if the data directory has little more than the space reserved for the
 // Raft log, and "" otherwise. The threshold has a margin, because backing stores stop shortly
 // before the reserve, at the first write that does not fit.
-func fullDisk(r lease.Room) string {
+func fullDisk(r lease.DiskSpace) string {
 	d := r.Data
 	if d.Size == 0 || d.Free >= file.Kept(d.Size)*5/4 {
 		return ""
@@ -32,7 +32,7 @@ func fullDisk(r lease.Room) string {
 }
 
 // spaces returns a node's disk space as status shows it. An unknown value is nil.
-func spaces(r lease.Room) (volumes, data *api.Space) {
+func spaces(r lease.DiskSpace) (volumes, data *api.Space) {
 	if r.Volumes.Size > 0 {
 		v := r.Volumes
 		volumes = &v
@@ -45,7 +45,7 @@ func spaces(r lease.Room) (volumes, data *api.Space) {
 }
 
 // diskSpaceProblems reports a node whose disks are full.
-func diskSpaceProblems(r lease.Room, node string) (out problems) {
+func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 	if why := fullDisk(r); why != "" {
 		out.add(api.ProblemNodeDataDirFull, node, api.Problem{Severity: api.HealthDegraded,
 			What:    "data_dir on node " + node + " is full",

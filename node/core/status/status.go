@@ -55,7 +55,7 @@ type View struct {
 	Disks map[string]*api.QuorumDisk
 	// Leases holds the lease of each node. It is nil except on the leader.
 	Leases map[string]lease.Seen
-	Hangs  []Lasting // leader tasks that are stuck
+	Hangs  []Failure // leader tasks that are stuck
 	Ills   map[string]NodeHealth
 	// Hears lists the voters that the leader's heartbeats reach.
 	Hears []string

@@ -56,7 +56,7 @@ func TestStatusOfUnhealthyNodes(t *testing.T) {
 			p.Leases["n2"] = l
 		}, wantProblem{}, 2},
 		{"a worker is out of service", func(p *View) {
-			p.Ills["n3"] = NodeHealth{Workers: []Lasting{{"storage", "shut",
+			p.Ills["n3"] = NodeHealth{Workers: []Failure{{"storage", "shut",
 				7 * time.Second}}}
 		},
 			faulted(api.ProblemNodeWorkerNotServing, "n3", ""), 3},
@@ -131,17 +131,17 @@ func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
-		room lease.Room
+		room lease.DiskSpace
 		code api.ProblemCode
 	}{
-		"enough space":     {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}}, ""},
-		"nothing is known": {lease.Room{}, ""},
-		"full": {lease.Room{Data: api.Space{Path: "/d", Free: 257 << 20, Size: 100 * gib}},
+		"enough space":     {lease.DiskSpace{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib}}, ""},
+		"nothing is known": {lease.DiskSpace{}, ""},
+		"full": {lease.DiskSpace{Data: api.Space{Path: "/d", Free: 257 << 20, Size: 100 * gib}},
 			api.ProblemNodeDataDirFull},
-		"a small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 100 << 20, Size: gib}}, ""},
-		"a full small disk": {lease.Room{Data: api.Space{Path: "/d", Free: 60 << 20, Size: gib}},
+		"a small disk": {lease.DiskSpace{Data: api.Space{Path: "/d", Free: 100 << 20, Size: gib}}, ""},
+		"a full small disk": {lease.DiskSpace{Data: api.Space{Path: "/d", Free: 60 << 20, Size: gib}},
 			api.ProblemNodeDataDirFull},
-		"volumes elsewhere": {lease.Room{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib},
+		"volumes elsewhere": {lease.DiskSpace{Data: api.Space{Path: "/d", Free: 5 * gib, Size: 100 * gib},
 			Volumes: api.Space{Path: "/v", Size: 50 * gib}}, api.ProblemNodeVolumeDiskFull},
 	} {
 		p := View{Members: &members.State{Members: map[string]*members.Record{}}, Storage: &storage.State{},
@@ -184,7 +184,7 @@ func TestRedundancyAdvice(t *testing.T) {
 	}{
 		"down":    {lease.Seen{}, api.ProblemVolumeDegraded, ""},
 		"standby": {reporting(ipc.VolumeReport{State: "standby", Replica: &replica.State{}}), api.ProblemVolumeDegraded, show},
-		"full": {online(lease.Renewal{Room: lease.Room{Data: api.Space{Path: "/d", Free: 6 << 20, Size: 96 << 20}}}),
+		"full": {online(lease.Renewal{Room: lease.DiskSpace{Data: api.Space{Path: "/d", Free: 6 << 20, Size: 96 << 20}}}),
 			api.ProblemVolumeReplicaFailed, replace},
 		"failed": {reporting(ipc.VolumeReport{State: "error", Error: "input/output error"}),
 			api.ProblemVolumeReplicaFailed, replace},
@@ -221,7 +221,7 @@ func TestStatusOfDifferingReplicas(t *testing.T) {
 // long.
 func TestStatusOfAStuckLeaderTask(t *testing.T) {
 	t.Parallel()
-	p := View{Hangs: []Lasting{{Name: "update the voters", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
+	p := View{Hangs: []Failure{{Name: "update the voters", For: 10 * time.Second}}, Raft: Raft{Leader: "n1"}}
 	checkProblems(t, "", stuckTaskProblems(p), degraded(api.ProblemNodeLeaderTaskStuck, "n1", ""))
 }
 

@@ -8,16 +8,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 )
 
-// WayOut returns the advice for a volume whose in-sync replicas are waiting for each other or for
+// SuspendedAdvice returns the advice for a volume whose in-sync replicas are waiting for each other or for
 // absent replicas. It returns "" if one of them may serve. After a power loss, the replicas
 // determine which of them has the newest data. If all disks were rolled back, no replica may serve
 // without an operator's decision.
-func WayOut(p *View, c *replica.Config, name string) (action, command string) {
-	x := PlightOf(p, c)
+func SuspendedAdvice(p *View, c *replica.Config, name string) (action, command string) {
+	x := ReplicaStatesOf(p, c)
 	if !x.Stuck() || len(c.Members()) < 2 {
 		return "", ""
 	}
-	here, away := slices.Concat(x.Waiting, x.Shut), slices.Concat(x.Dead, x.Silent)
+	here, away := slices.Concat(x.Waiting, x.Unopened), slices.Concat(x.Dead, x.Silent)
 	from := here[0]
 	if slices.Contains(here, c.Primary) {
 		from = c.Primary

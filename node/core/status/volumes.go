@@ -132,7 +132,7 @@ func volumeHealth(p View, v *storage.Volume) (api.Health, string) {
 	if r := l.Report(v.Config.UUID); r != nil {
 		if r.Replica != nil && r.Replica.Role == core.Suspended {
 			return api.HealthFaulted, "the replica on " + v.Config.Primary + " is suspended: " + r.Replica.Why +
-				p.whyNotServing(v, PlightOf(&p, &v.Config).Shut)
+				p.whyNotServing(v, ReplicaStatesOf(&p, &v.Config).Unopened)
 		}
 		if r.State != "serving" {
 			return api.HealthFaulted, strings.TrimSuffix(
@@ -269,7 +269,7 @@ func downAdvice(p View, v *api.Volume) (code api.ProblemCode, action, command st
 	var c *replica.Config
 	if rec := p.Storage.Volumes[v.UUID]; rec != nil {
 		c = &rec.Config
-		if a, cmd := WayOut(&p, c, v.Name); a != "" {
+		if a, cmd := SuspendedAdvice(&p, c, v.Name); a != "" {
 			return api.ProblemVolumeSuspended, a, cmd
 		}
 	}

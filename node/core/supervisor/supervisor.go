@@ -358,10 +358,10 @@ func (w *Workers) SetState(s ipc.State) { w.state.set(s) }
 // SetLease sends a node lease to every worker, after the latest state.
 func (w *Workers) SetLease(l ipc.Lease) { w.lease.set(l) }
 
-// Living returns the incarnation of the worker whose exit is reported to the cluster, or "" if it
+// RunningWorker returns the incarnation of the worker whose exit is reported to the cluster, or "" if it
 // is dead, and the sequence number of that observation. The result known is false until a worker
 // has been seen.
-func (w *Workers) Living() (worker string, seq uint64, known bool) { return w.exits.get() }
+func (w *Workers) RunningWorker() (worker string, seq uint64, known bool) { return w.exits.get() }
 
 // Deaths returns a channel that is signaled when the result of RunningWorker changes.
 func (w *Workers) Deaths() <-chan struct{} { return w.exits.kick }

@@ -64,7 +64,7 @@ func TestOldWorkers(t *testing.T) {
 		t.Errorf("none runs, and old are %v", got)
 	}
 
-	same, err := ipc.Hold(dir, string(ipc.Storage), "x") // a worker that runs this binary
+	same, err := ipc.LockProcess(dir, string(ipc.Storage), "x") // a worker that runs this binary
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func TestWorkerOfAnotherBinaryIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir, log := t.TempDir(), zaptest.NewLogger(t)
 	w := New(Config{RunDir: dir, Kinds: Kinds, Clock: env.Real{}, Log: log})
-	same, err := ipc.Hold(dir, string(ipc.Locks), "x") // this process: replacing it would kill the test
+	same, err := ipc.LockProcess(dir, string(ipc.Locks), "x") // this process: replacing it would kill the test
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestSlowWorkerIsStartedOnce(t *testing.T) {
 	w.Command = func(ipc.Kind) *exec.Cmd {
 		if started.Add(1) == 1 {
 			wg.Go(func() { // simulates the worker; the real process only sleeps
-				lock, err := ipc.Hold(dir, string(ipc.Locks), "x")
+				lock, err := ipc.LockProcess(dir, string(ipc.Locks), "x")
 				if err != nil {
 					t.Error(err)
 					return

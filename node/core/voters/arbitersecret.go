@@ -18,7 +18,7 @@ const formatWithSealedArbiter = 3
 
 // storedQuorumState is the content of standing.json.
 type storedQuorumState struct {
-	Standing
+	QuorumState
 	Arbiter struct {
 		arbiter.Spec
 		// Sealed replaces Spec.Secret.
@@ -32,8 +32,8 @@ type storedQuorumState struct {
 func (f *File) keyPath() string { return filepath.Join(filepath.Dir(f.path), "pki", "standing.key") }
 
 // encode returns the stored form of s. The caller holds f.writing.
-func (f *File) encode(s Standing) (out storedQuorumState, err error) {
-	out.Standing, out.Arbiter.Spec = s, s.Arbiter
+func (f *File) encode(s QuorumState) (out storedQuorumState, err error) {
+	out.QuorumState, out.Arbiter.Spec = s, s.Arbiter
 	if !f.sealing || s.Arbiter.Secret == "" {
 		return out, nil
 	}
@@ -54,7 +54,7 @@ func (f *File) encode(s Standing) (out storedQuorumState, err error) {
 // decode loads the stored form into f. If the key is lost, the arbiter has no secret until
 // Votes.Follow has read it from the cluster state again.
 func (f *File) decode(stored *storedQuorumState) {
-	f.s, f.sealing = stored.Standing, stored.Arbiter.Sealed != nil
+	f.s, f.sealing = stored.QuorumState, stored.Arbiter.Sealed != nil
 	if f.s.Arbiter = stored.Arbiter.Spec; f.sealing {
 		key, _ := os.ReadFile(f.keyPath())
 		secret, _ := seal.Key(key).Open(ArbiterSetting, stored.Arbiter.Sealed)

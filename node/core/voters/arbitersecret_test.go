@@ -32,9 +32,9 @@ func TestTheArbitersSecretIsSealed(t *testing.T) {
 	must(os.Mkdir(filepath.Join(dir, "pki"), 0o700))
 	must(os.WriteFile(quorumStatePath(dir), []byte(`{"arbiter":{"address":"third:7423","secret":"TOKEN"},"arbiter_version":7}`), 0o600))
 
-	must(reload("as release 0.2.0 wrote it", true).Update(func(s *Standing) { s.Incarnation++ }))
+	must(reload("as release 0.2.0 wrote it", true).Update(func(s *QuorumState) { s.Incarnation++ }))
 	must(reload("before the new cluster format", true).sealSecret())
-	must(reload("after sealing", false).Update(func(s *Standing) { s.Incarnation++ }))
+	must(reload("after sealing", false).Update(func(s *QuorumState) { s.Incarnation++ }))
 	must(os.Remove(reload("after an update", false).keyPath()))
 	spec.Secret = ""
 	reload("without the key", false)

@@ -160,8 +160,8 @@ func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 	}
 }
 
-// Sight returns a member's state according to the quorum disk, or nil if there is no quorum disk.
-func (q *Disk) Sight(node string, incarnation uint64) *api.QuorumDisk {
+// NodeState returns a member's state according to the quorum disk, or nil if there is no quorum disk.
+func (q *Disk) NodeState(node string, incarnation uint64) *api.QuorumDisk {
 	if q.cfg.Device == "" {
 		return nil
 	}

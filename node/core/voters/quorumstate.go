@@ -16,10 +16,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/durable"
 )
 
-// Standing is this node's persistent quorum state: the cluster incarnation and the node's progress
+// QuorumState is this node's persistent quorum state: the cluster incarnation and the node's progress
 // in a tiebreak. It is stored in data_dir/standing.json, next to the node's identity. A missing
 // file means that the cluster has never had a tiebreak.
-type Standing struct {
+type QuorumState struct {
 	race.State
 	// Arbiter is a copy of the arbiter setting from the Raft log, and Version is the version of
 	// that setting. A tiebreak uses this copy, because the cluster state may be outdated after a
@@ -28,13 +28,13 @@ type Standing struct {
 	Version uint64       `json:"arbiter_version,omitempty"`
 	// Evict lists the evictions that the leader of a recovered Raft log commits before anything
 	// else. The listed nodes get no lease until then.
-	Evict []Rival `json:"evict,omitempty"`
+	Evict []PendingEviction `json:"evict,omitempty"`
 	// Targets lists the targets of the Raft log that was set aside. This node's kernel may still
 	// have sessions to them.
 	Targets []string `json:"targets,omitempty"`
 	// Other is the other partition after a split brain was detected. Both partitions stay suspended
 	// until an operator has chosen one.
-	Other *Half `json:"other,omitempty"`
+	Other *Partition `json:"other,omitempty"`
 	// Since is when an operator created this cluster incarnation. It is zero if the incarnation
 	// came from a tiebreak or is the original one.
 	Since time.Time `json:"since,omitzero"`
@@ -43,8 +43,8 @@ type Standing struct {
 	Rollback api.RollbackOptions `json:"rollback,omitzero"`
 }
 
-// Rival is a member that must be evicted because the Raft log was recovered without it.
-type Rival struct {
+// PendingEviction is a member that must be evicted because the Raft log was recovered without it.
+type PendingEviction struct {
 	Node   string `json:"node"`
 	Reason string `json:"reason"`
 	// Operator is the person who confirmed that the node was reset. If it is empty, the node must
@@ -60,10 +60,10 @@ type File struct {
 	// writing.
 	sealing bool
 	mu      sync.Mutex
-	s       Standing
+	s       QuorumState
 	// later is a later cluster incarnation that was reported to this process before it opened its
 	// Raft log. It is not stored on disk.
-	later *Later
+	later *LaterIncarnation
 }
 
 func quorumStatePath(dataDir string) string { return filepath.Join(dataDir, "standing.json") }
@@ -87,7 +87,7 @@ func Load(dataDir string) (*File, error) {
 }
 
 // Get returns the quorum state as it is stored on disk.
-func (f *File) Get() Standing {
+func (f *File) Get() QuorumState {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.s
@@ -101,9 +101,9 @@ var ErrDecided = errors.New("the quorum state of this node was changed by a conc
 // Decide is like Update, but returns ErrDecided unless the state still equals was. Tiebreaks,
 // forced quorum and reports from other nodes are processed concurrently and take seconds. None of
 // them may undo what another has recorded.
-func (f *File) Decide(was race.State, fn func(*Standing)) error {
+func (f *File) Decide(was race.State, fn func(*QuorumState)) error {
 	decided := false
-	err := f.Update(func(s *Standing) {
+	err := f.Update(func(s *QuorumState) {
 		if decided = s.State != was; !decided {
 			fn(s)
 		}
@@ -116,7 +116,7 @@ func (f *File) Decide(was race.State, fn func(*Standing)) error {
 
 // Update applies fn to the state and writes the file. Get returns the new state only after the
 // write.
-func (f *File) Update(fn func(*Standing)) error {
+func (f *File) Update(fn func(*QuorumState)) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 	s := f.Get()
@@ -125,7 +125,7 @@ func (f *File) Update(fn func(*Standing)) error {
 }
 
 // write stores s. The caller holds f.writing.
-func (f *File) write(s Standing) error {
+func (f *File) write(s QuorumState) error {
 	stored, err := f.encode(s)
 	if err != nil {
 		return fmt.Errorf("save the quorum state of this node: %w", err)
@@ -143,23 +143,23 @@ func (f *File) write(s Standing) error {
 	return nil
 }
 
-// Rival reports whether node must be evicted before it may get a lease.
-func (f *File) Rival(node string) bool {
+// MustEvict reports whether node must be evicted before it may get a lease.
+func (f *File) MustEvict(node string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.ContainsFunc(f.s.Evict, func(r Rival) bool { return r.Node == node })
+	return slices.ContainsFunc(f.s.Evict, func(r PendingEviction) bool { return r.Node == node })
 }
 
-// Hear records a report of a later cluster incarnation. A nil n clears the report once it has been
+// SetLater records a report of a later cluster incarnation. A nil n clears the report once it has been
 // handled.
-func (f *File) Hear(n *Later) {
+func (f *File) SetLater(n *LaterIncarnation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.later = n
 }
 
-// Heard returns the report that Hear recorded last, or nil.
-func (f *File) Heard() *Later {
+// Later returns the report that Hear recorded last, or nil.
+func (f *File) Later() *LaterIncarnation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.later
@@ -172,5 +172,5 @@ func (f *File) Forget() {
 	defer f.writing.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.s, f.sealing = Standing{}, false
+	f.s, f.sealing = QuorumState{}, false
 }

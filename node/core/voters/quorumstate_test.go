@@ -15,7 +15,7 @@ func TestReadersDoNotWaitForTheDisk(t *testing.T) {
 	writing, done := make(chan struct{}), make(chan struct{})
 	written := make(chan error)
 	go func() {
-		written <- st.Update(func(s *Standing) { s.Version = 2; writing <- struct{}{}; <-done })
+		written <- st.Update(func(s *QuorumState) { s.Version = 2; writing <- struct{}{}; <-done })
 	}()
 	<-writing
 	read := make(chan uint64)

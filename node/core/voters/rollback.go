@@ -14,12 +14,12 @@ import (
 
 // This file has the rules that a forced quorum and a restore share (docs/design/rollback.md).
 
-// RollbackLife returns the cluster incarnation for a rollback at time now. The result is greater
+// RollbackIncarnation returns the cluster incarnation for a rollback at time now. The result is greater
 // than life and rises with the clock, so it also exceeds the incarnations of earlier rollbacks that
 // this node does not know about. A random component distinguishes two simultaneous rollbacks. The
 // result is never life+1, because a returning node takes that value to mean that the log was
 // continued without loss after a tiebreak.
-func RollbackLife(life uint64, now time.Time) uint64 {
+func RollbackIncarnation(life uint64, now time.Time) uint64 {
 	return max(life+2, uint64(max(now.Unix(), 0))<<21) + rand.Uint64N(1<<20)
 }
 
@@ -63,7 +63,7 @@ func HostAccess(v machines.View) (reserved, disks []string) {
 // Settle completes the decision in s after the Raft log has been rewritten or set aside. A node
 // that follows a rollback forgets its arbiter and learns it again from the new log, because that
 // log may name a different arbiter under the same version (SAFETY §6.18).
-func (s *Standing) Settle() {
+func (s *QuorumState) Settle() {
 	if s.Phase == race.Rejoin && s.ByForce() && !mutation.Off(mutation.RollbackForgetsArbiter) {
 		s.Arbiter, s.Version = arbiter.Spec{}, 0
 	}

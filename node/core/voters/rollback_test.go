@@ -14,7 +14,7 @@ import (
 
 // keepsArbiter reports whether a node of incarnation 5 keeps its arbiter when it rejoins next.
 func keepsArbiter(next uint64) bool {
-	s := Standing{State: race.State{Incarnation: 5, Phase: race.Rejoin, Next: next},
+	s := QuorumState{State: race.State{Incarnation: 5, Phase: race.Rejoin, Next: next},
 		Arbiter: arbiter.Spec{Address: "old:7423"}, Version: 2}
 	s.Settle()
 	return s.Arbiter.Address != "" || s.Version != 0

@@ -9,8 +9,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/race"
 )
 
-// Half describes the other partition in a split brain.
-type Half struct {
+// Partition describes the other partition in a split brain.
+type Partition struct {
 	Node    string    `json:"node"` // the node through which it was detected
 	Life    uint64    `json:"life"`
 	Term    uint64    `json:"term,omitempty"`
@@ -25,7 +25,7 @@ type Half struct {
 }
 
 // String returns the nodes of the partition and the position of its Raft log.
-func (h Half) String() string {
+func (h Partition) String() string {
 	who := strings.Join(h.Members, ", ")
 	if who == "" {
 		who = h.Node
@@ -40,14 +40,14 @@ func (h Half) String() string {
 	return s
 }
 
-// Half returns the partition that s reports, as seen from the other partition.
-func (s Log) Half(node string, met time.Time) Half {
-	return Half{Node: node, Life: s.Life, Term: s.Term, Index: s.Index, Changed: s.Changed, Members: s.Members,
+// Partition returns the partition that s reports, as seen from the other partition.
+func (s LogReport) Partition(node string, met time.Time) Partition {
+	return Partition{Node: node, Life: s.Life, Term: s.Term, Index: s.Index, Changed: s.Changed, Members: s.Members,
 		Met: met.UTC(), Since: s.Since}
 }
 
-// Half returns this node's partition in the form that package race uses.
-func (s *Standing) Half(lives bool) race.Half {
+// Partition returns this node's partition in the form that package race uses.
+func (s *QuorumState) Partition(lives bool) race.Half {
 	h := race.Half{Life: s.Incarnation, Lives: lives}
 	if s.Other != nil {
 		h.Apart, h.Other = true, s.Other.Life
@@ -56,13 +56,13 @@ func (s *Standing) Half(lives bool) race.Half {
 }
 
 // Race returns the reporting node's partition in the form that package race uses.
-func (s Log) Race() race.Half {
-	st := Standing{State: race.State{Incarnation: s.Life}, Other: s.Other}
-	return st.Half(s.Quorate)
+func (s LogReport) Race() race.Half {
+	st := QuorumState{State: race.State{Incarnation: s.Life}, Other: s.Other}
+	return st.Partition(s.Quorate)
 }
 
-// Apart returns the problem that status reports in both partitions of a split brain.
-func Apart(other, own *Half) api.Problem {
+// SplitBrainProblem returns the problem that status reports in both partitions of a split brain.
+func SplitBrainProblem(other, own *Partition) api.Problem {
 	x := api.Problem{Severity: api.HealthNoQuorum, Code: api.ProblemClusterSplitBrain, Kind: "cluster"}
 	x.Cause = fmt.Sprintf("the other partition is (%s), and this partition is (%s). ", other, own)
 	if other.NewKeys {
@@ -89,23 +89,23 @@ func Apart(other, own *Half) api.Problem {
 	return x
 }
 
-// Log is a node's report of its history: the position of its Raft log and the cluster incarnation
+// LogReport is a node's report of its history: the position of its Raft log and the cluster incarnation
 // that the log belongs to.
-type Log struct {
+type LogReport struct {
 	Term    uint64 `json:"term"`
 	Index   uint64 `json:"index"`
 	Life    uint64 `json:"life"`
 	Racing  bool   `json:"racing"` // the node has left Raft until a tiebreak is decided
 	Quorate bool   `json:"quorate"`
 	// Nodes of the first release do not report the following fields.
-	Changed time.Time `json:"changed,omitzero"`  // when the last entry was written
-	Members []string  `json:"members,omitempty"` // the active members
-	Other   *Half     `json:"other,omitempty"`   // set if a split brain has stopped both partitions
-	Since   time.Time `json:"since,omitzero"`    // see QuorumState.Since
+	Changed time.Time  `json:"changed,omitzero"`  // when the last entry was written
+	Members []string   `json:"members,omitempty"` // the active members
+	Other   *Partition `json:"other,omitempty"`   // set if a split brain has stopped both partitions
+	Since   time.Time  `json:"since,omitzero"`    // see QuorumState.Since
 }
 
 // Newer reports whether s is further ahead than o, by cluster incarnation, then term, then index.
-func (s Log) Newer(o Log) bool {
+func (s LogReport) Newer(o LogReport) bool {
 	if s.Life != o.Life {
 		return s.Life > o.Life
 	}
@@ -117,10 +117,10 @@ func (s Log) Newer(o Log) bool {
 
 // ByForce reports whether the Raft log that replaces this node's log may not be a continuation of
 // it. Only a tiebreak at an arbiter guarantees a continuation.
-func (s *Standing) ByForce() bool { return s.Next != s.Incarnation+1 || s.Arbiter.Address == "" }
+func (s *QuorumState) ByForce() bool { return s.Next != s.Incarnation+1 || s.Arbiter.Address == "" }
 
-// Later is a node's report that the cluster is in a later incarnation.
-type Later struct {
+// LaterIncarnation is a node's report that the cluster is in a later incarnation.
+type LaterIncarnation struct {
 	Node string
 	Life uint64
 	// Believed reports that Node was probed and can be trusted, even if it is not a member.

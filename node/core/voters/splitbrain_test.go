@@ -13,7 +13,7 @@ func TestSplitBrainProblem(t *testing.T) {
 		false: {Code: api.ProblemClusterSplitBrain, Command: "clusteradm cluster force-quorum"},
 		true:  {Code: api.ProblemClusterSuperseded, Command: "clusteradm leave --force"},
 	} {
-		got := Apart(&Half{Node: "n2", NewKeys: newKeys}, &Half{Node: "n1"})
+		got := SplitBrainProblem(&Partition{Node: "n2", NewKeys: newKeys}, &Partition{Node: "n1"})
 		if got.Code != want.Code || got.Command != want.Command || got.Kind != "cluster" || got.Severity != api.HealthNoQuorum {
 			t.Errorf("new keys %v: %+v", newKeys, got)
 		}

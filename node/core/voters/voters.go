@@ -143,7 +143,7 @@ func (vo *Votes) saveArbiter(ctx context.Context) error {
 	if err != nil || x.Version == st.Version && spec == st.Arbiter {
 		return err
 	}
-	if err := vo.Standing.Update(func(s *Standing) { s.Arbiter, s.Version = spec, x.Version }); err != nil {
+	if err := vo.Standing.Update(func(s *QuorumState) { s.Arbiter, s.Version = spec, x.Version }); err != nil {
 		return err
 	}
 	vo.Renew()
@@ -210,8 +210,8 @@ func (k *arbiterCache) forget() {
 	k.known, k.rec, k.err = false, race.Record{}, ""
 }
 
-// Keep keeps the record at the arbiter consistent with the voters for as long as this node leads.
-func (vo *Votes) Keep(ctx context.Context) {
+// MaintainArbiter keeps the record at the arbiter consistent with the voters for as long as this node leads.
+func (vo *Votes) MaintainArbiter(ctx context.Context) {
 	vo.cache.forget()
 	var last race.Record
 	var asked time.Duration
@@ -245,7 +245,7 @@ func (vo *Votes) Keep(ctx context.Context) {
 }
 
 // desiredRecord returns the record that the arbiter should currently have.
-func (vo *Votes) desiredRecord(ctx context.Context, st Standing) race.Record {
+func (vo *Votes) desiredRecord(ctx context.Context, st QuorumState) race.Record {
 	cfg := vo.Raft.Configuration()
 	voters := cfg.Voters()
 	settled := len(voters) == 2 && vo.haveArbiter(voters, st.Version) && vo.configReplicated(ctx, cfg.Index)

@@ -42,8 +42,8 @@ func New(n feature.Deps, audit *AuditQueue) *Access {
 		reported: map[string]env.Boot{}, budgets: map[string]*budget{}}
 }
 
-// Part returns what the feature adds to the control process.
-func (a *Access) Part() feature.Feature {
+// Feature returns what the feature adds to the control process.
+func (a *Access) Feature() feature.Feature {
 	return feature.Feature{Routes: a.routes, Problems: a.problems, Loops: []func(context.Context){a.replicateAudit},
 		NodeRoutes: []api.Route{
 			{Method: "POST", Path: pathFirstUse, Who: api.ForMembers, In: httpapi.Certificate{}, Out: api.Done{}},

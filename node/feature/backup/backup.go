@@ -33,8 +33,8 @@ func (b *Backups) Feature() feature.Feature {
 	return feature.Feature{
 		Routes: b.routes,
 		NodeRoutes: []api.Route{
-			{Method: "POST", Path: volumes.PathCopies, Who: api.ForMembers, In: map[string]bool{},
-				Out: map[string]backup.Copy{}},
+			{Method: "POST", Path: volumes.PathReplicaMetadata, Who: api.ForMembers, In: map[string]bool{},
+				Out: map[string]backup.Replica{}},
 		},
 		LeaderTasks: []leader.Task{b.InfrequentTask("find the newest replicas of restored volumes", b.promoteNewestReplicas)},
 	}
@@ -47,7 +47,7 @@ func (b *Backups) routes(mux *httpapi.Router) {
 	mux.Change("POST "+api.PathSave, b.save)
 	mux.Handle("POST "+api.PathRestorePlan, b.ifLogIsLost(b.restorer.restorePlan))
 	mux.Handle("POST "+api.PathRestore, b.ifLogIsLost(b.restorer.restore))
-	mux.Handle("POST "+volumes.PathCopies, httpapi.Handler(b.replicaMetadata))
+	mux.Handle("POST "+volumes.PathReplicaMetadata, httpapi.Handler(b.replicaMetadata))
 }
 
 // ifLogIsLost returns a handler that runs h only on a node that still has its identity but an empty
@@ -58,7 +58,7 @@ func (b *Backups) ifLogIsLost(h restoreHandler) restoreHandler {
 		if err != nil {
 			return nil, err
 		}
-		if index > 0 || !b.KnowsNobody() {
+		if index > 0 || !b.StateIsEmpty() {
 			return nil, api.Errorf(api.CodeExists, "clusteradm status",
 				"restore is not needed: this node is a member of cluster %s and still has its Raft log",
 				b.Identity.Get().Cluster)

@@ -36,7 +36,7 @@ func (b *Backups) replicaMetadata(r *http.Request) (any, error) {
 			return nil, api.Errorf(api.CodeUsage, "", "invalid volume ID %q: must be a UUID", id)
 		}
 	}
-	return backup.Look(b.Config.VolumeDir(), b.bootID, q), nil
+	return backup.ReadReplicas(b.Config.VolumeDir(), b.bootID, q), nil
 }
 
 // verdicts holds the latest findings about restored volumes, for status.
@@ -84,7 +84,7 @@ func (b *Backups) promoteNewestReplicas(ctx context.Context) {
 		return
 	}
 
-	seen, silent := b.volumes.Copies(ctx, slices.Collect(maps.Values(open)))
+	seen, silent := b.volumes.QueryReplicas(ctx, slices.Collect(maps.Values(open)))
 	left := map[string]backup.Verdict{}
 	for id, v := range open {
 		if !v.Unproven() {
@@ -137,7 +137,7 @@ func (b *Backups) withoutReplica() (out []string) {
 				if !l.Volumes[i].Shut() || x == nil || x.Store != "" {
 					continue
 				}
-				if plight := status.PlightOf(&p, &x.Config); len(plight.Able)+len(plight.Waiting) == 0 {
+				if plight := status.ReplicaStatesOf(&p, &x.Config); len(plight.Able)+len(plight.Waiting) == 0 {
 					out = append(out, x.Config.UUID)
 				}
 			}
@@ -181,7 +181,7 @@ func (b *Backups) promote(ctx context.Context, v *storage.Volume, found backup.V
 	if err != nil {
 		return err
 	}
-	v = b.volumes.StandAlone(ctx, v, found.Node)
+	v = b.volumes.IsolateReplica(ctx, v, found.Node)
 	_, err = b.Apply(ctx, storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: v.Config.Epoch,
 		Node: found.Node, Lineage: uuid.NewString(), Operator: "clusterd on " + b.Identity.Get().Node,
 		Reason: "the cluster was restored, and this replica is the newest", Now: b.Clock.Wall()})

@@ -49,7 +49,7 @@ type Node interface {
 // Installation is the state with which a node becomes a member of a saved cluster.
 type Installation struct {
 	Identity identity.Identity
-	Standing voters.Standing
+	Standing voters.QuorumState
 	// SaveKeys stores new keys in the empty directory dir. It is nil if the node keeps its keys.
 	SaveKeys func(dir string) error
 	// State is the cluster state with which a new Raft log starts, with this node as its only
@@ -248,7 +248,7 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if p.Lives != "" {
-		if err := re.install(s, p.keys, voters.Standing{State: race.State{Incarnation: p.life}}, nil); err != nil {
+		if err := re.install(s, p.keys, voters.QuorumState{State: race.State{Incarnation: p.life}}, nil); err != nil {
 			return nil, err
 		}
 		return re.Node.AwaitLease(r.Context(),
@@ -260,9 +260,9 @@ func (re *Restorer) restore(r *http.Request) (any, error) {
 	}
 
 	now := re.Clock.Wall().UTC()
-	st := voters.Standing{State: race.State{Incarnation: voters.RollbackLife(p.life, now)}, Since: now}
+	st := voters.QuorumState{State: race.State{Incarnation: voters.RollbackIncarnation(p.life, now)}, Since: now}
 	for _, n := range p.Lost {
-		st.Evict = append(st.Evict, voters.Rival{Node: n,
+		st.Evict = append(st.Evict, voters.PendingEviction{Node: n,
 			Reason: cmp.Or(q.Reason, "the cluster was restored from a backup"), Operator: q.Operator})
 	}
 	state, err := s.rollBack(q.RollbackOptions, now)
@@ -323,7 +323,7 @@ func checkMethods(s *backupFile) (reminder string) {
 }
 
 // install makes this node a member of the saved cluster. See Installation for st and state.
-func (re *Restorer) install(s *backupFile, k *keySet, st voters.Standing, state []byte) error {
+func (re *Restorer) install(s *backupFile, k *keySet, st voters.QuorumState, state []byte) error {
 	id := identity.Identity{Cluster: s.Cluster, UUID: s.UUID, Node: s.me.Name, Incarnation: s.me.Incarnation,
 		GossipKey: k.gossip, ClusterKey: k.sealing, Peers: s.others}
 	if s.own != nil {

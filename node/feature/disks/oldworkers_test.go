@@ -19,15 +19,15 @@ func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	old := lease.Renewal{Node: "n1", Incarnation: 1}
-	old.Said.Say(status.ProgramsNoun, status.Programs{OldWorkers: []string{string(ipc.Storage)}, StorageFormat: 2})
-	l.leases.Heard(old, 1, nil)
+	old.Reports.Add(status.OldWorkersFeature, status.OldWorkersReport{OldWorkers: []string{string(ipc.Storage)}, StorageFormat: 2})
+	l.leases.RecordRenewal(old, 1, nil)
 
 	q := api.DiskAttach{Volume: "db", ReadOnly: true}
 	if e := l.refused(web1, q, api.CodeRefused, ""); !strings.Contains(e.Message, "storage worker of n1") {
 		t.Errorf("the refusal does not name the worker: %+v", e)
 	}
 	l.attach(web1, api.DiskAttach{Volume: "logs"})
-	l.leases.Heard(lease.Renewal{Node: "n1", Incarnation: 1}, 1, nil)
+	l.leases.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1}, 1, nil)
 	l.attach(web1, q)
 }
 

@@ -90,10 +90,10 @@ func protectedVolumeAdvice(p status.View, services *service.State) (out []api.Pr
 // blockedReplacements reports the replica replacements that are waiting for an attached host to log
 // in to the new node.
 func blockedReplacements(p status.View) (out []api.Problem) {
-	var spots []placement.Spot
+	var spots []placement.StorageNode
 	for node, l := range p.Leases {
 		if l.Left > 0 {
-			spots = append(spots, placement.Spot{Node: node, Online: true, Sessions: l.Sessions})
+			spots = append(spots, placement.StorageNode{Node: node, Online: true, Sessions: l.Sessions})
 		}
 	}
 	for _, v := range p.Storage.Volumes {

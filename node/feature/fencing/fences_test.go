@@ -32,7 +32,7 @@ func TestNodeWithPendingWritesIsNotRemoved(t *testing.T) {
 	volume := localnodetest.Volume(t, h.Raft, "n1")
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
-	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
+	lead := leader.New(t.Context(), leader.Deps{Base: h.Base(), Raft: h.Raft, Table: table})
 	fe := New(feature.Deps{Base: h.Base(), Lead: lead}, nil)
 
 	rec, _ := fe.Record("n2")
@@ -62,7 +62,7 @@ func TestManualConfirmationFreesServices(t *testing.T) {
 	localnodetest.Populate(t, h.Raft, "n2")
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
-	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
+	lead := leader.New(t.Context(), leader.Deps{Base: h.Base(), Raft: h.Raft, Table: table})
 	fe := New(feature.Deps{Base: h.Base(), Lead: lead}, nil)
 	rec, _ := fe.Record("n2")
 	now := time.Unix(1e9, 0)

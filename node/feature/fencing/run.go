@@ -64,7 +64,7 @@ func (fe *Fences) keepOut(ctx context.Context, q api.FenceRun) (fsm.Result, erro
 // stepDownForFence transfers leadership, because the request is to fence this node. The returned
 // error makes the forwarding node find the new leader and retry there.
 func (fe *Fences) stepDownForFence() error {
-	fe.Lead.HandOn(fe.Successor(), "the leader is about to be fenced")
+	fe.Lead.TransferLeadership(fe.Successor(), "the leader is about to be fenced")
 	return api.Errorf(api.CodeNoQuorum, "clusteradm quorum show",
 		"%s is the leader and cannot be fenced until another node has taken over leadership", fe.Self().Node)
 }

@@ -106,7 +106,7 @@ func (s *server) maintainClients(ctx context.Context) {
 	}
 	heard := map[string]bool{}
 	for _, seen := range s.Table.Leases() {
-		w, _ := lease.Said[nodeReport](seen, reportKey)
+		w, _ := lease.FeatureReport[nodeReport](seen, reportKey)
 		for _, id := range w.Heard {
 			heard[id] = true
 		}
@@ -142,7 +142,7 @@ func (s *server) maintainClients(ctx context.Context) {
 // stale response.
 func (s *server) appliedOnAllNodes(index uint64) bool {
 	for _, seen := range s.Table.Leases() {
-		if w, _ := lease.Said[nodeReport](seen, reportKey); w.Open && seen.Left > 0 && seen.Applied < index {
+		if w, _ := lease.FeatureReport[nodeReport](seen, reportKey); w.Open && seen.Left > 0 && seen.Applied < index {
 			return false
 		}
 	}

@@ -54,7 +54,7 @@ func servers(p status.View, on bool) []api.ISNSServer {
 		}
 		for _, a := range addresses(r.LoginAddresses()) {
 			x := api.ISNSServer{Node: r.Name, Address: a, State: "off"}
-			w, _ := lease.Said[nodeReport](p.Leases[r.Name], reportKey)
+			w, _ := lease.FeatureReport[nodeReport](p.Leases[r.Name], reportKey)
 			switch {
 			case !on:
 			case p.Stale || p.Leases[r.Name].Left <= 0:
@@ -77,7 +77,7 @@ func (s *server) problems(p status.View) (out []api.Problem) {
 		out = conflictProblems(s.database())
 	}
 	for _, r := range p.Members.List() {
-		w, _ := lease.Said[nodeReport](p.Leases[r.Name], reportKey)
+		w, _ := lease.FeatureReport[nodeReport](p.Leases[r.Name], reportKey)
 		if p.Stale || p.Leases[r.Name].Left <= 0 {
 			continue
 		}

@@ -93,7 +93,7 @@ func (jo *Joins) admitNode(ctx context.Context, q admission) (admitted, error) {
 		return admitted{}, api.Errorf(api.CodeNotFound, "clusteradm join HOST:PORT",
 			"%s is not a cluster member: it was removed or has never joined", q.Node)
 	}
-	if jo.Standing.Rival(q.Node) {
+	if jo.Standing.MustEvict(q.Node) {
 		return admitted{}, api.Errorf(api.CodeTimeout, "", "the eviction of %s is still being recorded", q.Node)
 	}
 	if rec.Active() && rec.BootID == q.BootID && q.Incarnation <= rec.Incarnation {

@@ -152,7 +152,7 @@ func TestCloneDoesNotConfirmAFence(t *testing.T) {
 			m.Table.Tick()
 			if renews {
 				m.adm.noteRequest("n2", "b", "10.0.0.2:7420", clock.Now())
-				m.Table.Heard(n2, 1, nil)
+				m.Table.RecordRenewal(n2, 1, nil)
 			}
 		}
 	}
@@ -216,7 +216,7 @@ func TestCloneIsRememberedWhenTheMemberIsSilent(t *testing.T) {
 					for _, b := range boots {
 						m.adm.noteRequest("n2", b, "", clock.Now())
 						if b == "b" {
-							m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b"}, 1, nil)
+							m.Table.RecordRenewal(lease.Renewal{Node: "n2", Incarnation: 1, BootID: "b"}, 1, nil)
 						}
 					}
 				}
@@ -296,7 +296,7 @@ func newJoins(t *testing.T) (*testJoins, *env.Manual) {
 	}
 	table := lease.NewTable(detect.Default(3*time.Second), clock)
 	table.Lead()
-	lead := leader.New(t.Context(), leader.Needs{Base: h.Base(), Raft: h.Raft, Table: table})
+	lead := leader.New(t.Context(), leader.Deps{Base: h.Base(), Raft: h.Raft, Table: table})
 	deps := feature.Deps{Base: h.Base(), Raft: h.Raft, Table: table, Lead: lead, Standing: st}
 	return &testJoins{Joins: Joins{Deps: deps, admitting: new(sync.Mutex),
 		accounts: &targets.Accounts{Base: h.Base()}, fences: fences.New(deps, nil)}}, clock

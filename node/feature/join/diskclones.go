@@ -134,6 +134,6 @@ func (jo *Joins) forgetDiskClones(ctx context.Context) {
 // longer than bootRetention.
 func (jo *Joins) outlived(rec detect.Member, boot string) bool {
 	left, renewed := jo.Table.Left(rec)
-	return renewed && left > 0 && jo.Table.Led() > bootRetention &&
+	return renewed && left > 0 && jo.Table.TimeAsLeader() > bootRetention &&
 		jo.Clock.Now().Sub(jo.adm.last(rec.Node, boot)) > bootRetention
 }

@@ -67,7 +67,7 @@ func (jo *Joins) exemptValidTokens(h http.Handler) http.Handler {
 		var q Request
 		if json.Unmarshal(body, &q) == nil {
 			if _, err := jo.validateJoin(&q); err == nil {
-				jo.member.Guard().Welcome(r)
+				jo.member.Guard().MarkAuthenticated(r)
 			}
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))

@@ -36,7 +36,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpapi.Timeout)
 	defer cancel()
 	node := jo.Self().Node
-	if err := jo.awaitCurrentState(ctx); err != nil && q.Force && jo.Keys.LeftOut() != "" {
+	if err := jo.awaitCurrentState(ctx); err != nil && q.Force && jo.Keys.UntrustedPeer() != "" {
 		jo.member.EndMembership("this node missed the last rotation of the cluster's keys")
 		return api.Done{APIVersion: api.Version,
 			Message: node + " has discarded its membership, because the cluster now uses other keys"}, nil
@@ -169,7 +169,7 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 			node, names(only))
 	}
 	if !force {
-		if err := keyring.Bar(ms, node); err != nil {
+		if err := keyring.RefuseLastSigner(ms, node); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (jo *Joins) Leaving(r *http.Request) (any, error) {
 		return nil, api.Errorf(api.CodeNotFound, "", "%s is not a cluster member", q.Node)
 	}
 	if q.Force {
-		if err := jo.volumes.RemoveCopies(ctx, q.Node); err != nil {
+		if err := jo.volumes.RemoveReplicasOf(ctx, q.Node); err != nil {
 			return nil, err
 		}
 	}

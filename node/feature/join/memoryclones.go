@@ -67,7 +67,7 @@ func (jo *Joins) Screen(r lease.Renewal) (pass bool, no *lease.Denial) {
 	silence := jo.Config.Times().TTL / 2
 	original, isClone := jo.adm.runsConcurrently(r.Node, rec.BootID, id, silence)
 	if !isClone && jo.knownClone(&rec) != id {
-		return original.restarts || min(jo.Clock.Now().Sub(original.last), jo.Table.Led()) >= silence, nil
+		return original.restarts || min(jo.Clock.Now().Sub(original.last), jo.Table.TimeAsLeader()) >= silence, nil
 	}
 	if jo.Format() < fsm.FormatWithRollbacks {
 		return false, nil

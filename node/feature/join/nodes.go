@@ -50,7 +50,7 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	if methods {
 		removed = "node " + name + " removed, and its fence methods deleted. "
 	}
-	return httpapi.Done(res, err, removed+keyring.Kept(rec))
+	return httpapi.Done(res, err, removed+keyring.RemovedNodeWarning(rec))
 }
 
 // forgetRemoved deletes the fence methods of a removed node, and reports whether it had any.
@@ -83,7 +83,7 @@ func checkRemoval(p *status.View, node string) error {
 	for i := range volumes {
 		names = append(names, volumes[i].Name)
 	}
-	action, command := status.NextWithoutNode(p, volumes, node)
+	action, command := status.NextLostNodeAdvice(p, volumes, node)
 	return api.Errorf(api.CodeRefused, command,
 		"%s still has a replica of %s. If %s is permanently lost, %s, and then repeat this command",
 		node, strings.Join(names, ", "), node, action)

@@ -118,7 +118,7 @@ func (jo *Joins) targets() map[string]bool {
 func inspect(cfg config.Config, node string, incarnation uint64, bootID string, iqns map[string]bool) admission {
 	q := admission{Node: node, BootID: bootID, Format: machines.Format, Incarnation: incarnation}
 	var err error
-	if q.Proof, err = kernelstate.ProveGone(cfg, bootID, iqns); err != nil {
+	if q.Proof, err = kernelstate.VerifyNodeClean(cfg, bootID, iqns); err != nil {
 		q.Proof, q.ProofError = kernelstate.Proof{}, err.Error()
 	}
 	return q
@@ -130,7 +130,7 @@ func (jo *Joins) adoptIncarnation(a admitted) error {
 		return err
 	}
 	if len(jo.Standing.Get().Targets) > 0 {
-		if err := jo.Standing.Update(func(s *voters.Standing) { s.Targets = nil }); err != nil {
+		if err := jo.Standing.Update(func(s *voters.QuorumState) { s.Targets = nil }); err != nil {
 			return err
 		}
 	}

@@ -57,7 +57,7 @@ func (jo *Joins) Excluded() string {
 	}
 	jo.mu.Lock()
 	defer jo.mu.Unlock()
-	if !excluded(jo.mu.unknownSince, jo.Clock.Now(), jo.Config.Times().TTL) || !jo.KnowsNobody() {
+	if !excluded(jo.mu.unknownSince, jo.Clock.Now(), jo.Config.Times().TTL) || !jo.StateIsEmpty() {
 		return ""
 	}
 	return jo.mu.unknownTo

@@ -182,9 +182,9 @@ func (jo *Joins) evictStopped(ctx context.Context, q stopping) (stopReply, error
 		return stopReply{}, api.Errorf(api.CodeConflict, "", "%s is %s", q.Node, rec.Status)
 	}
 	// A delayed request must not evict a node that has been restarted since.
-	now, said := lease.Said[uint64](jo.Table.Leases()[q.Node], ProcessReport)
+	now, said := lease.FeatureReport[uint64](jo.Table.Leases()[q.Node], ProcessReport)
 	switch {
-	case !said && rec.Lease > 0 && jo.Table.Led() >= jo.Config.Times().TTL/2:
+	case !said && rec.Lease > 0 && jo.Table.TimeAsLeader() >= jo.Config.Times().TTL/2:
 		// The stop was deferred under an earlier leader. A new control process would have renewed
 		// the lease here by now.
 	case !said:

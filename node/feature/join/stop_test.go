@@ -16,9 +16,9 @@ import (
 
 // renews records a lease renewal from the given control process of n2.
 func renews(m *testJoins, incarnation, control uint64) {
-	var said ipc.Said
-	said.Say(ProcessReport, control)
-	m.Table.Heard(lease.Renewal{Node: "n2", Incarnation: incarnation, BootID: "b", Said: said}, 1, nil)
+	var said ipc.FeatureReports
+	said.Add(ProcessReport, control)
+	m.Table.RecordRenewal(lease.Renewal{Node: "n2", Incarnation: incarnation, BootID: "b", Reports: said}, 1, nil)
 }
 
 // A stop request evicts a node only if it comes from the process that renews the lease. The request

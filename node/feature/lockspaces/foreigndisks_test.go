@@ -121,7 +121,7 @@ func TestJoinWaitsForALostWriter(t *testing.T) {
 		Store: "lvm:vg0/data", LV: "lv-1", Config: replica.Config{UUID: id, Size: 1 << 20, BlockSize: 512,
 			Epoch: 1, Lineage: "l1", Primary: "n2", ISR: []string{"n2"}}}})
 	needs := feature.Deps{Base: h.Base(), Raft: h.Raft}
-	needs.Lead = leader.New(t.Context(), leader.Needs{Base: needs.Base, Raft: h.Raft})
+	needs.Lead = leader.New(t.Context(), leader.Deps{Base: needs.Base, Raft: h.Raft})
 	lo := &lockspaces{needs}
 	join := func(group string) error {
 		body, err := json.Marshal(ipc.LockspaceRequest{Incarnation: 1, Space: lockspace.Own(lockd.Space(group))})

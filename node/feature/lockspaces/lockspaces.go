@@ -51,7 +51,7 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 		}
 	case kind == dlm.Join:
 		var node string
-		lo.Cluster().Read(func(v machines.View) { node = lo.Lead.Writes(v, b.Space) })
+		lo.Cluster().Read(func(v machines.View) { node = lo.Lead.UnfencedWriter(v, b.Space) })
 		if node != "" {
 			return 0, api.Errorf(api.CodeTimeout, "",
 				"node %s is lost and may still be writing to the disks of lockspace %s: reset the node, "+
@@ -90,7 +90,7 @@ func (lo *lockspaces) handleRequest(ctx context.Context, from string, q ipc.Requ
 func (lo *lockspaces) blockingNode(space string) (node string) {
 	lo.Cluster().Read(func(v machines.View) {
 		if sp := v.Locks.State().Spaces[space]; sp != nil {
-			node = lo.Lead.Lingers(v, sp)
+			node = lo.Lead.UnexpiredLockHolder(v, sp)
 		}
 	})
 	return node

@@ -36,7 +36,7 @@ func believesRemoved(t *testing.T, signers ...identity.Signer) bool {
 	m.fence(t)
 	localnodetest.Must(t, m.world.Raft, members.Remove{Node: "n2"})
 	m.signers = signers
-	m.play(t, map[string]*voters.Log{"n2": {Life: 99, Quorate: true}})
+	m.play(t, map[string]*voters.LogReport{"n2": {Life: 99, Quorate: true}})
 	_, believed := m.histories(t.Context(), m.peers)["n2"]
 	return believed
 }
@@ -88,7 +88,7 @@ func TestTwoWinnersStop(t *testing.T) {
 		for range 12 {
 			m.clock.Step(ttl / 4)
 			m.lease = m.clock.Now().Add(ttl)
-			m.compareHistory("n2", voters.Log{Life: 7, Quorate: true, Members: theirs})
+			m.compareHistory("n2", voters.LogReport{Life: 7, Quorate: true, Members: theirs})
 		}
 		// A node that still lists n1 as a member merely has an outdated view.
 		if want := !slices.Contains(theirs, "n1"); m.apart.Load() != want {
@@ -103,11 +103,11 @@ func TestForceAsksFencedNodes(t *testing.T) {
 	m := newTestPartition(t)
 	m.fence(t)
 	m.readOnly = true
-	m.play(t, map[string]*voters.Log{"n2": {Life: 7, Term: 100, Index: 100}})
+	m.play(t, map[string]*voters.LogReport{"n2": {Life: 7, Term: 100, Index: 100}})
 	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 has a newer Raft log") {
 		t.Errorf("n2 has the newer log: %v", err)
 	}
-	m.play(t, map[string]*voters.Log{"n2": nil})
+	m.play(t, map[string]*voters.LogReport{"n2": nil})
 	if p, _, err := m.planForce(t.Context()); err != nil || len(p.Lost) > 0 || !slices.Equal(p.Silent, []string{"n2"}) {
 		t.Errorf("n2 is off: %+v, %v", p, err)
 	}

@@ -25,7 +25,7 @@ func (pa *Partitions) EvictRivals(ctx context.Context) {
 		}
 		err := pa.evictRival(ctx, todo[0])
 		if err == nil {
-			err = pa.Standing.Update(func(s *voters.Standing) { s.Evict = s.Evict[1:] })
+			err = pa.Standing.Update(func(s *voters.QuorumState) { s.Evict = s.Evict[1:] })
 		}
 		if err != nil && ctx.Err() == nil {
 			pa.Log.Warn("cannot evict a node after a tiebreak or forced quorum; retrying",
@@ -35,7 +35,7 @@ func (pa *Partitions) EvictRivals(ctx context.Context) {
 	}
 }
 
-func (pa *Partitions) evictRival(ctx context.Context, v voters.Rival) error {
+func (pa *Partitions) evictRival(ctx context.Context, v voters.PendingEviction) error {
 	rec, known := pa.Record(v.Node)
 	if !known {
 		return nil

@@ -25,10 +25,10 @@ import (
 // are evicted, and fenced by manual confirmation, before any node gets a lease.
 
 // OwnLog returns the position of this node's Raft log and the node's quorum state.
-func (pa *Partitions) OwnLog() (voters.Log, error) {
+func (pa *Partitions) OwnLog() (voters.LogReport, error) {
 	st := pa.Standing.Get()
 	term, index, err := pa.Raft.LastLog()
-	s := voters.Log{Term: term, Index: index, Life: st.Incarnation, Quorate: pa.LeaseLeft() > 0,
+	s := voters.LogReport{Term: term, Index: index, Life: st.Incarnation, Quorate: pa.LeaseLeft() > 0,
 		Racing:  pa.readOnly || st.Phase != race.Voting || st.Other != nil,
 		Changed: pa.Raft.Written(), Other: st.Other, Since: st.Since}
 	for _, x := range pa.Active() {
@@ -73,8 +73,8 @@ func (pa *Partitions) survey(ctx context.Context) (alive map[string]Answer, lost
 
 // reported returns the histories in answers. It returns an error if a node is running that cannot
 // follow a forced quorum (SAFETY §6.15).
-func (pa *Partitions) reported(answers map[string]Answer) (map[string]voters.Log, error) {
-	logs := map[string]voters.Log{}
+func (pa *Partitions) reported(answers map[string]Answer) (map[string]voters.LogReport, error) {
+	logs := map[string]voters.LogReport{}
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		next := "clusteradm status, on " + node + "; to continue without that node, power it off first"
 		switch a := answers[node]; {
@@ -87,7 +87,7 @@ func (pa *Partitions) reported(answers map[string]Answer) (map[string]voters.Log
 				"%s is running at %s and has newer keys, so this node has missed a key rotation",
 				node, a.At.API)
 		case pa.trusted(a.ID):
-			logs[node] = a.Log
+			logs[node] = a.LogReport
 		}
 	}
 	return logs, nil
@@ -117,7 +117,7 @@ func (pa *Partitions) planForce(ctx context.Context) (p api.ForcePlan, life uint
 		p.Outdated = voters.Outdated(v, slices.Concat(lost, silent))
 	})
 	if o := pa.Standing.Get().Other; o != nil { // ignore the nodes of the other partition
-		maps.DeleteFunc(alive, func(_ string, s voters.Log) bool { return s.Life == o.Life })
+		maps.DeleteFunc(alive, func(_ string, s voters.LogReport) bool { return s.Life == o.Life })
 	}
 	p.Lost = append(p.Lost, lost...)
 	life = own.Life
@@ -214,7 +214,7 @@ func (pa *Partitions) force(r *http.Request) (any, error) {
 				"it will corrupt the data that the other nodes recover", manual.Word)
 	}
 	st, id := pa.Standing.Get(), pa.Self()
-	next := voters.RollbackLife(life, pa.Clock.Wall())
+	next := voters.RollbackIncarnation(life, pa.Clock.Wall())
 	if err := pa.saveForcedQuorum(was, next, p.Lost, &q); err != nil {
 		return nil, err
 	}
@@ -233,11 +233,11 @@ func (pa *Partitions) force(r *http.Request) (any, error) {
 // saveForcedQuorum saves the operator's decision, provided that this node's quorum state has not
 // changed since the plan was made.
 func (pa *Partitions) saveForcedQuorum(was race.State, next uint64, lost []string, q *api.Force) error {
-	err := pa.Standing.Decide(was, func(s *voters.Standing) {
+	err := pa.Standing.Decide(was, func(s *voters.QuorumState) {
 		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Won, next, nil, nil, pa.Clock.Wall().UTC()
 		s.Rollback = q.RollbackOptions
 		for _, n := range lost {
-			s.Evict = append(s.Evict, voters.Rival{Node: n, Reason: q.Reason, Operator: q.Operator})
+			s.Evict = append(s.Evict, voters.PendingEviction{Node: n, Reason: q.Reason, Operator: q.Operator})
 		}
 	})
 	if errors.Is(err, voters.ErrDecided) {

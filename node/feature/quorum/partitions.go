@@ -52,7 +52,7 @@ type Partitions struct {
 	readOnly bool // Raft was opened read-only
 
 	// rivalQuorums tracks the nodes that report a quorum in another history of the cluster.
-	rivalQuorums status.Spells
+	rivalQuorums status.FailureTracker
 	// noted is when NoteLeased last wrote its file. Only the goroutine that calls NoteLeased uses
 	// it.
 	noted env.Boot
@@ -90,15 +90,15 @@ func (pa *Partitions) probeAddress() (address string) {
 }
 
 // LaterIncarnations delivers reports that the cluster is in a later incarnation than this node.
-type LaterIncarnations chan voters.Later
+type LaterIncarnations chan voters.LaterIncarnation
 
 // Report queues a report that node is in the later cluster incarnation life. The cluster port calls
 // it, so it must not block.
 func (n LaterIncarnations) Report(node string, life uint64) {
-	n.send(voters.Later{Node: node, Life: life})
+	n.send(voters.LaterIncarnation{Node: node, Life: life})
 }
 
-func (n LaterIncarnations) send(later voters.Later) {
+func (n LaterIncarnations) send(later voters.LaterIncarnation) {
 	select {
 	case n <- later:
 	default: // the report is repeated with the next stream
@@ -125,7 +125,7 @@ const PathLog = "/v1/cluster/log"
 
 // nodeRoutes lists the node-to-node routes of Partitions.
 var nodeRoutes = []api.Route{
-	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: voters.Log{},
+	{Method: "GET", Path: PathLog, Who: api.ForItself, Out: voters.LogReport{},
 		Text: "also for removed nodes, retired keys and other incarnations of the cluster"},
 }
 

@@ -36,14 +36,14 @@ import (
 func TestStatusOfSplitBrain(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	own := voters.Log{Term: 2, Index: 30, Life: 7, Changed: at, Members: []string{"n3"}}.Half("n3", at)
+	own := voters.LogReport{Term: 2, Index: 30, Life: 7, Changed: at, Members: []string{"n3"}}.Partition("n3", at)
 	for older, want := range map[bool]string{false: "neither serves anything now", true: "this one has stopped"} {
-		s := voters.Log{Term: 3, Index: 40, Members: []string{"n1", "n2"}}
+		s := voters.LogReport{Term: 3, Index: 40, Members: []string{"n1", "n2"}}
 		if older {
 			s.Members = nil
 		}
-		other := s.Half("n1", at)
-		apart := voters.Apart(&other, &own)
+		other := s.Partition("n1", at)
+		apart := voters.SplitBrainProblem(&other, &own)
 		st := status.Of(status.View{Node: "n3", Stale: true, Members: &members.State{}, Storage: &storage.State{}, Apart: &apart})
 		if st.Health != api.HealthNoQuorum || len(st.Problems) == 0 {
 			t.Fatalf("older %v: %+v", older, st.Problems)
@@ -63,12 +63,12 @@ func TestStatusOfSplitBrain(t *testing.T) {
 func TestForcedQuorumMayDiverge(t *testing.T) {
 	t.Parallel()
 	for range 100 {
-		next := voters.RollbackLife(5, time.Time{})
-		if s := (voters.Standing{State: race.State{Incarnation: 5, Next: next}}); next < 7 || !s.ByForce() {
+		next := voters.RollbackIncarnation(5, time.Time{})
+		if s := (voters.QuorumState{State: race.State{Incarnation: 5, Next: next}}); next < 7 || !s.ByForce() {
 			t.Fatalf("incarnation %d looks like one of an arbiter", next)
 		}
 	}
-	s := voters.Standing{State: race.State{Incarnation: 5, Next: 6}}
+	s := voters.QuorumState{State: race.State{Incarnation: 5, Next: 6}}
 	if !s.ByForce() {
 		t.Error("without an arbiter only force makes a later incarnation")
 	}
@@ -87,7 +87,7 @@ func TestResumedNodeDoesNotSuspendOthers(t *testing.T) {
 	ttl := m.Config.Times().TTL
 	say := func(quorate bool, d time.Duration) {
 		for end := clock.Now().Add(d); clock.Now() < end; clock.Step(ttl / 4) {
-			m.compareHistory("n2", voters.Log{Life: 6, Quorate: quorate})
+			m.compareHistory("n2", voters.LogReport{Life: 6, Quorate: quorate})
 		}
 	}
 	for range 3 {
@@ -101,7 +101,7 @@ func TestResumedNodeDoesNotSuspendOthers(t *testing.T) {
 	}
 
 	m = newTestPartition(t)
-	if m.compareHistory("n2", voters.Log{Life: 6, Other: &voters.Half{Life: 7}}); !m.apart.Load() {
+	if m.compareHistory("n2", voters.LogReport{Life: 6, Other: &voters.Partition{Life: 7}}); !m.apart.Load() {
 		t.Error("the other half stands still because of this one, which goes on")
 	}
 }
@@ -180,8 +180,8 @@ func TestPoweredOffPartitionIsDetected(t *testing.T) {
 			t.Fatal(err)
 		}
 		forced := time.Unix(leased, 0).Add(-after)
-		m.play(t, map[string]*voters.Log{"n2": {Life: 9, Quorate: true, Since: forced, Members: []string{"n2"}}})
-		gaveUp, st := m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}), m.Standing.Get()
+		m.play(t, map[string]*voters.LogReport{"n2": {Life: 9, Quorate: true, Since: forced, Members: []string{"n2"}}})
+		gaveUp, st := m.followLaterIncarnation(t.Context(), voters.LaterIncarnation{Node: "n2", Life: 9}), m.Standing.Get()
 		if want := after < 0; gaveUp != want || m.apart.Load() == want || (st.Phase == race.Rejoin) != want {
 			t.Errorf("leased %v after the other half began: log set aside: %v, apart: %v", after, gaveUp, m.apart.Load())
 		}
@@ -195,12 +195,12 @@ func TestUnresponsiveNodeIsNotFollowed(t *testing.T) {
 	for _, answers := range []string{"", "n2", "n3"} {
 		m := newTestPartition(t)
 		m.readOnly = true
-		logs := map[string]*voters.Log{"n2": nil, "n3": nil}
+		logs := map[string]*voters.LogReport{"n2": nil, "n3": nil}
 		if answers != "" {
-			logs[answers] = &voters.Log{Life: 9, Quorate: true, Members: []string{"n2", "n3"}}
+			logs[answers] = &voters.LogReport{Life: 9, Quorate: true, Members: []string{"n2", "n3"}}
 		}
 		m.play(t, logs)
-		if got := m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
+		if got := m.followLaterIncarnation(t.Context(), voters.LaterIncarnation{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
 			t.Errorf("%q answers: log set aside: %v, apart: %v", answers, got, m.apart.Load())
 		}
 	}
@@ -212,8 +212,8 @@ func TestNodeWithoutALogIsNotFollowed(t *testing.T) {
 	t.Parallel()
 	m := newTestPartition(t)
 	m.readOnly = true
-	m.play(t, map[string]*voters.Log{"n2": {Life: 9, Members: []string{"n2"}}})
-	if m.followLaterIncarnation(t.Context(), voters.Later{Node: "n2", Life: 9}) || m.apart.Load() {
+	m.play(t, map[string]*voters.LogReport{"n2": {Life: 9, Members: []string{"n2"}}})
+	if m.followLaterIncarnation(t.Context(), voters.LaterIncarnation{Node: "n2", Life: 9}) || m.apart.Load() {
 		t.Error("n1 has set its log aside, or has stopped")
 	}
 }
@@ -224,24 +224,24 @@ func TestNodeWithoutALogIsNotFollowed(t *testing.T) {
 func TestForceProbesRememberedPeers(t *testing.T) {
 	t.Parallel()
 	m := newTestPartition(t)
-	if err := m.Standing.Update(func(s *voters.Standing) { s.Incarnation = 0 }); err != nil {
+	if err := m.Standing.Update(func(s *voters.QuorumState) { s.Incarnation = 0 }); err != nil {
 		t.Fatal(err)
 	}
 	m.caughtUp = false
 	m.readOnly = true // otherwise its single voter would be a majority
-	m.play(t, map[string]*voters.Log{"n2": {}, "n3": nil})
+	m.play(t, map[string]*voters.LogReport{"n2": {}, "n3": nil})
 	p, _, err := m.planForce(t.Context())
 	if err != nil || !slices.Equal(p.Lost, []string{"n3"}) || !slices.Equal(p.Survivors, []string{"n2"}) {
 		t.Errorf("n2 lives and n3 does not: %+v, %v", p, err)
 	}
 
-	more := voters.Log{Life: 4, Term: 100, Index: 100}
-	m.play(t, map[string]*voters.Log{"n2": &more, "n3": nil})
+	more := voters.LogReport{Life: 4, Term: 100, Index: 100}
+	m.play(t, map[string]*voters.LogReport{"n2": &more, "n3": nil})
 	if _, _, err := m.planForce(t.Context()); err == nil || !strings.Contains(err.Error(), "n2 has a newer Raft log") {
 		t.Errorf("n2 has a newer Raft log: %v", err)
 	}
 	// A node of the other partition is ignored, however.
-	if err := m.Standing.Update(func(s *voters.Standing) { s.Other = &voters.Half{Life: 4} }); err != nil {
+	if err := m.Standing.Update(func(s *voters.QuorumState) { s.Other = &voters.Partition{Life: 4} }); err != nil {
 		t.Fatal(err)
 	}
 	if p, life, err := m.planForce(t.Context()); err != nil || life != 4 || len(p.Survivors) > 0 {
@@ -339,7 +339,7 @@ func newTestPartition(t *testing.T) *testPartition {
 	localnodetest.Populate(t, w.Raft, "n2")
 	st, err := voters.Load(t.TempDir())
 	if err == nil {
-		err = st.Update(func(s *voters.Standing) { s.Incarnation = 7 })
+		err = st.Update(func(s *voters.QuorumState) { s.Incarnation = 7 })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -377,7 +377,7 @@ func (f fakeMember) LeaseRequestedAt() env.Boot {
 }
 
 // play starts peers that report the given logs. A peer with a nil log does not answer.
-func (m *testPartition) play(t *testing.T, logs map[string]*voters.Log) {
+func (m *testPartition) play(t *testing.T, logs map[string]*voters.LogReport) {
 	t.Helper()
 	m.Config.Lease.TTL = config.Duration(time.Minute) // the TTL is also how long the peers may take to respond
 	w := m.world

@@ -21,7 +21,7 @@ import (
 
 // Answer is the response of a node of this cluster to a probe for its history.
 type Answer struct {
-	voters.Log
+	voters.LogReport
 	// ID is the identity in the certificate of the node.
 	ID pki.Identity
 	// At is the address at which the node answered.
@@ -73,7 +73,7 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 	for _, a := range localnode.AskAll(distinct,
 		func(x localnode.Peer) (Answer, error) { return p.AskOne(ctx, byAddress[x.API]) }) {
 		// If two machines have the same name, keep the one with the later history.
-		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.Log) {
+		if had, ok := out[a.ID.Name]; !ok || a.Newer(had.LogReport) {
 			out[a.ID.Name] = a
 		}
 	}
@@ -83,7 +83,7 @@ func (p *Prober) Ask(ctx context.Context, peers []localnode.Peer) map[string]Ans
 // AskOne probes one peer. It returns an error if no node of this cluster answers at its address.
 func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error) {
 	c := p.client(peer.API)
-	log, err := api.Get[voters.Log](ctx, c.Client, PathLog)
+	log, err := api.Get[voters.LogReport](ctx, c.Client, PathLog)
 	chain := c.chain.Load()
 	if chain == nil || err != nil && slices.Contains([]api.Code{api.CodeUnreachable, api.CodeTimeout}, api.AsError(err).Code) {
 		return Answer{}, errors.Join(fmt.Errorf("no response from %s", peer.API), err)
@@ -102,7 +102,7 @@ func (p *Prober) AskOne(ctx context.Context, peer localnode.Peer) (Answer, error
 	case err != nil:
 		a.Refusal = err
 	default:
-		a.Log = log
+		a.LogReport = log
 	}
 	if a.Refusal != nil && mutation.Off(mutation.RefusalIsAnswer) {
 		return Answer{}, a.Refusal

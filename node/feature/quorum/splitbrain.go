@@ -48,12 +48,12 @@ func (pa *Partitions) detectSplitBrain(ctx context.Context) {
 		actx, cancel := context.WithTimeout(ctx, 2*every)
 		answers := pa.histories(actx, ask)
 		cancel()
-		pa.rivalQuorums.Only(slices.Collect(maps.Keys(answers)))
+		pa.rivalQuorums.Retain(slices.Collect(maps.Keys(answers)))
 		for node, a := range answers {
 			if a.NewKeys {
-				pa.compareNewKeys(node, a.Log)
+				pa.compareNewKeys(node, a.LogReport)
 			} else {
-				pa.compareHistory(node, a.Log)
+				pa.compareHistory(node, a.LogReport)
 			}
 		}
 	}
@@ -61,18 +61,18 @@ func (pa *Partitions) detectSplitBrain(ctx context.Context) {
 
 // suspects reports whether the last answer of a node showed a quorum in another history.
 func (pa *Partitions) suspects(node string) bool {
-	return slices.ContainsFunc(pa.rivalQuorums.List(pa.Clock.Now(), 0), func(l status.Lasting) bool { return l.Name == node })
+	return slices.ContainsFunc(pa.rivalQuorums.List(pa.Clock.Now(), 0), func(l status.Failure) bool { return l.Name == node })
 }
 
 // compareNewKeys handles the answer of a node whose keys have replaced those of this node. This
 // node cannot rejoin such a history, and that history does not trust this node, so only this side
 // stops (SAFETY §6.14). A node that merely missed a key rotation has no lease and does not need to
 // stop.
-func (pa *Partitions) compareNewKeys(node string, s voters.Log) {
+func (pa *Partitions) compareNewKeys(node string, s voters.LogReport) {
 	life := pa.Standing.Get().Incarnation
 	rival := s.Quorate && (s.Life != life || pa.LeaseLeft() > 0)
 	if pa.keepsQuorum(node, rival) || s.Index > 0 && s.Life > life {
-		other := s.Half(node, pa.Clock.Wall())
+		other := s.Partition(node, pa.Clock.Wall())
 		other.NewKeys = true
 		pa.suspend(other)
 	}
@@ -80,7 +80,7 @@ func (pa *Partitions) compareNewKeys(node string, s voters.Log) {
 
 // splitInSameIncarnation reports whether node and this node each have a quorum without the other in
 // the same cluster incarnation. This happens if both have won a tiebreak at an arbiter.
-func (pa *Partitions) splitInSameIncarnation(node string, s voters.Log) bool {
+func (pa *Partitions) splitInSameIncarnation(node string, s voters.LogReport) bool {
 	rec, _ := pa.Record(node)
 	return pa.keepsQuorum(node, s.Quorate && pa.LeaseLeft() > 0 && !rec.Active() &&
 		len(s.Members) > 0 && !slices.Contains(s.Members, pa.Self().Node))
@@ -88,29 +88,29 @@ func (pa *Partitions) splitInSameIncarnation(node string, s voters.Log) bool {
 
 // compareHistory compares another node's report of its history with this node's state, and acts on
 // the result.
-func (pa *Partitions) compareHistory(node string, s voters.Log) {
+func (pa *Partitions) compareHistory(node string, s voters.LogReport) {
 	st := pa.Standing.Get()
 	if s.Life < st.Incarnation && !pa.keepsQuorum(node, s.Quorate) {
 		s.Quorate = false
 	}
-	switch own := st.Half(pa.LeaseLeft() > 0); {
+	switch own := st.Partition(pa.LeaseLeft() > 0); {
 	case st.Other != nil && s.Life == st.Other.Life:
 		// The first answer may have come from a node that was still starting and had incomplete
 		// state.
-		if now := s.Half(node, st.Other.Met); s.Index > st.Other.Index {
+		if now := s.Partition(node, st.Other.Met); s.Index > st.Other.Index {
 			pa.noteOther(&now)
 		}
 	case s.Life > st.Incarnation:
-		pa.newer.send(voters.Later{Node: node, Life: s.Life, Believed: true}) // followLaterIncarnation decides
+		pa.newer.send(voters.LaterIncarnation{Node: node, Life: s.Life, Believed: true}) // followLaterIncarnation decides
 	case s.Life == st.Incarnation &&
 		(s.Other != nil && s.Other.Life == s.Life && slices.Contains(s.Other.Members, pa.Self().Node) ||
 			pa.splitInSameIncarnation(node, s)):
-		pa.suspend(s.Half(node, pa.Clock.Wall()))
+		pa.suspend(s.Partition(node, pa.Clock.Wall()))
 	case own.Meet(s.Race()) != race.Part:
 	case s.Life == st.Incarnation:
 		pa.suspend(*s.Other)
 	default:
-		pa.suspend(s.Half(node, pa.Clock.Wall()))
+		pa.suspend(s.Partition(node, pa.Clock.Wall()))
 	}
 }
 
@@ -123,13 +123,13 @@ func (pa *Partitions) compareHistory(node string, s voters.Log) {
 // node has done so for longer than a lease can last.
 func (pa *Partitions) keepsQuorum(node string, quorate bool) bool {
 	if !quorate {
-		pa.rivalQuorums.Good(node)
+		pa.rivalQuorums.Clear(node)
 		return false
 	}
 	now := pa.Clock.Now()
-	pa.rivalQuorums.Bad(node, "", now)
+	pa.rivalQuorums.Fail(node, "", now)
 	return slices.ContainsFunc(pa.rivalQuorums.List(now, pa.rules.Patience(detect.Member{})),
-		func(l status.Lasting) bool { return l.Name == node })
+		func(l status.Failure) bool { return l.Name == node })
 }
 
 // renews reports whether this node is granted a lease that was requested after the call began. It
@@ -151,9 +151,9 @@ func (pa *Partitions) renews(ctx context.Context) bool {
 // reports. other and theirs describe that partition, and lives reports whether this node's own
 // partition is running. heard is false if the other partition does not report since when it exists.
 // In that case this node may have kept running concurrently with it.
-func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (other voters.Half, theirs race.Half,
+func (pa *Partitions) examinePartitions(ctx context.Context, n voters.LaterIncarnation) (other voters.Partition, theirs race.Half,
 	lives, heard bool) {
-	other, theirs = voters.Half{Node: n.Node, Life: n.Life, Met: pa.Clock.Wall().UTC()}, race.Half{Life: n.Life}
+	other, theirs = voters.Partition{Node: n.Node, Life: n.Life, Met: pa.Clock.Wall().UTC()}, race.Half{Life: n.Life}
 	st := pa.Standing.Get()
 	if st.Phase != race.Voting || st.Other != nil {
 		return other, theirs, false, true // this node no longer participates in its Raft log
@@ -161,10 +161,10 @@ func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (ot
 	renews := pa.renews(ctx)
 	ctx, cancel := context.WithTimeout(ctx, pa.Config.Times().TTL)
 	defer cancel()
-	logs := map[string]voters.Log{}
+	logs := map[string]voters.LogReport{}
 	for node, a := range pa.histories(ctx, pa.allKnownNodes()) {
 		if !a.NewKeys {
-			logs[node] = a.Log
+			logs[node] = a.LogReport
 		}
 	}
 	var since time.Time
@@ -175,7 +175,7 @@ func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (ot
 			continue
 		}
 		if node == n.Node || !heard {
-			other, theirs = s.Half(node, pa.Clock.Wall()), s.Race()
+			other, theirs = s.Partition(node, pa.Clock.Wall()), s.Race()
 		}
 		if heard = true; s.Since.After(since) { // a node that joined later does not know the time
 			since = s.Since
@@ -205,7 +205,7 @@ func (pa *Partitions) examinePartitions(ctx context.Context, n voters.Later) (ot
 
 // suspend suspends this node's partition after a split brain was detected. The node serves no I/O
 // and its Raft log accepts no entries until an operator has chosen which partition survives.
-func (pa *Partitions) suspend(other voters.Half) {
+func (pa *Partitions) suspend(other voters.Partition) {
 	if was := pa.member.Suspend(); was { // close the gates first
 		return
 	}
@@ -220,8 +220,8 @@ func (pa *Partitions) suspend(other voters.Half) {
 	}
 }
 
-func (pa *Partitions) noteOther(other *voters.Half) {
-	if err := pa.Standing.Update(func(s *voters.Standing) { s.Other = other }); err != nil {
+func (pa *Partitions) noteOther(other *voters.Partition) {
+	if err := pa.Standing.Update(func(s *voters.QuorumState) { s.Other = other }); err != nil {
 		pa.Log.Error("cannot record the split brain on disk", zap.Error(err))
 	}
 }

@@ -61,15 +61,15 @@ func CheckPeers(cfg config.Config, id identity.Identity, standing *voters.File, 
 	}
 	switch {
 	case later.NewKeys:
-		other := later.Half(later.ID.Name, clock.Wall())
+		other := later.Partition(later.ID.Name, clock.Wall())
 		other.NewKeys = true
 		log.Error("the cluster was restored or its quorum was forced without this node, and now uses newer keys; "+
 			"this node stays suspended",
 			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
-		if err := standing.Update(func(s *voters.Standing) { s.Other = &other }); err != nil {
+		if err := standing.Update(func(s *voters.QuorumState) { s.Other = &other }); err != nil {
 			log.Error("cannot record the other partition on disk", zap.Error(err))
 		}
 	case later.Life != 0:
-		standing.Hear(&voters.Later{Node: later.ID.Name, Life: later.Life, Believed: true})
+		standing.SetLater(&voters.LaterIncarnation{Node: later.ID.Name, Life: later.Life, Believed: true})
 	}
 }

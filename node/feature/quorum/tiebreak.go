@@ -82,8 +82,8 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 			_ = pa.Clock.Sleep(ctx, pause)
 			continue
 		}
-		if n := pa.Standing.Heard(); n != nil { // Raft was opened read-only because of this report
-			pa.Standing.Hear(nil)
+		if n := pa.Standing.Later(); n != nil { // Raft was opened read-only because of this report
+			pa.Standing.SetLater(nil)
 			if !pa.followLaterIncarnation(ctx, *n) {
 				pa.member.Reopen()
 			}
@@ -153,7 +153,7 @@ func (pa *Partitions) runTiebreaks(ctx context.Context) {
 
 // saveTiebreak saves the transition of the tiebreak from state was to state s.
 func (pa *Partitions) saveTiebreak(was, s race.State, voterIDs []string) error {
-	err := pa.Standing.Decide(was, func(st *voters.Standing) {
+	err := pa.Standing.Decide(was, func(st *voters.QuorumState) {
 		st.State = s
 		if s.Phase != race.Won {
 			return
@@ -161,7 +161,7 @@ func (pa *Partitions) saveTiebreak(was, s race.State, voterIDs []string) error {
 		st.Evict, st.Since, st.Rollback = nil, time.Time{}, api.RollbackOptions{}
 		for _, v := range voterIDs {
 			if v != pa.Self().Node {
-				st.Evict = append(st.Evict, voters.Rival{Node: v, Reason: "it lost the tiebreak at the arbiter"})
+				st.Evict = append(st.Evict, voters.PendingEviction{Node: v, Reason: "it lost the tiebreak at the arbiter"})
 			}
 		}
 	})
@@ -180,12 +180,12 @@ func (pa *Partitions) saveTiebreak(was, s race.State, voterIDs []string) error {
 // not follow, because the operator who forced the other quorum declared this partition dead. In
 // that case both partitions stop, and the node follows the incarnation that an operator creates
 // afterward.
-func (pa *Partitions) followLaterIncarnation(ctx context.Context, n voters.Later) bool {
+func (pa *Partitions) followLaterIncarnation(ctx context.Context, n voters.LaterIncarnation) bool {
 	st := pa.Standing.Get()
 	if n.Life <= st.Incarnation || st.Phase == race.Won {
 		return false
 	}
-	if _, known := pa.Record(n.Node); !known && !n.Believed && !pa.KnowsNobody() {
+	if _, known := pa.Record(n.Node); !known && !n.Believed && !pa.StateIsEmpty() {
 		pa.Log.Warn("ignoring a newer cluster incarnation reported by a node that is not a member", zap.String("peer", n.Node))
 		return false
 	}
@@ -198,7 +198,7 @@ func (pa *Partitions) followLaterIncarnation(ctx context.Context, n voters.Later
 			zap.String("peer", n.Node), zap.Uint64("life", n.Life))
 		return false
 	}
-	switch st.Half(lives).Meet(theirs) {
+	switch st.Partition(lives).Meet(theirs) {
 	case race.GoOn: // for example, because an operator has to choose
 		return false
 	case race.Part:
@@ -206,7 +206,7 @@ func (pa *Partitions) followLaterIncarnation(ctx context.Context, n voters.Later
 		return false
 	case race.Follow:
 	}
-	err := pa.Standing.Decide(st.State, func(s *voters.Standing) {
+	err := pa.Standing.Decide(st.State, func(s *voters.QuorumState) {
 		s.Phase, s.Next, s.Evict, s.Other, s.Since = race.Rejoin, n.Life, nil, nil, other.Since
 		pa.Cluster().Read(func(v machines.View) {
 			for iqn := range v.Storage.State().Targets {
@@ -235,7 +235,7 @@ func (pa *Partitions) setTiebreakStatus(why string) {
 
 // coldStart checks at the arbiter whether this node, the only voter in its Raft log, is still
 // allowed to run alone. If so, it has the member reopened for normal operation and returns true.
-func (pa *Partitions) coldStart(ctx context.Context, st *voters.Standing) bool {
+func (pa *Partitions) coldStart(ctx context.Context, st *voters.QuorumState) bool {
 	rec, err := pa.Votes.Ask(ctx, st.Arbiter, nil)
 	id := pa.Self()
 	switch {

@@ -201,12 +201,12 @@ func (vo *voting) stepDown(context.Context) {
 	me := vo.Self().Node
 	for _, v := range vo.Raft.Configuration().Voters() {
 		rec, known := vo.Record(v)
-		s := vo.disk.Sight(v, rec.Incarnation)
+		s := vo.disk.NodeState(v, rec.Incarnation)
 		if _, alive := vo.Table.Applied(localnode.MemberOf(&rec)); v == me || !known || !alive || s == nil ||
 			s.State != api.QDiskAlive || s.Score < s.MinScore {
 			continue
 		}
-		vo.Lead.HandOn(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me, score, need))
+		vo.Lead.TransferLeadership(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me, score, need))
 		return
 	}
 }

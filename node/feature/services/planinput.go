@@ -35,7 +35,7 @@ func (s *services) cluster() plan.Cluster {
 			}
 			n := plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(),
 				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0}
-			if w, _ := lease.Said[nodeReport](seen, reportKey); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
+			if w, _ := lease.FeatureReport[nodeReport](seen, reportKey); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
 				n.Down, n.Leaving = r.Name+" is shutting down", true
 			} else if expired {
 				n.Down = r.Name + " has no valid lease"

@@ -90,7 +90,7 @@ func New(n feature.Deps) feature.Feature {
 
 // commitReport commits a node's report on the phase of a service.
 func (s *services) commitReport(ctx context.Context, from string, q ipc.Request) (uint64, error) {
-	var b ipc.ServiceSaid
+	var b ipc.ServiceReportBody
 	if err := json.Unmarshal(q.Body, &b); err != nil {
 		return 0, api.Errorf(api.CodeUsage, "", "decode worker request %s: %v", q.Kind, err)
 	}

@@ -60,7 +60,7 @@ func warningsOf(c plan.Cluster) map[string][]warning {
 func (s *services) warnings(c plan.Cluster) map[string][]warning {
 	out, leases := warningsOf(c), s.Table.Leases()
 	for _, n := range c.Nodes {
-		w, _ := lease.Said[nodeReport](leases[n.Name], reportKey)
+		w, _ := lease.FeatureReport[nodeReport](leases[n.Name], reportKey)
 		if !c.Site.Up[n.Name] {
 			continue
 		}

@@ -25,11 +25,11 @@ import (
 // Accounts serves the API for accounts and node secrets.
 type Accounts struct {
 	localnode.Base
-	ID      *identity.Keeper
-	Keys    *keyring.Ring
-	Admin   *volumes.Admin
-	Picture func(ctx context.Context) status.View
-	BootID  string // of the running kernel
+	ID     *identity.Keeper
+	Keys   *keyring.Ring
+	Admin  *volumes.Admin
+	View   func(ctx context.Context) status.View
+	BootID string // of the running kernel
 }
 
 // Routes registers the handlers for accounts and node secrets.
@@ -65,7 +65,7 @@ func accountsOf(s *storage.State) []api.Account {
 }
 
 func (ac *Accounts) getAccounts(r *http.Request) (any, error) {
-	p := ac.Picture(r.Context())
+	p := ac.View(r.Context())
 	return api.List[api.Account]{APIVersion: api.Version, Kind: "AccountList", Stale: p.Stale, Index: p.Index,
 		Items: accountsOf(p.Storage)}, nil
 }

@@ -17,7 +17,7 @@ type Sessions struct {
 	localnode.Base
 	Workers *supervisor.Workers
 	Table   *lease.Table
-	Picture func(ctx context.Context) status.View
+	View    func(ctx context.Context) status.View
 }
 
 // NodeRoutes lists this package's routes between nodes.
@@ -33,5 +33,5 @@ func (se *Sessions) Routes(mux *httpapi.Router) {
 	mux.Change("DELETE "+api.PathSessions+"/{node}/{tsih}", se.sessionKill)
 	mux.Handle("POST "+pathKill, httpapi.Handler(se.killHandler)) // served locally, not by the leader
 	mux.Handle("GET "+api.PathStats, httpapi.Handler(se.getStats))
-	mux.Handle("GET "+pathNodeStats, httpapi.Handler(func(r *http.Request) (any, error) { return se.Own(r.Context()) }))
+	mux.Handle("GET "+pathNodeStats, httpapi.Handler(func(r *http.Request) (any, error) { return se.LocalStats(r.Context()) }))
 }

@@ -25,12 +25,12 @@ const pathNodeStats = "/v1/cluster/stats"
 // than a late one.
 const statsTimeout = 2 * time.Second
 
-// Own returns the statistics of this node's storage worker.
-func (se *Sessions) Own(ctx context.Context) (api.NodeStats, error) {
+// LocalStats returns the statistics of this node's storage worker.
+func (se *Sessions) LocalStats(ctx context.Context) (api.NodeStats, error) {
 	var s api.NodeStats
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
-	err := ipc.Ask(ctx, ipc.Socket(se.Config.RunDir, ipc.Storage), ipc.TStats, struct{}{}, &s)
+	err := ipc.Query(ctx, ipc.Socket(se.Config.RunDir, ipc.Storage), ipc.TStats, struct{}{}, &s)
 	if err != nil {
 		return s, api.Errorf(api.CodeUnreachable, "clusteradm status", "query the storage worker of %s: %v",
 			se.Self().Node, err)
@@ -62,7 +62,7 @@ func (se *Sessions) all(ctx context.Context, only string) []api.NodeStats {
 			defer cancel()
 			var err error
 			if n.self {
-				out[i], err = se.Own(ctx)
+				out[i], err = se.LocalStats(ctx)
 			} else {
 				out[i], err = api.Get[api.NodeStats](ctx, se.Client(n.p), pathNodeStats)
 			}
@@ -88,7 +88,7 @@ func (se *Sessions) getStats(r *http.Request) (any, error) {
 }
 
 func (se *Sessions) getSessions(r *http.Request) (any, error) {
-	p := se.Picture(r.Context())
+	p := se.View(r.Context())
 	var renewed []api.Session
 	for _, l := range p.Leases {
 		renewed = append(renewed, l.Sessions...)

@@ -34,17 +34,17 @@ type upgrades struct{ feature.Deps }
 func New(n feature.Deps) feature.Feature {
 	up := &upgrades{n}
 	ttl := n.Config.Times().TTL
-	return feature.Feature{Routes: up.routes, Name: status.ProgramsNoun, NodeReport: up.oldWorkersReport,
+	return feature.Feature{Routes: up.routes, Name: status.OldWorkersFeature, NodeReport: up.oldWorkersReport,
 		LeaderTasks: []leader.Task{
 			{Name: "record the cluster formats that the nodes support", Every: ttl / 4, Limit: 5 * ttl, Run: up.keepFormats}}}
 }
 
 // oldWorkersReport reports this node's old workers to the leader.
 func (up *upgrades) oldWorkersReport() any {
-	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithPrograms {
+	if active, _ := up.Cluster().Formats(nil); active < status.FormatWithOldWorkers {
 		return nil
 	}
-	p := status.Programs{OldWorkers: up.Workers.Old()}
+	p := status.OldWorkersReport{OldWorkers: up.Workers.Old()}
 	if len(p.OldWorkers) == 0 {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (up *upgrades) keepFormats(ctx context.Context) {
 	if err := up.reportFormats(ctx); err != nil && ctx.Err() == nil {
 		up.Log.Warn("cannot record which cluster format a node supports", zap.Error(err))
 	}
-	if err := up.Keys.NoteKeys(ctx); err != nil && ctx.Err() == nil {
+	if err := up.Keys.RecordMemberKeys(ctx); err != nil && ctx.Err() == nil {
 		up.Log.Warn("cannot record the key of a node", zap.Error(err))
 	}
 }

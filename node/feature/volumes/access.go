@@ -88,7 +88,7 @@ const tenantRetention = 24 * time.Hour
 // keepFor returns how long a volume that the principal deletes can be undeleted. A tenant's
 // deletion is always reversible, so that a stolen token cannot erase data.
 func (m *Admin) keepFor(who api.Principal) *storage.Keep {
-	keep := m.Lead.Keep()
+	keep := m.Lead.Retention()
 	if keep == nil && who.Tenant != "" {
 		now := m.Clock.Wall().UTC()
 		keep = &storage.Keep{At: now, Until: now.Add(tenantRetention)}

@@ -20,8 +20,8 @@ type Admin struct {
 	naming nameLock
 }
 
-// Parts returns the features of this package.
-func (m *Admin) Parts() []feature.Feature {
+// Features returns the features of this package.
+func (m *Admin) Features() []feature.Feature {
 	dead := &mover{m: m, stuck: deadOwner, move: m.takeOver}
 	lost := &mover{m: m, stuck: lostDisks, move: m.handOverFromLostDisks,
 		schedule: moveSchedule{after: diskLossGrace, pause: firstMovePause}}
@@ -30,9 +30,9 @@ func (m *Admin) Parts() []feature.Feature {
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
 			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough),
 		LeaderTasks: []leader.Task{
-			{Name: "remove deleted volumes of fenced nodes", Every: leader.Seldom, Limit: time.Minute, Run: m.removeAbandoned},
-			{Name: "move shared volumes from dead nodes", Every: leader.Seldom, Limit: time.Minute, Run: dead.run},
-			{Name: "move shared volumes from nodes that lost their disks", Every: leader.Seldom, Limit: time.Minute,
+			{Name: "remove deleted volumes of fenced nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: m.removeAbandoned},
+			{Name: "move shared volumes from dead nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: dead.run},
+			{Name: "move shared volumes from nodes that lost their disks", Every: leader.SlowInterval, Limit: time.Minute,
 				Run: lost.run},
 		},
 	}}

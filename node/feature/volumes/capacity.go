@@ -27,7 +27,7 @@ func (m *Admin) capacity(r *http.Request) (any, error) {
 	if p.Stale {
 		return nil, api.Errorf(api.CodeNoQuorum, "clusteradm status", "the capacity is unknown, because there is no quorum")
 	}
-	spots, _ := m.Lead.Spots()
+	spots, _ := m.Lead.StorageNodes()
 	out.Nodes, out.Free, out.Largest = placement.Capacity(spots, out.Replicas)
 	out.Largest = min(out.Largest, MaxSize)
 

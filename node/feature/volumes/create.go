@@ -247,14 +247,14 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 		size = 0 // the volume needs no space in the directory for volumes
 	}
 	for end := m.Clock.Now().Add(placement.Settle); ; {
-		spots, vols := m.Lead.Spots()
+		spots, vols := m.Lead.StorageNodes()
 		if c.MinReplicas > 0 {
-			all := slices.Concat(spots, placement.Spots(m.lostStorageNodes(), vols))
+			all := slices.Concat(spots, placement.StorageNodes(m.lostStorageNodes(), vols))
 			nodes, absent, err = placement.ChooseAtLeast(all, c.nodes, n, c.MinReplicas, size)
 		} else {
 			nodes, err = placement.Choose(spots, c.nodes, n, size)
 		}
-		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Starting }) ||
+		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Starting }) ||
 			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nodes, absent, c.explainNoNodes(err)
 		}
@@ -278,12 +278,12 @@ func (c *creation) explainNoNodes(err error) error {
 }
 
 // lostStorageNodes returns the storage nodes that were evicted or fenced, and may return.
-func (m *Admin) lostStorageNodes() map[string]placement.Spot {
-	lost := map[string]placement.Spot{}
+func (m *Admin) lostStorageNodes() map[string]placement.StorageNode {
+	lost := map[string]placement.StorageNode{}
 	m.Cluster().Read(func(v machines.View) {
 		for _, r := range v.Members.State().List() {
 			if r.Roles.Storage && (r.Status == members.Evicted || r.Status == members.Fenced) {
-				lost[r.Name] = placement.Spot{Node: r.Name}
+				lost[r.Name] = placement.StorageNode{Node: r.Name}
 			}
 		}
 	})

@@ -11,7 +11,7 @@ import (
 // A tenant may not run node list.
 func TestAdviceForTooFewNodes(t *testing.T) {
 	t.Parallel()
-	_, err := placement.Choose([]placement.Spot{{Node: "n1", Online: true}}, nil, 2, 0)
+	_, err := placement.Choose([]placement.StorageNode{{Node: "n1", Online: true}}, nil, 2, 0)
 	for tenant, want := range map[string]string{"": "clusteradm node list", "k8s": "clusteradm capacity"} {
 		c := creation{VolumeCreate: api.VolumeCreate{Replicas: 2}, who: api.Principal{Tenant: tenant}}
 		e := api.AsError(c.explainNoNodes(err))

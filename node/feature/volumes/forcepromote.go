@@ -22,11 +22,11 @@ import (
 // volume. Earlier leases have to expire first.
 const resumeTimeout = 8 * time.Second
 
-func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.Plight) {
+func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.ReplicaStates) {
 	p := status.View{Leases: m.Table.Leases()}
 	m.Cluster().Read(func(view machines.View) {
 		p.Storage = view.Storage.Shared()
-		x = status.PlightOf(&p, &v.Config)
+		x = status.ReplicaStatesOf(&p, &v.Config)
 	})
 	return x
 }
@@ -42,7 +42,7 @@ func (m *Admin) replicaStatesOf(v *storage.Volume) (x status.Plight) {
 func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node string,
 	givenUp []string) (*storage.Volume, string, error) {
 	p := m.replicaStatesOf(v)
-	unnamed := slices.ContainsFunc(p.Shut, func(n string) bool { return !slices.Contains(givenUp, n) })
+	unnamed := slices.ContainsFunc(p.Unopened, func(n string) bool { return !slices.Contains(givenUp, n) })
 	switch {
 	case !slices.Contains(p.Waiting, node) || len(p.Able) > 0 || unnamed || v.Unproven():
 		return v, "", nil
@@ -55,7 +55,7 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 	}
 
 	nv, done := *v, "volume "+v.Name+" is available again, and no replica had to be discarded"
-	if lost := slices.Concat(p.Dead, p.Shut); len(lost) > 0 {
+	if lost := slices.Concat(p.Dead, p.Unopened); len(lost) > 0 {
 		primary := node
 		if slices.Contains(p.Waiting, v.Config.Primary) {
 			primary = v.Config.Primary
@@ -81,15 +81,15 @@ func (m *Admin) resumeWithSurvivors(ctx context.Context, v *storage.Volume, node
 	return &nv, "", nil
 }
 
-// StandAlone removes all other members from a volume's in-sync set, so that the replica on node can
+// IsolateReplica removes all other members from a volume's in-sync set, so that the replica on node can
 // be force-promoted. It returns the current record.
 //
 // This is safe only if no node serves the volume or could start to serve it. Every other in-sync
 // replica must therefore be dead, waiting or impossible to open. If that does not hold, or if node
-// itself is out of sync, StandAlone changes nothing, because a replica that could take over has
+// itself is out of sync, IsolateReplica changes nothing, because a replica that could take over has
 // every acknowledged write. A restored volume that is still unproven is not served by any node, so
 // it qualifies.
-func (m *Admin) StandAlone(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
+func (m *Admin) IsolateReplica(ctx context.Context, v *storage.Volume, node string) *storage.Volume {
 	p := m.replicaStatesOf(v)
 	stuck := len(p.Able) == 0 && len(p.Silent) == 0
 	if !stuck && !v.Unproven() || len(v.Config.ISR) == 1 || !v.Config.InSync(node) {
@@ -156,7 +156,7 @@ func (m *Admin) refuseStuck(ctx context.Context, v *storage.Volume) error {
 		return nil
 	}
 	p := m.View(ctx)
-	act, cmd := status.WayOut(&p, &v.Config, v.Name)
+	act, cmd := status.SuspendedAdvice(&p, &v.Config, v.Name)
 	if act == "" {
 		return nil // a node has become able to take over
 	}

@@ -52,7 +52,7 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 	}
 	return m, v, func(node string, r ipc.VolumeReport) {
 		r.UUID = id.String()
-		m.Table.Heard(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []ipc.VolumeReport{r}}, 1, nil)
+		m.Table.RecordRenewal(lease.Renewal{Node: node, Incarnation: 1, BootID: "b", Volumes: []ipc.VolumeReport{r}}, 1, nil)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestStandAloneKeepsAHealthyReplica(t *testing.T) {
 		if c.third != nil {
 			says("n3", ipc.VolumeReport{Replica: c.third})
 		}
-		if got := m.StandAlone(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
+		if got := m.IsolateReplica(t.Context(), &v, "n2"); slices.Equal(got.Config.ISR, []string{"n2"}) != c.alone {
 			t.Errorf("%s: in sync are %v", c.name, got.Config.ISR)
 		}
 	}

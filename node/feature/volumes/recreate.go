@@ -31,11 +31,11 @@ func (m *Admin) replicaIsBroken(v *storage.Volume, node string) bool {
 // recreateReplica replaces an unusable replica with a new one on the same node, for example after a
 // disk replacement. It removes the old replica first, because a missing backing store is never
 // recreated while the record shows that it holds data.
-func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []placement.Spot, node string) (any, error) {
+func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []placement.StorageNode, node string) (any, error) {
 	if err := m.guardLastData(r, v, node); err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(spots, func(s placement.Spot) bool { return s.Node == node && s.Online }) {
+	if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == node && s.Online }) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
 			"node %s is not online, and no other storage node can take its replica of volume %s", node, v.Name)
 	}

@@ -120,8 +120,8 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 		q.Stay = false // only another handover moves a shared volume back
 	}
 	if q.To == "" {
-		spots, _ := m.Lead.Spots()
-		if q.To = placement.Heir(v, spots); q.To == "" {
+		spots, _ := m.Lead.StorageNodes()
+		if q.To = placement.NextPrimary(v, spots); q.To == "" {
 			return nil, api.Errorf(api.CodeRefused, show, "no other online node has an in-sync replica of volume %s", v.Name)
 		}
 	}
@@ -179,7 +179,7 @@ func (m *Admin) forgetHandover(ctx context.Context, uuid, to string) {
 }
 
 func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd) (any, error) {
-	spots, _ := m.Lead.Spots()
+	spots, _ := m.Lead.StorageNodes()
 	if q.Replaces != "" && !slices.Contains(v.Config.Members(), q.Replaces) {
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
 			"node %s has no replica of volume %s", q.Replaces, v.Name)
@@ -188,7 +188,7 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		return m.recreateReplica(r, v, spots, q.Node)
 	}
 	if q.Node == "" {
-		free := slices.DeleteFunc(slices.Clone(spots), func(s placement.Spot) bool {
+		free := slices.DeleteFunc(slices.Clone(spots), func(s placement.StorageNode) bool {
 			return slices.Contains(v.Config.Members(), s.Node) || v.Dropped[s.Node] != 0
 		})
 		ns, err := placement.Choose(free, nil, 1, v.Config.Size)
@@ -254,7 +254,7 @@ func (m *Admin) replicaRemove(r *http.Request) (any, error) {
 	if err := m.refuseAwaited(r.Context(), &v, r.PathValue("node")); err != nil {
 		return nil, err
 	}
-	spots, _ := m.Lead.Spots()
+	spots, _ := m.Lead.StorageNodes()
 	if err := placement.RefuseLastPath(&v, spots, r.PathValue("node")); err != nil {
 		return nil, err
 	}
@@ -289,13 +289,13 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 			return nil, err
 		}
 		if found != nil { // no recorded replica runs, so there is none to wait for or to compare with
-			q.Epoch, asSeen = m.StandAlone(r.Context(), found, q.Node).Config.Epoch, false
+			q.Epoch, asSeen = m.IsolateReplica(r.Context(), found, q.Node).Config.Epoch, false
 		}
 	}
 	if asSeen {
 		p := m.View(r.Context())
 		giveUp := strings.FieldsFunc(q.GiveUp, func(c rune) bool { return c == ',' || c == ' ' })
-		if err := status.RefuseUnheard(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
+		if err := status.RefuseUnreported(&p, v.Name, &v.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}
 		nv, done, err := m.resumeWithSurvivors(r.Context(), v, q.Node, giveUp)
@@ -313,7 +313,7 @@ func (m *Admin) volumeForce(r *http.Request, v *storage.Volume, q api.VolumeForc
 		if err := status.RefuseOlder(&p, v.Name, &nv.Config, q.Node, giveUp); err != nil {
 			return nil, err
 		}
-		q.Epoch = m.StandAlone(r.Context(), nv, q.Node).Config.Epoch
+		q.Epoch = m.IsolateReplica(r.Context(), nv, q.Node).Config.Epoch
 	}
 	res, err := m.Apply(r.Context(), storage.VolumeForce{Request: uuid.NewString(), UUID: v.Config.UUID, Epoch: q.Epoch,
 		Node: q.Node, Lineage: uuid.NewString(),
@@ -378,13 +378,13 @@ func (m *Admin) DrainHandler(r *http.Request) (any, error) {
 
 func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 	m.Lead.Drain(node)
-	spots, vols := m.Lead.Spots()
+	spots, vols := m.Lead.StorageNodes()
 	moved := map[string]string{}
 	for id, v := range vols {
 		if v.Config.Primary != node || v.State != storage.Ready {
 			continue
 		}
-		to := placement.Heir(v, spots)
+		to := placement.NextPrimary(v, spots)
 		if v.Reaches() {
 			err := m.awaitLockspace(ctx, v, time.Second)
 			if err == nil {
@@ -417,10 +417,10 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 		Message: fmt.Sprintf("handed over %d volumes", len(moved))}, nil
 }
 
-// RemoveCopies removes the replicas of a node that is leaving the cluster. Each affected volume
+// RemoveReplicasOf removes the replicas of a node that is leaving the cluster. Each affected volume
 // must have a replica on another node.
-func (m *Admin) RemoveCopies(ctx context.Context, node string) error {
-	_, vols := m.Lead.Spots()
+func (m *Admin) RemoveReplicasOf(ctx context.Context, node string) error {
+	_, vols := m.Lead.StorageNodes()
 	for id, v := range vols {
 		if !slices.Contains(v.Config.Members(), node) {
 			continue

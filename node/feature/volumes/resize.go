@@ -76,7 +76,7 @@ func (m *Admin) checkResize(r *http.Request, v *storage.Volume, size *int64) err
 		if err := m.refuseSegments(r.Context(), v, *size); err != nil {
 			return err
 		}
-		spots, _ := m.Lead.Spots()
+		spots, _ := m.Lead.StorageNodes()
 		return placement.TooLarge(spots, v.Config.Members(), *size)
 	}
 

@@ -248,9 +248,9 @@ func (m *Admin) undoCreation(v *storage.Volume) bool {
 	}
 }
 
-// TellChecks emits events for the checksum errors and the finished scrubs and comparisons that are
+// EmitCheckEvents emits events for the checksum errors and the finished scrubs and comparisons that are
 // new in a node's volume reports.
-func (m *Admin) TellChecks(node string, before, now []ipc.VolumeReport) {
+func (m *Admin) EmitCheckEvents(node string, before, now []ipc.VolumeReport) {
 	if ipc.Same(before, now) {
 		return
 	}

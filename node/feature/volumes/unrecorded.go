@@ -16,13 +16,13 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
-// PathCopies is the internal route on which a node reports the metadata of its replicas.
-const PathCopies = "/v1/cluster/copies"
+// PathReplicaMetadata is the internal route on which a node reports the metadata of its replicas.
+const PathReplicaMetadata = "/v1/cluster/copies"
 
-// Copies queries every active storage node for the metadata of its replicas of volumes. The result
+// QueryReplicas queries every active storage node for the metadata of its replicas of volumes. The result
 // is keyed by volume UUID and then by node. It omits nodes that neither have a replica nor should
 // have one. The silent result lists the nodes that did not respond.
-func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Copy, silent []string) {
+func (m *Admin) QueryReplicas(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Replica, silent []string) {
 	own := map[string]bool{}
 	for _, v := range volumes {
 		own[v.Config.UUID] = v.Store == ""
@@ -35,12 +35,12 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[s
 			}
 		}
 	})
-	answers := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Copy, error) {
+	answers := localnode.AskAll(ask, func(p localnode.Peer) (map[string]backup.Replica, error) {
 		if p.Name != m.Self().Node {
-			return api.Post[map[string]backup.Copy](ctx, m.Client(p), PathCopies, own)
+			return api.Post[map[string]backup.Replica](ctx, m.Client(p), PathReplicaMetadata, own)
 		}
 		boot, err := env.BootID()
-		return backup.Look(m.Config.VolumeDir(), boot, own), err
+		return backup.ReadReplicas(m.Config.VolumeDir(), boot, own), err
 	})
 	for _, p := range ask {
 		if _, ok := answers[p.Name]; !ok {
@@ -48,10 +48,10 @@ func (m *Admin) Copies(ctx context.Context, volumes []storage.Volume) (out map[s
 		}
 	}
 
-	out = map[string]map[string]backup.Copy{}
+	out = map[string]map[string]backup.Replica{}
 	for _, v := range volumes {
 		id := v.Config.UUID
-		out[id] = map[string]backup.Copy{}
+		out[id] = map[string]backup.Replica{}
 		for node, copies := range answers {
 			if c, ok := copies[id]; ok && (c.Readable() || slices.Contains(v.Config.Members(), node)) {
 				out[id][node] = c
@@ -90,7 +90,7 @@ func (m *Admin) recordUnrecorded(ctx context.Context, v *storage.Volume, node st
 	if v.Config.InSync(node) || other != nil && !v.Config.RolledBack() || len(p.Able)+len(p.Silent)+len(p.Waiting) > 0 {
 		return nil, nil
 	}
-	seen, _ := m.Copies(ctx, []storage.Volume{*v})
+	seen, _ := m.QueryReplicas(ctx, []storage.Volume{*v})
 	found, ok := seen[v.Config.UUID][node]
 	if !ok || slices.Contains(backup.Recorded(&v.Config, seen[v.Config.UUID]), node) {
 		return nil, nil

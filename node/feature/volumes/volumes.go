@@ -137,7 +137,7 @@ func VotersIn(p status.View) *api.Status {
 // they get their vote within seconds.
 func voteWarning(s *api.Status, replicas int) string {
 	q := &s.Quorum
-	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.SoonVoters(s)) > 2 {
+	if replicas < 2 || q.Survives > 0 || len(q.Voters)+len(status.PendingVoters(s)) > 2 {
 		return ""
 	}
 	return fmt.Sprintf("the volume has %d replicas, but cannot fail over yet: the cluster has %d votes and needs "+
@@ -267,7 +267,7 @@ func (m *Admin) thinWarning(v *api.Volume, had int64) string {
 	if v.Store != "" {
 		return ""
 	}
-	spots, _ := m.Lead.Spots()
+	spots, _ := m.Lead.StorageNodes()
 	return placement.ThinWarning(spots, v.Replicas, had, v.Size)
 }
 

@@ -36,7 +36,7 @@ func (p *port) onAccept(alpn string) net.Listener {
 	if p.ports == nil {
 		p.ports = p.open()
 	}
-	return p.ports.Hear(alpn)
+	return p.ports.Listener(alpn)
 }
 
 func (p *port) close() {

@@ -105,7 +105,7 @@ func TestOnePortForSeveralProtocols(t *testing.T) {
 	defer port.Close()
 
 	for _, alpn := range []string{"b/1", "a/1"} {
-		hears := port.Hear(alpn)
+		hears := port.Listener(alpn)
 		defer hears.Close()
 		c, err := tls.Dial("tcp", ln.Addr().String(), peernet.NewTLS(dir, alpn, time.Now, told).Client("n1"))
 		if err != nil {

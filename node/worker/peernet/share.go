@@ -51,9 +51,9 @@ func (p *Port) Close() error {
 	return err
 }
 
-// Hear returns a listener for one protocol. Its connections are *tls.Conn values that have
+// Listener returns a listener for one protocol. Its connections are *tls.Conn values that have
 // completed the handshake.
-func (p *Port) Hear(alpn string) net.Listener {
+func (p *Port) Listener(alpn string) net.Listener {
 	l := &protocol{Port: p, conns: make(chan net.Conn), done: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()

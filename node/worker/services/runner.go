@@ -366,7 +366,7 @@ func (r *runner) report(ctx context.Context, s reconcile.Step) {
 	r.wg.Go(func() {
 		// The reply arrives when the report is committed. The report is repeated until the local
 		// view of the cluster state reflects it, which is harmless.
-		_, err := r.srv.Request(ctx, ipc.ServiceReport, ipc.ServiceSaid{Report: *s.Say})
+		_, err := r.srv.Request(ctx, ipc.ServiceReport, ipc.ServiceReportBody{Report: *s.Say})
 		if err != nil && ctx.Err() == nil {
 			r.log.Warn("cannot report a service's state to the leader", zap.String("service", s.Name), zap.Error(err))
 		}

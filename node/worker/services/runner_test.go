@@ -183,7 +183,7 @@ func (r *rig) work() {
 
 // asked plays the Raft log by applying the node's reports.
 func (r *rig) asked(q ipc.Request) {
-	var b ipc.ServiceSaid
+	var b ipc.ServiceReportBody
 	if err := json.Unmarshal(q.Body, &b); err != nil || q.Kind != ipc.ServiceReport {
 		r.t.Errorf("asked for %s: %v", q.Kind, err)
 	}

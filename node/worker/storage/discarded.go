@@ -25,7 +25,7 @@ import (
 // dropDiscardedPromises deletes the fencing promises of a discarded history. It must run before the promises
 // are loaded.
 func (w *worker) dropDiscardedPromises() error {
-	if _, err := os.Stat(ipc.AnewFile(w.cfg.DataDir)); err != nil {
+	if _, err := os.Stat(ipc.DiscardedLogMarker(w.cfg.DataDir)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -53,7 +53,7 @@ func (w *worker) invalidateReplicas(d *desired) error {
 	if err := w.markUnknownReplicas(d); err != nil {
 		return fmt.Errorf("mark the replicas of deleted volumes for a full resync: %w", err)
 	}
-	if err := os.Remove(ipc.AnewFile(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(ipc.DiscardedLogMarker(w.cfg.DataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the marker of the discarded Raft log: %w", err)
 	}
 	w.discardedHistory = false

@@ -34,7 +34,7 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	d.storage.Volumes["stale"].Config.Others = []replica.Other{{Node: "n1", State: "stale"}}
 	d.storage.Volumes["moved"] = volume("moved", "n2") // only the discarded history had a replica on n1
 	files := map[string]string{"moved": w.files().replicaPath("moved"), "stale": w.files().replicaPath("stale"), "good": w.files().replicaPath("good"),
-		"promises": promisesPath(cfg.DataDir), "mark": ipc.AnewFile(cfg.DataDir)}
+		"promises": promisesPath(cfg.DataDir), "mark": ipc.DiscardedLogMarker(cfg.DataDir)}
 	there := func(want ...string) {
 		t.Helper()
 		for name, path := range files {

@@ -8,12 +8,12 @@ import (
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
-// Reach lists, by volume, the initiators that have access through a target. It has an entry "IQN
+// AccessList lists, by volume, the initiators that have access through a target. It has an entry "IQN
 // INITIATOR" for each allowed name, and an entry "IQN" if access is not restricted by name.
-type Reach map[string][]string
+type AccessList map[string][]string
 
 // add records the access that one target grants.
-func (r Reach) add(t *target.Target) {
+func (r AccessList) add(t *target.Target) {
 	for _, l := range t.LUNs {
 		if len(t.ACL.Names) == 0 && (t.ACL.Open || len(t.ACL.Nets) > 0) {
 			r[l.Volume] = append(r[l.Volume], t.IQN)
@@ -24,9 +24,9 @@ func (r Reach) add(t *target.Target) {
 	}
 }
 
-// ReachOf returns the access that a configuration grants.
-func ReachOf(c *target.Config) Reach {
-	r := Reach{}
+// AccessOf returns the access that a configuration grants.
+func AccessOf(c *target.Config) AccessList {
+	r := AccessList{}
 	for i := range c.Targets {
 		r.add(&c.Targets[i])
 	}
@@ -37,7 +37,7 @@ func ReachOf(c *target.Config) Reach {
 // desired names, and whether that is all of them. A new initiator must wait until the target has
 // applied a configuration without the previous initiators, because only then is none of their I/O
 // in flight (SAFETY §4). r is the access that may still be in effect.
-func (r Reach) HandOver(volume, iqn string, names []string) (now []string, all bool) {
+func (r AccessList) HandOver(volume, iqn string, names []string) (now []string, all bool) {
 	left := slices.ContainsFunc(r[volume], func(who string) bool {
 		return !slices.ContainsFunc(names, func(n string) bool { return who == iqn+" "+n })
 	})
@@ -103,7 +103,7 @@ func (w *worker) recordApplied(c *target.Config, err error, draining []string) {
 		w.accepted, w.reach = c.Targets, nil
 		return
 	}
-	now := ReachOf(c)
+	now := AccessOf(c)
 	for volume, who := range w.effectiveAccess() {
 		if err != nil || slices.Contains(draining, volume) {
 			now[volume] = slices.Compact(slices.Sorted(slices.Values(append(now[volume], who...))))
@@ -121,9 +121,9 @@ func (w *worker) reportsDraining(want *desired, v *volume) bool {
 
 // effectiveAccess returns the access that may currently be in effect at the target. It is computed lazily,
 // only when a disk moves between hosts.
-func (w *worker) effectiveAccess() Reach {
+func (w *worker) effectiveAccess() AccessList {
 	if w.reach == nil {
-		w.reach = ReachOf(&target.Config{Targets: w.accepted})
+		w.reach = AccessOf(&target.Config{Targets: w.accepted})
 	}
 	return w.reach
 }

@@ -182,7 +182,7 @@ type worker struct {
 	erased          map[string]bool // removed volumes whose store is gone
 	names           configNames     // of configurations
 	accepted        []target.Target // last targets that the server accepted
-	reach           Reach           // see reached
+	reach           AccessList      // see reached
 	movingDisks     []string        // targets of disks on their way to another host
 	applied         string          // the configuration last given to the server
 	failed          bool            // it could not be applied
@@ -446,6 +446,6 @@ func (w *worker) work(ctx context.Context, l *ipc.Server) error {
 			last = state
 			l.Changed()
 		}
-		env.Rest(ctx, w.clock, began)
+		env.Throttle(ctx, w.clock, began)
 	}
 }

@@ -86,7 +86,7 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 // NewInAnyTier is New for the one cluster that the unit tier starts (test/smoke).
 func NewInAnyTier(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
-	dir, err := os.MkdirTemp(testproc.ArtefactDir(t), "cluster-")
+	dir, err := os.MkdirTemp(testproc.ArtifactDir(t), "cluster-")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,7 +44,7 @@ func TestMutations(t *testing.T) {
 	for _, r := range mutations {
 		ms = append(ms, testproc.Mutation{Rules: string(r)})
 	}
-	testproc.Missed(t, ms)
+	testproc.RequireDetected(t, ms)
 }
 
 // TestOneMutation searches for the first seed that detects the disabled rule.

@@ -61,7 +61,7 @@ func TestMutations(t *testing.T) {
 			ms[i].Env = append(ms[i].Env, "SIM_WITH="+m.with)
 		}
 	}
-	testproc.Missed(t, ms)
+	testproc.RequireDetected(t, ms)
 }
 
 // TestOneMutation searches for the first seed that fails without the disabled rule.
