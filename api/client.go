@@ -156,7 +156,8 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	// The error for a rejected certificate has a Denied method (see membership/pki).
 	var denied interface{ Denied() bool }
 	if errors.As(err, &denied) && denied.Denied() {
-		return Errorf(CodeDenied, "check the address; after a key rotation or a restore, create a new certificate or token on a node",
+		return Errorf(CodeDenied,
+			"check the address; after a key rotation or a restore, create a new certificate or token on a node",
 			"connect to clusterd at %s: %v", c.name, err)
 	}
 	var plain tls.RecordHeaderError

@@ -39,7 +39,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"wrong table", "name = \"n1\"\napi = \"x\"\n", "f:2: api: unknown key; did you mean listen.api?"},
 		{"syntax", "name = \"n1\"\nprofile = \n", "f:2: profile"},
 		{"type", "name = 3\n", "f:1: name"},
-		{"value", "name = \"n1\"\nprofile = \"slow\"\n", "f:2: profile: invalid value \"slow\": must be one of fast, normal, wan"},
+		{"value", "name = \"n1\"\nprofile = \"slow\"\n",
+			"f:2: profile: invalid value \"slow\": must be one of fast, normal, wan"},
 		{"duration", "name = \"n1\"\n[lease]\nttl = \"2 sec\"\n", "f:3: lease.ttl"},
 		{"renew too slow", "name = \"n1\"\n[lease]\nrenew = \"1s\"\n",
 			"f:3: lease.renew: invalid value 1s: must be between 20ms and a quarter"},
@@ -49,8 +50,10 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"relative", "name = \"n1\"\ndata_dir = \"x\"\n", "f:2: data_dir"},
 		{"watchdog under the lease", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2s\"\n",
 			"f:4: watchdog.timeout: invalid value 2s: must be whole seconds and longer than the node lease (2s)"},
-		{"half seconds", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2500ms\"\n", "f:4: watchdog.timeout"},
-		{"sbd without a watchdog", "name = \"n1\"\n[sbd]\ndevices = [\"/a\"]\n", "f:3: sbd.devices: SBD requires watchdog.device"},
+		{"half seconds", "name = \"n1\"\n[watchdog]\ndevice = \"/dev/watchdog\"\ntimeout = \"2500ms\"\n",
+			"f:4: watchdog.timeout"},
+		{"sbd without a watchdog", "name = \"n1\"\n[sbd]\ndevices = [\"/a\"]\n",
+			"f:3: sbd.devices: SBD requires watchdog.device"},
 		{"four sbd devices", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/b\", \"/c\", \"/d\"]\n",
 			"f:3: sbd.devices: too many devices: 4"},
 		{"one sbd device twice", "name = \"n1\"\n[sbd]\ndevices = [\"/a\", \"/a\"]\n",
@@ -69,7 +72,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"advertise with a port", "name = \"n1\"\n[listen]\nadvertise = \"192.0.2.1:7420\"\n",
 			"f:3: listen.advertise: \"192.0.2.1:7420\": must be an address without a port"},
 		{"advertise", "name = \"n1\"\n[listen]\nadvertise = \"host 1\"\n", "f:3: listen.advertise"},
-		{"two initiator names", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a,iqn.2026-01.x:b\"\n", "a single name"},
+		{"two initiator names", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a,iqn.2026-01.x:b\"\n",
+			"a single name"},
 		{"initiator name", "name = \"n1\"\n[iscsi]\ninitiator_name = \"iqn.2026-01.x:a b\"\n", "f:3: iscsi.initiator_name"},
 		{"same port", "name = \"n1\"\n[listen]\napi = \":1\"\nraft = \":1\"\n",
 			"f:4: listen.raft: address \":1\" is already used by listen.api"},
@@ -109,9 +113,10 @@ func TestAllErrorsAreReportedAtOnce(t *testing.T) {
 
 func TestTimesOfProfiles(t *testing.T) {
 	for p, want := range map[string]Times{
-		"fast":   {TTL: time.Second, Renew: 100 * time.Millisecond, TOrphan: 10 * time.Second, Heartbeat: 350 * time.Millisecond},
-		"normal": {TTL: 2 * time.Second, Renew: 200 * time.Millisecond, TOrphan: 10 * time.Second, Heartbeat: 500 * time.Millisecond},
-		"wan":    {TTL: 10 * time.Second, Renew: time.Second, TOrphan: 10 * time.Second, Heartbeat: 2 * time.Second},
+		"fast": {TTL: time.Second, Renew: 100 * time.Millisecond, TOrphan: 10 * time.Second, Heartbeat: 350 * time.Millisecond},
+		"normal": {TTL: 2 * time.Second, Renew: 200 * time.Millisecond, TOrphan: 10 * time.Second,
+			Heartbeat: 500 * time.Millisecond},
+		"wan": {TTL: 10 * time.Second, Renew: time.Second, TOrphan: 10 * time.Second, Heartbeat: 2 * time.Second},
 	} {
 		c := Default()
 		c.Profile = p

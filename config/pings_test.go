@@ -18,7 +18,8 @@ func TestPings(t *testing.T) {
 		{"", time.Second, time.Second, ""},
 		{"nop_interval = \"200ms\"\nnop_timeout = \"500ms\"", 200 * time.Millisecond, 500 * time.Millisecond, ""},
 		{"nop_interval = \"1m\"", time.Second, time.Second, "iscsi.nop_interval = 1m0s is too long and is capped at 1s"},
-		{"nop_interval = \"5s\"\nnop_timeout = \"10s\"", time.Second, time.Second, "iscsi.nop_interval = 5s, iscsi.nop_timeout = 10s"},
+		{"nop_interval = \"5s\"\nnop_timeout = \"10s\"", time.Second, time.Second,
+			"iscsi.nop_interval = 5s, iscsi.nop_timeout = 10s"},
 	} {
 		cfg, err := Parse("clusterd.toml", []byte("name = \"n1\"\n[iscsi]\n"+c.text+"\n"))
 		if err != nil {

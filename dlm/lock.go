@@ -103,7 +103,8 @@ func (l *Lock) acquire(ctx context.Context, mode Mode, opts []Option) error {
 	c.mu.Unlock()
 
 	r, err := c.call(ctx, local.Frame{Type: local.Lock, Space: l.s.id, Lock: l.id, Name: l.resource, Mode: uint64(mode + 1),
-		Flags: uint64(o.flags), Owner: o.owner, Note: o.note, Number: notifies(o.blocking), Begin: o.begin, End: o.end, Job: o.job})
+		Flags: uint64(o.flags), Owner: o.owner, Note: o.note, Number: notifies(o.blocking), Begin: o.begin, End: o.end,
+		Job: o.job})
 	if err != nil {
 		l.forget()
 		return fmt.Errorf("lock %s: %w", l.resource, err)

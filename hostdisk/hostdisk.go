@@ -314,7 +314,8 @@ func (w *Wish) applyReadOnly() error {
 	switch {
 	case !w.ReadOnly:
 	case w.Mkfs != "", slices.Contains(options, "rw"):
-		return api.Errorf(api.CodeUsage, "attach it without --read-only, after clusteradm disk detach "+w.Volume+" if it is attached",
+		return api.Errorf(api.CodeUsage, "attach it without --read-only, after clusteradm disk detach "+w.Volume+
+			" if it is attached",
 			"attach %s: a read-only disk cannot be formatted or mounted read-write", w.Volume)
 	case !slices.Contains(options, "ro"):
 		w.Options = strings.TrimPrefix(w.Options+",ro", ",")

@@ -128,7 +128,8 @@ func TestGrowCommands(t *testing.T) {
 // GFS2 is mounted by the helper that queries this host's clusterd, and a refusal keeps its reason
 // and advice.
 func TestGFS2Admission(t *testing.T) {
-	fakeProgram(t, "clusteradm", `echo "mount.gfs2: $* at $BLOCKHOUSE_SOCKET" >&2; echo "next: clusteradm fence list" >&2; exit 32`)
+	fakeProgram(t, "clusteradm",
+		`echo "mount.gfs2: $* at $BLOCKHOUSE_SOCKET" >&2; echo "next: clusteradm fence list" >&2; exit 32`)
 	err := (&Host{Socket: "/run/x.sock"}).mountGFS2(t.Context(), &Wish{Volume: "g", Mount: "/srv", Options: "noatime"},
 		"/dev/x", false)
 	want := api.Errorf(api.CodeRefused, "clusteradm fence list",

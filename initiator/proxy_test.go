@@ -148,7 +148,8 @@ func (p *proxy) pump(n int, toTarget bool, dst io.Writer, src io.Reader) {
 		if _, err := dst.Write(b); err != nil || what == cutOff {
 			return
 		}
-		if !toTarget && !digests && hdr.Opcode() == iscsi.OpLoginResp && b[1]&0x83 == 0x83 && binary.BigEndian.Uint16(b[36:]) == 0 {
+		if !toTarget && !digests && hdr.Opcode() == iscsi.OpLoginResp && b[1]&0x83 == 0x83 &&
+			binary.BigEndian.Uint16(b[36:]) == 0 {
 			digests = true
 		}
 	}

@@ -114,7 +114,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 		{"R2T beyond the data", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1, Offset: 256, Length: 512})
 		}},
-		{"R2T of nothing", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1}) }},
+		{"R2T of nothing", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1})
+		}},
 		{"wrong R2TSN", true, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.R2T{ITT: c.ITT, TTT: 1, R2TSN: 3, Length: 512})
 		}},
@@ -140,7 +142,9 @@ func TestTargetProtocolViolations(t *testing.T) {
 		{"an initiator's opcode", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
 			p.send(&iscsi.NopOut{Immediate: true, ITT: 1})
 		}},
-		{"second login response", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) { p.send(&iscsi.LoginResponse{}) }},
+		{"second login response", false, ErrProtocol, false, func(p *peer, c iscsi.ScsiCommand) {
+			p.send(&iscsi.LoginResponse{})
+		}},
 		{"connection cut", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) { _ = p.conn.Close() }},
 		{"connection cut in a header", false, ErrDropped, false, func(p *peer, c iscsi.ScsiCommand) {
 			_, _ = p.conn.Write(make([]byte, 20))
@@ -598,7 +602,8 @@ func TestTextInFullFeaturePhase(t *testing.T) {
 			if !p.next() {
 				return
 			}
-			if want := map[bool]string{true: "SendTargets=\x00"}[i == 0]; p.h.Opcode() != iscsi.OpTextReq || string(p.data) != want {
+			if want := map[bool]string{true: "SendTargets=\x00"}[i == 0]; p.h.Opcode() != iscsi.OpTextReq ||
+				string(p.data) != want {
 				t.Errorf("%s %q", p.h.Opcode(), p.data)
 			}
 			n := min(len(list), i+40)
@@ -679,7 +684,8 @@ func TestCapacityChanged(t *testing.T) {
 			switch {
 			case !told:
 				told = true
-				p.send(&iscsi.ScsiResponse{ITT: c.ITT, Status: uint8(scsi.StatusCheckCondition), Underflow: true, Residual: c.EDTL},
+				p.send(&iscsi.ScsiResponse{ITT: c.ITT, Status: uint8(scsi.StatusCheckCondition), Underflow: true,
+					Residual: c.EDTL},
 					iscsi.AppendSense(nil, scsi.Check(scsi.UnitAttention, scsi.ASCCapacityChanged).Fixed(), nil))
 			case c.CDB[0] == byte(scsi.OpServiceActionIn16):
 				p.send(&iscsi.DataIn{Final: true, HasStatus: true, ITT: c.ITT},
@@ -940,13 +946,15 @@ func TestDeviceStatus(t *testing.T) {
 		want   error
 	}{
 		{"unit attentions", scsi.StatusCheckCondition, sense(scsi.UnitAttention, scsi.ASCPowerOn), 5, 6, nil},
-		{"unit attentions without end", scsi.StatusCheckCondition, sense(scsi.UnitAttention, scsi.ASCPowerOn), 99, 17, &StatusError{}},
+		{"unit attentions without end", scsi.StatusCheckCondition, sense(scsi.UnitAttention, scsi.ASCPowerOn), 99, 17,
+			&StatusError{}},
 		{"busy", scsi.StatusBusy, nil, 3, 4, nil},
 		{"task set full", scsi.StatusTaskSetFull, nil, 3, 4, nil},
 		{"transition", scsi.StatusCheckCondition, sense(scsi.NotReady, scsi.ASCTransition), 3, 4, nil},
 		{"standby", scsi.StatusCheckCondition, sense(scsi.NotReady, scsi.ASCStandby), 1, 1, &StatusError{}},
 		{"aborted command", scsi.StatusCheckCondition, sense(scsi.AbortedCommand, scsi.ASCNone), 3, 4, nil},
-		{"aborted command again and again", scsi.StatusCheckCondition, sense(scsi.AbortedCommand, scsi.ASCNone), 9, 4, &StatusError{}},
+		{"aborted command again and again", scsi.StatusCheckCondition, sense(scsi.AbortedCommand, scsi.ASCNone), 9, 4,
+			&StatusError{}},
 		{"task aborted", scsi.StatusTaskAborted, nil, 1, 2, nil},
 		{"reservation conflict", scsi.StatusReservationConflict, nil, 9, 1, ErrReservation},
 		{"medium error", scsi.StatusCheckCondition, sense(scsi.MediumError, scsi.ASCReadError), 9, 1, block.ErrMedium},
@@ -1021,7 +1029,8 @@ func TestURL(t *testing.T) {
 	if d := cmp.Diff(want, u); d != "" {
 		t.Error(d)
 	}
-	if u, err = ParseURL("iscsi://san/iqn.2026-01.org.example:t/0"); err != nil || u.Portal.HostPort() != "san:3260" || u.CHAP != nil {
+	if u, err = ParseURL("iscsi://san/iqn.2026-01.org.example:t/0"); err != nil || u.Portal.HostPort() != "san:3260" ||
+		u.CHAP != nil {
 		t.Errorf("%+v, %v", u, err)
 	}
 	for _, s := range []string{"", "iscsi:/x", "iscsi://h", "iscsi://h/iqn.2026-01.org.example:t",

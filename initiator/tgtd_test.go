@@ -269,7 +269,9 @@ func TestTgtdCHAP(t *testing.T) {
 		{"one-way", oneway, &in, 0},
 		{"none", oneway, nil, iscsi.StatusAuthFailure},
 		{"where none is wanted", free, &in, 0},
-		{"wrong secret", oneway, with(func(c *iscsi.CHAPCredentials) { c.Secret = []byte("wrong-secret") }), iscsi.StatusAuthFailure},
+		{"wrong secret", oneway, with(func(c *iscsi.CHAPCredentials) {
+			c.Secret = []byte("wrong-secret")
+		}), iscsi.StatusAuthFailure},
 		{"unknown user", oneway, with(func(c *iscsi.CHAPCredentials) { c.User = "jim" }), iscsi.StatusAuthFailure},
 		{"mutual", mutual, with(func(c *iscsi.CHAPCredentials) { c.PeerUser, c.PeerSecret = "tgt", []byte("out-secret-12") }), 0},
 		{"mutual, target has another secret", mutual, with(func(c *iscsi.CHAPCredentials) {

@@ -175,9 +175,9 @@ func TestInitiatorChecksAnswers(t *testing.T) {
 		ok      bool
 	}{
 		{"", true}, {"DataPDUInOrder", true}, {"InitialR2T", false}, {"HeaderDigest", false}, // left out
-		{"MaxBurstLength=2097152", false}, {"MaxBurstLength=100", false}, {"MaxBurstLength=x", false}, {"MaxBurstLength=Reject", true},
-		{"HeaderDigest=SHA1", false}, {"HeaderDigest=NotUnderstood", true}, {"DefaultTime2Wait=1", true},
-		{"DefaultTime2Wait=3600", true},
+		{"MaxBurstLength=2097152", false}, {"MaxBurstLength=100", false}, {"MaxBurstLength=x", false},
+		{"MaxBurstLength=Reject", true}, {"HeaderDigest=SHA1", false}, {"HeaderDigest=NotUnderstood", true},
+		{"DefaultTime2Wait=1", true}, {"DefaultTime2Wait=3600", true},
 		{"DataPDUInOrder=No", false}, {"InitialR2T=Yes", true}, {"InitialR2T=Maybe", false},
 	} {
 		n := NewNegotiator(Initiator, true, DefaultParams(), DefaultWant())
@@ -215,8 +215,8 @@ func targetCfg() TargetLoginConfig {
 }
 
 func initiatorCfg() InitiatorLoginConfig {
-	return InitiatorLoginConfig{InitiatorName: testIni, TargetName: testTgt, ISID: RandomISID(0x112233, 1), CID: 1, ITT: 9, CmdSN: 100,
-		Want: DefaultWant(), Rand: rand.Reader}
+	return InitiatorLoginConfig{InitiatorName: testIni, TargetName: testTgt, ISID: RandomISID(0x112233, 1), CID: 1,
+		ITT: 9, CmdSN: 100, Want: DefaultWant(), Rand: rand.Reader}
 }
 
 // run runs both state machines against each other, with encoded PDUs.
@@ -306,7 +306,10 @@ func TestLoginMachines(t *testing.T) {
 			chap()(c)
 			c.CHAP.Secret = []byte("wrong")
 		}, auth(LoginAuth{}), StatusAuthFailure},
-		{"CHAP, unknown user", func(c *InitiatorLoginConfig) { chap()(c); c.CHAP.User = "jim" }, auth(LoginAuth{}), StatusAuthFailure},
+		{"CHAP, unknown user", func(c *InitiatorLoginConfig) {
+			chap()(c)
+			c.CHAP.User = "jim"
+		}, auth(LoginAuth{}), StatusAuthFailure},
 		{"CHAP, empty secret of an account", func(c *InitiatorLoginConfig) { chap()(c); c.CHAP.Secret = nil },
 			auth(LoginAuth{Secret: func(string) []byte { return nil }}), StatusAuthFailure},
 		{"CHAP required, None offered", nil, auth(LoginAuth{}), StatusAuthFailure},
@@ -314,7 +317,8 @@ func TestLoginMachines(t *testing.T) {
 		{"mutual offered, no accounts", mutual, nil, StatusAuthFailure},
 		{"mutual", mutual, auth(LoginAuth{OutName: "tgt", OutSecret: out}), StatusSuccess},
 		{"mutual, other name", mutual, auth(LoginAuth{OutName: "tgt2", OutSecret: out}), StatusAuthFailure},
-		{"mutual, wrong secret of the target", mutual, auth(LoginAuth{OutName: "tgt", OutSecret: []byte("wrong")}), StatusAuthFailure},
+		{"mutual, wrong secret of the target", mutual, auth(LoginAuth{OutName: "tgt", OutSecret: []byte("wrong")}),
+			StatusAuthFailure},
 		{"mutual, no outgoing account", mutual, auth(LoginAuth{}), StatusAuthFailure},
 		{"mutual, same secrets", func(c *InitiatorLoginConfig) {
 			mutual(c)
@@ -356,7 +360,8 @@ func TestLoginMachines(t *testing.T) {
 				t.Errorf("params differ: %s", d)
 			}
 			id := tl.Identity()
-			if il.TSIH() != 0x1234 || id.InitiatorName != testIni || id.TargetName != ic.TargetName || id.Discovery != ic.Discovery {
+			if il.TSIH() != 0x1234 || id.InitiatorName != testIni || id.TargetName != ic.TargetName ||
+				id.Discovery != ic.Discovery {
 				t.Errorf("TSIH %x, identity %+v", il.TSIH(), id)
 			}
 			if il.ExpStatSN() != tl.StatSN() {
@@ -414,7 +419,8 @@ func TestTargetLoginRaw(t *testing.T) {
 		{"no NUL", []msg{{op, strings.TrimSuffix(names, "\x00")}}, nil, StatusInitiatorError, "", false},
 		{"no equals", []msg{{op, names + "nonsense\x00"}}, nil, StatusInitiatorError, "", false},
 		{"7000-byte key", []msg{{op, names + strings.Repeat("k", 7000) + "=1\x00"}}, nil, StatusInitiatorError, "", false},
-		{"duplicate InitiatorName", []msg{{op, names + "InitiatorName=" + testIni + "\x00"}}, nil, StatusInitiatorError, "", false},
+		{"duplicate InitiatorName", []msg{{op, names + "InitiatorName=" + testIni + "\x00"}}, nil, StatusInitiatorError,
+			"", false},
 		{"another TargetName in the next request", []msg{{sec, names}, {op, "TargetName=" + testTgt + "2\x00"}}, nil,
 			StatusInitiatorError, "", false},
 		{"the same names in the next request", []msg{{sec, names + "AuthMethod=CHAP,None\x00"}, {op, names}}, nil,
@@ -445,7 +451,8 @@ func TestTargetLoginRaw(t *testing.T) {
 		{"target's own key", []msg{{op, names + "TargetPortalGroupTag=1\x00"}}, nil, StatusSuccess,
 			"TargetPortalGroupTag=Reject", true},
 		{"CHAP required, operational stage at once", []msg{{op, names}}, required, StatusAuthFailure, "", false},
-		{"CHAP required, None", []msg{{sec, names + "AuthMethod=None\x00"}}, required, StatusAuthFailure, "AuthMethod=Reject", false},
+		{"CHAP required, None", []msg{{sec, names + "AuthMethod=None\x00"}}, required, StatusAuthFailure,
+			"AuthMethod=Reject", false},
 		{"CHAP required, no method", []msg{{sec, names}}, required, StatusAuthFailure, "", false},
 		{"CHAP required, no method, no T", []msg{{stay, names},
 			{with(sec, func(r *LoginRequest) { r.NSG = StageFull }), ""}}, required, StatusAuthFailure, "", false},
@@ -463,7 +470,8 @@ func TestTargetLoginRaw(t *testing.T) {
 		{"response of 4000 digits", []msg{{stay, names + "AuthMethod=CHAP\x00"}, {stay, "CHAP_A=5\x00"},
 			{stay, "CHAP_N=a\x00CHAP_R=0x" + strings.Repeat("0", 4000) + "\x00"}}, required, StatusInitiatorError,
 			"", false},
-		{"security key in the operational stage", []msg{{op, names + "AuthMethod=None\x00"}}, nil, StatusInitiatorError, "", false},
+		{"security key in the operational stage", []msg{{op, names + "AuthMethod=None\x00"}}, nil, StatusInitiatorError,
+			"", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			tc := targetCfg()

@@ -53,9 +53,11 @@ type opInfo struct {
 }
 
 var opTable = [64]opInfo{
-	OpNopOut:       {"NOP-Out", Initiator, true, false, true, func() PDU { return new(NopOut) }},
-	OpScsiCommand:  {"SCSI Command", Initiator, true, true, true, func() PDU { return new(ScsiCommand) }},
-	OpTaskMgmtReq:  {"Task Management Function Request", Initiator, true, false, false, func() PDU { return new(TaskMgmtRequest) }},
+	OpNopOut:      {"NOP-Out", Initiator, true, false, true, func() PDU { return new(NopOut) }},
+	OpScsiCommand: {"SCSI Command", Initiator, true, true, true, func() PDU { return new(ScsiCommand) }},
+	OpTaskMgmtReq: {"Task Management Function Request", Initiator, true, false, false, func() PDU {
+		return new(TaskMgmtRequest)
+	}},
 	OpLoginReq:     {"Login Request", Initiator, true, false, true, func() PDU { return new(LoginRequest) }},
 	OpTextReq:      {"Text Request", Initiator, true, false, true, func() PDU { return new(TextRequest) }},
 	OpDataOut:      {"SCSI Data-Out", Initiator, false, false, true, func() PDU { return new(DataOut) }},
@@ -63,14 +65,16 @@ var opTable = [64]opInfo{
 	OpSNACK:        {"SNACK Request", Initiator, false, false, false, func() PDU { return new(SNACK) }},
 	OpNopIn:        {"NOP-In", Target, false, false, true, func() PDU { return new(NopIn) }},
 	OpScsiResponse: {"SCSI Response", Target, false, false, true, func() PDU { return new(ScsiResponse) }},
-	OpTaskMgmtResp: {"Task Management Function Response", Target, false, false, false, func() PDU { return new(TaskMgmtResponse) }},
-	OpLoginResp:    {"Login Response", Target, false, false, true, func() PDU { return new(LoginResponse) }},
-	OpTextResp:     {"Text Response", Target, false, false, true, func() PDU { return new(TextResponse) }},
-	OpDataIn:       {"SCSI Data-In", Target, false, false, true, func() PDU { return new(DataIn) }},
-	OpLogoutResp:   {"Logout Response", Target, false, false, false, func() PDU { return new(LogoutResponse) }},
-	OpR2T:          {"Ready To Transfer", Target, false, false, false, func() PDU { return new(R2T) }},
-	OpAsync:        {"Asynchronous Message", Target, false, false, true, func() PDU { return new(Async) }},
-	OpReject:       {"Reject", Target, false, false, true, func() PDU { return new(Reject) }},
+	OpTaskMgmtResp: {"Task Management Function Response", Target, false, false, false, func() PDU {
+		return new(TaskMgmtResponse)
+	}},
+	OpLoginResp:  {"Login Response", Target, false, false, true, func() PDU { return new(LoginResponse) }},
+	OpTextResp:   {"Text Response", Target, false, false, true, func() PDU { return new(TextResponse) }},
+	OpDataIn:     {"SCSI Data-In", Target, false, false, true, func() PDU { return new(DataIn) }},
+	OpLogoutResp: {"Logout Response", Target, false, false, false, func() PDU { return new(LogoutResponse) }},
+	OpR2T:        {"Ready To Transfer", Target, false, false, false, func() PDU { return new(R2T) }},
+	OpAsync:      {"Asynchronous Message", Target, false, false, true, func() PDU { return new(Async) }},
+	OpReject:     {"Reject", Target, false, false, true, func() PDU { return new(Reject) }},
 }
 
 // Known reports whether RFC 7143 defines the opcode.

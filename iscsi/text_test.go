@@ -115,8 +115,8 @@ func TestParseNumber(t *testing.T) {
 		ok   bool
 	}{
 		{"0", 0, true}, {"8192", 8192, true}, {"0x2000", 8192, true}, {"0X2a", 42, true}, {"16777215", 16777215, true},
-		{"", 0, false}, {"-1", 0, false}, {"+1", 0, false}, {"08", 0, false}, {"0x", 0, false}, {"0xg", 0, false}, {"1 ", 0, false},
-		{"16777216", 0, false}, {"18446744073709551616", 0, false}, {"0xffffffffffffffffff", 0, false},
+		{"", 0, false}, {"-1", 0, false}, {"+1", 0, false}, {"08", 0, false}, {"0x", 0, false}, {"0xg", 0, false},
+		{"1 ", 0, false}, {"16777216", 0, false}, {"18446744073709551616", 0, false}, {"0xffffffffffffffffff", 0, false},
 		{"1_000", 0, false}, {"0x1_0", 0, false},
 	} {
 		n, err := ParseNumber(c.in, 0, 16777215)
@@ -140,9 +140,9 @@ func TestParseBinary(t *testing.T) {
 }
 
 func TestNames(t *testing.T) {
-	for _, s := range []string{"iqn.2013-05.com.magedu:tsan.disk1", "iqn.1991-05.com.microsoft:win_host", "iqn.2001-04.com.example",
-		"IQN.2001-04.COM.EXAMPLE:x", "eui.02004567A425678D", "naa.52004567BA64678D", "naa.62004567BA64678D0123456789ABCDEF",
-		"iqn.2001-04.org.exämple:x", "iqn.2010-8.com.example.ts:disk1"} {
+	for _, s := range []string{"iqn.2013-05.com.magedu:tsan.disk1", "iqn.1991-05.com.microsoft:win_host",
+		"iqn.2001-04.com.example", "IQN.2001-04.COM.EXAMPLE:x", "eui.02004567A425678D", "naa.52004567BA64678D",
+		"naa.62004567BA64678D0123456789ABCDEF", "iqn.2001-04.org.exämple:x", "iqn.2010-8.com.example.ts:disk1"} {
 		if err := CheckName(s); err != nil {
 			t.Errorf("%s: %v", s, err)
 		}

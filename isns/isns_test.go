@@ -99,7 +99,8 @@ func (w *world) sees(from netip.Addr, source string, kind uint32) string {
 func TestOwnTargets(t *testing.T) {
 	t.Parallel()
 	w := &world{t, newDB()}
-	if a, b := w.sees(hostA, "iqn.x:friend", wire.TypeTarget), w.sees(hostA, "iqn.x:other", wire.TypeTarget); a != "one" || b != "" {
+	if a, b := w.sees(hostA, "iqn.x:friend", wire.TypeTarget),
+		w.sees(hostA, "iqn.x:other", wire.TypeTarget); a != "one" || b != "" {
 		t.Errorf("the friend sees %q, another %q", a, b)
 	}
 	if s := w.sees(hostA, "IQN.X:Friend", wire.TypeTarget); s != "one" {
@@ -117,7 +118,8 @@ func TestOwnTargets(t *testing.T) {
 	w.do(hostA, "iqn.x:friend", wire.DevAttrReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter),
 		wire.Str(wire.NodeName, "iqn.x:two"), wire.Num(wire.NodeType, 1))
 	w.do(hostA, "iqn.x:one", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:one"))
-	w.do(hostA, "iqn.x:control", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "isns:cluster"))
+	w.do(hostA, "iqn.x:control", wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter),
+		wire.Str(wire.EntityID, "isns:cluster"))
 }
 
 // Only the client that registered an entity can change it. Requests with another name or from
@@ -134,16 +136,19 @@ func TestOnlyTheOwnerChanges(t *testing.T) {
 		name string
 	}{{hostB, "iqn.x:array"}, {hostA, "iqn.x:thief"}, {hostB, "iqn.x:control"}} {
 		w.do(who.from, who.name, wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), id)
-		w.do(who.from, who.name, wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.NodeName, "iqn.x:array"))
+		w.do(who.from, who.name, wire.DevDereg, wire.Unauthorized, wire.Ask(wire.Delimiter),
+			wire.Str(wire.NodeName, "iqn.x:array"))
 		w.do(who.from, who.name, wire.DevAttrReg, wire.Unauthorized, id, wire.Ask(wire.Delimiter), id,
 			wire.Str(wire.NodeName, "iqn.x:array"))
-		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"), wire.Ask(wire.Delimiter),
-			wire.Str(wire.EntityID, "mine"), wire.Str(wire.NodeName, "iqn.x:array"))
-		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"), wire.Ask(wire.Delimiter),
-			wire.Str(wire.EntityID, "mine"), wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 3260))
+		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"),
+			wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "mine"), wire.Str(wire.NodeName, "iqn.x:array"))
+		w.do(who.from, who.name, wire.DevAttrReg, wire.InvalidRegistration, wire.Str(wire.EntityID, "mine"),
+			wire.Ask(wire.Delimiter), wire.Str(wire.EntityID, "mine"), wire.Addr(wire.PortalIP, hostA),
+			wire.Num(wire.PortalPort, 3260))
 		w.do(who.from, who.name, wire.SCNReg, wire.Unauthorized, wire.Str(wire.NodeName, "iqn.x:array"),
 			wire.Ask(wire.Delimiter), wire.Num(wire.NodeSCNs, 0x1c))
-		w.do(who.from, who.name, wire.DDReg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.MemberName, "iqn.x:array"))
+		w.do(who.from, who.name, wire.DDReg, wire.Unauthorized, wire.Ask(wire.Delimiter),
+			wire.Str(wire.MemberName, "iqn.x:array"))
 		w.do(who.from, who.name, wire.DDSReg, wire.Unauthorized, wire.Ask(wire.Delimiter), wire.Str(wire.SetName, "all"))
 	}
 	w.do(hostA, "iqn.x:array", wire.DevAttrReg, wire.Unauthorized, wire.Ask(wire.Delimiter),
@@ -230,7 +235,8 @@ func TestDomains(t *testing.T) {
 		wire.TypeTarget); a != "two" || b != "array" {
 		t.Errorf("in a domain: %q, and outside %q", a, b)
 	}
-	w.do(hostA, "iqn.x:control", wire.DDReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter), wire.Str(wire.DomainName, "mysql"))
+	w.do(hostA, "iqn.x:control", wire.DDReg, wire.InvalidRegistration, wire.Ask(wire.Delimiter),
+		wire.Str(wire.DomainName, "mysql"))
 
 	// A disabled set deactivates its domains.
 	set := control(wire.DDSReg, wire.Ask(wire.Delimiter), wire.Str(wire.SetName, "night"), dd)[0]
@@ -428,9 +434,10 @@ func TestLimits(t *testing.T) {
 func FuzzDo(f *testing.F) {
 	reg := &wire.Message{Function: wire.DevAttrReg,
 		Attrs: []wire.Attr{wire.Str(wire.NodeName, "iqn.x:a"), wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID),
-			wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.GroupTag, 2), wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1),
-			wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 1), wire.Str(wire.GroupNode, "iqn.x:a"),
-			wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1), wire.Num(wire.GroupTag, 3)}}
+			wire.Str(wire.NodeName, "iqn.x:a"), wire.Num(wire.GroupTag, 2), wire.Addr(wire.GroupIP, hostA),
+			wire.Num(wire.GroupPort, 1), wire.Addr(wire.PortalIP, hostA), wire.Num(wire.PortalPort, 1),
+			wire.Str(wire.GroupNode, "iqn.x:a"), wire.Addr(wire.GroupIP, hostA), wire.Num(wire.GroupPort, 1),
+			wire.Num(wire.GroupTag, 3)}}
 	for fn := wire.DevAttrReg; fn <= wire.DDSDereg; fn++ {
 		m := *reg
 		m.Function = fn

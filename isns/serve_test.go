@@ -74,7 +74,8 @@ func TestClient(t *testing.T) {
 	if err := ask(wire.DevAttrQry, wire.Str(wire.EntityID, "nobody")); !errors.Is(err, wire.NoSuchEntry) {
 		t.Errorf("one that is not there: %v", err)
 	}
-	if err := ask(wire.DevAttrReg, wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID), wire.Str(wire.NodeName, "iqn.x:a")); err != nil {
+	if err := ask(wire.DevAttrReg, wire.Ask(wire.Delimiter), wire.Ask(wire.EntityID),
+		wire.Str(wire.NodeName, "iqn.x:a")); err != nil {
 		t.Error(err)
 	}
 	if err := ask(99); !errors.Is(err, wire.NotSupported) {

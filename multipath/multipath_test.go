@@ -164,8 +164,8 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 
 // options returns options whose timeouts a busy machine does not reach.
 func options(portals ...string) multipath.Options {
-	o := multipath.Options{Silence: time.Hour, Session: initiator.Config{InitiatorName: "iqn.2026-01.org.example:host", Dial: dial,
-		LoginTimeout: 30 * time.Second, LogoutTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Hour,
+	o := multipath.Options{Silence: time.Hour, Session: initiator.Config{InitiatorName: "iqn.2026-01.org.example:host",
+		Dial: dial, LoginTimeout: 30 * time.Second, LogoutTimeout: time.Minute, AbortTimeout: time.Minute, NopInterval: time.Hour,
 		NopTimeout: time.Hour}}
 	for _, p := range portals {
 		o.Paths = append(o.Paths, multipath.Target{Portal: p, IQN: iqn, LUN: 3})

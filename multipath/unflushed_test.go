@@ -117,7 +117,9 @@ func TestPowerLossSurvivesASecondLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv, _ = serveAt(t, at, dev, target.Serving{Lease: 2, PowerLost: true})
-	eventually(t, "a new login", func() bool { return len(srv.Sessions()) > 0 && srv.Stats().LUNs[0].Commands > 3 && usable(d) == 1 })
+	eventually(t, "a new login", func() bool {
+		return len(srv.Sessions()) > 0 && srv.Stats().LUNs[0].Commands > 3 && usable(d) == 1
+	})
 	srv.ResetSessions(func(target.SessionInfo) bool { return true })
 	if err := d.Flush(t.Context()); !errors.Is(err, block.ErrFlushFailed) {
 		t.Errorf("the target lost an unflushed write, and the flush returns %v", err)
@@ -132,8 +134,8 @@ func TestPowerLossAfterTheCacheWasTurnedOn(t *testing.T) {
 	set := func(noCache bool) {
 		lun := target.LUN{Number: 3, Volume: "v", Generation: 1, Device: dev, NoCache: noCache,
 			Identity: target.Identity{Product: "test", Serial: "1", UUID: [16]byte{7}}}
-		if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal},
-			ACL: target.ACL{Open: true}, LUNs: []target.LUN{lun}}}}); err != nil {
+		if err := srv.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1,
+			Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true}, LUNs: []target.LUN{lun}}}}); err != nil {
 			t.Fatal(err)
 		}
 	}

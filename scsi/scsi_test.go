@@ -264,8 +264,8 @@ func TestSense(t *testing.T) {
 }
 
 func TestInquiryRoundTrip(t *testing.T) {
-	q := &Inquiry{Version: 6, TPGS: 1, CmdQue: true, MultiPort: true, Vendor: "BLKHOUSE", Product: "a1b2c3d4 data", Revision: "0001",
-		Versions: []uint16{VersionSAM5, VersionISCSI, VersionSPC4, VersionSBC3}}
+	q := &Inquiry{Version: 6, TPGS: 1, CmdQue: true, MultiPort: true, Vendor: "BLKHOUSE", Product: "a1b2c3d4 data",
+		Revision: "0001", Versions: []uint16{VersionSAM5, VersionISCSI, VersionSPC4, VersionSBC3}}
 	b := q.Bytes()
 	if len(b) != 96 || b[4] != 91 || b[3]&0xF != 2 {
 		t.Errorf("% x", b[:8])
@@ -383,7 +383,8 @@ func TestCapacity(t *testing.T) {
 
 func TestMode(t *testing.T) {
 	m := &ModeData{WriteProtect: true, DPOFUA: true, HasBlock: true, Blocks: 1000, BlockSize: 512,
-		Pages: []ModePage{{Page: ModeCaching, Body: []byte{4, 0}}, {Page: ModeControl, Subpage: 1, Body: bytes.Repeat([]byte{1}, 28)}}}
+		Pages: []ModePage{{Page: ModeCaching, Body: []byte{4, 0}},
+			{Page: ModeControl, Subpage: 1, Body: bytes.Repeat([]byte{1}, 28)}}}
 	b, err := m.Bytes6()
 	if err != nil {
 		t.Fatal(err)
@@ -513,12 +514,14 @@ func TestReservationData(t *testing.T) {
 	if got, err := ParsePRCapabilities(c.Bytes()); err != nil || *got != *c {
 		t.Error(got, err)
 	}
-	fs := []PRFullStatus{{Key: 1, AllPorts: true, Holder: true, Type: 5, ID: id}, {Key: 2, Port: 3, ID: TransportID{Name: "iqn.b"}}}
+	fs := []PRFullStatus{{Key: 1, AllPorts: true, Holder: true, Type: 5, ID: id},
+		{Key: 2, Port: 3, ID: TransportID{Name: "iqn.b"}}}
 	if g, got, err := ParseReadFullStatus(PRReadFullStatus(4, fs)); err != nil || g != 4 || !cmp.Equal(got, fs) {
 		t.Error(got, err)
 	}
 	for sa, p := range map[int]*PROut{
-		SARegister:        {Key: 1, NewKey: 2, SpecIPT: true, AllTGPT: true, APTPL: true, IDs: []TransportID{id, {Name: "iqn.b"}}},
+		SARegister: {Key: 1, NewKey: 2, SpecIPT: true, AllTGPT: true, APTPL: true,
+			IDs: []TransportID{id, {Name: "iqn.b"}}},
 		SAReserve:         {Key: 1},
 		SARegisterAndMove: {Key: 1, NewKey: 2, APTPL: true, Unregister: true, Port: 5, IDs: []TransportID{id}},
 	} {

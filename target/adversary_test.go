@@ -139,7 +139,8 @@ func attacks() []attack {
 		{name: "text without =", send: login(nil, who+"Nonsense\x00"), want: status(iscsi.StatusInitiatorError)},
 		{name: "key of 7000 bytes", send: login(nil, who+strings.Repeat("K", 7000)+"=1\x00"),
 			want: status(iscsi.StatusInitiatorError)},
-		{name: "800 unknown keys", send: login(nil, who+strings.Repeat("X-q=1\x00", 800)), want: status(iscsi.StatusInitiatorError)},
+		{name: "800 unknown keys", send: login(nil, who+strings.Repeat("X-q=1\x00", 800)),
+			want: status(iscsi.StatusInitiatorError)},
 		{name: "endless C bit", send: func(c *client) {
 			for i := range 300 {
 				p := &iscsi.LoginRequest{Continue: true, CSG: iscsi.StageOperational, ITT: 1}
@@ -162,10 +163,14 @@ func attacks() []attack {
 			p.VersionMin, p.VersionMax = 5, 5
 		}, who), want: status(iscsi.StatusUnsupportedVersion)},
 		{name: "CSG 3", send: login(func(p *iscsi.LoginRequest) { p.CSG = 3 }, who), want: status(iscsi.StatusInitiatorError)},
-		{name: "NSG < CSG", send: login(func(p *iscsi.LoginRequest) { p.NSG = 0 }, who), want: status(iscsi.StatusInitiatorError)},
+		{name: "NSG < CSG", send: login(func(p *iscsi.LoginRequest) {
+			p.NSG = 0
+		}, who), want: status(iscsi.StatusInitiatorError)},
 		{name: "T and C", send: login(func(p *iscsi.LoginRequest) { p.Continue = true }, who),
 			want: status(iscsi.StatusInitiatorError)},
-		{name: "TSIH 7777h", send: login(func(p *iscsi.LoginRequest) { p.TSIH = 0x7777 }, who), want: status(iscsi.StatusNoSession)},
+		{name: "TSIH 7777h", send: login(func(p *iscsi.LoginRequest) {
+			p.TSIH = 0x7777
+		}, who), want: status(iscsi.StatusNoSession)},
 
 		{name: "unknown opcode", full: true, send: func(c *client) {
 			var h iscsi.BHS
@@ -369,11 +374,12 @@ func attacks() []attack {
 				c.t.Errorf("%d bytes came back", len(d))
 			}
 		}},
-		{name: "ping larger than the initiator takes", full: true, login: kv("MaxRecvDataSegmentLength=512"), want: func(c *client) {
-			if d := c.nop(evil[:4096]); !bytes.Equal(d, evil[:512]) {
-				c.t.Errorf("%d bytes came back", len(d))
-			}
-		}},
+		{name: "ping larger than the initiator takes", full: true, login: kv("MaxRecvDataSegmentLength=512"),
+			want: func(c *client) {
+				if d := c.nop(evil[:4096]); !bytes.Equal(d, evil[:512]) {
+					c.t.Errorf("%d bytes came back", len(d))
+				}
+			}},
 		{name: "immediate commands without end", full: true, login: solicited, send: func(c *client) {
 			for range maxImmediate + 1 {
 				p := write(c, 1, 512, true)
@@ -589,7 +595,8 @@ func TestAdversaryLeaksNothing(t *testing.T) {
 			break
 		}
 	}
-	t.Logf("PROOF %d attacks a round: resident memory %d KiB, then %d KiB; goroutines %d, then %d", len(attacks()), kib0, kib, g0, g)
+	t.Logf("PROOF %d attacks a round: resident memory %d KiB, then %d KiB; goroutines %d, then %d", len(attacks()),
+		kib0, kib, g0, g)
 	if kib-kib0 >= 1024 || g > g0 {
 		t.Errorf("resident memory went from %d to %d KiB, goroutines from %d to %d", kib0, kib, g0, g)
 	}
@@ -639,7 +646,8 @@ func TestKeySplit(t *testing.T) {
 			t.Fatalf("cut at %d: %s, T %v, %q", at, r.Status, r.Transit, d)
 		}
 		c.send(&iscsi.LoginRequest{Transit: true, CSG: iscsi.StageOperational, NSG: iscsi.StageFull, ITT: 1}, text[at:])
-		if d := c.must(&r); r.Status != iscsi.StatusSuccess || !r.Transit || !bytes.Contains(d, []byte("MaxBurstLength=4096\x00")) {
+		if d := c.must(&r); r.Status != iscsi.StatusSuccess || !r.Transit ||
+			!bytes.Contains(d, []byte("MaxBurstLength=4096\x00")) {
 			t.Fatalf("cut at %d: %s, T %v, %q", at, r.Status, r.Transit, d)
 		}
 		_ = c.nc.Close()

@@ -28,8 +28,8 @@ func (p *port) Leave(Incarnation, Op, env.Boot) error { return nil }
 // (SPC-4 5.15.2.4.4 and .5). MODE SELECT is excluded, because its settings belong to the serving
 // node.
 var answersAnywhere = map[string]bool{
-	"INQUIRY": true, "REPORT LUNS": true, "REQUEST SENSE": true, "LOG SENSE": true, "MODE SENSE (6)": true, "MODE SENSE (10)": true,
-	"READ CAPACITY (10)": true, "READ CAPACITY (16)": true, "REPORT TARGET PORT GROUPS": true,
+	"INQUIRY": true, "REPORT LUNS": true, "REQUEST SENSE": true, "LOG SENSE": true, "MODE SENSE (6)": true,
+	"MODE SENSE (10)": true, "READ CAPACITY (10)": true, "READ CAPACITY (16)": true, "REPORT TARGET PORT GROUPS": true,
 	"REPORT SUPPORTED OPERATION CODES": true, "REPORT SUPPORTED TASK MANAGEMENT FUNCTIONS": true,
 	"RECEIVE COPY STATUS (LID1)": true, "RECEIVE COPY OPERATING PARAMETERS": true, // of this session's own copies
 	"RESERVE (6)": true, "RESERVE (10)": true, "RELEASE (6)": true, "RELEASE (10)": true,

@@ -282,7 +282,8 @@ func TestStartedWritesShareTheTime(t *testing.T) {
 	g.clock.Store(1)
 	s1.set(starterHooks{local: func() { g.clock.Store(2) }})
 	data := make([]byte, 512)
-	c.batch([]*iscsi.ScsiCommand{c.command(1, scsi.Write(0, 1, false), data, 0), c.command(0, scsi.Write(0, 1, false), data, 0)}, data)
+	c.batch([]*iscsi.ScsiCommand{c.command(1, scsi.Write(0, 1, false), data, 0),
+		c.command(0, scsi.Write(0, 1, false), data, 0)}, data)
 	c.statuses(2)
 	if g.at.Load() != 2 {
 		t.Errorf("a write entered at %d, behind a push that ended at 2", g.at.Load())

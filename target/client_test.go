@@ -109,7 +109,8 @@ func lunOf(t testing.TB, n scsi.LUN) LUN {
 
 func lunOn(n scsi.LUN, d block.Device) LUN {
 	return LUN{Number: n, Volume: fmt.Sprintf("vol-%d", n), Generation: 1, Device: d,
-		Identity: Identity{Product: fmt.Sprintf("vol%05d test", n), Serial: fmt.Sprintf("serial%d", n), UUID: [16]byte{byte(n), 1}}}
+		Identity: Identity{Product: fmt.Sprintf("vol%05d test", n), Serial: fmt.Sprintf("serial%d", n),
+			UUID: [16]byte{byte(n), 1}}}
 }
 
 // client is an initiator that sends raw PDUs.
@@ -402,7 +403,8 @@ func (c *client) finish(p *iscsi.ScsiCommand, out []byte) (res result, err error
 				return res, err
 			}
 			if int(r.Length) > c.p.MaxBurstLength || int(r.Offset+r.Length) > len(out) {
-				return res, fmt.Errorf("R2T for [%d,+%d) of %d, MaxBurstLength %d", r.Offset, r.Length, len(out), c.p.MaxBurstLength)
+				return res, fmt.Errorf("R2T for [%d,+%d) of %d, MaxBurstLength %d", r.Offset, r.Length, len(out),
+					c.p.MaxBurstLength)
 			}
 			res.r2ts++
 			if err := c.burst(p, r.TTT, out, int(r.Offset), int(r.Length)); err != nil {

@@ -166,7 +166,8 @@ func TestRedirectIsNoLoop(t *testing.T) {
 	t.Parallel()
 	var log eventLog
 	b := newBench(t, Options{OnEvent: log.add}, lunOf(t, 0))
-	for forever, want := range map[bool]iscsi.LoginStatus{false: iscsi.StatusMovedTemporarily, true: iscsi.StatusMovedPermanently} {
+	for forever, want := range map[bool]iscsi.LoginStatus{false: iscsi.StatusMovedTemporarily,
+		true: iscsi.StatusMovedPermanently} {
 		b.conf.Targets[0].Redirect, b.conf.Targets[0].RedirectForever = "192.0.2.1:3260", forever
 		b.apply()
 		c := dial(t, b.addr())

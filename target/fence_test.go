@@ -141,8 +141,8 @@ var fenceTable = map[string]string{
 
 // registeredOut are the service actions that a registered nexus may use under
 // Write Exclusive and Exclusive Access though it does not hold them.
-var registeredOut = map[int]bool{scsi.SARegister: true, scsi.SARegisterAndIgnoreKey: true, scsi.SARelease: true, scsi.SAClear: true,
-	scsi.SAPreempt: true, scsi.SAPreemptAndAbort: true}
+var registeredOut = map[int]bool{scsi.SARegister: true, scsi.SARegisterAndIgnoreKey: true, scsi.SARelease: true,
+	scsi.SAClear: true, scsi.SAPreempt: true, scsi.SAPreemptAndAbort: true}
 
 // fenceCase is a command as the test sends it.
 type fenceCase struct {
@@ -379,7 +379,8 @@ func TestFenceEveryWrite(t *testing.T) {
 				want := fenceTable[x.name][5]
 				if holder {
 					want = 'A'
-					if x.cmd.Op == scsi.OpPersistentReserve && x.cmd.SA != scsi.SARegister && x.cmd.SA != scsi.SARegisterAndIgnoreKey {
+					if x.cmd.Op == scsi.OpPersistentReserve && x.cmd.SA != scsi.SARegister &&
+						x.cmd.SA != scsi.SARegisterAndIgnoreKey {
 						want = 'C' // not registered
 					}
 				}

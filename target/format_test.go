@@ -43,7 +43,8 @@ func TestFormatUnit(t *testing.T) {
 		"option without FOV": {0, 0x40, 0, 0}, "field": {1, 0, 0, 0}} {
 		c.do(0, cdb(data), list, 0).want(t, name, scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCInvalidFieldParam)
 	}
-	c.do(0, cdb(data), []byte{0, 0}, 0).want(t, "short list", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCParamListLength)
+	c.do(0, cdb(data), []byte{0, 0}, 0).want(t, "short list", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCParamListLength)
 	c.do(0, cdb(scsi.Arg{ID: scsi.FFmtPInfo, Value: 2}), nil, 0).want(t, "protection", scsi.StatusCheckCondition,
 		scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
 	fill()
@@ -66,7 +67,8 @@ func TestFormatUnit(t *testing.T) {
 	clean()
 	f.Set(fault.Rule{Ops: fault.Zeroes, Err: block.ErrMedium})
 	c.do(0, cdb(), nil, 0).want(t, "failing format", scsi.StatusCheckCondition, scsi.MediumError, scsi.ASCFormatFailed)
-	c.do(0, scsi.Read(7, 1), nil, 512).want(t, "read afterwards", scsi.StatusCheckCondition, scsi.MediumError, scsi.ASCFormatFailed)
+	c.do(0, scsi.Read(7, 1), nil, 512).want(t, "read afterwards", scsi.StatusCheckCondition, scsi.MediumError,
+		scsi.ASCFormatFailed)
 	f.Set()
 	c.do(0, cdb(), nil, 0).want(t, "next format", scsi.StatusGood, 0, 0)
 	clean()

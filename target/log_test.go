@@ -11,8 +11,9 @@ import (
 
 func (c *client) logSense(t *testing.T, page, sub uint8, more ...scsi.Arg) result {
 	t.Helper()
-	x, err := scsi.Build(scsi.OpLogSense, scsi.NoSA, append([]scsi.Arg{{ID: scsi.FPC, Value: 1}, {ID: scsi.FPage, Value: uint64(page)},
-		{ID: scsi.FSubpage, Value: uint64(sub)}, {ID: scsi.FAlloc, Value: 252}}, more...)...)
+	x, err := scsi.Build(scsi.OpLogSense, scsi.NoSA,
+		append([]scsi.Arg{{ID: scsi.FPC, Value: 1}, {ID: scsi.FPage, Value: uint64(page)},
+			{ID: scsi.FSubpage, Value: uint64(sub)}, {ID: scsi.FAlloc, Value: 252}}, more...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

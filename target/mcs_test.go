@@ -55,7 +55,8 @@ func (m *multi) join(cid uint16) (*client, iscsi.LoginStatus) {
 	c := dial(m.t, m.b.addr())
 	c.cmdSN = m.cmdSN
 	st := c.tryLogin(o)
-	c.p.MaxBurstLength, c.p.FirstBurstLength, c.p.InitialR2T = m.c[0].p.MaxBurstLength, m.c[0].p.FirstBurstLength, m.c[0].p.InitialR2T
+	c.p.MaxBurstLength, c.p.FirstBurstLength, c.p.InitialR2T = m.c[0].p.MaxBurstLength, m.c[0].p.FirstBurstLength,
+		m.c[0].p.InitialR2T
 	return c, st
 }
 
@@ -101,7 +102,8 @@ func TestConnections(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
 	m := b.multi(4, loginOpt{})
-	if i := b.srv.Sessions(); len(i) != 1 || len(i[0].Conns) != 4 || i[0].Conns[2].CID != 3 || i[0].Remote != i[0].Conns[0].Remote {
+	if i := b.srv.Sessions(); len(i) != 1 || len(i[0].Conns) != 4 || i[0].Conns[2].CID != 3 ||
+		i[0].Remote != i[0].Conns[0].Remote {
 		t.Errorf("%+v", i)
 	}
 	if _, st := m.join(5); st != iscsi.StatusTooManyConnections {
@@ -410,7 +412,8 @@ func TestTaskManagementOverConnections(t *testing.T) {
 	if i := b.srv.Sessions(); i[0].Tasks != 0 {
 		t.Errorf("%d tasks outlived the reset", i[0].Tasks)
 	}
-	m.do(1, scsi.TestUnitReady(), nil, 0).want(t, "after a reset", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCDeviceReset)
+	m.do(1, scsi.TestUnitReady(), nil, 0).want(t, "after a reset", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCDeviceReset)
 	// ABORT TASK of a task on a connection that is gone by now.
 	p = m.command(1, scsi.Write(0, 16, false), big, 0)
 	m.c[1].send(p)
@@ -486,7 +489,8 @@ func TestSilentConnection(t *testing.T) {
 		case iscsi.OpNopIn:
 			var n iscsi.NopIn
 			_ = n.Decode(bh)
-			m.c[0].send(&iscsi.NopOut{Immediate: true, ITT: iscsi.ReservedTag, TTT: n.TTT, CmdSN: m.cmdSN, ExpStatSN: m.c[0].expSN})
+			m.c[0].send(&iscsi.NopOut{Immediate: true, ITT: iscsi.ReservedTag, TTT: n.TTT, CmdSN: m.cmdSN,
+				ExpStatSN: m.c[0].expSN})
 		case iscsi.OpAsync:
 			var a iscsi.Async
 			if err := a.Decode(bh); err != nil || a.Event != iscsi.AsyncDropConnection || a.Param1 != 2 {

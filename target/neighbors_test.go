@@ -21,7 +21,8 @@ func TestLimitedCopyLetsOthersIn(t *testing.T) {
 	a, c := b.ready(loginOpt{name: "iqn.2026-01.test:a"}), b.ready(loginOpt{name: "iqn.2026-01.test:c"})
 	list := &scsi.CopyList{CSCDs: []scsi.CSCD{naaOf(l)}}
 	for range 40 { // 256 KiB each: 125 ms at this limit
-		list.Segments = append(list.Segments, scsi.CopySegment{Type: scsi.SegmentBlockBlock, Blocks: 512, SrcLBA: 512, DestLBA: 1024})
+		list.Segments = append(list.Segments, scsi.CopySegment{Type: scsi.SegmentBlockBlock, Blocks: 512, SrcLBA: 512,
+			DestLBA: 1024})
 	}
 	p := list.Bytes()
 	cdb, _ := scsi.Build(scsi.OpExtendedCopy, scsi.SAExtendedCopyLID1, scsi.Arg{ID: scsi.FParamLen, Value: uint64(len(p))})

@@ -66,7 +66,8 @@ func TestRecoveryLevel(t *testing.T) {
 		b := newBench(t, o, lunOf(t, 0))
 		for offer := range 3 {
 			c := b.login(loginOpt{isid: iscsi.ISID{byte(offer)}, keys: kv(fmt.Sprintf("ErrorRecoveryLevel=%d", offer))})
-			if got := fmt.Sprint(c.keys); !bytes.Contains([]byte(got), fmt.Appendf(nil, "ErrorRecoveryLevel=%d", min(want, offer))) {
+			if got := fmt.Sprint(c.keys); !bytes.Contains([]byte(got),
+				fmt.Appendf(nil, "ErrorRecoveryLevel=%d", min(want, offer))) {
 				t.Errorf("level %d offered to one that does %d: %s", offer, want, got)
 			}
 		}
@@ -156,7 +157,8 @@ func TestSNACK(t *testing.T) {
 	data3(4, 8)
 	// After the segment size shrinks, the longer segments are not resent unchanged.
 	c.itt++
-	c.send(&iscsi.TextRequest{Immediate: true, Final: true, ITT: c.itt, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN, ExpStatSN: c.expSN},
+	c.send(&iscsi.TextRequest{Immediate: true, Final: true, ITT: c.itt, TTT: iscsi.ReservedTag, CmdSN: c.cmdSN,
+		ExpStatSN: c.expSN},
 		iscsi.AppendText(nil, kv("MaxRecvDataSegmentLength=4096")))
 	if p, _ := c.raw(); p.Opcode() != iscsi.OpTextResp {
 		t.Fatalf("%+v", p)
@@ -257,7 +259,8 @@ func TestDataDigestRecovery(t *testing.T) {
 	}
 	// Unsolicited data, twice: the first of two PDUs and the last.
 	uns := func(sn uint32, off int, final bool) *iscsi.DataOut {
-		return &iscsi.DataOut{Final: final, ITT: p.ITT, TTT: iscsi.ReservedTag, DataSN: sn, Offset: uint32(off), ExpStatSN: c.expSN}
+		return &iscsi.DataOut{Final: final, ITT: p.ITT, TTT: iscsi.ReservedTag, DataSN: sn, Offset: uint32(off),
+			ExpStatSN: c.expSN}
 	}
 	c.sendCorrupt(uns(0, 4096, false), data[4096:6144])
 	c.rejected(iscsi.RejectDataDigest)

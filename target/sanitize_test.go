@@ -137,7 +137,8 @@ func TestSanitizeContinues(t *testing.T) {
 		t.Error("it writes on after the cut")
 	}
 	f.Set()
-	o.do(0, scsi.Read(0, 1), nil, 512).want(t, "failure mode", scsi.StatusCheckCondition, scsi.MediumError, scsi.ASCSanitizeFailed)
+	o.do(0, scsi.Read(0, 1), nil, 512).want(t, "failure mode", scsi.StatusCheckCondition, scsi.MediumError,
+		scsi.ASCSanitizeFailed)
 	o.do(0, sanitizeCDB(t, scsi.SASanitizeExitFailure, false, 0), nil, 0).want(t, "exit failure mode", scsi.StatusGood, 0, 0)
 	o.do(0, scsi.Read(0, 1), nil, 512).want(t, "afterwards", scsi.StatusGood, 0, 0)
 }

@@ -51,7 +51,8 @@ func TestStats(t *testing.T) {
 		t.Errorf("%d commands, %+v", n, g)
 	}
 	if g.Reads() != 4 || g.Writes() != 2 || g.Latency[IOOther].Count()-zero.Latency[IOOther].Count() != 2 {
-		t.Errorf("%d reads, %d writes, %d others", g.Reads(), g.Writes(), g.Latency[IOOther].Count()-zero.Latency[IOOther].Count())
+		t.Errorf("%d reads, %d writes, %d others", g.Reads(), g.Writes(),
+			g.Latency[IOOther].Count()-zero.Latency[IOOther].Count())
 	}
 	if errs(g, errIllegalRequest) != 1 || errs(g, errMedium) != 1 || errs(g, errReservationConflict) != 1 ||
 		g.Failed()-zero.Failed() != 3 {

@@ -78,7 +78,8 @@ func TestTakeoverByAnotherAccount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	again.do(0, scsi.TestUnitReady(), nil, 0).want(t, "reinstated", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCNexusLoss)
+	again.do(0, scsi.TestUnitReady(), nil, 0).want(t, "reinstated", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCNexusLoss)
 
 	// A host whose account changed while it was down can log in, because its old session does not
 	// respond.

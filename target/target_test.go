@@ -83,7 +83,8 @@ func TestDataPhases(t *testing.T) {
 func TestLoginStatus(t *testing.T) {
 	t.Parallel()
 	b := newBench(t, Options{}, lunOf(t, 0))
-	b.conf.Targets[0].ACL = ACL{Names: []string{"iqn.2026-01.net.host:a"}, Nets: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
+	b.conf.Targets[0].ACL = ACL{Names: []string{"iqn.2026-01.net.host:a"},
+		Nets: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
 	off := b.conf.Targets[0]
 	off.IQN, off.Offline = testIQN+"-off", true
 	closed := b.conf.Targets[0]
@@ -253,7 +254,8 @@ func TestIdentity(t *testing.T) {
 	if err != nil || q.Qualifier != scsi.QualifierNone || q.DeviceType != scsi.TypeUnknown {
 		t.Error(q, err)
 	}
-	c.do(5, scsi.TestUnitReady(), nil, 0).want(t, "absent", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
+	c.do(5, scsi.TestUnitReady(), nil, 0).want(t, "absent", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCLUNotSupported)
 	c.do(5, scsi.Write(0, 1, false), make([]byte, 512), 0).want(t, "absent", scsi.StatusCheckCondition,
 		scsi.IllegalRequest, scsi.ASCLUNotSupported)
 }
@@ -295,7 +297,8 @@ func TestApply(t *testing.T) {
 
 	tgt.LUNs = append(tgt.LUNs, lunOf(t, 2)) // added
 	b.apply()
-	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCReportedLunsChanged)
+	c.do(0, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCReportedLunsChanged)
 	if len(c.async) != 1 {
 		t.Fatalf("%d asynchronous messages", len(c.async))
 	}
@@ -304,7 +307,8 @@ func TestApply(t *testing.T) {
 	} else if s, err := scsi.ParseSense(raw); err != nil || s.Code != scsi.ASCReportedLunsChanged {
 		t.Error(s, err)
 	}
-	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCReportedLunsChanged)
+	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusCheckCondition, scsi.UnitAttention,
+		scsi.ASCReportedLunsChanged)
 	c.do(2, scsi.TestUnitReady(), nil, 0).want(t, "added", scsi.StatusGood, 0, 0)
 	// REPORT LUNS clears the unit attention.
 	c.do(0, scsi.ReportLunsCDB(0, 256), nil, 256)
@@ -322,7 +326,8 @@ func TestApply(t *testing.T) {
 	gone := tgt.LUNs[1]
 	tgt.LUNs = append(tgt.LUNs[:1:1], tgt.LUNs[2]) // removed
 	b.apply()
-	c.do(1, scsi.TestUnitReady(), nil, 0).want(t, "removed", scsi.StatusCheckCondition, scsi.IllegalRequest, scsi.ASCLUNotSupported)
+	c.do(1, scsi.TestUnitReady(), nil, 0).want(t, "removed", scsi.StatusCheckCondition, scsi.IllegalRequest,
+		scsi.ASCLUNotSupported)
 	c.clearUA(0)
 
 	other := lunOf(t, 1) // the LUN returns with another volume, hidden from the old session
@@ -744,7 +749,8 @@ func TestCmdSN(t *testing.T) {
 	if d := c.maxCmd.Diff(c.cmdSN); d != 7 {
 		t.Errorf("window of %d", d+1)
 	}
-	if r := c.do(0, scsi.Read(0, 3), nil, 3*512); !bytes.Equal(r.data, slices.Concat(block('1', 1), block('2', 1), block('3', 1))) {
+	if r := c.do(0, scsi.Read(0, 3), nil, 3*512); !bytes.Equal(r.data,
+		slices.Concat(block('1', 1), block('2', 1), block('3', 1))) {
 		t.Errorf("the writes were done in the order %c %c %c", r.data[0], r.data[512], r.data[1024])
 	}
 }

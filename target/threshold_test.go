@@ -40,7 +40,8 @@ func TestThinThreshold(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.do(0, sel, list, 0).want(t, "mode select", scsi.StatusGood, 0, 0)
-		d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "changed", scsi.StatusCheckCondition, scsi.UnitAttention, scsi.ASCModeChanged)
+		d.do(0, scsi.TestUnitReady(), nil, 0).want(t, "changed", scsi.StatusCheckCondition, scsi.UnitAttention,
+			scsi.ASCModeChanged)
 		told := func(x *client, within time.Duration) bool {
 			t.Helper()
 			for end := time.Now().Add(within); ; time.Sleep(10 * time.Millisecond) {

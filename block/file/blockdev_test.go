@@ -202,7 +202,8 @@ func TestDiscardsOf(t *testing.T) {
 			}
 
 			for minor, to := range []string{"disk", "disk/part"} {
-				if err := os.Symlink(filepath.Join(sys, to), filepath.Join(sys, "dev/block", fmt.Sprint("8:", minor))); err != nil {
+				if err := os.Symlink(filepath.Join(sys, to),
+					filepath.Join(sys, "dev/block", fmt.Sprint("8:", minor))); err != nil {
 					t.Fatal(err)
 				}
 				if d, z := discardsOf(sys, unix.Mkdev(8, uint32(minor))); d != x.discards || z != x.zeroes {

@@ -147,7 +147,8 @@ func TestLock(t *testing.T) {
 	}
 	defer b.Close()
 	p := make([]byte, 512)
-	for _, err := range []error{a.WriteAt(t.Context(), p, 0, 0), a.Unmap(t.Context(), 0, 512), a.WriteZeroes(t.Context(), 0, 512, 0)} {
+	for _, err := range []error{a.WriteAt(t.Context(), p, 0, 0), a.Unmap(t.Context(), 0, 512),
+		a.WriteZeroes(t.Context(), 0, 512, 0)} {
 		if !errors.Is(err, block.ErrReadOnly) {
 			t.Error(err)
 		}

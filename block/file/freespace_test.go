@@ -43,7 +43,8 @@ func TestRoom(t *testing.T) {
 	var got [len(ds)]int64
 	var wg sync.WaitGroup
 	for k := range ds {
-		if ds[k], err = Create(filepath.Join(dir, string(rune('a'+k))), 64<<20, Options{Cache: Buffered, Room: room}); err != nil {
+		if ds[k], err = Create(filepath.Join(dir, string(rune('a'+k))), 64<<20,
+			Options{Cache: Buffered, Room: room}); err != nil {
 			t.Fatal(err)
 		}
 		defer ds[k].Close()

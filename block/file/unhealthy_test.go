@@ -47,7 +47,8 @@ func TestADurableWriteThroughTheCacheSyncsOnce(t *testing.T) {
 func TestEveryReadErrorIsAMediumError(t *testing.T) {
 	d := fresh(t, t.TempDir(), Options{})
 	defer d.Close()
-	for _, errno := range []error{unix.EIO, unix.EILSEQ, unix.EREMOTEIO, unix.ETIMEDOUT, unix.ENOLINK, unix.ENODEV, unix.Errno(999)} {
+	for _, errno := range []error{unix.EIO, unix.EILSEQ, unix.EREMOTEIO, unix.ETIMEDOUT, unix.ENOLINK, unix.ENODEV,
+		unix.Errno(999)} {
 		if err := d.fail(opRead, 0, 512, errno); !errors.Is(err, block.ErrMedium) {
 			t.Errorf("%v: %v", errno, err)
 		}

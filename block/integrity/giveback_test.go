@@ -65,7 +65,8 @@ func TestGivenBack(t *testing.T) {
 	}
 
 	// After part of a unit is written or zeroed, the rest of it must not read as garbage.
-	if err := errors.Join(d.WriteAt(bg, full[:512], 2*unit+512, 0), d.WriteZeroes(bg, 3*unit+512, 512, 0), d.Close()); err != nil {
+	if err := errors.Join(d.WriteAt(bg, full[:512], 2*unit+512, 0), d.WriteZeroes(bg, 3*unit+512, 512, 0),
+		d.Close()); err != nil {
 		t.Fatal(err)
 	}
 	d = start()

@@ -55,7 +55,8 @@ func TestGrowthThatHoldsData(t *testing.T) {
 			}
 
 			d := begin()
-			if err := errors.Join(d.WriteAt(bg, was[:unit], 0, 0), m.WriteAt(bg, []byte("rot"+string(was[3:512])), 0, 0)); err != nil {
+			if err := errors.Join(d.WriteAt(bg, was[:unit], 0, 0), m.WriteAt(bg, []byte("rot"+string(was[3:512])), 0,
+				0)); err != nil {
 				t.Fatal(err)
 			}
 			if online {

@@ -114,7 +114,9 @@ func TestMergedRunsEndWithTheRepair(t *testing.T) {
 
 	// The power fails during a write of one sector, after the data has reached the disk but before
 	// the entry has.
-	must(t, errors.Join(d.Flush(bg), p.data.WriteAt(bg, make([]byte, sector), intact, 0), side.Cut(func(int64, int) int { return 0 })))
+	must(t, errors.Join(d.Flush(bg), p.data.WriteAt(bg, make([]byte, sector), intact, 0), side.Cut(func(int64, int) int {
+		return 0
+	})))
 	_ = d.Close()
 	d = p.open(t)
 	defer d.Close()

@@ -42,7 +42,9 @@ func FuzzReply(f *testing.F) {
 		// Fill the read buffer and guard bytes around it with a pattern.
 		room := bytes.Repeat([]byte{0xEE}, 1024+64)
 		calls[0].p = room[32 : 32+1024]
-		d := &decoder{r: bytes.NewReader(data), structured: structured, context: 7, find: func(id uint64) *call { return calls[id] }}
+		d := &decoder{r: bytes.NewReader(data), structured: structured, context: 7, find: func(id uint64) *call {
+			return calls[id]
+		}}
 		for range len(data) + 1 {
 			id, c, err := d.next()
 			if err != nil {

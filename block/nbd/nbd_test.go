@@ -147,7 +147,8 @@ func TestFeatures(t *testing.T) {
 			q := bytes.Repeat([]byte{byte(k)}, 8192)
 			r := make([]byte, len(q))
 			off := int64(8<<20 + k*8192)
-			if err := errors.Join(c.WriteAt(t.Context(), q, off, 0), c.ReadAt(t.Context(), r, off)); err != nil || !bytes.Equal(q, r) {
+			if err := errors.Join(c.WriteAt(t.Context(), q, off, 0), c.ReadAt(t.Context(), r, off)); err != nil ||
+				!bytes.Equal(q, r) {
 				t.Errorf("request %d: %v", k, err)
 			}
 		})
@@ -340,8 +341,9 @@ func TestLossIsNotHidden(t *testing.T) {
 			}
 			s.set(nil)
 			_, xe := c.Extents(ctx, 0, 512)
-			for op, err := range map[string]error{"read": c.ReadAt(ctx, p, 0), "write": c.WriteAt(ctx, p, 0, 0), "flush": c.Flush(ctx),
-				"unmap": c.Unmap(ctx, 0, 512), "zeroes": c.WriteZeroes(ctx, 0, 512, 0), "extents": xe, "state": c.Failed()} {
+			for op, err := range map[string]error{"read": c.ReadAt(ctx, p, 0), "write": c.WriteAt(ctx, p, 0, 0),
+				"flush": c.Flush(ctx), "unmap": c.Unmap(ctx, 0, 512), "zeroes": c.WriteZeroes(ctx, 0, 512, 0),
+				"extents": xe, "state": c.Failed()} {
 				if !errors.Is(err, block.ErrFlushFailed) {
 					t.Errorf("%s after the loss: %v", op, err)
 				}

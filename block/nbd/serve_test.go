@@ -236,7 +236,8 @@ func TestServeErrors(t *testing.T) {
 	t.Parallel()
 	for _, x := range []struct{ err, want error }{
 		{block.ErrNoSpace, block.ErrNoSpace}, {block.ErrChecksum, block.ErrMedium}, {block.ErrUnreachable, block.ErrMedium},
-		{block.ErrReadOnly, block.ErrReadOnly}, {errors.New("anything"), block.ErrMedium}, {block.ErrClosed, block.ErrUnreachable},
+		{block.ErrReadOnly, block.ErrReadOnly}, {errors.New("anything"), block.ErrMedium},
+		{block.ErrClosed, block.ErrUnreachable},
 	} {
 		_, sock := offered(t, fault.New(memory(t, 1<<20, 512), fault.Rule{Ops: fault.Write, Err: x.err}))
 		c := open(t, Options{Addr: sock})

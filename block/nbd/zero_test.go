@@ -91,7 +91,8 @@ func TestUnmapFrees(t *testing.T) {
 				t.Errorf("%d KiB in use, %d before all was unmapped", after>>10, before>>10)
 			}
 			p := make([]byte, written)
-			if err := c.ReadAt(t.Context(), p, 0); err != nil || c.Info().Caps.UnmapZeroes && !bytes.Equal(p, make([]byte, written)) {
+			if err := c.ReadAt(t.Context(), p, 0); err != nil || c.Info().Caps.UnmapZeroes &&
+				!bytes.Equal(p, make([]byte, written)) {
 				t.Errorf("zeroes are promised and not read: %v", err)
 			}
 		})

@@ -41,7 +41,8 @@ func (l *lab) rollBack(files map[string][]byte) {
 func (n *labNode) put(b byte, extent int64) {
 	n.l.t.Helper()
 	d := n.v.Device()
-	if err := errors.Join(d.WriteAt(context.Background(), fill(b, 64<<10), extent<<22, 0), d.Flush(context.Background())); err != nil {
+	if err := errors.Join(d.WriteAt(context.Background(), fill(b, 64<<10), extent<<22, 0),
+		d.Flush(context.Background())); err != nil {
 		n.l.t.Fatal(err)
 	}
 }

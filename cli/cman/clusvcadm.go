@@ -247,10 +247,13 @@ func (a *App) change(c cluster, q request, target string) (result, string) {
 		// Refuse, because the service would start while the operator who disabled it may be working
 		// on its data.
 		if g.State == api.ServiceDisabled {
-			fmt.Fprintf(a.Err, "%s: the service is disabled\nnext: clusvcadm -e %s, which enables and starts it\n", a.name, clean(q.name))
+			fmt.Fprintf(a.Err, "%s: the service is disabled\nnext: clusvcadm -e %s, which enables and starts it\n",
+				a.name, clean(q.name))
 			return invalid, ""
 		}
-		return a.applyAndWait(g, api.ServiceChange{Disabled: &no}, func(s api.Service) bool { return s.State == api.ServiceStarted })
+		return a.applyAndWait(g, api.ServiceChange{Disabled: &no}, func(s api.Service) bool {
+			return s.State == api.ServiceStarted
+		})
 	case 'R':
 		if g.Node == "" {
 			return invalid, ""

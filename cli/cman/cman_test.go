@@ -310,7 +310,8 @@ func TestLayouts(t *testing.T) {
 		" Member Name                             ID   Status", " ------ ----                             ---- ------",
 		" n3                                          3 Online, Local",
 		" n1                                          1 Offline")
-	has("clustat -x", `    <node name="n3" state="1" local="1" estranged="0" rgmanager="0" rgmanager_master="0" qdisk="0" nodeid="0x00000003"/>`, `  <quorum quorate="1" groupmember="0"/>`)
+	has("clustat -x",
+		`    <node name="n3" state="1" local="1" estranged="0" rgmanager="0" rgmanager_master="0" qdisk="0" nodeid="0x00000003"/>`, `  <quorum quorate="1" groupmember="0"/>`)
 }
 
 // TestAnswers checks that exit statuses and messages match the originals, and that each refusal
@@ -367,7 +368,8 @@ func TestAnswers(t *testing.T) {
 			t.Errorf("%s: exit %d, %q, %q", argv, code, out, errs)
 		}
 	}
-	if code, _, errs := runOn(t.Context(), none, "clustat"); code != 1 || !strings.HasPrefix(errs, "Could not connect to CMAN: ") {
+	if code, _, errs := runOn(t.Context(), none, "clustat"); code != 1 ||
+		!strings.HasPrefix(errs, "Could not connect to CMAN: ") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 }
@@ -391,7 +393,9 @@ func TestKill(t *testing.T) {
 		return s
 	})
 	if code, _, errs := f.run(t, "fence_node", "n10"); code != 1 ||
-		!strings.Contains(errs, "fence n10 failed\nfence_node: fencing is not complete and is waiting for an operator who has reset it") || !strings.Contains(errs, "next: clusteradm fence_manual n10") {
+		!strings.Contains(errs,
+			"fence n10 failed\nfence_node: fencing is not complete and is waiting for an operator who has reset it") ||
+		!strings.Contains(errs, "next: clusteradm fence_manual n10") {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f = newFake(t, func(int) any {
@@ -404,7 +408,8 @@ func TestKill(t *testing.T) {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	f.answer = api.Errorf(api.CodeRefused, "clusteradm leave, on n2", "n2 leads the cluster")
-	for argv, want := range map[string]string{"cman_tool kill -n n2": "cman_tool: Can't kill node n2 : n2 leads the cluster\nnext: clusteradm leave, on n2\n",
+	for argv, want := range map[string]string{"cman_tool kill -n n2": "cman_tool: Can't kill node n2 : n2 leads the " +
+		"cluster\nnext: clusteradm leave, on n2\n",
 		"fence_node n2": "fence n2 failed\nfence_node: n2 leads the cluster\nnext: clusteradm leave, on n2\n"} {
 		if code, _, errs := f.run(t, strings.Fields(argv)...); code != 1 || errs != want {
 			t.Errorf("%s: exit %d, %q", argv, code, errs)

@@ -165,7 +165,8 @@ func (a *App) fenceDump() int {
 	}
 	for _, e := range l.Items {
 		line := fmt.Sprintf("%d %s %s epoch %d incarnation %d", e.Time.Unix(), e.Event, e.Node, e.Epoch, e.Incarnation)
-		for _, x := range [][2]string{{"method", e.Method}, {"operator", e.Operator}, {"reason", e.Reason}, {"evidence", e.Evidence}} {
+		for _, x := range [][2]string{{"method", e.Method}, {"operator", e.Operator}, {"reason", e.Reason},
+			{"evidence", e.Evidence}} {
 			if x[1] != "" {
 				line += " " + x[0] + " " + x[1]
 			}
@@ -262,7 +263,8 @@ func (a *App) fenceNow(n api.Node, verbose bool) int {
 		fmt.Fprintf(a.Err, "fence %s failed\n", clean(n.Name))
 		return a.refuse(next, "%s", why)
 	}
-	if _, err := post[api.Done](a, api.PathFenceRun, api.FenceRun{Node: n.Name, Confirm: n.Name, Reason: "fence_node"}); err != nil {
+	if _, err := post[api.Done](a, api.PathFenceRun,
+		api.FenceRun{Node: n.Name, Confirm: n.Name, Reason: "fence_node"}); err != nil {
 		e := api.AsError(err)
 		return fail(e.Next, e.Message)
 	}
@@ -406,6 +408,7 @@ func (a *App) groupOld() int {
 	}
 	const name = "default"
 	fmt.Fprintf(a.Out, "%-16s %-5s %-*s %-8s %-12s\n", "type", "level", len(name)+1, "name", "id", "state")
-	fmt.Fprintf(a.Out, "%-16s %-5d %-*s %08x %-12s\n[%s]\n", "fence", 0, len(name)+1, name, 0x10001, state, strings.Join(ids, " "))
+	fmt.Fprintf(a.Out, "%-16s %-5d %-*s %08x %-12s\n[%s]\n", "fence", 0, len(name)+1, name, 0x10001, state,
+		strings.Join(ids, " "))
 	return 0
 }

@@ -14,8 +14,8 @@ func TestForeignNamesStayText(t *testing.T) {
 	f := newFake(t, func(int) any { return bad })
 	for _, argv := range []string{
 		"cman_tool status", "cman_tool nodes", "cman_tool nodes -a", "cman_tool nodes -F id,name,type,addr", "cman_tool services",
-		"fence_tool ls", "fence_tool -n ls", "fence_tool dump", "group_tool", "group_tool ls -n", "ccs_tool lsnode", "ccs_tool lsfence",
-		"corosync-cmapctl", "clustat", "clustat -f", "clustat -x", "fence_node n1",
+		"fence_tool ls", "fence_tool -n ls", "fence_tool dump", "group_tool", "group_tool ls -n", "ccs_tool lsnode",
+		"ccs_tool lsfence", "corosync-cmapctl", "clustat", "clustat -f", "clustat -x", "fence_node n1",
 	} {
 		_, out, errs := f.run(t, strings.Fields(argv)...)
 		there := printabletest.Check(t, argv, out)

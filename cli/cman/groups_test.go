@@ -26,7 +26,8 @@ func someGroups() *fakeGroups {
 	return &fakeGroups{all: []api.Service{
 		{Name: "web", State: api.ServiceStarted, Node: "n3", Last: "n2", Resources: script, Run: 7, Since: since},
 		{Name: "mysql", State: api.ServiceStarted, Node: "n2", Frozen: true, Resources: script, Run: 5, Since: since},
-		{Name: "old", State: api.ServiceDisabled, Last: "n2", Resources: script, Run: 4, For: api.ForStart, Why: "it is disabled"},
+		{Name: "old", State: api.ServiceDisabled, Last: "n2", Resources: script, Run: 4, For: api.ForStart,
+			Why: "it is disabled"},
 		{Name: "never", State: api.ServiceStopped, Resources: script, For: api.ForNode, Why: "n1 is down"},
 		{Name: "lost", State: api.ServiceLost, Node: "n1", Resources: script, For: api.ForFence,
 			Why: "n1 is not fenced yet", Failures: []string{"n2: no"}},
@@ -125,7 +126,8 @@ func TestClustatOfOneService(t *testing.T) {
 		if lines := strings.Count(out, "\n"); code != want || want != 255 && lines != 3 || want == 255 && lines != 0 {
 			t.Errorf("%s: exit %d, want %d:\n%s", name, code, want, out)
 		}
-		if code, out, _ := f.run(t, "clustat", "-x", "-s", name); want != 255 && (code != want || strings.Count(out, "<group ") != 1) {
+		if code, out, _ := f.run(t, "clustat", "-x", "-s", name); want != 255 &&
+			(code != want || strings.Count(out, "<group ") != 1) {
 			t.Errorf("-x of %s: exit %d, want %d:\n%s", name, code, want, out)
 		}
 	}
@@ -152,7 +154,8 @@ func TestClusvcadm(t *testing.T) {
 		{"-e old -m n1", 244, "Member n1 trying to enable service:old...Target node dead / nonexistent\n", ""},
 		{"-e old -m nod", 1, "'nod' not in membership list\nNo matches for 'nod' found\n", ""},
 		{"-e old -m n2.example.org", 0,
-			"'n2.example.org' not in membership list\nClosest match: 'n2'\nMember n2 trying to enable service:old...Success\nservice:old is now running on n2\n", ""},
+			"'n2.example.org' not in membership list\nClosest match: 'n2'\nMember n2 trying to enable " +
+				"service:old...Success\nservice:old is now running on n2\n", ""},
 		{"-d web", 0, "Local machine disabling service:web...Success\n", ""},
 		{"-d stuck", 254, "Local machine disabling service:stuck...Aborted; service failed\n", "could not stop it"},
 		{"-s web", 0, "Local machine stopping service:web...Success\n", "stays stopped until you run clusvcadm -e web"},

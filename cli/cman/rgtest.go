@@ -246,7 +246,9 @@ func (a *App) rgDelta(was, is string) int {
 // rgDiffer prints stop or start operations for the topmost resources of r's tree that differ in
 // others, and for everything below those resources.
 func (a *App) rgDiffer(r *clusterconf.Resource, others []*clusterconf.Resource, op string) {
-	i := slices.IndexFunc(others, func(o *clusterconf.Resource) bool { return o.ID() == r.ID() && slices.Equal(o.Attrs, r.Attrs) })
+	i := slices.IndexFunc(others, func(o *clusterconf.Resource) bool {
+		return o.ID() == r.ID() && slices.Equal(o.Attrs, r.Attrs)
+	})
 	if i >= 0 {
 		for _, c := range r.Below(op == "stop") {
 			a.rgDiffer(c, others[i].Children, op)

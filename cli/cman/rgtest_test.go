@@ -30,9 +30,11 @@ func TestRgTest(t *testing.T) {
 		errs string
 	}{
 		{"noop " + file + " start service web", 0,
-			"Starting web...\n[start] service:web\n[start] fs:data\n[start] script:in\n[start] ip:192.0.2.1\n[start] script:sh\nStart of web complete\n", "test mode"},
+			"Starting web...\n[start] service:web\n[start] fs:data\n[start] script:in\n[start] " +
+				"ip:192.0.2.1\n[start] script:sh\nStart of web complete\n", "test mode"},
 		{dir + " noop " + file + " stop service web", 0,
-			"Stopping web...\n[stop] script:sh\n[stop] ip:192.0.2.1\n[stop] script:in\n[stop] fs:data\n[stop] service:web\nStop of web complete\n", "as resource agent path"},
+			"Stopping web...\n[stop] script:sh\n[stop] ip:192.0.2.1\n[stop] script:in\n[stop] fs:data\n[stop] " +
+				"service:web\nStop of web complete\n", "as resource agent path"},
 		{"noop " + file + " status ip 192.0.2.2", 0,
 			"Checking status of 192.0.2.2...\n[status] ip:192.0.2.2\nStatus of 192.0.2.2 is good\n", ""},
 		{"noop " + file + " start service none", 0, "No resource none of type service found\n", ""},
@@ -41,11 +43,15 @@ func TestRgTest(t *testing.T) {
 		{"test " + file + " start service web", 1, "", "next: clusteradm service start NAME"},
 		{"test " + broken, 0, "Error parsing " + broken + "\n", "c.conf:1: "},
 		{"delta " + file + " " + changed, 0,
-			"…=== Operations (down-phase) ===\nNode fs:data - CONDSTOP\n[stop] script:in\n[stop] fs:data\n[kill] Node service:old - CONDSTOP\n[stop] ip:192.0.2.2\n[stop] service:old\n" +
-				"=== Operations (up-phase) ===\nNode fs:data - CONDSTART\n[start] fs:data\n[start] script:in\n[init] [stop] ip:192.0.2.2\n[stop] service:new\n", ""},
+			"…=== Operations (down-phase) ===\nNode fs:data - CONDSTOP\n[stop] script:in\n[stop] fs:data\n[kill] " +
+				"Node service:old - CONDSTOP\n[stop] ip:192.0.2.2\n[stop] service:old\n" +
+				"=== Operations (up-phase) ===\nNode fs:data - CONDSTART\n[start] fs:data\n[start] " +
+				"script:in\n[init] [stop] ip:192.0.2.2\n[stop] service:new\n", ""},
 		{"delta " + file + " " + file, 0, "…=== Operations (down-phase) ===\n=== Operations (up-phase) ===\n", ""},
 		{"delta " + file, 255, "Operation requires two arguments\n…", ""},
-		{"rules", 0, "…Resource Rules for \"fs\"\nBecomes: fs\nExplicitly defined child resource types:\n  fs [ startlevel = 1 stoplevel = 3 ] \n…", "resource rules"},
+		{"rules", 0,
+			"…Resource Rules for \"fs\"\nBecomes: fs\nExplicitly defined child resource types:\n  fs [ startlevel = " +
+				"1 stoplevel = 3 ] \n…", "resource rules"},
 		{"", 1, rgTestUsage, ""}, {"frob", 1, rgTestUsage, ""},
 	} {
 		code, out, errs := runOn(t.Context(), "/none", append([]string{"rg_test"}, strings.Fields(c.argv)...)...)

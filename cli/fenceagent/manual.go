@@ -46,7 +46,8 @@ func (c *call) await() int {
 			seen = max(seen, n.Incarnation)
 			if n.State != said {
 				said = n.State
-				fmt.Fprintf(c.err, "%s is %s. After you have reset it, run: clusteradm fence_manual %s\n", n.Name, n.State, n.Name)
+				fmt.Fprintf(c.err, "%s is %s. After you have reset it, run: clusteradm fence_manual %s\n", n.Name,
+					n.State, n.Name)
 			}
 		}
 		if !c.wait() {

@@ -79,7 +79,8 @@ func init() {
 		{"gfs2_fsck", "clusteradm", "Check and repair a GFS2 filesystem (older gfs2-utils name for fsck-gfs)", (*App).fsck},
 		{"gfs_fsck", "clusteradm", "Check and repair a GFS2 filesystem (GFS1 name for fsck-gfs)", (*App).fsck},
 		{"gfs2_edit", "clusteradm", "Show the on-disk structures of a GFS2 filesystem", (*App).gfs2Edit},
-		{"mount.gfs", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs)", (*App).mountHelper},
+		{"mount.gfs", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs)",
+			(*App).mountHelper},
 		{"mount.gfs2", "clusteradm", "Mount a GFS2 filesystem with GFS1 or GFS2 options (helper for mount -t gfs2)",
 			(*App).mountHelper},
 		{"tunegfs2", "clusteradm", "Change the superblock of a GFS2 filesystem", (*App).tunegfs2},
@@ -112,7 +113,8 @@ func (a *App) open(ctx context.Context, target string, write bool) (disk.Device,
 	if scheme, _, ok := strings.Cut(target, "://"); ok {
 		o := a.Openers[scheme]
 		if o == nil {
-			return nil, fmt.Errorf("%s: %w %q: use a file, a block device or iscsi://HOST[:PORT]/IQN/LUN", target, errScheme, scheme)
+			return nil, fmt.Errorf("%s: %w %q: use a file, a block device or iscsi://HOST[:PORT]/IQN/LUN", target,
+				errScheme, scheme)
 		}
 		return o(ctx, target, write)
 	}

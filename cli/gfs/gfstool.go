@@ -791,7 +791,8 @@ func printCounters(w io.Writer, glocks io.Reader) error {
 	for _, l := range []struct {
 		name string
 		n    int
-	}{{"locks", locks}, {"locks held", held}, {"incore inodes", inodes}, {"quota IDs", quotas}, {"waiting lock holders", waiting}} {
+	}{{"locks", locks}, {"locks held", held}, {"incore inodes", inodes}, {"quota IDs", quotas},
+		{"waiting lock holders", waiting}} {
 		fmt.Fprintf(w, "%39s %d\n", l.name, l.n)
 	}
 	return s.Err()

@@ -27,7 +27,8 @@ func TestGrowJadd(t *testing.T) {
 	}
 	r := ours(t, "", "gfs2_grow", img)
 	if want := "FS: Mount point:             (not mounted)\nFS: Device:                  " + img +
-		"\nFS: Size:                    16383 (0x3fff)\nDEV: Length:                 76800 (0x12c00)\nThe file system will grow by 235MB.\ngfs2_grow complete.\n"; r.rc != 0 || r.out != want {
+		"\nFS: Size:                    16383 (0x3fff)\nDEV: Length:                 76800 (0x12c00)\nThe file " +
+		"system will grow by 235MB.\ngfs2_grow complete.\n"; r.rc != 0 || r.out != want {
 		t.Errorf("%+v\nwant %s", r, want)
 	}
 	gfstest.FsckClean(t, img)

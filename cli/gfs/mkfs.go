@@ -377,7 +377,8 @@ func (m *mkfsRun) run() (err error) {
 	t := dev.Topology()
 	m.cfg.Now = m.Now().Unix()
 	m.cfg.Rand = randomUint32
-	l, err := mkfs.Plan(m.cfg, dev.Size(), mkfs.Topology{Logical: t.Logical, Physical: t.Physical, MinIO: t.MinIO, OptIO: t.OptIO})
+	l, err := mkfs.Plan(m.cfg, dev.Size(), mkfs.Topology{Logical: t.Logical, Physical: t.Physical, MinIO: t.MinIO,
+		OptIO: t.OptIO})
 	if err != nil {
 		return err
 	}
@@ -419,7 +420,8 @@ func (m *mkfsRun) run() (err error) {
 	res, err := mkfs.Make(m.ctx, dev, l, bar.update)
 	if err != nil {
 		bar.end()
-		return exitError{mkfsFailed, fmt.Errorf("%s: %w\n%s: the device is left without a valid filesystem", m.target, err, m.name)}
+		return exitError{mkfsFailed, fmt.Errorf("%s: %w\n%s: the device is left without a valid filesystem", m.target,
+			err, m.name)}
 	}
 	switch {
 	case m.jsonText:

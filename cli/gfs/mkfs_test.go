@@ -68,18 +68,18 @@ func TestRefused(t *testing.T) {
 	nolock := "-O -p lock_nolock "
 	long := strings.Repeat("x", 33)
 	for _, c := range []string{
-		"-p lock_dlm IMG", "IMG", "-p lock_foo IMG", "-t '' IMG", "-t ab IMG", "-t :b IMG", "-t a: IMG", "-t a:b:c IMG", "-t a.b:c IMG",
-		"-t " + long + ":b IMG", "-t a:" + long + " IMG",
+		"-p lock_dlm IMG", "IMG", "-p lock_foo IMG", "-t '' IMG", "-t ab IMG", "-t :b IMG", "-t a: IMG", "-t a:b:c IMG",
+		"-t a.b:c IMG", "-t " + long + ":b IMG", "-t a:" + long + " IMG",
 		nolock + "-b 1000 IMG", nolock + "-b 65536 IMG", nolock + "-b 256 IMG",
 		nolock + "-J 4 IMG", nolock + "-J 1025 IMG", nolock + "-J 0 IMG", nolock + "-j 0 IMG", nolock + "-j -1 IMG",
 		nolock + "-j x IMG", nolock + "-r 16 IMG", nolock + "-r 2049 IMG", nolock + "-c 65 IMG", nolock + "-c 0 IMG",
-		nolock + "-o sunit=4096 IMG", nolock + "-o swidth=4096 IMG", nolock + "-o sunit=abc,swidth=5 IMG", nolock + "-o sunit= IMG",
-		nolock + "-o sunit IMG", nolock + "-o align=2 IMG", nolock + "-o format=1800 IMG", nolock + "-o format=x IMG",
-		nolock + "-o format IMG", nolock + "-o sunit=1000,swidth=4000 IMG", nolock + "-o sunit=8192,swidth=12288 IMG",
-		nolock + "-o '' IMG", nolock + "-o foo=1 IMG", nolock + "IMG 99999999", nolock + "IMG 3000", "",
-		nolock + "IMG OTHER", nolock + "IMG 5 6", nolock + "-U xx IMG", nolock + "/nonexistent/file",
-		nolock + "-Z IMG", nolock + "-J", nolock + "/dev/null", nolock + "-j 5 -J 16 IMG", nolock + "-j 2 -J 20 IMG",
-		nolock + "-j 8 IMG",
+		nolock + "-o sunit=4096 IMG", nolock + "-o swidth=4096 IMG", nolock + "-o sunit=abc,swidth=5 IMG",
+		nolock + "-o sunit= IMG", nolock + "-o sunit IMG", nolock + "-o align=2 IMG", nolock + "-o format=1800 IMG",
+		nolock + "-o format=x IMG", nolock + "-o format IMG", nolock + "-o sunit=1000,swidth=4000 IMG",
+		nolock + "-o sunit=8192,swidth=12288 IMG", nolock + "-o '' IMG", nolock + "-o foo=1 IMG",
+		nolock + "IMG 99999999", nolock + "IMG 3000", "", nolock + "IMG OTHER", nolock + "IMG 5 6",
+		nolock + "-U xx IMG", nolock + "/nonexistent/file", nolock + "-Z IMG", nolock + "-J", nolock + "/dev/null",
+		nolock + "-j 5 -J 16 IMG", nolock + "-j 2 -J 20 IMG", nolock + "-j 8 IMG",
 	} {
 		t.Run(c, func(t *testing.T) {
 			img := image(t, 64<<20)
@@ -358,7 +358,8 @@ func TestLUN(t *testing.T) {
 			t.Error("not closed or not discarded")
 		}
 		if failAt != 0 {
-			if rc != 1 || !strings.Contains(e.String(), "medium error") || !strings.Contains(e.String(), "without a valid filesystem") {
+			if rc != 1 || !strings.Contains(e.String(), "medium error") ||
+				!strings.Contains(e.String(), "without a valid filesystem") {
 				t.Errorf("rc %d %s", rc, e.String())
 			}
 			b, err := os.ReadFile(img)

@@ -221,7 +221,8 @@ func (a *App) mayJoin(ctx context.Context, dev, table string) error {
 			"%s belongs to cluster %s, but clusterd on this host does not respond: %v", dev, cluster, err)
 	}
 	if st.Health == api.HealthUninit {
-		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, but this host has not joined a cluster", dev, cluster)
+		return refuse("clusteradm join HOST:PORT", "%s belongs to cluster %s, but this host has not joined a cluster",
+			dev, cluster)
 	}
 	if st.Cluster != cluster {
 		return refuse("tunegfs2 -L "+st.Cluster+":NAME "+dev,

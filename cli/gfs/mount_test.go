@@ -64,7 +64,9 @@ func TestMountRefusals(t *testing.T) {
 		{name: "no member", change: func(s *api.Status) { s.Health = api.HealthUninit }, rc: 32, text: "next: clusteradm join"},
 		{name: "other cluster", change: func(s *api.Status) { s.Cluster = "b" }, rc: 32, text: "next: tunegfs2 -L b:NAME"},
 		{name: "no quorum", change: func(s *api.Status) { s.Stale = true }, rc: 32, text: "next: clusteradm quorum show"},
-		{name: "lost", change: func(s *api.Status) { s.Nodes[0].State = api.NodeLost }, rc: 32, text: "next: clusteradm node show n1"},
+		{name: "lost", change: func(s *api.Status) {
+			s.Nodes[0].State = api.NodeLost
+		}, rc: 32, text: "next: clusteradm node show n1"},
 		{name: "open fence", change: func(s *api.Status) {
 			s.Fences = []api.Fence{{Node: "n2",
 				Waiting: "an operator"}}

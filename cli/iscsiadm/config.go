@@ -68,7 +68,8 @@ func (t *tool) config() (map[string]string, error) {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case errors.Is(err, fs.ErrPermission) && i > 0:
-			t.warn("%v: the file's settings are ignored\nnext: put this user's settings into %s, which may be empty", err, paths[0])
+			t.warn("%v: the file's settings are ignored\nnext: put this user's settings into %s, which may be empty",
+				err, paths[0])
 			continue
 		case err != nil:
 			return nil, refuse(errInvalid, "replace the file with a text file of NAME = VALUE lines", "%v", err)
@@ -110,7 +111,8 @@ func (t *tool) applyConfig(conf map[string]string, path string, lines []line) er
 		switch {
 		case err == nil:
 			conf[s.name] = value
-			if isSecuritySetting(s.name) && len(value) > 1 && strings.ContainsAny(value[:1], `"'`) && value[0] == value[len(value)-1] {
+			if isSecuritySetting(s.name) && len(value) > 1 && strings.ContainsAny(value[:1], `"'`) &&
+				value[0] == value[len(value)-1] {
 				t.warn("%s:%d: the quotes are part of %s, as in open-iscsi", path, l.number, s.name)
 			}
 		case isSecuritySetting(l.name) && !strings.HasPrefix(l.name, ";"):
@@ -141,7 +143,8 @@ func (t *tool) initiatorName() (name, alias string, err error) {
 			name, alias, err = t.nameIn(path, lines)
 		}
 		if err != nil {
-			return "", "", refuse(errInvalid, "write the line InitiatorName=NAME into "+path+"; iscsi-iname generates a name", "%v", err)
+			return "", "",
+				refuse(errInvalid, "write the line InitiatorName=NAME into "+path+"; iscsi-iname generates a name", "%v", err)
 		}
 		if name != "" {
 			return name, alias, nil

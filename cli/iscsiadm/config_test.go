@@ -26,7 +26,8 @@ func savedVariants(text string) map[string]string {
 
 func TestConfigVariants(t *testing.T) {
 	t.Parallel()
-	const text = "node.session.auth.authmethod = CHAP\nnode.session.auth.password = \"a # b\"\nnode.conn[0].iscsi.HeaderDigest = CRC32C,None\nnode.session.cmds_max = 64\n"
+	const text = "node.session.auth.authmethod = CHAP\nnode.session.auth.password = \"a # " +
+		"b\"\nnode.conn[0].iscsi.HeaderDigest = CRC32C,None\nnode.session.cmds_max = 64\n"
 	variants := savedVariants(text)
 	variants["comments"] = strings.NewReplacer("CHAP", "CHAP # on", "64", "64#few").Replace(text)
 	variants["quotes"] = strings.NewReplacer("CHAP", `"CHAP"`, "CRC32C,None", "'CRC32C, None'").Replace(text)

@@ -110,7 +110,8 @@ func (c *comparison) serve(g *generator) {
 	conf := target.Config{Targets: []target.Target{{IQN: "iqn.2026-01.x:hidden", TPGT: 1, RelPort: 1, Portals: both}}}
 	for _, name := range drawnTargets {
 		if g.chance(70) {
-			x := target.Target{IQN: name, TPGT: 1, RelPort: 1, Portals: both[:1+g.IntN(2)], ACL: target.ACL{Names: []string{hostName}}}
+			x := target.Target{IQN: name, TPGT: 1, RelPort: 1, Portals: both[:1+g.IntN(2)],
+				ACL: target.ACL{Names: []string{hostName}}}
 			conf.Targets = append(conf.Targets, x)
 			c.history = append(c.history, fmt.Sprint("serving ", name, x.Portals))
 		}
@@ -188,7 +189,8 @@ func (c *comparison) step(cmd command) {
 				c.fatalf("%s: %s is %q, and %q in open-iscsi", selector, name, got[name], value)
 			}
 			// Bring open-iscsi's record back in line, so that the sequence can continue.
-			c.theirs.exec(append(strings.Fields(selector), "-o", "update", "-n", name, "-v", strings.TrimPrefix(got[name], emptyValue))...)
+			c.theirs.exec(append(strings.Fields(selector), "-o", "update", "-n", name, "-v",
+				strings.TrimPrefix(got[name], emptyValue))...)
 		}
 	}
 	parsed, _ := parse(cmd.args) // The command has succeeded.
@@ -230,7 +232,8 @@ func allRecords(exec func(...string) result) (records map[string]map[string]stri
 	records = map[string]map[string]string{}
 	for text := range strings.SplitSeq(exec("-m", "node", "-o", "show", "-S").out, "# END RECORD") {
 		if v := settings(text); len(v) > 0 {
-			selector := fmt.Sprintf("-m node -T %s -p %s:%s", v["node.name"], bracket(v["node.conn[0].address"]), v["node.conn[0].port"])
+			selector := fmt.Sprintf("-m node -T %s -p %s:%s", v["node.name"], bracket(v["node.conn[0].address"]),
+				v["node.conn[0].port"])
 			duplicate = duplicate || records[selector] != nil
 			records[selector] = v
 		}

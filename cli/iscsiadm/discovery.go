@@ -59,7 +59,8 @@ func (t *tool) discovery() error {
 			return err
 		}
 		if !discovers && t.op&(opNew|opUpdate) != 0 {
-			return refuse(errInvalid, "use -m discoverydb -t st", "-o new and -o update are not supported in discovery mode without -t")
+			return refuse(errInvalid, "use -m discoverydb -t st",
+				"-o new and -o update are not supported in discovery mode without -t")
 		}
 	}
 	if !discovers {

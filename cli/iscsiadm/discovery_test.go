@@ -30,7 +30,8 @@ func newArray(t *testing.T) *array {
 func (a *array) serve(n int, tag uint16, auth target.Auth, names ...string) {
 	var conf target.Config
 	for _, name := range names {
-		x := target.Target{IQN: "iqn.2026-01.x:" + name, TPGT: tag, RelPort: 1, Auth: auth, ACL: target.ACL{Names: []string{hostName}}}
+		x := target.Target{IQN: "iqn.2026-01.x:" + name, TPGT: tag, RelPort: 1, Auth: auth,
+			ACL: target.ACL{Names: []string{hostName}}}
 		for _, p := range a.portals[:n] {
 			x.Portals = append(x.Portals, netip.MustParseAddrPort(p))
 		}
@@ -116,7 +117,8 @@ func TestRecordsOfEarlierReleases(t *testing.T) {
 	h.write(dir+",1/default",
 		"# BEGIN RECORD 2.1.8\nnode.startup = auto\nnode.discovery_address = "+host+"\nnode.discovery_port = "+port+
 			"\nnode.discovery_type = sendtargets\nnode.session.auth.authmethod = chap\nnode.session.auth.username = u\n"+
-			"node.session.auth.password = secretsecret12\nnode.session.auth.username_in = \nnode.conn[0].timeo.login_timeout = 120\n# END RECORD\n")
+			"node.session.auth.password = secretsecret12\nnode.session.auth.username_in = "+
+			"\nnode.conn[0].timeo.login_timeout = 120\n# END RECORD\n")
 	h.expect("-m discoverydb -P 1", 0, port+"\nTarget: iqn.2026-01.x:a\n")
 	h.expect("-m node -l", 0, "successful", `"auto" for node.startup`)
 

@@ -19,10 +19,11 @@ var (
 		"None", "manual", "automatic", "onboot", "auto", "CRC32C", "None,CRC32C", "MD5", "SHA256,MD5,MD5", "SHA512",
 		"tcp", "iser", "two words", "a#b", `"quoted"`}
 	// commonSettings are valid pairs that programs and guides set. They must never be refused.
-	commonSettings = []assignment{{"node.startup", "automatic"}, {"node.startup", "manual"}, {"node.conn[0].startup", "automatic"},
-		{"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", "shop"}, {"node.session.auth.password", "secret # 1"},
-		{"node.session.auth.chap_algs", "SHA256,MD5"}, {"node.session.scan", "manual"}, {"node.session.cmds_max", "1024"},
-		{"node.session.err_timeo.abort_timeout", "30"}, {"node.session.initial_login_retry_max", "0"},
+	commonSettings = []assignment{{"node.startup", "automatic"}, {"node.startup", "manual"},
+		{"node.conn[0].startup", "automatic"}, {"node.session.auth.authmethod", "CHAP"}, {"node.session.auth.username", "shop"},
+		{"node.session.auth.password", "secret # 1"}, {"node.session.auth.chap_algs", "SHA256,MD5"},
+		{"node.session.scan", "manual"}, {"node.session.cmds_max", "1024"}, {"node.session.err_timeo.abort_timeout",
+			"30"}, {"node.session.initial_login_retry_max", "0"},
 		{"node.conn[0].iscsi.DataDigest", "CRC32C"}, {"node.conn[0].timeo.noop_out_interval",
 			"0"}, {"node.session.timeo.replacement_timeout", "-1"}}
 	// spellings are the long forms of each option, with the shortest unique abbreviation.

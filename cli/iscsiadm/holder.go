@@ -333,7 +333,8 @@ func (h *holderProcess) portals() []string {
 	quiet := &tool{IO: IO{Err: io.Discard, Dir: h.Dir}}
 	nodes, _ := quiet.nodes(selection{target: h.s.Target, tag: noTag}) // Without records, the first portal remains.
 	for _, n := range nodes {
-		if s, err := quiet.sessionSettings(n); err == nil && h.s.weakerSetting(s) == "" || slices.Contains(h.lastPortals, n.address()) {
+		if s, err := quiet.sessionSettings(n); err == nil && h.s.weakerSetting(s) == "" ||
+			slices.Contains(h.lastPortals, n.address()) {
 			add(n.address())
 		}
 	}
@@ -451,7 +452,8 @@ func (h *holderProcess) attach(lun scsi.LUN) (disk, *export.Export, error) {
 	file := filepath.Join(h.dir, fmt.Sprintf("lun%d", lun))
 	wait, _ := strconv.Atoi(h.s.Recovery) // A negative time means no limit, here and in open-iscsi.
 	o := export.Options{Name: fmt.Sprintf("%s/%d", h.s.Target, lun), Socket: file + ".sock", File: file, Logger: h.log,
-		Disk: multipath.Options{Paths: h.paths(lun), Session: h.config(), NoPathTimeout: time.Duration(cmp.Or(wait, 1)) * time.Second},
+		Disk: multipath.Options{Paths: h.paths(lun), Session: h.config(),
+			NoPathTimeout: time.Duration(cmp.Or(wait, 1)) * time.Second},
 		Look: func(context.Context) ([]multipath.Target, error) { return h.paths(lun), nil }}
 	x, err := export.Open(ctx, o)
 	if errors.Is(err, fusefile.ErrNoFUSE) {

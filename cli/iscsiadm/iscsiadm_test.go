@@ -129,19 +129,24 @@ func TestRecords(t *testing.T) {
 		{"-m node", none},
 		{"-m session", "iscsiadm: No active sessions.\n(exit status 21)\n"},
 		{"-m session -s", "iscsiadm: No session found.\n(exit status 21)\n"},
-		{"-m session -r 3", "iscsiadm: could not read session targetname: 5\niscsiadm: Could not get session info for sid 3\n(exit status 22)\n"},
+		{"-m session -r 3",
+			"iscsiadm: could not read session targetname: 5\niscsiadm: Could not get session info for sid 3\n(exit status 22)\n"},
 		{"-m node -u", "iscsiadm: No matching sessions found\n(exit status 21)\n"},
 		{"-m host", "iscsiadm: No iSCSI hosts.\n(exit status 21)\n"},
 		{"-m discovery -t st", "iscsiadm: Please specify portal as <ipaddr>[:<ipport>]\n(exit status 7)\n"},
-		{"-m node -o frob", "iscsiadm: can not recognize operation: 'frob'\nnext: use new, delete, update, show or nonpersistent\n(exit status 7)\n"},
+		{"-m node -o frob",
+			"iscsiadm: can not recognize operation: 'frob'\nnext: use new, delete, update, show or nonpersistent\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1:3260,1 -o new",
 			"New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] 127.0.0.1,3260,1 iqn.2026-01.x:t] added\n"},
 		{"-m node --targetname=iqn.2026-01.x:u -p [::1]:3261,4 -o new",
 			"New iSCSI node [tcp:[hw=,ip=,net_if=,iscsi_if=default] ::1,3261,4 iqn.2026-01.x:u] added\n"},
 		{"-m node", "127.0.0.1:3260,1 iqn.2026-01.x:t\n[::1]:3261,4 iqn.2026-01.x:u\n"},
-		{"-m node -P 1", "Target: iqn.2026-01.x:t\n\tPortal: 127.0.0.1:3260,1\n\t\tIface Name: default\nTarget: iqn.2026-01.x:u\n\tPortal: [::1]:3261,4\n\t\tIface Name: default\n"},
+		{"-m node -P 1",
+			"Target: iqn.2026-01.x:t\n\tPortal: 127.0.0.1:3260,1\n\t\tIface Name: default\nTarget: " +
+				"iqn.2026-01.x:u\n\tPortal: [::1]:3261,4\n\t\tIface Name: default\n"},
 		{"-m node -T iqn.2026-01.x:t -o update -n node.nonsense -v joe",
-			"iscsiadm: Cannot modify node.nonsense. Invalid param name.\niscsiadm: Could not execute operation on all records: invalid parameter\n(exit status 7)\n"},
+			"iscsiadm: Cannot modify node.nonsense. Invalid param name.\niscsiadm: Could not execute operation on " +
+				"all records: invalid parameter\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -o update -n node.startup",
 			"iscsiadm: update requires name and value\nnext: give each setting as -n NAME -v VALUE\n(exit status 7)\n"},
 		{"-m node -T iqn.2026-01.x:t -p 127.0.0.1 -o update -n node.startup -v automatic", ""},
@@ -150,7 +155,8 @@ func TestRecords(t *testing.T) {
 		{"-m discoverydb -t st -p 127.0.0.1 -o new", "New discovery record for [127.0.0.1,3260] added.\n"},
 		{"-m discovery", "127.0.0.1:3260 via sendtargets\n127.0.0.1:3205 via isns\n"},
 		{"-m discoverydb -t st -p 127.0.0.1 -o delete", ""},
-		{"-m discoverydb -t st -p 127.0.0.1 -o delete", "iscsiadm: Discovery record [127.0.0.1,3260] not found.\n(exit status 6)\n"},
+		{"-m discoverydb -t st -p 127.0.0.1 -o delete",
+			"iscsiadm: Discovery record [127.0.0.1,3260] not found.\n(exit status 6)\n"},
 	} {
 		h.does(c[0], c[1])
 	}
@@ -218,7 +224,8 @@ func TestSession(t *testing.T) {
 
 	h.does("-m discovery -t sendtargets -p "+portal, portal+",3 "+iqn+"\n")
 	h.does(node+" -l", "Logging in to "+on+"\nLogin to "+on+" successful.\n")
-	h.does(node+" -l", "iscsiadm: default: 1 session requested, but 1 already present.\niscsiadm: Could not log into all portals\n(exit status 15)\n")
+	h.does(node+" -l",
+		"iscsiadm: default: 1 session requested, but 1 already present.\niscsiadm: Could not log into all portals\n(exit status 15)\n")
 	h.does("-m session", "tcp: [1] "+portal+",3 "+iqn+" (non-flash)\n")
 	tree := h.run("-m session -P 3")
 	m := regexp.MustCompile(`Lun: 1\n\t\t\tAttached scsi disk (\S+)\t\tState: running\n$`).FindStringSubmatch(tree)

@@ -78,8 +78,10 @@ func TestSettingsReachTheSession(t *testing.T) {
 	t.Parallel()
 	portal, _ := serveDisk(t, "")
 	h := newHost(t)
-	h.write("iscsid.conf", patientConfig+"node.conn[0].iscsi.HeaderDigest = CRC32C\nnode.conn[0].iscsi.MaxRecvDataSegmentLength = 4096\n"+
-		"node.session.iscsi.ImmediateData = No\nnode.session.iscsi.MaxBurstLength = 8192\nnode.conn[0].timeo.noop_out_interval = 0\nnode.session.scan = manual\n")
+	h.write("iscsid.conf",
+		patientConfig+"node.conn[0].iscsi.HeaderDigest = CRC32C\nnode.conn[0].iscsi.MaxRecvDataSegmentLength = 4096\n"+
+			"node.session.iscsi.ImmediateData = No\nnode.session.iscsi.MaxBurstLength = "+
+			"8192\nnode.conn[0].timeo.noop_out_interval = 0\nnode.session.scan = manual\n")
 	h.expect("-m discovery -t st -o nonpersistent -l -p "+portal, 0, "successful")
 	out := h.expect("-m session -P 3", 0, "HeaderDigest: CRC32C\n", "DataDigest: None\n",
 		"MaxRecvDataSegmentLength: 4096\n", "ImmediateData: No\n", "FirstBurstLength: 8192\n")

@@ -63,7 +63,8 @@ func (t *tool) selectedNodes(sel selection) ([]*node, error) {
 	if sel.tag != noTag {
 		sel.tag = noTag
 		if others, _ := t.nodes(sel); len(others) > 0 {
-			return nil, refuse(errNone, "omit the tag from -p", "No records found: the portal has the group tag %d", others[0].tag)
+			return nil, refuse(errNone, "omit the tag from -p", "No records found: the portal has the group tag %d",
+				others[0].tag)
 		}
 	}
 	return nil, errNoRecords

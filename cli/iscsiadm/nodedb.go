@@ -152,7 +152,8 @@ func parsePortal(portal string, defaultPort int) (endpoint, error) {
 	// "iscsiadm -m node" prints an unknown tag as an unsigned number, and scripts pass that back.
 	if tag != "" && tag != "4294967295" {
 		if e.tag, err = strconv.Atoi(tag); err != nil || e.tag < noTag || e.tag > 65535 {
-			return endpoint{}, refuse(errInvalid, next, "portal %s: the portal group tag must be a number from 0 to 65535", portal)
+			return endpoint{},
+				refuse(errInvalid, next, "portal %s: the portal group tag must be a number from 0 to 65535", portal)
 		}
 	}
 	return e, nil

@@ -89,7 +89,8 @@ func (t *tool) chap(r *record, prefix string) (*iscsi.CHAPCredentials, error) {
 		switch {
 		case r.values[name] != "":
 		case mutual:
-			return nil, refuse(errInvalid, "set it with -o update -n "+name+" -v VALUE", "%s is empty, but mutual CHAP needs it", name)
+			return nil, refuse(errInvalid, "set it with -o update -n "+name+" -v VALUE",
+				"%s is empty, but mutual CHAP needs it", name)
 		case field != "password_in":
 			if r.values[prefix+"authmethod"] == "CHAP" {
 				t.warn("%s is empty, so CHAP is not offered", name)
@@ -108,7 +109,8 @@ func (s *session) config() initiator.Config {
 	c := initiator.Config{InitiatorName: s.Initiator, CHAP: s.CHAP}
 	if o := s.Options; o != nil {
 		c.InitiatorAlias, c.Want, c.QueueDepth = o.Alias, &o.Want, o.QueueDepth
-		c.LogoutTimeout, c.AbortTimeout, c.NopInterval, c.NopTimeout = o.LogoutTimeout, o.AbortTimeout, o.NopInterval, o.NopTimeout
+		c.LogoutTimeout, c.AbortTimeout, c.NopInterval, c.NopTimeout = o.LogoutTimeout, o.AbortTimeout, o.NopInterval,
+			o.NopTimeout
 	}
 	return c
 }

@@ -17,7 +17,8 @@ func TestCommandLinesOfPrograms(t *testing.T) {
 	for name, steps := range map[string][]step{
 		"os-brick": {
 			{"-m iface -I default", 0, "iface.transport_name = tcp\n"},
-			{"-m discoverydb -t sendtargets -p PORTAL --op update -n discovery.sendtargets.auth.authmethod -v CHAP", errRecords, ""},
+			{"-m discoverydb -t sendtargets -p PORTAL --op update -n discovery.sendtargets.auth.authmethod -v CHAP",
+				errRecords, ""},
 			{"-m discoverydb -t sendtargets -p PORTAL -I default --op new", 0, ""},
 			{"-m discoverydb -t sendtargets -I default -p PORTAL --discover", 0, "PORTAL,3 IQN\n"},
 			{"-m node --op show -p PORTAL", 0, "node.startup = manual\n"},

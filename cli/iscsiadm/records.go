@@ -124,7 +124,8 @@ func (t *tool) usable(r *record) (*record, error) {
 		case err == nil:
 			out.values[s.name] = v
 		case isSecuritySetting(s.name):
-			return nil, refuse(errInvalid, "correct it with -o update -n "+s.name+" -v VALUE, or delete the record", "%s: %v", r.path, err)
+			return nil, refuse(errInvalid, "correct it with -o update -n "+s.name+" -v VALUE, or delete the record",
+				"%s: %v", r.path, err)
 		default:
 			t.warn("%s: %v; using %s", r.path, err, s.def)
 		}

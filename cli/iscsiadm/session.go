@@ -175,7 +175,8 @@ func (t *tool) sessionsOf() error {
 	case t.has("s"):
 		for _, s := range all {
 			c := t.counters(s.Disks)
-			t.printf("Stats for session %s\niSCSI SNMP:\n\ttxdata_octets: %d\n\trxdata_octets: %d\n", s.String(), c.Sent, c.Received)
+			t.printf("Stats for session %s\niSCSI SNMP:\n\ttxdata_octets: %d\n\trxdata_octets: %d\n", s.String(),
+				c.Sent, c.Received)
 		}
 		return nil
 	case t.has("R"):
@@ -268,7 +269,8 @@ func (t *tool) tree(all []*session) {
 		}
 		t.printf(line+"\t\tAttached SCSI devices:\n"+line+"\t\tHost Number: %d\tState: running\n", s.Disks)
 		for _, d := range t.disks(s.Disks) {
-			t.printf("\t\tscsi%d Channel 00 Id 0 Lun: %d\n\t\t\tAttached scsi disk %s\t\tState: running\n", s.Disks, d.LUN, d.Path)
+			t.printf("\t\tscsi%d Channel 00 Id 0 Lun: %d\n\t\t\tAttached scsi disk %s\t\tState: running\n", s.Disks,
+				d.LUN, d.Path)
 		}
 	}
 }

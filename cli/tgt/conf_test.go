@@ -285,8 +285,8 @@ func TestConfForms(t *testing.T) {
 		{name: "blocks of one disk",
 			text: in("<backing-store /a>\nlun 3\n</backing-store>\n<backing-store /a>\nreadonly 1\n</backing-store>"),
 			want: a + " 3=/a ro"},
-		{name: "lines go on", text: in("backing-store \\\n   /a\nincominguser joe \\\n\t123456789012\nMaxBurst\\\nLength 4096\nlun\\\n  5"),
-			want: a + " 5=/a MaxBurstLength=4096 joe"},
+		{name: "lines go on",
+			text: in("backing-store \\\n   /a\nincominguser joe \\\n\t123456789012\nMaxBurst\\\nLength 4096\nlun\\\n  5"), want: a + " 5=/a MaxBurstLength=4096 joe"},
 		{name: "the key alone goes on", text: in("backing-store\\\n   /a"), want: a + " 1=/a"},
 		{name: "a lun for all", text: in("backing-store /a\nbacking-store /b\nlun 10"), want: a + " 1=/a 2=/b",
 			note: "lun: ignored, because the target has 2 backing stores"},
@@ -304,7 +304,8 @@ func TestConfForms(t *testing.T) {
 			note: "the text after the secret is ignored"},
 		{name: "iSNS", text: "iSNSServerIP 192.0.2.1\niSNS On\n" + in("backing-store /a"), want: a + " 1=/a"},
 		{name: "iser", text: "default-driver iser\n" + in("backing-store /a"), want: a + " 1=/a", note: "RDMA is not supported"},
-		{name: "nothing behind a global directive", text: "default-driver\nincomingdiscoveryuser\nignore-errors\n" + in(""), want: a},
+		{name: "nothing behind a global directive", text: "default-driver\nincomingdiscoveryuser\nignore-errors\n" +
+			in(""), want: a},
 		{name: "sync", text: in("backing-store /a\nbsoflags sync"), want: a + " 1=/a nocache",
 			note: "sync is treated as write-cache off"},
 		{name: "an optional include", text: "IncludeOptional none.conf\nINCLUDE *.none\ninclude\n" + in(""), want: a,
@@ -321,7 +322,8 @@ func TestConfForms(t *testing.T) {
 			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf",
 				"/etc/tgt/b.conf": in("backing-store /a"), "/etc/tgt/conf.d/b.conf": in("backing-store /b")}},
 		{name: "beside the file itself", text: "include conf.d/a.conf", want: a + " 1=/a",
-			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf", "/etc/tgt/conf.d/b.conf": in("backing-store /a")}},
+			more: map[string]string{"/etc/tgt/conf.d/a.conf": "include b.conf",
+				"/etc/tgt/conf.d/b.conf": in("backing-store /a")}},
 		{name: "a file twice", text: "include a.conf\ninclude /etc/tgt/*.conf",
 			more: map[string]string{"/etc/tgt/a.conf": in("backing-store /a")}, want: a + " 1=/a",
 			note: "targets.conf was already read"},
@@ -348,7 +350,8 @@ func TestConfForms(t *testing.T) {
 // The iSNS settings are applied in an order that tgtadm accepts.
 func TestRegistrationOfTheFile(t *testing.T) {
 	t.Parallel()
-	c, err := load(map[string]string{"/etc/tgt/targets.conf": "iSNS On\niSNSServerPort 3206\niSNSServerIP 192.0.2.1\niSNSAccessControl Off\n"})
+	c, err := load(map[string]string{"/etc/tgt/targets.conf": "iSNS On\niSNSServerPort 3206\niSNSServerIP " +
+		"192.0.2.1\niSNSAccessControl Off\n"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -451,7 +454,8 @@ func FuzzTargetsConf(f *testing.F) {
 	f.Add("include /etc/tgt/x/*.conf\n<target iqn.a:b>\\\n</target>", "include /etc/tgt/targets.conf")
 	f.Add("<target iqn.a:b>\n<backing-store \"#\">\nlun 16383\n</backing-store>\n</target>", "\\\n\\")
 	f.Fuzz(func(t *testing.T, text, other string) {
-		c, err := load(map[string]string{"/etc/tgt/targets.conf": text, "/etc/tgt/x/a.conf": other, "/etc/tgt/conf.d/a.conf": other})
+		c, err := load(map[string]string{"/etc/tgt/targets.conf": text, "/etc/tgt/x/a.conf": other,
+			"/etc/tgt/conf.d/a.conf": other})
 		if err != nil {
 			if !strings.Contains(err.Error(), ".conf:") {
 				t.Fatalf("an error without its line: %v", err)
@@ -482,16 +486,18 @@ func FuzzTargetsConf(f *testing.F) {
 
 func TestForms(t *testing.T) {
 	t.Parallel()
-	textfiletest.Check(t, "# disks\n<target iqn.2013-05.x:a>\n\tbacking-store /a\n\tincominguser joe 123456789012\n\tlun 3\n</target>\n", "#", "",
-		func(file []byte) (string, error) {
+	textfiletest.Check(t,
+		"# disks\n<target iqn.2013-05.x:a>\n\tbacking-store /a\n\tincominguser joe 123456789012\n\tlun 3\n</target>\n",
+		"#", "", func(file []byte) (string, error) {
 			c, err := load(map[string]string{"/etc/tgt/targets.conf": string(file)})
 			if err != nil {
 				return "", err
 			}
 			return c.shortly(), nil
 		})
-	textfiletest.Check(t, "# disks\nTarget iqn.2013-05.x:a\n\tLun 0 Path=/a,Type=fileio\n\tIncomingUser joe 123456789012\n", "#", "",
-		func(file []byte) (string, error) {
+	textfiletest.Check(t,
+		"# disks\nTarget iqn.2013-05.x:a\n\tLun 0 Path=/a,Type=fileio\n\tIncomingUser joe 123456789012\n", "#",
+		"", func(file []byte) (string, error) {
 			c, err := readIET(mem(map[string]string{"/f": string(file)}), "/f")
 			if err != nil {
 				return "", err

@@ -100,7 +100,8 @@ func sameCommands(out string, real bool) []string {
 		l = append(l, line)
 	}
 	for i := range l {
-		for j := i; j > 0 && lunRE.FindString(l[j]) != "" && lunRE.FindString(l[j]) == lunRE.FindString(l[j-1]) && l[j] < l[j-1]; j-- {
+		for j := i; j > 0 && lunRE.FindString(l[j]) != "" && lunRE.FindString(l[j]) == lunRE.FindString(l[j-1]) &&
+			l[j] < l[j-1]; j-- {
 			l[j], l[j-1] = l[j-1], l[j]
 		}
 	}

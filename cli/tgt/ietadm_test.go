@@ -61,7 +61,8 @@ func TestReadIET(t *testing.T) {
 
 	// Files as people write them must be parsed as ietd parses them.
 	for _, c := range []struct{ text, want, note string }{
-		{a + "\tLun 0 Path=/dev/sdc,Type=fileio,ScsiId=xyz,ScsiSN=xyz\t# the first\n\tMaxConnections\t\t1\t\t# of a session\n\t\t\t\t# only one\nInitialR2T Yes # Wait",
+		{a + "\tLun 0 Path=/dev/sdc,Type=fileio,ScsiId=xyz,ScsiSN=xyz\t# the first\n\tMaxConnections\t\t1\t\t# of a " +
+			"session\n\t\t\t\t# only one\nInitialR2T Yes # Wait",
 			"0=/dev/sdc MaxConnections=1 InitialR2T=Yes", "ScsiId: ignored, because a LUN takes its SCSI identity"},
 		{a + "Lun 0 \\\n  Path=/my disk, \\\n  Type=blockio", "0=/my disk", ""},
 		{a + "Lun 1 Sectors=10000,Type=nullio\nLun 2 Path=/a,IOMode=wt", "2=/a nocache",
@@ -147,7 +148,8 @@ func TestIETAccess(t *testing.T) {
 			}
 		}
 		notes := strings.Join(c.notes, "\n")
-		if got := strings.Join(rules, " "); got != x.rules || (notes == "") != (x.note == "") || !strings.Contains(notes, x.note) {
+		if got := strings.Join(rules, " "); got != x.rules || (notes == "") != (x.note == "") ||
+			!strings.Contains(notes, x.note) {
 			t.Errorf("%+v: %s, %s", x, got, notes)
 		}
 		if p.steps[1].alias != "my disk" {

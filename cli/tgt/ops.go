@@ -492,7 +492,8 @@ func (s *session) lunUpdate(r *request) error {
 		case "mode_page":
 			b, err = cachePage(v)
 			q.NoCache = &b
-		case "sense_format", "lbppbe", "la_lba", "optimal_xfer_gran", "optimal_xfer_len", "path", "bsopts", "bsoflags", "rotation_rate":
+		case "sense_format", "lbppbe", "la_lba", "optimal_xfer_gran", "optimal_xfer_len", "path", "bsopts", "bsoflags",
+			"rotation_rate":
 			err = invalid("%s=%s: cannot be set, because the backing store determines this value", k, v)
 		default:
 			err = invalid("unknown parameter %q", k)

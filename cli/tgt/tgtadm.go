@@ -155,14 +155,15 @@ const (
 // have the operation, except that the modes session and connection accept anything. The table was
 // captured from the original tool, and its test covers every mode, operation and option.
 var syntaxes = map[string]syntax{
-	"system update": {letters: "nv"}, "system delete": {letters: "*"}, "system show": {letters: "*"}, "system stat": {letters: "*"},
-	"target new": {letters: "tT"}, "target delete": {letters: "tF"}, "target show": {letters: "t"}, "target stat": {letters: "t"},
-	"target bind": {letters: "tIQHB"}, "target unbind": {letters: "tIQHB"}, "target update": {letters: "tnv"},
-	"logicalunit new": {letters: "tlbESfyY"}, "logicalunit delete": {letters: "tl"}, "logicalunit stat": {letters: "tl"},
-	"logicalunit update": {letters: "tlfyP", text: notSupported},
-	"portal new":         {letters: "P"}, "portal delete": {letters: "P"}, "portal show": {text: notSupported},
-	"account new": {letters: "fup"}, "account delete": {letters: "u"}, "account show": {},
-	"account bind": {letters: "tuO"}, "account unbind": {letters: "tuO"}, "lld show": {}, "lld start": {}, "lld stop": {},
+	"system update": {letters: "nv"}, "system delete": {letters: "*"}, "system show": {letters: "*"},
+	"system stat": {letters: "*"}, "target new": {letters: "tT"}, "target delete": {letters: "tF"},
+	"target show": {letters: "t"}, "target stat": {letters: "t"}, "target bind": {letters: "tIQHB"},
+	"target unbind": {letters: "tIQHB"}, "target update": {letters: "tnv"}, "logicalunit new": {letters: "tlbESfyY"},
+	"logicalunit delete": {letters: "tl"}, "logicalunit stat": {letters: "tl"},
+	"logicalunit update": {letters: "tlfyP", text: notSupported}, "portal new": {letters: "P"},
+	"portal delete": {letters: "P"}, "portal show": {text: notSupported}, "account new": {letters: "fup"},
+	"account delete": {letters: "u"}, "account show": {}, "account bind": {letters: "tuO"},
+	"account unbind": {letters: "tuO"}, "lld show": {}, "lld start": {}, "lld stop": {},
 }
 
 func (r *request) syntax() syntax {

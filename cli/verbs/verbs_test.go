@@ -446,7 +446,9 @@ func TestErrors(t *testing.T) {
 
 func TestNotJSON(t *testing.T) {
 	t.Parallel()
-	f := newFake(t, map[string]any{"GET /v1/volumes": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "boom", http.StatusBadGateway) })})
+	f := newFake(t, map[string]any{"GET /v1/volumes": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "boom", http.StatusBadGateway)
+	})})
 	if got := f.run(t, "", "volume", "list"); got.code != 1 || !strings.Contains(got.err, "502 Bad Gateway: boom") {
 		t.Errorf("%+v", got)
 	}
@@ -476,7 +478,9 @@ func TestTimeout(t *testing.T) {
 
 func TestInterrupted(t *testing.T) {
 	t.Parallel()
-	f := newFake(t, map[string]any{"GET /v1/volumes": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })})
+	f := newFake(t, map[string]any{"GET /v1/volumes": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		<-r.Context().Done()
+	})})
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		for len(f.requests()) == 0 {

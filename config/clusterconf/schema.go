@@ -68,7 +68,8 @@ var schema = &kind{
 		"cman": {may: strings.Fields("two_node expected_votes upgrading disallowed quorum_dev_poll shutdown_timeout ccsd_poll " +
 			"debug_mask port cluster_id hash_cluster_id nodename broadcast transport keyfile " +
 			"disable_openais"),
-			once: []string{"multicast", "altmulticast"}, children: map[string]*kind{"multicast": leaf("", "addr port ttl"), "altmulticast": leaf("", "addr port ttl")}},
+			once:     []string{"multicast", "altmulticast"},
+			children: map[string]*kind{"multicast": leaf("", "addr port ttl"), "altmulticast": leaf("", "addr port ttl")}},
 		"totem": node("", totemAttrs, map[string]*kind{
 			"interface": leaf("", "ringnumber bindnetaddr mcastaddr mcastport broadcast ttl")}),
 		"quorumd": node("", "interval tko votes min_score device label cman_label status_file scheduler reboot priority "+
@@ -83,19 +84,24 @@ var schema = &kind{
 		"group":        leaf("", "groupd_compat"),
 		"logging":      node("", logAttrs, map[string]*kind{"logging_daemon": leaf("name", "subsys "+logAttrs)}),
 		"clusternodes": node("", "", map[string]*kind{
-			"clusternode": {need: []string{"name", "nodeid"}, may: []string{"votes", "weight"}, once: []string{"fence", "unfence"}, children: map[string]*kind{
-				"altname": leaf("name", "port mcast ttl"),
-				"fence":   node("", "", map[string]*kind{"method": node("name", "", map[string]*kind{"device": device})}),
-				"unfence": node("", "", map[string]*kind{"device": device}),
-			}}}),
+			"clusternode": {need: []string{"name", "nodeid"}, may: []string{"votes", "weight"},
+				once: []string{"fence", "unfence"}, children: map[string]*kind{
+					"altname": leaf("name", "port mcast ttl"),
+					"fence":   node("", "", map[string]*kind{"method": node("name", "", map[string]*kind{"device": device})}),
+					"unfence": node("", "", map[string]*kind{"device": device}),
+				}}}),
 		"fencedevices": node("", "", map[string]*kind{"fencedevice": {need: []string{"name", "agent"}, open: true}}),
 		"rm": {may: strings.Fields("disabled log_level log_facility status_child_max status_poll_interval transition_throttling " +
 			"central_processing"),
 			once: []string{"failoverdomains", "events", "resources", "resource-defaults"},
 			children: map[string]*kind{
-				"failoverdomains": node("", "", map[string]*kind{"failoverdomain": node("name", "ordered restricted nofailback", map[string]*kind{"failoverdomainnode": leaf("name", "priority")})}),
-				"events":          node("", "", map[string]*kind{"event": leaf("name", "file priority class service service_state service_owner node node_id node_state node_clean node_local")}),
-				"resources":       {res: true}, "resource-defaults": {res: true},
+				"failoverdomains": node("",
+					"", map[string]*kind{"failoverdomain": node("name", "ordered restricted nofailback",
+						map[string]*kind{"failoverdomainnode": leaf("name", "priority")})}),
+				"events": node("",
+					"", map[string]*kind{"event": leaf("name",
+						"file priority class service service_state service_owner node node_id node_state node_clean node_local")}),
+				"resources": {res: true}, "resource-defaults": {res: true},
 				"service": {may: serviceAttrs, res: true},
 				"vm":      {open: true, res: true},
 			}},

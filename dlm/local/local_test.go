@@ -11,8 +11,8 @@ import (
 )
 
 var full = local.Frame{
-	Type: local.Reply, Seq: 1, Space: 2, Lock: 3, Mode: 4, Flags: 5, Status: 6, Marks: 7, Token: 1 << 60, Number: 9, Begin: 10, End: 11,
-	Name: "jobs", Owner: "lvm", Note: "host a", Text: "why", Value: []byte{0, 1}, Has: true,
+	Type: local.Reply, Seq: 1, Space: 2, Lock: 3, Mode: 4, Flags: 5, Status: 6, Marks: 7, Token: 1 << 60, Number: 9,
+	Begin: 10, End: 11, Name: "jobs", Owner: "lvm", Note: "host a", Text: "why", Value: []byte{0, 1}, Has: true,
 }
 
 func TestFrameRoundTrip(t *testing.T) {

@@ -99,7 +99,8 @@ func TestInput(t *testing.T) {
 	t.Parallel()
 	r := script(t, "fence_fake", plainParams, plainActions, `echo "$in"; echo "argc=$#"`)
 	res := run(t, r, Request{Agent: "fence_fake", Action: Off, Target: "n2",
-		Params: map[string]string{"ipaddr": "192.0.2.1", "login": "admin", "passwd": "s3cret", "weird": "a=b c", "option": "off"}})
+		Params: map[string]string{"ipaddr": "192.0.2.1", "login": "admin", "passwd": "s3cret", "weird": "a=b c",
+			"option": "off"}})
 	want := "action=off\nip=192.0.2.1\nnodename=n2\npassword=***\nplug=n2\nusername=admin\nweird=a=b c\nargc=0\n"
 	if diff := cmp.Diff(want, res.Output); diff != "" || !res.OK() {
 		t.Errorf("%+v\n%s", res, diff)
@@ -135,7 +136,8 @@ func TestAlreadyOff(t *testing.T) {
 	t.Parallel()
 	const says = `echo "Success: Already OFF"`
 	storage := script(t, "fence_scsi", plainParams, `<action name="on" automatic="1" on_target="1"/><action name="off"/>`, says)
-	if res := run(t, storage, Request{Agent: "fence_scsi", Action: Off, Target: "n2"}); res.OK() || !strings.Contains(res.Why, "n2") {
+	if res := run(t, storage, Request{Agent: "fence_scsi", Action: Off, Target: "n2"}); res.OK() ||
+		!strings.Contains(res.Why, "n2") {
 		t.Errorf("storage: %+v", res)
 	}
 	power := script(t, "fence_power", plainParams, plainActions, says)
@@ -192,7 +194,8 @@ func TestNoInputWithoutAction(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	t.Parallel()
 	mark := filepath.Join(t.TempDir(), "ran")
-	r := script(t, "fence_fake", plainParams, `<action name="off"/><action name="on" on_target="1" automatic="1"/>`, "touch "+mark)
+	r := script(t, "fence_fake", plainParams, `<action name="off"/><action name="on" on_target="1" automatic="1"/>`,
+		"touch "+mark)
 	for _, c := range []struct {
 		q    Request
 		want error
@@ -536,11 +539,13 @@ func TestUnfence(t *testing.T) {
 		`echo "$in"; case "$in" in *ip=bad*) exit 1;; esac`)
 	power := script(t, "fence_power", plainParams, plainActions, `exit 1`)
 	r.cfg.Dirs = append(r.cfg.Dirs, power.cfg.Dirs...)
-	res, err := r.Unfence(t.Context(), []Request{{Agent: "fence_power"}, {Agent: "fence_san", Params: map[string]string{"ip": "a"}}})
+	res, err := r.Unfence(t.Context(),
+		[]Request{{Agent: "fence_power"}, {Agent: "fence_san", Params: map[string]string{"ip": "a"}}})
 	if err != nil || len(res) != 1 || !strings.HasPrefix(res[0].Output, "action=on\nip=a\nnodename=n1\nplug=n1\n") {
 		t.Errorf("%+v, %v", res, err)
 	}
-	res, err = r.Unfence(t.Context(), []Request{{Agent: "fence_san", Params: map[string]string{"ip": "bad"}}, {Agent: "fence_san"}})
+	res, err = r.Unfence(t.Context(), []Request{{Agent: "fence_san", Params: map[string]string{"ip": "bad"}},
+		{Agent: "fence_san"}})
 	if err == nil || len(res) != 1 || res[0].OK() {
 		t.Errorf("%+v, %v", res, err)
 	}

@@ -170,7 +170,8 @@ func TestRealMetadata(t *testing.T) {
 	if s, err := r.Metadata(t.Context(), "fence_scsi"); err != nil || s.Spelling("suppress-errors") != "suppress_errors" {
 		t.Errorf("%v", err)
 	}
-	if s, err := r.Metadata(t.Context(), "fence_sbd"); err != nil || strings.Join(s.Missing(map[string]string{}), ",") != "devices" {
+	if s, err := r.Metadata(t.Context(), "fence_sbd"); err != nil ||
+		strings.Join(s.Missing(map[string]string{}), ",") != "devices" {
 		t.Errorf("%v, %v", s.Missing(nil), err)
 	}
 }

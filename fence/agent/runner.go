@@ -294,8 +294,8 @@ func (r *Runner) run(ctx context.Context, q Request, keep int) (Result, []byte, 
 	if err != nil {
 		return Result{}, nil, fmt.Errorf("run %s %s: %w", q.Agent, q.Action, err)
 	}
-	res := Result{Outcome: x.outcome, ExitCode: x.exit, Power: PowerUnknown, Output: t.String(), Why: maskSecrets(x.why, 0, secrets),
-		Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes, Cancelled: x.cancelled}
+	res := Result{Outcome: x.outcome, ExitCode: x.exit, Power: PowerUnknown, Output: t.String(),
+		Why: maskSecrets(x.why, 0, secrets), Took: r.cfg.Clock.Now().Sub(start), Notes: p.notes, Cancelled: x.cancelled}
 	if q.Action == Status || q.Action == Monitor {
 		// FenceAgentAPI: 0 is on, 2 is "reachable and off", and any other status is inconclusive.
 		switch {

@@ -21,7 +21,8 @@ func powerPlan(t testing.TB) plan.Plan {
 		{Name: "ipmi", Kind: fencing.Agent, Uses: []plan.Use{{Device: "bmc"}}},
 		{Name: "pdu", Kind: fencing.Agent, Uses: []plan.Use{{Device: "pdu", Plug: "4"}}},
 	}, []plan.Device{
-		{Name: "bmc", Agent: "fence_ipmilan", Actions: []agent.Action{agent.Off, agent.On, agent.Reboot}, Timeout: 20 * time.Second},
+		{Name: "bmc", Agent: "fence_ipmilan", Actions: []agent.Action{agent.Off, agent.On, agent.Reboot},
+			Timeout: 20 * time.Second},
 		{Name: "pdu", Agent: "fence_apc", Actions: []agent.Action{agent.Off, agent.On, agent.Reboot}, Timeout: 20 * time.Second},
 	}, plan.Reboot)
 	if err != nil {

@@ -53,7 +53,8 @@ func TestAnAttemptOutlivesItsFence(t *testing.T) {
 	zeros := strings.Repeat("0", 64)
 	for _, cmd := range []fsm.Command{
 		members.Bootstrap{Cluster: "c", UUID: "00000000-0000-4000-8000-000000000001", Node: node("n1")},
-		members.TokenCreate{Now: t0, ID: "t", SHA256: zeros, Expires: t0.Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true}},
+		members.TokenCreate{Now: t0, ID: "t", SHA256: zeros, Expires: t0.Add(time.Hour), Uses: -1,
+			Roles: members.Roles{Host: true}},
 		members.AddNode{Request: "n2", Now: t0, Token: "t", Proof: zeros, Node: node("n2")},
 		members.Admit{Now: t0, Node: "n2", BootID: "boot-n2"},
 		members.Evict{Now: t0, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "silent", By: "n1"},

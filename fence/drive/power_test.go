@@ -42,7 +42,8 @@ func TestOnlyPowerFencesTheOwnerOfAService(t *testing.T) {
 				service.Define{Request: "db", Spec: service.Spec{Name: "db", Resources: []service.Resource{script}}},
 				service.Place{Name: "db", Node: "n2", Incarnation: 1, Now: t0})
 		}
-		for _, cmd := range append(commands, members.Evict{Now: t0, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "silent"}) {
+		for _, cmd := range append(commands, members.Evict{Now: t0, Node: "n2", Incarnation: 1, BootID: "boot-n2",
+			Reason: "silent"}) {
 			if r := apply(cmd); r.Err != nil {
 				t.Fatalf("%T: %v", cmd, r.Err)
 			}

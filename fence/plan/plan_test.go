@@ -285,7 +285,8 @@ func TestExecutors(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Only n1 and n2 can reach ipmi, and n1 is the victim.
-	if got := p.Methods[0].Executors("n1", []Candidate{{"n1", true}, {"n2", false}, {"n3", false}}); len(got) != 1 || got[0] != "n2" {
+	if got := p.Methods[0].Executors("n1", []Candidate{{"n1", true}, {"n2", false}, {"n3", false}}); len(got) != 1 ||
+		got[0] != "n2" {
 		t.Errorf("%v", got)
 	}
 	if _, err := p.Executor(Position{}, []Candidate{{"n1", true}, {"n3", false}}); !errors.Is(err, ErrNoExecutor) {

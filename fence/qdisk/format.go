@@ -131,7 +131,8 @@ func (e *Entry) encode(b []byte, cluster uuid.UUID) error {
 // corrupt, or belongs to another cluster or format version.
 func parseEntry(b []byte, index int, cluster uuid.UUID) (Entry, bool) {
 	be := binary.BigEndian
-	if !validBlock(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 || b[72] > maxName {
+	if !validBlock(b, nodeMagic) || be.Uint32(b[8:]) != version || uuid.UUID(b[16:32]) != cluster || b[72] < 1 ||
+		b[72] > maxName {
 		return Entry{}, false
 	}
 	return Entry{Index: index, Node: string(b[73 : 73+int(b[72])]), Incarnation: be.Uint64(b[48:]),

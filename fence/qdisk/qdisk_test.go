@@ -54,8 +54,9 @@ func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := Entry{Index: rapid.IntRange(1, MaxNodes).Draw(t, "index"),
 			Node:        rapid.StringMatching(`[a-z][a-z0-9.-]{0,62}`).Draw(t, "node"),
-			Incarnation: rapid.Uint64().Draw(t, "inc"), Seq: rapid.Uint64().Draw(t, "seq"), Leased: rapid.Bool().Draw(t, "leased"),
-			Score: rapid.Uint32().Draw(t, "score"), MinScore: rapid.Uint32().Draw(t, "min")}
+			Incarnation: rapid.Uint64().Draw(t, "inc"), Seq: rapid.Uint64().Draw(t, "seq"),
+			Leased: rapid.Bool().Draw(t, "leased"), Score: rapid.Uint32().Draw(t, "score"),
+			MinScore: rapid.Uint32().Draw(t, "min")}
 		copy(e.Boot[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "boot"))
 		b := make([]byte, blockSize)
 		if err := e.encode(b, cluster); err != nil {

@@ -348,7 +348,8 @@ func TestFence(t *testing.T) {
 	}
 	for _, err := range []error{
 		Fence(t.Context(), env.Real{}, nil, "n2", "n1", Reset), Fence(t.Context(), env.Real{}, []*Disk{d}, "n2", "N2", Reset),
-		Fence(t.Context(), env.Real{}, []*Disk{d}, "n2", "n1", Test), Fence(t.Context(), env.Real{}, []*Disk{d}, "n2", "n1", Exit),
+		Fence(t.Context(), env.Real{}, []*Disk{d}, "n2", "n1", Test), Fence(t.Context(), env.Real{}, []*Disk{d}, "n2",
+			"n1", Exit),
 	} {
 		if !errors.Is(err, ErrParam) {
 			t.Errorf("%v", err)
@@ -363,7 +364,8 @@ func TestFence(t *testing.T) {
 	}
 	// sbd can create a device whose timeouts are unsafe.
 	b := block.Alloc(512)
-	Header{Version: 2, Minor: 1, Slots: 255, SectorSize: 512, Timeouts: Timeouts{5 * time.Second, 0, 0, 5 * time.Second}}.encode(b)
+	Header{Version: 2, Minor: 1, Slots: 255, SectorSize: 512,
+		Timeouts: Timeouts{5 * time.Second, 0, 0, 5 * time.Second}}.encode(b)
 	if err := d.writeVerified(0, b); err != nil {
 		t.Fatal(err)
 	}
@@ -518,7 +520,9 @@ func TestWatch(t *testing.T) {
 	defer cancel()
 	go func() {
 		done <- Watch(ctx, env.Real{}, quick, disks, slots, Hooks{
-			Pet: func() { note("pet", "") }, Test: func(from string) { note("test", from) }, Vouched: func() bool { return false },
+			Pet: func() {
+				note("pet", "")
+			}, Test: func(from string) { note("test", from) }, Vouched: func() bool { return false },
 			Do:     func(m Message, from string) { note(m.String(), from) },
 			Failed: func(dev string, _ error) { note("failed", dev) }, Silent: func(why string) { note("silent", why) },
 		})

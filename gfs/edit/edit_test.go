@@ -35,7 +35,8 @@ func TestEveryField(t *testing.T) {
 			t.Fatalf("block %d: %+v %v", addr, s, err)
 		}
 		for _, x := range s.Fields {
-			if x.Name == "mh_magic" || x.Name == "mh_type" || addr == 16 && !strings.HasPrefix(x.Name, "sb_lock") && x.Name != "uuid" {
+			if x.Name == "mh_magic" || x.Name == "mh_type" || addr == 16 && !strings.HasPrefix(x.Name, "sb_lock") &&
+				x.Name != "uuid" {
 				continue // changing these would alter the kind of block
 			}
 			to, want := "0x7", any(uint64(7))

@@ -138,7 +138,8 @@ func Find(f *fs.FS, view string) (uint64, error) {
 		if n, ok := suffix(view, "rg"); ok {
 			rgs, err := f.RGs()
 			if err == nil && n >= len(rgs) {
-				err = fmt.Errorf("%w: rg %d; the filesystem has %d resource groups, numbered 0 to %d", ErrView, n, len(rgs), len(rgs)-1)
+				err = fmt.Errorf("%w: rg %d; the filesystem has %d resource groups, numbered 0 to %d", ErrView, n,
+					len(rgs), len(rgs)-1)
 			}
 			if err != nil {
 				return 0, err

@@ -291,7 +291,8 @@ func (ip *Inode) ReadAt(p []byte, off int64) (int, error) {
 	at, done := uint64(off), 0
 	if ip.Stuffed() {
 		if ip.Size > uint64(g.StuffedMax()) {
-			return 0, fmt.Errorf("inode %d: %w: size %d is too large for data stored in the dinode", ip.Num.Addr, ErrCorrupt, ip.Size)
+			return 0, fmt.Errorf("inode %d: %w: size %d is too large for data stored in the dinode", ip.Num.Addr,
+				ErrCorrupt, ip.Size)
 		}
 		b, err := ip.S.Block(ip.Num.Addr)
 		if err != nil {

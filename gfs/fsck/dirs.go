@@ -240,7 +240,8 @@ func (c *checker) checkEntry(dir uint64, e fs.Entry) (*inode, bool, error) {
 			return nil, false, err
 		}
 		if !ok {
-			c.problem("Directory %d: entry %q points to block %d, which is not an inode: removing the entry", dir, e.Name, e.Inum.Addr)
+			c.problem("Directory %d: entry %q points to block %d, which is not an inode: removing the entry", dir,
+				e.Name, e.Inum.Addr)
 			return nil, false, nil
 		}
 		if ip = c.find(e.Inum.Addr); ip == nil {
@@ -393,7 +394,10 @@ func (c *checker) editEntry(d *fs.Inode, name string, change func(e *ondisk.Dire
 	blocks := []uint64{d.Num.Addr}
 	if d.Exhash() {
 		blocks = blocks[:0]
-		if err := d.EachLeaf(func(a uint64, _ []byte, _ *ondisk.Leaf) error { blocks = append(blocks, a); return nil }); err != nil {
+		if err := d.EachLeaf(func(a uint64, _ []byte, _ *ondisk.Leaf) error {
+			blocks = append(blocks, a)
+			return nil
+		}); err != nil {
 			return err
 		}
 	}
@@ -470,7 +474,10 @@ func (c *checker) rebuildLater(addr uint64) error {
 		return err
 	}
 	if ip.Exhash() {
-		if err := ip.EachLeaf(func(a uint64, _ []byte, _ *ondisk.Leaf) error { c.blocks.set(a, ondisk.Free); return nil }); err != nil {
+		if err := ip.EachLeaf(func(a uint64, _ []byte, _ *ondisk.Leaf) error {
+			c.blocks.set(a, ondisk.Free)
+			return nil
+		}); err != nil {
 			return err
 		}
 	}

@@ -190,7 +190,9 @@ func repairOf(t *testing.T, d journal.Device) (saved census.Census, lines []stri
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	res, err := fsck.Check(ctx, d, fsck.Config{Repair: true, Now: 1700000000, Report: func(s string) { lines = append(lines, s) }})
+	res, err := fsck.Check(ctx, d, fsck.Config{Repair: true, Now: 1700000000, Report: func(s string) {
+		lines = append(lines, s)
+	}})
 	if err != nil {
 		return nil, lines, fmt.Sprintf("the repair fails: %v", err)
 	}

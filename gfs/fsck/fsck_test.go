@@ -325,7 +325,9 @@ var corruptions = []corruption{
 		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { put64(b, ondisk.DinodeSize+96, 99) })
 	}},
 	{"rindex entry wiped", "of the rindex is invalid", func(t *testing.T, d journal.Device, f *fs.FS) {
-		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) { clear(b[ondisk.DinodeSize+192 : ondisk.DinodeSize+288]) })
+		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr, func(b []byte) {
+			clear(b[ondisk.DinodeSize+192 : ondisk.DinodeSize+288])
+		})
 	}},
 	{"rindex wiped", "no entries", func(t *testing.T, d journal.Device, f *fs.FS) {
 		edit(t, d, f, sysfile(t, f, "rindex").Num.Addr,

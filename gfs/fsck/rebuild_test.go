@@ -52,7 +52,10 @@ func TestSystemInodes(t *testing.T) {
 				case strings.HasSuffix(what, "+"): // the file's blocks too
 					ip := sysfile(t, f, strings.TrimSuffix(what, "+"))
 					addrs = append(addrs, ip.Num.Addr)
-					if err := ip.EachBlock(func(a uint64, _ int, _ bool) error { addrs = append(addrs, a); return nil }); err != nil {
+					if err := ip.EachBlock(func(a uint64, _ int, _ bool) error {
+						addrs = append(addrs, a)
+						return nil
+					}); err != nil {
 						t.Fatal(err)
 					}
 				case strings.HasPrefix(what, "+"): // master too
@@ -138,7 +141,8 @@ func TestBeginningLost(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		at := map[string]uint64{"master": f.Super.Master.Addr, "root": f.Super.Root.Addr, "rindex": sysfile(t, f, "rindex").Num.Addr}
+		at := map[string]uint64{"master": f.Super.Master.Addr, "root": f.Super.Root.Addr,
+			"rindex": sysfile(t, f, "rindex").Num.Addr}
 		lost := []uint64{f.Geometry().SBBlock(), f.Geometry().SBBlock() + 1}
 		for _, name := range strings.Fields(more) {
 			lost = append(lost, at[name])

@@ -71,7 +71,8 @@ func TestOneRecord(t *testing.T) {
 				}
 			})
 			res, lines := check(t, d, true)
-			if again, more := check(t, d, false); res.Problems == 0 || again.Problems != 0 || !strings.HasPrefix(hit, "one-of-many-") {
+			if again, more := check(t, d, false); res.Problems == 0 || again.Problems != 0 ||
+				!strings.HasPrefix(hit, "one-of-many-") {
 				t.Errorf("%+v, then %+v\n%s\n%s", res, again, lines, more)
 			}
 			f.Drop()

@@ -144,7 +144,8 @@ func (c *checker) checkDeviceSize() error {
 // entry. It rejects a copy in a journal, whose fields refer to another location.
 func (c *checker) header(b []byte, a uint64) (ondisk.Rindex, bool) {
 	var h ondisk.Rgrp
-	if ondisk.CheckMeta(b, ondisk.TypeRG) != nil || h.Decode(b) != nil || !ondisk.RgrpCRCOK(b) || h.Data0 <= a || h.Data0-a > 1<<20 {
+	if ondisk.CheckMeta(b, ondisk.TypeRG) != nil || h.Decode(b) != nil || !ondisk.RgrpCRCOK(b) || h.Data0 <= a ||
+		h.Data0-a > 1<<20 {
 		return ondisk.Rindex{}, false
 	}
 	r := ondisk.Rindex{Addr: a, Length: uint32(h.Data0 - a), Data0: h.Data0, Data: h.Data, Bitbytes: h.Bitbytes}

@@ -218,7 +218,8 @@ func (j *Journal) Replay(h Head, apply func(addr uint64, data []byte) error) (St
 				ondisk.Unescape(d)
 			}
 			if ld.LDType == ondisk.LDMetadata && be.Uint32(d) != ondisk.Magic {
-				return fmt.Errorf("%w: journal block %d for block %d: %w", ErrBroken, j.next(h.Tail, at), e.Block, ondisk.ErrMagic)
+				return fmt.Errorf("%w: journal block %d for block %d: %w", ErrBroken, j.next(h.Tail, at), e.Block,
+					ondisk.ErrMagic)
 			}
 			if e.Block <= g.SBBlock() || e.Block >= j.f.Blocks() {
 				return fmt.Errorf("%w: journal block %d refers to invalid block %d", ErrBroken, j.next(h.Tail, at), e.Block)
@@ -599,7 +600,8 @@ func (j *Journal) writeLog(dev Device, at, room uint32, cs []fs.Change) (uint32,
 		for len(part.list) > 0 {
 			k := min(per, len(part.list))
 			b := make([]byte, g.BlockSize)
-			ld := ondisk.LogDescriptor{MetaHeader: ondisk.Meta(ondisk.TypeLD), LDType: part.typ, Length: uint32(k + 1), Data1: uint32(k)}
+			ld := ondisk.LogDescriptor{MetaHeader: ondisk.Meta(ondisk.TypeLD), LDType: part.typ, Length: uint32(k + 1),
+				Data1: uint32(k)}
 			if err := ld.Encode(b); err != nil {
 				return at, err
 			}

@@ -318,7 +318,8 @@ func TestDamagedJournal(t *testing.T) {
 			rt.Fatal(err)
 		}
 		_, _, err = journal.Recover(d, f, 0)
-		if err != nil && !errors.Is(err, journal.ErrBroken) && !errors.Is(err, journal.ErrNoHead) && !errors.Is(err, fs.ErrCorrupt) {
+		if err != nil && !errors.Is(err, journal.ErrBroken) && !errors.Is(err, journal.ErrNoHead) &&
+			!errors.Is(err, fs.ErrCorrupt) {
 			rt.Fatal(err)
 		}
 	})

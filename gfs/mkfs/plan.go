@@ -72,7 +72,8 @@ func CheckLocking(proto, table string) error {
 		return nil
 	case "lock_dlm":
 	case "lock_gulm":
-		return refuse("lock_gulm has not been available in any kernel since 2008: use -p lock_dlm", "Invalid lock protocol: %s", proto)
+		return refuse("lock_gulm has not been available in any kernel since 2008: use -p lock_dlm",
+			"Invalid lock protocol: %s", proto)
 	default:
 		return refuse("use -p lock_dlm (shared) or -p lock_nolock (one node only)", "Invalid lock protocol: %s", proto)
 	}

@@ -73,7 +73,8 @@ func EachEAFrom(b []byte, off int, f func(e *EA) bool) error {
 			} else {
 				p := (end + 7) &^ 7
 				if p+8*int(e.NumPtrs) > rec || uint64(e.DataLen) > uint64(e.NumPtrs)*uint64(per) {
-					return fmt.Errorf("%w: %d pointers for %d bytes in a record of %d at offset %d", ErrEA, e.NumPtrs, e.DataLen, rec, off)
+					return fmt.Errorf("%w: %d pointers for %d bytes in a record of %d at offset %d", ErrEA, e.NumPtrs,
+						e.DataLen, rec, off)
 				}
 				for i := 0; i < int(e.NumPtrs); i++ {
 					e.Ptrs = append(e.Ptrs, be.Uint64(r[p+8*i:]))

@@ -131,7 +131,8 @@ func TestGeometryNumbers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g.DinodePtrs != 483 || g.InPtrs != 509 || g.StuffedMax() != 3864 || g.HashPtrs != 256 || g.Shift != 12 || g.SBBlock() != 16 {
+	if g.DinodePtrs != 483 || g.InPtrs != 509 || g.StuffedMax() != 3864 || g.HashPtrs != 256 || g.Shift != 12 ||
+		g.SBBlock() != 16 {
 		t.Errorf("%+v", g)
 	}
 	for size, h := range map[uint64]int{1: 1, 483 * 4096: 1, 483*4096 + 1: 2, 483 * 509 * 4096: 2, 483*509*4096 + 1: 3,

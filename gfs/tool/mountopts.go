@@ -93,7 +93,8 @@ func ParseMountArgs(text string, sloppy bool) (MountArgs, error) {
 			// Drop both options. The kernel (6.1, 6.12) inverts their meaning, so passing "barrier"
 			// would disable barriers. Barriers are enabled by default.
 			if k == "nobarrier" {
-				m.Notes = append(m.Notes, "option nobarrier is ignored: without barriers, a power failure can corrupt the filesystem")
+				m.Notes = append(m.Notes,
+					"option nobarrier is ignored: without barriers, a power failure can corrupt the filesystem")
 			}
 			continue
 		}

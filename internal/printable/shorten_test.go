@@ -12,7 +12,8 @@ func TestShorten(t *testing.T) {
 	t.Parallel()
 	for _, filler := range []string{"x", "€", "x y", "x\n"} {
 		got := printable.Shorten("volume " + strings.Repeat(filler, 500_000) + " not found")
-		if len(got) > 500 || !strings.HasPrefix(got, "volume ") || !strings.HasSuffix(got, " not found") || !utf8.ValidString(got) {
+		if len(got) > 500 || !strings.HasPrefix(got, "volume ") || !strings.HasSuffix(got, " not found") ||
+			!utf8.ValidString(got) {
 			t.Errorf("filler %q: got %.600q", filler, got)
 		}
 	}

@@ -33,7 +33,8 @@ func registration() *Message {
 // The encoding matches the standard in its header, tags, lengths and the zero padding of text.
 func TestBytes(t *testing.T) {
 	t.Parallel()
-	m := &Message{Function: DevAttrQry, Transaction: 0x0102, Attrs: []Attr{Str(NodeName, "iqn.a"), Ask(Delimiter), Num(NodeType, 1)}}
+	m := &Message{Function: DevAttrQry, Transaction: 0x0102, Attrs: []Attr{Str(NodeName, "iqn.a"), Ask(Delimiter),
+		Num(NodeType, 1)}}
 	want := "0001" + "0002" + "0024" + "8c00" + "0102" + "0000" +
 		"00000020" + "00000008" + "69716e2e61000000" + "0000000000000000" + "00000021" + "00000004" + "00000001"
 	if got := hex.EncodeToString(m.Append(nil)); got != want {
@@ -178,8 +179,8 @@ func TestTshark(t *testing.T) {
 	}
 	run("text2pcap", "-q", "-T", "40000,3205", hexes, pcap)
 
-	lines := strings.Split(strings.TrimSpace(run("tshark", "-n", "-r", pcap, "-Y", "isns", "-T", "fields", "-e", "isns.functionid",
-		"-e", "isns.transactionid", "-e", "isns.attr.tag")), "\n")
+	lines := strings.Split(strings.TrimSpace(run("tshark", "-n", "-r", pcap, "-Y", "isns", "-T", "fields", "-e",
+		"isns.functionid", "-e", "isns.transactionid", "-e", "isns.attr.tag")), "\n")
 	if len(lines) != len(all) {
 		t.Fatalf("tshark sees %d messages of %d:\n%s", len(lines), len(all), strings.Join(lines, "\n"))
 	}
@@ -206,7 +207,8 @@ func TestTshark(t *testing.T) {
 func FuzzRead(f *testing.F) {
 	f.Add(registration().Append(nil))
 	f.Add((&Message{Function: DevAttrQry, Response: true, Server: true, Status: Busy}).Append(nil))
-	f.Add((&Message{Function: SCN, Server: true, Attrs: []Attr{Str(NodeName, "a"), Time(Timestamp, 1), Num(NodeSCNs, 8)}}).Append(nil))
+	f.Add((&Message{Function: SCN, Server: true, Attrs: []Attr{Str(NodeName, "a"), Time(Timestamp, 1),
+		Num(NodeSCNs, 8)}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		for {

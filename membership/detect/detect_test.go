@@ -59,7 +59,8 @@ func TestOldLeasesExpireWithOldLeadersMajority(t *testing.T) {
 		{"nobody has said", nil, lead},
 		{"two of five", map[string]env.Boot{"a": died, "b": died}, lead},
 		{"a majority", map[string]env.Boot{"a": died.Add(-ms), "b": died, "c": died.Add(-ms)}, died},
-		{"one obeyed longer than the others", map[string]env.Boot{"a": died, "b": died.Add(300 * ms), "c": died}, died.Add(300 * ms)},
+		{"one obeyed longer than the others", map[string]env.Boot{"a": died, "b": died.Add(300 * ms), "c": died},
+			died.Add(300 * ms)},
 		{"which the rest makes good", map[string]env.Boot{"a": died, "b": died.Add(300 * ms), "c": died, "d": died}, died},
 		{"who does not vote does not count", map[string]env.Boot{"a": died, "x": died, "c": died}, lead},
 	} {

@@ -18,7 +18,8 @@ func TestNewBootIDIsNoRebootWhileOldOneRenews(t *testing.T) {
 	}{
 		{"its lease", 10 * time.Second, 0, 0, 10*time.Second + cfg.TTL + cfg.Margin},
 		{"a request that waits for its answer", 10 * time.Second, 11 * time.Second, 0, 11*time.Second + cfg.TTL + cfg.Margin},
-		{"the longer lease of a restart", 10 * time.Second, 0, 10 * time.Second, 20*time.Second + 500*time.Millisecond + cfg.Margin},
+		{"the longer lease of a restart", 10 * time.Second, 0, 10 * time.Second, 20*time.Second + 500*time.Millisecond +
+			cfg.Margin},
 	} {
 		tb := New(cfg)
 		tb.Lead(0)

@@ -54,7 +54,8 @@ func TestJudge(t *testing.T) {
 		{"one reaches it", 5, map[string]Reach{"n2": Answers}, over, long, Verdict{}},
 		{"two reach it: the leader is deaf", 5, map[string]Reach{"n4": Answers, "n2": Answers}, over, long, Verdict{Yield: "n2"}},
 		{"who has no vote cannot lead", 5, map[string]Reach{"n4": Answers, "n6": Answers}, over, long, Verdict{}},
-		{"and then it is evicted", 5, map[string]Reach{"n4": Answers, "n6": Answers}, over + cfg.TTL/2, long, Verdict{Evict: true}},
+		{"and then it is evicted", 5, map[string]Reach{"n4": Answers, "n6": Answers}, over + cfg.TTL/2, long,
+			Verdict{Evict: true}},
 		{"the next leader does not hear it either", 5, map[string]Reach{"n4": Answers, "n2": Answers}, over, cfg.TTL, Verdict{}},
 		{"and ends it", 5, map[string]Reach{"n4": Answers, "n2": Answers}, over + cfg.TTL, cfg.TTL, Verdict{Evict: true}},
 	} {

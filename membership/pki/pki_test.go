@@ -199,7 +199,8 @@ func TestToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := tok.Text()
-	if len(s) != 3+1+8+1+26+1+52 || strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" || !strings.HasPrefix(s, "bh1-") {
+	if len(s) != 3+1+8+1+26+1+52 || strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" ||
+		!strings.HasPrefix(s, "bh1-") {
 		t.Fatalf("text %q of %d", s, len(s))
 	}
 	for _, in := range []string{s, " \t" + s + "\r\n", strings.ToUpper(s)} {
@@ -319,7 +320,9 @@ func TestTLS(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			var noted []Reason
-			srv := n1.StrictServerTLS(now, Want{Role: Node}, tc.optional, func(r *RefusedError) { noted = append(noted, r.Reason) })
+			srv := n1.StrictServerTLS(now, Want{Role: Node}, tc.optional, func(r *RefusedError) {
+				noted = append(noted, r.Reason)
+			})
 			serr, cerr := handshake(t, srv, tc.cli)
 			if tc.ok != (serr == nil && cerr == nil) {
 				t.Fatalf("server %v, client %v", serr, cerr)

@@ -44,7 +44,8 @@ func known(t *testing.T) *machines.Cluster {
 		members.AddNode{Request: "a3", Now: now, Token: "t", Proof: sum, Node: nn("n3")},
 		members.Admit{Now: now, Node: "n2", From: 0, BootID: "boot-n2"},
 		members.Admit{Now: now, Node: "n3", From: 0, BootID: "boot-n3"},
-		members.Leave{Node: "n3", Incarnation: 1}, members.Leave{Node: "n3", Incarnation: 1, Done: true}, members.Remove{Node: "n3"},
+		members.Leave{Node: "n3", Incarnation: 1}, members.Leave{Node: "n3", Incarnation: 1, Done: true},
+		members.Remove{Node: "n3"},
 	}
 	for inc := uint64(1); inc < 3; inc++ {
 		cmds = append(cmds, members.Leave{Node: "n2", Incarnation: inc}, members.Leave{Node: "n2", Incarnation: inc, Done: true},
@@ -173,7 +174,8 @@ func TestRefusals(t *testing.T) {
 			"untrusted", []string{"not signed by the CA"}},
 		{"expired certificate", issue(t, a, pki.Node, "n2", now.Add(-2*pki.LeafLifetime)), ALPNRaft, hello(nil),
 			"expired", []string{"n2 expired"}},
-		{"administrator's certificate", issue(t, a, pki.Admin, "n2", now), ALPNRaft, hello(nil), "wrong-role", []string{"admin n2"}},
+		{"administrator's certificate", issue(t, a, pki.Admin, "n2", now), ALPNRaft, hello(nil), "wrong-role",
+			[]string{"admin n2"}},
 		{"hello of another cluster", n2, ALPNRaft, hello(func(h *Hello) { h.Cluster = uuidB }), "other-cluster",
 			[]string{uuidA, uuidB}},
 		{"hello of another node", n2, ALPNRaft, hello(func(h *Hello) { h.Node = "n1" }), "wrong-name",
@@ -202,7 +204,8 @@ func TestRefusals(t *testing.T) {
 			s := serve(t, issue(t, a, pki.Node, "n1", now), known(t))
 			h, rerr := rawClient(t, s.Addr().String(), tc.files, tc.alpn, tc.send)
 			if tc.why == "" {
-				if rerr != nil || h.Node != "n1" || h.Cluster != uuidA || h.BootID != "boot-n1" || h.Incarnation != 1 || h.Index == 0 {
+				if rerr != nil || h.Node != "n1" || h.Cluster != uuidA || h.BootID != "boot-n1" || h.Incarnation != 1 ||
+					h.Index == 0 {
 					t.Fatalf("%+v, %v", h, rerr)
 				}
 				if n := s.count(t, "blockhouse_stream_accepted_total", nil); n != 1 {
@@ -286,7 +289,8 @@ func TestDial(t *testing.T) {
 		if !errors.As(err, &r) || r.Reason != tc.why || r.Remote != (tc.by == "there") {
 			t.Errorf("%s: %v", tc.name, err)
 		}
-		if n := tc.cli.count(t, "blockhouse_stream_refused_total", map[string]string{"reason": string(tc.why), "by": tc.by}); n != 1 {
+		if n := tc.cli.count(t, "blockhouse_stream_refused_total", map[string]string{"reason": string(tc.why),
+			"by": tc.by}); n != 1 {
 			t.Errorf("%s: counted %v", tc.name, n)
 		}
 		if l := tc.cli.logs.FilterMessage("cluster stream refused").All(); len(l) != 1 || l[0].ContextMap()["by"] != tc.by {

@@ -17,7 +17,9 @@ import (
 // have a quorum and must keep working.
 func TestFailedTransfersLeaveAWorkingLeader(t *testing.T) {
 	for name, offer := range map[string]func(ctx context.Context, l *testNode, to string) error{
-		"to one who is known to be away": func(ctx context.Context, l *testNode, to string) error { return l.LeadershipTransfer(ctx, to) },
+		"to one who is known to be away": func(ctx context.Context, l *testNode, to string) error {
+			return l.LeadershipTransfer(ctx, to)
+		},
 		"to one who has just gone": func(ctx context.Context, l *testNode, to string) error {
 			l.trans.beginTransfer()
 			s, _ := l.Configuration().Find(to)

@@ -350,7 +350,8 @@ func TestCallersBeforeMembersAreKnown(t *testing.T) {
 	}
 	m.cluster = empty
 	c := callersCall{files: callersKeys(t, ca, pki.Node, "n2"), inc: 1}
-	if _, err := m.authorizeRequest(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil), api.ForItself); err != nil {
+	if _, err := m.authorizeRequest(c.request(api.Route{Method: "POST", Path: addrbook.PathWhere}, nil),
+		api.ForItself); err != nil {
 		t.Errorf("to say where it is: %v", err)
 	}
 	_, err = m.authorizeRequest(c.request(api.Route{Method: "POST", Path: api.PathVolumes}, nil), api.ForOperators)

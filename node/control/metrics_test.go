@@ -97,7 +97,8 @@ func TestStorageMetrics(t *testing.T) {
 	r.AddTo(&h)
 	io := api.IOStats{Commands: 9, InProgress: 2, Reads: 4, ReadBytes: 4096,
 		Errors: map[string]uint64{"medium_error": 3}, Latency: map[string]latency.Histogram{"read": h}}
-	s := api.NodeStats{Logins: 5, Refused: 3, AuthFailures: 2, LUNs: []api.LUNStats{{Target: "iqn.x:t", LUN: 7, Volume: "v", IOStats: io}}}
+	s := api.NodeStats{Logins: 5, Refused: 3, AuthFailures: 2,
+		LUNs: []api.LUNStats{{Target: "iqn.x:t", LUN: 7, Volume: "v", IOStats: io}}}
 	for i := range 2 * maxSessionSeries {
 		s.Sessions = append(s.Sessions, api.Session{Target: "iqn.x:t", Initiator: fmt.Sprintf("iqn.y:%d", i), ISID: "a", IO: &io})
 	}
@@ -163,7 +164,8 @@ func TestStorageMetrics(t *testing.T) {
 			continue
 		}
 		hi := m.GetHistogram()
-		if hi.GetSampleCount() != 4 || hi.GetBucket()[0].GetUpperBound() != 16e-6 || hi.GetBucket()[0].GetCumulativeCount() != 1 ||
+		if hi.GetSampleCount() != 4 || hi.GetBucket()[0].GetUpperBound() != 16e-6 ||
+			hi.GetBucket()[0].GetCumulativeCount() != 1 ||
 			hi.GetBucket()[1].GetCumulativeCount() != 2 || hi.GetBucket()[len(hi.GetBucket())-1].GetCumulativeCount() != 3 {
 			t.Errorf("%v", hi)
 		}

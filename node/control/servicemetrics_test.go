@@ -26,7 +26,8 @@ func TestServiceMetrics(t *testing.T) {
 		"is disabled":     {service.Service{Disabled: true}, 2, [3]float64{0, 0, 0}},
 	} {
 		families := gather(t, serviceMetrics{func() serviceView {
-			return serviceView{services: map[string]*service.Service{"db": &c.s}, node: "n1", incarnation: c.incarnation, now: now}
+			return serviceView{services: map[string]*service.Service{"db": &c.s}, node: "n1",
+				incarnation: c.incarnation, now: now}
 		}})
 		var got [3]float64
 		for i, metric := range []string{"enabled", "running", "recent_failures"} {

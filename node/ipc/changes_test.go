@@ -126,7 +126,8 @@ func TestReportsOfBothReleases(t *testing.T) {
 	go func() { _ = now.Run(func(r Report) { reports <- r }, func(Request) {}) }()
 	t.Cleanup(func() { _ = now.Close() })
 	s.Changed()
-	if got := <-reports; len(got.Volumes) != 1 || got.Sessions[0].TSIH != 3 || detail(got.Detail).Volumes != nil || detail(got.Detail).Applied != 7 {
+	if got := <-reports; len(got.Volumes) != 1 || got.Sessions[0].TSIH != 3 || detail(got.Detail).Volumes != nil ||
+		detail(got.Detail).Applied != 7 {
 		t.Errorf("%+v", got)
 	}
 	r.mu.Lock()
@@ -138,7 +139,8 @@ func TestReportsOfBothReleases(t *testing.T) {
 	for end := time.Now().Add(time.Minute); len(got.Volumes) == 1 && time.Now().Before(end); {
 		got = <-reports
 	}
-	if len(got.Volumes) != 2 || len(got.VolumeChanges.Other) != 1 || len(got.SessionChanges.Other) != 0 || len(got.Sessions) != 1 {
+	if len(got.Volumes) != 2 || len(got.VolumeChanges.Other) != 1 || len(got.SessionChanges.Other) != 0 ||
+		len(got.Sessions) != 1 {
 		t.Errorf("%+v", got)
 	}
 

@@ -337,7 +337,8 @@ func TestStateTravelsInParts(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		var sent, last State
 		for range rapid.IntRange(1, 6).Draw(rt, "states") {
-			s := State{Members: raw.Draw(rt, "members"), Storage: raw.Draw(rt, "storage"), Reservations: raw.Draw(rt, "reservations"), Lockspaces: raw.Draw(rt, "lockspaces"),
+			s := State{Members: raw.Draw(rt, "members"), Storage: raw.Draw(rt, "storage"),
+				Reservations: raw.Draw(rt, "reservations"), Lockspaces: raw.Draw(rt, "lockspaces"),
 				Volumes: rapid.MapOfN(rapid.SampledFrom([]string{"a", "b", "c"}), raw, 0, 3).Draw(rt, "volumes"),
 				Targets: rapid.MapOfN(rapid.SampledFrom([]string{"a", "b", "c"}), raw, 0, 3).Draw(rt, "targets"),
 				Nouns:   rapid.MapOfN(rapid.SampledFrom([]string{"a", "b", "c"}), raw, 0, 3).Draw(rt, "nouns")}
@@ -371,7 +372,8 @@ func TestStateTravelsInParts(t *testing.T) {
 
 // stateOf returns a state of sub-machine 3 at the given index, with one target for each name.
 func stateOf(index uint64, targets ...string) State {
-	s := State{Stamp: Stamp{Index: index}, Storage: json.RawMessage(`{"generation":1,"targets":null}`), Targets: map[string]json.RawMessage{}}
+	s := State{Stamp: Stamp{Index: index}, Storage: json.RawMessage(`{"generation":1,"targets":null}`),
+		Targets: map[string]json.RawMessage{}}
 	for _, t := range targets {
 		s.Targets[t] = json.RawMessage(`{"iqn":"` + t + `"}`)
 	}

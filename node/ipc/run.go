@@ -11,7 +11,8 @@ import (
 // Run is the common main function of a worker process. It acquires the node's lock file for this
 // kind of worker, listens, and serves control processes until ctx is done or work returns. The
 // function work is the worker's own loop, and uses the Server to send requests.
-func Run(ctx context.Context, runDir string, k Kind, h Handler, work func(context.Context, *Server) error, log *zap.Logger) error {
+func Run(ctx context.Context, runDir string, k Kind, h Handler,
+	work func(context.Context, *Server) error, log *zap.Logger) error {
 	inc := uuid.NewString()
 	lock, err := LockProcess(runDir, string(k), inc)
 	if err != nil {

@@ -135,7 +135,8 @@ func (s *Server) Serve(ctx context.Context) {
 			switch {
 			case ctx.Err() != nil:
 			case control != 0:
-				s.log.Info("connection to the control process closed", zap.String("worker", string(s.hello.Kind)), zap.Uint64("control", control), zap.Error(err))
+				s.log.Info("connection to the control process closed", zap.String("worker", string(s.hello.Kind)),
+					zap.Uint64("control", control), zap.Error(err))
 			case !errors.Is(err, io.EOF): // EOF is normal after a one-time query
 				s.log.Info("worker socket connection closed", zap.Error(err))
 			}
@@ -251,7 +252,8 @@ func (s *Server) handleFrame(me uint64, t Type, body func(any) error, last *Stat
 			return err
 		}
 		if st.Number != 0 && st.Number != last.Number+1 {
-			return fmt.Errorf("received state update %d after update %d: the updates in between are missing", st.Number, last.Number)
+			return fmt.Errorf("received state update %d after update %d: the updates in between are missing", st.Number,
+				last.Number)
 		}
 		if err := s.mu.guard.State(st.Stamp); err != nil {
 			s.mu.refusals++

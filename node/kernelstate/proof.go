@@ -142,7 +142,8 @@ func leftoverDisks(root string, _ map[string]bool) ([]string, error) {
 			mpath := strings.HasPrefix(string(uuid), "mpath-")
 			for _, s := range slaves {
 				if ours[s.Name()] {
-					out = append(out, "device-mapper device /dev/"+e.Name()+" uses the Blockhouse LUN /dev/"+s.Name()+": remove it with multipath -f")
+					out = append(out, "device-mapper device /dev/"+e.Name()+" uses the Blockhouse LUN /dev/"+s.Name()+
+						": remove it with multipath -f")
 					mpath = false
 				}
 			}

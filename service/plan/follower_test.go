@@ -25,7 +25,8 @@ func TestAnEditDoesNotStopAFollowerPermanently(t *testing.T) {
 			t.Fatal(err)
 		}
 		install()
-		if _, err := m.Apply(2, &service.Define{Request: "edit", Spec: one("db", edit).Spec, Version: 1, Live: true}); err != nil {
+		if _, err := m.Apply(2, &service.Define{Request: "edit", Spec: one("db", edit).Spec, Version: 1,
+			Live: true}); err != nil {
 			continue
 		}
 		c.Services = m.State()

@@ -142,17 +142,18 @@ func TestNext(t *testing.T) {
 		{"the same, and one node", nodes("n1", "-n2"), []*service.Service{one("a", on("n1"), address("192.0.2.1")),
 			one("b", address("192.0.2.1/24"))}, "",
 			"| b: n1 already uses the address 192.0.2.1 for service a; n2 is down"},
-		{"restarted in standby, and nobody else is there", nodes("n1", "-n2"), []*service.Service{one("a", last("n1"), to("n1"))}, "n1",
-			"start a on n1 | a: it is about to start on n1"},
-		{"restarted in standby, and another node is there", nodes("n1", "n2"), []*service.Service{one("a", last("n1"), to("n1"))}, "n1",
-			"start a on n2 | a: it is about to start on n2"},
+		{"restarted in standby, and nobody else is there", nodes("n1", "-n2"),
+			[]*service.Service{one("a", last("n1"), to("n1"))}, "n1", "start a on n1 | a: it is about to start on n1"},
+		{"restarted in standby, and another node is there", nodes("n1", "n2"),
+			[]*service.Service{one("a", last("n1"), to("n1"))}, "n1", "start a on n2 | a: it is about to start on n2"},
 		{"on its way when the last node went into standby", nodes("n1", "n2"), []*service.Service{one("a", last("n1"), to("n2"))},
 			"n1 n2", "start a on n2 | a: it is about to start on n2"},
 		{"the same, and that node is lost", nodes("n1", "-n2"), []*service.Service{one("a", last("n1"), to("n2"))},
 			"n1 n2", "start a on n1 | a: it is about to start on n1"},
 		{"started when all are in standby", nodes("n1"), []*service.Service{one("a", last("n1"))}, "n1",
 			"| a: n1 is in standby"},
-		{"nobody owns it any more", nodes("-n1", "n2"), []*service.Service{one("a")}, "", "start a on n2 | a: it is about to start on n2"},
+		{"nobody owns it any more", nodes("-n1", "n2"), []*service.Service{one("a")}, "",
+			"start a on n2 | a: it is about to start on n2"},
 		{"the same, frozen", nodes("-n1", "n2"), []*service.Service{one("a", frozen)}, "", "| a: it is frozen"},
 		{"frozen where it runs", three, []*service.Service{one("a", on("n1", phase(service.Failed)), frozen, disabled)}, "", "|"},
 		{"a restricted domain is off", nodes("-n1", "-n2", "n3"), []*service.Service{one("a", database(false))}, "",
@@ -232,7 +233,8 @@ func TestNext(t *testing.T) {
 			"start a on n3 | a: it is about to start on n3 | b: a must be running first"},
 		{"anti-colocation binds both services", nodes("n1"), []*service.Service{one("a"), one("b", on("n1"), apartFrom("a"))}, "",
 			"| a: n1 runs service b, which must be on a different node"},
-		{"a new anti-colocation moves one of them", three, []*service.Service{one("a", on("n1")), one("b", on("n1"), apartFrom("a"))}, "",
+		{"a new anti-colocation moves one of them", three,
+			[]*service.Service{one("a", on("n1")), one("b", on("n1"), apartFrom("a"))}, "",
 			"stop a on n1: it must not run on the same node as b -> n2 |"},
 		{"a new colocation moves the follower", three, []*service.Service{one("a", on("n3")), one("b", on("n1"), with("a"))}, "",
 			"stop b on n1: it must run on the same node as a -> n3 |"},
@@ -262,7 +264,8 @@ func TestNext(t *testing.T) {
 			"stop a on n1: n1 is in standby, so the service is moving to n2 -> n2 |"},
 		{"standby, and nobody else", nodes("n1", "-n2"), []*service.Service{one("a", on("n1"))}, "n1",
 			"| a: n1 is in standby, and no other node can run the service: n2 is down"},
-		{"disabled", three, []*service.Service{one("a", on("n1"), disabled)}, "", "stop a on n1: it is disabled | a: it is being disabled"},
+		{"disabled", three, []*service.Service{one("a", on("n1"), disabled)}, "",
+			"stop a on n1: it is disabled | a: it is being disabled"},
 		{"moved", three, []*service.Service{one("a", on("n1"), to("n3"))}, "", "stop a on n1: it is moving to n3 -> n3 |"},
 		{"moved to where it cannot run", nodes("n1", "-n2"), []*service.Service{one("a", on("n1"), to("n2"))}, "",
 			"| a: it cannot move to n2 as requested: n2 is down"},
@@ -339,14 +342,16 @@ func TestNextCommandOfAWait(t *testing.T) {
 	}{
 		{nodes("-n1"), one("a", on("n1")), false, Wait{For: ForFence, Next: "clusteradm fence list"}},
 		{nodes("-n1"), one("a", on("n1", fenced)), false, Wait{For: ForFence}},
-		{nodes("-n1"), one("a", on("n1", fenced), mounts("/dev/sdb")), false, Wait{For: ForPerson, Next: "clusteradm fence_manual n1"}},
+		{nodes("-n1"), one("a", on("n1", fenced), mounts("/dev/sdb")), false,
+			Wait{For: ForPerson, Next: "clusteradm fence_manual n1"}},
 		{nodes("-n1"), one("a", on("n1", phase(service.Stuck))), false, Wait{For: ForPerson, Next: "clusteradm fence_manual n1"}},
 		{weak, one("a", on("n1", phase(service.Stuck))), false, Wait{For: ForPerson, Next: "clusteradm service show a"}},
 		{nodes("n1"), one("a", disabled), false, Wait{For: ForStart, Next: "clusteradm service start a"}},
 		{nodes("n1"), one("a", frozen), false, Wait{For: ForThaw, Next: "clusteradm service freeze --off a"}},
 		{nodes("n1"), one("a", after("b")), false, Wait{For: ForOther, Next: "clusteradm service show b"}},
 		{nodes("-n1"), one("a"), false, Wait{For: ForNode, Next: "clusteradm node list"}},
-		{nodes("n1"), one("a", fails("n1", service.Starting, 0, false)), false, Wait{For: ForNode, Next: "clusteradm service start a"}},
+		{nodes("n1"), one("a", fails("n1", service.Starting, 0, false)), false,
+			Wait{For: ForNode, Next: "clusteradm service start a"}},
 		{nodes("n1"), one("a"), true, Wait{For: ForNode, Next: "clusteradm node standby --off n1"}},
 		{nodes("n1"), one("a"), false, Wait{For: ForNothing}},
 	} {
@@ -449,9 +454,11 @@ func TestAnyBetterNodeThatWasAway(t *testing.T) {
 	t.Parallel()
 	s := one("a", database(true), on("n1"), to("n3"))
 	s.Asked, s.Domain.Nodes["n3"] = true, 3
-	c := Cluster{Nodes: nodes("n1", "n2", "n3"), Services: &service.State{Services: map[string]*service.Service{"a": s}}, Now: now}
+	c := Cluster{Nodes: nodes("n1", "n2", "n3"),
+		Services: &service.State{Services: map[string]*service.Service{"a": s}}, Now: now}
 	c.Services, _ = Settled(c)
-	for what, want := range map[string]string{"n1 up": "n3", "n2 down, n2 up": "n2", "n1 standby, n1 up": "n1", "n2 standby": "n3"} {
+	for what, want := range map[string]string{"n1 up": "n3", "n2 down, n2 up": "n2", "n1 standby, n1 up": "n1",
+		"n2 standby": "n3"} {
 		then, err := If(c, what)
 		if err != nil {
 			t.Fatal(err)

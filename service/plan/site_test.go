@@ -40,9 +40,11 @@ func TestAStuckServiceGetsNoVitalNodeFenced(t *testing.T) {
 		fenced  []string
 		why     string
 	}{
-		"all is well":           {threeVoters(nodes("n1", "n2", "n3"), "n1 n2", stuck("a", "n1")), []string{"n1"}, "is being fenced"},
+		"all is well": {threeVoters(nodes("n1", "n2", "n3"), "n1 n2", stuck("a", "n1")), []string{"n1"},
+			"is being fenced"},
 		"another voter is down": {threeVoters(nodes("n1", "n2", "-n3"), "n1 n2", stuck("a", "n1")), nil, "would lose its quorum"},
-		"the last replica":      {threeVoters(nodes("n1", "n2", "n3"), "n1", stuck("a", "n1")), nil, "last in-sync replica of volume db"},
+		"the last replica": {threeVoters(nodes("n1", "n2", "n3"), "n1", stuck("a", "n1")), nil,
+			"last in-sync replica of volume db"},
 		"two nodes are stuck": {threeVoters(nodes("n1", "n2", "n3"), "n3", stuck("0", "n2"), stuck("a", "n1")),
 			[]string{"n2"}, "would lose its quorum"},
 		"a voter shuts down":     {reboot, nil, "would lose its quorum"},

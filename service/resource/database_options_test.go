@@ -11,7 +11,8 @@ import (
 func TestDatabaseOptionsArriveWhole(t *testing.T) {
 	t.Parallel()
 	got := mariadb.options(placed{Resource: &service.Resource{Params: map[string]string{"datadir": "/d", "user": "u",
-		"binlog-do-db": "shop\ncrm\n", "sql_mode": "\n", "skip-networking": "", "init-connect": "a,b\nc", "plugin-load": "\nx\n"}}})
+		"binlog-do-db": "shop\ncrm\n", "sql_mode": "\n", "skip-networking": "", "init-connect": "a,b\nc",
+		"plugin-load": "\nx\n"}}})
 	want := []string{"--binlog-do-db=shop", "--binlog-do-db=crm", "--init-connect=a,b\nc", "--plugin-load=", "--plugin-load=x",
 		"--skip-networking", "--sql_mode="}
 	if !slices.Equal(got, want) {
@@ -51,7 +52,8 @@ func TestUnsafeDatabaseOptions(t *testing.T) {
 		name, value, _ := strings.Cut(c.option, "=")
 		params[name] = value
 		s := spec(service.Resource{Type: "fs", Name: "data", Params: map[string]string{"directory": "/srv/db"}},
-			service.Resource{Type: "ocf:heartbeat:Filesystem", Name: "logs", Params: map[string]string{"directory": "/srv/logs/"}},
+			service.Resource{Type: "ocf:heartbeat:Filesystem", Name: "logs",
+				Params: map[string]string{"directory": "/srv/logs/"}},
 			service.Resource{Type: "mariadb", Name: "sql", Params: params})
 		if got := strings.Join(Warnings(s), "\n"); (got == "") != (c.warning == "") || !strings.Contains(got, c.warning) {
 			t.Errorf("%q: warnings %q, want %q", c.option, got, c.warning)

@@ -47,9 +47,10 @@ func serves(t *testing.T, x database, programs string) {
 	if err := os.Chmod(s.dir, 0o755); err != nil { // The server runs as another user.
 		t.Fatal(err)
 	}
-	s.params = map[string]string{"datadir": filepath.Join(s.dir, "data", "mysql"), "socket": filepath.Join(s.dir, "run", "s.sock"),
-		"skip-networking": "", "config": filepath.Join(s.dir, "own.cnf"), "innodb-buffer-pool-size": "16M",
-		"loose-innodb-log-file-size": "8M", "performance-schema": "OFF", "report-password": ` a"b'c\n#d `}
+	s.params = map[string]string{"datadir": filepath.Join(s.dir, "data", "mysql"),
+		"socket": filepath.Join(s.dir, "run", "s.sock"), "skip-networking": "",
+		"config": filepath.Join(s.dir, "own.cnf"), "innodb-buffer-pool-size": "16M", "loose-innodb-log-file-size": "8M",
+		"performance-schema": "OFF", "report-password": ` a"b'c\n#d `}
 	s.spec = spec(service.Resource{Type: strings.ToLower(x.name), Name: "sql", Params: s.params})
 	s.spec.Name = filepath.Base(s.dir) // The name of the service is also that of its log.
 	s.job = job{placed: placed{Resource: &s.spec.Resources[0]}, service: s.spec.Name, supervisor: s.rig}
@@ -222,7 +223,8 @@ func (s *realServer) quietCheck() {
 	s.expect("SHOW GLOBAL STATUS LIKE 'Aborted\\_c%s'", "Aborted_clients\t0\nAborted_connects\t0")
 	s.commits("new server")
 	s.expect("SHOW GLOBAL STATUS LIKE 'Aborted\\_c%s'", "Aborted_clients\t0\nAborted_connects\t0")
-	if events := s.sql("SHOW BINLOG EVENTS IN '" + strings.Fields(s.binlogStatus())[0] + "'"); strings.Contains(events, checkAccount) {
+	if events := s.sql("SHOW BINLOG EVENTS IN '" + strings.Fields(s.binlogStatus())[0] + "'"); strings.Contains(events,
+		checkAccount) {
 		s.t.Errorf("the check wrote to the binary log:\n%s", events)
 	}
 	s.sql("DROP DATABASE " + checkAccount)

@@ -48,13 +48,15 @@ func TestCorrectionsOfPaths(t *testing.T) {
 		{setting: redo + "=DIR/redo"},
 		{setting: redo + "=../link/redo", before: "ln -s LOCAL link", corrections: "--" + redo + "=./"},
 		{setting: redo + "=LOCAL", before: "touch data/ib_logfile0", corrections: "--" + redo + "=./"},
-		{setting: redo + "=LOCAL", before: "touch data/ibdata1 LOCAL/ib_logfile0", mounts: "DIR", refusalText: "move the files into"},
+		{setting: redo + "=LOCAL", before: "touch data/ibdata1 LOCAL/ib_logfile0", mounts: "DIR",
+			refusalText: "move the files into"},
 		{setting: redo + "=LOCAL", before: "touch data/ibdata1 LOCAL/ib_logfile0", warns: true},
 		{setting: redo + "=LOCAL", before: onNFS + "touch data/ibdata1 LOCAL/ib_logfile0", mounts: "DIR", warns: true},
 		{setting: "innodb-data-file-path=a:1G;LOCAL/b:1G", before: "touch data/a LOCAL/b", warns: true},
 		{setting: redo + "=LOCAL", before: "touch data/ibdata1", refusalText: "the node that last ran"},
 		{setting: redo + "=LOCAL", before: "touch data/ib_logfile0 LOCAL/ib_logfile0", mounts: "DIR", refusalText: "both"},
-		{setting: redo + "=LOCAL", before: "touch data/blockhouse-" + redo + " LOCAL/ib_logfile0", corrections: "--" + redo + "=./"},
+		{setting: redo + "=LOCAL", before: "touch data/blockhouse-" + redo + " LOCAL/ib_logfile0",
+			corrections: "--" + redo + "=./"},
 		{setting: "innodb-undo-directory=LOCAL", before: "touch data/ibdata1", corrections: "--innodb-undo-directory=./"},
 		{kind: mysql, setting: "innodb-undo-directory=LOCAL", before: "touch data/ibdata1", refusalText: "undo"},
 		{setting: "innodb-data-file-path=a:1G;LOCAL/b:1G", refusalText: "their new names"},
@@ -91,7 +93,8 @@ func TestCorrectionsOfPaths(t *testing.T) {
 			env: []string{"PATH=" + dir + "/bin:" + path}, mounts: strings.Fields(expand(c.mounts))}
 		fixes, err := l.corrections(t.Context(), settings{values: values})
 		got := strings.Join(argumentsOf(fixes), " ")
-		if got != c.corrections || (err == nil) != (c.refusalText == "") || err != nil && !strings.Contains(err.Error(), c.refusalText) {
+		if got != c.corrections || (err == nil) != (c.refusalText == "") ||
+			err != nil && !strings.Contains(err.Error(), c.refusalText) {
 			t.Errorf("%+v: got %q, %v", c, got, err)
 		}
 		if warns := slices.ContainsFunc(fixes, func(f correction) bool { return f.warning != "" }); warns != c.warns {
@@ -113,7 +116,8 @@ func TestTwoBinaryLogs(t *testing.T) {
 		{"rm bin.000007", "test ! -e data/bin.index", "bin.000007"},
 	} {
 		dir := t.TempDir()
-		if out, err := shell(t, dir, `mkdir data; echo old >bin.000007; echo "$PWD/bin.000007" >bin.index; `+c.before); err != nil {
+		if out, err := shell(t, dir, `mkdir data; echo old >bin.000007; echo "$PWD/bin.000007" >bin.index; `+
+			c.before); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		out, err := shell(t, dir, adoptBinlog, dir+"/data", dir+"/bin.index", "bin.index", dir+"/bin")

@@ -50,7 +50,8 @@ func TestAServerThatDoesNotStart(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "because the server's log is in /var/log")
 	r := newRig(t)
-	s := fake(t, r, `echo "$@" >$D/args; echo "1 [ERROR] Bind on TCP/IP port: Address already in use"; echo "1 [ERROR] Aborting"; exit 1`)
+	s := fake(t, r,
+		`echo "$@" >$D/args; echo "1 [ERROR] Bind on TCP/IP port: Address already in use"; echo "1 [ERROR] Aborting"; exit 1`)
 	f := r.Start(t.Context(), r, s)
 	if f == nil || f.Why != "the server exited with status 1: Bind on TCP/IP port: Address already in use" {
 		t.Errorf("%+v", f)
@@ -184,7 +185,8 @@ func TestShutdownOfAHungServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, supervisor: stubborn{}}
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}},
+		supervisor: stubborn{}}
 	if err := mariadb.quit(t.Context(), j, 50*time.Millisecond, quitTime, hungQuitTime); err == nil ||
 		!strings.Contains(err.Error(), "within 1m0s") {
 		t.Errorf("hung server: %v", err)
@@ -215,7 +217,8 @@ func TestServerWithoutAFreeConnection(t *testing.T) {
 			_ = c.Close()
 		}
 	}()
-	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}}, supervisor: stubborn{}}
+	j := job{placed: placed{Resource: &service.Resource{Name: "sql", Params: map[string]string{"socket": socket}}},
+		supervisor: stubborn{}}
 	if err := mariadb.probe(t.Context(), j, commitTime); err != nil || !mariadb.answers(t.Context(), j) {
 		t.Errorf("the server counts as failed: %v", err)
 	}

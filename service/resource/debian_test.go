@@ -99,7 +99,8 @@ func TestDebiansAgents(t *testing.T) {
 		t.Run(c.agent, func(t *testing.T) {
 			t.Parallel()
 			here := strings.NewReplacer("@W", filepath.Join(r.dir, c.agent), "@PG", pg[len(pg)-1])
-			res, err := r.Run(t.Context(), 2*time.Minute, []string{"PATH=" + path}, "sh", "-ec", here.Replace("mkdir -m 755 @W\n"+c.before))
+			res, err := r.Run(t.Context(), 2*time.Minute, []string{"PATH=" + path}, "sh", "-ec",
+				here.Replace("mkdir -m 755 @W\n"+c.before))
 			if err := outcome("prepare", res, err); err != nil {
 				t.Fatal(err)
 			}

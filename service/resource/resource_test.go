@@ -91,7 +91,8 @@ func newRig(t *testing.T, wrap ...string) *rig {
 	for n, body := range agents {
 		f := agent{"test", n}.file(r.Machine)
 		head := "#!/bin/sh\nS=" + dir +
-			"/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" + dir + "/asked\n"
+			"/$OCF_RESOURCE_INSTANCE\necho $OCF_RESOURCE_INSTANCE $1 $OCF_RESKEY_size $OCF_RESKEY_CRM_meta_timeout >>" +
+			dir + "/asked\n"
 		if err := errors.Join(os.MkdirAll(filepath.Dir(f), 0o755), writeScript(f, []byte(head+body+"\n"))); err != nil {
 			t.Fatal(err)
 		}
@@ -294,7 +295,8 @@ func TestConflictsWithOtherServices(t *testing.T) {
 		other := spec(c.theirs)
 		other.Name = "other"
 		f := m.Taken(spec(own, c.ours), []*service.Spec{other})
-		if c.want == "" && f != nil || c.want != "" && (f == nil || !strings.Contains(f.Why, "service other already uses "+c.want)) {
+		if c.want == "" && f != nil ||
+			c.want != "" && (f == nil || !strings.Contains(f.Why, "service other already uses "+c.want)) {
 			t.Errorf("%s beside %s: %+v, want %q", c.ours.Type, c.theirs.Type, f, c.want)
 		}
 	}
@@ -405,7 +407,8 @@ func TestVolumeIsAttachedAndDetached(t *testing.T) {
 	if f := r.Start(t.Context(), r, s); f != nil {
 		t.Fatal(f.Text())
 	}
-	if want := []Disk{{Volume: "log"}, {Volume: "db", Mount: "/srv/db", Options: "noatime", Mkfs: "ext4"}}; !slices.Equal(disks.on, want) {
+	if want := []Disk{{Volume: "log"}, {Volume: "db", Mount: "/srv/db", Options: "noatime",
+		Mkfs: "ext4"}}; !slices.Equal(disks.on, want) {
 		t.Errorf("attached: %+v", disks.on)
 	}
 	disks.stuck = errors.New("no path to the disk is up")

@@ -18,7 +18,8 @@ func TestCheckSecrets(t *testing.T) {
 		"mariadb datadir": false, "mysql sync_binlog": false, "mariadb innodb-page-size": false, "mariadb loose-log-bin": false,
 	} {
 		kind, key, _ := strings.Cut(param, " ")
-		err := CheckSecrets(spec(service.Resource{Type: kind, Name: "r", Params: map[string]string{key: "x"}, Secret: []string{key}}))
+		err := CheckSecrets(spec(service.Resource{Type: kind, Name: "r", Params: map[string]string{key: "x"},
+			Secret: []string{key}}))
 		if (err == nil) != allowed {
 			t.Errorf("%s: got %v", param, err)
 		}

@@ -30,7 +30,8 @@ esac`
 		writeScript(dir+"/systemctl", []byte(systemctl))); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"good": "<nil>", "boot.service": "starts at boot", "ngnix": "unit ngnix.service not found"} {
+	for name, want := range map[string]string{"good": "<nil>", "boot.service": "starts at boot",
+		"ngnix": "unit ngnix.service not found"} {
 		if err := m.Startable(t.Context(), unit(name), unit(name)); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -82,7 +82,8 @@ echo '<?xml version="1.0" encoding="ISO-8859-1"?><!DOCTYPE resource-agent SYSTEM
 		`has no parameter "staet"`:       {"staet", "x"},
 		`requires the parameter "state"`: {"port", "81"},
 	} {
-		if err := r.CheckAgents(t.Context(), spec(of("ocf:test:described", "a", params...))); !strings.Contains(fmt.Sprint(err), want) {
+		if err := r.CheckAgents(t.Context(),
+			spec(of("ocf:test:described", "a", params...))); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%v: %v", params, err)
 		}
 	}
@@ -112,7 +113,8 @@ func TestAProbeFindsWhatAlreadyRuns(t *testing.T) {
 
 func TestMountsOfTwoServicesAreNotNested(t *testing.T) {
 	t.Parallel()
-	outer, inner := spec(of("fs", "fs", "volume", "a", "directory", "/srv")), spec(of("fs", "fs", "volume", "b", "directory", "/srv/db"))
+	outer, inner := spec(of("fs", "fs", "volume", "a", "directory", "/srv")),
+		spec(of("fs", "fs", "volume", "b", "directory", "/srv/db"))
 	outer.Name = "outer"
 	if CheckNesting(outer, inner) == nil || CheckNesting(inner, outer) == nil {
 		t.Error("nested mounts are accepted")

@@ -133,7 +133,8 @@ func TestCircularDependencies(t *testing.T) {
 		return fmt.Sprintf("<service name=%q depend=%q><ip address=\"192.0.2.1\"/></service>\n", name, on)
 	}
 	file := `<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>` + "\n" +
-		one("a", "service:b") + one("b", "service:a") + one("c", "service:a") + one("d", "service:d") + one("e", "") + `</rm></cluster>`
+		one("a", "service:b") + one("b", "service:a") + one("c", "service:a") + one("d", "service:d") + one("e", "") +
+		`</rm></cluster>`
 	for _, lenient := range []bool{false, true} {
 		list, notes := Read(parse(t, "x", []byte(file)), lenient)
 		lines := 0

@@ -13,7 +13,8 @@ import (
 
 func withServices(t *testing.T, rm string) *clusterconf.Config {
 	t.Helper()
-	return parse(t, "x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>`+rm+`</rm></cluster>`))
+	return parse(t,
+		"x", []byte(`<cluster name="c" config_version="1"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes><rm>`+rm+`</rm></cluster>`))
 }
 
 func TestSettingsAreImportedOrReported(t *testing.T) {
@@ -33,7 +34,8 @@ func TestSettingsAreImportedOrReported(t *testing.T) {
 		s.Recovery != service.Relocate || s.Resources[0].Params["device"] != "//nas/data" {
 		t.Errorf("got %+v", s)
 	}
-	for _, want := range []string{"hardrecovery=1", "no_unmount=1", "depth=*", "timeout=2d", "timeout=5", "needs a name with ASCII"} {
+	for _, want := range []string{"hardrecovery=1", "no_unmount=1", "depth=*", "timeout=2d", "timeout=5",
+		"needs a name with ASCII"} {
 		if !strings.Contains(fmt.Sprint(notes), want) {
 			t.Errorf("no note has %q: %v", want, notes)
 		}
@@ -48,10 +50,12 @@ func TestReadingGrowsLinearly(t *testing.T) {
 		for i := range n {
 			fmt.Fprintf(&domains, `<failoverdomain name="d%d"/>`, i)
 			fmt.Fprintf(&resources, `<script name="r%d" file="/opt/s"/>`, i)
-			fmt.Fprintf(&services, `<service name="s%d" domain="d%[1]d" depend="service:s%d"><script ref="r%[1]d"/></service>`, i, i+1)
+			fmt.Fprintf(&services,
+				`<service name="s%d" domain="d%[1]d" depend="service:s%d"><script ref="r%[1]d"/></service>`, i, i+1)
 		}
-		c := withServices(t, fmt.Sprintf(`<failoverdomains>%s</failoverdomains><resources>%s</resources>%s<service name="s%d"><script ref="r0"/></service>`,
-			&domains, &resources, &services, n))
+		c := withServices(t,
+			fmt.Sprintf(`<failoverdomains>%s</failoverdomains><resources>%s</resources>%s<service name="s%d"><script ref="r0"/></service>`,
+				&domains, &resources, &services, n))
 		return testproc.Cost(t, func() {
 			if list, _ := Read(c, false); len(list) != n+1 || list[n].Spec.Name != "s0" {
 				t.Fatalf("%d of %d services were read", len(list), n+1)

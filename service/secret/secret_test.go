@@ -65,7 +65,8 @@ func TestSealAndOpen(t *testing.T) {
 	same, _ := Seal(spec, &open, other)
 	changed, _ := Seal(example("first secret", "new"), &open, key)
 	if !service.SameSecrets(&same, &sealed) || service.SameSecrets(&changed, &sealed) {
-		t.Errorf("the ID was %s; it is %s for the same values and %s for others", sealed.Sealed.ID, same.Sealed.ID, changed.Sealed.ID)
+		t.Errorf("the ID was %s; it is %s for the same values and %s for others", sealed.Sealed.ID, same.Sealed.ID,
+			changed.Sealed.ID)
 	}
 }
 

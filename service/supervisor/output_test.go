@@ -34,7 +34,8 @@ func TestOutputOfADaemonGoesToTheJournal(t *testing.T) {
 	}
 	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
 		b, _ := os.ReadFile(log.Name())
-		if strings.HasPrefix(string(b), "service db: output: \"ready for clients\"\n") && strings.Contains(string(b), "were dropped") {
+		if strings.HasPrefix(string(b), "service db: output: \"ready for clients\"\n") &&
+			strings.Contains(string(b), "were dropped") {
 			break
 		}
 		if time.Now().After(end) {

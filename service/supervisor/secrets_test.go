@@ -25,7 +25,8 @@ func TestOutputHidesASecretAtEveryOffset(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				o := &output{journal: &journal{lines: make(chan string, 10)}, masker: masker, buf: make([]byte, 32<<10), finished: daemon}
+				o := &output{journal: &journal{lines: make(chan string, 10)}, masker: masker, buf: make([]byte, 32<<10),
+					finished: daemon}
 				dots := strings.Repeat(".", padding)
 				for _, chunk := range []string{dots + secret[:cut], secret[cut:] + dots + "\n"} {
 					_, writeErr := io.WriteString(w, chunk)

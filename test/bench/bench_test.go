@@ -34,8 +34,9 @@ func TestSmoke(t *testing.T) {
 	dir := t.TempDir()
 	out, js := filepath.Join(dir, "page.md"), filepath.Join(dir, "runs.json")
 	var log strings.Builder
-	err := run([]string{"-time", "300ms", "-warm", "10ms", "-reps", "1", "-size", "8", "-sessions=false", "-iscsi-perf=false", "-dir", dir,
-		"-rows", "^(randread 4k qd32|write 128k qd8)$", "-out", out, "-json", js}, []string{os.Args[0]}, &log)
+	err := run([]string{"-time", "300ms", "-warm", "10ms", "-reps", "1", "-size", "8", "-sessions=false",
+		"-iscsi-perf=false", "-dir", dir, "-rows", "^(randread 4k qd32|write 128k qd8)$", "-out", out, "-json", js},
+		[]string{os.Args[0]}, &log)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
@@ -84,7 +85,8 @@ func TestReport(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if page, err = splice(page+"why\n", "two\n"); err != nil || !strings.Contains(page, "two\n") || strings.Contains(page, "one") || !strings.HasSuffix(page, "why\n") {
+	if page, err = splice(page+"why\n", "two\n"); err != nil || !strings.Contains(page, "two\n") ||
+		strings.Contains(page, "one") || !strings.HasSuffix(page, "why\n") {
 		t.Errorf("%q, %v", page, err)
 	}
 	if _, err := splice("something else\n", "x"); err == nil {
@@ -114,12 +116,14 @@ func TestVolumes(t *testing.T) {
 	testproc.Need(t, "tgtd", "tgtadm", "fio")
 	bin := t.TempDir()
 	for _, p := range []string{"clusterd", "clusteradm"} {
-		if out, err := exec.Command("go", "build", "-o", bin, "github.com/blockhouse-san/blockhouse/cmd/"+p).CombinedOutput(); err != nil {
+		if out, err := exec.Command("go", "build", "-o", bin, "github.com/blockhouse-san/blockhouse/cmd/"+
+			p).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
 	var log strings.Builder
-	err := run([]string{"volumes", "-time", "200ms", "-warm", "10ms", "-reps", "1", "-size", "8", "-rows", "^randread 4k qd32$", "-programs", bin, "-dir", t.TempDir()}, nil, &log)
+	err := run([]string{"volumes", "-time", "200ms", "-warm", "10ms", "-reps", "1", "-size", "8", "-rows",
+		"^randread 4k qd32$", "-programs", bin, "-dir", t.TempDir()}, nil, &log)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}

@@ -28,8 +28,8 @@ func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 		n /= 6
 	}
 	const apart = 7919 // stride in blocks; prime, so that no offset repeats
-	args := []string{"bench", "-f", "raw", "-t", "none", "-c", strconv.Itoa(n), "-d", strconv.Itoa(s.Pattern.Depth), "-s", strconv.Itoa(s.Pattern.Size),
-		"-S", strconv.Itoa(apart * s.Pattern.Size)}
+	args := []string{"bench", "-f", "raw", "-t", "none", "-c", strconv.Itoa(n), "-d", strconv.Itoa(s.Pattern.Depth),
+		"-s", strconv.Itoa(s.Pattern.Size), "-S", strconv.Itoa(apart * s.Pattern.Size)}
 	if s.Pattern.Write {
 		args = append(args, "-w")
 	}
@@ -37,7 +37,8 @@ func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 	if err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, prog, append(args, fmt.Sprintf("iscsi://%s/%s/%d", c.t.Portal, c.t.IQN, c.t.LUN))...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, prog,
+		append(args, fmt.Sprintf("iscsi://%s/%s/%d", c.t.Portal, c.t.IQN, c.t.LUN))...).CombinedOutput()
 	m := qemuTook.FindSubmatch(out)
 	if err != nil || m == nil {
 		return fmt.Errorf("qemu-img on %s gave no figure: %w: %s", c.name, err, out)
@@ -51,6 +52,7 @@ func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 		return err
 	}
 	iops := float64(n) / secs
-	s.Samples = append(s.Samples, sample{IOPS: iops, MBs: iops * float64(s.Pattern.Size) / 1e6, CPU: float64((after - before).Microseconds()) / float64(n)})
+	s.Samples = append(s.Samples, sample{IOPS: iops, MBs: iops * float64(s.Pattern.Size) / 1e6,
+		CPU: float64((after - before).Microseconds()) / float64(n)})
 	return nil
 }

@@ -203,7 +203,8 @@ func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *re
 		}()
 		for i, s := range []string{srvOurs, srvIntegrity} {
 			if has(s) {
-				targets[s], procs[s] = load.Target{Portal: p.portal, IQN: []string{iqnPlain, iqnIntegrity}[i], LUN: 1, Size: o.size}, p
+				targets[s], procs[s] = load.Target{Portal: p.portal, IQN: []string{iqnPlain, iqnIntegrity}[i], LUN: 1,
+					Size: o.size}, p
 			}
 		}
 	}
@@ -227,7 +228,8 @@ func measure(ctx context.Context, o *options, self []string, w io.Writer) (_ *re
 }
 
 // measureRow runs one pattern on every server and in each variant, in rotation.
-func measureRow(ctx context.Context, o *options, rep *report, name string, p load.Pattern, targets map[string]load.Target, procs map[string]*proc, w io.Writer) (err error) {
+func measureRow(ctx context.Context, o *options, rep *report, name string, p load.Pattern,
+	targets map[string]load.Target, procs map[string]*proc, w io.Writer) (err error) {
 	type cell struct {
 		*series
 		client *load.Client
@@ -272,7 +274,9 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 					return err
 				}
 			}
-			r, err := c.client.Run(ctx, p, o.warm, o.time, func() { cpu0, e0 = cpuTime(c.pid) }, func() { cpu1, e1 = cpuTime(c.pid) })
+			r, err := c.client.Run(ctx, p, o.warm, o.time, func() {
+				cpu0, e0 = cpuTime(c.pid)
+			}, func() { cpu1, e1 = cpuTime(c.pid) })
 			if err := errors.Join(err, e0, e1, done()); err != nil {
 				return fmt.Errorf("%s, %d sessions, digests %v: %w", c.Server, c.Sessions, c.Digests, err)
 			}
@@ -331,8 +335,8 @@ func (r *report) crossCheck(ctx context.Context, o *options, targets map[string]
 				secs := max(1, int(o.time/time.Second))
 				// Use a separate initiator name, so that the login does not replace one of our
 				// sessions.
-				c := exec.CommandContext(ctx, prog, "-i", "iqn.2026-01.org.blockhouse:iscsi-perf", "-b", row.blocks, "-m", row.depth, "-t", strconv.Itoa(secs+1), "-r",
-					fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.IQN, t.LUN))
+				c := exec.CommandContext(ctx, prog, "-i", "iqn.2026-01.org.blockhouse:iscsi-perf", "-b", row.blocks,
+					"-m", row.depth, "-t", strconv.Itoa(secs+1), "-r", fmt.Sprintf("iscsi://%s/%s/%d", t.Portal, t.IQN, t.LUN))
 				out, err := c.CombinedOutput()
 				m := perfIOPS.FindAllStringSubmatch(string(out), -1)
 				if err != nil || len(m) == 0 {

@@ -28,8 +28,8 @@ const (
 )
 
 // tuned holds the parameters of a carefully tuned tgtd.
-var tuned = []string{"MaxRecvDataSegmentLength=262144", "MaxXmitDataSegmentLength=262144", "FirstBurstLength=262144", "MaxBurstLength=1048576",
-	"MaxOutstandingR2T=8", "InitialR2T=No"}
+var tuned = []string{"MaxRecvDataSegmentLength=262144", "MaxXmitDataSegmentLength=262144", "FirstBurstLength=262144",
+	"MaxBurstLength=1048576", "MaxOutstandingR2T=8", "InitialR2T=No"}
 
 // proc is a target's process.
 type proc struct {
@@ -158,7 +158,8 @@ func (g *tgtd) target(tid int, iqn, path string, params []string, store string) 
 		k, v, _ := strings.Cut(p, "=")
 		steps = append(steps, []string{"--mode", "target", "--op", "update", "--tid", id, "-n", k, "-v", v})
 	}
-	steps = append(steps, []string{"--mode", "logicalunit", "--op", "new", "--tid", id, "--lun", "1", "-b", path, "--bstype", store},
+	steps = append(steps, []string{"--mode", "logicalunit", "--op", "new", "--tid", id, "--lun", "1", "-b", path,
+		"--bstype", store},
 		[]string{"--mode", "target", "--op", "bind", "--tid", id, "-I", "ALL"})
 	for _, s := range steps {
 		if _, err := g.adm(s...); err != nil {

@@ -43,7 +43,8 @@ func serve(args []string) error {
 	storage.TuneRuntime()
 	cfg := config.Default()
 	// The checks run as often as in clusterd, but a busy machine must not make them reset a session.
-	srv, err := target.New(target.Options{NopInterval: cfg.ISCSI.NopInterval.D(), NopTimeout: time.Minute, StallLimit: time.Minute})
+	srv, err := target.New(target.Options{NopInterval: cfg.ISCSI.NopInterval.D(), NopTimeout: time.Minute,
+		StallLimit: time.Minute})
 	if err != nil {
 		return err
 	}
@@ -64,9 +65,11 @@ func serve(args []string) error {
 		defer d.Close()
 		vg := storage.NewVolumeGate(gate)
 		vg.SetRole(storage.Role{Access: storage.Serving})
-		c.Targets = append(c.Targets, target.Target{IQN: st.iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal}, ACL: target.ACL{Open: true},
+		c.Targets = append(c.Targets, target.Target{IQN: st.iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{portal},
+			ACL: target.ACL{Open: true},
 			LUNs: []target.LUN{{Number: 1, Volume: fmt.Sprintf("volume-%d", i), Generation: 1, Device: d, Gate: vg,
-				Identity: target.Identity{Product: fmt.Sprintf("bench%03d", i), Revision: "0001", Serial: fmt.Sprintf("bench-%d", i), UUID: [16]byte{15: byte(i + 1)}}}}})
+				Identity: target.Identity{Product: fmt.Sprintf("bench%03d", i), Revision: "0001",
+					Serial: fmt.Sprintf("bench-%d", i), UUID: [16]byte{15: byte(i + 1)}}}}})
 	}
 	if err := srv.Apply(c); err != nil {
 		return err

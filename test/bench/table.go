@@ -59,8 +59,12 @@ func pick[T any](s *series, f func(*sample) T) (out []T) {
 // mid returns the median of each value over the runs.
 func (s *series) mid() sample {
 	return sample{
-		IOPS: median(pick(s, func(x *sample) float64 { return x.IOPS })), MBs: median(pick(s, func(x *sample) float64 { return x.MBs })),
-		P50: median(pick(s, func(x *sample) time.Duration { return x.P50 })), P99: median(pick(s, func(x *sample) time.Duration { return x.P99 })),
+		IOPS: median(pick(s, func(x *sample) float64 {
+			return x.IOPS
+		})), MBs: median(pick(s, func(x *sample) float64 { return x.MBs })),
+		P50: median(pick(s, func(x *sample) time.Duration {
+			return x.P50
+		})), P99: median(pick(s, func(x *sample) time.Duration { return x.P99 })),
 		CPU: median(pick(s, func(x *sample) float64 { return x.CPU })),
 	}
 }
@@ -144,7 +148,8 @@ func (r *report) judge() {
 	r.Verdicts = nil
 	for _, row := range patterns {
 		p := row.p
-		o, d, t := r.find(row.name, srvOurs, 1, false), r.find(row.name, srvDefault, 1, false), r.find(row.name, srvTuned, 1, false)
+		o, d, t := r.find(row.name, srvOurs, 1, false), r.find(row.name, srvDefault, 1, false),
+			r.find(row.name, srvTuned, 1, false)
 		if o == nil {
 			continue
 		}
@@ -183,7 +188,8 @@ func (r *report) judge() {
 		}
 		if x, y := r.find(row.name, srvOurs, 4, false), r.find(row.name, srvDefault, 4, false); x != nil && y != nil && d != nil {
 			least("IOPS : tgtd default, 4 sessions", x.mid().IOPS/y.mid().IOPS, goal)
-			least("IOPS : tgtd default, 4 sessions, no worse than with 1", x.mid().IOPS/y.mid().IOPS, sessionsNoise*om.IOPS/d.mid().IOPS)
+			least("IOPS : tgtd default, 4 sessions, no worse than with 1", x.mid().IOPS/y.mid().IOPS,
+				sessionsNoise*om.IOPS/d.mid().IOPS)
 			most("p99 : tgtd default, 4 sessions", us(x.mid().P99)/us(y.mid().P99), 1)
 		}
 	}
@@ -194,9 +200,12 @@ func (r *report) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, %s; load average %s before and %s after. %s. Initiator and target share the CPUs.\n",
 		r.Commit, r.Date.Format(time.RFC3339), r.Machine, r.LoadBefore, r.LoadAfter, r.Command)
-	fmt.Fprintln(&b, "Medians; IOPS also as (least-most). The last three columns are ratios ours : tgtd default, and IOPS ours : tgtd tuned.")
+	fmt.Fprintln(&b,
+		"Medians; IOPS also as (least-most). The last three columns are ratios ours : tgtd default, and IOPS ours : tgtd tuned.")
 	fmt.Fprintln(&b)
-	fmt.Fprintln(&b, "| load | sessions | digests | server | IOPS | MB/s | p50 µs | p99 µs | CPU µs/IO | IOPS : default | CPU : default | IOPS : tuned |")
+	fmt.Fprintln(&b,
+		"| load | sessions | digests | server | IOPS | MB/s | p50 µs | p99 µs | CPU µs/IO | IOPS : default | CPU : "+
+			"default | IOPS : tuned |")
 	fmt.Fprintln(&b, "|---|---|---|---|---|---|---|---|---|---|---|---|")
 	for _, s := range r.Series {
 		if len(s.Samples) == 0 {
@@ -214,8 +223,8 @@ func (r *report) markdown() string {
 			}
 		}
 		on := map[bool]string{true: "on", false: "off"}[s.Digests]
-		fmt.Fprintf(&b, "| %s | %d | %s | %s | %.0f (%.0f-%.0f) | %.1f | %.0f | %.0f | %.1f | %s |\n", s.Row, s.Sessions, on, s.Server, m.IOPS, lo, hi, m.MBs,
-			us(m.P50), us(m.P99), m.CPU, strings.Join(ratio, " | "))
+		fmt.Fprintf(&b, "| %s | %d | %s | %s | %.0f (%.0f-%.0f) | %.1f | %.0f | %.0f | %.1f | %s |\n", s.Row,
+			s.Sessions, on, s.Server, m.IOPS, lo, hi, m.MBs, us(m.P50), us(m.P99), m.CPU, strings.Join(ratio, " | "))
 	}
 	if len(r.Cross) > 0 {
 		fmt.Fprintln(&b, "\nCross-check by libiscsi's iscsi-perf (reads only, no digests, one session), median of 3, IOPS: ")
@@ -237,7 +246,8 @@ func (r *report) markdown() string {
 	}
 	for _, v := range r.Verdicts {
 		if !v.OK {
-			fmt.Fprintf(&b, "| %s | %s | %.2f | %s %.2f |\n", v.Row, v.What, v.Got, map[bool]string{true: "≤", false: "≥"}[v.Most], v.Goal)
+			fmt.Fprintf(&b, "| %s | %s | %.2f | %s %.2f |\n", v.Row, v.What, v.Got,
+				map[bool]string{true: "≤", false: "≥"}[v.Most], v.Goal)
 		}
 	}
 	for _, n := range r.Notes {

@@ -191,7 +191,8 @@ var clients = []struct {
 
 // patiently retries a pattern that fails, because on a busy machine a volume may temporarily move
 // to another node.
-func (c *cell) patiently(ctx context.Context, o *options, s *series, run func(*cell, context.Context, *options, *series) error) error {
+func (c *cell) patiently(ctx context.Context, o *options, s *series,
+	run func(*cell, context.Context, *options, *series) error) error {
 	err := run(c, ctx, o, s)
 	for range 3 {
 		if err == nil || c.client == nil {
@@ -219,7 +220,8 @@ func show(w io.Writer, row string, cells []*cell, all map[string]*series) {
 			continue
 		}
 		x, y := a.mid(), b.mid()
-		fmt.Fprintf(w, "%-18s %s : %s: IOPS %.2f, processor time per command %.2f", row, pair[0], pair[1], x.IOPS/y.IOPS, x.CPU/max(y.CPU, 0.01))
+		fmt.Fprintf(w, "%-18s %s : %s: IOPS %.2f, processor time per command %.2f", row, pair[0], pair[1],
+			x.IOPS/y.IOPS, x.CPU/max(y.CPU, 0.01))
 		if y.P50 > 0 {
 			fmt.Fprintf(w, ", median latency %.2f", us(x.P50)/us(y.P50))
 		}
@@ -233,7 +235,9 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 	}
 	var before, after time.Duration
 	var errs [2]error
-	r, err := c.client.Run(ctx, s.Pattern, o.warm, o.time, func() { before, errs[0] = cpuTimes(c.pids()) }, func() { after, errs[1] = cpuTimes(c.pids()) })
+	r, err := c.client.Run(ctx, s.Pattern, o.warm, o.time, func() {
+		before, errs[0] = cpuTimes(c.pids())
+	}, func() { after, errs[1] = cpuTimes(c.pids()) })
 	if err := errors.Join(err, errs[0], errs[1]); err != nil {
 		return err
 	}
@@ -272,9 +276,11 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	if err != nil {
 		return err
 	}
-	rw := map[[2]bool]string{{false, false}: "read", {true, false}: "write", {false, true}: "randread", {true, true}: "randwrite"}[[2]bool{s.Pattern.Write, s.Pattern.Random}]
-	out, err := exec.CommandContext(ctx, prog, "--name=x", "--filename="+c.file, "--direct=1", "--ioengine=io_uring", "--rw="+rw, "--bs="+strconv.Itoa(s.Pattern.Size),
-		"--iodepth="+strconv.Itoa(s.Pattern.Depth), "--time_based", fmt.Sprintf("--runtime=%dms", o.time.Milliseconds()), "--output-format=json").Output()
+	rw := map[[2]bool]string{{false, false}: "read", {true, false}: "write", {false, true}: "randread",
+		{true, true}: "randwrite"}[[2]bool{s.Pattern.Write, s.Pattern.Random}]
+	out, err := exec.CommandContext(ctx, prog, "--name=x", "--filename="+c.file, "--direct=1", "--ioengine=io_uring",
+		"--rw="+rw, "--bs="+strconv.Itoa(s.Pattern.Size), "--iodepth="+strconv.Itoa(s.Pattern.Depth), "--time_based",
+		fmt.Sprintf("--runtime=%dms", o.time.Milliseconds()), "--output-format=json").Output()
 	if err != nil {
 		return fmt.Errorf("fio: %w", err)
 	}
@@ -298,8 +304,9 @@ func (c *cell) fio(ctx context.Context, o *options, s *series) error {
 	if s.Pattern.Write {
 		x = f.Jobs[0].Write
 	}
-	s.Samples = append(s.Samples, sample{IOPS: x.IOPS, MBs: x.IOPS * float64(s.Pattern.Size) / 1e6, P50: time.Duration(x.Lat.P["50.000000"]),
-		P99: time.Duration(x.Lat.P["99.000000"]), CPU: (f.Jobs[0].Usr + f.Jobs[0].Sys) / 100 * 1e6 / x.IOPS})
+	s.Samples = append(s.Samples, sample{IOPS: x.IOPS, MBs: x.IOPS * float64(s.Pattern.Size) / 1e6,
+		P50: time.Duration(x.Lat.P["50.000000"]), P99: time.Duration(x.Lat.P["99.000000"]),
+		CPU: (f.Jobs[0].Usr + f.Jobs[0].Sys) / 100 * 1e6 / x.IOPS})
 	return nil
 }
 
@@ -397,7 +404,8 @@ func (c *cluster) adm(i int, args ...string) (string, error) {
 // volume creates a volume with the command that users run. The first node serves it.
 func (c *cluster) volume(name string, copies int, size int64) (load.Target, error) {
 	nodes := []string{"n1", "n1,n2", "n1,n2,n3"}[copies-1]
-	_, err := c.adm(1, "lun", "create", name, "--target", c.iqn(), "--size", strconv.FormatInt(size, 10), "--replicas", strconv.Itoa(copies), "--node", nodes, "--lun", strconv.Itoa(copies))
+	_, err := c.adm(1, "lun", "create", name, "--target", c.iqn(), "--size", strconv.FormatInt(size, 10), "--replicas",
+		strconv.Itoa(copies), "--node", nodes, "--lun", strconv.Itoa(copies))
 	t := load.Target{Portal: c.net + ".1:3260", IQN: c.iqn(), LUN: scsi.LUN(copies), Size: size, Path: uint16(copies * 10)}
 	for end := time.Now().Add(time.Minute); err == nil; time.Sleep(100 * time.Millisecond) {
 		var x *load.Client
@@ -422,7 +430,8 @@ func (c *cluster) workers() (pids []int) {
 			continue
 		}
 		line, _ := os.ReadFile(filepath.Join(filepath.Dir(p), "cmdline"))
-		if n, err := strconv.Atoi(filepath.Base(filepath.Dir(p))); err == nil && bytes.Contains(line, []byte("worker\x00storage")) {
+		if n, err := strconv.Atoi(filepath.Base(filepath.Dir(p))); err == nil &&
+			bytes.Contains(line, []byte("worker\x00storage")) {
 			pids = append(pids, n)
 		}
 	}

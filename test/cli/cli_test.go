@@ -110,8 +110,10 @@ func clusterd(ts *testscript.TestScript, neg bool, args []string) {
 		ip, ports := freePlace(ts)
 		at := func(i int) string { return net.JoinHostPort(ip, strconv.Itoa(ports[i])) }
 		ts.Check(os.MkdirAll(dir, 0o700))
-		ts.Check(os.WriteFile(config, []byte(fmt.Sprintf("name = %q\ndata_dir = %q\nrun_dir = %q\nprofile = \"fast\"\n[listen]\napi = %q\nraft = %q\ngossip = %q\niscsi = [%q]\n",
-			name, filepath.Join(dir, "data"), filepath.Join(dir, "run"), at(0), at(1), at(2), at(3))), 0o600))
+		ts.Check(os.WriteFile(config,
+			[]byte(fmt.Sprintf("name = %q\ndata_dir = %q\nrun_dir = %q\nprofile = \"fast\"\n[listen]\napi = "+
+				"%q\nraft = %q\ngossip = %q\niscsi = [%q]\n",
+				name, filepath.Join(dir, "data"), filepath.Join(dir, "run"), at(0), at(1), at(2), at(3))), 0o600))
 		ts.Check(os.WriteFile(filepath.Join(dir, "addr"), []byte(at(0)), 0o600))
 		ts.Check(os.WriteFile(filepath.Join(dir, "portal"), []byte(at(3)), 0o600))
 	}

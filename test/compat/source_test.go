@@ -54,7 +54,8 @@ func (s surface) addSource(t *testing.T, root string, flags ...string) {
 	// No binary imports the deprecated forwarding packages under service/, but a release recorded
 	// their documents, which are now aliases of the types in the renamed packages.
 	roots := []string{"./cmd/...", "./service/..."}
-	out := goCommand(t, root, slices.Concat([]string{"list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"}, flags, roots)...)
+	out := goCommand(t, root, slices.Concat([]string{"list", "-deps", "-export", "-json=ImportPath,Dir,Export,GoFiles"},
+		flags, roots)...)
 	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
 		var p listed
 		if err := d.Decode(&p); err != nil {
@@ -314,7 +315,8 @@ func (s surface) addValue(prefix, path, tag string, typ types.Type, optional boo
 		// the field's type from changing. Under cli/ nothing does, so the fields are repeated.
 		named, ok := typ.(*types.Named)
 		recordedElsewhere := ok && named.Obj().Exported() && hasJSONTags(typ) && !strings.HasPrefix(prefix, "json cli") &&
-			strings.HasPrefix(typ.String(), module) && !unsupported.MatchString(strings.TrimPrefix(named.Obj().Pkg().Path(), module))
+			strings.HasPrefix(typ.String(), module) &&
+			!unsupported.MatchString(strings.TrimPrefix(named.Obj().Pkg().Path(), module))
 		if (tag != "json" || !recordedElsewhere) && !slices.Contains(open, typ) {
 			s.addFields(prefix, path, tag, typ, append(slices.Clone(open), typ))
 		}

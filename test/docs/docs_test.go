@@ -151,7 +151,8 @@ func TestOptionsOfTheService(t *testing.T) {
 	for name, page := range files(t, ".md") {
 		for _, m := range set.FindAllStringSubmatch(page, -1) {
 			n++
-			if !strings.Contains(unit, "EnvironmentFile=-"+m[3]+"\n") || !regexp.MustCompile(`(?m)^ExecStart=.* \$`+m[1]+`$`).MatchString(unit) {
+			if !strings.Contains(unit, "EnvironmentFile=-"+m[3]+"\n") ||
+				!regexp.MustCompile(`(?m)^ExecStart=.* \$`+m[1]+`$`).MatchString(unit) {
 				t.Errorf("%s: %s does not reach clusterd", name, m[0])
 			}
 			if !strings.Contains(man, ".B "+m[2]+"\n") {

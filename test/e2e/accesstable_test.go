@@ -115,7 +115,8 @@ func (w *accessWorld) scenarios() map[string]scenario {
 			return call{path: api.PathVolumes, body: api.VolumeCreate{Name: w.newName(e), Size: 1 << 20, Tenant: e.tenant}}
 		},
 		"DELETE " + api.PathVolumes + "/{name}": func(e *estate, _ bool) call {
-			v := must[api.Volume](w, api.PathVolumes, api.VolumeCreate{Name: w.newName(e), Size: 1 << 20, Tenant: e.tenant, IfNotExists: true})
+			v := must[api.Volume](w, api.PathVolumes, api.VolumeCreate{Name: w.newName(e), Size: 1 << 20,
+				Tenant: e.tenant, IfNotExists: true})
 			return call{path: api.PathVolumes + "/" + v.UUID}
 		},
 		"POST " + api.PathTenants + "/{name}/hosts": func(e *estate, _ bool) call {
@@ -225,7 +226,9 @@ func (w *accessWorld) clients() []client {
 		return func(n *cluster.Node) *api.Client {
 			cfg := f.ClientTLS(time.Now, pki.Want{Role: pki.Node})
 			if anonymous {
-				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &tls.Certificate{}, nil }
+				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+					return &tls.Certificate{}, nil
+				}
 			}
 			// A client must not gain anything by claiming what only a forwarding node may claim.
 			c := api.DialTLS(n.IP+":7420", cfg).WithHeader("X-Blockhouse-On-Behalf-Of",

@@ -43,7 +43,8 @@ func TestOurFenceAgents(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	l := lun(t, c, "n3", 1<<20)
 	dir := filepath.Join(t.TempDir(), "compat")
-	if out, err := exec.Command(filepath.Join(cluster.Bin(t), "clusteradm"), "compat", "install", dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command(filepath.Join(cluster.Bin(t), "clusteradm"), "compat", "install",
+		dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	r := agent.New(agent.Config{Node: "pacemaker", Dirs: []string{dir}})
@@ -106,7 +107,9 @@ func TestOurFenceAgents(t *testing.T) {
 	}
 	c.Wait("status says how to let it in", 30*time.Second, func() (bool, string) {
 		s, err := by.Status()
-		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Command == "clusteradm fence unfence "+victim.Name }), fmt.Sprint(err, cluster.JSON(s.Problems))
+		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Command == "clusteradm fence unfence "+victim.Name
+		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	c.Wait("it is refused", 30*time.Second, func() (bool, string) {
 		return strings.Contains(victim.Logs(), "is kept out by fence_clusterd@"), "its log does not say so"
@@ -130,8 +133,8 @@ func TestOurFenceAgents(t *testing.T) {
 	})
 	got := make(chan agent.Result, 1)
 	go func() {
-		res, err := r.Run(t.Context(), agent.Request{Agent: "fence_manual", Action: agent.Off, Target: "n3", Timeout: 60 * time.Second,
-			Params: map[string]string{"socket": filepath.Join(by.Run, "clusterd.sock")}})
+		res, err := r.Run(t.Context(), agent.Request{Agent: "fence_manual", Action: agent.Off, Target: "n3",
+			Timeout: 60 * time.Second, Params: map[string]string{"socket": filepath.Join(by.Run, "clusterd.sock")}})
 		if err != nil {
 			t.Error(err)
 		}
@@ -165,14 +168,17 @@ func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 		t.Fatalf("create a device node: %v", err)
 	}
 	tool := filepath.Join(dir, "sg_persist")
-	text := fmt.Sprintf("#!/bin/sh\necho; echo '  1 registered reservation key follows:'; echo '    %#x'\n", reservation.Key("demo", "n3"))
+	text := fmt.Sprintf("#!/bin/sh\necho; echo '  1 registered reservation key follows:'; echo '    %#x'\n",
+		reservation.Key("demo", "n3"))
 	if err := writeExecutable(tool, text); err != nil {
 		t.Fatal(err)
 	}
 	r := agent.New(agent.Config{Node: "n1", Env: []string{"BLOCKHOUSE_SOCKET=" + filepath.Join(by.Run, "clusterd.sock")}})
 	for node, want := range map[string]agent.Power{"n3": agent.PowerOn, "n2": agent.PowerOff} {
-		res, err := r.Run(t.Context(), agent.Request{Agent: "fence_scsi", Action: agent.Status, Target: node, Params: map[string]string{"devices": disk, "key_value": "hash",
-			"corosync_cmap_path": filepath.Join(compat, "corosync-cmapctl"), "sg_persist_path": tool, "sg_turs_path": "/bin/true"}})
+		res, err := r.Run(t.Context(), agent.Request{Agent: "fence_scsi", Action: agent.Status, Target: node,
+			Params: map[string]string{"devices": disk, "key_value": "hash",
+				"corosync_cmap_path": filepath.Join(compat, "corosync-cmapctl"), "sg_persist_path": tool,
+				"sg_turs_path": "/bin/true"}})
 		if err != nil || !res.OK() || res.Power != want {
 			t.Errorf("%s: %+v, %v", node, res, err)
 		}
@@ -197,8 +203,10 @@ func foreign(t *testing.T) (portal, iqn string) {
 	})
 	iqn = "iqn.2026-01.org.example:array"
 	any := netip.MustParseAddrPort("127.0.0.1:0")
-	if err := s.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{any}, ACL: target.ACL{Open: true},
-		LUNs: []target.LUN{{Number: 1, Volume: "v", Generation: 1, Device: dev, Identity: target.Identity{Product: "array", Serial: "1"}}}}}}); err != nil {
+	if err := s.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1,
+		Portals: []netip.AddrPort{any}, ACL: target.ACL{Open: true},
+		LUNs: []target.LUN{{Number: 1, Volume: "v", Generation: 1, Device: dev,
+			Identity: target.Identity{Product: "array", Serial: "1"}}}}}}); err != nil {
 		t.Fatal(err)
 	}
 	at, _ := s.Addr(any)
@@ -248,7 +256,8 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 		}
 	}
 	if _, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "array", Agent: "scsi",
-		Params: map[string]string{"devices": "iscsi://me%hunter2hunter2@" + portal + "/" + iqn + "/1"}}); err == nil || !strings.Contains(err.Error(), "shown to everybody") || strings.Contains(err.Error(), "hunter2") {
+		Params: map[string]string{"devices": "iscsi://me%hunter2hunter2@" + portal + "/" + iqn + "/1"}}); err == nil ||
+		!strings.Contains(err.Error(), "shown to everybody") || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("a password in a URL: %v", err)
 	}
 	dev, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "array", Agent: "scsi",
@@ -256,12 +265,14 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	if err != nil || !dev.Unfence {
 		t.Fatalf("%+v, %v", dev, err)
 	}
-	if _, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "pdu", Agent: "fence_record", Params: map[string]string{}}); err != nil {
+	if _, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices,
+		api.FenceDeviceSet{Name: "pdu", Agent: "fence_record", Params: map[string]string{}}); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range c.Nodes {
 		all := []api.FenceUse{{Device: "array"}, {Device: "pdu", Plug: "a" + n.Name}, {Device: "pdu", Plug: "b" + n.Name}}
-		if _, err := api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods, api.FenceMethods{Node: n.Name, Methods: []api.FenceMethod{{Name: "all", Uses: all}}}); err != nil {
+		if _, err := api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods,
+			api.FenceMethods{Node: n.Name, Methods: []api.FenceMethod{{Name: "all", Uses: all}}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -25,10 +25,12 @@ func TestAloneAfterAPowerCut(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if v, err := api.Get[api.Volume](ctx, n3.API(), api.PathVolumes+"/v1"); err != nil && api.AsError(err).Code != api.CodeNoQuorum {
+	if v, err := api.Get[api.Volume](ctx, n3.API(), api.PathVolumes+"/v1"); err != nil &&
+		api.AsError(err).Code != api.CodeNoQuorum {
 		t.Errorf("volume v1 is %s, %v", cluster.JSON(v), err)
 	}
-	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathLeave, api.Leave{Force: true}); err == nil || api.AsError(err).Code != api.CodeNoQuorum {
+	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathLeave, api.Leave{Force: true}); err == nil ||
+		api.AsError(err).Code != api.CodeNoQuorum {
 		t.Errorf("leave --force without a quorum: %v", err)
 	}
 

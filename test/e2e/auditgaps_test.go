@@ -44,7 +44,8 @@ func TestAuditRecordsTheRightRequests(t *testing.T) {
 	if _, err := api.Get[api.ClusterConfExport](ctx, viewer, api.PathClusterConf+"?secrets=0"); err != nil {
 		t.Fatal(err)
 	}
-	if err := viewer.Do(ctx, http.MethodGet, api.PathClusterConf+"?secrets=1&x="+strings.Repeat("x", 5000), nil, nil); err == nil ||
+	if err := viewer.Do(ctx, http.MethodGet, api.PathClusterConf+"?secrets=1&x="+strings.Repeat("x", 5000), nil,
+		nil); err == nil ||
 		api.AsError(err).Reason != api.ReasonRole {
 		t.Errorf("a viewer's request for secrets is not denied before everything else: %v", err)
 	}
@@ -57,7 +58,8 @@ func TestAuditRecordsTheRightRequests(t *testing.T) {
 	admOn(t, n, "host", "token", "create", "web1", filepath.Join(c.Dir, "web1"), "--volume", "www")
 	host := dialToken(t, filepath.Join(c.Dir, "web1"))
 	for _, held := range []bool{false, true} {
-		if _, err := api.Post[api.DiskGrant](ctx, host.Client, api.PathDisks, api.DiskAttach{Volume: "www", Held: held}); err != nil {
+		if _, err := api.Post[api.DiskGrant](ctx, host.Client, api.PathDisks,
+			api.DiskAttach{Volume: "www", Held: held}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -142,7 +144,9 @@ func TestAuditRecordsALeave(t *testing.T) {
 	admOn(t, leaves, "leave", "--yes")
 	c.Wait("the audit log has the request", time.Minute, func() (bool, string) {
 		l, err := api.Get[api.List[api.AuditEntry]](t.Context(), stays.API(), api.PathAudit)
-		return slices.ContainsFunc(l.Items, func(e api.AuditEntry) bool { return e.Path == api.PathLeave && e.Node == leaves.Name }),
+		return slices.ContainsFunc(l.Items, func(e api.AuditEntry) bool {
+				return e.Path == api.PathLeave && e.Node == leaves.Name
+			}),
 			fmt.Sprint(err, l.Items)
 	})
 }

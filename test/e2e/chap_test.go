@@ -24,10 +24,12 @@ func TestCHAP(t *testing.T) {
 	defer cancel()
 	const secret = "twelve-bytes+"
 	a := c.Nodes[1].API()
-	if _, err := api.Post[api.Account](ctx, a, api.PathAccounts, api.AccountCreate{Name: "christina", Secret: secret}); err != nil {
+	if _, err := api.Post[api.Account](ctx, a, api.PathAccounts,
+		api.AccountCreate{Name: "christina", Secret: secret}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := api.Post[api.Account](ctx, a, api.PathBindings, api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
+	if _, err := api.Post[api.Account](ctx, a, api.PathBindings,
+		api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
 		t.Fatal(err)
 	}
 	login := func(user, pass string) error {

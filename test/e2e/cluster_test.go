@@ -38,9 +38,10 @@ func TestMain(m *testing.M) {
 // status code and the body.
 func local(t *testing.T, n *cluster.Node, path string) (int, string) {
 	t.Helper()
-	h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(n.Run, "clusterd.sock"))
-	}}}
+	h := &http.Client{Timeout: 10 * time.Second,
+		Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", filepath.Join(n.Run, "clusterd.sock"))
+		}}}
 	defer h.CloseIdleConnections()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://clusterd"+path, nil)
 	if err != nil {
@@ -101,7 +102,8 @@ func TestThreeNodesAndALUN(t *testing.T) {
 		// that.
 		c.Wait(n.Name+" knows of three voters and one problem", 30*time.Second, func() (bool, string) {
 			s, err := n.Status()
-			return err == nil && !s.Stale && s.Quorum.Quorate && len(s.Quorum.Voters) == 3 && s.Quorum.Survives == 1 && s.Health == api.HealthDegraded &&
+			return err == nil && !s.Stale && s.Quorum.Quorate && len(s.Quorum.Voters) == 3 && s.Quorum.Survives == 1 &&
+				s.Health == api.HealthDegraded &&
 				len(s.Problems) == 1 && s.Problems[0].Cause == "not redundant: one copy", fmt.Sprint(err, cluster.JSON(s))
 		})
 		c.Wait(n.Name+" is ready", 30*time.Second, func() (bool, string) {
@@ -113,7 +115,8 @@ func TestThreeNodesAndALUN(t *testing.T) {
 		_, m := local(t, c.Leader(), "/metrics")
 		// Check one metric each from raft (hashicorp/go-metrics), raft-boltdb (armon/go-metrics)
 		// and Blockhouse.
-		for _, want := range []string{"raft_commitTime", "raft_boltdb_storeLogs", "blockhouse_fsm_applied_index", "blockhouse_stream_accepted_total"} {
+		for _, want := range []string{"raft_commitTime", "raft_boltdb_storeLogs", "blockhouse_fsm_applied_index",
+			"blockhouse_stream_accepted_total"} {
 			if !strings.Contains(m, want) {
 				return false, want + " is missing"
 			}
@@ -134,7 +137,8 @@ func TestLeave(t *testing.T) {
 		_, err := api.Post[api.Done](ctx, n.API(), api.PathLeave, api.Leave{})
 		return err
 	}
-	if err := leave(c.Node("n3")); err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "v1") {
+	if err := leave(c.Node("n3")); err == nil || api.AsError(err).Code != api.CodeRefused ||
+		!strings.Contains(err.Error(), "v1") {
 		t.Errorf("n3 holds the only copy of v1, and its leave gave: %v", err)
 	}
 	// The leader may leave too. It transfers its leadership first.
@@ -159,9 +163,11 @@ func TestLeave(t *testing.T) {
 	}
 	c.Wait("two are left, and nobody is being fenced", 30*time.Second, func() (bool, string) {
 		s, err := rest.Status()
-		return err == nil && len(s.Nodes) == 2 && !slices.Contains(s.Quorum.Voters, lead.Name) && len(s.Fences) == 0, fmt.Sprint(err, cluster.JSON(s))
+		return err == nil && len(s.Nodes) == 2 && !slices.Contains(s.Quorum.Voters, lead.Name) && len(s.Fences) == 0,
+			fmt.Sprint(err, cluster.JSON(s))
 	})
-	if d, err := api.Delete(ctx, rest.API(), api.PathNodes+"/"+lead.Name); err != nil || strings.Contains(d.Message, "still has") {
+	if d, err := api.Delete(ctx, rest.API(), api.PathNodes+"/"+lead.Name); err != nil ||
+		strings.Contains(d.Message, "still has") {
 		t.Errorf("%s has left without the keys, and its removal says: %v, %q", lead.Name, err, d.Message)
 	}
 	for _, k := range []string{"storage.pid", "locks.pid"} {

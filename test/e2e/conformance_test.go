@@ -53,7 +53,8 @@ func TestVolumesConform(t *testing.T) {
 		v := waitVolume(ctx, t, c, n.API(), q.Volume, "the volume is served", func(v *api.Volume) bool {
 			return len(v.ISR) == q.Replicas && v.Members[0].Role == "serving"
 		})
-		runners = append(runners, &libiscsi.Runner{URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", c.Node(v.Primary).IP, iqn, i), Limit: 3 * time.Minute})
+		runners = append(runners,
+			&libiscsi.Runner{URL: fmt.Sprintf("iscsi://%s:3260/%s/%d", c.Node(v.Primary).IP, iqn, i), Limit: 3 * time.Minute})
 	}
 
 	var results struct {

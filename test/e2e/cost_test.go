@@ -39,7 +39,8 @@ func TestManyVolumes(t *testing.T) {
 		if _, err := api.Post[api.Target](ctx, a, api.PathACLs, api.ACLChange{Target: tg.IQN, Add: host}); err != nil {
 			return fmt.Errorf("rule %d: %w", i, err)
 		}
-		_, err = api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: tg.IQN, Volume: "v" + name, Size: 1 << 20, BlockSize: 512, Replicas: 1, LUN: -1})
+		_, err = api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: tg.IQN, Volume: "v" + name,
+			Size: 1 << 20, BlockSize: 512, Replicas: 1, LUN: -1})
 		if err != nil {
 			return fmt.Errorf("LUN %d: %w", i, err)
 		}

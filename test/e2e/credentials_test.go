@@ -88,7 +88,8 @@ func TestCredentialLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if _, err := api.Post[api.HostToken](ctx, n1.API(), api.PathHosts, json.RawMessage(`{"name":"web2","volumes":[]}`)); err == nil ||
+	if _, err := api.Post[api.HostToken](ctx, n1.API(), api.PathHosts,
+		json.RawMessage(`{"name":"web2","volumes":[]}`)); err == nil ||
 		!strings.Contains(err.Error(), "volumes is empty") {
 		t.Errorf("a token for an empty list of volumes: %v", err)
 	}

@@ -113,7 +113,8 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "add --give-up n1") {
 		t.Errorf("the copy on n1 is given up, and nobody named it: %v: %s", err, out)
 	}
-	if out, err := n3.Type(ctx, "clusteradm volume replica remove v2 n1 --yes"); err == nil && !strings.Contains(out, "What helps: ") {
+	if out, err := n3.Type(ctx, "clusteradm volume replica remove v2 n1 --yes"); err == nil &&
+		!strings.Contains(out, "What helps: ") {
 		t.Errorf("the copy that n2 waits for is removed: %s", out)
 	}
 	if out, err := n3.Type(ctx, force+" --give-up n1"); err != nil {
@@ -148,7 +149,8 @@ func TestOnlyGoodCopyOnADeadDisk(t *testing.T) {
 		"and go on with the copy on n2, which lacks writes: "+force)
 	n1.Shutdown()
 	for _, c := range []string{"clusteradm fence_manual n1", force} {
-		if out, err := n3.Type(ctx, c); err != nil || strings.Contains(out, "has not said yet") || strings.Contains(out, "add --give-up") {
+		if out, err := n3.Type(ctx, c); err != nil || strings.Contains(out, "has not said yet") ||
+			strings.Contains(out, "add --give-up") {
 			t.Fatal(out)
 		}
 	}

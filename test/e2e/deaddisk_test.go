@@ -25,7 +25,8 @@ func TestDeadDisk(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
-	if _, err := api.Post[api.Volume](t.Context(), n1.API(), api.PathVolumes, api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 3, Node: "n1"}); err != nil {
+	if _, err := api.Post[api.Volume](t.Context(), n1.API(), api.PathVolumes,
+		api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 3, Node: "n1"}); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -52,7 +52,8 @@ func dirtyInMapping(t *testing.T, f *os.File) uint64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pattern := fmt.Sprintf(`(?ms)^0*%x-.*?^Shared_Dirty: +(\d+) kB.*?^Private_Dirty: +(\d+) kB`, uintptr(unsafe.Pointer(&mapped[0])))
+	pattern := fmt.Sprintf(`(?ms)^0*%x-.*?^Shared_Dirty: +(\d+) kB.*?^Private_Dirty: +(\d+) kB`,
+		uintptr(unsafe.Pointer(&mapped[0])))
 	match := regexp.MustCompile(pattern).FindSubmatch(smaps)
 	if match == nil {
 		t.Fatalf("/proc/self/smaps does not list the mapping of %s", f.Name())

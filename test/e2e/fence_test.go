@@ -103,7 +103,8 @@ func TestFenceByTarget(t *testing.T) {
 	if err := bystander.failure(); err != nil {
 		t.Errorf("another initiator noticed: %v", err)
 	}
-	t.Logf("PROOF killed (leader: %s) to Fenced: %v, %d writes of the victim acknowledged before", leads, e.Time.Sub(killed).Round(time.Millisecond), acked.Load())
+	t.Logf("PROOF killed (leader: %s) to Fenced: %v, %d writes of the victim acknowledged before", leads,
+		e.Time.Sub(killed).Round(time.Millisecond), acked.Load())
 
 	// The node returns in a new incarnation, and its initiator may log in again.
 	n2.Start()
@@ -213,8 +214,10 @@ exit 1
 			t.Errorf("device: %s", cluster.JSON(got))
 		}
 	}
-	if _, err := api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods, api.FenceMethods{Node: "n3", Off: true, Methods: []api.FenceMethod{
-		{Name: "first", Uses: []api.FenceUse{{Device: "broken", Plug: "3"}}}, {Name: "second", Uses: []api.FenceUse{{Device: "dummy", Plug: "3"}}}}}); err != nil {
+	if _, err := api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods,
+		api.FenceMethods{Node: "n3", Off: true, Methods: []api.FenceMethod{
+			{Name: "first", Uses: []api.FenceUse{{Device: "broken", Plug: "3"}}},
+			{Name: "second", Uses: []api.FenceUse{{Device: "dummy", Plug: "3"}}}}}); err != nil {
 		t.Fatal(err)
 	}
 	test, err := api.Post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: "n3"})
@@ -236,7 +239,8 @@ exit 1
 			tries = append(tries, x.Reason)
 		}
 	}
-	if len(tries) < 3 || !strings.Contains(tries[0], "does not answer") || !strings.Contains(tries[1], "does not answer") || !strings.Contains(tries[len(tries)-1], "off dummy:3: ok") {
+	if len(tries) < 3 || !strings.Contains(tries[0], "does not answer") ||
+		!strings.Contains(tries[1], "does not answer") || !strings.Contains(tries[len(tries)-1], "off dummy:3: ok") {
 		t.Errorf("attempts: %q", tries)
 	}
 	if b, err := os.ReadFile(state); err != nil || !strings.Contains(string(b), "off") {

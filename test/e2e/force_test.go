@@ -60,7 +60,8 @@ func TestForceQuorum(t *testing.T) {
 		return err
 	}
 	for _, n := range []int{0, 2, 4, 7} {
-		if err := expect(n); err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), "incorrect quorum") {
+		if err := expect(n); err == nil || api.AsError(err).Code != api.CodeRefused ||
+			!strings.Contains(err.Error(), "incorrect quorum") {
 			t.Errorf("%d expected votes: %v", n, err)
 		}
 	}
@@ -92,12 +93,14 @@ func TestForceQuorum(t *testing.T) {
 		return err == nil && slices.Equal(p.Lost, lost) && len(p.Survivors) == 1, fmt.Sprint(err, cluster.JSON(p))
 	})
 	step("force is in order")
-	for _, bad := range []api.Force{{Lost: lost, Operator: "t", Confirm: "yes"}, {Lost: lost[:1], Operator: "t", Confirm: "absolutely"}, {Lost: lost, Confirm: "absolutely"}} {
+	for _, bad := range []api.Force{{Lost: lost, Operator: "t", Confirm: "yes"},
+		{Lost: lost[:1], Operator: "t", Confirm: "absolutely"}, {Lost: lost, Confirm: "absolutely"}} {
 		if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce, bad); err == nil {
 			t.Errorf("taken: %+v", bad)
 		}
 	}
-	if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce, api.Force{Lost: lost, Operator: "tester", Reason: "burnt", Confirm: strings.Join(lost, ",")}); err != nil {
+	if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce,
+		api.Force{Lost: lost, Operator: "tester", Reason: "burnt", Confirm: strings.Join(lost, ",")}); err != nil {
 		t.Fatal(err)
 	}
 	step("by force")

@@ -38,7 +38,8 @@ func TestFullDataDir(t *testing.T) {
 	c.Up()
 
 	ctx := t.Context()
-	if _, err := api.Post[api.Volume](ctx, c.Leader().API(), api.PathVolumes, api.VolumeCreate{Name: "v1", Size: 32 << 20, Node: "n2"}); err != nil {
+	if _, err := api.Post[api.Volume](ctx, c.Leader().API(), api.PathVolumes,
+		api.VolumeCreate{Name: "v1", Size: 32 << 20, Node: "n2"}); err != nil {
 		t.Fatal(err)
 	}
 	c.Wait("the reserve is there", 30*time.Second, func() (bool, string) {

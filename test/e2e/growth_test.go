@@ -34,7 +34,8 @@ func TestGrowth(t *testing.T) {
 	}
 	capacity := func(p *path) int64 {
 		got := make([]byte, 32)
-		cdb, err := scsi.Build(scsi.OpServiceActionIn16, scsi.SAReadCapacity16, scsi.Arg{ID: scsi.FAlloc, Value: uint64(len(got))})
+		cdb, err := scsi.Build(scsi.OpServiceActionIn16, scsi.SAReadCapacity16,
+			scsi.Arg{ID: scsi.FAlloc, Value: uint64(len(got))})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +49,8 @@ func TestGrowth(t *testing.T) {
 	if err := errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, 16*mib)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Volume: "own", Target: iqn, LUN: 1, Store: "file:" + image, Node: "n1", BlockSize: 512}); err != nil {
+	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Volume: "own", Target: iqn, LUN: 1,
+		Store: "file:" + image, Node: "n1", BlockSize: 512}); err != nil {
 		t.Fatal(err)
 	}
 	p := newPath(t, c, first, "iqn.2026-11.test:growth", iqn)
@@ -68,10 +70,12 @@ func TestGrowth(t *testing.T) {
 	}
 	c.Wait("the session is told", time.Minute, func() (bool, string) {
 		got := capacity(p)
-		return got == 32*mib && slices.Contains(p.told, scsi.ASCCapacityChanged), fmt.Sprintf("it sees %d bytes, and was told %v", got, p.told)
+		return got == 32*mib && slices.Contains(p.told, scsi.ASCCapacityChanged),
+			fmt.Sprintf("it sees %d bytes, and was told %v", got, p.told)
 	})
 
-	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Volume: "db", Target: iqn, LUN: 2, Size: 16 * mib, Replicas: 3, Node: "n1,n2,n3", Integrity: true, BlockSize: 512}); err != nil {
+	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Volume: "db", Target: iqn, LUN: 2,
+		Size: 16 * mib, Replicas: 3, Node: "n1,n2,n3", Integrity: true, BlockSize: 512}); err != nil {
 		t.Fatal(err)
 	}
 	whole := func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 3 }

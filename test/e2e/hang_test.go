@@ -32,13 +32,17 @@ func TestArbiterHangs(t *testing.T) {
 	// failed nodes.
 	d.Wait("status names what the leader waits for", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
-		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "change who votes") }), fmt.Sprint(err, cluster.JSON(s.Problems))
+		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return strings.Contains(p.What, "change who votes")
+		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	n3.Kill()
 	died := time.Now()
 	d.Wait("n3 is evicted", 30*time.Second, func() (bool, string) {
 		h, err := api.Get[api.List[api.FenceEvent]](t.Context(), d.Nodes[0].API(), api.PathFenceHistory)
-		return err == nil && slices.ContainsFunc(h.Items, func(e api.FenceEvent) bool { return e.Node == "n3" && e.Event == "evict" }), fmt.Sprint(err, cluster.JSON(h))
+		return err == nil && slices.ContainsFunc(h.Items, func(e api.FenceEvent) bool {
+			return e.Node == "n3" && e.Event == "evict"
+		}), fmt.Sprint(err, cluster.JSON(h))
 	})
 	t.Logf("evicted %v after its death", time.Since(died).Round(100*time.Millisecond))
 }

@@ -112,18 +112,21 @@ func TestNameService(t *testing.T) {
 	// An array registers with one node and becomes visible on the others.
 	const array = "iqn.2026-01.org.example:array"
 	ask := func(n *cluster.Node, source string, f wire.Function, attrs ...wire.Attr) error {
-		_, err := isns.Ask(ctx, n.IP, &wire.Message{Function: f, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, source), wire.Ask(wire.Delimiter)}, attrs...)})
+		_, err := isns.Ask(ctx, n.IP, &wire.Message{Function: f,
+			Attrs: append([]wire.Attr{wire.Str(wire.NodeName, source), wire.Ask(wire.Delimiter)}, attrs...)})
 		return err
 	}
 	lead := c.Leader()
 	rest := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *cluster.Node) bool { return n == lead })
-	if err := ask(rest[0], array, wire.DevAttrReg, wire.Ask(wire.EntityID), wire.Str(wire.NodeName, array), wire.Num(wire.NodeType, wire.TypeTarget)); err != nil {
+	if err := ask(rest[0], array, wire.DevAttrReg, wire.Ask(wire.EntityID), wire.Str(wire.NodeName, array),
+		wire.Num(wire.NodeType, wire.TypeTarget)); err != nil {
 		t.Fatal(err)
 	}
 	if out := do(rest[1], "clusteradm isns clients"); !strings.Contains(out, array+" (target)") {
 		t.Errorf("clients:\n%s", out)
 	}
-	if err := ask(rest[1], friend, wire.DevDereg, wire.Str(wire.NodeName, array)); err == nil || !strings.Contains(err.Error(), "unauthorized") {
+	if err := ask(rest[1], friend, wire.DevDereg, wire.Str(wire.NodeName, array)); err == nil ||
+		!strings.Contains(err.Error(), "unauthorized") {
 		t.Errorf("somebody else takes it away: %v", err)
 	}
 	do(n1, "clusteradm isns domain add night "+array+" "+friend)

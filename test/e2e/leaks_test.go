@@ -254,9 +254,11 @@ func (s *leakSearch) plantJoinTokens() {
 
 func (s *leakSearch) plantArbiterSecrets() {
 	dir, ip := s.t.TempDir(), s.c.Spare()
-	config := writeTemp(s.t, fmt.Sprintf("name = 'arbiter'\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = '%s:7423'", dir, dir, ip))
+	config := writeTemp(s.t, fmt.Sprintf("name = 'arbiter'\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = '%s:7423'",
+		dir, dir, ip))
 	testproc.Start(s.t, testproc.Spec{Name: "arbiter", LogDir: s.c.Dir,
-		Args: []string{filepath.Join(cluster.Bin(s.t), "clusterd"), "--arbiter", "--config", config}}).MustWaitFor(s.t, "arbiter is up", time.Minute)
+		Args: []string{filepath.Join(cluster.Bin(s.t), "clusterd"), "--arbiter", "--config", config}}).MustWaitFor(s.t,
+		"arbiter is up", time.Minute)
 	file := filepath.Join(dir, "arbiter", arbiter.TokenFile)
 	token, err := os.ReadFile(file)
 	if err != nil {
@@ -275,12 +277,14 @@ func (s *leakSearch) plantStorageSecrets() {
 	s.refused("account create alice --secret-file %s", s.file("CHAP secret of a duplicate account"))
 	s.accepted("compat tgtadm --lld iscsi --op new --mode account --user bob --password %s", s.plant("tgtadm password"))
 	s.accepted("compat ietadm --op new --user --params IncomingUser=carol,Password=%s", s.plant("ietadm password"))
-	targets := writeTemp(s.t, fmt.Sprintf("<target iqn.2026-01.com.example:t>\nincominguser dave %s\noutgoinguser erin %s\n</target>",
-		s.plant("incoming secret in targets.conf"), s.plant("outgoing secret in targets.conf")))
+	targets := writeTemp(s.t,
+		fmt.Sprintf("<target iqn.2026-01.com.example:t>\nincominguser dave %s\noutgoinguser erin %s\n</target>",
+			s.plant("incoming secret in targets.conf"), s.plant("outgoing secret in targets.conf")))
 	s.accepted("compat tgt-admin --conf %s --execute --pretend --verbose", targets)
 
 	nowhere := s.c.Spare()
-	for i, store := range []string{"nbd://u:%s@%s/disk", "nbd://%[2]s/disk?password=%[1]s", "iscsi://u%%%s@%s/iqn.2001-05.com.example:a/0"} {
+	for i, store := range []string{"nbd://u:%s@%s/disk", "nbd://%[2]s/disk?password=%[1]s",
+		"iscsi://u%%%s@%s/iqn.2001-05.com.example:a/0"} {
 		store = fmt.Sprintf(store, s.plant(fmt.Sprint("password in store URL ", i)), nowhere)
 		s.refused("volume create bad --store %s", store)
 		body, _ := json.Marshal(api.VolumeCreate{Name: "bad", Store: store}) // it has only strings and numbers
@@ -292,7 +296,8 @@ func (s *leakSearch) plantStorageSecrets() {
 
 	// The cluster generates the following secrets.
 	s.accepted("volume create data --size 4MiB --replicas 1")
-	if _, err := api.Post[api.Done](s.t.Context(), s.node.API(), api.PathNodeSecrets, api.NodeSecretSet{All: true, On: true}); err != nil {
+	if _, err := api.Post[api.Done](s.t.Context(), s.node.API(), api.PathNodeSecrets,
+		api.NodeSecretSet{All: true, On: true}); err != nil {
 		s.t.Fatal(err)
 	}
 	for _, n := range s.c.Nodes {
@@ -302,7 +307,8 @@ func (s *leakSearch) plantStorageSecrets() {
 			return err == nil && own.Secret != "", fmt.Sprint(err)
 		})
 	}
-	grant, err := api.Post[api.DiskGrant](s.t.Context(), s.node.API(), api.PathDisks, api.DiskAttach{Volume: "data", Host: "printed"})
+	grant, err := api.Post[api.DiskGrant](s.t.Context(), s.node.API(), api.PathDisks,
+		api.DiskAttach{Volume: "data", Host: "printed"})
 	if err != nil || grant.Secret == "" {
 		s.t.Fatalf("the grant of a disk has no secret: %v", err)
 	}
@@ -337,8 +343,10 @@ func (s *leakSearch) plantFenceSecrets() {
 	s.accepted("fence device add bmc fence_ipmilan --set ip=%s --secret-file password=%s", s.c.Spare(), s.file("fence password"))
 	s.refused("fence device add bmc fence_ipmilan --secret-file password=%s", s.file("password of a duplicate fence device"))
 	s.refused("fence device add x fence_ipmilan --set password=%s", s.plant("fence password on the command line"))
-	s.refused("fence device add x fence_ipmilan --set unknown=1 --secret-file password=%s", s.file("password of an invalid fence device"))
-	s.accepted("fence device add url fence_dummy --set status_file=/nonexistent/x?password=%s", s.plant("password in a fence option"))
+	s.refused("fence device add x fence_ipmilan --set unknown=1 --secret-file password=%s",
+		s.file("password of an invalid fence device"))
+	s.accepted("fence device add url fence_dummy --set status_file=/nonexistent/x?password=%s",
+		s.plant("password in a fence option"))
 	body, _ := json.Marshal(api.FenceMethods{Node: "n1", Methods: []api.FenceMethod{{Name: "m", // it has only strings and numbers
 		Uses: []api.FenceUse{{Device: "bmc", Params: map[string]string{"password": s.plant("password in a fence method")}}}}}})
 	if status, _ := s.request(s.node, http.MethodPost, api.PathFenceMethods, body); status == http.StatusOK {
@@ -348,7 +356,8 @@ func (s *leakSearch) plantFenceSecrets() {
 
 func (s *leakSearch) plantServiceSecrets(agent talkativeAgent) {
 	ocf := func(input string) string { return "--nodes n2 --ocf " + agent.name + ",passwd=" + s.plant(input) }
-	s.accepted("service add app %s --secret-file talk:license=%s", ocf("replaced service password"), s.file("service parameter from a file"))
+	s.accepted("service add app %s --secret-file talk:license=%s", ocf("replaced service password"),
+		s.file("service parameter from a file"))
 	s.accepted("service edit app --set talk:passwd=%s --set talk:dsn=mysql://u:%s@db/x", s.plant("service password"),
 		s.plant("password in a service URL"))
 	if err := os.WriteFile(filepath.Join(agent.dir, "speak"), nil, 0o600); err != nil {
@@ -417,7 +426,8 @@ var wildcard = regexp.MustCompile(`\{\w+\}`)
 
 // searchRoutes calls every GET route on every node. A wildcard gets the name of each planted object.
 func (s *leakSearch) searchRoutes() {
-	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "team", "monitor", "printed", "alice", "bmc"}
+	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "team", "monitor",
+		"printed", "alice", "bmc"}
 	for _, target := range listItems(s.t, s.node, "target", "list") {
 		names = append(names, fmt.Sprint(target["iqn"]))
 	}
@@ -447,10 +457,11 @@ func (s *leakSearch) searchRoutes() {
 // and show through the shell completion, so it covers the nouns that are added later.
 func (s *leakSearch) searchCommands() {
 	commands := map[string]bool{"status": true, "config export": true, "service show app": true, "service show share": true,
-		"service show fails-start": true, "service plan": true, "fence history": true, "quorum show": true, "fence device list": true,
-		"fence method list": true, "audit": true}
+		"service show fails-start": true, "service plan": true, "fence history": true, "quorum show": true,
+		"fence device list": true, "fence method list": true, "audit": true}
 	complete := func(words ...string) (out []string) {
-		for line := range strings.Lines(string(admOn(s.t, s.node, slices.Concat([]string{"__complete"}, words, []string{""})...))) {
+		for line := range strings.Lines(string(admOn(s.t, s.node,
+			slices.Concat([]string{"__complete"}, words, []string{""})...))) {
 			out = append(out, strings.Fields(line)[0])
 		}
 		return out

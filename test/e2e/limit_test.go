@@ -18,7 +18,8 @@ func TestVolumeLimit(t *testing.T) {
 	c := cluster.New(t, 1, cluster.Profile("fast"), cluster.Config("[lease]\nttl = \"10s\"\nrenew = \"100ms\"")).Up()
 	n, ctx := c.Nodes[0], t.Context()
 	iqn := n.OpenTarget(ctx, "disks")
-	if err := n.API().Do(ctx, "POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, LUN: 1}, nil); err != nil {
+	if err := n.API().Do(ctx, "POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, LUN: 1},
+		nil); err != nil {
 		t.Fatal(err)
 	}
 	limit := func(l api.VolumeLimits) {
@@ -59,7 +60,8 @@ func TestVolumeLimit(t *testing.T) {
 		t.Errorf("after a restart 30 reads at 100 a second take %v", d)
 	}
 	limit(api.VolumeLimits{})
-	if err := n.API().Do(ctx, "POST", api.PathVolumes+"/v1/limit", api.VolumeLimits{IOPS: 3}, nil); api.AsError(err).Code != api.CodeUsage {
+	if err := n.API().Do(ctx, "POST", api.PathVolumes+"/v1/limit", api.VolumeLimits{IOPS: 3},
+		nil); api.AsError(err).Code != api.CodeUsage {
 		t.Errorf("3 commands a second: %v", err)
 	}
 }

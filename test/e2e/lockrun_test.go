@@ -49,7 +49,8 @@ type lockRuns struct {
 
 // run runs a command under the lock on a node and returns its output.
 func (r *lockRuns) run(ctx context.Context, n *cluster.Node, command string) (string, error) {
-	cmd := exec.CommandContext(ctx, filepath.Join(cluster.Bin(r.t), "clusteradm"), "lock", "run", "counter", "--wait", "1m", "--", "sh", "-c", command)
+	cmd := exec.CommandContext(ctx, filepath.Join(cluster.Bin(r.t), "clusteradm"), "lock", "run", "counter", "--wait",
+		"1m", "--", "sh", "-c", command)
 	cmd.Dir, cmd.Env = r.dir, append(os.Environ(), "BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock"))
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &errs, 10*time.Second
@@ -121,7 +122,8 @@ func TestLockRun(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	r := &lockRuns{t: t, c: c, dir: t.TempDir(), running: map[int]bool{}, seen: map[int]bool{}}
 	target := c.Nodes[0].OpenTarget(t.Context(), "disks")
-	if _, err := api.Post[api.LUN](t.Context(), c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: target, Volume: "v", Size: 1 << 20, Replicas: 1, Node: c.Nodes[0].Name, LUN: -1}); err != nil {
+	if _, err := api.Post[api.LUN](t.Context(), c.Leader().API(), api.PathLUNs,
+		api.LUNCreate{Target: target, Volume: "v", Size: 1 << 20, Replicas: 1, Node: c.Nodes[0].Name, LUN: -1}); err != nil {
 		t.Fatal(err)
 	}
 	r.contend(testproc.Count(t, 30))
@@ -215,7 +217,8 @@ func (r *lockRuns) contend(total int) {
 	b, err := os.ReadFile(filepath.Join(r.dir, "count"))
 	sum, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 	if err != nil || len(r.seen) < total || sum < len(r.seen) || sum > len(r.seen)+r.killed {
-		t.Errorf("they counted to %d: %d of %d runs came to their end, and %d did not, %v", sum, len(r.seen), total, r.killed, err)
+		t.Errorf("they counted to %d: %d of %d runs came to their end, and %d did not, %v", sum, len(r.seen), total,
+			r.killed, err)
 	}
 	t.Logf("PROOF %d runs, and %d that were killed", len(r.seen), r.killed)
 }
@@ -253,7 +256,8 @@ func (r *lockRuns) freeze() {
 		t.Errorf("the next one wrote %q, %v", out, err)
 	}
 	var x *exec.ExitError
-	if err := <-first; !errors.As(err, &x) || x.ExitCode() != 123 || !strings.Contains(err.Error(), "this node is no member of the cluster now") {
+	if err := <-first; !errors.As(err, &x) || x.ExitCode() != 123 ||
+		!strings.Contains(err.Error(), "this node is no member of the cluster now") {
 		t.Errorf("the first one ended with %v", err)
 	}
 	n.PowerCut()

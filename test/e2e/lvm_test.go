@@ -32,7 +32,8 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 	adm := func(i int, args ...string) string {
 		t.Helper()
 		cmd := exec.Command(filepath.Join(cluster.Bin(t), "clusteradm"), args...)
-		cmd.Env = append(append(os.Environ(), hosts[i].Env()...), "BLOCKHOUSE_SOCKET="+filepath.Join(c.Nodes[i].Run, "clusterd.sock"))
+		cmd.Env = append(append(os.Environ(), hosts[i].Env()...), "BLOCKHOUSE_SOCKET="+filepath.Join(c.Nodes[i].Run,
+			"clusterd.sock"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("clusteradm %q: %v %s", args, err, out)

@@ -42,7 +42,8 @@ func TestLVM2ExtendsALUN(t *testing.T) {
 			t.Errorf("its new end: %v", err)
 		}
 	}
-	for _, args := range [][]string{{"lvreduce", "--driverloaded", "n", "-f", "-L", "4M", "vg0/data"}, {"lvremove", "--driverloaded", "n", "-f", "vg0/data"}} {
+	for _, args := range [][]string{{"lvreduce", "--driverloaded", "n", "-f", "-L", "4M", "vg0/data"},
+		{"lvremove", "--driverloaded", "n", "-f", "vg0/data"}} {
 		s.hosts[1].Wants(false, "LV locked by other host: vg0/data", args...)
 	}
 	if v := s.volume(0); v.Size != 12<<20 {

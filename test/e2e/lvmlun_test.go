@@ -302,7 +302,8 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	if x := s.locks(0); x.State == api.LockspaceRunning {
 		t.Errorf("others get the locks of a node that may still write: %s", cluster.JSON(x))
 	}
-	if out := s.must(0, "lock", "spaces"); !strings.Contains(out, "a reset of "+n2.Name) || !strings.Contains(out, "clusteradm fence_manual "+n2.Name) {
+	if out := s.must(0, "lock", "spaces"); !strings.Contains(out, "a reset of "+n2.Name) ||
+		!strings.Contains(out, "clusteradm fence_manual "+n2.Name) {
 		t.Errorf("what the group's locks wait for is not said:\n%s", out)
 	}
 	s.must(0, "fence_manual", n2.Name, "--yes-i-reset-it", n2.Name)

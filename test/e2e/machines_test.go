@@ -119,7 +119,8 @@ func TestACopyIsNoReboot(t *testing.T) {
 	}
 	for i, n := range after.Nodes {
 		if n.Incarnation != before.Nodes[i].Incarnation || n.State != api.NodeOnline {
-			t.Errorf("%s was a member in incarnation %d and is %s in %d", n.Name, before.Nodes[i].Incarnation, n.State, n.Incarnation)
+			t.Errorf("%s was a member in incarnation %d and is %s in %d", n.Name, before.Nodes[i].Incarnation, n.State,
+				n.Incarnation)
 		}
 	}
 
@@ -128,7 +129,9 @@ func TestACopyIsNoReboot(t *testing.T) {
 	n3.PowerCut()
 	c.Wait("the way out", 40*time.Second, func() (bool, string) {
 		s, err := n1.Status()
-		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Command == "clusteradm fence_manual n3" }), cluster.JSON(s.Problems)
+		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Command == "clusteradm fence_manual n3"
+		}), cluster.JSON(s.Problems)
 	})
 	if out, err := n1.Type(t.Context(), "clusteradm fence_manual n3"); err != nil {
 		t.Fatal(out)
@@ -160,7 +163,8 @@ func neverBack(t *testing.T, away int) {
 	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[1].Status()
-		return err == nil && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 3 && s.Volumes[0].Health == api.HealthOK, cluster.JSON(s.Volumes)
+		return err == nil && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 3 && s.Volumes[0].Health == api.HealthOK,
+			cluster.JSON(s.Volumes)
 	})
 	p := newPath(t, c, c.Nodes[0], "iqn.2026-11.test:a", iqn)
 	c.Wait("n1 serves", 30*time.Second, func() (bool, string) { return p.ready() == 0, "" })
@@ -194,7 +198,8 @@ func neverBack(t *testing.T, away int) {
 				return len(s.Volumes[0].ISR) == 2 && s.Volumes[0].Lineage == v.Lineage, cluster.JSON(s.Volumes)
 			}
 			for _, pr := range s.Problems {
-				if strings.HasPrefix(pr.What, "volume v1") && !strings.HasPrefix(last, pr.Command) && !strings.HasPrefix(pr.Command, "clusteradm volume status") {
+				if strings.HasPrefix(pr.What, "volume v1") && !strings.HasPrefix(last, pr.Command) &&
+					!strings.HasPrefix(pr.Command, "clusteradm volume status") {
 					command = pr.Command
 				}
 			}

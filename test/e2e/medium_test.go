@@ -52,7 +52,8 @@ func newMedium(t *testing.T, size int) *medium {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &medium{t: t, sock: filepath.Join(dir, "s"), data: make([]byte, size), last: map[[2]uint64]time.Time{}, count: map[[2]uint64]int{}}
+	m := &medium{t: t, sock: filepath.Join(dir, "s"), data: make([]byte, size), last: map[[2]uint64]time.Time{},
+		count: map[[2]uint64]int{}}
 	l, err := net.Listen("unix", m.sock)
 	if err != nil {
 		t.Fatal(err)

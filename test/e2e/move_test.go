@@ -28,7 +28,8 @@ func TestMachinesMove(t *testing.T) {
 	n3.Move(was2)
 	c.Start()
 	for _, n := range []*cluster.Node{n2, n3} {
-		if _, err := api.Post[api.Done](t.Context(), n1.API(), api.PathNodes+"/"+n.Name+"/address", api.NodeAddress{Address: n.IP}); err != nil {
+		if _, err := api.Post[api.Done](t.Context(), n1.API(), api.PathNodes+"/"+n.Name+"/address",
+			api.NodeAddress{Address: n.IP}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -24,7 +24,8 @@ func TestOldWorkers(t *testing.T) {
 			n.Programs = old
 		}
 		c.Up()
-		postLUN(t, c, api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3, Integrity: true, LUN: 1})
+		postLUN(t, c, api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3,
+			Integrity: true, LUN: 1})
 		says := func(command, want string) {
 			t.Helper()
 			c.Wait(command+" says "+want, time.Minute, func() (bool, string) {

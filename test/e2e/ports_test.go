@@ -48,6 +48,8 @@ func TestShutPortIsNamed(t *testing.T) {
 	}
 	d.Wait("nothing is named any more", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
-		return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "cannot reach port") }), fmt.Sprint(err, cluster.JSON(s.Problems))
+		return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return strings.Contains(p.What, "cannot reach port")
+		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 }

@@ -95,7 +95,8 @@ func TestCreateWithNodeDown(t *testing.T) {
 	var wg sync.WaitGroup
 	for name, primary := range map[string]string{"early": lead.Name, "early-primary": down.Name} {
 		wg.Go(func() {
-			q := api.LUNCreate{Target: targets[name], LUN: 1, Volume: name, Size: 8 << 20, Replicas: 3, MinReplicas: 2, Node: primary}
+			q := api.LUNCreate{Target: targets[name], LUN: 1, Volume: name, Size: 8 << 20, Replicas: 3, MinReplicas: 2,
+				Node: primary}
 			if _, err := api.Post[api.LUN](ctx, p.a, api.PathLUNs, q); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -97,8 +97,10 @@ func TestRefusals(t *testing.T) {
 		word      string // word must be in the response.
 	}{
 		// dialRaft would reject n1's certificate before n1 could reject ours.
-		{"a node of a second cluster", dialBareFrom(t, from, &theirs.Cert, n1), getAPIFrom(t, from, &theirs.Cert, "1", n1), "other-cluster", "cluster"},
-		{"an old incarnation", dialRaft(t, ours, 1, n1), getAPIFrom(t, from, &ours.Cert, "1", n1), "old-incarnation", "incarnation"},
+		{"a node of a second cluster", dialBareFrom(t, from, &theirs.Cert, n1),
+			getAPIFrom(t, from, &theirs.Cert, "1", n1), "other-cluster", "cluster"},
+		{"an old incarnation", dialRaft(t, ours, 1, n1), getAPIFrom(t, from, &ours.Cert, "1", n1), "old-incarnation",
+			"incarnation"},
 		{"no certificate", dialBareFrom(t, from, nil, n1), getAPIFrom(t, from, nil, "1", n1), "no-certificate", "certificate"},
 	}
 	n1.Stop()
@@ -110,9 +112,11 @@ func TestRefusals(t *testing.T) {
 					t.Errorf("%s: the response %q does not name the %s", message, got.response, x.word)
 				}
 				if !slices.ContainsFunc(log, func(l string) bool {
-					return strings.Contains(l, message) && strings.Contains(l, x.reason) && strings.Contains(l, strconv.Quote(got.mark))
+					return strings.Contains(l, message) && strings.Contains(l, x.reason) &&
+						strings.Contains(l, strconv.Quote(got.mark))
 				}) {
-					t.Errorf("no log line has %q, %q and %q; the log ends with:\n%s", message, x.reason, got.mark, tail(n1.Logs(), 4000))
+					t.Errorf("no log line has %q, %q and %q; the log ends with:\n%s", message, x.reason, got.mark,
+						tail(n1.Logs(), 4000))
 				}
 			}
 			if !t.Failed() {
@@ -150,7 +154,9 @@ func dialRaft(t *testing.T, f *pki.Files, inc uint64, to *cluster.Node) attempt 
 	if err != nil {
 		t.Fatal(err)
 	}
-	mux, err := raftlog.NewMux(raftlog.MuxConfig{Files: f, Cluster: empty, BootID: bootID, Incarnation: func() uint64 { return inc }, Log: zaptest.NewLogger(t)})
+	mux, err := raftlog.NewMux(raftlog.MuxConfig{Files: f, Cluster: empty, BootID: bootID, Incarnation: func() uint64 {
+		return inc
+	}, Log: zaptest.NewLogger(t)})
 	if err != nil {
 		t.Fatal(err)
 	}

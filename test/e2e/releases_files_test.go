@@ -90,7 +90,8 @@ func storeFiles(t *testing.T, r release.Release) {
 		f.run(0, "clusteradm lv create --size 2m --name plain vg0")
 		f.run(0, "clusteradm vg backup -f vg0.backup vg0")
 		f.write("volumes.txt", []byte(f.run(0, listVolumes)))
-		keep = slices.Concat(keep, []string{"gfs.img", "gfs.undo", "damaged.sha256", "pv1.img", "pv2.img", "vg0.backup", "volumes.txt"})
+		keep = slices.Concat(keep, []string{"gfs.img", "gfs.undo", "damaged.sha256", "pv1.img", "pv2.img", "vg0.backup",
+			"volumes.txt"})
 	}
 	if err := pack(filesArchive(r), f.dir, keep...); err != nil {
 		t.Fatal(err)

@@ -390,8 +390,9 @@ func look(t *testing.T, c *cluster.Cluster, target string) (out []disk) {
 			t.Fatalf("read %s: %v", v.Name, err)
 		}
 		sum := sha256.Sum256(data)
-		out = append(out, disk{Name: v.Name, UUID: v.UUID, WWID: d.ID(), LUN: i + 1, Size: d.Info().Size, BlockSize: d.Info().BlockSize,
-			Integrity: v.Integrity, Copies: slices.Sorted(slices.Values(v.Replicas)), Data: hex.EncodeToString(sum[:])})
+		out = append(out, disk{Name: v.Name, UUID: v.UUID, WWID: d.ID(), LUN: i + 1, Size: d.Info().Size,
+			BlockSize: d.Info().BlockSize, Integrity: v.Integrity, Copies: slices.Sorted(slices.Values(v.Replicas)),
+			Data: hex.EncodeToString(sum[:])})
 		if err := d.Close(); err != nil {
 			t.Error(err)
 		}
@@ -449,10 +450,12 @@ func storeRelease(t *testing.T, r release.Release) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathAccounts, api.AccountCreate{Name: releaseUser, Secret: releaseSecret}); err != nil {
+	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathAccounts,
+		api.AccountCreate{Name: releaseUser, Secret: releaseSecret}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathBindings, api.AccountBind{Target: s.Target, Account: releaseUser}); err != nil {
+	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathBindings,
+		api.AccountBind{Target: s.Target, Account: releaseUser}); err != nil {
 		t.Fatal(err)
 	}
 	for i, q := range []api.LUNCreate{
@@ -465,7 +468,9 @@ func storeRelease(t *testing.T, r release.Release) {
 			t.Fatal(err)
 		}
 		write(q.LUN, q.Size, q.Volume)
-		waitVolume(ctx, t, c, lead.API(), q.Volume, "all replicas are in sync", func(v *api.Volume) bool { return len(v.ISR) == q.Replicas })
+		waitVolume(ctx, t, c, lead.API(), q.Volume, "all replicas are in sync", func(v *api.Volume) bool {
+			return len(v.ISR) == q.Replicas
+		})
 	}
 
 	n1, n3 := c.Nodes[0], c.Nodes[2]

@@ -38,7 +38,8 @@ func newPath(t *testing.T, c *cluster.Cluster, n *cluster.Node, initiatorName, i
 		c.Wait("a login at "+n.Name, 30*time.Second, func() (bool, string) {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: initiatorName, Path: uint16(n.Index)})
+			s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: initiatorName,
+				Path: uint16(n.Index)})
 			p.s = s
 			return err == nil, fmt.Sprint(err)
 		})
@@ -61,7 +62,8 @@ func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path)
 			return false, fmt.Sprint(err, cluster.JSON(v))
 		}
 		n := c.Node(v.Primary)
-		s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:a", Path: uint16(n.Index)})
+		s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:a",
+			Path: uint16(n.Index)})
 		if err != nil {
 			return false, err.Error()
 		}
@@ -228,13 +230,16 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	ask("INQUIRY", nil, scsi.OpInquiry, scsi.NoSA, room)
 	for _, page := range []uint64{0x00, 0x80, 0x83, 0x86, 0xB0, 0xB1, 0xB2} {
 		cut := map[uint64]func([]byte) []byte{0x83: lunOnly}[page]
-		ask(fmt.Sprintf("VPD page %02X", page), cut, scsi.OpInquiry, scsi.NoSA, room, scsi.Arg{ID: scsi.FEVPD, Value: 1}, scsi.Arg{ID: scsi.FPage, Value: page})
+		ask(fmt.Sprintf("VPD page %02X", page), cut, scsi.OpInquiry, scsi.NoSA, room,
+			scsi.Arg{ID: scsi.FEVPD, Value: 1}, scsi.Arg{ID: scsi.FPage, Value: page})
 	}
 	ask("READ CAPACITY (10)", nil, scsi.OpReadCapacity10, scsi.NoSA)
 	ask("READ CAPACITY (16)", nil, scsi.OpServiceActionIn16, scsi.SAReadCapacity16, room)
-	ask("MODE SENSE (10)", nil, scsi.OpModeSense10, scsi.NoSA, room, scsi.Arg{ID: scsi.FPage, Value: 0x3F}, scsi.Arg{ID: scsi.FSubpage, Value: 0xFF})
+	ask("MODE SENSE (10)", nil, scsi.OpModeSense10, scsi.NoSA, room, scsi.Arg{ID: scsi.FPage, Value: 0x3F},
+		scsi.Arg{ID: scsi.FSubpage, Value: 0xFF})
 	ask("REPORT TARGET PORT GROUPS", nil, scsi.OpMaintenanceIn, scsi.SAReportTPG, room, scsi.Arg{ID: scsi.FDataFormat, Value: 1})
-	ask("REPORT SUPPORTED OPERATION CODES", nil, scsi.OpMaintenanceIn, scsi.SAReportSupportedOps, scsi.Arg{ID: scsi.FAlloc, Value: 4096})
+	ask("REPORT SUPPORTED OPERATION CODES", nil, scsi.OpMaintenanceIn, scsi.SAReportSupportedOps,
+		scsi.Arg{ID: scsi.FAlloc, Value: 4096})
 	groups, err := scsi.Build(scsi.OpMaintenanceIn, scsi.SAReportTPG, room)
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,8 @@ type reserver struct {
 
 func newReserver(t *testing.T, c *cluster.Cluster, n *cluster.Node, name string) *reserver {
 	t.Helper()
-	r := &reserver{t: t, c: c, portal: n.IP + ":3260", iqn: "iqn.2026-11.io.blockhouse:demo.disks", name: "iqn.2026-11.test:" + name}
+	r := &reserver{t: t, c: c, portal: n.IP + ":3260", iqn: "iqn.2026-11.io.blockhouse:demo.disks",
+		name: "iqn.2026-11.test:" + name}
 	t.Cleanup(func() {
 		if r.s != nil {
 			_ = r.s.Close()
@@ -172,16 +173,19 @@ func TestReservations(t *testing.T) {
 		b.want("write after the worker was killed", scsi.StatusReservationConflict, "")(b.write())
 		a.login()
 		a.want("write after the worker was killed", scsi.StatusGood, "")(a.write())
-		if gen, keys, holder, typ := a.keys(); gen != uint32(1+round) || len(keys) != 1 || keys[0] != 0xA || holder != 0xA || typ != scsi.PRWriteExclusiveRegOnly {
+		if gen, keys, holder, typ := a.keys(); gen != uint32(1+round) || len(keys) != 1 || keys[0] != 0xA ||
+			holder != 0xA || typ != scsi.PRWriteExclusiveRegOnly {
 			t.Fatalf("after the kill: generation %d, keys %x, holder %x, type %v", gen, keys, holder, typ)
 		}
 		// The second round runs with APTPL=1.
-		a.want("register with APTPL", scsi.StatusGood, "")(a.pout(scsi.SARegister, 0, scsi.PROut{Key: 0xA, NewKey: 0xA, APTPL: true}))
+		a.want("register with APTPL", scsi.StatusGood,
+			"")(a.pout(scsi.SARegister, 0, scsi.PROut{Key: 0xA, NewKey: 0xA, APTPL: true}))
 	}
 	// The other nexus gets exactly one unit attention for a change that affects it.
 	b.want("register", scsi.StatusGood, "")(b.pout(scsi.SARegister, 0, scsi.PROut{NewKey: 0xB}))
 	b.want("write of a registrant", scsi.StatusGood, "")(b.write())
-	a.want("preempt and abort", scsi.StatusGood, "")(a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly, scsi.PROut{Key: 0xA, NewKey: 0xB}))
+	a.want("preempt and abort", scsi.StatusGood, "")(a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly,
+		scsi.PROut{Key: 0xA, NewKey: 0xB}))
 	b.want("told", scsi.StatusCheckCondition, "2a/05")(b.exec(scsi.TestUnitReady(), nil, nil))
 	b.want("told once", scsi.StatusGood, "")(b.exec(scsi.TestUnitReady(), nil, nil))
 	b.want("write after the preemption", scsi.StatusReservationConflict, "")(b.write())
@@ -190,8 +194,10 @@ func TestReservations(t *testing.T) {
 	if err != nil || len(l.Items) != 1 {
 		t.Fatalf("%+v %v", l, err)
 	}
-	if r := l.Items[0]; r.Volume != "v1" || !strings.HasPrefix(r.Holder, a.name+",i,0x") || r.Type != scsi.PRWriteExclusiveRegOnly.String() || r.Generation != 5 ||
-		len(r.Registrations) != 1 || r.Registrations[0].Key != "0x000000000000000a" || r.Registrations[0].Initiator != a.name || !r.Registrations[0].Holder {
+	if r := l.Items[0]; r.Volume != "v1" || !strings.HasPrefix(r.Holder, a.name+",i,0x") ||
+		r.Type != scsi.PRWriteExclusiveRegOnly.String() || r.Generation != 5 ||
+		len(r.Registrations) != 1 || r.Registrations[0].Key != "0x000000000000000a" ||
+		r.Registrations[0].Initiator != a.name || !r.Registrations[0].Holder {
 		t.Errorf("%s", cluster.JSON(r))
 	}
 	events := reservationEvents(t, c)
@@ -381,5 +387,6 @@ func TestReservationDecidedOnce(t *testing.T) {
 	if now, keys, _, _ := a.keys(); now != gen || len(keys) != 1 {
 		t.Errorf("the request that was refused: generation %d became %d, keys %d", gen, now, keys)
 	}
-	t.Logf("PROOF reservations: %d requests GOOD, %d refused, %d unanswered, each applied once or not at all", good, refused, unknown)
+	t.Logf("PROOF reservations: %d requests GOOD, %d refused, %d unanswered, each applied once or not at all", good,
+		refused, unknown)
 }

@@ -69,7 +69,8 @@ func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 		t.Fatal(err)
 	}
 	l, err := again(t, func(ctx context.Context) (api.LUN, error) {
-		return api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: tg.IQN, Volume: "v1", Size: size, LUN: -1, Node: node, RequestID: "lun"})
+		return api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: tg.IQN, Volume: "v1", Size: size, LUN: -1,
+			Node: node, RequestID: "lun"})
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -190,7 +191,8 @@ func TestControlRestartUnderIO(t *testing.T) {
 			}
 			for _, n := range st.Nodes {
 				if n.Name == "n3" {
-					return n.State == api.NodeOnline && n.Workers["storage"].State == "serving" && s.ops.Load() > ops+10, string(n.State)
+					return n.State == api.NodeOnline && n.Workers["storage"].State == "serving" &&
+						s.ops.Load() > ops+10, string(n.State)
 				}
 			}
 			return false, "no n3"
@@ -247,7 +249,8 @@ func TestControlStaysDown(t *testing.T) {
 	// Logins must be refused now.
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks", initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
+	sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks",
+		initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
 	if err == nil {
 		_ = sess.Close()
 		t.Error("a login was taken without a lease")
@@ -269,7 +272,8 @@ func TestControlStaysDown(t *testing.T) {
 	c.Wait("a login", time.Minute, func() (bool, string) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks", initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
+		sess, err := initiator.Login(ctx, n3.IP+":3260", "iqn.2026-11.io.blockhouse:demo.disks",
+			initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
 		if err == nil {
 			_ = sess.Close()
 		}
@@ -345,7 +349,8 @@ func TestOldControlIsNotObeyed(t *testing.T) {
 				look()
 			}
 			went := is.Highest.Before(was.Highest)
-			t.Logf("worker had %v and has %v; refused %d frames; obeys control %d, before %d", was.Highest, is.Highest, is.Refusals, is.Control, was.Control)
+			t.Logf("worker had %v and has %v; refused %d frames; obeys control %d, before %d", was.Highest, is.Highest,
+				is.Refusals, is.Control, was.Control)
 			if went != m.backward {
 				t.Errorf("worker went back: %v, expected %v", went, m.backward)
 			}
@@ -361,7 +366,8 @@ func create(t *testing.T, c *cluster.Cluster, n int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
 	for i := range n {
-		if _, err := api.Post[api.Volume](ctx, c.Nodes[0].API(), api.PathVolumes, api.VolumeCreate{Name: fmt.Sprintf("x%d", i), Size: 1 << 20, Replicas: 1}); err != nil {
+		if _, err := api.Post[api.Volume](ctx, c.Nodes[0].API(), api.PathVolumes,
+			api.VolumeCreate{Name: fmt.Sprintf("x%d", i), Size: 1 << 20, Replicas: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -74,7 +74,8 @@ func TestEveryLogIsLost(t *testing.T) {
 	refused := func() {
 		t.Helper()
 		_, err := api.Post[api.RestorePlan](ctx, n1.API(), api.PathRestorePlan, q)
-		if e := api.AsError(err); err == nil || e.Code != api.CodeExists || !strings.Contains(e.Next, "clusteradm status, on n2") {
+		if e := api.AsError(err); err == nil || e.Code != api.CodeExists ||
+			!strings.Contains(e.Next, "clusteradm status, on n2") {
 			t.Errorf("restored beside the cluster: %v", err)
 		}
 	}
@@ -115,7 +116,8 @@ func TestEveryLogIsLost(t *testing.T) {
 	step("status names who is missing")
 	n2.Start() // n2 still has its identity and rejoins automatically
 	n3.Start()
-	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathRestore, api.Restore{File: saved.File, Passphrase: phrase}); err != nil {
+	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathRestore,
+		api.Restore{File: saved.File, Passphrase: phrase}); err != nil {
 		t.Fatal(err)
 	}
 	step("n2 and n3 are back")

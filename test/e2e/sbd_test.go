@@ -40,7 +40,8 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	c := cluster.New(t, 3, cluster.Profile("fast"))
 	quorum, mail, dir := zeros(t, "qdisk", qdisk.Size), zeros(t, "sbd", 1<<20), t.TempDir()
 	for _, n := range c.Nodes {
-		n.WriteConfig(fmt.Sprintf("[qdisk]\ndevice = %q\n[[qdisk.heuristic]]\nprogram = \"test ! -e %s\"\ninterval = \"300ms\"\ntko = 2\n", quorum, filepath.Join(dir, n.Name)))
+		n.WriteConfig(fmt.Sprintf("[qdisk]\ndevice = %q\n[[qdisk.heuristic]]\nprogram = \"test ! -e %s\"\ninterval "+
+			"= \"300ms\"\ntko = 2\n", quorum, filepath.Join(dir, n.Name)))
 	}
 	c.Up()
 	n1 := c.Node("n1")
@@ -74,7 +75,8 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	}
 	c.Wait(unfit+" leads no more, and status says why", 30*time.Second, func() (bool, string) {
 		s := status()
-		return s.Quorum.Leader != "" && s.Quorum.Leader != unfit && strings.Contains(cluster.JSON(s.Problems), unfit+" says that it is not fit"), cluster.JSON(s.Problems)
+		return s.Quorum.Leader != "" && s.Quorum.Leader != unfit &&
+			strings.Contains(cluster.JSON(s.Problems), unfit+" says that it is not fit"), cluster.JSON(s.Problems)
 	})
 	if err := os.Remove(filepath.Join(dir, unfit)); err != nil {
 		t.Fatal(err)
@@ -94,17 +96,20 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	defer cancel()
 	a := n1.API()
 	dev, err := again(t, func(ctx context.Context) (api.FenceDevice, error) {
-		return api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "pill", Agent: "sbd", Params: map[string]string{"devices": mail}, Replace: true})
+		return api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "pill", Agent: "sbd",
+			Params: map[string]string{"devices": mail}, Replace: true})
 	})
 	if err != nil || dev.TimeoutNS != times.MsgWait+10*time.Second {
 		t.Fatalf("%+v, %v", dev, err)
 	}
 	if _, err := again(t, func(ctx context.Context) (api.FenceMethods, error) {
-		return api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods, api.FenceMethods{Node: "n3", Methods: []api.FenceMethod{{Name: "disk", Uses: []api.FenceUse{{Device: "pill"}}}}})
+		return api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods,
+			api.FenceMethods{Node: "n3", Methods: []api.FenceMethod{{Name: "disk", Uses: []api.FenceUse{{Device: "pill"}}}}})
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if x, err := api.Post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: "n3"}); err != nil || x.OK || !strings.Contains(cluster.JSON(x), "has no slot") {
+	if x, err := api.Post[api.FenceTested](ctx, a, api.PathFenceTest, api.FenceTest{Node: "n3"}); err != nil || x.OK ||
+		!strings.Contains(cluster.JSON(x), "has no slot") {
 		t.Errorf("test of a node that has no mailbox: %s, %v", cluster.JSON(x), err)
 	}
 	slot, err := box.Allocate(ctx, env.Real{}, "n3") // as n3's clusterd or sbd would

@@ -25,7 +25,8 @@ func TestSecretPerIncarnation(t *testing.T) {
 	l := lun(t, c, "n3", 1<<20)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathNodeSecrets, api.NodeSecretSet{Nodes: []string{"n2"}, On: true}); err != nil {
+	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathNodeSecrets,
+		api.NodeSecretSet{Nodes: []string{"n2"}, On: true}); err != nil {
 		t.Fatal(err)
 	}
 	// The leader reports a new incarnation of n2 before n2 has applied it.
@@ -66,7 +67,8 @@ func TestSecretPerIncarnation(t *testing.T) {
 	}
 
 	// An operator evicts n2. The node is still running and requests readmission.
-	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathFenceRun, api.FenceRun{Node: "n2", Confirm: "n2", Reason: "test"}); err != nil {
+	if _, err := api.Post[api.Done](ctx, c.Nodes[0].API(), api.PathFenceRun,
+		api.FenceRun{Node: "n2", Confirm: "n2", Reason: "test"}); err != nil {
 		t.Fatal(err)
 	}
 	stop := make(chan struct{})

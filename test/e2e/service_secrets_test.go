@@ -58,7 +58,8 @@ func installTalkativeAgent(t *testing.T) talkativeAgent {
 	a := talkativeAgent{filepath.Base(provider) + ":talk", t.TempDir()}
 	syscall.ForkLock.RLock() // a child that inherits the open file would keep it from being executed
 	defer syscall.ForkLock.RUnlock()
-	if err := os.WriteFile(filepath.Join(provider, "talk"), []byte(strings.ReplaceAll(talkativeScript, "DIR", a.dir)), 0o755); err != nil {
+	if err := os.WriteFile(filepath.Join(provider, "talk"), []byte(strings.ReplaceAll(talkativeScript, "DIR", a.dir)),
+		0o755); err != nil {
 		t.Fatal(err)
 	}
 	return a
@@ -93,7 +94,8 @@ func TestServiceSecretsSurvive(t *testing.T) {
 	agent := installTalkativeAgent(t)
 	c := cluster.New(t, 1).Up()
 	n := c.Nodes[0]
-	admOn(t, n, "service", "add", "db", "--ocf", agent.name+",passwd=first", "--secret-file", "talk:license="+writeTemp(t, "ABC-1"))
+	admOn(t, n, "service", "add", "db", "--ocf", agent.name+",passwd=first", "--secret-file",
+		"talk:license="+writeTemp(t, "ABC-1"))
 	calls := []string{"start first ABC-1"}
 
 	for _, step := range [][]string{
@@ -138,7 +140,8 @@ func TestServiceSecretsSurvive(t *testing.T) {
 			rand.Read(value)
 			params[fmt.Sprint("p", j)] = base64.RawURLEncoding.EncodeToString(value)
 		}
-		q := api.ServiceAdd{Name: fmt.Sprint("large", i), Disabled: true, Settings: api.ServiceEdit{Policy: api.ServicePolicy{NoProbe: new(true)}},
+		q := api.ServiceAdd{Name: fmt.Sprint("large", i), Disabled: true,
+			Settings:  api.ServiceEdit{Policy: api.ServicePolicy{NoProbe: new(true)}},
 			Resources: []api.ServiceResource{{Type: "ocf:none:none", Name: "r", Params: params}}}
 		for key := range params {
 			q.Resources[0].Secret = append(q.Resources[0].Secret, key)
@@ -182,8 +185,10 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	n.UseRealBootID()
 	c.Up()
 	admOn(t, n, "service", "add", "db", "--ocf", agent.name+",passwd="+password)
-	if _, err := api.Post[api.Service](t.Context(), n.API(), api.PathServices, api.ServiceAdd{Name: "failing", Resources: []api.ServiceResource{
-		{Type: "ocf:" + agent.name, Name: "talk", Params: map[string]string{"passwd": password, "fail": "start"}}}}); err != nil {
+	if _, err := api.Post[api.Service](t.Context(), n.API(), api.PathServices,
+		api.ServiceAdd{Name: "failing", Resources: []api.ServiceResource{
+			{Type: "ocf:" + agent.name, Name: "talk", Params: map[string]string{"passwd": password,
+				"fail": "start"}}}}); err != nil {
 		t.Fatal(err)
 	}
 	c.Wait("the release has recorded the password in a failure", time.Minute, func() (bool, string) {
@@ -196,7 +201,8 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 	n.Start()
 	admOn(t, n, "service", "add", "other", "--no-start", "--ocf", agent.name+",passwd="+password)
 	for _, command := range []string{"service list -o json", "config export", "status -o json"} {
-		if out := string(admOn(t, n, strings.Fields(command)...)); strings.Contains(out, password) || !strings.Contains(out, "***") {
+		if out := string(admOn(t, n, strings.Fields(command)...)); strings.Contains(out, password) ||
+			!strings.Contains(out, "***") {
 			t.Errorf("before the new format, %s prints\n%s", command, out)
 		}
 	}

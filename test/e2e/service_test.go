@@ -57,7 +57,8 @@ func TestServiceMoves(t *testing.T) {
 	// The target of this LUN fences a dead node and is never the victim itself, so no manual
 	// confirmation is needed.
 	target := c.Nodes[0].OpenTarget(t.Context(), "disks")
-	if _, err := api.Post[api.LUN](t.Context(), leader(), api.PathLUNs, api.LUNCreate{Target: target, Volume: "v", Size: 1 << 20, Replicas: 1, Node: c.Nodes[2].Name, LUN: -1}); err != nil {
+	if _, err := api.Post[api.LUN](t.Context(), leader(), api.PathLUNs,
+		api.LUNCreate{Target: target, Volume: "v", Size: 1 << 20, Replicas: 1, Node: c.Nodes[2].Name, LUN: -1}); err != nil {
 		t.Fatal(err)
 	}
 	_, err := api.Post[api.Service](t.Context(), leader(), api.PathServices, api.ServiceAdd{Name: "count",
@@ -83,7 +84,8 @@ func TestServiceMoves(t *testing.T) {
 	}
 	move := func() {
 		t.Helper()
-		if _, err := api.Post[api.Service](t.Context(), leader(), api.PathServices+"/count", api.ServiceChange{To: to}); err != nil {
+		if _, err := api.Post[api.Service](t.Context(), leader(), api.PathServices+"/count",
+			api.ServiceChange{To: to}); err != nil {
 			t.Fatal(err)
 		}
 		started("it moves", func(s string) bool { return s == to })
@@ -109,7 +111,8 @@ func TestServiceMoves(t *testing.T) {
 		t.Error("two of it ran at the same time")
 	}
 	yes := true
-	if _, err := api.Post[api.Service](t.Context(), leader(), api.PathServices+"/count", api.ServiceChange{Disabled: &yes}); err != nil {
+	if _, err := api.Post[api.Service](t.Context(), leader(), api.PathServices+"/count",
+		api.ServiceChange{Disabled: &yes}); err != nil {
 		t.Fatal(err)
 	}
 	c.Wait("it ends", time.Minute, func() (bool, string) {

@@ -75,7 +75,8 @@ func (g *ghost) reboot() {
 // session logs in once and writes until the session fails.
 func (g *ghost) session(ctx context.Context, iqn string) {
 	life := g.life.Load()
-	s, err := initiator.Login(ctx, g.proxy.Addr(), iqn, initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:node." + g.name, NopInterval: -1})
+	s, err := initiator.Login(ctx, g.proxy.Addr(), iqn,
+		initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:node." + g.name, NopInterval: -1})
 	if err != nil {
 		return
 	}
@@ -113,7 +114,9 @@ type loss struct {
 
 var losses = []loss{
 	{"killed", func(n *cluster.Node, _ *testnet.Port) { n.Kill() }, func(n *cluster.Node, _ *testnet.Port) { n.Start() }},
-	{"stopped", func(n *cluster.Node, _ *testnet.Port) { n.Signal(syscall.SIGSTOP) }, func(n *cluster.Node, _ *testnet.Port) { n.Signal(syscall.SIGCONT) }},
+	{"stopped", func(n *cluster.Node, _ *testnet.Port) {
+		n.Signal(syscall.SIGSTOP)
+	}, func(n *cluster.Node, _ *testnet.Port) { n.Signal(syscall.SIGCONT) }},
 	{"cut off", func(_ *cluster.Node, p *testnet.Port) { p.Down() }, func(_ *cluster.Node, p *testnet.Port) { p.Up() }},
 }
 
@@ -126,8 +129,8 @@ type epochProof struct {
 
 func (p *epochProof) String() string {
 	slices.Sort(p.times)
-	return fmt.Sprintf("%v, %d of them leaders, backend stalled in %d; fault to Fenced p50 %v max %v", p.kinds, p.leaders, p.stalled,
-		p.times[len(p.times)/2].Round(time.Millisecond), p.times[len(p.times)-1].Round(time.Millisecond))
+	return fmt.Sprintf("%v, %d of them leaders, backend stalled in %d; fault to Fenced p50 %v max %v", p.kinds,
+		p.leaders, p.stalled, p.times[len(p.times)/2].Round(time.Millisecond), p.times[len(p.times)-1].Round(time.Millisecond))
 }
 
 // writerEpoch fails nodes whose kernels keep writing, and counts the faults after which a write of
@@ -173,7 +176,8 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	iqn := disk.OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1, Node: disk.Name, BlockSize: 512, Store: "nbd+unix:///?socket=" + m.sock}); err != nil {
+	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1,
+		Node: disk.Name, BlockSize: 512, Store: "nbd+unix:///?socket=" + m.sock}); err != nil {
 		t.Fatal(err)
 	}
 	ghosts := map[string]*ghost{}
@@ -194,7 +198,8 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		for _, l := range over {
 			if n, _, last := m.landed(l.writer, l.life); last.After(l.fenced) && !guilty[l.fault] {
 				guilty[l.fault] = true
-				t.Logf("fault %d: a write of n%d's life %d landed %v behind its Fenced; %d in all", l.fault, l.writer, l.life, last.Sub(l.fenced), n)
+				t.Logf("fault %d: a write of n%d's life %d landed %v behind its Fenced; %d in all", l.fault, l.writer,
+					l.life, last.Sub(l.fenced), n)
 			}
 		}
 	}
@@ -211,7 +216,8 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		g, port := ghosts[victim.Name], ports[victim.Index-1]
 		acked := g.acked.Load()
 		c.Wait(victim.Name+" writes", 30*time.Second, func() (bool, string) {
-			return g.acked.Load() > acked+ghostDepth && g.flying.Load() >= ghostFlying, fmt.Sprint(g.acked.Load(), g.flying.Load())
+			return g.acked.Load() > acked+ghostDepth && g.flying.Load() >= ghostFlying,
+				fmt.Sprint(g.acked.Load(), g.flying.Load())
 		})
 		now := g.life.Load()
 		seen, evicted := len(fenceEvents(t, disk, victim.Name, "fenced")), len(fenceEvents(t, disk, victim.Name, "evict"))
@@ -230,7 +236,9 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		} else {
 			g.proxy.SetDelay(time.Duration(500+r.IntN(1500)) * time.Millisecond)
 		}
-		c.Wait("writes in flight", 60*time.Second, func() (bool, string) { return g.flying.Load() >= ghostFlying, fmt.Sprint(g.flying.Load()) })
+		c.Wait("writes in flight", 60*time.Second, func() (bool, string) {
+			return g.flying.Load() >= ghostFlying, fmt.Sprint(g.flying.Load())
+		})
 		began := time.Now()
 		how.do(victim, port)
 		c.Wait(victim.Name+" evicted", 60*time.Second, func() (bool, string) {

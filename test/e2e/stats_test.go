@@ -66,7 +66,9 @@ func TestObserved(t *testing.T) {
 		if err != nil {
 			return false, err.Error()
 		}
-		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "n2") && strings.Contains(p.Cause, holder) })
+		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool {
+			return strings.Contains(p.What, "n2") && strings.Contains(p.Cause, holder)
+		})
 		return i >= 0 && s.Problems[i].Severity == api.HealthFaulted, cluster.JSON(s.Problems)
 	})
 	c.Wait("an event says it, once", time.Minute, func() (bool, string) {
@@ -116,14 +118,17 @@ func TestObserved(t *testing.T) {
 			return false, fmt.Sprint(err, cluster.JSON(st))
 		}
 		ls := st.Nodes[2].LUNs
-		return len(ls) == 1 && ls[0].Target == l.Target && ls[0].LUN == 1 && ls[0].Volume == l.Volume && ls[0].WriteBytes == 40960 && ls[0].Writes == 10 &&
-			ls[0].ReadBytes >= 4096 && ls[0].Latency["write"].Count() == 10 && ls[0].Latency["write"].Quantile(0.5) > 0 && ls[0].InProgress == 0, cluster.JSON(ls)
+		return len(ls) == 1 && ls[0].Target == l.Target && ls[0].LUN == 1 && ls[0].Volume == l.Volume &&
+			ls[0].WriteBytes == 40960 && ls[0].Writes == 10 &&
+			ls[0].ReadBytes >= 4096 && ls[0].Latency["write"].Count() == 10 &&
+			ls[0].Latency["write"].Quantile(0.5) > 0 && ls[0].InProgress == 0, cluster.JSON(ls)
 	})
 	ss, err := api.Get[api.List[api.Session]](ctx, n2.API(), api.PathSessions)
 	if err != nil || len(ss.Items) != 1 {
 		t.Fatalf("%s, %v", cluster.JSON(ss), err)
 	}
-	if x := ss.Items[0]; x.Node != "n3" || x.Initiator != name || x.Local != n3.IP+":3260" || x.Connections != 1 || x.IO == nil || x.IO.WriteBytes != 40960 || x.Params["ImmediateData"] == "" {
+	if x := ss.Items[0]; x.Node != "n3" || x.Initiator != name || x.Local != n3.IP+":3260" || x.Connections != 1 ||
+		x.IO == nil || x.IO.WriteBytes != 40960 || x.Params["ImmediateData"] == "" {
 		t.Errorf("%s", cluster.JSON(x))
 	}
 	_, m := local(t, n3, "/metrics")
@@ -202,14 +207,17 @@ func TestObserved(t *testing.T) {
 	// A failed authentication is reported with its address and name, but these events are
 	// rate-limited.
 	const secret = "twelve-bytes+"
-	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathAccounts, api.AccountCreate{Name: "christina", Secret: secret}); err != nil {
+	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathAccounts,
+		api.AccountCreate{Name: "christina", Secret: secret}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathBindings, api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
+	if _, err := api.Post[api.Account](ctx, n1.API(), api.PathBindings,
+		api.AccountBind{Account: "christina", Target: l.Target}); err != nil {
 		t.Fatal(err)
 	}
 	for range 6 { // each response is delayed longer
-		_, err := initiator.Login(ctx, n3.IP+":3260", l.Target, initiator.Config{InitiatorName: name, CHAP: &iscsi.CHAPCredentials{User: "clyde", Secret: []byte(secret)}})
+		_, err := initiator.Login(ctx, n3.IP+":3260", l.Target,
+			initiator.Config{InitiatorName: name, CHAP: &iscsi.CHAPCredentials{User: "clyde", Secret: []byte(secret)}})
 		if err == nil {
 			t.Fatal("logged in")
 		}
@@ -253,14 +261,16 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 		t.Fatal(err)
 	}
 	defer foreign.Close()
-	if p, err := api.Post[api.Portal](ctx, n2.API(), api.PathPortals, api.PortalAdd{Node: "n3", Address: second}); err != nil || p.Address != second || p.From != "cluster" {
+	if p, err := api.Post[api.Portal](ctx, n2.API(), api.PathPortals,
+		api.PortalAdd{Node: "n3", Address: second}); err != nil || p.Address != second || p.From != "cluster" {
 		t.Fatalf("%+v, %v", p, err)
 	}
 	c.Wait("the portal is held, and listed so", time.Minute, state(second, "cluster", "failed"))
 	c.Wait("status says who holds the second portal", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.What, second) && strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) && p.Severity == api.HealthDegraded
+			return strings.Contains(p.What, second) && strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) &&
+				p.Severity == api.HealthDegraded
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	login := func(at string) *initiator.Session {
@@ -284,7 +294,8 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, bad := range []api.PortalAdd{{Node: "n3", Address: second}, {Node: "n3", Address: n3.IP}, {Node: "n9", Address: second}, {Node: "n3", Address: "host:1"}} {
+	for _, bad := range []api.PortalAdd{{Node: "n3", Address: second}, {Node: "n3", Address: n3.IP},
+		{Node: "n9", Address: second}, {Node: "n3", Address: "host:1"}} {
 		if _, err := api.Post[api.Portal](ctx, n2.API(), api.PathPortals, bad); err == nil {
 			t.Errorf("%+v is taken", bad)
 		}

@@ -91,7 +91,8 @@ func (s *stores) atomicWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	// This volume's second write fails, and so does undoing it, so the journal keeps its record.
-	given, err := s.lun(api.LUNCreate{Volume: "torn", Store: "fault:on=write&err=io&skip=1@file:" + img + "?integrity=on", BlockSize: 512})
+	given, err := s.lun(api.LUNCreate{Volume: "torn", Store: "fault:on=write&err=io&skip=1@file:" + img +
+		"?integrity=on", BlockSize: 512})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +104,8 @@ func (s *stores) atomicWrites(t *testing.T) {
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
 			var err error
-			if sess, err = initiator.Login(ctx, s.c.Nodes[0].IP+":3260", s.iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:atomic"}); err != nil {
+			if sess, err = initiator.Login(ctx, s.c.Nodes[0].IP+":3260", s.iqn,
+				initiator.Config{InitiatorName: "iqn.2026-11.test:atomic"}); err != nil {
 				return false, err.Error()
 			}
 			if d, err = sess.OpenLUN(ctx, scsi.LUN(own.LUN)); err == nil {
@@ -140,12 +142,14 @@ func (s *stores) atomicWrites(t *testing.T) {
 	if err := exec(own, scsi.InquiryVPD(scsi.VPDBlockLimits, uint16(len(page))), scsi.DirIn, nil, page); err != nil {
 		t.Fatal(err)
 	}
-	if b, err := scsi.ParseBlockLimits(page); err != nil || b.MaxAtomic != 2048 || b.AtomicAlignment != 8 || b.AtomicGranularity != 8 || b.MaxAtomicBoundary != 0 {
+	if b, err := scsi.ParseBlockLimits(page); err != nil || b.MaxAtomic != 2048 || b.AtomicAlignment != 8 ||
+		b.AtomicGranularity != 8 || b.MaxAtomicBoundary != 0 {
 		t.Errorf("VPD B0: %+v %v", b, err)
 	}
 	write := func(l api.LUN, lba uint64) error {
 		t.Helper()
-		c, err := scsi.Build(scsi.OpWriteAtomic16, scsi.NoSA, scsi.Arg{ID: scsi.FLBA, Value: lba}, scsi.Arg{ID: scsi.FCount, Value: n / 512})
+		c, err := scsi.Build(scsi.OpWriteAtomic16, scsi.NoSA, scsi.Arg{ID: scsi.FLBA, Value: lba},
+			scsi.Arg{ID: scsi.FCount, Value: n / 512})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,7 +259,8 @@ func TestStores(t *testing.T) {
 		if err := scrub(api.VolumeScrub{}); err != nil {
 			t.Fatal(err)
 		}
-		if v := ended("done"); v.Checksums.Scrub.Damaged != 1 || v.Checksums.Damaged != 1 || v.Checksums.Offsets[0] != 4096 || !strings.Contains(v.Cause, "1 blocks of 4 KiB do not match") {
+		if v := ended("done"); v.Checksums.Scrub.Damaged != 1 || v.Checksums.Damaged != 1 ||
+			v.Checksums.Offsets[0] != 4096 || !strings.Contains(v.Cause, "1 blocks of 4 KiB do not match") {
 			t.Errorf("%s", cluster.JSON(v))
 		}
 		sense(t, "a damaged block", d.ReadAt(ctx, make([]byte, 512), 4608), scsi.MediumError, scsi.ASCReadError)
@@ -301,13 +306,15 @@ func TestStores(t *testing.T) {
 		if err := errors.Join(os.Symlink(img, link), os.WriteFile(other, make([]byte, 4096), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		for _, u := range []string{"file:" + img, "file:" + img + "?cache=sync", "powercut:file:" + dir + "/./a.img", "file:" + link} {
+		for _, u := range []string{"file:" + img, "file:" + img + "?cache=sync", "powercut:file:" + dir + "/./a.img",
+			"file:" + link} {
 			_, err := s.lun(api.LUNCreate{Volume: "again", Store: u, BlockSize: 512})
 			if e := api.AsError(err); e.Code != api.CodeConflict || !strings.Contains(e.Message, "volume sums") {
 				t.Errorf("%s: %v", u, err)
 			}
 		}
-		for u, want := range map[string]string{"rbd:x": "no kind of store", "file:" + img + "?x=y": "has no option", "file:" + dir: "no regular file", "block:" + other: "no block device"} {
+		for u, want := range map[string]string{"rbd:x": "no kind of store", "file:" + img + "?x=y": "has no option",
+			"file:" + dir: "no regular file", "block:" + other: "no block device"} {
 			_, err := s.lun(api.LUNCreate{Volume: "again", Store: u, BlockSize: 512})
 			if e := api.AsError(err); e.Code != api.CodeUsage || !strings.Contains(e.Message, want) {
 				t.Errorf("%s: %v", u, err)
@@ -334,7 +341,8 @@ func TestStores(t *testing.T) {
 			l, err = s.lun(api.LUNCreate{Volume: "nbd", Store: store, BlockSize: 512})
 			return err == nil, fmt.Sprint(err)
 		})
-		if _, err := s.lun(api.LUNCreate{Volume: "again", Store: store + "&reconnect=0s", BlockSize: 512}); api.AsError(err).Code != api.CodeConflict {
+		if _, err := s.lun(api.LUNCreate{Volume: "again", Store: store + "&reconnect=0s",
+			BlockSize: 512}); api.AsError(err).Code != api.CodeConflict {
 			t.Errorf("one export, two volumes: %v", err)
 		}
 		d := s.open(l)
@@ -362,7 +370,8 @@ func TestStores(t *testing.T) {
 	})
 
 	t.Run("a flush that fails", func(t *testing.T) {
-		l, err := s.lun(api.LUNCreate{Volume: "noflush", Store: "fault:on=flush&err=io@powercut:mem:", Size: 1 << 20, BlockSize: 512})
+		l, err := s.lun(api.LUNCreate{Volume: "noflush", Store: "fault:on=flush&err=io@powercut:mem:", Size: 1 << 20,
+			BlockSize: 512})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -386,7 +395,8 @@ func TestStores(t *testing.T) {
 			}
 		}()
 		small, filler := filepath.Join(mnt, "small"), filepath.Join(mnt, "filler")
-		if err := errors.Join(os.WriteFile(small, nil, 0o600), os.Truncate(small, 8<<20), os.WriteFile(filler, make([]byte, 1<<20), 0o600)); err != nil {
+		if err := errors.Join(os.WriteFile(small, nil, 0o600), os.Truncate(small, 8<<20),
+			os.WriteFile(filler, make([]byte, 1<<20), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		l, err := s.lun(api.LUNCreate{Volume: "small", Store: "file:" + small, BlockSize: 4096})

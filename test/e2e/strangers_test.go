@@ -89,7 +89,8 @@ func halfJoin(ctx context.Context, addr string, size int) {
 		return // the node has reached its connection limit
 	}
 	defer c.Close()
-	if _, err := fmt.Fprintf(c, "POST /v1/cluster/join HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", 4<<20, strings.Repeat(" ", size)); err == nil {
+	if _, err := fmt.Fprintf(c, "POST /v1/cluster/join HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", 4<<20,
+		strings.Repeat(" ", size)); err == nil {
 		<-ctx.Done()
 	}
 }
@@ -197,7 +198,8 @@ func TestStrangersCostNothing(t *testing.T) {
 		}
 		lines := 0
 		for l := range strings.Lines(n.Logs()) {
-			if strings.Contains(l, falseToken) || strings.Contains(l, "a connection failed") || strings.Contains(l, "without certificate") {
+			if strings.Contains(l, falseToken) || strings.Contains(l, "a connection failed") ||
+				strings.Contains(l, "without certificate") {
 				lines++
 			}
 			if len(l) > 2000 && strings.Contains(l, "yyyy") {

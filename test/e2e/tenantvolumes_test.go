@@ -58,7 +58,8 @@ func TestTenantVolumes(t *testing.T) {
 	if again := red.create(api.VolumeCreate{Name: "red.a", Size: size, RequestID: "r"}); again.UUID != mine.UUID {
 		t.Errorf("the repetition returns %s, want %s", again.UUID, mine.UUID)
 	}
-	if got := []string{old.Tenant, mine.Tenant, theirs.Tenant, given.Tenant}; !slices.Equal(got, []string{"", "red", "blue", "red"}) {
+	if got := []string{old.Tenant, mine.Tenant, theirs.Tenant, given.Tenant}; !slices.Equal(got,
+		[]string{"", "red", "blue", "red"}) {
 		t.Errorf("the owners are %q", got)
 	}
 	if names, l := red.listed("limit=9"); names != "red.a red.b" || l.Total != 2 {
@@ -109,7 +110,8 @@ func TestTenantVolumes(t *testing.T) {
 		{admin, api.VolumeCreate{Name: "red.b", IfNotExists: true}, "conflict mismatch"},
 	} {
 		x.q.Size = size
-		if got := x.who.fails(x.want, "POST", api.PathVolumes, x.q); x.q.Name == "red.OLD" && strings.Contains(got.Message, old.Name) {
+		if got := x.who.fails(x.want, "POST", api.PathVolumes, x.q); x.q.Name == "red.OLD" &&
+			strings.Contains(got.Message, old.Name) {
 			t.Errorf("the message names a hidden volume: %s", got.Message)
 		}
 	}

@@ -31,7 +31,8 @@ func TestOlderCopyByForce(t *testing.T) {
 	c.Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if _, err := api.Post[api.Volume](ctx, n1.API(), api.PathVolumes, api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 3, Node: "n1"}); err != nil {
+	if _, err := api.Post[api.Volume](ctx, n1.API(), api.PathVolumes,
+		api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 3, Node: "n1"}); err != nil {
 		t.Fatal(err)
 	}
 	inSync := func(n int) func(v *api.Volume) bool { return func(v *api.Volume) bool { return len(v.ISR) == n } }
@@ -48,7 +49,8 @@ func TestOlderCopyByForce(t *testing.T) {
 	mount(unix.MS_RDONLY)
 	c.Wait("n2 votes again, and its copy is out of sync", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
-		return err == nil && len(s.Quorum.Online) == 3 && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 2, fmt.Sprint(err, cluster.JSON(s))
+		return err == nil && len(s.Quorum.Online) == 3 && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 2,
+			fmt.Sprint(err, cluster.JSON(s))
 	})
 	n3.Stop()
 	waitVolume(ctx, t, c, n1.API(), "v1", "one copy is in sync", inSync(1))

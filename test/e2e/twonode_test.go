@@ -55,7 +55,8 @@ func newDuel(t *testing.T) *duel {
 	third := d.net.Node("third")
 	d.third = br.Attach(third, "10.98.0.13/24")
 	// The arbiter's machine can also be used as a witness.
-	d.Cluster = cluster.New(t, 2, cluster.Profile("fast"), cluster.Apart(d.ports[0], d.ports[1], d.third), cluster.Config("[fence]\nhold_out = \"0s\"\n"))
+	d.Cluster = cluster.New(t, 2, cluster.Profile("fast"), cluster.Apart(d.ports[0], d.ports[1], d.third),
+		cluster.Config("[fence]\nhold_out = \"0s\"\n"))
 
 	d.arbiter.Address, d.arbiter.Secret = d.runArbiter("third", third, "10.98.0.13")
 	for _, n := range d.Nodes {
@@ -75,10 +76,12 @@ func (d *duel) runArbiter(name string, in *testnet.Node, ip string) (addr, token
 	}
 	addr = ip + ":7423"
 	file := filepath.Join(dir, "clusterd.toml")
-	if err := os.WriteFile(file, fmt.Appendf(nil, "name = %q\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n", name, dir, dir, addr), 0o600); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, "name = %q\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n",
+		name, dir, dir, addr), 0o600); err != nil {
 		d.t.Fatal(err)
 	}
-	p := in.Start(testproc.Spec{Name: "arbiter-" + name, LogDir: dir, Args: []string{filepath.Join(cluster.Bin(d.t), "clusterd"), "--arbiter", "--config", file}})
+	p := in.Start(testproc.Spec{Name: "arbiter-" + name, LogDir: dir,
+		Args: []string{filepath.Join(cluster.Bin(d.t), "clusterd"), "--arbiter", "--config", file}})
 	p.MustWaitFor(d.t, "arbiter is up", 30*time.Second)
 	d.judge = p
 	b, err := os.ReadFile(filepath.Join(dir, "arbiter", arbiter.TokenFile))
@@ -269,7 +272,8 @@ func TestTwoNodeRace(t *testing.T) {
 		}
 		healed := time.Now()
 		now = d.paired()
-		t.Logf("%s: %s goes on after %v, both vote again %v after the heal", round, s.Name, took[i].Round(time.Millisecond), time.Since(healed).Round(time.Millisecond))
+		t.Logf("%s: %s goes on after %v, both vote again %v after the heal", round, s.Name,
+			took[i].Round(time.Millisecond), time.Since(healed).Round(time.Millisecond))
 		if now <= life {
 			t.Fatalf("%s: the cluster was in incarnation %d and is in %d", round, life, now)
 		}
@@ -282,7 +286,8 @@ func TestTwoNodeRace(t *testing.T) {
 	slices.Sort(took)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	t.Logf("PROOF %d races: one survivor each (%v), %d changes acknowledged and there, %d starts after a loss of both; survivor after p50 %v max %v",
+	t.Logf("PROOF %d races: one survivor each (%v), %d changes acknowledged and there, %d starts after a loss of "+
+		"both; survivor after p50 %v max %v",
 		rounds, won, len(d.acked), downs, took[len(took)/2].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond))
 }
 
@@ -323,7 +328,8 @@ func (d *duel) thirdVoter() {
 		d.t.Helper()
 		d.Wait(what, 60*time.Second, func() (bool, string) {
 			q, err := d.Nodes[0].Quorum()
-			return err == nil && q.Quorate && len(q.Voters) == voters && q.Arbiter != nil && q.Arbiter.State == state, fmt.Sprint(err, cluster.JSON(q))
+			return err == nil && q.Quorate && len(q.Voters) == voters && q.Arbiter != nil && q.Arbiter.State == state,
+				fmt.Sprint(err, cluster.JSON(q))
 		})
 	}
 	is("three vote and the arbiter is closed", api.ArbiterClosed, 3)
@@ -352,7 +358,8 @@ func (d *duel) refusals(ctx context.Context) {
 		{"the token of another", api.ArbiterSet{Address: d.arbiter.Address, Secret: token}, "cannot use the arbiter"},
 		{"no token", api.ArbiterSet{Address: d.arbiter.Address}, "token"},
 	} {
-		if _, err := api.Post[api.Done](ctx, d.Nodes[1].API(), api.PathArbiter, c.set); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := api.Post[api.Done](ctx, d.Nodes[1].API(), api.PathArbiter, c.set); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
 			d.t.Errorf("%s: %v", c.what, err)
 		}
 	}

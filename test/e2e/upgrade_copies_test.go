@@ -69,10 +69,13 @@ func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
 		if n.Name != v.Primary { // an upgraded node is primary, and an old node resynchronizes from it
 			// a handover is refused right after a start
 			c.Wait("the new program takes it over", 60*time.Second, func() (bool, string) {
-				_, err := api.Post[map[string]any](ctx, c.Leader().API(), api.PathVolumes+"/v1/handover", api.VolumeHandover{To: n.Name})
+				_, err := api.Post[map[string]any](ctx, c.Leader().API(), api.PathVolumes+"/v1/handover",
+					api.VolumeHandover{To: n.Name})
 				return err == nil, fmt.Sprint(err)
 			})
-			waitVolume(ctx, t, c, c.Leader().API(), "v1", "the new program serves it", func(v *api.Volume) bool { return v.Primary == n.Name })
+			waitVolume(ctx, t, c, c.Leader().API(), "v1", "the new program serves it", func(v *api.Volume) bool {
+				return v.Primary == n.Name
+			})
 		}
 		away := c.Nodes[1]
 		if away == n {

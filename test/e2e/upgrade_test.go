@@ -99,7 +99,8 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 	last := c.Nodes[0]
 	c.Wait("the current format is possible", 30*time.Second, func() (bool, string) {
 		s, err := last.Status()
-		return err == nil && s.Format == api.Format{InForce: from.Format, Possible: machines.Format, Known: machines.Format}, fmt.Sprint(err, s.Format)
+		return err == nil && s.Format == api.Format{InForce: from.Format, Possible: machines.Format,
+			Known: machines.Format}, fmt.Sprint(err, s.Format)
 	})
 	if err := run(last); err != nil {
 		t.Fatal(err)
@@ -108,7 +109,9 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 		c.Wait(n.Name+" has the new format", 30*time.Second, func() (bool, string) {
 			u, err := api.Get[api.Upgrade](ctx, n.API(), api.PathUpgrade)
 			return err == nil && u.Format.InForce == machines.Format && len(u.Missing) == 0 &&
-					!slices.ContainsFunc(u.Nodes, func(x api.UpgradeNode) bool { return x.Version == "" || x.Format != machines.Format }),
+					!slices.ContainsFunc(u.Nodes, func(x api.UpgradeNode) bool {
+						return x.Version == "" || x.Format != machines.Format
+					}),
 				fmt.Sprint(err, cluster.JSON(u))
 		})
 		change(n)
@@ -157,7 +160,8 @@ func locksExclude(ctx context.Context, t *testing.T, c *cluster.Cluster, holder,
 			"--socket", filepath.Join(n.Run, "clusterd.sock"), "lock", "run", name, "--wait", wait, "--"}
 	}
 	// The other node first takes a free lock, which proves that its lock manager works.
-	args := slices.Concat(lock(holder, "held", "1m"), lock(other, "free", "1m"), lock(other, "held", "0"), []string{"echo", "granted twice"})
+	args := slices.Concat(lock(holder, "held", "1m"), lock(other, "free", "1m"), lock(other, "held", "0"),
+		[]string{"echo", "granted twice"})
 	c.Wait(other.Name+" is refused the lock that "+holder.Name+" holds", 90*time.Second, func() (bool, string) {
 		cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 		out, err := cmd.CombinedOutput()

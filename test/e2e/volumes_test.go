@@ -66,7 +66,8 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 }
 
 // waitVolume waits until ok accepts a volume's state, and returns the volume.
-func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Client, name, what string, ok func(v *api.Volume) bool) (v api.Volume) {
+func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Client, name, what string,
+	ok func(v *api.Volume) bool) (v api.Volume) {
 	t.Helper()
 	c.Wait(what, 60*time.Second, func() (bool, string) {
 		var err error
@@ -94,7 +95,8 @@ func TestScrubMendsBothCopies(t *testing.T) {
 	}{{"scrub", true}, {"verify", false}} {
 		path := api.PathVolumes + "/" + tc.how
 		if _, err := again(t, func(ctx context.Context) (api.Volume, error) {
-			return api.Post[api.Volume](ctx, a, api.PathVolumes, api.VolumeCreate{Name: tc.how, Size: size, Replicas: 2, Integrity: tc.integrity, RequestID: tc.how, IfNotExists: true})
+			return api.Post[api.Volume](ctx, a, api.PathVolumes, api.VolumeCreate{Name: tc.how, Size: size, Replicas: 2,
+				Integrity: tc.integrity, RequestID: tc.how, IfNotExists: true})
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -102,7 +104,9 @@ func TestScrubMendsBothCopies(t *testing.T) {
 			t.Helper()
 			return waitVolume(ctx, t, c, a, tc.how, what, ok)
 		}
-		v := wait("two copies are in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != "" })
+		v := wait("two copies are in sync", func(v *api.Volume) bool {
+			return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != ""
+		})
 		file := func(node string) string { return filepath.Join(c.Node(node).Dir, "data", "volumes", v.UUID+".img") }
 		damaged := []int64{5000, 3 << 20} // one block in each replica
 		if !tc.integrity {
@@ -123,7 +127,9 @@ func TestScrubMendsBothCopies(t *testing.T) {
 			if _, err := api.Post[api.Done](ctx, a, path+"/"+tc.how, api.VolumeScrub{From: from}); err != nil {
 				t.Fatal(err)
 			}
-			v = wait("the copies are compared", func(v *api.Volume) bool { return v.Compared != nil && v.Compared.State != "running" })
+			v = wait("the copies are compared", func(v *api.Volume) bool {
+				return v.Compared != nil && v.Compared.State != "running"
+			})
 			if s := v.Compared; s.State != "done" || s.Damaged != uint64(len(damaged))*4096 || s.Differ != differ {
 				t.Errorf("%s: %s", tc.how, cluster.JSON(v))
 			}
@@ -176,7 +182,9 @@ func TestReplicatedVolume(t *testing.T) {
 		}
 	}
 	do("create", post("", api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 2, RequestID: "r", IfNotExists: true}))
-	v := wait("two copies are in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != "" })
+	v := wait("two copies are in sync", func(v *api.Volume) bool {
+		return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != ""
+	})
 	first, second := v.Primary, v.Next
 
 	do("handover", post("/v1/handover", api.VolumeHandover{To: second}))
@@ -211,12 +219,16 @@ func TestReplicatedVolume(t *testing.T) {
 	}
 	// The first to request it becomes primary: either the other replica or the restarted worker.
 	epoch := v.Epoch
-	v = wait("it is served in another epoch", func(v *api.Volume) bool { return v.Epoch > epoch && v.Health != api.HealthFaulted })
-	t.Logf("%s took over %v after the death of %s's worker; it says %v", v.Primary, time.Since(began).Round(time.Millisecond), old, v.Failover)
+	v = wait("it is served in another epoch", func(v *api.Volume) bool {
+		return v.Epoch > epoch && v.Health != api.HealthFaulted
+	})
+	t.Logf("%s took over %v after the death of %s's worker; it says %v", v.Primary,
+		time.Since(began).Round(time.Millisecond), old, v.Failover)
 	v = wait("and the first is back in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 })
 
 	// A forced promotion is refused while both replicas are alive.
-	_, err = api.Post[api.Done](ctx, a, api.PathVolumes+"/v1/force", api.VolumeForce{Node: old, Operator: "test", Reason: "test", Confirm: "v1"})
+	_, err = api.Post[api.Done](ctx, a, api.PathVolumes+"/v1/force",
+		api.VolumeForce{Node: old, Operator: "test", Reason: "test", Confirm: "v1"})
 	if code := api.AsError(err).Code; code != api.CodeRefused {
 		t.Errorf("force-promote beside living copies: %v", err)
 	}

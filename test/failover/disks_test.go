@@ -46,7 +46,9 @@ var diskFaults = []fault{
 		})
 		r.mends = append(r.mends, func() { <-over })
 	}},
-	{"F37_BlockRots", false, false, func(r *rig, p *cluster.Node, i int) { r.rot([]*cluster.Node{p, r.others(p)[0]}[i%2], i/2%2 == 0) }},
+	{"F37_BlockRots", false, false, func(r *rig, p *cluster.Node, i int) {
+		r.rot([]*cluster.Node{p, r.others(p)[0]}[i%2], i/2%2 == 0)
+	}},
 }
 
 func newRigOnBadDisks(t *testing.T) *rig {

@@ -72,7 +72,8 @@ func (r *rig) handover(to string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 30*time.Second)
 	defer cancel()
-	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/handover", api.VolumeHandover{To: to}); err != nil {
+	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/handover",
+		api.VolumeHandover{To: to}); err != nil {
 		v, _ := r.volume()
 		r.t.Fatalf("handover: %v\n%s", err, cluster.JSON(v))
 	}
@@ -108,8 +109,8 @@ func TestFailover(t *testing.T) {
 		r.healthy(120 * time.Second)
 		r.settle()
 		v := r.whole(60 * time.Second)
-		t.Logf("%s of %s: the client stood still for %v; all is well after %v; %s serves, epoch %d", k.name, p.Name, gap.Round(time.Millisecond),
-			time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
+		t.Logf("%s of %s: the client stood still for %v; all is well after %v; %s serves, epoch %d", k.name, p.Name,
+			gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 		if t.Failed() {
 			t.FailNow()
 		}
@@ -157,7 +158,8 @@ func TestSingleCopy(t *testing.T) {
 			}
 			gap := r.flows(60 * time.Second)
 			r.settle()
-			t.Logf("%s of %s: the client stood still for %v; all is well after %v", k.name, p.Name, gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond))
+			t.Logf("%s of %s: the client stood still for %v; all is well after %v", k.name, p.Name,
+				gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond))
 			if t.Failed() {
 				t.FailNow()
 			}
@@ -181,7 +183,8 @@ func report(t *testing.T, gaps, judged map[string][]time.Duration) {
 		}
 		p50, p99 := percentile(ds, 50), percentile(ds, 99)
 		out = append(out, line{k.name, len(ds), p50.Milliseconds(), p99.Milliseconds()})
-		t.Logf("PROOF %-14s %4d faults: gap p50 %6v (goal %v), p99 %6v (goal %v)", k.name, len(ds), p50.Round(time.Millisecond), k.p50, p99.Round(time.Millisecond), k.p99)
+		t.Logf("PROOF %-14s %4d faults: gap p50 %6v (goal %v), p99 %6v (goal %v)", k.name, len(ds),
+			p50.Round(time.Millisecond), k.p50, p99.Round(time.Millisecond), k.p99)
 		// A shared test machine is slow, but five times the goal indicates a defect on any machine.
 		if percentile(judged[k.name], 50) > 5*k.p50 || percentile(judged[k.name], 99) > 5*k.p99 {
 			t.Errorf("%s: the client stands still for too long", k.name)

@@ -43,7 +43,8 @@ func TestRandomWritesToANewVolume(t *testing.T) {
 	}
 	// A failover and a dropped replica each raise the epoch.
 	if after := r.whole(60 * time.Second); after.Epoch != before.Epoch {
-		t.Errorf("the epoch rose from %d to %d, and the primary went from %s to %s", before.Epoch, after.Epoch, before.Primary, after.Primary)
+		t.Errorf("the epoch rose from %d to %d, and the primary went from %s to %s", before.Epoch, after.Epoch,
+			before.Primary, after.Primary)
 	}
 	t.Logf("PROOF the first of %d writers did %d writes in %v", writers, done[0], lasts)
 }

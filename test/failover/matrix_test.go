@@ -268,8 +268,8 @@ func (r *rig) strike(f fault, i int) {
 	if f.stays && v.Primary != p.Name {
 		r.t.Errorf("the volume moved from %s to %s", p.Name, v.Primary)
 	}
-	r.t.Logf("%s at %s, %d writers: the client stood still for %v; all is well after %v; %s serves, epoch %d", f.name, p.Name, depth, gap.Round(time.Millisecond),
-		time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
+	r.t.Logf("%s at %s, %d writers: the client stood still for %v; all is well after %v; %s serves, epoch %d", f.name,
+		p.Name, depth, gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 }
 
 // TestMatrix injects each fault that test/failover/README.md lists.
@@ -343,7 +343,8 @@ func TestResizeWhileItFails(t *testing.T) {
 			r.Wait("the volume grows", 90*time.Second, func() (bool, string) {
 				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 				defer cancel()
-				_, err := api.Post[api.Volume](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/resize", api.VolumeResize{Size: size})
+				_, err := api.Post[api.Volume](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/resize",
+					api.VolumeResize{Size: size})
 				return err == nil, fmt.Sprint(err)
 			})
 		})

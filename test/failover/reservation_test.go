@@ -26,10 +26,11 @@ type nexus struct {
 // host returns one nexus per node for a host. All of them use the same ISID, as a real host does.
 func (r *rig) host(name string) (out []*nexus) {
 	for _, n := range r.Nodes {
-		out = append(out, &nexus{r: r, node: n, cfg: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, NopTimeout: time.Minute,
-			Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
-				return r.client.Node().Dial(ctx, network, address)
-			}}})
+		out = append(out, &nexus{r: r, node: n,
+			cfg: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, NopTimeout: time.Minute,
+				Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+					return r.client.Node().Dial(ctx, network, address)
+				}}})
 	}
 	r.t.Cleanup(func() {
 		for _, x := range out {

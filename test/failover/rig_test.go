@@ -124,8 +124,8 @@ func (r *rig) create() {
 	defer cancel()
 	lead := r.Leader()
 	r.iqn = lead.OpenTarget(ctx, "disks")
-	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: r.vol, Size: r.size, BlockSize: 4096,
-		Replicas: r.copies, LUN: 1, Integrity: r.checksums})
+	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: r.vol, Size: r.size,
+		BlockSize: 4096, Replicas: r.copies, LUN: 1, Integrity: r.checksums})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -136,11 +136,12 @@ func (r *rig) create() {
 // open opens the volume from the client's namespace, over the portals of all nodes.
 func (r *rig) open(name string, path uint16) *multipath.Device {
 	r.t.Helper()
-	o := multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, Path: path,
-		QueueDepth: r.depth,
-		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return r.client.Node().Dial(ctx, network, address)
-		}}}
+	o := multipath.Options{NoPathTimeout: -1,
+		Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client." + name, Path: path,
+			QueueDepth: r.depth,
+			Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+				return r.client.Node().Dial(ctx, network, address)
+			}}}
 	for _, n := range r.Nodes {
 		o.Paths = append(o.Paths, multipath.Target{Portal: n.IP + ":3260", IQN: r.iqn, LUN: r.lun})
 	}

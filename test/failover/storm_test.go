@@ -30,7 +30,8 @@ func TestLoginStorm(t *testing.T) {
 	const hosts, luns = 64, 8
 	r := newRig(t, 3, 3)
 	for i := 1; i < luns; i++ {
-		if _, err := api.Post[api.LUN](t.Context(), r.Leader().API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: fmt.Sprint("more", i), Size: 1 << 20, BlockSize: 4096, Replicas: 2, LUN: int(r.lun) + i}); err != nil {
+		if _, err := api.Post[api.LUN](t.Context(), r.Leader().API(), api.PathLUNs, api.LUNCreate{Target: r.iqn,
+			Volume: fmt.Sprint("more", i), Size: 1 << 20, BlockSize: 4096, Replicas: 2, LUN: int(r.lun) + i}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -39,7 +40,9 @@ func TestLoginStorm(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		defer cancel()
 		for {
-			s, err := initiator.Login(ctx, p.IP+":3260", r.iqn, initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-11.io.blockhouse:storm.%d", host), Dial: r.client.Node().Dial})
+			s, err := initiator.Login(ctx, p.IP+":3260", r.iqn,
+				initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-11.io.blockhouse:storm.%d", host),
+					Dial: r.client.Node().Dial})
 			for i := 0; i < luns && err == nil; i++ {
 				err = look(ctx, s, r.lun+scsi.LUN(i))
 			}
@@ -94,7 +97,8 @@ func TestLoginStorm(t *testing.T) {
 	took := storm()
 	gap := r.flows(60 * time.Second)
 	r.settle()
-	t.Logf("PROOF %d sessions of %d LUNs are back after %v at most (goal 10s); another client stood still for %v", hosts, luns, slices.Max(took).Round(time.Millisecond), gap.Round(time.Millisecond))
+	t.Logf("PROOF %d sessions of %d LUNs are back after %v at most (goal 10s); another client stood still for %v",
+		hosts, luns, slices.Max(took).Round(time.Millisecond), gap.Round(time.Millisecond))
 	if slices.Max(took) > 50*time.Second {
 		t.Error("that is too long")
 	}

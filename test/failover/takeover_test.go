@@ -20,7 +20,8 @@ func (r *rig) takeover(node, addr, mode string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 30*time.Second)
 	defer cancel()
-	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathPortals+"/"+url.PathEscape(node)+"/"+addr+"/takeover", api.PortalTakeover{Mode: mode}); err != nil {
+	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathPortals+"/"+url.PathEscape(node)+"/"+addr+
+		"/takeover", api.PortalTakeover{Mode: mode}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -47,7 +48,8 @@ func TestAddressesMove(t *testing.T) {
 			defer cancel()
 			var err error
 			if s == nil || s.Err() != nil {
-				s, err = initiator.Login(ctx, vip+":3260", r.iqn, initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client.single", Dial: r.client.Node().Dial})
+				s, err = initiator.Login(ctx, vip+":3260", r.iqn,
+					initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:client.single", Dial: r.client.Node().Dial})
 			}
 			if err != nil {
 				return false, err.Error()

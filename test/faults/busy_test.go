@@ -74,11 +74,13 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	c0, w0 := spent()
 	time.Sleep(time.Second)
 	c1, w1 := spent()
-	t.Logf("idle: %d nodes use %.2f processors for control, %.2f for workers", nodes, (c1-c0).Seconds()/time.Since(idle).Seconds(), (w1-w0).Seconds()/time.Since(idle).Seconds())
+	t.Logf("idle: %d nodes use %.2f processors for control, %.2f for workers", nodes,
+		(c1-c0).Seconds()/time.Since(idle).Seconds(), (w1-w0).Seconds()/time.Since(idle).Seconds())
 	began := time.Now()
 	var burners []*testproc.Proc
 	for range nodes {
-		burners = append(burners, testproc.Start(t, testproc.Spec{Name: "burner", Args: []string{self}, Env: []string{burnEnv + "=1"}, Grace: time.Millisecond}))
+		burners = append(burners, testproc.Start(t, testproc.Spec{Name: "burner", Args: []string{self},
+			Env: []string{burnEnv + "=1"}, Grace: time.Millisecond}))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), long)
 	defer cancel()
@@ -107,7 +109,8 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 	wg.Wait()
 	leases := lost()
 	c2, w2 := spent()
-	t.Logf("busy: %.2f processors for control, %.2f for workers", (c2-c1).Seconds()/time.Since(began).Seconds(), (w2-w1).Seconds()/time.Since(began).Seconds())
+	t.Logf("busy: %.2f processors for control, %.2f for workers", (c2-c1).Seconds()/time.Since(began).Seconds(),
+		(w2-w1).Seconds()/time.Since(began).Seconds())
 	for _, b := range burners {
 		if err := b.Kill(); err != nil {
 			t.Error(err)
@@ -125,7 +128,8 @@ func TestBusyNodesAreNotEvicted(t *testing.T) {
 			t.Errorf("there was no leader for %v, longer than an election takes", g)
 		}
 	}
-	t.Logf("PROOF %d nodes beside %d burners for %v, %d pauses, %d writes of 64 KiB: %d evictions; elections, and how long each took: %v; workers without a lease for a moment: %v",
+	t.Logf("PROOF %d nodes beside %d burners for %v, %d pauses, %d writes of 64 KiB: %d evictions; elections, and "+
+		"how long each took: %v; workers without a lease for a moment: %v",
 		nodes, nodes, long, stops, wrote.Load(), len(h), gaps, leases)
 }
 
@@ -166,7 +170,8 @@ func (f *field) elections(began time.Time) (out []time.Duration) {
 // saturate writes to a node's target as fast as the target accepts writes.
 func (f *field) saturate(ctx context.Context, n *cluster.Node, iqn string, wrote *atomic.Uint64) {
 	for ctx.Err() == nil {
-		sess, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:load", NopInterval: -1, Dial: f.net.Hub().Dial})
+		sess, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: "iqn.2026-11.test:load",
+			NopInterval: -1, Dial: f.net.Hub().Dial})
 		if err != nil {
 			time.Sleep(100 * time.Millisecond)
 			continue

@@ -53,7 +53,8 @@ func (c *corosync) start(i int) {
 	c.t.Helper()
 	c.proc[i] = c.node[i].Start(testproc.Spec{Name: fmt.Sprintf("corosync-%d", i+1), Grace: time.Millisecond,
 		Args: []string{"unshare", "-m", "sh", "-c",
-			"mount -t tmpfs own /run && mount -t tmpfs own /dev/shm && mount -t tmpfs own /var/lib/corosync && exec corosync -f -c " + c.conf}})
+			"mount -t tmpfs own /run && mount -t tmpfs own /dev/shm && mount -t tmpfs own /var/lib/corosync && exec " +
+				"corosync -f -c " + c.conf}})
 }
 
 // whole waits until every node has seen a membership that includes all nodes.

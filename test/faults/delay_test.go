@@ -38,7 +38,8 @@ func TestDelays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := strings.NewReplacer("[listen]", "[listen]\nadvertise = \""+at+"\"", `api = "`+n.IP, `api = "`, `raft = "`+n.IP, `raft = "`).Replace(string(b))
+		s := strings.NewReplacer("[listen]", "[listen]\nadvertise = \""+at+"\"", `api = "`+n.IP, `api = "`,
+			`raft = "`+n.IP, `raft = "`).Replace(string(b))
 		if err := os.WriteFile(n.ConfigPath, []byte(s), 0o600); err != nil {
 			t.Fatal(err)
 		}

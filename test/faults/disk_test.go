@@ -68,7 +68,8 @@ func TestDisks(t *testing.T) {
 				died = true
 			default:
 			}
-			t.Logf("%s has no space left: a change took %v at most, its control ended: %v", n.Name, worst.Round(time.Millisecond), died)
+			t.Logf("%s has no space left: a change took %v at most, its control ended: %v", n.Name,
+				worst.Round(time.Millisecond), died)
 			f.heal()
 			if died {
 				t.Errorf("control of %s ended when its disk was full: %s", n.Name, n.Proc().Tail(1500))

@@ -67,7 +67,8 @@ func TestFenceTime(t *testing.T) {
 		return
 	}
 	// The goals apply to an idle machine. The test fails at five times the goal.
-	goal := map[string]time.Duration{"fast member": 1500 * time.Millisecond, "fast leader": 2 * time.Second, "normal member": 3 * time.Second, "normal leader": 3 * time.Second}
+	goal := map[string]time.Duration{"fast member": 1500 * time.Millisecond, "fast leader": 2 * time.Second,
+		"normal member": 3 * time.Second, "normal leader": 3 * time.Second}
 	for _, cell := range []string{"fast member", "fast leader", "normal member", "normal leader"} {
 		if len(ours[cell]) == 0 {
 			continue // -run selected only some subtests
@@ -112,7 +113,8 @@ func (f *field) lun(on *cluster.Node) (iqn string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
 	iqn = on.OpenTarget(ctx, "disks")
-	if _, err := api.Post[api.LUN](ctx, on.API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, LUN: 1, Node: on.Name}); err != nil {
+	if _, err := api.Post[api.LUN](ctx, on.API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20,
+		LUN: 1, Node: on.Name}); err != nil {
 		f.t.Fatal(err)
 	}
 	return iqn

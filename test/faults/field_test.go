@@ -158,7 +158,8 @@ func (f *field) healthy(limit time.Duration) {
 		}
 		// The number of voters is odd and at most five.
 		want := min(5, len(f.Nodes)-(len(f.Nodes)+1)%2)
-		return on == len(f.Nodes) && len(s.Quorum.Online) == want, fmt.Sprintf("%d of %d online, votes %v, online %v", on, len(f.Nodes), s.Quorum.Voters, s.Quorum.Online)
+		return on == len(f.Nodes) && len(s.Quorum.Online) == want, fmt.Sprintf("%d of %d online, votes %v, online %v",
+			on, len(f.Nodes), s.Quorum.Voters, s.Quorum.Online)
 	})
 }
 
@@ -338,7 +339,8 @@ func (f *field) watch(nodes ...*cluster.Node) (lost func() []string) {
 
 // cli runs clusteradm against a node and returns its output, exit status and duration.
 func (f *field) cli(ctx context.Context, n *cluster.Node, args ...string) (out string, code int, took time.Duration) {
-	return run(ctx, append([]string{filepath.Join(cluster.Bin(f.t), "clusteradm"), "--socket", filepath.Join(n.Run, "clusterd.sock")}, args...))
+	return run(ctx, append([]string{filepath.Join(cluster.Bin(f.t), "clusteradm"), "--socket",
+		filepath.Join(n.Run, "clusterd.sock")}, args...))
 }
 
 // rss returns the resident memory of a node's control process in MiB.

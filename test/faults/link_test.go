@@ -129,14 +129,18 @@ func TestLinks(t *testing.T) {
 		// throughout.
 		f.Wait("its vote does not count, and its port is named", 60*time.Second, func() (bool, string) {
 			s, err := f.others(n)[0].Status()
-			named := slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "cannot reach port 7421 of "+n.Name) })
-			return err == nil && named && !slices.Contains(s.Quorum.Online, n.Name), fmt.Sprint(err, s.Quorum.Online, cluster.JSON(s.Problems))
+			named := slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+				return strings.Contains(p.What, "cannot reach port 7421 of "+n.Name)
+			})
+			return err == nil && named && !slices.Contains(s.Quorum.Online, n.Name),
+				fmt.Sprint(err, s.Quorum.Online, cluster.JSON(s.Problems))
 		})
 		f.onlyEvicted(t, f.others(n)[0])
 	})
 
 	f.row(t, "Blip", func(t *testing.T) {
-		for i, d := range []time.Duration{500 * time.Millisecond, 3 * time.Second, time.Second, 2 * time.Second}[:min(4, testproc.Count(t, 2))] {
+		for i, d := range []time.Duration{500 * time.Millisecond, 3 * time.Second, time.Second,
+			2 * time.Second}[:min(4, testproc.Count(t, 2))] {
 			f.healthy(60 * time.Second)
 			n := f.member()
 			if i%2 == 0 {

@@ -118,10 +118,12 @@ func newDatabase(t *testing.T, kind string, off ...mutation.Rule) *database {
 	add := api.ServiceAdd{Name: "db"}
 	volume := "db"
 	if len(off) == 0 {
-		_, err = api.Post[api.Volume](t.Context(), d.lead(), api.PathVolumes, api.VolumeCreate{Name: "db", Size: 256 << 20, Replicas: 2})
+		_, err = api.Post[api.Volume](t.Context(), d.lead(), api.PathVolumes,
+			api.VolumeCreate{Name: "db", Size: 256 << 20, Replicas: 2})
 	} else { // any initiator can access the LUN; n3 never fails
 		target := d.Nodes[0].OpenTarget(t.Context(), "disks")
-		_, err = api.Post[api.LUN](t.Context(), d.lead(), api.PathLUNs, api.LUNCreate{Target: target, Volume: "db", Size: 256 << 20, Replicas: 1, LUN: 1, Node: "n3"})
+		_, err = api.Post[api.LUN](t.Context(), d.lead(), api.PathLUNs,
+			api.LUNCreate{Target: target, Volume: "db", Size: 256 << 20, Replicas: 1, LUN: 1, Node: "n3"})
 		volume, add.Nodes = fmt.Sprintf("iscsi://%s:3260/%s/1", d.Nodes[2].IP, target), []string{"n1", "n2"}
 	}
 	if err != nil {
@@ -181,7 +183,8 @@ func (d *database) inSync() {
 // responding on it.
 func (d *database) silence(node string) {
 	d.t.Helper()
-	if out, err := d.port[node].Node().Run("sh", "-c", "ip addr del "+address+"/32 dev $(ip -o addr show to "+address+" | awk '{ print $2 }')"); err != nil {
+	if out, err := d.port[node].Node().Run("sh", "-c", "ip addr del "+address+"/32 dev $(ip -o addr show to "+address+
+		" | awk '{ print $2 }')"); err != nil {
 		d.t.Fatalf("%v: %s", err, out)
 	}
 }
@@ -222,7 +225,8 @@ func survives(t *testing.T, kind string, losses int) {
 		t.Errorf("of %d acknowledged rows %d are lost: %v; nobody sent %v", count, len(lost), lost[:min(5, len(lost))], ghosts)
 	}
 	yes := true
-	if _, err := api.Post[api.Service](t.Context(), d.lead(), api.PathServices+"/db", api.ServiceChange{Disabled: &yes}); err != nil {
+	if _, err := api.Post[api.Service](t.Context(), d.lead(), api.PathServices+"/db",
+		api.ServiceChange{Disabled: &yes}); err != nil {
 		t.Error(err)
 	}
 	d.Wait("it stops in order", time.Minute, func() (bool, string) {

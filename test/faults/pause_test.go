@@ -53,7 +53,8 @@ func TestPauses(t *testing.T) {
 					t.Errorf("%s uses %d MiB after %s stood still, %d MiB before", x.Name, now, r.what, size)
 				}
 			}
-			t.Logf("%s stood still for 7 s: %d evictions, %d MiB before and %d MiB after", r.what, len(f.history(f.Leader(), "evict"))-before, size, rss(t, n))
+			t.Logf("%s stood still for 7 s: %d evictions, %d MiB before and %d MiB after", r.what,
+				len(f.history(f.Leader(), "evict"))-before, size, rss(t, n))
 		}
 	})
 

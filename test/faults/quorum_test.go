@@ -68,7 +68,8 @@ func TestRestarts(t *testing.T) {
 		f.healthy(60 * time.Second)
 		time.Sleep(time.Second)
 		if after := f.quorum(now); after.Leader != now.Name || after.Term != q.Term {
-			t.Errorf("%s led in term %d, and when %s was back %s did in term %d", now.Name, q.Term, old.Name, after.Leader, after.Term)
+			t.Errorf("%s led in term %d, and when %s was back %s did in term %d", now.Name, q.Term, old.Name,
+				after.Leader, after.Term)
 		}
 	})
 
@@ -254,7 +255,8 @@ func TestQuorum(t *testing.T) {
 		f.awaitEvicted(by, n)
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 		defer cancel()
-		if _, err := api.Post[api.Done](ctx, by.API(), api.PathFenceAck, api.FenceAck{Node: n.Name, Operator: "test", Reason: "cut off", Confirm: n.Name}); err != nil {
+		if _, err := api.Post[api.Done](ctx, by.API(), api.PathFenceAck,
+			api.FenceAck{Node: n.Name, Operator: "test", Reason: "cut off", Confirm: n.Name}); err != nil {
 			t.Fatal(err)
 		}
 		if err := by.API().Do(ctx, "DELETE", api.PathNodes+"/"+url.PathEscape(n.Name), nil, nil); err != nil {
@@ -271,7 +273,8 @@ func TestQuorum(t *testing.T) {
 		q := f.quorum(by)
 		time.Sleep(3 * time.Second)
 		if after := f.quorum(by); after.Term != q.Term || after.Leader != q.Leader {
-			t.Errorf("the removed node is back on the network, and the term went from %d to %d, the leader from %s to %s", q.Term, after.Term, q.Leader, after.Leader)
+			t.Errorf("the removed node is back on the network, and the term went from %d to %d, the leader "+
+				"from %s to %s", q.Term, after.Term, q.Leader, after.Leader)
 		}
 		f.Wait(n.Name+" knows that it was removed", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()

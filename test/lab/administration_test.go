@@ -85,7 +85,8 @@ func (w *workday) round(chore string) {
 	w.rows.Halt()
 	w.t.Logf("the longest pause of the writer was %.1f s", gap.Seconds())
 	if lost, ghosts := w.rows.Verify(w.t); len(lost)+len(ghosts) > 0 {
-		w.t.Errorf("%s: %d acknowledged rows are lost: %.200s; no client sent %v", chore, len(lost), strings.Join(lost, ", "), ghosts)
+		w.t.Errorf("%s: %d acknowledged rows are lost: %.200s; no client sent %v", chore, len(lost),
+			strings.Join(lost, ", "), ghosts)
 	}
 	var want []string
 	if chore == pulledPlug {

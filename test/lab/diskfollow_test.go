@@ -118,7 +118,8 @@ multipathd reconfigure`)
 	awaitOutput(t, c, "session list", "web1")
 	mustAdminister(t, c, "volume replica replace db n1 n2")
 	awaitOutput(t, c, "status", "is waiting for host web1")
-	if out, err := administer(t, c, "volume replica remove db n1 --yes"); err == nil || !strings.Contains(out, "last path of web1") {
+	if out, err := administer(t, c, "volume replica remove db n1 --yes"); err == nil ||
+		!strings.Contains(out, "last path of web1") {
 		t.Fatalf("the last path of a host is removed: %v\n%s", err, out)
 	}
 	h.MustRun(write + "clusteradm disk follow >/lab/follow.log 2>&1 & echo $! >/run/follow.pid")

@@ -30,11 +30,13 @@ func TestFenceByReservation(t *testing.T) {
 		"tgtadm --lld iscsi --op new --mode logicalunit --tid 1 --lun 1 -b "+s.file("shared", 16<<20),
 		"tgtadm --lld iscsi --op bind --mode target --tid 1 -I ALL")
 	// This stub replaces the corosync tool from which fence_scsi gets the cluster name.
-	if err := os.WriteFile(filepath.Join(l.Share, "bin", "cmapctl"), []byte("#!/bin/sh\necho 'totem.cluster_name (str) = lab'\n"), 0o755); err != nil {
+	if err := os.WriteFile(filepath.Join(l.Share, "bin", "cmapctl"),
+		[]byte("#!/bin/sh\necho 'totem.cluster_name (str) = lab'\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	step("cluster is up")
-	gs := l.Boot(Config{Name: "n1", Timeout: 3 * time.Minute, Links: []Link{{br, "10.99.0.11/24"}}}, Config{Name: "n2", Timeout: 3 * time.Minute, Links: []Link{{br, "10.99.0.12/24"}}})
+	gs := l.Boot(Config{Name: "n1", Timeout: 3 * time.Minute, Links: []Link{{br, "10.99.0.11/24"}}},
+		Config{Name: "n2", Timeout: 3 * time.Minute, Links: []Link{{br, "10.99.0.12/24"}}})
 	disk := map[*Guest]string{}
 	for i, g := range gs {
 		g.StartInitiator(fmt.Sprintf("iqn.2026-11.lab.blockhouse:n%d", i+1))
@@ -51,7 +53,8 @@ func TestFenceByReservation(t *testing.T) {
 		return line
 	}
 	write := func(g *Guest, block int) string {
-		return fmt.Sprintf("dd if=/dev/urandom of=%s bs=4096 seek=%d count=1 oflag=direct conv=notrunc status=none", disk[g], block)
+		return fmt.Sprintf("dd if=/dev/urandom of=%s bs=4096 seek=%d count=1 oflag=direct conv=notrunc status=none",
+			disk[g], block)
 	}
 	may := func(g *Guest, want bool) {
 		t.Helper()
@@ -66,7 +69,8 @@ func TestFenceByReservation(t *testing.T) {
 	n2.MustRun(fence(n2, "fence_scsi", "on", "n2"))
 	may(n1, true)
 	may(n2, true)
-	lines(t, n1, "sg_persist -i -k "+disk[n1], 0, fmt.Sprintf("%#x", reservation.Key("lab", "n1")), fmt.Sprintf("%#x", reservation.Key("lab", "n2")))
+	lines(t, n1, "sg_persist -i -k "+disk[n1], 0, fmt.Sprintf("%#x", reservation.Key("lab", "n1")),
+		fmt.Sprintf("%#x", reservation.Key("lab", "n2")))
 	step("fence_scsi has unfenced both")
 
 	// n2 writes continuously, like a node that has not detected its eviction.

@@ -44,7 +44,8 @@ func TestJaddBesideGFS2Utils(t *testing.T) {
 		}
 		disks = append(disks, p)
 	}
-	g := l.Boot(Config{Name: "jadd", Timeout: 8 * time.Minute, Lifetime: 9 * time.Minute, Modules: []string{"gfs2"}, Disks: disks})[0]
+	g := l.Boot(Config{Name: "jadd", Timeout: 8 * time.Minute, Lifetime: 9 * time.Minute, Modules: []string{"gfs2"},
+		Disks: disks})[0]
 	var times struct{ Theirs, Ours []float64 }
 	for range reps {
 		for _, p := range disks {

@@ -188,7 +188,8 @@ echo last >new1/f; sync new1/f`)
 			for a[at] == b[at] {
 				at++
 			}
-			t.Errorf("block %d differs from byte %d on: ours %x, the kernel's %x", blk, at, a[at:min(at+16, 4096)], b[at:min(at+16, 4096)])
+			t.Errorf("block %d differs from byte %d on: ours %x, the kernel's %x", blk, at, a[at:min(at+16, 4096)],
+				b[at:min(at+16, 4096)])
 		}
 	}
 }

@@ -60,14 +60,17 @@ find /mnt/g -ls >/dev/null; mkdir -p /mnt/g/new/d; echo %d >/mnt/g/new/d/f; head
 umount /mnt/g; echo mounted %d
 `, l.InGuest(path(i)), i, i)
 		}
-		g := l.Boot(Config{Name: fmt.Sprintf("repaired%d", first), Timeout: 20 * time.Minute, Lifetime: time.Hour, Modules: []string{"loop", "gfs2"}})[0]
+		g := l.Boot(Config{Name: fmt.Sprintf("repaired%d", first), Timeout: 20 * time.Minute, Lifetime: time.Hour,
+			Modules: []string{"loop", "gfs2"}})[0]
 		out := g.MustRun(script.String())
 		if n := strings.Count(out, "mounted "); n != len(part) {
 			t.Fatalf("%d of %d from %q on\n%s", n, len(part), part[0].What, out)
 		}
 		for i, m := range part {
 			d := gfstest.Open(t, path(i))
-			res, err := fsck.Check(context.Background(), d, fsck.Config{Report: func(s string) { t.Errorf("%s: after the kernel had it: %s", m.What, s) }})
+			res, err := fsck.Check(context.Background(), d, fsck.Config{Report: func(s string) {
+				t.Errorf("%s: after the kernel had it: %s", m.What, s)
+			}})
 			if err != nil || res.Replayed != 0 {
 				t.Errorf("%s: %+v %v", m.What, res, err)
 			}

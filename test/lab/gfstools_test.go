@@ -41,7 +41,8 @@ mkdir "/mnt/a b"
 PATH=/usr/local/bin:$PATH
 gfs_mkfs -O -q -p lock_dlm -t c:f -j 1 -J 8 /dev/ubda 40960`)
 	// The filesystem belongs to a cluster, but this host is not in one.
-	step("lock_dlm", `! mount -t gfs /dev/ubda "/mnt/a b" 2>&1`, "belongs to cluster c, and this host's clusterd does not answer", "next: systemctl start clusterd")
+	step("lock_dlm", `! mount -t gfs /dev/ubda "/mnt/a b" 2>&1`,
+		"belongs to cluster c, and this host's clusterd does not answer", "next: systemctl start clusterd")
 	step("mount", `mount -t gfs -o lockproto=lock_nolock,acl,num_glockd=4 /dev/ubda "/mnt/a b" 2>&1
 grep gfs2 /proc/self/mounts; umount "/mnt/a b"`, `/mnt/a\040b gfs2 rw,`, ",acl", "option num_glockd is left out")
 	step("margs", `PATH=/usr/local/bin:$PATH
@@ -63,8 +64,9 @@ gfs2_grow "$M"; df -m "$M" | tail -1
 gfs2_jadd -j 2 -J 8 "$M"
 ! gfs2_jadd -j 2 -J 1024 "$M" 2>&1
 gfs_tool df "$M"; gfs_tool journals "$M"; ls /tmp`,
-		"The file system will grow by", "gfs2_grow complete.", "Old journals: 1\nNew journals: 3\n", "Insufficient space on the device to add 2 1024MB journals",
-		"  Journals = 3\n", "journal2 - 8MB\n3 journal(s) found.\n", "!gfs2meta")
+		"The file system will grow by", "gfs2_grow complete.", "Old journals: 1\nNew journals: 3\n",
+		"Insufficient space on the device to add 2 1024MB journals", "  Journals = 3\n",
+		"journal2 - 8MB\n3 journal(s) found.\n", "!gfs2meta")
 	// gfs2_jadd leaves a consistent filesystem whenever it is killed, and the next run can
 	// continue.
 	step("killed", `PATH=/usr/local/bin:$PATH; M="/mnt/a b"
@@ -79,10 +81,11 @@ echo journaled >d/f; gfs_tool clearflag noatime data; gfs_tool stat d/f; gfs_too
 ! gfs_tool counters "$M" 2>&1; ! gfs_tool lockdump "$M" 2>&1; gfs_tool reclaim "$M"; gfs_tool shrink "$M"
 ! gfs_tool sb . proto lock_nolock -y 2>&1; ! gfs_tool setflag directio data 2>&1; ! gfs_tool stat /etc/passwd 2>&1
 clusteradm fs dump "$M" /d/f; ! clusteradm fs edit /dev/ubda root di_nlink=5 2>&1; ! clusteradm fs edit "$M" root di_nlink=5 --force 2>&1`,
-		"98:0 c:f\n", "  sb_bsize = 4096\n", `lock table name = "c:f"`, "Journal 2:\n", "RG 2:\n", " user         0:  limit:", "quota_quantum = 33\n",
-		"------j---", "di_flags = 0x00000001", "  data     ", "in debugfs, and this one was built without it",
-		"is mounted on /mnt/a b: its kernel keeps", "GFS2 has no flag directio", "/etc/passwd: not a mounted gfs2",
-		"  di_size               10                  0xa\n", "fs edit: /dev/ubda is mounted on /mnt/a b: unmount it on every node first")
+		"98:0 c:f\n", "  sb_bsize = 4096\n", `lock table name = "c:f"`, "Journal 2:\n", "RG 2:\n",
+		" user         0:  limit:", "quota_quantum = 33\n", "------j---", "di_flags = 0x00000001", "  data     ",
+		"in debugfs, and this one was built without it", "is mounted on /mnt/a b: its kernel keeps",
+		"GFS2 has no flag directio", "/etc/passwd: not a mounted gfs2", "  di_size               10                  0xa\n",
+		"fs edit: /dev/ubda is mounted on /mnt/a b: unmount it on every node first")
 	step("after", `M="/mnt/a b"; fallocate -l 150M "$M/more"; sha256sum <"$M/data" | cmp - /tmp/sum; umount "$M"
 fsck.gfs2 -n /dev/ubda 2>&1`, "complete", "!rror")
 	if c := complaint.FindString(g.Console()); c != "" {

@@ -184,7 +184,8 @@ func (l *Lab) start(c Config, ports []*testnet.Port) (*Guest, error) {
 	g := &Guest{lab: l, t: l.t, cfg: c, ports: ports}
 	g.mu.cmds = make(map[int]*Cmd)
 	var err error
-	g.mu.transcript, err = os.OpenFile(filepath.Join(l.Artefacts, c.Name+"-commands.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	g.mu.transcript, err = os.OpenFile(filepath.Join(l.Artefacts, c.Name+"-commands.log"),
+		os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return nil, err
 	}
@@ -433,7 +434,8 @@ func (g *Guest) event(e agent.Event) {
 	g.mu.Unlock()
 	switch e.Kind {
 	case agent.Out:
-		g.note("%d| %s", e.ID, bytes.ReplaceAll(bytes.TrimSuffix(e.Data, []byte("\n")), []byte("\n"), fmt.Appendf(nil, "\n%d| ", e.ID)))
+		g.note("%d| %s", e.ID, bytes.ReplaceAll(bytes.TrimSuffix(e.Data, []byte("\n")), []byte("\n"),
+			fmt.Appendf(nil, "\n%d| ", e.ID)))
 		if c != nil {
 			c.mu.Lock()
 			c.mu.out.Write(e.Data)

@@ -28,7 +28,8 @@ type host struct {
 func (l *Lab) nodePrograms(t *testing.T) {
 	t.Helper()
 	for _, p := range []string{"clusterd", "clusteradm", "mkfs-gfs"} {
-		if out, err := exec.Command("cp", "-n", filepath.Join(cluster.Bin(t), p), filepath.Join(l.Share, "bin")).CombinedOutput(); err != nil {
+		if out, err := exec.Command("cp", "-n", filepath.Join(cluster.Bin(t), p),
+			filepath.Join(l.Share, "bin")).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -76,7 +77,8 @@ initiator_name = "%[4]s"
 		t.Fatal(err)
 	}
 	for _, h := range hs {
-		h.MustRun("for i in {1..300}; do test -S /run/blockhouse/clusterd.sock && break; sleep 0.1; done\nclusteradm join " + tok.Secret + "@" + lead.IP + ":7420")
+		h.MustRun("for i in {1..300}; do test -S /run/blockhouse/clusterd.sock && break; sleep 0.1; " +
+			"done\nclusteradm join " + tok.Secret + "@" + lead.IP + ":7420")
 	}
 	for _, h := range hs {
 		h.online(c)

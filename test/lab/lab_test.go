@@ -70,7 +70,8 @@ func harness(t *testing.T, opts ...testnet.Option) {
 	if out, err := g.Run("echo before; (exit 3); echo after"); !errors.As(err, &exit) || exit.Code != 3 || out != "before\n" {
 		t.Errorf("failing script: %q %v, want it to stop with code 3", out, err)
 	}
-	if out := g.MustRun("seq 20000; echo end >&2"); strings.Count(out, "\n") != 20001 || !strings.HasSuffix(out, "\n20000\nend\n") {
+	if out := g.MustRun("seq 20000; echo end >&2"); strings.Count(out, "\n") != 20001 ||
+		!strings.HasSuffix(out, "\n20000\nend\n") {
 		t.Errorf("long output: %d lines, %d bytes", strings.Count(out, "\n"), len(out))
 	}
 	// There is no udev to create the links to these device nodes. The plock device is registered
@@ -199,7 +200,8 @@ func TestWatchdogSavesTheTasksOfAHungGuest(t *testing.T) {
 		return string(b)
 	}
 	d := dump(gs[0])
-	for _, want := range []string{"command 0: did not end in time", "sysrq: Show Blocked State", "(labagent) state", "(sleep) state S\n[<0>] __switch_to", "hrtimer_nanosleep"} {
+	for _, want := range []string{"command 0: did not end in time", "sysrq: Show Blocked State", "(labagent) state",
+		"(sleep) state S\n[<0>] __switch_to", "hrtimer_nanosleep"} {
 		if !strings.Contains(d, want) {
 			t.Errorf("dump of %d bytes lacks %q:\n%.2000s", len(d), want, d)
 		}
@@ -229,7 +231,8 @@ echo agent stopped >/dev/console; sleep 600`)
 	if _, err := gs[2].RunTimeout(500*time.Millisecond, "true"); !errors.Is(err, ErrTimeout) {
 		t.Fatalf("command of a mute guest: %v", err)
 	}
-	if d := dump(gs[2]); !strings.Contains(d, "no answer of the agent") || strings.Count(d, "\ntask ") < 20 || !strings.Contains(d, "schedule+") {
+	if d := dump(gs[2]); !strings.Contains(d, "no answer of the agent") || strings.Count(d, "\ntask ") < 20 ||
+		!strings.Contains(d, "schedule+") {
 		t.Errorf("dump of the mute guest: %.2000s", d)
 	}
 	if left := processesOf(t, l.umls); len(left) != 0 {

@@ -81,7 +81,8 @@ func TestLIO(t *testing.T) {
 	x.MustRun(lioSetup)
 	x.cfg = initiator.Config{InitiatorName: "iqn.2026-11.lab.blockhouse:host1", Dial: l.Net.Hub().Dial,
 		LoginTimeout: time.Minute, AbortTimeout: time.Minute, NopTimeout: time.Minute,
-		CHAP: &iscsi.CHAPCredentials{User: "joe", Secret: []byte("in-secret-12"), PeerUser: "lio", PeerSecret: []byte("out-secret-12")}}
+		CHAP: &iscsi.CHAPCredentials{User: "joe", Secret: []byte("in-secret-12"), PeerUser: "lio",
+			PeerSecret: []byte("out-secret-12")}}
 	x.logins()
 	x.disk(0, "file", "echo fd_dev_size=8388608 >/sys/kernel/config/target/core/fileio_0/file/control")
 	x.disk(3, "disk", "losetup -c /dev/loop0")
@@ -102,7 +103,8 @@ func (x *lio) logins() {
 		{"no account", nil, true, map[string]string{lioCHAP: "wants CHAP"}},
 		{"an account", &one, true, nil},
 		{"mutual", x.cfg.CHAP, false, map[string]string{lioOpen: "authentication failure"}},
-		{"a wrong secret", &wrong, false, map[string]string{lioOpen: "authentication failure", lioCHAP: "authentication failure"}},
+		{"a wrong secret", &wrong, false, map[string]string{lioOpen: "authentication failure",
+			lioCHAP: "authentication failure"}},
 	} {
 		cfg := x.cfg
 		cfg.CHAP = c.chap

@@ -75,7 +75,8 @@ systemctl restart clusterd; sync`)
 func (l *Lab) ext4Disk(t *testing.T, name string) string {
 	t.Helper()
 	disk := filepath.Join(l.Share, name+".disk")
-	if out, err := exec.Command("mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=0", disk, "3G").CombinedOutput(); err != nil {
+	if out, err := exec.Command("mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=0", disk,
+		"3G").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return disk

@@ -103,7 +103,8 @@ func awaitGuest(p *testproc.Proc, console string) error {
 func newerRoot(t *testing.T, restarts int) string {
 	t.Helper()
 	var a archive
-	for _, d := range []string{"bin", "dev", "etc", "etc/blockhouse", "m", "mnt", "proc", "root", "run", "sbin", "sys", "tmp", "var"} {
+	for _, d := range []string{"bin", "dev", "etc", "etc/blockhouse", "m", "mnt", "proc", "root", "run", "sbin", "sys",
+		"tmp", "var"} {
 		a.add(d, 0o40755, nil)
 	}
 	script := strings.ReplaceAll(string(newerScript), `"$RESTARTS"`, fmt.Sprint(restarts))
@@ -164,7 +165,8 @@ type archive struct {
 
 func (a *archive) add(name string, mode int, b []byte) {
 	a.inodes++
-	fmt.Fprintf(a, "070701%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X", a.inodes, mode, 0, 0, 1, 0, len(b), 0, 0, 0, 0, len(name)+1, 0)
+	fmt.Fprintf(a, "070701%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X%08X", a.inodes, mode, 0, 0, 1, 0, len(b), 0,
+		0, 0, 0, len(name)+1, 0)
 	a.WriteString(name + "\x00")
 	a.pad()
 	a.Write(b)

@@ -61,7 +61,8 @@ func TestTutorialPage(t *testing.T) {
 	if out := s.adm("clusteradm isns enable"); !strings.Contains(out, "every storage node answers iSNS") {
 		t.Errorf("isns enable says: %s", out)
 	}
-	if out, err := g.Run("iscsiadm -m discovery -t isns -p 192.168.0.11"); err != nil || strings.TrimSpace(out) != "192.168.0.11:3260,1 iqn.2010-8.com.example.ts:disk1" {
+	if out, err := g.Run("iscsiadm -m discovery -t isns -p 192.168.0.11"); err != nil ||
+		strings.TrimSpace(out) != "192.168.0.11:3260,1 iqn.2010-8.com.example.ts:disk1" {
 		t.Errorf("discovery by iSNS: %v\n%s", err, out)
 	}
 	if err := g.Poweroff(); err != nil {

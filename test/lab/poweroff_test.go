@@ -58,7 +58,8 @@ func TestServicePoweroff(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	l.nodePrograms(t)
-	h := l.guests(t, br, 1, 1, Config{Modules: multipathModules, MemMB: 768, Timeout: 8 * time.Minute, Lifetime: 25 * time.Minute})[0]
+	h := l.guests(t, br, 1, 1, Config{Modules: multipathModules, MemMB: 768, Timeout: 8 * time.Minute,
+		Lifetime: 25 * time.Minute})[0]
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := exec.Command("sh", "-c", "cd "+l.Share+" && tail -n 30 order *.log | cut -c1-400").CombinedOutput()
@@ -71,7 +72,8 @@ func TestServicePoweroff(t *testing.T) {
 	h.MustRun(strings.Replace(unitHost, `DefaultDependencies=no\n`,
 		`DefaultDependencies=no\nWants=clusterd.service iscsid.socket blk-availability.service\n`, 1))
 	token := strings.TrimSpace(mustAdminister(t, c, "token create -q"))
-	h.MustRun(eventually + "eventually test -S /run/blockhouse/clusterd.sock; clusteradm join --timeout 3m " + token + "@10.99.0.1:7420")
+	h.MustRun(eventually + "eventually test -S /run/blockhouse/clusterd.sock; clusteradm join --timeout 3m " + token +
+		"@10.99.0.1:7420")
 	h.online(c)
 	mustAdminister(t, c, "service add db --volume db --mkfs ext4 --fs /srv/db --script /usr/local/bin/app --systemd worker "+
 		"--nodes host1 --timeout 290s")
@@ -93,7 +95,8 @@ rm /lab/order; systemctl show -p TasksMax clusterd`), "stopped: clusterd.", "Tas
 
 	// The service stops before systemd unmounts its filesystem, because remote-fs.target is ordered
 	// between the two.
-	h.prints(underSystemd("systemctl is-active remote-fs.target clusterd-services; systemctl show -p After remote-fs.target"), "srv-db.mount")
+	h.prints(underSystemd("systemctl is-active remote-fs.target clusterd-services; systemctl show -p After "+
+		"remote-fs.target"), "srv-db.mount")
 
 	h.MustRun(underSystemd("systemctl poweroff --no-block") + " || true\n" + eventually +
 		`off() { ! kill -0 $(cat /run/init.pid) 2>/dev/null; }; eventually off`)
@@ -134,5 +137,6 @@ umount /srv/g; sed -i 's/,errors=panic//; /admit/d' $unit; systemctl daemon-relo
 ! clusteradm disk check shared; clusteradm disk update-units; panics upgrade
 systemctl stop srv-g.mount; systemctl start srv-g.mount; panics unit
 systemctl is-active blockhouse-disks-follow.service`),
-		"belongs to cluster other", "\nfailed\n", "attach panics", "mounted without errors=panic", "upgrade panics", "unit panics")
+		"belongs to cluster other", "\nfailed\n", "attach panics", "mounted without errors=panic", "upgrade panics",
+		"unit panics")
 }

@@ -156,7 +156,8 @@ func tracedBy(t *testing.T, tracer int) (pids []int) {
 		t.Fatal(err)
 	}
 	for _, f := range files {
-		if status, err := os.ReadFile(f); err == nil && strings.Contains(string(status), fmt.Sprintf("\nTracerPid:\t%d\n", tracer)) {
+		if status, err := os.ReadFile(f); err == nil &&
+			strings.Contains(string(status), fmt.Sprintf("\nTracerPid:\t%d\n", tracer)) {
 			var pid int
 			if _, err := fmt.Sscanf(f, "/proc/%d/status", &pid); err != nil {
 				t.Fatal(err)

@@ -39,7 +39,10 @@ func startTarget(t *testing.T, l *Lab, br *testnet.Bridge, kind, name, image str
 		adm := func(args ...string) (string, error) {
 			return l.Net.Hub().Run(append([]string{"env", ipc, mustFind(t, "tgtadm"), "--lld", "iscsi"}, args...)...)
 		}
-		l.Within(20*time.Second, "tgtd answers", func() bool { _, err := adm("--op", "show", "--mode", "target"); return err == nil })
+		l.Within(20*time.Second, "tgtd answers", func() bool {
+			_, err := adm("--op", "show", "--mode", "target")
+			return err == nil
+		})
 		for _, s := range []string{
 			"--op new --mode target --tid 1 -T " + name,
 			"--op new --mode logicalunit --tid 1 --lun 1 -b " + image,

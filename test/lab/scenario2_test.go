@@ -93,14 +93,16 @@ Logging in to [iface: default, ` + portal
 	expect(t, g, "iscsiadm -m session", 0, "tcp: [1] 192.168.0.11:3260,1 "+iqn+" (non-flash)")
 	dev := g.Disks(iqn, "192.168.0.11", 1)[0]
 	stats := g.MustRun("iscsiadm -m session -s")
-	if !strings.HasPrefix(stats, "Stats for session [sid: 1, "+portal+"\n") || !regexp.MustCompile(`\n\tscsicmd_pdus: [1-9]`).MatchString(stats) ||
+	if !strings.HasPrefix(stats, "Stats for session [sid: 1, "+portal+"\n") ||
+		!regexp.MustCompile(`\n\tscsicmd_pdus: [1-9]`).MatchString(stats) ||
 		!strings.Contains(stats, "\n\tdigest_err: 0\n\ttimeout_err: 0\n") {
 		t.Errorf("session -s: %s", stats)
 	}
 	s.within("the target's session", func(at []api.Session) bool {
 		return len(at) == 1 && at[0].Initiator == name && strings.HasPrefix(at[0].Address, "192.168.0.21:") && at[0].Target == iqn
 	})
-	expect(t, g, node+"-l", 15, "iscsiadm: default: 1 session requested, but 1 already present.\niscsiadm: Could not log into all portals")
+	expect(t, g, node+"-l", 15,
+		"iscsiadm: default: 1 session requested, but 1 already present.\niscsiadm: Could not log into all portals")
 	step("logged in")
 
 	// A _netdev filesystem is skipped by mount -a at boot and mounted later by netfs.
@@ -199,10 +201,12 @@ func digests(t *testing.T, l *Lab, capture *testproc.Proc, g *Guest, node, iqn, 
 	written, stored := make([]byte, size), make([]byte, size)
 	for i, header := range []string{"None", "CRC32C"} {
 		for k, data := range []string{"None", "CRC32C"} {
-			g.MustRun(fmt.Sprintf("%[1]s -o update -n node.conn[0].iscsi.HeaderDigest -v %[2]s; %[1]s -o update -n node.conn[0].iscsi.DataDigest -v %[3]s; %[1]s -l",
+			g.MustRun(fmt.Sprintf("%[1]s -o update -n node.conn[0].iscsi.HeaderDigest -v %[2]s; %[1]s -o update -n "+
+				"node.conn[0].iscsi.DataDigest -v %[3]s; %[1]s -l",
 				node, header, data))
 			dev := g.Disks(iqn, "192.168.0.11", 1)[0]
-			expect(t, g, "cat /sys/class/iscsi_connection/*/header_digest /sys/class/iscsi_connection/*/data_digest", 0, fmt.Sprintf("%d\n%d", i, k))
+			expect(t, g, "cat /sys/class/iscsi_connection/*/header_digest /sys/class/iscsi_connection/*/data_digest", 0,
+				fmt.Sprintf("%d\n%d", i, k))
 			lines(t, g, "iscsiadm -m session -P 2", 0, "HeaderDigest: "+header, "DataDigest: "+data)
 			at := 2*i + k
 			rand.Read(written)
@@ -226,7 +230,8 @@ dd if=%[1]s of=/lab/back bs=1M skip=%[2]d count=%[3]d iflag=direct status=none
 				t.Fatal(err)
 			}
 			if !bytes.Equal(back, written) || !bytes.Equal(stored, written) {
-				t.Errorf("HeaderDigest=%s DataDigest=%s: read back what was written: %v; the target stored it: %v", header, data, bytes.Equal(back, written), bytes.Equal(stored, written))
+				t.Errorf("HeaderDigest=%s DataDigest=%s: read back what was written: %v; the target stored it: %v",
+					header, data, bytes.Equal(back, written), bytes.Equal(stored, written))
 			}
 			want = append(want, header+" "+data)
 		}
@@ -249,8 +254,9 @@ dd if=%[1]s of=/lab/back bs=1M skip=%[2]d count=%[3]d iflag=direct status=none
 // the digests of each connection's PDUs after the login with want ("HEADER DATA"). No PDU may be
 // malformed.
 func wire(t *testing.T, pcap string, want []string) {
-	out, err := exec.Command(mustFind(t, "tshark"), "-r", pcap, "-Y", "iscsi || (tcp && _ws.malformed)", "-T", "fields", "-E", "separator=|",
-		"-e", "tcp.stream", "-e", "iscsi.opcode", "-e", "iscsi.datasegmentlength", "-e", "iscsi.headerdigest32", "-e", "iscsi.datadigest32", "-e", "_ws.malformed", "-e", "_ws.col.Info").Output()
+	out, err := exec.Command(mustFind(t, "tshark"), "-r", pcap, "-Y", "iscsi || (tcp && _ws.malformed)", "-T", "fields",
+		"-E", "separator=|", "-e", "tcp.stream", "-e", "iscsi.opcode", "-e", "iscsi.datasegmentlength", "-e",
+		"iscsi.headerdigest32", "-e", "iscsi.datadigest32", "-e", "_ws.malformed", "-e", "_ws.col.Info").Output()
 	if err != nil {
 		t.Fatalf("tshark: %v", err)
 	}
@@ -281,7 +287,8 @@ func wire(t *testing.T, pcap string, want []string) {
 		c.data += len(list(f[4]))
 		// Linux first requests only the 4-byte header of a VPD page, and tshark's dissector reads
 		// past its end.
-		if f[5] != "" && !(strings.HasPrefix(f[5], "[Malformed Packet: SCSI]") && f[2] == "4" && strings.Contains(f[6], "(Inquiry Response Data)")) {
+		if f[5] != "" && !(strings.HasPrefix(f[5], "[Malformed Packet: SCSI]") && f[2] == "4" &&
+			strings.Contains(f[6], "(Inquiry Response Data)")) {
 			t.Errorf("malformed: %s", line)
 		}
 	}

@@ -68,7 +68,8 @@ func TestScenario3Sg3utils(t *testing.T) {
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")
 	s := serve(t, l, br)
-	const iqn, first, second = "iqn.2026-11.lab.blockhouse:disks", "iqn.2026-11.lab.blockhouse:first", "iqn.2026-11.lab.blockhouse:second"
+	const iqn, first, second = "iqn.2026-11.lab.blockhouse:disks", "iqn.2026-11.lab.blockhouse:first",
+		"iqn.2026-11.lab.blockhouse:second"
 	store := s.file("small", 64<<20)
 	s.adm("tgtadm --lld iscsi --op new --mode target --tid 1 -T "+iqn,
 		"tgtadm --lld iscsi --op new --mode logicalunit --tid 1 --lun 1 -b "+store,
@@ -135,36 +136,43 @@ func identity(t *testing.T, g *Guest, dev, other, iqn string, v api.Volume, lun 
 	blocks, bs := v.Size/int64(v.BlockSize), v.BlockSize
 	for _, dev := range []string{dev, other} {
 		inq := lines(t, g, "sg_inq "+dev, 0,
-			"PQual=0  PDT=0  RMB=0 … version=0x06  [SPC-4]", "… HiSUP=1  Resp_data_format=2", "… TPGS=1  3PC=1  Protect=0…", "EncServ=0  MultiP=1…", "… CmdQue=1",
-			"Vendor identification: BLKHOUSE", "Unit serial number: "+serial)
+			"PQual=0  PDT=0  RMB=0 … version=0x06  [SPC-4]", "… HiSUP=1  Resp_data_format=2",
+			"… TPGS=1  3PC=1  Protect=0…", "EncServ=0  MultiP=1…", "… CmdQue=1", "Vendor identification: BLKHOUSE",
+			"Unit serial number: "+serial)
 		if !regexp.MustCompile(`Product identification: [0-9a-f]{8}` + v.Name).MatchString(inq) {
 			t.Errorf("product of %s: %s", dev, inq)
 		}
-		lines(t, g, "sg_vpd -p 0x83 "+dev, 0, "0x"+lun.WWID[1:], "Locally assigned UUID: "+v.UUID, "vendor id: BLKHOUSE", "vendor specific: "+serial,
-			"Relative target port: 0x1", "Target port group: 0x1", iqn)
+		lines(t, g, "sg_vpd -p 0x83 "+dev, 0, "0x"+lun.WWID[1:], "Locally assigned UUID: "+v.UUID,
+			"vendor id: BLKHOUSE", "vendor specific: "+serial, "Relative target port: 0x1", "Target port group: 0x1", iqn)
 	}
-	lines(t, g, "sg_inq -d "+dev, 0, "SAM-5 (no version claimed)", "iSCSI (no version claimed)", "SPC-4 (no version claimed)", "SBC-3 (no version claimed)")
+	lines(t, g, "sg_inq -d "+dev, 0, "SAM-5 (no version claimed)", "iSCSI (no version claimed)",
+		"SPC-4 (no version claimed)", "SBC-3 (no version claimed)")
 	lines(t, g, "sg_vpd -p 0x80 "+dev, 0, "Unit serial number: "+serial)
 	last := fmt.Sprintf("Last LBA=%d (…), Number of logical blocks=%d", blocks-1, blocks)
 	length := fmt.Sprintf("Logical block length=%d bytes…", bs)
 	lines(t, g, "sg_readcap "+dev, 0, last, length, fmt.Sprintf("Device size: %d bytes…", v.Size))
 	lines(t, g, "sg_readcap --16 "+dev, 0, last, length, "Protection: prot_en=0…", "Logical block provisioning: lbpme=1, lbprz=1",
 		fmt.Sprintf("Logical blocks per physical block exponent=%d…", map[int]int{512: 3, 4096: 0}[bs]), "Lowest aligned LBA=0")
-	lines(t, g, "sg_vpd -p 0xb0 "+dev, 0, "Maximum compare and write length: 255 blocks", fmt.Sprintf("Optimal transfer length granularity: %d block…", 4096/bs),
-		fmt.Sprintf("Maximum transfer length: %d blocks", 32<<20/bs), fmt.Sprintf("Optimal transfer length: %d blocks", 1<<20/bs),
-		fmt.Sprintf("Maximum unmap LBA count: %d", min(1<<30/bs, 1<<20)), "Maximum unmap block descriptor count: 256",
-		fmt.Sprintf("Optimal unmap granularity: %d block…", 4096/bs), "Unmap granularity alignment: 0", fmt.Sprintf("Maximum write same length: 0x%x blocks", 128<<20/bs))
+	lines(t, g, "sg_vpd -p 0xb0 "+dev, 0, "Maximum compare and write length: 255 blocks",
+		fmt.Sprintf("Optimal transfer length granularity: %d block…", 4096/bs),
+		fmt.Sprintf("Maximum transfer length: %d blocks", 32<<20/bs), fmt.Sprintf("Optimal transfer length: %d blocks",
+			1<<20/bs), fmt.Sprintf("Maximum unmap LBA count: %d", min(1<<30/bs, 1<<20)),
+		"Maximum unmap block descriptor count: 256", fmt.Sprintf("Optimal unmap granularity: %d block…", 4096/bs),
+		"Unmap granularity alignment: 0", fmt.Sprintf("Maximum write same length: 0x%x blocks", 128<<20/bs))
 	// Check the values that the kernel derived from them.
-	lines(t, g, "cd /sys/block/"+filepath.Base(dev)+"; cat size queue/logical_block_size queue/physical_block_size queue/optimal_io_size device/vendor", 0,
+	lines(t, g, "cd /sys/block/"+filepath.Base(dev)+
+		"; cat size queue/logical_block_size queue/physical_block_size queue/optimal_io_size device/vendor", 0,
 		fmt.Sprint(v.Size/512), fmt.Sprint(bs), "4096", "1048576", "BLKHOUSE")
-	lines(t, g, "lsblk -D -b -n -o NAME,DISC-ALN,DISC-GRAN,DISC-MAX "+dev, 0, fmt.Sprintf("%s … 0 … 4096 %d", filepath.Base(dev), min(1<<30, bs<<20)))
+	lines(t, g, "lsblk -D -b -n -o NAME,DISC-ALN,DISC-GRAN,DISC-MAX "+dev, 0,
+		fmt.Sprintf("%s … 0 … 4096 %d", filepath.Base(dev), min(1<<30, bs<<20)))
 }
 
 // capabilities checks the pages and reports that are the same for every volume.
 func capabilities(t *testing.T, g *Guest, dev string) {
 	t.Helper()
-	lines(t, g, "sg_vpd -p 0 "+dev, 0, "Supported VPD pages [sv]", "Unit serial number [sn]", "Device identification [di]", "Extended inquiry data [ei]",
-		"Block limits (SBC) [bl]", "Block device characteristics (SBC) [bdc]", "Logical block provisioning (SBC) [lbpv]")
+	lines(t, g, "sg_vpd -p 0 "+dev, 0, "Supported VPD pages [sv]", "Unit serial number [sn]",
+		"Device identification [di]", "Extended inquiry data [ei]", "Block limits (SBC) [bl]",
+		"Block device characteristics (SBC) [bdc]", "Logical block provisioning (SBC) [lbpv]")
 	// Every listed page must exist, and an unlisted page must not.
 	g.MustRun("for p in $(sg_vpd -p 0 -r " + dev + " | od -An -v -tx1 -j4); do sg_vpd -r -p 0x$p " + dev + " > /lab/vpd-$p; done")
 	pages, err := filepath.Glob(filepath.Join(g.lab.Share, "vpd-*"))
@@ -172,29 +180,38 @@ func capabilities(t *testing.T, g *Guest, dev string) {
 		t.Fatalf("vpd pages: %v, %v", pages, err)
 	}
 	for _, p := range pages {
-		if b, err := os.ReadFile(p); err != nil || len(b) < 4 || fmt.Sprintf("vpd-%02x", b[1]) != filepath.Base(p) || len(b) != 4+int(b[2])<<8+int(b[3]) {
+		if b, err := os.ReadFile(p); err != nil || len(b) < 4 || fmt.Sprintf("vpd-%02x", b[1]) != filepath.Base(p) ||
+			len(b) != 4+int(b[2])<<8+int(b[3]) {
 			t.Errorf("%s: %x, %v", p, b, err)
 		}
 	}
 	lines(t, g, "sg_raw -r 96 "+dev+" 12 01 b7 00 60 00", sgIllegalRequest, "Additional sense: Invalid field in cdb")
 	lines(t, g, "sg_vpd -p 0x86 "+dev, 0, "… HEADSUP=1 ORDSUP=1 SIMPSUP=1", "… V_SUP=1")
 	lines(t, g, "sg_vpd -p 0xb1 "+dev, 0, "Non-rotating medium (e.g. solid state)")
-	lines(t, g, "sg_vpd -p 0xb2 "+dev, 0, "Unmap command supported (LBPU): 1", "Write same (16) with unmap bit supported (LBPWS): 1",
-		"Write same (10) with unmap bit supported (LBPWS10): 1", "Logical block provisioning read zeros (LBPRZ): 1", "Anchored LBAs supported (ANC_SUP): 0",
+	lines(t, g, "sg_vpd -p 0xb2 "+dev, 0, "Unmap command supported (LBPU): 1",
+		"Write same (16) with unmap bit supported (LBPWS): 1", "Write same (10) with unmap bit supported (LBPWS10): 1",
+		"Logical block provisioning read zeros (LBPRZ): 1", "Anchored LBAs supported (ANC_SUP): 0",
 		"Provisioning type: 2 (thin provisioned)")
-	expect(t, g, "sg_luns "+dev, 0, "Lun list length = 16 which imples 2 lun entries\nReport luns [select_report=0x0]:\n    0001000000000000\n    0002000000000000")
+	expect(t, g, "sg_luns "+dev, 0,
+		"Lun list length = 16 which imples 2 lun entries\nReport luns [select_report=0x0]:\n    0001000000000000\n    0002000000000000")
 	expect(t, g, "sg_luns --select=1 "+dev, 0, "Lun list length = 0 which imples 0 lun entries")
-	expect(t, g, "sg_luns -d "+dev, 0, "Lun list length = 16 which imples 2 lun entries\nReport luns [select_report=0x0]:\n    0001000000000000\n"+
-		"      Peripheral device addressing: lun=1\n    0002000000000000\n      Peripheral device addressing: lun=2")
+	expect(t, g, "sg_luns -d "+dev, 0,
+		"Lun list length = 16 which imples 2 lun entries\nReport luns [select_report=0x0]:\n    0001000000000000\n"+
+			"      Peripheral device addressing: lun=1\n    0002000000000000\n      Peripheral device addressing: lun=2")
 	for _, flag := range []string{"-d", "-e -d"} {
-		lines(t, g, "sg_rtpg "+flag+" "+dev, 0, "target port group id : 0x1 , Pref=0…", "target port group asymmetric access state : 0x00 (active/optimized)",
+		lines(t, g, "sg_rtpg "+flag+" "+dev, 0, "target port group id : 0x1 , Pref=0…",
+			"target port group asymmetric access state : 0x00 (active/optimized)",
 			"… U_SUP : 1, S_SUP : 1, AN_SUP : 1, AO_SUP : 1", "target port count : 01", "0x01")
 	}
-	ops := lines(t, g, "sg_opcodes "+dev, 0, "28                 10    0,0    Read(10)", "2a                 10    0,0    Write(10)", "42                 10    0,0    Unmap",
-		"48        1        10    0,0    Sanitize, overwrite", "5f        4        10    0,0    Persistent reserve out, preempt",
-		"5f        5        10    0,0    Persistent reserve out, preempt and abort", "89                 16    0,0    Compare and write",
-		"93                 16    0,0    Write same(16)", "9e       12        16    0,0    Get LBA status(16)", "a3        a        12    0,0    Report target port groups")
-	lines(t, g, "sg_opcodes --opcode=0x89 "+dev, 0, "Command is supported [conforming to SCSI standard]", "Usage data: 89 f8 ff ff ff ff ff ff ff ff 00 00 00 ff …")
+	ops := lines(t, g, "sg_opcodes "+dev, 0, "28                 10    0,0    Read(10)",
+		"2a                 10    0,0    Write(10)", "42                 10    0,0    Unmap",
+		"48        1        10    0,0    Sanitize, overwrite",
+		"5f        4        10    0,0    Persistent reserve out, preempt",
+		"5f        5        10    0,0    Persistent reserve out, preempt and abort",
+		"89                 16    0,0    Compare and write", "93                 16    0,0    Write same(16)",
+		"9e       12        16    0,0    Get LBA status(16)", "a3        a        12    0,0    Report target port groups")
+	lines(t, g, "sg_opcodes --opcode=0x89 "+dev, 0, "Command is supported [conforming to SCSI standard]",
+		"Usage data: 89 f8 ff ff ff ff ff ff ff ff 00 00 00 ff …")
 	lines(t, g, "sg_opcodes --opcode=0xd0 "+dev, 0, "Command is NOT supported")
 	lines(t, g, "sg_opcodes --tmf "+dev, 0, "Abort task", "Abort task set", "Clear task set", "Logical unit reset")
 	if !strings.Contains(ops, "Log sense") {
@@ -229,7 +246,9 @@ func provisioning(t *testing.T, g *Guest, dev, other, store string) {
 	}
 	lba(0, "[1] LBA: 0x0000000000000000  blocks:     131072  deallocated")
 	g.MustRun("dd if=" + file("img", img) + " of=" + dev + " bs=1M seek=1 oflag=direct status=none")
-	lba(0, "[1] LBA: 0x0000000000000000  blocks:       2048  deallocated", "[2] LBA: 0x0000000000000800  blocks:       2048  mapped…", "[3] LBA: 0x0000000000001000  blocks:     126976  deallocated")
+	lba(0, "[1] LBA: 0x0000000000000000  blocks:       2048  deallocated",
+		"[2] LBA: 0x0000000000000800  blocks:       2048  mapped…",
+		"[3] LBA: 0x0000000000001000  blocks:     126976  deallocated")
 	lba(2051, "[1] LBA: 0x0000000000000803  blocks:       2045  mapped…")
 	lines(t, g, "sg_get_lba_status --lba=131072 "+dev, sgOutOfRange)
 
@@ -317,7 +336,8 @@ func modes(t *testing.T, g *Guest, dev, other string) {
 	t.Helper()
 	lines(t, g, "sg_modes -p 8 "+other, 0, "00     88 12 04 00 00 00 00 00  00 00 00 00 00 00 00 00")
 	lines(t, g, "sg_modes -c 1 -p 8 "+other, 0, "00     88 12 04 00 00 00 00 00  00 00 00 00 00 00 00 00") // WCE may be changed
-	lines(t, g, "sg_modes -a "+dev, 0, "Mode data length=…WP=0, DpoFua=1, longlba=0", ">> Read-Write error recovery, page_control: current", ">> Caching, page_control: current",
+	lines(t, g, "sg_modes -a "+dev, 0, "Mode data length=…WP=0, DpoFua=1, longlba=0",
+		">> Read-Write error recovery, page_control: current", ">> Caching, page_control: current",
 		">> Control, page_control: current", ">> Informational exceptions control, page_control: current", "00     8a 0a …")
 	// The kernel writes the page.
 	cache := "$(ls -d /sys/block/" + filepath.Base(dev) + "/device/scsi_disk/*)/cache_type"
@@ -370,7 +390,8 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 		lines(t, g, kernel, 1)
 		// Some targets do not check reservations for these commands. tgtd allows the first three.
 		for _, command := range []string{
-			"sg_write_same --16 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ", "sg_write_same --10 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ",
+			"sg_write_same --16 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ",
+			"sg_write_same --10 --in=/lab/one --lba=9000 --num=1 --xferlen=512 ",
 			"sg_unmap --force --lba=9008 --num=8 ", "sg_compare_and_write --lba=9000 --in=/lab/two ",
 		} {
 			lines(t, g, command+dev, sgConflict)
@@ -385,8 +406,10 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 		lines(t, g, "dd if="+dev+" of=/dev/null bs=512 count=8 iflag=direct status=none", code)
 	}
 
-	lines(t, g, "sg_persist -c "+a, 0, "Specify Initiator Ports Capable(SIP_C): 1", "All Target Ports Capable(ATP_C): 1", "Write Exclusive, all registrants: 1",
-		"Exclusive Access, registrants only: 1", "Write Exclusive, registrants only: 1", "Exclusive Access: 1", "Write Exclusive: 1", "Exclusive Access, all registrants: 1")
+	lines(t, g, "sg_persist -c "+a, 0, "Specify Initiator Ports Capable(SIP_C): 1",
+		"All Target Ports Capable(ATP_C): 1", "Write Exclusive, all registrants: 1",
+		"Exclusive Access, registrants only: 1", "Write Exclusive, registrants only: 1", "Exclusive Access: 1",
+		"Write Exclusive: 1", "Exclusive Access, all registrants: 1")
 	in(a, "-k", "PR generation=0x0, there are NO registered reservation keys")
 	in(b, "-r", "PR generation=0x0, there is NO reservation held")
 	out(a, "--reserve --param-rk=0xa1 --prout-type=1", sgConflict) // not registered
@@ -405,8 +428,9 @@ func reservations(t *testing.T, g *Guest, a, b, first, second string) {
 	write(a, true)
 	write(b, false)
 	read(b, true)
-	in(b, "-s", "Key=0xa1", "Key=0xb2", "All target ports bit clear", "<< Reservation holder >>", "scope: LU_SCOPE,  type: Write Exclusive", "not reservation holder", "iSCSI world wide unique port id: "+first+",i,0x…",
-		"iSCSI world wide unique port id: "+second+",i,0x…")
+	in(b, "-s", "Key=0xa1", "Key=0xb2", "All target ports bit clear", "<< Reservation holder >>",
+		"scope: LU_SCOPE,  type: Write Exclusive", "not reservation holder", "iSCSI world wide unique port id: "+first+
+			",i,0x…", "iSCSI world wide unique port id: "+second+",i,0x…")
 
 	// A preempted initiator loses its registration and is notified.
 	out(b, "--preempt --param-rk=0xb2 --param-sark=0xa1 --prout-type=3", 0)

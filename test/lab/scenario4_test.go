@@ -43,11 +43,13 @@ func TestScenario4KillsUnderIO(t *testing.T) {
 	// survives only if it was flushed.
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if _, err := api.Post[api.LUN](ctx, s.API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "raw", Store: "powercut:file:" + raw, LUN: 2, BlockSize: 512}); err != nil {
+	if _, err := api.Post[api.LUN](ctx, s.API(), api.PathLUNs,
+		api.LUNCreate{Target: iqn, Volume: "raw", Store: "powercut:file:" + raw, LUN: 2, BlockSize: 512}); err != nil {
 		t.Fatal(err)
 	}
 	step("cluster is up")
-	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute + DefaultLifetime})[0]
+	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute +
+		DefaultLifetime})[0]
 	g.StartInitiator("iqn.2026-11.lab.blockhouse:host1")
 	g.Discover(br.IP())
 	// Enable digests, so that the kernel also verifies every byte that it receives.
@@ -58,7 +60,8 @@ func TestScenario4KillsUnderIO(t *testing.T) {
 	g.MustRun("mkfs.ext4 -q " + devs[0] + "; mkdir /mnt/e; mount " + devs[0] + " /mnt/e")
 	// Take a reservation that lets only this initiator port write. It stays valid because the
 	// session keeps its name.
-	g.MustRun("sg_persist --out --no-inquiry --register --param-sark=0xc1 " + devs[1] + "; sg_persist --out --no-inquiry --reserve --param-rk=0xc1 --prout-type=1 " + devs[1])
+	g.MustRun("sg_persist --out --no-inquiry --register --param-sark=0xc1 " + devs[1] +
+		"; sg_persist --out --no-inquiry --reserve --param-rk=0xc1 --prout-type=1 " + devs[1])
 	step("ext4 is mounted")
 
 	// The load consists of direct I/O with a deep queue and occasional flushes, synchronous
@@ -86,7 +89,8 @@ sync=1
 		t.Fatal(err)
 	}
 	jobs := map[string]*Cmd{
-		"fio": g.Start("n=0; until [ -e /lab/stop ]; do fio --output=/lab/fio.out --aux-path=/tmp --randseed=$((1000+n)) /lab/job.fio || { cat /lab/fio.out; exit 1; }; " +
+		"fio": g.Start("n=0; until [ -e /lab/stop ]; do fio --output=/lab/fio.out --aux-path=/tmp " +
+			"--randseed=$((1000+n)) /lab/job.fio || { cat /lab/fio.out; exit 1; }; " +
 			"n=$((n+1)); echo $n > /lab/rounds; done; cat /lab/fio.out"),
 		"raw journal":  g.Start(fmt.Sprintf("labjournal -to %s -direct -slots %d -run 1 -notes /lab/raw -stop /lab/stop", devs[1], crashSlots)),
 		"file journal": g.Start(fmt.Sprintf("labjournal -to /mnt/e/journal -slots %d -run 2 -notes /lab/file -stop /lab/stop", crashSlots)),
@@ -195,7 +199,8 @@ sync=1
 	if t.Failed() {
 		return
 	}
-	t.Logf("PROOF %d kills of clusterd under I/O: no error reached a program, fio verified %s rounds, fsck.ext4 is clean; longest silence of the target %.1f s (recovery_tmo %s); raw journal %d acknowledged, %d ahead; file journal %s",
+	t.Logf("PROOF %d kills of clusterd under I/O: no error reached a program, fio verified %s rounds, fsck.ext4 is "+
+		"clean; longest silence of the target %.1f s (recovery_tmo %s); raw journal %d acknowledged, %d ahead; file journal %s",
 		kills, strings.TrimSpace(string(rounds)), longest.Seconds(), tmo, r.Acked, r.Ahead, strings.TrimSpace(out))
 }
 

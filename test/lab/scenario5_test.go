@@ -35,7 +35,8 @@ func TestScenario5Multipath(t *testing.T) {
 	defer cancel()
 	a := c.Leader().API()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	lun, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "data", Size: 256 << 20, BlockSize: 512, Replicas: copies, LUN: 1})
+	lun, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "data", Size: 256 << 20,
+		BlockSize: 512, Replicas: copies, LUN: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,20 +44,23 @@ func TestScenario5Multipath(t *testing.T) {
 	whole()
 	step("a volume with three copies")
 
-	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute + DefaultLifetime,
+	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute +
+		DefaultLifetime,
 		Modules: multipathModules, Timeout: 4 * time.Minute})[0]
 	g.StartInitiator("iqn.2026-11.lab.blockhouse:host1")
 	dev := g.multipath(c, whole(), lun)
 	out := g.MustRun("multipath -ll")
 	t.Log(out)
 	// The ports of the other two nodes are in standby, which the path checker reports as ghost.
-	if ready, ghost := strings.Count(out, "active ready running"), strings.Count(out, "active ghost running"); ready != 1 || ghost != copies-1 {
+	if ready, ghost := strings.Count(out, "active ready running"),
+		strings.Count(out, "active ghost running"); ready != 1 || ghost != copies-1 {
 		t.Errorf("%d paths are ready and %d in standby, want 1 and %d", ready, ghost, copies-1)
 	}
 	step("dm-multipath has its paths")
 
 	const key = "0xc1"
-	g.MustRun("mpathpersist --out --register --param-sark=" + key + " " + dev + "; mpathpersist --out --reserve --param-rk=" + key + " --prout-type=5 " + dev)
+	g.MustRun("mpathpersist --out --register --param-sark=" + key + " " + dev +
+		"; mpathpersist --out --reserve --param-rk=" + key + " --prout-type=5 " + dev)
 	reserved := func(when string) {
 		t.Helper()
 		out := g.MustRun("sg_persist --in --no-inquiry -k " + dev + "; sg_persist --in --no-inquiry -r " + dev)
@@ -67,10 +71,13 @@ func TestScenario5Multipath(t *testing.T) {
 	reserved("before the first kill")
 	g.MustRun("mkfs.ext4 -q " + dev + "; mkdir /mnt/e; mount " + dev + " /mnt/e")
 	step("ext4 is mounted")
-	fio := g.Start("n=0; until [ -e /lab/stop ]; do fio --name=v --directory=/mnt/e --size=16m --rw=randwrite --bs=4k --direct=1 --ioengine=libaio --iodepth=8 --fsync=16 " +
-		"--verify=crc32c --verify_fatal=1 --aux-path=/tmp --randseed=$((1000+n)) --output=/lab/fio.out || { cat /lab/fio.out; exit 1; }; n=$((n+1)); echo $n >/lab/rounds; done; cat /lab/fio.out")
+	fio := g.Start("n=0; until [ -e /lab/stop ]; do fio --name=v --directory=/mnt/e --size=16m --rw=randwrite " +
+		"--bs=4k --direct=1 --ioengine=libaio --iodepth=8 --fsync=16 " +
+		"--verify=crc32c --verify_fatal=1 --aux-path=/tmp --randseed=$((1000+n)) --output=/lab/fio.out || { cat " +
+		"/lab/fio.out; exit 1; }; n=$((n+1)); echo $n >/lab/rounds; done; cat /lab/fio.out")
 	written := func() string {
-		return strings.TrimSpace(g.MustRun("read -r _ _ _ _ n _ </sys/block/$(basename $(readlink -f " + dev + "))/stat; echo $n"))
+		return strings.TrimSpace(g.MustRun("read -r _ _ _ _ n _ </sys/block/$(basename $(readlink -f " + dev +
+			"))/stat; echo $n"))
 	}
 	var longest time.Duration
 	for range kills {
@@ -116,7 +123,8 @@ func TestScenario5Multipath(t *testing.T) {
 	}
 	rounds, _ := os.ReadFile(filepath.Join(l.Share, "rounds"))
 	if !t.Failed() {
-		t.Logf("PROOF %d kills of the node that serves under dm-multipath and ext4: no error reached a program, fio verified %s rounds, the reservation stood; longest pause %.1f s",
+		t.Logf("PROOF %d kills of the node that serves under dm-multipath and ext4: no error reached a program, fio "+
+			"verified %s rounds, the reservation stood; longest pause %.1f s",
 			kills, strings.TrimSpace(string(rounds)), longest.Seconds())
 	}
 }

@@ -20,7 +20,8 @@ func TestScenario7KernelGFS2(t *testing.T) {
 	f.launch(3, Config{Lifetime: 2 * DefaultLifetime}, api.LUNCreate{Replicas: 1})
 	sp := f.running()
 	f.step("three hosts write: change %d, at index %d", sp.Change, sp.Started)
-	if out := f.hosts[0].MustRun("dlm_tool ls"); !strings.Contains(out, "name          fs1\n") || !strings.Contains(out, "members       2 3 4 \n") {
+	if out := f.hosts[0].MustRun("dlm_tool ls"); !strings.Contains(out, "name          fs1\n") ||
+		!strings.Contains(out, "members       2 3 4 \n") {
 		t.Errorf("dlm_tool ls:\n%s", out)
 	}
 	f.lock(60)
@@ -129,13 +130,15 @@ func TestScenario7Breaks(t *testing.T) {
 
 	// A fourth host cannot mount, because there are only three journals.
 	fourth := f.l.hosts(t, f.c, f.br, 4, 4, like)[0]
-	if out, err := fourth.Run("mkdir -p /mnt/g; clusteradm compat mount.gfs2 " + f.attach(fourth) + " /mnt/g"); err == nil || !strings.Contains(out, "gfs2_jadd") {
+	if out, err := fourth.Run("mkdir -p /mnt/g; clusteradm compat mount.gfs2 " + f.attach(fourth) +
+		" /mnt/g"); err == nil || !strings.Contains(out, "gfs2_jadd") {
 		t.Errorf("a fourth host mounts: %v\n%s", err, out)
 	}
 	f.goOn()
 	f.end()
 	if !t.Failed() {
-		t.Logf("PROOF a host lost with the node that serves its volume: %v; a frozen host wrote nothing after its fence; nobody noticed that every daemon was replaced", both)
+		t.Logf("PROOF a host lost with the node that serves its volume: %v; a frozen host wrote nothing after its "+
+			"fence; nobody noticed that every daemon was replaced", both)
 	}
 }
 

@@ -19,8 +19,8 @@ func TestNodeSecret(t *testing.T) {
 	l := New(t)
 	br := l.Bridge("10.99.0.1/24")
 	s := serve(t, l, br)
-	s.adm("clusteradm target create disks", "clusteradm lun create v1 --target disks --size 16M", "tgtadm --lld iscsi --op bind --mode target --tid 1 -I ALL",
-		"clusteradm node chap on "+s.Name)
+	s.adm("clusteradm target create disks", "clusteradm lun create v1 --target disks --size 16M",
+		"tgtadm --lld iscsi --op bind --mode target --tid 1 -I ALL", "clusteradm node chap on "+s.Name)
 	iqn := strings.TrimSpace(s.adm("clusteradm target list -o name"))
 	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}})[0]
 	// The records are stored in the shared directory, where clusteradm on the test machine can

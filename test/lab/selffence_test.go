@@ -32,7 +32,8 @@ func TestSelfFence(t *testing.T) {
 		t.Fatal(err, out)
 	}
 	for _, p := range []string{"clusterd", "clusteradm"} {
-		if out, err := exec.Command("cp", filepath.Join(cluster.Bin(t), p), filepath.Join(l.Share, "bin")).CombinedOutput(); err != nil {
+		if out, err := exec.Command("cp", filepath.Join(cluster.Bin(t), p),
+			filepath.Join(l.Share, "bin")).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
@@ -53,11 +54,13 @@ func TestSelfFence(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c := cluster.New(t, 2, cluster.Within(l.Net.Hub(), br.IP(), "10.99.0.2"), cluster.Config(fmt.Sprintf("[qdisk]\ndevice = %q", quorum)))
+	c := cluster.New(t, 2, cluster.Within(l.Net.Hub(), br.IP(), "10.99.0.2"),
+		cluster.Config(fmt.Sprintf("[qdisk]\ndevice = %q", quorum)))
 	// The guest boots while the cluster starts. It gets the priority that clusterd gives itself on
 	// the other nodes. Otherwise a busy host makes n3 miss its lease of two seconds, and n3 resets
 	// itself without any fault.
-	g, err := l.start(Config{Name: "n3", Nice: -15, Disks: []string{mail, quorum}, Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
+	g, err := l.start(Config{Name: "n3", Nice: -15, Disks: []string{mail, quorum},
+		Links: []Link{{Bridge: br, CIDR: "10.99.0.13/24"}}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +131,8 @@ device = "/dev/ubdb"
 	}
 	const member = "n3 is a member, with watchdog, mailbox and quorum disk"
 	isMember := func(n api.Node) bool {
-		return n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") && n.SelfFence != nil && n.SelfFence.Watchdog == api.WatchdogArmed && n.SelfFence.SBD == api.SBDWatching &&
+		return n.State == api.NodeOnline && (n.Vote == "voter" || n.Vote == "leader") && n.SelfFence != nil &&
+			n.SelfFence.Watchdog == api.WatchdogArmed && n.SelfFence.SBD == api.SBDWatching &&
 			n.SelfFence.Error == "" && n.QuorumDisk != nil && n.QuorumDisk.State == api.QDiskAlive
 	}
 	online := func(by *cluster.Node) {

@@ -30,7 +30,9 @@ func TestSlowLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := testnet.StartProxy(t, ln, func(ctx context.Context) (net.Conn, error) { return l.Net.Hub().Dial(ctx, "tcp", br.IP()+":3260") })
+	p := testnet.StartProxy(t, ln, func(ctx context.Context) (net.Conn, error) {
+		return l.Net.Hub().Dial(ctx, "tcp", br.IP()+":3260")
+	})
 	p.SetRate(10e6)
 
 	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Timeout: 2 * time.Minute})[0]

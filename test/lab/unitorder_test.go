@@ -19,8 +19,9 @@ func TestShutdownOrder(t *testing.T) {
 	// after lists the units that are stopped after each unit. systemd adds these edges for a _netdev mount.
 	after := map[string][]string{mount: {"remote-fs-pre.target"}, "remote-fs.target": {mount}}
 	name := func(unit string) string { return strings.Replace(" "+unit, " iscsi.", " open-iscsi.", 1)[1:] } // an alias
-	for _, path := range []string{"../../packaging/" + clusterd, "../../packaging/" + evacuate, "/lib/systemd/system/iscsid.service",
-		"/lib/systemd/system/open-iscsi.service", "/lib/systemd/system/multipathd.service", "/lib/systemd/system/blk-availability.service"} {
+	for _, path := range []string{"../../packaging/" + clusterd, "../../packaging/" + evacuate,
+		"/lib/systemd/system/iscsid.service", "/lib/systemd/system/open-iscsi.service", "/lib/systemd/system/multipathd.service",
+		"/lib/systemd/system/blk-availability.service"} {
 		text, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

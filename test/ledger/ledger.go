@@ -267,7 +267,8 @@ func (l *Ledger) Copies(files map[string]string) (wrong []string) {
 			case err != nil:
 				wrong = append(wrong, fmt.Sprintf("%s: block %d: %v", node, b, err))
 			case seq < max(r.acked, r.seen):
-				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, and write %d was acknowledged", node, b, seq, max(r.acked, r.seen)))
+				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, and write %d was acknowledged", node, b,
+					seq, max(r.acked, r.seen)))
 			case ok && other != seq:
 				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, and another copy has %d", node, b, seq, other))
 			}

@@ -76,7 +76,9 @@ var events = []event{
 		n.Shutdown()
 		w.forward(by, n)
 		n.Start()
-		return &hand{when: []string{"the clock of node " + n.Name + " says 1970"}, at: n, what: "set it", do: func() { w.forward(-by, n) }}
+		return &hand{when: []string{"the clock of node " + n.Name + " says 1970"}, at: n, what: "set it", do: func() {
+			w.forward(-by, n)
+		}}
 	}, false},
 	{"all machines move", moved, true},
 	{"a disk is put back to an older state", older, false},
@@ -164,11 +166,12 @@ func fullDisk(w *world, n *cluster.Node) *hand {
 	if err := testproc.Fill(junk); err != nil {
 		w.t.Fatal(err)
 	}
-	return &hand{when: []string{n.Name + ": data_dir is full", n.Name + ": the disk of its volumes is full"}, what: "remove " + junk, do: func() {
-		if err := os.Remove(junk); err != nil {
-			w.t.Fatal(err)
-		}
-	}}
+	return &hand{when: []string{n.Name + ": data_dir is full", n.Name + ": the disk of its volumes is full"},
+		what: "remove " + junk, do: func() {
+			if err := os.Remove(junk); err != nil {
+				w.t.Fatal(err)
+			}
+		}}
 }
 
 // deadDisk simulates a volume disk that is dead after a reboot. The operator replaces it with an
@@ -309,10 +312,11 @@ func copied(w *world, from, to string) {
 func cloned(w *world, n *cluster.Node) *hand {
 	x := n.Clone()
 	x.Start()
-	return &hand{when: []string{"more than one machine runs as node " + n.Name}, at: w.desk(x), what: "switch the copy off", do: func() {
-		x.PowerCut()
-		w.Scrap(x)
-	}}
+	return &hand{when: []string{"more than one machine runs as node " + n.Name}, at: w.desk(x),
+		what: "switch the copy off", do: func() {
+			x.PowerCut()
+			w.Scrap(x)
+		}}
 }
 
 // certificates advances the clocks by four years and waits until every machine has a new

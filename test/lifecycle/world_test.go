@@ -55,7 +55,8 @@ const (
 func newYear(t *testing.T, seed uint64, programs string, fail bool) *world {
 	t.Helper()
 	cluster.Bin(t) // build now, so that the operator's time limits exclude it
-	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), clock: map[string]time.Duration{}, disks: map[string]*testproc.Disk{}, patience: 4 * time.Second}
+	w := &world{t: t, rnd: rand.New(rand.NewPCG(seed, 0)), clock: map[string]time.Duration{},
+		disks: map[string]*testproc.Disk{}, patience: 4 * time.Second}
 	w.Cluster = cluster.New(t, copies, cluster.Profile("fast"))
 	for _, n := range w.Nodes {
 		testproc.SmallFS(t, data(n), "64m")

@@ -63,7 +63,9 @@ func (w *world) advice() (on *cluster.Node, command string) {
 			continue
 		}
 		for _, p := range s.Problems {
-			if i := slices.IndexFunc(actions, func(a string) bool { return strings.HasPrefix(p.Command, a) }); i >= 0 && i < best {
+			if i := slices.IndexFunc(actions, func(a string) bool {
+				return strings.HasPrefix(p.Command, a)
+			}); i >= 0 && i < best {
 				best, on, command = i, n, p.Command
 			}
 		}

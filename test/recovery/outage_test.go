@@ -22,7 +22,8 @@ func TestSurvivorServesAfterAForcedQuorum(t *testing.T) {
 	w.must(w.Nodes[0], "token create") // a later entry commits that one
 	w.awaitApplied(w.Nodes[3:]...)
 	w.powerOff(w.Nodes[:3]...)
-	if out := w.confirmed(w.forceable(), "cluster force-quorum"); !strings.Contains(out, "(shared) may lose acknowledged writes") {
+	if out := w.confirmed(w.forceable(), "cluster force-quorum"); !strings.Contains(out,
+		"(shared) may lose acknowledged writes") {
 		t.Errorf("the command does not name the volume that has a replica on a lost node:\n%s", out)
 	}
 	w.rewrite("v")

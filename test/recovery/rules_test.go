@@ -73,7 +73,9 @@ func (w *world) either(what string, good func() bool, bad func() error) (disaste
 // suggests reports whether status on a node has a problem whose command begins with command.
 func suggests(n *cluster.Node, command string) bool {
 	s, _ := n.Status()
-	return slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.HasPrefix(p.Command, "clusteradm "+command) })
+	return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+		return strings.HasPrefix(p.Command, "clusteradm "+command)
+	})
 }
 
 // forceAndRemove loses n1 and n2, forces the quorum on n3, and removes both.
@@ -244,7 +246,8 @@ func rotateWithoutTheOnlyReplica(w *world) error {
 	w.powerOff(w.Nodes[2])
 	var err error
 	w.eventually("n3 counts as away", func() error {
-		if _, err = w.run(n1, "cluster rotate-keys --yes --without n3"); err == nil || strings.Contains(err.Error(), "replica of v") {
+		if _, err = w.run(n1, "cluster rotate-keys --yes --without n3"); err == nil ||
+			strings.Contains(err.Error(), "replica of v") {
 			return nil
 		}
 		return err

@@ -72,11 +72,13 @@ func (w *world) restoreBlank() {
 	w.powerOff(n1)
 	w.lose(n1, ".")
 	n1.Start()
-	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "every node that joined after the save") {
+	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil ||
+		!strings.Contains(out, "every node that joined after the save") {
 		t.Fatalf("the restore does not ask, or does not name the risk: %v\n%s", err, out)
 	}
 	// The command fails if the histories meet before it returns.
-	if out, err := w.run(n1, "%s --yes-i-reset-them n1", w.restoreCommand()); err != nil && !strings.Contains(out, "has met another history") {
+	if out, err := w.run(n1, "%s --yes-i-reset-them n1", w.restoreCommand()); err != nil &&
+		!strings.Contains(out, "has met another history") {
 		t.Fatal(err)
 	}
 }

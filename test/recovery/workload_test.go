@@ -69,7 +69,8 @@ func (w *world) sector(n *cluster.Node, volume, text string) (string, error) {
 func (w *world) sectorAt(n *cluster.Node, volume string, offset int64, text string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 3*time.Second)
 	defer cancel()
-	s, err := initiator.Login(ctx, n.IP+":3260", w.iqn, initiator.Config{InitiatorName: "iqn.2026-01.test:host", Path: uint16(n.Index)})
+	s, err := initiator.Login(ctx, n.IP+":3260", w.iqn, initiator.Config{InitiatorName: "iqn.2026-01.test:host",
+		Path: uint16(n.Index)})
 	if err != nil {
 		return "", err
 	}

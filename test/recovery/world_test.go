@@ -293,7 +293,8 @@ func (w *world) newArbiter() {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { _ = os.RemoveAll(run) })
-	file := w.write("arbiter.toml", fmt.Sprintf("name = \"third\"\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n", dir, run, address), 0o600)
+	file := w.write("arbiter.toml",
+		fmt.Sprintf("name = \"third\"\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n", dir, run, address), 0o600)
 	w.arbiter = testproc.Start(w.t, testproc.Spec{Name: "arbiter", LogDir: w.Dir,
 		Args: []string{filepath.Join(cluster.Bin(w.t), "clusterd"), "--arbiter", "--config", file}})
 	w.arbiter.MustWaitFor(w.t, "arbiter is up", patience)

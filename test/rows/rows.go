@@ -133,7 +133,8 @@ func (r *Rows) connected(ctx context.Context, w int, pause time.Duration) error 
 		r.mu.Unlock()
 		// The client prints the number once the INSERT is acknowledged. After an error it prints no
 		// number and exits.
-		if _, err := fmt.Fprintf(in, "INSERT INTO acked.t VALUES (%d, %d, 'x'); SELECT %d;\n", w, seq, seq); err != nil || !answers.Scan() {
+		if _, err := fmt.Fprintf(in, "INSERT INTO acked.t VALUES (%d, %d, 'x'); SELECT %d;\n", w, seq,
+			seq); err != nil || !answers.Scan() {
 			break
 		}
 		if answers.Text() != strconv.Itoa(seq) {

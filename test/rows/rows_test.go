@@ -31,7 +31,8 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 	small := []string{"--no-defaults", "--innodb-log-file-size=8M", "--innodb-buffer-pool-size=16M"}
 	must("chmod", "755", dir)
 	must("install", "-d", "-o", "mysql", dir+"/disk")
-	must(append([]string{"mariadb-install-db", small[0], "--user=mysql", "--datadir=" + dir + "/disk", "--skip-test-db"}, small[1:]...)...)
+	must(append([]string{"mariadb-install-db", small[0], "--user=mysql", "--datadir=" + dir + "/disk",
+		"--skip-test-db"}, small[1:]...)...)
 	serve := func(data string) *testproc.Proc {
 		return testproc.Start(t, testproc.Spec{Name: "mariadbd", Args: append(append([]string{"mariadbd"}, small...),
 			"--user=mysql", "--skip-networking", "--datadir="+filepath.Join(dir, data), "--socket="+filepath.Join(dir, data, "s"),

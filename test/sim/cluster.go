@@ -212,11 +212,13 @@ func volID(i int) string { return volIDs[i] }
 
 // newCluster returns a cluster in which every node is a member and every volume is served.
 func newCluster(o Options) *cluster {
-	c := &cluster{world: newWorld(o.Seed), opt: o, lead: -1, stuck: map[int]bool{}, member: make([]string, o.Nodes), deaths: make([][]*death, o.Nodes)}
+	c := &cluster{world: newWorld(o.Seed), opt: o, lead: -1, stuck: map[int]bool{}, member: make([]string, o.Nodes),
+		deaths: make([][]*death, o.Nodes)}
 	c.loud = o.Loud
 	c.truth = mustCluster()
 	for i := range o.Nodes {
-		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i+1), up: true, boot: fmt.Sprintf("boot-%d-0", i+1), disk: map[string]uint64{}}
+		n := &node{c: c, i: i, name: fmt.Sprintf("n%d", i+1), up: true, boot: fmt.Sprintf("boot-%d-0", i+1),
+			disk: map[string]uint64{}}
 		n.clk = &clock{w: c.world, rate: 1 + (c.r.Float64()-0.5)*0.04, base: env.Boot(c.between(time.Second, time.Hour))}
 		if o.Seed%4 >= 2 { // these seeds simulate unsynchronized wall clocks
 			n.clk.skew = c.between(-10*time.Minute, 10*time.Minute)
@@ -225,7 +227,8 @@ func newCluster(o Options) *cluster {
 	}
 	c.member[0] = c.nodes[0].boot
 	c.must(members.Bootstrap{Cluster: "sim", UUID: "00000000-0000-4000-8000-000000000001", Node: c.newNode(0)})
-	tok := members.TokenCreate{Now: c.wall(), ID: "t", SHA256: sum, Expires: c.wall().Add(time.Hour), Uses: -1, Roles: members.Roles{Storage: true, Host: true, Voter: true}}
+	tok := members.TokenCreate{Now: c.wall(), ID: "t", SHA256: sum, Expires: c.wall().Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Storage: true, Host: true, Voter: true}}
 	c.must(tok)
 	for i := 1; i < o.Nodes; i++ {
 		c.must(members.AddNode{Request: c.nodes[i].name, Now: c.wall(), Token: "t", Proof: sum, Node: c.newNode(i)})
@@ -233,14 +236,19 @@ func newCluster(o Options) *cluster {
 	}
 	c.must(storage.TargetCreate{Request: "t", IQN: "iqn.2026-01.sim:t", ACL: storage.ACL{Open: true}})
 	for i := range o.Targets {
-		c.must(storage.LunCreateVolume{Request: fmt.Sprint("v", i), Target: "iqn.2026-01.sim:t", Number: storage.NextFree, Volume: storage.NewVolume{
-			Name: fmt.Sprintf("v%d", i+1), Identity: identityOf(i), Config: replica.Config{UUID: volID(i), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: c.nodes[i].name, ISR: []string{c.nodes[i].name}}}})
+		c.must(storage.LunCreateVolume{Request: fmt.Sprint("v", i), Target: "iqn.2026-01.sim:t",
+			Number: storage.NextFree, Volume: storage.NewVolume{
+				Name: fmt.Sprintf("v%d", i+1), Identity: identityOf(i),
+				Config: replica.Config{UUID: volID(i), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1",
+					Primary: c.nodes[i].name, ISR: []string{c.nodes[i].name}}}})
 		c.must(storage.VolumeReady{UUID: volID(i), Epoch: 1})
 	}
 	if o.Seed%2 == 1 { // every node has a power fence device
-		c.must(fencing.DeviceSet{Device: fencing.Device{Name: "pdu", Agent: "fence_sim", Actions: []string{"off", "on", "reboot"}, Timeout: 20 * time.Second}})
+		c.must(fencing.DeviceSet{Device: fencing.Device{Name: "pdu", Agent: "fence_sim",
+			Actions: []string{"off", "on", "reboot"}, Timeout: 20 * time.Second}})
 		for _, n := range c.nodes {
-			c.must(fencing.WaysSet{Ways: fencing.Ways{Node: n.name, Ways: []fencing.Way{{Name: "power", Uses: []fencing.Use{{Device: "pdu", Plug: n.name}}}}}})
+			c.must(fencing.WaysSet{Ways: fencing.Ways{Node: n.name,
+				Ways: []fencing.Way{{Name: "power", Uses: []fencing.Use{{Device: "pdu", Plug: n.name}}}}}})
 		}
 	}
 	for _, n := range c.nodes {
@@ -644,14 +652,16 @@ func (n *node) reign() {
 			continue
 		}
 		if c.lead == n.i && c.quorate(n.i) {
-			c.hold(oneLeader, n.reigns == c.term, "%s watched the leases in term %d and evicts %s in term %d", n.name, n.reigns, l.Node, c.term)
+			c.hold(oneLeader, n.reigns == c.term, "%s watched the leases in term %d and evicts %s in term %d", n.name,
+				n.reigns, l.Node, c.term)
 		}
-		n.propose(members.Evict{Now: n.clk.Wall(), Node: l.Node, Incarnation: l.Incarnation, BootID: l.BootID, Reason: l.Reason, By: n.name})
+		n.propose(members.Evict{Now: n.clk.Wall(), Node: l.Node, Incarnation: l.Incarnation, BootID: l.BootID,
+			Reason: l.Reason, By: n.name})
 	}
 	var todo []drive.Decision
 	n.state.Read(func(v machines.View) {
-		todo = n.drive.Step(v, drive.Seen{Leader: n.name, Silence: silence, NoPause: !c.opt.Pauses, TTL: ttl, Now: n.clk.Now(), Wall: n.clk.Wall(),
-			Alive: func(name string, inc uint64, boot string) bool {
+		todo = n.drive.Step(v, drive.Seen{Leader: n.name, Silence: silence, NoPause: !c.opt.Pauses, TTL: ttl,
+			Now: n.clk.Now(), Wall: n.clk.Wall(), Alive: func(name string, inc uint64, boot string) bool {
 				m := detect.Member{Node: name, Incarnation: inc, BootID: boot}
 				return n.table.Renewed(m) && n.table.Left(m, n.clk.Now()) > 0
 			}})
@@ -727,7 +737,8 @@ func (p *node) admit(n *node, gen int, boot string, clean bool, asks uint64) {
 	switch {
 	case rec.Active() && rec.BootID == boot:
 	case rec.Active():
-		p.propose(members.Evict{Now: now, Node: rec.Name, Incarnation: rec.Incarnation, BootID: rec.BootID, Reason: "its kernel was booted anew", By: p.name})
+		p.propose(members.Evict{Now: now, Node: rec.Name, Incarnation: rec.Incarnation, BootID: rec.BootID,
+			Reason: "its kernel was booted anew", By: p.name})
 		return // the next request finds it evicted
 	case rec.Status == members.Evicted && !mutation.Off(mutation.AdmitNeedsFenced):
 		ev := fencing.Evidence{Method: fencing.Rejoin, BootID: boot, Pending: pending, Output: proof}
@@ -854,7 +865,9 @@ func (n *node) mayAct(a fencing.Attempt, begun env.Boot) bool {
 // that the attempt has ended.
 func (n *node) report(gen int, e fencing.FenceEnd) {
 	c := n.c
-	if n.gen != gen || !n.control || !n.up || !slices.ContainsFunc(n.seen().running, func(a fencing.Attempt) bool { return a.ID == e.Attempt }) {
+	if n.gen != gen || !n.control || !n.up || !slices.ContainsFunc(n.seen().running, func(a fencing.Attempt) bool {
+		return a.ID == e.Attempt
+	}) {
 		return
 	}
 	if c.lead >= 0 && !n.held {
@@ -869,7 +882,8 @@ func (c *cluster) pullThePlug(a fencing.Attempt) {
 	n := c.find(a.Node)
 	ordered := slices.ContainsFunc(c.deaths[n.i], func(d *death) bool { return d.epoch == a.Epoch })
 	c.hold(agentsAreOrdered, ordered, "attempt %d acts on %s, which was not evicted in epoch %d", a.ID, a.Node, a.Epoch)
-	c.hold(agentsAreOrdered, c.member[n.i] == "", "attempt %d of epoch %d powers %s off, which is a member again", a.ID, a.Epoch, a.Node)
+	c.hold(agentsAreOrdered, c.member[n.i] == "", "attempt %d of epoch %d powers %s off, which is a member again", a.ID,
+		a.Epoch, a.Node)
 	c.say("attempt %d powers %s off", a.ID, a.Node)
 	n.power(true, 0)
 	c.after(c.between(time.Second, 20*time.Second), func() { n.power(false, 1000+int(c.seq)) })

@@ -23,7 +23,8 @@ func (f Fault) String() string {
 	return fmt.Sprintf("%v %s n%d for %v (peer %d)", f.At, f.Kind, f.Node+1, f.For, f.Peer)
 }
 
-var kinds = []string{"control", "worker", "power", "stop", "cut", "cut", "asym", "stuck", "loss", "slow", "stall", "leave", "operator", "lag", "clusterd"}
+var kinds = []string{"control", "worker", "power", "stop", "cut", "cut", "asym", "stuck", "loss", "slow", "stall",
+	"leave", "operator", "lag", "clusterd"}
 
 // makeFaults generates a fault schedule from the seed.
 func (c *cluster) makeFaults() (out []Fault) {
@@ -31,8 +32,10 @@ func (c *cluster) makeFaults() (out []Fault) {
 	if c.opt.Pauses {
 		ks = append(append([]string{}, kinds...), "pause", "pause")
 	}
-	for at := c.between(2*time.Second, 6*time.Second); at < c.opt.For-20*time.Second; at += c.between(time.Second, 15*time.Second) {
-		out = append(out, Fault{At: at, For: c.between(200*time.Millisecond, 15*time.Second), Kind: ks[c.r.IntN(len(ks))], Node: c.r.IntN(len(c.nodes)), Peer: c.r.IntN(len(c.nodes))})
+	for at := c.between(2*time.Second, 6*time.Second); at < c.opt.For-20*time.Second; at += c.between(time.Second,
+		15*time.Second) {
+		out = append(out, Fault{At: at, For: c.between(200*time.Millisecond, 15*time.Second),
+			Kind: ks[c.r.IntN(len(ks))], Node: c.r.IntN(len(c.nodes)), Peer: c.r.IntN(len(c.nodes))})
 	}
 	return out
 }
@@ -260,7 +263,8 @@ func (n *node) joinAgain() {
 	p := c.nodes[c.lead]
 	now := p.clk.Wall()
 	id := fmt.Sprint("t", c.seq)
-	c.commit(members.TokenCreate{Now: now, ID: id, SHA256: sum, Expires: now.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Host: true, Voter: true}})
+	c.commit(members.TokenCreate{Now: now, ID: id, SHA256: sum, Expires: now.Add(time.Hour), Uses: 1,
+		Roles: members.Roles{Storage: true, Host: true, Voter: true}})
 	res := c.commit(members.AddNode{Request: id, Now: now, Token: id, Proof: sum, Node: c.newNode(n.i)})
 	r, ok := res.Value.(members.Record)
 	if !ok {
@@ -292,7 +296,8 @@ func (n *node) handReset(d time.Duration) {
 			return
 		}
 		p := c.nodes[c.lead]
-		word := fencing.Fenced{Now: p.clk.Wall(), Node: n.name, Epoch: epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset by hand"}}
+		word := fencing.Fenced{Now: p.clk.Wall(), Node: n.name, Epoch: epoch,
+			Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "reset by hand"}}
 		p.state.Read(func(v machines.View) { word.Evidence.Pending = drive.Pending(v, n.name) })
 		p.propose(word)
 	})
@@ -359,8 +364,9 @@ func Run(o Options) Result {
 			members++
 		}
 	}
-	return Result{Seed: o.Seed, Violation: c.broken, Invariant: c.which, Faults: fs, Trace: c.trace, Seen: c.seen, Members: members,
-		Writes: c.writes, Landed: c.landed, Fences: c.fences, Evictions: c.evictions, Admissions: c.admissions, Attempts: c.attempts}
+	return Result{Seed: o.Seed, Violation: c.broken, Invariant: c.which, Faults: fs, Trace: c.trace, Seen: c.seen,
+		Members: members, Writes: c.writes, Landed: c.landed, Fences: c.fences, Evictions: c.evictions, Admissions: c.admissions,
+		Attempts: c.attempts}
 }
 
 // Shrink removes faults from a failing run for as long as a violation remains.

@@ -57,8 +57,12 @@ func (c *cluster) accepted(w *write, t *node, v *volume) {
 		if d.boot != w.boot || w.born >= d.epoch {
 			continue
 		}
-		c.hold(deadWritesEnd, !d.open || d.acked[v.id] == "", "a write of %s from before epoch %d is accepted on %s, whose target acked its cut", c.nodes[w.host].name, d.epoch, v.name)
-		c.hold(deadWritesEnd, !slices.Contains(d.silent, v.id), "a write of %s is accepted on %s, whose target was taken for silent in the fence of epoch %d", c.nodes[w.host].name, v.name, d.epoch)
+		c.hold(deadWritesEnd, !d.open ||
+			d.acked[v.id] == "", "a write of %s from before epoch %d is accepted on %s, whose target acked its cut",
+			c.nodes[w.host].name, d.epoch, v.name)
+		c.hold(deadWritesEnd, !slices.Contains(d.silent, v.id),
+			"a write of %s is accepted on %s, whose target was taken for silent in the fence of epoch %d",
+			c.nodes[w.host].name, v.name, d.epoch)
 	}
 	// If the target knows of a closed fence, other hosts may be recovering, and their writes must
 	// not overtake those of the victim.
@@ -68,7 +72,9 @@ func (c *cluster) accepted(w *write, t *node, v *volume) {
 		}
 		victim := c.nodes[j.w.host].name
 		if fenced := c.fencedIn(t.view.members, j.w.host); fenced > 0 {
-			c.hold(deadWritesEnd, j.epoch >= fenced, "%s uses %s, on which a write of %s from before epoch %d is in flight", c.nodes[w.host].name, v.name, victim, fenced)
+			c.hold(deadWritesEnd, j.epoch >= fenced,
+				"%s uses %s, on which a write of %s from before epoch %d is in flight", c.nodes[w.host].name, v.name,
+				victim, fenced)
 		}
 	}
 }
@@ -103,9 +109,12 @@ func (c *cluster) executed(j *job, v *volume) {
 			continue
 		}
 		if d.open {
-			c.hold(deadWritesEnd, d.acked[v.id] == "", "a write of %s from before epoch %d lands on %s, whose target acked the cut", c.nodes[w.host].name, d.epoch, v.name)
+			c.hold(deadWritesEnd, d.acked[v.id] == "",
+				"a write of %s from before epoch %d lands on %s, whose target acked the cut", c.nodes[w.host].name,
+				d.epoch, v.name)
 		} else {
-			c.hold(deadWritesEnd, d.pending[v.id], "a write of %s lands on %s behind the fence of epoch %d", c.nodes[w.host].name, v.name, d.epoch)
+			c.hold(deadWritesEnd, d.pending[v.id], "a write of %s lands on %s behind the fence of epoch %d",
+				c.nodes[w.host].name, v.name, d.epoch)
 		}
 	}
 }
@@ -141,7 +150,8 @@ func (c *cluster) committed(cmd fsm.Command, res fsm.Result, was before) {
 		// error.
 		o, open := was.open[x.Node]
 		left, still := now.open[x.Node]
-		c.hold(ackNeedsFence, open && o.Epoch == x.Epoch || open == still && o.Epoch == left.Epoch, "an operator's word about epoch %d of %s closes the fence of epoch %d", x.Epoch, x.Node, o.Epoch)
+		c.hold(ackNeedsFence, open && o.Epoch == x.Epoch || open == still && o.Epoch == left.Epoch,
+			"an operator's word about epoch %d of %s closes the fence of epoch %d", x.Epoch, x.Node, o.Epoch)
 	}
 	if res.Err != nil {
 		return
@@ -185,7 +195,8 @@ func (c *cluster) evicted(x members.Evict, epoch uint64) {
 	holds := n.control && n.up && !n.held && n.boot == x.BootID && n.inc == x.Incarnation && n.clk.Now() < n.lease
 	c.hold(leasesProtect, !holds || n.paused, "%s is evicted and holds a lease for %v", x.Node, n.lease.Sub(n.clk.Now()))
 	p := c.find(x.By)
-	c.hold(leasesProtect, n.boot != x.BootID || !slices.Contains(p.unread, n.i), "%s is evicted by %s, which has not read its renewals", x.Node, x.By)
+	c.hold(leasesProtect, n.boot != x.BootID || !slices.Contains(p.unread, n.i),
+		"%s is evicted by %s, which has not read its renewals", x.Node, x.By)
 	c.hold(leasesProtect, !n.lastHealthy(c.now), "%s was healthy for long and is evicted: %s", x.Node, x.Reason)
 }
 
@@ -203,7 +214,8 @@ func (c *cluster) fenced(x fencing.Fenced, o fencing.Open) {
 	case fencing.Target:
 		c.truth.Read(func(v machines.View) {
 			for _, id := range reachable(v.Storage.State()) {
-				c.hold(recoveryAfterFence, o.Cuts[id] != "" || slices.Contains(e.Pending, id), "%s counts as cut off and nobody speaks for volume %s", x.Node, id)
+				c.hold(recoveryAfterFence, o.Cuts[id] != "" || slices.Contains(e.Pending, id),
+					"%s counts as cut off and nobody speaks for volume %s", x.Node, id)
 			}
 		})
 	}
@@ -250,8 +262,10 @@ func (c *cluster) audit() {
 			if !n.up || n.held || n.paused {
 				continue
 			}
-			c.hold(quorumGrants, !n.control || n.clk.Now() >= n.lease, "nobody has led for %v and %s holds a lease", headless, n.name)
-			c.hold(quorumGrants, !n.work || n.gate.State() != "serving" && (headless < silence || n.gate.State() == "shut"), "nobody has led for %v and the gate of %s is %s", headless, n.name, n.gate.State())
+			c.hold(quorumGrants, !n.control || n.clk.Now() >= n.lease, "nobody has led for %v and %s holds a lease",
+				headless, n.name)
+			c.hold(quorumGrants, !n.work || n.gate.State() != "serving" && (headless < silence ||
+				n.gate.State() == "shut"), "nobody has led for %v and the gate of %s is %s", headless, n.name, n.gate.State())
 			if n.control {
 				var known int
 				n.state.Read(func(v machines.View) { known = len(v.Members.State().Members) })

@@ -71,8 +71,9 @@ func (n *rnode) start() {
 		n.c.t.Fatal(err)
 	}
 	p := n.c.net.port(n.addr())
-	l, err := raftlog.Open(raftlog.Config{Dir: filepath.Join(n.c.dir, n.name), Name: n.name, Address: n.addr(), Mux: p, Cluster: cl, Log: zap.NewNop(),
-		Clock: bubbleClock{n.c.began}, SnapshotThreshold: 64, SnapshotInterval: 5 * time.Second, TrailingLogs: 16})
+	l, err := raftlog.Open(raftlog.Config{Dir: filepath.Join(n.c.dir, n.name), Name: n.name, Address: n.addr(), Mux: p,
+		Cluster: cl, Log: zap.NewNop(), Clock: bubbleClock{n.c.began}, SnapshotThreshold: 64,
+		SnapshotInterval: 5 * time.Second, TrailingLogs: 16})
 	if err != nil {
 		n.c.t.Fatalf("start %s: %v", n.name, err)
 	}
@@ -177,7 +178,8 @@ func form(t *testing.T, n int) *rcluster {
 		c.nodes = append(c.nodes, &rnode{c: c, name: fmt.Sprintf("n%d", i+1)})
 	}
 	rec := func(x *rnode) members.NewNode {
-		return members.NewNode{Name: x.name, BootID: "b", Format: 1, Roles: members.Roles{Voter: true}, Addresses: members.Addresses{Raft: x.addr()}}
+		return members.NewNode{Name: x.name, BootID: "b", Format: 1, Roles: members.Roles{Voter: true},
+			Addresses: members.Addresses{Raft: x.addr()}}
 	}
 	for i, x := range c.nodes {
 		x.start()
@@ -186,7 +188,8 @@ func form(t *testing.T, n int) *rcluster {
 				t.Fatal(err)
 			}
 			c.must(members.Bootstrap{Cluster: "c", UUID: "00000000-0000-4000-8000-000000000001", Node: rec(x)})
-			c.must(members.TokenCreate{Now: time0, ID: "t", SHA256: sum, Expires: time0.Add(time.Hour), Uses: -1, Roles: members.Roles{Voter: true}})
+			c.must(members.TokenCreate{Now: time0, ID: "t", SHA256: sum, Expires: time0.Add(time.Hour), Uses: -1,
+				Roles: members.Roles{Voter: true}})
 			continue
 		}
 		c.must(members.AddNode{Request: x.name, Now: time0, Token: "t", Proof: sum, Node: rec(x)})
@@ -218,7 +221,8 @@ func (c *rcluster) steward() {
 		if l == nil || !l.IsLeader() {
 			continue
 		}
-		in := raftlog.VoterInput{Config: l.Configuration(), Health: map[string]raftlog.Health{}, Leader: n.name, Index: cl.Index()}
+		in := raftlog.VoterInput{Config: l.Configuration(), Health: map[string]raftlog.Health{}, Leader: n.name,
+			Index: cl.Index()}
 		cl.Read(func(v machines.View) { in.Members = v.Members.State().List() })
 		alive := map[string]bool{n.name: true}
 		for _, o := range c.nodes {
@@ -411,7 +415,8 @@ func raftRun(t *testing.T, seed uint64) {
 	note := func(client int, in regOp, out string, call, ret time.Duration) {
 		mu.Lock()
 		defer mu.Unlock()
-		history = append(history, porcupine.Operation{ClientId: client, Input: in, Output: out, Call: int64(call), Return: int64(ret)})
+		history = append(history, porcupine.Operation{ClientId: client, Input: in, Output: out, Call: int64(call),
+			Return: int64(ret)})
 	}
 	since := func() time.Duration { return time.Since(c.began) }
 	for k := range 3 {
@@ -524,7 +529,8 @@ func raftRun(t *testing.T, seed uint64) {
 	if !porcupine.CheckOperations(registers, history) {
 		t.Errorf("a history of %d operations is not linearizable", len(history))
 	}
-	t.Logf("seed %d: %d commands acknowledged, %d reads, %v of cluster time", seed, 2*len(acked), reads, since().Round(time.Second))
+	t.Logf("seed %d: %d commands acknowledged, %d reads, %v of cluster time", seed, 2*len(acked), reads,
+		since().Round(time.Second))
 }
 
 // TestRemovedVoter removes a partitioned voter, which then returns without knowing that. It must

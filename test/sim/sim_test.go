@@ -33,13 +33,15 @@ func report(t *testing.T, o Options, r Result) {
 	for _, f := range r.Faults {
 		fs = append(fs, f.String())
 	}
-	t.Errorf("seed %d: %s\nfaults that are enough:\n  %s\nhow it ended:\n%s", r.Seed, r.Violation, strings.Join(fs, "\n  "), strings.Join(r.Trace[max(0, len(r.Trace)-60):], "\n"))
+	t.Errorf("seed %d: %s\nfaults that are enough:\n  %s\nhow it ended:\n%s", r.Seed, r.Violation,
+		strings.Join(fs, "\n  "), strings.Join(r.Trace[max(0, len(r.Trace)-60):], "\n"))
 }
 
 // shape returns the cluster for a seed. Most clusters are small, because small clusters have the
 // same failures, and every hundredth is large.
 func shape(seed uint64) Options {
-	o := Options{Nodes: 3 + int(seed%4), Voters: 3, Targets: 1 + int(seed/4%3), Seed: seed, For: 3 * time.Minute, Pauses: seed%3 == 0}
+	o := Options{Nodes: 3 + int(seed%4), Voters: 3, Targets: 1 + int(seed/4%3), Seed: seed, For: 3 * time.Minute,
+		Pauses: seed%3 == 0}
 	if o.Nodes > 4 {
 		o.Voters = 5
 	}
@@ -130,7 +132,8 @@ func TestSim(t *testing.T) {
 		report(t, shape(r.Seed), *r)
 		return
 	}
-	t.Logf("PROOF %d seeds: %d writes, %d evictions, %d fences, %d admissions, %d runs of agents; no violation of", n, sum.Writes, sum.Evictions, sum.Fences, sum.Admissions, sum.Attempts)
+	t.Logf("PROOF %d seeds: %d writes, %d evictions, %d fences, %d admissions, %d runs of agents; no violation of", n,
+		sum.Writes, sum.Evictions, sum.Fences, sum.Admissions, sum.Attempts)
 	for _, name := range invariants {
 		t.Logf("PROOF %10d cases of %s", seen[name], name)
 		if seen[name] == 0 {
@@ -199,7 +202,8 @@ func TestMachinesBoot(t *testing.T) {
 			return
 		}
 		if r.Members != o.Nodes || r.Admissions < o.Nodes {
-			t.Fatalf("seed %d: %d of %d hold a lease in the end, after %d admissions\n%v\n%s", s, r.Members, o.Nodes, r.Admissions, r.Faults, strings.Join(r.Trace, "\n"))
+			t.Fatalf("seed %d: %d of %d hold a lease in the end, after %d admissions\n%v\n%s", s, r.Members, o.Nodes,
+				r.Admissions, r.Faults, strings.Join(r.Trace, "\n"))
 		}
 	}
 }

@@ -119,8 +119,10 @@ func (n *node) onLease(s ipc.Stamp, end env.Boot) {
 		return
 	}
 	if len(n.vols) > 0 {
-		n.c.hold(epochsRise, n.stamp.Epoch >= n.acked, "the target of %s opens in epoch %d and has acked a cut in epoch %d", n.name, n.stamp.Epoch, n.acked)
-		n.c.hold(gatesKnow, n.stamp.Epoch >= s.Epoch, "the target of %s opens in epoch %d under a lease of epoch %d", n.name, n.stamp.Epoch, s.Epoch)
+		n.c.hold(epochsRise, n.stamp.Epoch >= n.acked,
+			"the target of %s opens in epoch %d and has acked a cut in epoch %d", n.name, n.stamp.Epoch, n.acked)
+		n.c.hold(gatesKnow, n.stamp.Epoch >= s.Epoch, "the target of %s opens in epoch %d under a lease of epoch %d",
+			n.name, n.stamp.Epoch, s.Epoch)
 	}
 	if n.gate.Extend(end, r.Incarnation) {
 		clear(n.sess)
@@ -146,7 +148,9 @@ func (n *node) cutOff() {
 				delete(n.sess, h)
 				for _, v := range n.vols {
 					v.inflight = slices.DeleteFunc(v.inflight, func(j *job) bool { return j.done })
-					busy = busy || slices.ContainsFunc(v.inflight, func(j *job) bool { return j.w.host == h && j.epoch < r.Epoch })
+					busy = busy || slices.ContainsFunc(v.inflight, func(j *job) bool {
+						return j.w.host == h && j.epoch < r.Epoch
+					})
 				}
 			}
 			if busy && !mutation.Off(mutation.CutDrainsFirst) {

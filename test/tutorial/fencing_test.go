@@ -43,7 +43,8 @@ func TestFencingPage(t *testing.T) {
 		}
 	}
 	home := t.TempDir()
-	env := append(os.Environ(), "HOME="+home, "PATH="+cluster.Bin(t)+":"+os.Getenv("PATH"), "BLOCKHOUSE_SOCKET="+filepath.Join(n1.Run, "clusterd.sock"), "LC_ALL=C")
+	env := append(os.Environ(), "HOME="+home, "PATH="+cluster.Bin(t)+":"+os.Getenv("PATH"),
+		"BLOCKHOUSE_SOCKET="+filepath.Join(n1.Run, "clusterd.sock"), "LC_ALL=C")
 	for _, b := range blocks {
 		for _, cmd := range b.Commands {
 			if b.Kind == docrun.Host {
@@ -75,7 +76,8 @@ func serveArray(t *testing.T, iqn, product string) (portal string) {
 		}
 	})
 	any := netip.MustParseAddrPort("127.0.0.1:0")
-	lun := target.LUN{Number: 1, Volume: "v", Generation: 1, Device: dev, Identity: target.Identity{Product: product, Serial: "1"}}
+	lun := target.LUN{Number: 1, Volume: "v", Generation: 1, Device: dev,
+		Identity: target.Identity{Product: product, Serial: "1"}}
 	must(t, s.Apply(target.Config{Targets: []target.Target{{IQN: iqn, TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{any},
 		ACL: target.ACL{Open: true}, LUNs: []target.LUN{lun}}}}))
 	at, _ := s.Addr(any)

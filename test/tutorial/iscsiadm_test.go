@@ -37,7 +37,8 @@ func TestInitiatorWithoutKernel(t *testing.T) {
 		}
 		_ = os.RemoveAll(dir)
 	})
-	here := strings.NewReplacer(served+":3260", portal, served+",3260", comma, served, portal, "/var/lib/iscsi", records, "/etc/iscsi", records)
+	here := strings.NewReplacer(served+":3260", portal, served+",3260", comma, served, portal, "/var/lib/iscsi",
+		records, "/etc/iscsi", records)
 	there := strings.NewReplacer(portal, served+":3260", comma, served+",3260")
 	ran := 0
 	for _, b := range blocks {

@@ -32,7 +32,8 @@ func TestLocksPage(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	dir := t.TempDir()
 	env := func(n *cluster.Node) []string {
-		return append(os.Environ(), "PATH="+cluster.Bin(t)+":"+dir+":"+os.Getenv("PATH"), "BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock"))
+		return append(os.Environ(), "PATH="+cluster.Bin(t)+":"+dir+":"+os.Getenv("PATH"),
+			"BLOCKHOUSE_SOCKET="+filepath.Join(n.Run, "clusterd.sock"))
 	}
 
 	cron := regexp.MustCompile(`(?m)^0 2 \* \* \* root (.*)$`).FindSubmatch(page)

@@ -99,7 +99,8 @@ func inside(t *testing.T) {
 	bin := cluster.Bin(t)
 	home := t.TempDir()
 	links := filepath.Join(home, "compat") // the page's commands create the links
-	env := append(os.Environ(), "HOME="+home, "PATH="+links+":"+bin+":"+os.Getenv("PATH"), "BLOCKHOUSE_SOCKET="+filepath.Join(c.Nodes[0].Run, "clusterd.sock"), "LC_ALL=C",
+	env := append(os.Environ(), "HOME="+home, "PATH="+links+":"+bin+":"+os.Getenv("PATH"),
+		"BLOCKHOUSE_SOCKET="+filepath.Join(c.Nodes[0].Run, "clusterd.sock"), "LC_ALL=C",
 		"BLOCKHOUSE_ISCSI_DIR="+filepath.Join(home, "iscsi"), lvmSocket+filepath.Join(c.Nodes[0].Run, "lvmlockd.sock"))
 	ran := 0
 	for _, b := range blocks {
@@ -118,7 +119,8 @@ func inside(t *testing.T) {
 					p = "mount." + m[1]
 				}
 				if ours(links, bin, p) {
-					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is called not built yet, and there is such a command", cmd.Line, p)
+					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is called not built yet, and "+
+						"there is such a command", cmd.Line, p)
 				}
 			case docrun.Host:
 				if ours(links, bin, cmd.Program()) {

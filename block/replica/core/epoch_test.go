@@ -49,7 +49,8 @@ func TestBestReplicaAfterPowerLoss(t *testing.T) {
 				inst := rec.Clone()
 				inst.Epoch = at.Epoch
 				return core.New(core.Options{Node: name, Incarnation: name + "2", Boot: "second"},
-					core.Durable{Lineage: "l", Promised: at.Epoch, Config: inst, Commit: at, Active: []uint32{0}, Boot: "first"}, 1e9)
+					core.Durable{Lineage: "l", Promised: at.Epoch, Config: inst, Commit: at, Active: []uint32{0},
+						Boot: "first"}, 1e9)
 			}
 			a, b := member("a", c.mine), member("b", c.its)
 			b.Connected("a", "a2", 1e9)

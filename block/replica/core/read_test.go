@@ -72,7 +72,8 @@ func TestRepairedDataIsDurable(t *testing.T) {
 	if w := d.repaired; w == nil {
 		t.Fatal("the block was not repaired")
 	} else if w.Off != 0 || w.Len != SumSize || w.Flags&FUA == 0 {
-		t.Fatalf("the block was repaired by a write of [%d,+%d) with flags %d, want a durable one of all of it", w.Off, w.Len, w.Flags)
+		t.Fatalf("the block was repaired by a write of [%d,+%d) with flags %d, want a durable one of all of it", w.Off,
+			w.Len, w.Flags)
 	}
 }
 
@@ -112,7 +113,10 @@ func TestReadsEndWithTheTerm(t *testing.T) {
 	for what, hold := range map[string]func(any) bool{
 		"the other replica does not answer": func(x any) bool { m, ok := x.(*Message); return ok && m.Type == MsgTell },
 		"the data are being written":        func(x any) bool { a, ok := x.(*Action); return ok && a.Kind == Write },
-		"it is read":                        func(x any) bool { a, ok := x.(*Action); return ok && (a.Kind == Read || a.Kind == Sum) },
+		"it is read": func(x any) bool {
+			a, ok := x.(*Action)
+			return ok && (a.Kind == Read || a.Kind == Sum)
+		},
 	} {
 		for _, kind := range []Kind{Read, Verify} {
 			d := newDamaged(t)

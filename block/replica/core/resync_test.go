@@ -158,7 +158,8 @@ func TestWriteUnderWayAtTheEndOfALease(t *testing.T) {
 		l.pass(50 * time.Millisecond)
 	}
 	if s := a.m.State(); s.Role != core.Recovering || !b.up["a"] || b.data[x] != 0 {
-		t.Fatalf("the lease has not ended with the write under way: a is %s, b connected %v with %d", s.Role, b.up["a"], b.data[x])
+		t.Fatalf("the lease has not ended with the write under way: a is %s, b connected %v with %d", s.Role, b.up["a"],
+			b.data[x])
 	}
 
 	l.cut(b)

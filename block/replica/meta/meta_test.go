@@ -79,7 +79,8 @@ const size = 1 << 30 // five sectors of a map
 func change(r *rand.Rand, n uint64) *core.Persist {
 	p := &core.Persist{Commit: core.LSN{Epoch: 1, N: n}, Sync: r.IntN(3) == 0}
 	if n == 1 {
-		p.Config, p.Sync = &core.Config{UUID: id, Size: size, Epoch: 1, ISR: []string{"a"}, Lineage: strings.Repeat("long", 200)}, true
+		p.Config, p.Sync = &core.Config{UUID: id, Size: size, Epoch: 1, ISR: []string{"a"},
+			Lineage: strings.Repeat("long", 200)}, true
 	}
 	ranges := func() []core.Range {
 		return []core.Range{{Off: r.Int64N(size/core.ChunkSize) * core.ChunkSize, Len: core.ChunkSize}}

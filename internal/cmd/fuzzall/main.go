@@ -75,7 +75,8 @@ func run(args []string, dir string, stdout, stderr io.Writer) int {
 	for i, t := range targets {
 		group.Go(func() error {
 			start := time.Now()
-			args := []string{"test", "-vet=off", "-tags", *tags, "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime", *fuzztime}
+			args := []string{"test", "-vet=off", "-tags", *tags, "-run", "^$", "-fuzz", "^" + t.name + "$", "-fuzztime",
+				*fuzztime}
 			if *jobs > 1 {
 				args = append(args, "-parallel", "1")
 			}

@@ -184,7 +184,8 @@ func TestCommandThatCannotRun(t *testing.T) {
 func TestCommandFailsWithoutEvents(t *testing.T) {
 	t.Parallel()
 	var out, errs bytes.Buffer
-	status := run([]string{"--", "printf", `{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n`, "--", "false"}, &out, &errs)
+	status := run([]string{"--", "printf",
+		`{"Action":"pass","Package":"p","Test":"T"}\n{"Action":"pass","Package":"p"}\n`, "--", "false"}, &out, &errs)
 	check(t, out.String(), status, 1, "1 passed, 1 failed, 0 skipped", []string{"exit status 1"}, nil)
 }
 
@@ -229,6 +230,7 @@ for i in $(seq 600); do test -e $2 && break; sleep 0.1; done
 test -e $2 && printf '"Package":"%s","Test":"T"}\n{"Action":"pass","Package":"%s"}\n' $1 $1`
 	dir := t.TempDir()
 	var out bytes.Buffer
-	status := run([]string{"--", "sh", "-c", script, dir, "a", "b", "--and", "sh", "-c", script, dir, "b", "a", "--and", "false"}, &out, os.Stderr)
+	status := run([]string{"--", "sh", "-c", script, dir, "a", "b", "--and", "sh", "-c", script, dir, "b", "a", "--and",
+		"false"}, &out, os.Stderr)
 	check(t, out.String(), status, 1, "2 passed, 1 failed, 0 skipped", []string{"false: exit status 1"}, nil)
 }

@@ -79,8 +79,9 @@ func checkRelease(all []*finding, release string, w io.Writer) int {
 		}
 	}
 	if need != "go"+release {
-		_, _ = fmt.Fprintf(w, "FAIL  packages may be released with go%s, which has findings that our code reaches; write %s into packaging/go-version\n",
-			release, strings.TrimPrefix(need, "go"))
+		_, _ = fmt.Fprintf(w,
+			"FAIL  packages may be released with go%s, which has findings that our code reaches; write %s into "+
+				"packaging/go-version\n", release, strings.TrimPrefix(need, "go"))
 		return 1
 	}
 	return 0
@@ -186,7 +187,8 @@ func report(all []*finding, w io.Writer) int {
 		if f.where != "" {
 			where = " " + f.where
 		}
-		_, _ = fmt.Fprintf(w, "%s  %s  %s@%s (%s): %s%s: %s\n", verdict, f.id, f.module, f.version, fix, f.level, where, f.summary)
+		_, _ = fmt.Fprintf(w, "%s  %s  %s@%s (%s): %s%s: %s\n", verdict, f.id, f.module, f.version, fix, f.level, where,
+			f.summary)
 	}
 	_, _ = fmt.Fprintf(w, "vulnerabilities: %d in modules, %d in the standard library\n", bad, len(all)-bad)
 	if bad > 0 {

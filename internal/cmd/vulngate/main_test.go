@@ -27,10 +27,13 @@ func TestVerdicts(t *testing.T) {
 		want   string // in stdout
 		errs   string // in stderr
 	}{
-		"clean":           {head, 0, "vulnerabilities: 0 in modules, 0 in the standard library\n", ""},
-		"standard only":   {head + std, 0, "note  GO-1  stdlib@v1.26.8 (fixed in v1.26.9): called net/http.Get: first\n", ""},
-		"module required": {head + std + `{"finding":{"osv":"GO-2","trace":[{"module":"example.test/x","version":"v1.0.0"}]}}`, 1, "FAIL  GO-2  example.test/x@v1.0.0 (no fixed version): required: second\n", ""},
-		"module imported": {head + `{"finding":{"osv":"GO-2","fixed_version":"v1.0.1","trace":[{"module":"example.test/x","version":"v1.0.0","package":"example.test/x/y"}]}}`, 1, "imported example.test/x/y", ""},
+		"clean":         {head, 0, "vulnerabilities: 0 in modules, 0 in the standard library\n", ""},
+		"standard only": {head + std, 0, "note  GO-1  stdlib@v1.26.8 (fixed in v1.26.9): called net/http.Get: first\n", ""},
+		"module required": {head + std +
+			`{"finding":{"osv":"GO-2","trace":[{"module":"example.test/x","version":"v1.0.0"}]}}`, 1,
+			"FAIL  GO-2  example.test/x@v1.0.0 (no fixed version): required: second\n", ""},
+		"module imported": {head +
+			`{"finding":{"osv":"GO-2","fixed_version":"v1.0.1","trace":[{"module":"example.test/x","version":"v1.0.0","package":"example.test/x/y"}]}}`, 1, "imported example.test/x/y", ""},
 		"nothing scanned": {`{"config":{}}`, 1, "", "nothing was scanned"},
 		"empty":           {"", 1, "", "nothing was scanned"},
 		"cut off":         {head + `{"finding":{"osv"`, 1, "", "read findings"},
@@ -57,7 +60,8 @@ func TestVerdicts(t *testing.T) {
 
 func TestCommandFails(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"--", "/nonexistent/govulncheck"}, {"sh", "-c", "echo '" + strings.ReplaceAll(head, "\n", " ") + "'; exit 3"}} {
+	for _, args := range [][]string{{"--", "/nonexistent/govulncheck"},
+		{"sh", "-c", "echo '" + strings.ReplaceAll(head, "\n", " ") + "'; exit 3"}} {
 		var out, errs bytes.Buffer
 		if status := run(args, &out, &errs); status != 1 || errs.Len() == 0 {
 			t.Errorf("run(%q) = %d with stderr %q, want 1 and a reason", args, status, errs.String())

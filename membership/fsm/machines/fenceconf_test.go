@@ -69,7 +69,8 @@ func TestCutAcks(t *testing.T) {
 	t.Parallel()
 	l := bootstrapped(t)
 	l.join("n2")
-	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "lease lost"})
+	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2",
+		Reason: "lease lost"})
 	cuts := func() (out map[string]string) {
 		l.c.Read(func(v machines.View) {
 			for _, o := range v.Fencing.OpenFences() {

@@ -127,8 +127,8 @@ func TestMachineCannotEscapeFenceByRejoining(t *testing.T) {
 		fenced := func(node string) {
 			l.t.Helper()
 			r := l.member(node)
-			ev := must[members.Eviction](l, members.Evict{Now: epochStart, Node: node, Incarnation: r.Incarnation, BootID: r.BootID,
-				Reason: "silent"})
+			ev := must[members.Eviction](l, members.Evict{Now: epochStart, Node: node, Incarnation: r.Incarnation,
+				BootID: r.BootID, Reason: "silent"})
 			must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: node, Epoch: ev.Epoch,
 				Evidence: fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}})
 		}

@@ -245,10 +245,12 @@ func TestRejoinAndAgentEvidence(t *testing.T) {
 	l := bootstrapped(t)
 	l.join("n2")
 	l.join("n3")
-	e2 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "reboot"})
+	e2 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2",
+		Reason: "reboot"})
 	must[fencing.Record](l, fencing.Fenced{Now: epochStart, Node: "n2",
 		Epoch: e2.Epoch, Evidence: fencing.Evidence{Method: fencing.Rejoin, BootID: "boot-2"}})
-	e3 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n3", Incarnation: 1, BootID: "boot-n3", Reason: "silent"})
+	e3 := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n3", Incarnation: 1, BootID: "boot-n3",
+		Reason: "silent"})
 	a := must[fencing.Attempt](l, fencing.FenceStart{Request: "f", Now: epochStart, Node: "n3",
 		Epoch: e3.Epoch, Method: fencing.Agent, Executor: "n1", Deadline: epochStart.Add(time.Minute)})
 	l.apply(fencing.FenceEnd{Now: epochStart, Attempt: a.ID, Outcome: fencing.TimedOut})
@@ -382,7 +384,8 @@ func TestSettings(t *testing.T) {
 	}
 	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t",
 		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
-	l.refused(members.AddNode{Request: "r", Now: epochStart, Token: "t", Proof: sum("s"), Node: newNode("old", 1)}, fsm.ErrRefused, 9)
+	l.refused(members.AddNode{Request: "r", Now: epochStart, Token: "t", Proof: sum("s"), Node: newNode("old", 1)},
+		fsm.ErrRefused, 9)
 	if a, low := l.c.Formats([]string{"n1", "stranger"}); a != 2 || low != 1 {
 		t.Fatalf("formats %d %d", a, low)
 	}

@@ -45,7 +45,8 @@ func newNode(name string, f uint32) members.NewNode {
 }
 
 func config(id uuid.UUID, nodes ...string) replica.Config {
-	return replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: nodes, Lineage: "l1"}
+	return replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Primary: nodes[0], ISR: nodes,
+		Lineage: "l1"}
 }
 
 func newVolume(t interface{ Fatal(...any) }, name string, seed byte, nodes ...string) storage.NewVolume {
@@ -147,7 +148,8 @@ func commandOf(t interface{ Fatal(...any) }, draw uint64, i int, c *machines.Clu
 	case 96, 97, 98, 99, 100, 101, 102, 103, 104, 105, 106, 107, 108, 109:
 		return genService(c, node, inc, r.IntN(1000), now)
 	case 94, 95:
-		return members.PortalTakeover{Node: node, Address: fmt.Sprintf("192.0.2.%d", seed), Mode: []string{"rst", "serve"}[r.IntN(2)]}
+		return members.PortalTakeover{Node: node, Address: fmt.Sprintf("192.0.2.%d", seed),
+			Mode: []string{"rst", "serve"}[r.IntN(2)]}
 	case 82, 83, 84, 85, 86, 87, 88, 89, 90, 91, 92, 93:
 		return nextOf(c, &vol, r.IntN(5) == 0, fmt.Sprint("next", i), now)
 	case 81:

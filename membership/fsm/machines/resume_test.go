@@ -94,7 +94,8 @@ func TestRollBackOfVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	after, _ := volumeOf(l.c, v.Config.UUID)
-	if after.Config.Epoch != fsm.Raise(before.Config.Epoch, now) || after.Unproven() || after.Config.Lineage != before.Config.Lineage {
+	if after.Config.Epoch != fsm.Raise(before.Config.Epoch, now) || after.Unproven() ||
+		after.Config.Lineage != before.Config.Lineage {
 		t.Errorf("a volume with one replica was %+v and is %+v", before.Config, after.Config)
 	}
 	if l.c.Index() != fsm.Raise(l.n, now) {

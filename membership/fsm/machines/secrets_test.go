@@ -70,7 +70,8 @@ func TestSecretPerIncarnation(t *testing.T) {
 	}
 	must[members.Token](l, members.TokenCreate{Now: epochStart, ID: "t3",
 		SHA256: sum("s"), Expires: epochStart.Add(time.Hour), Uses: 1, Roles: members.Roles{Storage: true, Voter: true}})
-	must[members.Record](l, members.AddNode{Request: "add-n3", Now: epochStart, Token: "t3", Proof: sum("s"), Node: newNode("n3", 1)})
+	must[members.Record](l, members.AddNode{Request: "add-n3", Now: epochStart, Token: "t3", Proof: sum("s"),
+		Node: newNode("n3", 1)})
 	l.refused(members.Admit{Now: epochStart, Node: "n3", BootID: "boot-n3"}, fsm.ErrConflict, 4)
 	must[members.Record](l, members.Admit{Now: epochStart, Node: "n3", BootID: "boot-n3", Secret: secret(1, 5)})
 }

@@ -77,7 +77,8 @@ func TestNewFieldsOfServicesWaitForTheThirdFormat(t *testing.T) {
 		define(func(c *service.Define) { c.Spec.With = "a" }),
 		define(func(c *service.Define) { c.Spec.Apart = []string{"a"} }),
 		define(func(c *service.Define) {
-			c.Spec.Resources[0].Children = []service.Resource{{Type: "ip", Name: "b", Timeouts: service.Timeouts{Stop: time.Minute}}}
+			c.Spec.Resources[0].Children = []service.Resource{{Type: "ip", Name: "b",
+				Timeouts: service.Timeouts{Stop: time.Minute}}}
 		}),
 		define(func(c *service.Define) { c.Spec.NoProbe = true }),
 		service.Report{Name: "db", Seq: 1, Node: "n1", Incarnation: 1, Phase: service.Started, Now: epochStart, Applied: 7},

@@ -34,7 +34,8 @@ func owned(t *testing.T) *log {
 
 // lose evicts n2 and closes its fence with the given evidence.
 func (l *log) lose(ev fencing.Evidence) {
-	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2", Reason: "silent"})
+	e := must[members.Eviction](l, members.Evict{Now: epochStart, Node: "n2", Incarnation: 1, BootID: "boot-n2",
+		Reason: "silent"})
 	if l.service("db").Owner == nil {
 		l.t.Fatal("an eviction alone ends an ownership")
 	}
@@ -52,7 +53,8 @@ func TestAServiceHasOneOwner(t *testing.T) {
 
 	say := func(seq, inc uint64, node string, p service.Phase) {
 		l.t.Helper()
-		if r := l.apply(service.Report{Name: "db", Seq: seq, Node: node, Incarnation: inc, Phase: p, Now: epochStart}); r.Err != nil {
+		if r := l.apply(service.Report{Name: "db", Seq: seq, Node: node, Incarnation: inc, Phase: p,
+			Now: epochStart}); r.Err != nil {
 			l.t.Fatal(r.Err)
 		}
 	}

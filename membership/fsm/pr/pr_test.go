@@ -226,7 +226,8 @@ func TestPurgeAndGone(t *testing.T) {
 	if v.Type != 0 || len(v.Registrations) != 1 || v.Changed != 99 || v.Seq != 4 {
 		t.Fatalf("%+v", v)
 	}
-	if r, _ := v.Since(3); len(r.Notify) != 1 || r.Notify[0].Nexus != nexus(2) || r.Notify[0].Code != scsi.ASCReservationsReleased {
+	if r, _ := v.Since(3); len(r.Notify) != 1 || r.Notify[0].Nexus != nexus(2) ||
+		r.Notify[0].Code != scsi.ASCReservationsReleased {
 		t.Fatalf("%+v", r)
 	}
 	m.Purge(100, []string{"iqn.h1"})
@@ -386,7 +387,8 @@ func TestModePages(t *testing.T) {
 // Versions that support only the first cluster format can read neither the mode pages nor a
 // snapshot section that contains them.
 func TestModePagesNeedTheirFormat(t *testing.T) {
-	c := Change{Node: "n1", Worker: "w1", Seq: 1, Volume: "v1", Epoch: 1, Request: modesOf(1, pr.ModePage{Page: 8, Body: []byte{0}})}
+	c := Change{Node: "n1", Worker: "w1", Seq: 1, Volume: "v1", Epoch: 1,
+		Request: modesOf(1, pr.ModePage{Page: 8, Body: []byte{0}})}
 	if _, _, v := c.FSMKind(); v != 2 {
 		t.Errorf("version %d", v)
 	}

@@ -9,7 +9,8 @@ import (
 
 func sealedSpec(id string) Spec {
 	return Spec{Name: "db", Sealed: &Sealed{ID: id, Key: "0011223344556677", Data: []byte(id)},
-		Resources: []Resource{{Type: "ocf:a:b", Name: "b", Params: map[string]string{"passwd": "***"}, Secret: []string{"passwd"}}}}
+		Resources: []Resource{{Type: "ocf:a:b", Name: "b", Params: map[string]string{"passwd": "***"},
+			Secret: []string{"passwd"}}}}
 }
 
 // Only a new value makes the owner restart a resource, and a rotation covers a pending edit.

@@ -97,7 +97,8 @@ func TestAccounts(t *testing.T) {
 	other.Replace, other.Sealed = true, bytes.Repeat([]byte{8}, 40)
 	r.ok(&AccountBind{Target: b, Name: "christina"})
 	r.ok(other)
-	if x := r.m.State(); x.Accounts["christina"].Sealed[0] != 8 || !slices.Equal(x.Targets[b].Auth.Incoming, []string{"christina"}) {
+	if x := r.m.State(); x.Accounts["christina"].Sealed[0] != 8 ||
+		!slices.Equal(x.Targets[b].Auth.Incoming, []string{"christina"}) {
 		t.Fatalf("%+v", x.Accounts["christina"])
 	}
 	r.ok(&AccountUnbind{Target: b, Name: "christina"})

@@ -50,7 +50,8 @@ func TestVolumeAges(t *testing.T) {
 	want(map[string]uint64{"n1": 7})
 
 	// A forced promotion accepts the replica whatever its generation is.
-	do(VolumeForce{Request: "force", UUID: volID, Epoch: 6, Node: "n1", Lineage: "l2", Operator: "t", Reason: "r", Now: time.Now()})
+	do(VolumeForce{Request: "force", UUID: volID, Epoch: 6, Node: "n1", Lineage: "l2", Operator: "t", Reason: "r",
+		Now: time.Now()})
 	want(nil)
 
 	// A single replica needs no generation, because there is no better replica.

@@ -35,10 +35,11 @@ const volID = "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10"
 func newLab(t *testing.T) *lab {
 	l := &lab{Machine: New(members{}), t: t, index: 10}
 	l.Bind(nothing{})
-	l.s.Volumes[volID] = &Volume{Name: "v1", State: Ready, Copies: []string{"n1", "n2", "n3"}, LastCAS: "old", Config: replica.Config{
-		UUID: volID, Size: 1 << 20, BlockSize: 512, Epoch: 5, Primary: "n1", Incarnation: "w1",
-		ISR: []string{"n1", "n2"}, Lineage: "l1",
-		Others: []replica.Other{{Node: "n3", State: "stale", Since: 4}}}}
+	l.s.Volumes[volID] = &Volume{Name: "v1", State: Ready, Copies: []string{"n1", "n2", "n3"}, LastCAS: "old",
+		Config: replica.Config{
+			UUID: volID, Size: 1 << 20, BlockSize: 512, Epoch: 5, Primary: "n1", Incarnation: "w1",
+			ISR: []string{"n1", "n2"}, Lineage: "l1",
+			Others: []replica.Other{{Node: "n3", State: "stale", Since: 4}}}}
 	l.s.Workers = map[string]*Worker{"n1": {Incarnation: "w1", Node: 1, Control: 1, Seq: 1},
 		"n2": {Incarnation: "w2", Node: 1, Control: 1, Seq: 1}}
 	return l
@@ -141,10 +142,13 @@ func TestVolumeCASRules(t *testing.T) {
 		{"an in-sync member takes over", "n2", func(c *replica.Config) {
 			c.Primary, c.Incarnation, c.ISR, c.Others = "n2", "w2", []string{"n2"}, append(c.Others, stale("n1", 6))
 		}, ""},
-		{"it keeps the former primary after a release", "n2", func(c *replica.Config) { c.Primary, c.Incarnation = "n2", "w2" }, ""},
+		{"it keeps the former primary after a release", "n2", func(c *replica.Config) {
+			c.Primary, c.Incarnation = "n2", "w2"
+		}, ""},
 		{"the primary gives it away", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n2", "" }, ""},
 		{"a stale member takes over", "n3", func(c *replica.Config) {
-			c.Primary, c.Incarnation, c.ISR, c.Others = "n3", "w3", []string{"n3"}, []replica.Other{stale("n1", 6), stale("n2", 6)}
+			c.Primary, c.Incarnation, c.ISR, c.Others = "n3", "w3", []string{"n3"},
+				[]replica.Other{stale("n1", 6), stale("n2", 6)}
 		}, "n3 is not in sync"},
 		{"a stale member is given the volume", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n3", "" }, "not in"},
 		{"a stranger", "n9", func(c *replica.Config) { c.Incarnation = "" }, "n9 is not in sync"},
@@ -163,7 +167,9 @@ func TestVolumeCASRules(t *testing.T) {
 		{"another size", "n1", func(c *replica.Config) { c.Size *= 2 }, "size"},
 		{"a wish of its own", "n1", func(c *replica.Config) { c.Preferred = "n1" }, "preferred"},
 		{"a dead worker", "n1", func(c *replica.Config) { c.Incarnation = "w0" }, "is no longer running"},
-		{"the name of another's worker", "n1", func(c *replica.Config) { c.Primary, c.Incarnation = "n2", "w2" }, "only n2 can set"},
+		{"the name of another's worker", "n1", func(c *replica.Config) {
+			c.Primary, c.Incarnation = "n2", "w2"
+		}, "only n2 can set"},
 		{"an older drop is made younger", "n1", func(c *replica.Config) { c.Others = []replica.Other{stale("n3", 6)} },
 			"since epoch 4"},
 		{"a drop is made older", "n1", func(c *replica.Config) {
@@ -232,7 +238,8 @@ func TestNewReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := l.vol()
-	if !slices.Equal(v.Config.ISR, []string{"n1", "n4"}) || len(v.Replacing) > 0 || v.Made("n2") || v.Dropped["n2"] != v.Config.Epoch {
+	if !slices.Equal(v.Config.ISR, []string{"n1", "n4"}) || len(v.Replacing) > 0 || v.Made("n2") ||
+		v.Dropped["n2"] != v.Config.Epoch {
 		t.Errorf("%+v", v)
 	}
 	// The node must erase its former replica before it gets a new one.

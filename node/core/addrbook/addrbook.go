@@ -169,7 +169,8 @@ func (wh *Book) UpdateRecords(ctx context.Context) {
 		update := members.SetAddresses{Node: r.Name, Addresses: r.Addresses, InitiatorName: r.InitiatorName}
 		if _, err := wh.Apply(ctx, update); err != nil {
 			if ctx.Err() == nil {
-				wh.Log.Warn("cannot record a node's new addresses in the cluster state", zap.String("peer", r.Name), zap.Error(err))
+				wh.Log.Warn("cannot record a node's new addresses in the cluster state", zap.String("peer", r.Name),
+					zap.Error(err))
 			}
 			return
 		}

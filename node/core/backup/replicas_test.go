@@ -36,20 +36,24 @@ func TestChoose(t *testing.T) {
 		// The other replicas may have continued without it.
 		"one is there": {map[string]Replica{"n1": replicaOf(5, "n1", all...)}, "", "n2,n3", "n1"},
 		// The metadata on disk is newer than the saved record.
-		"n1 fell behind since": {map[string]Replica{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")}, "n2", "", "n2"},
+		"n1 fell behind since": {map[string]Replica{"n1": replicaOf(5, "n1", all...), "n2": replicaOf(6, "n2", "n2")},
+			"n2", "", "n2"},
 		"who fell behind knows who did not": {map[string]Replica{"n1": replicaOf(6, "n2", "n2", "n3")}, "",
 			"n2,n3", ""},
 		"nobody":      {nil, "", "n1,n2,n3", ""},
 		"a lost disk": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"), "n2": {Error: "gone"}}, "", "n2", "n1"},
 		"put back to an older state": {map[string]Replica{"n1": replicaOf(5, "n1", "n1", "n2"),
-			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Ages = map[string]uint64{"n1": 11} })}, "", "n1", "n2"},
+			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) {
+				c.Ages = map[string]uint64{"n1": 11}
+			})}, "", "n1", "n2"},
 		"one lost its power": {map[string]Replica{
 			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 }),
 			"n2": replicaOf(5, "n1", "n1", "n2")}, "n2", "", "n2"},
 		"all lost their power": {map[string]Replica{
 			"n1": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 8 }),
 			"n2": with(replicaOf(5, "n1", "n1", "n2"), func(c *Replica) { c.Suspect, c.Commit.N = true, 9 })}, "n2", "", "n2"},
-		"a copy that the record does not know": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"), "n4": replicaOf(7, "n4", "n4")},
+		"a copy that the record does not know": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"),
+			"n4": replicaOf(7, "n4", "n4")},
 			"n4", "", "n4"},
 		"a copy of a discarded history": {map[string]Replica{"n1": replicaOf(5, "n1", "n1"),
 			"n4": with(replicaOf(7, "n4", "n4"), func(c *Replica) { c.Error = errDiscarded })}, "n1", "", "n1"},

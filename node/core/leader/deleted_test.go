@@ -53,7 +53,8 @@ func TestRetentionOfDeletedVolumes(t *testing.T) {
 		"clocks that are set back":    {{0, noon, ""}, {day, noon.Add(-365 * day), "a"}},
 		"a new leader":                {{0, noon.Add(day - 2*time.Hour), ""}, {2 * time.Hour, noon, "a"}},
 		"one after two days":          {{0, noon.Add(2 * day), ""}, {minRetention, noon.Add(2*day + minRetention), "a b"}},
-		"too few nodes that say it":   {{0, time.Time{}, ""}, {3 * day, time.Time{}, ""}, {3 * day, noon, ""}, {4 * day, noon, "a"}},
+		"too few nodes that say it": {{0, time.Time{}, ""}, {3 * day, time.Time{}, ""}, {3 * day, noon, ""},
+			{4 * day, noon, "a"}},
 		"one that runs since long ago": {{100 * day, noon.Add(100 * day), ""},
 			{100*day + minRetention, noon.Add(100*day + minRetention), "a b"}},
 		"a clock that was far ahead": {{0, noon.Add(365 * day), ""}, {minRetention, noon, ""},
@@ -82,7 +83,8 @@ func TestPurgeForFreeSpace(t *testing.T) {
 	t.Parallel()
 	const gib = 1 << 30
 	all := []storage.Volume{
-		deletedVolume("a", 1, time.Hour), deletedVolume("b", 2, time.Hour), deletedVolume("r", 3, 0), deletedVolume("c", 4, time.Hour),
+		deletedVolume("a", 1, time.Hour), deletedVolume("b", 2, time.Hour), deletedVolume("r", 3, 0),
+		deletedVolume("c", 4, time.Hour),
 	}
 	room := func(free int64, takes map[string]int64) lease.DiskSpace {
 		for id := range takes {
@@ -102,8 +104,9 @@ func TestPurgeForFreeSpace(t *testing.T) {
 		"never one of a restored state": {map[string]lease.DiskSpace{"n1": room(0, of{"r": 50})}, ""},
 		"two nodes, and one helps both": {map[string]lease.DiskSpace{"n1": room(5, of{"a": 9, "b": 9}),
 			"n2": room(5, of{"a": 9, "c": 9})}, "a"},
-		"two nodes, one volume for each": {map[string]lease.DiskSpace{"n1": room(5, of{"b": 9}), "n2": room(5, of{"c": 9})}, "b c"},
-		"nothing is known of the room":   {map[string]lease.DiskSpace{"n1": {Deleted: of{"a": 1}}}, ""},
+		"two nodes, one volume for each": {map[string]lease.DiskSpace{"n1": room(5, of{"b": 9}),
+			"n2": room(5, of{"c": 9})}, "b c"},
+		"nothing is known of the room": {map[string]lease.DiskSpace{"n1": {Deleted: of{"a": 1}}}, ""},
 	} {
 		var k purgePlanner
 		if got := names(k.next(env.Boot(time.Hour), noon, all, c.rooms)); got != c.want {

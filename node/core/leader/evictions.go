@@ -40,8 +40,9 @@ func (ld *Leader) evictLost(ctx context.Context, term uint64) {
 		words := ld.Table.ProbeResults(l.Node)
 		v := ld.Rules.Judge(l, me, len(active), words, ld.Raft.Configuration().Voters(), ld.Table.TimeAsLeader())
 		if v.Yield != "" {
-			ld.TransferLeadership(v.Yield, fmt.Sprintf("the lease renewals of %s do not reach the leader although the node is up (%s), "+
-				"so the leader's network is probably at fault", l.Node, detect.Words(words)))
+			ld.TransferLeadership(v.Yield,
+				fmt.Sprintf("the lease renewals of %s do not reach the leader although the node is up (%s), "+
+					"so the leader's network is probably at fault", l.Node, detect.Words(words)))
 			return
 		}
 		if !v.Evict {

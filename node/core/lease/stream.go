@@ -217,7 +217,8 @@ func (g *Granter) Decide(r Renewal) (ipc.Stamp, time.Duration, *Denial) {
 	case !rec.Active():
 		return no(Admit, "node %s has the status %q (incarnation %d) and must be readmitted", r.Node, rec.Status, rec.Incarnation)
 	case rec.Incarnation != r.Incarnation:
-		return no(Admit, "the renewal is for node incarnation %d, but the current incarnation is %d", r.Incarnation, rec.Incarnation)
+		return no(Admit, "the renewal is for node incarnation %d, but the current incarnation is %d", r.Incarnation,
+			rec.Incarnation)
 	case rec.BootID != r.BootID:
 		return no(Admit, "the node has rebooted since it was admitted (its boot ID has changed)")
 	}

@@ -37,7 +37,8 @@ func TestLockPorts(t *testing.T) {
 			t.Errorf("while the lockspace stands still, n1 looks at %s", ports("n1"))
 		}
 		for _, x := range in {
-			localnodetest.Must(t, h.Raft, lockspace.Stopped{Member: lockspace.Member{Node: x, Incarnation: 1, Space: "fs"}, Seq: seq})
+			localnodetest.Must(t, h.Raft,
+				lockspace.Stopped{Member: lockspace.Member{Node: x, Incarnation: 1, Space: "fs"}, Seq: seq})
 		}
 		if n == "n1" && ports("n1") != "" {
 			t.Errorf("alone in its lockspace, n1 looks at %s", ports("n1"))
@@ -70,13 +71,15 @@ func TestKernelLocksLinked(t *testing.T) {
 		line string
 		want bool
 	}{
-		"we connected":         {"   0: 0100000A:C350 0200000A:5248 01 00000000:00000000 00:00000000 00000000     0        0 0 1", true},
-		"it connected":         {"   0: 0100000A:5248 0200000A:C350 01 00000000:00000000 00:00000000 00000000     0        0 0 1", true},
-		"it does not answer":   {"   0: 0100000A:C350 0200000A:5248 02 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
-		"another one's":        {"   0: 0100000A:C350 0300000A:5248 01 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
-		"another port":         {"   0: 0100000A:C350 0200000A:0CBC 01 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
-		"IPv4 in IPv6":         {"   0: 0000000000000000FFFF00000100000A:C350 0000000000000000FFFF00000200000A:5248 01 0:0 0:0 0 0 0 0", true},
-		"IPv6":                 {"   0: B80D0120000000000000000001000000:C350 B80D0120000000000000000002000000:5248 01 0:0 0:0 0 0 0 0", true},
+		"we connected":       {"   0: 0100000A:C350 0200000A:5248 01 00000000:00000000 00:00000000 00000000     0        0 0 1", true},
+		"it connected":       {"   0: 0100000A:5248 0200000A:C350 01 00000000:00000000 00:00000000 00000000     0        0 0 1", true},
+		"it does not answer": {"   0: 0100000A:C350 0200000A:5248 02 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
+		"another one's":      {"   0: 0100000A:C350 0300000A:5248 01 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
+		"another port":       {"   0: 0100000A:C350 0200000A:0CBC 01 00000000:00000000 00:00000000 00000000     0        0 0 1", false},
+		"IPv4 in IPv6": {"   0: 0000000000000000FFFF00000100000A:C350 0000000000000000FFFF00000200000A:5248 " +
+			"01 0:0 0:0 0 0 0 0", true},
+		"IPv6": {"   0: B80D0120000000000000000001000000:C350 B80D0120000000000000000002000000:5248 " +
+			"01 0:0 0:0 0 0 0 0", true},
 		"something is damaged": {"   0: xx 0200000A 01", false},
 	} {
 		peer := []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("2001:db8::2")}

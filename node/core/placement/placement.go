@@ -62,12 +62,15 @@ func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, e
 		}
 	}
 	if len(given) > n {
-		return nil, api.Errorf(api.CodeUsage, "", "too many nodes: %d were given, but the number of replicas is %d", len(given), n)
+		return nil, api.Errorf(api.CodeUsage, "", "too many nodes: %d were given, but the number of replicas is %d",
+			len(given), n)
 	}
 	if err := TooLarge(spots, given, size); err != nil {
 		return nil, err
 	}
-	rest := slices.DeleteFunc(slices.Clone(spots), func(s StorageNode) bool { return !s.Online || slices.Contains(given, s.Node) })
+	rest := slices.DeleteFunc(slices.Clone(spots), func(s StorageNode) bool {
+		return !s.Online || slices.Contains(given, s.Node)
+	})
 	able := slices.DeleteFunc(slices.Clone(rest), func(s StorageNode) bool { return s.cannotHold(size) })
 	if len(given)+len(able) < n && len(given)+len(rest) >= n {
 		return nil, TooLarge(rest, namesOf(rest), size)
@@ -89,7 +92,8 @@ func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, e
 		return 0
 	}
 	slices.SortStableFunc(rest, func(a, b StorageNode) int {
-		return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Bytes, b.Bytes), cmp.Compare(roughly(b.Space), roughly(a.Space)))
+		return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Bytes, b.Bytes),
+			cmp.Compare(roughly(b.Space), roughly(a.Space)))
 	})
 	rest = rest[:n-len(given)]
 	slices.SortStableFunc(rest, func(a, b StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
@@ -218,7 +222,9 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}
 		}
 	}
-	gone := !slices.ContainsFunc(spots, func(s StorageNode) bool { return s.Node == c.Preferred && s.Online }) || !c.InSync(c.Preferred)
+	gone := !slices.ContainsFunc(spots, func(s StorageNode) bool {
+		return s.Node == c.Preferred && s.Online
+	}) || !c.InSync(c.Preferred)
 	if still := now.Sub(t.since[c.UUID]); c.Preferred != "" && !v.Stay &&
 		(c.Preferred == c.Primary && still >= preferenceTime || gone && still >= Settle) {
 		return storage.VolumePrefer{UUID: c.UUID}

@@ -46,7 +46,8 @@ func TestChoose(t *testing.T) {
 		{"none", nil, "", 1, "", api.CodeNotFound},
 	} {
 		got, err := Choose(tc.spots, strings.FieldsFunc(tc.given, func(r rune) bool { return r == ',' }), tc.n, 100)
-		if (err == nil) != (tc.code == "") || err != nil && api.AsError(err).Code != tc.code || strings.Join(got, " ") != tc.want {
+		if (err == nil) != (tc.code == "") || err != nil && api.AsError(err).Code != tc.code ||
+			strings.Join(got, " ") != tc.want {
 			t.Errorf("%s: %v, %v", tc.name, got, err)
 		}
 	}
@@ -95,7 +96,8 @@ func (w *plannerWorld) run(d time.Duration) {
 
 func newPlannerWorld() *plannerWorld {
 	return &plannerWorld{vols: map[string]*storage.Volume{},
-		online: map[string]StorageNode{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true}, "n3": {Node: "n3", Online: true}}}
+		online: map[string]StorageNode{"n1": {Node: "n1", Online: true}, "n2": {Node: "n2", Online: true},
+			"n3": {Node: "n3", Online: true}}}
 }
 
 // TestBalance checks that primaries move one at a time until no move improves the balance, and then

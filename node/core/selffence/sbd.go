@@ -97,7 +97,8 @@ func (s *SBDAgent) Do(ctx context.Context, a agent.Action, params map[string]str
 				return fmt.Errorf("%w: the node is not watching an SBD slot on this device", err)
 			}
 			if m, from, err := d.Mailbox(n); err != nil || m.Kills() {
-				return errors.Join(err, fmt.Errorf("%w: the node's SBD slot contains the message %q from %s", agent.ErrOff, m, from))
+				return errors.Join(err, fmt.Errorf("%w: the node's SBD slot contains the message %q from %s",
+					agent.ErrOff, m, from))
 			}
 		}
 		return nil

@@ -315,7 +315,8 @@ func (s *Fence) arm(ctx context.Context, failed func()) bool {
 			s.mu.dog = g
 			s.mu.state.Watchdog, s.mu.state.TimeoutNS, s.mu.state.Error = api.WatchdogArmed, timeout, ""
 			if g.NoWayOut() {
-				s.mu.state.Error = "the driver of " + dev + " has nowayout set, so even a planned stop of clusterd resets the node"
+				s.mu.state.Error = "the driver of " + dev +
+					" has nowayout set, so even a planned stop of clusterd resets the node"
 			}
 			s.mu.Unlock()
 			s.log.Info("watchdog armed", zap.String("device", dev), zap.String("driver", g.Identity()),
@@ -461,7 +462,8 @@ var errFenced = errors.New("received an sbd fence message")
 
 // handleMessage executes a message from the mailbox.
 func (s *Fence) handleMessage(m sbd.Message, from string) {
-	way, deadly := map[sbd.Message]watchdog.Way{sbd.Reset: watchdog.Reset, sbd.Off: watchdog.Off, sbd.CrashDump: watchdog.Crash}[m]
+	way, deadly := map[sbd.Message]watchdog.Way{sbd.Reset: watchdog.Reset, sbd.Off: watchdog.Off,
+		sbd.CrashDump: watchdog.Crash}[m]
 	if !deadly {
 		s.log.Warn("sbd exit message received; no longer watching the mailbox", zap.String("from", from))
 		return

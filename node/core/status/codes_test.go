@@ -124,7 +124,8 @@ func TestVolumeProblemCodes(t *testing.T) {
 		"restored, old format": {restored(backup.Verdict{Best: "b", NeedsUpgrade: true}),
 			faulted(api.ProblemVolumeRollbackPending, "v1", "clusteradm upgrade run")},
 	} {
-		p := viewWithReplicas(replica.Config{Primary: "a", ISR: []string{"a"}}, map[string]replica.State{"a": {Role: core.Serving}})
+		p := viewWithReplicas(replica.Config{Primary: "a", ISR: []string{"a"}},
+			map[string]replica.State{"a": {Role: core.Serving}})
 		p.Leases["a"].Volumes[0].State = "serving"
 		c.change(&p)
 		checkVolumeProblem(t, name, p, c.want)

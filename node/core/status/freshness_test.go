@@ -134,7 +134,8 @@ func TestStatusOfAFailingNewestReplica(t *testing.T) {
 			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"},
 				"b": {Suspect: true, Why: "power was lost"}})
 		vs := Volumes(p)
-		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1",
+			"clusteradm volume status v1"))
 		if !strings.Contains(x.Action, "force-promote v1 --node b --give-up a") {
 			t.Errorf("the primary is %s: %+v", primary, x)
 		}
@@ -175,7 +176,8 @@ func TestStatusOfAFailingDiskAlone(t *testing.T) {
 	for _, primary := range []string{"a", "b"} {
 		p := viewWithReplicas(replica.Config{Epoch: 9, Primary: primary, ISR: []string{"a", "b"}},
 			map[string]replica.State{"a": {Failed: true, Why: "a write to its backing store failed"}})
-		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1",
+			"clusteradm volume status v1"))
 		if strings.Contains(x.Action, "force-promote") {
 			t.Errorf("the primary is %s: %+v", primary, x)
 		}
@@ -186,7 +188,8 @@ func TestStatusOfAFailingDiskAlone(t *testing.T) {
 // location.
 func TestStatusOfASourceThatCannotBeRead(t *testing.T) {
 	t.Parallel()
-	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"},
+		Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"b": {Role: core.Standby},
 			"a": {Role: core.Serving, Peers: []replica.Peer{{Node: "b", Connected: true, Syncing: true, Dirty: 65536,
 				Unread: 65536, UnreadAt: 1 << 20}}}})

@@ -27,9 +27,10 @@ func TestLostNodeAdvice(t *testing.T) {
 		restored string // the node with the best replica after a restore
 		want     string
 	}{
-		"the only replica":              {config: alone, want: giveUp},
-		"the volume is being removed":   {config: alone, state: storage.Removing, want: show},
-		"a secondary":                   {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, reports: runs, want: remove},
+		"the only replica":            {config: alone, want: giveUp},
+		"the volume is being removed": {config: alone, state: storage.Removing, want: show},
+		"a secondary": {config: replica.Config{Primary: "a", ISR: []string{"a", "x"}}, reports: runs,
+			want: remove},
 		"an outdated replica runs":      {config: with("stale"), reports: runs, want: force},
 		"an outdated replica is away":   {config: with("stale"), want: show},
 		"a replica was never complete":  {config: with(core.NewCopy), reports: runs, want: giveUp},

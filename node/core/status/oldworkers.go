@@ -29,7 +29,8 @@ func oldWorkersOf(l lease.Seen) OldWorkersReport {
 func TooOldWorker(p *View, nodes []string, format uint32) string {
 	for _, n := range nodes {
 		known := oldWorkersOf(p.Leases[n]).StorageFormat
-		if r := p.Members.Members[n]; known != 0 && known < format || r != nil && r.Active() && r.Format != 0 && r.Format < format {
+		if r := p.Members.Members[n]; known != 0 && known < format || r != nil && r.Active() && r.Format != 0 &&
+			r.Format < format {
 			return n
 		}
 	}

@@ -65,7 +65,8 @@ func TestVolumeStatus(t *testing.T) {
 			p.Members.Members["n1"].Status = members.Evicted
 		}, api.HealthFaulted, api.ProblemVolumeFailingOver, show, "n2", "n1 primary, n2 in-sync, n3 in-sync"},
 		{"the only in-sync replica is lost", func(p *View, v *storage.Volume) {
-			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"}, {Node: "n3", State: "stale"}}
+			v.Config.ISR, v.Config.Others = []string{"n1"}, []replica.Other{{Node: "n2", State: "stale"},
+				{Node: "n3", State: "stale"}}
 			delete(p.Leases, "n1")
 			p.Members.Members["n1"].Status = members.Fenced
 		}, api.HealthFaulted, api.ProblemVolumeDown, show, "", "n1 primary, n2 stale, n3 stale"},
@@ -98,7 +99,9 @@ func TestVolumeStatus(t *testing.T) {
 		if tc.code != "" {
 			checkVolumeProblem(t, tc.name, p, wantProblem{tc.code, "v1", tc.health, tc.command})
 		}
-		if i := slices.IndexFunc(a.Members, func(r api.Replica) bool { return r.Node == "n2" }); tc.name == "a replica is resyncing" &&
+		if i := slices.IndexFunc(a.Members, func(r api.Replica) bool {
+			return r.Node == "n2"
+		}); tc.name == "a replica is resyncing" &&
 			(a.Members[i].Dirty != 5 || a.Members[i].ETA != time.Minute) {
 			t.Errorf("%+v", a.Members[i])
 		}
@@ -117,7 +120,8 @@ func TestRepairedBlocks(t *testing.T) {
 		// from its time as the primary
 		"n2": {Role: core.Standby, Repaired: 5, Mended: 1, Peers: []replica.Peer{{Node: "n1", Mended: 4}}},
 	} {
-		p.Leases[n] = lease.Seen{Left: time.Second, Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", Replica: &st}}}}
+		p.Leases[n] = lease.Seen{Left: time.Second,
+			Renewal: lease.Renewal{Volumes: []ipc.VolumeReport{{UUID: "u", Replica: &st}}}}
 	}
 	for _, r := range Volumes(p)[0].Members {
 		if want := map[string]int64{"n1": 6, "n2": 8}[r.Node]; r.Repaired != want {

@@ -62,9 +62,9 @@ func TestStatusOfUnhealthyNodes(t *testing.T) {
 			faulted(api.ProblemNodeWorkerNotServing, "n3", ""), 3},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}}, Storage: &storage.State{},
-				Leases: map[string]lease.Seen{},
-				Raft:   Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2",
+			p := View{Node: "n1", Members: &members.State{Name: "c", Members: map[string]*members.Record{}},
+				Storage: &storage.State{}, Leases: map[string]lease.Seen{},
+				Raft: Raft{Leader: "n1", Voters: []string{"n1", "n2", "n3"}}, Hears: []string{"n1", "n2",
 					"n3"}, Ills: map[string]NodeHealth{}}
 			for i, n := range p.Raft.Voters {
 				p.Members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member}
@@ -112,9 +112,9 @@ func TestStatusWithoutQuorum(t *testing.T) {
 // silent just because its clone is.
 func TestStatusOfAClonedNode(t *testing.T) {
 	t.Parallel()
-	p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}},
-		Storage: &storage.State{},
-		Leases:  map[string]lease.Seen{"n3": {Left: time.Second, Renewed: true, Suspect: true}}}
+	p := View{Node: "n1",
+		Members: &members.State{Members: map[string]*members.Record{"n3": {Name: "n3", Status: members.Member}}},
+		Storage: &storage.State{}, Leases: map[string]lease.Seen{"n3": {Left: time.Second, Renewed: true, Suspect: true}}}
 	if n := Nodes(p); n[0].State != api.NodeSuspect {
 		t.Errorf("suspected: %+v", n[0])
 	}
@@ -202,12 +202,14 @@ func TestRedundancyAdvice(t *testing.T) {
 // would change what hosts read.
 func TestStatusOfDifferingReplicas(t *testing.T) {
 	t.Parallel()
-	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1", ISR: []string{"n1", "n2"}}}
+	v := &storage.Volume{Name: "db", State: storage.Ready, Config: replica.Config{UUID: "u", Primary: "n1",
+		ISR: []string{"n1", "n2"}}}
 	for open, want := range map[int64][]wantProblem{
 		0:     nil,
 		12288: {degraded(api.ProblemVolumeReplicasDiffer, "db", "clusteradm volume verify db --from NODE")},
 	} {
-		r := ipc.VolumeReport{UUID: "u", State: "serving", Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}
+		r := ipc.VolumeReport{UUID: "u", State: "serving",
+			Replica: &replica.State{Verify: replica.Verify{State: "done", Open: open}}}
 		p := View{Node: "n1", Members: &members.State{Members: map[string]*members.Record{}},
 			Storage: &storage.State{Volumes: map[string]*storage.Volume{"u": v}},
 			Leases: map[string]lease.Seen{"n1": {Left: time.Second, Renewed: true,

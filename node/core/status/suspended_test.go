@@ -28,7 +28,8 @@ func TestStatusOfAnUnopenedReplica(t *testing.T) {
 			map[string]replica.State{"a": {}, "b": {Suspect: true, Why: "power was lost"}})
 		p.Storage.Workers["a"] = &storage.Worker{Incarnation: "w"}
 		p.failToOpen("a")
-		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))
+		x := checkVolumeProblem(t, "primary "+primary, p, faulted(api.ProblemVolumeSuspended, "v1",
+			"clusteradm volume status v1"))
 		if !strings.HasSuffix(x.Action, "clusteradm volume force-promote v1 --node b --give-up a") ||
 			!strings.Contains(x.Cause, "u.img is missing") {
 			t.Errorf("the primary is %s: %+v", primary, x)
@@ -49,7 +50,8 @@ func TestStatusOfAnUnopenedReplica(t *testing.T) {
 // the outdated replica serve only when no process on the first node can.
 func TestStatusOfTheLastInSyncReplicaOnADeadDisk(t *testing.T) {
 	t.Parallel()
-	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"}, Others: []replica.Other{{Node: "b", Since: 4}}},
+	p := viewWithReplicas(replica.Config{Epoch: 9, Primary: "a", ISR: []string{"a"},
+		Others: []replica.Other{{Node: "b", Since: 4}}},
 		map[string]replica.State{"a": {}, "b": {Role: core.Standby}})
 	p.failToOpen("a")
 	x := checkVolumeProblem(t, "", p, faulted(api.ProblemVolumeSuspended, "v1", "clusteradm volume status v1"))

@@ -30,7 +30,8 @@ func TestTheArbitersSecretIsSealed(t *testing.T) {
 		return f
 	}
 	must(os.Mkdir(filepath.Join(dir, "pki"), 0o700))
-	must(os.WriteFile(quorumStatePath(dir), []byte(`{"arbiter":{"address":"third:7423","secret":"TOKEN"},"arbiter_version":7}`), 0o600))
+	must(os.WriteFile(quorumStatePath(dir),
+		[]byte(`{"arbiter":{"address":"third:7423","secret":"TOKEN"},"arbiter_version":7}`), 0o600))
 
 	must(reload("as release 0.2.0 wrote it", true).Update(func(s *QuorumState) { s.Incarnation++ }))
 	must(reload("before the new cluster format", true).sealSecret())

@@ -57,7 +57,8 @@ func TestRedaction(t *testing.T) {
 		{api.Join{}, `{"token":"hush","address":"bh1-hush@n1:7420"}`, `"address":"***@n1:7420"`},
 		{api.Join{}, `{"address":"bh1-hush"}`, `"address":"***"`},
 		{api.VolumeLabels{}, `{"set":{"app":"db"}}`, `{"set":{"app":"db"}}`},
-		{api.ServiceEdit{}, `{"params":[{"resource":"db","key":"passwd","value":"hush"}]}`, `"key":"passwd","resource":"db","value":"***"`},
+		{api.ServiceEdit{}, `{"params":[{"resource":"db","key":"passwd","value":"hush"}]}`,
+			`"key":"passwd","resource":"db","value":"***"`},
 		{api.AccountCreate{}, `{"secret":"hush"`, ``},
 	} {
 		got := parseDocument(api.Route{In: tc.in}, []byte(tc.body)).redacted()

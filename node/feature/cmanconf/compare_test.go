@@ -142,7 +142,8 @@ func TestImportRefusals(t *testing.T) {
 			"2: fence methods of n1: bad fence method 1 of n1: an operator and devices in one method"},
 		{conf(node("<device name='pdu'/>")+"<clusternode name='n1.example' nodeid='2'/>", pdu),
 			"2: node n1.example: matches cluster member n1, but node n1 in the file matches it too"},
-		{strings.Replace(conf(node("<device name='pdu'/>"), pdu), "alpha", "beta", 1), "1: name=beta: this cluster is named alpha"},
+		{strings.Replace(conf(node("<device name='pdu'/>"), pdu), "alpha", "beta", 1),
+			"1: name=beta: this cluster is named alpha"},
 	} {
 		c := compared(t, x.text, nil, nil, nil)
 		if r := c.refusals(); !c.out.Refused || len(r) != 1 || !strings.HasPrefix(r[0], x.want) {

@@ -369,7 +369,8 @@ func TestNewTokenReplacesTheSecret(t *testing.T) {
 		if again := l.attach(renewed, q); again.Secret != g.Secret {
 			t.Error("the secret was replaced twice")
 		}
-		if a, b := l.advice(api.ProblemDiskSecretOutdated, "db"), l.advice(api.ProblemDiskSecretOutdated, "logs"); a != 0 || b != 1 {
+		if a, b := l.advice(api.ProblemDiskSecretOutdated, "db"),
+			l.advice(api.ProblemDiskSecretOutdated, "logs"); a != 0 || b != 1 {
 			t.Errorf("status has %d entries for db and %d for logs", a, b)
 		}
 	}
@@ -441,7 +442,8 @@ func TestSharedDetachWaitsForThePrimary(t *testing.T) {
 		index    uint64
 		draining bool
 		want     api.Code
-	}{{l.cluster.Index(), false, api.CodeTimeout}, {math.MaxUint64, true, api.CodeTimeout}, {math.MaxUint64, false, api.CodeNotFound}} {
+	}{{l.cluster.Index(), false, api.CodeTimeout}, {math.MaxUint64, true, api.CodeTimeout},
+		{math.MaxUint64, false, api.CodeNotFound}} {
 		l.report(tc.index, tc.draining)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		_, e := call[api.Done](ctx, t, l.here, root, "DELETE", api.PathDisks+"/db/web1", nil)

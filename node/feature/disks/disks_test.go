@@ -198,7 +198,8 @@ func (l *lab) must(c fsm.Command) {
 
 // report renews the lease of n1, whose storage worker has applied index.
 func (l *lab) report(index uint64, draining bool) {
-	l.leases.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Workers: map[string]api.Worker{string(ipc.Storage): {Index: index}},
+	l.leases.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1,
+		Workers: map[string]api.Worker{string(ipc.Storage): {Index: index}},
 		Volumes: []ipc.VolumeReport{{UUID: idOf("db"), Draining: draining}}}, 1, nil)
 }
 

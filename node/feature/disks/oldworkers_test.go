@@ -19,7 +19,8 @@ func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
 	old := lease.Renewal{Node: "n1", Incarnation: 1}
-	old.Reports.Add(status.OldWorkersFeature, status.OldWorkersReport{OldWorkers: []string{string(ipc.Storage)}, StorageFormat: 2})
+	old.Reports.Add(status.OldWorkersFeature, status.OldWorkersReport{OldWorkers: []string{string(ipc.Storage)},
+		StorageFormat: 2})
 	l.leases.RecordRenewal(old, 1, nil)
 
 	q := api.DiskAttach{Volume: "db", ReadOnly: true}

@@ -114,6 +114,7 @@ func TestHostIsStaleAfterAnOrdinaryLUN(t *testing.T) {
 		l.detach(root, "db/web1")
 		l.must(export)
 		l.must(storage.LunDelete{Target: iqn, Number: 1})
-		l.refused(web1, api.DiskAttach{Volume: "db", Shared: shared, InUse: true, Grant: g.Grant}, api.CodeRefused, api.ReasonStaleGrant)
+		l.refused(web1, api.DiskAttach{Volume: "db", Shared: shared, InUse: true, Grant: g.Grant}, api.CodeRefused,
+			api.ReasonStaleGrant)
 	}
 }

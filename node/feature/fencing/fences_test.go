@@ -48,7 +48,8 @@ func TestNodeWithPendingWritesIsNotRemoved(t *testing.T) {
 	if err := fe.RefusePendingWrites(t.Context(), "n2"); err == nil || !strings.Contains(err.Error(), "volume v") {
 		t.Errorf("removed while the cut is pending: %v", err)
 	}
-	localnodetest.Must(t, h.Raft, fencing.CutAck{Victim: "n2", Epoch: eviction.Epoch, By: "n1", Incarnation: 1, Volumes: []string{volume}})
+	localnodetest.Must(t, h.Raft, fencing.CutAck{Victim: "n2", Epoch: eviction.Epoch, By: "n1", Incarnation: 1,
+		Volumes: []string{volume}})
 	if err := fe.RefusePendingWrites(t.Context(), "n2"); err != nil {
 		t.Errorf("nothing is in the disk any more: %v", err)
 	}

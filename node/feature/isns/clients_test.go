@@ -46,8 +46,9 @@ func TestUnresponsiveClientsAreDeregistered(t *testing.T) {
 	}{{"iqn.x:asked", []wire.Attr{wire.Num(wire.ESIPort, uint32(ln.Addr().(*net.TCPAddr).Port)),
 		wire.Num(wire.ESIInterval, 60)}}, {"iqn.x:quiet", nil}} {
 		port := uint32(3260 + len(db.Entities))
-		m := &wire.Message{Function: wire.DevAttrReg, Attrs: append([]wire.Attr{wire.Str(wire.NodeName, c.name), wire.Ask(wire.Delimiter),
-			wire.Str(wire.NodeName, c.name), wire.Addr(wire.PortalIP, here), wire.Num(wire.PortalPort, port)}, c.more...)}
+		m := &wire.Message{Function: wire.DevAttrReg,
+			Attrs: append([]wire.Attr{wire.Str(wire.NodeName, c.name), wire.Ask(wire.Delimiter),
+				wire.Str(wire.NodeName, c.name), wire.Addr(wire.PortalIP, here), wire.Num(wire.PortalPort, port)}, c.more...)}
 		var a *wire.Message
 		if a, db = db.Do(isns.Call{Message: m, From: here, Now: time.Now()}); a.Status != wire.OK {
 			t.Fatal(a.Status)

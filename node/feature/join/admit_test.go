@@ -41,7 +41,8 @@ func TestAFlappingNodeIsHeldOutTwiceAsLongEachTime(t *testing.T) {
 		{"never", nil, 0},
 		{"twice", []time.Duration{time.Minute, 0}, 0},
 		{"three times", []time.Duration{3 * time.Minute, time.Minute, 0}, 10 * time.Second},
-		{"four times, 3 s ago", []time.Duration{4 * time.Minute, 3 * time.Minute, time.Minute, 3 * time.Second}, 17 * time.Second},
+		{"four times, 3 s ago", []time.Duration{4 * time.Minute, 3 * time.Minute, time.Minute, 3 * time.Second},
+			17 * time.Second},
 		{"three times, long ago", []time.Duration{3 * time.Hour, 2 * time.Hour, 0}, 0},
 		{"a dozen times", []time.Duration{9 * time.Minute, 8 * time.Minute, 7 * time.Minute, 6 * time.Minute,
 			5 * time.Minute, 4 * time.Minute, 3 * time.Minute, 2 * time.Minute, time.Minute, 0}, 10 * time.Minute},
@@ -128,7 +129,8 @@ func TestAProofIsOfOneIncarnation(t *testing.T) {
 		{"something is left", admission{Incarnation: 3,
 			Proof: kernelstate.Proof{Checked: []string{"mounts"}, Found: []string{"a mount"}}}, false},
 		{"not looked at", admission{Incarnation: 3}, false},
-		{"could not look", admission{Incarnation: 3, Proof: kernelstate.Proof{Checked: []string{"mounts"}}, ProofError: "EIO"}, false},
+		{"could not look", admission{Incarnation: 3, Proof: kernelstate.Proof{Checked: []string{"mounts"}},
+			ProofError: "EIO"}, false},
 	} {
 		if got := c.q.clean(&rec); (got != "") != c.want {
 			t.Errorf("%s: %q", c.name, got)
@@ -178,7 +180,8 @@ func TestCloneDoesNotConfirmAFence(t *testing.T) {
 	if ask("copy") == nil {
 		t.Fatal("a copy closes the fence of the member")
 	}
-	if err := m.Lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "t", Reason: "off"}); err != nil {
+	if err := m.Lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "t",
+		Reason: "off"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := ask("copy"); err != nil {

@@ -118,7 +118,8 @@ func TestStopFreesVolumesOfAFencedNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Lead.FencedIn(t.Context(), "n2", in.Epoch, fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}); err != nil {
+	if err := m.Lead.FencedIn(t.Context(), "n2", in.Epoch,
+		fencing.Evidence{Method: fencing.Target, Acks: []string{"n1"}}); err != nil {
 		t.Fatal(err)
 	}
 	dead := func() bool {

@@ -39,7 +39,8 @@ func TestStatusListsHeldResources(t *testing.T) {
 		if status == members.Fenced {
 			continue
 		}
-		if err := m.Lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "t", Reason: "off"}); err != nil {
+		if err := m.Lead.Fenced(t.Context(), "n2", fencing.Evidence{Method: fencing.Manual, Operator: "t",
+			Reason: "off"}); err != nil {
 			t.Fatal(err)
 		}
 	}

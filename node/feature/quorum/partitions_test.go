@@ -200,7 +200,8 @@ func TestUnresponsiveNodeIsNotFollowed(t *testing.T) {
 			logs[answers] = &voters.LogReport{Life: 9, Quorate: true, Members: []string{"n2", "n3"}}
 		}
 		m.play(t, logs)
-		if got := m.followLaterIncarnation(t.Context(), voters.LaterIncarnation{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
+		if got := m.followLaterIncarnation(t.Context(),
+			voters.LaterIncarnation{Node: "n2", Life: 9}); got != (answers != "") || m.apart.Load() {
 			t.Errorf("%q answers: log set aside: %v, apart: %v", answers, got, m.apart.Load())
 		}
 	}

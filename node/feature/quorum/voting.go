@@ -206,7 +206,8 @@ func (vo *voting) stepDown(context.Context) {
 			s.State != api.QDiskAlive || s.Score < s.MinScore {
 			continue
 		}
-		vo.Lead.TransferLeadership(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me, score, need))
+		vo.Lead.TransferLeadership(v, fmt.Sprintf("the quorum disk heuristics of %s score %d, but %d is required", me,
+			score, need))
 		return
 	}
 }

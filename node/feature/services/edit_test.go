@@ -77,7 +77,8 @@ func TestWarningsAboutServicesThatRun(t *testing.T) {
 		"service.flapping: the service has failed 2 times in the last 10 minutes, most recently on n1: no": {failed, failed},
 		"service.no-failover: the service cannot fail over to any other node: n2: no":                      {{Node: "n2", During: service.Starting, At: now, Why: "no"}},
 	} {
-		s := &service.Service{Spec: service.Spec{Name: "a"}, Owner: &service.Owner{Node: "n1", Phase: service.Started}, Failures: failures}
+		s := &service.Service{Spec: service.Spec{Name: "a"}, Owner: &service.Owner{Node: "n1", Phase: service.Started},
+			Failures: failures}
 		got := ""
 		for _, w := range warningsOf(plan.Cluster{Now: now, Nodes: []plan.Node{{Name: "n1", Up: true}, {Name: "n2", Up: true}},
 			Services: &service.State{Services: map[string]*service.Service{"a": s}}})["a"] {

@@ -41,8 +41,9 @@ func TestNothingStartsWhileServicesAreLocked(t *testing.T) {
 		q    api.ServiceChange
 		done bool
 	}{
-		{api.ServiceChange{Restart: true}, false}, {api.ServiceChange{To: "n2"}, false}, {api.ServiceChange{Disabled: &no}, false},
-		{api.ServiceChange{Disabled: &yes}, true}, {api.ServiceChange{Frozen: &yes}, true},
+		{api.ServiceChange{Restart: true}, false}, {api.ServiceChange{To: "n2"}, false},
+		{api.ServiceChange{Disabled: &no}, false}, {api.ServiceChange{Disabled: &yes}, true},
+		{api.ServiceChange{Frozen: &yes}, true},
 	} {
 		if err := refuseIneffective(all, "web", c.q); (err == nil) != c.done {
 			t.Errorf("%+v: %v", c.q, err)
@@ -125,7 +126,8 @@ func TestImpossibleRestartsAndMoves(t *testing.T) {
 	}
 
 	x.Owner, c.Services.Standby = nil, map[string]bool{"n1": true, "n2": true}
-	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n2"}); err == nil || !strings.Contains(err.Error(), "n2 is in standby") {
+	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n2"}); err == nil ||
+		!strings.Contains(err.Error(), "n2 is in standby") {
 		t.Errorf("move to a node in standby: %v", err)
 	}
 	if err := refuseIneffective(c, "web", api.ServiceChange{To: "n1"}); err == nil ||

@@ -30,7 +30,8 @@ func (m *Admin) Features() []feature.Feature {
 		WorkerRequests: feature.All(m.ApplyVolume, ipc.VolumeReady, ipc.VolumeCAS, ipc.VolumeRead, ipc.VolumeRemoved,
 			ipc.VolumeErased, ipc.VolumeAges, ipc.VolumeGiven, ipc.VolumeGrown, ipc.VolumeWriteThrough),
 		LeaderTasks: []leader.Task{
-			{Name: "remove deleted volumes of fenced nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: m.removeAbandoned},
+			{Name: "remove deleted volumes of fenced nodes", Every: leader.SlowInterval, Limit: time.Minute,
+				Run: m.removeAbandoned},
 			{Name: "move shared volumes from dead nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: dead.run},
 			{Name: "move shared volumes from nodes that lost their disks", Every: leader.SlowInterval, Limit: time.Minute,
 				Run: lost.run},

@@ -254,7 +254,9 @@ func (m *Admin) place(ctx context.Context, c *creation) (nodes, absent []string,
 		} else {
 			nodes, err = placement.Choose(spots, c.nodes, n, size)
 		}
-		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Starting }) ||
+		if err == nil && len(absent) == 0 || !slices.ContainsFunc(spots, func(s placement.StorageNode) bool {
+			return s.Starting
+		}) ||
 			m.Clock.Now() >= end || m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
 			return nodes, absent, c.explainNoNodes(err)
 		}

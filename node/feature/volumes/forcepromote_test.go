@@ -36,7 +36,8 @@ func threeCopies(t *testing.T, dead ...string) (m *Admin, v storage.Volume, says
 	}
 	all := []string{"n1", "n2", "n3"}
 	localnodetest.Must(t, h.Raft, storage.VolumeCreate{Request: "v", Volume: storage.NewVolume{Name: "v", Identity: names,
-		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1", ISR: all}}})
+		Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: "n1",
+			ISR: all}}})
 	for _, n := range all {
 		localnodetest.Must(t, h.Raft, storage.VolumeReady{UUID: id.String(), Epoch: 1, Node: n})
 	}

@@ -22,7 +22,8 @@ const PathReplicaMetadata = "/v1/cluster/copies"
 // QueryReplicas queries every active storage node for the metadata of its replicas of volumes. The result
 // is keyed by volume UUID and then by node. It omits nodes that neither have a replica nor should
 // have one. The silent result lists the nodes that did not respond.
-func (m *Admin) QueryReplicas(ctx context.Context, volumes []storage.Volume) (out map[string]map[string]backup.Replica, silent []string) {
+func (m *Admin) QueryReplicas(ctx context.Context,
+	volumes []storage.Volume) (out map[string]map[string]backup.Replica, silent []string) {
 	own := map[string]bool{}
 	for _, v := range volumes {
 		own[v.Config.UUID] = v.Store == ""

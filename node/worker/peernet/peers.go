@@ -106,7 +106,8 @@ func (p *port) Accept() (net.Conn, error) {
 			return nil, net.ErrClosed
 		case err.Error() != said:
 			said = err.Error()
-			p.log.Error("cannot open the port for connections from other nodes; retrying", zap.String("key", p.key), zap.Error(err))
+			p.log.Error("cannot open the port for connections from other nodes; retrying", zap.String("key", p.key),
+				zap.Error(err))
 		}
 		select {
 		case <-time.After(retry):

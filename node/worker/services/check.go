@@ -40,7 +40,8 @@ func (r *runner) check(ctx context.Context, v reconcile.View) {
 		case x != nil && x.do == check:
 			x.frozen = x.frozen || frozen
 			if now.Sub(x.began) > slowCheck {
-				warnings[name] = fmt.Sprintf("the health check has been running for more than %v, so the service or its disk may hang", slowCheck)
+				warnings[name] = fmt.Sprintf("the health check has been running for more than %v, so the service or "+
+					"its disk may hang", slowCheck)
 			}
 		case x != nil, secret.Locked(&l.Spec), now.Sub(r.lastCheck[name]) <= resource.IntervalOf(spec):
 		case l.Phase == service.Started, l.Phase == service.Failed && frozen:

@@ -153,7 +153,8 @@ func TestADegradedAgentIsAWarning(t *testing.T) {
 	}
 	warns := func() bool {
 		report := r.report.Load()
-		return report != nil && strings.Contains(string(report.Detail), "ocf:test:weak:raid reports that it is degraded: one disk is left")
+		return report != nil &&
+			strings.Contains(string(report.Detail), "ocf:test:weak:raid reports that it is degraded: one disk is left")
 	}
 	r.change(func() { r.s.Interval = 50 * time.Millisecond })
 	r.started(service.Resource{Type: "ocf:test:weak", Name: "raid"})

@@ -17,9 +17,10 @@ import (
 // service is stuck.
 func TestALongReason(t *testing.T) {
 	t.Parallel()
-	for _, why := range []string{"x" + strings.Repeat("ä", 300), strings.Repeat("\xff", 600), strings.Repeat("4242 ", 200), "short"} {
-		b, err := json.Marshal(service.Report{Name: "db", Node: "n1", Seq: 1, Incarnation: 1, Now: time.Now(), Phase: service.Stuck,
-			Failure: &service.Failure{Why: service.Short(why)}})
+	for _, why := range []string{"x" + strings.Repeat("ä", 300), strings.Repeat("\xff", 600),
+		strings.Repeat("4242 ", 200), "short"} {
+		b, err := json.Marshal(service.Report{Name: "db", Node: "n1", Seq: 1, Incarnation: 1, Now: time.Now(),
+			Phase: service.Stuck, Failure: &service.Failure{Why: service.Short(why)}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -179,7 +179,8 @@ func (w *worker) Report(r *ipc.Report) {
 func (w *worker) view() (reconcile.View, seal.Key, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	v := reconcile.View{Node: w.state.Node, Incarnation: w.state.Incarnation, Leased: w.clock.Now() < w.end, Leaves: w.shuttingDown}
+	v := reconcile.View{Node: w.state.Node, Incarnation: w.state.Incarnation, Leased: w.clock.Now() < w.end,
+		Leaves: w.shuttingDown}
 	if len(w.state.Services) == 0 {
 		return v, w.state.SealingKey, nil
 	}
@@ -310,7 +311,8 @@ func (r *runner) step(ctx context.Context) (left bool, err error) {
 			} else {
 				r.do(ctx, x)
 			}
-		case s.Do == reconcile.Kill && x.do != reconcile.Kill, s.Do == reconcile.Stop && (x.do == reconcile.Start || x.do == check):
+		case s.Do == reconcile.Kill && x.do != reconcile.Kill, s.Do == reconcile.Stop && (x.do == reconcile.Start ||
+			x.do == check):
 			x.cancel() // the stop or kill begins once this work has been aborted
 		}
 	}

@@ -122,12 +122,15 @@ esac
 	if err := writeScript(script, []byte(body)); err != nil {
 		t.Fatal(err)
 	}
-	r.s = service.Service{Spec: service.Spec{Name: "db", Resources: []service.Resource{{Type: "script", Name: "count", Params: map[string]string{"path": script}}}}}
+	r.s = service.Service{Spec: service.Spec{Name: "db",
+		Resources: []service.Resource{{Type: "script", Name: "count", Params: map[string]string{"path": script}}}}}
 	t.Cleanup(func() {
 		r.stop()
 		r.page(func(l *leasefile.Lease) { l.Set(0, 0) })
 		r.until("the holders end with the test", func() bool {
-			return !slices.ContainsFunc(r.holders, func(c *exec.Cmd) bool { return c.Process != nil && syscall.Kill(c.Process.Pid, 0) == nil })
+			return !slices.ContainsFunc(r.holders, func(c *exec.Cmd) bool {
+				return c.Process != nil && syscall.Kill(c.Process.Pid, 0) == nil
+			})
 		})
 		_ = os.RemoveAll(dir)
 	})
@@ -221,7 +224,8 @@ func (r *rig) tell(incarnation uint64) {
 	if err != nil {
 		r.t.Error(err)
 	}
-	_ = r.c.State(ipc.State{Stamp: ipc.Stamp{Index: r.index}, Node: "n1", Incarnation: incarnation, Services: b, SealingKey: r.key})
+	_ = r.c.State(ipc.State{Stamp: ipc.Stamp{Index: r.index}, Node: "n1", Incarnation: incarnation, Services: b,
+		SealingKey: r.key})
 }
 
 func (r *rig) lease(d time.Duration) {
@@ -425,7 +429,8 @@ func exports(t *testing.T) *rig {
 	t.Helper()
 	r := newRig(t)
 	agent := filepath.Join(r.dir, "resource.d", "test", "export")
-	body := "#!/bin/sh\ncase $1 in start) touch " + r.dir + "/exported;; stop) test -e " + r.dir + "/free || exit 1; rm -f " + r.dir + "/exported;;\n" +
+	body := "#!/bin/sh\ncase $1 in start) touch " + r.dir + "/exported;; stop) test -e " + r.dir +
+		"/free || exit 1; rm -f " + r.dir + "/exported;;\n" +
 		"monitor) test -e " + r.dir + "/exported || exit 7;; esac\n"
 	if err := errors.Join(os.MkdirAll(filepath.Dir(agent), 0o755), writeScript(agent, []byte(body))); err != nil {
 		t.Fatal(err)

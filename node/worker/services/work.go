@@ -74,7 +74,8 @@ func (r *runner) begin(v reconcile.View, s reconcile.Step) *work {
 			}
 		}
 	}
-	r.log.Info("service", zap.String("service", s.Name), zap.Uint64("owner", x.l.Seq), zap.String("do", string(s.Do)), zap.String("why", s.Why))
+	r.log.Info("service", zap.String("service", s.Name), zap.Uint64("owner", x.l.Seq), zap.String("do", string(s.Do)),
+		zap.String("why", s.Why))
 	return x
 }
 
@@ -222,10 +223,12 @@ func (r *runner) logged(h supervisor.Holder, spec *service.Spec) loggingSupervis
 }
 
 // Run implements resource.Holder. It does not log the arguments, which may contain secrets.
-func (h loggingSupervisor) Run(ctx context.Context, timeout time.Duration, env []string, args ...string) (supervisor.Result, error) {
+func (h loggingSupervisor) Run(ctx context.Context, timeout time.Duration, env []string,
+	args ...string) (supervisor.Result, error) {
 	res, err := h.Holder.Run(ctx, timeout, env, args...)
 	if text := strings.TrimSpace(h.masker.Mask(res.Output)); text != "" && args[len(args)-1] != "meta-data" {
-		h.log.Info("output of a resource action", zap.String("program", args[0]), zap.Int("exit", res.Exit), zap.String("output", text))
+		h.log.Info("output of a resource action", zap.String("program", args[0]), zap.Int("exit", res.Exit),
+			zap.String("output", text))
 	}
 	return res, err
 }
@@ -248,7 +251,8 @@ func (r *runner) stop(ctx context.Context, h supervisor.Holder, l *reconcile.Loc
 	defer cancel()
 	if err := h.Begin(hctx, r.supervisorCommand(h.Dir, l.Incarnation), nil); err != nil {
 		if f == nil && !resource.Contained(&l.Spec) {
-			return l.Left(&service.Failure{During: service.Stuck, Why: "a resource did not stop, and the stop cannot be retried: " + err.Error()})
+			return l.Left(&service.Failure{During: service.Stuck,
+				Why: "a resource did not stop, and the stop cannot be retried: " + err.Error()})
 		}
 		return next
 	}
@@ -286,7 +290,8 @@ const askTime = time.Hour
 // cleanUpWithAgents runs the agents of a killed service to clean up what is left. The node's lease has most
 // likely expired, so the agents run under a separate supervisor with its own lease. The files of
 // that supervisor and its lease are in the service's directory.
-func (r *runner) cleanUpWithAgents(ctx context.Context, h supervisor.Holder, l *reconcile.Local) (remains *service.Failure, err error) {
+func (r *runner) cleanUpWithAgents(ctx context.Context, h supervisor.Holder,
+	l *reconcile.Local) (remains *service.Failure, err error) {
 	if err := os.MkdirAll(h.Dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -327,7 +332,8 @@ const clearTime = 10 * time.Second
 
 // end kills the remaining processes of a service, cleans up, and verifies that nothing is left.
 // late means that another node may own the service by now.
-func (r *runner) end(ctx context.Context, h supervisor.Holder, l *reconcile.Local, f *service.Failure, late bool) *reconcile.Local {
+func (r *runner) end(ctx context.Context, h supervisor.Holder, l *reconcile.Local, f *service.Failure,
+	late bool) *reconcile.Local {
 	stuck := func(why string) *reconcile.Local { return l.Left(&service.Failure{During: service.Stuck, Why: why}) }
 	left, err := h.End(ctx)
 	if errors.Is(err, supervisor.ErrLost) && resource.Contained(&l.Spec) {

@@ -43,8 +43,8 @@ func TestAuth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	accounts := map[string]*fsmstorage.Account{"in": sealed(t, k, "in", "secret-of-the-in"), "out": sealed(t, k, "out", "secret-of-the-out"),
-		"same": sealed(t, k, "same", "secret-of-the-in")}
+	accounts := map[string]*fsmstorage.Account{"in": sealed(t, k, "in", "secret-of-the-in"),
+		"out": sealed(t, k, "out", "secret-of-the-out"), "same": sealed(t, k, "same", "secret-of-the-in")}
 	for _, tc := range []struct {
 		name    string
 		key     seal.Key
@@ -67,7 +67,8 @@ func TestAuth(t *testing.T) {
 			want := &desired{node: "n1", index: 1, inc: 1, key: tc.key}
 			want.storage.Accounts = accounts
 			want.storage.Discovery = tc.auth
-			want.storage.Targets = map[string]*fsmstorage.Target{"iqn.2026-01.org.x:a": {IQN: "iqn.2026-01.org.x:a", TID: 1, Auth: tc.auth}}
+			want.storage.Targets = map[string]*fsmstorage.Target{"iqn.2026-01.org.x:a": {IQN: "iqn.2026-01.org.x:a",
+				TID: 1, Auth: tc.auth}}
 			for range 2 {
 				c, _, _, err := w.config(want, &round{all: true, gate: "serving"})
 				if err != nil {
@@ -87,7 +88,8 @@ func TestAuth(t *testing.T) {
 				if tc.offline && (len(c.Discovery.Accounts) != 1 || len(c.Discovery.Accounts[0].Secret) < 16) {
 					t.Fatalf("discovery without its secrets: %+v", c.Discovery)
 				}
-				if s := fmt.Sprintf("%v %+v %#v", c, c, c); strings.Contains(s, "secret-of") || strings.Contains(s, fmt.Sprint([]byte("secret-of"))[1:20]) {
+				if s := fmt.Sprintf("%v %+v %#v", c, c, c); strings.Contains(s, "secret-of") ||
+					strings.Contains(s, fmt.Sprint([]byte("secret-of"))[1:20]) {
 					t.Fatalf("a configuration prints its secrets: %s", s)
 				}
 			}
@@ -119,7 +121,8 @@ func TestOpenGiven(t *testing.T) {
 		t.Fatal(err)
 	}
 	vol := func(store string, size int64) *fsmstorage.Volume {
-		return &fsmstorage.Volume{Name: "v", State: fsmstorage.Creating, Store: store, Config: replica.Config{UUID: theID, Size: size, BlockSize: 512}}
+		return &fsmstorage.Volume{Name: "v", State: fsmstorage.Creating, Store: store,
+			Config: replica.Config{UUID: theID, Size: size, BlockSize: 512}}
 	}
 	f, err := openStore(t.Context(), w, vol("file:"+img, 1<<20))
 	if err != nil {
@@ -142,7 +145,8 @@ func TestOpenGiven(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(t.Context(), w, vol("file:"+img, 2<<20)); err == nil || !strings.Contains(err.Error(), "has 1048576 bytes") {
+	if _, err := openStore(t.Context(), w, vol("file:"+img, 2<<20)); err == nil ||
+		!strings.Contains(err.Error(), "has 1048576 bytes") {
 		t.Error(err)
 	}
 }
@@ -153,11 +157,12 @@ func TestParamDefaults(t *testing.T) {
 	d := target.DefaultWant()
 	yn := map[bool]string{true: "Yes", false: "No"}
 	want := map[string]string{
-		"MaxRecvDataSegmentLength": fmt.Sprint(d.MaxRecv), "MaxBurstLength": fmt.Sprint(d.MaxBurstLength), "FirstBurstLength": fmt.Sprint(d.FirstBurstLength),
-		"MaxOutstandingR2T": fmt.Sprint(d.MaxOutstandingR2T), "InitialR2T": yn[d.InitialR2T], "ImmediateData": yn[d.ImmediateData],
-		"HeaderDigest": strings.Join(d.HeaderDigests, ","), "DataDigest": strings.Join(d.DataDigests, ","),
-		"MaxConnections": fmt.Sprint(d.MaxConnections), "ErrorRecoveryLevel": fmt.Sprint(d.ErrorRecoveryLevel),
-		"DefaultTime2Wait": fmt.Sprint(d.DefaultTime2Wait), "DefaultTime2Retain": fmt.Sprint(d.DefaultTime2Retain),
+		"MaxRecvDataSegmentLength": fmt.Sprint(d.MaxRecv), "MaxBurstLength": fmt.Sprint(d.MaxBurstLength),
+		"FirstBurstLength": fmt.Sprint(d.FirstBurstLength), "MaxOutstandingR2T": fmt.Sprint(d.MaxOutstandingR2T),
+		"InitialR2T": yn[d.InitialR2T], "ImmediateData": yn[d.ImmediateData], "HeaderDigest": strings.Join(d.HeaderDigests, ","),
+		"DataDigest": strings.Join(d.DataDigests, ","), "MaxConnections": fmt.Sprint(d.MaxConnections),
+		"ErrorRecoveryLevel": fmt.Sprint(d.ErrorRecoveryLevel), "DefaultTime2Wait": fmt.Sprint(d.DefaultTime2Wait),
+		"DefaultTime2Retain": fmt.Sprint(d.DefaultTime2Retain),
 	}
 	for _, p := range api.TargetParams {
 		if w, ok := want[p.Name]; ok && w != p.Default {

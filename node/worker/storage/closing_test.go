@@ -22,8 +22,8 @@ func TestRemovedReplicaOnAFailedDisk(t *testing.T) {
 	}
 	store := fault.New(disk, fault.Rule{Ops: fault.Flush, Hold: hold})
 	rec := record(theID, fsmstorage.Ready, 1<<20)
-	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true,
-		Store: store, Path: w.files().replicaPath(theID)})
+	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
+		New: true, Store: store, Path: w.files().replicaPath(theID)})
 	if err != nil {
 		t.Fatal(err)
 	}

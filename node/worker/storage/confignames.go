@@ -21,7 +21,8 @@ type configNames struct {
 // count because the target notifies initiators of a new size only when it is reconfigured, and a
 // resize may change nothing else.
 func (n *configNames) number(x, old *builtTarget) {
-	if old != nil && slices.Equal(x.sizes, old.sizes) && shallowEqual(reflect.ValueOf(&x.conf).Elem(), reflect.ValueOf(&old.conf).Elem()) {
+	if old != nil && slices.Equal(x.sizes, old.sizes) &&
+		shallowEqual(reflect.ValueOf(&x.conf).Elem(), reflect.ValueOf(&old.conf).Elem()) {
 		x.conf, x.number = old.conf, old.number
 		return
 	}
@@ -38,7 +39,8 @@ func (n *configNames) of(cfg *target.Config, targets []*builtTarget) string {
 	}
 	rest := *cfg
 	rest.Targets = nil
-	if n.cfg == nil || !slices.Equal(numbers, n.numbers) || !shallowEqual(reflect.ValueOf(&rest).Elem(), reflect.ValueOf(n.cfg).Elem()) {
+	if n.cfg == nil || !slices.Equal(numbers, n.numbers) ||
+		!shallowEqual(reflect.ValueOf(&rest).Elem(), reflect.ValueOf(n.cfg).Elem()) {
 		n.cfg, n.numbers = &rest, numbers
 		n.n++
 	}

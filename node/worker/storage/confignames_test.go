@@ -27,8 +27,10 @@ func TestNamesOfConfigurations(t *testing.T) {
 	dev := disk()
 	accounts := map[string]string{"iqn.2026-11.example:a": "a"}
 	made := func(change func(c *target.Config)) *target.Config {
-		c := &target.Config{Cut: map[string]uint64{"iqn.2026-11.example:n2": 3}, Optional: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:3260")},
-			Targets: []target.Target{{IQN: "iqn.2026-11.example:t", ACL: target.ACL{Names: []string{"iqn.2026-11.example:a"}, Accounts: maps.Clone(accounts)},
+		c := &target.Config{Cut: map[string]uint64{"iqn.2026-11.example:n2": 3},
+			Optional: []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:3260")},
+			Targets: []target.Target{{IQN: "iqn.2026-11.example:t",
+				ACL:  target.ACL{Names: []string{"iqn.2026-11.example:a"}, Accounts: maps.Clone(accounts)},
 				Auth: target.Auth{Accounts: []target.Account{{Name: "a", Secret: target.Secret("one")}}},
 				LUNs: []target.LUN{{Number: 1, Volume: "u", Device: dev}}}}}
 		change(c)

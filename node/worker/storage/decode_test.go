@@ -20,7 +20,8 @@ func TestStatesOfBothReleases(t *testing.T) {
 		}
 		return b
 	}
-	a, b := &fsmstorage.Target{IQN: "a", TID: 1, LUNs: map[int]*fsmstorage.LUN{}}, &fsmstorage.Target{IQN: "b", TID: 2, LUNs: map[int]*fsmstorage.LUN{}}
+	a, b := &fsmstorage.Target{IQN: "a", TID: 1, LUNs: map[int]*fsmstorage.LUN{}},
+		&fsmstorage.Target{IQN: "b", TID: 2, LUNs: map[int]*fsmstorage.LUN{}}
 	old := func(ts ...*fsmstorage.Target) ipc.State {
 		all := map[string]*fsmstorage.Target{}
 		for _, x := range ts {
@@ -29,7 +30,8 @@ func TestStatesOfBothReleases(t *testing.T) {
 		return ipc.State{Members: js(struct{}{}), Storage: js(fsmstorage.State{Generation: 3, Targets: all})}
 	}
 	now := func(ts ...*fsmstorage.Target) ipc.State {
-		s := ipc.State{Members: js(struct{}{}), Storage: js(fsmstorage.State{Generation: 3}), Targets: map[string]json.RawMessage{}}
+		s := ipc.State{Members: js(struct{}{}), Storage: js(fsmstorage.State{Generation: 3}),
+			Targets: map[string]json.RawMessage{}}
 		for _, x := range ts {
 			s.Targets[x.IQN] = js(x)
 		}

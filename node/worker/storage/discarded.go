@@ -64,7 +64,8 @@ func (w *worker) invalidateReplicas(d *desired) error {
 func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
 	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
-	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage && known.Epoch < v.Config.Epoch
+	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage &&
+		known.Epoch < v.Config.Epoch
 	switch {
 	case v.Unproven():
 		return nil // the replicas' metadata decides which one is authoritative
@@ -154,7 +155,8 @@ func (w *worker) invalidateLineage(v *fsmstorage.Volume, node string) error {
 	}
 	// Both histories number their epochs from the point where they diverged, so only an identical
 	// configuration shows that this replica did not advance.
-	if known.Epoch == c.Epoch && known.Primary == c.Primary && known.Incarnation == c.Incarnation && slices.Equal(known.ISR, c.ISR) {
+	if known.Epoch == c.Epoch && known.Primary == c.Primary && known.Incarnation == c.Incarnation &&
+		slices.Equal(known.ISR, c.ISR) {
 		return nil
 	}
 	f, err := meta.Open(path, c.UUID)
@@ -165,7 +167,7 @@ func (w *worker) invalidateLineage(v *fsmstorage.Volume, node string) error {
 	if err = errors.Join(err, f.Close(false)); err != nil {
 		return fmt.Errorf("mark the replica of volume %s for a full resync: %w", v.Name, err)
 	}
-	w.log.Info("replica may have been written in a discarded cluster history and needs a full resync", zap.String("volume", v.Name),
-		zap.Uint64("epoch", known.Epoch), zap.Uint64("record", c.Epoch))
+	w.log.Info("replica may have been written in a discarded cluster history and needs a full resync",
+		zap.String("volume", v.Name), zap.Uint64("epoch", known.Epoch), zap.Uint64("record", c.Epoch))
 	return nil
 }

@@ -30,11 +30,13 @@ func TestDiscardedHistoryInvalidatesReplicas(t *testing.T) {
 	volume := func(id string, isr ...string) *fsmstorage.Volume {
 		return &fsmstorage.Volume{Name: id, Config: replica.Config{UUID: id, Primary: isr[0], ISR: isr}}
 	}
-	d := &desired{node: "n1", inc: 1, storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{"stale": volume("stale", "n2"), "good": volume("good", "n2", "n1")}}}
+	d := &desired{node: "n1", inc: 1,
+		storage: fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{"stale": volume("stale", "n2"),
+			"good": volume("good", "n2", "n1")}}}
 	d.storage.Volumes["stale"].Config.Others = []replica.Other{{Node: "n1", State: "stale"}}
 	d.storage.Volumes["moved"] = volume("moved", "n2") // only the discarded history had a replica on n1
-	files := map[string]string{"moved": w.files().replicaPath("moved"), "stale": w.files().replicaPath("stale"), "good": w.files().replicaPath("good"),
-		"promises": promisesPath(cfg.DataDir), "mark": ipc.DiscardedLogMarker(cfg.DataDir)}
+	files := map[string]string{"moved": w.files().replicaPath("moved"), "stale": w.files().replicaPath("stale"),
+		"good": w.files().replicaPath("good"), "promises": promisesPath(cfg.DataDir), "mark": ipc.DiscardedLogMarker(cfg.DataDir)}
 	there := func(want ...string) {
 		t.Helper()
 		for name, path := range files {

@@ -20,8 +20,9 @@ func TestDiscoveryNamesOtherNodes(t *testing.T) {
 	}
 	two := node(2, members.Member, "[fd00::2]:3260", "10.0.0.99:3260")
 	two.Takeover = map[string]string{"10.0.0.99": members.TakeoverServe, "10.0.0.2": members.TakeoverReset}
-	want := &desired{node: "n1", members: members.State{Members: map[string]*members.Record{"n1": node(1, members.Member), "n2": two,
-		"n3": node(3, members.Fenced), "n4": node(4, members.Member), "n5": node(5, members.Left)}}}
+	want := &desired{node: "n1",
+		members: members.State{Members: map[string]*members.Record{"n1": node(1, members.Member), "n2": two,
+			"n3": node(3, members.Fenced), "n4": node(4, members.Member), "n5": node(5, members.Left)}}}
 	v := &fsmstorage.Volume{}
 	v.Config.Primary, v.Config.ISR, v.Config.Others = "n2", []string{"n2", "n1"}, []core.Other{{Node: "n3"}}
 	want.storage = fsmstorage.State{Volumes: map[string]*fsmstorage.Volume{"v": v}, Targets: map[string]*fsmstorage.Target{

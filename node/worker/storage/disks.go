@@ -55,7 +55,8 @@ func (r AccessList) HandOver(volume, iqn string, names []string) (now []string, 
 // withholdNewHosts returns the targets to configure now, and whether they are complete, with no initiator
 // held back. It examines the changed targets in other and the disks that were moving between hosts
 // in the previous round.
-func (w *worker) withholdNewHosts(want *desired, other map[string]*builtTarget) (conf []target.Target, all []*builtTarget, whole bool) {
+func (w *worker) withholdNewHosts(want *desired,
+	other map[string]*builtTarget) (conf []target.Target, all []*builtTarget, whole bool) {
 	var passing []string
 	part := map[string]*builtTarget{}
 	for _, x := range w.order {

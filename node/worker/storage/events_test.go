@@ -59,14 +59,21 @@ func TestEventTexts(t *testing.T) {
 		e    target.Event
 		want string
 	}{
-		{target.Event{Kind: target.EventLogin, Initiator: "iqn.i", Target: "iqn.t", Remote: r}, "iqn.i logged in to iqn.t from 192.0.2.1:4000"},
-		{target.Event{Kind: target.EventDrop, Initiator: "iqn.i", Target: "iqn.t", Cause: "why"}, "the session of iqn.i with iqn.t was dropped: why"},
-		{target.Event{Kind: target.EventAuthFailure, Initiator: "iqn.i", Target: "iqn.t", Cause: "no such account", Remote: r, Suppressed: 7},
+		{target.Event{Kind: target.EventLogin, Initiator: "iqn.i", Target: "iqn.t", Remote: r},
+			"iqn.i logged in to iqn.t from 192.0.2.1:4000"},
+		{target.Event{Kind: target.EventDrop, Initiator: "iqn.i", Target: "iqn.t", Cause: "why"},
+			"the session of iqn.i with iqn.t was dropped: why"},
+		{target.Event{Kind: target.EventAuthFailure, Initiator: "iqn.i", Target: "iqn.t", Cause: "no such account",
+			Remote: r, Suppressed: 7},
 			"iqn.i at 192.0.2.1:4000 failed to authenticate for iqn.t: no such account (7 earlier events were suppressed)"},
-		{target.Event{Kind: target.EventRefused, Cause: "garbage", Remote: r}, "the login of an initiator without a name from 192.0.2.1:4000 to a discovery session failed: garbage"},
-		{target.Event{Kind: target.EventAuthFailure, Cause: "suppressed", Suppressed: 9}, "9 more login.auth-failed events from 192.0.2.1:4000 were suppressed"},
-		{target.Event{Kind: target.EventStoreError, Cause: "suppressed", Suppressed: 9}, "9 more lun.store-error events from volume v were suppressed"},
-		{target.Event{Kind: target.EventStoreError, Initiator: "iqn.i", Target: "iqn.t", LUN: 3, Cause: "EIO"}, "the backing store of volume v (iqn.t/3) failed a command from iqn.i: EIO"},
+		{target.Event{Kind: target.EventRefused, Cause: "garbage", Remote: r},
+			"the login of an initiator without a name from 192.0.2.1:4000 to a discovery session failed: garbage"},
+		{target.Event{Kind: target.EventAuthFailure, Cause: "suppressed", Suppressed: 9},
+			"9 more login.auth-failed events from 192.0.2.1:4000 were suppressed"},
+		{target.Event{Kind: target.EventStoreError, Cause: "suppressed", Suppressed: 9},
+			"9 more lun.store-error events from volume v were suppressed"},
+		{target.Event{Kind: target.EventStoreError, Initiator: "iqn.i", Target: "iqn.t", LUN: 3, Cause: "EIO"},
+			"the backing store of volume v (iqn.t/3) failed a command from iqn.i: EIO"},
 	} {
 		if got := eventText(c.e, "v", "192.0.2.1:4000"); got != c.want || strings.Contains(got, "%!") {
 			t.Errorf("%q, want %q", got, c.want)

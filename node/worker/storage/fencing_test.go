@@ -30,7 +30,8 @@ func TestCutNames(t *testing.T) {
 			"n5": {Status: members.Joining, InitiatorName: "iqn.8"},
 			// A cluster from an earlier release may have two names that are equal after
 			// normalization.
-			"n9": {Status: members.Fenced, InitiatorName: "iqn.B", EvictEpoch: 8}, "n10": {Status: members.Member, InitiatorName: "IQN.b"},
+			"n9":  {Status: members.Fenced, InitiatorName: "iqn.B", EvictEpoch: 8},
+			"n10": {Status: members.Member, InitiatorName: "IQN.b"},
 		},
 		Removed: map[string]*members.Tombstone{
 			"n6": {InitiatorName: "iqn.6", EvictEpoch: 3}, "n7": {Incarnation: 4}, // left as planned
@@ -59,9 +60,10 @@ func TestVictims(t *testing.T) {
 			"n8": {Incarnation: 4}, "n4#4": {InitiatorName: "iqn.4", EvictEpoch: 4}, // undone supplies the rest
 		},
 	}
-	undone := []Victim{{"n1", []string{"iqn.1"}, 2, true}, {"n3", []string{"iqn.3"}, 6, false}, {"n4", []string{"iqn.4"}, 4, false}, {"n7", []string{"iqn.7"}, 1, false}}
-	want := []Victim{{"n2", []string{"iqn.2"}, 5, false}, {"n3", []string{"iqn.3b", "iqn.3"}, 6, true}, {"n6", []string{"iqn.6"}, 3, true},
-		{"n4", []string{"iqn.4"}, 4, true}, {"n7", []string{"iqn.7"}, 1, true}}
+	undone := []Victim{{"n1", []string{"iqn.1"}, 2, true}, {"n3", []string{"iqn.3"}, 6, false},
+		{"n4", []string{"iqn.4"}, 4, false}, {"n7", []string{"iqn.7"}, 1, false}}
+	want := []Victim{{"n2", []string{"iqn.2"}, 5, false}, {"n3", []string{"iqn.3b", "iqn.3"}, 6, true},
+		{"n6", []string{"iqn.6"}, 3, true}, {"n4", []string{"iqn.4"}, 4, true}, {"n7", []string{"iqn.7"}, 1, true}}
 	if diff := cmp.Diff(want, Victims(s, "n1", undone)); diff != "" {
 		t.Error(diff)
 	}
@@ -79,16 +81,22 @@ func TestTheWritesOfARemovedNodeSuspend(t *testing.T) {
 	}
 	gate := NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
 	c := &fenceProgress{victim: Victim{"n2", []string{"iqn.n2"}, 5, false}, busy: true} // CutInitiator waits for the disk
-	w := &worker{clock: env.Real{}, vols: map[string]*volume{"v": {uuid: "v", gate: gate, serving: true}}, fences: map[string]*fenceProgress{"n2": c}}
+	w := &worker{clock: env.Real{}, vols: map[string]*volume{"v": {uuid: "v", gate: gate, serving: true}},
+		fences: map[string]*fenceProgress{"n2": c}}
 	for _, x := range []struct {
 		name string
 		s    members.State
 		want bool
 	}{
-		{"evicted, its fence is open", members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Evicted, EvictEpoch: 5, InitiatorName: "iqn.n2"})}, false},
-		{"fenced", members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Fenced, EvictEpoch: 5, InitiatorName: "iqn.n2"})}, true},
-		{"removed", members.State{Members: withN2(nil), Removed: map[string]*members.Tombstone{"n2": {EvictEpoch: 5, InitiatorName: "iqn.n2"}}}, true},
-		{"another one has its name", members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Member, InitiatorName: "iqn.n2"})}, true},
+		{"evicted, its fence is open",
+			members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Evicted, EvictEpoch: 5,
+				InitiatorName: "iqn.n2"})}, false},
+		{"fenced", members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Fenced, EvictEpoch: 5,
+			InitiatorName: "iqn.n2"})}, true},
+		{"removed", members.State{Members: withN2(nil),
+			Removed: map[string]*members.Tombstone{"n2": {EvictEpoch: 5, InitiatorName: "iqn.n2"}}}, true},
+		{"another one has its name",
+			members.State{Members: withN2(&members.Record{Name: "n2", Status: members.Member, InitiatorName: "iqn.n2"})}, true},
 	} {
 		w.fenceVictims(t.Context(), &desired{node: "n1", members: x.s})
 		if got := gate.suspended.Load(); got != x.want {
@@ -225,8 +233,10 @@ func TestAnotherVolumeIsAckedByItself(t *testing.T) {
 	defer srv.Serve(over) // closes it
 	for _, drained := range []bool{true, false} {
 		gate := NewVolumeGate(NewNodeGate(env.Real{}, time.Second))
-		c := &fenceProgress{victim: Victim{Node: "n2", Epoch: 5, Initiators: []string{"iqn.n2"}, Closed: true}, drained: drained, acked: []string{"a"}}
-		w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, log: zap.NewNop(), link: srv, fences: map[string]*fenceProgress{"n2": c}, kick: make(chan struct{}, 1),
+		c := &fenceProgress{victim: Victim{Node: "n2", Epoch: 5, Initiators: []string{"iqn.n2"}, Closed: true},
+			drained: drained, acked: []string{"a"}}
+		w := &worker{cfg: config.Config{DataDir: t.TempDir()}, clock: env.Real{}, log: zap.NewNop(), link: srv,
+			fences: map[string]*fenceProgress{"n2": c}, kick: make(chan struct{}, 1),
 			vols: map[string]*volume{"a": {uuid: "a", gate: gate, serving: true}, "b": {uuid: "b", gate: gate, serving: true}}}
 		if w.srv, err = target.New(target.Options{Logger: zap.NewNop()}); err != nil {
 			t.Fatal(err)

@@ -102,7 +102,8 @@ func TestVolumeGateRoles(t *testing.T) {
 			return nil
 		}}
 	}
-	all := []target.Op{target.OpInquire, target.OpRead, target.OpWrite, target.OpFlush, target.OpReserve, target.OpLogin, target.OpConfig}
+	all := []target.Op{target.OpInquire, target.OpRead, target.OpWrite, target.OpFlush, target.OpReserve,
+		target.OpLogin, target.OpConfig}
 	check := func(what string, want error) {
 		t.Helper()
 		for _, op := range all {

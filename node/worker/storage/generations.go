@@ -63,7 +63,8 @@ func (w *worker) recordGenerations(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if _, err := w.link.Request(ctx, ipc.VolumeAges, ipc.AgesRequest{Volumes: w.generations.next()}); err != nil && ctx.Err() == nil {
+		if _, err := w.link.Request(ctx, ipc.VolumeAges, ipc.AgesRequest{Volumes: w.generations.next()}); err != nil &&
+			ctx.Err() == nil {
 			w.log.Debug("cannot record the data generations of replicas in the Raft log", zap.Error(err))
 		}
 		if w.clock.Sleep(ctx, agesEvery) != nil {

@@ -24,7 +24,8 @@ func localGroup(t *testing.T) *groups.Host {
 	conf := fmt.Sprintf("global { locking_dir = %q } backup { backup = 0 archive = 0 }", dir)
 	t.Setenv("LVM_SYSTEM_DIR", dir)
 	t.Setenv(groups.EnvDevices, disk)
-	err := errors.Join(os.WriteFile(filepath.Join(dir, "lvm.conf"), []byte(conf), 0o600), os.WriteFile(disk, nil, 0o600), os.Truncate(disk, 8<<20))
+	err := errors.Join(os.WriteFile(filepath.Join(dir, "lvm.conf"), []byte(conf), 0o600),
+		os.WriteFile(disk, nil, 0o600), os.Truncate(disk, 8<<20))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +39,8 @@ func localGroup(t *testing.T) *groups.Host {
 		h.Create(t.Context(), "vg0", id(2), 2048, []string{disk}, func(*meta.Group) error { return nil }),
 		h.Edit(t.Context(), "vg0", groups.What{}, func(c *groups.Change) error {
 			g, one := c.Group.Group, meta.Request{Extents: 1}
-			return errors.Join(g.Create(&meta.LV{Name: "data", ID: id(3)}, one), g.Create(&meta.LV{Name: "other", ID: id(4)}, one))
+			return errors.Join(g.Create(&meta.LV{Name: "data", ID: id(3)}, one),
+				g.Create(&meta.LV{Name: "other", ID: id(4)}, one))
 		}))
 	if err != nil {
 		t.Fatal(err)

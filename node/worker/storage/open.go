@@ -28,7 +28,8 @@ const retryStore = time.Second
 func remote(v *fsmstorage.Volume) bool {
 	u, err := storeurl.Parse(v.Store)
 	// The search for a volume group scans every disk, including disks that this worker serves.
-	return v.Store != "" && err == nil && slices.Contains([]storeurl.Scheme{storeurl.NBD, storeurl.NBDUnix, storeurl.LVM}, u.Base().Scheme)
+	return v.Store != "" && err == nil &&
+		slices.Contains([]storeurl.Scheme{storeurl.NBD, storeurl.NBDUnix, storeurl.LVM}, u.Base().Scheme)
 }
 
 // openReplica opens a volume's backing store and the local replica on it.

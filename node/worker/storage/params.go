@@ -19,8 +19,9 @@ func applyParams(t *target.Target, params map[string]string) error {
 	t.Redirect, t.RedirectForever = api.RedirectOf(params)
 	w := target.DefaultWant()
 	nums := map[string]*int{
-		"MaxRecvDataSegmentLength": &w.MaxRecv, "MaxOutstandingR2T": &w.MaxOutstandingR2T, "FirstBurstLength": &w.FirstBurstLength,
-		"MaxBurstLength": &w.MaxBurstLength, "DefaultTime2Wait": &w.DefaultTime2Wait, "MaxConnections": &w.MaxConnections,
+		"MaxRecvDataSegmentLength": &w.MaxRecv, "MaxOutstandingR2T": &w.MaxOutstandingR2T,
+		"FirstBurstLength": &w.FirstBurstLength, "MaxBurstLength": &w.MaxBurstLength,
+		"DefaultTime2Wait": &w.DefaultTime2Wait, "MaxConnections": &w.MaxConnections,
 		"ErrorRecoveryLevel": &w.ErrorRecoveryLevel, "MaxXmitDataSegmentLength": &t.MaxSend, "MaxQueueCmd": &t.QueueDepth,
 	}
 	var interval, count int // parsed, but otherwise unused

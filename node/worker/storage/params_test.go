@@ -17,14 +17,17 @@ func TestApplyParams(t *testing.T) {
 	if err := applyParams(&ct, nil); err != nil || ct.Want.MaxRecv != 0 {
 		t.Errorf("no parameter: %+v, %v", ct, err)
 	}
-	err := applyParams(&ct, map[string]string{"MaxBurstLength": "65536", "HeaderDigest": "CRC32C", "InitialR2T": "Yes", "MaxXmitDataSegmentLength": "4096",
-		"MaxQueueCmd": "16", "nop_interval": "5", "nop_count": "3", "ErrorRecoveryLevel": "2", "MaxRecvDataSegmentLength": "8192"})
+	err := applyParams(&ct, map[string]string{"MaxBurstLength": "65536", "HeaderDigest": "CRC32C", "InitialR2T": "Yes",
+		"MaxXmitDataSegmentLength": "4096", "MaxQueueCmd": "16", "nop_interval": "5", "nop_count": "3", "ErrorRecoveryLevel": "2",
+		"MaxRecvDataSegmentLength": "8192"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	w := ct.Want
-	if w.MaxBurstLength != 65536 || w.FirstBurstLength != 65536 || len(w.HeaderDigests) != 1 || !w.InitialR2T || w.MaxRecv != 8192 || ct.MaxSend != 4096 ||
-		ct.QueueDepth != 16 || ct.NopInterval != time.Second || ct.NopTimeout != time.Second || w.ErrorRecoveryLevel != target.MaxRecoveryLevel {
+	if w.MaxBurstLength != 65536 || w.FirstBurstLength != 65536 || len(w.HeaderDigests) != 1 || !w.InitialR2T ||
+		w.MaxRecv != 8192 || ct.MaxSend != 4096 ||
+		ct.QueueDepth != 16 || ct.NopInterval != time.Second || ct.NopTimeout != time.Second ||
+		w.ErrorRecoveryLevel != target.MaxRecoveryLevel {
 		t.Errorf("%+v", ct)
 	}
 	// No value lets a silent connection live longer than the safety rules allow.
@@ -34,7 +37,8 @@ func TestApplyParams(t *testing.T) {
 				continue
 			}
 			ct = target.Target{}
-			if err := applyParams(&ct, map[string]string{name: v}); err != nil || ct.NopInterval != time.Second || ct.NopTimeout != time.Second {
+			if err := applyParams(&ct, map[string]string{name: v}); err != nil || ct.NopInterval != time.Second ||
+				ct.NopTimeout != time.Second {
 				t.Errorf("%s=%s: pinged after %v, reset after %v more; %v", name, v, ct.NopInterval, ct.NopTimeout, err)
 			}
 			if note := api.TargetParamNote(name, v); (note == "") != (v == "1") {
@@ -43,7 +47,8 @@ func TestApplyParams(t *testing.T) {
 		}
 	}
 	for _, c := range []struct{ addr, port, reason, want string }{
-		{"192.0.2.1", "", "", "192.0.2.1:3260"}, {"2001:db8::1", "3261", "Permanent", "[2001:db8::1]:3261"}, {"san.example", "", "Temporary", "san.example:3260"}, {"", "3261", "Permanent", ""},
+		{"192.0.2.1", "", "", "192.0.2.1:3260"}, {"2001:db8::1", "3261", "Permanent", "[2001:db8::1]:3261"},
+		{"san.example", "", "Temporary", "san.example:3260"}, {"", "3261", "Permanent", ""},
 	} {
 		params := map[string]string{api.RedirectAddress: c.addr, api.RedirectPort: c.port, api.RedirectReason: c.reason}
 		for k, v := range params {
@@ -51,9 +56,11 @@ func TestApplyParams(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		conf := target.Config{Targets: []target.Target{{IQN: "iqn.2026-01.x:a", TPGT: 1, RelPort: 1, Portals: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}}}}
+		conf := target.Config{Targets: []target.Target{{IQN: "iqn.2026-01.x:a", TPGT: 1, RelPort: 1,
+			Portals: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}}}}
 		r := &conf.Targets[0]
-		if err := applyParams(r, params); err != nil || r.Redirect != c.want || r.RedirectForever != (c.want != "" && c.reason == "Permanent") {
+		if err := applyParams(r, params); err != nil || r.Redirect != c.want ||
+			r.RedirectForever != (c.want != "" && c.reason == "Permanent") {
 			t.Errorf("%+v: %q %v, %v", c, r.Redirect, r.RedirectForever, err)
 		}
 		if err := conf.Validate(); err != nil {

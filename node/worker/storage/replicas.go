@@ -91,8 +91,8 @@ func (w *worker) openMesh(ctx context.Context, want *desired) *replica.Mesh {
 	conf := peernet.NewTLS(filepath.Join(w.cfg.DataDir, "pki"), replicaALPN, w.clock.Wall, w.reps.members)
 	w.reps.cluster = want.cluster
 	w.reps.mesh = replica.NewMesh(replica.MeshOptions{Cluster: want.cluster, Node: want.node, Incarnation: w.link.Incarnation(),
-		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log), Server: conf.Server, Client: conf.Client, Peer: peernet.Name,
-		Addr: func(node string) (string, bool) {
+		Listen: peernet.Listen(ctx, w.cfg.ReplicaAddr(), "listen.replica", w.log), Server: conf.Server,
+		Client: conf.Client, Peer: peernet.Name, Addr: func(node string) (string, bool) {
 			w.reps.mu.Lock()
 			defer w.reps.mu.Unlock()
 			a, ok := w.reps.addrs[node]
@@ -239,7 +239,9 @@ func (s *replicas) handover(m *localReplica, node string, rec *fsmstorage.Volume
 		return false
 	}
 	st := m.rep.State()
-	return st.Role == core.Serving && slices.ContainsFunc(st.Peers, func(p replica.Peer) bool { return p.Node == to && p.InSync && p.Connected })
+	return st.Role == core.Serving && slices.ContainsFunc(st.Peers, func(p replica.Peer) bool {
+		return p.Node == to && p.InSync && p.Connected
+	})
 }
 
 // Handover timeouts. handDrain is how long running commands may take before the handover proceeds
@@ -300,7 +302,8 @@ func (w *worker) handOver(ctx context.Context, want *desired, v *volume, rec *fs
 
 // openOnStore opens the local replica of a volume on its backing store. The replica takes ownership of the
 // store and of the marker, which may be nil. Both are closed on failure.
-func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device, marker *file.SyncMarker) (*replica.Volume, error) {
+func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage.Volume, store block.Device,
+	marker *file.SyncMarker) (*replica.Volume, error) {
 	boot, err := env.BootID()
 	if err != nil {
 		return nil, errors.Join(err, store.Close(), marker.Close())
@@ -312,7 +315,9 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 	v, err := replica.Open(ctx, replica.Options{
 		Node: want.node, Incarnation: w.link.Incarnation(), Boot: boot, Config: rec.Config,
 		New: !rec.Made(want.node), Store: store, Path: w.files().replicaPath(id), Mesh: w.openMesh(ctx, want),
-		CAS: w.cas, Read: w.readRecord, OnState: func() { w.checkVolume(id) }, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
+		CAS: w.cas, Read: w.readRecord, OnState: func() {
+			w.checkVolume(id)
+		}, Clock: w.clock, Log: w.log.With(zap.String("name", rec.Name)),
 		ConfirmReads: !w.cfg.Fence.AssumeNoPause && env.Virtual(), Shown: rec.Reaches(),
 		Ages: func(a core.Ages) { w.generations.take(id, a) }, ClusterFormat: w.reps.format.Load, Marker: marker,
 	})
@@ -324,7 +329,8 @@ func (w *worker) openOnStore(ctx context.Context, want *desired, rec *fsmstorage
 
 // cas forwards a compare-and-set of a volume's record to the control process.
 func (w *worker) cas(ctx context.Context, c core.CAS) error {
-	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch, Request: c.Request, Config: &c.Config})
+	_, err := w.link.Request(ctx, ipc.VolumeCAS, ipc.VolumeRequest{UUID: c.Config.UUID, Epoch: c.Epoch,
+		Request: c.Request, Config: &c.Config})
 	var refused *ipc.RefusedError
 	if errors.As(err, &refused) && final(api.Code(refused.Code)) {
 		return fmt.Errorf("%w: %w", replica.ErrConflict, err)
@@ -408,9 +414,11 @@ func sameReplica(a, b *replica.State) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	return a.Role == b.Role && a.Epoch == b.Epoch && a.Incarnation == b.Incarnation && a.Why == b.Why && a.Verify.State == b.Verify.State && a.Verify.Began.Equal(b.Verify.Began) &&
+	return a.Role == b.Role && a.Epoch == b.Epoch && a.Incarnation == b.Incarnation && a.Why == b.Why &&
+		a.Verify.State == b.Verify.State && a.Verify.Began.Equal(b.Verify.Began) &&
 		slices.EqualFunc(a.Peers, b.Peers, func(x, y replica.Peer) bool {
-			return x.Node == y.Node && x.InSync == y.InSync && x.Connected == y.Connected && x.Syncing == y.Syncing && (x.Dirty == 0) == (y.Dirty == 0)
+			return x.Node == y.Node && x.InSync == y.InSync && x.Connected == y.Connected && x.Syncing == y.Syncing &&
+				(x.Dirty == 0) == (y.Dirty == 0)
 		})
 }
 

@@ -19,8 +19,8 @@ func TestOpenedReplicaGetsTheNewestState(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec := record(theID, fsmstorage.Ready, 1<<20)
-	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true,
-		Store: disk, Path: w.files().replicaPath(theID)})
+	rep, err := replica.Open(t.Context(), replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
+		New: true, Store: disk, Path: w.files().replicaPath(theID)})
 	if err != nil {
 		t.Fatal(err)
 	}

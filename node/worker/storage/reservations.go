@@ -128,7 +128,8 @@ func (r *reservations) enforce(ctx context.Context) {
 		if lost {
 			// It is no longer known which initiators to notify. An initiator that logs in again is
 			// notified that anything may have changed.
-			r.log.Warn("resetting sessions because this node missed more reservation changes than the cluster state keeps", zap.String("volume", r.volume))
+			r.log.Warn("resetting sessions because this node missed more reservation changes than the "+
+				"cluster state keeps", zap.String("volume", r.volume))
 			r.forget()
 		}
 		for {
@@ -233,7 +234,8 @@ func (r *reservations) change(ctx context.Context, kind string, body ipc.Reserve
 	case errors.As(err, &refused):
 		// The request was not decided. Either the volume's epoch or primary has changed, or this
 		// control process does not support the request.
-		r.log.Warn("the control process rejected a request", zap.String("request", kind), zap.String("volume", r.volume), zap.Error(err))
+		r.log.Warn("the control process rejected a request", zap.String("request", kind),
+			zap.String("volume", r.volume), zap.Error(err))
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
 	case errors.Is(err, ipc.ErrNotSent):
 		return pr.Result{}, fmt.Errorf("%w: %w", target.ErrNotReady, err)
@@ -264,7 +266,9 @@ func (r *reservations) change(ctx context.Context, kind string, body ipc.Reserve
 			}
 			return v.Last.Outcome.Result(), nil
 		case !decided && index >= reply.Index && r.cur.Load() == v:
-			return pr.Result{}, fmt.Errorf("volume %s: the cluster state at Raft index %d is missing reservation request %d, which was committed at index %d", r.volume, index, reply.Seq, reply.Index)
+			return pr.Result{},
+				fmt.Errorf("volume %s: the cluster state at Raft index %d is missing reservation request %d, which "+
+					"was committed at index %d", r.volume, index, reply.Seq, reply.Index)
 		}
 		select {
 		case <-next:
@@ -334,7 +338,8 @@ func (r *reservations) cleanUp(ctx context.Context, wg *sync.WaitGroup, alive fu
 		r.mu.settles = false
 		r.mu.Unlock()
 		if err != nil && ctx.Err() == nil {
-			r.log.Warn("cannot clean up stale reservations yet", zap.String("volume", r.volume), zap.String("request", kind), zap.Error(err))
+			r.log.Warn("cannot clean up stale reservations yet", zap.String("volume", r.volume),
+				zap.String("request", kind), zap.Error(err))
 		}
 	})
 	return again
@@ -372,7 +377,8 @@ func (w *worker) reservationsOf(id string, gate *VolumeGate) *reservations {
 	if r := w.res.list[id]; r != nil {
 		return r
 	}
-	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request, worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes}
+	r := &reservations{volume: id, gate: gate, clock: w.clock, log: w.log, act: w.srv.Enforce, ask: w.link.Request,
+		worker: w.link.Incarnation, over: w.stopping, modes: &w.res.modes}
 	r.forget = func() { w.resetVolume(id) }
 	r.primary = func(ctx context.Context, ask []byte) ([]byte, error) { return w.forwardToPrimary(ctx, id, ask) }
 	r.wake = func() {

@@ -63,7 +63,9 @@ func newCopy(t *testing.T) *copyOf {
 	vg := NewVolumeGate(c.gate)
 	vg.SetRole(Role{Access: Serving, Primary: true, Epoch: 1})
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &reservations{volume: "v1", gate: vg, clock: c.clock, log: zaptest.NewLogger(t), worker: func() string { return "w1" }, over: ctx.Done()}
+	r := &reservations{volume: "v1", gate: vg, clock: c.clock, log: zaptest.NewLogger(t), worker: func() string {
+		return "w1"
+	}, over: ctx.Done()}
 	c.reservations = r
 	r.ask = c.request
 	r.act = func(ctx context.Context, _ string, res pr.Result) error {
@@ -133,7 +135,8 @@ func (c *copyOf) decide(kind string, seq uint64, b ipc.ReserveRequest) (uint64, 
 	if kind == ipc.ReserveBarrier {
 		_, err = c.log.Apply(c.index, &fsmpr.Barrier{Node: "n1", Worker: "w1", Seq: seq, Volume: b.Volume, Epoch: b.Epoch})
 	} else {
-		_, err = c.log.Apply(c.index, &fsmpr.Change{Node: "n1", Worker: "w1", Seq: seq, Volume: b.Volume, Epoch: b.Epoch, Request: *b.Request, LegacySeq: b.LegacySeq})
+		_, err = c.log.Apply(c.index, &fsmpr.Change{Node: "n1", Worker: "w1", Seq: seq, Volume: b.Volume,
+			Epoch: b.Epoch, Request: *b.Request, LegacySeq: b.LegacySeq})
 	}
 	return c.index, err
 }
@@ -215,10 +218,12 @@ func TestAnsweredWhenThePrimaryAppliedIt(t *testing.T) {
 		}
 		c.late = false
 		// SCSI-level rejections take the same path.
-		if a := c.wait(c.start(outOf(2, scsi.SAReserve, scsi.PRWriteExclusive, 9, 0))); a.err != nil || a.res.Status != scsi.StatusReservationConflict {
+		if a := c.wait(c.start(outOf(2, scsi.SAReserve, scsi.PRWriteExclusive, 9, 0))); a.err != nil ||
+			a.res.Status != scsi.StatusReservationConflict {
 			t.Fatalf("%+v", a)
 		}
-		if a := c.wait(c.start(outOf(1, scsi.SAPreempt, scsi.PRWriteExclusive, 7, 0))); a.err != nil || a.res.Sense == nil || a.res.Sense.Code != scsi.ASCInvalidFieldParam {
+		if a := c.wait(c.start(outOf(1, scsi.SAPreempt, scsi.PRWriteExclusive, 7, 0))); a.err != nil ||
+			a.res.Sense == nil || a.res.Sense.Code != scsi.ASCInvalidFieldParam {
 			t.Fatalf("%+v", a)
 		}
 	})
@@ -331,8 +336,10 @@ func TestEnforcedFromTheState(t *testing.T) {
 	c.good(outOf(2, scsi.SAReserve, scsi.PRWriteExclusiveRegOnly, 2, 0))
 	c.acts = nil
 	// Three changes arrive in one state.
-	for i, q := range []pr.Request{outOf(2, scsi.SARelease, scsi.PRWriteExclusiveRegOnly, 2, 0), outOf(1, scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 1, 2), outOf(1, scsi.SAReserve, scsi.PRWriteExclusive, 1, 0)} {
-		if _, err := c.decide(ipc.ReserveChange, 100+uint64(i), ipc.ReserveRequest{Volume: "v1", Epoch: 1, Request: &q}); err != nil {
+	for i, q := range []pr.Request{outOf(2, scsi.SARelease, scsi.PRWriteExclusiveRegOnly, 2, 0),
+		outOf(1, scsi.SAPreemptAndAbort, scsi.PRWriteExclusive, 1, 2), outOf(1, scsi.SAReserve, scsi.PRWriteExclusive, 1, 0)} {
+		if _, err := c.decide(ipc.ReserveChange, 100+uint64(i),
+			ipc.ReserveRequest{Volume: "v1", Epoch: 1, Request: &q}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -343,7 +350,8 @@ func TestEnforcedFromTheState(t *testing.T) {
 	}
 	got := c.acts[0]
 	if len(got.Notify) != 2 || got.Notify[0].Nexus != nexusOf(1) || got.Notify[0].Code != scsi.ASCReservationsReleased ||
-		got.Notify[1].Nexus != nexusOf(2) || got.Notify[1].Code != scsi.ASCRegistrationsPreempted || len(got.Abort) != 1 || got.Abort[0].Nexus != nexusOf(2) {
+		got.Notify[1].Nexus != nexusOf(2) || got.Notify[1].Code != scsi.ASCRegistrationsPreempted ||
+		len(got.Abort) != 1 || got.Abort[0].Nexus != nexusOf(2) {
 		t.Fatalf("%+v", got)
 	}
 	c.push() // a repeated state has no effect

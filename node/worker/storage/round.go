@@ -116,7 +116,9 @@ func (v *volume) settled(want *desired, rec *fsmstorage.Volume, said *ipc.Volume
 		return false
 	}
 	if x := said.Replica; x != nil {
-		return x.Verify.State != "running" && !slices.ContainsFunc(x.Peers, func(p replica.Peer) bool { return !p.InSync || !p.Connected || p.Dirty != 0 })
+		return x.Verify.State != "running" && !slices.ContainsFunc(x.Peers, func(p replica.Peer) bool {
+			return !p.InSync || !p.Connected || p.Dirty != 0
+		})
 	}
 	return true
 }

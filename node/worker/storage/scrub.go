@@ -32,7 +32,9 @@ func (w *worker) runScrubs(asked []ipc.Scrub) {
 				log.Warn("a volume without checksums cannot be verified")
 				continue
 			}
-			start, stop = func(rate int64) error { return d.StartScrub(rate, func(integrity.Scrub) { w.checkAll() }) }, d.StopScrub
+			start, stop = func(rate int64) error {
+				return d.StartScrub(rate, func(integrity.Scrub) { w.checkAll() })
+			}, d.StopScrub
 		}
 		if s.Stop {
 			stop()

@@ -156,7 +156,9 @@ func (w *worker) arrange(want *desired, other map[string]*builtTarget) {
 		maps.DeleteFunc(now, func(iqn string, _ *builtTarget) bool { return want.storage.Targets[iqn] == nil })
 	}
 
-	w.built, w.order = now, slices.SortedFunc(maps.Values(now), func(a, b *builtTarget) int { return cmp.Compare(a.rec.TID, b.rec.TID) })
+	w.built, w.order = now, slices.SortedFunc(maps.Values(now), func(a, b *builtTarget) int {
+		return cmp.Compare(a.rec.TID, b.rec.TID)
+	})
 	w.targets = make([]target.Target, len(w.order))
 	for i, x := range w.order {
 		w.targets[i] = x.conf
@@ -180,7 +182,9 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 		return target.Identity{}, fmt.Errorf("identity of volume %s: %w", v.Name, err)
 	}
 	if naa := scsi.NAA6(id); v.Identity.NAA != hex.EncodeToString(naa[:]) {
-		return target.Identity{}, fmt.Errorf("SCSI identity of volume %s: the recorded NAA identifier is %s, but its UUID yields %x", v.Name, v.Identity.NAA, naa)
+		return target.Identity{},
+			fmt.Errorf("SCSI identity of volume %s: the recorded NAA identifier is %s, but its UUID yields %x", v.Name,
+				v.Identity.NAA, naa)
 	}
 	product := v.Identity.Product + v.Name
 	if len(product) > 16 {

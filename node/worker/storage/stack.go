@@ -87,7 +87,8 @@ func (s deviceStack) open(ctx context.Context, node string, v *fsmstorage.Volume
 	return a, nil
 }
 
-func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making bool, marker *file.SyncMarker) (block.Device, error) {
+func (s deviceStack) openManagedFile(node string, v *fsmstorage.Volume, making bool,
+	marker *file.SyncMarker) (block.Device, error) {
 	path, o := s.storePath(v.Config.UUID), s.fileOptions(v.Config.BlockSize)
 	if o.Marker = marker; making {
 		return s.createManagedFile(path, v.Config.Size, o)

@@ -65,7 +65,8 @@ func (s deviceStack) withChecksums(ctx context.Context, v *fsmstorage.Volume, d 
 		sums, err = integrity.Open(ctx, d, side, s.checksumOptions(v, id))
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("checksums %s: %w; to rebuild the checksums from the current data: touch %s%s", path, err, path, adoptMark), side.Close())
+		return nil, errors.Join(fmt.Errorf("checksums %s: %w; to rebuild the checksums from the current "+
+			"data: touch %s%s", path, err, path, adoptMark), side.Close())
 	}
 	return sums, nil
 }
@@ -101,6 +102,8 @@ func (s deviceStack) reuseChecksums(ctx context.Context, v *fsmstorage.Volume, d
 }
 
 func (s deviceStack) checksumOptions(v *fsmstorage.Volume, id uuid.UUID) integrity.Options {
-	return integrity.Options{UUID: id, Logger: s.log.With(zap.String("volume", v.Name)), OnBad: func(int64) { s.onBadBlock(v.Config.UUID) },
+	return integrity.Options{UUID: id, Logger: s.log.With(zap.String("volume", v.Name)), OnBad: func(int64) {
+		s.onBadBlock(v.Config.UUID)
+	},
 		Holds: v.Store != "", Elsewhere: func() bool { return s.hasOtherReplica(v) }}
 }

@@ -46,7 +46,8 @@ func (s deviceStack) withJournal(ctx context.Context, v *fsmstorage.Volume, d bl
 	case errors.Is(err, file.ErrInUse) || errors.Is(err, block.ErrUnreachable): // possibly transient
 		return nil, fmt.Errorf("journal %s: %w", path, err)
 	default:
-		return nil, fmt.Errorf("journal %s: %w; to serve the volume although it may contain a partial write: mv %s %s.old", path, err, path, path)
+		return nil, fmt.Errorf("journal %s: %w; to serve the volume although it may contain a partial "+
+			"write: mv %s %s.old", path, err, path, path)
 	}
 	if off, n := a.Undone(); n > 0 {
 		log.Warn("rolled back an interrupted atomic write", zap.Int64("offset", off), zap.Int64("bytes", n))

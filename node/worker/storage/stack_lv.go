@@ -37,7 +37,8 @@ func (s deviceStack) checkLVIdentity(v *fsmstorage.Volume, d block.Device) error
 		return fmt.Errorf("read the recorded UUID of logical volume %s: %w", v.Store, err)
 	case was != lv.ID():
 		return fmt.Errorf("logical volume %s has the UUID %s, but the one that was served before has %.38q; "+
-			"restore the old logical volume's name with lvm2's lvrename, or serve the new one instead: rm %s", v.Store, lv.ID(), was, path)
+			"restore the old logical volume's name with lvm2's lvrename, or serve the new one instead: rm %s", v.Store,
+			lv.ID(), was, path)
 	}
 	return nil
 }

@@ -57,9 +57,11 @@ func (s deviceStack) minimumSize(node string, v *fsmstorage.Volume) (int64, erro
 
 // truncatedError returns the error for a truncated backing store.
 func truncatedError(store string, got, want int64, v *fsmstorage.Volume) error {
-	err := fmt.Errorf("backing store %s is truncated to %d bytes and is not served, because the volume has %d bytes", store, got, want)
+	err := fmt.Errorf("backing store %s is truncated to %d bytes and is not served, because the volume has %d bytes",
+		store, got, want)
 	if len(v.Config.Members()) > 1 {
-		return fmt.Errorf("%w; restore the file, or rebuild the replica: clusteradm volume replica remove %s NODE, then clusteradm volume replica add %s NODE",
+		return fmt.Errorf("%w; restore the file, or rebuild the replica: clusteradm volume replica remove %s NODE, "+
+			"then clusteradm volume replica add %s NODE",
 			err, v.Name, v.Name)
 	}
 	return fmt.Errorf("%w; restore the file, or replace the lost data with zeros: truncate -s %d %s", err, want, store)

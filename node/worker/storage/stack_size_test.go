@@ -56,7 +56,8 @@ func TestReplicaThatMissedAResize(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := errors.Join(os.WriteFile(w.files().storePath(theID), nil, 0o600), os.Truncate(w.files().storePath(theID), c.has)); err != nil {
+			if err := errors.Join(os.WriteFile(w.files().storePath(theID), nil, 0o600),
+				os.Truncate(w.files().storePath(theID), c.has)); err != nil {
 				t.Fatal(err)
 			}
 
@@ -71,7 +72,8 @@ func TestReplicaThatMissedAResize(t *testing.T) {
 				if err := d.Close(); err != nil {
 					t.Error(err)
 				}
-			case err == nil || !strings.Contains(err.Error(), "is truncated") || !strings.Contains(err.Error(), "replica add "+theID):
+			case err == nil || !strings.Contains(err.Error(), "is truncated") ||
+				!strings.Contains(err.Error(), "replica add "+theID):
 				t.Errorf("a store without its end: %v", err)
 			}
 		})
@@ -84,7 +86,8 @@ func TestResumedReplicaCreation(t *testing.T) {
 	for _, c := range []struct{ has, want int64 }{{0, 2 << 20}, {1 << 20, 2 << 20}, {2 << 20, 2 << 20}, {4 << 20, 4 << 20}} {
 		w := testWorker(t)
 		data := []byte(strings.Repeat("x", int(min(c.has, 512))))
-		if err := errors.Join(os.WriteFile(w.files().storePath(theID), data, 0o600), os.Truncate(w.files().storePath(theID), c.has)); err != nil {
+		if err := errors.Join(os.WriteFile(w.files().storePath(theID), data, 0o600),
+			os.Truncate(w.files().storePath(theID), c.has)); err != nil {
 			t.Fatal(err)
 		}
 		d, err := openStore(t.Context(), w, record(theID, fsmstorage.Creating, 2<<20))
@@ -92,7 +95,8 @@ func TestResumedReplicaCreation(t *testing.T) {
 			t.Fatal(c, err)
 		}
 		got := make([]byte, 512)
-		if err := d.ReadAt(t.Context(), got, 0); err != nil || d.Info().Size != c.want || c.has > 0 && string(got) != string(data) {
+		if err := d.ReadAt(t.Context(), got, 0); err != nil || d.Info().Size != c.want ||
+			c.has > 0 && string(got) != string(data) {
 			t.Errorf("%+v: %d bytes, %v", c, d.Info().Size, err)
 		}
 		if err := d.Close(); err != nil {

@@ -59,7 +59,8 @@ func TestChecksumsOfAVolume(t *testing.T) {
 	if r := checksumStats(d); r == nil || r.BadUnits != 1 || r.Bad[0] != 4096 {
 		t.Errorf("%+v", r)
 	}
-	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config, New: true, Store: d, Path: w.files().replicaPath(rec.Config.UUID)})
+	rep, err := replica.Open(ctx, replica.Options{Node: "n1", Incarnation: "w1", Boot: "b1", Config: rec.Config,
+		New: true, Store: d, Path: w.files().replicaPath(rec.Config.UUID)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,7 +181,8 @@ func TestAtomicWritesOfAVolume(t *testing.T) {
 		if r := checksumStats(d); sums && (r == nil || r.BadUnits != 0) {
 			t.Errorf("%+v", r)
 		}
-		if err := errors.Join(d.(block.AtomicWriter).WriteAtomic(ctx, neu, 4096), d.ReadAt(ctx, got, 4096), d.Close()); err != nil || !bytes.Equal(got, neu) {
+		if err := errors.Join(d.(block.AtomicWriter).WriteAtomic(ctx, neu, 4096), d.ReadAt(ctx, got, 4096),
+			d.Close()); err != nil || !bytes.Equal(got, neu) {
 			t.Errorf("checksums %v: %v", sums, err)
 		}
 		d = open("file:" + img) // a completed write is not undone

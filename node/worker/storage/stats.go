@@ -38,9 +38,10 @@ func (w *worker) stats() api.NodeStats {
 		}
 	}
 	s, oldest := w.srv.Stats(), w.srv.Oldest()
-	out := api.NodeStats{Node: node, Time: w.clock.Wall(), Worker: w.incarnation, LUNs: []api.LUNStats{}, Sessions: []api.Session{},
-		Logins: s.Logins, Discoveries: s.Discoveries, Logouts: s.Logouts, Drops: s.Drops, Refused: s.Refused, AuthFailures: s.AuthFailures,
-		DigestErrors: s.DigestErrors, Retransmits: s.Retransmits, Rejects: s.Rejects, PendingBytes: s.PendingBytes}
+	out := api.NodeStats{Node: node, Time: w.clock.Wall(), Worker: w.incarnation, LUNs: []api.LUNStats{},
+		Sessions: []api.Session{}, Logins: s.Logins, Discoveries: s.Discoveries, Logouts: s.Logouts, Drops: s.Drops,
+		Refused: s.Refused, AuthFailures: s.AuthFailures, DigestErrors: s.DigestErrors, Retransmits: s.Retransmits,
+		Rejects: s.Rejects, PendingBytes: s.PendingBytes}
 	for i := range s.LUNs {
 		l := &s.LUNs[i]
 		name := names[l.Volume]
@@ -55,7 +56,8 @@ func (w *worker) stats() api.NodeStats {
 		a := sessionOf(node, *x)
 		io := ioOf(&x.IOStats)
 		a.IO = &io
-		a.Local, a.Alias, a.User, a.Discovery, a.Connections = x.Local.String(), x.InitiatorAlias, x.User, x.Discovery, x.Connections
+		a.Local, a.Alias, a.User, a.Discovery, a.Connections = x.Local.String(), x.InitiatorAlias, x.User, x.Discovery,
+			x.Connections
 		a.DigestErrors, a.Retransmits, a.Rejects = x.DigestErrors, x.Retransmits, x.Rejects
 		a.Params = paramsOf(x)
 		out.Sessions = append(out.Sessions, a)
@@ -104,7 +106,8 @@ func paramsOf(s *target.SessionInfo) map[string]string {
 	}
 	m["MaxConnections"], m["ErrorRecoveryLevel"] = strconv.Itoa(p.MaxConnections), strconv.Itoa(p.ErrorRecoveryLevel)
 	m["InitialR2T"], m["ImmediateData"] = yes(p.InitialR2T), yes(p.ImmediateData)
-	m["MaxBurstLength"], m["FirstBurstLength"], m["MaxOutstandingR2T"] = strconv.Itoa(p.MaxBurstLength), strconv.Itoa(p.FirstBurstLength), strconv.Itoa(p.MaxOutstandingR2T)
+	m["MaxBurstLength"], m["FirstBurstLength"], m["MaxOutstandingR2T"] = strconv.Itoa(p.MaxBurstLength),
+		strconv.Itoa(p.FirstBurstLength), strconv.Itoa(p.MaxOutstandingR2T)
 	m["DataPDUInOrder"], m["DataSequenceInOrder"] = yes(p.DataPDUInOrder), yes(p.DataSequenceInOrder)
 	m["DefaultTime2Wait"], m["DefaultTime2Retain"] = strconv.Itoa(p.DefaultTime2Wait), strconv.Itoa(p.DefaultTime2Retain)
 	return m

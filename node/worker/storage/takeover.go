@@ -285,7 +285,8 @@ func (w *portalFeature) floats(want *desired, ports []netip.AddrPort) (out []net
 	for _, r := range want.members.Members {
 		for text, mode := range r.Takeover {
 			a, err := netip.ParseAddr(text)
-			if p := netip.AddrPortFrom(a, ports[0].Port()); err == nil && mode == members.TakeoverServe && !(addedPortal{p}).covered(ports) {
+			if p := netip.AddrPortFrom(a, ports[0].Port()); err == nil && mode == members.TakeoverServe &&
+				!(addedPortal{p}).covered(ports) {
 				out = append(out, p)
 			}
 		}

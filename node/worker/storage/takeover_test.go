@@ -16,7 +16,8 @@ func TestWhoTakesAnAddress(t *testing.T) {
 	want := &desired{}
 	want.members.Members = map[string]*members.Record{}
 	for i, n := range []string{"n1", "n2", "n3", "w"} {
-		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member, Roles: members.Roles{Storage: n != "w"}}
+		want.members.Members[n] = &members.Record{Name: n, Index: i + 1, Status: members.Member,
+			Roles: members.Roles{Storage: n != "w"}}
 	}
 	vol := func(id, primary string) {
 		want.storage.Volumes[id] = &fsmstorage.Volume{State: fsmstorage.Ready, Config: replica.Config{UUID: id, Primary: primary}}

@@ -79,9 +79,10 @@ func (w *worker) buildTarget(want *desired, t *fsmstorage.Target, gate string, o
 		if err != nil {
 			return nil, err
 		}
-		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation, Device: v.dev(),
-			Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec), Reservations: w.reservationsOf(l.Volume, v.gate),
-			Identity: id, Limits: target.Limits(rec.Limits), ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
+		x.conf.LUNs = append(x.conf.LUNs, target.LUN{Number: scsi.LUN(n), Volume: l.Volume, Generation: l.Generation,
+			Device: v.dev(), Gate: v.gate, Groups: groupsOf(want, rec), Serving: v.servingNotice(rec),
+			Reservations: w.reservationsOf(l.Volume, v.gate), Identity: id, Limits: target.Limits(rec.Limits),
+			ReadOnly: l.ReadOnly, Removable: l.Removable, NoCache: l.NoCache || rec.WriteThrough || w.syncsWrites(want, rec)})
 		x.sizes = append(x.sizes, v.dev().Info().Size)
 	}
 

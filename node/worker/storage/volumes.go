@@ -208,7 +208,8 @@ func (w *worker) request(ctx context.Context, v *volume, kind string, body ipc.V
 	v.asking = key
 	w.wg.Go(func() {
 		if _, err := w.link.Request(ctx, kind, body); err != nil && ctx.Err() == nil {
-			w.log.Warn("the control process rejected a request", zap.String("request", kind), zap.String("volume", v.uuid), zap.Error(err))
+			w.log.Warn("the control process rejected a request", zap.String("request", kind),
+				zap.String("volume", v.uuid), zap.Error(err))
 			w.mu.Lock()
 			w.mu.again = append(w.mu.again, v.uuid)
 			w.mu.Unlock()

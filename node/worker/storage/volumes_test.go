@@ -24,14 +24,16 @@ func testWorker(t *testing.T) *worker {
 	if err := os.MkdirAll(cfg.VolumeDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return &worker{cfg: cfg, log: zaptest.NewLogger(t), clock: env.NewManual(0), vols: map[string]*volume{}, erased: map[string]bool{}}
+	return &worker{cfg: cfg, log: zaptest.NewLogger(t), clock: env.NewManual(0), vols: map[string]*volume{},
+		erased: map[string]bool{}}
 }
 
 // theID is the volume UUID in single-volume tests.
 const theID = "5f0c2f0a-6c3e-4b5e-9f55-0a4f5f5c2b11"
 
 func record(id string, st fsmstorage.VolumeState, size int64) *fsmstorage.Volume {
-	return &fsmstorage.Volume{Name: id, State: st, Config: replica.Config{UUID: id, Size: size, BlockSize: 512, Epoch: 1, Primary: "n1", ISR: []string{"n1"}}}
+	return &fsmstorage.Volume{Name: id, State: st, Config: replica.Config{UUID: id, Size: size, BlockSize: 512,
+		Epoch: 1, Primary: "n1", ISR: []string{"n1"}}}
 }
 
 func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Device, error) {
@@ -44,7 +46,8 @@ func openStore(ctx context.Context, w *worker, v *fsmstorage.Volume) (block.Devi
 
 func TestMissingStoreIsNeverRecreated(t *testing.T) {
 	w := testWorker(t)
-	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil || !strings.Contains(err.Error(), "missing") {
+	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil ||
+		!strings.Contains(err.Error(), "missing") {
 		t.Fatalf("opened a store that is not there: %v", err)
 	}
 	if _, err := os.Stat(w.files().storePath(theID)); !os.IsNotExist(err) {
@@ -57,7 +60,8 @@ func TestUnfinishedStoreIsRecreatedOnlyWhileCreating(t *testing.T) {
 	if err := os.WriteFile(w.files().storePath(theID), []byte(strings.Repeat("x", 512)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil || !strings.Contains(err.Error(), "512 bytes") {
+	if _, err := openStore(t.Context(), w, record(theID, fsmstorage.Ready, 1<<20)); err == nil ||
+		!strings.Contains(err.Error(), "512 bytes") {
 		t.Fatalf("opened a store of another size: %v", err)
 	}
 	f, err := openStore(t.Context(), w, record(theID, fsmstorage.Creating, 1<<20))

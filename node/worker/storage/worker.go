@@ -51,7 +51,8 @@ func Run(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 	TuneRuntime()
 	clock := env.Real{}
 	w := &worker{cfg: cfg, log: log.Named("storage"), clock: clock, stop: cancel, gate: NewNodeGate(clock, cfg.Times().TOrphan),
-		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1), incarnation: uuid.NewString(), fences: map[string]*fenceProgress{}}
+		vols: map[string]*volume{}, erased: map[string]bool{}, kick: make(chan struct{}, 1),
+		incarnation: uuid.NewString(), fences: map[string]*fenceProgress{}}
 	w.stopping, w.res.kick, w.reps.reading = ctx.Done(), make(chan struct{}, 1), make(chan struct{}, 1)
 	w.generations.news, w.generations.kick = map[string]fsmstorage.CopiesAges{}, make(chan struct{}, 1)
 	w.features = []feature{&portalFeature{worker: w}}
@@ -277,8 +278,9 @@ func decode(s *ipc.State, prev *desired) (*desired, error) {
 	if prev == nil {
 		prev = &desired{}
 	}
-	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format, key: s.SealingKey, features: s.Nouns,
-		rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes, rawTargets: s.Targets}
+	d := &desired{stamp: s.Stamp, node: s.Node, index: s.Index, inc: s.Incarnation, cluster: s.UUID, format: s.Format,
+		key: s.SealingKey, features: s.Nouns, rawMembers: s.Members, rawStorage: s.Storage, rawVolumes: s.Volumes,
+		rawTargets: s.Targets}
 	var e1, e2, e3, e4 error
 	if d.members = prev.members; !bytes.Equal(prev.rawMembers, s.Members) || prev.rawMembers == nil {
 		d.members = members.State{}

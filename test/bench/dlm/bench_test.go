@@ -76,15 +76,19 @@ const guarantees = `
 func markdown(rows []row, perLock float64) string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
-	fmt.Fprintf(&b, "Locks taken and given back, three members each on loopback, medians of %d alternating runs; load of the machine at the end: %s\n",
-		*reps, strings.TrimSpace(string(load)))
+	fmt.Fprintf(&b,
+		"Locks taken and given back, three members each on loopback, medians of %d alternating runs; load of the "+
+			"machine at the end: %s\n", *reps, strings.TrimSpace(string(load)))
 	b.WriteString("\n| what | etcd, a second | ours, a second | ratio | goal | etcd, median µs | ours |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range rows {
 		x, y := median(r.Etcd, rounds.Result.Rate), median(r.Ours, rounds.Result.Rate)
-		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %.1f | ≥ %.0f | %.0f | %.0f |\n", r.What, x, y, y/x, r.Goal, median(r.Etcd, p50), median(r.Ours, p50))
+		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %.1f | ≥ %.0f | %.0f | %.0f |\n", r.What, x, y, y/x, r.Goal,
+			median(r.Etcd, p50), median(r.Ours, p50))
 	}
 	if perLock > 0 {
-		fmt.Fprintf(&b, "\n%d locks, each on a resource of its own with a name of 24 bytes: %.0f bytes a lock (goal: ≤ 256).\n", *locks, perLock)
+		fmt.Fprintf(&b,
+			"\n%d locks, each on a resource of its own with a name of 24 bytes: %.0f bytes a lock (goal: ≤ 256).\n",
+			*locks, perLock)
 	}
 	return b.String() + guarantees
 }

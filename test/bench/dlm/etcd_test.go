@@ -40,10 +40,10 @@ func newEtcd(t *testing.T) func(run) rounds.Result {
 	}
 	for i := range 3 {
 		testproc.Start(t, testproc.Spec{Name: fmt.Sprintf("etcd%d", i+1), Args: []string{
-			bin, "member", "--name", fmt.Sprintf("e%d", i+1), "--data-dir", filepath.Join(dir, fmt.Sprint(i+1)), "--log-level", "error",
-			"--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls", "http://" + peers[i],
-			"--listen-client-urls", "http://" + clients[i], "--advertise-client-urls", "http://" + clients[i],
-			"--initial-cluster", strings.Join(all, ","), "--initial-cluster-state", "new",
+			bin, "member", "--name", fmt.Sprintf("e%d", i+1), "--data-dir", filepath.Join(dir, fmt.Sprint(i+1)),
+			"--log-level", "error", "--listen-peer-urls", "http://" + peers[i], "--initial-advertise-peer-urls",
+			"http://" + peers[i], "--listen-client-urls", "http://" + clients[i], "--advertise-client-urls",
+			"http://" + clients[i], "--initial-cluster", strings.Join(all, ","), "--initial-cluster-state", "new",
 		}})
 	}
 	for _, c := range clients {

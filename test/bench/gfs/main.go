@@ -137,7 +137,8 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 	if err != nil {
 		commit = []byte("unknown")
 	}
-	b.rep = &Report{Commit: strings.TrimSpace(string(commit)), Date: time.Now().UTC().Truncate(time.Second), CPUs: runtime.NumCPU(), LoadBefore: load(), Files: b.files}
+	b.rep = &Report{Commit: strings.TrimSpace(string(commit)), Date: time.Now().UTC().Truncate(time.Second),
+		CPUs: runtime.NumCPU(), LoadBefore: load(), Files: b.files}
 	for _, r := range []struct {
 		name string
 		do   func(*Row) error
@@ -147,7 +148,9 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 		{"fsck -n, 10 TiB, empty", b.fsckEmpty},
 		{fmt.Sprintf("fsck -n, 10 TiB, %d files", b.files), func(r *Row) error { return b.fsckFull(r, big) }},
 		// 32 KiB per file exceeds the mean file size of populate.
-		{fmt.Sprintf("fsck -n, %d GiB, %d files", small(b.files)>>30, b.files), func(r *Row) error { return b.fsckFull(r, small(b.files)) }},
+		{fmt.Sprintf("fsck -n, %d GiB, %d files", small(b.files)>>30, b.files), func(r *Row) error {
+			return b.fsckFull(r, small(b.files))
+		}},
 		{"jadd, 8 journals of 32 MB, in a guest", b.jadd},
 	} {
 		if !match.MatchString(r.name) {
@@ -237,7 +240,8 @@ func (b *bench) mkfs(prog, img string, size int64, opts ...string) (Sample, erro
 	if err := sparse(img, size); err != nil {
 		return Sample{}, err
 	}
-	return b.exec(prog, append(append([]string{"-K", "-O", "-q", "-p", "lock_dlm", "-t", "gfscluster:gfslv", "-j", "5"}, opts...), img)...)
+	return b.exec(prog, append(append([]string{"-K", "-O", "-q", "-p", "lock_dlm", "-t", "gfscluster:gfslv", "-j", "5"},
+		opts...), img)...)
 }
 
 func (b *bench) ours() string { return filepath.Join(b.bin, "mkfs-gfs") }
@@ -416,7 +420,8 @@ func (r *Row) line() string {
 
 func (r *Report) markdown() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Commit %s, %s, %d CPUs; load average %s before and %s after. Medians.\n\n", r.Commit, r.Date.Format(time.RFC3339), r.CPUs, r.LoadBefore, r.LoadAfter)
+	fmt.Fprintf(&b, "Commit %s, %s, %d CPUs; load average %s before and %s after. Medians.\n\n", r.Commit,
+		r.Date.Format(time.RFC3339), r.CPUs, r.LoadBefore, r.LoadAfter)
 	b.WriteString("| work | by | time s | CPU s | memory MiB | write calls |\n|---|---|---|---|---|---|\n")
 	for _, row := range r.Rows {
 		b.WriteString(row.line())
@@ -454,7 +459,8 @@ func splice(path, text string) error {
 	head, rest, ok := strings.Cut(string(page), markBegin)
 	_, tail, ok2 := strings.Cut(rest, markEnd)
 	if !ok || !ok2 {
-		return fmt.Errorf("write %s: it lacks the lines %q and %q", path, strings.TrimSpace(markBegin), strings.TrimSpace(markEnd))
+		return fmt.Errorf("write %s: it lacks the lines %q and %q", path, strings.TrimSpace(markBegin),
+			strings.TrimSpace(markEnd))
 	}
 	return os.WriteFile(path, []byte(head+markBegin+text+markEnd+tail), 0o644)
 }

@@ -78,8 +78,9 @@ func Open(ctx context.Context, t Target) (_ *Client, err error) {
 		w.HeaderDigests, w.DataDigests = []string{"None"}, []string{"None"}
 	}
 	for i := range t.Sessions {
-		s, err := initiator.Login(ctx, t.Portal, t.IQN, initiator.Config{InitiatorName: "iqn.2026-01.org.blockhouse:bench", Path: t.Path + uint16(i),
-			Want: &w, NopInterval: 30 * time.Second, NopTimeout: 30 * time.Second})
+		s, err := initiator.Login(ctx, t.Portal, t.IQN,
+			initiator.Config{InitiatorName: "iqn.2026-01.org.blockhouse:bench", Path: t.Path + uint16(i),
+				Want: &w, NopInterval: 30 * time.Second, NopTimeout: 30 * time.Second})
 		if err != nil {
 			return nil, fmt.Errorf("session %d: %w", i, err)
 		}
@@ -93,7 +94,8 @@ func Open(ctx context.Context, t Target) (_ *Client, err error) {
 			return nil, err
 		}
 		if i := d.Info(); i.Size < t.Size || i.BlockSize != block {
-			return nil, fmt.Errorf("%s lun %d: %d bytes in blocks of %d, want %d in blocks of %d", t.IQN, t.LUN, i.Size, i.BlockSize, t.Size, block)
+			return nil, fmt.Errorf("%s lun %d: %d bytes in blocks of %d, want %d in blocks of %d", t.IQN, t.LUN, i.Size,
+				i.BlockSize, t.Size, block)
 		}
 		if err := d.Close(); err != nil {
 			return nil, err
@@ -138,7 +140,8 @@ func (c *Client) Fill(ctx context.Context) error {
 // measures until one does, for at most another minute.
 func (c *Client) Run(ctx context.Context, p Pattern, warm, measure time.Duration, begin, end func()) (Result, error) {
 	if p.Size <= 0 || p.Size%block != 0 || int64(p.Size) > c.t.Size || p.Depth < 1 {
-		return Result{}, fmt.Errorf("pattern %+v on %d bytes: size and depth must be positive, the size a multiple of %d", p, c.t.Size, block)
+		return Result{},
+			fmt.Errorf("pattern %+v on %d bytes: size and depth must be positive, the size a multiple of %d", p, c.t.Size, block)
 	}
 	const idle, on, stop = 0, 1, 2
 	var phase atomic.Int32

@@ -109,8 +109,11 @@ func (w *row) cells() []string {
 func (r *report) markdown() string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
-	fmt.Fprintf(&b, "Writes of 4 KiB at random places, medians of %d alternating runs; load of the machine at the end: %s\n", r.reps, strings.TrimSpace(string(load)))
-	b.WriteString("| what | depth | µs, one copy | µs, two | ratio | IOPS, one copy | IOPS, two | ratio |\n|---|---|---|---|---|---|---|---|\n")
+	fmt.Fprintf(&b,
+		"Writes of 4 KiB at random places, medians of %d alternating runs; load of the machine at the end: %s\n",
+		r.reps, strings.TrimSpace(string(load)))
+	b.WriteString("| what | depth | µs, one copy | µs, two | ratio | IOPS, one copy | IOPS, two | ratio " +
+		"|\n|---|---|---|---|---|---|---|---|\n")
 	for i := range r.Rows {
 		b.WriteString("| " + strings.Join(r.Rows[i].cells(), " | ") + " |\n")
 	}

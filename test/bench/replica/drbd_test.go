@@ -50,13 +50,15 @@ grep -q 'ds:UpToDate/UpToDate' /proc/drbd`)
 
 // guestFio writes 4 KiB at random for two seconds.
 func guestFio(t *testing.T, g *lab.Guest, dev string, depth int) figure {
-	out := g.MustRun("fio --output-format=json --name=x --filename=" + dev + " " + fioLoad(depth) + " --ioengine=libaio --direct=1")
+	out := g.MustRun("fio --output-format=json --name=x --filename=" + dev + " " + fioLoad(depth) +
+		" --ioengine=libaio --direct=1")
 	return parseFio(t, out)
 }
 
 // fioLoad returns the fio options for the load that every system gets.
 func fioLoad(depth int) string {
-	return fmt.Sprintf("--rw=randwrite --bs=4k --size=48m --iodepth=%d --time_based --runtime=2 --ramp_time=0.3 --randseed=7 --lat_percentiles=1 --clat_percentiles=0", depth)
+	return fmt.Sprintf("--rw=randwrite --bs=4k --size=48m --iodepth=%d --time_based --runtime=2 --ramp_time=0.3 "+
+		"--randseed=7 --lat_percentiles=1 --clat_percentiles=0", depth)
 }
 
 func parseFio(t *testing.T, out string) figure {

@@ -50,7 +50,8 @@ func post[T any](t *testing.T, a *api.Client, path string, body any) T {
 // lun creates a volume with its primary on n1 and waits until its replicas are in sync.
 func (g *rig) lun(name string, lun, copies int, size int64) {
 	g.t.Helper()
-	post[api.LUN](g.t, g.Leader().API(), api.PathLUNs, api.LUNCreate{Target: g.iqn, Volume: name, Size: size, Replicas: copies, LUN: lun, Node: "n1"})
+	post[api.LUN](g.t, g.Leader().API(), api.PathLUNs, api.LUNCreate{Target: g.iqn, Volume: name, Size: size,
+		Replicas: copies, LUN: lun, Node: "n1"})
 	g.synced(name, copies, 120*time.Second)
 }
 
@@ -86,7 +87,8 @@ func (g *rig) client(lun int, size int64) *load.Client {
 	var c *load.Client
 	g.Wait("a login", 30*time.Second, func() (bool, string) {
 		var err error
-		c, err = load.Open(g.t.Context(), load.Target{Portal: g.Node("n1").IP + ":3260", IQN: g.iqn, LUN: scsi.LUN(lun), Size: size, Sessions: 1, Path: uint16(lun)})
+		c, err = load.Open(g.t.Context(), load.Target{Portal: g.Node("n1").IP + ":3260", IQN: g.iqn, LUN: scsi.LUN(lun),
+			Size: size, Sessions: 1, Path: uint16(lun)})
 		return err == nil, fmt.Sprint(err)
 	})
 	g.t.Cleanup(func() { _ = c.Close() })
@@ -95,7 +97,8 @@ func (g *rig) client(lun int, size int64) *load.Client {
 
 func (g *rig) write(c *load.Client, depth int, d time.Duration) figure {
 	g.t.Helper()
-	res, err := c.Run(g.t.Context(), load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: depth}, 300*time.Millisecond, d, func() {}, func() {})
+	res, err := c.Run(g.t.Context(), load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: depth},
+		300*time.Millisecond, d, func() {}, func() {})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -118,9 +121,11 @@ func ours(t *testing.T, r *report) {
 		r.add("ours, iSCSI, "+r.medium, depth, a, b)
 		switch {
 		case depth == 1 && r.medium == disk:
-			r.Lines = append(r.Lines, line{"two copies / one, 4k qd1 latency, " + r.medium, median(b, latency) / median(a, latency), "≤ 2.0", ""})
+			r.Lines = append(r.Lines, line{"two copies / one, 4k qd1 latency, " + r.medium,
+				median(b, latency) / median(a, latency), "≤ 2.0", ""})
 		case depth == 16 && r.medium == memory:
-			r.Lines = append(r.Lines, line{"two copies / one, 4k qd16 IOPS, " + r.medium, median(b, iops) / median(a, iops), "≥ 0.55", ""})
+			r.Lines = append(r.Lines, line{"two copies / one, 4k qd16 IOPS, " + r.medium,
+				median(b, iops) / median(a, iops), "≥ 0.55", ""})
 		}
 	}
 }
@@ -144,7 +149,8 @@ func resync(t *testing.T, r *report) {
 	}
 	away.Kill()
 	g.synced("data", 2, 60*time.Second)
-	res, err := c.Run(t.Context(), load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 16}, 0, 4*time.Second, func() {}, func() {})
+	res, err := c.Run(t.Context(), load.Pattern{Write: true, Random: true, Size: 4 << 10, Depth: 16}, 0, 4*time.Second,
+		func() {}, func() {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,9 +186,11 @@ func resync(t *testing.T, r *report) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	r.Lines = append(r.Lines, line{"resync: bytes sent / changed", float64(sent) / changed, "≤ 1.2", fmt.Sprintf("%.0f MiB changed", changed/(1<<20))})
+	r.Lines = append(r.Lines, line{"resync: bytes sent / changed", float64(sent) / changed, "≤ 1.2",
+		fmt.Sprintf("%.0f MiB changed", changed/(1<<20))})
 	if len(during) > 0 {
-		r.Lines = append(r.Lines, line{"foreground IOPS during a resync / before", median(during, iops) / before.IOPS, "≥ 0.7", fmt.Sprintf("%d runs", len(during))})
+		r.Lines = append(r.Lines, line{"foreground IOPS during a resync / before", median(during, iops) / before.IOPS,
+			"≥ 0.7", fmt.Sprintf("%d runs", len(during))})
 	}
 }
 
@@ -193,7 +201,8 @@ func many(t *testing.T, r *report) {
 	gaps := func(n int) (worker, node time.Duration) {
 		g := newRig(t, r)
 		for i := range n {
-			post[api.LUN](t, g.Leader().API(), api.PathLUNs, api.LUNCreate{Target: g.iqn, Volume: fmt.Sprintf("v%d", i), Size: 1 << 20, BlockSize: 4096, Replicas: 2, LUN: i, Node: "n1"})
+			post[api.LUN](t, g.Leader().API(), api.PathLUNs, api.LUNCreate{Target: g.iqn, Volume: fmt.Sprintf("v%d", i),
+				Size: 1 << 20, BlockSize: 4096, Replicas: 2, LUN: i, Node: "n1"})
 		}
 		var all []time.Duration
 		for range r.reps {
@@ -239,7 +248,8 @@ func (g *rig) lose(n int, away func()) time.Duration {
 		}
 	}
 	login := func(node string) (*initiator.Session, error) {
-		return initiator.Login(g.t.Context(), g.Node(node).IP+":3260", g.iqn, initiator.Config{InitiatorName: "iqn.2026-01.org.blockhouse:bench"})
+		return initiator.Login(g.t.Context(), g.Node(node).IP+":3260", g.iqn,
+			initiator.Config{InitiatorName: "iqn.2026-01.org.blockhouse:bench"})
 	}
 	paths := map[string]*initiator.Session{}
 	for _, node := range []string{"n2", "n3"} {

@@ -26,7 +26,8 @@ func quorum(t *testing.T, r *report) {
 		if err := os.WriteFile(img, make([]byte, 64<<20), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		serve(t, sock, "--blockdev", "driver=file,node-name=x,cache.direct=on,filename="+img, "--export", "type=nbd,id=e,node-name=x,name=x,writable=on")
+		serve(t, sock, "--blockdev", "driver=file,node-name=x,cache.direct=on,filename="+img, "--export",
+			"type=nbd,id=e,node-name=x,name=x,writable=on")
 		return sock
 	}
 	plain, a, b := child("plain"), child("a"), child("b")
@@ -47,7 +48,8 @@ func quorum(t *testing.T, r *report) {
 
 func serve(t *testing.T, sock string, args ...string) {
 	t.Helper()
-	testproc.Start(t, testproc.Spec{Name: filepath.Base(sock), Args: append([]string{"qemu-storage-daemon", "--nbd-server", "addr.type=unix,addr.path=" + sock}, args...)})
+	testproc.Start(t, testproc.Spec{Name: filepath.Base(sock),
+		Args: append([]string{"qemu-storage-daemon", "--nbd-server", "addr.type=unix,addr.path=" + sock}, args...)})
 	for range 200 {
 		if _, err := os.Stat(sock); err == nil {
 			return
@@ -59,7 +61,8 @@ func serve(t *testing.T, sock string, args ...string) {
 
 func nbdFio(t *testing.T, sock string, depth int) figure {
 	t.Helper()
-	cmd := exec.Command("fio", append([]string{"--output-format=json", "--name=x", "--ioengine=nbd", "--uri=nbd+unix:///x?socket=" + sock}, strings.Fields(fioLoad(depth))...)...)
+	cmd := exec.Command("fio", append([]string{"--output-format=json", "--name=x", "--ioengine=nbd",
+		"--uri=nbd+unix:///x?socket=" + sock}, strings.Fields(fioLoad(depth))...)...)
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("fio depth %s: %v\n%s", strconv.Itoa(depth), err, out)

@@ -73,7 +73,8 @@ CREATE USER IF NOT EXISTS app@'%' IDENTIFIED BY 'secret';
 GRANT ALL ON b.* TO app@'%';
 `)
 	if out, err := exec.Command("sh", "-ec", "chmod 755 $0; cd $0; mkdir ours theirs; "+
-		"mariadb-install-db --user=mysql --datadir=$0/ours/mysql --skip-test-db --innodb-log-file-size=16M --debug-no-sync; cp -a ours/mysql theirs", dir).CombinedOutput(); err != nil {
+		"mariadb-install-db --user=mysql --datadir=$0/ours/mysql --skip-test-db --innodb-log-file-size=16M "+
+		"--debug-no-sync; cp -a ours/mysql theirs", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return l
@@ -117,7 +118,8 @@ func killAll(nd *testnet.Node) {
 		all, _ := filepath.Glob("/proc/[0-9]*")
 		for _, p := range all {
 			pid := filepath.Base(p)
-			if n, err := strconv.Atoi(pid); err == nil && pid != keeper && of(pid) == own && own != "" && syscall.Kill(n, syscall.SIGKILL) == nil {
+			if n, err := strconv.Atoi(pid); err == nil && pid != keeper && of(pid) == own && own != "" &&
+				syscall.Kill(n, syscall.SIGKILL) == nil {
 				again = true
 			}
 		}
@@ -170,7 +172,8 @@ func (w *watch) after(gone time.Time) (time.Time, bool) {
 func (l *lab) commit(ctx context.Context, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	args := l.net.Hub().Command("mariadb", "--no-defaults", "--connect-timeout=2", "-h", address, "-u", "app", "-psecret", "-e", "INSERT INTO b.t VALUES ()")
+	args := l.net.Hub().Command("mariadb", "--no-defaults", "--connect-timeout=2", "-h", address, "-u", "app",
+		"-psecret", "-e", "INSERT INTO b.t VALUES ()")
 	return exec.CommandContext(ctx, args[0], args[1:]...).Run() == nil
 }
 
@@ -233,11 +236,13 @@ func (b *table) line(what string, ours time.Duration, beside string, theirs time
 	if b.Len() == 0 {
 		b.WriteString("| from the loss of a machine until | ours | beside it | ratio | goal |\n|---|---|---|---|---|\n")
 	}
-	fmt.Fprintf(b, "| %s | %.1f s | %s %.1f s | %.2f | ≤ %.2f |\n", what, ours.Seconds(), beside, theirs.Seconds(), ours.Seconds()/theirs.Seconds(), goal)
+	fmt.Fprintf(b, "| %s | %.1f s | %s %.1f s | %.2f | ≤ %.2f |\n", what, ours.Seconds(), beside, theirs.Seconds(),
+		ours.Seconds()/theirs.Seconds(), goal)
 }
 
 func (b *table) print(t *testing.T) {
-	fmt.Fprintf(b, "\nMedians of %d runs, clusters of three machines, defaults of both, a fence device that needs no time.\n", *reps)
+	fmt.Fprintf(b,
+		"\nMedians of %d runs, clusters of three machines, defaults of both, a fence device that needs no time.\n", *reps)
 	fmt.Print("\n" + b.String())
 	if *outFile == "" {
 		return
@@ -262,7 +267,8 @@ func TestBenchPacemaker(t *testing.T) {
 		for k, s := range []stack{ours, theirs} {
 			a := l.lose(s, i+1 < *reps)
 			addr[k], rows[k] = append(addr[k], a.address), append(rows[k], a.commit)
-			t.Logf("run %d, %s: the address answers after %.1f s, a row is written after %.1f s", i+1, []string{"ours", "Pacemaker"}[k], a.address.Seconds(), a.commit.Seconds())
+			t.Logf("run %d, %s: the address answers after %.1f s, a row is written after %.1f s", i+1,
+				[]string{"ours", "Pacemaker"}[k], a.address.Seconds(), a.commit.Seconds())
 		}
 	}
 	b := &table{}

@@ -36,7 +36,8 @@ exec `+cluster.Bin(l.t)+`/clusterd "$@"' sh "$@"
 	}
 	o.c.Up()
 	for _, n := range o.c.Nodes {
-		o.adm("clusteradm fence device add off-" + n.Name + " fence_dummy --set status_file=" + filepath.Join(l.dir, n.Name+".power"))
+		o.adm("clusteradm fence device add off-" + n.Name + " fence_dummy --set status_file=" + filepath.Join(l.dir,
+			n.Name+".power"))
 		o.adm("clusteradm fence method set " + n.Name + " power=off-" + n.Name)
 	}
 	o.add(api.ServiceAdd{Name: "db", Resources: []api.ServiceResource{
@@ -83,7 +84,8 @@ func (o *ours) cut(i int) {
 
 func (o *ours) back(i int) {
 	p := o.ports[i]
-	_, _ = p.Node().Run("sh", "-c", "ip -o -4 addr | awk '$4 ~ /\\/32/ { print $4, $2 }' | while read a d; do ip addr del $a dev $d; done")
+	_, _ = p.Node().Run("sh", "-c",
+		"ip -o -4 addr | awk '$4 ~ /\\/32/ { print $4, $2 }' | while read a d; do ip addr del $a dev $d; done")
 	p.Up()
 	o.c.Nodes[i].Start()
 	o.until("our cluster is whole", func() bool {
@@ -140,7 +142,8 @@ func (o *ours) remove(n int) {
 	defer cancel()
 	c, yes := o.c.Leader().API(), true
 	for i := range n {
-		if _, err := api.Post[api.Service](ctx, c, fmt.Sprintf("%s/s%d", api.PathServices, i), api.ServiceChange{Disabled: &yes}); err != nil {
+		if _, err := api.Post[api.Service](ctx, c, fmt.Sprintf("%s/s%d", api.PathServices, i),
+			api.ServiceChange{Disabled: &yes}); err != nil {
 			o.t.Fatal(err)
 		}
 	}

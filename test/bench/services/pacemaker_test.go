@@ -77,8 +77,9 @@ func newPacemaker(l *lab) *pacemaker {
 
 func (p *pacemaker) start(i int) {
 	name := fmt.Sprintf("p%d", i+1)
-	p.procs[i] = p.ports[i].Node().Start(testproc.Spec{Name: name, Grace: time.Millisecond, Args: []string{"unshare", "-mup", "--fork", "--kill-child", "--mount-proc",
-		"sh", "-c", strings.NewReplacer("NAME", name, "DIR", p.dir).Replace(node)}})
+	p.procs[i] = p.ports[i].Node().Start(testproc.Spec{Name: name, Grace: time.Millisecond,
+		Args: []string{"unshare", "-mup", "--fork", "--kill-child", "--mount-proc",
+			"sh", "-c", strings.NewReplacer("NAME", name, "DIR", p.dir).Replace(node)}})
 }
 
 // whole waits until a running machine sees all three machines and the resources.
@@ -90,7 +91,8 @@ func (p *pacemaker) whole() {
 		if f := strings.Fields(string(pid)); err == nil && len(f) > 0 {
 			out, _ = exec.Command("nsenter", "-t", f[0], "-m", "-u", "-p", "-n", "crm_mon", "-1").CombinedOutput()
 		}
-		if text := string(out); strings.Contains(text, "Online: [ p1 p2 p3 ]") && strings.Contains(text, "(ocf:heartbeat:mysql):\t Started") {
+		if text := string(out); strings.Contains(text, "Online: [ p1 p2 p3 ]") &&
+			strings.Contains(text, "(ocf:heartbeat:mysql):\t Started") {
 			return
 		}
 		if time.Now().After(end) {
@@ -117,7 +119,8 @@ func (p *pacemaker) cut(i int) {
 }
 
 func (p *pacemaker) back(i int) {
-	_, _ = p.ports[i].Node().Run("sh", "-c", "ip -o -4 addr show to "+p.address()+" | while read n d f a x; do ip addr del $a dev $d; done")
+	_, _ = p.ports[i].Node().Run("sh", "-c", "ip -o -4 addr show to "+p.address()+
+		" | while read n d f a x; do ip addr del $a dev $d; done")
 	p.ports[i].Up()
 	p.start(i)
 	p.whole()

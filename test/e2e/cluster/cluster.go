@@ -294,7 +294,8 @@ func (n *Node) launch() {
 	if bin == "" {
 		bin = binaries(n.c.t)
 	}
-	n.proc = n.c.start(n.Index-1, testproc.Spec{Name: "clusterd-" + n.Name, LogDir: n.Dir, Env: append(slices.Clone(n.Env), "BLOCKHOUSE_BOOT_ID="+n.boot), Grace: time.Millisecond,
+	n.proc = n.c.start(n.Index-1, testproc.Spec{Name: "clusterd-" + n.Name, LogDir: n.Dir,
+		Env: append(slices.Clone(n.Env), "BLOCKHOUSE_BOOT_ID="+n.boot), Grace: time.Millisecond,
 		Args: []string{filepath.Join(bin, "clusterd"), "--config", n.ConfigPath}})
 	n.client.Store(api.Dial(filepath.Join(n.Run, "clusterd.sock")))
 }
@@ -404,7 +405,8 @@ func (n *Node) join(via *Node) error {
 	if err != nil {
 		return fmt.Errorf("token from %s: %w", via.Name, err)
 	}
-	if _, err := api.Post[api.Done](ctx, n.API(), api.PathJoin, api.Join{Token: tok.Secret, Address: via.IP + ":7420"}); err != nil {
+	if _, err := api.Post[api.Done](ctx, n.API(), api.PathJoin,
+		api.Join{Token: tok.Secret, Address: via.IP + ":7420"}); err != nil {
 		return fmt.Errorf("join of %s: %w", n.Name, err)
 	}
 	return nil

@@ -274,7 +274,8 @@ func TestDemo(t *testing.T) {
 		Writes, Checked, Lost uint64
 		Pause                 time.Duration `json:"longest_pause_ns"`
 	}
-	if err := json.Unmarshal([]byte(r.out), &w); err != nil || r.code != 0 || w.Lost != 0 || w.Checked == 0 || w.Checked > w.Writes {
+	if err := json.Unmarshal([]byte(r.out), &w); err != nil || r.code != 0 || w.Lost != 0 || w.Checked == 0 ||
+		w.Checked > w.Writes {
 		t.Errorf("%s was killed: %+v, %v", victim, w, err)
 	}
 	if w.Pause < 500*time.Millisecond || !strings.Contains(r.err, "it stood still for") {
@@ -397,7 +398,8 @@ func TestTwoDemos(t *testing.T) {
 	if err := os.WriteFile(has+".sh", []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if r := a.run("clusteradm", "--socket", filepath.Join(a.dir, "n1/run/clusterd.sock"), "service", "add", "own", "--script", has+".sh"); r.code != 0 {
+	if r := a.run("clusteradm", "--socket", filepath.Join(a.dir, "n1/run/clusterd.sock"), "service", "add", "own",
+		"--script", has+".sh"); r.code != 0 {
 		t.Error("no service was added")
 	}
 	a.down()

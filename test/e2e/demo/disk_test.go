@@ -50,10 +50,12 @@ func TestServedDisk(t *testing.T) {
 		t.Helper()
 		return d.run("clusteradm", append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock"}, args...)...)
 	}
-	if r := on("n1", "disk", "serve", "disk1", "--nbd", sock); r.code != 9 || !strings.Contains(r.err, "where others may use it") {
+	if r := on("n1", "disk", "serve", "disk1", "--nbd", sock); r.code != 9 ||
+		!strings.Contains(r.err, "where others may use it") {
 		t.Error("a volume that others may write is served as if it were not")
 	}
-	for _, args := range [][]string{{"volume", "create", "mine", "--size", "256M", "--replicas", "3"}, {"volume", "handover", "mine", "--to", "n3", "--stay"}} {
+	for _, args := range [][]string{{"volume", "create", "mine", "--size", "256M", "--replicas", "3"},
+		{"volume", "handover", "mine", "--to", "n3", "--stay"}} {
 		if r := on("n1", args...); r.code != 0 && !strings.Contains(r.err, "already") {
 			t.Fatalf("%v failed", args)
 		}
@@ -87,8 +89,9 @@ func TestServedDisk(t *testing.T) {
 	wrote := make(chan struct{})
 	go func() {
 		defer close(wrote)
-		tool("fio", "--name=file", "--filename="+file, "--offset=64M", "--size=16M", "--rw=randwrite", "--bs=4k", "--direct=1", "--ioengine=libaio",
-			"--iodepth=8", "--rate_iops=400", "--runtime=8", "--time_based", "--verify=crc32c", "--verify_fatal=1", "--verify_state_save=0")
+		tool("fio", "--name=file", "--filename="+file, "--offset=64M", "--size=16M", "--rw=randwrite", "--bs=4k",
+			"--direct=1", "--ioengine=libaio", "--iodepth=8", "--rate_iops=400", "--runtime=8", "--time_based",
+			"--verify=crc32c", "--verify_fatal=1", "--verify_state_save=0")
 	}()
 	time.Sleep(2 * time.Second)
 	d.must("kill", "n3")
@@ -130,8 +133,9 @@ type served struct {
 func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 	t := d.t
 	t.Helper()
-	c := d.as(filepath.Join(d.bin, "clusteradm"), append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock", "disk", "serve", volume, "-o", "json"},
-		args...)...)
+	c := d.as(filepath.Join(d.bin, "clusteradm"),
+		append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock", "disk", "serve", volume, "-o", "json"},
+			args...)...)
 	said, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,8 @@ import (
 func TestLostNodeComesBack(t *testing.T) {
 	d := newDemo(t)
 	d.must("up")
-	lun := d.run("clusteradm", "--socket", d.dir+"/n1/run/clusterd.sock", "lun", "create", "alone", "--target", "iqn.2026-11.io.blockhouse:demo.disks", "--size", "8M", "--node", "n3")
+	lun := d.run("clusteradm", "--socket", d.dir+"/n1/run/clusterd.sock", "lun", "create", "alone", "--target",
+		"iqn.2026-11.io.blockhouse:demo.disks", "--size", "8M", "--node", "n3")
 	if lun.code != 0 {
 		t.Fatal("no LUN with one copy")
 	}

@@ -70,7 +70,8 @@ func TestEditedFile(t *testing.T) {
 
 	// Changes that an administrator makes outside the file are preserved.
 	s.expect(t, "tgtadm --op update --mode target --tid 1 -n FirstBurstLength -v 2048", "")
-	write("backing-store $DEV/sda5", "backing-store $DEV/sda6", "incominguser joe second-secret", "initiator-address 127.0.0.0/8", "initiator-address 192.0.2.1")
+	write("backing-store $DEV/sda5", "backing-store $DEV/sda6", "incominguser joe second-secret",
+		"initiator-address 127.0.0.0/8", "initiator-address 192.0.2.1")
 	s.expect(t, again, "")
 	shown("sda6", "initiator-address 192.0.2.1", "not MaxBurstLength", "FirstBurstLength 2048")
 	if s.logsIn(t, iqn, "joe", "first-secret-1") || !s.logsIn(t, iqn, "joe", "second-secret") {
@@ -82,7 +83,8 @@ func TestEditedFile(t *testing.T) {
 	s.expect(t, again, "# LUN 2 of "+iqn+" stays as it is: hosts are logged in. Take their sessions away, or add --force")
 	shown("sda6", "not 192.0.2.1")
 	s.logout(t)
-	write("<backing-store $DEV/sda5>", "readonly 1", "write-cache off", "</backing-store>", "incominguser joe second-secret", "initiator-address 127.0.0.0/8")
+	write("<backing-store $DEV/sda5>", "readonly 1", "write-cache off", "</backing-store>",
+		"incominguser joe second-secret", "initiator-address 127.0.0.0/8")
 	s.expect(t, again, "")
 	shown("not sda6", "readonly 1", "write-cache off")
 
@@ -98,7 +100,8 @@ func TestEditedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("backing-store $DEV/sda5", "incominguser joe fourth-secret", "MaxBurstLength 8192")
-	s.expect(t, again, "# Target "+iqn+" is not as "+file+" says it: MaxBurstLength, the secret of joe. tgt-admin --update "+iqn+" -c "+file+" makes it so")
+	s.expect(t, again, "# Target "+iqn+" is not as "+file+
+		" says it: MaxBurstLength, the secret of joe. tgt-admin --update "+iqn+" -c "+file+" makes it so")
 	if !s.logsIn(t, iqn, "joe", "third-secret-3") {
 		t.Error("the secret was changed")
 	}
@@ -112,14 +115,16 @@ func TestEditedFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "no volume is called none") || !strings.Contains(got, other+" is taken back") {
+	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "no volume is called none") ||
+		!strings.Contains(got, other+" is taken back") {
 		t.Errorf("%s", got)
 	}
 	text = "<target " + other + ">\nbacking-store " + s.dev + "/sda7\nincominguser joe another-secret\n</target>\n"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "account joe has another secret, with which hosts log in to "+iqn) {
+	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got,
+		"account joe has another secret, with which hosts log in to "+iqn) {
 		t.Errorf("%s", got)
 	}
 	st, err := c.Nodes[0].Status()

@@ -21,7 +21,8 @@ func TestIetadm(t *testing.T) {
 		t.Fatalf("%+v, %v", st.Targets, err)
 	}
 	x := st.Targets[0]
-	if len(x.LUNs) != 1 || x.LUNs[0].LUN != 0 || !x.LUNs[0].ReadOnly || x.Params["MaxBurstLength"] != "524288" || x.Params["MaxQueueCmd"] != "64" {
+	if len(x.LUNs) != 1 || x.LUNs[0].LUN != 0 || !x.LUNs[0].ReadOnly || x.Params["MaxBurstLength"] != "524288" ||
+		x.Params["MaxQueueCmd"] != "64" {
 		t.Errorf("%+v", x)
 	}
 	show := strings.Join(s.run(t, "ietadm --op show"), "\n")
@@ -34,7 +35,9 @@ func TestIetadm(t *testing.T) {
 	s.expect(t, "ietadm --op delete --tid=1", "")
 
 	file := filepath.Join(t.TempDir(), "ietd.conf")
-	if err := os.WriteFile(file, []byte("Target iqn.2001-04.com.example:disk3\n\tIncomingUser joe a-secret-of-16-b\n\tLun 0 Path="+s.dev+"/sda6,Type=fileio\n\tMaxConnections 1\n"), 0o600); err != nil {
+	if err := os.WriteFile(file,
+		[]byte("Target iqn.2001-04.com.example:disk3\n\tIncomingUser joe a-secret-of-16-b\n\tLun 0 Path="+s.dev+
+			"/sda6,Type=fileio\n\tMaxConnections 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	plan := strings.Join(s.run(t, "ietadm --import "+file+" --pretend"), "\n")
@@ -44,7 +47,8 @@ func TestIetadm(t *testing.T) {
 	if out := s.run(t, "ietadm --import "+file); out[len(out)-1] != "exit 0" {
 		t.Errorf("%s", strings.Join(out, "\n"))
 	}
-	if st, err = c.Nodes[0].Status(); err != nil || len(st.Targets) != 1 || len(st.Targets[0].LUNs) != 1 || len(st.Targets[0].Incoming) != 1 {
+	if st, err = c.Nodes[0].Status(); err != nil || len(st.Targets) != 1 || len(st.Targets[0].LUNs) != 1 ||
+		len(st.Targets[0].Incoming) != 1 {
 		t.Errorf("%+v, %v", st.Targets, err)
 	}
 }

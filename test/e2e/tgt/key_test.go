@@ -31,11 +31,13 @@ func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 	}
 
 	img := filepath.Join(stores(t), "sda5")
-	v, err := api.Post[api.Volume](ctx, old.API(), api.PathVolumes, api.VolumeCreate{Name: "given", Store: "file:" + img, BlockSize: 512, Replicas: 1})
+	v, err := api.Post[api.Volume](ctx, old.API(), api.PathVolumes,
+		api.VolumeCreate{Name: "given", Store: "file:" + img, BlockSize: 512, Replicas: 1})
 	if err != nil || v.Primary != old.Name || v.Size != 64<<20 || v.Store != "file:"+img {
 		t.Fatalf("%+v, %v", v, err)
 	}
-	if _, err := api.Post[api.Volume](ctx, old.API(), api.PathVolumes, api.VolumeCreate{Name: "again", Store: "file:" + img, BlockSize: 512, Replicas: 1}); api.AsError(err).Code != api.CodeConflict {
+	if _, err := api.Post[api.Volume](ctx, old.API(), api.PathVolumes, api.VolumeCreate{Name: "again",
+		Store: "file:" + img, BlockSize: 512, Replicas: 1}); api.AsError(err).Code != api.CodeConflict {
 		t.Errorf("one file twice: %v", err)
 	}
 
@@ -65,7 +67,8 @@ func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 	if err != nil || a.Warning != "" {
 		t.Fatalf("%+v, %v", a, err)
 	}
-	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathBindings, api.AccountBind{Account: "u", Target: iqn}); err != nil {
+	if _, err := api.Post[api.Account](ctx, lead.API(), api.PathBindings,
+		api.AccountBind{Account: "u", Target: iqn}); err != nil {
 		t.Fatal(err)
 	}
 	old.Start()
@@ -88,7 +91,8 @@ func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 	})
 	// Only nodes may fetch the key.
 	var rep map[string]any
-	if err := lead.API().Do(ctx, "POST", "/v1/cluster/sealing-key", map[string]string{"id": "x"}, &rep); api.AsError(err).Code != api.CodeDenied {
+	if err := lead.API().Do(ctx, "POST", "/v1/cluster/sealing-key", map[string]string{"id": "x"},
+		&rep); api.AsError(err).Code != api.CodeDenied {
 		t.Errorf("the key over the local socket: %v, %v", rep, err)
 	}
 }

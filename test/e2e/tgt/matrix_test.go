@@ -16,9 +16,10 @@ import (
 )
 
 // matrixOptions lists the options of tgtadm, each with a value that the client accepts.
-var matrixOptions = []string{"", "--tid 1", "--sid 1", "--cid 0", "--lun 1", "--name a", "--value b", "--backing-store /x", "--bstype rdwr", "--bsopts x", "--bsoflags sync",
-	"--blocksize 512", "--targetname iqn.2001-01.a:b", "--initiator-address ALL", "--initiator-name iqn.2001-01.c:d", "--user u", "--password p", "--host 1", "--force", "--outgoing",
-	"--params portal=1", "--bus 1", "--device-type disk"}
+var matrixOptions = []string{"", "--tid 1", "--sid 1", "--cid 0", "--lun 1", "--name a", "--value b",
+	"--backing-store /x", "--bstype rdwr", "--bsopts x", "--bsoflags sync", "--blocksize 512",
+	"--targetname iqn.2001-01.a:b", "--initiator-address ALL", "--initiator-name iqn.2001-01.c:d", "--user u",
+	"--password p", "--host 1", "--force", "--outgoing", "--params portal=1", "--bus 1", "--device-type disk"}
 
 // TestEveryModeOperationAndOption compares the client-side validation of our tgtadm with the real
 // one. It tries every mode with every operation and option, and pairs of options, without a daemon
@@ -33,7 +34,8 @@ func TestEveryModeOperationAndOption(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	env := append(os.Environ(), "TGT_IPC_SOCKET="+none)
 	lines := 0
-	for _, mode := range []string{"sys", "system", "target", "tgt", "logicalunit", "lu", "portal", "pt", "session", "sess", "connection", "conn", "account", "lld"} {
+	for _, mode := range []string{"sys", "system", "target", "tgt", "logicalunit", "lu", "portal", "pt", "session",
+		"sess", "connection", "conn", "account", "lld"} {
 		for _, op := range []string{"new", "delete", "bind", "unbind", "show", "update", "stat", "start", "stop"} {
 			for _, o := range matrixOptions {
 				for i, with := range []string{"", "--tid 1 --lun 1", "--tid 1", "--user u"} {
@@ -41,7 +43,8 @@ func TestEveryModeOperationAndOption(t *testing.T) {
 						continue
 					}
 					alias := len(mode) < 5 && mode != "lld"
-					if alias && (with != "" || o != "" && o != "--tid 1") || with != "" && strings.Contains(o, "--tid") || strings.Contains(with, "--lun") && strings.Contains(o, "--lun") {
+					if alias && (with != "" || o != "" && o != "--tid 1") || with != "" &&
+						strings.Contains(o, "--tid") || strings.Contains(with, "--lun") && strings.Contains(o, "--lun") {
 						continue // do not repeat an option
 					}
 					if mode == "account" && op == "delete" && o != "--user u" && with != "--user u" {

@@ -146,7 +146,8 @@ func readRules(t *testing.T) []*rule {
 		if len(p) != 4 || len(p[0]) != 1 || !strings.Contains("=-+~", p[0]) || strings.TrimSpace(p[3]) == "" {
 			t.Fatalf("testdata/differences:%d: KIND, real, ours and reason, with tabs between, are needed: %q", n+1, l)
 		}
-		out = append(out, &rule{kind: p[0][0], real: regexp.MustCompile("^(?:" + p[1] + ")$"), ours: regexp.MustCompile("^(?:" + p[2] + ")$"), text: l})
+		out = append(out, &rule{kind: p[0][0], real: regexp.MustCompile("^(?:" + p[1] + ")$"),
+			ours: regexp.MustCompile("^(?:" + p[2] + ")$"), text: l})
 	}
 	return out
 }
@@ -207,10 +208,12 @@ func ours(t *testing.T) (*side, *cluster.Cluster) {
 	t.Helper()
 	c := cluster.New(t, 1).Up()
 	dir := t.TempDir()
-	if out, err := exec.Command(filepath.Join(cluster.Bin(t), "clusteradm"), "compat", "install", dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command(filepath.Join(cluster.Bin(t), "clusteradm"), "compat", "install",
+		dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	return &side{dir: dir, dev: stores(t), portal: c.Nodes[0].IP + ":3260", second: c.Nodes[0].IP + ":3261", env: []string{"BLOCKHOUSE_SOCKET=" + filepath.Join(c.Nodes[0].Run, "clusterd.sock")}}, c
+	return &side{dir: dir, dev: stores(t), portal: c.Nodes[0].IP + ":3260", second: c.Nodes[0].IP + ":3261",
+		env: []string{"BLOCKHOUSE_SOCKET=" + filepath.Join(c.Nodes[0].Run, "clusterd.sock")}}, c
 }
 
 // theirs starts a tgtd with its own control socket and portal.
@@ -222,7 +225,8 @@ func theirs(t *testing.T) *side {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	s := &side{dir: filepath.Dir(prog), dev: stores(t), env: []string{"TGT_IPC_SOCKET=" + filepath.Join(dir, "s"), "PATH=" + filepath.Dir(prog) + ":" + os.Getenv("PATH")}, args: []string{"-C", "7799"}}
+	s := &side{dir: filepath.Dir(prog), dev: stores(t), env: []string{"TGT_IPC_SOCKET=" + filepath.Join(dir, "s"),
+		"PATH=" + filepath.Dir(prog) + ":" + os.Getenv("PATH")}, args: []string{"-C", "7799"}}
 	port := testproc.FreePort(t)
 	s.portal = fmt.Sprintf("127.0.0.1:%d", port)
 	s.second = fmt.Sprintf("127.0.0.1:%d", testproc.FreePort(t))
@@ -278,7 +282,8 @@ func TestBesideTheRealTool(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := os.WriteFile(filepath.Join(s.dev, "conf", filepath.Base(f)), bytes.ReplaceAll(b, []byte("$DEV"), []byte(s.dev)), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(s.dev, "conf", filepath.Base(f)),
+				bytes.ReplaceAll(b, []byte("$DEV"), []byte(s.dev)), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -329,7 +334,8 @@ func apart(t *testing.T, rules []*rule, line string, real, ours []string) bool {
 func TestCompare(t *testing.T) {
 	t.Parallel()
 	re := regexp.MustCompile
-	rules := []*rule{{kind: '=', real: re("^A.*$"), ours: re("^B.*$")}, {kind: '+', real: re("^$"), ours: re("^why.*$")}, {kind: '-', real: re("^gone$"), ours: re("^$")}}
+	rules := []*rule{{kind: '=', real: re("^A.*$"), ours: re("^B.*$")},
+		{kind: '+', real: re("^$"), ours: re("^why.*$")}, {kind: '-', real: re("^gone$"), ours: re("^$")}}
 	if err := compare(rules, []string{"x", "A1", "gone", "y"}, []string{"x", "B2", "y", "why"}); err != nil {
 		t.Error(err)
 	}

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-const page = "text\n```console\n$ a --b c\n$ A=1 cat <<E\n> one\n>\n> E\nout …\n…\n(exit status 3)\n```\n```toml\n$ not a command\n```\n````console lab\n$ x\n```\n````\n"
+const page = "text\n```console\n$ a --b c\n$ A=1 cat <<E\n> one\n>\n> E\nout …\n…\n(exit status 3)\n```\n```toml\n$ " +
+	"not a command\n```\n````console lab\n$ x\n```\n````\n"
 
 func TestParse(t *testing.T) {
 	t.Parallel()
@@ -15,7 +16,8 @@ func TestParse(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []Block{
-		{Line: 2, Commands: []Command{{Line: 3, Text: "a --b c"}, {Line: 4, Text: "A=1 cat <<E\none\n\nE", Want: []string{"out …", "…"}, Exit: 3}}},
+		{Line: 2, Commands: []Command{{Line: 3, Text: "a --b c"},
+			{Line: 4, Text: "A=1 cat <<E\none\n\nE", Want: []string{"out …", "…"}, Exit: 3}}},
 		{Line: 15, Kind: Lab, Commands: []Command{{Line: 16, Text: "x", Want: []string{"```"}}}},
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -49,8 +51,9 @@ func TestCheck(t *testing.T) {
 		ok        bool
 	}{
 		{"", "", true}, {"a", "a\n", true}, {"a", "", false}, {"", "a\n", false}, {"a\nb", "a\n", false}, {"a", "a\nb\n", false},
-		{"a … c", "a b c\n", true}, {"a…", "a\n", true}, {"a … c", "a b d\n", false}, {"a…b", "xab\n", false}, {"a.b", "axb\n", false}, {"a.…", "axb\n", false},
-		{"…", "", true}, {"…", "a\nb\n", true}, {"a\n…\nd", "a\nb\nc\nd\n", true}, {"a\n…\nd", "a\nd\n", true}, {"a\n…\nd", "a\nd\ne\n", false},
+		{"a … c", "a b c\n", true}, {"a…", "a\n", true}, {"a … c", "a b d\n", false}, {"a…b", "xab\n", false},
+		{"a.b", "axb\n", false}, {"a.…", "axb\n", false}, {"…", "", true}, {"…", "a\nb\n", true},
+		{"a\n…\nd", "a\nb\nc\nd\n", true}, {"a\n…\nd", "a\nd\n", true}, {"a\n…\nd", "a\nd\ne\n", false},
 		{"…\nb\n…\nb", "a\nb\nb\n", true}, {"a\n\nb", "a\n\nb\n", true}, {"a\n\nb", "a\nb\n", false},
 	} {
 		var want []string
@@ -61,7 +64,8 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%q with %q: %v", c.want, c.got, err)
 		}
 	}
-	if err := (Command{Text: "x", Line: 7, Exit: 22}).Check("", 1); err == nil || !strings.Contains(err.Error(), "line 7: $ x\nexit status 1, the page says 22") {
+	if err := (Command{Text: "x", Line: 7, Exit: 22}).Check("", 1); err == nil ||
+		!strings.Contains(err.Error(), "line 7: $ x\nexit status 1, the page says 22") {
 		t.Errorf("%v", err)
 	}
 	if err := (Command{Exit: 22}).Check("", 22); err != nil {

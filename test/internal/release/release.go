@@ -182,7 +182,8 @@ func (r Release) unpack(root, dir string) error {
 		} else if _, err := os.Stat(gitDir); err == nil {
 			next = "git fetch --unshallow"
 		}
-		return fmt.Errorf("read release %s (commit %.8s) from the git history: %w\n%snext: %s", r.Version, r.Commit, err, out, next)
+		return fmt.Errorf("read release %s (commit %.8s) from the git history: %w\n%snext: %s", r.Version, r.Commit,
+			err, out, next)
 	}
 	if out, err := exec.Command("tar", "-x", "--no-same-owner", "-f", archive, "-C", dir).CombinedOutput(); err != nil {
 		return fmt.Errorf("unpack release %s: %w\n%s", r.Version, err, out)

@@ -15,7 +15,8 @@ type Node struct{ Name, IP string }
 func Config(cluster string, nodes []Node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "totem {\n version: 2\n cluster_name: %s\n transport: knet\n crypto_cipher: none\n crypto_hash: none\n}\n"+
-		"logging {\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}\nquorum {\n provider: corosync_votequorum\n}\nnodelist {\n", cluster)
+		"logging {\n to_stderr: yes\n to_syslog: no\n to_logfile: no\n}\nquorum {\n provider: "+
+		"corosync_votequorum\n}\nnodelist {\n", cluster)
 	for i, n := range nodes {
 		fmt.Fprintf(&b, " node {\n  ring0_addr: %s\n  nodeid: %d\n  name: %s\n }\n", n.IP, i+1, n.Name)
 	}

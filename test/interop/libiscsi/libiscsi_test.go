@@ -151,7 +151,8 @@ var variants = []variant{
 	{name: "two portals", unit: unit{paths: 2}, families: []string{"MultipathIO"}},
 	{name: "encrypted", unit: unit{size: 16 << 20, encrypted: true}, families: []string{"Sanitize", "WriteAtomic16"},
 		not: []string{"SCSI.Sanitize.Reset"}}, // TestSanitizeReset
-	{name: "4096-byte blocks", unit: unit{blockSize: 4096}, families: []string{"GetLBAStatus", "Read16", "Write16", "Unmap", "WriteSame16"}},
+	{name: "4096-byte blocks", unit: unit{blockSize: 4096}, families: []string{"GetLBAStatus", "Read16", "Write16",
+		"Unmap", "WriteSame16"}},
 	{name: "header digest", unit: unit{options: "?header_digest=crc32c", target: func(t *target.Target) {
 		t.Want = target.DefaultWant()
 		t.Want.HeaderDigests = []string{"CRC32C"} // logins without a digest fail
@@ -159,7 +160,8 @@ var variants = []variant{
 		only: []string{"SCSI.Read10.Simple", "SCSI.Write10.Simple"}},
 	{name: "CHAP", unit: unit{login: "ed%sixteenlettersXY@", target: func(t *target.Target) {
 		t.Auth.Accounts = []target.Account{{Name: "ed", Secret: []byte("sixteenlettersXY")}}
-	}}, families: []string{"Mandatory", "TestUnitReady"}, only: []string{"SCSI.Read10.Simple", "SCSI.Write10.Simple", "SCSI.Reserve6.2Initiators"}},
+	}}, families: []string{"Mandatory", "TestUnitReady"}, only: []string{"SCSI.Read10.Simple", "SCSI.Write10.Simple",
+		"SCSI.Reserve6.2Initiators"}},
 	// Use the page cache, so that a busy disk does not slow the tests down. The other variants use
 	// direct I/O.
 	{name: "plain", unit: unit{cache: file.Buffered}, runners: 3,
@@ -351,7 +353,8 @@ func TestBest(t *testing.T) {
 
 func TestJudge(t *testing.T) {
 	row := func(n string) string {
-		return "Run Summary:    Type  Total    Ran Passed Failed Inactive\n              suites      1      1    n/a      0        0\n               tests " + n + "\n"
+		return "Run Summary:    Type  Total    Ran Passed Failed Inactive\n              suites      1      1    " +
+			"n/a      0        0\n               tests " + n + "\n"
 	}
 	for _, x := range []struct {
 		log  string

@@ -110,7 +110,8 @@ func TestTgtd(t *testing.T) {
 		} {
 			var err error
 			for range 100 {
-				c := testproc.Start(t, testproc.Spec{Name: "tgtadm", Env: env, Args: append([]string{"tgtadm", "-C", control, "--lld", "iscsi"}, strings.Fields(args)...)})
+				c := testproc.Start(t, testproc.Spec{Name: "tgtadm", Env: env,
+					Args: append([]string{"tgtadm", "-C", control, "--lld", "iscsi"}, strings.Fields(args)...)})
 				if err = c.Wait(10 * time.Second); err == nil {
 					break
 				}

@@ -25,7 +25,8 @@ func TestLockspaces(t *testing.T) {
 		}
 		changes, deaths, kills = changes+r.Changes, deaths+r.Deaths, kills+r.Kills
 	}
-	t.Logf("PROOF %d seeds: %d changes of lockspaces, %d deaths of nodes, %d of workers in the middle of a step", n, changes, deaths, kills)
+	t.Logf("PROOF %d seeds: %d changes of lockspaces, %d deaths of nodes, %d of workers in the middle of a step", n,
+		changes, deaths, kills)
 	if n >= 100 && (changes < uint64(n) || deaths < n || kills < n) {
 		t.Error("too little happened")
 	}

@@ -112,11 +112,13 @@ func (w *world) must(c fsm.Command) {
 func (w *world) found() {
 	one := func(i int) members.NewNode {
 		n := fmt.Sprintf("n%d", i)
-		return members.NewNode{Name: n, BootID: "b1", Format: 1, Roles: members.Roles{Host: true}, Addresses: members.Addresses{Raft: fmt.Sprintf("10.0.0.%d:7421", i)}}
+		return members.NewNode{Name: n, BootID: "b1", Format: 1, Roles: members.Roles{Host: true},
+			Addresses: members.Addresses{Raft: fmt.Sprintf("10.0.0.%d:7421", i)}}
 	}
 	w.must(members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: one(1)})
 	sum := strings.Repeat("ab", 32)
-	w.must(members.TokenCreate{Now: w.now, ID: "t", SHA256: sum, Expires: w.now.Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true}})
+	w.must(members.TokenCreate{Now: w.now, ID: "t", SHA256: sum, Expires: w.now.Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Host: true}})
 	for i := 2; i <= nodes; i++ {
 		n := one(i)
 		w.must(members.AddNode{Request: n.Name, Now: w.now, Token: "t", Proof: sum, Node: n})
@@ -173,7 +175,8 @@ func (w *world) learn(h *host) {
 		h.view = control.View{Node: h.name, Members: map[string]control.Member{}, Spaces: v.Locks.State().Spaces}
 		for _, r := range v.Members.State().List() {
 			if r.Active() {
-				h.view.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation, Addr: addr(r.Index, r.Incarnation)}
+				h.view.Members[r.Name] = control.Member{ID: r.Index, Incarnation: r.Incarnation,
+					Addr: addr(r.Index, r.Incarnation)}
 			}
 		}
 		h.view.Incarnation = h.view.Members[h.name].Incarnation
@@ -334,7 +337,8 @@ func (w *world) fenceOrAdmit(h *host) {
 	})
 	if epoch != 0 {
 		h.up = false
-		w.must(fencing.Fenced{Now: w.now, Node: h.name, Epoch: epoch, Evidence: fencing.Evidence{Method: fencing.Manual, Operator: "op", Reason: "off"}})
+		w.must(fencing.Fenced{Now: w.now, Node: h.name, Epoch: epoch, Evidence: fencing.Evidence{Method: fencing.Manual,
+			Operator: "op", Reason: "off"}})
 		w.log("%s is fenced", h.name)
 		return
 	}
@@ -419,7 +423,8 @@ func (w *world) settle() {
 	for _, h := range w.hosts {
 		for name, s := range h.k.spaces {
 			if s.waits || !s.running || s.status != control.Granting {
-				w.broken("%s: nothing stands in the way of %s, and it does not go on: %+v; its worker: %+v", h.name, name, *s, h.mem.Spaces[name])
+				w.broken("%s: nothing stands in the way of %s, and it does not go on: %+v; its worker: %+v", h.name,
+					name, *s, h.mem.Spaces[name])
 			}
 		}
 	}

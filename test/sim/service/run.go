@@ -167,11 +167,13 @@ func (w *world) arrive() {
 func (w *world) found() {
 	one := func(i int) members.NewNode {
 		n := fmt.Sprintf("n%d", i)
-		return members.NewNode{Name: n, BootID: "b1", Format: service.FormatWithEdits, Roles: members.Roles{Host: true}, Addresses: members.Addresses{Raft: n + ":7421"}}
+		return members.NewNode{Name: n, BootID: "b1", Format: service.FormatWithEdits, Roles: members.Roles{Host: true},
+			Addresses: members.Addresses{Raft: n + ":7421"}}
 	}
 	w.must(members.Bootstrap{Cluster: "c", UUID: "3f0e9c3a-7a51-4c1e-9a53-0c5d9b8e2f10", Node: one(1)})
 	sum := strings.Repeat("ab", 32)
-	w.must(members.TokenCreate{Now: w.wall(), ID: "t", SHA256: sum, Expires: w.wall().Add(time.Hour), Uses: -1, Roles: members.Roles{Host: true}})
+	w.must(members.TokenCreate{Now: w.wall(), ID: "t", SHA256: sum, Expires: w.wall().Add(time.Hour), Uses: -1,
+		Roles: members.Roles{Host: true}})
 	for i := 2; i <= nodes; i++ {
 		n := one(i)
 		w.must(members.AddNode{Request: n.Name, Now: w.wall(), Token: "t", Proof: sum, Node: n})
@@ -340,7 +342,8 @@ func (w *world) lead() {
 	p := plan.Cluster{Services: w.services(), Now: w.wall()}
 	for _, h := range w.hosts {
 		r := w.member(h)
-		p.Nodes = append(p.Nodes, plan.Node{Name: h.name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(), Power: h.name != "n1"})
+		p.Nodes = append(p.Nodes, plan.Node{Name: h.name, Incarnation: r.Incarnation, Member: r.Active(),
+			Up: r.Active(), Power: h.name != "n1"})
 	}
 	for _, s := range plan.Next(p).Steps {
 		w.log("%v", s)
@@ -536,7 +539,8 @@ func (w *world) settle() {
 		for _, h := range w.hosts {
 			if h.name == s.Owner.Node && h.procs[s.Name] != s.Seq {
 				w.broken("%s is said to run on %s, and does not", s.Name, h.name)
-			} else if h.name == s.Owner.Node && (s.Owner.Previous != nil || !service.SameResources(h.mem[s.Name].Spec.Resources, s.Resources)) {
+			} else if h.name == s.Owner.Node && (s.Owner.Previous != nil ||
+				!service.SameResources(h.mem[s.Name].Spec.Resources, s.Resources)) {
 				w.broken("%s has not applied the last edit of %s", h.name, s.Name)
 			}
 		}

@@ -20,10 +20,12 @@ func TestServices(t *testing.T) {
 		if r.Broken != "" {
 			t.Fatalf("SIM_FROM=%d SIM_SEEDS=1: %s\n%s", s, r.Broken, strings.Join(r.Trace, "\n"))
 		}
-		sum.Starts, sum.Deaths, sum.Kills, sum.Lapses = sum.Starts+r.Starts, sum.Deaths+r.Deaths, sum.Kills+r.Kills, sum.Lapses+r.Lapses
+		sum.Starts, sum.Deaths, sum.Kills, sum.Lapses = sum.Starts+r.Starts, sum.Deaths+r.Deaths, sum.Kills+r.Kills,
+			sum.Lapses+r.Lapses
 		sum.Reloads += r.Reloads
 	}
-	t.Logf("PROOF %d seeds: %d starts of services, %d evictions, %d deaths of workers, %d leases waited for", n, sum.Starts, sum.Deaths, sum.Kills, sum.Lapses)
+	t.Logf("PROOF %d seeds: %d starts of services, %d evictions, %d deaths of workers, %d leases waited for", n,
+		sum.Starts, sum.Deaths, sum.Kills, sum.Lapses)
 	if n >= 50 && (sum.Starts < 10*n || sum.Deaths < n || sum.Kills < n || sum.Lapses < n/4 || sum.Reloads < n) {
 		t.Error("too little happened")
 	}

@@ -106,8 +106,8 @@ func Volume(t testing.TB, r *raftlog.Node, node string) string {
 	}
 	Must(t, r, storage.TargetCreate{Request: "t", IQN: "iqn.2026-01.test:t", ACL: storage.ACL{Open: true}})
 	Must(t, r, storage.LunCreateVolume{Request: "v", Target: "iqn.2026-01.test:t", Number: storage.NextFree,
-		Volume: storage.NewVolume{Name: "v", Identity: names, Config: replica.Config{UUID: id.String(), Size: 1 << 20, BlockSize: 512,
-			Epoch: 1, Lineage: "l1", Primary: node, ISR: []string{node}}}})
+		Volume: storage.NewVolume{Name: "v", Identity: names, Config: replica.Config{UUID: id.String(), Size: 1 << 20,
+			BlockSize: 512, Epoch: 1, Lineage: "l1", Primary: node, ISR: []string{node}}}})
 	Must(t, r, storage.VolumeReady{UUID: id.String(), Epoch: 1})
 	return id.String()
 }

@@ -32,7 +32,8 @@ func run() error {
 	if flag.NArg() < 3 || *node == "" {
 		return errors.New("want -node NAME AGENT ACTION TARGET [OPTION=VALUE ...]")
 	}
-	q := agent.Request{Agent: flag.Arg(0), Action: agent.Action(flag.Arg(1)), Target: flag.Arg(2), Timeout: 5 * time.Minute, Params: map[string]string{}}
+	q := agent.Request{Agent: flag.Arg(0), Action: agent.Action(flag.Arg(1)), Target: flag.Arg(2),
+		Timeout: 5 * time.Minute, Params: map[string]string{}}
 	for _, s := range flag.Args()[3:] {
 		k, v, _ := strings.Cut(s, "=")
 		q.Params[k] = v

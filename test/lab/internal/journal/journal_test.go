@@ -38,7 +38,9 @@ func TestCheck(t *testing.T) {
 		{"some", 3, nil, nil, 0},
 		{"wrapped", 21, nil, nil, 0},
 		{"half a note", 3, func(_ *testing.T, _ *os.File, n []byte) []byte { return n[:20] }, nil, 0},
-		{"the answer to the last one was lost", 21, func(_ *testing.T, _ *os.File, n []byte) []byte { return n[:len(n)-8] }, nil, 1},
+		{"the answer to the last one was lost", 21, func(_ *testing.T, _ *os.File, n []byte) []byte {
+			return n[:len(n)-8]
+		}, nil, 1},
 		{"last record gone", 21, func(t *testing.T, f *os.File, n []byte) []byte { old(t, f, 4, 13); return n }, ErrLost, 0},
 		{"one bit", 21, func(t *testing.T, f *os.File, n []byte) []byte {
 			if _, err := f.WriteAt([]byte{0}, 2*Size+2000); err != nil {
