@@ -1,5 +1,5 @@
-// Package docs keeps the documents true: links lead somewhere, also from the
-// package, and each rule that a comment cites exists.
+// Package docs checks the documents: every link and cited safety rule exists, and the generated
+// pages match the code.
 package docs
 
 import (
@@ -16,7 +16,7 @@ import (
 
 const root = "../.."
 
-// files gives all files of the tree with one of the suffixes, by their path from the root.
+// files returns all files of the tree with one of the suffixes, by their path from the root.
 func files(t *testing.T, suffixes ...string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -68,7 +68,7 @@ func anchors(page string) map[string]bool {
 	return out
 }
 
-// TestLinks: each link leads to a file of the tree, and to a heading of it. The manual
+// TestLinks checks that each link leads to a file of the tree, and to a heading of it. The manual
 // is installed alone, so its pages link to each other only.
 func TestLinks(t *testing.T) {
 	t.Parallel()
@@ -102,7 +102,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestCitedRules: "SAFETY §3" names a section of the safety rules, "SAFETY §3.4" a rule.
+// TestCitedRules checks that every cited section or rule of the safety rules exists.
 func TestCitedRules(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile(root + "/docs/design/safety.md")
@@ -139,8 +139,8 @@ func TestCitedRules(t *testing.T) {
 	}
 }
 
-// What the manual has written into /etc/default/clusterd reaches clusterd, which runs already
-// when the package is installed: by hand a second one cannot be started.
+// TestOptionsOfTheService checks that the options that the manual writes to /etc/default/clusterd
+// reach clusterd. The package has already started clusterd, so a user cannot start it by hand.
 func TestOptionsOfTheService(t *testing.T) {
 	t.Parallel()
 	unit := files(t, "clusterd.service")["packaging/clusterd.service"]
@@ -165,7 +165,8 @@ func TestOptionsOfTheService(t *testing.T) {
 	}
 }
 
-// Each program of ours that the manual names is there after `make`, and in the package with its manual page.
+// TestProgramsOfTheManual checks that each of our binaries that the manual names is built by `make`
+// and is in the package with its manual page.
 func TestProgramsOfTheManual(t *testing.T) {
 	t.Parallel()
 	testproc.Tier(t, testproc.Integration) // it runs make
