@@ -30,7 +30,7 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 	}
 	for _, c := range all {
 		holder := api.Principal{Kind: c.Kind, Name: c.Name}
-		p := api.Problem{Severity: api.HealthDegraded, Kind: "credential", Name: c.ID,
+		p := api.Problem{Severity: api.HealthDegraded, Code: api.ProblemCredentialExpiring, Kind: "credential", Name: c.ID,
 			Command: "clusteradm credential renew " + c.ID,
 			Action:  "renew the credential (its file stays the same), or revoke it if it is no longer in use",
 			Cause:   "the cluster refuses requests with an expired credential"}
@@ -43,7 +43,6 @@ func (in *inventory) credentialProblems() (out []api.Problem) {
 		day := c.Expires.UTC().Format(time.DateTime) + " UTC"
 		switch {
 		case c.State == api.CredentialExpiring:
-			p.Code = api.ProblemCredentialExpiring
 			p.What = fmt.Sprintf("credential %s of %v expires on %s", c.ID, holder, day)
 		case c.State == api.CredentialExpired && !replaced[holder]:
 			p.Code = api.ProblemCredentialExpired
