@@ -296,8 +296,8 @@ func (s *session) skipCmdSN(sn iscsi.Serial) bool {
 	return taken
 }
 
-// runAfterCmdSN runs a turn once every command with a number below sn has arrived on any
-// connection. With a single connection it runs the turn immediately (RFC 7143 4.2.3.3 c).
+// runAfterCmdSN executes the request u once every command with a CmdSN below sn has arrived on any
+// connection. With a single connection it executes u immediately (RFC 7143 4.2.3.3 c).
 func (s *session) runAfterCmdSN(u turn, sn iscsi.Serial) {
 	s.mu.Lock()
 	if len(s.conns) > 1 && s.expCmdSN.Less(sn) && !s.ended {

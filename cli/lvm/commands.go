@@ -95,12 +95,13 @@ func CompatCommands() []CompatCommand { return append([]CompatCommand(nil), face
 type Flag struct {
 	Name  string
 	Value bool // whether the option takes a value
+	Help  string
 }
 
 // Flags returns the command's long options.
 func (f CompatCommand) Flags() (out []Flag) {
 	for _, o := range table(f.options + " " + common) {
-		out = append(out, Flag{o.name, o.value})
+		out = append(out, Flag{Name: o.name, Value: o.value, Help: describe(f.Name, o.name)})
 	}
 	return out
 }

@@ -2,11 +2,8 @@ package lvm
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/blockhouse-san/blockhouse/clvm/groups"
 )
 
 // common lists the options that every command accepts. An entry is "name", or "name|n" with a short
@@ -144,29 +141,4 @@ func (r *run) opt(name string) string {
 		return l[len(l)-1]
 	}
 	return ""
-}
-
-func (r *run) help() {
-	fmt.Fprintf(r.Out, "  %s - %s\n\n  %s %s\n\n", r.face.Name, r.face.Short, r.face.Name, r.face.args)
-	for _, part := range []struct{ head, rows string }{{"Options", r.face.options},
-		{"Options common to all commands", common}} {
-		if strings.TrimSpace(part.rows) == "" {
-			continue
-		}
-		fmt.Fprintf(r.Out, "  %s:\n", part.head)
-		for _, o := range table(part.rows) {
-			s := "     "
-			if o.short != 0 {
-				s = "  -" + string(o.short) + ","
-			}
-			if o.value {
-				o.name += " VALUE"
-			}
-			fmt.Fprintf(r.Out, "  %s --%s\n", s, o.name)
-		}
-	}
-	fmt.Fprintf(r.Out,
-		"\n  Use --devices A,B or $%s to select the disks and files to scan.\n"+
-			"  By default, all disks that lvm.conf allows are scanned.\n",
-		groups.EnvDevices)
 }

@@ -109,7 +109,7 @@ func (a *app) credentialCmd() *cobra.Command {
 	list.Long = `List the certificates of users, and the tokens of hosts, tenants and joining
 nodes.
 
-An administrator's certificate from before cluster format 3 appears after its
+An administrator's certificate that release 0.2.0 issued is listed only after its
 next use.`
 
 	var valid lifetimeFlag

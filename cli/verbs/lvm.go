@@ -50,9 +50,9 @@ func (a *app) lvmCmd(f lvm.CompatCommand) *cobra.Command {
 	}
 	for _, o := range f.Flags() { // declared for completion only; the command parses them itself
 		if o.Value {
-			c.Flags().String(o.Name, "", "same as the option of "+f.Name)
+			c.Flags().String(o.Name, "", o.Help)
 		} else {
-			c.Flags().Bool(o.Name, false, "same as the option of "+f.Name)
+			c.Flags().Bool(o.Name, false, o.Help)
 		}
 	}
 	return c

@@ -149,7 +149,8 @@ func span(g *meta.Group, r meta.Run) (off, n int64) {
 	return int64((r.PV.Start + r.Start*g.ExtentSize) * meta.SectorSize), int64(r.Extents * g.ExtentSize * meta.SectorSize)
 }
 
-// commit plans the writes that replace the version old, which may be nil, with next on the copies.
+// commit plans the writes that store next in the given metadata copies. The argument old is the
+// previous version of the volume group, or nil for a new group.
 func (t *transaction) commit(old, next *meta.Group, pvs []*PV, copies []*commit.Copy) error {
 	if err := t.include(old, next, pvs...); err != nil {
 		return err

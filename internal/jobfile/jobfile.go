@@ -64,7 +64,8 @@ func New(path string) (*Job, error) {
 // its processes must inherit. The caller closes the descriptor after it has started the command.
 // Start returns ErrRevoked while clusterd is stopping.
 func (j *Job) Start() (inherit *os.File, env string, err error) {
-	// Revoke takes the same two steps in the opposite order, so one side always sees the other.
+	// Start marks the job as started and then checks for a revocation. Revoke marks the revocation
+	// before its caller looks for started jobs. At least one side therefore sees the other's mark.
 	if err := lock(j.file, started+j.ID); err != nil {
 		return nil, "", err
 	}

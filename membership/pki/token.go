@@ -11,7 +11,7 @@ import (
 
 // Token is a join token. Its text is bh1-ID-SECRET-CAHASH in lower-case base32
 // (RFC 4648 alphabet without padding): letters, digits and '-' only, so it
-// survives shells, mails and line-wrapping terminals.
+// survives shells, email and line-wrapping terminals.
 //
 //	ID       8 characters,  40 random bits, the key of the record
 //	SECRET  26 characters, 128 random bits, known to the two ends only

@@ -15,7 +15,7 @@ import (
 
 // foreign is the element for a resource type that rgmanager does not have. Its `type` attribute is
 // the Blockhouse type, and its other attributes are the parameters. A parameter whose name would
-// have another meaning gets prefix in front.
+// collide with an attribute of rgmanager is written as "param-NAME".
 const (
 	foreign = "ocf"
 	prefix  = "param-"

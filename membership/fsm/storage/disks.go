@@ -195,7 +195,8 @@ func (m *Machine) revokeDisk(d *Disk, host string) {
 }
 
 // exportedElsewhere reports whether the volume of an attached disk is also a LUN of another target.
-// That target's initiators can write without the knowledge of a host that has lost the disk.
+// If the disk is detached from its host, that target's initiators can still write to the volume, so
+// the data that the host has cached may become stale.
 func (m *Machine) exportedElsewhere(d *Disk) bool {
 	t := m.s.Targets[d.Target]
 	return t != nil && m.s.Volumes[t.Disk] != nil && m.foreignLUN(m.s.Volumes[t.Disk]) != nil

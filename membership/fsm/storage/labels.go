@@ -66,7 +66,7 @@ func (VolumeLabels) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kin
 // Validate implements fsm.Validator.
 func (c *VolumeLabels) Validate() error {
 	if len(c.Set)+len(c.Remove) == 0 || len(c.Remove) > MaxLabels {
-		return fmt.Errorf("change labels: name a label to set, or 1 to %d labels to remove", MaxLabels)
+		return fmt.Errorf("change labels: specify a label to set, or 1 to %d labels to remove", MaxLabels)
 	}
 	for _, key := range c.Remove {
 		if err := checkLabelKey(key); err != nil {

@@ -133,7 +133,7 @@ func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
 		return
 	}
 	if err := os.Remove(w.files().discardedMarkPath(v.uuid)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		w.log.Warn("cannot remove the mark of a discarded replica", zap.String("volume", rec.Name), zap.Error(err))
+		w.log.Warn("cannot remove the marker file of a replica from a discarded cluster history", zap.String("volume", rec.Name), zap.Error(err))
 	}
 }
 
