@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// place gives each daemon its own loopback address, so that scripts can run concurrently.
-var place atomic.Int32
+// addrCount gives each daemon its own loopback address, so that scripts can run concurrently.
+var addrCount atomic.Int32
 
 // TestScripts runs the scripts that need nothing but Blockhouse.
 func TestScripts(t *testing.T) {
@@ -95,7 +95,7 @@ type daemons struct {
 	all map[string]*exec.Cmd
 }
 
-func of(ts *testscript.TestScript) *daemons { return ts.Value(daemonsKey{}).(*daemons) }
+func daemonsOf(ts *testscript.TestScript) *daemons { return ts.Value(daemonsKey{}).(*daemons) }
 
 // clusterd NAME [FLAG…] starts a node that does not belong to a cluster yet. It sets $NAME_SOCKET
 // and $NAME_ADDR (host:port of the API). For the first node it also sets $BLOCKHOUSE_SOCKET.
@@ -103,11 +103,11 @@ func clusterd(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) == 0 {
 		ts.Fatalf("usage: clusterd NAME [FLAG…]")
 	}
-	d, name := of(ts), args[0]
+	d, name := daemonsOf(ts), args[0]
 	dir := filepath.Join(d.dir, name)
 	config := filepath.Join(dir, "clusterd.toml")
 	if _, err := os.Stat(config); errors.Is(err, fs.ErrNotExist) {
-		ip, ports := freePlace(ts)
+		ip, ports := freeAddr(ts)
 		at := func(i int) string { return net.JoinHostPort(ip, strconv.Itoa(ports[i])) }
 		ts.Check(os.MkdirAll(dir, 0o700))
 		ts.Check(os.WriteFile(config,
@@ -163,7 +163,7 @@ func halt(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: halt NAME")
 	}
-	d := of(ts)
+	d := daemonsOf(ts)
 	cmd := d.all[args[0]]
 	if cmd == nil {
 		ts.Fatalf("halt: clusterd %s was not started", args[0])
@@ -214,10 +214,10 @@ func killMarked(mark, within string) {
 	}
 }
 
-// freePlace finds an address and four ports.
-func freePlace(ts *testscript.TestScript) (ip string, ports [4]int) {
+// freeAddr finds an address and four ports.
+func freeAddr(ts *testscript.TestScript) (ip string, ports [4]int) {
 	// Nothing else uses 127.64/10. The PID separates concurrent runs.
-	n := place.Add(1)
+	n := addrCount.Add(1)
 	ip = fmt.Sprintf("127.%d.%d.%d", 64+os.Getpid()%64, (os.Getpid()/64)%256, n)
 	for i := range ports {
 		l, err := net.Listen("tcp4", ip+":0")
