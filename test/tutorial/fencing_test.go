@@ -49,7 +49,7 @@ func TestFencingPage(t *testing.T) {
 		for _, cmd := range b.Commands {
 			if b.Kind == docrun.Host {
 				if cmd.Text == crash {
-					c.Wait("all are there", 60*time.Second, states(api.NodeOnline, api.NodeOnline, api.NodeOnline))
+					c.Wait("all nodes are online", 60*time.Second, states(api.NodeOnline, api.NodeOnline, api.NodeOnline))
 					n3.Kill()
 					c.Wait("n3 is fenced", 60*time.Second, states(api.NodeOnline, api.NodeOnline, api.NodeFenced))
 				}

@@ -54,6 +54,6 @@ func TestInitiatorWithoutKernel(t *testing.T) {
 		}
 	}
 	if ran == 0 {
-		t.Error("the page has no line for an initiator")
+		t.Error("the page has no lab block")
 	}
 }

@@ -39,7 +39,7 @@ func TestLocksPage(t *testing.T) {
 	cron := regexp.MustCompile(`(?m)^0 2 \* \* \* root (.*)$`).FindSubmatch(page)
 	program := regexp.MustCompile("(?s)```go\n(.*?)```").FindSubmatch(page)
 	if cron == nil || program == nil {
-		t.Fatal("the page has no cron job, or no Go")
+		t.Fatal("the page has no cron job or no Go example")
 	}
 	cronJob(t, c, dir, string(cron[1]), env)
 	leaders(t, c, dir, string(program[1]))
@@ -94,7 +94,7 @@ func cronJob(t *testing.T, c *cluster.Cluster, dir, job string, env func(*cluste
 	}
 	<-ended
 	if b, err := os.ReadFile(reports); string(b) != "report\n" {
-		t.Errorf("of three nodes these have made a report: %q, %v", b, err)
+		t.Errorf("want exactly one report from three nodes, got %q, %v", b, err)
 	}
 }
 
@@ -129,12 +129,12 @@ func lead(token uint64) { fmt.Println(token) }
 		return cmd, bufio.NewReader(out)
 	}
 	var tokens [2]uint64
-	one, says := start(c.Nodes[0])
-	_, err := fmt.Fscan(says, &tokens[0])
+	one, stdout := start(c.Nodes[0])
+	_, err := fmt.Fscan(stdout, &tokens[0])
 	must(t, err)
-	two, says := start(c.Nodes[1])
+	two, stdout := start(c.Nodes[1])
 	must(t, one.Process.Kill())
-	_, err = fmt.Fscan(says, &tokens[1])
+	_, err = fmt.Fscan(stdout, &tokens[1])
 	must(t, err)
 	if tokens[1] <= tokens[0] {
 		t.Errorf("the second leader has token %d, and the first had %d", tokens[1], tokens[0])

@@ -48,7 +48,7 @@ const insideEnv = "BLOCKHOUSE_TUTORIAL_INSIDE"
 // not implemented must really be missing.
 func TestPage(t *testing.T) {
 	if os.Getenv(insideEnv) != "" {
-		inside(t)
+		runPageInNamespace(t)
 		return
 	}
 	testproc.Tier(t, testproc.System)
@@ -80,12 +80,12 @@ func TestPage(t *testing.T) {
 	}
 }
 
-func inside(t *testing.T) {
+func runPageInNamespace(t *testing.T) {
 	blocks, err := docrun.Read(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	devices(t, map[string]int64{"sda5": 64 << 20, "sda6": 64 << 20, "vg0/gfslv": 1 << 30})
+	mountPrivateDev(t, map[string]int64{"sda5": 64 << 20, "sda6": 64 << 20, "vg0/gfslv": 1 << 30})
 	for _, d := range []string{"/etc/tgt", "/etc/lvm"} {
 		must(t, unix.Mount("tmpfs", d, "tmpfs", 0, ""))
 	}
@@ -118,21 +118,21 @@ func inside(t *testing.T) {
 				if m := mountType.FindStringSubmatch(cmd.Text); m != nil {
 					p = "mount." + m[1]
 				}
-				if ours(links, bin, p) {
-					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is called not built yet, and "+
-						"there is such a command", cmd.Line, p)
+				if isOurCommand(links, bin, p) {
+					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is marked as missing, but "+
+						"the command exists", cmd.Line, p)
 				}
 			case docrun.Host:
-				if ours(links, bin, cmd.Program()) {
-					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is ours, and not run", cmd.Line, cmd.Program())
+				if isOurCommand(links, bin, cmd.Program()) {
+					t.Errorf("docs/manual/coming-from-tgt-and-cman.md: line %d: %s is our command, but is in a host block", cmd.Line, cmd.Program())
 				}
-				host(t, c, cmd)
+				simulateHostCommand(t, c, cmd)
 			case docrun.Lab, docrun.Shared: // test/lab runs it
 			}
 		}
 	}
 	if ran == 0 {
-		t.Error("nothing ran")
+		t.Error("no command of the page ran")
 	}
 	t.Logf("%d commands of the page ran", ran)
 }
@@ -156,7 +156,7 @@ func run(t *testing.T, env []string, text string) (string, int) {
 	return out.String(), cmd.ProcessState.ExitCode()
 }
 
-func ours(links, bin, program string) bool {
+func isOurCommand(links, bin, program string) bool {
 	return slices.ContainsFunc([]string{links, bin}, func(d string) bool {
 		_, err := os.Stat(filepath.Join(d, program))
 		return err == nil
@@ -170,7 +170,7 @@ var mountType = regexp.MustCompile(`^mount .*-t (\S+)`)
 // crash is the only host command whose effect the page depends on.
 const crash = "echo c > /proc/sysrq-trigger"
 
-func host(t *testing.T, c *cluster.Cluster, cmd docrun.Command) {
+func simulateHostCommand(t *testing.T, c *cluster.Cluster, cmd docrun.Command) {
 	t.Helper()
 	if cmd.Text != crash {
 		return
@@ -203,9 +203,9 @@ func writeScript(t *testing.T, name, text string) {
 	must(t, os.WriteFile(name, []byte(text), 0o755))
 }
 
-// devices creates a private /dev for this process. It contains the host's devices and file-backed
-// disks.
-func devices(t *testing.T, disks map[string]int64) {
+// mountPrivateDev creates a private /dev for this process. It contains the host's devices and
+// file-backed disks.
+func mountPrivateDev(t *testing.T, disks map[string]int64) {
 	t.Helper()
 	must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	old := t.TempDir()

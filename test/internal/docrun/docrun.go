@@ -122,11 +122,11 @@ func (b *Block) line(n int, l string) error {
 		return nil
 	}
 	if len(b.Commands) == 0 {
-		return fmt.Errorf("%q stands before the first command", l)
+		return fmt.Errorf("%q comes before the first command", l)
 	}
 	c := &b.Commands[len(b.Commands)-1]
 	if c.Exit != 0 {
-		return fmt.Errorf("%q stands behind the exit status", l)
+		return fmt.Errorf("%q comes after the exit status", l)
 	}
 	more, ok := strings.CutPrefix(l, "> ")
 	if l == ">" {
@@ -134,7 +134,7 @@ func (b *Block) line(n int, l string) error {
 	}
 	if ok {
 		if len(c.Want) > 0 {
-			return fmt.Errorf("%q goes on with a command that has written already", l)
+			return fmt.Errorf("%q continues a command after its output has begun", l)
 		}
 		c.Text += "\n" + more
 		return nil
@@ -142,7 +142,7 @@ func (b *Block) line(n int, l string) error {
 	if m := exits.FindStringSubmatch(l); m != nil {
 		var err error
 		if c.Exit, err = strconv.Atoi(m[1]); err != nil || c.Exit == 0 || c.Exit > 255 {
-			return fmt.Errorf("exit status %s: 1 to 255 is possible", m[1])
+			return fmt.Errorf("invalid exit status %s: must be 1 to 255", m[1])
 		}
 		return nil
 	}
@@ -167,10 +167,10 @@ func (c Command) Check(output string, exit int) error {
 		got = strings.Split(strings.TrimSuffix(output, "\n"), "\n")
 	}
 	if err := Match(c.Want, got); err != nil {
-		return fmt.Errorf("line %d: $ %s\n%w\nit wrote:\n%s", c.Line, c.Text, err, output)
+		return fmt.Errorf("line %d: $ %s\n%w\noutput:\n%s", c.Line, c.Text, err, output)
 	}
 	if exit != c.Exit {
-		return fmt.Errorf("line %d: $ %s\nexit status %d, the page says %d; it wrote:\n%s", c.Line, c.Text, exit, c.Exit, output)
+		return fmt.Errorf("line %d: $ %s\nexit status %d, want %d; output:\n%s", c.Line, c.Text, exit, c.Exit, output)
 	}
 	return nil
 }
@@ -204,9 +204,9 @@ func Match(want, got []string) error {
 		return nil
 	}
 	if far == len(want) {
-		return fmt.Errorf("it writes more than the page says")
+		return fmt.Errorf("the output has more lines than the page shows")
 	}
-	return fmt.Errorf("it does not write %q", want[far])
+	return fmt.Errorf("the output does not have the line %q", want[far])
 }
 
 func line(want, got string) bool {

@@ -30,10 +30,10 @@ func TestParse(t *testing.T) {
 		"```console lob\n$ a\n```":                     "p.md:1: unknown kind",
 		"```console lab now\n$ a\n```":                 "unknown kind",
 		"```console\n```":                              "without a command",
-		"```console\nout\n$ a\n```":                    "p.md:2: \"out\" stands before",
-		"```console\n$ a\nout\n> b\n```":               "has written already",
+		"```console\nout\n$ a\n```":                    "p.md:2: \"out\" comes before",
+		"```console\n$ a\nout\n> b\n```":               "after its output has begun",
 		"```console\n$ a\n(exit status 0)\n```":        "1 to 255",
-		"```console\n$ a\n(exit status 2)\nmore\n```":  "behind the exit status",
+		"```console\n$ a\n(exit status 2)\nmore\n```":  "after the exit status",
 		"```console\n$ a\n":                            "not closed",
 		"```console\n$ a\n```\n```\n":                  "not closed",
 		"```console\n$ a\n(exit status 99999999999)\n": "1 to 255",
@@ -65,7 +65,7 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	if err := (Command{Text: "x", Line: 7, Exit: 22}).Check("", 1); err == nil ||
-		!strings.Contains(err.Error(), "line 7: $ x\nexit status 1, the page says 22") {
+		!strings.Contains(err.Error(), "line 7: $ x\nexit status 1, want 22") {
 		t.Errorf("%v", err)
 	}
 	if err := (Command{Exit: 22}).Check("", 22); err != nil {

@@ -21,7 +21,7 @@ func TestPrograms(t *testing.T) {
 			}
 		}
 		if text[0] != text[1] {
-			t.Fatalf("program %d is another one the second time", seed)
+			t.Fatalf("seed %d generates a different program the second time", seed)
 		}
 		all.WriteString(text[0])
 	}
@@ -33,7 +33,7 @@ func TestPrograms(t *testing.T) {
 		"adopt", "exit", "purge", "quecvt", "expedite", "headque", "noorder", "nodlckwt", "forceunlock", "ivvalblk",
 	} {
 		if !strings.Contains(all.String(), what) {
-			t.Errorf("no program comes to: %s", what)
+			t.Errorf("no program produces %q", what)
 		}
 	}
 }
