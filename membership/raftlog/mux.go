@@ -361,11 +361,11 @@ func (m *Mux) serve(raw net.Conn) {
 	}
 	m.accepts.WithLabelValues(peer.ALPN).Inc()
 	if _, err := c.Write(encodeAnswer("", "", m.Hello())); err != nil {
-		m.log.Info("cluster stream lost during handshake", zap.String("node", hello.Node), zap.Error(err))
+		m.log.Info("cluster stream lost during handshake", zap.String("peer", hello.Node), zap.Error(err))
 		return
 	}
 	_ = raw.SetDeadline(time.Time{})
-	m.log.Debug("cluster stream accepted", zap.String("protocol", peer.ALPN), zap.String("node", hello.Node),
+	m.log.Debug("cluster stream accepted", zap.String("protocol", peer.ALPN), zap.String("peer", hello.Node),
 		zap.Uint64("incarnation", hello.Incarnation))
 	if h := m.handler(peer.ALPN); h != nil {
 		h(m.ctx, peer, c)
