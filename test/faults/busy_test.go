@@ -146,7 +146,7 @@ func (f *field) elections(began time.Time) (out []time.Duration) {
 			case err != nil || at.Before(began):
 			case strings.Contains(l, "heartbeat timeout reached"):
 				missed = append(missed, at)
-			case strings.Contains(l, "this node leads"):
+			case strings.Contains(l, "this node is now the leader"):
 				leads = append(leads, at)
 			}
 		}

@@ -130,7 +130,7 @@ func TestLinks(t *testing.T) {
 		f.Wait("its vote does not count, and its port is named", 60*time.Second, func() (bool, string) {
 			s, err := f.others(n)[0].Status()
 			named := slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-				return strings.Contains(p.What, "cannot reach port 7421 of "+n.Name)
+				return p.Code == api.ProblemNodePortUnreachable && p.Name == n.Name && strings.Contains(p.What, "port 7421")
 			})
 			return err == nil && named && !slices.Contains(s.Quorum.Online, n.Name),
 				fmt.Sprint(err, s.Quorum.Online, cluster.JSON(s.Problems))

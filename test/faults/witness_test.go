@@ -42,7 +42,7 @@ func TestWitnesses(t *testing.T) {
 		f.cut(victim)
 		e := f.awaitEvicted(by, victim)
 		f.onlyEvicted(t, by, victim.Name)
-		if !strings.Contains(e.Reason, "nothing answers, say ") {
+		if !strings.Contains(e.Reason, "unreachable from ") {
 			t.Errorf("the witnesses are not named: %s", e.Reason)
 		}
 		t.Logf("evicted after %v: %s", e.Time.Sub(began).Round(time.Millisecond), e.Reason)
@@ -53,7 +53,7 @@ func TestWitnesses(t *testing.T) {
 		by := f.others(victim)[0]
 		victim.KillControl()
 		e := f.awaitEvicted(by, victim)
-		if !strings.Contains(e.Reason, "its machine answers, its control does not, say ") {
+		if !strings.Contains(e.Reason, "machine is up but clusterd does not respond, as seen from ") {
 			t.Errorf("%s", e.Reason)
 		}
 		victim.Start()

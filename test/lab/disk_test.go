@@ -115,7 +115,7 @@ func TestDiskAttach(t *testing.T) {
 		!strings.Contains(out, "2 of 2 paths, ext4 (new), mounted on /srv/db") {
 		t.Errorf("%s", out)
 	}
-	if out, err := two.Run(attachDB); err == nil || !strings.Contains(out, "another host has it") {
+	if out, err := two.Run(attachDB); err == nil || !strings.Contains(out, "another host has attached the disk") {
 		t.Errorf("a second host: %v: %s", err, out)
 	}
 	step("attached to one, and refused to the other")
@@ -123,10 +123,10 @@ func TestDiskAttach(t *testing.T) {
 	if _, err := api.Delete(t.Context(), c.Leader().API(), second); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := one.Run("clusteradm disk check"); err == nil || !strings.Contains(out, "still uses 10.99.0.1:3261") {
+	if out, err := one.Run("clusteradm disk check"); err == nil || !strings.Contains(out, "still uses portal 10.99.0.1:3261") {
 		t.Errorf("a portal is gone: %v: %s", err, out)
 	}
-	if out := one.MustRun(attachDB + "; clusteradm disk check"); !strings.Contains(out, "db: well, 1 of 1 path up") {
+	if out := one.MustRun(attachDB + "; clusteradm disk check"); !strings.Contains(out, "db: ok, 1 of 1 path up") {
 		t.Errorf("attached without the portal:\n%s", out)
 	}
 	secondPortal(t, c, br)
@@ -184,7 +184,7 @@ func TestDiskAfterReboot(t *testing.T) {
 	before := one.MustRun(traces)
 	one.MustRun(attachDB + "; echo hello >/srv/db/file; sync")
 	if out := one.MustRun(attachDB + "; clusteradm disk check"); strings.Contains(out, "new") ||
-		!strings.Contains(out, "db: well, 2 of 2 paths up") {
+		!strings.Contains(out, "db: ok, 2 of 2 paths up") {
 		t.Errorf("attached again:\n%s", out)
 	}
 	one.reboots(t, c)
@@ -249,7 +249,7 @@ echo precious | dd of=$d bs=4096 seek=1234567 conv=fsync 2>/dev/null
 ! $a --mkfs ext4 2>&1
 dd if=$d bs=4096 skip=1234567 count=1 2>/dev/null | head -n 1
 clusteradm disk detach large`)
-	if !strings.Contains(out, "it holds data") || !strings.Contains(out, "\nprecious\n") {
+	if !strings.Contains(out, "the disk contains data") || !strings.Contains(out, "\nprecious\n") {
 		t.Errorf("a filesystem over data:\n%s", out)
 	}
 }

@@ -177,7 +177,7 @@ func TestDebianHost(t *testing.T) {
 cat /srv/db/file
 for i in $(seq 60); do clusteradm disk check >/tmp/said && break; sleep 1; done
 cat /tmp/said; systemctl --failed --plain --no-legend`)
-		if !strings.HasPrefix(out, what+"\ndb: well, 3 of 3 paths up\n") || strings.Contains(out, "failed") {
+		if !strings.HasPrefix(out, what+"\ndb: ok, 3 of 3 paths up\n") || strings.Contains(out, "failed") {
 			t.Fatalf("after %s:\n%s\n%s", how, out, h.MustRun("systemctl status 'blockhouse*' 'srv-*' || true\n"+
 				"journalctl -b -u blockhouse-disks -u iscsid -u multipathd | tail -n 60"))
 		}

@@ -107,7 +107,7 @@ func TestDiskFollowsItsVolume(t *testing.T) {
 	before := h.MustRun(traces)
 
 	h.prints(attachDB+" 2>&1; dmsetup ls; echo timeout $(cat /sys/class/iscsi_session/*/recovery_tmo); clusteradm disk check",
-		"mpatha", "fails in less than 3 s", "timeout 3", "db: well, 1 of 1 path up")
+		"mpatha", "times out in less than 3 s", "timeout 3", "db: ok, 1 of 1 path up")
 	h.MustRun(`sed -i /fast_io_fail_tmo/d /etc/multipath.conf
 printf 'multipaths {\n\tmultipath {\n\t\twwid %s\n\t\talias data\n\t}\n}\n' $(cut -d- -f2 /sys/block/dm-0/dm/uuid) >>/etc/multipath.conf
 multipathd reconfigure`)
@@ -119,11 +119,11 @@ multipathd reconfigure`)
 	mustAdminister(t, c, "volume replica replace db n1 n2")
 	awaitOutput(t, c, "status", "is waiting for host web1")
 	if out, err := administer(t, c, "volume replica remove db n1 --yes"); err == nil ||
-		!strings.Contains(out, "last path of web1") {
+		!strings.Contains(out, "last path to the volume from web1") {
 		t.Fatalf("the last path of a host is removed: %v\n%s", err, out)
 	}
 	h.MustRun(write + "clusteradm disk follow >/lab/follow.log 2>&1 & echo $! >/run/follow.pid")
-	h.prints(eventually+`moved() { [[ $(clusteradm disk check || true) = "db: well, 1 of 1 path up" ]]; }
+	h.prints(eventually+`moved() { [[ $(clusteradm disk check || true) = "db: ok, 1 of 1 path up" ]]; }
 eventually moved || { clusteradm disk check || true; cat /lab/follow.log; false; }
 `+write+"iscsiadm -m session; multipathd show maps raw format '%n %Q'", "10.99.0.2:3260", "data on")
 	t.Log("the host has followed the replica")
@@ -146,7 +146,7 @@ dumpe2fs -h /dev/mapper/data | grep state: | tr -s ' ' | tr '\n' .`, "still slow
 	// retries the logout.
 	h.prints(`printf '#!/bin/sh\nexit 8\n' >/tmp/first/iscsiadm; chmod +x /tmp/first/iscsiadm
 PATH=/tmp/first:$PATH clusteradm disk detach db 2>&1; clusteradm disk check || true`,
-		"its iSCSI sessions remain", "no longer has the disk", "the logout has failed")
+		"its iSCSI sessions remain", "db is detached from this host", "the iSCSI logout failed")
 	if out := mustAdminister(t, c, "disk list"); strings.Contains(out, "web1") {
 		t.Errorf("the volume was not returned:\n%s", out)
 	}
@@ -154,5 +154,5 @@ PATH=/tmp/first:$PATH clusteradm disk detach db 2>&1; clusteradm disk check || t
 	h.rid(before)
 
 	h.prints(eventually+`kill $(cat /run/follow.pid); clusteradm disk attach db; kill -9 $(pgrep -x iscsid)
-eventually bash -c '! grep -q @ISCSIADM /proc/net/unix'; clusteradm disk detach db 2>&1`, "iscsid is not running", "no longer has the disk")
+eventually bash -c '! grep -q @ISCSIADM /proc/net/unix'; clusteradm disk detach db 2>&1`, "iscsid is not running", "db is detached from this host")
 }

@@ -55,18 +55,18 @@ X`)
 		t.Errorf("%s", out)
 	}
 	dev, _, _ := strings.Cut(out, "\n")
-	if out := h.MustRun(attach + "; clusteradm disk check"); !strings.Contains(out, "db: well, 3 of 3 paths up") {
+	if out := h.MustRun(attach + "; clusteradm disk check"); !strings.Contains(out, "db: ok, 3 of 3 paths up") {
 		t.Errorf("attached again:\n%s", out)
 	}
 	step("attached")
 	if out, err := h.Run("multipathd disablequeueing maps; clusteradm disk check"); err == nil ||
-		!strings.Contains(out, "programs get errors") {
+		!strings.Contains(out, "applications get I/O errors") {
 		t.Errorf("I/O does not wait for a path: %v\n%s", err, out)
 	}
 	// A power cut may leave open-iscsi's records empty.
 	if out := h.MustRun(`s=(/sys/class/iscsi_session/session*); iscsiadm -m session -r ${s##*session} -u
 for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null); do : >$f; done
-` + attach + "; clusteradm disk check"); !strings.Contains(out, "db: well, 3 of 3 paths up") {
+` + attach + "; clusteradm disk check"); !strings.Contains(out, "db: ok, 3 of 3 paths up") {
 		t.Errorf("attached with empty records:\n%s", out)
 	}
 	step("repaired")
@@ -82,7 +82,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 		t.Fatalf("fio: %v\n%s\n%s", err, out, h.Console())
 	}
 	if out, err := h.Run("clusteradm disk check"); err == nil || !strings.Contains(out, "2 of 3 paths up") ||
-		!strings.Contains(out, "no path over "+dead.Name) {
+		!strings.Contains(out, "no path through "+dead.Name) {
 		t.Errorf("with a dead node: %v\n%s", err, out)
 	}
 	dead.Start()
@@ -90,7 +90,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 
 	// While ext4 is mounted, the disk must not be shared or mounted elsewhere, regardless of the
 	// options.
-	if out, err := h.Run("clusteradm disk attach db --shared"); err == nil || !strings.Contains(out, "holds ext4") {
+	if out, err := h.Run("clusteradm disk attach db --shared"); err == nil || !strings.Contains(out, "contains ext4") {
 		t.Errorf("a mounted ext4 becomes a shared disk: %v\n%s", err, out)
 	}
 	if out, err := h.Run("clusteradm disk attach db --mount /srv/other"); err == nil ||
@@ -103,7 +103,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 		t.Errorf("after it has grown: %v\n%s", err, out)
 	}
 	out = h.MustRun(attach + "; clusteradm disk check; blockdev --getsize64 " + dev)
-	if !strings.Contains(out, "db: well, 3 of 3") || !strings.Contains(out, "100663296") {
+	if !strings.Contains(out, "db: ok, 3 of 3") || !strings.Contains(out, "100663296") {
 		t.Errorf("attached after it has grown:\n%s", out)
 	}
 	step("grown")
@@ -114,7 +114,8 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	if out, err := h.Run("clusteradm disk detach db"); err == nil || !strings.Contains(out, "fuser -vm /tmp/data/db") {
 		t.Errorf("detached under a program: %v\n%s", err, out)
 	}
-	if out, err := h.Run("clusteradm disk detach db --force"); err == nil || !strings.Contains(out, "db is given back") {
+	if out, err := h.Run("clusteradm disk detach db --force"); err == nil ||
+		!strings.Contains(out, "db is detached, but processes") {
 		t.Errorf("detached by force: %v\n%s", err, out)
 	}
 	h.MustRun("touch /tmp/go")
@@ -126,11 +127,11 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	step("detached by force")
 
 	if out, err := h.Run("clusteradm disk attach db --shared --mount /srv/db"); err == nil ||
-		!strings.Contains(out, "holds ext4") {
+		!strings.Contains(out, "contains ext4") {
 		t.Errorf("ext4 is mounted from a shared disk: %v\n%s", err, out)
 	}
 	out = h.MustRun("clusteradm disk attach db --shared; clusteradm disk check; clusteradm disk detach db")
-	if !strings.Contains(out, "db: well") {
+	if !strings.Contains(out, "db: ok") {
 		t.Errorf("shared:\n%s", out)
 	}
 	h.rid(before)

@@ -44,7 +44,7 @@ func TestDiskSurvivesANewToken(t *testing.T) {
 		t.Helper()
 		out := h.MustRun(stillWrites)
 		users, _, _ := strings.Cut(out, "\n")
-		if seen[users] || len(strings.Fields(users)) != 2 || !strings.Contains(out, "db: well, "+paths) {
+		if seen[users] || len(strings.Fields(users)) != 2 || !strings.Contains(out, "db: ok, "+paths) {
 			t.Fatalf("want %s under one new account, got:\n%s", paths, out)
 		}
 		seen[users] = true

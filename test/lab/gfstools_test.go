@@ -42,9 +42,9 @@ PATH=/usr/local/bin:$PATH
 gfs_mkfs -O -q -p lock_dlm -t c:f -j 1 -J 8 /dev/ubda 40960`)
 	// The filesystem belongs to a cluster, but this host is not in one.
 	step("lock_dlm", `! mount -t gfs /dev/ubda "/mnt/a b" 2>&1`,
-		"belongs to cluster c, and this host's clusterd does not answer", "next: systemctl start clusterd")
+		"belongs to cluster c, but clusterd on this host does not respond", "next: systemctl start clusterd")
 	step("mount", `mount -t gfs -o lockproto=lock_nolock,acl,num_glockd=4 /dev/ubda "/mnt/a b" 2>&1
-grep gfs2 /proc/self/mounts; umount "/mnt/a b"`, `/mnt/a\040b gfs2 rw,`, ",acl", "option num_glockd is left out")
+grep gfs2 /proc/self/mounts; umount "/mnt/a b"`, `/mnt/a\040b gfs2 rw,`, ",acl", "option num_glockd is ignored")
 	step("margs", `PATH=/usr/local/bin:$PATH
 gfs_tool margs "lockproto=lock_nolock,acl,noatime"
 mount -t gfs2 /dev/ubda "/mnt/a b"
@@ -83,7 +83,7 @@ echo journaled >d/f; gfs_tool clearflag noatime data; gfs_tool stat d/f; gfs_too
 clusteradm fs dump "$M" /d/f; ! clusteradm fs edit /dev/ubda root di_nlink=5 2>&1; ! clusteradm fs edit "$M" root di_nlink=5 --force 2>&1`,
 		"98:0 c:f\n", "  sb_bsize = 4096\n", `lock table name = "c:f"`, "Journal 2:\n", "RG 2:\n",
 		" user         0:  limit:", "quota_quantum = 33\n", "------j---", "di_flags = 0x00000001", "  data     ",
-		"in debugfs, and this one was built without it", "is mounted on /mnt/a b: its kernel keeps",
+		"this kernel was built without debugfs", "is mounted on /mnt/a b: the kernel caches",
 		"GFS2 has no flag directio", "/etc/passwd: not a mounted gfs2", "  di_size               10                  0xa\n",
 		"fs edit: /dev/ubda is mounted on /mnt/a b: unmount it on every node first")
 	step("after", `M="/mnt/a b"; fallocate -l 150M "$M/more"; sha256sum <"$M/data" | cmp - /tmp/sum; umount "$M"

@@ -100,7 +100,7 @@ func (x *lio) logins() {
 		lists bool
 		fails map[string]string // by target
 	}{
-		{"no account", nil, true, map[string]string{lioCHAP: "wants CHAP"}},
+		{"no account", nil, true, map[string]string{lioCHAP: "requires CHAP"}},
 		{"an account", &one, true, nil},
 		{"mutual", x.cfg.CHAP, false, map[string]string{lioOpen: "authentication failure"}},
 		{"a wrong secret", &wrong, false, map[string]string{lioOpen: "authentication failure",

@@ -101,13 +101,13 @@ while [ $i -lt "$RESTARTS" ]; do
 	within 90 mount.gfs2 /dev/loop0 /mnt/g || failed remount "$i: $(cat /tmp/said)"
 	umount /mnt/g || failed remount "$i: umount"
 done
-! grep -q "gives itself up" /tmp/log || failed remount "the host was evicted"
+! grep -q "requesting the eviction of this node" /tmp/log || failed remount "the host was evicted"
 ok remount
 
 # A filesystem that withdraws costs its host the membership.
 within 60 mount.gfs2 -o errors=withdraw /dev/loop0 /mnt/g || failed withdraw "$(cat /tmp/said)"
 echo 1 >/sys/fs/gfs2/demo:fs1/withdraw & # returns when others have its journal
-within 30 grep -q "gives itself up" /tmp/log || failed withdraw "the host is still a member"
+within 30 grep -q "requesting the eviction of this node" /tmp/log || failed withdraw "the host is still a member"
 ok withdraw
 
 if dmesg | grep -E "BUG:|Oops|general protection"; then

@@ -58,7 +58,7 @@ func TestTutorialPage(t *testing.T) {
 		t.Error("the page has no block for the lab")
 	}
 	// The page queries iSNS without a kernel initiator. Here open-iscsi runs the same query.
-	if out := s.adm("clusteradm isns enable"); !strings.Contains(out, "every storage node answers iSNS") {
+	if out := s.adm("clusteradm isns enable"); !strings.Contains(out, "the iSNS server is enabled on every storage node") {
 		t.Errorf("isns enable says: %s", out)
 	}
 	if out, err := g.Run("iscsiadm -m discovery -t isns -p 192.168.0.11"); err != nil ||

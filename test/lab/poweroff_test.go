@@ -81,7 +81,7 @@ func TestServicePoweroff(t *testing.T) {
 	t.Log("the service runs")
 
 	h.prints(underSystemd(`clusteradm disk check; clusteradm disk attach db; ! clusteradm disk attach db --mount /srv/other
-test ! -e /etc/blockhouse/disks/db.json`), "db: well, 1 of 1 path up (service db)", "not attached at boot", "is attached by the service db")
+test ! -e /etc/blockhouse/disks/db.json`), "db: ok, 1 of 1 path up (service db)", "not attached at boot", "is attached by service db")
 	mustAdminister(t, c, "volume resize db --size 64M")
 	h.MustRun(underSystemd(`grown() { test $(df -m --output=size /srv/db | tail -n 1) -gt 40; }; eventually grown`))
 	t.Log("its filesystem has grown")

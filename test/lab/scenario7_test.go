@@ -104,7 +104,7 @@ func TestScenario7Breaks(t *testing.T) {
 	}
 	f.c.Wait("the recovery is made again", 3*time.Minute, func() (bool, string) {
 		ls := lockspaces(t, f.c)
-		return len(ls) == 1 && strings.Contains(ls[0].Why, "did not end its recovery"), cluster.JSON(ls)
+		return len(ls) == 1 && strings.Contains(ls[0].Why, "did not complete recovery"), cluster.JSON(ls)
 	})
 	there.Heal()
 	back.Heal()

@@ -194,7 +194,7 @@ device = "/dev/ubdb"
 	if err := daemon.Signal(15); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := daemon.Wait(DefaultTimeout); err != nil || !strings.Contains(out, "the watchdog is stopped") {
+	if out, err := daemon.Wait(DefaultTimeout); err != nil || !strings.Contains(out, "watchdog disarmed") {
 		t.Fatalf("planned stop: %v\n%s", err, out)
 	}
 	time.Sleep(3500 * time.Millisecond)
@@ -218,7 +218,7 @@ device = "/dev/ubdb"
 	}
 	t.Logf("PROOF cable cut to kernel up again: %.1f s (lease 2 s, watchdog 3 s, boot)", time.Since(began).Seconds())
 	n3("the quorum disk told the leader that n3 lived", other, func(n api.Node) bool {
-		return n.State == api.NodeLost && strings.Contains(n.Reason, "it lives, and its network is lost")
+		return n.State == api.NodeLost && strings.Contains(n.Reason, "is running but has lost its network")
 	})
 	cut.Heal()
 	start()

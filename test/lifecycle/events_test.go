@@ -68,7 +68,7 @@ var events = []event{
 	{"a clock steps", func(w *world, n *cluster.Node) *hand {
 		by := []time.Duration{-time.Hour, time.Hour, 40 * 24 * time.Hour}[w.rnd.IntN(3)]
 		w.forward(by, n)
-		return &hand{when: []string{"the clock of node " + n.Name + " is"}, what: "set it", do: func() { w.forward(-by, n) }}
+		return &hand{when: hasCode(n.Name, api.ProblemNodeClockSkew), what: "set the clock", do: func() { w.forward(-by, n) }}
 	}, false},
 	{"certificates are renewed", certificates, false},
 	{"a machine boots in 1970", func(w *world, n *cluster.Node) *hand {
@@ -76,7 +76,7 @@ var events = []event{
 		n.Shutdown()
 		w.forward(by, n)
 		n.Start()
-		return &hand{when: []string{"the clock of node " + n.Name + " says 1970"}, at: n, what: "set it", do: func() {
+		return &hand{when: hasCode(n.Name, api.ProblemNodeClockBeforeCertificate), at: n, what: "set the clock", do: func() {
 			w.forward(-by, n)
 		}}
 	}, false},
@@ -128,7 +128,7 @@ var worse = []event{
 	}, false},
 	{"a disk answers errors", func(w *world, n *cluster.Node) *hand {
 		w.disks[n.Name].Die()
-		return &hand{when: []string{"the disk of " + n.Name}, what: "replace the disk", do: func() {
+		return &hand{when: advises("the disk on " + n.Name), what: "replace the disk", do: func() {
 			n.Shutdown()
 			w.disks[n.Name].Repair()
 			empty(w, disk(n))
@@ -166,7 +166,7 @@ func fullDisk(w *world, n *cluster.Node) *hand {
 	if err := testproc.Fill(junk); err != nil {
 		w.t.Fatal(err)
 	}
-	return &hand{when: []string{n.Name + ": data_dir is full", n.Name + ": the disk of its volumes is full"},
+	return &hand{when: hasCode(n.Name, api.ProblemNodeDataDirFull, api.ProblemNodeVolumeDiskFull),
 		what: "remove " + junk, do: func() {
 			if err := os.Remove(junk); err != nil {
 				w.t.Fatal(err)
@@ -181,7 +181,7 @@ func deadDisk(w *world, n *cluster.Node) *hand {
 	empty(w, disk(n))
 	remount(w, disk(n), unix.MS_RDONLY)
 	n.Start()
-	return &hand{when: []string{"the disk of " + n.Name}, what: "replace the disk", do: func() { remount(w, disk(n), 0) }}
+	return &hand{when: advises("the disk on " + n.Name), what: "replace the disk", do: func() { remount(w, disk(n), 0) }}
 }
 
 func remount(w *world, dir string, flags uintptr) {
@@ -248,7 +248,7 @@ func neverReturns(w *world, n *cluster.Node) *hand {
 // joins returns the operator action that starts a stopped machine and joins it to the cluster when
 // status suggests adding a node.
 func joins(w *world, n *cluster.Node) *hand {
-	return &hand{when: []string{"join a third node"}, what: "a new machine joins", do: func() {
+	return &hand{when: hasCode("", api.ProblemClusterNoArbiter), what: "a new machine joins", do: func() {
 		by := w.desk(n)
 		token, err := by.Command(w.t.Context(), "clusteradm token create -q")
 		if err != nil {
@@ -271,7 +271,7 @@ func moved(w *world, n *cluster.Node) *hand {
 		x.Move(w.Spare())
 	}
 	w.Start()
-	return &hand{when: []string{"clusteradm node address "}, at: n, what: "say where the others are", do: func() {
+	return &hand{when: advises("clusteradm node address "), at: n, what: "enter the new addresses", do: func() {
 		for _, x := range w.Nodes {
 			if x == n {
 				continue
@@ -312,8 +312,8 @@ func copied(w *world, from, to string) {
 func cloned(w *world, n *cluster.Node) *hand {
 	x := n.Clone()
 	x.Start()
-	return &hand{when: []string{"more than one machine runs as node " + n.Name}, at: w.desk(x),
-		what: "switch the copy off", do: func() {
+	return &hand{when: hasCode(n.Name, api.ProblemNodeCloned), at: w.desk(x),
+		what: "power off the clone", do: func() {
 			x.PowerCut()
 			w.Scrap(x)
 		}}

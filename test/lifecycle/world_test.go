@@ -205,12 +205,23 @@ func (w *world) compare(after string) {
 
 // hand is a manual action on a machine that no command can perform.
 type hand struct {
-	// when lists the texts that trigger the action if status prints any of them.
-	when []string
+	// when reports whether a problem in status triggers the action.
+	when func(api.Problem) bool
 	what string
 	do   func()
 	// at is the machine on which the operator runs status. If it is nil, any machine is used.
 	at *cluster.Node
+}
+
+// hasCode returns a trigger for the problems of the named object that have one of the codes. The
+// name is empty for a problem of the whole cluster.
+func hasCode(name string, codes ...api.ProblemCode) func(api.Problem) bool {
+	return func(p api.Problem) bool { return p.Name == name && slices.Contains(codes, p.Code) }
+}
+
+// advises returns a trigger for the problems whose remedy contains text.
+func advises(text string) func(api.Problem) bool {
+	return func(p api.Problem) bool { return strings.Contains(p.Action, text) || strings.Contains(p.Command, text) }
 }
 
 // blank matches a placeholder in a suggested command. The simulated operator cannot fill in
@@ -233,11 +244,14 @@ func (w *world) obey(h *hand) {
 		}
 		var commands []string
 		commands, status = on.Told(ctx)
-		if h != nil && slices.ContainsFunc(h.when, func(s string) bool { return strings.Contains(status, s) }) {
-			w.t.Logf("status says %q: %s", strings.Join(h.when, "|"), h.what)
-			h.do()
-			h = nil
-			continue
+		if h != nil {
+			s, _ := on.Status() // an unresponsive daemon reports no problem
+			if i := slices.IndexFunc(s.Problems, h.when); i >= 0 {
+				w.t.Logf("status reports %q: %s", s.Problems[i].What, h.what)
+				h.do()
+				h = nil
+				continue
+			}
 		}
 		// Require several healthy results in a row, because some problems appear with a delay.
 		if h == nil && strings.Contains(status, "state: ok\n") && len(commands) == 0 && w.members(status) {

@@ -122,7 +122,7 @@ func TestRestoreKeepsRotatedKeys(t *testing.T) {
 		t.Fatal("the save has overwritten its passphrase")
 	}
 	w.must(n, "cluster rotate-keys --yes")
-	if said := w.restoreAlone(""); !strings.Contains(said, "new keys of this node stay") || remote() == nil {
+	if said := w.restoreAlone(""); !strings.Contains(said, "This node keeps its new keys") || remote() == nil {
 		t.Errorf("the revoked certificate works again, or the restore does not mention the keys:\n%s", said)
 	}
 	w.must(n, "cluster rotate-keys --yes") // a rotation decrypts every secret

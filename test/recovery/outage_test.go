@@ -60,7 +60,7 @@ func TestWinnerOfAPairPowersTheLoserOff(t *testing.T) {
 	if b, _ := os.ReadFile(record); string(b) != "off\n" {
 		t.Errorf("the power switch of n2 has done %q", b)
 	}
-	if strings.Contains(n1.Logs(), "left to its deadline") {
+	if strings.Contains(n1.Logs(), "waiting for its deadline") {
 		t.Error("n1 has abandoned a fence attempt")
 	}
 }

@@ -118,7 +118,7 @@ func forceNextToARefusal(w *world) error {
 	if err == nil {
 		return errors.New("n3 would force a quorum next to the majority")
 	}
-	if e := api.AsError(err); e.Code != api.CodeRefused || !strings.Contains(e.Next, "switch it off") {
+	if e := api.AsError(err); e.Code != api.CodeRefused || !strings.Contains(e.Next, "power it off") {
 		w.t.Fatalf("unexpected refusal: %v", err)
 	}
 	return nil
@@ -226,12 +226,12 @@ func cloneWithMemory(w *world) error {
 		}
 		return nil
 	}
-	says := func(n *cluster.Node, what string) bool {
+	reports := func(n *cluster.Node, code api.ProblemCode) bool {
 		s, _ := n.Status()
-		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, what) })
+		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Code == code && p.Name == "n3" })
 	}
 	if err := w.either("both report the clone", func() bool {
-		return says(n1, "more than one machine runs as node n3") && says(clone, "n3 is not let into the cluster")
+		return reports(n1, api.ProblemNodeCloned) && reports(clone, api.ProblemNodeRefused)
 	}, leased); err != nil {
 		return err
 	}

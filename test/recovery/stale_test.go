@@ -78,7 +78,7 @@ func (w *world) restoreBlank() {
 	}
 	// The command fails if the histories meet before it returns.
 	if out, err := w.run(n1, "%s --yes-i-reset-them n1", w.restoreCommand()); err != nil &&
-		!strings.Contains(out, "has met another history") {
+		!strings.Contains(out, "detected another partition that is still running") {
 		t.Fatal(err)
 	}
 }
@@ -209,7 +209,7 @@ func TestRestoreNextToARemovedNode(t *testing.T) {
 	w.lose(n1, "raft")
 	w.lose(w.Nodes[1], "raft")
 	w.powerOn(w.Nodes...)
-	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "next: switch n3 off") {
+	if out, err := w.run(n1, "%s", w.restoreCommand()); err == nil || !strings.Contains(out, "next: power off n3") {
 		t.Errorf("the restore does not say that n3 must be off: %v\n%s", err, out)
 	}
 	if _, err := api.Get[api.ForcePlan](t.Context(), n3.API(), api.PathForce); err != nil {

@@ -297,7 +297,7 @@ func (w *world) newArbiter() {
 		fmt.Sprintf("name = \"third\"\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n", dir, run, address), 0o600)
 	w.arbiter = testproc.Start(w.t, testproc.Spec{Name: "arbiter", LogDir: w.Dir,
 		Args: []string{filepath.Join(cluster.Bin(w.t), "clusterd"), "--arbiter", "--config", file}})
-	w.arbiter.MustWaitFor(w.t, "arbiter is up", patience)
+	w.arbiter.MustWaitFor(w.t, "arbiter started", patience)
 	w.must(running(w.members)[0], "quorum two-node --arbiter %s --token-file %s", address, filepath.Join(dir, "arbiter", "token"))
 }
 
