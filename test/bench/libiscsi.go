@@ -41,7 +41,7 @@ func (c *cell) libiscsi(ctx context.Context, o *options, s *series) error {
 		append(args, fmt.Sprintf("iscsi://%s/%s/%d", c.t.Portal, c.t.IQN, c.t.LUN))...).CombinedOutput()
 	m := qemuTook.FindSubmatch(out)
 	if err != nil || m == nil {
-		return fmt.Errorf("qemu-img on %s gave no figure: %w: %s", c.name, err, out)
+		return fmt.Errorf("qemu-img on %s printed no result: %w: %s", c.name, err, out)
 	}
 	secs, err := strconv.ParseFloat(string(m[1]), 64)
 	if err != nil {

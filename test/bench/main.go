@@ -88,26 +88,26 @@ func run(args, self []string, w io.Writer) error {
 	}
 	fl := flag.NewFlagSet("bench", flag.ContinueOnError)
 	o := options{}
-	fl.DurationVar(&o.time, "time", time.Second, "measured time of a run")
-	fl.DurationVar(&o.warm, "warm", 150*time.Millisecond, "time before it that does not count")
-	fl.IntVar(&o.reps, "reps", 5, "runs of a row; the median counts")
-	fl.StringVar(&o.dir, "dir", "", "folder for the backing files; a new one in $TMPDIR")
-	fl.StringVar(&o.out, "out", "", "write the table to this Markdown file, between its marks, too")
-	fl.StringVar(&o.json, "json", "", "write every run to this file")
-	fl.StringVar(&o.pprof, "pprof", "", "address of net/http/pprof of our target")
-	fl.StringVar(&o.profile, "profile", "", "folder for a CPU profile of our target per row")
-	fl.StringVar(&o.client, "client-profile", "", "file for a CPU profile of the load generator")
-	fl.BoolVar(&o.sessions, "sessions", true, "also with four sessions")
-	fl.BoolVar(&o.digests, "digests", true, "also with digests")
+	fl.DurationVar(&o.time, "time", time.Second, "measured duration of each run")
+	fl.DurationVar(&o.warm, "warm", 150*time.Millisecond, "warm-up time before each run, which is not measured")
+	fl.IntVar(&o.reps, "reps", 5, "number of runs per row; the median is reported")
+	fl.StringVar(&o.dir, "dir", "", "directory for the backing files (default: a new directory in $TMPDIR)")
+	fl.StringVar(&o.out, "out", "", "also write the table between the markers in this Markdown file")
+	fl.StringVar(&o.json, "json", "", "write the result of every run to this JSON file")
+	fl.StringVar(&o.pprof, "pprof", "", "address on which the Blockhouse target serves net/http/pprof")
+	fl.StringVar(&o.profile, "profile", "", "write a CPU profile of the Blockhouse target for each row to this directory")
+	fl.StringVar(&o.client, "client-profile", "", "write a CPU profile of the load generator to this file")
+	fl.BoolVar(&o.sessions, "sessions", true, "also measure with four sessions")
+	fl.BoolVar(&o.digests, "digests", true, "also measure with header and data digests")
 	fl.BoolVar(&o.perf, "iscsi-perf", true, "cross-check with libiscsi's iscsi-perf")
-	size := fl.Int64("size", 256, "backing files in MiB")
-	rows := fl.String("rows", "", "only rows that match this regular expression")
-	servers := fl.String("servers", "default,tuned,ours,integrity", "what to measure")
+	size := fl.Int64("size", 256, "size of each backing file in MiB")
+	rows := fl.String("rows", "", "run only the rows that match this regular expression")
+	servers := fl.String("servers", "default,tuned,ours,integrity", "comma-separated list of the servers to measure")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}
 	if fl.NArg() > 0 || o.reps < 1 || o.time <= 0 || *size < 8 {
-		return errors.New("no arguments, -reps from 1, -time above 0, -size from 8: see -help")
+		return errors.New("invalid usage: expected no arguments, -reps >= 1, -time > 0 and -size >= 8; see -help")
 	}
 	var err error
 	if o.rows, err = regexp.Compile(*rows); err != nil {
@@ -116,7 +116,7 @@ func run(args, self []string, w io.Writer) error {
 	names := map[string]string{"default": srvDefault, "tuned": srvTuned, "ours": srvOurs, "integrity": srvIntegrity}
 	for s := range strings.SplitSeq(*servers, ",") {
 		if names[s] == "" {
-			return fmt.Errorf("-servers: %q is none of default, tuned, ours, integrity", s)
+			return fmt.Errorf("invalid server %q in -servers: must be default, tuned, ours or integrity", s)
 		}
 		o.servers = append(o.servers, names[s])
 	}
@@ -281,7 +281,8 @@ func measureRow(ctx context.Context, o *options, rep *report, name string, p loa
 				return fmt.Errorf("%s, %d sessions, digests %v: %w", c.Server, c.Sessions, c.Digests, err)
 			}
 			if r.IOs == 0 {
-				return fmt.Errorf("%s, %d sessions, digests %v: no command ended in %v", c.Server, c.Sessions, c.Digests, r.Took)
+				return fmt.Errorf("%s, %d sessions, digests %v: no command completed in %v", c.Server, c.Sessions,
+					c.Digests, r.Took)
 			}
 			c.add(&r, cpu1-cpu0)
 		}
@@ -340,7 +341,7 @@ func (r *report) crossCheck(ctx context.Context, o *options, targets map[string]
 				out, err := c.CombinedOutput()
 				m := perfIOPS.FindAllStringSubmatch(string(out), -1)
 				if err != nil || len(m) == 0 {
-					return fmt.Errorf("iscsi-perf on %s gave no figure: %w: %s", s, errors.Join(err, ctx.Err()), out)
+					return fmt.Errorf("iscsi-perf on %s printed no result: %w: %s", s, errors.Join(err, ctx.Err()), out)
 				}
 				n, err := strconv.ParseFloat(m[len(m)-1][1], 64)
 				if err != nil {

@@ -52,7 +52,7 @@ func (p *proc) stop() error {
 			return err
 		case <-time.After(10 * time.Second):
 			_ = p.cmd.Process.Kill()
-			return errors.Join(errors.New("our target does not end"), <-done)
+			return errors.Join(errors.New("the Blockhouse target did not exit"), <-done)
 		}
 	}
 	_ = p.cmd.Process.Kill() // tgtd ignores SIGTERM while a target exists
@@ -132,7 +132,7 @@ func startTgtd(dir string) (*tgtd, error) {
 		_ = g.stop()
 		last += g.log.String()
 	}
-	return nil, fmt.Errorf("tgtd does not come up on a port of its own: %s", last)
+	return nil, fmt.Errorf("tgtd did not start on a separate port: %s", last)
 }
 
 func (g *tgtd) adm(args ...string) (string, error) {

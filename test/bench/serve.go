@@ -31,9 +31,9 @@ type served struct {
 // process, which is not on the data path. It exits when its stdin closes.
 func serve(args []string) error {
 	fl := flag.NewFlagSet("serve", flag.ContinueOnError)
-	plain := fl.String("file", "", "store of target "+iqnPlain)
-	sums := fl.String("integrity", "", "store of target "+iqnIntegrity)
-	prof := fl.String("pprof", "", "address of net/http/pprof")
+	plain := fl.String("file", "", "backing store of target "+iqnPlain)
+	sums := fl.String("integrity", "", "backing store of target "+iqnIntegrity)
+	prof := fl.String("pprof", "", "address on which to serve net/http/pprof")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}

@@ -111,7 +111,7 @@ func newReport(o *options) *report {
 	return &report{
 		Commit: strings.TrimSpace(string(out)), Date: time.Now().UTC().Truncate(time.Second), LoadBefore: loadAverage(),
 		Machine: fmt.Sprintf("%d CPUs, %s/%s", runtime.NumCPU(), runtime.GOOS, runtime.GOARCH),
-		Command: fmt.Sprintf("%d runs of %v a cell, files of %d MiB in the page cache", o.reps, o.time, o.size>>20),
+		Command: fmt.Sprintf("%d runs of %v per cell, files of %d MiB in the page cache", o.reps, o.time, o.size>>20),
 	}
 }
 
@@ -201,7 +201,7 @@ func (r *report) markdown() string {
 	fmt.Fprintf(&b, "Commit %s, %s, %s; load average %s before and %s after. %s. Initiator and target share the CPUs.\n",
 		r.Commit, r.Date.Format(time.RFC3339), r.Machine, r.LoadBefore, r.LoadAfter, r.Command)
 	fmt.Fprintln(&b,
-		"Medians; IOPS also as (least-most). The last three columns are ratios ours : tgtd default, and IOPS ours : tgtd tuned.")
+		"Medians; IOPS also as (minimum-maximum). The last three columns are ratios ours : tgtd default, and IOPS ours : tgtd tuned.")
 	fmt.Fprintln(&b)
 	fmt.Fprintln(&b,
 		"| load | sessions | digests | server | IOPS | MB/s | p50 µs | p99 µs | CPU µs/IO | IOPS : default | CPU : "+
@@ -240,7 +240,7 @@ func (r *report) markdown() string {
 	}
 	fmt.Fprintf(&b, "\nGoals: %d of %d met.", met, len(r.Verdicts))
 	if met < len(r.Verdicts) {
-		fmt.Fprintf(&b, " Missed:\n\n| load | what | got | goal |\n|---|---|---|---|\n")
+		fmt.Fprintf(&b, " Missed:\n\n| load | metric | result | goal |\n|---|---|---|---|\n")
 	} else {
 		fmt.Fprintln(&b)
 	}
@@ -269,7 +269,8 @@ func splice(page, text string) (string, error) {
 	i := strings.Index(page, markBegin)
 	j := strings.Index(page, markEnd)
 	if i < 0 || j < i {
-		return "", fmt.Errorf("the page lacks the lines %q and %q", strings.TrimSpace(markBegin), strings.TrimSpace(markEnd))
+		return "", fmt.Errorf("the page does not contain the marker lines %q and %q", strings.TrimSpace(markBegin),
+			strings.TrimSpace(markEnd))
 	}
 	return page[:i] + markBegin + text + page[j:], nil
 }

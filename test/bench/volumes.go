@@ -26,11 +26,11 @@ import (
 // The configurations that the volume benchmark compares.
 const (
 	srvVolume    = "volume"
-	srvTwo       = "two copies"
-	srvThree     = "three copies"
-	srvOldVolume = "volume, before"
-	srvOldTwo    = "two copies, before"
-	srvOldThree  = "three copies, before"
+	srvTwo       = "two replicas"
+	srvThree     = "three replicas"
+	srvOldVolume = "volume, earlier release"
+	srvOldTwo    = "two replicas, earlier release"
+	srvOldThree  = "three replicas, earlier release"
 	srvAIO       = "tgtd aio"
 	srvFio       = "fio io_uring"
 )
@@ -48,15 +48,15 @@ var halfway = []pattern{
 func volumes(args []string, w io.Writer) error {
 	fl := flag.NewFlagSet("bench volumes", flag.ContinueOnError)
 	o := options{}
-	fl.DurationVar(&o.time, "time", time.Second, "measured time of a run")
-	fl.DurationVar(&o.warm, "warm", 150*time.Millisecond, "time before it that does not count")
-	fl.IntVar(&o.reps, "reps", 5, "runs of a row; the median counts")
-	fl.StringVar(&o.dir, "dir", "", "folder for everything; a new one in $TMPDIR")
-	size := fl.Int64("size", 512, "volumes in MiB")
-	rows := fl.String("rows", "4k", "only rows that match this regular expression")
-	columns := fl.String("columns", ".", "only targets that match this regular expression")
-	bin := fl.String("programs", "bin", "folder with clusterd and clusteradm")
-	before := fl.String("beside", "", "folder with those of an earlier release")
+	fl.DurationVar(&o.time, "time", time.Second, "measured duration of each run")
+	fl.DurationVar(&o.warm, "warm", 150*time.Millisecond, "warm-up time before each run, which is not measured")
+	fl.IntVar(&o.reps, "reps", 5, "number of runs per row; the median is reported")
+	fl.StringVar(&o.dir, "dir", "", "directory for the nodes and backing files (default: a new directory in $TMPDIR)")
+	size := fl.Int64("size", 512, "size of each volume in MiB")
+	rows := fl.String("rows", "4k", "run only the rows that match this regular expression")
+	columns := fl.String("columns", ".", "measure only the targets that match this regular expression")
+	bin := fl.String("programs", "bin", "directory that contains clusterd and clusteradm")
+	before := fl.String("beside", "", "directory that contains the binaries of an earlier release, for comparison")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func show(w io.Writer, row string, cells []*cell, all map[string]*series) {
 			continue
 		}
 		x, y := a.mid(), b.mid()
-		fmt.Fprintf(w, "%-18s %s : %s: IOPS %.2f, processor time per command %.2f", row, pair[0], pair[1],
+		fmt.Fprintf(w, "%-18s %s : %s: IOPS %.2f, CPU time per command %.2f", row, pair[0], pair[1],
 			x.IOPS/y.IOPS, x.CPU/max(y.CPU, 0.01))
 		if y.P50 > 0 {
 			fmt.Fprintf(w, ", median latency %.2f", us(x.P50)/us(y.P50))
@@ -242,7 +242,7 @@ func (c *cell) run(ctx context.Context, o *options, s *series) error {
 		return err
 	}
 	if r.IOs == 0 {
-		return fmt.Errorf("no command ended in %v", r.Took)
+		return fmt.Errorf("no command completed in %v", r.Took)
 	}
 	s.add(&r, after-before)
 	return nil

@@ -18,13 +18,13 @@ import (
 )
 
 var (
-	reps    = flag.Int("reps", 5, "runs of each row by turns; the median counts")
-	span    = flag.Duration("time", 3*time.Second, "how long a run takes")
-	locks   = flag.Int("locks", 10_000_000, "locks that are held to see what one takes in memory")
-	etcdBin = flag.String("etcd", "bin/tools/bench-etcd", "program made from etcd.go")
-	etcdDir = flag.String("etcd-dir", "", "where etcd keeps its data; empty: in a temporary folder")
-	outFile = flag.String("out", "", "write the table to this Markdown file, too")
-	outJSON = flag.String("json", "", "write all figures to this file")
+	reps    = flag.Int("reps", 5, "number of alternating runs per row; the median is reported")
+	span    = flag.Duration("time", 3*time.Second, "duration of each run")
+	locks   = flag.Int("locks", 10_000_000, "number of locks to hold when measuring the memory per lock")
+	etcdBin = flag.String("etcd", "bin/tools/bench-etcd", "path of the binary built from etcd.go")
+	etcdDir = flag.String("etcd-dir", "", "data directory of etcd (default: a temporary directory)")
+	outFile = flag.String("out", "", "also write the table to this Markdown file")
+	outJSON = flag.String("json", "", "write all results to this JSON file")
 )
 
 func TestMain(m *testing.M) {
@@ -66,10 +66,10 @@ func p50(r rounds.Result) float64 { return float64(r.P50.Microseconds()) }
 const guarantees = `
 | | etcd | Blockhouse |
 |---|---|---|
-| a grant is | on the disks of two members | in the memory of its holder's node and of the node that decides |
-| when a node dies | the lock stays until its session ends | the survivors tell each other what they hold, once the node is fenced |
-| a holder that is cut off | may go on while the next one holds the lock | has ended, and its storage is fenced, before the next one gets it |
-| between nodes | plain TCP | TLS, each end proves who it is |
+| a grant is stored | on the disks of two members | in memory, on the holder's node and on the resource's master |
+| when a node dies | its locks remain until their session expires | the node is fenced, and then the survivors exchange their locks |
+| a partitioned holder | may continue while the next client holds the lock | is stopped and fenced from storage before the next client gets the lock |
+| transport between nodes | plain TCP | mutual TLS |
 `
 
 // markdown returns the human-readable report.
@@ -77,9 +77,10 @@ func markdown(rows []row, perLock float64) string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
 	fmt.Fprintf(&b,
-		"Locks taken and given back, three members each on loopback, medians of %d alternating runs; load of the "+
-			"machine at the end: %s\n", *reps, strings.TrimSpace(string(load)))
-	b.WriteString("\n| what | etcd, a second | ours, a second | ratio | goal | etcd, median µs | ours |\n|---|---|---|---|---|---|---|\n")
+		"Lock and unlock cycles in three-node clusters on loopback, medians of %d alternating runs; "+
+			"load average at the end: %s\n", *reps, strings.TrimSpace(string(load)))
+	b.WriteString("\n| workload | etcd cycles/s | our cycles/s | ratio | goal | etcd p50 µs | our p50 µs " +
+		"|\n|---|---|---|---|---|---|---|\n")
 	for _, r := range rows {
 		x, y := median(r.Etcd, rounds.Result.Rate), median(r.Ours, rounds.Result.Rate)
 		fmt.Fprintf(&b, "| %s | %.0f | %.0f | %.1f | ≥ %.0f | %.0f | %.0f |\n", r.What, x, y, y/x, r.Goal,
@@ -87,7 +88,7 @@ func markdown(rows []row, perLock float64) string {
 	}
 	if perLock > 0 {
 		fmt.Fprintf(&b,
-			"\n%d locks, each on a resource of its own with a name of 24 bytes: %.0f bytes a lock (goal: ≤ 256).\n",
+			"\n%d locks, each on a separate resource with a 24-byte name: %.0f bytes per lock (goal: ≤ 256).\n",
 			*locks, perLock)
 	}
 	return b.String() + guarantees
@@ -96,9 +97,9 @@ func markdown(rows []row, perLock float64) string {
 func TestBench(t *testing.T) {
 	ours, etcd := newOurs(t), newEtcd(t)
 	rows := []row{
-		{What: "a lock that another node decides about, 1 client", Run: run{Clients: 1}, Goal: 8},
-		{What: "the same, 256 clients", Run: run{Clients: 256}, Goal: 30},
-		{What: "one lock that 8 clients hand on", Run: run{Clients: 8, Hot: true}, Goal: 100},
+		{What: "locks mastered by another node, 1 client", Run: run{Clients: 1}, Goal: 8},
+		{What: "locks mastered by another node, 256 clients", Run: run{Clients: 256}, Goal: 30},
+		{What: "one contended lock, 8 clients", Run: run{Clients: 8, Hot: true}, Goal: 100},
 	}
 	for i := range rows {
 		r := &rows[i]

@@ -75,7 +75,7 @@ func newEtcd(t *testing.T) func(run) rounds.Result {
 			t.Fatal(err)
 		}
 		if err := answers.Decode(&res); err != nil {
-			t.Fatalf("the load on etcd ended: %v", err)
+			t.Fatalf("the load generator for etcd exited: %v", err)
 		}
 		return res
 	}
@@ -91,7 +91,7 @@ func awaitPort(t *testing.T, addr string) {
 			return
 		}
 		if time.Now().After(end) {
-			t.Fatalf("etcd does not begin: %v", err)
+			t.Fatalf("etcd did not start: %v", err)
 		}
 	}
 }

@@ -102,13 +102,13 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 		return fill(args[1], args[2])
 	}
 	fl := flag.NewFlagSet("bench-gfs", flag.ContinueOnError)
-	dir := fl.String("dir", "", "folder for the images, 7 GB; a new one in $TMPDIR")
-	bin := fl.String("bin", "bin", "folder of our programs")
-	out := fl.String("out", "", "write the table to this Markdown file, between its marks, too")
-	js := fl.String("json", "", "write every run to this file")
-	reps := fl.Int("reps", 3, "runs of a row; the median counts")
-	files := fl.Int("files", 1000000, "files of the populated filesystem")
-	rows := fl.String("rows", "", "only rows that match this regular expression")
+	dir := fl.String("dir", "", "directory for the images, which need 7 GB (default: a new directory in $TMPDIR)")
+	bin := fl.String("bin", "bin", "directory that contains the Blockhouse binaries")
+	out := fl.String("out", "", "also write the table between the markers in this Markdown file")
+	js := fl.String("json", "", "write the result of every run to this JSON file")
+	reps := fl.Int("reps", 3, "number of runs per row; the median is reported")
+	files := fl.Int("files", 1000000, "number of files in the populated filesystem")
+	rows := fl.String("rows", "", "run only the rows that match this regular expression")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}
@@ -422,11 +422,11 @@ func (r *Report) markdown() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, %d CPUs; load average %s before and %s after. Medians.\n\n", r.Commit,
 		r.Date.Format(time.RFC3339), r.CPUs, r.LoadBefore, r.LoadAfter)
-	b.WriteString("| work | by | time s | CPU s | memory MiB | write calls |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| workload | tool | time s | CPU s | memory MiB | write calls |\n|---|---|---|---|---|---|\n")
 	for _, row := range r.Rows {
 		b.WriteString(row.line())
 	}
-	b.WriteString("\n| work | ours : gfs2-utils | got | goal | met |\n|---|---|---|---|---|\n")
+	b.WriteString("\n| workload | ours : gfs2-utils | result | goal | met |\n|---|---|---|---|---|\n")
 	for _, row := range r.Rows {
 		for _, g := range row.Goals {
 			goal, met := "", ""
@@ -459,7 +459,7 @@ func splice(path, text string) error {
 	head, rest, ok := strings.Cut(string(page), markBegin)
 	_, tail, ok2 := strings.Cut(rest, markEnd)
 	if !ok || !ok2 {
-		return fmt.Errorf("write %s: it lacks the lines %q and %q", path, strings.TrimSpace(markBegin),
+		return fmt.Errorf("write %s: the file does not contain the marker lines %q and %q", path, strings.TrimSpace(markBegin),
 			strings.TrimSpace(markEnd))
 	}
 	return os.WriteFile(path, []byte(head+markBegin+text+markEnd+tail), 0o644)

@@ -45,11 +45,11 @@ type bench struct {
 
 func run(ctx context.Context, args []string, w io.Writer) (err error) {
 	fl := flag.NewFlagSet("bench-lvm", flag.ContinueOnError)
-	bin := fl.String("bin", "bin", "folder of our programs")
-	disks := fl.Int("disks", 100, "physical volumes")
-	volumes := fl.Int("volumes", 1000, "logical volumes")
-	reps := fl.Int("reps", 15, "runs of each command on each side; the median counts")
-	hold := fl.Bool("hold", false, "measure nothing: keep the group for a profiler until interrupted")
+	bin := fl.String("bin", "bin", "directory that contains the Blockhouse binaries")
+	disks := fl.Int("disks", 100, "number of physical volumes")
+	volumes := fl.Int("volumes", 1000, "number of logical volumes")
+	reps := fl.Int("reps", 15, "number of runs per command and tool; the median is reported")
+	hold := fl.Bool("hold", false, "skip the measurements, and keep the volume group for profiling until interrupted")
 	if err := fl.Parse(args); err != nil {
 		return err
 	}
@@ -76,8 +76,8 @@ func run(ctx context.Context, args []string, w io.Writer) (err error) {
 		return nil
 	}
 
-	fmt.Fprintf(w, "%d volumes on %d disks, median of %d runs in turns; load %s\n\n", *volumes, *disks, b.reps, load())
-	fmt.Fprintln(w, "| | lvm2 (processor) | ours | ours : lvm2 | goal |\n|---|---|---|---|---|")
+	fmt.Fprintf(w, "%d volumes on %d disks, median of %d alternating runs; load average %s\n\n", *volumes, *disks, b.reps, load())
+	fmt.Fprintln(w, "| | lvm2 (CPU time) | ours (CPU time) | ours : lvm2 | goal |\n|---|---|---|---|---|")
 	for _, r := range []struct {
 		name string
 		goal float64 // 0 = none

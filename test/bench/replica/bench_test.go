@@ -21,9 +21,9 @@ import (
 )
 
 var (
-	reps    = flag.Int("reps", 3, "runs of each figure; the median counts")
-	outFile = flag.String("out", "", "write the table to this Markdown file, too")
-	outJSON = flag.String("json", "", "write all figures to this file")
+	reps    = flag.Int("reps", 3, "number of runs per result; the median is reported")
+	outFile = flag.String("out", "", "also write the table to this Markdown file")
+	outJSON = flag.String("json", "", "write all results to this JSON file")
 )
 
 func TestMain(m *testing.M) {
@@ -65,7 +65,7 @@ type line struct {
 
 const (
 	disk   = "one disk"
-	memory = "memory, a store for each copy"
+	memory = "memory, one backing store per replica"
 )
 
 // dir returns the directory for the files of a replica.
@@ -110,15 +110,15 @@ func (r *report) markdown() string {
 	var b strings.Builder
 	load, _ := os.ReadFile("/proc/loadavg")
 	fmt.Fprintf(&b,
-		"Writes of 4 KiB at random places, medians of %d alternating runs; load of the machine at the end: %s\n",
+		"Random 4 KiB writes, medians of %d alternating runs; load average at the end: %s\n",
 		r.reps, strings.TrimSpace(string(load)))
-	b.WriteString("| what | depth | µs, one copy | µs, two | ratio | IOPS, one copy | IOPS, two | ratio " +
+	b.WriteString("| setup | depth | µs, 1 replica | µs, 2 replicas | ratio | IOPS, 1 replica | IOPS, 2 replicas | ratio " +
 		"|\n|---|---|---|---|---|---|---|---|\n")
 	for i := range r.Rows {
 		b.WriteString("| " + strings.Join(r.Rows[i].cells(), " | ") + " |\n")
 	}
 	if len(r.Lines) > 0 {
-		b.WriteString("\n| what | value | goal | seen |\n|---|---|---|---|\n")
+		b.WriteString("\n| metric | value | goal | details |\n|---|---|---|---|\n")
 		for _, l := range r.Lines {
 			fmt.Fprintf(&b, "| %s | %.2f | %s | %s |\n", l.What, l.Value, l.Goal, l.Seen)
 		}
@@ -167,7 +167,7 @@ func publish(path, text string) error {
 	head, rest, ok := strings.Cut(string(b), begin)
 	_, tail, ok2 := strings.Cut(rest, end)
 	if !ok || !ok2 {
-		return fmt.Errorf("%s: no marks %q and %q", path, strings.TrimSpace(begin), end)
+		return fmt.Errorf("%s does not contain the markers %q and %q", path, strings.TrimSpace(begin), end)
 	}
 	return os.WriteFile(path, []byte(head+begin+text+end+tail), 0o644)
 }

@@ -75,10 +75,10 @@ func parseFio(t *testing.T, out string) figure {
 	}
 	i := strings.IndexByte(out, '{')
 	if i < 0 {
-		t.Fatalf("fio says: %s", out)
+		t.Fatalf("unexpected fio output: %s", out)
 	}
 	if err := json.NewDecoder(strings.NewReader(out[i:])).Decode(&f); err != nil || len(f.Jobs) != 1 {
-		t.Fatalf("fio says: %s: %v", out, err)
+		t.Fatalf("unexpected fio output: %s: %v", out, err)
 	}
 	w := f.Jobs[0].Write
 	return figure{IOPS: w.IOPS, Latency: w.Lat.Percentile["50.000000"] / 1e3}

@@ -68,7 +68,7 @@ func (g *rig) volume(name string) (api.Volume, error) {
 			return s.Volumes[i], nil
 		}
 	}
-	return api.Volume{}, fmt.Errorf("nobody knows %s", name)
+	return api.Volume{}, fmt.Errorf("volume %q not found", name)
 }
 
 // synced waits until all replicas of a volume are in sync.
@@ -121,10 +121,10 @@ func ours(t *testing.T, r *report) {
 		r.add("ours, iSCSI, "+r.medium, depth, a, b)
 		switch {
 		case depth == 1 && r.medium == disk:
-			r.Lines = append(r.Lines, line{"two copies / one, 4k qd1 latency, " + r.medium,
+			r.Lines = append(r.Lines, line{"two replicas / one, 4k qd1 latency, " + r.medium,
 				median(b, latency) / median(a, latency), "≤ 2.0", ""})
 		case depth == 16 && r.medium == memory:
-			r.Lines = append(r.Lines, line{"two copies / one, 4k qd16 IOPS, " + r.medium,
+			r.Lines = append(r.Lines, line{"two replicas / one, 4k qd16 IOPS, " + r.medium,
 				median(b, iops) / median(a, iops), "≥ 0.55", ""})
 		}
 	}

@@ -56,7 +56,7 @@ func serve(t *testing.T, sock string, args ...string) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	t.Fatalf("%s does not come", sock)
+	t.Fatalf("%s did not appear", sock)
 }
 
 func nbdFio(t *testing.T, sock string, depth int) figure {

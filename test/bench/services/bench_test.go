@@ -25,9 +25,9 @@ import (
 )
 
 var (
-	reps    = flag.Int("reps", 3, "runs of each figure; the median counts")
-	many    = flag.Int("many", 50, "services of one address each that a machine has")
-	outFile = flag.String("out", "", "write the table to this Markdown file, too")
+	reps    = flag.Int("reps", 3, "number of runs per result; the median is reported")
+	many    = flag.Int("many", 50, "number of single-address services on the node that fails")
+	outFile = flag.String("out", "", "also write the table to this Markdown file")
 )
 
 func TestMain(m *testing.M) {
@@ -234,7 +234,7 @@ type table struct{ strings.Builder }
 
 func (b *table) line(what string, ours time.Duration, beside string, theirs time.Duration, goal float64) {
 	if b.Len() == 0 {
-		b.WriteString("| from the loss of a machine until | ours | beside it | ratio | goal |\n|---|---|---|---|---|\n")
+		b.WriteString("| time from the loss of a node until | ours | compared with | ratio | goal |\n|---|---|---|---|---|\n")
 	}
 	fmt.Fprintf(b, "| %s | %.1f s | %s %.1f s | %.2f | ≤ %.2f |\n", what, ours.Seconds(), beside, theirs.Seconds(),
 		ours.Seconds()/theirs.Seconds(), goal)
@@ -242,7 +242,7 @@ func (b *table) line(what string, ours time.Duration, beside string, theirs time
 
 func (b *table) print(t *testing.T) {
 	fmt.Fprintf(b,
-		"\nMedians of %d runs, clusters of three machines, defaults of both, a fence device that needs no time.\n", *reps)
+		"\nMedians of %d runs, with three-node clusters, default settings and an instantaneous fence device.\n", *reps)
 	fmt.Print("\n" + b.String())
 	if *outFile == "" {
 		return
@@ -272,7 +272,7 @@ func TestBenchPacemaker(t *testing.T) {
 		}
 	}
 	b := &table{}
-	b.line("its address answers", median(addr[0]), "Pacemaker", median(addr[1]), .45)
+	b.line("its address responds", median(addr[0]), "Pacemaker", median(addr[1]), .45)
 	b.line("MariaDB commits", median(rows[0]), "Pacemaker", median(rows[1]), .5)
 	b.print(t)
 }
@@ -287,6 +287,6 @@ func TestBenchMany(t *testing.T) {
 		one, all = append(one, ours.crowd(1)), append(all, ours.crowd(*many))
 	}
 	b := &table{}
-	b.line(fmt.Sprintf("the last of %d addresses answers, a service each", *many), median(all), "one alone", median(one), 1.5)
+	b.line(fmt.Sprintf("the last of %d single-address services responds", *many), median(all), "one service", median(one), 1.5)
 	b.print(t)
 }

@@ -72,7 +72,7 @@ func (o *ours) owner(address string) int {
 			return i
 		}
 	}
-	o.t.Fatalf("nobody has %s", address)
+	o.t.Fatalf("no node has the address %s", address)
 	return -1
 }
 
@@ -88,7 +88,7 @@ func (o *ours) back(i int) {
 		"ip -o -4 addr | awk '$4 ~ /\\/32/ { print $4, $2 }' | while read a d; do ip addr del $a dev $d; done")
 	p.Up()
 	o.c.Nodes[i].Start()
-	o.until("our cluster is whole", func() bool {
+	o.until("our cluster is healthy", func() bool {
 		s, err := o.c.Leader().Status()
 		on := 0
 		for _, n := range s.Nodes {

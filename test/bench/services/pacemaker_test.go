@@ -96,7 +96,7 @@ func (p *pacemaker) whole() {
 			return
 		}
 		if time.Now().After(end) {
-			p.t.Fatalf("Pacemaker is not whole within %v:\n%s\n%s", patience, out, p.procs[0].Tail(4000))
+			p.t.Fatalf("Pacemaker is not healthy within %v:\n%s\n%s", patience, out, p.procs[0].Tail(4000))
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (p *pacemaker) owner(address string) int {
 			return i
 		}
 	}
-	p.t.Fatalf("nobody has %s", address)
+	p.t.Fatalf("no node has the address %s", address)
 	return -1
 }
 

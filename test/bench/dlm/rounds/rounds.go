@@ -59,7 +59,7 @@ func Run(
 
 	all := slices.Concat(times...)
 	if len(all) == 0 {
-		return Result{}, errors.New("no round came to its end in time")
+		return Result{}, errors.New("no round completed in time")
 	}
 	slices.Sort(all)
 	return Result{Rounds: len(all), Took: d, P50: all[len(all)/2], P99: all[len(all)*99/100]}, nil
