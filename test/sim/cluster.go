@@ -738,7 +738,7 @@ func (p *node) admit(n *node, gen int, boot string, clean bool, asks uint64) {
 	case rec.Active() && rec.BootID == boot:
 	case rec.Active():
 		p.propose(members.Evict{Now: now, Node: rec.Name, Incarnation: rec.Incarnation, BootID: rec.BootID,
-			Reason: "its kernel was booted anew", By: p.name})
+			Reason: "the node was rebooted", By: p.name})
 		return // the next request finds it evicted
 	case rec.Status == members.Evicted && !mutation.Off(mutation.AdmitNeedsFenced):
 		ev := fencing.Evidence{Method: fencing.Rejoin, BootID: boot, Pending: pending, Output: proof}

@@ -18,7 +18,7 @@ const (
 	epochsRise         = "I3 no target goes back to an epoch before one that it obeyed or acked a cut in"
 	gatesKnow          = "I3 no gate opens on a state before the epoch of its lease"
 	deadWritesEnd      = "I4 no write of an evicted incarnation is executed behind the ack of its cut or the end of its fence"
-	leasesProtect      = "I5 nobody is evicted who holds a lease, or whose renewal the leader did not read"
+	leasesProtect      = "I5 a node is never evicted while it holds a lease, or while the leader has not read its renewal"
 	leaveIsNoDeath     = "I6 who leaves in order is never fenced"
 	agentsAreOrdered   = "I8 no agent acts without a committed eviction, nor on a member"
 	ackNeedsFence      = "I9 an operator's word without that open fence is refused"
@@ -215,7 +215,7 @@ func (c *cluster) fenced(x fencing.Fenced, o fencing.Open) {
 		c.truth.Read(func(v machines.View) {
 			for _, id := range reachable(v.Storage.State()) {
 				c.hold(recoveryAfterFence, o.Cuts[id] != "" || slices.Contains(e.Pending, id),
-					"%s counts as cut off and nobody speaks for volume %s", x.Node, id)
+					"%s counts as fenced at the targets, but no node has confirmed this for volume %s", x.Node, id)
 			}
 		})
 	}
@@ -262,14 +262,15 @@ func (c *cluster) audit() {
 			if !n.up || n.held || n.paused {
 				continue
 			}
-			c.hold(quorumGrants, !n.control || n.clk.Now() >= n.lease, "nobody has led for %v and %s holds a lease",
+			c.hold(quorumGrants, !n.control || n.clk.Now() >= n.lease, "there was no leader for %v and %s holds a lease",
 				headless, n.name)
 			c.hold(quorumGrants, !n.work || n.gate.State() != "serving" && (headless < silence ||
-				n.gate.State() == "shut"), "nobody has led for %v and the gate of %s is %s", headless, n.name, n.gate.State())
+				n.gate.State() == "shut"), "there was no leader for %v and the gate of %s is %s", headless, n.name,
+				n.gate.State())
 			if n.control {
 				var known int
 				n.state.Read(func(v machines.View) { known = len(v.Members.State().Members) })
-				c.hold(quorumGrants, known > 0 || n.applied == 0, "%s cannot say who the members are", n.name)
+				c.hold(quorumGrants, known > 0 || n.applied == 0, "%s does not know the members", n.name)
 			}
 		}
 	}

@@ -149,7 +149,7 @@ func oldLog(t *testing.T, seed uint64) (broken string) {
 			}
 		}
 		if c.leader(time.Minute) == nil {
-			return "all are back, and nobody leads after a minute"
+			return "all nodes are back, but there is no leader after a minute"
 		}
 		write()
 		if m := c.lacks(acked); m != "" {

@@ -423,7 +423,7 @@ func (w *world) settle() {
 	for _, h := range w.hosts {
 		for name, s := range h.k.spaces {
 			if s.waits || !s.running || s.status != control.Granting {
-				w.broken("%s: nothing stands in the way of %s, and it does not go on: %+v; its worker: %+v", h.name,
+				w.broken("%s: nothing blocks %s, but it does not continue: %+v; its worker: %+v", h.name,
 					name, *s, h.mem.Spaces[name])
 			}
 		}

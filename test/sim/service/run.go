@@ -247,7 +247,7 @@ func (w *world) event() {
 		w.out.Kills++
 		h.worker()
 	case n < 33:
-		w.evict(h, "an operator says so")
+		w.evict(h, "requested by an operator")
 	case n < 40:
 		_ = w.apply(service.Wish{Name: name, Disabled: &yes})
 	case n < 44:
@@ -538,7 +538,7 @@ func (w *world) settle() {
 		}
 		for _, h := range w.hosts {
 			if h.name == s.Owner.Node && h.procs[s.Name] != s.Seq {
-				w.broken("%s is said to run on %s, and does not", s.Name, h.name)
+				w.broken("%s is reported as running on %s, but is not", s.Name, h.name)
 			} else if h.name == s.Owner.Node && (s.Owner.Previous != nil ||
 				!service.SameResources(h.mem[s.Name].Spec.Resources, s.Resources)) {
 				w.broken("%s has not applied the last edit of %s", h.name, s.Name)

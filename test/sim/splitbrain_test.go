@@ -23,13 +23,13 @@ func TestHalves(t *testing.T) {
 		chosen += strings.Count(strings.Join(r.Trace, "\n"), "force on") - 1
 	}
 	t.Logf("PROOF %d seeds: in %d a person had to choose; no violation of", n, chosen)
-	for _, name := range []string{halvesAgree, halvesChosen, halvesGoOn, halvesFollow} {
+	for _, name := range []string{partitionsAgree, operatorDiscards, suspendsOnSplitBrain, chosenPartitionWins} {
 		t.Logf("PROOF %10d cases of %s", seen[name], name)
 		if seen[name] == 0 {
 			t.Errorf("no case was seen of: %s", name)
 		}
 	}
 	if chosen < n/10 || chosen == n {
-		t.Errorf("%d of %d seeds had two halves", chosen, n)
+		t.Errorf("%d of %d seeds had a split brain", chosen, n)
 	}
 }

@@ -15,10 +15,10 @@ import (
 
 // These are the invariants of the split-brain suite.
 const (
-	halvesAgree  = "H1 once two halves reach each other a host reads nothing older through one than it wrote through the other"
-	halvesChosen = "H2 what hosts wrote for long in one half is given up on a person's word only"
-	halvesGoOn   = "H3 a cluster stops for another one that has a quorum, and for nothing else"
-	halvesFollow = "H4 when a person has chosen a half, every node serves its data"
+	partitionsAgree      = "H1 once two partitions reconnect, a host never reads older data from one than it wrote to the other"
+	operatorDiscards     = "H2 only an operator may discard the writes of a partition that kept running"
+	suspendsOnSplitBrain = "H3 a partition suspends I/O if, and only if, another partition has a quorum"
+	chosenPartitionWins  = "H4 after an operator has chosen a partition, every node serves that partition's data"
 )
 
 const (
@@ -27,11 +27,11 @@ const (
 	// nodes' lease records.
 	forgets = 7 * time.Minute
 	notes   = time.Minute     // how often a node records that it holds a lease
-	differ  = 5 * time.Minute // tolerated wall clock difference (node/feature/quorum clocksAgree)
+	differ  = 5 * time.Minute // tolerated wall clock difference (maxClockSkew in node/feature/quorum)
 )
 
-// halfNode is one node of the split-brain suite.
-type halfNode struct {
+// splitBrainNode is one node of the split-brain suite.
+type splitBrainNode struct {
 	i   int
 	clk *clock
 
@@ -59,10 +59,10 @@ type life struct {
 	wrote  time.Duration
 }
 
-// halves is the complete state of the split-brain simulation.
-type halves struct {
+// splitBrainSim is the complete state of the split-brain simulation.
+type splitBrainSim struct {
 	*world
-	nodes  []*halfNode
+	nodes  []*splitBrainNode
 	lives  map[uint64]*life
 	newest uint64
 	reach  time.Duration // since when two partitions have been in continuous contact
@@ -79,13 +79,13 @@ type said struct {
 	since  time.Time
 }
 
-func (c *halves) answer(n *halfNode) said {
+func (c *splitBrainSim) answer(n *splitBrainNode) said {
 	return said{race.Half{Life: n.life, Lives: n.lease > n.clk.Now(), Apart: n.other != 0, Other: n.other},
 		n.shut || n.other != 0, c.lives[n.life].since}
 }
 
 // ask returns the reports of the nodes that n can reach at this moment.
-func (c *halves) ask(n *halfNode) map[int]said {
+func (c *splitBrainSim) ask(n *splitBrainNode) map[int]said {
 	out := map[int]said{}
 	for _, o := range c.nodes {
 		if o != n && o.up && !o.held && c.linked(n.i, o.i) && !c.chance(c.loss) {
@@ -96,8 +96,8 @@ func (c *halves) ask(n *halfNode) map[int]said {
 }
 
 // leader returns the leader of an incarnation, which is a voter that reaches a majority, or nil.
-func (c *halves) leader(of uint64) *halfNode {
-	able := func(n *halfNode) bool {
+func (c *splitBrainSim) leader(of uint64) *splitBrainNode {
+	able := func(n *splitBrainNode) bool {
 		return n.life == of && n.up && !n.held && !n.shut && n.other == 0
 	}
 	vs := c.lives[of].voters
@@ -116,7 +116,7 @@ func (c *halves) leader(of uint64) *halfNode {
 }
 
 // start starts clusterd on a node that may have been off for a long time.
-func (c *halves) start(n *halfNode) {
+func (c *splitBrainSim) start(n *splitBrainNode) {
 	if n.up {
 		return
 	}
@@ -124,14 +124,14 @@ func (c *halves) start(n *halfNode) {
 	n.gen++
 	n.asked, n.lease, n.heard = 0, 0, map[int]env.Boot{}
 	n.clk.hold(false)
-	c.hearOut(n)
+	c.checkPeers(n)
 	c.every(n, ttl/10, func() { c.renew(n) })
-	c.every(n, ttl/2, func() { c.lookAround(n) })
+	c.every(n, ttl/2, func() { c.detectSplitBrain(n) })
 }
 
-func (c *halves) stop(n *halfNode) { n.up = false }
+func (c *splitBrainSim) stop(n *splitBrainNode) { n.up = false }
 
-func (c *halves) every(n *halfNode, d time.Duration, f func()) {
+func (c *splitBrainSim) every(n *splitBrainNode, d time.Duration, f func()) {
 	gen := n.gen
 	var tick func()
 	tick = func() {
@@ -147,7 +147,7 @@ func (c *halves) every(n *halfNode, d time.Duration, f func()) {
 }
 
 // renew requests a lease from the leader.
-func (c *halves) renew(n *halfNode) {
+func (c *splitBrainSim) renew(n *splitBrainNode) {
 	l := c.leader(n.life)
 	if l == nil || n.shut || n.other != 0 || !c.linked(l.i, n.i) || c.chance(c.loss) {
 		return
@@ -159,8 +159,8 @@ func (c *halves) renew(n *halfNode) {
 	}
 }
 
-// hearOut queries the other nodes before a node participates in Raft (node/control hearOut).
-func (c *halves) hearOut(n *halfNode) {
+// checkPeers queries the other nodes before a node participates in Raft (CheckPeers in node/feature/quorum).
+func (c *splitBrainSim) checkPeers(n *splitBrainNode) {
 	if n.other != 0 || mutation.Off(mutation.HalvesStop) {
 		return
 	}
@@ -180,8 +180,8 @@ func (c *halves) hearOut(n *halfNode) {
 	}
 }
 
-// lookAround checks the other nodes' reports for a split brain (node/feature/quorum LookAround, meet).
-func (c *halves) lookAround(n *halfNode) {
+// detectSplitBrain models Partitions.detectSplitBrain and compareHistory in node/feature/quorum.
+func (c *splitBrainSim) detectSplitBrain(n *splitBrainNode) {
 	in := c.ask(n)
 	for i := range c.nodes {
 		s, ok := in[i]
@@ -189,7 +189,7 @@ func (c *halves) lookAround(n *halfNode) {
 			delete(n.heard, i)
 			continue
 		}
-		if s.Life < n.life && !n.goesOn(i, s.Lives) {
+		if s.Life < n.life && !n.keepsQuorum(i, s.Lives) {
 			s.Lives = false
 		}
 		own := c.answer(n).Half
@@ -206,8 +206,8 @@ func (c *halves) lookAround(n *halfNode) {
 	}
 }
 
-// goesOn reports whether another node has had a quorum for longer than a lease lasts.
-func (n *halfNode) goesOn(i int, quorate bool) bool {
+// keepsQuorum reports whether another node has had a quorum for longer than a lease lasts.
+func (n *splitBrainNode) keepsQuorum(i int, quorate bool) bool {
 	if !quorate {
 		delete(n.heard, i)
 		return false
@@ -220,7 +220,7 @@ func (n *halfNode) goesOn(i int, quorate bool) bool {
 
 // hear handles the report of a later incarnation. n first waits to see whether its own lease is
 // renewed.
-func (c *halves) hear(n *halfNode, from int, later uint64) {
+func (c *splitBrainSim) hear(n *splitBrainNode, from int, later uint64) {
 	if n.deciding {
 		return
 	}
@@ -240,8 +240,8 @@ func (c *halves) hear(n *halfNode, from int, later uint64) {
 	look()
 }
 
-// decide models Halves.follows in node/feature/quorum.
-func (c *halves) decide(n *halfNode, from int, later uint64, renews bool) {
+// decide models Partitions.followLaterIncarnation in node/feature/quorum.
+func (c *splitBrainSim) decide(n *splitBrainNode, from int, later uint64, renews bool) {
 	if later <= n.life {
 		return
 	}
@@ -282,7 +282,7 @@ func (c *halves) decide(n *halfNode, from int, later uint64, renews bool) {
 	}
 }
 
-func (c *halves) votes(of uint64, i int) bool {
+func (c *splitBrainSim) votes(of uint64, i int) bool {
 	for _, v := range c.lives[of].voters {
 		if v == i {
 			return true
@@ -291,7 +291,7 @@ func (c *halves) votes(of uint64, i int) bool {
 	return false
 }
 
-func (c *halves) part(n *halfNode, other uint64) {
+func (c *splitBrainSim) part(n *splitBrainNode, other uint64) {
 	if n.other == 0 {
 		c.say("n%d of %d stops because of %d", n.i+1, n.life, other)
 		n.other, n.lease = other, 0
@@ -300,17 +300,18 @@ func (c *halves) part(n *halfNode, other uint64) {
 
 // follow sets a node's log aside and joins the later incarnation. Writes that reached only the
 // node's partition are lost.
-func (c *halves) follow(n *halfNode, later uint64) {
+func (c *splitBrainSim) follow(n *splitBrainNode, later uint64) {
 	was, is := c.lives[n.life], c.lives[later]
 	long := was.wrote - is.since.Sub(time0)
-	c.hold(halvesChosen, long < forgets,
-		"n%d gives up what hosts wrote in %d until %v after %d began", n.i+1, n.life, long, later)
+	c.hold(operatorDiscards, long < forgets,
+		"n%d discards the writes of incarnation %d, which continued for %v after incarnation %d began", n.i+1, n.life,
+		long, later)
 	c.say("n%d of %d follows %d", n.i+1, n.life, later)
 	n.life, n.other, n.lease, n.led = later, 0, 0, false
 }
 
 // force forces quorum on n, which makes its partition the cluster.
-func (c *halves) force(n *halfNode) {
+func (c *splitBrainSim) force(n *splitBrainNode) {
 	v := c.lives[n.life].value
 	c.newest += 7
 	c.say("force on n%d of %d makes %d", n.i+1, n.life, c.newest)
@@ -318,15 +319,15 @@ func (c *halves) force(n *halfNode) {
 	c.lives[n.life] = &life{voters: []int{n.i}, since: c.wall(), value: v, wrote: c.now}
 }
 
-func (c *halves) wall() time.Time { return time0.Add(c.now) }
+func (c *splitBrainSim) wall() time.Time { return time0.Add(c.now) }
 
-func (n *halfNode) serves() bool {
+func (n *splitBrainNode) serves() bool {
 	return n.up && !n.held && n.other == 0 && n.lease > n.clk.Now()
 }
 
 // host simulates a host with paths to all nodes, which writes through one node and reads through
 // another.
-func (c *halves) host() {
+func (c *splitBrainSim) host() {
 	met := false
 	for _, a := range c.nodes {
 		for _, b := range c.nodes {
@@ -347,7 +348,7 @@ func (c *halves) host() {
 	}
 	if n := c.nodes[c.r.IntN(len(c.nodes))]; n.serves() {
 		got := c.lives[n.life].value
-		c.hold(halvesAgree, got == c.value || c.half > c.newest,
+		c.hold(partitionsAgree, got == c.value || c.half > c.newest,
 			"a host reads %d through n%d of %d, and has written %d through %d",
 			got, n.i+1, n.life, c.value, c.half)
 	}
@@ -355,7 +356,7 @@ func (c *halves) host() {
 }
 
 // trouble repeatedly injects a fault into one node or link. Every fault is repaired before end.
-func (c *halves) trouble(end time.Duration) {
+func (c *splitBrainSim) trouble(end time.Duration) {
 	if c.now > end-10*time.Second {
 		return
 	}
@@ -363,13 +364,13 @@ func (c *halves) trouble(end time.Duration) {
 	switch c.r.IntN(3) {
 	case 0:
 		if n.up {
-			c.say("n%d is booted anew for %v", n.i+1, d)
+			c.say("n%d is rebooted and down for %v", n.i+1, d)
 			c.stop(n)
 			c.after(d, func() { c.start(n) })
 		}
 	case 1:
 		if n.up && !n.held {
-			c.say("n%d and its clock stand still for %v", n.i+1, d)
+			c.say("n%d and its clock are paused for %v", n.i+1, d)
 			gen := n.gen
 			n.held = true
 			n.clk.hold(true)
@@ -393,12 +394,12 @@ func (c *halves) trouble(end time.Duration) {
 // operator who believes them lost forces quorum on n1. Either all of the others return, or too few
 // for a quorum. The network is then repaired, and finally the operator chooses a partition.
 func Halves(seed uint64) Result {
-	c := &halves{world: newWorld(seed), lives: map[uint64]*life{1: {}}, newest: 1}
+	c := &splitBrainSim{world: newWorld(seed), lives: map[uint64]*life{1: {}}, newest: 1}
 	nodes := 3 + c.r.IntN(3)
 	for i := range nodes {
 		clk := &clock{w: c.world, rate: 1 + (c.r.Float64()-0.5)*0.02, base: env.Boot(time.Hour)}
 		clk.skew = c.between(-time.Minute, time.Minute)
-		c.nodes = append(c.nodes, &halfNode{i: i, life: 1, clk: clk})
+		c.nodes = append(c.nodes, &splitBrainNode{i: i, life: 1, clk: clk})
 		c.lives[1].voters = append(c.lives[1].voters, i)
 	}
 	x, rest := c.nodes[0], c.nodes[1:]
@@ -439,21 +440,22 @@ func Halves(seed uint64) Result {
 	})
 
 	c.after(met+2*time.Minute, func() { c.choose(back > nodes/2) })
-	c.after(met+3*time.Minute, func() { c.agreed(halvesFollow) })
+	c.after(met+3*time.Minute, func() { c.agreed(chosenPartitionWins) })
 	c.run(met + 3*time.Minute)
 	return Result{Seed: seed, Violation: c.broken, Invariant: c.which, Trace: c.trace, Seen: c.seen}
 }
 
 // choose simulates the operator, who checks the status and chooses one partition if nodes have
 // stopped because of a split brain.
-func (c *halves) choose(both bool) {
-	var apart []*halfNode
+func (c *splitBrainSim) choose(both bool) {
+	var apart []*splitBrainNode
 	for _, n := range c.nodes {
 		if n.up && n.other != 0 {
 			apart = append(apart, n)
 		}
 	}
-	c.hold(halvesGoOn, both || len(apart) == 0, "n%d has stopped, and there was no other half with a quorum", len(apart))
+	c.hold(suspendsOnSplitBrain, both ||
+		len(apart) == 0, "n%d has stopped, and there was no other partition with a quorum", len(apart))
 	if len(apart) > 0 {
 		c.force(apart[c.r.IntN(len(apart))])
 		for _, n := range c.nodes {
@@ -462,11 +464,11 @@ func (c *halves) choose(both bool) {
 		c.half, c.reach = c.newest+1, c.now
 		return
 	}
-	c.agreed(halvesGoOn)
+	c.agreed(suspendsOnSplitBrain)
 }
 
 // agreed checks that every running node serves the newest incarnation.
-func (c *halves) agreed(name string) {
+func (c *splitBrainSim) agreed(name string) {
 	for _, n := range c.nodes {
 		c.hold(name, !n.up || n.life == c.newest && n.serves(),
 			"n%d is of %d (apart from %d, serves: %v), the newest is %d", n.i+1, n.life, n.other, n.serves(), c.newest)
