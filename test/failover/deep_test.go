@@ -31,7 +31,7 @@ func (s spread) WriteAt(ctx context.Context, p []byte, off int64, fl block.Flags
 func TestKilledWithADeepQueue(t *testing.T) {
 	const blocks, depth, least = volumeSize / ledger.Unit, 512, 1000
 	for _, copies := range []int{1, 3} {
-		t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
+		t.Run(fmt.Sprint(copies, " replicas"), func(t *testing.T) {
 			r := newRig(t, 3, copies)
 			deep := api.TargetSet{Params: map[string]string{"MaxQueueCmd": strconv.Itoa(depth)}}
 			if _, err := api.Post[api.Target](t.Context(), r.Leader().API(), api.PathTargets+"/"+r.iqn, deep); err != nil {

@@ -44,7 +44,7 @@ var diskFaults = []fault{
 			resume()
 			close(over)
 		})
-		r.mends = append(r.mends, func() { <-over })
+		r.undos = append(r.undos, func() { <-over })
 	}},
 	{"F37_BlockRots", false, false, func(r *rig, p *cluster.Node, i int) {
 		r.rot([]*cluster.Node{p, r.others(p)[0]}[i%2], i/2%2 == 0)
@@ -53,14 +53,14 @@ var diskFaults = []fault{
 
 func newRigOnBadDisks(t *testing.T) *rig {
 	t.Helper()
-	r := layRig(t, 3, 3)
+	r := newStoppedRig(t, 3, 3)
 	r.size, r.checksums, r.disks = regions*region, true, &badDisks{of: map[string]*testproc.Disk{}}
 	for _, n := range r.Nodes {
 		testproc.SmallFS(t, platter(n), "64m")
 		r.disks.of[n.Name] = testproc.FailingFS(t, volumeDir(n), platter(n))
 	}
 	r.begin()
-	r.disks.uuid = r.whole(60 * time.Second).UUID
+	r.disks.uuid = r.awaitAllInSync(60 * time.Second).UUID
 	for k := 1; k < regions; k++ {
 		r.write(coldBlock(k), int64(k)*region)
 	}
@@ -88,9 +88,9 @@ func (r *rig) write(p []byte, off int64) {
 // replicas.
 func (r *rig) recovered() {
 	r.t.Helper()
-	r.mend()
+	r.undoFaults()
 	r.healthy(120 * time.Second)
-	r.whole(120 * time.Second)
+	r.awaitAllInSync(120 * time.Second)
 }
 
 // fill fills a node's disk and then writes to an unallocated range of the volume.
@@ -104,7 +104,7 @@ func (r *rig) fill(n *cluster.Node) {
 	if err := testproc.Fill(ballast); err != nil {
 		r.t.Fatal(err)
 	}
-	r.mends = append(r.mends, func() {
+	r.undos = append(r.undos, func() {
 		if err := os.Remove(ballast); err != nil {
 			r.t.Fatal(err)
 		}
@@ -191,7 +191,7 @@ func TestBadDisks(t *testing.T) {
 	r := newRigOnBadDisks(t)
 	for _, f := range diskFaults {
 		for i := range 2 * testproc.Count(t, 1) {
-			r.strike(f, i)
+			r.runFault(f, i)
 		}
 	}
 }

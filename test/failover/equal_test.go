@@ -27,11 +27,11 @@ type mishap struct {
 }
 
 var mishaps = []mishap{
-	{"bits flip in a copy", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
+	{"bits flip in a replica", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
 		// Stop the load. Without checksums, a read would return the corrupt data until it is
 		// detected.
 		r.led.Halt()
-		v := r.whole(120 * time.Second)
+		v := r.awaitAllInSync(120 * time.Second)
 		f, err := os.OpenFile(r.files(v)[n.Name], os.O_RDWR, 0)
 		if err != nil {
 			r.t.Fatal(err)
@@ -51,7 +51,7 @@ var mishaps = []mishap{
 		}
 		r.compare()
 	}},
-	{"a resync is broken off", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
+	{"a resync is interrupted", func(r *rig, n *cluster.Node, rnd *rand.Rand) {
 		n.Kill()
 		time.Sleep(lease + time.Second)
 		n.Start()
@@ -60,14 +60,14 @@ var mishaps = []mishap{
 			r.signal([]*cluster.Node{n, r.primary()}[rnd.IntN(2)], syscall.SIGKILL)
 		}
 	}},
-	{"a disk is put back", func(r *rig, n *cluster.Node, _ *rand.Rand) {
+	{"a disk is rolled back", func(r *rig, n *cluster.Node, _ *rand.Rand) {
 		dir := filepath.Join(n.Dir, "data", "volumes")
 		image := dir + ".image"
 		n.Stop()
 		replaceDir(r.t, image, dir)
 		n.Start()
 		r.healthy(120 * time.Second)
-		r.whole(120 * time.Second)
+		r.awaitAllInSync(120 * time.Second)
 		time.Sleep(time.Second) // the replica receives writes that are not in the image
 		n.Stop()
 		replaceDir(r.t, dir, image)
@@ -84,12 +84,12 @@ var mishaps = []mishap{
 	}},
 }
 
-// TestCopiesAreEqual injects faults that could make three replicas diverge. It then compares their
+// TestReplicasAreEqual injects faults that could make three replicas diverge. It then compares their
 // files byte by byte with each other and with the acknowledged writes.
 //
 // The kernel keeps running in this test, so data written to a file survives even without a flush.
 // The loss of unflushed data in a power failure is tested in test/sim/replica and block/replica.
-func TestCopiesAreEqual(t *testing.T) {
+func TestReplicasAreEqual(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -103,11 +103,11 @@ func TestCopiesAreEqual(t *testing.T) {
 		m.do(r, n, rnd)
 		if r.led.Running() {
 			r.led.Mark()
-			r.flows(120 * time.Second)
+			r.awaitSteadyIO(120 * time.Second)
 		}
 		r.settle()
 		r.identical()
-		t.Logf("%s (%s): the copies are equal after %v", m.name, n.Name, time.Since(began).Round(10*time.Millisecond))
+		t.Logf("%s (%s): the replicas are equal after %v", m.name, n.Name, time.Since(began).Round(10*time.Millisecond))
 		if t.Failed() {
 			t.FailNow()
 		}
@@ -118,20 +118,20 @@ func TestCopiesAreEqual(t *testing.T) {
 // correct afterward.
 func (r *rig) compare() {
 	r.t.Helper()
-	before := r.whole(60 * time.Second)
+	before := r.awaitAllInSync(60 * time.Second)
 	ctx, cancel := context.WithTimeout(r.t.Context(), 60*time.Second)
 	defer cancel()
 	if _, err := api.Post[api.Done](ctx, r.Leader().API(), api.PathVolumes+"/"+r.vol+"/verify", api.VolumeScrub{}); err != nil {
 		r.t.Fatal(err)
 	}
-	r.Wait("the copies are compared", 60*time.Second, func() (bool, string) {
+	r.Wait("the replicas are compared", 60*time.Second, func() (bool, string) {
 		v, err := r.volume()
 		c := v.Compared
 		if err != nil || c == nil || c.State == "running" || before.Compared != nil && !c.Began.After(before.Compared.Began) {
 			return false, fmt.Sprint(err, cluster.JSON(c))
 		}
 		if c.State != "done" || c.Damaged == 0 || c.Differ != 0 {
-			r.t.Fatalf("one of three copies was damaged, and the comparison says: %s", cluster.JSON(c))
+			r.t.Fatalf("one of three replicas was damaged, but the verification reports: %s", cluster.JSON(c))
 		}
 		return true, ""
 	})
@@ -143,7 +143,7 @@ func (r *rig) identical() {
 	r.t.Helper()
 	var first []byte
 	var of string
-	for node, name := range r.files(r.whole(60 * time.Second)) {
+	for node, name := range r.files(r.awaitAllInSync(60 * time.Second)) {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			r.t.Fatal(err)
@@ -152,7 +152,7 @@ func (r *rig) identical() {
 			first, of = b, node
 		}
 		if len(b) != len(first) {
-			r.t.Errorf("the copy of %s has %d bytes, that of %s has %d", node, len(b), of, len(first))
+			r.t.Errorf("the replica on %s has %d bytes, but the replica on %s has %d", node, len(b), of, len(first))
 			continue
 		}
 		for off := 0; off < len(b); off += ledger.Unit {

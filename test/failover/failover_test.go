@@ -100,7 +100,7 @@ func TestFailover(t *testing.T) {
 		r.led.Mark()
 		began := time.Now()
 		undo := k.do(r, p, i/len(kinds))
-		gap := r.flows(60 * time.Second)
+		gap := r.awaitSteadyIO(60 * time.Second)
 		gaps[k.name] = append(gaps[k.name], gap)
 		judged[k.name] = append(judged[k.name], gap-stalled())
 		if undo != nil {
@@ -108,8 +108,8 @@ func TestFailover(t *testing.T) {
 		}
 		r.healthy(120 * time.Second)
 		r.settle()
-		v := r.whole(60 * time.Second)
-		t.Logf("%s of %s: the client stood still for %v; all is well after %v; %s serves, epoch %d", k.name, p.Name,
+		v := r.awaitAllInSync(60 * time.Second)
+		t.Logf("%s of %s: the client stalled for %v; recovered after %v; %s serves, epoch %d", k.name, p.Name,
 			gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 		if t.Failed() {
 			t.FailNow()
@@ -137,9 +137,9 @@ func watchStalls(t *testing.T) (longest func() time.Duration) {
 	return func() time.Duration { cancel(); return <-result }
 }
 
-// TestSingleCopy checks a volume with a single replica, which cannot fail over. The client waits
+// TestSingleReplica checks a volume with a single replica, which cannot fail over. The client waits
 // for the same node to return and then finds all of its data.
-func TestSingleCopy(t *testing.T) {
+func TestSingleReplica(t *testing.T) {
 	r := newRig(t, 3, 1)
 	ways := kinds[1:]
 	if os.Getenv(testproc.ProveEnv) == "" {
@@ -156,9 +156,9 @@ func TestSingleCopy(t *testing.T) {
 				time.Sleep(time.Second)
 				undo()
 			}
-			gap := r.flows(60 * time.Second)
+			gap := r.awaitSteadyIO(60 * time.Second)
 			r.settle()
-			t.Logf("%s of %s: the client stood still for %v; all is well after %v", k.name, p.Name,
+			t.Logf("%s of %s: the client stalled for %v; recovered after %v", k.name, p.Name,
 				gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond))
 			if t.Failed() {
 				t.FailNow()
@@ -187,7 +187,7 @@ func report(t *testing.T, gaps, judged map[string][]time.Duration) {
 			p50.Round(time.Millisecond), k.p50, p99.Round(time.Millisecond), k.p99)
 		// A shared test machine is slow, but five times the goal indicates a defect on any machine.
 		if percentile(judged[k.name], 50) > 5*k.p50 || percentile(judged[k.name], 99) > 5*k.p99 {
-			t.Errorf("%s: the client stands still for too long", k.name)
+			t.Errorf("%s: the client stalled for too long", k.name)
 		}
 	}
 	if name := os.Getenv("FAILOVER_JSON"); name != "" {

@@ -18,10 +18,10 @@ import (
 func TestRandomWritesToANewVolume(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	const size, writers, lasts = 256 << 30, 32, 5 * time.Minute
-	r := layRig(t, 3, 3)
+	r := newStoppedRig(t, 3, 3)
 	r.size = size
 	r.begin()
-	before := r.whole(60 * time.Second)
+	before := r.awaitAllInSync(60 * time.Second)
 
 	var g errgroup.Group
 	var done [writers]int
@@ -42,7 +42,7 @@ func TestRandomWritesToANewVolume(t *testing.T) {
 		t.Error(err)
 	}
 	// A failover and a dropped replica each raise the epoch.
-	if after := r.whole(60 * time.Second); after.Epoch != before.Epoch {
+	if after := r.awaitAllInSync(60 * time.Second); after.Epoch != before.Epoch {
 		t.Errorf("the epoch rose from %d to %d, and the primary went from %s to %s", before.Epoch, after.Epoch,
 			before.Primary, after.Primary)
 	}

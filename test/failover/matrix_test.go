@@ -26,7 +26,7 @@ const (
 )
 
 // fault is a row of the fault matrix in test/failover/README.md. Its do function injects the fault
-// while a client reads and writes, and leaves nothing broken that rig.mend does not undo.
+// while a client reads and writes, and leaves nothing broken that undoFaults does not undo.
 type fault struct {
 	name string
 	// always is set if the fault also runs in `make check`. The other faults need `make prove`.
@@ -44,11 +44,11 @@ var faults = []fault{
 		r.signal(p, syscall.SIGCONT)
 	}},
 	{"F05_PrimaryCutFromRaftOnly", false, false, func(r *rig, p *cluster.Node, _ int) {
-		r.wall(p, portsRaft)
+		r.blockPorts(p, portsRaft)
 		time.Sleep(lease)
 	}},
-	{"F06_PrimaryCutFromCopiesOnly", false, false, func(r *rig, p *cluster.Node, _ int) {
-		r.wall(p, portsReplica)
+	{"F06_PrimaryCutFromReplicasOnly", false, false, func(r *rig, p *cluster.Node, _ int) {
+		r.blockPorts(p, portsReplica)
 		time.Sleep(2 * lease)
 	}},
 	{"F07_PrimaryAloneWithItsClient", false, false, func(r *rig, p *cluster.Node, _ int) {
@@ -66,20 +66,20 @@ var faults = []fault{
 	}},
 	{"F09_Loss", false, false, func(r *rig, p *cluster.Node, _ int) {
 		f := r.net.Loss(r.port[p.Name], nil, 30)
-		r.mends = append(r.mends, f.Heal)
+		r.undos = append(r.undos, f.Heal)
 		time.Sleep(2 * lease)
 	}},
-	{"F10_LeaderKilledWhileACopyLeaves", false, false, func(r *rig, p *cluster.Node, _ int) {
+	{"F10_LeaderKilledWhileAReplicaLeaves", false, false, func(r *rig, p *cluster.Node, _ int) {
 		lead := r.Leader()
 		s := r.others(p, lead)[0]
 		r.port[s.Name].Down()
-		r.mends = append(r.mends, r.port[s.Name].Up)
+		r.undos = append(r.undos, r.port[s.Name].Up)
 		time.Sleep(1500 * time.Millisecond) // about when the primary requests to drop the replica
 		lead.KillControl()
 		time.Sleep(time.Second)
 		lead.Start()
 	}},
-	{"F11_CopyThenPrimaryKilled", true, false, func(r *rig, p *cluster.Node, i int) {
+	{"F11_ReplicaThenPrimaryKilled", true, false, func(r *rig, p *cluster.Node, i int) {
 		r.signal(r.others(p)[i%2], syscall.SIGKILL)
 		time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond)
 		r.signal(p, syscall.SIGKILL)
@@ -96,7 +96,7 @@ var faults = []fault{
 		r.recovered() // TestTorture may have left no replica that could take over
 		p := r.primary()
 		r.port[p.Name].Down()
-		r.mends = append(r.mends, r.port[p.Name].Up)
+		r.undos = append(r.undos, r.port[p.Name].Up)
 		var next *cluster.Node
 		r.Wait("another primary", 30*time.Second, func() (bool, string) {
 			v, err := r.volume()
@@ -113,7 +113,7 @@ var faults = []fault{
 		time.Sleep(time.Duration(rand.IntN(1500)) * time.Millisecond)
 		r.signal([]*cluster.Node{s, p}[i%2], syscall.SIGKILL)
 	}},
-	{"F18_CopyStoppedCleanly", false, false, func(r *rig, p *cluster.Node, i int) {
+	{"F18_ReplicaStoppedCleanly", false, false, func(r *rig, p *cluster.Node, i int) {
 		s := r.others(p)[i%2]
 		s.Stop()
 		time.Sleep(2 * lease)
@@ -150,12 +150,12 @@ var faults = []fault{
 	{"F30_NodesReplacedOneByOne", false, false, func(r *rig, _ *cluster.Node, _ int) {
 		// An operator replaces the next node only when the cluster is healthy, and TestTorture may
 		// have partitioned it.
-		r.mend()
+		r.undoFaults()
 		for _, n := range r.Nodes {
 			n.Stop()
 			n.Start()
 			r.healthy(120 * time.Second)
-			r.whole(120 * time.Second)
+			r.awaitAllInSync(120 * time.Second)
 		}
 	}},
 	{"F31_MachineRebooted", false, false, func(r *rig, p *cluster.Node, i int) {
@@ -173,7 +173,7 @@ var faults = []fault{
 		}
 	}},
 	{"F33_MachinesRebootedOneByOne", false, false, func(r *rig, _ *cluster.Node, i int) {
-		r.mend()
+		r.undoFaults()
 		for _, k := range rand.Perm(len(r.Nodes)) {
 			if i%2 == 0 {
 				r.Nodes[k].Shutdown()
@@ -182,7 +182,7 @@ var faults = []fault{
 			}
 			r.Nodes[k].Start()
 			r.healthy(120 * time.Second)
-			r.whole(120 * time.Second)
+			r.awaitAllInSync(120 * time.Second)
 		}
 	}},
 	{"F34_AllLosePowerAndOneIsLate", false, false, func(r *rig, _ *cluster.Node, _ int) {
@@ -215,12 +215,12 @@ next:
 // drop discards what one node sends to another.
 func (r *rig) drop(from, to *cluster.Node) {
 	f := r.net.Drop(r.port[from.Name], r.port[to.Name])
-	r.mends = append(r.mends, f.Heal)
+	r.undos = append(r.undos, f.Heal)
 }
 
-// wall installs firewall rules on node n that drop all traffic to or from the given ports, whether
+// blockPorts installs firewall rules on node n that drop all traffic to or from the given ports, whether
 // local or remote.
-func (r *rig) wall(n *cluster.Node, ports string) {
+func (r *rig) blockPorts(n *cluster.Node, ports string) {
 	r.t.Helper()
 	nd := r.port[n.Name].Node()
 	run := func(args ...string) {
@@ -228,9 +228,9 @@ func (r *rig) wall(n *cluster.Node, ports string) {
 			r.t.Fatal(err)
 		}
 	}
-	table := fmt.Sprintf("wall%d", len(r.mends)) // TestTorture may install two on one node
+	table := fmt.Sprintf("wall%d", len(r.undos)) // TestTorture may install two on one node
 	run("add", "table", "inet", table)
-	r.mends = append(r.mends, func() { run("delete", "table", "inet", table) })
+	r.undos = append(r.undos, func() { run("delete", "table", "inet", table) })
 	for hook, side := range map[string]string{"input": "iif", "output": "oif"} {
 		run("add", "chain", "inet", table, hook, "{ type filter hook "+hook+" priority 0; }")
 		for _, end := range []string{"dport", "sport"} {
@@ -240,16 +240,16 @@ func (r *rig) wall(n *cluster.Node, ports string) {
 	}
 }
 
-// mend undoes every fault that is still active.
-func (r *rig) mend() {
-	for _, f := range r.mends {
+// undoFaults undoes every fault that is still active.
+func (r *rig) undoFaults() {
+	for _, f := range r.undos {
 		f()
 	}
-	r.mends = nil
+	r.undos = nil
 }
 
-// strike injects f into a cluster under load and verifies that it caused no damage.
-func (r *rig) strike(f fault, i int) {
+// runFault injects f into a cluster under load and verifies that it caused no damage.
+func (r *rig) runFault(f fault, i int) {
 	r.t.Helper()
 	depth, pause := 4, 2*time.Millisecond
 	if i%2 == 1 {
@@ -261,14 +261,14 @@ func (r *rig) strike(f fault, i int) {
 	r.led.Mark()
 	began := time.Now()
 	f.do(r, p, i)
-	r.mend()
-	gap := r.flows(60 * time.Second)
+	r.undoFaults()
+	gap := r.awaitSteadyIO(60 * time.Second)
 	r.settle()
-	v := r.whole(60 * time.Second)
+	v := r.awaitAllInSync(60 * time.Second)
 	if f.stays && v.Primary != p.Name {
 		r.t.Errorf("the volume moved from %s to %s", p.Name, v.Primary)
 	}
-	r.t.Logf("%s at %s, %d writers: the client stood still for %v; all is well after %v; %s serves, epoch %d", f.name,
+	r.t.Logf("%s at %s, %d writers: the client stalled for %v; recovered after %v; %s serves, epoch %d", f.name,
 		p.Name, depth, gap.Round(time.Millisecond), time.Since(began).Round(10*time.Millisecond), v.Primary, v.Epoch)
 }
 
@@ -283,7 +283,7 @@ func TestMatrix(t *testing.T) {
 		t.Run(f.name, func(t *testing.T) {
 			r.of(t)
 			for i := range testproc.Count(t, 1) {
-				r.strike(f, i)
+				r.runFault(f, i)
 			}
 		})
 	}
@@ -297,13 +297,13 @@ func (r *rig) of(t *testing.T) {
 	t.Cleanup(func() { r.t = before })
 }
 
-// TestStaleCopy (F15, F16) uses two replicas. One misses writes and returns alone after the other
+// TestStaleReplica (F15, F16) uses two replicas. One misses writes and returns alone after the other
 // has died. The stale replica must not serve, and no data may be missing once the other is back.
-func TestStaleCopy(t *testing.T) {
+func TestStaleReplica(t *testing.T) {
 	testproc.Tier(t, testproc.Soak)
 	r := newRig(t, 3, 2)
 	for range testproc.Count(t, 1) {
-		v := r.whole(60 * time.Second)
+		v := r.awaitAllInSync(60 * time.Second)
 		p := r.Node(v.Primary)
 		var s *cluster.Node
 		for _, n := range v.ISR {
@@ -314,17 +314,17 @@ func TestStaleCopy(t *testing.T) {
 		r.led.Load(4, 2, 2*time.Millisecond)
 		s.Kill()
 		r.led.Mark()
-		r.flows(60 * time.Second)
+		r.awaitSteadyIO(60 * time.Second)
 		time.Sleep(time.Second)
 		p.Kill()
 		s.Start()
 		r.led.Mark()
 		time.Sleep(4 * lease)
 		if _, ops := r.led.Since(); ops > 0 {
-			t.Errorf("the stale copy on %s answered %d times", s.Name, ops)
+			t.Errorf("the stale replica on %s completed %d commands", s.Name, ops)
 		}
 		p.Start()
-		r.flows(60 * time.Second)
+		r.awaitSteadyIO(60 * time.Second)
 		r.settle()
 	}
 }
@@ -351,7 +351,7 @@ func TestResizeWhileItFails(t *testing.T) {
 		time.Sleep(time.Duration(rand.IntN(100)) * time.Millisecond)
 		r.signal(p, syscall.SIGKILL)
 		wg.Wait()
-		r.flows(60 * time.Second)
+		r.awaitSteadyIO(60 * time.Second)
 		r.settle()
 		r.Wait("the client sees the size", 30*time.Second, func() (bool, string) {
 			i := r.dev.Info()
@@ -385,7 +385,7 @@ func TestTorture(t *testing.T) {
 			time.Sleep(wait)
 			b.do(r, r.primary(), i+1)
 		}}
-		r.strike(both, rnd.IntN(4))
+		r.runFault(both, rnd.IntN(4))
 	}
 	t.Logf("PROOF %d pairs of faults in %v minutes, seed %d: nothing lost, nothing old", n, minutes, seed)
 }

@@ -151,10 +151,10 @@ func TestReservations(t *testing.T) {
 				t.Errorf("turn %d: %s says %s, want %s", turn, r.Nodes[i].Name, got, want)
 			}
 		}
-		r.whole(60 * time.Second)
+		r.awaitAllInSync(60 * time.Second)
 		// A host that is not registered must not be able to write.
 		if st := r.writeAtPrimary(r.host("stranger")); st != scsi.StatusReservationConflict {
-			t.Errorf("a write of somebody who is not registered: %s", st)
+			t.Errorf("a write by an unregistered initiator: %s", st)
 		}
 		if st := r.writeAtPrimary(b); st != scsi.StatusGood {
 			t.Errorf("a write of a registrant: %s", st)

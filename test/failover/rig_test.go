@@ -53,12 +53,12 @@ type rig struct {
 	lun       scsi.LUN
 	dev       *multipath.Device
 	led       *ledger.Ledger
-	copies    int
+	replicas  int
 	size      int64 // volume size in bytes
 	checksums bool
 	disks     *badDisks // nil if the nodes use the disk of the machine
 	depth     int       // queue depth of new sessions; 0 means the initiator's default
-	mends     []func()  // undo functions of the active faults
+	undos     []func()  // undo functions of the active faults
 }
 
 const volumeSize = 8 << 20
@@ -67,16 +67,16 @@ const volumeSize = 8 << 20
 // the client.
 func newRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	t.Helper()
-	r := layRig(t, nodes, copies, opts...)
+	r := newStoppedRig(t, nodes, copies, opts...)
 	r.begin()
 	return r
 }
 
-// layRig prepares the nodes without starting them.
-func layRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
+// newStoppedRig prepares the nodes without starting them.
+func newStoppedRig(t *testing.T, nodes, copies int, opts ...cluster.Option) *rig {
 	t.Helper()
 	cluster.Bin(t)
-	r := &rig{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, copies: copies, vol: "data", size: volumeSize}
+	r := &rig{t: t, net: testnet.New(t), port: map[string]*testnet.Port{}, replicas: copies, vol: "data", size: volumeSize}
 	seg := r.net.Bridge("10.81.0.254/24")
 	var ports []*testnet.Port
 	for i := 1; i <= nodes; i++ {
@@ -125,12 +125,12 @@ func (r *rig) create() {
 	lead := r.Leader()
 	r.iqn = lead.OpenTarget(ctx, "disks")
 	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, api.LUNCreate{Target: r.iqn, Volume: r.vol, Size: r.size,
-		BlockSize: 4096, Replicas: r.copies, LUN: 1, Integrity: r.checksums})
+		BlockSize: 4096, Replicas: r.replicas, LUN: 1, Integrity: r.checksums})
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.lun = scsi.LUN(l.LUN)
-	r.whole(60 * time.Second)
+	r.awaitAllInSync(60 * time.Second)
 }
 
 // open opens the volume from the client's namespace, over the portals of all nodes.
@@ -193,16 +193,16 @@ func (r *rig) primary() *cluster.Node {
 	return n
 }
 
-// whole waits until all replicas are in sync.
-func (r *rig) whole(limit time.Duration) api.Volume {
+// awaitAllInSync waits until all replicas are in sync.
+func (r *rig) awaitAllInSync(limit time.Duration) api.Volume {
 	r.t.Helper()
-	return r.inSync(r.copies, limit)
+	return r.inSync(r.replicas, limit)
 }
 
 func (r *rig) inSync(copies int, limit time.Duration) api.Volume {
 	r.t.Helper()
 	var v api.Volume
-	r.Wait(fmt.Sprintf("%d copies in sync", copies), limit, func() (bool, string) {
+	r.Wait(fmt.Sprintf("%d replicas are in sync", copies), limit, func() (bool, string) {
 		var err error
 		v, err = r.volume()
 		return err == nil && v.State == "ready" && len(v.ISR) == copies, fmt.Sprint(err, cluster.JSON(v))
@@ -252,9 +252,9 @@ func (r *rig) signal(n *cluster.Node, s syscall.Signal) {
 	}
 }
 
-// flows waits until the client's I/O has resumed and is steady. It returns the longest pause since
+// awaitSteadyIO waits until the client's I/O has resumed and is steady. It returns the longest pause since
 // the last mark.
-func (r *rig) flows(limit time.Duration) time.Duration {
+func (r *rig) awaitSteadyIO(limit time.Duration) time.Duration {
 	r.t.Helper()
 	began := time.Now()
 	steady := 0
@@ -271,7 +271,7 @@ func (r *rig) flows(limit time.Duration) time.Duration {
 			return gap
 		}
 		if w := r.led.Verdict(); len(w) > 0 {
-			r.t.Fatalf("the client sees what is wrong: %s", strings.Join(w, "\n"))
+			r.t.Fatalf("the client saw wrong data: %s", strings.Join(w, "\n"))
 		}
 		if time.Since(began) > limit {
 			v, err := r.volume()
@@ -293,12 +293,12 @@ func (r *rig) settle() {
 	r.t.Helper()
 	r.led.Halt()
 	if w := r.led.Verify(); len(w) > 0 {
-		r.t.Errorf("the client saw what must not be:\n%s", strings.Join(w, "\n"))
+		r.t.Errorf("the client saw wrong data:\n%s", strings.Join(w, "\n"))
 	}
 	r.healthy(120 * time.Second)
-	v := r.whole(120 * time.Second)
+	v := r.awaitAllInSync(120 * time.Second)
 	if w := r.led.Copies(r.files(v)); len(w) > 0 {
-		r.t.Errorf("the copies:\n%s", strings.Join(w, "\n"))
+		r.t.Errorf("the replicas have wrong data:\n%s", strings.Join(w, "\n"))
 	}
 	if r.disks != nil {
 		r.scrub()

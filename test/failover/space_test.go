@@ -13,11 +13,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
-// TestCopyWithoutSpace (F23) fills the disk under a replica. The other replicas continue without
+// TestReplicaWithoutSpace (F23) fills the disk under a replica. The other replicas continue without
 // it, even if it was the primary. If all disks are full, the client gets an error and no written
 // data is lost. Once space is freed, every replica recovers automatically.
-func TestCopyWithoutSpace(t *testing.T) {
-	r := layRig(t, 3, 3)
+func TestReplicaWithoutSpace(t *testing.T) {
+	r := newStoppedRig(t, 3, 3)
 	for _, n := range r.Nodes {
 		testproc.SmallFS(t, volumeDir(n), "24m")
 	}
@@ -57,14 +57,14 @@ func TestCopyWithoutSpace(t *testing.T) {
 		}
 		filled = nil
 		r.settle()
-		t.Logf("%s: all is well after %v", what, time.Since(began).Round(10*time.Millisecond))
+		t.Logf("%s: recovered after %v", what, time.Since(began).Round(10*time.Millisecond))
 	}
 
-	for _, what := range []string{"a copy", "the primary"} {
+	for _, what := range []string{"a secondary", "the primary"} {
 		r.led.Load(4, 2, 2*time.Millisecond)
 		p, began := r.primary(), time.Now()
 		full := p
-		if what == "a copy" {
+		if what == "a secondary" {
 			full = r.others(p)[0]
 		}
 		fill(full.Name)
@@ -74,7 +74,7 @@ func TestCopyWithoutSpace(t *testing.T) {
 		if v := r.inSync(2, 60*time.Second); v.Primary == full.Name {
 			t.Errorf("%s serves, and its disk is full", full.Name)
 		}
-		r.flows(60 * time.Second)
+		r.awaitSteadyIO(60 * time.Second)
 		room(what, began)
 	}
 
@@ -87,9 +87,9 @@ func TestCopyWithoutSpace(t *testing.T) {
 		t.Errorf("every disk is full, and a write says: %v", err)
 	}
 	t.Logf("every disk is full: the client is told after %v", time.Since(began).Round(10*time.Millisecond))
-	r.flows(60 * time.Second)
+	r.awaitSteadyIO(60 * time.Second)
 	room("all", began)
 	if err := write(); err != nil {
-		t.Errorf("with room again: %v", err)
+		t.Errorf("after space was freed: %v", err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/scsi"
 )
 
-// look probes a logical unit as a multipath host does. Any SCSI status is acceptable.
-func look(ctx context.Context, s *initiator.Session, lun scsi.LUN) error {
+// probeLUN probes a logical unit as a multipath host does. Any SCSI status is acceptable.
+func probeLUN(ctx context.Context, s *initiator.Session, lun scsi.LUN) error {
 	inq, ready := scsi.InquiryCDB(255), scsi.TestUnitReady()
 	if _, err := s.Exec(ctx, lun, inq.Bytes(), scsi.DirIn, nil, make([]byte, 255)); err != nil {
 		return err
@@ -44,7 +44,7 @@ func TestLoginStorm(t *testing.T) {
 				initiator.Config{InitiatorName: fmt.Sprintf("iqn.2026-11.io.blockhouse:storm.%d", host),
 					Dial: r.client.Node().Dial})
 			for i := 0; i < luns && err == nil; i++ {
-				err = look(ctx, s, r.lun+scsi.LUN(i))
+				err = probeLUN(ctx, s, r.lun+scsi.LUN(i))
 			}
 			if err == nil {
 				return s, nil
@@ -95,9 +95,9 @@ func TestLoginStorm(t *testing.T) {
 		<-s.Done()
 	}
 	took := storm()
-	gap := r.flows(60 * time.Second)
+	gap := r.awaitSteadyIO(60 * time.Second)
 	r.settle()
-	t.Logf("PROOF %d sessions of %d LUNs are back after %v at most (goal 10s); another client stood still for %v",
+	t.Logf("PROOF %d sessions of %d LUNs are back after %v at most (goal 10s); another client stalled for %v",
 		hosts, luns, slices.Max(took).Round(time.Millisecond), gap.Round(time.Millisecond))
 	if slices.Max(took) > 50*time.Second {
 		t.Error("that is too long")

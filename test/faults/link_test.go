@@ -35,19 +35,20 @@ func TestLinks(t *testing.T) {
 			lead := f.Leader()
 			m := f.others(lead)
 			from, to := f.port[lead.Name], f.port[m[0].Name]
-			what := "a member does not hear the leader"
+			what := "a member receives nothing from the leader"
 			var others *cluster.Node // a node that must remain in the cluster
 			switch i % 5 {
 			case 0:
 				others = lead
 			case 1:
-				from, to, what, others = to, from, "the leader does not hear a member", lead
+				from, to, what, others = to, from, "the leader receives nothing from a member", lead
 			case 2:
-				to, what, others = nil, "nobody hears the leader", m[0]
+				to, what, others = nil, "the leader cannot send", m[0]
 			case 3:
-				from, to, what, others = f.port[m[0].Name], nil, "nobody hears a member", lead
+				from, to, what, others = f.port[m[0].Name], nil, "a member cannot send", lead
 			case 4:
-				from, to, what, others = f.port[m[0].Name], f.port[m[1].Name], "a member does not hear another", lead
+				from, to, what, others = f.port[m[0].Name], f.port[m[1].Name],
+					"a member receives nothing from another member", lead
 			}
 			before := len(f.history(others, "evict"))
 			drop := f.net.Drop(from, to)

@@ -173,7 +173,7 @@ func (d *database) writes() {
 func (d *database) inSync() {
 	d.t.Helper()
 	d.healthy(time.Minute)
-	d.Wait("all copies are in sync", time.Minute, func() (bool, string) {
+	d.Wait("all replicas are in sync", time.Minute, func() (bool, string) {
 		v, err := api.Get[api.Volume](d.t.Context(), d.lead(), api.PathVolumes+"/db")
 		return err == nil && v.State == "ready" && len(v.ISR) == len(v.Replicas), cluster.JSON(v)
 	})
@@ -222,7 +222,7 @@ func survives(t *testing.T, kind string, losses int) {
 	count, _, _ := d.rows.Since()
 	lost, ghosts := d.rows.Verify(t)
 	if len(lost) > 0 || len(ghosts) > 0 {
-		t.Errorf("of %d acknowledged rows %d are lost: %v; nobody sent %v", count, len(lost), lost[:min(5, len(lost))], ghosts)
+		t.Errorf("of %d acknowledged rows %d are lost: %v; no client sent %v", count, len(lost), lost[:min(5, len(lost))], ghosts)
 	}
 	yes := true
 	if _, err := api.Post[api.Service](t.Context(), d.lead(), api.PathServices+"/db",

@@ -45,15 +45,15 @@ func TestPauses(t *testing.T) {
 			f.healthy(60 * time.Second)
 			for _, e := range f.history(f.Leader(), "evict")[before:] {
 				if e.Node != n.Name || !r.evict {
-					t.Errorf("%s stood still, and %s was evicted: %s", r.what, e.Node, e.Reason)
+					t.Errorf("%s was paused, and %s was evicted: %s", r.what, e.Node, e.Reason)
 				}
 			}
 			for _, x := range f.Nodes {
 				if now := rss(t, x); now > 2*size+100 {
-					t.Errorf("%s uses %d MiB after %s stood still, %d MiB before", x.Name, now, r.what, size)
+					t.Errorf("%s uses %d MiB after %s was paused, %d MiB before", x.Name, now, r.what, size)
 				}
 			}
-			t.Logf("%s stood still for 7 s: %d evictions, %d MiB before and %d MiB after", r.what,
+			t.Logf("%s was paused for 7 s: %d evictions, %d MiB before and %d MiB after", r.what,
 				len(f.history(f.Leader(), "evict"))-before, size, rss(t, n))
 		}
 	})

@@ -57,7 +57,7 @@ func TestWitnesses(t *testing.T) {
 			t.Errorf("%s", e.Reason)
 		}
 		victim.Start()
-		f.Wait("status says nothing of it any more", 30*time.Second, func() (bool, string) {
+		f.Wait("status lists no open fence", 30*time.Second, func() (bool, string) {
 			s, err := by.Status()
 			return err == nil && len(s.Fences) == 0, fmt.Sprint(err)
 		})

@@ -37,9 +37,9 @@ ls -d /sys/class/iscsi_session/* /dev/disk/by-id/*mpath* /sys/block/dm-* /srv/* 
 find /etc/iscsi/nodes /etc/iscsi/ifaces /var/lib/iscsi /etc/multipath/conf.d /etc/blockhouse/disks 2>/dev/null -type f
 grep -v '^#' /etc/multipath/wwids 2>/dev/null; grep /srv /proc/mounts; echo done`
 
-// rid waits until the host's output of traces equals before. It polls because udev removes device
+// awaitNoTraces waits until the host's output of traces equals before. It polls because udev removes device
 // names with a delay.
-func (h *host) rid(before string) {
+func (h *host) awaitNoTraces(before string) {
 	h.t.Helper()
 	out := ""
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
@@ -131,7 +131,7 @@ func TestDiskAttach(t *testing.T) {
 	}
 	secondPortal(t, c, br)
 	one.MustRun("clusteradm disk detach db")
-	one.rid(before)
+	one.awaitNoTraces(before)
 	step("detached")
 
 	races := testproc.Count(t, 1)
@@ -168,7 +168,7 @@ func TestDiskMkfs(t *testing.T) {
 		t.Error("every mkfs had ended before it was killed")
 	}
 	keepData(t, c, one)
-	one.rid(before)
+	one.awaitNoTraces(before)
 }
 
 // TestDiskAfterReboot checks that a node reattaches its disk after a power loss, and leaves nothing
@@ -193,7 +193,7 @@ func TestDiskAfterReboot(t *testing.T) {
 	}
 	one.reboots(t, c) // this time, detach without reattaching first
 	one.MustRun("clusteradm disk detach db")
-	one.rid(before)
+	one.awaitNoTraces(before)
 }
 
 // reboots cuts a host's power and starts it again, preserving its files in /etc.

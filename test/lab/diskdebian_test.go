@@ -200,7 +200,7 @@ cat /tmp/said; systemctl --failed --plain --no-legend`)
 	}
 	dead.Start()
 	h.MustRun("clusteradm disk detach db; rm -rf /etc/blockhouse/host.json")
-	h.rid(before)
+	h.awaitNoTraces(before)
 	if out := h.MustRun(units); out != unitsBefore {
 		t.Errorf("detach leaves to systemd:\n%s", out)
 	}

@@ -151,7 +151,7 @@ PATH=/tmp/first:$PATH clusteradm disk detach db 2>&1; clusteradm disk check || t
 		t.Errorf("the volume was not returned:\n%s", out)
 	}
 	h.MustRun("clusteradm disk follow >/lab/follow.log 2>&1 & echo $! >/run/follow.pid")
-	h.rid(before)
+	h.awaitNoTraces(before)
 
 	h.prints(eventually+`kill $(cat /run/follow.pid); clusteradm disk attach db; kill -9 $(pgrep -x iscsid)
 eventually bash -c '! grep -q @ISCSIADM /proc/net/unix'; clusteradm disk detach db 2>&1`, "iscsid is not running", "db is detached from this host")

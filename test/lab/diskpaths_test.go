@@ -46,7 +46,7 @@ X`)
 	h.disksUp()
 	before := h.MustRun(traces)
 	inSync(c, 3)
-	step("a volume with three copies, and a host with a token")
+	step("a volume with three replicas, and a host with a token")
 
 	// The mount point's path contains a symbolic link, but the kernel reports the resolved path.
 	const attach = "clusteradm disk attach db --mount /srv/link/db --mkfs ext4"
@@ -123,7 +123,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 		t.Errorf("%v: %s", err, out)
 	}
 	h.MustRun("clusteradm disk detach db --force; rm /srv/link")
-	h.rid(before)
+	h.awaitNoTraces(before)
 	step("detached by force")
 
 	if out, err := h.Run("clusteradm disk attach db --shared --mount /srv/db"); err == nil ||
@@ -134,7 +134,7 @@ for f in $(find /etc/iscsi /var/lib/iscsi -path "*/nodes/*" -type f 2>/dev/null)
 	if !strings.Contains(out, "db: ok") {
 		t.Errorf("shared:\n%s", out)
 	}
-	h.rid(before)
+	h.awaitNoTraces(before)
 	step("shared, and detached")
 
 	node("clusteradm volume create logs --size 320M")

@@ -78,5 +78,5 @@ seq $(cat /tmp/written) | cmp - /srv/db/log && echo no line is lost
 clusteradm disk attach db >/dev/null 2>&1 && grep /srv/db /proc/mounts
 dmesg | grep 'Write Protect is on'`, "read-only, mounted on /srv/db", "no line is lost", "ext4 ro,", "Write Protect is on")
 	h.MustRun("clusteradm disk detach db")
-	h.rid(before)
+	h.awaitNoTraces(before)
 }

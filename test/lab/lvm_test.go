@@ -120,7 +120,7 @@ func TestLVMSharedGroup(t *testing.T) {
 	}
 	out := two.MustRun("test ! -e /dev/vg0/data; clusteradm lvm locks")
 	if !strings.Contains(out, "data") || !strings.Contains(out, one.cfg.Name) {
-		t.Errorf("who has the volume is not said:\n%s", out)
+		t.Errorf("the output does not name the holder of the volume:\n%s", out)
 	}
 
 	// lvm2 takes the lock, activates nothing because of volume_list, and exits 0.

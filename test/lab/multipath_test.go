@@ -73,7 +73,7 @@ cat /run/multipathd.log; exit 1`)
 
 // inSync waits until the cluster's only volume has the given number of in-sync replicas.
 func inSync(c *cluster.Cluster, copies int) (v api.Volume) {
-	c.Wait("all copies are in sync", 90*time.Second, func() (bool, string) {
+	c.Wait("all replicas are in sync", 90*time.Second, func() (bool, string) {
 		err := fmt.Errorf("no volume")
 		for _, n := range c.Nodes {
 			if !n.Running() {

@@ -73,7 +73,7 @@ labhold /mnt/g/locked >/tmp/waiter 2>&1 &
 waiter=$!
 sleep 2
 kill -9 $waiter
-within 20 gone $waiter || failed signal "who waits for a lock lives on: $(grep State /proc/$waiter/status)"
+within 20 gone $waiter || failed signal "the lock waiter is still running: $(grep State /proc/$waiter/status)"
 ok signal
 
 # Programs go on while clusterd is replaced under them.
@@ -86,7 +86,7 @@ while [ $i -lt "$RESTARTS" ]; do
 	within 60 online || failed restart "$i: $(clusteradm status)"
 	[ "$(cat /mnt/g/written)" = $i ] || failed restart "read $i"
 done
-kill -0 $holder || failed restart "who held a lock is gone"
+kill -0 $holder || failed restart "the lock holder has exited"
 kill $holder
 wait $holder
 umount /mnt/g || failed umount "$?"

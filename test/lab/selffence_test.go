@@ -202,7 +202,7 @@ device = "/dev/ubdb"
 		t.Fatal("a planned stop, or the leader's death, has reset the machine")
 	}
 	if _, err := box.Lookup("n3"); err == nil {
-		t.Error("nobody watches n3's mailbox, and it has one")
+		t.Error("n3 has stopped, but still has an SBD slot")
 	}
 	daemon = start()
 	online(other)
@@ -217,7 +217,7 @@ device = "/dev/ubdb"
 		t.Errorf("clusterd of the kernel before: %v", err)
 	}
 	t.Logf("PROOF cable cut to kernel up again: %.1f s (lease 2 s, watchdog 3 s, boot)", time.Since(began).Seconds())
-	n3("the quorum disk told the leader that n3 lived", other, func(n api.Node) bool {
+	n3("the quorum disk shows the leader that n3 is running", other, func(n api.Node) bool {
 		return n.State == api.NodeLost && strings.Contains(n.Reason, "is running but has lost its network")
 	})
 	cut.Heal()

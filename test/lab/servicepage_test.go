@@ -178,7 +178,7 @@ func TestMariaDBPage(t *testing.T) {
 	count, _, _ := r.Since()
 	gone, ghosts := r.Verify(t)
 	if len(gone) > 0 || len(ghosts) > 0 {
-		t.Errorf("of %d acknowledged rows %d are lost: %v; nobody sent %v",
+		t.Errorf("of %d acknowledged rows %d are lost: %v; no client sent %v",
 			count, len(gone), gone[:min(5, len(gone))], ghosts)
 	}
 	if !t.Failed() {

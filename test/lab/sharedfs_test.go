@@ -89,7 +89,7 @@ func (f *sharedFS) launch(n int, like Config, lun api.LUNCreate) {
 	for i := range f.hosts {
 		f.write(i)
 	}
-	f.goOn()
+	f.awaitWrites()
 }
 
 func (f *sharedFS) mount(h *host) {
@@ -102,8 +102,8 @@ func (f *sharedFS) write(i int) {
 	f.writers[i] = f.hosts[i].Start(fmt.Sprintf("exec labwriter /mnt/g/shared %s %d", f.hosts[i].cfg.Name, f.before[i]+1))
 }
 
-// goOn waits until every surviving host has written two more records.
-func (f *sharedFS) goOn() {
+// awaitWrites waits until every surviving host has written two more records.
+func (f *sharedFS) awaitWrites() {
 	f.t.Helper()
 	for i, w := range f.writers {
 		if f.dead[i] {
@@ -157,17 +157,17 @@ func (f *sharedFS) replace(h *host) {
 	h.online(f.c)
 }
 
-// stood is how long the surviving hosts could not write after a host was lost: until the first of
+// writePause is how long the surviving hosts could not write after a host was lost: until the first of
 // them wrote again, and until all of them did. gfs2 makes every host try to replay the journal, and
 // a host that finds it locked retries a second later (gdlm_recovery_result in fs/gfs2/lock_dlm.c).
-type stood struct{ first, all time.Duration }
+type writePause struct{ first, all time.Duration }
 
-func (s stood) String() string {
+func (s writePause) String() string {
 	return fmt.Sprintf("the first of the others wrote after %.1f s, all after %.1f s", s.first.Seconds(), s.all.Seconds())
 }
 
 // without takes down host i by calling how, and waits until the other hosts write again.
-func (f *sharedFS) without(i int, how func() error) stood {
+func (f *sharedFS) without(i int, how func() error) writePause {
 	f.t.Helper()
 	f.dead[i] = true
 	var pauses []func() time.Duration
@@ -180,8 +180,8 @@ func (f *sharedFS) without(i int, how func() error) stood {
 		f.t.Fatal(err)
 	}
 	f.settled() // hosts that do not need the dead host's locks yet keep writing briefly
-	f.goOn()
-	s := stood{first: time.Hour}
+	f.awaitWrites()
+	s := writePause{first: time.Hour}
 	for _, p := range pauses {
 		d := p()
 		s.first, s.all = min(s.first, d), max(s.all, d)
@@ -192,7 +192,7 @@ func (f *sharedFS) without(i int, how func() error) stood {
 
 // losses cuts the power of the hosts in turn, n times, and brings each one back. lose is f.lose or
 // f.without. It returns the median and the maximum time for which the other hosts stalled.
-func (f *sharedFS) losses(n int, lose func(i int, how func() error) stood) (p50, most stood) {
+func (f *sharedFS) losses(n int, lose func(i int, how func() error) writePause) (p50, most writePause) {
 	f.t.Helper()
 	var first, all []time.Duration
 	for k := range n {
@@ -203,11 +203,11 @@ func (f *sharedFS) losses(n int, lose func(i int, how func() error) stood) (p50,
 	}
 	slices.Sort(first)
 	slices.Sort(all)
-	return stood{first[n/2], all[n/2]}, stood{first[n-1], all[n-1]}
+	return writePause{first[n/2], all[n/2]}, writePause{first[n-1], all[n-1]}
 }
 
 // lose is like without, but also checks that no lock was granted before the fence.
-func (f *sharedFS) lose(i int, how func() error) stood {
+func (f *sharedFS) lose(i int, how func() error) writePause {
 	f.t.Helper()
 	s := f.without(i, how)
 	sp, name := f.running(), f.hosts[i].cfg.Name
@@ -298,7 +298,7 @@ func (f *sharedFS) end() {
 		ls := lockspaces(f.t, f.c)
 		return ls != nil && len(ls) == 0, cluster.JSON(ls)
 	})
-	f.step("nobody has it mounted")
+	f.step("no host has the filesystem mounted")
 	h := f.hosts[0]
 	for line := range strings.Lines(h.MustRun("clusteradm compat fsck.gfs2 -y -q " + h.disk + " || [ $? = 1 ]")) {
 		if strings.HasPrefix(line, "The statfs file is wrong") {
@@ -310,7 +310,7 @@ func (f *sharedFS) end() {
 	if out, err := h.Run("fsck.gfs2 -n " + h.disk); err != nil {
 		f.t.Errorf("fsck.gfs2: %v\n%s", err, out)
 	}
-	f.step("both checkers are content")
+	f.step("both fsck implementations report a clean filesystem")
 }
 
 // stall starts watching a writer. The returned function stops watching and returns the longest time

@@ -270,7 +270,7 @@ func (l *Ledger) Copies(files map[string]string) (wrong []string) {
 				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, and write %d was acknowledged", node, b,
 					seq, max(r.acked, r.seen)))
 			case ok && other != seq:
-				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, and another copy has %d", node, b, seq, other))
+				wrong = append(wrong, fmt.Sprintf("%s: block %d has write %d, but another replica has %d", node, b, seq, other))
 			}
 			first[b] = seq
 		}

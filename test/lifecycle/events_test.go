@@ -81,8 +81,8 @@ var events = []event{
 		}}
 	}, false},
 	{"all machines move", moved, true},
-	{"a disk is put back to an older state", older, false},
-	{"programs are replaced", func(w *world, _ *cluster.Node) *hand {
+	{"a disk is rolled back to an older state", older, false},
+	{"binaries are replaced", func(w *world, _ *cluster.Node) *hand {
 		for _, n := range w.Nodes {
 			n.Replace()
 			n.Start()
@@ -111,7 +111,7 @@ var worse = []event{
 		empty(w, data(n))
 		return joins(w, n)
 	}, false},
-	{"a package while a copy comes up to date", func(w *world, n *cluster.Node) *hand {
+	{"a package upgrade during a resync", func(w *world, n *cluster.Node) *hand {
 		n.PowerCut()
 		time.Sleep(time.Second) // let the host write meanwhile
 		w.disks[n.Name].Slow(5 * time.Millisecond)
@@ -126,7 +126,7 @@ var worse = []event{
 		w.disks[n.Name].Slow(0)
 		return nil
 	}, false},
-	{"a disk answers errors", func(w *world, n *cluster.Node) *hand {
+	{"a disk returns errors", func(w *world, n *cluster.Node) *hand {
 		w.disks[n.Name].Die()
 		return &hand{when: advises("the disk on " + n.Name), what: "replace the disk", do: func() {
 			n.Shutdown()

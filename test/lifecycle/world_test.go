@@ -126,7 +126,7 @@ func (w *world) scan() {
 func (w *world) disconnect() {
 	w.t.Helper()
 	if err := w.dev.Close(); err != nil && (!w.blackout || !errors.Is(err, block.ErrFlushFailed)) {
-		w.t.Fatalf("the host lets go of the volume: %v", err)
+		w.t.Fatalf("close the volume on the host: %v", err)
 	}
 	w.dev, w.blackout = nil, false
 }
@@ -177,17 +177,17 @@ func (w *world) play(e event) {
 		w.scan()
 	}
 	if wrong := w.led.Verify(); len(wrong) > 0 {
-		t.Fatalf("after %q the host sees what must not be:\n%s", e.name, strings.Join(wrong, "\n"))
+		t.Fatalf("after %q the host saw wrong data:\n%s", e.name, strings.Join(wrong, "\n"))
 	}
 	w.compare(e.name)
-	t.Logf("%s: %s: all is well after %v", at.Name, e.name, time.Since(began).Round(100*time.Millisecond))
+	t.Logf("%s: %s: recovered after %v", at.Name, e.name, time.Since(began).Round(100*time.Millisecond))
 }
 
 // compare verifies that every machine has a replica with all acknowledged writes.
 func (w *world) compare(after string) {
 	w.t.Helper()
 	var v api.Volume
-	w.Wait("every machine has a copy in sync", 30*time.Second, func() (ok bool, saw string) {
+	w.Wait("every machine has an in-sync replica", 30*time.Second, func() (ok bool, saw string) {
 		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 		defer cancel()
 		var err error
@@ -199,7 +199,7 @@ func (w *world) compare(after string) {
 		files[n.Name] = filepath.Join(disk(n), v.UUID+".img")
 	}
 	if wrong := w.led.Copies(files); len(wrong) > 0 {
-		w.t.Fatalf("after %q the copies are not right:\n%s", after, strings.Join(wrong, "\n"))
+		w.t.Fatalf("after %q the replicas have wrong data:\n%s", after, strings.Join(wrong, "\n"))
 	}
 }
 
@@ -278,7 +278,7 @@ func (w *world) obey(h *hand) {
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	w.t.Fatalf("status does not lead out of this:\n%s\ntyped was:\n%s", status, did.String())
+	w.t.Fatalf("the advice of status does not lead to a healthy cluster:\n%s\ncommands run:\n%s", status, did.String())
 }
 
 // boots reports whether a command would remove a machine that the operator has already powered on.

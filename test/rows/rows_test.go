@@ -73,14 +73,14 @@ func TestASecondOwnerLosesRows(t *testing.T) {
 	written(20)
 	r.Halt()
 	if lost, ghosts := r.Verify(t); len(lost) > 0 || len(ghosts) > 0 {
-		t.Errorf("where they were written %v are missing, and nobody sent %v", lost, ghosts)
+		t.Errorf("where they were written %v are missing, and no client sent %v", lost, ghosts)
 	}
 
 	serve("taken")
 	goTo("taken")
 	lost, ghosts := r.Verify(t)
 	if len(lost) < 20-len(r.issued) || len(ghosts) > 0 {
-		t.Errorf("%d rows are missed, of at least 20; nobody sent %v", len(lost), ghosts)
+		t.Errorf("%d rows are missed, of at least 20; no client sent %v", len(lost), ghosts)
 	}
 	if count, _, _ := r.Since(); len(lost) >= count {
 		t.Errorf("all of %d rows are missed", count)

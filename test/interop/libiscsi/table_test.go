@@ -12,7 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of README.md, and with BLOCKHOUSE_PROVE the figures of tgtd, anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate the table in README.md and, with BLOCKHOUSE_PROVE, the results of tgtd")
 
 const (
 	page       = "README.md"

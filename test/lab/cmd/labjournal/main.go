@@ -29,7 +29,7 @@ func main() {
 func run() error {
 	to := flag.String("to", "", "disk or file")
 	direct := flag.Bool("direct", false, "past the page cache")
-	slots := flag.Uint64("slots", 1024, "records that there is room for")
+	slots := flag.Uint64("slots", 1024, "capacity of the journal in records")
 	id := flag.Uint64("run", 1, "number of the run")
 	notes := flag.String("notes", "", "file for the numbers of what was acknowledged")
 	stop := flag.String("stop", "", "file whose being there ends it")

@@ -26,8 +26,8 @@ type difference struct {
 
 var differences = []difference{
 	{
-		"who gives way on another node than the master's is answered before the master is, and hears of no " +
-			"doubtful value block " +
+		"a down-conversion on a node other than the master completes immediately, and never reports an " +
+			"invalid value block " +
 			"(fs/dlm/lock.c, send_convert: \"down conversions go without a reply from the master\")",
 		func(s lockprog.Step, remote bool, ours *lockprog.Outcome) {
 			for i := range ours.Events {
@@ -39,7 +39,7 @@ var differences = []difference{
 		},
 	},
 	{
-		"who ends what a lock waits for does not hear that it has lost its mode meanwhile " +
+		"a cancel or unlock of a waiting lock does not report an earlier demotion " +
 			"(fs/dlm/lock.c, validate_unlock_args: lkb->lkb_sbflags = 0)",
 		func(s lockprog.Step, _ bool, ours *lockprog.Outcome) {
 			for i := range ours.Events {
@@ -50,7 +50,7 @@ var differences = []difference{
 		},
 	},
 	{
-		"who cancels twice hears of an error the second time, as if the first one were still going on " +
+		"a second cancel fails, as if the first were still in progress " +
 			"(fs/dlm/lock.c, validate_unlock_args: if (lkb->lkb_exflags & DLM_LKF_CANCEL))",
 		func(s lockprog.Step, _ bool, ours *lockprog.Outcome) {
 			if s.Op == lockprog.Cancel && ours.Refused == nil && len(ours.Events) == 0 {

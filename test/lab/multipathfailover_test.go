@@ -42,7 +42,7 @@ func TestScenario5Multipath(t *testing.T) {
 	}
 	whole := func() api.Volume { t.Helper(); return inSync(c, copies) }
 	whole()
-	step("a volume with three copies")
+	step("a volume with three replicas")
 
 	g := l.Boot(Config{Name: "host1", Links: []Link{{br, "10.99.0.11/24"}}, Lifetime: time.Duration(kills)*time.Minute +
 		DefaultLifetime,

@@ -28,10 +28,10 @@ func TestScenario7Peers(t *testing.T) {
 		f.l.nodePrograms(t)
 		hs := f.l.guests(t, f.br, 1, n, like)
 		f.corosync(hs)
-		f.governed(hs...)
+		f.startCorosyncAndDLM(hs...)
 		return hs
 	}
-	f.join = func(h *host) { f.governed(h) }
+	f.join = func(h *host) { f.startCorosyncAndDLM(h) }
 	f.settled = func() {
 		var ids []string
 		for i := range f.hosts {
@@ -65,8 +65,8 @@ func (f *sharedFS) corosync(hs []*host) {
 	}
 }
 
-// governed starts the initiator, corosync and dlm_controld.
-func (f *sharedFS) governed(hs ...*host) {
+// startCorosyncAndDLM starts the initiator, corosync and dlm_controld.
+func (f *sharedFS) startCorosyncAndDLM(hs ...*host) {
 	f.t.Helper()
 	for _, h := range hs {
 		h.StartInitiator(initiatorOf(h.cfg.Name))

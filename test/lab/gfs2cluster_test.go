@@ -26,12 +26,12 @@ func TestScenario7KernelGFS2(t *testing.T) {
 	}
 	f.lock(60)
 	f.replace(f.hosts[2])
-	f.goOn()
+	f.awaitWrites()
 	f.unchanged(sp, "another clusterd")
-	f.step("clusterd of host3 is another")
+	f.step("clusterd on host3 was replaced")
 	took := f.lose(1, f.hosts[1].Kill)
 	records := f.back(1)
-	f.goOn()
+	f.awaitWrites()
 	f.end()
 	if !t.Failed() {
 		t.Logf("PROOF three kernels on one gfs2: %d records of a dead host are all there; with leases of 10 s %v", records, took)
@@ -91,7 +91,7 @@ func TestScenario7Breaks(t *testing.T) {
 	if n := acked(f.writers[2]); n > before+1 { // one acknowledgment may have been in flight
 		t.Errorf("a fenced host was told of %d records more", n-before)
 	}
-	f.goOn()
+	f.awaitWrites()
 	f.back(2)
 
 	// Two hosts cannot reach each other when the third is lost, so neither kernel can finish its
@@ -102,14 +102,14 @@ func TestScenario7Breaks(t *testing.T) {
 	if err := f.hosts[1].Kill(); err != nil {
 		t.Fatal(err)
 	}
-	f.c.Wait("the recovery is made again", 3*time.Minute, func() (bool, string) {
+	f.c.Wait("the recovery is restarted", 3*time.Minute, func() (bool, string) {
 		ls := lockspaces(t, f.c)
 		return len(ls) == 1 && strings.Contains(ls[0].Why, "did not complete recovery"), cluster.JSON(ls)
 	})
 	there.Heal()
 	back.Heal()
-	f.goOn()
-	f.step("two hosts were deaf to each other")
+	f.awaitWrites()
+	f.step("two hosts could not reach each other")
 	f.back(1)
 
 	// Every daemon is replaced, one after the other.
@@ -118,15 +118,15 @@ func TestScenario7Breaks(t *testing.T) {
 		inSync(f.c, 2)
 		n.Stop()
 		n.Start()
-		f.goOn()
+		f.awaitWrites()
 		f.step("%s has stopped and started", n.Name)
 	}
 	for _, h := range f.hosts {
 		f.replace(h)
-		f.goOn()
+		f.awaitWrites()
 	}
 	f.unchanged(sp, "a rolling restart")
-	f.step("every daemon is another")
+	f.step("every daemon was replaced")
 
 	// A fourth host cannot mount, because there are only three journals.
 	fourth := f.l.hosts(t, f.c, f.br, 4, 4, like)[0]
@@ -134,11 +134,11 @@ func TestScenario7Breaks(t *testing.T) {
 		" /mnt/g"); err == nil || !strings.Contains(out, "gfs2_jadd") {
 		t.Errorf("a fourth host mounts: %v\n%s", err, out)
 	}
-	f.goOn()
+	f.awaitWrites()
 	f.end()
 	if !t.Failed() {
 		t.Logf("PROOF a host lost with the node that serves its volume: %v; a frozen host wrote nothing after its "+
-			"fence; nobody noticed that every daemon was replaced", both)
+			"fence; replacing every daemon caused no lockspace recovery", both)
 	}
 }
 

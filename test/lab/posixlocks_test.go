@@ -17,7 +17,7 @@ func (f *sharedFS) lock(times int) {
 		f.t.Fatal(err)
 	}
 	defer ln.Close()
-	j := &judge{held: map[net.Conn]span{}}
+	j := &lockChecker{held: map[net.Conn]span{}}
 	var all sync.WaitGroup
 	all.Go(func() {
 		for {
@@ -50,8 +50,8 @@ func (f *sharedFS) lock(times int) {
 	f.step("%d POSIX locks, %.0f a second", j.had, float64(j.had)/took.Seconds())
 }
 
-// judge tracks the POSIX locks that their holders report (cmd/lablocks), and records conflicts.
-type judge struct {
+// lockChecker tracks the POSIX locks that their holders report (cmd/lablocks), and records conflicts.
+type lockChecker struct {
 	sync.Mutex
 	held  map[net.Conn]span // at most one lock per connection
 	had   int
@@ -68,7 +68,7 @@ func (s span) excludes(o span) bool {
 	return (s.kind == "w" || o.kind == "w") && s.start < o.end && o.start < s.end
 }
 
-func (j *judge) hear(c net.Conn) {
+func (j *lockChecker) hear(c net.Conn) {
 	defer c.Close()
 	for in := bufio.NewScanner(c); in.Scan(); {
 		j.note(c, in.Text())
@@ -78,7 +78,7 @@ func (j *judge) hear(c net.Conn) {
 	}
 }
 
-func (j *judge) note(c net.Conn, line string) {
+func (j *lockChecker) note(c net.Conn, line string) {
 	j.Lock()
 	defer j.Unlock()
 	if line == "free" {
