@@ -213,7 +213,7 @@ func (c *Cluster) Leader() *Node {
 				return lead != nil, s.Quorum.Leader
 			}
 		}
-		return false, "nobody is quorate"
+		return false, "no node is quorate"
 	})
 	return lead
 }

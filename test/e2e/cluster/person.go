@@ -28,13 +28,14 @@ func (n *Node) Type(ctx context.Context, command string) (string, error) {
 		}
 		_, next, _ := strings.Cut(out, "next: ")
 		next, _, _ = strings.Cut(next, "\n")
-		if next == "the same command with --yes" {
+		// The second wording is that of release 0.2.0 and older.
+		if next == "repeat the command with --yes" || next == "the same command with --yes" {
 			next = command + " --yes"
 		}
-		// The hint is "reset NAME and say so with COMMAND, or …". The node is already powered off,
-		// so only COMMAND remains to be run.
+		// The hint is "reset NAME and confirm the reset with COMMAND, or …". The node is already
+		// powered off, so only COMMAND remains to be run.
 		if strings.HasPrefix(next, "reset ") {
-			_, next, _ = strings.Cut(next, "say so with ")
+			next = next[max(strings.Index(next, "clusteradm "), 0):]
 			next, _, _ = strings.Cut(next, ",")
 		}
 		if !strings.HasPrefix(next, "clusteradm ") || next == command || strings.HasSuffix(next, " --help") {
