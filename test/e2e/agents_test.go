@@ -112,7 +112,7 @@ func TestOurFenceAgents(t *testing.T) {
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	c.Wait("it is refused", 30*time.Second, func() (bool, string) {
-		return strings.Contains(victim.Logs(), "is kept out by fence_clusterd@"), "its log does not say so"
+		return strings.Contains(victim.Logs(), "was blocked from rejoining by fence_clusterd@"), "its log does not say so"
 	})
 	if res := run(by, "fence_clusterd", agent.On, victim.Name); !res.OK() {
 		t.Errorf("%+v", res)
@@ -257,7 +257,7 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 	}
 	if _, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "array", Agent: "scsi",
 		Params: map[string]string{"devices": "iscsi://me%hunter2hunter2@" + portal + "/" + iqn + "/1"}}); err == nil ||
-		!strings.Contains(err.Error(), "shown to everybody") || strings.Contains(err.Error(), "hunter2") {
+		!strings.Contains(err.Error(), "visible to all users") || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("a password in a URL: %v", err)
 	}
 	dev, err := api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "array", Agent: "scsi",
@@ -284,7 +284,7 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 			return err.Error()
 		}
 		for _, p := range s.Problems {
-			if strings.Contains(p.What, "unfenced") {
+			if p.Code == api.ProblemNodeUnfencePending {
 				return p.Command
 			}
 		}

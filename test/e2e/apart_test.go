@@ -105,7 +105,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 			var err error
 			p, err = api.Get[api.ForcePlan](ctx, n.API(), api.PathForce)
 			return err == nil && slices.Equal(p.Lost, lost) || err != nil &&
-				strings.Contains(err.Error(), "knows more"), fmt.Sprint(err, cluster.JSON(p))
+				strings.Contains(err.Error(), "has a newer Raft log"), fmt.Sprint(err, cluster.JSON(p))
 		})
 		_, err := api.Post[api.Done](ctx, n.API(), api.PathForce,
 			api.Force{Lost: lost, Operator: "t", Confirm: p.Names()})
@@ -163,8 +163,8 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		c.Wait(n.Name+" has stopped and says why", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && s.Health == api.HealthNoQuorum && len(s.Problems) > 0 &&
-					strings.Contains(s.Problems[0].What, "two halves") &&
-					strings.Contains(s.Problems[0].Cause, "the other half is "+other) &&
+					s.Problems[0].Code == api.ProblemClusterSplitBrain &&
+					strings.Contains(s.Problems[0].Cause, "the other partition is ("+other) &&
 					s.Problems[0].Command == "clusteradm cluster force-quorum", fmt.Sprint(err,
 					cluster.JSON(s.Problems))
 		})
@@ -185,7 +185,7 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		stays, from, want = x, a, map[uint64]byte{8: 'x', 16: 0}
 	}
 	err := force(stays)
-	if err != nil && strings.Contains(err.Error(), "n2 knows more") {
+	if err != nil && strings.Contains(err.Error(), "n2 has a newer Raft log") {
 		err = force(b)
 	}
 	if err != nil {

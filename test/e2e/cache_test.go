@@ -43,7 +43,7 @@ func TestCacheModeFollowsTheVolume(t *testing.T) {
 		return target.Sessions > 0, fmt.Sprint(err)
 	})
 	const writeBack = "clusteradm volume cache v1 --mode write-back"
-	if out, err := n2.Command(ctx, writeBack); err == nil || !strings.Contains(out, "sends no flushes") {
+	if out, err := n2.Command(ctx, writeBack); err == nil || !strings.Contains(out, "would send no flushes") {
 		t.Errorf("the write cache is turned on below a host: %s", out)
 	}
 

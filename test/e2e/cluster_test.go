@@ -104,7 +104,7 @@ func TestThreeNodesAndALUN(t *testing.T) {
 			s, err := n.Status()
 			return err == nil && !s.Stale && s.Quorum.Quorate && len(s.Quorum.Voters) == 3 && s.Quorum.Survives == 1 &&
 				s.Health == api.HealthDegraded &&
-				len(s.Problems) == 1 && s.Problems[0].Cause == "not redundant: one copy", fmt.Sprint(err, cluster.JSON(s))
+				len(s.Problems) == 1 && s.Problems[0].Code == api.ProblemVolumeSingleReplica, fmt.Sprint(err, cluster.JSON(s))
 		})
 		c.Wait(n.Name+" is ready", 30*time.Second, func() (bool, string) {
 			code, body := local(t, n, "/readyz")
@@ -167,7 +167,7 @@ func TestLeave(t *testing.T) {
 			fmt.Sprint(err, cluster.JSON(s))
 	})
 	if d, err := api.Delete(ctx, rest.API(), api.PathNodes+"/"+lead.Name); err != nil ||
-		strings.Contains(d.Message, "still has") {
+		strings.Contains(d.Message, "still holds the cluster's keys") {
 		t.Errorf("%s has left without the keys, and its removal says: %v, %q", lead.Name, err, d.Message)
 	}
 	for _, k := range []string{"storage.pid", "locks.pid"} {
@@ -190,7 +190,7 @@ func TestLeave(t *testing.T) {
 	for _, n := range c.Nodes {
 		c.Wait(n.Name+" refuses whoever has kept the keys of before", 30*time.Second, func() (bool, string) {
 			said := getAPI(t, &before.Cert, "99", n)
-			return strings.Contains(said, "a machine that was node "+lead.Name+" before"), said
+			return strings.Contains(said, "a machine that was removed as node "+lead.Name+";"), said
 		})
 	}
 	s, err := rest.Status()

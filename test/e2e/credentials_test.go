@@ -95,10 +95,12 @@ func TestCredentialLifecycle(t *testing.T) {
 	}
 
 	t.Log("status warns before the token expires, and its command renews the token")
-	problem := func(word string) (p api.Problem) {
-		c.Wait("status says that the token "+word, time.Minute, func() (bool, string) {
+	problem := func(code api.ProblemCode) (p api.Problem) {
+		c.Wait("status reports "+string(code), time.Minute, func() (bool, string) {
 			s, err := n1.Status()
-			i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "host web1 "+word) })
+			i := slices.IndexFunc(s.Problems, func(p api.Problem) bool {
+				return p.Code == code && strings.Contains(p.What, "host web1 ")
+			})
 			if i >= 0 {
 				p = s.Problems[i]
 			}
@@ -108,10 +110,10 @@ func TestCredentialLifecycle(t *testing.T) {
 	}
 	const day = 24 * time.Hour
 	wall(80*day, c.Nodes...)
-	problem("expires")
+	problem(api.ProblemCredentialExpiring)
 	expectSelf(t, "a token that expires soon", host.Client, "")
 	wall(101*day, c.Nodes...)
-	renewal := problem("expired").Command
+	renewal := problem(api.ProblemCredentialExpired).Command
 	expectSelf(t, "an expired token", host.Client, api.ReasonExpired)
 	if out, err := n1.Command(ctx, renewal); err != nil {
 		t.Fatal(out)

@@ -83,7 +83,7 @@ func (x *deadCopy) told(volume, action string) {
 	x.Wait("status says of "+volume+": "+action, 40*time.Second, func() (bool, string) {
 		s, err := x.Nodes[2].Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.HasPrefix(p.What, "volume "+volume+" ") && strings.Contains(p.Action, action)
+			return p.Kind == "volume" && p.Name == volume && strings.Contains(p.Action, action)
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 }
@@ -107,14 +107,14 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 
 	const force = "clusteradm volume force-promote v2 --node n2"
 	for _, v := range []string{"v1", "v2"} {
-		x.told(v, "mount or mend the disk of n1; if that is impossible, lose what only n1 has: "+
+		x.told(v, "mount or repair the disk on n1; if that is impossible, discard the writes that exist only on n1: "+
 			"clusteradm volume force-promote "+v+" --node n2 --give-up n1")
 	}
-	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "add --give-up n1") {
+	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "Add --give-up n1") {
 		t.Errorf("the copy on n1 is given up, and nobody named it: %v: %s", err, out)
 	}
 	if out, err := n3.Type(ctx, "clusteradm volume replica remove v2 n1 --yes"); err == nil &&
-		!strings.Contains(out, "What helps: ") {
+		!strings.Contains(out, "To recover: ") {
 		t.Errorf("the copy that n2 waits for is removed: %s", out)
 	}
 	if out, err := n3.Type(ctx, force+" --give-up n1"); err != nil {
@@ -145,12 +145,12 @@ func TestOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	n2.Start()
 
 	const force = "clusteradm volume force-promote v1 --node n2"
-	x.told("v1", "mount or mend the disk of n1; if that is impossible, switch n1 off, say so with clusteradm fence_manual n1, "+
-		"and go on with the copy on n2, which lacks writes: "+force)
+	x.told("v1", "mount or repair the disk on n1; if that is impossible, power off n1, "+
+		"confirm that with clusteradm fence_manual n1, and force-promote the replica on n2, which is missing writes: "+force)
 	n1.Shutdown()
 	for _, c := range []string{"clusteradm fence_manual n1", force} {
-		if out, err := n3.Type(ctx, c); err != nil || strings.Contains(out, "has not said yet") ||
-			strings.Contains(out, "add --give-up") {
+		if out, err := n3.Type(ctx, c); err != nil || strings.Contains(out, "has not reported the state of its replica") ||
+			strings.Contains(out, "--give-up") {
 			t.Fatal(out)
 		}
 	}

@@ -48,10 +48,11 @@ func TestDeadDisk(t *testing.T) {
 	c.Wait("status names the copy and a command", 40*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.Cause, "n3 is out of sync: ") && strings.Contains(p.Cause, dir) && p.Command == command
+			return p.Code == api.ProblemVolumeReplicaFailed && p.Name == "v1" &&
+				strings.Contains(p.Cause, "n3 is out of sync: ") && strings.Contains(p.Cause, dir) && p.Command == command
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
-	if out, err := n1.Type(ctx, command); err == nil || !strings.Contains(out, "the disk of n3 takes no writes") {
+	if out, err := n1.Type(ctx, command); err == nil || !strings.Contains(out, "a test write to the disk of n3 failed") {
 		t.Errorf("a copy is made anew on a disk that takes no writes: %v: %s", err, out)
 	}
 	waitVolume(ctx, t, c, n1.API(), "v1", "n3 still has its copy", func(v *api.Volume) bool { return len(v.Replicas) == 3 })

@@ -145,7 +145,7 @@ func TestServedDiskEndsWithItsSecret(t *testing.T) {
 		return err == nil, fmt.Sprint(err)
 	})
 	mustAttachDisk(t, newDiskHost(t, n, "web1"), api.DiskAttach{Volume: "db", Held: true})
-	if out := <-ended; !strings.Contains(out, "the targets refuse the disk's secret") {
+	if out := <-ended; !strings.Contains(out, "the targets reject the disk's CHAP secret") {
 		t.Errorf("disk serve printed:\n%s", out)
 	}
 }
@@ -173,8 +173,7 @@ func TestSharedDetachWaitsForAHungWrite(t *testing.T) {
 	go func() { _ = writeToDisk(ctx, s) }() // the detach closes the session
 	c.Wait("the write hangs", time.Minute, func() (bool, string) {
 		status, err := n.Status()
-		text := cluster.JSON(status.Problems)
-		return strings.Contains(text, " is hung"), fmt.Sprint(text, err)
+		return cluster.Problem(status, api.ProblemVolumeHung, "db") != nil, fmt.Sprint(cluster.JSON(status.Problems), err)
 	})
 	detach := func(timeout string) string {
 		out, _ := n.Command(ctx, "clusteradm disk detach db --host leaves --yes --timeout "+timeout)
@@ -184,7 +183,7 @@ func TestSharedDetachWaitsForAHungWrite(t *testing.T) {
 		t.Errorf("while the write hangs: %s", out)
 	}
 	resume()
-	if out := detach("1m"); !strings.Contains(out, "leaves does not have it") {
+	if out := detach("1m"); !strings.Contains(out, "leaves has not attached the disk") {
 		t.Errorf("after the write has finished: %s", out)
 	}
 }

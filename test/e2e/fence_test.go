@@ -87,7 +87,7 @@ func TestFenceByTarget(t *testing.T) {
 	killed := time.Now()
 	n2.Kill()
 	e := fenced(t, c, n1, "n2", 30*time.Second)
-	if e.Method != "target" || !strings.Contains(e.Evidence, "cut off by n3") {
+	if e.Method != "target" || !strings.Contains(e.Evidence, "access revoked by n3") {
 		t.Errorf("fenced by %s: %s", e.Method, e.Evidence)
 	}
 	if at := time.Unix(0, last.Load()); at.After(e.Time) {

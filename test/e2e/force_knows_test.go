@@ -67,11 +67,11 @@ func TestForceKnowsThatAListenerKnowsMore(t *testing.T) {
 		c.Wait("force is answered at "+n.Name, 40*time.Second, func() (bool, string) {
 			p, err = api.Get[api.ForcePlan](ctx, n.API(), api.PathForce)
 			return err == nil && len(p.Lost) == 2 || err != nil &&
-				strings.Contains(err.Error(), "knows more"), fmt.Sprint(err, cluster.JSON(p))
+				strings.Contains(err.Error(), "has a newer Raft log"), fmt.Sprint(err, cluster.JSON(p))
 		})
 		return p, err
 	}
-	if _, err := plan(slow); err == nil || !strings.Contains(err.Error(), listener.Name+" knows more") {
+	if _, err := plan(slow); err == nil || !strings.Contains(err.Error(), listener.Name+" has a newer Raft log") {
 		t.Errorf("force on %s, which lacks what %s has: %v", slow.Name, listener.Name, err)
 	}
 	p, err := plan(listener)

@@ -61,7 +61,7 @@ func TestForceQuorum(t *testing.T) {
 	}
 	for _, n := range []int{0, 2, 4, 7} {
 		if err := expect(n); err == nil || api.AsError(err).Code != api.CodeRefused ||
-			!strings.Contains(err.Error(), "incorrect quorum") {
+			!strings.Contains(err.Error(), "cannot set the expected votes") {
 			t.Errorf("%d expected votes: %v", n, err)
 		}
 	}

@@ -60,11 +60,11 @@ func TestFullDataDir(t *testing.T) {
 			online = online || x.Name == "n2" && x.State == api.NodeOnline
 		}
 		for _, p := range s.Problems {
-			said = said || p.What == "n2: data_dir is full" && p.Command != ""
+			said = said || p.Code == api.ProblemNodeDataDirFull && p.Name == "n2" && p.Command != ""
 		}
 		return online && said, cluster.JSON(s.Problems)
 	})
-	if !strings.Contains(n.Logs(), "its reserve is given back") {
+	if !strings.Contains(n.Logs(), "released the reserved space") {
 		t.Error("the log does not say that the reserve was needed")
 	}
 

@@ -33,7 +33,7 @@ func TestArbiterHangs(t *testing.T) {
 	d.Wait("status names what the leader waits for", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.What, "change who votes")
+			return p.Code == api.ProblemNodeLeaderTaskStuck && strings.Contains(p.What, "update the voters")
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	n3.Kill()

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -38,7 +37,7 @@ func TestHungDisk(t *testing.T) {
 		c.Wait(fmt.Sprint("status reports a hung volume: ", want), time.Minute, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && want == slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-				return strings.HasPrefix(p.What, "volume v1") && strings.HasSuffix(p.What, " is hung")
+				return p.Code == api.ProblemVolumeHung && p.Name == "v1"
 			}), fmt.Sprint(err, cluster.JSON(s.Problems))
 		})
 	}

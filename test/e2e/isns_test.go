@@ -300,7 +300,7 @@ func registerElsewhere(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, 
 	status := func(want bool) func() (bool, string) {
 		return func() (bool, string) {
 			out, err := n1.Command(ctx, "clusteradm status")
-			return err == nil && strings.Contains(out, "not registered at the other name server") == want, out
+			return err == nil && strings.Contains(out, string(api.ProblemClusterISNSRegistrationFailed)) == want, out
 		}
 	}
 	c.Wait("the status says that another has a target of that name", 60*time.Second, status(true))

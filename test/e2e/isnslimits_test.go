@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/isns"
 	"github.com/blockhouse-san/blockhouse/isns/wire"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -75,13 +76,14 @@ func TestNameServiceLimitsItsClients(t *testing.T) {
 					remove = command
 				}
 			}
-			return remove != "" && strings.Contains(status, greedy), status
+			return remove != "" && strings.Contains(status, string(api.ProblemISNSClientConflict)) &&
+				strings.Contains(status, greedy), status
 		})
 		if strings.ContainsAny(remove, "$'(") {
 			t.Errorf("status advises %s", remove)
 		}
 		do(remove)
-		if _, status := n1.Told(t.Context()); strings.Contains(status, "iSNS client") {
+		if _, status := n1.Told(t.Context()); strings.Contains(status, string(api.ProblemISNSClientConflict)) {
 			t.Errorf("status after %s:\n%s", remove, status)
 		}
 	}

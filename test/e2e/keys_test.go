@@ -264,7 +264,7 @@ func TestNewKeysWait(t *testing.T) {
 		c.Wait("status of "+n.Name+" says what to do with n3", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			text := cluster.JSON(s.Problems)
-			return err == nil && strings.Contains(text, "n3 does not have the cluster's present keys") &&
+			return err == nil && cluster.Problem(s, api.ProblemNodeKeysOutdated, "n3") != nil &&
 				strings.Contains(text, "clusteradm leave --force"), text
 		})
 	}

@@ -258,7 +258,7 @@ func (s *leakSearch) plantArbiterSecrets() {
 		dir, dir, ip))
 	testproc.Start(s.t, testproc.Spec{Name: "arbiter", LogDir: s.c.Dir,
 		Args: []string{filepath.Join(cluster.Bin(s.t), "clusterd"), "--arbiter", "--config", config}}).MustWaitFor(s.t,
-		"arbiter is up", time.Minute)
+		"arbiter started", time.Minute)
 	file := filepath.Join(dir, "arbiter", arbiter.TokenFile)
 	token, err := os.ReadFile(file)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestLockRunAcrossRestarts(t *testing.T) {
 			if err == nil {
 				t.Fatalf("another node got the lock after %s", after)
 			}
-			return strings.Contains(out, n.Name+" has had it") && strings.Contains(out, ", pid "), out
+			return strings.Contains(out, n.Name+" has held it") && strings.Contains(out, ", pid "), out
 		})
 	}
 

@@ -257,7 +257,7 @@ func (r *lockRuns) freeze() {
 	}
 	var x *exec.ExitError
 	if err := <-first; !errors.As(err, &x) || x.ExitCode() != 123 ||
-		!strings.Contains(err.Error(), "this node is no member of the cluster now") {
+		!strings.Contains(err.Error(), "this node is no longer a cluster member") {
 		t.Errorf("the first one ended with %v", err)
 	}
 	n.PowerCut()

@@ -78,11 +78,11 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 	name := c.Nodes[0].Name
 	c.Wait(name+" is lost", 60*time.Second, func() (bool, string) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm lock spaces")
-		return err == nil && strings.Contains(out, "fence of "+name), out
+		return err == nil && strings.Contains(out, "fencing of "+name), out
 	})
 	c.Wait("it is said why the cut is not enough", time.Minute, func() (bool, string) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm fence list")
-		return err == nil && strings.Contains(out, "volume group vg0 on disks that no target here serves"), out
+		return err == nil && strings.Contains(out, "volume group vg0 on disks that no target of this cluster serves"), out
 	})
 	got := make(chan string, 1)
 	go func() {

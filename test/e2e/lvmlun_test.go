@@ -226,7 +226,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 
 	// The volume can be extended from any node, and hosts are notified.
 	out := s.must(2, "lv", "extend", "-L", "8m", "vg0/data")
-	if !strings.Contains(out, "Volume db of the cluster has grown") {
+	if !strings.Contains(out, "Cluster volume db was resized") {
 		t.Errorf("lv extend says %s", out)
 	}
 	s.c.Wait("the host sees 8 MiB", time.Minute, func() (bool, string) {
@@ -254,7 +254,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.refused(0, "goes back to "+n1.Name, "volume", "handover", "db", "--to", n2.Name)
+	s.refused(0, "the volume returns to "+n1.Name, "volume", "handover", "db", "--to", n2.Name)
 	s.served(0, n1.Name)
 	l.write(10)
 	if err := busy.Unlock(0); err != nil {
@@ -293,7 +293,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	if v := s.volume(0); v.Primary != n2.Name {
 		t.Errorf("it has moved before the fence: %s", cluster.JSON(v))
 	}
-	s.refused(0, "may still write to it", "volume", "handover", "db", "--to", n1.Name)
+	s.refused(0, "may still write to the volume", "volume", "handover", "db", "--to", n1.Name)
 	s.c.Wait("the fence of "+n2.Name+" is closed", 60*time.Second, func() (bool, string) {
 		out, err := s.adm(0, "fence", "list")
 		return err == nil && !strings.Contains(out, n2.Name), out
@@ -369,7 +369,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	// although no node holds its lock meanwhile.
 	s.must(0, "lun", "delete", s.iqn, "1", "--yes")
 	s.must(0, "volume", "delete", "db", "--yes")
-	s.refused(1, "deleted volume db, which can be taken back until", "lv", "remove", "-f", "vg0/data")
+	s.refused(1, "deleted volume db, which can still be undeleted until", "lv", "remove", "-f", "vg0/data")
 	s.must(0, "volume", "undelete", "db")
 	s.served(0, by)
 	s.must(0, "volume", "delete", "--now", "db", "--yes")

@@ -95,14 +95,14 @@ func TestACopyIsNoReboot(t *testing.T) {
 	}
 	x := n3.Clone()
 	x.Start()
-	says := func(n *cluster.Node, words ...string) {
+	reports := func(n *cluster.Node, code api.ProblemCode, addresses ...string) {
 		t.Helper()
-		c.Wait(n.IP+" tells of the copy", time.Minute, func() (bool, string) {
+		c.Wait(n.IP+" reports "+string(code), time.Minute, func() (bool, string) {
 			s, err := n.Status()
 			for _, p := range s.Problems {
-				ok := true
-				for _, w := range words {
-					ok = ok && strings.Contains(p.What+p.Cause, w)
+				ok := p.Code == code && p.Name == "n3"
+				for _, w := range addresses {
+					ok = ok && strings.Contains(p.Cause, w)
 				}
 				if ok {
 					return true, ""
@@ -111,8 +111,8 @@ func TestACopyIsNoReboot(t *testing.T) {
 			return false, fmt.Sprint(err, cluster.JSON(s.Problems))
 		})
 	}
-	says(x, "n3 is not let into the cluster", n3.IP)
-	says(n1, "more than one machine runs as node n3", n3.IP, x.IP)
+	reports(x, api.ProblemNodeRefused, n3.IP)
+	reports(n1, api.ProblemNodeCloned, n3.IP, x.IP)
 	after, err := n1.Status()
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func neverBack(t *testing.T, away int) {
 				return len(s.Volumes[0].ISR) == 2 && s.Volumes[0].Lineage == v.Lineage, cluster.JSON(s.Volumes)
 			}
 			for _, pr := range s.Problems {
-				if strings.HasPrefix(pr.What, "volume v1") && !strings.HasPrefix(last, pr.Command) &&
+				if pr.Kind == "volume" && pr.Name == "v1" && !strings.HasPrefix(last, pr.Command) &&
 					!strings.HasPrefix(pr.Command, "clusteradm volume status") {
 					command = pr.Command
 				}
@@ -215,7 +215,7 @@ func neverBack(t *testing.T, away int) {
 			}
 		}
 		out, err := asks.Type(ctx, command)
-		if strings.Contains(out, "its epoch is") { // the volume has changed meanwhile, so check status again
+		if strings.Contains(out, "the volume's epoch is") { // the volume has changed meanwhile, so check status again
 			last = "a change"
 			continue
 		}

@@ -105,7 +105,7 @@ func TestMachineWithAnOldDisk(t *testing.T) {
 	for _, n := range c.Nodes[:2] {
 		said += n.Logs()
 	}
-	if !strings.Contains(said, "ends before what it had acknowledged") {
+	if !strings.Contains(said, "Raft log is missing entries that it acknowledged") {
 		t.Error("nobody noticed that the log of n3 was put back")
 	}
 }

@@ -40,7 +40,7 @@ func TestOldWorkers(t *testing.T) {
 		}
 		const grow, refused = "volume resize v1 --size 200G", "still runs an old version"
 		says(grow, "needs cluster format 3")
-		says("upgrade run", "cluster format 3 is in force")
+		says("upgrade run", "cluster format 3 is now active")
 		says("status", "these workers still run the old version: storage")
 		says(grow, refused)
 		says("volume cache v1 --mode write-through", refused)
@@ -48,7 +48,7 @@ func TestOldWorkers(t *testing.T) {
 			says("volume verify v1", refused)
 			says("volume limit v1 --iops 500", refused)
 		} else {
-			says("volume verify v1", "has begun")
+			says("volume verify v1", "has started")
 		}
 
 		for _, n := range c.Nodes {

@@ -24,10 +24,10 @@ func TestShutPortIsNamed(t *testing.T) {
 		i = 1
 	}
 	n, ns := d.Nodes[i], d.ports[i].Node()
-	named := func(port string) string { return "cannot reach port " + port + " of " + n.Name }
-	problems := func() (string, error) {
-		s, err := d.Nodes[0].Status()
-		return cluster.JSON(s.Problems), err
+	unreachable := func(s api.Status, port string) bool {
+		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Code == api.ProblemNodePortUnreachable && p.Name == n.Name && strings.Contains(p.What, "port "+port)
+		})
 	}
 
 	for _, line := range []string{
@@ -40,8 +40,8 @@ func TestShutPortIsNamed(t *testing.T) {
 		}
 	}
 	d.Wait("both ports are named", 60*time.Second, func() (bool, string) {
-		p, err := problems()
-		return err == nil && strings.Contains(p, named("7420")) && strings.Contains(p, named("7421")), fmt.Sprint(err, p)
+		s, err := d.Nodes[0].Status()
+		return err == nil && unreachable(s, "7420") && unreachable(s, "7421"), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	if out, err := ns.Run("nft", "delete table inet fw"); err != nil {
 		t.Fatal(out, err)
@@ -49,7 +49,7 @@ func TestShutPortIsNamed(t *testing.T) {
 	d.Wait("nothing is named any more", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.What, "cannot reach port")
+			return p.Code == api.ProblemNodePortUnreachable || p.Code == api.ProblemNodeDLMUnreachable
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 }

@@ -107,7 +107,7 @@ func TestRefusals(t *testing.T) {
 	log := strings.Split(n1.Logs(), "\n")
 	for _, x := range cases {
 		t.Run(x.name, func(t *testing.T) {
-			for message, got := range map[string]attempt{"cluster stream refused": x.raft, "refused an API request": x.api} {
+			for message, got := range map[string]attempt{"cluster stream refused": x.raft, "API request refused": x.api} {
 				if !strings.Contains(got.response, x.word) {
 					t.Errorf("%s: the response %q does not name the %s", message, got.response, x.word)
 				}

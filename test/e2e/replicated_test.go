@@ -89,7 +89,7 @@ func primaryPath(t *testing.T, c *cluster.Cluster, volume, iqn string) (p *path)
 // one second. A busy machine causes that, and a host's initiator then logs in again.
 func (p *path) missedPing() bool {
 	for end := time.Now().Add(10 * time.Second); p.login != nil && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if strings.Count(p.node.Logs(), "the initiator does not answer a NOP-In") > p.resets {
+		if strings.Count(p.node.Logs(), "the initiator did not respond to a NOP-In") > p.resets {
 			return true
 		}
 	}

@@ -368,7 +368,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	}
 	// Without the control process no reservation request returns GOOD, but writes continue (SAFETY
 	// §2).
-	const ended = "control connection ended\t" + `{"worker": "storage"`
+	const ended = "connection to the control process closed\t" + `{"worker": "storage"`
 	seen := strings.Count(n3.Logs(), ended)
 	n3.KillControl()
 	// Until the worker has detected the disconnect, it cannot determine the outcome of a request.

@@ -510,6 +510,7 @@ func TestPlannedRestart(t *testing.T) {
 	}
 	// The extended lease must be revoked again, so that a failure is detected as quickly as before.
 	c.Wait("the longer lease is taken back", 60*time.Second, func() (bool, string) {
-		return strings.Contains(c.Node("n1").Logs()+c.Node("n2").Logs()+n3.Logs(), "ordinary leases again"), ""
+		return strings.Contains(c.Node("n1").Logs()+c.Node("n2").Logs()+n3.Logs(),
+			"lease extension of a restarted node removed"), ""
 	})
 }

@@ -76,7 +76,7 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	c.Wait(unfit+" leads no more, and status says why", 30*time.Second, func() (bool, string) {
 		s := status()
 		return s.Quorum.Leader != "" && s.Quorum.Leader != unfit &&
-			strings.Contains(cluster.JSON(s.Problems), unfit+" says that it is not fit"), cluster.JSON(s.Problems)
+			cluster.Problem(s, api.ProblemNodeHeuristicsFailing, unfit) != nil, cluster.JSON(s.Problems)
 	})
 	if err := os.Remove(filepath.Join(dir, unfit)); err != nil {
 		t.Fatal(err)
@@ -121,7 +121,7 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	}
 	c.Node("n3").Kill()
 	e := fenced(t, c, n1, "n3", 60*time.Second)
-	if e.Method != "agent" || !strings.Contains(e.Evidence, "sbd: n3 was told to reset, and msgwait is over") {
+	if e.Method != "agent" || !strings.Contains(e.Evidence, "sbd: sent reset to n3 and waited for msgwait") {
 		t.Errorf("fenced by %s: %s", e.Method, e.Evidence)
 	}
 	if m, _, err := box.Mailbox(slot); m != sbd.Reset || err != nil {
@@ -130,7 +130,8 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	if l := fenceEvents(t, n1, "n3", "start"); len(l) == 0 || e.Time.Sub(l[0].Time) < times.MsgWait {
 		t.Errorf("fenced before msgwait was over: %s", cluster.JSON(l))
 	}
-	if l := fenceEvents(t, n1, "n3", "evict"); len(l) == 0 || !strings.Contains(l[0].Reason, "silent on the quorum disk too") {
+	if l := fenceEvents(t, n1, "n3", "evict"); len(l) == 0 ||
+		!strings.Contains(l[0].Reason, "has not written to the quorum disk") {
 		t.Errorf("the eviction does not tell what the quorum disk says: %s", cluster.JSON(l))
 	}
 }

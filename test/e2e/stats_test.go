@@ -67,7 +67,7 @@ func TestObserved(t *testing.T) {
 			return false, err.Error()
 		}
 		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.What, "n2") && strings.Contains(p.Cause, holder)
+			return p.Code == api.ProblemNodeWorkerError && p.Name == "n2" && strings.Contains(p.Cause, holder)
 		})
 		return i >= 0 && s.Problems[i].Severity == api.HealthFaulted, cluster.JSON(s.Problems)
 	})
@@ -269,8 +269,8 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 	c.Wait("status says who holds the second portal", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.Contains(p.What, second) && strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) &&
-				p.Severity == api.HealthDegraded
+			return p.Code == api.ProblemPortalListenFailed && p.Name == second &&
+				strings.Contains(p.Cause, fmt.Sprintf("pid %d", os.Getpid())) && p.Severity == api.HealthDegraded
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	login := func(at string) *initiator.Session {

@@ -62,15 +62,15 @@ func TestAStopInOrderWaitsForNobody(t *testing.T) {
 			t.Errorf("%s was stopped, and a new lockspace does not start: %v", v.Name, err)
 		}
 		f := fenceEvents(t, by, v.Name, "fenced")
-		if len(f) == 0 || !strings.Contains(f[len(f)-1].Evidence, "stopped in order, and proved clean") {
+		if len(f) == 0 || !strings.Contains(f[len(f)-1].Evidence, "stopped in order, and verified clean") {
 			t.Errorf("the history has %s", cluster.JSON(f))
 		}
 		var s api.Status
 		c.Wait("a current status that reports the stop of "+v.Name, time.Minute, func() (bool, string) {
 			var err error
 			s, err = by.Status()
-			says := cluster.JSON(s.Problems)
-			return err == nil && !s.Stale && strings.Contains(says, "node "+v.Name+" was stopped in order"), fmt.Sprint(err, says)
+			return err == nil && !s.Stale && cluster.Problem(s, api.ProblemNodeStopped, v.Name) != nil,
+				fmt.Sprint(err, cluster.JSON(s.Problems))
 		})
 		if says := cluster.JSON(s.Problems); len(s.Fences) > 0 || strings.Contains(says, "fence_manual") {
 			t.Errorf("status says: %s", says)

@@ -162,7 +162,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	sense(t, "WRITE ATOMIC on a store that fails", write(given, lba), scsi.MediumError, scsi.ASCWriteError)
 	s.c.Wait("the store to be failed", time.Minute, func() (bool, string) {
 		v := s.volume("torn")
-		return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "could not be undone"), cluster.JSON(v)
+		return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "could not be rolled back"), cluster.JSON(v)
 	})
 	// Put half of the write on the disk.
 	f, err := os.OpenFile(img, os.O_RDWR, 0)
@@ -260,7 +260,7 @@ func TestStores(t *testing.T) {
 			t.Fatal(err)
 		}
 		if v := ended("done"); v.Checksums.Scrub.Damaged != 1 || v.Checksums.Damaged != 1 ||
-			v.Checksums.Offsets[0] != 4096 || !strings.Contains(v.Cause, "1 blocks of 4 KiB do not match") {
+			v.Checksums.Offsets[0] != 4096 || !strings.Contains(v.Cause, "checksum mismatch in 1 block") {
 			t.Errorf("%s", cluster.JSON(v))
 		}
 		sense(t, "a damaged block", d.ReadAt(ctx, make([]byte, 512), 4608), scsi.MediumError, scsi.ASCReadError)
@@ -313,8 +313,8 @@ func TestStores(t *testing.T) {
 				t.Errorf("%s: %v", u, err)
 			}
 		}
-		for u, want := range map[string]string{"rbd:x": "no kind of store", "file:" + img + "?x=y": "has no option",
-			"file:" + dir: "no regular file", "block:" + other: "no block device"} {
+		for u, want := range map[string]string{"rbd:x": "unknown type", "file:" + img + "?x=y": "unknown option",
+			"file:" + dir: "not a regular file", "block:" + other: "not a block device"} {
 			_, err := s.lun(api.LUNCreate{Volume: "again", Store: u, BlockSize: 512})
 			if e := api.AsError(err); e.Code != api.CodeUsage || !strings.Contains(e.Message, want) {
 				t.Errorf("%s: %v", u, err)
@@ -362,7 +362,8 @@ func TestStores(t *testing.T) {
 		server()
 		s.c.Wait("the store to be failed", time.Minute, func() (bool, string) {
 			v := s.volume("nbd")
-			return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "acknowledged ones not flushed"), cluster.JSON(v)
+			return v.Health == api.HealthFaulted && strings.Contains(v.Cause, "acknowledged but unflushed writes"),
+				cluster.JSON(v)
 		})
 		sense(t, "flush", d.Flush(ctx), scsi.MediumError, scsi.ASCWriteError)
 		sense(t, "write", d.WriteAt(ctx, p, 0, 0), scsi.MediumError, scsi.ASCWriteError)

@@ -198,8 +198,8 @@ func TestStrangersCostNothing(t *testing.T) {
 		}
 		lines := 0
 		for l := range strings.Lines(n.Logs()) {
-			if strings.Contains(l, falseToken) || strings.Contains(l, "a connection failed") ||
-				strings.Contains(l, "without certificate") {
+			if strings.Contains(l, falseToken) || strings.Contains(l, "connection failed") ||
+				strings.Contains(l, "unauthenticated request refused") {
 				lines++
 			}
 			if len(l) > 2000 && strings.Contains(l, "yyyy") {

@@ -117,7 +117,7 @@ func TestTenantVolumes(t *testing.T) {
 	}
 	// An operator may choose nodes, so the refusal names that role.
 	e := blue.fails("denied role", "POST", api.PathVolumes, api.VolumeCreate{Name: "blue.c", Size: size, Node: lead.Name})
-	if !strings.Contains(e.Message, "role operator") {
+	if !strings.Contains(e.Message, "operator role") {
 		t.Errorf("the refusal of a node is %q", e.Message)
 	}
 	red.fails("refused quota", "POST", api.PathVolumes+"/red.b/resize", api.VolumeResize{Size: 2 * size})

@@ -62,14 +62,14 @@ func TestOlderCopyByForce(t *testing.T) {
 	c.Wait("status names the newer copy", 60*time.Second, func() (bool, string) {
 		s, err := n2.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
-			return strings.HasPrefix(p.What, "volume v1") && strings.Contains(p.Action, newer)
+			return p.Kind == "volume" && p.Name == "v1" && strings.Contains(p.Action, newer)
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	if out, err := n2.Type(ctx, "clusteradm fence_manual n1"); err != nil {
 		t.Fatal(out)
 	}
 	out, err := n2.Type(ctx, "clusteradm volume force-promote v1 --node n2")
-	if err != nil || !strings.Contains(out, "the copy of volume v1 on n3 is newer than that on n2") {
+	if err != nil || !strings.Contains(out, "volume v1: the replica on n3 is newer than the replica on n2") {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Log(out)

@@ -82,7 +82,7 @@ func (d *duel) runArbiter(name string, in *testnet.Node, ip string) (addr, token
 	}
 	p := in.Start(testproc.Spec{Name: "arbiter-" + name, LogDir: dir,
 		Args: []string{filepath.Join(cluster.Bin(d.t), "clusterd"), "--arbiter", "--config", file}})
-	p.MustWaitFor(d.t, "arbiter is up", 30*time.Second)
+	p.MustWaitFor(d.t, "arbiter started", 30*time.Second)
 	d.judge = p
 	b, err := os.ReadFile(filepath.Join(dir, "arbiter", arbiter.TokenFile))
 	if err != nil {
@@ -353,7 +353,7 @@ func (d *duel) refusals(ctx context.Context) {
 		set  api.ArbiterSet
 		want string
 	}{
-		{"an arbiter on n1", api.ArbiterSet{Address: here, Secret: token}, "one of the nodes that it is to decide about"},
+		{"an arbiter on n1", api.ArbiterSet{Address: here, Secret: token}, "would fail together with that node"},
 		{"a LUN of the cluster", api.ArbiterSet{Address: l.URLs[0]}, "is volume v1 of this cluster"},
 		{"the token of another", api.ArbiterSet{Address: d.arbiter.Address, Secret: token}, "cannot use the arbiter"},
 		{"no token", api.ArbiterSet{Address: d.arbiter.Address}, "token"},

@@ -123,7 +123,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 		double := anotherKey(t, last, n.Name)
 		c.Wait("the name of "+n.Name+" belongs to its key", 30*time.Second, func() (bool, string) {
 			said := getAPI(t, &double.Cert, "99", last)
-			return strings.Contains(said, "a machine that was node "+n.Name+" before"), said
+			return strings.Contains(said, "a machine that was removed as node "+n.Name+";"), said
 		})
 	}
 	for _, n := range c.Nodes {
@@ -145,7 +145,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 		t.Fatal(err)
 	}
 	_, err = api.Post[api.Done](ctx, late.API(), api.PathJoin, api.Join{Token: tok.Secret, Address: last.IP + ":7420"})
-	want := fmt.Sprintf("knows cluster formats up to %d, the cluster runs %d", from.Format, machines.Format)
+	want := fmt.Sprintf("supports cluster formats up to %d, but the cluster uses format %d", from.Format, machines.Format)
 	if err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), want) {
 		t.Errorf("a node with an old program joins: %v", err)
 	}

@@ -183,9 +183,10 @@ func online(st api.Status) (n int) {
 	return n
 }
 
-func problem(st api.Status, re string) *api.Problem {
+// problem returns the problem with the given code for the named object, or nil if there is none.
+func problem(st api.Status, code api.ProblemCode, name string) *api.Problem {
 	for _, p := range st.Problems {
-		if regexp.MustCompile(re).MatchString(p.What + "\n" + p.Cause) {
+		if p.Code == code && p.Name == name {
 			return &p
 		}
 	}
@@ -235,7 +236,7 @@ func TestDemo(t *testing.T) {
 	d.filesystem(up.err)
 
 	// Running up a second time is safe.
-	if r := d.must("up"); !strings.Contains(r.err, "already up") || strings.Contains(r.err, "started again") {
+	if r := d.must("up"); !strings.Contains(r.err, "already up") || strings.Contains(r.err, "restarted") {
 		t.Error("a second up did more than to say that it is up")
 	}
 
@@ -244,9 +245,11 @@ func TestDemo(t *testing.T) {
 	d.runsOn("n1")
 	d.must("kill", "n1")
 	st = d.until("n1 fenced by the target, quorate with two", func(s api.Status) bool {
-		return s.Quorum.Quorate && len(s.Quorum.Online) == 2 && len(s.Fences) == 0 && problem(s, `n1 is fenced`) != nil
+		return s.Quorum.Quorate && len(s.Quorum.Online) == 2 && len(s.Fences) == 0 &&
+			problem(s, api.ProblemNodeFenced, "n1") != nil
 	})
-	if p := problem(st, `n1 is fenced`); !strings.Contains(p.Cause, "target: cut off by n") || p.Action == "" || p.Command == "" {
+	if p := problem(st, api.ProblemNodeFenced, "n1"); !strings.Contains(p.Cause, "target: access revoked by n") ||
+		p.Action == "" || p.Command == "" {
 		t.Errorf("status does not say why or what to do: %+v", p)
 	}
 	d.runsOn("n2")
@@ -255,7 +258,7 @@ func TestDemo(t *testing.T) {
 	}
 
 	// Running up restarts the killed node.
-	if r := d.must("up"); !strings.Contains(r.err, "started again: n1") {
+	if r := d.must("up"); !strings.Contains(r.err, "restarted n1") {
 		t.Error("up did not start n1")
 	}
 	d.until("three votes again, and every copy", func(s api.Status) bool {
@@ -278,7 +281,7 @@ func TestDemo(t *testing.T) {
 		w.Checked > w.Writes {
 		t.Errorf("%s was killed: %+v, %v", victim, w, err)
 	}
-	if w.Pause < 500*time.Millisecond || !strings.Contains(r.err, "it stood still for") {
+	if w.Pause < 500*time.Millisecond || !strings.Contains(r.err, "I/O paused for") {
 		t.Errorf("the writer did not notice that %s died: %+v", victim, w)
 	}
 
@@ -327,11 +330,11 @@ func (d *demo) killUnderWriter() (victim string, r result) {
 		return ""
 	}
 
-	victim = await(0, ` [1-9]\d* writes acknowledged, by (n\d)`)
+	victim = await(0, ` [1-9]\d* writes acknowledged; (n\d) serves the disk`)
 	before := len(printed())
 	d.must("kill", victim)
 	others := strings.Replace("123", victim[1:], "", 1)
-	await(before, ` (n[`+others+`]) serves the disk; it stood still`)
+	await(before, ` (n[`+others+`]) serves the disk; I/O paused`)
 	if err := c.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
@@ -363,7 +366,7 @@ func (d *demo) runsOn(node string) {
 	var log []byte
 	for begin := time.Now(); time.Since(begin) < 2*time.Minute; time.Sleep(200 * time.Millisecond) {
 		log, _ = os.ReadFile(filepath.Join(d.dir, "service.log"))
-		if strings.HasSuffix(string(log), " it runs on "+node+"\n") {
+		if strings.HasSuffix(string(log), " running on "+node+"\n") {
 			return
 		}
 	}
@@ -429,7 +432,8 @@ func TestUpInterrupted(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = c.Wait()
-	if code := c.ProcessState.ExitCode(); code != 130 || !strings.Contains(errs.String(), "everything is undone") {
+	if code := c.ProcessState.ExitCode(); code != 130 ||
+		!strings.Contains(errs.String(), "stopping its processes and removing its files") {
 		t.Errorf("exit %d: %s", code, errs.String())
 	}
 	if pids := d.processes(); len(pids) != 0 {

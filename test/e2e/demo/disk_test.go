@@ -51,7 +51,7 @@ func TestServedDisk(t *testing.T) {
 		return d.run("clusteradm", append([]string{"--socket", d.dir + "/" + node + "/run/clusterd.sock"}, args...)...)
 	}
 	if r := on("n1", "disk", "serve", "disk1", "--nbd", sock); r.code != 9 ||
-		!strings.Contains(r.err, "where others may use it") {
+		!strings.Contains(r.err, "where other initiators may be using it") {
 		t.Error("a volume that others may write is served as if it were not")
 	}
 	for _, args := range [][]string{{"volume", "create", "mine", "--size", "256M", "--replicas", "3"},
@@ -72,7 +72,8 @@ func TestServedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	tool(fsck, "-n", file)
-	if r := on("n1", "disk", "serve", "mine", "--nbd", sock+"2"); r.code != 4 || !strings.Contains(r.err, "serves it already") {
+	if r := on("n1", "disk", "serve", "mine", "--nbd", sock+"2"); r.code != 4 ||
+		!strings.Contains(r.err, "is serving the volume") {
 		t.Error("two processes serve one volume")
 	}
 
@@ -190,7 +191,8 @@ func TestServedDiskIsOneHosts(t *testing.T) {
 	}
 	refused := func(when string) {
 		t.Helper()
-		if r := on("n2", "disk", "serve", "mine", "--nbd", sock+"2"); r.code != 9 || !strings.Contains(r.err, "n1 has it") {
+		if r := on("n2", "disk", "serve", "mine", "--nbd", sock+"2"); r.code != 9 ||
+			!strings.Contains(r.err, "n1 has attached the disk") {
 			t.Errorf("%s another host gets the volume", when)
 		}
 	}

@@ -18,7 +18,7 @@ func TestLostNodeComesBack(t *testing.T) {
 		t.Fatal("no LUN with one copy")
 	}
 	d.must("kill", "n3") // n3 has the only replica, so no target can confirm its fence
-	d.until("n3 lost", func(s api.Status) bool { return s.Quorum.Quorate && problem(s, `n3 is lost`) != nil })
+	d.until("n3 lost", func(s api.Status) bool { return s.Quorum.Quorate && problem(s, api.ProblemNodeLost, "n3") != nil })
 	d.must("up")
 	d.until("three nodes online", func(s api.Status) bool { return online(s) == 3 && len(s.Fences) == 0 })
 	d.down()

@@ -80,7 +80,7 @@ func TestEditedFile(t *testing.T) {
 
 	// A LUN is not removed while a host is logged in.
 	write("backing-store $DEV/sda5", "incominguser joe second-secret", "initiator-address 127.0.0.0/8")
-	s.expect(t, again, "# LUN 2 of "+iqn+" stays as it is: hosts are logged in. Take their sessions away, or add --force")
+	s.expect(t, again, "# LUN 2 of "+iqn+" is not changed, because hosts are logged in. Close their sessions, or add --force")
 	shown("sda6", "not 192.0.2.1")
 	s.logout(t)
 	write("<backing-store $DEV/sda5>", "readonly 1", "write-cache off", "</backing-store>",
@@ -100,8 +100,8 @@ func TestEditedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("backing-store $DEV/sda5", "incominguser joe fourth-secret", "MaxBurstLength 8192")
-	s.expect(t, again, "# Target "+iqn+" is not as "+file+
-		" says it: MaxBurstLength, the secret of joe. tgt-admin --update "+iqn+" -c "+file+" makes it so")
+	s.expect(t, again, "# Target "+iqn+" differs from "+file+
+		" in: MaxBurstLength, the secret of joe. To apply the file, run tgt-admin --update "+iqn+" -c "+file)
 	if !s.logsIn(t, iqn, "joe", "third-secret-3") {
 		t.Error("the secret was changed")
 	}
@@ -115,8 +115,8 @@ func TestEditedFile(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, "no volume is called none") ||
-		!strings.Contains(got, other+" is taken back") {
+	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got, `volume "none" not found`) ||
+		!strings.Contains(got, other+" was removed again") {
 		t.Errorf("%s", got)
 	}
 	text = "<target " + other + ">\nbacking-store " + s.dev + "/sda7\nincominguser joe another-secret\n</target>\n"
@@ -124,7 +124,7 @@ func TestEditedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := strings.Join(s.run(t, again), "\n"); !strings.Contains(got,
-		"account joe has another secret, with which hosts log in to "+iqn) {
+		"account joe already exists with a different secret, which hosts use to log in to "+iqn) {
 		t.Errorf("%s", got)
 	}
 	st, err := c.Nodes[0].Status()

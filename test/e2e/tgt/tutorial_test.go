@@ -34,8 +34,9 @@ func TestTutorial(t *testing.T) {
 	s, c := ours(t)
 	const iqn = "iqn.2013-05.com.magedu:tsan.disk1"
 	short := func(n string) string {
-		return "tgtadm: warning: the secret of " + n +
-			" has 6 bytes: 12 to 16 are recommended, because a short one can be guessed from one captured login (RFC 7143 9.2.1)"
+		return "tgtadm: warning: the secret of account " + n +
+			" has only 6 bytes; 12 to 16 are recommended, " +
+			"because a short secret can be guessed from one captured login (RFC 7143 9.2.1)"
 	}
 	s.expect(t, "tgtadm --lld iscsi --op new --mode target --tid 1 -T "+iqn, "")
 	s.expect(t, "tgtadm --lld iscsi --op new --mode target --tid 1 -T "+iqn, "tgtadm: this target already exists\nexit 22")
@@ -216,12 +217,14 @@ func TestTargetsConf(t *testing.T) {
 	}
 	write("<target iqn.2013-05.x:c>\n\tbacking-store $DEV/none\n\tMaxBurstLength 4\n</target>\n")
 	got = s.run(t, conf+"-e")
-	if want := "tgt-admin: " + file + ":3: MaxBurstLength=4: 512 to 16777215 are possible|exit 1"; strings.Join(got,
+	if want := "tgt-admin: " + file +
+		":3: invalid parameter MaxBurstLength=4: must be between 512 and 16777215|exit 1"; strings.Join(got,
 		"|") != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 	s.expect(t, conf+"-e --ignore-errors",
-		"tgtadm: invalid request\n  why: MaxBurstLength=4: 512 to 16777215 are possible\n# Skipping device: $DEV/none")
+		"tgtadm: invalid request\n  why: invalid parameter MaxBurstLength=4: must be between 512 and 16777215\n# "+
+			"Skipping device: $DEV/none")
 	s.expect(t, "tgt-admin --delete ALL", "")
 	s.expect(t, "tgtadm --op show --mode target", "")
 }
