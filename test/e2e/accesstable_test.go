@@ -32,8 +32,8 @@ const (
 	noAccess   = "-"
 )
 
-// estate is a volume and a host that belong to a tenant, or to the cluster if tenant is empty.
-type estate struct {
+// tenantObjects is a volume and a host that belong to a tenant, or to the cluster if tenant is empty.
+type tenantObjects struct {
 	tenant, volume, host string
 	key                  *pki.Files // the host's credentials
 }
@@ -42,7 +42,7 @@ type estate struct {
 type client struct {
 	name string
 	dial func(*cluster.Node) *api.Client
-	own  *estate
+	own  *tenantObjects
 }
 
 // call is one request. For a list request, sees is the text whose presence in the response shows
@@ -55,20 +55,20 @@ type call struct {
 
 // scenario builds a valid request to a route for an estate's objects. The argument actsForItself is
 // true if the caller is the estate's host.
-type scenario func(e *estate, actsForItself bool) call
+type scenario func(e *tenantObjects, actsForItself bool) call
 
 // accessWorld is a cluster with four estates.
 type accessWorld struct {
 	t       *testing.T
 	root    *api.Client
-	estates []*estate
+	estates []*tenantObjects
 	serial  int
 }
 
 // must posts a request as root, and retries it while the cluster is busy with an earlier one.
 func must[T any](w *accessWorld, path string, body any) T {
 	w.t.Helper()
-	v, err := again(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
+	v, err := retryIfUnknown(w.t, func(ctx context.Context) (T, error) { return api.Post[T](ctx, w.root, path, body) })
 	if err != nil {
 		w.t.Fatalf("POST %s: %v", path, err)
 	}
@@ -76,59 +76,61 @@ func must[T any](w *accessWorld, path string, body any) T {
 }
 
 // newName returns an unused name in an estate.
-func (w *accessWorld) newName(e *estate) string {
+func (w *accessWorld) newName(e *tenantObjects) string {
 	w.serial++
 	return fmt.Sprintf("%s.x%d", cmp.Or(e.tenant, "plain"), w.serial)
 }
 
 // scenarios returns a scenario for every route that a token may call.
 func (w *accessWorld) scenarios() map[string]scenario {
-	list := func(path string, sees func(*estate) string) scenario {
-		return func(e *estate, _ bool) call { return call{path: path, sees: `"` + sees(e) + `"`} }
+	list := func(path string, sees func(*tenantObjects) string) scenario {
+		return func(e *tenantObjects, _ bool) call { return call{path: path, sees: `"` + sees(e) + `"`} }
 	}
 	ofVolume := func(suffix string, body any) scenario {
-		return func(e *estate, _ bool) call { return call{path: api.PathVolumes + "/" + e.volume + suffix, body: body} }
+		return func(e *tenantObjects, _ bool) call {
+			return call{path: api.PathVolumes + "/" + e.volume + suffix, body: body}
+		}
 	}
-	attach := func(e *estate) api.DiskAttach { return api.DiskAttach{Volume: e.volume, Host: e.host} }
-	volume := func(e *estate) string { return e.volume }
-	tenant := func(e *estate) string { return cmp.Or(e.tenant, "blue") }
+	attach := func(e *tenantObjects) api.DiskAttach { return api.DiskAttach{Volume: e.volume, Host: e.host} }
+	volume := func(e *tenantObjects) string { return e.volume }
+	tenant := func(e *tenantObjects) string { return cmp.Or(e.tenant, "blue") }
 	return map[string]scenario{
 		"GET " + api.PathSelf: nil, // it is about the caller, so no other object exists
-		"GET " + api.PathCapacity: func(e *estate, _ bool) call {
+		"GET " + api.PathCapacity: func(e *tenantObjects, _ bool) call {
 			return call{path: api.PathCapacity + "?tenant=" + tenant(e)}
 		},
 		"GET " + api.PathTenants: list(api.PathTenants, tenant),
-		"GET " + api.PathHosts:   list(api.PathHosts, func(e *estate) string { return e.host }),
+		"GET " + api.PathHosts:   list(api.PathHosts, func(e *tenantObjects) string { return e.host }),
 		"GET " + api.PathVolumes: list(api.PathVolumes, volume),
-		"GET " + api.PathDisks: func(e *estate, _ bool) call {
+		"GET " + api.PathDisks: func(e *tenantObjects, _ bool) call {
 			must[api.DiskGrant](w, api.PathDisks, attach(e))
 			return list(api.PathDisks, volume)(e, false)
 		},
 		"GET " + api.PathVolumes + "/{name}":         ofVolume("", nil),
 		"POST " + api.PathVolumes + "/{name}/limit":  ofVolume("/limit", api.VolumeLimits{IOPS: 1000}),
 		"POST " + api.PathVolumes + "/{name}/labels": ofVolume("/labels", api.VolumeLabels{Set: api.Labels{"a": "b"}}),
-		"POST " + api.PathVolumes + "/{name}/resize": func(e *estate, _ bool) call {
+		"POST " + api.PathVolumes + "/{name}/resize": func(e *tenantObjects, _ bool) call {
 			w.serial++
 			return ofVolume("/resize", api.VolumeResize{Size: int64(w.serial+1) << 20})(e, false)
 		},
-		"POST " + api.PathVolumes: func(e *estate, _ bool) call {
+		"POST " + api.PathVolumes: func(e *tenantObjects, _ bool) call {
 			return call{path: api.PathVolumes, body: api.VolumeCreate{Name: w.newName(e), Size: 1 << 20, Tenant: e.tenant}}
 		},
-		"DELETE " + api.PathVolumes + "/{name}": func(e *estate, _ bool) call {
+		"DELETE " + api.PathVolumes + "/{name}": func(e *tenantObjects, _ bool) call {
 			v := must[api.Volume](w, api.PathVolumes, api.VolumeCreate{Name: w.newName(e), Size: 1 << 20,
 				Tenant: e.tenant, IfNotExists: true})
 			return call{path: api.PathVolumes + "/" + v.UUID}
 		},
-		"POST " + api.PathTenants + "/{name}/hosts": func(e *estate, _ bool) call {
+		"POST " + api.PathTenants + "/{name}/hosts": func(e *tenantObjects, _ bool) call {
 			return call{path: api.PathTenants + "/" + tenant(e) + "/hosts",
-				body: api.ManagedHost{Name: w.newName(&estate{tenant: tenant(e)}), Key: e.key.ID.Key}}
+				body: api.ManagedHost{Name: w.newName(&tenantObjects{tenant: tenant(e)}), Key: e.key.ID.Key}}
 		},
-		"DELETE " + api.PathHosts + "/{name}": func(e *estate, _ bool) call {
-			spare := &estate{tenant: e.tenant, volume: e.volume, host: w.newName(e)}
+		"DELETE " + api.PathHosts + "/{name}": func(e *tenantObjects, _ bool) call {
+			spare := &tenantObjects{tenant: e.tenant, volume: e.volume, host: w.newName(e)}
 			w.registerHost(spare)
 			return call{path: api.PathHosts + "/" + spare.host}
 		},
-		"POST " + api.PathDisks: func(e *estate, actsForItself bool) call {
+		"POST " + api.PathDisks: func(e *tenantObjects, actsForItself bool) call {
 			q := attach(e)
 			if actsForItself { // a managed host only fetches the grant of a disk that it has been given
 				must[api.DiskGrant](w, api.PathDisks, q)
@@ -136,7 +138,7 @@ func (w *accessWorld) scenarios() map[string]scenario {
 			}
 			return call{path: api.PathDisks, body: q}
 		},
-		"DELETE " + api.PathDisks + "/{volume}/{host}": func(e *estate, _ bool) call {
+		"DELETE " + api.PathDisks + "/{volume}/{host}": func(e *tenantObjects, _ bool) call {
 			must[api.DiskGrant](w, api.PathDisks, attach(e))
 			return call{path: api.PathDisks + "/" + e.volume + "/" + e.host}
 		},
@@ -165,7 +167,7 @@ func (w *accessWorld) user(name string, role api.Role) *pki.Files {
 }
 
 // registerHost registers the host of an estate, and sets e.key.
-func (w *accessWorld) registerHost(e *estate) {
+func (w *accessWorld) registerHost(e *tenantObjects) {
 	w.t.Helper()
 	if e.tenant == "" {
 		e.key = w.credential(api.PathHosts, func(q api.CredentialCreate) any {
@@ -200,10 +202,10 @@ func (w *accessWorld) selfSigned(host string) *pki.Files {
 
 // clients creates the estates, and returns the columns of the table. Several clients can share a column.
 func (w *accessWorld) clients() []client {
-	red := &estate{tenant: "red", volume: "red.data", host: "red.worker"}
-	blue := &estate{tenant: "blue", volume: "blue.data", host: "blue.worker"}
-	web1, web2 := &estate{volume: "www1", host: "web1"}, &estate{volume: "www2", host: "web2"}
-	w.estates = []*estate{red, blue, web1, web2}
+	red := &tenantObjects{tenant: "red", volume: "red.data", host: "red.worker"}
+	blue := &tenantObjects{tenant: "blue", volume: "blue.data", host: "blue.worker"}
+	web1, web2 := &tenantObjects{volume: "www1", host: "web1"}, &tenantObjects{volume: "www2", host: "web2"}
+	w.estates = []*tenantObjects{red, blue, web1, web2}
 	tenants := map[string]*pki.Files{}
 	for _, e := range w.estates {
 		if e.tenant != "" {

@@ -88,10 +88,10 @@ func TestAdopt(t *testing.T) {
 	})
 }
 
-// TestLogOfALoneNodeIsLost checks a single-node cluster that has lost its Raft log. The node must
+// TestSingleNodeLosesRaftLog checks a single-node cluster that has lost its Raft log. The node must
 // suggest a restore instead of waiting for peers that never existed, and must mark its list of lost
 // volumes as stale.
-func TestLogOfALoneNodeIsLost(t *testing.T) {
+func TestSingleNodeLosesRaftLog(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1, cluster.Profile("fast")).Up()
 	n := c.Nodes[0]

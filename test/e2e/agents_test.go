@@ -185,8 +185,8 @@ func debianScsi(t *testing.T, by *cluster.Node, compat string) {
 	}
 }
 
-// foreign serves a disk that is not part of the cluster.
-func foreign(t *testing.T) (portal, iqn string) {
+// externalDisk serves a disk that is not part of the cluster.
+func externalDisk(t *testing.T) (portal, iqn string) {
 	t.Helper()
 	dev, err := mem.New(1<<20, 512)
 	if err != nil {
@@ -217,7 +217,7 @@ func foreign(t *testing.T) (portal, iqn string) {
 // node by removing its key. When the node returns, it unfences itself.
 func TestFenceByReservation(t *testing.T) {
 	t.Parallel()
-	portal, iqn := foreign(t)
+	portal, iqn := externalDisk(t)
 	dir := t.TempDir()
 	record := filepath.Join(dir, "record")
 	// This fence agent simulates a power switch and records the actions that it receives.

@@ -53,7 +53,7 @@ func dialUser(t *testing.T, dir string, n *cluster.Node) *api.Client {
 // expectSelf fails unless the client is accepted, or is denied for the reason want if that is set.
 func expectSelf(t *testing.T, what string, c *api.Client, want api.Reason) {
 	t.Helper()
-	_, err := again(t, func(ctx context.Context) (api.Self, error) { return api.Get[api.Self](ctx, c, api.PathSelf) })
+	_, err := retryIfUnknown(t, func(ctx context.Context) (api.Self, error) { return api.Get[api.Self](ctx, c, api.PathSelf) })
 	if want == "" && err != nil || want != "" && (err == nil || api.AsError(err).Reason != want) {
 		t.Fatalf("%s: got %v, want the reason %q", what, err, want)
 	}
@@ -73,7 +73,7 @@ func loginWithGrant(ctx context.Context, g api.DiskGrant) error {
 func TestCredentialLifecycle(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("wan"))
-	wall := walled(t, c.Nodes...)
+	wall := adjustableClocks(t, c.Nodes...)
 	c.Up()
 	ctx := t.Context()
 	n1, n2 := c.Nodes[0], c.Nodes[1]
@@ -126,7 +126,7 @@ func TestCredentialLifecycle(t *testing.T) {
 		t.Fatal(err)
 	}
 	for round := range 2 {
-		k := changeKeys(t, c, n1, api.RotateKeys{})
+		k := rotateKeys(t, c, n1, api.RotateKeys{})
 		if round == 0 && (len(k.Ends) != 1 || k.Ends[0].Name != "ann") || round == 1 && len(k.Ends) != 0 {
 			t.Errorf("rotation %d ends %+v", round, k.Ends)
 		}
@@ -172,7 +172,7 @@ func TestCredentialLifecycle(t *testing.T) {
 	t.Log("a token's client skips a node that is down")
 	n1.Kill()
 	host = dialToken(t, file("web1"))
-	if _, err := again(t, func(ctx context.Context) (api.DiskGrant, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.DiskGrant, error) {
 		return api.Post[api.DiskGrant](ctx, host.Client, api.PathDisks, api.DiskAttach{Volume: "www", Held: true})
 	}); err != nil {
 		t.Fatal(err)
@@ -199,7 +199,7 @@ func TestAuditThroughFailures(t *testing.T) {
 	dir := filepath.Join(c.Dir, "otto")
 	admOn(t, leader, "user", "create", "otto", dir, "--role", "operator")
 	otto := dialUser(t, dir, follower)
-	if _, err := again(t, func(ctx context.Context) (api.Target, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Target, error) {
 		return api.Post[api.Target](ctx, otto, api.PathTargets, api.TargetCreate{Name: "first"})
 	}); err != nil && api.AsError(err).Code != api.CodeExists {
 		t.Fatal(err)

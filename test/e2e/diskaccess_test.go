@@ -124,9 +124,9 @@ func isDataProtect(err error) bool {
 	return ok && sense.Key == scsi.DataProtect
 }
 
-// TestServedDiskEndsWithItsSecret checks that disk serve exits with an error, instead of waiting
+// TestDiskServeExitsWhenSecretIsReplaced checks that disk serve exits with an error, instead of waiting
 // indefinitely, when a new token replaces its secret.
-func TestServedDiskEndsWithItsSecret(t *testing.T) {
+func TestDiskServeExitsWhenSecretIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1, cluster.Profile("fast")).Up()
 	n := c.Nodes[0]

@@ -17,10 +17,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestGrowth grows a volume with checksums twice while the node of one replica is down. That
+// TestVolumeGrowth grows a volume with checksums twice while the node of one replica is down. That
 // replica must then resynchronize, keep its old data and be able to serve. The test also grows a
 // volume on a user's file after the file has grown, and checks that an open session is notified.
-func TestGrowth(t *testing.T) {
+func TestVolumeGrowth(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)

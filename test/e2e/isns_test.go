@@ -18,9 +18,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestNameService checks that hosts find their targets through iSNS on any node, that all nodes
+// TestISNSServer checks that hosts find their targets through iSNS on any node, that all nodes
 // return the same registrations, and that every query is still served when a node is killed.
-func TestNameService(t *testing.T) {
+func TestISNSServer(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
@@ -106,8 +106,8 @@ func TestNameService(t *testing.T) {
 	})
 	do(n1, "clusteradm portal rm "+n1.Name+" "+spare)
 
-	registerElsewhere(t, c, do)
-	askWhenTold(t, c)
+	registerWithExternalServer(t, c, do)
+	queryOnNotification(t, c)
 
 	// An array registers with one node and becomes visible on the others.
 	const array = "iqn.2026-01.org.example:array"
@@ -187,9 +187,9 @@ func TestNameService(t *testing.T) {
 	})
 }
 
-// askWhenTold subscribes to state change notifications and queries each new host as soon as it is
+// queryOnNotification subscribes to state change notifications and queries each new host as soon as it is
 // notified. Every node must already return that host.
-func askWhenTold(t *testing.T, c *cluster.Cluster) {
+func queryOnNotification(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -261,9 +261,9 @@ func askWhenTold(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// registerElsewhere makes the cluster register with an external iSNS server. Status must report a
+// registerWithExternalServer makes the cluster register with an external iSNS server. Status must report a
 // rejected registration until it succeeds.
-func registerElsewhere(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, string) string) {
+func registerWithExternalServer(t *testing.T, c *cluster.Cluster, do func(*cluster.Node, string) string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

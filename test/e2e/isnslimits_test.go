@@ -16,7 +16,7 @@ import (
 
 // An iSNS client can neither add its portal to a target of the cluster nor take the space of other
 // clients and of the operator.
-func TestNameServiceLimitsItsClients(t *testing.T) {
+func TestISNSClientLimits(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 1).Up()
 	n1, greedy, other := c.Nodes[0], c.Spare(), c.Spare()

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// walled lets a test move the wall clocks of nodes that have not started yet.
-func walled(t *testing.T, nodes ...*cluster.Node) (set func(d time.Duration, nodes ...*cluster.Node)) {
+// adjustableClocks lets a test move the wall clocks of nodes that have not started yet.
+func adjustableClocks(t *testing.T, nodes ...*cluster.Node) (set func(d time.Duration, nodes ...*cluster.Node)) {
 	t.Helper()
 	file := func(n *cluster.Node) string { return filepath.Join(n.Dir, "wall") }
 	for _, n := range nodes {
@@ -87,9 +87,9 @@ func allOnline(c *cluster.Cluster, by *cluster.Node) {
 	})
 }
 
-func changeKeys(t *testing.T, c *cluster.Cluster, by *cluster.Node, q api.RotateKeys) api.KeyChange {
+func rotateKeys(t *testing.T, c *cluster.Cluster, by *cluster.Node, q api.RotateKeys) api.KeyChange {
 	t.Helper()
-	k, err := again(t, func(ctx context.Context) (api.KeyChange, error) {
+	k, err := retryIfUnknown(t, func(ctx context.Context) (api.KeyChange, error) {
 		return api.Post[api.KeyChange](ctx, by.API(), api.PathKeys, q)
 	})
 	if err != nil {
@@ -110,20 +110,20 @@ func waitKeys(t *testing.T, c *cluster.Cluster, by *cluster.Node, what string, o
 
 func done(k api.KeyChange) bool { return k.Phase == "done" }
 
-// TestNewKeysUnderIO rotates the cluster's keys, advances the clocks by years so that the
+// TestKeyRotationUnderIO rotates the cluster's keys, advances the clocks by years so that the
 // certificates are renewed, and restarts every control process. Meanwhile a host writes to a volume
 // with three replicas over one connection, and must not be disturbed. The old keys, which a removed
 // machine may still have, must be rejected afterward.
-func TestNewKeysUnderIO(t *testing.T) {
+func TestKeyRotationUnderIO(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("wan"))
-	wall := walled(t, c.Nodes...)
+	wall := adjustableClocks(t, c.Nodes...)
 	c.Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	n1 := c.Nodes[0]
 	iqn := n1.OpenTarget(ctx, "disks")
-	if _, err := again(t, func(ctx context.Context) (api.LUN, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.LUN, error) {
 		return api.Post[api.LUN](ctx, n1.API(), api.PathLUNs,
 			api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1, RequestID: "lun"})
 	}); err != nil {
@@ -162,7 +162,7 @@ func TestNewKeysUnderIO(t *testing.T) {
 		t.Fatalf("before the change n3 was told %s", tail(said, 300))
 	}
 	ops := s.ops.Load()
-	changeKeys(t, c, n1, api.RotateKeys{})
+	rotateKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "the change of the keys is done", done)
 	for _, n := range c.Nodes {
 		c.Wait(n.Name+" trusts the new authority alone", 30*time.Second, func() (bool, string) {
@@ -211,10 +211,10 @@ func TestNewKeysUnderIO(t *testing.T) {
 		s.ops.Load())
 }
 
-// TestNewKeysWait checks that a key rotation waits for a node that is down, even if the leader dies
+// TestKeyRotationWaitsForOfflineNode checks that a key rotation waits for a node that is down, even if the leader dies
 // meanwhile, and continues automatically when the node returns. Alternatively, an operator can
 // exclude the node.
-func TestNewKeysWait(t *testing.T) {
+func TestKeyRotationWaitsForOfflineNode(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
@@ -231,9 +231,9 @@ func TestNewKeysWait(t *testing.T) {
 	waits := func(k api.KeyChange) bool {
 		return k.Phase == "spread" && len(k.Waiting) == 1 && k.Waiting[0].Node == "n3" && k.Waiting[0].Away
 	}
-	changeKeys(t, c, n1, api.RotateKeys{})
+	rotateKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "it waits for n3", waits)
-	if _, err := again(t, func(ctx context.Context) (api.Token, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Token, error) {
 		return api.Post[api.Token](ctx, n1.API(), api.PathTokens, api.TokenCreate{})
 	}); api.AsError(err).Code != api.CodeConflict {
 		t.Errorf("a token that the change would end: %v", err)
@@ -249,9 +249,9 @@ func TestNewKeysWait(t *testing.T) {
 	// The next rotation excludes n3.
 	n3.Kill()
 	away()
-	changeKeys(t, c, n1, api.RotateKeys{Without: []string{"n3"}})
+	rotateKeys(t, c, n1, api.RotateKeys{Without: []string{"n3"}})
 	waitKeys(t, c, n1, "it is done without n3", done)
-	if _, err := again(t, func(ctx context.Context) (api.KeyChange, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.KeyChange, error) {
 		return api.Post[api.KeyChange](ctx, n1.API(), api.PathKeys, api.RotateKeys{Without: []string{"n2"}})
 	}); api.AsError(err).Code != api.CodeRefused {
 		t.Errorf("a node that is there was left out: %v", err)
@@ -268,18 +268,18 @@ func TestNewKeysWait(t *testing.T) {
 				strings.Contains(text, "clusteradm leave --force"), text
 		})
 	}
-	if _, err := again(t, func(ctx context.Context) (api.Done, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Done, error) {
 		return api.Post[api.Done](ctx, n3.API(), api.PathLeave, api.Leave{Force: true})
 	}); err != nil {
 		t.Fatalf("n3 forgets its cluster: %v", err)
 	}
-	if _, err := again(t, func(ctx context.Context) (api.Done, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Done, error) {
 		return api.Post[api.Done](ctx, n1.API(), api.PathFenceAck,
 			api.FenceAck{Node: "n3", Confirm: "n3", Operator: "test", Reason: "left out"})
 	}); err != nil {
 		t.Fatalf("the fence of n3: %v", err)
 	}
-	if _, err := again(t, func(ctx context.Context) (api.Done, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Done, error) {
 		return api.Delete(ctx, n1.API(), api.PathNodes+"/n3")
 	}); err != nil {
 		t.Fatalf("n3 is removed: %v", err)
@@ -292,15 +292,15 @@ func TestNewKeysWait(t *testing.T) {
 	allOnline(c, n1)
 }
 
-// TestCertificatesEndWhileOff checks that machines whose certificates expired while they were off
+// TestCertificatesExpireWhileOffline checks that machines whose certificates expired while they were off
 // rejoin automatically, both with the CA's key (n2) and without it (the witness). One of them
 // starts with a clock that is decades ahead.
-func TestCertificatesEndWhileOff(t *testing.T) {
+func TestCertificatesExpireWhileOffline(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 2)
 	w := c.Add("w1")
 	w.WriteConfig("[roles]\nwitness = true\nstorage = false\nhost = false")
-	wall := walled(t, c.Nodes...)
+	wall := adjustableClocks(t, c.Nodes...)
 	c.Up()
 	n1, n2 := c.Nodes[0], c.Nodes[1]
 	if _, err := os.Stat(filepath.Join(w.Dir, "data", "pki", pki.CAKeyFile)); !os.IsNotExist(err) {
@@ -331,7 +331,7 @@ func TestCertificatesEndWhileOff(t *testing.T) {
 
 	// After a rotation, the witness gets a certificate of the new CA from the signing nodes, but
 	// not the CA's key.
-	changeKeys(t, c, n1, api.RotateKeys{})
+	rotateKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "the change of the keys is done", done)
 	allOnline(c, n1)
 	for _, n := range c.Nodes {

@@ -75,7 +75,7 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 				lead := c.Leader()
 				lead.KillControl()
 				killed := time.Now()
-				times = append(times, max(0, ledAt(t, c, lead, before).Sub(killed)))
+				times = append(times, max(0, newLeaderTime(t, c, lead, before).Sub(killed)))
 				lead.Start()
 				missing(t, c, loads, i)
 			}
@@ -98,10 +98,10 @@ func TestLeaderKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// ledAt waits until a node other than old is the leader. It returns the time, on this machine's
+// newLeaderTime waits until a node other than old is the leader. It returns the time, on this machine's
 // clock, at which the new leader's barrier was committed, so that it could act. Elections before
 // since do not count.
-func ledAt(t *testing.T, c *cluster.Cluster, old *cluster.Node, since time.Time) time.Time {
+func newLeaderTime(t *testing.T, c *cluster.Cluster, old *cluster.Node, since time.Time) time.Time {
 	t.Helper()
 	other := c.Nodes[old.Index%len(c.Nodes)]
 	var at time.Time

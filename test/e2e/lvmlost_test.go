@@ -13,9 +13,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestTheWayToSharedDisksIsLost makes only the node that serves a volume of a shared group lose its
+// TestPrimaryLosesPathToSharedDisks makes only the node that serves a volume of a shared group lose its
 // path to the disks. Another node must take over the volume with all written data.
-func TestTheWayToSharedDisksIsLost(t *testing.T) {
+func TestPrimaryLosesPathToSharedDisks(t *testing.T) {
 	t.Parallel()
 	below := t.TempDir()
 	if err := os.WriteFile(filepath.Join(below, "disk"), make([]byte, 64<<20), 0o600); err != nil {

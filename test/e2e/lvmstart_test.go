@@ -7,10 +7,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/testlvm"
 )
 
-// TestGroupsStartAgain checks that a shared group that lvm2 has started on a host is restarted
+// TestSharedVolumeGroupsRestart checks that a shared group that lvm2 has started on a host is restarted
 // automatically after a stop of clusterd and after a power loss, so that vgchange --lockstart is
 // needed only once.
-func TestGroupsStartAgain(t *testing.T) {
+func TestSharedVolumeGroupsRestart(t *testing.T) {
 	t.Parallel()
 	s, dev := newSharedLUN(t)
 	for i := range 2 {

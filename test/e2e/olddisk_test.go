@@ -24,11 +24,11 @@ func copyData(t *testing.T, from, to string) {
 	}
 }
 
-// TestMachineWithAnOldDisk rolls a machine's disk back twice: to a state from before its replica
+// TestNodeWithRolledBackDisk rolls a machine's disk back twice: to a state from before its replica
 // last rejoined, and to a state from after that. No dirty bitmap records the writes since the
 // snapshot. The replica may count as in sync only when it has all of them, and the other nodes must
 // detect that its Raft log has become shorter.
-func TestMachineWithAnOldDisk(t *testing.T) {
+func TestNodeWithRolledBackDisk(t *testing.T) {
 	const block = 64 << 10
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()

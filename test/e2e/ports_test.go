@@ -11,10 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestShutPortIsNamed makes a node's firewall reject new connections on two ports. Established
+// TestStatusReportsBlockedPort makes a node's firewall reject new connections on two ports. Established
 // connections keep working, so there is no other symptom, and status must name the ports.
-func TestShutPortIsNamed(t *testing.T) {
-	d := newDuel(t)
+func TestStatusReportsBlockedPort(t *testing.T) {
+	d := newTwoNodeCluster(t)
 	q, err := d.Nodes[0].Quorum()
 	if err != nil {
 		t.Fatal(err)

@@ -126,7 +126,7 @@ func openStoredCluster(t *testing.T, name string) {
 	c := releaseNodes(t, want)
 	n1 := c.Nodes[0]
 	unpack(t, name+".tar.gz", c.Dir)
-	walled(t, c.Nodes...)(time.Until(want.now()).Round(time.Second), c.Nodes...)
+	adjustableClocks(t, c.Nodes...)(time.Until(want.now()).Round(time.Second), c.Nodes...)
 
 	intact := func(when string) {
 		t.Helper()
@@ -136,7 +136,7 @@ func openStoredCluster(t *testing.T, name string) {
 			s, err := n1.Status()
 			return err == nil && s.Health == api.HealthOK, fmt.Sprint(err, cluster.JSON(s.Problems))
 		})
-		if got := look(t, c, want.Target); !reflect.DeepEqual(got, want.Volumes) {
+		if got := readDisks(t, c, want.Target); !reflect.DeepEqual(got, want.Volumes) {
 			t.Errorf("the volumes are\n%s\nand they were\n%s", cluster.JSON(got), cluster.JSON(want.Volumes))
 		}
 		for command, items := range want.Lists {
@@ -290,7 +290,7 @@ func checkHostTokens(t *testing.T, c *cluster.Cluster, want stored) {
 		}
 		host := api.DialTLS(token.Addresses[0], keys.ClientTLS(want.now, pki.Want{Role: pki.Node}))
 		defer host.Close()
-		return again(t, func(ctx context.Context) (api.DiskGrant, error) {
+		return retryIfUnknown(t, func(ctx context.Context) (api.DiskGrant, error) {
 			return api.Post[api.DiskGrant](ctx, host, api.PathDisks, api.DiskAttach{Volume: want.Grant.Volume, Held: true})
 		})
 	}
@@ -309,7 +309,7 @@ func checkHostTokens(t *testing.T, c *cluster.Cluster, want stored) {
 func checkRotationInFormat2(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	n1 := c.Nodes[0]
-	ends := changeKeys(t, c, n1, api.RotateKeys{}).Ends
+	ends := rotateKeys(t, c, n1, api.RotateKeys{}).Ends
 	if len(ends) != 1 || ends[0].Kind != api.KindHost {
 		t.Fatalf("the rotation ends %+v", ends)
 	}
@@ -325,7 +325,7 @@ func checkRotationInFormat2(t *testing.T, c *cluster.Cluster) {
 	if out, err := n1.Type(t.Context(), "clusteradm upgrade run"); err != nil {
 		t.Fatal(out)
 	}
-	changeKeys(t, c, n1, api.RotateKeys{})
+	rotateKeys(t, c, n1, api.RotateKeys{})
 	reported()
 }
 
@@ -340,7 +340,7 @@ func checkTokenAfterRotation(t *testing.T, c *cluster.Cluster, want stored) {
 		"state": "valid", "expires": stored.Ends.UTC().Format(time.RFC3339)}}) {
 		t.Errorf("the token ends at %v, but the host is listed as %v", stored.Ends, h)
 	}
-	changeKeys(t, c, n1, api.RotateKeys{})
+	rotateKeys(t, c, n1, api.RotateKeys{})
 	waitKeys(t, c, n1, "the rotation is done", done)
 	keys, err := pki.TokenFiles([]byte(stored.Cert), []byte(stored.Key), []byte(stored.CAs))
 	if err != nil {
@@ -348,7 +348,7 @@ func checkTokenAfterRotation(t *testing.T, c *cluster.Cluster, want stored) {
 	}
 	host := api.DialAny(stored.Addresses, keys.TokenTLS(want.now, func() {}), nil)
 	defer host.Close()
-	g, err := again(t, func(ctx context.Context) (api.DiskGrant, error) {
+	g, err := retryIfUnknown(t, func(ctx context.Context) (api.DiskGrant, error) {
 		return api.Post[api.DiskGrant](ctx, host, api.PathDisks, api.DiskAttach{Volume: want.Grant.Volume, Held: true})
 	})
 	if err != nil || g.Secret != want.Grant.Secret {
@@ -370,8 +370,8 @@ func checkReplicaFiles(t *testing.T, c *cluster.Cluster, volumes []disk) {
 	}
 }
 
-// look reads the volumes of the target as a host does.
-func look(t *testing.T, c *cluster.Cluster, target string) (out []disk) {
+// readDisks reads the volumes of the target as a host does.
+func readDisks(t *testing.T, c *cluster.Cluster, target string) (out []disk) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -523,7 +523,7 @@ func storeRelease(t *testing.T, r release.Release) {
 	s.QuorumDisk = listItems(t, n1, "qdisk", "list", storedFile(c, "qdisk"))
 	write(1, 2<<20, "later")
 	write(3, 2<<20, "later")
-	s.Volumes = look(t, c, s.Target)
+	s.Volumes = readDisks(t, c, s.Target)
 	n1.Stop()
 	c.Nodes[1].Stop()
 

@@ -24,9 +24,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// again retries a request whose outcome is unknown because the machine is busy, as a user would. If
+// retryIfUnknown retries a request whose outcome is unknown because the machine is busy, as a user would. If
 // the request has already been applied, the cluster reports success or that the object exists.
-func again[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
+func retryIfUnknown[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
@@ -52,7 +52,7 @@ func again[T any](t *testing.T, f func(context.Context) (T, error)) (T, error) {
 func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 	t.Helper()
 	a := c.Nodes[0].API()
-	tg, err := again(t, func(ctx context.Context) (api.Target, error) {
+	tg, err := retryIfUnknown(t, func(ctx context.Context) (api.Target, error) {
 		tg, err := api.Post[api.Target](ctx, a, api.PathTargets, api.TargetCreate{Name: "disks"})
 		if err != nil && api.AsError(err).Code == api.CodeExists {
 			return api.Get[api.Target](ctx, a, api.PathTargets+"/iqn.2026-11.io.blockhouse:demo.disks")
@@ -63,12 +63,12 @@ func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 		t.Fatal(err)
 	}
 	open := true
-	if _, err := again(t, func(ctx context.Context) (api.Target, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Target, error) {
 		return api.Post[api.Target](ctx, a, api.PathACLs, api.ACLChange{Target: tg.IQN, Open: &open})
 	}); err != nil {
 		t.Fatal(err)
 	}
-	l, err := again(t, func(ctx context.Context) (api.LUN, error) {
+	l, err := retryIfUnknown(t, func(ctx context.Context) (api.LUN, error) {
 		return api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Target: tg.IQN, Volume: "v1", Size: size, LUN: -1,
 			Node: node, RequestID: "lun"})
 	})
@@ -82,7 +82,7 @@ func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 func postLUN(t *testing.T, c *cluster.Cluster, q api.LUNCreate) api.LUN {
 	t.Helper()
 	q.RequestID = "lun-" + q.Volume
-	l, err := again(t, func(ctx context.Context) (api.LUN, error) {
+	l, err := retryIfUnknown(t, func(ctx context.Context) (api.LUN, error) {
 		return api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, q)
 	})
 	if err != nil {
@@ -281,12 +281,12 @@ func TestControlStaysDown(t *testing.T) {
 	})
 }
 
-// TestOldControlIsNotObeyed starts a control process on an old data directory, isolated from the
+// TestStaleControlProcessIsIgnored starts a control process on an old data directory, isolated from the
 // other nodes. The worker must never apply a state that is older than its current one. Two rules
 // ensure this: the control process sends nothing before it has caught up, and the worker rejects
 // older state. The test shows that each rule suffices alone, and that the worker rolls back if both
 // are disabled.
-func TestOldControlIsNotObeyed(t *testing.T) {
+func TestStaleControlProcessIsIgnored(t *testing.T) {
 	t.Parallel()
 	for _, m := range []struct {
 		mutation string

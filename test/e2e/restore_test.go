@@ -15,11 +15,11 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestEveryLogIsLost makes all three machines lose the Raft log, and two of them everything except
+// TestRestoreAfterAllRaftLogsAreLost makes all three machines lose the Raft log, and two of them everything except
 // their volume files. The saved cluster is restored on the machine whose replica has fallen behind
 // since the save. That replica must not serve, and the host must find all of its data under the
 // same WWID.
-func TestEveryLogIsLost(t *testing.T) {
+func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	const block, phrase = 64 << 10, "correct horse"
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	n1, n2, n3, ctx := c.Nodes[0], c.Nodes[1], c.Nodes[2], t.Context()

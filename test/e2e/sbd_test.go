@@ -95,14 +95,14 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
 	a := n1.API()
-	dev, err := again(t, func(ctx context.Context) (api.FenceDevice, error) {
+	dev, err := retryIfUnknown(t, func(ctx context.Context) (api.FenceDevice, error) {
 		return api.Post[api.FenceDevice](ctx, a, api.PathFenceDevices, api.FenceDeviceSet{Name: "pill", Agent: "sbd",
 			Params: map[string]string{"devices": mail}, Replace: true})
 	})
 	if err != nil || dev.TimeoutNS != times.MsgWait+10*time.Second {
 		t.Fatalf("%+v, %v", dev, err)
 	}
-	if _, err := again(t, func(ctx context.Context) (api.FenceMethods, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.FenceMethods, error) {
 		return api.Post[api.FenceMethods](ctx, a, api.PathFenceMethods,
 			api.FenceMethods{Node: "n3", Methods: []api.FenceMethod{{Name: "disk", Uses: []api.FenceUse{{Device: "pill"}}}}})
 	}); err != nil {

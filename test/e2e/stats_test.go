@@ -43,10 +43,10 @@ func leaderEvents(t *testing.T, c *cluster.Cluster, kind string) (out []api.Even
 	return out
 }
 
-// TestObserved checks that a portal that another process occupies is reported with the name of that
+// TestStatisticsAndEvents checks that a portal that another process occupies is reported with the name of that
 // process, and that a session's activity appears in another node's API responses, in /metrics and
 // in the events.
-func TestObserved(t *testing.T) {
+func TestStatisticsAndEvents(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n1, n2, n3 := c.Node("n1"), c.Node("n2"), c.Node("n3")

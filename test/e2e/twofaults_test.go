@@ -19,10 +19,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestOlderCopyByForce lets two replicas fall behind, one after the other, and permanently loses
+// TestForcePromoteOlderReplica lets two replicas fall behind, one after the other, and permanently loses
 // the only in-sync replica. Force-promoting the older replica must be refused with a hint that
 // leads to the newer one.
-func TestOlderCopyByForce(t *testing.T) {
+func TestForcePromoteOlderReplica(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast"))
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]

@@ -19,8 +19,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// duel is a cluster of two nodes and an arbiter, each in its own network namespace.
-type duel struct {
+// twoNodeCluster is a cluster of two nodes and an arbiter, each in its own network namespace.
+type twoNodeCluster struct {
 	*cluster.Cluster
 	t     *testing.T
 	net   *testnet.Net
@@ -43,11 +43,11 @@ func (f *faults) heal() {
 	*f = nil
 }
 
-// newDuel starts two members, of which one votes, and an arbiter that the cluster is not yet
+// newTwoNodeCluster starts two members, of which one votes, and an arbiter that the cluster is not yet
 // configured to use.
-func newDuel(t *testing.T) *duel {
+func newTwoNodeCluster(t *testing.T) *twoNodeCluster {
 	t.Helper()
-	d := &duel{t: t, net: testnet.New(t)}
+	d := &twoNodeCluster{t: t, net: testnet.New(t)}
 	br := d.net.Bridge("10.98.0.1/24")
 	for i := range 2 {
 		d.ports = append(d.ports, br.Attach(d.net.Node(fmt.Sprintf("n%d", i+1)), fmt.Sprintf("10.98.0.%d/24", 11+i)))
@@ -68,7 +68,7 @@ func newDuel(t *testing.T) *duel {
 }
 
 // runArbiter starts clusterd --arbiter in a namespace.
-func (d *duel) runArbiter(name string, in *testnet.Node, ip string) (addr, token string) {
+func (d *twoNodeCluster) runArbiter(name string, in *testnet.Node, ip string) (addr, token string) {
 	d.t.Helper()
 	dir := filepath.Join(d.Dir, name)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -93,7 +93,7 @@ func (d *duel) runArbiter(name string, in *testnet.Node, ip string) (addr, token
 
 // paired waits until both nodes vote and either could continue alone. It returns the cluster's
 // incarnation.
-func (d *duel) paired() (life uint64) {
+func (d *twoNodeCluster) paired() (life uint64) {
 	d.t.Helper()
 	d.Wait("both vote and the arbiter knows", 60*time.Second, func() (bool, string) {
 		q, err := d.Nodes[0].Quorum()
@@ -107,7 +107,7 @@ func (d *duel) paired() (life uint64) {
 }
 
 // change makes one change through a node, and records it if it is acknowledged within limit.
-func (d *duel) change(ctx context.Context, n *cluster.Node, limit time.Duration) bool {
+func (d *twoNodeCluster) change(ctx context.Context, n *cluster.Node, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tok, err := api.Post[api.Token](ctx, n.API(), api.PathTokens, api.TokenCreate{TTL: 24 * time.Hour})
@@ -121,7 +121,7 @@ func (d *duel) change(ctx context.Context, n *cluster.Node, limit time.Duration)
 }
 
 // load makes changes through both nodes until stop is called. A change that times out is harmless.
-func (d *duel) load() (stop func()) {
+func (d *twoNodeCluster) load() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	for _, n := range d.Nodes {
@@ -140,7 +140,7 @@ func (d *duel) load() (stop func()) {
 
 // intact checks through both nodes that every acknowledged change exists. It retries, because on a
 // busy machine the two may be electing a leader.
-func (d *duel) intact(round string) {
+func (d *twoNodeCluster) intact(round string) {
 	d.t.Helper()
 	d.mu.Lock()
 	acked := slices.Clone(d.acked)
@@ -168,7 +168,7 @@ func (d *duel) intact(round string) {
 
 // survivor waits until one node continues alone, in a cluster incarnation later than life, and
 // checks that the other node does not.
-func (d *duel) survivor(round string, life uint64, among ...*cluster.Node) (*cluster.Node, uint64) {
+func (d *twoNodeCluster) survivor(round string, life uint64, among ...*cluster.Node) (*cluster.Node, uint64) {
 	d.t.Helper()
 	var s *cluster.Node
 	var now uint64
@@ -191,7 +191,7 @@ func (d *duel) survivor(round string, life uint64, among ...*cluster.Node) (*clu
 	return s, now
 }
 
-func (d *duel) alone(round string, s *cluster.Node) {
+func (d *twoNodeCluster) alone(round string, s *cluster.Node) {
 	d.t.Helper()
 	for _, n := range d.Nodes {
 		if n == s || !n.Running() {
@@ -203,26 +203,26 @@ func (d *duel) alone(round string, s *cluster.Node) {
 	}
 }
 
-func (d *duel) other(n *cluster.Node) *cluster.Node {
+func (d *twoNodeCluster) other(n *cluster.Node) *cluster.Node {
 	if n == d.Nodes[0] {
 		return d.Nodes[1]
 	}
 	return d.Nodes[0]
 }
 
-func (d *duel) cut() {
+func (d *twoNodeCluster) cut() {
 	d.faults = append(d.faults, d.net.Drop(d.ports[0], d.ports[1]), d.net.Drop(d.ports[1], d.ports[0]))
 }
 
-// TestTwoNodeRace repeatedly partitions two voters or kills one. Exactly one node must continue
+// TestTwoNodeTiebreak repeatedly partitions two voters or kills one. Exactly one node must continue
 // each time, and no acknowledged change may be lost. After both have failed, only the node that won
 // the tiebreak may start alone.
-func TestTwoNodeRace(t *testing.T) {
+func TestTwoNodeTiebreak(t *testing.T) {
 	t.Parallel()
 	cluster.Bin(t)
 	began := time.Now()
 	step := func(what string) { t.Logf("%v: %s", time.Since(began).Round(10*time.Millisecond), what) }
-	d := newDuel(t)
+	d := newTwoNodeCluster(t)
 	step("two members")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -293,7 +293,7 @@ func TestTwoNodeRace(t *testing.T) {
 
 // plannedStop stops the leader gracefully. The other node must continue alone immediately, without
 // a tiebreak, and both must vote again after the restart.
-func (d *duel) plannedStop(life uint64) {
+func (d *twoNodeCluster) plannedStop(life uint64) {
 	d.t.Helper()
 	n := d.Leader()
 	o := d.other(n)
@@ -318,7 +318,7 @@ func (d *duel) plannedStop(life uint64) {
 
 // thirdVoter joins a witness and removes it again. With three voters no node may win at the
 // arbiter, because a majority that is unaware of that win could continue too.
-func (d *duel) thirdVoter() {
+func (d *twoNodeCluster) thirdVoter() {
 	d.t.Helper()
 	w := d.Add("w1")
 	w.WriteConfig("[roles]\nwitness = true\nstorage = false\nhost = false")
@@ -343,7 +343,7 @@ func (d *duel) thirdVoter() {
 
 // refusals checks that invalid arbiters are refused. In particular, an arbiter must be outside the
 // cluster.
-func (d *duel) refusals(ctx context.Context) {
+func (d *twoNodeCluster) refusals(ctx context.Context) {
 	d.t.Helper()
 	n1 := d.Nodes[0]
 	here, token := d.runArbiter("own", d.ports[0].Node(), n1.IP)
@@ -367,7 +367,7 @@ func (d *duel) refusals(ctx context.Context) {
 
 // bothDown kills both nodes while s is running alone. Afterward s must be able to start alone, and
 // the other node must not.
-func (d *duel) bothDown(round string, s *cluster.Node, life uint64) {
+func (d *twoNodeCluster) bothDown(round string, s *cluster.Node, life uint64) {
 	d.t.Helper()
 	o := d.other(s)
 	for _, n := range d.Nodes {

@@ -151,9 +151,9 @@ func TestUndelete(t *testing.T) {
 	}
 }
 
-// TestDeletedVolumesMakeRoom makes a host write more than fits next to two deleted volumes. The
+// TestDeletedVolumesAreErasedForSpace makes a host write more than fits next to two deleted volumes. The
 // older one must be erased in time, and it must still be possible to undelete the other.
-func TestDeletedVolumesMakeRoom(t *testing.T) {
+func TestDeletedVolumesAreErasedForSpace(t *testing.T) {
 	t.Parallel()
 	testproc.NeedRoot(t, "to mount a filesystem")
 	const mib = 1 << 20

@@ -39,7 +39,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 	defer cancel()
 	change := func(by *cluster.Node) {
 		t.Helper()
-		if _, err := again(t, func(ctx context.Context) (api.Token, error) {
+		if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Token, error) {
 			return api.Post[api.Token](ctx, by.API(), api.PathTokens, api.TokenCreate{})
 		}); err != nil {
 			t.Fatalf("a change through %s: %v", by.Name, err)

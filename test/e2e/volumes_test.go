@@ -79,10 +79,10 @@ func waitVolume(ctx context.Context, t *testing.T, c *cluster.Cluster, a *api.Cl
 	return v
 }
 
-// TestScrubMendsBothCopies checks that a scrub finds flipped bits on either disk and repairs them
+// TestScrubRepairsBothReplicas checks that a scrub finds flipped bits on either disk and repairs them
 // from the other replica. Without checksums, two differing replicas remain unchanged until an
 // operator chooses the correct one.
-func TestScrubMendsBothCopies(t *testing.T) {
+func TestScrubRepairsBothReplicas(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
@@ -94,7 +94,7 @@ func TestScrubMendsBothCopies(t *testing.T) {
 		integrity bool
 	}{{"scrub", true}, {"verify", false}} {
 		path := api.PathVolumes + "/" + tc.how
-		if _, err := again(t, func(ctx context.Context) (api.Volume, error) {
+		if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Volume, error) {
 			return api.Post[api.Volume](ctx, a, api.PathVolumes, api.VolumeCreate{Name: tc.how, Size: size, Replicas: 2,
 				Integrity: tc.integrity, RequestID: tc.how, IfNotExists: true})
 		}); err != nil {
@@ -169,7 +169,7 @@ func TestReplicatedVolume(t *testing.T) {
 	do := func(what string, f func(context.Context) error) {
 		t.Helper()
 		began := time.Now()
-		if _, err := again(t, func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx) }); err != nil {
+		if _, err := retryIfUnknown(t, func(ctx context.Context) (struct{}, error) { return struct{}{}, f(ctx) }); err != nil {
 			v, _ := api.Get[api.Volume](ctx, a, api.PathVolumes+"/v1")
 			t.Fatalf("%s: %v\n%s", what, err, cluster.JSON(v))
 		}

@@ -167,10 +167,10 @@ func (d *demo) serve(node, volume string, args ...string) (*exec.Cmd, served) {
 	return c, disk
 }
 
-// TestServedDiskIsOneHosts checks that no other host can attach a volume while one host has it
+// TestServedDiskIsExclusive checks that no other host can attach a volume while one host has it
 // through disk serve, even after that process was killed. Once the volume is forcibly detached, the
 // old host's writes must not reach it.
-func TestServedDiskIsOneHosts(t *testing.T) {
+func TestServedDiskIsExclusive(t *testing.T) {
 	d := newDemo(t)
 	d.must("up")
 	sock := filepath.Join(filepath.Dir(d.dir), "nbd")

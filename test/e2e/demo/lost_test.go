@@ -6,10 +6,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-// TestLostNodeComesBack checks that a node that was evicted while it was down rejoins
+// TestLostNodeRejoins checks that a node that was evicted while it was down rejoins
 // automatically. Its clusterd verifies that nothing of the previous incarnation remains on the
 // machine.
-func TestLostNodeComesBack(t *testing.T) {
+func TestLostNodeRejoins(t *testing.T) {
 	d := newDemo(t)
 	d.must("up")
 	lun := d.run("clusteradm", "--socket", d.dir+"/n1/run/clusterd.sock", "lun", "create", "alone", "--target",

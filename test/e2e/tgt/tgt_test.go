@@ -262,9 +262,9 @@ func script(t *testing.T, name string) []string {
 	return out
 }
 
-// TestBesideTheRealTool checks that every line of the scripts produces the same output as with the
+// TestOutputMatchesRealTools checks that every line of the scripts produces the same output as with the
 // real tools, except for the documented differences. Each documented difference must occur.
-func TestBesideTheRealTool(t *testing.T) {
+func TestOutputMatchesRealTools(t *testing.T) {
 	real := theirs(t)
 	our, _ := ours(t)
 	our.args = real.args // accepted but ignored by our tools

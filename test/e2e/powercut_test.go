@@ -9,10 +9,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestAloneAfterAPowerCut checks the first node that is up after a power cut, which has no cluster
+// TestFirstNodeUpAfterPowerCut checks the first node that is up after a power cut, which has no cluster
 // state yet. It must neither report a volume as missing nor dissolve the cluster as if it were the
 // last member.
-func TestAloneAfterAPowerCut(t *testing.T) {
+func TestFirstNodeUpAfterPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	lun(t, c, "n3", 1<<20)

@@ -20,10 +20,10 @@ import (
 // of the other version. In the end, every replica must contain every write.
 func TestCopiesDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
-	release.Each(t, copiesDuringAnUpgrade)
+	release.Each(t, replicasDuringAnUpgrade)
 }
 
-func copiesDuringAnUpgrade(t *testing.T, from release.Release) {
+func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
 	old := from.Bin(t)
 	cluster.Bin(t) // compile now, so that no deadline below includes the compilation
 	c := cluster.New(t, 3)

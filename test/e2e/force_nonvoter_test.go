@@ -13,10 +13,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestForceKnowsThatAListenerKnowsMore uses three voters and one non-voter. One voter is paused
+// TestForceQuorumDetectsNewerNonVoter uses three voters and one non-voter. One voter is paused
 // during a change, and then the other two are lost. The non-voter has the change and the remaining
 // voter does not, so the quorum can be forced only on the non-voter.
-func TestForceKnowsThatAListenerKnowsMore(t *testing.T) {
+func TestForceQuorumDetectsNewerNonVoter(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 4, cluster.Profile("fast"))
 	for _, n := range c.Nodes {

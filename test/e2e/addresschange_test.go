@@ -8,16 +8,16 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestMachinesMove changes the address of one node, and then of all nodes, two of which swap
+// TestNodeAddressesChange changes the address of one node, and then of all nodes, two of which swap
 // addresses. An operator has to supply the new addresses of those two.
-func TestMachinesMove(t *testing.T) {
+func TestNodeAddressesChange(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	n3.Stop()
 	n3.Move(c.Spare())
 	n3.Start()
-	whole(c, n1, 3)
+	waitNodesServing(c, n1, 3)
 
 	for _, n := range c.Nodes {
 		n.Shutdown()
@@ -33,7 +33,7 @@ func TestMachinesMove(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	whole(c, n2, 3)
+	waitNodesServing(c, n2, 3)
 	c.Wait("every node at its new address in the log", time.Minute, func() (bool, string) {
 		s, err := n2.Status()
 		right := err == nil

@@ -13,8 +13,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// whole waits until via reports that want nodes are online and their storage workers are serving.
-func whole(c *cluster.Cluster, via *cluster.Node, want int) {
+// waitNodesServing waits until via reports that want nodes are online and their storage workers are serving.
+func waitNodesServing(c *cluster.Cluster, via *cluster.Node, want int) {
 	c.Wait(fmt.Sprintf("%d nodes that serve", want), 2*time.Minute, func() (bool, string) {
 		s, err := via.Status()
 		if err != nil {
@@ -60,7 +60,7 @@ func TestMachinesBoot(t *testing.T) {
 			for range 3 {
 				c.Nodes[2].Shutdown()
 				c.Nodes[2].Start()
-				whole(c, c.Nodes[0], 3)
+				waitNodesServing(c, c.Nodes[0], 3)
 			}
 		}},
 		{"all lose power, one is late", 3, func(c *cluster.Cluster) {
@@ -69,7 +69,7 @@ func TestMachinesBoot(t *testing.T) {
 			}
 			c.Nodes[2].Start()
 			c.Nodes[0].Start()
-			whole(c, c.Nodes[0], 2)
+			waitNodesServing(c, c.Nodes[0], 2)
 			c.Nodes[1].Start()
 		}},
 	} {
@@ -77,15 +77,15 @@ func TestMachinesBoot(t *testing.T) {
 			t.Parallel()
 			c := cluster.New(t, x.nodes, cluster.Profile("fast")).Up()
 			x.event(c)
-			whole(c, c.Nodes[0], x.nodes)
+			waitNodesServing(c, c.Nodes[0], x.nodes)
 		})
 	}
 }
 
-// TestACopyIsNoReboot powers on a clone of a running machine. The original must stay a member, the
+// TestClonedNodeIsRejected powers on a clone of a running machine. The original must stay a member, the
 // clone must be rejected with an explanation, and status must name both. Once the original is
 // confirmed to be off, the clone takes its place.
-func TestACopyIsNoReboot(t *testing.T) {
+func TestClonedNodeIsRejected(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	n1, n3 := c.Nodes[0], c.Nodes[2]
@@ -136,27 +136,27 @@ func TestACopyIsNoReboot(t *testing.T) {
 	if out, err := n1.Type(t.Context(), "clusteradm fence_manual n3"); err != nil {
 		t.Fatal(out)
 	}
-	whole(c, n1, 3)
+	waitNodesServing(c, n1, 3)
 	c.Wait("n3 has the address of the copy", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && s.Nodes[2].API == x.IP+":7420", cluster.JSON(s.Nodes)
 	})
 }
 
-// TestMachinesThatNeverComeBack cuts the power of all machines with unflushed writes. One machine
+// TestPermanentlyLostNodes cuts the power of all machines with unflushed writes. One machine
 // never returns, either the primary or another one. Running the commands that status suggests, in
 // order, must bring the volume back without discarding either of the remaining replicas.
-func TestMachinesThatNeverComeBack(t *testing.T) {
+func TestPermanentlyLostNodes(t *testing.T) {
 	t.Parallel()
 	for _, away := range []int{0, 2} {
 		t.Run(fmt.Sprintf("n%d", away+1), func(t *testing.T) {
 			t.Parallel()
-			neverBack(t, away)
+			permanentLoss(t, away)
 		})
 	}
 }
 
-func neverBack(t *testing.T, away int) {
+func permanentLoss(t *testing.T, away int) {
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")

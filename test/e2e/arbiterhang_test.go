@@ -15,7 +15,7 @@ import (
 // notified before that node can vote, so the leader keeps retrying. When the third node dies, the
 // leader must still evict it.
 func TestArbiterHangs(t *testing.T) {
-	d := newDuel(t)
+	d := newTwoNodeCluster(t)
 	if _, err := api.Post[api.Done](t.Context(), d.Nodes[0].API(), api.PathArbiter, d.arbiter); err != nil {
 		t.Fatal(err)
 	}

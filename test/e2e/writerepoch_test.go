@@ -19,9 +19,9 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// ghost simulates a host's kernel. Its initiator writes many stamped blocks concurrently through a
+// kernelWriter simulates a host's kernel. Its initiator writes many stamped blocks concurrently through a
 // proxy, regardless of what happens to the host's daemons, and logs in again whenever it can.
-type ghost struct {
+type kernelWriter struct {
 	name   string
 	writer uint64
 	life   atomic.Uint64
@@ -38,12 +38,12 @@ const (
 	ghostFlying = 16 // minimum number of writes in flight at each fault
 )
 
-func newGhost(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *ghost {
+func newKernelWriter(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *kernelWriter {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &ghost{name: fmt.Sprintf("n%d", i), writer: i}
+	g := &kernelWriter{name: fmt.Sprintf("n%d", i), writer: i}
 	g.life.Store(1)
 	// The storage network is separate from the cluster network, so partitioning the node does not
 	// affect its kernel's I/O.
@@ -67,13 +67,13 @@ func newGhost(t *testing.T, i uint64, hub *testnet.Node, portal, iqn string) *gh
 }
 
 // reboot starts a new incarnation. Writes that the old incarnation has sent remain in flight.
-func (g *ghost) reboot() {
+func (g *kernelWriter) reboot() {
 	g.life.Add(1)
 	(*g.halt.Load())()
 }
 
 // session logs in once and writes until the session fails.
-func (g *ghost) session(ctx context.Context, iqn string) {
+func (g *kernelWriter) session(ctx context.Context, iqn string) {
 	life := g.life.Load()
 	s, err := initiator.Login(ctx, g.proxy.Addr(), iqn,
 		initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:node." + g.name, NopInterval: -1})
@@ -180,9 +180,9 @@ func writerEpoch(t *testing.T, faults int, env []string) epochProof {
 		Node: disk.Name, BlockSize: 512, Store: "nbd+unix:///?socket=" + m.sock}); err != nil {
 		t.Fatal(err)
 	}
-	ghosts := map[string]*ghost{}
+	ghosts := map[string]*kernelWriter{}
 	for i := range uint64(3) {
-		g := newGhost(t, i+1, tn.Hub(), disk.IP+":3260", iqn)
+		g := newKernelWriter(t, i+1, tn.Hub(), disk.IP+":3260", iqn)
 		ghosts[g.name] = g
 	}
 	out := epochProof{kinds: map[string]int{}}
@@ -281,7 +281,7 @@ func fenceEvents(t *testing.T, by *cluster.Node, node, event string) (out []api.
 	t.Helper()
 	// Retry instead of treating an error as an empty history. A caller that counts events would
 	// otherwise mistake old events for new ones.
-	l, err := again(t, func(ctx context.Context) (api.List[api.FenceEvent], error) {
+	l, err := retryIfUnknown(t, func(ctx context.Context) (api.List[api.FenceEvent], error) {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 		return api.Get[api.List[api.FenceEvent]](ctx, by.API(), api.PathFenceHistory)

@@ -16,8 +16,8 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// deadCopy is a cluster whose volumes have one replica on n1, whose disk can fail, and one on n2.
-type deadCopy struct {
+// failedReplica is a cluster whose volumes have one replica on n1, whose disk can fail, and one on n2.
+type failedReplica struct {
 	*cluster.Cluster
 	t    *testing.T
 	ctx  context.Context
@@ -26,9 +26,9 @@ type deadCopy struct {
 	data []byte // written at the start of each volume
 }
 
-func newDeadCopy(ctx context.Context, t *testing.T, volumes ...string) *deadCopy {
+func newFailedReplica(ctx context.Context, t *testing.T, volumes ...string) *failedReplica {
 	t.Helper()
-	x := &deadCopy{Cluster: cluster.New(t, 3, cluster.Profile("fast")), t: t, ctx: ctx, iqns: map[string]string{}}
+	x := &failedReplica{Cluster: cluster.New(t, 3, cluster.Profile("fast")), t: t, ctx: ctx, iqns: map[string]string{}}
 	n1 := x.Nodes[0]
 	below := filepath.Join(n1.Dir, "platter")
 	testproc.SmallFS(t, below, "64m")
@@ -51,7 +51,7 @@ func newDeadCopy(ctx context.Context, t *testing.T, volumes ...string) *deadCopy
 	return x
 }
 
-func (x *deadCopy) path(volume string) *path {
+func (x *failedReplica) path(volume string) *path {
 	x.t.Helper()
 	v := waitVolume(x.ctx, x.t, x.Cluster, x.Nodes[2].API(), volume, volume+" is served", func(v *api.Volume) bool {
 		return slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Role == "serving" })
@@ -60,7 +60,7 @@ func (x *deadCopy) path(volume string) *path {
 }
 
 // served waits until a volume is served and has the given number of in-sync replicas.
-func (x *deadCopy) served(volume string, copies int) {
+func (x *failedReplica) served(volume string, copies int) {
 	x.t.Helper()
 	what := fmt.Sprintf("%s has %d copies", volume, copies)
 	waitVolume(x.ctx, x.t, x.Cluster, x.Nodes[2].API(), volume, what, func(v *api.Volume) bool {
@@ -69,7 +69,7 @@ func (x *deadCopy) served(volume string, copies int) {
 }
 
 // kept checks that the volume still has the acknowledged data.
-func (x *deadCopy) kept(volume string) {
+func (x *failedReplica) kept(volume string) {
 	x.t.Helper()
 	got := make([]byte, len(x.data))
 	if err := x.path(volume).exec(scsi.Read(0, 8), nil, got).Err(); err != nil || !bytes.Equal(got, x.data) {
@@ -77,8 +77,8 @@ func (x *deadCopy) kept(volume string) {
 	}
 }
 
-// told waits until status suggests the given action for a volume.
-func (x *deadCopy) told(volume, action string) {
+// waitForAdvice waits until status suggests the given action for a volume.
+func (x *failedReplica) waitForAdvice(volume, action string) {
 	x.t.Helper()
 	x.Wait("status says of "+volume+": "+action, 40*time.Second, func() (bool, string) {
 		s, err := x.Nodes[2].Status()
@@ -96,7 +96,7 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	x := newDeadCopy(ctx, t, "v1", "v2")
+	x := newFailedReplica(ctx, t, "v1", "v2")
 	n1, n2, n3 := x.Nodes[0], x.Nodes[1], x.Nodes[2]
 	x.disk.Die()
 	pauseAll(n1, n2) // n2 must not take over
@@ -107,7 +107,7 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 
 	const force = "clusteradm volume force-promote v2 --node n2"
 	for _, v := range []string{"v1", "v2"} {
-		x.told(v, "mount or repair the disk on n1; if that is impossible, discard the writes that exist only on n1: "+
+		x.waitForAdvice(v, "mount or repair the disk on n1; if that is impossible, discard the writes that exist only on n1: "+
 			"clusteradm volume force-promote "+v+" --node n2 --give-up n1")
 	}
 	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "Add --give-up n1") {
@@ -128,14 +128,14 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 	x.served("v2", 2)
 }
 
-// TestOnlyGoodCopyOnADeadDisk fails the disk of the only in-sync replica after the other replica
+// TestOnlyInSyncReplicaOnFailedDisk fails the disk of the only in-sync replica after the other replica
 // has fallen behind. Following the advice of status must bring the volume back on the stale
 // replica.
-func TestOnlyGoodCopyOnADeadDisk(t *testing.T) {
+func TestOnlyInSyncReplicaOnFailedDisk(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	x := newDeadCopy(ctx, t, "v1")
+	x := newFailedReplica(ctx, t, "v1")
 	n1, n2, n3 := x.Nodes[0], x.Nodes[1], x.Nodes[2]
 	n2.PowerCut()
 	x.served("v1", 1)
@@ -145,7 +145,7 @@ func TestOnlyGoodCopyOnADeadDisk(t *testing.T) {
 	n2.Start()
 
 	const force = "clusteradm volume force-promote v1 --node n2"
-	x.told("v1", "mount or repair the disk on n1; if that is impossible, power off n1, "+
+	x.waitForAdvice("v1", "mount or repair the disk on n1; if that is impossible, power off n1, "+
 		"confirm that with clusteradm fence_manual n1, and force-promote the replica on n2, which is missing writes: "+force)
 	n1.Shutdown()
 	for _, c := range []string{"clusteradm fence_manual n1", force} {

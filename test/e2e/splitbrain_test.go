@@ -16,22 +16,22 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
 
-// TestTwoHalvesBothStop creates a split brain. Node x is partitioned from a and b. An operator
+// TestSplitBrainSuspendsBothPartitions creates a split brain. Node x is partitioned from a and b. An operator
 // resets a and b and forces the quorum on x. Then a and b boot, still partitioned from x, and form
 // a majority. When the network heals, two clusters have the same volumes. Both must stop until an
 // operator chooses one.
-func TestTwoHalvesBothStop(t *testing.T) {
+func TestSplitBrainSuspendsBothPartitions(t *testing.T) {
 	t.Parallel()
-	t.Run("the majority is chosen", func(t *testing.T) { t.Parallel(); twoHalves(t, false, false) })
-	t.Run("the forced one is chosen", func(t *testing.T) { t.Parallel(); twoHalves(t, true, false) })
-	t.Run("the majority was off", func(t *testing.T) { t.Parallel(); twoHalves(t, false, true) })
+	t.Run("the majority is chosen", func(t *testing.T) { t.Parallel(); splitBrain(t, false, false) })
+	t.Run("the forced one is chosen", func(t *testing.T) { t.Parallel(); splitBrain(t, true, false) })
+	t.Run("the majority was off", func(t *testing.T) { t.Parallel(); splitBrain(t, false, true) })
 }
 
 func leased(n *cluster.Node) string { return filepath.Join(n.Dir, "data", "leased") }
 
-// pass edits the state of a stopped node so that its last lease appears to have been held an hour
+// advanceLastLease edits the state of a stopped node so that its last lease appears to have been held an hour
 // later.
-func pass(t *testing.T, n *cluster.Node) {
+func advanceLastLease(t *testing.T, n *cluster.Node) {
 	t.Helper()
 	b, err := os.ReadFile(leased(n))
 	if err != nil {
@@ -44,9 +44,9 @@ func pass(t *testing.T, n *cluster.Node) {
 	}
 }
 
-// twoHalves runs one split brain scenario. If off is set, a and b lose power after an hour, and can
+// splitBrain runs one split brain scenario. If off is set, a and b lose power after an hour, and can
 // reach x when they boot again.
-func twoHalves(t *testing.T, forcedStays, off bool) {
+func splitBrain(t *testing.T, forcedStays, off bool) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	a, b, x := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	three := func() {
@@ -142,8 +142,8 @@ func twoHalves(t *testing.T, forcedStays, off bool) {
 		})
 		a.Kill()
 		b.Kill()
-		pass(t, a)
-		pass(t, b)
+		advanceLastLease(t, a)
+		advanceLastLease(t, b)
 	}
 	x.Start()
 	if off {

@@ -62,8 +62,8 @@ func costOf(t *testing.T, n *cluster.Node) cost {
 		log: size(n.Proc().LogPath()), raft: size(filepath.Join(n.Dir, "data/raft/raft.db"))}
 }
 
-// falseJoin sends a node a join request with an invalid token and returns the response.
-func falseJoin(ctx context.Context, addr string, i int) (string, error) {
+// invalidJoin sends a node a join request with an invalid token and returns the response.
+func invalidJoin(ctx context.Context, addr string, i int) (string, error) {
 	body := fmt.Sprintf(`{"request":"r%d","token":"%s","proof":"%064d","csr":"%s","node":{"name":"x%d","boot_id":"b",`+
 		`"format":9,"addresses":{"raft":"192.0.2.1:1"}}}`, i, falseToken, 0, strings.Repeat("y", 30<<10), i)
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr+"/v1/cluster/join", strings.NewReader(body))
@@ -81,9 +81,9 @@ func falseJoin(ctx context.Context, addr string, i int) (string, error) {
 	return string(b), err
 }
 
-// halfJoin starts a 4 MiB request but sends only size bytes of its body. The connection stays open
+// incompleteJoin starts a 4 MiB request but sends only size bytes of its body. The connection stays open
 // until ctx is done.
-func halfJoin(ctx context.Context, addr string, size int) {
+func incompleteJoin(ctx context.Context, addr string, size int) {
 	c, err := (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", addr) //nolint:gosec // it is our own node
 	if err != nil {
 		return // the node has reached its connection limit
@@ -118,11 +118,11 @@ func discover(ctx context.Context, addr string, i int) {
 	}
 }
 
-// TestStrangersCostNothing checks that clients without a certificate and with an invalid token cost
+// TestUnauthenticatedClientsUseBoundedResources checks that clients without a certificate and with an invalid token cost
 // the cluster no significant memory, no Raft log entry and no lease, and only a few log lines. A
 // node with a valid token must be able to join meanwhile. With BLOCKHOUSE_PROVE the test sends
 // 10000 requests within a minute.
-func TestStrangersCostNothing(t *testing.T) {
+func TestUnauthenticatedClientsUseBoundedResources(t *testing.T) {
 	// This test is not parallel, because its flood starves the clients of other tests in this process.
 	joins, halves, within := 600, 90, 4*time.Second
 	if testproc.Count(t, 0) > 0 {
@@ -146,7 +146,7 @@ func TestStrangersCostNothing(t *testing.T) {
 			select {
 			case <-time.After(within * time.Duration(i) / time.Duration(halves)):
 				wg.Go(func() { discover(ctx, three[i%3].IP+":3260", i) })
-				halfJoin(ctx, three[i%3].IP+":7420", 3<<20>>(i%2*6))
+				incompleteJoin(ctx, three[i%3].IP+":7420", 3<<20>>(i%2*6))
 			case <-ctx.Done():
 			}
 		})
@@ -158,7 +158,7 @@ func TestStrangersCostNothing(t *testing.T) {
 		crowd.Go(func() {
 			for i := k; i < joins && ctx.Err() == nil; i += at {
 				due := time.After(within * at / time.Duration(joins))
-				switch a, err := falseJoin(ctx, three[i%3].IP+":7420", i); {
+				switch a, err := invalidJoin(ctx, three[i%3].IP+":7420", i); {
 				case err != nil:
 					broken.Add(1) // displaced by other connections
 				case strings.Contains(a, `"denied"`):

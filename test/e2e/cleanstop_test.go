@@ -35,9 +35,9 @@ func lockIn(t *testing.T, n *cluster.Node, space string, limit time.Duration) er
 	return l.Unlock(ctx)
 }
 
-// TestAStopInOrderWaitsForNobody uses a cluster in which only manual confirmation can fence n3. A
+// TestCleanStopNeedsNoConfirmation uses a cluster in which only manual confirmation can fence n3. A
 // clean stop of n3 must need no confirmation, but a crash must.
-func TestAStopInOrderWaitsForNobody(t *testing.T) {
+func TestCleanStopNeedsNoConfirmation(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	n3 := c.Node("n3")

@@ -55,7 +55,7 @@ func TestModesFollowTheVolume(t *testing.T) {
 	testproc.Tier(t, testproc.System) // the temporary directory must be on a disk
 	c := cluster.New(t, 3, cluster.Config("[storage]\ncache = \"buffered\"\n[fence]\nhold_out = \"0s\"")).Up()
 	iqn := c.Leader().OpenTarget(t.Context(), "disks")
-	if _, err := again(t, func(ctx context.Context) (api.LUN, error) {
+	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.LUN, error) {
 		return api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1",
 			Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1, RequestID: "lun"})
 	}); err != nil {
