@@ -46,15 +46,15 @@ type client struct {
 }
 
 // call is one request. For a list request, sees is the text whose presence in the response shows
-// that the estate is visible.
+// that the tenant's objects are visible.
 type call struct {
 	path string
 	body any
 	sees string
 }
 
-// scenario builds a valid request to a route for an estate's objects. The argument actsForItself is
-// true if the caller is the estate's host.
+// scenario builds a valid request to a route for a tenant's objects. The argument actsForItself is
+// true if the caller is the tenant's host.
 type scenario func(e *tenantObjects, actsForItself bool) call
 
 // accessWorld is a cluster with four estates.
@@ -75,7 +75,7 @@ func must[T any](w *accessWorld, path string, body any) T {
 	return v
 }
 
-// newName returns an unused name in an estate.
+// newName returns an unused name for one of a tenant's objects.
 func (w *accessWorld) newName(e *tenantObjects) string {
 	w.serial++
 	return fmt.Sprintf("%s.x%d", cmp.Or(e.tenant, "plain"), w.serial)
@@ -166,7 +166,7 @@ func (w *accessWorld) user(name string, role api.Role) *pki.Files {
 	})
 }
 
-// registerHost registers the host of an estate, and sets e.key.
+// registerHost registers the host in e, and sets e.key.
 func (w *accessWorld) registerHost(e *tenantObjects) {
 	w.t.Helper()
 	if e.tenant == "" {
@@ -308,7 +308,7 @@ func (w *accessWorld) observe(who client, c *api.Client, r api.Route, play scena
 	for _, e := range w.estates {
 		q := play(e, isHost && e == who.own)
 		if attach, ok := q.body.(api.DiskAttach); ok && isHost && e != who.own {
-			// The host tries to attach another estate's volume to itself while that volume is
+			// The host tries to attach another tenant's volume to itself while that volume is
 			// unattached.
 			if _, err := api.Delete(w.t.Context(), w.root, api.PathDisks+"/"+e.volume+"/"+e.host); err != nil &&
 				api.AsError(err).Code != api.CodeNotFound {

@@ -40,9 +40,9 @@ func TestAdopt(t *testing.T) {
 	inSync := func(n int) func(v *api.Volume) bool {
 		return func(v *api.Volume) bool { return v.Health != api.HealthFaulted && len(v.ISR) == n }
 	}
-	waitVolume(ctx, t, c, n2.API(), "v1", "three copies in sync", inSync(3))
+	waitVolume(ctx, t, c, n2.API(), "v1", "three replicas in sync", inSync(3))
 	n1.Kill()
-	v := waitVolume(ctx, t, c, n2.API(), "v1", "it goes on without n1", func(v *api.Volume) bool {
+	v := waitVolume(ctx, t, c, n2.API(), "v1", "the volume is served without n1", func(v *api.Volume) bool {
 		return inSync(2)(v) && !slices.Contains(v.ISR, "n1")
 	})
 	p, data := newPath(t, c, c.Node(v.Primary), "iqn.2026-11.test:a", iqn), bytes.Repeat([]byte("new!"), block/4)
@@ -70,7 +70,7 @@ func TestAdopt(t *testing.T) {
 	})
 	provisioner{t, n1.API()}.fails("usage", "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{As: v.UUID})
 	must(n1.API().Do(ctx, "POST", api.PathLost+"/v1/adopt", api.VolumeAdopt{}, nil))
-	v = waitVolume(ctx, t, c, n1.API(), "v1", "every copy is in sync", inSync(3))
+	v = waitVolume(ctx, t, c, n1.API(), "v1", "all replicas are in sync", inSync(3))
 
 	iqn = c.Leader().OpenTarget(ctx, "disks")
 	must(n1.API().Do(ctx, "POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1}, nil))
@@ -107,6 +107,6 @@ func TestSingleNodeLosesRaftLog(t *testing.T) {
 	}
 	l, err := api.Get[api.List[api.LostVolume]](t.Context(), n.API(), api.PathLost)
 	if err != nil || !l.Stale {
-		t.Errorf("lost volumes, told as if there were a quorum: %v, %+v", err, l)
+		t.Errorf("lost volumes are listed as if there were a quorum: %v, %+v", err, l)
 	}
 }

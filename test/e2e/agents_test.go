@@ -105,14 +105,15 @@ func TestOurFenceAgents(t *testing.T) {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	c.Wait("status says how to let it in", 30*time.Second, func() (bool, string) {
+	c.Wait("status suggests how to let the node rejoin", 30*time.Second, func() (bool, string) {
 		s, err := by.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Command == "clusteradm fence unfence "+victim.Name
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	c.Wait("it is refused", 30*time.Second, func() (bool, string) {
-		return strings.Contains(victim.Logs(), "was blocked from rejoining by fence_clusterd@"), "its log does not say so"
+		return strings.Contains(victim.Logs(), "was blocked from rejoining by fence_clusterd@"),
+			"the node's log does not report it"
 	})
 	if res := run(by, "fence_clusterd", agent.On, victim.Name); !res.OK() {
 		t.Errorf("%+v", res)
@@ -142,7 +143,7 @@ func TestOurFenceAgents(t *testing.T) {
 	}()
 	select {
 	case res := <-got:
-		t.Fatalf("nobody has reset n3: %+v", res)
+		t.Fatalf("n3 has not been reset, but the result is %+v", res)
 	case <-time.After(time.Second):
 	}
 	adm := exec.Command(filepath.Join(dir, "fence_ack_manual"), "n3")
@@ -290,7 +291,10 @@ elif [ "$action" != status ]; then echo "$action $plug" >>`+record+`; fi
 		}
 		return ""
 	}
-	c.Wait("status says so", time.Minute, func() (bool, string) { p := problem(); return p == "clusteradm fence unfence n1", p })
+	c.Wait("status reports the pending unfence", time.Minute, func() (bool, string) {
+		p := problem()
+		return p == "clusteradm fence unfence n1", p
+	})
 	may("n2", true)
 	c.Wait("n2 is not ready", time.Minute, func() (bool, string) { // a follower applies the change later
 		code, body := local(t, c.Node("n2"), "/readyz")

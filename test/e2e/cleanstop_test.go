@@ -73,9 +73,9 @@ func TestCleanStopNeedsNoConfirmation(t *testing.T) {
 				fmt.Sprint(err, cluster.JSON(s.Problems))
 		})
 		if says := cluster.JSON(s.Problems); len(s.Fences) > 0 || strings.Contains(says, "fence_manual") {
-			t.Errorf("status says: %s", says)
+			t.Errorf("unexpected status: %s", says)
 		}
-		t.Logf("others go on after %v", time.Since(began).Round(time.Millisecond))
+		t.Logf("the other nodes continued after %v", time.Since(began).Round(time.Millisecond))
 		began = time.Now()
 		v.Start()
 		c.Wait(v.Name+" is a member again", time.Minute, func() (bool, string) {
@@ -93,6 +93,6 @@ func TestCleanStopNeedsNoConfirmation(t *testing.T) {
 		return waits, cluster.JSON(s.Fences)
 	})
 	if lockIn(t, by, "after-a-death", 3*time.Second) == nil {
-		t.Error("a lockspace starts although nobody knows whether n3 is dead")
+		t.Error("a lockspace started although n3 has not been fenced")
 	}
 }

@@ -100,7 +100,7 @@ func TestThreeNodesAndALUN(t *testing.T) {
 	for _, n := range c.Nodes {
 		// On a busy machine a lease renewal may be late at this moment, and status would report
 		// that.
-		c.Wait(n.Name+" knows of three voters and one problem", 30*time.Second, func() (bool, string) {
+		c.Wait(n.Name+" reports three voters and one problem", 30*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && !s.Stale && s.Quorum.Quorate && len(s.Quorum.Voters) == 3 && s.Quorum.Survives == 1 &&
 				s.Health == api.HealthDegraded &&
@@ -139,7 +139,7 @@ func TestLeave(t *testing.T) {
 	}
 	if err := leave(c.Node("n3")); err == nil || api.AsError(err).Code != api.CodeRefused ||
 		!strings.Contains(err.Error(), "v1") {
-		t.Errorf("n3 holds the only copy of v1, and its leave gave: %v", err)
+		t.Errorf("n3 has the only replica of v1, but leave returned: %v", err)
 	}
 	// The leader may leave too. It transfers its leadership first.
 	lead := c.Leader()
@@ -150,7 +150,7 @@ func TestLeave(t *testing.T) {
 	if err := leave(lead); err != nil {
 		t.Fatalf("leave of %s: %v", lead.Name, err)
 	}
-	c.Wait("the node has no cluster any more", 30*time.Second, func() (bool, string) {
+	c.Wait("the node is no longer in a cluster", 30*time.Second, func() (bool, string) {
 		s, err := lead.Status()
 		return err == nil && s.Health == api.HealthUninit, string(s.Health)
 	})
@@ -161,14 +161,14 @@ func TestLeave(t *testing.T) {
 	if lead == rest {
 		rest = c.Node("n1")
 	}
-	c.Wait("two are left, and nobody is being fenced", 30*time.Second, func() (bool, string) {
+	c.Wait("two nodes are left, and no fence is pending", 30*time.Second, func() (bool, string) {
 		s, err := rest.Status()
 		return err == nil && len(s.Nodes) == 2 && !slices.Contains(s.Quorum.Voters, lead.Name) && len(s.Fences) == 0,
 			fmt.Sprint(err, cluster.JSON(s))
 	})
 	if d, err := api.Delete(ctx, rest.API(), api.PathNodes+"/"+lead.Name); err != nil ||
 		strings.Contains(d.Message, "still holds the cluster's keys") {
-		t.Errorf("%s has left without the keys, and its removal says: %v, %q", lead.Name, err, d.Message)
+		t.Errorf("%s has left without the keys, but removing it returned: %v, %q", lead.Name, err, d.Message)
 	}
 	for _, k := range []string{"storage.pid", "locks.pid"} {
 		if b, err := os.ReadFile(filepath.Join(lead.Run, k)); err == nil && workerRuns(lead, k) {
@@ -188,7 +188,7 @@ func TestLeave(t *testing.T) {
 		return len(s.Nodes) == 4 && len(s.Quorum.Voters) == 3 && len(s.Quorum.Online) == 3, cluster.JSON(s.Quorum)
 	})
 	for _, n := range c.Nodes {
-		c.Wait(n.Name+" refuses whoever has kept the keys of before", 30*time.Second, func() (bool, string) {
+		c.Wait(n.Name+" refuses the certificate of the removed node", 30*time.Second, func() (bool, string) {
 			said := getAPI(t, &before.Cert, "99", n)
 			return strings.Contains(said, "a machine that was removed as node "+lead.Name+";"), said
 		})

@@ -32,7 +32,7 @@ func TestDeadDisk(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	inSync := func(v *api.Volume) bool { return len(v.ISR) == 3 }
-	waitVolume(ctx, t, c, n1.API(), "v1", "three copies", inSync)
+	waitVolume(ctx, t, c, n1.API(), "v1", "three replicas", inSync)
 
 	n3.Stop()
 	dir := filepath.Join(n3.Dir, "data", "volumes")
@@ -45,7 +45,7 @@ func TestDeadDisk(t *testing.T) {
 	}
 	n3.Start()
 	const command = "clusteradm volume replica replace v1 n3"
-	c.Wait("status names the copy and a command", 40*time.Second, func() (bool, string) {
+	c.Wait("status names the replica and a command", 40*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Code == api.ProblemVolumeReplicaFailed && p.Name == "v1" &&
@@ -53,9 +53,9 @@ func TestDeadDisk(t *testing.T) {
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	if out, err := n1.Type(ctx, command); err == nil || !strings.Contains(out, "a test write to the disk of n3 failed") {
-		t.Errorf("a copy is made anew on a disk that takes no writes: %v: %s", err, out)
+		t.Errorf("a replica was recreated on a disk that fails writes: %v: %s", err, out)
 	}
-	waitVolume(ctx, t, c, n1.API(), "v1", "n3 still has its copy", func(v *api.Volume) bool { return len(v.Replicas) == 3 })
+	waitVolume(ctx, t, c, n1.API(), "v1", "n3 still has its replica", func(v *api.Volume) bool { return len(v.Replicas) == 3 })
 
 	if err := unix.Mount("", dir, "", unix.MS_REMOUNT, ""); err != nil {
 		t.Fatal(err)
@@ -63,8 +63,8 @@ func TestDeadDisk(t *testing.T) {
 	if out, err := n1.Type(ctx, command); err != nil {
 		t.Fatal(out)
 	}
-	waitVolume(ctx, t, c, n1.API(), "v1", "three copies again", inSync)
+	waitVolume(ctx, t, c, n1.API(), "v1", "three replicas again", inSync)
 	if out, err := n1.Command(ctx, command); err == nil {
-		t.Errorf("a copy in sync is given up for a new one: %s", out)
+		t.Errorf("an in-sync replica was discarded for a new one: %s", out)
 	}
 }

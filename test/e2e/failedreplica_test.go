@@ -62,7 +62,7 @@ func (x *failedReplica) path(volume string) *path {
 // served waits until a volume is served and has the given number of in-sync replicas.
 func (x *failedReplica) served(volume string, copies int) {
 	x.t.Helper()
-	what := fmt.Sprintf("%s has %d copies", volume, copies)
+	what := fmt.Sprintf("%s has %d replicas", volume, copies)
 	waitVolume(x.ctx, x.t, x.Cluster, x.Nodes[2].API(), volume, what, func(v *api.Volume) bool {
 		return len(v.ISR) == copies && v.Health != api.HealthFaulted
 	})
@@ -80,7 +80,7 @@ func (x *failedReplica) kept(volume string) {
 // waitForAdvice waits until status suggests the given action for a volume.
 func (x *failedReplica) waitForAdvice(volume, action string) {
 	x.t.Helper()
-	x.Wait("status says of "+volume+": "+action, 40*time.Second, func() (bool, string) {
+	x.Wait("status advises for "+volume+": "+action, 40*time.Second, func() (bool, string) {
 		s, err := x.Nodes[2].Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Kind == "volume" && p.Name == volume && strings.Contains(p.Action, action)
@@ -111,11 +111,11 @@ func TestDeadDiskAndPowerCut(t *testing.T) {
 			"clusteradm volume force-promote "+v+" --node n2 --give-up n1")
 	}
 	if out, err := n3.Command(ctx, force+" --confirm v2"); err == nil || !strings.Contains(out, "Add --give-up n1") {
-		t.Errorf("the copy on n1 is given up, and nobody named it: %v: %s", err, out)
+		t.Errorf("the replica on n1 was given up without --give-up: %v: %s", err, out)
 	}
 	if out, err := n3.Type(ctx, "clusteradm volume replica remove v2 n1 --yes"); err == nil &&
 		!strings.Contains(out, "To recover: ") {
-		t.Errorf("the copy that n2 waits for is removed: %s", out)
+		t.Errorf("the replica that n2 is waiting for was removed: %s", out)
 	}
 	if out, err := n3.Type(ctx, force+" --give-up n1"); err != nil {
 		t.Fatal(out)

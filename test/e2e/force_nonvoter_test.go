@@ -64,7 +64,7 @@ func TestForceQuorumDetectsNewerNonVoter(t *testing.T) {
 	slow.Signal(syscall.SIGCONT)
 
 	plan := func(n *cluster.Node) (p api.ForcePlan, err error) {
-		c.Wait("force is answered at "+n.Name, 40*time.Second, func() (bool, string) {
+		c.Wait("force-quorum responds on "+n.Name, 40*time.Second, func() (bool, string) {
 			p, err = api.Get[api.ForcePlan](ctx, n.API(), api.PathForce)
 			return err == nil && len(p.Lost) == 2 || err != nil &&
 				strings.Contains(err.Error(), "has a newer Raft log"), fmt.Sprint(err, cluster.JSON(p))

@@ -88,22 +88,22 @@ func TestForceQuorum(t *testing.T) {
 		lost = append(lost, v)
 	}
 	var p api.ForcePlan
-	c.Wait("force is in order", 30*time.Second, func() (bool, string) {
+	c.Wait("force-quorum is allowed", 30*time.Second, func() (bool, string) {
 		p, err = api.Get[api.ForcePlan](ctx, stay.API(), api.PathForce)
 		return err == nil && slices.Equal(p.Lost, lost) && len(p.Survivors) == 1, fmt.Sprint(err, cluster.JSON(p))
 	})
-	step("force is in order")
+	step("force-quorum is allowed")
 	for _, bad := range []api.Force{{Lost: lost, Operator: "t", Confirm: "yes"},
 		{Lost: lost[:1], Operator: "t", Confirm: "absolutely"}, {Lost: lost, Confirm: "absolutely"}} {
 		if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce, bad); err == nil {
-			t.Errorf("taken: %+v", bad)
+			t.Errorf("accepted: %+v", bad)
 		}
 	}
 	if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce,
 		api.Force{Lost: lost, Operator: "tester", Reason: "burnt", Confirm: strings.Join(lost, ",")}); err != nil {
 		t.Fatal(err)
 	}
-	step("by force")
+	step("quorum forced")
 	s, err := stay.Status()
 	if err != nil || !s.Quorum.Quorate || s.Quorum.Incarnation == 0 || !slices.Equal(s.Quorum.Voters, []string{stay.Name}) {
 		t.Fatalf("after the force: %v %s", err, cluster.JSON(s.Quorum))
@@ -130,7 +130,7 @@ func TestForceQuorum(t *testing.T) {
 	n1 = stay
 	voters(3)
 	step("three vote again")
-	c.Wait("all four are online and nobody is being fenced", 60*time.Second, func() (bool, string) {
+	c.Wait("all four nodes are online and no fence is pending", 60*time.Second, func() (bool, string) {
 		s, err := stay.Status()
 		away := slices.ContainsFunc(s.Nodes, func(n api.Node) bool { return n.State != api.NodeOnline })
 		return err == nil && len(s.Nodes) == 4 && len(s.Fences) == 0 && !away, fmt.Sprint(err, cluster.JSON(s.Nodes))
@@ -143,7 +143,7 @@ func TestForceQuorum(t *testing.T) {
 func TestForceAfterAPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
-	c.Wait("three vote, and all know", 60*time.Second, func() (bool, string) {
+	c.Wait("all nodes report three voters", 60*time.Second, func() (bool, string) {
 		for _, n := range c.Nodes {
 			if q, err := n.Quorum(); err != nil || !q.Quorate || len(q.Voters) != 3 {
 				return false, fmt.Sprint(n.Name, err, cluster.JSON(q))
@@ -159,19 +159,19 @@ func TestForceAfterAPowerCut(t *testing.T) {
 	stay.Start()
 
 	var p api.ForcePlan
-	c.Wait("force is in order", 30*time.Second, func() (bool, string) {
+	c.Wait("force-quorum is allowed", 30*time.Second, func() (bool, string) {
 		var err error
 		p, err = api.Get[api.ForcePlan](ctx, stay.API(), api.PathForce)
 		return err == nil, fmt.Sprint(err)
 	})
 	if !slices.Equal(p.Lost, []string{"n1", "n2"}) {
-		t.Fatalf("the operator is told that these are given up: %v", p.Lost)
+		t.Fatalf("the plan lists these nodes as lost: %v", p.Lost)
 	}
 	if _, err := api.Post[api.Done](ctx, stay.API(), api.PathForce,
 		api.Force{Lost: p.Lost, Operator: "t", Confirm: p.Names()}); err != nil {
 		t.Fatal(err)
 	}
-	c.Wait("nobody waits for a fence", 30*time.Second, func() (bool, string) {
+	c.Wait("no fence is pending", 30*time.Second, func() (bool, string) {
 		s, err := stay.Status()
 		return err == nil && s.Quorum.Quorate && len(s.Fences) == 0, fmt.Sprint(err, cluster.JSON(s.Fences))
 	})

@@ -50,7 +50,7 @@ func TestFullDataDir(t *testing.T) {
 	fill(t, filepath.Join(data, "junk"))
 
 	n.Start()
-	c.Wait("n2 is online and says what is full", 60*time.Second, func() (bool, string) {
+	c.Wait("n2 is online and reports its full data_dir", 60*time.Second, func() (bool, string) {
 		s, err := n.Status()
 		if err != nil || s.Stale {
 			return false, cluster.JSON(err)
@@ -65,7 +65,7 @@ func TestFullDataDir(t *testing.T) {
 		return online && said, cluster.JSON(s.Problems)
 	})
 	if !strings.Contains(n.Logs(), "released the reserved space") {
-		t.Error("the log does not say that the reserve was needed")
+		t.Error("the log does not report that the reserved space was released")
 	}
 
 	if err := n.API().Do(ctx, "DELETE", api.PathVolumes+"/v1", nil, nil); err != nil {

@@ -68,10 +68,10 @@ func TestVolumeGrowth(t *testing.T) {
 	if v, err := resize("own", 0); err != nil || v.Size != 32*mib {
 		t.Errorf("all that the file has: %v, %v", v.Size, err)
 	}
-	c.Wait("the session is told", time.Minute, func() (bool, string) {
+	c.Wait("the session is notified", time.Minute, func() (bool, string) {
 		got := capacity(p)
 		return got == 32*mib && slices.Contains(p.told, scsi.ASCCapacityChanged),
-			fmt.Sprintf("it sees %d bytes, and was told %v", got, p.told)
+			fmt.Sprintf("the session sees %d bytes and was notified of %v", got, p.told)
 	})
 
 	if _, err := api.Post[api.LUN](ctx, a, api.PathLUNs, api.LUNCreate{Volume: "db", Target: iqn, LUN: 2,
@@ -79,7 +79,7 @@ func TestVolumeGrowth(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole := func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 3 }
-	waitVolume(ctx, t, c, a, "db", "three copies", whole)
+	waitVolume(ctx, t, c, a, "db", "three replicas", whole)
 	data := bytes.Repeat([]byte("growth.."), 64)
 	cdb := func(op scsi.Opcode, lba uint64) scsi.CDB {
 		b, err := scsi.Build(op, scsi.NoSA, scsi.Arg{ID: scsi.FLBA, Value: lba}, scsi.Arg{ID: scsi.FCount, Value: 1})
@@ -122,7 +122,7 @@ func TestVolumeGrowth(t *testing.T) {
 	for _, lba := range []uint64{100, 32*mib/512 - 1} {
 		got := make([]byte, 512)
 		if lun(q, cdb(scsi.OpRead16, lba), nil, got); !bytes.Equal(got, data) {
-			t.Errorf("block %d of the copy that was away: %q…", lba, got[:16])
+			t.Errorf("block %d of the replica that was offline: %q…", lba, got[:16])
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestISNSServer(t *testing.T) {
 	do(n1, "clusteradm lun create db --target disks --size 16M --replicas 2")
 	do(n1, "clusteradm acl add disks "+friend)
 	if _, err := isns.Targets(ctx, n1.IP, friend); err == nil {
-		t.Error("a node answers before anybody has switched it on")
+		t.Error("a node responds before iSNS is enabled")
 	}
 	do(n1, "clusteradm isns enable")
 	c.Wait("all nodes answer", 60*time.Second, func() (bool, string) {
@@ -89,10 +89,10 @@ func TestISNSServer(t *testing.T) {
 	}
 	for _, n := range c.Nodes {
 		if got := found(n, friend); got != strings.Join(want, "\n") {
-			t.Errorf("%s says\n%s\nthe portals say\n%s", n.Name, got, strings.Join(want, "\n"))
+			t.Errorf("%s returned\n%s\nthe portals returned\n%s", n.Name, got, strings.Join(want, "\n"))
 		}
 		if got := found(n, friend+"2"); got != "" {
-			t.Errorf("%s says to a stranger:\n%s", n.Name, got)
+			t.Errorf("%s returned to an unregistered client:\n%s", n.Name, got)
 		}
 	}
 
@@ -127,7 +127,7 @@ func TestISNSServer(t *testing.T) {
 	}
 	if err := ask(rest[1], friend, wire.DevDereg, wire.Str(wire.NodeName, array)); err == nil ||
 		!strings.Contains(err.Error(), "unauthorized") {
-		t.Errorf("somebody else takes it away: %v", err)
+		t.Errorf("deregistration by another client: %v", err)
 	}
 	do(n1, "clusteradm isns domain add night "+array+" "+friend)
 	if out := do(n1, "clusteradm isns domain list"); !strings.Contains(out, "night") {
@@ -170,7 +170,7 @@ func TestISNSServer(t *testing.T) {
 	if slowest > 20*time.Second {
 		t.Errorf("a host waited for %v", slowest)
 	}
-	c.Wait("the next leader takes changes", 60*time.Second, func() (bool, string) {
+	c.Wait("the next leader accepts changes", 60*time.Second, func() (bool, string) {
 		err := ask(rest[0], array, wire.DevDereg, wire.Str(wire.NodeName, array))
 		return err == nil, fmt.Sprint(err)
 	})
@@ -178,7 +178,7 @@ func TestISNSServer(t *testing.T) {
 		t.Errorf("it has gone, and is listed:\n%s", out)
 	}
 	do(rest[0], "clusteradm isns disable")
-	c.Wait("the port is shut", 60*time.Second, func() (bool, string) {
+	c.Wait("the port is closed", 60*time.Second, func() (bool, string) {
 		conn, err := net.Dial("tcp", rest[1].IP+":3205")
 		if err == nil {
 			_ = conn.Close()
@@ -215,7 +215,7 @@ func queryOnNotification(t *testing.T, c *cluster.Cluster) {
 			}
 			for _, n := range c.Nodes {
 				if out, err := hosts(n.IP); err != nil || !strings.Contains(out, m.Attrs[i+1].Str()) {
-					t.Errorf("%s does not know %s, of which it was told: %s, %v", n.Name, m.Attrs[i+1].Str(), out, err)
+					t.Errorf("%s does not return %s after the notification: %s, %v", n.Name, m.Attrs[i+1].Str(), out, err)
 				}
 			}
 			told <- m.Attrs[i+1].Str()
@@ -253,10 +253,10 @@ func queryOnNotification(t *testing.T, c *cluster.Cluster) {
 		select {
 		case got := <-told:
 			if got != host {
-				t.Errorf("told of %s, not of %s", got, host)
+				t.Errorf("notified of %s, want %s", got, host)
 			}
 		case <-time.After(time.Minute):
-			t.Fatalf("nobody tells of %s", host)
+			t.Fatalf("no notification for %s", host)
 		}
 	}
 }
@@ -303,7 +303,7 @@ func registerWithExternalServer(t *testing.T, c *cluster.Cluster, do func(*clust
 			return err == nil && strings.Contains(out, string(api.ProblemClusterISNSRegistrationFailed)) == want, out
 		}
 	}
-	c.Wait("the status says that another has a target of that name", 60*time.Second, status(true))
+	c.Wait("status reports the conflicting target name", 60*time.Second, status(true))
 	call(&wire.Message{Function: wire.DevDereg, Attrs: []wire.Attr{taken.Attrs[0], wire.Ask(wire.Delimiter),
 		taken.Attrs[2]}}, stranger, netip.Addr{})
 	c.Wait("it is registered", 60*time.Second, status(false))

@@ -129,7 +129,7 @@ func TestKeyRotationUnderIO(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	waitVolume(ctx, t, c, n1.API(), "v1", "three copies", func(v *api.Volume) bool { return len(v.ISR) == 3 })
+	waitVolume(ctx, t, c, n1.API(), "v1", "three replicas", func(v *api.Volume) bool { return len(v.ISR) == 3 })
 	s := startStream(t, n1.IP+":3260", iqn, 2)
 	// This target requires a CHAP secret, which is stored in the Raft log under the old key.
 	secret := "0123456789abcd"
@@ -159,13 +159,13 @@ func TestKeyRotationUnderIO(t *testing.T) {
 	//  1. Rotate the keys.
 	stolen := certificates(t, c.Nodes[2])
 	if said := getAPI(t, &stolen.Cert, "1", n1); !strings.Contains(said, `"cluster": "demo"`) {
-		t.Fatalf("before the change n3 was told %s", tail(said, 300))
+		t.Fatalf("before the rotation, n3 received %s", tail(said, 300))
 	}
 	ops := s.ops.Load()
 	rotateKeys(t, c, n1, api.RotateKeys{})
-	waitKeys(t, c, n1, "the change of the keys is done", done)
+	waitKeys(t, c, n1, "the key rotation is complete", done)
 	for _, n := range c.Nodes {
-		c.Wait(n.Name+" trusts the new authority alone", 30*time.Second, func() (bool, string) {
+		c.Wait(n.Name+" trusts only the new CA", 30*time.Second, func() (bool, string) {
 			f := certificates(t, n)
 			return len(f.CAs()) == 1 && !f.CA.Equal(stolen.CA), fmt.Sprint(len(f.CAs()))
 		})
@@ -173,7 +173,7 @@ func TestKeyRotationUnderIO(t *testing.T) {
 	for port, said := range map[string]string{"raft": dialBare(t, &stolen.Cert, n1),
 		"api": getAPI(t, &stolen.Cert, "1", n1)} {
 		if !strings.Contains(said, "not signed by the CA") {
-			t.Errorf("%s: who has the old keys was told %q", port, said)
+			t.Errorf("%s: a client with the old keys received %q", port, said)
 		}
 	}
 	login("under the new key")
@@ -236,7 +236,7 @@ func TestKeyRotationWaitsForOfflineNode(t *testing.T) {
 	if _, err := retryIfUnknown(t, func(ctx context.Context) (api.Token, error) {
 		return api.Post[api.Token](ctx, n1.API(), api.PathTokens, api.TokenCreate{})
 	}); api.AsError(err).Code != api.CodeConflict {
-		t.Errorf("a token that the change would end: %v", err)
+		t.Errorf("a token that the rotation would invalidate: %v", err)
 	}
 	lead := c.Leader()
 	lead.KillControl()
@@ -258,10 +258,10 @@ func TestKeyRotationWaitsForOfflineNode(t *testing.T) {
 	}
 	n3.Start()
 	if said := getAPI(t, &certificates(t, n3).Cert, "9", n1); !strings.Contains(said, "not signed by the CA") {
-		t.Errorf("n3 was left out and told %q", said)
+		t.Errorf("n3 was excluded and received %q", said)
 	}
 	for _, n := range []*cluster.Node{n1, n3} {
-		c.Wait("status of "+n.Name+" says what to do with n3", 60*time.Second, func() (bool, string) {
+		c.Wait("status of "+n.Name+" suggests a fix for n3", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			text := cluster.JSON(s.Problems)
 			return err == nil && cluster.Problem(s, api.ProblemNodeKeysOutdated, "n3") != nil &&
@@ -284,7 +284,7 @@ func TestKeyRotationWaitsForOfflineNode(t *testing.T) {
 	}); err != nil {
 		t.Fatalf("n3 is removed: %v", err)
 	}
-	c.Wait("n3 has no cluster any more", 30*time.Second, func() (bool, string) {
+	c.Wait("n3 is no longer in a cluster", 30*time.Second, func() (bool, string) {
 		s, err := n3.Status()
 		return err == nil && s.Health == api.HealthUninit, string(s.Health)
 	})
@@ -325,17 +325,17 @@ func TestCertificatesExpireWhileOffline(t *testing.T) {
 		allOnline(c, n1)
 		allOnline(c, off)
 		if ends := certificates(t, off).Leaf().NotAfter; !ends.After(was.AddDate(3, 0, 0)) {
-			t.Errorf("%s is back with a certificate that ends %v", off.Name, ends)
+			t.Errorf("%s is back with a certificate that expires %v", off.Name, ends)
 		}
 	}
 
 	// After a rotation, the witness gets a certificate of the new CA from the signing nodes, but
 	// not the CA's key.
 	rotateKeys(t, c, n1, api.RotateKeys{})
-	waitKeys(t, c, n1, "the change of the keys is done", done)
+	waitKeys(t, c, n1, "the key rotation is complete", done)
 	allOnline(c, n1)
 	for _, n := range c.Nodes {
-		c.Wait(n.Name+" trusts the new authority alone", 30*time.Second, func() (bool, string) {
+		c.Wait(n.Name+" trusts only the new CA", 30*time.Second, func() (bool, string) {
 			f := certificates(t, n)
 			return len(f.CAs()) == 1 && f.CA.Equal(certificates(t, n1).CA), fmt.Sprint(len(f.CAs()))
 		})

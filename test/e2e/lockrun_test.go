@@ -80,7 +80,7 @@ func (r *lockRuns) count(ctx context.Context, n *cluster.Node, times int) {
 		case err != nil || bad != nil:
 			r.killed++
 		case r.seen[sum]:
-			r.t.Errorf("%s came to %d, as somebody else had", n.Name, sum)
+			r.t.Errorf("%s reached the count %d, which another run had also reached", n.Name, sum)
 		default:
 			r.seen[sum] = true
 			times--

@@ -178,12 +178,12 @@ func TestClusterLocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := api.Post[api.Done](ctx, c.Nodes[1].API(), api.PathLeave, api.Leave{}); api.AsError(err).Code != api.CodeRefused {
-		t.Errorf("a node leaves while a program uses its locks: %v", err)
+		t.Errorf("a node left while an application was using its locks: %v", err)
 	}
 
 	// Without a quorum, listing the locks fails instead of blocking.
 	c.Nodes[1].Kill()
-	c.Wait("a list says that there is no quorum", 50*time.Second, func() (bool, string) {
+	c.Wait("a list command reports the lost quorum", 50*time.Second, func() (bool, string) {
 		out, err := c.Nodes[0].Command(ctx, "clusteradm lock list --timeout 10m")
 		return err != nil && strings.Contains(out, "quorum"), out
 	})

@@ -55,7 +55,7 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 	one.Run(testlvm.Change("vg0/data", "-aey")...)
 	two.Wants(false, "LV locked by other host: vg0/data", testlvm.Change("vg0/data", "-aey")...)
 	if out := adm(1, "lvm", "locks"); !strings.Contains(out, "data") || !strings.Contains(out, c.Nodes[0].Name) {
-		t.Errorf("who has the volume is not shown: %s", out)
+		t.Errorf("the lock holder is not shown: %s", out)
 	}
 	c.Nodes[0].Replace()
 	c.Nodes[0].Start()
@@ -80,7 +80,7 @@ func TestLVM2UsesClusterLocks(t *testing.T) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm lock spaces")
 		return err == nil && strings.Contains(out, "fencing of "+name), out
 	})
-	c.Wait("it is said why the cut is not enough", time.Minute, func() (bool, string) {
+	c.Wait("fence list explains why target-level fencing is not enough", time.Minute, func() (bool, string) {
 		out, err := c.Nodes[1].Command(t.Context(), "clusteradm fence list")
 		return err == nil && strings.Contains(out, "volume group vg0 on disks that no target of this cluster serves"), out
 	})

@@ -54,7 +54,7 @@ func (s *sharedLUN) must(node int, args ...string) string {
 func (s *sharedLUN) refused(node int, says string, args ...string) {
 	s.t.Helper()
 	if out, err := s.adm(node, args...); err == nil || !strings.Contains(out, says) {
-		s.t.Errorf("clusteradm %q: %v, and should say %q:\n%s", args, err, says, out)
+		s.t.Errorf("clusteradm %q: %v, want %q in:\n%s", args, err, says, out)
 	}
 }
 
@@ -217,7 +217,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	// lvm2 cannot activate the volume, and the lock list shows the holder.
 	s.hosts[2].Wants(false, "LV locked by other host: vg0/data", testlvm.Change("vg0/data", "-aey")...)
 	if out := s.must(2, "lvm", "locks"); !strings.Contains(out, "data") || !strings.Contains(out, n1.Name) {
-		t.Errorf("who has the volume is not shown: %s", out)
+		t.Errorf("the lock holder is not shown: %s", out)
 	}
 
 	for _, args := range [][]string{{"remove", "-f"}, {"reduce", "-f", "-L", "1m"}} {
@@ -227,7 +227,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	// The volume can be extended from any node, and hosts are notified.
 	out := s.must(2, "lv", "extend", "-L", "8m", "vg0/data")
 	if !strings.Contains(out, "Cluster volume db was resized") {
-		t.Errorf("lv extend says %s", out)
+		t.Errorf("lv extend printed %s", out)
 	}
 	s.c.Wait("the host sees 8 MiB", time.Minute, func() (bool, string) {
 		n := d.Info().Size
@@ -304,7 +304,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	}
 	if out := s.must(0, "lock", "spaces"); !strings.Contains(out, "a reset of "+n2.Name) ||
 		!strings.Contains(out, "clusteradm fence_manual "+n2.Name) {
-		t.Errorf("what the group's locks wait for is not said:\n%s", out)
+		t.Errorf("the output does not show what the group's locks are waiting for:\n%s", out)
 	}
 	s.must(0, "fence_manual", n2.Name, "--yes-i-reset-it", n2.Name)
 	if err := <-lost; err != nil {

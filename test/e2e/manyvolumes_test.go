@@ -125,7 +125,7 @@ func TestManyVolumes(t *testing.T) {
 	t.Logf("processor time beside 10 and %d volumes: three more %v and %v; a second of an idle node beside 1 and %d: %v and %v",
 		made, oneFew, oneMany, made, idleFew, idleMany)
 	if oneMany > 5*oneFew {
-		t.Errorf("three more volumes take %v beside %d and %v beside 10", oneMany, made, oneFew)
+		t.Errorf("three more volumes take %v with %d existing volumes and %v with 10", oneMany, made, oneFew)
 	}
 	// The goal is a factor of two. A few extra milliseconds are tolerated as noise.
 	if idleMany > 2*idleFew+10*time.Millisecond {

@@ -67,28 +67,29 @@ func TestModesFollowTheVolume(t *testing.T) {
 	var vol api.Volume
 	served := func(copies int, but string) (p *path) {
 		t.Helper()
-		c.Wait(fmt.Sprintf("%d copies in sync, and a primary other than %q", copies, but), 60*time.Second, func() (bool, string) {
-			s, err := c.Leader().Status()
-			if err != nil || s.Stale || len(s.Volumes) != 1 {
-				return false, fmt.Sprint(err)
-			}
-			if vol = s.Volumes[0]; vol.State != "ready" || len(vol.ISR) < copies || vol.Primary == but {
-				return false, cluster.JSON(vol)
-			}
-
-			// A port that is about to become active may still close its sessions.
-			p = newPath(t, c, c.Node(vol.Primary), "iqn.2026-11.test:a", iqn)
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			defer cancel()
-			tur := scsi.TestUnitReady()
-			for range 3 { // unit attentions
-				res, err := p.s.Exec(ctx, 1, tur.Bytes(), scsi.DirNone, nil, nil)
-				if err != nil || res.Err() == nil {
-					return err == nil, fmt.Sprint(err)
+		c.Wait(fmt.Sprintf("%d replicas in sync, and a primary other than %q", copies, but), 60*time.Second,
+			func() (bool, string) {
+				s, err := c.Leader().Status()
+				if err != nil || s.Stale || len(s.Volumes) != 1 {
+					return false, fmt.Sprint(err)
 				}
-			}
-			return false, vol.Primary + " does not serve yet"
-		})
+				if vol = s.Volumes[0]; vol.State != "ready" || len(vol.ISR) < copies || vol.Primary == but {
+					return false, cluster.JSON(vol)
+				}
+
+				// A port that is about to become active may still close its sessions.
+				p = newPath(t, c, c.Node(vol.Primary), "iqn.2026-11.test:a", iqn)
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				tur := scsi.TestUnitReady()
+				for range 3 { // unit attentions
+					res, err := p.s.Exec(ctx, 1, tur.Bytes(), scsi.DirNone, nil, nil)
+					if err != nil || res.Err() == nil {
+						return err == nil, fmt.Sprint(err)
+					}
+				}
+				return false, vol.Primary + " does not serve yet"
+			})
 		return p
 	}
 	// write performs a write and returns the number of replica pages that are not durable once it
@@ -130,7 +131,7 @@ func TestModesFollowTheVolume(t *testing.T) {
 	p.selects(page)
 	off("selected", p)
 	if other.ready(); len(other.told) != 1 || other.told[0] != scsi.ASCModeChanged {
-		t.Errorf("the other initiator was told %v", other.told)
+		t.Errorf("the other initiator received %v", other.told)
 	}
 
 	killWorker(t, p.node)

@@ -38,7 +38,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	}
 	inSync := func() (v api.Volume) {
 		t.Helper()
-		c.Wait("both copies in sync", 90*time.Second, func() (bool, string) {
+		c.Wait("both replicas in sync", 90*time.Second, func() (bool, string) {
 			v = volume()
 			return v.State == "ready" && len(v.ISR) == 2, cluster.JSON(v)
 		})
@@ -87,7 +87,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	old.Start()
-	c.Wait("the old copy says what it waits for", 60*time.Second, func() (bool, string) {
+	c.Wait("the rolled-back replica reports why it is suspended", 60*time.Second, func() (bool, string) {
 		v := volume()
 		for _, r := range v.Members {
 			if r.Node == old.Name && r.Role == "suspended" && strings.Contains(r.Why, "older state") {

@@ -36,7 +36,7 @@ func TestNodeWithRolledBackDisk(t *testing.T) {
 	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	inSync := func(n int) {
 		t.Helper()
-		c.Wait(fmt.Sprint(n, " copies in sync"), 90*time.Second, func() (bool, string) {
+		c.Wait(fmt.Sprint(n, " replicas in sync"), 90*time.Second, func() (bool, string) {
 			s, err := c.Nodes[0].Status()
 			if err != nil || s.Stale || len(s.Volumes) != 1 {
 				return false, fmt.Sprint(err)
@@ -106,6 +106,6 @@ func TestNodeWithRolledBackDisk(t *testing.T) {
 		said += n.Logs()
 	}
 	if !strings.Contains(said, "Raft log is missing entries that it acknowledged") {
-		t.Error("nobody noticed that the log of n3 was put back")
+		t.Error("no node detected that the Raft log of n3 was rolled back")
 	}
 }

@@ -39,14 +39,14 @@ func TestStatusReportsBlockedPort(t *testing.T) {
 			t.Fatal(out, err)
 		}
 	}
-	d.Wait("both ports are named", 60*time.Second, func() (bool, string) {
+	d.Wait("status reports both ports", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && unreachable(s, "7420") && unreachable(s, "7421"), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 	if out, err := ns.Run("nft", "delete table inet fw"); err != nil {
 		t.Fatal(out, err)
 	}
-	d.Wait("nothing is named any more", 60*time.Second, func() (bool, string) {
+	d.Wait("status no longer reports a port", 60*time.Second, func() (bool, string) {
 		s, err := d.Nodes[0].Status()
 		return err == nil && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Code == api.ProblemNodePortUnreachable || p.Code == api.ProblemNodeDLMUnreachable

@@ -51,7 +51,7 @@ func TestMachinesBoot(t *testing.T) {
 			c.Nodes[0].PowerCut()
 			c.Nodes[0].Start()
 		}},
-		{"who leads", 3, func(c *cluster.Cluster) {
+		{"the leader", 3, func(c *cluster.Cluster) {
 			l := c.Leader()
 			l.PowerCut()
 			l.Start()
@@ -137,7 +137,7 @@ func TestClonedNodeIsRejected(t *testing.T) {
 		t.Fatal(out)
 	}
 	waitNodesServing(c, n1, 3)
-	c.Wait("n3 has the address of the copy", time.Minute, func() (bool, string) {
+	c.Wait("n3 has the address of the clone", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && s.Nodes[2].API == x.IP+":7420", cluster.JSON(s.Nodes)
 	})
@@ -161,7 +161,7 @@ func permanentLoss(t *testing.T, away int) {
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
 	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
-	c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
+	c.Wait("three replicas in sync", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[1].Status()
 		return err == nil && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 3 && s.Volumes[0].Health == api.HealthOK,
 			cluster.JSON(s.Volumes)
@@ -211,7 +211,7 @@ func permanentLoss(t *testing.T, away int) {
 		// A plain replica remove must not give up the replica that the others are waiting for.
 		if gone := c.Nodes[away].Name; last == "the power cut" {
 			if out, err := asks.Command(ctx, "clusteradm volume replica remove v1 "+gone+" --yes"); err == nil {
-				t.Fatalf("the copy on %s is taken away as any other: %s", gone, out)
+				t.Fatalf("a plain replica remove dropped the replica on %s: %s", gone, out)
 			}
 		}
 		out, err := asks.Type(ctx, command)
@@ -220,7 +220,7 @@ func permanentLoss(t *testing.T, away int) {
 			continue
 		}
 		if err != nil {
-			t.Fatalf("status says %q, which says: %s", command, out)
+			t.Fatalf("status suggests %q, which printed: %s", command, out)
 		}
 		// A refusal may have led to another command, and status may lead back to the first one.
 		last = out[strings.LastIndex(out, "# ")+2:]

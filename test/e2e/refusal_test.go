@@ -78,10 +78,10 @@ func TestRefusals(t *testing.T) {
 	// The node accepts the same certificate with the current incarnation.
 	from := c.Spare()
 	if got := getAPIFrom(t, from, &ours.Cert, fmt.Sprint(now), n1); !strings.Contains(got.response, `"cluster": "demo"`) {
-		t.Errorf("n2 in incarnation %d was answered %s", now, tail(got.response, 300))
+		t.Errorf("n2 in incarnation %d received %s", now, tail(got.response, 300))
 	}
 	if got := dialRaft(t, ours, now, n1); got.response != "" {
-		t.Errorf("n2 in incarnation %d was told %q", now, got.response)
+		t.Errorf("n2 in incarnation %d received %q", now, got.response)
 	}
 
 	// A node logs only the first API refusal for each caller and reason at once. It logs the last

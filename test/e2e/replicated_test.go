@@ -170,7 +170,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	}
 	whole := func() (v api.Volume) {
 		t.Helper()
-		c.Wait("three copies in sync", 60*time.Second, func() (bool, string) {
+		c.Wait("three replicas in sync", 60*time.Second, func() (bool, string) {
 			v = volume()
 			return v.State == "ready" && len(v.ISR) == 3 && v.Handover == "", cluster.JSON(v)
 		})
@@ -331,7 +331,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		}
 		stranger := newPath(t, c, active("").node, "iqn.2026-11.test:b", iqn)
 		if res := stranger.exec(scsi.Write(0, 1, false), make([]byte, 512), nil); res.Status != scsi.StatusReservationConflict {
-			t.Errorf("%s: a stranger writes: %v %v", when, res.Status, res.Err())
+			t.Errorf("%s: write by an unregistered initiator: %v %v", when, res.Status, res.Err())
 		}
 	}
 	reserved("at first")
@@ -365,7 +365,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 		t.Fatalf("%s serves after a handover to n3", p.node.Name)
 	}
 	for _, x := range paths {
-		c.Wait("the session at "+x.node.Name+" is told", time.Minute, func() (bool, string) {
+		c.Wait("the session at "+x.node.Name+" is notified", time.Minute, func() (bool, string) {
 			x.ready()
 			return len(x.told) > 0 && x.told[0] == scsi.ASCAsymmetricAccessChanged, fmt.Sprint(x.told)
 		})

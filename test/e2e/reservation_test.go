@@ -187,7 +187,7 @@ func TestReservations(t *testing.T) {
 	a.want("preempt and abort", scsi.StatusGood, "")(a.pout(scsi.SAPreemptAndAbort, scsi.PRWriteExclusiveRegOnly,
 		scsi.PROut{Key: 0xA, NewKey: 0xB}))
 	b.want("told", scsi.StatusCheckCondition, "2a/05")(b.exec(scsi.TestUnitReady(), nil, nil))
-	b.want("told once", scsi.StatusGood, "")(b.exec(scsi.TestUnitReady(), nil, nil))
+	b.want("unit attention reported only once", scsi.StatusGood, "")(b.exec(scsi.TestUnitReady(), nil, nil))
 	b.want("write after the preemption", scsi.StatusReservationConflict, "")(b.write())
 
 	l, err := api.Get[api.List[api.Reservation]](t.Context(), c.Nodes[0].API(), api.PathReservations)
@@ -325,7 +325,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 	select {
 	case <-n1.Proc().Done():
 	case <-time.After(60 * time.Second):
-		t.Fatal("the leader lives: the point was not reached")
+		t.Fatal("the leader is still running: the crash point was not reached")
 	}
 	n1.Env = nil
 	n1.Start()
@@ -363,7 +363,7 @@ func TestReservationDecidedOnce(t *testing.T) {
 		r, err := n3.Report(ipc.Storage)
 		return err == nil && r.Gate == "serving", r.Gate
 	})
-	if res := check("all is well", <-send()); res.Status != scsi.StatusGood {
+	if res := check("no faults", <-send()); res.Status != scsi.StatusGood {
 		t.Errorf("%v", res.Err())
 	}
 	// Without the control process no reservation request returns GOOD, but writes continue (SAFETY

@@ -253,7 +253,7 @@ func TestControlStaysDown(t *testing.T) {
 		initiator.Config{InitiatorName: "iqn.2026-11.test:late"})
 	if err == nil {
 		_ = sess.Close()
-		t.Error("a login was taken without a lease")
+		t.Error("a login was accepted without a lease")
 	}
 	rep, err = n3.Report(ipc.Storage)
 	if err != nil || rep.Gate != "shut" {
@@ -355,7 +355,7 @@ func TestStaleControlProcessIsIgnored(t *testing.T) {
 				t.Errorf("worker went back: %v, expected %v", went, m.backward)
 			}
 			if m.mutation == "" && is.Refusals != was.Refusals {
-				t.Errorf("control said %d old things before it had caught up", is.Refusals-was.Refusals)
+				t.Errorf("control sent %d stale updates before it had caught up", is.Refusals-was.Refusals)
 			}
 		})
 	}
@@ -509,7 +509,7 @@ func TestPlannedRestart(t *testing.T) {
 		t.Errorf("the initiator noticed: %v, %d connections", err, s.dials.Load())
 	}
 	// The extended lease must be revoked again, so that a failure is detected as quickly as before.
-	c.Wait("the longer lease is taken back", 60*time.Second, func() (bool, string) {
+	c.Wait("the lease extension is removed", 60*time.Second, func() (bool, string) {
 		return strings.Contains(c.Node("n1").Logs()+c.Node("n2").Logs()+n3.Logs(),
 			"lease extension of a restarted node removed"), ""
 	})

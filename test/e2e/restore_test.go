@@ -29,7 +29,7 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	l := postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n2", LUN: 1})
 	inSync := func(at *cluster.Node, n int) {
 		t.Helper()
-		c.Wait(fmt.Sprint(n, " copies in sync"), 90*time.Second, func() (bool, string) {
+		c.Wait(fmt.Sprint(n, " replicas in sync"), 90*time.Second, func() (bool, string) {
 			s, err := at.Status()
 			if err != nil || s.Stale || len(s.Volumes) != 1 {
 				return false, fmt.Sprint(err, cluster.JSON(s))
@@ -76,7 +76,7 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 		_, err := api.Post[api.RestorePlan](ctx, n1.API(), api.PathRestorePlan, q)
 		if e := api.AsError(err); err == nil || e.Code != api.CodeExists ||
 			!strings.Contains(e.Next, "clusteradm status, on n2") {
-			t.Errorf("restored beside the cluster: %v", err)
+			t.Errorf("restore while the cluster is running: %v", err)
 		}
 	}
 
@@ -99,21 +99,21 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	}
 	q.Lost = plan.Lost
 	if _, err := api.Post[api.Done](ctx, n1.API(), api.PathRestore, q); err == nil || api.AsError(err).Code != api.CodeRefused {
-		t.Fatalf("nobody said that the others are off: %v", err)
+		t.Fatalf("restore without confirming that the other nodes are off: %v", err)
 	}
 	q.Confirm = plan.Names()
 	if _, err := api.Post[api.Done](ctx, n1.API(), api.PathRestore, q); err != nil {
 		t.Fatal(err)
 	}
 	step("restored on n1")
-	c.Wait("status names the copies that are missing", 30*time.Second, func() (bool, string) {
+	c.Wait("status names the replicas that are missing", 30*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Command == "clusteradm volume force-promote v1 --node n1" && p.Action != ""
 		}), fmt.Sprint(err, cluster.JSON(s.Problems))
 	})
 
-	step("status names who is missing")
+	step("status names the missing nodes")
 	n2.Start() // n2 still has its identity and rejoins automatically
 	n3.Start()
 	if _, err := api.Post[api.Done](ctx, n3.API(), api.PathRestore,
@@ -122,7 +122,7 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	}
 	step("n2 and n3 are back")
 	inSync(n1, 3)
-	step("three copies in sync")
+	step("three replicas in sync")
 	p = primaryPath(t, c, "v1", iqn)
 	step("logged in")
 	got := make([]byte, block)

@@ -73,7 +73,7 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	if err := os.WriteFile(filepath.Join(dir, unfit), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.Wait(unfit+" leads no more, and status says why", 30*time.Second, func() (bool, string) {
+	c.Wait(unfit+" is no longer the leader, and status reports why", 30*time.Second, func() (bool, string) {
 		s := status()
 		return s.Quorum.Leader != "" && s.Quorum.Leader != unfit &&
 			cluster.Problem(s, api.ProblemNodeHeuristicsFailing, unfit) != nil, cluster.JSON(s.Problems)
@@ -132,6 +132,6 @@ func sharedDisks(t *testing.T, prepare func(*cluster.Cluster)) {
 	}
 	if l := fenceEvents(t, n1, "n3", "evict"); len(l) == 0 ||
 		!strings.Contains(l[0].Reason, "has not written to the quorum disk") {
-		t.Errorf("the eviction does not tell what the quorum disk says: %s", cluster.JSON(l))
+		t.Errorf("the eviction reason does not include the quorum disk state: %s", cluster.JSON(l))
 	}
 }

@@ -206,7 +206,7 @@ func TestUpgradeSealsServiceSecrets(t *testing.T) {
 			t.Errorf("before the new format, %s prints\n%s", command, out)
 		}
 	}
-	c.Wait("the new format is in force", time.Minute, func() (bool, string) {
+	c.Wait("the new format is active", time.Minute, func() (bool, string) {
 		out, err := n.Command(t.Context(), "clusteradm upgrade run") // it is refused until the old worker is gone
 		return err == nil, out
 	})

@@ -51,7 +51,7 @@ func TestServiceMoves(t *testing.T) {
 	counts := func() {
 		t.Helper()
 		was := size()
-		c.Wait("it counts", time.Minute, func() (bool, string) { return size() > was, "it stands still" })
+		c.Wait("it counts", time.Minute, func() (bool, string) { return size() > was, "the counter does not advance" })
 	}
 
 	// The target of this LUN fences a dead node and is never the victim itself, so no manual

@@ -77,7 +77,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	}
 	whole := func(n *cluster.Node) {
 		t.Helper()
-		c.Wait("every copy is in sync", 60*time.Second, func() (bool, string) {
+		c.Wait("all replicas are in sync", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && len(s.Volumes) == 2 && s.Volumes[0].Health == "ok" && len(s.Volumes[0].ISR) == 3 &&
 					s.Volumes[1].Health == "ok" && len(s.Volumes[1].ISR) == 2,
@@ -101,7 +101,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	}
 	force := func(n *cluster.Node, lost ...string) error {
 		var p api.ForcePlan
-		c.Wait("force is answered at "+n.Name, 30*time.Second, func() (bool, string) {
+		c.Wait("force-quorum responds on "+n.Name, 30*time.Second, func() (bool, string) {
 			var err error
 			p, err = api.Get[api.ForcePlan](ctx, n.API(), api.PathForce)
 			return err == nil && slices.Equal(p.Lost, lost) || err != nil &&
@@ -129,7 +129,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	x.Kill() // simulates the partition: a and b cannot reach x while they boot
 	a.Start()
 	b.Start()
-	c.Wait("a and b go on", 60*time.Second, func() (bool, string) {
+	c.Wait("a and b continue", 60*time.Second, func() (bool, string) {
 		q, err := a.Quorum()
 		return err == nil && q.Quorate, fmt.Sprint(err, cluster.JSON(q))
 	})
@@ -147,7 +147,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	}
 	x.Start()
 	if off {
-		c.Wait("x goes on", 60*time.Second, func() (bool, string) {
+		c.Wait("x continues", 60*time.Second, func() (bool, string) {
 			q, err := x.Quorum()
 			return err == nil && q.Quorate, fmt.Sprint(err, cluster.JSON(q))
 		})
@@ -160,7 +160,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 		if n == x && off {
 			other = "n" // whichever node x detected first
 		}
-		c.Wait(n.Name+" has stopped and says why", 60*time.Second, func() (bool, string) {
+		c.Wait(n.Name+" has stopped and reports split brain", 60*time.Second, func() (bool, string) {
 			s, err := n.Status()
 			return err == nil && s.Health == api.HealthNoQuorum && len(s.Problems) > 0 &&
 					s.Problems[0].Code == api.ProblemClusterSplitBrain &&
@@ -168,7 +168,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 					s.Problems[0].Command == "clusteradm cluster force-quorum", fmt.Sprint(err,
 					cluster.JSON(s.Problems))
 		})
-		c.Wait("the storage of "+n.Name+" is shut", time.Minute, func() (bool, string) {
+		c.Wait("the storage of "+n.Name+" is closed", time.Minute, func() (bool, string) {
 			r, err := n.Report("storage")
 			return err == nil && r.Gate == "shut", fmt.Sprint(err, r.Gate)
 		})
@@ -177,7 +177,7 @@ func splitBrain(t *testing.T, forcedStays, off bool) {
 	x.Start()
 	time.Sleep(2 * time.Second)
 	if q, err := x.Quorum(); err != nil || q.Quorate {
-		t.Errorf("%s goes on after a restart: %v %s", x.Name, err, cluster.JSON(q))
+		t.Errorf("%s continues after a restart: %v %s", x.Name, err, cluster.JSON(q))
 	}
 
 	stays, from, want := a, x, map[uint64]byte{8: 0, 16: 'a'}

@@ -61,7 +61,7 @@ func TestStatisticsAndEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	holder := fmt.Sprintf("portal is in use by pid %d (%s)", os.Getpid(), strings.TrimSpace(string(comm)))
-	c.Wait("status says who holds the portal", 30*time.Second, func() (bool, string) {
+	c.Wait("status names the process that uses the portal", 30*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		if err != nil {
 			return false, err.Error()
@@ -71,11 +71,11 @@ func TestStatisticsAndEvents(t *testing.T) {
 		})
 		return i >= 0 && s.Problems[i].Severity == api.HealthFaulted, cluster.JSON(s.Problems)
 	})
-	c.Wait("an event says it, once", time.Minute, func() (bool, string) {
+	c.Wait("exactly one event reports the busy portal", time.Minute, func() (bool, string) {
 		es := eventsOf(t, n2, "portal.busy")
 		return len(es) == 1 && strings.Contains(es[0].Text, holder), cluster.JSON(es)
 	})
-	c.Wait("the log says who holds the portal", time.Minute, func() (bool, string) {
+	c.Wait("the log names the process that uses the portal", time.Minute, func() (bool, string) {
 		return strings.Contains(n2.Logs(), holder), "no such line"
 	})
 	c.Wait("the other portals are open", time.Minute, func() (bool, string) {
@@ -225,7 +225,7 @@ func TestStatisticsAndEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.Wait("the failures are told, some of them", time.Minute, func() (bool, string) {
+	c.Wait("some of the failures are reported", time.Minute, func() (bool, string) {
 		es := eventsOf(t, n3, "login.auth-failed")
 		return len(es) == 5 && strings.Contains(es[0].Text, name) && strings.Contains(es[0].Text, "clyde") &&
 			strings.HasPrefix(fmt.Sprint(es[0].Data["address"]), "127."), cluster.JSON(es)
@@ -266,7 +266,7 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 		t.Fatalf("%+v, %v", p, err)
 	}
 	c.Wait("the portal is held, and listed so", time.Minute, state(second, "cluster", "failed"))
-	c.Wait("status says who holds the second portal", time.Minute, func() (bool, string) {
+	c.Wait("status names the process that uses the second portal", time.Minute, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Code == api.ProblemPortalListenFailed && p.Name == second &&
@@ -297,7 +297,7 @@ func portals(ctx context.Context, t *testing.T, c *cluster.Cluster, iqn string) 
 	for _, bad := range []api.PortalAdd{{Node: "n3", Address: second}, {Node: "n3", Address: n3.IP},
 		{Node: "n9", Address: second}, {Node: "n3", Address: "host:1"}} {
 		if _, err := api.Post[api.Portal](ctx, n2.API(), api.PathPortals, bad); err == nil {
-			t.Errorf("%+v is taken", bad)
+			t.Errorf("%+v was accepted", bad)
 		}
 	}
 	if _, err := api.Delete(ctx, n2.API(), api.PathPortals+"/n3/"+second); err != nil {

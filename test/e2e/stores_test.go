@@ -158,7 +158,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 	if err := write(own, lba); err != nil {
 		t.Errorf("WRITE ATOMIC: %v", err)
 	}
-	sense(t, "WRITE ATOMIC beside its alignment", write(own, lba+1), scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
+	sense(t, "misaligned WRITE ATOMIC", write(own, lba+1), scsi.IllegalRequest, scsi.ASCInvalidFieldCDB)
 	sense(t, "WRITE ATOMIC on a store that fails", write(given, lba), scsi.MediumError, scsi.ASCWriteError)
 	s.c.Wait("the store to be failed", time.Minute, func() (bool, string) {
 		v := s.volume("torn")
@@ -188,7 +188,7 @@ func (s *stores) atomicWrites(t *testing.T) {
 		t.Errorf("an acknowledged atomic write after the worker died: %v", err)
 	}
 	if err := torn.ReadAt(ctx, got, off); err != nil || !bytes.Equal(got, old) {
-		t.Errorf("half an atomic write was not undone: %v", err)
+		t.Errorf("a partial atomic write was not rolled back: %v", err)
 	}
 	if c := s.checksums("torn"); c.Damaged != 0 {
 		t.Errorf("%+v", c)

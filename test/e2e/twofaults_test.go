@@ -36,7 +36,7 @@ func TestForcePromoteOlderReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	inSync := func(n int) func(v *api.Volume) bool { return func(v *api.Volume) bool { return len(v.ISR) == n } }
-	waitVolume(ctx, t, c, n1.API(), "v1", "three copies", inSync(3))
+	waitVolume(ctx, t, c, n1.API(), "v1", "three replicas", inSync(3))
 
 	mount := func(flags uintptr) {
 		t.Helper()
@@ -47,19 +47,19 @@ func TestForcePromoteOlderReplica(t *testing.T) {
 		n2.Start()
 	}
 	mount(unix.MS_RDONLY)
-	c.Wait("n2 votes again, and its copy is out of sync", 60*time.Second, func() (bool, string) {
+	c.Wait("n2 votes again, and its replica is out of sync", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && len(s.Quorum.Online) == 3 && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 2,
 			fmt.Sprint(err, cluster.JSON(s))
 	})
 	n3.Stop()
-	waitVolume(ctx, t, c, n1.API(), "v1", "one copy is in sync", inSync(1))
+	waitVolume(ctx, t, c, n1.API(), "v1", "one replica is in sync", inSync(1))
 	n1.Kill()
 	mount(0)
 	n3.Start()
 
 	const newer = "clusteradm volume force-promote v1 --node n3"
-	c.Wait("status names the newer copy", 60*time.Second, func() (bool, string) {
+	c.Wait("status names the newer replica", 60*time.Second, func() (bool, string) {
 		s, err := n2.Status()
 		return err == nil && slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
 			return p.Kind == "volume" && p.Name == "v1" && strings.Contains(p.Action, newer)
@@ -73,7 +73,7 @@ func TestForcePromoteOlderReplica(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	t.Log(out)
-	waitVolume(ctx, t, c, n2.API(), "v1", "n3 serves, and n2 is made equal to it", func(v *api.Volume) bool {
+	waitVolume(ctx, t, c, n2.API(), "v1", "n3 serves, and n2 is resynchronized from it", func(v *api.Volume) bool {
 		return v.Primary == "n3" && len(v.ISR) == 2
 	})
 }
@@ -93,7 +93,7 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	iqn := n1.OpenTarget(ctx, "disks")
 	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
 	whole := func(v *api.Volume) bool { return len(v.ISR) == 2 && v.Health == api.HealthOK }
-	waitVolume(ctx, t, c, n1.API(), "v1", "two copies", whole)
+	waitVolume(ctx, t, c, n1.API(), "v1", "two replicas", whole)
 
 	p := newPath(t, c, n1, "iqn.2026-11.test:a", iqn)
 	data := bytes.Repeat([]byte("acknowledged...."), 256)
@@ -116,7 +116,7 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	<-ended
 	n2.Start()
 
-	waitVolume(ctx, t, c, n1.API(), "v1", "somebody serves", func(v *api.Volume) bool {
+	waitVolume(ctx, t, c, n1.API(), "v1", "a node serves the volume", func(v *api.Volume) bool {
 		return slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Role == "serving" })
 	})
 	p = primaryPath(t, c, "v1", iqn)
@@ -127,5 +127,5 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}
-	waitVolume(ctx, t, c, n1.API(), "v1", "two copies again", whole)
+	waitVolume(ctx, t, c, n1.API(), "v1", "two replicas again", whole)
 }

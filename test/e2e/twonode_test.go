@@ -95,7 +95,7 @@ func (d *twoNodeCluster) runArbiter(name string, in *testnet.Node, ip string) (a
 // incarnation.
 func (d *twoNodeCluster) paired() (life uint64) {
 	d.t.Helper()
-	d.Wait("both vote and the arbiter knows", 60*time.Second, func() (bool, string) {
+	d.Wait("both nodes vote, and the arbiter has recorded that", 60*time.Second, func() (bool, string) {
 		q, err := d.Nodes[0].Quorum()
 		if err != nil {
 			return false, err.Error()
@@ -172,13 +172,13 @@ func (d *twoNodeCluster) survivor(round string, life uint64, among ...*cluster.N
 	d.t.Helper()
 	var s *cluster.Node
 	var now uint64
-	d.Wait(round+": one goes on alone", 60*time.Second, func() (bool, string) {
+	d.Wait(round+": one node continues alone", 60*time.Second, func() (bool, string) {
 		var said []string
 		for _, n := range among {
 			// The loser must also respond promptly, instead of waiting for the former leader.
 			q, err := n.Quorum()
 			if err != nil {
-				d.t.Errorf("%s: %s does not tell its state: %v", round, n.Name, err)
+				d.t.Errorf("%s: %s does not report its state: %v", round, n.Name, err)
 			}
 			if err == nil && q.Quorate && q.Incarnation > life && len(q.Voters) == 1 {
 				s, now = n, q.Incarnation
@@ -198,7 +198,7 @@ func (d *twoNodeCluster) alone(round string, s *cluster.Node) {
 			continue
 		}
 		if q, err := n.Quorum(); err == nil && q.Quorate && q.Leader != s.Name {
-			d.t.Fatalf("%s: %s goes on alone, and so does %s: %s", round, s.Name, n.Name, cluster.JSON(q))
+			d.t.Fatalf("%s: %s continues alone, and so does %s: %s", round, s.Name, n.Name, cluster.JSON(q))
 		}
 	}
 }
@@ -258,7 +258,7 @@ func TestTwoNodeTiebreak(t *testing.T) {
 		took = append(took, time.Since(began))
 		won[s.Name]++
 		if !d.change(t.Context(), s, time.Minute) {
-			t.Errorf("%s: %s goes on alone and takes no change", round, s.Name)
+			t.Errorf("%s: %s continues alone but accepts no change", round, s.Name)
 		}
 		if i%5 == 1 {
 			d.bothDown(round, s, now)
@@ -272,7 +272,7 @@ func TestTwoNodeTiebreak(t *testing.T) {
 		}
 		healed := time.Now()
 		now = d.paired()
-		t.Logf("%s: %s goes on after %v, both vote again %v after the heal", round, s.Name,
+		t.Logf("%s: %s continues after %v, both vote again %v after the heal", round, s.Name,
 			took[i].Round(time.Millisecond), time.Since(healed).Round(time.Millisecond))
 		if now <= life {
 			t.Fatalf("%s: the cluster was in incarnation %d and is in %d", round, life, now)
@@ -299,16 +299,16 @@ func (d *twoNodeCluster) plannedStop(life uint64) {
 	o := d.other(n)
 	n.Stop()
 	var q api.Quorum
-	d.Wait(n.Name+" was stopped, and "+o.Name+" goes on", 30*time.Second, func() (bool, string) {
+	d.Wait(n.Name+" was stopped, and "+o.Name+" continues", 30*time.Second, func() (bool, string) {
 		var err error
 		q, err = o.Quorum()
 		return err == nil && q.Quorate && slices.Equal(q.Voters, []string{o.Name}), fmt.Sprint(err, cluster.JSON(q))
 	})
 	if q.Incarnation != life {
-		d.t.Fatalf("%s was stopped as planned, and %s went on by a race: %s", n.Name, o.Name, cluster.JSON(q))
+		d.t.Fatalf("%s was stopped as planned, but %s needed a tiebreak to continue: %s", n.Name, o.Name, cluster.JSON(q))
 	}
 	if !d.change(d.t.Context(), o, time.Minute) {
-		d.t.Errorf("%s was stopped, and %s takes no change", n.Name, o.Name)
+		d.t.Errorf("%s was stopped, and %s accepts no change", n.Name, o.Name)
 	}
 	n.Start()
 	if now := d.paired(); now != life {

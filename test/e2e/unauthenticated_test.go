@@ -176,7 +176,7 @@ func TestUnauthenticatedClientsUseBoundedResources(t *testing.T) {
 
 	t.Logf("%d refused, %d broken off", denied.Load(), broken.Load())
 	if denied.Load() < int64(joins/2) {
-		t.Errorf("only %d of %d false joins had an answer", denied.Load(), joins)
+		t.Errorf("only %d of %d invalid joins received a response", denied.Load(), joins)
 	}
 	for _, n := range three {
 		after, old := costOf(t, n), before[n.Name]
@@ -207,7 +207,7 @@ func TestUnauthenticatedClientsUseBoundedResources(t *testing.T) {
 			}
 		}
 		if lines > 12 {
-			t.Errorf("%s: %d lines about strangers", n.Name, lines)
+			t.Errorf("%s: %d log lines about unauthenticated clients", n.Name, lines)
 		}
 		if ev := eventsOf(t, n, "node.lost"); len(ev) > 0 {
 			t.Errorf("%s: %+v", n.Name, ev)

@@ -62,7 +62,7 @@ func TestUndelete(t *testing.T) {
 	must(do("POST", api.PathLUNs,
 		api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n2", LUN: 1}))
 	whole := func(v *api.Volume) bool { return v.State == "ready" && len(v.ISR) == 3 }
-	v := waitVolume(ctx, t, c, n1.API(), "v1", "three copies in sync", whole)
+	v := waitVolume(ctx, t, c, n1.API(), "v1", "three replicas in sync", whole)
 	data := bytes.Repeat([]byte("kept"), block/4)
 	p := primaryPath(t, c, "v1", iqn)
 	if res := p.exec(scsi.Write(0, block/512, false), data, nil); res.Err() != nil {
@@ -86,7 +86,7 @@ func TestUndelete(t *testing.T) {
 		must(do("DELETE", api.PathVolumes+"/v1", nil))
 		must(again("v1", ""))
 		must(do("POST", api.PathLUNs, api.LUNCreate{Target: iqn, Volume: "v1", LUN: 1}))
-		waitVolume(ctx, t, c, n1.API(), "v1", "three copies in sync", whole)
+		waitVolume(ctx, t, c, n1.API(), "v1", "three replicas in sync", whole)
 		p = primaryPath(t, c, "v1", iqn)
 		read(p)
 		data[0] = byte(i)
@@ -104,7 +104,7 @@ func TestUndelete(t *testing.T) {
 		t.Errorf("which of two is guessed: %v", err)
 	}
 	if l := deletedOf(t, n1); !slices.Equal(l, []string{"v1", "v1"}) {
-		t.Errorf("can be taken back: %v", l)
+		t.Errorf("volumes that can be undeleted: %v", l)
 	}
 
 	for _, n := range c.Nodes {
@@ -112,11 +112,11 @@ func TestUndelete(t *testing.T) {
 	}
 	n1.Start()
 	n3.Start()
-	c.Wait("two nodes go on", 60*time.Second, func() (bool, string) {
+	c.Wait("two nodes continue", 60*time.Second, func() (bool, string) {
 		s, err := n1.Status()
 		return err == nil && !s.Stale && s.Quorum.Quorate, fmt.Sprint(err)
 	})
-	c.Wait("it is taken back", 60*time.Second, func() (bool, string) {
+	c.Wait("the volume is undeleted", 60*time.Second, func() (bool, string) {
 		err := again(v.UUID, "v2")
 		return err == nil, fmt.Sprint(err)
 	})
@@ -132,7 +132,7 @@ func TestUndelete(t *testing.T) {
 		t.Errorf("WWID %q, it was %q", s, wwid)
 	}
 	n2.Start()
-	waitVolume(ctx, t, c, n1.API(), "v2", "three copies again", whole)
+	waitVolume(ctx, t, c, n1.API(), "v2", "three replicas again", whole)
 
 	must(do("DELETE", api.PathLUNs+"/"+iqn+"/1", nil))
 	must(do("DELETE", api.PathVolumes+"/v2?now=1", nil))
@@ -147,7 +147,7 @@ func TestUndelete(t *testing.T) {
 		return len(files) == 0, strings.Join(files, " ")
 	})
 	if l := deletedOf(t, n1); len(l) != 0 {
-		t.Errorf("can be taken back: %v", l)
+		t.Errorf("volumes that can be undeleted: %v", l)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestDeletedVolumesAreErasedForSpace(t *testing.T) {
 		must(n.API().Do(ctx, "DELETE", api.PathLUNs+"/"+iqn+"/1", nil, nil))
 		must(n.API().Do(ctx, "DELETE", api.PathVolumes+"/"+v, nil, nil))
 	}
-	c.Wait("the node says what it can free", time.Minute, func() (bool, string) {
+	c.Wait("the node reports the space that it can free", time.Minute, func() (bool, string) {
 		s, err := n.Status()
 		if err != nil || s.Nodes[0].Space == nil {
 			return false, fmt.Sprint(err)

@@ -38,7 +38,7 @@ func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
 	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: size, Replicas: 3, Node: "n1", LUN: 1})
 	whole := func(copies int) api.Volume {
 		t.Helper()
-		return waitVolume(ctx, t, c, c.Leader().API(), "v1", "it is served from its copies", func(v *api.Volume) bool {
+		return waitVolume(ctx, t, c, c.Leader().API(), "v1", "it is served from its replicas", func(v *api.Volume) bool {
 			return len(v.ISR) == copies && v.Health != api.HealthFaulted && v.Next != ""
 		})
 	}
@@ -68,12 +68,12 @@ func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
 		v := whole(3)
 		if n.Name != v.Primary { // an upgraded node is primary, and an old node resynchronizes from it
 			// a handover is refused right after a start
-			c.Wait("the new program takes it over", 60*time.Second, func() (bool, string) {
+			c.Wait("the new version takes over the volume", 60*time.Second, func() (bool, string) {
 				_, err := api.Post[map[string]any](ctx, c.Leader().API(), api.PathVolumes+"/v1/handover",
 					api.VolumeHandover{To: n.Name})
 				return err == nil, fmt.Sprint(err)
 			})
-			waitVolume(ctx, t, c, c.Leader().API(), "v1", "the new program serves it", func(v *api.Volume) bool {
+			waitVolume(ctx, t, c, c.Leader().API(), "v1", "the new version serves the volume", func(v *api.Volume) bool {
 				return v.Primary == n.Name
 			})
 		}

@@ -147,7 +147,7 @@ func rollingUpgrade(t *testing.T, from release.Release) {
 	_, err = api.Post[api.Done](ctx, late.API(), api.PathJoin, api.Join{Token: tok.Secret, Address: last.IP + ":7420"})
 	want := fmt.Sprintf("supports cluster formats up to %d, but the cluster uses format %d", from.Format, machines.Format)
 	if err == nil || api.AsError(err).Code != api.CodeRefused || !strings.Contains(err.Error(), want) {
-		t.Errorf("a node with an old program joins: %v", err)
+		t.Errorf("join of a node with an old version: %v", err)
 	}
 }
 

@@ -43,7 +43,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 			return false, err.Error()
 		}
 		_, ok := told("worker.alive", old.Incarnation)
-		return ok, "nobody said that it lives"
+		return ok, "the worker was not reported as running"
 	})
 	began := time.Now()
 	if err := syscall.Kill(old.PID, syscall.SIGKILL); err != nil {
@@ -52,7 +52,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 	var died api.Event
 	c.Wait("its death is known", time.Minute, func() (ok bool, _ string) {
 		died, ok = told("worker.dead", old.Incarnation)
-		return ok, "nobody said that it died"
+		return ok, "the worker was not reported as dead"
 	})
 	t.Logf("its death was committed %v after the signal", died.Time.Sub(began))
 	c.Wait("the next one is known", time.Minute, func() (bool, string) {
@@ -61,7 +61,7 @@ func TestWorkerDeathIsEvidence(t *testing.T) {
 			return false, "no new worker yet"
 		}
 		_, ok := told("worker.alive", p.Incarnation)
-		return ok, "nobody said that it lives"
+		return ok, "the worker was not reported as running"
 	})
 }
 
@@ -104,7 +104,7 @@ func TestScrubRepairsBothReplicas(t *testing.T) {
 			t.Helper()
 			return waitVolume(ctx, t, c, a, tc.how, what, ok)
 		}
-		v := wait("two copies are in sync", func(v *api.Volume) bool {
+		v := wait("two replicas are in sync", func(v *api.Volume) bool {
 			return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != ""
 		})
 		file := func(node string) string { return filepath.Join(c.Node(node).Dir, "data", "volumes", v.UUID+".img") }
@@ -127,7 +127,7 @@ func TestScrubRepairsBothReplicas(t *testing.T) {
 			if _, err := api.Post[api.Done](ctx, a, path+"/"+tc.how, api.VolumeScrub{From: from}); err != nil {
 				t.Fatal(err)
 			}
-			v = wait("the copies are compared", func(v *api.Volume) bool {
+			v = wait("the replicas are compared", func(v *api.Volume) bool {
 				return v.Compared != nil && v.Compared.State != "running"
 			})
 			if s := v.Compared; s.State != "done" || s.Damaged != uint64(len(damaged))*4096 || s.Differ != differ {
@@ -140,15 +140,15 @@ func TestScrubRepairsBothReplicas(t *testing.T) {
 			compare("", 4096)
 			compare(v.Primary, 0)
 		}
-		v = wait("nothing is damaged any more", func(v *api.Volume) bool { return v.Health == api.HealthOK })
+		v = wait("no block is damaged", func(v *api.Volume) bool { return v.Health == api.HealthOK })
 		for _, n := range v.ISR {
 			b, err := os.ReadFile(file(n))
 			if err != nil || !bytes.Equal(b, make([]byte, size)) {
-				t.Errorf("%s: the copy of %s is not as it was: %v", tc.how, n, err)
+				t.Errorf("%s: the replica on %s differs from the original data: %v", tc.how, n, err)
 			}
 		}
 	}
-	c.Wait("events tell", time.Minute, func() (bool, string) {
+	c.Wait("the events are recorded", time.Minute, func() (bool, string) {
 		es := leaderEvents(t, c, "volume.compared")
 		return len(es) == 3, fmt.Sprint(es)
 	})
@@ -182,14 +182,14 @@ func TestReplicatedVolume(t *testing.T) {
 		}
 	}
 	do("create", post("", api.VolumeCreate{Name: "v1", Size: 8 << 20, Replicas: 2, RequestID: "r", IfNotExists: true}))
-	v := wait("two copies are in sync", func(v *api.Volume) bool {
+	v := wait("two replicas are in sync", func(v *api.Volume) bool {
 		return v.Health == api.HealthOK && len(v.ISR) == 2 && v.Next != ""
 	})
 	first, second := v.Primary, v.Next
 
 	do("handover", post("/v1/handover", api.VolumeHandover{To: second}))
 	v = wait("the other serves it", func(v *api.Volume) bool { return v.Primary == second && v.Health == api.HealthOK })
-	t.Logf("it stood still for %v", v.Failover)
+	t.Logf("I/O paused for %v", v.Failover)
 
 	do("resize", post("/v1/resize", api.VolumeResize{Size: 16 << 20}))
 	wait("it has grown", func(v *api.Volume) bool { return v.Size == 16<<20 && v.Want == 0 && v.Health == api.HealthOK })
@@ -201,7 +201,7 @@ func TestReplicatedVolume(t *testing.T) {
 		}
 	}
 	do("replace", post("/v1/replicas", api.ReplicaAdd{Node: third, Replaces: second}))
-	wait("the copy has moved, and with it who serves", func(v *api.Volume) bool {
+	wait("the replica has moved, and the primary with it", func(v *api.Volume) bool {
 		return v.Health == api.HealthOK && !slices.Contains(v.Replicas, second) && slices.Contains(v.ISR, third)
 	})
 
@@ -222,7 +222,7 @@ func TestReplicatedVolume(t *testing.T) {
 	v = wait("it is served in another epoch", func(v *api.Volume) bool {
 		return v.Epoch > epoch && v.Health != api.HealthFaulted
 	})
-	t.Logf("%s took over %v after the death of %s's worker; it says %v", v.Primary,
+	t.Logf("%s took over %v after the death of %s's worker; it reports %v", v.Primary,
 		time.Since(began).Round(time.Millisecond), old, v.Failover)
 	v = wait("and the first is back in sync", func(v *api.Volume) bool { return v.Health == api.HealthOK && len(v.ISR) == 2 })
 
@@ -230,7 +230,7 @@ func TestReplicatedVolume(t *testing.T) {
 	_, err = api.Post[api.Done](ctx, a, api.PathVolumes+"/v1/force",
 		api.VolumeForce{Node: old, Operator: "test", Reason: "test", Confirm: "v1"})
 	if code := api.AsError(err).Code; code != api.CodeRefused {
-		t.Errorf("force-promote beside living copies: %v", err)
+		t.Errorf("force-promote while in-sync replicas are running: %v", err)
 	}
 	do("delete", func(ctx context.Context) error { return a.Do(ctx, "DELETE", api.PathVolumes+"/v1", nil, nil) })
 	var kinds []string

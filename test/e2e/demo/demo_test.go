@@ -211,7 +211,7 @@ func TestDemo(t *testing.T) {
 		`What to try next`, `demo write`, `demo kill n3`, `demo down`,
 	} {
 		if !regexp.MustCompile(want).MatchString(up.err) {
-			t.Errorf("up did not say %s", want)
+			t.Errorf("up did not print %s", want)
 		}
 	}
 	if !strings.Contains(up.out, "cluster: demo") || !strings.Contains(up.out, "errors: ") {
@@ -237,7 +237,7 @@ func TestDemo(t *testing.T) {
 
 	// Running up a second time is safe.
 	if r := d.must("up"); !strings.Contains(r.err, "already up") || strings.Contains(r.err, "restarted") {
-		t.Error("a second up did more than to say that it is up")
+		t.Error("a second up did more than report that the demo is up")
 	}
 
 	// Kill a node. The other two keep the quorum, the target fences the node, and status suggests
@@ -250,18 +250,18 @@ func TestDemo(t *testing.T) {
 	})
 	if p := problem(st, api.ProblemNodeFenced, "n1"); !strings.Contains(p.Cause, "target: access revoked by n") ||
 		p.Action == "" || p.Command == "" {
-		t.Errorf("status does not say why or what to do: %+v", p)
+		t.Errorf("status lacks the cause or the remedy: %+v", p)
 	}
 	d.runsOn("n2")
 	if r := d.adm("status"); r.code != 0 || !strings.Contains(r.out, "action: ") || !strings.Contains(r.err, "not running: n1") {
-		t.Error("the text does not say it either")
+		t.Error("the text output lacks the remedy or the stopped node")
 	}
 
 	// Running up restarts the killed node.
 	if r := d.must("up"); !strings.Contains(r.err, "restarted n1") {
 		t.Error("up did not start n1")
 	}
-	d.until("three votes again, and every copy", func(s api.Status) bool {
+	d.until("three voters again, and all replicas", func(s api.Status) bool {
 		return online(s) == 3 && len(s.Quorum.Online) == 3 && s.Health == api.HealthOK
 	})
 

@@ -62,7 +62,7 @@ func TestServedDisk(t *testing.T) {
 	}
 	serve, disk := d.serve("n1", "mine", "--nbd", sock, "--file", file)
 	if disk.Size != 256<<20 {
-		t.Fatalf("what it tells when it is ready: %+v", disk)
+		t.Fatalf("unexpected ready message: %+v", disk)
 	}
 
 	tool("qemu-img", "info", "-f", "raw", disk.NBD)

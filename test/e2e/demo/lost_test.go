@@ -15,7 +15,7 @@ func TestLostNodeRejoins(t *testing.T) {
 	lun := d.run("clusteradm", "--socket", d.dir+"/n1/run/clusterd.sock", "lun", "create", "alone", "--target",
 		"iqn.2026-11.io.blockhouse:demo.disks", "--size", "8M", "--node", "n3")
 	if lun.code != 0 {
-		t.Fatal("no LUN with one copy")
+		t.Fatal("no LUN with one replica")
 	}
 	d.must("kill", "n3") // n3 has the only replica, so no target can confirm its fence
 	d.until("n3 lost", func(s api.Status) bool { return s.Quorum.Quorate && problem(s, api.ProblemNodeLost, "n3") != nil })

@@ -79,9 +79,9 @@ func TestKeyAndStoreOnOtherNodes(t *testing.T) {
 		}
 		return err
 	}
-	c.Wait("the node takes the secret", 40*time.Second, func() (bool, string) {
+	c.Wait("the node accepts the secret", 40*time.Second, func() (bool, string) {
 		if login(nil) == nil {
-			t.Fatal("it let somebody in without a secret")
+			t.Fatal("the node accepted a login without a secret")
 		}
 		err := login(&iscsi.CHAPCredentials{User: "u", Secret: []byte("a-secret-of-16-b")})
 		if err != nil {

@@ -185,7 +185,7 @@ func TestTargetsConf(t *testing.T) {
 		}
 	}
 	if strings.Contains(plan, "1234567") || strings.Contains(plan, "-I ALL") {
-		t.Errorf("the plan shows a secret, or lets everybody in beside a name:\n%s", plan)
+		t.Errorf("the plan shows a secret, or allows all initiators in addition to a named one:\n%s", plan)
 	}
 	s.expect(t, "tgtadm --op show --mode target", "") // the dry run created nothing
 	s.expect(t, conf+"-e", "")
