@@ -293,7 +293,7 @@ func TestSharedLogicalVolumeAsLUN(t *testing.T) {
 	if v := s.volume(0); v.Primary != n2.Name {
 		t.Errorf("it has moved before the fence: %s", cluster.JSON(v))
 	}
-	s.refused(0, "may still write to the volume", "volume", "handover", "db", "--to", n1.Name)
+	s.refused(0, "may still be writing to it", "volume", "handover", "db", "--to", n1.Name)
 	s.c.Wait("the fence of "+n2.Name+" is closed", 60*time.Second, func() (bool, string) {
 		out, err := s.adm(0, "fence", "list")
 		return err == nil && !strings.Contains(out, n2.Name), out
