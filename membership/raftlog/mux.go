@@ -566,7 +566,7 @@ func (m *Mux) Dial(ctx context.Context, addr, alpn, node string) (Peer, net.Conn
 		m.refused.WithLabelValues(alpn, string(r.Reason), by).Inc()
 		m.log.Warn("cluster stream refused", zap.String("reason", string(r.Reason)), zap.String("why", r.Text),
 			zap.String("by", by),
-			zap.String("protocol", alpn), zap.String("address", addr), zap.String("node", node))
+			zap.String("protocol", alpn), zap.String("address", addr), zap.String("peer", node))
 	}
 	return Peer{}, nil, fmt.Errorf("dial node %s at %s for %s: %w", node, addr, alpn, err)
 }
