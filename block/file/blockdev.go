@@ -1,7 +1,6 @@
 package file
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -12,10 +11,10 @@ import (
 	"syscall"
 	"unsafe"
 
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/blockhouse-san/blockhouse/block"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
 // openDevice fills in info with the properties that the kernel reports for a block device.
@@ -123,8 +122,7 @@ func users(root, path string) []string {
 	}
 	var out []string
 	if b, err := os.ReadFile(filepath.Join(root, "proc/self/mountinfo")); err == nil {
-		mounts, _ := mountinfo.GetMountsFromReader(bytes.NewReader(b), nil) // the list is only a hint
-		for _, m := range mounts {
+		for _, m := range mounttable.Parse(string(b), nil) {
 			if name := names[fmt.Sprintf("%d:%d", m.Major, m.Minor)]; name != "" {
 				out = append(out, fmt.Sprintf("%s is mounted on %s", name, m.Mountpoint))
 			}

@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/gfs/tool"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/printable"
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
@@ -123,14 +124,9 @@ const (
 
 // mountPoints returns the mount points of the GFS2 filesystems in the mountinfo file at path.
 func mountPoints(path string) ([]string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	mounts, err := mountinfo.GetMountsFromReader(f, mountinfo.FSTypeFilter("gfs2"))
+	text, err := os.ReadFile(path)
 	var points []string
-	for _, m := range mounts {
+	for _, m := range mounttable.Parse(string(text), mountinfo.FSTypeFilter("gfs2")) {
 		points = append(points, m.Mountpoint)
 	}
 	return points, err

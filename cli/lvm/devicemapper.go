@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/clvm/groups"
 	"github.com/blockhouse-san/blockhouse/clvm/meta"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
 const unknownValue = "unknown"
@@ -38,9 +39,9 @@ func (r *run) isOpen(g *meta.Group, v *meta.LV) bool {
 	if l, _ := os.ReadDir(filepath.Join(dir, "holders")); len(l) > 0 {
 		return true
 	}
-	mounts, _ := mountinfo.GetMounts(nil) // without /proc, no mount is known
+	text, _ := os.ReadFile("/proc/self/mountinfo") // without /proc, no mount is known
 	dev := sysfs(dir, "dev")
-	return slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool {
+	return slices.ContainsFunc(mounttable.Parse(string(text), nil), func(m *mountinfo.Info) bool {
 		return fmt.Sprintf("%d:%d", m.Major, m.Minor) == dev
 	})
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
 // Mount is a mounted GFS2 filesystem.
@@ -32,11 +34,11 @@ func FindMount(path string, table io.Reader, sysfs string) (Mount, error) {
 	if real, err = filepath.Abs(real); err != nil {
 		return Mount{}, err
 	}
-	mounts, err := mountinfo.GetMountsFromReader(table, mountinfo.FSTypeFilter("gfs2"))
+	text, err := io.ReadAll(table)
 	if err != nil {
 		return Mount{}, err
 	}
-	for _, info := range mounts {
+	for _, info := range mounttable.Parse(string(text), mountinfo.FSTypeFilter("gfs2")) {
 		m := Mount{Point: info.Mountpoint, Source: info.Source, Options: map[string]string{}}
 		if m.Point != real && m.Source != real {
 			continue
