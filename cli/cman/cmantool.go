@@ -430,7 +430,7 @@ func (a *App) cmanReload(o cmanArgs) int {
 	if err != nil {
 		return a.refuse("clusteradm config export",
 			"Not reloading: %v. The cluster does not need a cluster.conf; "+
-				"a change made with clusteradm takes effect on all nodes before the command returns", err)
+				"every clusteradm change takes effect on all nodes before the command returns", err)
 	}
 	c, _, err := clusterconf.Parse(file, b, clusterconf.Options{})
 	if err != nil {
