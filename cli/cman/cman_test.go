@@ -523,6 +523,8 @@ func TestValidateCommand(t *testing.T) {
 	}
 	good := file(`<cluster name="a" config_version="7"><clusternodes><clusternode name="n1" nodeid="1"/></clusternodes></cluster>`)
 	bad := file(`<cluster name="a" config_version="7">` + "\n" + `<cmann/></cluster>`)
+	rejected := bad + ":2: <cluster> contains an unknown element <cmann>; did you mean cman?\n" +
+		"Configuration fails to validate\n"
 	torn := file(`<cluster name="a"`)
 	for _, c := range []struct {
 		args      string
@@ -531,9 +533,9 @@ func TestValidateCommand(t *testing.T) {
 	}{
 		{"-f " + good, 0, "Configuration validates\n", ""}, {"-q -l " + good, 0, "", ""},
 		{"-R 6 -f " + good, 0, "Configuration validates\n", ""},
-		{"-R 7 -f " + good, 254, "", "Error: Configuration version is older than running config!\n"}, {"-f " + bad, 3,
-			bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
-		{"-q -f " + bad, 3, bad + ":2: <cluster> has no element <cmann>; is it cman?\nConfiguration fails to validate\n", ""},
+		{"-R 7 -f " + good, 254, "", "Error: Configuration version is older than running config!\n"},
+		{"-f " + bad, 3, rejected, ""},
+		{"-q -f " + bad, 3, rejected, ""},
 		{"-q -v -f " + good, 255, "", "Error: invalid options. -v can not be set together with -q\n"},
 		{"-r", 255, "", "Error: the running cluster does not use a cluster.conf; validate a file with -f\n"},
 	} {
@@ -551,7 +553,7 @@ func TestValidateCommand(t *testing.T) {
 		t.Errorf("exit %d, %q", code, errs)
 	}
 	if code, out, _ := runOn(t.Context(), "none", "ccs_config_validate", "-v", "-f", good); code != 0 ||
-		!strings.Contains(out, "no fence method of n1") {
+		!strings.Contains(out, "no fence method for n1") {
 		t.Errorf("exit %d, %q", code, out)
 	}
 }

@@ -197,7 +197,8 @@ func TestNoWaitFailsWithoutQuorum(t *testing.T) {
 	h.Cut(1)
 	h.await("there is no quorum", func() bool {
 		_, errs, status := h.ends(h.run(1, "a", "--timeout", "10m", "--wait", "0", "--", "true"))
-		return status == 125 && strings.Contains(errs, "a quorum") && strings.HasSuffix(errs, "next: clusteradm status\n")
+		return status == 125 && strings.Contains(errs, dlm.ErrNoLease.Error()) &&
+			strings.HasSuffix(errs, "next: clusteradm status\n")
 	})
 }
 

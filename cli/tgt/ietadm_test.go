@@ -49,7 +49,7 @@ func TestReadIET(t *testing.T) {
 		a + "Lun 0 Path=/a,Type=tape": "fileio or blockio", a + "Lun 0 Path=/a,IOMode=fast": "ro, wt or wb", a +
 			"Lun 0 Path=/a,BlockSize=1024": "512 or 4096", a + "Lun 0 Path=/a,x=1": "/f:2: Lun 0: unknown LUN parameter",
 		a + "Lun 0 Path=/a\nLun 0 Path=/b": "given twice", a + "Lun 99999 Path=/a": "0 to 16383",
-		"IncomingUser hunter2": "a user name and a secret", a + "InitialR2T maybe": "/f:2: InitialR2T=maybe",
+		"IncomingUser hunter2": "a user name and a secret", a + "InitialR2T maybe": "/f:2: invalid parameter InitialR2T=maybe",
 		a + "NOPInterval soon": "a number of seconds", "Target": "missing value",
 		"iSNSServer 192.0.2.1\niSNSAccessControl Yes\n" +
 			a: "/f:2: iSNSAccessControl Yes: iSNS access control is not supported",

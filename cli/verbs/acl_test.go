@@ -16,14 +16,14 @@ func TestACLListOfAShortName(t *testing.T) {
 	f := newFake(t, map[string]any{
 		"GET /v1/targets":       api.List[api.Target]{Items: []api.Target{disks, other}},
 		"GET /v1/targets/disks": disks,
-		"GET /v1/targets/none":  api.Errorf(api.CodeNotFound, "clusteradm target list", "no target is called none"),
+		"GET /v1/targets/none":  api.Errorf(api.CodeNotFound, "clusteradm target list", `target "none" not found`),
 	})
 
 	got := f.run(t, "", "acl", "list", "disks")
 	if got.code != 0 || !strings.Contains(got.out, "iqn.2026-11.test:a") || strings.Contains(got.out, other.IQN) {
 		t.Errorf("disks: %+v", got)
 	}
-	if got := f.run(t, "", "acl", "list", "none"); got.code != 3 || !strings.Contains(got.err, "no target is called none") {
+	if got := f.run(t, "", "acl", "list", "none"); got.code != 3 || !strings.Contains(got.err, `target "none" not found`) {
 		t.Errorf("none: %+v", got)
 	}
 }

@@ -17,7 +17,7 @@ func TestDeleteNow(t *testing.T) {
 	} {
 		answers := sample()
 		for _, line := range []string{"DELETE /v1/volumes/v0?now=1", "DELETE /v1/volumes/v0"} {
-			answers[line] = api.Errorf(api.CodeNotFound, "", "no volume is called v0")
+			answers[line] = api.Errorf(api.CodeNotFound, "", `volume "v0" not found`)
 		}
 		f := newFake(t, answers)
 		got := f.run(t, "", "volume", "delete", "v0", "--yes", args)

@@ -27,7 +27,7 @@ func TestUnavailableDiskDoesNotBlockOthers(t *testing.T) {
 				<-ctx.Done()
 				return ctx.Err()
 			case w.Volume == "refused":
-				return api.Errorf(api.CodeRefused, "", "another host has it")
+				return api.Errorf(api.CodeRefused, "", "another host has attached the disk")
 			case w.Volume == "unreachable", w.Volume == "late" && tries["late"] == 1:
 				return api.Errorf(api.CodeUnreachable, "", "no path is up")
 			}

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/mem"
 	"github.com/blockhouse-san/blockhouse/block/nbd"
+	"github.com/blockhouse-san/blockhouse/export"
 	"github.com/blockhouse-san/blockhouse/target"
 )
 
@@ -57,7 +58,7 @@ func TestDiskServe(t *testing.T) {
 		t.Error(err)
 	}
 	if r := f.run(t, "", "disk", "serve", "v1", "--nbd", sock+"2"); r.code != 4 ||
-		!strings.Contains(r.err, "serves it already") {
+		!strings.Contains(r.err, "is serving the volume") {
 		t.Errorf("a second process: exit %d\n%s", r.code, r.err)
 	}
 	r := f.run(t, "", "disk", "detach", "v1")
@@ -93,7 +94,7 @@ func TestDiskServe(t *testing.T) {
 	n = client(sock)
 	defer n.Close()
 	c.set("taken")
-	if r := <-done; r.code == 0 || !strings.Contains(r.err, "taken away") {
+	if r := <-done; r.code == 0 || !strings.Contains(r.err, export.ErrLost.Error()) {
 		t.Errorf("without its disk: exit %d\n%s", r.code, r.err)
 	}
 	if err := n.WriteAt(t.Context(), make([]byte, 512), 0, 0); err == nil {
@@ -110,7 +111,7 @@ func TestDiskServe(t *testing.T) {
 		want string
 	}{
 		{[]string{"v1"}, 2, "--nbd or --file is required"},
-		{[]string{"v9", "--nbd", sock}, 3, "no volume is called v9"},
+		{[]string{"v9", "--nbd", sock}, 3, `volume "v9" not found`},
 		{[]string{"wrong", "--nbd", sock}, 1, "disk serve: "},
 		{[]string{"iscsi://", "--nbd", sock}, 2, "disk serve: "},
 	} {
@@ -174,7 +175,7 @@ func (h *holders) attach(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		writeError(w, api.Errorf(api.CodeInternal, "", "%v", err))
 	case q.Volume == "v9":
-		writeError(w, api.Errorf(api.CodeNotFound, "", "no volume is called v9"))
+		writeError(w, api.Errorf(api.CodeNotFound, "", `volume "v9" not found`))
 	case q.Held && (h.process == "" || q.Process != "" && q.Process != h.process):
 		writeError(w, api.Errorf(api.CodeConflict, "", "%q has it", h.process))
 	case !q.Held && q.Process != h.process && q.After != h.process:

@@ -26,7 +26,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/latency"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the golden files anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate the golden files")
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -177,7 +177,7 @@ var (
 		{Name: "n1", State: api.NodeLost, Index: 1, Incarnation: 4, BootID: "b1", Roles: []string{"voter", "storage"},
 			Vote: "voter", Raft: "127.0.0.11:7421", API: "127.0.0.11:7420", Gossip: "127.0.0.11:7422",
 			Portals: []string{"127.0.0.11:3260"}, Initiator: "iqn.2026-11.io.blockhouse:n1", Control: "unknown",
-			Since: now.Add(-3 * time.Minute), Reason: "node lease ended", Format: 1},
+			Since: now.Add(-3 * time.Minute), Reason: "no lease renewal for 2s", Format: 1},
 		{Name: "n2", State: api.NodeOnline, Index: 2, Incarnation: 5, BootID: "b2", Roles: []string{"voter", "storage",
 			"host"}, Vote: "leader", Raft: "127.0.0.12:7421", API: "127.0.0.12:7420", Gossip: "127.0.0.12:7422",
 			Portals: []string{"127.0.0.12:3260"}, Initiator: "iqn.2026-11.io.blockhouse:n2",
@@ -198,7 +198,7 @@ var (
 	sampleQuorum = api.Quorum{Quorate: true, Leader: "n2", Voters: []string{"n1", "n2", "n3"},
 		Online: []string{"n2", "n3"}, Needed: 2, Term: 7, Commit: 42, Survives: 0, Profile: "normal"}
 	sampleVolume = api.Volume{Name: "v1", UUID: "4a1c0f2e-0000-4000-8000-000000000001", Size: 64 << 20, BlockSize: 512,
-		State: "ready", Health: api.HealthDegraded, Cause: "not redundant: one copy",
+		State: "ready", Health: api.HealthDegraded, Cause: "not redundant: the volume has only one replica",
 		Epoch: 3, Primary: "n3", ISR: []string{"n3"}, Replicas: []string{"n3"}, Lineage: "l0",
 		Members: []api.Replica{{Node: "n3", State: "primary", Role: "serving"}},
 		LUNs:    []string{"iqn.2026-11.io.blockhouse:demo:disks/1"}}
@@ -213,7 +213,8 @@ var (
 		{Node: "n2", Address: "[fd00::12]:3261", From: "cluster", State: "failed",
 			Error: "open portal [fd00::12]:3261: portal is in use by pid 7 (tgtd)"}}
 	sampleReplicated = api.Volume{Name: "v2", UUID: "4a1c0f2e-0000-4000-8000-000000000002", Size: 1 << 40,
-		BlockSize: 4096, State: "ready", Health: api.HealthDegraded, Cause: "n2 is being brought up to date, 1m20s left",
+		BlockSize: 4096, State: "ready", Health: api.HealthDegraded,
+		Cause: "the replica on n2 is resyncing (1m20s left)",
 		Epoch: 7, Primary: "n1", ISR: []string{"n1", "n3"}, Replicas: []string{"n1", "n3", "n2"}, LUNs: []string{},
 		Next: "n3", LeaseLeft: 1800 * time.Millisecond, Failover: 412 * time.Millisecond, Lineage: "l1",
 		Compared: &api.Scrub{State: "done", Size: 1 << 40, Done: 1 << 40, Damaged: 8192},
@@ -222,7 +223,8 @@ var (
 			{Node: "n2", State: "resyncing", Role: "standby", Dirty: 3 << 30, Done: 1 << 30, Sent: 1 << 20,
 				Rate: 40 << 20, ETA: 80 * time.Second, Replaces: "n3"}}}
 	sampleFence = api.Fence{Node: "n1", Incarnation: 4, Epoch: 12, Since: now.Add(-3 * time.Minute),
-		Reason: "node lease ended", Waiting: "an operator: clusteradm fence_manual n1"}
+		Reason:  "no lease renewal for 2s",
+		Waiting: "manual confirmation by an operator who has reset it: clusteradm fence_manual n1"}
 	sampleToken = api.Token{ID: "t1", Expires: now.Add(time.Hour), Uses: 1, Roles: api.WordsOf("voter", "storage")}
 	sampleSess  = api.Session{Node: "n3", Target: sampleLUN.Target, Initiator: "iqn.1993-08.org.debian:01:abc\x1b[31m",
 		Address: "192.0.2.7:51000", ISID: "00023d000001", TSIH: 3, Since: now.Add(-90 * time.Second),
@@ -240,15 +242,18 @@ var (
 	sampleHistory = api.FenceEvent{Index: 40, Time: now.Add(-3 * time.Minute), Node: "n1", Incarnation: 4, Epoch: 12,
 		Event: "fenced", Method: "manual", Operator: "alice@desk", Reason: "pulled the plug", Evidence: "operator"}
 	sampleEvent = api.Event{Time: now.Add(-3 * time.Minute), Index: 39, Kind: "node.lost",
-		Text: "node n1 is lost: node lease ended", Data: map[string]any{"node": "n1"}}
+		Text: "node n1 is lost: no lease renewal for 2s", Data: map[string]any{"node": "n1"}}
 	sampleStatus = api.Status{APIVersion: api.Version, Health: api.HealthFaulted, Cluster: "demo", UUID: "u",
 		Node: "n2", Version: "0.1.0", Epoch: 12, View: 8, Index: 42,
 		Problems: []api.Problem{
-			{Severity: api.HealthFaulted, What: "node n1 is lost",
-				Cause:  "its node lease ended 3 minutes ago and nothing proves that it is dead",
-				Action: "reset n1 or cut its power, then say so", Command: "clusteradm fence_manual n1"},
-			{Severity: api.HealthDegraded, What: "volume v1 is not redundant", Cause: "one copy, on n3",
-				Action: "nothing today: copies on more nodes come later"},
+			{Severity: api.HealthFaulted, Code: api.ProblemNodeLost, Kind: "node", Name: "n1",
+				What:    "node n1 is lost and has not been fenced yet",
+				Cause:   sampleFence.Reason + "; fencing is waiting for: " + sampleFence.Waiting,
+				Action:  "start the node again, or reset it manually and then confirm the reset",
+				Command: "clusteradm fence_manual n1"},
+			{Severity: api.HealthDegraded, Code: api.ProblemVolumeSingleReplica, Kind: "volume", Name: "v1",
+				What: "volume v1 is degraded", Cause: sampleVolume.Cause,
+				Action: "keep a backup, because the data is lost if n3 is lost"},
 		},
 		Quorum: sampleQuorum, Nodes: sampleNodes, Volumes: []api.Volume{sampleVolume}, Fences: []api.Fence{sampleFence},
 		LUNs: []api.LUN{sampleLUN}, Targets: []api.Target{sampleTarget}}
@@ -266,7 +271,7 @@ var sampleLockspaces = []api.Lockspace{
 		Members: []api.LockspaceMember{{Node: "n1", ID: 1, State: api.LockspaceRunning},
 			{Node: "n3", ID: 3, State: api.LockspaceRunning}}},
 	{Name: "fs2", ID: 7, State: api.LockspaceStopping, Change: 4, Why: "n2 failed", Index: 41,
-		Waits: []string{"n3 stops", "fence of n2"}, Next: "clusteradm fence_manual n2",
+		Waits: []string{"n3 to stop", "fencing of n2"}, Next: "clusteradm fence_manual n2",
 		Members: []api.LockspaceMember{{Node: "n1", ID: 1, State: api.LockspaceStopped},
 			{Node: "n3", ID: 3, State: api.LockspaceStopping}}},
 }
@@ -274,7 +279,7 @@ var sampleLockspaces = []api.Lockspace{
 var sampleFilesystems = []api.Filesystem{
 	{Table: "demo:fs1", State: api.LockspaceRunning, Hosts: []string{"n1", "n3"},
 		Replays: []api.JournalReplay{{Journal: 1, Node: "n3", At: time.Date(2026, 5, 6, 7, 8, 9, 0, time.UTC), Done: true}}},
-	{Table: "demo:fs2", State: api.LockspaceStopping, Hosts: []string{"n1"}, Waits: []string{"fence of n2"}},
+	{Table: "demo:fs2", State: api.LockspaceStopping, Hosts: []string{"n1"}, Waits: []string{"fencing of n2"}},
 }
 
 var sampleReservations = []api.Reservation{
@@ -291,10 +296,11 @@ var sampleReservations = []api.Reservation{
 
 var sampleServices = []api.Service{
 	{Name: "db", State: api.ServiceStarted, Node: "n2", Last: "n1", Nodes: []string{"n1", "n2"},
-		Failures: []string{"n1: start of ip:address: another machine has it"},
+		Failures: []string{"n1: start of ip:address: the address is in use by another machine"},
 		Resources: []api.ServiceResource{{Type: "fs", Name: "data"},
 			{Type: "ip", Name: "address", Params: map[string]string{"address": "192.0.2.50/24"}}}},
-	{Name: "web", State: api.ServiceLost, Node: "n3", Why: "n3 ran it, and is not fenced yet", For: api.ForFence,
+	{Name: "web", State: api.ServiceLost, Node: "n3", For: api.ForFence,
+		Why:  "n3 was running the service and has not been fenced yet",
 		Next: "clusteradm fence list", Frozen: true,
 		Resources: []api.ServiceResource{{Type: "ocf:heartbeat:apache", Name: "apache"}}},
 }

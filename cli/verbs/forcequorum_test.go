@@ -12,8 +12,8 @@ import (
 func forced() map[string]any {
 	return map[string]any{
 		"GET /v1/quorum/force": api.ForcePlan{APIVersion: api.Version, Node: "n1", Lost: []string{"n2", "n3"},
-			Survivors: []string{"n4"}, Warning: "the arbiter does not answer"},
-		"POST /v1/quorum/force":   api.Done{APIVersion: api.Version, Message: "this node's state is the cluster's now"},
+			Survivors: []string{"n4"}, Warning: "the arbiter is not responding"},
+		"POST /v1/quorum/force":   api.Done{APIVersion: api.Version, Message: "quorum forced"},
 		"POST /v1/quorum/arbiter": api.Done{APIVersion: api.Version, Message: "set"},
 		"POST /v1/quorum/expected": api.Errorf(api.CodeRefused, "clusteradm quorum expected-votes 3",
 			"4 votes would cause an incorrect quorum"),
@@ -36,7 +36,7 @@ func TestForceQuorumOnTerminal(t *testing.T) {
 		got, seen := f.onTerminal(t, nil, typed, "cluster", "force-quorum", "--reason", "fire")
 		if got != code || !strings.Contains(seen, "About to override fencing for n2,n3.\n") ||
 			!strings.Contains(seen, prompt) ||
-			!strings.Contains(seen, "warning: the arbiter does not answer") || !strings.Contains(seen, "surviving nodes: n4") {
+			!strings.Contains(seen, "warning: the arbiter is not responding") || !strings.Contains(seen, "surviving nodes: n4") {
 			t.Errorf("%q: exit %d, want %d; seen %q", typed, got, code, seen)
 		}
 		r := sent(f, "POST /v1/quorum/force")
@@ -61,7 +61,7 @@ func TestQuorumCommands(t *testing.T) {
 		{"cluster force-quorum", 9, "next: clusteradm cluster force-quorum --yes-i-reset-them n2,n3", ""},
 		{"cluster force-quorum --yes", 9, "not a terminal", ""},
 		{"cluster force-quorum --yes-i-reset-them n2", 9, "do not respond: n2,n3", ""},
-		{"cluster force-quorum --yes-i-reset-them n2,n3", 0, "this node's state is the cluster's now", "n2,n3"},
+		{"cluster force-quorum --yes-i-reset-them n2,n3", 0, "quorum forced", "n2,n3"},
 		{"quorum two-node", 2, "specify either --arbiter or --off", ""},
 		{"quorum two-node --off --arbiter h", 2, "specify either --arbiter or --off", ""},
 		{"quorum two-node --arbiter h --token-file -", 0, "set", "secret"},

@@ -31,7 +31,7 @@ func TestFS(t *testing.T) {
 		{"dump", 2, "", "missing DEVICE"},
 		{"edit IMG root di_nlink=9 di_uid=0x10", 0, " di_uid: 0 -> 16\n", ""},
 		{"edit IMG rg0 rg_flags=8 -o json", 0, `"checksum": true`, ""},
-		{"edit IMG root di_nlink=x", 2, "", `di_nlink takes a number of 32 bits (100, 0x64, 0144), not "x"`},
+		{"edit IMG root di_nlink=x", 2, "", `"x" for di_nlink: must be a number of up to 32 bits`},
 		{"edit IMG root nlink=1", 2, "", "no such field"},
 		{"edit IMG root 9", 2, "", "must be FIELD=VALUE"},
 		{"edit IMG root", 2, "", "missing FIELD=VALUE"},
@@ -42,7 +42,7 @@ func TestFS(t *testing.T) {
 		{"restoremeta OUT NEW", 0, "", ""},
 		{"restoremeta OUT NEW", 9, "", "overwrite all data on NEW: confirmation is required"},
 		{"restoremeta OUT NEW --yes -o json", 0, `"blocks": `, ""},
-		{"restoremeta IMG NEW --yes", 1, "", "not a file of saved GFS2 metadata"},
+		{"restoremeta IMG NEW --yes", 1, "", "not a GFS2 metadata dump"},
 		{"restoremeta /nonexistent/x NEW", 3, "", "no such file"},
 		{"dump NEW root", 0, "  di_nlink              9", ""},
 		// An edit can repair what an earlier edit broke.

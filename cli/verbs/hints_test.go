@@ -100,7 +100,8 @@ func TestHintsAreCommands(t *testing.T) {
 				return err
 			}
 			for i, l := range strings.Split(string(b), "\n") {
-				if !strings.HasPrefix(l, "clusteradm: ") {
+				// An error message and the heading for a symptom start with the name, but are not commands.
+				if !strings.HasPrefix(l, "clusteradm: ") && !strings.HasPrefix(l, "## clusteradm cannot ") {
 					look(path+":"+strconv.Itoa(i+1), l)
 				}
 			}

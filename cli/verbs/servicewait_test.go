@@ -22,7 +22,7 @@ func TestWaitFailsForBlockedService(t *testing.T) {
 			Why: "services are locked", Next: "clusteradm service unlock"},
 			"clusteradm service unlock; or clusteradm service remove web"},
 		{"service start web", api.Service{State: api.ServiceDisabled, For: api.ForStart,
-			Why: "it is disabled; its last failure: n1: exit 1", Next: "clusteradm service start web"},
+			Why: "it is disabled; last failure: n1: exit 1", Next: "clusteradm service start web"},
 			"clusteradm service start web"},
 		{"service restart web", api.Service{State: api.ServiceStopped, For: api.ForNode,
 			Why: "n1 is in standby", Next: "clusteradm node standby --off n1"},
@@ -44,9 +44,9 @@ func TestImpossibleMove(t *testing.T) {
 	t.Parallel()
 	before := api.Service{Name: "web", State: api.ServiceStarted, Node: "n1", Run: 4}
 	refused, back := before, before
-	refused.For, refused.Why = api.ForNode, "it is to move to n3, and cannot: n3 may not run it"
+	refused.For, refused.Why = api.ForNode, "it cannot move to n3 as requested: n3 is in standby"
 	back.Run, back.Failures = 9, []string{"n3: start of script:web: exit 1"}
-	for why, then := range map[string]api.Service{"n3 may not run it": refused, "exit 1": back} {
+	for why, then := range map[string]api.Service{"n3 is in standby": refused, "exit 1": back} {
 		answers := sample()
 		var asked atomic.Int32
 		answers["POST /v1/services/web"] = before

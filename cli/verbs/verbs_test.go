@@ -357,8 +357,8 @@ func TestUsage(t *testing.T) {
 		"volume create v1 --size 1M --store file:/x":         "the backing store determines the size",
 		"target redirect " + iqnPath:                         "--off",
 		"target redirect " + iqnPath + " a --off":            "--off",
-		"target redirect " + iqnPath + " 0.0.0.0":            "no initiator can connect",
-		"target redirect " + iqnPath + " h:0":                "1 to 65535",
+		"target redirect " + iqnPath + " 0.0.0.0":            "must be a unicast address",
+		"target redirect " + iqnPath + " h:0":                "between 1 and 65535",
 		"target redirect " + iqnPath + " a_b!":               "host name",
 		"session kill n1 0":                                  "invalid TSIH",
 		"session kill n1":                                    "missing TSIH",
@@ -368,11 +368,11 @@ func TestUsage(t *testing.T) {
 		"lun create v1":                                      "--target is required",
 		"lun create v1 --target t --lun 16384":               "between 0 and 16383",
 		"lun create v1 --target t --node n3":                 "requires --size or --store",
-		"lun create v1 --target t --store rbd:x":             "is no kind of store",
+		"lun create v1 --target t --store rbd:x":             `unknown type "rbd"`,
 		"lun create v1 --target t --store file:/a --size 1M": "the backing store determines the size",
 		"lun create v1 --target t --store mem:":              "--size is required",
 		"lun create v1 --target t --integrity":               "apply only to a new volume",
-		"volume create v1 --store nbd://h/x?tls=on":          "has no option",
+		"volume create v1 --store nbd://h/x?tls=on":          `unknown option "tls"`,
 		"volume scrub v1 --stop --rate 1M":                   "cannot be used together",
 		"lun delete t/x --yes":                               "must be IQN/NUMBER",
 		"acl add t":                                          "specify the target and at least one",
@@ -547,8 +547,9 @@ func TestStatusOtherStates(t *testing.T) {
 	noq := sampleStatus
 	noq.Health, noq.Stale = api.HealthNoQuorum, true
 	noq.Quorum.Quorate, noq.Quorum.Leader, noq.Quorum.Online = false, "", []string{"n2"}
-	noq.Problems = []api.Problem{{Severity: api.HealthNoQuorum, What: "no quorum", Cause: "1 of 3 votes",
-		Action: "start clusterd on one more node"}}
+	noq.Problems = []api.Problem{{Severity: api.HealthNoQuorum, Code: api.ProblemClusterNoQuorum, Kind: "cluster",
+		What: "there is no quorum", Cause: "n2 cannot reach a leader; 2 of 3 voters must be online",
+		Action: "start clusterd on the other voters (n1, n3) or repair the network between them"}}
 	uninit := api.Status{Health: api.HealthUninit, Node: "n1"}
 	for name, c := range map[string]struct {
 		st   api.Status

@@ -7,6 +7,6 @@ items:
     incarnation: 4
     epoch: 12
     since: "2026-11-25T11:57:00Z"
-    reason: node lease ended
-    waiting: 'an operator: clusteradm fence_manual n1'
+    reason: no lease renewal for 2s
+    waiting: 'manual confirmation by an operator who has reset it: clusteradm fence_manual n1'
     attempts: 0

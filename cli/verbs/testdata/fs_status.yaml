@@ -18,4 +18,4 @@ items:
     hosts:
       - n1
     waits:
-      - fence of n2
+      - fencing of n2

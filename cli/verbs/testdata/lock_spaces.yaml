@@ -24,8 +24,8 @@ items:
     why: n2 failed
     index: 41
     waits:
-      - n3 stops
-      - fence of n2
+      - n3 to stop
+      - fencing of n2
     next: clusteradm fence_manual n2
     members:
       - node: n1

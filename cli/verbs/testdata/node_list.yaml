@@ -22,7 +22,7 @@ items:
     lease_left_ns: 0
     control: unknown
     since: "2026-11-25T11:57:00Z"
-    reason: node lease ended
+    reason: no lease renewal for 2s
     format: 1
   - name: n2
     state: online

@@ -18,11 +18,11 @@ items:
       - n1
       - n2
     failures:
-      - 'n1: start of ip:address: another machine has it'
+      - 'n1: start of ip:address: the address is in use by another machine'
   - name: web
     state: lost
     node: n3
-    why: n3 ran it, and is not fenced yet
+    why: n3 was running the service and has not been fenced yet
     waits_for: fence
     next: clusteradm fence list
     frozen: true

@@ -15,4 +15,4 @@ nodes:
   - n1
   - n2
 failures:
-  - 'n1: start of ip:address: another machine has it'
+  - 'n1: start of ip:address: the address is in use by another machine'

@@ -3,14 +3,20 @@ health: faulted
 stale: false
 problems:
   - severity: faulted
-    what: node n1 is lost
-    cause: its node lease ended 3 minutes ago and nothing proves that it is dead
-    action: reset n1 or cut its power, then say so
+    code: node.lost
+    kind: node
+    name: n1
+    what: node n1 is lost and has not been fenced yet
+    cause: 'no lease renewal for 2s; fencing is waiting for: manual confirmation by an operator who has reset it: clusteradm fence_manual n1'
+    action: start the node again, or reset it manually and then confirm the reset
     command: clusteradm fence_manual n1
   - severity: degraded
-    what: volume v1 is not redundant
-    cause: one copy, on n3
-    action: 'nothing today: copies on more nodes come later'
+    code: volume.single-replica
+    kind: volume
+    name: v1
+    what: volume v1 is degraded
+    cause: 'not redundant: the volume has only one replica'
+    action: keep a backup, because the data is lost if n3 is lost
 cluster: demo
 uuid: u
 node: n2
@@ -54,7 +60,7 @@ nodes:
     lease_left_ns: 0
     control: unknown
     since: "2026-11-25T11:57:00Z"
-    reason: node lease ended
+    reason: no lease renewal for 2s
     format: 1
   - name: n2
     state: online
@@ -136,7 +142,7 @@ volumes:
     block_size: 512
     state: ready
     health: degraded
-    cause: 'not redundant: one copy'
+    cause: 'not redundant: the volume has only one replica'
     epoch: 3
     primary: n3
     isr:
@@ -156,8 +162,8 @@ fences:
     incarnation: 4
     epoch: 12
     since: "2026-11-25T11:57:00Z"
-    reason: node lease ended
-    waiting: 'an operator: clusteradm fence_manual n1'
+    reason: no lease renewal for 2s
+    waiting: 'manual confirmation by an operator who has reset it: clusteradm fence_manual n1'
     attempts: 0
 luns:
   - target: iqn.2026-11.io.blockhouse:demo:disks

@@ -9,7 +9,7 @@ items:
     block_size: 512
     state: ready
     health: degraded
-    cause: 'not redundant: one copy'
+    cause: 'not redundant: the volume has only one replica'
     epoch: 3
     primary: n3
     isr:

@@ -6,7 +6,7 @@ size: 1099511627776
 block_size: 4096
 state: ready
 health: degraded
-cause: n2 is being brought up to date, 1m20s left
+cause: the replica on n2 is resyncing (1m20s left)
 epoch: 7
 primary: n1
 isr:
