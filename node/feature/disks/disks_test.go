@@ -275,7 +275,7 @@ func TestGrants(t *testing.T) {
 	// sent to n2, which is not the leader
 	for c, holder := range map[httpapi.Caller]string{web1: "another host", root: "n1"} {
 		if _, code, text := ask[api.DiskGrant](t, l.there, c, "POST", api.PathDisks, db); code != api.CodeRefused ||
-			!strings.Contains(text, holder+" has it") {
+			!strings.Contains(text, holder+" has attached the disk") {
 			t.Errorf("%v: %s %s", c, code, text)
 		}
 	}
@@ -299,7 +299,7 @@ func TestGrants(t *testing.T) {
 		t.Errorf("asked again: %+v", h)
 	}
 	if _, code, text := ask[api.DiskGrant](t, l.here, web2, "POST", api.PathDisks, db); code != api.CodeConflict ||
-		!strings.Contains(text, "another host has it") {
+		!strings.Contains(text, "another host has attached it") {
 		t.Errorf("who does not have it: %s %s", code, text)
 	}
 	all, _, _ := ask[api.List[api.Disk]](t, l.here, root, "GET", api.PathDisks, nil)

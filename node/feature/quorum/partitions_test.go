@@ -37,7 +37,7 @@ func TestStatusOfSplitBrain(t *testing.T) {
 	t.Parallel()
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	own := voters.LogReport{Term: 2, Index: 30, Life: 7, Changed: at, Members: []string{"n3"}}.Partition("n3", at)
-	for older, want := range map[bool]string{false: "neither serves anything now", true: "this one has stopped"} {
+	for older, want := range map[bool]string{false: "suspended in both", true: "suspended in this partition"} {
 		s := voters.LogReport{Term: 3, Index: 40, Members: []string{"n1", "n2"}}
 		if older {
 			s.Members = nil
@@ -49,9 +49,10 @@ func TestStatusOfSplitBrain(t *testing.T) {
 			t.Fatalf("older %v: %+v", older, st.Problems)
 		}
 		p := st.Problems[0]
-		ours := "this one is n3: incarnation 7, entry 2/30, configuration last changed 2026-01-02 03:04:05Z"
-		if !strings.Contains(p.What, want) || p.Command != "clusteradm cluster force-quorum" ||
-			strings.Contains(p.Action, "n1 is older") != older ||
+		ours := "this partition is (n3: incarnation 7, entry 2/30, configuration last changed 2026-01-02 03:04:05Z"
+		if p.Code != api.ProblemClusterSplitBrain || !strings.Contains(p.What, want) ||
+			p.Command != "clusteradm cluster force-quorum" ||
+			strings.Contains(p.Action, "n1 runs an older version") != older ||
 			!strings.Contains(p.Cause, "n1") || !strings.Contains(p.Cause, ours) {
 			t.Errorf("older %v: %+v", older, p)
 		}

@@ -1,12 +1,18 @@
 package services
 
 import (
+	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
 
@@ -33,6 +39,9 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 			"faulted service.disabled-by-policy; it is disabled; last failure: n1: no; clusteradm service start a"},
 		{"its node is lost", service.Service{Owner: on("n2", service.Started)},
 			"faulted service.awaiting-fence; n2 was running the service and has not been fenced yet; clusteradm fence list"},
+		{"its health check has failed", service.Service{Owner: on("n1", service.Failed),
+			Failures: []service.Failure{{Node: "n1", During: service.Started, At: now, Why: "no"}}},
+			"faulted service.failed; it has failed on n1; last failure: n1: no; clusteradm service show a"},
 		{"no node may take it", service.Service{Spec: service.Spec{Domain: only}},
 			"faulted service.blocked; n2 is down; clusteradm node list"},
 		{"it cannot move", service.Service{Owner: on("n1", service.Started), To: "n2"},
@@ -72,6 +81,36 @@ func TestStatusNamesAnEvacuatedNode(t *testing.T) {
 	if ps := problemsOf(c, api.ServiceLock{}); len(ps) != 1 || ps[0].Code != api.ProblemNodeEvacuated || ps[0].Name != "n1" ||
 		ps[0].Command != "clusteradm service evacuate --off, on n1" {
 		t.Errorf("problems: %+v", ps)
+	}
+}
+
+// Each warning has its own code and names its service, whether it follows from the configuration or
+// from the report of a node.
+func TestWarningCodes(t *testing.T) {
+	t.Parallel()
+	first, second := database(), database() // both use the same address and volume
+	second.Name = "db2"
+	first.Resources[0].Params["innodb-flush-log-at-trx-commit"] = "2"
+	st := &service.State{Services: map[string]*service.Service{"db": {Spec: first}, "db2": {Spec: second},
+		"mail": {Spec: service.Spec{Name: "mail"}}, "web": {Spec: service.Spec{Name: "web"}}}}
+	report, err := json.Marshal(nodeReport{Strays: map[string]string{"web": "script:init"},
+		ServiceWarnings: ipc.ServiceWarnings{Warnings: map[string]string{"mail": "one disk is left"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &services{}
+	s.Table = lease.NewTable(detect.Config{TTL: time.Hour}, env.Real{})
+	s.Table.RecordRenewal(lease.Renewal{Node: "n1", Incarnation: 1, Reports: ipc.FeatureReports{reportKey: report}}, 1, nil)
+
+	var got []string
+	for _, p := range warningProblems(st, s.warnings(plan.Cluster{Services: st,
+		Nodes: []plan.Node{{Name: "n1", Up: true}}, Site: plan.Site{Up: map[string]bool{"n1": true}}})) {
+		got = append(got, p.Kind+" "+p.Name+": "+string(p.Code))
+	}
+	want := []string{"service db: service.unsafe-option", "service db2: service.resource-conflict",
+		"service mail: service.degraded", "service web: service.unmanaged"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

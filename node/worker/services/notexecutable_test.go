@@ -25,7 +25,7 @@ func TestWhatCannotBeExecuted(t *testing.T) {
 		{"directory", "", os.ModeDir, "stopped", "is a directory"},
 		{"interpreter", "#!/bin/sh\r\n", 0o755, "stopped", `interpreter "/bin/sh\r"`},
 		{"env", "#!/usr/bin/env no-such-shell\n", 0o755, "stopped", `interpreter "no-such-shell"`},
-		{"ran", "#!/bin/sh\ntest $1 = start && chmod -x $0\nexit 126\n", 0o755, "stuck", "nobody knows"},
+		{"ran", "#!/bin/sh\ntest $1 = start && chmod -x $0\nexit 126\n", 0o755, "stuck", "cannot determine whether"},
 	} {
 		for _, kind := range []string{"script", "ocf:test:x"} {
 			t.Run(c.name+" "+kind, func(t *testing.T) {

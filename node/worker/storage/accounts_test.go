@@ -131,9 +131,9 @@ func TestOpenGiven(t *testing.T) {
 	for store, want := range map[string]string{
 		"file:" + img:               "in use",
 		"file:" + dir + "/none.img": "no such file",
-		"block:" + img:              "it is no block device",
+		"block:" + img:              "not a block device",
 		"file:" + ours:              "inside the node's volume directory",
-		"file:" + dir:               "no regular file",
+		"file:" + dir:               "not a regular file",
 	} {
 		if _, err := openStore(t.Context(), w, vol(store, 1<<20)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", store, err, want)
