@@ -24,7 +24,7 @@ func TestReadOnlyDiskNeedsNewStorageWorkers(t *testing.T) {
 	l.leases.RecordRenewal(old, 1, nil)
 
 	q := api.DiskAttach{Volume: "db", ReadOnly: true}
-	if e := l.refused(web1, q, api.CodeRefused, ""); !strings.Contains(e.Message, "storage worker of n1") {
+	if e := l.refused(web1, q, api.CodeRefused, ""); !strings.Contains(e.Message, "storage worker on n1") {
 		t.Errorf("the refusal does not name the worker: %+v", e)
 	}
 	l.attach(web1, api.DiskAttach{Volume: "logs"})

@@ -49,7 +49,8 @@ func TestStatusOfSplitBrain(t *testing.T) {
 			t.Fatalf("older %v: %+v", older, st.Problems)
 		}
 		p := st.Problems[0]
-		ours := "this partition is (n3: incarnation 7, entry 2/30, configuration last changed 2026-01-02 03:04:05Z"
+		ours := "this partition is (n3: cluster incarnation 7, Raft term 2, index 30, " +
+			"configuration last changed 2026-01-02 03:04:05Z"
 		if p.Code != api.ProblemClusterSplitBrain || !strings.Contains(p.What, want) ||
 			p.Command != "clusteradm cluster force-quorum" ||
 			strings.Contains(p.Action, "n1 runs an older version") != older ||

@@ -55,7 +55,7 @@ func TestNothingStartsWhileServicesAreLocked(t *testing.T) {
 func TestInvalidNames(t *testing.T) {
 	t.Parallel()
 	for name, next := range map[string]string{"my db": "my-db", " db": "db", "my db!": "my-db", "_x": "x", "../etc": "etc"} {
-		if err := checkName(name); err == nil || !strings.HasPrefix(api.AsError(err).Next, "clusteradm service add "+next+",") {
+		if err := checkName(name); err == nil || !strings.HasPrefix(api.AsError(err).Next, "clusteradm service add "+next+" with") {
 			t.Errorf("%q: %v", name, api.AsError(err))
 		}
 	}
