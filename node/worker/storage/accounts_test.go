@@ -59,7 +59,7 @@ func TestAuth(t *testing.T) {
 		{"one secret", k, fsmstorage.Auth{Incoming: []string{"in"}, Outgoing: "same"}, "in", "", false, "have the same secret"},
 		{"outgoing alone", k, fsmstorage.Auth{Outgoing: "out"}, "", "", false, "requires an incoming account"},
 		{"unknown", k, fsmstorage.Auth{Incoming: []string{"gone"}}, "", "", true, "account gone of"},
-		{"no key", nil, fsmstorage.Auth{Incoming: []string{"in"}}, "", "", true, "sealing key"},
+		{"no key", nil, fsmstorage.Auth{Incoming: []string{"in"}}, "", "", true, "invalid encryption key"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
