@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
@@ -85,16 +87,8 @@ func lockProto(dev, options string) (string, error) {
 	return ondisk.CString(sb.LockProto[:]), nil
 }
 
-// allMounts returns the mounts of this host. It parses each line separately, so that one line that
-// the library rejects, such as one longer than 64 KiB, cannot make a mounted disk look unmounted.
-func allMounts() (all []*mountinfo.Info) {
-	for l := range strings.Lines(readTrimmed("/proc/self/mountinfo")) {
-		if m, err := mountinfo.GetMountsFromReader(strings.NewReader(l), nil); err == nil {
-			all = append(all, m...)
-		}
-	}
-	return all
-}
+// allMounts returns the mounts of this host.
+func allMounts() []*mountinfo.Info { return mounttable.Parse(readTrimmed("/proc/self/mountinfo"), nil) }
 
 // mountedNumber returns the device number of a mount as "major:minor".
 func mountedNumber(m *mountinfo.Info) string { return fmt.Sprintf("%d:%d", m.Major, m.Minor) }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/sys/mountinfo"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
 // mount is a line of /proc/PID/mountinfo.
@@ -25,15 +25,10 @@ func mountsOf(pid string) ([]mount, error) {
 	return parseMounts(string(b)), err
 }
 
-// parseMounts parses the contents of a mountinfo file. It parses each line separately, because the
-// library rejects a line of more than 64 KiB, and any user can create one with a FUSE mount. Such a
-// line must not hide the mounts of services.
+// parseMounts parses the contents of a mountinfo file.
 func parseMounts(text string) (out []mount) {
-	for line := range strings.Lines(text) {
-		parsed, _ := mountinfo.GetMountsFromReader(strings.NewReader(line), nil) // a rejected line is skipped
-		for _, m := range parsed {
-			out = append(out, mount{device: fmt.Sprintf("%d:%d", m.Major, m.Minor), dir: m.Mountpoint, kind: m.FSType})
-		}
+	for _, m := range mounttable.Parse(text, nil) {
+		out = append(out, mount{device: fmt.Sprintf("%d:%d", m.Major, m.Minor), dir: m.Mountpoint, kind: m.FSType})
 	}
 	return out
 }

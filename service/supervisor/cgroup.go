@@ -15,6 +15,8 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 )
 
 // cgroupName is the file in a supervisor's directory that contains the path of the service's
@@ -71,13 +73,11 @@ func delegated(proc string) string {
 		if !ok {
 			continue
 		}
-		for m := range strings.Lines(string(mounts)) {
-			// Lines are parsed separately, so that one that is too long cannot hide the others.
-			parsed, _ := mountinfo.GetMountsFromReader(strings.NewReader(m), mountinfo.FSTypeFilter("cgroup2"))
-			if len(parsed) == 0 || parsed[0].Root != "/" {
+		for _, m := range mounttable.Parse(string(mounts), mountinfo.FSTypeFilter("cgroup2")) {
+			if m.Root != "/" {
 				continue
 			}
-			dir := filepath.Join(parsed[0].Mountpoint, path)
+			dir := filepath.Join(m.Mountpoint, path)
 			for _, name := range []string{"trusted.delegate", "user.delegate"} {
 				value := make([]byte, 8)
 				if n, err := unix.Getxattr(dir, name, value); err == nil && string(value[:n]) == "1" {
