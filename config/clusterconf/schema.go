@@ -58,7 +58,7 @@ var resources = strings.Fields("ip fs clusterfs netfs nfsexport nfsclient nfsser
 // an exported configuration uses them.
 var serviceAttrs = strings.Fields("name ref domain autostart exclusive hardrecovery recovery depend depend_mode max_restarts " +
 	"restart_expire_time priority nfslock nfs_client_cache after with apart_from check_interval " +
-	"no_probe" + subtree)
+	"no_probe " + subtree)
 
 var schema = &kind{
 	need: []string{"name", "config_version"}, may: []string{"alias"},
