@@ -118,7 +118,7 @@ func TestInvalidRequests(t *testing.T) {
 	for what, try := range map[string]func() error{
 		"must have 1 to 64":          func() error { _, err := s.Lock(t.Context(), strings.Repeat("x", 65), dlm.EX); return err },
 		"invalid lock mode":          func() error { _, err := s.Lock(t.Context(), "r", dlm.None); return err },
-		"without blanks":             func() error { _, err := k.Space(t.Context(), "two words"); return err },
+		"without spaces":             func() error { _, err := k.Space(t.Context(), "two words"); return err },
 		"the maximum is 127":         func() error { return l.Write(make([]byte, 128)) },
 		"combination of flags":       func() error { return l.Convert(t.Context(), dlm.PR, dlm.Flags(1<<31)) },
 		"the owner can be set only":  func() error { return l.Convert(t.Context(), dlm.PR, dlm.Persistent("me")) },

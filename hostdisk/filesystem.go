@@ -12,10 +12,9 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"github.com/blockhouse-san/blockhouse/internal/mounttable"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/internal/mounttable"
 	"github.com/blockhouse-san/blockhouse/internal/openiscsi"
 )
 

@@ -224,7 +224,7 @@ func TestValidate(t *testing.T) {
 	r := node(t, "n1")
 	ok(t, run(t, r, agent.ValidateAll, "n1", "/dev/sda", "iscsi://127.0.0.1/"+iqn+"/1"))
 	for dev, why := range map[string]string{"sda": "invalid device", "iscsi://u%p@127.0.0.1/" + iqn +
-		"/1": "visible to all users", "iscsi://x": "no target", "": "at least one disk"} {
+		"/1": "visible to all users", "iscsi://x": "missing target name", "": "at least one disk"} {
 		failed(t, run(t, r, agent.ValidateAll, "n1", dev), why)
 	}
 	// Test a device without persistent reservations, and a missing device.

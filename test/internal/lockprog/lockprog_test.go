@@ -29,7 +29,7 @@ func TestPrograms(t *testing.T) {
 	for _, what := range []string{
 		"granted", "would wait", "deadlock", "cancelled", "unlocked", "demoted", "value not valid", "other mode",
 		`granted "value`, "is in the way of",
-		"refused: invalid", "refused: an operation", "refused: no such lock", "refused: the orphaned",
+		"refused: invalid", "refused: another operation", "refused: no such lock", "refused: the orphaned",
 		"adopt", "exit", "purge", "quecvt", "expedite", "headque", "noorder", "nodlckwt", "forceunlock", "ivvalblk",
 	} {
 		if !strings.Contains(all.String(), what) {
