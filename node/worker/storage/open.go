@@ -34,6 +34,9 @@ func remote(v *fsmstorage.Volume) bool {
 
 // openReplica opens a volume's backing store and the local replica on it.
 func (w *worker) openReplica(ctx context.Context, want *desired, rec *fsmstorage.Volume) (*replica.Volume, error) {
+	if len(rec.Config.Members()) > 1 {
+		w.openMesh(ctx, want) // the leader probes the port even if the backing store cannot be opened
+	}
 	if err := w.invalidateMarkedReplica(rec, want.node); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"net"
 	"os"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -37,7 +39,7 @@ func TestReplicasOpenConcurrently(t *testing.T) {
 	for _, v := range shut[1:] {
 		for _, err := os.Stat(w.files().replicaPath(v.uuid)); err != nil; _, err = os.Stat(w.files().replicaPath(v.uuid)) {
 			if time.Now().After(end) {
-				t.Errorf("a copy waits for another one: %v", err)
+				t.Errorf("a replica waits for another one: %v", err)
 				break
 			}
 			time.Sleep(time.Millisecond)
@@ -45,7 +47,7 @@ func TestReplicasOpenConcurrently(t *testing.T) {
 	}
 	w.reps.mu.Lock()
 	if n := len(w.reps.list); n > 0 {
-		t.Errorf("%d copies have begun while one is being opened", n)
+		t.Errorf("%d replicas have started while one is being opened", n)
 	}
 	w.reps.mu.Unlock()
 
@@ -60,9 +62,33 @@ func TestReplicasOpenConcurrently(t *testing.T) {
 	<-done
 	for _, v := range shut {
 		if v.member == nil {
-			t.Errorf("a copy is not open: %v", v.err)
+			t.Errorf("a replica is not open: %v", v.err)
 		}
 		w.close(v)
 	}
 	w.closeMesh()
+}
+
+// TestReplicationPortOpensWithoutABackingStore checks that the worker listens for other replicas
+// even if it cannot open any of its own. Otherwise status would blame a firewall for a failed disk.
+func TestReplicationPortOpensWithoutABackingStore(t *testing.T) {
+	t.Parallel()
+	w := testWorker(t)
+	w.link, w.cfg.Listen.Replica = new(ipc.Server), testproc.FreeAddr(t)
+	defer w.closeMesh()
+	rec := record(theID, fsmstorage.Ready, 1<<20)
+	rec.Copies, rec.Config.ISR = []string{"n1", "n2"}, []string{"n1", "n2"}
+	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {
+		t.Fatal("opened a replica whose backing store is missing")
+	}
+	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+		conn, err := net.Dial("tcp", w.cfg.Listen.Replica)
+		if err == nil {
+			conn.Close()
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("the replication port is closed: %v", err)
+		}
+	}
 }
