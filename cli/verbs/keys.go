@@ -167,5 +167,5 @@ func (a *app) printReplacements(ended []api.Credential) {
 		fmt.Fprintln(a.Err, "Replace the invalidated credentials:\n  "+strings.Join(slices.Compact(commands), "\n  "))
 	}
 	fmt.Fprintln(a.Err,
-		"Administrators who were not listed also need new certificates: clusteradm cluster certificate NAME DIR")
+		"Every other administrator certificate is also invalid now. Create a new one: clusteradm cluster certificate NAME DIR")
 }

@@ -74,8 +74,8 @@ func forceRisks(p api.ForcePlan, o api.RollbackOptions) (risks []string) {
 			"an older replica, and the newer replicas are overwritten when their nodes return. To keep those writes, "+
 			"force quorum on a node with a newer replica instead")
 	risks = append(risks,
-		"changes that only the lost nodes had are discarded. Nodes that the lost nodes added must also be powered off, "+
-			"and nodes, accounts, access rules, users and credentials that they removed are valid again")
+		"changes that only the lost nodes had are discarded. If such a change added a node, power that node off too. "+
+			"If it removed a node, account, access rule, user or credential, that item is valid again")
 	return append(risks, accessRisks(p, o, false)...)
 }
 

@@ -30,7 +30,7 @@ func (a *app) tokenView() view[api.Token] {
 				fmt.Fprintf(w, "token:   %s\n", t.Secret)
 			}
 			if t.Join != "" {
-				fmt.Fprintf(w, "\nRun this command on the new host, and enter the token at the prompt:\n\n  %s\n",
+				fmt.Fprintf(w, "\nRun this command on the new node, and enter the token at the prompt:\n\n  %s\n",
 					joinLine(t.Join))
 			}
 		},

@@ -245,8 +245,8 @@ func (t *Table) Lost(members []Member, now env.Boot) []Lost {
 		}
 		why := "no lease renewal for " + silent.Round(time.Millisecond).String()
 		if !t.Renewed(m) {
-			why = "no lease renewal in the " + silent.Round(time.Millisecond).String() +
-				" after its admission or this leader's election"
+			why = "no lease renewal for " + silent.Round(time.Millisecond).String() +
+				" since the node was admitted or the current leader was elected"
 		}
 		out = append(out, Lost{m, silent, why})
 	}

@@ -236,9 +236,10 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		code, state = api.ProblemNodeStopped, " was shut down cleanly and has not rejoined"
 	}
 	out.add(code, n.Name, api.Problem{Severity: api.HealthDegraded,
-		What:    "node " + n.Name + state,
-		Cause:   n.Reason,
-		Action:  "start clusterd on the node, or remove the node from the cluster" + newAddressAdvice(n),
+		What:  "node " + n.Name + state,
+		Cause: n.Reason,
+		Action: "start clusterd on the node" + newAddressAdvice(n) +
+			"; only if the node will never return, remove it from the cluster",
 		Command: "clusteradm node remove " + n.Name})
 	return out
 }

@@ -57,12 +57,12 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 	}
 	others := slices.DeleteFunc(slices.Clone(q.Voters), func(v string) bool { return v == p.Node })
 	x.Action = "start clusterd on the other voters (" + strings.Join(others, ", ") + ") or repair the network between them"
+	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster force-quorum --help"
 	if p.Tried != "" {
 		x.Cause += "; " + p.Tried
 		x.Action += "; if the address of a voter has changed, set the new address"
 		x.Command = "clusteradm node address NODE HOST"
 	}
-	x.Action += "; only if a majority of the voters is permanently lost, see clusteradm cluster force-quorum --help"
 	if len(q.Voters) == 0 {
 		code, name = api.ProblemNodeRaftLogMissing, p.Node
 		x.Cause, x.Action, x.Command = missingLogAdvice(p)

@@ -246,7 +246,7 @@ func TestLostNodeMayHaveMoved(t *testing.T) {
 	t.Parallel()
 	for _, state := range []api.NodeState{api.NodeLost, api.NodeFenced} {
 		l := nodeProblems(View{}, &api.Status{Nodes: []api.Node{{Name: "n3", State: state, Raft: "10.0.0.3:7421"}}})
-		if len(l) != 1 || !strings.HasSuffix(l[0].Action, "clusteradm node address n3 HOST") {
+		if len(l) != 1 || !strings.Contains(l[0].Action, "run clusteradm node address n3 HOST") {
 			t.Fatalf("%s: %+v", state, l)
 		}
 		checkWording(t, string(state), l[0].Action)

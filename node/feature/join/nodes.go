@@ -85,6 +85,6 @@ func checkRemoval(p *status.View, node string) error {
 	}
 	action, command := status.NextLostNodeAdvice(p, volumes, node)
 	return api.Errorf(api.CodeRefused, command,
-		"%s still has a replica of %s. If %s is permanently lost, %s, and then repeat this command",
+		"%s still has a replica of these volumes: %s. If %s is permanently lost, %s, and then repeat this command",
 		node, strings.Join(names, ", "), node, action)
 }

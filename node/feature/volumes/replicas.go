@@ -200,7 +200,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		case err != nil:
 			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"no node is available for another replica of volume %s: "+
-					"every online storage node already has one or is still erasing one", v.Name).
+					"every online storage node already has one or is still erasing one; add a storage node, "+
+					"or remove a replica instead of replacing it", v.Name).
 				WithReason(api.ReasonNoNodes)
 		}
 		q.Node = ns[0]
