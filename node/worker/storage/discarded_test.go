@@ -12,6 +12,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/block/replica/meta"
 	"github.com/blockhouse-san/blockhouse/config"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	fsmstorage "github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -196,6 +197,8 @@ func TestReplicasOfDeletedVolumesAreMarked(t *testing.T) {
 	rec.Config.Others = []replica.Other{{Node: "n1", State: "stale", Since: 3}}
 	rec.Copies = []string{"n1", "n2"}
 	// There is no backing store, so the open fails after that step.
+	w.link, w.cfg.Listen.Replica, w.clock = new(ipc.Server), "127.0.0.1:0", env.Real{}
+	defer w.closeMesh()
 	if _, err := w.openReplica(t.Context(), &desired{node: "n1"}, rec); err == nil {
 		t.Error("a copy without a store is opened")
 	}
