@@ -212,7 +212,7 @@ func (pa *Partitions) suspend(other voters.Partition) {
 	pa.Log.Error("split brain detected: both partitions kept running; I/O is suspended until an operator chooses one",
 		zap.Stringer("other", other), zap.Uint64("life", pa.Life()), zap.String("next", "clusteradm status"))
 	pa.Event("cluster.apart", "split brain: another partition of this cluster kept running ("+other.String()+
-		"); I/O is suspended in both partitions",
+		"); I/O is suspended in this partition",
 		map[string]any{"node": other.Node, "life": other.Life})
 	pa.noteOther(&other)
 	if err := pa.Raft.Shut(); err != nil {
