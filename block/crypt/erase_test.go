@@ -73,3 +73,25 @@ func TestWritesAfterAFailedEraseSurviveARestart(t *testing.T) {
 		})
 	}
 }
+
+// TestLoadKeepsThePreviousKeyUntilTheNewOneIsDurable checks a key file in which the new key is
+// readable although its sync has failed. Wiping the previous key then could leave no key on disk.
+func TestLoadKeepsThePreviousKeyUntilTheNewOneIsDurable(t *testing.T) {
+	t.Parallel()
+	keys := keyFile(t)
+	wiped := false
+	keys.put = func(h *os.File, slot int, seq uint64, key []byte) error {
+		if key == nil {
+			wiped = true
+			return errors.New("the wipe failed")
+		}
+		return errors.Join(put(h, slot, seq, key), errors.New("the sync failed"))
+	}
+	if err := keys.Replace(bytes.Repeat([]byte{1}, 64)); !errors.Is(err, ErrKeyUnknown) {
+		t.Fatalf("Replace returned %v", err)
+	}
+	wiped = false
+	if _, err := keys.Load(); err == nil || wiped {
+		t.Errorf("Load returned %v; it tried to wipe the previous key: %v", err, wiped)
+	}
+}

@@ -156,6 +156,11 @@ func (f *Files) Load() (key []byte, err error) {
 		return nil, fmt.Errorf("%s: %w", f.path, err)
 	}
 	if ss[1-i].raw {
+		// After a failed sync the newest key may be only in the page cache, so write it again
+		// before the other key is destroyed.
+		if err := f.put(h, i, ss[i].seq, ss[i].key); err != nil {
+			return nil, fmt.Errorf("make the current key durable: %w", err)
+		}
 		if err := f.put(h, 1-i, 0, nil); err != nil {
 			return nil, fmt.Errorf("destroy the previous key: %w", err)
 		}
