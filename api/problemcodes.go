@@ -4,8 +4,8 @@ package api
 const (
 	// ProblemClusterNoQuorum means that the responding node cannot reach a Raft leader.
 	ProblemClusterNoQuorum ProblemCode = "cluster.no-quorum"
-	// ProblemClusterSplitBrain means that two partitions of the cluster kept running after a forced
-	// quorum, and I/O is suspended until an operator chooses one.
+	// ProblemClusterSplitBrain means that two partitions of the cluster kept running, usually
+	// after a forced quorum, and I/O is suspended until an operator chooses one.
 	ProblemClusterSplitBrain ProblemCode = "cluster.split-brain"
 	// ProblemClusterSuperseded means that another partition of the cluster has continued with newer
 	// keys, so the responding node has stopped.
@@ -13,8 +13,8 @@ const (
 	// ProblemClusterSingleVoter means that only one node votes because fewer than three nodes are
 	// eligible.
 	ProblemClusterSingleVoter ProblemCode = "cluster.single-voter"
-	// ProblemClusterVotersPending means that only one node votes, and the nodes that have just
-	// joined will become voters automatically.
+	// ProblemClusterVotersPending means that fewer than three nodes vote, and the nodes that have
+	// just joined will become voters automatically.
 	ProblemClusterVotersPending ProblemCode = "cluster.voters-pending"
 	// ProblemClusterNoArbiter means that a two-node cluster has no arbiter, so the loss of a voter
 	// stops it.
@@ -118,8 +118,8 @@ const (
 
 // These are the codes of the problems of one volume.
 const (
-	// ProblemVolumeDown means that no node can serve the volume until a node returns or an operator
-	// acts.
+	// ProblemVolumeDown means that no node can serve the volume until a node or its storage worker
+	// returns, or an operator acts.
 	ProblemVolumeDown ProblemCode = "volume.down"
 	// ProblemVolumeFailingOver means that the primary cannot serve the volume and another in-sync
 	// replica is about to take over.
@@ -150,7 +150,8 @@ const (
 	// ProblemVolumeSingleReplica means that the volume has only one replica, so the loss of that
 	// node loses its data.
 	ProblemVolumeSingleReplica ProblemCode = "volume.single-replica"
-	// ProblemVolumeChecksumErrors means that blocks of the volume do not match their checksums.
+	// ProblemVolumeChecksumErrors means that blocks of the volume do not match their checksums. If
+	// the volume has also lost a replica, it has the code of that problem instead.
 	ProblemVolumeChecksumErrors ProblemCode = "volume.checksum-errors"
 	// ProblemVolumeReplicasDiffer means that a verification found differences between the replicas
 	// and cannot determine which replica is correct.

@@ -119,7 +119,7 @@ func compared(v api.Volume) string {
 	if n := s.Damaged - s.Differ; n > 0 {
 		out += ", " + size.Format(int64(n)) + " repaired"
 	} else if s.State == "done" && s.Differ == 0 {
-		out += ", replicas identical"
+		out += ", in-sync replicas identical"
 	}
 	if s.Differ > 0 {
 		out += ", " + size.Format(int64(s.Differ)) + " still differ (volume verify " + v.Name + " --from NODE)"

@@ -72,16 +72,17 @@ func TestVoterProblemCodes(t *testing.T) {
 		code                  api.ProblemCode
 		command               string
 	}{
-		"one node":                    {1, 1, 1, nil, api.ProblemClusterSingleVoter, token},
-		"two nodes":                   {2, 1, 2, nil, api.ProblemClusterNoArbiter, setArbiter},
-		"two nodes have just joined":  {3, 1, 3, nil, api.ProblemClusterVotersPending, list},
-		"alone with an arbiter":       {2, 1, 1, ready, api.ProblemClusterRunningAlone, list},
-		"alone with a silent arbiter": {2, 1, 2, silent, api.ProblemClusterRunningAlone, list},
-		"two voters":                  {2, 2, 2, nil, api.ProblemClusterNoArbiter, setArbiter},
-		"two voters, silent arbiter":  {2, 2, 2, silent, api.ProblemClusterArbiterUnavailable, setArbiter},
-		"one of two is down":          {2, 2, 1, ready, api.ProblemClusterQuorumAtRisk, ""},
-		"one of three is down":        {3, 3, 2, nil, api.ProblemClusterQuorumAtRisk, ""},
-		"four voters":                 {4, 4, 4, nil, api.ProblemClusterEvenVoters, token},
+		"one node":                     {1, 1, 1, nil, api.ProblemClusterSingleVoter, token},
+		"two nodes":                    {2, 1, 2, nil, api.ProblemClusterNoArbiter, setArbiter},
+		"two nodes have just joined":   {3, 1, 3, nil, api.ProblemClusterVotersPending, list},
+		"a third node has just joined": {3, 2, 3, nil, api.ProblemClusterVotersPending, list},
+		"alone with an arbiter":        {2, 1, 1, ready, api.ProblemClusterRunningAlone, list},
+		"alone with a silent arbiter":  {2, 1, 2, silent, api.ProblemClusterRunningAlone, list},
+		"two voters":                   {2, 2, 2, nil, api.ProblemClusterNoArbiter, setArbiter},
+		"two voters, silent arbiter":   {2, 2, 2, silent, api.ProblemClusterArbiterUnavailable, setArbiter},
+		"one of two is down":           {2, 2, 1, ready, api.ProblemClusterQuorumAtRisk, ""},
+		"one of three is down":         {3, 3, 2, nil, api.ProblemClusterQuorumAtRisk, ""},
+		"four voters":                  {4, 4, 4, nil, api.ProblemClusterEvenVoters, token},
 	} {
 		var s api.Status
 		for i, n := range names[:c.nodes] {

@@ -144,6 +144,10 @@ func voteProblems(s *api.Status) (out problems) {
 		}
 		add(api.ProblemClusterArbiterUnavailable, "the arbiter is unavailable; the loss of either voter stops the cluster",
 			cause, "start the arbiter, or configure a different one", setArbiter)
+	case nv == 2 && len(PendingVoters(s)) > 0:
+		add(api.ProblemClusterVotersPending, "the loss of either voter stops the cluster",
+			strings.Join(PendingVoters(s), ", ")+" joined recently, and a node becomes a voter after a few seconds online",
+			"wait a few seconds", "clusteradm node list")
 	case nv == 2:
 		add(api.ProblemClusterNoArbiter, "the loss of either voter stops the cluster",
 			"quorum needs both voters, because no arbiter is configured", thirdVote, setArbiter)

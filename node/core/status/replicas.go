@@ -246,8 +246,8 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 		replace := "clusteradm volume replica replace " + v.Name + " " + r.Node
 		if p.replicaError(r.Node, v.UUID) != "" {
 			return api.ProblemVolumeReplicaFailed,
-				"repair or remount the disk on " + r.Node + "; if its data is lost, first mount a new disk in its " +
-					"place, and then replace the replica", replace
+				"repair or remount the disk on " + r.Node + "; if its data is lost, stop clusterd there, mount a new " +
+					"disk, start clusterd, and then replace the replica", replace
 		}
 		if report := p.reportOf(r.Node, v.UUID); report != nil && report.Replica != nil && stalled(report.Replica) {
 			return api.ProblemVolumeReplicaFailed, "check the disk and the kernel log on " + r.Node +
