@@ -53,7 +53,8 @@ func TestNodeSecret(t *testing.T) {
 		sec.Secret = secret
 		f.answers["GET /v1/node-secret"] = sec
 		r := f.run(t, "", "node", "secret", "--iscsi-dir", dir, "--write")
-		if r.code != 0 || r.out != "" || strings.Contains(r.err, secret) || !strings.Contains(r.err, "in 2 records") ||
+		if r.code != 0 || r.out != "" || strings.Contains(r.err, secret) ||
+			!strings.Contains(r.err, "to 2 open-iscsi records") ||
 			!strings.Contains(r.err, "open-iscsi uses the initiator name iqn.1993-08.org.debian:01:abc") {
 			t.Errorf("%+v", r)
 		}

@@ -74,10 +74,16 @@ func (d *twoNodeCluster) runArbiter(name string, in *testnet.Node, ip string) (a
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		d.t.Fatal(err)
 	}
+	// Unix socket paths have a length limit, which the artifact directory's path may exceed.
+	run, err := os.MkdirTemp("", "bh-")
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	d.t.Cleanup(func() { _ = os.RemoveAll(run) })
 	addr = ip + ":7423"
 	file := filepath.Join(dir, "clusterd.toml")
 	if err := os.WriteFile(file, fmt.Appendf(nil, "name = %q\ndata_dir = %q\nrun_dir = %q\n[listen]\narbiter = %q\n",
-		name, dir, dir, addr), 0o600); err != nil {
+		name, dir, run, addr), 0o600); err != nil {
 		d.t.Fatal(err)
 	}
 	p := in.Start(testproc.Spec{Name: "arbiter-" + name, LogDir: dir,
