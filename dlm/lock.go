@@ -151,7 +151,8 @@ func (l *Lock) granted(r *local.Frame) {
 	}
 }
 
-// await waits until no other operation is in progress on the lock, and takes the turn token.
+// await waits until no other operation is in progress on the lock, and then claims the lock for the
+// caller's operation.
 func (l *Lock) await(ctx context.Context) error {
 	select {
 	case <-l.turn:

@@ -70,7 +70,7 @@ func (s *serviceFlags) register(f *pflag.FlagSet) {
 			"set the "+action+" timeout of one resource or of all resources, given as `[RESOURCE=]DURATION`; "+
 				"0 restores the default")
 	}
-	f.DurationVar(&s.interval, "check-interval", 0, "time between two health checks (default 10s)")
+	f.DurationVar(&s.interval, "check-interval", 0, "interval between health checks (default 10s)")
 	f.StringVar(&s.recovery, "recovery", "",
 		"action after a failed health check: restart (default), relocate, disable or restart-disable")
 	f.IntVar(&s.maxRestarts, "max-restarts", 0,

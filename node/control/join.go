@@ -112,8 +112,8 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 // are kept.
 var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased"}
 
-// clearLeftovers removes the files of an unfinished init or join. That is safe because they were
-// never used if there is no identity. It returns an error if the node has an identity.
+// clearLeftovers removes the files of an unfinished init or join. Without an identity they
+// cannot have been used, so that is safe. It returns an error if the node has an identity.
 func (d *Daemon) clearLeftovers() error {
 	if _, known, err := identity.Load(d.cfg.DataDir); err != nil || known {
 		return errors.Join(err, api.Errorf(api.CodeExists, "clusteradm status", "this node already belongs to a cluster"))

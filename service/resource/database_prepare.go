@@ -115,7 +115,7 @@ func (s settings) refuseDowngrade() error {
 }
 
 // upgrade runs mariadb-upgrade if the data is from an earlier release series or an unknown one.
-// Debian does that in its own unit, which a service does not use. A failure is logged and does not
+// Debian does that in its systemd unit, which services do not use. A failure is logged and does not
 // stop the running server, because the upgrade would fail on every other node too. The next start
 // tries again.
 func (l *launch) upgrade(ctx context.Context, s settings) error {

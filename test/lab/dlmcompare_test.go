@@ -20,7 +20,7 @@ import (
 // difference is a known and accepted difference between the kernel's lock manager and ours.
 type difference struct {
 	why string // includes the relevant place in the Linux 6.1 source
-	// as converts our outcome into the one that the kernel produces because of this difference.
+	// The function as rewrites our outcome so that it equals the kernel's where this difference applies.
 	as func(s lockprog.Step, remote bool, ours *lockprog.Outcome)
 }
 

@@ -10,8 +10,8 @@ import (
 
 // The third suite simulates a split brain. An operator forces quorum on one node in the mistaken
 // belief that the others are gone. As in clusterd, fence/race decides how a node reacts to another
-// node's report. The model follows node/control and node/feature/quorum in when nodes query each other and
-// in which partitions count as alive.
+// node's report. The model uses the rules of node/control and node/feature/quorum to decide when
+// nodes query each other and which partitions count as alive.
 
 // These are the invariants of the split-brain suite.
 const (

@@ -278,8 +278,7 @@ func (m *Member) pullRepairs(t *task, copies []replicaDigests, p *repairPlan, th
 	})
 }
 
-// pullSucceeded reports whether the local digests now match those of the replicas that were copied
-// from.
+// pullSucceeded reports whether the local digests now match those of the source replicas.
 func (p *repairPlan) pullSucceeded(t *task, copies []replicaDigests, now []digest) bool {
 	for k, rs := range p.pull {
 		for _, x := range rs {

@@ -132,7 +132,8 @@ func (m *Machine) Forget(key string) { delete(m.s.Values, key) }
 // needed because nodes remember the version of the arbiter setting.
 func (m *Machine) RollBack(raise func(uint64) uint64) { m.s.Version = raise(m.s.Version) }
 
-// Overwrite stores a setting in a state that no other goroutine uses, without a command.
+// Overwrite stores a setting directly, bypassing the Raft log. The caller must have exclusive
+// access to the machine.
 func (m *Machine) Overwrite(key, value string) {
 	m.s.Version++
 	m.s.Values[key] = &Value{Value: value, Version: m.s.Version}

@@ -141,9 +141,9 @@ func TestAProofIsOfOneIncarnation(t *testing.T) {
 	}
 }
 
-// Two machines run as n2, and the member loses its network but still reaches the disks. The running
-// copy does not confirm the member's fence, however long the member is silent. A manual
-// confirmation does.
+// The node n2 loses its network but still reaches the disks, and a clone of n2 asks to be admitted.
+// The clone's request must not count as proof that n2 has rebooted, however long n2 is silent. Only a
+// manual confirmation completes the fence.
 func TestCloneDoesNotConfirmAFence(t *testing.T) {
 	t.Parallel()
 	m, clock := newJoins(t)

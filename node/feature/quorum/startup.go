@@ -67,7 +67,7 @@ func CheckPeers(cfg config.Config, id identity.Identity, standing *voters.File, 
 			"this node stays suspended",
 			zap.Stringer("other", other), zap.String("next", "clusteradm status"))
 		if err := standing.Update(func(s *voters.QuorumState) { s.Other = &other }); err != nil {
-			log.Error("cannot record the other partition on disk", zap.Error(err))
+			log.Error("cannot save the record of a detected split brain", zap.Error(err))
 		}
 	case later.Life != 0:
 		standing.SetLater(&voters.LaterIncarnation{Node: later.ID.Name, Life: later.Life, Believed: true})

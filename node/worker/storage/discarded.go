@@ -62,7 +62,8 @@ func (w *worker) invalidateReplicas(d *desired) error {
 
 // invalidateReplica is invalidateReplicas for one volume.
 func (w *worker) invalidateReplica(v *fsmstorage.Volume, node string) error {
-	// A forced quorum has all replicas compared in full, by means of a new lineage (SAFETY §1.35).
+	// A forced quorum gives the volume a new lineage, which is the ID of its write history. A replica
+	// of an older lineage is compared with the primary in full (SAFETY §1.35).
 	known, err := meta.Peek(w.files().replicaPath(v.Config.UUID), v.Config.UUID)
 	compared := err == nil && known.UUID != "" && v.Config.RolledBack() && known.Lineage != v.Config.Lineage &&
 		known.Epoch < v.Config.Epoch
@@ -125,8 +126,9 @@ func (w *worker) invalidateMarkedReplica(v *fsmstorage.Volume, node string) erro
 	return os.Remove(mark)
 }
 
-// unmarkWhenProven removes the mark of a replica once the newest replica of its volume is chosen.
-// This one is then either the chosen one, or is compared with it in full.
+// unmarkWhenProven removes the marker file of a discarded history once the cluster has chosen the
+// volume's newest replica. The local replica is then either the chosen one, or is compared with it
+// in full.
 func (w *worker) unmarkWhenProven(v *volume, rec *fsmstorage.Volume) {
 	was := v.unproven
 	if v.unproven = rec.Unproven(); !was || v.unproven {

@@ -136,7 +136,8 @@ func TestDivergedReplicasLoseTheirLineage(t *testing.T) {
 	}
 }
 
-// After a forced quorum a replica keeps its metadata only if that proves it complete.
+// After a forced quorum, a replica keeps its metadata only if the metadata proves that the replica
+// is complete.
 func TestMetadataAfterAForcedQuorum(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
