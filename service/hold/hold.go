@@ -10,13 +10,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/supervisor"
 )
 
-// These types are aliases of the types in package supervisor.
-type (
-	Family = supervisor.Family
-	Holder = supervisor.Holder
-	Result = supervisor.Result
-	Server = supervisor.Server
-)
+// Family is an alias of [supervisor.Family].
+type Family = supervisor.Family
+
+// Holder is an alias of [supervisor.Holder].
+type Holder = supervisor.Holder
+
+// Result is an alias of [supervisor.Result].
+type Result = supervisor.Result
+
+// Server is an alias of [supervisor.Server].
+type Server = supervisor.Server
 
 // These variables equal the variables in package supervisor.
 var (

@@ -8,13 +8,17 @@ import (
 	"github.com/blockhouse-san/blockhouse/service/reconcile"
 )
 
-// These types are aliases of the types in package reconcile.
-type (
-	Do    = reconcile.Do
-	Local = reconcile.Local
-	Step  = reconcile.Step
-	View  = reconcile.View
-)
+// Do is an alias of [reconcile.Do].
+type Do = reconcile.Do
+
+// Local is an alias of [reconcile.Local].
+type Local = reconcile.Local
+
+// Step is an alias of [reconcile.Step].
+type Step = reconcile.Step
+
+// View is an alias of [reconcile.View].
+type View = reconcile.View
 
 // These constants equal the actions in package reconcile.
 const (
