@@ -37,7 +37,7 @@ func TestWritesAfterAFailedEraseSurviveARestart(t *testing.T) {
 			defer d.Close()
 
 			injected, n := errors.New("injected I/O error"), 0
-			keys.put = func(h *os.File, slot int, seq uint64, key []byte) error {
+			keys.slots.put = func(h *os.File, slot int, seq uint64, key []byte) error {
 				if n++; !slices.Contains(c.failing, n) {
 					return put(h, slot, seq, key)
 				}
@@ -80,7 +80,7 @@ func TestLoadKeepsThePreviousKeyUntilTheNewOneIsDurable(t *testing.T) {
 	t.Parallel()
 	keys := keyFile(t)
 	wiped := false
-	keys.put = func(h *os.File, slot int, seq uint64, key []byte) error {
+	keys.slots.put = func(h *os.File, slot int, seq uint64, key []byte) error {
 		if key == nil {
 			wiped = true
 			return errors.New("the wipe failed")

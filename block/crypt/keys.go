@@ -20,9 +20,13 @@ import (
 // remain on copy-on-write filesystems, in snapshots and on flash. If that matters, the key must be
 // stored elsewhere.
 type Files struct {
-	path string
-	mu   sync.Mutex
-	// put writes a slot. Tests replace it to inject errors.
+	path  string
+	mu    sync.Mutex
+	slots *slotWriter // a pointer, so that Files stays comparable
+}
+
+// slotWriter writes the slots of a key file. Tests replace its function to inject errors.
+type slotWriter struct {
 	put func(h *os.File, slot int, seq uint64, key []byte) error
 }
 
@@ -43,7 +47,7 @@ var (
 var ErrNoKey = errors.New("the key file contains no valid key, so the encrypted data cannot be read")
 
 // KeyFile returns the key store for the file at path.
-func KeyFile(path string) *Files { return &Files{path: path, put: put} }
+func KeyFile(path string) *Files { return &Files{path: path, slots: &slotWriter{put}} }
 
 // Create creates the file with a random key. It returns fs.ErrExist if the path exists.
 func (f *Files) Create() error {
@@ -64,7 +68,7 @@ func (f *Files) Create() error {
 	if err := h.Truncate(2 * slotSize); err != nil {
 		return undo(err)
 	}
-	if err := f.put(h, 0, 1, key); err != nil {
+	if err := f.slots.put(h, 0, 1, key); err != nil {
 		return undo(err)
 	}
 	dir, err := os.Open(filepath.Dir(f.path))
@@ -158,10 +162,10 @@ func (f *Files) Load() (key []byte, err error) {
 	if ss[1-i].raw {
 		// After a failed sync the newest key may be only in the page cache, so write it again
 		// before the other key is destroyed.
-		if err := f.put(h, i, ss[i].seq, ss[i].key); err != nil {
+		if err := f.slots.put(h, i, ss[i].seq, ss[i].key); err != nil {
 			return nil, fmt.Errorf("make the current key durable: %w", err)
 		}
-		if err := f.put(h, 1-i, 0, nil); err != nil {
+		if err := f.slots.put(h, 1-i, 0, nil); err != nil {
 			return nil, fmt.Errorf("destroy the previous key: %w", err)
 		}
 	}
@@ -186,14 +190,14 @@ func (f *Files) Replace(key []byte) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.path, err)
 	}
-	if err := f.put(h, 1-i, ss[i].seq+1, key); err != nil {
+	if err := f.slots.put(h, 1-i, ss[i].seq+1, key); err != nil {
 		// Wipe the slot, so that the next start loads the key that is still in use.
-		if wipeErr := f.put(h, 1-i, 0, nil); wipeErr != nil {
+		if wipeErr := f.slots.put(h, 1-i, 0, nil); wipeErr != nil {
 			return fmt.Errorf("%w: write the new key: %w; remove it again: %w", ErrKeyUnknown, err, wipeErr)
 		}
 		return fmt.Errorf("write the new key: %w", err)
 	}
-	if err := f.put(h, i, 0, nil); err != nil {
+	if err := f.slots.put(h, i, 0, nil); err != nil {
 		// There is no way back: the new key is durable, and the old slot may be partly wiped.
 		return fmt.Errorf("%w: %w", ErrOldKeyRemains, err)
 	}

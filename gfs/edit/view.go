@@ -22,7 +22,7 @@ var ErrView = errors.New("no such view")
 
 // Views lists the names that Show accepts, for help texts.
 const Views = "sb, size, master, root, jindex, journals, journalN, per_node, inum, statfs, rindex, rgs, rgN, quota, " +
-	"a block number (16 or 0x10), a file's /PATH"
+	"a block number (16 or 0x10), /PATH of a file"
 
 // Dump is the content of one view. Fields that do not apply to the view are empty.
 type Dump struct {
