@@ -287,6 +287,13 @@ To create a cluster on this host:
 	for _, command := range nouns {
 		root.AddCommand(command(a))
 	}
+	for _, parent := range root.Commands() {
+		for _, command := range subcommands[parent.Name()] {
+			c := command(a)
+			addRemovalAliases(c)
+			parent.AddCommand(c)
+		}
+	}
 	return root
 }
 
@@ -295,6 +302,15 @@ var nouns []func(*app) *cobra.Command
 
 // noun registers the command of a noun. The noun's file calls it from init.
 func noun(command func(*app) *cobra.Command) { nouns = append(nouns, command) }
+
+// subcommands holds the constructors of further verbs, by the name of their noun.
+var subcommands = map[string][]func(*app) *cobra.Command{}
+
+// subcommand registers a verb of a noun that another file defines. The verb's file calls it from
+// init.
+func subcommand(noun string, command func(*app) *cobra.Command) {
+	subcommands[noun] = append(subcommands[noun], command)
+}
 
 var formats = []string{"table", "wide", "json", "yaml", "name"}
 
