@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/detect"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
@@ -75,6 +76,7 @@ func (m *member) view(ctx context.Context) status.View {
 		p.Fences = v.Fencing.OpenFences()
 		p.History, _ = v.Fencing.History(0, 0)
 		p.Held = v.Fencing.AllHeld()
+		p.Drained, p.Standby = drain.In(v), v.Services.State().Standby
 	})
 	if !p.Stale {
 		p.Disks = map[string]*api.QuorumDisk{}

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -32,10 +33,12 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 	draining := ld.mu.draining
 	ld.mu.Unlock()
 	ld.Cluster().Read(func(v machines.View) {
+		drained := drain.In(v)
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(ipc.Storage)]
 				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
+				here = here && drained[r.Name].IsZero() // a drained node gets no primaries and no new replicas
 				s := placement.StorageNode{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
 				if leases[r.Name].Left > 0 {

@@ -49,6 +49,10 @@ type View struct {
 	// Apart reports a split brain, in which another partition of the same nodes kept running. It is
 	// nil if there is none.
 	Apart *api.Problem
+	// Drained holds the start of the drain of each drained node, by node name.
+	Drained map[string]time.Time
+	// Standby is the set of nodes that an operator has put in standby.
+	Standby map[string]bool
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
 	// Disks holds the state of each node on the quorum disk, by node name.
