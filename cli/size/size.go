@@ -25,9 +25,13 @@ const prefixes = "KMGTPE"
 
 // Parse returns the number of bytes in a size such as "4096", "64M", "1GiB" or "1.5 G". The number
 // may have a fraction if the result is a whole number of bytes. The result is never negative and
-// never rounded.
+// never rounded. The unit may be written in any case.
 func Parse(s string) (int64, error) {
 	t := strings.TrimSpace(s)
+	if strings.Contains(t, ",") { // 1,500G is 1.5G in some countries and 1500G in others
+		return 0, fmt.Errorf("%w %q: a comma is ambiguous: write a fraction with a point, as in 1.5G, "+
+			"and thousands without a separator, as in 1500G", ErrSyntax, s)
+	}
 	i := strings.IndexFunc(t, func(r rune) bool { return (r < '0' || r > '9') && r != '.' })
 	num, unit := t, ""
 	if i >= 0 {
@@ -58,17 +62,18 @@ func Parse(s string) (int64, error) {
 
 // exponent returns the power of two for a unit. "" and "B" mean bytes.
 func exponent(unit string) (uint, error) {
-	if unit == "" || unit == "B" {
+	upper := strings.ToUpper(unit)
+	if upper == "" || upper == "B" {
 		return 0, nil
 	}
-	i := strings.IndexByte(prefixes, strings.ToUpper(unit)[0])
+	i := strings.IndexByte(prefixes, upper[0])
 	if i < 0 {
 		return 0, fmt.Errorf("unknown unit %q: use K, M, G, T, P or E (binary)", unit)
 	}
-	switch unit[1:] {
-	case "", "i", "iB":
+	switch upper[1:] {
+	case "", "I", "IB":
 		return uint(10 * (i + 1)), nil
-	case "B", "b":
+	case "B":
 		return 0, fmt.Errorf("decimal unit %q is not supported: use the binary unit %c or %ciB", unit, prefixes[i], prefixes[i])
 	}
 	return 0, fmt.Errorf("unknown unit %q: use K, M, G, T, P or E (binary)", unit)

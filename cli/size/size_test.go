@@ -15,6 +15,7 @@ func TestParse(t *testing.T) {
 		"0": 0, "1": 1, "1e": 1 << 60, "4096": 4096, "512B": 512,
 		"64M": 64 << 20, "64m": 64 << 20, "64Mi": 64 << 20, "64MiB": 64 << 20, "64 MiB": 64 << 20,
 		"1GiB": 1 << 30, "1.5G": 3 << 29, "0.5K": 512, "2T": 2 << 40, "1P": 1 << 50, "7E": 7 << 60,
+		"32gib": 32 << 30, "32GIB": 32 << 30, "32gI": 32 << 30, "512b": 512,
 		" 1k ": 1024, "9223372036854775807": math.MaxInt64,
 	} {
 		got, err := Parse(in)
@@ -32,7 +33,7 @@ func TestParseRefuses(t *testing.T) {
 		"1.2.3M": "must be a number", "1MB": "binary unit M or MiB", "1Mb": "binary unit M or MiB",
 		"1X": "unknown unit", "1MiBs": "unknown unit", "1e3": "unknown unit", "0x10": "unknown unit",
 		"0.3K": "whole number", "1.5": "whole number", "8E": "the maximum is", "99999999999999999999": "the maximum is",
-		"1/2M": "unknown unit", "1é": "unknown unit",
+		"1/2M": "unknown unit", "1é": "unknown unit", "1,5G": "comma", "1,500G": "comma", "32gb": "binary unit G or GiB",
 	} {
 		n, err := Parse(in)
 		if !errors.Is(err, ErrSyntax) || !strings.Contains(err.Error(), why) {
