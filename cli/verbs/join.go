@@ -54,14 +54,34 @@ func (a *app) joinInput(ctx context.Context, arg, file string) (token, addr stri
 		token, err = a.readToken(file)
 	case token != "":
 	case terminal != nil && isTerminal(a.In):
-		token, err = a.readHidden(ctx, terminal, "token (from \"clusteradm token create\" on a member): ")
-		token = strings.TrimSpace(token)
+		token, err = a.promptToken(ctx, terminal)
 	default:
 		err = usagef("clusteradm join "+addr+" --token-file FILE",
 			"join: no token was given, and standard input is not a terminal")
 	}
 	return token, addr, err
 }
+
+// promptToken reads a token from a terminal. If the token was copied from a narrow window, it
+// arrives as several lines, and the shell must not receive the later ones as commands.
+func (a *app) promptToken(ctx context.Context, terminal *os.File) (string, error) {
+	token, prompt := "", "token (from \"clusteradm token create\" on a member): "
+	for {
+		line, err := a.readHidden(ctx, terminal, prompt)
+		if err != nil {
+			return "", err
+		}
+		part := strings.Join(strings.Fields(line), "")
+		token += part
+		if part == "" || !strings.HasPrefix(strings.ToLower(token), "bh1-") || len(token) >= tokenLength {
+			return token, nil
+		}
+		prompt = "the token is incomplete; rest of the token: "
+	}
+}
+
+// tokenLength is the number of characters in a join token.
+const tokenLength = 92
 
 // apiPort is the port of a member's API unless its configuration file sets another.
 const apiPort = "7420"

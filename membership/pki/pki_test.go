@@ -203,7 +203,8 @@ func TestToken(t *testing.T) {
 		!strings.HasPrefix(s, "bh1-") {
 		t.Fatalf("text %q of %d", s, len(s))
 	}
-	for _, in := range []string{s, " \t" + s + "\r\n", strings.ToUpper(s)} {
+	for _, in := range []string{s, " \t" + s + "\r\n", strings.ToUpper(s), s[:80] + "\n" + s[80:],
+		s[:30] + "\r\n  " + s[30:]} {
 		got, err := ParseToken(in)
 		if err != nil || got != tok {
 			t.Fatalf("%q: %v", in, err)

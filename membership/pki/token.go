@@ -59,10 +59,10 @@ func (t Token) SecretSHA256() string {
 	return hex.EncodeToString(s[:])
 }
 
-// ParseToken parses the text of a token. It ignores case and surrounding whitespace, such as that
-// left by pasting. The error never contains the secret.
+// ParseToken parses the text of a token. It ignores case and all whitespace, because a terminal or
+// an e-mail may have wrapped the token. The error never contains the secret.
 func ParseToken(s string) (Token, error) {
-	s = strings.ToLower(strings.TrimSpace(s))
+	s = strings.ToLower(strings.Join(strings.Fields(s), ""))
 	p := strings.Split(s, "-")
 	if len(p) != 4 || p[0] != tokenPrefix {
 		return Token{}, fmt.Errorf("invalid join token (%d parts, %d characters): expected bh1-ID-SECRET-CAHASH; "+
