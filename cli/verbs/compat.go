@@ -60,9 +60,9 @@ this host. "clusteradm compat NAME" always runs the Blockhouse version.`
 	return c
 }
 
-// installLinks creates one symbolic link per compatibility command, and keeps links that are
-// already correct. If any other file has one of the names, it fails before it creates the first
-// link.
+// installLinks creates one symbolic link per compatibility command, and keeps names that
+// already lead to the right binary. If any other file has one of the names, it fails before it
+// creates the first link.
 func (a *app) installLinks(dir string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -85,9 +85,9 @@ func (a *app) installLinks(dir string) error {
 			to = self // each of our binaries provides every compatibility command
 		}
 		path := filepath.Join(dir, f.Name)
-		got, err := os.Readlink(path)
+		_, err := os.Lstat(path)
 		switch {
-		case err == nil && got == to:
+		case sameFile(path, to): // with a merged /usr, /sbin/mkfs-gfs is our own /usr/sbin/mkfs-gfs
 			there++
 		case errors.Is(err, fs.ErrNotExist):
 			missing = append(missing, link{path, to})

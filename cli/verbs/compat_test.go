@@ -1,11 +1,14 @@
 package verbs
 
 import (
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/blockhouse-san/blockhouse/api"
 )
 
 // No link is created for a command that another package has installed, so that its version keeps
@@ -32,5 +35,32 @@ func TestCompatInstallSkipsInstalledCommands(t *testing.T) {
 		if _, err := os.Lstat(filepath.Join(dir, name)); (err == nil) != want {
 			t.Errorf("a link for %s: %v, want one: %v", name, err, want)
 		}
+	}
+}
+
+// With a merged /usr, the directory can be the one that holds the binaries, under another name.
+func TestCompatInstallAcceptsItsOwnFiles(t *testing.T) {
+	t.Parallel()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := errors.Join(os.Symlink(self, filepath.Join(dir, "binary")),
+		os.Symlink("binary", filepath.Join(dir, "fsck-gfs")), os.Symlink("nowhere", filepath.Join(dir, "dangling"))); err != nil {
+		t.Fatal(err)
+	}
+	install := func(names ...string) error {
+		var commands []CompatCommand
+		for _, name := range names {
+			commands = append(commands, CompatCommand{Name: name, Binary: "clusteradm"})
+		}
+		return newApp("clusteradm", IO{Out: io.Discard, Err: io.Discard, CompatCommands: commands}).installLinks(dir)
+	}
+	if err := install("fsck-gfs", "mount.gfs2"); err != nil || !sameFile(filepath.Join(dir, "mount.gfs2"), self) {
+		t.Errorf("mount.gfs2 is not linked: %v", err)
+	}
+	if err := install("dangling"); err == nil || api.AsError(err).Code != api.CodeExists {
+		t.Errorf("a link to another file gives %v", err)
 	}
 }
