@@ -51,8 +51,7 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 		return nil
 	}
 	if l.Stale {
-		fmt.Fprintf(a.Err, "note: there is no quorum; this is the last state that this node knows (Raft index %d), "+
-			"and it may be out of date\n", l.Index)
+		fmt.Fprintln(a.Err, "note:", staleNote("this node", l.Index))
 	}
 	if len(l.Items) == 0 {
 		if l.Stale {
@@ -64,6 +63,17 @@ func printList[T any](a *app, l api.List[T], v view[T]) error {
 	}
 	tableOf(a, l.Items, v).write(a.Out, "")
 	return nil
+}
+
+// staleNote explains a response that a node has computed from its own state at a Raft index,
+// because it cannot reach a leader.
+func staleNote(node string, index uint64) string {
+	if index == 0 {
+		return "there is no quorum, and " + node + " has had none since it started; " +
+			"it lists the cluster's nodes and volumes when quorum returns"
+	}
+	return fmt.Sprintf("there is no quorum; this is the last state that %s knows (Raft index %d), "+
+		"and it may be out of date", node, index)
 }
 
 // pluralKind converts a document kind to plural words, for example "FenceDevice" to "fence

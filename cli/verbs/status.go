@@ -158,8 +158,7 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 			"or join one:       clusteradm join HOST:PORT   (for a token, run clusteradm token create on a member)")
 	}
 	if st.Stale {
-		line("note", fmt.Sprintf("there is no quorum; this is the last state that node %s knows (Raft index %d), "+
-			"and it may be out of date", clean(st.Node), st.Index))
+		line("note", staleNote("node "+clean(st.Node), st.Index))
 	}
 	if f := st.Format; f.Possible > f.InForce && !st.Stale {
 		line("upgrade", fmt.Sprintf("all nodes support cluster format %d, but format %d is still active; "+
@@ -267,7 +266,11 @@ func (a *app) quorumLine(st api.Status) string {
 	q := st.Quorum
 	s := fmt.Sprintf("%d of %d votes, %d needed", len(q.Online), len(q.Voters), q.Needed)
 	if !q.Quorate {
-		return s + ": no quorum, so the cluster cannot make changes"
+		s += ": no quorum, so the cluster cannot make changes"
+		if st.Stale && len(q.Voters) > 1 {
+			s += "; without a leader, a node counts only its own vote"
+		}
+		return s
 	}
 	switch {
 	case q.Survives == 0:

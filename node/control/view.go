@@ -24,6 +24,10 @@ func (m *member) status(ctx context.Context) api.Status {
 	}
 	s := status.Of(m.view(ctx), more...)
 	s.OldWorkers = m.workers.Old()
+	if s.UUID == "" { // a node that starts without quorum cannot apply its Raft log yet
+		id := m.identity()
+		s.Cluster, s.UUID = id.Cluster, id.UUID
+	}
 	return s
 }
 

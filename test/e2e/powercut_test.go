@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,12 +11,18 @@ import (
 )
 
 // TestFirstNodeUpAfterPowerCut checks the first node that is up after a power cut, which has no cluster
-// state yet. It must neither report a volume as missing nor dissolve the cluster as if it were the
-// last member.
+// state yet. It must still name its cluster, and must neither report a volume as missing nor dissolve
+// the cluster as if it were the last member.
 func TestFirstNodeUpAfterPowerCut(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, 3).Up()
 	lun(t, c, "n3", 1<<20)
+	var before api.Status
+	c.Wait("n3 knows that it is a voter", time.Minute, func() (bool, string) {
+		var err error
+		before, err = api.HostStatus(t.Context(), c.Node("n3").API())
+		return err == nil && len(before.Quorum.Online) == 3, cluster.JSON(before.Quorum)
+	})
 	pauseAll(c.Nodes...)
 	for _, n := range c.Nodes {
 		n.PowerCut()
@@ -25,6 +32,11 @@ func TestFirstNodeUpAfterPowerCut(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	s, err := api.Get[api.Status](ctx, n3.API(), api.PathStatus)
+	if err != nil || s.Cluster != before.Cluster || s.UUID != before.UUID || s.Health != api.HealthNoQuorum ||
+		!slices.Equal(s.Quorum.Online, []string{"n3"}) {
+		t.Errorf("the status must name the cluster %s and count the vote of n3: %s, %v", before.Cluster, cluster.JSON(s), err)
+	}
 	if v, err := api.Get[api.Volume](ctx, n3.API(), api.PathVolumes+"/v1"); err != nil &&
 		api.AsError(err).Code != api.CodeNoQuorum {
 		t.Errorf("volume v1 is %s, %v", cluster.JSON(v), err)

@@ -22,6 +22,9 @@ func Quorum(p View, nodes []api.Node) api.Quorum {
 			q.Online = append(q.Online, n.Name)
 		}
 	}
+	if p.Stale && slices.Contains(q.Voters, p.Node) { // only a leader can count the other votes
+		q.Online = []string{p.Node}
+	}
 	q.Survives = max(0, len(q.Online)-q.Needed)
 	if len(q.Voters) == 2 && len(q.Online) == 2 && q.Arbiter != nil && q.Arbiter.State == api.ArbiterReady {
 		q.Survives = 1
