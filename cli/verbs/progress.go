@@ -56,9 +56,16 @@ func (p *progressBar) update(label string, done, total int64) {
 	}
 	const cells = 20
 	filled := int(cells * fraction)
-	line := []rune(fmt.Sprintf("%s [%s%s] %s", clean(label),
-		strings.Repeat("#", filled), strings.Repeat("-", cells-filled), figures))
+	p.note(fmt.Sprintf("%s [%s%s] %s", label, strings.Repeat("#", filled), strings.Repeat("-", cells-filled), figures))
+}
+
+// note shows a text in place of the bar, for a phase whose progress cannot be measured.
+func (p *progressBar) note(text string) {
+	if p.out == nil {
+		return
+	}
 	// A line that wraps could not be overwritten.
+	line := []rune(clean(text))
 	fmt.Fprintf(p.out, "\r%s\x1b[K", string(line[:min(len(line), p.width()-1)]))
 	p.drawn = true
 }

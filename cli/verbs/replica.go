@@ -256,9 +256,10 @@ the blocks that differ on the other replicas.`
 	verify.Flags().BoolVar(&stop, "stop", false, "stop a running verification")
 	verify.Flags().StringVar(&from, "from", "", "where replicas differ, use the data of the replica on this node")
 	a.completeNodes(verify, "from")
+	a.addWaitFlag(verify, "the comparison is complete", (*app).waitForCheck)
 
 	volumes := complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
-	out := []*cobra.Command{status, handover, a.replicaCmd(), verify, resize, a.forcePromoteCmd()}
+	out := []*cobra.Command{status, handover, a.replicaCmd(), verify, resize, a.forcePromoteCmd(), a.volumeWaitCmd()}
 	for _, c := range out {
 		if c.Name() != "replica" {
 			c.ValidArgsFunction = volumes
@@ -311,6 +312,8 @@ redundancy is never reduced.
 
 If the disk of a replica has failed and was replaced, and no other node is
 available, the replica is rebuilt on OLD.`
+	a.addWaitFlag(add, "all replicas are in sync", (*app).waitForResync)
+	a.addWaitFlag(replace, "all replicas are in sync", (*app).waitForResync)
 	return a.group(&cobra.Command{Use: "replica", Short: "Manage the replicas of a volume"}, add, alias(remove, "rm"), replace)
 }
 

@@ -268,6 +268,7 @@ every 4 KiB and verified on each read.`
 			}
 			return a.printDone(d, "the scrub of volume "+args[0]+" has started")
 		})
+	a.addWaitFlag(scrub, "the scrub is complete", (*app).waitForCheck)
 	scrub.Long = `Read the whole volume in the background, and verify it against its checksums
 (see --integrity of "volume create"). "volume show" shows the progress and the
 errors found, and "events" reports when the scrub is complete.

@@ -1,0 +1,207 @@
+package verbs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/cli/size"
+)
+
+// volumeWaiter blocks until an operation on a volume has ended, and returns a text for its result.
+type volumeWaiter func(a *app, ctx context.Context, volume string) (result string, err error)
+
+const volumePollInterval = 250 * time.Millisecond
+
+func (a *app) volumeWaitCmd() *cobra.Command {
+	c := a.verb("wait NAME", "Wait until the resync, scrub or verification of a volume is complete", nil)
+	c.Long = `Wait until all replicas of a volume are in sync, and until a running scrub or
+verification is complete. On a terminal, the command shows a progress bar.
+
+The command waits without a limit unless you set --timeout. Interrupting it does
+not stop the operation. The exit status is not 0 if a scrub or verification
+fails, or leaves damaged or differing blocks.`
+	c.RunE = func(c *cobra.Command, args []string) error {
+		return a.runWaiter(c, args[0], func(a *app, ctx context.Context, volume string) (string, error) {
+			v, err := a.pollVolume(ctx, volume, func(*api.Volume, *progressBar) bool { return true })
+			if err != nil {
+				return "", err
+			}
+			checked := ""
+			if s := latestCheck(&v); s != nil && s.State == "running" {
+				if checked, err = a.waitForCheck(ctx, volume); err != nil {
+					return "", err
+				}
+				checked += "\n"
+			}
+			synced, err := a.waitForResync(ctx, volume)
+			return checked + synced, err
+		})
+	}
+	return c
+}
+
+// addWaitFlag adds --wait to a command that starts an operation on the volume in its first argument.
+func (a *app) addWaitFlag(c *cobra.Command, until string, wait volumeWaiter) {
+	wanted := c.Flags().Bool("wait", false, "wait until "+until+", and show the progress on a terminal")
+	start := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if stop, _ := c.Flags().GetBool("stop"); stop && *wanted { // not every command has --stop
+			return usagef("", "%s: --stop and --wait cannot be used together", commandName(c))
+		}
+		if err := start(c, args); err != nil || !*wanted {
+			return err
+		}
+		return a.runWaiter(c, args[0], wait)
+	}
+}
+
+// runWaiter runs wait and prints its result. The default of --timeout does not apply, because these
+// operations can take hours.
+func (a *app) runWaiter(c *cobra.Command, volume string, wait volumeWaiter) error {
+	ctx := c.Context()
+	if c.Flags().Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+	}
+	result, err := wait(a, ctx, volume)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return api.Errorf(api.CodeTimeout, "clusteradm volume wait "+volume,
+			"volume %s is not ready after %s; the operation continues in the background", volume, a.timeout)
+	}
+	if err == nil && (a.format == "table" || a.format == "wide") {
+		fmt.Fprintln(a.Err, result)
+	}
+	return err
+}
+
+// pollVolume reads a volume until done returns true. It continues through an election or a restart
+// of clusterd, unless the very first request fails.
+func (a *app) pollVolume(ctx context.Context, name string, done func(*api.Volume, *progressBar) bool) (api.Volume, error) {
+	bar := a.progress()
+	defer bar.clear()
+	transient := []api.Code{api.CodeNoQuorum, api.CodeTimeout, api.CodeUnreachable}
+	for first := true; ; first = false {
+		request, cancel := context.WithTimeout(ctx, a.timeout)
+		v, err := get[api.Volume](request, a, volumePath(name))
+		cancel()
+		switch {
+		case err == nil && done(&v, bar):
+			return v, nil
+		case err == nil:
+			name = v.UUID // the volume may be renamed meanwhile
+		case first || !slices.Contains(transient, api.AsError(err).Code):
+			return v, err
+		default:
+			bar.note("waiting for the cluster: " + api.AsError(err).Message)
+		}
+		select {
+		case <-ctx.Done():
+			return v, ctx.Err()
+		case <-time.After(volumePollInterval):
+		}
+	}
+}
+
+// isServed reports whether v includes the report of a serving primary. Without that report, the
+// progress of the volume's operations is unknown.
+func isServed(v *api.Volume) bool {
+	return slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Node == v.Primary && r.Role == "serving" })
+}
+
+// waitForResync waits until every replica of a volume is in sync and none is being replaced.
+func (a *app) waitForResync(ctx context.Context, name string) (string, error) {
+	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
+		var done, total int64
+		waiting := ""
+		for _, r := range v.Members {
+			switch {
+			case r.State == "resyncing":
+				done, total = done+r.Done, total+r.Done+r.Dirty
+				waiting = "the replica on " + r.Node + " is being resynchronized"
+			case !slices.Contains(v.ISR, r.Node):
+				waiting = "the replica on " + r.Node + " is " + r.State
+			case r.Replaces != "":
+				waiting = "the replica on " + r.Replaces + " is being removed"
+			}
+		}
+		switch {
+		case !isServed(v):
+			bar.note("waiting: volume " + v.Name + " is not being served")
+		case waiting == "":
+			return true
+		case total > 0:
+			bar.update("resync of "+v.Name, done, total)
+		default:
+			bar.note("waiting: " + waiting)
+		}
+		return false
+	})
+	return "all replicas of volume " + v.Name + " are in sync", err
+}
+
+// latestCheck returns the scrub or replica comparison that began last, or nil.
+func latestCheck(v *api.Volume) *api.Scrub {
+	if v.Checksums != nil && v.Checksums.Scrub != nil &&
+		(v.Compared == nil || v.Checksums.Scrub.Began.After(v.Compared.Began)) {
+		return v.Checksums.Scrub
+	}
+	return v.Compared
+}
+
+// waitForCheck waits for the scrub or replica comparison of a volume that began last. It returns an
+// error unless the check has read the whole volume and left no damage.
+func (a *app) waitForCheck(ctx context.Context, name string) (string, error) {
+	var began time.Time
+	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
+		if !isServed(v) {
+			bar.note("waiting: volume " + v.Name + " is not being served")
+			return false
+		}
+		s := latestCheck(v)
+		if s != nil && began.IsZero() {
+			began = s.Began
+		}
+		if s == nil || !s.Began.Equal(began) || s.State != "running" {
+			return true
+		}
+		bar.update("check of "+v.Name, s.Done, s.Size)
+		return false
+	})
+	if err != nil {
+		return "", err
+	}
+	show := "clusteradm volume status " + v.Name + " -o wide"
+	switch s := latestCheck(&v); {
+	case s == nil || !s.Began.Equal(began):
+		return "", api.Errorf(api.CodeConflict, show,
+			"the check of volume %s was interrupted, because its primary has moved or restarted; start it again", v.Name)
+	case s.State != "done":
+		return "", api.Errorf(api.CodeConflict, show, "the check of volume %s has %s after %s of %s%s", v.Name, s.State,
+			size.Format(s.Done), size.Format(s.Size), suffix(": ", s.Error))
+	case s.Differ > 0:
+		return "", api.Errorf(api.CodeConflict, "clusteradm volume verify --help",
+			"the replicas of volume %s differ in %s, and the cluster cannot determine which one is correct",
+			v.Name, size.Format(int64(s.Differ)))
+	case v.Checksums != nil && v.Checksums.Damaged > 0:
+		return "", api.Errorf(api.CodeConflict, "clusteradm volume show "+v.Name,
+			"volume %s has %d damaged blocks that no replica can repair", v.Name, v.Checksums.Damaged)
+	case s == v.Compared && s.Damaged > 0:
+		return fmt.Sprintf("the check of volume %s is complete; %s was repaired", v.Name, size.Format(int64(s.Damaged))), nil
+	}
+	return "the check of volume " + v.Name + " is complete; no damage remains", nil
+}
+
+// suffix returns text after separator, or "" if text is empty.
+func suffix(separator, text string) string {
+	if text == "" {
+		return ""
+	}
+	return separator + text
+}
