@@ -126,6 +126,12 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 		_, _ = io.Copy(io.Discard, resp.Body)
 		return nil
 	}
+	if raw, ok := out.(*RawBody); ok {
+		if *raw, err = io.ReadAll(resp.Body); err != nil {
+			return c.transportError(ctx, err)
+		}
+		return nil
+	}
 	if err := json.NewDecoder(resp.Body).Decode(out); err != nil {
 		if ctx.Err() != nil { // the deadline passed while reading the body
 			return c.transportError(ctx, err)
@@ -175,6 +181,9 @@ func (c *Client) transportError(ctx context.Context, err error) error {
 	}
 	return Errorf(CodeUnreachable, next, "connect to clusterd at %s: %v", c.name, err)
 }
+
+// RawBody is the result type for a response that must not be decoded, such as that of /metrics.
+type RawBody []byte
 
 // Get sends a GET request and returns the decoded response.
 func Get[T any](ctx context.Context, c *Client, path string) (T, error) {

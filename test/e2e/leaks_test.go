@@ -221,6 +221,7 @@ func TestNoSecretLeaks(t *testing.T) {
 
 	s.searchRoutes()
 	s.searchCommands()
+	s.accepted("support-bundle %s", filepath.Join(c.Dir, "bundle.tar.gz")) // searchFiles unpacks it
 	s.searchProcesses()
 	s.searchFiles()
 

@@ -1,0 +1,90 @@
+package supportbundle
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/internal/redact"
+	"github.com/blockhouse-san/blockhouse/internal/textfile"
+)
+
+const (
+	// maxJournalLines bounds each log in the bundle. The newest lines are kept.
+	maxJournalLines = 100_000
+	maxFileSize     = 16 << 20
+)
+
+// Host returns the sources that describe this machine: the configuration file, the logs from the
+// given time on, and the state of its disks, sessions and network. Passwords in URLs and options
+// are masked.
+func Host(configFile string, since time.Time) []Source {
+	journal := func(name string, selection ...string) Source {
+		return command(name, "journalctl", append(selection, "--no-pager", "--output=short-iso-precise", "--utc",
+			"--since=@"+strconv.FormatInt(since.Unix(), 10), "--lines="+strconv.Itoa(maxJournalLines))...)
+	}
+	return []Source{
+		{Name: "host/clusterd.toml", Read: func(context.Context) ([]byte, error) { return readConfig(configFile) }},
+		journal("clusterd.log", "--unit=clusterd*", "--unit=blockhouse*"),
+		journal("initiator.log", "--unit=iscsid.service", "--unit=multipathd.service"),
+		journal("kernel.log", "_TRANSPORT=kernel"), // unlike --dmesg, this includes earlier boots
+		file("os-release.txt", "/etc/os-release"),
+		file("kernel-version.txt", "/proc/version"),
+		file("mounts.txt", "/proc/self/mountinfo"),
+		file("memory.txt", "/proc/meminfo"),
+		file("load.txt", "/proc/loadavg"),
+		command("disks.txt", "lsblk", "--output=NAME,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"),
+		command("addresses.txt", "ip", "-stats", "address"),
+		command("routes.txt", "ip", "route", "show", "table", "all"),
+		command("iscsi-sessions.txt", "iscsiadm", "--mode", "session", "--print", "1"),
+		command("multipath.txt", "multipath", "-l"), // -ll would wait for the paths that are down
+		command("time.txt", "timedatectl", "show"),
+	}
+}
+
+// masked returns text without the passwords that redact recognizes.
+func masked(text []byte) []byte { return []byte(redact.Text(string(text))) }
+
+func file(name, path string) Source {
+	return Source{Name: "host/" + name, Read: func(context.Context) ([]byte, error) {
+		text, err := textfile.ReadFile(path, maxFileSize)
+		return masked(text), err
+	}}
+}
+
+func command(name, program string, args ...string) Source {
+	return Source{Name: "host/" + name, Read: func(ctx context.Context) ([]byte, error) {
+		cmd := exec.CommandContext(ctx, program, args...)
+		var out, complaint bytes.Buffer
+		cmd.Stdout, cmd.Stderr = &out, &complaint
+		cmd.WaitDelay = time.Second // a child of the program may keep the pipes open
+		err := cmd.Run()
+		if err != nil {
+			err = fmt.Errorf("%w: %s", err, bytes.TrimSpace(masked(complaint.Bytes())))
+		}
+		return masked(out.Bytes()), err
+	}}
+}
+
+var (
+	// commentLine matches a comment of TOML, in which an administrator may have noted anything.
+	commentLine = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// heuristicProgram matches the shell command of a quorum disk heuristic in each of TOML's string
+	// forms. Such a command can carry a password in any syntax.
+	heuristicProgram = regexp.MustCompile(`(?is)(\bprogram["']?\s*=\s*)(""".*?"{3,}|'''.*?'{3,}|"(?:\\.|[^"\\])*"|'[^']*')`)
+)
+
+// readConfig returns the configuration file without its comments, commands and passwords. It does
+// not parse the file, because a file with a syntax error is worth reporting too.
+func readConfig(path string) ([]byte, error) {
+	text, err := textfile.ReadText(path, maxFileSize)
+	if err != nil {
+		return nil, err
+	}
+	text = heuristicProgram.ReplaceAllString(text, `$1"`+redact.Mask+`"`)
+	return masked([]byte(commentLine.ReplaceAllString(text, ""))), nil
+}
