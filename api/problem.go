@@ -19,4 +19,6 @@ type Problem struct {
 	Cause   string `json:"cause" yaml:"cause"`                         // the reason for the state
 	Action  string `json:"action" yaml:"action"`                       // the remedy, in words
 	Command string `json:"command,omitempty" yaml:"command,omitempty"` // the command to type
+	// Acknowledgment is set if an operator has acknowledged the problem.
+	Acknowledgment *Acknowledgment `json:"acknowledgment,omitempty" yaml:"acknowledgment,omitempty"`
 }

@@ -21,6 +21,9 @@ type Status struct {
 	Health     Health    `json:"health" yaml:"health"`
 	Stale      bool      `json:"stale" yaml:"stale"` // read without a quorum, as of Index
 	Problems   []Problem `json:"problems" yaml:"problems"`
+	// Acknowledged lists the problems and the advice that an operator has acknowledged. They are
+	// not in Problems or Advice, and do not affect Health.
+	Acknowledged []Problem `json:"acknowledged,omitempty" yaml:"acknowledged,omitempty"`
 	// Advice lists optional improvements. It affects neither Health nor the exit code of status
 	// --check.
 	Advice  []Problem `json:"advice,omitempty" yaml:"advice,omitempty"`

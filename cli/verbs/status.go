@@ -184,6 +184,10 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		line("advice", clean(p.What)+codeSuffix(p))
 		line("action", strings.Trim(clean(p.Action)+"\n  "+clean(p.Command), "\n "))
 	}
+	if len(st.Acknowledged) > 0 {
+		fmt.Fprintln(w)
+		line("acked", strings.Join(acknowledgedLines(st.Acknowledged), "\n"))
+	}
 	if len(st.Nodes) > 0 {
 		fmt.Fprint(w, "\nconfig:\n\n")
 		a.statusNodes(st.Nodes).write(w, "  ")
@@ -237,7 +241,12 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 		}
 		t.write(w, "  ")
 	}
-	fmt.Fprintf(w, "\nerrors: %s\n", problemCount(problems))
+	count := problemCount(problems)
+	if n := len(st.AllProblems()) - len(st.Problems); n > 0 {
+		count = fmt.Sprintf("%s, apart from %d acknowledged %s", either(len(problems) == 0, "none", count), n,
+			plural(n, "problem"))
+	}
+	fmt.Fprintf(w, "\nerrors: %s\n", count)
 }
 
 // nodesWithoutCHAP returns the nodes whose initiators do not need their own CHAP secret. Only the

@@ -19,6 +19,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
+	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
@@ -35,6 +36,7 @@ type features struct {
 
 	// The member also calls these features directly.
 	access     *access.Access
+	acks       *problems.Acks
 	admin      *volumes.Admin
 	backups    *backup.Backups
 	partitions *quorum.Partitions
@@ -57,6 +59,7 @@ func (m *member) deps() feature.Deps {
 func (m *member) makeFeatures() {
 	deps, self := m.deps(), memberAdapter{m}
 	m.access = access.New(deps, &m.d.audit)
+	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
 	m.admin = &volumes.Admin{Deps: deps}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
@@ -80,6 +83,7 @@ func (m *member) makeFeatures() {
 		m.backups.Feature(),
 		fences.Feature(),
 		m.access.Feature(),
+		m.acks.Feature(),
 		cmanconf.New(deps, fences, m.mayCall).Feature(),
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},

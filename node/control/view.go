@@ -15,7 +15,10 @@ import (
 )
 
 // status returns the document that /v1/status serves.
-func (m *member) status(ctx context.Context) api.Status {
+func (m *member) status(ctx context.Context) api.Status { return m.acks.Status(ctx) }
+
+// fullStatus returns the status without regard to acknowledgments. Safety checks must use it.
+func (m *member) fullStatus(ctx context.Context) api.Status {
 	var more []func(status.View) []api.Problem
 	for _, p := range m.features.all {
 		if p.Problems != nil {

@@ -98,13 +98,7 @@ func Of(p View, more ...func(View) []api.Problem) api.Status {
 			}
 		}
 	}
-	s.Health = api.HealthOK
-	rank := map[api.Health]int{api.HealthOK: 0, api.HealthDegraded: 1, api.HealthFaulted: 2, api.HealthNoQuorum: 3}
-	for _, pr := range s.Problems {
-		if rank[pr.Severity] > rank[s.Health] {
-			s.Health = pr.Severity
-		}
-	}
+	s.Health = HealthOf(s.Problems)
 	return s
 }
 

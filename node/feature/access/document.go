@@ -24,6 +24,7 @@ var fieldLimits = map[string]int{"params": maxParameter, "value": maxParameter, 
 // publicFields has the JSON names of the string fields that the audit log shows. It masks all
 // others, so that a new field cannot leak a secret.
 var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
+	code comment
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
 	target tenant to type volume volumes waiting with without`)
