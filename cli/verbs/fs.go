@@ -19,7 +19,7 @@ import (
 )
 
 // fsCmd returns the fs commands. They work directly on a device, and only status and mount need the
-// daemon.
+// daemon. fsmanage.go adds the commands for managed filesystems.
 func (a *app) fsCmd() *cobra.Command {
 	return a.group(&cobra.Command{Use: "fs", Short: "Manage and inspect GFS2 filesystems"},
 		a.fsStatusCmd(), a.fsMountCmd(), a.fsUmountCmd(), a.fsDfCmd(), a.fsJournalsCmd(), a.fsDumpCmd(), a.fsEditCmd(),

@@ -8,6 +8,7 @@
 //	clusterd worker services --config FILE     services that are placed on the node
 //	clusterd worker hold DIR INCARNATION       supervisor of one service
 //	clusterd worker finish-stop --config FILE  completes a stop unless a start follows
+//	clusterd worker filesystem-step FILE       formats, mounts, grows or unmounts a filesystem
 //	clusterd --arbiter --config FILE           not a node: breaks the tie between two nodes
 //
 // The control process starts the workers and adopts running ones, so they need not be started
@@ -36,6 +37,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/internal/textfile"
 	"github.com/blockhouse-san/blockhouse/internal/version"
 	"github.com/blockhouse-san/blockhouse/node/control"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/worker/locks"
 	"github.com/blockhouse-san/blockhouse/node/worker/services"
 	"github.com/blockhouse-san/blockhouse/node/worker/storage"
@@ -148,6 +150,16 @@ func root() *cobra.Command {
 					return usageError{err}
 				}
 				return supervisor.Run(context.Background(), args[0], inc)
+			},
+		},
+		&cobra.Command{
+			Use:   filesystems.StepWorker + " FILE",
+			Short: "Format, mount, grow or unmount a managed filesystem on this node",
+			Args:  cobra.ExactArgs(1),
+			RunE: func(_ *cobra.Command, args []string) error {
+				ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+				defer stop()
+				return filesystems.RunStep(ctx, args[0])
 			},
 		},
 		&cobra.Command{

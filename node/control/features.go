@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
+	"github.com/blockhouse-san/blockhouse/node/feature/filesystems"
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
@@ -91,6 +92,7 @@ func (m *member) makeFeatures() {
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
 		disks.New(deps),
+		filesystems.New(deps, m.admin, m.d.bootID),
 		lockspaces.New(deps),
 		services.New(deps),
 		isns.New(deps),

@@ -149,7 +149,12 @@ func (m *machines) awaitHealth() api.Status {
 func (m *machines) reboot(g *Guest) {
 	m.t.Helper()
 	g.Start("systemctl reboot")
-	err := g.AwaitReset(machineWait)
+	m.finishReboot(g, g.AwaitReset(machineWait))
+}
+
+// finishReboot checks the shutdown of a machine. err is the result of AwaitReset.
+func (m *machines) finishReboot(g *Guest, err error) {
+	m.t.Helper()
 	m.checkShutdown(g)
 	switch {
 	case errors.Is(err, ErrGone) && strings.Contains(g.Console(), "reboot: Restarting system") && !errors.Is(err, ErrKernelDied):

@@ -27,7 +27,8 @@ var publicFields = setOf(`account accounts action add add_volumes address addres
 	code comment
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
-	target tenant to type volume volumes waiting with without`)
+	target tenant to type volume volumes waiting with without
+	hosts mount`)
 
 func setOf(words string) map[string]bool {
 	set := map[string]bool{}

@@ -1,0 +1,107 @@
+package api
+
+// PathManagedFilesystems is the path of the GFS2 filesystems that the cluster creates and mounts.
+const PathManagedFilesystems = "/v1/managed-filesystems"
+
+func init() {
+	const one = PathManagedFilesystems + "/{name}"
+	serve(
+		Route{"GET", PathManagedFilesystems, ForReaders, nil, List[ManagedFilesystem]{}, ""},
+		Route{"GET", one, ForReaders, nil, ManagedFilesystem{}, ""},
+		Route{"POST", PathManagedFilesystems, ForAdmins, FilesystemCreate{}, ManagedFilesystem{},
+			"returns when the volume exists; GET reports the progress of formatting and mounting"},
+		Route{"POST", one + "/grow", ForOperators, FilesystemGrow{}, ManagedFilesystem{},
+			"returns when the volume has grown; GET reports when the filesystem has grown"},
+		Route{"POST", one + "/hosts", ForAdmins, FilesystemHostChange{}, ManagedFilesystem{},
+			"returns when the change is recorded; GET reports the progress"},
+		Route{"POST", one + "/retire", ForAdmins, FilesystemRetire{}, ManagedFilesystem{},
+			"starts the removal by unmounting the filesystem on all hosts"},
+		Route{"DELETE", one, ForAdmins, nil, Done{}, "the filesystem must be retired and have no hosts left"},
+	)
+}
+
+// FilesystemState is the state of a managed filesystem.
+type FilesystemState string
+
+// The states of a managed filesystem.
+const (
+	FilesystemCreating   FilesystemState = "creating"   // its volume does not exist yet
+	FilesystemFormatting FilesystemState = "formatting" // a host is writing the empty filesystem
+	FilesystemReady      FilesystemState = "ready"
+	FilesystemGrowing    FilesystemState = "growing" // it is smaller than its volume, or needs more journals
+	FilesystemRemoving   FilesystemState = "removing"
+	FilesystemNoVolume   FilesystemState = "no-volume" // its volume was deleted
+)
+
+// MountState is the state of a managed filesystem on one host.
+type MountState string
+
+// The states of a managed filesystem on one host.
+const (
+	MountMounted    MountState = "mounted"
+	MountMounting   MountState = "mounting"
+	MountUnmounted  MountState = "unmounted"  // an operator or a shutdown has unmounted it
+	MountUnmounting MountState = "unmounting" // the host is being removed
+	MountHostDown   MountState = "down"       // the host mounts the filesystem when it returns
+)
+
+// ManagedFilesystem is a GFS2 filesystem that the cluster keeps mounted on a set of nodes.
+type ManagedFilesystem struct {
+	Name    string          `json:"name" yaml:"name"`
+	State   FilesystemState `json:"state" yaml:"state"`
+	Volume  string          `json:"volume" yaml:"volume"`
+	Table   string          `json:"table" yaml:"table"`   // lock table, CLUSTER:NAME
+	Device  string          `json:"device" yaml:"device"` // the same path on every host
+	Mount   string          `json:"mount" yaml:"mount"`
+	Options string          `json:"options" yaml:"options"` // in addition to _netdev and errors=panic
+	// Size is the part of the volume that the filesystem covers, in bytes.
+	Size       int64            `json:"size" yaml:"size"`
+	VolumeSize int64            `json:"volume_size" yaml:"volume_size"` // bytes
+	Replicas   int              `json:"replicas" yaml:"replicas"`
+	Journals   int              `json:"journals" yaml:"journals"`
+	Hosts      []FilesystemHost `json:"hosts" yaml:"hosts"`
+	// Why explains what a growing filesystem is waiting for.
+	Why string `json:"why,omitempty" yaml:"why,omitempty"`
+	// Warning is set only in the response to a change.
+	Warning string `json:"warning,omitempty" yaml:"warning,omitempty"`
+}
+
+// FilesystemHost describes a managed filesystem on one node.
+type FilesystemHost struct {
+	Node  string     `json:"node" yaml:"node"`
+	State MountState `json:"state" yaml:"state"`
+	// Why explains what the host is waiting for.
+	Why string `json:"why,omitempty" yaml:"why,omitempty"`
+	// Error is the failure of the host's last step, which the host retries.
+	Error *Error `json:"error,omitempty" yaml:"error,omitempty"`
+}
+
+// FilesystemCreate is the request to create a managed filesystem. Repeating it continues an
+// interrupted creation.
+type FilesystemCreate struct {
+	Name    string `json:"name"`
+	Size    int64  `json:"size"`    // bytes
+	Mount   string `json:"mount"`   // absolute path, the same on every host
+	Options string `json:"options"` // mount options, separated by commas
+	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
+	Hosts []string `json:"hosts,omitempty"`
+	// Replicas defaults to 2, or to 1 in a cluster with one storage node.
+	Replicas int `json:"replicas,omitempty"`
+}
+
+// FilesystemGrow is the request to grow a managed filesystem and its volume.
+type FilesystemGrow struct {
+	Size int64 `json:"size"` // the new size in bytes
+}
+
+// FilesystemHostChange is the request to add or remove one host. Exactly one field must be set.
+type FilesystemHostChange struct {
+	Add    string `json:"add,omitempty"`
+	Remove string `json:"remove,omitempty"`
+}
+
+// FilesystemRetire is the request that starts the removal of a managed filesystem.
+type FilesystemRetire struct {
+	// KeepVolume keeps the volume and its data when the filesystem is removed.
+	KeepVolume bool `json:"keep_volume,omitempty"`
+}

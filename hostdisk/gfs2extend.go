@@ -1,0 +1,93 @@
+package hostdisk
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/gfs/disk"
+	gfsfs "github.com/blockhouse-san/blockhouse/gfs/fs"
+	"github.com/blockhouse-san/blockhouse/gfs/grow"
+	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+)
+
+// ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
+// journalMB megabytes until it has the given number. It leaves out what has been done already.
+// Every host that has the filesystem mounted must see a device of at least that size.
+func ExtendGFS2(wwid string, size int64, journals, journalMB int) (err error) {
+	point := Inspect(wwid).Mount
+	if point == "" {
+		return api.Errorf(api.CodeConflict, "", "extend the filesystem on %s: it is not mounted", byID(wwid))
+	}
+	meta, closeMeta, err := grow.OpenMeta(point)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, closeMeta()) }()
+
+	// This lock is cluster-wide. Without it, a second host could overwrite resource groups that the
+	// first host has just added.
+	lock, err := os.Open(filepath.Join(meta, "rindex"))
+	if err != nil {
+		return fmt.Errorf("extend %s: %w", point, err)
+	}
+	defer lock.Close()
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return api.Errorf(api.CodeTimeout, "", "another host is extending %s: %v", point, err)
+	}
+
+	d, err := disk.OpenMounted(byID(wwid), point, true)
+	if err != nil {
+		return fmt.Errorf("extend %s: %w", point, err)
+	}
+	defer func() { err = errors.Join(err, d.Close()) }()
+	if d.Size() < size {
+		return fmt.Errorf("grow %s to %d bytes: its device has only %d bytes", point, size, d.Size())
+	}
+	f, err := gfsfs.Open(devicePrefix{d, size})
+	if err != nil {
+		return fmt.Errorf("extend %s: %w", point, err)
+	}
+	room, err := grow.PlanOnline(meta, f, mkfs.Align{})
+	if err == nil {
+		err = grow.Online(meta, d, f, room)
+	}
+	if err != nil && !errors.Is(err, grow.ErrNoRoom) {
+		return fmt.Errorf("grow %s: %w", point, err)
+	}
+	return addMissingJournals(meta, f, journals, journalMB)
+}
+
+func addMissingJournals(meta string, f *gfsfs.FS, missing, journalMB int) error {
+	entries, err := os.ReadDir(filepath.Join(meta, "jindex"))
+	if err != nil {
+		return fmt.Errorf("count the journals: %w", err)
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), "journal") {
+			missing--
+		}
+	}
+	if missing <= 0 {
+		return nil
+	}
+	_, err = grow.AddJournalsOnline(meta, f, missing, journalMB, mkfs.DefaultQuotaMB, nil)
+	if errors.Is(err, grow.ErrSpace) {
+		return api.Errorf(api.CodeRefused, "delete files, or run clusteradm fs grow with a larger size",
+			"the filesystem does not have %d MiB of free space for new journals", missing*(journalMB+mkfs.DefaultQuotaMB))
+	}
+	return err
+}
+
+// devicePrefix hides the part of a device that other hosts may not see yet.
+type devicePrefix struct {
+	*disk.File
+	size int64
+}
+
+func (p devicePrefix) Size() int64 { return p.size }

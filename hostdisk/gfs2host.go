@@ -1,0 +1,113 @@
+package hostdisk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+)
+
+// Presence describes a disk as this host's kernel has it.
+type Presence struct {
+	Size  int64  // bytes; 0 if the host has no device for the disk
+	Mount string // the first mount point, or "" if the disk is not mounted
+}
+
+// Inspect returns the state of the disk with the given WWID. It reads only the kernel's tables, so
+// it does not block on a disk that hangs.
+func Inspect(wwid string) (p Presence) {
+	dm := mapOf(wwid)
+	if dm == "" {
+		return p
+	}
+	p.Size = sizeOf(dm)
+	if on := mountsOf(deviceNumber(dm)); len(on) > 0 {
+		p.Mount = on[0].dir
+	}
+	return p
+}
+
+// DevicePath returns the persistent path of the disk with the given WWID.
+func DevicePath(wwid string) string { return byID(wwid) }
+
+// CheckGFS2 returns everything that keeps this host from mounting the GFS2 disk with the given WWID
+// on dir. It changes nothing. wwid may be empty if the volume does not exist yet.
+func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
+	if os.Geteuid() != 0 {
+		faults = append(faults, Fault{"clusterd does not run as root", "run clusterd as root"})
+	}
+	if missing := Lacks(""); len(missing) > 0 {
+		faults = append(faults, Fault{"missing packages: " + strings.Join(missing, ", "),
+			"apt install " + strings.Join(missing, " ")})
+	}
+	if _, err := clusteradm(); err != nil {
+		faults = append(faults, Fault{"clusteradm is not installed", "install clusteradm next to clusterd"})
+	}
+	var modules []string
+	for _, m := range []string{"gfs2", "dlm", "iscsi_tcp", "dm_multipath"} {
+		if !exists("/sys/module/"+m) && exec.CommandContext(ctx, "modprobe", "--dry-run", m).Run() != nil {
+			modules = append(modules, m)
+		}
+	}
+	if len(modules) > 0 {
+		faults = append(faults, Fault{"missing kernel modules: " + strings.Join(modules, ", "),
+			"boot a kernel that has these modules, such as Debian's standard kernel"})
+	}
+	if err := checkMountPoint(wwid, dir); err != nil {
+		faults = append(faults, Fault{err.Error(), "make " + dir + " an empty directory that nothing else mounts"})
+	}
+	return faults
+}
+
+// checkMountPoint returns an error if a mount on dir would hide files or another filesystem.
+func checkMountPoint(wwid, dir string) error {
+	dir, err := resolveDir(dir)
+	if err != nil {
+		return fmt.Errorf("invalid mount point: %w", err)
+	}
+	if on := deviceMountedOn(dir); on != "" {
+		if dm := mapOf(wwid); dm != "" && on == deviceNumber(dm) {
+			return nil
+		}
+		return fmt.Errorf("another filesystem is mounted on %s", dir)
+	}
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case !info.IsDir():
+		return fmt.Errorf("%s is not a directory", dir)
+	}
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
+		return cmp.Or(err, fmt.Errorf("%s is not empty, and the mount would hide its files", dir))
+	}
+	return nil
+}
+
+// Release is like Detach, but does nothing if this host's disk of that name has another WWID. It
+// succeeds if the host does not have the disk.
+func (h *Host) Release(ctx context.Context, c Cluster, volume, wwid string) error {
+	return withDisk(ctx, volume, func(ctx context.Context, w *Wish, was *runtimeRecord) error {
+		if has := cmp.Or(was.mapWWID(), w.WWID); has != "" && has != wwid {
+			return nil
+		}
+		if err := h.detach(ctx, c, volume, false); err != nil && api.AsError(err).Code != api.CodeNotFound {
+			return err
+		}
+		return nil
+	})
+}

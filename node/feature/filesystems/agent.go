@@ -1,0 +1,287 @@
+package filesystems
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+	"github.com/blockhouse-san/blockhouse/internal/durable"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+)
+
+const (
+	// agentInterval is how often the agent compares the records with the kernel's state.
+	agentInterval = 500 * time.Millisecond
+	// The pause after a step doubles with each failure, within these limits.
+	minPause = 2 * time.Second
+	maxPause = time.Minute
+)
+
+// claim records on this node that the agent has attached a disk. It outlasts the record, so that a
+// node that was down during the removal of a filesystem still removes its own configuration.
+type claim struct {
+	Volume string `json:"volume"` // name
+	WWID   string `json:"wwid"`
+	// Boot and Request identify the boot and the request for which the filesystem was last mounted.
+	Boot    string `json:"boot,omitempty"`
+	Request uint64 `json:"request,omitempty"`
+}
+
+// progress is the agent's memory of one filesystem.
+type progress struct {
+	hostReport
+	running bool
+	last    stepKind
+	pause   time.Duration
+	retryAt env.Boot
+}
+
+// agent brings this node's disks and mounts into line with the records. It never reads a disk or a
+// mounted filesystem, because a blocked thread would keep the control process from exiting.
+type agent struct {
+	localnode.Base
+	bootID string
+
+	claims   map[uuid.UUID]claim // nil until loaded; only run uses it
+	progress map[uuid.UUID]*progress
+
+	mu      sync.Mutex // guards results and latest
+	results map[uuid.UUID]finished
+	latest  nodeReport
+}
+
+// finished is a step that has ended, with its outcome.
+type finished struct {
+	step
+	err error
+}
+
+func newAgent(b localnode.Base, bootID string) *agent {
+	return &agent{Base: b, bootID: bootID, progress: map[uuid.UUID]*progress{}, results: map[uuid.UUID]finished{}}
+}
+
+func (a *agent) report() any {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.latest) == 0 {
+		return nil
+	}
+	return a.latest
+}
+
+func (a *agent) run(ctx context.Context) {
+	var steps sync.WaitGroup
+	defer steps.Wait()
+	for logged := ""; a.Clock.Sleep(ctx, agentInterval) == nil; {
+		todo, err := a.reconcile()
+		if err != nil && err.Error() != logged {
+			logged = err.Error()
+			a.Log.Warn("cannot reconcile filesystems", zap.Error(err))
+		}
+		for _, s := range todo {
+			a.Log.Info("filesystem step started", zap.String("volume", s.Volume), zap.String("step", string(s.Kind)))
+			steps.Go(func() {
+				_, err := a.execute(ctx, s)
+				a.mu.Lock()
+				defer a.mu.Unlock()
+				a.results[s.ID] = finished{s, err}
+			})
+		}
+	}
+}
+
+// reconcile updates the report, and returns the steps to start.
+func (a *agent) reconcile() (todo []step, err error) {
+	if !a.CaughtUp() {
+		return nil, nil
+	}
+	all, err := stored.Get(a)
+	if err == nil && a.claims == nil {
+		a.claims, err = loadClaims(a.claimFile())
+	}
+	if err != nil || len(all)+len(a.claims)+len(a.progress) == 0 {
+		return nil, err
+	}
+	c, node := &cluster{}, a.Self().Node
+	a.Cluster().Read(func(v machines.View) { c.members, c.storage = v.Members.State(), v.Storage.Shared() })
+	byID := map[uuid.UUID]*record{}
+	for id := range a.progress {
+		byID[id] = nil
+	}
+	for id := range a.claims {
+		byID[id] = nil
+	}
+	for _, r := range all {
+		byID[r.ID] = r
+	}
+
+	claims, report := maps.Clone(a.claims), nodeReport{}
+	a.collectResults(claims)
+	for id, r := range byID {
+		p := a.progress[id]
+		if p == nil {
+			p = &progress{}
+			a.progress[id] = p
+		}
+		if r != nil {
+			a.inspect(r, c, node, p, claims)
+			report[id] = p.hostReport
+		}
+		if p.running || !c.active(node) || a.LeaseLeft() <= 0 {
+			continue
+		}
+		s := nextStep(id, r, c, node, p.hostReport, claims)
+		switch {
+		case s.Kind == "" && r == nil:
+			delete(a.progress, id)
+		case s.Kind == "":
+			p.Error, p.pause = nil, 0
+		case s.Kind != p.last || a.Clock.Now() >= p.retryAt:
+			if _, has := claims[id]; !has && s.Kind != stepRescan {
+				claims[id] = claim{Volume: s.Volume, WWID: s.WWID}
+			}
+			todo = append(todo, s)
+		}
+	}
+	a.mu.Lock()
+	a.latest = report
+	a.mu.Unlock()
+	if err := a.saveClaims(claims); err != nil {
+		return nil, err
+	}
+	for _, s := range todo {
+		a.progress[s.ID].running = true
+	}
+	return todo, nil
+}
+
+// collectResults applies the outcomes of the steps that have ended.
+func (a *agent) collectResults(claims map[uuid.UUID]claim) {
+	a.mu.Lock()
+	results := a.results
+	a.results = map[uuid.UUID]finished{}
+	a.mu.Unlock()
+	for id, done := range results {
+		p := a.progress[id]
+		p.running, p.last, p.Error = false, done.Kind, nil
+		p.pause = min(max(2*p.pause, minPause), maxPause)
+		switch {
+		case done.err != nil && done.Request != p.Request:
+			p.pause = 0 // an operator has made a new request meanwhile
+		case done.err != nil:
+			e := api.AsError(done.err)
+			p.Error = api.Errorf(e.Code, fmt.Sprintf("%.200s", e.Next), "%.400s", e.Message)
+			a.Log.Warn("filesystem step failed", zap.String("volume", done.Volume), zap.String("step", string(done.Kind)),
+				zap.Error(done.err))
+		case done.Kind == stepRelease:
+			delete(claims, id)
+		case done.Kind == stepFormat, done.Kind == stepExtend:
+			p.Size, p.Journals = done.Size, done.Journals
+		}
+		p.retryAt = a.Clock.Now().Add(p.pause)
+	}
+}
+
+// inspect updates the report of a filesystem from the kernel's state, and records a mount in its
+// claim.
+func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims map[uuid.UUID]claim) {
+	if p.Request != r.Request {
+		p.Request, p.Error, p.pause, p.retryAt = r.Request, nil, 0, 0
+	}
+	v := c.volume(r)
+	if v == nil {
+		return
+	}
+	here := hostdisk.Inspect(wwidOf(v))
+	p.DeviceSize, p.Mounted = here.Size, here.Mount != ""
+	request, isHost := r.Hosts[node]
+	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.bootID, Request: request}
+	if isHost && p.Mounted {
+		claims[r.ID] = mounted
+	}
+	p.Unmounted = isHost && !p.Mounted && claims[r.ID] == mounted
+}
+
+// nextStep returns the step that a node must run for a filesystem, or a step without a kind. r is
+// nil if the filesystem no longer exists.
+func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport, claims map[uuid.UUID]claim) step {
+	held, hasClaim := claims[id]
+	release := step{Kind: stepRelease, ID: id, Request: here.Request, Volume: held.Volume, WWID: held.WWID}
+	var v *storage.Volume
+	if r != nil {
+		v = c.volume(r)
+	}
+	switch {
+	case v == nil && hasClaim, hasClaim && held.Volume != v.Name:
+		return release
+	case v == nil, v.State != storage.Ready:
+		return step{}
+	}
+	for other, x := range claims {
+		if other != id && x.Volume == v.Name {
+			return step{} // the disk of an earlier filesystem with this name is released first
+		}
+	}
+
+	s := step{ID: id, Request: r.Request, Volume: v.Name, WWID: wwidOf(v), Mount: r.Mount, Options: r.Options,
+		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, len(r.Hosts))}
+	switch _, isHost := r.Hosts[node]; {
+	case !isHost && (hasClaim || r.isLeaving(node) && c.attached(r, node)):
+		s.Kind = stepRelease
+	case isHost && r.Size == 0:
+		if r.formatter(c) == node && here.Size == 0 {
+			s.Kind, s.Size, s.Journals = stepFormat, r.Format.Size, r.Format.Journals
+		}
+	case isHost && !here.Mounted && !here.Unmounted && !r.waitsForJournal(c, node):
+		s.Kind = stepMount
+	case here.DeviceSize > 0 && here.DeviceSize < v.Config.Size:
+		s.Kind = stepRescan
+	case r.Extender == node && here.Mounted && (max(here.Size, r.Size) < s.Size || max(here.Journals, r.Journals) < s.Journals):
+		s.Kind = stepExtend
+	}
+	return s
+}
+
+func (a *agent) claimFile() string { return filepath.Join(a.Config.DataDir, "filesystems.json") }
+
+func loadClaims(path string) (map[uuid.UUID]claim, error) {
+	claims := map[uuid.UUID]claim{}
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, &claims)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return claims, nil
+}
+
+func (a *agent) saveClaims(claims map[uuid.UUID]claim) error {
+	if maps.Equal(claims, a.claims) {
+		return nil
+	}
+	b, err := json.Marshal(claims)
+	if err == nil {
+		err = durable.WriteFile(a.claimFile(), b, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("save %s: %w", a.claimFile(), err)
+	}
+	a.claims = claims
+	return nil
+}

@@ -1,0 +1,143 @@
+package filesystems
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+)
+
+// describe returns the API document of a filesystem.
+func (r *record) describe(name string, c *cluster) api.ManagedFilesystem {
+	out := api.ManagedFilesystem{Name: name, State: api.FilesystemReady, Table: r.Format.Table, Mount: r.Mount,
+		Options: r.Options, Size: r.Size, Journals: r.Journals, Hosts: []api.FilesystemHost{}}
+	v := c.volume(r)
+	if v != nil {
+		out.Volume, out.VolumeSize, out.Device = v.Name, v.Config.Size, hostdisk.DevicePath(wwidOf(v))
+		out.Replicas = len(v.Config.Members()) - len(v.Replacing)
+	}
+	switch {
+	case r.Removing:
+		out.State = api.FilesystemRemoving
+	case r.Volume == "":
+		out.State = api.FilesystemCreating
+	case v == nil:
+		out.State = api.FilesystemNoVolume
+	case r.Size == 0:
+		out.State = api.FilesystemFormatting
+	case r.Size < v.Config.Size || r.Journals < len(r.Hosts):
+		out.State, out.Why = api.FilesystemGrowing, "no host has the filesystem mounted"
+		if small := r.smallDevices(c, v); r.Extender != "" {
+			out.Why = r.Extender + " is extending the filesystem"
+		} else if len(small) > 0 {
+			out.Why = "the disk does not have its new size on " + strings.Join(small, ", ")
+		}
+	}
+	for _, node := range slices.Sorted(slices.Values(append(r.hostNames(), r.Leaving...))) {
+		out.Hosts = append(out.Hosts, r.describeHost(node, c))
+	}
+	return out
+}
+
+func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
+	h := api.FilesystemHost{Node: node, State: api.MountMounting}
+	report, reported := c.reports[node][r.ID]
+	if report.Request == r.Request {
+		h.Error = report.Error
+	}
+	switch request, isHost := r.Hosts[node]; {
+	case !isHost && !c.active(node):
+		h.State, h.Why = api.MountUnmounting, "the node is down, and its access is revoked once it is fenced"
+	case !isHost:
+		h.State = api.MountUnmounting
+	case !c.active(node):
+		h.State = api.MountHostDown
+	case !reported:
+		h.Why = "the node has not reported the filesystem yet"
+	case report.Mounted:
+		h.State = api.MountMounted
+	case report.Unmounted && report.Request >= request:
+		h.State, h.Why = api.MountUnmounted, "the filesystem was unmounted on the node"
+	case r.Size == 0:
+		h.Why = "the volume is being formatted on " + r.formatter(c)
+	case r.waitsForJournal(c, node):
+		h.Why = r.Extender + " is adding a journal for the node"
+	}
+	return h
+}
+
+// problemsOf returns the problems of all filesystems. It omits hosts that are down, because status
+// already reports those nodes.
+func problemsOf(all records, c *cluster) (out []api.Problem) {
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		for _, p := range all[name].problems(all[name].describe(name, c)) {
+			p.Severity, p.Kind, p.Name = api.HealthDegraded, "filesystem", name
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
+	remove := "clusteradm fs remove " + x.Name + " --yes"
+	if r.KeepVolume {
+		remove += " --keep-volume"
+	}
+	switch x.State {
+	case api.FilesystemCreating:
+		return []api.Problem{{Code: api.ProblemFilesystemIncomplete, What: "filesystem " + x.Name + " has no volume yet",
+			Cause:  "fs create is still running, or was interrupted",
+			Action: "repeat the fs create command, or remove the empty filesystem", Command: remove}}
+	case api.FilesystemNoVolume:
+		return []api.Problem{{Code: api.ProblemFilesystemIncomplete, What: "filesystem " + x.Name + " has no volume",
+			Cause:  "its volume was deleted",
+			Action: "restore the volume with clusteradm volume undelete, or remove the filesystem", Command: remove}}
+	case api.FilesystemRemoving:
+		out = append(out, api.Problem{Code: api.ProblemFilesystemIncomplete,
+			What: "filesystem " + x.Name + " is being removed", Cause: "fs remove is still running, or was interrupted",
+			Action: "finish the removal, or cancel it with clusteradm fs host add", Command: remove})
+	case api.FilesystemGrowing:
+		p := api.Problem{Code: api.ProblemFilesystemNotGrown, Cause: x.Why,
+			What:    "filesystem " + x.Name + " has not grown to fit its volume and its hosts",
+			Action:  "wait for the filesystem to grow",
+			Command: fmt.Sprintf("clusteradm fs grow %s --size %d", x.Name, x.VolumeSize)}
+		for _, h := range x.Hosts {
+			if h.State == api.MountMounted {
+				p = withFailure(p, h)
+			}
+		}
+		out = append(out, p)
+	}
+	for _, h := range x.Hosts {
+		switch h.State {
+		case api.MountMounting, api.MountUnmounted:
+			out = append(out, withFailure(api.Problem{Code: api.ProblemFilesystemNotMounted,
+				What:  fmt.Sprintf("filesystem %s is not mounted on %s", x.Name, h.Node),
+				Cause: cmp.Or(h.Why, "the node is mounting the filesystem"), Action: "mount the filesystem",
+				Command: "clusteradm fs host add " + x.Name + " " + h.Node}, h))
+		case api.MountUnmounting:
+			out = append(out, withFailure(api.Problem{Code: api.ProblemFilesystemStillMounted,
+				What:  fmt.Sprintf("%s still has the disk of filesystem %s", h.Node, x.Name),
+				Cause: cmp.Or(h.Why, "the node is unmounting the filesystem"), Action: "wait for the unmount",
+				Command: "clusteradm fs host remove " + x.Name + " " + h.Node}, h))
+		}
+	}
+	return out
+}
+
+// withFailure makes the failure of a host's last step, if there is one, the cause of a problem.
+func withFailure(p api.Problem, h api.FilesystemHost) api.Problem {
+	if h.Error == nil {
+		return p
+	}
+	p.Cause, p.Action = h.Node+": "+h.Error.Message, "fix the cause on "+h.Node
+	if h.Error.Next != "" {
+		p.Action += " (" + h.Error.Next + ")"
+	}
+	p.Action += "; the node retries automatically, and this command retries immediately"
+	return p
+}

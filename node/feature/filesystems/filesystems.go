@@ -1,0 +1,120 @@
+// Package filesystems manages GFS2 filesystems for the "clusteradm fs" commands.
+//
+// The desired state of each filesystem is a record in the cluster state. On every node, an agent
+// compares the records with the kernel's mounts, runs one step at a time in a separate process,
+// and reports with the node's lease renewals. The leader commits the progress that the agents
+// report. Every step can be repeated.
+package filesystems
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// reportKey is the key of this feature's nodeReport in a lease renewal.
+const reportKey = "filesystems"
+
+// The routes between nodes.
+const (
+	pathCheck    = "/v1/cluster/filesystem-check"
+	pathShutdown = "/v1/cluster/filesystem-shutdown"
+)
+
+type filesystems struct {
+	feature.Deps
+	volumes *volumes.Admin
+	agent   *agent
+	// changing is a lock for the requests that change both a record and its volume.
+	changing chan struct{}
+}
+
+// New returns the feature of the control process that manages filesystems.
+func New(deps feature.Deps, admin *volumes.Admin, bootID string) feature.Feature {
+	f := &filesystems{Deps: deps, volumes: admin, changing: make(chan struct{}, 1), agent: newAgent(deps.Base, bootID)}
+	return feature.Feature{
+		Routes: f.routes,
+		NodeRoutes: []api.Route{
+			{Method: "POST", Path: pathCheck, Who: api.ForMembers, In: checkRequest{}, Out: checkResult{},
+				Text: "lists what keeps the node from mounting a filesystem"},
+			{Method: "GET", Path: pathShutdown, Who: api.ForMembers, Out: shutdownState{},
+				Text: "reports whether the node is shutting down and still needs the cluster to unmount"},
+		},
+		Name:       reportKey,
+		NodeReport: f.agent.report,
+		Loops:      feature.Loops(f.agent.run),
+		Stopping:   f.awaitOtherHosts,
+		Problems: func(p status.View) []api.Problem {
+			all, err := stored.Get(f)
+			if err != nil || len(all) == 0 || p.Stale || p.Leases == nil {
+				return nil
+			}
+			return problemsOf(all, f.observe(p.Leases))
+		},
+		LeaderTasks: []leader.Task{
+			{Name: "advance filesystems", Every: leader.SlowInterval, Limit: time.Minute, Run: f.advance},
+		},
+	}
+}
+
+// observe returns the cluster state, with the agents' reports from leases.
+func (f *filesystems) observe(leases map[string]lease.Seen) *cluster {
+	c := &cluster{reports: map[string]nodeReport{}}
+	f.Cluster().Read(func(v machines.View) { c.members, c.storage = v.Members.State(), v.Storage.Shared() })
+	for node, l := range leases {
+		if report, ok := lease.FeatureReport[nodeReport](l, reportKey); ok && l.Left > 0 && c.active(node) {
+			c.reports[node] = report
+		}
+	}
+	return c
+}
+
+// update changes the records on the leader, and then commits the progress that follows from the
+// agents' reports.
+func (f *filesystems) update(ctx context.Context, change func(records) error) (records, error) {
+	return stored.Update(ctx, f, func(all *records) error {
+		if *all == nil {
+			*all = records{}
+		}
+		if err := change(*all); err != nil {
+			return err
+		}
+		c := f.observe(f.Table.Leases())
+		for _, r := range *all {
+			r.advance(c)
+		}
+		return nil
+	})
+}
+
+// advance is the leader task. It records progress, and revokes the access of removed hosts that
+// are down and so cannot detach their disks.
+func (f *filesystems) advance(ctx context.Context) {
+	all, err := stored.Get(f)
+	if err == nil && len(all) > 0 {
+		all, err = f.update(ctx, func(records) error { return nil })
+	}
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		for _, node := range all[name].Leaving {
+			if c := f.observe(nil); err == nil && c.out(node) && c.attached(all[name], node) {
+				_, err = f.Apply(ctx, storage.DiskDetach{Volume: all[name].Volume, Host: node,
+					By: storage.DiskCaller{Kind: storage.ByOperator}})
+			}
+		}
+	}
+	if err != nil && ctx.Err() == nil {
+		f.Log.Warn("cannot record the progress of filesystems", zap.Error(err))
+	}
+}

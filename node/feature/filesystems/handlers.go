@@ -1,0 +1,325 @@
+package filesystems
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/gfs/ondisk"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// defaultReplicas is the lowest number of replicas with which a filesystem survives the loss of a
+// node.
+const defaultReplicas = 2
+
+func (f *filesystems) routes(mux *httpapi.Router) {
+	const one = api.PathManagedFilesystems + "/{name}"
+	feature.ReadList(f.View, mux, api.PathManagedFilesystems, "ManagedFilesystemList", f.list)
+	mux.Read(one, func(r *http.Request) (any, error) { return f.show(r.PathValue("name")) })
+	mux.Change("POST "+api.PathManagedFilesystems, f.exclusively(f.create))
+	mux.Change("POST "+one+"/grow", f.exclusively(f.grow))
+	mux.Change("POST "+one+"/hosts", f.exclusively(f.changeHost))
+	mux.Change("POST "+one+"/retire", f.exclusively(f.retire))
+	mux.Change("DELETE "+one, f.exclusively(f.remove))
+	mux.Handle("POST "+pathCheck, httpapi.Handler(f.checkHandler))
+	mux.Handle("GET "+pathShutdown, httpapi.Handler(f.shutdownHandler))
+}
+
+// exclusively returns a handler that calls h with the current records, for one request at a time.
+func (f *filesystems) exclusively(h func(*http.Request, records) (any, error)) httpapi.Handler {
+	return func(r *http.Request) (any, error) {
+		select {
+		case f.changing <- struct{}{}:
+			defer func() { <-f.changing }()
+		case <-r.Context().Done():
+			return nil, api.Errorf(api.CodeTimeout, "repeat the command", "another change of a filesystem is still running")
+		}
+		if err := f.Current(r.Context()); err != nil {
+			return nil, err
+		}
+		all, err := stored.Get(f)
+		if err != nil {
+			return nil, err
+		}
+		return h(r, all)
+	}
+}
+
+func (all records) find(name string) (*record, error) {
+	if r := all[name]; r != nil {
+		return r, nil
+	}
+	return nil, api.Errorf(api.CodeNotFound, "clusteradm fs list", "filesystem %.40q not found", name)
+}
+
+func (f *filesystems) list(p status.View) (out []api.ManagedFilesystem) {
+	all, _ := stored.Get(f) // the leader task logs a setting that cannot be decoded
+	c := f.observe(p.Leases)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		out = append(out, all[name].describe(name, c))
+	}
+	return out
+}
+
+func (f *filesystems) show(name string, warnings ...string) (out api.ManagedFilesystem, err error) {
+	all, err := stored.Get(f)
+	if err != nil {
+		return out, err
+	}
+	r, err := all.find(name)
+	if err != nil {
+		return out, err
+	}
+	out = r.describe(name, f.observe(f.Table.Leases()))
+	out.Warning = strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
+	return out, nil
+}
+
+// request commits an operator's change of one record, and returns the filesystem.
+func (f *filesystems) request(ctx context.Context, name string, change func(*record), warnings ...string) (any, error) {
+	_, err := f.update(ctx, func(all records) error {
+		r, err := all.find(name)
+		if err == nil {
+			r.Request++
+			change(r)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return f.show(name, warnings...)
+}
+
+// create commits the record before it creates the volume, so that a repeated request finds the
+// volume by the record's ID and never adopts another volume.
+func (f *filesystems) create(req *http.Request, all records) (any, error) {
+	q, err := httpapi.Decode[api.FilesystemCreate](req)
+	if err == nil {
+		err = validateCreate(&q)
+	}
+	if err != nil {
+		return nil, err
+	}
+	q.Size = (min(q.Size, volumes.MaxSize+1) + 511) / 512 * 512
+	ctx, r := req.Context(), all[q.Name]
+	var hostWarning, volumeWarning string
+	switch {
+	case r == nil:
+		if r, hostWarning, err = f.newRecord(ctx, all, &q); err == nil {
+			_, err = f.update(ctx, func(all records) error { all[q.Name] = r; return nil })
+		}
+	case r.Removing:
+		err = errRemoving(q.Name)
+	case len(r.differences(&q)) > 0:
+		err = api.Errorf(api.CodeExists, "clusteradm fs show "+q.Name, "filesystem %s already exists with different "+
+			"parameters: %s", q.Name, strings.Join(r.differences(&q), "; ")).WithReason(api.ReasonMismatch)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if r.Volume == "" {
+		volumeWarning, err = f.volumes.CreateVolume(req,
+			api.VolumeCreate{Name: q.Name, Size: r.Format.Size, Replicas: r.Replicas, RequestID: r.ID.String()})
+		if err != nil {
+			f.undoCreate(ctx, q.Name)
+			return nil, err
+		}
+	}
+	return f.request(ctx, q.Name, func(r *record) {
+		for node := range r.Hosts {
+			r.addHost(node)
+		}
+	}, hostWarning, volumeWarning)
+}
+
+// undoCreate removes the record of a filesystem whose volume could not be created. If that fails,
+// status reports the record.
+func (f *filesystems) undoCreate(ctx context.Context, name string) {
+	if f.Current(ctx) != nil {
+		return // the volume may still appear
+	}
+	_, _ = f.update(ctx, func(all records) error {
+		if r, c := all[name], f.observe(nil); r != nil {
+			if r.advance(c); r.Size == 0 && c.volume(r) == nil {
+				delete(all, name)
+			}
+		}
+		return nil
+	})
+}
+
+// newRecord returns the record for a request, after checking that the request can succeed.
+func (f *filesystems) newRecord(ctx context.Context, all records, q *api.FilesystemCreate) (*record, string, error) {
+	c, hosts := f.observe(nil), q.Hosts
+	for _, m := range c.members.List() {
+		if len(q.Hosts) == 0 && m.Roles.Host {
+			hosts = append(hosts, m.Name)
+		}
+	}
+	if err := checkHosts(all, c, q.Name, q.Mount, hosts); err != nil {
+		return nil, "", err
+	}
+	var lockspaceExists bool
+	f.Cluster().Read(func(v machines.View) { lockspaceExists = v.Locks.State().Spaces[q.Name] != nil })
+	switch {
+	case len(all) >= maxFilesystems:
+		return nil, "", api.Errorf(api.CodeRefused, "clusteradm fs list",
+			"the cluster has reached its limit of %d managed filesystems", maxFilesystems)
+	case !slices.ContainsFunc(hosts, c.active):
+		return nil, "", api.Errorf(api.CodeRefused, "clusteradm node list",
+			"filesystem %s needs an online node with the host role to format it", q.Name)
+	case c.storage.VolumeByName(q.Name) != nil:
+		return nil, "", api.Errorf(api.CodeExists, "choose another name",
+			"volume %s already exists, and fs create formats only a volume that it has created", q.Name)
+	case lockspaceExists:
+		return nil, "", api.Errorf(api.CodeExists, "clusteradm lock spaces",
+			"another filesystem or application already uses the lockspace %s", q.Name)
+	case q.Size > volumes.MaxSize:
+		return nil, "", api.Errorf(api.CodeUsage, "", "invalid size: must be at most 8 PiB").WithReason(api.ReasonTooLarge)
+	}
+
+	r := &record{ID: uuid.New(), Mount: q.Mount, Options: q.Options, Hosts: map[string]uint64{}, Request: 1,
+		Replicas: cmp.Or(q.Replicas, min(defaultReplicas, len(c.members.Storage()))),
+		Format:   format{Table: c.members.Name + ":" + q.Name, Size: q.Size, Journals: len(hosts), Time: f.Clock.Wall().Unix()}}
+	for _, node := range hosts {
+		r.addHost(node)
+	}
+	// Journals stop growing with the volume long before this size, and a plan takes memory in
+	// proportion to the size.
+	sample := r.Format
+	sample.Size = min(sample.Size, 1<<40)
+	l, err := sample.layout(r.ID)
+	if errors.Is(err, mkfs.ErrNoFit) {
+		return nil, "", api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
+			"%s is too small for a filesystem with %d journals, one for each host", status.Bytes(q.Size), len(hosts))
+	}
+	if err != nil {
+		return nil, "", api.Errorf(api.CodeRefused, "", "cannot use the lock table %s: %v", r.Format.Table, err)
+	}
+	r.Format.JournalMB = l.JournalMB
+	warning, err := f.checkPrerequisites(ctx, c, hosts, checkRequest{Mount: q.Mount})
+	return r, warning, err
+}
+
+func errRemoving(name string) error {
+	return api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s is being removed", name)
+}
+
+// grow resizes the volume. The leader task and the agents then grow the filesystem.
+func (f *filesystems) grow(req *http.Request, all records) (any, error) {
+	q, err := httpapi.Decode[api.FilesystemGrow](req)
+	if err != nil {
+		return nil, err
+	}
+	name := req.PathValue("name")
+	r, err := all.find(name)
+	if err != nil {
+		return nil, err
+	}
+	var warning string
+	switch v := f.observe(nil).volume(r); {
+	case r.Removing:
+		err = errRemoving(name)
+	case v == nil || r.Size == 0:
+		err = api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s is not formatted, or has no volume", name)
+	case q.Size < v.Config.Size:
+		err = api.Errorf(api.CodeRefused, "clusteradm fs show "+name,
+			"GFS2 cannot shrink: the volume of filesystem %s already has %s", name, status.Bytes(v.Config.Size))
+	case q.Size == v.Config.Size:
+	case q.Size-r.Size < ondisk.MinRGMB<<20:
+		err = api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
+			"filesystem %s has %s, and GFS2 grows by at least %d MiB", name, status.Bytes(r.Size), ondisk.MinRGMB)
+	default:
+		warning, err = f.volumes.ResizeVolume(req, v, q.Size)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return f.request(req.Context(), name, func(*record) {}, warning)
+}
+
+func (f *filesystems) changeHost(req *http.Request, all records) (any, error) {
+	q, err := httpapi.Decode[api.FilesystemHostChange](req)
+	if err != nil {
+		return nil, err
+	}
+	ctx, name, c := req.Context(), req.PathValue("name"), f.observe(nil)
+	r, err := all.find(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case (q.Add == "") == (q.Remove == ""):
+		return nil, api.Errorf(api.CodeUsage, "", "exactly one of the fields add and remove must be set")
+	case q.Remove != "" && c.members.Members[q.Remove] == nil:
+		return nil, api.Errorf(api.CodeNotFound, "clusteradm fs show "+name, "node %.130q not found", q.Remove)
+	case q.Remove != "":
+		return f.request(ctx, name, func(r *record) { r.removeHost(q.Remove) })
+	case c.volume(r) == nil:
+		return nil, api.Errorf(api.CodeConflict, "clusteradm status", "filesystem %s has no volume", name)
+	}
+	if err := checkHosts(all, c, name, r.Mount, []string{q.Add}); err != nil {
+		return nil, err
+	}
+	warning, err := f.checkPrerequisites(ctx, c, []string{q.Add}, checkRequest{WWID: wwidOf(c.volume(r)), Mount: r.Mount})
+	if err != nil {
+		return nil, err
+	}
+	return f.request(ctx, name, func(r *record) {
+		r.Removing, r.KeepVolume = false, false
+		r.addHost(q.Add)
+	}, warning)
+}
+
+func (f *filesystems) retire(req *http.Request, _ records) (any, error) {
+	q, err := httpapi.Decode[api.FilesystemRetire](req)
+	if err != nil {
+		return nil, err
+	}
+	return f.request(req.Context(), req.PathValue("name"), func(r *record) {
+		r.Removing, r.KeepVolume = true, q.KeepVolume
+		for _, node := range r.hostNames() {
+			r.removeHost(node)
+		}
+	})
+}
+
+// remove deletes the volume before the record, so that a repeated request still finds the volume.
+func (f *filesystems) remove(req *http.Request, all records) (any, error) {
+	name := req.PathValue("name")
+	r, err := all.find(name)
+	if err != nil {
+		return nil, err
+	}
+	if !r.Removing || len(r.Leaving) > 0 {
+		return nil, api.Errorf(api.CodeConflict, "clusteradm fs remove "+name,
+			"filesystem %s must be retired and unmounted on all hosts before it is removed", name)
+	}
+	message := "filesystem " + name + " was removed"
+	if v := f.observe(nil).volume(r); v != nil && r.KeepVolume {
+		message += "; volume " + v.Name + " keeps its data"
+	} else if v != nil {
+		deleted, err := f.volumes.DeleteVolume(req, r.Volume)
+		if err != nil {
+			return nil, err
+		}
+		message += "; " + deleted
+	}
+	if _, err := f.update(req.Context(), func(all records) error { delete(all, name); return nil }); err != nil {
+		return nil, err
+	}
+	return api.Done{APIVersion: api.Version, Index: f.Cluster().Index(), Message: message}, nil
+}

@@ -1,0 +1,201 @@
+package filesystems
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/gfs/mkfs"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/setting"
+)
+
+// records holds the filesystems by name.
+type records map[string]*record
+
+var stored = setting.Key[records]{Name: "filesystems", Purpose: "managed filesystems"}
+
+// record is the desired state of a filesystem and the progress toward that state.
+type record struct {
+	// ID is the UUID in the superblock, and the request ID with which the volume is created.
+	ID       uuid.UUID `json:"id"`
+	Volume   string    `json:"volume,omitempty"` // UUID; empty until the volume exists
+	Replicas int       `json:"replicas"`         // at creation
+	Mount    string    `json:"mount"`
+	Options  string    `json:"options,omitempty"`
+	Format   format    `json:"format"`
+
+	// Request counts the operators' requests. A new request makes the agents retry immediately.
+	Request uint64 `json:"request"`
+	// Hosts maps each host to the request that last told it to mount. A host mounts once for each
+	// such request and each boot, so that an operator can unmount the filesystem.
+	Hosts map[string]uint64 `json:"hosts"`
+	// Leaving lists the former hosts that still have the disk.
+	Leaving    []string `json:"leaving,omitempty"`
+	Removing   bool     `json:"removing,omitempty"`
+	KeepVolume bool     `json:"keep_volume,omitempty"`
+
+	// Size is the number of bytes that the filesystem covers. It is 0 until the volume is formatted,
+	// and no host mounts before that.
+	Size     int64 `json:"size,omitempty"`
+	Journals int   `json:"journals,omitempty"`
+	// GrowTo is a size that the device has reached on every host (SAFETY §5.18).
+	GrowTo int64 `json:"grow_to,omitempty"`
+	// Extender is the host that grows the filesystem and adds journals, while that is needed.
+	Extender string `json:"extender,omitempty"`
+}
+
+// format determines every byte that mkfs writes, so that a host can recognize the remains of an
+// interrupted attempt (SAFETY §5.17).
+type format struct {
+	Table     string `json:"table"`
+	Size      int64  `json:"size"` // bytes
+	Journals  int    `json:"journals"`
+	JournalMB int    `json:"journal_mb"`
+	Time      int64  `json:"time"` // Unix time in seconds
+}
+
+func (f format) layout(id uuid.UUID) (*mkfs.Layout, error) {
+	return mkfs.Plan(mkfs.Config{BlockSize: mkfs.DefaultBlock, Journals: f.Journals, JournalMB: f.JournalMB,
+		LockTable: f.Table, UUID: id, Now: f.Time}, f.Size, mkfs.Topology{})
+}
+
+// nodeReport holds an agent's reports by filesystem ID.
+type nodeReport map[uuid.UUID]hostReport
+
+// hostReport is the state of one filesystem on one node.
+type hostReport struct {
+	Request    uint64 `json:"request"` // the request that the agent has seen
+	DeviceSize int64  `json:"device_size,omitempty"`
+	Mounted    bool   `json:"mounted,omitempty"`
+	// Unmounted is set if the filesystem was mounted and something other than the agent has
+	// unmounted it.
+	Unmounted bool `json:"unmounted,omitempty"`
+	// Size and Journals are the result of the node's last format or extension.
+	Size     int64      `json:"size,omitempty"`
+	Journals int        `json:"journals,omitempty"`
+	Error    *api.Error `json:"error,omitempty"`
+}
+
+// cluster holds the facts from which decisions about filesystems follow.
+type cluster struct {
+	members *members.State
+	storage *storage.State
+	reports map[string]nodeReport // by node; only the leader has them
+}
+
+func (c *cluster) active(node string) bool {
+	m := c.members.Members[node]
+	return m != nil && m.Active()
+}
+
+// out reports whether a node cannot write. A lost node is not out until it is fenced.
+func (c *cluster) out(node string) bool {
+	m := c.members.Members[node]
+	return m == nil || m.Status == members.Fenced || m.Status == members.Left
+}
+
+// volume returns the volume of a filesystem, or nil if it does not exist or is being deleted.
+func (c *cluster) volume(r *record) *storage.Volume {
+	if v := c.storage.Volumes[r.Volume]; v != nil && v.State != storage.Removing {
+		return v
+	}
+	return nil
+}
+
+// attached reports whether the kernel of a node has access to the volume of a filesystem.
+func (c *cluster) attached(r *record, node string) bool {
+	v := c.volume(r)
+	if v == nil {
+		return false
+	}
+	h := v.Disk.Host(node)
+	return h != nil && h.Member && h.Process == ""
+}
+
+// wwidOf returns the identifier under which hosts know the disk of a volume.
+func wwidOf(v *storage.Volume) string { return "3" + v.Identity.NAA }
+
+func (r *record) hostNames() []string { return slices.Sorted(maps.Keys(r.Hosts)) }
+
+func (r *record) isLeaving(node string) bool { return slices.Contains(r.Leaving, node) }
+
+// addHost tells a node to mount the filesystem, with the current request.
+func (r *record) addHost(node string) {
+	r.Hosts[node] = r.Request
+	r.Leaving = slices.DeleteFunc(r.Leaving, func(n string) bool { return n == node })
+}
+
+func (r *record) removeHost(node string) {
+	if _, is := r.Hosts[node]; is {
+		delete(r.Hosts, node)
+		r.Leaving = append(r.Leaving, node)
+	}
+}
+
+// formatter returns the host that should format the volume. The choice only avoids contention. The
+// exclusive attachment of the disk is what keeps a second host from formatting.
+func (r *record) formatter(c *cluster) (first string) {
+	for _, node := range r.hostNames() {
+		switch {
+		case !c.active(node):
+		case c.attached(r, node):
+			return node
+		case first == "":
+			first = node
+		}
+	}
+	return first
+}
+
+// smallDevices returns the nodes that may write to the volume and have not reported its full size.
+func (r *record) smallDevices(c *cluster, v *storage.Volume) (nodes []string) {
+	if v.Disk == nil {
+		return nil
+	}
+	for _, h := range v.Disk.Hosts {
+		if c.attached(r, h.Name) && !c.out(h.Name) && c.reports[h.Name][r.ID].DeviceSize < v.Config.Size {
+			nodes = append(nodes, h.Name)
+		}
+	}
+	return nodes
+}
+
+// waitsForJournal reports whether a host must not mount yet, because all journals may be in use.
+// If no host has the filesystem mounted, there is no extender and journals are free.
+func (r *record) waitsForJournal(c *cluster, node string) bool {
+	return len(r.Hosts) > r.Journals && r.Extender != "" && !c.attached(r, node)
+}
+
+// advance updates the record from the cluster state and the agents' reports.
+func (r *record) advance(c *cluster) {
+	if r.Volume == "" {
+		r.Volume = c.storage.MadeBy(r.ID.String())
+	}
+	maps.DeleteFunc(r.Hosts, func(node string, _ uint64) bool { return c.members.Members[node] == nil })
+	r.Leaving = slices.DeleteFunc(r.Leaving, func(node string) bool { return !c.attached(r, node) })
+	v := c.volume(r)
+	if v == nil {
+		return
+	}
+	for _, reports := range c.reports {
+		r.Size, r.Journals = max(r.Size, reports[r.ID].Size), max(r.Journals, reports[r.ID].Journals)
+	}
+	if r.Size == 0 {
+		return
+	}
+
+	mounted := slices.DeleteFunc(r.hostNames(), func(node string) bool { return !c.reports[node][r.ID].Mounted })
+	if v.Config.Size > r.Size && len(mounted) > 0 && len(r.smallDevices(c, v)) == 0 {
+		r.GrowTo = v.Config.Size
+	}
+	switch {
+	case len(mounted) == 0, r.GrowTo <= r.Size && len(r.Hosts) <= r.Journals:
+		r.Extender = ""
+	case !slices.Contains(mounted, r.Extender):
+		r.Extender = mounted[0]
+	}
+}

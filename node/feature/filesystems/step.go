@@ -1,0 +1,188 @@
+package filesystems
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
+)
+
+// StepWorker is the subcommand of "clusterd worker" that calls RunStep.
+const StepWorker = "filesystem-step"
+
+// stepTime limits one step.
+const stepTime = 30 * time.Minute
+
+type stepKind string
+
+const (
+	stepCheck   stepKind = "check"   // list the missing prerequisites
+	stepFormat  stepKind = "format"  // attach the disk exclusively and format it
+	stepMount   stepKind = "mount"   // attach and mount the disk, now and at every boot
+	stepRescan  stepKind = "rescan"  // give the device the size of the volume
+	stepExtend  stepKind = "extend"  // grow the filesystem and add journals
+	stepRelease stepKind = "release" // unmount and detach the disk
+)
+
+// step is the input of the process that RunStep implements.
+type step struct {
+	Kind    stepKind  `json:"kind"`
+	ID      uuid.UUID `json:"id"`
+	Request uint64    `json:"request"`
+	Socket  string    `json:"socket"`
+	Volume  string    `json:"volume"` // name
+	WWID    string    `json:"wwid"`
+	Mount   string    `json:"mount"`
+	Options string    `json:"options"`
+	Format  format    `json:"format"`
+	// Size and Journals describe the filesystem after a format or an extension.
+	Size     int64 `json:"size"`
+	Journals int   `json:"journals"`
+}
+
+// stepResult is the output of the process that RunStep implements.
+type stepResult struct {
+	Done   bool             `json:"done"` // false if the process has not written a result
+	Faults []hostdisk.Fault `json:"faults,omitempty"`
+	Error  *api.Error       `json:"error,omitempty"`
+}
+
+// underSystemd reports whether this process can start systemd units.
+func underSystemd() bool {
+	_, err := os.Stat("/run/systemd/system")
+	return err == nil && os.Geteuid() == 0
+}
+
+// execute runs a step in a new process. Under systemd, a step that changes anything is a transient
+// unit. The step then survives a restart of the control process, cannot run twice, cannot start
+// during a shutdown, and stops before the disks are logged out.
+func (a *agent) execute(ctx context.Context, s step) (res stepResult, err error) {
+	s.Socket = a.Config.Socket()
+	input, err := json.Marshal(s)
+	if err != nil {
+		return res, err
+	}
+	exe, err := os.Executable()
+	if err != nil {
+		return res, fmt.Errorf("find the clusterd binary: %w", err)
+	}
+	file, err := os.CreateTemp(a.Config.RunDir, "filesystem-step-*.json")
+	if err != nil {
+		return res, fmt.Errorf("prepare the %s step: %w", s.Kind, err)
+	}
+	defer os.Remove(file.Name()) //nolint:errcheck // the run directory is emptied at boot
+	defer file.Close()
+	if _, err := file.Write(input); err != nil {
+		return res, fmt.Errorf("prepare the %s step: %w", s.Kind, err)
+	}
+
+	args := []string{exe, "worker", StepWorker, file.Name()}
+	if s.Kind != stepCheck && underSystemd() {
+		args = append([]string{"systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--setenv=PATH",
+			"--unit=blockhouse-filesystem-" + s.ID.String(),
+			"--description=Blockhouse filesystem " + s.Volume + ": " + string(s.Kind),
+			"--property=After=clusterd.service iscsid.service multipathd.service blockhouse-disks-logout.service",
+			"--"}, args...)
+	}
+	c := exec.Command(args[0], args[1:]...)
+	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	var output strings.Builder
+	c.Stdout, c.Stderr = &output, &output
+	if err := c.Start(); err != nil {
+		return res, fmt.Errorf("start the %s step: %w", s.Kind, err)
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- c.Wait() }()
+	select {
+	case err = <-exited:
+	case <-ctx.Done(): // do not wait, because a process that is blocked on a disk cannot exit
+		_ = c.Process.Signal(syscall.SIGTERM)
+		return res, api.Errorf(api.CodeTimeout, "", "the %s step was interrupted", s.Kind)
+	}
+	if b, unread := os.ReadFile(file.Name()); unread != nil || json.Unmarshal(b, &res) != nil || !res.Done {
+		return res, api.Errorf(api.CodeTimeout, "journalctl -u 'blockhouse-filesystem-*'",
+			"the %s step did not finish: %v: %s", s.Kind, err, strings.TrimSpace(output.String()))
+	}
+	if res.Error != nil {
+		return res, res.Error
+	}
+	return res, nil
+}
+
+// RunStep runs the step that the file at path describes, and replaces the contents of the file with
+// the result.
+func RunStep(ctx context.Context, path string) error {
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	var s step
+	if err := json.NewDecoder(file).Decode(&s); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	syscall.Umask(0o022) // the umask of clusterd would close the parents of a mount point to users
+	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	defer cancel()
+	res := stepResult{Done: true}
+	if s.Kind == stepCheck {
+		res.Faults = hostdisk.CheckGFS2(ctx, s.WWID, s.Mount)
+	} else if err := s.run(ctx); err != nil {
+		res.Error = api.AsError(err)
+	}
+	b, err := json.Marshal(res)
+	if err == nil {
+		err = file.Truncate(0)
+	}
+	if err == nil {
+		_, err = file.WriteAt(b, 0)
+	}
+	return err
+}
+
+func (s *step) run(ctx context.Context) error {
+	client := api.Dial(s.Socket)
+	defer client.Close()
+	cluster := hostdisk.Through(client)
+	host := &hostdisk.Host{Socket: s.Socket, Log: func(format string, a ...any) { fmt.Fprintf(os.Stderr, format+"\n", a...) }}
+	wish := hostdisk.Wish{Volume: s.Volume, WWID: s.WWID, Boot: true}
+	switch s.Kind {
+	case stepFormat:
+		l, err := s.Format.layout(s.ID)
+		if err != nil {
+			return err
+		}
+		d, err := host.Attach(ctx, cluster, wish)
+		if err == nil {
+			err = hostdisk.FormatGFS2(ctx, d.Device, l)
+		}
+		if err == nil { // Attach now detects GFS2, and opens the disk to the other hosts.
+			_, err = host.Attach(ctx, cluster, wish)
+		}
+		return err
+	case stepMount:
+		// A host that was down has not been checked yet.
+		if faults := hostdisk.CheckGFS2(ctx, s.WWID, s.Mount); len(faults) > 0 {
+			return api.Errorf(api.CodeRefused, faults[0].Next, "%s", faults[0].What)
+		}
+		wish.Shared, wish.Mount, wish.Options = true, s.Mount, s.Options
+		_, err := host.Attach(ctx, cluster, wish)
+		return err
+	case stepRescan:
+		return host.Follow(ctx, cluster, s.Volume)
+	case stepExtend:
+		return hostdisk.ExtendGFS2(s.WWID, s.Size, s.Journals, s.Format.JournalMB)
+	case stepRelease:
+		return host.Release(ctx, cluster, s.Volume, s.WWID)
+	}
+	return fmt.Errorf("unknown filesystem step %q", s.Kind)
+}

@@ -1,0 +1,83 @@
+package lab
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/testproc"
+)
+
+// TestFSCreate takes three machines with systemd and the installed package through the life of a
+// managed filesystem. newMachines needs seven commands (three installations, init, a token and two
+// joins), and fs create is the eighth.
+func TestFSCreate(t *testing.T) {
+	testproc.Tier(t, testproc.Soak)
+	begin := time.Now()
+	passed := func(what string) { t.Logf("%4.0f s: %s", time.Since(begin).Seconds(), what) }
+	m := newMachines(t, 3)
+	passed("the cluster is up")
+	const (
+		create  = "clusteradm fs create shared --size 256M --mount /srv/shared"
+		mounted = "grep ' /srv/shared gfs2 .*errors=panic' /proc/mounts\n"
+		intact  = mounted + `test "$(cat /srv/shared/n[123] | xargs)" = "n1 n2 n3"` + "\n"
+	)
+	m.all[1].MustRun(create)
+	m.onEach(mounted + "hostname >/srv/shared/$(hostname); sync /srv/shared/$(hostname)")
+	m.all[2].MustRun(create)
+	m.onEach(intact)
+	passed("the filesystem is mounted on all machines, and a repeated command keeps its data")
+
+	m.all[0].MustRun("clusteradm fs grow shared --size 512M")
+	m.all[2].MustRun("fallocate -l 350M /srv/shared/large; sync /srv/shared/large")
+	passed("the filesystem has grown online")
+
+	m.rebootAll()
+	m.onEach(eventually + "eventually mountpoint -q /srv/shared\n" + intact + "test -s /srv/shared/large")
+	m.awaitHealth()
+	passed("the filesystem is back after a reboot of all machines at once")
+
+	m.all[2].MustRun("umount /srv/shared")
+	var advice string
+	await(m, m.all[0], "status", func(s api.Status) string {
+		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Code == api.ProblemFilesystemNotMounted })
+		if i < 0 {
+			return fmt.Sprintf("the unmount is not among %+v", s.Problems)
+		}
+		advice = s.Problems[i].Command
+		return ""
+	})
+	m.all[0].MustRun(advice)
+	m.all[2].MustRun(intact)
+	passed("the advice of status mounts the filesystem again")
+
+	m.all[0].MustRun(`clusteradm fs create small --size 128M --mount '/srv/a 100%n' --hosts n1
+echo kept >'/srv/a 100%n/file'; clusteradm fs host add small n2`)
+	m.all[1].MustRun(`grep kept '/srv/a 100%n/file'; test $(clusteradm fs journals '/srv/a 100%n' -o name | wc -l) = 2
+cd '/srv/a 100%n'; if clusteradm fs remove small --yes; then exit 1; fi; grep kept file
+cd /; clusteradm fs remove small --yes; test "$(clusteradm volume list -o name)" = shared`)
+	passed("a new host gets a journal, and a filesystem is removed only when it is not in use")
+
+	m.all[0].MustRun("clusteradm fs host remove shared n3")
+	m.all[2].MustRun(eventually + `test ! -e /srv/shared; eventually test ! -e /etc/blockhouse/disks`)
+	m.awaitHealth()
+	passed("a removed host keeps no configuration")
+}
+
+// rebootAll reboots all machines at the same time.
+func (m *machines) rebootAll() {
+	m.t.Helper()
+	errs := make([]error, len(m.all))
+	var wg sync.WaitGroup
+	for i, g := range m.all {
+		g.Start("systemctl reboot")
+		wg.Go(func() { errs[i] = g.AwaitReset(machineWait) })
+	}
+	wg.Wait()
+	for i, g := range m.all {
+		m.finishReboot(g, errs[i])
+	}
+}
