@@ -80,9 +80,9 @@ type FilesystemHost struct {
 // interrupted creation.
 type FilesystemCreate struct {
 	Name    string `json:"name"`
-	Size    int64  `json:"size"`    // bytes
-	Mount   string `json:"mount"`   // absolute path, the same on every host
-	Options string `json:"options"` // mount options, separated by commas
+	Size    int64  `json:"size"`          // bytes
+	Mount   string `json:"mount"`         // absolute path, the same on every host
+	Options string `json:"mount_options"` // separated by commas
 	// Hosts lists the nodes that mount the filesystem. The default is all nodes with the host role.
 	Hosts []string `json:"hosts,omitempty"`
 	// Replicas defaults to 2, or to 1 in a cluster with one storage node.
