@@ -35,11 +35,6 @@ func TestFSCreate(t *testing.T) {
 	m.all[2].MustRun("fallocate -l 350M /srv/shared/large; sync /srv/shared/large")
 	passed("the filesystem has grown online")
 
-	m.rebootAll()
-	m.onEach(eventually + "eventually mountpoint -q /srv/shared\n" + intact + "test -s /srv/shared/large")
-	m.awaitHealth()
-	passed("the filesystem is back after a reboot of all machines at once")
-
 	m.all[2].MustRun("umount /srv/shared")
 	var advice string
 	await(m, m.all[0], "status", func(s api.Status) string {
@@ -60,6 +55,17 @@ echo kept >'/srv/a 100%n/file'; clusteradm fs host add small n2`)
 cd '/srv/a 100%n'; if clusteradm fs remove small --yes; then exit 1; fi; grep kept file
 cd /; clusteradm fs remove small --yes; test "$(clusteradm volume list -o name)" = shared`)
 	passed("a new host gets a journal, and a filesystem is removed only when it is not in use")
+
+	m.rebootAll()
+	await(m, m.all[0], "fs show shared", func(f api.ManagedFilesystem) string {
+		if len(f.Hosts) != len(m.all) ||
+			slices.ContainsFunc(f.Hosts, func(h api.FilesystemHost) bool { return h.State != api.MountMounted }) {
+			return fmt.Sprintf("%+v", f)
+		}
+		return ""
+	})
+	m.onEach(intact + "test -s /srv/shared/large")
+	passed("the filesystem is back after a reboot of all machines at once")
 
 	m.all[0].MustRun("clusteradm fs host remove shared n3")
 	m.all[2].MustRun(eventually + `test ! -e /srv/shared; eventually test ! -e /etc/blockhouse/disks`)
