@@ -117,6 +117,13 @@ type Node struct {
 	// OldWorkers lists the workers that still run the binary from before the node's last upgrade.
 	// It is reported from cluster format 3 on.
 	OldWorkers []string `json:"old_workers,omitempty" yaml:"old_workers,omitempty"`
+	// Drained is set while the node is drained for maintenance, which began at DrainedSince.
+	Drained      bool      `json:"drained,omitempty" yaml:"drained,omitempty"`
+	DrainedSince time.Time `json:"drained_since,omitzero" yaml:"drained_since,omitempty"`
+	// Standby is set while the node is in standby, so that it runs no services.
+	Standby bool `json:"standby,omitempty" yaml:"standby,omitempty"`
+	// Stopped is set if the node's State is fenced only because the node was shut down cleanly.
+	Stopped bool `json:"stopped,omitempty" yaml:"stopped,omitempty"`
 }
 
 // Space is the size and free space of a filesystem.

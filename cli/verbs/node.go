@@ -22,7 +22,7 @@ func (a *app) nodeView() view[api.Node] {
 		name: func(n api.Node) string { return n.Name },
 		cols: []col[api.Node]{
 			{head: "NAME", cell: func(n api.Node) string { return n.Name }},
-			{head: "STATE", state: true, cell: func(n api.Node) string { return string(n.State) }},
+			{head: "STATE", state: true, cell: nodeState},
 			{head: "VOTE", state: true, cell: func(n api.Node) string { return dash(n.Vote) }},
 			{head: "ROLES", cell: func(n api.Node) string { return join(n.Roles) }},
 			{head: "CONTROL", state: true, cell: func(n api.Node) string { return dash(n.Control) }},

@@ -20,7 +20,7 @@ func (a *app) serviceEvacuateCmd() *cobra.Command {
 waits as long as their stop timeouts allow. The node accepts no services until
 clusterd restarts or you run the command with --off.
 
-To prepare a node for maintenance, use "clusteradm node standby" instead.`
+To prepare a node for maintenance, use "clusteradm node drain" instead.`
 	c.Hidden = true
 	c.Flags().BoolVar(&off, "off", false, "allow this node to run services again")
 	return c

@@ -166,7 +166,7 @@ func (a *app) statusText(w io.Writer, st api.Status) {
 	}
 	if old := oldWorkers(st.Nodes); len(old) > 0 {
 		line("upgrade", "these workers still run the old version: "+clean(strings.Join(old, "; "))+
-			"\n  clusteradm upgrade status")
+			"\n  clusteradm upgrade restart-workers")
 	}
 	problems := mergeProblems(st.Problems)
 	for _, p := range problems {

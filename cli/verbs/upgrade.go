@@ -73,8 +73,8 @@ down. The error names these members.`
 // oldWorkersText explains how to restart the workers that an upgrade left running.
 const oldWorkersText = `
 The old workers run the previous version until their node is rebooted. To restart them now,
-run this command on each affected node:
-  systemctl stop clusterd && systemctl start clusterd
+one node at a time, run:
+  clusteradm upgrade restart-workers
 `
 
 // oldWorkers describes the nodes on which an upgrade has left workers running.

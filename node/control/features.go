@@ -20,6 +20,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/isns"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
+	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
@@ -91,6 +92,7 @@ func (m *member) makeFeatures() {
 	}, m.admin.Features(), []feature.Feature{
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
+		maintenance.New(deps, m.admin),
 		disks.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		lockspaces.New(deps),

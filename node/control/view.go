@@ -83,7 +83,7 @@ func (m *member) view(ctx context.Context) status.View {
 		p.Fences = v.Fencing.OpenFences()
 		p.History, _ = v.Fencing.History(0, 0)
 		p.Held = v.Fencing.AllHeld()
-		p.Drained, p.Standby = drain.In(v), v.Services.State().Standby
+		p.Drained, p.Standby = drain.In(v), v.Services.StandbyNodes()
 	})
 	if !p.Stale {
 		p.Disks = map[string]*api.QuorumDisk{}

@@ -27,6 +27,7 @@ type Node struct {
 	Down        string // why it accepts no services, if known: "n1 is being stopped"
 	Power       bool   // a fence device can power it off
 	Leaving     bool   // the node is shutting down, so its services must stop
+	Drained     bool   // the node is drained, which has the same effect on services as standby
 }
 
 // Cluster is the input from which a plan is computed.
@@ -271,13 +272,13 @@ func (p *picker) planMove(s *service.Service, stop func(why, to string) *Step) (
 		wait = Wait{why + ", but no other node can run it: " + cmp.Or(others, "there is no other node"), ForNode,
 			"clusteradm service edit " + s.Name + " --help"}
 	}
-	if p.c.Services.Standby[o.Node] {
+	if excluded := p.excluded(o.Node); excluded != "" {
 		to, why := p.pick(s)
 		if to != "" {
-			return stop(fmt.Sprintf("%s is in standby, so the service is moving to %s", o.Node, to), to), Wait{}
+			return stop(excluded+", so the service is moving to "+to, to), Wait{}
 		}
 		if wait.Why == "" {
-			wait = Wait{o.Node + " is in standby, and no other node can run the service", ForNode, ""}
+			wait = Wait{excluded + ", and no other node can run the service", ForNode, ""}
 			if why != "" {
 				wait.Why += ": " + why
 			}
@@ -396,6 +397,11 @@ func (p *picker) waitForNode(s *service.Service, why string) Wait {
 		w.Next = "clusteradm service start " + s.Name // this command clears the failures
 		return w
 	}
+	for _, n := range p.c.Nodes {
+		if n.Drained && s.Domain.Allows(n.Name) {
+			w.Next = "clusteradm node undrain " + n.Name
+		}
+	}
 	for _, n := range slices.Sorted(maps.Keys(p.c.Services.Standby)) {
 		if p.c.Services.Standby[n] && s.Domain.Allows(n) {
 			w.Next = "clusteradm node standby --off " + n
@@ -433,13 +439,21 @@ func rank(d *service.Domain, node string) int {
 
 // refuses returns why a node does not accept a service, or "" if it does.
 func (p *picker) refuses(s *service.Service, node string) string {
-	if why := p.cannot(s, node); why != "" || !p.c.Services.Standby[node] {
-		return why
-	}
-	return node + " is in standby"
+	return cmp.Or(p.cannot(s, node), p.excluded(node))
 }
 
-// cannot is like refuses, but ignores whether the node is in standby.
+// excluded returns why an operator keeps services away from a node, or "".
+func (p *picker) excluded(node string) string {
+	switch {
+	case p.c.Services.Standby[node]:
+		return node + " is in standby"
+	case p.nodes[node].Drained:
+		return node + " is drained"
+	}
+	return ""
+}
+
+// cannot is like refuses, but ignores whether the node is drained or in standby.
 func (p *picker) cannot(s *service.Service, node string) string {
 	n, known := p.nodes[node]
 	own := s.Owner != nil && s.Owner.Node == node

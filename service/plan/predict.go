@@ -51,6 +51,7 @@ func (c *Cluster) applyEvent(w []string) error {
 	was := *n
 	if w[1] != "standby" {
 		n.Member, n.Up, n.Down = w[1] == "up", w[1] == "up", ""
+		n.Drained = false
 		delete(st.Standby, n.Name)
 	} else {
 		if st.Standby == nil {

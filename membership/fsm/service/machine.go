@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -30,6 +31,9 @@ func New(m Members) *Machine { return &Machine{s: newState(), members: m} }
 
 // State returns a copy of the state. Call it inside fsm.FSM.View.
 func (m *Machine) State() *State { return m.s.Clone() }
+
+// StandbyNodes returns a copy of the set of nodes in standby. Call it inside fsm.FSM.View.
+func (m *Machine) StandbyNodes() map[string]bool { return maps.Clone(m.s.Standby) }
 
 // ID implements fsm.Machine.
 func (*Machine) ID() fsm.ID { return fsm.Service }

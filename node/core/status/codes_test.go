@@ -33,7 +33,7 @@ func TestNodeProblemCodes(t *testing.T) {
 		"fenced": {node: api.Node{State: api.NodeFenced, Reason: "REASON"},
 			want: degraded(api.ProblemNodeFenced, "n2", remove)},
 		"stopped": {node: api.Node{State: api.NodeFenced, Reason: "clean: stopped in order, and DETAILS"},
-			want: degraded(api.ProblemNodeStopped, "n2", remove)},
+			want: degraded(api.ProblemNodeStopped, "n2", "")},
 		"kept out": {View{Held: map[string]fencing.Held{"n2": {By: "alice", Since: time.Unix(0, 0)}}},
 			api.Node{State: api.NodeFenced}, degraded(api.ProblemNodeKeptOut, "n2", unfence)},
 		"not unfenced": {

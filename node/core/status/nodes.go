@@ -88,6 +88,10 @@ func Nodes(p View) []api.Node {
 				n.Reason = p.Leases[r.Name].Words
 			}
 		}
+		_, held := p.Held[r.Name]
+		n.Stopped = n.State == api.NodeFenced && fencing.StoppedInOrder(n.Reason) && !held
+		n.DrainedSince, n.Drained = p.Drained[r.Name]
+		n.Standby = p.Standby[r.Name]
 		out = append(out, n)
 	}
 	return out
@@ -231,16 +235,19 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 			Command: "clusteradm fence unfence " + n.Name})
 		return out
 	}
-	code, state := api.ProblemNodeFenced, " is fenced and has not rejoined"
-	if fencing.StoppedInOrder(n.Reason) {
-		code, state = api.ProblemNodeStopped, " was shut down cleanly and has not rejoined"
+	code, x := api.ProblemNodeFenced, api.Problem{Severity: api.HealthDegraded, Cause: n.Reason,
+		Action: "start clusterd on the node" + newAddressAdvice(n)}
+	switch {
+	case fencing.StoppedInOrder(n.Reason):
+		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
+	case n.Drained:
+		x.What = "node " + n.Name + " went down while it was drained, and has not rejoined"
+	default:
+		x.What = "node " + n.Name + " is fenced and has not rejoined"
+		x.Action += "; only if the node will never return, remove it from the cluster"
+		x.Command = "clusteradm node remove " + n.Name
 	}
-	out.add(code, n.Name, api.Problem{Severity: api.HealthDegraded,
-		What:  "node " + n.Name + state,
-		Cause: n.Reason,
-		Action: "start clusterd on the node" + newAddressAdvice(n) +
-			"; only if the node will never return, remove it from the cluster",
-		Command: "clusteradm node remove " + n.Name})
+	out.add(code, n.Name, x)
 	return out
 }
 

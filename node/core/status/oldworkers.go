@@ -57,6 +57,6 @@ func RequireWorkers(p *View, nodes []string, format uint32, operation string) er
 // for.
 func OldWorkerError(operation, node string) error {
 	return api.Errorf(api.CodeRefused,
-		"upgrade "+node+", and run there: systemctl stop clusterd && systemctl start clusterd",
+		"upgrade "+node+" if necessary, then run clusteradm upgrade restart-workers",
 		"cannot %s: the storage worker on %s still runs an old version that does not support this", operation, node)
 }

@@ -89,6 +89,7 @@ func Of(p View, more ...func(View) []api.Problem) api.Status {
 	s.Targets = targetsOf(p, s.Volumes)
 	s.LUNs, s.Fences = lunsOf(s.Targets), Fences(p)
 	s.Problems = problemsOf(p, &s)
+	s.Advice = append(s.Advice, maintenanceAdvice(s.Nodes)...)
 	for _, problems := range more {
 		for _, x := range problems(p) {
 			if x.Severity == api.HealthOK {

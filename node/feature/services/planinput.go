@@ -8,6 +8,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/fence/drive"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/service"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/service/plan"
 )
@@ -26,6 +27,7 @@ func (s *services) cluster() plan.Cluster {
 			return
 		}
 		out.Site.Volumes = volumesFor(v, out.Services)
+		drained := drain.In(v)
 		for _, r := range v.Members.State().List() {
 			seen := leases[r.Name]
 			expired := leads && seen.Left <= 0
@@ -34,7 +36,7 @@ func (s *services) cluster() plan.Cluster {
 				continue
 			}
 			n := plan.Node{Name: r.Name, Incarnation: r.Incarnation, Member: r.Active(), Up: r.Active(),
-				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0}
+				Power: len(v.Fencing.PowerWays(r.Name).Ways) > 0, Drained: !drained[r.Name].IsZero()}
 			if w, _ := lease.FeatureReport[nodeReport](seen, reportKey); w.Leaves && seen.Renewal.Incarnation == r.Incarnation {
 				n.Down, n.Leaving = r.Name+" is shutting down", true
 			} else if expired {

@@ -12,7 +12,7 @@ import (
 )
 
 // problemsOf returns the service problems that status shows. These are services that should be
-// running but are not, and locks, standbys and evacuations that an operator may have forgotten. The
+// running but are not, and locks and evacuations that an operator may have forgotten. The
 // function is pure.
 func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 	if len(c.Services.Services) == 0 {
@@ -45,14 +45,6 @@ func problemsOf(c plan.Cluster, l api.ServiceLock) (out []api.Problem) {
 		out = append(out, api.Problem{Severity: api.HealthDegraded, Code: api.ProblemClusterServicesLocked, Kind: "cluster",
 			What:  "services are locked, so no service will start or fail over",
 			Cause: cause, Action: "unlock services when the maintenance is finished", Command: "clusteradm service unlock"})
-	}
-	for _, n := range slices.Sorted(maps.Keys(c.Services.Standby)) {
-		out = append(out, api.Problem{Severity: api.HealthDegraded,
-			Code: api.ProblemNodeStandby, Kind: "node", Name: n,
-			What:    "node " + n + " is in standby and will not run services",
-			Cause:   "an operator put the node in standby",
-			Action:  "take the node out of standby when the maintenance is finished",
-			Command: "clusteradm node standby --off " + n})
 	}
 	for _, n := range c.Nodes {
 		if n.Leaving && c.Site.Up[n.Name] {

@@ -64,10 +64,9 @@ func TestStatusNamesServicesThatDoNotRun(t *testing.T) {
 	st := &service.State{Services: map[string]*service.Service{"a": {Spec: service.Spec{Name: "a"}, Disabled: true}},
 		Standby: map[string]bool{"n1": true}}
 	ps := problemsOf(plan.Cluster{Nodes: nodes, Services: st, Now: now}, api.ServiceLock{Locked: true, By: "root@n1", Since: now})
-	if len(ps) != 2 || ps[0].Code != api.ProblemClusterServicesLocked || ps[1].Code != api.ProblemNodeStandby ||
-		ps[1].Name != "n1" || ps[0].Command != "clusteradm service unlock" ||
-		!strings.Contains(ps[0].Cause, "root@n1") || ps[1].Command != "clusteradm node standby --off n1" {
-		t.Errorf("the lock and the standby: %+v", ps)
+	if len(ps) != 1 || ps[0].Code != api.ProblemClusterServicesLocked || ps[0].Command != "clusteradm service unlock" ||
+		!strings.Contains(ps[0].Cause, "root@n1") {
+		t.Errorf("the lock is a problem, and the standby is not: %+v", ps)
 	}
 }
 

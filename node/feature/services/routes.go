@@ -156,6 +156,8 @@ func refuseIneffective(c plan.Cluster, name string, q api.ServiceChange) error {
 			next := cmp.Or(plan.Next(c).Waits[name].Next, "clusteradm service show "+name)
 			if c.Services.Standby[q.To] {
 				next = "clusteradm node standby --off " + q.To
+			} else if slices.ContainsFunc(c.Nodes, func(n plan.Node) bool { return n.Name == q.To && n.Drained }) {
+				next = "clusteradm node undrain " + q.To
 			}
 			return api.Errorf(api.CodeRefused, next, "service %s cannot move to %s: %s", name, q.To, why)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/leader"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -103,6 +104,10 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	show := "clusteradm volume status " + v.Name
 	if err := m.refuseStuck(r.Context(), v); err != nil {
 		return nil, err
+	}
+	if _, drained := drain.Nodes(m.Host)[q.To]; drained {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node undrain "+q.To,
+			"cannot hand volume %s over to %s: the node is drained", v.Name, q.To)
 	}
 	if v.Reaches() {
 		err := m.refuseUnfencedPrimary(v)
@@ -386,6 +391,9 @@ func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 			continue
 		}
 		to := placement.NextPrimary(v, spots)
+		if to == "" {
+			to = placement.NextPrimary(v, m.lastResort())
+		}
 		if v.Reaches() {
 			err := m.awaitLockspace(ctx, v, time.Second)
 			if err == nil {

@@ -103,11 +103,14 @@ func (m *Admin) handoverFailure(id, node string) string {
 // the node that serves the fewest volumes. The chosen node must be able to access the disks.
 func (m *Admin) successor(ctx context.Context, v *storage.Volume, to string) (string, error) {
 	spots, _ := m.Lead.StorageNodes()
+	slices.SortStableFunc(spots, func(a, b placement.StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
+	if to == "" {
+		spots = append(spots, m.lastResort()...)
+	}
 	spots = slices.DeleteFunc(spots, func(s placement.StorageNode) bool {
 		r, _ := m.Record(s.Node) // a node needs the host role to take cluster locks
 		return !s.Online || !r.Roles.Host || s.Node == v.Config.Primary || to != "" && s.Node != to
 	})
-	slices.SortStableFunc(spots, func(a, b placement.StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
 	why := "no other node with both the storage role and the host role is online"
 	if to != "" {
 		why = to + " is not online, or does not have both the storage role and the host role"

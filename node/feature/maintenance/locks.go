@@ -1,0 +1,125 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/dlm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/lockspace"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/node/core/setting"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// lockQueryTime limits a query of a node's lock manager.
+const lockQueryTime = 5 * time.Second
+
+// ownSpaces returns the lockspaces of Blockhouse's own lock manager of which a node is a member.
+func ownSpaces(st *lockspace.State, node string) (names []string) {
+	for _, full := range st.Names() {
+		if name, own := lockspace.OwnName(full); own && st.Spaces[full].Nodes[node] != nil {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func (m *maintenance) localSpaces() (names []string) {
+	node := m.Self().Node
+	m.Cluster().Read(func(v machines.View) { names = ownSpaces(v.Locks.State(), node) })
+	return names
+}
+
+// locksOn returns the locks that a node holds in Blockhouse's own lock manager. Membership in a
+// lockspace does not answer that, because a node keeps an unused lockspace for a minute.
+func (m *maintenance) locksOn(ctx context.Context, p *status.View, node string) []api.Obstacle {
+	if len(ownSpaces(p.Locks, node)) == 0 {
+		return nil
+	}
+	if node == p.Node {
+		return m.localLocks(ctx)
+	}
+	if p.Format < setting.Format {
+		return unknownLocks(node, fmt.Errorf("cluster format %d is required", setting.Format))
+	}
+	peer, err := m.Peer(node)
+	if err != nil {
+		return unknownLocks(node, err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*lockQueryTime)
+	defer cancel()
+	l, err := api.Get[api.List[api.Obstacle]](ctx, m.Client(peer), pathHeldLocks)
+	if err != nil {
+		return unknownLocks(node, err)
+	}
+	return l.Items
+}
+
+func unknownLocks(node string, err error) []api.Obstacle {
+	return []api.Obstacle{{Kind: api.ObstacleLock, Why: fmt.Sprintf("cannot list the locks of %s: %v", node, err),
+		Next: "clusteradm lock list"}}
+}
+
+// localLocks returns one obstacle for each lockspace in which this node holds or awaits locks.
+func (m *maintenance) localLocks(ctx context.Context) (out []api.Obstacle) {
+	node := m.Self().Node
+	err := m.withLockManager(ctx, func(ctx context.Context, c *dlm.Client) error {
+		for _, space := range m.localSpaces() {
+			all, err := c.Holders(ctx, space, "")
+			if err != nil {
+				return err
+			}
+			if all = slices.DeleteFunc(all, func(h dlm.Holder) bool { return h.Node != node }); len(all) == 0 {
+				continue
+			}
+			why := fmt.Sprintf("%s holds or awaits the lock %q in lockspace %s", node, all[0].Resource, space)
+			if len(all) > 1 {
+				why += fmt.Sprintf(", and %d more", len(all)-1)
+			}
+			out = append(out, api.Obstacle{Kind: api.ObstacleLock, Name: space, Why: why, Next: "clusteradm lock list"})
+		}
+		return nil
+	})
+	if err != nil {
+		return unknownLocks(node, err)
+	}
+	return out
+}
+
+// leaveLockspaces makes this node leave its unused lockspaces, and returns an error if it remains a
+// member of any. A node that is not a member holds no locks, and cannot get one before the Raft log
+// has recorded that it joined again.
+func (m *maintenance) leaveLockspaces(ctx context.Context) error {
+	for end := m.Clock.Now().Add(lockQueryTime); ; {
+		spaces := m.localSpaces()
+		if len(spaces) == 0 {
+			return nil
+		}
+		err := m.withLockManager(ctx, func(ctx context.Context, c *dlm.Client) error { return c.Tidy(ctx) })
+		if err != nil {
+			return fmt.Errorf("leave the unused lockspaces: %w", err)
+		}
+		if m.Clock.Now() > end {
+			return api.Errorf(api.CodeRefused, "clusteradm lock spaces",
+				"cannot restart the locks worker on %s: lockspace %s is in use there", m.Self().Node, spaces[0])
+		}
+		if err := m.Clock.Sleep(ctx, 100*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (m *maintenance) withLockManager(ctx context.Context, f func(context.Context, *dlm.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, lockQueryTime)
+	defer cancel()
+	c, err := dlm.TryOpen(ctx, filepath.Join(m.Config.RunDir, dlm.SocketName))
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(ctx, c), c.Close())
+}

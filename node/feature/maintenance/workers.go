@@ -1,0 +1,268 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+const (
+	restartCommand = "clusteradm upgrade restart-workers"
+	// stepTime limits each of the handovers, the restart of the workers, and the return of pinned
+	// volumes.
+	stepTime = 18 * time.Second
+)
+
+// restartView returns the cluster view and the reasons why no worker may be restarted now.
+func (m *maintenance) restartView(ctx context.Context) (*status.View, []api.Obstacle, error) {
+	p, err := m.leaderView(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if p.Format < status.FormatWithOldWorkers {
+		return nil, nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+			"the cluster uses format %d, but format %d is required for restarting workers", p.Format,
+			status.FormatWithOldWorkers)
+	}
+	found := unsettled(p)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// Until every node has renewed its lease again, the view may not show the effects of a restart.
+	if ttl := m.Config.Times().TTL; m.lastRestart != 0 && m.Clock.Now().Sub(m.lastRestart) < ttl ||
+		m.Table.TimeAsLeader() < ttl {
+		found = append(found, api.Obstacle{Kind: api.ObstacleNode, Why: "the nodes have not reported their state yet",
+			Temporary: true})
+	}
+	return p, found, nil
+}
+
+// unsettled returns the nodes, workers and replicas that are not running normally.
+func unsettled(p *status.View) []api.Obstacle {
+	out := []api.Obstacle{}
+	for _, n := range status.Nodes(*p) {
+		if n.State != api.NodeOnline && n.State != api.NodeLeft {
+			out = append(out, notOnline(&n))
+		}
+		for _, kind := range slices.Sorted(maps.Keys(n.Workers)) {
+			if w := n.Workers[kind]; kind != string(ipc.Services) && (w.State != "serving" || w.Error != "") {
+				out = append(out, api.Obstacle{Kind: api.ObstacleNode, Name: n.Name, Next: "clusteradm status",
+					Why: strings.TrimSuffix(fmt.Sprintf("the %s worker on %s is in state %q: %s", kind, n.Name, w.State,
+						w.Error), ": "), Temporary: w.Error == ""})
+			}
+		}
+	}
+	t := newTopology(p)
+	for _, v := range t.volumes {
+		b := api.Obstacle{Kind: api.ObstacleResync, Name: v.Name, Next: "clusteradm volume status " + v.Name, Temporary: true}
+		if !t.served(v) {
+			b.Kind, b.Why = api.ObstaclePrimary, v.Config.Primary+" is not serving volume "+v.Name
+			out = append(out, b)
+			continue
+		}
+		for _, n := range v.Config.Members() {
+			r := p.Leases[n].Report(v.Config.UUID)
+			if n != v.Config.Primary && (!v.Config.InSync(n) || r == nil || r.Replica == nil || r.Replica.Role != core.Standby) {
+				b.Why = "the replica of volume " + v.Name + " on " + n + " is not in sync"
+				out = append(out, b)
+			}
+		}
+	}
+	return out
+}
+
+func (m *maintenance) showOldWorkers(r *http.Request) (any, error) {
+	p, found, err := m.restartView(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	out := api.OldWorkers{APIVersion: api.Version, Nodes: []string{}, Obstacles: found}
+	for _, n := range status.Nodes(*p) {
+		if len(n.OldWorkers) > 0 {
+			out.Nodes = append(out.Nodes, n.Name)
+		}
+	}
+	return out, nil
+}
+
+// restartWorkers restarts the old workers of one node. It changes nothing until all checks have
+// passed.
+func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.WorkerRestart](r)
+	if err != nil {
+		return nil, err
+	}
+	ctx, node := r.Context(), r.PathValue("name")
+	if !m.restarting.TryLock() {
+		return nil, api.Errorf(api.CodeConflict, restartCommand, "another restart of workers is in progress")
+	}
+	defer m.restarting.Unlock()
+	p, found, err := m.restartView(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes := status.Nodes(*p)
+	i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.Name == node })
+	if i < 0 {
+		return nil, nodeNotFound(node)
+	}
+	if len(found) > 0 {
+		return nil, refusal(api.CodeConflict, node, found[0])
+	}
+	old := nodes[i].OldWorkers
+	if len(old) == 0 {
+		return api.Done{APIVersion: api.Version, Message: node + " runs no old workers"}, nil
+	}
+	t := newTopology(p)
+	moves, found := planRestart(t, node, old, q.AllowPause)
+	if len(found) == 0 && slices.Contains(old, string(ipc.Locks)) && !slices.ContainsFunc(moves, (*storage.Volume).Reaches) {
+		found = m.locksOn(ctx, p, node) // a shared volume holds a lock until it has moved
+	}
+	if len(found) > 0 {
+		return nil, refusal(api.CodeRefused, node, found[0])
+	}
+
+	defer func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.lastRestart = m.Clock.Now()
+	}()
+	if err = m.handOver(ctx, t, moves); err == nil {
+		err = m.restartOn(ctx, node)
+	}
+	notes := m.restorePins(context.WithoutCancel(ctx), moves, node)
+	if err != nil {
+		e := api.AsError(err)
+		return nil, api.Errorf(e.Code, e.Next, "%s%s", e.Message, notes)
+	}
+	text := "restarted the old workers on " + node + ": " + strings.Join(old, ", ") + notes
+	m.Event("upgrade", text, map[string]any{"node": node})
+	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
+}
+
+func refusal(code api.Code, node string, b api.Obstacle) error {
+	return api.Errorf(code, b.Next, "cannot restart the workers on %s: %s", node, b.Why)
+}
+
+// planRestart returns the volumes to hand over before the old workers of a node restart, and the
+// obstacles to that restart.
+func planRestart(t *topology, node string, old []string, allowPause bool) (moves []*storage.Volume, found []api.Obstacle) {
+	if slices.Contains(old, string(ipc.Services)) { // only the longer lease of a restart covers the gap
+		found = append(found, api.Obstacle{Kind: api.ObstacleService, Name: node,
+			Why:  "its services worker can be replaced only together with the control process",
+			Next: "systemctl restart clusterd, on " + node + ", when no service is starting there"})
+	}
+	if slices.Contains(old, string(ipc.Locks)) {
+		found = append(found, kernelLockObstacles(t.View, node)...)
+	}
+	if !slices.Contains(old, string(ipc.Storage)) {
+		return nil, found
+	}
+	for _, v := range t.volumes {
+		if v.Config.Primary != node {
+			continue
+		}
+		switch to, b := t.destinations(v); {
+		case len(to) > 0:
+			moves = append(moves, v)
+		case len(t.stranded(v, "")) == 0: // no initiator uses the volume
+		case len(t.peers(v, node)) > 0: // the volume would fail over, and not return
+			found = append(found, b)
+		case !allowPause:
+			b.Why, b.Next = b.Why+", so its I/O would pause", restartCommand+" --allow-pause"
+			found = append(found, b)
+		}
+	}
+	return moves, found
+}
+
+// handOver moves the primaries of volumes to other nodes, and waits until those nodes serve them.
+func (m *maintenance) handOver(ctx context.Context, t *topology, moves []*storage.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	defer cancel()
+	for _, v := range moves {
+		nodes, _ := t.destinations(v)
+		to, err := m.volumes.StartHandover(ctx, v, nodes)
+		if err != nil {
+			return fmt.Errorf("hand over volume %s: %w", v.Name, err)
+		}
+		t.primaries[to]++
+	}
+	for waiting := slices.Clone(moves); len(waiting) > 0; {
+		if m.Clock.Sleep(ctx, 50*time.Millisecond) != nil {
+			return api.Errorf(api.CodeTimeout, "clusteradm volume status "+waiting[0].Name,
+				"no other node took over volume %s in time, so no worker was restarted", waiting[0].Name)
+		}
+		p := m.View(ctx)
+		now := &topology{View: &p}
+		waiting = slices.DeleteFunc(waiting, func(was *storage.Volume) bool {
+			v := p.Storage.Volumes[was.Config.UUID]
+			return v == nil || v.Config.Primary != was.Config.Primary && now.served(v)
+		})
+	}
+	return nil
+}
+
+// restorePins restores the effect of "volume handover --stay" that the handovers have canceled. It
+// returns a note about each volume for which that failed.
+func (m *maintenance) restorePins(ctx context.Context, moves []*storage.Volume, node string) (notes string) {
+	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	defer cancel()
+	for _, v := range moves {
+		for v.Stay && v.Config.Preferred == node {
+			// The command is refused until the node's replica is in sync again.
+			if _, err := m.Apply(ctx, storage.VolumePrefer{UUID: v.Config.UUID, Node: node, Stay: true}); err == nil {
+				break
+			}
+			if m.Clock.Sleep(ctx, 500*time.Millisecond) != nil {
+				notes += "; volume " + v.Name + " no longer stays on " + node + ", so repeat its volume handover --stay"
+				break
+			}
+		}
+	}
+	return notes
+}
+
+func (m *maintenance) restartOn(ctx context.Context, node string) error {
+	if node == m.Self().Node {
+		return m.restartLocalWorkers(ctx)
+	}
+	peer, err := m.Peer(node)
+	if err != nil {
+		return err
+	}
+	_, err = api.Post[api.Done](ctx, m.Client(peer), pathRestartWorkers, struct{}{})
+	return err
+}
+
+// restartLocalWorkers restarts the old locks worker and the old storage worker of this node. The
+// locks worker comes first, because its restart may still be refused.
+func (m *maintenance) restartLocalWorkers(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTime)
+	defer cancel()
+	for _, kind := range []ipc.Kind{ipc.Locks, ipc.Storage} {
+		if !slices.Contains(m.Workers.Old(), string(kind)) {
+			continue
+		}
+		if kind == ipc.Locks {
+			if err := m.leaveLockspaces(ctx); err != nil {
+				return err
+			}
+		}
+		if err := m.Workers.RestartOld(ctx, kind); err != nil {
+			return api.Errorf(api.CodeInternal, "journalctl -u clusterd, on "+m.Self().Node,
+				"restart the workers on %s: %v", m.Self().Node, err)
+		}
+	}
+	return nil
+}
