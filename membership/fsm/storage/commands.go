@@ -61,6 +61,7 @@ const (
 	kindVolumeCache
 	kindHostChange
 	kindVolumeLabels
+	kindVolumeRename
 )
 
 // NewVolume describes a volume to be created. Config.Epoch is 1 and Config.Others is empty.
@@ -245,7 +246,9 @@ func (c ACLRemove) FSMKind() (fsm.ID, uint16, uint32) {
 }
 
 // extended reports whether the volume uses a field that needs FormatWithTenants.
-func (v *NewVolume) extended() bool { return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 }
+func (v *NewVolume) extended() bool {
+	return v.Owner != "" || len(v.Labels) > 0 || len(v.Absent) > 0 || v.Identity.Name != ""
+}
 
 // version returns the payload version of a command that creates the volume. Version 2 added
 // logical volumes of LVM2, and version 3 added the fields that extended checks.
@@ -328,6 +331,8 @@ func (*Machine) Kinds() []fsm.Kind {
 			New: func() any { return new(VolumeCache) }},
 		{Number: kindVolumeLabels, Name: "volume-labels", Since: FormatWithTenants, MaxVersion: 1,
 			New: func() any { return new(VolumeLabels) }},
+		{Number: kindVolumeRename, Name: "volume-rename", Since: FormatWithRename, MaxVersion: 1,
+			New: func() any { return new(VolumeRename) }},
 	})
 	slices.SortFunc(kinds, func(a, b fsm.Kind) int { return int(a.Number) - int(b.Number) })
 	return kinds

@@ -247,6 +247,8 @@ func (m *Machine) Apply(index uint64, cmd any) (any, error) {
 		return m.volumeCache(index, c)
 	case *VolumeLabels:
 		return m.volumeLabels(index, c)
+	case *VolumeRename:
+		return m.volumeRename(index, c)
 	case *DiskAttach:
 		return m.diskAttach(index, c)
 	case *DiskDetach:

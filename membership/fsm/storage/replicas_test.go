@@ -102,6 +102,8 @@ func ptr(c fsm.Command) any {
 		return &c
 	case VolumeLabels:
 		return &c
+	case VolumeRename:
+		return &c
 	case VolumeLimit:
 		return &c
 	case VolumeMove:

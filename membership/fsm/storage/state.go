@@ -25,10 +25,13 @@ const (
 // Identity holds the values by which initiators identify a volume. It is fixed at creation.
 type Identity struct {
 	// Product has 8 characters and is unique. It is the first half of the INQUIRY product ID, and
-	// the volume name is the second half.
+	// the volume's first name is the second half (see Volume.ProductID).
 	Product string `json:"product"`
 	NAA     string `json:"naa"`    // 32 hex digits, NAA type 6 with a locally administered OUI
 	Serial  string `json:"serial"` // VPD 80h
+	// Name is the name that the volume had before its first rename. It is empty if the volume has
+	// that name now. Since FormatWithRename.
+	Name string `json:"name,omitempty"`
 }
 
 // Volume is the record of a volume in the cluster state.

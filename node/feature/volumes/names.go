@@ -46,6 +46,12 @@ func (m *Admin) applyNamed(ctx context.Context, c fsm.Command, check func(*stora
 // checkName returns an error if a volume of owner may not get this name now. Next is the command
 // that chooses another name.
 func checkName(s *storage.Machine, who api.Principal, name, owner, next string) error {
+	return checkNameOf(s, who, "", name, owner, next)
+}
+
+// checkNameOf is checkName for the existing volume with the UUID id, which may change the case of
+// its own name.
+func checkNameOf(s *storage.Machine, who api.Principal, id, name, owner, next string) error {
 	if err := storage.CheckOwnedName(name, owner); err != nil {
 		return api.Errorf(api.CodeUsage, next, "%v", err)
 	}
@@ -53,7 +59,7 @@ func checkName(s *storage.Machine, who api.Principal, name, owner, next string) 
 		return api.Errorf(api.CodeUsage, next, "invalid volume name %q: a name must not be a UUID", name)
 	}
 	switch other := s.Shared().VolumeNamedLike(name); {
-	case other == nil:
+	case other == nil, other.Config.UUID == id:
 	case !who.Sees(other.Owner): // the other volume predates the tenant
 		return api.Errorf(api.CodeExists, next, "volume name %s is not available", name)
 	case other.Name == name:

@@ -46,6 +46,8 @@ func formatToServe(v *storage.Volume) uint32 {
 	switch {
 	case v.Disk.HasReadOnlyHost():
 		return storage.FormatWithTenants
+	case v.Identity.Name != "":
+		return storage.FormatWithRename
 	case v.WriteThrough:
 		return storage.FormatWithCacheMode
 	case v.Limits != storage.Limits{}:

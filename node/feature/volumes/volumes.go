@@ -253,6 +253,7 @@ func (m *Admin) volumeRoutes(mux *httpapi.Router) {
 	mux.Read(api.PathVolumes, m.listVolumes)
 	mux.Read(api.PathCapacity, m.capacity)
 	m.QueuedChange(mux, "POST "+api.PathVolumes+"/{name}/labels", ofVolume(m, m.volumeLabels))
+	m.QueuedChange(mux, "POST "+api.PathVolumes+"/{name}/rename", ofVolume(m, m.volumeRename))
 	mux.Read(api.PathVolumes+"/{name}", m.getVolume)
 	m.QueuedChange(mux, "POST "+api.PathVolumes, m.volumeCreate)
 	m.QueuedChange(mux, "DELETE "+api.PathVolumes+"/{name}", m.volumeDelete)

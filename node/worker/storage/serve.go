@@ -186,11 +186,7 @@ func identity(v *fsmstorage.Volume) (target.Identity, error) {
 			fmt.Errorf("SCSI identity of volume %s: the recorded NAA identifier is %s, but its UUID yields %x", v.Name,
 				v.Identity.NAA, naa)
 	}
-	product := v.Identity.Product + v.Name
-	if len(product) > 16 {
-		product = product[:16]
-	}
-	return target.Identity{Product: product, Revision: "0001", Serial: v.Identity.Serial, UUID: id}, nil
+	return target.Identity{Product: v.ProductID(), Revision: "0001", Serial: v.Identity.Serial, UUID: id}, nil
 }
 
 func portals(listen []string) ([]netip.AddrPort, error) {

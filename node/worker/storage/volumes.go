@@ -70,6 +70,9 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 			v = &volume{uuid: id, gate: NewVolumeGate(w.gate)}
 			w.vols[id] = v
 		}
+		if was := v.lastCheck.rec; was != nil && was.Name != rec.Name {
+			v.label.outdated = true
+		}
 		v.lastCheck.rec, v.lastCheck.round = rec, r.number
 		w.unmarkWhenProven(v, rec)
 		open := !rec.Reaches() || w.mayServeShared(ctx, want, v, rec)
@@ -87,6 +90,7 @@ func (w *worker) syncVolumes(ctx context.Context, want *desired, r *round) (rese
 
 	for _, v := range seen {
 		rec := v.lastCheck.rec
+		w.updateLabel(v, rec)
 		w.handOver(ctx, want, v, rec)
 		w.requestChanges(ctx, want, v, rec)
 		role := v.roleOf(want, rec)

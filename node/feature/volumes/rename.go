@@ -1,0 +1,54 @@
+package volumes
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+func (m *Admin) volumeRename(r *http.Request, v *storage.Volume, q api.VolumeRename) (any, error) {
+	ctx, who := r.Context(), principalOf(r)
+	c := storage.VolumeRename{UUID: v.Config.UUID, From: v.Name, To: q.To}
+	p := m.View(ctx)
+	if c.To == c.From {
+		return showVolume(p, who, c.UUID)
+	}
+	if p.Format < storage.FormatWithRename {
+		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
+			"the cluster uses format %d, but format %d is required for renaming a volume", p.Format, storage.FormatWithRename)
+	}
+	// An old storage worker would report the new name to hosts as part of the SCSI product ID.
+	nodes := v.Config.Members()
+	if v.Reaches() {
+		nodes = slices.Sorted(maps.Keys(p.Members.Members))
+	}
+	if err := status.RequireWorkers(&p, nodes, storage.FormatWithRename, "rename volume "+v.Name); err != nil {
+		return nil, err
+	}
+	if err := m.applyNamed(ctx, c, func(s *storage.Machine) error {
+		return checkNameOf(s, who, c.UUID, c.To, v.Owner, "clusteradm volume rename "+v.Name+" NAME")
+	}); err != nil {
+		return nil, err
+	}
+	m.Event("volume.renamed", fmt.Sprintf("volume %s was renamed to %s", c.From, c.To),
+		map[string]any{"volume": c.To, "from": c.From, "uuid": c.UUID})
+
+	p = m.View(ctx)
+	renamed, err := showVolume(p, who, c.UUID)
+	if v.Owner != "" {
+		renamed.Warning = "the applications of tenant " + v.Owner + " may still refer to the volume by its old name"
+	}
+	for _, deleted := range p.Storage.Deleted {
+		if deleted.Name == c.To {
+			renamed.Warning = warnings(renamed.Warning,
+				"a deleted volume is also named "+c.To+", and can now be undeleted only with --as NAME")
+			break
+		}
+	}
+	return renamed, err
+}
