@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
 	"github.com/blockhouse-san/blockhouse/node/feature/upgrade"
@@ -96,6 +97,7 @@ func (m *member) makeFeatures() {
 		disks.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		lockspaces.New(deps),
+		schedules.New(deps, m.admin, m.backups),
 		services.New(deps),
 		isns.New(deps),
 	})

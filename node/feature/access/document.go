@@ -25,6 +25,7 @@ var fieldLimits = map[string]int{"params": maxParameter, "value": maxParameter, 
 // others, so that a new field cannot leak a secret.
 var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
 	code comment
+	directory passphrase_file time_zone when
 	cluster confirm device executors file from give_up host initiators join key label labels lost mode name node nodes operator
 	order plug prefer process reason recovery remove replace replaces request_id reservations resource role roles set since store
 	target tenant to type volume volumes waiting with without

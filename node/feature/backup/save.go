@@ -26,23 +26,29 @@ func (b *Backups) save(r *http.Request) (any, error) {
 			"the passphrase is too short (%d bytes): it must have at least %d bytes, because it protects the cluster's keys",
 			len(q.Passphrase), backup.MinPassphrase)
 	}
+	if err := b.Raft.Settle(r.Context()); err != nil {
+		return nil, localnode.NoLeader(err)
+	}
+	return b.Encode(q.Passphrase)
+}
+
+// Encode returns this node's copy of the cluster state, and the cluster's keys, as a backup file. The
+// caller must make sure that the copy is current.
+func (b *Backups) Encode(passphrase string) (api.Saved, error) {
 	if c, _ := b.Keys.Change(); c.Open() {
-		return nil, api.Errorf(api.CodeConflict,
+		return api.Saved{}, api.Errorf(api.CodeConflict,
 			"run clusteradm cluster rotate-keys to see which nodes the rotation is waiting for",
 			"a key rotation is in progress; save the cluster after it has finished")
 	}
 	ca, err := b.Keys.Authority()
 	if err != nil {
-		return nil, err
+		return api.Saved{}, err
 	}
 	cert, key, err := ca.Encode()
 	if err != nil {
-		return nil, err
+		return api.Saved{}, err
 	}
 
-	if err := b.Raft.Settle(r.Context()); err != nil {
-		return nil, localnode.NoLeader(err)
-	}
 	id := b.Identity.Get()
 	h := backup.Head{Cluster: id.Cluster, UUID: id.UUID, Node: id.Node, Saved: b.Clock.Wall().UTC(),
 		Release: version.String(), Life: b.Life()}
@@ -52,27 +58,27 @@ func (b *Backups) save(r *http.Request) (any, error) {
 		h.Index, format, sealing = v.Index, v.Settings.Format(), keyring.Wanted(v)
 	})
 	if format < storage.FormatWithAges {
-		return nil, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
+		return api.Saved{}, api.Errorf(api.CodeRefused, "clusteradm upgrade run",
 			"saving the cluster needs cluster format %d, but the active format is %d",
 			storage.FormatWithAges, format)
 	}
 	if sealing != "" && len(id.ClusterKey) == 0 {
-		return nil, api.Errorf(api.CodeConflict, "repeat the command",
+		return api.Saved{}, api.Errorf(api.CodeConflict, "repeat the command",
 			"%s has not received the key that encrypts the cluster's secrets yet", id.Node)
 	}
 	state, err := b.Cluster().Encode()
 	if err != nil {
-		return nil, err
+		return api.Saved{}, err
 	}
 	file, err := backup.Encode(h, backup.Keys{Authority: string(cert), AuthorityKey: string(key),
 		Trusted: string(pki.EncodeCAs(b.Keys.Files.CAs()...)), Gossip: id.GossipKey, Sealing: id.ClusterKey}, state,
-		q.Passphrase)
+		passphrase)
 	if errors.Is(err, backup.ErrTooLarge) {
-		return nil, api.Errorf(api.CodeRefused, "remove services, volumes or targets that you no longer need",
+		return api.Saved{}, api.Errorf(api.CodeRefused, "remove services, volumes or targets that you no longer need",
 			"save the cluster: %v", err)
 	}
 	if err != nil {
-		return nil, err
+		return api.Saved{}, err
 	}
 	b.Event("cluster.saved", "the cluster configuration was saved to a backup file", map[string]any{"index": h.Index})
 	return api.Saved{APIVersion: api.Version, Cluster: h.Cluster, Index: h.Index, Time: h.Saved, File: file}, nil

@@ -1,0 +1,118 @@
+package api
+
+import "time"
+
+// PathSchedules is the path of the schedules.
+const PathSchedules = "/v1/schedules"
+
+func init() {
+	const saves = "a schedule of saves requires an administrator"
+	serve(
+		Route{"GET", PathSchedules, ForReaders, nil, List[Schedule]{}, ""},
+		Route{"POST", PathSchedules, ForOperators, ScheduleCreate{}, Schedule{}, saves},
+		Route{"GET", PathSchedules + "/{name}", ForReaders, nil, Schedule{}, ""},
+		Route{"DELETE", PathSchedules + "/{name}", ForOperators, nil, Done{}, saves},
+		Route{"POST", PathSchedules + "/{name}/run", ForOperators, nil, Schedule{},
+			"starts a run unless one is in progress, and does not wait for it; " + saves},
+		Route{"POST", PathSchedules + "/{name}/stop", ForOperators, nil, Done{}, "stops the current run; " + saves},
+	)
+}
+
+// The kinds of job that a schedule can run.
+const (
+	JobScrub = "scrub"
+	JobSave  = "save"
+)
+
+// ScheduleJob holds the parameters of a schedule's job. Exactly one field is set.
+type ScheduleJob struct {
+	Scrub *ScrubJob `json:"scrub,omitempty"`
+	Save  *SaveJob  `json:"save,omitempty"`
+}
+
+// ScrubJob scrubs volumes. It compares the replicas of a volume that has no checksums.
+type ScrubJob struct {
+	// Volumes has the names or UUIDs of the volumes. If it is empty, each run covers all volumes.
+	Volumes []string `json:"volumes,omitempty"`
+	// Parallel is the number of volumes that are scrubbed at a time. 0 selects the default.
+	Parallel int `json:"parallel,omitempty"`
+	// Rate limits each volume's scrub, in bytes per second. 0 means no limit.
+	Rate int64 `json:"rate,omitempty"`
+}
+
+// SaveJob makes nodes save the cluster's configuration, each to a directory of its own machine.
+type SaveJob struct {
+	Directory string `json:"directory"`
+	// PassphraseFile is the path of the file that has the passphrase on each of the nodes.
+	PassphraseFile string `json:"passphrase_file"`
+	// Keep is the number of files that each node keeps. 0 selects the default.
+	Keep int `json:"keep,omitempty"`
+	// Nodes lists the nodes that save. If it is empty, all voters save, except witnesses.
+	Nodes []string `json:"nodes,omitempty"`
+}
+
+// ScheduleCreate adds a schedule. Repeating the request with the same values has no effect.
+type ScheduleCreate struct {
+	Name string `json:"name"`
+	// When is a cron expression or a plain form such as "daily 02:30".
+	When string `json:"when"`
+	// TimeZone is the IANA name of the time zone of When. Empty means UTC.
+	TimeZone string `json:"time_zone,omitempty"`
+	ScheduleJob
+}
+
+// Schedule is a job that the cluster runs regularly.
+type Schedule struct {
+	Name     string `json:"name"`
+	Job      string `json:"job"` // JobScrub or JobSave
+	When     string `json:"when"`
+	TimeZone string `json:"time_zone"`
+	ScheduleJob
+	// Next is the time at which the next run is due.
+	Next time.Time `json:"next"`
+	// Runs has the most recent runs, newest first. Only the first run can be in progress.
+	Runs    []ScheduleRun `json:"runs"`
+	Warning string        `json:"warning,omitempty"` // only in the response to a change
+}
+
+// RunState is the state of a run, or the result for one of its volumes or nodes.
+type RunState string
+
+// The values of RunState. Only items are RunSkipped or RunDamaged, and only runs are RunStopped.
+const (
+	RunRunning RunState = "running"
+	RunOK      RunState = "ok"
+	RunFailed  RunState = "failed"
+	RunStopped RunState = "stopped"
+	RunSkipped RunState = "skipped"
+	RunDamaged RunState = "damaged" // the scrub was completed, and found damage
+)
+
+// ScheduleRun is one run of a schedule.
+type ScheduleRun struct {
+	Number uint64   `json:"number"` // counts the runs of the schedule, from 1
+	State  RunState `json:"state"`
+	// Due is the time for which the run was scheduled. It is omitted if a user started the run.
+	Due   time.Time `json:"due,omitzero"`
+	Began time.Time `json:"began"`
+	Ended time.Time `json:"ended,omitzero"`
+	// Total is the number of volumes or nodes that the run covers. Done, Skipped and Failed count
+	// those that are finished, and Damaged counts those in Done that had damage.
+	Total   int `json:"total"`
+	Done    int `json:"done"`
+	Skipped int `json:"skipped"`
+	Failed  int `json:"failed"`
+	Damaged int `json:"damaged,omitempty"`
+	// Items has the results of up to 50 volumes or nodes, the worst first. Only the two most recent
+	// runs keep their items.
+	Items []RunItem `json:"items,omitempty"`
+}
+
+// RunItem is the result of a run for one volume or node.
+type RunItem struct {
+	Name  string   `json:"name"`
+	State RunState `json:"state"`
+	// Detail is the cause of a result other than RunOK, or the path of a saved file.
+	Detail string `json:"detail,omitempty"`
+	Next   string `json:"next,omitempty"` // suggested fix
+}

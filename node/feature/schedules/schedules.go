@@ -1,0 +1,73 @@
+// Package schedules runs jobs, such as scrubs and saves of the cluster, at regular times.
+//
+// The schedules and the progress of their runs are a setting in the cluster state. The leader
+// commits the start of a run before it does any work, and the job commits its progress. A new leader
+// therefore continues the run of its predecessor instead of starting another one.
+//
+// To add a kind of job, add its parameters to api.ScheduleJob, implement job, and list it in New.
+package schedules
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
+)
+
+// job is a kind of work that can be scheduled.
+type job interface {
+	// role returns the role that a user needs to add, remove, run or stop such a schedule.
+	role() api.Role
+	// requested reports whether q has parameters for this job.
+	requested(q api.ScheduleJob) bool
+	// prepare validates the parameters of a new schedule, and returns them as they are stored.
+	prepare(ctx context.Context, q api.ScheduleJob) (params any, warning string, err error)
+	// describe converts stored parameters to their form in the API.
+	describe(params json.RawMessage) (api.ScheduleJob, error)
+	// run performs a run, or continues it from its last checkpoint. It records failures as items of
+	// the run. If it returns an error, it is called again, possibly on another leader.
+	run(ctx context.Context, r *run) error
+}
+
+// scheduler holds the state that the handlers and the leader task share.
+type scheduler struct {
+	localnode.Base
+	view func(context.Context) status.View
+	jobs map[string]job // by kind
+
+	mu      sync.Mutex
+	active  map[string]*activeRun // the runs that this node is performing, by schedule name
+	blocked map[string]string     // why the last attempt to start a due run failed, by schedule name
+}
+
+func newScheduler(base localnode.Base, jobs map[string]job) *scheduler {
+	return &scheduler{Base: base, jobs: jobs, active: map[string]*activeRun{}, blocked: map[string]string{}}
+}
+
+// New returns the feature of the control process that manages and runs schedules.
+func New(deps feature.Deps, admin *volumes.Admin, backups *backup.Backups) feature.Feature {
+	saves := &saveJob{Base: deps.Base, encode: backups.Encode}
+	s := newScheduler(deps.Base, map[string]job{
+		api.JobScrub: &scrubJob{Base: deps.Base, scrubber: admin},
+		api.JobSave:  saves,
+	})
+	s.view = deps.View
+	return feature.Feature{
+		Routes: func(mux *httpapi.Router) {
+			s.routes(mux)
+			mux.Handle("POST "+pathSave, httpapi.Handler(saves.handle))
+		},
+		NodeRoutes: []api.Route{{Method: "POST", Path: pathSave, Who: api.ForMembers, In: saveRequest{}, Out: saveReply{}}},
+		// The task has no limit, because its runs use its context until the leader's term ends.
+		LeaderTasks: []leader.Task{{Name: "run schedules", Every: leader.SlowInterval, Run: s.tick}},
+		Problems:    s.problems,
+	}
+}

@@ -1,0 +1,101 @@
+package schedules
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // any node can become the leader, even one without the tzdata package
+
+	cron "github.com/netresearch/go-cron"
+)
+
+const (
+	// minInterval is the shortest interval of the form "every DURATION".
+	minInterval = 10 * time.Second
+	maxWhen     = 256 // bytes
+	whenForms   = `hourly, daily, weekly, monthly, "daily 02:30", "sunday 03:00", "every 6h", ` +
+		`or a cron expression such as "30 2 * * 1-5"`
+)
+
+// crontab parses the five fields of crontab(5). As in cron, a day matches if either its day of the
+// month or its day of the week does.
+var crontab = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom)
+
+// parseWhen returns the function that yields the first scheduled time after its argument, or the
+// zero time if there is none.
+func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
+	location, err := time.LoadLocation(zone)
+	if err != nil || zone == "Local" || zone == "localtime" { // the local zone can differ between nodes
+		return nil, fmt.Errorf("invalid time zone %.80q: must be UTC or an IANA name such as Europe/Berlin", zone)
+	}
+	words := strings.Fields(strings.ToLower(when))
+	if len(words) == 0 || len(when) > maxWhen || strings.Contains(when, "=") { // TZ= would override the zone
+		return nil, fmt.Errorf("invalid schedule %.80q: must be %s", when, whenForms)
+	}
+	if words[0] = strings.TrimPrefix(words[0], "@"); words[0] == "every" {
+		interval, err := time.ParseDuration(strings.Join(words[1:], ""))
+		if err != nil || interval < minInterval {
+			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a duration of at least %v, such as 30m or 6h`,
+				when, minInterval)
+		}
+		return func(t time.Time) time.Time { return t.Truncate(interval).Add(interval) }, nil
+	}
+
+	var schedule cron.Schedule
+	fields, err := cronFields(words)
+	if err == nil {
+		schedule, err = crontab.Parse(strings.Join(fields, " "))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid schedule %.80q (%w): must be %s", when, err, whenForms)
+	}
+	everyHour := strings.HasPrefix(fields[1], "*")
+	return func(t time.Time) time.Time {
+		t = schedule.Next(t.In(location))
+		for !everyHour && !t.IsZero() && repeatedTime(t) {
+			t = schedule.Next(t)
+		}
+		return t
+	}, nil
+}
+
+// cronFields converts a plain form such as "daily at 02:30" to the fields of a cron expression. It
+// returns other words unchanged.
+func cronFields(words []string) ([]string, error) {
+	if len(words) == 1 && words[0] == "hourly" {
+		return strings.Fields("0 * * * *"), nil
+	}
+	days := map[string]string{"daily": "* * *", "weekly": "* * 0", "monthly": "1 * *"}[words[0]]
+	for day := time.Sunday; day <= time.Saturday; day++ {
+		if name := strings.ToLower(day.String()); words[0] == name || words[0] == name[:3] {
+			days = fmt.Sprintf("* * %d", int(day))
+		}
+	}
+	if days == "" {
+		if len(words) != 5 {
+			return nil, errors.New("it is neither a plain form nor five cron fields")
+		}
+		return words, nil
+	}
+	var at time.Time
+	if len(words) > 1 {
+		var err error
+		if at, err = time.Parse("15:04", strings.TrimPrefix(strings.Join(words[1:], " "), "at ")); err != nil {
+			return nil, errors.New("the time of day is not between 00:00 and 23:59")
+		}
+	}
+	return strings.Fields(fmt.Sprintf("%d %d %s", at.Minute(), at.Hour(), days)), nil
+}
+
+// repeatedTime reports whether the clocks of t's time zone show its time for the second time, because
+// they were set back. The cron library leaves this check to the code that runs the jobs.
+func repeatedTime(t time.Time) bool {
+	change, _ := t.ZoneBounds()
+	if change.IsZero() {
+		return false
+	}
+	_, before := change.Add(-time.Second).Zone()
+	_, after := t.Zone()
+	return t.Sub(change) < time.Duration(before-after)*time.Second
+}

@@ -1,0 +1,54 @@
+package schedules
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestScheduledTimes(t *testing.T) {
+	t.Parallel()
+	const monday = "2026-03-02T10:20:00Z"
+	for _, c := range []struct{ when, zone, from, want string }{
+		{"hourly", "UTC", monday, "03-02T11:00 03-02T12:00"},
+		{"@daily", "UTC", monday, "03-03T00:00 03-04T00:00"},
+		{" Daily  at 2:30", "Asia/Kolkata", monday, "03-02T21:00 03-03T21:00"},
+		{"weekly", "UTC", monday, "03-08T00:00 03-15T00:00"},
+		{"sat 22:00", "UTC", monday, "03-07T22:00 03-14T22:00"},
+		{"monthly 03:00", "UTC", monday, "04-01T03:00 05-01T03:00"},
+		{"every 6h", "Europe/Berlin", monday, "03-02T12:00 03-02T18:00"},
+		{"0 1 * * 7", "UTC", monday, "03-08T01:00 03-15T01:00"},
+		{"0 0 4 * fri", "UTC", monday, "03-04T00:00 03-06T00:00"}, // either day matches, as in cron
+		// Berlin skips 02:30 on March 29, and has it twice on October 25.
+		{"daily 02:30", "Europe/Berlin", "2026-03-28T12:00:00Z", "03-29T01:30 03-30T00:30"},
+		{"daily 02:30", "Europe/Berlin", "2026-10-24T12:00:00Z", "10-25T00:30 10-26T01:30"},
+		{"hourly", "Europe/Berlin", "2026-10-24T23:30:00Z", "10-25T00:00 10-25T01:00"},
+	} {
+		next, err := parseWhen(c.when, c.zone)
+		from, bad := time.Parse(time.RFC3339, c.from)
+		if err != nil || bad != nil {
+			t.Errorf("%q: %v, %v", c.when, err, bad)
+			continue
+		}
+		first := next(from)
+		if got := first.UTC().Format("01-02T15:04") + " " + next(first).UTC().Format("01-02T15:04"); got != c.want {
+			t.Errorf("%q in %s: runs at %s, want %s", c.when, c.zone, got, c.want)
+		}
+	}
+}
+
+func TestInvalidTimesAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, when := range []string{"", "@", "nightly", "daily 24:00", "daily 2pm", "hourly 02:00", "every", "every 1s",
+		"every -1h", "* * * *", "* * * * * *", "60 * * * *", "*/0 * * * *", "0 0 30 2 *", "TZ=UTC 0 0 * *",
+		strings.Repeat("1,", 200) + "1 * * * *"} {
+		if err := (&record{When: when, TimeZone: "UTC"}).plan(time.Unix(0, 0)); err == nil {
+			t.Errorf("%q was accepted", when)
+		}
+	}
+	for _, zone := range []string{"Local", "Berlin", "../etc/passwd"} {
+		if _, err := parseWhen("daily", zone); err == nil {
+			t.Errorf("the time zone %q was accepted", zone)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package volumes
+
+import (
+	"context"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
+)
+
+// LastScrub returns the primary's report of its running or most recent scrub of a volume, or of its
+// replica comparison if compare is set. It also reports whether the primary serves the volume.
+func (m *Admin) LastScrub(v *storage.Volume, compare bool) (last api.Scrub, served bool) {
+	seen := m.Table.Leases()[v.Config.Primary]
+	r := seen.Report(v.Config.UUID)
+	if r == nil {
+		return last, false
+	}
+	var found *api.Scrub
+	switch {
+	case compare && r.Replica != nil:
+		found = status.Compared(r.Replica.Verify)
+	case !compare && r.Checks != nil:
+		found = status.Checksums(r.Checks).Scrub
+	}
+	if found != nil {
+		last = *found
+	}
+	return last, seen.Left > 0 && r.State == "serving"
+}
+
+// RequestScrub starts or stops a scrub of a volume, or a replica comparison if compare is set. It
+// returns when the primary has confirmed the request.
+func (m *Admin) RequestScrub(ctx context.Context, v *storage.Volume, compare bool, q api.VolumeScrub) error {
+	_, err := m.controlScrub(ctx, v, ipc.Scrub{Rate: q.Rate, Stop: q.Stop, Copies: compare}, "scrub",
+		"clusteradm volume status "+v.Name)
+	return err
+}
