@@ -24,7 +24,7 @@ the serial number and the SCSI product ID stay the same. Host tokens and
 schedules keep the volume under its new name.
 
 The command is refused while a host has the volume attached with "disk attach",
-or while a service refers to the volume by its name.`
+or while a service or a filesystem of "fs create" refers to it by its name.`
 	c.Example = "  clusteradm volume rename v1 mail"
 	c.ValidArgsFunction = complete(a, api.PathVolumes, func(v api.Volume) string { return v.Name })
 	return c

@@ -64,7 +64,7 @@ func (m *member) makeFeatures() {
 	m.access = access.New(deps, &m.d.audit)
 	m.acks = problems.New(deps, m.fullStatus)
 	m.keys.Ended = m.access.EndedByRotation
-	m.admin = &volumes.Admin{Deps: deps}
+	m.admin = &volumes.Admin{Deps: deps, RefuseRename: filesystems.RefuseRename}
 	accounts := &targets.Accounts{Base: m.base, ID: m.id, Keys: m.keys, Admin: m.admin, View: m.view, BootID: m.d.bootID}
 	m.sessions = &targets.Sessions{Base: m.base, Workers: m.workers, Table: m.table, View: m.view}
 	fences := fencing.New(deps, m.fencer)

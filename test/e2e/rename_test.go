@@ -16,7 +16,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/multipath"
 	"github.com/blockhouse-san/blockhouse/scsi"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
-	"github.com/blockhouse-san/blockhouse/test/ledger"
+	verifier "github.com/blockhouse-san/blockhouse/test/ledger"
 )
 
 // TestRenameUnderIO renames a volume while a verifying writer uses it. The host must see neither an
@@ -56,7 +56,7 @@ func TestRenameUnderIO(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dev.Close()
-	writer := ledger.New(dev, 256)
+	writer := verifier.New(dev, 256)
 	writer.Load(2, 1, 5*time.Millisecond)
 	defer writer.Halt()
 	name := "v1"

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
@@ -21,6 +22,11 @@ func (m *Admin) volumeRename(r *http.Request, v *storage.Volume, q api.VolumeRen
 	if p.Format < storage.FormatWithRename {
 		return nil, api.Errorf(api.CodeRefused, "upgrade clusterd on every node, then run clusteradm upgrade run",
 			"the cluster uses format %d, but format %d is required for renaming a volume", p.Format, storage.FormatWithRename)
+	}
+	var refusal error
+	m.Cluster().Read(func(view machines.View) { refusal = m.RefuseRename(view, v, c.To) })
+	if refusal != nil {
+		return nil, refusal
 	}
 	// An old storage worker would report the new name to hosts as part of the SCSI product ID.
 	nodes := v.Config.Members()
