@@ -17,6 +17,7 @@ description: |-
   are replicated with Raft. Each node runs one daemon, and the clusteradm
   command manages the whole cluster.
 recommends:
+  - ca-certificates
   - open-iscsi
 suggests:
   - gfs2-utils

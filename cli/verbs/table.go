@@ -128,7 +128,7 @@ func toneOf(s string) tone {
 		return good
 	case "degraded", "suspect", "leaving", "joining", "creating", "removing", "orphaned", "unknown", "uninitialised":
 		return warn
-	case "faulted", "lost", "fenced", "down", "shut", "no-quorum", "no":
+	case "faulted", "failing", "lost", "fenced", "down", "shut", "no-quorum", "no":
 		return bad
 	}
 	return none

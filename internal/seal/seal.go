@@ -9,8 +9,8 @@
 // The layout is frozen. The owner of a secret is authenticated as additional data, so that a secret
 // cannot be moved from one record to another. In the Raft log, the owner is the name of an account,
 // fence-device/NAME for the secret options of a fence device, node/NAME/INCARNATION for the login
-// secret of a node's own initiator, service/NAME for the secret parameters of a service, or
-// quorum.arbiter.
+// secret of a node's own initiator, service/NAME for the secret parameters of a service,
+// quorum.arbiter, or the key of a setting that starts with "sealed.".
 package seal
 
 import (

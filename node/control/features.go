@@ -21,6 +21,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
 	"github.com/blockhouse-san/blockhouse/node/feature/lockspaces"
 	"github.com/blockhouse-san/blockhouse/node/feature/maintenance"
+	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
@@ -87,6 +88,7 @@ func (m *member) makeFeatures() {
 		fences.Feature(),
 		m.access.Feature(),
 		m.acks.Feature(),
+		notify.New(deps, m.acks.Snapshot),
 		cmanconf.New(deps, fences, m.mayCall).Feature(),
 		{Routes: accounts.Routes},
 		{Routes: m.sessions.Routes, NodeRoutes: targets.NodeRoutes},

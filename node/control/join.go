@@ -23,6 +23,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 	"github.com/blockhouse-san/blockhouse/node/feature/join"
+	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/kernelstate"
 )
 
@@ -110,7 +111,7 @@ func (d *Daemon) firstLease(ctx context.Context, m *member, msg string) (any, er
 // clusterFiles lists the entries of data_dir, other than the identity, that belong to the node's
 // current cluster and are invalid in any other. Volumes and their data are not included, so they
 // are kept.
-var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased"}
+var clusterFiles = []string{"raft", "pki", "standing.json", "cuts.json", "stopped", "leased", notify.File}
 
 // clearLeftovers removes the files of an unfinished init or join. Without an identity they
 // cannot have been used, so that is safe. It returns an error if the node has an identity.

@@ -28,6 +28,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/fence/arbiter"
 	"github.com/blockhouse-san/blockhouse/internal/testproc"
+	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
 	"github.com/blockhouse-san/blockhouse/node/core/backup"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 )
@@ -211,6 +212,7 @@ func TestNoSecretLeaks(t *testing.T) {
 	s.plantFenceSecrets()
 	s.plantServiceSecrets(agent)
 	s.plantImportedSecrets(agent)
+	s.plantReceiverSecrets()
 	s.plantInEveryRequest()
 	s.searchFiles() // the rotation must not be what removes a value
 	s.accepted("cluster rotate-keys --yes")
@@ -340,6 +342,23 @@ func (s *leakSearch) plantCredentials() {
 	take("key of a user", string(key))
 }
 
+// plantReceiverSecrets adds receivers whose servers refuse every notification and echo the secrets.
+func (s *leakSearch) plantReceiverSecrets() {
+	hook := testreceiver.NewWebhook(s.t)
+	hook.Status.Store(http.StatusForbidden)
+	mail := testreceiver.NewMailServer(s.t, testreceiver.MailOptions{TLS: "tls", User: "u", Mechanism: "PLAIN"})
+	s.accepted("notify add webhook hook --delay 1s --ca-file %s --url-file %s --token-file %s", writeTemp(s.t, hook.CA),
+		writeTemp(s.t, hook.URL+"/"+s.plant("webhook URL")), s.file("webhook token"))
+	s.accepted("notify add email mail --delay 1s --tls tls --server %s --ca-file %s --from a@example.com --to b@example.com "+
+		"--user u --password-file %s", mail.Address, writeTemp(s.t, mail.CA), s.file("mail password"))
+	s.refused("notify add webhook x --url-file %s", s.file("invalid webhook URL"))
+	s.refused("notify add webhook x %s/%s", hook.URL, s.plant("webhook URL on the command line"))
+	s.refused("notify add email x --server u:%s@%s --from a@example.com --to b@example.com",
+		s.plant("password in a mail server"), mail.Address)
+	s.refused("notify test hook")
+	s.refused("notify test mail")
+}
+
 func (s *leakSearch) plantFenceSecrets() {
 	s.accepted("fence device add bmc fence_ipmilan --set ip=%s --secret-file password=%s", s.c.Spare(), s.file("fence password"))
 	s.refused("fence device add bmc fence_ipmilan --secret-file password=%s", s.file("password of a duplicate fence device"))
@@ -428,7 +447,7 @@ var wildcard = regexp.MustCompile(`\{\w+\}`)
 // searchRoutes calls every GET route on every node. A wildcard gets the name of each planted object.
 func (s *leakSearch) searchRoutes() {
 	names := []string{"n1", "n2", "data", "app", "share", "imported", "fails-start", "web1", "team", "monitor",
-		"printed", "alice", "bmc"}
+		"printed", "alice", "bmc", "hook", "mail"}
 	for _, target := range listItems(s.t, s.node, "target", "list") {
 		names = append(names, fmt.Sprint(target["iqn"]))
 	}

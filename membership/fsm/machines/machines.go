@@ -60,7 +60,7 @@ func New(log *zap.Logger) (*Cluster, error) {
 	ac := access.New(st)
 	st.BindTenants(ac)
 	fe.Connect(me)
-	me.Connect(se, fe, st, re, lo, sv) // list every sub-machine with per-node state here
+	me.Connect(se, fe, st, re, lo, sv, se) // list every sub-machine with per-node state or secrets here
 	st.Bind(re)
 	re.Bind(st)
 	f, err := fsm.New(log, me, fe, st, re, lo, sv, se, ac)

@@ -16,6 +16,7 @@ const (
 	SecretOfAccount = "account"      // in sub-machine 3, by account name
 	SecretOfDevice  = "fence-device" // in sub-machine 2, by device name
 	SecretOfService = "service"      // in sub-machine 6, by service name
+	SecretOfSetting = "setting"      // in sub-machine 8, by key
 )
 
 // Sealed is one sealed secret of the cluster state.

@@ -39,6 +39,9 @@ func Wanted(v machines.View) string {
 	if sealed := v.Services.Sealed(); len(sealed) > 0 {
 		return sealed[0].Key
 	}
+	if sealed := v.Settings.Sealed(); len(sealed) > 0 {
+		return sealed[0].Key
+	}
 	return voters.ArbiterKey(v)
 }
 

@@ -1,0 +1,116 @@
+package api
+
+import "time"
+
+// PathReceivers is the path of the receivers of notifications.
+const PathReceivers = "/v1/receivers"
+
+func init() {
+	serve(
+		Route{"GET", PathReceivers, ForReaders, nil, List[Receiver]{}, "lists the receivers of notifications; omits the secrets"},
+		Route{"GET", PathReceivers + "/{name}", ForReaders, nil, Receiver{}, "omits the secrets"},
+		Route{"POST", PathReceivers, ForAdmins, ReceiverAdd{}, Receiver{}, "does not contact the receiver"},
+		Route{"DELETE", PathReceivers + "/{name}", ForAdmins, nil, Done{}, "discards the queued notifications"},
+		Route{"POST", PathReceivers + "/{name}/test", ForAdmins, nil, Done{},
+			"returns when the receiver has accepted a test notification from the leader"},
+	)
+}
+
+// The types of receivers.
+const (
+	ReceiverWebhook = "webhook"
+	ReceiverEmail   = "email"
+)
+
+// The ways to protect the connection to a mail server.
+const (
+	MailStartTLS = "starttls" // STARTTLS is required (RFC 3207)
+	MailTLS      = "tls"      // implicit TLS (RFC 8314)
+	MailNoTLS    = "none"
+)
+
+// MailSettings describes how a receiver of the type ReceiverEmail is reached.
+type MailSettings struct {
+	Address string   `json:"address" yaml:"address"`             // HOST or HOST:PORT of the SMTP server
+	TLS     string   `json:"tls,omitempty" yaml:"tls,omitempty"` // the default is tls for port 465, and otherwise starttls
+	From    string   `json:"from" yaml:"from"`
+	To      []string `json:"to" yaml:"to"`
+	User    string   `json:"user,omitempty" yaml:"user,omitempty"`
+}
+
+// ReceiverAdd adds a receiver of notifications.
+type ReceiverAdd struct {
+	Name string `json:"name"`
+	Type string `json:"type"` // webhook or email
+	// Replace allows the request to replace the settings of an existing receiver. The receiver keeps
+	// its queue, and is not notified again of the problems that it knows.
+	Replace bool `json:"replace,omitempty"`
+	// MinSeverity is degraded (the default) or faulted.
+	MinSeverity Health `json:"min_severity,omitempty"`
+	// Delay is how long a problem must last, or be over, before it is reported. The default is 30 s.
+	Delay time.Duration `json:"delay_ns,omitempty"`
+	// CA holds the PEM certificates that the server's certificate is verified with, instead of the
+	// system's.
+	CA string `json:"ca,omitempty"`
+
+	URL   string `json:"url,omitempty"`   // of a webhook; it is a secret
+	Token string `json:"token,omitempty"` // bearer token of a webhook
+
+	Mail     *MailSettings `json:"mail,omitempty"`
+	Password string        `json:"password,omitempty"` // of Mail.User
+}
+
+// Receiver describes a receiver of notifications without its secrets.
+type Receiver struct {
+	Name        string        `json:"name" yaml:"name"`
+	Type        string        `json:"type" yaml:"type"`
+	MinSeverity Health        `json:"min_severity" yaml:"min_severity"`
+	Delay       time.Duration `json:"delay_ns" yaml:"delay_ns"`
+	CustomCA    bool          `json:"custom_ca" yaml:"custom_ca"`
+	Mail        *MailSettings `json:"mail,omitempty" yaml:"mail,omitempty"`
+
+	// Open counts the problems that were reported to the receiver and have not been resolved.
+	Open int `json:"open" yaml:"open"`
+	// Queued counts the notifications that the receiver has not accepted yet.
+	Queued        int       `json:"queued" yaml:"queued"`
+	LastDelivered time.Time `json:"last_delivered,omitzero" yaml:"last_delivered,omitempty"`
+	// Error is set while deliveries fail.
+	Error string `json:"error,omitempty" yaml:"error,omitempty"`
+}
+
+// The values of Notification.Status.
+const (
+	NotificationFiring   = "firing"   // at least one problem is new
+	NotificationResolved = "resolved" // problems have cleared, and none is new
+	NotificationTest     = "test"
+)
+
+// Notification is the document that a webhook receives.
+type Notification struct {
+	APIVersion string `json:"apiVersion"`
+	// ID is the same in every attempt to deliver this notification.
+	ID      string    `json:"id"`
+	Status  string    `json:"status"`
+	Time    time.Time `json:"time"`
+	Cluster string    `json:"cluster"`
+	UUID    string    `json:"uuid"`   // of the cluster
+	Node    string    `json:"node"`   // the node that created the notification
+	Health  Health    `json:"health"` // of the cluster at Time
+	Title   string    `json:"title,omitempty"`
+	// Text is the whole notification for people, escaped as Slack requires.
+	Text     string            `json:"text,omitempty"`
+	Firing   []NotifiedProblem `json:"firing"`
+	Resolved []NotifiedProblem `json:"resolved"`
+	// FiringOmitted and ResolvedOmitted count the problems that did not fit into the lists.
+	FiringOmitted   int `json:"firing_omitted,omitempty"`
+	ResolvedOmitted int `json:"resolved_omitted,omitempty"`
+}
+
+// NotifiedProblem is a problem in a Notification. A resolved problem has no cause and no remedy.
+type NotifiedProblem struct {
+	Problem
+	Since time.Time `json:"since"`
+	// Recurrences counts how often in a row the problem has returned within an hour after it was
+	// resolved.
+	Recurrences int `json:"recurrences,omitempty"`
+}
