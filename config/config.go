@@ -70,6 +70,7 @@ type Storage struct {
 	Cache string `toml:"cache" comment:"Cache mode: direct (O_DIRECT, the default), sync (direct, and each write is durable before it is acknowledged) or buffered (page cache)."`
 	// KeepDeleted is applied only by the leader.
 	KeepDeleted Duration `toml:"keep_deleted" comment:"How long a deleted volume can be undeleted, unless its space is needed earlier. 0s disables undelete. Use the same value on every node."`
+	WarnPercent int      `toml:"warn_percent" comment:"Fill level, in percent, at which status warns about the filesystem of dir or of data_dir. 0 disables the warning."`
 }
 
 // ISCSI holds the defaults for iSCSI sessions.
@@ -204,7 +205,7 @@ func Default() Config {
 		Listen: Listen{API: ":7420", Raft: ":7421", Gossip: ":7422",
 			ISCSI: []string{":3260"}, Arbiter: ":7423"},
 		Roles:   Roles{Storage: true, Host: true, Voter: true},
-		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour)},
+		Storage: Storage{Cache: "direct", KeepDeleted: Duration(24 * time.Hour), WarnPercent: 80},
 		ISCSI: ISCSI{IQNPrefix: "iqn.2026-11.io.blockhouse",
 			NopInterval: Duration(time.Second), NopTimeout: Duration(time.Second)},
 		Fence:    Fence{AgentDirs: []string{"/usr/local/sbin", "/usr/sbin", "/sbin"}, HoldOut: Duration(10 * time.Second)},
@@ -491,6 +492,9 @@ func (c *Config) checkTimes(bad func(key, format string, a ...any)) {
 	}
 	if t.TOrphan < 0 || t.TOrphan > 10*time.Minute {
 		bad("lease.t_orphan", "invalid value %v: must be between 0s and 10m", t.TOrphan)
+	}
+	if w := c.Storage.WarnPercent; w < 0 || w > 99 {
+		bad("storage.warn_percent", "invalid value %d: must be between 1 and 99, or 0 to disable the warning", w)
 	}
 	if k := c.Storage.KeepDeleted.D(); k < 0 || k > 366*24*time.Hour {
 		bad("storage.keep_deleted", "invalid value %v: must be between 0s and 8784h (one year)", k)

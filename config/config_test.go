@@ -65,6 +65,8 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"unknown key of a heuristic",
 			"name = \"n1\"\n[qdisk]\ndevice = \"/a\"\n[[qdisk.heuristic]]\nprogram = \"true\"\nsore = 1\n",
 			"f:6: qdisk.heuristic.sore: unknown key"},
+		{"warning level", "name = \"n1\"\n[storage]\nwarn_percent = 100\n",
+			"f:3: storage.warn_percent: invalid value 100: must be between 1 and 99, or 0 to disable the warning"},
 		{"deleted volumes", "name = \"n1\"\n[storage]\nkeep_deleted = \"-1s\"\n",
 			"f:3: storage.keep_deleted: invalid value -1s: must be between 0s and 8784h (one year)"},
 		{"hold-out", "name = \"n1\"\n[fence]\nhold_out = \"11m\"\n",

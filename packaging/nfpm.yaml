@@ -35,6 +35,7 @@ contents:
   - {src: packaging/clusterd-services.service, dst: /lib/systemd/system/clusterd-services.service, file_info: {mode: 0644}}
   - {src: packaging/ocf/systemd, dst: /usr/lib/ocf/resource.d/blockhouse/systemd, file_info: {mode: 0755}}
   - {src: packaging/clusterd.toml, dst: /etc/blockhouse/clusterd.toml, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: packaging/monitoring/*, dst: /usr/share/blockhouse/monitoring/, file_info: {mode: 0644}}
   - {src: dist/root/man8/*.gz, dst: /usr/share/man/man8/, file_info: {mode: 0644}}
   - {src: dist/root/man5/*.gz, dst: /usr/share/man/man5/, file_info: {mode: 0644}}
   - {src: dist/root/completion/clusteradm, dst: /usr/share/bash-completion/completions/clusteradm, file_info: {mode: 0644}}

@@ -309,10 +309,16 @@ func (d *Demo) restartNodes(ctx context.Context, st *state) error {
 
 // fileConfig is the part of config.Config that the demo sets.
 type fileConfig struct {
-	Name    string     `toml:"name"`
-	DataDir string     `toml:"data_dir"`
-	RunDir  string     `toml:"run_dir"`
-	Listen  fileListen `toml:"listen"`
+	Name    string      `toml:"name"`
+	DataDir string      `toml:"data_dir"`
+	RunDir  string      `toml:"run_dir"`
+	Listen  fileListen  `toml:"listen"`
+	Storage fileStorage `toml:"storage"`
+}
+
+type fileStorage struct {
+	// WarnPercent is always 0, so that the demo is healthy however full the user's disk is.
+	WarnPercent int `toml:"warn_percent"`
 }
 
 type fileListen struct {

@@ -14,6 +14,10 @@ import (
 // is a directory under os.TempDir.
 const ArtifactEnv = "BLOCKHOUSE_ARTEFACTS"
 
+// NoDiskWarning is the environment entry that keeps clusterd from warning about a filling disk, so
+// that a test cluster is healthy however full the machine's disk is. Start sets it for every child.
+const NoDiskWarning = "BLOCKHOUSE_NO_DISK_WARNING=1"
+
 var artifacts sync.Map // testing.TB → string
 
 // ArtifactDir returns the test's directory for logs and captures. The directory is removed if the

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 )
 
 // advertiseIP resolves listen.advertise to an IP address. It runs once at startup, because the
@@ -34,4 +36,9 @@ func (d *Daemon) advertiseIP(ctx context.Context,
 	d.log.Warn("listen.advertise does not resolve to a usable address; advertising a local interface address instead",
 		zap.String("name", name), zap.Error(err))
 	return ""
+}
+
+// apiHosts returns the names and the address under which clients reach this node's API port.
+func (m *member) apiHosts() []string {
+	return []string{m.identity().Node, localnode.WithoutPort(m.advertised().API), m.d.advertiseName}
 }

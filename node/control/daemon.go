@@ -39,6 +39,9 @@ import (
 // Daemon is the control process. It serves its local socket from the start, even before the node
 // has joined a cluster, and owns the member once there is one.
 type Daemon struct {
+	// advertiseName is listen.advertise as configured. In cfg it is resolved to an IP address.
+	advertiseName string
+
 	cfg         config.Config
 	cfgPath     string
 	exe         string
@@ -120,6 +123,7 @@ func Run(ctx context.Context, cfg config.Config, cfgPath string, log *zap.Logger
 	if d.bootID, err = env.BootID(); err != nil {
 		return err
 	}
+	d.advertiseName = d.cfg.Listen.Advertise
 	d.cfg.Listen.Advertise = d.advertiseIP(ctx, net.DefaultResolver.LookupNetIP)
 	d.bootTime = d.clock.Wall().Add(-time.Duration(d.clock.Now()))
 	if d.exe, err = os.Executable(); err != nil {
@@ -210,6 +214,9 @@ func (d *Daemon) metrics() error {
 	}
 	if err := d.reg.Register(&replicaMetrics{d.member}); err != nil {
 		return fmt.Errorf("register metrics of volumes: %w", err)
+	}
+	if err := d.reg.Register(clusterMetrics{d.member}); err != nil {
+		return fmt.Errorf("register metrics of the cluster: %w", err)
 	}
 	if err := d.reg.Register(serviceMetrics{d.serviceView}); err != nil {
 		return fmt.Errorf("register metrics of services: %w", err)
@@ -605,7 +612,7 @@ func (m *member) listenAPI() error {
 		IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
 		// TLS requests a certificate from every client, but the router validates it, so that a
 		// refusal can state the reason.
-		TLSConfig: m.files.ServerTLS("http/1.1"), Protocols: new(http.Protocols),
+		TLSConfig: m.keys.APIServerTLS("http/1.1"), Protocols: new(http.Protocols),
 		ConnContext: m.guard.Context, ErrorLog: stdlog.New(m.guard.Log, "", 0)}
 	// Blockhouse clients do not use HTTP/2, and a client could start it without a certificate.
 	m.apiSrv.Protocols.SetHTTP1(true)

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature"
 	"github.com/blockhouse-san/blockhouse/node/feature/access"
 	"github.com/blockhouse-san/blockhouse/node/feature/backup"
+	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/cmanconf"
 	"github.com/blockhouse-san/blockhouse/node/feature/disks"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
@@ -98,6 +99,7 @@ func (m *member) makeFeatures() {
 		maintenance.New(deps, m.admin),
 		disks.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
+		capacity.New(deps, &m.meter),
 		lockspaces.New(deps),
 		schedules.New(deps, m.admin, m.backups),
 		services.New(deps),
@@ -126,7 +128,7 @@ func keyFeature(keys *keyring.Ring) feature.Feature {
 	return feature.Feature{
 		Routes:     keys.Routes,
 		NodeRoutes: keyring.NodeRoutes,
-		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.Follow),
+		Loops:      feature.Loops(keys.KeepSealingKey, keys.KeepCertificate, keys.KeepServerCertificate, keys.Follow),
 		LeaderTasks: []leader.Task{
 			{Name: "rotate the cluster's keys", Every: leader.SlowInterval, Limit: 15 * time.Second, Run: keys.AdvanceRotation},
 		},

@@ -30,6 +30,7 @@ func (m *member) measureSpace(ctx context.Context) {
 		for _, n := range r.Deleted {
 			r.Volumes.Deleted += n
 		}
+		m.meter.Measure(&m.d.cfg, r.Volumes.Deleted)
 		m.d.keepReserve(r.Data)
 		pause := 5 * time.Second
 		if len(r.Deleted) > 0 {

@@ -43,6 +43,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/selffence"
 	"github.com/blockhouse-san/blockhouse/node/core/supervisor"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/capacity"
 	"github.com/blockhouse-san/blockhouse/node/feature/fencing"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -65,6 +66,7 @@ type member struct {
 	raft       *raftlog.Node
 	workers    *supervisor.Workers
 	space      atomic.Pointer[lease.DiskSpace]
+	meter      capacity.Meter
 	granter    *lease.Granter
 	fencer     *fencing.Fencer
 	selfFence  *selffence.Fence // self-fencing of this node

@@ -192,6 +192,7 @@ func (m *member) listen() error {
 		return err
 	}
 	m.handler = m.routes()
+	m.keys.OpenServerCertificate()
 	return m.listenAPI()
 }
 
@@ -211,7 +212,7 @@ func (m *member) start(renew *lease.Renewer) {
 
 // newKeys returns the key ring through which m uses and rotates the cluster's keys.
 func newKeys(m *member) *keyring.Ring {
-	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu,
+	return &keyring.Ring{Base: m.base, Files: m.files, ID: m.id, Table: m.table, Admitting: &m.admitMu, Hosts: m.apiHosts,
 		Life: func() uint64 { return m.mux.Life() }, Renewed: m.closeClients, Recheck: func() { m.mux.Recheck() },
 		NewGossip: func() { poke(m.gossipKeysChanged) },
 		NewSeal:   func() { poke(m.sealingKeyChanged) }, Renew: func() { m.kick() }}

@@ -122,7 +122,7 @@ func clusterd(ts *testscript.TestScript, neg bool, args []string) {
 	defer log.Close()
 	cmd := exec.Command(filepath.Join(bin, "clusterd"), append([]string{"--config", config}, args[1:]...)...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Env = append(os.Environ(), marker+"="+d.dir)
+	cmd.Env = append(os.Environ(), marker+"="+d.dir, testproc.NoDiskWarning)
 	cmd.Env = append(cmd.Env, lvmEnv(ts)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	ts.Check(cmd.Start())

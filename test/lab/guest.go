@@ -515,7 +515,7 @@ func (g *Guest) startScript(script string) *Cmd {
 	return g.submit(func(id int) (agent.Request, error) {
 		g.note("%d: run\n%s", id, strings.TrimRight(script, "\n"))
 		name := filepath.Join("cmd", fmt.Sprintf("%s-%d.sh", g.cfg.Name, id))
-		text := "export PATH=" + guestDir + "/bin:$PATH\n" + script + "\n"
+		text := "export PATH=" + guestDir + "/bin:$PATH " + testproc.NoDiskWarning + "\n" + script + "\n"
 		err := os.WriteFile(filepath.Join(g.lab.Share, name), []byte(text), 0o644)
 		return agent.Request{ID: id, Op: agent.Run, Script: filepath.Join(guestDir, name)}, err
 	})

@@ -6,6 +6,7 @@ package keyring
 import (
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
@@ -35,6 +36,10 @@ type Ring struct {
 	Renew     func()        // renews the lease now, which reports to the leader
 	// Ended returns the credentials that a rotation invalidates.
 	Ended func() []api.Credential
+	// Hosts returns the names and addresses for which the API port needs a certificate.
+	Hosts func() []string
+
+	server atomic.Pointer[serverCertificate]
 
 	renewing     sync.Mutex // serializes certificate changes
 	mu           sync.Mutex
@@ -51,6 +56,8 @@ type Ring struct {
 var NodeRoutes = []api.Route{
 	{Method: "POST", Path: PathCertificate, Who: api.ForItself, Out: certified{},
 		Text: "accepts an expired certificate"},
+	{Method: "POST", Path: pathServerCertificate, Who: api.ForMembers, In: serverCertificateRequest{},
+		Out: serverCertificateReply{}},
 	{Method: "POST", Path: pathSealingKey, Who: api.ForMembers, In: sealingKeyRequest{}, Out: sealingKeyReply{}},
 	{Method: "POST", Path: pathNewKeys, Who: api.ForMembers, In: identity.Set{}, Out: api.Done{},
 		Text: "accepts only the keys of the rotation in the cluster state"},
@@ -59,6 +66,7 @@ var NodeRoutes = []api.Route{
 // Routes registers the handlers for the cluster's keys.
 func (kr *Ring) Routes(mux *httpapi.Router) {
 	mux.Handle("POST "+PathCertificate, httpapi.Handler(kr.certify))
+	mux.Handle("POST "+pathServerCertificate, httpapi.Handler(kr.certifyServer))
 	mux.Handle("POST "+pathNewKeys, httpapi.Handler(kr.accept))
 	mux.Handle("POST "+pathSealingKey, httpapi.Handler(kr.sealingKeyHandler))
 	mux.Change("GET "+api.PathKeys, kr.getChange)

@@ -61,3 +61,12 @@ func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 	}
 	return out
 }
+
+// FullDisk returns the code of the problem that status reports for a node's full disk, or "" if no
+// disk is full.
+func FullDisk(r lease.DiskSpace) api.ProblemCode {
+	if list := diskSpaceProblems(r, ""); len(list) > 0 {
+		return list[0].Code
+	}
+	return ""
+}

@@ -1,0 +1,14 @@
+package api
+
+// These are the codes of the problems that concern the disk space of a node.
+const (
+	// ProblemNodeVolumeDiskFilling means that the filesystem that holds the node's replicas has
+	// reached the fill level of storage.warn_percent.
+	ProblemNodeVolumeDiskFilling ProblemCode = "node.volume-disk-filling"
+	// ProblemNodeDataDirFilling means that the filesystem that holds the node's data_dir, and no
+	// replicas, has reached the fill level of storage.warn_percent.
+	ProblemNodeDataDirFilling ProblemCode = "node.data-dir-filling"
+	// ProblemNodeOverprovisioned means that the replicas on the node are larger in total than their
+	// filesystem, so hosts can fill it. It is advice.
+	ProblemNodeOverprovisioned ProblemCode = "node.overprovisioned"
+)

@@ -1,0 +1,84 @@
+package capacity
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+const gib = 1 << 30
+
+// TestWarningHasHysteresis fills and empties a filesystem with 100 usable and 900 reserved blocks.
+func TestWarningHasHysteresis(t *testing.T) {
+	t.Parallel()
+	filling := false
+	for i, c := range []struct {
+		occupied, deleted uint64
+		warn              int
+		want              bool
+	}{
+		{10, 0, 80, false}, {79, 0, 80, false}, {80, 0, 80, true}, {79, 0, 80, true}, {77, 0, 80, true},
+		{76, 0, 80, false}, {79, 0, 80, false}, {95, 0, 80, true}, {95, 30, 80, false}, {95, 200, 80, false},
+		{100, 0, 0, false}, {85, 0, 90, false}, {1, 0, 1, true}, {0, 0, 1, false},
+	} {
+		st := unix.Statfs_t{Bsize: gib, Blocks: 1000, Bfree: 1000 - c.occupied, Bavail: 100 - c.occupied}
+		u := usageOf(&st, int64(c.deleted)*gib, c.warn, filling)
+		if filling = u.Filling; filling != c.want || u.Size != 100*gib || u.Used < 0 || u.Used+u.Reclaimable+u.Free != u.Size {
+			t.Errorf("step %d, %+v: %+v", i, c, u)
+		}
+	}
+}
+
+func TestProblems(t *testing.T) {
+	t.Parallel()
+	fine, filling := &api.DiskUsage{Size: 100 * gib}, &api.DiskUsage{Size: 100 * gib, Filling: true, WarnPercent: 80}
+	full := lease.DiskSpace{Data: api.Space{Size: 100 * gib}}
+	type codes = []api.ProblemCode
+	for name, c := range map[string]struct {
+		report Report
+		room   lease.DiskSpace
+		size   int64
+		stale  bool
+		want   codes
+	}{
+		"enough space":    {report: Report{Volumes: fine}, size: 100 * gib},
+		"no report":       {size: 101 * gib},
+		"overprovisioned": {report: Report{Volumes: fine}, size: 101 * gib, want: codes{api.ProblemNodeOverprovisioned}},
+		"volumes":         {report: Report{Volumes: filling, Data: fine}, want: codes{api.ProblemNodeVolumeDiskFilling}},
+		"data_dir":        {report: Report{Data: filling}, want: codes{api.ProblemNodeDataDirFilling}},
+		"already full":    {report: Report{Volumes: filling}, room: full},
+		"another disk is full": {report: Report{Volumes: filling, Data: filling}, room: full,
+			want: codes{api.ProblemNodeVolumeDiskFilling}},
+		"no quorum": {report: Report{Volumes: filling}, stale: true},
+	} {
+		seen := lease.Seen{Renewal: lease.Renewal{Room: c.room}, Renewed: true, Left: time.Second}
+		seen.Renewal.Reports.Add(reportName, c.report)
+		on := func(size int64) replica.Config { return replica.Config{Primary: "n1", ISR: []string{"n1"}, Size: size} }
+		p := status.View{Stale: c.stale, Leases: map[string]lease.Seen{"n1": seen},
+			Members: &members.State{Members: map[string]*members.Record{"n1": {Name: "n1", Status: members.Member}}},
+			Storage: &storage.State{Volumes: map[string]*storage.Volume{
+				"a": {Config: on(c.size)}, "b": {Config: on(500 * gib), Store: "file:///dev/sdb"}}}}
+		var got codes
+		for _, x := range problems(p) {
+			got = append(got, x.Code)
+			if x.Name != "n1" || (x.Severity == api.HealthOK) != (x.Code == api.ProblemNodeOverprovisioned) {
+				t.Errorf("%s: %+v", name, x)
+			}
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+		if n := nodes(p)[0]; n.Replicas != 1 || n.Provisioned != c.size {
+			t.Errorf("%s: %+v", name, n)
+		}
+	}
+}
