@@ -77,7 +77,10 @@ func TestEveryRuleFiresAndClears(t *testing.T) {
 	p.fires("ServiceDown", "app")
 	credential := p.fires("CredentialExpiring", "")
 	checkCapacity(t, c, filling, diskSize)
-	if list := p.alerts("Problem", "app"); len(list) > 0 {
+	// The service may also have a lesser problem, which the rule for other problems has to report.
+	const faulted = `blockhouse_problems{kind="service", name="app", severity="faulted"}`
+	p.waitForData(faulted)
+	if list := p.query(`ALERTS{alertname="BlockhouseProblem"} and on (code, name) ` + faulted); len(list) > 0 {
 		t.Errorf("the rule for other problems repeats the alert of the service: %+v", list)
 	}
 	for _, f := range []string{disk(filling) + "/junk", disk(full) + "/junk", dir + "/broken"} {

@@ -122,11 +122,17 @@ func get[T any](p *prometheus, path string) T {
 	return response.Data
 }
 
+// query returns the present result of a query.
+func (p *prometheus) query(query string) []any {
+	p.t.Helper()
+	return get[struct{ Result []any }](p, "query?query="+url.QueryEscape(query)).Result
+}
+
 // waitForData waits until a query has a result.
 func (p *prometheus) waitForData(query string) {
 	p.t.Helper()
 	p.c.Wait("a result for "+query, patience, func() (bool, string) {
-		if len(get[struct{ Result []any }](p, "query?query="+url.QueryEscape(query)).Result) > 0 {
+		if len(p.query(query)) > 0 {
 			return true, ""
 		}
 		time.Sleep(200 * time.Millisecond)
