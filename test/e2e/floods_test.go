@@ -60,9 +60,16 @@ func TestFloodsOfTheNodePorts(t *testing.T) {
 			return conn
 		}
 		var idle []net.Conn
-		for range 2 * connlimit.Handshakes.PerSource {
-			idle = append(idle, dial())
+		flood := func() {
+			for _, conn := range idle {
+				_ = conn.Close()
+			}
+			idle = nil
+			for range 2 * connlimit.Handshakes.PerSource {
+				idle = append(idle, dial())
+			}
 		}
+		flood()
 		// The handshake timeout closes connections too, but only the limit logs this line.
 		c.Wait("the limit of "+address, time.Minute, func() (bool, string) {
 			for l := range strings.Lines(n1.Logs()) {
@@ -70,6 +77,11 @@ func TestFloodsOfTheNodePorts(t *testing.T) {
 					open := countOpen(idle)
 					return open <= connlimit.Handshakes.PerSource, fmt.Sprintf("%d connections are open", open)
 				}
+			}
+			// On a busy machine, the first connections can time out before the last ones arrive, and
+			// then the limit is never reached.
+			if countOpen(idle) == 0 {
+				flood()
 			}
 			return false, "the log does not mention the limit"
 		})
