@@ -1,7 +1,7 @@
 // Package lifecycle simulates a year of cluster administration while a host writes. Machines reboot,
 // lose power, change addresses, fail and are replaced. Disks fill up and fail, software is
-// upgraded, clocks jump and certificates are renewed. A simulated operator without any other
-// knowledge runs only the commands that `clusteradm status` prints.
+// upgraded, clocks jump and certificates are renewed. A simulated operator does the routine work,
+// and repairs faults only with the commands that `clusteradm status` prints.
 //
 //	make year                                  200 events from a random seed
 //	make year EVENTS=50 YEAR_SEED=7            50 events from a given seed, to repeat a failure
@@ -86,9 +86,14 @@ func TestYear(t *testing.T) {
 	y := newYear(t, seed, from.Bin(t), true)
 	y.patience = 6 * time.Second
 	y.play(upgrade)
-	all := slices.DeleteFunc(slices.Concat(events, worse), func(e event) bool { return !named(e, only) })
+	all := slices.DeleteFunc(slices.Concat(events, worse, operations), func(e event) bool { return !named(e, only) })
+	var order []int // every event runs once before any runs again
 	for i := range n {
-		e := all[y.rnd.IntN(len(all))]
+		if len(order) == 0 {
+			order = y.rnd.Perm(len(all))
+		}
+		e := all[order[0]]
+		order = order[1:]
 		t.Logf("%d of %d", i+1, n)
 		y.play(e)
 	}
