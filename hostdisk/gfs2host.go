@@ -48,7 +48,7 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 			"apt install " + strings.Join(missing, " ")})
 	}
 	if _, err := clusteradm(); err != nil {
-		faults = append(faults, Fault{"clusteradm is not installed", "install clusteradm next to clusterd"})
+		faults = append(faults, Fault{"the binary \"clusteradm\" is missing", "install it in the directory of clusterd"})
 	}
 	var modules []string
 	for _, m := range []string{"gfs2", "dlm", "iscsi_tcp", "dm_multipath"} {

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"encoding/pem"
 	"io"
-	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
+	"go.uber.org/zap"
 )
 
 // inbox is a list that is safe for concurrent use.
@@ -70,7 +70,7 @@ func NewWebhook(t testing.TB) *Webhook {
 			defer h.Hold.RUnlock()
 		}
 	}))
-	s.Config.ErrorLog = log.New(io.Discard, "", 0)
+	s.Config.ErrorLog = zap.NewStdLog(zap.NewNop())
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	h.URL, h.CA = s.URL, certificate(s)
@@ -116,7 +116,7 @@ func NewMailServer(t testing.TB, o MailOptions) *MailServer {
 	}
 	m := &MailServer{Address: l.Addr().String(), CA: certificate(donor), options: o}
 	s := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) { return &session{server: m, conn: c}, nil }))
-	s.Domain, s.ErrorLog = "mail.test", log.New(io.Discard, "", 0)
+	s.Domain, s.ErrorLog = "mail.test", zap.NewStdLog(zap.NewNop())
 	switch o.TLS {
 	case "starttls":
 		s.TLSConfig = config

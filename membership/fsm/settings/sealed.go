@@ -46,7 +46,7 @@ func (m *Machine) Sealed() (out []members.Sealed) {
 func (m *Machine) Reseal(index uint64, name, key string, next []byte) {
 	s, _ := m.GetSealed(name)
 	s.Key, s.Secret = key, next
-	text, _ := json.Marshal(s) //nolint:errcheck // Public was decoded from valid JSON
+	text, _ := json.Marshal(s) // Public was decoded from valid JSON
 	m.s.Version++
 	m.s.Values[name] = &Value{Value: string(text), Version: m.s.Version, Prev: m.s.Values[name].Version, Changed: index}
 }
