@@ -239,7 +239,7 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 	}
 
 	s := step{ID: id, Request: r.Request, Volume: v.Name, WWID: wwidOf(v), Mount: r.Mount, Options: r.Options,
-		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, len(r.Hosts))}
+		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded())}
 	switch _, isHost := r.Hosts[node]; {
 	case !isHost && (hasClaim || r.isLeaving(node) && c.attached(r, node)):
 		s.Kind = stepRelease

@@ -29,7 +29,7 @@ func (r *record) describe(name string, c *cluster) api.ManagedFilesystem {
 		out.State = api.FilesystemNoVolume
 	case r.Size == 0:
 		out.State = api.FilesystemFormatting
-	case r.Size < v.Config.Size || r.Journals < len(r.Hosts):
+	case r.Size < v.Config.Size || r.Journals < r.journalsNeeded():
 		out.State, out.Why = api.FilesystemGrowing, "no host has the filesystem mounted"
 		if small := r.smallDevices(c, v); r.Extender != "" {
 			out.Why = r.Extender + " is extending the filesystem"

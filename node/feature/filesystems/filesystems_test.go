@@ -111,6 +111,16 @@ func TestNewHostWaitsForItsJournal(t *testing.T) {
 	s.expect("", stepRelease, stepMount)
 }
 
+func TestFormerHostKeepsItsJournalUntilItHasUnmounted(t *testing.T) {
+	s := newScene(t)
+	s.mountBoth()
+	s.r.removeHost("n2")
+	s.r.addHost("n3")
+	s.expect(stepExtend, stepRelease, "")
+	s.report("n1", hostReport{DeviceSize: 100, Mounted: true, Journals: 3})
+	s.expect("", stepRelease, stepMount)
+}
+
 func TestUnmountIsReportedAndNotUndone(t *testing.T) {
 	s := newScene(t)
 	s.mountBoth()

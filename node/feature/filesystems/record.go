@@ -164,10 +164,14 @@ func (r *record) smallDevices(c *cluster, v *storage.Volume) (nodes []string) {
 	return nodes
 }
 
+// journalsNeeded returns the number of hosts that use a journal or are about to. A former host keeps
+// its journal until it has unmounted, which an open file can delay indefinitely.
+func (r *record) journalsNeeded() int { return len(r.Hosts) + len(r.Leaving) }
+
 // waitsForJournal reports whether a host must not mount yet, because all journals may be in use.
 // If no host has the filesystem mounted, there is no extender and journals are free.
 func (r *record) waitsForJournal(c *cluster, node string) bool {
-	return len(r.Hosts) > r.Journals && r.Extender != "" && !c.attached(r, node)
+	return r.journalsNeeded() > r.Journals && r.Extender != "" && !c.attached(r, node)
 }
 
 // advance updates the record from the cluster state and the agents' reports.
@@ -193,7 +197,7 @@ func (r *record) advance(c *cluster) {
 		r.GrowTo = v.Config.Size
 	}
 	switch {
-	case len(mounted) == 0, r.GrowTo <= r.Size && len(r.Hosts) <= r.Journals:
+	case len(mounted) == 0, r.GrowTo <= r.Size && r.journalsNeeded() <= r.Journals:
 		r.Extender = ""
 	case !slices.Contains(mounted, r.Extender):
 		r.Extender = mounted[0]
