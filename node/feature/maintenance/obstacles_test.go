@@ -53,6 +53,7 @@ func unchanged(*status.View)       {}
 func singleReplica(p *status.View) { p.Storage.Volumes["u"].Config.ISR = []string{"n1"} }
 func n2IsDown(p *status.View)      { p.Members.Members["n2"].Status = members.Fenced }
 func singlePath(p *status.View)    { p.Leases["n2"].Sessions[0].Target = "other" }
+func n1Hangs(p *status.View)       { p.Leases["n1"].Volumes[0].Error = "the disk hangs" }
 func n1Mounts(p *status.View) {
 	l := p.Leases["n1"]
 	l.Mounts = []string{"c:fs"}
@@ -77,6 +78,13 @@ func TestObstaclesToStoppingANode(t *testing.T) {
 			[]string{"quorum", "last_replica"}},
 		"the new primary is not ready": {"n2", func(p *status.View) { p.Leases["n1"].Volumes[0].State = "standby" },
 			[]string{"primary?"}},
+		"the primary's disk hangs": {"n2", n1Hangs, []string{"primary?"}},
+		"the primary is suspended": {"n2", func(p *status.View) { p.Leases["n1"].Volumes[0].Replica.Role = core.Suspended },
+			[]string{"primary?"}},
+		"the other replica is suspended": {"n1", func(p *status.View) { p.Leases["n2"].Volumes[0].Replica.Role = core.Suspended },
+			[]string{"last_replica?"}},
+		"the other replica has failed": {"n1", func(p *status.View) { p.Leases["n2"].Volumes[0].State = "failed" },
+			[]string{"last_replica?"}},
 		"two voters": {"n2", func(p *status.View) { p.Raft.Voters = []string{"n2", "n3"} }, []string{"quorum"}},
 		"two voters and an arbiter": {"n2", func(p *status.View) {
 			p.Raft.Voters, p.Arbiter = []string{"n2", "n3"}, &api.Arbiter{State: api.ArbiterReady}
@@ -100,13 +108,14 @@ func TestObstaclesToRestartingWorkers(t *testing.T) {
 		moves      int
 		want       []string
 	}{
-		"a replicated volume":   {unchanged, false, 1, nil},
-		"the only replica":      {singleReplica, false, 0, []string{"last_replica"}},
-		"a pause is allowed":    {singleReplica, true, 0, nil},
-		"the only path":         {singlePath, true, 0, []string{"last_path"}},
-		"a mount":               {n1Mounts, true, 1, []string{"mount"}},
-		"another node is down":  {n2IsDown, true, 0, []string{"node", "last_replica"}},
-		"a replica is not open": {func(p *status.View) { p.Leases["n2"].Volumes[0].Replica = nil }, false, 1, []string{"resync?"}},
+		"a replicated volume":      {unchanged, false, 1, nil},
+		"the only replica":         {singleReplica, false, 0, []string{"last_replica"}},
+		"a pause is allowed":       {singleReplica, true, 0, nil},
+		"the only path":            {singlePath, true, 0, []string{"last_path"}},
+		"a mount":                  {n1Mounts, true, 1, []string{"mount"}},
+		"another node is down":     {n2IsDown, true, 0, []string{"node", "last_replica"}},
+		"a replica is not open":    {func(p *status.View) { p.Leases["n2"].Volumes[0].Replica = nil }, false, 1, []string{"resync?"}},
+		"the primary's disk hangs": {n1Hangs, false, 1, []string{"primary?"}},
 	} {
 		p := threeNodes()
 		c.change(p)

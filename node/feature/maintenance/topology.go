@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -61,10 +62,18 @@ func (t *topology) serving(node string) bool {
 	return t.active(node) && l.Renewed && l.Left > 0 && l.Workers[string(ipc.Storage)].State == "serving"
 }
 
+// usable reports whether a node is running and reports a working replica of a volume. A replica
+// can remain in the in-sync set although it has failed, is suspended, or has a disk that hangs.
+func (t *topology) usable(v *storage.Volume, node string) bool {
+	r := t.Leases[node].Report(v.Config.UUID)
+	return t.serving(node) && r != nil && (r.State == "serving" || r.State == "standby") && r.Error == "" &&
+		(r.Replica == nil || r.Replica.Role != core.Suspended)
+}
+
 // served reports whether the primary of a volume accepts I/O.
 func (t *topology) served(v *storage.Volume) bool {
 	r := t.Leases[v.Config.Primary].Report(v.Config.UUID)
-	return t.serving(v.Config.Primary) && r != nil && r.State == "serving"
+	return t.usable(v, v.Config.Primary) && r.State == "serving"
 }
 
 // stranded returns the initiators that reach a volume through its primary, but have no session with
@@ -99,7 +108,7 @@ func (t *topology) peers(v *storage.Volume, node string) []string {
 func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obstacle) {
 	peers := t.peers(v, node)
 	if ready := slices.DeleteFunc(slices.Clone(peers), func(n string) bool {
-		return !t.serving(n) || t.drained(n)
+		return !t.serving(n) || t.drained(n) || !v.Reaches() && !t.usable(v, n)
 	}); len(ready) > 0 {
 		return ready, api.Obstacle{}
 	}
