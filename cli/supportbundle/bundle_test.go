@@ -61,7 +61,8 @@ func TestHostSourcesMaskSecrets(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "clusterd.toml")
 	if err := os.WriteFile(config, []byte(`# the BMC has the password canary1
 name = "san1" # canary2
-[sbd]
+cluster = "lab"#canary8
+[sbd]#canary9
 devices = ["iscsi://user%canary3@192.0.2.1/iqn.2001-05.com.example:a/0"]
 [[qdisk.heuristic]]
 program = "mysqladmin \"ping\" -pcanary4"

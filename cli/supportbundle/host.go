@@ -71,8 +71,9 @@ func command(name, program string, args ...string) Source {
 }
 
 var (
-	// commentLine matches a comment of TOML, in which an administrator may have noted anything.
-	commentLine = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// stringOrComment matches a comment of TOML, in which an administrator may have noted anything.
+	// It also matches and captures a one-line string, because a # in a string starts no comment.
+	stringOrComment = regexp.MustCompile(`("(?:\\.|[^"\\\n])*"|'[^'\n]*')|[ \t]*#.*`)
 	// heuristicProgram matches the shell command of a quorum disk heuristic in each of TOML's string
 	// forms. Such a command can carry a password in any syntax.
 	heuristicProgram = regexp.MustCompile(`(?is)(\bprogram["']?\s*=\s*)(""".*?"{3,}|'''.*?'{3,}|"(?:\\.|[^"\\])*"|'[^']*')`)
@@ -86,5 +87,5 @@ func readConfig(path string) ([]byte, error) {
 		return nil, err
 	}
 	text = heuristicProgram.ReplaceAllString(text, `$1"`+redact.Mask+`"`)
-	return masked([]byte(commentLine.ReplaceAllString(text, ""))), nil
+	return masked([]byte(stringOrComment.ReplaceAllString(text, "$1"))), nil
 }
