@@ -435,6 +435,11 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 	if ask.GFS2, err = checkSharing(w, &d, g.Shared); err != nil {
 		return d, g, err
 	}
+	if ask.GFS2 && d.Size < g.Size { // another host may have grown the filesystem past the device's end
+		return d, g, api.Errorf(api.CodeConflict, "clusteradm disk check "+g.Volume,
+			"cannot use the GFS2 filesystem on %s: the device has %d bytes, but the volume has grown to %d",
+			g.Volume, d.Size, g.Size)
+	}
 	if ask.GFS2 {
 		shared, err := c.Attach(ctx, ask)
 		if err != nil {
