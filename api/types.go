@@ -108,6 +108,8 @@ type Node struct {
 	Format     uint32            `json:"format" yaml:"format"`                     // newest cluster format it supports
 	SelfFence  *SelfFence        `json:"self_fence,omitempty" yaml:"self_fence,omitempty"`
 	QuorumDisk *QuorumDisk       `json:"quorum_disk,omitempty" yaml:"quorum_disk,omitempty"`
+	// Labels holds the labels of the node. LabelZone and LabelRack define its failure domain.
+	Labels Labels `json:"labels,omitempty" yaml:"labels,omitempty"`
 	// lock tables of its shared GFS2 mounts
 	Mounts []string `json:"mounts,omitempty" yaml:"mounts,omitempty"`
 	// filesystem of its replicas

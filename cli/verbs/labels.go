@@ -55,10 +55,12 @@ func parseLabels(c *cobra.Command, args []string) (api.Labels, error) {
 	return labels, nil
 }
 
-func labelsCell(v api.Volume) string {
+func labelsCell(v api.Volume) string { return formatLabels(v.Labels) }
+
+func formatLabels(labels api.Labels) string {
 	var pairs []string
-	for _, key := range slices.Sorted(maps.Keys(v.Labels)) {
-		pairs = append(pairs, key+"="+v.Labels[key])
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		pairs = append(pairs, key+"="+labels[key])
 	}
 	return dash(strings.Join(pairs, ","))
 }

@@ -29,6 +29,7 @@ func (a *app) nodeView() view[api.Node] {
 			{head: "WORKERS", cell: workers},
 			{head: "LEASE", right: true, cell: lease},
 			{head: "SINCE", cell: func(n api.Node) string { return a.ago(n.Since) }},
+			{head: "LABELS", wide: true, cell: func(n api.Node) string { return formatLabels(n.Labels) }},
 			{head: "INDEX", wide: true, right: true, cell: func(n api.Node) string { return strconv.Itoa(n.Index) }},
 			{head: "INCARNATION", wide: true, right: true, cell: func(n api.Node) string {
 				return strconv.FormatUint(n.Incarnation, 10)

@@ -25,6 +25,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/feature/notify"
 	"github.com/blockhouse-san/blockhouse/node/feature/problems"
 	"github.com/blockhouse-san/blockhouse/node/feature/quorum"
+	"github.com/blockhouse-san/blockhouse/node/feature/relocation"
 	"github.com/blockhouse-san/blockhouse/node/feature/schedules"
 	"github.com/blockhouse-san/blockhouse/node/feature/services"
 	"github.com/blockhouse-san/blockhouse/node/feature/targets"
@@ -97,6 +98,7 @@ func (m *member) makeFeatures() {
 		targets.New(deps, m.admin),
 		upgrade.New(deps),
 		maintenance.New(deps, m.admin),
+		relocation.New(deps),
 		disks.New(deps),
 		filesystems.New(deps, m.admin, m.d.bootID),
 		capacity.New(deps, &m.meter),

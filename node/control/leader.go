@@ -11,6 +11,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/settings"
 	"github.com/blockhouse-san/blockhouse/node/core/identity"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 )
 
 // recordNewCluster records the first member of a new cluster exactly once, even if that node
@@ -26,6 +27,9 @@ func (m *member) recordNewCluster(ctx context.Context) error {
 	}
 	// A new cluster starts with the newest format.
 	if _, err := m.apply(ctx, settings.Activate{Format: machines.Format}); err != nil {
+		return err
+	}
+	if err := policy.InitNewCluster(ctx, m.base); err != nil {
 		return err
 	}
 	return m.id.Amend(func(id *identity.Identity) bool {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/addrbook"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
 )
@@ -80,6 +81,7 @@ func (m *member) view(ctx context.Context) status.View {
 	m.cluster.Read(func(v machines.View) {
 		p.Index, p.Format = v.Index, v.Settings.Format()
 		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
+		p.NodeLabels = policy.LabelsIn(v)
 		p.Fences = v.Fencing.OpenFences()
 		p.History, _ = v.Fencing.History(0, 0)
 		p.Held = v.Fencing.AllHeld()

@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/localnode"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
@@ -34,6 +35,7 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 	ld.mu.Unlock()
 	ld.Cluster().Read(func(v machines.View) {
 		drained := drain.In(v)
+		labels, evacuations := policy.LabelsIn(v), policy.EvacuationsIn(v)
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(ipc.Storage)]
@@ -41,6 +43,8 @@ func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 				here = here && drained[r.Name].IsZero() // a drained node gets no primaries and no new replicas
 				s := placement.StorageNode{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
+				s.Size, s.Domain = leases[r.Name].Room.Volumes.Size, placement.DomainOf(labels[r.Name])
+				_, s.Evacuating = evacuations[r.Name]
 				if leases[r.Name].Left > 0 {
 					s.Sessions = leases[r.Name].Sessions
 				}
@@ -74,6 +78,7 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
 	spots, vols := ld.StorageNodes()
+	ld.Cluster().Read(func(v machines.View) { t.Targets = v.Storage.Shared().Targets })
 	for _, c := range t.Next(now, vols, spots) {
 		cctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)
 		_, err := ld.Apply(cctx, c)

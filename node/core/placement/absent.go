@@ -19,7 +19,7 @@ func ChooseAtLeast(spots []StorageNode, given []string, n, least int, size int64
 		case s.Online:
 		case i >= 0:
 			absent, present = append(absent, s.Node), slices.Delete(present, i, i+1)
-		case !s.cannotHold(size):
+		case !s.cannotHold(size) && !s.Evacuating:
 			down = append(down, s)
 		}
 	}

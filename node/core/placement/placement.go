@@ -20,14 +20,17 @@ import (
 
 // StorageNode holds the properties of a storage node that placement needs.
 type StorageNode struct {
-	Node      string
-	Online    bool  // holds its lease, serves storage and is not leaving
-	Starting  bool  // has a lease, but its storage worker is not running yet
-	Space     int64 // free bytes for replicas; 0 if unknown
-	Largest   int64 // maximum file size; 0 if unknown
-	Bytes     int64 // total size of its replicas
-	Primaries int
-	Sessions  []api.Session // iSCSI sessions that the node has reported under its current lease
+	Node       string
+	Online     bool  // holds its lease, serves storage and is not leaving
+	Starting   bool  // has a lease, but its storage worker is not running yet
+	Space      int64 // free bytes for replicas; 0 if unknown
+	Largest    int64 // maximum file size; 0 if unknown
+	Bytes      int64 // total size of its replicas
+	Primaries  int
+	Size       int64 // size of its filesystem for replicas; 0 if unknown
+	Domain     Domain
+	Evacuating bool          // must not get a replica, even on request
+	Sessions   []api.Session // iSCSI sessions that the node has reported under its current lease
 }
 
 // StorageNodes returns the storage nodes sorted by name, with Bytes and Primaries counted from vols.
@@ -49,9 +52,46 @@ func StorageNodes(nodes map[string]StorageNode, vols map[string]*storage.Volume)
 
 // Choose selects the nodes for n replicas of size bytes and returns them, primary first. The nodes
 // in given come first, in their order. The others are chosen from the online nodes, preferring
-// those with enough free space and then those that store the fewest bytes. If no node is given, the
-// primary is the chosen node that serves the fewest volumes.
+// those with enough free space, then those in other failure domains, and then those that store the
+// fewest bytes for the size of their disks. If no node is given, the primary is the chosen node that
+// serves the fewest volumes.
 func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, error) {
+	return choose(spots, given, nil, n, size)
+}
+
+// ChooseAnother selects the node for a new replica of v like Choose. The new replica takes the place
+// of the replica on the node replaces, which may be empty.
+func ChooseAnother(spots []StorageNode, v *storage.Volume, replaces string) (string, error) {
+	var free []StorageNode
+	var kept []Domain
+	for _, s := range spots {
+		switch member := slices.Contains(v.Config.Members(), s.Node); {
+		case member && s.Node != replaces && v.Replacing[s.Node] == "":
+			kept = append(kept, s.Domain)
+		case !member && v.Dropped[s.Node] == 0:
+			free = append(free, s)
+		}
+	}
+	nodes, err := choose(free, nil, kept, 1, v.Config.Size)
+	if err != nil {
+		return "", err
+	}
+	return nodes[0], nil
+}
+
+// RefuseEvacuating returns an error if one of the nodes is being evacuated.
+func RefuseEvacuating(spots []StorageNode, nodes ...string) error {
+	for _, s := range spots {
+		if s.Evacuating && slices.Contains(nodes, s.Node) {
+			return api.Errorf(api.CodeRefused, "clusteradm node undrain "+s.Node,
+				"node %s takes no replicas, because it was evacuated", s.Node)
+		}
+	}
+	return nil
+}
+
+// choose implements Choose for a volume that already has replicas in the kept domains.
+func choose(spots []StorageNode, given []string, kept []Domain, n int, size int64) ([]string, error) {
 	for i, g := range given {
 		k := slices.IndexFunc(spots, func(s StorageNode) bool { return s.Node == g })
 		switch {
@@ -60,12 +100,13 @@ func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, e
 		case slices.Contains(given[:i], g):
 			return nil, api.Errorf(api.CodeUsage, "", "node %s is listed twice: each replica needs a different node", g)
 		}
+		kept = append(kept, spots[k].Domain)
 	}
 	if len(given) > n {
 		return nil, api.Errorf(api.CodeUsage, "", "too many nodes: %d were given, but the number of replicas is %d",
 			len(given), n)
 	}
-	if err := TooLarge(spots, given, size); err != nil {
+	if err := cmp.Or(RefuseEvacuating(spots, given...), TooLarge(spots, given, size)); err != nil {
 		return nil, err
 	}
 	rest := slices.DeleteFunc(slices.Clone(spots), func(s StorageNode) bool {
@@ -85,16 +126,13 @@ func Choose(spots []StorageNode, given []string, n int, size int64) ([]string, e
 			"cannot place %d replicas: %d online storage nodes are required, but the cluster has %d", n, n, len(given)+len(rest)).
 			WithReason(api.ReasonNoNodes)
 	}
-	full := func(s StorageNode) int {
-		if s.Space != 0 && s.Space < size {
-			return 1
-		}
-		return 0
+	rank := rankingOf(spots)
+	for i := range n - len(given) {
+		slices.SortStableFunc(rest[i:], func(a, b StorageNode) int {
+			return cmp.Or(rank.compare(&a, &b, kept, size), strings.Compare(a.Node, b.Node))
+		})
+		kept = append(kept, rest[i].Domain)
 	}
-	slices.SortStableFunc(rest, func(a, b StorageNode) int {
-		return cmp.Or(cmp.Compare(full(a), full(b)), cmp.Compare(a.Bytes, b.Bytes),
-			cmp.Compare(roughly(b.Space), roughly(a.Space)))
-	})
 	rest = rest[:n-len(given)]
 	slices.SortStableFunc(rest, func(a, b StorageNode) int { return cmp.Compare(a.Primaries, b.Primaries) })
 	out := slices.Clone(given)
@@ -162,6 +200,9 @@ type Planner struct {
 	quiet  env.Boot            // time of the last change to any volume or node
 	online string
 
+	// Targets holds the iSCSI targets. The caller sets it before each call of Next.
+	Targets map[string]*storage.Target
+
 	// Waits is set if an action will become due for some volume after a delay, even if the state
 	// does not change.
 	Waits bool
@@ -172,7 +213,7 @@ type Planner struct {
 // balance the primaries across the nodes.
 func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []StorageNode) (out []fsm.Command) {
 	if t.epochs == nil {
-		*t = Planner{epochs: map[string]uint64{}, since: map[string]env.Boot{}, quiet: now}
+		t.epochs, t.since, t.quiet = map[string]uint64{}, map[string]env.Boot{}, now
 	}
 	online := ""
 	for _, s := range spots {
@@ -202,7 +243,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 		}
 	}
 	if len(out) == 0 && now.Sub(t.quiet) >= balanceAfter {
-		if c := balance(vols, spots); c != nil {
+		if c := balance(vols, spots, loginsOf(t.Targets, spots)); c != nil {
 			out = append(out, c)
 		}
 	}
@@ -234,7 +275,7 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 
 // balance moves one primary from a busy node to a node that serves at least two fewer volumes,
 // choosing the largest difference. With a difference of one, the primary would move back and forth.
-func balance(vols map[string]*storage.Volume, spots []StorageNode) fsm.Command {
+func balance(vols map[string]*storage.Volume, spots []StorageNode, manual logins) fsm.Command {
 	at := map[string]StorageNode{}
 	for _, s := range spots {
 		at[s.Node] = s
@@ -247,7 +288,8 @@ func balance(vols map[string]*storage.Volume, spots []StorageNode) fsm.Command {
 		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
 			continue // do not disturb a resync
 		}
-		if d := at[v.Config.Primary].Primaries - at[to].Primaries; d > most {
+		if d := at[v.Config.Primary].Primaries - at[to].Primaries; d > most &&
+			manual.missing(v, v.Config.Primary, to) == "" {
 			most, best = d, storage.VolumePrefer{UUID: id, Node: to}
 		}
 	}

@@ -38,6 +38,9 @@ func LostNodeAdvice(p *View, v *storage.Volume, node string) (action, command st
 	case v.State == storage.Creating:
 		return deleteVolumeAdvice(p, v)
 	case c.Primary != node && (len(c.ISR) > 1 || !c.InSync(node)):
+		if action, command = p.replacementAdvice(v, node); action != "" {
+			return action, command
+		}
 		return "remove its replica of " + v.Name, "clusteradm volume replica remove " + v.Name + " " + node
 	case v.Reaches():
 		return "wait until another node has taken over the volume, or, if no node can access its disks, " +

@@ -1,8 +1,6 @@
 package status
 
 import (
-	"slices"
-
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -10,15 +8,7 @@ import (
 // missesReplica reports whether a volume has fewer replicas than before nodes were lost, and a node
 // is available for another replica.
 func missesReplica(p *View, v *storage.Volume) bool {
-	if v == nil || v.Short == 0 {
-		return false
-	}
-	for name, r := range p.Members.Members {
-		if r.Active() && r.Roles.Storage && p.Leases[name].Left > 0 && !slices.Contains(v.Config.Members(), name) {
-			return true
-		}
-	}
-	return false
+	return v != nil && v.Short > 0 && p.hasSpareNode(v)
 }
 
 // missingReplicaAdvice returns the advice that restores a volume's former number of replicas, or ""

@@ -35,6 +35,7 @@ func Nodes(p View) []api.Node {
 			Roles: roleNames(r.Roles), Raft: r.Addresses.Raft, API: r.Addresses.API, Gossip: r.Addresses.Gossip,
 			Portals: r.LoginAddresses(), Initiator: r.InitiatorName, CHAP: r.Secret != nil, Control: "unknown",
 			Format: r.Format, QuorumDisk: p.Disks[r.Name]}
+		n.Labels = p.NodeLabels[r.Name]
 		switch {
 		case p.Raft.Leader == r.Name:
 			n.Vote = "leader"

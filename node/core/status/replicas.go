@@ -260,7 +260,8 @@ func redundancyAdvice(p View, v *api.Volume) (code api.ProblemCode, action, comm
 	}
 	for _, r := range v.Members {
 		if p.Leases[r.Node].Left <= 0 {
-			return api.ProblemVolumeDegraded, "bring the missing nodes back online; their replicas resync automatically", ""
+			action, command = p.missingNodeAdvice(v.UUID, r.Node)
+			return api.ProblemVolumeDegraded, action, command
 		}
 	}
 	return api.ProblemVolumeDegraded, "wait for the replicas to resync automatically", show

@@ -53,6 +53,8 @@ type View struct {
 	Drained map[string]time.Time
 	// Standby is the set of nodes that an operator has put in standby.
 	Standby map[string]bool
+	// NodeLabels holds the labels of each node, by node name.
+	NodeLabels map[string]api.Labels
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
 	// Disks holds the state of each node on the quorum disk, by node name.

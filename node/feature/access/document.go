@@ -23,7 +23,7 @@ var fieldLimits = map[string]int{"ca": maxParameter, "params": maxParameter, "va
 
 // publicFields has the JSON names of the string fields that the audit log shows. It masks all
 // others, so that a new field cannot leak a secret.
-var publicFields = setOf(`account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
+var publicFields = setOf(`plan account accounts action add add_volumes address addresses after agent alias apart_from apiVersion as by
 	code comment
 	directory passphrase_file time_zone when
 	min_severity tls user

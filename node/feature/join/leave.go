@@ -17,6 +17,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/membership/raftlog"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
 )
@@ -51,7 +52,7 @@ func (jo *Joins) leave(r *http.Request) (any, error) {
 
 	var others int
 	jo.Cluster().Read(func(v machines.View) {
-		err = checkLeave(v.Members.State(), v.Storage.State(), node, q.Force)
+		err = checkLeave(v.Members.State(), v.Storage.State(), drain.In(v), node, q.Force)
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Name != node {
 				others++
@@ -126,7 +127,7 @@ func (jo *Joins) awaitCurrentState(ctx context.Context) error {
 
 // checkLeave returns an error if a node cannot leave yet. The error's hint is the command that
 // resolves the problem.
-func checkLeave(ms *members.State, st *storage.State, node string, force bool) error {
+func checkLeave(ms *members.State, st *storage.State, drained map[string]time.Time, node string, force bool) error {
 	// only has the volumes whose sole in-sync replica is on node, and shared has the other volumes
 	// with a replica there.
 	var only, shared []*storage.Volume
@@ -147,8 +148,9 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 		return strings.Join(out, ", ")
 	}
 	spare := func(v *storage.Volume) bool { // whether another node can take the replica
-		return slices.ContainsFunc(ms.List(), func(r members.Record) bool {
-			return r.Active() && r.Roles.Storage && !slices.Contains(v.Config.Members(), r.Name)
+		return len(v.Replacing) == 0 && slices.ContainsFunc(ms.List(), func(r members.Record) bool {
+			return r.Active() && r.Roles.Storage && !slices.Contains(v.Config.Members(), r.Name) &&
+				v.Dropped[r.Name] == 0 && drained[r.Name].IsZero()
 		})
 	}
 
@@ -159,6 +161,8 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 	if len(only) > 0 {
 		next := "clusteradm volume replica replace " + only[0].Name + " " + node
 		switch {
+		case only[0].Store != "":
+			next = "copy the data of " + only[0].Name + " to another volume and delete it; its backing store cannot move"
 		case spare(only[0]):
 		case len(only[0].Config.Members()) > 1:
 			next = "clusteradm volume status " + only[0].Name + ", and wait until another replica is in sync"
@@ -175,7 +179,9 @@ func checkLeave(ms *members.State, st *storage.State, node string, force bool) e
 	}
 	if len(shared) > 0 && !force {
 		next := "clusteradm volume replica replace " + shared[0].Name + " " + node
-		if !spare(shared[0]) {
+		if len(shared[0].Replacing) > 0 {
+			next = "clusteradm volume status " + shared[0].Name + ", and wait until the new replica is in sync"
+		} else if !spare(shared[0]) {
 			next = "clusteradm volume replica remove " + shared[0].Name + " " + node
 		}
 		return api.Errorf(api.CodeRefused, next,

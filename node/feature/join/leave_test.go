@@ -58,7 +58,7 @@ func TestCheckLeave(t *testing.T) {
 		for _, n := range c.stale {
 			v.Config.Others = append(v.Config.Others, replica.Other{Node: n})
 		}
-		err := checkLeave(ms, &storage.State{Volumes: map[string]*storage.Volume{"u": v}}, "n1", false)
+		err := checkLeave(ms, &storage.State{Volumes: map[string]*storage.Volume{"u": v}}, nil, "n1", false)
 		if (err != nil) != (c.next != "") || err != nil && api.AsError(err).Next != c.next {
 			t.Errorf("%s: %v", c.name, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -32,7 +33,7 @@ func (m *Admin) refuseOldWorkers(ctx context.Context, v *storage.Volume, operati
 // refuseOldReplica refuses a new replica on a node whose storage worker would ignore a setting of
 // the volume.
 func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node string) error {
-	format := formatToServe(v)
+	format := status.FormatToServe(v)
 	if format == 0 {
 		return nil
 	}
@@ -40,18 +41,19 @@ func (m *Admin) refuseOldReplica(ctx context.Context, v *storage.Volume, node st
 	return status.RequireWorkers(&p, []string{node}, format, "add a replica of volume "+v.Name)
 }
 
-// formatToServe returns the cluster format that a storage worker must support to enforce the
-// settings of a volume, or 0 if every worker enforces them.
-func formatToServe(v *storage.Volume) uint32 {
-	switch {
-	case v.Disk.HasReadOnlyHost():
-		return storage.FormatWithTenants
-	case v.Identity.Name != "":
-		return storage.FormatWithRename
-	case v.WriteThrough:
-		return storage.FormatWithCacheMode
-	case v.Limits != storage.Limits{}:
-		return storage.FormatWithLimits
+// withoutOldWorkers returns the nodes whose storage workers can enforce the settings of a volume,
+// and the nodes that already have a replica of it.
+func (m *Admin) withoutOldWorkers(ctx context.Context, v *storage.Volume, nodes []placement.StorageNode) []placement.StorageNode {
+	format := status.FormatToServe(v)
+	if format == 0 {
+		return nodes
 	}
-	return 0
+	p := m.View(ctx)
+	current := slices.DeleteFunc(slices.Clone(nodes), func(s placement.StorageNode) bool {
+		return !slices.Contains(v.Config.Members(), s.Node) && status.TooOldWorker(&p, []string{s.Node}, format) != ""
+	})
+	if _, err := placement.ChooseAnother(current, v, ""); err != nil {
+		return nodes // refuseOldReplica then names the old worker as the cause
+	}
+	return current
 }

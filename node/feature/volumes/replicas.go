@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/drain"
@@ -192,11 +193,12 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
 		return m.recreateReplica(r, v, spots, q.Node)
 	}
+	if by := v.Replacing[q.Replaces]; by != "" && (q.Node == "" || q.Node == by) {
+		return api.Done{APIVersion: api.Version, Index: v.Changed, Message: fmt.Sprintf(
+			"the replica of volume %s on %s is already being replaced by one on %s", v.Name, q.Replaces, by)}, nil
+	}
 	if q.Node == "" {
-		free := slices.DeleteFunc(slices.Clone(spots), func(s placement.StorageNode) bool {
-			return slices.Contains(v.Config.Members(), s.Node) || v.Dropped[s.Node] != 0
-		})
-		ns, err := placement.Choose(free, nil, 1, v.Config.Size)
+		node, err := placement.ChooseAnother(m.withoutOldWorkers(r.Context(), v, spots), v, q.Replaces)
 		switch {
 		case err != nil && q.Replaces != "" && m.replicaIsBroken(v, q.Replaces):
 			return m.recreateReplica(r, v, spots, q.Replaces)
@@ -209,13 +211,24 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 					"or remove a replica instead of replacing it", v.Name).
 				WithReason(api.ReasonNoNodes)
 		}
-		q.Node = ns[0]
+		q.Node = node
 	}
-	if err := placement.TooLarge(spots, []string{q.Node}, v.Config.Size); err != nil {
+	if err := cmp.Or(placement.TooLarge(spots, []string{q.Node}, v.Config.Size), placement.RefuseEvacuating(spots, q.Node),
+		checkReplicaAdd(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkReplicaAdd(v, q), m.refuseOldReplica(r.Context(), v, q.Node)); err != nil {
-		return nil, err
+	if old := unfinishedReplacement(v, q.Replaces); old != "" {
+		if !slices.ContainsFunc(spots, func(s placement.StorageNode) bool { return s.Node == q.Node }) ||
+			v.Dropped[q.Node] != 0 {
+			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
+				"node %s is not an active storage node, or is still erasing a replica of volume %s", q.Node, v.Name)
+		}
+		// The unfinished replica has no complete data, so the new replica takes over its task.
+		if _, err := m.Apply(r.Context(),
+			storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Replaces}); err != nil {
+			return nil, err
+		}
+		q.Replaces = old
 	}
 	res, err := m.Apply(r.Context(),
 		storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Node, Replaces: q.Replaces})
@@ -235,6 +248,15 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 	return httpapi.Done(res, nil, text)
 }
 
+// unfinishedReplacement returns the node whose replica the replica on node is meant to replace, if
+// the replica on node has never been in sync. Otherwise it returns "".
+func unfinishedReplacement(v *storage.Volume, node string) string {
+	if o := v.Config.Other(node); o == nil || o.State != core.NewCopy {
+		return ""
+	}
+	return placement.ReplacedBy(v, node)
+}
+
 // checkReplicaAdd returns an error if the volume cannot get another replica on the requested node.
 func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	has := v.Config.Members()
@@ -242,6 +264,7 @@ func checkReplicaAdd(v *storage.Volume, q api.ReplicaAdd) error {
 	case slices.Contains(has, q.Node):
 		return api.Errorf(api.CodeExists, "clusteradm volume status "+v.Name,
 			"node %s already has a replica of volume %s", q.Node, v.Name)
+	case unfinishedReplacement(v, q.Replaces) != "":
 	case n > maxReplicas, n == maxReplicas && q.Replaces == "":
 		return api.Errorf(api.CodeRefused, "clusteradm volume status "+v.Name,
 			"volume %s already has %d replicas; the limit is %d", v.Name, n, maxReplicas)

@@ -106,9 +106,7 @@ func (m *Admin) ApplyVolume(ctx context.Context, from string, q ipc.Request) (ui
 // MaxSize is the largest size of a volume: 8 PiB, or 2^44 blocks of 512 bytes.
 const MaxSize = 1 << 53
 
-// maxReplicas is the highest number of replicas. More replicas would make every write more
-// expensive without protecting against any new kind of failure.
-const maxReplicas = 3
+const maxReplicas = status.MaxReplicas
 
 // checkSize returns an error if size is not a valid volume size.
 func checkSize(size int64) error {

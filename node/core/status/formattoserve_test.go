@@ -1,4 +1,4 @@
-package volumes
+package status
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ func TestReplicaOfAReadOnlyDiskNeedsANewWorker(t *testing.T) {
 	t.Parallel()
 	for readOnly, want := range map[bool]uint32{false: 0, true: storage.FormatWithTenants} {
 		v := &storage.Volume{Disk: &storage.Disk{Hosts: []storage.DiskHost{{Name: "a"}, {Name: "b", ReadOnly: readOnly}}}}
-		if got := formatToServe(v); got != want {
+		if got := FormatToServe(v); got != want {
 			t.Errorf("read-only %v: got format %d, want %d", readOnly, got, want)
 		}
 	}

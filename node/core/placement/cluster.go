@@ -1,0 +1,269 @@
+package placement
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// Cluster plans the moves of existing replicas from one view of the leader. Planning a move
+// reserves its space on the new node, so the plans of one Cluster never overfill a node together.
+type Cluster struct {
+	ranking
+	view    *status.View
+	nodes   []StorageNode // all storage nodes, including those that are down
+	byName  map[string]*StorageNode
+	volumes []*storage.Volume // sorted by name
+	// reserved holds the bytes that running and planned copies may still write, by node.
+	reserved map[string]int64
+	// failing is the set of nodes that report an unusable replica.
+	failing map[string]bool
+	logins  logins
+	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
+	examined int
+}
+
+// NewCluster returns a planner for a view that the leader has confirmed.
+func NewCluster(p *status.View) *Cluster {
+	nodes := map[string]StorageNode{}
+	for _, name := range p.Members.Storage() {
+		l := p.Leases[name]
+		s := StorageNode{Node: name, Online: p.RunsStorage(name) && p.Drained[name].IsZero(), Space: l.Space,
+			Size: l.Room.Volumes.Size, Domain: DomainOf(p.NodeLabels[name])}
+		if l.Left > 0 {
+			s.Sessions = l.Sessions
+		}
+		nodes[name] = s
+	}
+	c := &Cluster{view: p, nodes: StorageNodes(nodes, p.Storage.Volumes), byName: map[string]*StorageNode{},
+		reserved: map[string]int64{}, failing: map[string]bool{}}
+	c.ranking, c.logins = rankingOf(c.nodes), loginsOf(p.Storage.Targets, c.nodes)
+	for i := range c.nodes {
+		c.byName[c.nodes[i].Node] = &c.nodes[i]
+	}
+	c.volumes = slices.SortedFunc(maps.Values(p.Storage.Volumes),
+		func(a, b *storage.Volume) int { return strings.Compare(a.Name, b.Name) })
+	for _, v := range c.volumes {
+		for _, o := range v.Config.Others {
+			if o.State == core.NewCopy {
+				c.reserved[o.Node] += c.need(v)
+			}
+			if c.broken(v, o.Node) {
+				c.failing[o.Node] = true
+			}
+		}
+	}
+	return c
+}
+
+// need returns an upper bound of the space that a new replica takes. Replicas are sparse, so a
+// replica cannot need more than is in use on the disk of its primary.
+func (c *Cluster) need(v *storage.Volume) int64 {
+	if disk := c.view.Leases[v.Config.Primary].Room.Volumes; disk.Size > 0 {
+		return min(v.Config.Size, disk.Size-disk.Free)
+	}
+	return v.Config.Size
+}
+
+// headroom returns the free space that automatic moves leave on a node for the writes of hosts.
+func headroom(s *StorageNode) int64 { return min(s.Size/20, 16<<30) }
+
+// accepts reports whether a node can take a new replica of v, and has room for its data.
+func (c *Cluster) accepts(s *StorageNode, v *storage.Volume) bool {
+	c.examined++
+	return s.Online && !c.failing[s.Node] && s.Space-c.reserved[s.Node]-headroom(s) >= c.need(v) &&
+		c.view.CanTake(v, s.Node)
+}
+
+// domains returns the failure domains of the nodes, except for that of the node without.
+func (c *Cluster) domains(nodes []string, without string) (out []Domain) {
+	for _, n := range nodes {
+		if s := c.byName[n]; s != nil && n != without {
+			out = append(out, s.Domain)
+		}
+	}
+	return out
+}
+
+// target returns the best eligible node for a replica of v next to the kept domains, or nil.
+func (c *Cluster) target(v *storage.Volume, kept []Domain, eligible func(*StorageNode) bool) (best *StorageNode) {
+	for i := range c.nodes {
+		s := &c.nodes[i]
+		if c.accepts(s, v) && (best == nil || c.compare(s, best, kept, 0) < 0) && (eligible == nil || eligible(s)) {
+			best = s
+		}
+	}
+	return best
+}
+
+// reserve accounts for the move of a replica of v from the node from, which may be empty.
+func (c *Cluster) reserve(v *storage.Volume, from string, to *StorageNode) {
+	c.reserved[to.Node] += c.need(v)
+	to.Bytes += v.Config.Size
+	if s := c.byName[from]; s != nil {
+		s.Bytes -= v.Config.Size
+	}
+}
+
+// serving reports whether the primary of v serves it, so that a new replica has a source.
+func (c *Cluster) serving(v *storage.Volume) bool {
+	_, undecided := c.view.Restored[v.Config.UUID]
+	r := c.view.Leases[v.Config.Primary].Report(v.Config.UUID)
+	return v.State == storage.Ready && !undecided && c.view.RunsStorage(v.Config.Primary) && r != nil &&
+		r.State == "serving" && r.Error == "" && (r.Replica == nil || r.Replica.Role != core.Suspended)
+}
+
+// broken reports whether a running node reports that it cannot use its replica of v.
+func (c *Cluster) broken(v *storage.Volume, node string) bool {
+	r := c.view.Leases[node].Report(v.Config.UUID)
+	return c.view.RunsStorage(node) && r != nil && (r.State == "error" || r.State == "failed")
+}
+
+// resync returns what the primary of v reports about the replica on a node.
+func (c *Cluster) resync(v *storage.Volume, node string) replica.Peer {
+	if r := c.view.Leases[v.Config.Primary].Report(v.Config.UUID); r != nil && r.Replica != nil {
+		for _, p := range r.Replica.Peers {
+			if p.Node == node {
+				return p
+			}
+		}
+	}
+	return replica.Peer{}
+}
+
+const (
+	notServed = "the volume has no serving in-sync replica"
+	noTarget  = "no online node without a replica of the volume has enough free space"
+)
+
+// stalled returns why the replica of v on a node cannot be synchronized now, or "".
+func (c *Cluster) stalled(v *storage.Volume, node string) string {
+	switch s := c.byName[node]; {
+	case !c.serving(v):
+		return notServed
+	case !c.view.RunsStorage(node):
+		return node + " is down"
+	case c.broken(v, node):
+		return node + " cannot use its replica"
+	case c.resync(v, node).Unread > 0:
+		return v.Config.Primary + " has unreadable blocks"
+	case s.Space < headroom(s)/4 && !c.resync(v, node).Syncing:
+		return "the disk of " + node + " is full"
+	}
+	return ""
+}
+
+// Copying returns the number of replicas that are being synchronized, and how many of them restore
+// the redundancy of a volume. A stalled copy does not count, so it cannot hold up other volumes.
+func (c *Cluster) Copying() (all, repairs int) {
+	for _, v := range c.volumes {
+		for _, o := range v.Config.Others {
+			if c.stalled(v, o.Node) != "" {
+				continue
+			}
+			all++
+			if len(v.Config.Others) > len(v.Replacing) {
+				repairs++
+			}
+		}
+	}
+	return all, repairs
+}
+
+func replicaMove(v *storage.Volume, from string) api.Move {
+	return api.Move{Volume: v.Name, UUID: v.Config.UUID, Kind: api.MoveReplica, From: from, Size: v.Config.Size,
+		State: api.MovePending}
+}
+
+func blocked(m api.Move, reason string) api.Move {
+	m.State, m.Reason = api.MoveBlocked, reason
+	return m
+}
+
+// replacement returns the progress of the replacement of the replica on from, which has started.
+func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
+	m := replicaMove(v, from)
+	m.To, m.State = v.Replacing[from], api.MoveRunning
+	if v.Config.InSync(m.To) {
+		m.Copied = m.Size
+		if hosts := BlockingHosts(v, c.nodes, from); len(hosts) > 0 {
+			return blocked(m, strings.Join(hosts, ", ")+" must log in to "+m.To+" first")
+		}
+		return m
+	}
+	if p := c.resync(v, m.To); p.Syncing {
+		m.Copied = max(0, m.Size-p.Dirty)
+	}
+	if why := c.stalled(v, m.To); why != "" {
+		return blocked(m, why)
+	}
+	return m
+}
+
+// immovable returns why no further replica of v can be added now, or "".
+func (c *Cluster) immovable(v *storage.Volume) string {
+	switch {
+	case v.Store != "":
+		return "the volume has its own backing store, which cannot move"
+	case !c.serving(v):
+		return notServed
+	case len(v.Replacing) > 0 || len(v.Config.Members()) > status.MaxReplicas:
+		return "another replica of the volume is being replaced"
+	}
+	return ""
+}
+
+// queued reports whether a move of v must only wait for a replacement that is making progress.
+func (c *Cluster) queued(v *storage.Volume) bool {
+	for from := range v.Replacing {
+		if c.replacement(v, from).State != api.MoveRunning {
+			return false
+		}
+	}
+	return len(v.Replacing) > 0
+}
+
+// Evacuate returns a move for each replica on a node. A pending move without a new node waits for
+// another move of its volume.
+func (c *Cluster) Evacuate(node string) (moves []api.Move) {
+	for _, v := range c.volumes {
+		if slices.Contains(v.Config.Members(), node) {
+			moves = append(moves, c.evacuate(v, node))
+		}
+	}
+	return moves
+}
+
+func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
+	m := replicaMove(v, node)
+	switch why := c.immovable(v); {
+	case v.Replacing[node] != "":
+		return c.replacement(v, node)
+	case v.Reaches(): // the drain hands a volume on shared disks over, and there is nothing to copy
+		m.Kind, m.Size = api.MovePrimary, 0
+		return blocked(m, "no other node has taken over the shared volume yet")
+	case c.queued(v):
+		return m
+	case why != "":
+		return blocked(m, why)
+	}
+	var missingLogin string
+	to := c.target(v, c.domains(v.Config.Members(), node), func(s *StorageNode) bool {
+		why := c.logins.missing(v, node, s.Node)
+		missingLogin = cmp.Or(missingLogin, why)
+		return why == ""
+	})
+	if to == nil {
+		return blocked(m, cmp.Or(missingLogin, noTarget))
+	}
+	c.reserve(v, node, to)
+	m.To = to.Node
+	return m
+}

@@ -1,0 +1,159 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/fencing"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+)
+
+// loss identifies a lost replica. node is empty if the replica was removed with its node.
+type loss struct {
+	uuid, node  string
+	incarnation uint64 // of the node, so that a node that has returned in between starts a new loss
+}
+
+// losses returns the lost replicas of v. A replica is lost if it is out of sync and its node is not
+// a member or cannot use it. Replicas on drained nodes are expected to return.
+func (c *Cluster) losses(v *storage.Volume) (out []loss) {
+	for _, o := range v.Config.Others {
+		r := c.view.Members.Members[o.Node]
+		if r != nil && c.view.Drained[o.Node].IsZero() && (!r.Active() || c.broken(v, o.Node)) {
+			out = append(out, loss{v.Config.UUID, o.Node, r.Incarnation})
+		}
+	}
+	if v.Short > 0 && len(v.Config.Members()) < status.MaxReplicas {
+		out = append(out, loss{uuid: v.Config.UUID})
+	}
+	return out
+}
+
+// LossTimer measures how long replicas have been lost. The zero value is ready for use.
+type LossTimer struct{ since map[loss]env.Boot }
+
+// Observe records the replicas that are lost now, and forgets all others. For a replica that it
+// sees for the first time, it counts from the eviction of the node as recorded in the cluster
+// state, so a change of the leader does not restart the delay. From then on it uses only the boot
+// clock, which cannot be set.
+func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
+	evicted := map[string]time.Time{}
+	for _, h := range c.view.History {
+		if r := c.view.Members.Members[h.Node]; h.Event == fencing.EventEvicted && r != nil && !r.Active() {
+			evicted[h.Node] = h.At
+		}
+	}
+	next := map[loss]env.Boot{}
+	for _, v := range c.volumes {
+		for _, l := range c.losses(v) {
+			since, known := t.since[l]
+			if !known {
+				since = now
+				if at := evicted[l.node]; !at.IsZero() {
+					since = now.Add(-min(max(wall.Sub(at), 0), MaxHealingDelay))
+				}
+			}
+			next[l] = since
+		}
+	}
+	t.since = next
+}
+
+const (
+	// MaxHealingDelay is the longest delay of self-healing.
+	MaxHealingDelay = 30 * 24 * time.Hour
+	// leaderGrace is how long a new leader waits before it rebuilds anything, unless the delay is
+	// shorter. After a power cut, that gives the slower nodes time to boot.
+	leaderGrace = 2 * time.Minute
+)
+
+// Healing holds the inputs of Heal.
+type Healing struct {
+	Timer   *LossTimer
+	Now     env.Boot
+	Delay   time.Duration
+	Leading time.Duration // how long this node has been the leader
+}
+
+// left returns the time until a lost replica is due.
+func (h Healing) left(l loss) time.Duration {
+	since, known := h.Timer.since[l]
+	if !known {
+		return h.Delay
+	}
+	return max(h.Delay-h.Now.Sub(since), min(h.Delay, leaderGrace)-h.Leading)
+}
+
+// MostlyDown reports whether more than half of the storage nodes are down without being drained.
+// The cause is then more likely the network or the power than the nodes, and rebuilding everything
+// would overload and fill the remaining nodes.
+func (c *Cluster) MostlyDown() bool {
+	down := 0
+	for i := range c.nodes {
+		if n := c.nodes[i].Node; !c.view.RunsStorage(n) && c.view.Drained[n].IsZero() {
+			down++
+		}
+	}
+	return 2*down > len(c.nodes)
+}
+
+// Heal returns a move for each lost replica, starting with the volumes that have the fewest in-sync
+// replicas. A move can start if it is pending and has a new node. Heal also returns the running
+// replacements to cancel, because their new replica was lost before it was complete.
+func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
+	degraded := slices.DeleteFunc(slices.Clone(c.volumes), func(v *storage.Volume) bool {
+		return len(v.Config.Others) == 0 && v.Short == 0
+	})
+	slices.SortStableFunc(degraded, func(a, b *storage.Volume) int {
+		return cmp.Compare(len(a.Config.ISR), len(b.Config.ISR))
+	})
+	paused := c.MostlyDown()
+	for _, v := range degraded {
+		planned := false
+		for _, l := range c.losses(v) {
+			m, left := replicaMove(v, l.node), h.left(l)
+			switch old, why := ReplacedBy(v, l.node), c.immovable(v); {
+			case old != "":
+				if left <= 0 && !paused && c.serving(v) {
+					cancel = append(cancel, c.replacement(v, old))
+				}
+				continue
+			case v.Replacing[l.node] != "":
+				m = c.replacement(v, l.node)
+			case planned || c.queued(v):
+				m.Reason = "another replica of the volume is rebuilt first"
+			case why != "":
+				m = blocked(m, why)
+			case paused:
+				m = blocked(m, "more than half of the storage nodes are down")
+			default:
+				switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
+				case to == nil:
+					m = blocked(m, noTarget)
+				case left > 0:
+					m.Reason = fmt.Sprintf("the rebuild starts in %v", (left + time.Second - 1).Truncate(time.Second))
+				default:
+					c.reserve(v, l.node, to)
+					m.To, planned = to.Node, true
+				}
+			}
+			moves = append(moves, m)
+		}
+	}
+	return moves, cancel
+}
+
+// ReplacedBy returns the node whose replica of v is being replaced by the replica on node, or "".
+func ReplacedBy(v *storage.Volume, node string) string {
+	for _, old := range v.Config.Members() {
+		if by, replacing := v.Replacing[old]; replacing && by == node {
+			return old
+		}
+	}
+	return ""
+}

@@ -1,0 +1,308 @@
+package placement
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+)
+
+// layout is the planned placement of one volume. Each replica moves at most once, and never to a
+// node that has a replica now, so the moves of a volume can be recognized in its record.
+type layout struct {
+	*storage.Volume
+	nodes   []string // nodes[i] takes the place of Config.ISR[i]
+	primary string
+}
+
+// layouts returns the current placement of the volumes that a rebalance may move.
+func (c *Cluster) layouts() (out []*layout) {
+	for _, v := range c.volumes {
+		away := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return c.byName[n] == nil || !c.byName[n].Online })
+		if !away && len(v.Config.Others) == 0 && c.immovable(v) == "" {
+			out = append(out, &layout{v, slices.Clone(v.Config.ISR), v.Config.Primary})
+		}
+	}
+	return out
+}
+
+// bestMove returns the index of the replica to move and its new node, or nil if no move is
+// worthwhile. A move is worthwhile if it separates failure domains, or if it keeps them as separate
+// as they are and evens reports true. evens may be nil.
+func (c *Cluster) bestMove(l *layout, evens func(from, to *StorageNode) bool) (index int, to *StorageNode) {
+	bestGain := 0
+	for i, node := range l.nodes {
+		if node != l.Config.ISR[i] || l.Stay && node == l.Config.Preferred {
+			continue
+		}
+		from, kept := c.byName[node], c.domains(l.nodes, node)
+		before := from.Domain.overlap(kept)
+		if before == 0 && evens == nil {
+			continue
+		}
+		s := c.target(l.Volume, kept, func(s *StorageNode) bool {
+			after := s.Domain.overlap(kept)
+			return !slices.Contains(l.nodes, s.Node) && (after < before || after == before && evens != nil && evens(from, s))
+		})
+		if s == nil {
+			continue
+		}
+		gain := before - s.Domain.overlap(kept)
+		if to == nil || gain > bestGain || gain == bestGain && c.load(from, 0) > c.load(c.byName[l.nodes[index]], 0) {
+			index, to, bestGain = i, s, gain
+		}
+	}
+	return index, to
+}
+
+// SharingDomains returns the names of the volumes whose replicas a rebalance would move to more
+// separate failure domains.
+func (c *Cluster) SharingDomains() (names []string) {
+	for _, l := range c.layouts() {
+		if _, to := c.bestMove(l, nil); to != nil {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
+const (
+	// maxPasses limits how often each stage of a rebalance plan visits all volumes.
+	maxPasses = 6
+	// tolerance is the ratio between the loads of two nodes below which nothing is copied.
+	tolerance = 1.05
+)
+
+// Rebalance plans the moves that separate failure domains and then even out the provisioned bytes
+// and the primaries of the online nodes. Its cost is proportional to volumes times nodes.
+func (c *Cluster) Rebalance() api.Relocation {
+	layouts, before := c.layouts(), slices.Clone(c.nodes)
+	slices.SortStableFunc(layouts, func(a, b *layout) int { return cmp.Compare(b.Config.Size, a.Config.Size) })
+	var bytes, weight float64
+	for i := range c.nodes {
+		if s := &c.nodes[i]; s.Online {
+			bytes, weight = bytes+float64(s.Bytes), weight+c.weight(s)
+		}
+	}
+	mean := bytes / max(weight, 1)
+
+	// The size/8 keeps a replica from moving between two nodes whose disks differ only slightly.
+	improves := func(from, to *StorageNode, size int64) bool {
+		return c.load(to, size) < c.load(from, -size/8) && c.load(from, 0) > tolerance*c.load(to, 0)
+	}
+	// Moving first only from nodes above the mean to nodes below it avoids most needless copies.
+	towardMean := func(from, to *StorageNode, size int64) bool {
+		return c.load(from, -size/2) >= mean && c.load(to, size/2) <= mean && improves(from, to, size)
+	}
+	c.spreadReplicas(layouts, nil)
+	c.spreadReplicas(layouts, towardMean)
+	c.spreadReplicas(layouts, improves)
+	c.spreadPrimaries(layouts)
+
+	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes) - len(layouts)}
+	var primaries []api.Move
+	for _, l := range layouts {
+		for i, from := range l.Config.ISR {
+			if l.nodes[i] != from {
+				m := replicaMove(l.Volume, from)
+				m.To, m.Reason = l.nodes[i], c.logins.missing(l.Volume, from, l.nodes[i])
+				plan.Moves, plan.Size = append(plan.Moves, m), plan.Size+m.Size
+			}
+		}
+		if from := l.Config.Primary; l.primary != from {
+			primaries = append(primaries, api.Move{Volume: l.Name, UUID: l.Config.UUID, Kind: api.MovePrimary, From: from,
+				To: l.primary, State: api.MovePending, Reason: c.logins.missing(l.Volume, from, l.primary)})
+		}
+	}
+	plan.Moves = append(plan.Moves, primaries...)
+	for i := range c.nodes {
+		if s := &c.nodes[i]; s.Online {
+			plan.Nodes = append(plan.Nodes, api.NodeShare{Node: s.Node, Share: int64(mean*c.weight(s) + 0.5),
+				Bytes: before[i].Bytes, BytesAfter: s.Bytes, Primaries: before[i].Primaries, PrimariesAfter: s.Primaries})
+		}
+	}
+	return plan
+}
+
+func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *StorageNode, size int64) bool) {
+	for pass, moved := 0, true; moved && pass < maxPasses; pass++ {
+		moved = false
+		for _, l := range layouts {
+			var evensVolume func(from, to *StorageNode) bool
+			if evens != nil {
+				evensVolume = func(from, to *StorageNode) bool { return evens(from, to, l.Config.Size) }
+			}
+			i, to := c.bestMove(l, evensVolume)
+			if to == nil {
+				continue
+			}
+			c.reserve(l.Volume, l.nodes[i], to)
+			if l.primary == l.nodes[i] {
+				c.setPrimary(l, to.Node)
+			}
+			l.nodes[i], moved = to.Node, true
+		}
+	}
+}
+
+func (c *Cluster) setPrimary(l *layout, node string) {
+	c.byName[l.primary].Primaries--
+	c.byName[node].Primaries++
+	l.primary = node
+}
+
+// handovers holds, for each pair of a primary and another node, the volumes that could be handed
+// over between the two. An entry is obsolete once the primary of its volume has changed.
+type handovers map[[2]string][]*layout
+
+func (h handovers) add(l *layout) {
+	for _, n := range l.nodes {
+		if pair := [2]string{l.primary, n}; n != l.primary && !l.Stay {
+			h[pair] = append(h[pair], l)
+		}
+	}
+}
+
+// find returns a volume that can be handed over between two nodes, or nil.
+func (h handovers) find(from, to string) *layout {
+	pair := [2]string{from, to}
+	for list := h[pair]; len(list) > 0; list = h[pair] {
+		if l := list[len(list)-1]; l.primary == from {
+			return l
+		}
+		h[pair] = list[:len(list)-1]
+	}
+	return nil
+}
+
+// spreadPrimaries evens out the primaries as far as the replicas allow. A busy node may share no
+// volume with an idle node, so it searches for chains of handovers through other nodes.
+func (c *Cluster) spreadPrimaries(layouts []*layout) {
+	h := handovers{}
+	for _, l := range layouts {
+		h.add(l)
+	}
+	busiest := slices.Collect(maps.Values(c.byName))
+	for moved := true; moved; {
+		slices.SortFunc(busiest, func(a, b *StorageNode) int {
+			return cmp.Or(cmp.Compare(b.Primaries, a.Primaries), cmp.Compare(a.Node, b.Node))
+		})
+		moved = slices.ContainsFunc(busiest, func(s *StorageNode) bool { return c.shedPrimary(h, s) })
+	}
+}
+
+// shedPrimary moves one primary from a node, along the shortest chain of handovers, to the node
+// that serves the fewest volumes. It reports false unless that node serves at least two fewer.
+func (c *Cluster) shedPrimary(h handovers, start *StorageNode) bool {
+	via := map[string]*layout{start.Node: nil}
+	idlest := start
+	for queue := []string{start.Node}; len(queue) > 0; queue = queue[1:] {
+		for i := range c.nodes {
+			s := &c.nodes[i]
+			if _, reached := via[s.Node]; reached {
+				continue
+			}
+			c.examined++
+			if l := h.find(queue[0], s.Node); l != nil {
+				via[s.Node], queue = l, append(queue, s.Node)
+				if s.Primaries < idlest.Primaries {
+					idlest = s
+				}
+			}
+		}
+	}
+	if idlest.Primaries > start.Primaries-2 {
+		return false
+	}
+	for node := idlest.Node; node != start.Node; {
+		l := via[node]
+		from := l.primary
+		c.setPrimary(l, node)
+		h.add(l)
+		node = from
+	}
+	return true
+}
+
+// Progress returns the moves of a rebalance plan with their current states. A move can start if it
+// is pending and has no Reason.
+func (c *Cluster) Progress(plan []api.Move) []api.Move {
+	out := make([]api.Move, len(plan))
+	unfinished := map[string]api.MoveState{} // the state of an earlier move of each volume
+	for i, m := range plan {
+		m.State, m.Reason = api.MovePending, ""
+		switch v := c.view.Storage.Volumes[m.UUID]; {
+		case v == nil || c.byName[m.To] == nil:
+			m.State = api.MoveSkipped
+		case m.Kind == api.MoveReplica:
+			m = c.replicaProgress(v, m)
+		default:
+			m = c.primaryProgress(v, m, unfinished[m.UUID] != "")
+		}
+		if earlier := unfinished[m.UUID]; earlier != "" && m.State == api.MovePending {
+			m.Reason = "another move of the volume comes first"
+			if earlier == api.MoveBlocked {
+				m.State = earlier
+			}
+		}
+		if !Finished(m) {
+			unfinished[m.UUID] = m.State
+		}
+		out[i] = m
+	}
+	return out
+}
+
+// Finished reports whether nothing remains to be done for a move.
+func Finished(m api.Move) bool { return m.State == api.MoveDone || m.State == api.MoveSkipped }
+
+func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move) api.Move {
+	members := v.Config.Members()
+	m.Volume = v.Name
+	switch left, arrived := !slices.Contains(members, m.From), slices.Contains(members, m.To); {
+	case v.Replacing[m.From] == m.To:
+		return c.replacement(v, m.From)
+	case left && arrived:
+		m.State, m.Copied = api.MoveDone, m.Size
+	case left || arrived || v.Replacing[m.From] != "" || v.Stay && v.Config.Preferred == m.From:
+		m.State = api.MoveSkipped
+	case c.queued(v):
+		m.Reason = "another move of the volume comes first"
+	case c.immovable(v) != "":
+		return blocked(m, c.immovable(v))
+	case len(v.Config.Others) > 0:
+		return blocked(m, "the volume is degraded")
+	case !c.accepts(c.byName[m.To], v):
+		return blocked(m, m.To+" is down or drained, has a failed replica, or does not have enough free space")
+	case c.logins.missing(v, m.From, m.To) != "":
+		return blocked(m, c.logins.missing(v, m.From, m.To))
+	default:
+		c.reserve(v, m.From, c.byName[m.To])
+	}
+	return m
+}
+
+func (c *Cluster) primaryProgress(v *storage.Volume, m api.Move, replicasMove bool) api.Move {
+	from := v.Config.Primary
+	m.Volume = v.Name
+	switch {
+	case replicasMove:
+	case from == m.To:
+		m.State = api.MoveDone
+	case v.Stay || !slices.Contains(v.Config.Members(), m.To):
+		m.State = api.MoveSkipped
+	case !c.serving(v):
+		return blocked(m, notServed)
+	case !c.byName[m.To].Online || len(v.Config.Others) > 0:
+		return blocked(m, m.To+" is down or drained, or the volume is degraded")
+	case v.Config.Preferred == m.To:
+		m.State = api.MoveRunning
+	case len(Stranded(v, c.nodes, from, m.To)) > 0:
+		return blocked(m, "an attached host must log in to "+m.To+" first")
+	case c.logins.missing(v, from, m.To) != "":
+		return blocked(m, c.logins.missing(v, from, m.To))
+	}
+	return m
+}

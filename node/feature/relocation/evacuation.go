@@ -1,0 +1,65 @@
+package relocation
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
+)
+
+// evacuation returns the progress of the evacuation of the node in the request's path, or its plan
+// if the node is not being evacuated.
+func (r *relocator) evacuation(req *http.Request) (api.Relocation, error) {
+	node := req.PathValue("name")
+	p, s, err := r.current(req.Context())
+	if err != nil {
+		return api.Relocation{}, err
+	}
+	if p.Members.Members[node] == nil {
+		return api.Relocation{}, nodeNotFound(node)
+	}
+	d := document(api.RelocationIdle, placement.NewCluster(p).Evacuate(node))
+	if e, started := s.evacuations[node]; started {
+		moved := max(e.Size-d.Size, 0)
+		d.State, d.Size, d.Copied = api.RelocationRunning, d.Size+moved, d.Copied+moved
+		if len(d.Moves) == 0 {
+			d.State = api.RelocationFinished
+		}
+	}
+	return d, nil
+}
+
+func (r *relocator) showEvacuation(req *http.Request) (any, error) { return r.evacuation(req) }
+
+func (r *relocator) startEvacuation(req *http.Request) (any, error) {
+	ctx, node := req.Context(), req.PathValue("name")
+	plan, err := r.evacuation(req)
+	if err != nil || plan.State != api.RelocationIdle {
+		return plan, err
+	}
+	if len(plan.Moves) > 0 && !slices.ContainsFunc(plan.Moves, func(m api.Move) bool {
+		return m.State != api.MoveBlocked || m.Kind == api.MovePrimary
+	}) {
+		return nil, api.Errorf(api.CodeRefused, "clusteradm node evacuate "+node+" --dry-run",
+			"evacuate node %s: none of its replicas can move; volume %s: %s", node, plan.Moves[0].Volume, plan.Moves[0].Reason)
+	}
+	if _, err := drain.Start(ctx, r.Host, node, r.Clock.Wall()); err != nil {
+		return nil, err
+	}
+	_, err = policy.Evacuations.Update(ctx, r.Host, func(nodes *map[string]policy.Evacuation) error {
+		if *nodes == nil {
+			*nodes = map[string]policy.Evacuation{}
+		}
+		(*nodes)[node] = policy.Evacuation{Drain: drain.Nodes(r.Host)[node], Size: plan.Size}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	r.Event("node.evacuating", "node "+node+" is drained, and its replicas are moving to other nodes",
+		map[string]any{"node": node})
+	return r.evacuation(req)
+}

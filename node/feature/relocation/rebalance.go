@@ -1,0 +1,102 @@
+package relocation
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
+)
+
+// plan returns the moves that a rebalance would make now.
+func (r *relocator) plan(ctx context.Context) (api.Relocation, error) {
+	p, _, err := r.current(ctx)
+	if err != nil {
+		return api.Relocation{}, err
+	}
+	plan := placement.NewCluster(p).Rebalance()
+	var moves []byte
+	for _, m := range plan.Moves {
+		moves = fmt.Appendln(moves, m.UUID, m.Kind, m.From, m.To)
+	}
+	sum := sha256.Sum256(moves)
+	plan.APIVersion, plan.Plan, plan.Moves = api.Version, fmt.Sprintf("%x", sum[:8]), append([]api.Move{}, plan.Moves...)
+	return plan, nil
+}
+
+func (r *relocator) showPlan(req *http.Request) (any, error) { return r.plan(req.Context()) }
+
+func (r *relocator) showRebalance(req *http.Request) (any, error) {
+	p, s, err := r.current(req.Context())
+	if err != nil {
+		return nil, err
+	}
+	d := document(cmp.Or(s.rebalance.State, api.RelocationIdle), placement.NewCluster(p).Progress(s.rebalance.Moves))
+	d.Plan = s.rebalance.Plan
+	return d, nil
+}
+
+func (r *relocator) startRebalance(req *http.Request) (any, error) {
+	q, err := httpapi.Decode[api.RebalanceStart](req)
+	if err != nil {
+		return nil, err
+	}
+	plan, err := r.plan(req.Context())
+	if err != nil {
+		return nil, err
+	}
+	started := false
+	_, err = policy.Rebalancing.Update(req.Context(), r.Host, func(s *policy.Rebalance) error {
+		switch running := s.State == api.RelocationRunning; {
+		case running && q.Plan == s.Plan: // a repeated request
+		case running:
+			return api.Errorf(api.CodeConflict, "clusteradm cluster rebalance --status", "a rebalance is already running")
+		case q.Plan != "" && q.Plan != plan.Plan:
+			return api.Errorf(api.CodeConflict, "clusteradm cluster rebalance",
+				"the rebalance was not started, because the cluster has changed since the plan was made")
+		default:
+			*s, started = policy.Rebalance{State: api.RelocationRunning, Plan: plan.Plan, Moves: plan.Moves}, true
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if started {
+		r.Event("rebalance.started", fmt.Sprintf("a rebalance with %d moves has started", len(plan.Moves)),
+			map[string]any{"plan": plan.Plan, "moves": len(plan.Moves)})
+	}
+	return r.showRebalance(req)
+}
+
+func (r *relocator) stopRebalance(req *http.Request) (any, error) {
+	stopped, err := r.endRebalance(req.Context(), "", api.RelocationStopped)
+	if err != nil {
+		return nil, err
+	}
+	text := "no rebalance is running"
+	if stopped {
+		text = "the rebalance is stopped; the moves that have already started will finish"
+	}
+	return api.Done{APIVersion: api.Version, Index: r.Cluster().Index(), Message: text}, nil
+}
+
+// endRebalance ends the running rebalance if it has the given plan or plan is empty. It reports
+// whether it did.
+func (r *relocator) endRebalance(ctx context.Context, plan string, state api.RelocationState) (ended bool, err error) {
+	last, err := policy.Rebalancing.Update(ctx, r.Host, func(s *policy.Rebalance) error {
+		if ended = s.State == api.RelocationRunning && (plan == "" || plan == s.Plan); ended {
+			s.State, s.Moves = state, nil
+		}
+		return nil
+	})
+	if ended && err == nil {
+		r.Event("rebalance.ended", "the rebalance is "+string(state), map[string]any{"plan": last.Plan, "state": state})
+	}
+	return ended, err
+}

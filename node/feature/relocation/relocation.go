@@ -1,0 +1,231 @@
+// Package relocation moves replicas between nodes: it rebuilds lost replicas, evacuates nodes and
+// rebalances the cluster. node/core/placement decides, and this package applies the decisions.
+//
+// The package only ever adds a replica that replaces another one. The leader's volume maintenance
+// removes the old replica once the new one is in sync, so no move reduces redundancy. All progress
+// is in the cluster state, so a new leader continues where the previous one stopped.
+package relocation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"go.uber.org/zap"
+
+	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/membership/fsm"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/leader"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
+	"github.com/blockhouse-san/blockhouse/node/core/status"
+	"github.com/blockhouse-san/blockhouse/node/feature"
+)
+
+type relocator struct {
+	feature.Deps
+
+	mu     sync.Mutex
+	losses placement.LossTimer
+
+	lastError string // the last error that run has logged
+}
+
+// New returns the feature.
+func New(deps feature.Deps) feature.Feature {
+	r := &relocator{Deps: deps}
+	return feature.Feature{
+		Routes:      r.routes,
+		Problems:    r.problems,
+		LeaderTasks: []leader.Task{{Name: "relocate replicas", Every: time.Second, Limit: time.Minute, Run: r.run}},
+	}
+}
+
+func (r *relocator) routes(mux *httpapi.Router) {
+	mux.Change("POST "+api.PathNodes+"/{name}/labels", r.setLabels)
+	mux.Read(api.PathNodes+"/{name}/evacuation", r.showEvacuation)
+	mux.Change("POST "+api.PathNodes+"/{name}/evacuation", r.startEvacuation)
+	mux.Read(api.PathSelfHealing, r.showSelfHealing)
+	mux.Change("POST "+api.PathSelfHealing, r.setSelfHealing)
+	mux.Read(api.PathRebalancePlan, r.showPlan)
+	mux.Read(api.PathRebalance, r.showRebalance)
+	mux.Change("POST "+api.PathRebalance, r.startRebalance)
+	mux.Change("DELETE "+api.PathRebalance, r.stopRebalance)
+}
+
+// settings holds the stored settings of this feature.
+type settings struct {
+	healing     policy.SelfHealing
+	evacuations map[string]policy.Evacuation
+	rebalance   policy.Rebalance
+}
+
+func (r *relocator) settings() (s settings, err error) {
+	r.Cluster().Read(func(v machines.View) {
+		var healingErr error
+		s.healing, healingErr = policy.Healing.In(v)
+		s.rebalance, err = policy.Rebalancing.In(v)
+		s.healing, s.evacuations, err = s.healing.WithDefaults(), policy.EvacuationsIn(v), errors.Join(healingErr, err)
+	})
+	return s, err
+}
+
+// current returns the settings and a view that the leader has confirmed.
+func (r *relocator) current(ctx context.Context) (*status.View, settings, error) {
+	p := r.View(ctx)
+	if p.Stale {
+		return nil, settings{}, api.Errorf(api.CodeNoQuorum, "clusteradm status",
+			"the state of the replicas is unknown, because there is no quorum")
+	}
+	s, err := r.settings()
+	return &p, s, err
+}
+
+func (r *relocator) run(ctx context.Context) {
+	err := errors.Join(policy.ForgetObsolete(ctx, r.Host), r.advance(ctx))
+	switch {
+	case err == nil:
+		r.lastError = ""
+	case ctx.Err() == nil && err.Error() != r.lastError:
+		r.lastError = err.Error()
+		r.Log.Warn("cannot relocate replicas; retrying", zap.Error(err))
+	}
+}
+
+// idle reports whether nothing needs to move. It is much cheaper than a view.
+func (r *relocator) idle(s settings) bool {
+	var volumes map[string]*storage.Volume
+	r.Cluster().Read(func(v machines.View) { volumes = v.Storage.Shared().Volumes })
+	for _, v := range volumes {
+		if s.healing.On() && (len(v.Config.Others) > 0 || v.Short > 0) {
+			return false
+		}
+		for node := range s.evacuations {
+			if slices.Contains(v.Config.Members(), node) {
+				return false
+			}
+		}
+	}
+	return s.rebalance.State != api.RelocationRunning
+}
+
+// advance starts the moves that are due. Rebuilds come first, and do not wait for the copies of an
+// evacuation or a rebalance.
+func (r *relocator) advance(ctx context.Context) error {
+	if s, err := r.settings(); err != nil || r.idle(s) {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.losses = placement.LossTimer{}
+		return err
+	}
+	p, s, err := r.current(ctx)
+	if err != nil {
+		return err
+	}
+	c := placement.NewCluster(p)
+	b := batch{relocator: r, view: p, parallel: s.healing.Parallel}
+	all, repairs := c.Copying()
+
+	if s.healing.On() {
+		rebuilds, abandoned := r.heal(c, s.healing)
+		for _, m := range abandoned {
+			b.cancel(ctx, m)
+		}
+		all += b.start(ctx, rebuilds, repairs, "self-healing")
+	}
+	for _, node := range slices.Sorted(maps.Keys(s.evacuations)) {
+		all += b.start(ctx, c.Evacuate(node), all, "evacuation")
+	}
+	if s.rebalance.State == api.RelocationRunning {
+		moves := c.Progress(s.rebalance.Moves)
+		b.start(ctx, moves, all, "rebalance")
+		if unfinished(moves) == 0 {
+			_, err = r.endRebalance(ctx, s.rebalance.Plan, api.RelocationFinished)
+		}
+	}
+	return errors.Join(append(b.errs, err)...)
+}
+
+// batch applies the moves that were planned from one view.
+type batch struct {
+	*relocator
+	view     *status.View
+	parallel int
+	errs     []error
+}
+
+// apply commits a command for the volume of a move, and reports whether it did. It does nothing if
+// the volume has changed since the view, for example by an operator's command or an earlier move.
+func (b *batch) apply(ctx context.Context, m api.Move, c fsm.Command) bool {
+	var now storage.Volume
+	b.Cluster().Read(func(v machines.View) { now, _ = v.Storage.Volume(m.UUID) })
+	if now.Config.Epoch != b.view.Storage.Volumes[m.UUID].Config.Epoch {
+		return false
+	}
+	_, err := b.Apply(ctx, c)
+	if err != nil {
+		b.errs = append(b.errs, fmt.Errorf("move the %s of volume %s: %w", m.Kind, m.Volume, err))
+	}
+	return err == nil
+}
+
+// start starts the moves that are ready, until parallel copies are running. It returns how many
+// copies it has started.
+func (b *batch) start(ctx context.Context, moves []api.Move, running int, cause string) (copies int) {
+	handovers := 0
+	for _, m := range moves {
+		switch {
+		case m.State != api.MovePending || m.To == "" || m.Reason != "":
+		case m.Kind == api.MovePrimary:
+			if handovers < b.parallel && b.apply(ctx, m, storage.VolumePrefer{UUID: m.UUID, Node: m.To}) {
+				handovers++
+			}
+		case running+copies < b.parallel &&
+			b.apply(ctx, m, storage.ReplicaAdd{Request: uuid.NewString(), UUID: m.UUID, Node: m.To, Replaces: m.From}):
+			copies++
+			b.Log.Info("replica relocation started", zap.String("cause", cause), zap.String("volume", m.Volume),
+				zap.String("from", m.From), zap.String("to", m.To))
+			b.Event("replica.added", fmt.Sprintf("%s: adding a replica of volume %s on %s", cause, m.Volume, m.To),
+				map[string]any{"volume": m.Volume, "node": m.To, "replaces": m.From, "cause": cause})
+		}
+	}
+	return copies
+}
+
+// cancel removes the new replica of a replacement that cannot finish.
+func (b *batch) cancel(ctx context.Context, m api.Move) {
+	if b.apply(ctx, m, storage.ReplicaRemove{Request: uuid.NewString(), UUID: m.UUID, Node: m.To}) {
+		b.Event("replica.removed",
+			fmt.Sprintf("self-healing: the new replica of volume %s on %s was removed, because %s", m.Volume, m.To, m.Reason),
+			map[string]any{"volume": m.Volume, "node": m.To, "cause": "self-healing"})
+	}
+}
+
+// unfinished returns the number of moves that are neither done nor skipped.
+func unfinished(moves []api.Move) (n int) {
+	for _, m := range moves {
+		if !placement.Finished(m) {
+			n++
+		}
+	}
+	return n
+}
+
+// document returns the API form of a relocation.
+func document(state api.RelocationState, moves []api.Move) api.Relocation {
+	d := api.Relocation{APIVersion: api.Version, State: state, Moves: append([]api.Move{}, moves...)}
+	for _, m := range moves {
+		if m.State != api.MoveSkipped {
+			d.Size, d.Copied = d.Size+m.Size, d.Copied+m.Copied
+		}
+	}
+	return d
+}
