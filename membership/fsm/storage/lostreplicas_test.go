@@ -18,6 +18,8 @@ func TestReplicasLostWithTheirNodes(t *testing.T) {
 		{"lost, and older nodes", 1, []any{gone}, 0},
 		{"lost and replaced", 2, []any{gone, again}, 0},
 		{"lost after it was replaced", 2, []any{ReplicaAdd{Request: "r", UUID: volID, Node: "n4", Replaces: "n9"}, gone}, 0},
+		{"lost, and a replacement is canceled", 3, []any{gone, ReplicaAdd{Request: "r", UUID: volID, Node: "n4", Replaces: "n3"},
+			ReplicaRemove{Request: "cancel", UUID: volID, Node: "n4"}}, 1},
 		{"lost, and one less is wanted", 2, []any{gone, ReplicaRemove{Request: "less", UUID: volID, Node: "n3"}}, 0},
 	} {
 		l := newLab(t)

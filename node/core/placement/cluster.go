@@ -35,7 +35,9 @@ func NewCluster(p *status.View) *Cluster {
 	nodes := map[string]StorageNode{}
 	for _, name := range p.Members.Storage() {
 		l := p.Leases[name]
-		s := StorageNode{Node: name, Online: p.RunsStorage(name) && p.Drained[name].IsZero(), Space: l.Space,
+		// A node that has just started has not reported its disk yet, so it has no share.
+		online := p.RunsStorage(name) && p.Drained[name].IsZero() && l.Room.Volumes.Size > 0
+		s := StorageNode{Node: name, Online: online, Space: l.Space,
 			Size: l.Room.Volumes.Size, Domain: DomainOf(p.NodeLabels[name])}
 		if l.Left > 0 {
 			s.Sessions = l.Sessions

@@ -15,6 +15,9 @@ type layout struct {
 	*storage.Volume
 	nodes   []string // nodes[i] takes the place of Config.ISR[i]
 	primary string
+	// moved holds the indexes of the moved replicas in the order of planning. In another order, a
+	// replica could enter a failure domain before another replica has left that domain.
+	moved []int
 }
 
 // layouts returns the current placement of the volumes that a rebalance may move.
@@ -22,7 +25,7 @@ func (c *Cluster) layouts() (out []*layout) {
 	for _, v := range c.volumes {
 		away := slices.ContainsFunc(v.Config.ISR, func(n string) bool { return c.byName[n] == nil || !c.byName[n].Online })
 		if !away && len(v.Config.Others) == 0 && c.immovable(v) == "" {
-			out = append(out, &layout{v, slices.Clone(v.Config.ISR), v.Config.Primary})
+			out = append(out, &layout{Volume: v, nodes: slices.Clone(v.Config.ISR), primary: v.Config.Primary})
 		}
 	}
 	return out
@@ -104,12 +107,10 @@ func (c *Cluster) Rebalance() api.Relocation {
 	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes) - len(layouts)}
 	var primaries []api.Move
 	for _, l := range layouts {
-		for i, from := range l.Config.ISR {
-			if l.nodes[i] != from {
-				m := replicaMove(l.Volume, from)
-				m.To, m.Reason = l.nodes[i], c.logins.missing(l.Volume, from, l.nodes[i])
-				plan.Moves, plan.Size = append(plan.Moves, m), plan.Size+m.Size
-			}
+		for _, i := range l.moved {
+			m := replicaMove(l.Volume, l.Config.ISR[i])
+			m.To, m.Reason = l.nodes[i], c.logins.missing(l.Volume, m.From, l.nodes[i])
+			plan.Moves, plan.Size = append(plan.Moves, m), plan.Size+m.Size
 		}
 		if from := l.Config.Primary; l.primary != from {
 			primaries = append(primaries, api.Move{Volume: l.Name, UUID: l.Config.UUID, Kind: api.MovePrimary, From: from,
@@ -142,7 +143,7 @@ func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *Storage
 			if l.primary == l.nodes[i] {
 				c.setPrimary(l, to.Node)
 			}
-			l.nodes[i], moved = to.Node, true
+			l.nodes[i], l.moved, moved = to.Node, append(l.moved, i), true
 		}
 	}
 }
@@ -237,7 +238,7 @@ func (c *Cluster) Progress(plan []api.Move) []api.Move {
 		case v == nil || c.byName[m.To] == nil:
 			m.State = api.MoveSkipped
 		case m.Kind == api.MoveReplica:
-			m = c.replicaProgress(v, m)
+			m = c.replicaProgress(v, m, unfinished[m.UUID] != "")
 		default:
 			m = c.primaryProgress(v, m, unfinished[m.UUID] != "")
 		}
@@ -258,7 +259,14 @@ func (c *Cluster) Progress(plan []api.Move) []api.Move {
 // Finished reports whether nothing remains to be done for a move.
 func Finished(m api.Move) bool { return m.State == api.MoveDone || m.State == api.MoveSkipped }
 
-func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move) api.Move {
+// joinsDomains reports whether a move would leave the replicas of v in fewer separate failure
+// domains. That happens if labels or replicas have changed since the plan was made.
+func (c *Cluster) joinsDomains(v *storage.Volume, m api.Move) bool {
+	from, kept := c.byName[m.From], c.domains(v.Config.Members(), m.From)
+	return from != nil && c.byName[m.To].Domain.overlap(kept) > from.Domain.overlap(kept)
+}
+
+func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move, afterAnother bool) api.Move {
 	members := v.Config.Members()
 	m.Volume = v.Name
 	switch left, arrived := !slices.Contains(members, m.From), slices.Contains(members, m.To); {
@@ -274,6 +282,8 @@ func (c *Cluster) replicaProgress(v *storage.Volume, m api.Move) api.Move {
 		return blocked(m, c.immovable(v))
 	case len(v.Config.Others) > 0:
 		return blocked(m, "the volume is degraded")
+	case !afterAnother && c.joinsDomains(v, m):
+		m.State = api.MoveSkipped
 	case !c.accepts(c.byName[m.To], v):
 		return blocked(m, m.To+" is down or drained, has a failed replica, or does not have enough free space")
 	case c.logins.missing(v, m.From, m.To) != "":
