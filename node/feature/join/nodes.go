@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,8 +11,10 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/drain"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/keyring"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -53,10 +56,13 @@ func (jo *Joins) nodeRemove(r *http.Request) (any, error) {
 	return httpapi.Done(res, err, removed+keyring.RemovedNodeWarning(rec))
 }
 
-// forgetRemoved deletes the fence methods of a removed node, and reports whether it had any.
-// It runs again before the next machine joins under that name, because the removal may have been
-// interrupted or made by an older release.
+// forgetRemoved deletes the drain, the labels and the fence methods of a removed node, and reports
+// whether the node had fence methods. It runs again before the next machine joins under that name,
+// because the removal may have been interrupted or made by an older release.
 func (jo *Joins) forgetRemoved(ctx context.Context, node string) (bool, error) {
+	if err := errors.Join(drain.ForgetRemoved(ctx, jo.Host), policy.ForgetObsolete(ctx, jo.Host)); err != nil {
+		return false, err
+	}
 	var tomb members.Tombstone
 	jo.Cluster().Read(func(v machines.View) { tomb, _ = v.Members.Tombstone(node) })
 	return jo.fences.ForgetMethods(ctx, node, tomb.Removed)
