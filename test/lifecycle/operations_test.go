@@ -1,9 +1,12 @@
 package lifecycle
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
@@ -17,6 +20,29 @@ var operations = []event{
 		n.Start()
 		w.obey(nil)
 		w.run(n, "node undrain %s", n.Name)
+		return nil
+	}, false},
+	{"routine: a machine is evacuated", func(w *world, n *cluster.Node) *hand {
+		spare := w.addSpare()
+		w.run(n, "node evacuate %s --yes", n.Name)
+		w.awaitReplicasAwayFrom(n)
+		w.run(n, "node undrain %s", n.Name)
+		w.removeSpare(spare)
+		return nil
+	}, true},
+	{"routine: a lost replica is rebuilt without a command", func(w *world, n *cluster.Node) *hand {
+		spare := w.addSpare()
+		w.run(n, "cluster self-heal on --delay 10s")
+		n.PowerCut()
+		w.awaitReplicasAwayFrom(n)
+		n.Start()
+		w.obey(nil)
+		w.run(n, "cluster self-heal on --delay 15m")
+		w.removeSpare(spare)
+		return nil
+	}, true},
+	{"routine: the cluster is rebalanced", func(w *world, n *cluster.Node) *hand {
+		w.run(n, "cluster rebalance --yes")
 		return nil
 	}, false},
 	{"routine: the workers are restarted after a package upgrade", func(w *world, n *cluster.Node) *hand {
@@ -63,4 +89,41 @@ func (w *world) run(not *cluster.Node, format string, args ...any) {
 	if out, err := w.desk(not).Command(w.t.Context(), command); err != nil {
 		w.t.Fatalf("%s: %v\n%s", command, err, out)
 	}
+}
+
+// addSpare joins an empty fourth machine, and gives the host a path to it.
+func (w *world) addSpare() *cluster.Node {
+	w.t.Helper()
+	first := w.Nodes[0]
+	spare := w.Add("spare")
+	spare.Env = append(spare.Env, "BLOCKHOUSE_WALL="+filepath.Join(spare.Dir, "wall"))
+	w.forward(w.clock[first.Name]-w.clock[spare.Name], spare)
+	spare.Start()
+	spare.Join(first)
+	w.obey(nil)
+	w.scan()
+	w.led.Load(3, 1, 3*time.Millisecond)
+	return spare
+}
+
+// removeSpare moves the spare's replica back to the other machines, and removes the spare.
+func (w *world) removeSpare(spare *cluster.Node) {
+	w.t.Helper()
+	w.run(spare, "node evacuate %s --yes", spare.Name)
+	if out, err := spare.Type(w.t.Context(), "clusteradm leave --yes"); err != nil {
+		w.t.Fatal(out)
+	}
+	spare.Shutdown()
+	w.Scrap(spare)
+}
+
+// awaitReplicasAwayFrom waits until the volume is fully redundant without a replica on n.
+func (w *world) awaitReplicasAwayFrom(n *cluster.Node) {
+	w.t.Helper()
+	w.Wait("the volume is redundant without "+n.Name, 2*time.Minute, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+		defer cancel()
+		v, err := api.Get[api.Volume](ctx, w.desk(n).API(), api.PathVolumes+"/"+volume)
+		return err == nil && len(v.ISR) == copies && !slices.Contains(v.Replicas, n.Name), fmt.Sprint(err, cluster.JSON(v))
+	})
 }
