@@ -80,7 +80,7 @@ COMPUTE := ./gfs/fsck ./gfs/mkfs ./clvm/groups ./node/core/backup ./membership/f
 # These packages start many daemons that have leases to renew. Too many of them at once starve each
 # other, so they have a queue of their own, with the longest first.
 CLUSTERS := ./test/e2e ./test/failover ./test/recovery ./test/interop/libiscsi ./test/faults ./test/lifecycle \
-  ./test/monitoring ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
+  ./test/monitoring ./test/e2e/notify ./test/e2e/demo ./test/e2e/tgt ./test/cli ./test/tutorial ./test/smoke
 # JOBS is the number of packages that each of the two queues tests at the same time.
 JOBS ?= 2
 # Each of these tests keeps every processor busy, so they run one after the other at the end.
