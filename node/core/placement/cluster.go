@@ -198,6 +198,14 @@ func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
 		if hosts := BlockingHosts(v, c.nodes, from); len(hosts) > 0 {
 			return blocked(m, strings.Join(hosts, ", ")+" must log in to "+m.To+" first")
 		}
+		switch {
+		case !c.serving(v):
+			return blocked(m, notServed)
+		case !c.view.RunsStorage(m.To):
+			return blocked(m, m.To+" is down")
+		case from == v.Config.Primary && reachableNextPrimary(v, c.nodes) == "":
+			return blocked(m, "every other node with an in-sync replica is down or drained")
+		}
 		return m
 	}
 	if p := c.resync(v, m.To); p.Syncing {

@@ -345,3 +345,16 @@ func TestRebalanceCostIsLinearInVolumes(t *testing.T) {
 		t.Errorf("planning examines %d nodes for 100 volumes, and %d for 2000", few, many)
 	}
 }
+
+// A move must not appear to be running if only an operator can make it finish.
+func TestMoveOfAPrimaryToADrainedNodeIsBlocked(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "")
+	m.addVolume(gib, "n1", "n2").Replacing = map[string]string{"n1": "n2"}
+	for _, want := range []api.MoveState{api.MoveRunning, api.MoveBlocked} {
+		if got := m.planner().Evacuate("n1")[0]; got.State != want {
+			t.Errorf("drained nodes %v: got %+v, want %s", m.Drained, got, want)
+		}
+		m.Drained["n2"] = time.Unix(1, 0)
+	}
+}

@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 )
 
@@ -202,6 +204,8 @@ type Planner struct {
 
 	// Targets holds the iSCSI targets. The caller sets it before each call of Next.
 	Targets map[string]*storage.Target
+	// Leases holds the leases and reports of the nodes. The caller sets it before each call of Next.
+	Leases map[string]lease.Seen
 
 	// Waits is set if an action will become due for some volume after a delay, even if the state
 	// does not change.
@@ -250,10 +254,25 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 	return out
 }
 
+// provenInSync reports whether the replica of v on node is known to have the current data and to
+// work (SAFETY §1.42). The in-sync set alone does not prove that. After a restore it lists every
+// replica, after a forced quorum it may be outdated, and it keeps a dead replica while no primary
+// serves. A rollback clears Config.Incarnation until a primary has been promoted.
+func provenInSync(v *storage.Volume, node string, leases map[string]lease.Seen) bool {
+	c := &v.Config
+	reports := func(node, state string) bool {
+		r := leases[node].Report(c.UUID)
+		return leases[node].Left > 0 && r != nil && r.State == state && r.Error == "" &&
+			(r.Replica == nil || r.Replica.Role != core.Suspended)
+	}
+	return c.InSync(node) && c.Incarnation != "" && !v.Unproven() && reports(c.Primary, "serving") &&
+		(node == c.Primary || reports(node, "standby"))
+}
+
 func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNode) fsm.Command {
 	c := &v.Config
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
-		if by := v.Replacing[old]; !c.InSync(by) || len(LastPathOf(v, spots, old)) > 0 {
+		if by := v.Replacing[old]; !provenInSync(v, by, t.Leases) || len(LastPathOf(v, spots, old)) > 0 {
 			continue
 		}
 		if old != c.Primary {

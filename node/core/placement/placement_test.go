@@ -8,8 +8,11 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
+	"github.com/blockhouse-san/blockhouse/node/core/lease"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 func TestChoose(t *testing.T) {
@@ -60,11 +63,32 @@ type plannerWorld struct {
 	online map[string]StorageNode
 	t      Planner
 	log    []string
+	// fault, if it is set, changes the leases before each round.
+	fault func(leases map[string]lease.Seen)
+}
+
+// renew gives every node a lease, and reports that all replicas work.
+func (w *plannerWorld) renew() {
+	w.t.Leases = map[string]lease.Seen{}
+	for node := range w.online {
+		l := lease.Seen{Left: time.Second}
+		for id, v := range w.vols {
+			r := ipc.VolumeReport{UUID: id, State: "standby"}
+			if v.Config.Primary == node {
+				r.State = "serving"
+			}
+			l.Volumes = append(l.Volumes, r)
+		}
+		w.t.Leases[node] = l
+	}
+	if w.fault != nil {
+		w.fault(w.t.Leases)
+	}
 }
 
 func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
 	v := &storage.Volume{Name: id, State: storage.Ready,
-		Config: replica.Config{UUID: id, Size: 1, Epoch: 1, Primary: isr[0], ISR: isr}}
+		Config: replica.Config{UUID: id, Size: 1, Epoch: 1, Primary: isr[0], Incarnation: "w", ISR: isr}}
 	w.vols[id] = v
 	return v
 }
@@ -72,6 +96,7 @@ func (w *plannerWorld) add(id string, isr ...string) *storage.Volume {
 // run advances the time. A change of the preferred primary takes effect immediately.
 func (w *plannerWorld) run(d time.Duration) {
 	for end := w.now.Add(d); w.now < end; w.now = w.now.Add(500 * time.Millisecond) {
+		w.renew()
 		for _, c := range w.t.Next(w.now, w.vols, StorageNodes(w.online, w.vols)) {
 			switch c := c.(type) {
 			case storage.VolumePrefer:
@@ -140,6 +165,34 @@ func TestPlanner(t *testing.T) {
 	}
 	if w.vols["b"].Config.Preferred != "" || w.vols["c"].Config.Preferred != "n9" {
 		t.Errorf("after %v: b prefers %q, c prefers %q", w.log, w.vols["b"].Config.Preferred, w.vols["c"].Config.Preferred)
+	}
+}
+
+// The old replica may be the last one with the data, unless its replacement is known to work.
+func TestReplacedReplicaStaysWhileInDoubt(t *testing.T) {
+	t.Parallel()
+	type leases = map[string]lease.Seen
+	for name, fault := range map[string]func(*storage.Volume, leases){
+		"the new node is down":       func(_ *storage.Volume, l leases) { delete(l, "n3") },
+		"the primary is down":        func(_ *storage.Volume, l leases) { delete(l, "n1") },
+		"the new replica has failed": func(_ *storage.Volume, l leases) { l["n3"].Volumes[0].State = "failed" },
+		"the primary is suspended": func(_ *storage.Volume, l leases) {
+			l["n1"].Volumes[0].Replica = &replica.State{Role: core.Suspended}
+		},
+		"quorum was forced":      func(v *storage.Volume, _ leases) { v.Config.Incarnation = "" },
+		"the state was restored": func(v *storage.Volume, _ leases) { v.Ages = map[string]uint64{"n3": core.Unproven(1)} },
+	} {
+		w := newPlannerWorld()
+		v := w.add("a", "n1", "n2", "n3")
+		v.Replacing = map[string]string{"n2": "n3"}
+		w.fault = func(l leases) { fault(v, l) }
+		if w.run(time.Minute); len(w.log) > 0 {
+			t.Errorf("%s: did %v", name, w.log)
+		}
+		w.fault, v.Ages, v.Config.Incarnation = nil, nil, "w"
+		if w.run(time.Second); v.Config.InSync("n2") {
+			t.Errorf("%s: the old replica stays after the recovery", name)
+		}
 	}
 }
 
