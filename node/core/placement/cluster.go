@@ -25,7 +25,7 @@ type Cluster struct {
 	reserved map[string]int64
 	// failing is the set of nodes that report an unusable replica.
 	failing map[string]bool
-	logins  logins
+	logins  Logins
 	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
 	examined int
 }
@@ -46,7 +46,7 @@ func NewCluster(p *status.View) *Cluster {
 	}
 	c := &Cluster{view: p, nodes: StorageNodes(nodes, p.Storage.Volumes), byName: map[string]*StorageNode{},
 		reserved: map[string]int64{}, failing: map[string]bool{}}
-	c.ranking, c.logins = rankingOf(c.nodes), loginsOf(p.Storage.Targets, c.nodes)
+	c.ranking, c.logins = rankingOf(c.nodes), LoginsOf(p.Storage.Targets, c.nodes)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
 	}
@@ -203,7 +203,7 @@ func (c *Cluster) replacement(v *storage.Volume, from string) api.Move {
 			return blocked(m, notServed)
 		case !c.view.RunsStorage(m.To):
 			return blocked(m, m.To+" is down")
-		case from == v.Config.Primary && reachableNextPrimary(v, c.nodes) == "":
+		case from == v.Config.Primary && reachableNextPrimary(v, c.nodes, c.logins) == "":
 			return blocked(m, "every other node with an in-sync replica is down or drained")
 		}
 		return m

@@ -7,18 +7,19 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
 
-// logins indexes the iSCSI sessions that were set up manually. Unlike a host that has attached a
+// Logins indexes the iSCSI sessions that were set up manually. Unlike a host that has attached a
 // disk, such an initiator does not log in to a new node automatically, so its I/O would hang if its
 // volume moved there.
-type logins struct {
+type Logins struct {
 	targets    map[string][]string // by volume UUID
 	initiators map[nodeTarget][]string
 }
 
 type nodeTarget struct{ node, target string }
 
-func loginsOf(targets map[string]*storage.Target, nodes []StorageNode) logins {
-	l := logins{map[string][]string{}, map[nodeTarget][]string{}}
+// LoginsOf returns the manual sessions that the nodes have with the targets.
+func LoginsOf(targets map[string]*storage.Target, nodes []StorageNode) Logins {
+	l := Logins{map[string][]string{}, map[nodeTarget][]string{}}
 	for _, t := range targets {
 		if t.Disk != "" {
 			continue
@@ -38,7 +39,7 @@ func loginsOf(targets map[string]*storage.Target, nodes []StorageNode) logins {
 
 // missing describes an initiator that uses v through the node from and has no session with the
 // node to. It returns "" if there is no such initiator.
-func (l logins) missing(v *storage.Volume, from, to string) string {
+func (l Logins) missing(v *storage.Volume, from, to string) string {
 	for _, target := range l.targets[v.Config.UUID] {
 		for _, initiator := range l.initiators[nodeTarget{from, target}] {
 			if !slices.Contains(l.initiators[nodeTarget{to, target}], initiator) {

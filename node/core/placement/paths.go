@@ -58,7 +58,7 @@ func BlockingHosts(v *storage.Volume, spots []StorageNode, old string) []string 
 	if !v.Config.InSync(by) {
 		return nil
 	}
-	if old == v.Config.Primary && reachableNextPrimary(v, spots) == "" {
+	if old == v.Config.Primary && reachableNextPrimary(v, spots, Logins{}) == "" {
 		return Stranded(v, spots, old, by)
 	}
 	return LastPathOf(v, spots, old)

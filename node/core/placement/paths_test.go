@@ -75,11 +75,28 @@ func TestPrimariesStayReachable(t *testing.T) {
 		t.Errorf("balancing did %v", w.log)
 	}
 	a := w.vols["a"]
-	if to := NextPrimary(a, StorageNodes(w.online, w.vols)); to != "n2" {
+	if to := NextPrimary(a, StorageNodes(w.online, w.vols), Logins{}); to != "n2" {
 		t.Errorf("without another path, the volume of a stopping node goes to %q", to)
 	}
 	w.login(a, "iqn.web1", "n3")
-	if to := NextPrimary(a, StorageNodes(w.online, w.vols)); to != "n3" {
+	if to := NextPrimary(a, StorageNodes(w.online, w.vols), Logins{}); to != "n3" {
 		t.Errorf("with a path over n3, the volume goes to %q", to)
+	}
+}
+
+// The primary of a replaced replica must go to a node that the volume's initiators are logged in to.
+func TestReplacementFollowsManualLogins(t *testing.T) {
+	t.Parallel()
+	w := newPlannerWorld()
+	v := w.add("db", "n1", "n2", "n3")
+	v.Replacing = map[string]string{"n1": "n3"}
+	w.t.Targets = map[string]*storage.Target{"iqn.t": {IQN: "iqn.t", LUNs: map[int]*storage.LUN{1: {Volume: "db"}}}}
+	for _, n := range []string{"n1", "n3"} {
+		s := w.online[n]
+		s.Sessions = []api.Session{{Target: "iqn.t", Initiator: "iqn.web1"}}
+		w.online[n] = s
+	}
+	if w.run(time.Minute); v.Config.Primary != "n3" {
+		t.Errorf("the initiator has no path to %s after %v", v.Config.Primary, w.log)
 	}
 }

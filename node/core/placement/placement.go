@@ -9,6 +9,7 @@ import (
 	"math/bits"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -153,9 +154,9 @@ func roughly(n int64) int64 {
 
 // NextPrimary returns the node that a volume's primary should move to, or "" if there is none. It chooses
 // the online node with an in-sync replica that serves the fewest volumes, and prefers nodes to
-// which every attached host has a path.
-func NextPrimary(v *storage.Volume, spots []StorageNode) string {
-	if to := reachableNextPrimary(v, spots); to != "" {
+// which every attached host and every other initiator has a path.
+func NextPrimary(v *storage.Volume, spots []StorageNode, manual Logins) string {
+	if to := reachableNextPrimary(v, spots, manual); to != "" {
 		return to
 	}
 	return nextPrimaryAmong(v, spots, func(string) bool { return true })
@@ -163,8 +164,11 @@ func NextPrimary(v *storage.Volume, spots []StorageNode) string {
 
 // reachableNextPrimary is like NextPrimary, but returns "" rather than a node to which an attached
 // host has no path.
-func reachableNextPrimary(v *storage.Volume, spots []StorageNode) string {
-	return nextPrimaryAmong(v, spots, func(node string) bool { return len(Stranded(v, spots, v.Config.Primary, node)) == 0 })
+func reachableNextPrimary(v *storage.Volume, spots []StorageNode, manual Logins) string {
+	from := v.Config.Primary
+	byHosts := func(node string) bool { return len(Stranded(v, spots, from, node)) == 0 }
+	byAll := func(node string) bool { return byHosts(node) && manual.missing(v, from, node) == "" }
+	return cmp.Or(nextPrimaryAmong(v, spots, byAll), nextPrimaryAmong(v, spots, byHosts))
 }
 
 func nextPrimaryAmong(v *storage.Volume, spots []StorageNode, eligible func(node string) bool) string {
@@ -227,6 +231,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 		t.online, t.quiet = online, now
 	}
 	t.Waits = false
+	manual := sync.OnceValue(func() Logins { return LoginsOf(t.Targets, spots) })
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
 		t.Waits = t.Waits || v.Config.Preferred != "" && !v.Stay || len(v.Replacing) > 0
@@ -236,7 +241,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 		if v.State != storage.Ready {
 			continue
 		}
-		if c := t.planVolume(now, v, spots); c != nil {
+		if c := t.planVolume(now, v, spots, manual); c != nil {
 			out = append(out, c)
 		}
 	}
@@ -247,7 +252,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 		}
 	}
 	if len(out) == 0 && now.Sub(t.quiet) >= balanceAfter {
-		if c := balance(vols, spots, loginsOf(t.Targets, spots)); c != nil {
+		if c := balance(vols, spots, manual()); c != nil {
 			out = append(out, c)
 		}
 	}
@@ -269,7 +274,7 @@ func provenInSync(v *storage.Volume, node string, leases map[string]lease.Seen) 
 		(node == c.Primary || reports(node, "standby"))
 }
 
-func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNode) fsm.Command {
+func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNode, manual func() Logins) fsm.Command {
 	c := &v.Config
 	for _, old := range slices.Sorted(maps.Keys(v.Replacing)) {
 		if by := v.Replacing[old]; !provenInSync(v, by, t.Leases) || len(LastPathOf(v, spots, old)) > 0 {
@@ -278,7 +283,7 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 		if old != c.Primary {
 			return storage.ReplicaRemove{Request: fmt.Sprintf("replaced/%s/%d", old, c.Epoch), UUID: c.UUID, Node: old}
 		}
-		if to := reachableNextPrimary(v, spots); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
+		if to := reachableNextPrimary(v, spots, manual()); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}
 		}
 	}
@@ -294,7 +299,7 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 
 // balance moves one primary from a busy node to a node that serves at least two fewer volumes,
 // choosing the largest difference. With a difference of one, the primary would move back and forth.
-func balance(vols map[string]*storage.Volume, spots []StorageNode, manual logins) fsm.Command {
+func balance(vols map[string]*storage.Volume, spots []StorageNode, manual Logins) fsm.Command {
 	at := map[string]StorageNode{}
 	for _, s := range spots {
 		at[s.Node] = s
@@ -303,7 +308,7 @@ func balance(vols map[string]*storage.Volume, spots []StorageNode, manual logins
 	most := 1
 	for _, id := range slices.Sorted(maps.Keys(vols)) {
 		v := vols[id]
-		to := reachableNextPrimary(v, spots)
+		to := reachableNextPrimary(v, spots, manual)
 		if to == "" || v.State != storage.Ready || v.Config.Preferred != "" || len(v.Config.Others) > 0 {
 			continue // do not disturb a resync
 		}

@@ -127,7 +127,7 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	}
 	if q.To == "" {
 		spots, _ := m.Lead.StorageNodes()
-		if q.To = placement.NextPrimary(v, spots); q.To == "" {
+		if q.To = placement.NextPrimary(v, spots, m.manualLogins(spots)); q.To == "" {
 			return nil, api.Errorf(api.CodeRefused, show, "no other online node has an in-sync replica of volume %s", v.Name)
 		}
 	}
@@ -168,6 +168,13 @@ func (m *Admin) volumeHandover(r *http.Request, v *storage.Volume, q api.VolumeH
 	}
 	return httpapi.Done(res, nil,
 		fmt.Sprintf("%s now serves volume %s instead of %s; the handover took %v", q.To, v.Name, from, took))
+}
+
+// manualLogins returns the sessions of the initiators that do not follow a volume automatically.
+func (m *Admin) manualLogins(spots []placement.StorageNode) placement.Logins {
+	var targets map[string]*storage.Target
+	m.Cluster().Read(func(v machines.View) { targets = v.Storage.Shared().Targets })
+	return placement.LoginsOf(targets, spots)
 }
 
 // forgetHandover removes the request for a completed handover from the cluster state, so that
@@ -408,14 +415,14 @@ func (m *Admin) DrainHandler(r *http.Request) (any, error) {
 func (m *Admin) drainNode(ctx context.Context, node string) (any, error) {
 	m.Lead.Drain(node)
 	spots, vols := m.Lead.StorageNodes()
-	moved := map[string]string{}
+	manual, moved := m.manualLogins(spots), map[string]string{}
 	for id, v := range vols {
 		if v.Config.Primary != node || v.State != storage.Ready {
 			continue
 		}
-		to := placement.NextPrimary(v, spots)
+		to := placement.NextPrimary(v, spots, manual)
 		if to == "" {
-			to = placement.NextPrimary(v, m.lastResort())
+			to = placement.NextPrimary(v, m.lastResort(), manual)
 		}
 		if v.Reaches() {
 			err := m.awaitLockspace(ctx, v, time.Second)
