@@ -29,17 +29,14 @@ func (ld *Leader) StorageNodes() ([]placement.StorageNode, map[string]*storage.V
 func (ld *Leader) nodesWithoutLoad() map[string]placement.StorageNode {
 	leases := ld.Table.Leases()
 	nodes := map[string]placement.StorageNode{}
-	now := ld.Clock.Now()
-	ld.mu.Lock()
-	draining := ld.mu.draining
-	ld.mu.Unlock()
+	stopping := ld.Stopping()
 	ld.Cluster().Read(func(v machines.View) {
 		drained := drain.In(v)
 		labels, evacuations := policy.LabelsIn(v), policy.EvacuationsIn(v)
 		for _, r := range v.Members.State().List() {
 			if r.Active() && r.Roles.Storage {
 				w := leases[r.Name].Workers[string(ipc.Storage)]
-				here := leases[r.Name].Left > 0 && (draining[r.Name] == 0 || now.Sub(draining[r.Name]) > DrainTime)
+				here := leases[r.Name].Left > 0 && !stopping[r.Name]
 				here = here && drained[r.Name].IsZero() // a drained node gets no primaries and no new replicas
 				s := placement.StorageNode{Node: r.Name, Space: leases[r.Name].Space, Largest: leases[r.Name].Room.Largest,
 					Online: here && w.State != "down", Starting: here && w.State == "down"}
@@ -98,9 +95,21 @@ const DrainTime = 10 * time.Second
 func (ld *Leader) Drain(node string) {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
-	next := map[string]env.Boot{node: ld.Clock.Now()}
-	for n, at := range ld.mu.draining {
-		next[n] = max(next[n], at)
+	if ld.mu.draining == nil {
+		ld.mu.draining = map[string]env.Boot{}
 	}
-	ld.mu.draining = next // copy on write, because readers may hold the old map
+	ld.mu.draining[node] = ld.Clock.Now()
+}
+
+// Stopping returns the set of nodes for which Drain was called within the last DrainTime.
+func (ld *Leader) Stopping() map[string]bool {
+	ld.mu.Lock()
+	defer ld.mu.Unlock()
+	now, nodes := ld.Clock.Now(), map[string]bool{}
+	for node, since := range ld.mu.draining {
+		if now.Sub(since) <= DrainTime {
+			nodes[node] = true
+		}
+	}
+	return nodes
 }

@@ -36,7 +36,7 @@ func NewCluster(p *status.View) *Cluster {
 	for _, name := range p.Members.Storage() {
 		l := p.Leases[name]
 		// A node that has just started has not reported its disk yet, so it has no share.
-		online := p.RunsStorage(name) && p.Drained[name].IsZero() && l.Room.Volumes.Size > 0
+		online := p.RunsStorage(name) && p.Drained[name].IsZero() && !p.Stopping[name] && l.Room.Volumes.Size > 0
 		s := StorageNode{Node: name, Online: online, Space: l.Space,
 			Size: l.Room.Volumes.Size, Domain: DomainOf(p.NodeLabels[name])}
 		if l.Left > 0 {

@@ -358,3 +358,14 @@ func TestMoveOfAPrimaryToADrainedNodeIsBlocked(t *testing.T) {
 		m.Drained["n2"] = time.Unix(1, 0)
 	}
 }
+
+func TestRebalanceAvoidsAStoppingNode(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "")
+	m.addVolume(gib, "n1", "n2")
+	m.Stopping = map[string]bool{"n2": true}
+	plan := []api.Move{{UUID: "v0", Kind: api.MovePrimary, From: "n1", To: "n2"}}
+	if got := m.planner().Progress(plan)[0]; got.State != api.MoveBlocked {
+		t.Errorf("got %+v, want a blocked move", got)
+	}
+}

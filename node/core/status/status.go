@@ -51,6 +51,8 @@ type View struct {
 	Apart *api.Problem
 	// Drained holds the start of the drain of each drained node, by node name.
 	Drained map[string]time.Time
+	// Stopping is the set of nodes that have just announced a shutdown. It is set only on the leader.
+	Stopping map[string]bool
 	// Standby is the set of nodes that an operator has put in standby.
 	Standby map[string]bool
 	// NodeLabels holds the labels of each node, by node name.

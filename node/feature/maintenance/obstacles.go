@@ -39,7 +39,7 @@ func successors(p *status.View, node string) []string {
 	return slices.DeleteFunc(status.Quorum(*p, status.Nodes(*p)).Online, func(v string) bool {
 		_, drained := p.Drained[v]
 		d := p.Disks[v]
-		return v == node || drained || d != nil && d.Score < d.MinScore
+		return v == node || drained || p.Stopping[v] || d != nil && d.Score < d.MinScore
 	})
 }
 
@@ -59,6 +59,8 @@ func quorumObstacles(p *status.View, nodes []api.Node, node string) (out []api.O
 			b.Temporary = b.Temporary || n.State == api.NodeSuspect
 		case n.Drained:
 			missing, b.Next = missing+"; "+n.Name+" is drained too", "clusteradm node undrain "+n.Name
+		case p.Stopping[n.Name]:
+			missing, b.Temporary = missing+"; "+n.Name+" is stopping", true
 		default:
 			remaining++
 		}

@@ -54,6 +54,7 @@ func singleReplica(p *status.View) { p.Storage.Volumes["u"].Config.ISR = []strin
 func n2IsDown(p *status.View)      { p.Members.Members["n2"].Status = members.Fenced }
 func singlePath(p *status.View)    { p.Leases["n2"].Sessions[0].Target = "other" }
 func n1Hangs(p *status.View)       { p.Leases["n1"].Volumes[0].Error = "the disk hangs" }
+func n2Stops(p *status.View)       { p.Stopping = map[string]bool{"n2": true} }
 func n1Mounts(p *status.View) {
 	l := p.Leases["n1"]
 	l.Mounts = []string{"c:fs"}
@@ -73,6 +74,7 @@ func TestObstaclesToStoppingANode(t *testing.T) {
 		"the only replica":       {"n1", singleReplica, []string{"last_replica"}},
 		"the only path":          {"n1", singlePath, []string{"last_path"}},
 		"the other node is down": {"n1", n2IsDown, []string{"quorum", "last_replica"}},
+		"the other node stops":   {"n1", n2Stops, []string{"quorum?", "last_replica?"}},
 		"a mount":                {"n1", n1Mounts, []string{"primary?", "mount"}},
 		"the other node is drained": {"n2", func(p *status.View) { p.Drained["n1"] = time.Unix(1, 0) },
 			[]string{"quorum", "last_replica"}},
@@ -114,6 +116,7 @@ func TestObstaclesToRestartingWorkers(t *testing.T) {
 		"the only path":            {singlePath, true, 0, []string{"last_path"}},
 		"a mount":                  {n1Mounts, true, 1, []string{"mount"}},
 		"another node is down":     {n2IsDown, true, 0, []string{"node", "last_replica"}},
+		"another node stops":       {n2Stops, true, 0, []string{"node?", "last_replica?"}},
 		"a replica is not open":    {func(p *status.View) { p.Leases["n2"].Volumes[0].Replica = nil }, false, 1, []string{"resync?"}},
 		"the primary's disk hangs": {n1Hangs, false, 1, []string{"primary?"}},
 	} {

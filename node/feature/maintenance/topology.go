@@ -104,11 +104,11 @@ func (t *topology) peers(v *storage.Volume, node string) []string {
 }
 
 // survivors returns the nodes that could serve a volume while node is stopped, or the reason why
-// there are none. Drained nodes do not count, because they may be stopped at any time.
+// there are none. Drained and stopping nodes do not count, because they may be gone at any time.
 func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obstacle) {
 	peers := t.peers(v, node)
 	if ready := slices.DeleteFunc(slices.Clone(peers), func(n string) bool {
-		return !t.serving(n) || t.drained(n) || !v.Reaches() && !t.usable(v, n)
+		return !t.serving(n) || t.drained(n) || t.Stopping[n] || !v.Reaches() && !t.usable(v, n)
 	}); len(ready) > 0 {
 		return ready, api.Obstacle{}
 	}
@@ -132,6 +132,8 @@ func (t *topology) survivors(v *storage.Volume, node string) ([]string, api.Obst
 			b.Why += "; " + n + " is down"
 		case t.drained(n):
 			b.Why, b.Next = b.Why+"; "+n+" is drained", "clusteradm node undrain "+n
+		case t.Stopping[n]:
+			b.Why, b.Temporary = b.Why+"; "+n+" is stopping", true
 		default:
 			b.Why, b.Temporary = b.Why+"; waiting for "+n+" to catch up", true
 		}

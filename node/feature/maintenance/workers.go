@@ -53,6 +53,9 @@ func unsettled(p *status.View) []api.Obstacle {
 	for _, n := range status.Nodes(*p) {
 		if n.State != api.NodeOnline && n.State != api.NodeLeft {
 			out = append(out, notOnline(&n))
+		} else if p.Stopping[n.Name] {
+			out = append(out, api.Obstacle{Kind: api.ObstacleNode, Name: n.Name, Why: "node " + n.Name + " is stopping",
+				Next: "clusteradm status", Temporary: true})
 		}
 		for _, kind := range slices.Sorted(maps.Keys(n.Workers)) {
 			if w := n.Workers[kind]; kind != string(ipc.Services) && (w.State != "serving" || w.Error != "") {
