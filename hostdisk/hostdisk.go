@@ -432,13 +432,8 @@ func (h *Host) attach(ctx context.Context, c Cluster, w *Wish, was *runtimeRecor
 	if d.Filesystem, err = filesystemOf(ctx, d.Device); err != nil {
 		return d, g, err
 	}
-	if ask.GFS2, err = checkSharing(w, &d, g.Shared); err != nil {
+	if ask.GFS2, err = checkSharing(w, &d, &g); err != nil {
 		return d, g, err
-	}
-	if ask.GFS2 && d.Size < g.Size { // another host may have grown the filesystem past the device's end
-		return d, g, api.Errorf(api.CodeConflict, "clusteradm disk check "+g.Volume,
-			"cannot use the GFS2 filesystem on %s: the device has %d bytes, but the volume has grown to %d",
-			g.Volume, d.Size, g.Size)
 	}
 	if ask.GFS2 {
 		shared, err := c.Attach(ctx, ask)
@@ -498,10 +493,11 @@ func (h *Host) prepare(ctx context.Context, volume string, g *api.DiskGrant, now
 	})
 }
 
-// checkSharing returns an error if a single-host filesystem would be mounted from a shared disk.
-// The result gfs2 is true if the caller must report a clustered GFS2 filesystem to the cluster, so
-// that other hosts may attach the disk too.
-func checkSharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
+// checkSharing returns an error if a single-host filesystem would be mounted from a shared disk, or
+// if the device of a clustered GFS2 filesystem is shorter than its volume. The result gfs2 is true
+// if the caller must report a clustered GFS2 filesystem to the cluster, so that other hosts may
+// attach the disk too.
+func checkSharing(w *Wish, d *Disk, g *api.DiskGrant) (gfs2 bool, err error) {
 	kind := cmp.Or(d.Filesystem, w.Mkfs)
 	if kind == "gfs2" {
 		proto, err := lockProto(d.Device, w.Options)
@@ -512,8 +508,13 @@ func checkSharing(w *Wish, d *Disk, shared bool) (gfs2 bool, err error) {
 			kind = "gfs2 with lock_nolock"
 		}
 	}
-	if shared && w.Mount != "" && kind != "" && !shareable(kind) {
+	if g.Shared && w.Mount != "" && kind != "" && !shareable(kind) {
 		return false, notShared(w.Volume, kind)
+	}
+	if kind == "gfs2" && d.Size < g.Size { // another host may have grown the filesystem past the device's end
+		return false, api.Errorf(api.CodeConflict, "clusteradm disk check "+g.Volume,
+			"cannot use the GFS2 filesystem on %s: the device has %d bytes, but the volume has grown to %d",
+			g.Volume, d.Size, g.Size)
 	}
 	return kind == "gfs2" && !w.Shared, nil
 }

@@ -169,11 +169,26 @@ func TestGFS2WithoutLocksIsNotShared(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := &Wish{Volume: "db", Mount: "/srv/db", Options: c.options}
-		if others, err := checkSharing(w, d, false); err != nil || others != c.several {
+		if others, err := checkSharing(w, d, &api.DiskGrant{}); err != nil || others != c.several {
 			t.Errorf("%+v: others are let in: %v, %v", c, others, err)
 		}
-		if _, err := checkSharing(w, d, true); (err == nil) != c.several {
+		if _, err := checkSharing(w, d, &api.DiskGrant{Shared: true}); (err == nil) != c.several {
 			t.Errorf("%+v: mounted from a shared disk: %v", c, err)
+		}
+	}
+}
+
+// Another host may have grown the filesystem, and an access past the end of the device panics this
+// host. Managed filesystems are attached with Shared.
+func TestGFS2OnAShortDeviceIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, shared := range []bool{false, true} {
+		w := &Wish{Volume: "db", Shared: shared, Mount: "/srv/db", Options: "lockproto=lock_dlm"}
+		for size, refused := range map[int64]bool{100: true, 200: false} {
+			_, err := checkSharing(w, &Disk{Filesystem: "gfs2", Size: size}, &api.DiskGrant{Volume: "db", Shared: shared, Size: 200})
+			if (err != nil) != refused {
+				t.Errorf("a device with %d of 200 bytes, shared %v: %v", size, shared, err)
+			}
 		}
 	}
 }
