@@ -109,3 +109,38 @@ func TestExpiry(t *testing.T) {
 		t.Errorf("at the expiry: %+v", s)
 	}
 }
+
+// Status replaces a problem with another one of the same severity although the object has not
+// recovered. A receiver must not be notified that the first problem is resolved.
+func TestHiddenProblemIsNotCleared(t *testing.T) {
+	t.Parallel()
+	const degraded, faulted = api.HealthDegraded, api.HealthFaulted
+	for _, c := range []struct {
+		kind     string
+		severity api.Health
+		was, is  api.ProblemCode
+		cleared  bool
+	}{
+		{"node", degraded, api.ProblemNodeVolumeDiskFilling, api.ProblemNodeVolumeDiskFull, false},
+		{"node", degraded, api.ProblemNodeVolumeDiskFilling, api.ProblemNodeDataDirFull, false},
+		{"node", degraded, api.ProblemNodeDataDirFilling, api.ProblemNodeDataDirFull, false},
+		{"node", degraded, api.ProblemNodeVolumeDiskFull, api.ProblemNodeDataDirFull, false},
+		{"node", degraded, api.ProblemNodeVolumeDiskFull, api.ProblemNodeVolumeDiskFilling, true},
+		{"node", faulted, api.ProblemNodeWorkerError, api.ProblemNodeWorkerDown, false},
+		{"credential", degraded, api.ProblemCredentialExpiring, api.ProblemCredentialExpired, false},
+		{"volume", degraded, api.ProblemVolumeChecksumErrors, api.ProblemVolumeDegraded, false},
+		{"volume", faulted, api.ProblemVolumeDown, api.ProblemVolumeSuspended, false},
+		{"service", faulted, api.ProblemServiceFailed, api.ProblemServiceBlocked, false},
+	} {
+		was := problem(c.was, c.kind, c.severity)
+		w := newWorld(problem(c.is, c.kind, c.severity))
+		w.volume.Checksums = &api.Checksums{Damaged: 1}
+		if sn := w.snapshot(); sn.Cleared(sn.Ref(was), c.severity) != c.cleared {
+			t.Errorf("%s has become %s: cleared is %v, want %v", c.was, c.is, !c.cleared, c.cleared)
+		}
+		w.problems, w.volume.Checksums = nil, nil
+		if sn := w.snapshot(); !sn.Cleared(sn.Ref(was), c.severity) {
+			t.Errorf("%s is not cleared after the repair", c.was)
+		}
+	}
+}

@@ -119,18 +119,41 @@ func (sn *Snapshot) Keys() []string { return sn.keys }
 // problems with one code, for example a node with two workers that are down.
 func (sn *Snapshot) Get(key string) []api.Problem { return sn.problems[key] }
 
+// hiddenBy lists, for a problem code, the codes that status reports instead when the object gets
+// worse.
+var hiddenBy = map[api.ProblemCode][]api.ProblemCode{
+	api.ProblemNodeVolumeDiskFilling: {api.ProblemNodeVolumeDiskFull, api.ProblemNodeDataDirFull},
+	api.ProblemNodeVolumeDiskFull:    {api.ProblemNodeDataDirFull},
+	api.ProblemNodeDataDirFilling:    {api.ProblemNodeDataDirFull},
+	api.ProblemNodeWorkerError:       {api.ProblemNodeWorkerDown},
+	api.ProblemNodeWorkerNotServing:  {api.ProblemNodeWorkerDown, api.ProblemNodeWorkerError},
+	api.ProblemCredentialExpiring:    {api.ProblemCredentialExpired},
+}
+
+// hidden reports whether the object of r has a problem that status reports instead of r.
+func (sn *Snapshot) hidden(r Ref) bool {
+	return slices.ContainsFunc(hiddenBy[r.Code], func(code api.ProblemCode) bool {
+		r.Code = code
+		return sn.problems[r.Key()] != nil
+	})
+}
+
 // Cleared reports whether a problem that had the given severity is known to be over. The absence
 // of a problem does not prove that, because status omits the lesser problems of an object that is
 // down.
 func (sn *Snapshot) Cleared(r Ref, severity api.Health) bool {
 	switch v := sn.byUUID[r.ID]; {
-	case !sn.Settled || sn.problems[r.Key()] != nil:
+	case !sn.Settled || sn.problems[r.Key()] != nil || sn.hidden(r):
 		return false
 	case r.Kind == "cluster": // the problems of the cluster are independent of each other
 		return true
 	case r.Kind == "node":
 		return !sn.offline[r.ID]
 	case r.Code == api.ProblemVolumeSingleReplica && v != nil && len(v.Replicas) == 1 && v.Health != api.HealthOK:
+		return false
+	case r.Code == api.ProblemVolumeChecksumErrors && v != nil && v.Checksums != nil && v.Checksums.Damaged > 0:
+		return false
+	case sn.worst[r.object()] == api.HealthFaulted: // the object is still down, for another reason
 		return false
 	}
 	return !status.Worse(sn.worst[r.object()], severity)
