@@ -94,6 +94,8 @@ type MailOptions struct {
 	TLS string // starttls, tls or none
 	// User, unless it is empty, must log in with Password by Mechanism, which is PLAIN or LOGIN.
 	User, Password, Mechanism string
+	// MaxBytes, unless it is 0, makes the server refuse longer messages.
+	MaxBytes int64
 }
 
 // MailServer is an SMTP server. It refuses the recipients whose address starts with "unknown".
@@ -117,6 +119,7 @@ func NewMailServer(t testing.TB, o MailOptions) *MailServer {
 	m := &MailServer{Address: l.Addr().String(), CA: certificate(donor), options: o}
 	s := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) { return &session{server: m, conn: c}, nil }))
 	s.Domain, s.ErrorLog = "mail.test", zap.NewStdLog(zap.NewNop())
+	s.MaxMessageBytes = o.MaxBytes
 	switch o.TLS {
 	case "starttls":
 		s.TLSConfig = config

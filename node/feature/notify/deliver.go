@@ -84,19 +84,50 @@ func (n *notifier) send(ctx context.Context, r *receiver, x *api.Notification) (
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	s, err := n.openSecrets(ctx, r)
-	switch {
-	case err != nil:
-	case r.Type == api.ReceiverWebhook:
-		err = postWebhook(ctx, r, s, *x)
-	case r.Type == api.ReceiverEmail:
-		warning, err = sendMail(ctx, r, s, x)
-	default:
-		err = fmt.Errorf("this version of clusterd does not support the type %q", r.Type)
+	if err == nil {
+		warning, err = transmitOrShorten(ctx, r, s, x)
 	}
 	if err != nil {
 		return "", errors.New(clip(err.Error()))
 	}
 	return clip(warning), nil
+}
+
+// contentError reports that a receiver has refused the size or the text of a notification.
+type contentError struct{ error }
+
+// transmitOrShorten sends a notification, or its short form if the receiver refuses the content.
+// Repeating the same content would fail indefinitely, and would block the receiver's queue.
+func transmitOrShorten(ctx context.Context, r *receiver, s secrets, x *api.Notification) (warning string, err error) {
+	warning, err = transmit(ctx, r, s, x)
+	if _, refused := errors.AsType[contentError](err); refused && len(x.Firing)+len(x.Resolved) > 0 {
+		short := *x
+		short.Firing, short.FiringOmitted = shorten(x.Firing, x.FiringOmitted)
+		short.Resolved, short.ResolvedOmitted = shorten(x.Resolved, x.ResolvedOmitted)
+		return transmit(ctx, r, s, &short)
+	}
+	return warning, err
+}
+
+// shorten returns the first problem of a list without its details, and the new number of omitted
+// problems.
+func shorten(list []api.NotifiedProblem, omitted int) ([]api.NotifiedProblem, int) {
+	if len(list) == 0 {
+		return list, omitted
+	}
+	p := list[0]
+	p.What, p.Cause, p.Action, p.Command = clipTo(p.What, maxTitle), "", "", ""
+	return []api.NotifiedProblem{p}, omitted + len(list) - 1
+}
+
+func transmit(ctx context.Context, r *receiver, s secrets, x *api.Notification) (warning string, err error) {
+	switch r.Type {
+	case api.ReceiverWebhook:
+		return "", postWebhook(ctx, r, s, *x)
+	case api.ReceiverEmail:
+		return sendMail(ctx, r, s, x)
+	}
+	return "", fmt.Errorf("this version of clusterd does not support the type %q", r.Type)
 }
 
 // attempt is like send, but also logs the result and schedules the next attempt. It returns the

@@ -112,7 +112,11 @@ func sendMail(ctx context.Context, r *receiver, s secrets, x *api.Notification) 
 	case ctx.Err() != nil:
 		return "", fmt.Errorf("mail server %s did not respond in time; check its port and the TLS mode", r.Mail.Address)
 	}
-	return "", fmt.Errorf("mail server %s: %s", r.Mail.Address, hide(err.Error()))
+	failure := fmt.Errorf("mail server %s: %s", r.Mail.Address, hide(err.Error()))
+	if _, refused := errors.AsType[contentError](err); refused {
+		return "", contentError{failure}
+	}
+	return "", failure
 }
 
 // openSession greets the server, starts TLS and logs in. It never falls back to plain text.
@@ -216,7 +220,9 @@ func transfer(c *smtp.Client, msg *message) (warning string, err error) {
 	if err == nil {
 		err = w.Close()
 	}
-	if err != nil {
+	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code >= 500 {
+		return "", contentError{fmt.Errorf("the message was refused: %w", err)}
+	} else if err != nil {
 		return "", fmt.Errorf("send the message: %w", err)
 	}
 	return warning, nil

@@ -8,6 +8,8 @@ import (
 	"mime"
 	"mime/quotedprintable"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/mail"
 	"slices"
 	"strings"
@@ -152,6 +154,38 @@ func TestWebhook(t *testing.T) {
 	hook.Status.Store(0)
 	r.CA = ""
 	refused("unknown CA")
+}
+
+// A notification that is always refused would block all later ones in the receiver's queue.
+func TestRefusedContentIsShortened(t *testing.T) {
+	t.Parallel()
+	const limit = 2000
+	x := hostileNotification()
+	x.Firing, x.Resolved = slices.Repeat(x.Firing, 50), []api.NotifiedProblem{{Problem: degraded("w")}}
+
+	server := testreceiver.NewMailServer(t, testreceiver.MailOptions{MaxBytes: limit})
+	r, s := configure(t, mailTo(server, api.MailNoTLS, "a@example.com"))
+	if _, err := transmitOrShorten(t.Context(), r, s, x); err != nil || len(server.Received()) != 1 {
+		t.Errorf("%d mails, error %v", len(server.Received()), err)
+	}
+
+	accepted := make(chan api.Notification, 2)
+	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		var got api.Notification
+		if b, err := io.ReadAll(q.Body); err != nil || len(b) > limit || json.Unmarshal(b, &got) != nil {
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
+			return
+		}
+		accepted <- got
+	}))
+	defer hook.Close()
+	r, s = configure(t, api.ReceiverAdd{Type: api.ReceiverWebhook, URL: hook.URL})
+	if _, err := transmitOrShorten(t.Context(), r, s, x); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-accepted; got.ID != x.ID || len(got.Firing) != 1 || got.FiringOmitted != 49 || len(got.Resolved) != 1 {
+		t.Errorf("the webhook has received %+v", got)
+	}
 }
 
 func TestInvalidReceivers(t *testing.T) {

@@ -73,7 +73,11 @@ func postWebhook(ctx context.Context, r *receiver, s secrets, x api.Notification
 	case 3:
 		return fmt.Errorf("the webhook responded with a redirect (HTTP status %d); configure the final URL", code)
 	default:
-		return fmt.Errorf("the webhook responded with HTTP status %d %s", code, http.StatusText(code))
+		err := fmt.Errorf("the webhook responded with HTTP status %d %s", code, http.StatusText(code))
+		if code == http.StatusBadRequest || code == http.StatusRequestEntityTooLarge || code == http.StatusUnprocessableEntity {
+			return contentError{err}
+		}
+		return err
 	}
 }
 
