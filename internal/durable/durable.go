@@ -7,7 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 )
+
+// temporarySuffix and a random number follow the name of a file in the name of its temporary file.
+const temporarySuffix = ".new"
 
 // WriteFile replaces the content of path with b. It writes and syncs a temporary file, renames it,
 // and syncs the directory. If it fails before the rename, the old file is unchanged.
@@ -18,7 +22,7 @@ func WriteFile(path string, b []byte, perm os.FileMode) (err error) {
 		}
 	}()
 	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+".new*")
+	f, err := os.CreateTemp(dir, filepath.Base(path)+temporarySuffix+"*")
 	if err != nil {
 		return err
 	}
@@ -43,6 +47,20 @@ func WriteFile(path string, b []byte, perm os.FileMode) (err error) {
 		return err
 	}
 	return SyncDir(dir)
+}
+
+// RemoveTemporary deletes the temporary files that a crash during WriteFile has left for path. It
+// must not run concurrently with a WriteFile of the same path.
+func RemoveTemporary(path string) error {
+	dir := filepath.Dir(path)
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		number, ok := strings.CutPrefix(e.Name(), filepath.Base(path)+temporarySuffix)
+		if ok && number != "" && strings.Trim(number, "0123456789") == "" {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
 }
 
 // SyncDir makes the directory entries of dir durable.

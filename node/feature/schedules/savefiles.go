@@ -81,12 +81,19 @@ func (s saveFiles) add(run string, keep int, encode func() (name string, content
 }
 
 // prune deletes all but the newest keep files. Files that were lost, damaged or replaced neither count
-// nor are deleted, and the same applies to those of another cluster or of an earlier directory.
+// nor are deleted, and the same applies to those of another cluster or of an earlier directory. prune
+// also deletes the temporary file of a save that a crash has interrupted.
 func (s saveFiles) prune(files []savedFile, keep int) error {
 	var kept []savedFile
 	var failed error
 	for _, f := range slices.Backward(files) {
-		if f.Cluster != s.cluster || filepath.Dir(f.Path) != s.dir || !f.intact() {
+		if f.Cluster != s.cluster || filepath.Dir(f.Path) != s.dir {
+			continue
+		}
+		if !f.intact() {
+			if err := durable.RemoveTemporary(f.Path); err != nil {
+				failed = fmt.Errorf("the new save was written, but the remains of an interrupted save cannot be deleted: %w", err)
+			}
 			continue
 		}
 		if len(kept) >= keep {

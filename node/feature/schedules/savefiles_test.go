@@ -70,3 +70,27 @@ func TestWithinFollowsLinks(t *testing.T) {
 		t.Errorf("link: %v, itself: %v, other: %v", within(link, data), within(data, data), within(other, data))
 	}
 }
+
+func TestRemainsOfACrashAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := saveFiles{list: filepath.Join(t.TempDir(), "a.json"), dir: filepath.Join(t.TempDir(), "[saves]"), cluster: "c"}
+	// The process was killed after it had listed the file 1.bh, and before it renamed the temporary file.
+	err := errors.Join(os.Mkdir(s.dir, 0o700), s.store([]savedFile{{Cluster: "c", Run: "1", Path: filepath.Join(s.dir, "1.bh")}}))
+	for _, name := range []string{"1.bh.new123", "1.bh.newer", "other.bh.new123"} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(s.dir, name), []byte("x"), 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.add("1", 2, func() (string, []byte, error) { return "2.bh", []byte("save"), nil }); err != nil {
+		t.Fatal(err)
+	}
+	entries, err := os.ReadDir(s.dir)
+	var names []string
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	if got, want := strings.Join(names, " "), "1.bh.newer 2.bh other.bh.new123"; got != want || err != nil {
+		t.Errorf("the directory has %q (%v), want %q", got, err, want)
+	}
+}
