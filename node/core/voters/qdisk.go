@@ -149,8 +149,9 @@ func (q *Disk) heuristic(ctx context.Context, i int, h config.Heuristic) {
 		q.mu.Unlock()
 		switch {
 		case was && !is:
+			// The command is not logged, because it can contain a password.
 			q.log.Warn("quorum disk heuristics failing: score is below the minimum", zap.Int("score", score),
-				zap.Int("needed", need), zap.String("failed", h.Program), zap.Error(err))
+				zap.Int("needed", need), zap.Int("heuristic", i+1), zap.Error(err))
 		case !was && is:
 			q.log.Info("quorum disk heuristics passing again", zap.Int("score", score))
 		}
