@@ -7,16 +7,22 @@ import (
 )
 
 // RefuseRename returns an error if renaming v to the given name would separate a filesystem from its
-// volume. Hosts attach the volume by the name of the filesystem.
+// volume. Such a volume may only get the name of its filesystem.
 func RefuseRename(view machines.View, v *storage.Volume, to string) error {
 	all, err := stored.In(view)
 	if err != nil {
 		return err
 	}
-	if r := all[v.Name]; r != nil && (r.Volume == "" || r.Volume == v.Config.UUID) {
-		return api.Errorf(api.CodeRefused, "clusteradm fs show "+v.Name,
-			"rename volume %s: it belongs to the filesystem %[1]s, whose hosts attach and mount it by that name", v.Name).
-			WithReason(api.ReasonAttached)
+	for name, r := range all {
+		// After "volume undelete --as", the volume does not have the name of its filesystem.
+		switch owns := r.Volume == v.Config.UUID || r.Volume == "" && name == v.Name; {
+		case owns && name == to:
+			return nil
+		case owns:
+			return api.Errorf(api.CodeRefused, "clusteradm fs show "+name,
+				"rename volume %s: it belongs to the filesystem %s, whose hosts attach and mount it by its name", v.Name, name).
+				WithReason(api.ReasonAttached)
+		}
 	}
 	if all[to] != nil {
 		return api.Errorf(api.CodeExists, "clusteradm fs show "+to,

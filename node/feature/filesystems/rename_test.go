@@ -28,3 +28,17 @@ func TestVolumeOfAFilesystemKeepsItsName(t *testing.T) {
 		}
 	}
 }
+
+func TestVolumeThatWasUndeletedUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	view := machines.View{Settings: settings.New(nil)}
+	view.Settings.Overwrite(stored.Name, `{"shared":{"volume":"id-shared"}}`)
+	v := &storage.Volume{Name: "restored"}
+	v.Config.UUID = "id-shared"
+	if err := RefuseRename(view, v, "x"); err == nil || api.AsError(err).Next != "clusteradm fs show shared" {
+		t.Errorf("renaming the volume to a third name returned %v", err)
+	}
+	if err := RefuseRename(view, v, "shared"); err != nil {
+		t.Errorf("renaming the volume back returned %v", err)
+	}
+}
