@@ -33,13 +33,16 @@ fails, or leaves damaged or differing blocks.`
 				return "", err
 			}
 			checked := ""
-			if s := latestCheck(&v); s != nil && s.State == "running" {
-				if checked, err = a.waitForCheck(ctx, volume); err != nil {
-					return "", err
+			for _, kind := range []checkKind{scrubOf, comparisonOf} {
+				if s := kind(&v); s != nil && s.State == "running" {
+					result, err := a.followCheck(ctx, v.UUID, kind, s.Began)
+					if err != nil {
+						return "", err
+					}
+					checked += result + "\n"
 				}
-				checked += "\n"
 			}
-			synced, err := a.waitForResync(ctx, volume)
+			synced, err := a.waitForResync(ctx, v.UUID)
 			return checked + synced, err
 		})
 	}
@@ -146,28 +149,49 @@ func (a *app) waitForResync(ctx context.Context, name string) (string, error) {
 	return "all replicas of volume " + v.Name + " are in sync", err
 }
 
-// latestCheck returns the scrub or replica comparison that began last, or nil.
-func latestCheck(v *api.Volume) *api.Scrub {
-	if v.Checksums != nil && v.Checksums.Scrub != nil &&
-		(v.Compared == nil || v.Checksums.Scrub.Began.After(v.Compared.Began)) {
-		return v.Checksums.Scrub
+// checkKind returns the running or most recent check of one kind, or nil. A scrub and a replica
+// comparison can run at the same time.
+type checkKind func(*api.Volume) *api.Scrub
+
+func comparisonOf(v *api.Volume) *api.Scrub { return v.Compared }
+
+func scrubOf(v *api.Volume) *api.Scrub {
+	if v.Checksums == nil {
+		return nil
 	}
-	return v.Compared
+	return v.Checksums.Scrub
 }
 
-// waitForCheck waits for the scrub or replica comparison of a volume that began last. It returns an
-// error unless the check has read the whole volume and left no damage.
+// waitForCheck waits for the scrub or replica comparison of a volume that began last.
 func (a *app) waitForCheck(ctx context.Context, name string) (string, error) {
-	var began time.Time
+	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
+		if !isServed(v) {
+			bar.note("waiting: volume " + v.Name + " is not being served")
+		}
+		return isServed(v)
+	})
+	if err != nil {
+		return "", err
+	}
+	kind, began := comparisonOf, time.Time{}
+	if v.Compared != nil {
+		began = v.Compared.Began
+	}
+	if s := scrubOf(&v); s != nil && s.Began.After(began) {
+		kind, began = scrubOf, s.Began
+	}
+	return a.followCheck(ctx, v.UUID, kind, began)
+}
+
+// followCheck waits for the check of a volume that has the given kind and start time. It returns an
+// error unless the check has read the whole volume and left no damage.
+func (a *app) followCheck(ctx context.Context, name string, kind checkKind, began time.Time) (string, error) {
 	v, err := a.pollVolume(ctx, name, func(v *api.Volume, bar *progressBar) bool {
 		if !isServed(v) {
 			bar.note("waiting: volume " + v.Name + " is not being served")
 			return false
 		}
-		s := latestCheck(v)
-		if s != nil && began.IsZero() {
-			began = s.Began
-		}
+		s := kind(v)
 		if s == nil || !s.Began.Equal(began) || s.State != "running" {
 			return true
 		}
@@ -178,7 +202,7 @@ func (a *app) waitForCheck(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	show := "clusteradm volume status " + v.Name + " -o wide"
-	switch s := latestCheck(&v); {
+	switch s := kind(&v); {
 	case s == nil || !s.Began.Equal(began):
 		return "", api.Errorf(api.CodeConflict, show,
 			"the check of volume %s was interrupted, because its primary has moved or restarted; start it again", v.Name)

@@ -101,3 +101,29 @@ func TestWaitRefusals(t *testing.T) {
 		t.Errorf("a replica that stays out of sync: %+v", got)
 	}
 }
+
+// A scrub and a replica comparison are independent of each other, so either can end first.
+func TestWaitForOverlappingChecks(t *testing.T) {
+	t.Parallel()
+	both := func(scrub, comparison string, comparisonBegan time.Duration) api.Volume {
+		v := servedVolume(api.Replica{Node: "n2", State: "in-sync"}, &api.Scrub{State: comparison, Began: now.Add(comparisonBegan)})
+		v.Checksums = &api.Checksums{Scrub: &api.Scrub{State: scrub, Began: now}}
+		return v
+	}
+	failed := api.CodeConflict.Exit()
+	for name, c := range map[string]struct {
+		args         string
+		before, then api.Volume
+		exit         int
+	}{
+		"earlier scrub":      {"volume wait v1", both("running", "done", time.Hour), both("failed", "done", time.Hour), failed},
+		"earlier comparison": {"volume wait v1", both("done", "running", -time.Hour), both("done", "failed", -time.Hour), failed},
+		"both succeed":       {"volume wait v1", both("running", "running", time.Hour), both("done", "done", time.Hour), 0},
+		"later scrub": {"volume verify v1 --wait", servedVolume(api.Replica{Node: "n2", State: "in-sync"},
+			&api.Scrub{State: "running", Began: now.Add(-time.Hour)}), both("running", "done", -time.Hour), 0},
+	} {
+		if got := volumeTimeline(t, c.before, c.before, c.then).run(t, "", strings.Fields(c.args)...); got.code != c.exit {
+			t.Errorf("%s: %+v, want exit %d", name, got, c.exit)
+		}
+	}
+}
