@@ -239,7 +239,8 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 	}
 
 	s := step{ID: id, Request: r.Request, Volume: v.Name, WWID: wwidOf(v), Mount: r.Mount, Options: r.Options,
-		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded())}
+		Format: r.Format, Size: max(r.Size, r.GrowTo), Journals: max(r.Journals, r.journalsNeeded()),
+		Rescan: here.DeviceSize > 0 && here.DeviceSize < v.Config.Size}
 	switch _, isHost := r.Hosts[node]; {
 	case !isHost && (hasClaim || r.isLeaving(node) && c.attached(r, node)):
 		s.Kind = stepRelease
@@ -249,7 +250,7 @@ func nextStep(id uuid.UUID, r *record, c *cluster, node string, here hostReport,
 		}
 	case isHost && !here.Mounted && !here.Unmounted && !r.waitsForJournal(c, node):
 		s.Kind = stepMount
-	case here.DeviceSize > 0 && here.DeviceSize < v.Config.Size:
+	case s.Rescan:
 		s.Kind = stepRescan
 	case r.Extender == node && here.Mounted && (max(here.Size, r.Size) < s.Size || max(here.Journals, r.Journals) < s.Journals):
 		s.Kind = stepExtend

@@ -100,6 +100,23 @@ func TestGrowthWaitsForEveryHostThatMayWrite(t *testing.T) {
 	}
 }
 
+func TestFailingStepsDoNotBlockGrowth(t *testing.T) {
+	s := newScene(t)
+	s.mountBoth()
+	s.v.Config.Size = 200
+	expectRescan := func(kind stepKind) {
+		t.Helper()
+		if x := nextStep(s.r.ID, s.r, s.cluster, "n2", s.reports["n2"][s.r.ID], nil); x.Kind != kind || !x.Rescan {
+			t.Errorf("the next step is %+v, want %s with a rescan", x, kind)
+		}
+	}
+	s.report("n2", hostReport{DeviceSize: 100}) // the mount point is not empty
+	expectRescan(stepMount)
+	s.r.removeHost("n2")
+	s.report("n2", hostReport{DeviceSize: 100, Mounted: true}) // a file is open
+	expectRescan(stepRelease)
+}
+
 func TestNewHostWaitsForItsJournal(t *testing.T) {
 	s := newScene(t)
 	s.mountBoth()

@@ -47,6 +47,9 @@ type step struct {
 	// Size and Journals describe the filesystem after a format or an extension.
 	Size     int64 `json:"size"`
 	Journals int   `json:"journals"`
+	// Rescan is set if the device is smaller than the volume. Every kind of step then grows the device
+	// first, because a mount or a release that keeps failing must not block the filesystem's growth.
+	Rescan bool `json:"rescan,omitempty"`
 }
 
 // stepResult is the output of the process that RunStep implements.
@@ -155,6 +158,11 @@ func (s *step) run(ctx context.Context) error {
 	cluster := hostdisk.Through(client)
 	host := &hostdisk.Host{Socket: s.Socket, Log: func(format string, a ...any) { fmt.Fprintf(os.Stderr, format+"\n", a...) }}
 	wish := hostdisk.Wish{Volume: s.Volume, WWID: s.WWID, Boot: true}
+	if s.Rescan && s.Kind != stepRescan {
+		if err := host.Follow(ctx, cluster, s.Volume); err != nil { // the step itself may fix the cause
+			host.Log("rescan %s: %v", s.Volume, err)
+		}
+	}
 	switch s.Kind {
 	case stepFormat:
 		l, err := s.Format.layout(s.ID)
