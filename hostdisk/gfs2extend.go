@@ -19,8 +19,8 @@ import (
 // ExtendGFS2 grows the mounted GFS2 filesystem of a disk to size bytes, and then adds journals of
 // journalMB megabytes until it has the given number. It leaves out what has been done already.
 // Every host that has the filesystem mounted must see a device of at least that size.
-func ExtendGFS2(wwid string, size int64, journals, journalMB int) (err error) {
-	point := Inspect(wwid).Mount
+func ExtendGFS2(volume, wwid string, size int64, journals, journalMB int) (err error) {
+	point := Inspect(volume, wwid).Mount
 	if point == "" {
 		return api.Errorf(api.CodeConflict, "", "extend the filesystem on %s: it is not mounted", byID(wwid))
 	}

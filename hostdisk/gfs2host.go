@@ -9,29 +9,46 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
 // Presence describes a disk as this host's kernel has it.
 type Presence struct {
-	Size  int64  // bytes; 0 if the host has no device for the disk
-	Mount string // the first mount point, or "" if the disk is not mounted
+	Size int64 // bytes; 0 if the host has no device for the disk
+	// Mount is the mount point that Attach has recorded, or "" if that directory does not show the
+	// disk's filesystem now. Mounts on other directories do not count.
+	Mount string
 }
 
-// Inspect returns the state of the disk with the given WWID. It reads only the kernel's tables, so
-// it does not block on a disk that hangs.
-func Inspect(wwid string) (p Presence) {
+// Inspect returns the state of the disk of a volume with the given WWID. It reads only the kernel's
+// tables and the disk's runtime record, so it does not block on a disk that hangs.
+func Inspect(volume, wwid string) (p Presence) {
 	dm := mapOf(wwid)
 	if dm == "" {
 		return p
 	}
 	p.Size = sizeOf(dm)
-	if on := mountsOf(deviceNumber(dm)); len(on) > 0 {
-		p.Mount = on[0].dir
+	var was runtimeRecord
+	if readRecord(runDir, volume, &was) == nil && showsFilesystem(allMounts(), was.Mount, deviceNumber(dm)) {
+		p.Mount = was.Mount
 	}
 	return p
+}
+
+// showsFilesystem reports whether the topmost mount on dir is the root of the filesystem on the
+// device with the number dev.
+func showsFilesystem(mounts []*mountinfo.Info, dir, dev string) bool {
+	for _, m := range slices.Backward(mounts) {
+		if m.Mountpoint == dir {
+			return mountedNumber(m) == dev && m.Root == "/"
+		}
+	}
+	return false
 }
 
 // DevicePath returns the persistent path of the disk with the given WWID.

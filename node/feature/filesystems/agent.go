@@ -207,7 +207,7 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 	if v == nil {
 		return
 	}
-	here := hostdisk.Inspect(wwidOf(v))
+	here := hostdisk.Inspect(v.Name, wwidOf(v))
 	p.DeviceSize, p.Mounted = here.Size, here.Mount != ""
 	request, isHost := r.Hosts[node]
 	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.bootID, Request: request}

@@ -188,7 +188,7 @@ func (s *step) run(ctx context.Context) error {
 	case stepRescan:
 		return host.Follow(ctx, cluster, s.Volume)
 	case stepExtend:
-		return hostdisk.ExtendGFS2(s.WWID, s.Size, s.Journals, s.Format.JournalMB)
+		return hostdisk.ExtendGFS2(s.Volume, s.WWID, s.Size, s.Journals, s.Format.JournalMB)
 	case stepRelease:
 		return host.Release(ctx, cluster, s.Volume, s.WWID)
 	}
