@@ -51,6 +51,10 @@ func showsFilesystem(mounts []*mountinfo.Info, dir, dev string) bool {
 	return false
 }
 
+// HasGFS2 reports whether the kernel has the GFS2 filesystem with the given lock table mounted in any
+// mount namespace, or is mounting it.
+func HasGFS2(table string) bool { return exists("/sys/fs/gfs2/" + table) }
+
 // DevicePath returns the persistent path of the disk with the given WWID.
 func DevicePath(wwid string) string { return byID(wwid) }
 

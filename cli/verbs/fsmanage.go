@@ -176,9 +176,9 @@ func (a *app) fsCreateCmd() *cobra.Command {
 		}
 		return a.changeAndShowFS(ctx, api.PathManagedFilesystems, q, fsGoal{pending: notMountedYet, ready: true})
 	})
-	c.Long = `Create a volume, format it as GFS2 with one journal for each host, and mount it
-on the hosts, now and after every boot. The mounts have errors=panic. A host
-that is down mounts the filesystem when it returns.
+	c.Long = `Create a volume, format it as GFS2 with a journal for each host and up to four
+spare journals, and mount it on the hosts, now and after every boot. The mounts
+have errors=panic. A host that is down mounts the filesystem when it returns.
 
 Each host needs open-iscsi, multipath-tools and the gfs2 kernel module. The
 command checks all hosts before it creates anything. It never formats an
@@ -236,8 +236,9 @@ func (a *app) fsHostCmd() *cobra.Command {
 				fsGoal{pending: pending})
 		})
 	add.Long = `Mount a filesystem on a node, now and after every boot. The command adds a
-journal if the node needs one. For a node that is already a host, the command
-mounts the filesystem again if it was unmounted.`
+journal if no spare one is left. The node then waits until each other host has
+unmounted the filesystem and mounted it again. For a node that is already a
+host, the command mounts the filesystem again if it was unmounted.`
 	remove := a.fsVerb("remove NAME NODE", "Unmount a filesystem on a node and detach its disk",
 		func(ctx context.Context, args []string) error {
 			pending := func(h api.FilesystemHost) bool { return h.Node == args[1] }

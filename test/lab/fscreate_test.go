@@ -51,10 +51,10 @@ func TestFSCreate(t *testing.T) {
 
 	m.all[0].MustRun(`clusteradm fs create small --size 128M --mount '/srv/a 100%n' --hosts n1
 echo kept >'/srv/a 100%n/file'; clusteradm fs host add small n2`)
-	m.all[1].MustRun(`grep kept '/srv/a 100%n/file'; test $(clusteradm fs journals '/srv/a 100%n' -o name | wc -l) = 2
+	m.all[1].MustRun(`grep kept '/srv/a 100%n/file'; test $(clusteradm fs journals '/srv/a 100%n' -o name | wc -l) = 3
 cd '/srv/a 100%n'; if clusteradm fs remove small --yes; then exit 1; fi; grep kept file
 cd /; clusteradm fs remove small --yes; test "$(clusteradm volume list -o name)" = shared`)
-	passed("a new host gets a journal, and a filesystem is removed only when it is not in use")
+	passed("a new host gets a spare journal, and a filesystem is removed only when it is not in use")
 
 	m.rebootAll()
 	await(m, m.all[0], "fs show shared", func(f api.ManagedFilesystem) string {

@@ -40,6 +40,8 @@ type claim struct {
 	// Boot and Request identify the boot and the request for which the filesystem was last mounted.
 	Boot    string `json:"boot,omitempty"`
 	Request uint64 `json:"request,omitempty"`
+	// Journals is the number of journals that the filesystem had when it was last seen unmounted.
+	Journals int `json:"journals,omitempty"`
 }
 
 // progress is the agent's memory of one filesystem.
@@ -153,7 +155,7 @@ func (a *agent) reconcile() (todo []step, err error) {
 			p.Error, p.pause = nil, 0
 		case s.Kind != p.last || a.Clock.Now() >= p.retryAt:
 			if _, has := claims[id]; !has && s.Kind != stepRescan {
-				claims[id] = claim{Volume: s.Volume, WWID: s.WWID}
+				claims[id] = claim{Volume: s.Volume, WWID: s.WWID, Journals: p.KnownJournals}
 			}
 			todo = append(todo, s)
 		}
@@ -209,8 +211,15 @@ func (a *agent) inspect(r *record, c *cluster, node string, p *progress, claims 
 	}
 	here := hostdisk.Inspect(v.Name, wwidOf(v))
 	p.DeviceSize, p.Mounted = here.Size, here.Mount != ""
+	held, hasClaim := claims[r.ID]
+	if !hostdisk.HasGFS2(r.Format.Table) {
+		held.Journals = r.Journals
+	}
+	if p.KnownJournals = held.Journals; hasClaim {
+		claims[r.ID] = held
+	}
 	request, isHost := r.Hosts[node]
-	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.bootID, Request: request}
+	mounted := claim{Volume: v.Name, WWID: wwidOf(v), Boot: a.bootID, Request: request, Journals: held.Journals}
 	if isHost && p.Mounted {
 		claims[r.ID] = mounted
 	}

@@ -64,10 +64,18 @@ func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
 		h.State, h.Why = api.MountUnmounted, "the filesystem was unmounted on the node"
 	case r.Size == 0:
 		h.Why = "the volume is being formatted on " + r.formatter(c)
-	case r.waitsForJournal(c, node):
+	case r.waitsForJournal(c, node) && r.journalsNeeded() > r.Journals && r.Extender != "":
 		h.Why = r.Extender + " is adding a journal for the node"
+	case r.waitsForJournal(c, node):
+		h.Why = r.remountFirst()
 	}
 	return h
+}
+
+// remountFirst returns why a new host waits for the hosts in r.Outdated.
+func (r *record) remountFirst() string {
+	return "the filesystem must first be unmounted and mounted again on " + strings.Join(r.Outdated, ", ") +
+		", because a host cannot replay a journal that was added after its mount"
 }
 
 // problemsOf returns the problems of all filesystems. It omits hosts that are down, because status
@@ -115,10 +123,15 @@ func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
 	for _, h := range x.Hosts {
 		switch h.State {
 		case api.MountMounting, api.MountUnmounted:
-			out = append(out, withFailure(api.Problem{Code: api.ProblemFilesystemNotMounted,
+			p := api.Problem{Code: api.ProblemFilesystemNotMounted,
 				What:  fmt.Sprintf("filesystem %s is not mounted on %s", x.Name, h.Node),
 				Cause: cmp.Or(h.Why, "the node is mounting the filesystem"), Action: "mount the filesystem",
-				Command: "clusteradm fs host add " + x.Name + " " + h.Node}, h))
+				Command: "clusteradm fs host add " + x.Name + " " + h.Node}
+			if len(r.Outdated) > 0 && h.Why == r.remountFirst() {
+				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + " and unmount it; then mount it again"
+				p.Command = "clusteradm fs host add " + x.Name + " " + r.Outdated[0]
+			}
+			out = append(out, withFailure(p, h))
 		case api.MountUnmounting:
 			out = append(out, withFailure(api.Problem{Code: api.ProblemFilesystemStillMounted,
 				What:  fmt.Sprintf("%s still has the disk of filesystem %s", h.Node, x.Name),

@@ -123,9 +123,39 @@ func TestNewHostWaitsForItsJournal(t *testing.T) {
 	s.r.addHost("n3")
 	s.expect(stepExtend, "", "")
 	s.report("n1", hostReport{DeviceSize: 100, Mounted: true, Journals: 3})
+	s.report("n3", hostReport{})
+
+	// If n3 failed now, no kernel could replay its journal, and the filesystem would hang.
+	for _, node := range []string{"n1", "n2"} {
+		s.expect("", "", "")
+		if p := problemsOf(records{"shared": s.r}, s.cluster); len(p) != 1 || p[0].Command != "clusteradm fs host add shared "+node {
+			t.Errorf("%+v", p)
+		}
+		s.report(node, hostReport{DeviceSize: 100, Mounted: true, KnownJournals: 3})
+	}
 	s.expect("", "", stepMount)
 	s.r.removeHost("n2")
 	s.expect("", stepRelease, stepMount)
+}
+
+func TestSpareJournals(t *testing.T) {
+	s := newScene(t)
+	for _, c := range []struct {
+		size        int64
+		hosts, want int
+	}{{100 << 30, 3, 7}, {128 << 20, 1, 3}, {60 << 20, 1, 1}} {
+		f := format{Table: "demo:shared", Size: c.size, Journals: c.hosts}
+		if err := f.planJournals(s.r.ID); err != nil || f.Journals != c.want {
+			t.Errorf("%+v: %d journals, error %v", c, f.Journals, err)
+		} else if _, err := f.layout(s.r.ID); err != nil {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+	s.r.Format.Journals = 3
+	s.mountBoth()
+	s.r.Journals = 3
+	s.r.addHost("n3")
+	s.expect("", "", stepMount)
 }
 
 func TestFormerHostKeepsItsJournalUntilItHasUnmounted(t *testing.T) {
@@ -134,7 +164,7 @@ func TestFormerHostKeepsItsJournalUntilItHasUnmounted(t *testing.T) {
 	s.r.removeHost("n2")
 	s.r.addHost("n3")
 	s.expect(stepExtend, stepRelease, "")
-	s.report("n1", hostReport{DeviceSize: 100, Mounted: true, Journals: 3})
+	s.report("n1", hostReport{DeviceSize: 100, Mounted: true, Journals: 3, KnownJournals: 3})
 	s.expect("", stepRelease, stepMount)
 }
 

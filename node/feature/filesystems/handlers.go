@@ -25,6 +25,14 @@ import (
 // node.
 const defaultReplicas = 2
 
+// A new filesystem gets one spare journal for each bytesPerSpareJournal of its size, up to
+// maxSpareJournals. Only a journal that exists at the mount lets a host join without a remount of
+// the other hosts (SAFETY §5.19).
+const (
+	maxSpareJournals     = 4
+	bytesPerSpareJournal = 64 << 20
+)
+
 func (f *filesystems) routes(mux *httpapi.Router) {
 	const one = api.PathManagedFilesystems + "/{name}"
 	feature.ReadList(f.View, mux, api.PathManagedFilesystems, "ManagedFilesystemList", f.list)
@@ -198,11 +206,7 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	for _, node := range hosts {
 		r.addHost(node)
 	}
-	// Journals stop growing with the volume long before this size, and a plan takes memory in
-	// proportion to the size.
-	sample := r.Format
-	sample.Size = min(sample.Size, 1<<40)
-	l, err := sample.layout(r.ID)
+	err := r.Format.planJournals(r.ID)
 	if errors.Is(err, mkfs.ErrNoFit) {
 		return nil, "", api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
 			"%s is too small for a filesystem with %d journals, one for each host", status.Bytes(q.Size), len(hosts))
@@ -210,9 +214,26 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	if err != nil {
 		return nil, "", api.Errorf(api.CodeRefused, "", "cannot use the lock table %s: %v", r.Format.Table, err)
 	}
-	r.Format.JournalMB = l.JournalMB
 	warning, err := f.checkPrerequisites(ctx, c, hosts, checkRequest{Mount: q.Mount})
 	return r, warning, err
+}
+
+// planJournals adds the spare journals that fit, and sets the size of the journals.
+func (f *format) planJournals(id uuid.UUID) error {
+	// Journals stop growing with the volume long before this size, and a plan takes memory in
+	// proportion to the size.
+	sample := *f
+	sample.Size = min(f.Size, 1<<40)
+	for spare := int(min(f.Size/bytesPerSpareJournal, maxSpareJournals)); ; spare-- {
+		sample.Journals = f.Journals + spare
+		l, err := sample.layout(id)
+		if err == nil {
+			f.Journals, f.JournalMB = sample.Journals, l.JournalMB
+		}
+		if err == nil || spare == 0 {
+			return err
+		}
+	}
 }
 
 func errRemoving(name string) error {

@@ -46,6 +46,9 @@ type record struct {
 	GrowTo int64 `json:"grow_to,omitempty"`
 	// Extender is the host that grows the filesystem and adds journals, while that is needed.
 	Extender string `json:"extender,omitempty"`
+	// Outdated lists the hosts whose kernels may not know all journals that the hosts need. No new
+	// host mounts until these hosts have mounted again (SAFETY §5.19).
+	Outdated []string `json:"outdated,omitempty"`
 }
 
 // format determines every byte that mkfs writes, so that a host can recognize the remains of an
@@ -74,6 +77,9 @@ type hostReport struct {
 	// Unmounted is set if the filesystem was mounted and something other than the agent has
 	// unmounted it.
 	Unmounted bool `json:"unmounted,omitempty"`
+	// KnownJournals is the number of journals that the kernel can replay. It reads their list only
+	// when it mounts the filesystem.
+	KnownJournals int `json:"known_journals,omitempty"`
 	// Size and Journals are the result of the node's last format or extension.
 	Size     int64      `json:"size,omitempty"`
 	Journals int        `json:"journals,omitempty"`
@@ -168,10 +174,19 @@ func (r *record) smallDevices(c *cluster, v *storage.Volume) (nodes []string) {
 // its journal until it has unmounted, which an open file can delay indefinitely.
 func (r *record) journalsNeeded() int { return len(r.Hosts) + len(r.Leaving) }
 
-// waitsForJournal reports whether a host must not mount yet, because all journals may be in use.
-// If no host has the filesystem mounted, there is no extender and journals are free.
+// waitsForJournal reports whether a host must not mount yet, because all journals may be in use, or
+// because other hosts could not replay its journal. If no host has the filesystem mounted, there is
+// no extender and journals are free.
 func (r *record) waitsForJournal(c *cluster, node string) bool {
-	return r.journalsNeeded() > r.Journals && r.Extender != "" && !c.attached(r, node)
+	return (r.journalsNeeded() > r.Journals && r.Extender != "" || len(r.Outdated) > 0) && !c.attached(r, node)
+}
+
+// outdatedHosts returns the value for r.Outdated.
+func (r *record) outdatedHosts(c *cluster) []string {
+	return slices.DeleteFunc(r.hostNames(), func(node string) bool {
+		return !c.attached(r, node) || c.out(node) ||
+			max(r.Format.Journals, c.reports[node][r.ID].KnownJournals) >= r.journalsNeeded()
+	})
 }
 
 // advance updates the record from the cluster state and the agents' reports.
@@ -192,6 +207,7 @@ func (r *record) advance(c *cluster) {
 		return
 	}
 
+	r.Outdated = r.outdatedHosts(c)
 	mounted := slices.DeleteFunc(r.hostNames(), func(node string) bool { return !c.reports[node][r.ID].Mounted })
 	if v.Config.Size > r.Size && len(mounted) > 0 && len(r.smallDevices(c, v)) == 0 {
 		r.GrowTo = v.Config.Size
