@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -105,9 +106,7 @@ func (c *Client) Do(ctx context.Context, method, path string, in, out any) error
 	if err != nil {
 		return Errorf(CodeUsage, "", "%s %s: %v", method, path, err)
 	}
-	for k, v := range c.head {
-		req.Header[k] = v
-	}
+	maps.Copy(req.Header, c.head)
 	if end, ok := ctx.Deadline(); ok {
 		req.Header.Set(HeaderTimeout, strconv.FormatInt(max(1, time.Until(end).Milliseconds()), 10))
 	}
@@ -221,6 +220,7 @@ func (c *Client) events(ctx context.Context, path string, fn func(Event) error) 
 	if err != nil {
 		return Errorf(CodeUsage, "", "request events: %v", err)
 	}
+	maps.Copy(req.Header, c.head)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.transportError(ctx, err)

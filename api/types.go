@@ -592,6 +592,8 @@ type Event struct {
 	Kind  string         `json:"kind" yaml:"kind"` // node.lost, volume.ready, …
 	Text  string         `json:"text" yaml:"text"`
 	Data  map[string]any `json:"data,omitempty" yaml:"data,omitempty"`
+	// Node is the node that recorded the event. It is set only in an EventHistory.
+	Node string `json:"node,omitempty" yaml:"node,omitempty"`
 }
 
 // List wraps a list in a document.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -35,6 +36,13 @@ func (e *events) add(ev api.Event) {
 		default: // a slow subscriber loses events instead of blocking the daemon
 		}
 	}
+}
+
+// recent returns a copy of the stored events.
+func (e *events) recent() []api.Event {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Clone(e.ring)
 }
 
 func (e *events) subscribe() (past []api.Event, c chan api.Event, cancel func()) {
