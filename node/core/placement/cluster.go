@@ -251,6 +251,27 @@ func (c *Cluster) Evacuate(node string) (moves []api.Move) {
 	return moves
 }
 
+// Abandoned returns the replacements that the evacuation of a node cancels, because their new
+// replica is on that node and cannot be completed.
+func (c *Cluster) Abandoned(node string) (cancel []api.Move) {
+	for _, v := range c.volumes {
+		if c.abandons(v, node) {
+			cancel = append(cancel, c.replacement(v, ReplacedBy(v, node)))
+		}
+	}
+	return cancel
+}
+
+func (c *Cluster) abandons(v *storage.Volume, node string) bool {
+	return v.Config.Other(node) != nil && ReplacedBy(v, node) != "" && c.serving(v) && c.unusable(v, node)
+}
+
+// unusable reports whether a node is not a member or cannot use its replica of v.
+func (c *Cluster) unusable(v *storage.Volume, node string) bool {
+	r := c.view.Members.Members[node]
+	return r != nil && (!r.Active() || c.broken(v, node))
+}
+
 func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
 	m := replicaMove(v, node)
 	switch why := c.immovable(v); {
@@ -259,7 +280,7 @@ func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
 	case v.Reaches(): // the drain hands a volume on shared disks over, and there is nothing to copy
 		m.Kind, m.Size = api.MovePrimary, 0
 		return blocked(m, "no other node has taken over the shared volume yet")
-	case c.queued(v):
+	case c.queued(v) || c.abandons(v, node):
 		return m
 	case why != "":
 		return blocked(m, why)

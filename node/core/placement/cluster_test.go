@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -295,14 +296,14 @@ func TestHealingHoldsBack(t *testing.T) {
 		change            func(*model)
 		rebuilds, cancels int
 	}{
-		"one node is down":           {func(*model) {}, 1, 0},
-		"the node is drained":        {func(m *model) { m.Drained["n2"] = time.Unix(1, 0) }, 0, 0},
-		"most nodes are down":        {func(m *model) { m.kill("n3"); m.kill("n4") }, 0, 0},
-		"no in-sync replica is left": {func(m *model) { m.kill("n1") }, 0, 0},
-		"the new replica is lost too": {func(m *model) {
-			v := m.Storage.Volumes["v0"]
-			v.Config.Others, v.Replacing = append(v.Config.Others, replica.Other{Node: "n3"}), map[string]string{"n2": "n3"}
-			m.kill("n3")
+		"one node is down":            {func(*model) {}, 1, 0},
+		"the node is drained":         {func(m *model) { m.Drained["n2"] = time.Unix(1, 0) }, 0, 0},
+		"most nodes are down":         {func(m *model) { m.kill("n3"); m.kill("n4") }, 0, 0},
+		"no in-sync replica is left":  {func(m *model) { m.kill("n1") }, 0, 0},
+		"the new replica is lost too": {func(m *model) { m.replaceOnLostNode("n2", "n3") }, 0, 1},
+		"the new replica is lost on a drained node": {func(m *model) {
+			m.replaceOnLostNode("n2", "n3")
+			m.Drained["n3"] = time.Unix(1, 0)
 		}, 0, 1},
 	} {
 		m := modelOfZones("", "", "", "", "")
@@ -367,5 +368,44 @@ func TestRebalanceAvoidsAStoppingNode(t *testing.T) {
 	plan := []api.Move{{UUID: "v0", Kind: api.MovePrimary, From: "n1", To: "n2"}}
 	if got := m.planner().Progress(plan)[0]; got.State != api.MoveBlocked {
 		t.Errorf("got %+v, want a blocked move", got)
+	}
+}
+
+// replaceOnLostNode starts to replace a replica of the volume v0, and kills the new node.
+func (m *model) replaceOnLostNode(old, by string) {
+	v := m.Storage.Volumes["v0"]
+	v.Config.Others = append(v.Config.Others, replica.Other{Node: by, State: core.NewCopy})
+	v.Replacing = map[string]string{old: by}
+	m.kill(by)
+}
+
+func TestLostReplicaOnADrainedNodeIsListed(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "")
+	m.addVolume(gib, "n1", "n2")
+	m.kill("n2")
+	m.Drained["n2"] = time.Unix(1, 0)
+	if moves, _ := m.heal(time.Hour); len(moves) != 1 || moves[0].State != api.MoveBlocked {
+		t.Errorf("got %+v, want one blocked rebuild", moves)
+	}
+}
+
+// Evacuating a dead node must also work if the node was receiving a replica.
+func TestEvacuationOfAnUnfinishedReplica(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "", "")
+	m.addVolume(gib, "n1", "n2")
+	m.replaceOnLostNode("n2", "n3")
+	m.Drained["n3"] = time.Unix(1, 0)
+	if got := m.planner().Evacuate("n3")[0]; got.State != api.MovePending || got.To != "" {
+		t.Errorf("got %+v, want a pending move without a new node", got)
+	}
+	if got := m.planner().Abandoned("n3"); len(got) != 1 || got[0].To != "n3" {
+		t.Errorf("got %+v, want to cancel the move to n3", got)
+	}
+	m.kill("n1")
+	m.kill("n2")
+	if got := m.planner().Abandoned("n3"); len(got) > 0 {
+		t.Errorf("%+v is canceled although the volume is down", got)
 	}
 }

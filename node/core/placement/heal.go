@@ -20,12 +20,11 @@ type loss struct {
 }
 
 // losses returns the lost replicas of v. A replica is lost if it is out of sync and its node is not
-// a member or cannot use it. Replicas on drained nodes are expected to return.
+// a member or cannot use it.
 func (c *Cluster) losses(v *storage.Volume) (out []loss) {
 	for _, o := range v.Config.Others {
-		r := c.view.Members.Members[o.Node]
-		if r != nil && c.view.Drained[o.Node].IsZero() && (!r.Active() || c.broken(v, o.Node)) {
-			out = append(out, loss{v.Config.UUID, o.Node, r.Incarnation})
+		if c.unusable(v, o.Node) {
+			out = append(out, loss{v.Config.UUID, o.Node, c.view.Members.Members[o.Node].Incarnation})
 		}
 	}
 	if v.Short > 0 && len(v.Config.Members()) < status.MaxReplicas {
@@ -125,6 +124,8 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 				continue
 			case v.Replacing[l.node] != "":
 				m = c.replacement(v, l.node)
+			case !c.view.Drained[l.node].IsZero():
+				m = blocked(m, l.node+" is drained and expected to return; to rebuild now, run clusteradm node evacuate "+l.node)
 			case planned || c.queued(v):
 				m.Reason = "another replica of the volume is rebuilt first"
 			case why != "":

@@ -243,6 +243,7 @@ func fencedNodeProblems(p *View, n *api.Node) (out problems) {
 		code, x.What = api.ProblemNodeStopped, "node "+n.Name+" was shut down cleanly and has not rejoined"
 	case n.Drained:
 		x.What = "node " + n.Name + " went down while it was drained, and has not rejoined"
+		x.Action += "; if the node will not return soon, rebuild its replicas with clusteradm node evacuate " + n.Name
 	default:
 		x.What = "node " + n.Name + " is fenced and has not rejoined"
 		x.Action += "; only if the node will never return, remove it from the cluster"

@@ -137,11 +137,14 @@ func (r *relocator) advance(ctx context.Context) error {
 	if s.healing.On() {
 		rebuilds, abandoned := r.heal(c, s.healing)
 		for _, m := range abandoned {
-			b.cancel(ctx, m)
+			b.cancel(ctx, m, "self-healing")
 		}
 		all += b.start(ctx, rebuilds, repairs, "self-healing")
 	}
 	for _, node := range slices.Sorted(maps.Keys(s.evacuations)) {
+		for _, m := range c.Abandoned(node) {
+			b.cancel(ctx, m, "evacuation")
+		}
 		all += b.start(ctx, c.Evacuate(node), all, "evacuation")
 	}
 	if s.rebalance.State == api.RelocationRunning {
@@ -201,11 +204,11 @@ func (b *batch) start(ctx context.Context, moves []api.Move, running int, cause 
 }
 
 // cancel removes the new replica of a replacement that cannot finish.
-func (b *batch) cancel(ctx context.Context, m api.Move) {
+func (b *batch) cancel(ctx context.Context, m api.Move, cause string) {
 	if b.apply(ctx, m, storage.ReplicaRemove{Request: uuid.NewString(), UUID: m.UUID, Node: m.To}) {
 		b.Event("replica.removed",
-			fmt.Sprintf("self-healing: the new replica of volume %s on %s was removed, because %s", m.Volume, m.To, m.Reason),
-			map[string]any{"volume": m.Volume, "node": m.To, "cause": "self-healing"})
+			fmt.Sprintf("%s: the new replica of volume %s on %s was removed, because %s", cause, m.Volume, m.To, m.Reason),
+			map[string]any{"volume": m.Volume, "node": m.To, "cause": cause})
 	}
 }
 
