@@ -25,10 +25,15 @@ type Cluster struct {
 	reserved map[string]int64
 	// failing is the set of nodes that report an unusable replica.
 	failing map[string]bool
-	logins  Logins
+	// stuck is the set of replicas that do not start to synchronize. LossTimer.Observe fills it.
+	stuck  map[replicaID]bool
+	logins Logins
 	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
 	examined int
 }
+
+// replicaID identifies the replica of a volume on a node.
+type replicaID struct{ uuid, node string }
 
 // NewCluster returns a planner for a view that the leader has confirmed.
 func NewCluster(p *status.View) *Cluster {
@@ -45,7 +50,7 @@ func NewCluster(p *status.View) *Cluster {
 		nodes[name] = s
 	}
 	c := &Cluster{view: p, nodes: StorageNodes(nodes, p.Storage.Volumes), byName: map[string]*StorageNode{},
-		reserved: map[string]int64{}, failing: map[string]bool{}}
+		reserved: map[string]int64{}, failing: map[string]bool{}, stuck: map[replicaID]bool{}}
 	c.ranking, c.logins = rankingOf(c.nodes), LoginsOf(p.Storage.Targets, c.nodes)
 	for i := range c.nodes {
 		c.byName[c.nodes[i].Node] = &c.nodes[i]
@@ -158,6 +163,8 @@ func (c *Cluster) stalled(v *storage.Volume, node string) string {
 		return v.Config.Primary + " has unreadable blocks"
 	case s.Space < headroom(s)/4 && !c.resync(v, node).Syncing:
 		return "the disk of " + node + " is full"
+	case c.stuck[replicaID{v.Config.UUID, node}]:
+		return "the replica on " + node + " does not synchronize"
 	}
 	return ""
 }

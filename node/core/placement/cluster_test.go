@@ -409,3 +409,28 @@ func TestEvacuationOfAnUnfinishedReplica(t *testing.T) {
 		t.Errorf("%+v is canceled although the volume is down", got)
 	}
 }
+
+// A running node whose disk hangs or whose replication port is blocked reports no error. Its
+// replicas must be rebuilt, and must not use up the parallel copies of the cluster.
+func TestReplicaThatNeverSynchronizesIsLost(t *testing.T) {
+	t.Parallel()
+	for _, syncing := range []string{"", "n2", "n3"} { // the primary synchronizes one replica at a time
+		m := modelOfZones("", "", "", "")
+		m.addVolume(gib, "n1").Config.Others = []replica.Other{{Node: "n2"}, {Node: "n3"}}
+		var timer LossTimer
+		var moves []api.Move
+		var c *Cluster
+		for since := time.Duration(0); since < 2*time.Hour; since += time.Minute {
+			c = m.planner()
+			m.Leases["n1"].Volumes[0].Replica = &replica.State{Peers: []replica.Peer{{Node: syncing, Syncing: true}}}
+			now := env.Boot(0).Add(since)
+			timer.Observe(c, now, time.Time{})
+			moves, _ = c.Heal(Healing{Timer: &timer, Now: now, Delay: time.Hour, Leading: since})
+		}
+		copying, _ := c.Copying()
+		rebuilds := len(moves) > 0 && moves[0].To == "n4"
+		if stuck := syncing == ""; rebuilds != stuck || (copying == 0) != stuck {
+			t.Errorf("%q is syncing: %d copies count, and the rebuilds are %+v", syncing, copying, moves)
+		}
+	}
+}

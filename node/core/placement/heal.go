@@ -20,10 +20,10 @@ type loss struct {
 }
 
 // losses returns the lost replicas of v. A replica is lost if it is out of sync and its node is not
-// a member or cannot use it.
+// a member or cannot use it, or if the replica is stuck.
 func (c *Cluster) losses(v *storage.Volume) (out []loss) {
 	for _, o := range v.Config.Others {
-		if c.unusable(v, o.Node) {
+		if c.unusable(v, o.Node) || c.stuck[replicaID{v.Config.UUID, o.Node}] {
 			out = append(out, loss{v.Config.UUID, o.Node, c.view.Members.Members[o.Node].Incarnation})
 		}
 	}
@@ -34,13 +34,44 @@ func (c *Cluster) losses(v *storage.Volume) (out []loss) {
 }
 
 // LossTimer measures how long replicas have been lost. The zero value is ready for use.
-type LossTimer struct{ since map[loss]env.Boot }
+type LossTimer struct {
+	since map[loss]env.Boot
+	idle  map[replicaID]env.Boot // since when each out-of-sync replica could have been synchronizing
+}
+
+// stuckAfter is how long a replica on a member may fail to start its resync before it is stuck.
+const stuckAfter = time.Minute
+
+// markStuck finds the replicas that stay out of sync although their node is a member and reports no
+// error. The node's disk may hang, its storage worker may be down, or the primary may not reach it.
+// A primary synchronizes one replica at a time, so waiting for another replica does not count.
+func (t *LossTimer) markStuck(c *Cluster, now env.Boot) {
+	next := map[replicaID]env.Boot{}
+	for _, v := range c.volumes {
+		for _, o := range v.Config.Others {
+			if r := c.view.Members.Members[o.Node]; r == nil || !r.Active() || c.resync(v, o.Node).Syncing {
+				continue
+			}
+			id := replicaID{v.Config.UUID, o.Node}
+			since, known := t.idle[id]
+			if !known {
+				since = now
+			}
+			busy := slices.ContainsFunc(v.Config.Members(), func(n string) bool { return c.resync(v, n).Syncing })
+			if c.stuck[id] = now.Sub(since) >= stuckAfter; c.stuck[id] || c.serving(v) && !busy {
+				next[id] = since
+			}
+		}
+	}
+	t.idle = next
+}
 
 // Observe records the replicas that are lost now, and forgets all others. For a replica that it
 // sees for the first time, it counts from the eviction of the node as recorded in the cluster
 // state, so a change of the leader does not restart the delay. From then on it uses only the boot
-// clock, which cannot be set.
+// clock, which cannot be set. Observe also marks the stuck replicas in c.
 func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
+	t.markStuck(c, now)
 	evicted := map[string]time.Time{}
 	for _, h := range c.view.History {
 		if r := c.view.Members.Members[h.Node]; h.Event == fencing.EventEvicted && r != nil && !r.Active() {

@@ -132,6 +132,7 @@ func (r *relocator) advance(ctx context.Context) error {
 	}
 	c := placement.NewCluster(p)
 	b := batch{relocator: r, view: p, parallel: s.healing.Parallel}
+	r.observe(c)
 	all, repairs := c.Copying()
 
 	if s.healing.On() {

@@ -17,13 +17,18 @@ const (
 	maxParallel = 32
 )
 
-// heal updates the timers of the lost replicas, and returns the results of placement's Heal.
+// observe updates the timers of the lost replicas, and marks the stuck replicas in c.
+func (r *relocator) observe(c *placement.Cluster) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.losses.Observe(c, r.Clock.Now(), r.Clock.Wall())
+}
+
+// heal returns the results of placement's Heal for a cluster that observe has seen.
 func (r *relocator) heal(c *placement.Cluster, s policy.SelfHealing) (moves, cancel []api.Move) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := r.Clock.Now()
-	r.losses.Observe(c, now, r.Clock.Wall())
-	return c.Heal(placement.Healing{Timer: &r.losses, Now: now, Delay: s.Delay, Leading: r.Table.TimeAsLeader()})
+	return c.Heal(placement.Healing{Timer: &r.losses, Now: r.Clock.Now(), Delay: s.Delay, Leading: r.Table.TimeAsLeader()})
 }
 
 func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
@@ -31,7 +36,9 @@ func (r *relocator) showSelfHealing(req *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	moves, _ := r.heal(placement.NewCluster(p), s.healing)
+	c := placement.NewCluster(p)
+	r.observe(c)
+	moves, _ := r.heal(c, s.healing)
 	for i := range moves {
 		if m := &moves[i]; !s.healing.On() && m.State == api.MovePending {
 			m.State, m.To, m.Reason = api.MoveBlocked, "", "self-healing is off"
