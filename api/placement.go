@@ -102,6 +102,8 @@ type Relocation struct {
 	// Excluded is the number of volumes that a rebalance plan leaves alone, because they are
 	// degraded, are already moving, or have a replica on a drained node or on their own backing store.
 	Excluded int `json:"excluded,omitempty" yaml:"excluded,omitempty"`
+	// Partial is set if a rebalance plan has reached its size limit, so another one should follow.
+	Partial bool `json:"partial,omitempty" yaml:"partial,omitempty"`
 }
 
 // NodeShare is the load of a node before and after a rebalance.

@@ -80,6 +80,9 @@ func (a *app) planRebalance(ctx context.Context, dryRun bool) (api.Relocation, e
 	if len(plan.Moves) == 0 {
 		summary = "no move would improve the balance"
 	}
+	if plan.Partial {
+		summary += "\nthe plan has reached its size limit; run the command again when this rebalance has finished"
+	}
 	if plan.Excluded > 0 {
 		summary += fmt.Sprintf("\nvolumes left alone because they are degraded, moving, on a drained node "+
 			"or on their own backing store: %d", plan.Excluded)

@@ -28,6 +28,8 @@ type Cluster struct {
 	// stuck is the set of replicas that do not start to synchronize. LossTimer.Observe fills it.
 	stuck  map[replicaID]bool
 	logins Logins
+	// planned is the set of volumes that a rebalance plan changes.
+	planned map[*layout]bool
 	// examined counts the candidate nodes that planning has examined, as a measure of its cost.
 	examined int
 }

@@ -434,3 +434,21 @@ func TestReplicaThatNeverSynchronizesIsLost(t *testing.T) {
 		}
 	}
 }
+
+// The plan is one entry of the Raft log, and the leader reads it every second.
+func TestRebalancePlanIsLimited(t *testing.T) {
+	t.Parallel()
+	for name, nodes := range map[string][]string{"replicas": {"n1"}, "primaries": {"n1", "n2"}} {
+		m := modelOfZones("", "")
+		for range 3000 {
+			m.addVolume(1<<20, nodes...)
+		}
+		plan, volumes := m.planner().Rebalance(), map[string]bool{}
+		for _, move := range plan.Moves {
+			volumes[move.UUID] = true
+		}
+		if len(volumes) != maxPlanned || !plan.Partial {
+			t.Errorf("%s: the plan moves %d volumes; partial: %v", name, len(volumes), plan.Partial)
+		}
+	}
+}

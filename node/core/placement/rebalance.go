@@ -74,6 +74,9 @@ func (c *Cluster) SharingDomains() (names []string) {
 const (
 	// maxPasses limits how often each stage of a rebalance plan visits all volumes.
 	maxPasses = 6
+	// maxPlanned is the number of changed volumes at which planning stops. A plan is stored in one
+	// entry of the Raft log, and the leader evaluates it every second.
+	maxPlanned = 1000
 	// tolerance is the ratio between the loads of two nodes below which nothing is copied.
 	tolerance = 1.05
 )
@@ -82,6 +85,7 @@ const (
 // and the primaries of the online nodes. Its cost is proportional to volumes times nodes.
 func (c *Cluster) Rebalance() api.Relocation {
 	layouts, before := c.layouts(), slices.Clone(c.nodes)
+	c.planned = map[*layout]bool{}
 	slices.SortStableFunc(layouts, func(a, b *layout) int { return cmp.Compare(b.Config.Size, a.Config.Size) })
 	var bytes, weight float64
 	for i := range c.nodes {
@@ -104,7 +108,8 @@ func (c *Cluster) Rebalance() api.Relocation {
 	c.spreadReplicas(layouts, improves)
 	c.spreadPrimaries(layouts)
 
-	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes) - len(layouts)}
+	plan := api.Relocation{State: api.RelocationIdle, Excluded: len(c.volumes) - len(layouts),
+		Partial: len(c.planned) >= maxPlanned}
 	var primaries []api.Move
 	for _, l := range layouts {
 		for _, i := range l.moved {
@@ -136,9 +141,10 @@ func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *Storage
 				evensVolume = func(from, to *StorageNode) bool { return evens(from, to, l.Config.Size) }
 			}
 			i, to := c.bestMove(l, evensVolume)
-			if to == nil {
+			if to == nil || len(c.planned) >= maxPlanned {
 				continue
 			}
+			c.planned[l] = true
 			c.reserve(l.Volume, l.nodes[i], to)
 			if l.primary == l.nodes[i] {
 				c.setPrimary(l, to.Node)
@@ -151,7 +157,7 @@ func (c *Cluster) spreadReplicas(layouts []*layout, evens func(from, to *Storage
 func (c *Cluster) setPrimary(l *layout, node string) {
 	c.byName[l.primary].Primaries--
 	c.byName[node].Primaries++
-	l.primary = node
+	l.primary, c.planned[l] = node, true
 }
 
 // handovers holds, for each pair of a primary and another node, the volumes that could be handed
@@ -186,7 +192,7 @@ func (c *Cluster) spreadPrimaries(layouts []*layout) {
 		h.add(l)
 	}
 	busiest := slices.Collect(maps.Values(c.byName))
-	for moved := true; moved; {
+	for moved := true; moved && len(c.planned) < maxPlanned; {
 		slices.SortFunc(busiest, func(a, b *StorageNode) int {
 			return cmp.Or(cmp.Compare(b.Primaries, a.Primaries), cmp.Compare(a.Node, b.Node))
 		})
