@@ -234,14 +234,17 @@ func (c *Cluster) shedPrimary(h handovers, start *StorageNode) bool {
 }
 
 // Progress returns the moves of a rebalance plan with their current states. A move can start if it
-// is pending and has no Reason.
+// is pending and has no Reason. A move that the plan lists as finished stays finished, so that the
+// rebalance does not undo later changes.
 func (c *Cluster) Progress(plan []api.Move) []api.Move {
 	out := make([]api.Move, len(plan))
 	unfinished := map[string]api.MoveState{} // the state of an earlier move of each volume
 	for i, m := range plan {
 		m.State, m.Reason = api.MovePending, ""
 		switch v := c.view.Storage.Volumes[m.UUID]; {
-		case v == nil || c.byName[m.To] == nil:
+		case plan[i].State == api.MoveDone:
+			m.State, m.Copied = api.MoveDone, m.Size
+		case plan[i].State == api.MoveSkipped || v == nil || c.byName[m.To] == nil:
 			m.State = api.MoveSkipped
 		case m.Kind == api.MoveReplica:
 			m = c.replicaProgress(v, m, unfinished[m.UUID] != "")

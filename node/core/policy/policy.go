@@ -25,6 +25,9 @@ var (
 	Evacuations = setting.Key[map[string]Evacuation]{Name: "nodes.evacuating", Purpose: "evacuating a node"}
 	// Rebalancing holds the latest rebalance.
 	Rebalancing = setting.Key[Rebalance]{Name: "placement.rebalance", Purpose: "rebalancing"}
+	// FinishedMoves holds the finished moves of the latest rebalance. It is separate from the plan,
+	// because it changes often and is much smaller.
+	FinishedMoves = setting.Key[Finished]{Name: "placement.rebalance-finished", Purpose: "rebalancing"}
 )
 
 // The defaults of SelfHealing.
@@ -67,12 +70,54 @@ type Evacuation struct {
 	Size int64 `json:"size"`
 }
 
-// Rebalance is the stored state of a rebalance. Its progress follows from the volumes' records, so
-// any leader can continue it.
+// Rebalance is the stored state of a rebalance. Its progress follows from the volumes' records and
+// FinishedMoves, so any leader can continue it.
 type Rebalance struct {
 	State api.RelocationState `json:"state,omitempty"`
 	Plan  string              `json:"plan,omitempty"`
+	Run   string              `json:"run,omitempty"`   // distinguishes two rebalances with the same plan
 	Moves []api.Move          `json:"moves,omitempty"` // only while the rebalance is running
+}
+
+// Finished lists the finished moves of a rebalance by their indexes in Rebalance.Moves.
+type Finished struct {
+	Run     string `json:"run,omitempty"`
+	Done    []int  `json:"done,omitempty"`
+	Skipped []int  `json:"skipped,omitempty"`
+}
+
+// RebalanceIn returns the latest rebalance, with the states of its finished moves filled in.
+func RebalanceIn(v machines.View) (Rebalance, error) {
+	r, err := Rebalancing.In(v)
+	if err != nil || len(r.Moves) == 0 {
+		return r, err
+	}
+	f, err := FinishedMoves.In(v)
+	for state, indexes := range map[api.MoveState][]int{api.MoveDone: f.Done, api.MoveSkipped: f.Skipped} {
+		for _, i := range indexes {
+			if f.Run == r.Run && i >= 0 && i < len(r.Moves) {
+				r.Moves[i].State = state
+			}
+		}
+	}
+	return r, err
+}
+
+// RecordFinished stores which moves of a rebalance have finished. It works only on the leader.
+func RecordFinished(ctx context.Context, h localnode.Host, run string, moves []api.Move) error {
+	_, err := FinishedMoves.Update(ctx, h, func(f *Finished) error {
+		*f = Finished{Run: run}
+		for i := range moves {
+			if moves[i].State == api.MoveDone {
+				f.Done = append(f.Done, i)
+			}
+			if moves[i].State == api.MoveSkipped {
+				f.Skipped = append(f.Skipped, i)
+			}
+		}
+		return nil
+	})
+	return err
 }
 
 // LabelsIn returns the labels of each node, by node name.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/google/uuid"
+
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
 	"github.com/blockhouse-san/blockhouse/node/core/placement"
@@ -60,7 +62,8 @@ func (r *relocator) startRebalance(req *http.Request) (any, error) {
 			return api.Errorf(api.CodeConflict, "clusteradm cluster rebalance",
 				"the rebalance was not started, because the cluster has changed since the plan was made")
 		default:
-			*s, started = policy.Rebalance{State: api.RelocationRunning, Plan: plan.Plan, Moves: plan.Moves}, true
+			*s = policy.Rebalance{State: api.RelocationRunning, Plan: plan.Plan, Run: uuid.NewString(), Moves: plan.Moves}
+			started = true
 		}
 		return nil
 	})

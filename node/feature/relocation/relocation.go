@@ -72,7 +72,7 @@ func (r *relocator) settings() (s settings, err error) {
 	r.Cluster().Read(func(v machines.View) {
 		var healingErr error
 		s.healing, healingErr = policy.Healing.In(v)
-		s.rebalance, err = policy.Rebalancing.In(v)
+		s.rebalance, err = policy.RebalanceIn(v)
 		s.healing, s.evacuations, err = s.healing.WithDefaults(), policy.EvacuationsIn(v), errors.Join(healingErr, err)
 	})
 	return s, err
@@ -153,6 +153,8 @@ func (r *relocator) advance(ctx context.Context) error {
 		b.start(ctx, moves, all, "rebalance")
 		if unfinished(moves) == 0 {
 			_, err = r.endRebalance(ctx, s.rebalance.Plan, api.RelocationFinished)
+		} else {
+			err = policy.RecordFinished(ctx, r.Host, s.rebalance.Run, moves)
 		}
 	}
 	return errors.Join(append(b.errs, err)...)
