@@ -58,7 +58,8 @@ func (m *Admin) recreateReplica(r *http.Request, v *storage.Volume, spots []plac
 	if !m.awaitVolume(ctx, v.Config.UUID, func(x *storage.Volume) bool { return x.Dropped[node] == 0 }) {
 		return nil, api.Errorf(api.CodeTimeout, again, "node %s has not erased its old replica of volume %s yet", node, v.Name)
 	}
-	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node})
+	res, err := m.Apply(r.Context(), storage.ReplicaAdd{Request: uuid.NewString(), UUID: v.Config.UUID, Node: node,
+		Replaces: placement.ReplacedBy(v, node)})
 	if err != nil {
 		return nil, err
 	}

@@ -197,12 +197,24 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 		return nil, api.Errorf(api.CodeNotFound, "clusteradm volume replica add "+v.Name+" "+q.Replaces,
 			"node %s has no replica of volume %s", q.Replaces, v.Name)
 	}
+	if by := v.Replacing[q.Replaces]; by != "" {
+		text := fmt.Sprintf("the replica of volume %s on %s is already being replaced by one on %s", v.Name, q.Replaces, by)
+		record, _ := m.Record(by)
+		works := record.Active() && !m.replicaIsBroken(v, by)
+		if !works {
+			text += ", which is down or cannot use its replica"
+		}
+		switch {
+		case works && (q.Node == "" || q.Node == by):
+			return api.Done{APIVersion: api.Version, Index: v.Changed, Message: text}, nil
+		case q.Node == by || unfinishedReplacement(v, by) == "":
+			return nil, api.Errorf(api.CodeConflict, "clusteradm volume replica remove "+v.Name+" "+by,
+				"%s; remove that replica first, and then repeat this command", text)
+		}
+		q.Replaces = by // the unfinished replica moves to another node
+	}
 	if q.Node != "" && q.Node == q.Replaces && m.replicaIsBroken(v, q.Node) {
 		return m.recreateReplica(r, v, spots, q.Node)
-	}
-	if by := v.Replacing[q.Replaces]; by != "" && (q.Node == "" || q.Node == by) {
-		return api.Done{APIVersion: api.Version, Index: v.Changed, Message: fmt.Sprintf(
-			"the replica of volume %s on %s is already being replaced by one on %s", v.Name, q.Replaces, by)}, nil
 	}
 	if q.Node == "" {
 		node, err := placement.ChooseAnother(m.withoutOldWorkers(r.Context(), v, spots), v, q.Replaces)
@@ -229,6 +241,9 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 			v.Dropped[q.Node] != 0 {
 			return nil, api.Errorf(api.CodeRefused, "clusteradm node list",
 				"node %s is not an active storage node, or is still erasing a replica of volume %s", q.Node, v.Name)
+		}
+		if err := m.guardLastData(r, v, q.Replaces); err != nil {
+			return nil, err
 		}
 		// The unfinished replica has no complete data, so the new replica takes over its task.
 		if _, err := m.Apply(r.Context(),
