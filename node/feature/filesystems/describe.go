@@ -63,13 +63,25 @@ func (r *record) describeHost(node string, c *cluster) api.FilesystemHost {
 	case report.Unmounted && report.Request >= request:
 		h.State, h.Why = api.MountUnmounted, "the filesystem was unmounted on the node"
 	case r.Size == 0:
-		h.Why = "the volume is being formatted on " + r.formatter(c)
+		h.Why = r.formatProgress(c)
 	case r.waitsForJournal(c, node) && r.journalsNeeded() > r.Journals && r.Extender != "":
 		h.Why = r.Extender + " is adding a journal for the node"
 	case r.waitsForJournal(c, node):
 		h.Why = r.remountFirst()
 	}
 	return h
+}
+
+// formatProgress returns why the hosts wait for a volume that is not formatted yet.
+func (r *record) formatProgress(c *cluster) string {
+	switch node := r.formatter(c); {
+	case !c.active(node):
+		return node + " was lost while it formatted the volume, and another host continues once " + node + " is fenced"
+	case r.isLeaving(node):
+		return "another host formats the volume once " + node + " has detached the disk"
+	default:
+		return "the volume is being formatted on " + node
+	}
 }
 
 // remountFirst returns why a new host waits for the hosts in r.Outdated.
@@ -127,7 +139,10 @@ func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
 				What:  fmt.Sprintf("filesystem %s is not mounted on %s", x.Name, h.Node),
 				Cause: cmp.Or(h.Why, "the node is mounting the filesystem"), Action: "mount the filesystem",
 				Command: "clusteradm fs host add " + x.Name + " " + h.Node}
-			if len(r.Outdated) > 0 && h.Why == r.remountFirst() {
+			switch {
+			case r.Size == 0:
+				p.Action = "wait until the volume is formatted; the node then mounts the filesystem automatically"
+			case len(r.Outdated) > 0 && h.Why == r.remountFirst():
 				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + " and unmount it; then mount it again"
 				p.Command = "clusteradm fs host add " + x.Name + " " + r.Outdated[0]
 			}

@@ -81,6 +81,29 @@ func TestOneHostFormatsBeforeAnyMounts(t *testing.T) {
 	s.expect(stepMount, stepMount, "")
 }
 
+// The cluster refuses the disk to a second host until the first one is fenced or has released it.
+func TestFormattingMovesOnlyWhenTheDiskIsFree(t *testing.T) {
+	s := newScene(t)
+	s.report("n1", hostReport{DeviceSize: 100})
+	s.report("n2", hostReport{})
+	s.expect(stepFormat, "", "")
+	for _, p := range problemsOf(records{"shared": s.r}, s.cluster) {
+		if !strings.HasPrefix(p.Action, "wait") {
+			t.Errorf("%+v", p)
+		}
+	}
+	s.members.Members["n1"].Status = members.Evicted
+	s.expect("", "", "")
+	if p := problemsOf(records{"shared": s.r}, s.cluster); len(p) != 1 || !strings.Contains(p[0].Cause, "fenced") {
+		t.Errorf("%+v", p)
+	}
+	s.members.Members["n1"].Status = members.Fenced
+	s.expect("", stepFormat, "")
+	s.members.Members["n1"].Status = members.Member
+	s.r.removeHost("n1")
+	s.expect(stepRelease, "", "")
+}
+
 func TestGrowthWaitsForEveryHostThatMayWrite(t *testing.T) {
 	s := newScene(t)
 	s.mountBoth()

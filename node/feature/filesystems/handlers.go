@@ -144,6 +144,9 @@ func (f *filesystems) create(req *http.Request, all records) (any, error) {
 			api.VolumeCreate{Name: q.Name, Size: r.Format.Size, Replicas: r.Replicas, RequestID: r.ID.String()})
 		if err != nil {
 			f.undoCreate(ctx, q.Name)
+			if e := httpapi.Error(err); e.Code == api.CodeTimeout {
+				return nil, api.Errorf(e.Code, "repeat the command, which continues where it stopped", "%s", e.Message)
+			}
 			return nil, err
 		}
 	}

@@ -143,14 +143,14 @@ func (r *record) removeHost(node string) {
 }
 
 // formatter returns the host that should format the volume. The choice only avoids contention. The
-// exclusive attachment of the disk is what keeps a second host from formatting.
+// exclusive attachment of the disk is what keeps a second host from formatting. A node that has the
+// disk is returned even if it is lost or leaving, because no other host could attach the disk.
 func (r *record) formatter(c *cluster) (first string) {
-	for _, node := range r.hostNames() {
+	for _, node := range slices.Concat(r.hostNames(), r.Leaving) {
 		switch {
-		case !c.active(node):
-		case c.attached(r, node):
+		case c.attached(r, node) && !c.out(node):
 			return node
-		case first == "":
+		case first == "" && c.active(node) && !r.isLeaving(node):
 			first = node
 		}
 	}
