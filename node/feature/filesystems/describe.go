@@ -86,6 +86,9 @@ func (r *record) formatProgress(c *cluster) string {
 
 // remountFirst returns why a new host waits for the hosts in r.Outdated.
 func (r *record) remountFirst() string {
+	if len(r.Outdated) > 0 && r.isLeaving(r.Outdated[0]) {
+		return "the former host " + r.Outdated[0] + " must first unmount the filesystem, which frees its journal"
+	}
 	return "the filesystem must first be unmounted and mounted again on " + strings.Join(r.Outdated, ", ") +
 		", because a host cannot replay a journal that was added after its mount"
 }
@@ -142,7 +145,11 @@ func (r *record) problems(x api.ManagedFilesystem) (out []api.Problem) {
 			switch {
 			case r.Size == 0:
 				p.Action = "wait until the volume is formatted; the node then mounts the filesystem automatically"
-			case len(r.Outdated) > 0 && h.Why == r.remountFirst():
+			case len(r.Outdated) == 0 || h.Why != r.remountFirst():
+			case r.isLeaving(r.Outdated[0]):
+				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + "; then finish the removal"
+				p.Command = "clusteradm fs host remove " + x.Name + " " + r.Outdated[0]
+			default:
 				p.Action = "on " + r.Outdated[0] + ", stop the processes that use " + r.Mount + " and unmount it; then mount it again"
 				p.Command = "clusteradm fs host add " + x.Name + " " + r.Outdated[0]
 			}

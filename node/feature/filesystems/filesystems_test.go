@@ -188,7 +188,17 @@ func TestFormerHostKeepsItsJournalUntilItHasUnmounted(t *testing.T) {
 	s.r.addHost("n3")
 	s.expect(stepExtend, stepRelease, "")
 	s.report("n1", hostReport{DeviceSize: 100, Mounted: true, Journals: 3, KnownJournals: 3})
-	s.expect("", stepRelease, stepMount)
+	s.report("n3", hostReport{})
+
+	// The kernel of n2 does not know the third journal, and would hang if n3 failed.
+	s.expect("", stepRelease, "")
+	for _, p := range problemsOf(records{"shared": s.r}, s.cluster) {
+		if p.Command != "clusteradm fs host remove shared n2" {
+			t.Errorf("%+v", p)
+		}
+	}
+	s.v.Disk.Hosts = s.v.Disk.Hosts[:1]
+	s.expect("", "", stepMount)
 }
 
 func TestUnmountIsReportedAndNotUndone(t *testing.T) {

@@ -46,8 +46,8 @@ type record struct {
 	GrowTo int64 `json:"grow_to,omitempty"`
 	// Extender is the host that grows the filesystem and adds journals, while that is needed.
 	Extender string `json:"extender,omitempty"`
-	// Outdated lists the hosts whose kernels may not know all journals that the hosts need. No new
-	// host mounts until these hosts have mounted again (SAFETY §5.19).
+	// Outdated lists the current and former hosts whose kernels may not know all journals that the
+	// hosts need. No new host mounts until these hosts have unmounted (SAFETY §5.19).
 	Outdated []string `json:"outdated,omitempty"`
 }
 
@@ -181,9 +181,10 @@ func (r *record) waitsForJournal(c *cluster, node string) bool {
 	return (r.journalsNeeded() > r.Journals && r.Extender != "" || len(r.Outdated) > 0) && !c.attached(r, node)
 }
 
-// outdatedHosts returns the value for r.Outdated.
+// outdatedHosts returns the value for r.Outdated. Former hosts come first, because the journal that
+// such a host frees may spare the other hosts a remount.
 func (r *record) outdatedHosts(c *cluster) []string {
-	return slices.DeleteFunc(r.hostNames(), func(node string) bool {
+	return slices.DeleteFunc(slices.Concat(r.Leaving, r.hostNames()), func(node string) bool {
 		return !c.attached(r, node) || c.out(node) ||
 			max(r.Format.Journals, c.reports[node][r.ID].KnownJournals) >= r.journalsNeeded()
 	})
