@@ -1,8 +1,10 @@
 package schedules
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 	_ "time/tzdata" // any node can become the leader, even one without the tzdata package
@@ -34,10 +36,12 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 		return nil, fmt.Errorf("invalid schedule %.80q: must be %s", when, whenForms)
 	}
 	if words[0] = strings.TrimPrefix(words[0], "@"); words[0] == "every" {
-		interval, err := time.ParseDuration(strings.Join(words[1:], ""))
-		if err != nil || interval < minInterval {
-			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a duration of at least %v, such as 30m or 6h`,
-				when, minInterval)
+		interval, ok := parseInterval(strings.Join(words[1:], ""))
+		if !ok {
+			return nil, fmt.Errorf(`invalid schedule %.80q: "every" needs a number with the unit s, m, h or d, such as 6h`, when)
+		}
+		if interval < minInterval {
+			return nil, fmt.Errorf("invalid schedule %.80q: the interval must be at least %v", when, minInterval)
 		}
 		return func(t time.Time) time.Time { return t.Truncate(interval).Add(interval) }, nil
 	}
@@ -58,6 +62,29 @@ func parseWhen(when, zone string) (func(time.Time) time.Time, error) {
 		}
 		return t
 	}, nil
+}
+
+// parseInterval parses a duration in Go's format, which may start with a number of days.
+func parseInterval(text string) (interval time.Duration, ok bool) {
+	number, rest, hasDays := strings.Cut(text, "d")
+	if !hasDays {
+		interval, err := time.ParseDuration(text)
+		return interval, err == nil
+	}
+	days, daysErr := strconv.ParseUint(number, 10, 16)
+	more, moreErr := time.ParseDuration(cmp.Or(rest, "0"))
+	interval = time.Duration(days)*24*time.Hour + more
+	return interval, daysErr == nil && moreErr == nil && more >= 0 && interval >= 0
+}
+
+// parseTimeOfDay parses a time such as 15:30, 3pm or 3:30pm.
+func parseTimeOfDay(text string) (time.Time, error) {
+	for _, layout := range []string{"15:04", "3pm", "3:04pm"} {
+		if at, err := time.Parse(layout, text); err == nil {
+			return at, nil
+		}
+	}
+	return time.Time{}, errors.New("the time of day must be 00:00 to 23:59, or have the form 3am or 3:30pm")
 }
 
 // cronFields converts a plain form such as "daily at 02:30" to the fields of a cron expression. It
@@ -81,8 +108,8 @@ func cronFields(words []string) ([]string, error) {
 	var at time.Time
 	if len(words) > 1 {
 		var err error
-		if at, err = time.Parse("15:04", strings.TrimPrefix(strings.Join(words[1:], " "), "at ")); err != nil {
-			return nil, errors.New("the time of day is not between 00:00 and 23:59")
+		if at, err = parseTimeOfDay(strings.TrimPrefix(strings.Join(words[1:], ""), "at")); err != nil {
+			return nil, err
 		}
 	}
 	return strings.Fields(fmt.Sprintf("%d %d %s", at.Minute(), at.Hour(), days)), nil

@@ -17,6 +17,11 @@ func TestScheduledTimes(t *testing.T) {
 		{"sat 22:00", "UTC", monday, "03-07T22:00 03-14T22:00"},
 		{"monthly 03:00", "UTC", monday, "04-01T03:00 05-01T03:00"},
 		{"every 6h", "Europe/Berlin", monday, "03-02T12:00 03-02T18:00"},
+		{"every 1d", "UTC", monday, "03-03T00:00 03-04T00:00"},
+		{"every 1d 12h", "UTC", "2026-03-02T00:00:00Z", "03-03T00:00 03-04T12:00"},
+		{"Sun 3am", "UTC", monday, "03-08T03:00 03-15T03:00"},
+		{"daily at 12:30 AM", "UTC", monday, "03-03T00:30 03-04T00:30"},
+		{"daily 2pm", "UTC", monday, "03-02T14:00 03-03T14:00"},
 		{"0 1 * * 7", "UTC", monday, "03-08T01:00 03-15T01:00"},
 		{"0 0 4 * fri", "UTC", monday, "03-04T00:00 03-06T00:00"}, // either day matches, as in cron
 		// Berlin skips 02:30 on March 29, and has it twice on October 25.
@@ -39,7 +44,8 @@ func TestScheduledTimes(t *testing.T) {
 
 func TestInvalidTimesAreRefused(t *testing.T) {
 	t.Parallel()
-	for _, when := range []string{"", "@", "nightly", "daily 24:00", "daily 2pm", "hourly 02:00", "every", "every 1s",
+	for _, when := range []string{"", "@", "nightly", "daily 24:00", "daily 14pm", "hourly 02:00", "every", "every 1s",
+		"every 0d", "every d", "every 1d-1h", "every 213504d", "daily 3",
 		"every -1h", "* * * *", "* * * * * *", "60 * * * *", "*/0 * * * *", "0 0 30 2 *", "TZ=UTC 0 0 * *",
 		strings.Repeat("1,", 200) + "1 * * * *"} {
 		if err := (&record{When: when, TimeZone: "UTC"}).plan(time.Unix(0, 0)); err == nil {
