@@ -98,9 +98,13 @@ type MailOptions struct {
 	MaxBytes int64
 }
 
-// MailServer is an SMTP server. It refuses the recipients whose address starts with "unknown".
+// MailServer is an SMTP server. It refuses the recipients whose address starts with "unknown", and
+// defers those whose address starts with "full".
 type MailServer struct {
 	inbox[Mail]
+	// Emptied makes the server accept the recipients that it would defer.
+	Emptied atomic.Bool
+
 	Address string
 	CA      string // PEM certificate that verifies the server
 	options MailOptions
@@ -175,6 +179,9 @@ func (s *session) Mail(from string, _ *smtp.MailOptions) error {
 func (s *session) Rcpt(to string, _ *smtp.RcptOptions) error {
 	if strings.HasPrefix(to, "unknown") {
 		return &smtp.SMTPError{Code: 550, Message: "no such user"}
+	}
+	if strings.HasPrefix(to, "full") && !s.server.Emptied.Load() {
+		return &smtp.SMTPError{Code: 452, Message: "mailbox full"}
 	}
 	s.mail.To = append(s.mail.To, to)
 	return nil

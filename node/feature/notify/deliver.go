@@ -78,19 +78,19 @@ func (n *notifier) claim(ctx context.Context, r *receiver) (peers map[string]pee
 	return peers, true
 }
 
-// send makes one attempt to deliver a notification. The warning names the recipients that a mail
-// server has refused although it has accepted the message for others.
-func (n *notifier) send(ctx context.Context, r *receiver, x *api.Notification) (warning string, err error) {
+// send makes one attempt to deliver a notification.
+func (n *notifier) send(ctx context.Context, r *receiver, x *api.Notification) (refused refusals, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	s, err := n.openSecrets(ctx, r)
 	if err == nil {
-		warning, err = transmitOrShorten(ctx, r, s, x)
+		refused, err = transmitOrShorten(ctx, r, s, x)
 	}
 	if err != nil {
-		return "", errors.New(clip(err.Error()))
+		return refusals{}, errors.New(clip(err.Error()))
 	}
-	return clip(warning), nil
+	refused.warning = clip(refused.warning)
+	return refused, nil
 }
 
 // contentError reports that a receiver has refused the size or the text of a notification.
@@ -98,15 +98,15 @@ type contentError struct{ error }
 
 // transmitOrShorten sends a notification, or its short form if the receiver refuses the content.
 // Repeating the same content would fail indefinitely, and would block the receiver's queue.
-func transmitOrShorten(ctx context.Context, r *receiver, s secrets, x *api.Notification) (warning string, err error) {
-	warning, err = transmit(ctx, r, s, x)
-	if _, refused := errors.AsType[contentError](err); refused && len(x.Firing)+len(x.Resolved) > 0 {
+func transmitOrShorten(ctx context.Context, r *receiver, s secrets, x *api.Notification) (refused refusals, err error) {
+	refused, err = transmit(ctx, r, s, x)
+	if _, ok := errors.AsType[contentError](err); ok && len(x.Firing)+len(x.Resolved) > 0 {
 		short := *x
 		short.Firing, short.FiringOmitted = shorten(x.Firing, x.FiringOmitted)
 		short.Resolved, short.ResolvedOmitted = shorten(x.Resolved, x.ResolvedOmitted)
 		return transmit(ctx, r, s, &short)
 	}
-	return warning, err
+	return refused, err
 }
 
 // shorten returns the first problem of a list without its details, and the new number of omitted
@@ -120,20 +120,24 @@ func shorten(list []api.NotifiedProblem, omitted int) ([]api.NotifiedProblem, in
 	return []api.NotifiedProblem{p}, omitted + len(list) - 1
 }
 
-func transmit(ctx context.Context, r *receiver, s secrets, x *api.Notification) (warning string, err error) {
+func transmit(ctx context.Context, r *receiver, s secrets, x *api.Notification) (refused refusals, err error) {
 	switch r.Type {
 	case api.ReceiverWebhook:
-		return "", postWebhook(ctx, r, s, *x)
+		return refusals{}, postWebhook(ctx, r, s, *x)
 	case api.ReceiverEmail:
 		return sendMail(ctx, r, s, x)
 	}
-	return "", fmt.Errorf("this version of clusterd does not support the type %q", r.Type)
+	return refusals{}, fmt.Errorf("this version of clusterd does not support the type %q", r.Type)
 }
 
 // attempt is like send, but also logs the result and schedules the next attempt. It returns the
 // number of failures in a row.
 func (n *notifier) attempt(ctx context.Context, r *receiver, x *api.Notification) (warning string, failures int, err error) {
-	warning, err = n.send(ctx, r, x)
+	refused, err := n.send(ctx, r, x)
+	if len(refused.deferred) > 0 {
+		id, repeated := r.ID, *x
+		n.Go(func() { n.deliverDeferred(n.Context, id, &repeated, refused) })
+	}
 	n.withSender(r.ID, func(s *sender) {
 		if err == nil {
 			s.failures, s.lastError = 0, ""
@@ -150,7 +154,7 @@ func (n *notifier) attempt(ctx context.Context, r *receiver, x *api.Notification
 	} else if failures <= failuresBeforeProblem && ctx.Err() == nil {
 		n.Log.Warn("notification not delivered; retrying", append(fields, zap.Error(err))...)
 	}
-	return warning, failures, err
+	return refused.warning, failures, err
 }
 
 // deliverQueued delivers the oldest notification in a receiver's queue, unless an earlier leader

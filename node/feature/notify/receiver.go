@@ -41,6 +41,8 @@ type receiver struct {
 
 	sealed  settings.Sealed
 	version uint64 // of the setting
+	// only, unless it is nil, limits a mail to these envelope addresses.
+	only []string
 }
 
 // secrets is the sealed part of a receiver's setting.

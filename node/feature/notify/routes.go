@@ -110,11 +110,11 @@ func (n *notifier) test(q *http.Request) (any, error) {
 	x := newNotification(&n.snapshot(ctx).Status, n.Clock.Wall())
 	x.Status = api.NotificationTest
 	next := "clusteradm notify show " + r.Name
-	switch warning, err := n.send(ctx, &r, &x); {
+	switch refused, err := n.send(ctx, &r, &x); {
 	case err != nil:
 		return nil, api.Errorf(api.CodeUnreachable, next, "send a test notification from %s to receiver %s: %v", x.Node, r.Name, err)
-	case warning != "":
-		return nil, api.Errorf(api.CodeUnreachable, next, "the test notification reached only some recipients: %s", warning)
+	case refused.warning != "":
+		return nil, api.Errorf(api.CodeUnreachable, next, "the test notification reached only some recipients: %s", refused.warning)
 	}
 	n.retryNow(&r)
 	if n.describe(&r).Queued == 0 { // otherwise, only the delivery of the queue ends the problem

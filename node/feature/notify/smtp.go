@@ -26,6 +26,8 @@ const (
 	maxRecipients = 50
 	// maxReplies limits the bytes that are read from a mail server in one session.
 	maxReplies = 1 << 20
+	// codeClosing is the reply with which a server ends the session (RFC 5321, section 3.8).
+	codeClosing = 421
 )
 
 var hostName = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9._-]{0,252})$`)
@@ -81,23 +83,38 @@ type limitedConn struct {
 
 func (c limitedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
-// sendMail delivers a notification by SMTP. If the server permanently refuses some recipients, the
-// others get the mail, and the warning names the refusals.
-func sendMail(ctx context.Context, r *receiver, s secrets, x *api.Notification) (warning string, err error) {
+// refusals describes the recipients that a mail server has not accepted, although it has accepted
+// the message for others.
+type refusals struct {
+	warning string
+	// deferred lists the envelope addresses that the server has refused with a temporary error.
+	deferred  []string
+	permanent bool // the server has refused at least one recipient permanently
+}
+
+// sendMail delivers a notification by SMTP. If the server refuses some recipients, the others get
+// the mail.
+func sendMail(ctx context.Context, r *receiver, s secrets, x *api.Notification) (refused refusals, err error) {
 	msg, err := compose(r.Mail, x)
 	if err != nil {
-		return "", err
+		return refusals{}, err
+	}
+	if r.only != nil {
+		msg.to = slices.DeleteFunc(msg.to, func(to string) bool { return !slices.Contains(r.only, to) })
+		if len(msg.to) == 0 { // the recipients have been removed from the receiver
+			return refusals{}, nil
+		}
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.Mail.Address)
 	if err != nil {
-		return "", fmt.Errorf("connect to the mail server: %w", err)
+		return refusals{}, fmt.Errorf("connect to the mail server: %w", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // closing interrupts the session
 
 	c, err := openSession(limitedConn{conn, io.LimitReader(conn, maxReplies)}, r, s.Password)
 	if err == nil {
-		warning, err = transfer(c, &msg)
+		refused, err = transfer(c, &msg)
 	}
 	hide := func(text string) string {
 		if s.Password == "" {
@@ -108,15 +125,16 @@ func sendMail(ctx context.Context, r *receiver, s secrets, x *api.Notification) 
 	switch {
 	case err == nil:
 		_ = c.Quit() // the server has already accepted the mail
-		return hide(warning), nil
+		refused.warning = hide(refused.warning)
+		return refused, nil
 	case ctx.Err() != nil:
-		return "", fmt.Errorf("mail server %s did not respond in time; check its port and the TLS mode", r.Mail.Address)
+		return refusals{}, fmt.Errorf("mail server %s did not respond in time; check its port and the TLS mode", r.Mail.Address)
 	}
 	failure := fmt.Errorf("mail server %s: %s", r.Mail.Address, hide(err.Error()))
-	if _, refused := errors.AsType[contentError](err); refused {
-		return "", contentError{failure}
+	if _, ok := errors.AsType[contentError](err); ok {
+		return refusals{}, contentError{failure}
 	}
-	return "", failure
+	return refusals{}, failure
 }
 
 // openSession greets the server, starts TLS and logs in. It never falls back to plain text.
@@ -197,21 +215,27 @@ func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
 }
 
 // transfer sends one mail in an open session.
-func transfer(c *smtp.Client, msg *message) (warning string, err error) {
+func transfer(c *smtp.Client, msg *message) (refused refusals, err error) {
 	if err := c.Mail(msg.from); err != nil {
-		return "", fmt.Errorf("sender %s: %w", msg.from, err)
+		return refusals{}, fmt.Errorf("sender %s: %w", msg.from, err)
 	}
-	var refusals []string
+	var texts []string
 	for _, to := range msg.to {
-		var reply *textproto.Error
-		if err := c.Rcpt(to); errors.As(err, &reply) && reply.Code >= 500 {
-			refusals = append(refusals, fmt.Sprintf("recipient %s was refused: %v", to, err))
-		} else if err != nil {
-			return "", fmt.Errorf("recipient %s: %w", to, err)
+		err := c.Rcpt(to)
+		switch reply, replied := errors.AsType[*textproto.Error](err); {
+		case err == nil:
+		case !replied || reply.Code == codeClosing:
+			return refusals{}, fmt.Errorf("recipient %s: %w", to, err)
+		case reply.Code >= 500:
+			refused.permanent = true
+			texts = append(texts, fmt.Sprintf("recipient %s was refused: %v", to, err))
+		default:
+			refused.deferred = append(refused.deferred, to)
+			texts = append(texts, fmt.Sprintf("recipient %s was deferred: %v", to, err))
 		}
 	}
-	if warning = strings.Join(refusals, "; "); len(refusals) == len(msg.to) {
-		return "", errors.New(warning)
+	if refused.warning = strings.Join(texts, "; "); len(texts) == len(msg.to) {
+		return refusals{}, errors.New(refused.warning)
 	}
 	w, err := c.Data()
 	if err == nil {
@@ -221,9 +245,9 @@ func transfer(c *smtp.Client, msg *message) (warning string, err error) {
 		err = w.Close()
 	}
 	if reply, ok := errors.AsType[*textproto.Error](err); ok && reply.Code >= 500 {
-		return "", contentError{fmt.Errorf("the message was refused: %w", err)}
+		return refusals{}, contentError{fmt.Errorf("the message was refused: %w", err)}
 	} else if err != nil {
-		return "", fmt.Errorf("send the message: %w", err)
+		return refusals{}, fmt.Errorf("send the message: %w", err)
 	}
-	return warning, nil
+	return refused, nil
 }

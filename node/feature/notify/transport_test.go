@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/internal/testreceiver"
 )
 
@@ -61,10 +62,10 @@ func TestMailIsDelivered(t *testing.T) {
 	} {
 		server, x := testreceiver.NewMailServer(t, o), hostileNotification()
 		r, s := configure(t, mailTo(server, o.TLS, "a@example.com", "unknown@example.com", "B <b@example.com>"))
-		warning, err := sendMail(t.Context(), r, s, x)
+		refused, err := sendMail(t.Context(), r, s, x)
 		got := server.Received()
-		if err != nil || len(got) != 1 || !strings.Contains(warning, "unknown@example.com") {
-			t.Fatalf("%s: %d mails, warning %q, error %v", o.TLS, len(got), warning, err)
+		if err != nil || len(got) != 1 || !strings.Contains(refused.warning, "unknown@example.com") || refused.deferred != nil {
+			t.Fatalf("%s: %d mails, warning %q, error %v", o.TLS, len(got), refused.warning, err)
 		}
 		if m := got[0]; m.From != "san@example.com" || !slices.Equal(m.To, []string{"a@example.com", "b@example.com"}) ||
 			m.TLS != (o.TLS != api.MailNoTLS) {
@@ -82,6 +83,36 @@ func TestMailIsDelivered(t *testing.T) {
 		if err != nil || strings.ReplaceAll(string(text), "\r\n", "\n") != body(x) {
 			t.Errorf("%s: %v: the body is %q", o.TLS, err, text)
 		}
+	}
+}
+
+// instantClock is a clock whose Sleep returns immediately.
+type instantClock struct{ env.Clock }
+
+func (instantClock) Sleep(context.Context, time.Duration) error { return nil }
+
+func TestDeferredRecipientDoesNotBlockTheOthers(t *testing.T) {
+	t.Parallel()
+	server, x := testreceiver.NewMailServer(t, testreceiver.MailOptions{}), hostileNotification()
+	r, s := configure(t, mailTo(server, api.MailNoTLS, "full@example.com", "a@example.com"))
+	refused, err := sendMail(t.Context(), r, s, x)
+	if got := server.Received(); err != nil || len(got) != 1 || !slices.Equal(got[0].To, []string{"a@example.com"}) {
+		t.Fatalf("%d mails, refusals %v, error %v", len(got), refused, err)
+	}
+
+	attempts := 0
+	send := func(to []string) (refusals, error) {
+		attempts++
+		r.only = to
+		return sendMail(t.Context(), r, s, x)
+	}
+	if repeatMail(t.Context(), instantClock{}, refused, send) || attempts != 7 || len(server.Received()) != 1 {
+		t.Fatalf("with a full mailbox: %d attempts, %d mails", attempts, len(server.Received()))
+	}
+	server.Emptied.Store(true)
+	complete := repeatMail(t.Context(), instantClock{}, refused, send)
+	if got := server.Received(); !complete || len(got) != 2 || !slices.Equal(got[1].To, []string{"full@example.com"}) {
+		t.Errorf("with an empty mailbox: complete is %v, with %d mails", complete, len(got))
 	}
 }
 
