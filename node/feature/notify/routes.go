@@ -2,6 +2,7 @@ package notify
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 
@@ -109,12 +110,12 @@ func (n *notifier) test(q *http.Request) (any, error) {
 	defer cancel()
 	x := newNotification(&n.snapshot(ctx).Status, n.Clock.Wall())
 	x.Status = api.NotificationTest
-	next := "clusteradm notify show " + r.Name
-	switch refused, err := n.send(ctx, &r, &x); {
-	case err != nil:
-		return nil, api.Errorf(api.CodeUnreachable, next, "send a test notification from %s to receiver %s: %v", x.Node, r.Name, err)
-	case refused.warning != "":
-		return nil, api.Errorf(api.CodeUnreachable, next, "the test notification reached only some recipients: %s", refused.warning)
+	refused, err := n.send(ctx, &r, &x)
+	if cause, failure := testFailure(r.Name, x.Node, refused, err); failure != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) { // an interrupted test proves nothing
+			n.setError(n.Context, &r, cause)
+		}
+		return nil, failure
 	}
 	n.retryNow(&r)
 	if n.describe(&r).Queued == 0 { // otherwise, only the delivery of the queue ends the problem
@@ -122,4 +123,19 @@ func (n *notifier) test(q *http.Request) (any, error) {
 	}
 	return api.Done{APIVersion: api.Version, Index: n.Cluster().Index(),
 		Message: "receiver " + r.Name + " has accepted a test notification from " + x.Node}, nil
+}
+
+// testFailure returns the cause for which a test notification from a node has failed, and the error
+// for the client. The code must not be api.CodeUnreachable, for which a follower would repeat the
+// request and then report a loss of quorum.
+func testFailure(name, node string, refused refusals, err error) (cause string, failure error) {
+	next := "clusteradm notify show " + name
+	switch {
+	case err != nil:
+		return err.Error(), api.Errorf(api.CodeRefused, next, "send a test notification from %s to receiver %s: %v", node, name, err)
+	case refused.warning != "":
+		return refused.warning, api.Errorf(api.CodeRefused, next,
+			"the test notification reached only some recipients: %s", refused.warning)
+	}
+	return "", nil
 }
