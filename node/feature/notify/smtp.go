@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/mail"
 	"net/netip"
 	"net/smtp"
 	"net/textproto"
@@ -66,6 +67,11 @@ func checkMail(given *api.MailSettings, password string, hasCA bool) (*api.MailS
 		return nil, errors.New("a password or a CA certificate requires the TLS mode starttls or tls")
 	case len(m.To) > maxRecipients:
 		return nil, fmt.Errorf("there are %d recipients, and the limit is %d", len(m.To), maxRecipients)
+	}
+	for _, text := range m.To {
+		if list, err := mail.ParseAddressList(text); err == nil && len(list) > 1 {
+			return nil, fmt.Errorf("recipient %q is a list: repeat --to for each address", text)
+		}
 	}
 	for _, text := range append([]string{m.From}, m.To...) {
 		if _, _, err := parseMailbox(text); err != nil {
@@ -153,7 +159,7 @@ func openSession(conn net.Conn, r *receiver, password string) (*smtp.Client, err
 	}
 	if m.TLS == api.MailStartTLS {
 		if ok, _ := c.Extension("STARTTLS"); !ok {
-			return nil, errors.New("the server does not offer STARTTLS")
+			return nil, errors.New("the server does not offer STARTTLS; for a local relay without encryption, use --tls none")
 		}
 		if err := c.StartTLS(config); err != nil {
 			return nil, fmt.Errorf("STARTTLS: %w", err)

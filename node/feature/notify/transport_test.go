@@ -255,3 +255,16 @@ func TestInvalidReceivers(t *testing.T) {
 		}
 	}
 }
+
+func TestMailErrorsNameTheFlag(t *testing.T) {
+	t.Parallel()
+	server := testreceiver.NewMailServer(t, testreceiver.MailOptions{})
+	q := mailTo(server, api.MailNoTLS, "a@example.com,b@example.com")
+	if _, err := checkMail(q.Mail, "", false); err == nil || !strings.Contains(err.Error(), "--to") {
+		t.Errorf("a list of recipients: %v", err)
+	}
+	r, s := configure(t, mailTo(server, api.MailStartTLS, `"Doe, Jo" <a@example.com>`))
+	if _, err := sendMail(t.Context(), r, s, hostileNotification()); err == nil || !strings.Contains(err.Error(), "--tls none") {
+		t.Errorf("no STARTTLS: %v", err)
+	}
+}
