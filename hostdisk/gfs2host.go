@@ -82,7 +82,11 @@ func CheckGFS2(ctx context.Context, wwid, dir string) (faults []Fault) {
 			"boot a kernel that has these modules, such as Debian's standard kernel"})
 	}
 	if err := checkMountPoint(wwid, dir); err != nil {
-		faults = append(faults, Fault{err.Error(), "make " + dir + " an empty directory that nothing else mounts"})
+		next := "make " + dir + " an empty directory that nothing else mounts"
+		if wwid == "" { // the mount point can still be changed, and dir may be a directory such as /etc
+			next = "choose a --mount directory that is empty or missing, and that nothing else mounts"
+		}
+		faults = append(faults, Fault{err.Error(), next})
 	}
 	return faults
 }

@@ -1,6 +1,9 @@
 package hostdisk
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/blockhouse-san/blockhouse/internal/mounttable"
@@ -19,5 +22,18 @@ func TestOnlyTheRecordedMountCounts(t *testing.T) {
 		if got := showsFilesystem(mounttable.Parse(table, nil), "/srv/shared", "253:1"); got != want {
 			t.Errorf("mounted is %v, want %v, with these mounts:\n%s", got, want, table)
 		}
+	}
+}
+
+// The directory may be one such as /etc, which must not be emptied.
+func TestNewFilesystemIsAdvisedAnotherMountPoint(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	faults := CheckGFS2(t.Context(), "", dir)
+	if len(faults) == 0 || !strings.Contains(faults[len(faults)-1].Next, "--mount") {
+		t.Errorf("%+v", faults)
 	}
 }

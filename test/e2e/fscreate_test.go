@@ -31,10 +31,8 @@ func TestFSCreateChecksEveryHostFirst(t *testing.T) {
 	create(api.FilesystemCreate{Size: 1 << 20}, api.CodeUsage)
 	create(api.FilesystemCreate{Size: 1 << 30, Hosts: []string{"n9"}}, api.CodeNotFound)
 	refusal := create(api.FilesystemCreate{Size: 1 << 30}, api.CodeRefused)
-	for _, node := range []string{"n1", "n2", "n3"} {
-		if !strings.Contains(refusal, node+": "+full) {
-			t.Errorf("the mount point on %s is not named in: %s", node, refusal)
-		}
+	if !strings.Contains(refusal, "n1, n2, n3: "+full) {
+		t.Errorf("the mount point is not named for every node in: %s", refusal)
 	}
 	for _, path := range []string{api.PathVolumes, api.PathManagedFilesystems} {
 		if l, err := api.Get[api.List[any]](t.Context(), client, path); err != nil || len(l.Items) > 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 )
@@ -245,5 +246,29 @@ func TestInvalidRequests(t *testing.T) {
 		if err := checkHosts(records{"shared": s.r}, s.cluster, "new", mount, []string{"n1"}); (err != nil) != overlaps {
 			t.Errorf("%s: %v", mount, err)
 		}
+	}
+}
+
+func TestMinimumSize(t *testing.T) {
+	s := newScene(t)
+	for _, hosts := range []int{1, 3, 16} {
+		f := format{Table: "demo:shared", Size: 512, Journals: hosts}
+		f.Size = (f.minimumMiB(s.r.ID) - 1) << 20
+		if err := f.planJournals(s.r.ID); err == nil {
+			t.Errorf("%d hosts: %d bytes are enough", hosts, f.Size)
+		}
+		f.Size += 1 << 20
+		if err := f.planJournals(s.r.ID); err != nil {
+			t.Errorf("%d hosts: %v", hosts, err)
+		}
+	}
+}
+
+func TestCommonFaultIsNamedOnce(t *testing.T) {
+	t.Parallel()
+	a, b := hostdisk.Fault{What: "a", Next: "x"}, hostdisk.Fault{What: "b", Next: "y"}
+	what, next := describeFaults([]string{"n1", "n2", "n3"}, [][]hostdisk.Fault{{a}, {b, a}, nil})
+	if !slices.Equal(what, []string{"n1, n2: a", "n2: b"}) || !slices.Equal(next, []string{"on n1, n2: x", "on n2: y"}) {
+		t.Errorf("%q, %q", what, next)
 	}
 }

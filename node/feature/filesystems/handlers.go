@@ -212,7 +212,8 @@ func (f *filesystems) newRecord(ctx context.Context, all records, q *api.Filesys
 	err := r.Format.planJournals(r.ID)
 	if errors.Is(err, mkfs.ErrNoFit) {
 		return nil, "", api.Errorf(api.CodeUsage, "repeat the command with a larger --size",
-			"%s is too small for a filesystem with %d journals, one for each host", status.Bytes(q.Size), len(hosts))
+			"%s is too small for a filesystem with %d journals, one for each host; the minimum is %d MiB",
+			status.Bytes(q.Size), len(hosts), r.Format.minimumMiB(r.ID))
 	}
 	if err != nil {
 		return nil, "", api.Errorf(api.CodeRefused, "", "cannot use the lock table %s: %v", r.Format.Table, err)
@@ -235,6 +236,17 @@ func (f *format) planJournals(id uuid.UUID) error {
 		}
 		if err == nil || spare == 0 {
 			return err
+		}
+	}
+}
+
+// minimumMiB returns the first size from f.Size on, in MiB, into which the journals fit.
+func (f format) minimumMiB(id uuid.UUID) int64 {
+	const limit = 1 << 16 // far more than the journals of the largest cluster need
+	for mib := f.Size>>20 + 1; ; mib++ {
+		f.Size = mib << 20
+		if _, err := f.layout(id); !errors.Is(err, mkfs.ErrNoFit) || mib >= limit {
+			return mib
 		}
 	}
 }

@@ -48,8 +48,12 @@ func validateCreate(q *api.FilesystemCreate) error {
 	unitName := len(q.Mount) + 3*len(plainInUnit.ReplaceAllString(q.Mount, "")) + len(".mount")
 	switch {
 	case !validName.MatchString(q.Name):
-		return invalid("invalid filesystem name %.40q: must be 1 to 30 letters, digits and, after the first "+
-			"character, '-' or '_'", q.Name)
+		shown := fmt.Sprintf("%.40q", q.Name)
+		if utf8.RuneCountInString(q.Name) > 40 {
+			shown += "..."
+		}
+		return invalid("invalid filesystem name %s: must be 1 to 30 letters, digits and, after the first "+
+			"character, '-' or '_'", shown)
 	case q.Size <= 0:
 		return invalid("invalid size %d: must be greater than 0", q.Size)
 	case q.Replicas < 0:
@@ -136,7 +140,7 @@ func (f *filesystems) checkOn(ctx context.Context, node string, q checkRequest) 
 func (f *filesystems) checkPrerequisites(ctx context.Context, c *cluster, nodes []string,
 	q checkRequest) (warning string, err error) {
 	faults := make([][]hostdisk.Fault, len(nodes))
-	var down, what, next []string
+	var down []string
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		if !c.active(node) {
@@ -151,11 +155,7 @@ func (f *filesystems) checkPrerequisites(ctx context.Context, c *cluster, nodes 
 		})
 	}
 	wg.Wait()
-	for i, node := range nodes {
-		for _, x := range faults[i] {
-			what, next = append(what, node+": "+x.What), append(next, "on "+node+": "+x.Next)
-		}
-	}
+	what, next := describeFaults(nodes, faults)
 	for _, m := range c.members.List() { // target-level fencing needs no setup, but an open fence blocks every mount
 		if m.Status == members.Evicted {
 			what, next = append(what, m.Name+": the node is lost and not fenced yet"), append(next, "clusteradm fence list")
@@ -170,6 +170,26 @@ func (f *filesystems) checkPrerequisites(ctx context.Context, c *cluster, nodes 
 			strings.Join(down, ", "))
 	}
 	return warning, nil
+}
+
+// describeFaults returns the description and the remedy of each distinct fault, with the nodes that
+// have it. faults[i] belongs to nodes[i].
+func describeFaults(nodes []string, faults [][]hostdisk.Fault) (what, next []string) {
+	var order []hostdisk.Fault
+	affected := map[hostdisk.Fault][]string{}
+	for i, node := range nodes {
+		for _, x := range faults[i] {
+			if affected[x] == nil {
+				order = append(order, x)
+			}
+			affected[x] = append(affected[x], node)
+		}
+	}
+	for _, x := range order {
+		names := strings.Join(slices.Sorted(slices.Values(affected[x])), ", ")
+		what, next = append(what, names+": "+x.What), append(next, "on "+names+": "+x.Next)
+	}
+	return what, next
 }
 
 // differences describes how a repeated request differs from the filesystem.
