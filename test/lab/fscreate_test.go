@@ -36,16 +36,7 @@ func TestFSCreate(t *testing.T) {
 	passed("the filesystem has grown online")
 
 	m.all[2].MustRun("umount /srv/shared")
-	var advice string
-	await(m, m.all[0], "status", func(s api.Status) string {
-		i := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Code == api.ProblemFilesystemNotMounted })
-		if i < 0 {
-			return fmt.Sprintf("the unmount is not among %+v", s.Problems)
-		}
-		advice = s.Problems[i].Command
-		return ""
-	})
-	m.all[0].MustRun(advice)
+	m.all[0].MustRun(m.awaitMountAdvice("shared", "n3"))
 	m.all[2].MustRun(intact)
 	passed("the advice of status mounts the filesystem again")
 
@@ -55,6 +46,24 @@ echo kept >'/srv/a 100%n/file'; clusteradm fs host add small n2`)
 cd '/srv/a 100%n'; if clusteradm fs remove small --yes; then exit 1; fi; grep kept file
 cd /; clusteradm fs remove small --yes; test "$(clusteradm volume list -o name)" = shared`)
 	passed("a new host gets a spare journal, and a filesystem is removed only when it is not in use")
+
+	// A filesystem of this size has no spare journal, so n2 must wait until n1 knows the new one.
+	m.all[0].MustRun(`clusteradm fs create tiny --size 60M --mount /srv/tiny --hosts n1
+echo kept >/srv/tiny/file; test $(clusteradm fs journals /srv/tiny -o name | wc -l) = 1
+rc=0; clusteradm fs host add tiny n2 --timeout 30s || rc=$?; test $rc = 6`)
+	remount := m.awaitMountAdvice("tiny", "n1")
+	m.all[1].MustRun("if grep ' /srv/tiny ' /proc/mounts; then exit 1; fi")
+	m.all[0].MustRun("umount /srv/tiny")
+	await(m, m.all[0], "fs show tiny", func(f api.ManagedFilesystem) string {
+		if f.Hosts[0].State != api.MountUnmounted {
+			return fmt.Sprintf("%+v", f)
+		}
+		return ""
+	})
+	m.all[0].MustRun(remount + "; clusteradm fs host add tiny n2")
+	m.all[1].MustRun(`grep kept /srv/tiny/file; test $(clusteradm fs journals /srv/tiny -o name | wc -l) = 2
+clusteradm fs remove tiny --yes`)
+	passed("a journal is added online, and the new host mounts only after the other host has unmounted")
 
 	m.rebootAll()
 	await(m, m.all[0], "fs show shared", func(f api.ManagedFilesystem) string {
@@ -71,6 +80,22 @@ cd /; clusteradm fs remove small --yes; test "$(clusteradm volume list -o name)"
 	m.all[2].MustRun(eventually + `test ! -e /srv/shared; eventually test ! -e /etc/blockhouse/disks`)
 	m.awaitHealth()
 	passed("a removed host keeps no configuration")
+}
+
+// awaitMountAdvice waits until status advises mounting a filesystem on a node, and returns the
+// command.
+func (m *machines) awaitMountAdvice(filesystem, node string) string {
+	m.t.Helper()
+	command := "clusteradm fs host add " + filesystem + " " + node
+	await(m, m.all[0], "status", func(s api.Status) string {
+		if !slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+			return p.Code == api.ProblemFilesystemNotMounted && p.Command == command
+		}) {
+			return fmt.Sprintf("%q is not advised in %+v", command, s.Problems)
+		}
+		return ""
+	})
+	return command
 }
 
 // rebootAll reboots all machines at the same time.
