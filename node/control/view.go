@@ -13,6 +13,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/core/voters"
+	"github.com/blockhouse-san/blockhouse/node/feature/volumes"
 )
 
 // status returns the document that /v1/status serves.
@@ -81,7 +82,7 @@ func (m *member) view(ctx context.Context) status.View {
 	m.cluster.Read(func(v machines.View) {
 		p.Index, p.Format = v.Index, v.Settings.Format()
 		p.Members, p.Storage, p.Reserved, p.Locks = v.Members.State(), v.Storage.Shared(), v.PR.State(), v.Locks.State()
-		p.NodeLabels = policy.LabelsIn(v)
+		p.NodeLabels, p.Differences = policy.LabelsIn(v), volumes.DifferencesIn(v)
 		p.Fences = v.Fencing.OpenFences()
 		p.History, _ = v.Fencing.History(0, 0)
 		p.Held = v.Fencing.AllHeld()

@@ -59,6 +59,8 @@ type View struct {
 	NodeLabels map[string]api.Labels
 	// Restored holds the volumes, by UUID, whose authoritative replica has not been determined yet.
 	Restored map[string]backup.Verdict
+	// Differences holds the recorded differences between replicas, by the UUID of the volume.
+	Differences map[string]Difference
 	// Disks holds the state of each node on the quorum disk, by node name.
 	Disks map[string]*api.QuorumDisk
 	// Leases holds the lease of each node. It is nil except on the leader.

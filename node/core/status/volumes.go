@@ -185,10 +185,10 @@ func volumeProblems(p View, s *api.Status) (out problems) {
 			is += " (" + strings.Join(v.LUNs, ", ") + ")"
 		}
 		is += " is "
-		if c := v.Compared; c != nil && c.Differ > 0 {
+		if d := DifferenceOf(&p, p.Storage.Volumes[v.UUID]); d.Bytes > 0 {
 			out.add(api.ProblemVolumeReplicasDiffer, v.Name, api.Problem{Severity: api.HealthDegraded,
 				What: is + "inconsistent across replicas",
-				Cause: "the replicas differ in " + Bytes(int64(c.Differ)) + ", and it is not known which one is correct; " +
+				Cause: "the replicas differ in " + Bytes(d.Bytes) + ", and it is not known which one is correct; " +
 					"hosts currently read the replica on " + v.Primary,
 				Action:  "determine which replica is correct, and overwrite the others from it",
 				Command: "clusteradm volume verify " + v.Name + " --from NODE"})

@@ -40,6 +40,7 @@ func (m *Admin) Features() []feature.Feature {
 			{Name: "move shared volumes from dead nodes", Every: leader.SlowInterval, Limit: time.Minute, Run: dead.run},
 			{Name: "move shared volumes from nodes that lost their disks", Every: leader.SlowInterval, Limit: time.Minute,
 				Run: lost.run},
+			m.InfrequentTask("record differences between replicas", m.recordDifferences),
 		},
 	}}
 }
