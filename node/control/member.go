@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -259,6 +260,8 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		ctx, cancel = context.WithTimeout(ctx, 2*m.d.cfg.Times().TTL)
 		defer cancel()
 	}
+	var answered atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: func() { answered.Store(true) }})
 	var out json.RawMessage
 	client, err := m.onBehalfOf(r, p)
 	if err == nil {
@@ -272,6 +275,9 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		return false, nil
 	}
 	switch e := api.AsError(err); {
+	case e.Code == api.CodeUnreachable && answered.Load() && !read:
+		// The leader has handled the request and could not reach something else, such as a
+		// backing store. The client needs that error, and a retry would repeat the attempt.
 	case e.Code == api.CodeUnreachable || e.Code == api.CodeNoQuorum:
 		return false, nil
 	case e.Code == api.CodeDenied && e.Reason == "" && m.leaseLeft() <= 0:
