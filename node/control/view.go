@@ -77,6 +77,9 @@ func (m *member) view(ctx context.Context) status.View {
 		}
 	} else {
 		p.Raft.Leader = ""
+		if st.Commit == 0 && st.Snapshot > 0 && st.Last > st.Snapshot {
+			p.Raft.Unapplied = st.Last - st.Snapshot
+		}
 		p.Race = m.partitions.TiebreakStatus()
 	}
 	m.cluster.Read(func(v machines.View) {

@@ -52,3 +52,42 @@ func TestFirstNodeUpAfterPowerCut(t *testing.T) {
 		return err == nil && v.Primary == "n3" && v.Health == api.HealthDegraded, cluster.JSON(v)
 	})
 }
+
+// TestStatusDoesNotAdviseFromAnOldSnapshot cuts the power of a cluster that was once shut down
+// cleanly. The first node that returns has only the Raft snapshot of that shutdown, and must not
+// report the problems of that time.
+func TestStatusDoesNotAdviseFromAnOldSnapshot(t *testing.T) {
+	t.Parallel()
+	c := cluster.New(t, 3).Up()
+	lun(t, c, "n1", 1<<20)
+	n1, n3 := c.Node("n1"), c.Node("n3")
+	awaitN1 := func(online bool) {
+		c.Wait("n3 knows the state of n1", time.Minute, func() (bool, string) {
+			s, err := api.HostStatus(t.Context(), n3.API())
+			local, localErr := api.Get[api.Node](t.Context(), n3.API().WithHeader(api.HeaderForwarded, "test"),
+				api.PathNodes+"/n1")
+			return err == nil && localErr == nil && !s.Stale && (local.State == api.NodeOnline) == online, cluster.JSON(local)
+		})
+	}
+	n1.Stop()
+	awaitN1(false)
+	n3.Stop()
+	n3.Start()
+	n1.Start()
+	awaitN1(true)
+	pauseAll(c.Nodes...)
+	for _, n := range c.Nodes {
+		n.PowerCut()
+	}
+	n3.Start()
+
+	s, err := api.Get[api.Status](t.Context(), n3.API(), api.PathStatus)
+	if err != nil || s.Index == 0 || s.Health != api.HealthNoQuorum {
+		t.Fatalf("n3 must answer from its snapshot: %s, %v", cluster.JSON(s), err)
+	}
+	for _, p := range s.Problems {
+		if p.Name == "n1" || p.Kind == "volume" {
+			t.Errorf("n3 reports a problem that was solved before the power cut: %s", cluster.JSON(p))
+		}
+	}
+}

@@ -66,6 +66,10 @@ func noQuorumProblems(p View, s *api.Status) (out problems) {
 		x.Action += "; if the address of a voter has changed, set the new address"
 		x.Command = "clusteradm node address NODE HOST"
 	}
+	if n := p.Raft.Unapplied; n > 0 {
+		x.Cause += fmt.Sprintf("; %s needs quorum to apply the last %d entries of its Raft log, so it lists nodes and "+
+			"volumes as they were at its last Raft snapshot, possibly long before this outage", p.Node, n)
+	}
 	if len(q.Voters) == 0 {
 		code, name = api.ProblemNodeRaftLogMissing, p.Node
 		x.Cause, x.Action, x.Command = missingLogAdvice(p)

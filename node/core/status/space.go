@@ -54,9 +54,10 @@ func diskSpaceProblems(r lease.DiskSpace, node string) (out problems) {
 			Command: "clusteradm volume list"})
 	} else if v := r.Volumes; v.Size > 0 && v.Free < file.Kept(v.Size)/16 && v.Size != r.Data.Size {
 		out.add(api.ProblemNodeVolumeDiskFull, node, api.Problem{Severity: api.HealthDegraded,
-			What:    "the filesystem for volumes on node " + node + " is full",
-			Cause:   fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
-			Action:  "delete a volume that has a replica on " + node + ", or grow the filesystem",
+			What:  "the filesystem for volumes on node " + node + " is full",
+			Cause: fmt.Sprintf("%s has %s free of %s; writes that need more space fail", v.Path, Bytes(v.Free), Bytes(v.Size)),
+			Action: "grow the filesystem, remove other files from it, or move a replica to another node with " +
+				"clusteradm volume replica replace VOLUME " + node,
 			Command: "clusteradm volume list"})
 	}
 	return out

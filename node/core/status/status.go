@@ -6,6 +6,7 @@
 package status
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -80,6 +81,9 @@ type Raft struct {
 	NonVoters []string
 	Term      uint64
 	Commit    uint64
+	// Unapplied is the number of log entries after the last Raft snapshot, on a node that has had
+	// no quorum since it started. Such a node cannot apply them, so its state is the snapshot's.
+	Unapplied uint64
 }
 
 // Of computes the status document. The functions in more supply the problems of features that have
@@ -155,11 +159,13 @@ func problemsOf(p View, s *api.Status) []api.Problem {
 		certificateProblems(p, s.Nodes),
 		keyProblems(p),
 		excludedFromRotationProblem(p),
-		nodeProblems(p, s),
-		voteProblems(s),
-		volumeProblems(p, s),
 	} {
 		out = append(out, l...)
 	}
-	return out
+	if p.Raft.Unapplied > 0 {
+		// The snapshot may be months old. Its problems may be long solved, and their advice, such
+		// as removing a node, would do harm.
+		return out
+	}
+	return slices.Concat(out, nodeProblems(p, s), voteProblems(s), volumeProblems(p, s))
 }
