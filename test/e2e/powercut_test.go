@@ -61,20 +61,18 @@ func TestStatusDoesNotAdviseFromAnOldSnapshot(t *testing.T) {
 	c := cluster.New(t, 3).Up()
 	lun(t, c, "n1", 1<<20)
 	n1, n3 := c.Node("n1"), c.Node("n3")
-	awaitN1 := func(online bool) {
-		c.Wait("n3 knows the state of n1", time.Minute, func() (bool, string) {
-			s, err := api.HostStatus(t.Context(), n3.API())
-			local, localErr := api.Get[api.Node](t.Context(), n3.API().WithHeader(api.HeaderForwarded, "test"),
-				api.PathNodes+"/n1")
-			return err == nil && localErr == nil && !s.Stale && (local.State == api.NodeOnline) == online, cluster.JSON(local)
+	awaitN1 := func(want api.NodeState) {
+		c.Wait("n3 reports n1 as "+string(want), time.Minute, func() (bool, string) {
+			n, err := api.Get[api.Node](t.Context(), n3.API(), api.PathNodes+"/n1")
+			return err == nil && n.State == want, cluster.JSON(n)
 		})
 	}
 	n1.Stop()
-	awaitN1(false)
+	awaitN1(api.NodeFenced)
 	n3.Stop()
 	n3.Start()
 	n1.Start()
-	awaitN1(true)
+	awaitN1(api.NodeOnline)
 	pauseAll(c.Nodes...)
 	for _, n := range c.Nodes {
 		n.PowerCut()
