@@ -452,3 +452,25 @@ func TestRebalancePlanIsLimited(t *testing.T) {
 		}
 	}
 }
+
+// An operator may undrain a node that is still booting after a long maintenance.
+func TestDelayStartsWhenTheDrainEnds(t *testing.T) {
+	t.Parallel()
+	m := modelOfZones("", "", "")
+	m.addVolume(gib, "n1", "n2")
+	m.kill("n2")
+	m.Drained["n2"] = time.Unix(1, 0)
+	var timer LossTimer
+	for minute := range 200 {
+		if minute == 121 {
+			delete(m.Drained, "n2")
+		}
+		since := time.Duration(minute) * time.Minute
+		c, now := m.planner(), env.Boot(0).Add(since)
+		timer.Observe(c, now, time.Time{})
+		moves, _ := c.Heal(Healing{Timer: &timer, Now: now, Delay: time.Hour, Leading: since})
+		if rebuilds := moves[0].To != ""; rebuilds != (minute >= 180) {
+			t.Fatalf("minute %d: got %+v, want a rebuild from minute 180 on", minute, moves)
+		}
+	}
+}

@@ -37,6 +37,8 @@ func (c *Cluster) losses(v *storage.Volume) (out []loss) {
 type LossTimer struct {
 	since map[loss]env.Boot
 	idle  map[replicaID]env.Boot // since when each out-of-sync replica could have been synchronizing
+	// drained holds the last time at which each node was seen drained.
+	drained map[string]env.Boot
 }
 
 // stuckAfter is how long a replica on a member may fail to start its resync before it is stuck.
@@ -69,9 +71,16 @@ func (t *LossTimer) markStuck(c *Cluster, now env.Boot) {
 // Observe records the replicas that are lost now, and forgets all others. For a replica that it
 // sees for the first time, it counts from the eviction of the node as recorded in the cluster
 // state, so a change of the leader does not restart the delay. From then on it uses only the boot
-// clock, which cannot be set. Observe also marks the stuck replicas in c.
+// clock, which cannot be set. The delay of a replica on a drained node starts when the drain ends.
+// Observe also marks the stuck replicas in c.
 func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
 	t.markStuck(c, now)
+	if t.drained == nil {
+		t.drained = map[string]env.Boot{}
+	}
+	for node := range c.view.Drained {
+		t.drained[node] = now
+	}
 	evicted := map[string]time.Time{}
 	for _, h := range c.view.History {
 		if r := c.view.Members.Members[h.Node]; h.Event == fencing.EventEvicted && r != nil && !r.Active() {
@@ -87,6 +96,10 @@ func (t *LossTimer) Observe(c *Cluster, now env.Boot, wall time.Time) {
 				if at := evicted[l.node]; !at.IsZero() {
 					since = now.Add(-min(max(wall.Sub(at), 0), MaxHealingDelay))
 				}
+			}
+			// An unfinished replacement is canceled even on a drained node, so its delay keeps running.
+			if at, was := t.drained[l.node]; was && ReplacedBy(v, l.node) == "" {
+				since = max(since, at)
 			}
 			next[l] = since
 		}
