@@ -144,3 +144,21 @@ func TestHiddenProblemIsNotCleared(t *testing.T) {
 		}
 	}
 }
+
+func TestMovingASingleReplicaKeepsItsAcknowledgment(t *testing.T) {
+	t.Parallel()
+	for replaces, over := range map[string]bool{"a": false, "": true} {
+		w := newWorld(problem(api.ProblemVolumeSingleReplica, "volume", api.HealthDegraded))
+		acks, err := newAcks(w.snapshot(), api.ProblemSelector{Code: api.ProblemVolumeSingleReplica, Name: "x"},
+			api.Acknowledgment{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.volume.Replicas, w.volume.Members = []string{"a", "b"}, []api.Replica{{Node: "a"}, {Node: "b", Replaces: replaces}}
+		for _, w.problems = range [][]api.Problem{{problem(api.ProblemVolumeDegraded, "volume", api.HealthDegraded)}, nil} {
+			if got := acks[0].over(w.snapshot(), now); got != over {
+				t.Errorf("the new replica replaces %q, problems %v: over is %v, want %v", replaces, w.problems, got, over)
+			}
+		}
+	}
+}

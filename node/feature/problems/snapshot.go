@@ -151,10 +151,18 @@ func (sn *Snapshot) Cleared(r Ref, severity api.Health) bool {
 		return !sn.offline[r.ID]
 	case r.Code == api.ProblemVolumeSingleReplica && v != nil && len(v.Replicas) == 1 && v.Health != api.HealthOK:
 		return false
+	case r.Code == api.ProblemVolumeSingleReplica && v != nil && movesOnlyReplica(v):
+		return false
 	case r.Code == api.ProblemVolumeChecksumErrors && v != nil && v.Checksums != nil && v.Checksums.Damaged > 0:
 		return false
 	case sn.worst[r.object()] == api.HealthFaulted: // the object is still down, for another reason
 		return false
 	}
 	return !status.Worse(sn.worst[r.object()], severity)
+}
+
+// movesOnlyReplica reports whether a volume has a second replica only until that replica has
+// replaced the first one.
+func movesOnlyReplica(v *api.Volume) bool {
+	return len(v.Members) == 2 && slices.ContainsFunc(v.Members, func(r api.Replica) bool { return r.Replaces != "" })
 }
