@@ -148,9 +148,27 @@ func (c *Cluster) resync(v *storage.Volume, node string) replica.Peer {
 }
 
 const (
-	notServed = "the volume has no serving in-sync replica"
-	noTarget  = "no online node without a replica of the volume has enough free space"
+	notServed   = "the volume has no serving in-sync replica"
+	noSpace     = "no online node without a replica of the volume has enough free space"
+	noOtherNode = "every other storage node already has a replica of the volume; add a node"
+	noUsable    = "every node without a replica of the volume is down or drained, has a failed replica, " +
+		"or cannot take this volume yet"
 )
+
+// whyNoTarget returns why no node accepts a new replica of v.
+func (c *Cluster) whyNoTarget(v *storage.Volume) string {
+	why, members := noOtherNode, v.Config.Members()
+	for i := range c.nodes {
+		switch s := &c.nodes[i]; {
+		case slices.Contains(members, s.Node):
+		case s.Online && !c.failing[s.Node] && c.view.CanTake(v, s.Node):
+			return noSpace
+		default:
+			why = noUsable
+		}
+	}
+	return why
+}
 
 // stalled returns why the replica of v on a node cannot be synchronized now, or "".
 func (c *Cluster) stalled(v *storage.Volume, node string) string {
@@ -301,7 +319,11 @@ func (c *Cluster) evacuate(v *storage.Volume, node string) api.Move {
 		return why == ""
 	})
 	if to == nil {
-		return blocked(m, cmp.Or(missingLogin, noTarget))
+		why := cmp.Or(missingLogin, c.whyNoTarget(v))
+		if why == noOtherNode && len(othersInSync(v, node)) > 0 {
+			why += ", or keep one replica fewer with clusteradm volume replica remove " + v.Name + " " + node
+		}
+		return blocked(m, why)
 	}
 	c.reserve(v, node, to)
 	m.To = to.Node

@@ -3,6 +3,7 @@ package placement
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -471,6 +472,22 @@ func TestDelayStartsWhenTheDrainEnds(t *testing.T) {
 		moves, _ := c.Heal(Healing{Timer: &timer, Now: now, Delay: time.Hour, Leading: since})
 		if rebuilds := moves[0].To != ""; rebuilds != (minute >= 180) {
 			t.Fatalf("minute %d: got %+v, want a rebuild from minute 180 on", minute, moves)
+		}
+	}
+}
+
+func TestBlockedEvacuationNamesItsCause(t *testing.T) {
+	t.Parallel()
+	for want, change := range map[string]func(*model){
+		"clusteradm volume replica remove v0 n2": func(*model) {},
+		"enough free space":                      func(m *model) { m.addNode(gib/2, "", "") },
+		"is down or drained":                     func(m *model) { m.addNode(100*gib, "", ""); m.kill("n3") },
+	} {
+		m := modelOfZones("", "")
+		m.addVolume(gib, "n1", "n2")
+		change(m)
+		if got := m.planner().Evacuate("n2")[0]; got.State != api.MoveBlocked || !strings.Contains(got.Reason, want) {
+			t.Errorf("got %+v, want a blocked move with %q", got, want)
 		}
 	}
 }

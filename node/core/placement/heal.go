@@ -179,7 +179,7 @@ func (c *Cluster) Heal(h Healing) (moves, cancel []api.Move) {
 			default:
 				switch to := c.target(v, c.domains(v.Config.ISR, l.node), nil); {
 				case to == nil:
-					m = blocked(m, noTarget)
+					m = blocked(m, c.whyNoTarget(v))
 				case left > 0:
 					m.Reason = fmt.Sprintf("the rebuild starts in %v", (left + time.Second - 1).Truncate(time.Second))
 				default:
