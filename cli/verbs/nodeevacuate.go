@@ -27,6 +27,11 @@ func (a *app) nodeEvacuateCmd() *cobra.Command {
 		if dryRun {
 			return a.printRelocation(r, fmt.Sprintf("evacuation: %s; replicas on %s: %d", r.State, clean(node), len(r.Moves)))
 		}
+		for i := range r.Moves {
+			if m := &r.Moves[i]; m.State == api.MoveSkipped {
+				fmt.Fprintln(a.Err, clean("warning: volume "+m.Volume+": "+m.Reason))
+			}
+		}
 		if r.State == api.RelocationIdle {
 			if err := a.confirm(ctx, "drain node "+node+" and move its replicas to other nodes"); err != nil {
 				return err

@@ -278,6 +278,26 @@ func (c *Cluster) Evacuate(node string) (moves []api.Move) {
 	return moves
 }
 
+// LeftBehind returns a skipped move for each replica on a node that belongs to a deleted volume.
+// Such a replica cannot move, because no node serves the volume.
+func (c *Cluster) LeftBehind(node string) (moves []api.Move) {
+	deleted := c.view.Storage.ListDeleted()
+	for i := range deleted {
+		v := &deleted[i]
+		if !slices.Contains(v.Config.Members(), node) || v.Reaches() || v.Kept.Left != "" {
+			continue
+		}
+		m := replicaMove(v, node)
+		m.State, m.Reason = api.MoveSkipped, "the volume is deleted, so its replica stays on "+node
+		if len(othersInSync(v, node)) == 0 {
+			m.Reason += "; no other node has its data, so if you still need it, run clusteradm volume undelete " +
+				m.UUID + " before you remove the node"
+		}
+		moves = append(moves, m)
+	}
+	return moves
+}
+
 // Abandoned returns the replacements that the evacuation of a node cancels, because their new
 // replica is on that node and cannot be completed.
 func (c *Cluster) Abandoned(node string) (cancel []api.Move) {

@@ -21,11 +21,12 @@ func (r *relocator) evacuation(req *http.Request) (api.Relocation, error) {
 	if p.Members.Members[node] == nil {
 		return api.Relocation{}, nodeNotFound(node)
 	}
-	d := document(api.RelocationIdle, placement.NewCluster(p).Evacuate(node))
+	c := placement.NewCluster(p)
+	d := document(api.RelocationIdle, append(c.Evacuate(node), c.LeftBehind(node)...))
 	if e, started := s.evacuations[node]; started {
 		moved := max(e.Size-d.Size, 0)
 		d.State, d.Size, d.Copied = api.RelocationRunning, d.Size+moved, d.Copied+moved
-		if len(d.Moves) == 0 {
+		if unfinished(d.Moves) == 0 {
 			d.State = api.RelocationFinished
 		}
 	}
@@ -40,8 +41,8 @@ func (r *relocator) startEvacuation(req *http.Request) (any, error) {
 	if err != nil || plan.State != api.RelocationIdle {
 		return plan, err
 	}
-	if len(plan.Moves) > 0 && !slices.ContainsFunc(plan.Moves, func(m api.Move) bool {
-		return m.State != api.MoveBlocked || m.Kind == api.MovePrimary
+	if unfinished(plan.Moves) > 0 && !slices.ContainsFunc(plan.Moves, func(m api.Move) bool {
+		return m.State == api.MovePending || m.State == api.MoveRunning || m.Kind == api.MovePrimary
 	}) {
 		return nil, api.Errorf(api.CodeRefused, "clusteradm node evacuate "+node+" --dry-run",
 			"evacuate node %s: none of its replicas can move; volume %s: %s", node, plan.Moves[0].Volume, plan.Moves[0].Reason)
