@@ -1,6 +1,7 @@
 package maintenance
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -140,5 +141,28 @@ func TestLeadershipTransfersBackOff(t *testing.T) {
 	}
 	if want := []int{0, 1, 3, 7, 15}; !slices.Equal(at, want) {
 		t.Errorf("transfers at %v seconds, want %v", at, want)
+	}
+}
+
+func TestRestartIsRefusedIfAVolumeReturns(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		primary, preferred string
+		refused            bool
+	}{{"n2", "n2", false}, {"n2", "n1", true}, {"n1", "", true}} {
+		p := threeNodes()
+		config := &p.Storage.Volumes["u"].Config
+		config.Primary, config.Preferred = c.primary, c.preferred
+		var m maintenance
+		m.View = func(context.Context) status.View { return *p }
+		if err := m.recheck(t.Context(), "n1", []string{"storage"}, false); (err != nil) != c.refused {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+	moves := []api.Move{{To: "n1", State: api.MovePending}, {To: "n2", State: api.MoveDone}}
+	for node, want := range map[string]int{"n1": 1, "n2": 0, "n3": 0} {
+		if got := rebalanceObstacles(moves, node); len(got) != want {
+			t.Errorf("a rebalance causes the obstacles %+v for %s, want %d", got, node, want)
+		}
 	}
 }

@@ -11,8 +11,10 @@ import (
 
 	"github.com/blockhouse-san/blockhouse/api"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
@@ -131,6 +133,14 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 	if len(found) == 0 && slices.Contains(old, string(ipc.Locks)) && !slices.ContainsFunc(moves, (*storage.Volume).Reaches) {
 		found = m.locksOn(ctx, p, node) // a shared volume holds a lock until it has moved
 	}
+	if slices.Contains(old, string(ipc.Storage)) {
+		var rebalance policy.Rebalance
+		m.Cluster().Read(func(v machines.View) { rebalance, err = policy.RebalanceIn(v) })
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, rebalanceObstacles(rebalance.Moves, node)...)
+	}
 	if len(found) > 0 {
 		return nil, refusal(api.CodeRefused, node, found[0])
 	}
@@ -141,6 +151,9 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 		m.lastRestart = m.Clock.Now()
 	}()
 	if err = m.handOver(ctx, t, moves); err == nil {
+		err = m.recheck(ctx, node, old, q.AllowPause)
+	}
+	if err == nil {
 		err = m.restartOn(ctx, node)
 	}
 	notes := m.restorePins(context.WithoutCancel(ctx), moves, node)
@@ -151,6 +164,43 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 	text := "restarted the old workers on " + node + ": " + strings.Join(old, ", ") + notes
 	m.Event("upgrade", text, map[string]any{"node": node})
 	return api.Done{APIVersion: api.Version, Index: m.Cluster().Index(), Message: text}, nil
+}
+
+// rebalanceObstacles returns an obstacle if a rebalance may still move a volume to a node. Such a
+// move could start at any time during the restart.
+func rebalanceObstacles(moves []api.Move, node string) []api.Obstacle {
+	for i := range moves {
+		if m := &moves[i]; m.To == node && m.State != api.MoveDone && m.State != api.MoveSkipped {
+			return []api.Obstacle{{Kind: api.ObstaclePrimary, Name: m.Volume,
+				Why:  "a rebalance still has to move volume " + m.Volume + " to " + node + "; wait for the rebalance, or stop it",
+				Next: "clusteradm cluster rebalance --stop"}}
+		}
+	}
+	return nil
+}
+
+// recheck returns an error if the restart on a node has become unsafe during the handovers, because
+// a volume has moved to the node or is about to.
+func (m *maintenance) recheck(ctx context.Context, node string, old []string, allowPause bool) error {
+	p, err := m.leaderView(ctx)
+	if err != nil {
+		return err
+	}
+	t := newTopology(p)
+	moves, found := planRestart(t, node, old, allowPause)
+	if len(found) > 0 {
+		return refusal(api.CodeRefused, node, found[0])
+	}
+	for _, v := range t.volumes {
+		if c := &v.Config; c.Preferred == node && c.Primary != node && slices.Contains(old, string(ipc.Storage)) {
+			moves = append(moves, v)
+		}
+	}
+	if len(moves) > 0 {
+		return api.Errorf(api.CodeConflict, restartCommand,
+			"cannot restart the workers on %s: volume %s was handed over to the node in the meantime", node, moves[0].Name)
+	}
+	return nil
 }
 
 func refusal(code api.Code, node string, b api.Obstacle) error {
