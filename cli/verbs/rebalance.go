@@ -87,6 +87,7 @@ func (a *app) planRebalance(ctx context.Context, dryRun bool) (api.Relocation, e
 		summary += fmt.Sprintf("\nvolumes left alone because they are degraded, moving, on a drained node "+
 			"or on their own backing store: %d", plan.Excluded)
 	}
+	summary += waitingMovesWarning(plan.Moves)
 	if dryRun || len(plan.Moves) == 0 {
 		return plan, a.printRelocation(plan, summary)
 	}
@@ -99,4 +100,20 @@ func (a *app) planRebalance(ctx context.Context, dryRun bool) (api.Relocation, e
 		return plan, err
 	}
 	return a.relocation(ctx, api.PathRebalance, api.RebalanceStart{Plan: plan.Plan})
+}
+
+// waitingMovesWarning returns the lines that warn about the moves of a plan that cannot start yet,
+// or "" if there are none.
+func waitingMovesWarning(moves []api.Move) string {
+	waiting := 0
+	for i := range moves {
+		if moves[i].Reason != "" {
+			waiting++
+		}
+	}
+	if waiting == 0 {
+		return ""
+	}
+	return fmt.Sprintf("\nwarning: %d of %d moves cannot start until an initiator logs in (see NOTE)\n"+
+		"the other moves do not wait, so until then the nodes can be less balanced than they are now", waiting, len(moves))
 }
