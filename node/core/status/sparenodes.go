@@ -89,5 +89,6 @@ func (p *View) missingNodeAdvice(id, node string) (action, command string) {
 	case len(v.Replacing) > 0:
 		return action, command
 	}
-	return bringBack + "; if " + node + " will not return soon, rebuild its replica on another node", command
+	return bringBack + "; if self-healing is on, it rebuilds the replica after a delay (clusteradm cluster self-heal " +
+		"shows when); if it is off and " + node + " will not return soon, rebuild the replica on another node", command
 }
