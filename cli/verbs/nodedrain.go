@@ -45,7 +45,11 @@ func nodeState(n api.Node) string {
 	if n.Standby {
 		words = append(words, "standby")
 	}
-	return strings.Join(words, ",")
+	if len(words) == 1 {
+		return words[0]
+	}
+	// The state stays a word of its own, because scripts search the table for it.
+	return words[0] + " (" + strings.Join(words[1:], ", ") + ")"
 }
 
 func (a *app) nodeDrainCmd() *cobra.Command {
