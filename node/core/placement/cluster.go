@@ -124,9 +124,8 @@ func (c *Cluster) reserve(v *storage.Volume, from string, to *StorageNode) {
 // serving reports whether the primary of v serves it, so that a new replica has a source.
 func (c *Cluster) serving(v *storage.Volume) bool {
 	_, undecided := c.view.Restored[v.Config.UUID]
-	r := c.view.Leases[v.Config.Primary].Report(v.Config.UUID)
-	return v.State == storage.Ready && !undecided && c.view.RunsStorage(v.Config.Primary) && r != nil &&
-		r.State == "serving" && r.Error == "" && (r.Replica == nil || r.Replica.Role != core.Suspended)
+	return v.State == storage.Ready && !undecided && c.view.RunsStorage(v.Config.Primary) &&
+		status.ReplicaWorks(c.view.Leases[v.Config.Primary].Report(v.Config.UUID), "serving")
 }
 
 // broken reports whether a running node reports that it cannot use its replica of v.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/internal/env"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
@@ -266,9 +265,7 @@ func (t *Planner) Next(now env.Boot, vols map[string]*storage.Volume, spots []St
 func provenInSync(v *storage.Volume, node string, leases map[string]lease.Seen) bool {
 	c := &v.Config
 	reports := func(node, state string) bool {
-		r := leases[node].Report(c.UUID)
-		return leases[node].Left > 0 && r != nil && r.State == state && r.Error == "" &&
-			(r.Replica == nil || r.Replica.Role != core.Suspended)
+		return leases[node].Left > 0 && status.ReplicaWorks(leases[node].Report(c.UUID), state)
 	}
 	return c.InSync(node) && c.Incarnation != "" && !v.Unproven() && reports(c.Primary, "serving") &&
 		(node == c.Primary || reports(node, "standby"))

@@ -1,8 +1,11 @@
 package status
 
 import (
+	"slices"
+
 	"github.com/blockhouse-san/blockhouse/block/replica"
 	"github.com/blockhouse-san/blockhouse/block/replica/core"
+	"github.com/blockhouse-san/blockhouse/node/ipc"
 )
 
 // ReplicaStates groups the in-sync replicas of a volume by state. Both the advice in status and the checks
@@ -38,3 +41,10 @@ func ReplicaStatesOf(p *View, c *replica.Config) (x ReplicaStates) {
 
 // Stuck reports whether some in-sync replicas are on running nodes but none of them may serve.
 func (x *ReplicaStates) Stuck() bool { return len(x.Able) == 0 && len(x.Waiting)+len(x.Unopened) > 0 }
+
+// ReplicaWorks reports whether r describes a replica that is in one of the states, has no error and
+// is not suspended. r may be nil.
+func ReplicaWorks(r *ipc.VolumeReport, states ...string) bool {
+	return r != nil && slices.Contains(states, r.State) && r.Error == "" &&
+		(r.Replica == nil || r.Replica.Role != core.Suspended)
+}

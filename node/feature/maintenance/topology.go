@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
-	"github.com/blockhouse-san/blockhouse/block/replica/core"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -65,15 +64,13 @@ func (t *topology) serving(node string) bool {
 // usable reports whether a node is running and reports a working replica of a volume. A replica
 // can remain in the in-sync set although it has failed, is suspended, or has a disk that hangs.
 func (t *topology) usable(v *storage.Volume, node string) bool {
-	r := t.Leases[node].Report(v.Config.UUID)
-	return t.serving(node) && r != nil && (r.State == "serving" || r.State == "standby") && r.Error == "" &&
-		(r.Replica == nil || r.Replica.Role != core.Suspended)
+	return t.serving(node) && status.ReplicaWorks(t.Leases[node].Report(v.Config.UUID), "serving", "standby")
 }
 
 // served reports whether the primary of a volume accepts I/O.
 func (t *topology) served(v *storage.Volume) bool {
 	r := t.Leases[v.Config.Primary].Report(v.Config.UUID)
-	return t.usable(v, v.Config.Primary) && r.State == "serving"
+	return t.serving(v.Config.Primary) && status.ReplicaWorks(r, "serving")
 }
 
 // stranded returns the initiators that reach a volume through its primary, but have no session with

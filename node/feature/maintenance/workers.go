@@ -14,6 +14,7 @@ import (
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/storage"
 	"github.com/blockhouse-san/blockhouse/node/core/httpapi"
+	"github.com/blockhouse-san/blockhouse/node/core/placement"
 	"github.com/blockhouse-san/blockhouse/node/core/policy"
 	"github.com/blockhouse-san/blockhouse/node/core/status"
 	"github.com/blockhouse-san/blockhouse/node/ipc"
@@ -170,7 +171,7 @@ func (m *maintenance) restartWorkers(r *http.Request) (any, error) {
 // move could start at any time during the restart.
 func rebalanceObstacles(moves []api.Move, node string) []api.Obstacle {
 	for i := range moves {
-		if m := &moves[i]; m.To == node && m.State != api.MoveDone && m.State != api.MoveSkipped {
+		if m := &moves[i]; m.To == node && !placement.Finished(*m) {
 			return []api.Obstacle{{Kind: api.ObstaclePrimary, Name: m.Volume,
 				Why:  "a rebalance still has to move volume " + m.Volume + " to " + node + "; wait for the rebalance, or stop it",
 				Next: "clusteradm cluster rebalance --stop"}}
