@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"net/http/httptrace"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -260,8 +259,7 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		ctx, cancel = context.WithTimeout(ctx, 2*m.d.cfg.Times().TTL)
 		defer cancel()
 	}
-	var answered atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: func() { answered.Store(true) }})
+	ctx, responded := localnode.TraceResponse(ctx)
 	var out json.RawMessage
 	client, err := m.onBehalfOf(r, p)
 	if err == nil {
@@ -275,7 +273,7 @@ func (m *member) forward(w http.ResponseWriter, r *http.Request, p peer, read bo
 		return false, nil
 	}
 	switch e := api.AsError(err); {
-	case e.Code == api.CodeUnreachable && answered.Load() && !read:
+	case e.Code == api.CodeUnreachable && responded() && !read:
 		// The leader has handled the request and could not reach something else, such as a
 		// backing store. The client needs that error, and a retry would repeat the attempt.
 	case e.Code == api.CodeUnreachable || e.Code == api.CodeNoQuorum:

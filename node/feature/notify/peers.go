@@ -3,9 +3,7 @@ package notify
 import (
 	"context"
 	"net/http"
-	"net/http/httptrace"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockhouse-san/blockhouse/api"
@@ -67,10 +65,9 @@ func (n *notifier) queryPeers(ctx context.Context) map[string]peerState {
 	return localnode.AskAll(n.Peers(), func(p localnode.Peer) (peerState, error) {
 		// The error has the same code if this node does not trust the peer's certificate. Such a peer
 		// has not responded, and must not keep this node from reporting an outage.
-		var responded atomic.Bool
-		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: func() { responded.Store(true) }})
+		traced, responded := localnode.TraceResponse(ctx)
 		s, err := api.Get[peerState](traced, n.Client(p), pathPeer)
-		if err != nil && responded.Load() && api.AsError(err).Code == api.CodeDenied {
+		if err != nil && responded() && api.AsError(err).Code == api.CodeDenied {
 			return peerState{refused: true}, nil
 		}
 		return s, err

@@ -126,8 +126,8 @@ func (n *notifier) test(q *http.Request) (any, error) {
 }
 
 // testFailure returns the cause for which a test notification from a node has failed, and the error
-// for the client. The code must not be api.CodeUnreachable, for which a follower would repeat the
-// request and then report a loss of quorum.
+// for the client. The code must not be api.CodeUnreachable, for which a client with several
+// addresses would repeat the request on another node.
 func testFailure(name, node string, refused refusals, err error) (cause string, failure error) {
 	next := "clusteradm notify show " + name
 	switch {
