@@ -11,31 +11,42 @@ import (
 	"github.com/blockhouse-san/blockhouse/api"
 )
 
-func (a *app) volumeLabelCmd() *cobra.Command {
+// labelVerb returns the command "label" of a noun. change receives the name of the object, the labels
+// to set and the keys to remove.
+func (a *app) labelVerb(short string,
+	change func(ctx context.Context, name string, set api.Labels, remove []string) error) *cobra.Command {
 	var (
-		req api.VolumeLabels
-		c   *cobra.Command
+		remove []string
+		c      *cobra.Command
 	)
-	c = a.verb("label NAME [KEY=VALUE...]", "Set or remove labels of a volume",
-		func(ctx context.Context, args []string) (err error) {
-			if req.Set, err = parseLabels(c, args[1:]); err != nil {
-				return err
-			}
-			if len(req.Set)+len(req.Remove) == 0 {
-				return usagef("clusteradm volume label --help", "volume label: specify KEY=VALUE or --remove KEY")
-			}
-			v, err := post[api.Volume](ctx, a, volumePath(args[0], "labels"), req)
+	c = a.verb("label NAME [KEY=VALUE...]", short, func(ctx context.Context, args []string) error {
+		set, err := parseLabels(c, args[1:])
+		if err != nil {
+			return err
+		}
+		if len(set)+len(remove) == 0 {
+			return usagef("clusteradm "+commandName(c)+" --help", "%s: specify KEY=VALUE or --remove KEY", commandName(c))
+		}
+		return change(ctx, args[0], set, remove)
+	})
+	c.Args = func(c *cobra.Command, args []string) error { return argsOf("label NAME")(c, args[:min(len(args), 1)]) }
+	c.Flags().StringArrayVar(&remove, "remove", nil, "remove the label `KEY`; may be repeated")
+	return c
+}
+
+func (a *app) volumeLabelCmd() *cobra.Command {
+	c := a.labelVerb("Set or remove labels of a volume",
+		func(ctx context.Context, name string, set api.Labels, remove []string) error {
+			v, err := post[api.Volume](ctx, a, volumePath(name, "labels"), api.VolumeLabels{Set: set, Remove: remove})
 			if err != nil {
 				return err
 			}
 			return printOne(a, v, volumeView(v))
 		})
-	c.Args = func(c *cobra.Command, args []string) error { return argsOf("label NAME")(c, args[:min(len(args), 1)]) }
 	c.Long = `Set or remove labels of a volume, and keep its other labels. Labels have no
 effect on the volume. "clusteradm volume list" shows them and can filter by
 them.`
 	c.Example = "  clusteradm volume label v1 app=db tier=gold\n  clusteradm volume label v1 --remove tier"
-	c.Flags().StringArrayVar(&req.Remove, "remove", nil, "remove the label `KEY`; may be repeated")
 	return c
 }
 
