@@ -47,10 +47,6 @@ func Read(pid int) (Process, bool) {
 	return p, err == nil
 }
 
-// IsChild reports whether p is a child of the calling process. With Find and Signal it selects
-// all descendants of the caller.
-func IsChild(p Process) bool { return p.Parent == os.Getpid() }
-
 // Find returns the processes for which root is true, and all their descendants. Each parent comes
 // before its children. The calling process is never included.
 func Find(root func(Process) bool) ([]Process, error) {
@@ -106,7 +102,17 @@ func PIDs(processes []Process) (pids []int) {
 // Signal therefore stops all processes first. None of them runs again until all have the signal
 // pending.
 func Signal(root func(Process) bool, sig syscall.Signal) ([]Process, error) {
-	frozen, err := freeze(root, sig != unix.SIGKILL)
+	return signal(func(known func(Process) bool) ([]Process, error) {
+		return Find(func(p Process) bool { return known(p) || root(p) })
+	}, sig)
+}
+
+// scanner lists the processes to signal. The function known reports whether an earlier scan has
+// listed a process.
+type scanner func(known func(Process) bool) ([]Process, error)
+
+func signal(list scanner, sig syscall.Signal) ([]Process, error) {
+	frozen, err := freeze(list, sig != unix.SIGKILL)
 	for _, p := range frozen {
 		p.send(sig)
 	}
@@ -130,12 +136,12 @@ const (
 // freeze sends SIGSTOP to the selected processes until a scan finds no new one. A process with one
 // thread cannot fork once the signal is pending. A process with more threads can fork until it has
 // stopped, so freeze waits for that if awaitThreads is set.
-func freeze(root func(Process) bool, awaitThreads bool) (frozen []Process, err error) {
+func freeze(list scanner, awaitThreads bool) (frozen []Process, err error) {
 	starts := map[int]string{}
 	known := func(p Process) bool { return starts[p.PID] == p.start }
 	deadline := time.Now().Add(threadWait)
 	for scan := range maxScans {
-		found, err := Find(func(p Process) bool { return known(p) || root(p) })
+		found, err := list(known)
 		if err != nil {
 			return frozen, err
 		}

@@ -23,7 +23,21 @@ echo "the script ran its next step"
 `
 
 func TestNoProcessReactsToTheDeathOfAnother(t *testing.T) {
-	t.Parallel()
+	signalPipelines(t, func(shell int, sig syscall.Signal) ([]proctree.Process, error) {
+		return proctree.Signal(func(p proctree.Process) bool { return p.PID == shell }, sig)
+	})
+}
+
+// This test signals all children of the test binary, so no test of the package may be parallel.
+func TestNoDescendantReactsToTheDeathOfAnother(t *testing.T) {
+	signalPipelines(t, func(_ int, sig syscall.Signal) ([]proctree.Process, error) {
+		return proctree.SignalDescendants(sig)
+	})
+}
+
+// signalPipelines starts the script pipelines, and checks that signal ends all of it at once.
+func signalPipelines(t *testing.T, signal func(shell int, sig syscall.Signal) ([]proctree.Process, error)) {
+	t.Helper()
 	for _, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGTERM} {
 		for range 10 {
 			cmd := exec.Command("sh", "-c", pipelines)
@@ -40,7 +54,7 @@ func TestNoProcessReactsToTheDeathOfAnother(t *testing.T) {
 					t.Errorf("the script printed %q: %v", line, err)
 				}
 			}
-			if _, err := proctree.Signal(func(p proctree.Process) bool { return p.PID == cmd.Process.Pid }, sig); err != nil {
+			if _, err := signal(cmd.Process.Pid, sig); err != nil {
 				t.Error(err)
 			}
 			rest, _ := io.ReadAll(out) // the pipe ends when every process has exited

@@ -75,14 +75,14 @@ func (f *Family) Alone() <-chan struct{} { return f.alone }
 
 // Left returns the PIDs of the processes that are alive, or nil if /proc cannot be read.
 func (f *Family) Left() []int {
-	all, _ := proctree.Find(proctree.IsChild)
+	all, _ := proctree.Descendants()
 	return proctree.PIDs(all)
 }
 
 // Signal sends a signal to the whole family at once, so that no process can react to the death of
 // another before it has the signal itself. Stopped processes are continued.
 func (f *Family) Signal(sig syscall.Signal) {
-	_, _ = proctree.Signal(proctree.IsChild, sig) // without /proc no process can be found
+	_, _ = proctree.SignalDescendants(sig) // without /proc no process can be found
 }
 
 // End kills the whole family and returns the PIDs that are still alive after limit.

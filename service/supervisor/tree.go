@@ -97,7 +97,7 @@ func (t *tree) end(limit time.Duration) ([]int, error) {
 		if none, err := childless(); err != nil || none {
 			return nil, err
 		}
-		all, err := proctree.Signal(proctree.IsChild, unix.SIGKILL)
+		all, err := proctree.SignalDescendants(unix.SIGKILL)
 		if err != nil {
 			return nil, err
 		}
