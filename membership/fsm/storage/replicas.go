@@ -53,6 +53,21 @@ type ReplicaRemove struct {
 	Request string `json:"request"`
 	UUID    string `json:"uuid"`
 	Node    string `json:"node"`
+	// Epoch, if it is set, makes the command fail unless the volume still has this epoch.
+	Epoch uint64 `json:"epoch,omitempty"`
+}
+
+// formatWithRemovalEpoch is the first cluster format that has ReplicaRemove.Epoch.
+const formatWithRemovalEpoch = 3
+
+// IfUnchanged returns the command with the condition that the volume still has the configuration
+// of v, which the removal was decided on (SAFETY §1.42). Older cluster formats cannot express the
+// condition, so the command stays unconditional in them.
+func (c ReplicaRemove) IfUnchanged(v *Volume, format uint32) ReplicaRemove {
+	if format >= formatWithRemovalEpoch {
+		c.Epoch = v.Config.Epoch
+	}
+	return c
 }
 
 // ReplicaErased reports that a removed member no longer has a replica of Epoch or older. Value:
@@ -96,10 +111,17 @@ type WorkerSet struct {
 func (VolumePrefer) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, kindVolumePrefer, 1 }
 func (VolumeResize) FSMKind() (fsm.ID, uint16, uint32)  { return fsm.Storage, kindVolumeResize, 1 }
 func (ReplicaAdd) FSMKind() (fsm.ID, uint16, uint32)    { return fsm.Storage, kindReplicaAdd, 1 }
-func (ReplicaRemove) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindReplicaRemove, 1 }
 func (ReplicaErased) FSMKind() (fsm.ID, uint16, uint32) { return fsm.Storage, kindReplicaErased, 1 }
 func (VolumeForce) FSMKind() (fsm.ID, uint16, uint32)   { return fsm.Storage, kindVolumeForce, 1 }
 func (WorkerSet) FSMKind() (fsm.ID, uint16, uint32)     { return fsm.Storage, kindWorkerSet, 1 }
+
+// FSMKind implements fsm.Command.
+func (c ReplicaRemove) FSMKind() (fsm.ID, uint16, uint32) {
+	if c.Epoch != 0 {
+		return fsm.Storage, kindReplicaRemove, 2
+	}
+	return fsm.Storage, kindReplicaRemove, 1
+}
 
 // Validate implements fsm.Validator.
 func (c *VolumeResize) Validate() error {
@@ -341,6 +363,9 @@ func (m *Machine) replicaRemove(index uint64, c *ReplicaRemove) (any, error) {
 	}
 	show := "run clusteradm volume status " + v.Name
 	switch {
+	case c.Epoch != 0 && c.Epoch != v.Config.Epoch:
+		return nil, &fsm.Error{Kind: fsm.KindConflict, Op: op, Object: v.Name,
+			Why: "the volume's replicas have changed since the removal was planned", Next: show}
 	case !slices.Contains(v.Config.Members(), c.Node):
 		return nil, &fsm.Error{Kind: fsm.KindNotFound, Op: op, Object: v.Name,
 			Why: c.Node + " has no replica of the volume", Next: show}

@@ -275,6 +275,32 @@ func TestRemoveRefusals(t *testing.T) {
 	}
 }
 
+// TestPlannedRemovalIsRefusedAfterAChange checks that a replica stays if the volume's replicas
+// have changed between the decision to remove it and the commit.
+func TestPlannedRemovalIsRefusedAfterAChange(t *testing.T) {
+	t.Parallel()
+	l := newLab(t)
+	remove := ReplicaRemove{Request: "r", UUID: volID, Node: "n2"}
+	if got := remove.IfUnchanged(l.vol(), formatWithRemovalEpoch-1); got != remove {
+		t.Errorf("an older cluster format got %+v", got)
+	}
+	planned := remove.IfUnchanged(l.vol(), formatWithRemovalEpoch)
+	if _, _, version := planned.FSMKind(); version != 2 {
+		t.Errorf("the conditional command has version %d", version)
+	}
+	l.must(ReplicaAdd{Request: "a", UUID: volID, Node: "n4"})
+	if err := l.do(planned); !errors.Is(err, fsm.ErrConflict) || !l.vol().Config.InSync("n2") {
+		t.Fatalf("the outdated removal returned %v and left %+v", err, l.vol().Config)
+	}
+
+	planned = remove.IfUnchanged(l.vol(), formatWithRemovalEpoch)
+	l.must(planned)
+	l.must(planned) // a repeated request has no effect
+	if slices.Contains(l.vol().Config.Members(), "n2") {
+		t.Errorf("the current removal left %+v", l.vol().Config)
+	}
+}
+
 // TestResize checks that only the primary changes the size, and only to the requested size.
 func TestResize(t *testing.T) {
 	t.Parallel()

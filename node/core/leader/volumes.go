@@ -75,7 +75,7 @@ func (ld *Leader) maintainVolumes(ctx context.Context, t *volumeMaintenance) {
 	t.records, t.online, t.again = records, online, now.Add(maintenanceInterval)
 
 	spots, vols := ld.StorageNodes()
-	t.Leases = ld.Table.Leases()
+	t.Leases, t.Format = ld.Table.Leases(), ld.Format()
 	ld.Cluster().Read(func(v machines.View) { t.Targets = v.Storage.Shared().Targets })
 	for _, c := range t.Next(now, vols, spots) {
 		cctx, cancel := context.WithTimeout(ctx, ld.Config.Times().TTL)

@@ -209,6 +209,8 @@ type Planner struct {
 	Targets map[string]*storage.Target
 	// Leases holds the leases and reports of the nodes. The caller sets it before each call of Next.
 	Leases map[string]lease.Seen
+	// Format is the active cluster format. The caller sets it before each call of Next.
+	Format uint32
 
 	// Waits is set if an action will become due for some volume after a delay, even if the state
 	// does not change.
@@ -278,7 +280,8 @@ func (t *Planner) planVolume(now env.Boot, v *storage.Volume, spots []StorageNod
 			continue
 		}
 		if old != c.Primary {
-			return storage.ReplicaRemove{Request: fmt.Sprintf("replaced/%s/%d", old, c.Epoch), UUID: c.UUID, Node: old}
+			request := fmt.Sprintf("replaced/%s/%d", old, c.Epoch)
+			return storage.ReplicaRemove{Request: request, UUID: c.UUID, Node: old}.IfUnchanged(v, t.Format)
 		}
 		if to := reachableNextPrimary(v, spots, manual()); to != "" && c.Preferred != to && now.Sub(t.since[c.UUID]) >= Settle {
 			return storage.VolumePrefer{UUID: c.UUID, Node: to}

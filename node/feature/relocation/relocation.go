@@ -208,7 +208,8 @@ func (b *batch) start(ctx context.Context, moves []api.Move, running int, cause 
 
 // cancel removes the new replica of a replacement that cannot finish.
 func (b *batch) cancel(ctx context.Context, m api.Move, cause string) {
-	if b.apply(ctx, m, storage.ReplicaRemove{Request: uuid.NewString(), UUID: m.UUID, Node: m.To}) {
+	remove := storage.ReplicaRemove{Request: uuid.NewString(), UUID: m.UUID, Node: m.To}
+	if b.apply(ctx, m, remove.IfUnchanged(b.view.Storage.Volumes[m.UUID], b.view.Format)) {
 		b.Event("replica.removed",
 			fmt.Sprintf("%s: the new replica of volume %s on %s was removed, because %s", cause, m.Volume, m.To, m.Reason),
 			map[string]any{"volume": m.Volume, "node": m.To, "cause": cause})

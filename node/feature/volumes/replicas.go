@@ -246,8 +246,8 @@ func (m *Admin) replicaAdd(r *http.Request, v *storage.Volume, q api.ReplicaAdd)
 			return nil, err
 		}
 		// The unfinished replica has no complete data, so the new replica takes over its task.
-		if _, err := m.Apply(r.Context(),
-			storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Replaces}); err != nil {
+		remove := storage.ReplicaRemove{Request: uuid.NewString(), UUID: v.Config.UUID, Node: q.Replaces}
+		if _, err := m.Apply(r.Context(), remove.IfUnchanged(v, m.Format())); err != nil {
 			return nil, err
 		}
 		q.Replaces = old
