@@ -21,7 +21,7 @@ func TestCacheModeFollowsTheVolume(t *testing.T) {
 	n1.WriteConfig("[storage]\ncache = \"sync\"\n")
 	c.Up()
 	iqn := n1.OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
 	waitVolume(ctx, t, c, n1.API(), "v1", "it is write-through", func(v *api.Volume) bool {
 		return v.WriteThrough && v.Next == "n2"
 	})

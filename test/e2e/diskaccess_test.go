@@ -87,7 +87,7 @@ func TestDiskAccess(t *testing.T) {
 	n := c.Nodes[0]
 	web1, web2 := newDiskHost(t, n, "web1"), newDiskHost(t, n, "web2")
 
-	postLUN(t, c, api.LUNCreate{Target: n.OpenTarget(ctx, "payroll"), Volume: "payroll", Size: 1 << 20, LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: n.OpenTarget(ctx, "payroll"), Volume: "payroll", Size: 1 << 20, LUN: 1})
 	_, err := api.Post[api.DiskGrant](ctx, web1, api.PathDisks, api.DiskAttach{Volume: "payroll", Shared: true})
 	if err == nil || api.AsError(err).Reason != api.ReasonAttached {
 		t.Errorf("a token attaches the LUN of another target: %v", err)

@@ -30,7 +30,7 @@ func TestHungDisk(t *testing.T) {
 	disk := testproc.FailingFS(t, mount, below)
 	c.Up()
 	bad, good := n.OpenTarget(ctx, "bad"), n.OpenTarget(ctx, "good")
-	postLUN(t, c, api.LUNCreate{Target: bad, Volume: "v1", Store: "file:" + filepath.Join(mount, "img"), LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: bad, Volume: "v1", Store: "file:" + filepath.Join(mount, "img"), LUN: 1})
 	p := primaryPath(t, c, "v1", bad)
 	reported := func(want bool) {
 		t.Helper()
@@ -54,7 +54,7 @@ func TestHungDisk(t *testing.T) {
 	reported(true)
 
 	admOn(t, n, "lun", "delete", "v1", "--yes")
-	postLUN(t, c, api.LUNCreate{Target: good, Volume: "v2", Size: 1 << 20, LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: good, Volume: "v2", Size: 1 << 20, LUN: 1})
 	if err := primaryPath(t, c, "v2", good).exec(scsi.Write(0, 8, true), make([]byte, 4096), nil).Err(); err != nil {
 		t.Error(err)
 	}

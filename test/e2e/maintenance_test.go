@@ -95,7 +95,7 @@ func TestDrain(t *testing.T) {
 	others := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *cluster.Node) bool { return n == victim })
 	by, name := others[0], victim.Name
 	iqn := by.OpenTarget(t.Context(), "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 3, LUN: 1, Node: name})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 3, LUN: 1, Node: name})
 	expectExit(t, by, 0, "volume create single --size 8M --node "+name)
 	verify, lock := writeOnAllPaths(t, c, iqn), holdLock(t, victim)
 	unsafe := func(command string, want ...api.ObstacleKind) {
@@ -161,7 +161,7 @@ func TestRestartWorkers(t *testing.T) {
 		}
 		c.Up()
 		iqn := n1.OpenTarget(t.Context(), "disks")
-		postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 3, LUN: 1})
+		c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 3, LUN: 1})
 		verify := writeOnAllPaths(t, c, iqn)
 		for _, n := range c.Nodes {
 			n.Programs = ""

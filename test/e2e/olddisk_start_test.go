@@ -24,7 +24,7 @@ func TestOldDiskStartsAlone(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 2, Node: "n1", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 2, Node: "n1", LUN: 1})
 	volume := func() (v api.Volume) {
 		for _, n := range c.Nodes {
 			if !n.Running() {

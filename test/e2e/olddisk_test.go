@@ -33,7 +33,7 @@ func TestNodeWithRolledBackDisk(t *testing.T) {
 	c := cluster.New(t, 3, cluster.Profile("fast")).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n1", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	inSync := func(n int) {
 		t.Helper()
 		c.Wait(fmt.Sprint(n, " replicas in sync"), 90*time.Second, func() (bool, string) {

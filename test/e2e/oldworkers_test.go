@@ -24,7 +24,7 @@ func TestOldWorkers(t *testing.T) {
 			n.Programs = old
 		}
 		c.Up()
-		postLUN(t, c, api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3,
+		c.CreateLUN(api.LUNCreate{Target: n1.OpenTarget(ctx, "disks"), Volume: "v1", Size: 8 << 20, Replicas: 3,
 			Integrity: true, LUN: 1})
 		says := func(command, want string) {
 			t.Helper()

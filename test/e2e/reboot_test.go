@@ -160,7 +160,7 @@ func permanentLoss(t *testing.T, away int) {
 	c := cluster.New(t, 3).Up()
 	ctx := t.Context()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	c.Wait("three replicas in sync", 60*time.Second, func() (bool, string) {
 		s, err := c.Nodes[1].Status()
 		return err == nil && len(s.Volumes) == 1 && len(s.Volumes[0].ISR) == 3 && s.Volumes[0].Health == api.HealthOK,

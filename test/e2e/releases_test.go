@@ -464,9 +464,7 @@ func storeRelease(t *testing.T, r release.Release) {
 		{Volume: "gamma", Size: 4 << 20, BlockSize: 4096, Replicas: 3, Integrity: true},
 	} {
 		q.Target, q.LUN = s.Target, i+1
-		if _, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs, q); err != nil {
-			t.Fatal(err)
-		}
+		c.CreateLUN(q)
 		write(q.LUN, q.Size, q.Volume)
 		waitVolume(ctx, t, c, lead.API(), q.Volume, "all replicas are in sync", func(v *api.Volume) bool {
 			return len(v.ISR) == q.Replicas

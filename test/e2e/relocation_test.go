@@ -57,7 +57,7 @@ func TestHealRebalanceEvacuate(t *testing.T) {
 		return multipath.Target{Portal: n.IP + ":3260", IQN: iqn, LUN: scsi.LUN(i + 1)}
 	}
 	for i := range count {
-		postLUN(t, c, api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: 4 << 20, Replicas: replicas, LUN: i + 1})
+		c.CreateLUN(api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: 4 << 20, Replicas: replicas, LUN: i + 1})
 	}
 	for _, n := range alive {
 		stayLoggedIn(t, n, iqn, host)

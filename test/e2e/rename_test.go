@@ -26,7 +26,7 @@ func TestRenameUnderIO(t *testing.T) {
 	c, ctx := cluster.New(t, 3).Up(), t.Context()
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	iqn := n1.OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 8 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
 	was := waitVolume(ctx, t, c, n1.API(), "v1", "it is healthy", func(v *api.Volume) bool { return len(v.ISR) == 2 })
 	succeeds := func(command string) {
 		t.Helper()

@@ -159,7 +159,7 @@ func TestVolumeThroughEveryNode(t *testing.T) {
 	ctx := t.Context()
 	a := c.Leader().API()
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 3, Node: "n1", LUN: 1})
 	volume := func() api.Volume {
 		for _, n := range c.Nodes {
 			if s, err := n.Status(); err == nil && !s.Stale && len(s.Volumes) == 1 {

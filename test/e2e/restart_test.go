@@ -78,19 +78,6 @@ func lun(t *testing.T, c *cluster.Cluster, node string, size int64) api.LUN {
 	return l
 }
 
-// postLUN creates a LUN through the leader. It repeats the request if the leader changes.
-func postLUN(t *testing.T, c *cluster.Cluster, q api.LUNCreate) api.LUN {
-	t.Helper()
-	q.RequestID = "lun-" + q.Volume
-	l, err := retryIfUnknown(t, func(ctx context.Context) (api.LUN, error) {
-		return api.Post[api.LUN](ctx, c.Leader().API(), api.PathLUNs, q)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
 // stream writes and reads back stamped blocks on a single connection. It never reconnects, so it
 // stops when the connection closes.
 type stream struct {

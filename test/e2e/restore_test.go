@@ -26,7 +26,7 @@ func TestRestoreAfterAllRaftLogsAreLost(t *testing.T) {
 	began := time.Now()
 	step := func(what string) { t.Logf("%v: %s", time.Since(began).Round(10*time.Millisecond), what) }
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	l := postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n2", LUN: 1})
+	l := c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 32 << 20, Replicas: 3, Node: "n2", LUN: 1})
 	inSync := func(at *cluster.Node, n int) {
 		t.Helper()
 		c.Wait(fmt.Sprint(n, " replicas in sync"), 90*time.Second, func() (bool, string) {

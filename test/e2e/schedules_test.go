@@ -58,7 +58,7 @@ func TestScheduledScrubSurvivesTheLeader(t *testing.T) {
 		typeUntilDone(t, c, at, "clusteradm volume create "+name+" --size 4M --integrity --if-not-exists --node "+at.Name)
 	}
 	typeUntilDone(t, c, at, "clusteradm volume create plain --size 1M --if-not-exists --node "+at.Name)
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "mirror", Size: 1 << 20, Replicas: 2, LUN: 1,
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "mirror", Size: 1 << 20, Replicas: 2, LUN: 1,
 		Node: at.Name + "," + others[1].Name})
 	if err := primaryPath(t, c, "mirror", iqn).exec(scsi.Write(0, 8, true), bytes.Repeat([]byte{1}, 4096), nil).Err(); err != nil {
 		t.Fatal(err)

@@ -91,7 +91,7 @@ func TestFullDiskAndPowerCut(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	iqn := n1.OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: 16 << 20, Replicas: 2, Node: "n1,n2", LUN: 1})
 	whole := func(v *api.Volume) bool { return len(v.ISR) == 2 && v.Health == api.HealthOK }
 	waitVolume(ctx, t, c, n1.API(), "v1", "two replicas", whole)
 

@@ -35,7 +35,7 @@ func replicasDuringAnUpgrade(t *testing.T, from release.Release) {
 	defer cancel()
 	const size = 64 << 20
 	iqn := c.Leader().OpenTarget(ctx, "disks")
-	postLUN(t, c, api.LUNCreate{Target: iqn, Volume: "v1", Size: size, Replicas: 3, Node: "n1", LUN: 1})
+	c.CreateLUN(api.LUNCreate{Target: iqn, Volume: "v1", Size: size, Replicas: 3, Node: "n1", LUN: 1})
 	whole := func(copies int) api.Volume {
 		t.Helper()
 		return waitVolume(ctx, t, c, c.Leader().API(), "v1", "it is served from its replicas", func(v *api.Volume) bool {

@@ -74,13 +74,8 @@ func newYear(t *testing.T, seed uint64, programs string, fail bool) *world {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	lead := w.Leader()
-	w.iqn = lead.OpenTarget(ctx, "disks")
-	l, err := api.Post[api.LUN](ctx, lead.API(), api.PathLUNs,
-		api.LUNCreate{Target: w.iqn, Volume: volume, Size: volumeSize, BlockSize: 4096, Replicas: copies, LUN: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	w.iqn = w.Leader().OpenTarget(ctx, "disks")
+	l := w.CreateLUN(api.LUNCreate{Target: w.iqn, Volume: volume, Size: volumeSize, BlockSize: 4096, Replicas: copies, LUN: 1})
 	w.lun = scsi.LUN(l.LUN)
 	w.led = ledger.New(nil, volumeSize/ledger.Unit/8)
 	t.Cleanup(func() {

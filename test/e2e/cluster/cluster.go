@@ -458,6 +458,31 @@ func (n *Node) OpenTarget(ctx context.Context, name string) string {
 	return tg.IQN
 }
 
+// CreateLUN creates a LUN through the leader. It repeats the request if the leader changes, and
+// while a leader of an earlier release refuses it. Such a leader counts a node as offline as soon
+// as one lease renewal is late, which happens on a busy machine.
+func (c *Cluster) CreateLUN(q api.LUNCreate) (l api.LUN) {
+	c.t.Helper()
+	q.RequestID = "lun-" + q.Volume
+	c.Wait("the LUN of volume "+q.Volume+" is created", 3*time.Minute, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		leader := c.Leader()
+		var err error
+		if l, err = api.Post[api.LUN](ctx, leader.API(), api.PathLUNs, q); err == nil {
+			return true, ""
+		}
+		switch code := api.AsError(err).Code; {
+		case code == api.CodeTimeout, code == api.CodeNoQuorum, code == api.CodeUnreachable, code == api.CodeNotFound:
+		case code == api.CodeRefused && leader.Programs != "":
+		default:
+			c.t.Fatal(err)
+		}
+		return false, err.Error()
+	})
+	return l
+}
+
 // Worker returns the process that is recorded in the worker's PID file.
 func (n *Node) Worker(k ipc.Kind) (ipc.Proc, error) {
 	return ipc.ReadPID(ipc.PIDFile(n.Run, string(k)))
