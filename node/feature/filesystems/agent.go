@@ -182,14 +182,16 @@ func (a *agent) collectResults(claims map[uuid.UUID]claim) {
 		p := a.progress[id]
 		p.running, p.last, p.Error = false, done.Kind, nil
 		p.pause = min(max(2*p.pause, minPause), maxPause)
+		if done.err != nil {
+			a.Log.Warn("filesystem step failed", zap.String("volume", done.Volume), zap.String("step", string(done.Kind)),
+				zap.Error(done.err))
+		}
 		switch {
 		case done.err != nil && done.Request != p.Request:
 			p.pause = 0 // an operator has made a new request meanwhile
 		case done.err != nil:
 			e := api.AsError(done.err)
 			p.Error = api.Errorf(e.Code, fmt.Sprintf("%.200s", e.Next), "%.400s", e.Message)
-			a.Log.Warn("filesystem step failed", zap.String("volume", done.Volume), zap.String("step", string(done.Kind)),
-				zap.Error(done.err))
 		case done.Kind == stepRelease:
 			delete(claims, id)
 		case done.Kind == stepFormat, done.Kind == stepExtend:
