@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,26 +15,6 @@ import (
 	"github.com/blockhouse-san/blockhouse/test/e2e/cluster"
 	blockledger "github.com/blockhouse-san/blockhouse/test/ledger"
 )
-
-// stayLoggedIn keeps a session with a node until the test ends, as the kernel's initiator does with
-// every portal. Package multipath closes a path to a node that has no replica of its LUN.
-func stayLoggedIn(t *testing.T, n *cluster.Node, iqn, initiatorName string) {
-	var wg sync.WaitGroup
-	t.Cleanup(wg.Wait)
-	ctx := t.Context()
-	wg.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
-			s, err := initiator.Login(ctx, n.IP+":3260", iqn, initiator.Config{InitiatorName: initiatorName})
-			if err != nil {
-				continue
-			}
-			for ctx.Err() == nil && s.Err() == nil {
-				time.Sleep(200 * time.Millisecond)
-			}
-			_ = s.Close()
-		}
-	})
-}
 
 // TestHealRebalanceEvacuate loses one of five nodes permanently, adds a sixth node, rebalances the
 // cluster and evacuates a node, while a verifying writer uses every volume. BLOCKHOUSE_PROVE sets
@@ -60,7 +39,7 @@ func TestHealRebalanceEvacuate(t *testing.T) {
 		c.CreateLUN(api.LUNCreate{Target: iqn, Volume: fmt.Sprint("v", i), Size: 4 << 20, Replicas: replicas, LUN: i + 1})
 	}
 	for _, n := range alive {
-		stayLoggedIn(t, n, iqn, host)
+		n.StayLoggedIn(iqn, host)
 	}
 	var devices []*multipath.Device
 	var writers []*blockledger.Ledger
@@ -146,7 +125,7 @@ func TestHealRebalanceEvacuate(t *testing.T) {
 	sixth := c.Add("n6")
 	sixth.Start()
 	sixth.Join(by)
-	stayLoggedIn(t, sixth, iqn, host)
+	sixth.StayLoggedIn(iqn, host)
 	for i, dev := range devices {
 		if err := dev.Add(pathTo(sixth, i)); err != nil {
 			t.Fatal(err)

@@ -23,22 +23,22 @@ var operations = []event{
 		return nil
 	}, false},
 	{"routine: a machine is evacuated", func(w *world, n *cluster.Node) *hand {
-		spare := w.addSpare()
+		removeSpare := w.addSpare()
 		w.run(n, "node evacuate %s --yes", n.Name)
 		w.awaitReplicasAwayFrom(n)
 		w.run(n, "node undrain %s", n.Name)
-		w.removeSpare(spare)
+		removeSpare()
 		return nil
 	}, true},
 	{"routine: a lost replica is rebuilt without a command", func(w *world, n *cluster.Node) *hand {
-		spare := w.addSpare()
+		removeSpare := w.addSpare()
 		w.run(n, "cluster self-heal on --delay 10s")
 		n.PowerCut()
 		w.awaitReplicasAwayFrom(n)
 		n.Start()
 		w.obey(nil)
 		w.run(n, "cluster self-heal on --delay 15m")
-		w.removeSpare(spare)
+		removeSpare()
 		return nil
 	}, true},
 	{"routine: the cluster is rebalanced", func(w *world, n *cluster.Node) *hand {
@@ -91,8 +91,10 @@ func (w *world) run(not *cluster.Node, format string, args ...any) {
 	}
 }
 
-// addSpare joins an empty fourth machine, and gives the host a path to it.
-func (w *world) addSpare() *cluster.Node {
+// addSpare joins an empty fourth machine, and keeps the host logged in to every machine. The
+// function that it returns moves the spare's replica back to the other machines, and removes the
+// spare.
+func (w *world) addSpare() (remove func()) {
 	w.t.Helper()
 	first := w.Nodes[0]
 	spare := w.Add("spare")
@@ -100,21 +102,43 @@ func (w *world) addSpare() *cluster.Node {
 	w.forward(w.clock[first.Name]-w.clock[spare.Name], spare)
 	spare.Start()
 	spare.Join(first)
+	var logouts []func()
+	for _, n := range w.Nodes {
+		logouts = append(logouts, n.StayLoggedIn(w.iqn, initiatorName))
+	}
 	w.obey(nil)
 	w.scan()
 	w.led.Load(3, 1, 3*time.Millisecond)
-	return spare
+	w.awaitSessions()
+
+	return func() {
+		w.t.Helper()
+		w.awaitSessions()
+		w.run(spare, "node evacuate %s --yes", spare.Name)
+		for _, logout := range logouts {
+			logout()
+		}
+		if out, err := spare.Type(w.t.Context(), "clusteradm leave --yes"); err != nil {
+			w.t.Fatal(out)
+		}
+		spare.Shutdown()
+		w.Scrap(spare)
+	}
 }
 
-// removeSpare moves the spare's replica back to the other machines, and removes the spare.
-func (w *world) removeSpare(spare *cluster.Node) {
+// awaitSessions waits until the cluster lists a session with every machine.
+func (w *world) awaitSessions() {
 	w.t.Helper()
-	w.run(spare, "node evacuate %s --yes", spare.Name)
-	if out, err := spare.Type(w.t.Context(), "clusteradm leave --yes"); err != nil {
-		w.t.Fatal(out)
-	}
-	spare.Shutdown()
-	w.Scrap(spare)
+	w.Wait("the host is logged in to every machine", time.Minute, func() (bool, string) {
+		ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
+		defer cancel()
+		list, err := api.Get[api.List[api.Session]](ctx, w.Leader().API(), api.PathSessions)
+		nodes := map[string]bool{}
+		for _, s := range list.Items {
+			nodes[s.Node] = true
+		}
+		return len(nodes) == len(w.Nodes), fmt.Sprint(err, nodes)
+	})
 }
 
 // awaitReplicasAwayFrom waits until the volume is fully redundant without a replica on n.

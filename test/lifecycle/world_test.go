@@ -47,6 +47,8 @@ const (
 	volume     = "data"
 	volumeSize = 8 << 20
 	copies     = 3
+
+	initiatorName = "iqn.2026-11.io.blockhouse:host"
 )
 
 // newYear starts a world with the binaries in the directory programs, or with those of this tree if
@@ -101,7 +103,7 @@ func (w *world) scan() {
 	if w.dev != nil {
 		w.disconnect()
 	}
-	o := multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: "iqn.2026-11.io.blockhouse:host"}}
+	o := multipath.Options{NoPathTimeout: -1, Session: initiator.Config{InitiatorName: initiatorName}}
 	for _, n := range w.Nodes {
 		o.Paths = append(o.Paths, multipath.Target{Portal: n.IP + ":3260", IQN: w.iqn, LUN: w.lun})
 	}
