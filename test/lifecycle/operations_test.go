@@ -60,7 +60,7 @@ var operations = []event{
 	}, false},
 	{"routine: a scrub and a save run on schedules", func(w *world, n *cluster.Node) *hand {
 		dir := w.t.TempDir()
-		passphrase := filepath.Join(dir, "passphrase")
+		passphrase := filepath.Join(w.t.TempDir(), "passphrase")
 		if err := os.WriteFile(passphrase, []byte("correct horse battery\n"), 0o600); err != nil {
 			w.t.Fatal(err)
 		}
