@@ -52,7 +52,7 @@ endef
 .PHONY: check
 check: ## everything that a change must pass; installs the external tools (Debian, as root)
 	$(GO) version
-	$(call steps,deps build lint vet api vuln deb fuzz test test-system)
+	$(call steps,deps build lint ui-check vet api vuln deb fuzz test test-system)
 
 .PHONY: deps
 deps: ## install the external tools that the system tier needs (Debian, as root)
@@ -171,6 +171,14 @@ sim-dlm: testsum ## simulate the lock manager on nodes that crash: make sim-dlm 
 .PHONY: lint
 lint: ## check doc comments, error handling, the purity rules and formatting
 	$(TOOL) golangci-lint run ./...
+
+.PHONY: ui
+ui: ## rebuild webui/dist, the web console's committed bundle; needs only Go
+	GO='$(GO)' tools/ui/build webui/dist
+
+.PHONY: ui-check
+ui-check: ## check the web console's types, lint it, and compare webui/dist with its source; needs npm
+	GO='$(GO)' tools/ui/check
 
 .PHONY: api
 api: ## check that the Go API of the last release still exists
