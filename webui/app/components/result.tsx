@@ -1,0 +1,46 @@
+// The display of errors, and of data that is still loading.
+
+import type { ComponentChildren } from "preact";
+import type { ErrorBody } from "../api.gen";
+import { outage } from "../data/stream";
+import type { Result } from "../data/topic";
+import { dateTime, sentence } from "../format";
+import { useStore } from "../store";
+import { Command } from "./command";
+import { Notice } from "./layout";
+
+/** NextStep shows the server's advice, which is either a command or a sentence. */
+export function NextStep({ text }: { text: string | undefined }) {
+  if (!text) return null;
+  return /^(clusteradm|clusterd|systemctl|journalctl) /.test(text) ? <Command text={text} /> : <p>{sentence(text)}</p>;
+}
+
+/** ErrorNotice shows what has failed, why, and what to do next. */
+export function ErrorNotice({ error, children }: { error: ErrorBody["error"]; children?: ComponentChildren }) {
+  return (
+    <Notice tone="bad">
+      <p role="alert" data-code={error.code} data-reason={error.reason}>
+        {sentence(error.message)}
+      </p>
+      <NextStep text={error.next} />
+      {children}
+    </Notice>
+  );
+}
+
+/** Loaded renders the data of a result. If a later read has failed, it also shows the error and the data's age. */
+export function Loaded<T>({ result, children }: { result: Result<T>; children(data: T): ComponentChildren }) {
+  const { data, error, time } = result;
+  // During an outage, the banner already explains why the data is old.
+  const explained = useStore(outage) && data !== undefined;
+  return (
+    <>
+      {error && !explained && (
+        <ErrorNotice error={error}>
+          {data !== undefined && time && <p>The data below is from {dateTime(time)}.</p>}
+        </ErrorNotice>
+      )}
+      {data !== undefined ? children(data) : !error && <p class="loading">Loading…</p>}
+    </>
+  );
+}

@@ -1,0 +1,23 @@
+// The pages of the objects that problems, tasks and events name.
+
+import { href } from "./router";
+
+/** objectPage returns the page that shows an object, by its kind in the API, or undefined if there is none. */
+export function objectPage(kind: string | undefined, name: string | undefined): string | undefined {
+  switch (kind) {
+    case "volume":
+    case "node":
+    case "target":
+    case "service":
+    case "filesystem":
+      return name ? href(`${kind}s`, name) : `/${kind}s`;
+    case "host":
+      return "/hosts";
+    case "fence":
+      return "/fencing";
+    case "lockspace":
+      return "/filesystems";
+    default:
+      return undefined;
+  }
+}

@@ -1,0 +1,73 @@
+// The banners that say why the page is not current, and where the user can continue.
+
+import { useRef } from "preact/hooks";
+import type { WebSession } from "../api.gen";
+import { Notice } from "../components/layout";
+import { useSummary } from "../data/hooks";
+import { useSession } from "../data/session";
+import { outage } from "../data/stream";
+import { dateTime, sentence } from "../format";
+import { useLocation } from "../router";
+import { useStore } from "../store";
+
+function OtherNodes({ session }: { session: WebSession | undefined }) {
+  const { pathname, search } = useLocation();
+  const others = (session?.others ?? []).toSorted((a, b) => Number(b.online) - Number(a.online)).slice(0, 5);
+  if (others.length === 0) return null;
+  return (
+    <div class="row">
+      {others.map((peer) => (
+        <a key={peer.node} class="button small" href={peer.continue + encodeURIComponent(pathname + search)}>
+          Open this page on {peer.node}
+        </a>
+      ))}
+    </div>
+  );
+}
+
+/** Banners shows the banner for a node that does not respond or has no quorum. */
+export function Banners() {
+  const session = useSession();
+  const down = useStore(outage);
+  const { data: summary, error, time } = useSummary();
+  const node = session?.node ?? location.hostname;
+
+  // The cluster state stops changing when quorum is lost, so the first stale read dates it.
+  const staleSince = useRef<string | undefined>(undefined);
+  staleSince.current = summary?.stale ? (staleSince.current ?? time) : undefined;
+
+  let banner = null;
+  if (down) {
+    banner = (
+      <Notice tone="bad" title={`Node ${node} does not respond.`}>
+        <p>
+          {down.error && `${sentence(down.error.message)} `}
+          This page is stale. It shows data as of {dateTime(down.since)}, and changes are disabled until the node
+          responds again.
+        </p>
+        <OtherNodes session={session} />
+      </Notice>
+    );
+  } else if (summary?.stale) {
+    banner = (
+      <Notice tone="bad" title={`Node ${node} has no quorum.`}>
+        <p>
+          This page is stale. It shows what {node} knows as of {dateTime(staleSince.current ?? Date.now())}, at Raft
+          index {summary.index}. Changes are disabled until a majority of the voters can reach each other.
+        </p>
+        <OtherNodes session={session} />
+      </Notice>
+    );
+  } else if (error && time) {
+    banner = (
+      <Notice tone="warn" title="The cluster's health cannot be read.">
+        {sentence(error.message)} The health shown is stale, as of {dateTime(time)}.
+      </Notice>
+    );
+  }
+  return (
+    <section class="banners" aria-label="Connection">
+      <div role="alert">{banner}</div>
+    </section>
+  );
+}
