@@ -54,6 +54,7 @@ var mayImport = map[string]string{
 	"api":       "config internal",
 	"api/token": "config internal api membership/pki",
 	"hostdisk":  library,
+	"webui":     "api internal",
 
 	"node/ipc":         library,
 	"node/kernelstate": library,
@@ -61,7 +62,7 @@ var mayImport = map[string]string{
 	"node/feature":     nodeCore,
 	"node/control":     nodeCore + "node/feature",
 	// Workers are separate processes and share only the protocol with the control process.
-	"node/worker": nodeBase,
+	"node/worker": nodeBase + "webui",
 
 	// Commands reach the daemon through api.
 	"cli":          library,
