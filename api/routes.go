@@ -99,7 +99,8 @@ var Routes = []Route{
 	{"POST", PathRestorePlan, ForRoot, Restore{}, RestorePlan{}, "only for a cluster that has lost its Raft log"},
 	{"POST", PathRestore, ForRoot, Restore{}, Done{}, "only for a cluster that has lost its Raft log"},
 
-	{"GET", PathVolumes, ForReadersAndTenants, nil, List[Volume]{}, ""},
+	{"GET", PathVolumes, ForReadersAndTenants, nil, List[Volume]{},
+		"?selector=TERMS selects volumes by their labels, and ?tenant=NAME by their tenant"},
 	{"POST", PathVolumes, ForOperatorsAndTenants, VolumeCreate{}, Volume{},
 		"returns when the replicas have been created"},
 	{"GET", PathVolumes + "/{name}", ForReadersAndTenants, nil, Volume{}, ""},
@@ -130,7 +131,7 @@ var Routes = []Route{
 	{"POST", PathTargets, ForOperators, TargetCreate{}, Target{}, ""},
 	{"GET", PathTargets + "/{iqn}", ForReaders, nil, Target{}, ""},
 	{"POST", PathTargets + "/{iqn}", ForOperators, TargetSet{}, Target{}, ""},
-	{"DELETE", PathTargets + "/{iqn}", ForAdmins, nil, Done{}, ""},
+	{"DELETE", PathTargets + "/{iqn}", ForAdmins, nil, Done{}, "?force=1 also deletes the target's LUNs"},
 	{"GET", PathLUNs, ForReaders, nil, List[LUN]{}, ""},
 	{"POST", PathLUNs, ForOperators, LUNCreate{}, LUN{}, ""},
 	{"POST", PathLUNs + "/{iqn}/{n}", ForOperators, LUNSet{}, LUN{}, ""},

@@ -603,7 +603,7 @@ type List[T any] struct {
 	Stale      bool   `json:"stale" yaml:"stale"`
 	Index      uint64 `json:"index" yaml:"index"`
 	Items      []T    `json:"items" yaml:"items"`
-	// Total is the number of items on all pages. It is set if the request asked for a page.
+	// Total is the number of items on all pages. It is set if the request has a ListQuery.
 	Total int `json:"total,omitempty" yaml:"total,omitempty"`
 	// Next is the value of ?after= for the next page. It is empty on the last page.
 	Next string `json:"next,omitempty" yaml:"next,omitempty"`

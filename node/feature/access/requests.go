@@ -67,7 +67,7 @@ func (a *Access) Serve(w http.ResponseWriter, r *http.Request, route api.Route, 
 			WithReason(api.ReasonTooLarge))
 		return
 	}
-	if route.Path == api.PathEvents && !caller.Local {
+	if route.Streams() && !caller.Local {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()
 		a.Go(func() { a.cancelWhenInvalid(ctx, caller.Certificate, cancel) })

@@ -1,0 +1,6 @@
+// Package apigen generates api/openapi.json and webui/app/api.gen.ts from api.Routes, and from the
+// types and comments of package api. Its test checks that both files are current, and rewrites them
+// with this command:
+//
+//	go test ./test/apigen -update
+package apigen
