@@ -106,6 +106,9 @@ type DiskGrant struct {
 	// SecretReplaced is set if a new token of the host has replaced User and Secret during this
 	// grant. The host has not lost the disk, so it may log in again under a mounted filesystem.
 	SecretReplaced bool `json:"secret_replaced,omitempty" yaml:"secret_replaced,omitempty"`
+	// Script is a shell script that attaches the disk on a host without clusteradm. It contains
+	// Secret, and is set only for an operator who names the host in DiskAttach.Host.
+	Script string `json:"script,omitempty" yaml:"script,omitempty"`
 }
 
 // DiskPortal is one path to a disk.

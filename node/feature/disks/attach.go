@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/blockhouse-san/blockhouse/api"
+	"github.com/blockhouse-san/blockhouse/hostdisk"
 	"github.com/blockhouse-san/blockhouse/membership/fsm"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/machines"
 	"github.com/blockhouse-san/blockhouse/membership/fsm/members"
@@ -231,6 +232,9 @@ func (d *disks) grant(ctx context.Context, c *storage.DiskAttach) (any, error) {
 		return nil, fmt.Errorf("decrypt the CHAP secret of %s: %w", g.User, err)
 	}
 	g.Secret = string(secret)
+	if c.By.Kind == storage.ByOperator {
+		g.Script = hostdisk.Script(&g)
+	}
 	return g, nil
 }
 
